@@ -11,7 +11,7 @@ GO          ?= go
 BIN         := bin
 VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 PKG         := github.com/felixlog/felix
-LDFLAGS     := -s -w -X $(PKG)/internal/node.Version=$(VERSION) -X $(PKG)/internal/ctl.Version=$(VERSION)
+LDFLAGS     := -s -w -X $(PKG)/server.Version=$(VERSION) -X $(PKG)/cmd/felixctl/internal/ctl.Version=$(VERSION)
 
 # Go's race detector needs a C compiler; without one the tests still run, and say what was left out.
 RACE        := $(shell command -v $$($(GO) env CC) >/dev/null 2>&1 && echo -race)

@@ -17,7 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/internal/node"
+	node "github.com/felixlog/felix/server"
 )
 
 // testTimeout bounds whatever a test waits for; it passes only when something hangs.

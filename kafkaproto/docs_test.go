@@ -15,7 +15,7 @@ import (
 var rewrite = flag.Bool("rewrite", false, "rewrite generated documents instead of comparing them")
 
 const (
-	compatibilityDocument = "../docs/kafka-compatibility.md"
+	compatibilityDocument = "../docs/reference/kafka-compatibility.md"
 	generatedBegin        = "<!-- generated from the dispatch table of kafkaproto by make generate: begin -->\n"
 	generatedEnd          = "<!-- generated: end -->\n"
 )

@@ -5,7 +5,7 @@
 //	felix log verify     the same with every checksum of every segment
 //	felix version        what was built
 //
-// It turns arguments and signals into calls of internal/node, and errors into an exit status: 0 success, 1 failure or a forced stop,
+// It turns arguments and signals into calls of server, and errors into an exit status: 0 success, 1 failure or a forced stop,
 // 2 arguments or settings that cannot be; the offline tools add 6 (a start would repair) and 7 (a start would refuse, or records are
 // damaged).
 //

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/internal/node"
+	node "github.com/felixlog/felix/server"
 )
 
 func main() {

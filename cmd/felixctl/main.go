@@ -6,7 +6,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/felixlog/felix/internal/ctl"
+	"github.com/felixlog/felix/cmd/felixctl/internal/ctl"
 )
 
 func main() {

@@ -17,7 +17,7 @@
 // requests of every served API, counts and tag counts beyond the bytes, broken batches, batches that decode to more than the server
 // opens, frames that stop, bytes that drip, connections that reset. The producer's p99 beside them may be 1.1 times that beside the
 // valid ones and 1 ms (medians over the rounds); none of its records may fail or be lost; the server's peak of resident memory stays
-// within its budget and the floor that docs/configuration.md gives. Latencies mean something only on a machine that does nothing else.
+// within its budget and the floor that docs/reference/configuration.md gives. Latencies mean something only on a machine that does nothing else.
 //
 // streams: a Kafka Streams word count runs while lines are written. Every round it is disturbed once: the application is closed or killed,
 // sometimes with its state lost, a second instance comes and goes, the server is killed or restarted. When all is processed and committed

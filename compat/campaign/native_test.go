@@ -148,7 +148,7 @@ func TestNativeJudge(t *testing.T) {
 	}
 }
 
-// TestNativeFrames holds the client's frames against the protocol's worked examples (docs/native-protocol.md).
+// TestNativeFrames holds the client's frames against the protocol's worked examples (docs/reference/native-protocol.md).
 func TestNativeFrames(t *testing.T) {
 	got := fmt.Sprintf("%x", nativePublish{
 		request: 7, stream: "demo", key: []byte("k7"), idempotent: true, producer: 0x1122334455667788, sequence: 3, payloads: [][]byte{[]byte("hello")},

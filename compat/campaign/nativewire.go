@@ -18,7 +18,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// What the native protocol has that the campaign needs (docs/native-protocol.md).
+// What the native protocol has that the campaign needs (docs/reference/native-protocol.md).
 const (
 	nativeMagic     = 0x464C5831
 	nativeHeader    = 12

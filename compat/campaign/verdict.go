@@ -14,7 +14,7 @@ const (
 	crowdFactor = 1.1
 	noiseFloor  = time.Millisecond
 	// memoryFloor is what the server may hold above its budget: its hot tail and what its own soft memory limit adds
-	// (docs/configuration.md, "The Go runtime").
+	// (docs/reference/configuration.md, "The Go runtime").
 	memoryFloor = (16 + 256) << 20
 	// crowdShare is how much of its rate a crowd must have reached, or the phases are not comparable.
 	crowdShare = 0.9

@@ -73,7 +73,7 @@ func TestDocuments(t *testing.T) {
 		offsets, err := adm.ListEndOffsets(t.Context(), streams...)
 		return err == nil && offsets.Error() == nil && len(offsets) == len(streams)
 	})
-	for _, name := range []string{"guarantees.md", "native-protocol.md"} {
+	for _, name := range []string{"reference/guarantees.md", "reference/native-protocol.md"} {
 		page, err := os.ReadFile(filepath.Join(peer.ModuleDir(), "..", "docs", name))
 		if err != nil {
 			t.Fatal(err)

@@ -46,7 +46,7 @@ func TestFirstDatagrams(t *testing.T) {
 	}
 }
 
-// Numbers of the protocol that the client is held to (docs/native-protocol.md).
+// Numbers of the protocol that the client is held to (docs/reference/native-protocol.md).
 const (
 	clientFlags        = "8191"       // 0x1FFF
 	clientFeatures     = "4218945535" // 0xFB77FFFF

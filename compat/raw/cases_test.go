@@ -17,7 +17,7 @@ type Case struct {
 	// ID is the case's number in spec/kafka.md section 6, a dot and a name: "26.flipped". Traps of section 5 are
 	// "T07.name", hostile inputs of spec/security.md "S77.name".
 	ID string
-	// What is done, for the table in docs/kafka-cases.md.
+	// What is done, for the table in docs/reference/kafka-cases.md.
 	What string
 	// Want is the expected observation; WantKafka is Kafka's where it differs, and then Why gives the reason.
 	Want, WantKafka, Why string

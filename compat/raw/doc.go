@@ -8,7 +8,7 @@
 // How a case is written: a row {ID, What, Want, WantKafka, Why} is registered beside the test; the test observes the server
 // and hands the observation, a short text, to expect. WantKafka is set only where Felix differs by decision, with the
 // reason in Why; OnlyFelix is the only exclusion. TestMissingNumbers lists the numbers without a row, TestDocsTable keeps
-// docs/kafka-cases.md equal to the rows (go test ./raw -run TestDocsTable -update).
+// docs/reference/kafka-cases.md equal to the rows (go test ./raw -run TestDocsTable -update).
 //
 // Invariants
 //   - Every response is decoded and encoded again, and both must be the same bytes: so a null where the protocol has an

@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/compat/peer"
 )
 
-// update rewrites docs/kafka-cases.md.
-var update = flag.Bool("update", false, "rewrite docs/kafka-cases.md from the rows")
+// update rewrites docs/reference/kafka-cases.md.
+var update = flag.Bool("update", false, "rewrite docs/reference/kafka-cases.md from the rows")
 
 // elsewhere are numbers, or parts of them, whose tests are in compat/clients: they need clients of other languages.
 var elsewhere = map[int]string{
@@ -122,7 +122,7 @@ var hostile = map[int]string{
 	95: "26.*, 27.codec", 96: "28.gzip, 28.zstd", 100: "37.produce",
 }
 
-// docs is the table as docs/kafka-cases.md has it.
+// docs is the table as docs/reference/kafka-cases.md has it.
 func docs() string {
 	var b strings.Builder
 	b.WriteString("# Kafka compatibility cases\n\n" +
@@ -156,7 +156,7 @@ func docs() string {
 }
 
 func TestDocsTable(t *testing.T) {
-	path := filepath.Join(peer.ModuleDir(), "..", "docs", "kafka-cases.md")
+	path := filepath.Join(peer.ModuleDir(), "..", "docs", "reference/kafka-cases.md")
 	if *update {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
@@ -171,6 +171,6 @@ func TestDocsTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(b) != docs() {
-		t.Error("docs/kafka-cases.md is not what the rows say: go test ./raw -run TestDocsTable -update")
+		t.Error("docs/reference/kafka-cases.md is not what the rows say: go test ./raw -run TestDocsTable -update")
 	}
 }

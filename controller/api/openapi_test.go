@@ -19,11 +19,11 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "rewrite generated documents instead of comparing them")
 
-const openAPIDocument = "../../docs/openapi.json"
+const openAPIDocument = "../../docs/reference/openapi.json"
 
 //go:generate go test -count=1 -run ^TestOpenAPIDocument$ . -rewrite
 
-// TestOpenAPIDocument: docs/openapi.json is what the routes say, and what is served.
+// TestOpenAPIDocument: docs/reference/openapi.json is what the routes say, and what is served.
 func TestOpenAPIDocument(t *testing.T) {
 	text := append(bytes.Clone(documentText()), '\n')
 	if *rewrite {
@@ -36,7 +36,7 @@ func TestOpenAPIDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(have, text) {
-		t.Error("docs/openapi.json is not what the routes say: run make generate")
+		t.Error("docs/reference/openapi.json is not what the routes say: run make generate")
 	}
 	r := newRig(t)
 	same(t, r.want(http.StatusOK, http.MethodGet, "/v1/openapi.json", "", ""), string(text))

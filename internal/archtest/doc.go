@@ -6,7 +6,7 @@
 // and in tests; that time.Sleep and time.After stay in tests; that banned words ("flush" for sync, "LSO") name nothing; that a file of
 // more than 1,000 lines is explained; and that no test skips itself.
 //
-// A new folder or a new arrow is an edit to the table in arrows.go, reviewed as design and explained in docs/architecture.md.
+// A new folder or a new arrow is an edit to the table in arrows.go, reviewed as design and explained in docs/design/architecture.md.
 //
 // Non-obvious:
 //   - Sources are parsed in this process. The test cache sees files that the test process opens, and not files that a child

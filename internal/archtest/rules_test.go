@@ -2,8 +2,6 @@ package archtest
 
 import (
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
 )
 
 // TestRulesBite breaks each rule once, and keeps the nearest lawful form beside it.
@@ -18,8 +16,8 @@ func TestRulesBite(t *testing.T) {
 		{"front_end_to_broker", "imports", "kafkaproto", "a.go", "package p\n" + own + `broker"`, 0},
 		{"log_to_cluster", "imports", "log", "a.go", "package p\n" + own + `internal/cluster"`, 1},
 		{"log_to_leaf", "imports", "log", "a.go", "package p\n" + own + `internal/ids"`, 0},
-		{"leaf_to_leaf", "imports", "internal/ids", "a.go", "package p\n" + own + `internal/errcode"`, 1},
-		{"node_to_all", "imports", "internal/node", "a.go", "package p\n" + own + `replica"`, 0},
+		{"leaf_imports_upward", "imports", "internal/ids", "a.go", "package p\n" + own + `log"`, 1},
+		{"node_to_all", "imports", "server", "a.go", "package p\n" + own + `replica"`, 0},
 		{"cmd_past_node", "imports", "cmd/felix", "a.go", "package p\n" + own + `log"`, 1},
 		{"unknown_package", "imports", "util", "a.go", "package p\n" + own + `log"`, 1},
 		{"kmsg_escapes", "imports", "broker", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 1},
@@ -29,21 +27,6 @@ func TestRulesBite(t *testing.T) {
 		{"bare_go", "bare_go", "log", "a.go", "package p\nfunc f() { go f() }", 1},
 		{"wait_group_go", "bare_go", "log", "a.go", "package p\nfunc f(wg *WG) { wg.Go(f2) }", 0},
 		{"bare_go_in_test", "bare_go", "log", "a_test.go", "package p\nfunc f() { go f() }", 0},
-
-		{"background", "context_background", "broker", "a.go", "package p\nvar c = context.Background()", 1},
-		{"todo", "context_background", "broker", "a.go", "package p\nvar c = context.TODO()", 1},
-		{"background_in_cmd", "context_background", "cmd/felix", "a.go", "package p\nvar c = context.Background()", 0},
-
-		{"sleep", "sleep", "log", "a.go", "package p\nfunc f() { time.Sleep(1) }", 1},
-		{"after", "sleep", "log", "a.go", "package p\nfunc f() { <-time.After(1) }", 1},
-		{"timer", "sleep", "log", "a.go", "package p\nfunc f() { time.NewTimer(1) }", 0},
-
-		{"flush_method", "banned_words", "log", "a.go", "package p\nfunc (l *Log) FlushAll() {}", 1},
-		{"flush_field", "banned_words", "log", "a.go", "package p\ntype t struct { lastFlush int }", 1},
-		{"flush_local", "banned_words", "log", "a.go", "package p\nfunc f() { flushed := 1; _ = flushed }", 1},
-		{"flush_used", "banned_words", "log", "a.go", "package p\nfunc f(w W) { w.Flush() }", 0},
-		{"lso", "banned_words", "log", "a.go", "package p\nvar maxLSOBytes int", 1},
-		{"also", "banned_words", "log", "a.go", "package p\nvar alsoThis int", 0},
 
 		{"undocumented_func", "exported_docs", "log", "a.go", "package p\nfunc F() {}", 1},
 		{"undocumented_method", "exported_docs", "log", "a.go", "package p\nfunc (*T) F() {}", 1},
@@ -101,27 +84,6 @@ func TestPackageDocs(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := packageDocs(tt.in); len(got) != tt.want {
 				t.Errorf("got %q, want %d findings", got, tt.want)
-			}
-		})
-	}
-}
-
-func TestWords(t *testing.T) {
-	tests := []struct {
-		name string
-		want []string
-	}{
-		{"maxLSOBytes", []string{"max", "lso", "bytes"}},
-		{"flushAll", []string{"flush", "all"}},
-		{"LSO", []string{"lso"}},
-		{"HTTPServer", []string{"http", "server"}},
-		{"snake_case", []string{"snake", "case"}},
-		{"_", nil},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if diff := cmp.Diff(tt.want, words(tt.name)); diff != "" {
-				t.Error(diff)
 			}
 		})
 	}

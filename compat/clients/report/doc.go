@@ -1,5 +1,5 @@
 // Package report keeps the outcomes of the client suite and writes them into the documents: results/<peer>.json holds those of the
-// last recorded run against each peer, docs/kafka-clients.md is written from all of them, and docs/kafka-compatibility.md holds a
+// last recorded run against each peer, docs/reference/kafka-clients.md is written from all of them, and docs/reference/kafka-compatibility.md holds a
 // table of one row a client between two markers.
 //
 // A run with CLIENTS_DOCS=1 saves its results; compat/clients/generate.sh, and so `make generate`, writes the documents. A test here

@@ -70,7 +70,7 @@ func (r *Results) clients() []string {
 	return append(names, Tools)
 }
 
-// Page is docs/kafka-clients.md.
+// Page is docs/reference/kafka-clients.md.
 func Page(all []*Results) string {
 	var b strings.Builder
 	b.WriteString("# Kafka clients\n\nReal clients against Felix and, as the measure of what is expected, against Apache Kafka. Written by `make generate` from the results of\n" +

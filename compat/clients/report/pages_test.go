@@ -26,7 +26,7 @@ func TestDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	compatibility, err := os.ReadFile(document("kafka-compatibility.md"))
+	compatibility, err := os.ReadFile(document("reference/kafka-compatibility.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,8 +36,8 @@ func TestDocuments(t *testing.T) {
 		t.Fatal("kafka-compatibility.md has lost its markers")
 	}
 	for name, want := range map[string]string{
-		"kafka-clients.md":       Page(all),
-		"kafka-compatibility.md": before + tableBegin + Table(all) + tableEnd + after,
+		"reference/kafka-clients.md":       Page(all),
+		"reference/kafka-compatibility.md": before + tableBegin + Table(all) + tableEnd + after,
 	} {
 		if *rewrite {
 			if err := os.WriteFile(document(name), []byte(want), 0o644); err != nil {

@@ -1,0 +1,85 @@
+package archtest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Module is the import path of the main module.
+const Module = "github.com/felixlog/felix"
+
+// allowedImports maps each component (a directory tree) to the other components that it may import. A component may
+// also import its own packages and the leaf libraries in internal. A package belongs to its nearest listed ancestor.
+var allowedImports = map[string][]string{
+	"cmd/felix":    {"server"},
+	"cmd/felixctl": {"client", "auth", "controller/api/apitypes"},
+	"client":       {"felixproto/wire"},
+
+	"server": {
+		"kafkaproto", "felixproto", "broker", "groups", "cache", "log", "log/recordbatch", "controller", "auth",
+		"client", // server/servertest returns a client configuration
+		"internal/cluster",
+	},
+	"kafkaproto": {"broker", "groups", "log/recordbatch", "auth", "internal/cluster"},
+	"felixproto": {"broker", "groups", "cache", "log/recordbatch", "auth", "felixproto/wire", "internal/cluster"},
+	"broker":     {"replica", "log", "log/recordbatch", "auth", "internal/cluster"},
+	"groups":     {"log/recordbatch", "internal/cluster"},
+	"cache":      {"log/recordbatch", "internal/cluster"},
+	"replica":    {"log", "log/recordbatch", "internal/cluster"},
+	"log":        {"log/recordbatch"},
+	"controller": {"auth", "controller/api/apitypes", "internal/cluster"},
+	"auth":       {},
+
+	// These packages define data formats. They are separate components so that importing one does not allow importing
+	// its parent.
+	"felixproto/wire":         {},
+	"log/recordbatch":         {},
+	"controller/api/apitypes": {},
+	"internal/cluster":        {},
+
+	"internal": {},
+}
+
+// restrictedModules confines third-party modules to the listed directories, so that their types do not spread into
+// internal APIs.
+var restrictedModules = map[string][]string{
+	"github.com/twmb/franz-go/pkg/kmsg": {"kafkaproto"},
+	"github.com/twmb/franz-go/pkg/kgo":  {"cmd/felixctl"},
+	"github.com/twmb/franz-go/pkg/kadm": {"cmd/felixctl"},
+	"github.com/quic-go/quic-go":        {"felixproto", "client"},
+	"github.com/hashicorp/raft":         {"controller/raftstore"},
+	"github.com/golang-jwt/jwt":         {"auth"},
+	"github.com/spf13/cobra":            {"cmd", "server"},
+}
+
+// checkImport returns the reason that package from may not import path, or "" if the import is allowed.
+func checkImport(from, path string) string {
+	if to, ok := strings.CutPrefix(path, Module+"/"); ok {
+		from, to = componentOf(from), componentOf(to)
+		switch {
+		case from == "":
+			return "the package is not listed in allowedImports"
+		case to != from && to != "internal" && !slices.Contains(allowedImports[from], to):
+			return fmt.Sprintf("%s may not import %s", from, to)
+		}
+	}
+	for module, dirs := range restrictedModules {
+		if isWithin(path, module) && !slices.ContainsFunc(dirs, func(dir string) bool { return isWithin(from, dir) }) {
+			return fmt.Sprintf("only %s may import %s", strings.Join(dirs, ", "), module)
+		}
+	}
+	return ""
+}
+
+// componentOf returns the key of allowedImports that pkg belongs to, or "" if there is none.
+func componentOf(pkg string) (component string) {
+	for dir := range allowedImports {
+		if isWithin(pkg, dir) && len(dir) > len(component) {
+			component = dir
+		}
+	}
+	return component
+}
+
+func isWithin(path, dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") }
