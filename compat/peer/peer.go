@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 )
 
@@ -113,8 +112,13 @@ func ModuleDir() string {
 	if d := os.Getenv("FELIX_COMPAT_DIR"); d != "" {
 		return d
 	}
-	_, file, _, _ := runtime.Caller(0)
-	return filepath.Dir(filepath.Dir(file))
+	dir, _ := os.Getwd()
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "compat", "go.mod")); err == nil {
+			break
+		}
+	}
+	return filepath.Join(dir, "compat")
 }
 
 // remote is a server that someone else runs.

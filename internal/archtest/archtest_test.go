@@ -57,22 +57,14 @@ func report(t *testing.T, found []string) {
 
 // TestArrowTable keeps the table itself sound: each arrow leads to a package that has a row, and no two packages import each other.
 func TestArrowTable(t *testing.T) {
-	for from, allowed := range arrows {
+	for from, allowed := range allowedImports {
 		for _, to := range allowed {
-			if to == everything {
-				continue
-			}
-			if _, known := arrows[to]; !known {
+			if _, known := allowedImports[to]; !known {
 				t.Errorf("%s may import %s, which has no row", from, to)
 			}
 			if reaches(to, from, map[string]bool{}) {
 				t.Errorf("%s may import %s and is imported by it in turn", from, to)
 			}
-		}
-	}
-	for _, l := range leaves {
-		if len(arrows[l]) != 0 {
-			t.Errorf("%s is a leaf and may import %v", l, arrows[l])
 		}
 	}
 }
@@ -85,5 +77,5 @@ func reaches(from, to string, seen map[string]bool) bool {
 		return false
 	}
 	seen[from] = true
-	return slices.ContainsFunc(arrows[from], func(next string) bool { return reaches(next, to, seen) })
+	return slices.ContainsFunc(allowedImports[from], func(next string) bool { return reaches(next, to, seen) })
 }

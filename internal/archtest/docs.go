@@ -95,7 +95,7 @@ func packageDocs(sources []source) []string {
 		if !st.hasDoc {
 			out = append(out, pkg+": no doc.go with a package comment")
 		}
-		if _, known := arrows[pkg]; !known && st.hasCode {
+		if componentOf(pkg) == "" && st.hasCode {
 			out = append(out, pkg+": no row in arrows.go: a new folder is a design decision")
 		}
 	}

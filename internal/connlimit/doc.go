@@ -1,0 +1,2 @@
+// Package connlimit limits the open connections of a listener, in total and per client IP address.
+package connlimit
