@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // The rules of a key-set cache (security rules, section 2.4). The tenant's id comes from somebody who has proved nothing yet, which is
@@ -91,7 +93,7 @@ func (s *KeySets) Close() {
 // Keys returns the keys of a tenant: remembered ones for as long as they live, else those of a fetch, which everyone shares who asks
 // meanwhile. A failed fetch is everybody's answer for a while. ctx bounds the wait alone: a fetch that was begun goes on.
 func (s *KeySets) Keys(ctx context.Context, tenant string) ([]Key, error) {
-	if !isTenantID(tenant) {
+	if !ids.ValidName(tenant) {
 		return nil, ErrUnknownTenant
 	}
 	if s.opts.Known != nil {

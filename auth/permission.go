@@ -6,13 +6,13 @@ import (
 	"unicode/utf8"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // Limits of what a token may hold. Larger is malformed.
 const (
 	MaxPermissions      = 4096
 	MaxPermissionLength = 1024 // bytes of one permission string
-	maxName             = 128  // tenant, namespace, cache, node
 	maxStreamName       = 249
 	maxGroupName        = 255
 )
@@ -287,7 +287,7 @@ func checkNames(names ...string) string {
 			return "a name is too long"
 		case n == "." || n == "..":
 			return "a name is a dot or two"
-		case !legal(n):
+		case !ids.ValidNameChars(n):
 			return "a name has a character other than letters, digits, '.', '_' and '-'"
 		}
 	}
@@ -307,22 +307,6 @@ func checkGroup(n string) string {
 		return "the group's name has a control character or is not UTF-8"
 	}
 	return ""
-}
-
-func legal(name string) bool {
-	for i := range len(name) {
-		switch c := name[i]; {
-		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '.', c == '_', c == '-':
-		default:
-			return false
-		}
-	}
-	return true
-}
-
-// isTenantID says that a text can be the id of a tenant; of others nothing is asked anywhere.
-func isTenantID(s string) bool {
-	return s != "" && len(s) <= maxName && legal(s) && s[0] != '.' && s[0] != '_' && s[0] != '-'
 }
 
 // Permission is one right on one object. Permissions are comparable.

@@ -16,6 +16,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // Issuer is who issues Felix tokens.
@@ -163,7 +164,7 @@ type actor struct {
 
 func (c *wireClaims) mintable() error {
 	switch {
-	case !isTenantID(c.Tenant):
+	case !ids.ValidName(c.Tenant):
 		return errors.New("the tenant is no name")
 	case c.Audience != AudienceBroker && c.Audience != AudienceControlPlane:
 		return fmt.Errorf("the audience is neither %s nor %s", AudienceBroker, AudienceControlPlane)

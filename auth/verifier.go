@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // KeySource gives the published keys of tenants. Implementations are safe for concurrent use.
@@ -104,7 +106,7 @@ func NewVerifier(opts VerifierOptions) (*Verifier, error) {
 // A token that was verified is remembered until it expires and while the key that verified it is among its tenant's, and the tenant the
 // same.
 func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity, error) {
-	if len(token) > MaxTokenBytes || len(tenant) > maxName {
+	if len(token) > MaxTokenBytes || len(tenant) > ids.MaxNameLength {
 		_, bad := parseToken(token)
 		if bad == nil {
 			bad = refused(ReasonUnknownTenant, errors.New("no id of a tenant"))
@@ -148,7 +150,7 @@ func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity,
 
 // keys are step 2 and 3: the tenant named, and its published keys.
 func (v *Verifier) keys(ctx context.Context, tenant string) ([]Key, *RefusedError) {
-	if !isTenantID(tenant) {
+	if !ids.ValidName(tenant) {
 		return nil, refused(ReasonUnknownTenant, errors.New("no id of a tenant"))
 	}
 	keys, err := v.opts.Keys.Keys(ctx, tenant)

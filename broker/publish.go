@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/invariant"
+	"github.com/felixlog/felix/internal/routing"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -397,35 +398,10 @@ func Route(t *cluster.Topic, key []byte, hasKey bool) int32 {
 	case !hasKey || n <= 1:
 		return 0
 	case t.Routing == cluster.RoutingJumpHash:
-		return jumpHash(hashKey(key), int32(n))
+		return int32(routing.Jump(key, uint32(n)))
 	default:
-		return int32(hashKey(key) % uint64(n))
+		return int32(routing.Modulo(key, uint32(n)))
 	}
-}
-
-// hashKey is FNV-1a with a finalizer that spreads it over all bits.
-func hashKey(key []byte) uint64 {
-	h := uint64(0xcbf29ce484222325)
-	for _, c := range key {
-		h ^= uint64(c)
-		h *= 0x00000100000001b3
-	}
-	h ^= h >> 30
-	h *= 0xbf58476d1ce4e5b9
-	h ^= h >> 27
-	h *= 0x94d049bb133111eb
-	return h ^ h>>31
-}
-
-// jumpHash is the jump consistent hash of Lamping and Veach over n buckets.
-func jumpHash(h uint64, n int32) int32 {
-	b, j := int64(-1), int64(0)
-	for j < int64(n) {
-		b = j
-		h = h*2862933555777941757 + 1
-		j = int64(float64(b+1) * (float64(1<<31) / float64(h>>33+1)))
-	}
-	return int32(b)
 }
 
 // commitFailed is what the publisher of a written batch is told when its commit is not going to happen here: that it was written may

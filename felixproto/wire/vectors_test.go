@@ -391,32 +391,29 @@ func (v *eventVector) check(t *testing.T) {
 func TestRoutingVectors(t *testing.T) {
 	for _, tc := range []struct {
 		key              string
-		fnv, hash        uint64
+		hash             uint64
 		mod2, mod3, mod4 uint32
 		mod8, mod12      uint32
 		mod16            uint32
 		jump4, jump8     uint32
 		jump12, jump16   uint32
 	}{
-		{"", 0xcbf29ce484222325, 0xf52a15e9a9b5e89b, 1, 0, 3, 3, 3, 11, 0, 5, 11, 11},
-		{"a", 0xaf63dc4c8601ec8c, 0x02c0bdbf481420f8, 0, 1, 0, 0, 4, 8, 1, 1, 9, 9},
-		{"k0", 0x08be0e07b562230e, 0x43db55d3ac266e8e, 0, 0, 2, 6, 6, 14, 3, 3, 3, 3},
-		{"k1", 0x08be0f07b56224c1, 0x1f015d6af2b2eec6, 0, 1, 2, 6, 10, 6, 2, 4, 4, 4},
-		{"k7", 0x08be1107b5622827, 0x83a57e6fcb6b0c94, 0, 1, 0, 4, 4, 4, 2, 4, 11, 11},
-		{"customer-0", 0x660309ab83c6ffa4, 0xe0ef692b167733d8, 0, 2, 0, 0, 8, 8, 3, 3, 3, 3},
-		{"customer-1", 0x66030aab83c70157, 0x2cb00644b7ae349b, 1, 0, 3, 3, 3, 11, 0, 0, 10, 10},
-		{"customer-2", 0x66030bab83c7030a, 0xff5f031331ea7506, 0, 1, 2, 6, 10, 6, 3, 5, 5, 5},
-		{"customer-42", 0x1e1b8c70eb18f59e, 0xe02a92178bccfd76, 0, 0, 2, 6, 6, 6, 0, 4, 4, 4},
-		{"user:42", 0x6c151ea4dcd221c2, 0xd68cb863fc5e0c34, 0, 0, 0, 4, 0, 4, 2, 6, 6, 6},
-		{"demo-key", 0xe2ed41de1f4541a8, 0x757d465428f93c7d, 1, 0, 1, 5, 9, 13, 3, 7, 7, 7},
-		{"order-42", 0x7d1deb86a05662d4, 0x586d07f28908894f, 1, 0, 3, 7, 3, 15, 1, 1, 8, 8},
-		{"\xd0\xba\xd0\xbb\xd1\x8e\xd1\x87", 0x296130de6f5b7a81, 0x95f04555fa3bf374, 0, 2, 0, 4, 8, 4, 2, 7, 9, 9},
-		{"\x00\xff", 0x0831c907b4ea2b60, 0xa70bee94c6c8447b, 1, 1, 3, 3, 7, 11, 0, 0, 10, 14},
+		{"", 0xf52a15e9a9b5e89b, 1, 0, 3, 3, 3, 11, 0, 5, 11, 11},
+		{"a", 0x02c0bdbf481420f8, 0, 1, 0, 0, 4, 8, 1, 1, 9, 9},
+		{"k0", 0x43db55d3ac266e8e, 0, 0, 2, 6, 6, 14, 3, 3, 3, 3},
+		{"k1", 0x1f015d6af2b2eec6, 0, 1, 2, 6, 10, 6, 2, 4, 4, 4},
+		{"k7", 0x83a57e6fcb6b0c94, 0, 1, 0, 4, 4, 4, 2, 4, 11, 11},
+		{"customer-0", 0xe0ef692b167733d8, 0, 2, 0, 0, 8, 8, 3, 3, 3, 3},
+		{"customer-1", 0x2cb00644b7ae349b, 1, 0, 3, 3, 3, 11, 0, 0, 10, 10},
+		{"customer-2", 0xff5f031331ea7506, 0, 1, 2, 6, 10, 6, 3, 5, 5, 5},
+		{"customer-42", 0xe02a92178bccfd76, 0, 0, 2, 6, 6, 6, 0, 4, 4, 4},
+		{"user:42", 0xd68cb863fc5e0c34, 0, 0, 0, 4, 0, 4, 2, 6, 6, 6},
+		{"demo-key", 0x757d465428f93c7d, 1, 0, 1, 5, 9, 13, 3, 7, 7, 7},
+		{"order-42", 0x586d07f28908894f, 1, 0, 3, 7, 3, 15, 1, 1, 8, 8},
+		{"\xd0\xba\xd0\xbb\xd1\x8e\xd1\x87", 0x95f04555fa3bf374, 0, 2, 0, 4, 8, 4, 2, 7, 9, 9},
+		{"\x00\xff", 0xa70bee94c6c8447b, 1, 1, 3, 3, 7, 11, 0, 0, 10, 14},
 	} {
 		key := []byte(tc.key)
-		if got := fnv1a(key); got != tc.fnv {
-			t.Errorf("%q: FNV-1a %x, want %x", tc.key, got, tc.fnv)
-		}
 		if got := KeyHash(key); got != tc.hash {
 			t.Errorf("%q: hash %x, want %x", tc.key, got, tc.hash)
 		}

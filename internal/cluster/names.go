@@ -4,12 +4,13 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // Limits of names and sizes. The state machine enforces them, so they are the same on every node.
 const (
-	MaxNameLength         = 128 // tenant and namespace
-	MaxTopicLength        = 249 // "<namespace>.<stream>", or the stream alone in the default namespace
+	MaxNameLength         = ids.MaxNameLength // tenant and namespace
+	MaxTopicLength        = 249               // "<namespace>.<stream>", or the stream alone in the default namespace
 	MaxPartitionsPerTopic = 100_000
 	MaxPartitions         = 1_000_000 // in the whole cluster
 	MaxRemembered         = 16_384    // deleted topic ids that an image still knows
@@ -38,9 +39,9 @@ func ValidateName(kind, name string) error {
 		return errcode.Newf(errcode.InvalidTopic, "the %s name is empty", kind)
 	case len(name) > MaxNameLength:
 		return errcode.Newf(errcode.InvalidTopic, "the %s name has %d characters, at most %d are allowed", kind, len(name), MaxNameLength)
-	case !legal(name):
+	case !ids.ValidNameChars(name):
 		return errcode.Newf(errcode.InvalidTopic, "%s name %q: only letters, digits, '.', '_' and '-' are allowed", kind, clip(name))
-	case name[0] == '.' || name[0] == '_' || name[0] == '-':
+	case !ids.ValidName(name):
 		return errcode.Newf(errcode.InvalidTopic, "%s name %q: the first character must be a letter or a digit", kind, name)
 	}
 	return nil
@@ -60,21 +61,10 @@ func ValidateStreamName(namespace, name string) error {
 		return errcode.Newf(errcode.InvalidTopic, "the topic name cannot be %q", name)
 	case full > MaxTopicLength:
 		return errcode.Newf(errcode.InvalidTopic, "the topic name has %d characters, at most %d are allowed", full, MaxTopicLength)
-	case !legal(name):
+	case !ids.ValidNameChars(name):
 		return errcode.Newf(errcode.InvalidTopic, "topic name %q: only letters, digits, '.', '_' and '-' are allowed", clip(name))
 	}
 	return nil
-}
-
-func legal(name string) bool {
-	for i := range len(name) {
-		switch c := name[i]; {
-		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '.', c == '_', c == '-':
-		default:
-			return false
-		}
-	}
-	return true
 }
 
 // clip bounds what an error repeats of a name that may be anything.

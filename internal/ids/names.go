@@ -1,0 +1,24 @@
+package ids
+
+// MaxNameLength is the maximum length of a tenant or namespace name.
+const MaxNameLength = 128
+
+// ValidNameChars reports whether name contains only ASCII letters, digits, '.', '_' and '-', the characters that Kafka
+// allows in topic names.
+func ValidNameChars(name string) bool {
+	for i := range len(name) {
+		switch c := name[i]; {
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '.', c == '_', c == '-':
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// ValidName reports whether name is a valid tenant or namespace name: 1 to MaxNameLength valid characters, starting
+// with a letter or digit.
+func ValidName(name string) bool {
+	return name != "" && len(name) <= MaxNameLength && ValidNameChars(name) &&
+		name[0] != '.' && name[0] != '_' && name[0] != '-'
+}
