@@ -1,10 +1,9 @@
-# The lint set of the project; `make lint` runs it over the server and over compat. What a linter cannot say (import arrows,
-# package documents, bare `go`, context.Background) is a test in internal/archtest.
+# Linters for `make lint`. Rules that a linter cannot express, such as import layering, are in internal/archtest.
 version: "2"
 
 run:
   timeout: 15m
-  # Two trees, or two people, may be checked at a time.
+  # Allow linting two checkouts at the same time.
   allow-parallel-runners: true
   build-tags:
     - invariants
@@ -38,13 +37,13 @@ linters:
         everywhere:
           deny:
             - pkg: log$
-              desc: a *zap.Logger comes in by Options
+              desc: pass a *zap.Logger in Options
             - pkg: log/slog
-              desc: a *zap.Logger comes in by Options
+              desc: pass a *zap.Logger in Options
             - pkg: math/rand$
-              desc: math/rand/v2, handed in by Options where a test must repeat it
+              desc: use math/rand/v2
             - pkg: github.com/pkg/errors
-              desc: the standard errors package and internal/errcode
+              desc: use the standard errors package and internal/errcode
         kafka-wire-types:
           list-mode: lax
           files:
@@ -67,7 +66,7 @@ linters:
             - pkg: github.com/quic-go/quic-go
               desc: QUIC types stay in felixproto and client
     errcheck:
-      # A deferred Close of something only read has no error to act on; everything else is checked or assigned to _.
+      # Callers cannot act on these errors. Check every other error or assign it to _.
       exclude-functions:
         - (io.Closer).Close
         - (net.Conn).Close
@@ -80,7 +79,7 @@ linters:
       analyze-types: true
       forbid:
         - pattern: ^fmt\.Print.*$
-          msg: write to the io.Writer that was handed in, or log through zap
+          msg: write to the io.Writer that was passed in, or log through zap
         - pattern: ^time\.(Sleep|After)$
           msg: wait on a channel, a condition or a timer that is stopped
     govet:
@@ -116,7 +115,7 @@ linters:
     staticcheck:
       checks:
         - all
-        # ST1000 and ST1020 to ST1022 (comment forms) are revive's; ST1003 (names) follows Kafka's own where they meet.
+        # revive checks comment forms (ST1000, ST1020 to ST1022). ST1003 conflicts with Kafka's own names.
         - -ST1000
         - -ST1003
         - -ST1020
@@ -130,8 +129,9 @@ linters:
     rules:
       - path: _test\.go
         linters: [noctx, unparam, errcheck]
-      # time.Sleep in tests is refused by archtest's own list; a test may print.
-      - path: _test\.go
+      # Tests may print, and may sleep to advance a synctest clock or to poll. No linter can distinguish that from
+      # sleeping for synchronisation, so reviewers check it.
+      - path: _test\.go|^internal/testutil/
         linters: [forbidigo]
       # Black-box programs print tables and pace real processes.
       - path: ^compat/

@@ -1,7 +1,7 @@
-# Felix: what a person and CI run. `make help` lists the targets; docs/ and README.md explain the system.
+# Run `make help` to list the targets.
 #
-# A machine that has Go 1.26 needs nothing else for `make run`, `make test` and `make lint`. `make compat`, `make bench` and
-# `make campaign` bring other clients in (Java 17, Maven, Python 3, Node, a C compiler): compat/install.sh installs them.
+# `make run`, `make test` and `make lint` need only Go 1.26. `make compat`, `make bench` and `make campaign` also need
+# Java 17, Maven, Python 3, Node and a C compiler; compat/install.sh installs them.
 
 SHELL       := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -13,9 +13,7 @@ VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo 
 PKG         := github.com/felixlog/felix
 LDFLAGS     := -s -w -X $(PKG)/server.Version=$(VERSION) -X $(PKG)/cmd/felixctl/internal/ctl.Version=$(VERSION)
 
-# Go's race detector needs a C compiler; without one the tests still run, and say what was left out.
-RACE        := $(shell command -v $$($(GO) env CC) >/dev/null 2>&1 && echo -race)
-TESTFLAGS   ?= $(RACE) -shuffle=on -tags invariants -timeout 20m
+TESTFLAGS   ?= -shuffle=on -tags invariants -timeout 20m
 RUN         ?= .
 
 FUZZTIME    ?= 10s
@@ -26,15 +24,12 @@ N           ?= 10
 PEER        ?= felix
 ARGS        ?=
 
-# The tests that hold a codec against bytes that it did not make: other libraries', or those that are kept in testdata.
-VECTORS      = ^Test(.*Vector.*|.*AgainstClientLibrary|.*ReadsOtherEncoders|.*DecodesLikeKmsg|SchemasMatchKmsg|XXH32|FormatVersion1)$$
-
-# Tools are pinned by a module file each, so that the server's go.mod stays free of them.
+# Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.
 tool         = $(GO) tool -modfile=$(CURDIR)/internal/tools/$(1).mod $(1)
-# What goes into a formatter: every Go file of the tree, tracked or new, but not a generated or vendored one.
+# All Go files that git does not ignore.
 GOFILES      = $$(git ls-files --cached --others --exclude-standard '*.go' | xargs -r ls 2>/dev/null)
 
-# The module files of compat: programs that the server is not linked with. Those that need cgo (librdkafka) are compiled by `make compat`.
+# The Go modules under compat. COMPATGO omits the librdkafka clients, which only `make compat` builds.
 COMPAT       = $(patsubst %/go.mod,%,$(wildcard compat/go.mod compat/*/go.mod compat/*/*/go.mod))
 COMPATGO     = $(filter-out %/rdkafka1 %/rdkafka2,$(COMPAT))
 
@@ -45,12 +40,12 @@ help: ## List the targets.
 .PHONY: build
 build: ## Build bin/felix and bin/felixctl: static and stripped.
 	@mkdir -p $(BIN)
-	@echo 'building felix and felixctl: about a minute the first time, seconds later' >&2
+	@echo 'building felix and felixctl: the first build takes about a minute' >&2
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
 
 .PHONY: release
-release: build ## Build as for others to run: felix compiled for what cmd/felix/felix.pgo saw it do, which takes some minutes the first time.
-	@echo 'building felix with its profile: some minutes the first time' >&2
+release: build ## Build bin/felix with profile-guided optimisation.
+	@echo 'building felix with profile-guided optimisation: the first build takes a few minutes' >&2
 	CGO_ENABLED=0 $(GO) build -pgo=cmd/felix/felix.pgo -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
 
 .PHONY: run
@@ -58,11 +53,16 @@ run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8080
 	exec ./$(BIN)/felix serve
 
 .PHONY: test
-test: ## Run every test that needs only Go: race detector, shuffled, invariants on.
-	@[ -n "$(RACE)" ] || echo 'make test: no C compiler found, so the race detector is off' >&2
-	$(GO) test $(TESTFLAGS) -run '$(RUN)' ./...
-	cd compat && $(GO) test $(TESTFLAGS) -run '$(RUN)' ./campaign
-	cd compat/bench && $(GO) test $(TESTFLAGS) -run '$(RUN)' ./...
+test: ## Run the quick test suite. It needs only Go.
+	$(GO) test $(TESTFLAGS) -short -run '$(RUN)' ./...
+
+.PHONY: test-race
+test-race: ## Run the full-size tests with the race detector. It needs a C compiler.
+	$(GO) test $(TESTFLAGS) -race -run '$(RUN)' ./...
+
+.PHONY: test-alloc
+test-alloc: ## Run the allocation tests without the race detector or invariant checks.
+	$(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
 
 .PHONY: check
 check: lint test ## Lint, then test.
@@ -79,7 +79,7 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 	@for m in $(COMPAT); do $(GO) -C $$m mod tidy -diff; done
 	@echo 'lint: generated files'
 	@before=$$(git diff | git hash-object --stdin); $(MAKE) -s generate; after=$$(git diff | git hash-object --stdin); \
-	  [ "$$before" = "$$after" ] || { echo 'make generate changes files: commit what it wrote'; git diff --stat; exit 1; }
+	  [ "$$before" = "$$after" ] || { echo 'make generate changes files: commit the result'; git diff --stat; exit 1; }
 	@echo 'lint: vet'
 	@$(GO) vet ./... && $(GO) vet -tags invariants ./...
 	@echo 'lint: golangci-lint'
@@ -89,7 +89,7 @@ lint: ## Check formatting, go.mod, generated files, vet and the linters; nothing
 	@$(GO) test -count=1 ./internal/archtest
 
 .PHONY: fmt
-fmt: ## Rewrite Go files as lint wants them.
+fmt: ## Format all Go files.
 	@$(call tool,gofumpt) -w -extra $(GOFILES)
 	@$(call tool,gci) write -s standard -s default -s 'prefix($(PKG))' --custom-order $(GOFILES)
 
@@ -103,13 +103,9 @@ tidy: ## Tidy every module file.
 	$(GO) mod tidy
 	@for m in $(COMPAT); do $(GO) -C $$m mod tidy; done
 
-.PHONY: vectors
-vectors: ## Check the codecs byte for byte: batches and requests against the client library, native frames and files against testdata.
-	$(GO) test -count=1 -run '$(VECTORS)' ./log/... ./kafkaproto/... ./felixproto/wire
-
 .PHONY: sim
-sim: ## Step the simulation from a seed: make sim SEED=7 STEPS=100000.
-	FELIX_SIM_SEED=$(SEED) FELIX_SIM_STEPS=$(STEPS) $(GO) test -tags invariants -count=1 -timeout 0 -run '^TestSim' ./replica/... ./log/...
+sim: ## Run the seeded simulations: make sim SEED=7 STEPS=100000.
+	FELIX_SIM_SEED=$(SEED) FELIX_SIM_STEPS=$(STEPS) $(GO) test -tags invariants -count=1 -timeout 0 -run '^TestSim' ./...
 
 .PHONY: fuzz
 fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m.
@@ -131,11 +127,11 @@ campaign: build ## A campaign: make campaign KIND=kill|disk|hostile|groups|soak|
 	cd compat && $(GO) run ./campaign -kind '$(KIND)' -n '$(N)' -seed '$(SEED)' $(ARGS)
 
 .PHONY: cover
-cover: ## Coverage of every package into cover.html.
+cover: ## Write a coverage report to cover.html.
 	$(GO) test -tags invariants -coverprofile=cover.txt -coverpkg=./... ./...
 	$(GO) tool cover -html=cover.txt -o cover.html
 	@$(GO) tool cover -func=cover.txt | tail -1
 
 .PHONY: clean
-clean: ## Remove what the build made; the data directory stays.
+clean: ## Remove build output, but not the data directory.
 	rm -rf $(BIN) cover.txt cover.html

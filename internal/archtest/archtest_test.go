@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// moduleRoot finds the folder of go.mod, upwards from the test's own.
+// moduleRoot returns the nearest ancestor directory that contains go.mod.
 func moduleRoot(t *testing.T) string {
 	t.Helper()
 	dir, err := os.Getwd()
@@ -26,14 +26,13 @@ func moduleRoot(t *testing.T) string {
 	}
 }
 
-// TestTree applies every rule to every file of the module.
-func TestTree(t *testing.T) {
+func TestModuleFollowsRules(t *testing.T) {
 	sources, err := load(moduleRoot(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(sources) < 20 {
-		t.Fatalf("only %d files found: the loader looks in the wrong place", len(sources))
+		t.Fatalf("found only %d Go files; the module root is probably wrong", len(sources))
 	}
 	for name, r := range rules {
 		t.Run(name, func(t *testing.T) {
@@ -55,15 +54,14 @@ func report(t *testing.T, found []string) {
 	}
 }
 
-// TestArrowTable keeps the table itself sound: each arrow leads to a package that has a row, and no two packages import each other.
-func TestArrowTable(t *testing.T) {
+func TestAllowedImportsHaveNoCycles(t *testing.T) {
 	for from, allowed := range allowedImports {
 		for _, to := range allowed {
 			if _, known := allowedImports[to]; !known {
-				t.Errorf("%s may import %s, which has no row", from, to)
+				t.Errorf("%s may import %s, which is not listed", from, to)
 			}
 			if reaches(to, from, map[string]bool{}) {
-				t.Errorf("%s may import %s and is imported by it in turn", from, to)
+				t.Errorf("import cycle between %s and %s", from, to)
 			}
 		}
 	}

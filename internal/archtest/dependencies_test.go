@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// directModules are the modules that go.mod requires for packages of ours, as opposed to for each other.
+// directModules returns the direct dependencies listed in the text of a go.mod file.
 func directModules(goMod string) []string {
 	var out []string
 	for line := range strings.Lines(goMod) {
@@ -22,8 +22,7 @@ func directModules(goMod string) []string {
 	return out
 }
 
-// TestDependenciesAreArguedFor wants a line in docs/dependencies.md for each module that the server requires directly.
-func TestDependenciesAreArguedFor(t *testing.T) {
+func TestDependenciesAreDocumented(t *testing.T) {
 	root := moduleRoot(t)
 	goMod, err := os.ReadFile(filepath.Join(root, "go.mod"))
 	if err != nil {
@@ -35,7 +34,7 @@ func TestDependenciesAreArguedFor(t *testing.T) {
 	}
 	for _, module := range directModules(string(goMod)) {
 		if !strings.Contains(string(page), "`"+module+"`") {
-			t.Errorf("docs/dependencies.md says nothing of %s", module)
+			t.Errorf("docs/dependencies.md does not list %s", module)
 		}
 	}
 }

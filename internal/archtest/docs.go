@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// exportedDocs finds exported functions, methods of exported types, types, constants and variables without a doc comment. A comment
-// on a group of constants or variables stands for all of the group.
+// exportedDocs reports exported declarations that have no doc comment. A comment on a group of constants or variables
+// covers the whole group.
 func exportedDocs(s source) []string {
 	if s.isTest() || s.file.Name.Name == "main" {
 		return nil
 	}
 	var out []string
 	missing := func(id *ast.Ident) {
-		out = append(out, s.at(id.Pos())+": "+id.Name+" is exported and has no doc comment")
+		out = append(out, s.position(id.Pos())+": "+id.Name+" is exported and has no doc comment")
 	}
 	for _, d := range s.file.Decls {
 		switch d := d.(type) {
@@ -27,15 +27,16 @@ func exportedDocs(s source) []string {
 				continue
 			}
 			for _, spec := range d.Specs {
-				undocumented(spec, d.Doc != nil, missing)
+				findUndocumented(spec, d.Doc != nil, missing)
 			}
 		}
 	}
 	return out
 }
 
-// undocumented reports the exported names of one spec that nothing documents: not the group, not the spec, not the end of its line.
-func undocumented(spec ast.Spec, group bool, missing func(*ast.Ident)) {
+// findUndocumented calls missing for each exported name in spec that has no comment. group is true if the enclosing
+// declaration has one.
+func findUndocumented(spec ast.Spec, group bool, missing func(*ast.Ident)) {
 	switch sp := spec.(type) {
 	case *ast.TypeSpec:
 		if sp.Name.IsExported() && sp.Doc == nil && !group {
@@ -53,7 +54,7 @@ func undocumented(spec ast.Spec, group bool, missing func(*ast.Ident)) {
 	}
 }
 
-// receiverExported says whether a function is reachable by its name from outside: it has no receiver, or one of an exported type.
+// receiverExported reports whether f is a plain function or a method of an exported type.
 func receiverExported(f *ast.FuncDecl) bool {
 	if f.Recv == nil || len(f.Recv.List) == 0 {
 		return true
@@ -75,7 +76,7 @@ func receiverExported(f *ast.FuncDecl) bool {
 	}
 }
 
-// packageDocs finds packages whose doc.go is missing or has no package comment, and packages that have no row in the arrow table.
+// packageDocs reports packages that have no package comment in doc.go or are not covered by allowedImports.
 func packageDocs(sources []source) []string {
 	type state struct{ hasCode, hasDoc bool }
 	packages := map[string]*state{}
@@ -96,7 +97,7 @@ func packageDocs(sources []source) []string {
 			out = append(out, pkg+": no doc.go with a package comment")
 		}
 		if componentOf(pkg) == "" && st.hasCode {
-			out = append(out, pkg+": no row in arrows.go: a new folder is a design decision")
+			out = append(out, pkg+": not listed in allowedImports")
 		}
 	}
 	return out

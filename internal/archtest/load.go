@@ -12,24 +12,24 @@ import (
 	"strings"
 )
 
-// source is one parsed Go file of the tree.
+// source is a parsed Go file.
 type source struct {
-	pkg   string // folder below the module root, "/" separated
+	pkg   string // slash-separated directory, relative to the module root
 	name  string // file name
 	fset  *token.FileSet
 	file  *ast.File
 	lines int
 }
 
-// isTest says that the file is compiled only into tests.
+// isTest reports whether s is a test file.
 func (s source) isTest() bool { return strings.HasSuffix(s.name, "_test.go") }
 
-// at names a place of the file as pkg/name:line.
-func (s source) at(p token.Pos) string {
+// position formats p as pkg/name:line.
+func (s source) position(p token.Pos) string {
 	return fmt.Sprintf("%s/%s:%d", s.pkg, s.name, s.fset.Position(p).Line)
 }
 
-// parse reads one file from memory.
+// parse parses text as the file name of package directory pkg.
 func parse(pkg, name, text string) (source, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, path.Join(pkg, name), text, parser.ParseComments|parser.SkipObjectResolution)
@@ -39,7 +39,7 @@ func parse(pkg, name, text string) (source, error) {
 	return source{pkg: pkg, name: name, fset: fset, file: file, lines: strings.Count(text, "\n")}, nil
 }
 
-// load parses every Go file below root, except in folders that are modules of their own, hold test data, or are hidden.
+// load parses every Go file under root, skipping nested modules, test data and hidden directories.
 func load(root string) ([]source, error) {
 	var out []source
 	err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {

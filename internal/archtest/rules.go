@@ -8,16 +8,13 @@ import (
 	"strings"
 )
 
-// maxLines is the length above which a file must be explained in longFiles.
+// maxLines is the maximum length of a non-test file.
 const maxLines = 1000
 
-// longFiles explains the files that may be longer than maxLines, by path.
-var longFiles = map[string]string{}
-
-// rule looks at one file and returns what is wrong with it, each as a sentence that begins with the place.
+// rule checks one file and returns a message for each violation, prefixed with its position.
 type rule func(source) []string
 
-// rules are applied to every file of the tree, tests included; each decides by itself whether tests are its business.
+// rules are applied to every Go file in the module. A rule that does not apply to tests ignores them itself.
 var rules = map[string]rule{
 	"imports":       imports,
 	"bare_go":       bareGo,
@@ -34,7 +31,7 @@ func imports(s source) []string {
 	for _, spec := range s.file.Imports {
 		p := strings.Trim(spec.Path.Value, `"`)
 		if why := checkImport(s.pkg, p); why != "" {
-			out = append(out, fmt.Sprintf("%s: imports %s: %s", s.at(spec.Pos()), p, why))
+			out = append(out, fmt.Sprintf("%s: imports %s: %s", s.position(spec.Pos()), p, why))
 		}
 	}
 	return out
@@ -47,7 +44,7 @@ func bareGo(s source) []string {
 	var out []string
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		if g, ok := n.(*ast.GoStmt); ok {
-			out = append(out, s.at(g.Pos())+": bare go statement: use the type's WaitGroup (wg.Go) or an errgroup")
+			out = append(out, s.position(g.Pos())+": bare go statement: use the type's WaitGroup (wg.Go) or an errgroup")
 		}
 		return true
 	})
@@ -71,7 +68,7 @@ func skips(s source) []string {
 		recv, ok := sel.X.(*ast.Ident)
 		if ok && slices.Contains([]string{"t", "b", "f", "tb"}, recv.Name) && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, sel.Sel.Name) {
 			if !inFuzzBody(s, call.Pos()) {
-				out = append(out, s.at(call.Pos())+": a test that skips itself checks nothing")
+				out = append(out, s.position(call.Pos())+": tests must not be skipped")
 			}
 		}
 		return true
@@ -79,7 +76,7 @@ func skips(s source) []string {
 	return out
 }
 
-// inFuzzBody says that a position lies in a fuzz function, where Skip rejects an input and not a test.
+// inFuzzBody reports whether p is inside a fuzz target, where Skip discards an input instead of skipping a test.
 func inFuzzBody(s source, p token.Pos) bool {
 	for _, d := range s.file.Decls {
 		f, ok := d.(*ast.FuncDecl)
@@ -92,8 +89,8 @@ func inFuzzBody(s source, p token.Pos) bool {
 
 func fileLength(s source) []string {
 	p := s.pkg + "/" + s.name
-	if s.isTest() || s.lines <= maxLines || longFiles[p] != "" {
+	if s.isTest() || s.lines <= maxLines {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s: %d lines: split it by what it holds, or explain it in longFiles", p, s.lines)}
+	return []string{fmt.Sprintf("%s: file has %d lines; split it", p, s.lines)}
 }

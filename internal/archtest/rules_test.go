@@ -4,25 +4,25 @@ import (
 	"testing"
 )
 
-// TestRulesBite breaks each rule once, and keeps the nearest lawful form beside it.
-func TestRulesBite(t *testing.T) {
+// TestRulesDetectViolations runs each rule on code that violates it and on similar code that does not.
+func TestRulesDetectViolations(t *testing.T) {
 	const own = `import "github.com/felixlog/felix/`
 	tests := []struct {
 		name, rule, pkg, file, text string
 		want                        int
 	}{
 		{"front_end_to_log", "imports", "kafkaproto", "a.go", "package p\n" + own + `log"`, 1},
-		{"front_ends_meet", "imports", "kafkaproto", "a.go", "package p\n" + own + `felixproto"`, 1},
+		{"between_front_ends", "imports", "kafkaproto", "a.go", "package p\n" + own + `felixproto"`, 1},
 		{"front_end_to_broker", "imports", "kafkaproto", "a.go", "package p\n" + own + `broker"`, 0},
 		{"log_to_cluster", "imports", "log", "a.go", "package p\n" + own + `internal/cluster"`, 1},
 		{"log_to_leaf", "imports", "log", "a.go", "package p\n" + own + `internal/ids"`, 0},
 		{"leaf_imports_upward", "imports", "internal/ids", "a.go", "package p\n" + own + `log"`, 1},
-		{"node_to_all", "imports", "server", "a.go", "package p\n" + own + `replica"`, 0},
-		{"cmd_past_node", "imports", "cmd/felix", "a.go", "package p\n" + own + `log"`, 1},
+		{"server_to_broker", "imports", "server", "a.go", "package p\n" + own + `broker"`, 0},
+		{"cmd_bypasses_server", "imports", "cmd/felix", "a.go", "package p\n" + own + `log"`, 1},
 		{"unknown_package", "imports", "util", "a.go", "package p\n" + own + `log"`, 1},
-		{"kmsg_escapes", "imports", "broker", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 1},
-		{"kmsg_at_home", "imports", "kafkaproto", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 0},
-		{"tests_may_reach", "imports", "kafkaproto", "a_test.go", "package p\n" + own + `log"`, 0},
+		{"kmsg_in_broker", "imports", "broker", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 1},
+		{"kmsg_in_kafkaproto", "imports", "kafkaproto", "a.go", "package p\nimport \"github.com/twmb/franz-go/pkg/kmsg\"", 0},
+		{"test_skips_a_layer", "imports", "kafkaproto", "a_test.go", "package p\n" + own + `log"`, 0},
 
 		{"bare_go", "bare_go", "log", "a.go", "package p\nfunc f() { go f() }", 1},
 		{"wait_group_go", "bare_go", "log", "a.go", "package p\nfunc f(wg *WG) { wg.Go(f2) }", 0},
@@ -78,7 +78,7 @@ func TestPackageDocs(t *testing.T) {
 		{"empty", []source{src("log", "doc.go", "package log")}, 1},
 		{"elsewhere", []source{src("log", "log.go", "// Package log keeps records on disk.\npackage log")}, 1},
 		{"good", []source{src("log", "doc.go", "// Package log keeps records on disk.\npackage log")}, 0},
-		{"no_row", []source{src("util", "doc.go", "// Package util has no purpose of its own.\npackage util")}, 1},
+		{"unlisted", []source{src("util", "doc.go", "// Package util has no purpose of its own.\npackage util")}, 1},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -8,28 +8,28 @@ import (
 
 const (
 	minClassBits = 9  // 512 B: smaller requests share this class
-	maxClassBits = 23 // 8 MiB: larger buffers are made to measure and never kept
+	maxClassBits = 23 // 8 MiB: larger buffers are allocated at their exact size and not pooled
 	classCount   = maxClassBits - minClassBits + 1
 )
 
-// Ref is one buffer and its count of holders. The holder that got it from Pool.Get has one reference.
+// Ref is a reference-counted buffer. Pool.Get and Wrap return it with one reference.
 type Ref struct {
-	data  []byte // len is what was asked for
+	data  []byte // its length is the requested size
 	refs  atomic.Int32
 	class int8 // -1: not pooled
 	pool  *Pool
 }
 
-// Bytes are the buffer's bytes, valid until the caller's reference is released.
+// Bytes returns the buffer's contents. The slice is valid until the caller releases its reference.
 func (r *Ref) Bytes() []byte { return r.data }
 
-// Cap is the memory the buffer holds, in bytes.
+// Cap returns the capacity of the buffer in bytes.
 func (r *Ref) Cap() int { return cap(r.data) }
 
-// Shrink lowers the length to n, which must not exceed the present one. Only the sole holder may call it.
+// Shrink reduces the buffer's length to n. The caller must hold the only reference.
 func (r *Ref) Shrink(n int) { r.data = r.data[:n] }
 
-// Retain adds a holder and returns r. The caller must hold a reference already. A nil r stays nil.
+// Retain adds a reference and returns r. The caller must already hold one. It does nothing if r is nil.
 func (r *Ref) Retain() *Ref {
 	if r != nil {
 		r.refs.Add(1)
@@ -37,7 +37,7 @@ func (r *Ref) Retain() *Ref {
 	return r
 }
 
-// Release gives up one reference. The last one returns the buffer to its pool. A nil r is ignored.
+// Release drops one reference. Dropping the last one returns the buffer to its pool. It does nothing if r is nil.
 func (r *Ref) Release() {
 	if r == nil {
 		return
@@ -52,27 +52,27 @@ func (r *Ref) Release() {
 	}
 }
 
-// Wrap makes a Ref over bytes that no pool owns, with one holder.
+// Wrap returns an unpooled Ref for b, with one reference.
 func Wrap(b []byte) *Ref {
 	r := &Ref{data: b, class: -1}
 	r.refs.Store(1)
 	return r
 }
 
-// Pool hands out buffers by size class: powers of two from 512 B to 8 MiB.
+// Pool reuses buffers in power-of-two size classes from 512 B to 8 MiB.
 type Pool struct {
-	limit   int64 // bytes kept at most
-	kept    atomic.Int64
-	classes [classCount]class
+	limit     int64 // maximum total size of idle buffers
+	idleBytes atomic.Int64
+	classes   [classCount]class
 }
 
 type class struct {
 	mu   sync.Mutex
 	free []*Ref
-	_    [32]byte // keeps neighbouring classes off one cache line
+	_    [32]byte // padding against false sharing
 }
 
-// NewPool makes a pool that keeps at most limit bytes of unused buffers. 0 keeps none.
+// NewPool returns a pool that retains at most limit bytes of idle buffers.
 func NewPool(limit int64) *Pool { return &Pool{limit: limit} }
 
 // Get returns a buffer of n bytes with one reference. Its content is arbitrary. n must not be negative.
@@ -90,7 +90,7 @@ func (p *Pool) Get(n int) *Ref {
 		cl.free[last] = nil
 		cl.free = cl.free[:last]
 		cl.mu.Unlock()
-		p.kept.Add(-int64(cap(r.data)))
+		p.idleBytes.Add(-int64(cap(r.data)))
 		r.data = r.data[:n]
 		r.refs.Store(1)
 		return r
@@ -101,14 +101,14 @@ func (p *Pool) Get(n int) *Ref {
 	return r
 }
 
-// Kept is the memory of unused buffers now, in bytes.
-func (p *Pool) Kept() int64 { return p.kept.Load() }
+// IdleBytes returns the total capacity of the buffers that are waiting to be reused.
+func (p *Pool) Kept() int64 { return p.idleBytes.Load() }
 
 func (p *Pool) put(r *Ref) {
 	size := int64(cap(r.data))
 	poison(r.data[:cap(r.data)])
-	if p.kept.Add(size) > p.limit {
-		p.kept.Add(-size)
+	if p.idleBytes.Add(size) > p.limit {
+		p.idleBytes.Add(-size)
 		return
 	}
 	cl := &p.classes[r.class]

@@ -16,14 +16,14 @@ func TestGetReusesTheLastReleased(t *testing.T) {
 	a.Retain()
 	a.Release()
 	if got := p.Kept(); got != 0 {
-		t.Fatalf("kept %d while one holder is left, want 0", got)
+		t.Fatalf("%d idle bytes while a reference remains, want 0", got)
 	}
 	a.Release()
 	if got := p.Kept(); got != 1024 {
-		t.Fatalf("kept %d, want 1024", got)
+		t.Fatalf("%d idle bytes, want 1024", got)
 	}
 	if b := p.Get(600); b != a {
-		t.Error("a fresh buffer was made although one of the class was free")
+		t.Error("Get allocated a buffer although one of its size class was idle")
 	}
 }
 
@@ -33,15 +33,15 @@ func TestLimitAndLargeBuffers(t *testing.T) {
 	a.Release()
 	b.Release()
 	if got := p.Kept(); got != 4096 {
-		t.Errorf("kept %d, want the limit of 4096", got)
+		t.Errorf("%d idle bytes, want the limit of 4096", got)
 	}
 	huge := p.Get(9 << 20)
 	if huge.Cap() != 9<<20 {
-		t.Errorf("huge buffer has cap %d, want it made to measure", huge.Cap())
+		t.Errorf("huge buffer has cap %d, want the requested size", huge.Cap())
 	}
 	huge.Release()
 	if got := p.Kept(); got != 4096 {
-		t.Errorf("kept %d after a buffer that is never pooled, want 4096", got)
+		t.Errorf("%d idle bytes after releasing an unpooled buffer, want 4096", got)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestConcurrentHolders(t *testing.T) {
 	wg.Wait()
 	r.Release()
 	if got := p.Kept(); got != 512 {
-		t.Errorf("kept %d, want 512", got)
+		t.Errorf("%d idle bytes, want 512", got)
 	}
 }
 

@@ -2,8 +2,8 @@
 
 package buf
 
-// poison overwrites a returned buffer, so that a use after release shows as garbage in tests. Large buffers are only
-// marked at both ends: a full pass would dominate the tests' time.
+// poison overwrites a released buffer so that tests notice a use after release. To keep tests fast, it overwrites
+// only the two ends of a large buffer.
 func poison(b []byte) {
 	const span = 256
 	if len(b) <= 2*span {

@@ -1,12 +1,9 @@
-// Package errcode is the one table of failures that a client must be told about.
+// Package errcode classifies the errors that are reported to clients and maps them to protocol error codes.
 //
-// Each Kind is a row: its name, the Kafka error code, and whether trying again can help; felix.go has the same kind's code, retry class
-// and reason on the native wire. Packages make their errors with
-// New, or give a typed error a Kind method; front ends call Of and write no code by hand. Where an API or an old
-// version needs another code, kafkaproto maps by (kind, API, version) in one function.
+// Each [Kind] has a name, a Kafka error code and a native protocol error code. Other packages create errors with
+// [New] or [Newf], or implement [Kinder]. The front ends call [Of] to find the code to send. When a particular Kafka
+// API or version needs a different code, kafkaproto overrides it.
 //
-// It is a leaf: it imports nothing of ours, so data-carrying errors (NotLeaderError, RangeError, RecordError) hold plain
-// integers. All values are immutable after construction and safe for concurrent use.
-//
-// Sources: Kafka protocol error codes; the core rows of the style guide; spec/felix-wire.md section 5.
+// All values are immutable and safe for concurrent use. The codes come from the Kafka protocol guide and
+// docs/reference/native-protocol.md.
 package errcode

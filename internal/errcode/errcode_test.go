@@ -10,32 +10,32 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// Rows of ours that share a Kafka code with another row and therefore have no name of their own at Kafka.
-var ownNames = map[errcode.Kind]bool{
+// aliasKinds are Felix-specific kinds that reuse the Kafka code of another kind.
+var aliasKinds = map[errcode.Kind]bool{
 	errcode.LeadershipLost: true, errcode.Overloaded: true, errcode.Draining: true,
 }
 
-func TestEveryRowIsFilledAndKnownToKafka(t *testing.T) {
+func TestEveryKindHasNameAndKafkaCode(t *testing.T) {
 	seen := map[string]bool{}
 	for _, k := range errcode.Kinds() {
-		row := k.Row()
-		if row.Name == "" {
-			t.Fatalf("kind %d has no row", k)
+		info := k.Row()
+		if info.Name == "" {
+			t.Fatalf("kind %d has no table entry", k)
 		}
-		if seen[row.Name] {
-			t.Errorf("name %q stands twice", row.Name)
+		if seen[info.Name] {
+			t.Errorf("duplicate name %q", info.Name)
 		}
-		seen[row.Name] = true
+		seen[info.Name] = true
 		if k == errcode.OK {
 			continue
 		}
-		kafka := kerr.TypedErrorForCode(row.Kafka)
+		kafka := kerr.TypedErrorForCode(info.Kafka)
 		if kafka == nil {
-			t.Errorf("%s: code %d is unknown to Kafka", row.Name, row.Kafka)
+			t.Errorf("%s: code %d is unknown to Kafka", info.Name, info.Kafka)
 			continue
 		}
-		if !ownNames[k] && kafka.Code == -1 && k != errcode.Internal {
-			t.Errorf("%s: code %d reads as %s", row.Name, row.Kafka, kafka.Message)
+		if !aliasKinds[k] && kafka.Code == -1 && k != errcode.Internal {
+			t.Errorf("%s: code %d maps to %s", info.Name, info.Kafka, kafka.Message)
 		}
 	}
 }
@@ -68,8 +68,7 @@ func TestOf(t *testing.T) {
 	}
 }
 
-// TestFelixRows holds every kind to what may be sent: a code that is not 0, a class, and a reason only where clients look for one.
-func TestFelixRows(t *testing.T) {
+func TestEveryKindHasValidNativeCode(t *testing.T) {
 	const shardUnavailable, overloaded, internal = 5, 10, 13
 	for _, k := range errcode.Kinds() {
 		f := k.Felix()
@@ -91,6 +90,6 @@ func TestFelixRows(t *testing.T) {
 		}
 	}
 	if f := errcode.ElectionNotNeeded.Felix(); f.Code != internal {
-		t.Errorf("a kind of Kafka's alone has code %d", f.Code)
+		t.Errorf("Kafka-only kind has code %d, want the internal error", f.Code)
 	}
 }

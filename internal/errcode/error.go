@@ -5,24 +5,24 @@ import (
 	"fmt"
 )
 
-// Error is a failure of one kind with a sentence for people. Use it as a sentinel: errors.Is compares by identity.
+// Error is a sentinel error with a Kind. errors.Is compares it by identity.
 type Error struct {
 	kind Kind
 	text string
 }
 
-// New makes a sentinel of kind k. The text is "package: what happened", lower case, no stop.
+// New returns a sentinel error of kind k. By convention, text is lower case and starts with the package name.
 func New(k Kind, text string) *Error { return &Error{kind: k, text: text} }
 
-// Newf makes an error of kind k for one occurrence, with formatted text; %w wraps a cause.
+// Newf returns an error of kind k, formatted as by fmt.Errorf.
 func Newf(k Kind, format string, args ...any) error {
 	return &wrapped{kind: k, err: fmt.Errorf(format, args...)}
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *Error) Error() string { return e.text }
 
-// Kind is the row this error belongs to.
+// Kind implements Kinder.
 func (e *Error) Kind() Kind { return e.kind }
 
 type wrapped struct {
@@ -34,13 +34,13 @@ func (w *wrapped) Error() string { return w.err.Error() }
 func (w *wrapped) Unwrap() error { return w.err }
 func (w *wrapped) Kind() Kind    { return w.kind }
 
-// Kinder is what every error of a known kind implements.
+// Kinder is an error that has a Kind.
 type Kinder interface {
 	error
 	Kind() Kind
 }
 
-// Of returns the kind of err: OK for nil, the outermost Kinder's kind in its chain, else Internal.
+// Of returns the kind of the outermost Kinder in err's chain. It returns OK for nil and Internal if there is none.
 func Of(err error) Kind {
 	if err == nil {
 		return OK
@@ -52,46 +52,46 @@ func Of(err error) Kind {
 	return Internal
 }
 
-// NotLeaderError says that this node does not lead a shard, and who does as far as it knows.
+// NotLeaderError reports that this node does not lead a shard, and names the current leader if it is known.
 type NotLeaderError struct {
-	Leader int32 // broker number, -1 unknown
-	Epoch  int32 // leader epoch of that leadership, -1 unknown
+	Leader int32 // broker id, or -1 if unknown
+	Epoch  int32 // leader epoch, or -1 if unknown
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *NotLeaderError) Error() string {
 	return fmt.Sprintf("not the leader: broker %d leads at leader epoch %d", e.Leader, e.Epoch)
 }
 
-// Kind is NotLeader.
+// Kind returns NotLeader.
 func (e *NotLeaderError) Kind() Kind { return NotLeader }
 
-// RangeError says that an offset lies outside what can be read.
+// RangeError reports that a requested offset is outside the readable range of a log.
 type RangeError struct {
 	Requested int64
 	Start     int64 // log start offset
-	End       int64 // exclusive bound of what may be asked for
+	End       int64 // end of the readable range, exclusive
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *RangeError) Error() string {
 	return fmt.Sprintf("offset %d out of range [%d, %d]", e.Requested, e.Start, e.End)
 }
 
-// Kind is OffsetOutOfRange.
+// Kind returns OffsetOutOfRange.
 func (e *RangeError) Kind() Kind { return OffsetOutOfRange }
 
-// TooOld reports whether the offset lies below the log start offset, as opposed to past the end.
+// TooOld reports whether the requested offset is below the log start offset.
 func (e *RangeError) TooOld() bool { return e.Requested < e.Start }
 
-// RecordError says that records of a batch are not acceptable, naming one by its index in the batch.
+// RecordError reports an invalid record in a batch.
 type RecordError struct {
 	Code  Kind
-	Index int32 // index of the record in its batch, -1 when the batch as a whole is meant
+	Index int32 // index of the record in its batch, or -1 if the whole batch is invalid
 	Text  string
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *RecordError) Error() string {
 	if e.Index < 0 {
 		return e.Text
@@ -99,5 +99,5 @@ func (e *RecordError) Error() string {
 	return fmt.Sprintf("record %d: %s", e.Index, e.Text)
 }
 
-// Kind is the kind that the error was made with.
+// Kind returns e.Code.
 func (e *RecordError) Kind() Kind { return e.Code }

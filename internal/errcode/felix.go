@@ -1,13 +1,12 @@
 package errcode
 
-// Felix is what a kind says on the native wire: code, retry class and reason, as numbers and a word so that this package stays a leaf.
-// felixproto/wire names them. Source: spec/felix-wire.md section 5.
+// Felix is the representation of a Kind in the native protocol. Package felixproto/wire has names for the values.
 type Felix struct {
-	// Code is the number of binary acks.
+	// Code is the numeric error code used in binary acknowledgements.
 	Code uint16
-	// Retry is the class: 1 retry, 2 retry_after, 3 redirect, 4 outcome_unknown, 5 fatal.
+	// Retry is the retry class: 1 retry, 2 retry_after, 3 redirect, 4 outcome_unknown, 5 fatal.
 	Retry uint8
-	// Reason is the detail's reason, empty for none.
+	// Reason is the "reason" field of the error detail. It may be empty.
 	Reason string
 }
 
@@ -36,7 +35,7 @@ const (
 	retryFatal          = 5
 )
 
-// felixTable has the kinds that a native request can end in. The others are Kafka's alone and read as internal.
+// felixTable maps kinds to native protocol errors. Kinds that only Kafka requests produce are omitted.
 var felixTable = [kindCount]Felix{
 	Internal:                     {felixInternal, retryOutcomeUnknown, ""},
 	OffsetOutOfRange:             {felixInvalidRequest, retryFatal, ""},
@@ -82,7 +81,7 @@ var felixTable = [kindCount]Felix{
 	Revoked:                      {felixRevoked, retryFatal, ""},
 }
 
-// Felix returns what k says on the native wire: the row of Internal for a kind that no native request ends in, and for OK.
+// Felix returns the native protocol error for k. OK and Kafka-only kinds map to the internal error.
 func (k Kind) Felix() Felix {
 	if k < kindCount && felixTable[k].Code != 0 {
 		return felixTable[k]

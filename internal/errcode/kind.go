@@ -1,9 +1,9 @@
 package errcode
 
-// Kind is one row of the table. The zero Kind is OK: no failure.
+// Kind is a category of error that clients can distinguish. The zero value is OK.
 type Kind uint8
 
-// The rows. Order is of no meaning; names follow the Kafka code they map to unless we have a word of our own.
+// The error kinds. Most are named after the corresponding Kafka error. Their numeric values are not stable.
 const (
 	OK Kind = iota
 	Internal
@@ -93,18 +93,18 @@ const (
 	ThrottlingQuotaExceeded
 	Draining
 	LimitExceeded
-	StaleClaim     // the claim on a record is unknown or gone
+	StaleClaim     // the claim on a queue record is unknown or has expired
 	Revoked        // the principal was revoked while its stream was open
-	Unacknowledged // written, perhaps; nobody waits for the outcome any more
-	OffsetMismatch // the shard's next offset is not the one that the write was made for
+	Unacknowledged // the server stopped waiting for a write that may still succeed
+	OffsetMismatch // a conditional write expected a different next offset
 	kindCount
 )
 
-// Row is what the table says of one kind.
+// Info describes a Kind.
 type Row struct {
-	Name      string // lower-case words with underscores: metric labels and logs
-	Kafka     int16  // the code on the Kafka wire
-	Retriable bool   // as Java's client treats the code
+	Name      string // snake_case name for metric labels and logs
+	Kafka     int16  // Kafka error code
+	Retriable bool   // whether the Java client retries on this code
 }
 
 var table = [kindCount]Row{
@@ -202,7 +202,7 @@ var table = [kindCount]Row{
 	OffsetMismatch:               {"offset_mismatch", 42, false},
 }
 
-// Row returns the table row of k. An unknown k gives the row of Internal.
+// Info returns the description of k, or that of Internal if k is out of range.
 func (k Kind) Row() Row {
 	if k >= kindCount {
 		return table[Internal]
@@ -210,10 +210,10 @@ func (k Kind) Row() Row {
 	return table[k]
 }
 
-// String is the row's name.
+// String returns the snake_case name of k.
 func (k Kind) String() string { return k.Row().Name }
 
-// Kafka is the row's code on the Kafka wire.
+// Kafka returns the Kafka error code for k.
 func (k Kind) Kafka() int16 { return k.Row().Kafka }
 
 // Kinds returns every kind, for tests and for metric label sets.

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// SequenceReason says why a batch of a native idempotent producer was not written.
+// SequenceReason is the reason that a batch from a native idempotent producer was rejected.
 type SequenceReason uint8
 
-// The reasons.
+// Values of SequenceReason.
 const (
-	SequenceGap             SequenceReason = iota // beyond the next one: an earlier batch is missing
-	SequenceUnknownProducer                       // nothing is known of the producer, and this is not its first batch
-	SequenceExpired                               // older than what is remembered
-	SequenceReused                                // remembered, with other payloads
+	SequenceGap             SequenceReason = iota // an earlier batch is missing
+	SequenceUnknownProducer                       // the producer is unknown and this is not its first batch
+	SequenceExpired                               // the sequence is older than the deduplication window
+	SequenceReused                                // the sequence was already used for different payloads
 )
 
 var sequenceReasons = [...]string{
@@ -21,24 +21,24 @@ var sequenceReasons = [...]string{
 	SequenceReused: "sequence_reused",
 }
 
-// String is the word of the native protocol.
+// String returns the name of r in the native protocol.
 func (r SequenceReason) String() string { return sequenceReasons[r] }
 
-// SequenceError refuses a batch of a native idempotent producer. Nothing was written.
+// SequenceError reports that a batch from a native idempotent producer was rejected. Nothing was written.
 type SequenceError struct {
 	Reason   SequenceReason
-	Expected uint64 // with SequenceGap: the next sequence
+	Expected uint64 // the next valid sequence; set only for SequenceGap
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *SequenceError) Error() string {
 	if e.Reason == SequenceGap {
-		return fmt.Sprintf("%s: sequence %d is next", e.Reason, e.Expected)
+		return fmt.Sprintf("%s: expected sequence %d", e.Reason, e.Expected)
 	}
 	return e.Reason.String()
 }
 
-// Kind is the kind of Kafka's rule that is closest.
+// Kind returns the closest Kafka sequence error.
 func (e *SequenceError) Kind() Kind {
 	switch e.Reason {
 	case SequenceGap:
@@ -50,35 +50,36 @@ func (e *SequenceError) Kind() Kind {
 	}
 }
 
-// OffsetMismatchError refuses a write that was made for another offset than the shard's next. Nothing was written.
+// OffsetMismatchError reports that a conditional write expected a different next offset. Nothing was written.
 type OffsetMismatchError struct {
 	Tail int64 // the shard's next offset
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *OffsetMismatchError) Error() string {
 	return fmt.Sprintf("offset mismatch: the next offset is %d", e.Tail)
 }
 
-// Kind is OffsetMismatch.
+// Kind returns OffsetMismatch.
 func (e *OffsetMismatchError) Kind() Kind { return OffsetMismatch }
 
-// The reasons of an OverloadError, words of the native protocol.
+// Values of OverloadError.Reason, as named in the native protocol.
 const (
 	PublishQueueFull = "publish_queue_full"
 	TenantQuota      = "tenant_quota"
 )
 
-// OverloadError refuses a publish before anything of it was queued or written.
+// OverloadError reports that a publish was rejected because of backpressure or a quota. Nothing was queued or
+// written.
 type OverloadError struct {
 	Reason     string        // PublishQueueFull or TenantQuota
-	RetryAfter time.Duration // how long to wait before the next try
+	RetryAfter time.Duration // how long the client should wait before it retries
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *OverloadError) Error() string {
 	return fmt.Sprintf("overloaded: %s, retry after %v", e.Reason, e.RetryAfter.Round(time.Millisecond))
 }
 
-// Kind is Overloaded.
+// Kind returns Overloaded.
 func (e *OverloadError) Kind() Kind { return Overloaded }

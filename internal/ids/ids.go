@@ -10,35 +10,35 @@ import (
 	"strconv"
 )
 
-// Offset is the position of a record in a shard. Offsets start at 0 and never restart within one topic id.
-// Names of variables say whether the value is inclusive (last…) or exclusive (end…, next…, high watermark).
+// Offset is the position of a record in a shard. Offsets start at 0 and are never reset for a given topic id. In
+// variable names, "last" is inclusive, and "end" and "next" are exclusive.
 type Offset int64
 
-// NoOffset is the wire value for "no such offset".
+// NoOffset is the wire value for an unknown or absent offset.
 const NoOffset Offset = -1
 
-// LeaderEpoch counts the leaderships of one shard ("generation" in the native protocol). It only rises.
+// LeaderEpoch increases with each leader election of a shard. The native protocol calls it the generation.
 type LeaderEpoch int32
 
 // NoEpoch is the wire value for an unknown leader epoch.
 const NoEpoch LeaderEpoch = -1
 
-// NodeID is the stable name of a node, chosen by whoever runs it.
+// NodeID is the stable name of a node, chosen by the operator.
 type NodeID string
 
-// BrokerID is the number under which Kafka clients know a node. The controller assigns it at registration; it is
-// never reused for another NodeID. Valid numbers are 0 and above.
+// BrokerID is the non-negative number that identifies a node to Kafka clients. The controller assigns it at
+// registration and never reuses it for another NodeID.
 type BrokerID int32
 
 // NoBroker is the wire value for "no leader".
 const NoBroker BrokerID = -1
 
-// TopicID is the random UUID of one incarnation of a stream or topic. Deleting and re-creating a name gives a new one.
-// The zero value means "none" (KIP-516).
+// TopicID is the UUID of a topic or stream (KIP-516). A topic that is deleted and recreated gets a new id. The zero
+// value means no topic.
 type TopicID [16]byte
 
-// NewTopicID draws a random UUID (version 4), which is none of Kafka's reserved ones. As with Kafka's, its Base64 form does not begin with
-// a dash, so that it can stand among the arguments of a command.
+// NewTopicID returns a random version 4 UUID. As in Kafka, its Base64 form never starts with a dash, so that
+// command-line tools do not mistake it for a flag.
 func NewTopicID() TopicID {
 	for {
 		var t TopicID
@@ -51,10 +51,10 @@ func NewTopicID() TopicID {
 	}
 }
 
-// IsZero reports whether t is the "none" value.
+// IsZero reports whether t is the zero value.
 func (t TopicID) IsZero() bool { return t == TopicID{} }
 
-// String is the canonical lower-case hex form with dashes.
+// String returns the canonical UUID form: lower-case hex with dashes.
 func (t TopicID) String() string {
 	var b [36]byte
 	hex.Encode(b[0:8], t[0:4])
@@ -69,13 +69,13 @@ func (t TopicID) String() string {
 	return string(b[:])
 }
 
-// Base64 is the unpadded URL-safe form that Kafka's tools print.
+// Base64 returns the unpadded URL-safe form that Kafka's tools print.
 func (t TopicID) Base64() string { return base64.RawURLEncoding.EncodeToString(t[:]) }
 
 // ErrBadTopicID is returned by ParseTopicID for text that is not a topic id.
-var ErrBadTopicID = errors.New("ids: not a topic id")
+var ErrBadTopicID = errors.New("ids: invalid topic id")
 
-// ParseTopicID reads the form that String writes.
+// ParseTopicID parses the format produced by TopicID.String.
 func ParseTopicID(s string) (TopicID, error) {
 	var t TopicID
 	if len(s) != 36 || s[8] != '-' || s[13] != '-' || s[18] != '-' || s[23] != '-' {
@@ -91,11 +91,11 @@ func ParseTopicID(s string) (TopicID, error) {
 // Compare orders topic ids by their bytes.
 func (t TopicID) Compare(u TopicID) int { return cmp.Compare(string(t[:]), string(u[:])) }
 
-// ShardID names one replicated log: a topic incarnation and a partition index of it, 0 and above.
+// ShardID identifies a shard by topic id and partition index.
 type ShardID struct {
 	Topic     TopicID
 	Partition int32
 }
 
-// String is "<topic id>/<partition>", which is also the shard's directory below the data directory's shards folder.
+// String returns "<topic id>/<partition>", which is also the shard's path under <data dir>/shards.
 func (s ShardID) String() string { return s.Topic.String() + "/" + strconv.Itoa(int(s.Partition)) }

@@ -22,7 +22,7 @@ func TestTopicIDText(t *testing.T) {
 	}
 }
 
-func TestParseTopicIDRefuses(t *testing.T) {
+func TestParseTopicIDRejectsInvalidText(t *testing.T) {
 	for _, text := range []string{"", "01234567", "01234567-89ab-cdef-fedc-ba987654321", "0123456789ab-cdef-fedc-ba9876543210--", "zz234567-89ab-cdef-fedc-ba9876543210"} {
 		if _, err := ids.ParseTopicID(text); !errors.Is(err, ids.ErrBadTopicID) {
 			t.Errorf("ParseTopicID(%q) = %v, want ErrBadTopicID", text, err)
@@ -35,7 +35,7 @@ func TestNewTopicID(t *testing.T) {
 	for range 10_000 {
 		id := ids.NewTopicID()
 		if text := id.Base64(); text[0] == '-' || id.String()[14] != '4' || seen[id] {
-			t.Fatalf("drew %v, %s", id, text)
+			t.Fatalf("invalid or duplicate id %v (%s)", id, text)
 		}
 		seen[id] = true
 	}

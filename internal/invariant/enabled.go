@@ -2,5 +2,5 @@
 
 package invariant
 
-// Enabled says that this build panics on a broken invariant and runs the expensive checks.
+// Enabled is true in builds that panic on an invariant violation and run expensive checks.
 const Enabled = true

@@ -2,35 +2,34 @@ package invariant
 
 import "fmt"
 
-// Violation is an invariant that did not hold, in a build that reports instead of panicking. Front ends see an internal error; the
-// owner of the state stops using it.
+// Violation is the error for a failed assertion. Clients see it as an internal error.
 type Violation struct {
-	// What is the sentence that should have been true.
-	What string
+	// Condition describes the condition that should have been true.
+	Condition string
 }
 
-// Error returns the sentence with a prefix that log searches can rely on.
-func (v *Violation) Error() string { return "invariant broken: " + v.What }
+// Error returns the condition with a fixed prefix that is easy to find in logs.
+func (v *Violation) Error() string { return "invariant broken: " + v.Condition }
 
-// Check returns nil when ok, which is to say that the sentence what holds. Otherwise it panics with a *Violation in a build with the
-// tag "invariants", and returns the *Violation in any other.
-func Check(ok bool, what string) error {
+// Check returns nil if ok is true. Otherwise it returns a *Violation that describes condition, or panics with it if
+// Enabled is true.
+func Check(ok bool, condition string) error {
 	if ok {
 		return nil
 	}
-	return broken(what)
+	return fail(condition)
 }
 
-// Checkf is Check with a formatted sentence, for places that run seldom.
+// Checkf is like Check with a formatted description.
 func Checkf(ok bool, format string, args ...any) error {
 	if ok {
 		return nil
 	}
-	return broken(fmt.Sprintf(format, args...))
+	return fail(fmt.Sprintf(format, args...))
 }
 
-func broken(what string) error {
-	v := &Violation{What: what}
+func fail(condition string) error {
+	v := &Violation{Condition: condition}
 	if Enabled {
 		panic(v)
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// catch runs check and returns the violation it reported, by whichever way this build reports.
+// catch runs check and returns the violation that it returned or panicked with.
 func catch(t *testing.T, check func() error) (got *Violation) {
 	t.Helper()
 	defer func() {
@@ -47,7 +47,7 @@ func TestCheck(t *testing.T) {
 			switch {
 			case v == nil && tt.want != "":
 				t.Fatalf("got nothing, want %q", tt.want)
-			case v != nil && (v.What != tt.want || v.Error() != "invariant broken: "+tt.want):
+			case v != nil && (v.Condition != tt.want || v.Error() != "invariant broken: "+tt.want):
 				t.Errorf("got %q, want %q", v, tt.want)
 			}
 		})

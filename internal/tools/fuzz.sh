@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs every fuzz target of the tree for the given time, one after the other: `go test -fuzz` takes one target of one package at a time.
-# An input that fails is left in the package's testdata/fuzz, where the next plain test run finds it.
-# `fuzz.sh list` only prints the targets, one a line: package, target, and the file that holds it.
+# Runs each fuzz target for the given duration, one at a time, because `go test -fuzz` accepts only one target.
+# A failing input is saved in the package's testdata/fuzz, where ordinary test runs pick it up.
+# `fuzz.sh list` prints one line per target: package, target and file.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 duration=${1:-10s}
@@ -20,15 +20,14 @@ while IFS= read -r file; do
     fi
     total=$((total + 1))
     printf '== %s %s (%s)\n' "$dir" "$target" "$duration"
-    # The end of the time may come while a worker reports, and is then told as a failure that names no input (golang.org/issue/56238):
-    # such a run is repeated.
+    # The fuzzer sometimes reports its own deadline as a failure (golang.org/issue/56238). Retry in that case.
     for attempt in 1 2 3; do
       status=0
       "$go" test -tags invariants -run '^$' -fuzz "^$target\$" -fuzztime "$duration" "$dir" 2>&1 | tee "$out" || status=$?
       if [ "$status" -eq 0 ] || grep -q 'testdata/fuzz\|panic\|terminated unexpectedly' "$out" || ! grep -qx ' *context deadline exceeded' "$out"; then
         break
       fi
-      printf '== %s %s ended while a worker reported (attempt %d)\n' "$dir" "$target" "$attempt"
+      printf '== %s %s failed spuriously at its deadline (attempt %d)\n' "$dir" "$target" "$attempt"
     done
     if [ "$status" -ne 0 ]; then
       failed=$((failed + 1))

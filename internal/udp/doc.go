@@ -1,11 +1,7 @@
-// Package udp is a UDP socket for a QUIC library: it receives datagrams that the kernel has joined (UDP_GRO), and datagrams larger than
-// the library expects.
+// Package udp wraps a UDP socket for quic-go. It adds generic receive offload (UDP_GRO) and accepts handshake
+// datagrams that are larger than quic-go's buffers. The Python client sends 4,096-byte handshake datagrams on
+// loopback.
 //
-// The library must read through ReadBatch, which it does with any connection that has one, from one goroutine. Everything else is the
-// socket's own.
-//
-// Non-obvious:
-//   - what ReadBatch gives out are copies: the library keeps packets in queues of its own without saying when it is done with them, so
-//     buffers of ours could never be used again.
-//   - upstream's client sends its whole first flight in one datagram of 4,096 bytes on loopback, whatever the server advertises.
+// quic-go reads through ReadBatch, from one goroutine. ReadBatch copies each datagram into the caller's buffer,
+// because quic-go queues packets and has no hook for releasing a buffer that it does not own.
 package udp

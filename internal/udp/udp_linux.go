@@ -9,34 +9,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sizes of receiving.
+// Receive buffer sizes.
 const (
-	// readMessages is how many messages one system call may bring, each up to maxDatagrams bytes of coalesced datagrams.
-	readMessages = 8
-	maxDatagrams = 1 << 16
-	controlBytes = 128 // of one message: type of service, packet info and the size of segments
+	// readMessages is the number of messages read per system call. Each holds up to maxMessageBytes of coalesced
+	// datagrams.
+	readMessages    = 8
+	maxMessageBytes = 1 << 16
+	controlBytes    = 128 // control data per message: type of service, packet info and segment size
 )
 
-// packetConn is the socket.
+// packetConn is a UDP socket that splits coalesced messages back into datagrams.
 type packetConn struct {
 	*net.UDPConn
 	batch *ipv4.PacketConn
-	msgs  []ipv4.Message // as read from the socket
-	n     int            // of msgs that hold something
-	at    int            // the message that is being split
-	off   int            // what was given out of it
-	size  int            // of its datagrams, the last may be shorter
+	msgs  []ipv4.Message // result of the last socket read
+	n     int            // number of valid entries in msgs
+	index int            // index of the message being split
+	off   int            // bytes of that message already returned
+	size  int            // datagram size in that message; the last datagram may be shorter
 }
 
-// New makes socket coalesce where the kernel can; one without UDP_GRO gives single datagrams. Closing the result closes socket. Errors: the
-// socket's, when it is closed already.
+// New enables UDP_GRO on socket, if the kernel supports it, and returns a connection for quic-go. Closing the
+// connection closes socket. New fails if socket is already closed.
 func New(socket *net.UDPConn) (net.PacketConn, error) {
 	raw, err := socket.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
 	err = raw.Control(func(fd uintptr) {
-		// Kernels before 5.0 refuse, and then nothing is coalesced.
+		// Kernels before 5.0 reject this option and deliver datagrams one at a time.
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1)
 	})
 	if err != nil {
@@ -44,17 +45,17 @@ func New(socket *net.UDPConn) (net.PacketConn, error) {
 	}
 	c := &packetConn{UDPConn: socket, batch: ipv4.NewPacketConn(socket), msgs: make([]ipv4.Message, readMessages)}
 	for i := range c.msgs {
-		c.msgs[i].Buffers = [][]byte{make([]byte, maxDatagrams)}
+		c.msgs[i].Buffers = [][]byte{make([]byte, maxMessageBytes)}
 		c.msgs[i].OOB = make([]byte, controlBytes)
 	}
 	return c, nil
 }
 
-// ReadBatch fills ms with datagrams. It waits for the first one only.
+// ReadBatch fills ms with datagrams. It blocks only until the first one is available.
 func (c *packetConn) ReadBatch(ms []ipv4.Message, _ int) (int, error) {
 	for {
 		filled := 0
-		for filled < len(ms) && c.at < c.n {
+		for filled < len(ms) && c.index < c.n {
 			if c.next(&ms[filled]) {
 				filled++
 			}
@@ -67,15 +68,15 @@ func (c *packetConn) ReadBatch(ms []ipv4.Message, _ int) (int, error) {
 			return 0, err
 		}
 		if n <= 0 {
-			return 0, errors.New("udp: read of no message")
+			return 0, errors.New("udp: read returned no messages")
 		}
-		c.n, c.at, c.off = n, 0, 0
+		c.n, c.index, c.off = n, 0, 0
 	}
 }
 
-// next moves one datagram into m; false when there is none that the library could use.
+// next copies the next datagram into m. It returns false if it dropped the datagram as empty or oversized.
 func (c *packetConn) next(m *ipv4.Message) bool {
-	from := &c.msgs[c.at]
+	from := &c.msgs[c.index]
 	if c.off == 0 {
 		c.size = from.N
 		if s := segmentSize(from.OOB[:from.NN]); s > 0 && s < from.N {
@@ -85,15 +86,14 @@ func (c *packetConn) next(m *ipv4.Message) bool {
 	datagram := from.Buffers[0][c.off:min(c.off+c.size, from.N)]
 	c.off += len(datagram)
 	if c.off >= from.N {
-		c.at, c.off = c.at+1, 0
+		c.index, c.off = c.index+1, 0
 	}
 	if len(datagram) == 0 {
 		return false
 	}
 	to := m.Buffers[0]
 	if len(datagram) > len(to) {
-		// A first flight may come in one large datagram: some clients do so on loopback, whatever is advertised. Once they have
-		// seen our transport parameters they send none that does not fit.
+		// Some clients send a large handshake datagram before they have seen the server's transport parameters.
 		if datagram[0]&longHeaderBits != longHeaderBits {
 			return false
 		}
@@ -106,10 +106,10 @@ func (c *packetConn) next(m *ipv4.Message) bool {
 	return true
 }
 
-// longHeaderBits are set in the first byte of every packet before the handshake is over (RFC 9000, 17.2).
+// longHeaderBits are set in the first byte of QUIC handshake packets (RFC 9000, section 17.2).
 const longHeaderBits = 0xc0
 
-// segmentSize is the size of the datagrams that a message was coalesced from, 0 if it was not.
+// segmentSize returns the datagram size from a UDP_GRO control message, or 0 if there is none.
 func segmentSize(control []byte) int {
 	for len(control) > 0 {
 		h, data, rest, err := unix.ParseOneSocketControlMessage(control)

@@ -4,5 +4,5 @@ package udp
 
 import "net"
 
-// New returns socket as it is: coalescing is Linux's.
+// New returns socket unchanged, because UDP_GRO exists only on Linux.
 func New(socket *net.UDPConn) (net.PacketConn, error) { return socket, nil }

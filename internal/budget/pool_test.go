@@ -1,0 +1,118 @@
+package budget
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/stall"
+)
+
+func newTestPool() *Pool {
+	policy := stall.Policy{Window: time.Second, MinBytes: 10}
+	return NewPool(New(100), PoolOptions{TenantBytes: 50, ConnBytes: 25, Stall: policy})
+}
+
+// startAcquire calls Acquire on a new goroutine and waits until it returns or blocks. The channel receives its result.
+func startAcquire(ctx context.Context, p *Pool, r *Reservation, n int64) chan error {
+	result := make(chan error, 1)
+	go func() { result <- p.Acquire(ctx, r, n) }()
+	synctest.Wait()
+	return result
+}
+
+func TestGrowingReservationsDoNotDeadlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const maxReservation = 4 * 40
+		p := newTestPool()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var wg sync.WaitGroup
+		for i := range 24 {
+			wg.Go(func() {
+				rng := rand.New(rand.NewPCG(1, uint64(i)))
+				r := &Reservation{Tenant: strconv.Itoa(i % 3), Conn: uint64(i % 9)}
+				for range 50 {
+					for range 4 {
+						if err := p.Acquire(ctx, r, 1+rng.Int64N(40)); err != nil || p.Used() > 100+maxReservation {
+							t.Errorf("Acquire = %v with %d bytes in use", err, p.Used())
+							return
+						}
+						time.Sleep(time.Millisecond)
+					}
+					p.Release(r)
+				}
+			})
+		}
+		wg.Wait()
+		if p.Used() != 0 || len(p.byTenant)+len(p.byConn) != 0 {
+			t.Errorf("leaked %d bytes: %v %v", p.Used(), p.byTenant, p.byConn)
+		}
+	})
+}
+
+func TestFullShareBlocksOnlyItsOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestPool()
+		for _, step := range []struct {
+			tenant  string
+			conn    uint64
+			granted bool
+		}{{"a", 1, true}, {"a", 1, false}, {"a", 2, true}, {"a", 3, false}, {"b", 4, true}} {
+			result := startAcquire(t.Context(), p, &Reservation{Tenant: step.tenant, Conn: step.conn}, 25)
+			if got := len(result) == 1; got != step.granted {
+				t.Errorf("step %+v: granted = %v", step, got)
+			}
+		}
+	})
+}
+
+func TestSmallRequestWaitsForLargerOneUntilItIsCanceled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestPool()
+		p.Resize(&Reservation{Tenant: "a", Conn: 1}, 90)
+		ctx, cancel := context.WithCancel(t.Context())
+		large := startAcquire(ctx, p, &Reservation{Tenant: "b", Conn: 2}, 20)
+		small := startAcquire(t.Context(), p, &Reservation{Tenant: "c", Conn: 3}, 5)
+		if p.Waiting() != 2 {
+			t.Errorf("%d waiters, want 2", p.Waiting())
+		}
+		cancel()
+		if err := <-large; !errors.Is(err, context.Canceled) || <-small != nil || p.Used() != 95 {
+			t.Errorf("canceled Acquire = %v with %d bytes in use, want context.Canceled and 95", err, p.Used())
+		}
+	})
+}
+
+func TestStalledReservationIsRevokedOnlyUnderPressure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newTestPool()
+		var revocations atomic.Int32
+		holder := &Reservation{OnStall: func() { revocations.Add(1) }}
+		holder.Transferring.Store(true)
+		p.Resize(holder, 100)
+		time.Sleep(time.Minute)
+		waiter := startAcquire(t.Context(), p, &Reservation{}, 1)
+		for range 10 {
+			holder.Progress.Add(10)
+			time.Sleep(time.Second / 2)
+		}
+		if revocations.Load() != 0 {
+			t.Fatal("revoked a reservation that had no waiter or was making progress")
+		}
+		time.Sleep(3 * time.Second)
+		if n := revocations.Load(); n != 1 {
+			t.Fatalf("OnStall was called %d times, want 1", n)
+		}
+		p.Release(holder)
+		if err := <-waiter; err != nil {
+			t.Fatal(err)
+		}
+	})
+}
