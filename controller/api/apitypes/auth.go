@@ -1,0 +1,73 @@
+package apitypes
+
+// Policy allows a subject to perform an action on an object.
+type Policy struct {
+	Subject string `json:"subject" jsonschema_description:"A principal, role or group."`
+	Object  string `json:"object" jsonschema_description:"tenant:T, namespace:T/N, stream:T/N/S, cache:T/N/C, group:T/N/S/G, cluster:* or node:ID."`
+	Action  string `json:"action"`
+}
+
+// Grouping assigns a role to a principal, a group or another role.
+type Grouping struct {
+	User string `json:"user" jsonschema_description:"A principal, group or role."`
+	Role string `json:"role"`
+}
+
+// Key identifies a signing key.
+type Key struct {
+	ID string `json:"kid"`
+}
+
+// Keys lists the IDs of a tenant's signing keys.
+type Keys struct {
+	Current   string   `json:"current,omitempty" jsonschema_description:"The key that signs new tokens. Omitted if the tenant has none."`
+	Verifying []string `json:"verifying" jsonschema_description:"Keys that are used only to verify tokens."`
+}
+
+// KeySet is a tenant's JSON Web Key Set (RFC 7517).
+type KeySet struct {
+	Keys []PublicKey `json:"keys" jsonschema_description:"The current signing key is listed first."`
+}
+
+// PublicKey is an Ed25519 public key in JSON Web Key format (RFC 8037).
+type PublicKey struct {
+	Type      string `json:"kty" jsonschema:"enum=OKP"`
+	Curve     string `json:"crv" jsonschema:"enum=Ed25519"`
+	Algorithm string `json:"alg" jsonschema:"enum=EdDSA"`
+	Use       string `json:"use" jsonschema:"enum=sig"`
+	ID        string `json:"kid"`
+	Public    string `json:"x" jsonschema_description:"The 32-byte public key, base64url-encoded."`
+}
+
+// InitializeRequest is a request to set up a tenant's first administrators and access rules.
+type InitializeRequest struct {
+	DisplayName string     `json:"display_name" jsonschema:"maxLength=256"`
+	Admins      []string   `json:"initial_admin_principals" jsonschema_description:"Principals to assign to role:tenant-admin. At least one is required."`
+	Policies    []Policy   `json:"policies,omitempty" jsonschema_description:"Initial policies. They may grant permissions on cluster:* and node:ID."`
+	Groupings   []Grouping `json:"groupings,omitempty"`
+	Issuers     []any      `json:"idp_issuers,omitempty" jsonschema_description:"Must be empty. External identity providers are not supported yet."`
+}
+
+// Initialized is the response to an InitializeRequest.
+type Initialized struct {
+	TenantID  string `json:"tenant_id"`
+	KeyID     string `json:"kid"`
+	KeySetURL string `json:"jwks_url"`
+}
+
+// DevTokenRequest is a request for a development token. The three lists restrict the token's permissions: a nil list
+// restricts nothing, and an empty list matches nothing.
+type DevTokenRequest struct {
+	Principal   string   `json:"principal" jsonschema_description:"The principal, as named in policies and groupings."`
+	Audience    *string  `json:"audience,omitempty" jsonschema:"enum=felix-broker,enum=felix-controlplane" jsonschema_description:"Defaults to felix-broker."`
+	Requested   []string `json:"requested,omitzero" jsonschema_description:"Restricts the token to these actions."`
+	Resources   []string `json:"resources,omitzero" jsonschema_description:"Restricts the token to these objects."`
+	Permissions []string `json:"permissions,omitzero" jsonschema_description:"Restricts the token to these action:object pairs. Requires requested to be an empty list."`
+}
+
+// Token is the response to a DevTokenRequest.
+type Token struct {
+	Token     string `json:"felix_token"`
+	ExpiresIn int64  `json:"expires_in" jsonschema_description:"Lifetime in seconds."`
+	Type      string `json:"token_type"`
+}

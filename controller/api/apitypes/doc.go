@@ -1,0 +1,6 @@
+// Package apitypes defines the JSON request and response bodies of the control API, which is described in
+// docs/reference/control-api.md. The server and its clients share these types, so the package has no dependencies.
+//
+// An optional request field is a pointer if leaving it out differs from sending its zero value. The jsonschema struct
+// tags are the source of the schemas in the OpenAPI document.
+package apitypes

@@ -1,0 +1,49 @@
+package apitypes
+
+// PlacedNode describes a node and whether shards can be placed on it.
+type PlacedNode struct {
+	Node      Node      `json:"node"`
+	Placement Placement `json:"placement"`
+}
+
+// Node describes a member of the cluster.
+type Node struct {
+	NodeID string     `json:"node_id"`
+	Spec   NodeSpec   `json:"spec"`
+	Status NodeStatus `json:"status"`
+}
+
+// NodeSpec holds a node's location and addresses.
+type NodeSpec struct {
+	Region     string            `json:"region"`
+	Zone       string            `json:"zone,omitempty"`
+	ClientAddr string            `json:"client_addr,omitempty"`
+	KafkaAddr  string            `json:"kafka_addr,omitempty"`
+	Labels     map[string]string `json:"labels"`
+}
+
+// NodeStatus holds a node's runtime state.
+type NodeStatus struct {
+	Lifecycle   string   `json:"lifecycle" jsonschema:"enum=live,enum=draining,enum=down,enum=left"`
+	Incarnation uint64   `json:"incarnation"`
+	Features    []string `json:"features"`
+}
+
+// Placement reports whether a node can receive new shards and client traffic, and if not, why.
+type Placement struct {
+	Eligible bool     `json:"eligible"`
+	Routable bool     `json:"routable"`
+	Reasons  []string `json:"reasons"`
+}
+
+// Regions lists the regions that contain at least one node.
+type Regions struct {
+	Items []string `json:"items"`
+}
+
+// Features lists the cluster-wide feature flags.
+type Features struct {
+	Supported    []string `json:"supported" jsonschema_description:"Features that every serving node supports."`
+	Enabled      []string `json:"enabled" jsonschema_description:"Features that have been finalized."`
+	ServingNodes int      `json:"serving_nodes"`
+}

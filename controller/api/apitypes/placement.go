@@ -1,0 +1,76 @@
+package apitypes
+
+// ShardName identifies a shard of a stream or cache.
+type ShardName struct {
+	TenantID  string `json:"tenant_id"`
+	Namespace string `json:"namespace"`
+	Stream    string `json:"stream" jsonschema_description:"Name of the stream or cache."`
+	Shard     int    `json:"shard"`
+	Kind      string `json:"kind" jsonschema:"enum=stream,enum=cache"`
+}
+
+// Assignment lists the leader and replicas of a shard.
+type Assignment struct {
+	ShardName
+	Leader     string   `json:"leader,omitempty" jsonschema_description:"Omitted while the shard has no leader."`
+	Replicas   []string `json:"replicas"`
+	Generation int64    `json:"generation" jsonschema_description:"The leader epoch."`
+	State      string   `json:"state" jsonschema:"enum=assigning,enum=active,enum=draining"`
+	Routing    string   `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"Omitted for modulo."`
+}
+
+// MoveRequest is a request to move a shard to another node.
+type MoveRequest struct {
+	TenantID    string  `json:"tenant_id"`
+	Namespace   string  `json:"namespace"`
+	Stream      string  `json:"stream" jsonschema_description:"Name of the stream or cache."`
+	Shard       *int64  `json:"shard" jsonschema_description:"Zero-based shard index."`
+	Kind        *string `json:"kind,omitempty" jsonschema:"enum=stream,enum=cache"`
+	Destination string  `json:"destination"`
+	DryRun      bool    `json:"dry_run,omitempty"`
+}
+
+// Move describes a shard move in progress.
+type Move struct {
+	ShardName
+	Leader      string `json:"leader"`
+	Destination string `json:"destination"`
+	Step        string `json:"step"`
+	Generation  int64  `json:"generation"`
+}
+
+// Moves lists the shard moves in progress.
+type Moves struct {
+	Paused bool   `json:"paused"`
+	Items  []Move `json:"items"`
+}
+
+// Paused reports whether automatic shard placement is paused.
+type Paused struct {
+	Paused bool `json:"paused"`
+}
+
+// PlanEntry describes the pending placement action for a shard.
+type PlanEntry struct {
+	ShardName
+	Action string `json:"action" jsonschema:"enum=place,enum=staged,enum=fenced,enum=replacing,enum=restoring,enum=waiting,enum=unplaceable"`
+	Reason string `json:"reason"`
+}
+
+// Replication describes the health of a shard's replicas.
+type Replication struct {
+	ShardName
+	Leader          string   `json:"leader,omitempty" jsonschema_description:"Omitted while the shard has no leader."`
+	Desired         int      `json:"desired_replicas"`
+	Current         int      `json:"current_replicas"`
+	UnderReplicated bool     `json:"under_replicated"`
+	Unavailable     []string `json:"unavailable" jsonschema_description:"Nodes that are assigned a replica but are not live."`
+	Halted          []string `json:"halted"`
+}
+
+// ReplicationPage is one page of the replication report.
+type ReplicationPage struct {
+	UnderReplicated int           `json:"under_replicated" jsonschema_description:"Number of under-replicated shards in the whole cluster."`
+	Items           []Replication `json:"items"`
+	NextCursor      string        `json:"next_cursor,omitempty"`
+}

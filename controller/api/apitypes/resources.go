@@ -1,0 +1,88 @@
+package apitypes
+
+// Stream describes a stream.
+type Stream struct {
+	TenantID          string    `json:"tenant_id"`
+	Namespace         string    `json:"namespace"`
+	Stream            string    `json:"stream"`
+	Kind              string    `json:"kind" jsonschema:"enum=Stream,enum=Queue"`
+	Shards            int       `json:"shards"`
+	ReplicationFactor int       `json:"replication_factor"`
+	Retention         Retention `json:"retention"`
+	Consistency       string    `json:"consistency" jsonschema:"enum=Leader,enum=Quorum"`
+	Delivery          string    `json:"delivery" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce"`
+	Durable           bool      `json:"durable"`
+	Region            string    `json:"region,omitempty"`
+	Routing           string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"Omitted for modulo."`
+}
+
+// Retention holds a stream's retention limits. A nil limit means the broker's default.
+type Retention struct {
+	MaxAgeSeconds *int64 `json:"max_age_seconds,omitempty" jsonschema:"minimum=1" jsonschema_description:"Maximum age of a record. Defaults to the broker's limit."`
+	MaxSizeBytes  *int64 `json:"max_size_bytes,omitempty" jsonschema:"minimum=1" jsonschema_description:"Maximum size of each shard. Defaults to the broker's limit."`
+}
+
+// StreamRequest is a request to create a stream.
+type StreamRequest struct {
+	Stream            string     `json:"stream" jsonschema_description:"Characters from A-Z a-z 0-9 . _ -, at most 249 including the namespace. Must not be '.' or '..'."`
+	Kind              *string    `json:"kind,omitempty" jsonschema:"enum=Stream,enum=Queue" jsonschema_description:"Informational. Defaults to Stream."`
+	Shards            *int64     `json:"shards,omitempty" jsonschema:"minimum=1,maximum=1024" jsonschema_description:"Immutable. Defaults to 1."`
+	ReplicationFactor *int64     `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Immutable. Defaults to 1."`
+	Retention         *Retention `json:"retention,omitempty"`
+	Consistency       *string    `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Defaults to Leader."`
+	Delivery          *string    `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce" jsonschema_description:"Informational. Defaults to AtLeastOnce."`
+	Durable           bool       `json:"durable,omitempty" jsonschema_description:"Stores records on disk instead of only in memory. Immutable. Defaults to false."`
+	Region            *string    `json:"region,omitempty" jsonschema:"minLength=1" jsonschema_description:"Restricts replicas to this region. Immutable. Defaults to any region."`
+	Routing           *string    `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"How record keys map to shards. Immutable."`
+}
+
+// StreamPatch is a request to update a stream. Nil fields are left unchanged.
+type StreamPatch struct {
+	Retention   *Retention `json:"retention,omitempty" jsonschema_description:"Replaces both retention limits."`
+	Consistency *string    `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum"`
+	Delivery    *string    `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce"`
+	Durable     *bool      `json:"durable,omitempty" jsonschema_description:"If present, must equal the current value."`
+}
+
+// Cache describes a cache.
+type Cache struct {
+	TenantID          string `json:"tenant_id"`
+	Namespace         string `json:"namespace"`
+	Cache             string `json:"cache"`
+	DisplayName       string `json:"display_name"`
+	Shards            int    `json:"shards"`
+	ReplicationFactor int    `json:"replication_factor"`
+	Consistency       string `json:"consistency" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Applies to puts, deletes and counter updates."`
+}
+
+// CacheRequest is a request to create a cache.
+type CacheRequest struct {
+	Cache             string  `json:"cache" jsonschema_description:"1 to 128 characters from A-Z a-z 0-9 . _ -, starting with a letter or digit."`
+	DisplayName       string  `json:"display_name,omitempty" jsonschema:"maxLength=256"`
+	Shards            *int64  `json:"shards,omitempty" jsonschema:"minimum=1,maximum=1024" jsonschema_description:"Immutable. Defaults to 1."`
+	ReplicationFactor *int64  `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Immutable. Defaults to 1."`
+	Consistency       *string `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Defaults to Leader."`
+}
+
+// CachePatch is a request to update a cache. Nil fields are left unchanged.
+type CachePatch struct {
+	DisplayName *string `json:"display_name,omitempty" jsonschema:"maxLength=256"`
+}
+
+// ResourcesRequest is a request to create several streams and caches atomically.
+type ResourcesRequest struct {
+	Streams []StreamRequest `json:"streams,omitempty" jsonschema_description:"A request holds 1 to 256 streams and caches in total."`
+	Caches  []CacheRequest  `json:"caches,omitempty"`
+}
+
+// Resources is the response to a ResourcesRequest.
+type Resources struct {
+	Items []Resource `json:"items" jsonschema_description:"The streams followed by the caches, in request order."`
+}
+
+// Resource is the result for one item of a ResourcesRequest. Exactly one of Stream and Cache is set.
+type Resource struct {
+	Result string  `json:"result" jsonschema:"enum=created,enum=unchanged"`
+	Stream *Stream `json:"stream,omitempty"`
+	Cache  *Cache  `json:"cache,omitempty"`
+}
