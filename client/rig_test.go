@@ -1,23 +1,16 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"io/fs"
 	"net/http"
-	"os"
-	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
-	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/client"
-	node "github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 // testTimeout bounds whatever a test waits for; it passes only when something hangs.
@@ -28,62 +21,23 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("net/http.(*persistConn).readLoop"), goleak.IgnoreAnyFunction("net/http.(*persistConn).writeLoop"))
 }
 
-// server is a node in this process, with the single-node profile.
+// server is an in-process node in development mode.
 type server struct {
-	t      testing.TB
-	dir    string
-	node   *node.Node
-	listen map[string]string // addresses, kept over restarts
+	*servertest.Server
+	t testing.TB
 }
 
 func startServer(t testing.TB) *server {
 	t.Helper()
-	s := &server{t: t, dir: t.TempDir(), listen: map[string]string{}}
-	s.start()
-	t.Cleanup(s.stop)
-	return s
+	return &server{Server: servertest.Start(t), t: t}
 }
 
-func (s *server) start() {
-	s.t.Helper()
-	flags := map[string]string{"data-dir": s.dir}
-	for _, name := range []string{"kafka", "native", "api", "metrics"} {
-		flags[name+"-listen"] = "127.0.0.1:0"
-		if addr := s.listen[name]; addr != "" {
-			flags[name+"-listen"] = addr
-		}
-	}
-	l, err := node.Load(node.Sources{ReadFile: func(string) ([]byte, error) { return nil, fs.ErrNotExist }, Flags: flags})
-	must(s.t, err)
-	s.node, err = node.Open(s.t.Context(), l.Config, node.Options{Logger: zap.NewNop(), Began: time.Now()})
-	must(s.t, err)
-	a := s.node.Addrs()
-	s.listen = map[string]string{"kafka": a.Kafka, "native": a.Native, "api": a.API, "metrics": a.Metrics}
-}
-
-// stop closes the node in good order. Stopping twice is fine.
-func (s *server) stop() {
-	s.t.Helper()
-	if s.node == nil {
-		return
-	}
-	n := s.node
-	s.node = nil
-	if err := n.Close(context.WithoutCancel(s.t.Context()), nil); err != nil {
-		s.t.Errorf("close: %v", err)
-	}
-}
-
-func (s *server) dev(name string) string { return filepath.Join(s.dir, "dev", name) }
-
-func (s *server) config() client.Config {
-	return client.Config{Addrs: []string{s.listen["native"]}, CAFile: s.dev("ca.pem"), Token: client.TokenFile(s.dev("token"))}
-}
+const streamsPath = "/v1/tenants/default/namespaces/default/streams"
 
 // connect makes a client that the test closes at its end.
 func (s *server) connect(change ...func(*client.Config)) *client.Client {
 	s.t.Helper()
-	cfg := s.config()
+	cfg := s.ClientConfig()
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -98,34 +52,14 @@ func (s *server) connect(change ...func(*client.Config)) *client.Client {
 // create makes a stream.
 func (s *server) create(name string, shards int, durable bool) client.Stream {
 	s.t.Helper()
-	s.api(http.MethodPost, "", map[string]any{"stream": name, "shards": shards, "durable": durable, "kind": "Stream"})
+	s.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": name, "shards": shards, "durable": durable, "kind": "Stream"})
 	return client.Stream{Name: name}
 }
 
 // remove deletes a stream.
 func (s *server) remove(name string) {
 	s.t.Helper()
-	s.api(http.MethodDelete, "/"+name, nil)
-}
-
-// api asks the control API for something about the streams of the default namespace.
-func (s *server) api(method, path string, body any) {
-	s.t.Helper()
-	token, err := os.ReadFile(s.dev("api-token"))
-	must(s.t, err)
-	text, err := json.Marshal(body)
-	must(s.t, err)
-	url := "http://" + s.listen["api"] + "/v1/tenants/default/namespaces/default/streams" + path
-	req, err := http.NewRequestWithContext(s.t.Context(), method, url, bytes.NewReader(text))
-	must(s.t, err)
-	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	must(s.t, err)
-	defer func() { _ = resp.Body.Close() }()
-	if resp.StatusCode/100 != 2 {
-		s.t.Fatalf("%s of streams%s: %s", method, path, resp.Status)
-	}
+	s.CallAPI(http.MethodDelete, streamsPath+"/"+name, nil)
 }
 
 func must(t testing.TB, err error) {

@@ -42,8 +42,7 @@ func TestRestarts(t *testing.T) {
 	next := map[uint32]int64{}
 	for got := range n {
 		if got%(n/(restarts+1)) == n/(restarts+1)-1 && got < n-1 {
-			s.stop()
-			s.start()
+			s.Restart()
 		}
 		e, err := sub.Next(ctx)
 		must(t, err)
@@ -440,7 +439,7 @@ func TestInspect(t *testing.T) {
 	_, err = p.Publish(ctx, client.Record{Value: []byte("v")})
 	must(t, err)
 	must(t, p.Close(ctx))
-	for _, addr := range []string{"", s.listen["native"]} {
+	for _, addr := range []string{"", s.Addrs().Native} {
 		v, err := c.InspectShard(ctx, addr, stream, 0)
 		if err != nil || v.Shards != 2 || v.Role != "leader" || !v.Serving || v.Tail != 1 || v.Committed != 1 {
 			t.Errorf("%q: %+v, %v", addr, v, err)
@@ -516,7 +515,7 @@ func TestLimits(t *testing.T) {
 		func(c *client.Config) { c.Addrs = nil }, func(c *client.Config) { c.Token = nil }, func(c *client.Config) { c.CAFile = "/nowhere" },
 		func(c *client.Config) { c.SubscriptionsPerConnection = 1000 }, func(c *client.Config) { c.BackoffMax = 1 }, func(c *client.Config) { c.Connections = -1 },
 	} {
-		cfg := s.config()
+		cfg := s.ClientConfig()
 		change(&cfg)
 		if _, err := client.Connect(ctx, cfg); err == nil {
 			t.Errorf("%+v is taken", cfg)

@@ -171,14 +171,14 @@ func TestAPIIsOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := Open(t.Context(), l.Config, Options{Logger: zap.NewNop()})
+	n, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if n.Addrs().API != "" || n.Addrs().Bootstrap != "" || n.api != nil {
 		t.Errorf("addresses %+v", n.Addrs())
 	}
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
@@ -249,7 +249,7 @@ func TestAPITokensSurviveRestarts(t *testing.T) {
 	dir := t.TempDir()
 	n := openTest(t, dir)
 	token := readToken(t, filepath.Join(dir, "dev", "api-token"))
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	n = openTest(t, dir)

@@ -23,7 +23,7 @@ const minCloseTime = 5 * time.Second
 // mark is written, and the metrics port goes last. hurry, when it is not nil, ends the wait that is going on each time it delivers.
 // It returns nil after a clean stop, ErrForced (joined with why) when something was cut off, and other errors when something could not
 // be written. Further calls return the first one's result.
-func (n *Node) Close(ctx context.Context, hurry <-chan struct{}) error {
+func (n *Node) shutdown(ctx context.Context, hurry <-chan struct{}) error {
 	n.closeOnce.Do(func() { n.closeErr = n.close(ctx, hurry) })
 	return n.closeErr
 }

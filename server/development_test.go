@@ -77,7 +77,7 @@ func TestDevelopmentTokens(t *testing.T) {
 		t.Errorf("the client listeners' token on the API: got %v", auth.DetailOf(err))
 	}
 	key := readToken(t, files.signingKey())
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -91,7 +91,7 @@ func TestDevelopmentTokens(t *testing.T) {
 	if keys := again.controller.Image().Tenant("default").Keys; len(keys) != 1 {
 		t.Errorf("got %d published keys, want one", len(keys))
 	}
-	if err := again.Close(t.Context(), nil); err != nil {
+	if err := again.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -159,7 +159,7 @@ func TestRetiredDevelopmentKey(t *testing.T) {
 			}
 		}
 	}
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	check(openTest(t, dir))
@@ -211,7 +211,7 @@ func TestProfileEnds(t *testing.T) {
 			n := openTest(t, dir)
 			token, apiToken := readToken(t, files.token()), readToken(t, files.apiToken())
 			c.between(t, n, files)
-			if err := n.Close(t.Context(), nil); err != nil {
+			if err := n.Close(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			n = openTest(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_KAFKA_TLS=false")
@@ -228,7 +228,7 @@ func TestProfileEnds(t *testing.T) {
 			if _, err := os.Stat(files.signingKey()); !os.IsNotExist(err) {
 				t.Errorf("the key is left: %v", err)
 			}
-			if err := n.Close(t.Context(), nil); err != nil {
+			if err := n.Close(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			// The profile can come back, with a key of its own.
@@ -264,7 +264,7 @@ func TestProfileWithAllKeys(t *testing.T) {
 	n := openTest(t, dir)
 	token := readToken(t, files.token())
 	fillKeys(t, n)
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Remove(files.signingKey()); err != nil {
@@ -488,7 +488,7 @@ func TestDevelopmentBootstrap(t *testing.T) {
 	if left := time.Until(id.Expires); left > time.Hour {
 		t.Errorf("it lasts %v", left)
 	}
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	openTest(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_KAFKA_TLS=false")

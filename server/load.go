@@ -21,6 +21,9 @@ const (
 
 // Sources are the places a configuration is put together from. The zero value reads nothing and gives the single-node profile.
 type Sources struct {
+	// Overrides holds values set by an embedding program, by file key or variable name. They take precedence over
+	// all other sources. If a setting appears under both names, the variable name wins.
+	Overrides map[string]string
 	// Flags holds the flags that were given, by name without dashes, with their text.
 	Flags map[string]string
 	// ConfigFile is the value of --config; empty when it was not given.
@@ -63,12 +66,17 @@ func Load(src Sources) (*Loaded, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.ProfileEnd = profileEnd(table, src.Flags, env, path)
+	for name := range src.Overrides {
+		if !slices.ContainsFunc(table, func(s setting) bool { return name == s.name() || name == s.Env }) {
+			return nil, fmt.Errorf("unknown setting %q", name)
+		}
+	}
+	l.ProfileEnd = profileEnd(table, src, env, path)
 	l.SingleNode = l.ProfileEnd == ""
 	l.Config.Development = l.SingleNode
 	var bad []error
 	for _, s := range table {
-		text, origin := s.pick(src.Flags, env, values, path, l.SingleNode)
+		text, origin := s.pick(src, env, values, path, l.SingleNode)
 		if err := s.bind(&l.Config).set(text); err != nil {
 			if s.Secret {
 				err = fmt.Errorf("%s (%s): %w", s.name(), origin, err)
@@ -89,8 +97,13 @@ func Load(src Sources) (*Loaded, error) {
 
 // pick chooses the text of a setting and says where it is from. An empty variable counts as unset, as in most service managers; an
 // empty flag or file value is a value ("off" for a listener).
-func (s setting) pick(flags, env, file map[string]string, path string, profile bool) (text, origin string) {
-	if v, ok := flags[s.Flag]; ok && s.Flag != "" {
+func (s setting) pick(src Sources, env, file map[string]string, path string, profile bool) (text, origin string) {
+	for _, name := range []string{s.Env, s.name()} {
+		if v, ok := src.Overrides[name]; ok {
+			return v, "setting " + name
+		}
+	}
+	if v, ok := src.Flags[s.Flag]; ok && s.Flag != "" {
 		return v, "flag --" + s.Flag
 	}
 	if v := env[s.Env]; v != "" && s.Env != "" {
@@ -121,24 +134,18 @@ var accessVariables = []string{
 	"FELIX_BOOTSTRAP_", "FELIX_CONTROLPLANE_", "FELIX_INTERNAL_", "FELIX_NODE_", "FELIX_RAFT_", "FELIX_REGION_", "FELIX_TLS_",
 }
 
-// isSet says that a flag or a variable gives the setting.
-func (s setting) isSet(flags, env map[string]string) bool {
-	_, byFlag := flags[s.Flag]
-	return byFlag && s.Flag != "" || env[s.Env] != "" && s.Env != ""
-}
-
 // profileEnd decides whether the single-node profile applies, and says what ended it: a file, or anything set that decides about access
 // or membership. A flag or variable that only says where or how much (a directory, a loopback address, a size, a log level) keeps the
 // profile, so that `felix serve --data-dir /tmp/x` is the same server in another place. An address for clients other than loopback ends it.
-func profileEnd(table []setting, flags, env map[string]string, path string) string {
+func profileEnd(table []setting, src Sources, env map[string]string, path string) string {
 	if path != "" {
 		return "file " + path
 	}
 	for _, s := range table {
-		if !s.isSet(flags, env) {
+		text, origin := s.pick(src, env, nil, "", false)
+		if origin == "default" {
 			continue
 		}
-		text, origin := s.pick(flags, env, nil, "", false)
 		if s.Decides || slices.Contains(clientAddresses, s.Key) && text != "" && !isLoopback(text) {
 			return origin
 		}

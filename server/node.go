@@ -64,7 +64,7 @@ type Node struct {
 }
 
 // Options say what a node runs with besides its configuration.
-type Options struct {
+type nodeOptions struct {
 	Logger *zap.Logger
 	// Began is when the process began, for the start time metric; zero leaves the metric at 0.
 	Began time.Time
@@ -77,7 +77,7 @@ type Options struct {
 //
 // The order is: certificates looked at, lock, listeners bound (not yet answering), journal, controller, registration, broker, coordinator of groups, listeners answering. Binding
 // first costs nothing and lets a client's first connection wait in the backlog instead of being refused.
-func Open(ctx context.Context, c Config, opts Options) (*Node, error) {
+func openNode(ctx context.Context, c Config, opts nodeOptions) (*Node, error) {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
@@ -95,8 +95,7 @@ func Open(ctx context.Context, c Config, opts Options) (*Node, error) {
 	return n, nil
 }
 
-func (n *Node) open(ctx context.Context, opts Options) error {
-	tuneRuntime(&n.config)
+func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	// Before anything is made or bound: most first starts that fail do so for a wrong path or a key that does not fit.
 	if err := checkCertificates(&n.config); err != nil {
 		return err
@@ -239,7 +238,7 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 }
 
 // openData opens everything that holds data and lets the Kafka listener answer on ln (nil when it is off).
-func (n *Node) openData(ctx context.Context, opts Options, ln net.Listener, udp *net.UDPConn) error {
+func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, udp *net.UDPConn) error {
 	if err := n.openJournal(); err != nil {
 		return err
 	}

@@ -43,12 +43,12 @@ func loadTest(t *testing.T, dir string, environ ...string) *Loaded {
 // openTest starts a node that the test closes, or that is closed at its end.
 func openTest(t *testing.T, dir string, environ ...string) *Node {
 	t.Helper()
-	n, err := Open(t.Context(), loadTest(t, dir, environ...).Config, Options{Logger: zap.NewNop(), Began: time.Now()})
+	n, err := openNode(t.Context(), loadTest(t, dir, environ...).Config, nodeOptions{Logger: zap.NewNop(), Began: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := n.Close(context.WithoutCancel(t.Context()), nil); err != nil {
+		if err := n.Close(context.WithoutCancel(t.Context())); err != nil {
 			t.Errorf("close: %v", err)
 		}
 	})
@@ -106,10 +106,10 @@ func TestRecordsSurviveRestarts(t *testing.T) {
 				t.Fatalf("round %d: record %d is %q", round, i, v)
 			}
 		}
-		if err := n.Close(t.Context(), nil); err != nil {
+		if err := n.Close(t.Context()); err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
-		if err := n.Close(t.Context(), nil); err != nil {
+		if err := n.Close(t.Context()); err != nil {
 			t.Fatalf("round %d: second close: %v", round, err)
 		}
 	}
@@ -118,7 +118,7 @@ func TestRecordsSurviveRestarts(t *testing.T) {
 func TestDirectoryInUse(t *testing.T) {
 	dir := t.TempDir()
 	openTest(t, dir)
-	_, err := Open(t.Context(), loadTest(t, dir).Config, Options{Logger: zap.NewNop()})
+	_, err := openNode(t.Context(), loadTest(t, dir).Config, nodeOptions{Logger: zap.NewNop()})
 	if err == nil || !strings.Contains(err.Error(), "in use by another process") {
 		t.Errorf("got %v, want a refusal", err)
 	}
@@ -133,16 +133,16 @@ func TestPortInUse(t *testing.T) {
 		} else {
 			l.Config.AdminAPI = n.Addrs().Metrics
 		}
-		if _, err := Open(t.Context(), l.Config, Options{Logger: zap.NewNop()}); err == nil || !strings.Contains(err.Error(), "address already in use") {
+		if _, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()}); err == nil || !strings.Contains(err.Error(), "address already in use") {
 			t.Errorf("%s: got %v, want a refusal that says why", flag, err)
 		}
 		// What the failed start had opened is free again.
 		l.Config.Kafka.Listen, l.Config.AdminAPI = "127.0.0.1:0", "127.0.0.1:0"
-		again, err := Open(t.Context(), l.Config, Options{Logger: zap.NewNop()})
+		again, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()})
 		if err != nil {
 			t.Fatalf("%s: start after a failed start: %v", flag, err)
 		}
-		if err := again.Close(t.Context(), nil); err != nil {
+		if err := again.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}
@@ -151,9 +151,9 @@ func TestPortInUse(t *testing.T) {
 func TestCancelledStart(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("stopped"))
-	if n, err := Open(ctx, loadTest(t, t.TempDir()).Config, Options{Logger: zap.NewNop()}); err == nil {
+	if n, err := openNode(ctx, loadTest(t, t.TempDir()).Config, nodeOptions{Logger: zap.NewNop()}); err == nil {
 		t.Error("a cancelled start served")
-		if err := n.Close(t.Context(), nil); err != nil {
+		if err := n.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}

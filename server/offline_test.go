@@ -26,7 +26,7 @@ func stoppedNode(t *testing.T) (dir, segment string) {
 	dir = t.TempDir()
 	n := openTest(t, dir)
 	produce(t, newClient(t, n.Addrs().Kafka), "checked", 50)
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	found, err := filepath.Glob(filepath.Join(dir, "shards", "*", "0", "*.log"))
@@ -172,7 +172,7 @@ func TestVerifyDamageThatAStartServes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	found, err := filepath.Glob(filepath.Join(dir, "shards", "*", "0", "*.log"))

@@ -48,7 +48,8 @@ func Run(ctx context.Context, l *Loaded, opts RunOptions) error {
 	defer wg.Wait()
 	defer close(ended)
 
-	n, err := Open(starting, l.Config, Options{Logger: logger, Began: opts.Began})
+	tuneRuntime(&l.Config)
+	n, err := openNode(starting, l.Config, nodeOptions{Logger: logger, Began: opts.Began})
 	if err != nil {
 		select {
 		case <-stop:
@@ -75,7 +76,7 @@ func Run(ctx context.Context, l *Loaded, opts RunOptions) error {
 	case failed = <-n.Failed():
 		logger.Named("node").Error("stopping after a failure", zap.Error(failed))
 	}
-	return errors.Join(failed, n.Close(context.WithoutCancel(ctx), hurry))
+	return errors.Join(failed, n.shutdown(context.WithoutCancel(ctx), hurry))
 }
 
 // relay turns the first signal into a call of first, and later ones into hurry, until ended is closed.

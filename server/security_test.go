@@ -213,7 +213,7 @@ func TestGivenCertificate(t *testing.T) {
 func TestBadCertificateLeavesNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	c := loadTest(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_TLS_CERT=/none.pem", "FELIX_TLS_KEY=/none.key").Config
-	if _, err := Open(t.Context(), c, Options{Logger: zap.NewNop()}); err == nil || !strings.Contains(err.Error(), "tls.cert") {
+	if _, err := openNode(t.Context(), c, nodeOptions{Logger: zap.NewNop()}); err == nil || !strings.Contains(err.Error(), "tls.cert") {
 		t.Errorf("got %v, want a refusal of tls.cert", err)
 	}
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
@@ -228,7 +228,7 @@ func TestDataIsNobodyElses(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "dev", "server.key")); err != nil {
 		t.Error(err)
 	}
-	if err := n.Close(t.Context(), nil); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	stopped, segment := stoppedNode(t)

@@ -58,7 +58,7 @@ func TestTenantMadeAgain(t *testing.T) {
 			t.Errorf("the new tenant has committed %v, %v", got, err)
 		}
 		now.Close()
-		if err := n.Close(t.Context(), nil); err != nil {
+		if err := n.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		n = openTest(t, dir, settings...)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 // development runs a node in the single-node profile with all its listeners and returns the flag that names its context, and its
@@ -22,7 +23,7 @@ import (
 func development(t *testing.T) (config, dev string) {
 	t.Helper()
 	dir := t.TempDir()
-	serveWith(t, dir, map[string]string{"native-listen": "127.0.0.1:0", "api-listen": "127.0.0.1:0"})
+	servertest.Start(t, servertest.WithDataDir(dir))
 	dev = filepath.Join(dir, "dev")
 	return "--config=" + filepath.Join(dev, "felixctl.toml"), dev
 }

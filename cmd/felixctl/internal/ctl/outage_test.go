@@ -11,52 +11,25 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-
-	node "github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server/servertest"
 )
 
-// server is a real node that a test stops, kills the connections of, and starts again, at one address.
+// server is an in-process node that a test can stop and restart on the same ports.
 type server struct {
-	t    *testing.T
-	dir  string
-	addr string
-	env  []string // more settings
-	node *node.Node
-
-	native, api string // addresses of these listeners, empty for none
+	*servertest.Server
+	dir, addr, native string // data directory, Kafka address and native address
 }
 
+// newServer starts a node with the given NAME=value settings.
 func newServer(t *testing.T, env ...string) *server {
 	t.Helper()
-	s := &server{t: t, dir: t.TempDir(), addr: "127.0.0.1:0", env: env}
-	s.start()
-	t.Cleanup(s.stop)
-	return s
-}
-
-func (s *server) start() {
-	s.t.Helper()
-	flags := map[string]string{"data-dir": s.dir, "kafka-listen": s.addr, "native-listen": s.native, "api-listen": s.api, "metrics-listen": ""}
-	l, err := node.Load(node.Sources{Flags: flags, Environ: s.env})
-	if err != nil {
-		s.t.Fatal(err)
+	var options []servertest.Option
+	for _, setting := range env {
+		name, value, _ := strings.Cut(setting, "=")
+		options = append(options, servertest.WithSetting(name, value))
 	}
-	if s.node, err = node.Open(s.t.Context(), l.Config, node.Options{Logger: zap.NewNop()}); err != nil {
-		s.t.Fatal(err)
-	}
-	a := s.node.Addrs()
-	s.addr, s.native, s.api = a.Kafka, a.Native, a.API
-}
-
-func (s *server) stop() {
-	if s.node == nil {
-		return
-	}
-	if err := s.node.Close(context.WithoutCancel(s.t.Context()), nil); err != nil {
-		s.t.Error(err)
-	}
-	s.node = nil
+	s := servertest.Start(t, options...)
+	return &server{Server: s, dir: s.DataDir(), addr: s.Addrs().Kafka, native: s.Addrs().Native}
 }
 
 func (s *server) flag() string { return "--brokers=" + s.addr }
@@ -64,10 +37,8 @@ func (s *server) flag() string { return "--brokers=" + s.addr }
 // newNativeServer is a server with all listeners, and the flag for its contexts.
 func newNativeServer(t *testing.T) (s *server, config string) {
 	t.Helper()
-	s = &server{t: t, dir: t.TempDir(), addr: "127.0.0.1:0", native: "127.0.0.1:0", api: "127.0.0.1:0"}
-	s.start()
-	t.Cleanup(s.stop)
-	return s, "--config=" + filepath.Join(s.dir, "dev", "felixctl.toml")
+	s = newServer(t)
+	return s, "--config=" + s.FelixctlConfig()
 }
 
 // stream is an output that a test reads while a command writes it.
@@ -168,7 +139,7 @@ func TestConsumeExitDoesNotCallAnOutageTheEnd(t *testing.T) {
 		})
 	}()
 	g.wait(t, "0\n")
-	s.stop()
+	s.Stop()
 	close(g.open)
 	got := <-status
 	if strings.Contains(g.String(), "7\n") {
@@ -197,7 +168,7 @@ func TestOutageIsToldToPrograms(t *testing.T) {
 	want(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
 	c := begin(t, strings.NewReader(""), "consume", "orders", "-o", "json", s.flag())
 	c.out.wait(t, `"value":"one"`)
-	s.stop()
+	s.Stop()
 	c.err.wait(t, `{"warning":"the server at `+s.addr+` is gone`)
 	c.interrupt()
 	c.end(exitOK)
@@ -207,9 +178,9 @@ func TestConsumeTellsOfDamage(t *testing.T) {
 	s := newServer(t)
 	want(t, exitOK, "", []string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.flag()})
 	want(t, exitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 4), []string{"produce", "orders", s.flag()})
-	s.stop()
+	s.Stop()
 	damage(t, s.dir)
-	s.start()
+	s.Restart()
 	got := want(t, exitRefused, "", []string{"consume", "orders", "--exit", "--format", `%o\n`, s.flag()}, "orders partition 0 at offset 1", "CORRUPT_MESSAGE")
 	if got.out != "0\n" {
 		t.Errorf("got %q, want the record before the damage", got.out)
@@ -244,9 +215,9 @@ func TestConsumeFollowsAServerThatComesBack(t *testing.T) {
 	want(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
 	c := begin(t, strings.NewReader(""), "consume", "orders", s.flag())
 	c.out.wait(t, "one\n")
-	s.stop()
+	s.Stop()
 	c.err.wait(t, "the server at "+s.addr+" is gone")
-	s.start()
+	s.Restart()
 	c.err.wait(t, "answers again")
 	want(t, exitOK, "", []string{"produce", "orders", "two", s.flag()})
 	c.out.wait(t, "two\n")
@@ -272,9 +243,9 @@ func TestSubFollowsAServerThatComesBack(t *testing.T) {
 	want(t, exitOK, "", []string{"pub", "orders", "one", config})
 	c := begin(t, strings.NewReader(""), "sub", "orders", "--from", "earliest", config)
 	c.out.wait(t, "one\n")
-	s.stop()
+	s.Stop()
 	c.err.wait(t, "the server at "+s.native+" is gone")
-	s.start()
+	s.Restart()
 	c.err.wait(t, "answers again")
 	want(t, exitOK, "", []string{"pub", "orders", "two", "--timeout", "60s", config})
 	c.out.wait(t, "two\n")
@@ -297,7 +268,7 @@ func TestPubTellsAnOutage(t *testing.T) {
 	}
 	write("one\n")
 	eventually(t, "the record", func() bool { return want(t, exitOK, "", []string{"sub", "orders", "--exit", config}).out == "one\n" })
-	s.stop()
+	s.Stop()
 	c.err.wait(t, "the server at "+s.native+" is gone")
 	write("two\nthree\n")
 	c.end(exitUnreachable, "2 records to orders not acknowledged within 3s (written or not): the server at "+s.native+" is gone")

@@ -1,16 +1,12 @@
 package ctl
 
 import (
-	"context"
 	"encoding/json"
-	"maps"
 	"strings"
 	"testing"
 
-	"go.uber.org/zap"
-
 	"github.com/felixlog/felix/internal/ids"
-	node "github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 // serve starts a real node and returns the flag that names it.
@@ -22,28 +18,7 @@ func serve(t *testing.T) string {
 // serveIn is serve with the data in dir.
 func serveIn(t *testing.T, dir string) string {
 	t.Helper()
-	return "--brokers=" + serveWith(t, dir, nil).Addrs().Kafka
-}
-
-// serveWith is serveIn with more listeners, by flag.
-func serveWith(t *testing.T, dir string, listeners map[string]string) *node.Node {
-	t.Helper()
-	flags := map[string]string{"data-dir": dir, "kafka-listen": "127.0.0.1:0", "native-listen": "", "api-listen": "", "metrics-listen": ""}
-	maps.Copy(flags, listeners)
-	l, err := node.Load(node.Sources{Flags: flags})
-	if err != nil {
-		t.Fatal(err)
-	}
-	n, err := node.Open(t.Context(), l.Config, node.Options{Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := n.Close(context.WithoutCancel(t.Context()), nil); err != nil {
-			t.Error(err)
-		}
-	})
-	return n
+	return "--brokers=" + servertest.Start(t, servertest.WithDataDir(dir)).Addrs().Kafka
 }
 
 // want runs a command that must end with status and print each of parts, to either stream.

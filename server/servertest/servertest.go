@@ -1,0 +1,159 @@
+// Package servertest runs a real Felix node inside a Go test.
+//
+// The node listens on free loopback ports, stores its data in a temporary directory and stops when the test ends.
+// By default it runs in development mode: Kafka clients need neither TLS nor SASL, and the node issues tokens for
+// the native protocol and the control-plane API. See docs/guides/testing-and-embedding.md.
+package servertest
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/server"
+)
+
+// An Option configures the node that Start creates.
+type Option func(*server.Options)
+
+// WithSetting sets one server setting, named by its configuration file key or its environment variable. An empty
+// address disables a listener. Settings that control access, such as SASL users, turn development mode off, and the
+// node then issues no tokens.
+func WithSetting(name, value string) Option {
+	return func(o *server.Options) { o.Settings[name] = value }
+}
+
+// WithDataDir stores the node's data in dir instead of a new temporary directory.
+func WithDataDir(dir string) Option { return func(o *server.Options) { o.DataDir = dir } }
+
+// WithLogger sends the node's log to logger. By default the log is discarded.
+func WithLogger(logger *zap.Logger) Option { return func(o *server.Options) { o.Logger = logger } }
+
+// Server is a node owned by a test. Its methods fail the test on error. Stop and Restart must not run concurrently
+// with other methods.
+type Server struct {
+	t     testing.TB
+	opts  server.Options
+	addrs server.Addresses
+	node  *server.Node
+}
+
+// Start starts a node and returns when it is ready for clients. The node is stopped when the test ends.
+func Start(t testing.TB, options ...Option) *Server {
+	t.Helper()
+	const freePort = "127.0.0.1:0"
+	s := &Server{t: t, opts: server.Options{DataDir: t.TempDir(), Settings: map[string]string{}}}
+	s.setListeners(server.Addresses{Kafka: freePort, Native: freePort, API: freePort, Metrics: freePort})
+	for _, option := range options {
+		option(&s.opts)
+	}
+	s.Restart()
+	t.Cleanup(s.Stop)
+	return s
+}
+
+// setListeners sets the addresses for the next start.
+func (s *Server) setListeners(a server.Addresses) {
+	m := s.opts.Settings
+	m["kafka.listen"], m["quic_bind"], m["api_bind"], m["metrics_bind"] = a.Kafka, a.Native, a.API, a.Metrics
+}
+
+// Stop shuts the node down gracefully and keeps its data. It does nothing if the node is already stopped.
+func (s *Server) Stop() {
+	s.t.Helper()
+	if s.node == nil {
+		return
+	}
+	if err := s.node.Close(context.Background()); err != nil {
+		s.t.Errorf("servertest: stop: %v", err)
+	}
+	s.node = nil
+}
+
+// Restart stops the node if it is running, and starts it again with the same data on the same ports.
+func (s *Server) Restart() {
+	s.t.Helper()
+	s.Stop()
+	node, err := server.Start(s.t.Context(), s.opts)
+	s.check(err)
+	s.node, s.addrs = node, node.Addrs()
+	s.setListeners(s.addrs)
+}
+
+// Addrs returns the node's listen addresses.
+func (s *Server) Addrs() server.Addresses { return s.addrs }
+
+// DataDir returns the node's data directory.
+func (s *Server) DataDir() string { return s.opts.DataDir }
+
+// CAFile returns the path of the CA certificate that signed the node's generated TLS certificate.
+func (s *Server) CAFile() string { return s.devFile("ca.pem") }
+
+// FelixctlConfig returns the path of a file for felixctl --config that holds the node's addresses and credentials.
+func (s *Server) FelixctlConfig() string { return s.devFile("felixctl.toml") }
+
+// Token returns a token for the native protocol with full access to the tenant "default".
+func (s *Server) Token() string { return s.readToken(s.devFile("token")) }
+
+// APIToken returns a bearer token for the control-plane API.
+func (s *Server) APIToken() string { return s.readToken(s.devFile("api-token")) }
+
+// ClientConfig returns a configuration for [client.Connect].
+func (s *Server) ClientConfig() client.Config {
+	return client.Config{Addrs: []string{s.addrs.Native}, CAFile: s.CAFile(), Token: client.TokenFile(s.devFile("token"))}
+}
+
+// CreateStream creates a durable stream in the default namespace. Kafka clients see it as a topic of the same name.
+func (s *Server) CreateStream(name string, shards int) client.Stream {
+	s.t.Helper()
+	s.CallAPI(http.MethodPost, "/v1/tenants/default/namespaces/default/streams",
+		map[string]any{"stream": name, "shards": shards, "durable": true})
+	return client.Stream{Name: name}
+}
+
+// CallAPI sends an authenticated request to the control-plane API and returns the response body. A non-nil body is
+// sent as JSON. Any status other than 2xx fails the test.
+func (s *Server) CallAPI(method, path string, body any) []byte {
+	s.t.Helper()
+	var payload bytes.Buffer
+	if body != nil {
+		s.check(json.NewEncoder(&payload).Encode(body))
+	}
+	req, err := http.NewRequestWithContext(s.t.Context(), method, "http://"+s.addrs.API+path, &payload)
+	s.check(err)
+	req.Header = http.Header{"Authorization": {"Bearer " + s.APIToken()}, "Content-Type": {"application/json"}}
+	req.Close = true // An idle connection would show up in the caller's goroutine leak check.
+	resp, err := http.DefaultClient.Do(req)
+	s.check(err)
+	defer func() { _ = resp.Body.Close() }()
+	data, err := io.ReadAll(resp.Body)
+	s.check(err)
+	if resp.StatusCode/100 != 2 {
+		s.t.Fatalf("servertest: %s %s: %s: %s", method, path, resp.Status, data)
+	}
+	return data
+}
+
+func (s *Server) devFile(name string) string { return filepath.Join(s.DataDir(), "dev", name) }
+
+func (s *Server) readToken(path string) string {
+	data, err := os.ReadFile(path)
+	s.check(err)
+	return strings.TrimSpace(string(data))
+}
+
+func (s *Server) check(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatalf("servertest: %v", err)
+	}
+}
