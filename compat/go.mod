@@ -14,6 +14,7 @@ require (
 
 require (
 	github.com/felixlog/felix v0.0.0
+	github.com/prometheus/procfs v0.22.0
 	golang.org/x/crypto v0.58.0 // indirect
 	golang.org/x/net v0.62.0 // indirect
 	golang.org/x/sys v0.50.0 // indirect

@@ -20,7 +20,7 @@ apt maven mvn
 jars=.cache/kafka-4.3.1/lib
 needed=(kafka-clients kafka-tools kafka_2.13 kafka-streams connect-runtime connect-file)
 if ! (cd "$jars" && ls "${needed[@]/%/-4.3.1.jar}") >/dev/null 2>&1; then
-  mvn -q -B -f peer/pom.xml dependency:copy-dependencies -DoutputDirectory="$PWD/$jars"
+  mvn -q -B -f harness/pom.xml dependency:copy-dependencies -DoutputDirectory="$PWD/$jars"
 fi
 
 # --- clients: the programs that drive librdkafka 1.9 and 2.x through confluent-kafka-go, sarama and kafka-go, and the Java agent, into

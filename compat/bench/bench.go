@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // quietShare is the busy share of the machine up to which it counts as idle.
@@ -180,14 +180,14 @@ func (b *bench) preparePeers(ctx context.Context) (err error) {
 
 // idle watches the machine for a while and says whether it is quiet.
 func idle(ctx context.Context, d time.Duration) (report.Idle, error) {
-	before, err := procfs.ReadMachine()
+	before, err := harness.ReadMachineCPU()
 	if err != nil {
 		return report.Idle{}, err
 	}
-	if err := pause(ctx, d); err != nil {
+	if err := harness.Sleep(ctx, d); err != nil {
 		return report.Idle{}, err
 	}
-	after, err := procfs.ReadMachine()
+	after, err := harness.ReadMachineCPU()
 	if err != nil {
 		return report.Idle{}, err
 	}
@@ -195,18 +195,6 @@ func idle(ctx context.Context, d time.Duration) (report.Idle, error) {
 	i := report.Idle{Seconds: d.Seconds(), BusyShare: m.Busy.Seconds() / m.Total.Seconds(), Steal: m.Steal.Seconds() / m.Total.Seconds()}
 	i.Quiet = i.BusyShare+i.Steal <= quietShare
 	return i, nil
-}
-
-// pause waits for d or until ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 // machine describes processors, memory and the file system of the work directory.

@@ -16,8 +16,11 @@ require (
 	golang.org/x/sys v0.50.0
 )
 
+require github.com/prometheus/procfs v0.22.0 // indirect
+
 require (
 	github.com/antithesishq/antithesis-sdk-go v0.9.0-default-no-op // indirect
+	github.com/felixlog/felix/compat v0.0.0
 	github.com/google/go-tpm v0.9.8 // indirect
 	github.com/klauspost/compress v1.20.4 // indirect
 	github.com/minio/highwayhash v1.0.4 // indirect
@@ -33,3 +36,7 @@ require (
 replace github.com/felixlog/felix => ../..
 
 tool github.com/nats-io/nats-server/v2
+
+replace github.com/felixlog/felix/compat => ../
+
+replace github.com/felixlog/felix/compat/clients/agent => ../clients/agent

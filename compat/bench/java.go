@@ -13,9 +13,9 @@ import (
 
 	"github.com/felixlog/felix/compat/bench/internal/gen"
 	"github.com/felixlog/felix/compat/bench/internal/load"
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // perfLine is the last line of Kafka's producer-perf-test.
@@ -60,7 +60,7 @@ func (b *bench) javaTool(ctx context.Context, srv *server.Server, spec load.Spec
 		"--topic", spec.Topic, "--num-records", strconv.FormatInt(records, 10), "--payload-file", payload, "--throughput", "-1",
 		"--producer-props", "bootstrap.servers="+srv.Addr, "acks="+strconv.Itoa(spec.Acks), "enable.idempotence=false",
 		fmt.Sprintf("linger.ms=%d", spec.LingerMS), "batch.size=1000000", "compression.type="+spec.Codec)
-	before, err := procfs.CPU(srv.PID)
+	before, err := harness.CPUTime(srv.PID())
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (b *bench) javaTool(ctx context.Context, srv *server.Server, spec load.Spec
 	if err != nil {
 		return nil, fmt.Errorf("producer-perf-test: %w: %s", err, out)
 	}
-	after, err := procfs.CPU(srv.PID)
+	after, err := harness.CPUTime(srv.PID())
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // crashPartitions is the number of partitions of the crash sub-row.
@@ -38,7 +39,7 @@ func (b *bench) p5(ctx context.Context) error {
 func (b *bench) emptyStart(ctx context.Context, s *report.Sub) error {
 	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
 		err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
-			f = report.Figures{"ms": float64(srv.Started) / 1e6}
+			f = report.Figures{"ms": float64(srv.StartupTime) / 1e6}
 			return nil
 		})
 		return f, err
@@ -109,7 +110,7 @@ func (b *bench) crashTrials(ctx context.Context, s *report.Sub, k server.Kind, d
 		f, err := b.untilFetched(ctx, srv)
 		if err != nil {
 			_ = srv.Kill()
-			return fmt.Errorf("%w%s", err, tail(srv.LogFile()))
+			return fmt.Errorf("%w%s", err, tail(srv.LogPath))
 		}
 		f["GiB"] = float64(total) / (1 << 30)
 		s.Add(string(k), f)
@@ -138,7 +139,7 @@ func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server) error {
 	case <-ended:
 		return fmt.Errorf("load before the kill: %w", loadErr)
 	}
-	err := pause(ctx, time.Second)
+	err := harness.Sleep(ctx, time.Second)
 	err = errors.Join(err, srv.Kill())
 	cancel()
 	wg.Wait()
@@ -147,7 +148,7 @@ func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server) error {
 
 // untilFetched asks a starting server for the first records of every partition until it has them all.
 func (b *bench) untilFetched(ctx context.Context, srv *server.Server) (report.Figures, error) {
-	began := time.Unix(0, int64(srv.Started))
+	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	f := report.Figures{}
@@ -188,7 +189,7 @@ func (b *bench) untilFetched(ctx context.Context, srv *server.Server) (report.Fi
 	if err := srv.WaitReady(ctx); err != nil {
 		return nil, err
 	}
-	f["metadata s"] = srv.Started.Seconds()
+	f["metadata s"] = srv.StartupTime.Seconds()
 	return f, nil
 }
 

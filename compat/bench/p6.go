@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/load"
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 var partitionColumns = []string{
@@ -100,7 +100,7 @@ func (b *bench) partitionTrial(ctx context.Context, k server.Kind, spec load.Spe
 	defer func() { _ = srv.Kill() }()
 	f := report.Figures{}
 	if err := b.partitionLife(ctx, srv, spec, f); err != nil {
-		return nil, fmt.Errorf("%w%s", err, tail(srv.LogFile()))
+		return nil, fmt.Errorf("%w%s", err, tail(srv.LogPath))
 	}
 	for _, end := range []struct {
 		column string
@@ -116,7 +116,7 @@ func (b *bench) partitionTrial(ctx context.Context, k server.Kind, spec load.Spe
 			return nil, err
 		}
 		if f[end.column], err = untilLed(ctx, srv, spec); err != nil {
-			return nil, fmt.Errorf("%s: %w%s", end.column, err, tail(srv.LogFile()))
+			return nil, fmt.Errorf("%s: %w%s", end.column, err, tail(srv.LogPath))
 		}
 	}
 	return f, nil
@@ -124,10 +124,10 @@ func (b *bench) partitionTrial(ctx context.Context, k server.Kind, spec load.Spe
 
 // partitionLife measures creation, memory, idle time and produce into f.
 func (b *bench) partitionLife(ctx context.Context, srv *server.Server, spec load.Spec, f report.Figures) error {
-	if err := pause(ctx, 2*time.Second); err != nil {
+	if err := harness.Sleep(ctx, 2*time.Second); err != nil {
 		return err
 	}
-	empty, err := procfs.ReadMemory(srv.PID)
+	empty, err := harness.ReadMemory(srv.PID())
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (b *bench) partitionLife(ctx context.Context, srv *server.Server, spec load
 	}
 	f["create s"] = time.Since(start).Seconds()
 	perPartition := func(column string) error {
-		m, err := procfs.ReadMemory(srv.PID)
+		m, err := harness.ReadMemory(srv.PID())
 		f[column] = float64(m.RSS-empty.RSS) / 1024 / float64(spec.Topics*spec.Partitions)
 		f["used RSS MiB"] = float64(m.RSS) / (1 << 20)
 		return err
@@ -159,7 +159,7 @@ func (b *bench) partitionLife(ctx context.Context, srv *server.Server, spec load
 	if err := b.checkRecords(ctx, srv, res.AllRecords, spec.TopicNames()...); err != nil {
 		return err
 	}
-	open, err := procfs.OpenFiles(srv.PID)
+	open, err := harness.OpenFiles(srv.PID())
 	if err != nil {
 		return err
 	}
@@ -172,24 +172,24 @@ func (b *bench) partitionLife(ctx context.Context, srv *server.Server, spec load
 
 // idleShare lets the server settle and then watches its processor time, in percent of one processor.
 func (b *bench) idleShare(ctx context.Context, srv *server.Server) (float64, error) {
-	if err := pause(ctx, pick(b, time.Second, 3*time.Second)); err != nil {
+	if err := harness.Sleep(ctx, pick(b, time.Second, 3*time.Second)); err != nil {
 		return 0, err
 	}
-	before, err := procfs.CPU(srv.PID)
+	before, err := harness.CPUTime(srv.PID())
 	if err != nil {
 		return 0, err
 	}
 	d := pick(b, 2*time.Second, 5*time.Second)
-	if err := pause(ctx, d); err != nil {
+	if err := harness.Sleep(ctx, d); err != nil {
 		return 0, err
 	}
-	after, err := procfs.CPU(srv.PID)
+	after, err := harness.CPUTime(srv.PID())
 	return 100 * (after - before).Seconds() / d.Seconds(), err
 }
 
 // untilLed waits until a started server leads all partitions and has answered a fetch of the last one.
 func untilLed(ctx context.Context, srv *server.Server, spec load.Spec) (float64, error) {
-	began := time.Unix(0, int64(srv.Started))
+	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	if err := waitLed(ctx, srv.Addr, spec.TopicNames(), spec.Topics*spec.Partitions); err != nil {

@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // p7 is memory at rest and the size of the binary.
@@ -48,14 +48,14 @@ func (b *bench) p7(ctx context.Context) error {
 }
 
 func (b *bench) restTrial(ctx context.Context, srv *server.Server, connections int) (report.Figures, error) {
-	if err := pause(ctx, time.Second); err != nil {
+	if err := harness.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}
 	share, err := b.idleShare(ctx, srv)
 	if err != nil {
 		return nil, err
 	}
-	before, err := procfs.ReadMemory(srv.PID)
+	before, err := harness.ReadMemory(srv.PID())
 	if err != nil {
 		return nil, err
 	}
@@ -75,10 +75,10 @@ func (b *bench) restTrial(ctx context.Context, srv *server.Server, connections i
 			return nil, fmt.Errorf("connection %d: %w", len(conns), err)
 		}
 	}
-	if err := pause(ctx, 2*time.Second); err != nil {
+	if err := harness.Sleep(ctx, 2*time.Second); err != nil {
 		return nil, err
 	}
-	after, err := procfs.ReadMemory(srv.PID)
+	after, err := harness.ReadMemory(srv.PID())
 	if err != nil {
 		return nil, err
 	}

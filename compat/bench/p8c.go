@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/disk"
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -119,7 +119,7 @@ func commitUntilTaken(ctx context.Context, c *rawkafka.Conn, i int, offsets []in
 		if !errors.Is(err, rawkafka.ErrNotYet) {
 			return err
 		}
-		if err := pause(ctx, 20*time.Millisecond); err != nil {
+		if err := harness.Sleep(ctx, 20*time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -152,10 +152,10 @@ func (b *bench) offsetTrials(ctx context.Context, s *report.Sub, k server.Kind, 
 			}
 			if err := untilOffsets(ctx, srv, groups, end.suffix, f); err != nil {
 				_ = srv.Kill()
-				return fmt.Errorf("%w%s", err, tail(srv.LogFile()))
+				return fmt.Errorf("%w%s", err, tail(srv.LogPath))
 			}
 		}
-		m, err := procfs.ReadMemory(srv.PID)
+		m, err := harness.ReadMemory(srv.PID())
 		if err != nil {
 			_ = srv.Kill()
 			return err
@@ -170,7 +170,7 @@ func (b *bench) offsetTrials(ctx context.Context, s *report.Sub, k server.Kind, 
 // untilOffsets asks a starting server for committed offsets, of the first group and of a sample of all, until it has answered with what
 // was committed.
 func untilOffsets(ctx context.Context, srv *server.Server, groups int, suffix string, f report.Figures) error {
-	began := time.Unix(0, int64(srv.Started))
+	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	tick := time.NewTicker(time.Millisecond)
@@ -212,7 +212,7 @@ func untilOffsets(ctx context.Context, srv *server.Server, groups int, suffix st
 	}
 	f["sample"+suffix+" s"] = time.Since(began).Seconds()
 	_ = conn.Close()
-	used, err := procfs.CPU(srv.PID)
+	used, err := harness.CPUTime(srv.PID())
 	f["CPU"+suffix+" s"] = used.Seconds()
 	return errors.Join(err, srv.WaitReady(ctx))
 }

@@ -150,7 +150,7 @@ func (b *bench) withServer(ctx context.Context, cfg server.Config, f func(*serve
 	}
 	if err := f(s); err != nil {
 		_ = s.Kill()
-		return fmt.Errorf("%w%s", err, tail(s.LogFile()))
+		return fmt.Errorf("%w%s", err, tail(s.LogPath))
 	}
 	if keep {
 		return s.Stop()
@@ -251,7 +251,7 @@ func (b *bench) load(ctx context.Context, s *server.Server, spec load.Spec) (*lo
 func (b *bench) loadHooked(ctx context.Context, s *server.Server, spec load.Spec, began func()) (*load.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	spec.Broker, spec.ServerPID = s.Addr, s.PID
+	spec.Broker, spec.ServerPID = s.Addr, s.PID()
 	if spec.Client == "" {
 		spec.Client = "franz"
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/client"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // The streams of the client campaign, of one shard and of four.
@@ -37,7 +37,7 @@ type clientCampaign struct {
 	o      options
 	dir    string
 	check  *clientChecker
-	server peer.Peer
+	server harness.Server
 
 	writers, readers *client.Client
 	publishers       []*clientPublisher
@@ -113,7 +113,7 @@ func (c *clientCampaign) open(ctx context.Context) error {
 		env = append(env, "FELIX_DURABLE_FSYNC_MODE="+c.o.fsync)
 	}
 	var err error
-	if c.server, err = peer.NewFelix(peer.Options{Dir: c.dir, Security: peer.Development, FelixEnv: env}); err != nil {
+	if c.server, err = harness.NewFelix(harness.Options{Dir: c.dir, Security: harness.Development, FelixEnv: env}); err != nil {
 		return err
 	}
 	if err := c.server.Start(ctx); err != nil {
@@ -126,7 +126,7 @@ func (c *clientCampaign) open(ctx context.Context) error {
 	}
 	dev := filepath.Join(c.server.DataDir(), "dev")
 	config := client.Config{
-		Addrs: []string{c.server.Bound("native")}, CAFile: filepath.Join(dev, "ca.pem"), Token: client.TokenFile(filepath.Join(dev, "token")),
+		Addrs: []string{c.server.ListenerAddr("native")}, CAFile: filepath.Join(dev, "ca.pem"), Token: client.TokenFile(filepath.Join(dev, "token")),
 		RequestTimeout: clientCall,
 	}
 	if c.writers, err = client.Connect(ctx, config); err != nil {
@@ -206,7 +206,7 @@ func (c *clientCampaign) round(ctx context.Context) error {
 	if err := syscall.Kill(c.server.PID(), 0); err != nil {
 		return fmt.Errorf("the server had ended by itself: %w", err)
 	}
-	if err := c.server.Kill9(); err != nil {
+	if err := c.server.Kill(); err != nil {
 		return err
 	}
 	c.kills++

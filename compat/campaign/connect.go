@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/connect"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -40,7 +40,7 @@ func (t connectTotals) String() string {
 type connectCampaign struct {
 	o      options
 	dir    string
-	server peer.Peer
+	server harness.Server
 	crew   *connect.Crew
 	totals connectTotals
 }

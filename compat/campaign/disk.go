@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -45,7 +45,7 @@ type diskCampaign struct {
 	data   string // the tmpfs
 	totals diskTotals
 	check  *checker // of the present topic
-	felix  peer.Peer
+	felix  harness.Server
 	fleet  *fleet
 }
 
@@ -111,7 +111,7 @@ func (d *diskCampaign) start(ctx context.Context) error {
 	if d.fleet, err = openFleet(ctx); err != nil {
 		return err
 	}
-	if d.felix, err = peer.NewFelix(peer.Options{Dir: d.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}); err != nil {
+	if d.felix, err = harness.NewFelix(harness.Options{Dir: d.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}); err != nil {
 		return err
 	}
 	if err := d.felix.Start(ctx); err != nil {
@@ -195,7 +195,7 @@ func (d *diskCampaign) whileFull(ctx context.Context, random *rand.Rand, p *prob
 		return nil
 	}
 	d.totals.kills++
-	if err := d.felix.Kill9(); err != nil {
+	if err := d.felix.Kill(); err != nil {
 		return err
 	}
 	if !d.o.verify {

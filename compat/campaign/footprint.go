@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // footprint is what a running server takes.
@@ -22,7 +22,7 @@ type footprint struct {
 }
 
 // footprintOf looks at the server's process and at its metrics.
-func footprintOf(ctx context.Context, server peer.Peer) (footprint, error) {
+func footprintOf(ctx context.Context, server harness.Server) (footprint, error) {
 	var f footprint
 	var err error
 	if f.resident, f.descriptors, err = processUse(server.PID()); err != nil {
@@ -70,8 +70,8 @@ func (p metricsPage) value(name string) (float64, error) {
 }
 
 // metricsOf asks the server for its metrics.
-func metricsOf(ctx context.Context, server peer.Peer) (metricsPage, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+server.Bound("metrics")+"/metrics", nil)
+func metricsOf(ctx context.Context, server harness.Server) (metricsPage, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+server.ListenerAddr("metrics")+"/metrics", nil)
 	if err != nil {
 		return nil, err
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const metricsText = "# HELP go_goroutines Number.\n# TYPE go_goroutines gauge\ngo_goroutines 61\ngo_memstats_heap_alloc_bytes 3.5e+06\n" +
@@ -20,7 +20,7 @@ const metricsText = "# HELP go_goroutines Number.\n# TYPE go_goroutines gauge\ng
 
 // fakeServer is a server of which only process and metrics are asked for.
 type fakeServer struct {
-	peer.Peer
+	harness.Server
 	pid     int
 	metrics string
 }

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // fuzzGrace is how much longer than its minutes a target may take: to compile, to replay its corpus, to shrink what it found.
@@ -48,7 +48,7 @@ type fuzzCampaign struct {
 
 // runFuzz runs every fuzz target of the root module for o.rounds minutes, one after the other.
 func runFuzz(ctx context.Context, o options) (verdict, error) {
-	f := &fuzzCampaign{o: o, root: filepath.Join(peer.ModuleDir(), ".."), path: filepath.Join(o.out, fmt.Sprintf("fuzz-%d.json", o.seed))}
+	f := &fuzzCampaign{o: o, root: filepath.Join(harness.ModuleDir(), ".."), path: filepath.Join(o.out, fmt.Sprintf("fuzz-%d.json", o.seed))}
 	err := f.all(ctx)
 	v := verdict{counts: fuzzRow(f.done), nothing: len(f.done) == 0}
 	for _, r := range f.done {

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -41,7 +41,7 @@ type groupsCampaign struct {
 	log    *checker // the writer's records; all violations are noted with it
 	check  *groupChecker
 	tally  groupsTally
-	server peer.Peer
+	server harness.Server
 	addr   string // of the server, the same after every start
 	fleet  *fleet
 	watch  *kgo.Client // asks for committed offsets
@@ -112,11 +112,11 @@ func (g *groupsCampaign) open(ctx context.Context) error {
 		mode = []string{"periodic", "none", "on_commit"}[g.o.seed%3]
 	}
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, g.o.seed, g.dir)
-	if g.server, err = peer.FromEnv(peer.Options{Dir: g.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}); err != nil {
+	if g.server, err = harness.FromEnv(harness.Options{Dir: g.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}); err != nil {
 		return err
 	}
 	if g.server.DataDir() == "" {
-		return peer.ErrRemote
+		return harness.ErrRemote
 	}
 	if err := g.server.Start(ctx); err != nil {
 		return err
@@ -329,7 +329,7 @@ func (g *groupsCampaign) kill(ctx context.Context, random *rand.Rand, after time
 		return "", fmt.Errorf("the server had ended by itself: %w", err)
 	}
 	g.check.serverDown()
-	if err := g.server.Kill9(); err != nil {
+	if err := g.server.Kill(); err != nil {
 		return "", err
 	}
 	t.Kills++
@@ -367,7 +367,7 @@ func (g *groupsCampaign) start(ctx context.Context) error {
 
 // verify asks `felix log verify` about the directory that a kill left.
 func (g *groupsCampaign) verify(ctx context.Context) error {
-	if g.server.Kind() != peer.Felix || !g.o.verify {
+	if g.server.Kind() != harness.Felix || !g.o.verify {
 		return nil
 	}
 	code, out, _, err := verifyLog(ctx, g.server.DataDir())
@@ -553,7 +553,7 @@ func (g *groupsCampaign) finish(ctx context.Context, good bool) error {
 	var err error
 	if g.server != nil {
 		err = g.server.Stop()
-		if good && err == nil && g.server.Kind() == peer.Felix && g.o.verify {
+		if good && err == nil && g.server.Kind() == harness.Felix && g.o.verify {
 			code, out, _, verifyErr := verifyLog(ctx, g.server.DataDir())
 			if verifyErr != nil || code != verifyClean {
 				g.log.violate("felix log verify after a clean stop: exit %d, %v\n%s", code, verifyErr, out)

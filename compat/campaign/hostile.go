@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -31,7 +31,7 @@ const (
 type hostileCampaign struct {
 	o      options
 	dir    string
-	felix  peer.Peer
+	felix  harness.Server
 	steady *steady
 	check  *checker
 	result hostileResult
@@ -85,7 +85,7 @@ func (h *hostileCampaign) prepare(ctx context.Context) error {
 		env = append(env, "FELIX_DURABLE_FSYNC_MODE="+h.o.fsync)
 	}
 	var err error
-	if h.felix, err = peer.NewFelix(peer.Options{Dir: h.dir, FelixEnv: env}); err != nil {
+	if h.felix, err = harness.NewFelix(harness.Options{Dir: h.dir, FelixEnv: env}); err != nil {
 		return err
 	}
 	if err := h.felix.Start(ctx); err != nil {

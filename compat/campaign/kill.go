@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -46,7 +46,7 @@ type killCampaign struct {
 	dir    string
 	state  *state
 	check  *checker
-	server peer.Peer
+	server harness.Server
 	fleet  *fleet
 }
 
@@ -104,11 +104,11 @@ func (k *killCampaign) prepare(ctx context.Context) error {
 	if k.fleet, err = openFleet(ctx); err != nil {
 		return err
 	}
-	if k.server, err = peer.FromEnv(k.peerOptions()); err != nil {
+	if k.server, err = harness.FromEnv(k.peerOptions()); err != nil {
 		return err
 	}
 	if k.server.DataDir() == "" {
-		return peer.ErrRemote
+		return harness.ErrRemote
 	}
 	if err := k.server.Start(ctx); err != nil {
 		return err
@@ -120,13 +120,13 @@ func (k *killCampaign) prepare(ctx context.Context) error {
 }
 
 // peerOptions name the directory and the fsync mode; without a choice the modes take turns by seed.
-func (k *killCampaign) peerOptions() peer.Options {
+func (k *killCampaign) peerOptions() harness.Options {
 	mode := k.o.fsync
 	if mode == "" {
 		mode = []string{"periodic", "none", "on_commit"}[k.o.seed%3]
 	}
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, k.o.seed, k.dir)
-	return peer.Options{Dir: k.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}
+	return harness.Options{Dir: k.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}
 }
 
 // newTopic starts a generation on a fresh topic.
@@ -197,7 +197,7 @@ func (k *killCampaign) round(ctx context.Context) error {
 		}
 		during = ", after a clean restart"
 	}
-	if err := k.server.Kill9(); err != nil {
+	if err := k.server.Kill(); err != nil {
 		return err
 	}
 	t.Kills++
@@ -243,7 +243,7 @@ func (k *killCampaign) restartCleanly(ctx context.Context) error {
 	if err := stopCleanly(k.server); err != nil {
 		return fmt.Errorf("clean stop: %w", err)
 	}
-	if k.o.verify && k.server.Kind() == peer.Felix {
+	if k.o.verify && k.server.Kind() == harness.Felix {
 		code, out, _, err := verifyLog(ctx, k.server.DataDir())
 		if err != nil || code != verifyClean {
 			return fmt.Errorf("felix log verify after a clean stop: exit %d, %w\n%s", code, err, out)
@@ -259,7 +259,7 @@ func (k *killCampaign) restartCleanly(ctx context.Context) error {
 }
 
 // stopCleanly sends SIGTERM and waits. The peer's own Stop would give its directory up.
-func stopCleanly(server peer.Peer) error {
+func stopCleanly(server harness.Server) error {
 	pid := server.PID()
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		return err
@@ -271,7 +271,7 @@ func stopCleanly(server peer.Peer) error {
 	for {
 		// The peer waits for its child, so a process that has ended is gone and no zombie.
 		if err := syscall.Kill(pid, 0); errors.Is(err, syscall.ESRCH) {
-			return server.Kill9() // the peer forgets the process
+			return server.Kill() // the peer forgets the process
 		}
 		select {
 		case <-tick.C:
@@ -310,7 +310,7 @@ func startKillAfter(random *rand.Rand) time.Duration {
 }
 
 // startAndKill starts the server and kills it after a time, or when it is ready, early in its life.
-func startAndKill(ctx context.Context, server peer.Peer, after time.Duration) error {
+func startAndKill(ctx context.Context, server harness.Server, after time.Duration) error {
 	startCtx, cancel := context.WithTimeout(ctx, after)
 	defer cancel()
 	err := server.Restart(startCtx)
@@ -318,7 +318,7 @@ func startAndKill(ctx context.Context, server peer.Peer, after time.Duration) er
 		return context.Cause(ctx)
 	}
 	if err == nil {
-		return server.Kill9()
+		return server.Kill()
 	}
 	if startCtx.Err() == nil {
 		return fmt.Errorf("start: %w", err)
@@ -328,7 +328,7 @@ func startAndKill(ctx context.Context, server peer.Peer, after time.Duration) er
 
 // verify asks `felix log verify` about the stopped directory. Apache Kafka, against which the campaign itself is tried, has none.
 func (k *killCampaign) verify(ctx context.Context) (string, error) {
-	if k.server.Kind() != peer.Felix || !k.o.verify {
+	if k.server.Kind() != harness.Felix || !k.o.verify {
 		return "not run", nil
 	}
 	code, out, took, err := verifyLog(ctx, k.server.DataDir())
@@ -366,7 +366,7 @@ func felixBinary() string {
 	if bin := os.Getenv("FELIX_BIN"); bin != "" {
 		return bin
 	}
-	return filepath.Join(peer.ModuleDir(), "..", "bin", "felix")
+	return filepath.Join(harness.ModuleDir(), "..", "bin", "felix")
 }
 
 // retire ends the present topic: the producers finish, all of it is read again from the beginning, and it is deleted.
@@ -410,7 +410,7 @@ func (k *killCampaign) finish(ctx context.Context, good bool) error {
 	var err error
 	if k.server != nil {
 		err = k.server.Stop()
-		if good && err == nil && k.server.Kind() == peer.Felix && k.o.verify {
+		if good && err == nil && k.server.Kind() == harness.Felix && k.o.verify {
 			code, out, _, verifyErr := verifyLog(ctx, k.server.DataDir())
 			if verifyErr != nil || code != verifyClean {
 				k.check.violate("felix log verify after a clean stop: exit %d, %v\n%s", code, verifyErr, out)

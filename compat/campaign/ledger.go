@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // ledgerHead begins docs/campaigns.md when there is none.
@@ -23,7 +23,7 @@ kind add up. The commit is what the server was built from.
 
 // serverVersion is what the binary under test says of itself: the commit that it was built from, with a mark if the tree had changes.
 func serverVersion() (string, error) {
-	if os.Getenv("PEER") == string(peer.Kafka) {
+	if os.Getenv("PEER") == string(harness.Kafka) {
 		return "kafka", nil
 	}
 	out, err := exec.Command(felixBinary(), "--version").Output()
@@ -39,7 +39,7 @@ func serverVersion() (string, error) {
 
 // appendLedger adds the campaign's row.
 func appendLedger(o options, v verdict) error {
-	if o.ledger == "" || v.nothing && len(v.violations) == 0 || os.Getenv("PEER") == string(peer.Kafka) {
+	if o.ledger == "" || v.nothing && len(v.violations) == 0 || os.Getenv("PEER") == string(harness.Kafka) {
 		return nil
 	}
 	version, err := serverVersion()

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // options are the command line.
@@ -60,8 +60,8 @@ func main() {
 	flag.StringVar(&o.kind, "kind", "kill", "kill, disk, hostile, streams, connect, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.rounds, "n", 10, "rounds: kills (kill, client), full disks, triples of hostile phases, disturbances; soak, native: minutes; fuzz: minutes a target")
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the moments and choices")
-	flag.StringVar(&o.ledger, "ledger", filepath.Join(peer.ModuleDir(), "..", "docs", "campaigns.md"), "page that gets a row; empty for none")
-	flag.StringVar(&o.out, "out", filepath.Join(peer.ModuleDir(), "campaign", "out"), "directory of interrupted and failed campaigns")
+	flag.StringVar(&o.ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"), "page that gets a row; empty for none")
+	flag.StringVar(&o.out, "out", filepath.Join(harness.ModuleDir(), "campaign", "out"), "directory of interrupted and failed campaigns")
 	flag.IntVar(&o.rate, "rate", 2000, "records a second and producer, at most; large records come slower")
 	flag.IntVar(&o.size, "size", 0, "bytes a record; 0 takes turns with every topic")
 	flag.StringVar(&o.fsync, "fsync", "", "fsync mode: none, periodic, on_commit; empty takes turns")

@@ -17,7 +17,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // The streams of the native campaign. One and four, of so many shards, carry the load; fading and gaps are those of the exams; quiet has
@@ -51,7 +51,7 @@ type nativeCampaign struct {
 	o          options
 	dir        string
 	check      *nativeChecker
-	server     peer.Peer
+	server     harness.Server
 	target     nativeTarget
 	publishers []*nativePublisher
 	followers  []*nativeFollower
@@ -111,14 +111,14 @@ func (c *nativeCampaign) open(ctx context.Context) error {
 		env = append(env, "FELIX_DURABLE_FSYNC_MODE="+c.o.fsync)
 	}
 	var err error
-	if c.server, err = peer.NewFelix(peer.Options{Dir: c.dir, Security: peer.Development, FelixEnv: env}); err != nil {
+	if c.server, err = harness.NewFelix(harness.Options{Dir: c.dir, Security: harness.Development, FelixEnv: env}); err != nil {
 		return err
 	}
 	if err := c.server.Start(ctx); err != nil {
 		return err
 	}
 	c.setDown(false)
-	c.target = nativeTarget{addr: c.server.Bound("native"), dir: filepath.Join(c.server.DataDir(), "dev")}
+	c.target = nativeTarget{addr: c.server.ListenerAddr("native"), dir: filepath.Join(c.server.DataDir(), "dev")}
 	for _, s := range []struct {
 		name      string
 		shards    int32
@@ -167,7 +167,7 @@ func (c *nativeCampaign) createFading(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	url := fmt.Sprintf("http://%s/v1/tenants/%s/namespaces/%s/streams", c.server.Bound("api"), nativeTenant, nativeNamespace)
+	url := fmt.Sprintf("http://%s/v1/tenants/%s/namespaces/%s/streams", c.server.ListenerAddr("api"), nativeTenant, nativeNamespace)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -322,7 +322,7 @@ func (c *nativeCampaign) restart(ctx context.Context, kill bool) error {
 	}
 	c.setDown(true)
 	if kill {
-		if err := c.server.Kill9(); err != nil {
+		if err := c.server.Kill(); err != nil {
 			return err
 		}
 		c.kills++

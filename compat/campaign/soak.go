@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -39,7 +39,7 @@ type soak struct {
 	o      options
 	dir    string
 	check  *checker // of the load; all violations are noted with it
-	server peer.Peer
+	server harness.Server
 	addr   string // of the server, the same after every start
 	fleet  *fleet
 	counts soakCounts
@@ -108,7 +108,7 @@ func (s *soak) open(ctx context.Context) error {
 	if s.o.fsync != "" {
 		env = append(env, "FELIX_DURABLE_FSYNC_MODE="+s.o.fsync)
 	}
-	if s.server, err = peer.NewFelix(peer.Options{Dir: s.dir, FelixEnv: env}); err != nil {
+	if s.server, err = harness.NewFelix(harness.Options{Dir: s.dir, FelixEnv: env}); err != nil {
 		return err
 	}
 	if err := s.server.Start(ctx); err != nil {
@@ -233,7 +233,7 @@ func (s *soak) live(ctx context.Context, life int, length time.Duration) error {
 func (s *soak) restart(ctx context.Context, kill bool) error {
 	s.setDown(true)
 	if kill {
-		if err := s.server.Kill9(); err != nil {
+		if err := s.server.Kill(); err != nil {
 			return err
 		}
 		s.kills++

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/streams"
 )
 
@@ -47,7 +47,7 @@ func (t streamsTotals) String() string {
 type streamsCampaign struct {
 	o      options
 	dir    string
-	server peer.Peer
+	server harness.Server
 	job    *streams.Job
 	apps   [2]*streams.App // the second one runs at times
 	totals streamsTotals
@@ -88,18 +88,18 @@ func (s *streamsCampaign) start(ctx context.Context) error {
 }
 
 // startServer starts the server of a campaign in which it is killed; without a choice the fsync modes take turns by seed.
-func startServer(ctx context.Context, o options, dir string) (peer.Peer, error) {
+func startServer(ctx context.Context, o options, dir string) (harness.Server, error) {
 	mode := o.fsync
 	if mode == "" {
 		mode = []string{"periodic", "none", "on_commit"}[o.seed%3]
 	}
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, o.seed, dir)
-	server, err := peer.FromEnv(peer.Options{Dir: filepath.Join(dir, "server"), FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}})
+	server, err := harness.FromEnv(harness.Options{Dir: filepath.Join(dir, "server"), FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}})
 	if err != nil {
 		return nil, err
 	}
 	if server.DataDir() == "" {
-		return nil, peer.ErrRemote
+		return nil, harness.ErrRemote
 	}
 	return server, server.Start(ctx)
 }
@@ -197,11 +197,11 @@ func (s *streamsCampaign) disturbances() []disturbance {
 }
 
 // killServer kills the server and starts it again.
-func killServer(ctx context.Context, server peer.Peer) error {
+func killServer(ctx context.Context, server harness.Server) error {
 	if err := syscall.Kill(server.PID(), 0); err != nil {
 		return fmt.Errorf("the server had ended by itself: %w", err)
 	}
-	if err := server.Kill9(); err != nil {
+	if err := server.Kill(); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, startLimit)

@@ -6,7 +6,7 @@
 // kafka_test.go is franz-go. crossed_test.go writes by one side and reads by the other: offsets, order, bounds and times must be the same,
 // whoever looks.
 //
-// The environment chooses: FELIX_BIN as in package peer; the suite is skipped for any other server than Felix.
+// The environment chooses: FELIX_BIN as in package harness; the suite is skipped for any other server than Felix.
 //
 // Non-obvious:
 //   - The server is one for the suite, except for rows that end it or need settings of their own. A fleet (main_test.go) has one node now;

@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Bounds of what a test waits for; they pass only when something hangs.
@@ -30,7 +30,7 @@ const (
 var shared *fleet
 
 func TestMain(m *testing.M) {
-	if p := os.Getenv("PEER"); p != "" && p != string(peer.Felix) {
+	if p := os.Getenv("PEER"); p != "" && p != string(harness.Felix) {
 		fmt.Fprintln(os.Stderr, "client: skipped, the native protocol is tested against a server of our own only")
 		os.Exit(0)
 	}
@@ -54,19 +54,19 @@ func runSuite(m *testing.M) (code int, err error) {
 
 // fleet is the servers under test: one node so far.
 type fleet struct {
-	nodes   []peer.Peer
+	nodes   []harness.Server
 	streams atomic.Int64 // made, for their names
 }
 
 func startFleet(ctx context.Context, env ...string) (*fleet, error) {
-	p, err := peer.NewFelix(peer.Options{Security: peer.Development, FelixEnv: env})
+	p, err := harness.NewFelix(harness.Options{Security: harness.Development, FelixEnv: env})
 	if err != nil {
 		return nil, err
 	}
 	if err := p.Start(ctx); err != nil {
 		return nil, err
 	}
-	return &fleet{nodes: []peer.Peer{p}}, nil
+	return &fleet{nodes: []harness.Server{p}}, nil
 }
 
 // newFleet is a server for one test.
@@ -89,12 +89,12 @@ func (f *fleet) stop() error {
 }
 
 // leader is the node that leads a shard.
-func (f *fleet) leader(string, uint32) peer.Peer { return f.nodes[0] }
+func (f *fleet) leader(string, uint32) harness.Server { return f.nodes[0] }
 
 // kill kills a node and starts it again.
-func (f *fleet) kill(t *testing.T, n peer.Peer) {
+func (f *fleet) kill(t *testing.T, n harness.Server) {
 	t.Helper()
-	must(t, n.Kill9())
+	must(t, n.Kill())
 	ctx, cancel := context.WithTimeout(t.Context(), startLimit)
 	defer cancel()
 	must(t, n.Restart(ctx))
@@ -145,7 +145,7 @@ func (f *fleet) api(t *testing.T, method, path string, body []byte) int {
 	t.Helper()
 	token, err := os.ReadFile(f.dev("api-token"))
 	must(t, err)
-	url := "http://" + f.nodes[0].Bound("api") + "/v1/tenants/default/namespaces/default/streams" + path
+	url := "http://" + f.nodes[0].ListenerAddr("api") + "/v1/tenants/default/namespaces/default/streams" + path
 	req, err := http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(body))
 	must(t, err)
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))

@@ -17,7 +17,7 @@ func newNative(t *testing.T, f *fleet, change ...func(*client.Config)) *nativeSi
 	t.Helper()
 	cfg := client.Config{CAFile: f.dev("ca.pem"), Token: client.TokenFile(f.dev("token")), RequestTimeout: callLimit}
 	for _, n := range f.nodes {
-		cfg.Addrs = append(cfg.Addrs, n.Bound("native"))
+		cfg.Addrs = append(cfg.Addrs, n.ListenerAddr("native"))
 	}
 	for _, c := range change {
 		c(&cfg)

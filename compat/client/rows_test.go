@@ -155,7 +155,7 @@ var rows = []row{
 			t.Errorf("an unknown stream: %v", err)
 		}
 		_, err = client.Connect(limited(t), client.Config{
-			Addrs: []string{f.nodes[0].Bound("native")}, CAFile: f.dev("ca.pem"), Token: client.TokenFile(f.dev("token")), Tenant: "another",
+			Addrs: []string{f.nodes[0].ListenerAddr("native")}, CAFile: f.dev("ca.pem"), Token: client.TokenFile(f.dev("token")), Tenant: "another",
 		})
 		if !errors.Is(err, client.ErrUnauthenticated) && !errors.Is(err, client.ErrForbidden) {
 			t.Errorf("another tenant: %v", err)

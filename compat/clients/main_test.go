@@ -18,12 +18,12 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/clients/report"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // suite is what all tests share: one server and one of each client. Set by TestMain, read-only afterwards.
 var suite struct {
-	peer    peer.Peer
+	peer    harness.Server
 	addr    string
 	clients []*driver.Client // in the order of the tables: writers and readers
 	results *report.Results
@@ -46,7 +46,7 @@ func runSuite(m *testing.M) (code int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
 	defer cancel()
 	// Compaction is looked for every second, so that case 59 need not wait for a minute. (The Kafka peer has its own settings.)
-	p, err := peer.FromEnv(peer.Options{FelixEnv: []string{"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1"}})
+	p, err := harness.FromEnv(harness.Options{FelixEnv: []string{"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1"}})
 	if err != nil {
 		return 1, err
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // tail is a client that waits at the ends of some partitions; what arrives is kept by partition.
@@ -144,7 +144,7 @@ func TestCase53Restart(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), startLimit)
 		defer cancel()
 		if kill {
-			if err := suite.peer.Kill9(); err != nil {
+			if err := suite.peer.Kill(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -157,7 +157,7 @@ func TestCase53Restart(t *testing.T) {
 	restart(false)
 	produceNumbers(t, topic, total, total+step, 0)
 	total += step
-	if suite.peer.Kind() == peer.Felix {
+	if suite.peer.Kind() == harness.Felix {
 		restart(true)
 		produceNumbers(t, topic, total, total+step, 0)
 		total += step

@@ -11,16 +11,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // waitLimit bounds one wait; two JVMs on a busy machine may take their time.
 const waitLimit = 3 * time.Minute
 
 // startServer starts the server under test, with its files in the test's directory.
-func startServer(t *testing.T, dir string) peer.Peer {
+func startServer(t *testing.T, dir string) harness.Server {
 	t.Helper()
-	server, err := peer.FromEnv(peer.Options{Dir: filepath.Join(dir, "server")})
+	server, err := harness.FromEnv(harness.Options{Dir: filepath.Join(dir, "server")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,11 +59,11 @@ func TestStandalone(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 		err = p.Feed(ctx, 1000, 1000)
 		for err == nil && p.arrived() != nil {
-			err = errors.Join(worker.Alive(), pause(ctx, pollInterval))
+			err = errors.Join(worker.CheckAlive(), pause(ctx, pollInterval))
 		}
 		cancel()
 		if err != nil {
-			t.Errorf("run %d: %v, %v\n%s", run, err, p.arrived(), worker.Tail())
+			t.Errorf("run %d: %v, %v\n%s", run, err, p.arrived(), worker.LogTail())
 		}
 		if _, err := worker.Stop(); err != nil {
 			t.Fatal(err)
@@ -147,7 +147,7 @@ func TestDistributed(t *testing.T) {
 		return errors.Join(w.Kill9(), w.Start())
 	})
 	if server.PID() != 0 {
-		feed("kill the server", false, func() error { return errors.Join(server.Kill9(), server.Restart(ctx)) })
+		feed("kill the server", false, func() error { return errors.Join(server.Kill(), server.Restart(ctx)) })
 	}
 	feed("stop a worker and start it", true, func() error { return errors.Join(workers[0].Stop(), workers[0].Start()) })
 	again(ctx, t, crew, p)

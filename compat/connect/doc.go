@@ -3,7 +3,7 @@
 //
 // It owns the workers' processes (Worker), their REST interface (Rest), and pairs of a file source and a file sink on a topic of their
 // own (Pipe) with the judgement of the sink's file (lines.go). The tests run a standalone worker, and two distributed workers of which
-// one is killed; `make campaign KIND=connect` disturbs two workers at random. PEER chooses the server (package peer).
+// one is killed; `make campaign KIND=connect` disturbs two workers at random. PEER chooses the server (package harness).
 //
 // What must hold, connectors being at-least-once (exactly.once.source.support stays disabled, so there are no transactions):
 //   - No line is ever missing: each line of the sink's file is the one after the highest before it, or one that was there already.

@@ -8,13 +8,13 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // StartStandalone starts a standalone worker with the connectors of a pipe; it keeps its offsets in a file of dir. The worker's output is
 // dir/standalone.log.
-func StartStandalone(dir, addr string, p *Pipe) (*peer.Child, error) {
-	port, err := peer.FreePort()
+func StartStandalone(dir, addr string, p *Pipe) (*harness.Process, error) {
+	port, err := harness.FreePort()
 	if err != nil {
 		return nil, err
 	}
@@ -34,5 +34,5 @@ func StartStandalone(dir, addr string, p *Pipe) (*peer.Child, error) {
 	if err != nil {
 		return nil, err
 	}
-	return peer.StartChild(filepath.Join(dir, "standalone.log"), jvm("org.apache.kafka.connect.cli.ConnectStandalone", files...)...)
+	return harness.StartProcess(filepath.Join(dir, "standalone.log"), jvm("org.apache.kafka.connect.cli.ConnectStandalone", files...)...)
 }

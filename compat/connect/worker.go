@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Cluster is what the workers of one Connect cluster have in common. The internal topics are Group-configs, Group-offsets and
@@ -33,7 +33,7 @@ type Worker struct {
 	dir     string
 	runs    int
 	port    int // of the present run
-	child   *peer.Child
+	child   *harness.Process
 }
 
 // NewWorker makes a worker of a cluster that keeps its configuration and logs in dir. It starts nothing.
@@ -88,13 +88,13 @@ func jvm(class string, args ...string) []string {
 	// Rebalances with their times are what is asked first of a worker that was slow.
 	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
 		"-Dorg.slf4j.simpleLogger.log.org.apache.kafka.connect.runtime.distributed=info")
-	argv = append(argv, "-Xmx256m", "-cp", filepath.Join(peer.KafkaJars(), "*"), class)
+	argv = append(argv, "-Xmx256m", "-cp", filepath.Join(harness.KafkaJars(), "*"), class)
 	return append(argv, args...)
 }
 
 // Start starts the worker on a new port, and does not wait for it.
 func (w *Worker) Start() error {
-	port, err := peer.FreePort()
+	port, err := harness.FreePort()
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (w *Worker) Start() error {
 		return err
 	}
 	log := filepath.Join(w.dir, fmt.Sprintf("run-%d.log", w.runs))
-	w.child, err = peer.StartChild(log, jvm("org.apache.kafka.connect.cli.ConnectDistributed", file)...)
+	w.child, err = harness.StartProcess(log, jvm("org.apache.kafka.connect.cli.ConnectDistributed", file)...)
 	return err
 }
 
@@ -117,7 +117,7 @@ func (w *Worker) URL() string { return "http://" + w.ID() }
 
 // AwaitReady waits until the worker answers on its REST interface.
 func (w *Worker) AwaitReady(ctx context.Context) error {
-	return w.child.Await(ctx, func() bool {
+	return w.child.WaitReady(ctx, func() bool {
 		res, err := http.Get(w.URL())
 		if err != nil {
 			return false
@@ -131,7 +131,7 @@ func (w *Worker) Alive() error {
 	if w.child == nil {
 		return nil
 	}
-	return w.child.Alive()
+	return w.child.CheckAlive()
 }
 
 // Stop stops the worker cleanly: it commits and leaves the group. It is fine if it does not run.
@@ -152,5 +152,5 @@ func (w *Worker) Kill9() error {
 	}
 	child := w.child
 	w.child = nil
-	return child.Kill9()
+	return child.Kill()
 }

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // agent is a process that drives the upstream client.
@@ -80,12 +80,12 @@ func python() string {
 	if p := os.Getenv("NATIVE_PYTHON"); p != "" {
 		return p
 	}
-	return filepath.Join(peer.ModuleDir(), ".cache", "native", "bin", "python")
+	return filepath.Join(harness.ModuleDir(), ".cache", "native", "bin", "python")
 }
 
 // startAgent starts an agent of a surface with further settings of the client.
 func startAgent(surface string, env ...string) (*agent, error) {
-	cmd := exec.Command(python(), filepath.Join(peer.ModuleDir(), "native", "python", "agent.py"), surface)
+	cmd := exec.Command(python(), filepath.Join(harness.ModuleDir(), "native", "python", "agent.py"), surface)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

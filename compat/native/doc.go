@@ -10,7 +10,7 @@
 // notes every frame's flags and message type; datagrams_test.go passes datagrams on and notes their sizes. The facts of
 // docs/reference/native-protocol.md about the upstream client are what wire_test.go asserts, so that a new version of it that does otherwise shows.
 //
-// The environment chooses: PEER and FELIX_BIN as in package peer (the suite is skipped for any other server than Felix);
+// The environment chooses: PEER and FELIX_BIN as in package harness (the suite is skipped for any other server than Felix);
 // NATIVE_PYTHON is the Python with the client in it, NATIVE_IDLE how long the idle subscription lasts (60 s; 15 s when CI is set).
 //
 // Non-obvious:

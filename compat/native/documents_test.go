@@ -14,7 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // example is a piece of Python of a document.
@@ -74,7 +74,7 @@ func TestDocuments(t *testing.T) {
 		return err == nil && offsets.Error() == nil && len(offsets) == len(streams)
 	})
 	for _, name := range []string{"reference/guarantees.md", "reference/native-protocol.md"} {
-		page, err := os.ReadFile(filepath.Join(peer.ModuleDir(), "..", "docs", name))
+		page, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "..", "docs", name))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,7 +87,7 @@ func TestDocuments(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), limit)
 				defer cancel()
 				cmd := exec.CommandContext(ctx, python(), "-c", setup+"\n"+e.code)
-				cmd.Env = append(os.Environ(), "FELIX_BROKERS="+s.Bound("native"), "FELIX_DEV_DIR="+filepath.Join(s.DataDir(), "dev"))
+				cmd.Env = append(os.Environ(), "FELIX_BROKERS="+s.ListenerAddr("native"), "FELIX_DEV_DIR="+filepath.Join(s.DataDir(), "dev"))
 				if out, err := cmd.CombinedOutput(); err != nil {
 					t.Errorf("%v\n%s", errors.Join(err, context.Cause(ctx)), bytes.TrimSpace(out))
 				}

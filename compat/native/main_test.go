@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // suite is what tests share: one server, and a client of each surface that is connected to it as "dev". Set by TestMain, read-only
@@ -33,7 +33,7 @@ var suite struct {
 const startLimit = 2 * time.Minute
 
 func TestMain(m *testing.M) {
-	if p := os.Getenv("PEER"); p != "" && p != string(peer.Felix) {
+	if p := os.Getenv("PEER"); p != "" && p != string(harness.Felix) {
 		fmt.Fprintln(os.Stderr, "native: skipped, the native protocol is tested against a server of our own only")
 		os.Exit(0)
 	}
@@ -82,21 +82,21 @@ func each(t *testing.T, f func(t *testing.T, a *agent)) {
 
 // server is one Felix in its development profile.
 type server struct {
-	peer.Peer
+	harness.Server
 	token, apiToken string
 	streams         atomic.Int64
 }
 
 // startServer starts a server with further settings, NAME=value.
 func startServer(ctx context.Context, env ...string) (*server, error) {
-	p, err := peer.NewFelix(peer.Options{Security: peer.Development, FelixEnv: env})
+	p, err := harness.NewFelix(harness.Options{Security: harness.Development, FelixEnv: env})
 	if err != nil {
 		return nil, err
 	}
 	if err := p.Start(ctx); err != nil {
 		return nil, err
 	}
-	s := &server{Peer: p}
+	s := &server{Server: p}
 	for name, to := range map[string]*string{"token": &s.token, "api-token": &s.apiToken} {
 		text, err := os.ReadFile(s.dev(name))
 		if err != nil {
@@ -129,7 +129,7 @@ func (s *server) dev(name string) string { return filepath.Join(s.DataDir(), "de
 
 // connection is what a client called name needs to connect with the development token. Fields may be set over it.
 func (s *server) connection(name string) request {
-	return request{"client": name, "addrs": s.Bound("native"), "token": s.token, "ca_file": s.dev("ca.pem")}
+	return request{"client": name, "addrs": s.ListenerAddr("native"), "token": s.token, "ca_file": s.dev("ca.pem")}
 }
 
 // connect connects a client.
@@ -141,7 +141,7 @@ func (s *server) connect(t *testing.T, a *agent, name string) {
 // mint makes a token of the tenant with the given rights alone.
 func (s *server) mint(t *testing.T, rights ...string) string {
 	t.Helper()
-	felixctl := filepath.Join(peer.ModuleDir(), "..", "bin", "felixctl")
+	felixctl := filepath.Join(harness.ModuleDir(), "..", "bin", "felixctl")
 	if bin := os.Getenv("FELIX_BIN"); bin != "" {
 		felixctl = filepath.Join(filepath.Dir(bin), "felixctl")
 	}
@@ -200,7 +200,7 @@ func (s *server) ephemeral(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	url := "http://" + s.Bound("api") + "/v1/tenants/default/namespaces/default/streams"
+	url := "http://" + s.ListenerAddr("api") + "/v1/tenants/default/namespaces/default/streams"
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
@@ -236,7 +236,7 @@ func (s *server) produce(t *testing.T, topic string, partition int32, values ...
 // metric is the sum of a metric's series on the server.
 func (s *server) metric(t *testing.T, name string) float64 {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.Bound("metrics")+"/metrics", nil)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.ListenerAddr("metrics")+"/metrics", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,7 +15,7 @@ func TestConnect(t *testing.T) {
 				c["offer_alpn"] = alpn
 				a.call(t, "connect", c)
 				got := a.call(t, "endpoints", request{"client": name}).Endpoints
-				if len(got) != 1 || got[0] != suite.server.Bound("native") {
+				if len(got) != 1 || got[0] != suite.server.ListenerAddr("native") {
 					t.Errorf("endpoints %q, want the listener's alone", got)
 				}
 				stream := suite.server.durable(t, 1)

@@ -15,7 +15,7 @@ func TestRestart(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		end  func() error
-	}{{"kill", s.Kill9}, {"clean", func() error { return nil }}} {
+	}{{"kill", s.Kill}, {"clean", func() error { return nil }}} {
 		for _, surface := range []string{"sync", "async"} {
 			t.Run(c.name+"/"+surface, func(t *testing.T) {
 				a := newAgent(t, surface)

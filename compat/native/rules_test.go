@@ -22,7 +22,7 @@ func (s *server) api(t *testing.T, method, path string, body map[string]any) (in
 	if err != nil {
 		t.Fatal(err)
 	}
-	url := "http://" + s.Bound("api") + "/v1/tenants/default/namespaces/default/streams" + path
+	url := "http://" + s.ListenerAddr("api") + "/v1/tenants/default/namespaces/default/streams" + path
 	req, err := http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(b))
 	if err != nil {
 		t.Fatal(err)
@@ -230,7 +230,7 @@ func TestCommitsOverKills(t *testing.T) {
 		case <-ended:
 			t.Fatal("the writer has ended before the kill")
 		}
-		if err := s.Kill9(); err != nil {
+		if err := s.Kill(); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Restart(t.Context()); err != nil {

@@ -27,7 +27,7 @@ func TestFirstDatagrams(t *testing.T) {
 		large     bool
 	}{{"default", "FELIX_INITIAL_MTU=", pins}, {"set", initialMTU, false}} {
 		t.Run(c.name, func(t *testing.T) {
-			f := newForwarder(t, suite.server.Bound("native"))
+			f := newForwarder(t, suite.server.ListenerAddr("native"))
 			a := newAgent(t, "sync", c.env)
 			connect := suite.server.connection("c")
 			connect["addrs"] = f.addr

@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 var _ = register(
@@ -548,7 +548,7 @@ func TestDescribeProducers(t *testing.T) {
 
 func TestRefusalsOfWhatIsNotServed(t *testing.T) {
 	c := dial(t)
-	if server.Kind() == peer.Kafka { // makes its transaction log when someone looks for a coordinator
+	if server.Kind() == harness.Kafka { // makes its transaction log when someone looks for a coordinator
 		find := kmsg.NewPtrFindCoordinatorRequest()
 		find.Version, find.CoordinatorType, find.CoordinatorKeys = 4, 1, []string{"tx"}
 		do[*kmsg.FindCoordinatorResponse](c, find)
@@ -559,7 +559,7 @@ func TestRefusalsOfWhatIsNotServed(t *testing.T) {
 	var code int16
 	await(t, "an answer that is not about loading", func() bool {
 		code = do[*kmsg.InitProducerIDResponse](c, req).ErrorCode
-		return server.Kind() == peer.Felix || code == 0 // Kafka creates its log first
+		return server.Kind() == harness.Felix || code == 0 // Kafka creates its log first
 	})
 	got := name(code)
 	if code == 53 || code == 35 || code == 42 {

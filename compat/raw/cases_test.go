@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Case is one row: what is done, what Felix must answer, and what Apache Kafka answers where that differs by decision.
@@ -62,7 +62,7 @@ func expect(t *testing.T, id, got string) {
 	}
 	observed.Store(id, struct{}{})
 	want := c.Want
-	if server.Kind() == peer.Kafka && c.WantKafka != "" {
+	if server.Kind() == harness.Kafka && c.WantKafka != "" {
 		want = c.WantKafka
 	}
 	if got != want {
@@ -77,7 +77,7 @@ func onlyFelix(t *testing.T, id string) bool {
 	if !ok || c.OnlyFelix == "" {
 		t.Fatalf("row %q is not one for Felix only", id)
 	}
-	if server.Kind() == peer.Felix {
+	if server.Kind() == harness.Felix {
 		return false
 	}
 	observed.Store(id, struct{}{})

@@ -3,7 +3,7 @@
 //
 // It holds the numbered acceptance cases of the Kafka listener (spec/kafka.md section 6), the traps of section 5 that
 // concern the served APIs, the hostile inputs of spec/security.md 13.3, and a walk over every served (API, version) pair.
-// The same tests run against Felix and against Apache Kafka 4.3.1 (PEER, see package peer).
+// The same tests run against Felix and against Apache Kafka 4.3.1 (PEER, see package harness).
 //
 // How a case is written: a row {ID, What, Want, WantKafka, Why} is registered beside the test; the test observes the server
 // and hands the observation, a short text, to expect. WantKafka is set only where Felix differs by decision, with the

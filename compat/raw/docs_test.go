@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // update rewrites docs/reference/kafka-cases.md.
@@ -156,7 +156,7 @@ func docs() string {
 }
 
 func TestDocsTable(t *testing.T) {
-	path := filepath.Join(peer.ModuleDir(), "..", "docs", "reference/kafka-cases.md")
+	path := filepath.Join(harness.ModuleDir(), "..", "docs", "reference/kafka-cases.md")
 	if *update {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)

@@ -3,10 +3,8 @@ package raw_test
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
 )
 
@@ -87,32 +85,21 @@ func cpu(t *testing.T, pid int) time.Duration {
 	if pid == 0 {
 		return 0
 	}
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	used, err := harness.CPUTime(pid)
 	if err != nil {
 		t.Fatal(err)
 	}
-	fields := strings.Fields(string(b[strings.LastIndexByte(string(b), ')')+1:]))
-	user, err1 := strconv.Atoi(fields[11])
-	system, err2 := strconv.Atoi(fields[12])
-	if err := errors.Join(err1, err2); err != nil {
-		t.Fatal(err)
-	}
-	return time.Duration(user+system) * 10 * time.Millisecond // USER_HZ is 100 on every Linux that Go runs on
+	return used
 }
 
 // peakMemory is the largest resident size that the process had, in bytes.
 func peakMemory(t *testing.T, pid int) int64 {
 	t.Helper()
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/status")
+	m, err := harness.ReadMemory(pid)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(b), "VmHWM:")
-	kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return kib << 10
+	return m.PeakRSS
 }
 
 // frugal sends the frame ten times on a connection each and adds whether the server used less than 100 ms for each.
@@ -213,7 +200,7 @@ func TestCase05ClaimedSizes(t *testing.T) {
 	if onlyFelix(t, "5.claim") {
 		return
 	}
-	p := startFelix(t, peer.Options{})
+	p := startFelix(t, harness.Options{})
 	before := peakMemory(t, p.PID())
 	clients := make([]*client, 20)
 	for i := range clients {
@@ -245,7 +232,7 @@ func TestCase06Counts(t *testing.T) {
 	expect(t, "6.header-tags", frugal(t, raw.Frame(append(header, manyTags...))))
 	// ApiVersions is served before authentication, so its body is the first that a stranger can reach.
 	body := rawRequest(18, 3, true, append([]byte{2, 'a', 2, 'b'}, manyTags...))
-	if server.Kind() == peer.Kafka {
+	if server.Kind() == harness.Kafka {
 		code := versionsError(t, body)
 		if code == 0 {
 			expect(t, "6.body-tags", "answered")
@@ -286,7 +273,7 @@ func TestCase06ManyElements(t *testing.T) {
 		return
 	}
 	const budget, connections, size = 256 << 20, 50, 8 << 20
-	p := startFelix(t, peer.Options{FelixEnv: []string{"FELIX_MEMORY_BUDGET_BYTES=" + strconv.Itoa(budget)}})
+	p := startFelix(t, harness.Options{FelixEnv: []string{"FELIX_MEMORY_BUDGET_BYTES=" + strconv.Itoa(budget)}})
 	// As many elements as bytes are left, none of which can be a whole element.
 	body := append(binary.AppendUvarint(nil, size+1), make([]byte, size)...)
 	frame := rawRequest(3, 9, true, body)
@@ -373,7 +360,7 @@ func TestCase07GracefulStop(t *testing.T) {
 	if onlyFelix(t, "7.stop") {
 		return
 	}
-	p := startFelix(t, peer.Options{})
+	p := startFelix(t, harness.Options{})
 	c := dialAddr(t, p.Addr())
 	topic := c.topic(1)
 	if code := c.produceAs(9, 1, topic, 0, values("kept")).ErrorCode; code != 0 {
@@ -429,8 +416,8 @@ func TestTrap16NoAnswerToAcks0(t *testing.T) {
 func TestCase14ConnectionLimit(t *testing.T) {
 	const limit, surplus = 20, 200
 	addr := server.Addr()
-	if server.Kind() == peer.Felix {
-		addr = startFelix(t, peer.Options{FelixEnv: []string{"FELIX_KAFKA_MAX_CONNECTIONS=" + strconv.Itoa(limit)}}).Addr()
+	if server.Kind() == harness.Felix {
+		addr = startFelix(t, harness.Options{FelixEnv: []string{"FELIX_KAFKA_MAX_CONNECTIONS=" + strconv.Itoa(limit)}}).Addr()
 	} else {
 		admin := kadm.NewClient(franz(t))
 		alter := func(op kadm.IncrementalOp) {

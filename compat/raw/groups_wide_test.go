@@ -15,7 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 var _ = register(
@@ -410,7 +410,7 @@ func TestCase74GroupSize(t *testing.T) {
 // second.
 func groupPeer(t *testing.T) string {
 	t.Helper()
-	p, err := peer.FromEnv(peer.Options{
+	p, err := harness.FromEnv(harness.Options{
 		KafkaProperties: map[string]string{
 			"group.initial.rebalance.delay.ms": "2000", "group.max.size": "3", "offsets.retention.check.interval.ms": "1000",
 		},

@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
 )
 
@@ -58,7 +58,7 @@ func dialTLS(t *testing.T, addr string) *client {
 }
 
 // secureAddr is the address of the peer's listener with that security.
-func secureAddr(t *testing.T, s peer.Security) string {
+func secureAddr(t *testing.T, s harness.Security) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), setupTimeout)
 	defer cancel()
@@ -70,9 +70,9 @@ func secureAddr(t *testing.T, s peer.Security) string {
 }
 
 // startFelix starts a further Felix with settings of its own, stopped with the test.
-func startFelix(t *testing.T, o peer.Options) peer.Peer {
+func startFelix(t *testing.T, o harness.Options) harness.Server {
 	t.Helper()
-	p, err := peer.NewFelix(o)
+	p, err := harness.NewFelix(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func restart(t *testing.T, kill bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), setupTimeout)
 	defer cancel()
 	if kill {
-		if err := server.Kill9(); err != nil {
+		if err := server.Kill(); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
 )
 
@@ -61,7 +61,7 @@ func plainFlags(user, password string) []string {
 }
 
 func TestCase08Kcat(t *testing.T) {
-	addr := secureAddr(t, peer.SASL)
+	addr := secureAddr(t, harness.SASL)
 	out, errs, err := kcat(t, addr, "", append(plainFlags("acme", "acme-secret"), "-L")...)
 	got := fmt.Sprintf("%v: %s %s", err, out, errs)
 	if err == nil && strings.Contains(out, " at "+addr) && !strings.Contains(strings.ToLower(errs), "error") {
@@ -71,7 +71,7 @@ func TestCase08Kcat(t *testing.T) {
 }
 
 func TestCase09Kcat(t *testing.T) {
-	out, errs, err := kcat(t, secureAddr(t, peer.SASL), "", append(plainFlags("acme", "wrong-secret"), "-L", "-m", "3")...)
+	out, errs, err := kcat(t, secureAddr(t, harness.SASL), "", append(plainFlags("acme", "wrong-secret"), "-L", "-m", "3")...)
 	got := fmt.Sprintf("%v: %s %s", err, out, errs)
 	if err != nil && strings.Contains(errs, "uthentication") && !strings.Contains(out, "topic \"") && !strings.Contains(errs, "wrong-secret") {
 		got = "says that authentication failed; no topic information"

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // server is the peer of this test process: one for all tests, since a JVM takes seconds to start.
-var server peer.Peer
+var server harness.Server
 
 // setupTimeout bounds the start of a server.
 const setupTimeout = 2 * time.Minute
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 func run(m *testing.M) int {
 	ctx, cancel := context.WithTimeout(context.Background(), setupTimeout)
 	defer cancel()
-	p, err := peer.FromEnv(peer.Options{})
+	p, err := harness.FromEnv(harness.Options{})
 	if err == nil {
 		err = p.Start(ctx)
 	}

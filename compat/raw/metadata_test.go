@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 var _ = register(
@@ -270,7 +270,7 @@ func TestTrap21ProduceAtOnce(t *testing.T) {
 			}
 		}
 	}
-	if server.Kind() == peer.Kafka && (got == "0" || got == "a retriable error") {
+	if server.Kind() == harness.Kafka && (got == "0" || got == "a retriable error") {
 		got = "0, or a retriable error"
 	}
 	expect(t, "T21.at-once", got)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
 )
 
@@ -35,7 +35,7 @@ var _ = register(
 )
 
 // metric reads the value of a metric, its labels as they are printed, from a Felix; -1 when there is none.
-func metric(t *testing.T, p peer.Peer, metricName string) float64 {
+func metric(t *testing.T, p harness.Server, metricName string) float64 {
 	t.Helper()
 	for line := range strings.Lines(metricsText(t, p)) {
 		if value, ok := strings.CutPrefix(line, metricName+" "); ok {
@@ -49,11 +49,11 @@ func metric(t *testing.T, p peer.Peer, metricName string) float64 {
 	return -1
 }
 
-func metricsText(t *testing.T, p peer.Peer) string {
+func metricsText(t *testing.T, p harness.Server) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), raw.Timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Bound("metrics")+"/metrics", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.ListenerAddr("metrics")+"/metrics", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestCase09NothingLeaks(t *testing.T) {
 	if onlyFelix(t, "9.quiet") {
 		return
 	}
-	p := startFelix(t, peer.Options{Security: peer.SASL, FelixEnv: []string{"FELIX_LOG=debug"}})
+	p := startFelix(t, harness.Options{Security: harness.SASL, FelixEnv: []string{"FELIX_LOG=debug"}})
 	c := dialAddr(t, p.Addr())
 	c.handshake(1, "PLAIN")
 	do[*kmsg.SASLAuthenticateResponse](c, tokenRequest("\x00acme\x00a-very-wrong-word"))
@@ -96,10 +96,10 @@ func TestHostile78Reasons(t *testing.T) {
 	if onlyFelix(t, "S78.reasons") {
 		return
 	}
-	sasl := startFelix(t, peer.Options{Security: peer.SASL, FelixEnv: []string{"FELIX_KAFKA_AUTH_TIMEOUT_MS=300"}})
-	plain := startFelix(t, peer.Options{FelixEnv: []string{"FELIX_KAFKA_MAX_CONNECTIONS=1"}})
+	sasl := startFelix(t, harness.Options{Security: harness.SASL, FelixEnv: []string{"FELIX_KAFKA_AUTH_TIMEOUT_MS=300"}})
+	plain := startFelix(t, harness.Options{FelixEnv: []string{"FELIX_KAFKA_MAX_CONNECTIONS=1"}})
 	var missing []string
-	count := func(p peer.Peer, reason string, frame []byte) {
+	count := func(p harness.Server, reason string, frame []byte) {
 		t.Helper()
 		metricName := fmt.Sprintf("felix_kafka_refused_total{reason=%q}", reason)
 		before := metric(t, p, metricName)
@@ -137,7 +137,7 @@ func TestCase16Metrics(t *testing.T) {
 	if onlyFelix(t, "16.metrics") {
 		return
 	}
-	p := startFelix(t, peer.Options{})
+	p := startFelix(t, harness.Options{})
 	c := dialAddr(t, p.Addr())
 	topic := c.topic(1)
 	c.mustProduce(topic, 0, values("a", "b", "c"))

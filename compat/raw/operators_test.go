@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 var _ = register(
@@ -38,10 +38,10 @@ var _ = register(
 // withoutAuthorizer is a client of a server that has none.
 func withoutAuthorizer(t *testing.T) *client {
 	t.Helper()
-	if server.Kind() == peer.Felix {
+	if server.Kind() == harness.Felix {
 		return dial(t)
 	}
-	p, err := peer.NewKafka(peer.Options{KafkaProperties: map[string]string{"authorizer.class.name": "", "super.users": ""}})
+	p, err := harness.NewKafka(harness.Options{KafkaProperties: map[string]string{"authorizer.class.name": "", "super.users": ""}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,12 +87,12 @@ func TestCase99ACLs(t *testing.T) {
 // javaTool runs one of Kafka's command line tools against the peer and returns what it prints.
 func javaTool(t *testing.T, class string, args ...string) (text string, ok bool) {
 	t.Helper()
-	if found, _ := filepath.Glob(filepath.Join(peer.KafkaJars(), "kafka-tools-*.jar")); len(found) == 0 {
+	if found, _ := filepath.Glob(filepath.Join(harness.KafkaJars(), "kafka-tools-*.jar")); len(found) == 0 {
 		t.Fatal("no Kafka jars: run compat/install.sh")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), setupTimeout)
 	defer cancel()
-	argv := append([]string{"-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", peer.KafkaJars() + "/*", class, "--bootstrap-server", server.Addr()}, args...)
+	argv := append([]string{"-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", harness.KafkaJars() + "/*", class, "--bootstrap-server", server.Addr()}, args...)
 	out, err := exec.CommandContext(ctx, "java", argv...).CombinedOutput()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 var _ = register(
@@ -22,8 +22,8 @@ const quotaClient = "over-quota"
 func quotaPeer(t *testing.T) func() *client {
 	t.Helper()
 	addr := server.Addr()
-	if server.Kind() == peer.Felix {
-		addr = startFelix(t, peer.Options{FelixEnv: []string{
+	if server.Kind() == harness.Felix {
+		addr = startFelix(t, harness.Options{FelixEnv: []string{
 			"FELIX_TENANT_PUBLISH_BYTES_PER_SEC=20000", "FELIX_TENANT_PUBLISH_BURST_MS=100",
 		}}).Addr()
 	} else {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
 )
 
@@ -39,7 +39,7 @@ func TestCase34Case47Case54Case97Case100Trap32Restarts(t *testing.T) {
 	restart(t, false)
 	c = dial(t)
 	s.afterCleanRestart(t, c)
-	if server.Kind() == peer.Kafka { // it checkpoints the log start once a minute, so it may be lost by a kill
+	if server.Kind() == harness.Kafka { // it checkpoints the log start once a minute, so it may be lost by a kill
 		expect(t, "97.restart", fmt.Sprint(c.offset(kept, 0, -2)))
 	}
 	if got := atTheEnd(c, marksTopic); got != marksBefore {
@@ -53,7 +53,7 @@ func TestCase34Case47Case54Case97Case100Trap32Restarts(t *testing.T) {
 	s.afterKill(t, c)
 	expect(t, "100.quotas-restart", quota+"; "+c.quotaOf(1, user))
 	do[*kmsg.AlterClientQuotasResponse](c, quotaRequest(1, user, 0))
-	if server.Kind() == peer.Felix {
+	if server.Kind() == harness.Felix {
 		expect(t, "97.restart", fmt.Sprint(c.offset(kept, 0, -2)))
 		if start := c.fetch(kept, 0, 15).LogStartOffset; start != 10 {
 			t.Errorf("log start in a fetch after the kill: %d", start)

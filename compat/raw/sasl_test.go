@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
 )
 
@@ -46,8 +46,8 @@ var _ = register(
 	Case{ID: "S92.unauthenticated", What: "Produce and Fetch on a SASL listener before SASL", Want: "closed, no bytes; closed, no bytes"},
 )
 
-func saslAddr(t *testing.T) string { return secureAddr(t, peer.SASL) }
-func tlsAddr(t *testing.T) string  { return secureAddr(t, peer.TLS) }
+func saslAddr(t *testing.T) string { return secureAddr(t, harness.SASL) }
+func tlsAddr(t *testing.T) string  { return secureAddr(t, harness.TLS) }
 
 // handshake sends SaslHandshake.
 func (c *client) handshake(version int16, mechanism string) *kmsg.SASLHandshakeResponse {
@@ -194,7 +194,7 @@ func TestCase12AuthenticationTimeout(t *testing.T) {
 	if onlyFelix(t, "12.idle") {
 		return
 	}
-	p := startFelix(t, peer.Options{Security: peer.SASL, FelixEnv: []string{"FELIX_KAFKA_AUTH_TIMEOUT_MS=500"}})
+	p := startFelix(t, harness.Options{Security: harness.SASL, FelixEnv: []string{"FELIX_KAFKA_AUTH_TIMEOUT_MS=500"}})
 	begin := time.Now()
 	outcome := dialAddr(t, p.Addr()).Outcome(closeWait)
 	got := outcome

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // AppOptions describe one instance of the word count.
@@ -24,7 +24,7 @@ type App struct {
 	o     AppOptions
 	job   *Job
 	runs  int
-	child *peer.Child // nil while it does not run
+	child *harness.Process // nil while it does not run
 }
 
 // NewApp makes an instance for a job. It starts nothing.
@@ -36,13 +36,13 @@ func (a *App) Start() error {
 		return err
 	}
 	a.runs++
-	classpath := filepath.Join(peer.ModuleDir(), "bin", "streams") + ":" + filepath.Join(peer.KafkaJars(), "*")
+	classpath := filepath.Join(harness.ModuleDir(), "bin", "streams") + ":" + filepath.Join(harness.KafkaJars(), "*")
 	argv := append([]string{"java"}, driver.JVMFlags()...)
 	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
 		"-Xmx192m", "-cp", classpath, "io.felixlog.compat.streams.WordCount", a.job.addr, a.job.lines(), a.job.counts(),
 		"application.id="+a.job.ID, "state.dir="+a.stateDir())
 	var err error
-	a.child, err = peer.StartChild(a.logPath(a.runs), append(argv, a.o.Settings...)...)
+	a.child, err = harness.StartProcess(a.logPath(a.runs), append(argv, a.o.Settings...)...)
 	return err
 }
 
@@ -52,7 +52,7 @@ func (a *App) logPath(run int) string { return filepath.Join(a.o.Dir, fmt.Sprint
 
 // AwaitRunning waits until the present run says that all of its tasks run.
 func (a *App) AwaitRunning(ctx context.Context) error {
-	return a.child.Await(ctx, func() bool {
+	return a.child.WaitReady(ctx, func() bool {
 		b, err := os.ReadFile(a.logPath(a.runs))
 		return err == nil && bytes.Contains(b, []byte("state RUNNING\n"))
 	})
@@ -63,7 +63,7 @@ func (a *App) Alive() error {
 	if a.child == nil {
 		return nil
 	}
-	return a.child.Alive()
+	return a.child.CheckAlive()
 }
 
 // Close lets the application close itself; one that does not commit and end in time is an error. It is fine if it does not run.
@@ -75,7 +75,7 @@ func (a *App) Close() error {
 	a.child = nil
 	code, err := child.Stop()
 	if err == nil && code != 0 {
-		err = fmt.Errorf("the application closed with exit code %d:\n%s", code, child.Tail())
+		err = fmt.Errorf("the application closed with exit code %d:\n%s", code, child.LogTail())
 	}
 	return err
 }
@@ -95,7 +95,7 @@ func (a *App) Kill9() error {
 	}
 	child := a.child
 	a.child = nil
-	return child.Kill9()
+	return child.Kill()
 }
 
 // setbackTexts are what Kafka Streams logs when it gives up tasks without committing them: the group went on without it, or a write or a

@@ -2,7 +2,7 @@
 //
 // It owns the application's processes (App), the topics of one application with what was written to them (Job), and the judgement of
 // the counts (tally). The test runs one application through a clean close, a kill, a lost state directory and a killed server; `make
-// campaign KIND=streams` does so at random. PEER chooses the server (package peer).
+// campaign KIND=streams` does so at random. PEER chooses the server (package harness).
 //
 // What must hold, processing being at-least-once:
 //   - No count is less than what was written, ever.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
@@ -26,7 +26,7 @@ func TestWordCount(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
-	server, err := peer.FromEnv(peer.Options{Dir: filepath.Join(dir, "server")})
+	server, err := harness.FromEnv(harness.Options{Dir: filepath.Join(dir, "server")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestWordCount(t *testing.T) {
 	app := NewApp(job, AppOptions{Dir: filepath.Join(dir, "app")})
 	t.Cleanup(func() {
 		if t.Failed() && app.child != nil {
-			t.Log(app.child.Tail())
+			t.Log(app.child.LogTail())
 		}
 		if err := app.Close(); err != nil {
 			t.Error(err)
@@ -94,7 +94,7 @@ func TestWordCount(t *testing.T) {
 	feed("close and start", true, func() error { return errors.Join(app.Close(), app.Start()) })
 	feed("kill, lose the state and start", false, func() error { return errors.Join(app.Kill9(), app.Wipe(), app.Start()) })
 	if server.PID() != 0 {
-		feed("kill the server", false, func() error { return errors.Join(server.Kill9(), server.Restart(ctx)) })
+		feed("kill the server", false, func() error { return errors.Join(server.Kill(), server.Restart(ctx)) })
 	}
 	feed("quiet again", true, func() error { return nil })
 

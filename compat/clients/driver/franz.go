@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/compat/clients/agent"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // franz implements agent.Library with franz-go: kgo for records, kadm for the rest.
@@ -34,7 +34,7 @@ var goModRequirement = regexp.MustCompile(`(?m)^\s*github\.com/twmb/franz-go v(\
 
 // Version is the module's version.
 func (franz) Version() string {
-	b, err := os.ReadFile(filepath.Join(peer.ModuleDir(), "go.mod"))
+	b, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "go.mod"))
 	if m := goModRequirement.FindSubmatch(b); err == nil && m != nil {
 		return "franz-go " + string(m[1])
 	}

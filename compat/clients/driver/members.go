@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/compat/clients/agent"
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Opener starts one client.
@@ -78,7 +78,7 @@ func MaybeServe() {
 }
 
 func python(ctx context.Context, name, library string, f Features) (*Client, error) {
-	dir := peer.ModuleDir()
+	dir := harness.ModuleDir()
 	c, err := start(ctx, name, filepath.Join(dir, ".cache", "venv", "bin", "python"), filepath.Join(dir, "clients", "python", "agent.py"), library)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func Aiokafka(ctx context.Context) (*Client, error) {
 
 // Kafkajs starts the agent over kafkajs.
 func Kafkajs(ctx context.Context) (*Client, error) {
-	c, err := start(ctx, "kafkajs", "node", filepath.Join(peer.ModuleDir(), "clients", "node", "agent.js"))
+	c, err := start(ctx, "kafkajs", "node", filepath.Join(harness.ModuleDir(), "clients", "node", "agent.js"))
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func KafkaGo(ctx context.Context) (*Client, error) {
 // program starts an agent that compat/install.sh builds under the client's name without the hyphen.
 func program(ctx context.Context, name string, f Features) (*Client, error) {
 	file := map[string]string{"sarama": "sarama", "kafka-go": "kafkago"}[name]
-	c, err := start(ctx, name, filepath.Join(peer.ModuleDir(), "bin", file))
+	c, err := start(ctx, name, filepath.Join(harness.ModuleDir(), "bin", file))
 	if err != nil {
 		return nil, err
 	}

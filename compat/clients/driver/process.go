@@ -9,17 +9,17 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Rdkafka1 starts the agent over the old librdkafka. compat/install.sh builds it.
 func Rdkafka1(ctx context.Context) (*Client, error) {
-	return start(ctx, "librdkafka 1", filepath.Join(peer.ModuleDir(), "bin", "rdkafka1"))
+	return start(ctx, "librdkafka 1", filepath.Join(harness.ModuleDir(), "bin", "rdkafka1"))
 }
 
 // Rdkafka2 starts the agent over the current librdkafka.
 func Rdkafka2(ctx context.Context) (*Client, error) {
-	return start(ctx, "librdkafka 2", filepath.Join(peer.ModuleDir(), "bin", "rdkafka2"))
+	return start(ctx, "librdkafka 2", filepath.Join(harness.ModuleDir(), "bin", "rdkafka2"))
 }
 
 // Java starts the agent over Apache Kafka's Java clients.
@@ -40,7 +40,7 @@ func JVMFlags() []string {
 
 // JavaClasspath is the Java agent and the jars of Apache Kafka.
 func JavaClasspath() string {
-	return filepath.Join(peer.ModuleDir(), "bin", "java") + ":" + filepath.Join(peer.KafkaJars(), "*")
+	return filepath.Join(harness.ModuleDir(), "bin", "java") + ":" + filepath.Join(harness.KafkaJars(), "*")
 }
 
 // exitGrace is how long a client may take to end once its input is closed.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // titles describe the cases of the page, which has a row for each.
@@ -57,8 +57,8 @@ func numbers() []string {
 }
 
 // title is how the page calls a peer.
-func title(kind peer.Kind) string {
-	if kind == peer.Kafka {
+func title(kind harness.Kind) string {
+	if kind == harness.Kafka {
 		return "Apache Kafka 4.3.1"
 	}
 	return "Felix"

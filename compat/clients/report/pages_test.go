@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 var rewrite = flag.Bool("rewrite", false, "rewrite generated documents instead of comparing them")
@@ -18,7 +18,7 @@ const (
 	tableEnd   = "<!-- generated: end -->\n"
 )
 
-func document(name string) string { return filepath.Join(peer.ModuleDir(), "..", "docs", name) }
+func document(name string) string { return filepath.Join(harness.ModuleDir(), "..", "docs", name) }
 
 // TestDocuments keeps the page of the clients, and the table of the compatibility page, equal to the results.
 func TestDocuments(t *testing.T) {
@@ -56,7 +56,7 @@ func TestDocuments(t *testing.T) {
 }
 
 func TestTake(t *testing.T) {
-	earlier, later := New(peer.Felix), New(peer.Felix)
+	earlier, later := New(harness.Felix), New(harness.Felix)
 	earlier.Note("8", "one", true)
 	earlier.Note("15", "one", false)
 	earlier.Note("gone", "one", true)
@@ -69,7 +69,7 @@ func TestTake(t *testing.T) {
 		later.Read("two", "one")
 	}
 	earlier.take(later)
-	want := New(peer.Felix)
+	want := New(harness.Felix)
 	want.Date = "2026-01-02"
 	want.Note("8", "one", true)
 	want.Note("15", "one", true)
@@ -84,7 +84,7 @@ func TestTake(t *testing.T) {
 }
 
 func TestPages(t *testing.T) {
-	felix, kafka := New(peer.Felix), New(peer.Kafka)
+	felix, kafka := New(harness.Felix), New(harness.Kafka)
 	for _, r := range []*Results{felix, kafka} {
 		r.Date = "2026-01-02"
 		r.Versions["one"] = "one 1.0"

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Tools is the name under which the outcomes of Apache Kafka's command-line tools are kept; no client of the suite has it.
@@ -19,7 +19,7 @@ const Tools = "java tools"
 // Results are the outcomes of one run against one peer. They may be noted from several tests at once.
 type Results struct {
 	mu       sync.Mutex
-	Peer     peer.Kind                    `json:"peer"`
+	Peer     harness.Kind                 `json:"peer"`
 	Date     string                       `json:"date"`
 	Versions map[string]string            `json:"versions"`
 	Cases    map[string]map[string]bool   `json:"cases"`             // number, then client: passed
@@ -28,7 +28,7 @@ type Results struct {
 }
 
 // New returns the results of a run that starts now.
-func New(kind peer.Kind) *Results {
+func New(kind harness.Kind) *Results {
 	return &Results{
 		Peer: kind, Date: time.Now().UTC().Format(time.DateOnly), Versions: map[string]string{Tools: "kafka-tools 4.3.1"},
 		Cases: map[string]map[string]bool{}, Lacking: map[string]map[string]string{}, Matrix: map[string]map[string]int{},
@@ -72,7 +72,7 @@ func (r *Results) Read(writer, reader string) {
 }
 
 // directory is where the results are kept between runs.
-func directory() string { return filepath.Join(peer.ModuleDir(), "clients", "results") }
+func directory() string { return filepath.Join(harness.ModuleDir(), "clients", "results") }
 
 // Save keeps the results as those of the peer. A run of some tests replaces the outcomes of their cases only.
 func (r *Results) Save() error {
@@ -107,7 +107,7 @@ func (r *Results) take(later *Results) {
 // Load returns the kept results of Felix and of Apache Kafka.
 func Load() ([]*Results, error) {
 	var all []*Results
-	for _, kind := range []peer.Kind{peer.Felix, peer.Kafka} {
+	for _, kind := range []harness.Kind{harness.Felix, harness.Kafka} {
 		one, err := load(kind)
 		if err != nil {
 			return nil, err
@@ -117,7 +117,7 @@ func Load() ([]*Results, error) {
 	return all, nil
 }
 
-func load(kind peer.Kind) (*Results, error) {
+func load(kind harness.Kind) (*Results, error) {
 	b, err := os.ReadFile(filepath.Join(directory(), string(kind)+".json"))
 	if err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/felixlog/felix/compat/bench/internal/disk"
 	"github.com/felixlog/felix/compat/bench/internal/hist"
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // runCold is Cold: an open-loop producer to SideTopic, Seconds of it alone, then beside one consumer that reads PassBytes of Topic
@@ -77,7 +77,7 @@ func sampleRSS(pid int) (stop func() []int64) {
 			case <-done:
 				return
 			case <-tick.C:
-				if m, err := procfs.ReadMemory(pid); err == nil {
+				if m, err := harness.ReadMemory(pid); err == nil {
 					samples = append(samples, m.RSS)
 				}
 			}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/native"
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Held is the memory of a server that holds what clients have opened so far.
@@ -33,7 +33,7 @@ func runHold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	}
 	res := &Result{}
 	measure := func() error {
-		if err := pauseFor(ctx, rest); err != nil {
+		if err := harness.Sleep(ctx, rest); err != nil {
 			return err
 		}
 		h, err := heldBy(ctx, spec.ServerPID, spec.Metrics)
@@ -86,23 +86,12 @@ func runHold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	return res, errors.Join(pauseFor(ctx, seconds(spec.Seconds)), m.end(res))
-}
-
-func pauseFor(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
+	return res, errors.Join(harness.Sleep(ctx, seconds(spec.Seconds)), m.end(res))
 }
 
 // heldBy reads a server's memory. metrics is where its profiles are, empty for none.
 func heldBy(ctx context.Context, pid int, metrics string) (h Held, err error) {
-	mem, err := procfs.ReadMemory(pid)
+	mem, err := harness.ReadMemory(pid)
 	if err != nil {
 		return h, err
 	}

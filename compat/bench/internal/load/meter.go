@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/felixlog/felix/compat/bench/internal/procfs"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // meter measures one part of a run: time, and the processor time of server, client and the rest of the machine.
@@ -14,20 +14,20 @@ type meter struct {
 	pid            int
 	start          time.Time
 	server, client time.Duration
-	machine        procfs.Machine
+	machine        harness.MachineCPU
 }
 
 // begin starts the measured part and says so on out.
 func begin(out io.Writer, pid int) (*meter, error) {
 	m := &meter{pid: pid}
 	var err error
-	if m.server, err = procfs.CPU(pid); err != nil {
+	if m.server, err = harness.CPUTime(pid); err != nil {
 		return nil, fmt.Errorf("processor time of the server: %w", err)
 	}
-	if m.client, err = procfs.CPU(os.Getpid()); err != nil {
+	if m.client, err = harness.CPUTime(os.Getpid()); err != nil {
 		return nil, err
 	}
-	if m.machine, err = procfs.ReadMachine(); err != nil {
+	if m.machine, err = harness.ReadMachineCPU(); err != nil {
 		return nil, err
 	}
 	if _, err := fmt.Fprintln(out, "begin"); err != nil {
@@ -40,15 +40,15 @@ func begin(out io.Writer, pid int) (*meter, error) {
 // end fills the times of res.
 func (m *meter) end(res *Result) error {
 	res.Seconds = time.Since(m.start).Seconds()
-	server, err := procfs.CPU(m.pid)
+	server, err := harness.CPUTime(m.pid)
 	if err != nil {
 		return fmt.Errorf("processor time of the server: %w", err)
 	}
-	client, err := procfs.CPU(os.Getpid())
+	client, err := harness.CPUTime(os.Getpid())
 	if err != nil {
 		return err
 	}
-	machine, err := procfs.ReadMachine()
+	machine, err := harness.ReadMachineCPU()
 	if err != nil {
 		return err
 	}

@@ -3,19 +3,19 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // Kind names a server.
@@ -31,9 +31,6 @@ const (
 	NATS    Kind = "nats"
 	NATSTLS Kind = "nats-tls"
 )
-
-// startTimeout bounds a start, recovery of 10 GiB included.
-const startTimeout = 120 * time.Second
 
 // Config says how to start a server.
 type Config struct {
@@ -64,17 +61,11 @@ type Server struct {
 	Metrics string // metrics and profiles of Felix and the relay; empty for the others
 	Native  string // where native clients go: Felix's if it was told to listen, and the relay's
 	API     string // Felix's, likewise
-	PID     int
 	DataDir string
 	// Started is from the start of the process to the first Metadata answer that names a broker and no error.
-	Started time.Duration
+	StartupTime time.Duration
 
-	cmd    *exec.Cmd
-	log    *os.File
-	exited chan struct{}
-	err    error // of Wait; read after exited is closed
-	once   sync.Once
-	wg     sync.WaitGroup // the goroutine that waits for the process
+	*harness.Process
 }
 
 // Start starts a server and waits until it answers Metadata.
@@ -84,7 +75,7 @@ func (in *Installation) Start(ctx context.Context, cfg Config) (*Server, error) 
 		return nil, err
 	}
 	if err := s.WaitReady(ctx); err != nil {
-		err = fmt.Errorf("%s did not start: %w; its output is in %s", cfg.Kind, err, s.log.Name())
+		err = fmt.Errorf("%s did not start: %w; its output is in %s", cfg.Kind, err, s.LogPath)
 		_ = s.Kill()
 		return nil, err
 	}
@@ -93,7 +84,7 @@ func (in *Installation) Start(ctx context.Context, cfg Config) (*Server, error) 
 
 // Launch starts the process and does not wait for it to serve.
 func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error) {
-	port, err := FreePort()
+	port, err := harness.FreePort()
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +95,6 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	}
 	s := &Server{
 		Kind: cfg.Kind, Addr: net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), DataDir: cfg.DataDir,
-		exited: make(chan struct{}),
 	}
 	var argv []string
 	switch cfg.Kind {
@@ -112,6 +102,8 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 		argv, err = in.kafkaArgs(ctx, cfg, port)
 	case Felix:
 		argv, err = in.felixArgs(cfg, s)
+		cfg.Env = append(slices.Clip(cfg.Env), "FELIX_DURABLE_FSYNC_MODE="+cmp.Or(cfg.Fsync, "periodic"),
+			"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=5") // the same interval as Kafka
 	case Relay:
 		argv = append(in.relayArgs(cfg), cfg.Args...)
 	case NATS, NATSTLS:
@@ -130,58 +122,41 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	if err := os.MkdirAll(in.LogDir, 0o755); err != nil {
 		return nil, err
 	}
-	s.log, err = os.Create(filepath.Join(in.LogDir, fmt.Sprintf("%s-%d.log", cfg.Kind, time.Now().UnixNano())))
+	s.Process, err = harness.Command{
+		Argv: argv, Env: cfg.Env, NewSession: true,
+		LogPath:      filepath.Join(in.LogDir, fmt.Sprintf("%s-%d.log", cfg.Kind, time.Now().UnixNano())),
+		PollInterval: 250 * time.Microsecond, // the resolution of StartupTime
+	}.Start()
 	if err != nil {
 		return nil, err
 	}
-	// Not CommandContext: a server outlives the step that started it, and the caller stops it.
-	s.cmd = exec.Command(argv[0], argv[1:]...)
-	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
-	s.cmd.Env = append(os.Environ(), cfg.Env...)
-	if cfg.Kind == Felix {
-		s.cmd.Env = append(s.cmd.Env, "FELIX_DURABLE_FSYNC_MODE="+orDefault(cfg.Fsync, "periodic"),
-			"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=5") // as often as Kafka is told to look
-	}
-	// If the bench program dies, so do its servers. Each is a session of its own, since Linux shares processor time between
-	// sessions first (autogroups): beside a busy client of the same session a server would get next to nothing of the other
-	// processor as soon as anything else wants it.
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
-	began := time.Now()
-	if err := s.cmd.Start(); err != nil {
-		_ = s.log.Close()
-		return nil, err
-	}
-	s.Started = time.Duration(began.UnixNano()) // replaced by WaitReady
-	s.PID = s.cmd.Process.Pid
-	s.wg.Go(func() {
-		s.err = s.cmd.Wait()
-		close(s.exited)
-	})
 	return s, nil
 }
 
-// WaitReady waits until the server answers Metadata and, for Felix, until its ready file names the metrics address. It asks
-// every quarter of a millisecond, so that Started is exact to that.
-func (s *Server) WaitReady(ctx context.Context) error {
-	began := time.Unix(0, int64(s.Started))
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	tick := time.NewTicker(250 * time.Microsecond)
-	defer tick.Stop()
-	for {
-		select {
-		case <-s.exited:
-			return fmt.Errorf("the process ended: %w", orError(s.err))
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-		}
-		if err := s.probe(ctx); err != nil {
-			continue
-		}
-		s.Started = time.Since(began)
-		return s.readReadyFile(ctx)
+// felixArgs returns Felix's command line. The native and API listeners are disabled unless cfg.Args enables them.
+func (in *Installation) felixArgs(cfg Config, s *Server) ([]string, error) {
+	if _, err := os.Stat(in.FelixBinary); err != nil {
+		return nil, fmt.Errorf("no Felix binary (run make build): %w", err)
 	}
+	listeners := map[string]string{"kafka": s.Addr, "metrics": "127.0.0.1:0", "native": "", "api": ""}
+	ready := readyFile(cfg.DataDir)
+	return append(harness.FelixArgv(in.FelixBinary, cfg.DataDir, ready, listeners), cfg.Args...), os.RemoveAll(ready)
+}
+
+func readyFile(dataDir string) string { return filepath.Clean(dataDir) + ".ready.json" }
+
+// WaitReady waits until the server responds, then records its start-up time and listener addresses.
+func (s *Server) WaitReady(ctx context.Context) error {
+	err := s.Process.WaitReady(ctx, func() bool { return s.probe(ctx) == nil })
+	s.StartupTime = time.Since(s.StartedAt)
+	if err != nil || s.Kind != Felix && s.Kind != Relay {
+		return err
+	}
+	return s.Process.WaitReady(ctx, func() bool {
+		addrs := harness.ReadReadyFile(readyFile(s.DataDir))
+		s.Metrics, s.Native, s.API = addrs["metrics"], addrs["native"], addrs["api"]
+		return addrs != nil
+	})
 }
 
 // probe asks for the brokers over a new connection.
@@ -204,51 +179,8 @@ func (s *Server) probe(ctx context.Context) error {
 	return nil
 }
 
-// Stop asks the server to end and waits; one that does not end within 30 seconds is killed.
+// Stop shuts the server down gracefully and waits for it to exit.
 func (s *Server) Stop() error {
-	_ = s.cmd.Process.Signal(syscall.SIGTERM)
-	t := time.NewTimer(30 * time.Second)
-	defer t.Stop()
-	select {
-	case <-s.exited:
-	case <-t.C:
-		return errors.Join(fmt.Errorf("%s did not stop within 30 s", s.Kind), s.Kill())
-	}
-	s.once.Do(func() { _ = s.log.Close() })
-	return nil
-}
-
-// Kill ends the server with SIGKILL and waits.
-func (s *Server) Kill() error {
-	_ = s.cmd.Process.Kill()
-	<-s.exited
-	s.once.Do(func() { _ = s.log.Close() })
-	return nil
-}
-
-// LogFile is where the server's own output goes.
-func (s *Server) LogFile() string { return s.log.Name() }
-
-// FreePort returns a port of 127.0.0.1 that was free a moment ago.
-func FreePort() (int, error) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer ln.Close()
-	return ln.Addr().(*net.TCPAddr).Port, nil
-}
-
-func orDefault(s, def string) string {
-	if s == "" {
-		return def
-	}
-	return s
-}
-
-func orError(err error) error {
-	if err == nil {
-		return errors.New("exit status 0")
-	}
+	_, err := s.Process.Stop()
 	return err
 }

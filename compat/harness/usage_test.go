@@ -1,4 +1,4 @@
-package procfs
+package harness
 
 import (
 	"os"
@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-func TestOwnProcess(t *testing.T) {
-	before, err := CPU(os.Getpid())
+func TestReadsUsageOfOwnProcess(t *testing.T) {
+	before, err := CPUTime(os.Getpid())
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A machine with other work gives a spinning process little of its time; what is counted must come all the same.
+	// Spin until CPU time advances, which can take long on a busy machine.
 	for start := time.Now(); ; {
-		after, err := CPU(os.Getpid())
+		after, err := CPUTime(os.Getpid())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func TestOwnProcess(t *testing.T) {
 	if n, err := OpenFiles(os.Getpid()); err != nil || n < 3 {
 		t.Errorf("%d open files, error %v", n, err)
 	}
-	if mach, err := ReadMachine(); err != nil || mach.Total == 0 || mach.Busy > mach.Total {
+	if mach, err := ReadMachineCPU(); err != nil || mach.Total == 0 || mach.Busy > mach.Total {
 		t.Errorf("machine %+v, error %v", mach, err)
 	}
 }

@@ -1,7 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!--
   The jars of Apache Kafka, broker, tools, Streams and Connect, that the compat suite uses as its reference peer and as Java clients.
-  `mvn -q -f compat/peer/pom.xml dependency:copy-dependencies -DoutputDirectory=lib` puts them into compat/peer/lib.
+  `mvn -q -f compat/harness/pom.xml dependency:copy-dependencies -DoutputDirectory=lib` puts them into compat/harness/lib.
 -->
 <project xmlns="http://maven.apache.org/POM/4.0.0"
          xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"

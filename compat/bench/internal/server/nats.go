@@ -2,21 +2,16 @@ package server
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/felixlog/felix/internal/testcert"
 )
 
 // natsPackage is the command of the NATS server. Its version is in this module's go.mod.
@@ -42,7 +37,7 @@ func (d TLSDir) CA() string { return filepath.Join(string(d), "ca.pem") }
 func (d TLSDir) Cert() string { return filepath.Join(string(d), "cert.pem") }
 
 // Key is the server's key.
-func (d TLSDir) Key() string { return filepath.Join(string(d), "key.pem") }
+func (d TLSDir) Key() string { return filepath.Join(string(d), "cert-key.pem") }
 
 // NewTLSDir makes an authority and a server certificate, both for a day, of the kind that Felix's development profile has (P-256).
 func NewTLSDir(dir string) (TLSDir, error) {
@@ -50,35 +45,9 @@ func NewTLSDir(dir string) (TLSDir, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return d, err
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return d, err
-	}
-	now := time.Now()
-	ca := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "benchmarks"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(24 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	leaf := &x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "localhost"}, NotBefore: ca.NotBefore, NotAfter: ca.NotAfter,
-		DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}
-	caDER, err := x509.CreateCertificate(rand.Reader, ca, ca, key.Public(), key)
-	if err != nil {
-		return d, err
-	}
-	leafDER, err := x509.CreateCertificate(rand.Reader, leaf, ca, key.Public(), key)
-	if err != nil {
-		return d, err
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return d, err
-	}
-	write := func(path, kind string, der []byte) error {
-		return os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600)
-	}
-	return d, errors.Join(write(d.CA(), "CERTIFICATE", caDER), write(d.Cert(), "CERTIFICATE", leafDER), write(d.Key(), "PRIVATE KEY", keyDER))
+	ca := testcert.NewCA()
+	_, _, err := ca.Server().WriteFiles(dir, "cert")
+	return d, errors.Join(err, os.WriteFile(d.CA(), ca.CertPEM, 0o600))
 }
 
 // natsArgs is the command line of a NATS server without anything but its core. A client may be as far behind as the load lets it.

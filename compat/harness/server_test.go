@@ -1,16 +1,15 @@
-package peer_test
+package harness_test
 
 import (
 	"context"
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/peer"
+	"github.com/felixlog/felix/compat/harness"
 )
 
-// TestLifeCycle starts the peer of the environment, kills it, restarts it on the same address, and stops it.
-func TestLifeCycle(t *testing.T) {
-	p, err := peer.FromEnv(peer.Options{})
+func TestServerKeepsAddressAcrossRestarts(t *testing.T) {
+	p, err := harness.FromEnv(harness.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,9 +27,9 @@ func TestLifeCycle(t *testing.T) {
 	t.Logf("%s started in %v on %s", p.Kind(), time.Since(begin).Round(time.Millisecond), p.Addr())
 	addr := p.Addr()
 	if p.PID() == 0 {
-		return // a remote peer: its process is not ours
+		return // a remote server cannot be restarted
 	}
-	if err := p.Kill9(); err != nil {
+	if err := p.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // once after the kill, once cleanly

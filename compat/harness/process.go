@@ -1,0 +1,196 @@
+package harness
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// The timeouts allow for a JVM that recovers 10 GiB of logs on a busy two-core machine.
+const (
+	startTimeout        = 120 * time.Second
+	stopTimeout         = 30 * time.Second
+	defaultPollInterval = 5 * time.Millisecond
+)
+
+// Command describes a process to launch.
+type Command struct {
+	Argv    []string
+	Env     []string // added to the caller's environment
+	LogPath string   // stdout and stderr are appended to this file
+	// NewSession runs the process in its own session. Linux divides CPU time between sessions first (autogroups), so
+	// this keeps a busy client from starving a server.
+	NewSession bool
+	// PollInterval is how often WaitReady checks for readiness. The default is 5 ms.
+	PollInterval time.Duration
+}
+
+// Process is a child process, such as a server or a Connect worker. It is not safe for concurrent use.
+type Process struct {
+	Command
+	StartedAt time.Time
+
+	cmd  *exec.Cmd
+	wait sync.WaitGroup
+	done chan struct{} // closed when the process has exited
+}
+
+// StartProcess launches argv and appends its output to logPath.
+func StartProcess(logPath string, argv ...string) (*Process, error) {
+	return Command{Argv: argv, LogPath: logPath}.Start()
+}
+
+// Start launches the process. The caller must stop or kill it.
+func (c Command) Start() (*Process, error) {
+	out, err := os.OpenFile(c.LogPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = out.Close() }() // the child has its own descriptor
+	cmd := exec.Command(c.Argv[0], c.Argv[1:]...)
+	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Env = append(os.Environ(), c.Env...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: c.NewSession}
+	p := &Process{Command: c, StartedAt: time.Now(), cmd: cmd, done: make(chan struct{})}
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start %s: %w", c.Argv[0], err)
+	}
+	p.wait.Go(func() {
+		_ = cmd.Wait() // callers read cmd.ProcessState after done is closed
+		close(p.done)
+	})
+	return p, nil
+}
+
+// PID returns the process ID.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// CheckAlive returns nil while the process runs, and otherwise an error with its exit status and last output.
+func (p *Process) CheckAlive() error {
+	select {
+	case <-p.done:
+		return fmt.Errorf("%s exited unexpectedly: %v\n%s", p.cmd.Path, p.cmd.ProcessState, p.LogTail())
+	default:
+		return nil
+	}
+}
+
+// Stop sends SIGTERM, waits, and returns the exit code (143 for a JVM). It fails if the process had already exited.
+func (p *Process) Stop() (code int, err error) {
+	if err := p.CheckAlive(); err != nil {
+		return 0, err
+	}
+	err = p.signalAndWait(syscall.SIGTERM)
+	return p.cmd.ProcessState.ExitCode(), err
+}
+
+// Kill sends SIGKILL and waits for the process to exit.
+func (p *Process) Kill() error { return p.signalAndWait(syscall.SIGKILL) }
+
+// signalAndWait sends sig and waits for the process to exit. After stopTimeout it kills the process and returns an
+// error.
+func (p *Process) signalAndWait(sig syscall.Signal) error {
+	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+		return err
+	}
+	t := time.NewTimer(stopTimeout)
+	defer t.Stop()
+	select {
+	case <-p.done:
+		return nil
+	case <-t.C:
+		_ = p.cmd.Process.Kill()
+		<-p.done
+		return fmt.Errorf("%s did not stop within %v of signal %v:\n%s", p.cmd.Path, stopTimeout, sig, p.LogTail())
+	}
+}
+
+// WaitReady polls ready until it returns true. It fails if the process exits, ctx is done, or two minutes pass.
+func (p *Process) WaitReady(ctx context.Context, ready func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	tick := time.NewTicker(cmp.Or(p.PollInterval, defaultPollInterval))
+	defer tick.Stop()
+	for !ready() {
+		select {
+		case <-p.done:
+			return fmt.Errorf("%s exited during start-up: %v\n%s", p.cmd.Path, p.cmd.ProcessState, p.LogTail())
+		case <-ctx.Done():
+			return fmt.Errorf("%s not ready: %w\n%s", p.cmd.Path, ctx.Err(), p.LogTail())
+		case <-tick.C:
+		}
+	}
+	return nil
+}
+
+// LogTail returns the last 4 KiB of the process's output, for error messages.
+func (p *Process) LogTail() string {
+	f, err := os.Open(p.LogPath)
+	if err != nil {
+		return err.Error()
+	}
+	defer func() { _ = f.Close() }()
+	if st, err := f.Stat(); err == nil && st.Size() > 4096 {
+		_, _ = f.Seek(-4096, io.SeekEnd)
+	}
+	b, _ := io.ReadAll(f)
+	return string(b)
+}
+
+// FreePorts returns n distinct loopback TCP ports that were free at the time of the call.
+func FreePorts(n int) ([]int, error) {
+	ports := make([]int, 0, n)
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = l.Close() }() // keep all listeners open so that the ports are distinct
+		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+	}
+	return ports, nil
+}
+
+// FreePort returns a loopback TCP port that was free at the time of the call.
+func FreePort() (int, error) {
+	ports, err := FreePorts(1)
+	if err != nil {
+		return 0, err
+	}
+	return ports[0], nil
+}
+
+// Sleep waits for d. It returns the context's error if ctx is done first.
+func Sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
+	}
+}
+
+// servesKafka reports whether addr responds to an ApiVersions v0 request.
+func servesKafka(addr string) bool {
+	c, err := net.DialTimeout("tcp", addr, time.Second)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = c.Close() }()
+	_ = c.SetDeadline(time.Now().Add(2 * time.Second))
+	// size 10, key 18, version 0, correlation id 1, null client id
+	if _, err := c.Write([]byte{0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff}); err != nil {
+		return false
+	}
+	var head [8]byte
+	_, err = io.ReadFull(c, head[:])
+	return err == nil && head[7] == 1
+}
