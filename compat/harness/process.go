@@ -168,11 +168,11 @@ func FreePort() (int, error) {
 	return ports[0], nil
 }
 
-// Sleep waits for d. It returns the context's error if ctx is done first.
+// Sleep waits for d. It returns the context's cause if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
-		return ctx.Err()
+		return context.Cause(ctx)
 	case <-time.After(d):
 		return nil
 	}

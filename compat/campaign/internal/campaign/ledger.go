@@ -1,0 +1,62 @@
+package campaign
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/compat/harness"
+)
+
+// ledgerHeader is written at the top of a new ledger file.
+const ledgerHeader = "# Campaigns\n\n| date | kind | commit | seed | counts | verdict |\n|---|---|---|---|---|---|\n"
+
+// ServerVersion returns the commit that the binary under test was built from, or "kafka".
+func ServerVersion() (string, error) {
+	if os.Getenv("PEER") == string(harness.Kafka) {
+		return "kafka", nil
+	}
+	out, err := exec.Command(felixBinary(), "--version").Output()
+	if err != nil {
+		return "", fmt.Errorf("%s --version: %w", felixBinary(), err)
+	}
+	words := strings.Fields(string(out))
+	if len(words) == 0 {
+		return "", errors.New("felix --version printed nothing")
+	}
+	return words[len(words)-1], nil
+}
+
+// AppendLedger appends the result of a run to the Markdown table in o.Ledger.
+func AppendLedger(o Options, v Result) error {
+	if o.Ledger == "" || v.Skipped && len(v.Violations) == 0 || os.Getenv("PEER") == string(harness.Kafka) {
+		return nil
+	}
+	version, err := ServerVersion()
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(o.Ledger, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return errors.Join(err, f.Close())
+	}
+	text := ""
+	if info.Size() == 0 {
+		text = ledgerHeader
+	}
+	outcome := "ok"
+	if len(v.Violations) > 0 {
+		first, _, _ := strings.Cut(v.Violations[0], "\n")
+		outcome = fmt.Sprintf("**%d violations**: %s", len(v.Violations), strings.ReplaceAll(first, "|", "/"))
+	}
+	text += fmt.Sprintf("| %s | %s | %s | %d | %s | %s |\n", time.Now().UTC().Format("2006-01-02 15:04"), o.Kind, version, o.Seed, v.Summary, outcome)
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Close())
+}

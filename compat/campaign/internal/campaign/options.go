@@ -1,0 +1,36 @@
+package campaign
+
+import (
+	"time"
+)
+
+// Options holds the command-line flags.
+type Options struct {
+	Kind   string
+	Rounds int
+	Seed   uint64
+	Ledger string
+	Out    string // directory for the data of interrupted and failed runs
+	Rate   int    // records per second per producer
+	Size   int    // bytes per value
+	Fsync  string
+	Verify bool
+
+	// Options of the fuzz campaign.
+	Parallel    int           // workers per target; 0 uses all cores
+	TargetTotal int           // skip targets with this many minutes in the ledger; 0 skips none
+	FuzzTime    time.Duration // time per target, overriding Rounds
+
+	// Options of the hostile campaign.
+	Phase       time.Duration // measured part of a phase
+	SteadyRate  int           // records per second of the healthy producer
+	TrafficRate float64       // actions per second per background connection
+	Only        string        // if set, selects one kind of bad frame, or faults by substring
+}
+
+// Result is the outcome of a campaign run.
+type Result struct {
+	Summary    string // for the ledger
+	Violations []string
+	Skipped    bool // the run had no work and gets no ledger row
+}

@@ -1,0 +1,7 @@
+// Package kafkastreams implements the "streams" campaign, which injects faults into the word count application of
+// compat/streams.
+//
+// Each round closes or kills the application, adds a second instance, or kills or restarts the server. No word may be
+// undercounted. Words from earlier rounds must not be counted again, and a graceful close must cause no duplicates.
+// Every ten rounds the campaign checks the changelog and repartition topics and starts a new application.
+package kafkastreams
