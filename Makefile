@@ -118,7 +118,7 @@ compat: build ## Install the other clients, then run raw requests, clients, Stre
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./client/...
 
 .PHONY: bench
-bench: release ## Compare with Apache Kafka on this machine; writes docs/benchmarks.md: make bench ARGS='-rows P1,P4'.
+bench: release ## Run benchmarks and update docs/benchmarks.md: make bench ARGS='-bench startup,native-fanout'.
 	cd compat/bench && $(GO) run . $(ARGS)
 
 .PHONY: campaign

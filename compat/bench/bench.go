@@ -19,65 +19,70 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// quietShare is the busy share of the machine up to which it counts as idle.
-const quietShare = 0.03
+// maxIdleBusyShare is the highest CPU utilization at which the machine counts as idle.
+const maxIdleBusyShare = 0.03
 
-// bench is one invocation.
+// bench holds the options and results of one invocation.
 type bench struct {
 	in       *server.Installation
 	root     string
-	work     string // everything written goes below it, and is removed at the end
+	work     string // scratch directory, removed on exit
 	trials   int
 	quick    bool
-	only     string // part of the sub-row's name
+	only     string // substring filter for scenario names
 	servers  []server.Kind
 	java     bool
 	profiles string  // directory for CPU profiles of Felix; empty for none
-	seconds  float64 // length of P8
+	seconds  float64 // duration of the sustained benchmark
 	run      *report.Run
 }
 
-// row is one of P1 to P13.
-type row struct {
+// benchmark is a named group of scenarios that the -bench flag can select.
+type benchmark struct {
 	name string
 	run  func(*bench, context.Context) error
 }
 
-var rows = []row{
-	{"P1", (*bench).p1},
-	{"P2", (*bench).p2},
-	{"P3", (*bench).p3},
-	{"P4", (*bench).p4},
-	{"P5", (*bench).p5},
-	{"P6", (*bench).p6},
-	{"P7", (*bench).p7},
-	{"P8", (*bench).p8},
-	{"P8b", (*bench).p8b},
-	{"P8c", (*bench).p8c},
-	{"P9", (*bench).p9},
-	{"P10", (*bench).p10},
-	{"P11", (*bench).p11},
-	{"P12", (*bench).p12},
-	{"P13", (*bench).p13},
+var benchmarks = []benchmark{
+	{"produce", (*bench).produceThroughput},
+	{"sync-produce", (*bench).syncProduce},
+	{"consume", (*bench).consumeThroughput},
+	{"latency", (*bench).endToEndLatency},
+	{"startup", (*bench).startupTime},
+	{"partitions", (*bench).manyPartitions},
+	{"footprint", (*bench).idleFootprint},
+	{"sustained", (*bench).sustainedLoad},
+	{"groups", (*bench).consumerGroups},
+	{"offset-recovery", (*bench).offsetRecovery},
+	{"native-latency", (*bench).nativeLatency},
+	{"native-ingest", (*bench).nativeIngest},
+	{"native-fanout", (*bench).nativeFanout},
+	{"native-durable", (*bench).nativeDurablePublish},
+	{"native-idle", (*bench).nativeIdle},
 }
 
-// runBench parses the flags and runs the rows asked for.
+// runBench parses the flags, runs the selected benchmarks and publishes the results.
 func runBench(ctx context.Context, args []string) error {
 	b := &bench{root: repoRoot(), run: &report.Run{Started: time.Now()}}
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
-	rowList := fs.String("rows", "", "rows to run, such as P1,P3; default all")
-	fs.StringVar(&b.only, "only", "", "run only sub-rows whose name contains this")
-	fs.IntVar(&b.trials, "trials", 5, "trials of each server")
-	fs.BoolVar(&b.quick, "quick", false, "one short trial of each row: a check of the harness, not a figure")
+	selection := fs.String("bench", "", "comma-separated benchmarks, such as produce,native-fanout (default all)")
+	fs.StringVar(&b.only, "only", "", "run only scenarios whose name contains this string")
+	fs.IntVar(&b.trials, "trials", 5, "trials per server")
+	fs.BoolVar(&b.quick, "quick", false, "run one short trial per scenario, as a smoke test")
 	serverList := fs.String("servers", "kafka,felix,null,relay,nats,nats-tls", "servers to run")
-	fs.BoolVar(&b.java, "java", true, "quote Kafka's own producer-perf-test in P1")
-	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix, one a sub-row, from one more trial that is not counted")
-	fs.Float64Var(&b.seconds, "p8-seconds", 300, "length of P8")
+	fs.BoolVar(&b.java, "java", true, "include Kafka's producer-perf-test in the produce benchmark")
+	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix, taken in one extra trial per scenario")
+	fs.Float64Var(&b.seconds, "sustained-seconds", 300, "duration of the sustained benchmark")
 	felix := fs.String("felix", filepath.Join(b.root, "bin", "felix"), "Felix's binary")
-	work := fs.String("work", "", "directory for data, up to 20 GiB; default a new one in the temporary directory")
-	noDocs := fs.Bool("no-docs", false, "leave docs/benchmarks.md and results/ as they are")
+	work := fs.String("work", "", "parent directory for up to 20 GiB of scratch data (default $TMPDIR)")
+	noDocs := fs.Bool("no-docs", false, "do not update docs/benchmarks.md or results/")
 	if err := fs.Parse(args); err != nil {
 		return err
+	}
+	for name := range strings.SplitSeq(*selection, ",") {
+		if !anySelected(name, func(string) bool { return true }) {
+			return fmt.Errorf("unknown benchmark %q: see docs/benchmarks.md", name)
+		}
 	}
 	if b.quick {
 		b.trials, b.seconds, b.java = 1, min(b.seconds, 6), false
@@ -85,50 +90,54 @@ func runBench(ctx context.Context, args []string) error {
 	for s := range strings.SplitSeq(*serverList, ",") {
 		b.servers = append(b.servers, server.Kind(s))
 	}
-	if err := b.prepare(ctx, *felix, *work, *rowList); err != nil {
+	if err := b.prepare(ctx, *felix, *work, *selection); err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(b.work) }()
-	runErr := b.rows(ctx, *rowList)
-	if len(b.run.Subs) == 0 || *noDocs {
+	runErr := b.runSelected(ctx, *selection)
+	if slices.ContainsFunc(b.run.Scenarios, (*report.Scenario).NeedsWarmJVM) {
+		b.logf("not publishing throughput, CPU or latency comparisons with Kafka: the warm-up is too short for its JVM")
+		b.run.Scenarios = slices.DeleteFunc(b.run.Scenarios, (*report.Scenario).NeedsWarmJVM)
+	}
+	if len(b.run.Scenarios) == 0 || *noDocs {
 		return runErr
 	}
 	path, err := b.run.Save(filepath.Join(b.root, "compat", "bench", "results"))
 	if err != nil {
 		return err
 	}
-	b.say("results: %s", path)
+	b.logf("results: %s", path)
 	if err := rewriteDocs(b.root); err != nil {
 		return err
 	}
 	return runErr
 }
 
-// rows runs the rows of a comma-separated list, all when it is empty. A row that fails does not keep the next from running.
-func (b *bench) rows(ctx context.Context, list string) error {
+// runSelected runs the benchmarks in a comma-separated list, or all if it is empty. It continues after a failure.
+func (b *bench) runSelected(ctx context.Context, list string) error {
 	var failed []string
-	for _, r := range rows {
+	for _, r := range benchmarks {
 		if list != "" && !slices.Contains(strings.Split(list, ","), r.name) {
 			continue
 		}
 		start := time.Now()
 		if err := r.run(b, ctx); err != nil {
-			b.say("%s is incomplete: %.300v", r.name, err)
+			b.logf("%s is incomplete: %.300v", r.name, err)
 			failed = append(failed, r.name)
 		}
-		b.say("%s took %.0f s", r.name, time.Since(start).Seconds())
+		b.logf("%s took %.0f s", r.name, time.Since(start).Seconds())
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
 	if len(failed) > 0 {
-		return fmt.Errorf("rows that could not be measured: %s", strings.Join(failed, ", "))
+		return fmt.Errorf("failed benchmarks: %s", strings.Join(failed, ", "))
 	}
 	return nil
 }
 
-// prepare finds the programs, makes the work directory and looks whether the machine is idle.
-func (b *bench) prepare(ctx context.Context, felix, work, rowList string) (err error) {
+// prepare locates the servers, creates the scratch directory and measures the machine's background load.
+func (b *bench) prepare(ctx context.Context, felix, work, selection string) (err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -143,31 +152,31 @@ func (b *bench) prepare(ctx context.Context, felix, work, rowList string) (err e
 		return err
 	}
 	b.in = &server.Installation{FelixBinary: felix, Self: self, LogDir: filepath.Join(b.work, "logs")}
-	isNative := func(row string) bool { return slices.Contains(nativeRows, row) }
-	if wanted(rowList, isNative) {
-		if err := b.preparePeers(ctx); err != nil {
+	isNative := func(name string) bool { return slices.Contains(nativeBenchmarks, name) }
+	if anySelected(selection, isNative) {
+		if err := b.prepareBaselines(ctx); err != nil {
 			return err
 		}
 	}
-	if b.has(server.Kafka) && wanted(rowList, func(row string) bool { return !isNative(row) }) {
+	if b.has(server.Kafka) && anySelected(selection, func(name string) bool { return !isNative(name) }) {
 		if b.in.KafkaLibs, err = server.FindKafka(ctx, filepath.Join(b.root, "compat")); err != nil {
 			return err
 		}
 	}
 	b.run.Quick, b.run.Trials = b.quick, b.trials
 	b.run.Commit = output(ctx, "git", "-C", b.root, "rev-parse", "--short", "HEAD")
-	b.run.Machine = machine(b.work)
-	b.run.Before, err = idle(ctx, 2*time.Second)
+	b.run.Machine = describeMachine(b.work)
+	b.run.Before, err = measureIdle(ctx, 2*time.Second)
 	if err != nil {
 		return err
 	}
-	b.say("machine: %s; busy %.1f %%, stolen %.1f %%, quiet: %v", b.run.Machine, 100*b.run.Before.BusyShare,
+	b.logf("machine: %s; busy %.1f %%, stolen %.1f %%, quiet: %v", b.run.Machine, 100*b.run.Before.BusyShare,
 		100*b.run.Before.Steal, b.run.Before.Quiet)
 	return nil
 }
 
-// preparePeers makes what the peers of the native rows need.
-func (b *bench) preparePeers(ctx context.Context) (err error) {
+// prepareBaselines creates certificates and builds the NATS server for the native benchmarks.
+func (b *bench) prepareBaselines(ctx context.Context) (err error) {
 	if b.in.TLS, err = server.NewTLSDir(filepath.Join(b.work, "tls")); err != nil {
 		return err
 	}
@@ -178,8 +187,8 @@ func (b *bench) preparePeers(ctx context.Context) (err error) {
 	return server.BuildNATS(ctx, filepath.Join(b.root, "compat", "bench"), b.in.NATSBinary)
 }
 
-// idle watches the machine for a while and says whether it is quiet.
-func idle(ctx context.Context, d time.Duration) (report.Idle, error) {
+// measureIdle measures the machine's CPU utilization over d.
+func measureIdle(ctx context.Context, d time.Duration) (report.Idle, error) {
 	before, err := harness.ReadMachineCPU()
 	if err != nil {
 		return report.Idle{}, err
@@ -193,12 +202,12 @@ func idle(ctx context.Context, d time.Duration) (report.Idle, error) {
 	}
 	m := after.Sub(before)
 	i := report.Idle{Seconds: d.Seconds(), BusyShare: m.Busy.Seconds() / m.Total.Seconds(), Steal: m.Steal.Seconds() / m.Total.Seconds()}
-	i.Quiet = i.BusyShare+i.Steal <= quietShare
+	i.Quiet = i.BusyShare+i.Steal <= maxIdleBusyShare
 	return i, nil
 }
 
-// machine describes processors, memory and the file system of the work directory.
-func machine(work string) string {
+// describeMachine summarizes the CPUs, memory, kernel, file system and Go version.
+func describeMachine(work string) string {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts)
 	var info unix.Sysinfo_t
@@ -209,7 +218,7 @@ func machine(work string) string {
 	if kind == "" {
 		kind = fmt.Sprintf("file system %#x", fs.Type)
 	}
-	return fmt.Sprintf("%d processors, %d GiB, Linux %s, %s, %s", runtime.NumCPU(), (info.Totalram*uint64(info.Unit)+1<<29)>>30,
+	return fmt.Sprintf("%d CPUs, %d GiB, Linux %s, %s, %s", runtime.NumCPU(), (info.Totalram*uint64(info.Unit)+1<<29)>>30,
 		unix.ByteSliceToString(uts.Release[:]), kind, runtime.Version())
 }
 
@@ -221,7 +230,13 @@ func output(ctx context.Context, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// say prints one line of progress.
-func (b *bench) say(format string, args ...any) {
+// logf prints a timestamped progress line.
+func (b *bench) logf(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "%s "+format+"\n", append([]any{time.Now().Format("15:04:05")}, args...)...)
+}
+
+// anySelected reports whether keep accepts any benchmark in a comma-separated list. An empty list selects all.
+func anySelected(list string, keep func(string) bool) bool {
+	names := strings.Split(list, ",")
+	return slices.ContainsFunc(benchmarks, func(r benchmark) bool { return (list == "" || slices.Contains(names, r.name)) && keep(r.name) })
 }

@@ -14,8 +14,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-// TestMain lets the test binary play the client, the throw-away server, the relay and a server that knows groups, which the harness starts as
-// processes of its own.
+// TestMain lets the test binary act as each child process: the client, the null server, the relay and a fake Felix.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && slices.Contains([]string{"load", "null", "relay"}, os.Args[1]) {
 		main()
@@ -31,7 +30,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// testBench is a harness with the throw-away server alone.
+// testBench returns a bench with only the null server enabled.
 func testBench(t *testing.T) *bench {
 	t.Helper()
 	b := &bench{
@@ -48,14 +47,14 @@ func testBench(t *testing.T) *bench {
 	return b
 }
 
-func TestProduceRowAgainstTheThrowAwayServer(t *testing.T) {
+func TestProduceAgainstNullServer(t *testing.T) {
 	b := testBench(t)
-	s := b.sub("P1", "franz/100B/none", "a test", throughputColumns...)
+	s := b.newScenario("produce", "franz/100B/none", "a test", throughputColumns...)
 	spec := b.produceSpec("franz", "none", 100)
 	spec.WarmBytes, spec.Bytes = 1e6, 5e6
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := b.produceSub(ctx, s, spec); err != nil {
+	if err := b.runProduce(ctx, s, spec); err != nil {
 		t.Fatal(err)
 	}
 	if got := len(s.Trials["null"]); got != 2 {
@@ -71,13 +70,13 @@ func TestProduceRowAgainstTheThrowAwayServer(t *testing.T) {
 	}
 }
 
-func TestAServerThatCannotStartIsReportedAndTheRestGoesOn(t *testing.T) {
+func TestStartFailureDoesNotStopOtherServers(t *testing.T) {
 	b := testBench(t)
 	b.servers = []server.Kind{server.Felix, server.Null}
-	s := b.sub("P1", "x", "a test", "MB/s")
+	s := b.newScenario("produce", "x", "a test", "MB/s")
 	spec := b.produceSpec("franz", "none", 100)
 	spec.WarmBytes, spec.Bytes = 0, 1e6
-	err := b.produceSub(t.Context(), s, spec)
+	err := b.runProduce(t.Context(), s, spec)
 	if err == nil || !strings.Contains(err.Error(), "no Felix binary") {
 		t.Errorf("error %v", err)
 	}
@@ -86,10 +85,20 @@ func TestAServerThatCannotStartIsReportedAndTheRestGoesOn(t *testing.T) {
 	}
 }
 
-func TestOnlyLeavesSubRowsOut(t *testing.T) {
+func TestOnlyFlagFiltersScenarios(t *testing.T) {
 	b := testBench(t)
 	b.only = "lz4"
-	if b.sub("P1", "franz/none", "") != nil || b.sub("P1", "franz/lz4", "") == nil {
-		t.Error("-only chose wrongly")
+	if b.newScenario("produce", "franz/none", "") != nil || b.newScenario("produce", "franz/lz4", "") == nil {
+		t.Error("-only selected the wrong scenarios")
+	}
+}
+
+func TestAnySelected(t *testing.T) {
+	isNative := func(name string) bool { return slices.Contains(nativeBenchmarks, name) }
+	tests := map[string]bool{"": true, "produce,native-latency": true, "produce,sync-produce": false, "native-idle": true}
+	for list, want := range tests {
+		if anySelected(list, isNative) != want {
+			t.Errorf("%q: %v", list, !want)
+		}
 	}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"flag"
-	"fmt"
 	"net"
 	"os"
 	"os/signal"
@@ -19,7 +18,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-// serveFake is a fake server that takes the arguments of `felix serve` and keeps what it is told in the data directory.
+// serveFake imitates `felix serve` with a persistent kfake cluster.
 func serveFake(args []string) error {
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
 	dir, listen := fs.String("data-dir", "", ""), fs.String("kafka-listen", "", "")
@@ -52,7 +51,7 @@ func serveFake(args []string) error {
 	return nil
 }
 
-// groupBench is a harness whose Felix is the fake server.
+// groupBench returns a bench that runs serveFake in place of Felix.
 func groupBench(t *testing.T) *bench {
 	t.Helper()
 	b := testBench(t)
@@ -61,53 +60,36 @@ func groupBench(t *testing.T) *bench {
 	return b
 }
 
-// coarse are columns that may be zero in a short run: processor time comes in ticks of 10 ms.
-var coarse = []string{"other cores", "server µs/commit", "client µs/commit", "server ms/group", "client ms/group", "CPU s", "CPU after kill s"}
+// mayBeZero lists the CPU columns, which can be zero in a short run because of their 10 ms resolution.
+var mayBeZero = []string{"other cores", "server µs/commit", "client µs/commit", "server ms/group", "client ms/group", "CPU s", "CPU after kill s"}
 
-// wantColumns checks that a sub-row has one trial with a figure above zero in each of its columns.
-func wantColumns(t *testing.T, s *report.Sub) {
+// wantColumns checks that a scenario has one trial with positive values in its columns.
+func wantColumns(t *testing.T, s *report.Scenario) {
 	t.Helper()
 	if len(s.Notes) != 0 || len(s.Trials["felix"]) != 1 {
 		t.Fatalf("%s: notes %v, trials %v", s.Name, s.Notes, s.Trials)
 	}
 	for _, column := range s.Columns {
-		if f := s.Trials["felix"][0]; f[column] <= 0 && !slices.Contains(coarse, column) {
+		if f := s.Trials["felix"][0]; f[column] <= 0 && !slices.Contains(mayBeZero, column) {
 			t.Errorf("%s: %s is %v", s.Name, column, f[column])
 		}
 	}
 }
 
-func TestGroupRows(t *testing.T) {
+func TestConsumerGroupsFillsAllColumns(t *testing.T) {
 	b := groupBench(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := b.p8b(ctx); err != nil {
+	if err := b.consumerGroups(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if len(b.run.Subs) != 3 {
-		t.Fatalf("%d sub-rows", len(b.run.Subs))
+	if len(b.run.Scenarios) != 3 {
+		t.Fatalf("%d scenarios, want 3", len(b.run.Scenarios))
 	}
-	for _, s := range b.run.Subs {
+	for _, s := range b.run.Scenarios {
 		wantColumns(t, s)
 		if len(s.Checks) != 0 {
-			t.Errorf("%s is judged without Kafka: %v", s.Name, s.Checks)
+			t.Errorf("%s has checks without Kafka results: %v", s.Name, s.Checks)
 		}
-	}
-}
-
-func TestOffsetRow(t *testing.T) {
-	b := groupBench(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	if err := b.p8c(ctx); err != nil {
-		t.Fatal(err)
-	}
-	s := b.run.Subs[0]
-	wantColumns(t, s)
-	if len(s.Checks) != 2 {
-		t.Errorf("checks %v", s.Checks)
-	}
-	if f := s.Trials["felix"][0]; f["sample s"] < f["first s"] {
-		t.Errorf("the sample was answered before the first: %s", fmt.Sprint(f))
 	}
 }

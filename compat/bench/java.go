@@ -18,12 +18,12 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// perfLine is the last line of Kafka's producer-perf-test.
+// perfLine matches a progress or summary line of Kafka's producer-perf-test.
 var perfLine = regexp.MustCompile(`(\d+) records sent, ([0-9.]+) records/sec`)
 
-// javaProduce quotes Kafka's own producer-perf-test beside a sub-row: one run on each server, with the same records. Its rate is over
-// the whole run, the tool's own warming up included.
-func (b *bench) javaProduce(ctx context.Context, s *report.Sub, spec load.Spec) error {
+// javaProduce adds one run of Kafka's producer-perf-test per server to a scenario. Its rate includes the tool's own
+// warm-up.
+func (b *bench) javaProduce(ctx context.Context, s *report.Scenario, spec load.Spec) error {
 	if b.in.KafkaLibs == "" {
 		return nil
 	}
@@ -45,7 +45,7 @@ func (b *bench) javaProduce(ctx context.Context, s *report.Sub, spec load.Spec) 
 				return err
 			}
 			s.Add("producer-perf-test on "+string(k), f)
-			b.say("%s %-28s producer-perf-test on %s %s", s.Row, s.Name, k, show(s.Columns, f))
+			b.logf("%s %-28s producer-perf-test on %s %s", s.Benchmark, s.Name, k, formatFigures(s.Columns, f))
 			return nil
 		})
 		errs = append(errs, err)

@@ -40,7 +40,7 @@ func main() {
 	}
 }
 
-// runNull runs the throw-away server until it is told to stop.
+// runNull runs the null server until ctx is done.
 func runNull(ctx context.Context, args []string) error {
 	var opts null.Options
 	fs := flag.NewFlagSet("null", flag.ContinueOnError)
@@ -63,7 +63,7 @@ func runNull(ctx context.Context, args []string) error {
 	return s.Serve(ctx, ln)
 }
 
-// repoRoot is the project's root: the program runs from it (make bench) or from its own folder.
+// repoRoot returns the repository root. The working directory must be the root or compat/bench.
 func repoRoot() string {
 	for _, dir := range []string{".", "../.."} {
 		if _, err := os.Stat(filepath.Join(dir, "compat", "bench", "go.mod")); err == nil {

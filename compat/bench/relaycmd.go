@@ -15,19 +15,19 @@ import (
 	"github.com/felixlog/felix/compat/bench/relay"
 )
 
-// runRelay runs the bare QUIC server until it is told to stop.
+// runRelay runs the QUIC relay until ctx is done.
 func runRelay(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("relay", flag.ContinueOnError)
 	listen := fs.String("listen", "127.0.0.1:0", "address")
 	metrics := fs.String("metrics", "127.0.0.1:0", "address of /debug/pprof")
 	cert := fs.String("cert", "", "certificate")
-	key := fs.String("key", "", "its key")
+	key := fs.String("key", "", "private key file")
 	ready := fs.String("ready-file", "", "file to write the addresses to")
 	var opts relay.Options
-	fs.BoolVar(&opts.PlainSocket, "plain-socket", false, "receive datagrams one by one")
-	fs.IntVar(&opts.SocketBytes, "socket-bytes", 0, "buffer of the socket each way")
-	fs.IntVar(&opts.WindowBytes, "window-bytes", 0, "what windows grow to")
-	fs.BoolVar(&opts.LargePackets, "large-packets", false, "begin with the largest packets, without looking for the path's size")
+	fs.BoolVar(&opts.PlainSocket, "plain-socket", false, "disable UDP_GRO")
+	fs.IntVar(&opts.SocketBytes, "socket-bytes", 0, "socket send and receive buffer size")
+	fs.IntVar(&opts.WindowBytes, "window-bytes", 0, "maximum flow control window")
+	fs.BoolVar(&opts.LargePackets, "large-packets", false, "start at the largest packet size, without path MTU discovery")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func runRelay(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	// Whoever waits for the file must not read half of it.
+	// Write the ready file atomically.
 	if err := errors.Join(os.WriteFile(*ready+".new", addrs, 0o600), os.Rename(*ready+".new", *ready)); err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!--
-  The jars of Apache Kafka, broker, tools, Streams and Connect, that the compat suite uses as its reference peer and as Java clients.
+  The jars of Apache Kafka, broker, tools, Streams and Connect, that the compat suite uses as its reference server and as Java clients.
   `mvn -q -f compat/harness/pom.xml dependency:copy-dependencies -DoutputDirectory=lib` puts them into compat/harness/lib.
 -->
 <project xmlns="http://maven.apache.org/POM/4.0.0"
@@ -8,7 +8,7 @@
          xsi:schemaLocation="http://maven.apache.org/POM/4.0.0 http://maven.apache.org/xsd/maven-4.0.0.xsd">
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.felixlog.compat</groupId>
-  <artifactId>peer</artifactId>
+  <artifactId>harness</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
   <properties>

@@ -6,9 +6,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ranges are the versions served. Fetch stays below the flexible versions, which keeps the answer's header at a fixed form;
-// neither has topic ids, so clients use names. FindCoordinator is there because librdkafka derives its use of lz4 from it.
-var ranges = []struct{ key, low, high int16 }{
+// supportedVersions lists the API versions served. They predate topic IDs, and Fetch predates flexible encoding.
+// FindCoordinator is listed because librdkafka enables lz4 only if it is present.
+var supportedVersions = []struct{ key, low, high int16 }{
 	{0, 3, 9},  // Produce
 	{1, 4, 11}, // Fetch
 	{2, 1, 6},  // ListOffsets
@@ -19,8 +19,8 @@ var ranges = []struct{ key, low, high int16 }{
 	{60, 0, 0}, // DescribeCluster
 }
 
-func served(key int16) (low, high int16, ok bool) {
-	for _, r := range ranges {
+func versionRange(key int16) (low, high int16, ok bool) {
+	for _, r := range supportedVersions {
 		if r.key == key {
 			return r.low, r.high, true
 		}
@@ -30,7 +30,7 @@ func served(key int16) (low, high int16, ok bool) {
 
 func apiVersions() *kmsg.ApiVersionsResponse {
 	resp := kmsg.NewPtrApiVersionsResponse()
-	for _, r := range ranges {
+	for _, r := range supportedVersions {
 		k := kmsg.NewApiVersionsResponseApiKey()
 		k.ApiKey, k.MinVersion, k.MaxVersion = r.key, r.low, r.high
 		resp.ApiKeys = append(resp.ApiKeys, k)
@@ -38,7 +38,7 @@ func apiVersions() *kmsg.ApiVersionsResponse {
 	return resp
 }
 
-// control answers everything but ApiVersions, Produce and Fetch.
+// control handles all requests except ApiVersions, Produce and Fetch.
 func (s *Server) control(req kmsg.Request) kmsg.Response {
 	switch req := req.(type) {
 	case *kmsg.MetadataRequest:
@@ -83,7 +83,7 @@ func (s *Server) metadata(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	return resp
 }
 
-// listOffsets pretends that every partition starts at 0 and never ends.
+// listOffsets reports every partition as starting at 0 and practically endless.
 func listOffsets(req *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse {
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)
 	for _, t := range req.Topics {
@@ -102,7 +102,7 @@ func listOffsets(req *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse {
 	return resp
 }
 
-// produce acknowledges everything at offset 0 and keeps nothing.
+// produce acknowledges every batch at offset 0 and discards it.
 func (s *Server) produce(req *kmsg.ProduceRequest) *kmsg.ProduceResponse {
 	resp := req.ResponseKind().(*kmsg.ProduceResponse)
 	for _, t := range req.Topics {

@@ -12,14 +12,14 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/gen"
 )
 
-// copies is how many batches the buffer of a connection holds at most.
-const copies = 64
+// maxBatchesPerFetch limits the batches returned per partition.
+const maxBatchesPerFetch = 64
 
-// fetch serves whole batches from the offset asked for, up to the limits of the request. Every write is of memory that this
-// connection reuses, and only the base offsets are touched in between.
+// fetch responds with copies of the prebuilt batch, up to the request's limits. It reuses the connection's buffer and
+// patches only the base offsets.
 func (s *Server) fetch(c *conn, correlation []byte, req *kmsg.FetchRequest) error {
 	if c.serve == nil {
-		for range copies {
+		for range maxBatchesPerFetch {
 			c.serve = append(c.serve, s.batch...)
 		}
 	}
@@ -27,7 +27,7 @@ func (s *Server) fetch(c *conn, correlation []byte, req *kmsg.FetchRequest) erro
 		p       *kmsg.FetchRequestTopicPartition
 		batches int
 	}
-	// First the sizes, since the length of the answer goes ahead of it.
+	// Compute the size first, because it precedes the response.
 	size, left := 4+4, int(req.MaxBytes)
 	if req.Version >= 7 {
 		size += 6
@@ -43,7 +43,7 @@ func (s *Server) fetch(c *conn, correlation []byte, req *kmsg.FetchRequest) erro
 			if n == 0 && left == int(req.MaxBytes) {
 				n = 1 // the first partition always gets one batch, as from a real broker
 			}
-			n = min(n, copies)
+			n = min(n, maxBatchesPerFetch)
 			left -= n * len(s.batch)
 			plan[i] = append(plan[i], part{p, n})
 			size += len(appendPartition(nil, req.Version, p, 0)) + n*len(s.batch)
@@ -83,7 +83,7 @@ func (s *Server) fetch(c *conn, correlation []byte, req *kmsg.FetchRequest) erro
 	return nil
 }
 
-// appendPartition appends a partition's answer up to and with the length of its batches.
+// appendPartition appends a partition's Fetch response fields, ending with the size of its batches.
 func appendPartition(b []byte, version int16, p *kmsg.FetchRequestTopicPartition, size int) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(p.Partition))
 	b = binary.BigEndian.AppendUint16(b, 0)
@@ -106,7 +106,7 @@ func buildBatch(opts Options) (batch []byte, records int64, err error) {
 	for len(body) < opts.BatchBytes-opts.RecordBytes || records == 0 {
 		v := values[int(records)%len(values)]
 		rec := kmsg.Record{OffsetDelta: int32(records), Value: v}
-		rec.Length = int32(len(rec.AppendTo(nil)) - 1) // the length of a zero length is one byte
+		rec.Length = int32(len(rec.AppendTo(nil)) - 1) // exclude the one-byte length placeholder
 		body = rec.AppendTo(body)
 		records++
 	}
@@ -142,7 +142,7 @@ func compressLZ4(b []byte) ([]byte, error) {
 	return out, w.Close()
 }
 
-// writer collects what is written to it.
+// writer is an io.Writer that appends to a slice.
 type writer []byte
 
 func (w *writer) Write(b []byte) (int, error) {

@@ -1,13 +1,12 @@
-// Package null is the throw-away server of the benchmarks: a Kafka server that drops what is produced and serves the same
-// batches from memory for ever, as cheaply as one Go process can. What a client reaches against it is the client's own
-// ceiling on this machine.
+// Package null is a Kafka server that discards produced records and serves one batch repeatedly from memory.
+// Throughput against it shows the client's own limit.
 //
-// It speaks only what franz-go, librdkafka and Kafka's own tools need for produce and for consumption without groups. It keeps no
-// state besides a count of records per partition that nobody reads back: offsets of produced records are wrong on purpose.
+// It supports only producing, and consuming without groups. The offsets in its Produce responses are meaningless.
 package null
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -21,10 +20,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxRequest bounds a request; larger ones end the connection.
+// maxRequest limits the request size in bytes. A larger request closes the connection.
 const maxRequest = 128 << 20
 
-// Options says what the server pretends to hold.
+// Options describes the synthetic data that the server returns.
 type Options struct {
 	Partitions  int    // partitions of every topic; default 4
 	RecordBytes int    // size of the values it serves; default 1024
@@ -33,19 +32,13 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.Partitions == 0 {
-		o.Partitions = 4
-	}
-	if o.RecordBytes == 0 {
-		o.RecordBytes = 1024
-	}
-	if o.BatchBytes == 0 {
-		o.BatchBytes = 64 << 10
-	}
+	o.Partitions = cmp.Or(o.Partitions, 4)
+	o.RecordBytes = cmp.Or(o.RecordBytes, 1024)
+	o.BatchBytes = cmp.Or(o.BatchBytes, 64<<10)
 	return o
 }
 
-// Server is a throw-away server.
+// Server is a Kafka server that stores nothing.
 type Server struct {
 	opts       Options
 	host       string
@@ -66,7 +59,7 @@ func New(opts Options) (*Server, error) {
 	return &Server{opts: opts, batch: batch, records: records}, nil
 }
 
-// Serve answers connections of ln until ctx ends, then closes it and waits for the connections.
+// Serve accepts connections until ctx is done, then closes ln and waits for the handlers.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	host, port, err := net.SplitHostPort(ln.Addr().String())
 	if err != nil {
@@ -92,16 +85,16 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 			end := context.AfterFunc(ctx, func() { _ = c.Close() })
 			defer end()
 			defer c.Close()
-			_ = s.serve(c) // the peer left, or spoke something else: either way the connection ends
+			_ = s.serve(c) // any error just closes the connection
 		})
 	}
 }
 
-// conn is what one connection reuses between requests.
+// conn is a client connection with reusable buffers.
 type conn struct {
 	net.Conn
 	in    []byte // the last request
-	out   []byte // header of the answer
+	out   []byte // response buffer
 	serve []byte // copies of the served batch, base offsets patched in place before each write
 }
 
@@ -130,18 +123,18 @@ func (s *Server) serve(nc net.Conn) error {
 	}
 }
 
-// handle answers the request in c.in.
+// handle responds to the request in c.in.
 func (s *Server) handle(c *conn) error {
 	key := int16(binary.BigEndian.Uint16(c.in))
 	version := int16(binary.BigEndian.Uint16(c.in[2:]))
 	correlation := c.in[4:8]
-	low, high, ok := served(key)
+	low, high, ok := versionRange(key)
 	if !ok || version < low || version > high {
 		if key != int16(kmsg.ApiVersions) {
 			return fmt.Errorf("api %d version %d is not served", key, version)
 		}
 		resp := apiVersions()
-		resp.ErrorCode = 35 // UNSUPPORTED_VERSION, in the oldest shape
+		resp.ErrorCode = 35 // UNSUPPORTED_VERSION, encoded as v0
 		return c.send(correlation, resp)
 	}
 	req := kmsg.RequestForKey(key)
@@ -174,7 +167,7 @@ func (s *Server) handle(c *conn) error {
 	}
 }
 
-// skipHeader returns what follows the client id and, in flexible versions, the header's tags.
+// skipHeader skips the client ID and any tagged fields and returns the request body.
 func skipHeader(b []byte, flexible bool) ([]byte, error) {
 	if len(b) < 2 {
 		return nil, io.ErrUnexpectedEOF
@@ -196,7 +189,7 @@ func skipHeader(b []byte, flexible bool) ([]byte, error) {
 	return b[1:], nil
 }
 
-// send writes one answer.
+// send writes a response.
 func (c *conn) send(correlation []byte, resp kmsg.Response) error {
 	b := append(c.out[:0], 0, 0, 0, 0)
 	b = append(b, correlation...)

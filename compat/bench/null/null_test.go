@@ -62,7 +62,7 @@ func TestProduceIsAcknowledged(t *testing.T) {
 	}
 }
 
-func TestFetchServesDenseOffsetsForEver(t *testing.T) {
+func TestFetchReturnsConsecutiveOffsets(t *testing.T) {
 	for _, codec := range []string{"none", "lz4"} {
 		t.Run(codec, func(t *testing.T) {
 			const partitions, first, want = 2, 777, 5000

@@ -9,29 +9,29 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// frame is an event frame that all subscribers share.
+// frame is a reference-counted event frame shared by all subscribers.
 type frame struct {
-	holders atomic.Int32
-	b       []byte
+	refs atomic.Int32
+	b    []byte
 }
 
 var frames = sync.Pool{New: func() any { return new(frame) }}
 
 func (f *frame) release() {
-	if f.holders.Add(-1) == 0 {
+	if f.refs.Add(-1) == 0 {
 		frames.Put(f)
 	}
 }
 
-// subscriber is one reader.
+// subscriber is an event stream with its queue of unsent frames.
 type subscriber struct {
 	s   *Server
 	out *quic.SendStream
 
 	mu      sync.Mutex
 	queue   []*frame // guarded by mu
-	writing bool     // guarded by mu: write is on its way
-	gone    bool     // guarded by mu
+	writing bool     // guarded by mu: the write goroutine is running
+	closed  bool     // guarded by mu
 }
 
 func (s *Server) subscribe(conn *quic.Conn, q *quic.Stream) error {
@@ -50,7 +50,7 @@ func (s *Server) subscribe(conn *quic.Conn, q *quic.Stream) error {
 	return err
 }
 
-// publish queues one frame for everybody.
+// publish encodes one frame and queues it for every subscriber.
 func (s *Server) publish(events []byte) {
 	s.mu.Lock()
 	subs := s.subs
@@ -59,18 +59,18 @@ func (s *Server) publish(events []byte) {
 		return
 	}
 	f, _ := frames.Get().(*frame)
-	f.holders.Store(int32(len(subs)))
+	f.refs.Store(int32(len(subs)))
 	f.b = append(wire.BeginFrame(f.b[:0], wire.FlagSharedEventBatch), events...)
 	wire.EndFrame(f.b)
 	for _, sub := range subs {
-		sub.offer(f)
+		sub.enqueue(f)
 	}
 }
 
-func (sub *subscriber) offer(f *frame) {
+func (sub *subscriber) enqueue(f *frame) {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
-	if sub.gone {
+	if sub.closed {
 		f.release()
 		return
 	}
@@ -83,7 +83,7 @@ func (sub *subscriber) offer(f *frame) {
 
 var buffers = sync.Pool{New: func() any { return new([writeBytes]byte) }}
 
-// write sends what is queued until there is nothing left.
+// write sends queued frames until the queue is empty.
 func (sub *subscriber) write() {
 	buf, _ := buffers.Get().(*[writeBytes]byte)
 	defer buffers.Put(buf)
@@ -100,7 +100,7 @@ func (sub *subscriber) write() {
 		sub.mu.Unlock()
 		if err := sub.send(buf[:0], taken); err != nil {
 			sub.mu.Lock()
-			sub.gone = true
+			sub.closed = true
 			for _, f := range sub.queue {
 				f.release()
 			}
@@ -111,7 +111,7 @@ func (sub *subscriber) write() {
 	}
 }
 
-// send writes frames, joined up to the capacity of b.
+// send writes and releases frames, coalescing small ones in b.
 func (sub *subscriber) send(b []byte, all []*frame) error {
 	var err error
 	write := func(b []byte) {

@@ -1,8 +1,8 @@
-// Package relay is a bare QUIC server of the same shape as Felix's native front end, without a broker: what is published goes to everybody
-// who has subscribed, whatever stream it names, and nowhere when nobody has. It keeps no log, checks no token and counts nothing.
+// Package relay is a minimal native protocol server that forwards every publish to all subscribers. It has no
+// storage, authentication or metrics.
 //
-// It is the floor that rows P9 to P13 compare with: the same QUIC library, windows, sockets (package internal/udp) and framing, and the
-// same way to deliver, a queue for each subscriber that a goroutine drains in writes of up to 64 KiB while there is something to send.
+// It uses the same QUIC library, windows, sockets, framing and per-subscriber write queues as Felix, so the native
+// benchmarks use it as a baseline for transport cost.
 package relay
 
 import (
@@ -24,39 +24,39 @@ import (
 	"github.com/felixlog/felix/internal/udp"
 )
 
-// What Felix's listener has by default, but that windows grow without a budget.
+// These match Felix's defaults, except that no memory budget limits window growth.
 const (
 	streamWindow     = 256 << 10
 	connectionWindow = 1 << 20
-	mostWindow       = 16 << 20
-	mostStreams      = 1024
+	maxWindow        = 16 << 20
+	maxStreams       = 1024
 	socketBytes      = 8 << 20
-	// largestPacket is the largest that the library makes: a constant of its own.
+	// largestPacket is quic-go's fixed maximum packet size.
 	largestPacket = 1452
-	// writeBytes is how much is written to a subscriber at once.
+	// writeBytes is the size up to which frames are coalesced into one write.
 	writeBytes = 64 << 10
 )
 
-// Server is a relay.
+// Server forwards publishes to subscribers over QUIC.
 type Server struct {
 	transport *quic.Transport
 	listener  *quic.Listener
 	wg        sync.WaitGroup
 
 	mu   sync.Mutex
-	subs []*subscriber // guarded by mu; replaced, never changed
+	subs []*subscriber // guarded by mu; copy-on-write
 	next atomic.Uint64 // subscription ids
 }
 
-// Options are what can be had otherwise than Felix has it, to see what it is worth. The zero value is Felix's.
+// Options overrides transport settings to measure their effect. The zero value matches Felix.
 type Options struct {
-	PlainSocket  bool // datagrams are received one by one
-	SocketBytes  int  // buffer of the socket each way
-	WindowBytes  int  // what windows grow to
-	LargePackets bool // the handshake is over packets of the largest size already
+	PlainSocket  bool // disable UDP_GRO
+	SocketBytes  int  // socket send and receive buffer size
+	WindowBytes  int  // maximum flow control window
+	LargePackets bool // start at the largest packet size, without path MTU discovery
 }
 
-// Listen binds addr and begins to take connections.
+// Listen returns a Server bound to addr.
 func Listen(addr string, cert tls.Certificate, opts Options) (*Server, error) {
 	at, err := net.ResolveUDPAddr("udp4", addr)
 	if err != nil {
@@ -73,12 +73,12 @@ func Listen(addr string, cert tls.Certificate, opts Options) (*Server, error) {
 		}
 	}
 	s := &Server{transport: &quic.Transport{Conn: pc}}
-	most := uint64(cmp.Or(opts.WindowBytes, mostWindow))
+	window := uint64(cmp.Or(opts.WindowBytes, maxWindow))
 	conf := &quic.Config{
 		Versions: []quic.Version{quic.Version1}, MaxIdleTimeout: 6 * time.Second, KeepAlivePeriod: 2 * time.Second,
-		InitialStreamReceiveWindow: min(streamWindow, most), MaxStreamReceiveWindow: most,
-		InitialConnectionReceiveWindow: min(connectionWindow, most), MaxConnectionReceiveWindow: most,
-		MaxIncomingStreams: mostStreams, MaxIncomingUniStreams: mostStreams,
+		InitialStreamReceiveWindow: min(streamWindow, window), MaxStreamReceiveWindow: window,
+		InitialConnectionReceiveWindow: min(connectionWindow, window), MaxConnectionReceiveWindow: window,
+		MaxIncomingStreams: maxStreams, MaxIncomingUniStreams: maxStreams,
 	}
 	if opts.LargePackets {
 		conf.InitialPacketSize, conf.DisablePathMTUDiscovery = largestPacket, true
@@ -90,10 +90,10 @@ func Listen(addr string, cert tls.Certificate, opts Options) (*Server, error) {
 	return s, nil
 }
 
-// Addr is where the server listens.
+// Addr returns the listener's address.
 func (s *Server) Addr() net.Addr { return s.listener.Addr() }
 
-// Serve serves until ctx ends, and returns nil then.
+// Serve accepts connections until ctx is done, in which case it returns nil.
 func (s *Server) Serve(ctx context.Context) error {
 	defer s.wg.Wait()
 	for {
@@ -116,14 +116,14 @@ func (s *Server) connection(conn *quic.Conn) {
 			return
 		}
 		s.wg.Go(func() {
-			_ = s.stream(conn, q) // how it ended does not matter here
+			_ = s.stream(conn, q) // any error just closes the stream
 			q.CancelRead(1)
 			q.CancelWrite(1)
 		})
 	}
 }
 
-// stream serves one stream to its end, which is always an error.
+// stream handles the requests on one stream. It always returns a non-nil error.
 func (s *Server) stream(conn *quic.Conn, q *quic.Stream) error {
 	in := native.NewReader(q)
 	var ack []byte
@@ -150,12 +150,12 @@ func (s *Server) stream(conn *quic.Conn, q *quic.Stream) error {
 				}
 			}
 		default:
-			return fmt.Errorf("a frame with flags 0x%04x", uint16(h.Flags))
+			return fmt.Errorf("unexpected frame flags 0x%04x", uint16(h.Flags))
 		}
 	}
 }
 
-// message answers what clients say before a load.
+// message handles an auth or subscribe request.
 func (s *Server) message(conn *quic.Conn, q *quic.Stream, payload []byte) error {
 	m, err := wire.ParseRequest(payload)
 	if err != nil {
@@ -168,13 +168,13 @@ func (s *Server) message(conn *quic.Conn, q *quic.Stream, payload []byte) error 
 	case *wire.Subscribe:
 		return s.subscribe(conn, q)
 	default:
-		return fmt.Errorf("a %T", m)
+		return fmt.Errorf("unexpected request %T", m)
 	}
 }
 
-// parsePublish finds the list of payloads, which an event frame has in the same form, and looks no further into it.
+// parsePublish returns the request ID and the still-encoded payload list, which event frames can reuse as is.
 func parsePublish(flags wire.Flags, b []byte) (id uint64, events []byte, err error) {
-	short := errors.New("a short publish")
+	short := errors.New("truncated publish")
 	if flags.Has(wire.FlagAcked) {
 		if len(b) < 9 {
 			return 0, nil, short

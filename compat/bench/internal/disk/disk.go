@@ -1,5 +1,4 @@
-// Package disk measures the disk under the data directories and controls what of a file the page cache holds, so that a
-// figure of a server stands beside the figure of the bare machine from the same minutes.
+// Package disk measures raw disk performance as a baseline for the servers, and evicts files from the page cache.
 package disk
 
 import (
@@ -22,8 +21,8 @@ type File struct {
 	Size int64  `json:"size"`
 }
 
-// List returns the regular files under dir of at least minBytes, and the sum of their sizes. Files that vanish meanwhile are
-// left out.
+// List returns the regular files of at least minBytes under dir, and their total size. It skips files deleted during
+// the walk.
 func List(dir string, minBytes int64) ([]File, int64, error) {
 	var out []File
 	var total int64
@@ -50,7 +49,7 @@ func List(dir string, minBytes int64) ([]File, int64, error) {
 	return out, total, err
 }
 
-// Used returns the bytes that the blocks of all files under dir take, holes left out.
+// Used returns the disk space allocated to the files under dir, in bytes.
 func Used(dir string) int64 {
 	var total int64
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -66,8 +65,8 @@ func Used(dir string) int64 {
 	return total
 }
 
-// Evict writes the files back and drops their pages from the page cache. It returns the part of their bytes that stayed
-// resident, which is above zero when another process maps or holds pages.
+// Evict syncs the files and drops them from the page cache. It returns the fraction that stayed resident, for example
+// because another process maps them.
 func Evict(files []File) (resident float64, err error) {
 	var in, all int64
 	for _, f := range files {
@@ -102,7 +101,7 @@ func evictOne(path string) (resident, pages int64, err error) {
 	return residentPages(f, info.Size())
 }
 
-// residentPages asks mincore through a mapping that is never touched.
+// residentPages counts a file's cached and total pages using mincore(2).
 func residentPages(f *os.File, size int64) (resident, pages int64, err error) {
 	m, err := unix.Mmap(int(f.Fd()), 0, int(size), unix.PROT_READ, unix.MAP_SHARED)
 	if err != nil {
@@ -121,8 +120,8 @@ func residentPages(f *os.File, size int64) (resident, pages int64, err error) {
 	return resident, n, nil
 }
 
-// Read reads the files one after the other with plain buffered reads of 1 MiB, at most Size bytes of each, and returns the
-// bytes read and the time taken.
+// Read reads up to Size bytes of each file sequentially in 1 MiB chunks. It returns the bytes read and the elapsed
+// time.
 func Read(files []File) (int64, time.Duration, error) {
 	buf := make([]byte, 1<<20)
 	var total int64
@@ -149,13 +148,13 @@ func Read(files []File) (int64, time.Duration, error) {
 	return total, time.Since(start), nil
 }
 
-// SyncProbe is the latency of write plus fdatasync of one small block, as the machine gives it without any server.
+// SyncProbe holds the latencies of a small write followed by fdatasync.
 type SyncProbe struct {
-	Append    *hist.Hist // each block makes the file longer
-	Overwrite *hist.Hist // each block lies inside a file written and synced before
+	Append    *hist.Hist // writes that extend the file
+	Overwrite *hist.Hist // writes to already allocated blocks
 }
 
-// ProbeSync writes and syncs n blocks of size bytes in dir, twice: to a growing file and to one written before.
+// ProbeSync appends n blocks of size bytes to a file in dir and then overwrites them, syncing after each write.
 func ProbeSync(dir string, size, n int) (SyncProbe, error) {
 	p := SyncProbe{Append: &hist.Hist{}, Overwrite: &hist.Hist{}}
 	path := filepath.Join(dir, "fdatasync-probe")

@@ -1,5 +1,5 @@
-// Package gen makes the record values of the benchmarks: JSON-like lines of an exact length, the same in every run and for
-// every server, so that a GB (10^9 bytes of values) and the ratio of a codec mean the same thing everywhere.
+// Package gen generates deterministic JSON-like record values, so that every server and run sees equally compressible
+// data.
 package gen
 
 import (
@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 )
 
-// The pool holds poolBytes of values, but at least minPool and at most maxPool of them: enough that a 64 KiB batch holds no
-// value twice.
+// The pool holds about poolBytes, limited to between minPool and maxPool values. That avoids repeats within a 64 KiB
+// batch.
 const (
 	poolBytes = 8 << 20
 	minPool   = 64
@@ -47,7 +47,7 @@ func Values(size int) [][]byte {
 	return out
 }
 
-// appendLine appends an open JSON object whose last field is an unfinished string, for Values to fill up or cut.
+// appendLine appends a JSON object that ends in an unterminated string, which Values pads or truncates.
 func appendLine(dst []byte, rng *rand.Rand, i int) []byte {
 	return fmt.Appendf(dst,
 		`{"ts":"2026-03-14T09:%02d:%02d.%03dZ","id":%d,"svc":"%s","level":"%s","user":%d,"verb":"%s","path":"/v1/%s/%d",`+

@@ -1,4 +1,4 @@
-// Package hist counts latencies in buckets of at most 1.6 % width, from a nanosecond to minutes, in constant memory.
+// Package hist provides a fixed-size log-linear latency histogram with at most 1.6% error.
 package hist
 
 import (
@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	subBits    = 6 // buckets per power of two: 64, so a bucket is at most 1/64 of its value wide
+	subBits    = 6 // 64 buckets per power of two
 	subBuckets = 1 << subBits
 	buckets    = (64 - subBits + 1) * subBuckets
 )
@@ -64,7 +64,7 @@ func (h *Hist) Quantile(q float64) time.Duration {
 	return h.max
 }
 
-// index maps a value to its bucket: exact below 64, then 64 buckets a power of two.
+// index returns the bucket of v. Values below 64 have one bucket each.
 func index(v uint64) int {
 	if v < subBuckets {
 		return int(v)
@@ -73,7 +73,7 @@ func index(v uint64) int {
 	return (exp+1)*subBuckets + int(v>>exp) - subBuckets
 }
 
-// upper is the largest value of a bucket.
+// upper returns the largest value in bucket i.
 func upper(i int) uint64 {
 	if i < subBuckets {
 		return uint64(i)

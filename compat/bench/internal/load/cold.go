@@ -13,12 +13,12 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// runCold is Cold: an open-loop producer to SideTopic, Seconds of it alone, then beside one consumer that reads PassBytes of Topic
-// after its files were dropped from the page cache. Rate, seconds and processor time in the result are those of the consumption.
+// runCold runs the Cold load. It measures a producer to SideTopic alone, and again while a consumer reads Topic from
+// disk. The result's throughput and CPU time cover the second phase.
 func runCold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	side := *spec
 	side.Topic, side.Consumers, side.Partitions = spec.SideTopic, 0, 1
-	f, err := newFlow(ctx, &side)
+	f, err := newOpenLoop(ctx, &side)
 	defer f.close()
 	if err != nil {
 		return nil, err
@@ -27,7 +27,7 @@ func runCold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	pace(ctx, false, spec.Rate, second(spec.WarmSeconds), f.send(ctx))
 	res := &Result{}
 
-	f.from.Store(int64(time.Since(epoch)))
+	f.measureFrom.Store(int64(time.Since(epoch)))
 	pace(ctx, false, spec.Rate, second(spec.Seconds), f.send(ctx))
 	if err := f.drain(ctx); err != nil {
 		return nil, fmt.Errorf("producer alone: %w", err)
@@ -39,18 +39,18 @@ func runCold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if res.Resident, err = disk.Evict(spec.Files); err != nil {
 		return nil, fmt.Errorf("evict: %w", err)
 	}
-	f.from.Store(int64(time.Since(epoch)))
+	f.measureFrom.Store(int64(time.Since(epoch)))
 	stop, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() { pace(stop, false, spec.Rate, time.Hour, f.send(ctx)) })
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		cancel()
 		wg.Wait()
 		return nil, err
 	}
-	w := &wire{}
+	w := &wireStats{}
 	res.Records, err = readPass(ctx, spec, spec.PassBytes, w)
 	err = errors.Join(err, m.end(res))
 	cancel()

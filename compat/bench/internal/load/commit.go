@@ -16,51 +16,50 @@ import (
 )
 
 const (
-	// commitTimeout bounds one request of Commit, and what is behind at the end of a part: a cold server may take long to catch up.
+	// commitTimeout limits each request and the final drain. A cold server can be slow to catch up.
 	commitTimeout = 3 * time.Minute
-	// beatEvery is how many commits of all groups there are to a heartbeat: a member that commits each second sends one every three, as
-	// clients do by default.
-	beatEvery = 3
-	// maxOwed bounds the requests that a member has not been answered.
-	maxOwed = 64
+	// commitsPerHeartbeat gives the default 3 s heartbeat interval when each member commits once per second.
+	commitsPerHeartbeat = 3
+	// maxInFlight limits each member's pending requests.
+	maxInFlight = 64
 )
 
-// commits is the state of a run of Commit.
-type commits struct {
-	members []*committer
-	beat    int // whose heartbeat is next
-	sent    int64
+// commitLoad holds the state of a Commit load.
+type commitLoad struct {
+	members       []*committer
+	nextHeartbeat int // index of the member that sends the next heartbeat
+	sent          int64
 
-	answered atomic.Int64
-	failed   atomic.Pointer[error]
-	from     atomic.Int64 // the first intended time that counts, in nanoseconds after epoch
-	mu       sync.Mutex   // guards ack, which the readers of all members add to
-	ack      hist.Hist
-	wg       sync.WaitGroup
+	responses   atomic.Int64
+	failed      atomic.Pointer[error]
+	measureFrom atomic.Int64 // start of the measurement, in nanoseconds since epoch
+	mu          sync.Mutex   // guards ack
+	ack         hist.Hist
+	wg          sync.WaitGroup
 }
 
-// committer is the one member of a group, on a connection of its own.
+// committer is the only member of a consumer group and has its own connection.
 type committer struct {
-	conn   *rawkafka.Conn
-	commit *kmsg.OffsetCommitRequest
-	beat   *kmsg.HeartbeatRequest
-	owed   chan owed
+	conn      *rawkafka.Conn
+	commit    *kmsg.OffsetCommitRequest
+	heartbeat *kmsg.HeartbeatRequest
+	inFlight  chan pendingRequest
 }
 
-// owed is a request that is not answered yet.
-type owed struct {
+// pendingRequest is a request that awaits its response.
+type pendingRequest struct {
 	intended time.Time
 	req      kmsg.Request
 }
 
-// runCommit is Commit: the groups take turns, so that each commits all Partitions of the topic Rate/Groups times a second, as a member of
-// a generation and with heartbeats between.
+// runCommit runs the Commit load. Each group commits all partitions Rate/Groups times per second and sends
+// heartbeats.
 func runCommit(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if spec.Groups <= 0 || spec.Rate <= 0 {
 		return nil, errors.New("commits need groups and a rate")
 	}
-	c := &commits{}
-	c.from.Store(1 << 62)
+	c := &commitLoad{}
+	c.measureFrom.Store(1 << 62)
 	defer c.close()
 	for i := range spec.Groups {
 		m, err := newCommitter(ctx, spec, fmt.Sprintf("committer-%04d", i))
@@ -77,11 +76,11 @@ func runCommit(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 		}
 	}
 	res := &Result{}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
-	c.from.Store(int64(time.Since(epoch)))
+	c.measureFrom.Store(int64(time.Since(epoch)))
 	res.Records = pace(ctx, true, spec.Rate, seconds(spec.Seconds), c.send)
 	err = c.drain(ctx)
 	if err := errors.Join(err, m.end(res)); err != nil {
@@ -90,7 +89,7 @@ func runCommit(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := c.ack.Count(); n != res.Records {
-		return nil, fmt.Errorf("%d commits were sent, %d answered", res.Records, n)
+		return nil, fmt.Errorf("%d commits sent, %d responses", res.Records, n)
 	}
 	ack := QuantilesOf(&c.ack)
 	res.Ack = &ack
@@ -99,7 +98,7 @@ func runCommit(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
-// newCommitter connects and becomes the one member of a group.
+// newCommitter connects and joins an empty group.
 func newCommitter(ctx context.Context, spec *Spec, group string) (*committer, error) {
 	conn, err := rawkafka.Dial(spec.Broker, 10*time.Second)
 	if err != nil {
@@ -110,15 +109,15 @@ func newCommitter(ctx context.Context, spec *Spec, group string) (*committer, er
 		_ = conn.Close()
 		return nil, err
 	}
-	m := &committer{conn: conn, commit: rawkafka.CommitRequest(group, spec.Topic, make([]int64, spec.Partitions)), owed: make(chan owed, maxOwed)}
+	m := &committer{conn: conn, commit: rawkafka.CommitRequest(group, spec.Topic, make([]int64, spec.Partitions)), inFlight: make(chan pendingRequest, maxInFlight)}
 	m.commit.MemberID, m.commit.Generation = member, generation
-	m.beat = kmsg.NewPtrHeartbeatRequest()
-	m.beat.Version = 4
-	m.beat.Group, m.beat.MemberID, m.beat.Generation = group, member, generation
+	m.heartbeat = kmsg.NewPtrHeartbeatRequest()
+	m.heartbeat.Version = 4
+	m.heartbeat.Group, m.heartbeat.MemberID, m.heartbeat.Generation = group, member, generation
 	return m, nil
 }
 
-// joinAlone joins a group that has no members, waiting for its coordinator where it takes that long to be there.
+// joinAlone waits for the coordinator, then joins an empty group and completes the rebalance.
 func joinAlone(ctx context.Context, conn *rawkafka.Conn, group string) (member string, generation int32, err error) {
 	if err := conn.AwaitCoordinator(ctx, group); err != nil {
 		return "", 0, err
@@ -127,7 +126,7 @@ func joinAlone(ctx context.Context, conn *rawkafka.Conn, group string) (member s
 	join.Version = 7
 	join.Group, join.ProtocolType, join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = group, "consumer", 45_000, 60_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 0}}}
-	for range 2 { // the first is answered with a member id to come again with
+	for range 2 { // the first attempt returns MEMBER_ID_REQUIRED (KIP-394)
 		resp, err := conn.Do(join, commitTimeout)
 		if err != nil {
 			return "", 0, err
@@ -141,7 +140,7 @@ func joinAlone(ctx context.Context, conn *rawkafka.Conn, group string) (member s
 			return "", 0, fmt.Errorf("join: error code %d", j.ErrorCode)
 		}
 	}
-	return "", 0, errors.New("join: no place for the member id that was given out")
+	return "", 0, errors.New("join: server rejected the member ID that it assigned")
 }
 
 // memberIDRequired is the error code of MEMBER_ID_REQUIRED.
@@ -163,28 +162,28 @@ func syncAlone(conn *rawkafka.Conn, group, member string, generation int32) erro
 	return nil
 }
 
-// send is the sender of pace: groups take turns.
-func (c *commits) send(i int64, intended time.Time) {
+// send is the pace callback. It commits for the groups round-robin.
+func (c *commitLoad) send(i int64, intended time.Time) {
 	m := c.members[i%int64(len(c.members))]
 	for j := range m.commit.Topics[0].Partitions {
 		m.commit.Topics[0].Partitions[j].Offset++
 	}
 	c.write(m, m.commit, intended)
-	if i%beatEvery == 0 {
-		m := c.members[c.beat%len(c.members)]
-		c.beat++
-		c.write(m, m.beat, intended)
+	if i%commitsPerHeartbeat == 0 {
+		m := c.members[c.nextHeartbeat%len(c.members)]
+		c.nextHeartbeat++
+		c.write(m, m.heartbeat, intended)
 	}
 }
 
-func (c *commits) write(m *committer, req kmsg.Request, intended time.Time) {
+func (c *commitLoad) write(m *committer, req kmsg.Request, intended time.Time) {
 	if c.failed.Load() != nil {
 		return
 	}
 	select {
-	case m.owed <- owed{intended, req}:
+	case m.inFlight <- pendingRequest{intended, req}:
 	default:
-		c.fail(fmt.Errorf("%d requests of one member are not answered", maxOwed))
+		c.fail(fmt.Errorf("member has %d requests in flight", maxInFlight))
 		return
 	}
 	c.sent++
@@ -193,30 +192,30 @@ func (c *commits) write(m *committer, req kmsg.Request, intended time.Time) {
 	}
 }
 
-func (c *commits) fail(err error) { c.failed.CompareAndSwap(nil, &err) }
+func (c *commitLoad) fail(err error) { c.failed.CompareAndSwap(nil, &err) }
 
-// read takes the answers of one member until there are no more to come.
-func (c *commits) read(m *committer) {
-	for o := range m.owed {
+// read receives a member's responses and records commit latencies until its queue is closed.
+func (c *commitLoad) read(m *committer) {
+	for o := range m.inFlight {
 		resp, err := m.conn.Receive(o.req, commitTimeout)
 		now := time.Now()
 		if err == nil {
-			err = refusal(resp)
+			err = responseError(resp)
 		}
 		if err != nil {
 			c.fail(err)
 		}
-		if _, is := resp.(*kmsg.OffsetCommitResponse); is && int64(o.intended.Sub(epoch)) >= c.from.Load() {
+		if _, is := resp.(*kmsg.OffsetCommitResponse); is && int64(o.intended.Sub(epoch)) >= c.measureFrom.Load() {
 			c.mu.Lock()
 			c.ack.Add(now.Sub(o.intended))
 			c.mu.Unlock()
 		}
-		c.answered.Add(1)
+		c.responses.Add(1)
 	}
 }
 
-// refusal is the error in an answer.
-func refusal(resp kmsg.Response) error {
+// responseError returns the error in a Heartbeat or OffsetCommit response.
+func responseError(resp kmsg.Response) error {
 	switch resp := resp.(type) {
 	case *kmsg.HeartbeatResponse:
 		if resp.ErrorCode != 0 {
@@ -228,16 +227,16 @@ func refusal(resp kmsg.Response) error {
 	return nil
 }
 
-// drain waits until everything sent is answered.
-func (c *commits) drain(ctx context.Context) error {
+// drain waits for all pending responses.
+func (c *commitLoad) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for c.failed.Load() == nil && c.answered.Load() < c.sent {
+	for c.failed.Load() == nil && c.responses.Load() < c.sent {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%d requests sent, %d answered: %w", c.sent, c.answered.Load(), ctx.Err())
+			return fmt.Errorf("%d requests sent, %d responses: %w", c.sent, c.responses.Load(), ctx.Err())
 		case <-tick.C:
 		}
 	}
@@ -247,10 +246,10 @@ func (c *commits) drain(ctx context.Context) error {
 	return nil
 }
 
-// close ends the readers and the connections.
-func (c *commits) close() {
+// close closes the connections and waits for the readers.
+func (c *commitLoad) close() {
 	for _, m := range c.members {
-		close(m.owed)
+		close(m.inFlight)
 		_ = m.conn.Close()
 	}
 	c.wg.Wait()

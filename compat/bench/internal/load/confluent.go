@@ -15,7 +15,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/gen"
 )
 
-// confluentConfig is librdkafka's configuration for producing as spec says.
+// confluentConfig returns the librdkafka producer configuration for spec.
 func confluentConfig(spec *Spec) *kafka.ConfigMap {
 	codec := spec.Codec
 	if codec == "" {
@@ -29,13 +29,13 @@ func confluentConfig(spec *Spec) *kafka.ConfigMap {
 		"bootstrap.servers": spec.Broker, "acks": spec.Acks, "enable.idempotence": spec.Idempotent, "compression.type": codec,
 		"linger.ms": spec.LingerMS, "batch.size": batch, "batch.num.messages": 1_000_000,
 		"queue.buffering.max.kbytes": 64 << 10, "queue.buffering.max.messages": 1_000_000,
-		// One report a message through a Go channel would measure that channel. Errors are found by comparing the log's end
-		// offsets with the records sent, after every trial.
+		// Delivery reports would make a Go channel the bottleneck. Losses are detected from the log end offsets after
+		// each trial.
 		"go.delivery.reports": false,
 	}
 }
 
-// runProduceConfluent is Produce with confluent-kafka-go.
+// runProduceConfluent runs the Produce load with confluent-kafka-go.
 func runProduceConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	values := gen.Values(spec.RecordBytes)
 	p, err := kafka.NewProducer(confluentConfig(spec))
@@ -54,7 +54,7 @@ func runProduceConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 		}
 	})
 	res := &Result{}
-	part := func(bytes int64, seconds float64) (n int64, err error) {
+	phase := func(bytes int64, seconds float64) (n int64, err error) {
 		topic, until := spec.Topic, deadline(seconds)
 		tp := kafka.TopicPartition{Topic: &topic, Partition: kafka.PartitionAny}
 		wait := time.NewTimer(0)
@@ -80,15 +80,15 @@ func runProduceConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 		return n, ctx.Err()
 	}
 	if spec.WarmBytes > 0 {
-		if _, err := part(spec.WarmBytes, spec.WarmSeconds); err != nil {
+		if _, err := phase(spec.WarmBytes, spec.WarmSeconds); err != nil {
 			return nil, fmt.Errorf("warm-up: %w", err)
 		}
 	}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
-	if res.Records, err = part(spec.Bytes, spec.Seconds); err != nil {
+	if res.Records, err = phase(spec.Bytes, spec.Seconds); err != nil {
 		return nil, err
 	}
 	res.Bytes = res.Records * int64(spec.RecordBytes)
@@ -103,19 +103,19 @@ func enqueue(p *kafka.Producer, msg *kafka.Message, wait *time.Timer) error {
 		if err == nil || !errors.As(err, &ke) || ke.Code() != kafka.ErrQueueFull {
 			return err
 		}
-		// Not Flush, which would also cut the linger time short and make small batches.
+		// Flush would cut the linger time short and shrink the batches.
 		wait.Reset(time.Millisecond)
 		<-wait.C
 	}
 }
 
-// runConsumeConfluent is Consume with confluent-kafka-go and one consumer.
+// runConsumeConfluent runs the Consume load with one confluent-kafka-go consumer.
 func runConsumeConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	pass := func(bytes int64) (int64, error) {
 		c, err := kafka.NewConsumer(&kafka.ConfigMap{
 			"bootstrap.servers": spec.Broker, "group.id": "bench", "enable.auto.commit": false, "auto.offset.reset": "earliest",
 			"queued.min.messages": 100_000, "fetch.max.bytes": 50 << 20, "queued.max.messages.kbytes": 64 << 10,
-			// Else it stops for a second each time that its queue is full: the faster the server, the more often.
+			// The default pauses for a second whenever the queue is full, which penalizes faster servers.
 			"fetch.queue.backoff.ms": 5,
 		})
 		if err != nil {
@@ -142,8 +142,8 @@ func runConsumeConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 					last = time.Now()
 				}
 			case kafka.Error:
-				// A consumer that is assigned its partitions needs no group, but looks for the coordinator of its name all the same: a
-				// server without groups refuses that.
+				// librdkafka looks up the coordinator even with manual assignment. A server without groups rejects
+				// that.
 				if e.Code() != kafka.ErrGroupAuthorizationFailed {
 					return n, e
 				}
@@ -155,7 +155,7 @@ func runConsumeConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 		}
 		return n, nil
 	}
-	part := func(bytes int64) (total int64, err error) {
+	phase := func(bytes int64) (total int64, err error) {
 		for left := bytes; left > 0 && err == nil; {
 			size := left
 			if spec.PassBytes > 0 {
@@ -169,16 +169,16 @@ func runConsumeConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 		return total, err
 	}
 	if spec.WarmBytes > 0 {
-		if _, err := part(spec.WarmBytes); err != nil {
+		if _, err := phase(spec.WarmBytes); err != nil {
 			return nil, fmt.Errorf("warm-up: %w", err)
 		}
 	}
 	res := &Result{}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
-	if res.Records, err = part(spec.Bytes); err != nil {
+	if res.Records, err = phase(spec.Bytes); err != nil {
 		return nil, err
 	}
 	res.Bytes = res.Records * int64(spec.RecordBytes)

@@ -11,7 +11,7 @@ import (
 )
 
 // readPass consumes bytes of record values from offset 0 of all partitions with a fresh client, and returns the records read.
-func readPass(ctx context.Context, spec *Spec, bytes int64, w *wire) (records int64, err error) {
+func readPass(ctx context.Context, spec *Spec, bytes int64, w *wireStats) (records int64, err error) {
 	cl, err := kgo.NewClient(consumerOpts(spec, spec.Topic, allPartitions(spec.Partitions), kgo.NewOffset().AtStart(), w)...)
 	if err != nil {
 		return 0, err
@@ -36,10 +36,11 @@ func readPass(ctx context.Context, spec *Spec, bytes int64, w *wire) (records in
 	return records, nil
 }
 
-// runConsume is Consume with franz-go: every consumer reads the whole topic for itself, again from the start after PassBytes.
+// runConsume runs the Consume load with franz-go. Each consumer reads the topic independently and restarts at offset
+// 0 after PassBytes.
 func runConsume(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	w := &wire{}
-	part := func(bytes int64) (int64, error) {
+	w := &wireStats{}
+	phase := func(bytes int64) (int64, error) {
 		var wg sync.WaitGroup
 		var total atomic.Int64
 		var failed atomic.Pointer[error]
@@ -67,17 +68,17 @@ func runConsume(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		return total.Load(), nil
 	}
 	if spec.WarmBytes > 0 {
-		if _, err := part(spec.WarmBytes); err != nil {
+		if _, err := phase(spec.WarmBytes); err != nil {
 			return nil, fmt.Errorf("warm-up: %w", err)
 		}
 	}
 	res := &Result{}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
 	wireBefore := w.read.Load()
-	if res.Records, err = part(spec.Bytes); err != nil {
+	if res.Records, err = phase(spec.Bytes); err != nil {
 		return nil, err
 	}
 	if err := m.end(res); err != nil {

@@ -12,47 +12,47 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/hist"
 )
 
-// deliveries is one publisher and its subscribers, all in this process.
-type deliveries struct {
+// deliveryLoad runs one publisher and its subscribers in this process.
+type deliveryLoad struct {
 	spec   *Spec
-	bus    bus
+	bus    pubSub
 	subs   []*receiver
 	failed atomic.Pointer[error]
-	// ending says that clients are being closed: what they say then is no failure.
-	ending atomic.Bool
-	wake   chan struct{} // somebody received enough for the publisher to look again
-	sent   int64         // records
+	// closing suppresses the errors caused by closing the clients.
+	closing atomic.Bool
+	wake    chan struct{} // signals subscriber progress or failure to the publisher
+	sent    int64         // records
 }
 
-// receiver is one subscriber.
+// receiver holds one subscriber's record count and latencies.
 type receiver struct {
-	received atomic.Int64
-	from     atomic.Int64 // the first intended time that counts, as in flow
-	end      hist.Hist
-	_        [64]byte // the next one's counter is another processor's
+	received    atomic.Int64
+	measureFrom atomic.Int64 // start of the measurement, in nanoseconds since epoch
+	end         hist.Hist
+	_           [64]byte // prevents false sharing
 }
 
-// lookEvery is after how many publishes a subscriber has the publisher look again; windows are multiples of it.
-const lookEvery = 32
+// wakeEvery is the number of batches after which a subscriber wakes the publisher. Window must be a multiple of it.
+const wakeEvery = 32
 
-// patience bounds how long nothing may happen.
-const patience = 30 * time.Second
+// stallTimeout limits each wait for deliveries or acknowledgements.
+const stallTimeout = 30 * time.Second
 
 // newDeliveries connects publisher and subscribers.
-func newDeliveries(ctx context.Context, spec *Spec) (*deliveries, error) {
-	d := &deliveries{spec: spec, wake: make(chan struct{}, 1)}
+func newDeliveries(ctx context.Context, spec *Spec) (*deliveryLoad, error) {
+	d := &deliveryLoad{spec: spec, wake: make(chan struct{}, 1)}
 	var err error
-	d.bus, err = newBus(ctx, spec.Bus, d.fail)
+	d.bus, err = newPubSub(ctx, spec.PubSub, d.fail)
 	if err != nil {
 		return d, err
 	}
-	for range spec.Bus.Fanout {
+	for range spec.PubSub.Fanout {
 		r := &receiver{}
-		r.from.Store(1 << 62)
+		r.measureFrom.Store(1 << 62)
 		d.subs = append(d.subs, r)
-		deliver := d.count(r)
+		deliver := d.countingHandler(r)
 		if spec.Kind == Deliver {
-			deliver = d.time(r)
+			deliver = d.latencyHandler(r)
 		}
 		if err := d.bus.subscribe(ctx, deliver, d.fail); err != nil {
 			return d, err
@@ -61,51 +61,51 @@ func newDeliveries(ctx context.Context, spec *Spec) (*deliveries, error) {
 	return d, nil
 }
 
-func (d *deliveries) close() {
-	d.ending.Store(true)
+func (d *deliveryLoad) close() {
+	d.closing.Store(true)
 	if d.bus != nil {
 		d.bus.close()
 	}
 }
 
-func (d *deliveries) fail(err error) {
-	if err == nil || d.ending.Load() {
+func (d *deliveryLoad) fail(err error) {
+	if err == nil || d.closing.Load() {
 		return
 	}
 	d.failed.CompareAndSwap(nil, &err)
-	d.look()
+	d.notify()
 }
 
-func (d *deliveries) look() {
+func (d *deliveryLoad) notify() {
 	select {
 	case d.wake <- struct{}{}:
 	default:
 	}
 }
 
-// count receives records whose number alone matters.
-func (d *deliveries) count(r *receiver) func([]byte) {
-	every := int64(lookEvery * d.spec.Bus.Batch)
+// countingHandler returns a subscriber callback that only counts records.
+func (d *deliveryLoad) countingHandler(r *receiver) func([]byte) {
+	every := int64(wakeEvery * d.spec.PubSub.Batch)
 	return func([]byte) {
 		if r.received.Add(1)%every == 0 {
-			d.look()
+			d.notify()
 		}
 	}
 }
 
-// time receives records that begin with their intended send time.
-func (d *deliveries) time(r *receiver) func([]byte) {
+// latencyHandler returns a subscriber callback that measures latency from each record's timestamp.
+func (d *deliveryLoad) latencyHandler(r *receiver) func([]byte) {
 	return func(payload []byte) {
 		now := time.Now()
-		if t := stampOf(payload); int64(t.Sub(epoch)) >= r.from.Load() {
+		if t := stampOf(payload); int64(t.Sub(epoch)) >= r.measureFrom.Load() {
 			r.end.Add(now.Sub(t))
 		}
 		r.received.Add(1)
 	}
 }
 
-// slowest is how many records every subscriber has.
-func (d *deliveries) slowest() int64 {
+// slowest returns the lowest record count among the subscribers.
+func (d *deliveryLoad) slowest() int64 {
 	n := d.sent
 	for _, r := range d.subs {
 		n = min(n, r.received.Load())
@@ -114,7 +114,7 @@ func (d *deliveries) slowest() int64 {
 }
 
 // wait waits until every subscriber has n records.
-func (d *deliveries) wait(ctx context.Context, n int64) error {
+func (d *deliveryLoad) wait(ctx context.Context, n int64) error {
 	var late <-chan time.Time
 	for {
 		if err := d.failed.Load(); err != nil {
@@ -124,7 +124,7 @@ func (d *deliveries) wait(ctx context.Context, n int64) error {
 			return nil
 		}
 		if late == nil {
-			t := time.NewTimer(patience)
+			t := time.NewTimer(stallTimeout)
 			defer t.Stop()
 			late = t.C
 		}
@@ -133,13 +133,13 @@ func (d *deliveries) wait(ctx context.Context, n int64) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-late:
-			return fmt.Errorf("%d records sent, %d received by the slowest subscriber: the rest is lost", d.sent, d.slowest())
+			return fmt.Errorf("%d records sent, but the slowest subscriber received only %d", d.sent, d.slowest())
 		}
 	}
 }
 
 // drain waits until everything sent is received.
-func (d *deliveries) drain(ctx context.Context) error {
+func (d *deliveryLoad) drain(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	tick := time.NewTicker(time.Millisecond)
@@ -151,7 +151,7 @@ func (d *deliveries) drain(ctx context.Context) error {
 		for {
 			select {
 			case <-tick.C:
-				d.look()
+				d.notify()
 			case <-ctx.Done():
 				return
 			}
@@ -162,8 +162,8 @@ func (d *deliveries) drain(ctx context.Context) error {
 	return err
 }
 
-// exactly checks that nothing was delivered twice.
-func (d *deliveries) exactly() error {
+// checkCounts verifies that each subscriber received exactly as many records as were sent.
+func (d *deliveryLoad) checkCounts() error {
 	for i, r := range d.subs {
 		if n := r.received.Load(); n != d.sent {
 			return fmt.Errorf("subscriber %d received %d records, %d were sent", i, n, d.sent)
@@ -172,9 +172,9 @@ func (d *deliveries) exactly() error {
 	return nil
 }
 
-// runDeliver is Deliver: an open loop of single records, from the intended send time to each subscriber.
+// runDeliver runs the Deliver load, which measures latency from the scheduled send time to each subscriber.
 func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	if spec.Bus == nil || spec.Bus.Batch != 1 || spec.Rate <= 0 || spec.RecordBytes < 16 || spec.Bus.Fanout < 1 {
+	if spec.PubSub == nil || spec.PubSub.Batch != 1 || spec.Rate <= 0 || spec.RecordBytes < 16 || spec.PubSub.Fanout < 1 {
 		return nil, errors.New("a delivery load needs a rate, subscribers and single records of at least 16 bytes")
 	}
 	d, err := newDeliveries(ctx, spec)
@@ -195,18 +195,18 @@ func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 	if err := d.drain(ctx); err != nil {
 		return nil, fmt.Errorf("warm-up: %w", err)
 	}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
-	from := int64(time.Since(epoch))
+	measureFrom := int64(time.Since(epoch))
 	for _, r := range d.subs {
-		r.from.Store(from)
+		r.measureFrom.Store(measureFrom)
 	}
 	res := &Result{}
 	res.Records = pace(ctx, true, spec.Rate, seconds(spec.Seconds), send)
 	err = d.drain(ctx)
-	if err := errors.Join(err, m.end(res), d.exactly()); err != nil {
+	if err := errors.Join(err, m.end(res), d.checkCounts()); err != nil {
 		return nil, err
 	}
 	d.close()
@@ -215,27 +215,27 @@ func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		end.Merge(&r.end)
 	}
 	e2e := QuantilesOf(end)
-	res.End, res.AllRecords = &e2e, d.sent
-	res.Deliveries = res.Records * int64(spec.Bus.Fanout)
+	res.EndToEnd, res.AllRecords = &e2e, d.sent
+	res.Deliveries = res.Records * int64(spec.PubSub.Fanout)
 	res.Bytes = res.Deliveries * int64(spec.RecordBytes)
 	return res, nil
 }
 
-// runFanout is Fanout: batches as fast as the slowest subscriber takes them, with Window of them under way.
+// runFanout runs the Fanout load. The publisher stays at most Window batches ahead of the slowest subscriber.
 func runFanout(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	if spec.Bus == nil || spec.Bus.Fanout < 1 || spec.Bus.Window < 2*lookEvery || spec.Bus.Window%lookEvery != 0 {
-		return nil, fmt.Errorf("a fanout load needs subscribers and a window that is a multiple of %d, at least twice that", lookEvery)
+	if spec.PubSub == nil || spec.PubSub.Fanout < 1 || spec.PubSub.Window < 2*wakeEvery || spec.PubSub.Window%wakeEvery != 0 {
+		return nil, fmt.Errorf("a fanout load needs subscribers and a window that is a multiple of %d, at least twice that", wakeEvery)
 	}
 	d, err := newDeliveries(ctx, spec)
 	defer d.close()
 	if err != nil {
 		return nil, err
 	}
-	batches := batchesOf(gen.Values(spec.RecordBytes), spec.Bus.Batch)
-	ahead := int64(spec.Bus.Window * spec.Bus.Batch)
+	batches := batchesOf(gen.Values(spec.RecordBytes), spec.PubSub.Batch)
+	ahead := int64(spec.PubSub.Window * spec.PubSub.Batch)
 	run := func(d2 time.Duration) error {
 		for until := time.Now().Add(d2); time.Now().Before(until); {
-			b := batches[int(d.sent)/spec.Bus.Batch%len(batches)]
+			b := batches[int(d.sent)/spec.PubSub.Batch%len(batches)]
 			if err := d.bus.publish(b); err != nil {
 				return err
 			}
@@ -249,14 +249,14 @@ func runFanout(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 	if err := run(seconds(spec.WarmSeconds)); err != nil {
 		return nil, fmt.Errorf("warm-up: %w", err)
 	}
-	// The measured part begins and ends with the pipe full: what is under way is the same at both ends.
+	// The window is full at both ends of the measurement, so records in flight cancel out.
 	received := func() (n int64) {
 		for _, r := range d.subs {
 			n += r.received.Load()
 		}
 		return n
 	}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
@@ -267,7 +267,7 @@ func runFanout(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 	}
 	res.Deliveries = received() - before
 	res.Records = d.sent - sent
-	if err := errors.Join(d.drain(ctx), d.exactly()); err != nil {
+	if err := errors.Join(d.drain(ctx), d.checkCounts()); err != nil {
 		return nil, err
 	}
 	res.Bytes = res.Deliveries * int64(spec.RecordBytes)
@@ -275,7 +275,7 @@ func runFanout(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 	return res, nil
 }
 
-// batchesOf groups values; none is left over.
+// batchesOf splits values into full batches and discards the remainder.
 func batchesOf(values [][]byte, size int) [][][]byte {
 	var out [][][]byte
 	for len(values) >= size {

@@ -10,26 +10,26 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// wire counts the bytes of a client's connections and the batches it wrote.
-type wire struct{ written, read, batches atomic.Int64 }
+// wireStats counts a client's network bytes and produced batches.
+type wireStats struct{ written, read, batches atomic.Int64 }
 
 // OnProduceBatchWritten implements kgo.HookProduceBatchWritten.
-func (w *wire) OnProduceBatchWritten(kgo.BrokerMetadata, string, int32, kgo.ProduceBatchMetrics) {
+func (w *wireStats) OnProduceBatchWritten(kgo.BrokerMetadata, string, int32, kgo.ProduceBatchMetrics) {
 	w.batches.Add(1)
 }
 
 // OnBrokerWrite implements kgo.HookBrokerWrite.
-func (w *wire) OnBrokerWrite(_ kgo.BrokerMetadata, _ int16, n int, _, _ time.Duration, _ error) {
+func (w *wireStats) OnBrokerWrite(_ kgo.BrokerMetadata, _ int16, n int, _, _ time.Duration, _ error) {
 	w.written.Add(int64(n))
 }
 
 // OnBrokerRead implements kgo.HookBrokerRead.
-func (w *wire) OnBrokerRead(_ kgo.BrokerMetadata, _ int16, n int, _, _ time.Duration, _ error) {
+func (w *wireStats) OnBrokerRead(_ kgo.BrokerMetadata, _ int16, n int, _, _ time.Duration, _ error) {
 	w.read.Add(int64(n))
 }
 
-// producerOpts are franz-go's options for a producer of spec.
-func producerOpts(spec *Spec, w *wire) ([]kgo.Opt, error) {
+// producerOpts returns the franz-go producer options for spec.
+func producerOpts(spec *Spec, w *wireStats) ([]kgo.Opt, error) {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(spec.Broker), kgo.WithHooks(w), kgo.ProducerLinger(time.Duration(spec.LingerMS) * time.Millisecond),
 		kgo.RecordDeliveryTimeout(time.Minute), kgo.RequestTimeoutOverhead(30 * time.Second), kgo.ProduceRequestTimeout(30 * time.Second),
@@ -61,7 +61,7 @@ func producerOpts(spec *Spec, w *wire) ([]kgo.Opt, error) {
 		batch = 1_000_000
 	}
 	opts = append(opts, kgo.ProducerBatchMaxBytes(int32(batch)))
-	// Enough to keep every partition's pipeline full, but bounded: about 64 MiB of records.
+	// Buffer about 64 MiB, enough to keep every partition busy.
 	opts = append(opts, kgo.MaxBufferedRecords(min(max(64<<20/spec.RecordBytes, 1000), 500_000)))
 	if spec.Spread != "" {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -69,9 +69,9 @@ func producerOpts(spec *Spec, w *wire) ([]kgo.Opt, error) {
 	return opts, nil
 }
 
-// spreader returns the function that chooses the partition of a producer's n-th record; nil leaves the choice to the client. With
-// several topics, partition p of topic t is t*Partitions + p.
-func spreader(spec *Spec, producer int) func(n int64) int32 {
+// partitioner returns a function that maps a producer's nth record to a partition, or nil to let the client choose.
+// With several topics, partition p of topic t has index t*Partitions + p.
+func partitioner(spec *Spec, producer int) func(n int64) int32 {
 	parts := int64(spec.Partitions) * int64(max(spec.Topics, 1))
 	switch spec.Spread {
 	case "own":
@@ -86,8 +86,8 @@ func spreader(spec *Spec, producer int) func(n int64) int32 {
 	return nil
 }
 
-// consumerOpts are franz-go's options for a consumer of all partitions of topic from the given offset.
-func consumerOpts(spec *Spec, topic string, partitions []int32, at kgo.Offset, w *wire) []kgo.Opt {
+// consumerOpts returns the franz-go options for consuming the given partitions from an offset.
+func consumerOpts(spec *Spec, topic string, partitions []int32, at kgo.Offset, w *wireStats) []kgo.Opt {
 	m := make(map[int32]kgo.Offset, len(partitions))
 	for _, p := range partitions {
 		m[p] = at
@@ -99,7 +99,7 @@ func consumerOpts(spec *Spec, topic string, partitions []int32, at kgo.Offset, w
 	}
 }
 
-// allPartitions is 0..n-1.
+// allPartitions returns the partition numbers 0 to n-1.
 func allPartitions(n int) []int32 {
 	out := make([]int32, n)
 	for i := range out {
@@ -108,7 +108,7 @@ func allPartitions(n int) []int32 {
 	return out
 }
 
-// ping makes a client's first connection and learns the topic, so that this is not measured.
+// ping connects the client, so that connection setup is not measured.
 func ping(ctx context.Context, cl *kgo.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

@@ -16,7 +16,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/hist"
 )
 
-// epoch is the zero of the times written into records; both ends are in this process, so its monotonic clock serves.
+// epoch is the origin of the timestamps in records. Producers and consumers share this process's monotonic clock.
 var epoch = time.Now()
 
 // stamped returns a copy of value that starts with the intended send time.
@@ -31,32 +31,32 @@ func stampOf(value []byte) time.Time {
 	return epoch.Add(time.Duration(binary.BigEndian.Uint64(value)))
 }
 
-// flow is one open-loop stream of records from producers to consumers.
-type flow struct {
+// openLoop produces records at a fixed rate and measures acknowledgement and end-to-end latency.
+type openLoop struct {
 	spec      *Spec
 	producers []*kgo.Client
 	consumers []*kgo.Client
-	w         *wire
+	w         *wireStats
 	values    [][]byte
 	choose    []func(int64) int32
 
-	// from is the first intended time that counts, in nanoseconds after epoch; set when the measured part starts.
-	from     atomic.Int64
-	mu       sync.Mutex // guards ack, which promises of several clients add to
-	ack      hist.Hist
-	end      []hist.Hist // one a consumer
-	sent     int64
-	acked    atomic.Int64
-	received atomic.Int64
-	failed   atomic.Pointer[error]
-	wg       sync.WaitGroup
+	// measureFrom is the start of the measurement, in nanoseconds since epoch.
+	measureFrom atomic.Int64
+	mu          sync.Mutex // guards ack
+	ack         hist.Hist
+	end         []hist.Hist // end-to-end latency, by consumer
+	sent        int64
+	acked       atomic.Int64
+	received    atomic.Int64
+	failed      atomic.Pointer[error]
+	wg          sync.WaitGroup
 }
 
-// newFlow connects the clients of a flow. Each consumer takes its share of the partitions, from their start: the topic is new, and
-// a consumer that asks for the end may ask after the first records came.
-func newFlow(ctx context.Context, spec *Spec) (*flow, error) {
-	f := &flow{spec: spec, w: &wire{}, values: gen.Values(spec.RecordBytes), end: make([]hist.Hist, spec.Consumers)}
-	f.from.Store(1 << 62)
+// newOpenLoop connects the clients and divides the partitions among the consumers. They start at the earliest offset,
+// because looking up the log end would race with the first records.
+func newOpenLoop(ctx context.Context, spec *Spec) (*openLoop, error) {
+	f := &openLoop{spec: spec, w: &wireStats{}, values: gen.Values(spec.RecordBytes), end: make([]hist.Hist, spec.Consumers)}
+	f.measureFrom.Store(1 << 62)
 	for i := range spec.Consumers {
 		var mine []int32
 		for p := i; p < spec.Partitions; p += spec.Consumers {
@@ -81,7 +81,7 @@ func newFlow(ctx context.Context, spec *Spec) (*flow, error) {
 			return f, err
 		}
 		f.producers = append(f.producers, cl)
-		f.choose = append(f.choose, spreader(spec, i))
+		f.choose = append(f.choose, partitioner(spec, i))
 		if err := ping(ctx, cl); err != nil {
 			return f, err
 		}
@@ -89,8 +89,8 @@ func newFlow(ctx context.Context, spec *Spec) (*flow, error) {
 	return f, nil
 }
 
-// close ends the clients and the consumers' goroutines.
-func (f *flow) close() {
+// close closes the clients and waits for the consumers.
+func (f *openLoop) close() {
 	for _, cl := range f.producers {
 		cl.Close()
 	}
@@ -101,7 +101,7 @@ func (f *flow) close() {
 }
 
 // consume starts a goroutine for each consumer, which ends when its client is closed or ctx ends.
-func (f *flow) consume(ctx context.Context) {
+func (f *openLoop) consume(ctx context.Context) {
 	for i, cl := range f.consumers {
 		f.wg.Go(func() {
 			for {
@@ -115,9 +115,9 @@ func (f *flow) consume(ctx context.Context) {
 					return
 				}
 				now := time.Now()
-				from := epoch.Add(time.Duration(f.from.Load()))
+				measureFrom := epoch.Add(time.Duration(f.measureFrom.Load()))
 				fetches.EachRecord(func(r *kgo.Record) {
-					if t := stampOf(r.Value); !t.Before(from) {
+					if t := stampOf(r.Value); !t.Before(measureFrom) {
 						f.end[i].Add(now.Sub(t))
 					}
 				})
@@ -127,8 +127,8 @@ func (f *flow) consume(ctx context.Context) {
 	}
 }
 
-// send is the sender of pace: producers take turns.
-func (f *flow) send(ctx context.Context) func(int64, time.Time) {
+// send returns a pace callback that uses the producers round-robin.
+func (f *openLoop) send(ctx context.Context) func(int64, time.Time) {
 	return func(i int64, intended time.Time) {
 		k := int(i % int64(len(f.producers)))
 		r := &kgo.Record{Topic: f.spec.Topic, Value: stamped(f.values[int(i)%len(f.values)], intended)}
@@ -140,14 +140,14 @@ func (f *flow) send(ctx context.Context) func(int64, time.Time) {
 	}
 }
 
-func (f *flow) done(r *kgo.Record, err error) {
+func (f *openLoop) done(r *kgo.Record, err error) {
 	if err != nil {
 		f.failed.CompareAndSwap(nil, &err)
 		return
 	}
 	f.acked.Add(1)
 	now := time.Now()
-	if t := stampOf(r.Value); int64(t.Sub(epoch)) >= f.from.Load() {
+	if t := stampOf(r.Value); int64(t.Sub(epoch)) >= f.measureFrom.Load() {
 		f.mu.Lock()
 		f.ack.Add(now.Sub(t))
 		f.mu.Unlock()
@@ -155,7 +155,7 @@ func (f *flow) done(r *kgo.Record, err error) {
 }
 
 // drain waits until everything sent is acknowledged and received.
-func (f *flow) drain(ctx context.Context) error {
+func (f *openLoop) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 60*time.Second)
 	defer cancel()
 	for _, cl := range f.producers {
@@ -184,19 +184,19 @@ func (f *flow) drain(ctx context.Context) error {
 	return nil
 }
 
-// runFlow is Latency and Sustain: a warm-up at the same rate, then the measured part.
-func runFlow(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
+// runOpenLoop runs the Latency or Sustain load, after a warm-up at the same rate.
+func runOpenLoop(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if spec.Rate <= 0 || spec.RecordBytes < 16 {
 		return nil, errors.New("an open loop needs a rate and records of at least 16 bytes")
 	}
-	f, err := newFlow(ctx, spec)
+	f, err := newOpenLoop(ctx, spec)
 	defer f.close()
 	if err != nil {
 		return nil, err
 	}
 	f.consume(ctx)
 	exact := spec.Kind == Latency
-	// One record to every partition first, so that every consumer is in its waiting fetch and every path is open.
+	// Always warm up briefly, so that connections are open and consumers are long-polling.
 	pace(ctx, exact, spec.Rate, time.Duration(max(spec.WarmSeconds, 0.1)*float64(time.Second)), f.send(ctx))
 	if err := f.drain(ctx); err != nil {
 		return nil, fmt.Errorf("warm-up: %w", err)
@@ -206,12 +206,12 @@ func runFlow(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if spec.Kind == Sustain {
 		stop = sampleRSS(spec.ServerPID)
 	}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
 	wireBefore := f.w.written.Load() + f.w.read.Load()
-	f.from.Store(int64(time.Since(epoch)))
+	f.measureFrom.Store(int64(time.Since(epoch)))
 	res.Records = pace(ctx, exact, spec.Rate, time.Duration(spec.Seconds*float64(time.Second)), f.send(ctx))
 	err = f.drain(ctx)
 	if err := errors.Join(err, m.end(res)); err != nil {
@@ -226,6 +226,6 @@ func runFlow(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 		end.Merge(&f.end[i])
 	}
 	ack, e2e := QuantilesOf(&f.ack), QuantilesOf(end)
-	res.Ack, res.End = &ack, &e2e
+	res.Ack, res.EndToEnd = &ack, &e2e
 	return res, nil
 }

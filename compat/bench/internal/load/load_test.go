@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/null"
 )
 
-// run starts a throw-away server and runs spec against it.
+// run runs spec against a new null server.
 func run(t *testing.T, spec Spec) (*Result, error) {
 	t.Helper()
 	s, err := null.New(null.Options{Partitions: 4, RecordBytes: 100, BatchBytes: 10_000})
@@ -51,15 +51,15 @@ func run(t *testing.T, spec Spec) (*Result, error) {
 	return res, nil
 }
 
-func TestLoadsCountWhatTheyDo(t *testing.T) {
+func TestLoadsReportRecordCounts(t *testing.T) {
 	const size = 100
 	for name, spec := range map[string]Spec{
-		"produce":           {Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, WarmBytes: 200_000},
-		"produce by turns":  {Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, Spread: "turn", BatchBytes: 4096},
-		"confluent produce": {Kind: Produce, Client: "confluent", Acks: 1, LingerMS: 1, Bytes: 2_000_000, WarmBytes: 200_000, Codec: "lz4"},
-		"consume":           {Kind: Consume, Client: "franz", Bytes: 2_000_000, PassBytes: 700_000, WarmBytes: 100_000},
-		"two consumers":     {Kind: Consume, Client: "franz", Bytes: 1_000_000, Consumers: 2},
-		"confluent consume": {Kind: Consume, Client: "confluent", Bytes: 2_000_000},
+		"produce":             {Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, WarmBytes: 200_000},
+		"produce round-robin": {Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, Spread: "turn", BatchBytes: 4096},
+		"confluent produce":   {Kind: Produce, Client: "confluent", Acks: 1, LingerMS: 1, Bytes: 2_000_000, WarmBytes: 200_000, Codec: "lz4"},
+		"consume":             {Kind: Consume, Client: "franz", Bytes: 2_000_000, PassBytes: 700_000, WarmBytes: 100_000},
+		"two consumers":       {Kind: Consume, Client: "franz", Bytes: 1_000_000, Consumers: 2},
+		"confluent consume":   {Kind: Consume, Client: "confluent", Bytes: 2_000_000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			spec.Partitions, spec.RecordBytes = 4, size
@@ -77,7 +77,7 @@ func TestLoadsCountWhatTheyDo(t *testing.T) {
 	}
 }
 
-func TestSyncWorkersStopAtTheirShare(t *testing.T) {
+func TestSyncWorkersStopAtByteLimit(t *testing.T) {
 	res, err := run(t, Spec{
 		Kind: Sync, Client: "franz", Acks: -1, Idempotent: true, Partitions: 4, RecordBytes: 100, Producers: 2, InFlight: 2, Spread: "own",
 		Seconds: 30, Bytes: 40_000,
@@ -90,7 +90,7 @@ func TestSyncWorkersStopAtTheirShare(t *testing.T) {
 	}
 }
 
-func TestUnknownLoadIsRefused(t *testing.T) {
+func TestUnknownLoadIsRejected(t *testing.T) {
 	if _, err := run(t, Spec{Kind: "juggle", Client: "franz"}); err == nil {
 		t.Error("no error")
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// meter measures one part of a run: time, and the processor time of server, client and the rest of the machine.
+// meter measures elapsed time and the CPU time of the server, the client and the rest of the machine.
 type meter struct {
 	pid            int
 	start          time.Time
@@ -17,12 +17,12 @@ type meter struct {
 	machine        harness.MachineCPU
 }
 
-// begin starts the measured part and says so on out.
-func begin(out io.Writer, pid int) (*meter, error) {
+// startMeter starts a measurement and writes the line "begin" to out.
+func startMeter(out io.Writer, pid int) (*meter, error) {
 	m := &meter{pid: pid}
 	var err error
 	if m.server, err = harness.CPUTime(pid); err != nil {
-		return nil, fmt.Errorf("processor time of the server: %w", err)
+		return nil, fmt.Errorf("read server CPU time: %w", err)
 	}
 	if m.client, err = harness.CPUTime(os.Getpid()); err != nil {
 		return nil, err
@@ -37,12 +37,12 @@ func begin(out io.Writer, pid int) (*meter, error) {
 	return m, nil
 }
 
-// end fills the times of res.
+// end stores the elapsed and CPU times in res.
 func (m *meter) end(res *Result) error {
 	res.Seconds = time.Since(m.start).Seconds()
 	server, err := harness.CPUTime(m.pid)
 	if err != nil {
-		return fmt.Errorf("processor time of the server: %w", err)
+		return fmt.Errorf("read server CPU time: %w", err)
 	}
 	client, err := harness.CPUTime(os.Getpid())
 	if err != nil {

@@ -8,17 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nap is how far ahead a sender that is not exact must be before it sleeps, and for how long: a thread's sleep in the kernel
-// ends within about 60 microseconds of its time, unlike Go's timers.
-const nap = 200 * time.Microsecond
+// burstInterval is how long pace sleeps between bursts. Unlike a Go timer, nanosleep is accurate to about 60 µs.
+const burstInterval = 200 * time.Microsecond
 
-// early is how long before a record's time an exact sender is awake.
-const early = 20 * time.Microsecond
+// spinTime is how long pace busy-waits before each send in exact mode.
+const spinTime = 20 * time.Microsecond
 
-// pace calls send(i, intended) for record i = 0, 1, ... at a constant rate until the time is over or ctx ends, and returns how many
-// were sent. An exact sender sleeps in the kernel until shortly before a record's time, on a thread of its own whose timer has no slack,
-// and looks at the clock for the rest. Another one sends in bursts of nap. A sender that falls behind catches up at once, and the
-// intended times do not move: what the delay costs counts.
+// pace calls send at a constant rate for d or until ctx is done, and returns the number of calls. In exact mode it
+// wakes for each call on a dedicated thread without timer slack; otherwise it sends in bursts. The schedule never
+// shifts after a delay, which avoids coordinated omission.
 func pace(ctx context.Context, exact bool, rate float64, d time.Duration, send func(i int64, intended time.Time)) int64 {
 	if exact {
 		runtime.LockOSThread()
@@ -36,14 +34,14 @@ func pace(ctx context.Context, exact bool, rate float64, d time.Duration, send f
 				break
 			}
 			if exact {
-				if ahead > early {
-					ts := unix.NsecToTimespec(int64(ahead - early))
+				if ahead > spinTime {
+					ts := unix.NsecToTimespec(int64(ahead - spinTime))
 					_ = unix.Nanosleep(&ts, nil)
 				}
 				continue
 			}
-			ts := unix.NsecToTimespec(int64(nap))
-			_ = unix.Nanosleep(&ts, nil) // a signal may end it early: the loop looks at the clock again
+			ts := unix.NsecToTimespec(int64(burstInterval))
+			_ = unix.Nanosleep(&ts, nil) // the loop resumes an interrupted sleep
 		}
 		if i&1023 == 0 && ctx.Err() != nil {
 			return i

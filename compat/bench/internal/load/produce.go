@@ -14,10 +14,10 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/gen"
 )
 
-// slab is how many records are allocated at once, so that the generator costs the client next to nothing.
-const slab = 512
+// recordsPerAlloc is the number of records allocated together, to keep client overhead low.
+const recordsPerAlloc = 512
 
-// franzProducer is one client and what it has sent.
+// franzProducer is a franz-go producer with its record counts.
 type franzProducer struct {
 	cl     *kgo.Client
 	choose func(n int64) int32
@@ -26,7 +26,7 @@ type franzProducer struct {
 	failed atomic.Pointer[error]
 }
 
-// done is the promise of every record.
+// done is the produce callback.
 func (p *franzProducer) done(_ *kgo.Record, err error) {
 	if err != nil {
 		p.failed.CompareAndSwap(nil, &err)
@@ -39,7 +39,7 @@ func (p *franzProducer) done(_ *kgo.Record, err error) {
 func (p *franzProducer) send(ctx context.Context, topics []string, partitions int, values [][]byte, limit int64, until time.Time) (records int64, err error) {
 	size := int64(len(values[0]))
 	for records*size < limit && (until.IsZero() || time.Now().Before(until)) {
-		recs := make([]kgo.Record, slab)
+		recs := make([]kgo.Record, recordsPerAlloc)
 		for i := range recs {
 			r := &recs[i]
 			r.Topic, r.Value = topics[0], values[int(p.n)%len(values)]
@@ -50,7 +50,7 @@ func (p *franzProducer) send(ctx context.Context, topics []string, partitions in
 			p.n++
 			p.cl.Produce(ctx, r, p.done)
 		}
-		records += slab
+		records += recordsPerAlloc
 		if err := p.failed.Load(); err != nil {
 			return records, *err
 		}
@@ -64,10 +64,10 @@ func (p *franzProducer) send(ctx context.Context, topics []string, partitions in
 	return records, nil
 }
 
-// runProduce is Produce with franz-go.
+// runProduce runs the Produce load with franz-go.
 func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	values := gen.Values(spec.RecordBytes)
-	w := &wire{}
+	w := &wireStats{}
 	producers := make([]*franzProducer, max(spec.Producers, 1))
 	for i := range producers {
 		opts, err := producerOpts(spec, w)
@@ -82,26 +82,26 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		if err := ping(ctx, cl); err != nil {
 			return nil, err
 		}
-		producers[i] = &franzProducer{cl: cl, choose: spreader(spec, i)}
+		producers[i] = &franzProducer{cl: cl, choose: partitioner(spec, i)}
 	}
 	topics := spec.TopicNames()
-	part := func(bytes int64, seconds float64) (int64, error) {
+	phase := func(bytes int64, seconds float64) (int64, error) {
 		return eachProducer(producers, func(p *franzProducer) (int64, error) {
 			return p.send(ctx, topics, spec.Partitions, values, bytes/int64(len(producers)), deadline(seconds))
 		})
 	}
 	if spec.WarmBytes > 0 {
-		if _, err := part(spec.WarmBytes, spec.WarmSeconds); err != nil {
+		if _, err := phase(spec.WarmBytes, spec.WarmSeconds); err != nil {
 			return nil, fmt.Errorf("warm-up: %w", err)
 		}
 	}
 	res := &Result{}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
 	wireBefore, batchesBefore := w.written.Load(), w.batches.Load()
-	if res.Records, err = part(spec.Bytes, spec.Seconds); err != nil {
+	if res.Records, err = phase(spec.Bytes, spec.Seconds); err != nil {
 		return nil, err
 	}
 	if err := m.end(res); err != nil {
@@ -118,7 +118,7 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 	return res, nil
 }
 
-// eachProducer runs f for all producers at once and adds the counts.
+// eachProducer calls f concurrently for each producer and sums the results.
 func eachProducer[P any](producers []P, f func(P) (int64, error)) (int64, error) {
 	var wg sync.WaitGroup
 	var total atomic.Int64

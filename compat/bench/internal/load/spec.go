@@ -1,6 +1,6 @@
-// Package load is the client side of the benchmarks. It runs in a process of its own, one per trial: it reads a Spec as JSON
-// from its standard input, prints a line "begin" when the measured part starts, and at the end one line with a Result. It reads
-// the server's processor time itself, at the two ends of the measured part.
+// Package load generates the client load of a benchmark trial in a separate process. It reads a Spec as JSON, prints
+// "begin" when measurement starts, and finally prints a Result as JSON. It samples the server's CPU time itself, so
+// that setup and warm-up are excluded.
 package load
 
 import (
@@ -13,33 +13,33 @@ import (
 
 // Kinds of load.
 const (
-	Produce = "produce" // as fast as possible, asynchronously
-	Consume = "consume" // read everything from offset 0, as fast as possible
-	Sync    = "sync"    // each worker waits for the answer of each record
-	Latency = "latency" // open loop, from intended send time to delivery
-	Sustain = "sustain" // open loop at a rate, produced and consumed for a time
-	Cold    = "cold"    // consume files dropped from the page cache beside an open-loop producer
-	Stable  = "stable"  // members of a group that begin at once, until each has its share
-	Commit  = "commit"  // open loop of commits of offsets by many groups of one member
-	// Of native and NATS clients; Spec.Bus says whose.
-	Deliver = "deliver" // open loop of single records, from intended send time to each subscriber
-	Fanout  = "fanout"  // batches as fast as the slowest subscriber takes them
-	Ingest  = "ingest"  // batches as fast as they are taken, without subscribers
-	Singles = "singles" // single records, each answered, with a window of them under way
-	Hold    = "hold"    // connections, streams and subscriptions that do nothing
+	Produce   = "produce"   // produce asynchronously at maximum rate
+	Consume   = "consume"   // consume from offset 0 at maximum rate
+	Sync      = "sync"      // produce and wait for each acknowledgement
+	Latency   = "latency"   // measure end-to-end latency at a fixed rate
+	Sustain   = "sustain"   // produce and consume at a fixed rate, sampling memory
+	Cold      = "cold"      // consume uncached data while another client produces
+	Rebalance = "rebalance" // time a new group until its assignment is balanced
+	Commit    = "commit"    // commit offsets for many groups at a fixed rate
+	// The remaining kinds use Spec.PubSub.
+	Deliver = "deliver" // measure publish-to-subscriber latency at a fixed rate
+	Fanout  = "fanout"  // publish batches as fast as the slowest subscriber reads
+	Ingest  = "ingest"  // publish batches at maximum rate without subscribers
+	Singles = "singles" // publish single acknowledged records, pipelined
+	Idle    = "idle"    // open idle connections, streams and subscriptions
 )
 
-// Spec is one load. Which fields count depends on Kind; zero values are the client's defaults unless said otherwise.
+// Spec describes a load. Kind determines which fields apply. Zero values generally select the client's defaults.
 type Spec struct {
 	Kind   string `json:"kind"`
-	Client string `json:"client"` // "franz" or "confluent"
+	Client string `json:"client"` // "franz", "confluent", "raw" or "pubsub"
 	Broker string `json:"broker"`
-	// ServerPID is the process whose processor time is read.
+	// ServerPID identifies the process whose CPU time is measured.
 	ServerPID int `json:"server_pid"`
-	// Metrics is where the server has its profiles; empty for none.
+	// Metrics is the server's pprof address, if it has one.
 	Metrics string `json:"metrics,omitempty"`
 	Topic   string `json:"topic"`
-	// Topics, if above 1, spreads a Produce load in turn over that many topics: see TopicNames.
+	// Topics is the number of topics for a Produce load. See TopicNames.
 	Topics int `json:"topics,omitempty"`
 	// Partitions of each topic.
 	Partitions  int    `json:"partitions"`
@@ -49,42 +49,43 @@ type Spec struct {
 	Idempotent  bool   `json:"idempotent"`
 	LingerMS    int    `json:"linger_ms"`
 	BatchBytes  int    `json:"batch_bytes"`
-	InFlight    int    `json:"in_flight"` // produce requests a connection, or workers a producer for Sync
+	InFlight    int    `json:"in_flight"` // requests per connection; for Sync, workers per producer
 	Producers   int    `json:"producers"` // client objects; default 1
 	Consumers   int    `json:"consumers"` // client objects; default 1
-	// Spread says which partition a record goes to: "" the client's own choice, "own" producer i to partition i, "turn" a whole
-	// batch to each partition in turn, "each" every partition in turn by record.
+	// Spread selects the partitioner: "" is the client's default, "own" sends producer i to partition i, "turn" is
+	// round-robin by batch, and "each" is round-robin by record.
 	Spread string `json:"spread"`
-	// WarmBytes and Bytes are record bytes before and in the measured part; for Consume they count per consumer.
+	// WarmBytes and Bytes limit the record bytes of the warm-up and the measurement. For Consume they are per
+	// consumer.
 	WarmBytes int64 `json:"warm_bytes"`
 	Bytes     int64 `json:"bytes"`
-	// WarmSeconds and Seconds bound the same parts by time; zero is no bound.
+	// WarmSeconds and Seconds limit the same phases by time. Zero means no limit.
 	WarmSeconds float64 `json:"warm_seconds"`
 	Seconds     float64 `json:"seconds"`
-	// PassBytes is what one pass over the topic holds: a consumer starts again at offset 0 after it.
+	// PassBytes is the size of the topic. A consumer restarts at offset 0 after reading that much.
 	PassBytes int64   `json:"pass_bytes"`
-	Rate      float64 `json:"rate"` // records a second, all producers together
-	// Files are the data files that Cold evicts, and SideTopic takes its producer's records.
+	Rate      float64 `json:"rate"` // total records per second
+	// The Cold load evicts Files from the page cache and produces to SideTopic.
 	Files     []disk.File `json:"files,omitempty"`
 	SideTopic string      `json:"side_topic"`
-	// Members of the one group of a round of Stable, and groups of Commit.
+	// Members is the group size for Rebalance. Groups is the number of groups for Commit.
 	Members int `json:"members,omitempty"`
 	Groups  int `json:"groups,omitempty"`
-	// Balancer of Stable: "range", which is eager, or "cooperative-sticky".
+	// Balancer is the assignor for Rebalance: "range" or "cooperative-sticky".
 	Balancer    string `json:"balancer,omitempty"`
 	HeartbeatMS int    `json:"heartbeat_ms,omitempty"`
-	// WarmRounds and Rounds are the rounds of Stable before and in the measured part.
+	// WarmRounds and Rounds are the numbers of warm-up and measured groups for Rebalance.
 	WarmRounds int `json:"warm_rounds,omitempty"`
 	Rounds     int `json:"rounds,omitempty"`
-	// WarmRate is the rate of Commit before the measured part.
+	// WarmRate is the rate of the Commit load during warm-up.
 	WarmRate float64 `json:"warm_rate,omitempty"`
 	// Env is added to the client's environment.
 	Env []string `json:"-"`
-	// Bus is meant by the kinds of native and NATS clients.
-	Bus *BusSpec `json:"bus,omitempty"`
+	// PubSub configures native protocol and NATS clients.
+	PubSub *PubSubSpec `json:"pubsub,omitempty"`
 }
 
-// TopicNames are the topics of a load: Topic itself, or Topic with numbers when there are several.
+// TopicNames returns Topic, or numbered names derived from it if Topics is above 1.
 func (s *Spec) TopicNames() []string {
 	if s.Topics <= 1 {
 		return []string{s.Topic}
@@ -111,32 +112,31 @@ func QuantilesOf(h *hist.Hist) Quantiles {
 	return Quantiles{ms(h.Quantile(0.5)), ms(h.Quantile(0.99)), ms(h.Quantile(0.999)), ms(h.Max()), h.Count()}
 }
 
-// Result is what a load measured. Records and Bytes count the measured part alone.
+// Result holds the measurements of a load. It excludes the warm-up unless noted.
 type Result struct {
 	Records int64 `json:"records"`
-	Bytes   int64 `json:"bytes"` // of record values, uncompressed; of Deliver and Fanout those received
-	// Deliveries are records received, all subscribers together.
+	Bytes   int64 `json:"bytes"` // uncompressed value bytes; for Deliver and Fanout, bytes received
+	// Deliveries is the total number of records received by all subscribers.
 	Deliveries int64   `json:"deliveries,omitempty"`
-	WireBytes  int64   `json:"wire_bytes"` // written by or read by the client on its connections; 0 when the client does not say
-	Batches    int64   `json:"batches"`    // written by the client; 0 when it does not say
+	WireBytes  int64   `json:"wire_bytes"` // client network bytes, or 0 if unavailable
+	Batches    int64   `json:"batches"`    // batches sent, or 0 if unavailable
 	Seconds    float64 `json:"seconds"`
 	ServerCPU  float64 `json:"server_cpu_s"`
 	ClientCPU  float64 `json:"client_cpu_s"`
-	// OtherCPU is what everything else on the machine used meanwhile, time stolen by the host included: the noise of the trial.
+	// OtherCPU is the CPU time of all other processes plus steal time, in seconds. It indicates noise.
 	OtherCPU float64 `json:"other_cpu_s"`
-	// AllRecords counts the records of the whole run that the server acknowledged, warm-up included, for the check of the log's
-	// end offsets.
+	// AllRecords counts acknowledged records including the warm-up, for comparison with the log end offsets.
 	AllRecords int64      `json:"all_records"`
 	Ack        *Quantiles `json:"ack,omitempty"`  // from the intended send time to the acknowledgement
-	End        *Quantiles `json:"end,omitempty"`  // from the intended send time to the consumer
-	Base       *Quantiles `json:"base,omitempty"` // Ack of the part without disturbance
-	// Resident is the part of the evicted files that stayed in the page cache.
+	EndToEnd   *Quantiles `json:"end,omitempty"`  // from the intended send time to the consumer
+	Base       *Quantiles `json:"base,omitempty"` // for Cold: Ack before the consumer starts
+	// Resident is the fraction of the evicted files that stayed in the page cache.
 	Resident float64 `json:"resident,omitempty"`
-	// RSS are samples of the server's resident memory in bytes, one a second.
+	// RSS holds the server's resident bytes, sampled once per second.
 	RSS []int64 `json:"rss,omitempty"`
-	// RoundMS are the times to stable of the measured rounds, in order, and Generations the generation that each ended in.
+	// RoundMS and Generations hold the duration and final generation of each Rebalance round.
 	RoundMS     []float64 `json:"round_ms,omitempty"`
 	Generations []int32   `json:"generations,omitempty"`
-	// Held is the server's memory at each step of Hold.
-	Held []Held `json:"held,omitempty"`
+	// Memory holds one sample per step of the Idle load.
+	Memory []MemorySample `json:"memory,omitempty"`
 }

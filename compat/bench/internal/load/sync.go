@@ -14,11 +14,11 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/hist"
 )
 
-// runSync is Sync: InFlight workers on each of Producers clients, each worker waiting for one record's acknowledgement before it
-// sends the next. With several workers a client, worker j of client i writes to partition i, so that each request holds one batch.
+// runSync runs the Sync load. Each producer has InFlight workers that send one record at a time and wait for its
+// acknowledgement.
 func runSync(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	values := gen.Values(spec.RecordBytes)
-	w := &wire{}
+	w := &wireStats{}
 	clients := make([]*kgo.Client, max(spec.Producers, 1))
 	for i := range clients {
 		opts, err := producerOpts(spec, w)
@@ -33,13 +33,13 @@ func runSync(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 			return nil, err
 		}
 	}
-	part := func(seconds float64, limit int64) (*hist.Hist, error) {
+	phase := func(seconds float64, limit int64) (*hist.Hist, error) {
 		until := deadline(seconds)
 		workers := len(clients) * max(spec.InFlight, 1)
 		hists, errs := make([]hist.Hist, workers), make([]error, workers)
 		var wg sync.WaitGroup
 		for k := range workers {
-			cl, choose := clients[k%len(clients)], spreader(spec, k%len(clients))
+			cl, choose := clients[k%len(clients)], partitioner(spec, k%len(clients))
 			share := limit / int64(workers) / int64(spec.RecordBytes)
 			wg.Go(func() { errs[k] = syncWorker(ctx, cl, spec.Topic, values, choose, until, share, &hists[k]) })
 		}
@@ -52,18 +52,18 @@ func runSync(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	}
 	res := &Result{}
 	if spec.WarmSeconds > 0 {
-		h, err := part(spec.WarmSeconds, spec.WarmBytes)
+		h, err := phase(spec.WarmSeconds, spec.WarmBytes)
 		if err != nil {
 			return nil, fmt.Errorf("warm-up: %w", err)
 		}
 		res.AllRecords = h.Count()
 	}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
 	wireBefore, batchesBefore := w.written.Load(), w.batches.Load()
-	h, err := part(spec.Seconds, spec.Bytes)
+	h, err := phase(spec.Seconds, spec.Bytes)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func runSync(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	return res, nil
 }
 
-// syncWorker sends one record after the other until the time or its share of records (0: no bound) is used up.
+// syncWorker produces synchronously until the deadline, or until it has sent share records if share is not 0.
 func syncWorker(ctx context.Context, cl *kgo.Client, topic string, values [][]byte, choose func(int64) int32,
 	until time.Time, share int64, h *hist.Hist,
 ) error {

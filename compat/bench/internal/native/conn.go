@@ -1,5 +1,5 @@
-// Package native is a client of the native protocol with as little between the caller and the connection as possible: raw QUIC, frames of
-// package wire, and sockets that receive what the kernel has joined. Felix and the bare relay are driven with it alike.
+// Package native is a minimal native protocol client built directly on QUIC, with UDP_GRO. The benchmarks use it for
+// both Felix and the relay.
 package native
 
 import (
@@ -20,31 +20,31 @@ import (
 )
 
 const (
-	// Protocol is what both servers speak.
+	// Protocol is the ALPN protocol name.
 	Protocol = "felix/1"
-	// Tenant is that of a development profile.
+	// Tenant is the tenant of a server in development mode.
 	Tenant = "default"
-	// Namespace is that of a development profile.
+	// Namespace is the namespace of a server in development mode.
 	Namespace = "default"
-	// HeaderBytes are before the payload of every frame; that of an acked publish begins with its id.
+	// HeaderBytes is the size of a frame header. In an acknowledged publish, the request ID follows it.
 	HeaderBytes = wire.HeaderSize
-	// socketBytes is the buffer that a socket asks for in each direction.
+	// socketBytes is the requested size of the socket's send and receive buffers.
 	socketBytes = 8 << 20
-	// setUp bounds what happens before a load.
-	setUp = 30 * time.Second
+	// setupTimeout limits connecting, authenticating and subscribing.
+	setupTimeout = 30 * time.Second
 
 	flags    = wire.Flags(0x1FFF)
 	features = wire.FeatureErrorCodes | wire.FeaturePublishPipeline | wire.FeatureAckOnCommit | wire.FeatureSubscriptionLagged | wire.FeatureSubscribeQueue
 )
 
-// Target is a server, and what its clients need.
+// Target holds a server's address and the credentials for it.
 type Target struct {
 	Addr      string `json:"addr"`
 	CAFile    string `json:"ca_file"`
-	TokenFile string `json:"token_file,omitempty"` // none: the server asks for no token
+	TokenFile string `json:"token_file,omitempty"` // empty if the server requires no token
 }
 
-// Conn is a connection on a socket of its own.
+// Conn is a QUIC connection with a dedicated UDP socket.
 type Conn struct {
 	target    Target
 	token     string
@@ -52,7 +52,7 @@ type Conn struct {
 	q         *quic.Conn
 }
 
-// Dial connects.
+// Dial connects to the target.
 func (t Target) Dial(ctx context.Context) (*Conn, error) {
 	pem, err := os.ReadFile(t.CAFile)
 	if err != nil {
@@ -76,7 +76,7 @@ func (t Target) Dial(ctx context.Context) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, setUp)
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	conf := &tls.Config{RootCAs: roots, ServerName: "localhost", NextProtos: []string{Protocol}, MinVersion: tls.VersionTLS13}
 	q, err := transport.Dial(ctx, addr, conf, &quic.Config{
@@ -89,7 +89,7 @@ func (t Target) Dial(ctx context.Context) (*Conn, error) {
 	return &Conn{target: t, token: strings.TrimSpace(string(token)), transport: transport, q: q}, nil
 }
 
-// Transport binds a socket for QUIC that receives joined datagrams. closeTransport ends both.
+// Transport returns a QUIC transport on a new socket with UDP_GRO. The caller must close both.
 func Transport(at *net.UDPAddr) (*quic.Transport, error) {
 	socket, err := Socket(at, socketBytes)
 	if err != nil {
@@ -102,7 +102,7 @@ func Transport(at *net.UDPAddr) (*quic.Transport, error) {
 	return &quic.Transport{Conn: pc}, nil
 }
 
-// Socket binds a socket with buffers of so many bytes each way, or what the system grants of that.
+// Socket binds a UDP socket and requests send and receive buffers of the given size.
 func Socket(at *net.UDPAddr, buffers int) (*net.UDPConn, error) {
 	socket, err := net.ListenUDP("udp4", at)
 	if err == nil {
@@ -113,44 +113,44 @@ func Socket(at *net.UDPAddr, buffers int) (*net.UDPConn, error) {
 
 func closeTransport(t *quic.Transport) error { return errors.Join(t.Close(), t.Conn.Close()) }
 
-// Close ends the connection and its socket.
+// Close closes the connection and its socket.
 func (c *Conn) Close() error {
 	return errors.Join(c.q.CloseWithError(0, ""), closeTransport(c.transport))
 }
 
-// Stream is a stream that has authenticated.
+// Stream is an authenticated request stream.
 type Stream struct {
 	q  *quic.Stream
-	in *frames
+	in *frameReader
 }
 
 // Open opens a stream and authenticates it.
 func (c *Conn) Open(ctx context.Context) (*Stream, error) {
-	ctx, cancel := context.WithTimeout(ctx, setUp)
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	q, err := c.q.OpenStreamSync(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := &Stream{q: q, in: newFrames(q)}
+	s := &Stream{q: q, in: newFrameReader(q)}
 	auth := &wire.Auth{TenantID: Tenant, Token: c.token, ClientFlags: wire.Some(flags)}
 	auth.SetFeatures(features)
-	m, err := s.ask(auth)
+	m, err := s.roundTrip(auth)
 	if err != nil {
 		return nil, err
 	}
 	if _, ok := m.(*wire.AuthOK); !ok {
-		return nil, fmt.Errorf("auth was answered with %T %+v", m, m)
+		return nil, fmt.Errorf("unexpected auth response %T %+v", m, m)
 	}
 	return s, nil
 }
 
-// ask sends a message and reads its answer.
-func (s *Stream) ask(m wire.Message) (wire.Message, error) {
+// roundTrip sends a message and reads the response.
+func (s *Stream) roundTrip(m wire.Message) (wire.Message, error) {
 	if _, err := s.q.Write(wire.AppendMessage(nil, m)); err != nil {
 		return nil, err
 	}
-	_ = s.q.SetReadDeadline(time.Now().Add(setUp))
+	_ = s.q.SetReadDeadline(time.Now().Add(setupTimeout))
 	defer func() { _ = s.q.SetReadDeadline(time.Time{}) }()
 	return s.in.message()
 }
@@ -161,8 +161,8 @@ func (s *Stream) Write(b []byte) error {
 	return err
 }
 
-// Acks reads the answers of publishes until the stream ends, and hands out all that came at once: how many, and the last one's offset, -1
-// without. A refusal is an error.
+// Acks reads acknowledgements until the stream fails or a publish is rejected. For each burst it calls got with the
+// count and the last offset, or -1 if there is none.
 func (s *Stream) Acks(got func(n int, offset int64)) error {
 	for {
 		n, offset := 0, int64(-1)
@@ -176,13 +176,13 @@ func (s *Stream) Acks(got func(n int, offset int64)) error {
 				return err
 			}
 			if a.Failed {
-				return fmt.Errorf("a publish was refused: %s %s", a.Message, a.Reason)
+				return fmt.Errorf("publish rejected: %s %s", a.Message, a.Reason)
 			}
 			if a.Offset.Set {
 				offset = int64(a.Offset.Value)
 			}
 			n++
-			if !s.in.whole() {
+			if !s.in.hasFrame() {
 				break
 			}
 		}
@@ -190,7 +190,7 @@ func (s *Stream) Acks(got func(n int, offset int64)) error {
 	}
 }
 
-// AppendPublish appends the frame of a publish; id counts only if acked.
+// AppendPublish appends a publish frame to dst. id is used only if acked is set.
 func AppendPublish(dst []byte, stream string, id uint64, acked bool, payloads ...[]byte) ([]byte, error) {
 	p := wire.BinaryPublish{
 		RequestID: id, TenantID: []byte(Tenant), Namespace: []byte(Namespace), Stream: []byte(stream), Payloads: wire.MakePayloads(payloads...),
@@ -202,18 +202,18 @@ func AppendPublish(dst []byte, stream string, id uint64, acked bool, payloads ..
 }
 
 // Subscription is a stream of events.
-type Subscription struct{ in *frames }
+type Subscription struct{ in *frameReader }
 
-// queueCapacity is how many published batches the server is asked to queue: the most that Felix grants.
+// queueCapacity is the requested subscriber queue size in batches, the maximum that Felix allows.
 const queueCapacity = 4096
 
-// Subscribe subscribes from now on, on a stream of its own whose sending side ends at once.
+// Subscribe subscribes to a stream at its latest offset.
 func (c *Conn) Subscribe(ctx context.Context, stream string) (*Subscription, error) {
 	s, err := c.Open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	m, err := s.ask(&wire.Subscribe{
+	m, err := s.roundTrip(&wire.Subscribe{
 		StreamScope: wire.StreamScope{TenantID: Tenant, Namespace: Namespace, Stream: stream}, Start: wire.Start{Kind: wire.StartLatest},
 		QueueCapacity: wire.Some(uint32(queueCapacity)),
 	})
@@ -221,18 +221,18 @@ func (c *Conn) Subscribe(ctx context.Context, stream string) (*Subscription, err
 		return nil, err
 	}
 	if _, ok := m.(*wire.Subscribed); !ok {
-		return nil, fmt.Errorf("a subscribe was answered with %T %+v", m, m)
+		return nil, fmt.Errorf("unexpected subscribe response %T %+v", m, m)
 	}
 	if err := s.q.Close(); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, setUp)
+	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	q, err := c.q.AcceptUniStream(ctx)
 	if err != nil {
 		return nil, err
 	}
-	sub := &Subscription{newFrames(q)}
+	sub := &Subscription{newFrameReader(q)}
 	m, err = sub.in.message()
 	if err != nil {
 		return nil, err
@@ -243,7 +243,7 @@ func (c *Conn) Subscribe(ctx context.Context, stream string) (*Subscription, err
 	return sub, nil
 }
 
-// Next reads the next batch of events, which is good until the following call.
+// Next returns the next batch of events, which is valid until the next call.
 func (s *Subscription) Next() (wire.EventBatch, error) {
 	h, payload, err := s.in.next()
 	if err != nil {

@@ -7,24 +7,26 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// firstBuffer is the first size of a buffer: what an idle stream holds.
-const firstBuffer = 512
+// initialBufferBytes is small to keep idle streams cheap.
+const initialBufferBytes = 512
 
-// mostBuffer is how large a buffer grows for the sake of fewer reads; a larger frame makes it larger.
-const mostBuffer = 256 << 10
+// maxReadAheadBytes limits buffer growth, except when a single frame needs more.
+const maxReadAheadBytes = 256 << 10
 
-// frames reads frames where they arrive, as many at once as there are.
-type frames struct {
+// frameReader is a buffered reader that returns frames without copying them.
+type frameReader struct {
 	from       io.Reader
 	buf        []byte
 	start, end int
 }
 
-func newFrames(from io.Reader) *frames { return &frames{from: from, buf: make([]byte, firstBuffer)} }
+func newFrameReader(from io.Reader) *frameReader {
+	return &frameReader{from: from, buf: make([]byte, initialBufferBytes)}
+}
 
-// next returns the next frame. The payload is good until the following call.
-func (f *frames) next() (wire.Header, []byte, error) {
-	if err := f.want(wire.HeaderSize); err != nil {
+// next returns the next frame. The payload is valid until the next call.
+func (f *frameReader) next() (wire.Header, []byte, error) {
+	if err := f.fill(wire.HeaderSize); err != nil {
 		return wire.Header{}, nil, err
 	}
 	h, err := wire.ParseHeader(f.buf[f.start:f.end], wire.DefaultMaxFrameBytes)
@@ -32,7 +34,7 @@ func (f *frames) next() (wire.Header, []byte, error) {
 		return h, nil, err
 	}
 	total := wire.HeaderSize + int(h.Length)
-	if err := f.want(total); err != nil {
+	if err := f.fill(total); err != nil {
 		return h, nil, err
 	}
 	payload := f.buf[f.start+wire.HeaderSize : f.start+total]
@@ -40,14 +42,14 @@ func (f *frames) next() (wire.Header, []byte, error) {
 	return h, payload, nil
 }
 
-// whole reports whether the next frame is here already.
-func (f *frames) whole() bool {
+// hasFrame reports whether a complete frame is buffered.
+func (f *frameReader) hasFrame() bool {
 	h, err := wire.ParseHeader(f.buf[f.start:f.end], wire.DefaultMaxFrameBytes)
 	return err == nil && f.end-f.start >= wire.HeaderSize+int(h.Length)
 }
 
-// want reads until n bytes are here.
-func (f *frames) want(n int) error {
+// fill reads until at least n bytes are buffered.
+func (f *frameReader) fill(n int) error {
 	if f.start == f.end {
 		f.start, f.end = 0, 0
 	}
@@ -58,7 +60,7 @@ func (f *frames) want(n int) error {
 			f.end = copy(f.buf, f.buf[f.start:f.end])
 			f.start = 0
 		default:
-			larger := make([]byte, max(n, min(4*len(f.buf), mostBuffer), len(f.buf)+firstBuffer))
+			larger := make([]byte, max(n, min(4*len(f.buf), maxReadAheadBytes), len(f.buf)+initialBufferBytes))
 			copy(larger, f.buf[:f.end])
 			f.buf = larger
 		}
@@ -71,25 +73,25 @@ func (f *frames) want(n int) error {
 	return nil
 }
 
-// message reads a message.
-func (f *frames) message() (wire.Message, error) {
+// message reads a JSON response.
+func (f *frameReader) message() (wire.Message, error) {
 	h, payload, err := f.next()
 	if err != nil {
 		return nil, err
 	}
 	if h.Flags != 0 {
-		return nil, fmt.Errorf("a frame with flags 0x%04x where a message belongs", uint16(h.Flags))
+		return nil, fmt.Errorf("got a frame with flags 0x%04x, want a JSON message", uint16(h.Flags))
 	}
 	return wire.ParseReply(payload)
 }
 
-// Reader is frames for a server: requests instead of replies.
-type Reader struct{ frames }
+// Reader reads frames on the server side of a stream.
+type Reader struct{ frameReader }
 
-// NewReader reads frames of a client.
+// NewReader returns a Reader for a client's stream.
 func NewReader(from io.Reader) *Reader {
-	return &Reader{frames{from: from, buf: make([]byte, firstBuffer)}}
+	return &Reader{frameReader{from: from, buf: make([]byte, initialBufferBytes)}}
 }
 
-// Next returns the next frame. The payload is good until the following call.
+// Next returns the next frame. The payload is valid until the next call.
 func (r *Reader) Next() (wire.Header, []byte, error) { return r.next() }

@@ -10,31 +10,31 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// offsetTimeout bounds one request about a group.
+// offsetTimeout limits each request to the group coordinator.
 const offsetTimeout = 30 * time.Second
 
 // groupNotFound is the error code of GROUP_ID_NOT_FOUND.
 const groupNotFound = 69
 
-// notYet are the error codes of a coordinator that is not there yet: loading, not available, not coordinator.
-var notYet = []int16{14, 15, 16}
+// coordinatorRetryCodes lists COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
+var coordinatorRetryCodes = []int16{14, 15, 16}
 
-// ErrNotYet is the error of a request about a group whose coordinator is not there yet.
-var ErrNotYet = errors.New("the coordinator is not there yet")
+// ErrCoordinatorNotReady reports that the group coordinator is unavailable or still loading.
+var ErrCoordinatorNotReady = errors.New("coordinator not ready")
 
 func coordinatorError(code int16) error {
 	switch {
 	case code == 0:
 		return nil
-	case slices.Contains(notYet, code):
-		return fmt.Errorf("error code %d: %w", code, ErrNotYet)
+	case slices.Contains(coordinatorRetryCodes, code):
+		return fmt.Errorf("error code %d: %w", code, ErrCoordinatorNotReady)
 	default:
 		return fmt.Errorf("error code %d", code)
 	}
 }
 
-// AwaitCoordinator waits until a group has a coordinator that has loaded it. On a new cluster of Kafka this makes the topic that groups
-// are kept in.
+// AwaitCoordinator waits until the group's coordinator has loaded. On a new Kafka cluster this creates
+// __consumer_offsets.
 func (c *Conn) AwaitCoordinator(ctx context.Context, group string) error {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -43,7 +43,7 @@ func (c *Conn) AwaitCoordinator(ctx context.Context, group string) error {
 		if err == nil {
 			_, err = c.CommittedOffset(group, "none", 0)
 		}
-		if !errors.Is(err, ErrNotYet) {
+		if !errors.Is(err, ErrCoordinatorNotReady) {
 			return err
 		}
 		select {
@@ -64,7 +64,7 @@ func (c *Conn) coordinator(group string) error {
 	return coordinatorError(resp.(*kmsg.FindCoordinatorResponse).ErrorCode)
 }
 
-// CommitRequest commits offsets of the first partitions of a topic for a group without members.
+// CommitRequest returns a request that commits offsets[i] for partition i, without group membership.
 func CommitRequest(group, topic string, offsets []int64) *kmsg.OffsetCommitRequest {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Version, req.Group = 8, group
@@ -79,7 +79,7 @@ func CommitRequest(group, topic string, offsets []int64) *kmsg.OffsetCommitReque
 	return req
 }
 
-// Commit commits offsets of the first partitions of a topic for a group without members.
+// Commit commits offsets[i] for partition i, without group membership.
 func (c *Conn) Commit(group, topic string, offsets []int64) error {
 	resp, err := c.Do(CommitRequest(group, topic, offsets), offsetTimeout)
 	if err != nil {
@@ -88,7 +88,7 @@ func (c *Conn) Commit(group, topic string, offsets []int64) error {
 	return CommitError(resp.(*kmsg.OffsetCommitResponse))
 }
 
-// CommitError is the first error in an answer.
+// CommitError returns the first partition error in resp.
 func CommitError(resp *kmsg.OffsetCommitResponse) error {
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -100,7 +100,7 @@ func CommitError(resp *kmsg.OffsetCommitResponse) error {
 	return nil
 }
 
-// CommittedOffset returns what a group has committed of a partition, -1 for nothing.
+// CommittedOffset returns a group's committed offset for a partition, or -1 if there is none.
 func (c *Conn) CommittedOffset(group, topic string, partition int32) (int64, error) {
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.Version, req.Group = 7, group
@@ -113,7 +113,7 @@ func (c *Conn) CommittedOffset(group, topic string, partition int32) (int64, err
 	}
 	f := resp.(*kmsg.OffsetFetchResponse)
 	if f.ErrorCode == groupNotFound {
-		return -1, nil // some servers tell a group without offsets that way
+		return -1, nil // some servers report a group without offsets this way
 	}
 	if err := coordinatorError(f.ErrorCode); err != nil {
 		return 0, fmt.Errorf("fetch of offsets: %w", err)

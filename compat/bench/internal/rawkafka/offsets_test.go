@@ -34,7 +34,7 @@ func TestOffsets(t *testing.T) {
 			t.Errorf("%s %d: got %d, %v, want %d", tt.group, tt.partition, got, err, tt.want)
 		}
 	}
-	// Answers come in the order of requests.
+	// Pipelined responses arrive in request order.
 	requests := []kmsg.Request{CommitRequest("g", "t", []int64{1}), CommitRequest("g", "t", []int64{1, 2, 3})}
 	for _, req := range requests {
 		if err := c.Send(req, time.Second); err != nil {
@@ -47,7 +47,7 @@ func TestOffsets(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := resp.(*kmsg.OffsetCommitResponse); CommitError(got) != nil || len(got.Topics[0].Partitions) != want {
-			t.Errorf("answer %d: %+v", i, got)
+			t.Errorf("response %d: %+v", i, got)
 		}
 	}
 }

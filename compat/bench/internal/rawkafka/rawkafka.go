@@ -1,6 +1,5 @@
-// Package rawkafka is the smallest Kafka client that the start-up and connection rows need: one request at a time over one
-// connection, at versions fixed by the caller, without the retries and back-offs of a real client that would hide how fast a
-// server answers.
+// Package rawkafka is a minimal single-connection Kafka client. It has no retries or backoff, which would distort
+// start-up measurements.
 package rawkafka
 
 import (
@@ -14,20 +13,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// maxResponse bounds an answer: larger ones are a broken stream, not a real answer.
+// maxResponse limits the response size in bytes, to detect a corrupt stream.
 const maxResponse = 256 << 20
 
-// Conn is one connection. It is not safe for concurrent use, but for Send beside Receive.
+// Conn is a connection to a broker. Only Send and Receive may be called concurrently with each other.
 type Conn struct {
 	c        net.Conn
 	f        *kmsg.RequestFormatter
-	sent     int32 // requests, which are numbered from 1
+	sent     int32 // last correlation ID used
 	received int32
 	out      []byte
 	in       []byte
 }
 
-// Dial connects with a time-out.
+// Dial connects to a broker.
 func Dial(addr string, timeout time.Duration) (*Conn, error) {
 	c, err := net.DialTimeout("tcp", addr, timeout)
 	if err != nil {
@@ -36,11 +35,10 @@ func Dial(addr string, timeout time.Duration) (*Conn, error) {
 	return &Conn{c: c, f: kmsg.NewRequestFormatter(kmsg.FormatterClientID("bench"))}, nil
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *Conn) Close() error { return c.c.Close() }
 
-// Do sends req at the version set in it and decodes the answer, each within timeout. The answer may alias memory that the next
-// call overwrites.
+// Do calls Send and then Receive. The response is valid until the next call.
 func (c *Conn) Do(req kmsg.Request, timeout time.Duration) (kmsg.Response, error) {
 	if err := c.Send(req, timeout); err != nil {
 		return nil, err
@@ -48,7 +46,7 @@ func (c *Conn) Do(req kmsg.Request, timeout time.Duration) (kmsg.Response, error
 	return c.Receive(req, timeout)
 }
 
-// Send sends req at the version set in it. Its answer is to be taken by Receive, in the order of the requests.
+// Send writes req. The caller must call Receive for each request, in order.
 func (c *Conn) Send(req kmsg.Request, timeout time.Duration) error {
 	if err := c.c.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 		return err
@@ -59,7 +57,7 @@ func (c *Conn) Send(req kmsg.Request, timeout time.Duration) error {
 	return err
 }
 
-// Receive reads the answer to req, the oldest request that has none. The answer may alias memory that the next call overwrites.
+// Receive reads the response to req, the oldest pending request. The response is valid until the next call.
 func (c *Conn) Receive(req kmsg.Request, timeout time.Duration) (kmsg.Response, error) {
 	if err := c.c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
@@ -70,7 +68,7 @@ func (c *Conn) Receive(req kmsg.Request, timeout time.Duration) (kmsg.Response, 
 	}
 	n := int(binary.BigEndian.Uint32(size[:]))
 	if n < 4 || n > maxResponse {
-		return nil, fmt.Errorf("answer of %d bytes", n)
+		return nil, fmt.Errorf("invalid response size %d", n)
 	}
 	if cap(c.in) < n {
 		c.in = make([]byte, n)
@@ -85,17 +83,17 @@ func (c *Conn) Receive(req kmsg.Request, timeout time.Duration) (kmsg.Response, 
 	}
 	body := c.in[4:]
 	resp := req.ResponseKind()
-	// ApiVersions answers never carry the flexible header, so that an old client can read them.
+	// ApiVersions responses never use the flexible header.
 	if resp.IsFlexible() && req.Key() != int16(kmsg.ApiVersions) {
 		if len(body) == 0 || body[0] != 0 {
-			return nil, errors.New("unexpected tags in the answer's header")
+			return nil, errors.New("unexpected tags in the response header")
 		}
 		body = body[1:]
 	}
 	return resp, resp.ReadFrom(body)
 }
 
-// ApiVersions does the hand-shake that every client starts with.
+// ApiVersions sends an ApiVersions request and checks its error code.
 func (c *Conn) ApiVersions(timeout time.Duration) error {
 	req := kmsg.NewPtrApiVersionsRequest()
 	req.Version = 3
@@ -110,7 +108,7 @@ func (c *Conn) ApiVersions(timeout time.Duration) error {
 	return nil
 }
 
-// Metadata asks for topics, or for the brokers alone when there are none, without creating anything.
+// Metadata requests the brokers and the given topics, with auto-creation disabled.
 func (c *Conn) Metadata(topics []string, timeout time.Duration) (*kmsg.MetadataResponse, error) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Version = 8
@@ -127,8 +125,8 @@ func (c *Conn) Metadata(topics []string, timeout time.Duration) (*kmsg.MetadataR
 	return resp.(*kmsg.MetadataResponse), nil
 }
 
-// Led reports whether every partition of every topic in m has a leader and no error, and how many partitions there are.
-func Led(m *kmsg.MetadataResponse) (ok bool, partitions int) {
+// AllHaveLeaders reports whether every partition in m has a leader and no error, and returns the partition count.
+func AllHaveLeaders(m *kmsg.MetadataResponse) (ok bool, partitions int) {
 	for _, t := range m.Topics {
 		if t.ErrorCode != 0 {
 			return false, partitions
@@ -143,7 +141,7 @@ func Led(m *kmsg.MetadataResponse) (ok bool, partitions int) {
 	return true, partitions
 }
 
-// Fetch reads from offset 0 of a partition, waiting for nothing, and returns how many bytes of batches came.
+// Fetch sends a non-blocking fetch at offset 0 and returns the size of the returned batches.
 func (c *Conn) Fetch(topic string, partition int32, timeout time.Duration) (int, error) {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version = 11

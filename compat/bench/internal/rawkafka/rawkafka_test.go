@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/null"
 )
 
-func TestAgainstTheThrowAwayServer(t *testing.T) {
+func TestRequestsAgainstNullServer(t *testing.T) {
 	s, err := null.New(null.Options{Partitions: 3})
 	if err != nil {
 		t.Fatal(err)
@@ -39,14 +39,14 @@ func TestAgainstTheThrowAwayServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if ok, n := Led(m); !ok || n != 6 || len(m.Brokers) != 1 {
+	if ok, n := AllHaveLeaders(m); !ok || n != 6 || len(m.Brokers) != 1 {
 		t.Errorf("led %v, %d partitions, %d brokers", ok, n, len(m.Brokers))
 	}
 	if n, err := c.Fetch("a", 2, time.Second); err != nil || n == 0 {
 		t.Errorf("fetched %d bytes, error %v", n, err)
 	}
 	m.Topics[0].Partitions[1].Leader = -1
-	if ok, _ := Led(m); ok {
-		t.Error("a partition without a leader counts as led")
+	if ok, _ := AllHaveLeaders(m); ok {
+		t.Error("missing leader was not detected")
 	}
 }

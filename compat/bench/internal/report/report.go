@@ -1,4 +1,4 @@
-// Package report holds what a run of the benchmarks found, writes it as JSON and turns it into the tables of docs/benchmarks.md.
+// Package report stores benchmark results as JSON and renders the tables of docs/benchmarks.md.
 package report
 
 import (
@@ -8,38 +8,39 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 )
 
-// Figures are what one trial measured, by column name.
+// Figures holds the measurements of one trial, by column name.
 type Figures map[string]float64
 
-// Check compares one figure with what the row must reach.
+// Check compares a measurement with its target.
 type Check struct {
 	Name  string  `json:"name"`
 	Got   float64 `json:"got"`
 	Want  float64 `json:"want"`
-	Upper bool    `json:"upper"` // Want is an upper bound, else a lower one
+	Upper bool    `json:"upper"` // Want is a maximum rather than a minimum
 	OK    bool    `json:"ok"`
-	// Alternative marks one of several ways to pass: such checks of a sub-row pass together when any of them does.
+	// Alternative marks checks of which only one per scenario has to pass.
 	Alternative bool `json:"alternative,omitempty"`
-	// Quiet marks a check that counts on a quiet machine alone.
+	// Quiet marks a check that applies only on an otherwise idle machine.
 	Quiet bool `json:"quiet,omitempty"`
 }
 
-// Sub is one sub-row: a workload, run on each server in turn.
-type Sub struct {
-	Row      string               `json:"row"`
-	Name     string               `json:"name"`
-	Workload string               `json:"workload"`
-	Columns  []string             `json:"columns"` // in the order of the table
-	Trials   map[string][]Figures `json:"trials"`  // by server, in the order run
-	Checks   []Check              `json:"checks,omitempty"`
-	Notes    []string             `json:"notes,omitempty"`
+// Scenario holds the results of one workload on each server.
+type Scenario struct {
+	Benchmark string               `json:"benchmark"`
+	Name      string               `json:"name"`
+	Workload  string               `json:"workload"`
+	Columns   []string             `json:"columns"` // in the order of the table
+	Trials    map[string][]Figures `json:"trials"`  // by server, in the order run
+	Checks    []Check              `json:"checks,omitempty"`
+	Notes     []string             `json:"notes,omitempty"`
 }
 
-// Add appends a trial of a server. Figures are kept to five digits, which is more than any of them repeats.
-func (s *Sub) Add(server string, f Figures) {
+// Add appends a trial for a server, rounding the figures to five significant digits.
+func (s *Scenario) Add(server string, f Figures) {
 	if s.Trials == nil {
 		s.Trials = map[string][]Figures{}
 	}
@@ -51,13 +52,27 @@ func (s *Sub) Add(server string, f Figures) {
 	s.Trials[server] = append(s.Trials[server], f)
 }
 
-// Has reports whether a server has a figure of that name.
-func (s *Sub) Has(server, column string) bool {
+// coldStartBenchmarks lists the benchmarks that are meant to measure a newly started process.
+var coldStartBenchmarks = []string{"startup", "offset-recovery", "footprint"}
+
+// NeedsWarmJVM reports whether s includes Kafka results that depend on JIT warm-up. Such a scenario must not be
+// published: trials warm up for seconds, the JVM needs a minute or more, and the comparison would favour Felix.
+func (s *Scenario) NeedsWarmJVM() bool {
+	for server := range s.Trials {
+		if strings.Contains(server, "kafka") {
+			return !slices.Contains(coldStartBenchmarks, s.Benchmark)
+		}
+	}
+	return false
+}
+
+// Has reports whether any trial of the server has a value for column.
+func (s *Scenario) Has(server, column string) bool {
 	return slices.ContainsFunc(s.Trials[server], func(f Figures) bool { _, ok := f[column]; return ok })
 }
 
 // Median returns the median of a column over a server's trials; 0 if there is none.
-func (s *Sub) Median(server, column string) float64 {
+func (s *Scenario) Median(server, column string) float64 {
 	v := s.values(server, column)
 	if len(v) == 0 {
 		return 0
@@ -69,7 +84,7 @@ func (s *Sub) Median(server, column string) float64 {
 }
 
 // Spread returns the smallest and the largest value of a column.
-func (s *Sub) Spread(server, column string) (low, high float64) {
+func (s *Scenario) Spread(server, column string) (low, high float64) {
 	v := s.values(server, column)
 	if len(v) == 0 {
 		return 0, 0
@@ -77,7 +92,7 @@ func (s *Sub) Spread(server, column string) (low, high float64) {
 	return v[0], v[len(v)-1]
 }
 
-func (s *Sub) values(server, column string) []float64 {
+func (s *Scenario) values(server, column string) []float64 {
 	var v []float64
 	for _, f := range s.Trials[server] {
 		if x, ok := f[column]; ok {
@@ -89,23 +104,23 @@ func (s *Sub) values(server, column string) []float64 {
 }
 
 // AtMost adds a check with an upper bound.
-func (s *Sub) AtMost(name string, got, want float64) *Check {
+func (s *Scenario) AtMost(name string, got, want float64) *Check {
 	return s.check(Check{Name: name, Got: got, Want: want, Upper: true, OK: got <= want})
 }
 
 // AtLeast adds a check with a lower bound.
-func (s *Sub) AtLeast(name string, got, want float64) *Check {
+func (s *Scenario) AtLeast(name string, got, want float64) *Check {
 	return s.check(Check{Name: name, Got: got, Want: want, OK: got >= want})
 }
 
-func (s *Sub) check(c Check) *Check {
+func (s *Scenario) check(c Check) *Check {
 	s.Checks = append(s.Checks, c)
 	return &s.Checks[len(s.Checks)-1]
 }
 
-// Passed reports whether all checks hold, alternatives as one; judged is false when there is nothing to judge. Checks for a
-// quiet machine are left out on a busy one.
-func (s *Sub) Passed(quiet bool) (passed, judged bool) {
+// Passed reports whether all required checks and at least one of any alternatives passed. Quiet checks are skipped
+// unless quiet is set. evaluated is false if no check applied.
+func (s *Scenario) Passed(quiet bool) (passed, evaluated bool) {
 	passed = true
 	alternatives, oneOf := 0, false
 	for _, c := range s.Checks {
@@ -118,31 +133,31 @@ func (s *Sub) Passed(quiet bool) (passed, judged bool) {
 		default:
 			passed = passed && c.OK
 		}
-		judged = true
+		evaluated = true
 	}
-	return passed && (alternatives == 0 || oneOf), judged
+	return passed && (alternatives == 0 || oneOf), evaluated
 }
 
-// Idle is what the machine did in the seconds before the run.
+// Idle is the machine's CPU utilization just before a run.
 type Idle struct {
 	Seconds   float64 `json:"seconds"`
-	BusyShare float64 `json:"busy_share"`  // of all processors
-	Steal     float64 `json:"steal_share"` // of all processors, taken by the host
+	BusyShare float64 `json:"busy_share"`  // fraction of all cores
+	Steal     float64 `json:"steal_share"` // fraction taken by the hypervisor
 	Quiet     bool    `json:"quiet"`
 }
 
 // Run is one invocation of the benchmarks.
 type Run struct {
-	Started time.Time `json:"started"`
-	Commit  string    `json:"commit"`
-	Machine string    `json:"machine"`
-	Quick   bool      `json:"quick"`
-	Trials  int       `json:"trials"`
-	Before  Idle      `json:"idle_before"`
-	Subs    []*Sub    `json:"sub_rows"`
+	Started   time.Time   `json:"started"`
+	Commit    string      `json:"commit"`
+	Machine   string      `json:"machine"`
+	Quick     bool        `json:"quick"`
+	Trials    int         `json:"trials"`
+	Before    Idle        `json:"idle_before"`
+	Scenarios []*Scenario `json:"scenarios"`
 }
 
-// Save writes the run as a file of its own below dir and returns its path.
+// Save writes the run to a timestamped JSON file in dir and returns its path.
 func (r *Run) Save(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
@@ -161,7 +176,7 @@ func Load(dir string) ([]*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(paths) // the names are times
+	slices.Sort(paths) // the names are timestamps
 	runs := make([]*Run, 0, len(paths))
 	for _, p := range paths {
 		b, err := os.ReadFile(p)

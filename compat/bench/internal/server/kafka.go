@@ -11,8 +11,7 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// FindKafka returns the directory of Kafka's jars: $KAFKA_JARS, or the cache of the compat suites, which Maven fills from their pom
-// on first use. compatDir is the project's folder compat.
+// FindKafka returns the directory of Kafka's jars, and downloads them with Maven if the default cache is empty.
 func FindKafka(ctx context.Context, compatDir string) (string, error) {
 	dir := harness.KafkaJars()
 	if jars, _ := filepath.Glob(filepath.Join(dir, "kafka-tools-*.jar")); len(jars) > 0 || os.Getenv("KAFKA_JARS") != "" {
@@ -26,8 +25,7 @@ func FindKafka(ctx context.Context, compatDir string) (string, error) {
 	return dir, nil
 }
 
-// kafkaArgs writes the broker's properties, formats the directory on first use and returns the command line: Kafka's
-// recommended G1 settings with a heap of 1 GiB.
+// kafkaArgs writes the broker's configuration, formats its data directory and returns its command line.
 func (in *Installation) kafkaArgs(ctx context.Context, cfg Config, port int) ([]string, error) {
 	if in.KafkaLibs == "" {
 		return nil, errors.New("no Kafka jars")

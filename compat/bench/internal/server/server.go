@@ -1,5 +1,5 @@
-// Package server starts and stops the servers that are compared: Apache Kafka from its jars, Felix from its binary and the
-// throw-away server from the bench program itself. Each start is a fresh process; the data directory is the caller's.
+// Package server configures the servers under comparison and launches them through package harness. The caller owns
+// their data directories.
 package server
 
 import (
@@ -12,46 +12,47 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/rawkafka"
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// Kind names a server.
+// Kind identifies a server implementation.
 type Kind string
 
-// The servers.
+// Server implementations.
 const (
 	Kafka Kind = "kafka"
 	Felix Kind = "felix"
 	Null  Kind = "null"
-	// Relay is the bare QUIC server of package relay, and the NATS servers are those of its own module: without and with TLS.
+	// Baselines for the native protocol benchmarks.
 	Relay   Kind = "relay"
 	NATS    Kind = "nats"
 	NATSTLS Kind = "nats-tls"
 )
 
-// Config says how to start a server.
+// Config configures one server process.
 type Config struct {
 	Kind    Kind
-	DataDir string // made if missing; empty is allowed for Null alone
-	Fsync   string // Felix's fsync mode: none, periodic (default) or on_commit; Kafka takes its from the topic's configs
-	NoFile  int    // limit of open files; 0 keeps the caller's
+	DataDir string // created if missing; optional for Null
+	Fsync   string // Felix only: none, periodic (default) or on_commit
+	NoFile  int    // open file limit; 0 inherits the caller's
 	Env     []string
-	Args    []string // further arguments: Null's options
-	// Partitions is what the throw-away server pretends to have.
+	Args    []string // extra command-line arguments
+	// Partitions is the number of partitions per topic that the null server reports.
 	Partitions int
 }
 
-// Installation says where the programs are.
+// Installation holds the paths of the server programs.
 type Installation struct {
 	FelixBinary string // bin/felix
 	KafkaLibs   string // directory of Kafka's jars
-	Self        string // this program, for the throw-away server and the relay
-	NATSBinary  string // the NATS server
-	TLS         TLSDir // of the relay and the NATS server
-	LogDir      string // where the servers' own output goes
+	Self        string // this executable, which also runs the null server and the relay
+	NATSBinary  string
+	TLS         TLSDir // for the relay and NATS
+	LogDir      string // directory for server logs
 }
 
 // Server is a running server.
@@ -59,16 +60,16 @@ type Server struct {
 	Kind    Kind
 	Addr    string // Kafka listener
 	Metrics string // metrics and profiles of Felix and the relay; empty for the others
-	Native  string // where native clients go: Felix's if it was told to listen, and the relay's
-	API     string // Felix's, likewise
+	Native  string // native protocol address, if enabled
+	API     string // Felix's REST API address, if enabled
 	DataDir string
-	// Started is from the start of the process to the first Metadata answer that names a broker and no error.
+	// StartupTime is the time from launch to the first successful readiness probe.
 	StartupTime time.Duration
 
 	*harness.Process
 }
 
-// Start starts a server and waits until it answers Metadata.
+// Start launches a server and waits until it is ready.
 func (in *Installation) Start(ctx context.Context, cfg Config) (*Server, error) {
 	s, err := in.Launch(ctx, cfg)
 	if err != nil {
@@ -159,10 +160,10 @@ func (s *Server) WaitReady(ctx context.Context) error {
 	})
 }
 
-// probe asks for the brokers over a new connection.
+// probe returns nil if the server is ready. A Kafka listener must list a broker in its Metadata response.
 func (s *Server) probe(ctx context.Context) error {
 	if s.Kind == Relay || s.Kind == NATS || s.Kind == NATSTLS {
-		return s.probePeer(ctx)
+		return s.probeBaseline(ctx)
 	}
 	c, err := rawkafka.Dial(s.Addr, time.Second)
 	if err != nil {
@@ -183,4 +184,34 @@ func (s *Server) probe(ctx context.Context) error {
 func (s *Server) Stop() error {
 	_, err := s.Process.Stop()
 	return err
+}
+
+func (in *Installation) relayArgs(cfg Config) []string {
+	return []string{
+		in.Self, "relay", "-listen", "127.0.0.1:0", "-cert", in.TLS.Cert(), "-key", in.TLS.Key(), "-ready-file", readyFile(cfg.DataDir),
+		"-metrics", "127.0.0.1:0",
+	}
+}
+
+// probeBaseline returns nil if the relay or NATS server is ready.
+func (s *Server) probeBaseline(ctx context.Context) error {
+	if s.Kind == Relay {
+		_, err := os.Stat(readyFile(s.DataDir))
+		return err
+	}
+	var d net.Dialer
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	c, err := d.DialContext(ctx, "tcp", s.Addr)
+	if err != nil {
+		return err
+	}
+	// A NATS server greets each connection with INFO.
+	b := make([]byte, 4)
+	_ = c.SetReadDeadline(time.Now().Add(time.Second))
+	_, err = c.Read(b)
+	if err == nil && !strings.HasPrefix("INFO", string(b)) {
+		err = fmt.Errorf("unexpected greeting %q", b)
+	}
+	return errors.Join(err, c.Close())
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// p7 is memory at rest and the size of the binary.
-func (b *bench) p7(ctx context.Context) error {
+// idleFootprint measures idle memory, memory per connection and binary size.
+func (b *bench) idleFootprint(ctx context.Context) error {
 	n := pick(b, 1000, 5000)
-	s := b.sub("P7", "idle", fmt.Sprintf("Resident memory three seconds after the start, and what each of %d idle connections adds (each has "+
-		"done ApiVersions); size of the stripped binary.", n), "idle RSS MiB", "of it files MiB", "KiB/connection", "idle %", "binary MiB")
+	s := b.newScenario("footprint", "idle", fmt.Sprintf("RSS shortly after start-up, extra RSS for each of %d idle connections, "+
+		"and the size of the stripped binary.", n), "idle RSS MiB", "file-backed MiB", "KiB/connection", "idle %", "binary MiB")
 	if s == nil {
 		return nil
 	}
@@ -28,7 +28,10 @@ func (b *bench) p7(ctx context.Context) error {
 	b.trials = min(all, 3)
 	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
 		err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
-			f, err = b.restTrial(ctx, srv, n)
+			f, err = b.footprintTrial(ctx, srv, n)
+			if k == server.Kafka {
+				delete(f, "idle %") // would include JIT compilation
+			}
 			return err
 		})
 		return f, err
@@ -38,7 +41,7 @@ func (b *bench) p7(ctx context.Context) error {
 		return err
 	}
 	s.AtMost("idle RSS MiB", s.Median(felix, "idle RSS MiB"), 20)
-	s.AtMost("KiB a connection", s.Median(felix, "KiB/connection"), 8)
+	s.AtMost("KiB per connection", s.Median(felix, "KiB/connection"), 8)
 	size, sizeErr := b.strippedSize(ctx)
 	if sizeErr == nil {
 		s.Trials[felix][0]["binary MiB"] = size
@@ -47,11 +50,11 @@ func (b *bench) p7(ctx context.Context) error {
 	return errors.Join(err, sizeErr)
 }
 
-func (b *bench) restTrial(ctx context.Context, srv *server.Server, connections int) (report.Figures, error) {
+func (b *bench) footprintTrial(ctx context.Context, srv *server.Server, connections int) (report.Figures, error) {
 	if err := harness.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}
-	share, err := b.idleShare(ctx, srv)
+	share, err := b.idleCPUPercent(ctx, srv)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +86,7 @@ func (b *bench) restTrial(ctx context.Context, srv *server.Server, connections i
 		return nil, err
 	}
 	return report.Figures{
-		"idle RSS MiB": float64(before.RSS) / (1 << 20), "of it files MiB": float64(before.File) / (1 << 20), "idle %": share,
+		"idle RSS MiB": float64(before.RSS) / (1 << 20), "file-backed MiB": float64(before.File) / (1 << 20), "idle %": share,
 		"KiB/connection": float64(after.RSS-before.RSS) / 1024 / float64(connections),
 	}, nil
 }

@@ -11,19 +11,19 @@ import (
 )
 
 var latencyColumns = []string{
-	"end p50 ms", "end p99 ms", "end p99.9 ms", "end max ms", "ack p50 ms", "ack p99 ms", "ack p99.9 ms", "core-s/Mrec", "other cores",
+	"e2e p50 ms", "e2e p99 ms", "e2e p99.9 ms", "e2e max ms", "ack p50 ms", "ack p99 ms", "ack p99.9 ms", "core-s/Mrec", "other cores",
 }
 
-// p4 is latency from the intended send time to the consumer, with one producer and one consumer.
-func (b *bench) p4(ctx context.Context) error {
+// endToEndLatency measures the latency from scheduled send to consumption, with one producer and one consumer.
+func (b *bench) endToEndLatency(ctx context.Context) error {
 	var errs []error
 	for _, fsync := range []string{"none", "on_commit"} {
 		for _, rate := range []float64{1000, 10_000} {
 			if b.quick && (fsync == "none") != (rate == 10_000) {
 				continue
 			}
-			text := map[string]string{"none": "without fsync", "on_commit": "synced before the answer (Kafka: flush.messages=1)"}[fsync]
-			s := b.sub("P4", fmt.Sprintf("%s/%.0f", fsync, rate), fmt.Sprintf("franz-go, 256 B records at %.0f/s, open loop, linger 0, idempotent "+
+			text := map[string]string{"none": "without fsync", "on_commit": "fsync before each response (Kafka: flush.messages=1)"}[fsync]
+			s := b.newScenario("latency", fmt.Sprintf("%s/%.0f", fsync, rate), fmt.Sprintf("franz-go, 256 B records at %.0f/s, open loop, linger 0, idempotent "+
 				"acks=all, 1 partition, %s.", rate, text), latencyColumns...)
 			if s == nil {
 				continue
@@ -33,16 +33,16 @@ func (b *bench) p4(ctx context.Context) error {
 			})
 			errs = append(errs, err)
 			kafka, felix := string(server.Kafka), string(server.Felix)
-			if !s.Has(felix, "end p99 ms") {
+			if !s.Has(felix, "e2e p99 ms") {
 				continue
 			}
-			if s.Has(kafka, "end p99 ms") {
-				s.AtMost("p99 over Kafka's", s.Median(felix, "end p99 ms")/s.Median(kafka, "end p99 ms"), 0.2)
+			if s.Has(kafka, "e2e p99 ms") {
+				s.AtMost("p99 relative to Kafka", s.Median(felix, "e2e p99 ms")/s.Median(kafka, "e2e p99 ms"), 0.2)
 			}
 			if fsync == "none" {
-				s.AtMost("p50 ms", s.Median(felix, "end p50 ms"), 0.20).Quiet = true
-				s.AtMost("p99 ms", s.Median(felix, "end p99 ms"), 0.60).Quiet = true
-				s.AtMost("p99.9 ms", s.Median(felix, "end p99.9 ms"), 2).Quiet = true
+				s.AtMost("p50 ms", s.Median(felix, "e2e p50 ms"), 0.20).Quiet = true
+				s.AtMost("p99 ms", s.Median(felix, "e2e p99 ms"), 0.60).Quiet = true
+				s.AtMost("p99.9 ms", s.Median(felix, "e2e p99.9 ms"), 2).Quiet = true
 			}
 		}
 	}
@@ -62,7 +62,7 @@ func (b *bench) latencyTrial(ctx context.Context, k server.Kind, rate float64, f
 			return err
 		}
 		f = throughput(res)
-		quantiles(f, "end ", res.End)
+		quantiles(f, "e2e ", res.EndToEnd)
 		quantiles(f, "ack ", res.Ack)
 		return b.checkRecords(ctx, srv, res.AllRecords, topic)
 	})

@@ -14,30 +14,30 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// Held is the memory of a server that holds what clients have opened so far.
-type Held struct {
+// MemorySample is the server's memory usage at one step of the Idle load.
+type MemorySample struct {
 	// RSS is resident memory in bytes.
 	RSS int64 `json:"rss"`
-	// Live is what heap and stacks hold after a collection, in bytes; 0 when the server does not say.
+	// Live is the size of the heap and stacks after a GC, in bytes, or 0 if unavailable.
 	Live int64 `json:"live"`
 }
 
-// rest is how long a server is left alone before its memory counts.
-const rest = 2 * time.Second
+// memorySampleDelay is how long the server is left idle before its memory is sampled.
+const memorySampleDelay = 2 * time.Second
 
-// runHold is Hold: in steps, nothing, connections, a stream on each with the rest of them, subscriptions; then the processor time of
-// doing nothing.
-func runHold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	if spec.Bus == nil || spec.Bus.Native == nil {
-		return nil, errors.New("a hold load needs a native server")
+// runIdle runs the Idle load. It samples server memory initially and after opening connections, streams and
+// subscriptions, and then measures idle CPU time.
+func runIdle(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
+	if spec.PubSub == nil || spec.PubSub.Native == nil {
+		return nil, errors.New("an idle load needs a native server")
 	}
 	res := &Result{}
 	measure := func() error {
-		if err := harness.Sleep(ctx, rest); err != nil {
+		if err := harness.Sleep(ctx, memorySampleDelay); err != nil {
 			return err
 		}
-		h, err := heldBy(ctx, spec.ServerPID, spec.Metrics)
-		res.Held = append(res.Held, h)
+		h, err := sampleMemory(ctx, spec.ServerPID, spec.Metrics)
+		res.Memory = append(res.Memory, h)
 		return err
 	}
 	if err := measure(); err != nil {
@@ -49,8 +49,8 @@ func runHold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 			_ = c.Close()
 		}
 	}()
-	for i := range spec.Bus.Connections {
-		c, err := spec.Bus.Native.Dial(ctx)
+	for i := range spec.PubSub.Connections {
+		c, err := spec.PubSub.Native.Dial(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("connection %d: %w", i, err)
 		}
@@ -63,7 +63,7 @@ func runHold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 		return nil, err
 	}
 	for i, c := range conns {
-		for range spec.Bus.Streams {
+		for range spec.PubSub.Streams {
 			if _, err := c.Open(ctx); err != nil {
 				return nil, fmt.Errorf("stream of connection %d: %w", i, err)
 			}
@@ -73,8 +73,8 @@ func runHold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 		return nil, err
 	}
 	for i, c := range conns {
-		for range spec.Bus.Subscriptions {
-			if _, err := c.Subscribe(ctx, spec.Bus.Stream); err != nil {
+		for range spec.PubSub.Subscriptions {
+			if _, err := c.Subscribe(ctx, spec.PubSub.Stream); err != nil {
 				return nil, fmt.Errorf("subscription of connection %d: %w", i, err)
 			}
 		}
@@ -82,15 +82,15 @@ func runHold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if err := measure(); err != nil {
 		return nil, err
 	}
-	m, err := begin(out, spec.ServerPID)
+	m, err := startMeter(out, spec.ServerPID)
 	if err != nil {
 		return nil, err
 	}
 	return res, errors.Join(harness.Sleep(ctx, seconds(spec.Seconds)), m.end(res))
 }
 
-// heldBy reads a server's memory. metrics is where its profiles are, empty for none.
-func heldBy(ctx context.Context, pid int, metrics string) (h Held, err error) {
+// sampleMemory reads a server's memory usage. metrics is its pprof address, or "" if it has none.
+func sampleMemory(ctx context.Context, pid int, metrics string) (h MemorySample, err error) {
 	mem, err := harness.ReadMemory(pid)
 	if err != nil {
 		return h, err

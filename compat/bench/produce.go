@@ -12,7 +12,7 @@ import (
 
 const topic = "bench"
 
-// produceSpec is the load of P1: acks=1, linger 5 ms, batches up to 1 MB, four partitions.
+// produceSpec returns the standard produce load: acks=1, 5 ms linger, batches of up to 1 MB, four partitions.
 func (b *bench) produceSpec(client, codec string, recordBytes int) load.Spec {
 	spec := load.Spec{
 		Kind: load.Produce, Client: client, Topic: topic, Partitions: 4, RecordBytes: recordBytes, Codec: codec, Acks: 1, LingerMS: 5,
@@ -25,8 +25,8 @@ func (b *bench) produceSpec(client, codec string, recordBytes int) load.Spec {
 	return spec
 }
 
-// p1 is produce with acks=1.
-func (b *bench) p1(ctx context.Context) error {
+// produceThroughput measures acks=1 throughput for several clients, record sizes and codecs.
+func (b *bench) produceThroughput(ctx context.Context) error {
 	var errs []error
 	for _, client := range []string{"franz", "confluent"} {
 		for _, size := range []struct {
@@ -38,25 +38,24 @@ func (b *bench) p1(ctx context.Context) error {
 					continue
 				}
 				spec := b.produceSpec(client, codec, size.bytes)
-				s := b.sub("P1", fmt.Sprintf("%s/%s/%s", client, size.name, codec),
+				s := b.newScenario("produce", fmt.Sprintf("%s/%s/%s", client, size.name, codec),
 					fmt.Sprintf("%s, produce acks=1, %s records, 4 partitions, linger 5 ms, codec %s.", clientName(client), size.name, codec),
 					throughputColumns...)
 				if s != nil {
-					errs = append(errs, b.produceSub(ctx, s, spec))
+					errs = append(errs, b.runProduce(ctx, s, spec))
 				}
 			}
 		}
 	}
-	// The clients' default batches of up to 1 MB are the kernel's worst case for Kafka's single large writes into new pages, so
-	// one sub-row shows both servers with small batches.
+	// Kafka writes each 1 MB batch with one system call, which is slow on some VMs, so also compare small batches.
 	if b.quick {
 		return errors.Join(errs...)
 	}
-	s := b.sub("P1", "franz/1KiB/none/64KiB-batches", "As franz/1KiB/none, batches of at most 64 KiB.", throughputColumns...)
+	s := b.newScenario("produce", "franz/1KiB/none/64KiB-batches", "As franz/1KiB/none, batches of at most 64 KiB.", throughputColumns...)
 	if s != nil {
 		spec := b.produceSpec("franz", "none", 1024)
 		spec.BatchBytes = 64 << 10
-		errs = append(errs, b.produceSub(ctx, s, spec))
+		errs = append(errs, b.runProduce(ctx, s, spec))
 	}
 	return errors.Join(errs...)
 }
@@ -65,8 +64,8 @@ func clientName(c string) string {
 	return map[string]string{"franz": "franz-go", "confluent": "confluent-kafka-go"}[c]
 }
 
-// produceSub runs one sub-row of P1 with its checks.
-func (b *bench) produceSub(ctx context.Context, s *report.Sub, spec load.Spec) error {
+// runProduce runs one produce scenario and checks its targets.
+func (b *bench) runProduce(ctx context.Context, s *report.Scenario, spec load.Spec) error {
 	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix, server.Null},
 		func(ctx context.Context, k server.Kind) (report.Figures, error) {
 			return b.produceTrial(ctx, k, spec, "periodic")
@@ -76,11 +75,11 @@ func (b *bench) produceSub(ctx context.Context, s *report.Sub, spec load.Spec) e
 	}
 	kafka, felix, null := string(server.Kafka), string(server.Felix), string(server.Null)
 	if s.Has(felix, "MB/s") && s.Has(kafka, "MB/s") {
-		s.AtLeast("rate over Kafka's", s.Median(felix, "MB/s")/s.Median(kafka, "MB/s"), 3).Alternative = true
-		s.AtMost("server core-s/GB over Kafka's", s.Median(felix, "core-s/GB")/s.Median(kafka, "core-s/GB"), 1.0/3)
+		s.AtLeast("rate relative to Kafka", s.Median(felix, "MB/s")/s.Median(kafka, "MB/s"), 3).Alternative = true
+		s.AtMost("server core-s/GB relative to Kafka", s.Median(felix, "core-s/GB")/s.Median(kafka, "core-s/GB"), 1.0/3)
 	}
 	if s.Has(felix, "MB/s") && s.Has(null, "MB/s") {
-		s.AtLeast("rate over the client's ceiling", s.Median(felix, "MB/s")/s.Median(null, "MB/s"), 0.6).Alternative = true
+		s.AtLeast("rate relative to the null server", s.Median(felix, "MB/s")/s.Median(null, "MB/s"), 0.6).Alternative = true
 	}
 	if s.Has(felix, "MB/s") && spec.RecordBytes == 1024 && spec.Codec == "none" {
 		s.AtMost("server core-s/GB", s.Median(felix, "core-s/GB"), 0.65)
@@ -88,7 +87,7 @@ func (b *bench) produceSub(ctx context.Context, s *report.Sub, spec load.Spec) e
 	return err
 }
 
-// produceTrial is one trial of a produce load on a fresh server, ending with the check of the log's end offsets.
+// produceTrial runs a produce load on a new server and verifies the log end offsets.
 func (b *bench) produceTrial(ctx context.Context, k server.Kind, spec load.Spec, fsync string) (f report.Figures, err error) {
 	cfg := server.Config{Kind: k, Fsync: fsync, Partitions: spec.Partitions}
 	err = b.withServer(ctx, cfg, func(srv *server.Server) error {

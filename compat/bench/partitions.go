@@ -20,14 +20,14 @@ var partitionColumns = []string{
 	"restart s", "restart after kill s", "empty RSS MiB", "used RSS MiB",
 }
 
-// fileLimit is the server's limit of open files in P6.
+// fileLimit is Felix's open file limit in the partitions benchmark.
 const fileLimit = 12_000
 
-// p6 is ten thousand partitions on one node.
-func (b *bench) p6(ctx context.Context) error {
+// manyPartitions measures creating, writing and restarting 10,000 partitions on one node.
+func (b *bench) manyPartitions(ctx context.Context) error {
 	n := pick(b, 1000, 10_000)
-	s := b.sub("P6", "partitions", fmt.Sprintf("%d partitions, 100 a topic: created, idle, written in 64 KiB batches, another partition each "+
-		"batch (franz-go, acks=1), idle, restarted. Felix with at most %d open files. The row \"4 partitions\" is the same client's rate of P1.",
+	s := b.newScenario("partitions", "partitions", fmt.Sprintf("%d partitions (100 per topic) are created, written round-robin in 64 KiB batches "+
+		"(franz-go, acks=1) and restarted. Felix may open %d files. The baseline is the produce load on 4 partitions.",
 		n, fileLimit), partitionColumns...)
 	if s == nil {
 		return nil
@@ -35,7 +35,7 @@ func (b *bench) p6(ctx context.Context) error {
 	spec := load.Spec{
 		Kind: load.Produce, Topic: topic, Topics: n / 100, Partitions: 100, RecordBytes: 1024, Acks: 1, LingerMS: 5, BatchBytes: 64 << 10, Spread: "turn",
 	}
-	round := int64(n) * 63 * 1024 // one batch to each
+	round := int64(n) * 63 * 1024 // one batch per partition
 	spec.WarmBytes, spec.Bytes = round, pick[int64](b, 4, 2)*round
 	few := b.produceSpec("franz", "none", 1024)
 	all := b.trials
@@ -43,13 +43,13 @@ func (b *bench) p6(ctx context.Context) error {
 	b.trials = min(all, 3) // a trial takes half a minute
 	var kafkaErr error
 	if b.has(server.Kafka) && !b.quick {
-		// One trial with a tenth: the whole takes Kafka many minutes, and nothing is judged by it.
+		// Kafka needs many minutes at full size and no target depends on it, so run one trial at a tenth.
 		tenth := spec
 		tenth.Topics, tenth.WarmBytes, tenth.Bytes = n/1000, round/10, 4*round/10
 		f, err := b.partitionTrial(ctx, server.Kafka, tenth)
 		if err == nil {
 			s.Add(fmt.Sprintf("kafka, %d partitions", n/10), f)
-			b.say("%s %-28s kafka with a tenth %s", s.Row, s.Name, show(s.Columns, f))
+			b.logf("%s %-28s kafka with a tenth %s", s.Benchmark, s.Name, formatFigures(s.Columns, f))
 		}
 		kafkaErr = err
 	}
@@ -71,9 +71,9 @@ func (b *bench) p6(ctx context.Context) error {
 	}
 	m := func(column string) float64 { return s.Median(felix, column) }
 	s.AtMost("create s", m("create s"), 2)
-	s.AtLeast("rate over that of 4 partitions", m("MB/s")/s.Median("felix, 4 partitions", "MB/s"), 0.8)
-	s.AtMost("KiB a partition after creation", m("KiB/partition created"), 4)
-	s.AtMost("KiB a partition after use", m("KiB/partition used"), 8)
+	s.AtLeast("rate relative to 4 partitions", m("MB/s")/s.Median("felix, 4 partitions", "MB/s"), 0.8)
+	s.AtMost("KiB per partition after creation", m("KiB/partition created"), 4)
+	s.AtMost("KiB per partition after use", m("KiB/partition used"), 8)
 	s.AtMost("idle % of a core", max(m("idle % created"), m("idle % used")), 2)
 	s.AtMost("restart s", m("restart s"), 1)
 	s.AtMost("restart s after kill -9", m("restart after kill s"), 1)
@@ -81,13 +81,13 @@ func (b *bench) p6(ctx context.Context) error {
 	return err
 }
 
-// partitionTrial takes one server through the life of many partitions.
+// partitionTrial runs measurePartitions on a new server, then times a clean restart and a restart after a kill.
 func (b *bench) partitionTrial(ctx context.Context, k server.Kind, spec load.Spec) (report.Figures, error) {
 	dir, err := b.dir(k)
 	if err != nil {
 		return nil, err
 	}
-	defer settle()
+	defer syncDisks()
 	defer func() { _ = os.RemoveAll(filepath.Dir(dir)) }()
 	cfg := server.Config{Kind: k, DataDir: dir}
 	if k == server.Felix {
@@ -99,15 +99,15 @@ func (b *bench) partitionTrial(ctx context.Context, k server.Kind, spec load.Spe
 	}
 	defer func() { _ = srv.Kill() }()
 	f := report.Figures{}
-	if err := b.partitionLife(ctx, srv, spec, f); err != nil {
-		return nil, fmt.Errorf("%w%s", err, tail(srv.LogPath))
+	if err := b.measurePartitions(ctx, srv, spec, f); err != nil {
+		return nil, fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
 	}
 	for _, end := range []struct {
 		column string
 		stop   func() error
 	}{{"restart s", func() error { return srv.Stop() }}, {"restart after kill s", func() error { return srv.Kill() }}} {
 		if k == server.Kafka && end.column == "restart after kill s" {
-			break // several minutes, and nothing is judged by it
+			break // takes several minutes, and no target depends on it
 		}
 		if err := end.stop(); err != nil {
 			return nil, err
@@ -115,15 +115,15 @@ func (b *bench) partitionTrial(ctx context.Context, k server.Kind, spec load.Spe
 		if srv, err = b.in.Launch(ctx, cfg); err != nil {
 			return nil, err
 		}
-		if f[end.column], err = untilLed(ctx, srv, spec); err != nil {
-			return nil, fmt.Errorf("%s: %w%s", end.column, err, tail(srv.LogPath))
+		if f[end.column], err = timeRestart(ctx, srv, spec); err != nil {
+			return nil, fmt.Errorf("%s: %w%s", end.column, err, lastLogError(srv.LogPath))
 		}
 	}
 	return f, nil
 }
 
-// partitionLife measures creation, memory, idle time and produce into f.
-func (b *bench) partitionLife(ctx context.Context, srv *server.Server, spec load.Spec, f report.Figures) error {
+// measurePartitions stores topic creation time, memory, idle CPU and produce throughput in f.
+func (b *bench) measurePartitions(ctx context.Context, srv *server.Server, spec load.Spec, f report.Figures) error {
 	if err := harness.Sleep(ctx, 2*time.Second); err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (b *bench) partitionLife(ctx context.Context, srv *server.Server, spec load
 		return err
 	}
 	f["empty RSS MiB"] = float64(empty.RSS) / (1 << 20)
-	if f["idle % created"], err = b.idleShare(ctx, srv); err != nil {
+	if f["idle % created"], err = b.idleCPUPercent(ctx, srv); err != nil {
 		return err
 	}
 	if err := perPartition("KiB/partition created"); err != nil {
@@ -164,14 +164,14 @@ func (b *bench) partitionLife(ctx context.Context, srv *server.Server, spec load
 		return err
 	}
 	f["files open"] = float64(open)
-	if f["idle % used"], err = b.idleShare(ctx, srv); err != nil {
+	if f["idle % used"], err = b.idleCPUPercent(ctx, srv); err != nil {
 		return err
 	}
 	return perPartition("KiB/partition used")
 }
 
-// idleShare lets the server settle and then watches its processor time, in percent of one processor.
-func (b *bench) idleShare(ctx context.Context, srv *server.Server) (float64, error) {
+// idleCPUPercent returns an idle server's CPU usage as a percentage of one core, after a short delay.
+func (b *bench) idleCPUPercent(ctx context.Context, srv *server.Server) (float64, error) {
 	if err := harness.Sleep(ctx, pick(b, time.Second, 3*time.Second)); err != nil {
 		return 0, err
 	}
@@ -187,12 +187,12 @@ func (b *bench) idleShare(ctx context.Context, srv *server.Server) (float64, err
 	return 100 * (after - before).Seconds() / d.Seconds(), err
 }
 
-// untilLed waits until a started server leads all partitions and has answered a fetch of the last one.
-func untilLed(ctx context.Context, srv *server.Server, spec load.Spec) (float64, error) {
+// timeRestart returns the seconds from launch until all partitions have a leader and the last one serves a fetch.
+func timeRestart(ctx context.Context, srv *server.Server, spec load.Spec) (float64, error) {
 	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
-	if err := waitLed(ctx, srv.Addr, spec.TopicNames(), spec.Topics*spec.Partitions); err != nil {
+	if err := waitForLeaders(ctx, srv.Addr, spec.TopicNames(), spec.Topics*spec.Partitions); err != nil {
 		return 0, err
 	}
 	c, err := rawkafka.Dial(srv.Addr, time.Second)
@@ -202,7 +202,7 @@ func untilLed(ctx context.Context, srv *server.Server, spec load.Spec) (float64,
 	defer func() { _ = c.Close() }()
 	n, err := c.Fetch(spec.TopicNames()[spec.Topics-1], int32(spec.Partitions-1), time.Minute)
 	if err != nil || n == 0 {
-		return 0, fmt.Errorf("fetch: %w", orFailed(err))
+		return 0, fmt.Errorf("fetch: %w", orNoResult(err))
 	}
 	took := time.Since(began).Seconds()
 	return took, errors.Join(srv.WaitReady(ctx))

@@ -14,19 +14,19 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-// filled is a data directory that holds a topic.
-type filled struct {
+// dataset is a data directory with a populated topic.
+type dataset struct {
 	dir   string
 	bytes int64 // of record values
 }
 
 var coldColumns = []string{
-	"MB/s", "bar MB/s", "core-s/GB", "alone p50 ms", "alone p99 ms", "beside p50 ms", "beside p99 ms", "resident", "other cores", "seconds",
+	"MB/s", "direct read MB/s", "core-s/GB", "alone p50 ms", "alone p99 ms", "contended p50 ms", "contended p99 ms", "resident", "other cores", "seconds",
 }
 
-// p3 is consumption: from the page cache, and evicted from it.
-func (b *bench) p3(ctx context.Context) error {
-	data := map[server.Kind]filled{}
+// consumeThroughput measures fetching from the page cache and from disk.
+func (b *bench) consumeThroughput(ctx context.Context) error {
+	data := map[server.Kind]dataset{}
 	defer func() {
 		for _, d := range data {
 			_ = os.RemoveAll(filepath.Dir(d.dir))
@@ -49,10 +49,10 @@ func (b *bench) p3(ctx context.Context) error {
 	for _, sub := range []struct {
 		name, text, client string
 		consumers          int
-		warm, bytes        int64 // a consumer
+		warm, bytes        int64 // per consumer
 	}{
 		{"hot/franz/1", "franz-go, one consumer of 4 partitions, 1 KiB records in 64 KiB batches, page cache.", "franz", 1, total / 2, total},
-		{"hot/franz/4", "The same, four independent consumers, each of all 4 partitions.", "franz", 4, total / 8, total / 4},
+		{"hot/franz/4", "As hot/franz/1, with four independent consumers.", "franz", 4, total / 8, total / 4},
 		{"hot/confluent/1", "confluent-kafka-go, one consumer of 4 partitions, 1 KiB records in 64 KiB batches, page cache.", "confluent", 1, total / 8, total / 4},
 	} {
 		spec := base
@@ -60,20 +60,20 @@ func (b *bench) p3(ctx context.Context) error {
 		if b.quick && sub.client != "franz" {
 			continue
 		}
-		if s := b.sub("P3", sub.name, sub.text, throughputColumns...); s != nil {
-			errs = append(errs, b.consumeSub(ctx, s, spec, data))
+		if s := b.newScenario("consume", sub.name, sub.text, throughputColumns...); s != nil {
+			errs = append(errs, b.runConsume(ctx, s, spec, data))
 		}
 	}
-	if s := b.sub("P3", "cold/franz/1", "franz-go, one consumer of a topic dropped from the page cache, beside a producer of 20 MB/s; the bar "+
-		"is a buffered sequential read of the same files, dropped before it too.", coldColumns...); s != nil {
-		errs = append(errs, b.coldSub(ctx, s, data))
+	if s := b.newScenario("consume", "cold/franz/1", "One franz-go consumer reads uncached data while a producer writes 20 MB/s. "+
+		"The baseline is a sequential read of the same uncached files.", coldColumns...); s != nil {
+		errs = append(errs, b.runColdConsume(ctx, s, data))
 	}
 	return errors.Join(errs...)
 }
 
-// fill produces a topic of 1 KiB records in 64 KiB batches into a new directory, in parts that are written back before the next, and
-// stops the server cleanly.
-func (b *bench) fill(ctx context.Context, k server.Kind, partitions int, bytes int64) (d filled, err error) {
+// fill creates a dataset of 1 KiB records in 64 KiB batches. It syncs periodically to avoid dirty-page throttling,
+// and stops the server cleanly.
+func (b *bench) fill(ctx context.Context, k server.Kind, partitions int, bytes int64) (d dataset, err error) {
 	if d.dir, err = b.dir(k); err != nil {
 		return d, err
 	}
@@ -90,15 +90,15 @@ func (b *bench) fill(ctx context.Context, k server.Kind, partitions int, bytes i
 				return err
 			}
 			d.bytes += res.Bytes
-			settle()
+			syncDisks()
 		}
 		return b.checkRecords(ctx, srv, d.bytes/1024, topic)
 	})
 	return d, err
 }
 
-// onData runs f on a fresh server process over the filled directory of its kind.
-func (b *bench) onData(ctx context.Context, k server.Kind, data map[server.Kind]filled, f func(*server.Server, filled) error) error {
+// withDataset calls f with a new server of kind k that runs on its dataset.
+func (b *bench) withDataset(ctx context.Context, k server.Kind, data map[server.Kind]dataset, f func(*server.Server, dataset) error) error {
 	d, ok := data[k]
 	if !ok && k != server.Null {
 		return errors.New("there is no data to read")
@@ -106,9 +106,9 @@ func (b *bench) onData(ctx context.Context, k server.Kind, data map[server.Kind]
 	return b.withServer(ctx, server.Config{Kind: k, DataDir: d.dir, Partitions: 4}, func(srv *server.Server) error { return f(srv, d) })
 }
 
-func (b *bench) consumeSub(ctx context.Context, s *report.Sub, spec load.Spec, data map[server.Kind]filled) error {
+func (b *bench) runConsume(ctx context.Context, s *report.Scenario, spec load.Spec, data map[server.Kind]dataset) error {
 	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix, server.Null}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
-		err = b.onData(ctx, k, data, func(srv *server.Server, d filled) error {
+		err = b.withDataset(ctx, k, data, func(srv *server.Server, d dataset) error {
 			spec := spec
 			spec.PassBytes = d.bytes
 			res, err := b.load(ctx, srv, spec)
@@ -124,21 +124,21 @@ func (b *bench) consumeSub(ctx context.Context, s *report.Sub, spec load.Spec, d
 		return err
 	}
 	if s.Has(null, "MB/s") {
-		s.AtLeast("rate over the client's ceiling", s.Median(felix, "MB/s")/s.Median(null, "MB/s"), 0.85)
+		s.AtLeast("rate relative to the null server", s.Median(felix, "MB/s")/s.Median(null, "MB/s"), 0.85)
 	}
 	if s.Has(kafka, "MB/s") {
-		s.AtLeast("rate over Kafka's", s.Median(felix, "MB/s")/s.Median(kafka, "MB/s"), 2)
+		s.AtLeast("rate relative to Kafka", s.Median(felix, "MB/s")/s.Median(kafka, "MB/s"), 2)
 	}
 	s.AtMost("server core-s/GB", s.Median(felix, "core-s/GB"), 0.40)
 	return err
 }
 
-// coldSub evicts a topic's files and reads them twice: with plain reads, then through the server.
-func (b *bench) coldSub(ctx context.Context, s *report.Sub, data map[server.Kind]filled) error {
+// runColdConsume compares consuming uncached data through the server with reading its files directly.
+func (b *bench) runColdConsume(ctx context.Context, s *report.Scenario, data map[server.Kind]dataset) error {
 	turn := 0
 	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
 		turn++
-		err = b.onData(ctx, k, data, func(srv *server.Server, d filled) error {
+		err = b.withDataset(ctx, k, data, func(srv *server.Server, d dataset) error {
 			side := fmt.Sprintf("side-%d", turn)
 			if err := b.createTopic(ctx, srv, side, 1, topicConfigs(k, false)); err != nil {
 				return err
@@ -162,21 +162,21 @@ func (b *bench) coldSub(ctx context.Context, s *report.Sub, data map[server.Kind
 				return err
 			}
 			f = throughput(res)
-			f["bar MB/s"], f["resident"] = float64(n)/1e6/took.Seconds(), res.Resident
+			f["direct read MB/s"], f["resident"] = float64(n)/1e6/took.Seconds(), res.Resident
 			quantiles(f, "alone ", res.Base)
-			quantiles(f, "beside ", res.Ack)
+			quantiles(f, "contended ", res.Ack)
 			return nil
 		})
 		return f, err
 	})
 	if felix := string(server.Felix); s.Has(felix, "MB/s") {
-		s.AtLeast("rate over the buffered read's", s.Median(felix, "MB/s")/s.Median(felix, "bar MB/s"), 0.85)
-		s.AtMost("the producer's p99 over its p99 alone", s.Median(felix, "beside p99 ms")/s.Median(felix, "alone p99 ms"), 2)
+		s.AtLeast("rate relative to a direct read", s.Median(felix, "MB/s")/s.Median(felix, "direct read MB/s"), 0.85)
+		s.AtMost("producer p99 relative to no consumer", s.Median(felix, "contended p99 ms")/s.Median(felix, "alone p99 ms"), 2)
 	}
 	return err
 }
 
-// dataFiles lists the files of at least a mebibyte below a data directory, Kafka's sparse index files left out.
+// dataFiles lists the files of at least 1 MiB under dir, except Kafka's sparse index files.
 func dataFiles(dir string) ([]disk.File, error) {
 	all, _, err := disk.List(dir, 1<<20)
 	var out []disk.File

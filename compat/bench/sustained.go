@@ -12,11 +12,11 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
-// p8 is a steady load for minutes, with retention at work.
-func (b *bench) p8(ctx context.Context) error {
-	s := b.sub("P8", "steady", fmt.Sprintf("franz-go, %.0f s of 200 MB/s produced (1 KiB, acks=1, linger 5 ms) and consumed, 4 producers, 4 "+
-		"consumers, 4 partitions, retention.bytes 1 GiB a partition.", b.seconds),
-		"ack p50 ms", "ack p99 ms", "ack p99.9 ms", "ack max ms", "end p99.9 ms", "MB/s", "core-s/GB", "RSS max MiB", "RSS first third MiB",
+// sustainedLoad measures latency and memory over minutes of constant load with retention active.
+func (b *bench) sustainedLoad(ctx context.Context) error {
+	s := b.newScenario("sustained", "steady", fmt.Sprintf("franz-go, %.0f s of 200 MB/s produced (1 KiB, acks=1, linger 5 ms) and consumed, 4 producers, 4 "+
+		"consumers, 4 partitions, retention.bytes 1 GiB per partition.", b.seconds),
+		"ack p50 ms", "ack p99 ms", "ack p99.9 ms", "ack max ms", "e2e p99.9 ms", "MB/s", "core-s/GB", "RSS max MiB", "RSS first third MiB",
 		"RSS last third MiB", "disk GiB", "other cores")
 	if s == nil {
 		return nil
@@ -32,9 +32,9 @@ func (b *bench) p8(ctx context.Context) error {
 		return err
 	}
 	s.AtMost("RSS MiB", s.Median(felix, "RSS max MiB"), 300)
-	s.AtMost("RSS of the last third over that of the first", s.Median(felix, "RSS last third MiB")/s.Median(felix, "RSS first third MiB"), 1.1)
+	s.AtMost("RSS in the last third relative to the first", s.Median(felix, "RSS last third MiB")/s.Median(felix, "RSS first third MiB"), 1.1)
 	if s.Has(kafka, "ack p99.9 ms") {
-		s.AtMost("produce p99.9 over Kafka's", s.Median(felix, "ack p99.9 ms")/s.Median(kafka, "ack p99.9 ms"), 0.5)
+		s.AtMost("produce p99.9 relative to Kafka", s.Median(felix, "ack p99.9 ms")/s.Median(kafka, "ack p99.9 ms"), 0.5)
 	}
 	return err
 }
@@ -54,7 +54,7 @@ func (b *bench) steadyTrial(ctx context.Context, k server.Kind) (f report.Figure
 		}
 		f = throughput(res)
 		quantiles(f, "ack ", res.Ack)
-		quantiles(f, "end ", res.End)
+		quantiles(f, "e2e ", res.EndToEnd)
 		f["disk GiB"] = float64(disk.Used(srv.DataDir)) / (1 << 30)
 		if n := len(res.RSS); n > 0 {
 			const mib = 1 << 20

@@ -18,25 +18,25 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// crashPartitions is the number of partitions of the crash sub-row.
+// crashPartitions is the number of partitions in the crash recovery scenario.
 const crashPartitions = 10
 
-// p5 is the time to start: from nothing, and after a kill under load; and how fast the offline check reads.
-func (b *bench) p5(ctx context.Context) error {
+// startupTime measures start-up on an empty directory and after a crash, and the speed of `felix log verify`.
+func (b *bench) startupTime(ctx context.Context) error {
 	var errs []error
-	if s := b.sub("P5", "empty", "Process start on an empty directory to the first answer to Metadata (Kafka's directory is formatted before).",
+	if s := b.newScenario("startup", "empty", "Time from launch to the first Metadata response, with no data. Kafka's directory is preformatted.",
 		"ms"); s != nil {
 		errs = append(errs, b.emptyStart(ctx, s))
 	}
-	text := fmt.Sprintf("kill -9 with %.2g GiB in 10 partitions (256 MiB segments, warm cache) and 20 MB/s being written; process start to "+
-		"the first fetch answered, and to one of each partition.", pick(b, 0.5, 10))
-	if s := b.sub("P5", "crash", text, "first fetch s", "all partitions s", "metadata s", "GiB"); s != nil {
+	text := fmt.Sprintf("Time from launch to the first fetch, and to a fetch of every partition, after kill -9 at 20 MB/s "+
+		"with %.2g GiB in 10 partitions (256 MiB segments, warm page cache).", pick(b, 0.5, 10))
+	if s := b.newScenario("startup", "crash", text, "first fetch s", "all partitions s", "metadata s", "GiB"); s != nil {
 		errs = append(errs, b.crashStart(ctx, s))
 	}
 	return errors.Join(errs...)
 }
 
-func (b *bench) emptyStart(ctx context.Context, s *report.Sub) error {
+func (b *bench) emptyStart(ctx context.Context, s *report.Scenario) error {
 	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
 		err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
 			f = report.Figures{"ms": float64(srv.StartupTime) / 1e6}
@@ -48,14 +48,14 @@ func (b *bench) emptyStart(ctx context.Context, s *report.Sub) error {
 	if s.Has(felix, "ms") {
 		s.AtMost("ms", s.Median(felix, "ms"), 25)
 		if s.Has(kafka, "ms") {
-			s.AtMost("time over Kafka's", s.Median(felix, "ms")/s.Median(kafka, "ms"), 1.0/50)
+			s.AtMost("time relative to Kafka", s.Median(felix, "ms")/s.Median(kafka, "ms"), 1.0/50)
 		}
 	}
 	return err
 }
 
-// crashStart fills one server after the other, so that only one directory of 10 GiB exists at a time, and kills each several times.
-func (b *bench) crashStart(ctx context.Context, s *report.Sub) error {
+// crashStart measures crash recovery. It handles one server at a time, so that only one 10 GiB dataset exists.
+func (b *bench) crashStart(ctx context.Context, s *report.Scenario) error {
 	var errs []error
 	for _, k := range []server.Kind{server.Kafka, server.Felix} {
 		if !b.has(k) {
@@ -66,7 +66,7 @@ func (b *bench) crashStart(ctx context.Context, s *report.Sub) error {
 			err = b.crashTrials(ctx, s, k, d)
 		}
 		if err != nil {
-			b.say("P5 crash on %s: %v", k, err)
+			b.logf("startup crash on %s: %v", k, err)
 			s.Notes = append(s.Notes, fmt.Sprintf("%s could not be measured: %v", k, err))
 			errs = append(errs, fmt.Errorf("crash on %s: %w", k, err))
 		}
@@ -74,19 +74,19 @@ func (b *bench) crashStart(ctx context.Context, s *report.Sub) error {
 			errs = append(errs, b.verify(ctx, d))
 		}
 		errs = append(errs, os.RemoveAll(filepath.Dir(d.dir)))
-		settle()
+		syncDisks()
 	}
 	kafka, felix := string(server.Kafka), string(server.Felix)
 	if s.Has(felix, "first fetch s") {
 		s.AtMost("first fetch s", s.Median(felix, "first fetch s"), 0.5)
 		if s.Has(kafka, "first fetch s") {
-			s.AtMost("time over Kafka's", s.Median(felix, "first fetch s")/s.Median(kafka, "first fetch s"), 0.1)
+			s.AtMost("time relative to Kafka", s.Median(felix, "first fetch s")/s.Median(kafka, "first fetch s"), 0.1)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (b *bench) crashTrials(ctx context.Context, s *report.Sub, k server.Kind, d filled) error {
+func (b *bench) crashTrials(ctx context.Context, s *report.Scenario, k server.Kind, d dataset) error {
 	cfg := server.Config{Kind: k, DataDir: d.dir}
 	files, total, err := disk.List(d.dir, 1<<20)
 	if err != nil {
@@ -101,20 +101,20 @@ func (b *bench) crashTrials(ctx context.Context, s *report.Sub, k server.Kind, d
 			_ = srv.Kill()
 			return err
 		}
-		if _, _, err := disk.Read(files); err != nil { // the warm cache
+		if _, _, err := disk.Read(files); err != nil { // warm the page cache
 			return err
 		}
 		if srv, err = b.in.Launch(ctx, cfg); err != nil {
 			return err
 		}
-		f, err := b.untilFetched(ctx, srv)
+		f, err := b.timeFirstFetches(ctx, srv)
 		if err != nil {
 			_ = srv.Kill()
-			return fmt.Errorf("%w%s", err, tail(srv.LogPath))
+			return fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
 		}
 		f["GiB"] = float64(total) / (1 << 30)
 		s.Add(string(k), f)
-		b.say("%s %-28s %-5s %s", s.Row, s.Name, k, show(s.Columns, f))
+		b.logf("%s %-28s %-5s %s", s.Benchmark, s.Name, k, formatFigures(s.Columns, f))
 	}
 	return srv.Stop()
 }
@@ -129,7 +129,7 @@ func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server) error {
 	ended := make(chan struct{})
 	wg.Go(func() {
 		defer close(ended)
-		_, loadErr = b.loadHooked(loadCtx, srv, load.Spec{
+		_, loadErr = b.loadWithCallback(loadCtx, srv, load.Spec{
 			Kind: load.Sustain, Topic: topic, Partitions: crashPartitions, RecordBytes: 1024, Acks: 1, LingerMS: 5, Rate: 20e6 / 1024,
 			Spread: "each", Producers: 1, WarmSeconds: 0.1, Seconds: 3600,
 		}, func() { close(began) })
@@ -146,8 +146,9 @@ func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server) error {
 	return err
 }
 
-// untilFetched asks a starting server for the first records of every partition until it has them all.
-func (b *bench) untilFetched(ctx context.Context, srv *server.Server) (report.Figures, error) {
+// timeFirstFetches measures how long a just-launched server takes to serve a fetch of the first and of every
+// partition.
+func (b *bench) timeFirstFetches(ctx context.Context, srv *server.Server) (report.Figures, error) {
 	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -155,7 +156,7 @@ func (b *bench) untilFetched(ctx context.Context, srv *server.Server) (report.Fi
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	var conn *rawkafka.Conn
-	last := errors.New("not asked yet")
+	last := errors.New("no request sent")
 	for next := int32(0); next < crashPartitions; {
 		select {
 		case <-ctx.Done():
@@ -172,14 +173,14 @@ func (b *bench) untilFetched(ctx context.Context, srv *server.Server) (report.Fi
 		for ; next < crashPartitions; next++ {
 			n, err := conn.Fetch(topic, next, time.Minute)
 			if err != nil || n == 0 {
-				last = orFailed(err)
+				last = orNoResult(err)
 				break
 			}
 			if next == 0 {
 				f["first fetch s"] = time.Since(began).Seconds()
 			}
 		}
-		if next < crashPartitions { // a fresh connection: this one may be broken
+		if next < crashPartitions { // reconnect, since the connection may be broken
 			_ = conn.Close()
 			conn = nil
 		}
@@ -193,10 +194,10 @@ func (b *bench) untilFetched(ctx context.Context, srv *server.Server) (report.Fi
 	return f, nil
 }
 
-// verify compares the offline check with plain reads of the same files, both from the page cache.
-func (b *bench) verify(ctx context.Context, d filled) error {
-	s := b.sub("P5", "verify", "felix log verify over the data of the crash sub-row, against a buffered sequential read of the same files, "+
-		"both from the page cache.", "GB/s", "seconds", "GB")
+// verify compares the throughput of `felix log verify` with reading the same cached files directly.
+func (b *bench) verify(ctx context.Context, d dataset) error {
+	s := b.newScenario("startup", "verify", "`felix log verify` on the crash scenario's data, "+
+		"compared with a sequential read. Both use the page cache.", "GB/s", "seconds", "GB")
 	if s == nil {
 		return nil
 	}
@@ -218,7 +219,7 @@ func (b *bench) verify(ctx context.Context, d filled) error {
 		sec := time.Since(start).Seconds()
 		s.Add("felix", report.Figures{"GB/s": float64(total) / 1e9 / sec, "seconds": sec, "GB": float64(total) / 1e9})
 	}
-	s.AtLeast("rate over the read's", s.Median("felix", "GB/s")/s.Median("buffered read", "GB/s"), 0.9)
-	b.say("%s %-28s felix %.3g GB/s, read %.3g GB/s", s.Row, s.Name, s.Median("felix", "GB/s"), s.Median("buffered read", "GB/s"))
+	s.AtLeast("rate relative to a direct read", s.Median("felix", "GB/s")/s.Median("buffered read", "GB/s"), 0.9)
+	b.logf("%s %-28s felix %.3g GB/s, read %.3g GB/s", s.Benchmark, s.Name, s.Median("felix", "GB/s"), s.Median("buffered read", "GB/s"))
 	return nil
 }

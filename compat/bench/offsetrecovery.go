@@ -17,20 +17,19 @@ import (
 )
 
 const (
-	// offsetPartitions is the number of partitions that each group of P8c has committed.
+	// offsetPartitions is the number of partitions for which each group commits an offset.
 	offsetPartitions = 100
-	// offsetWriters is the number of connections that commit them.
+	// offsetWriters is the number of connections that commit offsets in parallel.
 	offsetWriters = 16
-	// offsetSample is the number of groups that are asked for after a restart: enough to have some in every part of either server's state.
+	// offsetSample is the number of groups queried after a restart, enough to cover every coordinator partition.
 	offsetSample = 200
 )
 
-// p8c is the time that a server with many committed offsets takes to start.
-func (b *bench) p8c(ctx context.Context) error {
+// offsetRecovery measures the start-up time of a server with a million committed offsets.
+func (b *bench) offsetRecovery(ctx context.Context) error {
 	groups := pick(b, 100, 10_000)
-	s := b.sub("P8c", "offsets", fmt.Sprintf("%d committed offsets (%d groups, %d partitions each, committed once): process start to the first "+
-		"OffsetFetch answered, of one group, and to those of %d groups, with the processor time until then; after a clean stop and after "+
-		"kill -9, with a warm cache.",
+	s := b.newScenario("offset-recovery", "offsets", fmt.Sprintf("Restart with %d committed offsets (%d groups, %d partitions each) and a warm page cache. "+
+		"Time from launch to OffsetFetch responses for the first group and for a sample of %d.",
 		groups*offsetPartitions, groups, offsetPartitions, min(offsetSample, groups)),
 		"first s", "sample s", "CPU s", "first after kill s", "sample after kill s", "CPU after kill s", "RSS MiB", "stored MiB")
 	if s == nil {
@@ -46,19 +45,19 @@ func (b *bench) p8c(ctx context.Context) error {
 			err = b.offsetTrials(ctx, s, k, dir, groups)
 		}
 		if err != nil {
-			b.say("P8c offsets on %s: %v", k, err)
+			b.logf("offset-recovery offsets on %s: %v", k, err)
 			s.Notes = append(s.Notes, fmt.Sprintf("%s could not be measured: %v", k, err))
 			errs = append(errs, fmt.Errorf("offsets on %s: %w", k, err))
 		}
 		errs = append(errs, os.RemoveAll(filepath.Dir(dir)))
-		settle()
+		syncDisks()
 	}
 	kafka, felix := string(server.Kafka), string(server.Felix)
 	if s.Has(felix, "first s") {
 		s.AtMost("first s", s.Median(felix, "first s"), 1)
 		s.AtMost("first s after kill -9", s.Median(felix, "first after kill s"), 1)
 		if s.Has(kafka, "first s") {
-			s.AtMost("time over Kafka's", s.Median(felix, "first s")/s.Median(kafka, "first s"), 1)
+			s.AtMost("time relative to Kafka", s.Median(felix, "first s")/s.Median(kafka, "first s"), 1)
 		}
 	}
 	return errors.Join(errs...)
@@ -66,10 +65,10 @@ func (b *bench) p8c(ctx context.Context) error {
 
 func offsetGroup(i int) string { return fmt.Sprintf("group-%05d", i) }
 
-// offsetOf is what group i commits of a partition.
+// offsetOf returns the offset that group i commits for a partition.
 func offsetOf(i, partition int) int64 { return int64(1000*i + partition) }
 
-// fillOffsets has a fresh server take the commits of all groups and stops it.
+// fillOffsets returns a new data directory that holds the committed offsets of all groups.
 func (b *bench) fillOffsets(ctx context.Context, k server.Kind, groups int) (dir string, err error) {
 	if dir, err = b.dir(k); err != nil {
 		return dir, err
@@ -81,7 +80,7 @@ func (b *bench) fillOffsets(ctx context.Context, k server.Kind, groups int) (dir
 		errs := make([]error, offsetWriters)
 		var wg sync.WaitGroup
 		for w := range offsetWriters {
-			wg.Go(func() { errs[w] = commitShare(ctx, srv.Addr, w, groups) })
+			wg.Go(func() { errs[w] = commitGroups(ctx, srv.Addr, w, groups) })
 		}
 		wg.Wait()
 		return errors.Join(errs...)
@@ -89,8 +88,8 @@ func (b *bench) fillOffsets(ctx context.Context, k server.Kind, groups int) (dir
 	return dir, err
 }
 
-// commitShare commits the offsets of every group whose turn is writer w's.
-func commitShare(ctx context.Context, addr string, w, groups int) error {
+// commitGroups commits the offsets of groups w, w+offsetWriters, and so on.
+func commitGroups(ctx context.Context, addr string, w, groups int) error {
 	c, err := rawkafka.Dial(addr, 10*time.Second)
 	if err != nil {
 		return err
@@ -104,19 +103,18 @@ func commitShare(ctx context.Context, addr string, w, groups int) error {
 		for p := range offsets {
 			offsets[p] = offsetOf(i, p)
 		}
-		if err := commitUntilTaken(ctx, c, i, offsets); err != nil {
+		if err := commitWithRetry(ctx, c, i, offsets); err != nil {
 			return fmt.Errorf("group %d: %w", i, err)
 		}
 	}
 	return nil
 }
 
-// commitUntilTaken commits once, and again while the coordinator says that it is not there yet: Kafka's takes up one part of its state
-// after the other.
-func commitUntilTaken(ctx context.Context, c *rawkafka.Conn, i int, offsets []int64) error {
+// commitWithRetry commits the offsets of group i, retrying while its coordinator is loading.
+func commitWithRetry(ctx context.Context, c *rawkafka.Conn, i int, offsets []int64) error {
 	for {
 		err := c.Commit(offsetGroup(i), topic, offsets)
-		if !errors.Is(err, rawkafka.ErrNotYet) {
+		if !errors.Is(err, rawkafka.ErrCoordinatorNotReady) {
 			return err
 		}
 		if err := harness.Sleep(ctx, 20*time.Millisecond); err != nil {
@@ -125,7 +123,7 @@ func commitUntilTaken(ctx context.Context, c *rawkafka.Conn, i int, offsets []in
 	}
 }
 
-func (b *bench) offsetTrials(ctx context.Context, s *report.Sub, k server.Kind, dir string, groups int) error {
+func (b *bench) offsetTrials(ctx context.Context, s *report.Scenario, k server.Kind, dir string, groups int) error {
 	cfg := server.Config{Kind: k, DataDir: dir}
 	files, total, err := disk.List(dir, 1)
 	if err != nil {
@@ -144,15 +142,15 @@ func (b *bench) offsetTrials(ctx context.Context, s *report.Sub, k server.Kind, 
 			if err := end.stop(); err != nil {
 				return err
 			}
-			if _, _, err := disk.Read(files); err != nil && !errors.Is(err, os.ErrNotExist) { // the warm cache
+			if _, _, err := disk.Read(files); err != nil && !errors.Is(err, os.ErrNotExist) { // warm the page cache
 				return err
 			}
 			if srv, err = b.in.Launch(ctx, cfg); err != nil {
 				return err
 			}
-			if err := untilOffsets(ctx, srv, groups, end.suffix, f); err != nil {
+			if err := timeOffsetFetches(ctx, srv, groups, end.suffix, f); err != nil {
 				_ = srv.Kill()
-				return fmt.Errorf("%w%s", err, tail(srv.LogPath))
+				return fmt.Errorf("%w%s", err, lastLogError(srv.LogPath))
 			}
 		}
 		m, err := harness.ReadMemory(srv.PID())
@@ -162,21 +160,21 @@ func (b *bench) offsetTrials(ctx context.Context, s *report.Sub, k server.Kind, 
 		}
 		f["RSS MiB"] = float64(m.RSS) / (1 << 20)
 		s.Add(string(k), f)
-		b.say("%s %-28s %-5s %s", s.Row, s.Name, k, show(s.Columns, f))
+		b.logf("%s %-28s %-5s %s", s.Benchmark, s.Name, k, formatFigures(s.Columns, f))
 	}
 	return srv.Stop()
 }
 
-// untilOffsets asks a starting server for committed offsets, of the first group and of a sample of all, until it has answered with what
-// was committed.
-func untilOffsets(ctx context.Context, srv *server.Server, groups int, suffix string, f report.Figures) error {
+// timeOffsetFetches stores in f how long a just-launched server takes to return the correct offsets for one group and
+// for a sample of groups.
+func timeOffsetFetches(ctx context.Context, srv *server.Server, groups int, suffix string, f report.Figures) error {
 	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	var conn *rawkafka.Conn
-	last := errors.New("not asked yet")
+	last := errors.New("no request sent")
 	sample := min(offsetSample, groups)
 	for next := 0; next < sample; {
 		select {
@@ -205,7 +203,7 @@ func untilOffsets(ctx context.Context, srv *server.Server, groups int, suffix st
 				f["first"+suffix+" s"] = time.Since(began).Seconds()
 			}
 		}
-		if next < sample && !errors.Is(last, rawkafka.ErrNotYet) { // a fresh connection: this one may be broken
+		if next < sample && !errors.Is(last, rawkafka.ErrCoordinatorNotReady) { // reconnect, since the connection may be broken
 			_ = conn.Close()
 			conn = nil
 		}

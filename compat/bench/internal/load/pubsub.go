@@ -12,49 +12,49 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/native"
 )
 
-// BusSpec says where records are published and who receives them.
-type BusSpec struct {
-	// Native is the server that native clients use, NATS that of NATS clients; one is set.
+// PubSubSpec configures a load that uses native protocol or NATS clients.
+type PubSubSpec struct {
+	// Exactly one of Native and NATS must be set.
 	Native *native.Target `json:"native,omitempty"`
 	NATS   string         `json:"nats,omitempty"`
-	CAFile string         `json:"ca_file,omitempty"` // of NATS with TLS
-	// Stream is published to and subscribed to.
+	CAFile string         `json:"ca_file,omitempty"` // for NATS with TLS
+	// Stream is the stream name or NATS subject.
 	Stream string `json:"stream"`
-	Acked  bool   `json:"acked,omitempty"` // native publishes are answered; core NATS has no answers
-	// Fanout is how many subscribers there are, each with a connection of its own.
+	Acked  bool   `json:"acked,omitempty"` // request acks; not supported by core NATS
+	// Fanout is the number of subscribers. Each has its own connection.
 	Fanout int `json:"fanout,omitempty"`
-	// Batch is how many records one publish has. NATS publishes them one by one.
+	// Batch is the number of records per publish. NATS sends them individually.
 	Batch int `json:"batch"`
-	// Window is how many publishes may be under way: unanswered, or not yet with every subscriber.
+	// Window limits the publishes that are unacknowledged or not yet delivered to every subscriber.
 	Window int `json:"window,omitempty"`
-	// Connections, Streams and Subscriptions of Hold: connections, authenticated streams and subscriptions on each of them.
+	// The Idle load opens this many connections, and this many streams and subscriptions on each.
 	Connections   int `json:"connections,omitempty"`
 	Streams       int `json:"streams,omitempty"`
 	Subscriptions int `json:"subscriptions,omitempty"`
 }
 
-// bus is clients of one server.
-type bus interface {
-	// subscribe adds a subscriber on a connection of its own. deliver is called for each record, from one goroutine; failed with why there
-	// will be no more.
+// pubSub is one publisher and any number of subscribers connected to a server.
+type pubSub interface {
+	// subscribe adds a subscriber on a new connection. One goroutine calls deliver for each record. failed is called
+	// if the subscription breaks.
 	subscribe(ctx context.Context, deliver func(payload []byte), failed func(error)) error
-	// publish publishes a batch and does not keep it. One goroutine calls it.
+	// publish sends a batch without retaining payloads. Calls must not overlap.
 	publish(payloads [][]byte) error
-	// close ends all clients and returns when deliver is called no more.
+	// close closes all connections and stops the deliveries.
 	close()
 }
 
-// newBus connects the publisher.
-func newBus(ctx context.Context, spec *BusSpec, failed func(error)) (bus, error) {
+// newPubSub connects the publisher.
+func newPubSub(ctx context.Context, spec *PubSubSpec, failed func(error)) (pubSub, error) {
 	if spec.Native != nil {
-		return newNativeBus(ctx, spec, failed)
+		return newNativePubSub(ctx, spec, failed)
 	}
-	return newNATSBus(spec)
+	return newNATSPubSub(spec)
 }
 
-// nativeBus is native clients.
-type nativeBus struct {
-	spec  *BusSpec
+// nativePubSub implements pubSub for the native protocol.
+type nativePubSub struct {
+	spec  *PubSubSpec
 	conns []*native.Conn
 	out   *native.Stream
 	frame []byte
@@ -62,8 +62,8 @@ type nativeBus struct {
 	wg    sync.WaitGroup
 }
 
-func newNativeBus(ctx context.Context, spec *BusSpec, failed func(error)) (*nativeBus, error) {
-	b := &nativeBus{spec: spec}
+func newNativePubSub(ctx context.Context, spec *PubSubSpec, failed func(error)) (*nativePubSub, error) {
+	b := &nativePubSub{spec: spec}
 	c, err := b.dial(ctx)
 	if err != nil {
 		return b, err
@@ -71,12 +71,12 @@ func newNativeBus(ctx context.Context, spec *BusSpec, failed func(error)) (*nati
 	if b.out, err = c.Open(ctx); err != nil {
 		return b, err
 	}
-	// Answers are read in any case: nobody else would see that a publish was refused.
+	// Always read acks, to detect rejected publishes.
 	b.wg.Go(func() { failed(b.out.Acks(func(int, int64) {})) })
 	return b, nil
 }
 
-func (b *nativeBus) dial(ctx context.Context) (*native.Conn, error) {
+func (b *nativePubSub) dial(ctx context.Context) (*native.Conn, error) {
 	c, err := b.spec.Native.Dial(ctx)
 	if err == nil {
 		b.conns = append(b.conns, c)
@@ -84,7 +84,7 @@ func (b *nativeBus) dial(ctx context.Context) (*native.Conn, error) {
 	return c, err
 }
 
-func (b *nativeBus) subscribe(ctx context.Context, deliver func([]byte), failed func(error)) error {
+func (b *nativePubSub) subscribe(ctx context.Context, deliver func([]byte), failed func(error)) error {
 	c, err := b.dial(ctx)
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (b *nativeBus) subscribe(ctx context.Context, deliver func([]byte), failed 
 	return nil
 }
 
-func (b *nativeBus) publish(payloads [][]byte) (err error) {
+func (b *nativePubSub) publish(payloads [][]byte) (err error) {
 	b.id++
 	if b.frame, err = native.AppendPublish(b.frame[:0], b.spec.Stream, b.id, b.spec.Acked, payloads...); err != nil {
 		return err
@@ -116,26 +116,26 @@ func (b *nativeBus) publish(payloads [][]byte) (err error) {
 	return b.out.Write(b.frame)
 }
 
-func (b *nativeBus) close() {
+func (b *nativePubSub) close() {
 	for _, c := range b.conns {
 		_ = c.Close()
 	}
 	b.wg.Wait()
 }
 
-// natsBus is NATS clients.
-type natsBus struct {
-	spec  *BusSpec
+// natsPubSub implements pubSub for core NATS.
+type natsPubSub struct {
+	spec  *PubSubSpec
 	conns []*nats.Conn
 }
 
-func newNATSBus(spec *BusSpec) (*natsBus, error) {
-	b := &natsBus{spec: spec}
+func newNATSPubSub(spec *PubSubSpec) (*natsPubSub, error) {
+	b := &natsPubSub{spec: spec}
 	_, err := b.dial()
 	return b, err
 }
 
-func (b *natsBus) dial() (*nats.Conn, error) {
+func (b *natsPubSub) dial() (*nats.Conn, error) {
 	opts := []nats.Option{nats.NoReconnect()}
 	if b.spec.CAFile != "" {
 		if _, err := os.Stat(b.spec.CAFile); err != nil {
@@ -150,7 +150,7 @@ func (b *natsBus) dial() (*nats.Conn, error) {
 	return c, err
 }
 
-func (b *natsBus) subscribe(_ context.Context, deliver func([]byte), failed func(error)) error {
+func (b *natsPubSub) subscribe(_ context.Context, deliver func([]byte), failed func(error)) error {
 	c, err := b.dial()
 	if err != nil {
 		return err
@@ -160,11 +160,11 @@ func (b *natsBus) subscribe(_ context.Context, deliver func([]byte), failed func
 	if err != nil {
 		return err
 	}
-	// The load itself bounds what waits here.
+	// The publish window already limits pending messages.
 	return errors.Join(sub.SetPendingLimits(-1, -1), c.Flush())
 }
 
-func (b *natsBus) publish(payloads [][]byte) error {
+func (b *natsPubSub) publish(payloads [][]byte) error {
 	for _, p := range payloads {
 		if err := b.conns[0].Publish(b.spec.Stream, p); err != nil {
 			return err
@@ -173,7 +173,7 @@ func (b *natsBus) publish(payloads [][]byte) error {
 	return nil
 }
 
-func (b *natsBus) close() {
+func (b *natsPubSub) close() {
 	for _, c := range b.conns {
 		c.Close()
 	}
