@@ -1,6 +1,6 @@
-// Command felixctl is the tool for people: it works with the native listener, the Kafka listener and the control API of a server. See
-// cmd/felixctl/internal/ctl for the commands and the exit statuses, and docs/reference/felixctl.md for how they are used.
+// Command felixctl is the command-line client for Felix. It connects to a server's native listener, Kafka listener
+// and control API. See docs/reference/felixctl.md for usage.
 //
-// Non-obvious: the first interrupt ends a command in good order: exit status 0 for a consume that has no end of its own, with whatever
-// was read already printed, and 130 for everything that was not done yet. The second one ends the process at once.
+// The first interrupt stops the command gracefully. A consume or sub without a stop condition then exits with status
+// 0, and any other unfinished command exits with 130. A second interrupt kills the process.
 package main

@@ -11,9 +11,9 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// A closed standard output ends the command as any failed write does, so that what was sent is still waited for.
+	// Turn a closed standard output into a write error, so that the command can still wait for in-flight records.
 	signal.Ignore(syscall.SIGPIPE)
-	// The first signal ends the command in good order; a second one ends the process as it would without us.
+	// Restore default signal handling after the first signal, so that a second one kills the process.
 	context.AfterFunc(ctx, stop)
 	status := ctl.Main(ctx, ctl.Process{
 		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,

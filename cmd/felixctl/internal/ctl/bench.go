@@ -18,19 +18,20 @@ import (
 	"github.com/felixlog/felix/client"
 )
 
-// benchFlags are the settings of a bench command.
+// @ holds the flags of the bench subcommands.
 type benchFlags struct {
 	warmup, records, size, concurrency, fanout int
 }
 
 const (
-	// maxBenchRecords bounds the times that are remembered.
+	// @ limits the number of records, and so the memory used for latency samples.
 	maxBenchRecords = 1_000_000
-	// benchHeader is what the records of a measurement begin with: whose they are, their number, and when they were sent.
-	benchHeader = 24
+	// @ is the size of the payload prefix: run ID, sequence number and send time, 8 bytes each.
+	benchHeaderBytes = 24
 )
 
-// benchResult is what was measured. Times are from the call that publishes: to the acknowledgement (ingest), or to the delivery.
+// @ is the output of a benchmark. Latency runs from the publish call to the acknowledgement (ingest) or to the
+// delivery (latency and fanout).
 type benchResult struct {
 	Bench       string  `json:"bench"`
 	Stream      string  `json:"stream"`
@@ -38,8 +39,8 @@ type benchResult struct {
 	Bytes       int     `json:"record_bytes"`
 	Concurrency int     `json:"concurrency"`
 	Fanout      int     `json:"fanout"`
-	Measured    int     `json:"measured"` // acknowledgements or deliveries
-	Lost        int     `json:"lost"`     // deliveries that did not come
+	Measured    int     `json:"measured"` // acknowledgements or deliveries received
+	Lost        int     `json:"lost"`     // expected deliveries that never arrived
 	Seconds     float64 `json:"seconds"`
 	PerSecond   float64 `json:"per_second"`
 	MiBPerSec   float64 `json:"mib_per_second"`
@@ -49,47 +50,47 @@ type benchResult struct {
 }
 
 func (a *app) benchCommand() *cobra.Command {
-	return family("bench", "Measure a stream: latency, fan-out, ingest (writes records to it)", nil,
-		a.benchOf("latency", "Publish one record at a time and measure until it is delivered", 1, (*native).benchLatency),
-		a.benchOf("fanout", "Publish to several subscriptions and measure each delivery", 1, (*native).benchFanout),
-		a.benchOf("ingest", "Publish from several goroutines and measure until records are acknowledged", 64, (*native).benchIngest))
+	return parentCommand("bench", "Benchmark latency, fan-out or ingest by writing records to a stream", nil,
+		a.benchSubcommand("latency", "Measure publish-to-delivery latency, one record at a time", 1, (*conn).benchLatency),
+		a.benchSubcommand("fanout", "Measure delivery latency and rate with several subscribers", 1, (*conn).benchFanout),
+		a.benchSubcommand("ingest", "Measure acknowledgement latency and rate with concurrent publishers", 64, (*conn).benchIngest))
 }
 
-func (a *app) benchOf(name, short string, concurrency int, run func(*native, context.Context, *benchRun) error) *cobra.Command {
+func (a *app) benchSubcommand(name, short string, concurrency int, run func(*conn, context.Context, *benchRun) error) *cobra.Command {
 	var f benchFlags
 	bench := &cobra.Command{
-		Use: name + " STREAM", Short: short, Args: exactly(1), ValidArgsFunction: a.completeNative, Example: "  felixctl bench " + name + " scratch",
-		Long: short + ". The records are written to the stream and stay there: use one made for it. Those of the warm-up are not counted.",
+		Use: name + " STREAM", Short: short, Args: exactArgs(1), ValidArgsFunction: a.completeStream, Example: "  felixctl bench " + name + " scratch",
+		Long: short + ".\n\nThe records remain in the stream, so use a scratch stream. Warm-up records are not measured.",
 	}
 	fl := bench.Flags()
-	fl.IntVar(&f.warmup, "warmup", 500, "records before the measurement")
-	fl.IntVar(&f.records, "records", 5000, "records that are measured")
-	fl.IntVar(&f.size, "bytes", 256, "size of a record")
+	fl.IntVar(&f.warmup, "warmup", 500, "number of warm-up records to publish before measuring")
+	fl.IntVar(&f.records, "records", 5000, "number of records to measure")
+	fl.IntVar(&f.size, "bytes", 256, "record size in bytes")
 	f.concurrency, f.fanout = concurrency, 1
 	switch name {
 	case "fanout":
 		fl.IntVar(&f.fanout, "fanout", 10, "subscriptions")
-		fl.IntVar(&f.concurrency, "concurrency", 1, "records on the way at once")
+		fl.IntVar(&f.concurrency, "concurrency", 1, "maximum number of records in flight")
 	case "ingest":
-		fl.IntVar(&f.concurrency, "concurrency", concurrency, "records on the way at once")
+		fl.IntVar(&f.concurrency, "concurrency", concurrency, "maximum number of records in flight")
 	}
 	bench.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := f.check(); err != nil {
+		if err := f.validate(); err != nil {
 			return err
 		}
-		return a.withNative(func(ctx context.Context, n *native, args []string) error {
-			b := &benchRun{flags: f, stream: a.stream(args[0]), began: time.Now()}
+		return a.withConn(func(ctx context.Context, n *conn, args []string) error {
+			b := &benchRun{flags: f, stream: a.streamRef(args[0]), start: time.Now()}
 			_, _ = rand.Read(b.id[:]) // never fails
 			b.result = benchResult{Bench: name, Stream: b.stream.String(), Bytes: f.size, Concurrency: f.concurrency, Fanout: f.fanout}
-			if _, err := n.shardsOf(ctx, b.stream); err != nil {
+			if _, err := n.shardCount(ctx, b.stream); err != nil {
 				return err
 			}
 			var err error
 			if b.publisher, err = n.NewPublisher(b.stream, client.PublisherOptions{AckOnCommit: true, DeliveryTimeout: a.timeout}); err != nil {
-				return n.failed(ctx, "publish to "+b.stream.String(), err)
+				return n.wrapError(ctx, "publish to "+b.stream.String(), err)
 			}
 			if err := run(n, ctx, b); err != nil {
-				return n.failed(ctx, "bench "+b.stream.String(), err)
+				return n.wrapError(ctx, "bench "+b.stream.String(), err)
 			}
 			return a.printBench(b.finish())
 		})(cmd, args)
@@ -97,78 +98,78 @@ func (a *app) benchOf(name, short string, concurrency int, run func(*native, con
 	return bench
 }
 
-func (f *benchFlags) check() error {
+func (f *benchFlags) validate() error {
 	switch {
 	case f.records < 1 || f.records > maxBenchRecords || f.warmup < 0 || f.warmup > maxBenchRecords:
-		return usageErrorf("--records and --warmup are at most %d, and --records at least 1", maxBenchRecords)
-	case f.size < benchHeader || f.size > 8<<20:
-		return usageErrorf("--bytes must be %d to %d", benchHeader, 8<<20)
+		return usageErrorf("--records must be between 1 and %d, and --warmup between 0 and %[1]d", maxBenchRecords)
+	case f.size < benchHeaderBytes || f.size > 8<<20:
+		return usageErrorf("--bytes must be between %d and %d", benchHeaderBytes, 8<<20)
 	case f.concurrency < 1 || f.concurrency > 10_000:
-		return usageErrorf("--concurrency must be 1 to 10000")
+		return usageErrorf("--concurrency must be between 1 and 10000")
 	case f.fanout < 1 || f.fanout > 1000:
-		return usageErrorf("--fanout must be 1 to 1000")
+		return usageErrorf("--fanout must be between 1 and 1000")
 	case f.records*f.fanout > 10*maxBenchRecords:
-		return usageErrorf("--records times --fanout is at most %d", 10*maxBenchRecords)
+		return usageErrorf("--records times --fanout must not exceed %d", 10*maxBenchRecords)
 	}
 	return nil
 }
 
-// benchRun is one measurement.
+// @ holds the state of one benchmark run.
 type benchRun struct {
 	flags     benchFlags
 	stream    client.Stream
 	publisher *client.Publisher
 	id        [8]byte
-	began     time.Time
+	start     time.Time
 	result    benchResult
 
-	mu    sync.Mutex
-	times []time.Duration // guarded by mu
+	mu        sync.Mutex
+	latencies []time.Duration // guarded by mu
 }
 
-// payload is the record of a number, sent now.
+// @ returns a record value stamped with the run ID, the sequence number and the current time.
 func (b *benchRun) payload(number int) []byte {
 	p := make([]byte, b.flags.size)
 	copy(p, b.id[:])
 	binary.BigEndian.PutUint64(p[8:], uint64(number))
-	binary.BigEndian.PutUint64(p[16:], uint64(time.Since(b.began)))
+	binary.BigEndian.PutUint64(p[16:], uint64(time.Since(b.start)))
 	return p
 }
 
-// parse reads a record of this measurement.
+// @ decodes the header written by payload. ok is false if the record does not belong to this run.
 func (b *benchRun) parse(p []byte) (number int, sent time.Duration, ok bool) {
-	if len(p) < benchHeader || [8]byte(p[:8]) != b.id {
+	if len(p) < benchHeaderBytes || [8]byte(p[:8]) != b.id {
 		return 0, 0, false
 	}
 	return int(binary.BigEndian.Uint64(p[8:])), time.Duration(binary.BigEndian.Uint64(p[16:])), true
 }
 
-func (b *benchRun) took(d time.Duration) {
+func (b *benchRun) observe(d time.Duration) {
 	b.mu.Lock()
-	b.times = append(b.times, d)
+	b.latencies = append(b.latencies, d)
 	b.mu.Unlock()
 }
 
-// publish sends records from first on, several at once, and calls answered for each with the time that its answer took.
-func (b *benchRun) publish(ctx context.Context, first, n int, answered func(time.Duration)) error {
+// @ concurrently sends n records, numbered from first, and calls onAck with the latency of each.
+func (b *benchRun) publish(ctx context.Context, first, n int, onAck func(time.Duration)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for worker := range min(b.flags.concurrency, n) {
-		key := []byte(strconv.Itoa(worker)) // spreads over shards
+		key := []byte(strconv.Itoa(worker)) // distinct keys spread the load across shards
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				i := int(next.Add(1)) - 1
 				if i >= n {
 					return
 				}
-				began := time.Now()
+				start := time.Now()
 				if _, err := b.publisher.Publish(ctx, client.Record{Key: key, Value: b.payload(first + i)}); err != nil {
 					cancel(err)
 					return
 				}
-				answered(time.Since(began))
+				onAck(time.Since(start))
 			}
 		})
 	}
@@ -176,37 +177,37 @@ func (b *benchRun) publish(ctx context.Context, first, n int, answered func(time
 	return context.Cause(ctx)
 }
 
-func (n *native) benchIngest(ctx context.Context, b *benchRun) error {
+func (n *conn) benchIngest(ctx context.Context, b *benchRun) error {
 	if err := b.publish(ctx, 0, b.flags.warmup, func(time.Duration) {}); err != nil {
 		return err
 	}
-	began := time.Now()
-	err := b.publish(ctx, b.flags.warmup, b.flags.records, b.took)
-	b.result.Seconds = time.Since(began).Seconds()
+	start := time.Now()
+	err := b.publish(ctx, b.flags.warmup, b.flags.records, b.observe)
+	b.result.Seconds = time.Since(start).Seconds()
 	return err
 }
 
-func (n *native) benchLatency(ctx context.Context, b *benchRun) error {
+func (n *conn) benchLatency(ctx context.Context, b *benchRun) error {
 	s, err := n.Subscribe(ctx, b.stream, client.SubscribeOptions{FollowLag: true})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = s.Close() }()
-	var began time.Time
+	var start time.Time
 	for i := range b.flags.warmup + b.flags.records {
 		if i == b.flags.warmup {
-			began = time.Now()
+			start = time.Now()
 		}
-		one, cancel := context.WithTimeout(ctx, n.app.timeout)
-		_, err := b.publisher.Publish(one, client.Record{Value: b.payload(i)})
+		recordCtx, cancel := context.WithTimeout(ctx, n.app.timeout)
+		_, err := b.publisher.Publish(recordCtx, client.Record{Value: b.payload(i)})
 		for err == nil {
 			var e client.Event
-			if e, err = s.Next(one); err != nil {
+			if e, err = s.Next(recordCtx); err != nil {
 				break
 			}
 			if number, sent, ok := b.parse(e.Value); ok && number == i {
 				if i >= b.flags.warmup {
-					b.took(time.Since(b.began) - sent)
+					b.observe(time.Since(b.start) - sent)
 				}
 				break
 			}
@@ -216,11 +217,11 @@ func (n *native) benchLatency(ctx context.Context, b *benchRun) error {
 			return err
 		}
 	}
-	b.result.Seconds = time.Since(began).Seconds()
+	b.result.Seconds = time.Since(start).Seconds()
 	return nil
 }
 
-func (n *native) benchFanout(ctx context.Context, b *benchRun) error {
+func (n *conn) benchFanout(ctx context.Context, b *benchRun) error {
 	if err := b.publish(ctx, 0, b.flags.warmup, func(time.Duration) {}); err != nil {
 		return err
 	}
@@ -237,12 +238,12 @@ func (n *native) benchFanout(ctx context.Context, b *benchRun) error {
 		}
 		subs = append(subs, s)
 	}
-	began := time.Now()
-	var last atomic.Int64 // when the last delivery came, since began
+	start := time.Now()
+	var last atomic.Int64 // time of the latest delivery, relative to start
 	var wg sync.WaitGroup
 	failed := make(chan error, len(subs))
 	for _, s := range subs {
-		wg.Go(func() { failed <- b.collect(ctx, s, n.app.timeout, func() { last.Store(int64(time.Since(began))) }) })
+		wg.Go(func() { failed <- b.collect(ctx, s, n.app.timeout, func() { last.Store(int64(time.Since(start))) }) })
 	}
 	err := b.publish(ctx, b.flags.warmup, b.flags.records, func(time.Duration) {})
 	wg.Wait()
@@ -253,12 +254,13 @@ func (n *native) benchFanout(ctx context.Context, b *benchRun) error {
 	return err
 }
 
-// collect measures the deliveries of one subscription until all have come, or none has for the time-out: then the rest is lost.
+// @ records the delivery latencies of one subscription. It returns when all records have arrived, or when none has
+// arrived for timeout, in which case the rest count as lost.
 func (b *benchRun) collect(ctx context.Context, s *client.Subscription, timeout time.Duration, delivered func()) error {
 	times := make([]time.Duration, 0, b.flags.records)
 	defer func() {
 		b.mu.Lock()
-		b.times = append(b.times, times...)
+		b.latencies = append(b.latencies, times...)
 		b.mu.Unlock()
 	}()
 	for len(times) < b.flags.records {
@@ -276,7 +278,7 @@ func (b *benchRun) collect(ctx context.Context, s *client.Subscription, timeout 
 		case err != nil:
 			return err
 		}
-		now := time.Since(b.began)
+		now := time.Since(b.start)
 		for _, e := range events {
 			if number, sent, ok := b.parse(e.Value); ok && number >= b.flags.warmup {
 				times = append(times, now-sent)
@@ -287,44 +289,44 @@ func (b *benchRun) collect(ctx context.Context, s *client.Subscription, timeout 
 	return nil
 }
 
-// finish makes numbers of the times.
+// @ computes throughput and latency percentiles from the samples.
 func (b *benchRun) finish() *benchResult {
-	slices.Sort(b.times)
+	slices.Sort(b.latencies)
 	r := &b.result
-	r.Records, r.Measured, r.Lost = b.flags.records, len(b.times), b.flags.records*b.flags.fanout-len(b.times)
+	r.Records, r.Measured, r.Lost = b.flags.records, len(b.latencies), b.flags.records*b.flags.fanout-len(b.latencies)
 	if r.Seconds > 0 {
 		r.PerSecond = float64(r.Measured) / r.Seconds
 		r.MiBPerSec = r.PerSecond * float64(b.flags.size) / (1 << 20)
 	}
-	at := func(share float64) float64 {
-		if len(b.times) == 0 {
+	quantileMs := func(q float64) float64 {
+		if len(b.latencies) == 0 {
 			return 0
 		}
-		return float64(b.times[min(int(share*float64(len(b.times))), len(b.times)-1)]) / float64(time.Millisecond)
+		return float64(b.latencies[min(int(q*float64(len(b.latencies))), len(b.latencies)-1)]) / float64(time.Millisecond)
 	}
-	r.P50Ms, r.P99Ms, r.MaxMs = at(0.5), at(0.99), at(1)
+	r.P50Ms, r.P99Ms, r.MaxMs = quantileMs(0.5), quantileMs(0.99), quantileMs(1)
 	return r
 }
 
 func (a *app) printBench(r *benchResult) error {
 	var lost error
 	if r.Lost > 0 {
-		lost = fmt.Errorf("%d of %d deliveries did not come", r.Lost, r.Lost+r.Measured)
+		lost = fmt.Errorf("%d of %d deliveries were lost", r.Lost, r.Lost+r.Measured)
 	}
-	if a.json() {
-		return errors.Join(a.emit(r, nil, nil), lost)
+	if a.wantsJSON() {
+		return errors.Join(a.printResult(r, nil, nil), lost)
 	}
-	all := count(r.Records, "record")
+	all := countNoun(r.Records, "record")
 	if r.Fanout > 1 {
 		all = fmt.Sprintf("%d deliveries of %s", r.Records*r.Fanout, all)
 	}
-	what := map[string]string{"latency": "publish to delivery", "fanout": "publish to delivery", "ingest": "publish to acknowledgement"}[r.Bench]
-	err := a.facts([][]string{
-		{"rate", fmt.Sprintf("%.0f a second (%.1f MiB/s)", r.PerSecond, r.MiBPerSec)},
-		{"p50", fmt.Sprintf("%.3f ms (%s)", r.P50Ms, what)},
+	interval := map[string]string{"latency": "publish to delivery", "fanout": "publish to delivery", "ingest": "publish to acknowledgement"}[r.Bench]
+	err := a.printFields([][]string{
+		{"rate", fmt.Sprintf("%.0f per second (%.1f MiB/s)", r.PerSecond, r.MiBPerSec)},
+		{"p50", fmt.Sprintf("%.3f ms (%s)", r.P50Ms, interval)},
 		{"p99", fmt.Sprintf("%.3f ms", r.P99Ms)},
 		{"max", fmt.Sprintf("%.3f ms", r.MaxMs)},
-		{"measured", fmt.Sprintf("%d of %s of %d bytes, %d at once, fan-out %d",
+		{"measured", fmt.Sprintf("%d of %s of %d bytes, concurrency %d, fan-out %d",
 			r.Measured, all, r.Bytes, r.Concurrency, r.Fanout)},
 	})
 	return errors.Join(err, lost)

@@ -22,57 +22,57 @@ type cacheRow struct {
 }
 
 func (a *app) cacheCommand() *cobra.Command {
-	return family("cache", "List, show, create, change and delete caches", []string{"caches"},
+	return parentCommand("cache", "List, show, create, change and delete caches", []string{"caches"},
 		a.cacheList(), a.cacheInfo(), a.cacheCreate(), a.cacheSet(), a.cacheRemove())
 }
 
-func cachesPath(c *control) string { return c.inNamespace("caches") }
+func cachesPath(c *controlClient) string { return c.namespacePath("caches") }
 
 func (a *app) completeCaches(many bool) cobra.CompletionFunc {
 	return a.completeFrom(cachesPath, "cache", many)
 }
 
-func (c *control) cache(ctx context.Context, name string) (row cacheRow, err error) {
-	return row, lookedUp("cache", name, c.do(ctx, http.MethodGet, c.inNamespace("caches", name), nil, &row))
+func (c *controlClient) getCache(ctx context.Context, name string) (row cacheRow, err error) {
+	return row, lookupError("cache", name, c.do(ctx, http.MethodGet, c.namespacePath("caches", name), nil, &row))
 }
 
 func (a *app) cacheList() *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List the caches of a namespace that the token may manage", Args: noArgs,
+		Use: "ls", Aliases: []string{"list"}, Short: "List the caches you can manage in a namespace", Args: noArgs,
 		Example: "  felixctl cache ls",
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			l := a.listing("CACHE", "SHARDS", "REPLICAS", "CONSISTENCY", "DISPLAY NAME")
-			for r, err := range pages[cacheRow](ctx, c, cachesPath(c), nil) {
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			l := a.newListWriter("CACHE", "SHARDS", "REPLICAS", "CONSISTENCY", "DISPLAY NAME")
+			for r, err := range listItems[cacheRow](ctx, c, cachesPath(c), nil) {
 				if err != nil {
 					return err
 				}
-				err := l.add(r, r.Cache, strconv.Itoa(r.Shards), strconv.Itoa(r.ReplicationFactor), typed(r.Consistency), orWord(r.DisplayName))
+				err := l.add(r, r.Cache, strconv.Itoa(r.Shards), strconv.Itoa(r.ReplicationFactor), kebabCase(r.Consistency), orDash(r.DisplayName))
 				if err != nil {
 					return err
 				}
 			}
-			return l.end()
+			return l.finish()
 		}),
 	}
 }
 
 func (a *app) cacheInfo() *cobra.Command {
 	return &cobra.Command{
-		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a cache", Args: exactly(1), ValidArgsFunction: a.completeCaches(false),
+		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a cache", Args: exactArgs(1), ValidArgsFunction: a.completeCaches(false),
 		Example: "  felixctl cache info sessions",
-		RunE: a.withControl(func(ctx context.Context, c *control, args []string) error {
-			r, err := c.cache(ctx, args[0])
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
+			r, err := c.getCache(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			return a.show(r, [][]string{
+			return a.printObject(r, [][]string{
 				{"cache", r.Cache},
 				{"namespace", r.Namespace},
 				{"tenant", r.TenantID},
-				{"display name", orWord(r.DisplayName)},
+				{"display name", orDash(r.DisplayName)},
 				{"shards", strconv.Itoa(r.Shards)},
 				{"replicas", strconv.Itoa(r.ReplicationFactor)},
-				{"consistency", typed(r.Consistency)},
+				{"consistency", kebabCase(r.Consistency)},
 			})
 		}),
 	}
@@ -82,94 +82,95 @@ func (a *app) cacheCreate() *cobra.Command {
 	var in cacheRow
 	var consistency string
 	create := &cobra.Command{
-		Use: "create NAME", Short: "Create a cache", Args: exactly(1), Example: "  felixctl cache create sessions --shards 4",
-		Long: "Create a cache. One that exists as asked is a success; one that exists otherwise is refused.",
+		Use: "create NAME", Short: "Create a cache", Args: exactArgs(1), Example: "  felixctl cache create sessions --shards 4",
+		Long: "Create a cache. If it already exists, the command succeeds only if its settings match.",
 	}
 	fl := create.Flags()
-	fl.IntVar(&in.Shards, "shards", 1, "number of shards; fixed for the cache's life")
-	fl.IntVar(&in.ReplicationFactor, "replication", 1, "number of replicas; fixed for the cache's life")
-	fl.StringVar(&consistency, "consistency", "leader", "`level` of what is acknowledged: "+strings.Join(consistencies.typed(), " or "))
-	fl.StringVar(&in.DisplayName, "display-name", "", "name that people are shown")
-	consistencies.complete(create, "consistency")
-	create.RunE = a.withControl(func(ctx context.Context, c *control, args []string) error {
+	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
+	fl.IntVar(&in.ReplicationFactor, "replication", 1, "number of replicas; cannot be changed later")
+	fl.StringVar(&consistency, "consistency", "leader", "acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
+	consistencies.registerCompletion(create, "consistency")
+	create.RunE = a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
 		var err error
 		if in.Consistency, err = consistencies.parse("consistency", consistency); err != nil {
 			return err
 		}
 		in.Cache = args[0]
-		var made struct {
+		var result struct {
 			cacheRow
 			Result string `json:"result"`
 		}
-		status, err := c.call(ctx, http.MethodPost, cachesPath(c), in, &made.cacheRow)
+		status, err := c.doWithStatus(ctx, http.MethodPost, cachesPath(c), in, &result.cacheRow)
 		if err != nil {
-			return about("create cache "+args[0], c.otherCache(ctx, err, in))
+			return withOp("create cache "+args[0], c.explainCacheConflict(ctx, err, in))
 		}
-		made.Result = "created"
-		text := "cache %s is created with %s"
+		result.Result = "created"
+		text := "created cache %s with %s"
 		if status == http.StatusOK {
-			made.Result, text = "unchanged", "cache %s exists as asked, with %s"
+			result.Result, text = "unchanged", "cache %s already exists with the same settings (%s)"
 		}
-		return a.done(made, text, made.Cache, count(made.Shards, "shard"))
+		return a.printDone(result, text, result.Cache, countNoun(result.Shards, "shard"))
 	})
 	return create
 }
 
-// otherCache is otherwise for caches.
-func (c *control) otherCache(ctx context.Context, err error, asked cacheRow) error {
-	var no *apiRefusal
-	if !errors.As(err, &no) || no.Status != http.StatusConflict {
+// @ extends an HTTP 409 error with the settings in which the existing cache differs from the requested one. It
+// returns other errors unchanged.
+func (c *controlClient) explainCacheConflict(ctx context.Context, err error, asked cacheRow) error {
+	var serverErr *APIError
+	if !errors.As(err, &serverErr) || serverErr.Status != http.StatusConflict {
 		return err
 	}
-	have, looked := c.cache(ctx, asked.Cache)
-	if looked != nil {
+	existing, lookupErr := c.getCache(ctx, asked.Cache)
+	if lookupErr != nil {
 		return err
 	}
 	facts := func(r cacheRow) [][]string {
 		return [][]string{
 			{"shards", strconv.Itoa(r.Shards)},
 			{"replicas", strconv.Itoa(r.ReplicationFactor)},
-			{"consistency", typed(r.Consistency)},
-			{"display name", orWord(r.DisplayName)},
+			{"consistency", kebabCase(r.Consistency)},
+			{"display name", orDash(r.DisplayName)},
 		}
 	}
-	return differs(err, changesOf(facts(have), facts(asked)))
+	return withDifferences(err, diffFields(facts(existing), facts(asked)))
 }
 
 func (a *app) cacheSet() *cobra.Command {
 	var display string
 	set := &cobra.Command{
-		Use: "set NAME", Short: "Change the display name of a cache", Args: exactly(1), ValidArgsFunction: a.completeCaches(false),
+		Use: "set NAME", Short: "Change the display name of a cache", Args: exactArgs(1), ValidArgsFunction: a.completeCaches(false),
 		Example: "  felixctl cache set sessions --display-name 'Sessions of the shop'",
 	}
-	set.Flags().StringVar(&display, "display-name", "", "name that people are shown")
-	set.RunE = a.withControl(func(ctx context.Context, c *control, args []string) error {
+	set.Flags().StringVar(&display, "display-name", "", "human-readable name")
+	set.RunE = a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
 		if !set.Flags().Changed("display-name") {
-			return usageErrorf("nothing to change: give --display-name")
+			return usageErrorf("nothing to change: specify --display-name")
 		}
-		before, err := c.cache(ctx, args[0])
+		before, err := c.getCache(ctx, args[0])
 		if err != nil {
 			return err
 		}
 		var after cacheRow
-		err = c.do(ctx, http.MethodPatch, c.inNamespace("caches", args[0]), map[string]string{"display_name": display}, &after)
+		err = c.do(ctx, http.MethodPatch, c.namespacePath("caches", args[0]), map[string]string{"display_name": display}, &after)
 		if err != nil {
-			return about("change cache "+args[0], err)
+			return withOp("change cache "+args[0], err)
 		}
-		return a.emitChanges(changesOf([][]string{{"display_name", before.DisplayName}}, [][]string{{"display_name", after.DisplayName}}))
+		return a.printChanges(diffFields([][]string{{"display_name", before.DisplayName}}, [][]string{{"display_name", after.DisplayName}}))
 	})
 	return set
 }
 
 func (a *app) cacheRemove() *cobra.Command {
-	r := removal{
-		kind: "cache", path: func(c *control, name string) string { return c.inNamespace("caches", name) },
-		goes: func(ctx context.Context, c *control, name string) (string, error) {
-			return "with its keys and counters", c.do(ctx, http.MethodGet, c.inNamespace("caches", name), nil, nil)
+	r := deleteSpec{
+		kind: "cache", path: func(c *controlClient, name string) string { return c.namespacePath("caches", name) },
+		describe: func(ctx context.Context, c *controlClient, name string) (string, error) {
+			return "and its keys and counters", c.do(ctx, http.MethodGet, c.namespacePath("caches", name), nil, nil)
 		},
 	}
 	return &cobra.Command{
-		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete caches with their keys and counters", Args: upTo(0),
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete caches, including their keys and counters", Args: oneToNArgs(0),
 		ValidArgsFunction: a.completeCaches(true), RunE: r.run(a), Example: "  felixctl cache rm sessions --yes",
 	}
 }

@@ -12,8 +12,9 @@ import (
 	"testing"
 )
 
-// script calls the commands in an order in which each has something to do; # is the number of the round.
-var script = []string{
+// @ runs every command, ordered so that each finds the resources it needs. "#" is replaced by the round number, DIR
+// by a temporary directory and DEV by the node's dev directory.
+var allCommandsScript = []string{
 	"version", "completions bash", "man --out-dir DIR", "token mint --key DEV/signing-key.pem", "token show DEV/token",
 	"context ls", "context current", "context validate", "context add c# --kafka-brokers 127.0.0.1:1", "context use dev", "context rm c#",
 	"tenant create t#", "tenant ls", "tenant info t#", "tenant rm t# --yes",
@@ -31,26 +32,25 @@ var script = []string{
 	"key create", "key ls", "topic delete k# --yes", "stream rm s# --yes",
 }
 
-// elsewhere are commands that need another token or what another command told: TestSigningKeys and TestPlacement.
-var elsewhere = []string{"key activate", "key rm", "placement pause", "placement resume"}
+// @ lists the commands that need a special token or another command's output. TestSigningKeys and TestPlacement cover
+// them.
+var testedSeparately = []string{"key activate", "key rm", "placement pause", "placement resume"}
 
-// full is an output without room.
-type full struct{}
+// @ fails every write with ENOSPC.
+type fullDiskWriter struct{}
 
-// Write takes nothing.
-func (full) Write([]byte) (int, error) {
+func (fullDiskWriter) Write([]byte) (int, error) {
 	return 0, &os.PathError{Op: "write", Path: "/dev/stdout", Err: syscall.ENOSPC}
 }
 
-// TestCheck6 is check 6 of the control API's section 14: every command for people, for programs, with an output that nobody reads and with one
-// that has no room. Each exit status, missing settings and terminals have tests of their own.
-func TestCheck6(t *testing.T) {
-	config, dev := development(t)
+// @ runs each command with text output, JSON output, a closed pipe and a full disk.
+func TestEveryCommandInEveryOutputMode(t *testing.T) {
+	config, dev := startFullNode(t)
 	dir := t.TempDir()
 	var called []string
 	for round, form := range []string{"text", "json", "closed", "full"} {
 		t.Run(form, func(t *testing.T) {
-			for _, line := range script {
+			for _, line := range allCommandsScript {
 				args := strings.Fields(strings.NewReplacer("#", strconv.Itoa(round), "DIR", dir, "DEV", dev).Replace(line))
 				found, _, err := (&app{}).root().Find(args)
 				if err != nil {
@@ -64,9 +64,9 @@ func TestCheck6(t *testing.T) {
 				case "json":
 					p.Args = append(p.Args, "--json")
 				case "closed":
-					p.Out = &closing{}
+					p.Out = &brokenPipeWriter{}
 				case "full":
-					p.Out, status = full{}, exitFailure
+					p.Out, status = fullDiskWriter{}, exitFailure
 				}
 				if got := Main(t.Context(), p); got != status {
 					t.Errorf("%s: got status %d, want %d: %s", line, got, status, errs.String())
@@ -80,15 +80,15 @@ func TestCheck6(t *testing.T) {
 			}
 		})
 	}
-	for c := range commandsOf((&app{}).root()) {
+	for c := range visibleCommands((&app{}).root()) {
 		name := strings.TrimPrefix(c.CommandPath(), "felixctl ")
-		if !c.HasSubCommands() && !slices.Contains(called, name) && !slices.Contains(elsewhere, name) {
-			t.Errorf("%s is not called", name)
+		if !c.HasSubCommands() && !slices.Contains(called, name) && !slices.Contains(testedSeparately, name) {
+			t.Errorf("%s is missing from allCommandsScript", name)
 		}
 	}
 }
 
-// isJSON tells whether a text is one or more JSON values.
+// @ reports whether text consists of one or more JSON values.
 func isJSON(text string) bool {
 	values := 0
 	for d := json.NewDecoder(strings.NewReader(text)); ; values++ {

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// clusterStatus is the cluster's health in one object.
+// @ is the output of "cluster status".
 type clusterStatus struct {
 	Healthy      bool   `json:"healthy"`
-	ControlPlane string `json:"control_plane"` // ready, or why it is not
+	ControlPlane string `json:"control_plane"` // "ready", or "not ready" with the reason
 	Nodes        struct {
 		Total    int      `json:"total"`
 		Live     int      `json:"live"`
@@ -22,74 +22,77 @@ type clusterStatus struct {
 	} `json:"nodes"`
 	Shards struct {
 		Total           int              `json:"total"`
-		Leaderless      int              `json:"leaderless"` // nobody leads them, or a node that is not live
+		Leaderless      int              `json:"leaderless"` // no leader, or the leader is down
 		UnderReplicated int              `json:"under_replicated"`
 		Unplaceable     int              `json:"unplaceable"`
-		Examples        []replicationRow `json:"examples"` // the first that lack something
+		Examples        []replicationRow `json:"examples"` // first few under-replicated shards
 	} `json:"shards"`
 	Moves  int  `json:"moves"`
 	Paused bool `json:"placement_paused"`
 }
 
-// statusExamples is how many shards that lack something are shown.
-const statusExamples = 10
+// @ is the maximum number of under-replicated shards that "cluster status" lists.
+const maxStatusExamples = 10
 
 func (a *app) clusterCommand() *cobra.Command {
 	status := &cobra.Command{
-		Use: "status", Short: "Show the health of the cluster in one screen", Args: noArgs, Example: "  felixctl cluster status -o json",
-		Long: `Show whether the control plane is ready, which nodes are up, how many shards have no leader, too few copies or no place, and
-whether shards move. The command succeeds whenever it could look: whether all is well is the field "healthy", and the first line.`,
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			s, err := c.status(ctx)
+		Use: "status", Short: "Show a summary of cluster health", Args: noArgs, Example: "  felixctl cluster status -o json",
+		Long: `Show control plane readiness, node liveness, shard moves in progress, and the number of leaderless,
+under-replicated and unplaceable shards.
+
+The exit status is 0 even if the cluster is unhealthy. Check the first line of the output, or the
+"healthy" field in JSON.`,
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			s, err := c.getClusterStatus(ctx)
 			if err != nil {
 				return err
 			}
 			return a.printStatus(s)
 		}),
 	}
-	return family("cluster", "Look at the cluster as a whole", nil, status)
+	return parentCommand("cluster", "Show cluster-wide status", nil, status)
 }
 
-func (c *control) status(ctx context.Context) (*clusterStatus, error) {
+func (c *controlClient) getClusterStatus(ctx context.Context) (*clusterStatus, error) {
 	s := &clusterStatus{ControlPlane: "ready"}
 	s.Nodes.Down, s.Shards.Examples = []string{}, []replicationRow{}
 	err := c.do(ctx, http.MethodGet, "/v1/system/ready", nil, nil)
-	var no *apiRefusal
-	if errors.As(err, &no) && no.Status == http.StatusServiceUnavailable {
-		s.ControlPlane = "not ready: " + no.Message
+	var serverErr *APIError
+	if errors.As(err, &serverErr) && serverErr.Status == http.StatusServiceUnavailable {
+		s.ControlPlane = "not ready: " + serverErr.Message
 	} else if err != nil {
 		return nil, err
 	}
-	live, err := c.nodeStatus(ctx, s)
+	live, err := c.countNodes(ctx, s)
 	if err != nil {
-		return nil, about("nodes", err)
+		return nil, withOp("nodes", err)
 	}
-	if s.Shards.Total, err = countPages(ctx, c, shardsPath(c)); err != nil {
-		return nil, about("shards", err)
+	if s.Shards.Total, err = countItems(ctx, c, shardsPath(c)); err != nil {
+		return nil, withOp("shards", err)
 	}
-	for row, err := range replicationPages(ctx, c, true) {
+	for row, err := range listReplication(ctx, c, true) {
 		if err != nil {
-			return nil, about("shards", err)
+			return nil, withOp("shards", err)
 		}
 		s.Shards.UnderReplicated++
 		if !live[row.Leader] {
 			s.Shards.Leaderless++
 		}
-		if len(s.Shards.Examples) < statusExamples {
+		if len(s.Shards.Examples) < maxStatusExamples {
 			s.Shards.Examples = append(s.Shards.Examples, row)
 		}
 	}
-	for row, err := range pages[plannedRow](ctx, c, path("v1", "placement", "plan"), nil) {
+	for row, err := range listItems[plannedRow](ctx, c, joinPath("v1", "placement", "plan"), nil) {
 		if err != nil {
-			return nil, about("placement", err)
+			return nil, withOp("placement", err)
 		}
 		if row.Action == actionUnplaceable {
 			s.Shards.Unplaceable++
 		}
 	}
-	moves, err := c.moves(ctx)
+	moves, err := c.listMoves(ctx)
 	if err != nil {
-		return nil, about("moves", err)
+		return nil, withOp("moves", err)
 	}
 	s.Moves, s.Paused = len(moves.Items), moves.Paused
 	sh := &s.Shards
@@ -97,10 +100,10 @@ func (c *control) status(ctx context.Context) (*clusterStatus, error) {
 	return s, nil
 }
 
-// nodeStatus counts the nodes, and tells which of them are up.
-func (c *control) nodeStatus(ctx context.Context, s *clusterStatus) (live map[string]bool, err error) {
+// @ fills in s.Nodes and returns the set of nodes that are live or draining.
+func (c *controlClient) countNodes(ctx context.Context, s *clusterStatus) (live map[string]bool, err error) {
 	live = map[string]bool{}
-	for n, err := range pages[placedNode](ctx, c, nodesPath(c), nil) {
+	for n, err := range listItems[placedNode](ctx, c, nodesPath(c), nil) {
 		if err != nil {
 			return nil, err
 		}
@@ -120,8 +123,8 @@ func (c *control) nodeStatus(ctx context.Context, s *clusterStatus) (live map[st
 }
 
 func (a *app) printStatus(s *clusterStatus) error {
-	if a.json() {
-		return a.emit(s, nil, nil)
+	if a.wantsJSON() {
+		return a.printResult(s, nil, nil)
 	}
 	state := "healthy"
 	if !s.Healthy {
@@ -132,13 +135,13 @@ func (a *app) printStatus(s *clusterStatus) error {
 		nodes += fmt.Sprintf(", %d draining", s.Nodes.Draining)
 	}
 	if len(s.Nodes.Down) > 0 {
-		nodes += ", down: " + join(s.Nodes.Down)
+		nodes += ", down: " + joinCommas(s.Nodes.Down)
 	}
 	moves := strconv.Itoa(s.Moves)
 	if s.Paused {
 		moves += " (placement is paused)"
 	}
-	err := a.facts([][]string{
+	err := a.printFields([][]string{
 		{"cluster", state},
 		{"control plane", s.ControlPlane},
 		{"nodes", nodes},
@@ -151,12 +154,12 @@ func (a *app) printStatus(s *clusterStatus) error {
 	if err != nil || len(s.Shards.Examples) == 0 {
 		return err
 	}
-	if err := a.blank(true); err != nil {
+	if err := a.printSeparator(true); err != nil {
 		return err
 	}
 	rows := make([][]string, len(s.Shards.Examples))
 	for i, r := range s.Shards.Examples {
-		rows[i] = r.cells(orWord(r.Leader), strconv.Itoa(r.Current)+" of "+strconv.Itoa(r.Desired), orWord(join(r.Unavailable)))
+		rows[i] = r.cells(orDash(r.Leader), strconv.Itoa(r.Current)+" of "+strconv.Itoa(r.Desired), orDash(joinCommas(r.Unavailable)))
 	}
-	return a.table(shardHeader("LEADER", "COPIES", "UNAVAILABLE"), rows)
+	return a.printTable(shardHeader("LEADER", "COPIES", "UNAVAILABLE"), rows)
 }

@@ -9,21 +9,21 @@ import (
 	"testing"
 )
 
-// result is what one run of felixctl gave.
-type result struct {
+// @ holds the exit status, standard output and standard error of one felixctl run.
+type runResult struct {
 	status   int
 	out, err string
 }
 
-func runCtl(t *testing.T, in string, env []string, args ...string) result {
+func runCtl(t *testing.T, in string, env []string, args ...string) runResult {
 	t.Helper()
 	var out, errs bytes.Buffer
 	status := Main(t.Context(), Process{Args: args, Environ: env, In: strings.NewReader(in), Out: &out, Err: &errs})
-	return result{status: status, out: out.String(), err: errs.String()}
+	return runResult{status: status, out: out.String(), err: errs.String()}
 }
 
-// nobody is an address of this machine at which nothing listens.
-func nobody(t *testing.T) string {
+// @ returns a loopback address on which nothing is listening.
+func unusedAddr(t *testing.T) string {
 	t.Helper()
 	var lc net.ListenConfig
 	ln, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -37,7 +37,7 @@ func nobody(t *testing.T) string {
 	return addr
 }
 
-func TestMistakes(t *testing.T) {
+func TestUsageErrors(t *testing.T) {
 	tests := []struct {
 		name string
 		args []string
@@ -49,26 +49,26 @@ func TestMistakes(t *testing.T) {
 		{"near_subcommand", []string{"topic", "lst"}, "did you mean list?"},
 		{"value_as_argument", []string{"topic", "config", "t", "retention.ms=1000"}, "--set retention.ms=1000"},
 		{"no_topic", []string{"consume"}, "is missing: felixctl "},
-		{"bad_output", []string{"topic", "list", "-o", "xml"}, "neither table nor json"},
-		{"bad_brokers", []string{"topic", "list", "--brokers", "here:there"}, "not host:port"},
-		{"half_a_login", []string{"topic", "list", "--tenant", "acme"}, "where it asks for none, leave out all of them"},
-		{"bad_config", []string{"topic", "create", "t", "--set", "x"}, "not name=value"},
-		{"bad_position", []string{"consume", "t", "--from", "noon"}, "no position"},
+		{"bad_output", []string{"topic", "list", "-o", "xml"}, "must be table or json"},
+		{"bad_brokers", []string{"topic", "list", "--brokers", "here:there"}, "expected host:port"},
+		{"half_a_login", []string{"topic", "list", "--tenant", "acme"}, "omit them if the listener does not use SASL"},
+		{"bad_config", []string{"topic", "create", "t", "--set", "x"}, "expected name=value"},
+		{"bad_position", []string{"consume", "t", "--from", "noon"}, "invalid position"},
 		{"bad_format", []string{"consume", "t", "--format", "%x"}, "unknown"},
 		{"help_for_nothing", []string{"help", "stream", "lst"}, "unknown command \"lst\" for \"felixctl stream\": did you mean"},
 		{"empty_name", []string{"stream", "rm", "a", "", "--yes"}, "NAME is empty"},
-		{"two_tokens", []string{"pub", "s", "m", "--token", "x", "--token-file", "y"}, "exclude each other"},
-		{"two_outputs", []string{"topic", "list", "-o", "table", "--json"}, "exclude each other"},
-		{"token_and_file", []string{"token", "show", "file", "--token", "x"}, "from one place"},
+		{"two_tokens", []string{"pub", "s", "m", "--token", "x", "--token-file", "y"}, "mutually exclusive"},
+		{"two_outputs", []string{"topic", "list", "-o", "table", "--json"}, "mutually exclusive"},
+		{"token_and_file", []string{"token", "show", "file", "--token", "x"}, "FILE cannot be combined"},
 		{"truth_apart", []string{"stream", "create", "s", "--durable", "false"}, "--flag=false"},
-		{"two_forms", []string{"consume", "t", "--format", "%s", "-o", "json"}, "exclude each other"},
-		{"empty_key_and_delim", []string{"produce", "t", "--key", "", "--key-delim", ":"}, "exclude each other"},
+		{"two_forms", []string{"consume", "t", "--format", "%s", "-o", "json"}, "mutually exclusive"},
+		{"empty_key_and_delim", []string{"produce", "t", "--key", "", "--key-delim", ":"}, "mutually exclusive"},
 		{"namespace_of_a_topic", []string{"consume", "orders", "-n", "shop"}, "as in shop.orders"},
-		{"bad_acks", []string{"produce", "t", "m", "--acks", "2"}, "none of all, 1, 0"},
-		{"bad_codec", []string{"produce", "t", "m", "-z", "rar"}, "none of none"},
-		{"message_and_file", []string{"produce", "t", "m", "--file", "f"}, "goes without"},
+		{"bad_acks", []string{"produce", "t", "m", "--acks", "2"}, "one of all, 1, 0"},
+		{"bad_codec", []string{"produce", "t", "m", "-z", "rar"}, "one of none"},
+		{"message_and_file", []string{"produce", "t", "m", "--file", "f"}, "MESSAGE argument cannot be combined"},
 		{"null_without_key", []string{"produce", "t", "--null"}, "--key"},
-		{"set_and_unset", []string{"topic", "config", "t", "--set", "a=1", "--unset", "a"}, "not set in the same command"},
+		{"set_and_unset", []string{"topic", "config", "t", "--set", "a=1", "--unset", "a"}, "not also passed to --set"},
 		{"ca_missing", []string{"topic", "list", "--ca-file", "/none.pem"}, "--ca-file"},
 	}
 	for _, tt := range tests {
@@ -81,13 +81,13 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-func TestNobodyThere(t *testing.T) {
-	addr := nobody(t)
+func TestUnreachableServer(t *testing.T) {
+	addr := unusedAddr(t)
 	for _, args := range [][]string{{"topic", "list"}, {"produce", "t", "m"}, {"consume", "t"}, {"topic", "delete", "t", "--yes"}} {
 		t.Run(args[0], func(t *testing.T) {
 			got := runCtl(t, "", []string{"FELIX_BROKERS=" + addr}, args...)
 			if got.status != exitUnreachable || !strings.Contains(got.err, addr) || !strings.Contains(got.err, "felix serve") {
-				t.Errorf("got %+v, want status %d, the address and what to do", got, exitUnreachable)
+				t.Errorf("got %+v, want status %d, the address and a hint", got, exitUnreachable)
 			}
 		})
 	}
@@ -112,11 +112,11 @@ func TestCompletionScripts(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	want(t, exitOK, "", []string{"version"}, "felixctl "+Version)
-	want(t, exitOK, "", []string{"version", "-o", "json"}, `"version": "`+Version+`"`)
+	expectRun(t, exitOK, "", []string{"version"}, "felixctl "+Version)
+	expectRun(t, exitOK, "", []string{"version", "-o", "json"}, `"version": "`+Version+`"`)
 }
 
-func TestSeeds(t *testing.T) {
+func TestParseSeeds(t *testing.T) {
 	for list, want := range map[string]string{
 		"localhost": "localhost:9092", "a:1, b": "a:1 b:9092", "::1": "[::1]:9092", "[::1]": "[::1]:9092", "[::1]:5": "[::1]:5",
 		"": "", "a:b:c": "", "a:": "", "a,": "", ":9092": "", "a:0": "", "a:70000": "",
@@ -128,8 +128,8 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// TestTopicCreateTakesTheContextFile: its --config is a file as everywhere, and name=value too.
-func TestTopicCreateTakesTheContextFile(t *testing.T) {
+// @ checks that "topic create --config" accepts both a context file and name=value.
+func TestTopicCreateConfigFlag(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "contexts.toml")
 	tests := map[string]struct {
 		args    []string
@@ -145,7 +145,7 @@ func TestTopicCreateTakesTheContextFile(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			a := &app{p: Process{Environ: tt.environ}}
+			a := &app{proc: Process{Environ: tt.environ}}
 			root := a.root()
 			create, rest, err := root.Find(tt.args)
 			if err != nil {
@@ -154,19 +154,19 @@ func TestTopicCreateTakesTheContextFile(t *testing.T) {
 			if err := create.ParseFlags(rest); err != nil {
 				t.Fatal(err)
 			}
-			_ = a.prepare(create) // the file is not there
+			_ = a.resolveSettings(create) // fails because the file does not exist
 			set, ok := create.Flags().Lookup("set").Value.(*topicConfigs)
-			if !ok || a.contextFile != tt.file || !slices.Equal(*set, tt.set) {
-				t.Errorf("got file %q and %v, want %q and %v", a.contextFile, set, tt.file, tt.set)
+			if !ok || a.configPath != tt.file || !slices.Equal(*set, tt.set) {
+				t.Errorf("got file %q and %v, want %q and %v", a.configPath, set, tt.file, tt.set)
 			}
 		})
 	}
-	want(t, exitUsage, "", []string{"topic", "create", "t", "--set", "x"}, "not name=value")
-	want(t, exitUsage, "", []string{"--config", file, "topic", "create", "t"}, "context file")
+	expectRun(t, exitUsage, "", []string{"topic", "create", "t", "--set", "x"}, "expected name=value")
+	expectRun(t, exitUsage, "", []string{"--config", file, "topic", "create", "t"}, "context file")
 }
 
-// TestHelpIsShort: a command's help holds its own flags, and where the others are.
-func TestHelpIsShort(t *testing.T) {
+// @ checks that subcommand help lists only the command's own flags and points to felixctl --help.
+func TestHelpOmitsGlobalFlags(t *testing.T) {
 	for _, tt := range []struct {
 		args          []string
 		with, without string
@@ -177,14 +177,14 @@ func TestHelpIsShort(t *testing.T) {
 		{[]string{"stream", "ls", "--help"}, "--namespace", "--controlplane-url"},
 		{[]string{"stream"}, "felixctl --help", "--controlplane-url"},
 	} {
-		if got := want(t, exitOK, "", tt.args, tt.with); strings.Contains(got.out, tt.without) || got.err != "" {
+		if got := expectRun(t, exitOK, "", tt.args, tt.with); strings.Contains(got.out, tt.without) || got.err != "" {
 			t.Errorf("%v: got %s%s, want it without %s", tt.args, got.out, got.err, tt.without)
 		}
 	}
 }
 
-// TestLoginInClearText: a token that leaves this machine without TLS is warned of, once.
-func TestLoginInClearText(t *testing.T) {
+// @ checks for exactly one warning when a SASL token would go to a remote host without TLS.
+func TestClearTextTokenWarning(t *testing.T) {
 	login := []string{"topic", "list", "--tenant=acme", "--token=hunter2"}
 	for name, tt := range map[string]struct {
 		args  []string
@@ -198,7 +198,7 @@ func TestLoginInClearText(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var errs strings.Builder
-			a := &app{p: Process{Err: &errs}}
+			a := &app{proc: Process{Err: &errs}}
 			list, rest, err := a.root().Find(tt.args)
 			if err != nil {
 				t.Fatal(err)
@@ -206,7 +206,7 @@ func TestLoginInClearText(t *testing.T) {
 			if err := list.ParseFlags(rest); err != nil {
 				t.Fatal(err)
 			}
-			if err := a.prepare(list); err != nil {
+			if err := a.resolveSettings(list); err != nil {
 				t.Fatal(err)
 			}
 			if got := errs.String(); strings.Count(got, "in clear text") != tt.warns || strings.Contains(got, "hunter2") {

@@ -8,9 +8,9 @@ import (
 
 var shells = []string{"bash", "zsh", "fish"}
 
-// bashWords takes the place of a function of cobra's script, which needs the package bash-completion: where that is not installed each Tab
-// would print an error into the line. Words are what stands between blanks: bash itself also splits at "=" and ":".
-const bashWords = `
+// @ overrides a function in cobra's bash script so that completion works without the bash-completion package. It
+// rejoins the words that bash splits at "=" and ":".
+const bashInitCompletion = `
 __felixctl_init_completion()
 {
     COMPREPLY=()
@@ -33,29 +33,29 @@ __felixctl_init_completion()
 }
 `
 
-// completionsCommand stands in for cobra's own, which has the shells as commands and another name.
+// @ returns the "completions" command. It replaces cobra's default, which has one subcommand per shell.
 func (a *app) completionsCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "completions SHELL", Aliases: []string{"completion"}, Short: "Write a script that makes a shell complete felixctl's commands and names",
-		Long: `Write a completion script for bash, zsh or fish. Names of streams, topics, groups, nodes and so on are asked of the server that the
-settings lead to, as far as it answers.`,
+		Use: "completions SHELL", Aliases: []string{"completion"}, Short: "Print a shell completion script",
+		Long: `Print a completion script for bash, zsh or fish. The script also completes the names of streams, topics,
+groups and other resources by querying the configured server.`,
 		Example: "  source <(felixctl completions bash)\n  felixctl completions fish > ~/.config/fish/completions/felixctl.fish",
-		Args:    exactly(1), ValidArgs: shells,
+		Args:    exactArgs(1), ValidArgs: shells,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
 			switch args[0] {
 			case "bash":
-				if err := root.GenBashCompletionV2(a.p.Out, true); err != nil {
+				if err := root.GenBashCompletionV2(a.proc.Out, true); err != nil {
 					return err
 				}
-				_, err := io.WriteString(a.p.Out, bashWords)
+				_, err := io.WriteString(a.proc.Out, bashInitCompletion)
 				return err
 			case "zsh":
-				return root.GenZshCompletion(a.p.Out)
+				return root.GenZshCompletion(a.proc.Out)
 			case "fish":
-				return root.GenFishCompletion(a.p.Out, true)
+				return root.GenFishCompletion(a.proc.Out, true)
 			default:
-				return usageErrorf("%q is none of bash, zsh, fish", args[0])
+				return usageErrorf("unsupported shell %q: must be one of bash, zsh, fish", args[0])
 			}
 		},
 	}

@@ -8,26 +8,28 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// consumeFlags are the settings of one consume command.
+// @ holds the flags of the consume command.
 type consumeFlags struct {
 	from, format, key, grep string
 	partitions              []int32
 	count                   int64
-	exit, keyed             bool // keyed: a key was given, be it empty
+	exit, hasKey            bool // hasKey is true if --key was given, even as ""
 }
 
 func (a *app) consumeCommand() *cobra.Command {
 	var f consumeFlags
 	consume := &cobra.Command{
-		Use: "consume TOPIC", Short: "Read records", Args: upTo(1),
-		Long: `Read records and print them, from --from on, until --count of them, or with --exit until the end that the topic had at the
-start; otherwise wait for more until interrupted. Nothing is committed anywhere: reading changes nothing.
+		Use: "consume TOPIC", Short: "Read records from a topic", Args: oneToNArgs(1),
+		Long: `Print the records of a topic, starting at --from. The command runs until it is interrupted or has printed
+--count records. With --exit it stops at the end offsets the topic had when the command started, and
+status 0 means that all records up to there were read. It never joins a group or commits offsets.
 
-With --exit, status 0 says that everything up to that end was read. A server that is gone is waited for: with --exit for as long as
---timeout, otherwise until it is back. Records that the server cannot read (damage on its disk) end the command with status 4.
+If the server becomes unreachable, the command retries: for --timeout with --exit, otherwise forever.
+If the server reports corrupt data or a storage error, the command exits with status 4.
 
-Formats: raw (the value), offsets (PARTITION:OFFSET and the value), json (an object a line), or a template: %t topic,
-%p partition, %o offset, %k key, %s value, %K and %S their sizes, %T milliseconds, %d time, %h headers, \n, \t.`,
+Formats: raw (the value), offsets (PARTITION:OFFSET and the value), json (one object per line), or a
+template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, %S value size,
+%T Unix milliseconds, %d RFC 3339 time, %h headers, \n and \t.`,
 		Example: `  felixctl consume greetings --exit
   felixctl consume orders --from -10 --format '%p:%o %k=%s\n'
   felixctl consume orders --from @15m --grep error -o json`,
@@ -39,18 +41,18 @@ Formats: raw (the value), offsets (PARTITION:OFFSET and the value), json (an obj
 		},
 	}
 	fl := consume.Flags()
-	fl.StringVar(&f.from, "from", "earliest", "earliest, latest, an offset, -N (the last N of each partition) or @TIME")
-	fl.Int64VarP(&f.count, "count", "c", 0, "stop after this many records; 0 is no bound")
-	fl.Int32SliceVarP(&f.partitions, "partition", "p", nil, "only these partitions")
-	fl.BoolVarP(&f.exit, "exit", "e", false, "stop at the end that the topic has now")
-	fl.StringVar(&f.format, "format", "raw", "raw, offsets, json or a template")
-	fl.StringVarP(&f.key, "key", "k", "", "only records with this key")
-	fl.StringVar(&f.grep, "grep", "", "only records whose key or value holds this text")
+	fl.StringVar(&f.from, "from", "earliest", "start position: earliest, latest, an offset, -N (last N per partition) or @TIME")
+	fl.Int64VarP(&f.count, "count", "c", 0, "stop after this many records; 0 means no limit")
+	fl.Int32SliceVarP(&f.partitions, "partition", "p", nil, "read only these partitions")
+	fl.BoolVarP(&f.exit, "exit", "e", false, "stop at the current end of the topic")
+	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
+	fl.StringVarP(&f.key, "key", "k", "", "print only records with this key")
+	fl.StringVar(&f.grep, "grep", "", "print only records whose key or value contains this text")
 	must(consume.RegisterFlagCompletionFunc("format", cobra.FixedCompletions([]string{"raw", "offsets", "json"}, cobra.ShellCompDirectiveNoFileComp)))
 	must(consume.RegisterFlagCompletionFunc("from", cobra.FixedCompletions([]string{"earliest", "latest"}, cobra.ShellCompDirectiveNoFileComp)))
 	consume.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		f.keyed = cmd.Flags().Changed("key")
-		if f.format, err = a.formatOf(cmd, f.format); err != nil {
+		f.hasKey = cmd.Flags().Changed("key")
+		if f.format, err = a.resolveFormat(cmd, f.format); err != nil {
 			return err
 		}
 		return a.consume(cmd.Context(), &f, args[0])
@@ -66,29 +68,29 @@ func (a *app) consume(ctx context.Context, f *consumeFlags, topic string) error 
 	if f.count < 0 {
 		return usageErrorf("--count must not be negative")
 	}
-	printer, err := newFormatter(f.format, a.p.OutTerminal)
+	printer, err := newFormatter(f.format, a.proc.OutTerminal)
 	if err != nil {
 		return err
 	}
-	r := &reader{
-		app: a, flags: f, topic: topic, print: printer, watch: newWatcher(a),
+	r := &consumer{
+		app: a, flags: f, topic: topic, print: printer, monitor: newConnMonitor(a),
 		ends: map[int32]int64{}, next: map[int32]int64{}, leaders: map[int32]int32{},
 	}
 	if err := r.start(ctx, from); err != nil {
 		return err
 	}
 	defer r.client.Close()
-	r.watch.talk(true)
-	defer r.watch.talk(false)
+	r.monitor.setReporting(true)
+	defer r.monitor.setReporting(false)
 	err = r.run(ctx)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		err = nil // what was read is printed, and an interrupt is how a person ends a read that has no end
+		err = nil // an interrupt is the normal way to stop an unbounded read
 		if f.exit || f.count > 0 {
 			err = interruptedErrorf("interrupted before the end: %d record%s read", r.read, plural(r.read))
 		}
 	}
-	if f.grep != "" || f.keyed {
-		a.say("%d of %d records matched", r.printed, r.read)
+	if f.grep != "" || f.hasKey {
+		a.infof("%d of %d records matched", r.printed, r.read)
 	}
 	return err
 }

@@ -10,30 +10,30 @@ import (
 	"strings"
 )
 
-// settingsContext is one named set of connection settings of the context file.
-type settingsContext map[string]string
+// @ maps the keys of one [context.NAME] table in the context file to their values.
+type contextSettings map[string]string
 
-// contextKeys are the keys that a context may have, one file for all three listeners.
+// @ lists the valid keys of a context, in the order they are written.
 var contextKeys = []string{
 	"brokers", "kafka_brokers", "kafka_security", "tenant", "namespace", "token", "token_file", "controlplane_url", "controlplane_token",
 	"controlplane_token_file", "controlplane_ca_file", "ca_file", "client_cert_file", "client_key_file", "server_name",
 }
 
-// The values of kafka_security: how the Kafka listener is spoken to, whatever else the context holds for the other listeners. Without
-// it a context's login and certificate authority count for the Kafka listener too.
+// Values of kafka_security, which selects SASL and TLS for the Kafka listener independently of the other listeners.
+// If it is unset, the context's credentials and TLS settings also apply to Kafka commands.
 const (
-	securityPlaintext     = "plaintext"
-	securityTLS           = "tls"
-	securitySASL          = "sasl"
-	securitySASLTLS       = "sasl_tls"
-	maxContextFile        = 1 << 20
-	contextTable          = "context."
-	defaultContextSetting = "current"
+	securityPlaintext   = "plaintext"
+	securityTLS         = "tls"
+	securitySASL        = "sasl"
+	securitySASLTLS     = "sasl_tls"
+	maxContextFileBytes = 1 << 20
+	contextTablePrefix  = "context."
+	currentKey          = "current"
 )
 
-var kafkaSecurities = []string{securityPlaintext, securityTLS, securitySASL, securitySASLTLS}
+var kafkaSecurityModes = []string{securityPlaintext, securityTLS, securitySASL, securitySASLTLS}
 
-// defaultContextFile is where contexts are kept when nothing names another file; "" when the environment names no home.
+// @ returns the default path of the context file, or "" if neither XDG_CONFIG_HOME nor HOME is set.
 func defaultContextFile(env environ) string {
 	dir := env["XDG_CONFIG_HOME"]
 	if dir == "" {
@@ -52,9 +52,9 @@ func defaultContextFile(env environ) string {
 
 // parseContexts reads the context file: the part of TOML that it needs. Comments, the top-level key current, and tables
 // [context.NAME] of keys with quoted texts. A key that is not known, or appears twice, is an error, which begins with the line.
-func parseContexts(text string) (contexts map[string]settingsContext, current string, err error) {
-	contexts = map[string]settingsContext{}
-	var into settingsContext // nil above the first table
+func parseContexts(text string) (contexts map[string]contextSettings, current string, err error) {
+	contexts = map[string]contextSettings{}
+	var into contextSettings // nil above the first table
 	number := 0
 	bad := func(format string, args ...any) error {
 		return usageErrorf("line "+strconv.Itoa(number)+": "+format, args...)
@@ -74,7 +74,7 @@ func parseContexts(text string) (contexts map[string]settingsContext, current st
 			if contexts[name] != nil {
 				return nil, "", bad("context %q appears twice", name)
 			}
-			into = settingsContext{}
+			into = contextSettings{}
 			contexts[name] = into
 			continue
 		}
@@ -82,7 +82,7 @@ func parseContexts(text string) (contexts map[string]settingsContext, current st
 		switch {
 		case err != nil:
 			return nil, "", bad("%w", err)
-		case into == nil && key == defaultContextSetting && !seen[key]:
+		case into == nil && key == currentKey && !seen[key]:
 			current = value
 			seen[key] = true
 		case into == nil:
@@ -106,7 +106,7 @@ func tableName(line string) (name string, ok bool) {
 		return "", false
 	}
 	name, rest, closed := strings.Cut(line[1:], "]")
-	name, isContext := strings.CutPrefix(strings.TrimSpace(name), contextTable)
+	name, isContext := strings.CutPrefix(strings.TrimSpace(name), contextTablePrefix)
 	name = strings.Trim(name, `"`)
 	return name, closed && isContext && name != "" && isTail(rest)
 }
@@ -140,14 +140,14 @@ func isTail(s string) bool {
 	return s == "" || s[0] == '#'
 }
 
-// readLimited reads a file that may not be larger than limit.
+// @ reads a file. It returns an error if path is a directory or is larger than limit bytes.
 func readLimited(path string, limit int64) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
 	}
 	if info.IsDir() || info.Size() > limit {
-		return nil, errors.New(path + " is no file of settings or tokens")
+		return nil, errors.New(path + " is a directory or is too large")
 	}
 	return os.ReadFile(path)
 }

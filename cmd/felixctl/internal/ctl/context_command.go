@@ -17,23 +17,23 @@ import (
 
 func (a *app) contextCommand() *cobra.Command {
 	group := &cobra.Command{
-		Use: "context", Aliases: []string{"contexts"}, Short: "Keep connection settings under names",
-		Args: subcommands, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use: "context", Aliases: []string{"contexts"}, Short: "Manage contexts (named sets of connection settings)",
+		Args: rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	group.AddCommand(a.contextAdd(), a.contextList(), a.contextUse(), a.contextRemove(), a.contextCurrent(), a.contextValidate())
 	return group
 }
 
-// editContexts reads the file for a change; one that is not there is empty.
-func (a *app) editContexts() (*contextFile, error) {
-	f, err := a.contexts()
+// @ loads the context file, treating a missing file as empty.
+func (a *app) loadOrEmptyContexts() (*contextFile, error) {
+	f, err := a.loadContexts()
 	if err != nil && (f.path == "" || !errors.Is(err, fs.ErrNotExist)) {
 		return nil, usageErrorf("context file: %w", err)
 	}
 	return f, nil
 }
 
-// contextRow is a context as it is shown: without its tokens.
+// @ is the printable form of a context. It never contains a token.
 type contextRow struct {
 	Name            string `json:"name"`
 	Current         bool   `json:"current"`
@@ -43,16 +43,16 @@ type contextRow struct {
 	ControlPlaneURL string `json:"controlplane_url"`
 	Tenant          string `json:"tenant"`
 	Namespace       string `json:"namespace"`
-	Token           string `json:"token"` // the name of its file, or "in the context"
+	Token           string `json:"token"` // token file path, or "(inline)"
 	ControlToken    string `json:"controlplane_token"`
 	File            string `json:"file"`
 }
 
-func rowOfContext(f *contextFile, name string) contextRow {
+func newContextRow(f *contextFile, name string) contextRow {
 	c := f.contexts[name]
 	token := func(text, file string) string {
 		if c[text] != "" {
-			return "in the context"
+			return "(inline)"
 		}
 		return c[file]
 	}
@@ -67,31 +67,32 @@ func (a *app) contextAdd() *cobra.Command {
 	var use bool
 	var from, kafkaBrokers, kafkaSecurity string
 	add := &cobra.Command{
-		Use: "add NAME", Short: "Keep the connection flags of this command under a name", Args: exactly(1),
-		Long: `Write the connection flags of this command into the context file under a name. Names of files are kept as absolute paths; tokens are
-better kept in files. --from starts with the current context of another file, such as the one that a development node writes.`,
+		Use: "add NAME", Short: "Save connection flags as a named context", Args: exactArgs(1),
+		Long: `Save the given connection flags in the context file under NAME. File paths are stored as absolute paths.
+Prefer token files to inline tokens. Use --from to copy the current context of another file, such as
+the file that a development node writes.`,
 		Example: "  felixctl context add dev --from data/dev/felixctl.toml --use\n" +
 			"  felixctl context add shop --controlplane-url https://felix.example:8443 --controlplane-token-file ~/.felix/api -n shop",
 	}
-	a.namespaced(add)
+	a.withNamespaceFlag(add)
 	fl := add.Flags()
-	fl.BoolVar(&use, "use", false, "make it the current one")
-	fl.StringVar(&from, "from", "", "`file` whose current context to start with")
-	fl.StringVar(&kafkaBrokers, "kafka-brokers", "", "`host:port,...` of the Kafka listener")
-	fl.StringVar(&kafkaSecurity, "kafka-security", "", "how the Kafka listener is spoken to: "+strings.Join(kafkaSecurities, ", "))
-	must(add.RegisterFlagCompletionFunc("kafka-security", cobra.FixedCompletions(kafkaSecurities, cobra.ShellCompDirectiveNoFileComp)))
+	fl.BoolVar(&use, "use", false, "make the new context current")
+	fl.StringVar(&from, "from", "", "copy settings from the current context of this `file`")
+	fl.StringVar(&kafkaBrokers, "kafka-brokers", "", "Kafka listener addresses, as `host:port,...`")
+	fl.StringVar(&kafkaSecurity, "kafka-security", "", "security protocol of the Kafka listener: "+strings.Join(kafkaSecurityModes, ", "))
+	must(add.RegisterFlagCompletionFunc("kafka-security", cobra.FixedCompletions(kafkaSecurityModes, cobra.ShellCompDirectiveNoFileComp)))
 	add.RunE = func(cmd *cobra.Command, args []string) error {
-		if kafkaSecurity != "" && !slices.Contains(kafkaSecurities, kafkaSecurity) {
-			return usageErrorf("--kafka-security %q is none of %s", kafkaSecurity, strings.Join(kafkaSecurities, ", "))
+		if kafkaSecurity != "" && !slices.Contains(kafkaSecurityModes, kafkaSecurity) {
+			return usageErrorf("invalid --kafka-security %q: must be one of %s", kafkaSecurity, strings.Join(kafkaSecurityModes, ", "))
 		}
-		f, err := a.editContexts()
+		f, err := a.loadOrEmptyContexts()
 		if err != nil {
 			return err
 		}
 		if f.contexts[args[0]] != nil {
-			return fmt.Errorf("context %s exists: remove it first with felixctl context rm %s", args[0], args[0])
+			return fmt.Errorf("context %s already exists: remove it first with felixctl context rm %s", args[0], args[0])
 		}
-		c, err := a.givenSettings(cmd, from)
+		c, err := a.contextFromFlags(cmd, from)
 		if err != nil {
 			return err
 		}
@@ -101,7 +102,7 @@ better kept in files. --from starts with the current context of another file, su
 			}
 		}
 		if len(c) == 0 {
-			return usageErrorf("a context needs settings: give connection flags, or --from a file that has some")
+			return usageErrorf("a context needs settings: specify connection flags or --from")
 		}
 		if err := f.put(args[0], c); err != nil {
 			return err
@@ -112,22 +113,23 @@ better kept in files. --from starts with the current context of another file, su
 		if err := f.save(); err != nil {
 			return err
 		}
-		text := "context %s is kept in %s"
+		text := "saved context %s in %s"
 		if use {
-			text += " and is the current one"
+			text += " and made it current"
 		}
-		return a.done(rowOfContext(f, args[0]), text, args[0], f.path)
+		return a.printDone(newContextRow(f, args[0]), text, args[0], f.path)
 	}
 	return add
 }
 
-// givenSettings are the settings of the command line, over those of a file's current context.
-func (a *app) givenSettings(cmd *cobra.Command, from string) (settingsContext, error) {
-	c := settingsContext{}
+// @ builds a context from the flags of cmd. If from names a context file, the flags are applied on top of that file's
+// current context.
+func (a *app) contextFromFlags(cmd *cobra.Command, from string) (contextSettings, error) {
+	c := contextSettings{}
 	if from != "" {
-		text, err := readLimited(from, maxContextFile)
+		text, err := readLimited(from, maxContextFileBytes)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, missingErrorf("--from: %w", err)
+			return nil, notFoundErrorf("--from: %w", err)
 		}
 		if err != nil {
 			return nil, usageErrorf("--from: %w", err)
@@ -137,21 +139,21 @@ func (a *app) givenSettings(cmd *cobra.Command, from string) (settingsContext, e
 			return nil, usageErrorf("--from: %s, %w", from, err)
 		}
 		if c = contexts[current]; c == nil {
-			return nil, missingErrorf("--from: %s has no current context", from)
+			return nil, notFoundErrorf("--from: %s has no current context", from)
 		}
 	}
-	native := setting{flag: "brokers", key: "brokers", into: func(s *settings) *string { return &s.brokers }}
+	native := setting{flag: "brokers", key: "brokers", field: func(s *settings) *string { return &s.brokers }}
 	for _, s := range append(slices.Clone(settingTable), namespaceSetting, native) {
 		if s.key == "" || !cmd.Flags().Changed(s.flag) {
 			continue
 		}
-		value := *s.into(&a.settings)
+		value := *s.field(&a.settings)
 		if strings.HasSuffix(s.key, "_file") {
 			if abs, err := filepath.Abs(value); err == nil {
 				value = abs
 			}
 		}
-		for flag, other := range secretFile {
+		for flag, other := range alternativeTokenFlag {
 			if flag == s.flag {
 				delete(c, strings.ReplaceAll(other, "-", "_"))
 			}
@@ -165,62 +167,62 @@ func (a *app) contextList() *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List contexts", Args: noArgs, Example: "  felixctl context ls",
 		RunE: func(*cobra.Command, []string) error {
-			f, err := a.editContexts()
+			f, err := a.loadOrEmptyContexts()
 			if err != nil {
 				return err
 			}
 			rows := []contextRow{}
 			table := [][]string{}
 			for _, name := range f.names() {
-				r := rowOfContext(f, name)
+				r := newContextRow(f, name)
 				rows = append(rows, r)
 				mark := ""
 				if r.Current {
 					mark = "*"
 				}
 				table = append(table, []string{
-					mark, r.Name, orWord(r.Brokers), orWord(r.KafkaBrokers), orWord(r.ControlPlaneURL), orWord(r.Tenant), orWord(r.Namespace),
+					mark, r.Name, orDash(r.Brokers), orDash(r.KafkaBrokers), orDash(r.ControlPlaneURL), orDash(r.Tenant), orDash(r.Namespace),
 				})
 			}
-			return a.emit(rows, []string{"", "NAME", "BROKERS", "KAFKA BROKERS", "CONTROL PLANE", "TENANT", "NAMESPACE"}, table)
+			return a.printResult(rows, []string{"", "NAME", "BROKERS", "KAFKA BROKERS", "CONTROL PLANE", "TENANT", "NAMESPACE"}, table)
 		},
 	}
 }
 
 func (a *app) contextUse() *cobra.Command {
 	return &cobra.Command{
-		Use: "use NAME", Short: "Make a context the current one", Args: exactly(1), ValidArgsFunction: a.completeContext,
+		Use: "use NAME", Short: "Set the current context", Args: exactArgs(1), ValidArgsFunction: a.completeContext,
 		Example: "  felixctl context use dev",
 		RunE: func(_ *cobra.Command, args []string) error {
-			f, err := a.editContexts()
+			f, err := a.loadOrEmptyContexts()
 			if err != nil {
 				return err
 			}
-			if _, err := f.named(args[0]); err != nil {
+			if _, err := f.lookup(args[0]); err != nil {
 				return err
 			}
 			f.setCurrent(args[0])
 			if err := f.save(); err != nil {
 				return err
 			}
-			return a.done(rowOfContext(f, args[0]), "context %s is the current one", args[0])
+			return a.printDone(newContextRow(f, args[0]), "switched to context %s", args[0])
 		},
 	}
 }
 
 func (a *app) contextRemove() *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME", Aliases: []string{"remove"}, Short: "Remove a context; the files that it names stay", Args: exactly(1),
+		Use: "rm NAME", Aliases: []string{"remove"}, Short: "Remove a context, keeping its token and certificate files", Args: exactArgs(1),
 		ValidArgsFunction: a.completeContext, Example: "  felixctl context rm dev",
 		RunE: func(_ *cobra.Command, args []string) error {
-			f, err := a.editContexts()
+			f, err := a.loadOrEmptyContexts()
 			if err != nil {
 				return err
 			}
-			if _, err := f.named(args[0]); err != nil {
+			if _, err := f.lookup(args[0]); err != nil {
 				return err
 			}
-			row := rowOfContext(f, args[0])
+			row := newContextRow(f, args[0])
 			f.remove(args[0])
 			if row.Current {
 				f.setCurrent("")
@@ -229,36 +231,36 @@ func (a *app) contextRemove() *cobra.Command {
 				return err
 			}
 			if row.Current {
-				a.say("there is no current context now: choose one with felixctl context use")
+				a.infof("there is no current context now: choose one with felixctl context use")
 			}
-			return a.done(row, "context %s is removed from %s", args[0], f.path)
+			return a.printDone(row, "removed context %s from %s", args[0], f.path)
 		},
 	}
 }
 
-// inUse is the context that commands use now.
-func (a *app) inUse() (*contextFile, string, error) {
-	f, err := a.editContexts()
+// @ returns the context file and the name of the context in use. It fails if no context is selected.
+func (a *app) activeContext() (*contextFile, string, error) {
+	f, err := a.loadOrEmptyContexts()
 	if err != nil {
 		return nil, "", err
 	}
 	name := firstOf(a.contextName, f.current)
 	if name == "" {
-		return nil, "", missingErrorf("no context is in use: choose one with felixctl context use, or name one with --context")
+		return nil, "", notFoundErrorf("no context is in use: run felixctl context use, or pass --context")
 	}
-	_, err = f.named(name)
+	_, err = f.lookup(name)
 	return f, name, err
 }
 
 func (a *app) contextCurrent() *cobra.Command {
 	return &cobra.Command{
-		Use: "current", Short: "Show which context commands use", Args: noArgs, Example: "  felixctl context current",
+		Use: "current", Short: "Show the context in use", Args: noArgs, Example: "  felixctl context current",
 		RunE: func(*cobra.Command, []string) error {
-			f, name, err := a.inUse()
+			f, name, err := a.activeContext()
 			if err != nil {
 				return err
 			}
-			return a.done(rowOfContext(f, name), "%s", name)
+			return a.printDone(newContextRow(f, name), "%s", name)
 		},
 	}
 }
@@ -270,7 +272,7 @@ func (a *app) completeContext(_ *cobra.Command, given []string, _ string) ([]str
 	return a.contextNames(), cobra.ShellCompDirectiveNoFileComp
 }
 
-// checkRow is the result of trying one listener.
+// @ is the result of "context validate" for one endpoint.
 type checkRow struct {
 	Server  string `json:"server"`
 	Address string `json:"address"`
@@ -281,16 +283,16 @@ type checkRow struct {
 
 func (a *app) contextValidate() *cobra.Command {
 	return &cobra.Command{
-		Use: "validate [NAME]", Short: "Try every listener and token of a context", ValidArgsFunction: a.completeContext,
-		Long: `Speak to each listener that the context names, with its token, and say which fails and why. Flags and variables count as they do for
-other commands. The exit status is that of the first failure.`,
+		Use: "validate [NAME]", Short: "Test the addresses and tokens of a context", ValidArgsFunction: a.completeContext,
+		Long: `Connect and authenticate to each endpoint in the context, and report the results. Flags and environment
+variables override the context as usual. The first failure determines the exit status.`,
 		Example: "  felixctl context validate dev",
-		Args:    optional,
+		Args:    optionalArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
 				a.contextName = args[0]
 			}
-			f, name, err := a.inUse()
+			f, name, err := a.activeContext()
 			if err != nil {
 				return err
 			}
@@ -299,15 +301,15 @@ other commands. The exit status is that of the first failure.`,
 	}
 }
 
-func (a *app) validate(cmd *cobra.Command, c settingsContext) error {
+func (a *app) validate(cmd *cobra.Command, c contextSettings) error {
 	checks := []struct {
 		server serverKind
 		key    string
 		try    func(*app, context.Context) (address, result string, err error)
 	}{
-		{controlServer, "controlplane_url", (*app).tryControl},
-		{nativeServer, "brokers", (*app).tryNative},
-		{kafkaServer, "kafka_brokers", (*app).tryKafka},
+		{controlServer, "controlplane_url", (*app).probeControl},
+		{nativeServer, "brokers", (*app).probeNative},
+		{kafkaServer, "kafka_brokers", (*app).probeKafka},
 	}
 	rows, table := []checkRow{}, [][]string{}
 	var failed error
@@ -315,17 +317,17 @@ func (a *app) validate(cmd *cobra.Command, c settingsContext) error {
 		if c[check.key] == "" {
 			continue
 		}
-		of := &app{p: a.p, settings: a.settings}
-		err := of.take(cmd, check.server, c)
+		probe := &app{proc: a.proc, settings: a.settings}
+		err := probe.applyContext(cmd, check.server, c)
 		row := checkRow{Server: string(check.server), Address: c[check.key], OK: true}
 		if err == nil {
-			row.Address, row.Result, err = check.try(of, cmd.Context())
+			row.Address, row.Result, err = check.try(probe, cmd.Context())
 		}
 		if err != nil {
-			err = of.explain(cmd.Context(), err)
-			row.OK, row.Result, row.Exit = false, err.Error(), statusOf(err)
+			err = probe.explainError(cmd.Context(), err)
+			row.OK, row.Result, row.Exit = false, err.Error(), exitStatusOf(err)
 			if failed == nil {
-				failed = &statusError{status: row.Exit, err: errors.New("not everything in the context works")}
+				failed = &statusError{status: row.Exit, err: errors.New("context validation failed")}
 			}
 		}
 		rows = append(rows, row)
@@ -335,24 +337,24 @@ func (a *app) validate(cmd *cobra.Command, c settingsContext) error {
 		}
 		table = append(table, []string{row.Server, row.Address, state, row.Result})
 	}
-	return errors.Join(a.emit(rows, []string{"SERVER", "ADDRESS", "STATE", "RESULT"}, table), failed)
+	return errors.Join(a.printResult(rows, []string{"SERVER", "ADDRESS", "STATE", "RESULT"}, table), failed)
 }
 
-func (a *app) tryKafka(ctx context.Context) (address, result string, err error) {
+func (a *app) probeKafka(ctx context.Context) (address, result string, err error) {
 	c, err := a.connect(ctx)
 	if err != nil {
 		return a.brokers, "", err
 	}
 	c.Close()
-	result = "answers; no login is configured, so topics are those of the listener's own tenant"
+	result = "connected without SASL; using the listener's default tenant"
 	if a.tenant != "" {
-		result = "login accepted"
+		result = "SASL authentication succeeded"
 	}
 	return a.brokers, result, nil
 }
 
-func (a *app) tryControl(ctx context.Context) (address, result string, err error) {
-	c, err := a.control()
+func (a *app) probeControl(ctx context.Context) (address, result string, err error) {
+	c, err := a.newControlClient()
 	if err != nil {
 		return a.controlURL, "", err
 	}
@@ -360,20 +362,20 @@ func (a *app) tryControl(ctx context.Context) (address, result string, err error
 	if err := c.do(ctx, http.MethodGet, "/v1/system/ready", nil, nil); err != nil {
 		return a.controlURL, "", err
 	}
-	// Any listing of the tenant says whether the token is taken; whether it has the right is another question.
-	err = c.do(ctx, http.MethodGet, c.inTenant("namespaces")+"?limit=1", nil, nil)
-	var no *apiRefusal
-	if errors.As(err, &no) && no.Status == http.StatusForbidden {
+	// Any tenant-scoped request verifies the token. A 403 still means that authentication succeeded.
+	err = c.do(ctx, http.MethodGet, c.tenantPath("namespaces")+"?limit=1", nil, nil)
+	var serverErr *APIError
+	if errors.As(err, &serverErr) && serverErr.Status == http.StatusForbidden {
 		err = nil
 	}
-	return a.controlURL, "ready; token accepted for tenant " + c.tenant + untilWhen(c.token), err
+	return a.controlURL, "ready; token accepted for tenant " + c.tenant + expirySuffix(c.token), err
 }
 
-// untilWhen says when a token ends, if it says so.
-func untilWhen(token string) string {
-	said, err := auth.Look(token)
+// @ returns " until <expiry time>" for a token, or "" if the token cannot be parsed.
+func expirySuffix(token string) string {
+	claims, err := auth.Look(token)
 	if err != nil {
 		return ""
 	}
-	return " until " + said.Expires.UTC().Format("2006-01-02 15:04 MST")
+	return " until " + claims.Expires.UTC().Format("2006-01-02 15:04 MST")
 }

@@ -14,25 +14,25 @@ import (
 	"unicode"
 )
 
-// contextFile is a file of contexts. Changes are made line by line, so that comments and what stands between tables stay.
+// @ is a parsed context file. It is edited line by line to preserve the user's comments and layout.
 type contextFile struct {
 	path     string
 	lines    []string
-	contexts map[string]settingsContext
+	contexts map[string]contextSettings
 	current  string
 }
 
-// contexts reads the file that the settings name, or else the one in its usual place. The error of a file that is not there is
-// fs.ErrNotExist, beside a file with a path to write to.
-func (a *app) contexts() (*contextFile, error) {
-	f := &contextFile{path: a.contextFile, contexts: map[string]settingsContext{}}
+// @ reads the configured context file, or the default one. If the file does not exist, it returns fs.ErrNotExist
+// together with an empty file that can be edited and saved.
+func (a *app) loadContexts() (*contextFile, error) {
+	f := &contextFile{path: a.configPath, contexts: map[string]contextSettings{}}
 	if f.path == "" {
-		f.path = defaultContextFile(environment(a.p.Environ))
+		f.path = defaultContextFile(parseEnviron(a.proc.Environ))
 	}
 	if f.path == "" {
-		return f, fmt.Errorf("neither HOME nor XDG_CONFIG_HOME is set: name a file with --config: %w", fs.ErrNotExist)
+		return f, fmt.Errorf("neither HOME nor XDG_CONFIG_HOME is set: specify a file with --config: %w", fs.ErrNotExist)
 	}
-	text, err := readLimited(f.path, maxContextFile)
+	text, err := readLimited(f.path, maxContextFileBytes)
 	if err != nil {
 		return f, err
 	}
@@ -43,8 +43,8 @@ func (a *app) contexts() (*contextFile, error) {
 	if err := f.parse(); err != nil {
 		return f, err
 	}
-	if info, err := os.Stat(f.path); err == nil && info.Mode().Perm()&0o077 != 0 && f.holdsSecrets() {
-		a.warn("others can read the tokens in %s: chmod 600 %s", f.path, f.path)
+	if info, err := os.Stat(f.path); err == nil && info.Mode().Perm()&0o077 != 0 && f.hasInlineTokens() {
+		a.warnf("other users can read the tokens in %s: run chmod 600 %s", f.path, f.path)
 	}
 	return f, nil
 }
@@ -58,7 +58,7 @@ func (f *contextFile) parse() error {
 	return nil
 }
 
-func (f *contextFile) holdsSecrets() bool {
+func (f *contextFile) hasInlineTokens() bool {
 	for _, c := range f.contexts {
 		if c["token"] != "" || c["controlplane_token"] != "" {
 			return true
@@ -67,24 +67,24 @@ func (f *contextFile) holdsSecrets() bool {
 	return false
 }
 
-// named finds a context.
-func (f *contextFile) named(name string) (settingsContext, error) {
+// @ returns the named context, or a not-found error that lists the available contexts.
+func (f *contextFile) lookup(name string) (contextSettings, error) {
 	c, ok := f.contexts[name]
 	switch {
 	case ok:
 		return c, nil
 	case len(f.contexts) == 0:
-		return nil, missingErrorf("there is no context %q: make one with felixctl context add, or name a file with --config", name)
+		return nil, notFoundErrorf("no context %q: create it with felixctl context add, or specify another file with --config", name)
 	default:
-		return nil, missingErrorf("context file %s has no context %q; it has %s", f.path, name, strings.Join(f.names(), ", "))
+		return nil, notFoundErrorf("context file %s has no context %q (available: %s)", f.path, name, strings.Join(f.names(), ", "))
 	}
 }
 
 func (f *contextFile) names() []string { return slices.Sorted(maps.Keys(f.contexts)) }
 
-// contextNames are the names for completion.
+// @ returns the context names for shell completion, or nil if the file cannot be read.
 func (a *app) contextNames() []string {
-	f, err := a.contexts()
+	f, err := a.loadContexts()
 	if err != nil {
 		return nil
 	}
@@ -93,22 +93,22 @@ func (a *app) contextNames() []string {
 
 var contextNamePattern = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
 
-// put adds a context, in place of one of that name.
-func (f *contextFile) put(name string, c settingsContext) error {
+// @ adds a context, replacing any existing context with the same name.
+func (f *contextFile) put(name string, c contextSettings) error {
 	if !contextNamePattern.MatchString(name) {
-		return usageErrorf("%q is no name of a context: 1 to 64 of a-z, A-Z, 0-9, _ and -", name)
+		return usageErrorf("invalid context name %q: use 1 to 64 characters from a-z, A-Z, 0-9, _ and -", name)
 	}
 	f.remove(name)
 	if n := len(f.lines); n > 0 && strings.TrimSpace(f.lines[n-1]) != "" {
 		f.lines = append(f.lines, "\n")
 	}
-	f.lines = append(f.lines, "["+contextTable+name+"]\n")
+	f.lines = append(f.lines, "["+contextTablePrefix+name+"]\n")
 	for _, key := range contextKeys {
 		if c[key] == "" {
 			continue
 		}
 		if strings.ContainsFunc(c[key], func(r rune) bool { return !unicode.IsPrint(r) }) {
-			return usageErrorf("the value of %s holds unprintable characters", key)
+			return usageErrorf("the value of %s contains unprintable characters", key)
 		}
 		f.lines = append(f.lines, key+" = "+strconv.Quote(c[key])+"\n")
 	}
@@ -137,14 +137,14 @@ func (f *contextFile) remove(name string) {
 func (f *contextFile) setCurrent(name string) {
 	line := ""
 	if name != "" {
-		line = defaultContextSetting + " = " + strconv.Quote(name) + "\n"
+		line = currentKey + " = " + strconv.Quote(name) + "\n"
 	}
 	for i, l := range f.lines {
 		text := strings.TrimSpace(l)
 		if strings.HasPrefix(text, "[") {
 			break
 		}
-		if key, _, ok := strings.Cut(text, "="); ok && strings.TrimSpace(key) == defaultContextSetting {
+		if key, _, ok := strings.Cut(text, "="); ok && strings.TrimSpace(key) == currentKey {
 			f.lines[i] = line
 			return
 		}
@@ -154,14 +154,14 @@ func (f *contextFile) setCurrent(name string) {
 	}
 }
 
-// save writes the file in place of the old one, for its owner alone.
+// @ atomically replaces the file on disk and sets its mode to 0600.
 func (f *contextFile) save() error {
 	if err := f.parse(); err != nil {
 		return err
 	}
 	path := f.path
 	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target // a link stays one
+		path = target // replace the target, not the symlink
 	}
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -16,7 +16,7 @@ func TestParseContexts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]settingsContext{
+	want := map[string]contextSettings{
 		"dev":     {"kafka_brokers": "127.0.0.1:9092", "token_file": `C:\a b`},
 		"prod eu": {"tenant": `a"b`, "ca_file": ""},
 	}
@@ -25,7 +25,7 @@ func TestParseContexts(t *testing.T) {
 	}
 }
 
-func TestParseContextsRefuses(t *testing.T) {
+func TestParseContextsRejectsInvalidInput(t *testing.T) {
 	tests := []struct{ name, in, want string }{
 		{"unknown_key", "[context.a]\nbroker = \"x\"", "line 2: unknown key broker"},
 		{"unknown_top_key", "default = \"x\"", "line 1: unknown key default"},
@@ -50,10 +50,10 @@ func TestParseContextsRefuses(t *testing.T) {
 	}
 }
 
-// TestContextPrecedence: flag before environment before context before default.
+// @ checks which broker is dialed for each way of selecting a context file, context or address.
 func TestContextPrecedence(t *testing.T) {
 	dir := t.TempDir()
-	a, b, c := nobody(t), nobody(t), nobody(t)
+	a, b, c := unusedAddr(t), unusedAddr(t), unusedAddr(t)
 	file := filepath.Join(dir, "felixctl", "config.toml")
 	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestContextPrecedence(t *testing.T) {
 		name string
 		env  []string
 		args []string
-		want string // address that was dialled
+		want string // expected broker address
 	}{
 		{"current", []string{home}, nil, a},
 		{"named_file", nil, []string{"--config", file}, a},
@@ -85,10 +85,10 @@ func TestContextPrecedence(t *testing.T) {
 			}
 		})
 	}
-	if got := runCtl(t, "", []string{home}, "topic", "list", "--context", "three"); got.status != exitMissing || !strings.Contains(got.err, "one, two") {
+	if got := runCtl(t, "", []string{home}, "topic", "list", "--context", "three"); got.status != exitNotFound || !strings.Contains(got.err, "one, two") {
 		t.Errorf("an unknown context: got %+v", got)
 	}
-	if got := runCtl(t, "", nil, "topic", "list", "--context", "three"); got.status != exitMissing {
+	if got := runCtl(t, "", nil, "topic", "list", "--context", "three"); got.status != exitNotFound {
 		t.Errorf("a context without a file: got %+v", got)
 	}
 	if got := runCtl(t, "", nil, "topic", "list", "--config", file+"2"); got.status != exitUsage {
@@ -96,30 +96,30 @@ func TestContextPrecedence(t *testing.T) {
 	}
 }
 
-// TestContextSecurity: what a context says of the other listeners does not change how the Kafka one is spoken to.
+// @ checks that kafka_security decides whether Kafka commands use the context's SASL and TLS settings.
 func TestContextSecurity(t *testing.T) {
 	for name, want := range map[string]struct{ login, secure bool }{
 		"plaintext": {}, "tls": {secure: true}, "sasl": {login: true}, "sasl_tls": {true, true}, "": {true, true},
 	} {
 		a := &app{}
 		root := a.root()
-		c := settingsContext{"tenant": "t", "token_file": "f", "ca_file": "ca.pem", "server_name": "s", "kafka_security": name}
-		if err := a.take(root, kafkaServer, c); err != nil {
+		c := contextSettings{"tenant": "t", "token_file": "f", "ca_file": "ca.pem", "server_name": "s", "kafka_security": name}
+		if err := a.applyContext(root, kafkaServer, c); err != nil {
 			t.Fatal(err)
 		}
 		if login := a.tenant == "t" && a.tokenFile == "f"; login != want.login {
-			t.Errorf("%q: got login %v, want %v", name, login, want.login)
+			t.Errorf("%q: got SASL %v, want %v", name, login, want.login)
 		}
-		if a.tls() != want.secure {
-			t.Errorf("%q: got TLS %v, want %v", name, a.tls(), want.secure)
+		if a.kafkaUsesTLS() != want.secure {
+			t.Errorf("%q: got TLS %v, want %v", name, a.kafkaUsesTLS(), want.secure)
 		}
 	}
-	if err := (&app{}).take((&app{}).root(), kafkaServer, settingsContext{"kafka_security": "none"}); err == nil {
-		t.Error("an unknown word was taken")
+	if err := (&app{}).applyContext((&app{}).root(), kafkaServer, contextSettings{"kafka_security": "none"}); err == nil {
+		t.Error("invalid kafka_security was accepted")
 	}
 }
 
-// TestDevelopmentContext: the file that a development node writes leads felixctl to it.
+// @ checks that the context file written by a development node works as is.
 func TestDevelopmentContext(t *testing.T) {
 	dev := startDevelopment(t)
 	got := runCtl(t, "", nil, "--config", filepath.Join(dev, "felixctl.toml"), "topic", "list")
@@ -134,12 +134,12 @@ func FuzzContexts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in string) {
 		contexts, _, err := parseContexts(in)
 		if err != nil && contexts != nil {
-			t.Error("contexts beside an error")
+			t.Error("got both contexts and an error")
 		}
 		for _, c := range contexts {
 			for key := range c {
 				if !strings.Contains(strings.Join(contextKeys, " "), key) {
-					t.Errorf("key %q got through", key)
+					t.Errorf("unknown key %q was accepted", key)
 				}
 			}
 		}

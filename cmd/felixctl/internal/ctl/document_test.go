@@ -26,7 +26,7 @@ const (
 // TestDocument keeps docs/reference/felixctl.md what the commands are.
 //
 //go:generate go test . -run ^TestDocument$ -rewrite
-func TestDocument(t *testing.T) {
+func TestReferenceIsUpToDate(t *testing.T) {
 	text, err := os.ReadFile(document)
 	if err != nil {
 		t.Fatal(err)
@@ -48,13 +48,13 @@ func TestDocument(t *testing.T) {
 	}
 }
 
-// commandsDocument has a row for each command, and a section with its flags.
+// @ renders the Markdown command and flag tables of the reference page.
 func commandsDocument() string {
 	root := (&app{}).root()
 	var b strings.Builder
-	b.WriteString("\n| command | what it does | example | exit status |\n|---|---|---|---|\n")
+	b.WriteString("\n| Command | Description | Example | Exit statuses |\n|---|---|---|---|\n")
 	cell := func(s string) string { return strings.NewReplacer("|", `\|`, "\n", " ").Replace(s) }
-	for c := range commandsOf(root) {
+	for c := range visibleCommands(root) {
 		if c.HasSubCommands() || !c.Runnable() {
 			continue
 		}
@@ -65,10 +65,10 @@ func commandsDocument() string {
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | `%s` | %s |\n", cell(useOf(c)), cell(c.Short), cell(strings.TrimSpace(example)), strings.Join(statuses, ", "))
 	}
-	b.WriteString("\n### Flags of all commands\n\n")
+	b.WriteString("\n### Global flags\n\n")
 	flagRows(&b, root.PersistentFlags())
 	b.WriteString("\n### Flags by command\n")
-	for c := range commandsOf(root) {
+	for c := range visibleCommands(root) {
 		own := pflag.NewFlagSet("", pflag.ContinueOnError)
 		c.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
 			if f.Name != "help" && f.Name != "version" && root.PersistentFlags().Lookup(f.Name) != f {
@@ -80,7 +80,7 @@ func commandsDocument() string {
 		}
 		b.WriteString("\n`" + c.CommandPath() + "`")
 		if c.HasSubCommands() {
-			b.WriteString(" and the commands below it")
+			b.WriteString(" and its subcommands")
 		}
 		b.WriteString("\n\n")
 		flagRows(&b, own)
@@ -88,22 +88,22 @@ func commandsDocument() string {
 	return b.String()
 }
 
-// useOf is a command with its arguments.
+// @ returns a command's usage line without the program name and "[flags]".
 func useOf(c *cobra.Command) string {
 	return strings.TrimSuffix(strings.TrimPrefix(c.UseLine(), "felixctl "), " [flags]")
 }
 
 func flagRows(b *strings.Builder, flags *pflag.FlagSet) {
-	b.WriteString("| flag | what it does |\n|---|---|\n")
+	b.WriteString("| Flag | Description |\n|---|---|\n")
 	flags.VisitAll(func(f *pflag.Flag) {
-		fmt.Fprintf(b, "| `%s` | %s |\n", strings.ReplaceAll(flagWord(f), "|", `\|`), strings.ReplaceAll(flagUsage(f), "|", `\|`))
+		fmt.Fprintf(b, "| `%s` | %s |\n", strings.ReplaceAll(flagSyntax(f), "|", `\|`), strings.ReplaceAll(flagUsage(f), "|", `\|`))
 	})
 }
 
-// TestCommandsAreDescribed: each command says what it does and shows how; its example is one that the command line takes.
+// @ checks that every command has a description, and every leaf command a valid example.
 func TestCommandsAreDescribed(t *testing.T) {
 	root := (&app{}).root()
-	for c := range commandsOf(root) {
+	for c := range visibleCommands(root) {
 		if c.Short == "" {
 			t.Errorf("%s has no description", c.CommandPath())
 		}
@@ -119,7 +119,7 @@ func TestCommandsAreDescribed(t *testing.T) {
 	}
 }
 
-// checkExample finds the example's command and has its flags and arguments checked; nothing is run.
+// @ checks that an example line invokes c with valid flags and arguments. It does not run the command.
 func checkExample(t *testing.T, c *cobra.Command, line string) {
 	t.Helper()
 	if i := strings.Index(line, c.CommandPath()); i >= 0 {
@@ -147,7 +147,7 @@ func checkExample(t *testing.T, c *cobra.Command, line string) {
 	}
 }
 
-// shellWords splits a line as a shell does, as far as single and double quotes go.
+// @ splits line into words, honoring single and double quotes.
 func shellWords(line string) []string {
 	var words []string
 	var word strings.Builder
@@ -175,9 +175,8 @@ func shellWords(line string) []string {
 	return words
 }
 
-// TestFlagsAreDescribed: help says what each flag is for.
 func TestFlagsAreDescribed(t *testing.T) {
-	for c := range commandsOf((&app{}).root()) {
+	for c := range visibleCommands((&app{}).root()) {
 		c.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
 			if f.Usage == "" {
 				t.Errorf("%s: --%s has no description", c.CommandPath(), f.Name)
@@ -188,8 +187,8 @@ func TestFlagsAreDescribed(t *testing.T) {
 
 func TestManPages(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "man1")
-	want(t, exitUsage, "", []string{"man"}, "--out-dir is missing")
-	got := decode[struct{ Pages int }](t, want(t, exitOK, "", []string{"man", "--out-dir", dir, "--json"}))
+	expectRun(t, exitUsage, "", []string{"man"}, "--out-dir is required")
+	got := decode[struct{ Pages int }](t, expectRun(t, exitOK, "", []string{"man", "--out-dir", dir, "--json"}))
 	files, err := os.ReadDir(dir)
 	if err != nil || len(files) != got.Pages || got.Pages < 30 {
 		t.Fatalf("got %d files, %d pages, %v", len(files), got.Pages, err)
@@ -205,19 +204,19 @@ func TestManPages(t *testing.T) {
 	}
 	for line := range strings.Lines(string(page)) {
 		if strings.HasPrefix(line, ".") && !slices.Contains([]string{".TH", ".SH", ".B", ".BR", ".TP", ".nf", ".fi"}, strings.Fields(line)[0]) {
-			t.Errorf("a line of text that troff takes for a request: %q", line)
+			t.Errorf("troff would interpret this text line as a request: %q", line)
 		}
 	}
-	want(t, exitUsage, "", []string{"man", "--out-dir", filepath.Join(dir, "felixctl.1", "x")}, "--out-dir")
+	expectRun(t, exitUsage, "", []string{"man", "--out-dir", filepath.Join(dir, "felixctl.1", "x")}, "--out-dir")
 }
 
-// TestCompletionsWithoutPackage: the script for bash works where the package bash-completion is not installed. Make needs bash too.
-func TestCompletionsWithoutPackage(t *testing.T) {
-	script := want(t, exitOK, "", []string{"completions", "bash"}).out
-	// The shell itself completes file names; for directories alone the script would need the package.
-	want(t, exitOK, "", []string{"__complete", "man", "--out-dir", ""}, ":0\n")
+// @ runs the bash completion script without the bash-completion package.
+func TestBashCompletionIsSelfContained(t *testing.T) {
+	script := expectRun(t, exitOK, "", []string{"completions", "bash"}).out
+	// Directory-only completion would need that package, so --out-dir uses plain file completion.
+	expectRun(t, exitOK, "", []string{"__complete", "man", "--out-dir", ""}, ":0\n")
 	for _, tt := range []struct {
-		name, line, words string // words are those of bash, which splits at = and : too
+		name, line, words string // words is COMP_WORDS, which bash also splits at = and :
 		want              string
 	}{
 		{"command", "felixctl str", "felixctl str", "[felixctl] [__complete] [str]"},
@@ -240,9 +239,9 @@ func TestCompletionsWithoutPackage(t *testing.T) {
 
 func TestCompletions(t *testing.T) {
 	for _, shell := range shells {
-		want(t, exitOK, "", []string{"completions", shell}, "felixctl")
+		expectRun(t, exitOK, "", []string{"completions", shell}, "felixctl")
 	}
-	want(t, exitUsage, "", []string{"completions", "tcsh"}, "none of bash, zsh, fish")
-	want(t, exitUsage, "", []string{"completions"}, "is missing: felixctl completions")
-	want(t, exitOK, "", []string{"__complete", "completions", ""}, "fish\n")
+	expectRun(t, exitUsage, "", []string{"completions", "tcsh"}, "one of bash, zsh, fish")
+	expectRun(t, exitUsage, "", []string{"completions"}, "is missing: felixctl completions")
+	expectRun(t, exitOK, "", []string{"__complete", "completions", ""}, "fish\n")
 }

@@ -12,39 +12,39 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// Exit statuses (spec control-api.md 12.3).
+// Exit statuses, as documented in docs/reference/felixctl.md.
 const (
 	exitOK          = 0
 	exitFailure     = 1
 	exitUsage       = 2
 	exitUnreachable = 3
-	exitRefused     = 4
-	exitMissing     = 5
-	exitInterrupted = 130 // as a shell shows an end by an interrupt
+	exitRejected    = 4
+	exitNotFound    = 5
+	exitInterrupted = 130 // 128 + SIGINT, the shell convention
 )
 
-// statusError is an error with the exit status that it means.
+// @ attaches a process exit status to an error.
 type statusError struct {
 	status int
 	err    error
 }
 
-// Error is the cause's sentence.
+// @ returns the message of the wrapped error.
 func (e *statusError) Error() string { return e.err.Error() }
 
-// Unwrap is the cause.
+// @ returns the wrapped error.
 func (e *statusError) Unwrap() error { return e.err }
 
 func usageErrorf(format string, args ...any) error {
 	return &statusError{status: exitUsage, err: fmt.Errorf(format, args...)}
 }
 
-func missingErrorf(format string, args ...any) error {
-	return &statusError{status: exitMissing, err: fmt.Errorf(format, args...)}
+func notFoundErrorf(format string, args ...any) error {
+	return &statusError{status: exitNotFound, err: fmt.Errorf(format, args...)}
 }
 
-func refusedErrorf(format string, args ...any) error {
-	return &statusError{status: exitRefused, err: fmt.Errorf(format, args...)}
+func rejectedErrorf(format string, args ...any) error {
+	return &statusError{status: exitRejected, err: fmt.Errorf(format, args...)}
 }
 
 func unreachableErrorf(format string, args ...any) error {
@@ -55,34 +55,34 @@ func interruptedErrorf(format string, args ...any) error {
 	return &statusError{status: exitInterrupted, err: fmt.Errorf(format, args...)}
 }
 
-// sentence is an error with a text for people in place of its cause's.
-type sentence struct {
+// @ wraps an error and replaces its message with user-facing text.
+type messageError struct {
 	text  string
 	cause error
 }
 
-// Error is the text for people.
-func (s *sentence) Error() string { return s.text }
+// @ returns the replacement message.
+func (s *messageError) Error() string { return s.text }
 
-// Unwrap is the cause.
-func (s *sentence) Unwrap() error { return s.cause }
+// @ returns the wrapped error.
+func (s *messageError) Unwrap() error { return s.cause }
 
-// statusOf chooses the exit status: the one that the error carries, or what the server or the network said.
-func statusOf(err error) int {
+// @ returns the exit status attached to err, or derives one from the type of err.
+func exitStatusOf(err error) int {
 	var s *statusError
-	var refusal *kerr.Error
+	var kafkaErr *kerr.Error
 	var network net.Error
 	var file *fs.PathError
 	switch {
 	case errors.As(err, &s):
 		return s.status
 	case errors.As(err, &file):
-		return exitFailure // before the network: the reason in it passes for a network's
-	case errors.As(err, &refusal):
-		if missing(refusal) {
-			return exitMissing
+		return exitFailure // checked first because the wrapped syscall.Errno also implements net.Error
+	case errors.As(err, &kafkaErr):
+		if isKafkaNotFound(kafkaErr) {
+			return exitNotFound
 		}
-		return exitRefused
+		return exitRejected
 	case errors.As(err, &network), errors.Is(err, context.DeadlineExceeded):
 		return exitUnreachable
 	default:
@@ -90,18 +90,19 @@ func statusOf(err error) int {
 	}
 }
 
-// outputClosed says that whoever read the output has seen enough and left.
-func outputClosed(err error) bool {
+// @ reports whether err means that the reader closed standard output, as head does.
+func isBrokenPipe(err error) bool {
 	var file *fs.PathError
 	return errors.As(err, &file) && errors.Is(file, syscall.EPIPE)
 }
 
-func missing(e *kerr.Error) bool {
+func isKafkaNotFound(e *kerr.Error) bool {
 	return errors.Is(e, kerr.UnknownTopicOrPartition) || errors.Is(e, kerr.UnknownTopicID) || errors.Is(e, kerr.GroupIDNotFound)
 }
 
-// refusal is what a server said no to, with its own sentence where it gave one, and what to do about it.
-func refusal(what string, err error, message string) error {
+// @ converts an error from the Kafka operation op into a user-facing error with a hint and an exit status. message is
+// the broker's error message, if any. It returns nil if err is nil.
+func kafkaError(op string, err error, message string) error {
 	if err == nil {
 		return nil
 	}
@@ -116,29 +117,28 @@ func refusal(what string, err error, message string) error {
 		text = err.Error()
 		var shards *kadm.ShardErrors
 		if errors.As(err, &shards) && len(shards.Errs) > 0 {
-			text = shards.Errs[0].Err.Error() // how the request was split among nodes says nothing to a person
+			text = shards.Errs[0].Err.Error() // hide how kadm split the request across brokers
 		}
 	}
-	if advice := adviceFor(err); advice != "" {
-		text += ": " + advice
+	if hint := kafkaHint(err); hint != "" {
+		text += ": " + hint
 	}
-	return &statusError{status: statusOf(err), err: &sentence{text: what + ": " + text, cause: err}}
+	return &statusError{status: exitStatusOf(err), err: &messageError{text: op + ": " + text, cause: err}}
 }
 
-// adviceFor is the next step for failures that people meet often; empty when there is none to give.
-func adviceFor(err error) string {
+// @ returns a suggested fix for common Kafka errors, or "" if there is none.
+func kafkaHint(err error) string {
 	switch {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
-		return "see felixctl topic list, or make it with felixctl topic create; a stream that is in memory alone (stream create --durable=false) " +
-			"is not seen by Kafka clients: use felixctl pub and sub"
+		return "see felixctl topic list, or create it with felixctl topic create; in-memory streams (--durable=false) are not visible to Kafka clients: use felixctl pub and sub"
 	case errors.Is(err, kerr.TopicAlreadyExists):
-		return "use --if-not-exists if that is fine"
+		return "pass --if-not-exists to ignore this error"
 	case errors.Is(err, kerr.InvalidReplicationFactor):
-		return "a replication factor is at most the number of nodes"
+		return "the replication factor cannot exceed the number of nodes"
 	case errors.Is(err, kerr.InvalidTopicException):
-		return "a name is 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-', and neither . nor .."
+		return "use 1 to 249 of the characters a-z, A-Z, 0-9, '.', '_' and '-'; the names . and .. are not allowed"
 	case errors.Is(err, kerr.UnsupportedSaslMechanism), errors.Is(err, kerr.IllegalSaslState):
-		return "the server asks for no login of this kind: leave out --tenant and --token, or name another listener with --brokers"
+		return "the listener does not use SASL/PLAIN: omit --tenant and --token, or choose another listener with --brokers"
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
 		return "check --tenant and --token"
 	case errors.Is(err, kerr.GroupIDNotFound):
@@ -146,9 +146,9 @@ func adviceFor(err error) string {
 	case errors.Is(err, kerr.NonEmptyGroup), errors.Is(err, kerr.UnknownMemberID), errors.Is(err, kerr.StaleMemberEpoch):
 		return "the group has members: stop them first"
 	case errors.Is(err, kerr.GroupSubscribedToTopic):
-		return "members of the group read the topic: stop them first"
+		return "members of the group are subscribed to the topic: stop them first"
 	case errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.ClusterAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed):
-		return "the login has no right to it"
+		return "your credentials lack the required permission"
 	case errors.Is(err, kerr.MessageTooLarge):
 		return "raise the topic's max.message.bytes (felixctl topic config NAME --set max.message.bytes=N)"
 	default:

@@ -6,8 +6,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// eventJSON is one event as a line of JSON. Bytes that are no UTF-8 come as base64 under another name, so that nothing is lost. Offset and
-// time are null on streams in memory.
+// @ is the JSON form of a record printed by sub. A payload that is not valid UTF-8 goes in PayloadBase64. The offset
+// and timestamps are null for in-memory streams.
 type eventJSON struct {
 	Stream        string  `json:"stream"`
 	Shard         int32   `json:"shard"`
@@ -31,6 +31,6 @@ func appendEvent(dst []byte, r *kgo.Record) []byte {
 	if out.Payload = text; text == nil {
 		out.PayloadBase64 = &encoded
 	}
-	line, _ := encodeJSON(out, "", "") // strings and numbers encode
+	line, _ := encodeJSON(out, "", "") // encoding strings and numbers cannot fail
 	return append(dst, line...)
 }

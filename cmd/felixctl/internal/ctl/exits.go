@@ -2,20 +2,20 @@ package ctl
 
 import "github.com/spf13/cobra"
 
-// exitStatus is an exit status and what it means, for manuals.
+// @ describes one exit status for the man pages and the reference.
 type exitStatus struct {
-	status int
-	means  string
+	status  int
+	meaning string
 }
 
-// exitStatuses are those that a command can end with, by what it speaks to.
+// @ returns the exit statuses that c can produce.
 func exitStatuses(c *cobra.Command) []exitStatus {
 	list := []exitStatus{
 		{exitOK, "success"},
-		{exitFailure, "any other failure; not confirmed"},
-		{exitUsage, "bad arguments, a setting that is missing or cannot be read, a confirmation that nobody can give"},
+		{exitFailure, "other failure, or confirmation declined"},
+		{exitUsage, "invalid arguments, a missing or unreadable setting, or --yes is required"},
 	}
-	missing := exitStatus{exitMissing, "what was named does not exist"}
+	missing := exitStatus{exitNotFound, "the resource does not exist"}
 	switch {
 	case !c.Runnable() || c.HasSubCommands():
 		return []exitStatus{list[0], list[2]}
@@ -25,6 +25,6 @@ func exitStatuses(c *cobra.Command) []exitStatus {
 		}
 		return list
 	}
-	return append(list, exitStatus{exitUnreachable, "nobody answers"}, exitStatus{exitRefused, "the server refuses"}, missing,
-		exitStatus{exitInterrupted, "interrupted before the work was done"})
+	return append(list, exitStatus{exitUnreachable, "the server is unreachable"}, exitStatus{exitRejected, "the server rejected the request"}, missing,
+		exitStatus{exitInterrupted, "interrupted before completion"})
 }

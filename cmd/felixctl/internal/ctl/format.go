@@ -11,27 +11,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// formatter appends the printed form of a record.
+// @ appends the printed form of r to dst and returns the extended slice.
 type formatter func(dst []byte, r *kgo.Record) []byte
 
-// formatOf is the --format of a command that prints records. -o json is one too, so another one beside it would do nothing.
-func (a *app) formatOf(cmd *cobra.Command, format string) (string, error) {
+// @ returns the record format to use. -o json implies --format json and conflicts with any other --format.
+func (a *app) resolveFormat(cmd *cobra.Command, format string) (string, error) {
 	switch {
-	case !a.json():
+	case !a.wantsJSON():
 		return format, nil
 	case cmd.Flags().Changed("format") && format != outputJSON:
-		return "", usageErrorf("--format %q and -o json exclude each other: records are printed in one form", format)
+		return "", usageErrorf("--format %q and -o json are mutually exclusive", format)
 	default:
 		return outputJSON, nil
 	}
 }
 
-// newFormatter reads --format: raw, offsets, json, or a template. terminal says that a person reads the output: unprintable bytes of
-// records are then escaped.
+// @ returns the formatter for a --format value: raw, offsets, json or a template. If terminal is true, the formatter
+// escapes unprintable bytes in records.
 func newFormatter(format string, terminal bool) (formatter, error) {
 	value := func(dst []byte, r *kgo.Record) []byte {
 		if terminal {
-			return append(dst, visible(string(r.Value))...)
+			return append(dst, escapeUnprintable(string(r.Value))...)
 		}
 		return append(dst, r.Value...)
 	}
@@ -42,24 +42,23 @@ func newFormatter(format string, terminal bool) (formatter, error) {
 		return func(dst []byte, r *kgo.Record) []byte {
 			dst = strconv.AppendInt(dst, int64(r.Partition), 10)
 			dst = append(dst, ':')
-			dst = append(dst, orDash(r.Offset)...)
+			dst = append(dst, intOrDash(r.Offset)...)
 			return append(value(append(dst, '\t'), r), '\n')
 		}, nil
 	case "json":
 		return appendJSON, nil
 	}
 	if !strings.Contains(format, "%") {
-		return nil, usageErrorf("--format %q is none of raw, offsets, json, and no template with %%o, %%s and the like", format)
+		return nil, usageErrorf("invalid --format %q: must be one of raw, offsets, json, or a template such as '%%o %%s'", format)
 	}
 	return parseTemplate(format, terminal)
 }
 
-// parseTemplate reads a template in the letters that kcat made customary:
+// @ compiles a kcat-style format string. The verbs are %t topic, %p partition, %o offset, %k key, %s value, %K key
+// size, %S value size, %T Unix milliseconds, %d RFC 3339 time, %h headers and %% for a percent sign.
 //
-//	%t topic, %p partition, %o offset, %k key, %s value, %S bytes of the value, %K bytes of the key, %T time in milliseconds,
-//	%d time as RFC 3339, %h headers as name=value,..., %% a percent sign; \n, \t, \\ as usual
-//
-// A null key or value prints as nothing, with a size of -1. The template says where lines end, and is never escaped itself.
+// A null key or value prints as an empty string and has size -1. No newline is added, and literal text is never
+// escaped.
 func parseTemplate(format string, terminal bool) (formatter, error) {
 	var parts []formatter
 	literal := func(s string) formatter {
@@ -75,18 +74,18 @@ func parseTemplate(format string, terminal bool) (formatter, error) {
 		if c == '\\' {
 			escape, ok := map[byte]string{'n': "\n", 't': "\t", 'r': "\r", '0': "\x00", '\\': `\`}[format[i]]
 			if !ok {
-				return nil, usageErrorf("--format: \\%c is no escape", format[i])
+				return nil, usageErrorf("--format: unknown escape sequence \\%c", format[i])
 			}
 			parts = append(parts, literal(escape))
 			continue
 		}
-		verb, ok := verbs[format[i]]
+		verb, ok := templateVerbs[format[i]]
 		if !ok {
-			return nil, usageErrorf("--format: %%%c is unknown: use %%t %%p %%o %%k %%s %%K %%S %%T %%d %%h", format[i])
+			return nil, usageErrorf("--format: unknown verb %%%c: use %%t %%p %%o %%k %%s %%K %%S %%T %%d %%h", format[i])
 		}
 		if terminal {
 			raw := verb
-			verb = func(dst []byte, r *kgo.Record) []byte { return append(dst, visible(string(raw(nil, r)))...) }
+			verb = func(dst []byte, r *kgo.Record) []byte { return append(dst, escapeUnprintable(string(raw(nil, r)))...) }
 		}
 		parts = append(parts, verb)
 	}
@@ -98,16 +97,16 @@ func parseTemplate(format string, terminal bool) (formatter, error) {
 	}, nil
 }
 
-var verbs = map[byte]formatter{
+var templateVerbs = map[byte]formatter{
 	't': func(dst []byte, r *kgo.Record) []byte { return append(dst, r.Topic...) },
 	'p': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, int64(r.Partition), 10) },
 	'o': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, r.Offset, 10) },
 	'k': func(dst []byte, r *kgo.Record) []byte { return append(dst, r.Key...) },
 	's': func(dst []byte, r *kgo.Record) []byte { return append(dst, r.Value...) },
-	'K': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, lengthOf(r.Key), 10) },
-	'S': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, lengthOf(r.Value), 10) },
+	'K': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, nullableLen(r.Key), 10) },
+	'S': func(dst []byte, r *kgo.Record) []byte { return strconv.AppendInt(dst, nullableLen(r.Value), 10) },
 	'T': func(dst []byte, r *kgo.Record) []byte {
-		if r.Timestamp.IsZero() { // of a stream in memory
+		if r.Timestamp.IsZero() { // in-memory streams have no timestamps
 			return append(dst, "-1"...)
 		}
 		return strconv.AppendInt(dst, r.Timestamp.UnixMilli(), 10)
@@ -130,15 +129,15 @@ var verbs = map[byte]formatter{
 	'%': func(dst []byte, _ *kgo.Record) []byte { return append(dst, '%') },
 }
 
-// lengthOf is the length of a key or value, -1 for null.
-func lengthOf(b []byte) int64 {
+// @ returns len(b), or -1 if b is nil.
+func nullableLen(b []byte) int64 {
 	if b == nil {
 		return -1
 	}
 	return int64(len(b))
 }
 
-// recordJSON is one record as a line of JSON. Bytes that are no UTF-8 come as base64 under another name, so that nothing is lost.
+// @ is the JSON form of a Kafka record. Keys and values that are not valid UTF-8 go in the base64 fields.
 type recordJSON struct {
 	Topic       string       `json:"topic"`
 	Partition   int32        `json:"partition"`
@@ -169,11 +168,11 @@ func appendJSON(dst []byte, r *kgo.Record) []byte {
 		out.Headers[i].Name = h.Key
 		out.Headers[i].Value, out.Headers[i].ValueBase64 = textOrBase64(h.Value)
 	}
-	line, _ := encodeJSON(out, "", "") // strings and numbers encode
+	line, _ := encodeJSON(out, "", "") // encoding strings and numbers cannot fail
 	return append(dst, line...)
 }
 
-// textOrBase64 gives text for UTF-8, base64 for other bytes, and neither for null.
+// @ returns b as text if it is valid UTF-8, and base64-encoded otherwise. Both results are zero if b is nil.
 func textOrBase64(b []byte) (text *string, encoded string) {
 	switch {
 	case b == nil:

@@ -60,13 +60,13 @@ func TestFormats(t *testing.T) {
 		})
 	}
 	for _, bad := range []string{"csv", "%x", `%p\q`} {
-		if _, err := newFormatter(bad, false); err == nil || statusOf(err) != exitUsage {
-			t.Errorf("%q: got %v, want a refusal with status %d", bad, err, exitUsage)
+		if _, err := newFormatter(bad, false); err == nil || exitStatusOf(err) != exitUsage {
+			t.Errorf("%q: got %v, want an error with status %d", bad, err, exitUsage)
 		}
 	}
 }
 
-func TestVisible(t *testing.T) {
+func TestEscapeUnprintable(t *testing.T) {
 	tests := []struct{ name, in, want string }{
 		{"plain", "häm & sons", "häm & sons"},
 		{"escape", "\x1b[31mred", `\x1b[31mred`},
@@ -75,7 +75,7 @@ func TestVisible(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := visible(tt.in); got != tt.want {
+			if got := escapeUnprintable(tt.in); got != tt.want {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
 		})

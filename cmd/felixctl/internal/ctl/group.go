@@ -14,47 +14,47 @@ import (
 
 func (a *app) groupCommand() *cobra.Command {
 	group := &cobra.Command{
-		Use: "group", Aliases: []string{"groups"}, Short: "List, describe, move and delete consumer groups",
-		Args: subcommands, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use: "group", Aliases: []string{"groups"}, Short: "List, describe and delete consumer groups, and reset their offsets",
+		Args: rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	group.AddCommand(a.groupList(), a.groupDescribe(), a.groupResetOffsets(), a.groupDelete(), a.groupDeleteOffsets())
 	return group
 }
 
-// Kinds of group, as the server names them: which protocol its members speak.
+// Group types reported by the broker. The type identifies the rebalance protocol.
 const (
-	kindClassic  = "classic"
-	kindConsumer = "consumer" // KIP-848
+	groupTypeClassic  = "classic"
+	groupTypeConsumer = "consumer" // KIP-848
 )
 
 const (
-	// stateEmpty is a group without members.
+	// @ is the state of a group without members.
 	stateEmpty = "Empty"
-	// stateDead is the state in which servers describe a group that they do not have, where the version has no error for it.
+	// @ is the state that older DescribeGroups versions report for a nonexistent group.
 	stateDead = "Dead"
 )
 
-// groupStates are the states that --state takes.
+// @ lists the valid values of --state.
 var groupStates = []string{stateEmpty, "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling", stateDead}
 
-// parseStates reads the values of --state: names of states, in any case.
+// @ validates --state values, ignoring case, and returns their canonical spellings.
 func parseStates(list []string) ([]string, error) {
 	out := make([]string, 0, len(list))
 	for _, s := range list {
 		i := slices.IndexFunc(groupStates, func(known string) bool { return strings.EqualFold(known, s) })
 		if i < 0 {
-			return nil, usageErrorf("--state %q is none of %s", s, strings.Join(groupStates, ", "))
+			return nil, usageErrorf("invalid --state %q: must be one of %s", s, strings.Join(groupStates, ", "))
 		}
 		out = append(out, groupStates[i])
 	}
 	return out, nil
 }
 
-// groupRow is one group of a listing. Numbers that the server did not give are -1.
+// @ is one entry in the output of "group list". Unknown numbers are -1.
 type groupRow struct {
 	Group        string `json:"group"`
 	State        string `json:"state"`
-	Type         string `json:"type"` // classic or consumer; others are listed and no more
+	Type         string `json:"type"` // only classic and consumer groups can be described
 	ProtocolType string `json:"protocol_type"`
 	Members      int    `json:"members"`
 	Coordinator  int32  `json:"coordinator"`
@@ -63,10 +63,10 @@ type groupRow struct {
 func (a *app) groupList() *cobra.Command {
 	var states []string
 	list := &cobra.Command{
-		Use: "list", Aliases: []string{"ls"}, Short: "List groups", Args: noArgs,
+		Use: "list", Aliases: []string{"ls"}, Short: "List consumer groups", Args: noArgs,
 		Example: "  felixctl group list --state Empty,Dead",
 	}
-	list.Flags().StringSliceVar(&states, "state", nil, "only groups in one of these `states`: "+strings.Join(groupStates, ", "))
+	list.Flags().StringSliceVar(&states, "state", nil, "list only groups in these `states`: "+strings.Join(groupStates, ", "))
 	must(list.RegisterFlagCompletionFunc("state", cobra.FixedCompletions(groupStates, cobra.ShellCompDirectiveNoFileComp)))
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		wanted, err := parseStates(states)
@@ -82,7 +82,7 @@ func (a *app) groupList() *cobra.Command {
 		defer c.Close()
 		listed, err := c.admin.ListGroups(ctx, wanted...)
 		if err != nil {
-			return c.notListed(ctx, err) // what some nodes told would pass for the whole
+			return c.listGroupsError(ctx, err) // do not print a partial list as if it were complete
 		}
 		rows, err := c.groupRows(ctx, listed, wanted)
 		if err != nil {
@@ -90,35 +90,35 @@ func (a *app) groupList() *cobra.Command {
 		}
 		table := make([][]string, len(rows))
 		for i, r := range rows {
-			table[i] = []string{r.Group, orWord(r.State), orWord(r.Type), orWord(r.ProtocolType), orDash(int64(r.Members))}
+			table[i] = []string{r.Group, orDash(r.State), orDash(r.Type), orDash(r.ProtocolType), intOrDash(int64(r.Members))}
 		}
-		return a.emit(rows, []string{"GROUP", "STATE", "TYPE", "PROTOCOL TYPE", "MEMBERS"}, table)
+		return a.printResult(rows, []string{"GROUP", "STATE", "TYPE", "PROTOCOL TYPE", "MEMBERS"}, table)
 	}
 	return list
 }
 
-// notListed says why groups cannot be listed.
-func (c *kafkaClient) notListed(ctx context.Context, err error) error {
-	if !c.serves(ctx, keyListGroups) && ctx.Err() == nil {
-		return refusedErrorf("list groups: the server serves no consumer groups")
+// @ converts a ListGroups failure into a user-facing error, detecting servers that do not support groups.
+func (c *kafkaClient) listGroupsError(ctx context.Context, err error) error {
+	if !c.supportsAPI(ctx, keyListGroups) && ctx.Err() == nil {
+		return rejectedErrorf("list groups: the server does not support consumer groups")
 	}
-	return refusal("list groups", err, "")
+	return kafkaError("list groups", err, "")
 }
 
-// orWord is a word for a table, or "-" when there is none.
-func orWord(s string) string {
+// @ returns s, or "-" if s is empty.
+func orDash(s string) string {
 	if s == "" {
 		return "-"
 	}
 	return s
 }
 
-// groupRows adds the members to a listing, sorted by name. A server from before the filter ignores it, and one from before the states
-// gives none: both are made good here. A group that went away in between is left out.
+// @ describes the listed groups and returns rows sorted by name. It filters by state on the client, because old
+// brokers neither filter nor report states in ListGroups. Groups deleted since the listing are skipped.
 func (c *kafkaClient) groupRows(ctx context.Context, listed kadm.ListedGroups, states []string) ([]groupRow, error) {
 	var names []string
 	for name, g := range listed {
-		if g.GroupType == "" || strings.EqualFold(g.GroupType, kindClassic) || strings.EqualFold(g.GroupType, kindConsumer) {
+		if g.GroupType == "" || strings.EqualFold(g.GroupType, groupTypeClassic) || strings.EqualFold(g.GroupType, groupTypeConsumer) {
 			names = append(names, name)
 		}
 	}
@@ -146,42 +146,43 @@ func (c *kafkaClient) groupRows(ctx context.Context, listed kadm.ListedGroups, s
 	return rows, nil
 }
 
-// groupView is a group as its coordinator describes it, whichever protocol its members speak.
+// @ is a description of a group that is common to the classic and KIP-848 protocols.
 type groupView struct {
 	Name         string
 	State        string
 	Type         string // classic or consumer
-	ProtocolType string // "consumer" for consumers; empty where the group has only committed offsets
-	Protocol     string // the assignor; empty while there is none
+	ProtocolType string // "consumer" for consumers; empty if the group only stores offsets
+	Protocol     string // the assignor; empty until one is selected
 	Coordinator  coordinator
 	Members      []groupMember
 }
 
-// coordinator is the node that keeps a group.
+// @ identifies the broker that coordinates a group.
 type coordinator struct {
 	ID   int32  `json:"id"`
 	Host string `json:"host"`
 	Port int32  `json:"port"`
 }
 
-// groupMember is one member and what it reads.
+// @ describes a group member and its assigned partitions.
 type groupMember struct {
 	MemberID   string            `json:"member_id"`
 	InstanceID string            `json:"instance_id,omitempty"`
 	ClientID   string            `json:"client_id"`
 	Host       string            `json:"host"`
 	Partitions []topicPartitions `json:"partitions"`
-	// AssignmentBytes is the size of an assignment of another protocol type, which is opaque here; 0 where Partitions tells it.
+	// @ is the size of the opaque assignment of a non-consumer member. It is 0 for consumers.
 	AssignmentBytes int `json:"assignment_bytes,omitempty"`
 }
 
-// topicPartitions are partitions of one topic, ascending.
+// @ lists partitions of one topic in ascending order.
 type topicPartitions struct {
 	Topic      string  `json:"topic"`
 	Partitions []int32 `json:"partitions"`
 }
 
-// groups describes those of the named groups that exist.
+// @ describes the named groups, omitting those that do not exist. DescribeGroups reports a KIP-848 group in the same
+// way as a nonexistent one, so such groups are retried with ConsumerGroupDescribe.
 func (c *kafkaClient) groups(ctx context.Context, names []string) (map[string]groupView, error) {
 	out := map[string]groupView{}
 	if len(names) == 0 {
@@ -189,41 +190,41 @@ func (c *kafkaClient) groups(ctx context.Context, names []string) (map[string]gr
 	}
 	described, err := c.admin.DescribeGroups(ctx, names...)
 	if err != nil {
-		return nil, refusal("look up "+groupWords(names), err, "")
+		return nil, kafkaError("look up "+formatGroupNames(names), err, "")
 	}
-	var others []string // not there, or not of the classic protocol: servers tell both the same way
+	var others []string // groups to retry with ConsumerGroupDescribe
 	for _, name := range names {
 		g, ok := described[name]
 		switch {
 		case ok && g.Err == nil && g.State != stateDead:
 			if out[name] = classicView(g); len(g.Members) == 0 && g.State != stateEmpty {
-				others = append(others, name) // members that this request does not show
+				others = append(others, name) // has members that DescribeGroups does not report
 			}
 		case !ok || g.Err == nil || errors.Is(g.Err, kerr.GroupIDNotFound):
 			others = append(others, name)
 		default:
-			return nil, refusal("look up group "+name, g.Err, g.ErrMessage)
+			return nil, kafkaError("look up group "+name, g.Err, g.ErrMessage)
 		}
 	}
-	if len(others) == 0 || !c.serves(ctx, keyConsumerGroupDescribe) {
+	if len(others) == 0 || !c.supportsAPI(ctx, keyConsumerGroupDescribe) {
 		return out, nil
 	}
 	next, err := c.admin.DescribeConsumerGroups(ctx, others...)
 	if err != nil {
-		return nil, refusal("look up "+groupWords(others), err, "")
+		return nil, kafkaError("look up "+formatGroupNames(others), err, "")
 	}
 	for _, g := range next {
 		switch {
 		case g.Err == nil && g.State != stateDead:
 			out[g.Group] = consumerView(g)
 		case g.Err != nil && !errors.Is(g.Err, kerr.GroupIDNotFound):
-			return nil, refusal("look up group "+g.Group, g.Err, "")
+			return nil, kafkaError("look up group "+g.Group, g.Err, "")
 		}
 	}
 	return out, nil
 }
 
-// group describes one group that must exist.
+// @ describes one group and returns an error if it does not exist.
 func (c *kafkaClient) group(ctx context.Context, name string) (groupView, error) {
 	views, err := c.groups(ctx, []string{name})
 	if err != nil {
@@ -231,22 +232,22 @@ func (c *kafkaClient) group(ctx context.Context, name string) (groupView, error)
 	}
 	v, ok := views[name]
 	if !ok {
-		return groupView{}, c.noGroup(ctx, name)
+		return groupView{}, c.undescribedGroupError(ctx, name)
 	}
 	return v, nil
 }
 
-// noGroup says why a group was not described: it is not there, or of a type that has other requests.
-func (c *kafkaClient) noGroup(ctx context.Context, name string) error {
+// @ returns the error for a group that could not be described: it either does not exist or has an unsupported type.
+func (c *kafkaClient) undescribedGroupError(ctx context.Context, name string) error {
 	listed, err := c.admin.ListGroups(ctx)
-	if g, ok := listed[name]; err == nil && ok && g.GroupType != "" && !strings.EqualFold(g.GroupType, kindClassic) && !strings.EqualFold(g.GroupType, kindConsumer) {
-		return refusedErrorf("group %q is of type %s: felixctl works with groups of type %s and %s", name, g.GroupType, kindClassic, kindConsumer)
+	if g, ok := listed[name]; err == nil && ok && g.GroupType != "" && !strings.EqualFold(g.GroupType, groupTypeClassic) && !strings.EqualFold(g.GroupType, groupTypeConsumer) {
+		return rejectedErrorf("group %q has type %s: felixctl supports only %s and %s groups", name, g.GroupType, groupTypeClassic, groupTypeConsumer)
 	}
-	return missingErrorf("group %q does not exist: see felixctl group list", name)
+	return notFoundErrorf("group %q does not exist: see felixctl group list", name)
 }
 
-// groupWords names groups in a sentence, the first few of many.
-func groupWords(names []string) string {
+// @ formats group names for a message, as in "groups a, b". Long lists are truncated.
+func formatGroupNames(names []string) string {
 	const shown = 5
 	more := ""
 	if len(names) > shown {
@@ -255,26 +256,26 @@ func groupWords(names []string) string {
 	return "group" + plural(int64(len(names))) + " " + strings.Join(names, ", ") + more
 }
 
-// Numbers of requests that a server may not have.
+// Kafka API keys that a broker might not support.
 const (
 	keyListGroups            = 16
-	keyConsumerGroupDescribe = 69 // groups of KIP-848
+	keyConsumerGroupDescribe = 69 // KIP-848
 )
 
-// serves says that some node answers requests of this kind, or that none can be asked.
-func (c *kafkaClient) serves(ctx context.Context, key int16) bool {
+// @ reports whether any broker supports the API key. It assumes support if no broker responds.
+func (c *kafkaClient) supportsAPI(ctx context.Context, key int16) bool {
 	versions, err := c.admin.ApiVersions(ctx)
 	if err != nil {
 		return true
 	}
-	asked := false
+	responded := false
 	for _, v := range versions {
 		if _, _, ok := v.KeyVersions(key); ok {
 			return true
 		}
-		asked = asked || v.Err == nil
+		responded = responded || v.Err == nil
 	}
-	return !asked
+	return !responded
 }
 
 func coordinatorOf(b kadm.BrokerDetail) coordinator {
@@ -283,7 +284,7 @@ func coordinatorOf(b kadm.BrokerDetail) coordinator {
 
 func classicView(g kadm.DescribedGroup) groupView {
 	v := groupView{
-		Name: g.Group, State: g.State, Type: kindClassic, ProtocolType: g.ProtocolType, Protocol: g.Protocol, Coordinator: coordinatorOf(g.Coordinator),
+		Name: g.Group, State: g.State, Type: groupTypeClassic, ProtocolType: g.ProtocolType, Protocol: g.Protocol, Coordinator: coordinatorOf(g.Coordinator),
 		Members: make([]groupMember, 0, len(g.Members)),
 	}
 	for _, m := range g.Members {
@@ -292,7 +293,7 @@ func classicView(g kadm.DescribedGroup) groupView {
 			member.InstanceID = *m.InstanceID
 		}
 		if assigned, ok := m.Assigned.AsConsumer(); ok {
-			// Bytes that end early were read as far as they go: what a client wrote is shown, never judged.
+			// Assignments are written by clients and may be truncated. Show the part that could be decoded.
 			set := kadm.TopicsSet{}
 			for _, t := range assigned.Topics {
 				set.Add(t.Topic, t.Partitions...)
@@ -310,7 +311,7 @@ func classicView(g kadm.DescribedGroup) groupView {
 
 func consumerView(g kadm.DescribedConsumerGroup) groupView {
 	v := groupView{
-		Name: g.Group, State: g.State, Type: kindConsumer, ProtocolType: "consumer", Protocol: g.AssignorName, Coordinator: coordinatorOf(g.Coordinator),
+		Name: g.Group, State: g.State, Type: groupTypeConsumer, ProtocolType: "consumer", Protocol: g.AssignorName, Coordinator: coordinatorOf(g.Coordinator),
 		Members: make([]groupMember, 0, len(g.Members)),
 	}
 	for _, m := range g.Members {
@@ -323,12 +324,12 @@ func consumerView(g kadm.DescribedConsumerGroup) groupView {
 	return v
 }
 
-// partitionsOf lists a set by topic and partition.
+// @ converts set to a list sorted by topic and partition.
 func partitionsOf(set kadm.TopicsSet) []topicPartitions {
 	out := make([]topicPartitions, 0, len(set))
 	for topic, partitions := range set {
 		if topic == "" {
-			continue // a server that knows only the topic's id
+			continue // the broker reported only the topic ID
 		}
 		list := make([]int32, 0, len(partitions))
 		for p := range partitions {
@@ -341,25 +342,25 @@ func partitionsOf(set kadm.TopicsSet) []topicPartitions {
 	return out
 }
 
-// busy refuses what a group with members does not allow, as in busy("reset its offsets"); nil when it has none.
-func (v groupView) busy(deed string) error {
+// @ returns an error if the group has members. action names the blocked operation, such as "reset its offsets".
+func (v groupView) requireEmpty(action string) error {
 	n := int64(len(v.Members))
 	if n == 0 {
 		return nil
 	}
 	const shown = 3
-	var who []string
+	var members []string
 	for _, m := range v.Members[:min(n, shown)] {
-		who = append(who, m.ClientID+" at "+m.Host)
+		members = append(members, m.ClientID+" at "+m.Host)
 	}
 	if n > shown {
-		who = append(who, fmt.Sprintf("%d more", n-shown))
+		members = append(members, fmt.Sprintf("%d more", n-shown))
 	}
-	return refusedErrorf("group %q has %d member%s (%s): stop them before you %s; nothing was changed",
-		v.Name, n, plural(n), visible(strings.Join(who, ", ")), deed)
+	return rejectedErrorf("group %q has %d member%s (%s): stop them before you %s; nothing was changed",
+		v.Name, n, plural(n), escapeUnprintable(strings.Join(members, ", ")), action)
 }
 
-// completeGroups completes group names from the server.
+// @ provides shell completion of group names by querying the server.
 func (a *app) completeGroups(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafkaClient) ([]string, error) {
 		listed, err := c.admin.ListGroups(ctx)
@@ -367,7 +368,7 @@ func (a *app) completeGroups(cmd *cobra.Command, given []string, prefix string) 
 	})
 }
 
-// completeGroup completes the one group of a command.
+// @ is like completeGroups for commands that take a single group.
 func (a *app) completeGroup(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	if len(given) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp

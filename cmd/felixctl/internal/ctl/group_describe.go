@@ -14,7 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// groupInfo is group describe's answer for one group. The parts that were not asked for are left out.
+// @ is the output of "group describe" for one group. Sections that were not requested are omitted.
 type groupInfo struct {
 	Group        string        `json:"group"`
 	State        string        `json:"state"`
@@ -25,47 +25,49 @@ type groupInfo struct {
 	MemberCount  int           `json:"member_count"`
 	Members      []groupMember `json:"members,omitzero"`
 	Offsets      []groupOffset `json:"offsets,omitzero"`
-	// TotalLag is the sum of the known lags; nil when offsets were not asked for, -1 when a partition's lag could not be found out.
+	// @ is the sum of the partition lags. It is nil if offsets were not requested, and -1 if any partition reported
+	// an error.
 	TotalLag *int64 `json:"total_lag,omitempty"`
 }
 
-// groupOffset is a partition that the group has committed an offset of, or that a member reads. Numbers that are not known are -1.
+// @ is a group's position in a partition that has a committed offset or an assigned member. Unknown numbers are -1.
 type groupOffset struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Committed int64  `json:"committed_offset"`
-	Metadata  string `json:"metadata,omitempty"` // what the consumer wrote beside the offset
+	Metadata  string `json:"metadata,omitempty"` // metadata committed with the offset
 	Start     int64  `json:"log_start_offset"`
 	End       int64  `json:"high_watermark"`
-	Lag       int64  `json:"lag"`   // records between the committed offset and the end; -1 where nothing is committed
-	Owner     string `json:"owner"` // member id
+	Lag       int64  `json:"lag"`   // End - Committed; -1 if no offset is committed
+	Owner     string `json:"owner"` // ID of the assigned member
 	Error     string `json:"error,omitempty"`
 
-	instance string // of the owner, shorter to read than its member id
+	instance string // the owner's group.instance.id; tables prefer it to the longer member ID
 }
 
-// groupParts are the parts of a description that were asked for.
-type groupParts struct{ offsets, members, state bool }
+// @ selects the sections that "group describe" prints.
+type groupSections struct{ offsets, members, state bool }
 
 func (a *app) groupDescribe() *cobra.Command {
-	var parts groupParts
+	var parts groupSections
 	describe := &cobra.Command{
-		Use: "describe GROUP...", Aliases: []string{"info"}, Short: "Show state, members, committed offsets and lag", Args: upTo(0),
-		Long: `Show groups: state, protocol and coordinator; members and what they read; and for each partition the committed offset, what the log
-holds, the lag and who reads it. --state, --members and --offsets show only that part. Lag counts offsets from the committed one to the
-high watermark; where nothing is committed there is none ("-", in JSON -1).
+		Use: "describe GROUP...", Aliases: []string{"info"}, Short: "Show a group's state, members, committed offsets and lag", Args: oneToNArgs(0),
+		Long: `Show each group's state, protocol, coordinator and members. For each partition, show the committed offset,
+log start offset, high watermark, lag and owner. --state, --members and --offsets select sections.
 
-The JSON form is what reset-offsets --from-file reads: kept before a change, it brings the offsets back.`,
+Lag is the high watermark minus the committed offset. Without a committed offset it is "-" (-1 in JSON).
+
+To back up a group's offsets, save the JSON output. Restore them with reset-offsets --from-file.`,
 		Example: `  felixctl group describe billing --offsets
   felixctl group describe billing -o json > billing.json`,
 		ValidArgsFunction: a.completeGroups,
 	}
-	describe.Flags().BoolVar(&parts.state, "state", false, "only state, protocol and coordinator")
-	describe.Flags().BoolVar(&parts.members, "members", false, "only members")
-	describe.Flags().BoolVar(&parts.offsets, "offsets", false, "only committed offsets and lag")
+	describe.Flags().BoolVar(&parts.state, "state", false, "show only the state, protocol and coordinator")
+	describe.Flags().BoolVar(&parts.members, "members", false, "show only the members")
+	describe.Flags().BoolVar(&parts.offsets, "offsets", false, "show only the committed offsets and lag")
 	describe.RunE = func(cmd *cobra.Command, names []string) error {
-		if parts == (groupParts{}) {
-			parts = groupParts{true, true, true}
+		if parts == (groupSections{}) {
+			parts = groupSections{true, true, true}
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 		defer cancel()
@@ -78,8 +80,8 @@ The JSON form is what reset-offsets --from-file reads: kept before a change, it 
 		if err != nil {
 			return err
 		}
-		if a.json() {
-			return a.emit(infos, nil, nil)
+		if a.wantsJSON() {
+			return a.printResult(infos, nil, nil)
 		}
 		for i, info := range infos {
 			if err := a.printGroup(info, parts, len(infos) > 1, i > 0); err != nil {
@@ -91,7 +93,7 @@ The JSON form is what reset-offsets --from-file reads: kept before a change, it 
 	return describe
 }
 
-// unique leaves out what was named before.
+// @ returns names without duplicates, preserving order.
 func unique(names []string) []string {
 	var out []string
 	for _, name := range names {
@@ -102,8 +104,8 @@ func unique(names []string) []string {
 	return out
 }
 
-// describeGroups describes groups in the order of their names on the command line; all of them must exist.
-func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts groupParts) ([]groupInfo, error) {
+// @ describes the groups in the order given. It fails if any of them does not exist.
+func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts groupSections) ([]groupInfo, error) {
 	views, err := c.groups(ctx, names)
 	if err != nil {
 		return nil, err
@@ -112,7 +114,7 @@ func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts 
 	for _, name := range names {
 		v, ok := views[name]
 		if !ok {
-			return nil, c.noGroup(ctx, name)
+			return nil, c.undescribedGroupError(ctx, name)
 		}
 		info := groupInfo{
 			Group: name, State: v.State, Type: v.Type, ProtocolType: v.ProtocolType, Protocol: v.Protocol, Coordinator: v.Coordinator,
@@ -133,35 +135,35 @@ func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts 
 	return infos, nil
 }
 
-// commit is a committed offset.
-type commit struct {
+// @ is the OffsetFetch result for one partition.
+type committedOffset struct {
 	offset   int64
 	metadata string
 	err      error
 }
 
-// committed asks for every committed offset of a group.
-func (c *kafkaClient) committed(ctx context.Context, group string) (map[partitionKey]commit, error) {
+// @ returns all committed offsets of a group.
+func (c *kafkaClient) fetchCommitted(ctx context.Context, group string) (map[partitionKey]committedOffset, error) {
 	fetched, err := c.admin.FetchOffsets(ctx, group)
-	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // most servers say that a group which is not there has committed nothing
-		return nil, refusal("read committed offsets of group "+group, err, "")
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) { // a nonexistent group simply has no offsets
+		return nil, kafkaError("read committed offsets of group "+group, err, "")
 	}
-	out := map[partitionKey]commit{}
+	out := map[partitionKey]committedOffset{}
 	fetched.Each(func(o kadm.OffsetResponse) {
 		topic := o.Topic
 		if topic == "" {
-			topic = ids.TopicID(o.TopicID).String() // the topic is gone, and its name with it
+			topic = ids.TopicID(o.TopicID).String() // the topic was deleted, so only its ID is known
 		}
 		if o.Err != nil || o.At >= 0 {
-			out[partitionKey{topic, o.Partition}] = commit{offset: o.At, metadata: o.Metadata, err: o.Err}
+			out[partitionKey{topic, o.Partition}] = committedOffset{offset: o.At, metadata: o.Metadata, err: o.Err}
 		}
 	})
 	return out, nil
 }
 
-// groupOffsets joins what is committed with what members read and what the logs hold, by topic and partition.
+// @ combines the group's committed offsets, member assignments and log ranges into one sorted row per partition.
 func (c *kafkaClient) groupOffsets(ctx context.Context, v groupView) ([]groupOffset, error) {
-	commits, err := c.committed(ctx, v.Name)
+	commits, err := c.fetchCommitted(ctx, v.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -187,23 +189,23 @@ func (c *kafkaClient) groupOffsets(ctx context.Context, v groupView) ([]groupOff
 			}
 		}
 	}
-	spans := map[partitionKey]span{}
-	if topics := topicsOf(rows); len(topics) > 0 { // no name at all would ask for every topic
-		if spans, err = c.spans(ctx, topics); err != nil {
+	spans := map[partitionKey]logRange{}
+	if topics := topicsOf(rows); len(topics) > 0 { // an empty list would request every topic
+		if spans, err = c.logRanges(ctx, topics); err != nil {
 			return nil, err
 		}
 	}
 	out := make([]groupOffset, 0, len(rows))
 	for _, key := range sortedPartitions(rows) {
 		r := rows[key]
-		r.measure(spanOf(spans, key))
+		r.setLogRange(lookupLogRange(spans, key))
 		out = append(out, *r)
 	}
 	return out, nil
 }
 
-// measure adds what the log holds, and the lag.
-func (r *groupOffset) measure(s span) {
+// @ stores the log start offset and high watermark in r and computes the lag.
+func (r *groupOffset) setLogRange(s logRange) {
 	if s.err != nil {
 		if r.Error == "" {
 			r.Error = s.err.Error()
@@ -216,18 +218,18 @@ func (r *groupOffset) measure(s span) {
 	}
 }
 
-// errNoPartition is what is wrong with a partition that the topic does not have.
 var errNoPartition = errors.New("the topic has no such partition")
 
-// spanOf finds a partition's offsets. A topic that is not there is listed under a partition -1, with the reason.
-func spanOf(spans map[partitionKey]span, key partitionKey) span {
+// @ returns the log range of one partition. If the partition is absent, the result carries the topic-level error,
+// which kadm stores under partition -1, or errNoPartition.
+func lookupLogRange(spans map[partitionKey]logRange, key partitionKey) logRange {
 	if s, ok := spans[key]; ok {
 		return s
 	}
 	if s, ok := spans[partitionKey{key.topic, -1}]; ok && s.err != nil {
 		return s
 	}
-	return span{err: errNoPartition}
+	return logRange{err: errNoPartition}
 }
 
 func topicsOf[T any](rows map[partitionKey]T) []string {
@@ -255,7 +257,7 @@ func sortedPartitions[T any](rows map[partitionKey]T) []partitionKey {
 	return keys
 }
 
-// totalLag sums the lags, or is -1 when one is not known for a failure: the sum of the others would pass for the whole.
+// @ returns the sum of the lags, or -1 if any partition has an error, because a partial sum would be misleading.
 func totalLag(offsets []groupOffset) int64 {
 	var total int64
 	for _, o := range offsets {
@@ -267,9 +269,9 @@ func totalLag(offsets []groupOffset) int64 {
 	return total
 }
 
-// printGroup shows the parts of one group that were asked for; with several groups each begins with its name.
-func (a *app) printGroup(info groupInfo, parts groupParts, several, gap bool) error {
-	if err := a.blank(gap); err != nil {
+// @ prints the selected sections of one group. If several is true, the output always starts with the group name.
+func (a *app) printGroup(info groupInfo, parts groupSections, several, gap bool) error {
+	if err := a.printSeparator(gap); err != nil {
 		return err
 	}
 	facts := [][]string{{"group", info.Group}}
@@ -277,13 +279,13 @@ func (a *app) printGroup(info groupInfo, parts groupParts, several, gap bool) er
 		facts = append(facts, [][]string{
 			{"state", info.State},
 			{"type", info.Type},
-			{"protocol", protocolOf(info)},
+			{"protocol", formatProtocol(info)},
 			{"coordinator", fmt.Sprintf("%d (%s:%d)", info.Coordinator.ID, info.Coordinator.Host, info.Coordinator.Port)},
 			{"members", fmt.Sprint(info.MemberCount)},
 		}...)
 	}
 	if parts.state || several {
-		if err := errors.Join(a.facts(facts), a.blank(parts.members || parts.offsets)); err != nil {
+		if err := errors.Join(a.printFields(facts), a.printSeparator(parts.members || parts.offsets)); err != nil {
 			return err
 		}
 	}
@@ -291,7 +293,7 @@ func (a *app) printGroup(info groupInfo, parts groupParts, several, gap bool) er
 		if err := a.printMembers(info.Members); err != nil {
 			return err
 		}
-		if err := a.blank(parts.offsets); err != nil {
+		if err := a.printSeparator(parts.offsets); err != nil {
 			return err
 		}
 	}
@@ -301,36 +303,36 @@ func (a *app) printGroup(info groupInfo, parts groupParts, several, gap bool) er
 	return nil
 }
 
-// protocolOf is the protocol in words: "consumer, range", or "-" where the group has none.
-func protocolOf(info groupInfo) string {
+// @ returns the protocol type and assignor, as in "consumer, range", or "-" if the group has neither.
+func formatProtocol(info groupInfo) string {
 	if info.Protocol == "" {
-		return orWord(info.ProtocolType)
+		return orDash(info.ProtocolType)
 	}
-	return orWord(info.ProtocolType) + ", " + info.Protocol
+	return orDash(info.ProtocolType) + ", " + info.Protocol
 }
 
 func (a *app) printMembers(members []groupMember) error {
 	rows := make([][]string, len(members))
 	for i, m := range members {
-		rows[i] = []string{m.MemberID, orWord(m.InstanceID), orWord(m.ClientID), m.Host, assignmentOf(m)}
+		rows[i] = []string{m.MemberID, orDash(m.InstanceID), orDash(m.ClientID), m.Host, formatAssignment(m)}
 	}
-	return a.table([]string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"}, rows)
+	return a.printTable([]string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"}, rows)
 }
 
-// assignmentOf is what a member reads: "orders:0-3,5 payments:1", or the size of an assignment that only its group can read.
-func assignmentOf(m groupMember) string {
+// @ formats a member's partitions as "orders:0-3,5 payments:1". For an opaque assignment it shows the size.
+func formatAssignment(m groupMember) string {
 	if m.AssignmentBytes > 0 {
-		return "assignment of " + sizeOf(int64(m.AssignmentBytes))
+		return "assignment of " + formatBytes(int64(m.AssignmentBytes))
 	}
 	words := make([]string, len(m.Partitions))
 	for i, t := range m.Partitions {
-		words[i] = t.Topic + ":" + ranges(t.Partitions)
+		words[i] = t.Topic + ":" + formatRanges(t.Partitions)
 	}
-	return orWord(strings.Join(words, " "))
+	return orDash(strings.Join(words, " "))
 }
 
-// ranges writes ascending numbers with runs as first-last.
-func ranges(list []int32) string {
+// @ formats sorted numbers and collapses consecutive runs, as in "0-2,5".
+func formatRanges(list []int32) string {
 	var words []string
 	for i := 0; i < len(list); {
 		j := i
@@ -349,7 +351,7 @@ func ranges(list []int32) string {
 
 func (a *app) printOffsets(info groupInfo) error {
 	if len(info.Offsets) == 0 {
-		a.say("group %s has no committed offsets", info.Group)
+		a.infof("group %s has no committed offsets", info.Group)
 	}
 	header := []string{"TOPIC", "PARTITION", "COMMITTED", "START", "HIGH WATERMARK", "LAG", "OWNER"}
 	var failures []string
@@ -357,15 +359,15 @@ func (a *app) printOffsets(info groupInfo) error {
 	for _, o := range info.Offsets {
 		owner := o.instance
 		if owner == "" {
-			owner = orWord(o.Owner)
+			owner = orDash(o.Owner)
 		}
-		rows = append(rows, []string{o.Topic, fmt.Sprint(o.Partition), orDash(o.Committed), orDash(o.Start), orDash(o.End), orDash(o.Lag), owner})
+		rows = append(rows, []string{o.Topic, fmt.Sprint(o.Partition), intOrDash(o.Committed), intOrDash(o.Start), intOrDash(o.End), intOrDash(o.Lag), owner})
 		failures = append(failures, o.Error)
 	}
 	if len(info.Offsets) > 0 {
-		rows = append(rows, []string{"TOTAL", "", "", "", "", orDash(*info.TotalLag), ""})
+		rows = append(rows, []string{"TOTAL", "", "", "", "", intOrDash(*info.TotalLag), ""})
 		failures = append(failures, "")
 	}
-	header, rows = withColumn(header, rows, "ERROR", failures)
-	return a.table(header, rows)
+	header, rows = withOptionalColumn(header, rows, "ERROR", failures)
+	return a.printTable(header, rows)
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// resetFlags are the settings of one reset-offsets command.
+// @ holds the flags of "group reset-offsets".
 type resetFlags struct {
 	topics                    []string
 	allTopics                 bool
@@ -25,21 +25,23 @@ type resetFlags struct {
 	datetime, ago, file       string
 }
 
-// targetFlags choose where to; exactly one is given.
+// @ lists the flags that select the new offsets. Exactly one is required.
 var targetFlags = []string{"to-earliest", "to-latest", "to-offset", "shift-by", "to-datetime", "by-duration", "to-current", "from-file"}
 
 func (a *app) groupResetOffsets() *cobra.Command {
 	var f resetFlags
 	reset := &cobra.Command{
-		Use: "reset-offsets GROUP", Short: "Move a group's committed offsets", Args: upTo(1),
-		Long: `Move the committed offsets of a group: choose partitions with --topic or --all-topics, and where to with one of --to-earliest,
---to-latest, --to-offset, --shift-by, --to-datetime, --by-duration, --to-current and --from-file.
+		Use: "reset-offsets GROUP", Short: "Reset a group's committed offsets", Args: oneToNArgs(1),
+		Long: `Reset a group's committed offsets. Select partitions with --topic or --all-topics. Select the new offsets
+with one of --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --by-duration,
+--to-current or --from-file.
 
-It prints the plan and changes nothing, until --execute is given. A group with members is refused: stop its consumers first. An offset
-outside of what the log holds becomes the nearest one inside, and the plan says so. A group that does not exist is made by --execute.
+Without --execute the command only prints the plan. The group must have no members, so stop its
+consumers first. Out-of-range offsets are clamped to the log's range and noted in the plan. If the group
+does not exist, --execute creates it.
 
---from-file takes what felixctl group describe -o json printed, and needs neither --topic nor --all-topics; with --topic only those
-partitions are taken from it.`,
+--from-file reads the output of felixctl group describe -o json. It resets every partition in the file,
+unless --topic selects a subset.`,
 		Example: `  felixctl group reset-offsets billing --topic orders --to-earliest
   felixctl group reset-offsets billing --topic orders:0,2 --to-datetime 2026-01-31T12:00:00Z --execute
   felixctl group reset-offsets billing --all-topics --shift-by -100 --execute
@@ -47,18 +49,18 @@ partitions are taken from it.`,
 		ValidArgsFunction: a.completeGroup,
 	}
 	fl := reset.Flags()
-	fl.StringArrayVar(&f.topics, "topic", nil, "`NAME or NAME:0,1,2`: a topic, or some of its partitions; may be repeated")
-	fl.BoolVar(&f.allTopics, "all-topics", false, "every partition that the group has committed an offset of")
-	fl.BoolVar(&f.earliest, "to-earliest", false, "to the first offset that the log holds")
-	fl.BoolVar(&f.latest, "to-latest", false, "to the end")
-	fl.Int64Var(&f.offset, "to-offset", 0, "to this `offset`")
-	fl.Int64Var(&f.shift, "shift-by", 0, "by `N` offsets from the committed one; negative is back")
-	fl.StringVar(&f.datetime, "to-datetime", "", "to the first record of this `time` or later, as 2026-01-31T12:00:00Z")
-	fl.StringVar(&f.ago, "by-duration", "", "to the first record of this `duration` ago or later, as 90m or 36h")
-	fl.BoolVar(&f.current, "to-current", false, "to where it is; the end where nothing is committed")
-	fl.StringVar(&f.file, "from-file", "", "to the offsets in this `file`, as group describe -o json prints them; - is standard input")
-	fl.BoolVar(&f.execute, "execute", false, "change the offsets, instead of only showing what would change")
-	fl.BoolVar(&f.dryRun, "dry-run", false, "only show what would change; the default")
+	fl.StringArrayVar(&f.topics, "topic", nil, "`topic` to select, as NAME or NAME:0,1,2 for specific partitions (repeatable)")
+	fl.BoolVar(&f.allTopics, "all-topics", false, "select every partition for which the group has a committed offset")
+	fl.BoolVar(&f.earliest, "to-earliest", false, "reset to the log start offset")
+	fl.BoolVar(&f.latest, "to-latest", false, "reset to the high watermark")
+	fl.Int64Var(&f.offset, "to-offset", 0, "reset to this `offset`")
+	fl.Int64Var(&f.shift, "shift-by", 0, "add `N` to the committed offset; N may be negative")
+	fl.StringVar(&f.datetime, "to-datetime", "", "reset to the first record at or after this `time`, e.g. 2026-01-31T12:00:00Z")
+	fl.StringVar(&f.ago, "by-duration", "", "reset to the first record no older than this `duration`, e.g. 90m or 36h")
+	fl.BoolVar(&f.current, "to-current", false, "keep the committed offset, or use the high watermark if there is none")
+	fl.StringVar(&f.file, "from-file", "", "reset to the offsets in this `file`, saved from group describe -o json; - reads standard input")
+	fl.BoolVar(&f.execute, "execute", false, "apply the changes")
+	fl.BoolVar(&f.dryRun, "dry-run", false, "print the plan without applying it (the default)")
 	fl.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		switch name {
 		case "to-time":
@@ -78,7 +80,7 @@ partitions are taken from it.`,
 	return reset
 }
 
-// targetKind is how a target finds the new offset of a partition.
+// @ selects how reset-offsets computes a partition's new offset.
 type targetKind int
 
 const (
@@ -88,16 +90,16 @@ const (
 	toFile
 )
 
-// target is where offsets are moved to.
-type target struct {
+// @ describes the new offsets requested from reset-offsets.
+type resetTarget struct {
 	kind  targetKind
-	to    position                // of toPosition
-	shift int64                   // of toShifted
-	file  map[partitionKey]commit // of toFile
+	to    position                         // used by toPosition
+	shift int64                            // used by toShifted
+	file  map[partitionKey]committedOffset // used by toFile
 }
 
-// target checks the flags against each other and reads the ones that say where to; the file is read later.
-func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (target, error) {
+// @ validates the flag combination and returns the reset target. The caller loads the --from-file offsets.
+func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (resetTarget, error) {
 	var chosen []string
 	for _, name := range targetFlags {
 		if fl.Changed(name) {
@@ -106,51 +108,51 @@ func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (target, error) {
 	}
 	switch {
 	case len(chosen) != 1:
-		return target{}, usageErrorf("say where to with exactly one of --%s", strings.Join(targetFlags, ", --"))
+		return resetTarget{}, usageErrorf("specify exactly one of --%s", strings.Join(targetFlags, ", --"))
 	case f.execute && f.dryRun:
-		return target{}, usageErrorf("--execute and --dry-run are opposites: give one of them")
+		return resetTarget{}, usageErrorf("--execute and --dry-run are mutually exclusive")
 	case len(f.topics) > 0 && f.allTopics:
-		return target{}, usageErrorf("--topic and --all-topics are opposites: give one of them")
+		return resetTarget{}, usageErrorf("--topic and --all-topics are mutually exclusive")
 	case len(f.topics) == 0 && !f.allTopics && chosen[0] != "from-file":
-		return target{}, usageErrorf("say which partitions with --topic NAME, --topic NAME:0,1,2 or --all-topics")
+		return resetTarget{}, usageErrorf("select partitions with --topic NAME, --topic NAME:0,1,2 or --all-topics")
 	}
 	for name, given := range map[string]bool{"to-earliest": f.earliest, "to-latest": f.latest, "to-current": f.current} {
 		if chosen[0] == name && !given {
-			return target{}, usageErrorf("--%s=false says nothing: leave it out", name)
+			return resetTarget{}, usageErrorf("--%s=false does not select a target", name)
 		}
 	}
 	switch chosen[0] {
 	case "to-earliest":
-		return target{to: position{kind: fromEarliest}}, nil
+		return resetTarget{to: position{kind: fromEarliest}}, nil
 	case "to-latest":
-		return target{to: position{kind: fromLatest}}, nil
+		return resetTarget{to: position{kind: fromLatest}}, nil
 	case "to-offset":
 		if f.offset < 0 {
-			return target{}, usageErrorf("--to-offset must not be negative")
+			return resetTarget{}, usageErrorf("--to-offset must not be negative")
 		}
-		return target{to: position{kind: fromOffset, value: f.offset}}, nil
+		return resetTarget{to: position{kind: fromOffset, value: f.offset}}, nil
 	case "shift-by":
-		return target{kind: toShifted, shift: f.shift}, nil
+		return resetTarget{kind: toShifted, shift: f.shift}, nil
 	case "to-datetime":
 		ms, err := parseTime(f.datetime, now)
 		if err != nil {
-			return target{}, usageErrorf("--to-datetime %q is no time: say 2026-01-31T12:00:00Z, 2026-01-31T12:00:00+02:00 or 2026-01-31", f.datetime)
+			return resetTarget{}, usageErrorf("--to-datetime: invalid time %q: use a form like 2026-01-31T12:00:00Z, 2026-01-31T12:00:00+02:00 or 2026-01-31", f.datetime)
 		}
 		return atTime(ms), nil
 	case "by-duration":
 		d, err := time.ParseDuration(f.ago)
 		if err != nil || d < 0 {
-			return target{}, usageErrorf("--by-duration %q is no duration: say 30s, 90m or 36h", f.ago)
+			return resetTarget{}, usageErrorf("--by-duration: invalid duration %q: use a form like 30s, 90m or 36h", f.ago)
 		}
 		return atTime(now.Add(-d).UnixMilli()), nil
 	case "to-current":
-		return target{kind: toCurrent}, nil
+		return resetTarget{kind: toCurrent}, nil
 	default:
-		return target{kind: toFile}, nil
+		return resetTarget{kind: toFile}, nil
 	}
 }
 
-func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t target) error {
+func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t resetTarget) error {
 	sc, err := parseScope(f.topics)
 	if err != nil {
 		return err
@@ -172,11 +174,11 @@ func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t t
 		return err
 	}
 	v, exists := views[group]
-	if err := v.busy("reset its offsets"); err != nil {
+	if err := v.requireEmpty("reset its offsets"); err != nil {
 		return err
 	}
 	if !exists {
-		if err := c.noGroup(ctx, group); f.allTopics || statusOf(err) != exitMissing {
+		if err := c.undescribedGroupError(ctx, group); f.allTopics || exitStatusOf(err) != exitNotFound {
 			return err
 		}
 	}
@@ -191,26 +193,29 @@ func (a *app) resetOffsets(ctx context.Context, group string, f *resetFlags, t t
 	return errors.Join(r.print(f.execute, exists), failed)
 }
 
-// resetter makes and carries out one plan.
+// @ plans and applies an offset reset for one group.
 type resetter struct {
 	app    *app
 	client *kafkaClient
 	group  string
-	scope  scope // empty for every partition that is committed, or in the file
-	target target
+	scope  partitionScope // empty selects all committed partitions, or all partitions in the file
+	target resetTarget
 
-	commits map[partitionKey]commit
-	rows    []*resetRow // by topic and partition
+	commits map[partitionKey]committedOffset
+	rows    []*resetRow // sorted by topic and partition
 }
 
-// atTime is a point in time. One before 1970 is 1970: a negative number has other meanings on the wire.
-func atTime(ms int64) target { return target{to: position{kind: fromTime, value: max(ms, 0)}} }
+// @ returns a target for a Unix time in milliseconds. It clamps the time to 0 because negative timestamps have
+// special meanings in ListOffsets.
+func atTime(ms int64) resetTarget {
+	return resetTarget{to: position{kind: fromTime, value: max(ms, 0)}}
+}
 
-// resetRow is one partition of a plan, and what became of it.
+// @ is the planned offset change for one partition, and its result.
 type resetRow struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Old       int64  `json:"old"` // -1 when nothing was committed
+	Old       int64  `json:"old"` // -1 if no offset was committed
 	New       int64  `json:"new"`
 	Start     int64  `json:"log_start_offset"`
 	End       int64  `json:"high_watermark"`
@@ -218,19 +223,19 @@ type resetRow struct {
 	Note      string `json:"note,omitempty"`
 	Error     string `json:"error,omitempty"`
 
-	metadata string // to be committed with New
+	metadata string // committed together with New
 }
 
-// Results of a resetRow.
+// Values of ResetRow.Result.
 const (
 	resultPlanned = "planned"
 	resultReset   = "reset"
 )
 
-// plan finds the partitions and their new offsets. It changes nothing.
+// @ computes the new offset of each selected partition and stores it in r.rows. It commits nothing.
 func (r *resetter) plan(ctx context.Context) error {
 	var err error
-	if r.commits, err = r.client.committed(ctx, r.group); err != nil {
+	if r.commits, err = r.client.fetchCommitted(ctx, r.group); err != nil {
 		return err
 	}
 	keys, err := r.partitions(ctx)
@@ -240,22 +245,22 @@ func (r *resetter) plan(ctx context.Context) error {
 	chosen := map[partitionKey]bool{}
 	for _, key := range keys {
 		if done := r.commits[key]; done.err != nil {
-			return refusal(r.about(key), done.err, "")
+			return kafkaError(r.errorPrefix(key), done.err, "")
 		}
 		chosen[key] = true
 	}
-	spans, err := r.client.spans(ctx, topicsOf(chosen))
+	spans, err := r.client.logRanges(ctx, topicsOf(chosen))
 	if err != nil {
 		return err
 	}
-	byTopic := map[string]map[partitionKey]span{}
+	byTopic := map[string]map[partitionKey]logRange{}
 	for _, key := range keys {
-		s := spanOf(spans, key)
+		s := lookupLogRange(spans, key)
 		if s.err != nil {
-			return refusal(r.about(key), s.err, "")
+			return kafkaError(r.errorPrefix(key), s.err, "")
 		}
 		if byTopic[key.topic] == nil {
-			byTopic[key.topic] = map[partitionKey]span{}
+			byTopic[key.topic] = map[partitionKey]logRange{}
 		}
 		byTopic[key.topic][key] = s
 	}
@@ -272,7 +277,7 @@ func (r *resetter) plan(ctx context.Context) error {
 		}
 	}
 	for _, key := range keys {
-		row, err := r.aim(key, byTopic[key.topic][key], at[key])
+		row, err := r.planPartition(key, byTopic[key.topic][key], at[key])
 		if err != nil {
 			return err
 		}
@@ -281,15 +286,15 @@ func (r *resetter) plan(ctx context.Context) error {
 	return nil
 }
 
-// about names the partition and the group in front of an error.
-func (r *resetter) about(key partitionKey) string {
+// @ returns the error message prefix that identifies the group and partition.
+func (r *resetter) errorPrefix(key partitionKey) string {
 	return fmt.Sprintf("reset offsets of group %s, topic %s partition %d", r.group, key.topic, key.partition)
 }
 
-// partitions chooses what is reset, by topic and partition. Partitions that are named must exist; those that only the group or the file
-// knows are left out with a word when they do not.
+// @ returns the sorted partitions to reset. A nonexistent partition is an error if --topic names it. If it comes from
+// the committed offsets or the file, it is skipped with a warning.
 func (r *resetter) partitions(ctx context.Context) ([]partitionKey, error) {
-	known := map[partitionKey]bool{} // by the file, or by the group
+	known := map[partitionKey]bool{} // partitions that have an offset in the group or the file
 	for key := range r.commits {
 		known[key] = true
 	}
@@ -304,7 +309,7 @@ func (r *resetter) partitions(ctx context.Context) ([]partitionKey, error) {
 		topics = topicsOf(known)
 	}
 	if len(topics) == 0 {
-		return nil, missingErrorf("group %q has no committed offsets: name topics with --topic", r.group)
+		return nil, notFoundErrorf("group %q has no committed offsets: select topics with --topic", r.group)
 	}
 	numbers, err := r.client.partitionNumbers(ctx, topics)
 	if err != nil {
@@ -316,12 +321,12 @@ func (r *resetter) partitions(ctx context.Context) ([]partitionKey, error) {
 			partitions = numbers[topic]
 		}
 		if len(numbers[topic]) == 0 {
-			return nil, missingErrorf("reset offsets of group %s: topic %q does not exist: see felixctl topic list", r.group, topic)
+			return nil, notFoundErrorf("reset offsets of group %s: topic %q does not exist: see felixctl topic list", r.group, topic)
 		}
 		for _, p := range partitions {
 			key := partitionKey{topic, p}
 			if !slices.Contains(numbers[topic], p) {
-				return nil, missingErrorf("reset offsets of group %s: %s has no partition %d: it has %d, from 0", r.group, topic, p, len(numbers[topic]))
+				return nil, notFoundErrorf("reset offsets of group %s: %s has no partition %d (partition count: %d)", r.group, topic, p, len(numbers[topic]))
 			}
 			if r.target.kind != toFile || known[key] {
 				chosen[key] = true
@@ -331,23 +336,23 @@ func (r *resetter) partitions(ctx context.Context) ([]partitionKey, error) {
 	if len(r.scope) == 0 {
 		for _, key := range sortedPartitions(known) {
 			if !slices.Contains(numbers[key.topic], key.partition) {
-				r.app.warn("%s partition %d does not exist: left out", key.topic, key.partition)
+				r.app.warnf("%s partition %d does not exist: skipped", key.topic, key.partition)
 				continue
 			}
 			chosen[key] = true
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, missingErrorf("reset offsets of group %s: none of the partitions is there to be reset", r.group)
+		return nil, notFoundErrorf("reset offsets of group %s: no partitions to reset", r.group)
 	}
 	return sortedPartitions(chosen), nil
 }
 
-// partitionNumbers are the partitions of each topic, ascending; none for a topic that does not exist.
+// @ returns the sorted partition numbers of each topic. Nonexistent topics are omitted.
 func (c *kafkaClient) partitionNumbers(ctx context.Context, topics []string) (map[string][]int32, error) {
 	details, err := c.admin.ListTopicsWithInternal(ctx, topics...)
 	if err != nil {
-		return nil, refusal("look up topics", err, "")
+		return nil, kafkaError("look up topics", err, "")
 	}
 	out := map[string][]int32{}
 	for _, topic := range topics {
@@ -355,7 +360,7 @@ func (c *kafkaClient) partitionNumbers(ctx context.Context, topics []string) (ma
 		switch {
 		case !ok || errors.Is(t.Err, kerr.UnknownTopicOrPartition):
 		case t.Err != nil:
-			return nil, refusal("look up topic "+topic, t.Err, "")
+			return nil, kafkaError("look up topic "+topic, t.Err, "")
 		default:
 			out[topic] = t.Partitions.Numbers()
 		}
@@ -363,104 +368,104 @@ func (c *kafkaClient) partitionNumbers(ctx context.Context, topics []string) (ma
 	return out, nil
 }
 
-// aim makes the row of one partition; at is what the position was resolved to, where the target is one.
-func (r *resetter) aim(key partitionKey, s span, at int64) (*resetRow, error) {
-	done, has := r.commits[key]
+// @ computes the new offset of one partition. For a toPosition target, at is the resolved position.
+func (r *resetter) planPartition(key partitionKey, s logRange, at int64) (*resetRow, error) {
+	current, has := r.commits[key]
 	row := &resetRow{Topic: key.topic, Partition: key.partition, Old: -1, Start: s.start, End: s.end, Result: resultPlanned}
 	if has {
-		row.Old = done.offset
+		row.Old = current.offset
 	}
-	asked := at
+	requested := at
 	switch r.target.kind {
 	case toPosition:
 		if row.New = at; r.target.to.kind == fromOffset {
-			asked = r.target.to.value
+			requested = r.target.to.value
 		}
 	case toShifted:
 		if !has {
-			return nil, missingErrorf("%s: nothing is committed that could be shifted: choose another target for it", r.about(key))
+			return nil, notFoundErrorf("%s: no committed offset to shift: use a target other than --shift-by", r.errorPrefix(key))
 		}
-		asked = shifted(done.offset, r.target.shift)
+		requested = saturatingAdd(current.offset, r.target.shift)
 	case toCurrent:
 		if row.New = s.end; has {
-			row.New = done.offset // wherever it is: it stays
+			row.New = current.offset // keep the offset even if it is out of range
 		} else {
-			row.Note = "nothing was committed: the end"
+			row.Note = "no committed offset; using the high watermark"
 		}
-		asked = row.New
+		requested = row.New
 	case toFile:
-		asked = r.target.file[key].offset
+		requested = r.target.file[key].offset
 	}
 	if r.target.kind == toShifted || r.target.kind == toFile {
-		row.New = min(max(asked, s.start), s.end)
+		row.New = min(max(requested, s.start), s.end)
 	}
-	if row.New != asked {
-		row.Note = fmt.Sprintf("%d is outside of what the log holds", asked)
+	if row.New != requested {
+		row.Note = fmt.Sprintf("%d is out of range", requested)
 	}
 	switch {
-	case r.target.kind == toFile && row.New == asked:
+	case r.target.kind == toFile && row.New == requested:
 		row.metadata = r.target.file[key].metadata
-	case has && row.New == done.offset:
-		row.metadata = done.metadata // it belongs to the offset, which stays
+	case has && row.New == current.offset:
+		row.metadata = current.metadata // an unchanged offset keeps its metadata
 	}
 	return row, nil
 }
 
-// shifted is offset + by, without wrapping around.
-func shifted(offset, by int64) int64 {
+// @ returns offset + by, or math.MaxInt64 if the sum overflows.
+func saturatingAdd(offset, by int64) int64 {
 	if by > 0 && offset > math.MaxInt64-by {
 		return math.MaxInt64
 	}
-	return offset + by // an offset is never negative, so going back cannot wrap
+	return offset + by // offset is never negative, so the sum cannot underflow
 }
 
-// errNotMentioned is what is known of a partition that the server did not answer for.
-var errNotMentioned = errors.New("the server's answer does not mention the partition")
+var errPartitionOmitted = errors.New("the partition is missing from the server's response")
 
-// commit writes the plan, and each row's result into it.
+// @ commits the planned offsets and stores the result in each row. The request has no member ID and generation -1, so
+// the broker rejects it if a member has joined since the group was checked.
 func (r *resetter) commit(ctx context.Context) error {
 	offsets := kadm.Offsets{}
 	for _, row := range r.rows {
-		// No leader epoch: the one of the old offset does not fit the new one.
+		// The old leader epoch does not apply to the new offset.
 		offsets.Add(kadm.Offset{Topic: row.Topic, Partition: row.Partition, At: row.New, LeaderEpoch: -1, Metadata: row.metadata})
 	}
-	answers, err := r.client.admin.CommitOffsets(ctx, r.group, offsets)
+	responses, err := r.client.admin.CommitOffsets(ctx, r.group, offsets)
 	if err != nil {
-		err = refusal("reset offsets of group "+r.group, err, "")
+		err = kafkaError("reset offsets of group "+r.group, err, "")
 		for _, row := range r.rows {
 			row.Result, row.Error = resultFailed, err.Error()
 		}
 		return err
 	}
 	var failed error
-	causes := map[error]bool{} // nil for those that went well
+	causes := map[error]bool{} // distinct results; nil stands for success
 	topics := map[partitionKey]bool{}
 	for _, row := range r.rows {
 		key := partitionKey{row.Topic, row.Partition}
-		answer, ok := answers.Lookup(row.Topic, row.Partition)
+		resp, ok := responses.Lookup(row.Topic, row.Partition)
 		if !ok {
-			answer.Err = errNotMentioned
+			resp.Err = errPartitionOmitted
 		}
-		causes[answer.Err], topics[key] = true, true
-		if row.Result = resultReset; answer.Err != nil {
-			err := refusal(r.about(key), answer.Err, "")
+		causes[resp.Err], topics[key] = true, true
+		if row.Result = resultReset; resp.Err != nil {
+			err := kafkaError(r.errorPrefix(key), resp.Err, "")
 			row.Result, row.Error = resultFailed, err.Error()
 			failed = errors.Join(failed, err)
 		}
 	}
 	if len(causes) == 1 && failed != nil {
-		for cause := range causes { // one sentence instead of one for each partition
-			return refusal(fmt.Sprintf("reset offsets of group %s in %s", r.group, strings.Join(topicsOf(topics), ", ")), cause, "")
+		for cause := range causes { // every partition failed with the same error, so report it once
+			return kafkaError(fmt.Sprintf("reset offsets of group %s in %s", r.group, strings.Join(topicsOf(topics), ", ")), cause, "")
 		}
 	}
 	return failed
 }
 
-// print shows the plan, and that it was none but a plan.
+// @ prints the planned or applied changes, followed by a notice if this was a dry run.
 func (r *resetter) print(executed, exists bool) error {
 	out := struct {
 		Group      string      `json:"group"`
-		DryRun     bool        `json:"dry_run"` // nothing was changed
+		DryRun     bool        `json:"dry_run"`
 		Partitions []*resetRow `json:"partitions"`
 	}{r.group, !executed, r.rows}
 	header := []string{"TOPIC", "PARTITION", "BEFORE", "AFTER", "CHANGE", "START", "HIGH WATERMARK", "RESULT"}
@@ -478,18 +483,18 @@ func (r *resetter) print(executed, exists bool) error {
 			change = fmt.Sprintf("%+d", row.New-row.Old)
 		}
 		rows[i] = []string{
-			row.Topic, fmt.Sprint(row.Partition), orDash(row.Old), fmt.Sprint(row.New), change, orDash(row.Start), orDash(row.End), row.Result,
+			row.Topic, fmt.Sprint(row.Partition), intOrDash(row.Old), fmt.Sprint(row.New), change, intOrDash(row.Start), intOrDash(row.End), row.Result,
 		}
 		if noted {
 			rows[i] = append(rows[i], row.Note)
 		}
 	}
-	err := r.app.emit(out, header, rows)
+	err := r.app.printResult(out, header, rows)
 	if !executed {
 		if !exists {
-			r.app.say("group %s does not exist yet: --execute makes it", r.group)
+			r.app.infof("group %s does not exist yet: --execute will create it", r.group)
 		}
-		r.app.say("dry run: nothing was changed; add --execute to reset the offsets of group %s", r.group)
+		r.app.infof("dry run: nothing was changed; add --execute to reset the offsets of group %s", r.group)
 	}
 	return err
 }

@@ -13,20 +13,20 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// realGroups is a real node with topics orders (3 partitions, ten records each, written a second apart from base on) and payments (1,
-// empty), and the flag that names it.
-func realGroups(t *testing.T) (addr, flag string) {
+// @ starts a node with the topics orders (3 partitions of 10 records, one second apart from baseTime) and payments (1
+// empty partition). It returns the Kafka address and the matching --brokers flag.
+func startNodeWithRecords(t *testing.T) (addr, flag string) {
 	t.Helper()
-	flag = serve(t)
+	flag = startKafkaNode(t)
 	addr = strings.TrimPrefix(flag, "--brokers=")
-	want(t, exitOK, "", []string{"topic", "create", "orders", "-p", "3", flag})
-	want(t, exitOK, "", []string{"topic", "create", "payments", "-p", "1", flag})
-	cl := realClient(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	expectRun(t, exitOK, "", []string{"topic", "create", "orders", "-p", "3", flag})
+	expectRun(t, exitOK, "", []string{"topic", "create", "payments", "-p", "1", flag})
+	cl := newKafkaClient(t, addr, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	defer cl.Close()
 	var records []*kgo.Record
 	for p := range int32(3) {
 		for i := range 10 {
-			records = append(records, &kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"), Timestamp: base.Add(time.Duration(i) * time.Second)})
+			records = append(records, &kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"), Timestamp: baseTime.Add(time.Duration(i) * time.Second)})
 		}
 	}
 	if err := cl.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
@@ -35,7 +35,7 @@ func realGroups(t *testing.T) (addr, flag string) {
 	return addr, flag
 }
 
-func realClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
+func newKafkaClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr)}, opts...)...)
 	if err != nil {
@@ -44,11 +44,11 @@ func realClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-// consumer joins group as a member of orders and returns once it has partitions.
-func consumer(t *testing.T, addr, group string) *kgo.Client {
+// @ starts a consumer of orders in group and waits for its first assignment.
+func joinGroup(t *testing.T, addr, group string) *kgo.Client {
 	t.Helper()
 	assigned := make(chan struct{}, 1)
-	cl := realClient(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.ClientID("biller"), kgo.DisableAutoCommit(),
+	cl := newKafkaClient(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.ClientID("biller"), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) {
 			select {
@@ -65,8 +65,8 @@ func consumer(t *testing.T, addr, group string) *kgo.Client {
 	return cl
 }
 
-// consumed reads all thirty records and commits what was read.
-func consumed(t *testing.T, cl *kgo.Client) {
+// @ reads all 30 records of orders and commits the offsets.
+func consumeAndCommit(t *testing.T, cl *kgo.Client) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -82,10 +82,10 @@ func consumed(t *testing.T, cl *kgo.Client) {
 	}
 }
 
-// committedText are a group's offsets as its description has them: "orders/0:4" and so on, with the lag behind, in order.
+// @ returns a group's offsets as space-separated "topic/partition:offset-lag" entries.
 func committedText(t *testing.T, flag, group string) string {
 	t.Helper()
-	info := decode[[]groupInfo](t, want(t, exitOK, "", []string{"group", "describe", group, "-o", "json", flag}))[0]
+	info := decode[[]groupInfo](t, expectRun(t, exitOK, "", []string{"group", "describe", group, "-o", "json", flag}))[0]
 	var out []string
 	for _, o := range info.Offsets {
 		out = append(out, fmt.Sprintf("%s/%d:%d-%d", o.Topic, o.Partition, o.Committed, o.Lag))
@@ -93,28 +93,28 @@ func committedText(t *testing.T, flag, group string) string {
 	return strings.Join(out, " ")
 }
 
-// TestGroupsOfARealServer takes a group from its first member to its end on a node, once with tables and once with JSON.
-func TestGroupsOfARealServer(t *testing.T) {
-	addr, b := realGroups(t)
-	want(t, exitOK, "", []string{"group", "list", b}, "GROUP  STATE")
-	want(t, exitMissing, "", []string{"group", "describe", "billing", b}, `group "billing" does not exist`)
-	want(t, exitMissing, "", []string{"group", "delete", "billing", "--yes", b}, `group "billing" does not exist`)
+// @ lists, describes and deletes a group on a real node, with table and JSON output.
+func TestGroupLifecycleOnFelix(t *testing.T) {
+	addr, b := startNodeWithRecords(t)
+	expectRun(t, exitOK, "", []string{"group", "list", b}, "GROUP  STATE")
+	expectRun(t, exitNotFound, "", []string{"group", "describe", "billing", b}, `group "billing" does not exist`)
+	expectRun(t, exitNotFound, "", []string{"group", "delete", "billing", "--yes", b}, `group "billing" does not exist`)
 
-	member := consumer(t, addr, "billing")
-	consumed(t, member)
-	rows := decode[[]groupRow](t, want(t, exitOK, "", []string{"group", "list", "-o", "json", b}))
+	member := joinGroup(t, addr, "billing")
+	consumeAndCommit(t, member)
+	rows := decode[[]groupRow](t, expectRun(t, exitOK, "", []string{"group", "list", "-o", "json", b}))
 	if len(rows) != 1 || rows[0].Group != "billing" || rows[0].State != "Stable" || rows[0].Type != "classic" || rows[0].ProtocolType != "consumer" || rows[0].Members != 1 {
 		t.Errorf("got %+v", rows)
 	}
-	want(t, exitOK, "", []string{"group", "list", b}, "billing  Stable  classic  consumer       1")
-	want(t, exitOK, "", []string{"group", "list", "--state", "Stable", b}, "billing")
-	if got := want(t, exitOK, "", []string{"group", "list", "--state", "Empty", b}).out; strings.Contains(got, "billing") {
+	expectRun(t, exitOK, "", []string{"group", "list", b}, "billing  Stable  classic  consumer       1")
+	expectRun(t, exitOK, "", []string{"group", "list", "--state", "Stable", b}, "billing")
+	if got := expectRun(t, exitOK, "", []string{"group", "list", "--state", "Empty", b}).out; strings.Contains(got, "billing") {
 		t.Errorf("got %s, want no group", got)
 	}
 
-	// With members: described with owners and lag, and neither moved nor deleted.
-	want(t, exitOK, strings.Repeat("y\n", 4), []string{"produce", "orders", "--partition", "1", b}, "4 records")
-	info := decode[[]groupInfo](t, want(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", b}))[0]
+	// An active group shows owners and lag, and cannot be reset or deleted.
+	expectRun(t, exitOK, strings.Repeat("y\n", 4), []string{"produce", "orders", "--partition", "1", b}, "4 records")
+	info := decode[[]groupInfo](t, expectRun(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", b}))[0]
 	if info.State != "Stable" || info.MemberCount != 1 || len(info.Members) != 1 || info.Members[0].ClientID != "biller" || info.Coordinator.Port == 0 || info.Protocol == "" {
 		t.Fatalf("got %+v", info)
 	}
@@ -124,47 +124,47 @@ func TestGroupsOfARealServer(t *testing.T) {
 	if info.TotalLag == nil || *info.TotalLag != 4 || len(info.Offsets) != 3 || info.Offsets[1].End != 14 || info.Offsets[1].Lag != 4 || info.Offsets[1].Owner != info.Members[0].MemberID {
 		t.Errorf("got %+v", info.Offsets)
 	}
-	want(t, exitOK, "", []string{"group", "describe", "billing", b}, "state        Stable", "orders:0-2", "HIGH WATERMARK", "biller", "TOTAL")
+	expectRun(t, exitOK, "", []string{"group", "describe", "billing", b}, "state        Stable", "orders:0-2", "HIGH WATERMARK", "biller", "TOTAL")
 	for _, args := range [][]string{
 		{"reset-offsets", "billing", "--all-topics", "--to-earliest", "--execute"}, {"delete", "billing", "--yes"},
 	} {
-		want(t, exitRefused, "", append(append([]string{"group"}, args...), b), `group "billing" has 1 member (biller at `, "nothing was changed")
+		expectRun(t, exitRejected, "", append(append([]string{"group"}, args...), b), `group "billing" has 1 member (biller at `, "nothing was changed")
 	}
-	want(t, exitRefused, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", b}, "billing")
+	expectRun(t, exitRejected, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", b}, "billing")
 
 	member.Close()
-	want(t, exitOK, "", []string{"group", "describe", "billing", "--state", b}, "state        Empty", "members      0")
+	expectRun(t, exitOK, "", []string{"group", "describe", "billing", "--state", b}, "state        Empty", "members      0")
 	if got := committedText(t, b, "billing"); got != "orders/0:10-0 orders/1:10-4 orders/2:10-0" {
 		t.Errorf("got %s", got)
 	}
 
-	want(t, exitUsage, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:2", b}, "--yes")
-	deleted := want(t, exitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:2", "--yes", "-o", "json", b}).out
+	expectRun(t, exitUsage, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:2", b}, "--yes")
+	deleted := expectRun(t, exitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:2", "--yes", "-o", "json", b}).out
 	if !strings.Contains(deleted, `"orders"`) {
 		t.Errorf("got %s", deleted)
 	}
-	want(t, exitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--yes", b}, "orders", "deleted")
+	expectRun(t, exitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--yes", b}, "orders", "deleted")
 	if got := committedText(t, b, "billing"); got != "orders/0:10-0" {
 		t.Errorf("got %s", got)
 	}
 
-	want(t, exitUsage, "", []string{"group", "delete", "billing", b}, "--yes")
-	want(t, exitOK, "", []string{"group", "reset-offsets", "other", "--topic", "payments", "--to-latest", "--execute", b}, "reset")
-	want(t, exitOK, "", []string{"group", "delete", "billing", "--yes", b}, "billing", "deleted")
-	want(t, exitMissing, "", []string{"group", "describe", "billing", b}, "does not exist")
-	if got := want(t, exitOK, "", []string{"group", "delete", "other", "--yes", "-o", "json", b}).out; !strings.Contains(got, `"deleted": true`) {
+	expectRun(t, exitUsage, "", []string{"group", "delete", "billing", b}, "--yes")
+	expectRun(t, exitOK, "", []string{"group", "reset-offsets", "other", "--topic", "payments", "--to-latest", "--execute", b}, "reset")
+	expectRun(t, exitOK, "", []string{"group", "delete", "billing", "--yes", b}, "billing", "deleted")
+	expectRun(t, exitNotFound, "", []string{"group", "describe", "billing", b}, "does not exist")
+	if got := expectRun(t, exitOK, "", []string{"group", "delete", "other", "--yes", "-o", "json", b}).out; !strings.Contains(got, `"deleted": true`) {
 		t.Errorf("got %s", got)
 	}
-	if rows := decode[[]groupRow](t, want(t, exitOK, "", []string{"group", "list", "-o", "json", b})); len(rows) != 0 {
+	if rows := decode[[]groupRow](t, expectRun(t, exitOK, "", []string{"group", "list", "-o", "json", b})); len(rows) != 0 {
 		t.Errorf("got %+v, want none", rows)
 	}
 }
 
-// TestResetOffsetsOnARealServer moves a group in each way that there is.
-func TestResetOffsetsOnARealServer(t *testing.T) {
-	_, b := realGroups(t)
+// @ runs every reset target against a real node.
+func TestResetOffsetsOnFelix(t *testing.T) {
+	_, b := startNodeWithRecords(t)
 	at := func(offset int64) string {
-		return base.Add(time.Duration(offset) * time.Second).UTC().Format(time.RFC3339)
+		return baseTime.Add(time.Duration(offset) * time.Second).UTC().Format(time.RFC3339)
 	}
 	const file = `[{"group": "g", "offsets": [{"topic": "orders", "partition": 0, "committed_offset": 7}, {"topic": "orders", "partition": 1, "committed_offset": 2}]}]`
 	tests := []struct {
@@ -187,14 +187,14 @@ func TestResetOffsetsOnARealServer(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			want(t, exitOK, "", []string{"group", "reset-offsets", tt.name, "--topic", "orders", "--to-offset", "4", "--execute", b}, "reset")
+			expectRun(t, exitOK, "", []string{"group", "reset-offsets", tt.name, "--topic", "orders", "--to-offset", "4", "--execute", b}, "reset")
 			const before = "orders/0:4-6 orders/1:4-6 orders/2:4-6"
 			args := append([]string{"group", "reset-offsets", tt.name, b}, tt.args...)
-			want(t, exitOK, file, args, "planned", "dry run: nothing was changed; add --execute")
+			expectRun(t, exitOK, file, args, "planned", "dry run: nothing was changed; add --execute")
 			if got := committedText(t, b, tt.name); got != before {
 				t.Errorf("after a dry run: %s", got)
 			}
-			done := want(t, exitOK, file, append(args, "--execute", "-o", "json")).out
+			done := expectRun(t, exitOK, file, append(args, "--execute", "-o", "json")).out
 			if !strings.Contains(done, `"dry_run": false`) || strings.Contains(done, "planned") {
 				t.Errorf("got %s", done)
 			}
@@ -204,13 +204,13 @@ func TestResetOffsetsOnARealServer(t *testing.T) {
 		})
 	}
 
-	// What a description printed brings the offsets back, also of a group that is not there any more.
+	// Saved describe output restores the offsets even after the group is deleted.
 	kept := filepath.Join(t.TempDir(), "kept.json")
-	if err := os.WriteFile(kept, []byte(want(t, exitOK, "", []string{"group", "describe", "file", "-o", "json", b}).out), 0o600); err != nil {
+	if err := os.WriteFile(kept, []byte(expectRun(t, exitOK, "", []string{"group", "describe", "file", "-o", "json", b}).out), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	want(t, exitOK, "", []string{"group", "delete", "file", "--yes", b}, "deleted")
-	want(t, exitOK, "", []string{"group", "reset-offsets", "file", "--from-file", kept, "--execute", b}, "reset")
+	expectRun(t, exitOK, "", []string{"group", "delete", "file", "--yes", b}, "deleted")
+	expectRun(t, exitOK, "", []string{"group", "reset-offsets", "file", "--from-file", kept, "--execute", b}, "reset")
 	if got := committedText(t, b, "file"); got != "orders/0:7-3 orders/1:2-8 orders/2:4-6" {
 		t.Errorf("got %s", got)
 	}

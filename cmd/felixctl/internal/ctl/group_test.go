@@ -20,29 +20,29 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 )
 
-// cluster is a fake cluster of two nodes with topics orders (3 partitions) and payments (1), ten records in each partition of orders,
-// written a second apart from base on.
-type cluster struct {
+// @ is a two-broker kfake cluster with the topics orders (3 partitions of 10 records, one second apart from baseTime)
+// and payments (1 empty partition).
+type fakeCluster struct {
 	*kfake.Cluster
 	t    *testing.T
 	flag string
 }
 
-var base = time.UnixMilli(1767225600000)
+var baseTime = time.UnixMilli(1767225600000)
 
-func fakeCluster(t *testing.T, opts ...kfake.Opt) *cluster {
+func newFakeCluster(t *testing.T, opts ...kfake.Opt) *fakeCluster {
 	t.Helper()
 	f, err := kfake.NewCluster(append([]kfake.Opt{kfake.NumBrokers(2), kfake.SeedTopics(3, "orders"), kfake.SeedTopics(1, "payments")}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
-	c := &cluster{Cluster: f, t: t, flag: "--brokers=" + strings.Join(f.ListenAddrs(), ",")}
+	c := &fakeCluster{Cluster: f, t: t, flag: "--brokers=" + strings.Join(f.ListenAddrs(), ",")}
 	client := c.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	defer client.Close()
 	for p := range int32(3) {
 		for i := range 10 {
-			r := &kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"), Timestamp: base.Add(time.Duration(i) * time.Second)}
+			r := &kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"), Timestamp: baseTime.Add(time.Duration(i) * time.Second)}
 			if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
@@ -51,7 +51,7 @@ func fakeCluster(t *testing.T, opts ...kfake.Opt) *cluster {
 	return c
 }
 
-func (c *cluster) client(opts ...kgo.Opt) *kgo.Client {
+func (c *fakeCluster) client(opts ...kgo.Opt) *kgo.Client {
 	c.t.Helper()
 	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(c.ListenAddrs()...)}, opts...)...)
 	if err != nil {
@@ -60,8 +60,8 @@ func (c *cluster) client(opts ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-// commit gives a group committed offsets, as "orders/0": 4.
-func (c *cluster) commit(group string, offsets map[string]int64) {
+// @ commits offsets for group. The map keys have the form "topic/partition".
+func (c *fakeCluster) commit(group string, offsets map[string]int64) {
 	c.t.Helper()
 	client := c.client()
 	defer client.Close()
@@ -75,8 +75,8 @@ func (c *cluster) commit(group string, offsets map[string]int64) {
 	}
 }
 
-// committed are the group's offsets, as "orders/0": "4 metadata".
-func (c *cluster) committed(group string) map[string]string {
+// @ returns the group's offsets as a map from "topic/partition" to "offset metadata".
+func (c *fakeCluster) committed(group string) map[string]string {
 	c.t.Helper()
 	client := c.client()
 	defer client.Close()
@@ -93,8 +93,8 @@ func (c *cluster) committed(group string) map[string]string {
 	return out
 }
 
-// join makes a member of a group and returns once it was assigned something.
-func (c *cluster) join(ctx context.Context, group, clientID string, opts ...kgo.Opt) *kgo.Client {
+// @ adds a consumer of orders to group and waits for its first assignment.
+func (c *fakeCluster) join(ctx context.Context, group, clientID string, opts ...kgo.Opt) *kgo.Client {
 	c.t.Helper()
 	assigned := make(chan struct{}, 16)
 	m := c.client(append([]kgo.Opt{
@@ -111,17 +111,17 @@ func (c *cluster) join(ctx context.Context, group, clientID string, opts ...kgo.
 }
 
 func TestGroupList(t *testing.T) {
-	c := fakeCluster(t)
-	want(t, exitOK, "", []string{"group", "list", c.flag}, "GROUP  STATE")
-	if got := decode[[]groupRow](t, want(t, exitOK, "", []string{"group", "list", "-o", "json", c.flag})); got == nil || len(got) != 0 {
+	c := newFakeCluster(t)
+	expectRun(t, exitOK, "", []string{"group", "list", c.flag}, "GROUP  STATE")
+	if got := decode[[]groupRow](t, expectRun(t, exitOK, "", []string{"group", "list", "-o", "json", c.flag})); got == nil || len(got) != 0 {
 		t.Errorf("got %#v, want an empty list", got)
 	}
 	c.commit("idle", map[string]int64{"orders/0": 1})
 	c.join(t.Context(), "billing", "biller")
 	c.join(t.Context(), "custom", "other", kgo.GroupProtocol("sorting"))
-	got := decode[[]groupRow](t, want(t, exitOK, "", []string{"group", "ls", "-o", "json", c.flag}))
+	got := decode[[]groupRow](t, expectRun(t, exitOK, "", []string{"group", "ls", "-o", "json", c.flag}))
 	for i := range got {
-		got[i].Coordinator = 0 // by hash
+		got[i].Coordinator = 0 // depends on a hash of the group name
 	}
 	all := []groupRow{
 		{Group: "billing", State: "Stable", Type: "classic", ProtocolType: "consumer", Members: 1},
@@ -131,20 +131,20 @@ func TestGroupList(t *testing.T) {
 	if diff := cmp.Diff(got, all); diff != "" {
 		t.Error(diff)
 	}
-	table := want(t, exitOK, "", []string{"group", "list", "--state", "empty,Dead", c.flag}, "idle", "Empty").out
+	table := expectRun(t, exitOK, "", []string{"group", "list", "--state", "empty,Dead", c.flag}, "idle", "Empty").out
 	if strings.Contains(table, "billing") {
 		t.Errorf("got %s, want only the empty group", table)
 	}
-	want(t, exitOK, "", []string{"__complete", c.flag, "group", "describe", "bi"}, "billing\n")
-	want(t, exitOK, "", []string{"__complete", c.flag, "group", "reset-offsets", "i"}, "idle\n")
+	expectRun(t, exitOK, "", []string{"__complete", c.flag, "group", "describe", "bi"}, "billing\n")
+	expectRun(t, exitOK, "", []string{"__complete", c.flag, "group", "reset-offsets", "i"}, "idle\n")
 }
 
 func TestGroupDescribe(t *testing.T) {
-	c := fakeCluster(t)
+	c := newFakeCluster(t)
 	c.commit("billing", map[string]int64{"orders/0": 4, "orders/1": 10, "payments/0": 0})
 	c.join(t.Context(), "billing", "biller", kgo.InstanceID("till-1"))
 
-	infos := decode[[]groupInfo](t, want(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))
+	infos := decode[[]groupInfo](t, expectRun(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))
 	if len(infos) != 1 {
 		t.Fatalf("got %+v", infos)
 	}
@@ -174,13 +174,13 @@ func TestGroupDescribe(t *testing.T) {
 	if info.TotalLag == nil || *info.TotalLag != 6 {
 		t.Errorf("got total lag %v, want 6", info.TotalLag)
 	}
-	want(t, exitOK, "", []string{"group", "describe", "billing", c.flag}, "state        Stable", "consumer, ", "orders:0-2", "HIGH WATERMARK", "TOTAL")
-	want(t, exitMissing, "", []string{"group", "describe", "none", c.flag}, `group "none" does not exist`)
-	want(t, exitMissing, "", []string{"group", "describe", "billing", "none", c.flag}, `group "none" does not exist`)
+	expectRun(t, exitOK, "", []string{"group", "describe", "billing", c.flag}, "state        Stable", "consumer, ", "orders:0-2", "HIGH WATERMARK", "TOTAL")
+	expectRun(t, exitNotFound, "", []string{"group", "describe", "none", c.flag}, `group "none" does not exist`)
+	expectRun(t, exitNotFound, "", []string{"group", "describe", "billing", "none", c.flag}, `group "none" does not exist`)
 }
 
 func TestGroupDescribeParts(t *testing.T) {
-	c := fakeCluster(t)
+	c := newFakeCluster(t)
 	c.commit("idle", map[string]int64{"orders/0": 4})
 	c.commit("other", map[string]int64{"orders/1": 4})
 	tests := []struct {
@@ -200,7 +200,7 @@ func TestGroupDescribeParts(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := want(t, exitOK, "", append([]string{"group", "describe", "idle", c.flag}, tt.args...), tt.has...)
+			got := expectRun(t, exitOK, "", append([]string{"group", "describe", "idle", c.flag}, tt.args...), tt.has...)
 			for _, part := range tt.not {
 				if strings.Contains(got.out, part) {
 					t.Errorf("got %q in\n%s", part, got.out)
@@ -210,51 +210,51 @@ func TestGroupDescribeParts(t *testing.T) {
 	}
 }
 
-func TestGroupOfAnotherProtocolShowsSizesOnly(t *testing.T) {
-	c := fakeCluster(t)
+func TestNonConsumerGroupShowsAssignmentSize(t *testing.T) {
+	c := newFakeCluster(t)
 	c.join(t.Context(), "sorters", "sorter", kgo.GroupProtocol("sorting"))
-	info := decode[[]groupInfo](t, want(t, exitOK, "", []string{"group", "describe", "sorters", "-o", "json", c.flag}))[0]
+	info := decode[[]groupInfo](t, expectRun(t, exitOK, "", []string{"group", "describe", "sorters", "-o", "json", c.flag}))[0]
 	if info.ProtocolType != "sorting" || len(info.Members) != 1 || info.Members[0].AssignmentBytes == 0 || len(info.Members[0].Partitions) != 0 || len(info.Offsets) != 0 {
 		t.Errorf("got %+v, want a size and no partitions", info)
 	}
-	want(t, exitOK, "", []string{"group", "describe", "sorters", c.flag}, "assignment of ", "has no committed offsets")
+	expectRun(t, exitOK, "", []string{"group", "describe", "sorters", c.flag}, "assignment of ", "has no committed offsets")
 }
 
-func TestGroupOfTheNewProtocol(t *testing.T) {
-	c := fakeCluster(t)
+func TestKIP848Group(t *testing.T) {
+	c := newFakeCluster(t)
 	ctx := context.WithValue(t.Context(), "opt_in_kafka_next_gen_balancer_beta", true) //nolint:revive,staticcheck // the client looks for this string
 	m := c.join(ctx, "billing", "biller")
-	info := decode[[]groupInfo](t, want(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))[0]
+	info := decode[[]groupInfo](t, expectRun(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))[0]
 	if info.Type != "consumer" || info.MemberCount != 1 || info.Members[0].ClientID != "biller" || info.Coordinator.Port == 0 {
 		t.Errorf("got %+v", info)
 	}
-	rows := decode[[]groupRow](t, want(t, exitOK, "", []string{"group", "list", "--state", "stable", "-o", "json", c.flag}))
+	rows := decode[[]groupRow](t, expectRun(t, exitOK, "", []string{"group", "list", "--state", "stable", "-o", "json", c.flag}))
 	if len(rows) != 1 || rows[0].Type != "consumer" || rows[0].Members != 1 {
 		t.Errorf("got %+v", rows)
 	}
-	want(t, exitRefused, "", []string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag}, "has 1 member (biller at ")
+	expectRun(t, exitRejected, "", []string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag}, "has 1 member (biller at ")
 	m.Close()
-	want(t, exitOK, "", []string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag}, "reset")
-	want(t, exitOK, "", []string{"group", "delete", "billing", "--yes", c.flag}, "deleted")
+	expectRun(t, exitOK, "", []string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag}, "reset")
+	expectRun(t, exitOK, "", []string{"group", "delete", "billing", "--yes", c.flag}, "deleted")
 }
 
-func TestGroupsOfAnOldServer(t *testing.T) {
-	c := fakeCluster(t, kfake.MaxVersions(kversion.V2_4_0()))
+func TestGroupsOnOldKafkaVersion(t *testing.T) {
+	c := newFakeCluster(t, kfake.MaxVersions(kversion.V2_4_0()))
 	c.commit("idle", map[string]int64{"orders/0": 4})
-	want(t, exitOK, "", []string{"group", "list", "--state", "Empty", c.flag}, "idle")
-	got := want(t, exitOK, "", []string{"group", "list", "--state", "Stable", c.flag}).out
+	expectRun(t, exitOK, "", []string{"group", "list", "--state", "Empty", c.flag}, "idle")
+	got := expectRun(t, exitOK, "", []string{"group", "list", "--state", "Stable", c.flag}).out
 	if strings.Contains(got, "idle") {
-		t.Errorf("got %s, want the filter to hold without the server's help", got)
+		t.Errorf("got %s, want the state filter applied by the client", got)
 	}
-	want(t, exitOK, "", []string{"group", "describe", "idle", c.flag}, "classic")
-	want(t, exitMissing, "", []string{"group", "describe", "none", c.flag}, "does not exist")
+	expectRun(t, exitOK, "", []string{"group", "describe", "idle", c.flag}, "classic")
+	expectRun(t, exitNotFound, "", []string{"group", "describe", "none", c.flag}, "does not exist")
 }
 
-func TestGroupsOfAServerWithoutThem(t *testing.T) {
+func TestGroupListUnsupported(t *testing.T) {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.ListGroups), -1)
-	c := fakeCluster(t, kfake.MaxVersions(versions))
-	want(t, exitRefused, "", []string{"group", "list", c.flag}, "list groups: the server serves no consumer groups")
+	c := newFakeCluster(t, kfake.MaxVersions(versions))
+	expectRun(t, exitRejected, "", []string{"group", "list", c.flag}, "list groups: the server does not support consumer groups")
 }
 
 func TestResetOffsets(t *testing.T) {
@@ -274,7 +274,7 @@ func TestResetOffsets(t *testing.T) {
 		{"shift_back", []string{"--all-topics", "--shift-by", "-5"}, map[string]string{"orders/0": "0", "orders/1": "4"}},
 		{"shift_by_its_other_name", []string{"--all-topics", "--shift=2"}, map[string]string{"orders/0": "6", "orders/1": "10"}},
 		{"shift_far", []string{"--all-topics", "--shift-by", "9223372036854775807"}, map[string]string{"orders/0": "10", "orders/1": "10"}},
-		{"time", []string{"--all-topics", "--to-datetime", base.Add(2500 * time.Millisecond).UTC().Format(time.RFC3339Nano)}, map[string]string{"orders/0": "3", "orders/1": "3"}},
+		{"time", []string{"--all-topics", "--to-datetime", baseTime.Add(2500 * time.Millisecond).UTC().Format(time.RFC3339Nano)}, map[string]string{"orders/0": "3", "orders/1": "3"}},
 		{"time_by_its_other_name", []string{"--all-topics", "--to-time", "2001-01-01"}, map[string]string{"orders/0": "0", "orders/1": "0"}},
 		{"time_after_all", []string{"--all-topics", "--to-datetime", "2101-01-01T00:00:00+02:00"}, map[string]string{"orders/0": "10", "orders/1": "10"}},
 		{"duration", []string{"--all-topics", "--by-duration", "1000000h"}, map[string]string{"orders/0": "0", "orders/1": "0"}},
@@ -282,19 +282,19 @@ func TestResetOffsets(t *testing.T) {
 		{"file", []string{"--from-file", "-"}, map[string]string{"orders/0": "7 kept", "orders/1": "10"}},
 		{"file_in_part", []string{"--from-file", "-", "--topic", "orders:0,2"}, map[string]string{"orders/0": "7 kept", "orders/1": "9 at 9"}},
 	}
-	c := fakeCluster(t)
+	c := newFakeCluster(t)
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			before := map[string]string{"orders/0": "4 at 4", "orders/1": "9 at 9"}
 			c.commit(tt.name, map[string]int64{"orders/0": 4, "orders/1": 9})
 			args := append([]string{"group", "reset-offsets", tt.name, c.flag}, tt.args...)
-			want(t, exitOK, file, args, "planned", "dry run: nothing was changed; add --execute")
+			expectRun(t, exitOK, file, args, "planned", "dry run: nothing was changed; add --execute")
 			if diff := cmp.Diff(c.committed(tt.name), before); diff != "" {
 				t.Errorf("a dry run changed offsets: %s", diff)
 			}
-			got := want(t, exitOK, file, append(args, "--execute"), "reset").out
+			got := expectRun(t, exitOK, file, append(args, "--execute"), "reset").out
 			if strings.Contains(got, "planned") {
-				t.Errorf("got %s, want no plan after the deed", got)
+				t.Errorf("got %s, want no planned rows after --execute", got)
 			}
 			if diff := cmp.Diff(c.committed(tt.name), tt.want); diff != "" {
 				t.Error(diff)
@@ -304,7 +304,7 @@ func TestResetOffsets(t *testing.T) {
 }
 
 func TestResetPlanIsJSON(t *testing.T) {
-	c := fakeCluster(t)
+	c := newFakeCluster(t)
 	c.commit("billing", map[string]int64{"orders/0": 4})
 	type plan struct {
 		Group      string
@@ -313,41 +313,41 @@ func TestResetPlanIsJSON(t *testing.T) {
 	}
 	args := []string{"group", "reset-offsets", "billing", "--topic", "orders:1,0", "--to-offset", "12", "-o", "json", c.flag}
 	rows := []resetRow{
-		{Topic: "orders", Partition: 0, Old: 4, New: 10, End: 10, Result: "planned", Note: "12 is outside of what the log holds"},
-		{Topic: "orders", Partition: 1, Old: -1, New: 10, End: 10, Result: "planned", Note: "12 is outside of what the log holds"},
+		{Topic: "orders", Partition: 0, Old: 4, New: 10, End: 10, Result: "planned", Note: "12 is out of range"},
+		{Topic: "orders", Partition: 1, Old: -1, New: 10, End: 10, Result: "planned", Note: "12 is out of range"},
 	}
-	got := want(t, exitOK, "", args)
+	got := expectRun(t, exitOK, "", args)
 	if diff := cmp.Diff(decode[plan](t, got), plan{"billing", true, rows}, cmp.AllowUnexported(resetRow{})); diff != "" || got.err != "" {
 		t.Error(diff, got.err)
 	}
 	rows[0].Result, rows[1].Result = "reset", "reset"
-	if diff := cmp.Diff(decode[plan](t, want(t, exitOK, "", append(args, "--execute"))), plan{"billing", false, rows}, cmp.AllowUnexported(resetRow{})); diff != "" {
+	if diff := cmp.Diff(decode[plan](t, expectRun(t, exitOK, "", append(args, "--execute"))), plan{"billing", false, rows}, cmp.AllowUnexported(resetRow{})); diff != "" {
 		t.Error(diff)
 	}
 }
 
-func TestDescriptionBringsOffsetsBack(t *testing.T) {
-	c := fakeCluster(t)
+func TestResetRestoresOffsetsFromDescribeOutput(t *testing.T) {
+	c := newFakeCluster(t)
 	c.commit("billing", map[string]int64{"orders/0": 4, "orders/2": 5, "payments/0": 0})
 	before := c.committed("billing")
 	file := filepath.Join(t.TempDir(), "before.json")
-	if err := os.WriteFile(file, []byte(want(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}).out), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(expectRun(t, exitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}).out), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	want(t, exitOK, "", []string{"group", "reset-offsets", "billing", "--all-topics", "--to-earliest", "--execute", c.flag}, "reset")
-	want(t, exitOK, "", []string{"group", "reset-offsets", "billing", "--from-file", file, "--execute", c.flag}, "reset")
+	expectRun(t, exitOK, "", []string{"group", "reset-offsets", "billing", "--all-topics", "--to-earliest", "--execute", c.flag}, "reset")
+	expectRun(t, exitOK, "", []string{"group", "reset-offsets", "billing", "--from-file", file, "--execute", c.flag}, "reset")
 	if diff := cmp.Diff(c.committed("billing"), before); diff != "" {
 		t.Error(diff)
 	}
-	want(t, exitOK, "", []string{"group", "reset-offsets", "copy", "--from-file", file, c.flag}, "of group billing", "copy does not exist yet: --execute makes it")
-	want(t, exitOK, "", []string{"group", "reset-offsets", "copy", "--from-file", file, "--execute", c.flag}, "reset")
+	expectRun(t, exitOK, "", []string{"group", "reset-offsets", "copy", "--from-file", file, c.flag}, "of group billing", "copy does not exist yet: --execute will create it")
+	expectRun(t, exitOK, "", []string{"group", "reset-offsets", "copy", "--from-file", file, "--execute", c.flag}, "reset")
 	if diff := cmp.Diff(c.committed("copy"), before); diff != "" {
 		t.Error(diff)
 	}
 }
 
-func TestResetOffsetsRefusals(t *testing.T) {
-	c := fakeCluster(t)
+func TestResetOffsetsErrors(t *testing.T) {
+	c := newFakeCluster(t)
 	c.commit("idle", map[string]int64{"orders/0": 4})
 	c.join(t.Context(), "billing", "biller")
 	tests := []struct {
@@ -356,54 +356,54 @@ func TestResetOffsetsRefusals(t *testing.T) {
 		args   []string
 		parts  []string
 	}{
-		{"members", exitRefused, []string{"billing", "--topic", "orders", "--to-earliest", "--execute"}, []string{`group "billing" has 1 member (biller at `, "stop them before you reset its offsets", "nothing was changed"}},
-		{"members_dry_run", exitRefused, []string{"billing", "--topic", "orders", "--to-earliest"}, []string{"has 1 member"}},
-		{"no_group", exitMissing, []string{"none", "--all-topics", "--to-earliest"}, []string{`group "none" does not exist`}},
-		{"no_topic", exitMissing, []string{"idle", "--topic", "gone", "--to-earliest"}, []string{`group idle: topic "gone" does not exist`}},
-		{"no_partition", exitMissing, []string{"idle", "--topic", "orders:7", "--to-earliest"}, []string{"group idle: orders has no partition 7: it has 3, from 0"}},
-		{"nothing_to_shift", exitMissing, []string{"idle", "--topic", "orders", "--shift-by", "1"}, []string{"group idle, topic orders partition 1", "nothing is committed"}},
-		{"nothing_in_the_file", exitMissing, []string{"idle", "--topic", "payments", "--from-file", "-"}, []string{"none of the partitions"}},
+		{"members", exitRejected, []string{"billing", "--topic", "orders", "--to-earliest", "--execute"}, []string{`group "billing" has 1 member (biller at `, "stop them before you reset its offsets", "nothing was changed"}},
+		{"members_dry_run", exitRejected, []string{"billing", "--topic", "orders", "--to-earliest"}, []string{"has 1 member"}},
+		{"no_group", exitNotFound, []string{"none", "--all-topics", "--to-earliest"}, []string{`group "none" does not exist`}},
+		{"no_topic", exitNotFound, []string{"idle", "--topic", "gone", "--to-earliest"}, []string{`group idle: topic "gone" does not exist`}},
+		{"no_partition", exitNotFound, []string{"idle", "--topic", "orders:7", "--to-earliest"}, []string{"group idle: orders has no partition 7 (partition count: 3)"}},
+		{"nothing_to_shift", exitNotFound, []string{"idle", "--topic", "orders", "--shift-by", "1"}, []string{"group idle, topic orders partition 1", "no committed offset to shift"}},
+		{"nothing_in_the_file", exitNotFound, []string{"idle", "--topic", "payments", "--from-file", "-"}, []string{"no partitions to reset"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			const file = `{"group": "x", "offsets": [{"topic": "orders", "partition": 0, "committed_offset": 1}]}`
-			want(t, tt.status, file, append([]string{"group", "reset-offsets", c.flag}, tt.args...), tt.parts...)
+			expectRun(t, tt.status, file, append([]string{"group", "reset-offsets", c.flag}, tt.args...), tt.parts...)
 		})
 	}
 }
 
-// TestResetThatTheServerRefuses is the race with a member that joins after the look.
-func TestResetThatTheServerRefuses(t *testing.T) {
-	c := fakeCluster(t)
+// @ simulates a member joining between the empty-group check and the commit.
+func TestResetReportsRejectedCommit(t *testing.T) {
+	c := newFakeCluster(t)
 	c.commit("idle", map[string]int64{"orders/0": 4, "orders/1": 4})
 	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Partitions: []int32{1}, Err: kerr.UnknownMemberID, Count: 1})
-	got := want(t, exitRefused, "", []string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", "--execute", c.flag},
+	got := expectRun(t, exitRejected, "", []string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", "--execute", c.flag},
 		"reset offsets of group idle, topic orders partition 1", "UNKNOWN_MEMBER_ID", "the group has members: stop them first")
 	if !strings.Contains(got.out, "failed") || !strings.Contains(got.out, "reset") {
 		t.Errorf("got %s, want one partition reset and one failed", got.out)
 	}
 	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownMemberID, Count: 1})
-	got = want(t, exitRefused, "", []string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", "--execute", c.flag},
+	got = expectRun(t, exitRejected, "", []string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", "--execute", c.flag},
 		"reset offsets of group idle in orders: ", "UNKNOWN_MEMBER_ID")
 	if strings.Count(got.err, "UNKNOWN_MEMBER_ID") != 1 {
-		t.Errorf("got %s, want one sentence", got.err)
+		t.Errorf("got %s, want the error reported once", got.err)
 	}
 }
 
-func TestGroupsThatMayNotBeSeen(t *testing.T) {
-	c := fakeCluster(t)
+func TestGroupDescribeUnauthorized(t *testing.T) {
+	c := newFakeCluster(t)
 	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeGroups}, Err: kerr.GroupAuthorizationFailed, Count: -1})
-	want(t, exitRefused, "", []string{"group", "describe", "billing", c.flag}, "group billing", "GROUP_AUTHORIZATION_FAILED", "no right to it")
+	expectRun(t, exitRejected, "", []string{"group", "describe", "billing", c.flag}, "group billing", "GROUP_AUTHORIZATION_FAILED", "lack the required permission")
 }
 
-// TestCommittedOffsetsOfATopicThatIsGone reads the answer of a server that kept the offsets of a topic which was deleted: before version
-// 10 it names the topic, from then on there is only an id that nobody knows.
-func TestCommittedOffsetsOfATopicThatIsGone(t *testing.T) {
+// @ covers a broker that still has offsets for a deleted topic. OffsetFetch v9 returns the topic's name, and v10
+// returns only an ID that cannot be resolved.
+func TestCommittedOffsetsOfDeletedTopic(t *testing.T) {
 	for _, version := range []int16{9, 10} {
 		t.Run(fmt.Sprint(version), func(t *testing.T) {
 			versions := kversion.Stable()
 			versions.SetMaxKeyVersion(int16(kmsg.OffsetFetch), version)
-			c := fakeCluster(t, kfake.MaxVersions(versions))
+			c := newFakeCluster(t, kfake.MaxVersions(versions))
 			c.commit("idle", map[string]int64{"orders/0": 4})
 			c.ControlKey(int16(kmsg.OffsetFetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
 				c.KeepControl()
@@ -417,75 +417,75 @@ func TestCommittedOffsetsOfATopicThatIsGone(t *testing.T) {
 				resp.Groups = append(resp.Groups, group)
 				return resp, nil, true
 			})
-			info := decode[[]groupInfo](t, want(t, exitOK, "", []string{"group", "describe", "idle", "-o", "json", c.flag}))[0]
+			info := decode[[]groupInfo](t, expectRun(t, exitOK, "", []string{"group", "describe", "idle", "-o", "json", c.flag}))[0]
 			if len(info.Offsets) != 1 || info.Offsets[0].Topic == "" || info.Offsets[0].Error == "" || info.Offsets[0].End != -1 || *info.TotalLag != -1 {
-				t.Errorf("got %+v, want the topic that is gone with an error", info.Offsets)
+				t.Errorf("got %+v, want the deleted topic with an error", info.Offsets)
 			}
-			want(t, exitOK, "", []string{"group", "describe", "idle", c.flag}, "ERROR", "UNKNOWN_TOPIC_")
-			want(t, exitMissing, "", []string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", c.flag}, "partition 0 does not exist: left out", "none of the partitions")
+			expectRun(t, exitOK, "", []string{"group", "describe", "idle", c.flag}, "ERROR", "UNKNOWN_TOPIC_")
+			expectRun(t, exitNotFound, "", []string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", c.flag}, "partition 0 does not exist: skipped", "no partitions to reset")
 		})
 	}
 }
 
 func TestGroupDelete(t *testing.T) {
-	c := fakeCluster(t)
+	c := newFakeCluster(t)
 	c.commit("idle", map[string]int64{"orders/0": 4})
 	c.commit("other", map[string]int64{"orders/0": 4})
 	c.join(t.Context(), "billing", "biller")
-	want(t, exitUsage, "", []string{"group", "delete", "idle", "other", c.flag}, "to delete groups idle, other with all committed offsets for good, say --yes")
-	want(t, exitRefused, "", []string{"group", "delete", "idle", "billing", "--yes", c.flag}, "nothing was deleted", `group "billing" has 1 member`, "stop them before you delete it")
-	want(t, exitMissing, "", []string{"group", "delete", "idle", "none", "--yes", c.flag}, "nothing was deleted", `group "none" does not exist`)
-	want(t, exitOK, "", []string{"group", "rm", "idle", "idle", "--yes", c.flag}, "idle   deleted")
-	want(t, exitMissing, "", []string{"group", "describe", "idle", c.flag}, "does not exist")
+	expectRun(t, exitUsage, "", []string{"group", "delete", "idle", "other", c.flag}, "to permanently delete groups idle, other and all committed offsets, pass --yes")
+	expectRun(t, exitRejected, "", []string{"group", "delete", "idle", "billing", "--yes", c.flag}, "nothing was deleted", `group "billing" has 1 member`, "stop them before you delete it")
+	expectRun(t, exitNotFound, "", []string{"group", "delete", "idle", "none", "--yes", c.flag}, "nothing was deleted", `group "none" does not exist`)
+	expectRun(t, exitOK, "", []string{"group", "rm", "idle", "idle", "--yes", c.flag}, "idle   deleted")
+	expectRun(t, exitNotFound, "", []string{"group", "describe", "idle", c.flag}, "does not exist")
 
 	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DeleteGroups}, Err: kerr.NonEmptyGroup, Count: 1})
-	want(t, exitRefused, "", []string{"group", "delete", "other", "--yes", c.flag}, "delete group other", "NON_EMPTY_GROUP", "the group has members: stop them first")
-	got := want(t, exitOK, "", []string{"group", "delete", "other", "--yes", "-o", "json", c.flag}).out
+	expectRun(t, exitRejected, "", []string{"group", "delete", "other", "--yes", c.flag}, "delete group other", "NON_EMPTY_GROUP", "the group has members: stop them first")
+	got := expectRun(t, exitOK, "", []string{"group", "delete", "other", "--yes", "-o", "json", c.flag}).out
 	if !strings.Contains(got, `"deleted": true`) {
 		t.Errorf("got %s", got)
 	}
 }
 
 func TestGroupDeleteOffsets(t *testing.T) {
-	c := fakeCluster(t)
+	c := newFakeCluster(t)
 	c.commit("billing", map[string]int64{"orders/0": 4, "orders/1": 5, "payments/0": 0})
-	want(t, exitUsage, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", c.flag}, "to delete 2 committed offsets of group billing in orders for good, say --yes")
-	want(t, exitMissing, "", []string{"group", "delete-offsets", "billing", "--topic", "gone", "--yes", c.flag}, `group "billing" has no committed offset in topic "gone"`)
-	want(t, exitMissing, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:0,2", "--yes", c.flag}, `in topic "orders" partition 2`)
-	want(t, exitMissing, "", []string{"group", "delete-offsets", "none", "--topic", "orders", "--yes", c.flag}, "does not exist")
-	want(t, exitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--topic", "payments", "--yes", c.flag}, "orders", "payments", "deleted")
+	expectRun(t, exitUsage, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", c.flag}, "to permanently delete 2 committed offsets of group billing in orders, pass --yes")
+	expectRun(t, exitNotFound, "", []string{"group", "delete-offsets", "billing", "--topic", "gone", "--yes", c.flag}, `group "billing" has no committed offset in topic "gone"`)
+	expectRun(t, exitNotFound, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:0,2", "--yes", c.flag}, `in topic "orders" partition 2`)
+	expectRun(t, exitNotFound, "", []string{"group", "delete-offsets", "none", "--topic", "orders", "--yes", c.flag}, "does not exist")
+	expectRun(t, exitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--topic", "payments", "--yes", c.flag}, "orders", "payments", "deleted")
 	if diff := cmp.Diff(c.committed("billing"), map[string]string{"orders/0": "4 at 4"}); diff != "" {
 		t.Error(diff)
 	}
 	c.join(t.Context(), "billing", "biller")
-	want(t, exitRefused, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", c.flag},
+	expectRun(t, exitRejected, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", c.flag},
 		"delete offsets of group billing, topic orders partition 0", "GROUP_SUBSCRIBED_TO_TOPIC", "stop them first")
 }
 
-func TestGroupMistakes(t *testing.T) {
+func TestGroupUsageErrors(t *testing.T) {
 	tests := []struct {
 		name string
 		args []string
 		want string
 	}{
 		{"near_command", []string{"group", "lst"}, "did you mean list?"},
-		{"bad_state", []string{"group", "list", "--state", "Happy"}, "none of Empty"},
+		{"bad_state", []string{"group", "list", "--state", "Happy"}, "one of Empty"},
 		{"no_group", []string{"group", "describe"}, "is missing: felixctl "},
 		{"no_target", []string{"group", "reset-offsets", "g", "--all-topics"}, "exactly one of --to-earliest"},
 		{"two_targets", []string{"group", "reset-offsets", "g", "--all-topics", "--to-earliest", "--to-latest"}, "exactly one of"},
 		{"no_scope", []string{"group", "reset-offsets", "g", "--to-earliest"}, "--topic NAME"},
 		{"two_scopes", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--topic", "t"}, "opposites"},
 		{"execute_dry", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--execute", "--dry-run"}, "opposites"},
-		{"target_that_is_none", []string{"group", "reset-offsets", "g", "--all-topics", "--to-latest=false"}, "says nothing"},
+		{"target_that_is_none", []string{"group", "reset-offsets", "g", "--all-topics", "--to-latest=false"}, "does not select a target"},
 		{"negative_offset", []string{"group", "reset-offsets", "g", "--all-topics", "--to-offset", "-1"}, "must not be negative"},
-		{"bad_time", []string{"group", "reset-offsets", "g", "--all-topics", "--to-datetime", "noon"}, "is no time"},
-		{"bad_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "P1D"}, "is no duration"},
-		{"negative_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "-1h"}, "is no duration"},
-		{"bad_partition", []string{"group", "reset-offsets", "g", "--topic", "t:0,x", "--to-earliest"}, "is not NAME or NAME:0,1,2"},
-		{"no_topic_name", []string{"group", "reset-offsets", "g", "--topic", ":0", "--to-earliest"}, "is not NAME"},
+		{"bad_time", []string{"group", "reset-offsets", "g", "--all-topics", "--to-datetime", "noon"}, "invalid time"},
+		{"bad_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "P1D"}, "invalid duration"},
+		{"negative_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "-1h"}, "invalid duration"},
+		{"bad_partition", []string{"group", "reset-offsets", "g", "--topic", "t:0,x", "--to-earliest"}, "expected NAME or NAME:0,1,2"},
+		{"no_topic_name", []string{"group", "reset-offsets", "g", "--topic", ":0", "--to-earliest"}, "expected NAME"},
 		{"no_file", []string{"group", "reset-offsets", "g", "--from-file", "/none.json"}, "--from-file /none.json"},
 		{"bad_file", []string{"group", "reset-offsets", "g", "--from-file", "-"}, "describe GROUP -o json"},
-		{"offsets_of_what", []string{"group", "delete-offsets", "g"}, "say which offsets"},
+		{"offsets_of_what", []string{"group", "delete-offsets", "g"}, "select the offsets to delete"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -497,23 +497,23 @@ func TestGroupMistakes(t *testing.T) {
 	}
 }
 
-func TestNobodyThereForGroups(t *testing.T) {
-	flag := "--brokers=" + nobody(t)
+func TestGroupCommandsWithUnreachableServer(t *testing.T) {
+	flag := "--brokers=" + unusedAddr(t)
 	for _, args := range [][]string{
 		{"list"}, {"describe", "g"}, {"reset-offsets", "g", "--all-topics", "--to-latest"}, {"delete", "g", "--yes"}, {"delete-offsets", "g", "--topic", "t", "--yes"},
 	} {
 		t.Run(args[0], func(t *testing.T) {
-			want(t, exitUnreachable, "", append([]string{"group", flag}, args...), "felix serve")
+			expectRun(t, exitUnreachable, "", append([]string{"group", flag}, args...), "felix serve")
 		})
 	}
 }
 
-func TestRanges(t *testing.T) {
+func TestFormatRanges(t *testing.T) {
 	for _, tt := range []struct {
 		in   []int32
 		want string
 	}{{nil, ""}, {[]int32{3}, "3"}, {[]int32{0, 1}, "0-1"}, {[]int32{0, 1, 2, 5, 7, 8}, "0-2,5,7-8"}} {
-		if got := ranges(tt.in); got != tt.want {
+		if got := formatRanges(tt.in); got != tt.want {
 			t.Errorf("%v: got %q, want %q", tt.in, got, tt.want)
 		}
 	}
@@ -523,14 +523,14 @@ func TestParseScope(t *testing.T) {
 	tests := []struct {
 		name string
 		in   []string
-		want scope
+		want partitionScope
 	}{
-		{"none", nil, scope{}},
-		{"whole", []string{"a"}, scope{"a": nil}},
-		{"some", []string{"a:0,2"}, scope{"a": {0, 2}}},
-		{"in_pieces", []string{"a:0", "b", "a:1,0"}, scope{"a": {0, 1}, "b": nil}},
-		{"whole_after_some", []string{"a:0", "a"}, scope{"a": nil}},
-		{"some_after_whole", []string{"a", "a:0"}, scope{"a": nil}},
+		{"none", nil, partitionScope{}},
+		{"whole", []string{"a"}, partitionScope{"a": nil}},
+		{"some", []string{"a:0,2"}, partitionScope{"a": {0, 2}}},
+		{"in_pieces", []string{"a:0", "b", "a:1,0"}, partitionScope{"a": {0, 1}, "b": nil}},
+		{"whole_after_some", []string{"a:0", "a"}, partitionScope{"a": nil}},
+		{"some_after_whole", []string{"a", "a:0"}, partitionScope{"a": nil}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -541,8 +541,8 @@ func TestParseScope(t *testing.T) {
 		})
 	}
 	for _, bad := range []string{"", ":", "a:", "a:-1", "a:1,", "a:2147483648", "a:b", "a:0:1"} {
-		if got, err := parseScope([]string{bad}); err == nil || statusOf(err) != exitUsage {
-			t.Errorf("%q: got %v, %v, want a refusal", bad, got, err)
+		if got, err := parseScope([]string{bad}); err == nil || exitStatusOf(err) != exitUsage {
+			t.Errorf("%q: got %v, %v, want a usage error", bad, got, err)
 		}
 	}
 }
@@ -559,7 +559,7 @@ func FuzzParseScope(f *testing.F) {
 		for topic, partitions := range sc {
 			again := topic
 			if partitions != nil {
-				again += ":" + join(partitions)
+				again += ":" + joinCommas(partitions)
 			}
 			if got, err := parseScope([]string{again}); err != nil || cmp.Diff(got, sc) != "" || slices.Min(append(partitions, 0)) < 0 {
 				t.Errorf("%q: got %v, then %v (%v)", text, sc, got, err)
@@ -594,7 +594,7 @@ func TestParseOffsetFile(t *testing.T) {
 		"negative": `{"offsets": [{"topic": "t", "partition": -1}]}`, "no_topic": `{"offsets": [{"committed_offset": 1}]}`, "more": part + part,
 	} {
 		if from, got, err := parseOffsetFile([]byte(text), "a"); err == nil {
-			t.Errorf("%s: got %q, %v, want a refusal", name, from, got)
+			t.Errorf("%s: got %q, %v, want an error", name, from, got)
 		}
 	}
 }
@@ -619,21 +619,21 @@ func FuzzParseOffsetFile(f *testing.F) {
 	})
 }
 
-func TestShiftedDoesNotWrap(t *testing.T) {
+func TestSaturatingAdd(t *testing.T) {
 	const most = int64(^uint64(0) >> 1)
 	for _, tt := range []struct{ offset, by, want int64 }{{5, 3, 8}, {5, -7, -2}, {5, most, most}, {most, most, most}, {0, -most - 1, -most - 1}} {
-		if got := shifted(tt.offset, tt.by); got != tt.want {
+		if got := saturatingAdd(tt.offset, tt.by); got != tt.want {
 			t.Errorf("%d by %d: got %d, want %d", tt.offset, tt.by, got, tt.want)
 		}
 	}
 }
 
-func TestGroupErrorsHaveAStatus(t *testing.T) {
+func TestGroupErrorExitStatus(t *testing.T) {
 	for _, tt := range []struct {
 		err  error
 		want int
-	}{{kerr.GroupIDNotFound, exitMissing}, {kerr.NonEmptyGroup, exitRefused}, {kerr.UnknownMemberID, exitRefused}, {errors.New("x"), exitFailure}} {
-		if got := statusOf(refusal("x", tt.err, "")); got != tt.want {
+	}{{kerr.GroupIDNotFound, exitNotFound}, {kerr.NonEmptyGroup, exitRejected}, {kerr.UnknownMemberID, exitRejected}, {errors.New("x"), exitFailure}} {
+		if got := exitStatusOf(kafkaError("x", tt.err, "")); got != tt.want {
 			t.Errorf("%v: got %d, want %d", tt.err, got, tt.want)
 		}
 	}

@@ -12,63 +12,63 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// What a record may have at most, in bytes: a frame of the native protocol, and a request of the Kafka protocol as servers take it unless
-// they are told otherwise. Servers refuse less; this bounds what is read.
+// Limits on the input read for one record: the native frame size and Kafka's default maximum request size. Servers
+// may enforce lower limits.
 const (
-	maxNativeRecord = 16 << 20
-	maxKafkaRecord  = 100 << 20
+	maxNativeRecordBytes = 16 << 20
+	maxKafkaRecordBytes  = 100 << 20
 )
 
-// inputFlags say where the records of produce and pub come from, and what their keys are.
+// @ holds the flags shared by produce and pub, which select the record source and keys.
 type inputFlags struct {
-	largest             int // bytes of a record; more is not read
+	maxRecordBytes      int
 	key, keyDelim, file string
 	count               int
 	whole, null         bool
-	keyed               bool // a key was given, be it empty
+	hasKey              bool // --key was given, even as ""
 }
 
-func (f *inputFlags) add(fl *pflag.FlagSet) {
-	fl.StringVarP(&f.key, "key", "k", "", "key of every record")
-	fl.StringVarP(&f.keyDelim, "key-delim", "K", "", "text that separates key and value in each line")
+func (f *inputFlags) register(fl *pflag.FlagSet) {
+	fl.StringVarP(&f.key, "key", "k", "", "key to use for every record")
+	fl.StringVarP(&f.keyDelim, "key-delim", "K", "", "delimiter between the key and the value in each line")
 	fl.StringVarP(&f.file, "file", "f", "", "read records from this file")
-	fl.BoolVar(&f.whole, "whole", false, "the whole input is one record, not one a line")
+	fl.BoolVar(&f.whole, "whole", false, "send the entire input as one record instead of one record per line")
 	fl.IntVar(&f.count, "count", 1, "write each record this many times")
 }
 
-func (f *inputFlags) check(hasMessage bool) error {
+func (f *inputFlags) validate(hasMessage bool) error {
 	switch {
 	case f.count < 1:
 		return usageErrorf("--count must be at least 1")
 	case hasMessage && (f.file != "" || f.whole || f.null):
-		return usageErrorf("a message on the command line goes without --file, --whole and --null")
-	case f.keyed && f.keyDelim != "":
-		return usageErrorf("--key and --key-delim exclude each other: the key is the same for all records, or stands in each line")
+		return usageErrorf("a MESSAGE argument cannot be combined with --file, --whole or --null")
+	case f.hasKey && f.keyDelim != "":
+		return usageErrorf("--key and --key-delim are mutually exclusive")
 	}
 	return nil
 }
 
-// tooLarge refuses a record that no server takes, before all of it is read.
-func (f *inputFlags) tooLarge() error {
-	return usageErrorf("a record of the input has more than %d MiB, and none can have more", f.largest>>20)
+// @ returns the usage error for an input record that exceeds the size limit.
+func (f *inputFlags) tooLargeError() error {
+	return usageErrorf("an input record exceeds the limit of %d MiB", f.maxRecordBytes>>20)
 }
 
-// split finds the key of a line and what is left as its value.
-func (f *inputFlags) split(line []byte) (key, value []byte, err error) {
+// @ returns the key and value for an input line, according to --key and --key-delim.
+func (f *inputFlags) splitKey(line []byte) (key, value []byte, err error) {
 	if f.keyDelim != "" {
 		k, v, ok := bytes.Cut(line, []byte(f.keyDelim))
 		if !ok {
-			return nil, nil, usageErrorf("a line has no %q between key and value: %.60q", f.keyDelim, line)
+			return nil, nil, usageErrorf("key delimiter %q not found in line %.60q", f.keyDelim, line)
 		}
 		return k, v, nil
 	}
-	if f.keyed {
+	if f.hasKey {
 		key = []byte(f.key)
 	}
 	return key, line, nil
 }
 
-// eachRecord calls send for each record that the flags and the input make.
+// @ calls send for each input record. Records come from --null, the message argument, --file or standard input.
 func (a *app) eachRecord(ctx context.Context, f *inputFlags, message []string, send func(line []byte, null bool) error) error {
 	switch {
 	case f.null:
@@ -76,29 +76,29 @@ func (a *app) eachRecord(ctx context.Context, f *inputFlags, message []string, s
 	case len(message) > 0:
 		return send([]byte(message[0]), false)
 	}
-	in := a.p.In
+	in := a.proc.In
 	if f.file != "" {
 		file, err := os.Open(f.file)
 		if err != nil {
 			return usageErrorf("--file: %w", err)
 		}
-		defer func() { _ = file.Close() }() // only read
+		defer func() { _ = file.Close() }()
 		in = file
-	} else if a.p.InTerminal {
-		a.say("one record a line; end with Ctrl-D")
+	} else if a.proc.InTerminal {
+		a.infof("enter one record per line; press Ctrl-D to finish")
 	}
 	if f.whole {
-		all, err := io.ReadAll(io.LimitReader(in, int64(f.largest)+1))
+		all, err := io.ReadAll(io.LimitReader(in, int64(f.maxRecordBytes)+1))
 		if err != nil {
 			return fmt.Errorf("read the record: %w", err)
 		}
-		if len(all) > f.largest {
-			return f.tooLarge()
+		if len(all) > f.maxRecordBytes {
+			return f.tooLargeError()
 		}
 		return send(all, false)
 	}
 	lines := bufio.NewScanner(in)
-	longest := f.largest + 1 // with the line end
+	longest := f.maxRecordBytes + 1 // allow for the newline
 	lines.Buffer(make([]byte, min(64<<10, longest)), longest)
 	for lines.Scan() {
 		if ctx.Err() != nil {
@@ -110,7 +110,7 @@ func (a *app) eachRecord(ctx context.Context, f *inputFlags, message []string, s
 	}
 	switch err := lines.Err(); {
 	case errors.Is(err, bufio.ErrTooLong):
-		return f.tooLarge()
+		return f.tooLargeError()
 	case err != nil:
 		return fmt.Errorf("read records: %w", err)
 	}

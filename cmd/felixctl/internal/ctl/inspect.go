@@ -12,15 +12,16 @@ import (
 )
 
 func (a *app) inspectCommand() *cobra.Command {
-	return family("inspect", "Look into brokers: their view of a shard, their subscriptions (takes node.view on the cluster)", nil,
+	return parentCommand("inspect", "Inspect broker shards and subscriptions (requires node.view on the cluster)", nil,
 		a.inspectShard(), a.inspectSubs())
 }
 
-// eachBroker calls work for each broker that tells an address, or for the one that the settings lead to when none does.
-func (n *native) eachBroker(ctx context.Context, work func(addr string) error) error {
+// @ calls work with each advertised broker address. If there are none, it calls work once with "", which selects the
+// configured broker.
+func (n *conn) eachBroker(ctx context.Context, work func(addr string) error) error {
 	servers, err := n.Servers(ctx)
 	if err != nil {
-		return n.failed(ctx, "brokers", err)
+		return n.wrapError(ctx, "brokers", err)
 	}
 	if len(servers) == 0 {
 		servers = []client.Server{{}}
@@ -33,13 +34,13 @@ func (n *native) eachBroker(ctx context.Context, work func(addr string) error) e
 	return nil
 }
 
-// shardView is one broker's view of a shard.
+// @ is the output of "inspect shard" for one broker.
 type shardView struct {
 	NodeID     string         `json:"node_id"`
 	Role       string         `json:"role"`
 	Phase      string         `json:"phase"`
 	Serving    bool           `json:"serving"`
-	Reason     string         `json:"reason,omitempty"` // why it does not serve
+	Reason     string         `json:"reason,omitempty"` // set if Serving is false
 	Detail     string         `json:"detail,omitempty"`
 	Generation *int64         `json:"generation"`
 	Leader     string         `json:"leader"`
@@ -50,7 +51,7 @@ type shardView struct {
 	Replicas   []replicaState `json:"replicas"`
 }
 
-// replicaState is one replica as the leader sees it.
+// @ is the leader's view of one replica's progress.
 type replicaState struct {
 	NodeID     string `json:"node_id"`
 	Role       string `json:"role"`
@@ -60,15 +61,15 @@ type replicaState struct {
 	Halted     string `json:"halted,omitempty"`
 }
 
-// known is a number that a server may not have.
-func known(n int64) *int64 {
+// @ returns a pointer to n, or nil if n is negative, which the server uses for an unknown value.
+func nilIfNegative(n int64) *int64 {
 	if n < 0 {
 		return nil
 	}
 	return &n
 }
 
-func orUnknown(n *int64) string {
+func ptrOrDash(n *int64) string {
 	if n == nil {
 		return "-"
 	}
@@ -78,33 +79,33 @@ func orUnknown(n *int64) string {
 func (a *app) inspectShard() *cobra.Command {
 	var shard uint32
 	inspect := &cobra.Command{
-		Use: "shard STREAM", Short: "Show each broker's own view of one shard", Args: exactly(1), ValidArgsFunction: a.completeNative,
+		Use: "shard STREAM", Short: "Show the state of a shard on each broker", Args: exactArgs(1), ValidArgsFunction: a.completeStream,
 		Example: "  felixctl inspect shard orders --shard 0",
 	}
-	inspect.Flags().Uint32Var(&shard, "shard", 0, "which shard")
-	inspect.RunE = a.withNative(func(ctx context.Context, n *native, args []string) error {
-		s := a.stream(args[0])
-		total, err := n.shardsOf(ctx, s)
+	inspect.Flags().Uint32Var(&shard, "shard", 0, "shard number")
+	inspect.RunE = a.withConn(func(ctx context.Context, n *conn, args []string) error {
+		s := a.streamRef(args[0])
+		total, err := n.shardCount(ctx, s)
 		if err != nil {
 			return err
 		}
 		if int64(shard) >= int64(total) {
-			return missingErrorf("stream %s has no shard %d: it has %d, from 0", s, shard, total)
+			return notFoundErrorf("stream %s has no shard %d (shard count: %d)", s, shard, total)
 		}
 		views := []shardView{}
 		err = n.eachBroker(ctx, func(addr string) error {
 			v, err := n.InspectShard(ctx, addr, s, shard)
 			if err != nil {
-				return n.failed(ctx, "inspect shard "+s.String(), err)
+				return n.wrapError(ctx, "inspect shard "+s.String(), err)
 			}
-			views = append(views, viewOf(&v))
+			views = append(views, newShardView(&v))
 			return nil
 		})
 		if err != nil {
 			return err
 		}
-		if a.json() {
-			return a.emit(views, nil, nil)
+		if a.wantsJSON() {
+			return a.printResult(views, nil, nil)
 		}
 		for i := range views {
 			if err := a.printShardView(&views[i], s, shard, i > 0); err != nil {
@@ -116,10 +117,10 @@ func (a *app) inspectShard() *cobra.Command {
 	return inspect
 }
 
-func viewOf(v *client.ShardView) shardView {
+func newShardView(v *client.ShardView) shardView {
 	out := shardView{
-		NodeID: v.NodeID, Role: v.Role, Phase: v.Phase, Serving: v.Serving, Reason: v.Reason, Detail: v.Detail, Generation: known(v.Generation),
-		Tail: known(v.Tail), Committed: known(v.Committed), Replicas: []replicaState{},
+		NodeID: v.NodeID, Role: v.Role, Phase: v.Phase, Serving: v.Serving, Reason: v.Reason, Detail: v.Detail, Generation: nilIfNegative(v.Generation),
+		Tail: nilIfNegative(v.Tail), Committed: nilIfNegative(v.Committed), Replicas: []replicaState{},
 	}
 	if v.Assignment != nil {
 		out.Leader = v.Assignment.Leader
@@ -129,7 +130,7 @@ func viewOf(v *client.ShardView) shardView {
 		out.LeaseHeld, out.LeaseMs = v.Lease.Held, &ms
 	}
 	for _, r := range v.Replicas {
-		out.Replicas = append(out.Replicas, replicaState{r.NodeID, r.Role, known(r.NextOffset), known(r.Lag), r.State, r.Halted})
+		out.Replicas = append(out.Replicas, replicaState{r.NodeID, r.Role, nilIfNegative(r.NextOffset), nilIfNegative(r.Lag), r.State, r.Halted})
 	}
 	return out
 }
@@ -147,21 +148,21 @@ func (a *app) printShardView(v *shardView, s client.Stream, shard uint32, gap bo
 		}
 	}
 	if gap {
-		if err := a.blank(true); err != nil {
+		if err := a.printSeparator(true); err != nil {
 			return err
 		}
 	}
-	err := a.facts([][]string{
+	err := a.printFields([][]string{
 		{"broker", v.NodeID},
 		{"shard", fmt.Sprintf("%s/%d", s, shard)},
 		{"role", v.Role},
 		{"phase", v.Phase},
 		{"serving", serving},
-		{"generation", orUnknown(v.Generation)},
-		{"leader", orWord(v.Leader)},
+		{"generation", ptrOrDash(v.Generation)},
+		{"leader", orDash(v.Leader)},
 		{"lease", lease},
-		{"tail", orUnknown(v.Tail)},
-		{"committed", orUnknown(v.Committed)},
+		{"tail", ptrOrDash(v.Tail)},
+		{"committed", ptrOrDash(v.Committed)},
 	})
 	if err != nil || len(v.Replicas) == 0 {
 		return err
@@ -172,21 +173,21 @@ func (a *app) printShardView(v *shardView, s client.Stream, shard uint32, gap bo
 		if r.Halted != "" {
 			state += ", halted: " + r.Halted
 		}
-		rows[i] = []string{r.NodeID, r.Role, orUnknown(r.NextOffset), orUnknown(r.Lag), state}
+		rows[i] = []string{r.NodeID, r.Role, ptrOrDash(r.NextOffset), ptrOrDash(r.Lag), state}
 	}
-	if err := a.blank(true); err != nil {
+	if err := a.printSeparator(true); err != nil {
 		return err
 	}
-	return a.table([]string{"REPLICA", "ROLE", "NEXT OFFSET", "LAG", "STATE"}, rows)
+	return a.printTable([]string{"REPLICA", "ROLE", "NEXT OFFSET", "LAG", "STATE"}, rows)
 }
 
-// brokerSubs are the subscriptions of one broker.
+// @ is the output of "inspect subs" for one broker.
 type brokerSubs struct {
 	NodeID        string   `json:"node_id"`
 	Subscriptions []subRow `json:"subscriptions"`
 }
 
-// subRow is one subscription as its broker sees it.
+// @ describes one subscription, as reported by its broker.
 type subRow struct {
 	Tenant       string `json:"tenant_id"`
 	Namespace    string `json:"namespace"`
@@ -210,13 +211,13 @@ func (a *app) inspectSubs() *cobra.Command {
 	var shard int64
 	var dropping bool
 	inspect := &cobra.Command{
-		Use: "subs [STREAM]", Short: "List the subscriptions of each broker", Args: optional, ValidArgsFunction: a.completeNative,
+		Use: "subs [STREAM]", Short: "List the subscriptions on each broker", Args: optionalArg, ValidArgsFunction: a.completeStream,
 		Example: "  felixctl inspect subs orders --dropping",
-		Long:    "List subscriptions of the tenant: of one stream in the namespace, or of all streams.",
+		Long:    "List the tenant's subscriptions. If STREAM is given, list only the subscriptions to that stream.",
 	}
-	inspect.Flags().Int64Var(&shard, "shard", -1, "only subscriptions of this shard; -1 is all")
-	inspect.Flags().BoolVar(&dropping, "dropping", false, "only those that lost records to a full queue")
-	inspect.RunE = a.withNative(func(ctx context.Context, n *native, args []string) error {
+	inspect.Flags().Int64Var(&shard, "shard", -1, "list only subscriptions to this shard; -1 means all shards")
+	inspect.Flags().BoolVar(&dropping, "dropping", false, "list only subscriptions that dropped records because their queue was full")
+	inspect.RunE = a.withConn(func(ctx context.Context, n *conn, args []string) error {
 		filter := client.SubscriptionFilter{Dropping: dropping}
 		if len(args) == 1 {
 			filter.Namespace, filter.Stream = a.namespace, args[0]
@@ -234,9 +235,9 @@ func (a *app) inspectSubs() *cobra.Command {
 			b := brokerSubs{NodeID: names[addr], Subscriptions: []subRow{}}
 			for v, err := range n.Subscriptions(ctx, addr, filter) {
 				if err != nil {
-					return n.failed(ctx, "inspect subscriptions", err)
+					return n.wrapError(ctx, "inspect subscriptions", err)
 				}
-				r := subRowOf(&v)
+				r := newSubRow(&v)
 				b.Subscriptions = append(b.Subscriptions, r)
 				rows = append(rows, r.cells(b.NodeID))
 			}
@@ -246,28 +247,28 @@ func (a *app) inspectSubs() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.emit(brokers, []string{
+		return a.printResult(brokers, []string{
 			"NODE", "STREAM/SHARD", "SUB", "CONNECTION", "PRINCIPAL", "POLICY", "QUEUE", "DROPPED", "POSITION", "TAIL", "BEHIND",
 		}, rows)
 	})
 	return inspect
 }
 
-// brokerNames are the node ids by address.
-func (n *native) brokerNames(ctx context.Context) (map[string]string, error) {
+// @ returns a map from broker address to node ID.
+func (n *conn) brokerNames(ctx context.Context) (map[string]string, error) {
 	servers, err := n.Servers(ctx)
 	out := map[string]string{"": "-"}
 	for _, s := range servers {
 		out[s.Addr] = s.NodeID
 	}
-	return out, n.failed(ctx, "brokers", err)
+	return out, n.wrapError(ctx, "brokers", err)
 }
 
-func subRowOf(v *client.SubscriptionView) subRow {
+func newSubRow(v *client.SubscriptionView) subRow {
 	r := subRow{
 		Tenant: v.Tenant, Namespace: v.Stream.Namespace, Stream: v.Stream.Name, Shard: v.Shard, Subscriber: v.SubscriberID,
 		Subscription: v.SubscriptionID, Connection: v.Peer, Principal: v.Principal, Policy: v.Policy, Queued: v.Depth, Capacity: v.Capacity,
-		Dropped: v.Dropped, Position: known(v.Position), Tail: v.Tail, AgeMs: v.Age.Milliseconds(),
+		Dropped: v.Dropped, Position: nilIfNegative(v.Position), Tail: v.Tail, AgeMs: v.Age.Milliseconds(),
 	}
 	if r.Position != nil {
 		behind := max(r.Tail-*r.Position, 0)
@@ -279,8 +280,8 @@ func subRowOf(v *client.SubscriptionView) subRow {
 func (r *subRow) cells(node string) []string {
 	return []string{
 		node, fmt.Sprintf("%s/%d", client.Stream{Namespace: r.Namespace, Name: r.Stream}, r.Shard), strconv.FormatUint(r.Subscriber, 10),
-		orWord(r.Connection),
-		orWord(r.Principal), r.Policy, fmt.Sprintf("%d/%d", r.Queued, r.Capacity), strconv.FormatInt(r.Dropped, 10), orUnknown(r.Position),
-		strconv.FormatInt(r.Tail, 10), orUnknown(r.Behind),
+		orDash(r.Connection),
+		orDash(r.Principal), r.Policy, fmt.Sprintf("%d/%d", r.Queued, r.Capacity), strconv.FormatInt(r.Dropped, 10), ptrOrDash(r.Position),
+		strconv.FormatInt(r.Tail, 10), ptrOrDash(r.Behind),
 	}
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
-// kafkaClient is one command's connection.
+// @ combines a franz-go client with an admin client that shares its connections.
 type kafkaClient struct {
 	*kgo.Client
 	admin *kadm.Client
 }
 
-// connect makes a client and asks whether anybody is there, within the command's time-out. The caller closes it.
+// @ creates a Kafka client and checks that a broker responds within --timeout. The caller must close the client.
 func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaClient, error) {
-	opts, err := a.options()
+	opts, err := a.clientOptions()
 	if err != nil {
 		return nil, err
 	}
@@ -35,14 +35,14 @@ func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaClient, erro
 	}
 	c := &kafkaClient{Client: kc, admin: kadm.NewClient(kc)}
 	c.admin.SetTimeoutMillis(int32(a.timeout.Milliseconds()))
-	if err := a.reach(ctx, c); err != nil {
+	if err := a.ping(ctx, c); err != nil {
 		kc.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-func (a *app) options() ([]kgo.Opt, error) {
+func (a *app) clientOptions() ([]kgo.Opt, error) {
 	seeds, err := parseSeeds(a.brokers, kafkaPort)
 	if err != nil {
 		return nil, err
@@ -51,16 +51,16 @@ func (a *app) options() ([]kgo.Opt, error) {
 		kgo.SeedBrokers(seeds...),
 		kgo.ClientID("felixctl"),
 		kgo.RetryTimeout(a.timeout),
-		kgo.MetadataMinAge(maxPoll), // a server that is back is found soon
+		kgo.MetadataMinAge(maxPollInterval), // notice a restarted broker quickly
 	}
 	if a.tenant != "" {
-		password, err := secret(a.token, a.tokenFile, "token-file")
+		password, err := loadToken(a.token, a.tokenFile, "token-file")
 		if err != nil {
 			return nil, err
 		}
 		opts = append(opts, kgo.SASL(plain.Auth{User: a.tenant, Pass: password}.AsMechanism()))
 	}
-	if a.tls() {
+	if a.kafkaUsesTLS() {
 		conf, err := a.tlsConfig()
 		if err != nil {
 			return nil, err
@@ -70,11 +70,11 @@ func (a *app) options() ([]kgo.Opt, error) {
 	return opts, nil
 }
 
-// completeKafka completes names that the Kafka listener lists. When nobody answers nothing is offered.
+// @ provides shell completion from the names that list returns. It offers nothing on error.
 func (a *app) completeKafka(
 	cmd *cobra.Command, given []string, prefix string, list func(context.Context, *kafkaClient) ([]string, error),
 ) ([]string, cobra.ShellCompDirective) {
-	if a.prepare(cmd) != nil {
+	if a.resolveSettings(cmd) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
@@ -88,19 +88,19 @@ func (a *app) completeKafka(
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return offer(names, given, prefix), cobra.ShellCompDirectiveNoFileComp
+	return filterCompletions(names, given, prefix), cobra.ShellCompDirectiveNoFileComp
 }
 
-// offer keeps the names that begin as what was typed and were not given before.
-func offer(names, given []string, prefix string) []string {
+// @ returns the names that start with prefix and are not in given. It modifies names in place.
+func filterCompletions(names, given []string, prefix string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) || slices.Contains(given, name) })
 }
 
-// kafkaPort is the port of an address that names none.
+// @ is the default port of the Kafka listener.
 const kafkaPort = "9092"
 
-// parseSeeds reads --brokers: host or host:port, separated by commas, and the port of those that name none. An IPv6 address with a port is
-// in brackets.
+// @ parses a comma-separated list of host or host:port addresses and adds defaultPort where the port is missing. An
+// IPv6 address with a port must be in brackets.
 func parseSeeds(list, defaultPort string) ([]string, error) {
 	var seeds []string
 	for seed := range strings.SplitSeq(list, ",") {
@@ -113,25 +113,26 @@ func parseSeeds(list, defaultPort string) ([]string, error) {
 			}
 		}
 		if n, err := strconv.ParseUint(port, 10, 16); host == "" || err != nil || n == 0 {
-			return nil, usageErrorf("--brokers %q is not host:port,host:port", list)
+			return nil, usageErrorf("invalid --brokers %q: expected host:port[,host:port...]", list)
 		}
 		seeds = append(seeds, net.JoinHostPort(host, port))
 	}
 	return seeds, nil
 }
 
-func (a *app) tls() bool {
+func (a *app) kafkaUsesTLS() bool {
 	return a.useTLS || a.caFile != "" || a.serverName != "" || a.clientCertFile != ""
 }
 
-// tlsConfig verifies the server always: there is no switch that turns it off.
+// @ returns the TLS configuration for the Kafka listener. Certificate verification cannot be disabled.
 func (a *app) tlsConfig() (*tls.Config, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: a.serverName}
-	return conf, tlsFiles(conf, a.caFile, "ca-file", a.clientCertFile, a.clientKeyFile)
+	return conf, loadTLSFiles(conf, a.caFile, "ca-file", a.clientCertFile, a.clientKeyFile)
 }
 
-// reach asks the seeds for their API versions, and turns silence into a sentence that says where nobody was and what to do.
-func (a *app) reach(ctx context.Context, c *kafkaClient) error {
+// @ checks that a seed broker responds, and explains common TLS, SASL and address mistakes. Without this check the
+// client library would retry silently for minutes.
+func (a *app) ping(ctx context.Context, c *kafkaClient) error {
 	wait, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	err := c.Ping(wait)
@@ -141,36 +142,36 @@ func (a *app) reach(ctx context.Context, c *kafkaClient) error {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return ctx.Err()
 	case errors.Is(err, context.DeadlineExceeded):
-		return err // explain says where nobody answered
+		return err // ExplainError adds the address
 	}
-	var refused *kerr.Error
-	if errors.As(err, &refused) {
-		return refusal("log in to "+a.brokers, err, "")
+	var kafkaErr *kerr.Error
+	if errors.As(err, &kafkaErr) {
+		return kafkaError("authenticate to "+a.brokers, err, "")
 	}
 	var unknown x509.UnknownAuthorityError
 	if errors.As(err, &unknown) {
-		return unreachableErrorf("the certificate of %s is signed by nobody known here: name its authority with --ca-file", a.brokers)
+		return unreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --ca-file", a.brokers)
 	}
 	var name x509.HostnameError
 	if errors.As(err, &name) {
-		return unreachableErrorf("the certificate of %s is for another name (%w): name the one it is for with --server-name", a.brokers, err)
+		return unreachableErrorf("the certificate of %s does not match the host name (%w): set the expected name with --server-name", a.brokers, err)
 	}
 	var plaintext tls.RecordHeaderError
 	if errors.As(err, &plaintext) {
-		return unreachableErrorf("the server at %s does not speak TLS: leave out --tls, --ca-file and --server-name", a.brokers)
+		return unreachableErrorf("the server at %s does not use TLS: omit --tls, --ca-file and --server-name", a.brokers)
 	}
-	hint := "start one with `felix serve`, or name another with --brokers"
+	hint := "start a server with `felix serve`, or check --brokers"
 	var dial *net.OpError
 	if !errors.As(err, &dial) || dial.Op != "dial" {
-		// Somebody is there and hangs up: most often one side speaks TLS and the other does not, or a login is asked for.
-		hint = "if the server uses TLS, give --tls or --ca-file"
-		if a.tls() {
-			hint = "if the server does not use TLS, leave out --tls, --ca-file and --server-name"
+		// The server accepted the connection and then closed it, which suggests a TLS mismatch or missing SASL.
+		hint = "if the server uses TLS, pass --tls or --ca-file"
+		if a.kafkaUsesTLS() {
+			hint = "if the server does not use TLS, omit --tls, --ca-file and --server-name"
 		}
 		if a.tenant == "" {
-			hint += "; if it asks for a login, give --tenant and --token"
+			hint += "; if it requires SASL, pass --tenant and --token"
 		}
 	}
-	hint = firstOf(a.misdirected("Kafka", kafkaPort, "native", nativePort), hint)
-	return unreachableErrorf("no Kafka listener answers at %s (%w): %s", a.brokers, err, hint)
+	hint = firstOf(a.wrongListenerHint("Kafka", kafkaPort, "native", nativePort), hint)
+	return unreachableErrorf("cannot reach the Kafka listener at %s (%w): %s", a.brokers, err, hint)
 }

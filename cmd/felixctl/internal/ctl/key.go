@@ -10,7 +10,7 @@ import (
 	"github.com/felixlog/felix/auth"
 )
 
-// keyRow is a signing key of the tenant.
+// @ describes one of a tenant's token signing keys.
 type keyRow struct {
 	ID    string `json:"kid"`
 	State string `json:"state"` // signing or verifying
@@ -22,25 +22,25 @@ const (
 )
 
 func (a *app) keyCommand() *cobra.Command {
-	return family("key", "List, create, activate and remove the keys that sign a tenant's tokens", []string{"keys"},
+	return parentCommand("key", "Manage the keys that sign a tenant's tokens", []string{"keys"},
 		a.keyList(), a.keyCreate(), a.keyActivate(), a.keyRemove())
 }
 
-// keys lists the keys, the signing one first.
-func (c *control) keys(ctx context.Context) ([]keyRow, error) {
-	var answer struct {
+// @ returns the tenant's signing keys, with the active key first.
+func (c *controlClient) listKeys(ctx context.Context) ([]keyRow, error) {
+	var resp struct {
 		Current   string   `json:"current"`
 		Verifying []string `json:"verifying"`
 	}
-	if err := c.do(ctx, http.MethodGet, c.inTenant("signing-keys"), nil, &answer); err != nil {
-		return nil, about("signing keys", err)
+	if err := c.do(ctx, http.MethodGet, c.tenantPath("signing-keys"), nil, &resp); err != nil {
+		return nil, withOp("signing keys", err)
 	}
 	rows := []keyRow{}
-	if answer.Current != "" {
-		rows = append(rows, keyRow{answer.Current, keySigning})
+	if resp.Current != "" {
+		rows = append(rows, keyRow{resp.Current, keySigning})
 	}
-	for _, id := range answer.Verifying {
-		if id != answer.Current {
+	for _, id := range resp.Verifying {
+		if id != resp.Current {
 			rows = append(rows, keyRow{id, keyVerifying})
 		}
 	}
@@ -50,32 +50,32 @@ func (c *control) keys(ctx context.Context) ([]keyRow, error) {
 func (a *app) keyList() *cobra.Command {
 	return &cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List the tenant's signing keys", Args: noArgs, Example: "  felixctl key ls",
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			rows, err := c.keys(ctx)
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			rows, err := c.listKeys(ctx)
 			if err != nil {
 				return err
 			}
-			l := a.listing("KEY", "STATE")
+			l := a.newListWriter("KEY", "STATE")
 			for _, k := range rows {
 				if err := l.add(k, k.ID, k.State); err != nil {
 					return err
 				}
 			}
-			return l.end()
+			return l.finish()
 		}),
 	}
 }
 
 func (a *app) completeKeys(cmd *cobra.Command, given []string, _ string) ([]string, cobra.ShellCompDirective) {
-	if len(given) > 0 || a.prepare(cmd) != nil {
+	if len(given) > 0 || a.resolveSettings(cmd) != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	c, err := a.control()
+	c, err := a.newControlClient()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	defer c.close()
-	rows, _ := c.keys(cmd.Context()) // nothing is offered when nobody answers
+	rows, _ := c.listKeys(cmd.Context()) // offer no completions on error
 	var out []string
 	for _, k := range rows {
 		if k.State != keySigning {
@@ -87,56 +87,55 @@ func (a *app) completeKeys(cmd *cobra.Command, given []string, _ string) ([]stri
 
 func (a *app) keyCreate() *cobra.Command {
 	return &cobra.Command{
-		Use: "create", Short: "Stage a new key: it is published and does not sign yet", Args: noArgs, Example: "  felixctl key create",
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
+		Use: "create", Short: "Create and publish a signing key without activating it", Args: noArgs, Example: "  felixctl key create",
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
 			k := keyRow{State: keyVerifying}
-			if err := c.do(ctx, http.MethodPost, c.inTenant("signing-keys"), nil, &k); err != nil {
-				return about("create a signing key", err)
+			if err := c.do(ctx, http.MethodPost, c.tenantPath("signing-keys"), nil, &k); err != nil {
+				return withOp("create a signing key", err)
 			}
-			a.say("wait until brokers know it (an hour on several nodes, nothing on one), then: felixctl key activate %s", k.ID)
-			return a.done(k, "%s", k.ID)
+			a.infof("wait for the key to reach all brokers (one hour in a cluster, no wait on a single node), then run: felixctl key activate %s", k.ID)
+			return a.printDone(k, "%s", k.ID)
 		}),
 	}
 }
 
 func (a *app) keyActivate() *cobra.Command {
 	return &cobra.Command{
-		Use: "activate KEY", Short: "Sign with a key from now on; the former one still verifies", Args: exactly(1), ValidArgsFunction: a.completeKeys,
+		Use: "activate KEY", Short: "Sign new tokens with this key; existing tokens remain valid", Args: exactArgs(1), ValidArgsFunction: a.completeKeys,
 		Example: "  felixctl key activate f3a1c0",
-		RunE: a.withControl(func(ctx context.Context, c *control, args []string) error {
-			if err := c.do(ctx, http.MethodPost, c.inTenant("signing-keys", args[0], "activate"), nil, nil); err != nil {
-				return about("activate key "+args[0], err)
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
+			if err := c.do(ctx, http.MethodPost, c.tenantPath("signing-keys", args[0], "activate"), nil, nil); err != nil {
+				return withOp("activate key "+args[0], err)
 			}
-			return a.done(keyRow{args[0], keySigning}, "key %s signs from now on", args[0])
+			return a.printDone(keyRow{args[0], keySigning}, "activated signing key %s", args[0])
 		}),
 	}
 }
 
-// developmentDies is what becomes of a development node whose key is no more.
-const developmentDies = "its files token and api-token, this command's own token if it is one of them, and what token mint makes are refused " +
-	"from then on; for a new key remove signing-key.pem beside them and restart the node"
+// @ explains the consequences of deleting a development node's signing key.
+const developmentKeyWarning = "deleting it invalidates the node's token and api-token files, which this command may be using, and tokens from felixctl token mint; to get a new key, remove signing-key.pem from the same directory and restart the node"
 
 func (a *app) keyRemove() *cobra.Command {
-	r := removal{
-		kind: "signing key", path: func(c *control, name string) string { return c.inTenant("signing-keys", name) },
-		goes: func(ctx context.Context, c *control, name string) (string, error) {
-			rows, err := c.keys(ctx)
+	r := deleteSpec{
+		kind: "signing key", path: func(c *controlClient, name string) string { return c.tenantPath("signing-keys", name) },
+		describe: func(ctx context.Context, c *controlClient, name string) (string, error) {
+			rows, err := c.listKeys(ctx)
 			if err != nil {
 				return "", err
 			}
 			for _, k := range rows {
 				if k.ID == name {
 					if strings.HasPrefix(name, auth.DevelopmentKeyPrefix) {
-						a.warn("%s is the key of a development node: %s", name, developmentDies)
+						a.warnf("%s is a development node's signing key: %s", name, developmentKeyWarning)
 					}
-					return "(tokens that it signed are refused from then on)", nil
+					return "and invalidate the tokens it signed", nil
 				}
 			}
-			return "", missingErrorf("signing key %s does not exist: see felixctl key ls", name)
+			return "", notFoundErrorf("signing key %s does not exist: see felixctl key ls", name)
 		},
 	}
 	return &cobra.Command{
-		Use: "rm KEY", Aliases: []string{"remove", "retire"}, Short: "Remove a key that does not sign", Args: exactly(1), ValidArgsFunction: a.completeKeys,
+		Use: "rm KEY", Aliases: []string{"remove", "retire"}, Short: "Delete an inactive signing key", Args: exactArgs(1), ValidArgsFunction: a.completeKeys,
 		RunE: r.run(a), Example: "  felixctl key rm f3a1c0 --yes",
 	}
 }

@@ -14,32 +14,32 @@ import (
 func (a *app) manCommand() *cobra.Command {
 	var dir string
 	man := &cobra.Command{
-		Use: "man", Short: "Write manual pages", Args: noArgs, Example: "  felixctl man --out-dir ~/.local/share/man/man1",
-		Long: "Write a manual page for each command into a directory, which is made if it is not there.",
+		Use: "man", Short: "Generate man pages", Args: noArgs, Example: "  felixctl man --out-dir ~/.local/share/man/man1",
+		Long: "Write a man page for each command to --out-dir, creating the directory if necessary.",
 	}
-	man.Flags().StringVar(&dir, "out-dir", "", "`directory` to write to")
+	man.Flags().StringVar(&dir, "out-dir", "", "output `directory`")
 	man.RunE = func(cmd *cobra.Command, _ []string) error {
 		if dir == "" {
-			return usageErrorf("--out-dir is missing: name the directory to write to, such as ~/.local/share/man/man1")
+			return usageErrorf("--out-dir is required, e.g. --out-dir ~/.local/share/man/man1")
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return usageErrorf("--out-dir: %w", err)
 		}
 		n := 0
-		for c := range commandsOf(cmd.Root()) {
+		for c := range visibleCommands(cmd.Root()) {
 			file := filepath.Join(dir, strings.ReplaceAll(c.CommandPath(), " ", "-")+".1")
 			if err := os.WriteFile(file, manPage(c), 0o644); err != nil {
 				return usageErrorf("--out-dir: %w", err)
 			}
 			n++
 		}
-		return a.done(map[string]any{"directory": dir, "pages": n}, "%s in %s", count(n, "manual page"), dir)
+		return a.printDone(map[string]any{"directory": dir, "pages": n}, "wrote %s to %s", countNoun(n, "manual page"), dir)
 	}
 	return man
 }
 
-// commandsOf goes through the commands that people see, each before those below it.
-func commandsOf(root *cobra.Command) func(yield func(*cobra.Command) bool) {
+// @ iterates over the command tree in pre-order, skipping hidden commands and help.
+func visibleCommands(root *cobra.Command) func(yield func(*cobra.Command) bool) {
 	return func(yield func(*cobra.Command) bool) { walk(root, yield) }
 }
 
@@ -55,28 +55,28 @@ func walk(c *cobra.Command, yield func(*cobra.Command) bool) bool {
 	return true
 }
 
-// manPage is the manual of a command in the man macros of troff.
+// @ renders the man page of c in troff format.
 func manPage(c *cobra.Command) []byte {
 	var b strings.Builder
 	section := func(name string) { b.WriteString(".SH " + name + "\n") }
 	name := strings.ReplaceAll(c.CommandPath(), " ", "-")
-	fmt.Fprintf(&b, ".TH \"%s\" \"1\" \"\" \"felixctl %s\" \"Felix\"\n", strings.ToUpper(roff(name)), roff(Version))
+	fmt.Fprintf(&b, ".TH \"%s\" \"1\" \"\" \"felixctl %s\" \"Felix\"\n", strings.ToUpper(escapeRoff(name)), escapeRoff(Version))
 	section("NAME")
-	b.WriteString(roff(name) + " \\- " + roff(c.Short) + "\n")
+	b.WriteString(escapeRoff(name) + " \\- " + escapeRoff(c.Short) + "\n")
 	section("SYNOPSIS")
-	b.WriteString(".B " + roff(c.UseLine()) + "\n")
+	b.WriteString(".B " + escapeRoff(c.UseLine()) + "\n")
 	if c.Long != "" {
 		section("DESCRIPTION")
-		preformatted(&b, c.Long)
+		writePreformatted(&b, c.Long)
 	}
-	flagSections(&b, c)
+	writeFlagSections(&b, c)
 	if c.Example != "" {
 		section("EXAMPLES")
-		preformatted(&b, c.Example)
+		writePreformatted(&b, c.Example)
 	}
 	section("EXIT STATUS")
 	for _, s := range exitStatuses(c) {
-		fmt.Fprintf(&b, ".TP\n.B %d\n%s\n", s.status, roff(s.means))
+		fmt.Fprintf(&b, ".TP\n.B %d\n%s\n", s.status, escapeRoff(s.meaning))
 	}
 	var related []string
 	if c.HasParent() {
@@ -94,17 +94,17 @@ func manPage(c *cobra.Command) []byte {
 			if i == len(related)-1 {
 				end = ""
 			}
-			fmt.Fprintf(&b, ".BR %s (1)%s\n", roff(strings.ReplaceAll(r, " ", "-")), end)
+			fmt.Fprintf(&b, ".BR %s (1)%s\n", escapeRoff(strings.ReplaceAll(r, " ", "-")), end)
 		}
 	}
 	return []byte(b.String())
 }
 
-func flagSections(b *strings.Builder, c *cobra.Command) {
+func writeFlagSections(b *strings.Builder, c *cobra.Command) {
 	for _, part := range []struct {
 		title string
 		flags *pflag.FlagSet
-	}{{"OPTIONS", c.NonInheritedFlags()}, {"OPTIONS OF ALL COMMANDS", c.InheritedFlags()}} {
+	}{{"OPTIONS", c.NonInheritedFlags()}, {"GLOBAL OPTIONS", c.InheritedFlags()}} {
 		if !part.flags.HasAvailableFlags() {
 			continue
 		}
@@ -113,13 +113,13 @@ func flagSections(b *strings.Builder, c *cobra.Command) {
 			if f.Hidden {
 				return
 			}
-			b.WriteString(".TP\n.B " + roff(flagWord(f)) + "\n" + roff(flagUsage(f)) + "\n")
+			b.WriteString(".TP\n.B " + escapeRoff(flagSyntax(f)) + "\n" + escapeRoff(flagUsage(f)) + "\n")
 		})
 	}
 }
 
-// flagWord is how a flag is written: -n, --namespace string.
-func flagWord(f *pflag.Flag) string {
+// @ returns a flag's names and value placeholder, as in "-n, --namespace string".
+func flagSyntax(f *pflag.Flag) string {
 	word := "--" + f.Name
 	if f.Shorthand != "" {
 		word = "-" + f.Shorthand + ", " + word
@@ -130,7 +130,7 @@ func flagWord(f *pflag.Flag) string {
 	return word
 }
 
-// flagUsage is what a flag does, and its default where that says something.
+// @ returns a flag's description, followed by its default if that is not a zero value.
 func flagUsage(f *pflag.Flag) string {
 	_, usage := pflag.UnquoteUsage(f)
 	if !slices.Contains([]string{"", "false", "0", "[]"}, f.DefValue) {
@@ -139,8 +139,8 @@ func flagUsage(f *pflag.Flag) string {
 	return usage
 }
 
-// roff escapes what troff would take for its own.
-func roff(s string) string {
+// @ escapes the characters that are special in troff.
+func escapeRoff(s string) string {
 	s = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(s)
 	if strings.HasPrefix(s, ".") || strings.HasPrefix(s, "'") {
 		s = `\&` + s
@@ -148,11 +148,11 @@ func roff(s string) string {
 	return s
 }
 
-// preformatted writes text whose lines stay as they are.
-func preformatted(b *strings.Builder, text string) {
+// @ writes text as a troff block that preserves line breaks.
+func writePreformatted(b *strings.Builder, text string) {
 	b.WriteString(".nf\n")
 	for line := range strings.Lines(text) {
-		b.WriteString(roff(strings.TrimSuffix(line, "\n")) + "\n")
+		b.WriteString(escapeRoff(strings.TrimSuffix(line, "\n")) + "\n")
 	}
 	b.WriteString(".fi\n")
 }

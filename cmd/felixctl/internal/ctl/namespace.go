@@ -16,11 +16,11 @@ type namespaceRow struct {
 }
 
 func (a *app) namespaceCommand() *cobra.Command {
-	return family("namespace", "List, create and delete namespaces", []string{"namespaces", "ns"},
+	return parentCommand("namespace", "List, create and delete namespaces", []string{"namespaces", "ns"},
 		a.namespaceList(), a.namespaceCreate(), a.namespaceRemove())
 }
 
-func namespacesPath(c *control) string { return c.inTenant("namespaces") }
+func namespacesPath(c *controlClient) string { return c.tenantPath("namespaces") }
 
 func (a *app) completeNamespaces() cobra.CompletionFunc {
 	return a.completeFrom(namespacesPath, "namespace", true)
@@ -28,58 +28,58 @@ func (a *app) completeNamespaces() cobra.CompletionFunc {
 
 func (a *app) namespaceList() *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List the namespaces that the token may manage", Args: noArgs, Example: "  felixctl namespace ls",
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			l := a.listing("NAMESPACE", "DISPLAY NAME")
-			for n, err := range pages[namespaceRow](ctx, c, namespacesPath(c), nil) {
+		Use: "ls", Aliases: []string{"list"}, Short: "List the namespaces you can manage", Args: noArgs, Example: "  felixctl namespace ls",
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			l := a.newListWriter("NAMESPACE", "DISPLAY NAME")
+			for n, err := range listItems[namespaceRow](ctx, c, namespacesPath(c), nil) {
 				if err != nil {
 					return err
 				}
-				if err := l.add(n, n.Namespace, orWord(n.DisplayName)); err != nil {
+				if err := l.add(n, n.Namespace, orDash(n.DisplayName)); err != nil {
 					return err
 				}
 			}
-			return l.end()
+			return l.finish()
 		}),
 	}
 }
 
 func (a *app) namespaceCreate() *cobra.Command {
 	var display string
-	create := &cobra.Command{Use: "create NAME", Short: "Create a namespace", Args: exactly(1), Example: "  felixctl namespace create shop"}
-	create.Flags().StringVar(&display, "display-name", "", "name that people are shown")
-	create.RunE = a.withControl(func(ctx context.Context, c *control, args []string) error {
+	create := &cobra.Command{Use: "create NAME", Short: "Create a namespace", Args: exactArgs(1), Example: "  felixctl namespace create shop"}
+	create.Flags().StringVar(&display, "display-name", "", "human-readable name")
+	create.RunE = a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
 		var n namespaceRow
 		if err := c.do(ctx, http.MethodPost, namespacesPath(c), namespaceRow{Namespace: args[0], DisplayName: display}, &n); err != nil {
-			return about("create namespace "+args[0], err)
+			return withOp("create namespace "+args[0], err)
 		}
-		return a.done(n, "namespace %s is created", n.Namespace)
+		return a.printDone(n, "created namespace %s", n.Namespace)
 	})
 	return create
 }
 
 func (a *app) namespaceRemove() *cobra.Command {
-	r := removal{
-		kind: "namespace", path: func(c *control, name string) string { return c.inTenant("namespaces", name) },
-		goes: func(ctx context.Context, c *control, name string) (string, error) {
-			if err := c.do(ctx, http.MethodGet, c.inTenant("namespaces", name), nil, nil); err != nil {
+	r := deleteSpec{
+		kind: "namespace", path: func(c *controlClient, name string) string { return c.tenantPath("namespaces", name) },
+		describe: func(ctx context.Context, c *controlClient, name string) (string, error) {
+			if err := c.do(ctx, http.MethodGet, c.tenantPath("namespaces", name), nil, nil); err != nil {
 				return "", err
 			}
-			// Counting takes rights of its own; without them it is said without numbers.
-			streams, err := countPages(ctx, c, c.inTenant("namespaces", name, "streams"))
+			// Listing requires additional permissions. Without them, omit the counts.
+			streams, err := countItems(ctx, c, c.tenantPath("namespaces", name, "streams"))
 			if err != nil {
-				return "with its streams and their records, and its caches", nil //nolint:nilerr // the deletion itself is allowed or not
+				return "and all its streams, records and caches", nil //nolint:nilerr // the deletion itself is allowed or not
 			}
-			caches, err := countPages(ctx, c, c.inTenant("namespaces", name, "caches"))
+			caches, err := countItems(ctx, c, c.tenantPath("namespaces", name, "caches"))
 			if err != nil {
-				return fmt.Sprintf("with all records of its %s, and its caches", count(streams, "stream")), nil //nolint:nilerr // as above
+				return fmt.Sprintf("and all data in its %s and its caches", countNoun(streams, "stream")), nil //nolint:nilerr // as above
 			}
-			return fmt.Sprintf("with all records of its %s, and %s", count(streams, "stream"), count(caches, "cache")), nil
+			return fmt.Sprintf("and all data in its %s and %s", countNoun(streams, "stream"), countNoun(caches, "cache")), nil
 		},
 	}
 	return &cobra.Command{
-		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete namespaces with everything in them", Args: upTo(0),
-		Long:              "Delete namespaces with everything in them. When one of the names does not exist, nothing is deleted.",
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete namespaces and all their contents", Args: oneToNArgs(0),
+		Long:              "Delete namespaces and all their contents. Nothing is deleted if any namespace does not exist.",
 		ValidArgsFunction: a.completeNamespaces(), RunE: r.run(a), Example: "  felixctl namespace rm shop --yes",
 	}
 }

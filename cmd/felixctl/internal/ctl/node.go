@@ -38,25 +38,25 @@ type placedNode struct {
 
 const lifecycleLive = "live"
 
-func nodesPath(*control) string { return path("v1", "nodes") }
+func nodesPath(*controlClient) string { return joinPath("v1", "nodes") }
 
 func (a *app) nodeCommand() *cobra.Command {
-	return family("node", "List and show nodes", []string{"nodes"}, a.nodeList(), a.nodeInfo())
+	return parentCommand("node", "List and show nodes", []string{"nodes"}, a.nodeList(), a.nodeInfo())
 }
 
-// completeNodes completes node ids.
+// @ returns a shell completion function for node IDs.
 func (a *app) completeNodes() cobra.CompletionFunc {
 	return func(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		if len(given) > 0 || a.prepare(cmd) != nil {
+		if len(given) > 0 || a.resolveSettings(cmd) != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		c, err := a.control()
+		c, err := a.newControlClient()
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		defer c.close()
 		var out []string
-		for n, err := range pages[placedNode](cmd.Context(), c, nodesPath(c), nil) {
+		for n, err := range listItems[placedNode](cmd.Context(), c, nodesPath(c), nil) {
 			if err == nil && strings.HasPrefix(n.Node.NodeID, prefix) {
 				out = append(out, n.Node.NodeID)
 			}
@@ -71,12 +71,12 @@ func (a *app) nodeList() *cobra.Command {
 	list := &cobra.Command{
 		Use: "ls", Aliases: []string{"list"}, Short: "List nodes", Args: noArgs, Example: "  felixctl node ls --lifecycle live",
 	}
-	list.Flags().StringVar(&lifecycle, "lifecycle", "", "only nodes that are live, draining, down or left")
-	list.Flags().StringVar(&region, "region", "", "only nodes of this region")
-	list.Flags().StringArrayVar(&labels, "label", nil, "only nodes with this label `key=value`; may be repeated")
+	list.Flags().StringVar(&lifecycle, "lifecycle", "", "list only nodes in this state: live, draining, down or left")
+	list.Flags().StringVar(&region, "region", "", "list only nodes in this region")
+	list.Flags().StringArrayVar(&labels, "label", nil, "list only nodes with this `key=value` label (repeatable)")
 	lifecycles := []string{lifecycleLive, "draining", "down", "left"}
 	must(list.RegisterFlagCompletionFunc("lifecycle", cobra.FixedCompletions(lifecycles, cobra.ShellCompDirectiveNoFileComp)))
-	list.RunE = a.withControl(func(ctx context.Context, c *control, _ []string) error {
+	list.RunE = a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
 		query := url.Values{}
 		for k, v := range map[string]string{"lifecycle": lifecycle, "region": region} {
 			if v != "" {
@@ -86,38 +86,38 @@ func (a *app) nodeList() *cobra.Command {
 		if len(labels) > 0 {
 			query["label"] = labels
 		}
-		l := a.listing("NODE", "LIFECYCLE", "REGION", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS")
-		for n, err := range pages[placedNode](ctx, c, nodesPath(c), query) {
+		l := a.newListWriter("NODE", "LIFECYCLE", "REGION", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS")
+		for n, err := range listItems[placedNode](ctx, c, nodesPath(c), query) {
 			if err != nil {
 				return err
 			}
 			spec := &n.Node.Spec
-			err := l.add(n, n.Node.NodeID, n.Node.Status.Lifecycle, orWord(spec.Region), orWord(spec.Zone), orWord(spec.ClientAddr), orWord(spec.KafkaAddr),
-				yesNo(n.Placement.Eligible), orWord(strings.Join(n.Placement.Reasons, ", ")))
+			err := l.add(n, n.Node.NodeID, n.Node.Status.Lifecycle, orDash(spec.Region), orDash(spec.Zone), orDash(spec.ClientAddr), orDash(spec.KafkaAddr),
+				yesNo(n.Placement.Eligible), orDash(strings.Join(n.Placement.Reasons, ", ")))
 			if err != nil {
 				return err
 			}
 		}
-		return l.end()
+		return l.finish()
 	})
 	return list
 }
 
 func (a *app) nodeInfo() *cobra.Command {
 	return &cobra.Command{
-		Use: "info NODE", Aliases: []string{"show"}, Short: "Show a node", Args: exactly(1), ValidArgsFunction: a.completeNodes(),
+		Use: "info NODE", Aliases: []string{"show"}, Short: "Show a node", Args: exactArgs(1), ValidArgsFunction: a.completeNodes(),
 		Example: "  felixctl node info node-1",
-		RunE: a.withControl(func(ctx context.Context, c *control, args []string) error {
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
 			var n placedNode
-			if err := c.do(ctx, http.MethodGet, path("v1", "nodes", args[0]), nil, &n); err != nil {
-				return lookedUp("node", args[0], err)
+			if err := c.do(ctx, http.MethodGet, joinPath("v1", "nodes", args[0]), nil, &n); err != nil {
+				return lookupError("node", args[0], err)
 			}
-			return a.show(n, n.facts())
+			return a.printObject(n, n.nodeFields())
 		}),
 	}
 }
 
-func (n *placedNode) facts() [][]string {
+func (n *placedNode) nodeFields() [][]string {
 	spec := &n.Node.Spec
 	var labels []string
 	for _, k := range slices.Sorted(maps.Keys(spec.Labels)) {
@@ -126,15 +126,15 @@ func (n *placedNode) facts() [][]string {
 	return [][]string{
 		{"node", n.Node.NodeID},
 		{"lifecycle", n.Node.Status.Lifecycle},
-		{"incarnation", join([]uint64{n.Node.Status.Incarnation})},
-		{"region", orWord(spec.Region)},
-		{"zone", orWord(spec.Zone)},
-		{"native", orWord(spec.ClientAddr)},
-		{"kafka", orWord(spec.KafkaAddr)},
-		{"labels", orWord(strings.Join(labels, ", "))},
-		{"features", orWord(strings.Join(n.Node.Status.Features, ", "))},
+		{"incarnation", joinCommas([]uint64{n.Node.Status.Incarnation})},
+		{"region", orDash(spec.Region)},
+		{"zone", orDash(spec.Zone)},
+		{"native", orDash(spec.ClientAddr)},
+		{"kafka", orDash(spec.KafkaAddr)},
+		{"labels", orDash(strings.Join(labels, ", "))},
+		{"features", orDash(strings.Join(n.Node.Status.Features, ", "))},
 		{"eligible", yesNo(n.Placement.Eligible)},
 		{"routable", yesNo(n.Placement.Routable)},
-		{"reasons", orWord(strings.Join(n.Placement.Reasons, ", "))},
+		{"reasons", orDash(strings.Join(n.Placement.Reasons, ", "))},
 	}
 }

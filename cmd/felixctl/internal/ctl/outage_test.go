@@ -14,43 +14,70 @@ import (
 	"github.com/felixlog/felix/server/servertest"
 )
 
-// server is an in-process node that a test can stop and restart on the same ports.
-type server struct {
-	*servertest.Server
-	dir, addr, native string // data directory, Kafka address and native address
+// server is a real node that a test stops, kills the connections of, and starts again, at one address.
+type testServer struct {
+	t    *testing.T
+	dir  string
+	addr string
+	env  []string // more settings
+	node *node.Node
+
+	native, api string // addresses of these listeners, empty for none
 }
 
-// newServer starts a node with the given NAME=value settings.
-func newServer(t *testing.T, env ...string) *server {
+func newServer(t *testing.T, env ...string) *testServer {
 	t.Helper()
-	var options []servertest.Option
-	for _, setting := range env {
-		name, value, _ := strings.Cut(setting, "=")
-		options = append(options, servertest.WithSetting(name, value))
-	}
-	s := servertest.Start(t, options...)
-	return &server{Server: s, dir: s.DataDir(), addr: s.Addrs().Kafka, native: s.Addrs().Native}
+	s := &testServer{t: t, dir: t.TempDir(), addr: "127.0.0.1:0", env: env}
+	s.start()
+	t.Cleanup(s.stop)
+	return s
 }
 
-func (s *server) flag() string { return "--brokers=" + s.addr }
+func (s *testServer) start() {
+	s.t.Helper()
+	flags := map[string]string{"data-dir": s.dir, "kafka-listen": s.addr, "native-listen": s.native, "api-listen": s.api, "metrics-listen": ""}
+	l, err := node.Load(node.Sources{Flags: flags, Environ: s.env})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	if s.node, err = node.Open(s.t.Context(), l.Config, node.Options{Logger: zap.NewNop()}); err != nil {
+		s.t.Fatal(err)
+	}
+	a := s.node.Addrs()
+	s.addr, s.native, s.api = a.Kafka, a.Native, a.API
+}
+
+func (s *testServer) stop() {
+	if s.node == nil {
+		return
+	}
+	if err := s.node.Close(context.WithoutCancel(s.t.Context()), nil); err != nil {
+		s.t.Error(err)
+	}
+	s.node = nil
+}
+
+func (s *testServer) flag() string { return "--brokers=" + s.addr }
 
 // newNativeServer is a server with all listeners, and the flag for its contexts.
-func newNativeServer(t *testing.T) (s *server, config string) {
+func newNativeServer(t *testing.T) (s *testServer, config string) {
 	t.Helper()
-	s = newServer(t)
-	return s, "--config=" + s.FelixctlConfig()
+	s = &testServer{t: t, dir: t.TempDir(), addr: "127.0.0.1:0", native: "127.0.0.1:0", api: "127.0.0.1:0"}
+	s.start()
+	t.Cleanup(s.stop)
+	return s, "--config=" + filepath.Join(s.dir, "dev", "felixctl.toml")
 }
 
-// stream is an output that a test reads while a command writes it.
-type stream struct {
+// @ is an output buffer that a test can read while a command writes to it.
+type syncBuffer struct {
 	mu    sync.Mutex
 	b     bytes.Buffer
 	wrote chan struct{}
 }
 
-func newStream() *stream { return &stream{wrote: make(chan struct{}, 1)} }
+func newSyncBuffer() *syncBuffer { return &syncBuffer{wrote: make(chan struct{}, 1)} }
 
-func (s *stream) Write(p []byte) (int, error) {
+func (s *syncBuffer) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	select {
@@ -60,14 +87,14 @@ func (s *stream) Write(p []byte) (int, error) {
 	return s.b.Write(p)
 }
 
-func (s *stream) String() string {
+func (s *syncBuffer) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.String()
 }
 
-// wait returns once the stream holds text.
-func (s *stream) wait(t *testing.T, text string) {
+// @ blocks until the buffer contains text.
+func (s *syncBuffer) wait(t *testing.T, text string) {
 	t.Helper()
 	for !strings.Contains(s.String(), text) {
 		select {
@@ -78,26 +105,26 @@ func (s *stream) wait(t *testing.T, text string) {
 	}
 }
 
-// command is a felixctl that runs beside the test.
-type command struct {
+// @ is a felixctl invocation running in its own goroutine.
+type backgroundCommand struct {
 	t         *testing.T
-	out, err  *stream
+	out, err  *syncBuffer
 	interrupt context.CancelFunc
 	status    chan int
 }
 
-func begin(t *testing.T, in io.Reader, args ...string) *command {
+func startCommand(t *testing.T, in io.Reader, args ...string) *backgroundCommand {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
-	c := &command{t: t, out: newStream(), err: newStream(), interrupt: cancel, status: make(chan int, 1)}
+	c := &backgroundCommand{t: t, out: newSyncBuffer(), err: newSyncBuffer(), interrupt: cancel, status: make(chan int, 1)}
 	go func() {
 		c.status <- Main(ctx, Process{Args: args, In: in, Out: c.out, Err: c.err})
 	}()
 	return c
 }
 
-func (c *command) end(status int, parts ...string) {
+func (c *backgroundCommand) wait(status int, parts ...string) {
 	c.t.Helper()
 	select {
 	case got := <-c.status:
@@ -105,7 +132,7 @@ func (c *command) end(status int, parts ...string) {
 			c.t.Errorf("got status %d, want %d: %s%s", got, status, c.out, c.err)
 		}
 	case <-time.After(30 * time.Second):
-		c.t.Fatalf("the command does not end: %s%s", c.out, c.err)
+		c.t.Fatalf("the command did not exit: %s%s", c.out, c.err)
 	}
 	for _, p := range parts {
 		if !strings.Contains(c.err.String(), p) {
@@ -114,24 +141,24 @@ func (c *command) end(status int, parts ...string) {
 	}
 }
 
-// gate is an output that lets nothing more through once it is shut: it holds a command still in the middle of its work.
-type gate struct {
-	*stream
-	open chan struct{}
+// @ stores each write and then blocks until release is closed, which pauses the command mid-output.
+type blockingWriter struct {
+	*syncBuffer
+	release chan struct{}
 }
 
-func (g *gate) Write(p []byte) (int, error) {
-	n, err := g.stream.Write(p)
-	<-g.open
+func (g *blockingWriter) Write(p []byte) (int, error) {
+	n, err := g.syncBuffer.Write(p)
+	<-g.release
 	return n, err
 }
 
-func TestConsumeExitDoesNotCallAnOutageTheEnd(t *testing.T) {
+func TestConsumeExitFailsOnOutage(t *testing.T) {
 	s := newServer(t)
-	want(t, exitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8), []string{"produce", "big", s.flag()})
-	// The command is stopped at its first output, with most of the topic unread; meanwhile the server goes.
-	g := &gate{stream: newStream(), open: make(chan struct{})}
-	errs := newStream()
+	expectRun(t, exitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8), []string{"produce", "big", s.flag()})
+	// Pause the command at its first write, with most of the topic unread, and stop the server.
+	g := &blockingWriter{syncBuffer: newSyncBuffer(), release: make(chan struct{})}
+	errs := newSyncBuffer()
 	status := make(chan int, 1)
 	go func() {
 		status <- Main(t.Context(), Process{
@@ -139,23 +166,23 @@ func TestConsumeExitDoesNotCallAnOutageTheEnd(t *testing.T) {
 		})
 	}()
 	g.wait(t, "0\n")
-	s.Stop()
-	close(g.open)
+	s.stop()
+	close(g.release)
 	got := <-status
 	if strings.Contains(g.String(), "7\n") {
-		t.Fatal("the whole topic was on its way already: the test needs larger records")
+		t.Fatal("the whole topic was already fetched: the test needs larger records")
 	}
 	if got != exitUnreachable || !strings.Contains(errs.String(), "not read to its end") || !strings.Contains(errs.String(), "of 8") {
-		t.Errorf("got status %d, want %d and how far it came: %s", got, exitUnreachable, errs)
+		t.Errorf("got status %d, want %d and the offset reached: %s", got, exitUnreachable, errs)
 	}
 }
 
 func TestConsumeExitWaitsForASlowReader(t *testing.T) {
 	s := newServer(t)
-	want(t, exitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8), []string{"produce", "big", s.flag()})
-	g := &gate{stream: newStream(), open: make(chan struct{})}
-	time.AfterFunc(1500*time.Millisecond, func() { close(g.open) }) // a reader slower than the time-out
-	errs := newStream()
+	expectRun(t, exitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8), []string{"produce", "big", s.flag()})
+	g := &blockingWriter{syncBuffer: newSyncBuffer(), release: make(chan struct{})}
+	time.AfterFunc(1500*time.Millisecond, func() { close(g.release) }) // block the output for longer than --timeout
+	errs := newSyncBuffer()
 	args := []string{"consume", "big", "--exit", "--timeout", "1s", "--format", `%o\n`, s.flag()}
 	status := Main(t.Context(), Process{Args: args, In: strings.NewReader(""), Out: g, Err: errs})
 	if status != exitOK || !strings.HasSuffix(g.String(), "7\n") {
@@ -163,33 +190,33 @@ func TestConsumeExitWaitsForASlowReader(t *testing.T) {
 	}
 }
 
-func TestOutageIsToldToPrograms(t *testing.T) {
+func TestOutageWarningIsJSON(t *testing.T) {
 	s := newServer(t)
-	want(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
-	c := begin(t, strings.NewReader(""), "consume", "orders", "-o", "json", s.flag())
+	expectRun(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
+	c := startCommand(t, strings.NewReader(""), "consume", "orders", "-o", "json", s.flag())
 	c.out.wait(t, `"value":"one"`)
-	s.Stop()
-	c.err.wait(t, `{"warning":"the server at `+s.addr+` is gone`)
+	s.stop()
+	c.err.wait(t, `{"warning":"the server at `+s.addr+` is unreachable`)
 	c.interrupt()
-	c.end(exitOK)
+	c.wait(exitOK)
 }
 
-func TestConsumeTellsOfDamage(t *testing.T) {
+func TestConsumeReportsCorruption(t *testing.T) {
 	s := newServer(t)
-	want(t, exitOK, "", []string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.flag()})
-	want(t, exitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 4), []string{"produce", "orders", s.flag()})
-	s.Stop()
-	damage(t, s.dir)
-	s.Restart()
-	got := want(t, exitRefused, "", []string{"consume", "orders", "--exit", "--format", `%o\n`, s.flag()}, "orders partition 0 at offset 1", "CORRUPT_MESSAGE")
+	expectRun(t, exitOK, "", []string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.flag()})
+	expectRun(t, exitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 4), []string{"produce", "orders", s.flag()})
+	s.stop()
+	corruptSegment(t, s.dir)
+	s.start()
+	got := expectRun(t, exitRejected, "", []string{"consume", "orders", "--exit", "--format", `%o\n`, s.flag()}, "orders partition 0 at offset 1", "CORRUPT_MESSAGE")
 	if got.out != "0\n" {
-		t.Errorf("got %q, want the record before the damage", got.out)
+		t.Errorf("got %q, want the record before the corruption", got.out)
 	}
-	want(t, exitRefused, "", []string{"consume", "orders", "--format", `%o\n`, s.flag()}, "at offset 1", "CORRUPT_MESSAGE")
+	expectRun(t, exitRejected, "", []string{"consume", "orders", "--format", `%o\n`, s.flag()}, "at offset 1", "CORRUPT_MESSAGE")
 }
 
-// damage flips a byte in the middle of the second segment of the only shard.
-func damage(t *testing.T, dir string) {
+// @ flips one bit in the second segment of the only shard under dir.
+func corruptSegment(t *testing.T, dir string) {
 	t.Helper()
 	logs, err := filepath.Glob(filepath.Join(dir, "shards", "*", "*", "*.log"))
 	if err != nil || len(logs) < 3 {
@@ -210,56 +237,56 @@ func damage(t *testing.T, dir string) {
 	}
 }
 
-func TestConsumeFollowsAServerThatComesBack(t *testing.T) {
+func TestConsumeResumesAfterRestart(t *testing.T) {
 	s := newServer(t)
-	want(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
-	c := begin(t, strings.NewReader(""), "consume", "orders", s.flag())
+	expectRun(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
+	c := startCommand(t, strings.NewReader(""), "consume", "orders", s.flag())
 	c.out.wait(t, "one\n")
-	s.Stop()
-	c.err.wait(t, "the server at "+s.addr+" is gone")
-	s.Restart()
-	c.err.wait(t, "answers again")
-	want(t, exitOK, "", []string{"produce", "orders", "two", s.flag()})
+	s.stop()
+	c.err.wait(t, "the server at "+s.addr+" is unreachable")
+	s.start()
+	c.err.wait(t, "reconnected to the server")
+	expectRun(t, exitOK, "", []string{"produce", "orders", "two", s.flag()})
 	c.out.wait(t, "two\n")
 	c.interrupt()
-	c.end(exitOK)
-	if got := strings.Count(c.err.String(), "is gone"); got != 1 {
-		t.Errorf("got %d sentences about one outage: %s", got, c.err)
+	c.wait(exitOK)
+	if got := strings.Count(c.err.String(), "is unreachable"); got != 1 {
+		t.Errorf("got %d warnings for one outage: %s", got, c.err)
 	}
 }
 
 func TestConsumeInterruptedBeforeTheEnd(t *testing.T) {
 	s := newServer(t)
-	want(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
-	c := begin(t, strings.NewReader(""), "consume", "orders", "-c", "2", s.flag())
+	expectRun(t, exitOK, "", []string{"produce", "orders", "one", s.flag()})
+	c := startCommand(t, strings.NewReader(""), "consume", "orders", "-c", "2", s.flag())
 	c.out.wait(t, "one\n")
 	c.interrupt()
-	c.end(exitInterrupted, "1 record")
+	c.wait(exitInterrupted, "1 record")
 }
 
-func TestSubFollowsAServerThatComesBack(t *testing.T) {
+func TestSubResumesAfterRestart(t *testing.T) {
 	s, config := newNativeServer(t)
-	want(t, exitOK, "", []string{"stream", "create", "orders", config})
-	want(t, exitOK, "", []string{"pub", "orders", "one", config})
-	c := begin(t, strings.NewReader(""), "sub", "orders", "--from", "earliest", config)
+	expectRun(t, exitOK, "", []string{"stream", "create", "orders", config})
+	expectRun(t, exitOK, "", []string{"pub", "orders", "one", config})
+	c := startCommand(t, strings.NewReader(""), "sub", "orders", "--from", "earliest", config)
 	c.out.wait(t, "one\n")
-	s.Stop()
-	c.err.wait(t, "the server at "+s.native+" is gone")
-	s.Restart()
-	c.err.wait(t, "answers again")
-	want(t, exitOK, "", []string{"pub", "orders", "two", "--timeout", "60s", config})
+	s.stop()
+	c.err.wait(t, "the server at "+s.native+" is unreachable")
+	s.start()
+	c.err.wait(t, "reconnected to the server")
+	expectRun(t, exitOK, "", []string{"pub", "orders", "two", "--timeout", "60s", config})
 	c.out.wait(t, "two\n")
 	c.interrupt()
-	c.end(exitOK)
+	c.wait(exitOK)
 }
 
-// TestPubTellsAnOutage: a server that goes while records are on their way is told of, and is waited for no longer than --timeout.
-func TestPubTellsAnOutage(t *testing.T) {
+// @ checks that pub warns when the server stops and fails after --timeout.
+func TestPubReportsOutage(t *testing.T) {
 	s, config := newNativeServer(t)
-	want(t, exitOK, "", []string{"stream", "create", "orders", config})
+	expectRun(t, exitOK, "", []string{"stream", "create", "orders", config})
 	in, feed := io.Pipe()
 	defer func() { _ = feed.Close() }()
-	c := begin(t, in, "pub", "orders", "--timeout", "3s", config)
+	c := startCommand(t, in, "pub", "orders", "--timeout", "3s", config)
 	write := func(line string) {
 		t.Helper()
 		if _, err := io.WriteString(feed, line); err != nil {
@@ -267,11 +294,13 @@ func TestPubTellsAnOutage(t *testing.T) {
 		}
 	}
 	write("one\n")
-	eventually(t, "the record", func() bool { return want(t, exitOK, "", []string{"sub", "orders", "--exit", config}).out == "one\n" })
-	s.Stop()
-	c.err.wait(t, "the server at "+s.native+" is gone")
+	eventually(t, "the record is stored", func() bool {
+		return expectRun(t, exitOK, "", []string{"sub", "orders", "--exit", config}).out == "one\n"
+	})
+	s.stop()
+	c.err.wait(t, "the server at "+s.native+" is unreachable")
 	write("two\nthree\n")
-	c.end(exitUnreachable, "2 records to orders not acknowledged within 3s (written or not): the server at "+s.native+" is gone")
+	c.wait(exitUnreachable, "2 records to orders not acknowledged within 3s (outcome unknown): the server at "+s.native+" is unreachable")
 	if got := c.out.String(); !strings.Contains(got, "1 record to orders, 2 not acknowledged") {
 		t.Errorf("got %q", got)
 	}

@@ -15,21 +15,21 @@ import (
 	"unicode/utf8"
 )
 
-// emit writes the result of a command: v as indented JSON, or the table.
-func (a *app) emit(v any, header []string, rows [][]string) error {
-	if !a.json() {
-		return a.table(header, rows)
+// @ prints v as indented JSON in JSON mode, and header and rows as a table otherwise.
+func (a *app) printResult(v any, header []string, rows [][]string) error {
+	if !a.wantsJSON() {
+		return a.printTable(header, rows)
 	}
 	text, err := encodeJSON(v, "", "  ")
 	if err != nil {
 		return err
 	}
-	_, err = a.p.Out.Write(text)
+	_, err = a.proc.Out.Write(text)
 	return err
 }
 
-// encodeJSON is v as JSON and a line end; every line but the first begins with prefix. No control character is left in it, though JSON
-// allows those from U+007F to U+009F: terminals obey some of them.
+// @ returns v as JSON followed by a newline. prefix and indent work as in json.MarshalIndent. It also escapes U+007F
+// to U+009F, which JSON allows but terminals may interpret as control codes.
 func encodeJSON(v any, prefix, indent string) ([]byte, error) {
 	var text bytes.Buffer
 	enc := json.NewEncoder(&text)
@@ -43,7 +43,7 @@ func encodeJSON(v any, prefix, indent string) ([]byte, error) {
 
 // escapeControls escapes U+007F to U+009F in valid JSON.
 func escapeControls(text []byte) []byte {
-	const c1 = "\xc2" // begins U+0080 to U+00BF in UTF-8
+	const c1 = "\xc2" // UTF-8 lead byte of U+0080 to U+00BF
 	if !bytes.ContainsAny(text, "\x7f") && !bytes.Contains(text, []byte(c1)) {
 		return text
 	}
@@ -58,38 +58,38 @@ func escapeControls(text []byte) []byte {
 	return out
 }
 
-// done tells the result of something that was done: v as JSON, or a sentence.
-func (a *app) done(v any, format string, args ...any) error {
-	if a.json() {
-		return a.emit(v, nil, nil)
+// @ reports a successful operation. It prints v in JSON mode, and the formatted message otherwise.
+func (a *app) printDone(v any, format string, args ...any) error {
+	if a.wantsJSON() {
+		return a.printResult(v, nil, nil)
 	}
-	_, err := fmt.Fprintln(a.p.Out, visible(fmt.Sprintf(format, args...)))
+	_, err := fmt.Fprintln(a.proc.Out, escapeUnprintable(fmt.Sprintf(format, args...)))
 	return err
 }
 
-// table writes aligned columns; cells hold no tabs or line ends after visible.
-func (a *app) table(header []string, rows [][]string) error {
-	_, err := a.p.Out.Write(aligned(nil, append([][]string{header}, rows...)))
+// @ prints header and rows in aligned columns.
+func (a *app) printTable(header []string, rows [][]string) error {
+	_, err := a.proc.Out.Write(alignColumns(nil, append([][]string{header}, rows...)))
 	return err
 }
 
-// facts writes what is known of one thing, a line each.
-func (a *app) facts(rows [][]string) error {
-	_, err := a.p.Out.Write(aligned(nil, rows))
+// @ prints aligned name-value pairs, one per line.
+func (a *app) printFields(rows [][]string) error {
+	_, err := a.proc.Out.Write(alignColumns(nil, rows))
 	return err
 }
 
-// blank writes an empty line between two parts of an output, if there is one before.
-func (a *app) blank(before bool) error {
-	if !before {
+// @ prints a blank line between output sections if needed is true.
+func (a *app) printSeparator(needed bool) error {
+	if !needed {
 		return nil
 	}
-	_, err := io.WriteString(a.p.Out, "\n")
+	_, err := io.WriteString(a.proc.Out, "\n")
 	return err
 }
 
-// withColumn adds a column that only matters where some row has something in it; cells has one for each row.
-func withColumn(header []string, rows [][]string, name string, cells []string) ([]string, [][]string) {
+// @ appends a column to a table, unless all its cells are empty. cells must have one entry per row.
+func withOptionalColumn(header []string, rows [][]string, name string, cells []string) ([]string, [][]string) {
 	if !slices.ContainsFunc(cells, func(c string) bool { return c != "" }) {
 		return header, rows
 	}
@@ -99,17 +99,18 @@ func withColumn(header []string, rows [][]string, name string, cells []string) (
 	return append(header, name), rows
 }
 
-// resultFailed is a result in a table; those of success are the command's own.
+// @ is the value of the RESULT column for a failed operation.
 const resultFailed = "failed"
 
-// results collects what became of each of several things that a command works on.
+// @ collects the per-item outcomes of a command that operates on several resources.
 type results[T any] struct {
 	list   []T
 	rows   [][]string
 	failed error
 }
 
-// add takes one thing's line: its cells, and behind them the word for success, or that it failed.
+// @ records one outcome. line is its JSON form. Its table row is cells followed by word, or by "failed" if err is not
+// nil.
 func (r *results[T]) add(line T, word string, err error, cells ...string) {
 	if err != nil {
 		word, r.failed = resultFailed, errors.Join(r.failed, err)
@@ -117,32 +118,32 @@ func (r *results[T]) add(line T, word string, err error, cells ...string) {
 	r.list, r.rows = append(r.list, line), append(r.rows, append(cells, word))
 }
 
-// emit shows all of them; the error is the failures.
-func (r *results[T]) emit(a *app, header ...string) error {
+// @ prints all outcomes and returns the joined errors of the failed items.
+func (r *results[T]) print(a *app, header ...string) error {
 	if r.list == nil {
 		r.list = []T{}
 	}
-	return errors.Join(a.emit(r.list, append(header, "RESULT"), r.rows), r.failed)
+	return errors.Join(a.printResult(r.list, append(header, "RESULT"), r.rows), r.failed)
 }
 
-// textOf is an error's text for a line of JSON; empty for none.
-func textOf(err error) string {
+// @ returns err.Error(), or "" if err is nil.
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
 	return err.Error()
 }
 
-// gap is the space between two columns.
-const gap = "  "
+const columnGap = "  "
 
-// aligned makes lines of cells. Columns are at least as wide as widths says, which it raises to what it used.
-func aligned(widths []int, rows [][]string) []byte {
+// @ renders rows as aligned text and escapes unprintable characters. widths holds the minimum column widths and is
+// updated in place, so that later calls line up with earlier ones.
+func alignColumns(widths []int, rows [][]string) []byte {
 	cells := make([][]string, len(rows))
 	for i, row := range rows {
 		cells[i] = make([]string, len(row))
 		for j, c := range row {
-			cells[i][j] = visible(c)
+			cells[i][j] = escapeUnprintable(c)
 			for j >= len(widths) {
 				widths = append(widths, 0)
 			}
@@ -159,7 +160,7 @@ func aligned(widths []int, rows [][]string) []byte {
 				for range widths[j] - utf8.RuneCountInString(c) {
 					out = append(out, ' ')
 				}
-				out = append(out, gap...)
+				out = append(out, columnGap...)
 			}
 		}
 		out = append(bytes.TrimRight(out, " "), '\n')
@@ -167,34 +168,34 @@ func aligned(widths []int, rows [][]string) []byte {
 	return out
 }
 
-// listing writes a table or an array as its rows come, so that the first of many are seen at once and none is held. Column widths are
-// those of the first rows, and grow.
-type listing struct {
-	app    *app
-	header []string
-	widths []int
-	rows   [][]string
-	wrote  bool
-	n      int
-	told   time.Time
+// @ streams a table or JSON array to standard output without holding the whole list in memory. Columns widen when
+// later rows need more space.
+type listWriter struct {
+	app          *app
+	header       []string
+	widths       []int
+	rows         [][]string
+	wrote        bool
+	n            int
+	lastProgress time.Time
 }
 
-// listingRows is how many rows are aligned and written together.
-const listingRows = 500
+// @ is the number of table rows that are buffered and aligned together.
+const listChunkRows = 500
 
-func (a *app) listing(header ...string) *listing {
-	return &listing{app: a, header: header, widths: make([]int, len(header)), told: time.Now()}
+func (a *app) newListWriter(header ...string) *listWriter {
+	return &listWriter{app: a, header: header, widths: make([]int, len(header)), lastProgress: time.Now()}
 }
 
-// add takes one row: v for programs, cells for people.
-func (l *listing) add(v any, cells ...string) error {
+// @ appends one item: v in JSON mode, and the row cells otherwise.
+func (l *listWriter) add(v any, cells ...string) error {
 	l.n++
-	if !l.app.json() {
+	if !l.app.wantsJSON() {
 		l.rows = append(l.rows, cells)
-		if len(l.rows) < listingRows {
+		if len(l.rows) < listChunkRows {
 			return nil
 		}
-		l.app.progress(&l.told, "%d so far", l.n)
+		l.app.progressf(&l.lastProgress, "%d so far", l.n)
 		return l.writeRows()
 	}
 	text, err := encodeJSON(v, "  ", "  ")
@@ -205,23 +206,24 @@ func (l *listing) add(v any, cells ...string) error {
 	if !l.wrote {
 		before, l.wrote = "[\n  ", true
 	}
-	_, err = l.app.p.Out.Write(append([]byte(before), bytes.TrimSuffix(text, []byte("\n"))...))
+	_, err = l.app.proc.Out.Write(append([]byte(before), bytes.TrimSuffix(text, []byte("\n"))...))
 	return err
 }
 
-func (l *listing) writeRows() error {
+func (l *listWriter) writeRows() error {
 	rows := l.rows
 	if !l.wrote {
 		rows, l.wrote = append([][]string{l.header}, rows...), true
 	}
 	l.rows = nil
-	_, err := l.app.p.Out.Write(aligned(l.widths, rows))
+	_, err := l.app.proc.Out.Write(alignColumns(l.widths, rows))
 	return err
 }
 
-// end writes what is left. A listing that failed half-way has no end: an array that is not closed is not taken for the whole.
-func (l *listing) end() error {
-	if !l.app.json() {
+// @ flushes the buffered rows or closes the JSON array. Do not call it after an error: an unterminated array keeps
+// scripts from mistaking a partial list for a complete one.
+func (l *listWriter) finish() error {
+	if !l.app.wantsJSON() {
 		if len(l.rows) > 0 || !l.wrote {
 			return l.writeRows()
 		}
@@ -231,59 +233,61 @@ func (l *listing) end() error {
 	if !l.wrote {
 		text = "[]\n"
 	}
-	_, err := io.WriteString(l.app.p.Out, text)
+	_, err := io.WriteString(l.app.proc.Out, text)
 	return err
 }
 
-// progress tells how far long work is, now and then, to a person who sits there and sees no data meanwhile.
-func (a *app) progress(told *time.Time, format string, args ...any) {
+// @ prints a progress message at most once per ProgressInterval and updates *lastProgress. It prints only if standard
+// error is a terminal and standard output is not.
+func (a *app) progressf(lastProgress *time.Time, format string, args ...any) {
 	now := time.Now()
-	if !a.p.ErrTerminal || a.p.OutTerminal || now.Sub(*told) < progressEvery {
+	if !a.proc.ErrTerminal || a.proc.OutTerminal || now.Sub(*lastProgress) < progressInterval {
 		return
 	}
-	*told = now
-	a.say(format, args...)
+	*lastProgress = now
+	a.infof(format, args...)
 }
 
-// say tells a person something that is no data.
-func (a *app) say(format string, args ...any) {
-	if !a.json() {
-		a.talk(fmt.Sprintf(format, args...))
+// @ prints an informational message to standard error. It does nothing in JSON mode.
+func (a *app) infof(format string, args ...any) {
+	if !a.wantsJSON() {
+		a.writeStderr(fmt.Sprintf(format, args...))
 	}
 }
 
-// talk writes a line to standard error. What servers say is part of many: where a person sits there, it moves no cursor and changes no colour.
-func (a *app) talk(text string) {
-	if a.p.ErrTerminal {
+// @ writes text and a newline to standard error. On a terminal it escapes control characters, because text may
+// include untrusted server messages.
+func (a *app) writeStderr(text string) {
+	if a.proc.ErrTerminal {
 		lines := strings.Split(text, "\n")
 		for i, line := range lines {
-			lines[i] = visible(line)
+			lines[i] = escapeUnprintable(line)
 		}
 		text = strings.Join(lines, "\n")
 	}
 	a.errMu.Lock()
 	defer a.errMu.Unlock()
-	_, _ = fmt.Fprintln(a.p.Err, text) // talk that nobody reads is no failure
+	_, _ = fmt.Fprintln(a.proc.Err, text) // diagnostics are best effort
 }
 
-// talkJSON is talk for programs.
-func (a *app) talkJSON(v any) {
-	text, _ := encodeJSON(v, "", "") // strings and numbers encode
+// @ writes v to standard error as one line of JSON.
+func (a *app) writeStderrJSON(v any) {
+	text, _ := encodeJSON(v, "", "") // encoding strings and numbers cannot fail
 	a.errMu.Lock()
 	defer a.errMu.Unlock()
-	_, _ = a.p.Err.Write(text) // as in talk
+	_, _ = a.proc.Err.Write(text) // diagnostics are best effort
 }
 
-// warn tells of something that went wrong and that the command goes on with; programs read it as an object of its own.
-func (a *app) warn(format string, args ...any) {
-	if a.json() {
-		a.talkJSON(map[string]string{"warning": fmt.Sprintf(format, args...)})
+// @ prints a non-fatal problem to standard error. In JSON mode it prints {"warning": "..."}.
+func (a *app) warnf(format string, args ...any) {
+	if a.wantsJSON() {
+		a.writeStderrJSON(map[string]string{"warning": fmt.Sprintf(format, args...)})
 		return
 	}
-	a.say(format, args...)
+	a.infof(format, args...)
 }
 
-// IsTerminal says that a person sits at the other end of a stream. The null device looks like a terminal: scripts have it there.
+// @ reports whether f is a terminal.
 func IsTerminal(f *os.File) bool {
 	info, err := f.Stat()
 	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
@@ -293,8 +297,8 @@ func IsTerminal(f *os.File) bool {
 	return err != nil || !os.SameFile(info, null)
 }
 
-// visible replaces what would move a terminal's cursor or change its colours.
-func visible(s string) string {
+// @ escapes control characters and invalid UTF-8 so that s is safe to print to a terminal.
+func escapeUnprintable(s string) string {
 	clean := true
 	for _, r := range s {
 		if r == utf8.RuneError || !unicode.IsPrint(r) {
@@ -309,16 +313,16 @@ func visible(s string) string {
 	return quoted[1 : len(quoted)-1]
 }
 
-// orDash is a number for a table, or "-" when it is not known.
-func orDash(n int64) string {
+// @ formats n, or returns "-" if n is negative (unknown).
+func intOrDash(n int64) string {
 	if n < 0 {
 		return "-"
 	}
 	return strconv.FormatInt(n, 10)
 }
 
-// sizeOf is a number of bytes for people.
-func sizeOf(n int64) string {
+// @ formats a byte count with binary units, as in "1.5 MiB". It returns "-" if n is negative.
+func formatBytes(n int64) string {
 	switch {
 	case n < 0:
 		return "-"
@@ -333,7 +337,7 @@ func sizeOf(n int64) string {
 	}
 }
 
-// yesNo is a truth for a table.
+// @ formats b as "yes" or "no".
 func yesNo(b bool) string {
 	if b {
 		return "yes"
@@ -341,7 +345,7 @@ func yesNo(b bool) string {
 	return "no"
 }
 
-func join[T any](list []T) string {
+func joinCommas[T any](list []T) string {
 	parts := make([]string, len(list))
 	for i, v := range list {
 		parts[i] = fmt.Sprint(v)

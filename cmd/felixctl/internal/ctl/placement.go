@@ -23,7 +23,7 @@ func (s *shardName) cells(more ...string) []string {
 	return append([]string{s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard)}, more...)
 }
 
-// shardHeader is the header of cells.
+// @ returns the table header that matches shardCells, followed by more.
 func shardHeader(more ...string) []string {
 	return append([]string{"TENANT", "NAMESPACE", "KIND", "NAME", "SHARD"}, more...)
 }
@@ -65,18 +65,18 @@ type movesView struct {
 }
 
 func (a *app) placementCommand() *cobra.Command {
-	return family("placement", "See what placement does with shards, pause and resume it", nil,
+	return parentCommand("placement", "Inspect, pause and resume shard placement", nil,
 		a.placementPlan(), a.placementReplication(), a.placementMoves(),
-		a.placementSwitch("pause", "Start no more moves of shards; those under way go on", true),
-		a.placementSwitch("resume", "Let placement move shards again", false))
+		a.placementSwitch("pause", "Stop starting shard moves; moves in progress continue", true),
+		a.placementSwitch("resume", "Allow new shard moves to start", false))
 }
 
 func (a *app) placementPlan() *cobra.Command {
 	return &cobra.Command{
-		Use: "plan", Short: "List the shards that placement would touch next, or cannot place", Args: noArgs, Example: "  felixctl placement plan",
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			l := a.listing(shardHeader("ACTION", "REASON")...)
-			for p, err := range pages[plannedRow](ctx, c, path("v1", "placement", "plan"), nil) {
+		Use: "plan", Short: "List planned placement actions and shards that cannot be placed", Args: noArgs, Example: "  felixctl placement plan",
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			l := a.newListWriter(shardHeader("ACTION", "REASON")...)
+			for p, err := range listItems[plannedRow](ctx, c, joinPath("v1", "placement", "plan"), nil) {
 				if err != nil {
 					return err
 				}
@@ -84,63 +84,63 @@ func (a *app) placementPlan() *cobra.Command {
 					return err
 				}
 			}
-			return l.end()
+			return l.finish()
 		}),
 	}
 }
 
-func replicationPages(ctx context.Context, c *control, onlyUnder bool) func(func(replicationRow, error) bool) {
+func listReplication(ctx context.Context, c *controlClient, onlyUnder bool) func(func(replicationRow, error) bool) {
 	query := url.Values{}
 	if onlyUnder {
 		query.Set("under_replicated", "true")
 	}
-	return pages[replicationRow](ctx, c, path("v1", "placement", "replication"), query)
+	return listItems[replicationRow](ctx, c, joinPath("v1", "placement", "replication"), query)
 }
 
 func (a *app) placementReplication() *cobra.Command {
 	var under bool
 	replication := &cobra.Command{
-		Use: "replication", Short: "List how many copies each shard has", Args: noArgs, Example: "  felixctl placement replication --under-replicated",
+		Use: "replication", Short: "List the current and desired replica count of each shard", Args: noArgs, Example: "  felixctl placement replication --under-replicated",
 	}
-	replication.Flags().BoolVar(&under, "under-replicated", false, "only shards that have fewer copies than they should")
-	replication.RunE = a.withControl(func(ctx context.Context, c *control, _ []string) error {
-		l := a.listing(shardHeader("LEADER", "COPIES", "UNAVAILABLE", "HALTED")...)
-		for r, err := range replicationPages(ctx, c, under) {
+	replication.Flags().BoolVar(&under, "under-replicated", false, "list only under-replicated shards")
+	replication.RunE = a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+		l := a.newListWriter(shardHeader("LEADER", "COPIES", "UNAVAILABLE", "HALTED")...)
+		for r, err := range listReplication(ctx, c, under) {
 			if err != nil {
 				return err
 			}
 			copies := strconv.Itoa(r.Current) + " of " + strconv.Itoa(r.Desired)
-			if err := l.add(r, r.cells(orWord(r.Leader), copies, orWord(join(r.Unavailable)), orWord(join(r.Halted)))...); err != nil {
+			if err := l.add(r, r.cells(orDash(r.Leader), copies, orDash(joinCommas(r.Unavailable)), orDash(joinCommas(r.Halted)))...); err != nil {
 				return err
 			}
 		}
-		return l.end()
+		return l.finish()
 	})
 	return replication
 }
 
-func (c *control) moves(ctx context.Context) (v movesView, err error) {
+func (c *controlClient) listMoves(ctx context.Context) (v movesView, err error) {
 	v.Items = []moveRow{}
-	return v, c.do(ctx, http.MethodGet, path("v1", "shard-moves"), nil, &v)
+	return v, c.do(ctx, http.MethodGet, joinPath("v1", "shard-moves"), nil, &v)
 }
 
 func (a *app) placementMoves() *cobra.Command {
 	return &cobra.Command{
-		Use: "moves", Short: "List the shards that move to another node, and whether placement is paused", Args: noArgs,
+		Use: "moves", Short: "List shard moves in progress and show whether placement is paused", Args: noArgs,
 		Example: "  felixctl placement moves",
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			v, err := c.moves(ctx)
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			v, err := c.listMoves(ctx)
 			if err != nil {
 				return err
 			}
 			rows := make([][]string, len(v.Items))
 			for i, m := range v.Items {
-				rows[i] = m.cells(m.Leader, m.Destination, m.Step, orUnknown(m.Lag))
+				rows[i] = m.cells(m.Leader, m.Destination, m.Step, ptrOrDash(m.Lag))
 			}
 			if v.Paused {
-				a.say("placement is paused: felixctl placement resume")
+				a.infof("placement is paused; to continue, run felixctl placement resume")
 			}
-			return a.emit(v, shardHeader("FROM", "TO", "STEP", "LAG"), rows)
+			return a.printResult(v, shardHeader("FROM", "TO", "STEP", "LAG"), rows)
 		}),
 	}
 }
@@ -148,21 +148,21 @@ func (a *app) placementMoves() *cobra.Command {
 func (a *app) placementSwitch(name, short string, paused bool) *cobra.Command {
 	return &cobra.Command{
 		Use: name, Short: short, Args: noArgs, Example: "  felixctl placement " + name,
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
 			var now struct {
 				Paused bool `json:"paused"`
 			}
-			if err := c.do(ctx, http.MethodPost, path("v1", "placement", name), nil, &now); err != nil {
-				return about(name+" placement", err)
+			if err := c.do(ctx, http.MethodPost, joinPath("v1", "placement", name), nil, &now); err != nil {
+				return withOp(name+" placement", err)
 			}
 			if now.Paused != paused {
-				return errors.New("the server took the call and placement is as before")
+				return errors.New("the server accepted the request, but the placement state did not change")
 			}
-			text := "placement goes on"
+			text := "placement resumed"
 			if now.Paused {
 				text = "placement is paused"
 			}
-			return a.done(now, "%s", text)
+			return a.printDone(now, "%s", text)
 		}),
 	}
 }

@@ -9,25 +9,25 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// positionKind says how a position names a place in a partition.
+// @ determines how the value of a Position is interpreted.
 type positionKind int
 
 const (
 	fromEarliest positionKind = iota
 	fromLatest
-	fromOffset // value is the offset
-	fromLast   // value is how many records before the end
-	fromTime   // value is milliseconds since the epoch
+	fromOffset // Value is an absolute offset
+	fromLast   // Value is a number of records before the end
+	fromTime   // Value is a Unix time in milliseconds
 )
 
-// position is a parsed --from.
+// @ is a location in a log, as given by --from or --until.
 type position struct {
 	kind  positionKind
 	value int64
 }
 
-// parsePosition reads earliest, latest, an offset, -N (the last N of each partition) or @TIME. A time is RFC 3339, a date, milliseconds
-// since the epoch, or a duration before now.
+// @ parses "earliest", "latest", an offset, -N (the last N records of each partition) or @TIME. See ParseTime for the
+// time formats.
 func parsePosition(s string, now time.Time) (position, error) {
 	switch s {
 	case "earliest", "beginning", "start":
@@ -41,7 +41,7 @@ func parsePosition(s string, now time.Time) (position, error) {
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil {
-		return position{}, usageErrorf("%q is no position: say earliest, latest, an offset, -N or @TIME", s)
+		return position{}, usageErrorf("invalid position %q: use earliest, latest, an offset, -N or @TIME", s)
 	}
 	if n < 0 {
 		return position{kind: fromLast, value: -n}, nil
@@ -61,22 +61,22 @@ func parseTime(s string, now time.Time) (int64, error) {
 			return t.UnixMilli(), nil
 		}
 	}
-	return 0, usageErrorf("@%s is no time: say @2026-01-31T12:00:00Z, @2026-01-31, @1767225600000 (milliseconds) or @15m (before now)", s)
+	return 0, usageErrorf("invalid time @%s: use a form like @2026-01-31T12:00:00Z, @2026-01-31, @1767225600000 (Unix milliseconds) or @15m (15 minutes ago)", s)
 }
 
-// resolve turns a position into an offset of each partition, within what the partition holds.
-func (p position) resolve(ctx context.Context, c *kafkaClient, topic string, spans map[partitionKey]span) (map[int32]int64, error) {
+// @ converts p to an offset for each partition, clamped to that partition's log range.
+func (p position) resolve(ctx context.Context, c *kafkaClient, topic string, spans map[partitionKey]logRange) (map[int32]int64, error) {
 	out := map[int32]int64{}
 	var at kadm.ListedOffsets
 	if p.kind == fromTime {
 		var err error
 		if at, err = c.admin.ListOffsetsAfterMilli(ctx, p.value, topic); err != nil && len(at) == 0 {
-			return nil, refusal("find the time", err, "")
+			return nil, kafkaError("look up offsets by time", err, "")
 		}
 	}
 	for key, s := range spans {
 		if s.err != nil {
-			return nil, refusal("list offsets of "+topic, s.err, "")
+			return nil, kafkaError("list offsets of "+topic, s.err, "")
 		}
 		var offset int64
 		switch p.kind {
@@ -91,7 +91,7 @@ func (p position) resolve(ctx context.Context, c *kafkaClient, topic string, spa
 		case fromTime:
 			found, ok := at.Lookup(topic, key.partition)
 			if ok && found.Err != nil {
-				return nil, refusal("find the time in "+topic, found.Err, "")
+				return nil, kafkaError("look up offsets by time in "+topic, found.Err, "")
 			}
 			if offset = s.end; ok && found.Offset >= 0 {
 				offset = found.Offset

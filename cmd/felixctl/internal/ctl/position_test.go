@@ -33,8 +33,8 @@ func TestParsePosition(t *testing.T) {
 		})
 	}
 	for _, bad := range []string{"", "yesterday", "1.5", "@", "@noon", "--1", "1 "} {
-		if got, err := parsePosition(bad, now); err == nil || statusOf(err) != exitUsage {
-			t.Errorf("%q: got %+v, %v, want a refusal with status %d", bad, got, err, exitUsage)
+		if got, err := parsePosition(bad, now); err == nil || exitStatusOf(err) != exitUsage {
+			t.Errorf("%q: got %+v, %v, want an error with status %d", bad, got, err, exitUsage)
 		}
 	}
 }

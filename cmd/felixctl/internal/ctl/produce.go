@@ -13,10 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// progressEvery is the pause between two lines of progress on long work.
-const progressEvery = 2 * time.Second
+// @ is the minimum time between progress messages.
+const progressInterval = 2 * time.Second
 
-// produceFlags are the settings of one produce command.
+// @ holds the flags of the produce command.
 type produceFlags struct {
 	inputFlags
 	compression, acks string
@@ -25,14 +25,16 @@ type produceFlags struct {
 }
 
 func (a *app) produceCommand() *cobra.Command {
-	f := produceFlags{inputFlags: inputFlags{largest: maxKafkaRecord}}
+	f := produceFlags{inputFlags: inputFlags{maxRecordBytes: maxKafkaRecordBytes}}
 	produce := &cobra.Command{
-		Use: "produce TOPIC [MESSAGE]", Short: "Write records", Args: upTo(2),
-		Long: `Write one record with the message, or one for each line of standard input or of --file. Every record is written exactly once,
-in order within its partition, and the command ends when the server has acknowledged all of them.
+		Use: "produce TOPIC [MESSAGE]", Short: "Write records to a topic", Args: oneToNArgs(2),
+		Long: `Write MESSAGE as one record, or write one record per line of standard input or --file. With the default
+--acks all, each record is written exactly once and in order within its partition. The command exits
+when all records are acknowledged.
 
-A server that is gone is waited for, as long as --timeout without any acknowledgement. The first interrupt ends the reading and the
-command, with status 130; the count of records that were not acknowledged is told, and those may have been written or not.`,
+If the server becomes unreachable, the command retries until --timeout passes without an acknowledgement.
+On interrupt it reports the number of unacknowledged records and exits with status 130. Those records
+may or may not have been written.`,
 		Example: `  felixctl produce greetings hello --key anna
   printf 'a:1\nb:2\n' | felixctl produce pairs --key-delim :
   felixctl produce images --file cat.png --whole`,
@@ -44,16 +46,16 @@ command, with status 130; the count of records that were not acknowledged is tol
 		},
 	}
 	fl := produce.Flags()
-	f.add(fl)
-	fl.StringArrayVarP(&f.headers, "header", "H", nil, "header `name=value`; may be repeated")
-	fl.Int32VarP(&f.partition, "partition", "p", -1, "partition; -1 chooses by key, or else any")
-	fl.BoolVar(&f.null, "null", false, "the value is null (a tombstone where the topic is compacted); needs --key")
-	fl.StringVarP(&f.compression, "compression", "z", "none", "none, gzip, snappy, lz4 or zstd")
-	fl.StringVar(&f.acks, "acks", "all", "wait for all replicas, 1 (the leader) or 0 (nobody)")
+	f.register(fl)
+	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every record (repeatable)")
+	fl.Int32VarP(&f.partition, "partition", "p", -1, "partition to write to; -1 partitions by key, or picks any partition if there is no key")
+	fl.BoolVar(&f.null, "null", false, "write a null value (a tombstone in a compacted topic); requires --key")
+	fl.StringVarP(&f.compression, "compression", "z", "none", "compression codec: none, gzip, snappy, lz4 or zstd")
+	fl.StringVar(&f.acks, "acks", "all", "required acknowledgements: all, 1 (leader only) or 0 (none)")
 	must(produce.RegisterFlagCompletionFunc("compression", cobra.FixedCompletions(slices.Sorted(mapKeys(codecs)), cobra.ShellCompDirectiveNoFileComp)))
 	must(produce.RegisterFlagCompletionFunc("acks", cobra.FixedCompletions([]string{"all", "1", "0"}, cobra.ShellCompDirectiveNoFileComp)))
 	produce.RunE = func(cmd *cobra.Command, args []string) error {
-		f.keyed = cmd.Flags().Changed("key")
+		f.hasKey = cmd.Flags().Changed("key")
 		return a.produce(cmd, f, args)
 	}
 	return produce
@@ -74,16 +76,16 @@ func mapKeys[V any](m map[string]V) func(func(string) bool) {
 	}
 }
 
-// options are the client options that the flags ask for; it refuses combinations that cannot be.
+// @ validates the flags and returns the corresponding producer options.
 func (f *produceFlags) options(topic string, hasMessage bool) ([]kgo.Opt, error) {
 	codec, ok := codecs[f.compression]
 	switch {
 	case !ok:
-		return nil, usageErrorf("--compression %q is none of none, gzip, snappy, lz4, zstd", f.compression)
-	case f.null && (!f.keyed || f.file != "" || f.whole):
-		return nil, usageErrorf("--null writes one record without a value: give --key, and neither --file nor --whole")
+		return nil, usageErrorf("invalid --compression %q: must be one of none, gzip, snappy, lz4, zstd", f.compression)
+	case f.null && (!f.hasKey || f.file != "" || f.whole):
+		return nil, usageErrorf("--null requires --key and cannot be combined with --file or --whole")
 	}
-	if err := f.check(hasMessage); err != nil {
+	if err := f.validate(hasMessage); err != nil {
 		return nil, err
 	}
 	opts := []kgo.Opt{kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(0)}
@@ -97,7 +99,7 @@ func (f *produceFlags) options(topic string, hasMessage bool) ([]kgo.Opt, error)
 	case "0":
 		opts = append(opts, kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite())
 	default:
-		return nil, usageErrorf("--acks %q is none of all, 1, 0", f.acks)
+		return nil, usageErrorf("invalid --acks %q: must be one of all, 1, 0", f.acks)
 	}
 	return opts, nil
 }
@@ -112,45 +114,46 @@ func (a *app) produce(cmd *cobra.Command, f produceFlags, args []string) error {
 		return err
 	}
 	ctx := cmd.Context()
-	watch := newWatcher(a)
+	monitor := newConnMonitor(a)
 	var batch atomic.Int32
 	batch.Store(defaultBatchBytes)
-	c, err := a.connect(ctx, append(opts, kgo.WithHooks(watch), kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
+	c, err := a.connect(ctx, append(opts, kgo.WithHooks(monitor), kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if limit := a.largestBatch(ctx, c, args[0]); limit > 0 {
-		batch.Store(limit) // before the first record: the client asks once
+	if limit := a.maxBatchBytes(ctx, c, args[0]); limit > 0 {
+		batch.Store(limit) // must precede the first record, because the client reads the limit only once
 	}
 	if err := f.checkPartition(ctx, a, c, args[0]); err != nil {
 		return err
 	}
-	w := &writer{client: c, flags: &f, headers: headers, watch: watch, app: a, tally: newTally(args[0], f.acks == "0")}
+	w := &producer{client: c, flags: &f, headers: headers, monitor: monitor, app: a, acks: newAckTracker(args[0], f.acks == "0")}
 	err = w.run(ctx, args[1:])
-	return errors.Join(w.tally.report(a, err), err)
+	return errors.Join(w.acks.report(a, err), err)
 }
 
-// defaultBatchBytes is what a batch has at most where a topic says nothing, as on every Kafka server.
+// @ is the batch size limit used when the topic's max.message.bytes is unknown. It fits Kafka's default.
 const defaultBatchBytes = 1_000_012
 
-// largestBatch is the topic's max.message.bytes, as far as a client can send it; 0 when it is not told.
-func (a *app) largestBatch(ctx context.Context, c *kafkaClient, topic string) int32 {
+// @ returns the topic's max.message.bytes, capped at the maximum request size, or 0 if it is unknown.
+func (a *app) maxBatchBytes(ctx context.Context, c *kafkaClient, topic string) int32 {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	configs, err := c.configs(ctx, []string{topic})
 	if err != nil {
-		return 0 // the topic may not be there yet, or the login may not see it
+		return 0 // the topic may not exist yet, or permission may be missing
 	}
 	for _, e := range configs[topic] {
 		if n, err := strconv.ParseInt(e.Value, 10, 64); e.Name == "max.message.bytes" && err == nil && n >= 512 {
-			return int32(min(n, maxKafkaRecord))
+			return int32(min(n, maxKafkaRecordBytes))
 		}
 	}
 	return 0
 }
 
-// checkPartition refuses a partition that the topic has not. A topic that is not there yet may be made by the first record.
+// @ returns an error if --partition is out of range. A nonexistent topic is accepted, because producing may
+// auto-create it.
 func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafkaClient, topic string) error {
 	if f.partition < 0 {
 		return nil
@@ -159,11 +162,11 @@ func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafkaClien
 	defer cancel()
 	details, err := c.admin.ListTopicsWithInternal(ctx, topic)
 	if err != nil {
-		return refusal("look up topics", err, "")
+		return kafkaError("look up topics", err, "")
 	}
 	t, ok := details[topic]
 	if _, has := t.Partitions[f.partition]; ok && t.Err == nil && !has {
-		return missingErrorf("topic %s has no partition %d: it has %d, from 0", topic, f.partition, len(t.Partitions))
+		return notFoundErrorf("topic %s has no partition %d (partition count: %d)", topic, f.partition, len(t.Partitions))
 	}
 	return nil
 }
@@ -173,7 +176,7 @@ func parseHeaders(list []string) ([]kgo.RecordHeader, error) {
 	for _, kv := range list {
 		k, v, ok := strings.Cut(kv, "=")
 		if !ok || k == "" {
-			return nil, usageErrorf("--header %q is not name=value", kv)
+			return nil, usageErrorf("invalid --header %q: expected name=value", kv)
 		}
 		out = append(out, kgo.RecordHeader{Key: k, Value: []byte(v)})
 	}

@@ -25,44 +25,44 @@ type groupingRow struct {
 }
 
 func (a *app) rbacCommand() *cobra.Command {
-	return family("rbac", "List, add and remove access rules", nil,
-		family("policy", "Rules: who may do what to which object", []string{"policies"}, a.policyList(), a.policyAdd(), a.policyRemove()),
-		family("grouping", "Who has which role", []string{"groupings"}, a.groupingList(), a.groupingAdd(), a.groupingRemove()),
+	return parentCommand("rbac", "Manage role-based access control", nil,
+		parentCommand("policy", "Manage policies, which allow a subject to perform an action on an object", []string{"policies"}, a.policyList(), a.policyAdd(), a.policyRemove()),
+		parentCommand("grouping", "Manage role assignments", []string{"groupings"}, a.groupingList(), a.groupingAdd(), a.groupingRemove()),
 	)
 }
 
-func policiesPath(c *control) string  { return c.inTenant("rbac", "policies") }
-func groupingsPath(c *control) string { return c.inTenant("rbac", "groupings") }
+func policiesPath(c *controlClient) string  { return c.tenantPath("rbac", "policies") }
+func groupingsPath(c *controlClient) string { return c.tenantPath("rbac", "groupings") }
 
-// only is a query for what has a value; none for an empty one.
-func only(name, value string) url.Values {
+// @ returns the URL query name=value, or nil if value is empty.
+func filterQuery(name, value string) url.Values {
 	if value == "" {
 		return nil
 	}
 	return url.Values{name: {value}}
 }
 
-// parsePolicy checks a rule as the server will, before it is asked.
+// @ validates the SUBJECT OBJECT ACTION arguments locally, using the server's rules.
 func parsePolicy(args []string) (policyRow, error) {
 	p := policyRow{args[0], args[1], args[2]}
 	if p.Subject == "" {
-		return p, usageErrorf("the subject is empty: name a principal (p:NAME), a role (role:NAME) or a group")
+		return p, usageErrorf("the subject is empty: specify a principal (p:NAME), a role (role:NAME) or a group")
 	}
 	if _, err := auth.ParsePermission(p.Action + ":" + p.Object); err != nil {
-		return p, usageErrorf("%w%s", err, knownActions(p.Action))
+		return p, usageErrorf("%w%s", err, actionsHint(p.Action))
 	}
 	return p, nil
 }
 
-// knownActions ends a sentence about an action that there is not with those that there are.
-func knownActions(action string) string {
+// @ returns an error message suffix that lists the valid RBAC actions, or "" if action is valid.
+func actionsHint(action string) string {
 	if _, err := auth.ParseAction(action); err == nil {
 		return ""
 	}
-	return ": the actions are " + strings.Join(actionNames(), ", ")
+	return ": valid actions are " + strings.Join(actionNames(), ", ")
 }
 
-// actionNames are all actions.
+// @ returns the names of all RBAC actions.
 func actionNames() []string {
 	var out []string
 	for a := auth.StreamPublish; a.String() != ""; a++ {
@@ -74,13 +74,13 @@ func actionNames() []string {
 func (a *app) policyList() *cobra.Command {
 	var subject string
 	list := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List the rules that the token may see", Args: noArgs,
+		Use: "ls", Aliases: []string{"list"}, Short: "List the policies you can view", Args: noArgs,
 		Example: "  felixctl rbac policy ls --subject role:reader",
 	}
-	list.Flags().StringVar(&subject, "subject", "", "only rules of this subject")
-	list.RunE = a.withControl(func(ctx context.Context, c *control, _ []string) error {
-		l := a.listing("SUBJECT", "OBJECT", "ACTION")
-		for p, err := range pages[policyRow](ctx, c, policiesPath(c), only("subject", subject)) {
+	list.Flags().StringVar(&subject, "subject", "", "list only policies for this subject")
+	list.RunE = a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+		l := a.newListWriter("SUBJECT", "OBJECT", "ACTION")
+		for p, err := range listItems[policyRow](ctx, c, policiesPath(c), filterQuery("subject", subject)) {
 			if err != nil {
 				return err
 			}
@@ -88,17 +88,19 @@ func (a *app) policyList() *cobra.Command {
 				return err
 			}
 		}
-		return l.end()
+		return l.finish()
 	})
 	return list
 }
 
 func (a *app) policyAdd() *cobra.Command {
 	return &cobra.Command{
-		Use: "add SUBJECT OBJECT ACTION", Short: "Add a rule", Args: exactly(3),
-		Long: `Add a rule. The subject is a principal, a role (role:NAME by convention) or a group; the object is tenant:T, namespace:T/NS,
-stream:T/NS/NAME, cache:T/NS/NAME and so on, with * for all names; the action is one of those that its kind of object has. Both are checked
-before the server is asked. The actions are
+		Use: "add SUBJECT OBJECT ACTION", Short: "Add a policy", Args: exactArgs(3),
+		Long: `Allow SUBJECT to perform ACTION on OBJECT.
+
+SUBJECT is a principal, a role (role:NAME by convention) or a group. OBJECT has a form such as tenant:T,
+namespace:T/NS, stream:T/NS/NAME or cache:T/NS/NAME, where * matches any name. ACTION must apply to that
+kind of object. The policy is validated before it is sent. Valid actions are:
 ` + strings.Join(actionNames(), ", ") + ".",
 		Example:           "  felixctl rbac policy add role:reader 'stream:default/default/*' stream.subscribe",
 		ValidArgsFunction: completeAction,
@@ -107,8 +109,8 @@ before the server is asked. The actions are
 			if err != nil {
 				return err
 			}
-			return a.withControl(func(ctx context.Context, c *control, _ []string) error {
-				return a.addRule(ctx, c, policiesPath(c), p, "%s may %s on %s", p.Subject, p.Action, p.Object)
+			return a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+				return a.addRule(ctx, c, policiesPath(c), p, "granted %s permission %s on %s", p.Subject, p.Action, p.Object)
 			})(cmd, args)
 		},
 	}
@@ -121,40 +123,40 @@ func completeAction(_ *cobra.Command, given []string, _ string) ([]string, cobra
 	return nil, cobra.ShellCompDirectiveNoFileComp
 }
 
-// addRule adds a policy or a grouping; the sentence says what holds now.
-func (a *app) addRule(ctx context.Context, c *control, path string, rule any, format string, args ...any) error {
-	status, err := c.call(ctx, http.MethodPost, path, rule, nil)
+// @ creates a policy or role assignment and prints the formatted success message.
+func (a *app) addRule(ctx context.Context, c *controlClient, path string, rule any, format string, args ...any) error {
+	status, err := c.doWithStatus(ctx, http.MethodPost, path, rule, nil)
 	if err != nil {
-		return about("add the rule", err)
+		return withOp("add the rule", err)
 	}
 	if status == http.StatusOK {
-		format += ", as before"
+		format += " (already present)"
 	}
-	return a.done(rule, format, args...)
+	return a.printDone(rule, format, args...)
 }
 
-// removeRule removes one, after a person has agreed.
-func (a *app) removeRule(ctx context.Context, c *control, path string, rule any, what string) error {
-	if err := a.confirm("remove " + what); err != nil {
+// @ deletes a policy or role assignment after asking for confirmation.
+func (a *app) removeRule(ctx context.Context, c *controlClient, path string, rule any, description string) error {
+	if err := a.confirm("remove " + description); err != nil {
 		return err
 	}
 	if err := c.do(ctx, http.MethodDelete, path, rule, nil); err != nil {
-		return about("remove "+what, err)
+		return withOp("remove "+description, err)
 	}
-	return a.done(rule, "removed: %s", what)
+	return a.printDone(rule, "removed %s", description)
 }
 
 func (a *app) policyRemove() *cobra.Command {
 	return &cobra.Command{
-		Use: "rm SUBJECT OBJECT ACTION", Aliases: []string{"remove"}, Short: "Remove a rule", Args: exactly(3), ValidArgsFunction: completeAction,
+		Use: "rm SUBJECT OBJECT ACTION", Aliases: []string{"remove"}, Short: "Remove a policy", Args: exactArgs(3), ValidArgsFunction: completeAction,
 		Example: "  felixctl rbac policy rm role:reader 'stream:default/default/*' stream.subscribe --yes",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := parsePolicy(args)
 			if err != nil {
 				return err
 			}
-			return a.withControl(func(ctx context.Context, c *control, _ []string) error {
-				return a.removeRule(ctx, c, policiesPath(c), p, "the rule that "+p.Subject+" may "+p.Action+" on "+p.Object)
+			return a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+				return a.removeRule(ctx, c, policiesPath(c), p, "the policy granting "+p.Subject+" may "+p.Action+" on "+p.Object)
 			})(cmd, args)
 		},
 	}
@@ -163,12 +165,12 @@ func (a *app) policyRemove() *cobra.Command {
 func (a *app) groupingList() *cobra.Command {
 	var role string
 	list := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List who has which role", Args: noArgs, Example: "  felixctl rbac grouping ls --role role:reader",
+		Use: "ls", Aliases: []string{"list"}, Short: "List role assignments", Args: noArgs, Example: "  felixctl rbac grouping ls --role role:reader",
 	}
-	list.Flags().StringVar(&role, "role", "", "only users of this role")
-	list.RunE = a.withControl(func(ctx context.Context, c *control, _ []string) error {
-		l := a.listing("USER", "ROLE")
-		for g, err := range pages[groupingRow](ctx, c, groupingsPath(c), only("role", role)) {
+	list.Flags().StringVar(&role, "role", "", "list only assignments of this role")
+	list.RunE = a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+		l := a.newListWriter("USER", "ROLE")
+		for g, err := range listItems[groupingRow](ctx, c, groupingsPath(c), filterQuery("role", role)) {
 			if err != nil {
 				return err
 			}
@@ -176,25 +178,25 @@ func (a *app) groupingList() *cobra.Command {
 				return err
 			}
 		}
-		return l.end()
+		return l.finish()
 	})
 	return list
 }
 
 func (a *app) groupingAdd() *cobra.Command {
 	return &cobra.Command{
-		Use: "add USER ROLE", Short: "Give a user a role", Args: exactly(2), Example: "  felixctl rbac grouping add p:alice role:reader",
-		RunE: a.withControl(func(ctx context.Context, c *control, args []string) error {
-			return a.addRule(ctx, c, groupingsPath(c), groupingRow{args[0], args[1]}, "%s has %s", args[0], args[1])
+		Use: "add USER ROLE", Short: "Assign a role to a user", Args: exactArgs(2), Example: "  felixctl rbac grouping add p:alice role:reader",
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
+			return a.addRule(ctx, c, groupingsPath(c), groupingRow{args[0], args[1]}, "assigned %s to %s", args[0], args[1])
 		}),
 	}
 }
 
 func (a *app) groupingRemove() *cobra.Command {
 	return &cobra.Command{
-		Use: "rm USER ROLE", Aliases: []string{"remove"}, Short: "Take a role from a user", Args: exactly(2),
+		Use: "rm USER ROLE", Aliases: []string{"remove"}, Short: "Remove a role from a user", Args: exactArgs(2),
 		Example: "  felixctl rbac grouping rm p:alice role:reader --yes",
-		RunE: a.withControl(func(ctx context.Context, c *control, args []string) error {
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
 			return a.removeRule(ctx, c, groupingsPath(c), groupingRow{args[0], args[1]}, args[1]+" from "+args[0])
 		}),
 	}

@@ -15,68 +15,68 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// maxPoll bounds one wait for records, so that outages and ends without records are seen.
-const maxPoll = 500 * time.Millisecond
+// @ is the longest a command waits between checks for an outage or a lack of progress.
+const maxPollInterval = 500 * time.Millisecond
 
-// reader is one run of consume.
-type reader struct {
-	app    *app
-	flags  *consumeFlags
-	client *kafkaClient
-	watch  *watcher
-	topic  string
-	print  formatter
+// @ holds the state of one consume command.
+type consumer struct {
+	app     *app
+	flags   *consumeFlags
+	client  *kafkaClient
+	monitor *connMonitor
+	topic   string
+	print   formatter
 
-	ends          map[int32]int64 // with --exit: where each unfinished partition ends
-	next          map[int32]int64 // the offset that each partition is read from next
-	leaders       map[int32]int32 // who leads each partition
+	ends          map[int32]int64 // with --exit, the end offset of each unfinished partition
+	next          map[int32]int64 // next offset to read, by partition
+	leaders       map[int32]int32 // leader broker ID, by partition
 	read, printed int64
 
-	since   time.Time     // when records came last, or the reading began
-	counted map[int32]int // fetches answered by then
-	trouble error         // why the server gave no records since then, as far as it said
+	lastRecordTime time.Time     // when records last arrived, or when reading started
+	fetchBaseline  map[int32]int // fetch counts per broker at the last record or error
+	lastFetchErr   error         // latest transient fetch error since lastRecordTime
 }
 
-// start finds the offsets and makes the client that reads from them.
-func (r *reader) start(ctx context.Context, from position) error {
+// @ resolves the start offsets and creates the consuming client.
+func (r *consumer) start(ctx context.Context, from position) error {
 	setup, cancel := context.WithTimeout(ctx, r.app.timeout)
 	defer cancel()
-	// One client to look, another to read: what a client consumes is fixed when it is made.
-	look, err := r.app.connect(setup)
+	// The consuming client needs its offsets at construction, so a separate client looks them up.
+	metadataClient, err := r.app.connect(setup)
 	if err != nil {
 		return err
 	}
-	defer look.Close()
-	offsets, err := r.plan(setup, look, from)
+	defer metadataClient.Close()
+	offsets, err := r.plan(setup, metadataClient, from)
 	if err != nil {
 		return err
 	}
-	r.client, err = r.app.connect(setup, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(), kgo.FetchMaxWait(r.pause()),
-		kgo.WithHooks(r.watch), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}))
+	r.client, err = r.app.connect(setup, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(), kgo.FetchMaxWait(r.pollInterval()),
+		kgo.WithHooks(r.monitor), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}))
 	return err
 }
 
 // pause is how long one wait lasts: a fraction of the time-out, so that several fit in.
-func (r *reader) pause() time.Duration {
-	return max(min(maxPoll, r.app.timeout/4), 10*time.Millisecond)
+func (r *consumer) pollInterval() time.Duration {
+	return max(min(maxPollInterval, r.app.timeout/4), 10*time.Millisecond)
 }
 
-// plan decides from which offset each partition is read, and where it ends.
-func (r *reader) plan(ctx context.Context, c *kafkaClient, from position) (map[int32]kgo.Offset, error) {
+// @ returns the start offset of each partition to read, and stores the end offsets and leaders in r.
+func (r *consumer) plan(ctx context.Context, c *kafkaClient, from position) (map[int32]kgo.Offset, error) {
 	details, err := c.topics(ctx, []string{r.topic})
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.spans(ctx, []string{r.topic})
+	all, err := c.logRanges(ctx, []string{r.topic})
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range r.flags.partitions {
 		if _, ok := details[r.topic].Partitions[p]; !ok {
-			return nil, missingErrorf("topic %s has no partition %d: it has %d, from 0", r.topic, p, len(details[r.topic].Partitions))
+			return nil, notFoundErrorf("topic %s has no partition %d (partition count: %d)", r.topic, p, len(details[r.topic].Partitions))
 		}
 	}
-	spans := map[partitionKey]span{}
+	spans := map[partitionKey]logRange{}
 	for key, s := range all {
 		if len(r.flags.partitions) == 0 || slices.Contains(r.flags.partitions, key.partition) {
 			spans[key] = s
@@ -90,7 +90,7 @@ func (r *reader) plan(ctx context.Context, c *kafkaClient, from position) (map[i
 	for p, at := range starts {
 		end := spans[partitionKey{r.topic, p}].end
 		if r.flags.exit && at >= end {
-			continue // nothing to read there
+			continue // already at the end
 		}
 		offsets[p] = kgo.NewOffset().At(at)
 		r.next[p], r.ends[p] = at, end
@@ -99,24 +99,24 @@ func (r *reader) plan(ctx context.Context, c *kafkaClient, from position) (map[i
 	return offsets, nil
 }
 
-// run prints records until there is a reason to stop.
-func (r *reader) run(ctx context.Context) error {
-	out := bufio.NewWriterSize(r.app.p.Out, 64<<10)
-	r.progressed()
+// @ polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
+func (r *consumer) run(ctx context.Context) error {
+	out := bufio.NewWriterSize(r.app.proc.Out, 64<<10)
+	r.markProgress()
 	for !r.done() {
 		fetches := r.poll(ctx)
-		// Records that came with an error come before it: they are printed first.
+		// Print the records first, because they precede any error in the same response.
 		if err := r.printAll(fetches, out); err != nil {
 			return err
 		}
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := r.heed(ctx, fetches); err != nil {
+		if err := r.handleFetchErrors(ctx, fetches); err != nil {
 			return err
 		}
 		if r.flags.exit && !r.done() {
-			if err := r.settle(ctx); err != nil {
+			if err := r.checkIdle(ctx); err != nil {
 				return err
 			}
 		}
@@ -124,18 +124,18 @@ func (r *reader) run(ctx context.Context) error {
 	return nil
 }
 
-func (r *reader) poll(ctx context.Context) kgo.Fetches {
-	wait, cancel := context.WithTimeout(ctx, r.pause())
+func (r *consumer) poll(ctx context.Context) kgo.Fetches {
+	wait, cancel := context.WithTimeout(ctx, r.pollInterval())
 	defer cancel()
 	return r.client.PollFetches(wait)
 }
 
-func (r *reader) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
+func (r *consumer) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
 	var line []byte
 	for iter := fetches.RecordIter(); !iter.Done() && !r.done(); {
 		rec := iter.Next()
 		r.next[rec.Partition] = rec.Offset + 1
-		if !r.wanted(rec) {
+		if !r.accept(rec) {
 			continue
 		}
 		line = r.print(line[:0], rec)
@@ -148,7 +148,7 @@ func (r *reader) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
 		return err
 	}
 	if fetches.NumRecords() > 0 {
-		r.progressed() // after the output has taken them: the time that it takes is not the server's
+		r.markProgress() // after the flush, so that slow output does not count toward --timeout
 	}
 	for p, end := range r.ends {
 		if r.flags.exit && r.next[p] >= end {
@@ -158,38 +158,38 @@ func (r *reader) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
 	return nil
 }
 
-// progressed notes that the server gives what it has.
-func (r *reader) progressed() {
-	r.since, r.counted, r.trouble = time.Now(), r.watch.answered(), nil
+// @ restarts the idle timeout and the count of empty fetches.
+func (r *consumer) markProgress() {
+	r.lastRecordTime, r.fetchBaseline, r.lastFetchErr = time.Now(), r.monitor.fetchCounts(), nil
 }
 
-// heed acts on the errors of a poll: what passes with time is waited for, the rest ends the command.
-func (r *reader) heed(ctx context.Context, fetches kgo.Fetches) error {
-	var passing error
+// @ returns the first fatal error in fetches. For transient errors it warns once and backs off.
+func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) error {
+	var transientErr error
 	for _, e := range fetches.Errors() {
 		if e.Topic == "" && errors.Is(e.Err, context.DeadlineExceeded) {
-			continue // the poll is over
+			continue // the poll timed out
 		}
 		where := fmt.Sprintf("read %s partition %d at offset %d", r.topic, e.Partition, r.next[e.Partition])
 		if _, unfinished := r.ends[e.Partition]; r.flags.exit && !unfinished {
-			continue // read to its end already
+			continue // this partition is finished
 		}
-		if !passes(e.Err) {
-			return refusal(where, e.Err, "")
+		if !isTransient(e.Err) {
+			return kafkaError(where, e.Err, "")
 		}
-		passing = refusal(where, e.Err, "")
+		transientErr = kafkaError(where, e.Err, "")
 	}
-	if passing == nil {
+	if transientErr == nil {
 		return nil
 	}
-	if r.trouble == nil && !errors.Is(passing, context.Canceled) {
-		if _, lost := r.watch.lost(); lost == nil { // an outage is told by the watcher
-			r.app.warn("%v: retrying", passing)
+	if r.lastFetchErr == nil && !errors.Is(transientErr, context.Canceled) {
+		if _, lost := r.monitor.unreachable(); lost == nil { // the monitor reports outages itself
+			r.app.warnf("%v: retrying", transientErr)
 		}
 	}
-	r.trouble, r.counted = passing, r.watch.answered()
-	// The client library asks again at once for what it was told to hand over: it is the caller that waits.
-	pace := time.NewTimer(r.pause())
+	r.lastFetchErr, r.fetchBaseline = transientErr, r.monitor.fetchCounts()
+	// With KeepRetryableFetchErrors the client retries immediately, so back off here.
+	pace := time.NewTimer(r.pollInterval())
 	defer pace.Stop()
 	select {
 	case <-ctx.Done():
@@ -199,57 +199,60 @@ func (r *reader) heed(ctx context.Context, fetches kgo.Fetches) error {
 	}
 }
 
-// passes says that a fetch's error may be gone with the next try. Damage and a failed disk do not heal while one waits.
-func passes(err error) bool {
+// @ reports whether a fetch error is worth retrying. Corruption and storage errors are treated as permanent.
+func isTransient(err error) bool {
 	if errors.Is(err, kerr.CorruptMessage) || errors.Is(err, kerr.KafkaStorageError) {
 		return false
 	}
 	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// settle decides about an --exit that gets no records: the rest of the offsets holds none, or the time is up.
-func (r *reader) settle(ctx context.Context) error {
+// @ decides whether "consume --exit" should stop when no records arrive. It finishes the partitions if the brokers
+// have no more records, and fails after --timeout without progress. A timeout is never treated as the end of the
+// topic.
+func (r *consumer) checkIdle(ctx context.Context) error {
 	if r.drained() {
-		return r.verify(ctx)
+		return r.verifyEndOffsets(ctx)
 	}
-	if time.Since(r.since) < r.app.timeout {
+	if time.Since(r.lastRecordTime) < r.app.timeout {
 		return nil
 	}
-	var left []string
+	var pending []string
 	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
-		left = append(left, fmt.Sprintf("partition %d at offset %d of %d", p, r.next[p], r.ends[p]))
+		pending = append(pending, fmt.Sprintf("partition %d at offset %d of %d", p, r.next[p], r.ends[p]))
 	}
-	rest := strings.Join(left, ", ")
-	addr, lost := r.watch.lost()
+	rest := strings.Join(pending, ", ")
+	addr, lost := r.monitor.unreachable()
 	switch {
 	case lost != nil:
-		return unreachableErrorf("%s was not read to its end (%s): the server at %s is gone: %w", r.topic, rest, addr, lost)
-	case r.trouble != nil:
-		return r.trouble
+		return unreachableErrorf("%s was not read to its end (%s): the server at %s is unreachable: %w", r.topic, rest, addr, lost)
+	case r.lastFetchErr != nil:
+		return r.lastFetchErr
 	default:
-		return unreachableErrorf("%s was not read to its end (%s): the server at %s gave nothing for %s; --timeout waits longer",
+		return unreachableErrorf("%s was not read to its end (%s): the server at %s returned no records for %s; try a longer --timeout",
 			r.topic, rest, r.app.brokers, r.app.timeout)
 	}
 }
 
-// drained says that every leader of an unfinished partition answered two fetches since records or errors came last. The client asks a
-// node again only after what the answer before held was taken, so the first of the two held nothing.
-func (r *reader) drained() bool {
-	now := r.watch.answered()
+// @ reports whether the leader of every unfinished partition has responded to two fetches since the last record or
+// error. The client fetches again only after the previous response is consumed, so the first of the two must have
+// been empty.
+func (r *consumer) drained() bool {
+	now := r.monitor.fetchCounts()
 	for p := range r.ends {
-		if leader := r.leaders[p]; now[leader] < r.counted[leader]+2 {
+		if leader := r.leaders[p]; now[leader] < r.fetchBaseline[leader]+2 {
 			return false
 		}
 	}
 	return true
 }
 
-// verify ends the partitions that have nothing more to give. The last offsets can be without a record, for compaction leaves holes; an
-// end that fell below the one seen at the start is loss, and said to be.
-func (r *reader) verify(ctx context.Context) error {
+// @ marks the remaining partitions as finished after rechecking their high watermarks. Compaction can leave the last
+// offsets without records, but a high watermark that moved backwards is reported as data loss.
+func (r *consumer) verifyEndOffsets(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, r.app.timeout)
 	defer cancel()
-	spans, err := r.client.spans(wait, []string{r.topic})
+	spans, err := r.client.logRanges(wait, []string{r.topic})
 	if err != nil {
 		return err
 	}
@@ -257,19 +260,20 @@ func (r *reader) verify(ctx context.Context) error {
 		s, ok := spans[partitionKey{r.topic, p}]
 		switch {
 		case !ok:
-			return missingErrorf("%s partition %d is gone: it was read to offset %d of %d", r.topic, p, r.next[p], r.ends[p])
+			return notFoundErrorf("%s partition %d no longer exists: read up to offset %d of %d", r.topic, p, r.next[p], r.ends[p])
 		case s.err != nil:
-			return refusal(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.err, "")
+			return kafkaError(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.err, "")
 		case s.end < r.ends[p]:
-			return fmt.Errorf("%s partition %d ends at offset %d now, and ended at %d when the command began: records are lost", r.topic, p, s.end, r.ends[p])
+			return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost", r.topic, p, s.end, r.ends[p])
 		}
 		delete(r.ends, p)
 	}
 	return nil
 }
 
-// wanted counts a record and says whether it is printed.
-func (r *reader) wanted(rec *kgo.Record) bool {
+// @ reports whether rec should be printed. It counts every in-range data record as read, even if --key or --grep
+// filters it out.
+func (r *consumer) accept(rec *kgo.Record) bool {
 	end, bounded := r.ends[rec.Partition]
 	if r.flags.exit && (!bounded || rec.Offset >= end) {
 		return false
@@ -278,14 +282,14 @@ func (r *reader) wanted(rec *kgo.Record) bool {
 		return false
 	}
 	r.read++
-	if r.flags.keyed && (rec.Key == nil || string(rec.Key) != r.flags.key) {
+	if r.flags.hasKey && (rec.Key == nil || string(rec.Key) != r.flags.key) {
 		return false
 	}
 	text := []byte(r.flags.grep)
 	return len(text) == 0 || bytes.Contains(rec.Value, text) || bytes.Contains(rec.Key, text)
 }
 
-// done says that nothing more is to be printed.
-func (r *reader) done() bool {
+// @ reports whether --count or --exit is satisfied.
+func (r *consumer) done() bool {
 	return r.flags.count > 0 && r.printed >= r.flags.count || r.flags.exit && len(r.ends) == 0
 }

@@ -10,27 +10,27 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// family makes a command that only holds others.
-func family(use, short string, aliases []string, commands ...*cobra.Command) *cobra.Command {
+// @ returns a command that only groups subcommands. Running it prints its help.
+func parentCommand(use, short string, aliases []string, commands ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use: use, Short: short, Aliases: aliases,
-		Args: subcommands, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args: rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	c.AddCommand(commands...)
 	return c
 }
 
-// controlCommands are the commands of the control API.
+// @ returns the commands that use the control API.
 func (a *app) controlCommands() []*cobra.Command {
-	inNamespaces := a.namespaced(a.streamCommand(), a.cacheCommand(), a.shardCommand())
-	return of(controlServer, append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
+	inNamespaces := a.withNamespaceFlag(a.streamCommand(), a.cacheCommand(), a.shardCommand())
+	return forServer(controlServer, append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
 		a.placementCommand(), a.clusterCommand())...)
 }
 
-// withControl runs a command's work with a way to the control API.
-func (a *app) withControl(work func(ctx context.Context, c *control, args []string) error) func(*cobra.Command, []string) error {
+// @ returns a cobra RunE function that creates a control API client, calls work and closes the client.
+func (a *app) withControl(work func(ctx context.Context, c *controlClient, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		c, err := a.control()
+		c, err := a.newControlClient()
 		if err != nil {
 			return err
 		}
@@ -39,96 +39,98 @@ func (a *app) withControl(work func(ctx context.Context, c *control, args []stri
 	}
 }
 
-// about puts what was asked for before a refusal, as in "create stream orders: ...".
-func about(what string, err error) error {
+// @ prefixes err with an operation, as in "create stream orders: ...", and keeps its exit status. It returns nil if
+// err is nil.
+func withOp(op string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &statusError{status: statusOf(err), err: &sentence{text: what + ": " + err.Error(), cause: err}}
+	return &statusError{status: exitStatusOf(err), err: &messageError{text: op + ": " + err.Error(), cause: err}}
 }
 
-// lookedUp says why something was not found, and where names are.
-func lookedUp(kind, name string, err error) error {
-	if err == nil || statusOf(err) != exitMissing {
-		return about(kind+" "+visible(name), err)
+// @ adds context to an error from fetching a resource. For a not-found error it suggests the matching ls command.
+func lookupError(kind, name string, err error) error {
+	if err == nil || exitStatusOf(err) != exitNotFound {
+		return withOp(kind+" "+escapeUnprintable(name), err)
 	}
 	text := err.Error()
-	var no *apiRefusal
-	if errors.As(err, &no) {
-		text = no.Message
+	var serverErr *APIError
+	if errors.As(err, &serverErr) {
+		text = serverErr.Message
 		if kind != "signing key" {
 			text += ": see felixctl " + kind + " ls"
 		}
 	}
-	return &statusError{status: exitMissing, err: &sentence{text: text, cause: err}}
+	return &statusError{status: exitNotFound, err: &messageError{text: text, cause: err}}
 }
 
-// dotted explains a stream's name that means another stream to Kafka clients; empty for all others.
-func dotted(namespace, name string) string {
+// @ returns a hint if name is in the default namespace and contains a dot, because Kafka clients interpret it as
+// NAMESPACE.STREAM. Otherwise it returns "".
+func dottedNameHint(namespace, name string) string {
 	space, stream, ok := strings.Cut(name, ".")
 	if !ok || space == "" || stream == "" || namespace != defaultNamespace {
 		return ""
 	}
-	return fmt.Sprintf("to Kafka clients %s is stream %s of namespace %s (%s -n %s)", name, stream, space, stream, space)
+	return fmt.Sprintf("the Kafka topic name %s refers to stream %s in namespace %s (%s -n %s)", name, stream, space, stream, space)
 }
 
-// advised adds advice to the error of something that is not there.
-func advised(err error, advice string) error {
-	if advice == "" || err == nil || statusOf(err) != exitMissing {
+// @ appends hint to a not-found error. It returns other errors unchanged.
+func withNotFoundHint(err error, hint string) error {
+	if hint == "" || err == nil || exitStatusOf(err) != exitNotFound {
 		return err
 	}
-	return &statusError{status: exitMissing, err: &sentence{text: err.Error() + "; " + advice, cause: err}}
+	return &statusError{status: exitNotFound, err: &messageError{text: err.Error() + "; " + hint, cause: err}}
 }
 
-// removal is how one kind of thing is deleted.
-type removal struct {
-	kind string // as in "stream"
-	path func(c *control, name string) string
-	// goes says what goes with one thing, as in "with its records"; the error says why it cannot be deleted.
-	goes func(ctx context.Context, c *control, name string) (string, error)
+// @ defines the rm command for one kind of resource.
+type deleteSpec struct {
+	kind string // such as "stream"
+	path func(c *controlClient, name string) string
+	// @ checks that the resource exists and returns text for the confirmation prompt, such as "and its records".
+	describe func(ctx context.Context, c *controlClient, name string) (string, error)
 }
 
-// removed is one line of a deletion.
-type removed struct {
+// @ is the outcome of deleting one resource.
+type deleteResult struct {
 	Name    string `json:"name"`
 	Deleted bool   `json:"deleted"`
 	Error   string `json:"error,omitempty"`
 }
 
-// run deletes what is named, after all of it was looked up and a person has agreed.
-func (r removal) run(a *app) func(*cobra.Command, []string) error {
-	return a.withControl(func(ctx context.Context, c *control, names []string) error {
+// @ returns a cobra RunE function that looks up all named resources, asks for confirmation and deletes them.
+func (r deleteSpec) run(a *app) func(*cobra.Command, []string) error {
+	return a.withControl(func(ctx context.Context, c *controlClient, names []string) error {
 		names = unique(names)
-		deeds := make([]string, len(names))
+		targets := make([]string, len(names))
 		for i, name := range names {
-			goes, err := r.goes(ctx, c, name)
+			contents, err := r.describe(ctx, c, name)
 			if err != nil {
 				if len(names) > 1 {
-					a.say("nothing was deleted")
+					a.infof("nothing was deleted")
 				}
-				return lookedUp(r.kind, name, err)
+				return lookupError(r.kind, name, err)
 			}
-			deeds[i] = strings.TrimSpace(r.kind + " " + visible(name) + " " + goes)
+			targets[i] = strings.TrimSpace(r.kind + " " + escapeUnprintable(name) + " " + contents)
 		}
-		if err := a.confirm("delete " + strings.Join(deeds, ", ") + " for good"); err != nil {
+		if err := a.confirm("delete " + strings.Join(targets, ", ") + " for good"); err != nil {
 			return err
 		}
-		var out results[removed]
+		var out results[deleteResult]
 		for _, name := range names {
-			err := about("delete "+r.kind+" "+name, c.do(ctx, http.MethodDelete, r.path(c, name), nil, nil))
-			out.add(removed{name, err == nil, textOf(err)}, "deleted", err, name)
+			err := withOp("delete "+r.kind+" "+name, c.do(ctx, http.MethodDelete, r.path(c, name), nil, nil))
+			out.add(deleteResult{name, err == nil, errorText(err)}, "deleted", err, name)
 		}
-		return out.emit(a, "NAME")
+		return out.print(a, "NAME")
 	})
 }
 
-// count says how many there are of something, as in "3 streams".
-func count(n int, what string) string { return fmt.Sprintf("%d %s%s", n, what, plural(n)) }
+// @ formats a count with a pluralized noun, as in "3 streams".
+func countNoun(n int, noun string) string { return fmt.Sprintf("%d %s%s", n, noun, plural(n)) }
 
-// countPages goes through a listing for its length alone.
-func countPages(ctx context.Context, c *control, path string) (int, error) {
+// @ returns the number of items in a paginated list by fetching every page.
+func countItems(ctx context.Context, c *controlClient, path string) (int, error) {
 	n := 0
-	for _, err := range pages[struct{}](ctx, c, path, nil) {
+	for _, err := range listItems[struct{}](ctx, c, path, nil) {
 		if err != nil {
 			return 0, err
 		}
@@ -137,36 +139,38 @@ func countPages(ctx context.Context, c *control, path string) (int, error) {
 	return n, nil
 }
 
-// completeFrom completes names from a listing of the control API: the first argument, or with many every one.
-func (a *app) completeFrom(path func(*control) string, field string, many bool) cobra.CompletionFunc {
+// @ returns a shell completion function that offers the given JSON field of each item in a control API list. It
+// completes only the first argument unless many is true.
+func (a *app) completeFrom(path func(*controlClient) string, field string, many bool) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(given) > 0 && !many {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return offer(a.listed(cmd, path, field), given, prefix), cobra.ShellCompDirectiveNoFileComp
+		return filterCompletions(a.listNames(cmd, path, field), given, prefix), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-// completeFlagFrom completes the value of a flag in the same way.
-func (a *app) completeFlagFrom(path func(*control) string, field string) cobra.CompletionFunc {
+// @ is like CompleteFrom for a flag value.
+func (a *app) completeFlagFrom(path func(*controlClient) string, field string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		return offer(a.listed(cmd, path, field), nil, prefix), cobra.ShellCompDirectiveNoFileComp
+		return filterCompletions(a.listNames(cmd, path, field), nil, prefix), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-// listed are the names of a listing, as far as they come within the time-out. When nobody answers there are none.
-func (a *app) listed(cmd *cobra.Command, path func(*control) string, field string) (names []string) {
-	if a.prepare(cmd) != nil {
+// @ returns the given JSON field of each item in a control API list. On an error or timeout it returns the names
+// received so far.
+func (a *app) listNames(cmd *cobra.Command, path func(*controlClient) string, field string) (names []string) {
+	if a.resolveSettings(cmd) != nil {
 		return nil
 	}
-	c, err := a.control()
+	c, err := a.newControlClient()
 	if err != nil {
 		return nil
 	}
 	defer c.close()
 	ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 	defer cancel()
-	for item, err := range pages[map[string]any](ctx, c, path(c), nil) {
+	for item, err := range listItems[map[string]any](ctx, c, path(c), nil) {
 		if err != nil {
 			break
 		}
@@ -177,11 +181,11 @@ func (a *app) listed(cmd *cobra.Command, path func(*control) string, field strin
 	return names
 }
 
-// enum is the words that the API has for something; people write them in lower case, with hyphens.
+// @ lists the valid values of an API field, in the API's spelling.
 type enum []string
 
-// typed is how people write a word: AtLeastOnce is at-least-once.
-func typed(word string) string {
+// @ converts an API value to its command-line spelling: AtLeastOnce becomes at-least-once.
+func kebabCase(word string) string {
 	var b strings.Builder
 	for i, r := range word {
 		if i > 0 && r >= 'A' && r <= 'Z' {
@@ -192,15 +196,15 @@ func typed(word string) string {
 	return strings.ToLower(b.String())
 }
 
-func (e enum) typed() []string {
+func (e enum) flagValues() []string {
 	out := make([]string, len(e))
 	for i, w := range e {
-		out[i] = typed(w)
+		out[i] = kebabCase(w)
 	}
 	return out
 }
 
-// parse finds a word, however it is spelled.
+// @ returns the API value that matches s, ignoring case, hyphens and underscores.
 func (e enum) parse(flag, s string) (string, error) {
 	plain := strings.NewReplacer("-", "", "_", "").Replace(s)
 	for _, w := range e {
@@ -208,10 +212,10 @@ func (e enum) parse(flag, s string) (string, error) {
 			return w, nil
 		}
 	}
-	return "", usageErrorf("--%s %q is none of %s", flag, s, strings.Join(e.typed(), ", "))
+	return "", usageErrorf("invalid --%s %q: must be one of %s", flag, s, strings.Join(e.flagValues(), ", "))
 }
 
-// complete offers the words for a flag.
-func (e enum) complete(cmd *cobra.Command, flag string) {
-	must(cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(e.typed(), cobra.ShellCompDirectiveNoFileComp)))
+// @ registers the enum's values as shell completions for flag.
+func (e enum) registerCompletion(cmd *cobra.Command, flag string) {
+	must(cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(e.flagValues(), cobra.ShellCompDirectiveNoFileComp)))
 }

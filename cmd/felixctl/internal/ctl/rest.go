@@ -21,69 +21,68 @@ import (
 )
 
 const (
-	// maxAnswerBytes bounds an answer of the control API: a page of the largest objects has less.
-	maxAnswerBytes = 64 << 20
-	// pageLimit is how many items a listing asks for at once.
+	// @ limits a control API response body. It exceeds the size of the largest possible page.
+	maxResponseBytes = 64 << 20
+	// @ is the number of items requested per page.
 	pageLimit = 1000
 )
 
-// control is one command's way to the control API.
-type control struct {
+// @ is an HTTP client for the control API.
+type controlClient struct {
 	app    *app
-	base   string // scheme, host and path without a slash at the end
+	base   string // base URL without a trailing slash
 	http   *http.Client
 	token  string
 	tenant string
 
-	bootstrap string // the secret of a bootstrap listener, which takes it in place of a token
+	bootstrapToken string // if set, sent instead of the bearer token
 }
 
-// control makes it from the settings; nothing is dialled. The caller closes it.
-func (a *app) control() (*control, error) {
+// @ creates a control API client from the settings without connecting. The caller must close it.
+func (a *app) newControlClient() (*controlClient, error) {
 	u, err := url.Parse(a.controlURL)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
-		return nil, usageErrorf("--controlplane-url %q is not http(s)://host:port", a.controlURL)
+		return nil, usageErrorf("invalid --controlplane-url %q: expected http(s)://host:port", a.controlURL)
 	}
 	if a.controlToken == "" && a.controlTokenFile == "" {
-		return nil, usageErrorf("no token for the control API: give --controlplane-token-file, or a context that has one (a development node " +
-			"writes one: --config data/dev/felixctl.toml)")
+		return nil, usageErrorf("no control API token: pass --controlplane-token-file or use a context (for a development node, --config data/dev/felixctl.toml)")
 	}
-	c := &control{app: a, base: strings.TrimSuffix(u.String(), "/")}
-	if c.token, err = secret(a.controlToken, a.controlTokenFile, "controlplane-token-file"); err != nil {
+	c := &controlClient{app: a, base: strings.TrimSuffix(u.String(), "/")}
+	if c.token, err = loadToken(a.controlToken, a.controlTokenFile, "controlplane-token-file"); err != nil {
 		return nil, err
 	}
 	if strings.ContainsFunc(c.token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return nil, usageErrorf("the token for the control API holds characters that no token has")
+		return nil, usageErrorf("the control API token contains invalid characters")
 	}
-	if c.tenant, err = a.tenantOf(c.token); err != nil {
+	if c.tenant, err = a.resolveTenant(c.token); err != nil {
 		return nil, err
 	}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	if err := tlsFiles(conf, a.controlCAFile, "controlplane-ca-file", a.clientCertFile, a.clientKeyFile); err != nil {
+	if err := loadTLSFiles(conf, a.controlCAFile, "controlplane-ca-file", a.clientCertFile, a.clientKeyFile); err != nil {
 		return nil, err
 	}
-	if u.Scheme == "http" && !loopback(u.Hostname()) {
-		a.warn("the token goes to %s in clear text: use https", u.Host)
+	if u.Scheme == "http" && !isLoopback(u.Hostname()) {
+		a.warnf("sending the token to %s in clear text: use https", u.Host)
 	}
 	c.http = &http.Client{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: a.timeout}).DialContext, TLSClientConfig: conf, ForceAttemptHTTP2: true,
 		},
-		// A token is for one server: it does not go where that one points.
+		// Do not follow redirects, which could leak the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return c, nil
 }
 
-func loopback(host string) bool {
+func isLoopback(host string) bool {
 	ip := net.ParseIP(host)
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-func (c *control) close() { c.http.CloseIdleConnections() }
+func (c *controlClient) close() { c.http.CloseIdleConnections() }
 
-// path makes a path of segments, each of which may hold anything.
-func path(segments ...string) string {
+// @ builds a URL path from segments, escaping each one.
+func joinPath(segments ...string) string {
 	var b strings.Builder
 	for _, s := range segments {
 		b.WriteString("/" + url.PathEscape(s))
@@ -91,36 +90,37 @@ func path(segments ...string) string {
 	return b.String()
 }
 
-// inTenant is a path below the tenant, inNamespace one below the namespace.
-func (c *control) inTenant(segments ...string) string {
-	return path(append([]string{"v1", "tenants", c.tenant}, segments...)...)
+// @ returns the URL path of a resource in the configured tenant.
+func (c *controlClient) tenantPath(segments ...string) string {
+	return joinPath(append([]string{"v1", "tenants", c.tenant}, segments...)...)
 }
 
-func (c *control) inNamespace(segments ...string) string {
-	return c.inTenant(append([]string{"namespaces", c.app.namespace}, segments...)...)
+func (c *controlClient) namespacePath(segments ...string) string {
+	return c.tenantPath(append([]string{"namespaces", c.app.namespace}, segments...)...)
 }
 
-// noRoute is the server's sentence for a path that it does not have; other answers 404 are about what the path names.
-const noRoute = "there is nothing at this path"
+// @ is the server's 404 message for an unknown endpoint, as opposed to a nonexistent resource.
+const noRouteMessage = "there is nothing at this path"
 
-// apiRefusal is an answer of the control API that is no success.
-type apiRefusal struct {
+// @ is an error response from the control API.
+type APIError struct {
 	Status  int
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
 
-// Error is the server's sentence.
-func (e *apiRefusal) Error() string { return e.Message }
+// @ returns the server's message.
+func (e *APIError) Error() string { return e.Message }
 
-// do makes one call within the time-out. in, if not nil, goes out as JSON; out, if not nil, takes the answer.
-func (c *control) do(ctx context.Context, method, path string, in, out any) error {
-	_, err := c.call(ctx, method, path, in, out)
+// @ sends one request, limited by --timeout. A non-nil in is sent as JSON, and the response is decoded into a non-nil
+// out.
+func (c *controlClient) do(ctx context.Context, method, path string, in, out any) error {
+	_, err := c.doWithStatus(ctx, method, path, in, out)
 	return err
 }
 
-// call is do, and tells the status of a success.
-func (c *control) call(ctx context.Context, method, path string, in, out any) (status int, err error) {
+// @ is like Do but also returns the HTTP status of a successful response.
+func (c *controlClient) doWithStatus(ctx context.Context, method, path string, in, out any) (status int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.app.timeout)
 	defer cancel()
 	var body io.Reader
@@ -135,8 +135,8 @@ func (c *control) call(ctx context.Context, method, path string, in, out any) (s
 	if err != nil {
 		return 0, usageErrorf("--controlplane-url: %w", err)
 	}
-	if c.bootstrap != "" {
-		req.Header.Set("X-Felix-Bootstrap-Token", c.bootstrap)
+	if c.bootstrapToken != "" {
+		req.Header.Set("X-Felix-Bootstrap-Token", c.bootstrapToken)
 	} else {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
@@ -147,30 +147,30 @@ func (c *control) call(ctx context.Context, method, path string, in, out any) (s
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return 0, c.unreachable(ctx, err)
+		return 0, c.transportError(ctx, err)
 	}
-	defer func() { _ = resp.Body.Close() }() // read to its end, or not worth it
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes+1))
+	defer func() { _ = resp.Body.Close() }()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
 	if err != nil {
-		return 0, c.unreachable(ctx, err)
+		return 0, c.transportError(ctx, err)
 	}
-	if len(text) > maxAnswerBytes {
-		return 0, fmt.Errorf("the answer of %s has more than %d bytes", c.base, maxAnswerBytes)
+	if len(text) > maxResponseBytes {
+		return 0, fmt.Errorf("the response from %s exceeds %d bytes", c.base, maxResponseBytes)
 	}
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
-		return 0, c.refused(resp, text)
+		return 0, c.responseError(resp, text)
 	}
 	if out == nil {
 		return resp.StatusCode, nil
 	}
 	if err := json.Unmarshal(text, out); err != nil {
-		return 0, fmt.Errorf("%s answers with something else than this felixctl understands: %w", c.base, err)
+		return 0, fmt.Errorf("cannot decode the response from %s: %w", c.base, err)
 	}
 	return resp.StatusCode, nil
 }
 
-// unreachable says why nobody answered.
-func (c *control) unreachable(ctx context.Context, err error) error {
+// @ converts a network or TLS failure into a user-facing error with a hint.
+func (c *controlClient) transportError(ctx context.Context, err error) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return ctx.Err()
 	}
@@ -183,82 +183,82 @@ func (c *control) unreachable(ctx context.Context, err error) error {
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return unreachableErrorf("no answer from the control API at %s within %s: it hangs or is overloaded; --timeout waits longer", c.base, c.app.timeout)
+		return unreachableErrorf("no response from the control API at %s within %s: it may be overloaded; try a longer --timeout", c.base, c.app.timeout)
 	case errors.As(err, &unknown):
-		return unreachableErrorf("the certificate of %s is signed by nobody known here: name its authority with --controlplane-ca-file", c.base)
+		return unreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --controlplane-ca-file", c.base)
 	case errors.As(err, &name):
-		return unreachableErrorf("the certificate of %s is for another name: %w", c.base, err)
+		return unreachableErrorf("the certificate of %s does not match the host name: %w", c.base, err)
 	case errors.As(err, &plain), strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"):
-		return unreachableErrorf("the server at %s does not speak TLS: use http://", c.base)
+		return unreachableErrorf("the server at %s does not use TLS: use http://", c.base)
 	}
-	return unreachableErrorf("no control API answers at %s (%w): start a node with `felix serve`, or name another with --controlplane-url", c.base, err)
+	return unreachableErrorf("cannot reach the control API at %s (%w): start a server with `felix serve`, or check --controlplane-url", c.base, err)
 }
 
-// refused turns an answer that is no success into a sentence that says what to do.
-func (c *control) refused(resp *http.Response, text []byte) error {
-	no := &apiRefusal{Status: resp.StatusCode}
-	if err := json.Unmarshal(text, no); err != nil || no.Message == "" {
-		// Something else answers: a proxy, or another server.
-		return refusedErrorf("%s answers %s and nothing that a control API says: check --controlplane-url", c.base, resp.Status)
+// @ converts a non-2xx response into a user-facing error with a hint and an exit status.
+func (c *controlClient) responseError(resp *http.Response, text []byte) error {
+	serverErr := &APIError{Status: resp.StatusCode}
+	if err := json.Unmarshal(text, serverErr); err != nil || serverErr.Message == "" {
+		// The response probably came from a proxy or an unrelated server.
+		return rejectedErrorf("%s returned %s, which is not a control API response: check --controlplane-url", c.base, resp.Status)
 	}
-	no.Status = resp.StatusCode
-	status, advice := exitRefused, ""
-	switch no.Status {
+	serverErr.Status = resp.StatusCode
+	status, hint := exitRejected, ""
+	switch serverErr.Status {
 	case http.StatusUnauthorized:
-		no.Message, advice = "the control API does not accept the token, or the tenant does not exist", c.tokenAdvice()
+		serverErr.Message, hint = "the control API rejected the token, or the tenant does not exist", c.tokenAdvice()
 	case http.StatusNotFound:
-		status = exitMissing
-		if no.Message == noRoute {
-			status, advice = exitRefused, "this server does not have that yet, or --controlplane-url has a path too many"
+		status = exitNotFound
+		if serverErr.Message == noRouteMessage {
+			status, hint = exitRejected, "the server does not support this operation, or --controlplane-url includes an extra path"
 		}
-		if space := c.app.namespace; no.Message == "namespace "+space+" does not exist" {
-			advice = "see felixctl namespace ls, or make it with felixctl namespace create " + space
+		if space := c.app.namespace; serverErr.Message == "namespace "+space+" does not exist" {
+			hint = "see felixctl namespace ls, or create it with felixctl namespace create " + space
 		}
 	case http.StatusServiceUnavailable:
-		status, advice = exitUnreachable, "try again, and look whether it did take effect"
+		status, hint = exitUnreachable, "check whether the request took effect, then try again"
 	case http.StatusInternalServerError:
 		status = exitFailure
 	}
-	message := no.Message
-	if advice != "" {
-		message += ": " + advice
+	message := serverErr.Message
+	if hint != "" {
+		message += ": " + hint
 	}
-	return &statusError{status: status, err: &sentence{text: message + " (" + codeOf(no) + ")", cause: no}}
+	return &statusError{status: status, err: &messageError{text: message + " (" + codeOf(serverErr) + ")", cause: serverErr}}
 }
 
-func codeOf(no *apiRefusal) string {
-	return strconv.Itoa(no.Status) + " " + no.Code
+func codeOf(serverErr *APIError) string {
+	return strconv.Itoa(serverErr.Status) + " " + serverErr.Code
 }
 
 // tokenAdvice says what is wrong with the token, as far as it can be seen from here.
-func (c *control) tokenAdvice() string {
-	return tokenAdvice(c.token, auth.AudienceControlPlane, c.tenant)
+func (c *controlClient) tokenAdvice() string {
+	return tokenHint(c.token, auth.AudienceControlPlane, c.tenant)
 }
 
-func tokenAdvice(token, audience, tenant string) string {
-	said, err := auth.Look(token)
+func tokenHint(token, audience, tenant string) string {
+	claims, err := auth.Look(token)
 	switch {
 	case err != nil:
-		return "what was sent is no Felix token (" + auth.DetailOf(err) + ")"
-	case said.Audience != audience:
-		return fmt.Sprintf("the token is for audience %s, and this takes one for %s", said.Audience, audience)
-	case !time.Now().Before(said.Expires):
-		return "the token has expired at " + said.Expires.UTC().Format(time.RFC3339)
-	case said.Tenant != tenant && strings.HasPrefix(said.KeyID, auth.DevelopmentKeyPrefix):
+		return "not a Felix token (" + auth.DetailOf(err) + ")"
+	case claims.Audience != audience:
+		return fmt.Sprintf("the token is for audience %s, but this command requires %s", claims.Audience, audience)
+	case !time.Now().Before(claims.Expires):
+		return "the token expired at " + claims.Expires.UTC().Format(time.RFC3339)
+	case claims.Tenant != tenant && strings.HasPrefix(claims.KeyID, auth.DevelopmentKeyPrefix):
 		mint := "felixctl token mint --tenant " + tenant
 		if audience == auth.AudienceControlPlane {
 			mint += " --audience controlplane"
 		}
-		return fmt.Sprintf("the token is of tenant %s, and --tenant is %s: %s makes one", said.Tenant, tenant, mint)
-	case said.Tenant != tenant:
-		return fmt.Sprintf("the token is of tenant %s, and --tenant is %s", said.Tenant, tenant)
+		return fmt.Sprintf("the token is for tenant %s, but --tenant is %s: create a token with `%s`", claims.Tenant, tenant, mint)
+	case claims.Tenant != tenant:
+		return fmt.Sprintf("the token is for tenant %s, but --tenant is %s", claims.Tenant, tenant)
 	default:
-		return "felixctl token show says what is in the token"
+		return "inspect the token with felixctl token show"
 	}
 }
 
-// pages goes through a listing to its end, page by page. Each page has the time-out for itself.
-func pages[T any](ctx context.Context, c *control, path string, query url.Values) iter.Seq2[T, error] {
+// @ iterates over all items of a paginated control API list. --timeout applies to each page separately.
+func listItems[T any](ctx context.Context, c *controlClient, path string, query url.Values) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		q := url.Values{"limit": {strconv.Itoa(pageLimit)}}
 		for k, v := range query {
@@ -284,7 +284,7 @@ func pages[T any](ctx context.Context, c *control, path string, query url.Values
 			}
 			if page.Next == q.Get("cursor") {
 				var none T
-				yield(none, errors.New("the listing does not move on: the server gives one cursor twice"))
+				yield(none, errors.New("pagination failed: the server returned the same cursor twice"))
 				return
 			}
 			q.Set("cursor", page.Next)

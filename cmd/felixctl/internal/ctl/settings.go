@@ -17,15 +17,15 @@ import (
 	"github.com/felixlog/felix/auth"
 )
 
-// settings are what all commands share. After prepare they hold what counts for the command: flag, then environment, then context,
-// then default.
+// @ holds the global options. ResolveSettings takes each one from the first source that has it: flag, environment,
+// context, default.
 type settings struct {
-	contextFile string
+	configPath  string
 	contextName string
 
-	brokers        string // of the listener that the command speaks to
-	ownBrokers     string // what they are when --brokers does not say
-	otherBrokers   string // of the other listener: the native one for Kafka commands, the Kafka one for native commands
+	brokers        string // addresses of the listener that the command uses
+	defaultBrokers string // the value Brokers would have without --brokers
+	otherBrokers   string // native addresses for a Kafka command and vice versa; used in hints
 	tenant         string
 	namespace      string
 	token          string
@@ -47,7 +47,7 @@ type settings struct {
 	timeout time.Duration
 }
 
-// serverKind is what a command speaks to.
+// @ identifies the endpoint that a command connects to.
 type serverKind string
 
 const (
@@ -57,11 +57,11 @@ const (
 	controlServer serverKind = "control"
 )
 
-// serverAnnotation marks a command, and those below it, with its server.
+// @ is the cobra annotation key that stores a command's ServerKind.
 const serverAnnotation = "felixctl/server"
 
-// of marks commands with what they speak to.
-func of(s serverKind, commands ...*cobra.Command) []*cobra.Command {
+// @ marks commands and their subcommands as using endpoint s, and adds them to the matching help group.
+func forServer(s serverKind, commands ...*cobra.Command) []*cobra.Command {
 	for _, c := range commands {
 		if c.Annotations == nil {
 			c.Annotations = map[string]string{}
@@ -72,7 +72,7 @@ func of(s serverKind, commands ...*cobra.Command) []*cobra.Command {
 	return commands
 }
 
-// serverOf is what a command speaks to: its own mark, or the nearest above.
+// @ returns the endpoint that cmd uses, which it may inherit from an ancestor.
 func serverOf(cmd *cobra.Command) serverKind {
 	for c := cmd; c != nil; c = c.Parent() {
 		if s, ok := c.Annotations[serverAnnotation]; ok {
@@ -82,7 +82,7 @@ func serverOf(cmd *cobra.Command) serverKind {
 	return noServer
 }
 
-// Where servers listen when nothing says otherwise: as a node in the single-node profile does.
+// Defaults, which match a development node.
 const (
 	defaultKafkaBrokers  = "127.0.0.1:9092"
 	defaultNativeBrokers = "127.0.0.1:5000"
@@ -90,36 +90,36 @@ const (
 	defaultNamespace     = "default"
 )
 
-// setting is one setting's three sources; key "" means that a context does not hold it.
+// @ defines a string setting by its flag, environment variable and context key. key is empty if the setting does not
+// map to a single context key.
 type setting struct {
-	flag, variable, key string
-	into                func(*settings) *string
-	usage               string
+	flag, envVar, key string
+	field             func(*settings) *string
+	usage             string
 }
 
-// settingTable holds every setting of text. Values of the environment are taken in prepare and are no defaults of flags, so that help does
-// not print a token.
+// @ lists the global string settings. Environment values are not used as flag defaults, because help prints defaults
+// and would reveal tokens.
 var settingTable = []setting{
 	{
-		"config", "FELIX_CLI_CONFIG", "", func(s *settings) *string { return &s.contextFile },
-		"`file` of contexts; felixctl/config.toml in your configuration directory",
+		"config", "FELIX_CLI_CONFIG", "", func(s *settings) *string { return &s.configPath },
+		"context `file`; defaults to felixctl/config.toml in your configuration directory",
 	},
 	{
 		"context", "FELIX_CONTEXT", "", func(s *settings) *string { return &s.contextName },
-		"`name` of the context to use; the file's current one",
+		"`name` of the context to use; defaults to the current context",
 	},
 	{
 		"brokers", "FELIX_BROKERS", "", func(s *settings) *string { return &s.brokers },
-		"`host:port,...` to ask first: of the native listener (127.0.0.1:5000), or with Kafka commands " +
-			"of the Kafka listener (127.0.0.1:9092; FELIX_KAFKA_BROKERS comes first)",
+		"bootstrap brokers as `host:port,...`; defaults to 127.0.0.1:5000, or 127.0.0.1:9092 for Kafka commands, which check FELIX_KAFKA_BROKERS first",
 	},
 	{
 		"tenant", "FELIX_AUTH_TENANT", "tenant", func(s *settings) *string { return &s.tenant },
-		"tenant to work in; the token's own",
+		"tenant name, also the SASL user for Kafka commands; defaults to the token's tenant",
 	},
 	{
 		"token", "FELIX_AUTH_TOKEN", "token", func(s *settings) *string { return &s.token },
-		"token for brokers; for Kafka commands the password of the login",
+		"broker token, also the SASL password for Kafka commands",
 	},
 	{
 		"token-file", "FELIX_AUTH_TOKEN_FILE", "token_file", func(s *settings) *string { return &s.tokenFile },
@@ -127,27 +127,27 @@ var settingTable = []setting{
 	},
 	{
 		"ca-file", "FELIX_CA_FILE", "ca_file", func(s *settings) *string { return &s.caFile },
-		"certificate authority of brokers, PEM",
+		"PEM file of CA certificates for verifying brokers",
 	},
 	{
 		"client-cert-file", "FELIX_CLIENT_CERT_FILE", "client_cert_file", func(s *settings) *string { return &s.clientCertFile },
-		"certificate to show where one is asked for, PEM",
+		"PEM client certificate for mutual TLS",
 	},
 	{
 		"client-key-file", "FELIX_CLIENT_KEY_FILE", "client_key_file", func(s *settings) *string { return &s.clientKeyFile },
-		"its private key, PEM",
+		"PEM private key of the client certificate",
 	},
 	{
 		"server-name", "FELIX_SERVER_NAME", "server_name", func(s *settings) *string { return &s.serverName },
-		"name that brokers' certificates must have",
+		"host name to verify in broker certificates",
 	},
 	{
 		"controlplane-url", "FELIX_CONTROLPLANE_URL", "controlplane_url", func(s *settings) *string { return &s.controlURL },
-		"`URL` of the control API; " + defaultControlURL,
+		"control API `URL`; defaults to " + defaultControlURL,
 	},
 	{
 		"controlplane-token", "FELIX_CONTROLPLANE_TOKEN", "controlplane_token", func(s *settings) *string { return &s.controlToken },
-		"token for the control API",
+		"control API token",
 	},
 	{
 		"controlplane-token-file", "FELIX_CONTROLPLANE_TOKEN_FILE", "controlplane_token_file", func(s *settings) *string { return &s.controlTokenFile },
@@ -155,32 +155,32 @@ var settingTable = []setting{
 	},
 	{
 		"controlplane-ca-file", "FELIX_CONTROLPLANE_CA", "controlplane_ca_file", func(s *settings) *string { return &s.controlCAFile },
-		"certificate authority of the control API, PEM",
+		"PEM file of CA certificates for verifying the control API",
 	},
 }
 
-// namespaceSetting is a flag of the commands that have namespaces alone: to Kafka clients the namespace is part of a topic's name.
+// @ defines --namespace. The flag is not global, because Kafka commands take the namespace from the topic name.
 var namespaceSetting = setting{
 	"namespace", "FELIX_NAMESPACE", "namespace", func(s *settings) *string { return &s.namespace },
-	"namespace to work in; the one of the name " + defaultNamespace + " if not given",
+	"namespace to use; defaults to \"" + defaultNamespace + "\"",
 }
 
-// secretFile names the setting that another one may stand in for: one of the two, from one place.
-var secretFile = map[string]string{
+// @ maps each token flag to its file flag and back. Setting either one overrides both in lower-priority sources.
+var alternativeTokenFlag = map[string]string{
 	"token": "token-file", "token-file": "token", "controlplane-token": "controlplane-token-file", "controlplane-token-file": "controlplane-token",
 }
 
-// addFlags adds the flags that every command has.
-func (a *app) addFlags(root *cobra.Command) {
+// @ registers the flags that all commands share.
+func (a *app) addGlobalFlags(root *cobra.Command) {
 	f := root.PersistentFlags()
 	for _, s := range settingTable {
-		f.StringVar(s.into(&a.settings), s.flag, "", s.usage+" ("+s.variable+")")
+		f.StringVar(s.field(&a.settings), s.flag, "", s.usage+" ("+s.envVar+")")
 	}
-	f.BoolVar(&a.useTLS, "tls", false, "use TLS with the Kafka listener; implied by --ca-file and --server-name")
-	f.StringVarP(&a.output, "output", "o", outputTable, "`table` for people or json for programs")
-	f.BoolVar(&a.asJSON, "json", false, "the same as -o json")
-	f.BoolVarP(&a.yes, "yes", "y", false, "do not ask before something is deleted")
-	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long to wait for the server")
+	f.BoolVar(&a.useTLS, "tls", false, "use TLS for Kafka commands; implied by --ca-file and --server-name")
+	f.StringVarP(&a.output, "output", "o", outputTable, "output `format`: table or json")
+	f.BoolVar(&a.asJSON, "json", false, "shorthand for -o json")
+	f.BoolVarP(&a.yes, "yes", "y", false, "skip confirmation prompts")
+	f.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long to wait for a server response")
 	must(root.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{outputTable, outputJSON}, cobra.ShellCompDirectiveNoFileComp)))
 	must(root.RegisterFlagCompletionFunc("context", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return a.contextNames(), cobra.ShellCompDirectiveNoFileComp
@@ -188,19 +188,20 @@ func (a *app) addFlags(root *cobra.Command) {
 	must(root.RegisterFlagCompletionFunc("tenant", a.completeFlagFrom(tenantsPath, "tenant_id")))
 }
 
-// namespaced gives commands the flag for a namespace.
-func (a *app) namespaced(commands ...*cobra.Command) []*cobra.Command {
+// @ adds the --namespace flag to commands and returns them.
+func (a *app) withNamespaceFlag(commands ...*cobra.Command) []*cobra.Command {
 	for _, c := range commands {
 		s := namespaceSetting
-		c.PersistentFlags().StringVarP(s.into(&a.settings), s.flag, "n", "", s.usage+" ("+s.variable+")")
+		c.PersistentFlags().StringVarP(s.field(&a.settings), s.flag, "n", "", s.usage+" ("+s.envVar+")")
 		must(c.RegisterFlagCompletionFunc(s.flag, a.completeFlagFrom(namespacesPath, "namespace")))
 	}
 	return commands
 }
 
-// prepare fills in the settings of a command and refuses those that cannot be, before anything is dialled.
-func (a *app) prepare(cmd *cobra.Command) error {
-	if err := a.checkOutput(); err != nil {
+// @ merges flags, environment and context into the settings for cmd and validates them. Completion functions must
+// call it themselves, because cobra runs PersistentPreRunE before it parses the flags of the command being completed.
+func (a *app) resolveSettings(cmd *cobra.Command) error {
+	if err := a.validateOutput(); err != nil {
 		return err
 	}
 	if a.timeout <= 0 {
@@ -208,72 +209,74 @@ func (a *app) prepare(cmd *cobra.Command) error {
 	}
 	for _, pair := range [][2]string{{"token", "token-file"}, {"controlplane-token", "controlplane-token-file"}} {
 		if cmd.Flags().Changed(pair[0]) && cmd.Flags().Changed(pair[1]) {
-			return usageErrorf("--%s and --%s exclude each other: a token comes from one place", pair[0], pair[1])
+			return usageErrorf("--%s and --%s are mutually exclusive", pair[0], pair[1])
 		}
 	}
 	if a.asJSON && cmd.Flags().Changed("output") && a.output != outputJSON {
-		return usageErrorf("--json and -o %s exclude each other", a.output)
+		return usageErrorf("--json and -o %s are mutually exclusive", a.output)
 	}
-	env := environment(a.p.Environ)
-	for _, s := range settingTable[:2] { // where contexts are
-		// The --config of topic create may have been given without naming a file.
-		if into := s.into(&a.settings); !cmd.Flags().Changed(s.flag) || s.flag == "config" && *into == "" {
-			*into = env[s.variable]
+	env := parseEnviron(a.proc.Environ)
+	for _, s := range settingTable[:2] { // --config and --context select the context, so resolve them first
+		// "topic create --config name=value" marks the flag as changed without setting a path.
+		if into := s.field(&a.settings); !cmd.Flags().Changed(s.flag) || s.flag == "config" && *into == "" {
+			*into = env[s.envVar]
 		}
 	}
 	to := serverOf(cmd)
 	if to == noServer {
-		a.fill(cmd, noServer, nil)
+		a.mergeSources(cmd, noServer, nil)
 		return nil
 	}
-	c, err := a.chosenContext()
+	c, err := a.selectedContext()
 	if err != nil {
 		return err
 	}
-	return a.take(cmd, to, c)
+	return a.applyContext(cmd, to, c)
 }
 
-// take fills in the settings for a server and checks them.
-func (a *app) take(cmd *cobra.Command, to serverKind, c settingsContext) error {
+// @ resolves and validates the settings for the given endpoint, using c for values that no flag or environment
+// variable sets.
+func (a *app) applyContext(cmd *cobra.Command, to serverKind, c contextSettings) error {
 	if to == kafkaServer {
 		var err error
 		if c, err = a.kafkaContext(c); err != nil {
 			return err
 		}
 	}
-	a.fill(cmd, to, c)
+	a.mergeSources(cmd, to, c)
 	if (a.clientCertFile == "") != (a.clientKeyFile == "") {
-		return usageErrorf("a client certificate is --client-cert-file together with --client-key-file")
+		return usageErrorf("--client-cert-file and --client-key-file must be used together")
 	}
 	if to == kafkaServer && (a.tenant == "") != (a.token == "" && a.tokenFile == "") {
-		return usageErrorf("a login to the Kafka listener is --tenant together with --token or --token-file; where it asks for none, leave out all of them")
+		return usageErrorf("Kafka SASL authentication requires both --tenant and --token or --token-file; omit them if the listener does not use SASL")
 	}
-	if to == kafkaServer && a.tenant != "" && !a.tls() {
-		a.warnOfClearText()
+	if to == kafkaServer && a.tenant != "" && !a.kafkaUsesTLS() {
+		a.warnIfClearText()
 	}
 	return nil
 }
 
-// warnOfClearText warns when a login to the Kafka listener leaves this machine without TLS.
-func (a *app) warnOfClearText() {
+// @ warns that the SASL password will be sent unencrypted if any seed broker is not a loopback address.
+func (a *app) warnIfClearText() {
 	seeds, err := parseSeeds(a.brokers, kafkaPort)
 	if err != nil {
-		return // told when they are dialled
+		return // reported when connecting
 	}
 	for _, seed := range seeds {
-		if host, _, err := net.SplitHostPort(seed); err == nil && !loopback(host) {
-			a.warn("the token goes to %s in clear text: use --tls or --ca-file", seed)
+		if host, _, err := net.SplitHostPort(seed); err == nil && !isLoopback(host) {
+			a.warnf("sending the token to %s in clear text: use --tls or --ca-file", seed)
 			return
 		}
 	}
 }
 
-// kafkaContext is what of a context counts for the Kafka listener, which kafka_security says: that one may have no login and no TLS while
-// the native listener has both.
-func (a *app) kafkaContext(c settingsContext) (settingsContext, error) {
+// @ returns a copy of c without the SASL or TLS settings that kafka_security disables, and enables TLS if
+// kafka_security requires it. This lets one context describe a plaintext Kafka listener and a secured native
+// listener.
+func (a *app) kafkaContext(c contextSettings) (contextSettings, error) {
 	security := c["kafka_security"]
-	if !slices.Contains(kafkaSecurities, security) && security != "" {
-		return nil, usageErrorf("kafka_security = %q is none of %s", security, strings.Join(kafkaSecurities, ", "))
+	if !slices.Contains(kafkaSecurityModes, security) && security != "" {
+		return nil, usageErrorf("invalid kafka_security %q: must be one of %s", security, strings.Join(kafkaSecurityModes, ", "))
 	}
 	c = maps.Clone(c)
 	if security == securityPlaintext || security == securityTLS {
@@ -291,43 +294,44 @@ func (a *app) kafkaContext(c settingsContext) (settingsContext, error) {
 	return c, nil
 }
 
-// fill takes each setting from its first source that has it.
-func (a *app) fill(cmd *cobra.Command, to serverKind, c settingsContext) {
-	env := environment(a.p.Environ)
-	given := func(s setting) bool { return cmd.Flags().Changed(s.flag) || env[s.variable] != "" }
+// @ sets each setting from its flag, environment variable, context key or default, in that order of priority.
+func (a *app) mergeSources(cmd *cobra.Command, to serverKind, c contextSettings) {
+	env := parseEnviron(a.proc.Environ)
+	given := func(s setting) bool { return cmd.Flags().Changed(s.flag) || env[s.envVar] != "" }
 	byFlag := map[string]setting{}
 	for _, s := range settingTable {
 		byFlag[s.flag] = s
 	}
 	for _, s := range append(slices.Clone(settingTable[2:]), namespaceSetting) {
-		into := s.into(&a.settings)
-		other, isSecret := byFlag[secretFile[s.flag]]
+		into := s.field(&a.settings)
+		other, isSecret := byFlag[alternativeTokenFlag[s.flag]]
 		switch {
 		case cmd.Flags().Changed(s.flag):
 		case isSecret && cmd.Flags().Changed(other.flag):
-			*into = "" // a file on the command line beats a token of the environment
-		case env[s.variable] != "":
-			*into = env[s.variable]
+			*into = "" // the alternative flag overrides the environment
+		case env[s.envVar] != "":
+			*into = env[s.envVar]
 		case isSecret && given(other):
-			*into = "" // a token of the environment beats a file of the context
+			*into = "" // the alternative environment variable overrides the context
 		default:
 			*into = c[s.key]
 		}
 	}
-	a.ownBrokers, a.otherBrokers = firstOf(env["FELIX_BROKERS"], c["brokers"], defaultNativeBrokers), firstOf(c["kafka_brokers"], defaultKafkaBrokers)
+	a.defaultBrokers, a.otherBrokers = firstOf(env["FELIX_BROKERS"], c["brokers"], defaultNativeBrokers), firstOf(c["kafka_brokers"], defaultKafkaBrokers)
 	if to == kafkaServer {
-		a.ownBrokers, a.otherBrokers = firstOf(env["FELIX_KAFKA_BROKERS"], env["FELIX_BROKERS"], c["kafka_brokers"], defaultKafkaBrokers),
+		a.defaultBrokers, a.otherBrokers = firstOf(env["FELIX_KAFKA_BROKERS"], env["FELIX_BROKERS"], c["kafka_brokers"], defaultKafkaBrokers),
 			firstOf(c["brokers"], defaultNativeBrokers)
 	}
 	if !cmd.Flags().Changed("brokers") {
-		a.brokers = a.ownBrokers
+		a.brokers = a.defaultBrokers
 	}
 	a.namespace = firstOf(a.namespace, defaultNamespace)
 	a.controlURL = firstOf(a.controlURL, defaultControlURL)
 }
 
-// misdirected says that brokers are the other listener's, and what to do; empty when that is not known. own and other name the listeners.
-func (a *app) misdirected(own, ownPort, other, otherPort string) string {
+// @ returns a hint if --brokers seems to point at the Kafka listener for a native command or vice versa, and ""
+// otherwise. own names the listener that the command needs.
+func (a *app) wrongListenerHint(own, ownPort, other, otherPort string) string {
 	asked, err1 := parseSeeds(a.brokers, ownPort)
 	others, err2 := parseSeeds(a.otherBrokers, otherPort)
 	if err1 != nil || err2 != nil {
@@ -335,12 +339,12 @@ func (a *app) misdirected(own, ownPort, other, otherPort string) string {
 	}
 	for _, seed := range asked {
 		host, port, err := net.SplitHostPort(seed)
-		if err != nil || !slices.Contains(others, seed) && (port != otherPort || !loopback(host)) {
+		if err != nil || !slices.Contains(others, seed) && (port != otherPort || !isLoopback(host)) {
 			continue
 		}
-		text := "that is the " + other + " listener, and this command speaks to the " + own + " one"
-		if a.ownBrokers != a.brokers {
-			text += ", at " + a.ownBrokers
+		text := "that is the " + other + " listener, but this command needs the " + own + " one"
+		if a.defaultBrokers != a.brokers {
+			text += ", at " + a.defaultBrokers
 		}
 		return text
 	}
@@ -357,8 +361,8 @@ func firstOf(list ...string) string {
 	return ""
 }
 
-// secret is a token, from where the settings say it is; file is the flag that names the file, for errors.
-func secret(token, file, flag string) (string, error) {
+// @ returns token if it is set, and the trimmed contents of file otherwise. flag is the flag name to use in errors.
+func loadToken(token, file, flag string) (string, error) {
 	if token != "" {
 		return token, nil
 	}
@@ -372,20 +376,20 @@ func secret(token, file, flag string) (string, error) {
 	return token, nil
 }
 
-// tenantOf is the tenant to work in: that of the settings, or else the token's own.
-func (a *app) tenantOf(token string) (string, error) {
+// @ returns the configured tenant, or the tenant named in token if none is configured.
+func (a *app) resolveTenant(token string) (string, error) {
 	if a.tenant != "" {
 		return a.tenant, nil
 	}
-	said, err := auth.Look(token)
+	claims, err := auth.Look(token)
 	if err != nil {
-		return "", usageErrorf("no tenant: give --tenant, for the token is no Felix token that would name one (%s)", auth.DetailOf(err))
+		return "", usageErrorf("--tenant is required because the token is not a Felix token (%s)", auth.DetailOf(err))
 	}
-	return said.Tenant, nil
+	return claims.Tenant, nil
 }
 
-// tlsFiles adds an authority and a client certificate to a configuration; empty names add nothing.
-func tlsFiles(conf *tls.Config, ca, caFlag, cert, key string) error {
+// @ loads a CA bundle and a client key pair into conf. Empty paths are skipped.
+func loadTLSFiles(conf *tls.Config, ca, caFlag, cert, key string) error {
 	if ca != "" {
 		text, err := os.ReadFile(ca)
 		if err != nil {
@@ -393,7 +397,7 @@ func tlsFiles(conf *tls.Config, ca, caFlag, cert, key string) error {
 		}
 		conf.RootCAs = x509.NewCertPool()
 		if !conf.RootCAs.AppendCertsFromPEM(text) {
-			return usageErrorf("--%s: %s holds no certificate", caFlag, ca)
+			return usageErrorf("--%s: %s contains no certificate", caFlag, ca)
 		}
 	}
 	if cert != "" {
@@ -406,15 +410,15 @@ func tlsFiles(conf *tls.Config, ca, caFlag, cert, key string) error {
 	return nil
 }
 
-// chosenContext is the context that the settings name, or the current one; nil when there is none.
-func (a *app) chosenContext() (settingsContext, error) {
-	file, err := a.contexts()
-	if err != nil && (!errors.Is(err, fs.ErrNotExist) || a.contextFile != "") {
+// @ returns the context selected by --context, or the file's current context. It returns nil if there is neither.
+func (a *app) selectedContext() (contextSettings, error) {
+	file, err := a.loadContexts()
+	if err != nil && (!errors.Is(err, fs.ErrNotExist) || a.configPath != "") {
 		return nil, usageErrorf("context file: %w", err)
 	}
 	name := firstOf(a.contextName, file.current)
 	if name == "" {
 		return nil, nil
 	}
-	return file.named(name)
+	return file.lookup(name)
 }

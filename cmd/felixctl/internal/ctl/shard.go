@@ -29,53 +29,54 @@ type shardRow struct {
 	Next  *int64 `json:"next_offset,omitempty"`
 }
 
-// kindStream is the kind of a stream's shards; those of caches have another.
+// @ is the shard kind of streams, as opposed to caches.
 const kindStream = "stream"
 
-func shardsPath(*control) string { return path("v1", "shard-assignments") }
+func shardsPath(*controlClient) string { return joinPath("v1", "shard-assignments") }
 
 func (a *app) shardCommand() *cobra.Command {
-	return family("shard", "List which node leads and holds each shard", []string{"shards"}, a.shardList())
+	return parentCommand("shard", "Show shard assignments", []string{"shards"}, a.shardList())
 }
 
 func (a *app) shardList() *cobra.Command {
 	var leader, name string
 	list := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List which node leads and holds each shard, of all tenants", Args: noArgs,
-		Long: "List the shards of all tenants with the nodes that lead and hold them. --tenant and --namespace, where they are given as flags,\n" +
-			"keep only theirs.",
+		Use: "ls", Aliases: []string{"list"}, Short: "List the leader and replicas of each shard", Args: noArgs,
+		Long: `List the leader and replicas of each shard across all tenants. --tenant and --namespace filter the list
+only when they are given as flags.`,
 		Example: "  felixctl shard ls --name orders\n  felixctl shard ls --leader node-1 -o json",
 	}
-	list.Flags().StringVar(&leader, "leader", "", "only shards that this node leads")
-	list.Flags().StringVar(&name, "name", "", "only shards of the stream or cache of this name")
+	list.Flags().StringVar(&leader, "leader", "", "list only shards led by this node")
+	list.Flags().StringVar(&name, "name", "", "list only shards of this stream or cache")
 	must(list.RegisterFlagCompletionFunc("leader", a.completeNodes()))
 	list.RunE = func(cmd *cobra.Command, args []string) error {
 		flag := cmd.Flags().Changed
-		return a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			l := a.listing("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION", "STATE")
-			for s, err := range pages[shardRow](ctx, c, shardsPath(c), only("leader", leader)) {
+		return a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			l := a.newListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION", "STATE")
+			for s, err := range listItems[shardRow](ctx, c, shardsPath(c), filterQuery("leader", leader)) {
 				if err != nil {
 					return err
 				}
 				if name != "" && s.Stream != name || flag("tenant") && s.TenantID != a.tenant || flag("namespace") && s.Namespace != a.namespace {
 					continue
 				}
-				err := l.add(s, s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard), orWord(s.Leader), join(s.Replicas),
+				err := l.add(s, s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard), orDash(s.Leader), joinCommas(s.Replicas),
 					strconv.FormatInt(s.Generation, 10), s.State)
 				if err != nil {
 					return err
 				}
 			}
-			return l.end()
+			return l.finish()
 		})(cmd, args)
 	}
 	return list
 }
 
-// shardsOf finds the shards of one stream. The listing has no filter for it but an order, so reading stops behind it.
-func (c *control) shardsOf(ctx context.Context, tenant, namespace, name string) ([]shardRow, error) {
+// @ returns the shard assignments of one stream, in shard order. The API cannot filter by stream, but its list is
+// sorted, so the scan stops after the stream's last shard.
+func (c *controlClient) streamShards(ctx context.Context, tenant, namespace, name string) ([]shardRow, error) {
 	out := []shardRow{}
-	for s, err := range pages[shardRow](ctx, c, shardsPath(c), nil) {
+	for s, err := range listItems[shardRow](ctx, c, shardsPath(c), nil) {
 		if err != nil {
 			return nil, err
 		}

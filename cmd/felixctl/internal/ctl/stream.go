@@ -36,7 +36,7 @@ type streamRow struct {
 
 const routingModulo = "modulo"
 
-// The words of the API.
+// Valid values of the enum fields of streams and caches.
 var (
 	kinds         = enum{"Stream", "Queue"}
 	consistencies = enum{"Leader", "Quorum"}
@@ -45,20 +45,20 @@ var (
 )
 
 func (a *app) streamCommand() *cobra.Command {
-	return family("stream", "List, show, create, change and delete streams", []string{"streams"},
+	return parentCommand("stream", "List, show, create, change and delete streams", []string{"streams"},
 		a.streamList(), a.streamInfo(), a.streamCreate(), a.streamSet(), a.streamRemove())
 }
 
-func streamsPath(c *control) string { return c.inNamespace("streams") }
+func streamsPath(c *controlClient) string { return c.namespacePath("streams") }
 
 func (a *app) completeStreams(many bool) cobra.CompletionFunc {
 	return a.completeFrom(streamsPath, "stream", many)
 }
 
-// stream asks for one stream.
-func (c *control) stream(ctx context.Context, name string) (s streamRow, err error) {
-	if err := c.do(ctx, http.MethodGet, c.inNamespace("streams", name), nil, &s); err != nil {
-		return s, advised(lookedUp("stream", name, err), dotted(c.app.namespace, name))
+// @ fetches a stream in the configured namespace and fills in the default routing, which the API omits.
+func (c *controlClient) getStream(ctx context.Context, name string) (s streamRow, err error) {
+	if err := c.do(ctx, http.MethodGet, c.namespacePath("streams", name), nil, &s); err != nil {
+		return s, withNotFoundHint(lookupError("stream", name, err), dottedNameHint(c.app.namespace, name))
 	}
 	s.Routing = firstOf(s.Routing, routingModulo)
 	return s, nil
@@ -66,40 +66,40 @@ func (c *control) stream(ctx context.Context, name string) (s streamRow, err err
 
 func (a *app) streamList() *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List the streams of a namespace that the token may manage", Args: noArgs,
+		Use: "ls", Aliases: []string{"list"}, Short: "List the streams you can manage in a namespace", Args: noArgs,
 		Example: "  felixctl stream ls -n shop -o json",
-		RunE: a.withControl(func(ctx context.Context, c *control, _ []string) error {
-			l := a.listing("STREAM", "SHARDS", "REPLICAS", "DURABLE", "CONSISTENCY", "MAX AGE", "MAX SIZE")
-			for s, err := range pages[streamRow](ctx, c, streamsPath(c), nil) {
+		RunE: a.withControl(func(ctx context.Context, c *controlClient, _ []string) error {
+			l := a.newListWriter("STREAM", "SHARDS", "REPLICAS", "DURABLE", "CONSISTENCY", "MAX AGE", "MAX SIZE")
+			for s, err := range listItems[streamRow](ctx, c, streamsPath(c), nil) {
 				if err != nil {
 					return err
 				}
 				s.Routing = firstOf(s.Routing, routingModulo)
-				age, size := s.Retention.words()
-				err := l.add(s, s.Stream, strconv.Itoa(s.Shards), strconv.Itoa(s.ReplicationFactor), yesNo(s.Durable), typed(s.Consistency), age, size)
+				age, size := s.Retention.formatRetention()
+				err := l.add(s, s.Stream, strconv.Itoa(s.Shards), strconv.Itoa(s.ReplicationFactor), yesNo(s.Durable), kebabCase(s.Consistency), age, size)
 				if err != nil {
 					return err
 				}
 			}
-			return l.end()
+			return l.finish()
 		}),
 	}
 }
 
-// words are the bounds for people.
-func (r retentionRow) words() (age, size string) {
+// @ formats the age and size limits for display. An unset limit is shown as "default".
+func (r retentionRow) formatRetention() (age, size string) {
 	age, size = "default", "default"
 	if r.MaxAgeSeconds != nil {
-		age = ageOf(*r.MaxAgeSeconds)
+		age = formatSeconds(*r.MaxAgeSeconds)
 	}
 	if r.MaxSizeBytes != nil {
-		size = sizeOf(*r.MaxSizeBytes)
+		size = formatBytes(*r.MaxSizeBytes)
 	}
 	return age, size
 }
 
-// ageOf is a number of seconds for people: 1d12h.
-func ageOf(seconds int64) string {
+// @ formats a number of seconds as a duration such as "1d12h".
+func formatSeconds(seconds int64) string {
 	if seconds <= 0 {
 		return "0s"
 	}
@@ -116,18 +116,18 @@ func ageOf(seconds int64) string {
 	return b.String()
 }
 
-func (s *streamRow) facts() [][]string {
-	age, size := s.Retention.words()
+func (s *streamRow) streamFields() [][]string {
+	age, size := s.Retention.formatRetention()
 	rows := [][]string{
 		{"stream", s.Stream},
 		{"namespace", s.Namespace},
 		{"tenant", s.TenantID},
-		{"kind", typed(s.Kind)},
+		{"kind", kebabCase(s.Kind)},
 		{"shards", strconv.Itoa(s.Shards)},
 		{"replicas", strconv.Itoa(s.ReplicationFactor)},
 		{"durable", yesNo(s.Durable)},
-		{"consistency", typed(s.Consistency)},
-		{"delivery", typed(s.Delivery)},
+		{"consistency", kebabCase(s.Consistency)},
+		{"delivery", kebabCase(s.Delivery)},
 		{"max age", age},
 		{"max size", size + perShard(s.Retention)},
 		{"routing", s.Routing},
@@ -142,10 +142,10 @@ func perShard(r retentionRow) string {
 	if r.MaxSizeBytes == nil {
 		return ""
 	}
-	return " a shard"
+	return " per shard"
 }
 
-// streamFlags are the settings of stream create and stream set.
+// @ holds the flags of "stream create" and "stream set".
 type streamFlags struct {
 	shards, replication           int
 	kind, consistency, delivery   string
@@ -154,24 +154,24 @@ type streamFlags struct {
 	region, routing               string
 }
 
-// changeable adds the flags of what may change in a stream's life.
-func (f *streamFlags) changeable(cmd *cobra.Command, consistency, delivery string) {
+// @ registers the flags for the settings that can change after a stream is created, with the given defaults.
+func (f *streamFlags) registerMutable(cmd *cobra.Command, consistency, delivery string) {
 	fl := cmd.Flags()
-	fl.StringVar(&f.consistency, "consistency", consistency, "`level` of what is acknowledged: "+strings.Join(consistencies.typed(), " or "))
-	fl.StringVar(&f.delivery, "delivery", delivery, "at-least-once or at-most-once; recorded only")
-	fl.StringVar(&f.retentionSecs, "retention-secs", "", "keep records for so many `seconds`, or 12h, 7d, 2w; default is the broker's bound")
-	fl.StringVar(&f.retentionBytes, "retention-bytes", "", "keep so many `bytes` of each shard, or 500MB, 1GiB; default is the broker's bound")
-	consistencies.complete(cmd, "consistency")
-	deliveries.complete(cmd, "delivery")
+	fl.StringVar(&f.consistency, "consistency", consistency, "acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	fl.StringVar(&f.delivery, "delivery", delivery, "delivery mode, informational only: at-least-once or at-most-once")
+	fl.StringVar(&f.retentionSecs, "retention-secs", "", "maximum record age in `seconds`, or with a unit (12h, 7d, 2w); \"default\" uses the broker's limit")
+	fl.StringVar(&f.retentionBytes, "retention-bytes", "", "maximum shard size in `bytes`, or with a unit (500MB, 1GiB); \"default\" uses the broker's limit")
+	consistencies.registerCompletion(cmd, "consistency")
+	deliveries.registerCompletion(cmd, "delivery")
 }
 
-// unit is a word behind a number and what it makes of it.
+// @ is a number suffix, such as "h" or "MiB", and its multiplier.
 type unit struct {
-	word   string
+	suffix string
 	factor int64
 }
 
-// What a bound may be counted in; the empty word is the unit of the flag's name.
+// Units accepted by the retention flags. A number without a suffix is in seconds or bytes.
 var (
 	secondUnits = []unit{{"", 1}, {"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86400}, {"w", 604800}}
 	byteUnits   = []unit{
@@ -189,101 +189,103 @@ var (
 	}
 )
 
-// bound reads a whole number above 0 with one of the units, or default.
-func bound(flag, s string, units []unit) (*int64, error) {
+// @ parses a positive integer with an optional unit suffix. It returns nil for "" and "default".
+func parseLimit(flag, s string, units []unit) (*int64, error) {
 	if s == "" || s == "default" {
 		return nil, nil
 	}
 	word := strings.TrimLeft(s, "0123456789")
 	n, err := strconv.ParseInt(strings.TrimSuffix(s, word), 10, 64)
 	for _, u := range units {
-		if err == nil && u.word == word && n > 0 && n <= math.MaxInt64/u.factor {
+		if err == nil && u.suffix == word && n > 0 && n <= math.MaxInt64/u.factor {
 			n *= u.factor
 			return &n, nil
 		}
 	}
 	var words []string
 	for _, u := range units[1:] {
-		words = append(words, u.word)
+		words = append(words, u.suffix)
 	}
-	return nil, usageErrorf("--%s %q is neither a number above 0, alone or with one of %s behind it, nor default", flag, s, strings.Join(words, ", "))
+	return nil, usageErrorf("invalid --%s %q: expected \"default\" or a positive integer with an optional unit (%s)", flag, s, strings.Join(words, ", "))
 }
 
 func (a *app) streamCreate() *cobra.Command {
 	var f streamFlags
 	create := &cobra.Command{
-		Use: "create NAME", Short: "Create a stream", Args: exactly(1),
-		Long: `Create a stream. One that exists as asked is a success; one that exists otherwise is refused. What can be changed later is said by
-stream set --help; everything else is fixed for the stream's life.`,
+		Use: "create NAME", Short: "Create a stream", Args: exactArgs(1),
+		Long: `Create a stream. If it already exists, the command succeeds only if its settings match. Only retention,
+consistency and delivery can be changed later, with felixctl stream set.`,
 		Example: "  felixctl stream create orders --shards 4 --retention-secs 604800\n  felixctl stream create positions --durable=false",
 	}
 	fl := create.Flags()
 	fl.IntVar(&f.shards, "shards", 1, "number of shards, 1 to 1024")
 	fl.IntVar(&f.replication, "replication", 1, "number of replicas, 1 to 7")
-	fl.StringVar(&f.kind, "kind", "stream", "stream or queue; recorded only")
-	fl.BoolVar(&f.durable, "durable", true, "keep records on disk; --durable=false keeps the latest in memory alone")
-	fl.StringVar(&f.region, "region", "", "where its replicas may stand; anywhere if not given")
-	fl.StringVar(&f.routing, "routing", "", "how a key finds its shard: modulo or jump-hash; the server's choice if not given")
-	f.changeable(create, "leader", "at-least-once")
-	kinds.complete(create, "kind")
-	routings.complete(create, "routing")
-	create.RunE = a.withControl(func(ctx context.Context, c *control, args []string) error {
+	fl.StringVar(&f.kind, "kind", "stream", "stream kind, informational only: stream or queue")
+	fl.BoolVar(&f.durable, "durable", true, "store records on disk; --durable=false keeps only recent records, in memory")
+	fl.StringVar(&f.region, "region", "", "place replicas only in this region; defaults to any region")
+	fl.StringVar(&f.routing, "routing", "", "how keys map to shards: modulo or jump-hash; chosen by the server if unset")
+	f.registerMutable(create, "leader", "at-least-once")
+	kinds.registerCompletion(create, "kind")
+	routings.registerCompletion(create, "routing")
+	create.RunE = a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
 		in, err := f.newStream(args[0])
 		if err != nil {
 			return err
 		}
-		var made struct {
+		var result struct {
 			streamRow
 			Result string `json:"result"`
 		}
-		status, err := c.call(ctx, http.MethodPost, streamsPath(c), in, &made.streamRow)
+		status, err := c.doWithStatus(ctx, http.MethodPost, streamsPath(c), in, &result.streamRow)
 		if err != nil {
-			return about("create stream "+args[0], c.otherwise(ctx, err, in))
+			return withOp("create stream "+args[0], c.explainStreamConflict(ctx, err, in))
 		}
-		made.Routing, made.Result = firstOf(made.Routing, routingModulo), "created"
-		text := "stream %s is created with %s"
+		result.Routing, result.Result = firstOf(result.Routing, routingModulo), "created"
+		text := "created stream %s with %s"
 		if status == http.StatusOK {
-			made.Result, text = "unchanged", "stream %s exists as asked, with %s"
+			result.Result, text = "unchanged", "stream %s already exists with the same settings (%s)"
 		}
-		if advice := dotted(a.namespace, made.Stream); advice != "" && made.Durable {
-			a.warn("Kafka clients do not see this stream, for its name has a dot: %s", advice)
+		if hint := dottedNameHint(a.namespace, result.Stream); hint != "" && result.Durable {
+			a.warnf("this stream is not visible to Kafka clients because its name contains a dot: %s", hint)
 		}
-		return a.done(made, text, made.Stream, count(made.Shards, "shard"))
+		return a.printDone(result, text, result.Stream, countNoun(result.Shards, "shard"))
 	})
 	return create
 }
 
-// otherwise adds to a refusal of a stream that exists otherwise in what it differs from what was asked for, when that can be found out.
-func (c *control) otherwise(ctx context.Context, err error, asked streamRow) error {
-	var no *apiRefusal
-	if !errors.As(err, &no) || no.Status != http.StatusConflict {
+// @ extends an HTTP 409 error with the settings in which the existing stream differs from the requested one. It
+// returns other errors unchanged.
+func (c *controlClient) explainStreamConflict(ctx context.Context, err error, asked streamRow) error {
+	var serverErr *APIError
+	if !errors.As(err, &serverErr) || serverErr.Status != http.StatusConflict {
 		return err
 	}
-	have, looked := c.stream(ctx, asked.Stream)
-	if looked != nil {
+	existing, lookupErr := c.getStream(ctx, asked.Stream)
+	if lookupErr != nil {
 		return err
 	}
-	asked.TenantID, asked.Namespace, asked.Routing = have.TenantID, have.Namespace, firstOf(asked.Routing, have.Routing)
-	return differs(err, changesOf(have.comparable(), asked.comparable()))
+	asked.TenantID, asked.Namespace, asked.Routing = existing.TenantID, existing.Namespace, firstOf(asked.Routing, existing.Routing)
+	return withDifferences(err, diffFields(existing.comparableFields(), asked.comparableFields()))
 }
 
-// comparable are the facts of a stream, exact ones for the bounds, and a region even if it has none.
-func (s *streamRow) comparable() [][]string {
+// @ returns a stream's settings for diffFields. Unlike streamFields, it always includes the region and does not round
+// the retention limits.
+func (s *streamRow) comparableFields() [][]string {
 	without := *s
 	without.Region, without.Retention = "", retentionRow{}
-	return append(append(without.facts(), []string{"region", orWord(s.Region)}), s.changing()[:2]...)
+	return append(append(without.streamFields(), []string{"region", orDash(s.Region)}), s.mutableFields()[:2]...)
 }
 
-// differs adds to a refusal what the thing that exists has and what was asked for.
-func differs(err error, changes []fieldChange) error {
+// @ appends the existing and requested value of each differing field to err.
+func withDifferences(err error, changes []fieldChange) error {
 	var words []string
 	for _, ch := range changes {
-		words = append(words, fmt.Sprintf("%s %s, not %s", ch.Field, ch.Before, ch.After))
+		words = append(words, fmt.Sprintf("%s is %s (requested %s)", ch.Field, ch.Before, ch.After))
 	}
 	if len(words) == 0 {
 		return err
 	}
-	return &statusError{status: statusOf(err), err: &sentence{text: err.Error() + ": it has " + strings.Join(words, "; "), cause: err}}
+	return &statusError{status: exitStatusOf(err), err: &messageError{text: err.Error() + ": " + strings.Join(words, "; "), cause: err}}
 }
 
 func (f *streamFlags) newStream(name string) (s streamRow, err error) {
@@ -302,25 +304,25 @@ func (f *streamFlags) newStream(name string) (s streamRow, err error) {
 			return s, err
 		}
 	}
-	if s.Retention.MaxAgeSeconds, err = bound("retention-secs", f.retentionSecs, secondUnits); err != nil {
+	if s.Retention.MaxAgeSeconds, err = parseLimit("retention-secs", f.retentionSecs, secondUnits); err != nil {
 		return s, err
 	}
-	s.Retention.MaxSizeBytes, err = bound("retention-bytes", f.retentionBytes, byteUnits)
+	s.Retention.MaxSizeBytes, err = parseLimit("retention-bytes", f.retentionBytes, byteUnits)
 	return s, err
 }
 
 func (a *app) streamRemove() *cobra.Command {
-	r := removal{
-		kind: "stream", path: func(c *control, name string) string { return c.inNamespace("streams", name) },
-		goes: func(ctx context.Context, c *control, name string) (string, error) {
-			var s streamRow // not c.stream: the caller says which stream it is
-			err := c.do(ctx, http.MethodGet, c.inNamespace("streams", name), nil, &s)
-			return "with its records (" + count(s.Shards, "shard") + ")", err
+	r := deleteSpec{
+		kind: "stream", path: func(c *controlClient, name string) string { return c.namespacePath("streams", name) },
+		describe: func(ctx context.Context, c *controlClient, name string) (string, error) {
+			var s streamRow // getStream is not used because the caller wraps the error
+			err := c.do(ctx, http.MethodGet, c.namespacePath("streams", name), nil, &s)
+			return "and its records (" + countNoun(s.Shards, "shard") + ")", err
 		},
 	}
 	return &cobra.Command{
-		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete streams with their records", Args: upTo(0),
-		Long:              "Delete streams with all their records. When one of the names does not exist, nothing is deleted.",
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete streams and their records", Args: oneToNArgs(0),
+		Long:              "Delete streams and all their records. Nothing is deleted if any stream does not exist.",
 		ValidArgsFunction: a.completeStreams(true), RunE: r.run(a), Example: "  felixctl stream rm orders --yes",
 	}
 }

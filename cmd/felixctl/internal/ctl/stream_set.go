@@ -8,27 +8,27 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// fieldChange is one field that a command changed.
+// @ holds the old and new value of one field.
 type fieldChange struct {
 	Field  string `json:"field"`
 	Before string `json:"before"`
 	After  string `json:"after"`
 }
 
-// emitChanges tells what changed, or that nothing did.
-func (a *app) emitChanges(changes []fieldChange) error {
+// @ prints the changed fields, with a notice if there are none.
+func (a *app) printChanges(changes []fieldChange) error {
 	rows := make([][]string, len(changes))
 	for i, ch := range changes {
 		rows[i] = []string{ch.Field, ch.Before, ch.After}
 	}
 	if len(changes) == 0 {
-		a.say("nothing was different: nothing is changed")
+		a.infof("no changes: the settings already have these values")
 	}
-	return a.emit(changes, []string{"FIELD", "BEFORE", "AFTER"}, rows)
+	return a.printResult(changes, []string{"FIELD", "BEFORE", "AFTER"}, rows)
 }
 
-// changesOf compares two lists of the same facts.
-func changesOf(before, after [][]string) []fieldChange {
+// @ returns the fields whose values differ. before and after must hold name-value pairs in the same order.
+func diffFields(before, after [][]string) []fieldChange {
 	out := []fieldChange{}
 	for i, row := range before {
 		if i < len(after) && row[1] != after[i][1] {
@@ -41,37 +41,38 @@ func changesOf(before, after [][]string) []fieldChange {
 func (a *app) streamSet() *cobra.Command {
 	var f streamFlags
 	set := &cobra.Command{
-		Use: "set NAME", Short: "Change retention, consistency or delivery of a stream", Args: exactly(1), ValidArgsFunction: a.completeStreams(false),
-		Long: "Change what is named and print each field that changed. Everything else of a stream is fixed for its life.",
+		Use: "set NAME", Short: "Change a stream's retention, consistency or delivery mode", Args: exactArgs(1), ValidArgsFunction: a.completeStreams(false),
+		Long: "Update the given settings and print each field that changed. All other stream settings are immutable.",
 		Example: "  felixctl stream set orders --retention-secs 86400 --consistency quorum\n" +
 			"  felixctl stream set orders --retention-bytes default",
 	}
-	f.changeable(set, "", "")
+	f.registerMutable(set, "", "")
 	set.RunE = func(cmd *cobra.Command, args []string) error {
 		changed := cmd.Flags().Changed
 		if !changed("consistency") && !changed("delivery") && !changed("retention-secs") && !changed("retention-bytes") {
-			return usageErrorf("nothing to change: give --retention-secs, --retention-bytes, --consistency or --delivery")
+			return usageErrorf("nothing to change: specify --retention-secs, --retention-bytes, --consistency or --delivery")
 		}
-		return a.withControl(func(ctx context.Context, c *control, args []string) error {
+		return a.withControl(func(ctx context.Context, c *controlClient, args []string) error {
 			return a.setStream(ctx, c, cmd, &f, args[0])
 		})(cmd, args)
 	}
 	return set
 }
 
-// setStream sends what changes. A change of one bound of the retention replaces both, so the other one goes along as it was read.
-func (a *app) setStream(ctx context.Context, c *control, cmd *cobra.Command, f *streamFlags, name string) error {
+// @ patches a stream and prints the changes. The API replaces both retention limits together, so an unchanged limit
+// is resent with its current value.
+func (a *app) setStream(ctx context.Context, c *controlClient, cmd *cobra.Command, f *streamFlags, name string) error {
 	var patch struct {
 		Consistency string        `json:"consistency,omitempty"`
 		Delivery    string        `json:"delivery,omitempty"`
 		Retention   *retentionRow `json:"retention,omitempty"`
 	}
 	changed := cmd.Flags().Changed
-	seconds, err := bound("retention-secs", f.retentionSecs, secondUnits)
+	seconds, err := parseLimit("retention-secs", f.retentionSecs, secondUnits)
 	if err != nil {
 		return err
 	}
-	bytes, err := bound("retention-bytes", f.retentionBytes, byteUnits)
+	bytes, err := parseLimit("retention-bytes", f.retentionBytes, byteUnits)
 	if err != nil {
 		return err
 	}
@@ -85,7 +86,7 @@ func (a *app) setStream(ctx context.Context, c *control, cmd *cobra.Command, f *
 			return err
 		}
 	}
-	before, err := c.stream(ctx, name)
+	before, err := c.getStream(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -100,14 +101,14 @@ func (a *app) setStream(ctx context.Context, c *control, cmd *cobra.Command, f *
 		patch.Retention = &r
 	}
 	after := streamRow{}
-	if err := c.do(ctx, http.MethodPatch, c.inNamespace("streams", name), patch, &after); err != nil {
-		return about("change stream "+name, err)
+	if err := c.do(ctx, http.MethodPatch, c.namespacePath("streams", name), patch, &after); err != nil {
+		return withOp("change stream "+name, err)
 	}
-	return a.emitChanges(changesOf(before.changing(), after.changing()))
+	return a.printChanges(diffFields(before.mutableFields(), after.mutableFields()))
 }
 
-// changing is what may change in a stream's life, under the names that the API has.
-func (s *streamRow) changing() [][]string {
+// @ returns the settings that "stream set" can change, as name-value pairs with the API's field names.
+func (s *streamRow) mutableFields() [][]string {
 	number := func(n *int64) string {
 		if n == nil {
 			return "default"

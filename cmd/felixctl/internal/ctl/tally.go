@@ -9,44 +9,44 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// tally counts acknowledged records, from the client's callbacks.
-type tally struct {
-	topic string
-	blind bool // nobody acknowledges, so offsets are not known
+// @ counts the sent, acknowledged and failed records of produce or pub. It is safe for concurrent use.
+type ackTracker struct {
+	topic  string
+	noAcks bool // acknowledgements are disabled, so offsets are unknown
 
-	changed chan struct{} // has a value after a change
+	changed chan struct{} // signaled when a record completes
 
-	mu     sync.Mutex
-	total  int // handed to the client
-	n      int // acknowledged
-	failed int
-	frozen bool // the command has ended: what comes now changes nothing
-	first  error
-	spans  map[int32]*offsetSpan
+	mu       sync.Mutex
+	total    int // records passed to the client
+	acked    int
+	failed   int
+	frozen   bool // later updates are ignored
+	firstErr error
+	spans    map[int32]*ackedRange
 }
 
-func newTally(topic string, blind bool) *tally {
-	return &tally{topic: topic, blind: blind, changed: make(chan struct{}, 1), spans: map[int32]*offsetSpan{}}
+func newAckTracker(topic string, noAcks bool) *ackTracker {
+	return &ackTracker{topic: topic, noAcks: noAcks, changed: make(chan struct{}, 1), spans: map[int32]*ackedRange{}}
 }
 
-// offsetSpan is the range of offsets that one partition got.
-type offsetSpan struct {
+// @ is the range of offsets acknowledged in one partition.
+type ackedRange struct {
 	Partition int32 `json:"partition"`
 	Records   int   `json:"records"`
-	First     int64 `json:"first_offset"` // -1 when the acknowledgement carried none
+	First     int64 `json:"first_offset"` // -1 if the server reported no offset
 	Last      int64 `json:"last_offset"`
 }
 
 // done is called by the Kafka client for each record.
-func (t *tally) done(r *kgo.Record, err error) {
+func (t *ackTracker) onKafkaAck(r *kgo.Record, err error) {
 	if err != nil {
-		err = refusal("produce to "+t.topic, err, "")
+		err = kafkaError("produce to "+t.topic, err, "")
 	}
-	t.answered(r.Partition, r.Offset, err)
+	t.complete(r.Partition, r.Offset, err)
 }
 
-// answered counts an answer.
-func (t *tally) answered(partition int32, offset int64, err error) {
+// @ records the acknowledgement or failure of one record.
+func (t *ackTracker) complete(partition int32, offset int64, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.frozen {
@@ -54,36 +54,36 @@ func (t *tally) answered(partition int32, offset int64, err error) {
 	}
 	select {
 	case t.changed <- struct{}{}:
-	default: // a value is there already
+	default: // already signaled
 	}
 	if err != nil {
 		t.failed++
-		if t.first == nil {
-			t.first = err
+		if t.firstErr == nil {
+			t.firstErr = err
 		}
 		return
 	}
-	t.n++
-	if t.blind {
+	t.acked++
+	if t.noAcks {
 		offset = -1
 	}
 	s := t.spans[partition]
 	if s == nil {
-		s = &offsetSpan{Partition: partition, First: offset, Last: offset}
+		s = &ackedRange{Partition: partition, First: offset, Last: offset}
 		t.spans[partition] = s
 	}
 	s.Records++
 	s.First, s.Last = min(s.First, offset), max(s.Last, offset)
 }
 
-func (t *tally) failure() error {
+func (t *ackTracker) failure() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.first
+	return t.firstErr
 }
 
-// handed counts a record that the client takes.
-func (t *tally) handed() {
+// @ counts a record that is about to be passed to the client.
+func (t *ackTracker) addPending() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.frozen {
@@ -91,56 +91,57 @@ func (t *tally) handed() {
 	}
 }
 
-// freeze ends the counting.
-func (t *tally) freeze() {
+// @ makes the tracker ignore further updates, so that the final report is consistent.
+func (t *ackTracker) freeze() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.frozen = true
 }
 
-// state is how many records are acknowledged, and how many the client still works on.
-func (t *tally) state() (n, left int) {
+// @ returns the number of acknowledged records and the number still in flight.
+func (t *ackTracker) counts() (n, pending int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.n, t.total - t.n - t.failed
+	return t.acked, t.total - t.acked - t.failed
 }
 
-// unacknowledged is how many records have no acknowledgement, whether they failed or nothing is known of them.
-func (t *tally) unacknowledged() int {
+// @ returns the number of records that failed or are still in flight.
+func (t *ackTracker) unacknowledged() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.total - t.n
+	return t.total - t.acked
 }
 
-// unanswered is the beginning of a sentence about records that got no answer for the whole time-out.
-func (t *tally) unanswered(left int, timeout time.Duration) string {
-	return fmt.Sprintf("%d record%s to %s not acknowledged within %s (written or not)", left, plural(left), t.topic, timeout)
+// @ returns the error message prefix for records that were not acknowledged within timeout.
+func (t *ackTracker) timeoutMessage(pending int, timeout time.Duration) string {
+	return fmt.Sprintf("%d record%s to %s not acknowledged within %s (outcome unknown)", pending, plural(pending), t.topic, timeout)
 }
 
-// sorted are the spans by partition.
-func (t *tally) sorted() []offsetSpan {
+// @ returns the acknowledged offset ranges, sorted by partition.
+func (t *ackTracker) ranges() []ackedRange {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	list := make([]offsetSpan, 0, len(t.spans))
+	list := make([]ackedRange, 0, len(t.spans))
 	for _, s := range t.spans {
 		list = append(list, *s)
 	}
-	slices.SortFunc(list, func(x, y offsetSpan) int { return int(x.Partition - y.Partition) })
+	slices.SortFunc(list, func(x, y ackedRange) int { return int(x.Partition - y.Partition) })
 	return list
 }
 
-// report writes what was acknowledged; of a failure that let nothing through, people read the failure alone.
-func (t *tally) report(a *app, failure error) error {
-	list := t.sorted()
+// @ prints the summary of the produce command. In table mode it prints nothing if the command failed before any
+// record was acknowledged.
+func (t *ackTracker) report(a *app, failure error) error {
+	list := t.ranges()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case a.json():
-		return a.emit(map[string]any{"topic": t.topic, "published": t.n, "unacknowledged": t.total - t.n - t.failed, "offsets": list}, nil, nil)
-	case failure != nil && t.n == 0:
+	case a.wantsJSON():
+		return a.printResult(map[string]any{"topic": t.topic, "published": t.acked, "unacknowledged": t.total - t.acked - t.failed, "offsets": list}, nil, nil)
+	case failure != nil && t.acked == 0:
 		return nil
 	}
-	if _, err := fmt.Fprintf(a.p.Out, "%d record%s to %s\n", t.n, plural(t.n), t.topic); err != nil {
+	if _, err := fmt.Fprintf(a.proc.Out, "wrote %d record%s to %s\n", t.acked, plural(t.acked), t.topic); err != nil {
 		return err
 	}
 	for _, s := range list {
@@ -149,9 +150,9 @@ func (t *tally) report(a *app, failure error) error {
 			where = fmt.Sprintf("offsets %d to %d", s.First, s.Last)
 		}
 		if s.First < 0 {
-			where = "offset not told (acks 0)"
+			where = "offset unknown (--acks 0)"
 		}
-		if _, err := fmt.Fprintf(a.p.Out, "  partition %d: %s\n", s.Partition, where); err != nil {
+		if _, err := fmt.Fprintf(a.proc.Out, "  partition %d: %s\n", s.Partition, where); err != nil {
 			return err
 		}
 	}

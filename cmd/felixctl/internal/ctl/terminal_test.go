@@ -12,41 +12,42 @@ import (
 	"time"
 )
 
-// TestConfirmation: on a terminal a deletion asks, and says what goes; nothing but y or yes is a yes.
+// @ checks that a deletion prompts on a terminal, proceeds only if confirmed, and requires --yes without a terminal.
 func TestConfirmation(t *testing.T) {
-	c, _ := development(t)
-	want(t, exitOK, "", []string{"stream", "create", "orders", c})
+	c, _ := startFullNode(t)
+	expectRun(t, exitOK, "", []string{"stream", "create", "orders", c})
 	for _, tt := range []struct {
 		name, reply string
 		in, out     bool
 		status      int
-		said        string
+		stderr      string
 	}{
-		{"no", "n\n", true, true, exitFailure, "not confirmed; nothing was done"},
+		{"no", "n\n", true, true, exitFailure, "not confirmed; nothing was changed"},
 		{"empty", "\n", true, true, exitFailure, "not confirmed"},
 		{"end", "", true, true, exitFailure, "not confirmed"},
 		{"other", "orders\n", true, true, exitFailure, "not confirmed"},
 		{"no_terminal_in", "y\n", false, true, exitUsage, "say --yes"},
 		{"no_terminal_out", "y\n", true, false, exitUsage, "say --yes"},
-		{"yes", "y\n", true, true, exitOK, "Delete stream orders with its records (1 shard) for good? [y/N]"},
+		{"yes", "y\n", true, true, exitOK, "Permanently delete stream orders and its records (1 shard)? [y/N]"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var out, errs bytes.Buffer
 			status := Main(t.Context(), Process{
 				Args: []string{"stream", "rm", "orders", c}, In: strings.NewReader(tt.reply), Out: &out, Err: &errs, InTerminal: tt.in, OutTerminal: tt.out,
 			})
-			if status != tt.status || !strings.Contains(errs.String(), tt.said) {
-				t.Errorf("got status %d, %q, want %d and %q", status, errs.String(), tt.status, tt.said)
+			if status != tt.status || !strings.Contains(errs.String(), tt.stderr) {
+				t.Errorf("got status %d, %q, want %d and %q", status, errs.String(), tt.status, tt.stderr)
 			}
 			if (out.Len() > 0) != (tt.status == exitOK) {
 				t.Errorf("got %q on standard output", out.String())
 			}
 		})
 	}
-	want(t, exitMissing, "", []string{"stream", "info", "orders", c})
+	expectRun(t, exitNotFound, "", []string{"stream", "info", "orders", c})
 }
 
-// TestProgress: long work is told of where a person sits at standard error and sees no data meanwhile, now and then.
+// @ checks that progress messages are rate limited and appear only when standard error is a terminal and standard
+// output is not.
 func TestProgress(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
@@ -63,10 +64,10 @@ func TestProgress(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var errs bytes.Buffer
-			a := &app{p: Process{Err: &errs, ErrTerminal: tt.err, OutTerminal: tt.out}, settings: settings{asJSON: tt.json}}
-			told := time.Now().Add(-tt.since)
-			a.progress(&told, "%d so far", 7)
-			a.progress(&told, "%d so far", 8)
+			a := &app{proc: Process{Err: &errs, ErrTerminal: tt.err, OutTerminal: tt.out}, settings: settings{asJSON: tt.json}}
+			lastProgress := time.Now().Add(-tt.since)
+			a.progressf(&lastProgress, "%d so far", 7)
+			a.progressf(&lastProgress, "%d so far", 8)
 			if errs.String() != tt.want {
 				t.Errorf("got %q, want %q", errs.String(), tt.want)
 			}
@@ -74,19 +75,19 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// TestSubSaysThatItWaits: whoever subscribes behind the records that are there is told why none come.
-func TestSubSaysThatItWaits(t *testing.T) {
-	c, _ := development(t)
-	want(t, exitOK, "", []string{"stream", "create", "orders", c})
-	want(t, exitOK, "", []string{"pub", "orders", "old", c})
+// @ checks that sub without --from prints a notice on a terminal that it skips existing records.
+func TestSubPrintsWaitingNotice(t *testing.T) {
+	c, _ := startFullNode(t)
+	expectRun(t, exitOK, "", []string{"stream", "create", "orders", c})
+	expectRun(t, exitOK, "", []string{"pub", "orders", "old", c})
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	errs, out, status := newStream(), newStream(), make(chan int, 1)
+	errs, out, status := newSyncBuffer(), newSyncBuffer(), make(chan int, 1)
 	go func() {
 		status <- Main(ctx, Process{Args: []string{"sub", "orders", c}, Out: out, Err: errs, ErrTerminal: true})
 	}()
-	errs.wait(t, "waiting for new records; --from earliest begins with the oldest\n")
-	want(t, exitOK, "", []string{"pub", "orders", "new", c})
+	errs.wait(t, "waiting for new records; use --from earliest to read existing records\n")
+	expectRun(t, exitOK, "", []string{"pub", "orders", "new", c})
 	out.wait(t, "new\n")
 	interrupt()
 	if got := <-status; got != exitOK || out.String() != "new\n" {
@@ -94,20 +95,20 @@ func TestSubSaysThatItWaits(t *testing.T) {
 	}
 }
 
-// TestAligned: columns stand below each other; what is written later keeps the widths, and wider cells push.
-func TestAligned(t *testing.T) {
+// @ checks that column widths carry over between calls and grow for wider cells.
+func TestAlignColumns(t *testing.T) {
 	widths := make([]int, 3)
-	got := string(aligned(widths, [][]string{{"NAME", "N", "REST"}, {"ä", "10", ""}, {"a\tb", "1", "x"}}))
+	got := string(alignColumns(widths, [][]string{{"NAME", "N", "REST"}, {"ä", "10", ""}, {"a\tb", "1", "x"}}))
 	if want := "NAME  N   REST\nä     10\na\\tb  1   x\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got, want := string(aligned(widths, [][]string{{"longer", "1", "x"}, {"s", "1", "x"}})), "longer  1   x\ns       1   x\n"; got != want {
+	if got, want := string(alignColumns(widths, [][]string{{"longer", "1", "x"}, {"s", "1", "x"}})), "longer  1   x\ns       1   x\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-// TestServersMoveNoCursor: what a server says is written to a terminal without its control characters, and as it is elsewhere.
-func TestServersMoveNoCursor(t *testing.T) {
+// @ checks that control characters in server errors are escaped on a terminal and in JSON, but not in a file.
+func TestServerMessagesAreEscaped(t *testing.T) {
 	flags := fakeAPI(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusConflict)
 		_, _ = io.WriteString(w, `{"code":"exists","message":"gone\u001b[2J\u009b1m"}`)
@@ -126,15 +127,14 @@ func TestServersMoveNoCursor(t *testing.T) {
 			var out, errs bytes.Buffer
 			args := append([]string{"stream", "ls", tt.flag}, flags...)
 			status := Main(t.Context(), Process{Args: args, Out: &out, Err: &errs, ErrTerminal: tt.terminal})
-			if status != exitRefused || !strings.Contains(errs.String(), tt.want) || !strings.HasSuffix(errs.String(), "\n") {
+			if status != exitRejected || !strings.Contains(errs.String(), tt.want) || !strings.HasSuffix(errs.String(), "\n") {
 				t.Errorf("got status %d, %q, want %q", status, errs.String(), tt.want)
 			}
 		})
 	}
 }
 
-// TestRecordsThatAreTooLarge: input is read to the size that a record may have, and not to its end.
-func TestRecordsThatAreTooLarge(t *testing.T) {
+func TestOversizedInputIsRejected(t *testing.T) {
 	for _, tt := range []struct {
 		name, in string
 		whole    bool
@@ -146,9 +146,9 @@ func TestRecordsThatAreTooLarge(t *testing.T) {
 		{"line_too_large", "1\n123456789\n", false, exitUsage},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a := &app{p: Process{In: strings.NewReader(tt.in)}}
-			err := a.eachRecord(t.Context(), &inputFlags{largest: 8, whole: tt.whole}, nil, func([]byte, bool) error { return nil })
-			if status := statusOf(err); err != nil && status != tt.status || (err == nil) != (tt.status == exitOK) {
+			a := &app{proc: Process{In: strings.NewReader(tt.in)}}
+			err := a.eachRecord(t.Context(), &inputFlags{maxRecordBytes: 8, whole: tt.whole}, nil, func([]byte, bool) error { return nil })
+			if status := exitStatusOf(err); err != nil && status != tt.status || (err == nil) != (tt.status == exitOK) {
 				t.Errorf("got %v, want status %d", err, tt.status)
 			}
 		})
@@ -167,12 +167,12 @@ func TestIsTerminal(t *testing.T) {
 	}
 	defer func() { _ = null.Close() }()
 	if IsTerminal(file) || IsTerminal(null) {
-		t.Error("a file or the null device passes for a terminal")
+		t.Error("IsTerminal returned true for a regular file or the null device")
 	}
-	if terminal, err := os.Open("/dev/ptmx"); err == nil { // not every machine has one
+	if terminal, err := os.Open("/dev/ptmx"); err == nil { // not available on every system
 		defer func() { _ = terminal.Close() }()
 		if !IsTerminal(terminal) {
-			t.Error("a terminal is taken for none")
+			t.Error("IsTerminal returned false for a terminal")
 		}
 	}
 }

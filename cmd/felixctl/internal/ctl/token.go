@@ -18,24 +18,24 @@ import (
 )
 
 const (
-	// developmentKey is where a node in the single-node profile keeps its signing key, seen from where it was started.
-	developmentKey = "data/dev/signing-key.pem"
-	// developmentTenant is the one tenant that it signs for.
+	// @ is the path of a development node's signing key, relative to the node's working directory.
+	developmentKeyFile = "data/dev/signing-key.pem"
+	// @ is the tenant whose tokens are signed with a development node's key file.
 	developmentTenant = "default"
-	// maxMintedAge bounds what token mint gives out: a token cannot be taken back one by one.
-	maxMintedAge = 30 * 24 * time.Hour
+	// @ limits the lifetime of minted tokens, because tokens cannot be revoked individually.
+	maxTokenTTL = 30 * 24 * time.Hour
 )
 
 func (a *app) tokenCommand() *cobra.Command {
 	token := &cobra.Command{
-		Use: "token", Short: "Show what a token says; make one for a development node",
-		Args: subcommands, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use: "token", Short: "Inspect tokens and create development tokens",
+		Args: rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	token.AddCommand(a.tokenShow(), a.tokenMint())
 	return token
 }
 
-// tokenRow is what a token says.
+// @ is the printable form of a token's claims.
 type tokenRow struct {
 	Tenant      string     `json:"tenant"`
 	Principal   string     `json:"principal"`
@@ -47,19 +47,19 @@ type tokenRow struct {
 	Expires     time.Time  `json:"expires"`
 	Expired     bool       `json:"expired"`
 	Permissions []string   `json:"permissions"`
-	Token       string     `json:"token,omitempty"` // of mint alone
+	Token       string     `json:"token,omitempty"` // set only by "token mint"
 }
 
 func (a *app) tokenShow() *cobra.Command {
 	return &cobra.Command{
-		Use: "show [FILE]", Short: "Show what a token says, without the token itself",
-		Long: `Show what a token says: whom it is for and what it allows. The token is that of FILE ("-" is standard input), or else of
---token or --token-file. It is not verified: only a server can tell whether it takes the token.`,
+		Use: "show [FILE]", Short: "Show a token's claims without printing the token",
+		Long: `Show a token's tenant, principal, audience, expiry and permissions. The token is read from FILE ("-" for
+standard input), --token or --token-file. The signature is not verified, so a server may still reject it.`,
 		Example: "  felixctl token show data/dev/token\n  felixctl token show - < data/dev/api-token",
-		Args:    optional,
+		Args:    optionalArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && (cmd.Flags().Changed("token") || cmd.Flags().Changed("token-file")) {
-				return usageErrorf("a token is shown from one place: FILE, --token or --token-file")
+				return usageErrorf("FILE cannot be combined with --token or --token-file")
 			}
 			text, err := a.tokenText(args)
 			if err != nil {
@@ -69,12 +69,12 @@ func (a *app) tokenShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.emit(row, []string{"FIELD", "VALUE"}, row.table())
+			return a.printResult(row, []string{"FIELD", "VALUE"}, row.table())
 		},
 	}
 }
 
-// tokenText finds the token to show.
+// @ reads the token for "token show" from the FILE argument, --token or --token-file.
 func (a *app) tokenText(args []string) (string, error) {
 	path := a.tokenFile
 	switch {
@@ -83,17 +83,17 @@ func (a *app) tokenText(args []string) (string, error) {
 	case a.token != "":
 		return a.token, nil
 	case path == "":
-		return "", usageErrorf("no token: name its file, or give --token or --token-file")
+		return "", usageErrorf("no token: specify FILE, --token or --token-file")
 	}
 	var text []byte
 	var err error
 	if path == "-" {
-		text, err = io.ReadAll(io.LimitReader(a.p.In, auth.MaxTokenBytes+2))
+		text, err = io.ReadAll(io.LimitReader(a.proc.In, auth.MaxTokenBytes+2))
 	} else {
 		text, err = readLimited(path, auth.MaxTokenBytes+2)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", missingErrorf("%w", err)
+		return "", notFoundErrorf("%w", err)
 	}
 	if err != nil {
 		return "", usageErrorf("read the token: %w", err)
@@ -104,7 +104,7 @@ func (a *app) tokenText(args []string) (string, error) {
 func describeToken(token string, now time.Time) (tokenRow, error) {
 	u, err := auth.Look(token)
 	if err != nil {
-		return tokenRow{}, usageErrorf("this is no Felix token (%s)", auth.DetailOf(err))
+		return tokenRow{}, usageErrorf("not a Felix token (%s)", auth.DetailOf(err))
 	}
 	row := tokenRow{
 		Tenant: u.Tenant, Principal: u.Principal, Actor: u.Actor, Audience: u.Audience, KeyID: u.KeyID,
@@ -140,27 +140,29 @@ func (r *tokenRow) table() [][]string {
 func (a *app) tokenMint() *cobra.Command {
 	var key, principal, audience string
 	var permissions []string
-	var life time.Duration
+	var ttl time.Duration
 	mint := &cobra.Command{
-		Use: "mint", Short: "Make a token with the signing key of a development node",
-		Long: `Make a token for the tenant default with the signing key that a node in the single-node profile keeps in its
-data directory, and print it. Rights are action:object, as in stream.publish:stream:default/shop/orders; without any the token allows
-everything in the tenant. The node takes it as any token that its tenant's key has signed.
+		Use: "mint", Short: "Create a token for a development node",
+		Long: `Create and print a token for a development node (the single-node profile).
 
-Other tenants have keys of their own, which no file holds: for a token of theirs the node is asked, which must run, and which decides how long
-it lasts. It goes by the tenant's access rules (felixctl rbac): a principal that they name gets what they say, and not everything.
+For the tenant "default", the token is signed locally with the key in the node's data directory. It grants
+full access to the tenant unless you list permissions with --allow, for example
+stream.publish:stream:default/shop/orders.
 
-Elsewhere than in the single-node profile tokens come from the bootstrap listener (docs/reference/control-api.md, "The first token").`,
+For any other tenant, the node must be running. It issues the token and chooses the lifetime. If the
+tenant's access rules (felixctl rbac) mention the principal, the token has only those permissions.
+
+In production, get tokens from the bootstrap listener. See docs/reference/control-api.md.`,
 		Example: "  felixctl token mint --ttl 8h\n  felixctl token mint --audience controlplane\n" +
 			"  felixctl token mint --principal p:reader --allow 'stream.subscribe:stream:default/*/*'\n" +
 			"  felixctl token mint --tenant acme > acme.token",
 		Args: noArgs,
 	}
-	mint.Flags().StringVar(&key, "key", developmentKey, "`file` of the signing key, PEM")
-	mint.Flags().StringVar(&principal, "principal", "p:developer", "whom the token is for")
-	mint.Flags().StringVar(&audience, "audience", "broker", "`broker` for the client listeners, controlplane for the API")
-	mint.Flags().StringArrayVar(&permissions, "allow", nil, "`action:object`; may be given several times")
-	mint.Flags().DurationVar(&life, "ttl", time.Hour, "how long it lasts, at most 720h; for the tenant default alone")
+	mint.Flags().StringVar(&key, "key", developmentKeyFile, "PEM `file` containing the signing key")
+	mint.Flags().StringVar(&principal, "principal", "p:developer", "principal that the token identifies")
+	mint.Flags().StringVar(&audience, "audience", "broker", "token `audience`: broker for the client listeners, or controlplane for the control API")
+	mint.Flags().StringArrayVar(&permissions, "allow", nil, "grant this `action:object` permission (repeatable)")
+	mint.Flags().DurationVar(&ttl, "ttl", time.Hour, "token lifetime, at most 720h; only for the tenant \"default\"")
 	must(mint.RegisterFlagCompletionFunc("audience", cobra.FixedCompletions([]string{"broker", "controlplane"}, cobra.ShellCompDirectiveNoFileComp)))
 	mint.RunE = func(cmd *cobra.Command, _ []string) error {
 		claims := auth.Claims{Tenant: firstOf(a.tenant, developmentTenant), Principal: principal, Issued: time.Now()}
@@ -170,23 +172,23 @@ Elsewhere than in the single-node profile tokens come from the bootstrap listene
 		case "controlplane", auth.AudienceControlPlane:
 			claims.Audience = auth.AudienceControlPlane
 		default:
-			return usageErrorf("--audience %q is neither broker nor controlplane", audience)
+			return usageErrorf("invalid --audience %q: must be broker or controlplane", audience)
 		}
-		if life < time.Second || life > maxMintedAge {
-			return usageErrorf("--ttl %s is not between 1s and %s", life, maxMintedAge)
+		if ttl < time.Second || ttl > maxTokenTTL {
+			return usageErrorf("invalid --ttl %s: must be between 1s and %s", ttl, maxTokenTTL)
 		}
-		claims.Expires = claims.Issued.Add(life)
-		for _, p := range permissions { // one by one: places in a list say little to whoever wrote flags
+		claims.Expires = claims.Issued.Add(ttl)
+		for _, p := range permissions { // validate each flag separately, so that errors do not refer to a list index
 			if _, err := auth.ParsePermission(p); err != nil {
 				action, _, _ := strings.Cut(p, ":")
-				return usageErrorf("--allow: %w%s", err, knownActions(action))
+				return usageErrorf("--allow: %w%s", err, actionsHint(action))
 			}
 		}
 		if claims.Tenant != developmentTenant {
 			if cmd.Flags().Changed("ttl") {
-				return usageErrorf("--ttl is for the tenant %s alone: of other tenants the node decides how long a token lasts", developmentTenant)
+				return usageErrorf("--ttl applies only to tenant %q: for other tenants the node decides the lifetime", developmentTenant)
 			}
-			token, err := a.askToken(cmd.Context(), filepath.Dir(key), claims, permissions)
+			token, err := a.requestDevToken(cmd.Context(), filepath.Dir(key), claims, permissions)
 			if err != nil {
 				return err
 			}
@@ -217,8 +219,8 @@ func (a *app) mint(keyFile string, claims auth.Claims) error {
 }
 
 func (a *app) printToken(token string) error {
-	if !a.json() {
-		_, err := fmt.Fprintln(a.p.Out, token)
+	if !a.wantsJSON() {
+		_, err := fmt.Fprintln(a.proc.Out, token)
 		return err
 	}
 	row, err := describeToken(token, time.Now())
@@ -226,33 +228,33 @@ func (a *app) printToken(token string) error {
 		return err
 	}
 	row.Token = token
-	return a.emit(row, nil, nil)
+	return a.printResult(row, nil, nil)
 }
 
-// readSigner reads a signing key. Errors do not quote the file.
+// @ loads an Ed25519 signing key from a PEM file. Errors never include the file's contents.
 func readSigner(path string) (*auth.Signer, error) {
 	text, err := readLimited(path, 64<<10)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, missingErrorf("no signing key at %s: start `felix serve` there once without settings, or name the key with --key", path)
+		return nil, notFoundErrorf("no signing key at %s: run `felix serve` with default settings to create it, or specify --key", path)
 	}
 	if err != nil {
 		return nil, usageErrorf("--key: %w", err)
 	}
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return nil, usageErrorf("--key: %s is no PEM file", path)
+		return nil, usageErrorf("--key: %s is not a PEM file", path)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, usageErrorf("--key: %s holds no private key", path)
+		return nil, usageErrorf("--key: %s contains no private key", path)
 	}
 	private, ok := parsed.(ed25519.PrivateKey)
 	if !ok {
-		return nil, usageErrorf("--key: %s holds a key that is not Ed25519", path)
+		return nil, usageErrorf("--key: %s is not an Ed25519 key", path)
 	}
 	public, ok := private.Public().(ed25519.PublicKey)
 	if !ok {
-		return nil, usageErrorf("--key: %s holds a key that is not Ed25519", path)
+		return nil, usageErrorf("--key: %s is not an Ed25519 key", path)
 	}
 	return auth.NewSigner(auth.DevelopmentKeyID(public), private.Seed())
 }

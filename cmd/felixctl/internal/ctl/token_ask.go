@@ -11,24 +11,24 @@ import (
 	"github.com/felixlog/felix/auth"
 )
 
-// developmentBootstrap is the file, beside its signing key, in which a development node says where it makes tokens of other tenants.
-const developmentBootstrap = "bootstrap.json"
+// @ holds the URL and secret of a development node's bootstrap listener. It is stored next to the signing key.
+const developmentBootstrapFile = "bootstrap.json"
 
-// askToken has a development node make a token with the key of a tenant that only the node has. dir holds the node's development files.
-func (a *app) askToken(ctx context.Context, dir string, claims auth.Claims, allow []string) (string, error) {
-	text, err := readLimited(filepath.Join(dir, developmentBootstrap), 64<<10)
+// @ asks a running development node to issue a token. It is used for tenants whose signing key is not in a file. dir
+// is the node's dev directory.
+func (a *app) requestDevToken(ctx context.Context, dir string, claims auth.Claims, allow []string) (string, error) {
+	text, err := readLimited(filepath.Join(dir, developmentBootstrapFile), 64<<10)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return "", missingErrorf("no development node has left its files in %s: start `felix serve` without settings and run this in the same directory, "+
-			"or name its signing key with --key", dir)
+		return "", notFoundErrorf("no development node files in %s: run `felix serve` with default settings in this directory, or point --key at the node's signing key", dir)
 	case err != nil:
 		return "", usageErrorf("--key: %w", err)
 	}
 	var node struct{ URL, Token string }
 	if err := json.Unmarshal(text, &node); err != nil {
-		return "", usageErrorf("--key: %s is not what a development node writes", filepath.Join(dir, developmentBootstrap))
+		return "", usageErrorf("--key: %s is not a valid bootstrap file", filepath.Join(dir, developmentBootstrapFile))
 	}
-	c := &control{app: a, base: node.URL, http: &http.Client{}, bootstrap: node.Token}
+	c := &controlClient{app: a, base: node.URL, http: &http.Client{}, bootstrapToken: node.Token}
 	defer c.close()
 	in := map[string]any{"principal": claims.Principal, "audience": claims.Audience}
 	if len(allow) > 0 {
@@ -37,10 +37,10 @@ func (a *app) askToken(ctx context.Context, dir string, claims auth.Claims, allo
 	var out struct {
 		Token string `json:"felix_token"`
 	}
-	err = c.do(ctx, http.MethodPost, path("internal", "bootstrap", "tenants", claims.Tenant, "dev-token"), in, &out)
-	var no *apiRefusal
-	if errors.As(err, &no) && no.Status == http.StatusUnauthorized || statusOf(err) == exitUnreachable {
-		return "", unreachableErrorf("the development node whose files are in %s does not run: start it with `felix serve`", dir)
+	err = c.do(ctx, http.MethodPost, joinPath("internal", "bootstrap", "tenants", claims.Tenant, "dev-token"), in, &out)
+	var serverErr *APIError
+	if errors.As(err, &serverErr) && serverErr.Status == http.StatusUnauthorized || exitStatusOf(err) == exitUnreachable {
+		return "", unreachableErrorf("the development node for %s is not running: start it with `felix serve`", dir)
 	}
-	return out.Token, about("make a token", err)
+	return out.Token, withOp("create token", err)
 }

@@ -28,25 +28,25 @@ func TestTokenShow(t *testing.T) {
 		t.Fatal(err)
 	}
 	token := strings.TrimSpace(string(text))
-	for name, run := range map[string]func() result{
-		"file":       func() result { return runCtl(t, "", nil, "token", "show", file) },
-		"stdin":      func() result { return runCtl(t, string(text), nil, "token", "show", "-") },
-		"token_file": func() result { return runCtl(t, "", nil, "token", "show", "--token-file", file) },
-		"variable":   func() result { return runCtl(t, "", []string{"FELIX_AUTH_TOKEN=" + token}, "token", "show") },
-		"file_over_variable": func() result {
+	for name, run := range map[string]func() runResult{
+		"file":       func() runResult { return runCtl(t, "", nil, "token", "show", file) },
+		"stdin":      func() runResult { return runCtl(t, string(text), nil, "token", "show", "-") },
+		"token_file": func() runResult { return runCtl(t, "", nil, "token", "show", "--token-file", file) },
+		"variable":   func() runResult { return runCtl(t, "", []string{"FELIX_AUTH_TOKEN=" + token}, "token", "show") },
+		"file_over_variable": func() runResult {
 			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN=a.b.c"}, "token", "show", "--token-file", file)
 		},
-		"file_over_file_variable": func() result {
+		"file_over_file_variable": func() runResult {
 			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file + ".none"}, "token", "show", "--token-file", file)
 		},
-		"token_over_variables": func() result {
+		"token_over_variables": func() runResult {
 			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN=a.b.c", "FELIX_AUTH_TOKEN_FILE=" + file + ".none"}, "token", "show", "--token", token)
 		},
-		"file_variable": func() result { return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file}, "token", "show") },
+		"file_variable": func() runResult { return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file}, "token", "show") },
 	} {
 		got := run()
 		if got.status != exitOK || got.err != "" || strings.Contains(got.out, token) {
-			t.Errorf("%s: got %+v, want what the token says and not the token", name, got)
+			t.Errorf("%s: got %+v, want the claims without the token", name, got)
 		}
 		for _, want := range []string{"tenant", "default", "p:developer", auth.AudienceBroker, "(in 2", "allows", "tenant.manage:tenant:default"} {
 			if !strings.Contains(got.out, want) {
@@ -61,7 +61,7 @@ func TestTokenShow(t *testing.T) {
 	}
 }
 
-func TestTokenShowRefuses(t *testing.T) {
+func TestTokenShowErrors(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	tests := []struct {
 		name, in string
@@ -70,11 +70,11 @@ func TestTokenShowRefuses(t *testing.T) {
 		want     string
 	}{
 		{"nothing", "", nil, exitUsage, "no token"},
-		{"no_file", "", []string{none}, exitMissing, "none"},
-		{"no_token", "secret words", []string{"-"}, exitUsage, "no Felix token"},
-		{"directory", "", []string{filepath.Dir(none)}, exitUsage, "no file"},
-		{"two", "", []string{"a", "b"}, exitUsage, "one argument too many"},
-		{"output", "", []string{"-o", "xml"}, exitUsage, "neither table nor json"},
+		{"no_file", "", []string{none}, exitNotFound, "none"},
+		{"no_token", "secret words", []string{"-"}, exitUsage, "not a Felix token"},
+		{"directory", "", []string{filepath.Dir(none)}, exitUsage, "is a directory"},
+		{"two", "", []string{"a", "b"}, exitUsage, "unexpected argument"},
+		{"output", "", []string{"-o", "xml"}, exitUsage, "must be table or json"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -100,7 +100,7 @@ func TestTokenMint(t *testing.T) {
 	if u.Tenant != "default" || u.Principal != "p:reader" || u.Audience != auth.AudienceBroker || len(u.Permissions) != 1 || u.Expires.Sub(u.Issued) != 8*time.Hour {
 		t.Errorf("got %+v", u)
 	}
-	// What the node published is what it was signed with: the same key id as its own tokens.
+	// The minted token must have the same key ID as the node's own tokens.
 	own, err := os.ReadFile(filepath.Join(dev, "token"))
 	if err != nil {
 		t.Fatal(err)
@@ -115,7 +115,7 @@ func TestTokenMint(t *testing.T) {
 	}
 }
 
-func TestTokenMintRefuses(t *testing.T) {
+func TestTokenMintErrors(t *testing.T) {
 	dev := startDevelopment(t)
 	key := filepath.Join(dev, "signing-key.pem")
 	garbage := filepath.Join(t.TempDir(), "key")
@@ -128,15 +128,15 @@ func TestTokenMintRefuses(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"no_key", []string{"--key", garbage + "2"}, exitMissing, "felix serve"},
-		{"garbage", []string{"--key", garbage}, exitUsage, "no PEM file"},
-		{"certificate", []string{"--key", filepath.Join(dev, "token")}, exitUsage, "no PEM file"},
-		{"audience", []string{"--key", key, "--audience", "console"}, exitUsage, "neither broker nor controlplane"},
+		{"no_key", []string{"--key", garbage + "2"}, exitNotFound, "felix serve"},
+		{"garbage", []string{"--key", garbage}, exitUsage, "not a PEM file"},
+		{"certificate", []string{"--key", filepath.Join(dev, "token")}, exitUsage, "not a PEM file"},
+		{"audience", []string{"--key", key, "--audience", "console"}, exitUsage, "must be broker or controlplane"},
 		{"too_long", []string{"--key", key, "--ttl", "10000h"}, exitUsage, "--ttl"},
 		{"too_short", []string{"--key", key, "--ttl", "0s"}, exitUsage, "--ttl"},
-		{"other_tenant_without_api", []string{"--key", key, "--tenant", "acme"}, exitMissing, "felix serve"},
+		{"other_tenant_without_api", []string{"--key", key, "--tenant", "acme"}, exitNotFound, "felix serve"},
 		{"ttl_of_another_tenant", []string{"--key", key, "--tenant", "acme", "--ttl", "8h"}, exitUsage, "the node decides"},
-		{"permission", []string{"--key", key, "--allow", "stream.fly:stream:a/b/c"}, exitUsage, "the actions are stream.publish, "},
+		{"permission", []string{"--key", key, "--allow", "stream.fly:stream:a/b/c"}, exitUsage, "valid actions are stream.publish, "},
 		{"principal", []string{"--key", key, "--principal", ""}, exitUsage, "principal"},
 	}
 	for _, tt := range tests {
@@ -149,38 +149,38 @@ func TestTokenMintRefuses(t *testing.T) {
 	}
 }
 
-// TestTokenOfAnotherTenant: whoever makes a tenant on a development node can work in it.
-func TestTokenOfAnotherTenant(t *testing.T) {
-	c, dev := development(t)
+// @ creates a tenant on a development node, mints tokens for it and uses them.
+func TestTokenMintForOtherTenant(t *testing.T) {
+	c, dev := startFullNode(t)
 	key := "--key=" + filepath.Join(dev, "signing-key.pem")
 	mint := func(args ...string) string {
-		return strings.TrimSpace(want(t, exitOK, "", append([]string{"token", "mint", key, "--tenant", "acme"}, args...)).out)
+		return strings.TrimSpace(expectRun(t, exitOK, "", append([]string{"token", "mint", key, "--tenant", "acme"}, args...)).out)
 	}
-	want(t, exitMissing, "", []string{"token", "mint", key, "--tenant", "acme"}, "tenant acme does not exist")
-	want(t, exitOK, "", []string{"tenant", "create", "acme", c})
-	want(t, exitRefused, "", []string{"namespace", "ls", "--tenant", "acme", c}, "felixctl token mint --tenant acme --audience controlplane makes one")
-	want(t, exitRefused, "", []string{"sub", "orders", "--tenant", "acme", c}, "felixctl token mint --tenant acme makes one")
+	expectRun(t, exitNotFound, "", []string{"token", "mint", key, "--tenant", "acme"}, "tenant acme does not exist")
+	expectRun(t, exitOK, "", []string{"tenant", "create", "acme", c})
+	expectRun(t, exitRejected, "", []string{"namespace", "ls", "--tenant", "acme", c}, "`felixctl token mint --tenant acme --audience controlplane`")
+	expectRun(t, exitRejected, "", []string{"sub", "orders", "--tenant", "acme", c}, "`felixctl token mint --tenant acme`")
 	acme := []string{"--tenant=acme", "--controlplane-token=" + mint("--audience", "controlplane"), "--token=" + mint(), c}
 	in := func(args ...string) []string { return append(args, acme...) }
-	want(t, exitOK, "", in("namespace", "create", "shop"))
-	want(t, exitOK, "", in("stream", "create", "orders", "-n", "shop"))
-	want(t, exitOK, "", in("pub", "orders", "tea", "-n", "shop"))
-	want(t, exitOK, "", in("sub", "orders", "-n", "shop", "--exit"), "tea\n")
-	want(t, exitRefused, "", in("tenant", "ls")) // it allows nothing outside of the tenant
+	expectRun(t, exitOK, "", in("namespace", "create", "shop"))
+	expectRun(t, exitOK, "", in("stream", "create", "orders", "-n", "shop"))
+	expectRun(t, exitOK, "", in("pub", "orders", "tea", "-n", "shop"))
+	expectRun(t, exitOK, "", in("sub", "orders", "-n", "shop", "--exit"), "tea\n")
+	expectRun(t, exitRejected, "", in("tenant", "ls")) // the token has no cluster-wide permissions
 
 	u, err := auth.Look(mint("--principal", "p:reader", "--allow", "stream.subscribe:stream:acme/shop/orders"))
 	if err != nil || u.Principal != "p:reader" || len(u.Permissions) != 1 || u.Permissions[0] != "stream.subscribe:stream:acme/shop/orders" {
 		t.Errorf("got %+v, %v", u, err)
 	}
-	want(t, exitRefused, "", []string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "nothing is left")
-	if row := decode[tokenRow](t, want(t, exitOK, "", []string{"token", "mint", key, "--tenant", "acme", "--json"})); row.Tenant != "acme" || row.Token == "" {
+	expectRun(t, exitRejected, "", []string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "nothing is left")
+	if row := decode[tokenRow](t, expectRun(t, exitOK, "", []string{"token", "mint", key, "--tenant", "acme", "--json"})); row.Tenant != "acme" || row.Token == "" {
 		t.Errorf("got %+v", row)
 	}
 
-	// The files of a node that is gone.
-	text := fmt.Sprintf(`{"url":"http://%s","token":"x"}`, nobody(t))
-	if err := os.WriteFile(filepath.Join(dev, developmentBootstrap), []byte(text), 0o600); err != nil {
+	// Simulate files left by a stopped node.
+	text := fmt.Sprintf(`{"url":"http://%s","token":"x"}`, unusedAddr(t))
+	if err := os.WriteFile(filepath.Join(dev, developmentBootstrapFile), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	want(t, exitUnreachable, "", []string{"token", "mint", key, "--tenant", "acme"}, "does not run", "felix serve")
+	expectRun(t, exitUnreachable, "", []string{"token", "mint", key, "--tenant", "acme"}, "is not running", "felix serve")
 }

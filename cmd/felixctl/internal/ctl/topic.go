@@ -16,13 +16,13 @@ import (
 func (a *app) topicCommand() *cobra.Command {
 	topic := &cobra.Command{
 		Use: "topic", Aliases: []string{"topics"}, Short: "List, create, describe, delete and configure topics",
-		Args: subcommands, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Args: rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	topic.AddCommand(a.topicList(), a.topicCreate(), a.topicDescribe(), a.topicDelete(), a.topicConfig())
 	return topic
 }
 
-// topicRow is one topic of a listing. Numbers that the server did not give are -1.
+// @ is one entry in the output of "topic list". Unknown numbers are -1.
 type topicRow struct {
 	Name       string `json:"name"`
 	ID         string `json:"id"`
@@ -34,7 +34,7 @@ type topicRow struct {
 	Failed []failedPartition `json:"failed,omitempty"`
 }
 
-// failedPartition is a partition that the server does not serve.
+// @ identifies a partition for which the server returned an error.
 type failedPartition struct {
 	Partition int32  `json:"partition"`
 	Error     string `json:"error"`
@@ -44,9 +44,9 @@ func (a *app) topicList() *cobra.Command {
 	var internal bool
 	list := &cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Short: "List topics", Args: noArgs, Example: "  felixctl topic list -o json",
-		Long: `List topics with the offsets that they span (compacted topics hold fewer records than that) and their size on disk.`,
+		Long: "List topics with their offset count and disk usage. A compacted topic may have fewer records than offsets.",
 	}
-	list.Flags().BoolVar(&internal, "internal", false, "internal topics too")
+	list.Flags().BoolVar(&internal, "internal", false, "include internal topics")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 		defer cancel()
@@ -57,7 +57,7 @@ func (a *app) topicList() *cobra.Command {
 		defer c.Close()
 		details, err := c.admin.ListTopicsWithInternal(ctx)
 		if err != nil {
-			return refusal("list topics", err, "")
+			return kafkaError("list topics", err, "")
 		}
 		if !internal {
 			details.FilterInternal()
@@ -71,34 +71,34 @@ func (a *app) topicList() *cobra.Command {
 	return list
 }
 
-// printTopics shows a listing. A topic with failed partitions is marked, and each of them is told of beside the data.
+// @ prints the topic list. It marks topics with failed partitions and prints their errors to standard error.
 func (a *app) printTopics(rows []topicRow) error {
 	header := []string{"NAME", "PARTITIONS", "REPLICAS", "OFFSETS", "SIZE"}
 	states := make([]string, len(rows))
 	table := make([][]string, len(rows))
 	for i, r := range rows {
-		table[i] = []string{r.Name, fmt.Sprint(r.Partitions), fmt.Sprint(r.Replicas), orDash(r.Records), sizeOf(r.Bytes)}
+		table[i] = []string{r.Name, fmt.Sprint(r.Partitions), fmt.Sprint(r.Replicas), intOrDash(r.Records), formatBytes(r.Bytes)}
 		if len(r.Failed) > 0 {
 			states[i] = fmt.Sprintf("%d of %d failed", len(r.Failed), r.Partitions)
 		}
 	}
-	header, table = withColumn(header, table, "STATE", states)
-	err := a.emit(rows, header, table)
+	header, table = withOptionalColumn(header, table, "STATE", states)
+	err := a.printResult(rows, header, table)
 	for _, r := range rows {
 		for _, f := range r.Failed {
-			a.say("%s partition %d: %s", r.Name, f.Partition, f.Error)
+			a.infof("%s partition %d: %s", r.Name, f.Partition, f.Error)
 		}
 	}
 	return err
 }
 
-// summarize adds offsets and sizes to the details, sorted by name.
+// @ fetches the offsets and disk usage of the topics and returns one row per topic, sorted by name.
 func (c *kafkaClient) summarize(ctx context.Context, details kadm.TopicDetails) ([]topicRow, error) {
 	rows := make([]topicRow, 0, len(details))
 	if len(details) == 0 {
 		return rows, nil
 	}
-	spans, err := c.spans(ctx, details.Names())
+	spans, err := c.logRanges(ctx, details.Names())
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (c *kafkaClient) summarize(ctx context.Context, details kadm.TopicDetails) 
 			row.Records += s.end - s.start
 		}
 		if len(row.Failed) > 0 {
-			row.Records = -1 // the sum of what is served would pass for the whole
+			row.Records = -1 // a partial sum would be misleading
 		} else if sizes != nil {
 			row.Bytes = 0
 			for p := range t.Partitions {
@@ -130,31 +130,31 @@ type partitionKey struct {
 	partition int32
 }
 
-// span is the range of offsets that a partition holds, or why it is not known.
-type span struct {
+// @ holds a partition's log start offset and high watermark, or the error from fetching them.
+type logRange struct {
 	start, end int64
 	err        error
 }
 
-// spans asks for the first offset and the high watermark of every partition of the topics.
-func (c *kafkaClient) spans(ctx context.Context, topics []string) (map[partitionKey]span, error) {
+// @ fetches the log start offset and high watermark of every partition of the topics.
+func (c *kafkaClient) logRanges(ctx context.Context, topics []string) (map[partitionKey]logRange, error) {
 	starts, err := c.admin.ListStartOffsets(ctx, topics...)
 	if err != nil && len(starts) == 0 {
-		return nil, refusal("list offsets", err, "")
+		return nil, kafkaError("list offsets", err, "")
 	}
 	ends, err := c.admin.ListEndOffsets(ctx, topics...)
 	if err != nil && len(ends) == 0 {
-		return nil, refusal("list offsets", err, "")
+		return nil, kafkaError("list offsets", err, "")
 	}
-	out := map[partitionKey]span{}
+	out := map[partitionKey]logRange{}
 	starts.Each(func(o kadm.ListedOffset) {
-		out[partitionKey{o.Topic, o.Partition}] = span{start: o.Offset, err: o.Err}
+		out[partitionKey{o.Topic, o.Partition}] = logRange{start: o.Offset, err: o.Err}
 	})
 	ends.Each(func(o kadm.ListedOffset) {
 		key := partitionKey{o.Topic, o.Partition}
 		s, ok := out[key]
 		if !ok {
-			s.err = errors.New("the first offset is not known")
+			s.err = errors.New("log start offset unknown")
 		}
 		s.end = o.Offset
 		if s.err == nil {
@@ -165,7 +165,7 @@ func (c *kafkaClient) spans(ctx context.Context, topics []string) (map[partition
 	return out, nil
 }
 
-// sizes asks for bytes on disk; nil when the server does not tell (no right to it, or a server without that request).
+// @ returns the disk usage of each partition in bytes, or nil if DescribeLogDirs is unsupported, denied or fails.
 func (c *kafkaClient) sizes(ctx context.Context, details kadm.TopicDetails) map[partitionKey]int64 {
 	set := kadm.TopicsSet{}
 	for _, t := range details {
@@ -195,14 +195,14 @@ func (a *app) topicCreate() *cobra.Command {
 	var configs topicConfigs
 	var ifNotExists bool
 	create := &cobra.Command{
-		Use: "create NAME...", Short: "Create topics", Args: upTo(0),
+		Use: "create NAME...", Short: "Create topics", Args: oneToNArgs(0),
 		Example: "  felixctl topic create orders --partitions 4 --config retention.ms=86400000",
 	}
-	create.Flags().Int32VarP(&partitions, "partitions", "p", -1, "number of partitions; -1 is the server's default")
-	create.Flags().Int16VarP(&replicas, "replicas", "r", -1, "number of replicas; -1 is the server's default")
-	create.Flags().VarP(&configs, "set", "c", "topic configuration `name=value`; may be repeated")
-	create.Flags().Var(&configOrFile{&configs, &a.contextFile}, "config", "with `name=value` the same as --set; with a file the contexts, as everywhere")
-	create.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "a topic that exists is no error")
+	create.Flags().Int32VarP(&partitions, "partitions", "p", -1, "number of partitions; -1 uses the server's default")
+	create.Flags().Int16VarP(&replicas, "replicas", "r", -1, "replication factor; -1 uses the server's default")
+	create.Flags().VarP(&configs, "set", "c", "set a topic config as `name=value` (repeatable)")
+	create.Flags().Var(&configOrFile{&configs, &a.configPath}, "config", "same as --set if the value is `name=value`; otherwise the path of the context file")
+	create.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "succeed if the topic already exists")
 	create.RunE = func(cmd *cobra.Command, names []string) error {
 		values, err := parseConfigs(configs)
 		if err != nil {
@@ -215,19 +215,19 @@ func (a *app) topicCreate() *cobra.Command {
 			return err
 		}
 		defer c.Close()
-		made, err := c.admin.CreateTopics(ctx, partitions, replicas, values, names...)
+		result, err := c.admin.CreateTopics(ctx, partitions, replicas, values, names...)
 		if err != nil {
-			return refusal("create topics", err, "")
+			return kafkaError("create topics", err, "")
 		}
-		return a.reportCreated(made, names, ifNotExists)
+		return a.reportCreated(result, names, ifNotExists)
 	}
 	return create
 }
 
-// topicConfigs collects name=value.
+// @ is a pflag.Value that collects repeated name=value arguments.
 type topicConfigs []string
 
-// Set takes one configuration.
+// @ validates and appends one name=value pair.
 func (c *topicConfigs) Set(s string) error {
 	if _, err := parseConfigs([]string{s}); err != nil {
 		return err
@@ -236,20 +236,20 @@ func (c *topicConfigs) Set(s string) error {
 	return nil
 }
 
-// String is what has been collected; pflag asks for it to find that there is no default.
+// @ implements pflag.Value.
 func (c *topicConfigs) String() string { return strings.Join(*c, ",") }
 
-// Type is the kind of value that help names.
+// @ implements pflag.Value.
 func (c *topicConfigs) Type() string { return "name=value" }
 
-// configOrFile is the --config of topic create, where Kafka's users write name=value and everybody else the file that every command takes.
-// A name of a configuration has no slash, so a path with = in it remains a path.
+// @ is the pflag.Value for "topic create --config". It accepts a name=value topic config, as kafka-topics.sh does, or
+// a context file path, as the global flag does. A value with a slash before the "=" is a path.
 type configOrFile struct {
 	configs *topicConfigs
 	file    *string
 }
 
-// Set takes either.
+// @ stores s as either a topic config or the context file path.
 func (c *configOrFile) Set(s string) error {
 	if name, _, ok := strings.Cut(s, "="); ok && !strings.ContainsAny(name, `/\`) {
 		return c.configs.Set(s)
@@ -258,14 +258,14 @@ func (c *configOrFile) Set(s string) error {
 	return nil
 }
 
-// String is empty, for there is no default.
+// @ implements pflag.Value.
 func (c *configOrFile) String() string { return "" }
 
-// Type is the kind of value that help names.
+// @ implements pflag.Value.
 func (c *configOrFile) Type() string { return "name=value" }
 
-// created is one line of topic create.
-type created struct {
+// @ is the output of "topic create" for one topic.
+type createResult struct {
 	Name       string `json:"name"`
 	ID         string `json:"id,omitempty"`
 	Partitions int32  `json:"partitions,omitempty"`
@@ -274,14 +274,14 @@ type created struct {
 	Error      string `json:"error,omitempty"`
 }
 
-func (a *app) reportCreated(made kadm.CreateTopicResponses, names []string, ifNotExists bool) error {
-	var out results[created]
+func (a *app) reportCreated(result kadm.CreateTopicResponses, names []string, ifNotExists bool) error {
+	var out results[createResult]
 	for _, name := range names {
-		r, ok := made[name]
+		r, ok := result[name]
 		if !ok {
-			r.Err = errors.New("the server's answer does not mention the topic")
+			r.Err = errors.New("the topic is missing from the server's response")
 		}
-		line := created{Name: name}
+		line := createResult{Name: name}
 		result, counts := "created", []string{"-", "-"}
 		var err error
 		switch {
@@ -292,12 +292,12 @@ func (a *app) reportCreated(made kadm.CreateTopicResponses, names []string, ifNo
 		case ifNotExists && errors.Is(r.Err, kerr.TopicAlreadyExists):
 			result = "exists"
 		default:
-			err = refusal("create topic "+name, r.Err, r.ErrMessage)
+			err = kafkaError("create topic "+name, r.Err, r.ErrMessage)
 			line.Error = err.Error()
 		}
 		out.add(line, result, err, name, counts[0], counts[1])
 	}
-	return out.emit(a, "NAME", "PARTITIONS", "REPLICAS")
+	return out.print(a, "NAME", "PARTITIONS", "REPLICAS")
 }
 
 func parseConfigs(list []string) (map[string]*string, error) {
@@ -305,7 +305,7 @@ func parseConfigs(list []string) (map[string]*string, error) {
 	for _, kv := range list {
 		k, v, ok := strings.Cut(kv, "=")
 		if !ok || k == "" {
-			return nil, usageErrorf("%q is not name=value", kv)
+			return nil, usageErrorf("invalid config %q: expected name=value", kv)
 		}
 		out[k] = &v
 	}
@@ -314,9 +314,9 @@ func parseConfigs(list []string) (map[string]*string, error) {
 
 func (a *app) topicDelete() *cobra.Command {
 	return &cobra.Command{
-		Use: "delete NAME...", Aliases: []string{"rm"}, Short: "Delete topics and their records", Args: upTo(0),
+		Use: "delete NAME...", Aliases: []string{"rm"}, Short: "Delete topics and their records", Args: oneToNArgs(0),
 		Example:           "  felixctl topic delete orders --yes",
-		Long:              `Delete topics with all their records. When one of the names does not exist, nothing is deleted.`,
+		Long:              "Delete topics and all their records. Nothing is deleted if any topic does not exist.",
 		ValidArgsFunction: a.completeTopics,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			ctx := cmd.Context()
@@ -328,7 +328,7 @@ func (a *app) topicDelete() *cobra.Command {
 			details, err := c.topics(ctx, names)
 			if err != nil {
 				if len(names) > 1 {
-					a.say("nothing was deleted")
+					a.infof("nothing was deleted")
 				}
 				return err
 			}
@@ -336,64 +336,64 @@ func (a *app) topicDelete() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.confirm(fmt.Sprintf("delete %s with %s for good", visible(strings.Join(names, ", ")), recordsOf(rows))); err != nil {
+			if err := a.confirm(fmt.Sprintf("permanently delete %s (%s)", escapeUnprintable(strings.Join(names, ", ")), formatRecordCount(rows))); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, a.timeout)
 			defer cancel()
-			gone, err := c.admin.DeleteTopics(ctx, names...)
+			responses, err := c.admin.DeleteTopics(ctx, names...)
 			if err != nil {
-				return refusal("delete topics", err, "")
+				return kafkaError("delete topics", err, "")
 			}
-			return a.reportDeleted(gone, names)
+			return a.reportDeleted(responses, names)
 		},
 	}
 }
 
-// recordsOf is how many records the topics hold together, in words.
-func recordsOf(rows []topicRow) string {
+// @ formats the total number of records in the topics for the confirmation prompt.
+func formatRecordCount(rows []topicRow) string {
 	var n int64
 	for _, r := range rows {
 		if r.Records < 0 {
-			return "records of unknown number (a partition has failed)"
+			return "record count unknown because a partition has failed"
 		}
 		n += r.Records
 	}
 	return fmt.Sprintf("%d record%s", n, plural(n))
 }
 
-func (a *app) reportDeleted(gone kadm.DeleteTopicResponses, names []string) error {
-	var out results[removed]
+func (a *app) reportDeleted(responses kadm.DeleteTopicResponses, names []string) error {
+	var out results[deleteResult]
 	for _, name := range names {
-		r, ok := gone[name]
+		r, ok := responses[name]
 		if !ok {
-			r.Err = errors.New("the server's answer does not mention the topic")
+			r.Err = errors.New("the topic is missing from the server's response")
 		}
-		err := refusal("delete topic "+name, r.Err, r.ErrMessage)
-		out.add(removed{name, err == nil, textOf(err)}, "deleted", err, name)
+		err := kafkaError("delete topic "+name, r.Err, r.ErrMessage)
+		out.add(deleteResult{name, err == nil, errorText(err)}, "deleted", err, name)
 	}
-	return out.emit(a, "NAME")
+	return out.print(a, "NAME")
 }
 
-// topics returns the details of named topics, all of which must exist.
+// @ returns the metadata of the named topics. It fails if any of them does not exist.
 func (c *kafkaClient) topics(ctx context.Context, names []string) (kadm.TopicDetails, error) {
 	details, err := c.admin.ListTopicsWithInternal(ctx, names...)
 	if err != nil {
-		return nil, refusal("look up topics", err, "")
+		return nil, kafkaError("look up topics", err, "")
 	}
 	for _, name := range names {
 		t, ok := details[name]
 		switch {
 		case !ok || errors.Is(t.Err, kerr.UnknownTopicOrPartition):
-			return nil, missingErrorf("topic %q does not exist: see felixctl topic list, or make it with felixctl topic create %s", name, name)
+			return nil, notFoundErrorf("topic %q does not exist: see felixctl topic list, or create it with felixctl topic create %s", name, name)
 		case t.Err != nil:
-			return nil, refusal("look up topic "+name, t.Err, "")
+			return nil, kafkaError("look up topic "+name, t.Err, "")
 		}
 	}
 	return details, nil
 }
 
-// completeTopics completes topic names from the server.
+// @ provides shell completion of topic names by querying the server.
 func (a *app) completeTopics(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	return a.completeKafka(cmd, given, prefix, func(ctx context.Context, c *kafkaClient) ([]string, error) {
 		details, err := c.admin.ListTopics(ctx)

@@ -9,16 +9,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// configEntry is one configuration of a topic.
+// @ is one topic config value and its source.
 type configEntry struct {
-	Name   string `json:"name"`
-	Value  string `json:"value"`
-	Source string `json:"source"` // topic, broker or default
-	Own    bool   `json:"set_on_topic"`
-	Secret bool   `json:"sensitive,omitempty"`
+	Name       string `json:"name"`
+	Value      string `json:"value"`
+	Source     string `json:"source"` // topic, broker or default
+	SetOnTopic bool   `json:"set_on_topic"`
+	Secret     bool   `json:"sensitive,omitempty"`
 }
 
-// configChange is one configuration that topic config changed.
+// @ holds the old and new value of a config changed by "topic config".
 type configChange struct {
 	Topic string `json:"topic"`
 	Name  string `json:"name"`
@@ -31,15 +31,15 @@ func (a *app) topicConfig() *cobra.Command {
 	var all bool
 	config := &cobra.Command{
 		Use: "config NAME", Short: "Show or change a topic's configuration", Args: configArgs,
-		Long: `Without --set and --unset, show what is set on the topic, or with --all everything that applies to it. With them, change it and
-print each value before and after.`,
+		Long: `Show the configs set on a topic, or all effective configs with --all. With --set or --unset, change the
+configs and print their old and new values.`,
 		Example: `  felixctl topic config orders --all
   felixctl topic config orders --set retention.ms=3600000 --unset cleanup.policy`,
 		ValidArgsFunction: a.completeTopics,
 	}
-	config.Flags().StringArrayVar(&set, "set", nil, "`name=value` to set; may be repeated")
-	config.Flags().StringArrayVar(&unset, "unset", nil, "`name` to return to the server's default; may be repeated")
-	config.Flags().BoolVar(&all, "all", false, "show defaults as well")
+	config.Flags().StringArrayVar(&set, "set", nil, "set a topic config as `name=value` (repeatable)")
+	config.Flags().StringArrayVar(&unset, "unset", nil, "reset the config with this `name` to the server's default (repeatable)")
+	config.Flags().BoolVar(&all, "all", false, "include default values")
 	config.RunE = func(cmd *cobra.Command, args []string) error {
 		changes, err := parseChanges(set, unset)
 		if err != nil {
@@ -67,14 +67,14 @@ print each value before and after.`,
 	return config
 }
 
-// configArgs takes a name, and says how a value is set to those who write it as an argument.
+// @ requires exactly one topic name. It suggests --set if name=value is passed as a positional argument.
 func configArgs(cmd *cobra.Command, args []string) error {
 	for _, arg := range args[min(1, len(args)):] {
 		if strings.Contains(arg, "=") {
-			return usageErrorf("%q: a value is set with --set %s", arg, arg)
+			return usageErrorf("unexpected argument %q: use --set %s", arg, arg)
 		}
 	}
-	return upTo(1)(cmd, args)
+	return oneToNArgs(1)(cmd, args)
 }
 
 func parseChanges(set, unset []string) ([]kadm.AlterConfig, error) {
@@ -88,7 +88,7 @@ func parseChanges(set, unset []string) ([]kadm.AlterConfig, error) {
 	}
 	for _, name := range unset {
 		if _, both := values[name]; both || strings.Contains(name, "=") {
-			return nil, usageErrorf("--unset %q: a name that is not set in the same command", name)
+			return nil, usageErrorf("invalid --unset %q: expected a config name that is not also passed to --set", name)
 		}
 		out = append(out, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
 	}
@@ -98,20 +98,20 @@ func parseChanges(set, unset []string) ([]kadm.AlterConfig, error) {
 
 // configs returns the configuration of each topic, sorted by name.
 func (c *kafkaClient) configs(ctx context.Context, topics []string) (map[string][]configEntry, error) {
-	answers, err := c.admin.DescribeTopicConfigs(ctx, topics...)
+	responses, err := c.admin.DescribeTopicConfigs(ctx, topics...)
 	if err != nil {
-		return nil, refusal("read configuration", err, "")
+		return nil, kafkaError("read configuration", err, "")
 	}
 	out := map[string][]configEntry{}
-	for _, r := range answers {
+	for _, r := range responses {
 		if r.Err != nil {
-			return nil, refusal("read configuration of "+r.Name, r.Err, r.ErrMessage)
+			return nil, kafkaError("read configuration of "+r.Name, r.Err, r.ErrMessage)
 		}
 		for _, e := range r.Configs {
 			entry := configEntry{Name: e.Key, Value: e.MaybeValue(), Source: "broker", Secret: e.Sensitive}
 			switch e.Source.String() {
 			case "DYNAMIC_TOPIC_CONFIG":
-				entry.Source, entry.Own = "topic", true
+				entry.Source, entry.SetOnTopic = "topic", true
 			case "DEFAULT_CONFIG":
 				entry.Source = "default"
 			}
@@ -126,29 +126,29 @@ func (a *app) printConfigs(entries []configEntry, all bool) error {
 	shown := []configEntry{}
 	var rows [][]string
 	for _, e := range entries {
-		if !all && !e.Own {
+		if !all && !e.SetOnTopic {
 			continue
 		}
 		shown = append(shown, e)
 		rows = append(rows, []string{e.Name, e.Value, e.Source})
 	}
 	if len(shown) == 0 {
-		a.say("nothing is set on the topic; --all shows the defaults that apply")
-		if !a.json() {
-			return nil // a head without a table under it says nothing
+		a.infof("the topic has no config overrides; use --all to show defaults")
+		if !a.wantsJSON() {
+			return nil // skip the header of an empty table
 		}
 	}
-	return a.emit(shown, []string{"NAME", "VALUE", "SOURCE"}, rows)
+	return a.printResult(shown, []string{"NAME", "VALUE", "SOURCE"}, rows)
 }
 
 func (a *app) changeConfigs(ctx context.Context, c *kafkaClient, topic string, changes []kadm.AlterConfig, before []configEntry) error {
-	answers, err := c.admin.AlterTopicConfigs(ctx, changes, topic)
+	responses, err := c.admin.AlterTopicConfigs(ctx, changes, topic)
 	if err != nil {
-		return refusal("change configuration", err, "")
+		return kafkaError("change configuration", err, "")
 	}
-	for _, r := range answers {
+	for _, r := range responses {
 		if r.Err != nil {
-			return refusal("change configuration of "+topic, r.Err, r.ErrMessage)
+			return kafkaError("change configuration of "+topic, r.Err, r.ErrMessage)
 		}
 	}
 	after, err := c.configs(ctx, []string{topic})
@@ -170,5 +170,5 @@ func (a *app) changeConfigs(ctx context.Context, c *kafkaClient, topic string, c
 		out = append(out, line)
 		rows = append(rows, []string{line.Name, line.Old, line.New})
 	}
-	return a.emit(out, []string{"NAME", "BEFORE", "AFTER"}, rows)
+	return a.printResult(out, []string{"NAME", "BEFORE", "AFTER"}, rows)
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// topicInfo is topic describe's answer for one topic.
+// @ is the output of "topic describe" for one topic.
 type topicInfo struct {
 	Name       string            `json:"name"`
 	ID         string            `json:"id"`
-	IDBase64   string            `json:"id_base64"` // as Kafka's tools print it
+	IDBase64   string            `json:"id_base64"` // the encoding used by Kafka's tools
 	Internal   bool              `json:"internal"`
-	Config     map[string]string `json:"config"` // what differs from the server's defaults
+	Config     map[string]string `json:"config"` // topic-level overrides only
 	Partitions []partitionInfo   `json:"partitions"`
 }
 
@@ -36,7 +36,7 @@ type partitionInfo struct {
 
 func (a *app) topicDescribe() *cobra.Command {
 	return &cobra.Command{
-		Use: "describe NAME...", Aliases: []string{"info"}, Short: "Show partitions, offsets and configuration", Args: upTo(0),
+		Use: "describe NAME...", Aliases: []string{"info"}, Short: "Show a topic's partitions, offsets and configuration", Args: oneToNArgs(0),
 		Example:           "  felixctl topic describe orders",
 		ValidArgsFunction: a.completeTopics,
 		RunE: func(cmd *cobra.Command, names []string) error {
@@ -51,8 +51,8 @@ func (a *app) topicDescribe() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if a.json() {
-				return a.emit(infos, nil, nil)
+			if a.wantsJSON() {
+				return a.printResult(infos, nil, nil)
 			}
 			for i, info := range infos {
 				if err := a.printTopic(info, i > 0); err != nil {
@@ -69,7 +69,7 @@ func (c *kafkaClient) describe(ctx context.Context, names []string) ([]topicInfo
 	if err != nil {
 		return nil, err
 	}
-	spans, err := c.spans(ctx, names)
+	spans, err := c.logRanges(ctx, names)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (c *kafkaClient) describe(ctx context.Context, names []string) ([]topicInfo
 			Name: t.Topic, ID: id.String(), IDBase64: id.Base64(), Internal: t.IsInternal, Config: map[string]string{}, Partitions: []partitionInfo{},
 		}
 		for _, e := range configs[t.Topic] {
-			if e.Own {
+			if e.SetOnTopic {
 				info.Config[e.Name] = e.Value
 			}
 		}
@@ -97,7 +97,7 @@ func (c *kafkaClient) describe(ctx context.Context, names []string) ([]topicInfo
 	return infos, nil
 }
 
-func describePartition(p kadm.PartitionDetail, spans map[partitionKey]span, sizes map[partitionKey]int64) partitionInfo {
+func describePartition(p kadm.PartitionDetail, spans map[partitionKey]logRange, sizes map[partitionKey]int64) partitionInfo {
 	key := partitionKey{p.Topic, p.Partition}
 	info := partitionInfo{
 		Partition: p.Partition, Leader: p.Leader, Epoch: p.LeaderEpoch, Replicas: p.Replicas, InSync: p.ISR, Start: -1, End: -1, Bytes: -1,
@@ -126,18 +126,18 @@ func (a *app) printTopic(info topicInfo, gap bool) error {
 	for _, k := range keys {
 		facts = append(facts, []string{"config", k + "=" + info.Config[k]})
 	}
-	if err := errors.Join(a.blank(gap), a.facts(facts), a.blank(true)); err != nil {
+	if err := errors.Join(a.printSeparator(gap), a.printFields(facts), a.printSeparator(true)); err != nil {
 		return err
 	}
 	header := []string{"PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "START", "HIGH WATERMARK", "SIZE"}
 	rows, failures := make([][]string, len(info.Partitions)), make([]string, len(info.Partitions))
 	for i, p := range info.Partitions {
 		rows[i] = []string{
-			fmt.Sprint(p.Partition), orDash(int64(p.Leader)), orDash(int64(p.Epoch)), join(p.Replicas), join(p.InSync),
-			orDash(p.Start), orDash(p.End), sizeOf(p.Bytes),
+			fmt.Sprint(p.Partition), intOrDash(int64(p.Leader)), intOrDash(int64(p.Epoch)), joinCommas(p.Replicas), joinCommas(p.InSync),
+			intOrDash(p.Start), intOrDash(p.End), formatBytes(p.Bytes),
 		}
 		failures[i] = p.Error
 	}
-	header, rows = withColumn(header, rows, "ERROR", failures)
-	return a.table(header, rows)
+	header, rows = withOptionalColumn(header, rows, "ERROR", failures)
+	return a.printTable(header, rows)
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// ownerRow is a shard of a stream and who leads it. Replicas and state are those of the control API.
+// @ describes the leader of one shard. Replicas and State are set only if the control API is available.
 type ownerRow struct {
 	Shard       int      `json:"shard"`
 	Leader      string   `json:"leader"`
 	Addr        string   `json:"addr"`
 	Generation  int64    `json:"generation"`
-	Unavailable string   `json:"unavailable,omitempty"` // why nobody serves it
+	Unavailable string   `json:"unavailable,omitempty"` // reason the shard is not being served
 	Replicas    []string `json:"replicas,omitzero"`
 	State       string   `json:"state,omitempty"`
 }
@@ -23,7 +23,7 @@ type brokerRow struct {
 	Addr   string `json:"addr"`
 }
 
-// topologyView is topology's answer.
+// @ is the output of the topology command.
 type topologyView struct {
 	Stream    string      `json:"stream"`
 	Namespace string      `json:"namespace"`
@@ -33,12 +33,12 @@ type topologyView struct {
 
 func (a *app) topologyCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "topology STREAM", Short: "Show which broker leads each shard of a stream, and the brokers", Args: exactly(1),
-		ValidArgsFunction: a.completeNative,
-		Long: `Show who leads each shard of a stream, as a broker tells it, and the brokers that clients may go to. Replicas and states are shown too
-when the settings hold a token for the control API that may see them.`,
+		Use: "topology STREAM", Short: "Show a stream's shard leaders and the available brokers", Args: exactArgs(1),
+		ValidArgsFunction: a.completeStream,
+		Long: `Show the leader of each shard of a stream and the brokers that clients can connect to. If a control API
+token with sufficient permissions is configured, also show each shard's replicas and state.`,
 		Example: "  felixctl topology orders",
-		RunE: a.withNative(func(ctx context.Context, n *native, args []string) error {
+		RunE: a.withConn(func(ctx context.Context, n *conn, args []string) error {
 			view, err := n.topology(ctx, args[0])
 			if err != nil {
 				return err
@@ -48,14 +48,14 @@ when the settings hold a token for the control API that may see them.`,
 	}
 }
 
-func (n *native) topology(ctx context.Context, name string) (*topologyView, error) {
-	s := n.app.stream(name)
-	if _, err := n.shardsOf(ctx, s); err != nil {
+func (n *conn) topology(ctx context.Context, name string) (*topologyView, error) {
+	s := n.app.streamRef(name)
+	if _, err := n.shardCount(ctx, s); err != nil {
 		return nil, err
 	}
 	owners, err := n.Owners(ctx, s)
 	if err != nil {
-		return nil, n.failed(ctx, "stream "+s.String(), err)
+		return nil, n.wrapError(ctx, "stream "+s.String(), err)
 	}
 	view := &topologyView{Stream: name, Namespace: n.app.namespace, Brokers: []brokerRow{}}
 	for _, o := range owners {
@@ -65,7 +65,7 @@ func (n *native) topology(ctx context.Context, name string) (*topologyView, erro
 	}
 	servers, err := n.Servers(ctx)
 	if err != nil {
-		return nil, n.failed(ctx, "brokers", err)
+		return nil, n.wrapError(ctx, "brokers", err)
 	}
 	for _, s := range servers {
 		view.Brokers = append(view.Brokers, brokerRow(s))
@@ -73,20 +73,21 @@ func (n *native) topology(ctx context.Context, name string) (*topologyView, erro
 	return view, nil
 }
 
-// addAssignments adds what the control API knows, if the settings lead there; it says whether it did.
-func (a *app) addAssignments(ctx context.Context, n *native, view *topologyView) bool {
+// @ adds replicas and shard states from the control API to view, and reports whether it succeeded. It does nothing
+// without a control API token.
+func (a *app) addAssignments(ctx context.Context, n *conn, view *topologyView) bool {
 	if a.controlToken == "" && a.controlTokenFile == "" {
 		return false
 	}
-	c, err := a.control()
+	c, err := a.newControlClient()
 	if err != nil {
-		a.warn("without replicas and states: %v", err)
+		a.warnf("cannot show replicas and shard states: %v", err)
 		return false
 	}
 	defer c.close()
-	shards, err := c.shardsOf(ctx, n.tenant, view.Namespace, view.Stream)
+	shards, err := c.streamShards(ctx, n.tenant, view.Namespace, view.Stream)
 	if err != nil {
-		a.warn("without replicas and states: %v", err)
+		a.warnf("cannot show replicas and shard states: %v", err)
 		return false
 	}
 	for _, s := range shards {
@@ -98,8 +99,8 @@ func (a *app) addAssignments(ctx context.Context, n *native, view *topologyView)
 }
 
 func (a *app) printTopology(view *topologyView, assigned bool) error {
-	if a.json() {
-		return a.emit(view, nil, nil)
+	if a.wantsJSON() {
+		return a.printResult(view, nil, nil)
 	}
 	header := []string{"SHARD", "LEADER", "ADDR", "GENERATION", "SERVED"}
 	if assigned {
@@ -111,20 +112,20 @@ func (a *app) printTopology(view *topologyView, assigned bool) error {
 		if s.Unavailable != "" {
 			served = "no: " + s.Unavailable
 		}
-		rows[i] = []string{strconv.Itoa(s.Shard), orWord(s.Leader), orWord(s.Addr), strconv.FormatInt(s.Generation, 10), served}
+		rows[i] = []string{strconv.Itoa(s.Shard), orDash(s.Leader), orDash(s.Addr), strconv.FormatInt(s.Generation, 10), served}
 		if assigned {
-			rows[i] = append(rows[i], join(s.Replicas), orWord(s.State))
+			rows[i] = append(rows[i], joinCommas(s.Replicas), orDash(s.State))
 		}
 	}
-	if err := a.table(header, rows); err != nil {
+	if err := a.printTable(header, rows); err != nil {
 		return err
 	}
-	if err := a.blank(true); err != nil {
+	if err := a.printSeparator(true); err != nil {
 		return err
 	}
 	rows = make([][]string, len(view.Brokers))
 	for i, b := range view.Brokers {
 		rows[i] = []string{b.NodeID, b.Addr}
 	}
-	return a.table([]string{"BROKER", "ADDR"}, rows)
+	return a.printTable([]string{"BROKER", "ADDR"}, rows)
 }

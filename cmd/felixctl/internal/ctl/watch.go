@@ -14,72 +14,73 @@ import (
 	"github.com/felixlog/felix/client"
 )
 
-// fetchKey is the Kafka request key of Fetch.
+// @ is the Kafka API key of Fetch.
 const fetchKey = 1
 
-// watcher hears from the client library what it keeps to itself otherwise: it retries a server that is gone without a word, and it
-// swallows answers that hold no record. Its methods are called by the library's goroutines.
-type watcher struct {
+// @ uses client library hooks to observe two events that the libraries otherwise hide: connection failures that they
+// retry, and empty fetch responses. It is safe for concurrent use.
+type connMonitor struct {
 	app *app
 
-	mu      sync.Mutex
-	talking bool             // outages are told: the command is past its first connection
-	down    map[string]error // address -> why it could not be reached the last time
-	answers map[int32]int    // node -> fetches that it answered
+	mu        sync.Mutex
+	reporting bool             // whether outages are tracked and printed
+	down      map[string]error // latest connection error, by address
+	fetches   map[int32]int    // number of fetch responses, by broker ID
 }
 
 var (
-	_ kgo.HookBrokerConnect = (*watcher)(nil)
-	_ kgo.HookBrokerRead    = (*watcher)(nil)
+	_ kgo.HookBrokerConnect = (*connMonitor)(nil)
+	_ kgo.HookBrokerRead    = (*connMonitor)(nil)
 )
 
-func newWatcher(a *app) *watcher {
-	return &watcher{app: a, down: map[string]error{}, answers: map[int32]int{}}
+func newConnMonitor(a *app) *connMonitor {
+	return &connMonitor{app: a, down: map[string]error{}, fetches: map[int32]int{}}
 }
 
-// talk turns the sentences about outages on or off. After talk(false) returns none is written.
-func (w *watcher) talk(on bool) {
+// @ enables or disables outage warnings. No warning is printed after SetReporting(false) returns.
+func (w *connMonitor) setReporting(on bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.talking = on
+	w.reporting = on
 	clear(w.down)
 }
 
-// OnBrokerConnect notes an outage or its end.
-func (w *watcher) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
-	w.heard(net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))), err)
+// @ implements kgo.HookBrokerConnect.
+func (w *connMonitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	w.onConnect(net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))), err)
 }
 
-// heard notes that a server was reached, or why it was not, and tells an outage and its end once. The native client calls it too.
-func (w *watcher) heard(addr string, err error) {
+// @ records the result of a connection attempt. It warns once when a server becomes unreachable and once when it
+// recovers.
+func (w *connMonitor) onConnect(addr string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_, was := w.down[addr]
 	switch {
-	case !w.talking, errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed), errors.Is(err, client.ErrClosed):
+	case !w.reporting, errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed), errors.Is(err, client.ErrClosed):
 	case err == nil && was:
 		delete(w.down, addr)
-		w.app.warn("the server at %s answers again", addr)
+		w.app.warnf("reconnected to the server at %s", addr)
 	case err != nil:
 		w.down[addr] = err
 		if !was {
-			w.app.warn("the server at %s is gone (%v): retrying", addr, err)
+			w.app.warnf("the server at %s is unreachable (%v): retrying", addr, err)
 		}
 	}
 }
 
-// OnBrokerRead counts answered fetches.
-func (w *watcher) OnBrokerRead(meta kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
+// @ implements kgo.HookBrokerRead. It counts fetch responses.
+func (w *connMonitor) OnBrokerRead(meta kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
 	if key != fetchKey || err != nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.answers[meta.NodeID]++
+	w.fetches[meta.NodeID]++
 }
 
-// lost is a server that cannot be reached now, and why; empty when there is none.
-func (w *watcher) lost() (addr string, err error) {
+// @ returns the address and error of a server that is currently unreachable. err is nil if there is none.
+func (w *connMonitor) unreachable() (addr string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for addr, err := range w.down {
@@ -88,9 +89,9 @@ func (w *watcher) lost() (addr string, err error) {
 	return "", nil
 }
 
-// answered is how many fetches each node has answered so far.
-func (w *watcher) answered() map[int32]int {
+// @ returns the number of fetch responses received from each broker.
+func (w *connMonitor) fetchCounts() map[int32]int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return maps.Clone(w.answers)
+	return maps.Clone(w.fetches)
 }

@@ -11,76 +11,77 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// interruptGrace is how long an interrupted command waits for the acknowledgements that are on their way.
+// @ is how long an interrupted command waits for in-flight records to be acknowledged.
 const interruptGrace = 2 * time.Second
 
-// writer hands records to the client and counts what came of them.
-type writer struct {
-	client  *kafkaClient
-	flags   *produceFlags
-	headers []kgo.RecordHeader
-	watch   *watcher
-	tally   *tally
-	app     *app
-	told    time.Time // when progress was told last; the reading side's
+// @ holds the state of one produce command.
+type producer struct {
+	client       *kafkaClient
+	flags        *produceFlags
+	headers      []kgo.RecordHeader
+	monitor      *connMonitor
+	acks         *ackTracker
+	app          *app
+	lastProgress time.Time // used only by the goroutine that reads input
 }
 
-// run writes everything that the input holds. It returns when all of it is acknowledged, or says what ended it.
-func (w *writer) run(ctx context.Context, message []string) error {
-	w.watch.talk(true)
-	defer w.watch.talk(false)
-	// Delivery outlives an interrupt by a grace, so it does not end with ctx.
-	sending, cancel := context.WithCancel(context.WithoutCancel(ctx))
+// @ produces all input records. It returns when they are all acknowledged, or on a failure, timeout or interrupt.
+func (w *producer) run(ctx context.Context, message []string) error {
+	w.monitor.setReporting(true)
+	defer w.monitor.setReporting(false)
+	// Detach from ctx so that in-flight records get a grace period after an interrupt.
+	sendCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	finished := make(chan error, 1)
 	var wg sync.WaitGroup
-	// Nobody waits for it where it is stuck in a read of a terminal or a pipe: the process ends then.
+	// Do not wait for this goroutine: it may stay blocked on standard input until the process exits.
 	wg.Go(func() {
-		err := w.app.eachRecord(ctx, &w.flags.inputFlags, message, func(line []byte, null bool) error { return w.send(ctx, sending, line, null) })
-		finished <- errors.Join(err, w.client.Flush(sending))
+		err := w.app.eachRecord(ctx, &w.flags.inputFlags, message, func(line []byte, null bool) error { return w.send(ctx, sendCtx, line, null) })
+		finished <- errors.Join(err, w.client.Flush(sendCtx))
 	})
 	err := w.supervise(ctx, finished)
-	w.tally.freeze()
+	w.acks.freeze()
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
-		n, left := w.tally.state()
-		err = interruptedErrorf("interrupted: %d record%s acknowledged%s", n, plural(n), unacknowledged(left))
+		n, pending := w.acks.counts()
+		err = interruptedErrorf("interrupted: %d record%s acknowledged%s", n, plural(n), unacknowledgedSuffix(pending))
 	}
 	return err
 }
 
-// unacknowledged is the end of a sentence about records whose fate is not known.
-func unacknowledged(n int) string {
+// @ returns a message suffix that reports n unacknowledged records, or "" if n is 0.
+func unacknowledgedSuffix(n int) string {
 	if n == 0 {
 		return ""
 	}
-	return fmt.Sprintf(", %d not acknowledged (written or not)", n)
+	return fmt.Sprintf(", %d not acknowledged (outcome unknown)", n)
 }
 
-// patience is for how long nothing has been acknowledged while something was to be.
-type patience struct {
+// @ measures how long records have been pending without any acknowledgement.
+type ackTimer struct {
 	since time.Time
 	acked int
 }
 
-// lasted says how long that has been, given how many records are acknowledged now and how many are not.
-func (p *patience) lasted(acked, left int) time.Duration {
-	if now := time.Now(); acked != p.acked || left == 0 || p.since.IsZero() {
+// @ returns the time since acked last changed or pending was last zero. Call it periodically with the current counts.
+func (p *ackTimer) idle(acked, pending int) time.Duration {
+	if now := time.Now(); acked != p.acked || pending == 0 || p.since.IsZero() {
 		p.since, p.acked = now, acked
 	}
 	return time.Since(p.since)
 }
 
-// supervise waits for the end of the work, an interrupt, a refusal, or a time-out without any acknowledgement.
-func (w *writer) supervise(ctx context.Context, finished <-chan error) error {
-	tick := time.NewTicker(max(min(maxPoll, w.app.timeout/4), 10*time.Millisecond))
+// @ waits until producing finishes, a record fails, the command is interrupted, or --timeout passes without an
+// acknowledgement.
+func (w *producer) supervise(ctx context.Context, finished <-chan error) error {
+	tick := time.NewTicker(max(min(maxPollInterval, w.app.timeout/4), 10*time.Millisecond))
 	defer tick.Stop()
 	interrupt := ctx.Done()
-	var waited patience
+	var timer ackTimer
 	var grace <-chan time.Time
 	for {
 		select {
 		case err := <-finished:
-			return errors.Join(err, w.tally.failure())
+			return errors.Join(err, w.acks.failure())
 		case <-interrupt:
 			interrupt = nil
 			t := time.NewTimer(interruptGrace)
@@ -88,38 +89,38 @@ func (w *writer) supervise(ctx context.Context, finished <-chan error) error {
 			grace = t.C
 		case <-grace:
 			return ctx.Err()
-		case <-w.tally.changed:
+		case <-w.acks.changed:
 		case <-tick.C:
 		}
-		n, left := w.tally.state()
-		silent := waited.lasted(n, left)
-		_, lost := w.watch.lost()
-		switch failure := w.tally.failure(); {
-		case failure != nil && left == 0:
-			return failure // whatever the input still holds
-		case grace != nil && (left == 0 || lost != nil):
+		n, pending := w.acks.counts()
+		idle := timer.idle(n, pending)
+		_, lost := w.monitor.unreachable()
+		switch failure := w.acks.failure(); {
+		case failure != nil && pending == 0:
+			return failure // abandon the remaining input
+		case grace != nil && (pending == 0 || lost != nil):
 			return ctx.Err()
-		case silent >= w.app.timeout:
-			return w.stalled(ctx, left)
+		case idle >= w.app.timeout:
+			return w.stallError(ctx, pending)
 		}
 	}
 }
 
-// stalled says why nothing was acknowledged for the whole time-out.
-func (w *writer) stalled(ctx context.Context, left int) error {
-	rest := w.tally.unanswered(left, w.app.timeout)
-	if addr, lost := w.watch.lost(); lost != nil {
-		return unreachableErrorf("%s: the server at %s is gone: %w", rest, addr, lost)
+// @ diagnoses why no record was acknowledged within --timeout and returns the error to report.
+func (w *producer) stallError(ctx context.Context, pending int) error {
+	rest := w.acks.timeoutMessage(pending, w.app.timeout)
+	if addr, lost := w.monitor.unreachable(); lost != nil {
+		return unreachableErrorf("%s: the server at %s is unreachable: %w", rest, addr, lost)
 	}
-	// The client library retries refusals like that of a failed disk without a word, but a question is answered with them.
+	// The producer silently retries errors such as KAFKA_STORAGE_ERROR. ListOffsets exposes them.
 	ask, cancel := context.WithTimeout(ctx, min(w.app.timeout, interruptGrace))
 	defer cancel()
-	spans, err := w.client.spans(ask, []string{w.tally.topic})
+	spans, err := w.client.logRanges(ask, []string{w.acks.topic})
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return unreachableErrorf("%s: the server at %s does not answer: it hangs or is overloaded", rest, w.app.brokers)
+		return unreachableErrorf("%s: the server at %s is not responding and may be overloaded", rest, w.app.brokers)
 	}
 	keys := make([]partitionKey, 0, len(spans))
 	for key := range spans {
@@ -128,15 +129,16 @@ func (w *writer) stalled(ctx context.Context, left int) error {
 	slices.SortFunc(keys, func(x, y partitionKey) int { return int(x.partition - y.partition) })
 	for _, key := range keys {
 		if err := spans[key].err; err != nil {
-			return refusal(fmt.Sprintf("%s: partition %d", rest, key.partition), err, "")
+			return kafkaError(fmt.Sprintf("%s: partition %d", rest, key.partition), err, "")
 		}
 	}
-	return fmt.Errorf("%s, although the server at %s answers: --timeout waits longer", rest, w.app.brokers)
+	return fmt.Errorf("%s, although the server at %s is responding: try a longer --timeout", rest, w.app.brokers)
 }
 
-// send hands a record to the client, as often as the flags say. It ends with reading, and so does the input.
-func (w *writer) send(reading, sending context.Context, line []byte, null bool) error {
-	key, line, err := w.flags.split(line)
+// @ produces one input record asynchronously, --count times. Canceling readCtx stops new sends, and canceling sendCtx
+// aborts records in flight.
+func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool) error {
+	key, line, err := w.flags.splitKey(line)
 	if err != nil {
 		return err
 	}
@@ -145,19 +147,19 @@ func (w *writer) send(reading, sending context.Context, line []byte, null bool) 
 	}
 	for range w.flags.count {
 		switch {
-		case reading.Err() != nil:
-			return reading.Err()
-		case w.tally.failure() != nil:
+		case readCtx.Err() != nil:
+			return readCtx.Err()
+		case w.acks.failure() != nil:
 			return nil //nolint:nilerr // the failure is reported once, by supervise
 		}
-		w.tally.handed()
-		w.client.Produce(sending, &kgo.Record{Key: key, Value: line, Headers: w.headers, Partition: max(w.flags.partition, 0)}, w.tally.done)
+		w.acks.addPending()
+		w.client.Produce(sendCtx, &kgo.Record{Key: key, Value: line, Headers: w.headers, Partition: max(w.flags.partition, 0)}, w.acks.onKafkaAck)
 	}
-	if now := time.Now(); now.Sub(w.told) > progressEvery && sending.Err() == nil {
-		if n, _ := w.tally.state(); !w.told.IsZero() {
-			w.app.say("%d record%s acknowledged", n, plural(n))
+	if now := time.Now(); now.Sub(w.lastProgress) > progressInterval && sendCtx.Err() == nil {
+		if n, _ := w.acks.counts(); !w.lastProgress.IsZero() {
+			w.app.infof("%d record%s acknowledged", n, plural(n))
 		}
-		w.told = now
+		w.lastProgress = now
 	}
 	return nil
 }
