@@ -11,7 +11,7 @@ GO          ?= go
 BIN         := bin
 VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 PKG         := github.com/felixlog/felix
-LDFLAGS     := -s -w -X $(PKG)/server.Version=$(VERSION) -X $(PKG)/cmd/felixctl/internal/ctl.Version=$(VERSION)
+LDFLAGS     := -s -w -X $(PKG)/server.Version=$(VERSION) -X $(PKG)/cmd/felixctl/internal/cli.Version=$(VERSION)
 
 TESTFLAGS   ?= -shuffle=on -tags invariants -timeout 20m
 RUN         ?= .

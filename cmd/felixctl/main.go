@@ -6,6 +6,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/ctl"
 )
 
@@ -15,9 +16,9 @@ func main() {
 	signal.Ignore(syscall.SIGPIPE)
 	// Restore default signal handling after the first signal, so that a second one kills the process.
 	context.AfterFunc(ctx, stop)
-	status := ctl.Main(ctx, ctl.Process{
+	status := ctl.Main(ctx, cli.Process{
 		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
-		InTerminal: ctl.IsTerminal(os.Stdin), OutTerminal: ctl.IsTerminal(os.Stdout), ErrTerminal: ctl.IsTerminal(os.Stderr),
+		InTerminal: cli.IsTerminal(os.Stdin), OutTerminal: cli.IsTerminal(os.Stdout), ErrTerminal: cli.IsTerminal(os.Stderr),
 	})
 	stop()
 	os.Exit(status)

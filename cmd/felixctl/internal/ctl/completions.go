@@ -4,12 +4,14 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
 var shells = []string{"bash", "zsh", "fish"}
 
-// @ overrides a function in cobra's bash script so that completion works without the bash-completion package. It
-// rejoins the words that bash splits at "=" and ":".
+// bashInitCompletion overrides a function in cobra's bash script so that completion works without the bash-completion
+// package. It rejoins the words that bash splits at "=" and ":".
 const bashInitCompletion = `
 __felixctl_init_completion()
 {
@@ -33,29 +35,30 @@ __felixctl_init_completion()
 }
 `
 
-// @ returns the "completions" command. It replaces cobra's default, which has one subcommand per shell.
+// completionsCommand returns the "completions" command. It replaces cobra's default, which has one subcommand per
+// shell.
 func (a *app) completionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "completions SHELL", Aliases: []string{"completion"}, Short: "Print a shell completion script",
 		Long: `Print a completion script for bash, zsh or fish. The script also completes the names of streams, topics,
 groups and other resources by querying the configured server.`,
 		Example: "  source <(felixctl completions bash)\n  felixctl completions fish > ~/.config/fish/completions/felixctl.fish",
-		Args:    exactArgs(1), ValidArgs: shells,
+		Args:    cli.ExactArgs(1), ValidArgs: shells,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root := cmd.Root()
 			switch args[0] {
 			case "bash":
-				if err := root.GenBashCompletionV2(a.proc.Out, true); err != nil {
+				if err := root.GenBashCompletionV2(a.Proc.Out, true); err != nil {
 					return err
 				}
-				_, err := io.WriteString(a.proc.Out, bashInitCompletion)
+				_, err := io.WriteString(a.Proc.Out, bashInitCompletion)
 				return err
 			case "zsh":
-				return root.GenZshCompletion(a.proc.Out)
+				return root.GenZshCompletion(a.Proc.Out)
 			case "fish":
-				return root.GenFishCompletion(a.proc.Out, true)
+				return root.GenFishCompletion(a.Proc.Out, true)
 			default:
-				return usageErrorf("unsupported shell %q: must be one of bash, zsh, fish", args[0])
+				return cli.UsageErrorf("unsupported shell %q: must be one of bash, zsh, fish", args[0])
 			}
 		},
 	}

@@ -6,142 +6,113 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
-func TestParseContexts(t *testing.T) {
-	const text = "# mine\ncurrent = \"dev\" # the usual one\n\n[context.dev]\nkafka_brokers = \"127.0.0.1:9092\"\ntoken_file = 'C:\\a b'\n\n" +
-		"[ context.\"prod eu\" ]\ntenant = \"a\\\"b\"\nca_file = \"\"\n"
-	contexts, current, err := parseContexts(text)
+// TestContextLifecycle adds, selects and removes contexts, and checks that manual edits to the file are preserved.
+func TestContextLifecycle(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "felixctl", "config.toml")
+	c := "--config=" + file
+	expectRun(t, cli.ExitOK, "", []string{"context", "ls", c}, "NAME")
+	expectRun(t, cli.ExitNotFound, "", []string{"context", "current", c}, "felixctl context use")
+	expectRun(t, cli.ExitNotFound, "", []string{"context", "use", "dev", c}, "felixctl context add")
+	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "dev", c}, "needs settings")
+	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "a b", "--tenant", "t", c}, "invalid context name")
+	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "dev", "--kafka-security", "none", c}, "--kafka-security")
+	expectRun(t, cli.ExitNotFound, "", []string{"context", "add", "dev", "--from", file, c}, "--from")
+
+	added := decode[contextRow](t, expectRun(t, cli.ExitOK, "", []string{
+		"context", "add", "dev", "--brokers", "127.0.0.1:5001", "--kafka-brokers", "127.0.0.1:9093", "--kafka-security", "plaintext", "--tenant", "acme",
+		"-n", "shop", "--token-file", "token", "--controlplane-token", "hunter2", "--use", "--json", c,
+	}))
+	if !added.Current || added.Brokers != "127.0.0.1:5001" || !filepath.IsAbs(added.Token) || added.ControlToken != "(inline)" {
+		t.Errorf("got %+v", added)
+	}
+	info, err := os.Stat(file)
+	if err != nil || info.Mode().Perm() != 0o600 {
+		t.Fatalf("got mode %v, %v, want 0600", info.Mode(), err)
+	}
+	expectRun(t, cli.ExitFailure, "", []string{"context", "add", "dev", "--tenant", "t", c}, "felixctl context rm dev")
+
+	// Simulate a manual edit that adds comments and a table.
+	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]contextSettings{
-		"dev":     {"kafka_brokers": "127.0.0.1:9092", "token_file": `C:\a b`},
-		"prod eu": {"tenant": `a"b`, "ca_file": ""},
-	}
-	if diff := cmp.Diff(want, contexts); diff != "" || current != "dev" {
-		t.Errorf("current %q, %s", current, diff)
-	}
-}
-
-func TestParseContextsRejectsInvalidInput(t *testing.T) {
-	tests := []struct{ name, in, want string }{
-		{"unknown_key", "[context.a]\nbroker = \"x\"", "line 2: unknown key broker"},
-		{"unknown_top_key", "default = \"x\"", "line 1: unknown key default"},
-		{"current_twice", "current = \"a\"\ncurrent = \"b\"", "line 2"},
-		{"key_twice", "[context.a]\ntenant = \"x\"\ntenant = \"y\"", "line 3: tenant appears twice"},
-		{"context_twice", "[context.a]\n[context.a]", "line 2"},
-		{"other_table", "[contexts]", "expected [context.NAME]"},
-		{"open_table", "[context.a", "expected [context.NAME]"},
-		{"no_name", "[context.]", "expected [context.NAME]"},
-		{"no_text", "current = dev", "no text in quotes"},
-		{"open_text", "current = \"dev", "no text in quotes"},
-		{"more_after_it", "current = 'dev' x", "no text in quotes"},
-		{"no_value", "current =", "expected key"},
-		{"no_setting", "current", "expected key"},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			if _, _, err := parseContexts(tt.in); err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want an error with %q", err, tt.want)
-			}
-		})
-	}
-}
-
-// @ checks which broker is dialed for each way of selecting a context file, context or address.
-func TestContextPrecedence(t *testing.T) {
-	dir := t.TempDir()
-	a, b, c := unusedAddr(t), unusedAddr(t), unusedAddr(t)
-	file := filepath.Join(dir, "felixctl", "config.toml")
-	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
+	mine := string(text) + "\n# the big one\n[context.prod]\ncontrolplane_url = 'https://felix.example' # behind the VPN"
+	if err := os.WriteFile(file, []byte(mine), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	text := "current = \"one\"\n[context.one]\nkafka_brokers = \"" + a + "\"\n[context.two]\nkafka_brokers = \"" + b + "\"\n"
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+	got := expectRun(t, cli.ExitOK, "", []string{"context", "ls", c}, "*  dev", "https://felix.example")
+	if strings.Contains(got.out, "hunter2") {
+		t.Errorf("output contains a token: %s", got.out)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"context", "use", "prod", c}, "switched to context prod")
+	expectRun(t, cli.ExitOK, "", []string{"context", "current", c}, "prod\n")
+	expectRun(t, cli.ExitOK, "", []string{"context", "current", "--context", "dev", c}, "dev\n")
+	expectRun(t, cli.ExitNotFound, "", []string{"context", "current", "--context", "none", c}, "available: dev, prod")
+	expectRun(t, cli.ExitOK, "", []string{"context", "add", "third", "--tenant", `a"b\c`, c}, "context third")
+	expectRun(t, cli.ExitOK, "", []string{"context", "rm", "dev", c}, "removed context dev")
+	expectRun(t, cli.ExitNotFound, "", []string{"context", "rm", "dev", c}, "no context")
+	text, err = os.ReadFile(file)
+	if err != nil {
 		t.Fatal(err)
 	}
-	home := "XDG_CONFIG_HOME=" + dir
-	tests := []struct {
-		name string
-		env  []string
-		args []string
-		want string // expected broker address
-	}{
-		{"current", []string{home}, nil, a},
-		{"named_file", nil, []string{"--config", file}, a},
-		{"variable_file", []string{"FELIX_CLI_CONFIG=" + file}, nil, a},
-		{"named_context", []string{home}, []string{"--context", "two"}, b},
-		{"variable_context", []string{home, "FELIX_CONTEXT=two"}, nil, b},
-		{"environment", []string{home, "FELIX_BROKERS=" + c}, nil, c},
-		{"flag", []string{home, "FELIX_BROKERS=" + a}, []string{"--brokers", c}, c},
+	for _, kept := range []string{"# the big one", "# behind the VPN", `current = "prod"`, `tenant = "a\"b\\c"`} {
+		if !strings.Contains(string(text), kept) {
+			t.Errorf("%q is missing from\n%s", kept, text)
+		}
 	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			got := runCtl(t, "", tt.env, append([]string{"topic", "list"}, tt.args...)...)
-			if got.status != exitUnreachable || !strings.Contains(got.err, tt.want) {
-				t.Errorf("got %+v, want %s dialled", got, tt.want)
-			}
-		})
+	if strings.Contains(string(text), "hunter2") {
+		t.Errorf("the removed context's token is still in\n%s", text)
 	}
-	if got := runCtl(t, "", []string{home}, "topic", "list", "--context", "three"); got.status != exitNotFound || !strings.Contains(got.err, "one, two") {
-		t.Errorf("an unknown context: got %+v", got)
+	expectRun(t, cli.ExitOK, "", []string{"context", "rm", "prod", c}, "no current context now")
+	expectRun(t, cli.ExitNotFound, "", []string{"context", "current", c}, "no context is in use")
+	if list := decode[[]contextRow](t, expectRun(t, cli.ExitOK, "", []string{"context", "ls", "--json", c})); len(list) != 1 || list[0].Tenant != `a"b\c` {
+		t.Errorf("got %+v", list)
 	}
-	if got := runCtl(t, "", nil, "topic", "list", "--context", "three"); got.status != exitNotFound {
-		t.Errorf("a context without a file: got %+v", got)
+	expectRun(t, cli.ExitOK, "", []string{"__complete", "context", "use", c, ""}, "third\n")
+
+	if err := os.Chmod(file, 0o644); err != nil {
+		t.Fatal(err)
 	}
-	if got := runCtl(t, "", nil, "topic", "list", "--config", file+"2"); got.status != exitUsage {
-		t.Errorf("a named file that is missing: got %+v", got)
+	expectRun(t, cli.ExitOK, "", []string{"context", "add", "open", "--token", "x", c})
+	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("rewritten file: got mode %v, %v, want 0600", info.Mode(), err)
 	}
+	if err := os.Chmod(file, 0o640); err != nil {
+		t.Fatal(err)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"context", "ls", c}, "chmod 600")
+	if err := os.WriteFile(file, []byte("[context.dev]\ncolour = \"red\"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	expectRun(t, cli.ExitUsage, "", []string{"context", "ls", c}, "line 2: unknown key colour")
+	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "dev", "--tenant", "t", c}, "unknown key colour")
+	expectRun(t, cli.ExitUsage, "", []string{"stream", "ls", c}, "unknown key colour")
+	expectRun(t, cli.ExitOK, "", []string{"version", c}, "felixctl")
 }
 
-// @ checks that kafka_security decides whether Kafka commands use the context's SASL and TLS settings.
-func TestContextSecurity(t *testing.T) {
-	for name, want := range map[string]struct{ login, secure bool }{
-		"plaintext": {}, "tls": {secure: true}, "sasl": {login: true}, "sasl_tls": {true, true}, "": {true, true},
-	} {
-		a := &app{}
-		root := a.root()
-		c := contextSettings{"tenant": "t", "token_file": "f", "ca_file": "ca.pem", "server_name": "s", "kafka_security": name}
-		if err := a.applyContext(root, kafkaServer, c); err != nil {
-			t.Fatal(err)
-		}
-		if login := a.tenant == "t" && a.tokenFile == "f"; login != want.login {
-			t.Errorf("%q: got SASL %v, want %v", name, login, want.login)
-		}
-		if a.kafkaUsesTLS() != want.secure {
-			t.Errorf("%q: got TLS %v, want %v", name, a.kafkaUsesTLS(), want.secure)
-		}
+func TestContextValidate(t *testing.T) {
+	c, dev := startDevNode(t)
+	expectRun(t, cli.ExitOK, "", []string{"context", "validate", c}, "control", "native", "kafka", "token accepted for tenant default until",
+		"using the listener's default tenant")
+	rows := decode[[]checkRow](t, expectRun(t, cli.ExitOK, "", []string{"context", "validate", "dev", "--json", c}))
+	if len(rows) != 3 || !rows[0].OK || !rows[1].OK || !rows[2].OK {
+		t.Errorf("got %+v", rows)
 	}
-	if err := (&app{}).applyContext((&app{}).root(), kafkaServer, contextSettings{"kafka_security": "none"}); err == nil {
-		t.Error("invalid kafka_security was accepted")
+	got := expectRun(t, cli.ExitRejected, "", []string{"context", "validate", "--token-file", filepath.Join(dev, "api-token"), "--json", c})
+	rows = decode[[]checkRow](t, got)
+	if !rows[0].OK || rows[1].OK || rows[1].Exit != cli.ExitRejected || !strings.Contains(rows[1].Result, "felix-controlplane") {
+		t.Errorf("got %+v", rows)
 	}
-}
+	expectRun(t, cli.ExitUnreachable, "", []string{"context", "validate", "--controlplane-url", "http://" + unusedAddr(t), c}, "FAILED", "cannot reach the control API")
+	expectRun(t, cli.ExitNotFound, "", []string{"context", "validate", "none", c}, "no context \"none\"")
 
-// @ checks that the context file written by a development node works as is.
-func TestDevelopmentContext(t *testing.T) {
-	dev := startDevelopment(t)
-	got := runCtl(t, "", nil, "--config", filepath.Join(dev, "felixctl.toml"), "topic", "list")
-	if got.status != exitOK || !strings.Contains(got.out, "NAME") {
-		t.Errorf("got %+v", got)
-	}
-}
-
-func FuzzContexts(f *testing.F) {
-	f.Add("current = \"dev\"\n[context.dev]\nkafka_brokers = \"127.0.0.1:9092\" # x\n")
-	f.Add("[context.\"a\"]\ntoken = 'x'\n")
-	f.Fuzz(func(t *testing.T, in string) {
-		contexts, _, err := parseContexts(in)
-		if err != nil && contexts != nil {
-			t.Error("got both contexts and an error")
-		}
-		for _, c := range contexts {
-			for key := range c {
-				if !strings.Contains(strings.Join(contextKeys, " "), key) {
-					t.Errorf("unknown key %q was accepted", key)
-				}
-			}
-		}
-	})
+	// Import the node's context under a new name.
+	file := "--config=" + filepath.Join(t.TempDir(), "config.toml")
+	expectRun(t, cli.ExitOK, "", []string{"context", "add", "mine", "--from", filepath.Join(dev, "felixctl.toml"), "-n", "shop", "--use", file}, "made it current")
+	expectRun(t, cli.ExitOK, "", []string{"context", "validate", file}, "kafka")
+	expectRun(t, cli.ExitNotFound, "", []string{"stream", "ls", file}, "namespace shop does not exist")
+	expectRun(t, cli.ExitOK, "", []string{"stream", "ls", "-n", "default", file}, "STREAM")
 }

@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"fmt"
+	"iter"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,40 +10,43 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
 func (a *app) manCommand() *cobra.Command {
 	var dir string
 	man := &cobra.Command{
-		Use: "man", Short: "Generate man pages", Args: noArgs, Example: "  felixctl man --out-dir ~/.local/share/man/man1",
+		Use: "man", Short: "Generate man pages", Args: cli.NoArgs, Example: "  felixctl man --out-dir ~/.local/share/man/man1",
 		Long: "Write a man page for each command to --out-dir, creating the directory if necessary.",
 	}
 	man.Flags().StringVar(&dir, "out-dir", "", "output `directory`")
 	man.RunE = func(cmd *cobra.Command, _ []string) error {
 		if dir == "" {
-			return usageErrorf("--out-dir is required, e.g. --out-dir ~/.local/share/man/man1")
+			return cli.UsageErrorf("--out-dir is required, e.g. --out-dir ~/.local/share/man/man1")
 		}
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return usageErrorf("--out-dir: %w", err)
+			return cli.UsageErrorf("--out-dir: %w", err)
 		}
 		n := 0
 		for c := range visibleCommands(cmd.Root()) {
 			file := filepath.Join(dir, strings.ReplaceAll(c.CommandPath(), " ", "-")+".1")
 			if err := os.WriteFile(file, manPage(c), 0o644); err != nil {
-				return usageErrorf("--out-dir: %w", err)
+				return cli.UsageErrorf("--out-dir: %w", err)
 			}
 			n++
 		}
-		return a.printDone(map[string]any{"directory": dir, "pages": n}, "wrote %s to %s", countNoun(n, "manual page"), dir)
+		return a.PrintDone(map[string]any{"directory": dir, "pages": n}, "wrote %s to %s", cli.CountNoun(n, "manual page"), dir)
 	}
 	return man
 }
 
-// @ iterates over the command tree in pre-order, skipping hidden commands and help.
-func visibleCommands(root *cobra.Command) func(yield func(*cobra.Command) bool) {
+// visibleCommands iterates over the command tree in pre-order, skipping hidden commands and help.
+func visibleCommands(root *cobra.Command) iter.Seq[*cobra.Command] {
 	return func(yield func(*cobra.Command) bool) { walk(root, yield) }
 }
 
+// walk visits c and its visible descendants. It returns false if yield stopped the iteration.
 func walk(c *cobra.Command, yield func(*cobra.Command) bool) bool {
 	if !yield(c) {
 		return false
@@ -55,12 +59,12 @@ func walk(c *cobra.Command, yield func(*cobra.Command) bool) bool {
 	return true
 }
 
-// @ renders the man page of c in troff format.
+// manPage renders the man page of c in troff format.
 func manPage(c *cobra.Command) []byte {
 	var b strings.Builder
 	section := func(name string) { b.WriteString(".SH " + name + "\n") }
 	name := strings.ReplaceAll(c.CommandPath(), " ", "-")
-	fmt.Fprintf(&b, ".TH \"%s\" \"1\" \"\" \"felixctl %s\" \"Felix\"\n", strings.ToUpper(escapeRoff(name)), escapeRoff(Version))
+	fmt.Fprintf(&b, ".TH \"%s\" \"1\" \"\" \"felixctl %s\" \"Felix\"\n", strings.ToUpper(escapeRoff(name)), escapeRoff(cli.Version))
 	section("NAME")
 	b.WriteString(escapeRoff(name) + " \\- " + escapeRoff(c.Short) + "\n")
 	section("SYNOPSIS")
@@ -118,7 +122,7 @@ func writeFlagSections(b *strings.Builder, c *cobra.Command) {
 	}
 }
 
-// @ returns a flag's names and value placeholder, as in "-n, --namespace string".
+// flagSyntax returns a flag's names and value placeholder, as in "-n, --namespace string".
 func flagSyntax(f *pflag.Flag) string {
 	word := "--" + f.Name
 	if f.Shorthand != "" {
@@ -130,7 +134,7 @@ func flagSyntax(f *pflag.Flag) string {
 	return word
 }
 
-// @ returns a flag's description, followed by its default if that is not a zero value.
+// flagUsage returns a flag's description, followed by its default if that is not a zero value.
 func flagUsage(f *pflag.Flag) string {
 	_, usage := pflag.UnquoteUsage(f)
 	if !slices.Contains([]string{"", "false", "0", "[]"}, f.DefValue) {
@@ -139,7 +143,7 @@ func flagUsage(f *pflag.Flag) string {
 	return usage
 }
 
-// @ escapes the characters that are special in troff.
+// escapeRoff escapes the characters that are special in troff.
 func escapeRoff(s string) string {
 	s = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(s)
 	if strings.HasPrefix(s, ".") || strings.HasPrefix(s, "'") {
@@ -148,7 +152,7 @@ func escapeRoff(s string) string {
 	return s
 }
 
-// @ writes text as a troff block that preserves line breaks.
+// writePreformatted writes text as a troff block that preserves line breaks.
 func writePreformatted(b *strings.Builder, text string) {
 	b.WriteString(".nf\n")
 	for line := range strings.Lines(text) {

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/x509"
 	"encoding/pem"
@@ -15,27 +16,22 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
 const (
-	// @ is the path of a development node's signing key, relative to the node's working directory.
+	// developmentKeyFile is the path of a development node's signing key, relative to the node's working directory.
 	developmentKeyFile = "data/dev/signing-key.pem"
-	// @ is the tenant whose tokens are signed with a development node's key file.
-	developmentTenant = "default"
-	// @ limits the lifetime of minted tokens, because tokens cannot be revoked individually.
+	// maxTokenTTL limits the lifetime of minted tokens, because tokens cannot be revoked individually.
 	maxTokenTTL = 30 * 24 * time.Hour
 )
 
 func (a *app) tokenCommand() *cobra.Command {
-	token := &cobra.Command{
-		Use: "token", Short: "Inspect tokens and create development tokens",
-		Args: rejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-	}
-	token.AddCommand(a.tokenShow(), a.tokenMint())
-	return token
+	return cli.ParentCommand("token", "Inspect tokens and create development tokens", nil,
+		a.tokenShowCommand(), a.tokenMintCommand())
 }
 
-// @ is the printable form of a token's claims.
+// tokenRow is the printable form of a token's claims.
 type tokenRow struct {
 	Tenant      string     `json:"tenant"`
 	Principal   string     `json:"principal"`
@@ -50,16 +46,16 @@ type tokenRow struct {
 	Token       string     `json:"token,omitempty"` // set only by "token mint"
 }
 
-func (a *app) tokenShow() *cobra.Command {
+func (a *app) tokenShowCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "show [FILE]", Short: "Show a token's claims without printing the token",
 		Long: `Show a token's tenant, principal, audience, expiry and permissions. The token is read from FILE ("-" for
 standard input), --token or --token-file. The signature is not verified, so a server may still reject it.`,
 		Example: "  felixctl token show data/dev/token\n  felixctl token show - < data/dev/api-token",
-		Args:    optionalArg,
+		Args:    cli.OptionalArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && (cmd.Flags().Changed("token") || cmd.Flags().Changed("token-file")) {
-				return usageErrorf("FILE cannot be combined with --token or --token-file")
+				return cli.UsageErrorf("FILE cannot be combined with --token or --token-file")
 			}
 			text, err := a.tokenText(args)
 			if err != nil {
@@ -69,34 +65,34 @@ standard input), --token or --token-file. The signature is not verified, so a se
 			if err != nil {
 				return err
 			}
-			return a.printResult(row, []string{"FIELD", "VALUE"}, row.table())
+			return a.PrintResult(row, []string{"FIELD", "VALUE"}, row.table())
 		},
 	}
 }
 
-// @ reads the token for "token show" from the FILE argument, --token or --token-file.
+// tokenText reads the token for "token show" from the FILE argument, --token or --token-file.
 func (a *app) tokenText(args []string) (string, error) {
-	path := a.tokenFile
+	path := a.TokenFile
 	switch {
 	case len(args) == 1:
 		path = args[0]
-	case a.token != "":
-		return a.token, nil
+	case a.Token != "":
+		return a.Token, nil
 	case path == "":
-		return "", usageErrorf("no token: specify FILE, --token or --token-file")
+		return "", cli.UsageErrorf("no token: specify FILE, --token or --token-file")
 	}
 	var text []byte
 	var err error
 	if path == "-" {
-		text, err = io.ReadAll(io.LimitReader(a.proc.In, auth.MaxTokenBytes+2))
+		text, err = io.ReadAll(io.LimitReader(a.Proc.In, auth.MaxTokenBytes+2))
 	} else {
-		text, err = readLimited(path, auth.MaxTokenBytes+2)
+		text, err = cli.ReadLimited(path, auth.MaxTokenBytes+2)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", notFoundErrorf("%w", err)
+		return "", cli.NotFoundErrorf("%w", err)
 	}
 	if err != nil {
-		return "", usageErrorf("read the token: %w", err)
+		return "", cli.UsageErrorf("read the token: %w", err)
 	}
 	return strings.TrimSpace(string(text)), nil
 }
@@ -104,7 +100,7 @@ func (a *app) tokenText(args []string) (string, error) {
 func describeToken(token string, now time.Time) (tokenRow, error) {
 	u, err := auth.Look(token)
 	if err != nil {
-		return tokenRow{}, usageErrorf("not a Felix token (%s)", auth.DetailOf(err))
+		return tokenRow{}, cli.UsageErrorf("not a Felix token (%s)", auth.DetailOf(err))
 	}
 	row := tokenRow{
 		Tenant: u.Tenant, Principal: u.Principal, Actor: u.Actor, Audience: u.Audience, KeyID: u.KeyID,
@@ -124,7 +120,7 @@ func (r *tokenRow) table() [][]string {
 	}
 	rows := [][]string{{"tenant", r.Tenant}, {"principal", r.Principal}}
 	if r.Actor != "" {
-		rows = append(rows, []string{"acting", r.Actor})
+		rows = append(rows, []string{"actor", r.Actor})
 	}
 	rows = append(rows, []string{"audience", r.Audience}, []string{"key", r.KeyID}, []string{"issued", r.Issued.Format(time.RFC3339)})
 	if r.NotBefore != nil {
@@ -137,7 +133,7 @@ func (r *tokenRow) table() [][]string {
 	return rows
 }
 
-func (a *app) tokenMint() *cobra.Command {
+func (a *app) tokenMintCommand() *cobra.Command {
 	var key, principal, audience string
 	var permissions []string
 	var ttl time.Duration
@@ -156,37 +152,37 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 		Example: "  felixctl token mint --ttl 8h\n  felixctl token mint --audience controlplane\n" +
 			"  felixctl token mint --principal p:reader --allow 'stream.subscribe:stream:default/*/*'\n" +
 			"  felixctl token mint --tenant acme > acme.token",
-		Args: noArgs,
+		Args: cli.NoArgs,
 	}
 	mint.Flags().StringVar(&key, "key", developmentKeyFile, "PEM `file` containing the signing key")
 	mint.Flags().StringVar(&principal, "principal", "p:developer", "principal that the token identifies")
 	mint.Flags().StringVar(&audience, "audience", "broker", "token `audience`: broker for the client listeners, or controlplane for the control API")
 	mint.Flags().StringArrayVar(&permissions, "allow", nil, "grant this `action:object` permission (repeatable)")
 	mint.Flags().DurationVar(&ttl, "ttl", time.Hour, "token lifetime, at most 720h; only for the tenant \"default\"")
-	must(mint.RegisterFlagCompletionFunc("audience", cobra.FixedCompletions([]string{"broker", "controlplane"}, cobra.ShellCompDirectiveNoFileComp)))
+	cli.CompleteFlag(mint, "audience", "broker", "controlplane")
 	mint.RunE = func(cmd *cobra.Command, _ []string) error {
-		claims := auth.Claims{Tenant: firstOf(a.tenant, developmentTenant), Principal: principal, Issued: time.Now()}
+		claims := auth.Claims{Tenant: cmp.Or(a.Tenant, cli.DevelopmentTenant), Principal: principal, Issued: time.Now()}
 		switch audience {
 		case "broker", auth.AudienceBroker:
 			claims.Audience = auth.AudienceBroker
 		case "controlplane", auth.AudienceControlPlane:
 			claims.Audience = auth.AudienceControlPlane
 		default:
-			return usageErrorf("invalid --audience %q: must be broker or controlplane", audience)
+			return cli.UsageErrorf("invalid --audience %q: must be broker or controlplane", audience)
 		}
 		if ttl < time.Second || ttl > maxTokenTTL {
-			return usageErrorf("invalid --ttl %s: must be between 1s and %s", ttl, maxTokenTTL)
+			return cli.UsageErrorf("invalid --ttl %s: must be between 1s and %s", ttl, maxTokenTTL)
 		}
 		claims.Expires = claims.Issued.Add(ttl)
 		for _, p := range permissions { // validate each flag separately, so that errors do not refer to a list index
 			if _, err := auth.ParsePermission(p); err != nil {
 				action, _, _ := strings.Cut(p, ":")
-				return usageErrorf("--allow: %w%s", err, actionsHint(action))
+				return cli.UsageErrorf("--allow: %w%s", err, cli.ActionsHint(action))
 			}
 		}
-		if claims.Tenant != developmentTenant {
+		if claims.Tenant != cli.DevelopmentTenant {
 			if cmd.Flags().Changed("ttl") {
-				return usageErrorf("--ttl applies only to tenant %q: for other tenants the node decides the lifetime", developmentTenant)
+				return cli.UsageErrorf("--ttl applies only to tenant %q: for other tenants the node decides the lifetime", cli.DevelopmentTenant)
 			}
 			token, err := a.requestDevToken(cmd.Context(), filepath.Dir(key), claims, permissions)
 			if err != nil {
@@ -199,13 +195,14 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 		}
 		var err error
 		if claims.Permissions, err = auth.ParsePermissions(permissions); err != nil {
-			return usageErrorf("--allow: %w", err)
+			return cli.UsageErrorf("--allow: %w", err)
 		}
 		return a.mint(key, claims)
 	}
 	return mint
 }
 
+// mint signs claims with the key in keyFile and prints the token.
 func (a *app) mint(keyFile string, claims auth.Claims) error {
 	signer, err := readSigner(keyFile)
 	if err != nil {
@@ -213,14 +210,14 @@ func (a *app) mint(keyFile string, claims auth.Claims) error {
 	}
 	token, err := auth.Mint(claims, signer)
 	if err != nil {
-		return usageErrorf("%w", err)
+		return cli.UsageErrorf("%w", err)
 	}
 	return a.printToken(token)
 }
 
 func (a *app) printToken(token string) error {
-	if !a.wantsJSON() {
-		_, err := fmt.Fprintln(a.proc.Out, token)
+	if !a.WantsJSON() {
+		_, err := fmt.Fprintln(a.Proc.Out, token)
 		return err
 	}
 	row, err := describeToken(token, time.Now())
@@ -228,33 +225,33 @@ func (a *app) printToken(token string) error {
 		return err
 	}
 	row.Token = token
-	return a.printResult(row, nil, nil)
+	return a.PrintResult(row, nil, nil)
 }
 
-// @ loads an Ed25519 signing key from a PEM file. Errors never include the file's contents.
+// readSigner loads an Ed25519 signing key from a PEM file. Errors never include the file's contents.
 func readSigner(path string) (*auth.Signer, error) {
-	text, err := readLimited(path, 64<<10)
+	text, err := cli.ReadLimited(path, 64<<10)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, notFoundErrorf("no signing key at %s: run `felix serve` with default settings to create it, or specify --key", path)
+		return nil, cli.NotFoundErrorf("no signing key at %s: run `felix serve` with default settings to create it, or specify --key", path)
 	}
 	if err != nil {
-		return nil, usageErrorf("--key: %w", err)
+		return nil, cli.UsageErrorf("--key: %w", err)
 	}
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return nil, usageErrorf("--key: %s is not a PEM file", path)
+		return nil, cli.UsageErrorf("--key: %s is not a PEM file", path)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, usageErrorf("--key: %s contains no private key", path)
+		return nil, cli.UsageErrorf("--key: %s contains no private key", path)
 	}
 	private, ok := parsed.(ed25519.PrivateKey)
 	if !ok {
-		return nil, usageErrorf("--key: %s is not an Ed25519 key", path)
+		return nil, cli.UsageErrorf("--key: %s is not an Ed25519 key", path)
 	}
 	public, ok := private.Public().(ed25519.PublicKey)
 	if !ok {
-		return nil, usageErrorf("--key: %s is not an Ed25519 key", path)
+		return nil, cli.UsageErrorf("--key: %s is not an Ed25519 key", path)
 	}
 	return auth.NewSigner(auth.DevelopmentKeyID(public), private.Seed())
 }

@@ -10,18 +10,11 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
-// startDevelopment runs a node in the single-node profile and returns its directory of development files.
-func startDevelopment(t *testing.T) (dev string) {
-	t.Helper()
-	dir := t.TempDir()
-	serveIn(t, dir)
-	return filepath.Join(dir, "dev")
-}
-
 func TestTokenShow(t *testing.T) {
-	dev := startDevelopment(t)
+	dev := newServer(t, "api_bind=").devDir()
 	file := filepath.Join(dev, "token")
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -45,7 +38,7 @@ func TestTokenShow(t *testing.T) {
 		"file_variable": func() runResult { return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file}, "token", "show") },
 	} {
 		got := run()
-		if got.status != exitOK || got.err != "" || strings.Contains(got.out, token) {
+		if got.status != cli.ExitOK || got.err != "" || strings.Contains(got.out, token) {
 			t.Errorf("%s: got %+v, want the claims without the token", name, got)
 		}
 		for _, want := range []string{"tenant", "default", "p:developer", auth.AudienceBroker, "(in 2", "allows", "tenant.manage:tenant:default"} {
@@ -69,12 +62,12 @@ func TestTokenShowErrors(t *testing.T) {
 		status   int
 		want     string
 	}{
-		{"nothing", "", nil, exitUsage, "no token"},
-		{"no_file", "", []string{none}, exitNotFound, "none"},
-		{"no_token", "secret words", []string{"-"}, exitUsage, "not a Felix token"},
-		{"directory", "", []string{filepath.Dir(none)}, exitUsage, "is a directory"},
-		{"two", "", []string{"a", "b"}, exitUsage, "unexpected argument"},
-		{"output", "", []string{"-o", "xml"}, exitUsage, "must be table or json"},
+		{"nothing", "", nil, cli.ExitUsage, "no token"},
+		{"no_file", "", []string{none}, cli.ExitNotFound, "none"},
+		{"no_token", "secret words", []string{"-"}, cli.ExitUsage, "not a Felix token"},
+		{"directory", "", []string{filepath.Dir(none)}, cli.ExitUsage, "is a directory"},
+		{"two", "", []string{"a", "b"}, cli.ExitUsage, "unexpected argument"},
+		{"output", "", []string{"-o", "xml"}, cli.ExitUsage, "must be table or json"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -87,10 +80,10 @@ func TestTokenShowErrors(t *testing.T) {
 }
 
 func TestTokenMint(t *testing.T) {
-	dev := startDevelopment(t)
+	dev := newServer(t, "api_bind=").devDir()
 	key := filepath.Join(dev, "signing-key.pem")
 	got := runCtl(t, "", nil, "token", "mint", "--key", key, "--principal", "p:reader", "--allow", "stream.subscribe:stream:default/*/*", "--ttl", "8h")
-	if got.status != exitOK {
+	if got.status != cli.ExitOK {
 		t.Fatalf("got %+v", got)
 	}
 	u, err := auth.Look(strings.TrimSuffix(got.out, "\n"))
@@ -116,7 +109,7 @@ func TestTokenMint(t *testing.T) {
 }
 
 func TestTokenMintErrors(t *testing.T) {
-	dev := startDevelopment(t)
+	dev := newServer(t, "api_bind=").devDir()
 	key := filepath.Join(dev, "signing-key.pem")
 	garbage := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(garbage, []byte("secret words"), 0o600); err != nil {
@@ -128,16 +121,16 @@ func TestTokenMintErrors(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"no_key", []string{"--key", garbage + "2"}, exitNotFound, "felix serve"},
-		{"garbage", []string{"--key", garbage}, exitUsage, "not a PEM file"},
-		{"certificate", []string{"--key", filepath.Join(dev, "token")}, exitUsage, "not a PEM file"},
-		{"audience", []string{"--key", key, "--audience", "console"}, exitUsage, "must be broker or controlplane"},
-		{"too_long", []string{"--key", key, "--ttl", "10000h"}, exitUsage, "--ttl"},
-		{"too_short", []string{"--key", key, "--ttl", "0s"}, exitUsage, "--ttl"},
-		{"other_tenant_without_api", []string{"--key", key, "--tenant", "acme"}, exitNotFound, "felix serve"},
-		{"ttl_of_another_tenant", []string{"--key", key, "--tenant", "acme", "--ttl", "8h"}, exitUsage, "the node decides"},
-		{"permission", []string{"--key", key, "--allow", "stream.fly:stream:a/b/c"}, exitUsage, "valid actions are stream.publish, "},
-		{"principal", []string{"--key", key, "--principal", ""}, exitUsage, "principal"},
+		{"no_key", []string{"--key", garbage + "2"}, cli.ExitNotFound, "felix serve"},
+		{"garbage", []string{"--key", garbage}, cli.ExitUsage, "not a PEM file"},
+		{"certificate", []string{"--key", filepath.Join(dev, "token")}, cli.ExitUsage, "not a PEM file"},
+		{"audience", []string{"--key", key, "--audience", "console"}, cli.ExitUsage, "must be broker or controlplane"},
+		{"too_long", []string{"--key", key, "--ttl", "10000h"}, cli.ExitUsage, "--ttl"},
+		{"too_short", []string{"--key", key, "--ttl", "0s"}, cli.ExitUsage, "--ttl"},
+		{"other_tenant_without_api", []string{"--key", key, "--tenant", "acme"}, cli.ExitNotFound, "felix serve"},
+		{"ttl_of_another_tenant", []string{"--key", key, "--tenant", "acme", "--ttl", "8h"}, cli.ExitUsage, "the node decides"},
+		{"permission", []string{"--key", key, "--allow", "stream.fly:stream:a/b/c"}, cli.ExitUsage, "valid actions are stream.publish, "},
+		{"principal", []string{"--key", key, "--principal", ""}, cli.ExitUsage, "principal"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -149,31 +142,31 @@ func TestTokenMintErrors(t *testing.T) {
 	}
 }
 
-// @ creates a tenant on a development node, mints tokens for it and uses them.
+// TestTokenMintForOtherTenant creates a tenant on a development node, mints tokens for it and uses them.
 func TestTokenMintForOtherTenant(t *testing.T) {
-	c, dev := startFullNode(t)
+	c, dev := startDevNode(t)
 	key := "--key=" + filepath.Join(dev, "signing-key.pem")
 	mint := func(args ...string) string {
-		return strings.TrimSpace(expectRun(t, exitOK, "", append([]string{"token", "mint", key, "--tenant", "acme"}, args...)).out)
+		return strings.TrimSpace(expectRun(t, cli.ExitOK, "", append([]string{"token", "mint", key, "--tenant", "acme"}, args...)).out)
 	}
-	expectRun(t, exitNotFound, "", []string{"token", "mint", key, "--tenant", "acme"}, "tenant acme does not exist")
-	expectRun(t, exitOK, "", []string{"tenant", "create", "acme", c})
-	expectRun(t, exitRejected, "", []string{"namespace", "ls", "--tenant", "acme", c}, "`felixctl token mint --tenant acme --audience controlplane`")
-	expectRun(t, exitRejected, "", []string{"sub", "orders", "--tenant", "acme", c}, "`felixctl token mint --tenant acme`")
+	expectRun(t, cli.ExitNotFound, "", []string{"token", "mint", key, "--tenant", "acme"}, "tenant acme does not exist")
+	expectRun(t, cli.ExitOK, "", []string{"tenant", "create", "acme", c})
+	expectRun(t, cli.ExitRejected, "", []string{"namespace", "ls", "--tenant", "acme", c}, "`felixctl token mint --tenant acme --audience controlplane`")
+	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--tenant", "acme", c}, "`felixctl token mint --tenant acme`")
 	acme := []string{"--tenant=acme", "--controlplane-token=" + mint("--audience", "controlplane"), "--token=" + mint(), c}
 	in := func(args ...string) []string { return append(args, acme...) }
-	expectRun(t, exitOK, "", in("namespace", "create", "shop"))
-	expectRun(t, exitOK, "", in("stream", "create", "orders", "-n", "shop"))
-	expectRun(t, exitOK, "", in("pub", "orders", "tea", "-n", "shop"))
-	expectRun(t, exitOK, "", in("sub", "orders", "-n", "shop", "--exit"), "tea\n")
-	expectRun(t, exitRejected, "", in("tenant", "ls")) // the token has no cluster-wide permissions
+	expectRun(t, cli.ExitOK, "", in("namespace", "create", "shop"))
+	expectRun(t, cli.ExitOK, "", in("stream", "create", "orders", "-n", "shop"))
+	expectRun(t, cli.ExitOK, "", in("pub", "orders", "tea", "-n", "shop"))
+	expectRun(t, cli.ExitOK, "", in("sub", "orders", "-n", "shop", "--exit"), "tea\n")
+	expectRun(t, cli.ExitRejected, "", in("tenant", "ls")) // the token has no cluster-wide permissions
 
 	u, err := auth.Look(mint("--principal", "p:reader", "--allow", "stream.subscribe:stream:acme/shop/orders"))
 	if err != nil || u.Principal != "p:reader" || len(u.Permissions) != 1 || u.Permissions[0] != "stream.subscribe:stream:acme/shop/orders" {
 		t.Errorf("got %+v, %v", u, err)
 	}
-	expectRun(t, exitRejected, "", []string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "nothing is left")
-	if row := decode[tokenRow](t, expectRun(t, exitOK, "", []string{"token", "mint", key, "--tenant", "acme", "--json"})); row.Tenant != "acme" || row.Token == "" {
+	expectRun(t, cli.ExitRejected, "", []string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "nothing is left")
+	if row := decode[tokenRow](t, expectRun(t, cli.ExitOK, "", []string{"token", "mint", key, "--tenant", "acme", "--json"})); row.Tenant != "acme" || row.Token == "" {
 		t.Errorf("got %+v", row)
 	}
 
@@ -182,5 +175,5 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dev, developmentBootstrapFile), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	expectRun(t, exitUnreachable, "", []string{"token", "mint", key, "--tenant", "acme"}, "is not running", "felix serve")
+	expectRun(t, cli.ExitUnreachable, "", []string{"token", "mint", key, "--tenant", "acme"}, "is not running", "felix serve")
 }

@@ -1,0 +1,165 @@
+package admincmd
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+func (a *app) cacheCommand() *cobra.Command {
+	return cli.ParentCommand("cache", "List, show, create, change and delete caches", []string{"caches"},
+		a.cacheListCommand(), a.cacheInfoCommand(), a.cacheCreateCommand(), a.cacheSetCommand(), a.cacheRemoveCommand())
+}
+
+func cachesPath(c *cli.ControlClient) string { return c.NamespacePath("caches") }
+
+func (a *app) completeCaches(many bool) cobra.CompletionFunc {
+	return a.CompleteFrom(cachesPath, "cache", many)
+}
+
+func getCache(ctx context.Context, c *cli.ControlClient, name string) (row apitypes.Cache, err error) {
+	return row, lookupError("cache", name, c.Do(ctx, http.MethodGet, c.NamespacePath("caches", name), nil, &row))
+}
+
+func (a *app) cacheListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List the caches you can manage in a namespace", Args: cli.NoArgs,
+		Example: "  felixctl cache ls",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			header := []string{"CACHE", "SHARDS", "REPLICAS", "CONSISTENCY", "DISPLAY NAME"}
+			return printList(a, header, cli.ListItems[apitypes.Cache](ctx, c, cachesPath(c), nil), func(r *apitypes.Cache) []string {
+				return []string{r.Cache, strconv.Itoa(r.Shards), strconv.Itoa(r.ReplicationFactor), kebabCase(r.Consistency), cli.OrDash(r.DisplayName)}
+			})
+		}),
+	}
+}
+
+func (a *app) cacheInfoCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a cache", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeCaches(false),
+		Example: "  felixctl cache info sessions",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			r, err := getCache(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			return a.PrintObject(r, [][]string{
+				{"cache", r.Cache},
+				{"namespace", r.Namespace},
+				{"tenant", r.TenantID},
+				{"display name", cli.OrDash(r.DisplayName)},
+				{"shards", strconv.Itoa(r.Shards)},
+				{"replicas", strconv.Itoa(r.ReplicationFactor)},
+				{"consistency", kebabCase(r.Consistency)},
+			})
+		}),
+	}
+}
+
+func (a *app) cacheCreateCommand() *cobra.Command {
+	var in apitypes.Cache
+	var consistency string
+	create := &cobra.Command{
+		Use: "create NAME", Short: "Create a cache", Args: cli.ExactArgs(1), Example: "  felixctl cache create sessions --shards 4",
+		Long: "Create a cache. If it already exists, the command succeeds only if its settings match.",
+	}
+	fl := create.Flags()
+	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
+	fl.IntVar(&in.ReplicationFactor, "replication", 1, "number of replicas; cannot be changed later")
+	fl.StringVar(&consistency, "consistency", "leader", "acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
+	consistencies.registerCompletion(create, "consistency")
+	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		var err error
+		if in.Consistency, err = consistencies.parse("consistency", consistency); err != nil {
+			return err
+		}
+		in.Cache = args[0]
+		var result struct {
+			apitypes.Cache
+			Result string `json:"result"`
+		}
+		req := apitypes.CacheRequest{
+			Cache: in.Cache, DisplayName: in.DisplayName, Consistency: &in.Consistency,
+			Shards: new(int64(in.Shards)), ReplicationFactor: new(int64(in.ReplicationFactor)),
+		}
+		status, err := c.DoWithStatus(ctx, http.MethodPost, cachesPath(c), req, &result.Cache)
+		if err != nil {
+			return cli.WithOp("create cache "+args[0], explainCacheConflict(ctx, c, err, in))
+		}
+		result.Result = "created"
+		text := "created cache %s with %s"
+		if status == http.StatusOK {
+			result.Result, text = "unchanged", "cache %s already exists with the same settings (%s)"
+		}
+		return a.PrintDone(result, text, in.Cache, cli.CountNoun(result.Shards, "shard"))
+	})
+	return create
+}
+
+// explainCacheConflict extends an HTTP 409 error with the settings in which the existing cache differs from the
+// requested one. It returns other errors unchanged.
+func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, requested apitypes.Cache) error {
+	var serverErr *cli.APIError
+	if !errors.As(err, &serverErr) || serverErr.Status != http.StatusConflict {
+		return err
+	}
+	existing, lookupErr := getCache(ctx, c, requested.Cache)
+	if lookupErr != nil {
+		return err
+	}
+	fields := func(r apitypes.Cache) [][]string {
+		return [][]string{
+			{"shards", strconv.Itoa(r.Shards)},
+			{"replicas", strconv.Itoa(r.ReplicationFactor)},
+			{"consistency", kebabCase(r.Consistency)},
+			{"display name", cli.OrDash(r.DisplayName)},
+		}
+	}
+	return withDifferences(err, diffFields(fields(existing), fields(requested)))
+}
+
+func (a *app) cacheSetCommand() *cobra.Command {
+	var display string
+	set := &cobra.Command{
+		Use: "set NAME", Short: "Change the display name of a cache", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeCaches(false),
+		Example: "  felixctl cache set sessions --display-name 'Sessions of the shop'",
+	}
+	set.Flags().StringVar(&display, "display-name", "", "human-readable name")
+	set.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		if !set.Flags().Changed("display-name") {
+			return cli.UsageErrorf("nothing to change: specify --display-name")
+		}
+		before, err := getCache(ctx, c, args[0])
+		if err != nil {
+			return err
+		}
+		var after apitypes.Cache
+		err = c.Do(ctx, http.MethodPatch, c.NamespacePath("caches", args[0]), apitypes.CachePatch{DisplayName: &display}, &after)
+		if err != nil {
+			return cli.WithOp("change cache "+args[0], err)
+		}
+		return a.printChanges(diffFields([][]string{{"display_name", before.DisplayName}}, [][]string{{"display_name", after.DisplayName}}))
+	})
+	return set
+}
+
+func (a *app) cacheRemoveCommand() *cobra.Command {
+	r := deleteSpec{
+		kind: "cache", path: func(c *cli.ControlClient, name string) string { return c.NamespacePath("caches", name) },
+		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
+			return "and its keys and counters", c.Do(ctx, http.MethodGet, c.NamespacePath("caches", name), nil, nil)
+		},
+	}
+	return &cobra.Command{
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete caches, including their keys and counters", Args: cli.OneToNArgs(0),
+		ValidArgsFunction: a.completeCaches(true), RunE: r.run(a), Example: "  felixctl cache rm sessions --yes",
+	}
+}

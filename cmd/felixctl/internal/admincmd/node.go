@@ -1,0 +1,111 @@
+package admincmd
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+const lifecycleLive = "live"
+
+func nodesPath(*cli.ControlClient) string { return cli.JoinPath("v1", "nodes") }
+
+func (a *app) nodeCommand() *cobra.Command {
+	return cli.ParentCommand("node", "List and show nodes", []string{"nodes"}, a.nodeListCommand(), a.nodeInfoCommand())
+}
+
+// completeNodes returns a shell completion function for node IDs.
+func (a *app) completeNodes() cobra.CompletionFunc {
+	return func(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		if len(given) > 0 || a.ResolveSettings(cmd) != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		c, err := a.NewControlClient()
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		defer c.Close()
+		var out []string
+		for n, err := range cli.ListItems[apitypes.PlacedNode](cmd.Context(), c, nodesPath(c), nil) {
+			if err == nil && strings.HasPrefix(n.Node.NodeID, prefix) {
+				out = append(out, n.Node.NodeID)
+			}
+		}
+		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+func (a *app) nodeListCommand() *cobra.Command {
+	var lifecycle, region string
+	var labels []string
+	list := &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List nodes", Args: cli.NoArgs, Example: "  felixctl node ls --lifecycle live",
+	}
+	list.Flags().StringVar(&lifecycle, "lifecycle", "", "list only nodes in this state: live, draining, down or left")
+	list.Flags().StringVar(&region, "region", "", "list only nodes in this region")
+	list.Flags().StringArrayVar(&labels, "label", nil, "list only nodes with this `key=value` label (repeatable)")
+	lifecycles := []string{lifecycleLive, "draining", "down", "left"}
+	cli.CompleteFlag(list, "lifecycle", lifecycles...)
+	list.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+		query := url.Values{}
+		for k, v := range map[string]string{"lifecycle": lifecycle, "region": region} {
+			if v != "" {
+				query.Set(k, v)
+			}
+		}
+		if len(labels) > 0 {
+			query["label"] = labels
+		}
+		header := []string{"NODE", "LIFECYCLE", "REGION", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS"}
+		return printList(a, header, cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), query), func(n *apitypes.PlacedNode) []string {
+			spec := &n.Node.Spec
+			return []string{n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Region), cli.OrDash(spec.Zone), cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr),
+				cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", "))}
+		})
+	})
+	return list
+}
+
+func (a *app) nodeInfoCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "info NODE", Aliases: []string{"show"}, Short: "Show a node", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeNodes(),
+		Example: "  felixctl node info node-1",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			var n apitypes.PlacedNode
+			if err := c.Do(ctx, http.MethodGet, cli.JoinPath("v1", "nodes", args[0]), nil, &n); err != nil {
+				return lookupError("node", args[0], err)
+			}
+			return a.PrintObject(n, nodeFields(n))
+		}),
+	}
+}
+
+func nodeFields(n apitypes.PlacedNode) [][]string {
+	spec := &n.Node.Spec
+	var labels []string
+	for _, k := range slices.Sorted(maps.Keys(spec.Labels)) {
+		labels = append(labels, k+"="+spec.Labels[k])
+	}
+	return [][]string{
+		{"node", n.Node.NodeID},
+		{"lifecycle", n.Node.Status.Lifecycle},
+		{"incarnation", cli.JoinCommas([]uint64{n.Node.Status.Incarnation})},
+		{"region", cli.OrDash(spec.Region)},
+		{"zone", cli.OrDash(spec.Zone)},
+		{"native", cli.OrDash(spec.ClientAddr)},
+		{"kafka", cli.OrDash(spec.KafkaAddr)},
+		{"labels", cli.OrDash(strings.Join(labels, ", "))},
+		{"features", cli.OrDash(strings.Join(n.Node.Status.Features, ", "))},
+		{"eligible", cli.YesNo(n.Placement.Eligible)},
+		{"routable", cli.YesNo(n.Placement.Routable)},
+		{"reasons", cli.OrDash(strings.Join(n.Placement.Reasons, ", "))},
+	}
+}

@@ -1,0 +1,129 @@
+package admincmd
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+func shardCells(s apitypes.ShardName, more ...string) []string {
+	return append([]string{s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard)}, more...)
+}
+
+// shardHeader returns the table header that matches shardCells, followed by more.
+func shardHeader(more ...string) []string {
+	return append([]string{"TENANT", "NAMESPACE", "KIND", "NAME", "SHARD"}, more...)
+}
+
+const actionUnplaceable = "unplaceable"
+
+// MoveRow is a shard move in progress.
+type MoveRow struct {
+	apitypes.Move
+	Lag *int64 `json:"lag_records,omitempty"` // records left to copy, if the server reports it
+}
+
+// MovesView is the output of "placement moves".
+type MovesView struct {
+	Paused bool      `json:"paused"`
+	Items  []MoveRow `json:"items"`
+}
+
+func (a *app) placementCommand() *cobra.Command {
+	return cli.ParentCommand("placement", "Inspect, pause and resume shard placement", nil,
+		a.placementPlanCommand(), a.placementReplicationCommand(), a.placementMovesCommand(),
+		a.placementSwitchCommand("pause", "Stop starting shard moves; moves in progress continue", true),
+		a.placementSwitchCommand("resume", "Allow new shard moves to start", false))
+}
+
+func (a *app) placementPlanCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "plan", Short: "List planned placement actions and shards that cannot be placed", Args: cli.NoArgs, Example: "  felixctl placement plan",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			header := shardHeader("ACTION", "REASON")
+			return printList(a, header, cli.ListItems[apitypes.PlanEntry](ctx, c, cli.JoinPath("v1", "placement", "plan"), nil), func(p *apitypes.PlanEntry) []string {
+				return shardCells(p.ShardName, p.Action, p.Reason)
+			})
+		}),
+	}
+}
+
+func listReplication(ctx context.Context, c *cli.ControlClient, onlyUnder bool) iter.Seq2[apitypes.Replication, error] {
+	query := url.Values{}
+	if onlyUnder {
+		query.Set("under_replicated", "true")
+	}
+	return cli.ListItems[apitypes.Replication](ctx, c, cli.JoinPath("v1", "placement", "replication"), query)
+}
+
+func (a *app) placementReplicationCommand() *cobra.Command {
+	var under bool
+	replication := &cobra.Command{
+		Use: "replication", Short: "List the current and desired replica count of each shard", Args: cli.NoArgs, Example: "  felixctl placement replication --under-replicated",
+	}
+	replication.Flags().BoolVar(&under, "under-replicated", false, "list only under-replicated shards")
+	replication.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+		header := shardHeader("LEADER", "COPIES", "UNAVAILABLE", "HALTED")
+		return printList(a, header, listReplication(ctx, c, under), func(r *apitypes.Replication) []string {
+			copies := strconv.Itoa(r.Current) + " of " + strconv.Itoa(r.Desired)
+			return shardCells(r.ShardName, cli.OrDash(r.Leader), copies, cli.OrDash(cli.JoinCommas(r.Unavailable)), cli.OrDash(cli.JoinCommas(r.Halted)))
+		})
+	})
+	return replication
+}
+
+func listMoves(ctx context.Context, c *cli.ControlClient) (v MovesView, err error) {
+	v.Items = []MoveRow{}
+	return v, c.Do(ctx, http.MethodGet, cli.JoinPath("v1", "shard-moves"), nil, &v)
+}
+
+func (a *app) placementMovesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "moves", Short: "List shard moves in progress and show whether placement is paused", Args: cli.NoArgs,
+		Example: "  felixctl placement moves",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			v, err := listMoves(ctx, c)
+			if err != nil {
+				return err
+			}
+			rows := make([][]string, len(v.Items))
+			for i, m := range v.Items {
+				rows[i] = shardCells(m.ShardName, m.Leader, m.Destination, m.Step, cli.PtrOrDash(m.Lag))
+			}
+			if v.Paused {
+				a.Infof("placement is paused; to continue, run felixctl placement resume")
+			}
+			return a.PrintResult(v, shardHeader("FROM", "TO", "STEP", "LAG"), rows)
+		}),
+	}
+}
+
+// placementSwitchCommand returns the "placement pause" or "placement resume" command. paused is the expected resulting
+// state.
+func (a *app) placementSwitchCommand(name, short string, paused bool) *cobra.Command {
+	return &cobra.Command{
+		Use: name, Short: short, Args: cli.NoArgs, Example: "  felixctl placement " + name,
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			var now apitypes.Paused
+			if err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "placement", name), nil, &now); err != nil {
+				return cli.WithOp(name+" placement", err)
+			}
+			if now.Paused != paused {
+				return errors.New("the server accepted the request, but the placement state did not change")
+			}
+			text := "placement resumed"
+			if now.Paused {
+				text = "placement is paused"
+			}
+			return a.PrintDone(now, "%s", text)
+		}),
+	}
+}

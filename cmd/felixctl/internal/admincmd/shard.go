@@ -1,0 +1,49 @@
+package admincmd
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+func (a *app) shardCommand() *cobra.Command {
+	return cli.ParentCommand("shard", "Show shard assignments", []string{"shards"}, a.shardListCommand())
+}
+
+func (a *app) shardListCommand() *cobra.Command {
+	var leader, name string
+	list := &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List the leader and replicas of each shard", Args: cli.NoArgs,
+		Long: `List the leader and replicas of each shard across all tenants. --tenant and --namespace filter the list
+only when they are given as flags.`,
+		Example: "  felixctl shard ls --name orders\n  felixctl shard ls --leader node-1 -o json",
+	}
+	list.Flags().StringVar(&leader, "leader", "", "list only shards led by this node")
+	list.Flags().StringVar(&name, "name", "", "list only shards of this stream or cache")
+	cli.Must(list.RegisterFlagCompletionFunc("leader", a.completeNodes()))
+	list.RunE = func(cmd *cobra.Command, args []string) error {
+		flag := cmd.Flags().Changed
+		return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			l := a.NewListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION", "STATE")
+			for s, err := range cli.ListItems[apitypes.Assignment](ctx, c, cli.ShardsPath(c), filterQuery("leader", leader)) {
+				if err != nil {
+					return err
+				}
+				if name != "" && s.Stream != name || flag("tenant") && s.TenantID != a.Tenant || flag("namespace") && s.Namespace != a.Namespace {
+					continue
+				}
+				err := l.Add(s, s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard), cli.OrDash(s.Leader), cli.JoinCommas(s.Replicas),
+					strconv.FormatInt(s.Generation, 10), s.State)
+				if err != nil {
+					return err
+				}
+			}
+			return l.Finish()
+		})(cmd, args)
+	}
+	return list
+}

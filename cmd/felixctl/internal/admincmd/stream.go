@@ -1,0 +1,316 @@
+package admincmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+const routingModulo = "modulo"
+
+// Valid values of the enum fields of streams and caches.
+var (
+	kinds         = enum{"Stream", "Queue"}
+	consistencies = enum{"Leader", "Quorum"}
+	deliveries    = enum{"AtLeastOnce", "AtMostOnce"}
+	routings      = enum{routingModulo, "jump_hash"}
+)
+
+func (a *app) streamCommand() *cobra.Command {
+	return cli.ParentCommand("stream", "List, show, create, change and delete streams", []string{"streams"},
+		a.streamListCommand(), a.streamInfoCommand(), a.streamCreateCommand(), a.streamSetCommand(), a.streamRemoveCommand())
+}
+
+// getStream fetches a stream in the configured namespace and fills in the default routing, which the API omits.
+func getStream(ctx context.Context, c *cli.ControlClient, name string) (s apitypes.Stream, err error) {
+	if err := c.Do(ctx, http.MethodGet, c.NamespacePath("streams", name), nil, &s); err != nil {
+		return s, cli.WithNotFoundHint(lookupError("stream", name, err), cli.DottedNameHint(c.App.Namespace, name))
+	}
+	s.Routing = cmp.Or(s.Routing, routingModulo)
+	return s, nil
+}
+
+func (a *app) streamListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List the streams you can manage in a namespace", Args: cli.NoArgs,
+		Example: "  felixctl stream ls -n shop -o json",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			header := []string{"STREAM", "SHARDS", "REPLICAS", "DURABLE", "CONSISTENCY", "MAX AGE", "MAX SIZE"}
+			return printList(a, header, cli.ListItems[apitypes.Stream](ctx, c, cli.StreamsPath(c), nil), func(s *apitypes.Stream) []string {
+				s.Routing = cmp.Or(s.Routing, routingModulo)
+				age, size := formatRetention(s.Retention)
+				return []string{s.Stream, strconv.Itoa(s.Shards), strconv.Itoa(s.ReplicationFactor), cli.YesNo(s.Durable), kebabCase(s.Consistency), age, size}
+			})
+		}),
+	}
+}
+
+// formatRetention formats the age and size limits for display. An unset limit is shown as "default".
+func formatRetention(r apitypes.Retention) (age, size string) {
+	age, size = "default", "default"
+	if r.MaxAgeSeconds != nil {
+		age = formatSeconds(*r.MaxAgeSeconds)
+	}
+	if r.MaxSizeBytes != nil {
+		size = cli.FormatBytes(*r.MaxSizeBytes)
+	}
+	return age, size
+}
+
+// formatSeconds formats a number of seconds as a duration such as "1d12h".
+func formatSeconds(seconds int64) string {
+	if seconds <= 0 {
+		return "0s"
+	}
+	var b strings.Builder
+	for _, unit := range []struct {
+		letter  string
+		seconds int64
+	}{{"d", 86400}, {"h", 3600}, {"m", 60}, {"s", 1}} {
+		if n := seconds / unit.seconds; n > 0 {
+			b.WriteString(strconv.FormatInt(n, 10) + unit.letter)
+			seconds -= n * unit.seconds
+		}
+	}
+	return b.String()
+}
+
+func streamFields(s apitypes.Stream) [][]string {
+	age, size := formatRetention(s.Retention)
+	rows := [][]string{
+		{"stream", s.Stream},
+		{"namespace", s.Namespace},
+		{"tenant", s.TenantID},
+		{"kind", kebabCase(s.Kind)},
+		{"shards", strconv.Itoa(s.Shards)},
+		{"replicas", strconv.Itoa(s.ReplicationFactor)},
+		{"durable", cli.YesNo(s.Durable)},
+		{"consistency", kebabCase(s.Consistency)},
+		{"delivery", kebabCase(s.Delivery)},
+		{"max age", age},
+		{"max size", size + perShard(s.Retention)},
+		{"routing", s.Routing},
+	}
+	if s.Region != "" {
+		rows = append(rows, []string{"region", s.Region})
+	}
+	return rows
+}
+
+// perShard returns the display suffix for a retention size limit, or "" if there is no limit.
+func perShard(r apitypes.Retention) string {
+	if r.MaxSizeBytes == nil {
+		return ""
+	}
+	return " per shard"
+}
+
+// streamFlags holds the flags of "stream create" and "stream set".
+type streamFlags struct {
+	shards, replication           int
+	kind, consistency, delivery   string
+	durable                       bool
+	retentionSecs, retentionBytes string
+	region, routing               string
+}
+
+// registerMutable registers the flags for the settings that can change after a stream is created, with the given
+// defaults.
+func (f *streamFlags) registerMutable(cmd *cobra.Command, consistency, delivery string) {
+	fl := cmd.Flags()
+	fl.StringVar(&f.consistency, "consistency", consistency, "acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	fl.StringVar(&f.delivery, "delivery", delivery, "delivery mode, informational only: at-least-once or at-most-once")
+	fl.StringVar(&f.retentionSecs, "retention-secs", "", "maximum record age in `seconds`, or with a unit (12h, 7d, 2w); \"default\" uses the broker's limit")
+	fl.StringVar(&f.retentionBytes, "retention-bytes", "", "maximum shard size in `bytes`, or with a unit (500MB, 1GiB); \"default\" uses the broker's limit")
+	consistencies.registerCompletion(cmd, "consistency")
+	deliveries.registerCompletion(cmd, "delivery")
+}
+
+// unit is a number suffix, such as "h" or "MiB", and its multiplier.
+type unit struct {
+	suffix string
+	factor int64
+}
+
+// Units accepted by the retention flags. A number without a suffix is in seconds or bytes.
+var (
+	secondUnits = []unit{{"", 1}, {"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86400}, {"w", 604800}}
+	byteUnits   = []unit{
+		{"", 1},
+		{"B", 1},
+		{"kB", 1e3},
+		{"KB", 1e3},
+		{"MB", 1e6},
+		{"GB", 1e9},
+		{"TB", 1e12},
+		{"KiB", 1 << 10},
+		{"MiB", 1 << 20},
+		{"GiB", 1 << 30},
+		{"TiB", 1 << 40},
+	}
+)
+
+// parseLimit parses a positive integer with an optional unit suffix. It returns nil for "" and "default".
+func parseLimit(flag, s string, units []unit) (*int64, error) {
+	if s == "" || s == "default" {
+		return nil, nil
+	}
+	word := strings.TrimLeft(s, "0123456789")
+	n, err := strconv.ParseInt(strings.TrimSuffix(s, word), 10, 64)
+	for _, u := range units {
+		if err == nil && u.suffix == word && n > 0 && n <= math.MaxInt64/u.factor {
+			n *= u.factor
+			return &n, nil
+		}
+	}
+	var words []string
+	for _, u := range units[1:] {
+		words = append(words, u.suffix)
+	}
+	return nil, cli.UsageErrorf("invalid --%s %q: expected \"default\" or a positive integer with an optional unit (%s)", flag, s, strings.Join(words, ", "))
+}
+
+func (a *app) streamCreateCommand() *cobra.Command {
+	var f streamFlags
+	create := &cobra.Command{
+		Use: "create NAME", Short: "Create a stream", Args: cli.ExactArgs(1),
+		Long: `Create a stream. If it already exists, the command succeeds only if its settings match. Only retention,
+consistency and delivery can be changed later, with felixctl stream set.`,
+		Example: "  felixctl stream create orders --shards 4 --retention-secs 604800\n  felixctl stream create positions --durable=false",
+	}
+	fl := create.Flags()
+	fl.IntVar(&f.shards, "shards", 1, "number of shards, 1 to 1024")
+	fl.IntVar(&f.replication, "replication", 1, "number of replicas, 1 to 7")
+	fl.StringVar(&f.kind, "kind", "stream", "stream kind, informational only: stream or queue")
+	fl.BoolVar(&f.durable, "durable", true, "store records on disk; --durable=false keeps only recent records, in memory")
+	fl.StringVar(&f.region, "region", "", "place replicas only in this region; defaults to any region")
+	fl.StringVar(&f.routing, "routing", "", "how keys map to shards: modulo or jump-hash; chosen by the server if unset")
+	f.registerMutable(create, "leader", "at-least-once")
+	kinds.registerCompletion(create, "kind")
+	routings.registerCompletion(create, "routing")
+	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		in, err := f.newStream(args[0])
+		if err != nil {
+			return err
+		}
+		var result struct {
+			apitypes.Stream
+			Result string `json:"result"`
+		}
+		status, err := c.DoWithStatus(ctx, http.MethodPost, cli.StreamsPath(c), newStreamRequest(in), &result.Stream)
+		if err != nil {
+			return cli.WithOp("create stream "+args[0], explainStreamConflict(ctx, c, err, in))
+		}
+		result.Routing, result.Result = cmp.Or(result.Routing, routingModulo), "created"
+		text := "created stream %s with %s"
+		if status == http.StatusOK {
+			result.Result, text = "unchanged", "stream %s already exists with the same settings (%s)"
+		}
+		if hint := cli.DottedNameHint(a.Namespace, in.Stream); hint != "" && result.Durable {
+			a.Warnf("this stream is not visible to Kafka clients because its name contains a dot: %s", hint)
+		}
+		return a.PrintDone(result, text, in.Stream, cli.CountNoun(result.Shards, "shard"))
+	})
+	return create
+}
+
+// explainStreamConflict extends an HTTP 409 error with the settings in which the existing stream differs from the
+// requested one. It returns other errors unchanged.
+func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error, requested apitypes.Stream) error {
+	var serverErr *cli.APIError
+	if !errors.As(err, &serverErr) || serverErr.Status != http.StatusConflict {
+		return err
+	}
+	existing, lookupErr := getStream(ctx, c, requested.Stream)
+	if lookupErr != nil {
+		return err
+	}
+	requested.TenantID, requested.Namespace, requested.Routing = existing.TenantID, existing.Namespace, cmp.Or(requested.Routing, existing.Routing)
+	return withDifferences(err, diffFields(comparableFields(existing), comparableFields(requested)))
+}
+
+// comparableFields returns a stream's settings for diffFields. Unlike streamFields, it always includes the region and
+// does not round the retention limits.
+func comparableFields(s apitypes.Stream) [][]string {
+	without := s
+	without.Region, without.Retention = "", apitypes.Retention{}
+	return append(append(streamFields(without), []string{"region", cli.OrDash(s.Region)}), mutableFields(s)[:2]...)
+}
+
+// withDifferences appends the existing and requested value of each differing field to err.
+func withDifferences(err error, changes []FieldChange) error {
+	var words []string
+	for _, ch := range changes {
+		words = append(words, fmt.Sprintf("%s is %s (requested %s)", ch.Field, ch.Before, ch.After))
+	}
+	if len(words) == 0 {
+		return err
+	}
+	return cli.WithMessage(cli.ExitStatusOf(err), err, err.Error()+": "+strings.Join(words, "; "))
+}
+
+// newStream validates the flags and returns the stream that they describe.
+func (f *streamFlags) newStream(name string) (s apitypes.Stream, err error) {
+	s = apitypes.Stream{Stream: name, Shards: f.shards, ReplicationFactor: f.replication, Durable: f.durable, Region: f.region}
+	if s.Kind, err = kinds.parse("kind", f.kind); err != nil {
+		return s, err
+	}
+	if s.Consistency, err = consistencies.parse("consistency", f.consistency); err != nil {
+		return s, err
+	}
+	if s.Delivery, err = deliveries.parse("delivery", f.delivery); err != nil {
+		return s, err
+	}
+	if f.routing != "" {
+		if s.Routing, err = routings.parse("routing", f.routing); err != nil {
+			return s, err
+		}
+	}
+	if s.Retention.MaxAgeSeconds, err = parseLimit("retention-secs", f.retentionSecs, secondUnits); err != nil {
+		return s, err
+	}
+	s.Retention.MaxSizeBytes, err = parseLimit("retention-bytes", f.retentionBytes, byteUnits)
+	return s, err
+}
+
+func (a *app) streamRemoveCommand() *cobra.Command {
+	r := deleteSpec{
+		kind: "stream", path: func(c *cli.ControlClient, name string) string { return c.NamespacePath("streams", name) },
+		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
+			var s apitypes.Stream // getStream is not used because the caller wraps the error
+			err := c.Do(ctx, http.MethodGet, c.NamespacePath("streams", name), nil, &s)
+			return "and its records (" + cli.CountNoun(s.Shards, "shard") + ")", err
+		},
+	}
+	return &cobra.Command{
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete streams and their records", Args: cli.OneToNArgs(0),
+		Long:              "Delete streams and all their records. Nothing is deleted if any stream does not exist.",
+		ValidArgsFunction: a.CompleteStreams(true), RunE: r.run(a), Example: "  felixctl stream rm orders --yes",
+	}
+}
+
+// newStreamRequest returns the request that creates s. An empty region or routing is left for the server to choose.
+func newStreamRequest(s apitypes.Stream) apitypes.StreamRequest {
+	return apitypes.StreamRequest{
+		Stream: s.Stream, Kind: &s.Kind, Shards: new(int64(s.Shards)), ReplicationFactor: new(int64(s.ReplicationFactor)),
+		Retention: &s.Retention, Consistency: &s.Consistency, Delivery: &s.Delivery, Durable: s.Durable,
+		Region: nilIfEmpty(s.Region), Routing: nilIfEmpty(s.Routing),
+	}
+}
+
+func nilIfEmpty(s string) *string {
+	if s == "" {
+		return nil
+	}
+	return &s
+}

@@ -1,0 +1,81 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+)
+
+// Version is the release version. The Makefile sets it at link time.
+var Version = "unknown"
+
+// Process holds the arguments (without the program name), environment and standard streams of one invocation.
+type Process struct {
+	Args    []string
+	Environ []string
+	In      io.Reader
+	Out     io.Writer
+	Err     io.Writer
+	// InTerminal, OutTerminal and ErrTerminal report whether each stream is a terminal.
+	InTerminal, OutTerminal, ErrTerminal bool
+}
+
+// App holds the state that all commands share during one felixctl invocation.
+type App struct {
+	Proc  Process
+	errMu sync.Mutex // serializes writes to standard error
+	Settings
+}
+
+// WantsJSON reports whether --json or -o json was given.
+func (a *App) WantsJSON() bool { return a.asJSON || a.output == OutputJSON }
+
+// Values of the --output flag.
+const (
+	outputTable = "table"
+	OutputJSON  = "json"
+)
+
+// validateOutput returns a usage error if --output has an unknown value.
+func (a *App) validateOutput() error {
+	if a.output != outputTable && a.output != OutputJSON {
+		return UsageErrorf("invalid -o %q: must be table or json", a.output)
+	}
+	return nil
+}
+
+type environ map[string]string
+
+func parseEnviron(list []string) environ {
+	env := environ{}
+	for _, kv := range list {
+		if k, v, ok := strings.Cut(kv, "="); ok {
+			env[k] = v
+		}
+	}
+	return env
+}
+
+// Confirm asks the user to approve action, such as "permanently delete orders", and returns an error if they decline.
+// --yes skips the prompt and is required unless both standard input and output are terminals.
+func (a *App) Confirm(action string) error {
+	if a.yes {
+		return nil
+	}
+	if !a.Proc.InTerminal || !a.Proc.OutTerminal {
+		return UsageErrorf("confirmation required: to %s, pass --yes", action)
+	}
+	if _, err := fmt.Fprintf(a.Proc.Err, "%s%s? [y/N] ", strings.ToUpper(action[:1]), action[1:]); err != nil {
+		return err
+	}
+	var reply string
+	if _, err := fmt.Fscanln(a.Proc.In, &reply); err != nil && !errors.Is(err, io.EOF) && reply == "" {
+		reply = "n" // an empty line means no
+	}
+	if r := strings.ToLower(reply); r != "y" && r != "yes" {
+		return WithStatus(ExitFailure, errors.New("not confirmed; nothing was changed"))
+	}
+	return nil
+}

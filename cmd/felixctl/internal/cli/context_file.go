@@ -1,0 +1,215 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/google/renameio/v2"
+	"github.com/spf13/cobra"
+)
+
+// ContextFile is a parsed context file. It is edited line by line to preserve the user's comments and layout.
+type ContextFile struct {
+	Path     string
+	lines    []string
+	Contexts map[string]ContextSettings
+	Current  string
+}
+
+// LoadContexts reads the configured context file, or the default one. If the file does not exist, it returns
+// fs.ErrNotExist together with an empty file that can be edited and saved.
+func (a *App) LoadContexts() (*ContextFile, error) {
+	f := &ContextFile{Path: a.ConfigPath, Contexts: map[string]ContextSettings{}}
+	if f.Path == "" {
+		f.Path = defaultContextFile(parseEnviron(a.Proc.Environ))
+	}
+	if f.Path == "" {
+		return f, fmt.Errorf("neither HOME nor XDG_CONFIG_HOME is set: specify a file with --config: %w", fs.ErrNotExist)
+	}
+	text, err := ReadLimited(f.Path, maxContextFileBytes)
+	if err != nil {
+		return f, err
+	}
+	f.lines = slices.Collect(strings.Lines(string(text)))
+	if n := len(f.lines); n > 0 {
+		f.lines[n-1] = strings.TrimSuffix(f.lines[n-1], "\n") + "\n"
+	}
+	if err := f.parse(); err != nil {
+		return f, err
+	}
+	if info, err := os.Stat(f.Path); err == nil && info.Mode().Perm()&0o077 != 0 && f.hasInlineTokens() {
+		a.Warnf("other users can read the tokens in %s: run chmod 600 %s", f.Path, f.Path)
+	}
+	return f, nil
+}
+
+func (f *ContextFile) parse() error {
+	contexts, current, err := parseContexts(strings.Join(f.lines, ""))
+	if err != nil {
+		return UsageErrorf("%s, %w", f.Path, err)
+	}
+	f.Contexts, f.Current = contexts, current
+	return nil
+}
+
+func (f *ContextFile) hasInlineTokens() bool {
+	for _, c := range f.Contexts {
+		if c["token"] != "" || c["controlplane_token"] != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// Lookup returns the named context, or a not-found error that lists the available contexts.
+func (f *ContextFile) Lookup(name string) (ContextSettings, error) {
+	c, ok := f.Contexts[name]
+	switch {
+	case ok:
+		return c, nil
+	case len(f.Contexts) == 0:
+		return nil, NotFoundErrorf("no context %q: create it with felixctl context add, or specify another file with --config", name)
+	default:
+		return nil, NotFoundErrorf("context file %s has no context %q (available: %s)", f.Path, name, strings.Join(f.Names(), ", "))
+	}
+}
+
+// Names returns the sorted context names.
+func (f *ContextFile) Names() []string { return slices.Sorted(maps.Keys(f.Contexts)) }
+
+// ContextNames returns the context names for shell completion, or nil if the file cannot be read.
+func (a *App) ContextNames() []string {
+	f, err := a.LoadContexts()
+	if err != nil {
+		return nil
+	}
+	return f.Names()
+}
+
+var contextNamePattern = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
+
+// Put adds a context, replacing any existing context with the same name.
+func (f *ContextFile) Put(name string, c ContextSettings) error {
+	if !contextNamePattern.MatchString(name) {
+		return UsageErrorf("invalid context name %q: use 1 to 64 characters from a-z, A-Z, 0-9, _ and -", name)
+	}
+	f.Remove(name)
+	if n := len(f.lines); n > 0 && strings.TrimSpace(f.lines[n-1]) != "" {
+		f.lines = append(f.lines, "\n")
+	}
+	f.lines = append(f.lines, "[context."+name+"]\n")
+	for _, key := range contextKeys {
+		if c[key] == "" {
+			continue
+		}
+		if EscapeUnprintable(c[key]) != c[key] {
+			return UsageErrorf("the value of %s contains unprintable characters", key)
+		}
+		f.lines = append(f.lines, key+" = "+strconv.Quote(c[key])+"\n")
+	}
+	return nil
+}
+
+// Remove deletes the named context's table. It keeps the comments directly above the next table.
+func (f *ContextFile) Remove(name string) {
+	entries := scanTOML(strings.Join(f.lines, ""))
+	i := slices.IndexFunc(entries, func(e tomlEntry) bool { return e.isTable && e.key[1] == name })
+	if i < 0 {
+		return
+	}
+	end := len(f.lines)
+	if n := slices.IndexFunc(entries[i+1:], func(e tomlEntry) bool { return e.isTable }); n >= 0 {
+		last, next := entries[i+n], entries[i+n+1]
+		end = next.first
+		for end > last.end && strings.HasPrefix(strings.TrimSpace(f.lines[end-1]), "#") {
+			end--
+		}
+	}
+	f.lines = slices.Delete(f.lines, entries[i].first, end)
+}
+
+// SetCurrent sets the context that commands use by default. An empty name clears it.
+func (f *ContextFile) SetCurrent(name string) {
+	at := 0
+	// Only the current key may precede the first table.
+	if entries := scanTOML(strings.Join(f.lines, "")); len(entries) > 0 && !entries[0].isTable {
+		at = entries[0].first
+		f.lines = slices.Delete(f.lines, at, entries[0].end)
+	}
+	if name != "" {
+		f.lines = slices.Insert(f.lines, at, currentKey+" = "+strconv.Quote(name)+"\n")
+	}
+}
+
+// Save atomically replaces the file on disk and sets its mode to 0600.
+func (f *ContextFile) Save() error {
+	if err := f.parse(); err != nil {
+		return err
+	}
+	path := f.Path
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target // replace the target, not the symlink
+	}
+	dir := filepath.Dir(path)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("write contexts: %w", err)
+	}
+	// renameio.WriteFile would keep the mode of an existing file, which may be too permissive for tokens.
+	t, err := renameio.NewPendingFile(path, renameio.WithTempDir(dir), renameio.WithStaticPermissions(0o600))
+	if err != nil {
+		return fmt.Errorf("write contexts: %w", err)
+	}
+	if _, err = t.WriteString(strings.Join(f.lines, "")); err == nil {
+		err = t.CloseAtomicallyReplace()
+	}
+	return WithOp("write contexts", errors.Join(err, t.Cleanup()))
+}
+
+// ContextFromFlags builds a context from the flags of cmd. If from names a context file, the flags are applied on top
+// of that file's current context.
+func (a *App) ContextFromFlags(cmd *cobra.Command, from string) (ContextSettings, error) {
+	c := ContextSettings{}
+	if from != "" {
+		text, err := ReadLimited(from, maxContextFileBytes)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, NotFoundErrorf("--from: %w", err)
+		}
+		if err != nil {
+			return nil, UsageErrorf("--from: %w", err)
+		}
+		contexts, current, err := parseContexts(string(text))
+		if err != nil {
+			return nil, UsageErrorf("--from: %s, %w", from, err)
+		}
+		if c = contexts[current]; c == nil {
+			return nil, NotFoundErrorf("--from: %s has no current context", from)
+		}
+	}
+	native := setting{flag: "brokers", key: "brokers", field: func(s *Settings) *string { return &s.Brokers }}
+	for _, s := range append(slices.Clone(settingTable), namespaceSetting, native) {
+		if s.key == "" || !cmd.Flags().Changed(s.flag) {
+			continue
+		}
+		value := *s.field(&a.Settings)
+		if strings.HasSuffix(s.key, "_file") {
+			if abs, err := filepath.Abs(value); err == nil {
+				value = abs
+			}
+		}
+		for flag, other := range alternativeTokenFlag {
+			if flag == s.flag {
+				delete(c, strings.ReplaceAll(other, "-", "_"))
+			}
+		}
+		c[s.key] = value
+	}
+	return c, nil
+}

@@ -1,0 +1,301 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+const (
+	// maxResponseBytes limits a control API response body. It exceeds the size of the largest possible page.
+	maxResponseBytes = 64 << 20
+	// PageLimit is the number of items requested per page.
+	PageLimit = 1000
+)
+
+// ControlClient is an HTTP client for the control API.
+type ControlClient struct {
+	App    *App
+	base   string // base URL without a trailing slash
+	http   *http.Client
+	Token  string
+	Tenant string
+
+	bootstrapToken string // if set, sent instead of the bearer token
+}
+
+// NewControlClient creates a control API client from the settings without connecting. The caller must close it.
+func (a *App) NewControlClient() (*ControlClient, error) {
+	u, err := url.Parse(a.ControlURL)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+		return nil, UsageErrorf("invalid --controlplane-url %q: expected http(s)://host:port", a.ControlURL)
+	}
+	if a.ControlToken == "" && a.ControlTokenFile == "" {
+		return nil, UsageErrorf("no control API token: pass --controlplane-token-file or use a context (for a development node, --config data/dev/felixctl.toml)")
+	}
+	c := &ControlClient{App: a, base: strings.TrimSuffix(u.String(), "/")}
+	if c.Token, err = LoadToken(a.ControlToken, a.ControlTokenFile, "controlplane-token-file"); err != nil {
+		return nil, err
+	}
+	if strings.ContainsFunc(c.Token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return nil, UsageErrorf("the control API token contains invalid characters")
+	}
+	if c.Tenant, err = a.ResolveTenant(c.Token); err != nil {
+		return nil, err
+	}
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if err := LoadTLSFiles(conf, a.controlCAFile, "controlplane-ca-file", a.ClientCertFile, a.ClientKeyFile); err != nil {
+		return nil, err
+	}
+	if u.Scheme == "http" && !isLoopback(u.Hostname()) {
+		a.Warnf("sending the token to %s in clear text: use https", u.Host)
+	}
+	c.http = &http.Client{
+		Transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: a.Timeout}).DialContext, TLSClientConfig: conf, ForceAttemptHTTP2: true,
+		},
+		// Do not follow redirects, which could leak the token to another server.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	return c, nil
+}
+
+// NewBootstrapClient returns a client for the bootstrap listener at baseURL. The caller must close it.
+func (a *App) NewBootstrapClient(baseURL, token string) *ControlClient {
+	return &ControlClient{App: a, base: baseURL, http: &http.Client{}, bootstrapToken: token}
+}
+
+// Close closes the client's idle connections.
+func (c *ControlClient) Close() { c.http.CloseIdleConnections() }
+
+// JoinPath builds a URL path from segments, escaping each one.
+func JoinPath(segments ...string) string {
+	var b strings.Builder
+	for _, s := range segments {
+		b.WriteString("/" + url.PathEscape(s))
+	}
+	return b.String()
+}
+
+// TenantPath returns the URL path of a resource in the configured tenant.
+func (c *ControlClient) TenantPath(segments ...string) string {
+	return JoinPath(append([]string{"v1", "tenants", c.Tenant}, segments...)...)
+}
+
+// NamespacePath returns the URL path of a resource in the configured namespace.
+func (c *ControlClient) NamespacePath(segments ...string) string {
+	return c.TenantPath(append([]string{"namespaces", c.App.Namespace}, segments...)...)
+}
+
+// NoRouteMessage is the server's 404 message for an unknown endpoint, as opposed to a nonexistent resource.
+const NoRouteMessage = "no such endpoint"
+
+// APIError is an error response from the control API.
+type APIError struct {
+	Status  int
+	Code    string
+	Message string
+}
+
+// Error returns the server's message.
+func (e *APIError) Error() string { return e.Message }
+
+// Do sends one request, limited by --timeout. A non-nil in is sent as JSON, and the response is decoded into a non-nil
+// out.
+func (c *ControlClient) Do(ctx context.Context, method, path string, in, out any) error {
+	_, err := c.DoWithStatus(ctx, method, path, in, out)
+	return err
+}
+
+// DoWithStatus is like Do but also returns the HTTP status of a successful response.
+func (c *ControlClient) DoWithStatus(ctx context.Context, method, path string, in, out any) (status int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.App.Timeout)
+	defer cancel()
+	var body io.Reader
+	if in != nil {
+		text, err := json.Marshal(in)
+		if err != nil {
+			return 0, err
+		}
+		body = bytes.NewReader(text)
+	}
+	req, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
+	if err != nil {
+		return 0, UsageErrorf("--controlplane-url: %w", err)
+	}
+	if c.bootstrapToken != "" {
+		req.Header.Set("X-Felix-Bootstrap-Token", c.bootstrapToken)
+	} else {
+		req.Header.Set("Authorization", "Bearer "+c.Token)
+	}
+	req.Header.Set("Accept", "application/json")
+	req.Header.Set("User-Agent", "felixctl/"+Version)
+	if in != nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	resp, err := c.http.Do(req)
+	if err != nil {
+		return 0, c.transportError(ctx, err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
+	if err != nil {
+		return 0, c.transportError(ctx, err)
+	}
+	if len(text) > maxResponseBytes {
+		return 0, fmt.Errorf("the response from %s exceeds %d bytes", c.base, maxResponseBytes)
+	}
+	if resp.StatusCode < 200 || resp.StatusCode > 299 {
+		return 0, c.responseError(resp, text)
+	}
+	if out == nil {
+		return resp.StatusCode, nil
+	}
+	if err := json.Unmarshal(text, out); err != nil {
+		return 0, fmt.Errorf("cannot decode the response from %s: %w", c.base, err)
+	}
+	return resp.StatusCode, nil
+}
+
+// transportError converts a network or TLS failure into a user-facing error with a hint.
+func (c *ControlClient) transportError(ctx context.Context, err error) error {
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		return ctx.Err()
+	}
+	var out *url.Error
+	if errors.As(err, &out) {
+		err = out.Err
+	}
+	var unknown x509.UnknownAuthorityError
+	var name x509.HostnameError
+	var plain tls.RecordHeaderError
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return UnreachableErrorf("no response from the control API at %s within %s: it may be overloaded; try a longer --timeout", c.base, c.App.Timeout)
+	case errors.As(err, &unknown):
+		return UnreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --controlplane-ca-file", c.base)
+	case errors.As(err, &name):
+		return UnreachableErrorf("the certificate of %s does not match the host name: %w", c.base, err)
+	case errors.As(err, &plain), strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"):
+		return UnreachableErrorf("the server at %s does not use TLS: use http://", c.base)
+	}
+	return UnreachableErrorf("cannot reach the control API at %s (%w): start a server with `felix serve`, or check --controlplane-url", c.base, err)
+}
+
+// responseError converts a non-2xx response into a user-facing error with a hint and an exit status.
+func (c *ControlClient) responseError(resp *http.Response, text []byte) error {
+	var body apitypes.Error
+	if err := json.Unmarshal(text, &body); err != nil || body.Message == "" {
+		// The response probably came from a proxy or an unrelated server.
+		return RejectedErrorf("%s returned %s, which is not a control API response: check --controlplane-url", c.base, resp.Status)
+	}
+	serverErr := &APIError{Status: resp.StatusCode, Code: body.Code, Message: body.Message}
+	status, hint := ExitRejected, ""
+	switch serverErr.Status {
+	case http.StatusUnauthorized:
+		serverErr.Message, hint = "the control API rejected the token, or the tenant does not exist", TokenHint(c.Token, auth.AudienceControlPlane, c.Tenant)
+	case http.StatusNotFound:
+		status = ExitNotFound
+		if serverErr.Message == NoRouteMessage {
+			status, hint = ExitRejected, "the server does not support this operation, or --controlplane-url includes an extra path"
+		}
+		if space := c.App.Namespace; serverErr.Message == "namespace "+space+" does not exist" {
+			hint = "see felixctl namespace ls, or create it with felixctl namespace create " + space
+		}
+	case http.StatusServiceUnavailable:
+		status, hint = ExitUnreachable, "check whether the request took effect, then try again"
+	case http.StatusInternalServerError:
+		status = ExitFailure
+	}
+	message := serverErr.Message
+	if hint != "" {
+		message += ": " + hint
+	}
+	return WithMessage(status, serverErr, fmt.Sprintf("%s (%d %s)", message, resp.StatusCode, body.Code))
+}
+
+// ListItems iterates over all items of a paginated control API list. --timeout applies to each page separately.
+func ListItems[T any](ctx context.Context, c *ControlClient, path string, query url.Values) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		q := url.Values{"limit": {strconv.Itoa(PageLimit)}}
+		for k, v := range query {
+			q[k] = v
+		}
+		for {
+			var page apitypes.Page[T]
+			if err := c.Do(ctx, http.MethodGet, path+"?"+q.Encode(), nil, &page); err != nil {
+				var none T
+				yield(none, err)
+				return
+			}
+			for _, item := range page.Items {
+				if !yield(item, nil) {
+					return
+				}
+			}
+			if page.NextCursor == "" {
+				return
+			}
+			if page.NextCursor == q.Get("cursor") {
+				var none T
+				yield(none, errors.New("pagination failed: the server returned the same cursor twice"))
+				return
+			}
+			q.Set("cursor", page.NextCursor)
+		}
+	}
+}
+
+// StreamsPath returns the URL path of the streams in the configured namespace.
+func StreamsPath(c *ControlClient) string { return c.NamespacePath("streams") }
+
+// TenantsPath returns the URL path of the tenant list.
+func TenantsPath(*ControlClient) string { return JoinPath("v1", "tenants") }
+
+// NamespacesPath returns the URL path of the namespaces in the configured tenant.
+func NamespacesPath(c *ControlClient) string { return c.TenantPath("namespaces") }
+
+// ShardsPath returns the URL path of the cluster-wide shard assignment list.
+func ShardsPath(*ControlClient) string { return JoinPath("v1", "shard-assignments") }
+
+// kindStream is the shard kind of streams, as opposed to caches.
+const kindStream = "stream"
+
+// StreamShards returns the shard assignments of one stream, in shard order. The API cannot filter by stream, but its
+// list is sorted, so the scan stops after the stream's last shard.
+func (c *ControlClient) StreamShards(ctx context.Context, tenant, namespace, name string) ([]apitypes.Assignment, error) {
+	out := []apitypes.Assignment{}
+	for s, err := range ListItems[apitypes.Assignment](ctx, c, ShardsPath(c), nil) {
+		if err != nil {
+			return nil, err
+		}
+		switch slices.Compare([]string{s.TenantID, s.Namespace, s.Kind, s.Stream}, []string{tenant, namespace, kindStream, name}) {
+		case 0:
+			out = append(out, s)
+		case 1:
+			return sortShards(out), nil
+		}
+	}
+	return sortShards(out), nil
+}
+
+func sortShards(list []apitypes.Assignment) []apitypes.Assignment {
+	slices.SortFunc(list, func(x, y apitypes.Assignment) int { return cmp.Compare(x.Shard, y.Shard) })
+	return list
+}

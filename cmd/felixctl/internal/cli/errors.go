@@ -1,0 +1,167 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"strings"
+	"syscall"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// Exit statuses, as documented in docs/reference/felixctl.md.
+const (
+	ExitOK          = 0
+	ExitFailure     = 1
+	ExitUsage       = 2
+	ExitUnreachable = 3
+	ExitRejected    = 4
+	ExitNotFound    = 5
+	ExitInterrupted = 130 // 128 + SIGINT, the shell convention
+)
+
+// StatusError attaches a process exit status to an error.
+type StatusError struct {
+	status int
+	err    error
+}
+
+// Error returns the message of the wrapped error.
+func (e *StatusError) Error() string { return e.err.Error() }
+
+// Unwrap returns the wrapped error.
+func (e *StatusError) Unwrap() error { return e.err }
+
+// UsageErrorf formats an error with the status ExitUsage.
+func UsageErrorf(format string, args ...any) error {
+	return WithStatus(ExitUsage, fmt.Errorf(format, args...))
+}
+
+// NotFoundErrorf formats an error with the status ExitNotFound.
+func NotFoundErrorf(format string, args ...any) error {
+	return WithStatus(ExitNotFound, fmt.Errorf(format, args...))
+}
+
+// RejectedErrorf formats an error with the status ExitRejected.
+func RejectedErrorf(format string, args ...any) error {
+	return WithStatus(ExitRejected, fmt.Errorf(format, args...))
+}
+
+// UnreachableErrorf formats an error with the status ExitUnreachable.
+func UnreachableErrorf(format string, args ...any) error {
+	return WithStatus(ExitUnreachable, fmt.Errorf(format, args...))
+}
+
+// InterruptedErrorf formats an error with the status ExitInterrupted.
+func InterruptedErrorf(format string, args ...any) error {
+	return WithStatus(ExitInterrupted, fmt.Errorf(format, args...))
+}
+
+// messageError wraps an error and replaces its message with user-facing text.
+type messageError struct {
+	text  string
+	cause error
+}
+
+// Error returns the replacement message.
+func (s *messageError) Error() string { return s.text }
+
+// Unwrap returns the wrapped error.
+func (s *messageError) Unwrap() error { return s.cause }
+
+// ExitStatusOf returns the exit status attached to err, or derives one from the type of err.
+func ExitStatusOf(err error) int {
+	var s *StatusError
+	var kafkaErr *kerr.Error
+	var network net.Error
+	var file *fs.PathError
+	switch {
+	case errors.As(err, &s):
+		return s.status
+	case errors.As(err, &file):
+		return ExitFailure // checked first because the wrapped syscall.Errno also implements net.Error
+	case errors.As(err, &kafkaErr):
+		if isKafkaNotFound(kafkaErr) {
+			return ExitNotFound
+		}
+		return ExitRejected
+	case errors.As(err, &network), errors.Is(err, context.DeadlineExceeded):
+		return ExitUnreachable
+	default:
+		return ExitFailure
+	}
+}
+
+// IsBrokenPipe reports whether err means that the reader closed standard output, as head does.
+func IsBrokenPipe(err error) bool {
+	var file *fs.PathError
+	return errors.As(err, &file) && errors.Is(file, syscall.EPIPE)
+}
+
+func isKafkaNotFound(e *kerr.Error) bool {
+	return errors.Is(e, kerr.UnknownTopicOrPartition) || errors.Is(e, kerr.UnknownTopicID) || errors.Is(e, kerr.GroupIDNotFound)
+}
+
+// WithStatus attaches an exit status to err, which must not be nil.
+func WithStatus(status int, err error) error { return &StatusError{status: status, err: err} }
+
+// WithMessage returns an error that wraps cause, has the given exit status and prints as text.
+func WithMessage(status int, cause error, text string) error {
+	return WithStatus(status, &messageError{text: text, cause: cause})
+}
+
+// ExplainError converts context cancellation and deadline errors into user-facing errors with an exit status. It
+// returns other errors unchanged.
+func (a *App) ExplainError(ctx context.Context, err error) error {
+	var known *StatusError
+	has := errors.As(err, &known)
+	switch {
+	case has && known.status == ExitInterrupted:
+		return err
+	case ctx.Err() != nil && errors.Is(err, context.Canceled):
+		return InterruptedErrorf("interrupted")
+	case errors.Is(err, context.DeadlineExceeded) && (!has || known.status == ExitUnreachable):
+		return UnreachableErrorf("no response from the server at %s within %s: it may be overloaded; try a longer --timeout", a.Brokers, a.Timeout)
+	default:
+		return err
+	}
+}
+
+// PrintError writes err to standard error in the selected output format.
+func (a *App) PrintError(err error, status int) {
+	if a.WantsJSON() {
+		a.writeStderrJSON(map[string]any{"error": err.Error(), "exit": status})
+		return
+	}
+	a.writeStderr("felixctl: " + err.Error())
+}
+
+// WithOp prefixes err with an operation, as in "create stream orders: ...", and keeps its exit status. It returns nil
+// if err is nil.
+func WithOp(op string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return WithMessage(ExitStatusOf(err), err, op+": "+err.Error())
+}
+
+// DottedNameHint returns a hint if name is in the default namespace and contains a dot, because Kafka clients interpret
+// it as NAMESPACE.STREAM. Otherwise it returns "".
+func DottedNameHint(namespace, name string) string {
+	space, stream, ok := strings.Cut(name, ".")
+	if !ok || space == "" || stream == "" || namespace != DefaultNamespace {
+		return ""
+	}
+	return fmt.Sprintf("the Kafka topic name %s refers to stream %s in namespace %s (%s -n %s)", name, stream, space, stream, space)
+}
+
+// WithNotFoundHint appends hint to a not-found error. It returns other errors unchanged.
+func WithNotFoundHint(err error, hint string) error {
+	if hint == "" || err == nil || ExitStatusOf(err) != ExitNotFound {
+		return err
+	}
+	return WithMessage(ExitNotFound, err, err.Error()+"; "+hint)
+}

@@ -1,0 +1,101 @@
+package cli
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// ErrorText returns err.Error(), or "" if err is nil.
+func ErrorText(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+// EscapeUnprintable escapes control characters and invalid UTF-8 so that s is safe to print to a terminal.
+func EscapeUnprintable(s string) string {
+	clean := true
+	for _, r := range s {
+		if r == utf8.RuneError || !unicode.IsPrint(r) {
+			clean = false
+			break
+		}
+	}
+	if clean {
+		return s
+	}
+	quoted := strconv.Quote(s)
+	return quoted[1 : len(quoted)-1]
+}
+
+// IntOrDash formats n, or returns "-" if n is negative (unknown).
+func IntOrDash(n int64) string {
+	if n < 0 {
+		return "-"
+	}
+	return strconv.FormatInt(n, 10)
+}
+
+// FormatBytes formats a byte count with binary units, as in "1.5 MiB". It returns "-" if n is negative.
+func FormatBytes(n int64) string {
+	switch {
+	case n < 0:
+		return "-"
+	case n < 1<<10:
+		return strconv.FormatInt(n, 10) + " B"
+	case n < 1<<20:
+		return fmt.Sprintf("%.1f KiB", float64(n)/(1<<10))
+	case n < 1<<30:
+		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
+	default:
+		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
+	}
+}
+
+// YesNo formats b as "yes" or "no".
+func YesNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
+
+// JoinCommas formats the elements of list, separated by commas.
+func JoinCommas[T any](list []T) string {
+	parts := make([]string, len(list))
+	for i, v := range list {
+		parts[i] = fmt.Sprint(v)
+	}
+	return strings.Join(parts, ",")
+}
+
+// CountNoun formats a count with a pluralized noun, as in "3 streams".
+func CountNoun(n int, noun string) string { return fmt.Sprintf("%d %s%s", n, noun, Plural(n)) }
+
+// Plural returns the plural suffix "s", or "" if n is 1.
+func Plural[N int | int64](n N) string {
+	if n == 1 {
+		return ""
+	}
+	return "s"
+}
+
+// OrDash returns s, or "-" if s is empty.
+func OrDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+// PtrOrDash formats *n, or returns "-" if n is nil.
+func PtrOrDash(n *int64) string {
+	if n == nil {
+		return "-"
+	}
+	return strconv.FormatInt(*n, 10)
+}

@@ -1,0 +1,90 @@
+package ctl
+
+import (
+	"io"
+	"net/http"
+	"testing"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+func TestNodesShardsAndStatus(t *testing.T) {
+	c, _ := startDevNode(t)
+	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "2", c})
+	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "pairs", c})
+	expectRun(t, cli.ExitOK, "", []string{"node", "ls", c}, "NODE", "node-1  live")
+	nodes := decode[[]apitypes.PlacedNode](t, expectRun(t, cli.ExitOK, "", []string{"node", "ls", "--json", c}))
+	if len(nodes) != 1 || nodes[0].Node.NodeID != "node-1" || !nodes[0].Placement.Eligible {
+		t.Errorf("got %+v", nodes)
+	}
+	if got := decode[[]apitypes.PlacedNode](t, expectRun(t, cli.ExitOK, "", []string{"node", "ls", "--lifecycle", "down", "--json", c})); len(got) != 0 {
+		t.Errorf("got %+v", got)
+	}
+	expectRun(t, cli.ExitRejected, "", []string{"node", "ls", "--lifecycle", "happy", c}, "lifecycle must be one of")
+	expectRun(t, cli.ExitOK, "", []string{"node", "info", "node-1", c}, "lifecycle    live")
+	expectRun(t, cli.ExitNotFound, "", []string{"node", "info", "node-9", c}, "felixctl node ls")
+
+	shards := decode[[]apitypes.Assignment](t, expectRun(t, cli.ExitOK, "", []string{"shard", "ls", "--name", "orders", "--leader", "node-1", "--json", c}))
+	if len(shards) != 2 || shards[1].Shard != 1 || shards[1].State != "active" {
+		t.Errorf("got %+v", shards)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"shard", "ls", c}, "default  default    stream  pairs   0")
+	if got := decode[[]apitypes.Assignment](t, expectRun(t, cli.ExitOK, "", []string{"shard", "ls", "-n", "shop", "--json", c})); len(got) != 0 {
+		t.Errorf("got %+v", got)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"cluster", "status", c}, "healthy", "1 of 1 live", "under-replicated  0")
+	s := decode[admincmd.ClusterStatus](t, expectRun(t, cli.ExitOK, "", []string{"cluster", "status", "--json", c}))
+	if !s.Healthy || s.Shards.Total != 3 || s.Nodes.Live != 1 {
+		t.Errorf("got %+v", s)
+	}
+}
+
+func TestPlacement(t *testing.T) {
+	c, dev := startDevNode(t)
+	operator := "--controlplane-token=" + mintToken(t, dev, nil, "node.manage:cluster:*")
+	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "2", c})
+	expectRun(t, cli.ExitOK, "", []string{"placement", "replication", c}, "default  default    stream  orders  1      node-1  1 of 1")
+	if got := decode[[]apitypes.Replication](t, expectRun(t, cli.ExitOK, "", []string{"placement", "replication", "--under-replicated", "--json", c})); len(got) != 0 {
+		t.Errorf("got %+v", got)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"placement", "plan", c}, "ACTION  REASON")
+	expectRun(t, cli.ExitOK, "", []string{"placement", "pause", operator, c}, "placement is paused")
+	expectRun(t, cli.ExitRejected, "", []string{"placement", "pause", c}, "node.manage on cluster:*")
+	expectRun(t, cli.ExitOK, "", []string{"placement", "moves", c}, "STEP", "felixctl placement resume")
+	if got := decode[admincmd.MovesView](t, expectRun(t, cli.ExitOK, "", []string{"placement", "moves", "--json", c})); !got.Paused || got.Items == nil {
+		t.Errorf("got %+v", got)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"cluster", "status", c}, "moves             0 (placement is paused)")
+	expectRun(t, cli.ExitOK, "", []string{"placement", "resume", "--json", operator, c}, `"paused": false`)
+}
+
+// TestUnhealthyCluster checks that "cluster status" reports each kind of problem and still exits with status 0.
+func TestUnhealthyCluster(t *testing.T) {
+	flags := fakeAPI(t, func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/v1/system/ready":
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_, _ = io.WriteString(w, `{"code":"draining","message":"this member is stopping"}`)
+		case "/v1/nodes":
+			_, _ = io.WriteString(w, `{"items":[{"node":{"node_id":"a","status":{"lifecycle":"live"}}},{"node":{"node_id":"b","status":{"lifecycle":"down"}}}]}`)
+		case "/v1/shard-assignments":
+			_, _ = io.WriteString(w, `{"items":[{"stream":"s","shard":0},{"stream":"s","shard":1},{"stream":"s","shard":2}]}`)
+		case "/v1/placement/replication":
+			_, _ = io.WriteString(w, `{"items":[{"stream":"s","shard":0,"leader":"a","desired_replicas":2,"current_replicas":1,"unavailable":["b"]},`+
+				`{"stream":"s","shard":1,"leader":"b","desired_replicas":1,"current_replicas":0,"unavailable":["b"]}]}`)
+		case "/v1/placement/plan":
+			_, _ = io.WriteString(w, `{"items":[{"stream":"s","shard":1,"action":"unplaceable","reason":"no node"}]}`)
+		default:
+			_, _ = io.WriteString(w, `{"paused":false,"items":[{"stream":"s","shard":2,"leader":"a","destination":"c","step":"staged","lag_records":7}]}`)
+		}
+	})
+	expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status"}, flags...), "NOT healthy", "not ready: this member is stopping", "1 of 2 live, down: b",
+		"without leader    1", "under-replicated  2", "unplaceable       1", "moves             1", "1 of 2")
+	s := decode[admincmd.ClusterStatus](t, expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status", "--json"}, flags...)))
+	if s.Healthy || s.Shards.Total != 3 || len(s.Shards.Examples) != 2 || s.Moves != 1 {
+		t.Errorf("got %+v", s)
+	}
+	expectRun(t, cli.ExitOK, "", append([]string{"placement", "moves"}, flags...), "FROM  TO", "staged  7")
+}

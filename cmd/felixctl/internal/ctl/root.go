@@ -1,0 +1,116 @@
+package ctl
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/kafkacmd"
+	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
+)
+
+// app adds this package's commands to the shared CLI state.
+type app struct{ *cli.App }
+
+// Main runs felixctl and returns the process exit status. Canceling ctx interrupts the command.
+func Main(ctx context.Context, p cli.Process) int {
+	a := &app{&cli.App{Proc: p}}
+	root := a.root()
+	root.SetArgs(p.Args)
+	root.SetIn(p.In)
+	root.SetOut(p.Out)
+	root.SetErr(p.Err)
+	err := root.ExecuteContext(ctx)
+	if err == nil {
+		return cli.ExitOK
+	}
+	err = a.ExplainError(ctx, err)
+	status := cli.ExitStatusOf(err)
+	if status == cli.ExitFailure && cli.IsBrokenPipe(err) {
+		return cli.ExitOK
+	}
+	a.PrintError(err, status)
+	return status
+}
+
+// root builds the felixctl command tree.
+func (a *app) root() *cobra.Command {
+	root := &cobra.Command{
+		Use: "felixctl", Short: "Manage Felix streams, caches, records, consumer groups and clusters", Version: cli.Version,
+		Long: `felixctl is the command-line client for Felix. Each command group uses a different server endpoint:
+
+  Native commands   --brokers and --token-file
+  Admin commands    --controlplane-url and --controlplane-token-file
+  Kafka commands    --brokers, plus --tenant and --token-file if the listener requires SASL
+
+Flags override environment variables, which override the saved context (see felixctl context add).
+To use a development node, pass --config data/dev/felixctl.toml or set FELIX_CLI_CONFIG to that path.
+
+Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 server unreachable,
+4 request rejected, 5 not found, 130 interrupted.`,
+		SilenceUsage: true, SilenceErrors: true,
+		Args: cli.RejectUnknownCommand, RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return a.ResolveSettings(cmd) },
+	}
+	root.SetVersionTemplate("felixctl {{.Version}}\n")
+	root.SetFlagErrorFunc(a.FlagError)
+	a.AddGlobalFlags(root)
+	hideGlobalFlags(root)
+	root.AddGroup(
+		&cobra.Group{ID: string(cli.NativeServer), Title: "Native commands:"},
+		&cobra.Group{ID: string(cli.ControlServer), Title: "Admin commands (control API):"},
+		&cobra.Group{ID: string(cli.KafkaServer), Title: "Kafka commands:"},
+		&cobra.Group{ID: string(cli.NoServer), Title: "Local commands:"},
+	)
+	root.SetHelpCommandGroupID(string(cli.NoServer))
+	root.AddCommand(kafkacmd.Commands(a.App)...)
+	root.AddCommand(admincmd.Commands(a.App)...)
+	root.AddCommand(nativecmd.Commands(a.App)...)
+	root.AddCommand(cli.ForServer(cli.NoServer, a.contextCommand(), a.tokenCommand(), a.versionCommand(), a.completionsCommand(), a.manCommand())...)
+	root.InitDefaultHelpCmd()
+	if help, _, err := root.Find([]string{"help"}); err == nil {
+		help.Args = validateHelpTopic
+	}
+	return root
+}
+
+// validateHelpTopic returns a usage error if the arguments of "felixctl help" do not name a command.
+func validateHelpTopic(cmd *cobra.Command, args []string) error {
+	found, rest, err := cmd.Root().Find(args)
+	if err != nil {
+		return cli.WithStatus(cli.ExitUsage, err)
+	}
+	return cli.RejectUnknownCommand(found, rest)
+}
+
+// hideGlobalFlags omits the global flags from subcommand help, where they would drown out the command's own flags.
+func hideGlobalFlags(root *cobra.Command) {
+	defaultHelp := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		if cmd == root {
+			defaultHelp(cmd, args)
+			return
+		}
+		root.PersistentFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
+		defaultHelp(cmd, args)
+		cmd.Println()
+		cmd.Println("Run felixctl --help for the global connection, timeout and output flags.")
+	})
+}
+
+func (a *app) versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Show the felixctl version", Args: cli.NoArgs, Example: "  felixctl version",
+		RunE: func(*cobra.Command, []string) error {
+			if a.WantsJSON() {
+				return a.PrintResult(map[string]string{"version": cli.Version}, nil, nil)
+			}
+			_, err := fmt.Fprintf(a.Proc.Out, "felixctl %s\n", cli.Version)
+			return err
+		},
+	}
+}

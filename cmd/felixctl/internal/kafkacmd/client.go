@@ -1,0 +1,169 @@
+package kafkacmd
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+)
+
+// app adds this package's commands to the shared CLI state.
+type app struct{ *cli.App }
+
+// Commands returns the commands that use the Kafka protocol.
+func Commands(shared *cli.App) []*cobra.Command {
+	a := &app{shared}
+	return cli.ForServer(cli.KafkaServer, a.topicCommand(), a.groupCommand(), a.produceCommand(), a.consumeCommand())
+}
+
+// kafkaClient combines a franz-go client with an admin client that shares its connections.
+type kafkaClient struct {
+	*kgo.Client
+	admin *kadm.Client
+}
+
+// connect creates a Kafka client and checks that a broker responds within --timeout. The caller must close the client.
+func (a *app) connect(ctx context.Context, extra ...kgo.Opt) (*kafkaClient, error) {
+	opts, err := a.clientOptions()
+	if err != nil {
+		return nil, err
+	}
+	kc, err := kgo.NewClient(append(opts, extra...)...)
+	if err != nil {
+		return nil, cli.UsageErrorf("%w", err)
+	}
+	c := &kafkaClient{Client: kc, admin: kadm.NewClient(kc)}
+	c.admin.SetTimeoutMillis(int32(a.Timeout.Milliseconds()))
+	if err := a.ping(ctx, c); err != nil {
+		kc.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (a *app) clientOptions() ([]kgo.Opt, error) {
+	seeds, err := cli.ParseSeeds(a.Brokers, cli.KafkaPort)
+	if err != nil {
+		return nil, err
+	}
+	opts := []kgo.Opt{
+		kgo.SeedBrokers(seeds...),
+		kgo.ClientID("felixctl"),
+		kgo.RetryTimeout(a.Timeout),
+		kgo.MetadataMinAge(recordio.MaxPollInterval), // notice a restarted broker quickly
+	}
+	if a.Tenant != "" {
+		password, err := cli.LoadToken(a.Token, a.TokenFile, "token-file")
+		if err != nil {
+			return nil, err
+		}
+		opts = append(opts, kgo.SASL(plain.Auth{User: a.Tenant, Pass: password}.AsMechanism()))
+	}
+	if a.KafkaUsesTLS() {
+		conf, err := a.tlsConfig()
+		if err != nil {
+			return nil, err
+		}
+		opts = append(opts, kgo.DialTLSConfig(conf))
+	}
+	return opts, nil
+}
+
+// completeKafka provides shell completion from the names that list returns. It offers nothing on error.
+func (a *app) completeKafka(
+	cmd *cobra.Command, given []string, prefix string, list func(context.Context, *kafkaClient) ([]string, error),
+) ([]string, cobra.ShellCompDirective) {
+	if a.ResolveSettings(cmd) != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
+	defer cancel()
+	c, err := a.connect(ctx)
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	defer c.Close()
+	names, err := list(ctx, c)
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return cli.FilterCompletions(names, given, prefix), cobra.ShellCompDirectiveNoFileComp
+}
+
+// tlsConfig returns the TLS configuration for the Kafka listener. Certificate verification cannot be disabled.
+func (a *app) tlsConfig() (*tls.Config, error) {
+	conf := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: a.ServerName}
+	return conf, cli.LoadTLSFiles(conf, a.CAFile, "ca-file", a.ClientCertFile, a.ClientKeyFile)
+}
+
+// ping checks that a seed broker responds, and explains common TLS, SASL and address mistakes. Without this check the
+// client library would retry silently for minutes.
+func (a *app) ping(ctx context.Context, c *kafkaClient) error {
+	wait, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	err := c.Ping(wait)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(ctx.Err(), context.Canceled):
+		return ctx.Err()
+	case errors.Is(err, context.DeadlineExceeded):
+		return err // ExplainError adds the address
+	}
+	var kafkaErr *kerr.Error
+	if errors.As(err, &kafkaErr) {
+		return kafkaError("authenticate to "+a.Brokers, err, "")
+	}
+	var unknown x509.UnknownAuthorityError
+	if errors.As(err, &unknown) {
+		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --ca-file", a.Brokers)
+	}
+	var name x509.HostnameError
+	if errors.As(err, &name) {
+		return cli.UnreachableErrorf("the certificate of %s does not match the host name (%w): set the expected name with --server-name", a.Brokers, err)
+	}
+	var plaintext tls.RecordHeaderError
+	if errors.As(err, &plaintext) {
+		return cli.UnreachableErrorf("the server at %s does not use TLS: omit --tls, --ca-file and --server-name", a.Brokers)
+	}
+	hint := "start a server with `felix serve`, or check --brokers"
+	var dial *net.OpError
+	if !errors.As(err, &dial) || dial.Op != "dial" {
+		// The server accepted the connection and then closed it, which suggests a TLS mismatch or missing SASL.
+		hint = "if the server uses TLS, pass --tls or --ca-file"
+		if a.KafkaUsesTLS() {
+			hint = "if the server does not use TLS, omit --tls, --ca-file and --server-name"
+		}
+		if a.Tenant == "" {
+			hint += "; if it requires SASL, pass --tenant and --token"
+		}
+	}
+	hint = cmp.Or(a.WrongListenerHint("Kafka", cli.KafkaPort, "native", cli.NativePort), hint)
+	return cli.UnreachableErrorf("cannot reach the Kafka listener at %s (%w): %s", a.Brokers, err, hint)
+}
+
+// Probe checks the Kafka address and credentials for "context validate". It returns the address tried and a description
+// of the result.
+func Probe(ctx context.Context, a *cli.App) (address, result string, err error) {
+	c, err := (&app{a}).connect(ctx)
+	if err != nil {
+		return a.Brokers, "", err
+	}
+	c.Close()
+	result = "connected without SASL; using the listener's default tenant"
+	if a.Tenant != "" {
+		result = "SASL authentication succeeded"
+	}
+	return a.Brokers, result, nil
+}

@@ -1,0 +1,290 @@
+package kafkacmd
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+)
+
+// consumer holds the state of one consume command.
+type consumer struct {
+	app     *app
+	flags   *consumeFlags
+	client  *kafkaClient
+	monitor *recordio.ConnMonitor
+	topic   string
+	print   recordio.Formatter
+
+	ends          map[int32]int64 // with --exit, the end offset of each unfinished partition
+	next          map[int32]int64 // next offset to read, by partition
+	leaders       map[int32]int32 // leader broker ID, by partition
+	read, printed int64
+
+	lastRecordTime time.Time     // when records last arrived, or when reading started
+	fetchBaseline  map[int32]int // fetch counts per broker at the last record or error
+	lastFetchErr   error         // latest transient fetch error since lastRecordTime
+}
+
+// start resolves the start offsets and creates the consuming client.
+func (r *consumer) start(ctx context.Context, from recordio.Position) error {
+	setup, cancel := context.WithTimeout(ctx, r.app.Timeout)
+	defer cancel()
+	// The consuming client needs its offsets at construction, so a separate client looks them up.
+	metadataClient, err := r.app.connect(setup)
+	if err != nil {
+		return err
+	}
+	defer metadataClient.Close()
+	offsets, err := r.plan(setup, metadataClient, from)
+	if err != nil {
+		return err
+	}
+	r.client, err = r.app.connect(setup, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(), kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)),
+		kgo.WithHooks(r.monitor), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}))
+	return err
+}
+
+// plan returns the start offset of each partition to read, and stores the end offsets and leaders in r.
+func (r *consumer) plan(ctx context.Context, c *kafkaClient, from recordio.Position) (map[int32]kgo.Offset, error) {
+	details, err := c.topics(ctx, []string{r.topic})
+	if err != nil {
+		return nil, err
+	}
+	all, err := c.logRanges(ctx, []string{r.topic})
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range r.flags.partitions {
+		if _, ok := details[r.topic].Partitions[p]; !ok {
+			return nil, cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", r.topic, p, len(details[r.topic].Partitions))
+		}
+	}
+	ranges := map[partitionKey]logRange{}
+	for key, s := range all {
+		if len(r.flags.partitions) == 0 || slices.Contains(r.flags.partitions, key.partition) {
+			ranges[key] = s
+		}
+	}
+	starts, err := resolvePosition(ctx, from, c, r.topic, ranges)
+	if err != nil {
+		return nil, err
+	}
+	offsets := map[int32]kgo.Offset{}
+	for p, at := range starts {
+		end := ranges[partitionKey{r.topic, p}].end
+		if r.flags.exit && at >= end {
+			continue // already at the end
+		}
+		offsets[p] = kgo.NewOffset().At(at)
+		r.next[p], r.ends[p] = at, end
+		r.leaders[p] = details[r.topic].Partitions[p].Leader
+	}
+	return offsets, nil
+}
+
+// run polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
+func (r *consumer) run(ctx context.Context) error {
+	out := bufio.NewWriterSize(r.app.Proc.Out, 64<<10)
+	r.markProgress()
+	for !r.done() {
+		fetches := r.poll(ctx)
+		// Print the records first, because they precede any error in the same response.
+		if err := r.printAll(fetches, out); err != nil {
+			return err
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err := r.handleFetchErrors(ctx, fetches); err != nil {
+			return err
+		}
+		if r.flags.exit && !r.done() {
+			if err := r.checkIdle(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *consumer) poll(ctx context.Context) kgo.Fetches {
+	wait, cancel := context.WithTimeout(ctx, recordio.PollInterval(r.app.Timeout))
+	defer cancel()
+	return r.client.PollFetches(wait)
+}
+
+func (r *consumer) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
+	var line []byte
+	for it := fetches.RecordIter(); !it.Done() && !r.done(); {
+		rec := it.Next()
+		r.next[rec.Partition] = rec.Offset + 1
+		if !r.accept(rec) {
+			continue
+		}
+		line = r.print(line[:0], rec)
+		if _, err := out.Write(line); err != nil {
+			return err
+		}
+		r.printed++
+	}
+	if err := out.Flush(); err != nil {
+		return err
+	}
+	if fetches.NumRecords() > 0 {
+		r.markProgress() // after the flush, so that slow output does not count toward --timeout
+	}
+	for p, end := range r.ends {
+		if r.flags.exit && r.next[p] >= end {
+			delete(r.ends, p)
+		}
+	}
+	return nil
+}
+
+// markProgress restarts the idle timeout and the count of empty fetches.
+func (r *consumer) markProgress() {
+	r.lastRecordTime, r.fetchBaseline, r.lastFetchErr = time.Now(), r.monitor.FetchCounts(), nil
+}
+
+// handleFetchErrors returns the first fatal error in fetches. For transient errors it warns once and backs off.
+func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) error {
+	var transientErr error
+	for _, e := range fetches.Errors() {
+		if e.Topic == "" && errors.Is(e.Err, context.DeadlineExceeded) {
+			continue // the poll timed out
+		}
+		where := fmt.Sprintf("read %s partition %d at offset %d", r.topic, e.Partition, r.next[e.Partition])
+		if _, unfinished := r.ends[e.Partition]; r.flags.exit && !unfinished {
+			continue // this partition is finished
+		}
+		if !isTransient(e.Err) {
+			return kafkaError(where, e.Err, "")
+		}
+		transientErr = kafkaError(where, e.Err, "")
+	}
+	if transientErr == nil {
+		return nil
+	}
+	if r.lastFetchErr == nil && !errors.Is(transientErr, context.Canceled) {
+		if _, connErr := r.monitor.Unreachable(); connErr == nil { // the monitor reports outages itself
+			r.app.Warnf("%v: retrying", transientErr)
+		}
+	}
+	r.lastFetchErr, r.fetchBaseline = transientErr, r.monitor.FetchCounts()
+	// With KeepRetryableFetchErrors the client retries immediately, so back off here.
+	backoff := time.NewTimer(recordio.PollInterval(r.app.Timeout))
+	defer backoff.Stop()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-backoff.C:
+		return nil
+	}
+}
+
+// isTransient reports whether a fetch error is worth retrying. Corruption and storage errors are treated as permanent.
+func isTransient(err error) bool {
+	if errors.Is(err, kerr.CorruptMessage) || errors.Is(err, kerr.KafkaStorageError) {
+		return false
+	}
+	return kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// checkIdle decides whether "consume --exit" should stop when no records arrive. It finishes the partitions if the
+// brokers have no more records, and fails after --timeout without progress. A timeout is never treated as the end of
+// the topic.
+func (r *consumer) checkIdle(ctx context.Context) error {
+	if r.drained() {
+		return r.verifyEndOffsets(ctx)
+	}
+	if time.Since(r.lastRecordTime) < r.app.Timeout {
+		return nil
+	}
+	var unread []string
+	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
+		unread = append(unread, fmt.Sprintf("partition %d at offset %d of %d", p, r.next[p], r.ends[p]))
+	}
+	rest := strings.Join(unread, ", ")
+	addr, connErr := r.monitor.Unreachable()
+	switch {
+	case connErr != nil:
+		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s is unreachable: %w", r.topic, rest, addr, connErr)
+	case r.lastFetchErr != nil:
+		return r.lastFetchErr
+	default:
+		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s returned no records for %s; try a longer --timeout",
+			r.topic, rest, r.app.Brokers, r.app.Timeout)
+	}
+}
+
+// drained reports whether the leader of every unfinished partition has responded to two fetches since the last record
+// or error. The client fetches again only after the previous response is consumed, so the first of the two must have
+// been empty.
+func (r *consumer) drained() bool {
+	now := r.monitor.FetchCounts()
+	for p := range r.ends {
+		if leader := r.leaders[p]; now[leader] < r.fetchBaseline[leader]+2 {
+			return false
+		}
+	}
+	return true
+}
+
+// verifyEndOffsets marks the remaining partitions as finished after rechecking their high watermarks. Compaction can
+// leave the last offsets without records, but a high watermark that moved backwards is reported as data loss.
+func (r *consumer) verifyEndOffsets(ctx context.Context) error {
+	wait, cancel := context.WithTimeout(ctx, r.app.Timeout)
+	defer cancel()
+	ranges, err := r.client.logRanges(wait, []string{r.topic})
+	if err != nil {
+		return err
+	}
+	for _, p := range slices.Sorted(maps.Keys(r.ends)) {
+		s, ok := ranges[partitionKey{r.topic, p}]
+		switch {
+		case !ok:
+			return cli.NotFoundErrorf("%s partition %d no longer exists: read up to offset %d of %d", r.topic, p, r.next[p], r.ends[p])
+		case s.err != nil:
+			return kafkaError(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.err, "")
+		case s.end < r.ends[p]:
+			return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost", r.topic, p, s.end, r.ends[p])
+		}
+		delete(r.ends, p)
+	}
+	return nil
+}
+
+// accept reports whether rec should be printed. It counts every in-range data record as read, even if --key or --grep
+// filters it out.
+func (r *consumer) accept(rec *kgo.Record) bool {
+	end, bounded := r.ends[rec.Partition]
+	if r.flags.exit && (!bounded || rec.Offset >= end) {
+		return false
+	}
+	if rec.Attrs.IsControl() {
+		return false
+	}
+	r.read++
+	if r.flags.hasKey && (rec.Key == nil || string(rec.Key) != r.flags.key) {
+		return false
+	}
+	text := []byte(r.flags.grep)
+	return len(text) == 0 || bytes.Contains(rec.Value, text) || bytes.Contains(rec.Key, text)
+}
+
+// done reports whether --count or --exit is satisfied.
+func (r *consumer) done() bool {
+	return r.flags.count > 0 && r.printed >= r.flags.count || r.flags.exit && len(r.ends) == 0
+}

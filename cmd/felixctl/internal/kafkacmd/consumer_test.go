@@ -1,0 +1,66 @@
+package kafkacmd
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+)
+
+// newTestConsumer returns a "consume --exit" consumer of the offsets [at, end) in a fake partition that holds two
+// records.
+func newTestConsumer(t *testing.T, at, end int64) *consumer {
+	t.Helper()
+	fake, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "orders"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(fake.Close)
+	a := &app{&cli.App{Proc: cli.Process{Out: io.Discard, Err: io.Discard}, Settings: cli.Settings{Brokers: fake.ListenAddrs()[0], Timeout: 5 * time.Second}}}
+	r := &consumer{
+		app: a, flags: &consumeFlags{exit: true}, topic: "orders", monitor: recordio.NewConnMonitor(a.App),
+		print: func(dst []byte, _ *kgo.Record) []byte { return dst },
+		ends:  map[int32]int64{0: end}, next: map[int32]int64{0: at}, leaders: map[int32]int32{},
+	}
+	seed, err := a.connect(t.Context(), kgo.DefaultProduceTopic("orders"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer seed.Close()
+	if err := seed.ProduceSync(t.Context(), kgo.StringRecord("a"), kgo.StringRecord("b")).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	r.client, err = a.connect(t.Context(), kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.WithHooks(r.monitor),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"orders": {0: kgo.NewOffset().At(at)}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(r.client.Close)
+	details, err := r.client.topics(t.Context(), []string{"orders"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.leaders[0] = details["orders"].Partitions[0].Leader
+	return r
+}
+
+func TestConsumerStopsAtCompactedTail(t *testing.T) {
+	r := newTestConsumer(t, 2, 2)
+	r.next[0] = 1 // as if the record at 1 had been compacted away
+	if err := r.run(t.Context()); err != nil || r.read != 0 || len(r.ends) != 0 {
+		t.Errorf("got %v, %d records, unfinished %v", err, r.read, r.ends)
+	}
+}
+
+func TestConsumerReportsTruncation(t *testing.T) {
+	err := newTestConsumer(t, 0, 5).run(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "truncated to offset 2 from 5") || cli.ExitStatusOf(err) != cli.ExitFailure {
+		t.Errorf("got %v, want a data loss error", err)
+	}
+}

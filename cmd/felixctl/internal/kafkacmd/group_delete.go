@@ -1,0 +1,192 @@
+package kafkacmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+func (a *app) groupDeleteCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "delete GROUP...", Aliases: []string{"rm"}, Short: "Delete groups and their committed offsets", Args: cli.OneToNArgs(0),
+		Example:           "  felixctl group delete billing --yes",
+		Long:              "Delete groups and their committed offsets. Nothing is deleted if any group is missing or has members.",
+		ValidArgsFunction: a.completeGroups,
+		RunE: func(cmd *cobra.Command, names []string) error {
+			names = cli.Unique(names)
+			ctx := cmd.Context()
+			c, err := a.connect(ctx)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if err := a.checkDeletable(ctx, c, names); err != nil {
+				return err
+			}
+			if err := a.Confirm(fmt.Sprintf("permanently delete %s and all committed offsets", cli.EscapeUnprintable(formatGroupNames(names)))); err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+			defer cancel()
+			responses, err := c.admin.DeleteGroups(ctx, names...)
+			if err != nil && len(responses) == 0 {
+				return kafkaError("delete "+formatGroupNames(names), err, "")
+			}
+			return a.reportGroupsDeleted(responses, err, names)
+		},
+	}
+}
+
+// checkDeletable returns an error if any of the groups does not exist or has members.
+func (a *app) checkDeletable(ctx context.Context, c *kafkaClient, names []string) error {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	views, err := c.groups(ctx, names)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		v, ok := views[name]
+		if !ok {
+			err = c.undescribedGroupError(ctx, name)
+		} else {
+			err = v.requireEmpty("delete it")
+		}
+		if err != nil {
+			if len(names) > 1 {
+				a.Infof("nothing was deleted")
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+// reportGroupsDeleted prints the deletion result for each group. cause is the error reported for groups missing from
+// responses.
+func (a *app) reportGroupsDeleted(responses kadm.DeleteGroupResponses, cause error, names []string) error {
+	type deleted struct {
+		Group   string `json:"group"`
+		Deleted bool   `json:"deleted"`
+		Error   string `json:"error,omitempty"`
+	}
+	var out cli.Results[deleted]
+	for _, name := range names {
+		r, ok := responses[name]
+		if !ok {
+			if r.Err = cause; cause == nil {
+				r.Err = errors.New("the group is missing from the server's response")
+			}
+		}
+		err := kafkaError("delete group "+name, r.Err, r.ErrMessage)
+		out.Add(deleted{name, err == nil, cli.ErrorText(err)}, "deleted", err, name)
+	}
+	return out.Print(a.App, "GROUP")
+}
+
+func (a *app) groupDeleteOffsetsCommand() *cobra.Command {
+	var topics []string
+	del := &cobra.Command{
+		Use: "delete-offsets GROUP", Short: "Delete a group's committed offsets for selected topics or partitions", Args: cli.OneToNArgs(1),
+		Long: `Delete a group's committed offsets for the selected topics or partitions. The group may have members,
+provided that none of them is subscribed to those topics.`,
+		Example:           `  felixctl group delete-offsets billing --topic orders --topic payments:0,1`,
+		ValidArgsFunction: a.completeGroup,
+	}
+	del.Flags().StringArrayVar(&topics, "topic", nil, "`topic` to select, as NAME or NAME:0,1,2 for specific partitions (repeatable)")
+	del.RunE = func(cmd *cobra.Command, args []string) error {
+		sc, err := parseScope(topics)
+		if err != nil {
+			return err
+		}
+		if len(sc) == 0 {
+			return cli.UsageErrorf("select the offsets to delete with --topic NAME or --topic NAME:0,1,2")
+		}
+		ctx := cmd.Context()
+		c, err := a.connect(ctx)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		commits, err := a.committedInScope(ctx, c, args[0], sc)
+		if err != nil {
+			return err
+		}
+		words := fmt.Sprintf("permanently delete %d committed offset%s of group %s in %s", len(commits), cli.Plural(len(commits)), args[0], strings.Join(sc.topics(), ", "))
+		if err := a.Confirm(cli.EscapeUnprintable(words)); err != nil {
+			return err
+		}
+		return a.deleteOffsets(ctx, c, args[0], commits)
+	}
+	return del
+}
+
+// committedInScope returns the group's committed offsets within sc. It fails if sc names a topic or partition without
+// one.
+func (a *app) committedInScope(ctx context.Context, c *kafkaClient, group string, sc partitionScope) (map[partitionKey]committedOffset, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	if _, err := c.group(ctx, group); err != nil {
+		return nil, err
+	}
+	all, err := c.fetchCommitted(ctx, group)
+	if err != nil {
+		return nil, err
+	}
+	out := map[partitionKey]committedOffset{}
+	for key, committed := range all {
+		if sc.has(key) {
+			out[key] = committed
+		}
+	}
+	topics := topicsOf(out)
+	for topic, partitions := range sc {
+		if !slices.Contains(topics, topic) {
+			return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q: see felixctl group describe %s --offsets", group, topic, group)
+		}
+		for _, p := range partitions {
+			if _, ok := out[partitionKey{topic, p}]; !ok {
+				return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q partition %d: see felixctl group describe %s --offsets", group, topic, p, group)
+			}
+		}
+	}
+	return out, nil
+}
+
+func (a *app) deleteOffsets(ctx context.Context, c *kafkaClient, group string, commits map[partitionKey]committedOffset) error {
+	type deleted struct {
+		Topic     string `json:"topic"`
+		Partition int32  `json:"partition"`
+		Committed int64  `json:"committed_offset"` // value before the deletion
+		Deleted   bool   `json:"deleted"`
+		Error     string `json:"error,omitempty"`
+	}
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	defer cancel()
+	set := kadm.TopicsSet{}
+	for key := range commits {
+		set.Add(key.topic, key.partition)
+	}
+	responses, err := c.admin.DeleteOffsets(ctx, group, set)
+	if err != nil {
+		return kafkaError(fmt.Sprintf("delete offsets of group %s in %s", group, strings.Join(topicsOf(commits), ", ")), err, "")
+	}
+	var out cli.Results[deleted]
+	for _, key := range sortedPartitions(commits) {
+		err, ok := responses.Lookup(key.topic, key.partition)
+		if !ok {
+			err = errPartitionOmitted
+		}
+		err = kafkaError(fmt.Sprintf("delete offsets of group %s, topic %s partition %d", group, key.topic, key.partition), err, "")
+		before := commits[key].offset
+		out.Add(deleted{key.topic, key.partition, before, err == nil, cli.ErrorText(err)}, "deleted", err, key.topic, fmt.Sprint(key.partition), cli.IntOrDash(before))
+	}
+	return out.Print(a.App, "TOPIC", "PARTITION", "COMMITTED")
+}

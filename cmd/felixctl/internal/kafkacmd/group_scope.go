@@ -1,0 +1,137 @@
+package kafkacmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// partitionScope maps each selected topic to its selected partitions. A nil slice selects the whole topic.
+type partitionScope map[string][]int32
+
+// parseScope parses --topic values of the form NAME or NAME:0,1,2. A bare NAME overrides partition lists for that
+// topic.
+func parseScope(list []string) (partitionScope, error) {
+	out := partitionScope{}
+	for _, text := range list {
+		topic, numbers, some := strings.Cut(text, ":")
+		if topic == "" {
+			return nil, cli.UsageErrorf("invalid --topic %q: expected NAME or NAME:0,1,2", text)
+		}
+		before, named := out[topic]
+		if !some {
+			out[topic] = nil
+			continue
+		}
+		partitions := before
+		for number := range strings.SplitSeq(numbers, ",") {
+			p, err := strconv.ParseUint(strings.TrimSpace(number), 10, 31)
+			if err != nil {
+				return nil, cli.UsageErrorf("invalid --topic %q: expected NAME or NAME:0,1,2", text)
+			}
+			if !slices.Contains(partitions, int32(p)) {
+				partitions = append(partitions, int32(p))
+			}
+		}
+		if !named || before != nil {
+			out[topic] = partitions
+		}
+	}
+	return out, nil
+}
+
+// has reports whether the scope includes the partition. An empty scope includes nothing.
+func (s partitionScope) has(key partitionKey) bool {
+	partitions, ok := s[key.topic]
+	return ok && (partitions == nil || slices.Contains(partitions, key.partition))
+}
+
+// topics returns the sorted topic names.
+func (s partitionScope) topics() []string {
+	return slices.Sorted(maps.Keys(s))
+}
+
+// maxOffsetFileBytes limits the size of --from-file. It is enough for about 200,000 partitions.
+const maxOffsetFileBytes = 64 << 20
+
+// readOffsetFile loads the offsets for --from-file. The path "-" means standard input.
+func (a *app) readOffsetFile(path, group string) (map[partitionKey]committedOffset, error) {
+	var text []byte
+	var err error
+	if path == "-" {
+		text, err = io.ReadAll(io.LimitReader(a.Proc.In, maxOffsetFileBytes+1))
+	} else {
+		text, err = readFile(path)
+	}
+	if err == nil && len(text) > maxOffsetFileBytes {
+		err = fmt.Errorf("file exceeds %s", cli.FormatBytes(maxOffsetFileBytes))
+	}
+	if err != nil {
+		return nil, cli.UsageErrorf("--from-file %s: %w", path, err)
+	}
+	from, offsets, err := parseOffsetFile(text, group)
+	if err != nil {
+		return nil, cli.UsageErrorf("--from-file %s: %w", path, err)
+	}
+	if from != group {
+		a.Infof("using %s, which holds the offsets of group %s", path, from)
+	}
+	return offsets, nil
+}
+
+// readFile reads at most maxOffsetFileBytes+1 bytes, so that the caller can detect an oversized file.
+func readFile(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	return io.ReadAll(io.LimitReader(f, maxOffsetFileBytes+1))
+}
+
+var errBadOffsetFile = errors.New("expected the output of `felixctl group describe GROUP -o json`")
+
+// parseOffsetFile parses the output of "group describe -o json", either the array or one element. It returns the name
+// and committed offsets of group, or of the only group in the file. Partitions without a committed offset are skipped.
+func parseOffsetFile(text []byte, group string) (from string, offsets map[partitionKey]committedOffset, err error) {
+	var infos []GroupInfo
+	if text = bytes.TrimSpace(text); bytes.HasPrefix(text, []byte("{")) {
+		infos = make([]GroupInfo, 1)
+		err = json.Unmarshal(text, &infos[0])
+	} else {
+		err = json.Unmarshal(text, &infos)
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("%w (%w)", errBadOffsetFile, err)
+	}
+	i := slices.IndexFunc(infos, func(info GroupInfo) bool { return info.Group == group })
+	switch {
+	case i < 0 && len(infos) == 1:
+		i = 0
+	case i < 0:
+		return "", nil, fmt.Errorf("the file describes %d groups, but not group %q", len(infos), group)
+	}
+	offsets = map[partitionKey]committedOffset{}
+	for _, o := range infos[i].Offsets {
+		key := partitionKey{o.Topic, o.Partition}
+		if _, twice := offsets[key]; twice || o.Topic == "" || o.Partition < 0 {
+			return "", nil, fmt.Errorf("%w: invalid or duplicate entry for topic %q partition %d", errBadOffsetFile, o.Topic, o.Partition)
+		}
+		if o.Committed >= 0 {
+			offsets[key] = committedOffset{offset: o.Committed, metadata: o.Metadata}
+		}
+	}
+	if len(offsets) == 0 {
+		return "", nil, errors.New("the file contains no committed offsets")
+	}
+	return infos[i].Group, offsets, nil
+}

@@ -1,0 +1,244 @@
+package nativecmd
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
+)
+
+const (
+	// streamLookupTimeout is how long to retry an unknown stream before reporting it as not found. The client library
+	// would wait longer, in case the stream was just created.
+	streamLookupTimeout = 1500 * time.Millisecond
+	// dialTimeout limits one connection attempt.
+	dialTimeout = 5 * time.Second
+)
+
+// Conn is an authenticated client connection to the native listener.
+type Conn struct {
+	*client.Client
+	app     *cli.App
+	monitor *recordio.ConnMonitor
+	token   string
+	tenant  string
+}
+
+// app adds this package's commands to the shared CLI state.
+type app struct{ *cli.App }
+
+// Commands returns the commands that use the native protocol.
+func Commands(shared *cli.App) []*cobra.Command {
+	a := &app{shared}
+	return cli.ForServer(cli.NativeServer, a.WithNamespaceFlag(a.pubCommand(), a.subCommand(), a.topologyCommand(), a.inspectCommand(), a.benchCommand())...)
+}
+
+// Dial connects and authenticates to the native listener. The caller must call Disconnect.
+func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
+	seeds, err := cli.ParseSeeds(a.Brokers, cli.NativePort)
+	if err != nil {
+		return nil, err
+	}
+	if a.Token == "" && a.TokenFile == "" {
+		return nil, cli.UsageErrorf("no broker token: pass --token-file or use a context (for a development node, --config data/dev/felixctl.toml)")
+	}
+	n := &Conn{app: a, monitor: recordio.NewConnMonitor(a)}
+	if n.token, err = cli.LoadToken(a.Token, a.TokenFile, "token-file"); err != nil {
+		return nil, err
+	}
+	if n.tenant, err = a.ResolveTenant(n.token); err != nil {
+		return nil, err
+	}
+	var files tls.Config
+	if err := cli.LoadTLSFiles(&files, a.CAFile, "ca-file", a.ClientCertFile, a.ClientKeyFile); err != nil {
+		return nil, err
+	}
+	conf := client.Config{
+		Addrs: seeds, Tenant: n.tenant, Token: client.StaticToken(n.token), RootCAs: files.RootCAs, Certificates: files.Certificates,
+		ServerName: cmp.Or(a.ServerName, defaultServerName(seeds[0])), DialTimeout: min(dialTimeout, a.Timeout), RequestTimeout: a.Timeout,
+		OnConnection: n.monitor.OnConnect,
+	}
+	if a.Token == "" {
+		conf.Token = client.TokenFile(a.TokenFile) // reread the file, since the token may be renewed
+	}
+	n.Client, err = client.Connect(ctx, conf)
+	if err != nil {
+		return nil, n.WrapError(ctx, "connect to "+a.Brokers, err)
+	}
+	return n, nil
+}
+
+// defaultServerName returns the TLS server name for addr. It uses "localhost" for an IP address, because broker
+// certificates do not list IP addresses.
+func defaultServerName(addr string) string {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil || net.ParseIP(host) != nil {
+		return "localhost"
+	}
+	return host
+}
+
+// Disconnect closes the connection without printing an outage warning.
+func (n *Conn) Disconnect() {
+	n.monitor.SetReporting(false)
+	_ = n.Close()
+}
+
+// StreamRef qualifies a stream name with the configured namespace.
+func (n *Conn) StreamRef(name string) client.Stream {
+	return client.Stream{Namespace: n.app.Namespace, Name: name}
+}
+
+// shardCount returns the number of shards in a stream. It reports a nonexistent stream after streamLookupTimeout.
+func (n *Conn) shardCount(ctx context.Context, s client.Stream) (int, error) {
+	lookupCtx, cancel := context.WithTimeout(ctx, streamLookupTimeout)
+	defer cancel()
+	count, err := n.Shards(lookupCtx, s)
+	if err != nil && !errors.Is(err, client.ErrNotFound) && lookupCtx.Err() != nil && ctx.Err() == nil {
+		count, err = n.Shards(ctx, s) // the server is only slow, so retry with the full timeout
+	}
+	if errors.Is(err, client.ErrNotFound) {
+		in := ""
+		if s.Namespace != cli.DefaultNamespace {
+			in = " -n " + s.Namespace
+		}
+		err = cli.NotFoundErrorf("no stream %s in namespace %s: see felixctl stream ls%s, or create it with felixctl stream create %[1]s%[3]s",
+			s.Name, s.Namespace, in)
+		return 0, cli.WithNotFoundHint(err, cli.DottedNameHint(s.Namespace, s.Name))
+	}
+	return count, n.WrapError(ctx, "stream "+s.String(), err)
+}
+
+// WrapError converts a client error from the operation op into a user-facing error with a hint and an exit status. It
+// returns nil if err is nil.
+func (n *Conn) WrapError(ctx context.Context, op string, err error) error {
+	var known *cli.StatusError
+	var serverErr *client.Error
+	var connErr *client.ConnectionError
+	var cursor *client.CursorError
+	switch {
+	case err == nil || errors.As(err, &known):
+		return err
+	case ctx.Err() != nil && errors.Is(err, context.Canceled):
+		return ctx.Err()
+	case errors.Is(err, client.ErrOutcomeUnknown): // checked first because it may wrap a server error
+		return outcomeUnknownError(op, err)
+	case errors.As(err, &serverErr):
+		return n.serverError(op, serverErr)
+	case errors.As(err, &cursor):
+		nearest := "earliest"
+		if cursor.Reason == client.InFuture {
+			nearest = "latest"
+		}
+		return cli.RejectedErrorf("%s: shard %d: offset %d is out of range: start at the nearest offset, %d, or use --from %s",
+			op, cursor.Shard, cursor.Requested, cursor.Available, nearest)
+	case errors.As(err, &connErr):
+		return n.connectionError(connErr)
+	case errors.Is(err, client.ErrTooLarge):
+		return cli.RejectedErrorf("%s: %w: the limits are 16 MiB per frame, including key and stream name, and 65535 bytes per key", op, err)
+	case errors.Is(err, context.DeadlineExceeded):
+		return cli.UnreachableErrorf("%s: no response from the server at %s within %s: it may be overloaded; try a longer --timeout",
+			op, n.app.Brokers, n.app.Timeout)
+	default:
+		return fmt.Errorf("%s: %w", op, err)
+	}
+}
+
+// outcomeUnknownError returns the user-facing error for a failed publish that the server may nevertheless have stored.
+func outcomeUnknownError(op string, err error) error {
+	status, reason := cli.ExitFailure, strings.TrimPrefix(err.Error(), client.ErrOutcomeUnknown.Error()+": ")
+	if connErr := (*client.ConnectionError)(nil); errors.As(err, &connErr) {
+		status = cli.ExitUnreachable
+	}
+	return cli.WithMessage(status, err, op+": outcome unknown, the record may have been stored: "+strings.TrimPrefix(reason, "felix: ")+
+		": check the end of the stream (felixctl sub --from -10 --exit) before publishing it again")
+}
+
+// serverError converts an error response from the broker into a user-facing error with a hint and an exit status.
+func (n *Conn) serverError(op string, serverErr *client.Error) error {
+	status, hint := cli.ExitRejected, ""
+	switch serverErr.Code {
+	case client.CodeNotFound:
+		status, hint = cli.ExitNotFound, "see felixctl stream ls, or create it with felixctl stream create"
+	case client.CodeUnauthenticated:
+		hint = cli.TokenHint(n.token, auth.AudienceBroker, n.tenant)
+	case client.CodeForbidden:
+		hint = "check the token's permissions with felixctl token show"
+	case client.CodeInternal:
+		status = cli.ExitFailure
+	default:
+		if serverErr.Class == client.ClassRetry || serverErr.Class == client.ClassRetryAfter {
+			hint = "try again later"
+		}
+	}
+	text := serverErr.Message
+	if !strings.HasSuffix(text, " "+op) { // do not repeat the subject if the server's message ends with it
+		text = op + ": " + text
+	}
+	if hint != "" {
+		text += ": " + hint
+	}
+	if serverErr.Code != "" {
+		text += " (" + string(serverErr.Code) + ")"
+	}
+	return cli.WithMessage(status, serverErr, text)
+}
+
+// connectionError converts a connection failure into a user-facing error with a hint.
+func (n *Conn) connectionError(err *client.ConnectionError) error {
+	var unknown x509.UnknownAuthorityError
+	var name x509.HostnameError
+	switch {
+	case errors.As(err, &unknown):
+		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --ca-file (data/dev/ca.pem for a development node)", err.Addr)
+	case errors.As(err, &name):
+		return cli.UnreachableErrorf("the certificate of %s does not match the host name (%w): set the expected name with --server-name", err.Addr, name)
+	}
+	reason := err.Err.Error()
+	if errors.Is(err, context.DeadlineExceeded) {
+		reason = "no response" // with QUIC, a closed port shows up as a timeout
+	}
+	hint := cmp.Or(n.app.WrongListenerHint("native", cli.NativePort, "Kafka", cli.KafkaPort), "start a server with `felix serve`, or check --brokers")
+	return cli.UnreachableErrorf("cannot reach the native listener at %s (%s): %s", err.Addr, reason, hint)
+}
+
+// withConn returns a cobra RunE function that connects to the native listener, calls work and disconnects.
+func (a *app) withConn(work func(ctx context.Context, n *Conn, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		n, err := Dial(cmd.Context(), a.App)
+		if err != nil {
+			return err
+		}
+		defer n.Disconnect()
+		return work(cmd.Context(), n, args)
+	}
+}
+
+// completeStream provides shell completion of a stream name. It uses the control API, because the native protocol
+// cannot list streams.
+func (a *app) completeStream(cmd *cobra.Command, given []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	return a.CompleteStreams(false)(cmd, given, prefix)
+}
+
+// Probe checks the native address and broker token for "context validate". It returns the address tried and a
+// description of the result.
+func Probe(ctx context.Context, a *cli.App) (address, result string, err error) {
+	n, err := Dial(ctx, a)
+	if err != nil {
+		return a.Brokers, "", err
+	}
+	n.Disconnect()
+	return a.Brokers, "token accepted for tenant " + n.tenant + cli.ExpirySuffix(n.token), nil
+}

@@ -1,0 +1,134 @@
+package nativecmd
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// OwnerRow describes the leader of one shard. Replicas and State are set only if the control API is available.
+type OwnerRow struct {
+	Shard       int      `json:"shard"`
+	Leader      string   `json:"leader"`
+	Addr        string   `json:"addr"`
+	Generation  int64    `json:"generation"`
+	Unavailable string   `json:"unavailable,omitempty"` // reason the shard is not being served
+	Replicas    []string `json:"replicas,omitzero"`
+	State       string   `json:"state,omitempty"`
+}
+
+// BrokerRow identifies a broker and its native listener address.
+type BrokerRow struct {
+	NodeID string `json:"node_id"`
+	Addr   string `json:"addr"`
+}
+
+// TopologyView is the output of the topology command.
+type TopologyView struct {
+	Stream    string      `json:"stream"`
+	Namespace string      `json:"namespace"`
+	Shards    []OwnerRow  `json:"shards"`
+	Brokers   []BrokerRow `json:"brokers"`
+}
+
+func (a *app) topologyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "topology STREAM", Short: "Show a stream's shard leaders and the available brokers", Args: cli.ExactArgs(1),
+		ValidArgsFunction: a.completeStream,
+		Long: `Show the leader of each shard of a stream and the brokers that clients can connect to. If a control API
+token with sufficient permissions is configured, also show each shard's replicas and state.`,
+		Example: "  felixctl topology orders",
+		RunE: a.withConn(func(ctx context.Context, n *Conn, args []string) error {
+			view, err := n.topology(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			return a.printTopology(view, a.addAssignments(ctx, n, view))
+		}),
+	}
+}
+
+func (n *Conn) topology(ctx context.Context, name string) (*TopologyView, error) {
+	s := n.StreamRef(name)
+	if _, err := n.shardCount(ctx, s); err != nil {
+		return nil, err
+	}
+	owners, err := n.Owners(ctx, s)
+	if err != nil {
+		return nil, n.WrapError(ctx, "stream "+s.String(), err)
+	}
+	view := &TopologyView{Stream: name, Namespace: n.app.Namespace, Brokers: []BrokerRow{}}
+	for _, o := range owners {
+		view.Shards = append(view.Shards, OwnerRow{
+			Shard: int(o.Shard), Leader: o.NodeID, Addr: o.Addr, Generation: int64(o.Generation), Unavailable: o.Unavailable,
+		})
+	}
+	servers, err := n.Servers(ctx)
+	if err != nil {
+		return nil, n.WrapError(ctx, "brokers", err)
+	}
+	for _, s := range servers {
+		view.Brokers = append(view.Brokers, BrokerRow(s))
+	}
+	return view, nil
+}
+
+// addAssignments adds replicas and shard states from the control API to view, and reports whether it succeeded. It does
+// nothing without a control API token.
+func (a *app) addAssignments(ctx context.Context, n *Conn, view *TopologyView) bool {
+	if a.ControlToken == "" && a.ControlTokenFile == "" {
+		return false
+	}
+	c, err := a.NewControlClient()
+	if err != nil {
+		a.Warnf("cannot show replicas and shard states: %v", err)
+		return false
+	}
+	defer c.Close()
+	shards, err := c.StreamShards(ctx, n.tenant, view.Namespace, view.Stream)
+	if err != nil {
+		a.Warnf("cannot show replicas and shard states: %v", err)
+		return false
+	}
+	for _, s := range shards {
+		if s.Shard < len(view.Shards) {
+			view.Shards[s.Shard].Replicas, view.Shards[s.Shard].State = s.Replicas, s.State
+		}
+	}
+	return true
+}
+
+func (a *app) printTopology(view *TopologyView, assigned bool) error {
+	if a.WantsJSON() {
+		return a.PrintResult(view, nil, nil)
+	}
+	header := []string{"SHARD", "LEADER", "ADDR", "GENERATION", "SERVED"}
+	if assigned {
+		header = append(header, "REPLICAS", "STATE")
+	}
+	rows := make([][]string, len(view.Shards))
+	for i, s := range view.Shards {
+		served := "yes"
+		if s.Unavailable != "" {
+			served = "no: " + s.Unavailable
+		}
+		rows[i] = []string{strconv.Itoa(s.Shard), cli.OrDash(s.Leader), cli.OrDash(s.Addr), strconv.FormatInt(s.Generation, 10), served}
+		if assigned {
+			rows[i] = append(rows[i], cli.JoinCommas(s.Replicas), cli.OrDash(s.State))
+		}
+	}
+	if err := a.PrintTable(header, rows); err != nil {
+		return err
+	}
+	if err := a.PrintSeparator(true); err != nil {
+		return err
+	}
+	rows = make([][]string, len(view.Brokers))
+	for i, b := range view.Brokers {
+		rows[i] = []string{b.NodeID, b.Addr}
+	}
+	return a.PrintTable([]string{"BROKER", "ADDR"}, rows)
+}

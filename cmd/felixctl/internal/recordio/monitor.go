@@ -1,0 +1,107 @@
+package recordio
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// fetchKey is the Kafka API key of Fetch.
+const fetchKey = 1
+
+// ConnMonitor uses client library hooks to observe two events that the libraries otherwise hide: connection failures
+// that they retry, and empty fetch responses. It is safe for concurrent use.
+type ConnMonitor struct {
+	app *cli.App
+
+	mu        sync.Mutex
+	reporting bool             // whether outages are tracked and printed
+	down      map[string]error // latest connection error, by address
+	fetches   map[int32]int    // number of fetch responses, by broker ID
+}
+
+var (
+	_ kgo.HookBrokerConnect = (*ConnMonitor)(nil)
+	_ kgo.HookBrokerRead    = (*ConnMonitor)(nil)
+)
+
+// NewConnMonitor returns a monitor that prints warnings through a. Reporting starts disabled.
+func NewConnMonitor(a *cli.App) *ConnMonitor {
+	return &ConnMonitor{app: a, down: map[string]error{}, fetches: map[int32]int{}}
+}
+
+// SetReporting enables or disables outage warnings. No warning is printed after SetReporting(false) returns.
+func (w *ConnMonitor) SetReporting(on bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.reporting = on
+	clear(w.down)
+}
+
+// OnBrokerConnect implements kgo.HookBrokerConnect.
+func (w *ConnMonitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+	w.OnConnect(net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))), err)
+}
+
+// OnConnect records the result of a connection attempt. It warns once when a server becomes unreachable and once when
+// it recovers.
+func (w *ConnMonitor) OnConnect(addr string, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	_, was := w.down[addr]
+	switch {
+	case !w.reporting, errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed), errors.Is(err, client.ErrClosed):
+	case err == nil && was:
+		delete(w.down, addr)
+		w.app.Warnf("reconnected to the server at %s", addr)
+	case err != nil:
+		w.down[addr] = err
+		if !was {
+			w.app.Warnf("the server at %s is unreachable (%v): retrying", addr, err)
+		}
+	}
+}
+
+// OnBrokerRead implements kgo.HookBrokerRead. It counts fetch responses.
+func (w *ConnMonitor) OnBrokerRead(meta kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, err error) {
+	if key != fetchKey || err != nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.fetches[meta.NodeID]++
+}
+
+// Unreachable returns the address and error of a server that is currently unreachable. err is nil if there is none.
+func (w *ConnMonitor) Unreachable() (addr string, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for addr, err := range w.down {
+		return addr, err
+	}
+	return "", nil
+}
+
+// FetchCounts returns the number of fetch responses received from each broker.
+func (w *ConnMonitor) FetchCounts() map[int32]int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return maps.Clone(w.fetches)
+}
+
+// PollInterval returns how often to check for progress, so that several checks fit within timeout.
+func PollInterval(timeout time.Duration) time.Duration {
+	return max(min(MaxPollInterval, timeout/4), 10*time.Millisecond)
+}
+
+// MaxPollInterval is the longest a command waits between checks for an outage or a lack of progress.
+const MaxPollInterval = 500 * time.Millisecond
