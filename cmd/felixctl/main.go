@@ -18,7 +18,8 @@ func main() {
 	context.AfterFunc(ctx, stop)
 	status := ctl.Main(ctx, cli.Process{
 		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
-		InTerminal: cli.IsTerminal(os.Stdin), OutTerminal: cli.IsTerminal(os.Stdout), ErrTerminal: cli.IsTerminal(os.Stderr),
+		InTerminal: cli.IsTerminal(os.Stdin), OutTerminal: cli.IsTerminal(os.Stdout),
+		ErrTerminal: cli.IsTerminal(os.Stderr),
 	})
 	stop()
 	os.Exit(status)

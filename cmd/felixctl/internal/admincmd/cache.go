@@ -34,17 +34,22 @@ func (a *app) cacheListCommand() *cobra.Command {
 		Example: "  felixctl cache ls",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			header := []string{"CACHE", "SHARDS", "REPLICAS", "CONSISTENCY", "DISPLAY NAME"}
-			return printList(a, header, cli.ListItems[apitypes.Cache](ctx, c, cachesPath(c), nil), func(r *apitypes.Cache) []string {
-				return []string{r.Cache, strconv.Itoa(r.Shards), strconv.Itoa(r.ReplicationFactor), kebabCase(r.Consistency), cli.OrDash(r.DisplayName)}
-			})
+			return printList(a, header, cli.ListItems[apitypes.Cache](ctx, c, cachesPath(c), nil),
+				func(r *apitypes.Cache) []string {
+					return []string{
+						r.Cache, strconv.Itoa(r.Shards), strconv.Itoa(r.ReplicationFactor), kebabCase(r.Consistency),
+						cli.OrDash(r.DisplayName),
+					}
+				})
 		}),
 	}
 }
 
 func (a *app) cacheInfoCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a cache", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeCaches(false),
-		Example: "  felixctl cache info sessions",
+		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a cache", Args: cli.ExactArgs(1),
+		ValidArgsFunction: a.completeCaches(false),
+		Example:           "  felixctl cache info sessions",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			r, err := getCache(ctx, c, args[0])
 			if err != nil {
@@ -67,13 +72,15 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 	var in apitypes.Cache
 	var consistency string
 	create := &cobra.Command{
-		Use: "create NAME", Short: "Create a cache", Args: cli.ExactArgs(1), Example: "  felixctl cache create sessions --shards 4",
-		Long: "Create a cache. If it already exists, the command succeeds only if its settings match.",
+		Use: "create NAME", Short: "Create a cache", Args: cli.ExactArgs(1),
+		Example: "  felixctl cache create sessions --shards 4",
+		Long:    "Create a cache. If it already exists, the command succeeds only if its settings match.",
 	}
 	fl := create.Flags()
 	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
 	fl.IntVar(&in.ReplicationFactor, "replication", 1, "number of replicas; cannot be changed later")
-	fl.StringVar(&consistency, "consistency", "leader", "acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	fl.StringVar(&consistency, "consistency", "leader",
+		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
 	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
 	consistencies.registerCompletion(create, "consistency")
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -129,8 +136,9 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 func (a *app) cacheSetCommand() *cobra.Command {
 	var display string
 	set := &cobra.Command{
-		Use: "set NAME", Short: "Change the display name of a cache", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeCaches(false),
-		Example: "  felixctl cache set sessions --display-name 'Sessions of the shop'",
+		Use: "set NAME", Short: "Change the display name of a cache", Args: cli.ExactArgs(1),
+		ValidArgsFunction: a.completeCaches(false),
+		Example:           "  felixctl cache set sessions --display-name 'Shop sessions'",
 	}
 	set.Flags().StringVar(&display, "display-name", "", "human-readable name")
 	set.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -142,11 +150,13 @@ func (a *app) cacheSetCommand() *cobra.Command {
 			return err
 		}
 		var after apitypes.Cache
-		err = c.Do(ctx, http.MethodPatch, c.NamespacePath("caches", args[0]), apitypes.CachePatch{DisplayName: &display}, &after)
+		err = c.Do(ctx, http.MethodPatch, c.NamespacePath("caches", args[0]),
+			apitypes.CachePatch{DisplayName: &display}, &after)
 		if err != nil {
 			return cli.WithOp("change cache "+args[0], err)
 		}
-		return a.printChanges(diffFields([][]string{{"display_name", before.DisplayName}}, [][]string{{"display_name", after.DisplayName}}))
+		return a.printChanges(diffFields([][]string{{"display_name", before.DisplayName}},
+			[][]string{{"display_name", after.DisplayName}}))
 	})
 	return set
 }
@@ -159,7 +169,8 @@ func (a *app) cacheRemoveCommand() *cobra.Command {
 		},
 	}
 	return &cobra.Command{
-		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete caches, including their keys and counters", Args: cli.OneToNArgs(0),
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"},
+		Short: "Delete caches, including their keys and counters", Args: cli.OneToNArgs(0),
 		ValidArgsFunction: a.completeCaches(true), RunE: r.run(a), Example: "  felixctl cache rm sessions --yes",
 	}
 }

@@ -39,7 +39,8 @@ const maxStatusExamples = 10
 
 func (a *app) clusterCommand() *cobra.Command {
 	status := &cobra.Command{
-		Use: "status", Short: "Show a summary of cluster health", Args: cli.NoArgs, Example: "  felixctl cluster status -o json",
+		Use: "status", Short: "Show a summary of cluster health", Args: cli.NoArgs,
+		Example: "  felixctl cluster status -o json",
 		Long: `Show control plane readiness, node liveness, shard moves in progress, and the number of leaderless,
 under-replicated and unplaceable shards.
 
@@ -99,7 +100,8 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	}
 	s.Moves, s.Paused = len(moves.Items), moves.Paused
 	sh := &s.Shards
-	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down) == 0 && sh.Leaderless+sh.UnderReplicated+sh.Unplaceable == 0
+	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down) == 0 &&
+		sh.Leaderless+sh.UnderReplicated+sh.Unplaceable == 0
 	return s, nil
 }
 
@@ -162,7 +164,8 @@ func (a *app) printStatus(s *ClusterStatus) error {
 	}
 	rows := make([][]string, len(s.Shards.Examples))
 	for i, r := range s.Shards.Examples {
-		rows[i] = shardCells(r.ShardName, cli.OrDash(r.Leader), strconv.Itoa(r.Current)+" of "+strconv.Itoa(r.Desired), cli.OrDash(cli.JoinCommas(r.Unavailable)))
+		rows[i] = shardCells(r.ShardName, cli.OrDash(r.Leader), strconv.Itoa(r.Current)+" of "+strconv.Itoa(r.Desired),
+			cli.OrDash(cli.JoinCommas(r.Unavailable)))
 	}
 	return a.PrintTable(shardHeader("LEADER", "COPIES", "UNAVAILABLE"), rows)
 }

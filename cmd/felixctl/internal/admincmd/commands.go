@@ -19,12 +19,15 @@ type app struct{ *cli.App }
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
 	inNamespaces := a.WithNamespaceFlag(a.streamCommand(), a.cacheCommand(), a.shardCommand())
-	return cli.ForServer(cli.ControlServer, append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
-		a.placementCommand(), a.clusterCommand())...)
+	return cli.ForServer(cli.ControlServer,
+		append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
+			a.placementCommand(), a.clusterCommand())...)
 }
 
 // withControl returns a cobra RunE function that creates a control API client, calls work and closes the client.
-func (a *app) withControl(work func(ctx context.Context, c *cli.ControlClient, args []string) error) func(*cobra.Command, []string) error {
+func (a *app) withControl(
+	work func(ctx context.Context, c *cli.ControlClient, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := a.NewControlClient()
 		if err != nil {

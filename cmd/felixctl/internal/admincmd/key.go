@@ -48,7 +48,8 @@ func listKeys(ctx context.Context, c *cli.ControlClient) ([]KeyRow, error) {
 
 func (a *app) keyListCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List the tenant's signing keys", Args: cli.NoArgs, Example: "  felixctl key ls",
+		Use: "ls", Aliases: []string{"list"}, Short: "List the tenant's signing keys", Args: cli.NoArgs,
+		Example: "  felixctl key ls",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			rows, err := listKeys(ctx, c)
 			if err != nil {
@@ -86,13 +87,15 @@ func (a *app) completeKeys(cmd *cobra.Command, given []string, _ string) ([]stri
 
 func (a *app) keyCreateCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "create", Short: "Create and publish a signing key without activating it", Args: cli.NoArgs, Example: "  felixctl key create",
+		Use: "create", Short: "Create and publish a signing key without activating it", Args: cli.NoArgs,
+		Example: "  felixctl key create",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			k := KeyRow{State: keyVerifying}
 			if err := c.Do(ctx, http.MethodPost, c.TenantPath("signing-keys"), nil, &k); err != nil {
 				return cli.WithOp("create a signing key", err)
 			}
-			a.Infof("wait for the key to reach all brokers (one hour in a cluster, no wait on a single node), then run: felixctl key activate %s", k.ID)
+			a.Infof("wait for the key to reach all brokers (one hour in a cluster, no wait on a single node), "+
+				"then run: felixctl key activate %s", k.ID)
 			return a.PrintDone(k, "%s", k.ID)
 		}),
 	}
@@ -100,7 +103,8 @@ func (a *app) keyCreateCommand() *cobra.Command {
 
 func (a *app) keyActivateCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "activate KEY", Short: "Sign new tokens with this key; existing tokens remain valid", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeKeys,
+		Use: "activate KEY", Short: "Sign new tokens with this key; existing tokens remain valid",
+		Args: cli.ExactArgs(1), ValidArgsFunction: a.completeKeys,
 		Example: "  felixctl key activate f3a1c0",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			if err := c.Do(ctx, http.MethodPost, c.TenantPath("signing-keys", args[0], "activate"), nil, nil); err != nil {
@@ -112,11 +116,14 @@ func (a *app) keyActivateCommand() *cobra.Command {
 }
 
 // developmentKeyWarning explains the consequences of deleting a development node's signing key.
-const developmentKeyWarning = "deleting it invalidates the node's token and api-token files, which this command may be using, and tokens from felixctl token mint; to get a new key, remove signing-key.pem from the same directory and restart the node"
+const developmentKeyWarning = "deleting it invalidates the node's token and api-token files, " +
+	"which this command may be using, and tokens from felixctl token mint; to get a new key, " +
+	"remove signing-key.pem from the same directory and restart the node"
 
 func (a *app) keyRemoveCommand() *cobra.Command {
 	r := deleteSpec{
-		kind: "signing key", path: func(c *cli.ControlClient, name string) string { return c.TenantPath("signing-keys", name) },
+		kind: "signing key",
+		path: func(c *cli.ControlClient, name string) string { return c.TenantPath("signing-keys", name) },
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
 			rows, err := listKeys(ctx, c)
 			if err != nil {
@@ -134,7 +141,8 @@ func (a *app) keyRemoveCommand() *cobra.Command {
 		},
 	}
 	return &cobra.Command{
-		Use: "rm KEY", Aliases: []string{"remove", "retire"}, Short: "Delete an inactive signing key", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeKeys,
+		Use: "rm KEY", Aliases: []string{"remove", "retire"}, Short: "Delete an inactive signing key",
+		Args: cli.ExactArgs(1), ValidArgsFunction: a.completeKeys,
 		RunE: r.run(a), Example: "  felixctl key rm f3a1c0 --yes",
 	}
 }

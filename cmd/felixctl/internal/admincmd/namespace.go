@@ -22,19 +22,24 @@ func (a *app) completeNamespaces() cobra.CompletionFunc {
 
 func (a *app) namespaceListCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List the namespaces you can manage", Args: cli.NoArgs, Example: "  felixctl namespace ls",
+		Use: "ls", Aliases: []string{"list"}, Short: "List the namespaces you can manage", Args: cli.NoArgs,
+		Example: "  felixctl namespace ls",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			header := []string{"NAMESPACE", "DISPLAY NAME"}
-			return printList(a, header, cli.ListItems[apitypes.Namespace](ctx, c, cli.NamespacesPath(c), nil), func(n *apitypes.Namespace) []string {
-				return []string{n.Namespace, cli.OrDash(n.DisplayName)}
-			})
+			return printList(a, header, cli.ListItems[apitypes.Namespace](ctx, c, cli.NamespacesPath(c), nil),
+				func(n *apitypes.Namespace) []string {
+					return []string{n.Namespace, cli.OrDash(n.DisplayName)}
+				})
 		}),
 	}
 }
 
 func (a *app) namespaceCreateCommand() *cobra.Command {
 	var display string
-	create := &cobra.Command{Use: "create NAME", Short: "Create a namespace", Args: cli.ExactArgs(1), Example: "  felixctl namespace create shop"}
+	create := &cobra.Command{
+		Use: "create NAME", Short: "Create a namespace", Args: cli.ExactArgs(1),
+		Example: "  felixctl namespace create shop",
+	}
 	create.Flags().StringVar(&display, "display-name", "", "human-readable name")
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		var n apitypes.Namespace
@@ -48,7 +53,10 @@ func (a *app) namespaceCreateCommand() *cobra.Command {
 
 func (a *app) namespaceRemoveCommand() *cobra.Command {
 	r := deleteSpec{
-		kind: "namespace", path: func(c *cli.ControlClient, name string) string { return c.TenantPath("namespaces", name) },
+		kind: "namespace", path: func(c *cli.ControlClient,
+			name string) string {
+			return c.TenantPath("namespaces", name)
+		},
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
 			if err := c.Do(ctx, http.MethodGet, c.TenantPath("namespaces", name), nil, nil); err != nil {
 				return "", err
@@ -62,11 +70,13 @@ func (a *app) namespaceRemoveCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Sprintf("and all data in its %s and its caches", cli.CountNoun(streams, "stream")), nil //nolint:nilerr // as above
 			}
-			return fmt.Sprintf("and all data in its %s and %s", cli.CountNoun(streams, "stream"), cli.CountNoun(caches, "cache")), nil
+			return fmt.Sprintf("and all data in its %s and %s", cli.CountNoun(streams, "stream"),
+				cli.CountNoun(caches, "cache")), nil
 		},
 	}
 	return &cobra.Command{
-		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete namespaces and all their contents", Args: cli.OneToNArgs(0),
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete namespaces and all their contents",
+		Args:              cli.OneToNArgs(0),
 		Long:              "Delete namespaces and all their contents. Nothing is deleted if any namespace does not exist.",
 		ValidArgsFunction: a.completeNamespaces(), RunE: r.run(a), Example: "  felixctl namespace rm shop --yes",
 	}

@@ -47,7 +47,8 @@ func (a *app) nodeListCommand() *cobra.Command {
 	var lifecycle, region string
 	var labels []string
 	list := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List nodes", Args: cli.NoArgs, Example: "  felixctl node ls --lifecycle live",
+		Use: "ls", Aliases: []string{"list"}, Short: "List nodes", Args: cli.NoArgs,
+		Example: "  felixctl node ls --lifecycle live",
 	}
 	list.Flags().StringVar(&lifecycle, "lifecycle", "", "list only nodes in this state: live, draining, down or left")
 	list.Flags().StringVar(&region, "region", "", "list only nodes in this region")
@@ -65,19 +66,22 @@ func (a *app) nodeListCommand() *cobra.Command {
 			query["label"] = labels
 		}
 		header := []string{"NODE", "LIFECYCLE", "REGION", "ZONE", "NATIVE", "KAFKA", "ELIGIBLE", "REASONS"}
-		return printList(a, header, cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), query), func(n *apitypes.PlacedNode) []string {
-			spec := &n.Node.Spec
-			return []string{n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Region), cli.OrDash(spec.Zone), cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr),
-				cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", "))}
-		})
+		return printList(a, header, cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), query),
+			func(n *apitypes.PlacedNode) []string {
+				spec := &n.Node.Spec
+				return []string{n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Region), cli.OrDash(spec.Zone),
+					cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr),
+					cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", "))}
+			})
 	})
 	return list
 }
 
 func (a *app) nodeInfoCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "info NODE", Aliases: []string{"show"}, Short: "Show a node", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeNodes(),
-		Example: "  felixctl node info node-1",
+		Use: "info NODE", Aliases: []string{"show"}, Short: "Show a node", Args: cli.ExactArgs(1),
+		ValidArgsFunction: a.completeNodes(),
+		Example:           "  felixctl node info node-1",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			var n apitypes.PlacedNode
 			if err := c.Do(ctx, http.MethodGet, cli.JoinPath("v1", "nodes", args[0]), nil, &n); err != nil {

@@ -46,12 +46,15 @@ func (a *app) placementCommand() *cobra.Command {
 
 func (a *app) placementPlanCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "plan", Short: "List planned placement actions and shards that cannot be placed", Args: cli.NoArgs, Example: "  felixctl placement plan",
+		Use: "plan", Short: "List planned placement actions and shards that cannot be placed", Args: cli.NoArgs,
+		Example: "  felixctl placement plan",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			header := shardHeader("ACTION", "REASON")
-			return printList(a, header, cli.ListItems[apitypes.PlanEntry](ctx, c, cli.JoinPath("v1", "placement", "plan"), nil), func(p *apitypes.PlanEntry) []string {
-				return shardCells(p.ShardName, p.Action, p.Reason)
-			})
+			return printList(a, header,
+				cli.ListItems[apitypes.PlanEntry](ctx, c, cli.JoinPath("v1", "placement", "plan"), nil),
+				func(p *apitypes.PlanEntry) []string {
+					return shardCells(p.ShardName, p.Action, p.Reason)
+				})
 		}),
 	}
 }
@@ -67,14 +70,16 @@ func listReplication(ctx context.Context, c *cli.ControlClient, onlyUnder bool) 
 func (a *app) placementReplicationCommand() *cobra.Command {
 	var under bool
 	replication := &cobra.Command{
-		Use: "replication", Short: "List the current and desired replica count of each shard", Args: cli.NoArgs, Example: "  felixctl placement replication --under-replicated",
+		Use: "replication", Short: "List the current and desired replica count of each shard", Args: cli.NoArgs,
+		Example: "  felixctl placement replication --under-replicated",
 	}
 	replication.Flags().BoolVar(&under, "under-replicated", false, "list only under-replicated shards")
 	replication.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 		header := shardHeader("LEADER", "COPIES", "UNAVAILABLE", "HALTED")
 		return printList(a, header, listReplication(ctx, c, under), func(r *apitypes.Replication) []string {
 			copies := strconv.Itoa(r.Current) + " of " + strconv.Itoa(r.Desired)
-			return shardCells(r.ShardName, cli.OrDash(r.Leader), copies, cli.OrDash(cli.JoinCommas(r.Unavailable)), cli.OrDash(cli.JoinCommas(r.Halted)))
+			return shardCells(r.ShardName, cli.OrDash(r.Leader), copies, cli.OrDash(cli.JoinCommas(r.Unavailable)),
+				cli.OrDash(cli.JoinCommas(r.Halted)))
 		})
 	})
 	return replication

@@ -15,8 +15,10 @@ import (
 
 func (a *app) rbacCommand() *cobra.Command {
 	return cli.ParentCommand("rbac", "Manage role-based access control", nil,
-		cli.ParentCommand("policy", "Manage policies, which allow a subject to perform an action on an object", []string{"policies"}, a.policyListCommand(), a.policyAddCommand(), a.policyRemoveCommand()),
-		cli.ParentCommand("grouping", "Manage role assignments", []string{"groupings"}, a.groupingListCommand(), a.groupingAddCommand(), a.groupingRemoveCommand()),
+		cli.ParentCommand("policy", "Manage policies, which allow a subject to perform an action on an object",
+			[]string{"policies"}, a.policyListCommand(), a.policyAddCommand(), a.policyRemoveCommand()),
+		cli.ParentCommand("grouping", "Manage role assignments", []string{"groupings"}, a.groupingListCommand(),
+			a.groupingAddCommand(), a.groupingRemoveCommand()),
 	)
 }
 
@@ -52,9 +54,11 @@ func (a *app) policyListCommand() *cobra.Command {
 	list.Flags().StringVar(&subject, "subject", "", "list only policies for this subject")
 	list.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 		header := []string{"SUBJECT", "OBJECT", "ACTION"}
-		return printList(a, header, cli.ListItems[apitypes.Policy](ctx, c, policiesPath(c), filterQuery("subject", subject)), func(p *apitypes.Policy) []string {
-			return []string{p.Subject, p.Object, p.Action}
-		})
+		return printList(a, header,
+			cli.ListItems[apitypes.Policy](ctx, c, policiesPath(c), filterQuery("subject", subject)),
+			func(p *apitypes.Policy) []string {
+				return []string{p.Subject, p.Object, p.Action}
+			})
 	})
 	return list
 }
@@ -76,7 +80,8 @@ kind of object. The policy is validated before it is sent. Valid actions are:
 				return err
 			}
 			return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
-				return a.addRule(ctx, c, policiesPath(c), p, "granted %s permission %s on %s", p.Subject, p.Action, p.Object)
+				return a.addRule(ctx, c, policiesPath(c), p, "granted %s permission %s on %s", p.Subject, p.Action,
+					p.Object)
 			})(cmd, args)
 		},
 	}
@@ -90,7 +95,9 @@ func completeAction(_ *cobra.Command, given []string, _ string) ([]string, cobra
 }
 
 // addRule creates a policy or role assignment and prints the formatted success message.
-func (a *app) addRule(ctx context.Context, c *cli.ControlClient, path string, rule any, format string, args ...any) error {
+func (a *app) addRule(
+	ctx context.Context, c *cli.ControlClient, path string, rule any, format string, args ...any,
+) error {
 	status, err := c.DoWithStatus(ctx, http.MethodPost, path, rule, nil)
 	if err != nil {
 		return cli.WithOp("add the rule", err)
@@ -114,15 +121,17 @@ func (a *app) removeRule(ctx context.Context, c *cli.ControlClient, path string,
 
 func (a *app) policyRemoveCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "rm SUBJECT OBJECT ACTION", Aliases: []string{"remove"}, Short: "Remove a policy", Args: cli.ExactArgs(3), ValidArgsFunction: completeAction,
-		Example: "  felixctl rbac policy rm role:reader 'stream:default/default/*' stream.subscribe --yes",
+		Use: "rm SUBJECT OBJECT ACTION", Aliases: []string{"remove"}, Short: "Remove a policy", Args: cli.ExactArgs(3),
+		ValidArgsFunction: completeAction,
+		Example:           "  felixctl rbac policy rm role:reader 'stream:default/default/*' stream.subscribe --yes",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := parsePolicy(args)
 			if err != nil {
 				return err
 			}
 			return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
-				return a.removeRule(ctx, c, policiesPath(c), p, "the policy granting "+p.Subject+" permission "+p.Action+" on "+p.Object)
+				return a.removeRule(ctx, c, policiesPath(c), p,
+					"the policy granting "+p.Subject+" permission "+p.Action+" on "+p.Object)
 			})(cmd, args)
 		},
 	}
@@ -131,23 +140,28 @@ func (a *app) policyRemoveCommand() *cobra.Command {
 func (a *app) groupingListCommand() *cobra.Command {
 	var role string
 	list := &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List role assignments", Args: cli.NoArgs, Example: "  felixctl rbac grouping ls --role role:reader",
+		Use: "ls", Aliases: []string{"list"}, Short: "List role assignments", Args: cli.NoArgs,
+		Example: "  felixctl rbac grouping ls --role role:reader",
 	}
 	list.Flags().StringVar(&role, "role", "", "list only assignments of this role")
 	list.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 		header := []string{"USER", "ROLE"}
-		return printList(a, header, cli.ListItems[apitypes.Grouping](ctx, c, groupingsPath(c), filterQuery("role", role)), func(g *apitypes.Grouping) []string {
-			return []string{g.User, g.Role}
-		})
+		return printList(a, header,
+			cli.ListItems[apitypes.Grouping](ctx, c, groupingsPath(c), filterQuery("role", role)),
+			func(g *apitypes.Grouping) []string {
+				return []string{g.User, g.Role}
+			})
 	})
 	return list
 }
 
 func (a *app) groupingAddCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "add USER ROLE", Short: "Assign a role to a user", Args: cli.ExactArgs(2), Example: "  felixctl rbac grouping add p:alice role:reader",
+		Use: "add USER ROLE", Short: "Assign a role to a user", Args: cli.ExactArgs(2),
+		Example: "  felixctl rbac grouping add p:alice role:reader",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-			return a.addRule(ctx, c, groupingsPath(c), apitypes.Grouping{User: args[0], Role: args[1]}, "assigned %s to %s", args[1], args[0])
+			return a.addRule(ctx, c, groupingsPath(c), apitypes.Grouping{User: args[0], Role: args[1]},
+				"assigned %s to %s", args[1], args[0])
 		}),
 	}
 }
@@ -157,7 +171,8 @@ func (a *app) groupingRemoveCommand() *cobra.Command {
 		Use: "rm USER ROLE", Aliases: []string{"remove"}, Short: "Remove a role from a user", Args: cli.ExactArgs(2),
 		Example: "  felixctl rbac grouping rm p:alice role:reader --yes",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-			return a.removeRule(ctx, c, groupingsPath(c), apitypes.Grouping{User: args[0], Role: args[1]}, args[1]+" from "+args[0])
+			return a.removeRule(ctx, c, groupingsPath(c), apitypes.Grouping{User: args[0], Role: args[1]},
+				args[1]+" from "+args[0])
 		}),
 	}
 }

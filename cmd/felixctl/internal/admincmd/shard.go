@@ -28,15 +28,18 @@ only when they are given as flags.`,
 	list.RunE = func(cmd *cobra.Command, args []string) error {
 		flag := cmd.Flags().Changed
 		return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
-			l := a.NewListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION", "STATE")
+			l := a.NewListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION",
+				"STATE")
 			for s, err := range cli.ListItems[apitypes.Assignment](ctx, c, cli.ShardsPath(c), filterQuery("leader", leader)) {
 				if err != nil {
 					return err
 				}
-				if name != "" && s.Stream != name || flag("tenant") && s.TenantID != a.Tenant || flag("namespace") && s.Namespace != a.Namespace {
+				if name != "" && s.Stream != name || flag("tenant") && s.TenantID != a.Tenant || flag("namespace") &&
+					s.Namespace != a.Namespace {
 					continue
 				}
-				err := l.Add(s, s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard), cli.OrDash(s.Leader), cli.JoinCommas(s.Replicas),
+				err := l.Add(s, s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard), cli.OrDash(s.Leader),
+					cli.JoinCommas(s.Replicas),
 					strconv.FormatInt(s.Generation, 10), s.State)
 				if err != nil {
 					return err

@@ -28,7 +28,8 @@ var (
 
 func (a *app) streamCommand() *cobra.Command {
 	return cli.ParentCommand("stream", "List, show, create, change and delete streams", []string{"streams"},
-		a.streamListCommand(), a.streamInfoCommand(), a.streamCreateCommand(), a.streamSetCommand(), a.streamRemoveCommand())
+		a.streamListCommand(), a.streamInfoCommand(), a.streamCreateCommand(), a.streamSetCommand(),
+		a.streamRemoveCommand())
 }
 
 // getStream fetches a stream in the configured namespace and fills in the default routing, which the API omits.
@@ -46,11 +47,15 @@ func (a *app) streamListCommand() *cobra.Command {
 		Example: "  felixctl stream ls -n shop -o json",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			header := []string{"STREAM", "SHARDS", "REPLICAS", "DURABLE", "CONSISTENCY", "MAX AGE", "MAX SIZE"}
-			return printList(a, header, cli.ListItems[apitypes.Stream](ctx, c, cli.StreamsPath(c), nil), func(s *apitypes.Stream) []string {
-				s.Routing = cmp.Or(s.Routing, routingModulo)
-				age, size := formatRetention(s.Retention)
-				return []string{s.Stream, strconv.Itoa(s.Shards), strconv.Itoa(s.ReplicationFactor), cli.YesNo(s.Durable), kebabCase(s.Consistency), age, size}
-			})
+			return printList(a, header, cli.ListItems[apitypes.Stream](ctx, c, cli.StreamsPath(c), nil),
+				func(s *apitypes.Stream) []string {
+					s.Routing = cmp.Or(s.Routing, routingModulo)
+					age, size := formatRetention(s.Retention)
+					return []string{
+						s.Stream, strconv.Itoa(s.Shards), strconv.Itoa(s.ReplicationFactor), cli.YesNo(s.Durable),
+						kebabCase(s.Consistency), age, size,
+					}
+				})
 		}),
 	}
 }
@@ -128,10 +133,13 @@ type streamFlags struct {
 // defaults.
 func (f *streamFlags) registerMutable(cmd *cobra.Command, consistency, delivery string) {
 	fl := cmd.Flags()
-	fl.StringVar(&f.consistency, "consistency", consistency, "acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	fl.StringVar(&f.consistency, "consistency", consistency,
+		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
 	fl.StringVar(&f.delivery, "delivery", delivery, "delivery mode, informational only: at-least-once or at-most-once")
-	fl.StringVar(&f.retentionSecs, "retention-secs", "", "maximum record age in `seconds`, or with a unit (12h, 7d, 2w); \"default\" uses the broker's limit")
-	fl.StringVar(&f.retentionBytes, "retention-bytes", "", "maximum shard size in `bytes`, or with a unit (500MB, 1GiB); \"default\" uses the broker's limit")
+	fl.StringVar(&f.retentionSecs, "retention-secs", "",
+		"maximum record age in `seconds`, or with a unit (12h, 7d, 2w); \"default\" uses the broker's limit")
+	fl.StringVar(&f.retentionBytes, "retention-bytes", "",
+		"maximum shard size in `bytes`, or with a unit (500MB, 1GiB); \"default\" uses the broker's limit")
 	consistencies.registerCompletion(cmd, "consistency")
 	deliveries.registerCompletion(cmd, "delivery")
 }
@@ -177,7 +185,8 @@ func parseLimit(flag, s string, units []unit) (*int64, error) {
 	for _, u := range units[1:] {
 		words = append(words, u.suffix)
 	}
-	return nil, cli.UsageErrorf("invalid --%s %q: expected \"default\" or a positive integer with an optional unit (%s)", flag, s, strings.Join(words, ", "))
+	return nil, cli.UsageErrorf("invalid --%s %q: expected \"default\" or a positive integer with an "+
+		"optional unit (%s)", flag, s, strings.Join(words, ", "))
 }
 
 func (a *app) streamCreateCommand() *cobra.Command {
@@ -186,15 +195,18 @@ func (a *app) streamCreateCommand() *cobra.Command {
 		Use: "create NAME", Short: "Create a stream", Args: cli.ExactArgs(1),
 		Long: `Create a stream. If it already exists, the command succeeds only if its settings match. Only retention,
 consistency and delivery can be changed later, with felixctl stream set.`,
-		Example: "  felixctl stream create orders --shards 4 --retention-secs 604800\n  felixctl stream create positions --durable=false",
+		Example: "  felixctl stream create orders --shards 4 --retention-secs 604800\n  felixctl stream create " +
+			"positions --durable=false",
 	}
 	fl := create.Flags()
 	fl.IntVar(&f.shards, "shards", 1, "number of shards, 1 to 1024")
 	fl.IntVar(&f.replication, "replication", 1, "number of replicas, 1 to 7")
 	fl.StringVar(&f.kind, "kind", "stream", "stream kind, informational only: stream or queue")
-	fl.BoolVar(&f.durable, "durable", true, "store records on disk; --durable=false keeps only recent records, in memory")
+	fl.BoolVar(&f.durable, "durable", true,
+		"store records on disk; --durable=false keeps only recent records, in memory")
 	fl.StringVar(&f.region, "region", "", "place replicas only in this region; defaults to any region")
-	fl.StringVar(&f.routing, "routing", "", "how keys map to shards: modulo or jump-hash; chosen by the server if unset")
+	fl.StringVar(&f.routing, "routing", "",
+		"how keys map to shards: modulo or jump-hash; chosen by the server if unset")
 	f.registerMutable(create, "leader", "at-least-once")
 	kinds.registerCompletion(create, "kind")
 	routings.registerCompletion(create, "routing")
@@ -235,7 +247,8 @@ func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error,
 	if lookupErr != nil {
 		return err
 	}
-	requested.TenantID, requested.Namespace, requested.Routing = existing.TenantID, existing.Namespace, cmp.Or(requested.Routing, existing.Routing)
+	requested.TenantID, requested.Namespace, requested.Routing = existing.TenantID, existing.Namespace,
+		cmp.Or(requested.Routing, existing.Routing)
 	return withDifferences(err, diffFields(comparableFields(existing), comparableFields(requested)))
 }
 
@@ -261,7 +274,9 @@ func withDifferences(err error, changes []FieldChange) error {
 
 // newStream validates the flags and returns the stream that they describe.
 func (f *streamFlags) newStream(name string) (s apitypes.Stream, err error) {
-	s = apitypes.Stream{Stream: name, Shards: f.shards, ReplicationFactor: f.replication, Durable: f.durable, Region: f.region}
+	s = apitypes.Stream{
+		Stream: name, Shards: f.shards, ReplicationFactor: f.replication, Durable: f.durable, Region: f.region,
+	}
 	if s.Kind, err = kinds.parse("kind", f.kind); err != nil {
 		return s, err
 	}
@@ -285,7 +300,10 @@ func (f *streamFlags) newStream(name string) (s apitypes.Stream, err error) {
 
 func (a *app) streamRemoveCommand() *cobra.Command {
 	r := deleteSpec{
-		kind: "stream", path: func(c *cli.ControlClient, name string) string { return c.NamespacePath("streams", name) },
+		kind: "stream", path: func(c *cli.ControlClient,
+			name string) string {
+			return c.NamespacePath("streams", name)
+		},
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
 			var s apitypes.Stream // getStream is not used because the caller wraps the error
 			err := c.Do(ctx, http.MethodGet, c.NamespacePath("streams", name), nil, &s)
@@ -293,7 +311,8 @@ func (a *app) streamRemoveCommand() *cobra.Command {
 		},
 	}
 	return &cobra.Command{
-		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete streams and their records", Args: cli.OneToNArgs(0),
+		Use: "rm NAME...", Aliases: []string{"remove", "delete"}, Short: "Delete streams and their records",
+		Args:              cli.OneToNArgs(0),
 		Long:              "Delete streams and all their records. Nothing is deleted if any stream does not exist.",
 		ValidArgsFunction: a.CompleteStreams(true), RunE: r.run(a), Example: "  felixctl stream rm orders --yes",
 	}
@@ -302,8 +321,9 @@ func (a *app) streamRemoveCommand() *cobra.Command {
 // newStreamRequest returns the request that creates s. An empty region or routing is left for the server to choose.
 func newStreamRequest(s apitypes.Stream) apitypes.StreamRequest {
 	return apitypes.StreamRequest{
-		Stream: s.Stream, Kind: &s.Kind, Shards: new(int64(s.Shards)), ReplicationFactor: new(int64(s.ReplicationFactor)),
-		Retention: &s.Retention, Consistency: &s.Consistency, Delivery: &s.Delivery, Durable: s.Durable,
+		Stream: s.Stream, Kind: &s.Kind, Shards: new(int64(s.Shards)),
+		ReplicationFactor: new(int64(s.ReplicationFactor)),
+		Retention:         &s.Retention, Consistency: &s.Consistency, Delivery: &s.Delivery, Durable: s.Durable,
 		Region: nilIfEmpty(s.Region), Routing: nilIfEmpty(s.Routing),
 	}
 }

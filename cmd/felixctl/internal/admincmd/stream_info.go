@@ -28,11 +28,13 @@ type ShardInfo struct {
 func (a *app) streamInfoCommand() *cobra.Command {
 	var shards bool
 	info := &cobra.Command{
-		Use: "info NAME", Aliases: []string{"show", "describe"}, Short: "Show a stream's settings and, optionally, its shards", Args: cli.ExactArgs(1),
+		Use: "info NAME", Aliases: []string{"show", "describe"},
+		Short: "Show a stream's settings and, optionally, its shards", Args: cli.ExactArgs(1),
 		ValidArgsFunction: a.CompleteStreams(false), Example: "  felixctl stream info orders --shards",
 	}
 	info.Flags().BoolVar(&shards, "shards", false,
-		"show each shard's leader, replicas and offsets; requires node.view on the cluster, and a broker token for offsets (see topic describe for disk usage)")
+		"show each shard's leader, replicas and offsets; requires node.view on the cluster, "+
+			"and a broker token for offsets (see topic describe for disk usage)")
 	info.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		s, err := getStream(ctx, c, args[0])
 		if err != nil {
@@ -59,7 +61,8 @@ func (a *app) streamInfoCommand() *cobra.Command {
 		rows := make([][]string, len(out.ShardList))
 		for i, r := range out.ShardList {
 			rows[i] = []string{
-				strconv.Itoa(r.Shard), cli.OrDash(r.Leader), cli.JoinCommas(r.Replicas), strconv.FormatInt(r.Generation, 10), r.State, cli.PtrOrDash(r.First), cli.PtrOrDash(r.Next),
+				strconv.Itoa(r.Shard), cli.OrDash(r.Leader), cli.JoinCommas(r.Replicas),
+				strconv.FormatInt(r.Generation, 10), r.State, cli.PtrOrDash(r.First), cli.PtrOrDash(r.Next),
 			}
 		}
 		if err := a.PrintSeparator(true); err != nil {

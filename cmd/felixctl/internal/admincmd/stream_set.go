@@ -44,16 +44,19 @@ func diffFields(before, after [][]string) []FieldChange {
 func (a *app) streamSetCommand() *cobra.Command {
 	var f streamFlags
 	set := &cobra.Command{
-		Use: "set NAME", Short: "Change a stream's retention, consistency or delivery mode", Args: cli.ExactArgs(1), ValidArgsFunction: a.CompleteStreams(false),
-		Long: "Update the given settings and print each field that changed. All other stream settings are immutable.",
+		Use: "set NAME", Short: "Change a stream's retention, consistency or delivery mode", Args: cli.ExactArgs(1),
+		ValidArgsFunction: a.CompleteStreams(false),
+		Long:              "Update the given settings and print each field that changed. All other stream settings are immutable.",
 		Example: "  felixctl stream set orders --retention-secs 86400 --consistency quorum\n" +
 			"  felixctl stream set orders --retention-bytes default",
 	}
 	f.registerMutable(set, "", "")
 	set.RunE = func(cmd *cobra.Command, args []string) error {
 		changed := cmd.Flags().Changed
-		if !changed("consistency") && !changed("delivery") && !changed("retention-secs") && !changed("retention-bytes") {
-			return cli.UsageErrorf("nothing to change: specify --retention-secs, --retention-bytes, --consistency or --delivery")
+		if !changed("consistency") && !changed("delivery") && !changed("retention-secs") &&
+			!changed("retention-bytes") {
+			return cli.UsageErrorf("nothing to change: specify --retention-secs, --retention-bytes, " +
+				"--consistency or --delivery")
 		}
 		return a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			return a.setStream(ctx, c, cmd, &f, args[0])
@@ -64,7 +67,9 @@ func (a *app) streamSetCommand() *cobra.Command {
 
 // setStream patches a stream and prints the changes. The API replaces both retention limits together, so an unchanged
 // limit is resent with its current value.
-func (a *app) setStream(ctx context.Context, c *cli.ControlClient, cmd *cobra.Command, f *streamFlags, name string) error {
+func (a *app) setStream(
+	ctx context.Context, c *cli.ControlClient, cmd *cobra.Command, f *streamFlags, name string,
+) error {
 	var patch apitypes.StreamPatch
 	changed := cmd.Flags().Changed
 	seconds, err := parseLimit("retention-secs", f.retentionSecs, secondUnits)

@@ -27,17 +27,19 @@ func (a *app) tenantListCommand() *cobra.Command {
 		Use: "ls", Aliases: []string{"list"}, Short: "List tenants", Args: cli.NoArgs, Example: "  felixctl tenant ls",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			header := []string{"TENANT", "DISPLAY NAME"}
-			return printList(a, header, cli.ListItems[apitypes.Tenant](ctx, c, cli.TenantsPath(c), nil), func(t *apitypes.Tenant) []string {
-				return []string{t.TenantID, cli.OrDash(t.DisplayName)}
-			})
+			return printList(a, header, cli.ListItems[apitypes.Tenant](ctx, c, cli.TenantsPath(c), nil),
+				func(t *apitypes.Tenant) []string {
+					return []string{t.TenantID, cli.OrDash(t.DisplayName)}
+				})
 		}),
 	}
 }
 
 func (a *app) tenantInfoCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a tenant", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeTenants(),
-		Example: "  felixctl tenant info acme",
+		Use: "info NAME", Aliases: []string{"show"}, Short: "Show a tenant", Args: cli.ExactArgs(1),
+		ValidArgsFunction: a.completeTenants(),
+		Example:           "  felixctl tenant info acme",
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 			t, err := getTenant(ctx, c, args[0])
 			if err != nil {
@@ -89,7 +91,10 @@ func usesDevelopmentToken(c *cli.ControlClient) bool {
 
 func (a *app) tenantRemoveCommand() *cobra.Command {
 	r := deleteSpec{
-		kind: "tenant", path: func(_ *cli.ControlClient, name string) string { return cli.JoinPath("v1", "tenants", name) },
+		kind: "tenant", path: func(_ *cli.ControlClient,
+			name string) string {
+			return cli.JoinPath("v1", "tenants", name)
+		},
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
 			_, err := getTenant(ctx, c, name)
 			if err == nil && name == cli.DevelopmentTenant && usesDevelopmentToken(c) {
@@ -99,7 +104,8 @@ func (a *app) tenantRemoveCommand() *cobra.Command {
 		},
 	}
 	return &cobra.Command{
-		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Short: "Delete a tenant and all its contents", Args: cli.ExactArgs(1),
+		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Short: "Delete a tenant and all its contents",
+		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.completeTenants(), RunE: r.run(a), Example: "  felixctl tenant rm acme --yes",
 	}
 }

@@ -73,13 +73,15 @@ func explainArgs(cmd *cobra.Command, args []string, err error) error {
 	}
 	call := strings.Join(append([]string{cmd.CommandPath()}, words...), " ")
 	if len(args) < len(words) {
-		return UsageErrorf("%s is missing: %s (see %s --help)", strings.TrimSuffix(words[len(args)], "..."), call, cmd.CommandPath())
+		return UsageErrorf("%s is missing: %s (see %s --help)", strings.TrimSuffix(words[len(args)], "..."), call,
+			cmd.CommandPath())
 	}
 	if len(args) == len(words) {
 		return WithStatus(ExitUsage, err) // cmd.Use does not identify the offending argument
 	}
 	if extra := args[len(words)]; extra == "true" || extra == "false" {
-		return UsageErrorf("unexpected argument %q: set a boolean flag with =, as in --flag=%[1]s (see %s --help)", extra, cmd.CommandPath())
+		return UsageErrorf("unexpected argument %q: set a boolean flag with =, as in --flag=%[1]s (see %s --help)",
+			extra, cmd.CommandPath())
 	}
 	return UsageErrorf("unexpected argument %q; usage: %s (see %s --help)", args[len(words)], call, cmd.CommandPath())
 }
@@ -89,11 +91,14 @@ func explainArgs(cmd *cobra.Command, args []string, err error) error {
 func (a *App) FlagError(cmd *cobra.Command, err error) error {
 	for i, word := range a.Proc.Args {
 		isJSON := word == "--json" || word == "--output=json" || word == "-ojson" || word == "-o=json"
-		a.asJSON = a.asJSON || isJSON || word == OutputJSON && i > 0 && (a.Proc.Args[i-1] == "-o" || a.Proc.Args[i-1] == "--output")
+		a.asJSON = a.asJSON || isJSON || word == OutputJSON && i > 0 &&
+			(a.Proc.Args[i-1] == "-o" || a.Proc.Args[i-1] == "--output")
 	}
 	var unknown *pflag.NotExistError
-	if errors.As(err, &unknown) && ServerOf(cmd) == KafkaServer && (unknown.GetSpecifiedName() == "n" || unknown.GetSpecifiedName() == "namespace") {
-		return UsageErrorf("%w: Kafka commands take the namespace as a topic prefix, as in shop.orders (see %s --help)", err, cmd.CommandPath())
+	if errors.As(err, &unknown) && ServerOf(cmd) == KafkaServer &&
+		(unknown.GetSpecifiedName() == "n" || unknown.GetSpecifiedName() == "namespace") {
+		return UsageErrorf("%w: Kafka commands take the namespace as a topic prefix, as in shop.orders (see %s --help)",
+			err, cmd.CommandPath())
 	}
 	return UsageErrorf("%w (see %s --help)", err, cmd.CommandPath())
 }

@@ -57,7 +57,8 @@ func (a *App) listNames(cmd *cobra.Command, path func(*ControlClient) string, fi
 
 // FilterCompletions returns the names that start with prefix and are not in given. It modifies names in place.
 func FilterCompletions(names, given []string, prefix string) []string {
-	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) || slices.Contains(given, name) })
+	return slices.DeleteFunc(names,
+		func(name string) bool { return !strings.HasPrefix(name, prefix) || slices.Contains(given, name) })
 }
 
 // CompleteStreams returns a shell completion function for stream names. It completes only the first argument unless

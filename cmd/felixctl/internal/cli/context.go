@@ -19,7 +19,8 @@ type ContextSettings map[string]string
 
 // contextKeys lists the valid keys of a context, in the order they are written.
 var contextKeys = []string{
-	"brokers", "kafka_brokers", "kafka_security", "tenant", "namespace", "token", "token_file", "controlplane_url", "controlplane_token",
+	"brokers", "kafka_brokers", "kafka_security", "tenant", "namespace", "token", "token_file", "controlplane_url",
+	"controlplane_token",
 	"controlplane_token_file", "controlplane_ca_file", "ca_file", "client_cert_file", "client_key_file", "server_name",
 }
 
@@ -95,7 +96,8 @@ func parseContexts(text string) (contexts map[string]ContextSettings, current st
 		case len(contexts) == 0 && key != currentKey:
 			return nil, "", UsageErrorf("line %d: unknown key %s before the first [context.NAME] table", line, key)
 		case len(contexts) > 0 && !slices.Contains(contextKeys, key):
-			return nil, "", UsageErrorf("line %d: unknown key %s; valid keys are %s", line, key, strings.Join(contextKeys, ", "))
+			return nil, "", UsageErrorf("line %d: unknown key %s; valid keys are %s", line, key,
+				strings.Join(contextKeys, ", "))
 		}
 	}
 	doc := struct {

@@ -32,7 +32,8 @@ func (a *App) LoadContexts() (*ContextFile, error) {
 		f.Path = defaultContextFile(parseEnviron(a.Proc.Environ))
 	}
 	if f.Path == "" {
-		return f, fmt.Errorf("neither HOME nor XDG_CONFIG_HOME is set: specify a file with --config: %w", fs.ErrNotExist)
+		return f, fmt.Errorf("neither HOME nor XDG_CONFIG_HOME is set: specify a file with --config: %w",
+			fs.ErrNotExist)
 	}
 	text, err := ReadLimited(f.Path, maxContextFileBytes)
 	if err != nil {
@@ -76,9 +77,11 @@ func (f *ContextFile) Lookup(name string) (ContextSettings, error) {
 	case ok:
 		return c, nil
 	case len(f.Contexts) == 0:
-		return nil, NotFoundErrorf("no context %q: create it with felixctl context add, or specify another file with --config", name)
+		return nil, NotFoundErrorf("no context %q: create it with felixctl context add, "+
+			"or specify another file with --config", name)
 	default:
-		return nil, NotFoundErrorf("context file %s has no context %q (available: %s)", f.Path, name, strings.Join(f.Names(), ", "))
+		return nil, NotFoundErrorf("context file %s has no context %q (available: %s)", f.Path, name,
+			strings.Join(f.Names(), ", "))
 	}
 }
 

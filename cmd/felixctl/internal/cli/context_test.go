@@ -8,7 +8,8 @@ import (
 )
 
 func TestParseContexts(t *testing.T) {
-	const text = "# mine\ncurrent = \"dev\" # the usual one\n\n[context.dev]\nkafka_brokers = \"127.0.0.1:9092\"\ntoken_file = 'C:\\a b'\n\n" +
+	const text = "# mine\ncurrent = \"dev\" # the usual one\n\n[context.dev]\nkafka_brokers = " +
+		"\"127.0.0.1:9092\"\ntoken_file = 'C:\\a b'\n\n" +
 		"[ context.\"prod eu\" ]\ntenant = \"a\\\"b\"\nca_file = \"\"\n"
 	contexts, current, err := parseContexts(text)
 	if err != nil {
@@ -28,16 +29,19 @@ func TestParseContextsRejectsInvalidInput(t *testing.T) {
 		{"unknown_key", "[context.a]\nbroker = \"x\"", "line 2: unknown key broker"},
 		{"unknown_top_key", "default = \"x\"", "line 1: unknown key default"},
 		{"current_twice", "current = \"a\"\ncurrent = \"b\"", "line 2"},
-		{"key_twice", "[context.a]\ntenant = \"x\"\ntenant = \"y\"", "line 3: tenant appears twice"},
+		{"key_twice", "[context.a]\ntenant = \"x\"\ntenant = \"y\"", "line 3: toml: key tenant is already defined"},
 		{"context_twice", "[context.a]\n[context.a]", "line 2"},
 		{"other_table", "[contexts]", "expected [context.NAME]"},
-		{"open_table", "[context.a", "expected [context.NAME]"},
-		{"no_name", "[context.]", "expected [context.NAME]"},
-		{"unquoted_value", "current = dev", "no text in quotes"},
-		{"unterminated_string", "current = \"dev", "no text in quotes"},
-		{"trailing_garbage", "current = 'dev' x", "no text in quotes"},
-		{"no_value", "current =", "expected key"},
-		{"no_setting", "current", "expected key"},
+		{"open_table", "[context.a", "line 1: toml: expected ']'"},
+		{"no_name", "[context.]", "line 1: toml: invalid character at start of key"},
+		{"unquoted_value", "current = dev", "line 1: toml: unexpected character"},
+		{"unterminated_string", "current = \"dev", "line 1: toml: unterminated basic string"},
+		{"trailing_garbage", "current = 'dev' x", "line 1: toml: expected newline"},
+		{"not_a_string", "[context.a]\ntenant = 1", "line 2"},
+		{"array_of_tables", "[[context.a]]", "line 1"},
+		{"inline_table", "context.a = {tenant = 'x'}", "line 1: unknown key context.a"},
+		{"no_value", "current =", "line 1: toml: expected value"},
+		{"no_setting", "current", "line 1: toml: expected '='"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

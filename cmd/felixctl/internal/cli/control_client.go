@@ -43,11 +43,13 @@ type ControlClient struct {
 // NewControlClient creates a control API client from the settings without connecting. The caller must close it.
 func (a *App) NewControlClient() (*ControlClient, error) {
 	u, err := url.Parse(a.ControlURL)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" ||
+		u.Fragment != "" || u.User != nil {
 		return nil, UsageErrorf("invalid --controlplane-url %q: expected http(s)://host:port", a.ControlURL)
 	}
 	if a.ControlToken == "" && a.ControlTokenFile == "" {
-		return nil, UsageErrorf("no control API token: pass --controlplane-token-file or use a context (for a development node, --config data/dev/felixctl.toml)")
+		return nil, UsageErrorf("no control API token: pass --controlplane-token-file or use a context (for a " +
+			"development node, --config data/dev/felixctl.toml)")
 	}
 	c := &ControlClient{App: a, base: strings.TrimSuffix(u.String(), "/")}
 	if c.Token, err = LoadToken(a.ControlToken, a.ControlTokenFile, "controlplane-token-file"); err != nil {
@@ -68,7 +70,8 @@ func (a *App) NewControlClient() (*ControlClient, error) {
 	}
 	c.http = &http.Client{
 		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: a.Timeout}).DialContext, TLSClientConfig: conf, ForceAttemptHTTP2: true,
+			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: a.Timeout}).DialContext,
+			TLSClientConfig: conf, ForceAttemptHTTP2: true,
 		},
 		// Do not follow redirects, which could leak the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -187,15 +190,18 @@ func (c *ControlClient) transportError(ctx context.Context, err error) error {
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return UnreachableErrorf("no response from the control API at %s within %s: it may be overloaded; try a longer --timeout", c.base, c.App.Timeout)
+		return UnreachableErrorf("no response from the control API at %s within %s: it may be overloaded; "+
+			"try a longer --timeout", c.base, c.App.Timeout)
 	case errors.As(err, &unknown):
-		return UnreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --controlplane-ca-file", c.base)
+		return UnreachableErrorf("the certificate of %s is signed by an unknown authority: "+
+			"specify the CA with --controlplane-ca-file", c.base)
 	case errors.As(err, &name):
 		return UnreachableErrorf("the certificate of %s does not match the host name: %w", c.base, err)
 	case errors.As(err, &plain), strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"):
 		return UnreachableErrorf("the server at %s does not use TLS: use http://", c.base)
 	}
-	return UnreachableErrorf("cannot reach the control API at %s (%w): start a server with `felix serve`, or check --controlplane-url", c.base, err)
+	return UnreachableErrorf("cannot reach the control API at %s (%w): start a server with `felix serve`, "+
+		"or check --controlplane-url", c.base, err)
 }
 
 // responseError converts a non-2xx response into a user-facing error with a hint and an exit status.
@@ -203,17 +209,20 @@ func (c *ControlClient) responseError(resp *http.Response, text []byte) error {
 	var body apitypes.Error
 	if err := json.Unmarshal(text, &body); err != nil || body.Message == "" {
 		// The response probably came from a proxy or an unrelated server.
-		return RejectedErrorf("%s returned %s, which is not a control API response: check --controlplane-url", c.base, resp.Status)
+		return RejectedErrorf("%s returned %s, which is not a control API response: check --controlplane-url", c.base,
+			resp.Status)
 	}
 	serverErr := &APIError{Status: resp.StatusCode, Code: body.Code, Message: body.Message}
 	status, hint := ExitRejected, ""
 	switch serverErr.Status {
 	case http.StatusUnauthorized:
-		serverErr.Message, hint = "the control API rejected the token, or the tenant does not exist", TokenHint(c.Token, auth.AudienceControlPlane, c.Tenant)
+		serverErr.Message, hint = "the control API rejected the token, or the tenant does not exist",
+			TokenHint(c.Token, auth.AudienceControlPlane, c.Tenant)
 	case http.StatusNotFound:
 		status = ExitNotFound
 		if serverErr.Message == NoRouteMessage {
-			status, hint = ExitRejected, "the server does not support this operation, or --controlplane-url includes an extra path"
+			status, hint = ExitRejected,
+				"the server does not support this operation, or --controlplane-url includes an extra path"
 		}
 		if space := c.App.Namespace; serverErr.Message == "namespace "+space+" does not exist" {
 			hint = "see felixctl namespace ls, or create it with felixctl namespace create " + space
@@ -279,13 +288,16 @@ const kindStream = "stream"
 
 // StreamShards returns the shard assignments of one stream, in shard order. The API cannot filter by stream, but its
 // list is sorted, so the scan stops after the stream's last shard.
-func (c *ControlClient) StreamShards(ctx context.Context, tenant, namespace, name string) ([]apitypes.Assignment, error) {
+func (c *ControlClient) StreamShards(
+	ctx context.Context, tenant, namespace, name string,
+) ([]apitypes.Assignment, error) {
 	out := []apitypes.Assignment{}
 	for s, err := range ListItems[apitypes.Assignment](ctx, c, ShardsPath(c), nil) {
 		if err != nil {
 			return nil, err
 		}
-		switch slices.Compare([]string{s.TenantID, s.Namespace, s.Kind, s.Stream}, []string{tenant, namespace, kindStream, name}) {
+		switch slices.Compare([]string{s.TenantID, s.Namespace, s.Kind, s.Stream},
+			[]string{tenant, namespace, kindStream, name}) {
 		case 0:
 			out = append(out, s)
 		case 1:

@@ -84,7 +84,8 @@ func TokenHint(token, audience, tenant string) string {
 		if audience == auth.AudienceControlPlane {
 			mint += " --audience controlplane"
 		}
-		return fmt.Sprintf("the token is for tenant %s, but --tenant is %s: create a token with `%s`", claims.Tenant, tenant, mint)
+		return fmt.Sprintf("the token is for tenant %s, but --tenant is %s: create a token with `%s`", claims.Tenant,
+			tenant, mint)
 	case claims.Tenant != tenant:
 		return fmt.Sprintf("the token is for tenant %s, but --tenant is %s", claims.Tenant, tenant)
 	default:

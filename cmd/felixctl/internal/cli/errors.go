@@ -102,7 +102,8 @@ func IsBrokenPipe(err error) bool {
 }
 
 func isKafkaNotFound(e *kerr.Error) bool {
-	return errors.Is(e, kerr.UnknownTopicOrPartition) || errors.Is(e, kerr.UnknownTopicID) || errors.Is(e, kerr.GroupIDNotFound)
+	return errors.Is(e, kerr.UnknownTopicOrPartition) || errors.Is(e, kerr.UnknownTopicID) ||
+		errors.Is(e, kerr.GroupIDNotFound)
 }
 
 // WithStatus attaches an exit status to err, which must not be nil.
@@ -124,7 +125,8 @@ func (a *App) ExplainError(ctx context.Context, err error) error {
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		return InterruptedErrorf("interrupted")
 	case errors.Is(err, context.DeadlineExceeded) && (!has || known.status == ExitUnreachable):
-		return UnreachableErrorf("no response from the server at %s within %s: it may be overloaded; try a longer --timeout", a.Brokers, a.Timeout)
+		return UnreachableErrorf("no response from the server at %s within %s: it may be overloaded; "+
+			"try a longer --timeout", a.Brokers, a.Timeout)
 	default:
 		return err
 	}
@@ -155,7 +157,8 @@ func DottedNameHint(namespace, name string) string {
 	if !ok || space == "" || stream == "" || namespace != DefaultNamespace {
 		return ""
 	}
-	return fmt.Sprintf("the Kafka topic name %s refers to stream %s in namespace %s (%s -n %s)", name, stream, space, stream, space)
+	return fmt.Sprintf("the Kafka topic name %s refers to stream %s in namespace %s (%s -n %s)", name, stream, space,
+		stream, space)
 }
 
 // WithNotFoundHint appends hint to a not-found error. It returns other errors unchanged.

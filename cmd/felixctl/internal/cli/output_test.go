@@ -26,7 +26,10 @@ func TestProgress(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var errs bytes.Buffer
-			a := &App{Proc: Process{Err: &errs, ErrTerminal: tt.err, OutTerminal: tt.out}, Settings: Settings{asJSON: tt.json}}
+			a := &App{
+				Proc:     Process{Err: &errs, ErrTerminal: tt.err, OutTerminal: tt.out},
+				Settings: Settings{asJSON: tt.json},
+			}
 			lastProgress := time.Now().Add(-tt.since)
 			a.Progressf(&lastProgress, "%d so far", 7)
 			a.Progressf(&lastProgress, "%d so far", 8)

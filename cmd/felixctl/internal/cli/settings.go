@@ -72,7 +72,8 @@ var settingTable = []setting{
 	},
 	{
 		"brokers", "FELIX_BROKERS", "", func(s *Settings) *string { return &s.Brokers },
-		"bootstrap brokers as `host:port,...`; defaults to 127.0.0.1:5000, or 127.0.0.1:9092 for Kafka commands, which check FELIX_KAFKA_BROKERS first",
+		"bootstrap brokers as `host:port,...`; defaults to 127.0.0.1:5000, or 127.0.0.1:9092 for Kafka commands, " +
+			"which check FELIX_KAFKA_BROKERS first",
 	},
 	{
 		"tenant", "FELIX_AUTH_TENANT", "tenant", func(s *Settings) *string { return &s.Tenant },
@@ -91,11 +92,13 @@ var settingTable = []setting{
 		"PEM file of CA certificates for verifying brokers",
 	},
 	{
-		"client-cert-file", "FELIX_CLIENT_CERT_FILE", "client_cert_file", func(s *Settings) *string { return &s.ClientCertFile },
+		"client-cert-file", "FELIX_CLIENT_CERT_FILE", "client_cert_file",
+		func(s *Settings) *string { return &s.ClientCertFile },
 		"PEM client certificate for mutual TLS",
 	},
 	{
-		"client-key-file", "FELIX_CLIENT_KEY_FILE", "client_key_file", func(s *Settings) *string { return &s.ClientKeyFile },
+		"client-key-file", "FELIX_CLIENT_KEY_FILE", "client_key_file",
+		func(s *Settings) *string { return &s.ClientKeyFile },
 		"PEM private key of the client certificate",
 	},
 	{
@@ -103,19 +106,23 @@ var settingTable = []setting{
 		"host name to verify in broker certificates",
 	},
 	{
-		"controlplane-url", "FELIX_CONTROLPLANE_URL", "controlplane_url", func(s *Settings) *string { return &s.ControlURL },
+		"controlplane-url", "FELIX_CONTROLPLANE_URL", "controlplane_url",
+		func(s *Settings) *string { return &s.ControlURL },
 		"control API `URL`; defaults to " + defaultControlURL,
 	},
 	{
-		"controlplane-token", "FELIX_CONTROLPLANE_TOKEN", "controlplane_token", func(s *Settings) *string { return &s.ControlToken },
+		"controlplane-token", "FELIX_CONTROLPLANE_TOKEN", "controlplane_token",
+		func(s *Settings) *string { return &s.ControlToken },
 		"control API token",
 	},
 	{
-		"controlplane-token-file", "FELIX_CONTROLPLANE_TOKEN_FILE", "controlplane_token_file", func(s *Settings) *string { return &s.ControlTokenFile },
+		"controlplane-token-file", "FELIX_CONTROLPLANE_TOKEN_FILE", "controlplane_token_file",
+		func(s *Settings) *string { return &s.ControlTokenFile },
 		"file containing the control API token",
 	},
 	{
-		"controlplane-ca-file", "FELIX_CONTROLPLANE_CA", "controlplane_ca_file", func(s *Settings) *string { return &s.controlCAFile },
+		"controlplane-ca-file", "FELIX_CONTROLPLANE_CA", "controlplane_ca_file",
+		func(s *Settings) *string { return &s.controlCAFile },
 		"PEM file of CA certificates for verifying the control API",
 	},
 }
@@ -130,7 +137,8 @@ var namespaceSetting = setting{
 // alternativeTokenFlag maps each token flag to its file flag and back. Setting either one overrides both in
 // lower-priority sources.
 var alternativeTokenFlag = map[string]string{
-	"token": "token-file", "token-file": "token", "controlplane-token": "controlplane-token-file", "controlplane-token-file": "controlplane-token",
+	"token": "token-file", "token-file": "token", "controlplane-token": "controlplane-token-file",
+	"controlplane-token-file": "controlplane-token",
 }
 
 // AddGlobalFlags registers the flags that all commands share.
@@ -145,9 +153,10 @@ func (a *App) AddGlobalFlags(root *cobra.Command) {
 	f.BoolVarP(&a.yes, "yes", "y", false, "skip confirmation prompts")
 	f.DurationVar(&a.Timeout, "timeout", 10*time.Second, "how long to wait for a server response")
 	CompleteFlag(root, "output", outputTable, OutputJSON)
-	Must(root.RegisterFlagCompletionFunc("context", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-		return a.ContextNames(), cobra.ShellCompDirectiveNoFileComp
-	}))
+	Must(root.RegisterFlagCompletionFunc("context",
+		func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+			return a.ContextNames(), cobra.ShellCompDirectiveNoFileComp
+		}))
 	Must(root.RegisterFlagCompletionFunc("tenant", a.completeFlagFrom(TenantsPath, "tenant_id")))
 }
 
@@ -212,7 +221,8 @@ func (a *App) ApplyContext(cmd *cobra.Command, server ServerKind, c ContextSetti
 		return UsageErrorf("--client-cert-file and --client-key-file must be used together")
 	}
 	if server == KafkaServer && (a.Tenant == "") != (a.Token == "" && a.TokenFile == "") {
-		return UsageErrorf("Kafka SASL authentication requires both --tenant and --token or --token-file; omit them if the listener does not use SASL")
+		return UsageErrorf("Kafka SASL authentication requires both --tenant and --token or --token-file; " +
+			"omit them if the listener does not use SASL")
 	}
 	if server == KafkaServer && a.Tenant != "" && !a.KafkaUsesTLS() {
 		a.warnIfClearText()
@@ -239,7 +249,8 @@ func (a *App) warnIfClearText() {
 func (a *App) kafkaContext(c ContextSettings) (ContextSettings, error) {
 	security := c["kafka_security"]
 	if !slices.Contains(KafkaSecurityModes, security) && security != "" {
-		return nil, UsageErrorf("invalid kafka_security %q: must be one of %s", security, strings.Join(KafkaSecurityModes, ", "))
+		return nil, UsageErrorf("invalid kafka_security %q: must be one of %s", security,
+			strings.Join(KafkaSecurityModes, ", "))
 	}
 	c = maps.Clone(c)
 	if security == securityPlaintext || security == securityTLS {
@@ -281,9 +292,11 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 			*into = c[s.key]
 		}
 	}
-	a.defaultBrokers, a.otherBrokers = cmp.Or(env["FELIX_BROKERS"], c["brokers"], defaultNativeBrokers), cmp.Or(c["kafka_brokers"], defaultKafkaBrokers)
+	a.defaultBrokers, a.otherBrokers = cmp.Or(env["FELIX_BROKERS"], c["brokers"], defaultNativeBrokers),
+		cmp.Or(c["kafka_brokers"], defaultKafkaBrokers)
 	if server == KafkaServer {
-		a.defaultBrokers, a.otherBrokers = cmp.Or(env["FELIX_KAFKA_BROKERS"], env["FELIX_BROKERS"], c["kafka_brokers"], defaultKafkaBrokers),
+		a.defaultBrokers, a.otherBrokers = cmp.Or(env["FELIX_KAFKA_BROKERS"], env["FELIX_BROKERS"], c["kafka_brokers"],
+			defaultKafkaBrokers),
 			cmp.Or(c["brokers"], defaultNativeBrokers)
 	}
 	if !cmd.Flags().Changed("brokers") {

@@ -12,17 +12,26 @@ import (
 func TestStreamLifecycle(t *testing.T) {
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "ls", c}, "STREAM", "MAX AGE")
-	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "Quorum", c}, "created stream orders with 3 shards")
-	same := expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "quorum", "--json", c})
+	expectRun(t, cli.ExitOK, "",
+		[]string{"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "Quorum",
+			c}, "created stream orders with 3 shards")
+	same := expectRun(t, cli.ExitOK, "",
+		[]string{"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "quorum",
+			"--json", c})
 	result := decode[struct {
 		apitypes.Stream
 		Result string
 	}](t, same)
-	if result.Result != "unchanged" || result.Shards != 3 || !result.Durable || result.Routing != "modulo" || *result.Retention.MaxAgeSeconds != 90000 {
+	if result.Result != "unchanged" || result.Shards != 3 || !result.Durable || result.Routing != "modulo" ||
+		*result.Retention.MaxAgeSeconds != 90000 {
 		t.Errorf("got %+v", result)
 	}
-	expectRun(t, cli.ExitRejected, "", []string{"stream", "create", "orders", "--shards", "2", c}, "another configuration", "409 exists", "shards is 3 (requested 2); ")
-	expectRun(t, cli.ExitRejected, "", []string{"stream", "create", "orders", "--shards", "3", "--retention-secs", "90001", "--consistency", "quorum", c},
+	expectRun(t, cli.ExitRejected, "", []string{"stream", "create", "orders", "--shards", "2", c},
+		"another configuration", "409 exists", "shards is 3 (requested 2); ")
+	expectRun(t, cli.ExitRejected, "",
+		[]string{
+			"stream", "create", "orders", "--shards", "3", "--retention-secs", "90001", "--consistency", "quorum", c,
+		},
 		": retention.max_age_seconds is 90000 (requested 90001)\n")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "positions", "--durable=false", c}, "created")
 
@@ -31,43 +40,59 @@ func TestStreamLifecycle(t *testing.T) {
 	if len(list) != 2 || list[0].Stream != "orders" || list[1].Durable {
 		t.Errorf("got %+v", list)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", c}, "consistency  quorum", "GENERATION", "node-1", "active")
-	info := decode[admincmd.StreamInfo](t, expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", "--json", c}))
+	expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", c}, "consistency  quorum",
+		"GENERATION", "node-1", "active")
+	info := decode[admincmd.StreamInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", "--json", c}))
 	if len(info.ShardList) != 3 || info.ShardList[2].Shard != 2 || info.ShardList[2].Leader != "node-1" {
 		t.Errorf("got %+v", info)
 	}
 
-	changes := decode[[]admincmd.FieldChange](t, expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--retention-bytes", "5000", "--delivery", "at-most-once", "--json", c}))
-	if len(changes) != 2 || changes[0] != (admincmd.FieldChange{Field: "retention.max_size_bytes", Before: "default", After: "5000"}) || changes[1] != (admincmd.FieldChange{Field: "delivery", Before: "AtLeastOnce", After: "AtMostOnce"}) {
+	changes := decode[[]admincmd.FieldChange](t,
+		expectRun(t, cli.ExitOK, "",
+			[]string{"stream", "set", "orders", "--retention-bytes", "5000", "--delivery", "at-most-once", "--json",
+				c}))
+	if len(changes) != 2 ||
+		changes[0] != (admincmd.FieldChange{Field: "retention.max_size_bytes", Before: "default", After: "5000"}) ||
+		changes[1] != (admincmd.FieldChange{Field: "delivery", Before: "AtLeastOnce", After: "AtMostOnce"}) {
 		t.Errorf("got %+v", changes)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--retention-secs", "default", c}, "retention.max_age_seconds  90000   default")
+	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--retention-secs", "default", c},
+		"retention.max_age_seconds  90000   default")
 	if r := decode[admincmd.StreamInfo](t, expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--json", c})).Retention; r.MaxAgeSeconds != nil || r.MaxSizeBytes == nil {
 		t.Errorf("changing one retention limit affected the other: %+v", r)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"stream", "set", "orders", "--delivery", "at-most-once", c}, "no changes")
 
-	expectRun(t, cli.ExitUsage, "", []string{"stream", "rm", "orders", c}, "to permanently delete stream orders and its records (3 shards), pass --yes")
-	expectRun(t, cli.ExitNotFound, "", []string{"stream", "rm", "orders", "none", "--yes", c}, "nothing was deleted", "no stream none", "felixctl stream ls")
-	expectRun(t, cli.ExitOK, "", []string{"stream", "rm", "orders", "positions", "--yes", c}, "orders     deleted", "positions  deleted")
+	expectRun(t, cli.ExitUsage, "", []string{"stream", "rm", "orders", c},
+		"to permanently delete stream orders and its records (3 shards), pass --yes")
+	expectRun(t, cli.ExitNotFound, "", []string{"stream", "rm", "orders", "none", "--yes", c}, "nothing was deleted",
+		"no stream none", "felixctl stream ls")
+	expectRun(t, cli.ExitOK, "", []string{"stream", "rm", "orders", "positions", "--yes", c}, "orders     deleted",
+		"positions  deleted")
 	expectRun(t, cli.ExitNotFound, "", []string{"stream", "info", "orders", c}, "no stream orders in namespace default")
 }
 
 func TestTenantsAndNamespaces(t *testing.T) {
 	c, _ := startDevNode(t)
-	expectRun(t, cli.ExitOK, "", []string{"namespace", "create", "shop", "--display-name", "The shop", c}, "created namespace shop")
+	expectRun(t, cli.ExitOK, "", []string{"namespace", "create", "shop", "--display-name", "The shop", c},
+		"created namespace shop")
 	expectRun(t, cli.ExitRejected, "", []string{"namespace", "create", "shop", c}, "exists")
 	expectRun(t, cli.ExitOK, "", []string{"namespace", "ls", c}, "shop       The shop")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "-n", "shop", c}, "created")
-	expectRun(t, cli.ExitNotFound, "", []string{"stream", "ls", "-n", "none", c}, "namespace none does not exist: see felixctl namespace ls, or create it with felixctl namespace create none")
-	expectRun(t, cli.ExitUsage, "", []string{"namespace", "rm", "shop", c}, "namespace shop and all data in its 1 stream")
+	expectRun(t, cli.ExitNotFound, "", []string{"stream", "ls", "-n", "none", c},
+		"namespace none does not exist: see felixctl namespace ls, or create it with felixctl namespace create none")
+	expectRun(t, cli.ExitUsage, "", []string{"namespace", "rm", "shop", c},
+		"namespace shop and all data in its 1 stream")
 	expectRun(t, cli.ExitNotFound, "", []string{"namespace", "rm", "none", "--yes", c}, "felixctl namespace ls")
-	gone := decode[[]cli.DeleteResult](t, expectRun(t, cli.ExitOK, "", []string{"namespace", "rm", "shop", "--yes", "--json", c}))
+	gone := decode[[]cli.DeleteResult](t,
+		expectRun(t, cli.ExitOK, "", []string{"namespace", "rm", "shop", "--yes", "--json", c}))
 	if len(gone) != 1 || !gone[0].Deleted || gone[0].Name != "shop" {
 		t.Errorf("got %+v", gone)
 	}
 
-	expectRun(t, cli.ExitOK, "", []string{"tenant", "create", "acme", "--display-name", "Acme", c}, "created tenant acme")
+	expectRun(t, cli.ExitOK, "", []string{"tenant", "create", "acme", "--display-name", "Acme", c},
+		"created tenant acme")
 	expectRun(t, cli.ExitRejected, "", []string{"tenant", "create", "acme", c}, "exists")
 	expectRun(t, cli.ExitOK, "", []string{"tenant", "ls", c}, "acme     Acme", "default  -")
 	expectRun(t, cli.ExitOK, "", []string{"tenant", "info", "acme", c}, "display name  Acme")
@@ -77,9 +102,11 @@ func TestTenantsAndNamespaces(t *testing.T) {
 	if got := expectRun(t, cli.ExitUsage, "", []string{"tenant", "rm", "acme", c}, "signing keys, pass --yes"); strings.Contains(got.err, "signing-key.pem") {
 		t.Errorf("got %+v", got)
 	}
-	expectRun(t, cli.ExitUsage, "", []string{"tenant", "rm", "default", c}, "the development node's signing key", "remove signing-key.pem")
+	expectRun(t, cli.ExitUsage, "", []string{"tenant", "rm", "default", c}, "the development node's signing key",
+		"remove signing-key.pem")
 	expectRun(t, cli.ExitOK, "", []string{"tenant", "rm", "acme", "-y", c}, "deleted")
-	expectRun(t, cli.ExitNotFound, "", []string{"tenant", "info", "acme", c}, "tenant acme does not exist: see felixctl tenant ls")
+	expectRun(t, cli.ExitNotFound, "", []string{"tenant", "info", "acme", c},
+		"tenant acme does not exist: see felixctl tenant ls")
 }
 
 func TestSigningKeys(t *testing.T) {
@@ -95,7 +122,8 @@ func TestSigningKeys(t *testing.T) {
 	if got := decode[[]admincmd.KeyRow](t, expectRun(t, cli.ExitOK, "", []string{"key", "ls", "--json", c})); got[0] != (admincmd.KeyRow{ID: result.ID, State: "signing"}) || got[1] != (admincmd.KeyRow{ID: before[0].ID, State: "verifying"}) {
 		t.Errorf("got %+v", got)
 	}
-	expectRun(t, cli.ExitUsage, "", []string{"key", "rm", before[0].ID, c}, "invalidate the tokens it signed", "remove signing-key.pem", "restart the node")
+	expectRun(t, cli.ExitUsage, "", []string{"key", "rm", before[0].ID, c}, "invalidate the tokens it signed",
+		"remove signing-key.pem", "restart the node")
 	expectRun(t, cli.ExitRejected, "", []string{"key", "rm", result.ID, "--yes", c}, "409")
 	expectRun(t, cli.ExitNotFound, "", []string{"key", "rm", "none", "--yes", c}, "felixctl key ls")
 	expectRun(t, cli.ExitNotFound, "", []string{"key", "activate", "none", c}, "none")
@@ -110,26 +138,45 @@ func TestAdminUsageErrors(t *testing.T) {
 		args []string
 		want string
 	}{
-		"no_names":             {[]string{"namespace", "rm"}, "NAME is missing: felixctl namespace rm NAME..."},
-		"extra_argument":       {[]string{"stream", "ls", "x"}, "unexpected argument \"x\"; usage: felixctl stream ls (see"},
-		"no_name":              {[]string{"stream", "create"}, "NAME is missing: felixctl stream create NAME (see felixctl stream create --help)"},
-		"bad_consistency":      {[]string{"stream", "create", "x", "--consistency", "all"}, "one of leader, quorum"},
-		"bad_delivery":         {[]string{"stream", "create", "x", "--delivery", "twice"}, "one of at-least-once, at-most-once"},
-		"bad_kind":             {[]string{"stream", "create", "x", "--kind", "table"}, "one of stream, queue"},
-		"bad_routing":          {[]string{"stream", "create", "x", "--routing", "random"}, "one of modulo, jump_hash"},
-		"zero_retention":       {[]string{"stream", "create", "x", "--retention-secs", "0"}, "a positive integer with an optional unit (s, m, h, d, w)"},
+		"no_names": {[]string{"namespace", "rm"}, "NAME is missing: felixctl namespace rm NAME..."},
+		"extra_argument": {
+			[]string{"stream", "ls", "x"}, "unexpected argument \"x\"; usage: felixctl stream ls (see",
+		},
+		"no_name": {
+			[]string{"stream", "create"},
+			"NAME is missing: felixctl stream create NAME (see felixctl stream create --help)",
+		},
+		"bad_consistency": {[]string{"stream", "create", "x", "--consistency", "all"}, "one of leader, quorum"},
+		"bad_delivery": {
+			[]string{"stream", "create", "x", "--delivery", "twice"}, "one of at-least-once, at-most-once",
+		},
+		"bad_kind":    {[]string{"stream", "create", "x", "--kind", "table"}, "one of stream, queue"},
+		"bad_routing": {[]string{"stream", "create", "x", "--routing", "random"}, "one of modulo, jump_hash"},
+		"zero_retention": {
+			[]string{"stream", "create", "x", "--retention-secs", "0"},
+			"a positive integer with an optional unit (s, m, h, d, w)",
+		},
 		"bad_bytes":            {[]string{"stream", "set", "x", "--retention-bytes", "1k"}, "--retention-bytes"},
 		"nothing_to_set":       {[]string{"stream", "set", "x"}, "nothing to change"},
 		"cache_nothing_to_set": {[]string{"cache", "set", "x"}, "nothing to change"},
 		"immutable_setting":    {[]string{"stream", "set", "x", "--shards", "2"}, "unknown flag: --shards"},
-		"bad_action":           {[]string{"rbac", "policy", "add", "p:a", "stream:t/n/s", "stream.fly"}, "valid actions are stream.publish, "},
-		"bad_object":           {[]string{"rbac", "policy", "add", "p:a", "river:t/n/s", "stream.publish"}, "does not begin with"},
-		"wrong_object":         {[]string{"rbac", "policy", "rm", "p:a", "stream:t/n/s", "tenant.manage"}, "cannot be granted"},
-		"no_subject":           {[]string{"rbac", "policy", "add", "", "stream:t/n/s", "stream.publish"}, "SUBJECT is empty"},
-		"few_arguments":        {[]string{"rbac", "grouping", "add", "p:a"}, "ROLE is missing"},
-		"unknown_command":      {[]string{"stream", "lst"}, "did you mean ls"},
-		"no_subcommand":        {[]string{"node", "drain", "n"}, "unknown command"},
-		"no_namespace_flag":    {[]string{"node", "ls", "-n", "x"}, "unknown shorthand"},
+		"bad_action": {
+			[]string{"rbac", "policy", "add", "p:a", "stream:t/n/s", "stream.fly"},
+			"valid actions are stream.publish, ",
+		},
+		"bad_object": {
+			[]string{"rbac", "policy", "add", "p:a", "river:t/n/s", "stream.publish"}, "does not begin with",
+		},
+		"wrong_object": {
+			[]string{"rbac", "policy", "rm", "p:a", "stream:t/n/s", "tenant.manage"}, "cannot be granted",
+		},
+		"no_subject": {
+			[]string{"rbac", "policy", "add", "", "stream:t/n/s", "stream.publish"}, "SUBJECT is empty",
+		},
+		"few_arguments":     {[]string{"rbac", "grouping", "add", "p:a"}, "ROLE is missing"},
+		"unknown_command":   {[]string{"stream", "lst"}, "did you mean ls"},
+		"no_subcommand":     {[]string{"node", "drain", "n"}, "unknown command"},
+		"no_namespace_flag": {[]string{"node", "ls", "-n", "x"}, "unknown shorthand"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := runCtl(t, "", nil, append(tt.args, settings...)...)
@@ -142,15 +189,20 @@ func TestAdminUsageErrors(t *testing.T) {
 
 func TestCaches(t *testing.T) {
 	c, _ := startDevNode(t)
-	expectRun(t, cli.ExitOK, "", []string{"cache", "create", "sessions", "--shards", "2", "--display-name", "Sessions", c}, "created cache sessions with 2 shards")
-	expectRun(t, cli.ExitOK, "", []string{"cache", "create", "sessions", "--shards", "2", "--display-name", "Sessions", "--json", c}, `"result": "unchanged"`)
+	expectRun(t, cli.ExitOK, "",
+		[]string{"cache", "create", "sessions", "--shards", "2", "--display-name", "Sessions", c},
+		"created cache sessions with 2 shards")
+	expectRun(t, cli.ExitOK, "",
+		[]string{"cache", "create", "sessions", "--shards", "2", "--display-name", "Sessions", "--json", c},
+		`"result": "unchanged"`)
 	expectRun(t, cli.ExitRejected, "", []string{"cache", "create", "sessions", "--shards", "3", c}, "409 exists")
 	expectRun(t, cli.ExitOK, "", []string{"cache", "ls", c}, "sessions  2       1         leader       Sessions")
 	expectRun(t, cli.ExitOK, "", []string{"cache", "info", "sessions", c}, "display name  Sessions")
 	if got := decode[apitypes.Cache](t, expectRun(t, cli.ExitOK, "", []string{"cache", "info", "sessions", "--json", c})); got.Cache != "sessions" || got.Shards != 2 {
 		t.Errorf("got %+v", got)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"cache", "set", "sessions", "--display-name", "", c}, "display_name  Sessions")
+	expectRun(t, cli.ExitOK, "", []string{"cache", "set", "sessions", "--display-name", "", c},
+		"display_name  Sessions")
 	expectRun(t, cli.ExitNotFound, "", []string{"cache", "set", "none", "--display-name", "x", c}, "felixctl cache ls")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "cache", "info", c, ""}, "sessions\n")
 	expectRun(t, cli.ExitUsage, "", []string{"cache", "rm", "sessions", c}, "and its keys and counters, pass --yes")
@@ -165,7 +217,8 @@ func TestCaches(t *testing.T) {
 // TestDottedNames checks the hints for stream names that Kafka clients would interpret as NAMESPACE.STREAM.
 func TestDottedNames(t *testing.T) {
 	c, _ := startDevNode(t)
-	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "shop.orders", c}, "not visible to Kafka clients", "(orders -n shop)")
+	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "shop.orders", c}, "not visible to Kafka clients",
+		"(orders -n shop)")
 	if got := expectRun(t, cli.ExitOK, "", []string{"stream", "create", "shop.orders", "-n", "default", "--json", c}); !strings.Contains(got.err, `{"warning":`) {
 		t.Errorf("got %q", got.err)
 	}

@@ -26,7 +26,8 @@ func TestNodesShardsAndStatus(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"node", "info", "node-1", c}, "lifecycle    live")
 	expectRun(t, cli.ExitNotFound, "", []string{"node", "info", "node-9", c}, "felixctl node ls")
 
-	shards := decode[[]apitypes.Assignment](t, expectRun(t, cli.ExitOK, "", []string{"shard", "ls", "--name", "orders", "--leader", "node-1", "--json", c}))
+	shards := decode[[]apitypes.Assignment](t,
+		expectRun(t, cli.ExitOK, "", []string{"shard", "ls", "--name", "orders", "--leader", "node-1", "--json", c}))
 	if len(shards) != 2 || shards[1].Shard != 1 || shards[1].State != "active" {
 		t.Errorf("got %+v", shards)
 	}
@@ -45,7 +46,8 @@ func TestPlacement(t *testing.T) {
 	c, dev := startDevNode(t)
 	operator := "--controlplane-token=" + mintToken(t, dev, nil, "node.manage:cluster:*")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "orders", "--shards", "2", c})
-	expectRun(t, cli.ExitOK, "", []string{"placement", "replication", c}, "default  default    stream  orders  1      node-1  1 of 1")
+	expectRun(t, cli.ExitOK, "", []string{"placement", "replication", c},
+		"default  default    stream  orders  1      node-1  1 of 1")
 	if got := decode[[]apitypes.Replication](t, expectRun(t, cli.ExitOK, "", []string{"placement", "replication", "--under-replicated", "--json", c})); len(got) != 0 {
 		t.Errorf("got %+v", got)
 	}
@@ -68,21 +70,27 @@ func TestUnhealthyCluster(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			_, _ = io.WriteString(w, `{"code":"draining","message":"this member is stopping"}`)
 		case "/v1/nodes":
-			_, _ = io.WriteString(w, `{"items":[{"node":{"node_id":"a","status":{"lifecycle":"live"}}},{"node":{"node_id":"b","status":{"lifecycle":"down"}}}]}`)
+			_, _ = io.WriteString(w,
+				`{"items":[{"node":{"node_id":"a","status":{"lifecycle":"live"}}},{"node":{"node_id":"b","status":{"lifecycle":"down"}}}]}`)
 		case "/v1/shard-assignments":
-			_, _ = io.WriteString(w, `{"items":[{"stream":"s","shard":0},{"stream":"s","shard":1},{"stream":"s","shard":2}]}`)
+			_, _ = io.WriteString(w,
+				`{"items":[{"stream":"s","shard":0},{"stream":"s","shard":1},{"stream":"s","shard":2}]}`)
 		case "/v1/placement/replication":
-			_, _ = io.WriteString(w, `{"items":[{"stream":"s","shard":0,"leader":"a","desired_replicas":2,"current_replicas":1,"unavailable":["b"]},`+
-				`{"stream":"s","shard":1,"leader":"b","desired_replicas":1,"current_replicas":0,"unavailable":["b"]}]}`)
+			_, _ = io.WriteString(w,
+				`{"items":[{"stream":"s","shard":0,"leader":"a","desired_replicas":2,"current_replicas":1,"unavailable":["b"]},`+
+					`{"stream":"s","shard":1,"leader":"b","desired_replicas":1,"current_replicas":0,"unavailable":["b"]}]}`)
 		case "/v1/placement/plan":
 			_, _ = io.WriteString(w, `{"items":[{"stream":"s","shard":1,"action":"unplaceable","reason":"no node"}]}`)
 		default:
-			_, _ = io.WriteString(w, `{"paused":false,"items":[{"stream":"s","shard":2,"leader":"a","destination":"c","step":"staged","lag_records":7}]}`)
+			_, _ = io.WriteString(w,
+				`{"paused":false,"items":[{"stream":"s","shard":2,"leader":"a","destination":"c","step":"staged","lag_records":7}]}`)
 		}
 	})
-	expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status"}, flags...), "NOT healthy", "not ready: this member is stopping", "1 of 2 live, down: b",
+	expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status"}, flags...), "NOT healthy",
+		"not ready: this member is stopping", "1 of 2 live, down: b",
 		"without leader    1", "under-replicated  2", "unplaceable       1", "moves             1", "1 of 2")
-	s := decode[admincmd.ClusterStatus](t, expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status", "--json"}, flags...)))
+	s := decode[admincmd.ClusterStatus](t,
+		expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status", "--json"}, flags...)))
 	if s.Healthy || s.Shards.Total != 3 || len(s.Shards.Examples) != 2 || s.Moves != 1 {
 		t.Errorf("got %+v", s)
 	}

@@ -11,7 +11,8 @@ import (
 
 func TestCompletionScripts(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if got := runCtl(t, "", nil, "completion", shell); got.status != cli.ExitOK || !strings.Contains(got.out, "felixctl") {
+		if got := runCtl(t, "", nil, "completion", shell); got.status != cli.ExitOK ||
+			!strings.Contains(got.out, "felixctl") {
 			t.Errorf("%s: got status %d", shell, got.status)
 		}
 	}
@@ -38,11 +39,15 @@ func TestBashCompletionIsSelfContained(t *testing.T) {
 		{"command", "felixctl str", "felixctl str", "[felixctl] [__complete] [str]"},
 		{"next", "felixctl  stream ", "felixctl stream ''", "[felixctl] [__complete] [stream] []"},
 		{"flag", "felixctl --context=de", "felixctl --context = de", "[felixctl] [__complete] [--context=de]"},
-		{"address", "felixctl --brokers h:1 stream in", "felixctl --brokers h : 1 stream in", "[felixctl] [__complete] [--brokers] [h:1] [stream] [in]"},
+		{
+			"address", "felixctl --brokers h:1 stream in", "felixctl --brokers h : 1 stream in",
+			"[felixctl] [__complete] [--brokers] [h:1] [stream] [in]",
+		},
 		{"quoted", "felixctl pub 'a b' o", `felixctl pub "'a b'" o`, "[felixctl] [__complete] [pub] [a b] [o]"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			call := fmt.Sprintf("%s\nfelixctl() { printf '[%%s] ' felixctl \"$@\" >&3; echo :0; }\nCOMP_TYPE=9 COMP_LINE=%q COMP_POINT=%d COMP_WORDS=(%s)\n"+
+			call := fmt.Sprintf("%s\nfelixctl() { printf '[%%s] ' felixctl \"$@\" >&3; echo :0; "+
+				"}\nCOMP_TYPE=9 COMP_LINE=%q COMP_POINT=%d COMP_WORDS=(%s)\n"+
 				"COMP_CWORD=$((${#COMP_WORDS[@]} - 1))\n__start_felixctl 3>&1", script, tt.line, len(tt.line), tt.words)
 			cmd := exec.CommandContext(t.Context(), "bash", "--norc", "--noprofile", "-c", call)
 			out, err := cmd.CombinedOutput()
@@ -70,7 +75,8 @@ func TestResourceCompletion(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "node", "info", c, ""}, "node-1\n")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "shard", "ls", c, "--leader", ""}, "node-1\n")
 	expectRun(t, cli.ExitOK, "", []string{"__complete", "stream", "create", c, "x", "--consistency", ""}, "quorum\n")
-	expectRun(t, cli.ExitOK, "", []string{"__complete", "rbac", "policy", "add", c, "role:x", "stream:a/b/c", ""}, "stream.publish\n")
+	expectRun(t, cli.ExitOK, "", []string{"__complete", "rbac", "policy", "add", c, "role:x", "stream:a/b/c", ""},
+		"stream.publish\n")
 	// Completion fails silently if the server is unreachable.
 	if got := expectRun(t, cli.ExitOK, "", []string{"__complete", "stream", "info", "--controlplane-url=http://" + unusedAddr(t), "--controlplane-token=x", "--tenant=t", ""}); strings.Contains(got.out, "refused") {
 		t.Errorf("got %+v", got)

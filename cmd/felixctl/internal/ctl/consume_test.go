@@ -24,14 +24,16 @@ func (g *blockingWriter) Write(p []byte) (int, error) {
 
 func TestConsumeExitFailsOnOutage(t *testing.T) {
 	s := newServer(t)
-	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8), []string{"produce", "big", s.brokersFlag()})
+	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8),
+		[]string{"produce", "big", s.brokersFlag()})
 	// Pause the command at its first write, with most of the topic unread, and stop the server.
 	g := &blockingWriter{syncBuffer: newSyncBuffer(), release: make(chan struct{})}
 	errs := newSyncBuffer()
 	status := make(chan int, 1)
 	go func() {
 		status <- Main(t.Context(), cli.Process{
-			Args: []string{"consume", "big", "--exit", "--timeout", "2s", "--format", `%o\n`, s.brokersFlag()}, In: strings.NewReader(""), Out: g, Err: errs,
+			Args: []string{"consume", "big", "--exit", "--timeout", "2s", "--format", `%o\n`, s.brokersFlag()},
+			In:   strings.NewReader(""), Out: g, Err: errs,
 		})
 	}()
 	g.wait(t, "0\n")
@@ -41,14 +43,16 @@ func TestConsumeExitFailsOnOutage(t *testing.T) {
 	if strings.Contains(g.String(), "7\n") {
 		t.Fatal("the whole topic was already fetched: the test needs larger records")
 	}
-	if got != cli.ExitUnreachable || !strings.Contains(errs.String(), "not read to its end") || !strings.Contains(errs.String(), "of 8") {
+	if got != cli.ExitUnreachable || !strings.Contains(errs.String(), "not read to its end") ||
+		!strings.Contains(errs.String(), "of 8") {
 		t.Errorf("got status %d, want %d and the offset reached: %s", got, cli.ExitUnreachable, errs)
 	}
 }
 
 func TestConsumeExitWaitsForASlowReader(t *testing.T) {
 	s := newServer(t)
-	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8), []string{"produce", "big", s.brokersFlag()})
+	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 8),
+		[]string{"produce", "big", s.brokersFlag()})
 	g := &blockingWriter{syncBuffer: newSyncBuffer(), release: make(chan struct{})}
 	time.AfterFunc(1500*time.Millisecond, func() { close(g.release) }) // block the output for longer than --timeout
 	errs := newSyncBuffer()
@@ -72,16 +76,21 @@ func TestOutageWarningIsJSON(t *testing.T) {
 
 func TestConsumeReportsCorruption(t *testing.T) {
 	s := newServer(t)
-	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.brokersFlag()})
-	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 4), []string{"produce", "orders", s.brokersFlag()})
+	expectRun(t, cli.ExitOK, "",
+		[]string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.brokersFlag()})
+	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 4),
+		[]string{"produce", "orders", s.brokersFlag()})
 	s.Stop()
 	corruptSegment(t, s.DataDir())
 	s.Restart()
-	got := expectRun(t, cli.ExitRejected, "", []string{"consume", "orders", "--exit", "--format", `%o\n`, s.brokersFlag()}, "orders partition 0 at offset 1", "CORRUPT_MESSAGE")
+	got := expectRun(t, cli.ExitRejected, "",
+		[]string{"consume", "orders", "--exit", "--format", `%o\n`, s.brokersFlag()}, "orders partition 0 at offset 1",
+		"CORRUPT_MESSAGE")
 	if got.out != "0\n" {
 		t.Errorf("got %q, want the record before the corruption", got.out)
 	}
-	expectRun(t, cli.ExitRejected, "", []string{"consume", "orders", "--format", `%o\n`, s.brokersFlag()}, "at offset 1", "CORRUPT_MESSAGE")
+	expectRun(t, cli.ExitRejected, "", []string{"consume", "orders", "--format", `%o\n`, s.brokersFlag()},
+		"at offset 1", "CORRUPT_MESSAGE")
 }
 
 // corruptSegment flips one bit in the second segment of the only shard under dir.

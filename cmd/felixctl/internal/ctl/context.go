@@ -19,7 +19,8 @@ import (
 
 func (a *app) contextCommand() *cobra.Command {
 	return cli.ParentCommand("context", "Manage contexts (named sets of connection settings)", []string{"contexts"},
-		a.contextAddCommand(), a.contextListCommand(), a.contextUseCommand(), a.contextRemoveCommand(), a.contextCurrentCommand(), a.contextValidateCommand())
+		a.contextAddCommand(), a.contextListCommand(), a.contextUseCommand(), a.contextRemoveCommand(),
+		a.contextCurrentCommand(), a.contextValidateCommand())
 }
 
 // loadOrEmptyContexts loads the context file, treating a missing file as empty.
@@ -55,8 +56,10 @@ func newContextRow(f *cli.ContextFile, name string) contextRow {
 		return c[file]
 	}
 	return contextRow{
-		Name: name, Current: name == f.Current, Brokers: c["brokers"], KafkaBrokers: c["kafka_brokers"], KafkaSecurity: c["kafka_security"],
-		ControlPlaneURL: c["controlplane_url"], Tenant: c["tenant"], Namespace: c["namespace"], Token: token("token", "token_file"),
+		Name: name, Current: name == f.Current, Brokers: c["brokers"], KafkaBrokers: c["kafka_brokers"],
+		KafkaSecurity:   c["kafka_security"],
+		ControlPlaneURL: c["controlplane_url"], Tenant: c["tenant"], Namespace: c["namespace"],
+		Token:        token("token", "token_file"),
 		ControlToken: token("controlplane_token", "controlplane_token_file"), File: f.Path,
 	}
 }
@@ -70,25 +73,29 @@ func (a *app) contextAddCommand() *cobra.Command {
 Prefer token files to inline tokens. Use --from to copy the current context of another file, such as
 the file that a development node writes.`,
 		Example: "  felixctl context add dev --from data/dev/felixctl.toml --use\n" +
-			"  felixctl context add shop --controlplane-url https://felix.example:8443 --controlplane-token-file ~/.felix/api -n shop",
+			"  felixctl context add shop --controlplane-url https://felix.example:8443 --controlplane-token-file " +
+			"~/.felix/api -n shop",
 	}
 	a.WithNamespaceFlag(add)
 	fl := add.Flags()
 	fl.BoolVar(&use, "use", false, "make the new context current")
 	fl.StringVar(&from, "from", "", "copy settings from the current context of this `file`")
 	fl.StringVar(&kafkaBrokers, "kafka-brokers", "", "Kafka listener addresses, as `host:port,...`")
-	fl.StringVar(&kafkaSecurity, "kafka-security", "", "security protocol of the Kafka listener: "+strings.Join(cli.KafkaSecurityModes, ", "))
+	fl.StringVar(&kafkaSecurity, "kafka-security", "",
+		"security protocol of the Kafka listener: "+strings.Join(cli.KafkaSecurityModes, ", "))
 	cli.CompleteFlag(add, "kafka-security", cli.KafkaSecurityModes...)
 	add.RunE = func(cmd *cobra.Command, args []string) error {
 		if kafkaSecurity != "" && !slices.Contains(cli.KafkaSecurityModes, kafkaSecurity) {
-			return cli.UsageErrorf("invalid --kafka-security %q: must be one of %s", kafkaSecurity, strings.Join(cli.KafkaSecurityModes, ", "))
+			return cli.UsageErrorf("invalid --kafka-security %q: must be one of %s", kafkaSecurity,
+				strings.Join(cli.KafkaSecurityModes, ", "))
 		}
 		f, err := a.loadOrEmptyContexts()
 		if err != nil {
 			return err
 		}
 		if f.Contexts[args[0]] != nil {
-			return fmt.Errorf("context %s already exists: remove it first with felixctl context rm %s", args[0], args[0])
+			return fmt.Errorf("context %s already exists: remove it first with felixctl context rm %s", args[0],
+				args[0])
 		}
 		c, err := a.ContextFromFlags(cmd, from)
 		if err != nil {
@@ -122,7 +129,8 @@ the file that a development node writes.`,
 
 func (a *app) contextListCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Aliases: []string{"list"}, Short: "List contexts", Args: cli.NoArgs, Example: "  felixctl context ls",
+		Use: "ls", Aliases: []string{"list"}, Short: "List contexts", Args: cli.NoArgs,
+		Example: "  felixctl context ls",
 		RunE: func(*cobra.Command, []string) error {
 			f, err := a.loadOrEmptyContexts()
 			if err != nil {
@@ -138,10 +146,12 @@ func (a *app) contextListCommand() *cobra.Command {
 					mark = "*"
 				}
 				table = append(table, []string{
-					mark, r.Name, cli.OrDash(r.Brokers), cli.OrDash(r.KafkaBrokers), cli.OrDash(r.ControlPlaneURL), cli.OrDash(r.Tenant), cli.OrDash(r.Namespace),
+					mark, r.Name, cli.OrDash(r.Brokers), cli.OrDash(r.KafkaBrokers), cli.OrDash(r.ControlPlaneURL),
+					cli.OrDash(r.Tenant), cli.OrDash(r.Namespace),
 				})
 			}
-			return a.PrintResult(rows, []string{"", "NAME", "BROKERS", "KAFKA BROKERS", "CONTROL PLANE", "TENANT", "NAMESPACE"}, table)
+			return a.PrintResult(rows,
+				[]string{"", "NAME", "BROKERS", "KAFKA BROKERS", "CONTROL PLANE", "TENANT", "NAMESPACE"}, table)
 		},
 	}
 }
@@ -169,7 +179,8 @@ func (a *app) contextUseCommand() *cobra.Command {
 
 func (a *app) contextRemoveCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "rm NAME", Aliases: []string{"remove"}, Short: "Remove a context, keeping its token and certificate files", Args: cli.ExactArgs(1),
+		Use: "rm NAME", Aliases: []string{"remove"}, Short: "Remove a context, keeping its token and certificate files",
+		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.completeContext, Example: "  felixctl context rm dev",
 		RunE: func(_ *cobra.Command, args []string) error {
 			f, err := a.loadOrEmptyContexts()
@@ -240,7 +251,8 @@ type checkRow struct {
 
 func (a *app) contextValidateCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "validate [NAME]", Short: "Test the addresses and tokens of a context", ValidArgsFunction: a.completeContext,
+		Use: "validate [NAME]", Short: "Test the addresses and tokens of a context",
+		ValidArgsFunction: a.completeContext,
 		Long: `Connect and authenticate to each endpoint in the context, and report the results. Flags and environment
 variables override the context as usual. The first failure determines the exit status.`,
 		Example: "  felixctl context validate dev",

@@ -18,14 +18,17 @@ func TestContextLifecycle(t *testing.T) {
 	expectRun(t, cli.ExitNotFound, "", []string{"context", "use", "dev", c}, "felixctl context add")
 	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "dev", c}, "needs settings")
 	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "a b", "--tenant", "t", c}, "invalid context name")
-	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "dev", "--kafka-security", "none", c}, "--kafka-security")
+	expectRun(t, cli.ExitUsage, "", []string{"context", "add", "dev", "--kafka-security", "none", c},
+		"--kafka-security")
 	expectRun(t, cli.ExitNotFound, "", []string{"context", "add", "dev", "--from", file, c}, "--from")
 
 	added := decode[contextRow](t, expectRun(t, cli.ExitOK, "", []string{
-		"context", "add", "dev", "--brokers", "127.0.0.1:5001", "--kafka-brokers", "127.0.0.1:9093", "--kafka-security", "plaintext", "--tenant", "acme",
+		"context", "add", "dev", "--brokers", "127.0.0.1:5001", "--kafka-brokers", "127.0.0.1:9093", "--kafka-security",
+		"plaintext", "--tenant", "acme",
 		"-n", "shop", "--token-file", "token", "--controlplane-token", "hunter2", "--use", "--json", c,
 	}))
-	if !added.Current || added.Brokers != "127.0.0.1:5001" || !filepath.IsAbs(added.Token) || added.ControlToken != "(inline)" {
+	if !added.Current || added.Brokers != "127.0.0.1:5001" || !filepath.IsAbs(added.Token) ||
+		added.ControlToken != "(inline)" {
 		t.Errorf("got %+v", added)
 	}
 	info, err := os.Stat(file)
@@ -95,23 +98,30 @@ func TestContextLifecycle(t *testing.T) {
 
 func TestContextValidate(t *testing.T) {
 	c, dev := startDevNode(t)
-	expectRun(t, cli.ExitOK, "", []string{"context", "validate", c}, "control", "native", "kafka", "token accepted for tenant default until",
+	expectRun(t, cli.ExitOK, "", []string{"context", "validate", c}, "control", "native", "kafka",
+		"token accepted for tenant default until",
 		"using the listener's default tenant")
 	rows := decode[[]checkRow](t, expectRun(t, cli.ExitOK, "", []string{"context", "validate", "dev", "--json", c}))
 	if len(rows) != 3 || !rows[0].OK || !rows[1].OK || !rows[2].OK {
 		t.Errorf("got %+v", rows)
 	}
-	got := expectRun(t, cli.ExitRejected, "", []string{"context", "validate", "--token-file", filepath.Join(dev, "api-token"), "--json", c})
+	got := expectRun(t, cli.ExitRejected, "",
+		[]string{"context", "validate", "--token-file", filepath.Join(dev, "api-token"), "--json", c})
 	rows = decode[[]checkRow](t, got)
-	if !rows[0].OK || rows[1].OK || rows[1].Exit != cli.ExitRejected || !strings.Contains(rows[1].Result, "felix-controlplane") {
+	if !rows[0].OK || rows[1].OK || rows[1].Exit != cli.ExitRejected ||
+		!strings.Contains(rows[1].Result, "felix-controlplane") {
 		t.Errorf("got %+v", rows)
 	}
-	expectRun(t, cli.ExitUnreachable, "", []string{"context", "validate", "--controlplane-url", "http://" + unusedAddr(t), c}, "FAILED", "cannot reach the control API")
+	expectRun(t, cli.ExitUnreachable, "",
+		[]string{"context", "validate", "--controlplane-url", "http://" + unusedAddr(t), c}, "FAILED",
+		"cannot reach the control API")
 	expectRun(t, cli.ExitNotFound, "", []string{"context", "validate", "none", c}, "no context \"none\"")
 
 	// Import the node's context under a new name.
 	file := "--config=" + filepath.Join(t.TempDir(), "config.toml")
-	expectRun(t, cli.ExitOK, "", []string{"context", "add", "mine", "--from", filepath.Join(dev, "felixctl.toml"), "-n", "shop", "--use", file}, "made it current")
+	expectRun(t, cli.ExitOK, "",
+		[]string{"context", "add", "mine", "--from", filepath.Join(dev, "felixctl.toml"), "-n", "shop", "--use", file},
+		"made it current")
 	expectRun(t, cli.ExitOK, "", []string{"context", "validate", file}, "kafka")
 	expectRun(t, cli.ExitNotFound, "", []string{"stream", "ls", file}, "namespace shop does not exist")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "ls", "-n", "default", file}, "STREAM")

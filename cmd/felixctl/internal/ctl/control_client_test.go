@@ -25,25 +25,43 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	const managing = "stream.manage:stream:default/default/*"
-	old := mintToken(t, dev, func(c *auth.Claims) { c.Issued, c.Expires = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour) }, managing)
+	old := mintToken(t, dev,
+		func(c *auth.Claims) { c.Issued, c.Expires = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour) },
+		managing)
 	tests := []struct {
 		name   string
 		args   []string
 		status int
 		want   string
 	}{
-		{"broker_token", []string{"--controlplane-token", strings.TrimSpace(string(read))}, cli.ExitRejected, "the token is for audience felix-broker"},
+		{
+			"broker_token", []string{"--controlplane-token", strings.TrimSpace(string(read))}, cli.ExitRejected,
+			"the token is for audience felix-broker",
+		},
 		{"no_felix_token", []string{"--controlplane-token", "secret"}, cli.ExitRejected, "not a Felix token"},
 		{"expired", []string{"--controlplane-token", old}, cli.ExitRejected, "token expired at"},
-		{"other_tenant", []string{"--tenant", "acme"}, cli.ExitRejected, "the token is for tenant default, but --tenant is acme"},
-		{"missing_permission", []string{"--controlplane-token", mintToken(t, dev, nil, "cache.manage:cache:default/default/*")}, cli.ExitRejected, "takes the right stream.manage"},
+		{
+			"other_tenant", []string{"--tenant", "acme"}, cli.ExitRejected,
+			"the token is for tenant default, but --tenant is acme",
+		},
+		{
+			"missing_permission",
+			[]string{"--controlplane-token", mintToken(t, dev, nil, "cache.manage:cache:default/default/*")},
+			cli.ExitRejected, "takes the right stream.manage",
+		},
 		{"has_permission", []string{"--controlplane-token", mintToken(t, dev, nil, managing)}, cli.ExitOK, "STREAM"},
-		{"missing_file", []string{"--controlplane-token-file", filepath.Join(dev, "none")}, cli.ExitUsage, "--controlplane-token-file"},
+		{
+			"missing_file", []string{"--controlplane-token-file", filepath.Join(dev, "none")}, cli.ExitUsage,
+			"--controlplane-token-file",
+		},
 		{"token_with_space", []string{"--controlplane-token", "a b"}, cli.ExitUsage, "contains invalid characters"},
 		{"not_a_url", []string{"--controlplane-url", "127.0.0.1:8443"}, cli.ExitUsage, "expected http(s)://host:port"},
 		{"unreachable", []string{"--controlplane-url", "http://" + unusedAddr(t)}, cli.ExitUnreachable, "felix serve"},
 		{"cert_without_key", []string{"--client-cert-file", "x"}, cli.ExitUsage, "--client-key-file"},
-		{"invalid_ca_file", []string{"--controlplane-ca-file", filepath.Join(dev, "token")}, cli.ExitUsage, "contains no certificate"},
+		{
+			"invalid_ca_file", []string{"--controlplane-ca-file", filepath.Join(dev, "token")}, cli.ExitUsage,
+			"contains no certificate",
+		},
 		{"bad_timeout", []string{"--timeout", "0s"}, cli.ExitUsage, "--timeout must be positive"},
 	}
 	for _, tt := range tests {
@@ -58,10 +76,12 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 			if got.out != "" {
 				t.Errorf("failed command wrote %q to standard output", got.out)
 			}
-			wantErrorJSON(t, runCtl(t, "", nil, append([]string{"stream", "ls", c, "--json"}, tt.args...)...), tt.status)
+			wantErrorJSON(t, runCtl(t, "", nil, append([]string{"stream", "ls", c, "--json"}, tt.args...)...),
+				tt.status)
 		})
 	}
-	expectRun(t, cli.ExitUsage, "", []string{"stream", "ls", "--controlplane-url", "http://" + unusedAddr(t)}, "no control API token", "data/dev/felixctl.toml")
+	expectRun(t, cli.ExitUsage, "", []string{"stream", "ls", "--controlplane-url", "http://" + unusedAddr(t)},
+		"no control API token", "data/dev/felixctl.toml")
 }
 
 // TestListPaginates lists 10,000 streams and checks that output starts before the last page is requested.
@@ -72,7 +92,8 @@ func TestListPaginates(t *testing.T) {
 		requests++
 		from, _ := strconv.Atoi(r.URL.Query().Get("cursor"))
 		limit, err := strconv.Atoi(r.URL.Query().Get("limit"))
-		if err != nil || r.Header.Get("Authorization") != "Bearer x" || r.URL.Path != "/v1/tenants/t/namespaces/default/streams" {
+		if err != nil || r.Header.Get("Authorization") != "Bearer x" ||
+			r.URL.Path != "/v1/tenants/t/namespaces/default/streams" {
 			t.Errorf("got %s", r.URL)
 		}
 		items := []apitypes.Stream{}
@@ -86,21 +107,26 @@ func TestListPaginates(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(page)
 	})
 	got := expectRun(t, cli.ExitOK, "", append([]string{"stream", "ls"}, flags...), "s00000", "s09999")
-	if n := strings.Count(got.out, "\n"); n != total+1 || requests != total/cli.PageLimit || strings.Count(got.out, "STREAM") != 1 {
+	if n := strings.Count(got.out, "\n"); n != total+1 || requests != total/cli.PageLimit ||
+		strings.Count(got.out, "STREAM") != 1 {
 		t.Errorf("got %d lines after %d requests", n, requests)
 	}
 	if list := decode[[]apitypes.Stream](t, expectRun(t, cli.ExitOK, "", append([]string{"stream", "ls", "--json"}, flags...))); len(list) != total {
 		t.Errorf("got %d", len(list))
 	}
-	expectRun(t, cli.ExitOK, "", append(append([]string{"__complete", "stream", "info"}, flags...), "s0999"), "s09990\n", "s09999\n")
+	expectRun(t, cli.ExitOK, "", append(append([]string{"__complete", "stream", "info"}, flags...), "s0999"),
+		"s09990\n", "s09999\n")
 
 	// Closing standard output stops the command without an error.
 	for _, form := range []string{"table", "json"} {
 		var errs strings.Builder
 		requests = 0
-		status := Main(t.Context(), cli.Process{Args: append([]string{"stream", "ls", "-o", form}, flags...), Out: &brokenPipeWriter{after: 1}, Err: &errs})
+		status := Main(t.Context(),
+			cli.Process{Args: append([]string{"stream", "ls", "-o", form}, flags...), Out: &brokenPipeWriter{after: 1},
+				Err: &errs})
 		if status != cli.ExitOK || errs.String() != "" || requests > 2 {
-			t.Errorf("%s: got status %d, %q after %d requests, want a silent early exit", form, status, errs.String(), requests)
+			t.Errorf("%s: got status %d, %q after %d requests, want a silent early exit", form, status, errs.String(),
+				requests)
 		}
 	}
 }
@@ -113,8 +139,10 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"html_error", func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "<html>", http.StatusBadGateway) }, cli.ExitRejected, "not a control API response"},
-		{"text", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }, cli.ExitFailure, "cannot decode the response"},
+		{"html_error", func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "<html>", http.StatusBadGateway) },
+			cli.ExitRejected, "not a control API response"},
+		{"text", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }, cli.ExitFailure,
+			"cannot decode the response"},
 		{"redirect", func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "http://127.0.0.1:1/", http.StatusFound)
 		}, cli.ExitRejected, "302"},
@@ -133,7 +161,8 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 			w.WriteHeader(http.StatusInternalServerError)
 			_, _ = io.WriteString(w, `{"code":"internal","message":"oh"}`)
 		}, cli.ExitFailure, "oh"},
-		{"hangs", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, cli.ExitUnreachable, "try a longer --timeout"},
+		{"hangs", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, cli.ExitUnreachable,
+			"try a longer --timeout"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -29,6 +29,7 @@ func exitStatuses(c *cobra.Command) []exitStatus {
 		}
 		return list
 	}
-	return append(list, exitStatus{cli.ExitUnreachable, "the server is unreachable"}, exitStatus{cli.ExitRejected, "the server rejected the request"}, missing,
+	return append(list, exitStatus{cli.ExitUnreachable, "the server is unreachable"},
+		exitStatus{cli.ExitRejected, "the server rejected the request"}, missing,
 		exitStatus{cli.ExitInterrupted, "interrupted before completion"})
 }

@@ -29,7 +29,9 @@ func startNodeWithRecords(t *testing.T) (addr, flag string) {
 	var records []*kgo.Record
 	for p := range int32(3) {
 		for i := range 10 {
-			records = append(records, &kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"), Timestamp: baseTime.Add(time.Duration(i) * time.Second)})
+			records = append(records,
+				&kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"),
+					Timestamp: baseTime.Add(time.Duration(i) * time.Second)})
 		}
 	}
 	if err := cl.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
@@ -51,7 +53,8 @@ func newKafkaClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 func joinGroup(t *testing.T, addr, group string) *kgo.Client {
 	t.Helper()
 	assigned := make(chan struct{}, 1)
-	cl := newKafkaClient(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.ClientID("biller"), kgo.DisableAutoCommit(),
+	cl := newKafkaClient(t, addr, kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.ClientID("biller"),
+		kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) {
 			select {
@@ -88,7 +91,8 @@ func consumeAndCommit(t *testing.T, cl *kgo.Client) {
 // committedText returns a group's offsets as space-separated "topic/partition:offset-lag" entries.
 func committedText(t *testing.T, flag, group string) string {
 	t.Helper()
-	info := decode[[]kafkacmd.GroupInfo](t, expectRun(t, cli.ExitOK, "", []string{"group", "describe", group, "-o", "json", flag}))[0]
+	info := decode[[]kafkacmd.GroupInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"group", "describe", group, "-o", "json", flag}))[0]
 	var out []string
 	for _, o := range info.Offsets {
 		out = append(out, fmt.Sprintf("%s/%d:%d-%d", o.Topic, o.Partition, o.Committed, o.Lag))
@@ -101,12 +105,14 @@ func TestGroupLifecycleOnFelix(t *testing.T) {
 	addr, b := startNodeWithRecords(t)
 	expectRun(t, cli.ExitOK, "", []string{"group", "list", b}, "GROUP  STATE")
 	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "billing", b}, `group "billing" does not exist`)
-	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete", "billing", "--yes", b}, `group "billing" does not exist`)
+	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete", "billing", "--yes", b},
+		`group "billing" does not exist`)
 
 	member := joinGroup(t, addr, "billing")
 	consumeAndCommit(t, member)
 	rows := decode[[]kafkacmd.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "-o", "json", b}))
-	if len(rows) != 1 || rows[0].Group != "billing" || rows[0].State != "Stable" || rows[0].Type != "classic" || rows[0].ProtocolType != "consumer" || rows[0].Members != 1 {
+	if len(rows) != 1 || rows[0].Group != "billing" || rows[0].State != "Stable" || rows[0].Type != "classic" ||
+		rows[0].ProtocolType != "consumer" || rows[0].Members != 1 {
 		t.Errorf("got %+v", rows)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"group", "list", b}, "billing  Stable  classic  consumer       1")
@@ -116,43 +122,54 @@ func TestGroupLifecycleOnFelix(t *testing.T) {
 	}
 
 	// An active group shows owners and lag, and cannot be reset or deleted.
-	expectRun(t, cli.ExitOK, strings.Repeat("y\n", 4), []string{"produce", "orders", "--partition", "1", b}, "4 records")
-	info := decode[[]kafkacmd.GroupInfo](t, expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", b}))[0]
-	if info.State != "Stable" || info.MemberCount != 1 || len(info.Members) != 1 || info.Members[0].ClientID != "biller" || info.Coordinator.Port == 0 || info.Protocol == "" {
+	expectRun(t, cli.ExitOK, strings.Repeat("y\n", 4), []string{"produce", "orders", "--partition", "1", b},
+		"4 records")
+	info := decode[[]kafkacmd.GroupInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", b}))[0]
+	if info.State != "Stable" || info.MemberCount != 1 || len(info.Members) != 1 ||
+		info.Members[0].ClientID != "biller" || info.Coordinator.Port == 0 || info.Protocol == "" {
 		t.Fatalf("got %+v", info)
 	}
 	if diff := cmp.Diff([]kafkacmd.TopicPartitions{{Topic: "orders", Partitions: []int32{0, 1, 2}}}, info.Members[0].Partitions); diff != "" {
 		t.Error(diff)
 	}
-	if info.TotalLag == nil || *info.TotalLag != 4 || len(info.Offsets) != 3 || info.Offsets[1].End != 14 || info.Offsets[1].Lag != 4 || info.Offsets[1].Owner != info.Members[0].MemberID {
+	if info.TotalLag == nil || *info.TotalLag != 4 || len(info.Offsets) != 3 || info.Offsets[1].End != 14 ||
+		info.Offsets[1].Lag != 4 || info.Offsets[1].Owner != info.Members[0].MemberID {
 		t.Errorf("got %+v", info.Offsets)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", b}, "state        Stable", "orders:0-2", "HIGH WATERMARK", "biller", "TOTAL")
+	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", b}, "state        Stable", "orders:0-2",
+		"HIGH WATERMARK", "biller", "TOTAL")
 	for _, args := range [][]string{
 		{"reset-offsets", "billing", "--all-topics", "--to-earliest", "--execute"}, {"delete", "billing", "--yes"},
 	} {
-		expectRun(t, cli.ExitRejected, "", append(append([]string{"group"}, args...), b), `group "billing" has 1 member (biller at `, "nothing was changed")
+		expectRun(t, cli.ExitRejected, "", append(append([]string{"group"}, args...), b),
+			`group "billing" has 1 member (biller at `, "nothing was changed")
 	}
-	expectRun(t, cli.ExitRejected, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", b}, "billing")
+	expectRun(t, cli.ExitRejected, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", b},
+		"billing")
 
 	member.Close()
-	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "--state", b}, "state        Empty", "members      0")
+	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "--state", b}, "state        Empty",
+		"members      0")
 	if got := committedText(t, b, "billing"); got != "orders/0:10-0 orders/1:10-4 orders/2:10-0" {
 		t.Errorf("got %s", got)
 	}
 
 	expectRun(t, cli.ExitUsage, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:2", b}, "--yes")
-	deleted := expectRun(t, cli.ExitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:2", "--yes", "-o", "json", b}).out
+	deleted := expectRun(t, cli.ExitOK, "",
+		[]string{"group", "delete-offsets", "billing", "--topic", "orders:2", "--yes", "-o", "json", b}).out
 	if !strings.Contains(deleted, `"orders"`) {
 		t.Errorf("got %s", deleted)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--yes", b}, "orders", "deleted")
+	expectRun(t, cli.ExitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--yes", b},
+		"orders", "deleted")
 	if got := committedText(t, b, "billing"); got != "orders/0:10-0" {
 		t.Errorf("got %s", got)
 	}
 
 	expectRun(t, cli.ExitUsage, "", []string{"group", "delete", "billing", b}, "--yes")
-	expectRun(t, cli.ExitOK, "", []string{"group", "reset-offsets", "other", "--topic", "payments", "--to-latest", "--execute", b}, "reset")
+	expectRun(t, cli.ExitOK, "",
+		[]string{"group", "reset-offsets", "other", "--topic", "payments", "--to-latest", "--execute", b}, "reset")
 	expectRun(t, cli.ExitOK, "", []string{"group", "delete", "billing", "--yes", b}, "billing", "deleted")
 	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "billing", b}, "does not exist")
 	if got := expectRun(t, cli.ExitOK, "", []string{"group", "delete", "other", "--yes", "-o", "json", b}).out; !strings.Contains(got, `"deleted": true`) {
@@ -177,20 +194,31 @@ func TestResetOffsetsOnFelix(t *testing.T) {
 	}{
 		{"earliest", []string{"--topic", "orders", "--to-earliest"}, "orders/0:0-10 orders/1:0-10 orders/2:0-10"},
 		{"latest", []string{"--topic", "orders:0,2", "--to-latest"}, "orders/0:10-0 orders/1:4-6 orders/2:10-0"},
-		{"two_topics", []string{"--topic", "orders:0", "--topic", "payments", "--to-latest"}, "orders/0:10-0 orders/1:4-6 orders/2:4-6 payments/0:0-0"},
+		{
+			"two_topics", []string{"--topic", "orders:0", "--topic", "payments", "--to-latest"},
+			"orders/0:10-0 orders/1:4-6 orders/2:4-6 payments/0:0-0",
+		},
 		{"offset", []string{"--all-topics", "--to-offset", "3"}, "orders/0:3-7 orders/1:3-7 orders/2:3-7"},
 		{"offset_outside", []string{"--all-topics", "--to-offset", "300"}, "orders/0:10-0 orders/1:10-0 orders/2:10-0"},
 		{"shift_back", []string{"--all-topics", "--shift-by", "-3"}, "orders/0:1-9 orders/1:1-9 orders/2:1-9"},
 		{"shift_far", []string{"--all-topics", "--shift-by", "100"}, "orders/0:10-0 orders/1:10-0 orders/2:10-0"},
 		{"time", []string{"--all-topics", "--to-datetime", at(6)}, "orders/0:6-4 orders/1:6-4 orders/2:6-4"},
-		{"time_after_all", []string{"--all-topics", "--to-datetime", "2101-01-01"}, "orders/0:10-0 orders/1:10-0 orders/2:10-0"},
-		{"duration", []string{"--all-topics", "--by-duration", "1000000h"}, "orders/0:0-10 orders/1:0-10 orders/2:0-10"},
+		{
+			"time_after_all", []string{"--all-topics", "--to-datetime", "2101-01-01"},
+			"orders/0:10-0 orders/1:10-0 orders/2:10-0",
+		},
+		{
+			"duration", []string{"--all-topics", "--by-duration", "1000000h"},
+			"orders/0:0-10 orders/1:0-10 orders/2:0-10",
+		},
 		{"current", []string{"--topic", "orders:1", "--to-current"}, "orders/0:4-6 orders/1:4-6 orders/2:4-6"},
 		{"file", []string{"--from-file", "-"}, "orders/0:7-3 orders/1:2-8 orders/2:4-6"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			expectRun(t, cli.ExitOK, "", []string{"group", "reset-offsets", tt.name, "--topic", "orders", "--to-offset", "4", "--execute", b}, "reset")
+			expectRun(t, cli.ExitOK, "",
+				[]string{"group", "reset-offsets", tt.name, "--topic", "orders", "--to-offset", "4", "--execute", b},
+				"reset")
 			const before = "orders/0:4-6 orders/1:4-6 orders/2:4-6"
 			args := append([]string{"group", "reset-offsets", tt.name, b}, tt.args...)
 			expectRun(t, cli.ExitOK, file, args, "planned", "dry run: nothing was changed; add --execute")
@@ -213,7 +241,8 @@ func TestResetOffsetsOnFelix(t *testing.T) {
 		t.Fatal(err)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"group", "delete", "file", "--yes", b}, "deleted")
-	expectRun(t, cli.ExitOK, "", []string{"group", "reset-offsets", "file", "--from-file", kept, "--execute", b}, "reset")
+	expectRun(t, cli.ExitOK, "", []string{"group", "reset-offsets", "file", "--from-file", kept, "--execute", b},
+		"reset")
 	if got := committedText(t, b, "file"); got != "orders/0:7-3 orders/1:2-8 orders/2:4-6" {
 		t.Errorf("got %s", got)
 	}

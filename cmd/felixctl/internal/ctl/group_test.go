@@ -42,7 +42,10 @@ func newFakeCluster(t *testing.T, opts ...kfake.Opt) *fakeCluster {
 	defer client.Close()
 	for p := range int32(3) {
 		for i := range 10 {
-			r := &kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"), Timestamp: baseTime.Add(time.Duration(i) * time.Second)}
+			r := &kgo.Record{
+				Topic: "orders", Partition: p, Value: []byte("x"),
+				Timestamp: baseTime.Add(time.Duration(i) * time.Second),
+			}
 			if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
@@ -68,7 +71,8 @@ func (c *fakeCluster) commit(group string, offsets map[string]int64) {
 	list := kadm.Offsets{}
 	for name, offset := range offsets {
 		topic, number, _ := strings.Cut(name, "/")
-		list.Add(kadm.Offset{Topic: topic, Partition: int32(number[0] - '0'), At: offset, LeaderEpoch: -1, Metadata: fmt.Sprintf("at %d", offset)})
+		list.Add(kadm.Offset{Topic: topic, Partition: int32(number[0] - '0'), At: offset, LeaderEpoch: -1,
+			Metadata: fmt.Sprintf("at %d", offset)})
 	}
 	if err := kadm.NewClient(client).CommitAllOffsets(c.t.Context(), group, list); err != nil {
 		c.t.Fatal(err)
@@ -98,7 +102,8 @@ func (c *fakeCluster) join(ctx context.Context, group, clientID string, opts ...
 	c.t.Helper()
 	assigned := make(chan struct{}, 16)
 	m := c.client(append([]kgo.Opt{
-		kgo.WithContext(ctx), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.ClientID(clientID), kgo.DisableAutoCommit(),
+		kgo.WithContext(ctx), kgo.ConsumerGroup(group), kgo.ConsumeTopics("orders"), kgo.ClientID(clientID),
+		kgo.DisableAutoCommit(),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { assigned <- struct{}{} }),
 	}, opts...)...)
 	c.t.Cleanup(m.Close)
@@ -131,7 +136,8 @@ func TestGroupList(t *testing.T) {
 	if diff := cmp.Diff(got, all); diff != "" {
 		t.Error(diff)
 	}
-	table := expectRun(t, cli.ExitOK, "", []string{"group", "list", "--state", "empty,Dead", c.flag}, "idle", "Empty").out
+	table := expectRun(t, cli.ExitOK, "", []string{"group", "list", "--state", "empty,Dead", c.flag}, "idle",
+		"Empty").out
 	if strings.Contains(table, "billing") {
 		t.Errorf("got %s, want only the empty group", table)
 	}
@@ -144,15 +150,18 @@ func TestGroupDescribe(t *testing.T) {
 	c.commit("billing", map[string]int64{"orders/0": 4, "orders/1": 10, "payments/0": 0})
 	c.join(t.Context(), "billing", "biller", kgo.InstanceID("till-1"))
 
-	infos := decode[[]kafkacmd.GroupInfo](t, expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))
+	infos := decode[[]kafkacmd.GroupInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))
 	if len(infos) != 1 {
 		t.Fatalf("got %+v", infos)
 	}
 	info := infos[0]
-	if info.Group != "billing" || info.State != "Stable" || info.Type != "classic" || info.ProtocolType != "consumer" || info.Protocol == "" {
+	if info.Group != "billing" || info.State != "Stable" || info.Type != "classic" || info.ProtocolType != "consumer" ||
+		info.Protocol == "" {
 		t.Errorf("got %+v", info)
 	}
-	if info.Coordinator.Host != "127.0.0.1" || info.Coordinator.Port == 0 || info.MemberCount != 1 || len(info.Members) != 1 {
+	if info.Coordinator.Host != "127.0.0.1" || info.Coordinator.Port == 0 || info.MemberCount != 1 ||
+		len(info.Members) != 1 {
 		t.Fatalf("got %+v", info)
 	}
 	m := info.Members[0]
@@ -174,9 +183,11 @@ func TestGroupDescribe(t *testing.T) {
 	if info.TotalLag == nil || *info.TotalLag != 6 {
 		t.Errorf("got total lag %v, want 6", info.TotalLag)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", c.flag}, "state        Stable", "consumer, ", "orders:0-2", "HIGH WATERMARK", "TOTAL")
+	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", c.flag}, "state        Stable", "consumer, ",
+		"orders:0-2", "HIGH WATERMARK", "TOTAL")
 	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "none", c.flag}, `group "none" does not exist`)
-	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "billing", "none", c.flag}, `group "none" does not exist`)
+	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "billing", "none", c.flag},
+		`group "none" does not exist`)
 }
 
 func TestGroupDescribeParts(t *testing.T) {
@@ -193,14 +204,24 @@ func TestGroupDescribeParts(t *testing.T) {
 		{"offsets", []string{"--offsets"}, []string{"TOPIC", "TOTAL"}, []string{"MEMBER ", "state"}},
 		{"two", []string{"--offsets", "--state"}, []string{"TOPIC", "state"}, []string{"MEMBER "}},
 		{"all_of_an_idle_group", nil, []string{"TOPIC", "state"}, []string{"MEMBER "}},
-		{"several_groups", []string{"--offsets", "other"}, []string{"group  idle\n\nTOPIC", "\n\ngroup  other\n\nTOPIC"}, []string{"state"}},
+		{
+			"several_groups", []string{"--offsets", "other"},
+			[]string{"group  idle\n\nTOPIC", "\n\ngroup  other\n\nTOPIC"}, []string{"state"},
+		},
 		{"named_twice", []string{"--offsets", "idle"}, []string{"TOPIC"}, []string{"group"}},
-		{"json_of_members", []string{"--members", "-o", "json"}, []string{`"members": []`, `"state"`}, []string{`"offsets"`, "total_lag"}},
-		{"json_of_offsets", []string{"--offsets", "-o", "json"}, []string{`"offsets": [`, `"total_lag": 6`}, []string{`"members"`}},
+		{
+			"json_of_members", []string{"--members", "-o", "json"}, []string{`"members": []`, `"state"`},
+			[]string{`"offsets"`, "total_lag"},
+		},
+		{
+			"json_of_offsets", []string{"--offsets", "-o", "json"}, []string{`"offsets": [`, `"total_lag": 6`},
+			[]string{`"members"`},
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got := expectRun(t, cli.ExitOK, "", append([]string{"group", "describe", "idle", c.flag}, tt.args...), tt.has...)
+			got := expectRun(t, cli.ExitOK, "", append([]string{"group", "describe", "idle", c.flag}, tt.args...),
+				tt.has...)
 			for _, part := range tt.not {
 				if strings.Contains(got.out, part) {
 					t.Errorf("got %q in\n%s", part, got.out)
@@ -213,28 +234,37 @@ func TestGroupDescribeParts(t *testing.T) {
 func TestNonConsumerGroupShowsAssignmentSize(t *testing.T) {
 	c := newFakeCluster(t)
 	c.join(t.Context(), "sorters", "sorter", kgo.GroupProtocol("sorting"))
-	info := decode[[]kafkacmd.GroupInfo](t, expectRun(t, cli.ExitOK, "", []string{"group", "describe", "sorters", "-o", "json", c.flag}))[0]
-	if info.ProtocolType != "sorting" || len(info.Members) != 1 || info.Members[0].AssignmentBytes == 0 || len(info.Members[0].Partitions) != 0 || len(info.Offsets) != 0 {
+	info := decode[[]kafkacmd.GroupInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "sorters", "-o", "json", c.flag}))[0]
+	if info.ProtocolType != "sorting" || len(info.Members) != 1 || info.Members[0].AssignmentBytes == 0 ||
+		len(info.Members[0].Partitions) != 0 || len(info.Offsets) != 0 {
 		t.Errorf("got %+v, want a size and no partitions", info)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "sorters", c.flag}, "assignment of ", "has no committed offsets")
+	expectRun(t, cli.ExitOK, "", []string{"group", "describe", "sorters", c.flag}, "assignment of ",
+		"has no committed offsets")
 }
 
 func TestKIP848Group(t *testing.T) {
 	c := newFakeCluster(t)
 	ctx := context.WithValue(t.Context(), "opt_in_kafka_next_gen_balancer_beta", true) //nolint:revive,staticcheck // the client looks for this string
 	m := c.join(ctx, "billing", "biller")
-	info := decode[[]kafkacmd.GroupInfo](t, expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))[0]
-	if info.Type != "consumer" || info.MemberCount != 1 || info.Members[0].ClientID != "biller" || info.Coordinator.Port == 0 {
+	info := decode[[]kafkacmd.GroupInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"group", "describe", "billing", "-o", "json", c.flag}))[0]
+	if info.Type != "consumer" || info.MemberCount != 1 || info.Members[0].ClientID != "biller" ||
+		info.Coordinator.Port == 0 {
 		t.Errorf("got %+v", info)
 	}
-	rows := decode[[]kafkacmd.GroupRow](t, expectRun(t, cli.ExitOK, "", []string{"group", "list", "--state", "stable", "-o", "json", c.flag}))
+	rows := decode[[]kafkacmd.GroupRow](t,
+		expectRun(t, cli.ExitOK, "", []string{"group", "list", "--state", "stable", "-o", "json", c.flag}))
 	if len(rows) != 1 || rows[0].Type != "consumer" || rows[0].Members != 1 {
 		t.Errorf("got %+v", rows)
 	}
-	expectRun(t, cli.ExitRejected, "", []string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag}, "has 1 member (biller at ")
+	expectRun(t, cli.ExitRejected, "",
+		[]string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag},
+		"has 1 member (biller at ")
 	m.Close()
-	expectRun(t, cli.ExitOK, "", []string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag}, "reset")
+	expectRun(t, cli.ExitOK, "",
+		[]string{"group", "reset-offsets", "billing", "--topic", "orders", "--to-latest", "--execute", c.flag}, "reset")
 	expectRun(t, cli.ExitOK, "", []string{"group", "delete", "billing", "--yes", c.flag}, "deleted")
 }
 
@@ -254,13 +284,15 @@ func TestGroupListUnsupported(t *testing.T) {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.ListGroups), -1)
 	c := newFakeCluster(t, kfake.MaxVersions(versions))
-	expectRun(t, cli.ExitRejected, "", []string{"group", "list", c.flag}, "list groups: the server does not support consumer groups")
+	expectRun(t, cli.ExitRejected, "", []string{"group", "list", c.flag},
+		"list groups: the server does not support consumer groups")
 }
 
 func TestGroupDescribeUnauthorized(t *testing.T) {
 	c := newFakeCluster(t)
 	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DescribeGroups}, Err: kerr.GroupAuthorizationFailed, Count: -1})
-	expectRun(t, cli.ExitRejected, "", []string{"group", "describe", "billing", c.flag}, "group billing", "GROUP_AUTHORIZATION_FAILED", "lack the required permission")
+	expectRun(t, cli.ExitRejected, "", []string{"group", "describe", "billing", c.flag}, "group billing",
+		"GROUP_AUTHORIZATION_FAILED", "lack the required permission")
 }
 
 // TestCommittedOffsetsOfDeletedTopic covers a broker that still has offsets for a deleted topic. OffsetFetch v9 returns
@@ -284,12 +316,16 @@ func TestCommittedOffsetsOfDeletedTopic(t *testing.T) {
 				resp.Groups = append(resp.Groups, group)
 				return resp, nil, true
 			})
-			info := decode[[]kafkacmd.GroupInfo](t, expectRun(t, cli.ExitOK, "", []string{"group", "describe", "idle", "-o", "json", c.flag}))[0]
-			if len(info.Offsets) != 1 || info.Offsets[0].Topic == "" || info.Offsets[0].Error == "" || info.Offsets[0].End != -1 || *info.TotalLag != -1 {
+			info := decode[[]kafkacmd.GroupInfo](t,
+				expectRun(t, cli.ExitOK, "", []string{"group", "describe", "idle", "-o", "json", c.flag}))[0]
+			if len(info.Offsets) != 1 || info.Offsets[0].Topic == "" || info.Offsets[0].Error == "" ||
+				info.Offsets[0].End != -1 || *info.TotalLag != -1 {
 				t.Errorf("got %+v, want the deleted topic with an error", info.Offsets)
 			}
 			expectRun(t, cli.ExitOK, "", []string{"group", "describe", "idle", c.flag}, "ERROR", "UNKNOWN_TOPIC_")
-			expectRun(t, cli.ExitNotFound, "", []string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", c.flag}, "partition 0 does not exist: skipped", "no partitions to reset")
+			expectRun(t, cli.ExitNotFound, "",
+				[]string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", c.flag},
+				"partition 0 does not exist: skipped", "no partitions to reset")
 		})
 	}
 }
@@ -299,14 +335,18 @@ func TestGroupDelete(t *testing.T) {
 	c.commit("idle", map[string]int64{"orders/0": 4})
 	c.commit("other", map[string]int64{"orders/0": 4})
 	c.join(t.Context(), "billing", "biller")
-	expectRun(t, cli.ExitUsage, "", []string{"group", "delete", "idle", "other", c.flag}, "to permanently delete groups idle, other and all committed offsets, pass --yes")
-	expectRun(t, cli.ExitRejected, "", []string{"group", "delete", "idle", "billing", "--yes", c.flag}, "nothing was deleted", `group "billing" has 1 member`, "stop them before you delete it")
-	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete", "idle", "none", "--yes", c.flag}, "nothing was deleted", `group "none" does not exist`)
+	expectRun(t, cli.ExitUsage, "", []string{"group", "delete", "idle", "other", c.flag},
+		"to permanently delete groups idle, other and all committed offsets, pass --yes")
+	expectRun(t, cli.ExitRejected, "", []string{"group", "delete", "idle", "billing", "--yes", c.flag},
+		"nothing was deleted", `group "billing" has 1 member`, "stop them before you delete it")
+	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete", "idle", "none", "--yes", c.flag},
+		"nothing was deleted", `group "none" does not exist`)
 	expectRun(t, cli.ExitOK, "", []string{"group", "rm", "idle", "idle", "--yes", c.flag}, "idle   deleted")
 	expectRun(t, cli.ExitNotFound, "", []string{"group", "describe", "idle", c.flag}, "does not exist")
 
 	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.DeleteGroups}, Err: kerr.NonEmptyGroup, Count: 1})
-	expectRun(t, cli.ExitRejected, "", []string{"group", "delete", "other", "--yes", c.flag}, "delete group other", "NON_EMPTY_GROUP", "the group has members: stop them first")
+	expectRun(t, cli.ExitRejected, "", []string{"group", "delete", "other", "--yes", c.flag}, "delete group other",
+		"NON_EMPTY_GROUP", "the group has members: stop them first")
 	got := expectRun(t, cli.ExitOK, "", []string{"group", "delete", "other", "--yes", "-o", "json", c.flag}).out
 	if !strings.Contains(got, `"deleted": true`) {
 		t.Errorf("got %s", got)
@@ -316,16 +356,25 @@ func TestGroupDelete(t *testing.T) {
 func TestGroupDeleteOffsets(t *testing.T) {
 	c := newFakeCluster(t)
 	c.commit("billing", map[string]int64{"orders/0": 4, "orders/1": 5, "payments/0": 0})
-	expectRun(t, cli.ExitUsage, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", c.flag}, "to permanently delete 2 committed offsets of group billing in orders, pass --yes")
-	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete-offsets", "billing", "--topic", "gone", "--yes", c.flag}, `group "billing" has no committed offset in topic "gone"`)
-	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:0,2", "--yes", c.flag}, `in topic "orders" partition 2`)
-	expectRun(t, cli.ExitNotFound, "", []string{"group", "delete-offsets", "none", "--topic", "orders", "--yes", c.flag}, "does not exist")
-	expectRun(t, cli.ExitOK, "", []string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--topic", "payments", "--yes", c.flag}, "orders", "payments", "deleted")
+	expectRun(t, cli.ExitUsage, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", c.flag},
+		"to permanently delete 2 committed offsets of group billing in orders, pass --yes")
+	expectRun(t, cli.ExitNotFound, "",
+		[]string{"group", "delete-offsets", "billing", "--topic", "gone", "--yes", c.flag},
+		`group "billing" has no committed offset in topic "gone"`)
+	expectRun(t, cli.ExitNotFound, "",
+		[]string{"group", "delete-offsets", "billing", "--topic", "orders:0,2", "--yes", c.flag},
+		`in topic "orders" partition 2`)
+	expectRun(t, cli.ExitNotFound, "",
+		[]string{"group", "delete-offsets", "none", "--topic", "orders", "--yes", c.flag}, "does not exist")
+	expectRun(t, cli.ExitOK, "",
+		[]string{"group", "delete-offsets", "billing", "--topic", "orders:1", "--topic", "payments", "--yes", c.flag},
+		"orders", "payments", "deleted")
 	if diff := cmp.Diff(c.committed("billing"), map[string]string{"orders/0": "4 at 4"}); diff != "" {
 		t.Error(diff)
 	}
 	c.join(t.Context(), "billing", "biller")
-	expectRun(t, cli.ExitRejected, "", []string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", c.flag},
+	expectRun(t, cli.ExitRejected, "",
+		[]string{"group", "delete-offsets", "billing", "--topic", "orders", "--yes", c.flag},
 		"delete offsets of group billing, topic orders partition 0", "GROUP_SUBSCRIBED_TO_TOPIC", "stop them first")
 }
 
@@ -339,16 +388,40 @@ func TestGroupUsageErrors(t *testing.T) {
 		{"bad_state", []string{"group", "list", "--state", "Happy"}, "one of Empty"},
 		{"no_group", []string{"group", "describe"}, "is missing: felixctl "},
 		{"no_target", []string{"group", "reset-offsets", "g", "--all-topics"}, "exactly one of --to-earliest"},
-		{"two_targets", []string{"group", "reset-offsets", "g", "--all-topics", "--to-earliest", "--to-latest"}, "exactly one of"},
+		{
+			"two_targets", []string{"group", "reset-offsets", "g", "--all-topics", "--to-earliest", "--to-latest"},
+			"exactly one of",
+		},
 		{"no_scope", []string{"group", "reset-offsets", "g", "--to-earliest"}, "--topic NAME"},
-		{"two_scopes", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--topic", "t"}, "mutually exclusive"},
-		{"execute_dry", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--execute", "--dry-run"}, "mutually exclusive"},
-		{"false_target_flag", []string{"group", "reset-offsets", "g", "--all-topics", "--to-latest=false"}, "does not select a target"},
-		{"negative_offset", []string{"group", "reset-offsets", "g", "--all-topics", "--to-offset", "-1"}, "must not be negative"},
+		{
+			"two_scopes", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--topic", "t"},
+			"mutually exclusive",
+		},
+		{
+			"execute_dry", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--execute",
+				"--dry-run"}, "mutually exclusive",
+		},
+		{
+			"false_target_flag", []string{"group", "reset-offsets", "g", "--all-topics", "--to-latest=false"},
+			"does not select a target",
+		},
+		{
+			"negative_offset", []string{"group", "reset-offsets", "g", "--all-topics", "--to-offset", "-1"},
+			"must not be negative",
+		},
 		{"bad_time", []string{"group", "reset-offsets", "g", "--all-topics", "--to-datetime", "noon"}, "invalid time"},
-		{"bad_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "P1D"}, "invalid duration"},
-		{"negative_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "-1h"}, "invalid duration"},
-		{"bad_partition", []string{"group", "reset-offsets", "g", "--topic", "t:0,x", "--to-earliest"}, "expected NAME or NAME:0,1,2"},
+		{
+			"bad_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "P1D"},
+			"invalid duration",
+		},
+		{
+			"negative_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "-1h"},
+			"invalid duration",
+		},
+		{
+			"bad_partition", []string{"group", "reset-offsets", "g", "--topic", "t:0,x", "--to-earliest"},
+			"expected NAME or NAME:0,1,2",
+		},
 		{"no_topic_name", []string{"group", "reset-offsets", "g", "--topic", ":0", "--to-earliest"}, "expected NAME"},
 		{"no_file", []string{"group", "reset-offsets", "g", "--from-file", "/none.json"}, "--from-file /none.json"},
 		{"bad_file", []string{"group", "reset-offsets", "g", "--from-file", "-"}, "describe GROUP -o json"},
@@ -367,7 +440,8 @@ func TestGroupUsageErrors(t *testing.T) {
 func TestGroupCommandsWithUnreachableServer(t *testing.T) {
 	flag := "--brokers=" + unusedAddr(t)
 	for _, args := range [][]string{
-		{"list"}, {"describe", "g"}, {"reset-offsets", "g", "--all-topics", "--to-latest"}, {"delete", "g", "--yes"}, {"delete-offsets", "g", "--topic", "t", "--yes"},
+		{"list"}, {"describe", "g"}, {"reset-offsets", "g", "--all-topics", "--to-latest"}, {"delete", "g", "--yes"},
+		{"delete-offsets", "g", "--topic", "t", "--yes"},
 	} {
 		t.Run(args[0], func(t *testing.T) {
 			expectRun(t, cli.ExitUnreachable, "", append([]string{"group", flag}, args...), "felix serve")

@@ -113,7 +113,8 @@ func wantErrorJSON(t *testing.T, got runResult, status int) {
 		Error string
 		Exit  int
 	}
-	if err := json.Unmarshal([]byte(got.err), &line); err != nil || line.Exit != status || line.Error == "" || got.status != status || got.out != "" {
+	if err := json.Unmarshal([]byte(got.err), &line); err != nil || line.Exit != status || line.Error == "" ||
+		got.status != status || got.out != "" {
 		t.Errorf("got %+v (%v), want an object with an error and status %d", got, err, status)
 	}
 }
@@ -125,7 +126,10 @@ func mintToken(t *testing.T, dev string, change func(*auth.Claims), allow ...str
 	if err != nil {
 		t.Fatal(err)
 	}
-	claims := auth.Claims{Tenant: "default", Principal: "p:test", Audience: auth.AudienceControlPlane, Issued: time.Now(), Expires: time.Now().Add(time.Hour)}
+	claims := auth.Claims{
+		Tenant: "default", Principal: "p:test", Audience: auth.AudienceControlPlane, Issued: time.Now(),
+		Expires: time.Now().Add(time.Hour),
+	}
 	if claims.Permissions, err = auth.ParsePermissions(allow); err != nil {
 		t.Fatal(err)
 	}
@@ -219,7 +223,9 @@ func startCommand(t *testing.T, in io.Reader, args ...string) *backgroundCommand
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
-	c := &backgroundCommand{t: t, out: newSyncBuffer(), err: newSyncBuffer(), interrupt: cancel, status: make(chan int, 1)}
+	c := &backgroundCommand{
+		t: t, out: newSyncBuffer(), err: newSyncBuffer(), interrupt: cancel, status: make(chan int, 1),
+	}
 	go func() {
 		c.status <- Main(ctx, cli.Process{Args: args, In: in, Out: c.out, Err: c.err})
 	}()

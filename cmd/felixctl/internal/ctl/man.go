@@ -17,8 +17,9 @@ import (
 func (a *app) manCommand() *cobra.Command {
 	var dir string
 	man := &cobra.Command{
-		Use: "man", Short: "Generate man pages", Args: cli.NoArgs, Example: "  felixctl man --out-dir ~/.local/share/man/man1",
-		Long: "Write a man page for each command to --out-dir, creating the directory if necessary.",
+		Use: "man", Short: "Generate man pages", Args: cli.NoArgs,
+		Example: "  felixctl man --out-dir ~/.local/share/man/man1",
+		Long:    "Write a man page for each command to --out-dir, creating the directory if necessary.",
 	}
 	man.Flags().StringVar(&dir, "out-dir", "", "output `directory`")
 	man.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -36,7 +37,8 @@ func (a *app) manCommand() *cobra.Command {
 			}
 			n++
 		}
-		return a.PrintDone(map[string]any{"directory": dir, "pages": n}, "wrote %s to %s", cli.CountNoun(n, "manual page"), dir)
+		return a.PrintDone(map[string]any{"directory": dir, "pages": n}, "wrote %s to %s",
+			cli.CountNoun(n, "manual page"), dir)
 	}
 	return man
 }
@@ -64,7 +66,8 @@ func manPage(c *cobra.Command) []byte {
 	var b strings.Builder
 	section := func(name string) { b.WriteString(".SH " + name + "\n") }
 	name := strings.ReplaceAll(c.CommandPath(), " ", "-")
-	fmt.Fprintf(&b, ".TH \"%s\" \"1\" \"\" \"felixctl %s\" \"Felix\"\n", strings.ToUpper(escapeRoff(name)), escapeRoff(cli.Version))
+	fmt.Fprintf(&b, ".TH \"%s\" \"1\" \"\" \"felixctl %s\" \"Felix\"\n", strings.ToUpper(escapeRoff(name)),
+		escapeRoff(cli.Version))
 	section("NAME")
 	b.WriteString(escapeRoff(name) + " \\- " + escapeRoff(c.Short) + "\n")
 	section("SYNOPSIS")

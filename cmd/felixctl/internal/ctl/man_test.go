@@ -28,7 +28,8 @@ func TestManPages(t *testing.T) {
 		}
 	}
 	for line := range strings.Lines(string(page)) {
-		if strings.HasPrefix(line, ".") && !slices.Contains([]string{".TH", ".SH", ".B", ".BR", ".TP", ".nf", ".fi"}, strings.Fields(line)[0]) {
+		if strings.HasPrefix(line, ".") &&
+			!slices.Contains([]string{".TH", ".SH", ".B", ".BR", ".TP", ".nf", ".fi"}, strings.Fields(line)[0]) {
 			t.Errorf("troff would interpret this text line as a request: %q", line)
 		}
 	}

@@ -20,18 +20,24 @@ import (
 // number, DIR by a temporary directory and DEV by the node's dev directory.
 var allCommandsScript = []string{
 	"version", "completions bash", "man --out-dir DIR", "token mint --key DEV/signing-key.pem", "token show DEV/token",
-	"context ls", "context current", "context validate", "context add c# --kafka-brokers 127.0.0.1:1", "context use dev", "context rm c#",
+	"context ls", "context current", "context validate", "context add c# --kafka-brokers 127.0.0.1:1",
+	"context use dev", "context rm c#",
 	"tenant create t#", "tenant ls", "tenant info t#", "tenant rm t# --yes",
 	"namespace create n#", "namespace ls", "namespace rm n# --yes",
 	"stream create s#", "stream ls", "stream info s# --shards", "stream set s# --retention-secs 90",
 	"cache create c#", "cache ls", "cache info c#", "cache set c# --display-name C", "cache rm c# --yes",
 	"pub s# hello", "sub s# --from earliest --exit", "topology s#", "inspect shard s#", "inspect subs",
-	"bench latency s# --records 5 --warmup 1", "bench ingest s# --records 5 --warmup 1", "bench fanout s# --records 5 --warmup 1 --fanout 2",
-	"topic create k#", "topic list", "topic describe k#", "topic config k# --set retention.ms=90000", "produce k# hello", "consume k# --exit",
-	"group reset-offsets g# --topic k# --to-earliest --execute", "group list", "group describe g#", "group delete-offsets g# --topic k# --yes",
+	"bench latency s# --records 5 --warmup 1", "bench ingest s# --records 5 --warmup 1",
+	"bench fanout s# --records 5 --warmup 1 --fanout 2",
+	"topic create k#", "topic list", "topic describe k#", "topic config k# --set retention.ms=90000",
+	"produce k# hello", "consume k# --exit",
+	"group reset-offsets g# --topic k# --to-earliest --execute", "group list", "group describe g#",
+	"group delete-offsets g# --topic k# --yes",
 	"group reset-offsets g# --topic k# --to-earliest --execute", "group delete g# --yes",
-	"node ls", "node info node-1", "shard ls", "cluster status", "placement moves", "placement plan", "placement replication",
-	"rbac policy add role:r# stream:default/default/* stream.publish", "rbac policy ls", "rbac grouping add p:u role:r#", "rbac grouping ls",
+	"node ls", "node info node-1", "shard ls", "cluster status", "placement moves", "placement plan",
+	"placement replication",
+	"rbac policy add role:r# stream:default/default/* stream.publish", "rbac policy ls",
+	"rbac grouping add p:u role:r#", "rbac grouping ls",
 	"rbac grouping rm p:u role:r# --yes", "rbac policy rm role:r# stream:default/default/* stream.publish --yes",
 	"key create", "key ls", "topic delete k# --yes", "stream rm s# --yes",
 }
@@ -55,7 +61,8 @@ func TestEveryCommandInEveryOutputMode(t *testing.T) {
 	for round, form := range []string{"text", "json", "closed", "full"} {
 		t.Run(form, func(t *testing.T) {
 			for _, line := range allCommandsScript {
-				args := strings.Fields(strings.NewReplacer("#", strconv.Itoa(round), "DIR", dir, "DEV", dev).Replace(line))
+				args := strings.Fields(strings.NewReplacer("#", strconv.Itoa(round), "DIR", dir, "DEV",
+					dev).Replace(line))
 				found, _, err := (&app{&cli.App{}}).root().Find(args)
 				if err != nil {
 					t.Fatal(err)
@@ -125,7 +132,8 @@ func TestConfirmation(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			var out, errs bytes.Buffer
 			status := Main(t.Context(), cli.Process{
-				Args: []string{"stream", "rm", "orders", c}, In: strings.NewReader(tt.reply), Out: &out, Err: &errs, InTerminal: tt.in, OutTerminal: tt.out,
+				Args: []string{"stream", "rm", "orders", c}, In: strings.NewReader(tt.reply), Out: &out, Err: &errs,
+				InTerminal: tt.in, OutTerminal: tt.out,
 			})
 			if status != tt.status || !strings.Contains(errs.String(), tt.stderr) {
 				t.Errorf("got status %d, %q, want %d and %q", status, errs.String(), tt.status, tt.stderr)
@@ -159,7 +167,8 @@ func TestServerMessagesAreEscaped(t *testing.T) {
 			var out, errs bytes.Buffer
 			args := append([]string{"stream", "ls", tt.flag}, flags...)
 			status := Main(t.Context(), cli.Process{Args: args, Out: &out, Err: &errs, ErrTerminal: tt.terminal})
-			if status != cli.ExitRejected || !strings.Contains(errs.String(), tt.want) || !strings.HasSuffix(errs.String(), "\n") {
+			if status != cli.ExitRejected || !strings.Contains(errs.String(), tt.want) ||
+				!strings.HasSuffix(errs.String(), "\n") {
 				t.Errorf("got status %d, %q, want %q", status, errs.String(), tt.want)
 			}
 		})

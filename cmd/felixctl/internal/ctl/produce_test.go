@@ -29,7 +29,8 @@ func TestProduceTimesOutDuringOutage(t *testing.T) {
 	c.waitForRecord("orders", s)
 	s.Stop()
 	feed(t, feeder, "two\nthree\n")
-	c.wait(cli.ExitUnreachable, "the server at "+s.Addrs().Kafka+" is unreachable", "retrying", "2 records to orders not acknowledged within 2s")
+	c.wait(cli.ExitUnreachable, "the server at "+s.Addrs().Kafka+" is unreachable", "retrying",
+		"2 records to orders not acknowledged within 2s")
 	if !strings.Contains(c.out.String(), "1 record to orders") {
 		t.Errorf("got %q, want a summary of the acknowledged record", c.out)
 	}
@@ -100,20 +101,26 @@ func removeSegment(t *testing.T, dir string) {
 
 func TestFailedPartitionIsShown(t *testing.T) {
 	s := newServer(t)
-	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.brokersFlag()})
-	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 4), []string{"produce", "orders", s.brokersFlag()})
+	expectRun(t, cli.ExitOK, "",
+		[]string{"topic", "create", "orders", "-p", "1", "-c", "segment.bytes=1048576", s.brokersFlag()})
+	expectRun(t, cli.ExitOK, strings.Repeat(strings.Repeat("x", 900_000)+"\n", 4),
+		[]string{"produce", "orders", s.brokersFlag()})
 	s.Stop()
 	removeSegment(t, s.DataDir())
 	s.Restart()
-	expectRun(t, cli.ExitRejected, "", []string{"produce", "orders", "x", "--timeout", "2s", s.brokersFlag()}, "1 record to orders not acknowledged", "partition 0", "KAFKA_STORAGE_ERROR")
+	expectRun(t, cli.ExitRejected, "", []string{"produce", "orders", "x", "--timeout", "2s", s.brokersFlag()},
+		"1 record to orders not acknowledged", "partition 0", "KAFKA_STORAGE_ERROR")
 	expectRun(t, cli.ExitRejected, "", []string{"consume", "orders", "--exit", s.brokersFlag()}, "KAFKA_STORAGE_ERROR")
-	got := expectRun(t, cli.ExitOK, "", []string{"topic", "list", s.brokersFlag()}, "orders partition 0", "KAFKA_STORAGE_ERROR")
+	got := expectRun(t, cli.ExitOK, "", []string{"topic", "list", s.brokersFlag()}, "orders partition 0",
+		"KAFKA_STORAGE_ERROR")
 	if !strings.Contains(got.out, "1 of 1 failed") || strings.Contains(got.out, "0 B") {
 		t.Errorf("got a listing that hides the failure: %s", got.out)
 	}
 	expectRun(t, cli.ExitUsage, "", []string{"topic", "delete", "orders", s.brokersFlag()}, "record count unknown")
-	rows := decode[[]kafkacmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", s.brokersFlag()}))
-	if len(rows) != 1 || len(rows[0].Failed) != 1 || rows[0].Failed[0].Partition != 0 || rows[0].Failed[0].Error == "" || rows[0].Bytes != -1 {
+	rows := decode[[]kafkacmd.TopicRow](t,
+		expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", s.brokersFlag()}))
+	if len(rows) != 1 || len(rows[0].Failed) != 1 || rows[0].Failed[0].Partition != 0 ||
+		rows[0].Failed[0].Error == "" || rows[0].Bytes != -1 {
 		t.Errorf("got %+v", rows)
 	}
 }
@@ -121,7 +128,8 @@ func TestFailedPartitionIsShown(t *testing.T) {
 func TestProduceAndConsume(t *testing.T) {
 	b := newServer(t).brokersFlag()
 	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "pairs", "-p", "2", b})
-	expectRun(t, cli.ExitOK, "a:1\nb:2\na:3\n", []string{"produce", "pairs", "--key-delim", ":", "-z", "zstd", b}, "3 records to pairs")
+	expectRun(t, cli.ExitOK, "a:1\nb:2\na:3\n", []string{"produce", "pairs", "--key-delim", ":", "-z", "zstd", b},
+		"3 records to pairs")
 	expectRun(t, cli.ExitOK, "", []string{"produce", "pairs", "hello", "-k", "c", "-H", "h=x", b}, "1 record to pairs")
 	expectRun(t, cli.ExitOK, "", []string{"produce", "pairs", "--null", "-k", "d", b}, "1 record")
 	expectRun(t, cli.ExitOK, "two\nlines", []string{"produce", "pairs", "--whole", "--acks", "1", b}, "1 record")
@@ -132,8 +140,10 @@ func TestProduceAndConsume(t *testing.T) {
 		Topic     string
 		Published int
 		Offsets   []recordio.AckedRange
-	}](t, expectRun(t, cli.ExitOK, "", []string{"produce", "pairs", "x", "--partition", "1", "--count", "5", "-o", "json", b}))
-	if sum.Topic != "pairs" || sum.Published != 5 || len(sum.Offsets) != 1 || sum.Offsets[0].Partition != 1 || sum.Offsets[0].Records != 5 {
+	}](t, expectRun(t, cli.ExitOK, "",
+		[]string{"produce", "pairs", "x", "--partition", "1", "--count", "5", "-o", "json", b}))
+	if sum.Topic != "pairs" || sum.Published != 5 || len(sum.Offsets) != 1 || sum.Offsets[0].Partition != 1 ||
+		sum.Offsets[0].Records != 5 {
 		t.Errorf("got %+v", sum)
 	}
 
@@ -149,8 +159,10 @@ func TestProduceAndConsume(t *testing.T) {
 	if strings.Index(all, "a=1") > strings.Index(all, "a=3") {
 		t.Error("records with the same key were reordered")
 	}
-	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--key", "a", b}, "1\n3\n", "2 of 11 records matched")
-	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--grep", "hell", "-o", "json", b}, `"value":"hello"`, `"headers":[{"name":"h","value":"x"}]`)
+	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--key", "a", b}, "1\n3\n",
+		"2 of 11 records matched")
+	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--grep", "hell", "-o", "json", b},
+		`"value":"hello"`, `"headers":[{"name":"h","value":"x"}]`)
 	if got := expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--from", "-2", "-p", "1", "-e", b}).out; got != "x\nx\n" {
 		t.Errorf("the last two: got %q", got)
 	}
@@ -172,5 +184,6 @@ func TestProduceAndConsume(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"topic", "config", "pairs", "--set", "max.message.bytes=3000000", b})
 	expectRun(t, cli.ExitOK, large, []string{"produce", "pairs", "--whole", b}, "1 record")
 	expectRun(t, cli.ExitOK, "", []string{"produce", "pairs", "empty", "--key", "", b}, "1 record")
-	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--key", "", b}, "empty\n", "1 of 13 records matched")
+	expectRun(t, cli.ExitOK, "", []string{"consume", "pairs", "--exit", "--key", "", b}, "empty\n",
+		"1 of 13 records matched")
 }

@@ -49,7 +49,8 @@ func TestPubAndSub(t *testing.T) {
 	if err := os.WriteFile(file, []byte("two\nlines"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "--file", file, "--whole", "--idempotent=false", c}, "1 record")
+	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "--file", file, "--whole", "--idempotent=false", c},
+		"1 record")
 	expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "--file", file, "--key", "k", c}, "2 records")
 	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", c}, "felixctl stream create")
 	expectRun(t, cli.ExitUsage, "", []string{"pub", "orders", "--file", file + "2", c}, "--file")
@@ -59,7 +60,8 @@ func TestPubAndSub(t *testing.T) {
 		Published int
 		Offsets   []nativecmd.PublishedRange
 	}](t, expectRun(t, cli.ExitOK, "", []string{"pub", "orders", "x", "--count", "5", "--json", c}))
-	if sum.Stream != "orders" || sum.Published != 5 || len(sum.Offsets) != 1 || sum.Offsets[0].Records != 5 || *sum.Offsets[0].Last-*sum.Offsets[0].First != 4 {
+	if sum.Stream != "orders" || sum.Published != 5 || len(sum.Offsets) != 1 || sum.Offsets[0].Records != 5 ||
+		*sum.Offsets[0].Last-*sum.Offsets[0].First != 4 {
 		t.Errorf("got %+v", sum)
 	}
 
@@ -73,46 +75,58 @@ func TestPubAndSub(t *testing.T) {
 		t.Error("records with the same key were reordered")
 	}
 	for _, exit := range []string{"--exit=true", "--exit=false"} {
-		expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--from", "999999999", "--shard", "0", exit, c}, "offset 999999999", "--from latest")
+		expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--from", "999999999", "--shard", "0", exit, c},
+			"offset 999999999", "--from latest")
 	}
-	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--grep", "hel", "--format", "offsets", c}, "0:0\thello\n", "1 of 12 records matched")
+	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--exit", "--grep", "hel", "--format", "offsets", c},
+		"0:0\thello\n", "1 of 12 records matched")
 	for name, tt := range map[string]struct {
 		args []string
 		want string
 	}{
-		"last":     {[]string{"--from", "-2", "--shard", "0", "-e"}, "x\nx\n"},
-		"offset":   {[]string{"--from", "0", "--until", "1", "--shard", "0"}, "hello\n"},
-		"count":    {[]string{"--from", "earliest", "--shard", "0", "--count", "1"}, "hello\n"},
-		"template": {[]string{"-e", "--shard", "0", "--count", "1", "--format", `%t/%p:%o %s %S %%\n`}, "orders/0:0 hello 5 %\n"},
-		"end":      {[]string{"--from", "latest", "--exit"}, ""},
-		"after":    {[]string{"--from", "@2101-01-01T00:00:00Z", "--exit"}, ""},
-		"before":   {[]string{"--from", "earliest", "--until", "@2001-01-01"}, ""},
-		"now":      {[]string{"--from", "@2001-01-01", "--until", "latest", "--shard", "0", "--count", "1"}, "hello\n"},
+		"last":   {[]string{"--from", "-2", "--shard", "0", "-e"}, "x\nx\n"},
+		"offset": {[]string{"--from", "0", "--until", "1", "--shard", "0"}, "hello\n"},
+		"count":  {[]string{"--from", "earliest", "--shard", "0", "--count", "1"}, "hello\n"},
+		"template": {
+			[]string{"-e", "--shard", "0", "--count", "1", "--format", `%t/%p:%o %s %S %%\n`}, "orders/0:0 hello 5 %\n",
+		},
+		"end":    {[]string{"--from", "latest", "--exit"}, ""},
+		"after":  {[]string{"--from", "@2101-01-01T00:00:00Z", "--exit"}, ""},
+		"before": {[]string{"--from", "earliest", "--until", "@2001-01-01"}, ""},
+		"now":    {[]string{"--from", "@2001-01-01", "--until", "latest", "--shard", "0", "--count", "1"}, "hello\n"},
 	} {
 		if got := expectRun(t, cli.ExitOK, "", append([]string{"sub", "orders", c}, tt.args...)).out; got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}
 	// --exit stops at the current end even if --until is in the future.
-	soon := startCommand(t, strings.NewReader(""), "sub", "orders", "--exit", "--shard", "0", "--until", "@2101-01-01", "--grep", "hello", c)
+	soon := startCommand(t, strings.NewReader(""), "sub", "orders", "--exit", "--shard", "0", "--until", "@2101-01-01",
+		"--grep", "hello", c)
 	soon.wait(cli.ExitOK)
 	if got := soon.out.String(); got != "hello\n" {
 		t.Errorf("--exit with a future --until: got %q", got)
 	}
 	var event nativecmd.EventJSON
-	line := expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "-e", "--shard", "0", "--count", "1", "-o", "json", c}).out
-	if err := json.Unmarshal([]byte(line), &event); err != nil || *event.Payload != "hello" || *event.Offset != 0 || event.Timestamp == nil || strings.Count(line, "\n") != 1 {
+	line := expectRun(t, cli.ExitOK, "",
+		[]string{"sub", "orders", "-e", "--shard", "0", "--count", "1", "-o", "json", c}).out
+	if err := json.Unmarshal([]byte(line), &event); err != nil || *event.Payload != "hello" || *event.Offset != 0 ||
+		event.Timestamp == nil || strings.Count(line, "\n") != 1 {
 		t.Errorf("got %q, %v", line, err)
 	}
 	expectRun(t, cli.ExitOK, "\xff\x00", []string{"pub", "orders", "--whole", c})
-	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--from", "-1", "--shard", "0", "-e", "--json", c}, `"payload_base64":"/wA="`)
+	expectRun(t, cli.ExitOK, "", []string{"sub", "orders", "--from", "-1", "--shard", "0", "-e", "--json", c},
+		`"payload_base64":"/wA="`)
 
-	expectRun(t, cli.ExitNotFound, "", []string{"sub", "none", c}, "felixctl: no stream none in namespace default: see felixctl stream ls, or create it with felixctl stream create none\n")
-	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", "-n", "shop", c}, "no stream none in namespace shop: see felixctl stream ls -n shop, ",
+	expectRun(t, cli.ExitNotFound, "", []string{"sub", "none", c},
+		"felixctl: no stream none in namespace default: see felixctl stream ls, "+
+			"or create it with felixctl stream create none\n")
+	expectRun(t, cli.ExitNotFound, "", []string{"pub", "none", "x", "-n", "shop", c},
+		"no stream none in namespace shop: see felixctl stream ls -n shop, ",
 		"felixctl stream create none -n shop")
 	expectRun(t, cli.ExitNotFound, "", []string{"sub", "orders", "--shard", "7", c}, "no shard 7 (shard count: 3)")
 	expectRun(t, cli.ExitUsage, "", []string{"sub", "orders", "--from", "0", c}, "select one with --shard")
-	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--from", "999", "--shard", "0", c}, "offset 999 is out of range", "--from latest")
+	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--from", "999", "--shard", "0", c},
+		"offset 999 is out of range", "--from latest")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", c}, "NEXT OFFSET")
 	if list := decode[admincmd.StreamInfo](t, expectRun(t, cli.ExitOK, "", []string{"stream", "info", "orders", "--shards", "--json", c})).ShardList; list[0].Next == nil || *list[0].First != 0 {
 		t.Errorf("got %+v", list)
@@ -126,9 +140,12 @@ func TestStreamInMemory(t *testing.T) {
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "mem", "--durable=false", c})
 	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "x", c}, "no offset: in-memory streams have no offsets")
-	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "y", "--ack", "none", "--json", c}, `"first_offset": null`, `"without_offset": 1`, "--ack none")
-	expectRun(t, cli.ExitOK, "", []string{"sub", "mem", "--from", "earliest", "--count", "1", "--json", c}, `"offset":null,"timestamp":null`)
-	expectRun(t, cli.ExitOK, "", []string{"sub", "mem", "--from", "earliest", "--count", "1", "--format", `%o %T %d\n`, c}, "-1 -1 -\n")
+	expectRun(t, cli.ExitOK, "", []string{"pub", "mem", "y", "--ack", "none", "--json", c}, `"first_offset": null`,
+		`"without_offset": 1`, "--ack none")
+	expectRun(t, cli.ExitOK, "", []string{"sub", "mem", "--from", "earliest", "--count", "1", "--json", c},
+		`"offset":null,"timestamp":null`)
+	expectRun(t, cli.ExitOK, "",
+		[]string{"sub", "mem", "--from", "earliest", "--count", "1", "--format", `%o %T %d\n`, c}, "-1 -1 -\n")
 	expectRun(t, cli.ExitRejected, "", []string{"sub", "mem", "--exit", c}, "in-memory stream")
 	expectRun(t, cli.ExitRejected, "", []string{"sub", "mem", "--from", "-3", c}, "in-memory stream")
 }
@@ -136,7 +153,8 @@ func TestStreamInMemory(t *testing.T) {
 // listSubscriptions returns the subscriptions to the stream "live", as reported by "inspect subs".
 func listSubscriptions(t *testing.T, c string) []nativecmd.SubRow {
 	t.Helper()
-	list := decode[[]nativecmd.BrokerSubs](t, expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "live", "--json", c}))
+	list := decode[[]nativecmd.BrokerSubs](t,
+		expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "live", "--json", c}))
 	if len(list) != 1 || list[0].NodeID != "node-1" {
 		t.Fatalf("got %+v", list)
 	}
@@ -150,7 +168,8 @@ func TestSubFollows(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "live", c})
 	expectRun(t, cli.ExitOK, "", []string{"pub", "live", "old", c})
 	nothing := strings.NewReader("")
-	counted, endless := startCommand(t, nothing, "sub", "live", "--count", "2", c), startCommand(t, nothing, "sub", "live", c)
+	counted, endless := startCommand(t, nothing, "sub", "live", "--count", "2", c),
+		startCommand(t, nothing, "sub", "live", c)
 	testutil.Eventually(t, "two subscriptions", func() bool { return len(listSubscriptions(t, c)) == 2 })
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", c}, "live/0", "p:developer", "BEHIND")
 	expectRun(t, cli.ExitOK, "", []string{"inspect", "subs", "live", "--shard", "0", c}, "live/0")
@@ -162,7 +181,8 @@ func TestSubFollows(t *testing.T) {
 	endless.out.wait(t, "three\n")
 	endless.interrupt()
 	endless.wait(cli.ExitOK)
-	if counted.out.String() != "one\ntwo\n" || endless.out.String() != "one\ntwo\nthree\n" || endless.err.String() != "" {
+	if counted.out.String() != "one\ntwo\n" || endless.out.String() != "one\ntwo\nthree\n" ||
+		endless.err.String() != "" {
 		t.Errorf("got %q, %q, %q", counted.out, endless.out, endless.err)
 	}
 	unfinished := startCommand(t, nothing, "sub", "live", "--from", "earliest", "--count", "100", c)
@@ -239,7 +259,8 @@ func TestPubReportsOutage(t *testing.T) {
 	s.Stop()
 	c.err.wait(t, "the server at "+s.Addrs().Native+" is unreachable")
 	write("two\nthree\n")
-	c.wait(cli.ExitUnreachable, "2 records to orders not acknowledged within 3s (outcome unknown): the server at "+s.Addrs().Native+" is unreachable")
+	c.wait(cli.ExitUnreachable,
+		"2 records to orders not acknowledged within 3s (outcome unknown): the server at "+s.Addrs().Native+" is unreachable")
 	if got := c.out.String(); !strings.Contains(got, "1 record to orders, 2 not acknowledged") {
 		t.Errorf("got %q", got)
 	}

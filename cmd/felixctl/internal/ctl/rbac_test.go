@@ -18,17 +18,20 @@ func TestAccessRules(t *testing.T) {
 	}
 	expectRun(t, cli.ExitOK, "", command("add"), "granted role:reader permission stream.subscribe")
 	expectRun(t, cli.ExitOK, "", command("add"), "already present")
-	expectRun(t, cli.ExitOK, "", []string{"rbac", "policy", "ls", c}, "SUBJECT      OBJECT", "role:reader  stream:default/default/*")
+	expectRun(t, cli.ExitOK, "", []string{"rbac", "policy", "ls", c}, "SUBJECT      OBJECT",
+		"role:reader  stream:default/default/*")
 	if got := decode[[]apitypes.Policy](t, expectRun(t, cli.ExitOK, "", []string{"rbac", "policy", "ls", "--subject", "none", "--json", c})); len(got) != 0 {
 		t.Errorf("got %+v", got)
 	}
-	expectRun(t, cli.ExitOK, "", []string{"rbac", "grouping", "add", "p:alice", "role:reader", c}, "assigned role:reader to p:alice")
+	expectRun(t, cli.ExitOK, "", []string{"rbac", "grouping", "add", "p:alice", "role:reader", c},
+		"assigned role:reader to p:alice")
 	if got := decode[[]apitypes.Grouping](t, expectRun(t, cli.ExitOK, "", []string{"rbac", "grouping", "ls", "--role", "role:reader", "--json", c})); len(got) != 1 {
 		t.Errorf("got %+v", got)
 	}
 	expectRun(t, cli.ExitUsage, "", []string{"rbac", "grouping", "rm", "p:alice", "role:reader", c}, "pass --yes")
 	expectRun(t, cli.ExitOK, "", []string{"rbac", "grouping", "rm", "p:alice", "role:reader", "--yes", c}, "removed")
-	expectRun(t, cli.ExitNotFound, "", []string{"rbac", "grouping", "rm", "p:alice", "role:reader", "--yes", c}, "no such grouping")
+	expectRun(t, cli.ExitNotFound, "", []string{"rbac", "grouping", "rm", "p:alice", "role:reader", "--yes", c},
+		"no such grouping")
 	expectRun(t, cli.ExitOK, "", command("rm", "--yes"), "removed the policy granting role:reader permission")
 	expectRun(t, cli.ExitNotFound, "", command("rm", "--yes"), "404")
 }
@@ -44,7 +47,8 @@ func TestRBACRequests(t *testing.T) {
 		case r.Method == http.MethodGet && r.URL.Query().Get("limit") == "":
 			t.Errorf("list request has no page limit: %s", r.URL)
 		case r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, "policies"):
-			_, _ = io.WriteString(w, `{"items":[{"subject":"a","object":"stream:t/n/s","action":"stream.publish"},{"subject":"b","object":"stream:t/n/s","action":"stream.publish"}]}`)
+			_, _ = io.WriteString(w,
+				`{"items":[{"subject":"a","object":"stream:t/n/s","action":"stream.publish"},{"subject":"b","object":"stream:t/n/s","action":"stream.publish"}]}`)
 		case r.Method == http.MethodGet:
 			_, _ = io.WriteString(w, `{"items":[{"user":"p:a","role":"r"},{"user":"p:b","role":"s"}]}`)
 		case r.Method == http.MethodDelete:
@@ -74,7 +78,8 @@ func TestRBACRequests(t *testing.T) {
 	run(cli.ExitUsage, "rbac", "policy", "rm", "role:x", "stream:t/n/*", "stream.subscribe")
 	run(cli.ExitOK, "rbac", "policy", "rm", "role:x", "stream:t/n/*", "stream.subscribe", "--yes")
 	run(cli.ExitOK, "rbac", "grouping", "rm", "p:a", "role:x", "--yes")
-	rule, pair := `{"subject":"role:x","object":"stream:t/n/*","action":"stream.subscribe"}`, `{"user":"p:a","role":"role:x"}`
+	rule, pair := `{"subject":"role:x","object":"stream:t/n/*","action":"stream.subscribe"}`,
+		`{"user":"p:a","role":"role:x"}`
 	for i, want := range []string{
 		"POST /v1/tenants/t/rbac/policies " + rule, "POST /v1/tenants/t/rbac/groupings " + pair,
 		"DELETE /v1/tenants/t/rbac/policies " + rule, "DELETE /v1/tenants/t/rbac/groupings " + pair,

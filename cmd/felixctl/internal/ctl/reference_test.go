@@ -38,7 +38,8 @@ func commandsDocument() string {
 		for _, s := range exitStatuses(c) {
 			statuses = append(statuses, fmt.Sprint(s.status))
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | `%s` | %s |\n", cell(useOf(c)), cell(c.Short), cell(strings.TrimSpace(example)), strings.Join(statuses, ", "))
+		fmt.Fprintf(&b, "| `%s` | %s | `%s` | %s |\n", cell(useOf(c)), cell(c.Short), cell(strings.TrimSpace(example)),
+			strings.Join(statuses, ", "))
 	}
 	b.WriteString("\n### Global flags\n\n")
 	flagRows(&b, root.PersistentFlags())
@@ -72,7 +73,8 @@ func useOf(c *cobra.Command) string {
 func flagRows(b *strings.Builder, flags *pflag.FlagSet) {
 	b.WriteString("| Flag | Description |\n|---|---|\n")
 	flags.VisitAll(func(f *pflag.Flag) {
-		fmt.Fprintf(b, "| `%s` | %s |\n", strings.ReplaceAll(flagSyntax(f), "|", `\|`), strings.ReplaceAll(flagUsage(f), "|", `\|`))
+		fmt.Fprintf(b, "| `%s` | %s |\n", strings.ReplaceAll(flagSyntax(f), "|", `\|`),
+			strings.ReplaceAll(flagUsage(f), "|", `\|`))
 	})
 }
 

@@ -40,7 +40,8 @@ func Main(ctx context.Context, p cli.Process) int {
 // root builds the felixctl command tree.
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
-		Use: "felixctl", Short: "Manage Felix streams, caches, records, consumer groups and clusters", Version: cli.Version,
+		Use: "felixctl", Short: "Manage Felix streams, caches, records, consumer groups and clusters",
+		Version: cli.Version,
 		Long: `felixctl is the command-line client for Felix. Each command group uses a different server endpoint:
 
   Native commands   --brokers and --token-file
@@ -70,7 +71,8 @@ Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 serv
 	root.AddCommand(kafkacmd.Commands(a.App)...)
 	root.AddCommand(admincmd.Commands(a.App)...)
 	root.AddCommand(nativecmd.Commands(a.App)...)
-	root.AddCommand(cli.ForServer(cli.NoServer, a.contextCommand(), a.tokenCommand(), a.versionCommand(), a.completionsCommand(), a.manCommand())...)
+	root.AddCommand(cli.ForServer(cli.NoServer, a.contextCommand(), a.tokenCommand(), a.versionCommand(),
+		a.completionsCommand(), a.manCommand())...)
 	root.InitDefaultHelpCmd()
 	if help, _, err := root.Find([]string{"help"}); err == nil {
 		help.Args = validateHelpTopic

@@ -22,11 +22,17 @@ func TestUsageErrors(t *testing.T) {
 		{"no_topic", []string{"consume"}, "is missing: felixctl "},
 		{"bad_output", []string{"topic", "list", "-o", "xml"}, "must be table or json"},
 		{"bad_brokers", []string{"topic", "list", "--brokers", "here:there"}, "expected host:port"},
-		{"tenant_without_token", []string{"topic", "list", "--tenant", "acme"}, "omit them if the listener does not use SASL"},
+		{
+			"tenant_without_token", []string{"topic", "list", "--tenant", "acme"},
+			"omit them if the listener does not use SASL",
+		},
 		{"bad_config", []string{"topic", "create", "t", "--set", "x"}, "expected name=value"},
 		{"bad_position", []string{"consume", "t", "--from", "noon"}, "invalid position"},
 		{"bad_format", []string{"consume", "t", "--format", "%x"}, "unknown"},
-		{"help_for_unknown_command", []string{"help", "stream", "lst"}, "unknown command \"lst\" for \"felixctl stream\": did you mean"},
+		{
+			"help_for_unknown_command", []string{"help", "stream", "lst"},
+			"unknown command \"lst\" for \"felixctl stream\": did you mean",
+		},
 		{"empty_name", []string{"stream", "rm", "a", "", "--yes"}, "NAME is empty"},
 		{"two_tokens", []string{"pub", "s", "m", "--token", "x", "--token-file", "y"}, "mutually exclusive"},
 		{"two_outputs", []string{"topic", "list", "-o", "table", "--json"}, "mutually exclusive"},
@@ -57,7 +63,8 @@ func TestUnreachableServer(t *testing.T) {
 	for _, args := range [][]string{{"topic", "list"}, {"produce", "t", "m"}, {"consume", "t"}, {"topic", "delete", "t", "--yes"}} {
 		t.Run(args[0], func(t *testing.T) {
 			got := runCtl(t, "", []string{"FELIX_BROKERS=" + addr}, args...)
-			if got.status != cli.ExitUnreachable || !strings.Contains(got.err, addr) || !strings.Contains(got.err, "felix serve") {
+			if got.status != cli.ExitUnreachable || !strings.Contains(got.err, addr) ||
+				!strings.Contains(got.err, "felix serve") {
 				t.Errorf("got %+v, want status %d, the address and a hint", got, cli.ExitUnreachable)
 			}
 		})
@@ -92,7 +99,8 @@ func TestHelpOmitsGlobalFlags(t *testing.T) {
 		{[]string{"stream", "ls", "--help"}, "--namespace", "--controlplane-url"},
 		{[]string{"stream"}, "felixctl --help", "--controlplane-url"},
 	} {
-		if got := expectRun(t, cli.ExitOK, "", tt.args, tt.with); strings.Contains(got.out, tt.without) || got.err != "" {
+		if got := expectRun(t, cli.ExitOK, "", tt.args, tt.with); strings.Contains(got.out, tt.without) ||
+			got.err != "" {
 			t.Errorf("%v: got %s%s, want it without %s", tt.args, got.out, got.err, tt.without)
 		}
 	}
@@ -102,7 +110,8 @@ func TestUnresponsiveServer(t *testing.T) {
 	addr := unresponsiveAddr(t)
 	for _, args := range [][]string{{"topic", "list"}, {"produce", "t", "m"}, {"consume", "t"}, {"topic", "delete", "t", "--yes"}} {
 		t.Run(args[0]+args[1], func(t *testing.T) {
-			expectRun(t, cli.ExitUnreachable, "", append(args, "--timeout", "100ms", "--brokers", addr), "no response from the server at "+addr+" within 100ms")
+			expectRun(t, cli.ExitUnreachable, "", append(args, "--timeout", "100ms", "--brokers", addr),
+				"no response from the server at "+addr+" within 100ms")
 		})
 	}
 }

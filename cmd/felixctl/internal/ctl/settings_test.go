@@ -44,7 +44,8 @@ func TestContextPrecedence(t *testing.T) {
 			}
 		})
 	}
-	if got := runCtl(t, "", []string{home}, "topic", "list", "--context", "three"); got.status != cli.ExitNotFound || !strings.Contains(got.err, "one, two") {
+	if got := runCtl(t, "", []string{home}, "topic", "list", "--context", "three"); got.status != cli.ExitNotFound ||
+		!strings.Contains(got.err, "one, two") {
 		t.Errorf("an unknown context: got %+v", got)
 	}
 	if got := runCtl(t, "", nil, "topic", "list", "--context", "three"); got.status != cli.ExitNotFound {
@@ -63,7 +64,9 @@ func TestContextSecurity(t *testing.T) {
 	} {
 		a := &app{&cli.App{}}
 		root := a.root()
-		c := cli.ContextSettings{"tenant": "t", "token_file": "f", "ca_file": "ca.pem", "server_name": "s", "kafka_security": name}
+		c := cli.ContextSettings{
+			"tenant": "t", "token_file": "f", "ca_file": "ca.pem", "server_name": "s", "kafka_security": name,
+		}
 		if err := a.ApplyContext(root, cli.KafkaServer, c); err != nil {
 			t.Fatal(err)
 		}
@@ -92,7 +95,8 @@ func TestDevelopmentContext(t *testing.T) {
 // its file count as one setting.
 func TestSettingPrecedence(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config.toml")
-	text := "current = 'c'\n[context.c]\nbrokers = 'ctx:1'\nkafka_brokers = 'ctx:2'\nkafka_security = 'plaintext'\ntoken_file = 'ctx-file'\n" +
+	text := "current = 'c'\n[context.c]\nbrokers = 'ctx:1'\nkafka_brokers = 'ctx:2'\nkafka_security = " +
+		"'plaintext'\ntoken_file = 'ctx-file'\n" +
 		"controlplane_url = 'http://ctx'\ncontrolplane_token = 'ctx-token'\nnamespace = 'ctx-ns'\n"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -103,13 +107,28 @@ func TestSettingPrecedence(t *testing.T) {
 		args []string
 		want cli.Settings
 	}{
-		{"context", nil, []string{"sub", "s"}, cli.Settings{Brokers: "ctx:1", TokenFile: "ctx-file", Namespace: "ctx-ns", ControlURL: "http://ctx", ControlToken: "ctx-token"}},
-		{"kafka_context", nil, []string{"consume", "s"}, cli.Settings{Brokers: "ctx:2", Namespace: "ctx-ns", ControlURL: "http://ctx", ControlToken: "ctx-token"}},
+		{
+			"context", nil, []string{"sub", "s"}, cli.Settings{
+				Brokers: "ctx:1", TokenFile: "ctx-file", Namespace: "ctx-ns", ControlURL: "http://ctx",
+				ControlToken: "ctx-token",
+			},
+		},
+		{
+			"kafka_context", nil, []string{"consume", "s"}, cli.Settings{
+				Brokers: "ctx:2", Namespace: "ctx-ns", ControlURL: "http://ctx", ControlToken: "ctx-token",
+			},
+		},
 		{
 			"environment",
-			[]string{"FELIX_BROKERS=env:1", "FELIX_AUTH_TOKEN=env-token", "FELIX_NAMESPACE=env-ns", "FELIX_CONTROLPLANE_URL=http://env", "FELIX_CONTROLPLANE_TOKEN_FILE=env-file"},
+			[]string{
+				"FELIX_BROKERS=env:1", "FELIX_AUTH_TOKEN=env-token", "FELIX_NAMESPACE=env-ns",
+				"FELIX_CONTROLPLANE_URL=http://env", "FELIX_CONTROLPLANE_TOKEN_FILE=env-file",
+			},
 			[]string{"sub", "s"},
-			cli.Settings{Brokers: "env:1", Token: "env-token", Namespace: "env-ns", ControlURL: "http://env", ControlTokenFile: "env-file"},
+			cli.Settings{
+				Brokers: "env:1", Token: "env-token", Namespace: "env-ns", ControlURL: "http://env",
+				ControlTokenFile: "env-file",
+			},
 		},
 		{
 			"kafka_environment",
@@ -119,9 +138,18 @@ func TestSettingPrecedence(t *testing.T) {
 		},
 		{
 			"flag",
-			[]string{"FELIX_BROKERS=env:1", "FELIX_AUTH_TOKEN=env-token", "FELIX_NAMESPACE=env-ns", "FELIX_CONTROLPLANE_URL=http://env", "FELIX_CONTROLPLANE_TOKEN=env-token"},
-			[]string{"sub", "s", "--brokers", "flag:1", "--token-file", "flag-file", "-n", "flag-ns", "--controlplane-url", "http://flag", "--controlplane-token-file", "flag-file"},
-			cli.Settings{Brokers: "flag:1", TokenFile: "flag-file", Namespace: "flag-ns", ControlURL: "http://flag", ControlTokenFile: "flag-file"},
+			[]string{
+				"FELIX_BROKERS=env:1", "FELIX_AUTH_TOKEN=env-token", "FELIX_NAMESPACE=env-ns",
+				"FELIX_CONTROLPLANE_URL=http://env", "FELIX_CONTROLPLANE_TOKEN=env-token",
+			},
+			[]string{
+				"sub", "s", "--brokers", "flag:1", "--token-file", "flag-file", "-n", "flag-ns", "--controlplane-url",
+				"http://flag", "--controlplane-token-file", "flag-file",
+			},
+			cli.Settings{
+				Brokers: "flag:1", TokenFile: "flag-file", Namespace: "flag-ns", ControlURL: "http://flag",
+				ControlTokenFile: "flag-file",
+			},
 		},
 	}
 	for _, tt := range tests {
@@ -138,7 +166,8 @@ func TestSettingPrecedence(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := cli.Settings{
-				Brokers: a.Brokers, Token: a.Token, TokenFile: a.TokenFile, Namespace: a.Namespace, ControlURL: a.ControlURL,
+				Brokers: a.Brokers, Token: a.Token, TokenFile: a.TokenFile, Namespace: a.Namespace,
+				ControlURL:   a.ControlURL,
 				ControlToken: a.ControlToken, ControlTokenFile: a.ControlTokenFile,
 			}
 			if got != tt.want {
@@ -174,7 +203,8 @@ func TestClearTextTokenWarning(t *testing.T) {
 			if err := a.ResolveSettings(list); err != nil {
 				t.Fatal(err)
 			}
-			if got := errs.String(); strings.Count(got, "in clear text") != tt.warns || strings.Contains(got, "hunter2") {
+			if got := errs.String(); strings.Count(got, "in clear text") != tt.warns ||
+				strings.Contains(got, "hunter2") {
 				t.Errorf("got %q, want %d warnings", got, tt.warns)
 			}
 		})
@@ -184,12 +214,17 @@ func TestClearTextTokenWarning(t *testing.T) {
 func TestTLSAndSASLMismatch(t *testing.T) {
 	plain := newServer(t)
 	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", "--tls", plain.brokersFlag()}, "omit --tls")
-	expectRun(t, cli.ExitRejected, "", []string{"topic", "list", "--tenant", "a", "--token", "b", plain.brokersFlag()}, "omit --tenant")
+	expectRun(t, cli.ExitRejected, "", []string{"topic", "list", "--tenant", "a", "--token", "b", plain.brokersFlag()},
+		"omit --tenant")
 	sasl := newServer(t, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_KAFKA_TLS=false", "FELIX_ALLOW_INSECURE=1")
 	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", sasl.brokersFlag()}, "pass --tenant and --token")
-	expectRun(t, cli.ExitRejected, "", []string{"topic", "list", "--tenant", "acme", "--token", "wrong", sasl.brokersFlag()}, "check --tenant and --token")
+	expectRun(t, cli.ExitRejected, "",
+		[]string{"topic", "list", "--tenant", "acme", "--token", "wrong", sasl.brokersFlag()},
+		"check --tenant and --token")
 	expectRun(t, cli.ExitOK, "", []string{"topic", "list", "--tenant", "acme", "--token", "secret", sasl.brokersFlag()})
 	secure := newServer(t, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_KAFKA_TLS=true")
-	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", secure.brokersFlag()}, "if the server uses TLS, pass --tls or --ca-file")
-	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", "--tls", secure.brokersFlag()}, "specify the CA with --ca-file")
+	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", secure.brokersFlag()},
+		"if the server uses TLS, pass --tls or --ca-file")
+	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", "--tls", secure.brokersFlag()},
+		"specify the CA with --ca-file")
 }

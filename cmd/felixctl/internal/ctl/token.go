@@ -122,7 +122,8 @@ func (r *tokenRow) table() [][]string {
 	if r.Actor != "" {
 		rows = append(rows, []string{"actor", r.Actor})
 	}
-	rows = append(rows, []string{"audience", r.Audience}, []string{"key", r.KeyID}, []string{"issued", r.Issued.Format(time.RFC3339)})
+	rows = append(rows, []string{"audience", r.Audience}, []string{"key", r.KeyID},
+		[]string{"issued", r.Issued.Format(time.RFC3339)})
 	if r.NotBefore != nil {
 		rows = append(rows, []string{"not before", r.NotBefore.Format(time.RFC3339)})
 	}
@@ -156,7 +157,8 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 	}
 	mint.Flags().StringVar(&key, "key", developmentKeyFile, "PEM `file` containing the signing key")
 	mint.Flags().StringVar(&principal, "principal", "p:developer", "principal that the token identifies")
-	mint.Flags().StringVar(&audience, "audience", "broker", "token `audience`: broker for the client listeners, or controlplane for the control API")
+	mint.Flags().StringVar(&audience, "audience", "broker",
+		"token `audience`: broker for the client listeners, or controlplane for the control API")
 	mint.Flags().StringArrayVar(&permissions, "allow", nil, "grant this `action:object` permission (repeatable)")
 	mint.Flags().DurationVar(&ttl, "ttl", time.Hour, "token lifetime, at most 720h; only for the tenant \"default\"")
 	cli.CompleteFlag(mint, "audience", "broker", "controlplane")
@@ -182,7 +184,8 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 		}
 		if claims.Tenant != cli.DevelopmentTenant {
 			if cmd.Flags().Changed("ttl") {
-				return cli.UsageErrorf("--ttl applies only to tenant %q: for other tenants the node decides the lifetime", cli.DevelopmentTenant)
+				return cli.UsageErrorf("--ttl applies only to tenant %q: "+
+					"for other tenants the node decides the lifetime", cli.DevelopmentTenant)
 			}
 			token, err := a.requestDevToken(cmd.Context(), filepath.Dir(key), claims, permissions)
 			if err != nil {
@@ -232,7 +235,8 @@ func (a *app) printToken(token string) error {
 func readSigner(path string) (*auth.Signer, error) {
 	text, err := cli.ReadLimited(path, 64<<10)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, cli.NotFoundErrorf("no signing key at %s: run `felix serve` with default settings to create it, or specify --key", path)
+		return nil, cli.NotFoundErrorf("no signing key at %s: run `felix serve` with default settings to create it, "+
+			"or specify --key", path)
 	}
 	if err != nil {
 		return nil, cli.UsageErrorf("--key: %w", err)

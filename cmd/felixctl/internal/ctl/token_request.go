@@ -23,13 +23,15 @@ func (a *app) requestDevToken(ctx context.Context, dir string, claims auth.Claim
 	text, err := cli.ReadLimited(filepath.Join(dir, developmentBootstrapFile), 64<<10)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return "", cli.NotFoundErrorf("no development node files in %s: run `felix serve` with default settings in this directory, or point --key at the node's signing key", dir)
+		return "", cli.NotFoundErrorf("no development node files in %s: "+
+			"run `felix serve` with default settings in this directory, or point --key at the node's signing key", dir)
 	case err != nil:
 		return "", cli.UsageErrorf("--key: %w", err)
 	}
 	var node struct{ URL, Token string }
 	if err := json.Unmarshal(text, &node); err != nil {
-		return "", cli.UsageErrorf("--key: %s is not a valid bootstrap file", filepath.Join(dir, developmentBootstrapFile))
+		return "", cli.UsageErrorf("--key: %s is not a valid bootstrap file",
+			filepath.Join(dir, developmentBootstrapFile))
 	}
 	c := a.NewBootstrapClient(node.URL, node.Token)
 	defer c.Close()
@@ -38,9 +40,11 @@ func (a *app) requestDevToken(ctx context.Context, dir string, claims auth.Claim
 		in.Requested, in.Permissions = []string{}, allow
 	}
 	var out apitypes.Token
-	err = c.Do(ctx, http.MethodPost, cli.JoinPath("internal", "bootstrap", "tenants", claims.Tenant, "dev-token"), in, &out)
+	err = c.Do(ctx, http.MethodPost, cli.JoinPath("internal", "bootstrap", "tenants", claims.Tenant, "dev-token"), in,
+		&out)
 	var serverErr *cli.APIError
-	if errors.As(err, &serverErr) && serverErr.Status == http.StatusUnauthorized || cli.ExitStatusOf(err) == cli.ExitUnreachable {
+	if errors.As(err, &serverErr) && serverErr.Status == http.StatusUnauthorized ||
+		cli.ExitStatusOf(err) == cli.ExitUnreachable {
 		return "", cli.UnreachableErrorf("the development node for %s is not running: start it with `felix serve`", dir)
 	}
 	return out.Token, cli.WithOp("create token", err)

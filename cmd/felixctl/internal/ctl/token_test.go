@@ -30,12 +30,17 @@ func TestTokenShow(t *testing.T) {
 			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN=a.b.c"}, "token", "show", "--token-file", file)
 		},
 		"file_over_file_variable": func() runResult {
-			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file + ".none"}, "token", "show", "--token-file", file)
+			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file + ".none"}, "token", "show", "--token-file",
+				file)
 		},
 		"token_over_variables": func() runResult {
-			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN=a.b.c", "FELIX_AUTH_TOKEN_FILE=" + file + ".none"}, "token", "show", "--token", token)
+			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN=a.b.c", "FELIX_AUTH_TOKEN_FILE=" + file + ".none"}, "token",
+				"show", "--token", token)
 		},
-		"file_variable": func() runResult { return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file}, "token", "show") },
+		"file_variable": func() runResult {
+			return runCtl(t, "", []string{"FELIX_AUTH_TOKEN_FILE=" + file}, "token",
+				"show")
+		},
 	} {
 		got := run()
 		if got.status != cli.ExitOK || got.err != "" || strings.Contains(got.out, token) {
@@ -49,7 +54,8 @@ func TestTokenShow(t *testing.T) {
 	}
 	got := runCtl(t, "", nil, "token", "show", filepath.Join(dev, "api-token"), "-o", "json")
 	var row tokenRow
-	if err := json.Unmarshal([]byte(got.out), &row); err != nil || row.Audience != auth.AudienceControlPlane || row.Expired || row.Token != "" {
+	if err := json.Unmarshal([]byte(got.out), &row); err != nil || row.Audience != auth.AudienceControlPlane ||
+		row.Expired || row.Token != "" {
 		t.Errorf("got %+v from %+v, %v", row, got, err)
 	}
 }
@@ -72,7 +78,8 @@ func TestTokenShowErrors(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			got := runCtl(t, tt.in, nil, append([]string{"token", "show"}, tt.args...)...)
-			if got.status != tt.status || !strings.Contains(got.err, tt.want) || strings.Contains(got.err, "secret words") {
+			if got.status != tt.status || !strings.Contains(got.err, tt.want) ||
+				strings.Contains(got.err, "secret words") {
 				t.Errorf("got %+v, want status %d and %q", got, tt.status, tt.want)
 			}
 		})
@@ -82,7 +89,8 @@ func TestTokenShowErrors(t *testing.T) {
 func TestTokenMint(t *testing.T) {
 	dev := newServer(t, "api_bind=").devDir()
 	key := filepath.Join(dev, "signing-key.pem")
-	got := runCtl(t, "", nil, "token", "mint", "--key", key, "--principal", "p:reader", "--allow", "stream.subscribe:stream:default/*/*", "--ttl", "8h")
+	got := runCtl(t, "", nil, "token", "mint", "--key", key, "--principal", "p:reader", "--allow",
+		"stream.subscribe:stream:default/*/*", "--ttl", "8h")
 	if got.status != cli.ExitOK {
 		t.Fatalf("got %+v", got)
 	}
@@ -90,7 +98,8 @@ func TestTokenMint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if u.Tenant != "default" || u.Principal != "p:reader" || u.Audience != auth.AudienceBroker || len(u.Permissions) != 1 || u.Expires.Sub(u.Issued) != 8*time.Hour {
+	if u.Tenant != "default" || u.Principal != "p:reader" || u.Audience != auth.AudienceBroker ||
+		len(u.Permissions) != 1 || u.Expires.Sub(u.Issued) != 8*time.Hour {
 		t.Errorf("got %+v", u)
 	}
 	// The minted token must have the same key ID as the node's own tokens.
@@ -101,9 +110,11 @@ func TestTokenMint(t *testing.T) {
 	if o, err := auth.Look(strings.TrimSpace(string(own))); err != nil || o.KeyID != u.KeyID {
 		t.Errorf("got key %s, want %s, %v", u.KeyID, o.KeyID, err)
 	}
-	got = runCtl(t, "", nil, "token", "mint", "--key", key, "--audience", "controlplane", "--tenant", "default", "--json")
+	got = runCtl(t, "", nil, "token", "mint", "--key", key, "--audience", "controlplane", "--tenant", "default",
+		"--json")
 	var row tokenRow
-	if err := json.Unmarshal([]byte(got.out), &row); err != nil || row.Tenant != "default" || row.Audience != auth.AudienceControlPlane || row.Token == "" {
+	if err := json.Unmarshal([]byte(got.out), &row); err != nil || row.Tenant != "default" ||
+		row.Audience != auth.AudienceControlPlane || row.Token == "" {
 		t.Errorf("got %+v from %+v, %v", row, got, err)
 	}
 }
@@ -128,14 +139,21 @@ func TestTokenMintErrors(t *testing.T) {
 		{"too_long", []string{"--key", key, "--ttl", "10000h"}, cli.ExitUsage, "--ttl"},
 		{"too_short", []string{"--key", key, "--ttl", "0s"}, cli.ExitUsage, "--ttl"},
 		{"other_tenant_without_api", []string{"--key", key, "--tenant", "acme"}, cli.ExitNotFound, "felix serve"},
-		{"ttl_of_another_tenant", []string{"--key", key, "--tenant", "acme", "--ttl", "8h"}, cli.ExitUsage, "the node decides"},
-		{"permission", []string{"--key", key, "--allow", "stream.fly:stream:a/b/c"}, cli.ExitUsage, "valid actions are stream.publish, "},
+		{
+			"ttl_of_another_tenant", []string{"--key", key, "--tenant", "acme", "--ttl", "8h"}, cli.ExitUsage,
+			"the node decides",
+		},
+		{
+			"permission", []string{"--key", key, "--allow", "stream.fly:stream:a/b/c"}, cli.ExitUsage,
+			"valid actions are stream.publish, ",
+		},
 		{"principal", []string{"--key", key, "--principal", ""}, cli.ExitUsage, "principal"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			got := runCtl(t, "", nil, append([]string{"token", "mint"}, tt.args...)...)
-			if got.status != tt.status || got.out != "" || !strings.Contains(got.err, tt.want) || strings.Contains(got.err, "secret words") {
+			if got.status != tt.status || got.out != "" || !strings.Contains(got.err, tt.want) ||
+				strings.Contains(got.err, "secret words") {
 				t.Errorf("got %+v, want status %d and %q", got, tt.status, tt.want)
 			}
 		})
@@ -147,13 +165,18 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	c, dev := startDevNode(t)
 	key := "--key=" + filepath.Join(dev, "signing-key.pem")
 	mint := func(args ...string) string {
-		return strings.TrimSpace(expectRun(t, cli.ExitOK, "", append([]string{"token", "mint", key, "--tenant", "acme"}, args...)).out)
+		return strings.TrimSpace(expectRun(t, cli.ExitOK, "",
+			append([]string{"token", "mint", key, "--tenant", "acme"}, args...)).out)
 	}
 	expectRun(t, cli.ExitNotFound, "", []string{"token", "mint", key, "--tenant", "acme"}, "tenant acme does not exist")
 	expectRun(t, cli.ExitOK, "", []string{"tenant", "create", "acme", c})
-	expectRun(t, cli.ExitRejected, "", []string{"namespace", "ls", "--tenant", "acme", c}, "`felixctl token mint --tenant acme --audience controlplane`")
-	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--tenant", "acme", c}, "`felixctl token mint --tenant acme`")
-	acme := []string{"--tenant=acme", "--controlplane-token=" + mint("--audience", "controlplane"), "--token=" + mint(), c}
+	expectRun(t, cli.ExitRejected, "", []string{"namespace", "ls", "--tenant", "acme", c},
+		"`felixctl token mint --tenant acme --audience controlplane`")
+	expectRun(t, cli.ExitRejected, "", []string{"sub", "orders", "--tenant", "acme", c},
+		"`felixctl token mint --tenant acme`")
+	acme := []string{
+		"--tenant=acme", "--controlplane-token=" + mint("--audience", "controlplane"), "--token=" + mint(), c,
+	}
 	in := func(args ...string) []string { return append(args, acme...) }
 	expectRun(t, cli.ExitOK, "", in("namespace", "create", "shop"))
 	expectRun(t, cli.ExitOK, "", in("stream", "create", "orders", "-n", "shop"))
@@ -162,10 +185,12 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	expectRun(t, cli.ExitRejected, "", in("tenant", "ls")) // the token has no cluster-wide permissions
 
 	u, err := auth.Look(mint("--principal", "p:reader", "--allow", "stream.subscribe:stream:acme/shop/orders"))
-	if err != nil || u.Principal != "p:reader" || len(u.Permissions) != 1 || u.Permissions[0] != "stream.subscribe:stream:acme/shop/orders" {
+	if err != nil || u.Principal != "p:reader" || len(u.Permissions) != 1 ||
+		u.Permissions[0] != "stream.subscribe:stream:acme/shop/orders" {
 		t.Errorf("got %+v, %v", u, err)
 	}
-	expectRun(t, cli.ExitRejected, "", []string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "nothing is left")
+	expectRun(t, cli.ExitRejected, "",
+		[]string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "nothing is left")
 	if row := decode[tokenRow](t, expectRun(t, cli.ExitOK, "", []string{"token", "mint", key, "--tenant", "acme", "--json"})); row.Tenant != "acme" || row.Token == "" {
 		t.Errorf("got %+v", row)
 	}
@@ -175,5 +200,6 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dev, developmentBootstrapFile), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	expectRun(t, cli.ExitUnreachable, "", []string{"token", "mint", key, "--tenant", "acme"}, "is not running", "felix serve")
+	expectRun(t, cli.ExitUnreachable, "", []string{"token", "mint", key, "--tenant", "acme"}, "is not running",
+		"felix serve")
 }

@@ -13,18 +13,23 @@ import (
 func TestTopicLifecycle(t *testing.T) {
 	b := newServer(t).brokersFlag()
 	expectRun(t, cli.ExitOK, "", []string{"topic", "list", b}, "NAME")
-	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "3", "-c", "retention.ms=60000", b}, "orders", "3", "created")
+	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "3", "-c", "retention.ms=60000", b},
+		"orders", "3", "created")
 	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "orders", b}, "--if-not-exists")
 	expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "--if-not-exists", b}, "exists")
-	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "bad", "-c", "no.such.config=1", b}, "INVALID_CONFIG")
+	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "bad", "-c", "no.such.config=1", b},
+		"INVALID_CONFIG")
 	expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "many", "-r", "3", b}, "INVALID_REPLICATION_FACTOR")
 
 	list := decode[[]kafkacmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", b}))
-	if len(list) != 1 || list[0].Name != "orders" || list[0].Partitions != 3 || list[0].Replicas != 1 || list[0].Records != 0 {
+	if len(list) != 1 || list[0].Name != "orders" || list[0].Partitions != 3 || list[0].Replicas != 1 ||
+		list[0].Records != 0 {
 		t.Errorf("got %+v", list)
 	}
-	infos := decode[[]kafkacmd.TopicInfo](t, expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "--json", b}))
-	if len(infos) != 1 || len(infos[0].Partitions) != 3 || infos[0].Config["retention.ms"] != "60000" || infos[0].Partitions[2].End != 0 {
+	infos := decode[[]kafkacmd.TopicInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "--json", b}))
+	if len(infos) != 1 || len(infos[0].Partitions) != 3 || infos[0].Config["retention.ms"] != "60000" ||
+		infos[0].Partitions[2].End != 0 {
 		t.Errorf("got %+v", infos)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", b}, "HIGH WATERMARK", "retention.ms=60000")
@@ -34,10 +39,14 @@ func TestTopicLifecycle(t *testing.T) {
 	changes := decode[[]kafkacmd.ConfigChange](t, expectRun(t, cli.ExitOK, "", []string{
 		"topic", "config", "orders", "--set", "retention.bytes=1000000", "--unset", "retention.ms", "-o", "json", b,
 	}))
-	if len(changes) != 2 || changes[0] != (kafkacmd.ConfigChange{Topic: "orders", Name: "retention.bytes", Old: "-1", New: "1000000"}) || changes[1] != (kafkacmd.ConfigChange{Topic: "orders", Name: "retention.ms", Old: "60000", New: "604800000"}) {
+	if len(changes) != 2 ||
+		changes[0] != (kafkacmd.ConfigChange{Topic: "orders", Name: "retention.bytes", Old: "-1", New: "1000000"}) ||
+		changes[1] != (kafkacmd.ConfigChange{Topic: "orders", Name: "retention.ms", Old: "60000",
+			New: "604800000"}) {
 		t.Errorf("got %+v", changes)
 	}
-	expectRun(t, cli.ExitRejected, "", []string{"topic", "config", "orders", "--set", "retention.ms=soon", b}, "INVALID_CONFIG")
+	expectRun(t, cli.ExitRejected, "", []string{"topic", "config", "orders", "--set", "retention.ms=soon", b},
+		"INVALID_CONFIG")
 
 	expectRun(t, cli.ExitUsage, "", []string{"topic", "delete", "orders", b}, "--yes")
 	expectRun(t, cli.ExitNotFound, "", []string{"topic", "delete", "none", "--yes", b}, `"none" does not exist`)
@@ -48,12 +57,14 @@ func TestTopicLifecycle(t *testing.T) {
 
 func TestTopicIDsAndServerErrors(t *testing.T) {
 	b := newServer(t).brokersFlag()
-	id := decode[[]kafkacmd.CreateResult](t, expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "3", "-o", "json", b}))[0].ID
+	id := decode[[]kafkacmd.CreateResult](t,
+		expectRun(t, cli.ExitOK, "", []string{"topic", "create", "orders", "-p", "3", "-o", "json", b}))[0].ID
 	if _, err := ids.ParseTopicID(id); err != nil {
 		t.Errorf("create: %v", err)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", b}, "id     "+id)
-	infos := decode[[]kafkacmd.TopicInfo](t, expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "-o", "json", b}))
+	infos := decode[[]kafkacmd.TopicInfo](t,
+		expectRun(t, cli.ExitOK, "", []string{"topic", "describe", "orders", "-o", "json", b}))
 	rows := decode[[]kafkacmd.TopicRow](t, expectRun(t, cli.ExitOK, "", []string{"topic", "list", "-o", "json", b}))
 	if infos[0].ID != id || rows[0].ID != id || len(infos[0].IDBase64) != 22 {
 		t.Errorf("topic ID differs between commands: %s, %+v, %+v", id, infos[0], rows[0])
@@ -62,9 +73,12 @@ func TestTopicIDsAndServerErrors(t *testing.T) {
 	if got := expectRun(t, cli.ExitRejected, "", []string{"topic", "create", "orders", b}, "failed"); strings.Contains(got.out, " 0 ") {
 		t.Errorf("failed create shows a partition count of 0: %s", got.out)
 	}
-	expectRun(t, cli.ExitNotFound, "", []string{"topic", "delete", "orders", "none", "--yes", b}, "nothing was deleted", `"none" does not exist`)
-	expectRun(t, cli.ExitUsage, "", []string{"topic", "delete", "orders", b}, "to permanently delete orders (0 records), pass --yes")
-	expectRun(t, cli.ExitNotFound, "", []string{"produce", "orders", "x", "-p", "9", b}, "orders has no partition 9 (partition count: 3)")
+	expectRun(t, cli.ExitNotFound, "", []string{"topic", "delete", "orders", "none", "--yes", b}, "nothing was deleted",
+		`"none" does not exist`)
+	expectRun(t, cli.ExitUsage, "", []string{"topic", "delete", "orders", b},
+		"to permanently delete orders (0 records), pass --yes")
+	expectRun(t, cli.ExitNotFound, "", []string{"produce", "orders", "x", "-p", "9", b},
+		"orders has no partition 9 (partition count: 3)")
 	got := expectRun(t, cli.ExitRejected, "", []string{"produce", "no such", "x", b}, "1 to 249 of")
 	if got.out != "" {
 		t.Errorf("failed command wrote %q to standard output", got.out)
@@ -83,8 +97,14 @@ func TestTopicCreateConfigFlag(t *testing.T) {
 		"file_first":       {[]string{"--config", file, "topic", "create", "t"}, nil, file, nil},
 		"file_last":        {[]string{"topic", "create", "t", "--config=" + file}, nil, file, nil},
 		"path_with_equals": {[]string{"topic", "create", "t", "--config", "./a=b"}, nil, "./a=b", nil},
-		"both":             {[]string{"--config", file, "topic", "create", "t", "--config", "a=1", "-c", "b=2", "--set", "c="}, nil, file, []string{"a=1", "b=2", "c="}},
-		"environment":      {[]string{"topic", "create", "t", "--config", "a=1"}, []string{"FELIX_CLI_CONFIG=" + file}, file, []string{"a=1"}},
+		"both": {
+			[]string{"--config", file, "topic", "create", "t", "--config", "a=1", "-c", "b=2", "--set", "c="}, nil,
+			file, []string{"a=1", "b=2", "c="},
+		},
+		"environment": {
+			[]string{"topic", "create", "t", "--config", "a=1"}, []string{"FELIX_CLI_CONFIG=" + file}, file,
+			[]string{"a=1"},
+		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

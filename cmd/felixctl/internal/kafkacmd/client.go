@@ -127,15 +127,18 @@ func (a *app) ping(ctx context.Context, c *kafkaClient) error {
 	}
 	var unknown x509.UnknownAuthorityError
 	if errors.As(err, &unknown) {
-		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --ca-file", a.Brokers)
+		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: "+
+			"specify the CA with --ca-file", a.Brokers)
 	}
 	var name x509.HostnameError
 	if errors.As(err, &name) {
-		return cli.UnreachableErrorf("the certificate of %s does not match the host name (%w): set the expected name with --server-name", a.Brokers, err)
+		return cli.UnreachableErrorf("the certificate of %s does not match the host name (%w): "+
+			"set the expected name with --server-name", a.Brokers, err)
 	}
 	var plaintext tls.RecordHeaderError
 	if errors.As(err, &plaintext) {
-		return cli.UnreachableErrorf("the server at %s does not use TLS: omit --tls, --ca-file and --server-name", a.Brokers)
+		return cli.UnreachableErrorf("the server at %s does not use TLS: omit --tls, --ca-file and --server-name",
+			a.Brokers)
 	}
 	hint := "start a server with `felix serve`, or check --brokers"
 	var dial *net.OpError

@@ -39,7 +39,8 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 		ValidArgsFunction: a.completeTopic,
 	}
 	fl := consume.Flags()
-	fl.StringVar(&f.from, "from", "earliest", "start position: earliest, latest, an offset, -N (last N per partition) or @TIME")
+	fl.StringVar(&f.from, "from", "earliest",
+		"start position: earliest, latest, an offset, -N (last N per partition) or @TIME")
 	fl.Int64VarP(&f.count, "count", "c", 0, "stop after this many records; 0 means no limit")
 	fl.Int32SliceVarP(&f.partitions, "partition", "p", nil, "read only these partitions")
 	fl.BoolVarP(&f.exit, "exit", "e", false, "stop at the current end of the topic")

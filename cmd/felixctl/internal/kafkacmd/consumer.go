@@ -51,7 +51,8 @@ func (r *consumer) start(ctx context.Context, from recordio.Position) error {
 	if err != nil {
 		return err
 	}
-	r.client, err = r.app.connect(setup, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(), kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)),
+	r.client, err = r.app.connect(setup, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
+		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)),
 		kgo.WithHooks(r.monitor), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}))
 	return err
 }
@@ -68,7 +69,8 @@ func (r *consumer) plan(ctx context.Context, c *kafkaClient, from recordio.Posit
 	}
 	for _, p := range r.flags.partitions {
 		if _, ok := details[r.topic].Partitions[p]; !ok {
-			return nil, cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", r.topic, p, len(details[r.topic].Partitions))
+			return nil, cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", r.topic, p,
+				len(details[r.topic].Partitions))
 		}
 	}
 	ranges := map[partitionKey]logRange{}
@@ -220,11 +222,13 @@ func (r *consumer) checkIdle(ctx context.Context) error {
 	addr, connErr := r.monitor.Unreachable()
 	switch {
 	case connErr != nil:
-		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s is unreachable: %w", r.topic, rest, addr, connErr)
+		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s is unreachable: %w", r.topic,
+			rest, addr, connErr)
 	case r.lastFetchErr != nil:
 		return r.lastFetchErr
 	default:
-		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s returned no records for %s; try a longer --timeout",
+		return cli.UnreachableErrorf("%s was not read to its end (%s): the server at %s returned no records for %s; "+
+			"try a longer --timeout",
 			r.topic, rest, r.app.Brokers, r.app.Timeout)
 	}
 }
@@ -255,11 +259,13 @@ func (r *consumer) verifyEndOffsets(ctx context.Context) error {
 		s, ok := ranges[partitionKey{r.topic, p}]
 		switch {
 		case !ok:
-			return cli.NotFoundErrorf("%s partition %d no longer exists: read up to offset %d of %d", r.topic, p, r.next[p], r.ends[p])
+			return cli.NotFoundErrorf("%s partition %d no longer exists: read up to offset %d of %d", r.topic, p,
+				r.next[p], r.ends[p])
 		case s.err != nil:
 			return kafkaError(fmt.Sprintf("read %s partition %d at offset %d", r.topic, p, r.next[p]), s.err, "")
 		case s.end < r.ends[p]:
-			return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost", r.topic, p, s.end, r.ends[p])
+			return fmt.Errorf("%s partition %d was truncated to offset %d from %d while reading: records were lost",
+				r.topic, p, s.end, r.ends[p])
 		}
 		delete(r.ends, p)
 	}

@@ -22,7 +22,13 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 		t.Fatal(err)
 	}
 	t.Cleanup(fake.Close)
-	a := &app{&cli.App{Proc: cli.Process{Out: io.Discard, Err: io.Discard}, Settings: cli.Settings{Brokers: fake.ListenAddrs()[0], Timeout: 5 * time.Second}}}
+	a := &app{
+		&cli.App{
+			Proc: cli.Process{Out: io.Discard, Err: io.Discard}, Settings: cli.Settings{
+				Brokers: fake.ListenAddrs()[0], Timeout: 5 * time.Second,
+			},
+		},
+	}
 	r := &consumer{
 		app: a, flags: &consumeFlags{exit: true}, topic: "orders", monitor: recordio.NewConnMonitor(a.App),
 		print: func(dst []byte, _ *kgo.Record) []byte { return dst },
@@ -36,7 +42,8 @@ func newTestConsumer(t *testing.T, at, end int64) *consumer {
 	if err := seed.ProduceSync(t.Context(), kgo.StringRecord("a"), kgo.StringRecord("b")).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	r.client, err = a.connect(t.Context(), kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.WithHooks(r.monitor),
+	r.client, err = a.connect(t.Context(), kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)),
+		kgo.WithHooks(r.monitor),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{"orders": {0: kgo.NewOffset().At(at)}}))
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +67,8 @@ func TestConsumerStopsAtCompactedTail(t *testing.T) {
 
 func TestConsumerReportsTruncation(t *testing.T) {
 	err := newTestConsumer(t, 0, 5).run(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "truncated to offset 2 from 5") || cli.ExitStatusOf(err) != cli.ExitFailure {
+	if err == nil || !strings.Contains(err.Error(), "truncated to offset 2 from 5") ||
+		cli.ExitStatusOf(err) != cli.ExitFailure {
 		t.Errorf("got %v, want a data loss error", err)
 	}
 }

@@ -40,7 +40,8 @@ func kafkaError(op string, err error, message string) error {
 func kafkaHint(err error) string {
 	switch {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
-		return "see felixctl topic list, or create it with felixctl topic create; in-memory streams (--durable=false) are not visible to Kafka clients: use felixctl pub and sub"
+		return "see felixctl topic list, or create it with felixctl topic create; " +
+			"in-memory streams (--durable=false) are not visible to Kafka clients: use felixctl pub and sub"
 	case errors.Is(err, kerr.TopicAlreadyExists):
 		return "pass --if-not-exists to ignore this error"
 	case errors.Is(err, kerr.InvalidReplicationFactor):
@@ -53,11 +54,13 @@ func kafkaHint(err error) string {
 		return "check --tenant and --token"
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return "see felixctl group list"
-	case errors.Is(err, kerr.NonEmptyGroup), errors.Is(err, kerr.UnknownMemberID), errors.Is(err, kerr.StaleMemberEpoch):
+	case errors.Is(err, kerr.NonEmptyGroup), errors.Is(err, kerr.UnknownMemberID),
+		errors.Is(err, kerr.StaleMemberEpoch):
 		return "the group has members: stop them first"
 	case errors.Is(err, kerr.GroupSubscribedToTopic):
 		return "members of the group are subscribed to the topic: stop them first"
-	case errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.ClusterAuthorizationFailed), errors.Is(err, kerr.GroupAuthorizationFailed):
+	case errors.Is(err, kerr.TopicAuthorizationFailed), errors.Is(err, kerr.ClusterAuthorizationFailed),
+		errors.Is(err, kerr.GroupAuthorizationFailed):
 		return "your credentials lack the required permission"
 	case errors.Is(err, kerr.MessageTooLarge):
 		return "raise the topic's max.message.bytes (felixctl topic config NAME --set max.message.bytes=N)"

@@ -15,8 +15,10 @@ import (
 )
 
 func (a *app) groupCommand() *cobra.Command {
-	return cli.ParentCommand("group", "List, describe and delete consumer groups, and reset their offsets", []string{"groups"},
-		a.groupListCommand(), a.groupDescribeCommand(), a.groupResetOffsetsCommand(), a.groupDeleteCommand(), a.groupDeleteOffsetsCommand())
+	return cli.ParentCommand("group", "List, describe and delete consumer groups, and reset their offsets",
+		[]string{"groups"},
+		a.groupListCommand(), a.groupDescribeCommand(), a.groupResetOffsetsCommand(), a.groupDeleteCommand(),
+		a.groupDeleteOffsetsCommand())
 }
 
 // Group types reported by the broker. The type identifies the rebalance protocol.
@@ -33,7 +35,9 @@ const (
 )
 
 // groupStates lists the valid values of --state.
-var groupStates = []string{stateEmpty, "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling", stateDead}
+var groupStates = []string{
+	stateEmpty, "PreparingRebalance", "CompletingRebalance", "Stable", "Assigning", "Reconciling", stateDead,
+}
 
 // parseStates validates --state values, ignoring case, and returns their canonical spellings.
 func parseStates(list []string) ([]string, error) {
@@ -64,7 +68,8 @@ func (a *app) groupListCommand() *cobra.Command {
 		Use: "list", Aliases: []string{"ls"}, Short: "List consumer groups", Args: cli.NoArgs,
 		Example: "  felixctl group list --state Empty,Dead",
 	}
-	list.Flags().StringSliceVar(&states, "state", nil, "list only groups in these `states`: "+strings.Join(groupStates, ", "))
+	list.Flags().StringSliceVar(&states, "state", nil,
+		"list only groups in these `states`: "+strings.Join(groupStates, ", "))
 	cli.CompleteFlag(list, "state", groupStates...)
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		wanted, err := parseStates(states)
@@ -88,7 +93,10 @@ func (a *app) groupListCommand() *cobra.Command {
 		}
 		table := make([][]string, len(rows))
 		for i, r := range rows {
-			table[i] = []string{r.Group, cli.OrDash(r.State), cli.OrDash(r.Type), cli.OrDash(r.ProtocolType), cli.IntOrDash(int64(r.Members))}
+			table[i] = []string{
+				r.Group, cli.OrDash(r.State), cli.OrDash(r.Type), cli.OrDash(r.ProtocolType),
+				cli.IntOrDash(int64(r.Members)),
+			}
 		}
 		return a.PrintResult(rows, []string{"GROUP", "STATE", "TYPE", "PROTOCOL TYPE", "MEMBERS"}, table)
 	}
@@ -108,7 +116,8 @@ func (c *kafkaClient) listGroupsError(ctx context.Context, err error) error {
 func (c *kafkaClient) groupRows(ctx context.Context, listed kadm.ListedGroups, states []string) ([]GroupRow, error) {
 	var names []string
 	for name, g := range listed {
-		if g.GroupType == "" || strings.EqualFold(g.GroupType, groupTypeClassic) || strings.EqualFold(g.GroupType, groupTypeConsumer) {
+		if g.GroupType == "" || strings.EqualFold(g.GroupType, groupTypeClassic) ||
+			strings.EqualFold(g.GroupType, groupTypeConsumer) {
 			names = append(names, name)
 		}
 	}
@@ -119,7 +128,8 @@ func (c *kafkaClient) groupRows(ctx context.Context, listed kadm.ListedGroups, s
 	rows := make([]GroupRow, 0, len(listed))
 	for _, g := range listed.Sorted() {
 		row := GroupRow{
-			Group: g.Group, State: g.State, Type: strings.ToLower(g.GroupType), ProtocolType: g.ProtocolType, Members: -1, Coordinator: g.Coordinator,
+			Group: g.Group, State: g.State, Type: strings.ToLower(g.GroupType), ProtocolType: g.ProtocolType,
+			Members: -1, Coordinator: g.Coordinator,
 		}
 		if slices.Contains(names, g.Group) {
 			v, ok := views[g.Group]
@@ -231,8 +241,10 @@ func (c *kafkaClient) group(ctx context.Context, name string) (groupView, error)
 // unsupported type.
 func (c *kafkaClient) undescribedGroupError(ctx context.Context, name string) error {
 	listed, err := c.admin.ListGroups(ctx)
-	if g, ok := listed[name]; err == nil && ok && g.GroupType != "" && !strings.EqualFold(g.GroupType, groupTypeClassic) && !strings.EqualFold(g.GroupType, groupTypeConsumer) {
-		return cli.RejectedErrorf("group %q has type %s: felixctl supports only %s and %s groups", name, g.GroupType, groupTypeClassic, groupTypeConsumer)
+	if g, ok := listed[name]; err == nil && ok && g.GroupType != "" &&
+		!strings.EqualFold(g.GroupType, groupTypeClassic) && !strings.EqualFold(g.GroupType, groupTypeConsumer) {
+		return cli.RejectedErrorf("group %q has type %s: felixctl supports only %s and %s groups", name, g.GroupType,
+			groupTypeClassic, groupTypeConsumer)
 	}
 	return cli.NotFoundErrorf("group %q does not exist: see felixctl group list", name)
 }
@@ -276,11 +288,14 @@ func coordinatorOf(b kadm.BrokerDetail) Coordinator {
 // classicView converts a DescribeGroups result to a groupView.
 func classicView(g kadm.DescribedGroup) groupView {
 	v := groupView{
-		Name: g.Group, State: g.State, Type: groupTypeClassic, ProtocolType: g.ProtocolType, Protocol: g.Protocol, Coordinator: coordinatorOf(g.Coordinator),
-		Members: make([]GroupMember, 0, len(g.Members)),
+		Name: g.Group, State: g.State, Type: groupTypeClassic, ProtocolType: g.ProtocolType, Protocol: g.Protocol,
+		Coordinator: coordinatorOf(g.Coordinator),
+		Members:     make([]GroupMember, 0, len(g.Members)),
 	}
 	for _, m := range g.Members {
-		member := GroupMember{MemberID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost, Partitions: []TopicPartitions{}}
+		member := GroupMember{
+			MemberID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost, Partitions: []TopicPartitions{},
+		}
 		if m.InstanceID != nil {
 			member.InstanceID = *m.InstanceID
 		}
@@ -304,11 +319,14 @@ func classicView(g kadm.DescribedGroup) groupView {
 // consumerView converts a ConsumerGroupDescribe (KIP-848) result to a groupView.
 func consumerView(g kadm.DescribedConsumerGroup) groupView {
 	v := groupView{
-		Name: g.Group, State: g.State, Type: groupTypeConsumer, ProtocolType: "consumer", Protocol: g.AssignorName, Coordinator: coordinatorOf(g.Coordinator),
-		Members: make([]GroupMember, 0, len(g.Members)),
+		Name: g.Group, State: g.State, Type: groupTypeConsumer, ProtocolType: "consumer", Protocol: g.AssignorName,
+		Coordinator: coordinatorOf(g.Coordinator),
+		Members:     make([]GroupMember, 0, len(g.Members)),
 	}
 	for _, m := range g.Members {
-		member := GroupMember{MemberID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost, Partitions: partitionsOf(m.Assignment)}
+		member := GroupMember{
+			MemberID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost, Partitions: partitionsOf(m.Assignment),
+		}
 		if m.InstanceID != nil {
 			member.InstanceID = *m.InstanceID
 		}

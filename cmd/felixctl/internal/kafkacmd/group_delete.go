@@ -15,9 +15,11 @@ import (
 
 func (a *app) groupDeleteCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "delete GROUP...", Aliases: []string{"rm"}, Short: "Delete groups and their committed offsets", Args: cli.OneToNArgs(0),
-		Example:           "  felixctl group delete billing --yes",
-		Long:              "Delete groups and their committed offsets. Nothing is deleted if any group is missing or has members.",
+		Use: "delete GROUP...", Aliases: []string{"rm"}, Short: "Delete groups and their committed offsets",
+		Args:    cli.OneToNArgs(0),
+		Example: "  felixctl group delete billing --yes",
+		Long: "Delete groups and their committed offsets. Nothing is deleted if any group is missing " +
+			"or has members.",
 		ValidArgsFunction: a.completeGroups,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			names = cli.Unique(names)
@@ -94,13 +96,15 @@ func (a *app) reportGroupsDeleted(responses kadm.DeleteGroupResponses, cause err
 func (a *app) groupDeleteOffsetsCommand() *cobra.Command {
 	var topics []string
 	del := &cobra.Command{
-		Use: "delete-offsets GROUP", Short: "Delete a group's committed offsets for selected topics or partitions", Args: cli.OneToNArgs(1),
+		Use: "delete-offsets GROUP", Short: "Delete a group's committed offsets for selected topics or partitions",
+		Args: cli.OneToNArgs(1),
 		Long: `Delete a group's committed offsets for the selected topics or partitions. The group may have members,
 provided that none of them is subscribed to those topics.`,
 		Example:           `  felixctl group delete-offsets billing --topic orders --topic payments:0,1`,
 		ValidArgsFunction: a.completeGroup,
 	}
-	del.Flags().StringArrayVar(&topics, "topic", nil, "`topic` to select, as NAME or NAME:0,1,2 for specific partitions (repeatable)")
+	del.Flags().StringArrayVar(&topics, "topic", nil,
+		"`topic` to select, as NAME or NAME:0,1,2 for specific partitions (repeatable)")
 	del.RunE = func(cmd *cobra.Command, args []string) error {
 		sc, err := parseScope(topics)
 		if err != nil {
@@ -119,7 +123,8 @@ provided that none of them is subscribed to those topics.`,
 		if err != nil {
 			return err
 		}
-		words := fmt.Sprintf("permanently delete %d committed offset%s of group %s in %s", len(commits), cli.Plural(len(commits)), args[0], strings.Join(sc.topics(), ", "))
+		words := fmt.Sprintf("permanently delete %d committed offset%s of group %s in %s", len(commits),
+			cli.Plural(len(commits)), args[0], strings.Join(sc.topics(), ", "))
 		if err := a.Confirm(cli.EscapeUnprintable(words)); err != nil {
 			return err
 		}
@@ -130,7 +135,9 @@ provided that none of them is subscribed to those topics.`,
 
 // committedInScope returns the group's committed offsets within sc. It fails if sc names a topic or partition without
 // one.
-func (a *app) committedInScope(ctx context.Context, c *kafkaClient, group string, sc partitionScope) (map[partitionKey]committedOffset, error) {
+func (a *app) committedInScope(
+	ctx context.Context, c *kafkaClient, group string, sc partitionScope,
+) (map[partitionKey]committedOffset, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	if _, err := c.group(ctx, group); err != nil {
@@ -149,18 +156,22 @@ func (a *app) committedInScope(ctx context.Context, c *kafkaClient, group string
 	topics := topicsOf(out)
 	for topic, partitions := range sc {
 		if !slices.Contains(topics, topic) {
-			return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q: see felixctl group describe %s --offsets", group, topic, group)
+			return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q: "+
+				"see felixctl group describe %s --offsets", group, topic, group)
 		}
 		for _, p := range partitions {
 			if _, ok := out[partitionKey{topic, p}]; !ok {
-				return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q partition %d: see felixctl group describe %s --offsets", group, topic, p, group)
+				return nil, cli.NotFoundErrorf("group %q has no committed offset in topic %q partition %d: "+
+					"see felixctl group describe %s --offsets", group, topic, p, group)
 			}
 		}
 	}
 	return out, nil
 }
 
-func (a *app) deleteOffsets(ctx context.Context, c *kafkaClient, group string, commits map[partitionKey]committedOffset) error {
+func (a *app) deleteOffsets(
+	ctx context.Context, c *kafkaClient, group string, commits map[partitionKey]committedOffset,
+) error {
 	type deleted struct {
 		Topic     string `json:"topic"`
 		Partition int32  `json:"partition"`
@@ -176,7 +187,8 @@ func (a *app) deleteOffsets(ctx context.Context, c *kafkaClient, group string, c
 	}
 	responses, err := c.admin.DeleteOffsets(ctx, group, set)
 	if err != nil {
-		return kafkaError(fmt.Sprintf("delete offsets of group %s in %s", group, strings.Join(topicsOf(commits), ", ")), err, "")
+		return kafkaError(fmt.Sprintf("delete offsets of group %s in %s", group, strings.Join(topicsOf(commits), ", ")),
+			err, "")
 	}
 	var out cli.Results[deleted]
 	for _, key := range sortedPartitions(commits) {
@@ -186,7 +198,8 @@ func (a *app) deleteOffsets(ctx context.Context, c *kafkaClient, group string, c
 		}
 		err = kafkaError(fmt.Sprintf("delete offsets of group %s, topic %s partition %d", group, key.topic, key.partition), err, "")
 		before := commits[key].offset
-		out.Add(deleted{key.topic, key.partition, before, err == nil, cli.ErrorText(err)}, "deleted", err, key.topic, fmt.Sprint(key.partition), cli.IntOrDash(before))
+		out.Add(deleted{key.topic, key.partition, before, err == nil, cli.ErrorText(err)}, "deleted", err, key.topic,
+			fmt.Sprint(key.partition), cli.IntOrDash(before))
 	}
 	return out.Print(a.App, "TOPIC", "PARTITION", "COMMITTED")
 }

@@ -52,7 +52,8 @@ type groupSections struct{ offsets, members, state bool }
 func (a *app) groupDescribeCommand() *cobra.Command {
 	var parts groupSections
 	describe := &cobra.Command{
-		Use: "describe GROUP...", Aliases: []string{"info"}, Short: "Show a group's state, members, committed offsets and lag", Args: cli.OneToNArgs(0),
+		Use: "describe GROUP...", Aliases: []string{"info"},
+		Short: "Show a group's state, members, committed offsets and lag", Args: cli.OneToNArgs(0),
 		Long: `Show each group's state, protocol, coordinator and members. For each partition, show the committed offset,
 log start offset, high watermark, lag and owner. --state, --members and --offsets select sections.
 
@@ -107,7 +108,8 @@ func (c *kafkaClient) describeGroups(ctx context.Context, names []string, parts 
 			return nil, c.undescribedGroupError(ctx, name)
 		}
 		info := GroupInfo{
-			Group: name, State: v.State, Type: v.Type, ProtocolType: v.ProtocolType, Protocol: v.Protocol, Coordinator: v.Coordinator,
+			Group: name, State: v.State, Type: v.Type, ProtocolType: v.ProtocolType, Protocol: v.Protocol,
+			Coordinator: v.Coordinator,
 			MemberCount: len(v.Members),
 		}
 		if parts.members {
@@ -161,7 +163,9 @@ func (c *kafkaClient) groupOffsets(ctx context.Context, v groupView) ([]GroupOff
 	rows := map[partitionKey]*GroupOffset{}
 	row := func(key partitionKey) *GroupOffset {
 		if rows[key] == nil {
-			rows[key] = &GroupOffset{Topic: key.topic, Partition: key.partition, Committed: -1, Start: -1, End: -1, Lag: -1}
+			rows[key] = &GroupOffset{
+				Topic: key.topic, Partition: key.partition, Committed: -1, Start: -1, End: -1, Lag: -1,
+			}
 		}
 		return rows[key]
 	}
@@ -233,7 +237,10 @@ func (a *app) printGroup(info GroupInfo, parts groupSections, several, separator
 			{"state", info.State},
 			{"type", info.Type},
 			{"protocol", formatProtocol(info)},
-			{"coordinator", fmt.Sprintf("%d (%s:%d)", info.Coordinator.ID, info.Coordinator.Host, info.Coordinator.Port)},
+			{
+				"coordinator", fmt.Sprintf("%d (%s:%d)", info.Coordinator.ID, info.Coordinator.Host,
+					info.Coordinator.Port),
+			},
 			{"members", fmt.Sprint(info.MemberCount)},
 		}...)
 	}

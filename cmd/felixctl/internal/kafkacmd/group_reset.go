@@ -29,7 +29,9 @@ type resetFlags struct {
 }
 
 // targetFlags lists the flags that select the new offsets. Exactly one is required.
-var targetFlags = []string{"to-earliest", "to-latest", "to-offset", "shift-by", "to-datetime", "by-duration", "to-current", "from-file"}
+var targetFlags = []string{
+	"to-earliest", "to-latest", "to-offset", "shift-by", "to-datetime", "by-duration", "to-current", "from-file",
+}
 
 func (a *app) groupResetOffsetsCommand() *cobra.Command {
 	var f resetFlags
@@ -52,16 +54,19 @@ unless --topic selects a subset.`,
 		ValidArgsFunction: a.completeGroup,
 	}
 	fl := reset.Flags()
-	fl.StringArrayVar(&f.topics, "topic", nil, "`topic` to select, as NAME or NAME:0,1,2 for specific partitions (repeatable)")
+	fl.StringArrayVar(&f.topics, "topic", nil,
+		"`topic` to select, as NAME or NAME:0,1,2 for specific partitions (repeatable)")
 	fl.BoolVar(&f.allTopics, "all-topics", false, "select every partition for which the group has a committed offset")
 	fl.BoolVar(&f.earliest, "to-earliest", false, "reset to the log start offset")
 	fl.BoolVar(&f.latest, "to-latest", false, "reset to the high watermark")
 	fl.Int64Var(&f.offset, "to-offset", 0, "reset to this `offset`")
 	fl.Int64Var(&f.shift, "shift-by", 0, "add `N` to the committed offset; N may be negative")
-	fl.StringVar(&f.datetime, "to-datetime", "", "reset to the first record at or after this `time`, e.g. 2026-01-31T12:00:00Z")
+	fl.StringVar(&f.datetime, "to-datetime", "",
+		"reset to the first record at or after this `time`, e.g. 2026-01-31T12:00:00Z")
 	fl.StringVar(&f.ago, "by-duration", "", "reset to the first record no older than this `duration`, e.g. 90m or 36h")
 	fl.BoolVar(&f.current, "to-current", false, "keep the committed offset, or use the high watermark if there is none")
-	fl.StringVar(&f.file, "from-file", "", "reset to the offsets in this `file`, saved from group describe -o json; - reads standard input")
+	fl.StringVar(&f.file, "from-file", "",
+		"reset to the offsets in this `file`, saved from group describe -o json; - reads standard input")
 	fl.BoolVar(&f.execute, "execute", false, "apply the changes")
 	fl.BoolVar(&f.dryRun, "dry-run", false, "print the plan without applying it (the default)")
 	fl.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
@@ -139,13 +144,16 @@ func (f *resetFlags) target(fl *pflag.FlagSet, now time.Time) (resetTarget, erro
 	case "to-datetime":
 		ms, err := recordio.ParseTime(f.datetime, now)
 		if err != nil {
-			return resetTarget{}, cli.UsageErrorf("--to-datetime: invalid time %q: use a form like 2026-01-31T12:00:00Z, 2026-01-31T12:00:00+02:00 or 2026-01-31", f.datetime)
+			return resetTarget{},
+				cli.UsageErrorf("--to-datetime: invalid time %q: use a form like 2026-01-31T12:00:00Z, "+
+					"2026-01-31T12:00:00+02:00 or 2026-01-31", f.datetime)
 		}
 		return atTime(ms), nil
 	case "by-duration":
 		d, err := time.ParseDuration(f.ago)
 		if err != nil || d < 0 {
-			return resetTarget{}, cli.UsageErrorf("--by-duration: invalid duration %q: use a form like 30s, 90m or 36h", f.ago)
+			return resetTarget{},
+				cli.UsageErrorf("--by-duration: invalid duration %q: use a form like 30s, 90m or 36h", f.ago)
 		}
 		return atTime(now.Add(-d).UnixMilli()), nil
 	case "to-current":
@@ -324,12 +332,14 @@ func (r *resetter) partitions(ctx context.Context) ([]partitionKey, error) {
 			partitions = numbers[topic]
 		}
 		if len(numbers[topic]) == 0 {
-			return nil, cli.NotFoundErrorf("reset offsets of group %s: topic %q does not exist: see felixctl topic list", r.group, topic)
+			return nil, cli.NotFoundErrorf("reset offsets of group %s: topic %q does not exist: "+
+				"see felixctl topic list", r.group, topic)
 		}
 		for _, p := range partitions {
 			key := partitionKey{topic, p}
 			if !slices.Contains(numbers[topic], p) {
-				return nil, cli.NotFoundErrorf("reset offsets of group %s: %s has no partition %d (partition count: %d)", r.group, topic, p, len(numbers[topic]))
+				return nil, cli.NotFoundErrorf("reset offsets of group %s: "+
+					"%s has no partition %d (partition count: %d)", r.group, topic, p, len(numbers[topic]))
 			}
 			if r.target.kind != toFile || known[key] {
 				chosen[key] = true
@@ -374,7 +384,9 @@ func (c *kafkaClient) partitionNumbers(ctx context.Context, topics []string) (ma
 // planPartition computes the new offset of one partition. For a toPosition target, at is the resolved position.
 func (r *resetter) planPartition(key partitionKey, s logRange, at int64) (*ResetRow, error) {
 	current, has := r.commits[key]
-	row := &ResetRow{Topic: key.topic, Partition: key.partition, Old: -1, Start: s.start, End: s.end, Result: resultPlanned}
+	row := &ResetRow{
+		Topic: key.topic, Partition: key.partition, Old: -1, Start: s.start, End: s.end, Result: resultPlanned,
+	}
 	if has {
 		row.Old = current.offset
 	}
@@ -386,7 +398,8 @@ func (r *resetter) planPartition(key partitionKey, s logRange, at int64) (*Reset
 		}
 	case toShifted:
 		if !has {
-			return nil, cli.NotFoundErrorf("%s: no committed offset to shift: use a target other than --shift-by", r.errorPrefix(key))
+			return nil, cli.NotFoundErrorf("%s: no committed offset to shift: use a target other than --shift-by",
+				r.errorPrefix(key))
 		}
 		requested = saturatingAdd(current.offset, r.target.shift)
 	case toCurrent:
@@ -430,7 +443,8 @@ func (r *resetter) commit(ctx context.Context) error {
 	offsets := kadm.Offsets{}
 	for _, row := range r.rows {
 		// The old leader epoch does not apply to the new offset.
-		offsets.Add(kadm.Offset{Topic: row.Topic, Partition: row.Partition, At: row.New, LeaderEpoch: -1, Metadata: row.metadata})
+		offsets.Add(kadm.Offset{Topic: row.Topic, Partition: row.Partition, At: row.New, LeaderEpoch: -1,
+			Metadata: row.metadata})
 	}
 	responses, err := r.client.admin.CommitOffsets(ctx, r.group, offsets)
 	if err != nil {
@@ -486,7 +500,8 @@ func (r *resetter) print(executed, exists bool) error {
 			change = fmt.Sprintf("%+d", row.New-row.Old)
 		}
 		rows[i] = []string{
-			row.Topic, fmt.Sprint(row.Partition), cli.IntOrDash(row.Old), fmt.Sprint(row.New), change, cli.IntOrDash(row.Start), cli.IntOrDash(row.End), row.Result,
+			row.Topic, fmt.Sprint(row.Partition), cli.IntOrDash(row.Old), fmt.Sprint(row.New), change,
+			cli.IntOrDash(row.Start), cli.IntOrDash(row.End), row.Result,
 		}
 		if noted {
 			rows[i] = append(rows[i], row.Note)

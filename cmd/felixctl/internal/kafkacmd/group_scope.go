@@ -124,7 +124,8 @@ func parseOffsetFile(text []byte, group string) (from string, offsets map[partit
 	for _, o := range infos[i].Offsets {
 		key := partitionKey{o.Topic, o.Partition}
 		if _, twice := offsets[key]; twice || o.Topic == "" || o.Partition < 0 {
-			return "", nil, fmt.Errorf("%w: invalid or duplicate entry for topic %q partition %d", errBadOffsetFile, o.Topic, o.Partition)
+			return "", nil, fmt.Errorf("%w: invalid or duplicate entry for topic %q partition %d", errBadOffsetFile,
+				o.Topic, o.Partition)
 		}
 		if o.Committed >= 0 {
 			offsets[key] = committedOffset{offset: o.Committed, metadata: o.Metadata}

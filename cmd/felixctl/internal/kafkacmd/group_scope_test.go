@@ -51,7 +51,8 @@ func FuzzParseScope(f *testing.F) {
 			if partitions != nil {
 				again += ":" + cli.JoinCommas(partitions)
 			}
-			if got, err := parseScope([]string{again}); err != nil || cmp.Diff(got, sc) != "" || slices.Min(append(partitions, 0)) < 0 {
+			if got, err := parseScope([]string{again}); err != nil || cmp.Diff(got, sc) != "" ||
+				slices.Min(append(partitions, 0)) < 0 {
 				t.Errorf("%q: got %v, then %v (%v)", text, sc, got, err)
 			}
 		}
@@ -79,9 +80,12 @@ func TestParseOffsetFile(t *testing.T) {
 		})
 	}
 	for name, text := range map[string]string{
-		"empty": "", "nothing": "[]", "no_offsets": `[{"group": "a"}]`, "null": "null", "only_uncommitted": `[{"group": "a", "offsets": [{"topic": "t", "committed_offset": -1}]}]`,
-		"group_absent": "[" + other + "," + other + "]", "twice": `{"offsets": [{"topic": "t", "committed_offset": 1}, {"topic": "t", "committed_offset": 2}]}`,
-		"negative": `{"offsets": [{"topic": "t", "partition": -1}]}`, "no_topic": `{"offsets": [{"committed_offset": 1}]}`, "more": part + part,
+		"empty": "", "nothing": "[]", "no_offsets": `[{"group": "a"}]`, "null": "null",
+		"only_uncommitted": `[{"group": "a", "offsets": [{"topic": "t", "committed_offset": -1}]}]`,
+		"group_absent":     "[" + other + "," + other + "]",
+		"twice":            `{"offsets": [{"topic": "t", "committed_offset": 1}, {"topic": "t", "committed_offset": 2}]}`,
+		"negative":         `{"offsets": [{"topic": "t", "partition": -1}]}`,
+		"no_topic":         `{"offsets": [{"committed_offset": 1}]}`, "more": part + part,
 	} {
 		if from, got, err := parseOffsetFile([]byte(text), "a"); err == nil {
 			t.Errorf("%s: got %q, %v, want an error", name, from, got)

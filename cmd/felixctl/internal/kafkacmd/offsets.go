@@ -92,7 +92,9 @@ func sortedPartitions[T any](rows map[partitionKey]T) []partitionKey {
 }
 
 // resolvePosition converts p to an offset for each partition, clamped to that partition's log range.
-func resolvePosition(ctx context.Context, p recordio.Position, c *kafkaClient, topic string, ranges map[partitionKey]logRange) (map[int32]int64, error) {
+func resolvePosition(
+	ctx context.Context, p recordio.Position, c *kafkaClient, topic string, ranges map[partitionKey]logRange,
+) (map[int32]int64, error) {
 	out := map[int32]int64{}
 	var at kadm.ListedOffsets
 	if p.Kind == recordio.FromTime {

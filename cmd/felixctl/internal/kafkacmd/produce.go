@@ -43,7 +43,8 @@ may or may not have been written.`,
 	fl := produce.Flags()
 	f.Register(fl)
 	fl.StringArrayVarP(&f.headers, "header", "H", nil, "add a `name=value` header to every record (repeatable)")
-	fl.Int32VarP(&f.partition, "partition", "p", -1, "partition to write to; -1 partitions by key, or picks any partition if there is no key")
+	fl.Int32VarP(&f.partition, "partition", "p", -1,
+		"partition to write to; -1 partitions by key, or picks any partition if there is no key")
 	fl.BoolVar(&f.Null, "null", false, "write a null value (a tombstone in a compacted topic); requires --key")
 	fl.StringVarP(&f.compression, "compression", "z", "none", "compression codec: none, gzip, snappy, lz4 or zstd")
 	fl.StringVar(&f.acks, "acks", "all", "required acknowledgements: all, 1 (leader only) or 0 (none)")
@@ -66,14 +67,18 @@ func (f *produceFlags) options(topic string, hasMessage bool) ([]kgo.Opt, error)
 	codec, ok := codecs[f.compression]
 	switch {
 	case !ok:
-		return nil, cli.UsageErrorf("invalid --compression %q: must be one of none, gzip, snappy, lz4, zstd", f.compression)
+		return nil, cli.UsageErrorf("invalid --compression %q: must be one of none, gzip, snappy, lz4, zstd",
+			f.compression)
 	case f.Null && (!f.HasKey || f.File != "" || f.Whole):
 		return nil, cli.UsageErrorf("--null requires --key and cannot be combined with --file or --whole")
 	}
 	if err := f.Validate(hasMessage); err != nil {
 		return nil, err
 	}
-	opts := []kgo.Opt{kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(0)}
+	opts := []kgo.Opt{
+		kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation(), kgo.ProducerBatchCompression(codec),
+		kgo.ProducerLinger(0),
+	}
 	if f.partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
@@ -102,7 +107,9 @@ func (a *app) produce(cmd *cobra.Command, f produceFlags, args []string) error {
 	monitor := recordio.NewConnMonitor(a.App)
 	var batch atomic.Int32
 	batch.Store(defaultBatchBytes)
-	c, err := a.connect(ctx, append(opts, kgo.WithHooks(monitor), kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
+	c, err := a.connect(ctx,
+		append(opts, kgo.WithHooks(monitor),
+			kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batch.Load() }))...)
 	if err != nil {
 		return err
 	}
@@ -113,7 +120,10 @@ func (a *app) produce(cmd *cobra.Command, f produceFlags, args []string) error {
 	if err := f.checkPartition(ctx, a, c, args[0]); err != nil {
 		return err
 	}
-	w := &producer{client: c, flags: &f, headers: headers, monitor: monitor, app: a, acks: recordio.NewAckTracker(args[0], f.acks == "0")}
+	w := &producer{
+		client: c, flags: &f, headers: headers, monitor: monitor, app: a,
+		acks: recordio.NewAckTracker(args[0], f.acks == "0"),
+	}
 	err = w.run(ctx, args[1:])
 	return errors.Join(w.report(err), err)
 }
@@ -152,7 +162,8 @@ func (f *produceFlags) checkPartition(ctx context.Context, a *app, c *kafkaClien
 	}
 	t, ok := details[topic]
 	if _, has := t.Partitions[f.partition]; ok && t.Err == nil && !has {
-		return cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", topic, f.partition, len(t.Partitions))
+		return cli.NotFoundErrorf("topic %s has no partition %d (partition count: %d)", topic, f.partition,
+			len(t.Partitions))
 	}
 	return nil
 }

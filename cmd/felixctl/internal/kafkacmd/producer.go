@@ -35,14 +35,16 @@ func (w *producer) run(ctx context.Context, message []string) error {
 	var wg sync.WaitGroup
 	// Do not wait for this goroutine: it may stay blocked on standard input until the process exits.
 	wg.Go(func() {
-		err := w.flags.EachRecord(ctx, w.app.App, message, func(line []byte, null bool) error { return w.send(ctx, sendCtx, line, null) })
+		err := w.flags.EachRecord(ctx, w.app.App, message,
+			func(line []byte, null bool) error { return w.send(ctx, sendCtx, line, null) })
 		finished <- errors.Join(err, w.client.Flush(sendCtx))
 	})
 	err := w.supervise(ctx, finished)
 	w.acks.Freeze()
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		n, pending := w.acks.Counts()
-		err = cli.InterruptedErrorf("interrupted: %d record%s acknowledged%s", n, cli.Plural(n), recordio.UnacknowledgedSuffix(pending))
+		err = cli.InterruptedErrorf("interrupted: %d record%s acknowledged%s", n, cli.Plural(n),
+			recordio.UnacknowledgedSuffix(pending))
 	}
 	return err
 }
@@ -97,7 +99,8 @@ func (w *producer) stallError(ctx context.Context, pending int) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded", rest, w.app.Brokers)
+		return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded", rest,
+			w.app.Brokers)
 	}
 	for _, key := range sortedPartitions(ranges) {
 		if err := ranges[key].err; err != nil {
@@ -125,7 +128,8 @@ func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool
 			return nil //nolint:nilerr // the failure is reported once, by supervise
 		}
 		w.acks.AddPending()
-		w.client.Produce(sendCtx, &kgo.Record{Key: key, Value: line, Headers: w.headers, Partition: max(w.flags.partition, 0)}, w.onAck)
+		w.client.Produce(sendCtx,
+			&kgo.Record{Key: key, Value: line, Headers: w.headers, Partition: max(w.flags.partition, 0)}, w.onAck)
 	}
 	if now := time.Now(); now.Sub(w.lastProgress) > cli.ProgressInterval && sendCtx.Err() == nil {
 		if n, _ := w.acks.Counts(); !w.lastProgress.IsZero() {

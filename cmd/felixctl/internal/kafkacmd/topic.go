@@ -16,7 +16,8 @@ import (
 
 func (a *app) topicCommand() *cobra.Command {
 	return cli.ParentCommand("topic", "List, create, describe, delete and configure topics", []string{"topics"},
-		a.topicListCommand(), a.topicCreateCommand(), a.topicDescribeCommand(), a.topicDeleteCommand(), a.topicConfigCommand())
+		a.topicListCommand(), a.topicCreateCommand(), a.topicDescribeCommand(), a.topicDeleteCommand(),
+		a.topicConfigCommand())
 }
 
 // TopicRow is one entry in the output of "topic list". Unknown numbers are -1.
@@ -40,8 +41,9 @@ type FailedPartition struct {
 func (a *app) topicListCommand() *cobra.Command {
 	var internal bool
 	list := &cobra.Command{
-		Use: "list", Aliases: []string{"ls"}, Short: "List topics", Args: cli.NoArgs, Example: "  felixctl topic list -o json",
-		Long: "List topics with their offset count and disk usage. A compacted topic may have fewer records than offsets.",
+		Use: "list", Aliases: []string{"ls"}, Short: "List topics", Args: cli.NoArgs,
+		Example: "  felixctl topic list -o json",
+		Long:    "List topics with their offset count and disk usage. A compacted topic may have fewer records than offsets.",
 	}
 	list.Flags().BoolVar(&internal, "internal", false, "include internal topics")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -74,7 +76,10 @@ func (a *app) printTopics(rows []TopicRow) error {
 	states := make([]string, len(rows))
 	table := make([][]string, len(rows))
 	for i, r := range rows {
-		table[i] = []string{r.Name, fmt.Sprint(r.Partitions), fmt.Sprint(r.Replicas), cli.IntOrDash(r.Records), cli.FormatBytes(r.Bytes)}
+		table[i] = []string{
+			r.Name, fmt.Sprint(r.Partitions), fmt.Sprint(r.Replicas), cli.IntOrDash(r.Records),
+			cli.FormatBytes(r.Bytes),
+		}
 		if len(r.Failed) > 0 {
 			states[i] = fmt.Sprintf("%d of %d failed", len(r.Failed), r.Partitions)
 		}
@@ -101,7 +106,10 @@ func (c *kafkaClient) summarize(ctx context.Context, details kadm.TopicDetails) 
 	}
 	sizes := c.sizes(ctx, details)
 	for _, t := range details.Sorted() {
-		row := TopicRow{Name: t.Topic, ID: ids.TopicID(t.ID).String(), Partitions: len(t.Partitions), Replicas: t.Partitions.NumReplicas(), Bytes: -1}
+		row := TopicRow{
+			Name: t.Topic, ID: ids.TopicID(t.ID).String(), Partitions: len(t.Partitions),
+			Replicas: t.Partitions.NumReplicas(), Bytes: -1,
+		}
 		for _, p := range t.Partitions.Numbers() {
 			s := ranges[partitionKey{t.Topic, p}]
 			if s.err != nil {
@@ -158,7 +166,8 @@ func (a *app) topicCreateCommand() *cobra.Command {
 	create.Flags().Int32VarP(&partitions, "partitions", "p", -1, "number of partitions; -1 uses the server's default")
 	create.Flags().Int16VarP(&replicas, "replicas", "r", -1, "replication factor; -1 uses the server's default")
 	create.Flags().VarP(&configs, "set", "c", "set a topic config as `name=value` (repeatable)")
-	create.Flags().Var(&configOrFile{&configs, &a.ConfigPath}, "config", "same as --set if the value is `name=value`; otherwise the path of the context file")
+	create.Flags().Var(&configOrFile{&configs, &a.ConfigPath}, "config",
+		"same as --set if the value is `name=value`; otherwise the path of the context file")
 	create.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "succeed if the topic already exists")
 	create.RunE = func(cmd *cobra.Command, names []string) error {
 		values, err := parseConfigs(configs)
@@ -271,7 +280,8 @@ func parseConfigs(list []string) (map[string]*string, error) {
 
 func (a *app) topicDeleteCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "delete NAME...", Aliases: []string{"rm"}, Short: "Delete topics and their records", Args: cli.OneToNArgs(0),
+		Use: "delete NAME...", Aliases: []string{"rm"}, Short: "Delete topics and their records",
+		Args:              cli.OneToNArgs(0),
 		Example:           "  felixctl topic delete orders --yes",
 		Long:              "Delete topics and all their records. Nothing is deleted if any topic does not exist.",
 		ValidArgsFunction: a.completeTopics,
@@ -342,7 +352,8 @@ func (c *kafkaClient) topics(ctx context.Context, names []string) (kadm.TopicDet
 		t, ok := details[name]
 		switch {
 		case !ok || errors.Is(t.Err, kerr.UnknownTopicOrPartition):
-			return nil, cli.NotFoundErrorf("topic %q does not exist: see felixctl topic list, or create it with felixctl topic create %s", name, name)
+			return nil, cli.NotFoundErrorf("topic %q does not exist: see felixctl topic list, "+
+				"or create it with felixctl topic create %s", name, name)
 		case t.Err != nil:
 			return nil, kafkaError("look up topic "+name, t.Err, "")
 		}

@@ -40,7 +40,8 @@ configs and print their old and new values.`,
 		ValidArgsFunction: a.completeTopics,
 	}
 	config.Flags().StringArrayVar(&set, "set", nil, "set a topic config as `name=value` (repeatable)")
-	config.Flags().StringArrayVar(&unset, "unset", nil, "reset the config with this `name` to the server's default (repeatable)")
+	config.Flags().StringArrayVar(&unset, "unset", nil,
+		"reset the config with this `name` to the server's default (repeatable)")
 	config.Flags().BoolVar(&all, "all", false, "include default values")
 	config.RunE = func(cmd *cobra.Command, args []string) error {
 		changes, err := parseChanges(set, unset)
@@ -91,7 +92,8 @@ func parseChanges(set, unset []string) ([]kadm.AlterConfig, error) {
 	}
 	for _, name := range unset {
 		if _, both := values[name]; both || strings.Contains(name, "=") {
-			return nil, cli.UsageErrorf("invalid --unset %q: expected a config name that is not also passed to --set", name)
+			return nil, cli.UsageErrorf("invalid --unset %q: expected a config name that is not also passed to --set",
+				name)
 		}
 		out = append(out, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
 	}
@@ -144,7 +146,9 @@ func (a *app) printConfigs(entries []configEntry, all bool) error {
 	return a.PrintResult(shown, []string{"NAME", "VALUE", "SOURCE"}, rows)
 }
 
-func (a *app) changeConfigs(ctx context.Context, c *kafkaClient, topic string, changes []kadm.AlterConfig, before []configEntry) error {
+func (a *app) changeConfigs(
+	ctx context.Context, c *kafkaClient, topic string, changes []kadm.AlterConfig, before []configEntry,
+) error {
 	responses, err := c.admin.AlterTopicConfigs(ctx, changes, topic)
 	if err != nil {
 		return kafkaError("change configuration", err, "")
@@ -169,7 +173,9 @@ func (a *app) changeConfigs(ctx context.Context, c *kafkaClient, topic string, c
 	out := make([]ConfigChange, 0, len(changes))
 	var rows [][]string
 	for _, ch := range changes {
-		line := ConfigChange{Topic: topic, Name: ch.Name, Old: value(before, ch.Name), New: value(after[topic], ch.Name)}
+		line := ConfigChange{
+			Topic: topic, Name: ch.Name, Old: value(before, ch.Name), New: value(after[topic], ch.Name),
+		}
 		out = append(out, line)
 		rows = append(rows, []string{line.Name, line.Old, line.New})
 	}

@@ -39,7 +39,8 @@ type PartitionInfo struct {
 
 func (a *app) topicDescribeCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "describe NAME...", Aliases: []string{"info"}, Short: "Show a topic's partitions, offsets and configuration", Args: cli.OneToNArgs(0),
+		Use: "describe NAME...", Aliases: []string{"info"},
+		Short: "Show a topic's partitions, offsets and configuration", Args: cli.OneToNArgs(0),
 		Example:           "  felixctl topic describe orders",
 		ValidArgsFunction: a.completeTopics,
 		RunE: func(cmd *cobra.Command, names []string) error {
@@ -85,7 +86,8 @@ func (c *kafkaClient) describe(ctx context.Context, names []string) ([]TopicInfo
 	for _, t := range details.Sorted() {
 		id := ids.TopicID(t.ID)
 		info := TopicInfo{
-			Name: t.Topic, ID: id.String(), IDBase64: id.Base64(), Internal: t.IsInternal, Config: map[string]string{}, Partitions: []PartitionInfo{},
+			Name: t.Topic, ID: id.String(), IDBase64: id.Base64(), Internal: t.IsInternal, Config: map[string]string{},
+			Partitions: []PartitionInfo{},
 		}
 		for _, e := range configs[t.Topic] {
 			if e.SetOnTopic {
@@ -100,10 +102,13 @@ func (c *kafkaClient) describe(ctx context.Context, names []string) ([]TopicInfo
 	return infos, nil
 }
 
-func describePartition(p kadm.PartitionDetail, ranges map[partitionKey]logRange, sizes map[partitionKey]int64) PartitionInfo {
+func describePartition(
+	p kadm.PartitionDetail, ranges map[partitionKey]logRange, sizes map[partitionKey]int64,
+) PartitionInfo {
 	key := partitionKey{p.Topic, p.Partition}
 	info := PartitionInfo{
-		Partition: p.Partition, Leader: p.Leader, Epoch: p.LeaderEpoch, Replicas: p.Replicas, InSync: p.ISR, Start: -1, End: -1, Bytes: -1,
+		Partition: p.Partition, Leader: p.Leader, Epoch: p.LeaderEpoch, Replicas: p.Replicas, InSync: p.ISR, Start: -1,
+		End: -1, Bytes: -1,
 	}
 	if s := ranges[key]; s.err == nil {
 		info.Start, info.End = s.start, s.end
@@ -131,7 +136,8 @@ func (a *app) printTopic(info TopicInfo, separator bool) error {
 	rows, failures := make([][]string, len(info.Partitions)), make([]string, len(info.Partitions))
 	for i, p := range info.Partitions {
 		rows[i] = []string{
-			fmt.Sprint(p.Partition), cli.IntOrDash(int64(p.Leader)), cli.IntOrDash(int64(p.Epoch)), cli.JoinCommas(p.Replicas), cli.JoinCommas(p.InSync),
+			fmt.Sprint(p.Partition), cli.IntOrDash(int64(p.Leader)), cli.IntOrDash(int64(p.Epoch)),
+			cli.JoinCommas(p.Replicas), cli.JoinCommas(p.InSync),
 			cli.IntOrDash(p.Start), cli.IntOrDash(p.End), cli.FormatBytes(p.Bytes),
 		}
 		failures[i] = p.Error

@@ -52,18 +52,24 @@ type BenchResult struct {
 
 func (a *app) benchCommand() *cobra.Command {
 	return cli.ParentCommand("bench", "Benchmark latency, fan-out or ingest by writing records to a stream", nil,
-		a.benchSubcommand("latency", "Measure publish-to-delivery latency, one record at a time", 1, (*Conn).benchLatency),
-		a.benchSubcommand("fanout", "Measure delivery latency and rate with several subscribers", 1, (*Conn).benchFanout),
-		a.benchSubcommand("ingest", "Measure acknowledgement latency and rate with concurrent publishers", 64, (*Conn).benchIngest))
+		a.benchSubcommand("latency", "Measure publish-to-delivery latency, one record at a time", 1,
+			(*Conn).benchLatency),
+		a.benchSubcommand("fanout", "Measure delivery latency and rate with several subscribers", 1,
+			(*Conn).benchFanout),
+		a.benchSubcommand("ingest", "Measure acknowledgement latency and rate with concurrent publishers", 64,
+			(*Conn).benchIngest))
 }
 
 // benchSubcommand returns a bench subcommand that measures with run. concurrency is the default number of records in
 // flight.
-func (a *app) benchSubcommand(name, short string, concurrency int, run func(*Conn, context.Context, *benchRun) error) *cobra.Command {
+func (a *app) benchSubcommand(
+	name, short string, concurrency int, run func(*Conn, context.Context, *benchRun) error,
+) *cobra.Command {
 	var f benchFlags
 	bench := &cobra.Command{
-		Use: name + " STREAM", Short: short, Args: cli.ExactArgs(1), ValidArgsFunction: a.completeStream, Example: "  felixctl bench " + name + " scratch",
-		Long: short + ".\n\nThe records remain in the stream, so use a scratch stream. Warm-up records are not measured.",
+		Use: name + " STREAM", Short: short, Args: cli.ExactArgs(1), ValidArgsFunction: a.completeStream,
+		Example: "  felixctl bench " + name + " scratch",
+		Long:    short + ".\n\nThe records remain in the stream, so use a scratch stream. Warm-up records are not measured.",
 	}
 	fl := bench.Flags()
 	fl.IntVar(&f.warmup, "warmup", 500, "number of warm-up records to publish before measuring")
@@ -84,7 +90,9 @@ func (a *app) benchSubcommand(name, short string, concurrency int, run func(*Con
 		return a.withConn(func(ctx context.Context, n *Conn, args []string) error {
 			b := &benchRun{flags: f, stream: n.StreamRef(args[0]), start: time.Now()}
 			_, _ = rand.Read(b.id[:]) // never fails
-			b.result = BenchResult{Bench: name, Stream: b.stream.String(), Bytes: f.size, Concurrency: f.concurrency, Fanout: f.fanout}
+			b.result = BenchResult{
+				Bench: name, Stream: b.stream.String(), Bytes: f.size, Concurrency: f.concurrency, Fanout: f.fanout,
+			}
 			if _, err := n.shardCount(ctx, b.stream); err != nil {
 				return err
 			}
@@ -306,7 +314,8 @@ func (b *benchRun) finish() *BenchResult {
 		if len(b.latencies) == 0 {
 			return 0
 		}
-		return float64(b.latencies[min(int(q*float64(len(b.latencies))), len(b.latencies)-1)]) / float64(time.Millisecond)
+		return float64(b.latencies[min(int(q*float64(len(b.latencies))),
+			len(b.latencies)-1)]) / float64(time.Millisecond)
 	}
 	r.P50Ms, r.P99Ms, r.MaxMs = quantileMs(0.5), quantileMs(0.99), quantileMs(1)
 	return r
@@ -324,7 +333,8 @@ func (a *app) printBench(r *BenchResult) error {
 	if r.Fanout > 1 {
 		all = fmt.Sprintf("%d deliveries of %s", r.Records*r.Fanout, all)
 	}
-	interval := map[string]string{"latency": "publish to delivery", "fanout": "publish to delivery", "ingest": "publish to acknowledgement"}[r.Bench]
+	interval := map[string]string{"latency": "publish to delivery", "fanout": "publish to delivery",
+		"ingest": "publish to acknowledgement"}[r.Bench]
 	err := a.PrintFields([][]string{
 		{"rate", fmt.Sprintf("%.0f per second (%.1f MiB/s)", r.PerSecond, r.MiBPerSec)},
 		{"p50", fmt.Sprintf("%.3f ms (%s)", r.P50Ms, interval)},

@@ -42,7 +42,9 @@ type app struct{ *cli.App }
 // Commands returns the commands that use the native protocol.
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
-	return cli.ForServer(cli.NativeServer, a.WithNamespaceFlag(a.pubCommand(), a.subCommand(), a.topologyCommand(), a.inspectCommand(), a.benchCommand())...)
+	return cli.ForServer(cli.NativeServer,
+		a.WithNamespaceFlag(a.pubCommand(), a.subCommand(), a.topologyCommand(), a.inspectCommand(),
+			a.benchCommand())...)
 }
 
 // Dial connects and authenticates to the native listener. The caller must call Disconnect.
@@ -52,7 +54,8 @@ func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
 		return nil, err
 	}
 	if a.Token == "" && a.TokenFile == "" {
-		return nil, cli.UsageErrorf("no broker token: pass --token-file or use a context (for a development node, --config data/dev/felixctl.toml)")
+		return nil, cli.UsageErrorf("no broker token: pass --token-file or use a context (for a development node, " +
+			"--config data/dev/felixctl.toml)")
 	}
 	n := &Conn{app: a, monitor: recordio.NewConnMonitor(a)}
 	if n.token, err = cli.LoadToken(a.Token, a.TokenFile, "token-file"); err != nil {
@@ -66,9 +69,11 @@ func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
 		return nil, err
 	}
 	conf := client.Config{
-		Addrs: seeds, Tenant: n.tenant, Token: client.StaticToken(n.token), RootCAs: files.RootCAs, Certificates: files.Certificates,
-		ServerName: cmp.Or(a.ServerName, defaultServerName(seeds[0])), DialTimeout: min(dialTimeout, a.Timeout), RequestTimeout: a.Timeout,
-		OnConnection: n.monitor.OnConnect,
+		Addrs: seeds, Tenant: n.tenant, Token: client.StaticToken(n.token), RootCAs: files.RootCAs,
+		Certificates: files.Certificates,
+		ServerName:   cmp.Or(a.ServerName, defaultServerName(seeds[0])), DialTimeout: min(dialTimeout, a.Timeout),
+		RequestTimeout: a.Timeout,
+		OnConnection:   n.monitor.OnConnect,
 	}
 	if a.Token == "" {
 		conf.Token = client.TokenFile(a.TokenFile) // reread the file, since the token may be renewed
@@ -114,7 +119,8 @@ func (n *Conn) shardCount(ctx context.Context, s client.Stream) (int, error) {
 		if s.Namespace != cli.DefaultNamespace {
 			in = " -n " + s.Namespace
 		}
-		err = cli.NotFoundErrorf("no stream %s in namespace %s: see felixctl stream ls%s, or create it with felixctl stream create %[1]s%[3]s",
+		err = cli.NotFoundErrorf("no stream %s in namespace %s: see felixctl stream ls%s, "+
+			"or create it with felixctl stream create %[1]s%[3]s",
 			s.Name, s.Namespace, in)
 		return 0, cli.WithNotFoundHint(err, cli.DottedNameHint(s.Namespace, s.Name))
 	}
@@ -142,14 +148,17 @@ func (n *Conn) WrapError(ctx context.Context, op string, err error) error {
 		if cursor.Reason == client.InFuture {
 			nearest = "latest"
 		}
-		return cli.RejectedErrorf("%s: shard %d: offset %d is out of range: start at the nearest offset, %d, or use --from %s",
+		return cli.RejectedErrorf("%s: shard %d: offset %d is out of range: start at the nearest offset, %d, "+
+			"or use --from %s",
 			op, cursor.Shard, cursor.Requested, cursor.Available, nearest)
 	case errors.As(err, &connErr):
 		return n.connectionError(connErr)
 	case errors.Is(err, client.ErrTooLarge):
-		return cli.RejectedErrorf("%s: %w: the limits are 16 MiB per frame, including key and stream name, and 65535 bytes per key", op, err)
+		return cli.RejectedErrorf("%s: %w: the limits are 16 MiB per frame, including key and stream name, "+
+			"and 65535 bytes per key", op, err)
 	case errors.Is(err, context.DeadlineExceeded):
-		return cli.UnreachableErrorf("%s: no response from the server at %s within %s: it may be overloaded; try a longer --timeout",
+		return cli.UnreachableErrorf("%s: no response from the server at %s within %s: it may be overloaded; "+
+			"try a longer --timeout",
 			op, n.app.Brokers, n.app.Timeout)
 	default:
 		return fmt.Errorf("%s: %w", op, err)
@@ -162,8 +171,9 @@ func outcomeUnknownError(op string, err error) error {
 	if connErr := (*client.ConnectionError)(nil); errors.As(err, &connErr) {
 		status = cli.ExitUnreachable
 	}
-	return cli.WithMessage(status, err, op+": outcome unknown, the record may have been stored: "+strings.TrimPrefix(reason, "felix: ")+
-		": check the end of the stream (felixctl sub --from -10 --exit) before publishing it again")
+	return cli.WithMessage(status, err,
+		op+": outcome unknown, the record may have been stored: "+strings.TrimPrefix(reason, "felix: ")+
+			": check the end of the stream (felixctl sub --from -10 --exit) before publishing it again")
 }
 
 // serverError converts an error response from the broker into a user-facing error with a hint and an exit status.
@@ -202,20 +212,25 @@ func (n *Conn) connectionError(err *client.ConnectionError) error {
 	var name x509.HostnameError
 	switch {
 	case errors.As(err, &unknown):
-		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: specify the CA with --ca-file (data/dev/ca.pem for a development node)", err.Addr)
+		return cli.UnreachableErrorf("the certificate of %s is signed by an unknown authority: "+
+			"specify the CA with --ca-file (data/dev/ca.pem for a development node)", err.Addr)
 	case errors.As(err, &name):
-		return cli.UnreachableErrorf("the certificate of %s does not match the host name (%w): set the expected name with --server-name", err.Addr, name)
+		return cli.UnreachableErrorf("the certificate of %s does not match the host name (%w): "+
+			"set the expected name with --server-name", err.Addr, name)
 	}
 	reason := err.Err.Error()
 	if errors.Is(err, context.DeadlineExceeded) {
 		reason = "no response" // with QUIC, a closed port shows up as a timeout
 	}
-	hint := cmp.Or(n.app.WrongListenerHint("native", cli.NativePort, "Kafka", cli.KafkaPort), "start a server with `felix serve`, or check --brokers")
+	hint := cmp.Or(n.app.WrongListenerHint("native", cli.NativePort, "Kafka", cli.KafkaPort),
+		"start a server with `felix serve`, or check --brokers")
 	return cli.UnreachableErrorf("cannot reach the native listener at %s (%s): %s", err.Addr, reason, hint)
 }
 
 // withConn returns a cobra RunE function that connects to the native listener, calls work and disconnects.
-func (a *app) withConn(work func(ctx context.Context, n *Conn, args []string) error) func(*cobra.Command, []string) error {
+func (a *app) withConn(
+	work func(ctx context.Context, n *Conn, args []string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		n, err := Dial(cmd.Context(), a.App)
 		if err != nil {

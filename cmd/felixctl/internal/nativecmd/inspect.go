@@ -14,7 +14,8 @@ import (
 )
 
 func (a *app) inspectCommand() *cobra.Command {
-	return cli.ParentCommand("inspect", "Inspect broker shards and subscriptions (requires node.view on the cluster)", nil,
+	return cli.ParentCommand("inspect", "Inspect broker shards and subscriptions (requires node.view on the cluster)",
+		nil,
 		a.inspectShardCommand(), a.inspectSubsCommand())
 }
 
@@ -74,8 +75,9 @@ func nilIfNegative(n int64) *int64 {
 func (a *app) inspectShardCommand() *cobra.Command {
 	var shard uint32
 	inspect := &cobra.Command{
-		Use: "shard STREAM", Short: "Show the state of a shard on each broker", Args: cli.ExactArgs(1), ValidArgsFunction: a.completeStream,
-		Example: "  felixctl inspect shard orders --shard 0",
+		Use: "shard STREAM", Short: "Show the state of a shard on each broker", Args: cli.ExactArgs(1),
+		ValidArgsFunction: a.completeStream,
+		Example:           "  felixctl inspect shard orders --shard 0",
 	}
 	inspect.Flags().Uint32Var(&shard, "shard", 0, "shard number")
 	inspect.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
@@ -114,8 +116,9 @@ func (a *app) inspectShardCommand() *cobra.Command {
 
 func newShardView(v *client.ShardView) ShardView {
 	out := ShardView{
-		NodeID: v.NodeID, Role: v.Role, Phase: v.Phase, Serving: v.Serving, Reason: v.Reason, Detail: v.Detail, Generation: nilIfNegative(v.Generation),
-		Tail: nilIfNegative(v.Tail), Committed: nilIfNegative(v.Committed), Replicas: []ReplicaState{},
+		NodeID: v.NodeID, Role: v.Role, Phase: v.Phase, Serving: v.Serving, Reason: v.Reason, Detail: v.Detail,
+		Generation: nilIfNegative(v.Generation),
+		Tail:       nilIfNegative(v.Tail), Committed: nilIfNegative(v.Committed), Replicas: []ReplicaState{},
 	}
 	if v.Assignment != nil {
 		out.Leader = v.Assignment.Leader
@@ -125,7 +128,8 @@ func newShardView(v *client.ShardView) ShardView {
 		out.LeaseHeld, out.LeaseMs = v.Lease.Held, &ms
 	}
 	for _, r := range v.Replicas {
-		out.Replicas = append(out.Replicas, ReplicaState{r.NodeID, r.Role, nilIfNegative(r.NextOffset), nilIfNegative(r.Lag), r.State, r.Halted})
+		out.Replicas = append(out.Replicas,
+			ReplicaState{r.NodeID, r.Role, nilIfNegative(r.NextOffset), nilIfNegative(r.Lag), r.State, r.Halted})
 	}
 	return out
 }
@@ -206,12 +210,14 @@ func (a *app) inspectSubsCommand() *cobra.Command {
 	var shard int64
 	var dropping bool
 	inspect := &cobra.Command{
-		Use: "subs [STREAM]", Short: "List the subscriptions on each broker", Args: cli.OptionalArg, ValidArgsFunction: a.completeStream,
-		Example: "  felixctl inspect subs orders --dropping",
-		Long:    "List the tenant's subscriptions. If STREAM is given, list only the subscriptions to that stream.",
+		Use: "subs [STREAM]", Short: "List the subscriptions on each broker", Args: cli.OptionalArg,
+		ValidArgsFunction: a.completeStream,
+		Example:           "  felixctl inspect subs orders --dropping",
+		Long:              "List the tenant's subscriptions. If STREAM is given, list only the subscriptions to that stream.",
 	}
 	inspect.Flags().Int64Var(&shard, "shard", -1, "list only subscriptions to this shard; -1 means all shards")
-	inspect.Flags().BoolVar(&dropping, "dropping", false, "list only subscriptions that dropped records because their queue was full")
+	inspect.Flags().BoolVar(&dropping, "dropping", false,
+		"list only subscriptions that dropped records because their queue was full")
 	inspect.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
 		filter := client.SubscriptionFilter{Dropping: dropping}
 		if len(args) == 1 {
@@ -243,7 +249,8 @@ func (a *app) inspectSubsCommand() *cobra.Command {
 			return err
 		}
 		return a.PrintResult(brokers, []string{
-			"NODE", "STREAM/SHARD", "SUB", "CONNECTION", "PRINCIPAL", "POLICY", "QUEUE", "DROPPED", "POSITION", "TAIL", "BEHIND",
+			"NODE", "STREAM/SHARD", "SUB", "CONNECTION", "PRINCIPAL", "POLICY", "QUEUE", "DROPPED", "POSITION", "TAIL",
+			"BEHIND",
 		}, rows)
 	})
 	return inspect
@@ -261,9 +268,11 @@ func (n *Conn) brokerNames(ctx context.Context) (map[string]string, error) {
 
 func newSubRow(v *client.SubscriptionView) SubRow {
 	r := SubRow{
-		Tenant: v.Tenant, Namespace: v.Stream.Namespace, Stream: v.Stream.Name, Shard: v.Shard, Subscriber: v.SubscriberID,
-		Subscription: v.SubscriptionID, Connection: v.Peer, Principal: v.Principal, Policy: v.Policy, Queued: v.Depth, Capacity: v.Capacity,
-		Dropped: v.Dropped, Position: nilIfNegative(v.Position), Tail: v.Tail, AgeMs: v.Age.Milliseconds(),
+		Tenant: v.Tenant, Namespace: v.Stream.Namespace, Stream: v.Stream.Name, Shard: v.Shard,
+		Subscriber:   v.SubscriberID,
+		Subscription: v.SubscriptionID, Connection: v.Peer, Principal: v.Principal, Policy: v.Policy, Queued: v.Depth,
+		Capacity: v.Capacity,
+		Dropped:  v.Dropped, Position: nilIfNegative(v.Position), Tail: v.Tail, AgeMs: v.Age.Milliseconds(),
 	}
 	if r.Position != nil {
 		behind := max(r.Tail-*r.Position, 0)
@@ -274,9 +283,11 @@ func newSubRow(v *client.SubscriptionView) SubRow {
 
 func (r *SubRow) cells(node string) []string {
 	return []string{
-		node, fmt.Sprintf("%s/%d", client.Stream{Namespace: r.Namespace, Name: r.Stream}, r.Shard), strconv.FormatUint(r.Subscriber, 10),
+		node, fmt.Sprintf("%s/%d", client.Stream{Namespace: r.Namespace, Name: r.Stream}, r.Shard),
+		strconv.FormatUint(r.Subscriber, 10),
 		cli.OrDash(r.Connection),
-		cli.OrDash(r.Principal), r.Policy, fmt.Sprintf("%d/%d", r.Queued, r.Capacity), strconv.FormatInt(r.Dropped, 10), cli.PtrOrDash(r.Position),
+		cli.OrDash(r.Principal), r.Policy, fmt.Sprintf("%d/%d", r.Queued, r.Capacity), strconv.FormatInt(r.Dropped, 10),
+		cli.PtrOrDash(r.Position),
 		strconv.FormatInt(r.Tail, 10), cli.PtrOrDash(r.Behind),
 	}
 }

@@ -24,8 +24,9 @@ type pubFlags struct {
 func (a *app) pubCommand() *cobra.Command {
 	f := pubFlags{InputFlags: recordio.InputFlags{MaxRecordBytes: recordio.MaxNativeRecordBytes}}
 	pub := &cobra.Command{
-		Use: "pub STREAM [MESSAGE]", Aliases: []string{"publish"}, Short: "Publish records to a stream", ValidArgsFunction: a.completeStream,
-		Args: cli.OneToNArgs(2),
+		Use: "pub STREAM [MESSAGE]", Aliases: []string{"publish"}, Short: "Publish records to a stream",
+		ValidArgsFunction: a.completeStream,
+		Args:              cli.OneToNArgs(2),
 		Long: `Publish MESSAGE as one record, or publish one record per line of standard input or --file. Records with the
 same key go to the same shard, in order. Records without a key go to shard 0. The command waits until all
 records are acknowledged and prints their offsets.
@@ -40,7 +41,8 @@ On interrupt it exits with status 130. Unacknowledged records may or may not hav
 	}
 	f.Register(pub.Flags())
 	pub.Flags().StringVar(&f.ack, "ack", "all", "acknowledgement `mode`: all waits for the server, none does not wait")
-	pub.Flags().BoolVar(&f.idempotent, "idempotent", true, "deduplicate retries; with --idempotent=false a retried record may be stored twice")
+	pub.Flags().BoolVar(&f.idempotent, "idempotent", true,
+		"deduplicate retries; with --idempotent=false a retried record may be stored twice")
 	cli.CompleteFlag(pub, "ack", "all", "none")
 	pub.RunE = func(cmd *cobra.Command, args []string) error {
 		f.HasKey = cmd.Flags().Changed("key")
@@ -92,7 +94,9 @@ func (n *Conn) pub(ctx context.Context, f *pubFlags, o client.PublisherOptions, 
 	if err != nil {
 		return n.WrapError(ctx, "publish to "+s.String(), err)
 	}
-	w := &publisher{Conn: n, flags: f, p: p, acks: recordio.NewAckTracker(s.String(), f.ack == "none"), lastProgress: time.Now()}
+	w := &publisher{
+		Conn: n, flags: f, p: p, acks: recordio.NewAckTracker(s.String(), f.ack == "none"), lastProgress: time.Now(),
+	}
 	err = w.run(ctx, args[1:])
 	w.acks.Freeze()
 	return errors.Join(w.report(err), err)
@@ -113,7 +117,8 @@ func (w *publisher) run(ctx context.Context, message []string) error {
 	var wg sync.WaitGroup
 	// Do not wait for this goroutine: it may stay blocked on standard input until the process exits.
 	wg.Go(func() {
-		err := w.flags.EachRecord(ctx, w.app, message, func(line []byte, _ bool) error { return w.send(ctx, sendCtx, line, onAck) })
+		err := w.flags.EachRecord(ctx, w.app, message,
+			func(line []byte, _ bool) error { return w.send(ctx, sendCtx, line, onAck) })
 		finished <- errors.Join(err, w.p.Close(sendCtx))
 	})
 	tick := time.NewTicker(recordio.PollInterval(w.app.Timeout))
@@ -148,7 +153,8 @@ func (w *publisher) stallError(pending int) error {
 	if addr, connErr := w.monitor.Unreachable(); connErr != nil {
 		return cli.UnreachableErrorf("%s: the server at %s is unreachable: %w", rest, addr, connErr)
 	}
-	return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded; try a longer --timeout", rest, w.app.Brokers)
+	return cli.UnreachableErrorf("%s: the server at %s is not responding and may be overloaded; try a longer --timeout",
+		rest, w.app.Brokers)
 }
 
 // finalError selects the error that pub exits with: the first record failure, otherwise an interrupt, otherwise err.
@@ -158,7 +164,8 @@ func (w *publisher) finalError(ctx context.Context, err error) error {
 	}
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		n, pending := w.acks.Counts()
-		return cli.InterruptedErrorf("interrupted: %d record%s acknowledged%s", n, cli.Plural(n), recordio.UnacknowledgedSuffix(pending))
+		return cli.InterruptedErrorf("interrupted: %d record%s acknowledged%s", n, cli.Plural(n),
+			recordio.UnacknowledgedSuffix(pending))
 	}
 	return w.WrapError(ctx, "publish to "+w.acks.Topic, err)
 }
@@ -216,7 +223,10 @@ func (w *publisher) report(failure error) error {
 		reason = "nothing is acknowledged with --ack none"
 	}
 	if w.app.WantsJSON() {
-		out := map[string]any{"stream": w.acks.Topic, "published": n, "unacknowledged": pending, "offsets": ranges, "without_offset": without}
+		out := map[string]any{
+			"stream": w.acks.Topic, "published": n, "unacknowledged": pending, "offsets": ranges,
+			"without_offset": without,
+		}
 		if without > 0 {
 			out["without_offset_reason"] = reason
 		}
@@ -229,7 +239,8 @@ func (w *publisher) report(failure error) error {
 	if without := w.acks.Unacknowledged(); without > 0 {
 		rest = fmt.Sprintf(", %d not acknowledged", without)
 	}
-	lines := fmt.Sprintf("published %s to %s%s\n", cli.CountNoun(n, "record"), cli.EscapeUnprintable(w.acks.Topic), rest)
+	lines := fmt.Sprintf("published %s to %s%s\n", cli.CountNoun(n, "record"), cli.EscapeUnprintable(w.acks.Topic),
+		rest)
 	for _, s := range ranges {
 		switch {
 		case s.First == nil:

@@ -30,7 +30,8 @@ type subFlags struct {
 func (a *app) subCommand() *cobra.Command {
 	var f subFlags
 	sub := &cobra.Command{
-		Use: "sub STREAM", Aliases: []string{"subscribe"}, Short: "Read new or stored records from a stream", Args: cli.ExactArgs(1),
+		Use: "sub STREAM", Aliases: []string{"subscribe"}, Short: "Read new or stored records from a stream",
+		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.completeStream,
 		Long: `Print the records of a stream, starting with new records or at --from. The command runs until it is
 interrupted, has printed --count records or reaches --until. With --exit it reads each shard in turn up
@@ -49,7 +50,9 @@ with %t stream, %p shard, %o offset, %s value, %S value size, %T Unix millisecon
   felixctl sub orders --from @2h --until @1h --grep error -o json`,
 	}
 	fl := sub.Flags()
-	fl.StringVar(&f.from, "from", "", "start position: earliest, latest, an offset, -N (last N per shard) or @TIME; defaults to latest, or earliest with --exit")
+	fl.StringVar(&f.from, "from", "",
+		"start position: earliest, latest, an offset, -N (last N per shard) or @TIME; defaults to latest, "+
+			"or earliest with --exit")
 	fl.StringVar(&f.until, "until", "", "stop before this position: an offset, @TIME or latest")
 	fl.Int64VarP(&f.count, "count", "c", 0, "stop after this many records; 0 means no limit")
 	fl.Int32SliceVar(&f.shards, "shard", nil, "read only these shards")
@@ -96,7 +99,10 @@ func (a *app) sub(ctx context.Context, f *subFlags, name string) error {
 		return err
 	}
 	defer n.Disconnect()
-	r := &subscriber{Conn: n, flags: f, stream: n.StreamRef(name), print: printer, out: bufio.NewWriterSize(a.Proc.Out, 64<<10), lastProgress: time.Now()}
+	r := &subscriber{
+		Conn: n, flags: f, stream: n.StreamRef(name), print: printer, out: bufio.NewWriterSize(a.Proc.Out, 64<<10),
+		lastProgress: time.Now(),
+	}
 	n.monitor.SetReporting(true)
 	err = r.run(ctx, plan)
 	n.monitor.SetReporting(false)
@@ -146,7 +152,8 @@ func (f *subFlags) parse(now time.Time) (p subPlan, err error) {
 	if p.until.Kind == recordio.FromEarliest || p.until.Kind == recordio.FromLast {
 		return p, cli.UsageErrorf("invalid --until %q: use an offset, @TIME or latest", f.until)
 	}
-	if p.from.Kind == p.until.Kind && (p.from.Kind == recordio.FromOffset || p.from.Kind == recordio.FromTime) && p.until.Value < p.from.Value {
+	if p.from.Kind == p.until.Kind && (p.from.Kind == recordio.FromOffset || p.from.Kind == recordio.FromTime) &&
+		p.until.Value < p.from.Value {
 		return p, cli.UsageErrorf("--until %s is before --from %s", f.until, from)
 	}
 	return p, nil
@@ -201,10 +208,12 @@ func (f *subFlags) selectShards(s client.Stream, total int) ([]uint32, error) {
 		}
 	}
 	if from, err := strconv.ParseInt(f.from, 10, 64); err == nil && from >= 0 && len(out) > 1 {
-		return nil, cli.UsageErrorf("--from %d applies to a single shard, but %s has %d: select one with --shard", from, s, total)
+		return nil, cli.UsageErrorf("--from %d applies to a single shard, but %s has %d: select one with --shard", from,
+			s, total)
 	}
 	if until, err := strconv.ParseInt(f.until, 10, 64); err == nil && until >= 0 && len(out) > 1 {
-		return nil, cli.UsageErrorf("--until %d applies to a single shard, but %s has %d: select one with --shard", until, s, total)
+		return nil, cli.UsageErrorf("--until %d applies to a single shard, but %s has %d: select one with --shard",
+			until, s, total)
 	}
 	return out, nil
 }
@@ -296,7 +305,8 @@ func (r *subscriber) follow(ctx context.Context, plan subPlan, shards []uint32) 
 func (r *subscriber) bounds(ctx context.Context, shard uint32) (client.Bounds, error) {
 	b, err := r.Bounds(ctx, r.stream, shard)
 	if errors.Is(err, client.ErrInvalidRequest) {
-		return b, cli.RejectedErrorf("%s is an in-memory stream and has no offsets: use --from earliest or latest, without --exit or --until", r.stream)
+		return b, cli.RejectedErrorf("%s is an in-memory stream and has no offsets: use --from earliest or latest, "+
+			"without --exit or --until", r.stream)
 	}
 	return b, r.WrapError(ctx, "get offsets of "+r.stream.String(), err)
 }
@@ -328,7 +338,8 @@ func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64
 		if err != nil || done {
 			return true, err
 		}
-		r.app.Progressf(&r.lastProgress, "%d record%s read, shard %d at offset %d of %d", r.read, cli.Plural(r.read), shard, rec.Offset, to)
+		r.app.Progressf(&r.lastProgress, "%d record%s read, shard %d at offset %d of %d", r.read, cli.Plural(r.read),
+			shard, rec.Offset, to)
 	}
 	return false, nil
 }
@@ -363,7 +374,8 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 		return 0, 0, err
 	}
 	if plan.from.Kind == recordio.FromOffset && from > b.End {
-		return 0, 0, cli.RejectedErrorf("read %s: shard %d: offset %d is past the end: start at the end offset, %d, or use --from latest",
+		return 0, 0, cli.RejectedErrorf("read %s: shard %d: offset %d is past the end: start at the end offset, %d, "+
+			"or use --from latest",
 			r.stream, shard, from, b.End)
 	}
 	if to = b.End; plan.hasUntil {
@@ -383,7 +395,8 @@ func newEventFormatter(format string, terminal bool) (recordio.Formatter, error)
 	}
 	for _, verb := range []string{"%k", "%K", "%h"} {
 		if strings.Contains(strings.ReplaceAll(format, "%%", ""), verb) {
-			return nil, cli.UsageErrorf("--format: %s is not supported because native events have no keys or headers: use felixctl consume", verb)
+			return nil, cli.UsageErrorf("--format: %s is not supported because native events have no keys or "+
+				"headers: use felixctl consume", verb)
 		}
 	}
 	return recordio.NewFormatter(format, terminal)

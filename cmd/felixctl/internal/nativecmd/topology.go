@@ -36,7 +36,8 @@ type TopologyView struct {
 
 func (a *app) topologyCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "topology STREAM", Short: "Show a stream's shard leaders and the available brokers", Args: cli.ExactArgs(1),
+		Use: "topology STREAM", Short: "Show a stream's shard leaders and the available brokers",
+		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.completeStream,
 		Long: `Show the leader of each shard of a stream and the brokers that clients can connect to. If a control API
 token with sufficient permissions is configured, also show each shard's replicas and state.`,
@@ -63,7 +64,8 @@ func (n *Conn) topology(ctx context.Context, name string) (*TopologyView, error)
 	view := &TopologyView{Stream: name, Namespace: n.app.Namespace, Brokers: []BrokerRow{}}
 	for _, o := range owners {
 		view.Shards = append(view.Shards, OwnerRow{
-			Shard: int(o.Shard), Leader: o.NodeID, Addr: o.Addr, Generation: int64(o.Generation), Unavailable: o.Unavailable,
+			Shard: int(o.Shard), Leader: o.NodeID, Addr: o.Addr, Generation: int64(o.Generation),
+			Unavailable: o.Unavailable,
 		})
 	}
 	servers, err := n.Servers(ctx)
@@ -115,7 +117,10 @@ func (a *app) printTopology(view *TopologyView, assigned bool) error {
 		if s.Unavailable != "" {
 			served = "no: " + s.Unavailable
 		}
-		rows[i] = []string{strconv.Itoa(s.Shard), cli.OrDash(s.Leader), cli.OrDash(s.Addr), strconv.FormatInt(s.Generation, 10), served}
+		rows[i] = []string{
+			strconv.Itoa(s.Shard), cli.OrDash(s.Leader), cli.OrDash(s.Addr), strconv.FormatInt(s.Generation, 10),
+			served,
+		}
 		if assigned {
 			rows[i] = append(rows[i], cli.JoinCommas(s.Replicas), cli.OrDash(s.State))
 		}

@@ -27,7 +27,9 @@ type AckTracker struct {
 
 // NewAckTracker returns a tracker for records sent to topic. Set noAcks if the server sends no acknowledgements.
 func NewAckTracker(topic string, noAcks bool) *AckTracker {
-	return &AckTracker{Topic: topic, NoAcks: noAcks, Changed: make(chan struct{}, 1), byPartition: map[int32]*AckedRange{}}
+	return &AckTracker{
+		Topic: topic, NoAcks: noAcks, Changed: make(chan struct{}, 1), byPartition: map[int32]*AckedRange{},
+	}
 }
 
 // AckedRange is the range of offsets acknowledged in one partition.
@@ -108,7 +110,8 @@ func (t *AckTracker) Unacknowledged() int {
 
 // TimeoutMessage returns the error message prefix for records that were not acknowledged within timeout.
 func (t *AckTracker) TimeoutMessage(pending int, timeout time.Duration) string {
-	return fmt.Sprintf("%d record%s to %s not acknowledged within %s (outcome unknown)", pending, cli.Plural(pending), t.Topic, timeout)
+	return fmt.Sprintf("%d record%s to %s not acknowledged within %s (outcome unknown)", pending, cli.Plural(pending),
+		t.Topic, timeout)
 }
 
 // Ranges returns the acknowledged offset ranges, sorted by partition.

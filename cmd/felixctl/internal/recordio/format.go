@@ -51,7 +51,8 @@ func NewFormatter(format string, terminal bool) (Formatter, error) {
 		return appendJSON, nil
 	}
 	if !strings.Contains(format, "%") {
-		return nil, cli.UsageErrorf("invalid --format %q: must be one of raw, offsets, json, or a template such as '%%o %%s'", format)
+		return nil, cli.UsageErrorf("invalid --format %q: must be one of raw, offsets, json, "+
+			"or a template such as '%%o %%s'", format)
 	}
 	return parseTemplate(format, terminal)
 }
@@ -83,7 +84,8 @@ func parseTemplate(format string, terminal bool) (Formatter, error) {
 		}
 		verb, ok := templateVerbs[format[i]]
 		if !ok {
-			return nil, cli.UsageErrorf("--format: unknown verb %%%c: use %%t %%p %%o %%k %%s %%K %%S %%T %%d %%h", format[i])
+			return nil, cli.UsageErrorf("--format: unknown verb %%%c: use %%t %%p %%o %%k %%s %%K %%S %%T %%d %%h",
+				format[i])
 		}
 		if terminal {
 			raw := verb

@@ -17,7 +17,8 @@ func TestFormats(t *testing.T) {
 		Headers: []kgo.RecordHeader{{Key: "a", Value: []byte("1")}, {Key: "b", Value: nil}},
 	}
 	control := &kgo.Record{
-		Topic: "t", Key: []byte("\x9bk"), Value: []byte("v\x1b[2J"), Timestamp: at, Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("\a")}},
+		Topic: "t", Key: []byte("\x9bk"), Value: []byte("v\x1b[2J"), Timestamp: at,
+		Headers: []kgo.RecordHeader{{Key: "h", Value: []byte("\a")}},
 	}
 	null := &kgo.Record{Topic: "t", Timestamp: at, Value: nil, Key: []byte{0xff}}
 	tests := []struct {
@@ -40,7 +41,9 @@ func TestFormats(t *testing.T) {
 				`"key":"k","value":"v\u001b<","headers":[{"name":"a","value":"1"},{"name":"b","value":null}]}` + "\n",
 		},
 		{
-			"json_controls", "json", false, &kgo.Record{Topic: "t", Timestamp: at, Key: []byte("\x7f"), Value: []byte("£\u009b2J")},
+			"json_controls", "json", false, &kgo.Record{
+				Topic: "t", Timestamp: at, Key: []byte("\x7f"), Value: []byte("£\u009b2J"),
+			},
 			`{"topic":"t","partition":0,"offset":0,"timestamp":"2026-03-04T05:06:07.008Z","timestamp_ms":1772600767008,` +
 				`"key":"\u007f","value":"£\u009b2J","headers":[]}` + "\n",
 		},

@@ -74,7 +74,9 @@ func (f *InputFlags) SplitKey(line []byte) (key, value []byte, err error) {
 
 // EachRecord calls send for each input record. Records come from --null, the message argument, --file or standard
 // input.
-func (f *InputFlags) EachRecord(ctx context.Context, a *cli.App, message []string, send func(line []byte, null bool) error) error {
+func (f *InputFlags) EachRecord(
+	ctx context.Context, a *cli.App, message []string, send func(line []byte, null bool) error,
+) error {
 	switch {
 	case f.Null:
 		return send(nil, true)

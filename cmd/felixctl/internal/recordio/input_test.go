@@ -20,8 +20,10 @@ func TestOversizedInputIsRejected(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			a := &cli.App{Proc: cli.Process{In: strings.NewReader(tt.in)}}
-			err := (&InputFlags{MaxRecordBytes: 8, Whole: tt.whole}).EachRecord(t.Context(), a, nil, func([]byte, bool) error { return nil })
-			if status := cli.ExitStatusOf(err); err != nil && status != tt.status || (err == nil) != (tt.status == cli.ExitOK) {
+			err := (&InputFlags{MaxRecordBytes: 8, Whole: tt.whole}).EachRecord(t.Context(), a, nil,
+				func([]byte, bool) error { return nil })
+			if status := cli.ExitStatusOf(err); err != nil && status != tt.status ||
+				(err == nil) != (tt.status == cli.ExitOK) {
 				t.Errorf("got %v, want status %d", err, tt.status)
 			}
 		})

@@ -59,7 +59,8 @@ func (w *ConnMonitor) OnConnect(addr string, err error) {
 	defer w.mu.Unlock()
 	_, was := w.down[addr]
 	switch {
-	case !w.reporting, errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed), errors.Is(err, client.ErrClosed):
+	case !w.reporting, errors.Is(err, context.Canceled), errors.Is(err, kgo.ErrClientClosed),
+		errors.Is(err, client.ErrClosed):
 	case err == nil && was:
 		delete(w.down, addr)
 		w.app.Warnf("reconnected to the server at %s", addr)

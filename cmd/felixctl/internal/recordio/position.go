@@ -63,5 +63,6 @@ func ParseTime(s string, now time.Time) (int64, error) {
 			return t.UnixMilli(), nil
 		}
 	}
-	return 0, cli.UsageErrorf("invalid time @%s: use a form like @2026-01-31T12:00:00Z, @2026-01-31, @1767225600000 (Unix milliseconds) or @15m (15 minutes ago)", s)
+	return 0, cli.UsageErrorf("invalid time @%s: use a form like @2026-01-31T12:00:00Z, @2026-01-31, "+
+		"@1767225600000 (Unix milliseconds) or @15m (15 minutes ago)", s)
 }

@@ -21,7 +21,11 @@ func TestParsePosition(t *testing.T) {
 		{"last_ten", "-10", Position{Kind: FromLast, Value: 10}},
 		{"milliseconds", "@1767225600000", Position{Kind: FromTime, Value: 1767225600000}},
 		{"rfc3339", "@2026-03-04T11:00:00Z", Position{Kind: FromTime, Value: now.Add(-time.Hour).UnixMilli()}},
-		{"rfc3339_zone", "@2026-03-04T13:00:00+02:00", Position{Kind: FromTime, Value: now.Add(-time.Hour).UnixMilli()}},
+		{
+			"rfc3339_zone", "@2026-03-04T13:00:00+02:00", Position{
+				Kind: FromTime, Value: now.Add(-time.Hour).UnixMilli(),
+			},
+		},
 		{"date", "@2026-03-04", Position{Kind: FromTime, Value: now.Add(-12 * time.Hour).UnixMilli()}},
 		{"ago", "@15m", Position{Kind: FromTime, Value: now.Add(-15 * time.Minute).UnixMilli()}},
 		{"ago_signed", "@-15m", Position{Kind: FromTime, Value: now.Add(-15 * time.Minute).UnixMilli()}},
