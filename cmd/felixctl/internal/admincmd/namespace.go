@@ -54,7 +54,8 @@ func (a *app) namespaceCreateCommand() *cobra.Command {
 func (a *app) namespaceRemoveCommand() *cobra.Command {
 	r := deleteSpec{
 		kind: "namespace", path: func(c *cli.ControlClient,
-			name string) string {
+			name string,
+		) string {
 			return c.TenantPath("namespaces", name)
 		},
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
@@ -64,11 +65,11 @@ func (a *app) namespaceRemoveCommand() *cobra.Command {
 			// Listing requires additional permissions. Without them, omit the counts.
 			streams, err := countItems(ctx, c, c.TenantPath("namespaces", name, "streams"))
 			if err != nil {
-				return "and all its streams, records and caches", nil //nolint:nilerr // the deletion itself is allowed or not
+				return "and all its streams, records and caches", nil //nolint:nilerr // the counts are optional
 			}
 			caches, err := countItems(ctx, c, c.TenantPath("namespaces", name, "caches"))
 			if err != nil {
-				return fmt.Sprintf("and all data in its %s and its caches", cli.CountNoun(streams, "stream")), nil //nolint:nilerr // as above
+				return fmt.Sprintf("and all data in its %s and its caches", cli.CountNoun(streams, "stream")), nil //nolint:nilerr // the counts are optional
 			}
 			return fmt.Sprintf("and all data in its %s and %s", cli.CountNoun(streams, "stream"),
 				cli.CountNoun(caches, "cache")), nil

@@ -173,20 +173,20 @@ func parseLimit(flag, s string, units []unit) (*int64, error) {
 	if s == "" || s == "default" {
 		return nil, nil
 	}
-	word := strings.TrimLeft(s, "0123456789")
-	n, err := strconv.ParseInt(strings.TrimSuffix(s, word), 10, 64)
+	suffix := strings.TrimLeft(s, "0123456789")
+	n, err := strconv.ParseInt(strings.TrimSuffix(s, suffix), 10, 64)
 	for _, u := range units {
-		if err == nil && u.suffix == word && n > 0 && n <= math.MaxInt64/u.factor {
+		if err == nil && u.suffix == suffix && n > 0 && n <= math.MaxInt64/u.factor {
 			n *= u.factor
 			return &n, nil
 		}
 	}
-	var words []string
+	var parts []string
 	for _, u := range units[1:] {
-		words = append(words, u.suffix)
+		parts = append(parts, u.suffix)
 	}
 	return nil, cli.UsageErrorf("invalid --%s %q: expected \"default\" or a positive integer with an "+
-		"optional unit (%s)", flag, s, strings.Join(words, ", "))
+		"optional unit (%s)", flag, s, strings.Join(parts, ", "))
 }
 
 func (a *app) streamCreateCommand() *cobra.Command {
@@ -255,21 +255,21 @@ func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error,
 // comparableFields returns a stream's settings for diffFields. Unlike streamFields, it always includes the region and
 // does not round the retention limits.
 func comparableFields(s apitypes.Stream) [][]string {
-	without := s
-	without.Region, without.Retention = "", apitypes.Retention{}
-	return append(append(streamFields(without), []string{"region", cli.OrDash(s.Region)}), mutableFields(s)[:2]...)
+	base := s
+	base.Region, base.Retention = "", apitypes.Retention{}
+	return append(append(streamFields(base), []string{"region", cli.OrDash(s.Region)}), mutableFields(s)[:2]...)
 }
 
 // withDifferences appends the existing and requested value of each differing field to err.
 func withDifferences(err error, changes []FieldChange) error {
-	var words []string
+	var parts []string
 	for _, ch := range changes {
-		words = append(words, fmt.Sprintf("%s is %s (requested %s)", ch.Field, ch.Before, ch.After))
+		parts = append(parts, fmt.Sprintf("%s is %s (requested %s)", ch.Field, ch.Before, ch.After))
 	}
-	if len(words) == 0 {
+	if len(parts) == 0 {
 		return err
 	}
-	return cli.WithMessage(cli.ExitStatusOf(err), err, err.Error()+": "+strings.Join(words, "; "))
+	return cli.WithMessage(cli.ExitStatusOf(err), err, err.Error()+": "+strings.Join(parts, "; "))
 }
 
 // newStream validates the flags and returns the stream that they describe.
@@ -301,7 +301,8 @@ func (f *streamFlags) newStream(name string) (s apitypes.Stream, err error) {
 func (a *app) streamRemoveCommand() *cobra.Command {
 	r := deleteSpec{
 		kind: "stream", path: func(c *cli.ControlClient,
-			name string) string {
+			name string,
+		) string {
 			return c.NamespacePath("streams", name)
 		},
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {

@@ -35,13 +35,17 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		want   string
 	}{
 		{
-			"broker_token", []string{"--controlplane-token", strings.TrimSpace(string(read))}, cli.ExitRejected,
+			"broker_token",
+			[]string{"--controlplane-token", strings.TrimSpace(string(read))},
+			cli.ExitRejected,
 			"the token is for audience felix-broker",
 		},
 		{"no_felix_token", []string{"--controlplane-token", "secret"}, cli.ExitRejected, "not a Felix token"},
 		{"expired", []string{"--controlplane-token", old}, cli.ExitRejected, "token expired at"},
 		{
-			"other_tenant", []string{"--tenant", "acme"}, cli.ExitRejected,
+			"other_tenant",
+			[]string{"--tenant", "acme"},
+			cli.ExitRejected,
 			"the token is for tenant default, but --tenant is acme",
 		},
 		{
@@ -51,7 +55,9 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		},
 		{"has_permission", []string{"--controlplane-token", mintToken(t, dev, nil, managing)}, cli.ExitOK, "STREAM"},
 		{
-			"missing_file", []string{"--controlplane-token-file", filepath.Join(dev, "none")}, cli.ExitUsage,
+			"missing_file",
+			[]string{"--controlplane-token-file", filepath.Join(dev, "none")},
+			cli.ExitUsage,
 			"--controlplane-token-file",
 		},
 		{"token_with_space", []string{"--controlplane-token", "a b"}, cli.ExitUsage, "contains invalid characters"},
@@ -59,7 +65,9 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		{"unreachable", []string{"--controlplane-url", "http://" + unusedAddr(t)}, cli.ExitUnreachable, "felix serve"},
 		{"cert_without_key", []string{"--client-cert-file", "x"}, cli.ExitUsage, "--client-key-file"},
 		{
-			"invalid_ca_file", []string{"--controlplane-ca-file", filepath.Join(dev, "token")}, cli.ExitUsage,
+			"invalid_ca_file",
+			[]string{"--controlplane-ca-file", filepath.Join(dev, "token")},
+			cli.ExitUsage,
 			"contains no certificate",
 		},
 		{"bad_timeout", []string{"--timeout", "0s"}, cli.ExitUsage, "--timeout must be positive"},
@@ -122,8 +130,10 @@ func TestListPaginates(t *testing.T) {
 		var errs strings.Builder
 		requests = 0
 		status := Main(t.Context(),
-			cli.Process{Args: append([]string{"stream", "ls", "-o", form}, flags...), Out: &brokenPipeWriter{after: 1},
-				Err: &errs})
+			cli.Process{
+				Args: append([]string{"stream", "ls", "-o", form}, flags...), Out: &brokenPipeWriter{after: 1},
+				Err: &errs,
+			})
 		if status != cli.ExitOK || errs.String() != "" || requests > 2 {
 			t.Errorf("%s: got status %d, %q after %d requests, want a silent early exit", form, status, errs.String(),
 				requests)
@@ -139,10 +149,14 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"html_error", func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "<html>", http.StatusBadGateway) },
-			cli.ExitRejected, "not a control API response"},
-		{"text", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }, cli.ExitFailure,
-			"cannot decode the response"},
+		{
+			"html_error", func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "<html>", http.StatusBadGateway) },
+			cli.ExitRejected, "not a control API response",
+		},
+		{
+			"text", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }, cli.ExitFailure,
+			"cannot decode the response",
+		},
 		{"redirect", func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, "http://127.0.0.1:1/", http.StatusFound)
 		}, cli.ExitRejected, "302"},
@@ -161,8 +175,10 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 			w.WriteHeader(http.StatusInternalServerError)
 			_, _ = io.WriteString(w, `{"code":"internal","message":"oh"}`)
 		}, cli.ExitFailure, "oh"},
-		{"hangs", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, cli.ExitUnreachable,
-			"try a longer --timeout"},
+		{
+			"hangs", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, cli.ExitUnreachable,
+			"try a longer --timeout",
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -173,4 +189,11 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 			expectRun(t, tt.status, "", append([]string{"stream", "ls", timeout}, fakeAPI(t, tt.handle)...), tt.want)
 		})
 	}
+}
+
+// TestUnknownEndpointHint checks that cli.NoRouteMessage matches the message that the server sends.
+func TestUnknownEndpointHint(t *testing.T) {
+	s := newServer(t)
+	args := []string{"stream", "ls", s.configFlag(), "--controlplane-url=http://" + s.Addrs().API + "/extra"}
+	expectRun(t, cli.ExitRejected, "", args, "includes an extra path")
 }

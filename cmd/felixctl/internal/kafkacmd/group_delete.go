@@ -123,9 +123,9 @@ provided that none of them is subscribed to those topics.`,
 		if err != nil {
 			return err
 		}
-		words := fmt.Sprintf("permanently delete %d committed offset%s of group %s in %s", len(commits),
+		action := fmt.Sprintf("permanently delete %d committed offset%s of group %s in %s", len(commits),
 			cli.Plural(len(commits)), args[0], strings.Join(sc.topics(), ", "))
-		if err := a.Confirm(cli.EscapeUnprintable(words)); err != nil {
+		if err := a.Confirm(cli.EscapeUnprintable(action)); err != nil {
 			return err
 		}
 		return a.deleteOffsets(ctx, c, args[0], commits)

@@ -285,16 +285,16 @@ func formatAssignment(m GroupMember) string {
 	if m.AssignmentBytes > 0 {
 		return "assignment of " + cli.FormatBytes(int64(m.AssignmentBytes))
 	}
-	words := make([]string, len(m.Partitions))
+	parts := make([]string, len(m.Partitions))
 	for i, t := range m.Partitions {
-		words[i] = t.Topic + ":" + formatRanges(t.Partitions)
+		parts[i] = t.Topic + ":" + formatRanges(t.Partitions)
 	}
-	return cli.OrDash(strings.Join(words, " "))
+	return cli.OrDash(strings.Join(parts, " "))
 }
 
 // formatRanges formats sorted numbers and collapses consecutive runs, as in "0-2,5".
 func formatRanges(list []int32) string {
-	var words []string
+	var parts []string
 	for i := 0; i < len(list); {
 		j := i
 		for j+1 < len(list) && list[j+1] == list[j]+1 {
@@ -304,10 +304,10 @@ func formatRanges(list []int32) string {
 		if j > i {
 			word += "-" + fmt.Sprint(list[j])
 		}
-		words = append(words, word)
+		parts = append(parts, word)
 		i = j + 1
 	}
-	return strings.Join(words, ",")
+	return strings.Join(parts, ",")
 }
 
 func (a *app) printOffsets(info GroupInfo) error {

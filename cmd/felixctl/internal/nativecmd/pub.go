@@ -208,13 +208,13 @@ type PublishedRange struct {
 func (w *publisher) report(failure error) error {
 	n, pending := w.acks.Counts()
 	ranges := []PublishedRange{}
-	without := 0
+	noOffset := 0
 	for _, s := range w.acks.Ranges() {
 		span := PublishedRange{Shard: s.Partition, Records: s.Records}
 		if s.First >= 0 {
 			span.First, span.Last = &s.First, &s.Last
 		} else {
-			without += s.Records
+			noOffset += s.Records
 		}
 		ranges = append(ranges, span)
 	}
@@ -225,9 +225,9 @@ func (w *publisher) report(failure error) error {
 	if w.app.WantsJSON() {
 		out := map[string]any{
 			"stream": w.acks.Topic, "published": n, "unacknowledged": pending, "offsets": ranges,
-			"without_offset": without,
+			"without_offset": noOffset,
 		}
-		if without > 0 {
+		if noOffset > 0 {
 			out["without_offset_reason"] = reason
 		}
 		return w.app.PrintResult(out, nil, nil)
@@ -236,8 +236,8 @@ func (w *publisher) report(failure error) error {
 		return nil
 	}
 	rest := ""
-	if without := w.acks.Unacknowledged(); without > 0 {
-		rest = fmt.Sprintf(", %d not acknowledged", without)
+	if unacked := w.acks.Unacknowledged(); unacked > 0 {
+		rest = fmt.Sprintf(", %d not acknowledged", unacked)
 	}
 	lines := fmt.Sprintf("published %s to %s%s\n", cli.CountNoun(n, "record"), cli.EscapeUnprintable(w.acks.Topic),
 		rest)

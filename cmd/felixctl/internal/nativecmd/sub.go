@@ -171,8 +171,8 @@ func (r *subscriber) run(ctx context.Context, plan subPlan) error {
 	if err != nil {
 		return err
 	}
-	ahead := plan.hasUntil && plan.until.Kind == recordio.FromTime && plan.until.Value > time.Now().UnixMilli()
-	if ahead && !r.flags.exit {
+	endsInFuture := plan.hasUntil && plan.until.Kind == recordio.FromTime && plan.until.Value > time.Now().UnixMilli()
+	if endsInFuture && !r.flags.exit {
 		bounded, cancel := context.WithDeadlineCause(ctx, time.UnixMilli(plan.until.Value), errUntilReached)
 		defer cancel()
 		err := r.follow(bounded, plan, shards)
@@ -350,7 +350,7 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 	if err != nil {
 		return 0, 0, err
 	}
-	at := func(p recordio.Position) (int64, error) {
+	resolve := func(p recordio.Position) (int64, error) {
 		switch p.Kind {
 		case recordio.FromEarliest:
 			return b.Start, nil
@@ -370,7 +370,7 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 		}
 		return b.End, nil
 	}
-	if from, err = at(plan.from); err != nil {
+	if from, err = resolve(plan.from); err != nil {
 		return 0, 0, err
 	}
 	if plan.from.Kind == recordio.FromOffset && from > b.End {
@@ -379,7 +379,7 @@ func (r *subscriber) offsetRange(ctx context.Context, plan subPlan, shard uint32
 			r.stream, shard, from, b.End)
 	}
 	if to = b.End; plan.hasUntil {
-		if to, err = at(plan.until); err != nil {
+		if to, err = resolve(plan.until); err != nil {
 			return 0, 0, err
 		}
 		to = min(to, b.End)
