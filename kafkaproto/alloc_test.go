@@ -1,139 +1,123 @@
+//go:build !race
+
+// The race detector makes sync.Pool drop objects at random, so allocation counts are exact only without it.
+
 package kafkaproto
 
 import (
-	"io"
-	"net"
-	"sync"
 	"testing"
 
-	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/ids"
 )
 
-// steadyShard takes batches without keeping them and serves one batch for ever, so that what is measured is the front end.
-type steadyShard struct {
-	fakeShard
-	chunk broker.Chunk
-}
-
-func (s *steadyShard) Append(broker.AppendInput) (broker.AppendResult, error) {
-	return broker.AppendResult{Base: 5, Next: 6, AppendTime: -1, Records: 1}, nil
-}
-
-func (s *steadyShard) Bounds() broker.Bounds {
-	return broker.Bounds{LastStable: 6, HighWatermark: 6, End: 6, Epoch: 3}
-}
-
-func (s *steadyShard) Wait(w *broker.Waiter) (bool, error) { return w.Until > 6, nil }
-
-func (s *steadyShard) Read(_ ids.Offset, _ int, _ bool, dst []broker.Chunk) ([]broker.Chunk, int, error) {
-	return append(dst, broker.Chunk{Data: s.chunk.Data, Ref: s.chunk.Ref.Retain()}), len(s.chunk.Data), nil
-}
-
-func (s *steadyShard) Available(ids.Offset, int) int { return len(s.chunk.Data) }
-
-// steadyNode leads that one shard, whatever partition is asked for.
-type steadyNode struct {
-	*fakeNode
-	only *steadyShard
-}
-
-func (n steadyNode) Shard(*cluster.Topic, int32) (shard, error) { return n.only, nil }
-
-// steadyConn is a connection whose requests are handled by the caller, and whose answers go to a reader that drops them.
-func steadyConn(tb testing.TB) *conn {
-	tb.Helper()
-	ref := buf.Wrap(makeBatch(tb, 1, make([]byte, 1024)))
-	node := steadyNode{newFakeNode(), &steadyShard{chunk: broker.Chunk{Data: ref.Bytes(), Ref: ref}}}
-	node.add("default", "a", 1)
-	srv, err := newServer(Options{Pool: buf.NewPool(1 << 20), Anonymous: &Caller{Tenant: testTenant}}, node)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	ln, err := new(net.ListenConfig).Listen(tb.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		tb.Fatal(err)
-	}
-	far, err := new(net.Dialer).DialContext(tb.Context(), "tcp", ln.Addr().String())
-	if err != nil {
-		tb.Fatal(err)
-	}
-	near, err := ln.Accept()
-	if err != nil {
-		tb.Fatal(err)
-	}
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		sink := make([]byte, 64<<10)
-		for {
-			if _, err := far.Read(sink); err != nil {
-				return
-			}
-		}
-	})
-	c := newConn(srv, near, remoteAddr(near))
-	tb.Cleanup(func() {
-		ln.Close()
-		c.shut(io.EOF)
-		far.Close()
-		wg.Wait()
-		srv.wg.Wait()
-	})
-	return c
-}
-
-// handleBody handles one request that is in memory already.
-func handleBody(c *conn, frame []byte) {
-	ref := c.srv.opts.Pool.Get(len(frame))
-	copy(ref.Bytes(), frame)
-	c.handle(ref)
-	ref.Release()
-	c.srv.requests.free(&c.in.lease)
-}
-
 func TestRequestAllocations(t *testing.T) {
-	c := steadyConn(t)
-	acksOne := produceRequestFor("a", 0, makeBatch(t, 1, make([]byte, 1024)))
+	c := newBenchConn(t)
+	acksOne := newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 1024)))
 	acksOne.Acks = 1
-	acksAll := produceRequestFor("a", 0, makeBatch(t, 1, make([]byte, 1024)))
-	full := fetchRequestFor("a", 0)
+	acksAll := newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 1024)))
+	full := newFetchRequest("a", 0)
 	for _, tc := range []struct {
 		name  string
 		frame []byte
-		most  float64
 	}{
-		{"produce acks=1", encode(acksOne, 1)[sizeBytes:], 0},
-		{"produce acks=all, committed at once", encode(acksAll, 1)[sizeBytes:], 0},
-		{"fetch", encode(full, 1)[sizeBytes:], 0},
+		{"produce acks=1", encode(acksOne, 1)[sizeBytes:]},
+		{"produce acks=all, already committed", encode(acksAll, 1)[sizeBytes:]},
+		{"fetch", encode(full, 1)[sizeBytes:]},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			handleBody(c, tc.frame)
-			if n := testing.AllocsPerRun(200, func() { handleBody(c, tc.frame) }); n > tc.most+poolSlack {
-				t.Errorf("%v allocations from frame to written answer, want at most %v", n, tc.most)
+			handleFrame(c, tc.frame)
+			if n := testing.AllocsPerRun(200, func() { handleFrame(c, tc.frame) }); n > 0 {
+				t.Errorf("%v allocations per request, want 0", n)
 			}
 		})
 	}
 }
 
-func BenchmarkHandleProduce(b *testing.B) {
-	c := steadyConn(b)
-	req := produceRequestFor("a", 0, makeBatch(b, 1, make([]byte, 1024)))
-	req.Acks = 1
-	frame := encode(req, 1)[sizeBytes:]
-	b.ReportAllocs()
-	b.SetBytes(int64(len(frame)))
-	for b.Loop() {
-		handleBody(c, frame)
+func TestProduceCodecAllocations(t *testing.T) {
+	body := newProduceRequest("topic", 0, makeBatch(t, 1, make([]byte, 1024))).AppendTo(nil)
+	p := &produceOp{api: &dataAPIs()[0], version: 9}
+	p.decode(body)
+	p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
+	pool, memory := buf.NewPool(1<<20), budget.New(1<<20)
+	if n := testing.AllocsPerRun(100, func() {
+		ref := pool.Get(len(body))
+		copy(ref.Bytes(), body)
+		if _, ok := p.decode(ref.Bytes()); !ok {
+			t.Fatal("decode failed")
+		}
+		r := newResponse()
+		r.begin(1, p.api, 9)
+		r.head = p.encode(r.head)
+		r.seal()
+		r.release(memory)
+		p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
+		ref.Release()
+	}); n > 0 {
+		t.Errorf("%v allocations to decode a request and encode its response, want 0", n)
 	}
 }
 
-func BenchmarkHandleFetch(b *testing.B) {
-	c := steadyConn(b)
-	frame := encode(fetchRequestFor("a", 0), 1)[sizeBytes:]
-	b.ReportAllocs()
-	for b.Loop() {
-		handleBody(c, frame)
+// An incremental fetch must not allocate for unchanged partitions.
+func TestFetchSessionAllocations(t *testing.T) {
+	h := newHarness(t, nil)
+	topic := h.backend.addTopic("default", "a", 200)
+	for i := range int32(200) {
+		h.backend.shard(topic, i)
+	}
+	row := &dataAPIs()[1]
+	caller := &Caller{Tenant: testTenant}
+	f := &fetchOp{conn: new(conn)}
+	setup := func(body []byte) fetchRequest {
+		f.refs.Store(1)
+		f.srv, f.api, f.version, f.image = h.srv, row, 12, h.backend.Image()
+		f.maxBytes = 1 << 20
+		req, ok := f.decode(body)
+		if !ok {
+			t.Fatal("decode failed")
+		}
+		return req
+	}
+	var indices []int32
+	for i := range int32(200) {
+		indices = append(indices, i)
+	}
+	first := newFetchRequest("a", indices...)
+	first.SessionEpoch = 0
+	req := setup(first.AppendTo(nil))
+	f.openSession(caller, &req)
+	id := f.sessionID
+	f.resetParts()
+	empty := newFetchRequest("x")
+	empty.Topics = nil
+	empty.SessionID, empty.SessionEpoch = id, 1
+	body := empty.AppendTo(nil)
+	session := f.session
+	if n := testing.AllocsPerRun(100, func() {
+		session.epoch = 1
+		req := setup(body)
+		f.openSession(caller, &req)
+		f.prepare(caller, -1)
+		if f.read() != 0 || len(f.parts) != 200 || f.parts[7].err != nil {
+			t.Fatal("the fetch did not load the session's partitions")
+		}
+		session.omitUnchanged(f.parts, false)
+		r := newResponse()
+		r.begin(1, row, 12)
+		f.encode(r)
+		r.seal()
+		r.release(h.srv.responseMemory)
+		f.resetParts()
+		f.names = f.names[:0]
+	}); n > 0 {
+		t.Errorf("%v allocations for 200 unchanged partitions, want 0", n)
+	}
+	h.srv.sessions.drop(sessionOwner{tenant: testTenant}, id)
+}
+
+func TestTopicNameAllocations(t *testing.T) {
+	n := topicNamer{defaultNamespace: "default"}
+	if allocs := testing.AllocsPerRun(10, func() { _, _, _ = n.split("shop.orders") }); allocs != 0 {
+		t.Errorf("split allocates %v times, want 0", allocs)
 	}
 }

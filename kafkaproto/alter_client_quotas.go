@@ -13,68 +13,68 @@ import (
 //
 //	1  flexible
 //
-// Rules: Kafka request rules 4.15. Each entity is changed all or not at all; a null name is the default; with validate_only nothing changes.
-// Which of several quotas of a client counts is Kafka's order: see cluster.TenantQuotas.
+// Each entity is changed atomically. A null name denotes the default entity. Overlapping quotas have the same
+// precedence as in Kafka; see cluster.TenantQuotas.
 //
-// Different from Kafka: quotas are of a tenant, and it takes tenant.manage. Only producer_byte_rate and consumer_byte_rate of users and client
-// ids are enforced, so only they are taken: request_percentage, controller_mutation_rate and connection_creation_rate are INVALID_CONFIG,
-// an entity of type "ip" is INVALID_REQUEST, both with a sentence. An entity that is named twice is refused.
+// Differences from Kafka: quotas belong to a tenant, and changing them requires tenant.manage. Only producer_byte_rate
+// and consumer_byte_rate are supported; other keys get INVALID_CONFIG. IP entities and duplicate entities get
+// INVALID_REQUEST.
 
-var errEntityTwice = errcode.New(errcode.InvalidRequest, "the entity appears more than once in the request")
+var errDuplicateEntity = errcode.New(errcode.InvalidRequest, "the entity appears more than once in the request")
 
 func handleAlterClientQuotas(c *call) {
 	req := c.req.(*kmsg.AlterClientQuotasRequest)
-	resp := c.response().(*kmsg.AlterClientQuotasResponse)
+	resp := c.emptyResponse().(*kmsg.AlterClientQuotasResponse)
 	errs := make([]error, len(req.Entries))
-	seen := duplicates[cluster.QuotaEntity]{}
+	seen := keyCounts[cluster.QuotaEntity]{}
 	changes := make([]cluster.QuotaChange, len(req.Entries))
 	for i := range req.Entries {
-		if changes[i], errs[i] = quotaChange(&req.Entries[i]); errs[i] == nil {
+		if changes[i], errs[i] = parseQuotaChange(&req.Entries[i]); errs[i] == nil {
 			seen.add(changes[i].Entity)
 		}
 	}
 	var wanted []cluster.QuotaChange
-	var at []int
+	var indexes []int
 	for i := range changes {
 		switch {
 		case errs[i] != nil:
 		case seen.repeated(changes[i].Entity):
-			errs[i] = errEntityTwice
+			errs[i] = errDuplicateEntity
 		default:
-			wanted, at = append(wanted, changes[i]), append(at, i)
+			wanted, indexes = append(wanted, changes[i]), append(indexes, i)
 		}
 	}
-	ctx, cancel := c.within(0)
+	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	for k, err := range c.admin().AlterClientQuotas(ctx, c.caller(), wanted, req.ValidateOnly) {
-		errs[at[k]] = err
+		errs[indexes[k]] = err
 	}
 	resp.Entries = make([]kmsg.AlterClientQuotasResponseEntry, len(req.Entries))
 	for i := range resp.Entries {
 		out := &resp.Entries[i]
 		out.Default()
 		for _, e := range req.Entries[i].Entity {
-			back := kmsg.NewAlterClientQuotasResponseEntryEntity()
-			back.Type, back.Name = e.Type, e.Name
-			out.Entity = append(out.Entity, back)
+			entity := kmsg.NewAlterClientQuotasResponseEntryEntity()
+			entity.Type, entity.Name = e.Type, e.Name
+			out.Entity = append(out.Entity, entity)
 		}
-		out.ErrorCode, out.ErrorMessage = c.describe(errs[i])
+		out.ErrorCode, out.ErrorMessage = c.errorFields(errs[i])
 	}
 	c.reply(resp)
 }
 
-func quotaChange(asked *kmsg.AlterClientQuotasRequestEntry) (cluster.QuotaChange, error) {
+func parseQuotaChange(requested *kmsg.AlterClientQuotasRequestEntry) (cluster.QuotaChange, error) {
 	var out cluster.QuotaChange
-	for i := range asked.Entity {
-		if err := addEntityPart(&out.Entity, asked.Entity[i].Type, asked.Entity[i].Name); err != nil {
+	for i := range requested.Entity {
+		if err := addEntityPart(&out.Entity, requested.Entity[i].Type, requested.Entity[i].Name); err != nil {
 			return out, err
 		}
 	}
-	if len(asked.Entity) == 0 {
+	if len(requested.Entity) == 0 {
 		return out, errcode.Newf(errcode.InvalidRequest, "the entity is empty")
 	}
-	for i := range asked.Ops {
-		op := &asked.Ops[i]
+	for i := range requested.Ops {
+		op := &requested.Ops[i]
 		rate, err := cluster.ParseQuotaRate(op.Key)
 		if err != nil {
 			return out, err
@@ -82,7 +82,8 @@ func quotaChange(asked *kmsg.AlterClientQuotasRequestEntry) (cluster.QuotaChange
 		change := cluster.RateChange{Rate: rate}
 		if !op.Remove {
 			if op.Value != math.Trunc(op.Value) || !(op.Value >= 1 && op.Value < math.MaxInt64) {
-				return out, errcode.Newf(errcode.InvalidRequest, "quota %s must be a whole number above 0, not %g", op.Key, op.Value)
+				return out, errcode.Newf(errcode.InvalidRequest, "quota %s must be a positive integer, got %g",
+					op.Key, op.Value)
 			}
 			change.Value = int64(op.Value)
 		}
@@ -91,28 +92,30 @@ func quotaChange(asked *kmsg.AlterClientQuotasRequestEntry) (cluster.QuotaChange
 	return out, nil
 }
 
+// addEntityPart sets the user or client ID of e from one component of a request's entity.
 func addEntityPart(e *cluster.QuotaEntity, kind string, name *string) error {
-	var half *cluster.QuotaName
+	var part *cluster.QuotaName
 	switch kind {
 	case entityUser:
-		half = &e.User
+		part = &e.User
 	case entityClientID:
-		half = &e.Client
+		part = &e.Client
 	case entityIP:
-		return errcode.Newf(errcode.InvalidRequest, "connections by address are bounded by the node's settings: quotas of type ip are not kept")
+		return errcode.Newf(errcode.InvalidRequest,
+			"ip quotas are not supported: use the node's per-IP connection limit")
 	default:
 		return errcode.Newf(errcode.InvalidRequest, "unhandled client quota entity type %.64q", kind)
 	}
-	if half.Kind != cluster.QuotaAny {
+	if part.Kind != cluster.QuotaAny {
 		return errcode.Newf(errcode.InvalidRequest, "entity type %s appears twice in one entity", kind)
 	}
 	switch {
 	case name == nil:
-		half.Kind = cluster.QuotaDefault
+		part.Kind = cluster.QuotaDefault
 	case *name == "":
-		return errcode.Newf(errcode.InvalidRequest, "the name of the %s is empty; null stands for the default", kind)
+		return errcode.Newf(errcode.InvalidRequest, "the %s name is empty; use null for the default", kind)
 	default:
-		*half = cluster.QuotaName{Kind: cluster.QuotaNamed, Name: *name}
+		*part = cluster.QuotaName{Kind: cluster.QuotaNamed, Name: *name}
 	}
 	return nil
 }

@@ -13,36 +13,36 @@ import (
 
 // AlterConfigs, versions 0 to 2.
 //
-//	1  throttling by the client
+//	1  client-side throttling
 //	2  flexible
 //
 // IncrementalAlterConfigs, versions 0 and 1.
 //
 //	1  flexible
 //
-// Rules: Kafka request rules 4.15. AlterConfigs replaces all of a topic's configurations: what is not named returns to its default.
-// IncrementalAlterConfigs sets, deletes, appends to and subtracts from lists. Both do all or nothing for each resource, answer each resource,
-// and with validate_only change nothing. A resource that is named twice is answered once, a key that is named twice refuses its
-// resource, both with INVALID_REQUEST.
+// AlterConfigs replaces all of a topic's configs, so omitted keys revert to their defaults. IncrementalAlterConfigs
+// sets, deletes, appends and subtracts. Both change each resource atomically. A duplicate resource, or a resource with
+// a duplicate key, gets one INVALID_REQUEST result.
 //
-// Different from Kafka: only topics can be altered. A broker's settings are those of its own command line, environment and file; quotas, log
-// levels, client metrics and groups are not configured here.
+// Differences from Kafka: only topics can be altered. Brokers are configured by flags, environment variables and a
+// file.
 
-// resourceChange is one resource of either request.
+// resourceChange holds the changes to one resource in an AlterConfigs or IncrementalAlterConfigs request.
 type resourceChange struct {
-	kind    kmsg.ConfigResourceType
-	name    string
-	changes []cluster.ConfigChange
-	null    []string // keys that need a value and have none
+	kind     kmsg.ConfigResourceType
+	name     string
+	changes  []cluster.ConfigChange
+	nullKeys []string // keys whose required value is null
 }
 
+// resourceKey identifies a config resource, to detect duplicates in a request.
 type resourceKey struct {
 	kind kmsg.ConfigResourceType
 	name string
 }
 
-// outcome is the answer for one resource.
-type resourceOutcome struct {
+// resourceResult is the result of altering one resource.
+type resourceResult struct {
 	kind kmsg.ConfigResourceType
 	name string
 	err  error
@@ -50,7 +50,7 @@ type resourceOutcome struct {
 
 func handleAlterConfigs(c *call) {
 	req := c.req.(*kmsg.AlterConfigsRequest)
-	resp := c.response().(*kmsg.AlterConfigsResponse)
+	resp := c.emptyResponse().(*kmsg.AlterConfigsResponse)
 	list := make([]resourceChange, len(req.Resources))
 	for i := range req.Resources {
 		r := &req.Resources[i]
@@ -63,7 +63,7 @@ func handleAlterConfigs(c *call) {
 	for _, o := range c.alterConfigs(list, true, req.ValidateOnly) {
 		out := kmsg.NewAlterConfigsResponseResource()
 		out.ResourceType, out.ResourceName = o.kind, o.name
-		out.ErrorCode, out.ErrorMessage = c.describe(o.err)
+		out.ErrorCode, out.ErrorMessage = c.errorFields(o.err)
 		resp.Resources = append(resp.Resources, out)
 	}
 	c.reply(resp)
@@ -71,7 +71,7 @@ func handleAlterConfigs(c *call) {
 
 func handleIncrementalAlterConfigs(c *call) {
 	req := c.req.(*kmsg.IncrementalAlterConfigsRequest)
-	resp := c.response().(*kmsg.IncrementalAlterConfigsResponse)
+	resp := c.emptyResponse().(*kmsg.IncrementalAlterConfigsResponse)
 	list := make([]resourceChange, len(req.Resources))
 	for i := range req.Resources {
 		r := &req.Resources[i]
@@ -84,7 +84,7 @@ func handleIncrementalAlterConfigs(c *call) {
 	for _, o := range c.alterConfigs(list, false, req.ValidateOnly) {
 		out := kmsg.NewIncrementalAlterConfigsResponseResource()
 		out.ResourceType, out.ResourceName = o.kind, o.name
-		out.ErrorCode, out.ErrorMessage = c.describe(o.err)
+		out.ErrorCode, out.ErrorMessage = c.errorFields(o.err)
 		resp.Resources = append(resp.Resources, out)
 	}
 	c.reply(resp)
@@ -96,13 +96,13 @@ func (r *resourceChange) add(name string, op cluster.ConfigOp, value *string) {
 	case value != nil:
 		ch.Value = *value
 	case op != cluster.ConfigDelete:
-		r.null = append(r.null, name)
+		r.nullKeys = append(r.nullKeys, name)
 	}
 	r.changes = append(r.changes, ch)
 }
 
-// check finds what is wrong with the form of the request, before its content is judged.
-func (r *resourceChange) check() error {
+// validate rejects duplicate keys and missing values. The controller validates the values themselves.
+func (r *resourceChange) validate() error {
 	keys := make([]string, len(r.changes))
 	for i := range r.changes {
 		keys[i] = r.changes[i].Name
@@ -113,63 +113,66 @@ func (r *resourceChange) check() error {
 			return errcode.Newf(errcode.InvalidRequest, "error due to duplicate config keys: %.128s", keys[i])
 		}
 	}
-	if len(r.null) > 0 {
-		return errcode.Newf(errcode.InvalidRequest, "null value not supported for: %.512s", strings.Join(r.null, ", "))
+	if len(r.nullKeys) > 0 {
+		return errcode.Newf(errcode.InvalidRequest, "null value not supported for: %.512s",
+			strings.Join(r.nullKeys, ", "))
 	}
 	return nil
 }
 
-// alterConfigs does the work of both requests and answers each distinct resource once, in the order in which they are named first.
-func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) []resourceOutcome {
-	seen := duplicates[resourceKey]{}
+// alterConfigs implements AlterConfigs (replace is true) and IncrementalAlterConfigs. It returns one result per
+// distinct resource, in request order.
+func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) []resourceResult {
+	seen := keyCounts[resourceKey]{}
 	for i := range list {
 		seen.add(resourceKey{list[i].kind, list[i].name})
 	}
-	view := c.view()
-	out := make([]resourceOutcome, 0, len(list))
+	image := c.image()
+	out := make([]resourceResult, 0, len(list))
 	var wanted []broker.ConfigChanges
-	var at []int
+	var indexes []int
 	for i := range list {
 		r := &list[i]
 		key := resourceKey{r.kind, r.name}
-		twice := seen.repeated(key)
-		if seen.answered(key) {
+		duplicate := seen.repeated(key)
+		if seen.markHandled(key) {
 			continue
 		}
-		o := resourceOutcome{kind: r.kind, name: r.name}
+		o := resourceResult{kind: r.kind, name: r.name}
 		var t *cluster.Topic
-		if t, o.err = c.alterable(view, r, twice); o.err == nil {
+		if t, o.err = c.alterableTopic(image, r, duplicate); o.err == nil {
 			wanted = append(wanted, broker.ConfigChanges{
 				Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Replace: replace, Changes: r.changes,
 			})
-			at = append(at, len(out))
+			indexes = append(indexes, len(out))
 		}
 		out = append(out, o)
 	}
-	ctx, cancel := c.within(0)
+	ctx, cancel := c.adminContext(0)
 	defer cancel()
 	for k, res := range c.admin().AlterTopicConfigs(ctx, c.caller(), wanted, validateOnly) {
-		out[at[k]].err = res.Err
+		out[indexes[k]].err = res.Err
 	}
 	return out
 }
 
-// alterable returns the topic that a resource names, if it may be altered.
-func (c *call) alterable(view *cluster.Image, r *resourceChange, twice bool) (*cluster.Topic, error) {
+// alterableTopic returns the topic that r refers to, if the change is well formed and the caller is authorized.
+func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate bool) (*cluster.Topic, error) {
 	switch {
-	case twice:
-		return nil, errResourceTwice
+	case duplicate:
+		return nil, errDuplicateResource
 	case r.kind == kmsg.ConfigResourceTypeBroker:
-		return nil, errcode.Newf(errcode.InvalidRequest, "brokers are configured by their own flags, environment and file: nothing can be changed here")
+		return nil, errcode.Newf(errcode.InvalidRequest,
+			"broker configs are read-only: change the broker's flags, environment or config file")
 	case r.kind != kmsg.ConfigResourceTypeTopic:
-		return nil, unservedResource(r.kind)
+		return nil, unsupportedResourceError(r.kind)
 	}
 	if _, _, err := c.srv.names.split(r.name); err != nil {
 		return nil, err
 	}
-	t, err := c.topic(view, r.name, broker.StreamManage)
+	t, err := c.authorizeTopic(image, r.name, broker.StreamManage)
 	if err != nil {
 		return nil, err
 	}
-	return t, r.check()
+	return t, r.validate()
 }

@@ -14,41 +14,43 @@ import (
 //
 //	1  whether the replication factor may change (KIP-860)
 //
-// Rules: Kafka request rules 4.15. Null replicas cancel a running reassignment, of which there is never one: 85. To be where it is, is granted
-// to a partition at once. A set with an unknown broker, one twice or none at all is INVALID_REPLICA_ASSIGNMENT (39).
+// Assigning a partition its current replicas succeeds immediately. A cancellation (null replicas) always gets
+// NO_REASSIGNMENT_IN_PROGRESS.
 //
-// Different from Kafka: replicas are placed by the controller, so any other set is 39 as well, with a sentence. Kafka's right is on
-// the cluster; here it is stream.manage on each topic.
+// Differences from Kafka: the controller places replicas, so any other assignment gets INVALID_REPLICA_ASSIGNMENT. The
+// request requires stream.manage on each topic instead of a cluster permission.
 
 var (
-	errNothingToCancel = errcode.New(errcode.NoReassignmentInProgress, "no reassignment of the partition is running")
-	errNotMoved        = errcode.New(errcode.InvalidReplicaAssignment, "the controller places replicas: those of an existing partition are not moved over the Kafka protocol")
+	errNothingToCancel = errcode.New(errcode.NoReassignmentInProgress,
+		"no reassignment is in progress for the partition")
+	errReassignmentUnsupported = errcode.New(errcode.InvalidReplicaAssignment,
+		"the controller places replicas; reassignment over the Kafka protocol is not supported")
 )
 
 func handleAlterPartitionReassignments(c *call) {
 	req := c.req.(*kmsg.AlterPartitionAssignmentsRequest)
-	resp := c.response().(*kmsg.AlterPartitionAssignmentsResponse)
+	resp := c.emptyResponse().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
 	resp.Topics = []kmsg.AlterPartitionAssignmentsResponseTopic{}
 	if !c.caller().Known() {
-		resp.ErrorCode, resp.ErrorMessage = c.describe(errNoTenant)
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 		c.reply(resp)
 		return
 	}
-	view := c.view()
+	image := c.image()
 	for i := range req.Topics {
-		asked := &req.Topics[i]
+		requested := &req.Topics[i]
 		out := kmsg.NewAlterPartitionAssignmentsResponseTopic()
-		out.Topic = asked.Topic
-		t, err := c.topic(view, asked.Topic, broker.StreamManage)
-		for j := range asked.Partitions {
+		out.Topic = requested.Topic
+		t, err := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+		for j := range requested.Partitions {
 			p := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
-			p.Partition = asked.Partitions[j].Partition
+			p.Partition = requested.Partitions[j].Partition
 			outcome := err
 			if err == nil {
-				outcome = reassignment(view, t, p.Partition, asked.Partitions[j].Replicas)
+				outcome = checkReassignment(image, t, p.Partition, requested.Partitions[j].Replicas)
 			}
-			p.ErrorCode, p.ErrorMessage = c.describe(outcome)
+			p.ErrorCode, p.ErrorMessage = c.errorFields(outcome)
 			out.Partitions = append(out.Partitions, p)
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -56,8 +58,9 @@ func handleAlterPartitionReassignments(c *call) {
 	c.reply(resp)
 }
 
-// reassignment is how it ends: nil when the partition has these replicas.
-func reassignment(view *cluster.Image, t *cluster.Topic, partition int32, replicas []int32) error {
+// checkReassignment returns nil if the partition already has exactly these replicas, and otherwise the error to
+// report.
+func checkReassignment(image *cluster.Image, t *cluster.Topic, partition int32, replicas []int32) error {
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return errNoPartition
 	}
@@ -67,17 +70,17 @@ func reassignment(view *cluster.Image, t *cluster.Topic, partition int32, replic
 	if len(replicas) == 0 {
 		return errcode.Newf(errcode.InvalidReplicaAssignment, "the list of replicas is empty")
 	}
-	want := placesOf(replicas)
+	want := toBrokerIDs(replicas)
 	for i, b := range want {
-		if _, known := view.Node(b); !known {
+		if _, known := image.Node(b); !known {
 			return errcode.Newf(errcode.InvalidReplicaAssignment, "there is no broker %d", b)
 		}
 		if slices.Contains(want[:i], b) {
-			return errcode.Newf(errcode.InvalidReplicaAssignment, "broker %d is named twice", b)
+			return errcode.Newf(errcode.InvalidReplicaAssignment, "duplicate broker %d", b)
 		}
 	}
 	if !slices.Equal(want, t.Partitions[partition].Replicas) {
-		return errNotMoved
+		return errReassignmentUnsupported
 	}
 	return nil
 }

@@ -11,41 +11,41 @@ import (
 //
 //	2  flexible
 //
-// A node has one directory. To ask for a partition to be there is granted, since it is; any other directory does not exist (57).
+// A node has one log directory. Moving a partition there is a no-op, and any other directory gets LOG_DIR_NOT_FOUND.
 
 var errNoLogDir = errcode.New(errcode.LogDirNotFound, "the node has no such directory")
 
 func handleAlterReplicaLogDirs(c *call) {
 	req := c.req.(*kmsg.AlterReplicaLogDirsRequest)
-	resp := c.response().(*kmsg.AlterReplicaLogDirsResponse)
-	view := c.view()
+	resp := c.emptyResponse().(*kmsg.AlterReplicaLogDirsResponse)
+	image := c.image()
 	resp.Topics = []kmsg.AlterReplicaLogDirsResponseTopic{}
-	at := map[string]int{} // place in resp.Topics: a topic may be asked into several directories
+	indexes := map[string]int{} // index in resp.Topics; a topic may be listed under several directories
 	for i := range req.Dirs {
 		dir := &req.Dirs[i]
 		for j := range dir.Topics {
-			asked := &dir.Topics[j]
-			k, known := at[asked.Topic]
+			requested := &dir.Topics[j]
+			k, known := indexes[requested.Topic]
 			if !known {
 				k = len(resp.Topics)
-				at[asked.Topic] = k
+				indexes[requested.Topic] = k
 				out := kmsg.NewAlterReplicaLogDirsResponseTopic()
-				out.Topic = asked.Topic
+				out.Topic = requested.Topic
 				resp.Topics = append(resp.Topics, out)
 			}
-			t, err := c.topic(view, asked.Topic, broker.StreamManage)
-			for _, p := range asked.Partitions {
+			t, err := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+			for _, p := range requested.Partitions {
 				out := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				out.Partition = p
-				refused := err
+				partitionErr := err
 				switch {
 				case err != nil:
 				case p < 0 || int(p) >= len(t.Partitions):
-					refused = errNoPartition
+					partitionErr = errNoPartition
 				case dir.Dir != c.admin().LogDir():
-					refused = errNoLogDir
+					partitionErr = errNoLogDir
 				}
-				out.ErrorCode = c.code(refused)
+				out.ErrorCode = c.errorCode(partitionErr)
 				resp.Topics[k].Partitions = append(resp.Topics[k].Partitions, out)
 			}
 		}

@@ -1,7 +1,6 @@
 package kafkaproto
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -9,91 +8,24 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"go.uber.org/goleak"
-
-	"github.com/felixlog/felix/internal/buf"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// harness is a server over a fake node.
-type harness struct {
-	t    testing.TB
-	node *fakeNode
-	srv  *Server
-	addr string
-}
-
-// newHarness serves opts on a free port. Without a verifier everybody is tenant t1.
-func newHarness(t testing.TB, change func(*Options)) *harness {
-	t.Helper()
-	opts := Options{Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry()}
-	if change != nil {
-		change(&opts)
-	}
-	if opts.Verifier == nil && opts.Anonymous == nil {
-		opts.Anonymous = &Caller{Tenant: testTenant, Principal: "anonymous"}
-	}
-	node := newFakeNode()
-	srv, err := newServer(opts, node)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(ln) }()
-	h := &harness{t: t, node: node, srv: srv, addr: ln.Addr().String()}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		if err := srv.Close(ctx); err != nil {
-			t.Errorf("close: %v", err)
-		}
-		if err := <-served; !errors.Is(err, ErrServerClosed) {
-			t.Errorf("serve: %v", err)
-		}
-		if used := srv.requests.used.Load(); used != 0 {
-			t.Errorf("%d bytes of requests are not given back", used)
-		}
-		if n := srv.metrics.inFlight.Load(); n != 0 {
-			t.Errorf("%d requests count as in flight", n)
-		}
-		if used := srv.answers.used.Load(); used != 0 {
-			t.Errorf("%d bytes of answers are not given back", used)
-		}
-	})
-	return h
-}
-
-// client speaks raw requests on one connection.
+// client is a minimal Kafka client with one connection.
 type client struct {
 	t    testing.TB
 	nc   net.Conn
 	next int32
 
-	tenant string         // whom it logged in as, in the walk over tenants
-	walked map[int16]bool // APIs that the walk has asked
+	tenant string         // set by TestTenantIsolation
+	probed map[int16]bool // API keys that TestTenantIsolation has already probed
 }
 
-func (h *harness) dial() *client {
-	h.t.Helper()
-	nc, err := new(net.Dialer).DialContext(h.t.Context(), "tcp", h.addr)
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	h.t.Cleanup(func() { nc.Close() })
-	return &client{t: h.t, nc: nc}
-}
-
-// encode frames a request.
-func encode(req kmsg.Request, correlation int32) []byte {
+// encode returns req with its length prefix and header.
+func encode(req kmsg.Request, correlationID int32) []byte {
 	id := "test"
-	b := kmsg.NewRequestFormatter(kmsg.FormatterClientID(id)).AppendRequest(nil, req, correlation)
+	b := kmsg.NewRequestFormatter(kmsg.FormatterClientID(id)).AppendRequest(nil, req, correlationID)
 	return b
 }
 
@@ -104,6 +36,7 @@ func (c *client) write(b []byte) {
 	}
 }
 
+// send writes req and returns its correlation ID.
 func (c *client) send(req kmsg.Request) int32 {
 	c.t.Helper()
 	c.next++
@@ -111,8 +44,8 @@ func (c *client) send(req kmsg.Request) int32 {
 	return c.next
 }
 
-// frame reads one answer without its size.
-func (c *client) frame() []byte {
+// readFrame reads one response and strips its length prefix.
+func (c *client) readFrame() []byte {
 	c.t.Helper()
 	_ = c.nc.SetReadDeadline(time.Now().Add(time.Minute))
 	var size [4]byte
@@ -126,12 +59,12 @@ func (c *client) frame() []byte {
 	return b
 }
 
-// receive reads the answer to req, which must carry correlation.
-func (c *client) receive(req kmsg.Request, correlation int32) kmsg.Response {
+// receive reads the response to req and checks its correlation ID.
+func (c *client) receive(req kmsg.Request, correlationID int32) kmsg.Response {
 	c.t.Helper()
-	b := c.frame()
-	if got := int32(binary.BigEndian.Uint32(b)); got != correlation {
-		c.t.Fatalf("correlation id %d, want %d", got, correlation)
+	b := c.readFrame()
+	if got := int32(binary.BigEndian.Uint32(b)); got != correlationID {
+		c.t.Fatalf("correlation id %d, want %d", got, correlationID)
 	}
 	b = b[4:]
 	resp := req.ResponseKind()
@@ -147,12 +80,12 @@ func (c *client) receive(req kmsg.Request, correlation int32) kmsg.Response {
 	return resp
 }
 
-func (c *client) ask(req kmsg.Request) kmsg.Response {
+func (c *client) roundTrip(req kmsg.Request) kmsg.Response {
 	c.t.Helper()
 	return c.receive(req, c.send(req))
 }
 
-// wantClosed checks that the server closes the connection without another byte.
+// wantClosed checks that the server closes the connection without sending more data.
 func (c *client) wantClosed() {
 	c.t.Helper()
 	_ = c.nc.SetReadDeadline(time.Now().Add(time.Minute))
@@ -163,7 +96,7 @@ func (c *client) wantClosed() {
 	}
 }
 
-// wantSilent checks that nothing arrives for a moment.
+// wantSilent checks that the server sends nothing for 50 ms.
 func (c *client) wantSilent() {
 	c.t.Helper()
 	_ = c.nc.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
@@ -173,13 +106,44 @@ func (c *client) wantSilent() {
 	}
 }
 
-// eventually polls cond, for what happens on the server's goroutines.
-func eventually(t testing.TB, what string, cond func() bool) {
+// withVersion sets the version of req and returns it.
+func withVersion[R kmsg.Request](req R, version int16) R {
+	req.SetVersion(version)
+	return req
+}
+
+// wantCode checks that got is the Kafka error code for want.
+func wantCode(t *testing.T, desc string, got int16, want errcode.Kind) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !cond(); {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-		time.Sleep(time.Millisecond)
+	if got != want.Kafka() {
+		t.Errorf("%s: error code %d, want %d (%v)", desc, got, want.Kafka(), want)
+	}
+}
+
+func encodeWithClientID(req kmsg.Request, correlationID int32, client string) []byte {
+	return kmsg.NewRequestFormatter(kmsg.FormatterClientID(client)).AppendRequest(nil, req, correlationID)
+}
+
+// authenticateAs completes SASL PLAIN authentication with the password "secret".
+func (c *client) authenticateAs(user string) {
+	c.t.Helper()
+	hand := kmsg.NewPtrSASLHandshakeRequest()
+	hand.Version, hand.Mechanism = 1, "PLAIN"
+	auth := kmsg.NewPtrSASLAuthenticateRequest()
+	auth.Version, auth.SASLAuthBytes = 2, []byte("\x00"+user+"\x00secret")
+	if code := c.roundTrip(hand).(*kmsg.SASLHandshakeResponse).ErrorCode; code != 0 {
+		c.t.Fatal(code)
+	}
+	if resp := c.roundTrip(auth).(*kmsg.SASLAuthenticateResponse); resp.ErrorCode != 0 {
+		c.t.Fatalf("%+v", resp)
+	}
+}
+
+// wantClosedOrReset is like wantClosed, for cases where unread input may cause a TCP reset.
+func (c *client) wantClosedOrReset() {
+	c.t.Helper()
+	_ = c.nc.SetReadDeadline(time.Now().Add(time.Minute))
+	if n, err := c.nc.Read(make([]byte, 64)); n > 0 || err == nil {
+		c.t.Fatalf("read %d bytes, %v; want the connection closed", n, err)
 	}
 }

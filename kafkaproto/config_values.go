@@ -1,17 +1,19 @@
 package kafkaproto
 
 import (
+	"net"
 	"strconv"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// topicConfigValue is what a topic has for one configuration, and where that comes from: the topic itself, the node's settings, or
-// the built-in default.
-func topicConfigValue(d *cluster.ConfigDef, t *cluster.Topic, defaults *cluster.TopicConfig) (string, kmsg.ConfigSource) {
+// topicConfigValue returns the effective value of a topic config and its source: a topic override, the node's
+// settings or the built-in default.
+func topicConfigValue(
+	d *cluster.ConfigDef, t *cluster.Topic, defaults *cluster.TopicConfig,
+) (string, kmsg.ConfigSource) {
 	if v, set := t.Overrides[d.Name]; set {
 		return v, kmsg.ConfigSourceDynamicTopicConfig
 	}
@@ -22,9 +24,12 @@ func topicConfigValue(d *cluster.ConfigDef, t *cluster.Topic, defaults *cluster.
 	return v, kmsg.ConfigSourceStaticBrokerConfig
 }
 
-// topicConfigSynonyms are the values that stand behind a configuration of a topic, the one in force first: its own, the node's setting under the
-// broker's name for it, the built-in default under the name that carries it in Kafka (hours before minutes before milliseconds).
-func topicConfigSynonyms(d *cluster.ConfigDef, t *cluster.Topic, defaults *cluster.TopicConfig) []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym {
+// topicConfigSynonyms returns the synonyms of a topic config in order of precedence: the topic override, the node's
+// setting under its broker config name, and the built-in default. The default uses the same name as in Kafka, which
+// prefers hours to minutes to milliseconds.
+func topicConfigSynonyms(
+	d *cluster.ConfigDef, t *cluster.Topic, defaults *cluster.TopicConfig,
+) []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym {
 	out := []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{}
 	add := func(name, value string, source kmsg.ConfigSource) {
 		s := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
@@ -45,7 +50,7 @@ func topicConfigSynonyms(d *cluster.ConfigDef, t *cluster.Topic, defaults *clust
 	return out
 }
 
-// inUnit turns a number of milliseconds into another unit; 0 leaves it as it is.
+// inUnit converts a value in milliseconds to units of unitMs. If unitMs is 0, it returns value unchanged.
 func inUnit(value string, unitMs int64) string {
 	ms, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || unitMs == 0 {
@@ -54,8 +59,8 @@ func inUnit(value string, unitMs int64) string {
 	return strconv.FormatInt(ms/unitMs, 10)
 }
 
-// brokerConfigValues are the settings of this listener and node that tools look for, under Kafka's names.
-func (c *call) brokerConfigValues(view *cluster.Image) map[string]string {
+// brokerConfigValues returns this node's settings, keyed by Kafka broker config name.
+func (c *call) brokerConfigValues(image *cluster.Image) map[string]string {
 	o := &c.srv.opts
 	self := strconv.Itoa(int(c.admin().Self()))
 	values := map[string]string{
@@ -71,14 +76,15 @@ func (c *call) brokerConfigValues(view *cluster.Image) map[string]string {
 		"max.incremental.fetch.session.cache.slots": strconv.Itoa(o.MaxFetchSessions),
 		"socket.request.max.bytes":                  strconv.Itoa(o.MaxRequestBytes),
 	}
-	if n, ok := view.Node(c.admin().Self()); ok {
-		values["advertised.listeners"] = c.listenerName() + "://" + hostPort(n.KafkaHost, n.KafkaPort)
+	if n, ok := image.Node(c.admin().Self()); ok {
+		values["advertised.listeners"] = c.listenerName() + "://" + net.JoinHostPort(n.KafkaHost,
+			strconv.Itoa(int(n.KafkaPort)))
 		values["broker.rack"] = n.Rack
 	}
 	return values
 }
 
-// listenerName is what Kafka calls a listener with this one's security.
+// listenerName returns Kafka's name for the listener's security protocol, such as SASL_SSL.
 func (c *call) listenerName() string {
 	name := "PLAINTEXT"
 	if c.srv.opts.TLSConfig != nil {
@@ -88,11 +94,4 @@ func (c *call) listenerName() string {
 		name = "SASL_" + name
 	}
 	return name
-}
-
-func hostPort(host string, port int32) string {
-	if strings.Contains(host, ":") {
-		host = "[" + host + "]"
-	}
-	return host + ":" + strconv.Itoa(int(port))
 }

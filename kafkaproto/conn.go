@@ -10,162 +10,166 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/felixlog/felix/internal/list"
 	"go.uber.org/zap"
 )
 
 const (
-	// maxPending is how many requests of one connection may be unanswered before no more are read.
-	maxPending = 256
-	// maxOwed is how many bytes of answers may wait for the socket before no more requests are read.
-	maxOwed = 4 << 20
-	// settleTime is how long a connection must be quiet before its goroutine is replaced by one with a fresh stack.
-	settleTime = 5 * time.Second
-	// rearmTime is how far a read deadline may be off: re-arming it for every request would cost more than it is worth.
-	rearmTime = time.Second
+	// maxPendingRequests is the number of in-flight requests at which a connection stops reading.
+	maxPendingRequests = 256
+	// maxUnsentBytes is the size of unwritten responses at which a connection stops reading.
+	maxUnsentBytes = 4 << 20
+	// shrinkStackAfter is how long a connection must be idle before its reader moves to a new goroutine with a small
+	// stack.
+	shrinkStackAfter = 5 * time.Second
+	// deadlineSlack is how late a read deadline may fire. The slack avoids resetting the deadline for every request.
+	deadlineSlack = time.Second
 )
 
 var (
-	errProtocol    = errors.New("request that the protocol has no error for")
+	errProtocol    = errors.New("protocol violation")
 	errIdle        = errors.New("idle")
-	errAuthTimeout = errors.New("not authenticated in time")
-	errStalled     = errors.New("request incomplete for too long")
-	errEnd         = errors.New("closed by the client")
+	errAuthTimeout = errors.New("authentication timed out")
+	errStalled     = errors.New("timed out reading request")
+	errEndOfInput  = errors.New("closed by the client")
 )
 
-// conn is one connection. One goroutine reads requests and runs their handlers; answers may be completed by any goroutine,
-// and leave in the order of their requests.
+// conn is a client connection. One goroutine, the reader, reads requests and runs their handlers. Any goroutine may
+// complete a response, and responses are written in request order.
 //
-// The struct is what an idle connection costs beside its socket and a small stack, so it has no buffers.
+// The struct contains no buffers, which keeps idle connections cheap.
 type conn struct {
 	srv  *Server
 	nc   net.Conn
-	raw  syscall.RawConn // nil under TLS: then writes that may block are left to a goroutine
+	raw  syscall.RawConn // nil under TLS, where every write runs on a separate goroutine
 	addr netip.Addr
 
-	next, prev *conn // guarded by srv.mu
+	node list.Node[conn] // guarded by srv.mu
 
-	// Owned by the reading goroutine.
-	caller   Caller // the zero Caller until authenticated
-	ready    bool   // authenticated, or nobody has to
-	sasl     *saslState
-	in       input
-	armed    time.Time // the read deadline that is set; zero when none
-	active   time.Time // when the last request was read
-	started  time.Time
-	mutedTil time.Time
+	// Owned by the reader.
+	caller        Caller // the zero Caller until authenticated
+	authenticated bool   // also true if the listener allows anonymous access
+	sasl          *saslState
+	in            input
+	readDeadline  time.Time // zero if none is set
+	lastRequest   time.Time
+	started       time.Time
+	mutedUntil    time.Time
 
-	tenant  atomic.Pointer[tenantMark] // whose connection it is; nil before authentication
-	closed  atomic.Bool
-	ending  atomic.Bool // no more requests are read: the server closes, or an answer was the last
-	settled bool        // the goroutine's stack is fresh; reading goroutine
-	trail   trail
-	ahead   atomic.Pointer[ahead]
+	tenant        atomic.Pointer[tenantRef] // nil before authentication
+	closed        atomic.Bool
+	draining      atomic.Bool // no more requests are read; pending responses are still written
+	stackShrunk   bool        // the reader has handled no request on its current stack; owned by the reader
+	prefetchState prefetchState
+	prefetched    atomic.Pointer[prefetch]
 
-	mu      sync.Mutex
-	room    sync.Cond // signalled when pending or owed fall; the reader waits on it, or a handler in its place
-	first   *slot     // guarded by mu: requests in order of arrival, answered or not
-	last    *slot
-	pending int  // guarded by mu: length of that list
-	owed    int  // guarded by mu: bytes of completed answers that are not written
-	writing bool // guarded by mu: somebody writes the finished prefix; nobody else may
-	corked  bool // guarded by mu: the reader has more requests at hand and writes after them
-	corking bool // what the reader last set corked to
+	mu           sync.Mutex
+	progress     sync.Cond       // wakes the reader or its handler when slots or unsentBytes shrinks
+	slots        list.List[slot] // guarded by mu: the response queue, in request order
+	unsentBytes  int             // guarded by mu: size of completed responses not yet written
+	writing      bool            // guarded by mu: a goroutine is acting as the connection's only writer
+	corked       bool            // guarded by mu: writes are postponed while more requests are buffered
+	readerCorked bool            // the reader's copy of corked, readable without mu
 }
 
-// slot is the place of one request in the order of answers.
+// slot reserves a request's position in the connection's response queue.
 type slot struct {
-	next *slot
-	resp *response // nil: nothing to write
+	node list.Node[slot]
+	resp *response // nil if the request has no response
 	done bool
-	// wait is who completes the slot later, nil when a handler is at it.
-	wait waitingRequest
+	// delayed will complete the slot later. It is nil while a handler is responsible for the slot.
+	delayed delayedRequest
 }
 
-// waitingRequest is a request whose handler has returned and which somebody else completes.
-type waitingRequest interface {
-	// retain and release keep the object from being reused while a connection that is going away tells it.
+// delayedRequest is a request that completes after its handler has returned, like a delayed operation in Kafka's
+// purgatory.
+type delayedRequest interface {
+	// retain and release count references, so that a pooled request is not reused while the connection calls it.
 	retain()
 	release()
-	// hurry makes the request be answered soon with what there is: the server is closing.
-	hurry()
-	// abandon ends the request: nobody reads its answer any more.
+	// forceComplete asks the request to respond with the data available now. It is called during graceful shutdown.
+	forceComplete()
+	// abandon cancels the request without a response because the connection has closed.
 	abandon()
 }
 
-var slots = sync.Pool{New: func() any { return new(slot) }}
+var slotPool = sync.Pool{New: func() any { return new(slot) }}
 
 func newConn(s *Server, nc net.Conn, addr netip.Addr) *conn {
 	c := &conn{srv: s, addr: addr, started: time.Now()}
-	c.room.L = &c.mu
+	c.progress.L = &c.mu
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		_ = tcp.SetNoDelay(true)
-		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Minute, Interval: 20 * time.Second, Count: 6})
+		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{
+			Enable: true, Idle: time.Minute, Interval: 20 * time.Second, Count: 6,
+		})
 	}
 	if s.opts.TLSConfig != nil {
-		nc = tls.Server(&patientConn{Conn: nc, c: c}, s.opts.TLSConfig)
+		nc = tls.Server(&tlsTransport{Conn: nc, c: c}, s.opts.TLSConfig)
 	} else if rc, ok := nc.(syscall.Conn); ok {
 		c.raw, _ = rc.SyscallConn()
 	}
 	c.nc = nc
 	c.in.init(c)
 	if s.opts.Anonymous != nil {
-		c.caller, c.ready = *s.opts.Anonymous, true
-		c.mark(s.anonymousMark())
+		c.caller, c.authenticated = *s.opts.Anonymous, true
+		c.setTenant(s.anonymousTenant())
 	}
-	c.active = c.started
+	c.lastRequest = c.started
 	return c
 }
 
-// serve reads requests until the connection ends.
+// serve reads and handles requests until the connection closes.
 func (c *conn) serve() {
 	for {
-		again, err := c.serveNext()
+		shrinkStack, err := c.serveNext()
 		if err != nil {
 			c.finishReading(err)
 			return
 		}
-		if again {
-			c.trail = trail{} // it may be the last to know of a shard
-			// Quiet for a while: go on with a fresh stack. A handler may have grown this one to many times what
-			// waiting needs, and the collector would give it back only in its own time.
+		if shrinkStack {
+			c.prefetchState = prefetchState{} // drop the shard reference so that it can be garbage collected
+			// The connection is idle. Continue on a new goroutine, because a handler may have grown this stack and
+			// the garbage collector shrinks stacks only gradually.
 			c.srv.wg.Go(c.serve)
 			return
 		}
 	}
 }
 
-// serveNext reads and handles one request. It returns true when the caller should go on with a fresh stack.
-func (c *conn) serveNext() (fresh bool, err error) {
-	if err := c.waitTurn(); err != nil {
+// serveNext reads and handles one request. It returns true if the caller should continue on a new goroutine.
+func (c *conn) serveNext() (shrinkStack bool, err error) {
+	if err := c.waitUntilReadable(); err != nil {
 		return false, err
 	}
 	size, err := c.readSize()
 	switch {
-	case errors.Is(err, errQuiet):
+	case errors.Is(err, errShrinkStack):
 		return true, nil
 	case err != nil:
 		return false, err
 	}
-	c.settled = false
-	if a, h, body, ok := c.streams(size); ok {
+	c.stackShrunk = false
+	c.in.memory.Tenant = c.caller.Tenant
+	if a, h, body, ok := c.readStreamedHeader(size); ok {
 		err = c.streamProduce(a, h, body)
 	} else {
-		err = c.handleWhole(size)
+		err = c.handleBuffered(size)
 	}
-	c.srv.requests.free(&c.in.lease)
-	if c.corking && !c.in.holdsRequest() {
+	c.srv.requestMemory.Release(&c.in.memory)
+	if c.readerCorked && !c.in.hasBufferedRequest() {
 		c.uncork()
 	}
 	return false, err
 }
 
-// handleWhole reads a request of size bytes into one buffer and handles it.
-func (c *conn) handleWhole(size int) error {
+// handleBuffered reads a whole request of size bytes into one buffer and handles it.
+func (c *conn) handleBuffered(size int) error {
 	frame, err := c.readFrame(size)
 	if err != nil {
 		return err
 	}
-	if c.in.holdsRequest() {
+	if c.in.hasBufferedRequest() {
 		c.cork()
 	}
 	c.handle(frame)
@@ -173,71 +177,76 @@ func (c *conn) handleWhole(size int) error {
 	return nil
 }
 
-// waitTurn waits until another request may be read: not muted, and not too much unanswered or unwritten.
-func (c *conn) waitTurn() error {
-	if !c.mutedTil.IsZero() {
-		c.uncork() // who is held for long is told so at once
-		if d := time.Until(c.mutedTil); d > 0 && !c.srv.rest(d) {
+// waitUntilReadable applies backpressure: it blocks while the connection is throttled or its pipeline is full.
+func (c *conn) waitUntilReadable() error {
+	if !c.mutedUntil.IsZero() {
+		c.uncork() // send the response with the throttle time before sleeping
+		if d := time.Until(c.mutedUntil); d > 0 && !c.srv.sleep(d) {
 			return ErrServerClosed
 		}
-		c.mutedTil = time.Time{}
+		c.mutedUntil = time.Time{}
 	}
 	c.mu.Lock()
-	if c.crowdedLocked() {
+	if c.pipelineFullLocked() {
 		c.mu.Unlock()
 		c.uncork()
 		c.mu.Lock()
-		for c.crowdedLocked() && !c.closed.Load() {
-			c.room.Wait()
+		for c.pipelineFullLocked() && !c.closed.Load() {
+			c.progress.Wait()
 		}
 	}
 	c.mu.Unlock()
-	if c.ending.Load() {
-		return errEnd
+	if c.draining.Load() {
+		return errEndOfInput
 	}
 	return nil
 }
 
-func (c *conn) crowdedLocked() bool { return c.pending >= maxPending || c.owed >= maxOwed }
+// pipelineFullLocked reports whether too many requests or response bytes are pending to read another request.
+func (c *conn) pipelineFullLocked() bool {
+	return c.slots.Len() >= maxPendingRequests || c.unsentBytes >= maxUnsentBytes
+}
 
-// mute makes the reader wait for d before the next request. Reading goroutine.
+// mute delays reading the next request by d. Only the reader may call it.
 func (c *conn) mute(d time.Duration) {
 	if d > 0 {
-		c.mutedTil = time.Now().Add(d)
+		c.mutedUntil = time.Now().Add(d)
 	}
 }
 
-// finishReading ends the connection after the reader stopped for err. When the end is ours it waits for the answers that are
-// owed; when the client is gone or broke the protocol nobody waits for them.
+// finishReading closes the connection after the reader has stopped with err. If the server initiated a graceful
+// close, it first waits for pending responses to be written.
 func (c *conn) finishReading(err error) {
-	ours := c.ending.Load() && !c.closed.Load()
-	c.in.drop()
-	c.srv.requests.free(&c.in.lease)
-	if ours {
-		c.hurryAll()
+	graceful := c.draining.Load() && !c.closed.Load()
+	c.in.discard()
+	c.srv.requestMemory.Release(&c.in.memory)
+	if graceful {
+		c.forceCompleteAll()
 		c.uncork()
 		c.mu.Lock()
-		for (c.first != nil || c.writing) && !c.closed.Load() {
-			c.room.Wait()
+		for (c.slots.Len() > 0 || c.writing) && !c.closed.Load() {
+			c.progress.Wait()
 		}
 		c.mu.Unlock()
 		c.linger()
 	}
-	c.shut(err)
+	c.close(err)
 	c.mu.Lock()
 	for c.writing {
-		c.room.Wait()
+		c.progress.Wait()
 	}
 	c.mu.Unlock()
-	c.srv.forget(c)
+	c.srv.removeConn(c)
 }
 
+// Limits on how long linger waits and how much input it discards.
 const (
 	lingerTime  = 500 * time.Millisecond
 	lingerBytes = 256 << 10
 )
 
-// linger lets the last answer arrive: closing a socket with unread bytes resets it, and a reset may overtake the answer.
+// linger half-closes the socket and briefly discards input. Closing a socket with unread data sends a TCP reset,
+// which could make the client lose the last response.
 func (c *conn) linger() {
 	tcp, ok := c.nc.(*net.TCPConn)
 	if !ok || c.closed.Load() || c.srv.closing.Load() {
@@ -256,74 +265,72 @@ func (c *conn) linger() {
 	}
 }
 
-// endSoon makes the connection stop reading, answer what is owed and close. Any goroutine.
-func (c *conn) endSoon() {
-	c.ending.Store(true)
-	_ = c.nc.SetReadDeadline(time.Unix(1, 0)) // wakes the reader; it sees ending before it arms another deadline
-	c.hurryAll()
+// beginShutdown makes the connection stop reading, send its pending responses and close. Any goroutine may call it.
+func (c *conn) beginShutdown() {
+	c.draining.Store(true)
+	_ = c.nc.SetReadDeadline(time.Unix(1, 0)) // wake the reader, which then sees draining
+	c.forceCompleteAll()
 }
 
-// hurryAll tells the requests that wait for something to answer with what there is.
-func (c *conn) hurryAll() { c.tellWaiting(waitingRequest.hurry) }
+// forceCompleteAll asks all delayed requests to respond now.
+func (c *conn) forceCompleteAll() { c.forEachDelayed(delayedRequest.forceComplete) }
 
-func (c *conn) tellWaiting(tell func(waitingRequest)) {
-	var all []waitingRequest
+// forEachDelayed calls fn for each delayed request on the connection, without holding c.mu.
+func (c *conn) forEachDelayed(fn func(delayedRequest)) {
+	var all []delayedRequest
 	c.mu.Lock()
-	for s := c.first; s != nil; s = s.next {
-		if s.wait != nil && !s.done {
-			s.wait.retain()
-			all = append(all, s.wait)
+	for s := range c.slots.All() {
+		if s.delayed != nil && !s.done {
+			s.delayed.retain()
+			all = append(all, s.delayed)
 		}
 	}
 	c.mu.Unlock()
 	for _, w := range all {
-		tell(w)
+		fn(w)
 		w.release()
 	}
 }
 
-// shut closes the connection at once, for cause. What waits is abandoned, what is not written is dropped. Any goroutine.
-func (c *conn) shut(cause error) {
+// close closes the connection immediately, abandoning delayed requests and dropping unwritten responses. Any
+// goroutine may call it.
+func (c *conn) close(cause error) {
 	if c.closed.Swap(true) {
 		return
 	}
-	c.ending.Store(true)
+	c.draining.Store(true)
 	if ce := c.srv.logger.Check(zap.DebugLevel, "connection closed"); ce != nil {
 		ce.Write(zap.Stringer("remote", c.addr), zap.NamedError("cause", cause))
 	}
 	_ = c.nc.Close()
-	c.tellWaiting(waitingRequest.abandon)
-	c.dropAhead()
-	c.push() // drops what is finished
-	c.room.Signal()
+	c.forEachDelayed(delayedRequest.abandon)
+	c.dropPrefetch()
+	c.flush() // releases completed responses
+	c.progress.Signal()
 }
 
 // newSlot appends a slot for the request that is about to be handled.
 func (c *conn) newSlot() *slot {
-	s := slots.Get().(*slot)
+	s := slotPool.Get().(*slot)
 	c.srv.metrics.inFlight.Add(1)
 	c.mu.Lock()
-	if c.last == nil {
-		c.first = s
-	} else {
-		c.last.next = s
-	}
-	c.last = s
-	c.pending++
+	c.slots.PushBack(s, &s.node)
 	c.mu.Unlock()
 	return s
 }
 
-// owesOnlyOne reports whether the request being handled is the only one that is unanswered or at hand. Reading goroutine.
-func (c *conn) owesOnlyOne() bool {
+// hasSingleRequest reports whether the current request is the only one in flight or buffered. Only the reader may
+// call it.
+func (c *conn) hasSingleRequest() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.pending == 1 && !c.corked
+	return c.slots.Len() == 1 && !c.corked
 }
 
-// park says that w will complete s. The caller looks at closed and ending afterwards: whoever set them before tells no one.
-func (c *conn) park(s *slot, w waitingRequest) {
+// park records that w will complete s. The caller must then check closed and draining, because w is not notified of a
+// shutdown that began earlier.
+func (c *conn) park(s *slot, w delayedRequest) {
 	c.mu.Lock()
-	s.wait = w
+	s.delayed = w
 	c.mu.Unlock()
 }

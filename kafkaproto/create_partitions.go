@@ -9,54 +9,57 @@ import (
 
 // CreatePartitions, versions 0 to 3.
 //
-//	1  throttling by the client
+//	1  client-side throttling
 //	2  flexible
 //	3  THROTTLING_QUOTA_EXCEEDED
 //
-// Rules: Kafka request rules 4.15. The count is the new total and must exceed the old one (37). Streams that were made natively map keys
-// to shards for ever and refuse (37, design decision 9). A topic that is named twice is answered once, with INVALID_REQUEST.
+// The count is the new total and must exceed the current one, or the result is INVALID_PARTITIONS. Streams created
+// through the native API always get that error, because their key-to-shard mapping is fixed. A duplicate topic gets one
+// INVALID_REQUEST result.
 
 func handleCreatePartitions(c *call) {
 	req := c.req.(*kmsg.CreatePartitionsRequest)
-	resp := c.response().(*kmsg.CreatePartitionsResponse)
-	seen := duplicates[string]{}
+	resp := c.emptyResponse().(*kmsg.CreatePartitionsResponse)
+	seen := keyCounts[string]{}
 	for i := range req.Topics {
 		seen.add(req.Topics[i].Topic)
 	}
-	view := c.view()
+	image := c.image()
 	resp.Topics = make([]kmsg.CreatePartitionsResponseTopic, 0, len(req.Topics))
 	var wanted []broker.MorePartitions
-	var at []int
+	var indexes []int
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		twice := seen.repeated(asked.Topic)
-		if seen.answered(asked.Topic) {
+		requested := &req.Topics[i]
+		duplicate := seen.repeated(requested.Topic)
+		if seen.markHandled(requested.Topic) {
 			continue
 		}
 		out := kmsg.NewCreatePartitionsResponseTopic()
-		out.Topic = asked.Topic
-		t, err := c.topic(view, asked.Topic, broker.StreamManage)
-		if twice {
-			err = errTopicTwice
+		out.Topic = requested.Topic
+		t, err := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+		if duplicate {
+			err = errDuplicateTopic
 		}
 		if err != nil {
-			out.ErrorCode, out.ErrorMessage = c.describe(err)
+			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		} else {
-			more := broker.MorePartitions{Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Count: asked.Count}
-			if asked.Assignment != nil {
-				more.Assignment = make([][]ids.BrokerID, len(asked.Assignment))
-				for k := range asked.Assignment {
-					more.Assignment[k] = placesOf(asked.Assignment[k].Replicas)
+			more := broker.MorePartitions{
+				Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Count: requested.Count,
+			}
+			if requested.Assignment != nil {
+				more.Assignment = make([][]ids.BrokerID, len(requested.Assignment))
+				for k := range requested.Assignment {
+					more.Assignment[k] = toBrokerIDs(requested.Assignment[k].Replicas)
 				}
 			}
-			wanted, at = append(wanted, more), append(at, len(resp.Topics))
+			wanted, indexes = append(wanted, more), append(indexes, len(resp.Topics))
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	ctx, cancel := c.within(req.TimeoutMillis)
+	ctx, cancel := c.adminContext(req.TimeoutMillis)
 	defer cancel()
 	for k, res := range c.admin().CreatePartitions(ctx, c.caller(), wanted, req.ValidateOnly) {
-		resp.Topics[at[k]].ErrorCode, resp.Topics[at[k]].ErrorMessage = c.describe(res.Err)
+		resp.Topics[indexes[k]].ErrorCode, resp.Topics[indexes[k]].ErrorMessage = c.errorFields(res.Err)
 	}
 	c.reply(resp)
 }

@@ -6,48 +6,49 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// CreateDelegationToken and DescribeDelegationToken, versions 1 to 3; RenewDelegationToken and ExpireDelegationToken, 1 and 2.
+// CreateDelegationToken and DescribeDelegationToken, versions 1 to 3.
+// RenewDelegationToken and ExpireDelegationToken, 1 and 2.
 //
 //	2  flexible
 //	3  owner and requester of a token (KIP-373)
 //
-// Rules: Kafka request rules 4.15. Kafka's delegation tokens do not exist here, and each request gets what Kafka answers while they are
-// off: 61, or 64 on a listener without logins, which Kafka looks at first.
+// Delegation tokens are not supported. Like Kafka with tokens disabled, these APIs return
+// DELEGATION_TOKEN_AUTH_DISABLED, or DELEGATION_TOKEN_REQUEST_NOT_ALLOWED on a listener without SASL.
 
 var (
-	errTokensDisabled = errcode.New(errcode.DelegationTokensDisabled, "delegation tokens are not served")
-	errTokensNoLogin  = errcode.New(errcode.DelegationTokenNotAllowed, "delegation tokens take a login")
+	errTokensDisabled = errcode.New(errcode.DelegationTokensDisabled, "delegation tokens are not supported")
+	errTokensNeedSASL = errcode.New(errcode.DelegationTokenNotAllowed, "delegation tokens require SASL authentication")
 )
 
-func (c *call) tokenRefusal() error {
+func (c *call) delegationTokenError() error {
 	if c.srv.opts.Verifier == nil {
-		return errTokensNoLogin
+		return errTokensNeedSASL
 	}
 	return errTokensDisabled
 }
 
 func handleCreateDelegationToken(c *call) {
-	resp := c.response().(*kmsg.CreateDelegationTokenResponse)
-	resp.ErrorCode = c.code(c.tokenRefusal())
+	resp := c.emptyResponse().(*kmsg.CreateDelegationTokenResponse)
+	resp.ErrorCode = c.errorCode(c.delegationTokenError())
 	resp.IssueTimestamp, resp.ExpiryTimestamp, resp.MaxTimestamp, resp.HMAC = -1, -1, -1, []byte{}
 	c.reply(resp)
 }
 
 func handleRenewDelegationToken(c *call) {
-	resp := c.response().(*kmsg.RenewDelegationTokenResponse)
-	resp.ErrorCode, resp.ExpiryTimestamp = c.code(c.tokenRefusal()), -1
+	resp := c.emptyResponse().(*kmsg.RenewDelegationTokenResponse)
+	resp.ErrorCode, resp.ExpiryTimestamp = c.errorCode(c.delegationTokenError()), -1
 	c.reply(resp)
 }
 
 func handleExpireDelegationToken(c *call) {
-	resp := c.response().(*kmsg.ExpireDelegationTokenResponse)
-	resp.ErrorCode, resp.ExpiryTimestamp = c.code(c.tokenRefusal()), -1
+	resp := c.emptyResponse().(*kmsg.ExpireDelegationTokenResponse)
+	resp.ErrorCode, resp.ExpiryTimestamp = c.errorCode(c.delegationTokenError()), -1
 	c.reply(resp)
 }
 
 func handleDescribeDelegationToken(c *call) {
-	resp := c.response().(*kmsg.DescribeDelegationTokenResponse)
-	resp.ErrorCode = c.code(c.tokenRefusal())
+	resp := c.emptyResponse().(*kmsg.DescribeDelegationTokenResponse)
+	resp.ErrorCode = c.errorCode(c.delegationTokenError())
 	resp.TokenDetails = []kmsg.DescribeDelegationTokenResponseTokenDetail{}
 	c.reply(resp)
 }

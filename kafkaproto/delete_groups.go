@@ -14,65 +14,67 @@ import (
 //	1  throttle_time_ms
 //	2  flexible
 //
-// Rules: Kafka request rules 4.12. A group is deleted with its offsets, if it has no members. Each group is answered, one that is named
-// twice once; the answer comes when all deletions are durable.
+// A group without members is deleted together with its offsets. The response has one result per distinct group and is
+// sent when all deletions are durable.
 
 func handleDeleteGroups(c *call) {
 	req := c.req.(*kmsg.DeleteGroupsRequest)
-	resp := c.response().(*kmsg.DeleteGroupsResponse)
+	resp := c.emptyResponse().(*kmsg.DeleteGroupsResponse)
 	resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, 0, len(req.Groups))
 	var keys []groups.Key
-	var at []int // index in resp.Groups of each key
+	var indexes []int // index in resp.Groups of each key
 	seen := make(map[string]struct{}, len(req.Groups))
 	for _, name := range req.Groups {
-		if _, again := seen[name]; again {
+		if _, duplicate := seen[name]; duplicate {
 			continue
 		}
 		seen[name] = struct{}{}
 		out := kmsg.NewDeleteGroupsResponseGroup()
 		out.Group = name
-		key, err := c.group(name, broker.GroupManage)
+		key, err := c.authorizeGroup(name, broker.GroupManage)
 		if err != nil {
-			out.ErrorCode = c.code(err)
+			out.ErrorCode = c.errorCode(err)
 		} else {
-			keys, at = append(keys, key), append(at, len(resp.Groups))
+			keys, indexes = append(keys, key), append(indexes, len(resp.Groups))
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
-	done := answerLater(c, outcome{err: groups.ErrNotCoordinator}, func(c *call, res outcome) {
-		for i, k := range at {
-			resp.Groups[k].ErrorCode = c.code(res.of(i))
+	done := deferResponse(c, batchResult{err: groups.ErrNotCoordinator}, func(c *call, res batchResult) {
+		for i, k := range indexes {
+			resp.Groups[k].ErrorCode = c.errorCode(res.errAt(i))
 		}
 		c.reply(resp)
 	})
-	all := &gathering{left: 1 + len(keys), each: make([]error, len(keys)), done: done}
+	all := &resultCollector{pending: 1 + len(keys), errs: make([]error, len(keys)), done: done}
 	for i, key := range keys {
 		c.srv.opts.Groups.Delete(key, func(err error) { all.set(i, err) })
 	}
-	all.arrive()
+	all.countDown()
 }
 
-// gathering waits for the outcomes of several calls.
-type gathering struct {
-	mu   sync.Mutex
-	left int     // guarded by mu: outcomes that are not there, and the one who starts the calls
-	each []error // guarded by mu until left is 0
-	done func(outcome)
+// resultCollector collects the errors of several asynchronous calls and calls done after the last one.
+type resultCollector struct {
+	mu      sync.Mutex
+	pending int     // guarded by mu: unfinished calls, plus one until all have been started
+	errs    []error // guarded by mu until pending is 0
+	done    func(batchResult)
 }
 
-func (g *gathering) set(i int, err error) {
+// set records the result of call i.
+func (g *resultCollector) set(i int, err error) {
 	g.mu.Lock()
-	g.each[i] = err
+	g.errs[i] = err
 	g.mu.Unlock()
-	g.arrive()
+	g.countDown()
 }
 
-func (g *gathering) arrive() {
+// countDown decrements pending and calls done when it reaches zero.
+func (g *resultCollector) countDown() {
 	g.mu.Lock()
-	g.left--
-	last := g.left == 0
+	g.pending--
+	last := g.pending == 0
 	g.mu.Unlock()
 	if last {
-		g.done(outcome{each: g.each})
+		g.done(batchResult{itemErrs: g.errs})
 	}
 }

@@ -12,26 +12,28 @@ import (
 //
 //	1  throttle_time_ms
 //	5  error messages
-//	6  by name or by id; both come back in the answer
+//	6  by name or by id; both are returned in the response
 //
-// Rules: Kafka request rules 4.15. Every topic asked for is answered, with its name where the caller may know it. A topic that is
-// gone is gone at once: its next name-sake has another id. A topic that is named twice is answered once, with INVALID_REQUEST.
+// Deletion takes effect immediately, and a new topic with the same name gets a new ID. A result includes the topic name
+// if the caller may describe the topic. A duplicate topic gets one INVALID_REQUEST result.
 //
-// Different from Kafka: version 0 is still served. An id of a topic that the caller may not know of is UNKNOWN_TOPIC_ID.
+// Differences from Kafka: version 0 is still supported. The ID of a topic that the caller may not describe gets
+// UNKNOWN_TOPIC_ID.
 
 var (
-	errNameAndID    = errcode.New(errcode.InvalidRequest, "a topic is deleted by name or by id, not by both")
-	errNameOrID     = errcode.New(errcode.InvalidRequest, "neither a topic name nor an id is given")
-	errTopicIDTwice = errcode.New(errcode.InvalidRequest, "duplicate topic id")
+	errNameAndID        = errcode.New(errcode.InvalidRequest, "specify a topic name or a topic id, not both")
+	errNameOrID         = errcode.New(errcode.InvalidRequest, "a topic name or a topic id is required")
+	errDuplicateTopicID = errcode.New(errcode.InvalidRequest, "duplicate topic id")
 )
 
-// deletion is one topic that a request names.
-type deletion struct {
+// deleteTarget identifies a topic in a DeleteTopics request, by name or by ID.
+type deleteTarget struct {
 	name *string
 	id   ids.TopicID
 }
 
-func (d deletion) key() string {
+// key returns a map key for detecting duplicate targets.
+func (d deleteTarget) key() string {
 	if d.name != nil {
 		return "n" + *d.name
 	}
@@ -40,58 +42,58 @@ func (d deletion) key() string {
 
 func handleDeleteTopics(c *call) {
 	req := c.req.(*kmsg.DeleteTopicsRequest)
-	resp := c.response().(*kmsg.DeleteTopicsResponse)
-	list := make([]deletion, 0, len(req.TopicNames)+len(req.Topics))
+	resp := c.emptyResponse().(*kmsg.DeleteTopicsResponse)
+	list := make([]deleteTarget, 0, len(req.TopicNames)+len(req.Topics))
 	for i := range req.TopicNames {
-		list = append(list, deletion{name: &req.TopicNames[i]})
+		list = append(list, deleteTarget{name: &req.TopicNames[i]})
 	}
 	for i := range req.Topics {
-		list = append(list, deletion{req.Topics[i].Topic, req.Topics[i].TopicID})
+		list = append(list, deleteTarget{req.Topics[i].Topic, req.Topics[i].TopicID})
 	}
-	seen := duplicates[string]{}
+	seen := keyCounts[string]{}
 	for _, d := range list {
 		seen.add(d.key())
 	}
 	resp.Topics = make([]kmsg.DeleteTopicsResponseTopic, 0, len(list))
 	var wanted []broker.TopicName
-	var at []int
+	var indexes []int
 	for _, d := range list {
-		nothing := d.name == nil && d.id.IsZero() // each of these is answered, there being no name to answer once
-		twice := seen.repeated(d.key()) && !nothing
-		if !nothing && seen.answered(d.key()) {
+		empty := d.name == nil && d.id.IsZero() // entries without a name or ID are not deduplicated
+		duplicate := seen.repeated(d.key()) && !empty
+		if !empty && seen.markHandled(d.key()) {
 			continue
 		}
 		out := kmsg.NewDeleteTopicsResponseTopic()
 		out.Topic, out.TopicID = d.name, d.id
-		want, err := c.deletionOf(d, twice)
+		want, err := c.resolveDeleteTarget(d, duplicate)
 		if err != nil {
-			out.ErrorCode, out.ErrorMessage = c.describe(err)
+			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		} else {
-			wanted, at = append(wanted, want), append(at, len(resp.Topics))
+			wanted, indexes = append(wanted, want), append(indexes, len(resp.Topics))
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	ctx, cancel := c.within(req.TimeoutMillis)
+	ctx, cancel := c.adminContext(req.TimeoutMillis)
 	defer cancel()
 	for k, res := range c.admin().DeleteTopics(ctx, c.caller(), wanted) {
-		c.deletedTopic(&resp.Topics[at[k]], res)
+		c.fillDeleteResult(&resp.Topics[indexes[k]], res)
 	}
 	c.reply(resp)
 }
 
-func (c *call) deletionOf(d deletion, twice bool) (broker.TopicName, error) {
+func (c *call) resolveDeleteTarget(d deleteTarget, duplicate bool) (broker.TopicName, error) {
 	switch {
 	case d.name != nil && !d.id.IsZero():
 		return broker.TopicName{}, errNameAndID
 	case d.name == nil && d.id.IsZero():
 		return broker.TopicName{}, errNameOrID
-	case twice && d.name != nil:
-		return broker.TopicName{}, errTopicTwice
-	case twice:
-		return broker.TopicName{}, errTopicIDTwice
+	case duplicate && d.name != nil:
+		return broker.TopicName{}, errDuplicateTopic
+	case duplicate:
+		return broker.TopicName{}, errDuplicateTopicID
 	case d.name == nil:
-		// By id, a topic that Kafka clients cannot name does not exist for them.
-		if t := c.view().TopicByID(d.id); !visible(t) || c.srv.names.join(t.Namespace, t.Name) == "" {
+		// A stream without a Kafka topic name cannot be reached by ID either.
+		if t := c.image().TopicByID(d.id); !visible(t) || c.srv.names.join(t.Namespace, t.Name) == "" {
 			return broker.TopicName{}, errNoTopicID
 		}
 		return broker.TopicName{ID: d.id}, nil
@@ -100,7 +102,7 @@ func (c *call) deletionOf(d deletion, twice bool) (broker.TopicName, error) {
 		if err != nil {
 			return broker.TopicName{}, errNoTopic
 		}
-		if t := c.view().Topic(c.caller().Tenant, namespace, stream); t != nil && !visible(t) &&
+		if t := c.image().Topic(c.caller().Tenant, namespace, stream); t != nil && !visible(t) &&
 			c.caller().Allowed(broker.StreamManage, namespace, stream) {
 			return broker.TopicName{}, errNoTopic
 		}
@@ -108,12 +110,13 @@ func (c *call) deletionOf(d deletion, twice bool) (broker.TopicName, error) {
 	}
 }
 
-// deletedTopic fills in the outcome. A name that was not in the request is shown to those who may know the topic.
-func (c *call) deletedTopic(out *kmsg.DeleteTopicsResponseTopic, res broker.TopicResult) {
+// fillDeleteResult copies res to out. For a deletion by ID, it includes the name only if the caller may describe the
+// topic.
+func (c *call) fillDeleteResult(out *kmsg.DeleteTopicsResponseTopic, res broker.TopicResult) {
 	t := res.Topic
 	if res.Err != nil {
-		out.ErrorCode, out.ErrorMessage = c.describe(res.Err)
-		t = c.view().TopicByID(out.TopicID)
+		out.ErrorCode, out.ErrorMessage = c.errorFields(res.Err)
+		t = c.image().TopicByID(out.TopicID)
 		if out.Topic != nil || t == nil || errcode.Of(res.Err) == errcode.UnknownTopicID {
 			return
 		}

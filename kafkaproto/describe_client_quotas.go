@@ -11,20 +11,20 @@ import (
 //
 //	1  flexible
 //
-// Rules: Kafka request rules 4.15. A filter has a component for each type of entity that it asks about: with exactly this name, the
-// default, or any. Without strict an entity may have types beside those asked about. No components at all mean every entity.
+// Each filter component matches one entity type by exact name, default or any name. Unless the filter is strict, a
+// matching entity may also have other types, so an empty filter matches every entity.
 //
-// Different from Kafka: quotas are of a tenant, whose entities alone are seen; it takes tenant.manage. No quotas by address are kept, so a
-// filter with "ip" finds nothing.
+// Differences from Kafka: callers see only their tenant's quotas and need tenant.manage. An "ip" filter matches
+// nothing.
 
-// Entity types, as the wire spells them.
+// Quota entity types.
 const (
 	entityUser     = "user"
 	entityClientID = "client-id"
 	entityIP       = "ip"
 )
 
-// How a component of a filter matches, by Kafka's numbers.
+// Match types of a quota filter component.
 const (
 	matchExact   kmsg.QuotasMatchType = 0
 	matchDefault kmsg.QuotasMatchType = 1
@@ -33,14 +33,14 @@ const (
 
 func handleDescribeClientQuotas(c *call) {
 	req := c.req.(*kmsg.DescribeClientQuotasRequest)
-	resp := c.response().(*kmsg.DescribeClientQuotasResponse)
+	resp := c.emptyResponse().(*kmsg.DescribeClientQuotasResponse)
 	list, err := c.admin().ClientQuotas(c.caller())
 	var filter quotaFilter
 	if err == nil {
 		filter, err = newQuotaFilter(req)
 	}
 	if err != nil {
-		resp.ErrorCode, resp.ErrorMessage = c.describe(err)
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
 		c.reply(resp)
 		return
 	}
@@ -53,7 +53,7 @@ func handleDescribeClientQuotas(c *call) {
 	c.reply(resp)
 }
 
-// quotaEntry is a quota on the wire. A null name is the default.
+// quotaEntry converts q to a response entry. A null name denotes the default entity.
 func quotaEntry(q *cluster.ClientQuota) kmsg.DescribeClientQuotasResponseEntry {
 	out := kmsg.NewDescribeClientQuotasResponseEntry()
 	part := func(kind string, n cluster.QuotaName) {
@@ -79,65 +79,66 @@ func quotaEntry(q *cluster.ClientQuota) kmsg.DescribeClientQuotasResponseEntry {
 	return out
 }
 
-// quotaFilter is what a request asks for.
+// quotaFilter is the parsed filter of a DescribeClientQuotas request.
 type quotaFilter struct {
-	user, client partFilter
-	byIP         bool // which no entity here matches
+	user, client componentFilter
+	byIP         bool // matches nothing, because IP quotas are not supported
 	strict       bool
 }
 
-// partFilter is what a half of an entity has to be.
-type partFilter struct {
-	asked bool
-	any   bool // named or the default
-	name  cluster.QuotaName
+// componentFilter matches the user or the client ID of a quota entity.
+type componentFilter struct {
+	present bool
+	any     bool // matches any name, including the default
+	name    cluster.QuotaName
 }
 
 func newQuotaFilter(req *kmsg.DescribeClientQuotasRequest) (quotaFilter, error) {
 	f := quotaFilter{strict: req.Strict}
 	for i := range req.Components {
-		part, err := newPartFilter(&req.Components[i])
+		part, err := newComponentFilter(&req.Components[i])
 		if err != nil {
 			return f, err
 		}
-		var twice bool
+		var duplicate bool
 		switch kind := req.Components[i].EntityType; kind {
 		case entityUser:
-			f.user, twice = part, f.user.asked
+			f.user, duplicate = part, f.user.present
 		case entityClientID:
-			f.client, twice = part, f.client.asked
+			f.client, duplicate = part, f.client.present
 		case entityIP:
-			f.byIP, twice = true, f.byIP
+			f.byIP, duplicate = true, f.byIP
 		case "":
-			return f, errcode.Newf(errcode.InvalidRequest, "the type of an entity is empty")
+			return f, errcode.Newf(errcode.InvalidRequest, "the entity type is empty")
 		default:
 			return f, errcode.Newf(errcode.UnsupportedVersion, "unsupported entity type %.64q", kind)
 		}
-		if twice {
-			return f, errcode.Newf(errcode.InvalidRequest, "entity type %s appears more than once in the filter", req.Components[i].EntityType)
+		if duplicate {
+			return f, errcode.Newf(errcode.InvalidRequest, "entity type %s appears more than once in the filter",
+				req.Components[i].EntityType)
 		}
 	}
-	if f.byIP && (f.user.asked || f.client.asked) {
+	if f.byIP && (f.user.present || f.client.present) {
 		return f, errcode.Newf(errcode.InvalidRequest, "ip cannot be combined with user or client-id")
 	}
 	return f, nil
 }
 
-func newPartFilter(asked *kmsg.DescribeClientQuotasRequestComponent) (partFilter, error) {
-	f := partFilter{asked: true}
+func newComponentFilter(requested *kmsg.DescribeClientQuotasRequestComponent) (componentFilter, error) {
+	f := componentFilter{present: true}
 	switch {
-	case asked.MatchType == matchExact && asked.Match != nil:
-		f.name = cluster.QuotaName{Kind: cluster.QuotaNamed, Name: *asked.Match}
-	case asked.MatchType == matchExact:
-		return f, errcode.Newf(errcode.InvalidRequest, "an exact match takes a name")
-	case asked.Match != nil:
-		return f, errcode.Newf(errcode.InvalidRequest, "only an exact match takes a name")
-	case asked.MatchType == matchDefault:
+	case requested.MatchType == matchExact && requested.Match != nil:
+		f.name = cluster.QuotaName{Kind: cluster.QuotaNamed, Name: *requested.Match}
+	case requested.MatchType == matchExact:
+		return f, errcode.Newf(errcode.InvalidRequest, "an exact match requires a name")
+	case requested.Match != nil:
+		return f, errcode.Newf(errcode.InvalidRequest, "a name is allowed only with an exact match")
+	case requested.MatchType == matchDefault:
 		f.name = cluster.QuotaName{Kind: cluster.QuotaDefault}
-	case asked.MatchType == matchAny:
+	case requested.MatchType == matchAny:
 		f.any = true
 	default:
-		return f, errcode.Newf(errcode.InvalidRequest, "unknown match type %d", int8(asked.MatchType))
+		return f, errcode.Newf(errcode.InvalidRequest, "unknown match type %d", int8(requested.MatchType))
 	}
 	return f, nil
 }
@@ -146,9 +147,9 @@ func (f *quotaFilter) matches(e *cluster.QuotaEntity) bool {
 	return !f.byIP && f.user.matches(e.User, f.strict) && f.client.matches(e.Client, f.strict)
 }
 
-func (f *partFilter) matches(n cluster.QuotaName, strict bool) bool {
+func (f *componentFilter) matches(n cluster.QuotaName, strict bool) bool {
 	switch {
-	case !f.asked:
+	case !f.present:
 		return !strict || n.Kind == cluster.QuotaAny
 	case f.any:
 		return n.Kind != cluster.QuotaAny

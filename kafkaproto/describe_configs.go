@@ -13,81 +13,90 @@ import (
 
 // DescribeConfigs, versions 0 to 4.
 //
-//	1  source of each value, synonyms on demand
-//	3  type of each value, documentation on demand
+//	1  source of each value, synonyms if requested
+//	3  type of each value, documentation if requested
 //	4  flexible
 //
-// Rules: Kafka request rules 4.15. Topics (2) show every configuration with its source. Brokers (4): this one, by its number, read-only;
-// the empty name stands for cluster-wide dynamic defaults, of which there are none. Null or empty names of configurations mean all.
+// A topic resource lists every config with its source. A broker resource must name this broker and is read-only. The
+// empty broker name denotes the cluster-wide dynamic defaults, which are always empty. A null or empty key list means
+// all keys.
 //
-// Different from Kafka: no loggers (8), client metrics (16) or group configurations (32): INVALID_REQUEST with a sentence. Nothing shown is secret.
+// Differences from Kafka: logger, client metrics and group resources get INVALID_REQUEST. No config is sensitive.
 
-var errResourceTwice = errcode.New(errcode.InvalidRequest, "each resource must appear at most once")
+var errDuplicateResource = errcode.New(errcode.InvalidRequest, "each resource must appear at most once")
 
 func handleDescribeConfigs(c *call) {
 	req := c.req.(*kmsg.DescribeConfigsRequest)
-	resp := c.response().(*kmsg.DescribeConfigsResponse)
-	view := c.view()
-	d := configDescription{c: c, view: view, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation}
+	resp := c.emptyResponse().(*kmsg.DescribeConfigsResponse)
+	image := c.image()
+	d := configDescriber{c: c, image: image, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation}
 	resp.Resources = make([]kmsg.DescribeConfigsResponseResource, 0, len(req.Resources))
 	for i := range req.Resources {
-		asked := &req.Resources[i]
+		requested := &req.Resources[i]
 		out := kmsg.NewDescribeConfigsResponseResource()
-		out.ResourceType, out.ResourceName = asked.ResourceType, asked.ResourceName
+		out.ResourceType, out.ResourceName = requested.ResourceType, requested.ResourceName
 		out.Configs = []kmsg.DescribeConfigsResponseResourceConfig{}
-		err := d.resource(asked, &out)
-		out.ErrorCode, out.ErrorMessage = c.describe(err)
+		err := d.describeResource(requested, &out)
+		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		resp.Resources = append(resp.Resources, out)
 	}
 	c.reply(resp)
 }
 
-type configDescription struct {
+// configDescriber builds the resources of a DescribeConfigs response.
+type configDescriber struct {
 	c              *call
-	view           *cluster.Image
+	image          *cluster.Image
 	synonyms, docs bool
 }
 
-func (d *configDescription) resource(asked *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource) error {
-	switch asked.ResourceType {
+func (d *configDescriber) describeResource(
+	requested *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
+) error {
+	switch requested.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
-		return d.topic(asked, out)
+		return d.describeTopic(requested, out)
 	case kmsg.ConfigResourceTypeBroker:
-		return d.broker(asked, out)
+		return d.describeBroker(requested, out)
 	default:
-		return unservedResource(asked.ResourceType)
+		return unsupportedResourceError(requested.ResourceType)
 	}
 }
 
-// unservedResource says what is missing. The numbers are Kafka's.
-func unservedResource(t kmsg.ConfigResourceType) error {
+// unsupportedResourceError explains why configs of resource type t are not available.
+func unsupportedResourceError(t kmsg.ConfigResourceType) error {
 	switch t {
 	case kmsg.ConfigResourceTypeBrokerLogger:
-		return errcode.Newf(errcode.InvalidRequest, "log levels cannot be read or set over the Kafka protocol here")
+		return errcode.Newf(errcode.InvalidRequest, "log levels cannot be read or set over the Kafka protocol")
 	case kmsg.ConfigResourceTypeClientMetrics:
-		return errcode.Newf(errcode.InvalidRequest, "client metrics are not collected here")
+		return errcode.Newf(errcode.InvalidRequest, "client metrics are not supported")
 	case kmsg.ConfigResourceTypeGroupConfig:
-		return errcode.Newf(errcode.InvalidRequest, "consumer groups are not served here yet")
+		return errcode.Newf(errcode.InvalidRequest, "group configs are not supported")
 	default:
 		return errcode.Newf(errcode.InvalidRequest, "unknown resource type %d", int8(t))
 	}
 }
 
-func wants(names []string, name string) bool { return len(names) == 0 || slices.Contains(names, name) }
+// configRequested reports whether a request's key list selects name. An empty list selects every key.
+func configRequested(names []string, name string) bool {
+	return len(names) == 0 || slices.Contains(names, name)
+}
 
-func (d *configDescription) topic(asked *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource) error {
-	if _, _, err := d.c.srv.names.split(asked.ResourceName); err != nil {
+func (d *configDescriber) describeTopic(
+	requested *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
+) error {
+	if _, _, err := d.c.srv.names.split(requested.ResourceName); err != nil {
 		return err
 	}
-	t, err := d.c.topic(d.view, asked.ResourceName, broker.StreamManage, broker.StreamSubscribe)
+	t, err := d.c.authorizeTopic(d.image, requested.ResourceName, broker.StreamManage, broker.StreamSubscribe)
 	if err != nil {
 		return err
 	}
-	defaults := d.view.Defaults()
+	defaults := d.image.Defaults()
 	list := cluster.TopicConfigs()
 	for i := range list {
 		def := &list[i]
-		if !wants(asked.ConfigNames, def.Name) {
+		if !configRequested(requested.ConfigNames, def.Name) {
 			continue
 		}
 		cfg := kmsg.NewDescribeConfigsResponseResourceConfig()
@@ -98,31 +107,36 @@ func (d *configDescription) topic(asked *kmsg.DescribeConfigsRequestResource, ou
 		if d.synonyms {
 			cfg.ConfigSynonyms = topicConfigSynonyms(def, t, defaults)
 		}
-		d.describe(&cfg, def.Type, def.Doc)
+		d.setTypeAndDoc(&cfg, def.Type, def.Doc)
 		out.Configs = append(out.Configs, cfg)
 	}
 	return nil
 }
 
-func (d *configDescription) describe(cfg *kmsg.DescribeConfigsResponseResourceConfig, typ cluster.ConfigType, doc string) {
+func (d *configDescriber) setTypeAndDoc(
+	cfg *kmsg.DescribeConfigsResponseResourceConfig, typ cluster.ConfigType, doc string,
+) {
 	cfg.ConfigType = kmsg.ConfigType(typ)
 	if d.docs {
 		cfg.Documentation = &doc
 	}
 }
 
-func (d *configDescription) broker(asked *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource) error {
+func (d *configDescriber) describeBroker(
+	requested *kmsg.DescribeConfigsRequestResource, out *kmsg.DescribeConfigsResponseResource,
+) error {
 	self := strconv.Itoa(int(d.c.admin().Self()))
 	switch {
 	case !d.c.caller().Known():
-		return errNoTenant
-	case asked.ResourceName == "":
+		return errUnauthenticated
+	case requested.ResourceName == "":
 		return nil
-	case asked.ResourceName != self:
-		return errcode.Newf(errcode.InvalidRequest, "unexpected broker id, expected %s or an empty name, but received %.32q", self, asked.ResourceName)
+	case requested.ResourceName != self:
+		return errcode.Newf(errcode.InvalidRequest,
+			"unexpected broker id, expected %s or an empty name, but received %.32q", self, requested.ResourceName)
 	}
-	for _, b := range cluster.BrokerConfigs(d.c.brokerConfigValues(d.view), d.view.Defaults()) {
-		if !wants(asked.ConfigNames, b.Name) {
+	for _, b := range cluster.BrokerConfigs(d.c.brokerConfigValues(d.image), d.image.Defaults()) {
+		if !configRequested(requested.ConfigNames, b.Name) {
 			continue
 		}
 		cfg := kmsg.NewDescribeConfigsResponseResourceConfig()
@@ -137,7 +151,7 @@ func (d *configDescription) broker(asked *kmsg.DescribeConfigsRequestResource, o
 			s.Name, s.Value, s.Source = b.Name, cfg.Value, cfg.Source
 			cfg.ConfigSynonyms = append(cfg.ConfigSynonyms, s)
 		}
-		d.describe(&cfg, b.Type, b.Doc)
+		d.setTypeAndDoc(&cfg, b.Type, b.Doc)
 		out.Configs = append(out.Configs, cfg)
 	}
 	return nil

@@ -9,38 +9,41 @@ import (
 
 // DescribeProducers, version 0.
 //
-// For each partition that this node leads, the idempotent producers that its log remembers (KIP-664). Takes the right to read the
-// stream. There are no transactions: coordinator epoch and start offset are -1.
+// The response lists the idempotent producers of each partition that this node leads (KIP-664). The request requires
+// stream.subscribe. Transactions are not supported, so the coordinator epoch and transaction start offset are -1.
 
 func handleDescribeProducers(c *call) {
 	req := c.req.(*kmsg.DescribeProducersRequest)
-	resp := c.response().(*kmsg.DescribeProducersResponse)
-	view := c.view()
+	resp := c.emptyResponse().(*kmsg.DescribeProducersResponse)
+	image := c.image()
 	resp.Topics = make([]kmsg.DescribeProducersResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		t, topicErr := c.topic(view, asked.Topic, broker.StreamSubscribe)
+		requested := &req.Topics[i]
+		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.StreamSubscribe)
 		out := kmsg.NewDescribeProducersResponseTopic()
-		out.Topic = asked.Topic
-		out.Partitions = make([]kmsg.DescribeProducersResponseTopicPartition, 0, len(asked.Partitions))
-		for _, index := range asked.Partitions {
-			answer := kmsg.NewDescribeProducersResponseTopicPartition()
-			answer.Partition = index
-			answer.ActiveProducers = []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{}
+		out.Topic = requested.Topic
+		out.Partitions = make([]kmsg.DescribeProducersResponseTopicPartition, 0, len(requested.Partitions))
+		for _, index := range requested.Partitions {
+			result := kmsg.NewDescribeProducersResponseTopicPartition()
+			result.Partition = index
+			result.ActiveProducers = []kmsg.DescribeProducersResponseTopicPartitionActiveProducer{}
 			err := topicErr
 			if err == nil {
-				err = c.activeProducers(t, index, &answer)
+				err = c.activeProducers(t, index, &result)
 			}
-			answer.ErrorCode, answer.ErrorMessage = c.describe(err)
-			out.Partitions = append(out.Partitions, answer)
+			result.ErrorCode, result.ErrorMessage = c.errorFields(err)
+			out.Partitions = append(out.Partitions, result)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
 	c.reply(resp)
 }
 
-func (c *call) activeProducers(t *cluster.Topic, partition int32, answer *kmsg.DescribeProducersResponseTopicPartition) error {
-	s, err := c.shardOf(t, partition)
+// activeProducers adds the partition's idempotent producers to result.
+func (c *call) activeProducers(
+	t *cluster.Topic, partition int32, result *kmsg.DescribeProducersResponseTopicPartition,
+) error {
+	s, err := c.lookupShard(t, partition)
 	if err != nil {
 		return err
 	}
@@ -49,7 +52,7 @@ func (c *call) activeProducers(t *cluster.Topic, partition int32, answer *kmsg.D
 		out.ProducerID, out.ProducerEpoch, out.LastSequence = p.ID, int32(p.Epoch), p.LastSequence
 		out.LastTimestamp = p.LastTimestamp
 		out.CoordinatorEpoch, out.CurrentTxnStartOffset = p.CoordinatorEpoch, int64(p.TxnStart)
-		answer.ActiveProducers = append(answer.ActiveProducers, out)
+		result.ActiveProducers = append(result.ActiveProducers, out)
 		return true
 	})
 	return nil

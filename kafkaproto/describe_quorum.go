@@ -9,30 +9,31 @@ import (
 
 // DescribeQuorum, versions 0 to 2, flexible.
 //
-//	1  when a replica fetched and was level last (KIP-836)
+//	1  last fetch and last caught-up timestamps (KIP-836)
 //	2  error messages, directory ids, endpoints of the controllers (KIP-853)
 //
-// Rules: Kafka request rules 4.15. The one partition that can be asked about is 0 of __cluster_metadata. What stands for it here is the
-// controller's command log: its leader is the node that takes administrative requests, its high watermark the version of the metadata that
-// this node has, its epoch the number of that node's registrations. Live nodes are voters at that version.
+// The only valid partition is __cluster_metadata-0, which represents the controller's command log. Its leader is the
+// active controller, and its epoch is the number of times that node has registered. Its high watermark is this node's
+// metadata version. All live nodes are reported as voters at that version.
 //
-// Different from Kafka: times are not kept (-1), and controllers have no endpoints that a Kafka client could dial.
+// Differences from Kafka: timestamps are -1, and controllers have no listeners.
 
 const metadataTopic = "__cluster_metadata"
 
 func handleDescribeQuorum(c *call) {
 	req := c.req.(*kmsg.DescribeQuorumRequest)
-	resp := c.response().(*kmsg.DescribeQuorumResponse)
+	resp := c.emptyResponse().(*kmsg.DescribeQuorumResponse)
 	resp.Topics = []kmsg.DescribeQuorumResponseTopic{}
 	resp.Nodes = []kmsg.DescribeQuorumResponseNode{}
 	if !c.caller().Known() {
-		resp.ErrorCode, resp.ErrorMessage = c.describe(errNoTenant)
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 		c.reply(resp)
 		return
 	}
-	view := c.view()
-	// As in Kafka, a request about anything else beside it is refused for all it asks about.
-	sound := len(req.Topics) == 1 && req.Topics[0].Topic == metadataTopic && len(req.Topics[0].Partitions) == 1 && req.Topics[0].Partitions[0].Partition == 0
+	image := c.image()
+	// As in Kafka, every partition fails unless the request is for exactly the metadata partition.
+	valid := len(req.Topics) == 1 && req.Topics[0].Topic == metadataTopic && len(req.Topics[0].Partitions) == 1 &&
+		req.Topics[0].Partitions[0].Partition == 0
 	for i := range req.Topics {
 		out := kmsg.NewDescribeQuorumResponseTopic()
 		out.Topic = req.Topics[i].Topic
@@ -41,19 +42,19 @@ func handleDescribeQuorum(c *call) {
 			p.Partition = req.Topics[i].Partitions[j].Partition
 			p.CurrentVoters = []kmsg.DescribeQuorumResponseTopicPartitionReplicaState{}
 			p.Observers = []kmsg.DescribeQuorumResponseTopicPartitionReplicaState{}
-			if sound {
-				describeQuorum(view, &p)
+			if valid {
+				describeQuorum(image, &p)
 			} else {
-				p.ErrorCode, p.ErrorMessage = c.describe(errNoTopic)
+				p.ErrorCode, p.ErrorMessage = c.errorFields(errNoTopic)
 				p.LeaderID, p.LeaderEpoch, p.HighWatermark = -1, -1, -1
 			}
 			out.Partitions = append(out.Partitions, p)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	if sound && c.version >= 2 {
-		for i := range view.Nodes() {
-			if n := &view.Nodes()[i]; n.Live {
+	if valid && c.version >= 2 {
+		for i := range image.Nodes() {
+			if n := &image.Nodes()[i]; n.Live {
 				node := kmsg.NewDescribeQuorumResponseNode()
 				node.NodeID, node.Listeners = int32(n.Broker), []kmsg.DescribeQuorumResponseNodeListener{}
 				resp.Nodes = append(resp.Nodes, node)
@@ -63,18 +64,18 @@ func handleDescribeQuorum(c *call) {
 	c.reply(resp)
 }
 
-func describeQuorum(view *cluster.Image, p *kmsg.DescribeQuorumResponseTopicPartition) {
-	p.LeaderID, p.LeaderEpoch, p.HighWatermark = int32(view.Controller()), -1, int64(view.Version())
-	for i := range view.Nodes() {
-		n := &view.Nodes()[i]
+func describeQuorum(image *cluster.Image, p *kmsg.DescribeQuorumResponseTopicPartition) {
+	p.LeaderID, p.LeaderEpoch, p.HighWatermark = int32(image.Controller()), -1, int64(image.Version())
+	for i := range image.Nodes() {
+		n := &image.Nodes()[i]
 		if !n.Live {
 			continue
 		}
-		if n.Broker == view.Controller() {
+		if n.Broker == image.Controller() {
 			p.LeaderEpoch = int32(n.Incarnation)
 		}
 		v := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
-		v.ReplicaID, v.LogEndOffset = int32(n.Broker), int64(view.Version())
+		v.ReplicaID, v.LogEndOffset = int32(n.Broker), int64(image.Version())
 		v.LastFetchTimestamp, v.LastCaughtUpTimestamp = -1, -1
 		p.CurrentVoters = append(p.CurrentVoters, v)
 	}

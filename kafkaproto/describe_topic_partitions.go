@@ -13,9 +13,9 @@ import (
 
 // DescribeTopicPartitions, version 0 (KIP-966).
 //
-// Topics sorted by name, at most the asked number of partitions an answer (and never above 2,000), with a cursor for the rest. An empty
-// list of topics means all that the caller may see. A topic that the caller may not see is 29 when named and left out of "all"; a
-// missing one is 3. Eligible leader replicas are empty: followers are promoted by another rule (design decision 1).
+// Topics are sorted by name and paginated with a cursor, at most 2,000 partitions per response. An empty topic list
+// means all topics that the caller may describe. The eligible leader replicas list is always empty, because Felix uses
+// its own rule to promote followers.
 
 const maxDescribedPartitions = 2000
 
@@ -23,15 +23,15 @@ var errCursor = errcode.New(errcode.InvalidRequest, "the cursor's partition is n
 
 func handleDescribeTopicPartitions(c *call) {
 	req := c.req.(*kmsg.DescribeTopicPartitionsRequest)
-	resp := c.response().(*kmsg.DescribeTopicPartitionsResponse)
+	resp := c.emptyResponse().(*kmsg.DescribeTopicPartitionsResponse)
 	resp.Topics = []kmsg.DescribeTopicPartitionsResponseTopic{}
-	d := topicPages{c: c, view: c.view(), resp: resp}
-	d.left = max(1, min(int(req.ResponsePartitionLimit), maxDescribedPartitions))
+	d := topicPageBuilder{c: c, image: c.image(), resp: resp}
+	d.remaining = max(1, min(int(req.ResponsePartitionLimit), maxDescribedPartitions))
 	names := d.names(req)
 	var from int32
 	if cur := req.Cursor; cur != nil {
 		if cur.Partition < 0 {
-			d.invalid(names)
+			d.rejectCursor(names)
 			c.reply(resp)
 			return
 		}
@@ -42,7 +42,7 @@ func handleDescribeTopicPartitions(c *call) {
 		}
 	}
 	for _, name := range names {
-		if !d.topic(name, from) {
+		if !d.addTopic(name, from) {
 			break
 		}
 		from = 0
@@ -50,21 +50,22 @@ func handleDescribeTopicPartitions(c *call) {
 	c.reply(resp)
 }
 
-type topicPages struct {
-	c    *call
-	view *cluster.Image
-	resp *kmsg.DescribeTopicPartitionsResponse
-	left int // partitions that the answer may still hold
+// topicPageBuilder builds one page of a DescribeTopicPartitions response.
+type topicPageBuilder struct {
+	c         *call
+	image     *cluster.Image
+	resp      *kmsg.DescribeTopicPartitionsResponse
+	remaining int // partitions that still fit in the response
 }
 
-// names are the topics to describe, sorted and each once.
-func (d *topicPages) names(req *kmsg.DescribeTopicPartitionsRequest) []string {
+// names returns the sorted, distinct names of the topics to describe.
+func (d *topicPageBuilder) names(req *kmsg.DescribeTopicPartitionsRequest) []string {
 	var names []string
 	for i := range req.Topics {
 		names = append(names, req.Topics[i].Topic)
 	}
 	if caller := d.c.caller(); len(req.Topics) == 0 && caller.Known() {
-		d.view.TopicsOf(caller.Tenant, func(t *cluster.Topic) bool {
+		d.image.TopicsOf(caller.Tenant, func(t *cluster.Topic) bool {
 			name := d.c.srv.names.join(t.Namespace, t.Name)
 			if name != "" && visible(t) && mayDescribe(caller, t.Namespace, t.Name) {
 				names = append(names, name)
@@ -76,33 +77,33 @@ func (d *topicPages) names(req *kmsg.DescribeTopicPartitionsRequest) []string {
 	return slices.Compact(names)
 }
 
-// invalid answers each topic of a request that makes no sense as a whole; the API has no error of its own.
-func (d *topicPages) invalid(names []string) {
+// rejectCursor reports an invalid cursor on every topic, because the response has no top-level error code.
+func (d *topicPageBuilder) rejectCursor(names []string) {
 	for _, name := range names {
-		d.resp.Topics = append(d.resp.Topics, d.refused(name, errCursor))
+		d.resp.Topics = append(d.resp.Topics, d.errorResult(name, errCursor))
 	}
 }
 
-func (d *topicPages) refused(name string, err error) kmsg.DescribeTopicPartitionsResponseTopic {
+func (d *topicPageBuilder) errorResult(name string, err error) kmsg.DescribeTopicPartitionsResponseTopic {
 	out := kmsg.NewDescribeTopicPartitionsResponseTopic()
-	out.Topic, out.ErrorCode = &name, d.c.code(err)
+	out.Topic, out.ErrorCode = &name, d.c.errorCode(err)
 	out.Partitions = []kmsg.DescribeTopicPartitionsResponseTopicPartition{}
 	return out
 }
 
-// topic adds one topic from a partition on and reports whether there is room for more. When there is not, the cursor is set to
-// what comes next.
-func (d *topicPages) topic(name string, from int32) bool {
-	if d.left == 0 {
-		d.next(name, from)
+// addTopic adds a topic's partitions, starting at from. If the page is full, it sets the next cursor and returns
+// false.
+func (d *topicPageBuilder) addTopic(name string, from int32) bool {
+	if d.remaining == 0 {
+		d.setCursor(name, from)
 		return false
 	}
-	t, err := d.c.topic(d.view, name)
+	t, err := d.c.authorizeTopic(d.image, name)
 	if err != nil {
 		if _, _, illegal := d.c.srv.names.split(name); illegal != nil {
 			err = illegal
 		}
-		d.resp.Topics = append(d.resp.Topics, d.refused(name, err))
+		d.resp.Topics = append(d.resp.Topics, d.errorResult(name, err))
 		return true
 	}
 	out := kmsg.NewDescribeTopicPartitionsResponseTopic()
@@ -110,33 +111,35 @@ func (d *topicPages) topic(name string, from int32) bool {
 	out.AuthorizedOperations = topicOperations(d.c.caller(), t.Namespace, t.Name)
 	total := int32(len(t.Partitions))
 	from = min(from, total)
-	n := min(int(total-from), d.left)
+	n := min(int(total-from), d.remaining)
 	out.Partitions = make([]kmsg.DescribeTopicPartitionsResponseTopicPartition, n)
 	for i := range out.Partitions {
-		d.partition(&out.Partitions[i], from+int32(i), &t.Partitions[from+int32(i)])
+		d.fillPartition(&out.Partitions[i], from+int32(i), &t.Partitions[from+int32(i)])
 	}
-	d.left -= n
+	d.remaining -= n
 	d.resp.Topics = append(d.resp.Topics, out)
 	if rest := from + int32(n); rest < total {
-		d.next(name, rest)
+		d.setCursor(name, rest)
 		return false
 	}
 	return true
 }
 
-func (d *topicPages) next(name string, partition int32) {
+func (d *topicPageBuilder) setCursor(name string, partition int32) {
 	cur := kmsg.NewDescribeTopicPartitionsResponseNextCursor()
 	cur.Topic, cur.Partition = name, partition
 	d.resp.NextCursor = &cur
 }
 
-func (d *topicPages) partition(out *kmsg.DescribeTopicPartitionsResponseTopicPartition, index int32, p *cluster.Partition) {
+func (d *topicPageBuilder) fillPartition(
+	out *kmsg.DescribeTopicPartitionsResponseTopicPartition, index int32, p *cluster.Partition,
+) {
 	out.Default()
 	out.Partition, out.LeaderID, out.LeaderEpoch = index, int32(p.Leader), int32(p.Epoch)
 	out.Replicas = wireBrokers(p.Replicas)
 	out.ISR = out.Replicas
 	out.EligibleLeaderReplicas, out.LastKnownELR, out.OfflineReplicas = []int32{}, []int32{}, []int32{}
-	if n, ok := d.view.Node(p.Leader); !ok || !n.Live {
+	if n, ok := d.image.Node(p.Leader); !ok || !n.Live {
 		out.LeaderID = int32(ids.NoBroker)
 		out.ErrorCode = d.c.kindCode(errcode.NoLeader)
 	}

@@ -14,11 +14,12 @@ import (
 //	1  election types: 0 the preferred replica, 1 unclean; a top-level error
 //	2  flexible
 //
-// Rules: Kafka request rules 4.15. A partition that is led as asked for is ELECTION_NOT_NEEDED (84). Null for the topics means every
-// partition of the caller, and then those are not listed, while their topics are: without partitions, as Kafka has it.
+// A partition that already has the requested leader gets ELECTION_NOT_NEEDED. A null topic list means all the caller's
+// topics. As in Kafka, the response then lists every topic but omits partitions that need no election.
 //
-// Different from Kafka: leaders are named by the controller alone, so that an election that would be needed is refused: 80 for the preferred
-// replica, 83 for an unclean one. Kafka's right is on the cluster; here it is stream.manage on each topic.
+// Differences from Kafka: only the controller elects leaders, so a needed election fails with
+// PREFERRED_LEADER_NOT_AVAILABLE, or ELIGIBLE_LEADERS_NOT_AVAILABLE if it is unclean. The request requires
+// stream.manage on each topic instead of a cluster permission.
 
 const (
 	preferredElection int8 = 0
@@ -26,34 +27,36 @@ const (
 )
 
 var (
-	errElectionNotNeeded = errcode.New(errcode.ElectionNotNeeded, "the partition has the leader that was asked for")
-	errNoPreferred       = errcode.New(errcode.PreferredLeaderNotAvailable, "the controller names leaders: it makes the preferred replica leader when it may")
-	errNoEligible        = errcode.New(errcode.EligibleLeadersNotAvailable, "no replica may lead without losing records")
+	errElectionNotNeeded = errcode.New(errcode.ElectionNotNeeded, "the partition already has the requested leader")
+	errNoPreferred       = errcode.New(errcode.PreferredLeaderNotAvailable,
+		"the controller elects leaders and will elect the preferred replica when it is eligible")
+	errNoEligible = errcode.New(errcode.EligibleLeadersNotAvailable,
+		"no replica can become leader without losing records")
 )
 
 func handleElectLeaders(c *call) {
 	req := c.req.(*kmsg.ElectLeadersRequest)
-	resp := c.response().(*kmsg.ElectLeadersResponse)
+	resp := c.emptyResponse().(*kmsg.ElectLeadersResponse)
 	resp.Topics = []kmsg.ElectLeadersResponseTopic{}
 	switch {
 	case !c.caller().Known():
-		resp.ErrorCode = c.code(errNoTenant)
+		resp.ErrorCode = c.errorCode(errUnauthenticated)
 	case req.ElectionType != preferredElection && req.ElectionType != uncleanElection:
 		resp.ErrorCode = c.kindCode(errcode.InvalidRequest)
 	case req.Topics == nil:
 		c.electAll(req.ElectionType, resp)
 	default:
-		view := c.view()
+		image := c.image()
 		for i := range req.Topics {
 			out := kmsg.NewElectLeadersResponseTopic()
 			out.Topic = req.Topics[i].Topic
-			t, err := c.topic(view, out.Topic, broker.StreamManage)
+			t, err := c.authorizeTopic(image, out.Topic, broker.StreamManage)
 			for _, p := range req.Topics[i].Partitions {
 				outcome := err
 				if err == nil {
-					outcome = election(view, t, p, req.ElectionType)
+					outcome = electionError(image, t, p, req.ElectionType)
 				}
-				out.Partitions = append(out.Partitions, c.elected(p, outcome))
+				out.Partitions = append(out.Partitions, c.electionResult(p, outcome))
 			}
 			resp.Topics = append(resp.Topics, out)
 		}
@@ -61,18 +64,19 @@ func handleElectLeaders(c *call) {
 	c.reply(resp)
 }
 
-// electAll answers for every topic that the caller may manage, with those of its partitions that lack the leader asked for.
+// electAll adds a result for every topic that the caller may manage, listing only the partitions that need an
+// election.
 func (c *call) electAll(kind int8, resp *kmsg.ElectLeadersResponse) {
-	view := c.view()
-	view.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
+	image := c.image()
+	image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
 		out := kmsg.NewElectLeadersResponseTopic()
 		out.Topic, out.Partitions = c.srv.names.join(t.Namespace, t.Name), []kmsg.ElectLeadersResponseTopicPartition{}
 		if out.Topic == "" || !visible(t) || !c.caller().Allowed(broker.StreamManage, t.Namespace, t.Name) {
 			return true
 		}
 		for p := range t.Partitions {
-			if err := election(view, t, int32(p), kind); errcode.Of(err) != errcode.ElectionNotNeeded {
-				out.Partitions = append(out.Partitions, c.elected(int32(p), err))
+			if err := electionError(image, t, int32(p), kind); errcode.Of(err) != errcode.ElectionNotNeeded {
+				out.Partitions = append(out.Partitions, c.electionResult(int32(p), err))
 			}
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -80,20 +84,21 @@ func (c *call) electAll(kind int8, resp *kmsg.ElectLeadersResponse) {
 	})
 }
 
-func (c *call) elected(partition int32, err error) kmsg.ElectLeadersResponseTopicPartition {
+func (c *call) electionResult(partition int32, err error) kmsg.ElectLeadersResponseTopicPartition {
 	out := kmsg.NewElectLeadersResponseTopicPartition()
 	out.Partition = partition
-	out.ErrorCode, out.ErrorMessage = c.describe(err)
+	out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 	return out
 }
 
-// election is how an election of one partition ends: always with an error.
-func election(view *cluster.Image, t *cluster.Topic, partition int32, kind int8) error {
+// electionError returns the error to report for one partition. It is never nil, because clients cannot trigger
+// elections.
+func electionError(image *cluster.Image, t *cluster.Topic, partition int32, kind int8) error {
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return errNoPartition
 	}
 	p := &t.Partitions[partition]
-	leader, _ := view.Node(p.Leader)
+	leader, _ := image.Node(p.Leader)
 	led := p.Leader != ids.NoBroker && leader.Live
 	switch {
 	case led && (kind == uncleanElection || p.Leader == p.Replicas[0]):

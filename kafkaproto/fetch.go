@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -17,24 +18,24 @@ import (
 //	5       log start offset
 //	7       sessions, top-level error
 //	9       current leader epoch in the request
-//	11      rack id; a preferred read replica is never named
+//	11      rack id; a preferred read replica is never returned
 //	12      flexible; last fetched epoch, diverging epoch
 //	13      topic ids
 //	15      replica id in a tagged field
-//	16      CurrentLeader and NodeEndpoints when a partition was asked of the wrong broker
+//	16      CurrentLeader and NodeEndpoints when this broker is not the leader
 //	17, 18  fields for followers
 //
-// Rules: Kafka request rules 4.3 and 4.4. A fetch that has not enough to answer registers with its partitions and is woken by
-// whoever moves a high watermark; that goroutine reads, encodes and writes the answer. Waiting costs no goroutine; only the time
-// limit has a timer. Batches are sent as they are stored, whole ones only.
+// A fetch with too little data registers with its shards and waits without a goroutine. The goroutine that advances a
+// high watermark reads the records and sends the response. Batches are sent whole, exactly as stored.
 //
-// A client over its consumer_byte_rate gets an answer without records, at once, with the time that it is over the quota, and its
-// connection is held for that time. An answer with records is drawn from the quota after it was read.
+// Records are charged to consumer_byte_rate after they are read. A client over that quota immediately gets an empty
+// response with a throttle time, and its connection is muted for that time.
 //
-// Different from Kafka: followers do not fetch here, so a replica id gets 29. max_bytes of 0 or less means no limit of the client's.
+// Differences from Kafka: followers do not replicate with Fetch, so a request with a replica ID gets
+// TOPIC_AUTHORIZATION_FAILED. If max_bytes is 0 or less, only the server's limit applies.
 
-// fetch is one request from decoding to answer. It is pooled: whoever may still call it holds a reference.
-type fetch struct {
+// fetchOp is the state of a Fetch request from decoding to response. It is pooled and reference counted.
+type fetchOp struct {
 	refs atomic.Int32
 
 	srv           *Server
@@ -42,40 +43,40 @@ type fetch struct {
 	slot          *slot
 	api           *api
 	version       int16
-	correlation   int32
-	view          *cluster.Image
+	correlationID int32
+	image         *cluster.Image
 	minBytes      int
 	maxBytes      int
 	readCommitted bool
-	full          bool // the answer tells of every partition
+	full          bool // the response includes every partition, not only the changed ones
 	session       *fetchSession
 	sessionID     int32
 	topError      error
-	throttle      time.Duration // the client is over its quota: nothing is read
-	quota         *fetchQuota   // nil: the tenant has no client quotas
-	lease         lease         // of srv.requests, for the partitions
+	throttle      time.Duration      // if positive, the client is over its quota and no records are read
+	quota         *fetchQuota        // nil if the tenant has no client quotas
+	memory        budget.Reservation // request memory reserved for parts
 
 	parts  []fetchPart
 	names  []byte
 	chunks []broker.Chunk
 
-	mu       sync.Mutex
-	answered bool          // guarded by mu: somebody has taken it on to answer
-	parked   bool          // guarded by mu: it waited
-	short    bool          // guarded by mu: there was enough to say, but no memory to say it in
-	look     bool          // guarded by mu: something came that was not looked at yet
-	looked   time.Duration // guarded by mu: what the last look took
-	began    time.Time
-	due      time.Time // when it is answered in any case
-	timer    *time.Timer
-	charge   int64 // taken from srv.answers
+	mu            sync.Mutex
+	claimed       bool          // guarded by mu: a goroutine has become responsible for completing the slot
+	parked        bool          // guarded by mu: the fetch had to wait
+	needsMemory   bool          // guarded by mu: enough data is available, but response memory is not
+	checkPending  bool          // guarded by mu: records arrived since the last completion check
+	checkDuration time.Duration // guarded by mu: duration of the last completion check
+	started       time.Time
+	deadline      time.Time // when max_wait_ms expires
+	timer         *time.Timer
+	charge        int64 // bytes acquired from srv.responseMemory
 
-	usedAhead bool // the answer has records that were read ahead
+	usedPrefetch bool // the response contains prefetched records
 }
 
 // fetchPart is one partition of a fetch.
 type fetchPart struct {
-	name      string // of the topic, up to version 12; else the id
+	name      string // topic name; version 13 and later use id
 	id        ids.TopicID
 	index     int32
 	offset    ids.Offset
@@ -85,31 +86,31 @@ type fetchPart struct {
 	session   *sessionPart
 
 	shard   shard
-	err     error // guarded by fetch.mu while it waits
-	waiting bool  // guarded by fetch.mu
+	err     error // guarded by fetchOp.mu while the fetch waits
+	waiting bool  // guarded by fetchOp.mu
 	waiter  broker.Waiter
 
-	// The answer.
+	// Response fields.
 	bounds               broker.Bounds
-	diverges, leftOut    bool
+	diverges, omitted    bool
 	divergeEpoch         ids.LeaderEpoch
 	divergeEnd           ids.Offset
 	firstChunk, endChunk int
 	bytes                int
-	next                 ids.Offset // behind the last record, if there are bytes
+	next                 ids.Offset // offset after the last record read; valid if bytes > 0
 }
 
-var fetches = sync.Pool{New: func() any { return new(fetch) }}
+var fetchPool = sync.Pool{New: func() any { return new(fetchOp) }}
 
 func handleFetch(c *call) {
-	f := fetches.Get().(*fetch)
+	f := fetchPool.Get().(*fetchOp)
 	f.refs.Store(1)
-	f.srv, f.conn, f.slot, f.api, f.version, f.correlation = c.srv, c.conn, c.slot, c.api, c.version, c.correlation
-	f.view = c.view()
+	f.srv, f.conn, f.slot, f.api, f.version, f.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
+	f.image = c.image()
 	req, ok := f.decode(c.body)
 	if !ok {
 		f.release()
-		c.malformed()
+		c.abortMalformed()
 		return
 	}
 	f.minBytes, f.maxBytes = req.minBytes, c.srv.opts.FetchMaxBytes
@@ -121,25 +122,26 @@ func handleFetch(c *call) {
 	if f.topError == nil {
 		f.prepare(c.caller(), req.replica)
 	}
-	f.began = time.Now()
-	f.due = f.began.Add(min(req.maxWait, c.srv.opts.FetchMaxWait))
-	if f.view.Quotas(c.caller().Tenant) != nil {
-		f.quota = &fetchQuota{caller: *c.caller(), client: string(c.client)}
-		if f.throttle = f.quota.draw(f.srv, 0); f.throttle > 0 {
+	f.started = time.Now()
+	f.deadline = f.started.Add(min(req.maxWait, c.srv.opts.FetchMaxWait))
+	if f.image.Quotas(c.caller().Tenant) != nil {
+		f.quota = &fetchQuota{caller: *c.caller(), client: string(c.clientID)}
+		if f.throttle = f.quota.charge(f.srv, 0); f.throttle > 0 {
 			c.throttle(f.throttle)
-			f.due = f.began
+			f.deadline = f.started
 		}
 	}
 	if f.start() {
 		f.retain()
-		f.answer()
-		f.readAhead()
+		f.respond()
+		f.maybePrefetch()
 		f.release()
 	}
 }
 
-// openSession applies the request's session id and epoch. Afterwards parts are all partitions to be fetched.
-func (f *fetch) openSession(caller *Caller, req *fetchRequest) {
+// openSession creates, resumes or closes a fetch session according to the request. Afterwards f.parts lists every
+// partition to fetch.
+func (f *fetchOp) openSession(caller *Caller, req *fetchRequest) {
 	owner := sessionOwner{caller.Tenant, caller.Incarnation, caller.Principal}
 	sessions := f.srv.sessions
 	f.full = true
@@ -152,24 +154,24 @@ func (f *fetch) openSession(caller *Caller, req *fetchRequest) {
 		if req.session != 0 {
 			sessions.drop(owner, req.session)
 		}
-		made, evicted := sessions.create(owner, f.version >= 13, f.parts)
+		created, evicted := sessions.create(owner, f.version >= 13, f.parts)
 		if evicted {
-			f.srv.metrics.sessionsLost.Inc()
+			f.srv.metrics.sessionsEvicted.Inc()
 		}
-		if made != nil {
-			f.srv.metrics.sessionsMade.Inc()
-			f.session, f.sessionID = made, made.id
+		if created != nil {
+			f.srv.metrics.sessionsCreated.Inc()
+			f.session, f.sessionID = created, created.id
 		}
 	default:
 		f.full = false
-		if f.topError = f.resume(owner, req); f.topError != nil {
-			f.dropParts()
+		if f.topError = f.resumeSession(owner, req); f.topError != nil {
+			f.resetParts()
 		}
 	}
 }
 
-// resume makes an incremental request a whole one.
-func (f *fetch) resume(owner sessionOwner, req *fetchRequest) error {
+// resumeSession applies an incremental request to its session and loads all the session's partitions into f.parts.
+func (f *fetchOp) resumeSession(owner sessionOwner, req *fetchRequest) error {
 	s, err := f.srv.sessions.find(owner, req.session)
 	if err != nil {
 		return err
@@ -179,33 +181,37 @@ func (f *fetch) resume(owner sessionOwner, req *fetchRequest) error {
 		s.mu.Unlock()
 		return err
 	}
-	if !s.mayGainLocked(f.parts) {
+	if !s.canAddLocked(f.parts) {
 		s.mu.Unlock()
 		f.srv.sessions.drop(owner, req.session)
 		return errSessionUnknown
 	}
-	gained := 0
+	added := 0
 	if len(f.parts) > 0 || len(req.forgotten) > 0 {
-		gained = s.updateLocked(f.parts, req.forgotten)
+		added = s.updateLocked(f.parts, req.forgotten)
 	}
-	f.dropParts()
-	room := f.reserve(len(s.parts))
-	if room {
-		s.loadLocked(f)
-	}
+	f.resetParts()
+	n := len(s.parts)
 	s.mu.Unlock()
-	if gained != 0 && !f.srv.sessions.grew(s, gained) {
+	if added != 0 && !f.srv.sessions.resize(s, added) {
 		return errSessionUnknown
 	}
-	if !room {
+	// Wait for memory without s.mu, which a fetch that holds memory may need.
+	if !f.reserve(n) {
 		return ErrServerClosed
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.parts) > n {
+		return errSessionEpoch // a later request has already extended the session
+	}
+	s.loadLocked(f)
 	f.session, f.sessionID = s, s.id
 	return nil
 }
 
-// prepare checks each partition, in the order that the rules give.
-func (f *fetch) prepare(caller *Caller, replica int32) {
+// prepare authorizes and validates each partition, and records failures in the partition's err.
+func (f *fetchOp) prepare(caller *Caller, replica int32) {
 	var topic *cluster.Topic
 	var err error
 	for i := range f.parts {
@@ -217,15 +223,15 @@ func (f *fetch) prepare(caller *Caller, replica int32) {
 			}
 		}
 		if p.err = err; err == nil {
-			p.err = f.open(p, topic)
+			p.err = f.openPartition(p, topic)
 		}
 	}
 }
 
-// resolve finds a partition's topic and checks the right to read it.
-func (f *fetch) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) {
+// resolve returns p's topic if the caller may read it.
+func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) {
 	if f.version >= 13 {
-		topic := f.view.TopicByID(p.id)
+		topic := f.image.TopicByID(p.id)
 		switch {
 		case !visible(topic) || topic.Tenant != caller.Tenant:
 			return nil, errNoTopicID
@@ -242,15 +248,15 @@ func (f *fetch) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) {
 	if !caller.Allowed(broker.StreamSubscribe, namespace, stream) {
 		return nil, errForbidden
 	}
-	if topic := f.view.Topic(caller.Tenant, namespace, stream); visible(topic) {
+	if topic := f.image.Topic(caller.Tenant, namespace, stream); visible(topic) {
 		return topic, nil
 	}
 	return nil, errNoTopic
 }
 
-// open finds the partition's shard and checks the leader epoch, the offset, and that the client's log agrees with ours.
-func (f *fetch) open(p *fetchPart, topic *cluster.Topic) error {
-	sh, err := f.srv.node.Shard(topic, p.index)
+// openPartition looks up p's shard, validates the leader epoch and fetch offset, and checks for log divergence.
+func (f *fetchOp) openPartition(p *fetchPart, topic *cluster.Topic) error {
+	sh, err := f.srv.backend.Shard(topic, p.index)
 	if err != nil {
 		return err
 	}
@@ -279,35 +285,38 @@ func outOfRange(p *fetchPart) error {
 	return &errcode.RangeError{Requested: int64(p.offset), Start: int64(p.bounds.Start), End: int64(p.bounds.End)}
 }
 
-// answer reads, encodes and sends. Whoever claimed the fetch calls it; it gives up the reference that the handler took.
-func (f *fetch) answer() {
+// respond reads the records, sends the response and releases the handler's reference. Only the goroutine that claimed
+// the fetch calls it.
+func (f *fetchOp) respond() {
 	read := f.read()
 	if f.session != nil {
-		f.session.tell(f.parts, f.full)
+		f.session.omitUnchanged(f.parts, f.full)
 	}
-	f.observe(read)
+	f.recordMetrics(read)
 	r := newResponse()
-	r.begin(f.correlation, f.api, f.version)
+	r.begin(f.correlationID, f.api, f.version)
 	f.encode(r)
 	r.charge, f.charge = f.charge, 0
-	f.conn.complete(f.slot, r) // first: until then the slot names f to whoever closes the connection
+	f.conn.complete(f.slot, r) // must precede release, because the slot refers to f until it is complete
 	f.release()
 }
 
-// maxMisses is how many partitions are read in vain at the end of an answer. Each costs a read of a file.
-const maxMisses = 4
+// maxEmptyReads limits the disk reads that return nothing because the next batch does not fit in a nearly full
+// response.
+const maxEmptyReads = 4
 
-// read collects the records within the limits: whole batches, the first of them whatever its size. It returns their bytes.
-func (f *fetch) read() int {
+// read reads whole batches up to the request's limits and returns their size in bytes. The first batch is returned
+// even if it exceeds the limits (KIP-74).
+func (f *fetchOp) read() int {
 	left := int(f.charge)
 	total, misses := 0, 0
 	if f.quota != nil && f.throttle == 0 {
-		f.throttle = f.quota.draw(f.srv, 0) // others of the client may have gone over the quota while this one waited
+		f.throttle = f.quota.charge(f.srv, 0) // other fetches may have used up the quota during the wait
 	}
 	if f.throttle > 0 {
 		left = 0
 	}
-	ahead := f.conn.takeAhead()
+	prefetched := f.conn.takePrefetch()
 	for i := range f.parts {
 		p := &f.parts[i]
 		p.firstChunk, p.endChunk = len(f.chunks), len(f.chunks)
@@ -319,9 +328,10 @@ func (f *fetch) read() int {
 			continue
 		}
 		var n int
-		if got := ahead.find(p.shard, p.offset); got != nil && got.bytes <= min(left, p.maxBytes) && p.offset >= p.bounds.Start {
-			f.chunks, n = ahead.take(got, min(left, p.maxBytes), f.chunks)
-			p.endChunk, p.bytes, f.usedAhead = len(f.chunks), n, true
+		if got := prefetched.find(p.shard, p.offset); got != nil && got.bytes <= min(left, p.maxBytes) &&
+			p.offset >= p.bounds.Start {
+			f.chunks, n = prefetched.take(got, min(left, p.maxBytes), f.chunks)
+			p.endChunk, p.bytes, f.usedPrefetch = len(f.chunks), n, true
 			left -= n
 			total += n
 			continue
@@ -335,51 +345,43 @@ func (f *fetch) read() int {
 			continue
 		}
 		if n == 0 && left < p.maxBytes {
-			if misses++; misses == maxMisses {
-				left = 0 // there is too little room for the batches that come, so those who follow have their turn next time
+			if misses++; misses == maxEmptyReads {
+				left = 0 // treat the response as full; the next fetch serves the remaining partitions
 			}
 		}
 		p.endChunk, p.bytes = len(f.chunks), n
-		// The mark may have moved on between the two: an answer's records are below the mark it tells.
+		// Reload the bounds so that the reported high watermark covers all the returned records.
 		p.bounds = p.shard.Bounds()
 		left -= n
 		total += n
 	}
-	if ahead != nil {
-		ahead.release()
-		f.charge += ahead.charge
-		f.srv.metrics.ahead(f.usedAhead)
+	if prefetched != nil {
+		prefetched.release()
+		f.charge += prefetched.charge
+		f.srv.metrics.countPrefetch(f.usedPrefetch)
 	}
-	f.settle(total)
+	// Correct the charge to the actual size. An oversized first batch may exceed the budget.
+	f.srv.responseMemory.Charge(int64(total) - f.charge)
+	f.charge = int64(total)
 	if f.quota != nil && total > 0 {
-		f.quota.draw(f.srv, total) // the next fetch is held for it
+		f.quota.charge(f.srv, total) // any excess throttles the next fetch
 	}
 	return total
 }
 
-// fetchQuota is whose quota a fetch draws from. It outlives the request's buffer and the login that the connection had.
+// fetchQuota identifies the client quota that a fetch is charged to. It holds copies, because a waiting fetch
+// outlives the request buffer and the connection may reauthenticate.
 type fetchQuota struct {
 	caller Caller
 	client string
 }
 
-func (q *fetchQuota) draw(s *Server, bytes int) time.Duration {
-	return s.node.DrawClientQuota(&q.caller, q.client, cluster.ConsumerByteRate, bytes)
+// charge adds bytes to the client's consumer quota usage and returns the throttle time.
+func (q *fetchQuota) charge(s *Server, bytes int) time.Duration {
+	return s.backend.DrawClientQuota(&q.caller, q.client, cluster.ConsumerByteRate, bytes)
 }
 
-// settle makes the charge what the answer really holds. A first batch larger than what was taken goes over the budget by that
-// much, which is bounded by the size of a batch.
-func (f *fetch) settle(total int) {
-	switch extra := int64(total) - f.charge; {
-	case extra < 0:
-		f.srv.answers.put(-extra)
-	case extra > 0:
-		f.srv.answers.force(extra)
-	}
-	f.charge = int64(total)
-}
-
-func (f *fetch) observe(read int) {
+func (f *fetchOp) recordMetrics(read int) {
 	m := f.srv.metrics
 	failure := errcode.Of(f.topError)
 	for i := range f.parts {
@@ -387,14 +389,14 @@ func (f *fetch) observe(read int) {
 			failure = errcode.Of(f.parts[i].err)
 		}
 	}
-	m.request(f.api, failure)
+	m.countRequest(f.api, failure)
 	if read > 0 {
 		records := 0
 		for i := range f.parts {
 			p := &f.parts[i]
 			for _, chunk := range f.chunks[p.firstChunk:p.endChunk] {
 				var n int
-				n, p.next = surveyBatches(chunk.Data)
+				n, p.next = scanBatchHeaders(chunk.Data)
 				records += n
 			}
 		}
@@ -402,7 +404,7 @@ func (f *fetch) observe(read int) {
 		m.fetchBytes.Add(float64(read))
 	}
 	if f.parked {
-		m.fetchWait.Observe(time.Since(f.began).Seconds())
+		m.fetchWait.Observe(time.Since(f.started).Seconds())
 		if read > 0 {
 			m.fetchData.Inc()
 		} else {
@@ -411,8 +413,8 @@ func (f *fetch) observe(read int) {
 	}
 }
 
-// dropParts empties parts, keeping their waiters' closures.
-func (f *fetch) dropParts() {
+// resetParts empties f.parts but keeps the Notify closures for reuse.
+func (f *fetchOp) resetParts() {
 	for i := range f.parts {
 		p := &f.parts[i]
 		notify := p.waiter.Notify
@@ -422,20 +424,20 @@ func (f *fetch) dropParts() {
 	f.parts = f.parts[:0]
 }
 
-// release gives up a reference; the last one makes f ready for another request.
-func (f *fetch) release() {
+// release drops a reference. Dropping the last one returns f to the pool.
+func (f *fetchOp) release() {
 	if f.refs.Add(-1) > 0 {
 		return
 	}
-	f.srv.requests.free(&f.lease)
-	f.dropParts()
+	f.srv.requestMemory.Release(&f.memory)
+	f.resetParts()
 	clear(f.chunks)
 	f.chunks, f.names = f.chunks[:0], f.names[:0]
-	if cap(f.parts) > keptFetchParts || cap(f.chunks) > keptChunks {
+	if cap(f.parts) > maxPooledFetchParts || cap(f.chunks) > maxPooledChunks {
 		return
 	}
-	f.srv, f.conn, f.slot, f.view, f.session, f.topError = nil, nil, nil, nil, nil, nil
-	f.sessionID, f.answered, f.parked, f.short, f.look, f.looked = 0, false, false, false, false, 0
-	f.usedAhead, f.throttle, f.quota = false, 0, nil
-	fetches.Put(f)
+	f.srv, f.conn, f.slot, f.image, f.session, f.topError = nil, nil, nil, nil, nil, nil
+	f.sessionID, f.claimed, f.parked, f.needsMemory, f.checkPending, f.checkDuration = 0, false, false, false, false, 0
+	f.usedPrefetch, f.throttle, f.quota = false, 0, nil
+	fetchPool.Put(f)
 }

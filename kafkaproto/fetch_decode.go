@@ -4,18 +4,19 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
 const (
-	// maxFetchParts bounds the partitions of one request.
+	// maxFetchParts is the maximum number of partitions in a Fetch request.
 	maxFetchParts = 100_000
-	// fetchPartBytes is what one costs in memory while the fetch lasts, for the budget.
+	// fetchPartBytes is the request memory charged for each partition of a fetch.
 	fetchPartBytes = 320
-	// keptFetchParts is how many a pooled fetch keeps room for.
-	keptFetchParts = 256
+	// maxPooledFetchParts is the largest partition capacity of a fetchOp that is returned to the pool.
+	maxPooledFetchParts = 256
 )
 
-// fetchRequest is what a request says beside its partitions.
+// fetchRequest holds the top-level fields of a Fetch request.
 type fetchRequest struct {
 	replica       int32
 	maxWait       time.Duration
@@ -27,123 +28,142 @@ type fetchRequest struct {
 	forgotten     []partKey
 }
 
-// decode reads a request, versions 4 to 18; its partitions become f.parts. It reports false for bytes that are not a request.
-// What it keeps of topic names is copied into f.names.
-func (f *fetch) decode(body []byte) (req fetchRequest, ok bool) {
-	r := wireReader{b: body}
+// decode parses a Fetch request, storing its partitions in f.parts and copies of its topic names in f.names. It
+// returns false if the request is malformed.
+func (f *fetchOp) decode(body []byte) (req fetchRequest, ok bool) {
+	r := wire.NewReader(body)
 	flexible := f.api.isFlexible(f.version)
 	req.replica, req.epoch = -1, finalSessionEpoch
 	if f.version <= 14 {
-		req.replica = r.int32()
+		req.replica = r.Int32()
 	}
-	req.maxWait = time.Duration(r.int32()) * time.Millisecond
-	req.minBytes = int(r.int32())
-	req.maxBytes = int(r.int32())
-	req.readCommitted = r.int8() == 1
+	req.maxWait = time.Duration(r.Int32()) * time.Millisecond
+	req.minBytes = int(r.Int32())
+	req.maxBytes = int(r.Int32())
+	req.readCommitted = r.Int8() == 1
 	if f.version >= 7 {
-		req.session, req.epoch = r.int32(), r.int32()
+		req.session, req.epoch = r.Int32(), r.Int32()
 	}
-	for range r.count(flexible, 2) {
+	for range r.ArrayLen(flexible, 2) {
 		f.decodeTopic(&r, flexible)
-		if r.bad {
+		if r.Failed() {
 			return req, false
 		}
 	}
 	if f.version >= 7 {
-		for range r.count(flexible, 2) {
+		for range r.ArrayLen(flexible, 2) {
 			req.forgotten = f.decodeForgotten(&r, flexible, req.forgotten)
-			if r.bad {
+			if r.Failed() {
 				return req, false
 			}
 		}
 	}
 	if f.version >= 11 {
-		r.str(flexible) // rack
+		r.StringBytes(flexible) // rack
 	}
 	if flexible {
-		r.tags(func(tag uint32, content []byte) {
+		r.Tags(func(tag uint32, content []byte) {
 			if tag == 1 && f.version >= 15 { // ReplicaState
-				state := wireReader{b: content}
-				req.replica = state.int32()
-				r.bad = r.bad || state.bad
+				state := wire.NewReader(content)
+				req.replica = state.Int32()
+				if state.Failed() {
+					r.Fail()
+				}
 			}
 		})
 	}
-	return req, !r.bad
+	return req, !r.Failed()
 }
 
-func (f *fetch) decodeTopic(r *wireReader, flexible bool) {
+func (f *fetchOp) decodeTopic(r *wire.Reader, flexible bool) {
 	name, id := f.decodeTopicName(r, flexible)
-	n := max(r.count(flexible, 16), 0)
+	n := max(r.ArrayLen(flexible, 16), 0)
 	if len(f.parts)+n > maxFetchParts || !f.reserve(n) {
-		r.fail()
+		r.Fail()
 		return
 	}
 	for range n {
 		p := f.addPart()
 		p.name, p.id = name, id
-		p.index = r.int32()
+		p.index = r.Int32()
 		p.epoch, p.lastEpoch = ids.NoEpoch, ids.NoEpoch
 		if f.version >= 9 {
-			p.epoch = ids.LeaderEpoch(r.int32())
+			p.epoch = ids.LeaderEpoch(r.Int32())
 		}
-		p.offset = ids.Offset(r.int64())
+		p.offset = ids.Offset(r.Int64())
 		if f.version >= 12 {
-			p.lastEpoch = ids.LeaderEpoch(r.int32())
+			p.lastEpoch = ids.LeaderEpoch(r.Int32())
 		}
 		if f.version >= 5 {
-			r.int64() // a follower's log start offset
+			r.Int64() // a follower's log start offset
 		}
-		p.maxBytes = int(r.int32())
+		p.maxBytes = int(r.Int32())
 		if flexible {
-			r.skipTags()
+			r.SkipTags()
 		}
-		if r.bad {
+		if r.Failed() {
 			return
 		}
 	}
 	if flexible {
-		r.skipTags()
+		r.SkipTags()
 	}
 }
 
-// decodeTopicName reads a topic's name, up to version 12, or id.
-func (f *fetch) decodeTopicName(r *wireReader, flexible bool) (name string, id ids.TopicID) {
+// decodeTopicName reads a topic name, or a topic ID in version 13 and later.
+func (f *fetchOp) decodeTopicName(r *wire.Reader, flexible bool) (name string, id ids.TopicID) {
 	if f.version >= 13 {
-		return "", r.uuid()
+		return "", r.UUID()
 	}
-	b, _ := r.str(flexible)
+	b, _ := r.StringBytes(flexible)
 	from := len(f.names)
 	f.names = append(f.names, b...)
-	return viewString(f.names[from:]), id
+	return unsafeString(f.names[from:]), id
 }
 
-func (f *fetch) decodeForgotten(r *wireReader, flexible bool, out []partKey) []partKey {
+// decodeForgotten reads one topic of forgotten_topics_data and appends its partitions to out.
+func (f *fetchOp) decodeForgotten(r *wire.Reader, flexible bool, out []partKey) []partKey {
 	name, id := f.decodeTopicName(r, flexible)
-	n := max(r.count(flexible, 4), 0)
+	n := max(r.ArrayLen(flexible, 4), 0)
 	if len(out)+n > maxFetchParts {
-		r.fail()
+		r.Fail()
 		return nil
 	}
 	for range n {
-		out = append(out, partKey{name: name, id: id, index: r.int32()})
+		out = append(out, partKey{name: name, id: id, index: r.Int32()})
 	}
 	if flexible {
-		r.skipTags()
+		r.SkipTags()
 	}
 	return out
 }
 
-// reserve takes memory for n more partitions from the budget, waiting for it.
-func (f *fetch) reserve(n int) bool {
-	if len(f.parts)+n <= keptFetchParts {
-		return true // the pool has room for these
+// reserve acquires request memory for n more partitions, waiting if necessary. It returns false if the server closes
+// first.
+func (f *fetchOp) reserve(n int) bool {
+	if len(f.parts)+n <= maxPooledFetchParts {
+		return true // small fetches use pooled memory and are not charged
 	}
-	return f.srv.requests.take(f.srv.life, &f.lease, int64(n)*fetchPartBytes) == nil
+	pool, frame, bytes := f.srv.requestMemory, &f.conn.in.memory, int64(n)*fetchPartBytes
+	if f.memory.Bytes() == 0 {
+		f.memory.Tenant, f.memory.Conn = frame.Tenant, frame.Conn
+	}
+	if pool.TryAcquire(&f.memory, bytes) {
+		return true
+	}
+	// The pool avoids deadlock by always serving its oldest reservation, so a goroutine must not wait on one
+	// reservation while it holds another. Move the request buffer's charge into f.memory for the wait.
+	frameBytes := frame.Bytes()
+	pool.Resize(&f.memory, f.memory.Bytes()+frameBytes)
+	pool.Release(frame)
+	err := pool.Acquire(f.srv.ctx, &f.memory, bytes)
+	pool.Resize(frame, frameBytes)
+	pool.Resize(&f.memory, f.memory.Bytes()-frameBytes)
+	return err == nil
 }
 
-// addPart extends parts by one whose waiter knows its place.
-func (f *fetch) addPart() *fetchPart {
+// addPart appends an empty partition whose waiter calls onWake with the partition's index.
+func (f *fetchOp) addPart() *fetchPart {
 	i := len(f.parts)
 	if i < cap(f.parts) {
 		f.parts = f.parts[:i+1]
@@ -152,7 +172,7 @@ func (f *fetch) addPart() *fetchPart {
 	}
 	p := &f.parts[i]
 	if p.waiter.Notify == nil {
-		p.waiter.Notify = func(err error) { f.woken(i, err) }
+		p.waiter.Notify = func(err error) { f.onWake(i, err) }
 	}
 	return p
 }

@@ -5,49 +5,51 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
-// encode writes the answer. Stored batches are spliced in, never copied. Partitions that follow each other with the same topic are
-// grouped; in a session's answer a topic may come up more than once, which all clients take.
-func (f *fetch) encode(r *response) {
+// encode writes the Fetch response to r, splicing in the batches without copying. Consecutive partitions of a topic
+// share a topic entry. An incremental response may list a topic more than once, which all clients accept.
+func (f *fetchOp) encode(r *response) {
 	flexible := f.api.isFlexible(f.version)
-	h := hints{view: f.view}
-	dst := appendInt32(r.head, throttleMillis(f.throttle))
+	h := leaderHints{image: f.image}
+	dst := wire.AppendInt32(r.head, throttleMillis(f.throttle))
 	if f.version >= 7 {
-		dst = appendInt16(dst, wireCode(errcode.Of(f.topError), keyFetch, f.version))
-		dst = appendInt32(dst, f.sessionID)
+		dst = wire.AppendInt16(dst, wireCode(errcode.Of(f.topError), keyFetch, f.version))
+		dst = wire.AppendInt32(dst, f.sessionID)
 	}
-	dst = appendCount(dst, f.countGroups(), flexible)
+	dst = wire.AppendArrayLen(dst, f.countTopicRuns(), flexible)
 	for i := 0; i < len(f.parts); {
-		n, told := f.group(i)
-		if told > 0 {
+		n, included := f.topicRun(i)
+		if included > 0 {
 			if f.version >= 13 {
 				dst = append(dst, f.parts[i].id[:]...)
 			} else {
-				dst = appendString(dst, f.parts[i].name, flexible)
+				dst = wire.AppendString(dst, f.parts[i].name, flexible)
 			}
-			dst = appendCount(dst, told, flexible)
+			dst = wire.AppendArrayLen(dst, included, flexible)
 			for j := i; j < i+n; j++ {
-				if p := &f.parts[j]; !p.leftOut {
+				if p := &f.parts[j]; !p.omitted {
 					r.head = f.encodePart(dst, p, flexible)
 					r.splice(f.chunks[p.firstChunk:p.endChunk])
 					dst = f.encodePartTags(r.head, p, &h, flexible)
 				}
 			}
-			dst = appendNoTags(dst, flexible)
+			dst = wire.AppendEmptyTags(dst, flexible)
 		}
 		i += n
 	}
 	if f.version >= 16 {
 		dst = appendEndpoints(dst, h.nodes)
 	} else {
-		dst = appendNoTags(dst, flexible)
+		dst = wire.AppendEmptyTags(dst, flexible)
 	}
 	r.head = dst
 }
 
-// group returns how many partitions from i on are of one topic, and how many of them the answer tells of.
-func (f *fetch) group(i int) (n, told int) {
+// topicRun returns the number of consecutive partitions from index i that share a topic, and how many of them the
+// response includes.
+func (f *fetchOp) topicRun(i int) (n, included int) {
 	first := &f.parts[i]
 	for j := i; j < len(f.parts); j++ {
 		p := &f.parts[j]
@@ -55,18 +57,19 @@ func (f *fetch) group(i int) (n, told int) {
 			break
 		}
 		n++
-		if !p.leftOut {
-			told++
+		if !p.omitted {
+			included++
 		}
 	}
-	return n, told
+	return n, included
 }
 
-func (f *fetch) countGroups() int {
+// countTopicRuns returns the number of topic entries in the response.
+func (f *fetchOp) countTopicRuns() int {
 	groups := 0
 	for i := 0; i < len(f.parts); {
-		n, told := f.group(i)
-		if told > 0 {
+		n, included := f.topicRun(i)
+		if included > 0 {
 			groups++
 		}
 		i += n
@@ -74,9 +77,9 @@ func (f *fetch) countGroups() int {
 	return groups
 }
 
-// encodePart writes a partition up to the length of its records, which are spliced in behind it.
-func (f *fetch) encodePart(dst []byte, p *fetchPart, flexible bool) []byte {
-	dst = appendInt32(dst, p.index)
+// encodePart appends a partition's fields up to and including the length of its records.
+func (f *fetchOp) encodePart(dst []byte, p *fetchPart, flexible bool) []byte {
+	dst = wire.AppendInt32(dst, p.index)
 	hw, stable, start := int64(-1), int64(-1), int64(-1)
 	var code int16
 	if p.err == nil {
@@ -84,33 +87,33 @@ func (f *fetch) encodePart(dst []byte, p *fetchPart, flexible bool) []byte {
 	} else {
 		code = wireCode(errcode.Of(p.err), keyFetch, f.version)
 	}
-	dst = appendInt16(dst, code)
-	dst = appendInt64(dst, hw)
-	dst = appendInt64(dst, stable)
+	dst = wire.AppendInt16(dst, code)
+	dst = wire.AppendInt64(dst, hw)
+	dst = wire.AppendInt64(dst, stable)
 	if f.version >= 5 {
-		dst = appendInt64(dst, start)
+		dst = wire.AppendInt64(dst, start)
 	}
-	// Aborted transactions: null to who did not ask for committed records only, else a list, which is empty.
+	// aborted_transactions is an empty list for read_committed and null otherwise.
 	switch {
 	case f.readCommitted:
-		dst = appendCount(dst, 0, flexible)
+		dst = wire.AppendArrayLen(dst, 0, flexible)
 	case flexible:
 		dst = append(dst, 0)
 	default:
-		dst = appendInt32(dst, -1)
+		dst = wire.AppendInt32(dst, -1)
 	}
 	if f.version >= 11 {
-		dst = appendInt32(dst, -1) // preferred_read_replica
+		dst = wire.AppendInt32(dst, -1) // preferred_read_replica
 	}
-	// Never null, also when there is nothing: Java's consumer and others dereference it.
+	// The records field is never null, because the Java consumer and other clients dereference it.
 	if flexible {
-		return appendUvarint(dst, p.bytes+1)
+		return wire.AppendUvarint(dst, p.bytes+1)
 	}
-	return appendInt32(dst, int32(p.bytes))
+	return wire.AppendInt32(dst, int32(p.bytes))
 }
 
-// encodePartTags writes what follows a partition's records.
-func (f *fetch) encodePartTags(dst []byte, p *fetchPart, h *hints, flexible bool) []byte {
+// encodePartTags appends a partition's tagged fields, DivergingEpoch and CurrentLeader.
+func (f *fetchOp) encodePartTags(dst []byte, p *fetchPart, h *leaderHints, flexible bool) []byte {
 	if !flexible {
 		return dst
 	}
@@ -129,8 +132,8 @@ func (f *fetch) encodePartTags(dst []byte, p *fetchPart, h *hints, flexible bool
 	if p.diverges {
 		const size = 4 + 8 + 1
 		dst = append(dst, 0, size)
-		dst = appendInt32(dst, int32(p.divergeEpoch))
-		dst = append(appendInt64(dst, int64(p.divergeEnd)), 0)
+		dst = wire.AppendInt32(dst, int32(p.divergeEpoch))
+		dst = append(wire.AppendInt64(dst, int64(p.divergeEnd)), 0)
 	}
 	if hint.leader != ids.NoBroker {
 		dst = hint.appendLeader(dst, 1)
@@ -138,9 +141,9 @@ func (f *fetch) encodePartTags(dst []byte, p *fetchPart, h *hints, flexible bool
 	return dst
 }
 
-// surveyBatches goes through the headers of whole batches that follow each other: how many records they have, and the offset behind the
-// last.
-func surveyBatches(b []byte) (records int, next ids.Offset) {
+// scanBatchHeaders returns the number of records in the consecutive batches in b and the offset after the last
+// record.
+func scanBatchHeaders(b []byte) (records int, next ids.Offset) {
 	const (
 		lengthAt, lengthEnd = 8, 12
 		deltaAt             = 23

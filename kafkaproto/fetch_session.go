@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -11,65 +12,67 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
 )
 
-// Fetch sessions (KIP-227): the server remembers which partitions a client fetches, so that requests name only changes and
-// answers only news. Sessions are this node's, in memory, and belong to the principal that began them.
+// Fetch sessions (KIP-227) let requests and responses list only the partitions that changed. A session is kept in
+// this node's memory and belongs to the principal that created it.
 //
-// Rules: Kafka request rules 4.4. When all slots are taken the longest unused session makes room if it has not been used
-// for sessionEvictAfter; otherwise the client gets no session and goes on with full fetches, which is always correct.
+// When the cache is full, the least recently used session is evicted if it has been idle for sessionEvictAfter.
+// Otherwise the new client gets no session and falls back to full fetches.
 
 const (
 	sessionEvictAfter = 2 * time.Minute
-	// maxSessionParts bounds the partitions of all sessions together, at some 150 bytes each and the names of the topics.
+	// maxSessionParts limits the total partitions of all sessions. Each uses about 150 bytes, plus topic names.
 	maxSessionParts = 200_000
-	// finalSessionEpoch drops a session, or asks for none.
+	// finalSessionEpoch closes a session or requests a fetch without one.
 	finalSessionEpoch = -1
 )
 
 var (
 	errSessionUnknown = errcode.New(errcode.FetchSessionIDNotFound, "no such fetch session")
-	errSessionEpoch   = errcode.New(errcode.InvalidFetchSessionEpoch, "not the fetch session's next epoch")
-	errSessionTopics  = errcode.New(errcode.FetchSessionTopicIDError, "the fetch session names topics the other way")
+	errSessionEpoch   = errcode.New(errcode.InvalidFetchSessionEpoch, "unexpected fetch session epoch")
+	errSessionTopics  = errcode.New(errcode.FetchSessionTopicIDError,
+		"a fetch session cannot mix topic names and topic ids")
 )
 
-type fetchSessions struct {
+// fetchSessionCache is an LRU cache of up to limit fetch sessions.
+type fetchSessionCache struct {
 	limit int
 	now   func() time.Time
 
 	mu    sync.Mutex
 	byID  map[int32]*fetchSession // guarded by mu
-	parts int                     // guarded by mu: of all sessions
-	// guarded by mu: by last use, oldest first
-	oldest, newest *fetchSession
+	parts int                     // guarded by mu: total partitions of all sessions
+	lru   list.List[fetchSession] // guarded by mu: least recently used first
 }
 
-// sessionOwner is whom a session belongs to.
+// sessionOwner identifies the principal that created a fetch session.
 type sessionOwner struct {
 	tenant      string
 	incarnation uint64
 	principal   string
 }
 
+// fetchSession stores the partitions that one client fetches incrementally.
 type fetchSession struct {
 	id      int32
 	owner   sessionOwner
 	usesIDs bool
 
-	// Guarded by fetchSessions.mu.
-	used       time.Time
-	next, prev *fetchSession
-	dropped    bool
-	counted    int // its share of fetchSessions.parts
+	// Guarded by fetchSessionCache.mu.
+	lastUsed time.Time
+	node     list.Node[fetchSession]
+	counted  int // this session's contribution to fetchSessionCache.parts
 
 	mu    sync.Mutex
-	epoch int32                    // guarded by mu: what the next request must carry
-	parts []*sessionPart           // guarded by mu: in the order of the answers
+	epoch int32                    // guarded by mu: expected epoch of the next request
+	parts []*sessionPart           // guarded by mu: in response order
 	index map[partKey]*sessionPart // guarded by mu
-	first int                      // guarded by mu: where the next answer begins, so that no partition is always served first
+	first int                      // guarded by mu: index at which the next response starts; rotates for fairness
 }
 
-// partKey names a partition as the session's requests do: by topic name or id.
+// partKey identifies a partition in a fetch session by topic name or topic ID.
 type partKey struct {
 	name  string
 	id    ids.TopicID
@@ -81,59 +84,61 @@ type sessionPart struct {
 	key       partKey
 	offset    ids.Offset
 	maxBytes  int
-	epoch     ids.LeaderEpoch // the leader epoch that the client knows
-	lastEpoch ids.LeaderEpoch // of the last batch it has
-	// What the client was told last. Guarded by the session's mu.
+	epoch     ids.LeaderEpoch // the client's current leader epoch
+	lastEpoch ids.LeaderEpoch // epoch of the last batch that the client fetched
+	// The values last sent to the client. Guarded by the session's mu.
 	highWatermark ids.Offset
 	start         ids.Offset
 	removed       bool
 }
 
-func newFetchSessions(limit int, now func() time.Time) *fetchSessions {
-	return &fetchSessions{limit: limit, now: now, byID: map[int32]*fetchSession{}}
+func newFetchSessionCache(limit int, now func() time.Time) *fetchSessionCache {
+	return &fetchSessionCache{limit: limit, now: now, byID: map[int32]*fetchSession{}}
 }
 
-func (s *fetchSessions) len() int {
+func (s *fetchSessionCache) len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.byID)
 }
 
-// create begins a session over the partitions of a full fetch, or returns nil when there is no room. evicted tells that another
-// session made room.
-func (s *fetchSessions) create(owner sessionOwner, usesIDs bool, parts []fetchPart) (made *fetchSession, evicted bool) {
-	if len(parts) == 0 || !nameable(parts) {
+// create starts a session for the partitions of a full fetch, or returns nil if the cache is full. evicted reports
+// whether it evicted another session.
+func (s *fetchSessionCache) create(
+	owner sessionOwner, usesIDs bool, parts []fetchPart,
+) (created *fetchSession, evicted bool) {
+	if len(parts) == 0 || !validNameLengths(parts) {
 		return nil, false
 	}
-	made = &fetchSession{owner: owner, usesIDs: usesIDs, epoch: 1, index: make(map[partKey]*sessionPart, len(parts))}
+	created = &fetchSession{owner: owner, usesIDs: usesIDs, epoch: 1, index: make(map[partKey]*sessionPart, len(parts))}
 	for i := range parts {
-		parts[i].session = made.putLocked(&parts[i])
+		parts[i].session = created.putLocked(&parts[i])
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.byID) >= s.limit || s.parts+len(made.parts) > maxSessionParts {
-		if s.oldest == nil || s.now().Sub(s.oldest.used) < sessionEvictAfter {
+	for len(s.byID) >= s.limit || s.parts+len(created.parts) > maxSessionParts {
+		if s.lru.Front() == nil || s.now().Sub(s.lru.Front().lastUsed) < sessionEvictAfter {
 			for i := range parts {
 				parts[i].session = nil
 			}
 			return nil, evicted
 		}
-		s.dropLocked(s.oldest)
+		s.dropLocked(s.lru.Front())
 		evicted = true
 	}
-	made.id = s.freeIDLocked()
-	s.byID[made.id] = made
-	made.counted = len(made.parts)
-	s.parts += made.counted
-	s.touchLocked(made)
-	return made, evicted
+	created.id = s.freeIDLocked()
+	s.byID[created.id] = created
+	created.counted = len(created.parts)
+	s.parts += created.counted
+	s.touchLocked(created)
+	return created, evicted
 }
 
-// freeIDLocked draws an id that cannot be guessed from others and is not in use.
-func (s *fetchSessions) freeIDLocked() int32 {
+// freeIDLocked returns an unused, unpredictable session ID.
+func (s *fetchSessionCache) freeIDLocked() int32 {
 	for {
 		var b [4]byte
-		_, _ = rand.Read(b[:]) // never fails, by its contract
+		_, _ = rand.Read(b[:]) // documented never to fail
 		id := int32(binary.BigEndian.Uint32(b[:]) & math.MaxInt32)
 		if id != 0 && s.byID[id] == nil {
 			return id
@@ -141,21 +146,20 @@ func (s *fetchSessions) freeIDLocked() int32 {
 	}
 }
 
-// find returns a session of owner, marked as used.
-func (s *fetchSessions) find(owner sessionOwner, id int32) (*fetchSession, error) {
+// find returns owner's session with the given ID and marks it as recently used.
+func (s *fetchSessionCache) find(owner sessionOwner, id int32) (*fetchSession, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.byID[id]
 	if f == nil || f.owner != owner {
 		return nil, errSessionUnknown
 	}
-	s.unlinkLocked(f)
 	s.touchLocked(f)
 	return f, nil
 }
 
-// drop forgets a session of owner; an unknown one is ignored.
-func (s *fetchSessions) drop(owner sessionOwner, id int32) {
+// drop deletes owner's session with the given ID, if it exists.
+func (s *fetchSessionCache) drop(owner sessionOwner, id int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := s.byID[id]; f != nil && f.owner == owner {
@@ -163,19 +167,18 @@ func (s *fetchSessions) drop(owner sessionOwner, id int32) {
 	}
 }
 
-func (s *fetchSessions) dropLocked(f *fetchSession) {
+func (s *fetchSessionCache) dropLocked(f *fetchSession) {
 	delete(s.byID, f.id)
-	s.unlinkLocked(f)
-	f.dropped = true
-	s.parts -= f.counted // not by its list, whose lock may be held by one that waits for memory
+	s.lru.Remove(&f.node)
+	s.parts -= f.counted
 }
 
-// grew accounts for partitions that a session gained or lost. It reports false when that is more than there is room for: then the
-// session is gone.
-func (s *fetchSessions) grew(f *fetchSession, by int) bool {
+// resize records a change in a session's partition count. If that exceeds maxSessionParts, it deletes the session and
+// returns false.
+func (s *fetchSessionCache) resize(f *fetchSession, by int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f.dropped {
+	if !f.node.Linked() {
 		return true
 	}
 	f.counted += by
@@ -187,8 +190,8 @@ func (s *fetchSessions) grew(f *fetchSession, by int) bool {
 	return true
 }
 
-// nameable reports whether all names could be those of topics: a session does not remember longer ones.
-func nameable(parts []fetchPart) bool {
+// validNameLengths reports whether all topic names are within the length limit. Sessions do not store longer names.
+func validNameLengths(parts []fetchPart) bool {
 	for i := range parts {
 		if len(parts[i].name) > cluster.MaxTopicLength {
 			return false
@@ -197,40 +200,22 @@ func nameable(parts []fetchPart) bool {
 	return true
 }
 
-func (s *fetchSessions) touchLocked(f *fetchSession) {
-	f.used = s.now()
-	f.prev, f.next = s.newest, nil
-	if s.newest != nil {
-		s.newest.next = f
-	} else {
-		s.oldest = f
-	}
-	s.newest = f
+// touchLocked marks f as the most recently used session.
+func (s *fetchSessionCache) touchLocked(f *fetchSession) {
+	f.lastUsed = s.now()
+	s.lru.Remove(&f.node)
+	s.lru.PushBack(f, &f.node)
 }
 
-func (s *fetchSessions) unlinkLocked(f *fetchSession) {
-	if f.prev != nil {
-		f.prev.next = f.next
-	} else {
-		s.oldest = f.next
-	}
-	if f.next != nil {
-		f.next.prev = f.prev
-	} else {
-		s.newest = f.prev
-	}
-	f.next, f.prev = nil, nil
-}
-
-// putLocked adds a partition or changes it to what a request says.
+// putLocked adds partition p to the session or updates it.
 func (f *fetchSession) putLocked(p *fetchPart) *sessionPart {
 	key := partKey{name: p.name, id: p.id, index: p.index}
 	part := f.index[key]
 	if part == nil {
 		if n := len(f.parts); n > 0 && f.parts[n-1].key.name == key.name {
-			key.name = f.parts[n-1].key.name // one copy of the name for all partitions of a topic
+			key.name = f.parts[n-1].key.name // share the name between a topic's partitions
 		} else {
-			key.name = strings.Clone(key.name) // the request's own bytes are gone soon
+			key.name = strings.Clone(key.name) // the name points into a pooled buffer
 		}
 		part = &sessionPart{key: key, highWatermark: ids.NoOffset, start: ids.NoOffset}
 		f.index[key] = part
@@ -240,7 +225,7 @@ func (f *fetchSession) putLocked(p *fetchPart) *sessionPart {
 	return part
 }
 
-// advance checks and takes the epoch of an incremental request.
+// advanceLocked validates the epoch of an incremental request and increments the session's epoch.
 func (f *fetchSession) advanceLocked(epoch int32, usesIDs bool) error {
 	switch {
 	case f.usesIDs != usesIDs:
@@ -254,18 +239,18 @@ func (f *fetchSession) advanceLocked(epoch int32, usesIDs bool) error {
 	return nil
 }
 
-// mayGainLocked reports whether the session may take what an incremental request names: it is bounded as a full request is.
-func (f *fetchSession) mayGainLocked(changed []fetchPart) bool {
+// canAddLocked reports whether the session would stay within the limits of a full request after adding changed.
+func (f *fetchSession) canAddLocked(changed []fetchPart) bool {
 	n := len(f.parts)
 	for i := range changed {
 		if p := &changed[i]; f.index[partKey{name: p.name, id: p.id, index: p.index}] == nil {
 			n++
 		}
 	}
-	return n <= maxFetchParts && nameable(changed)
+	return n <= maxFetchParts && validNameLengths(changed)
 }
 
-// update applies an incremental request to the session and returns how many partitions it gained.
+// updateLocked applies an incremental request and returns the net number of partitions added.
 func (f *fetchSession) updateLocked(changed []fetchPart, forgotten []partKey) int {
 	before := len(f.parts)
 	for i := range changed {
@@ -280,21 +265,14 @@ func (f *fetchSession) updateLocked(changed []fetchPart, forgotten []partKey) in
 		}
 	}
 	if gone > 0 {
-		kept := f.parts[:0]
-		for _, part := range f.parts {
-			if !part.removed {
-				kept = append(kept, part)
-			}
-		}
-		clear(f.parts[len(kept):])
-		f.parts = kept
+		f.parts = slices.DeleteFunc(f.parts, func(part *sessionPart) bool { return part.removed })
 		f.first = 0
 	}
 	return len(f.parts) - before
 }
 
-// load fills a fetch with the session's partitions, beginning after the one that was served last.
-func (f *fetchSession) loadLocked(into *fetch) {
+// loadLocked copies the session's partitions into a fetch, starting after the last one that returned records.
+func (f *fetchSession) loadLocked(into *fetchOp) {
 	n := len(f.parts)
 	for i := range n {
 		part := f.parts[(f.first+i)%n]
@@ -305,9 +283,9 @@ func (f *fetchSession) loadLocked(into *fetch) {
 	}
 }
 
-// tell decides which partitions of an answer are news to the client, marks the others as left out, and remembers what it is
-// told. A partition with an error is always told again.
-func (f *fetchSession) tell(parts []fetchPart, full bool) {
+// omitUnchanged marks the partitions that an incremental response can omit and records the offsets sent to the
+// client. A partition with an error is never omitted.
+func (f *fetchSession) omitUnchanged(parts []fetchPart, full bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	served := -1
@@ -324,7 +302,8 @@ func (f *fetchSession) tell(parts []fetchPart, full bool) {
 		if p.bytes > 0 {
 			served = i
 		}
-		p.leftOut = !full && p.err == nil && p.bytes == 0 && !p.diverges && hw == part.highWatermark && start == part.start
+		p.omitted = !full && p.err == nil && p.bytes == 0 && !p.diverges && hw == part.highWatermark &&
+			start == part.start
 		part.highWatermark, part.start = hw, start
 	}
 	if n := len(f.parts); served >= 0 && n > 0 && n == len(parts) {

@@ -5,42 +5,42 @@ import (
 	"time"
 )
 
-// How a fetch waits. Under its lock somebody claims it, once: the handler, a shard whose high watermark moved, the timer, or the
-// connection that closes. Whoever has claimed it cancels what it is registered with and answers. Each registration, the timer
-// and the handler hold a reference, so the object is reused only when none of them can call it any more.
+// A delayed fetch is claimed exactly once, under its lock, by the handler, a shard whose high watermark advanced, the
+// timer or the closing connection. The claimant cancels the remaining waiters and completes the slot. The handler,
+// the timer and each waiter hold a reference, so the fetchOp is not reused while any of them can still call it.
 
-// leastShare is what an answer takes of the memory for answers, if it has as much to send; with less to be had it waits.
-const leastShare = 1 << 20
+// minResponseGrant is the least response memory that a fetch accepts, unless it needs less. Below that it waits.
+const minResponseGrant = 1 << 20
 
-// A fetch of many partitions that waits for more than one record does not look at all of them for each record that comes: whoever
-// appends one would pay for that, and with many partitions woken at once it would be the square of their number. It looks lookTime
-// after the first, off the appender's goroutine, and spends no more than a lookShare-th of its time on that.
+// A completion check scans every partition of a fetch, so running one on every append would cost producers quadratic
+// time. A fetch with more than batchCheckThreshold partitions therefore batches its checks on a timer. The delay is
+// batchCheckDelay or batchCheckBackoff times the duration of the last check, whichever is longer.
 const (
-	lookFrom  = 256 // partitions
-	lookTime  = 5 * time.Millisecond
-	lookShare = 10
+	batchCheckThreshold = 256 // partitions
+	batchCheckDelay     = 5 * time.Millisecond
+	batchCheckBackoff   = 10
 )
 
-// retryTime is how soon a fetch that found no memory for its answer looks again.
-const retryTime = 10 * time.Millisecond
+// memoryRetryInterval is how often a fetch retries acquiring response memory.
+const memoryRetryInterval = 10 * time.Millisecond
 
-// start answers at once (true) or sets the fetch waiting. The slot learns of f before anybody could complete it, and the lock is
-// held until all partitions are registered.
-func (f *fetch) start() bool {
+// start returns true if the caller should respond now. Otherwise it parks the fetch and registers it with its shards.
+// It holds the lock throughout, so that no callback sees a partly registered fetch.
+func (f *fetchOp) start() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.claimLocked(!time.Now().Before(f.due)) {
+	if f.claimLocked(!time.Now().Before(f.deadline)) {
 		return true
 	}
 	f.parked = true
 	f.conn.park(f.slot, f)
-	if f.conn.ending.Load() {
+	if f.conn.draining.Load() {
 		return f.claimLocked(true)
 	}
-	if f.looksLaterLocked() {
-		f.look = true
+	if f.batchesChecksLocked() {
+		f.checkPending = true
 		f.registerAllLocked()
-		if f.look && f.claimLocked(false) {
+		if f.checkPending && f.claimLocked(false) {
 			f.cancelWaitsLocked()
 			return true
 		}
@@ -56,31 +56,34 @@ func (f *fetch) start() bool {
 	return false
 }
 
-// looksLaterLocked reports whether a record that comes is not looked at when it comes; see lookFrom.
-func (f *fetch) looksLaterLocked() bool {
-	return len(f.parts) > lookFrom && (f.minBytes > 1 || f.short)
+// batchesChecksLocked reports whether completion checks run on a timer instead of on every append. See
+// batchCheckThreshold.
+func (f *fetchOp) batchesChecksLocked() bool {
+	return len(f.parts) > batchCheckThreshold && (f.minBytes > 1 || f.needsMemory)
 }
 
-// registerAllLocked registers, after a look, the partitions that were woken before it. If anything came meanwhile, look stays set.
-func (f *fetch) registerAllLocked() {
-	if !f.look {
+// registerAllLocked registers the waiters that have fired again if a check was pending. checkPending stays set if
+// more records have arrived.
+func (f *fetchOp) registerAllLocked() {
+	if !f.checkPending {
 		return
 	}
-	f.look = false
+	f.checkPending = false
 	for i := range f.parts {
 		if f.registerLocked(&f.parts[i]) {
-			f.look = true
+			f.checkPending = true
 		}
 	}
 }
 
-// claimLocked takes the answer on if there is enough to say, or in any case when final. Memory for the records is taken first: with
-// none to be had a fetch is not ready, and a final one is answered without records.
-func (f *fetch) claimLocked(final bool) bool {
-	if f.answered {
+// claimLocked makes the caller responsible for responding if the fetch is ready or final is true, and reports whether
+// it did. It also acquires the response memory. Without memory the fetch is not ready, and a final fetch returns no
+// records.
+func (f *fetchOp) claimLocked(final bool) bool {
+	if f.claimed {
 		return false
 	}
-	available, most, ready := 0, 0, final || f.topError != nil || len(f.parts) == 0
+	available, limit, ready := 0, 0, final || f.topError != nil || len(f.parts) == 0
 	for i := range f.parts {
 		p := &f.parts[i]
 		switch {
@@ -88,27 +91,27 @@ func (f *fetch) claimLocked(final bool) bool {
 			ready = true
 		case available < f.maxBytes:
 			available += p.available()
-			most += max(p.maxBytes, 1)
+			limit += max(p.maxBytes, 1)
 		}
 	}
 	available = min(available, f.maxBytes)
-	// A client may ask for more bytes than it allows to be sent: then what may be sent is enough.
-	if !ready && available < min(f.minBytes, f.maxBytes, most) {
+	// Cap min_bytes at the most that the request allows the response to contain.
+	if !ready && available < min(f.minBytes, f.maxBytes, limit) {
 		return false
 	}
-	f.short = false
+	f.needsMemory = false
 	if available > 0 {
-		f.charge = f.srv.answers.takeUpTo(int64(available), leastShare)
+		f.charge = acquireUpTo(f.srv.responseMemory, int64(available), minResponseGrant)
 		if f.charge == 0 && !final {
-			f.short = true
+			f.needsMemory = true
 			return false
 		}
 	}
-	f.answered = true
+	f.claimed = true
 	return true
 }
 
-// available is how many bytes p could send now, at least 1 if anything: the log's figure may be rough.
+// available estimates the bytes that p could return now. It returns at least 1 if there are any records.
 func (p *fetchPart) available() int {
 	if n := p.shard.Available(p.offset, max(p.maxBytes, 1)); n > 0 {
 		return n
@@ -119,9 +122,9 @@ func (p *fetchPart) available() int {
 	return 0
 }
 
-// watchLocked makes p's shard wake the fetch at the next record that p could return. It reports true if there was enough to answer
-// by then, which the caller has to do.
-func (f *fetch) watchLocked(p *fetchPart) bool {
+// watchLocked registers p to wake the fetch when its next record is committed. It returns true if it claimed the
+// fetch instead, in which case the caller must respond.
+func (f *fetchOp) watchLocked(p *fetchPart) bool {
 	for f.registerLocked(p) {
 		if f.claimLocked(false) {
 			f.cancelWaitsLocked()
@@ -131,9 +134,9 @@ func (f *fetch) watchLocked(p *fetchPart) bool {
 	return false
 }
 
-// registerLocked registers p's waiter. It reports true when there is something to look at: records may have been committed since
-// the last look, or the shard is not led here any more.
-func (f *fetch) registerLocked(p *fetchPart) (look bool) {
+// registerLocked registers p's waiter with its shard. It returns true if the fetch needs another completion check,
+// because the high watermark advanced or leadership was lost.
+func (f *fetchOp) registerLocked(p *fetchPart) (needsCheck bool) {
 	if p.err != nil || p.diverges || p.waiting {
 		return false
 	}
@@ -151,74 +154,76 @@ func (f *fetch) registerLocked(p *fetchPart) (look bool) {
 	return true
 }
 
-// armTimerLocked sets the timer for the time limit, or for the next look for memory if that comes first.
-func (f *fetch) armTimerLocked() {
-	d := time.Until(f.due)
-	if f.short {
-		d = min(d, retryTime)
+// armTimerLocked sets the timer for the deadline, the next memory retry or the next batched check, whichever is
+// first.
+func (f *fetchOp) armTimerLocked() {
+	d := time.Until(f.deadline)
+	if f.needsMemory {
+		d = min(d, memoryRetryInterval)
 	}
-	if f.look {
-		d = min(d, max(lookTime, lookShare*f.looked))
+	if f.checkPending {
+		d = min(d, max(batchCheckDelay, batchCheckBackoff*f.checkDuration))
 	}
 	if f.timer != nil && f.timer.Stop() {
 		f.refs.Add(-1)
 	}
 	f.refs.Add(1)
 	if f.timer == nil {
-		f.timer = time.AfterFunc(d, f.expire)
+		f.timer = time.AfterFunc(d, f.onTimer)
 	} else {
 		f.timer.Reset(d)
 	}
 }
 
-// woken is the Notify of partition i's waiter: its high watermark passed Until, or never will for err.
-func (f *fetch) woken(i int, err error) {
+// onWake is called when the high watermark of partition i reaches the awaited offset, or with an error if it never
+// will.
+func (f *fetchOp) onWake(i int, err error) {
 	f.mu.Lock()
 	p := &f.parts[i]
-	mine := false
+	claimed := false
 	if p.waiting {
 		p.waiting = false
 		p.err = err
-		if f.looksLaterLocked() {
-			if !f.look {
-				f.look = true
+		if f.batchesChecksLocked() {
+			if !f.checkPending {
+				f.checkPending = true
 				f.armTimerLocked()
 			}
-		} else if mine = f.claimLocked(false); mine {
+		} else if claimed = f.claimLocked(false); claimed {
 			f.cancelWaitsLocked()
-		} else if mine = f.watchLocked(p); !mine && f.short && !f.answered {
+		} else if claimed = f.watchLocked(p); !claimed && f.needsMemory && !f.claimed {
 			f.armTimerLocked()
 		}
 	}
 	f.mu.Unlock()
-	if mine {
-		f.srv.wakes.answer(f)
+	if claimed {
+		f.srv.wakes.respond(f)
 	}
 	f.release()
 }
 
-// expire is called at the time limit, and before it when memory for the answer was short or something came that was not looked at.
-func (f *fetch) expire() {
+// onTimer runs a completion check and then either responds or rearms the timer.
+func (f *fetchOp) onTimer() {
 	f.mu.Lock()
 	now := time.Now()
-	mine := f.claimLocked(!now.Before(f.due))
+	claimed := f.claimLocked(!now.Before(f.deadline))
 	switch {
-	case mine:
+	case claimed:
 		f.cancelWaitsLocked()
-	case !f.answered:
+	case !f.claimed:
 		f.registerAllLocked()
-		f.looked = time.Since(now)
+		f.checkDuration = time.Since(now)
 		f.armTimerLocked()
 	}
 	f.mu.Unlock()
-	if mine {
-		f.answer()
+	if claimed {
+		f.respond()
 	}
 	f.release()
 }
 
-// cancelWaitsLocked ends all registrations and the timer.
-func (f *fetch) cancelWaitsLocked() {
+// cancelWaitsLocked cancels all waiters and the timer.
+func (f *fetchOp) cancelWaitsLocked() {
 	for i := range f.parts {
 		p := &f.parts[i]
 		if !p.waiting {
@@ -234,58 +239,60 @@ func (f *fetch) cancelWaitsLocked() {
 	}
 }
 
-func (f *fetch) retain() { f.refs.Add(1) }
+func (f *fetchOp) retain() { f.refs.Add(1) }
 
-// hurry answers with what there is.
-func (f *fetch) hurry() {
+// forceComplete implements delayedRequest.
+func (f *fetchOp) forceComplete() {
 	f.mu.Lock()
-	mine := f.claimLocked(true)
-	if mine {
+	claimed := f.claimLocked(true)
+	if claimed {
 		f.cancelWaitsLocked()
 	}
 	f.mu.Unlock()
-	if mine {
-		f.answer()
+	if claimed {
+		f.respond()
 	}
 }
 
-// abandon ends the waiting: nobody reads the answer.
-func (f *fetch) abandon() {
+// abandon implements delayedRequest.
+func (f *fetchOp) abandon() {
 	f.mu.Lock()
-	mine := !f.answered
-	if mine {
-		f.answered = true
+	claimed := !f.claimed
+	if claimed {
+		f.claimed = true
 		f.cancelWaitsLocked()
 	}
 	conn, slot := f.conn, f.slot
 	f.mu.Unlock()
-	if mine {
+	if claimed {
 		conn.complete(slot, nil)
 		f.release()
 	}
 }
 
-// wakeBurst decides who answers a woken fetch. The goroutine that moved the high watermark does it itself, which saves waking
-// another; but when one append wakes many fetches, all but the first few go to goroutines of their own, so that a producer does
-// not pay for every consumer.
-type wakeBurst struct {
-	began time.Time
-	last  atomic.Int64 // when the last such answer was done, since began
-	run   atomic.Int32 // how many came right after one another
+// wakeDispatcher chooses the goroutine that responds to a woken fetch. Normally the goroutine that advanced the high
+// watermark responds inline, which avoids a context switch. In a burst of wake-ups, all but the first few run on new
+// goroutines, so that many consumers do not slow a producer.
+type wakeDispatcher struct {
+	started  time.Time
+	last     atomic.Int64 // when the last inline response finished, in nanoseconds since started
+	burstLen atomic.Int32 // number of wake-ups in the current burst
 }
 
+// Wake-ups less than burstGap apart form a burst. The first maxInlineBurst of them respond inline.
 const (
-	burstGap    = 10 * time.Microsecond
-	burstInline = 4
+	burstGap       = 10 * time.Microsecond
+	maxInlineBurst = 4
 )
 
-func (w *wakeBurst) answer(f *fetch) {
-	if int64(time.Since(w.began))-w.last.Load() > int64(burstGap) {
-		w.run.Store(0)
-	} else if w.run.Add(1) >= burstInline && !f.conn.closed.Load() {
-		f.srv.wg.Go(f.answer)
+// respond calls f.respond, either inline or on a new goroutine.
+func (w *wakeDispatcher) respond(f *fetchOp) {
+	if int64(time.Since(w.started))-w.last.Load() > int64(burstGap) {
+		w.burstLen.Store(0)
+	} else if w.burstLen.Add(1) >= maxInlineBurst && !f.conn.closed.Load() {
+		f.srv.wg.Go(f.respond)
 		return
 	}
-	f.answer()
-	w.last.Store(int64(time.Since(w.began)))
+	f.respond()
+	w.last.Store(int64(time.Since(w.started)))
 }

@@ -12,31 +12,32 @@ import (
 //
 //	1  key type (0 group, 1 transactional id), error message
 //	3  flexible
-//	4  several keys a request, an answer each
+//	4  multiple keys per request
 //	5  TRANSACTION_ABORTABLE
 //	6  key type 2: share group partitions
 //
-// Rules: Kafka request rules 4.12. A group's coordinator is the leader of its shard of the internal topic, as this node's view of the
-// cluster has it. Whoever may use or manage a group may ask; the empty name is a group like others.
+// A group's coordinator is the leader of the group's shard of the internal groups topic. The request requires
+// permission to consume from or manage the group. The empty string is a valid group name.
 //
-// Different from Kafka: there are no transactions and no share groups yet, and groups may be off. The API then says so: left out, clients
-// wait for a coordinator without a word. Groups get GROUP_AUTHORIZATION_FAILED (30), transactional ids
-// TRANSACTIONAL_ID_AUTHORIZATION_FAILED (53), both with a sentence and both final for the client.
+// Differences from Kafka: transactions and share groups are not supported yet, and consumer groups can be disabled.
+// Such keys get TRANSACTIONAL_ID_AUTHORIZATION_FAILED or GROUP_AUTHORIZATION_FAILED with an explanation. Clients report
+// these errors, whereas they would wait silently if the API were missing.
 
 var (
 	errNoGroups = errcode.New(errcode.UnauthorizedGroup,
-		"this server does not serve consumer groups: assign partitions by hand, without a group id")
-	errNoShareGroups = errcode.New(errcode.UnauthorizedGroup, "this server does not serve share groups yet: use a consumer group")
-	errKeyType       = errcode.New(errcode.InvalidRequest, "unknown type of coordinator key")
-	errNoCoordinator = errcode.New(errcode.CoordinatorNotAvailable, "the group's shard has no leader that clients can reach now")
+		"this server does not serve consumer groups: assign partitions manually, without a group id")
+	errNoShareGroups = errcode.New(errcode.UnauthorizedGroup,
+		"this server does not serve share groups yet: use a consumer group")
+	errKeyType       = errcode.New(errcode.InvalidRequest, "unknown coordinator key type")
+	errNoCoordinator = errcode.New(errcode.CoordinatorNotAvailable, "the group's shard has no reachable leader")
 )
 
 func handleFindCoordinator(c *call) {
 	req := c.req.(*kmsg.FindCoordinatorRequest)
-	resp := c.response().(*kmsg.FindCoordinatorResponse)
-	view := c.view()
+	resp := c.emptyResponse().(*kmsg.FindCoordinatorResponse)
+	image := c.image()
 	if c.version < 4 {
-		found := c.coordinator(view, req.CoordinatorType, req.CoordinatorKey)
+		found := c.coordinatorResult(image, req.CoordinatorType, req.CoordinatorKey)
 		resp.ErrorCode, resp.ErrorMessage = found.ErrorCode, found.ErrorMessage
 		resp.NodeID, resp.Host, resp.Port = found.NodeID, found.Host, found.Port
 		c.reply(resp)
@@ -44,28 +45,30 @@ func handleFindCoordinator(c *call) {
 	}
 	resp.Coordinators = make([]kmsg.FindCoordinatorResponseCoordinator, 0, len(req.CoordinatorKeys))
 	for _, key := range req.CoordinatorKeys {
-		resp.Coordinators = append(resp.Coordinators, c.coordinator(view, req.CoordinatorType, key))
+		resp.Coordinators = append(resp.Coordinators, c.coordinatorResult(image, req.CoordinatorType, key))
 	}
 	c.reply(resp)
 }
 
-// coordinator answers for one key.
-func (c *call) coordinator(view *cluster.Image, keyType int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+// coordinatorResult returns the FindCoordinator response entry for one key.
+func (c *call) coordinatorResult(
+	image *cluster.Image, keyType int8, key string,
+) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key, out.NodeID, out.Port = key, -1, -1
-	n, err := c.findCoordinator(view, keyType, key)
+	n, err := c.findCoordinator(image, keyType, key)
 	if err != nil {
-		out.ErrorCode, out.ErrorMessage = c.describe(err)
+		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		return out
 	}
 	out.NodeID, out.Host, out.Port = int32(n.Broker), n.KafkaHost, n.KafkaPort
 	return out
 }
 
-func (c *call) findCoordinator(view *cluster.Image, keyType int8, key string) (cluster.Node, error) {
+func (c *call) findCoordinator(image *cluster.Image, keyType int8, key string) (cluster.Node, error) {
 	switch {
 	case keyType == 0:
-		return c.findGroup(view, key)
+		return c.findGroupCoordinator(image, key)
 	case keyType == 1:
 		return cluster.Node{}, errNoTransactions
 	case keyType == 2 && c.version >= 6 && c.srv.opts.Groups == nil:
@@ -77,20 +80,20 @@ func (c *call) findCoordinator(view *cluster.Image, keyType int8, key string) (c
 	}
 }
 
-func (c *call) findGroup(view *cluster.Image, name string) (cluster.Node, error) {
+func (c *call) findGroupCoordinator(image *cluster.Image, name string) (cluster.Node, error) {
 	if c.srv.opts.Groups == nil {
 		return cluster.Node{}, errNoGroups
 	}
-	key, err := c.group(name, broker.GroupConsume, broker.GroupManage)
+	key, err := c.authorizeGroup(name, broker.GroupConsume, broker.GroupManage)
 	if err != nil {
 		return cluster.Node{}, err
 	}
-	t := view.TopicByID(cluster.GroupsTopicID)
+	t := image.TopicByID(cluster.GroupsTopicID)
 	p := c.srv.opts.Groups.ShardOf(key)
 	if t == nil || p < 0 || int(p) >= len(t.Partitions) {
 		return cluster.Node{}, errNoCoordinator
 	}
-	n, known := view.Node(t.Partitions[p].Leader)
+	n, known := image.Node(t.Partitions[p].Leader)
 	if !known || !n.Live || n.KafkaHost == "" {
 		return cluster.Node{}, errNoCoordinator
 	}

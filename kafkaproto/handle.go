@@ -3,107 +3,110 @@ package kafkaproto
 import (
 	"sync"
 
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/kafkaproto/internal/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
-
-	"github.com/felixlog/felix/internal/buf"
 )
 
-var calls = sync.Pool{New: func() any { return new(call) }}
+// maxUnauthenticatedDecodedBytes limits the decoded size of a request before authentication.
+const maxUnauthenticatedDecodedBytes = 1 << 20
 
-// handle runs one request. The caller holds frame.
+var callPool = sync.Pool{New: func() any { return new(call) }}
+
+// handle parses the request header in frame and dispatches the request. The caller keeps ownership of frame.
 func (c *conn) handle(frame *buf.Ref) {
 	if c.sasl.expectsRawToken() {
-		c.rawToken(frame.Bytes())
+		c.handleRawToken(frame.Bytes())
 		return
 	}
-	r := wireReader{b: frame.Bytes()}
-	h := r.fixedHeader()
-	a := c.srv.apis.find(h.key)
+	r := wire.NewReader(frame.Bytes())
+	h := r.FixedHeader()
+	a := c.srv.apis.find(h.Key)
 	switch {
-	case r.bad:
-		c.refuse(refusedFrameSize, h)
+	case r.Failed():
+		c.reject(rejectFrameSize, h)
 		return
 	case a == nil:
-		c.refuse(refusedUnknownAPI, h)
+		c.reject(rejectUnknownAPI, h)
 		return
-	case !a.serves(h.version):
+	case !a.supports(h.Version):
 		if a.key == keyAPIVersions {
-			c.answerUnknownAPIVersions(a, h)
+			c.replyUnsupportedAPIVersions(a, h)
 			return
 		}
-		c.refuse(refusedUnsupportedAPI, h)
+		c.reject(rejectUnsupportedAPI, h)
 		return
-	case !c.ready && !a.open && c.sasl == nil:
-		c.refuse(refusedUnauthenticated, h)
+	case !c.authenticated && !a.preAuth && c.sasl == nil:
+		c.reject(rejectUnauthenticated, h)
 		return
 	}
-	r.restOfHeader(&h, a.isFlexible(h.version))
-	if r.bad {
-		c.refuse(refusedMalformed, h)
+	r.RestOfHeader(&h, a.isFlexible(h.Version))
+	if r.Failed() {
+		c.reject(rejectMalformed, h)
 		return
 	}
 	if a.raw {
-		c.run(a, h, r.b, frame)
+		c.run(a, h, r.Rest(), frame)
 		return
 	}
-	c.uncork() // these may take their time: what is finished goes out first
-	c.runAside(a, h, r.b, frame)
+	c.uncork() // the handler may be slow, so flush completed responses first
+	c.runOnNewStack(a, h, r.Rest(), frame)
 }
 
-// runAside is run on a goroutine of its own, for requests that are few and whose handlers need a deep stack: the reader waits, and
-// keeps the small stack that makes an idle connection cheap.
-func (c *conn) runAside(a *api, h header, body []byte, frame *buf.Ref) {
+// runOnNewStack calls run on a temporary goroutine and waits for it. This keeps infrequent handlers with deep call
+// stacks from growing the reader's stack.
+func (c *conn) runOnNewStack(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.run(a, h, body, frame) })
 	wg.Wait()
 }
 
 // run decodes the body and calls the handler.
-func (c *conn) run(a *api, h header, body []byte, frame *buf.Ref) {
-	k := calls.Get().(*call)
+func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
+	k := callPool.Get().(*call)
 	*k = call{
-		srv: c.srv, conn: c, api: a, version: h.version, correlation: h.correlation,
-		client: h.client, body: body, frame: frame,
+		srv: c.srv, conn: c, api: a, version: h.Version, correlationID: h.CorrelationID,
+		clientID: h.ClientID, body: body, frame: frame,
 	}
-	if err := k.admit(); err != nil {
-		c.srv.peerLog.Info("request malformed", zap.String("api", a.name), zap.Int16("version", h.version),
+	if err := k.decodeBody(); err != nil {
+		c.srv.peerLog.Info("malformed request", zap.String("api", a.name), zap.Int16("version", h.Version),
 			zap.Stringer("remote", c.addr), zap.Error(err))
-		c.srv.metrics.refuse(refusedMalformed)
+		c.srv.metrics.countRejection(rejectMalformed)
 		*k = call{}
-		calls.Put(k)
-		c.shut(errProtocol)
+		callPool.Put(k)
+		c.close(errProtocol)
 		return
 	}
 	k.slot = c.newSlot()
 	switch {
-	case !c.ready && !a.open:
+	case !c.authenticated && !a.preAuth:
 		k.replyIllegalState()
-	case c.expired() && a.key != keySASLHandshake && a.key != keySASLAuthenticate && a.key != keyAPIVersions:
+	case c.sessionExpired() && a.key != keySASLHandshake && a.key != keySASLAuthenticate && a.key != keyAPIVersions:
 		k.abort()
-	case !a.open && c.tenantGone():
-		k.drop()
-		c.shut(errTenantGone)
+	case !a.preAuth && c.tenantDeleted():
+		k.skipResponse()
+		c.close(errTenantDeleted)
 	default:
 		a.handle(k)
 	}
 	*k = call{}
-	calls.Put(k)
+	callPool.Put(k)
 }
 
-// admit checks the body before anything is made of it, takes the memory that decoding it needs, and decodes it.
-func (c *call) admit() error {
+// decodeBody validates the request body, reserves memory for its decoded form and decodes it into c.req.
+func (c *call) decodeBody() error {
 	if c.api.raw {
 		return nil
 	}
-	decoded, err := scanRequest(c.api.key, c.version, c.body)
+	decoded, err := wire.ScanRequest(c.api.key, c.version, c.body)
 	if err != nil {
 		return err
 	}
-	if !c.conn.ready && decoded > maxUnauthenticatedDecoded {
-		return errMalformed
+	if !c.conn.authenticated && decoded > maxUnauthenticatedDecodedBytes {
+		return wire.ErrMalformed
 	}
-	if err := c.srv.requests.take(c.srv.life, &c.conn.in.lease, decoded); err != nil {
+	if err := c.srv.requestMemory.Acquire(c.srv.ctx, &c.conn.in.memory, decoded); err != nil {
 		return err
 	}
 	c.req = kmsg.RequestForKey(c.api.key)
@@ -111,10 +114,10 @@ func (c *call) admit() error {
 	return c.req.ReadFrom(c.body)
 }
 
-// refuse closes the connection for a request that gets no answer.
-func (c *conn) refuse(why refusal, h header) {
-	c.srv.metrics.refuse(why)
-	c.srv.peerLog.Info("request refused", zap.Stringer("reason", why), zap.Int16("api_key", h.key),
-		zap.Int16("api_version", h.version), zap.Stringer("remote", c.addr))
-	c.shut(errProtocol)
+// reject logs and counts an unacceptable request and closes the connection without a response.
+func (c *conn) reject(reason rejectReason, h wire.RequestHeader) {
+	c.srv.metrics.countRejection(reason)
+	c.srv.peerLog.Info("request rejected", zap.Stringer("reason", reason), zap.Int16("api_key", h.Key),
+		zap.Int16("api_version", h.Version), zap.Stringer("remote", c.addr))
+	c.close(errProtocol)
 }

@@ -8,25 +8,26 @@ import (
 
 // InitProducerId, versions 0 to 5.
 //
-//	1  throttling by the client
+//	1  client-side throttling
 //	2  flexible
-//	3  the producer's present id and epoch; they mean something for transactional producers only (KIP-360)
+//	3  current producer id and epoch, used only by transactional producers (KIP-360)
 //	4  PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH
 //	5  TRANSACTION_ABORTABLE
 //
-// Rules: Kafka request rules 4.9. Without a transactional id any authenticated caller gets a fresh id with epoch 0.
+// Without a transactional ID, any authenticated caller gets a new producer ID with epoch 0.
 //
-// Different from Kafka: there are no transactions yet; a transactional id gets TRANSACTIONAL_ID_AUTHORIZATION_FAILED (53), which clients
-// report at once instead of trying again for ever.
+// Differences from Kafka: transactions are not supported yet. A transactional ID gets
+// TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which clients report instead of retrying forever.
 
-var errHalfProducer = errcode.New(errcode.InvalidRequest, "a producer id and an epoch go together")
+var errPartialProducerID = errcode.New(errcode.InvalidRequest,
+	"the producer id and epoch must both be set or both be -1")
 
 func handleInitProducerID(c *call) {
 	req := c.req.(*kmsg.InitProducerIDRequest)
-	resp := c.response().(*kmsg.InitProducerIDResponse)
+	resp := c.emptyResponse().(*kmsg.InitProducerIDResponse)
 	id, err := c.initProducerID(req)
 	if err != nil {
-		resp.ErrorCode = c.code(err)
+		resp.ErrorCode = c.errorCode(err)
 		resp.ProducerID, resp.ProducerEpoch = -1, -1
 	} else {
 		resp.ProducerID, resp.ProducerEpoch = id, 0
@@ -41,14 +42,15 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (int64, error) {
 	case req.TransactionalID != nil:
 		return 0, errNoTransactions
 	case !c.caller().Known():
-		return 0, errNoTenant
+		return 0, errUnauthenticated
 	case (req.ProducerID == -1) != (req.ProducerEpoch == -1):
-		return 0, errHalfProducer
+		return 0, errPartialProducerID
 	}
 	return c.admin().AllocateProducerID(c.context())
 }
 
 var (
-	errNoTransactions = errcode.New(errcode.UnauthorizedTransactionalID, "this server does not serve transactions yet: leave transactional.id unset")
-	errNoTenant       = errcode.New(errcode.UnauthorizedCluster, "this takes an authenticated principal")
+	errNoTransactions = errcode.New(errcode.UnauthorizedTransactionalID,
+		"this server does not serve transactions yet: leave transactional.id unset")
+	errUnauthenticated = errcode.New(errcode.UnauthorizedCluster, "this request requires an authenticated principal")
 )

@@ -9,127 +9,142 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
+	"golang.org/x/sys/unix"
 )
 
 const (
-	sizeBytes = 4 // of a frame's length prefix
+	sizeBytes = 4 // size of a frame's length prefix
 	// minRequestBytes is the smallest frame that can hold a request header.
 	minRequestBytes = 8
-	// readAhead is what one read takes beyond the request at hand: most requests are smaller, and come with one system call.
-	readAhead = 4 << 10
-	// unproven is how much is set aside for a request before its bytes have arrived, on a connection that has not yet sent a
-	// large one.
-	unproven = 64 << 10
-	// wakeBytes is how much of a large request the reader waits for at a time.
-	wakeBytes = 256 << 10
-	// A request must arrive within requestTime plus a second for each requestRate bytes of it.
-	requestTime = 30 * time.Second
-	requestRate = 16 << 10
+	// readBufferBytes is the size of a readBuffer. Most requests fit and need only one system call.
+	readBufferBytes = 4 << 10
+	// initialBufferBytes limits the buffer allocated before a request's data arrives, until the connection has sent a
+	// large request.
+	initialBufferBytes = 64 << 10
+	// maxLowWaterBytes is the largest SO_RCVLOWAT value used while reading a large request.
+	maxLowWaterBytes = 256 << 10
+	// A request must arrive within requestReadTimeout plus one second per minRequestRate bytes.
+	requestReadTimeout = 30 * time.Second
+	minRequestRate     = 16 << 10
 )
 
 var (
-	// errQuiet says that nothing arrived for settleTime and the reader should go on with a fresh stack.
-	errQuiet     = errors.New("quiet")
-	errFrameSize = errors.New("frame size out of range")
-	errHandshake = errors.New("the TLS handshake failed")
+	// errShrinkStack signals that the connection is idle and its reader should move to a new goroutine.
+	errShrinkStack = errors.New("reader should move to a new goroutine")
+	errFrameSize   = errors.New("frame size out of range")
+	errHandshake   = errors.New("the TLS handshake failed")
 )
 
-// readBuffer is what one read of the socket fills. A connection has one only while it has unread bytes.
-type readBuffer struct{ b [readAhead]byte }
+// readBuffer buffers socket reads. A connection holds one only while it has unread data.
+type readBuffer struct{ b [readBufferBytes]byte }
 
-var readBuffers = sync.Pool{New: func() any { return new(readBuffer) }}
+var readBufferPool = sync.Pool{New: func() any { return new(readBuffer) }}
 
-// input is the reading half of a connection. It belongs to the reading goroutine.
+// input is the read side of a connection. The reader owns it.
 type input struct {
-	c     *conn
-	ahead *readBuffer // nil while nothing is unread
-	r, w  int         // ahead.b[r:w] is unread
-	into  []byte      // where the present read goes; nil: into ahead
+	c      *conn
+	buffer *readBuffer // nil when there is no unread data
+	r, w   int         // buffer.b[r:w] is unread
+	target []byte      // destination of the current read; nil means buffer
 
-	fn  func(fd uintptr) bool // read, as RawConn wants it
-	n   int                   // result of the present read
+	fn  func(fd uintptr) bool // readNonblocking, bound once to avoid allocations
+	n   int                   // result of the current read
 	err error
 
-	shaken bool // the TLS handshake is done
+	handshakeDone bool // the TLS handshake has completed
 
-	mark int // SO_RCVLOWAT as set; 0: never
+	lowWater int // current SO_RCVLOWAT; 0 if never set
 
-	lease  lease
-	proven int       // the largest request that arrived whole
-	due    time.Time // when the present request must have arrived; zero between requests
+	memory         budget.Reservation
+	largestRequest int       // size of the largest request or streamed batch received in full
+	deadline       time.Time // deadline for receiving the current request; zero between requests
 }
 
 func (in *input) init(c *conn) {
 	in.c = c
-	in.fn = in.read
+	in.fn = in.readNonblocking
+	in.memory.Conn = c.srv.lastConnID.Add(1)
+	// OnStall runs under the pool's lock, and close may release memory to the pool.
+	in.memory.OnStall = func() { c.srv.wg.Go(func() { c.close(errStalled) }) }
 }
 
-// read runs inside RawConn.Read: one read of the socket, false when there is nothing to read yet. A buffer is taken only once
-// there is something for it.
-func (in *input) read(fd uintptr) bool {
+// beginTransfer starts the timeout and stall detection for a request of size bytes that has not fully arrived.
+func (in *input) beginTransfer(size int) {
+	in.deadline = time.Now().Add(requestReadTimeout + time.Duration(size/minRequestRate)*time.Second)
+	in.memory.Transferring.Store(true)
+}
+
+// endTransfer stops the timeout and stall detection.
+func (in *input) endTransfer() {
+	in.deadline = time.Time{}
+	in.memory.Transferring.Store(false)
+}
+
+// readNonblocking is the RawConn.Read callback. It reads the socket once. If no data is ready, it releases an empty
+// read buffer and returns false.
+func (in *input) readNonblocking(fd uintptr) bool {
 	for {
-		target := in.into
+		target := in.target
 		if target == nil {
-			if in.ahead == nil {
-				in.ahead = readBuffers.Get().(*readBuffer)
+			if in.buffer == nil {
+				in.buffer = readBufferPool.Get().(*readBuffer)
 			}
-			target = in.ahead.b[in.w:]
+			target = in.buffer.b[in.w:]
 		}
 		in.n, in.err = readSocket(int(fd), target)
 		if errors.Is(in.err, unix.EINTR) {
 			continue
 		}
 		if errors.Is(in.err, unix.EAGAIN) {
-			in.setMark(fd, len(in.into))
-			in.dropEmpty()
+			in.setLowWater(fd, len(in.target))
+			in.releaseIfEmpty()
 			return false
 		}
 		return true
 	}
 }
 
-// setMark tells the kernel how many bytes are worth waking up for (SO_RCVLOWAT), before the reader goes to sleep: of a large
-// request, many at a time. Waking costs more than reading what arrived meanwhile. A mark never exceeds what the request still
-// lacks, and at a full window or the end of the stream the kernel wakes in any case.
-func (in *input) setMark(fd uintptr, want int) {
+// setLowWater sets SO_RCVLOWAT before the reader blocks, so that a large request causes fewer wake-ups. The value
+// never exceeds want, the bytes still expected. The kernel also wakes the reader on a full receive window or EOF.
+func (in *input) setLowWater(fd uintptr, want int) {
 	mark := 1
-	if want >= wakeBytes/4 {
-		mark = min(want, wakeBytes)
+	if want >= maxLowWaterBytes/4 {
+		mark = min(want, maxLowWaterBytes)
 	}
-	if mark == in.mark || mark == 1 && in.mark == 0 {
+	if mark == in.lowWater || mark == 1 && in.lowWater == 0 {
 		return
 	}
 	if unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVLOWAT, mark) == nil {
-		in.mark = mark
+		in.lowWater = mark
 	}
 }
 
-// fetch reads at least one byte into target, or into the read-ahead buffer when target is nil. While it waits, it looks at the
-// connection's deadlines.
-func (in *input) fetch(target []byte) (int, error) {
-	in.into = target
+// readSome reads at least one byte into target, or into the read buffer if target is nil. It enforces the
+// connection's timeouts while it waits.
+func (in *input) readSome(target []byte) (int, error) {
+	in.target = target
 	for {
 		n, err := in.readOnce()
 		switch {
 		case n > 0:
 			return n, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			if err := in.c.overdue(); err != nil {
+			if err := in.c.checkTimeouts(); err != nil {
 				return 0, err
 			}
 		case err != nil:
 			return 0, err
 		default:
-			return 0, errEnd
+			return 0, errEndOfInput
 		}
 	}
 }
 
+// readOnce performs one read, blocking until data arrives or the read deadline expires.
 func (in *input) readOnce() (int, error) {
-	if err := in.c.arm(); err != nil {
+	if err := in.c.armReadDeadline(); err != nil {
 		return 0, err
 	}
 	if in.c.raw != nil {
@@ -141,9 +156,9 @@ func (in *input) readOnce() (int, error) {
 			return 0, in.err
 		}
 		if in.n <= 0 {
-			return 0, errEnd
+			return 0, errEndOfInput
 		}
-		if in.into == nil {
+		if in.target == nil {
 			in.w += in.n
 		}
 		return in.n, nil
@@ -151,51 +166,52 @@ func (in *input) readOnce() (int, error) {
 	return in.readStream()
 }
 
-// readStream is readOnce over TLS, where waiting means sitting in Read: with a few bytes on the stack until there is something.
+// readStream implements readOnce for TLS. An idle connection blocks in Read on a tiny array, so that it holds no read
+// buffer.
 func (in *input) readStream() (int, error) {
-	if !in.shaken {
-		if err := in.c.shakeHands(); err != nil {
+	if !in.handshakeDone {
+		if err := in.c.tlsHandshake(); err != nil {
 			return 0, err
 		}
-		in.shaken = true
+		in.handshakeDone = true
 	}
-	if in.into != nil || in.ahead != nil {
-		target := in.into
+	if in.target != nil || in.buffer != nil {
+		target := in.target
 		if target == nil {
-			target = in.ahead.b[in.w:]
+			target = in.buffer.b[in.w:]
 		}
 		n, err := in.c.nc.Read(target)
-		if in.into == nil {
+		if in.target == nil {
 			in.w += n
 		}
-		return n, endOf(n, err)
+		return n, normalizeReadError(n, err)
 	}
 	var first [sizeBytes]byte
 	n, err := in.c.nc.Read(first[:])
 	if n > 0 {
-		in.ahead = readBuffers.Get().(*readBuffer)
-		in.r, in.w = 0, copy(in.ahead.b[:], first[:n])
+		in.buffer = readBufferPool.Get().(*readBuffer)
+		in.r, in.w = 0, copy(in.buffer.b[:], first[:n])
 	}
-	return n, endOf(n, err)
+	return n, normalizeReadError(n, err)
 }
 
-// shakeHands does the TLS handshake within the time to authenticate. A handshake that has failed for a deadline stays failed, so it
-// must not meet the reader's ticks.
-func (c *conn) shakeHands() error {
+// tlsHandshake performs the TLS handshake within AuthTimeout. It sets its own deadline, because the reader's periodic
+// deadlines would fail the handshake permanently.
+func (c *conn) tlsHandshake() error {
 	t, ok := c.nc.(*tls.Conn)
 	if !ok {
 		return nil
 	}
-	c.armed = c.started.Add(c.srv.opts.AuthTimeout)
-	if err := t.SetDeadline(c.armed); err != nil {
+	c.readDeadline = c.started.Add(c.srv.opts.AuthTimeout)
+	if err := t.SetDeadline(c.readDeadline); err != nil {
 		return err
 	}
-	if c.ending.Load() {
-		return errEnd
+	if c.draining.Load() {
+		return errEndOfInput
 	}
-	if err := t.HandshakeContext(c.srv.life); err != nil {
-		if errors.Is(err, os.ErrDeadlineExceeded) && !c.ending.Load() {
-			c.srv.metrics.refuse(refusedAuthTimeout)
+	if err := t.HandshakeContext(c.srv.ctx); err != nil {
+		if errors.Is(err, os.ErrDeadlineExceeded) && !c.draining.Load() {
+			c.srv.metrics.countRejection(rejectAuthTimeout)
 			return errAuthTimeout
 		}
 		return errHandshake
@@ -203,44 +219,45 @@ func (c *conn) shakeHands() error {
 	return t.SetWriteDeadline(time.Time{})
 }
 
-func endOf(n int, err error) error {
+// normalizeReadError maps io.EOF to errEndOfInput and ignores the error of a read that returned data.
+func normalizeReadError(n int, err error) error {
 	switch {
 	case n > 0:
 		return nil
 	case errors.Is(err, io.EOF):
-		return errEnd
+		return errEndOfInput
 	default:
 		return err
 	}
 }
 
-// dropEmpty gives the read-ahead buffer back if nothing in it is unread.
-func (in *input) dropEmpty() {
-	if in.ahead != nil && in.r == in.w {
-		readBuffers.Put(in.ahead)
-		in.ahead, in.r, in.w = nil, 0, 0
+// releaseIfEmpty returns the read buffer to the pool if it has no unread data.
+func (in *input) releaseIfEmpty() {
+	if in.buffer != nil && in.r == in.w {
+		readBufferPool.Put(in.buffer)
+		in.buffer, in.r, in.w = nil, 0, 0
 	}
 }
 
-// drop gives it back whatever is in it.
-func (in *input) drop() {
+// discard drops unread data and releases the read buffer.
+func (in *input) discard() {
 	in.r = in.w
-	in.dropEmpty()
+	in.releaseIfEmpty()
 }
 
-// holdsRequest reports whether a whole request is in the read-ahead buffer.
-func (in *input) holdsRequest() bool {
+// hasBufferedRequest reports whether the read buffer contains a complete request.
+func (in *input) hasBufferedRequest() bool {
 	have := in.w - in.r
-	return have > sizeBytes && have-sizeBytes >= int(binary.BigEndian.Uint32(in.ahead.b[in.r:]))
+	return have > sizeBytes && have-sizeBytes >= int(binary.BigEndian.Uint32(in.buffer.b[in.r:]))
 }
 
-// readSize waits for a request and takes its length prefix off the input.
+// readSize waits for the next request and consumes its length prefix.
 func (c *conn) readSize() (int, error) {
 	in := &c.in
 	if err := in.fill(sizeBytes); err != nil {
 		return 0, err
 	}
-	size := int(int32(binary.BigEndian.Uint32(in.ahead.b[in.r:])))
+	size := int(int32(binary.BigEndian.Uint32(in.buffer.b[in.r:])))
 	if err := c.checkSize(size); err != nil {
 		return 0, err
 	}
@@ -248,25 +265,25 @@ func (c *conn) readSize() (int, error) {
 	return size, nil
 }
 
-// fill reads until n bytes, at most readAhead, are unread in the read-ahead buffer.
+// fill reads until the read buffer has n unread bytes. n must not exceed readBufferBytes.
 func (in *input) fill(n int) error {
 	for in.w-in.r < n {
-		if in.r > 0 && in.ahead != nil {
-			in.w = copy(in.ahead.b[:], in.ahead.b[in.r:in.w])
+		if in.r > 0 && in.buffer != nil {
+			in.w = copy(in.buffer.b[:], in.buffer.b[in.r:in.w])
 			in.r = 0
 		}
 		if in.w == 0 {
-			in.dropEmpty()
+			in.releaseIfEmpty()
 		}
-		if _, err := in.fetch(nil); err != nil {
+		if _, err := in.readSome(nil); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readFrame reads the rest of a request of size bytes into a buffer of its own, which the caller releases; what it takes from the
-// budget is in the lease. No memory is set aside on the strength of the length alone: see frameBuffer and readBody.
+// readFrame reads a request of size bytes into a new buffer charged to c.in.memory. The caller must release the
+// buffer. The size is untrusted, so the buffer grows only as data arrives.
 func (c *conn) readFrame(size int) (*buf.Ref, error) {
 	in := &c.in
 	have := min(in.w-in.r, size)
@@ -275,72 +292,64 @@ func (c *conn) readFrame(size int) (*buf.Ref, error) {
 		return nil, err
 	}
 	if have > 0 {
-		copy(ref.Bytes(), in.ahead.b[in.r:in.r+have])
+		copy(ref.Bytes(), in.buffer.b[in.r:in.r+have])
 		in.r += have
 	}
-	in.dropEmpty()
+	in.releaseIfEmpty()
 	if have < size {
 		if ref, err = c.readBody(ref, have, size); err != nil {
 			return nil, err
 		}
 	}
-	in.proven = max(in.proven, size)
-	c.active = time.Now()
+	in.largestRequest = max(in.largestRequest, size)
+	c.lastRequest = time.Now()
 	return ref, nil
 }
 
+// checkSize validates a request's length prefix against the limit for the connection's authentication state.
 func (c *conn) checkSize(size int) error {
-	limit, reason := c.srv.opts.MaxRequestBytes, refusedFrameSize
-	if !c.ready {
-		limit, reason = c.srv.opts.MaxUnauthenticatedBytes, refusedUnauthenticatedFrameSize
+	limit, reason := c.srv.opts.MaxRequestBytes, rejectFrameSize
+	if !c.authenticated {
+		limit, reason = c.srv.opts.MaxUnauthenticatedBytes, rejectUnauthenticatedFrameSize
 	}
 	if size >= minRequestBytes && size <= limit || c.sasl.expectsRawToken() && size >= 0 && size <= limit {
 		return nil
 	}
-	c.srv.metrics.refuse(reason)
+	c.srv.metrics.countRejection(reason)
 	return errFrameSize
 }
 
-// frameBuffer takes the first buffer for a request of size bytes of which have are here.
+// frameBuffer acquires the initial buffer for a request of size bytes, of which have bytes have arrived.
 func (c *conn) frameBuffer(size, have int) (*buf.Ref, error) {
-	room := max(readAhead, 2*have)
-	if c.ready {
-		room = max(unproven, 4*c.in.proven)
+	if have == size {
+		// The request is no larger than a read buffer. Leaving it uncharged keeps small requests off the pool's lock.
+		return c.srv.opts.Pool.Get(size), nil
 	}
-	return c.takeBuffer(min(size, room))
+	limit := max(readBufferBytes, 2*have)
+	if c.authenticated {
+		limit = max(initialBufferBytes, 4*c.in.largestRequest)
+	}
+	return c.acquireBuffer(min(size, limit))
 }
 
-func (c *conn) takeBuffer(n int) (*buf.Ref, error) {
-	if err := c.srv.requests.take(c.srv.life, &c.in.lease, int64(n)); err != nil {
+// acquireBuffer reserves n bytes of request memory, waiting if necessary, and returns a buffer of that size.
+func (c *conn) acquireBuffer(n int) (*buf.Ref, error) {
+	if err := c.srv.requestMemory.Acquire(c.srv.ctx, &c.in.memory, int64(n)); err != nil {
 		return nil, err
 	}
 	return c.srv.opts.Pool.Get(n), nil
 }
 
-// readBody reads the rest of a request, of which the first n bytes are in ref. The buffer doubles as bytes arrive. ref is
-// released on error.
-func (c *conn) readBody(ref *buf.Ref, n, size int) (*buf.Ref, error) {
-	in := &c.in
-	now := time.Now()
-	in.due = now.Add(requestTime + time.Duration(size/requestRate)*time.Second)
-	c.srv.requests.began(&in.lease, now, c.cutStalled)
-	defer func() {
-		in.due = time.Time{}
-		c.srv.requests.arrived(&in.lease)
-	}()
+// readBody reads the rest of a request whose first n bytes are in ref, doubling the buffer as needed. It releases ref
+// on error.
+func (c *conn) readBody(ref *buf.Ref, n, size int) (_ *buf.Ref, err error) {
+	c.in.beginTransfer(size)
+	defer c.in.endTransfer()
 	for n < size {
-		if n == len(ref.Bytes()) {
-			larger, err := c.takeBuffer(min(size, 2*n))
-			if err != nil {
-				ref.Release()
-				return nil, err
-			}
-			copy(larger.Bytes(), ref.Bytes())
-			ref.Release()
-			ref = larger
-			c.srv.requests.giveBack(&in.lease, int64(n))
+		if ref, err = c.growIfFull(ref, n, size); err != nil {
+			return nil, err
 		}
-		got, err := in.fetch(ref.Bytes()[n:])
+		got, err := c.in.readSome(ref.Bytes()[n:])
 		if err != nil {
 			ref.Release()
 			return nil, err
@@ -350,78 +359,18 @@ func (c *conn) readBody(ref *buf.Ref, n, size int) (*buf.Ref, error) {
 	return ref, nil
 }
 
-func (c *conn) cutStalled() { c.shut(errStalled) }
-
-// arm sees to it that a read wakes up in time for the next of the connection's deadlines. It does not set one for each read: a
-// deadline is a tick at which overdue looks at what is due.
-func (c *conn) arm() error {
-	now := time.Now()
-	next := c.nextDue(now)
-	if c.armed.After(now) && !c.armed.After(next.Add(rearmTime)) {
-		return nil
+// growIfFull returns ref if it is larger than used. Otherwise it releases ref and returns a copy with twice the size,
+// up to maxBytes.
+func (c *conn) growIfFull(ref *buf.Ref, used, maxBytes int) (*buf.Ref, error) {
+	if used < len(ref.Bytes()) {
+		return ref, nil
 	}
-	c.armed = next
-	if err := c.nc.SetReadDeadline(next); err != nil {
-		return err
+	defer ref.Release()
+	larger, err := c.acquireBuffer(min(maxBytes, 2*used))
+	if err != nil {
+		return nil, err
 	}
-	if c.ending.Load() {
-		return errEnd
-	}
-	return nil
-}
-
-// nextDue is when the connection should be looked at next.
-func (c *conn) nextDue(now time.Time) time.Time {
-	next := now.Add(settleTime)
-	if c.settled {
-		next = c.active.Add(c.srv.opts.IdleTimeout)
-		if !next.After(now) {
-			next = now.Add(c.srv.opts.IdleTimeout) // answers are owed, so it is not idle
-		}
-	}
-	if !c.ready {
-		if due := c.started.Add(c.srv.opts.AuthTimeout); due.Before(next) {
-			next = due
-		}
-	}
-	return next
-}
-
-// overdue is called when a deadline passed while the reader waited. It returns why the connection should end, errQuiet to go on
-// with a fresh stack, or nil to wait on.
-func (c *conn) overdue() error {
-	now := time.Now()
-	switch {
-	case c.ending.Load():
-		return errEnd
-	case !c.ready && now.Sub(c.started) >= c.srv.opts.AuthTimeout:
-		c.srv.metrics.refuse(refusedAuthTimeout)
-		return errAuthTimeout
-	case !c.in.due.IsZero():
-		if now.After(c.in.due) {
-			return errStalled
-		}
-		return nil
-	case c.in.w > 0: // part of a length prefix: as good as nothing
-		if now.Sub(c.active) >= c.srv.opts.IdleTimeout {
-			return errIdle
-		}
-		return nil
-	}
-	quiet := now.Sub(c.active)
-	switch {
-	case quiet >= c.srv.opts.IdleTimeout && c.owesNothing():
-		return errIdle
-	case quiet >= settleTime && !c.settled:
-		c.settled = true
-		return errQuiet
-	default:
-		return nil
-	}
-}
-
-func (c *conn) owesNothing() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.first == nil && !c.writing
+	copy(larger.Bytes(), ref.Bytes())
+	c.srv.requestMemory.Resize(&c.in.memory, c.in.memory.Bytes()-int64(used))
+	return larger, nil
 }

@@ -11,37 +11,36 @@ import (
 
 // JoinGroup, versions 0 to 9.
 //
-//	1  rebalance timeout; before it the session timeout is taken for that as well
+//	1  rebalance timeout; version 0 uses the session timeout
 //	2  throttle_time_ms
-//	4  MEMBER_ID_REQUIRED: a dynamic member without an id is told one, and comes again with it
+//	4  MEMBER_ID_REQUIRED: a new dynamic member is assigned an id and must rejoin with it
 //	5  group instance id: static members
 //	6  flexible
-//	7  protocol type in the answer; no protocol name beside an error
+//	7  protocol type in the response; null protocol name on error
 //	8  reason
 //	9  skip_assignment
 //
-// Rules: Kafka request rules 4.12. The answer comes when the rebalance is over; meanwhile the connection goes on reading, and no
-// goroutine waits. A member whose connection is lost stays in the group until its session ends. When the server closes, who still waits
-// is told NOT_COORDINATOR and looks for the group's next coordinator.
+// The response is deferred until the rebalance completes, and the connection keeps reading meanwhile. A disconnected
+// member stays in the group until its session expires. On shutdown, waiting members get NOT_COORDINATOR.
 //
-// Different from Kafka: requests that a client sends behind one that waits are handled before its answer leaves, in which order they
-// came; a protocol that is named twice counts as named first.
+// Differences from Kafka: requests pipelined after a waiting JoinGroup are handled, in order, before its response is
+// sent. If a protocol is listed twice, the first entry is used.
 
 func handleJoinGroup(c *call) {
 	req := c.req.(*kmsg.JoinGroupRequest)
-	resp := c.response().(*kmsg.JoinGroupResponse)
-	key, err := c.group(req.Group, broker.GroupConsume)
+	resp := c.emptyResponse().(*kmsg.JoinGroupResponse)
+	key, err := c.authorizeGroup(req.Group, broker.GroupConsume)
 	if err != nil {
-		c.joined(resp, &groups.JoinResult{Err: err})
+		c.replyJoinGroup(resp, &groups.JoinResult{Err: err})
 		return
 	}
 	join := &groups.JoinRequest{
 		Key: key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID),
-		ClientID: string(c.client), ClientHost: c.clientHost(),
+		ClientID: string(c.clientID), ClientHost: c.clientHost(),
 		SessionTimeout:    time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
 		RebalanceTimeout:  time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond,
 		ProtocolType:      req.ProtocolType,
-		Protocols:         protocolsOf(req.Protocols),
+		Protocols:         uniqueProtocols(req.Protocols),
 		RequireMemberID:   c.version >= 4,
 		CanSkipAssignment: c.version >= 9,
 		Reason:            orEmpty(req.Reason),
@@ -50,19 +49,19 @@ func handleJoinGroup(c *call) {
 		join.RebalanceTimeout = join.SessionTimeout
 	}
 	closing := &groups.JoinResult{Err: groups.ErrNotCoordinator, MemberID: req.MemberID}
-	done := answerLater(c, closing, func(c *call, res *groups.JoinResult) { c.joined(resp, res) })
+	done := deferResponse(c, closing, func(c *call, res *groups.JoinResult) { c.replyJoinGroup(resp, res) })
 	c.srv.opts.Groups.Join(join, done)
 }
 
-// clientHost is the client's address as Kafka's tools show it.
+// clientHost returns the client's address in the format that Kafka's tools display.
 func (c *call) clientHost() string { return "/" + c.conn.addr.String() }
 
-// protocolsOf keeps each name once.
-func protocolsOf(list []kmsg.JoinGroupRequestProtocol) []groups.Protocol {
+// uniqueProtocols converts a member's protocols, keeping the first occurrence of each name.
+func uniqueProtocols(list []kmsg.JoinGroupRequestProtocol) []groups.Protocol {
 	out := make([]groups.Protocol, 0, len(list))
 	seen := make(map[string]struct{}, len(list))
 	for i := range list {
-		if _, again := seen[list[i].Name]; again {
+		if _, duplicate := seen[list[i].Name]; duplicate {
 			continue
 		}
 		seen[list[i].Name] = struct{}{}
@@ -71,11 +70,11 @@ func protocolsOf(list []kmsg.JoinGroupRequestProtocol) []groups.Protocol {
 	return out
 }
 
-func (c *call) joined(resp *kmsg.JoinGroupResponse, res *groups.JoinResult) {
+func (c *call) replyJoinGroup(resp *kmsg.JoinGroupResponse, res *groups.JoinResult) {
 	resp.MemberID = res.MemberID
 	resp.Members = []kmsg.JoinGroupResponseMember{}
 	if res.Err != nil {
-		resp.ErrorCode = c.code(res.Err)
+		resp.ErrorCode = c.errorCode(res.Err)
 		resp.Generation = -1
 		c.reply(resp)
 		return

@@ -14,10 +14,10 @@ import (
 //
 //	1  resource types (KIP-1142); none given means all
 //
-// Rules: Kafka request rules 4.15. Topics are those of the caller's tenant that it may describe, brokers the live ones. There are no
-// client metrics and no group configurations; log levels cannot be read, so no loggers are listed. An unknown type is UNSUPPORTED_VERSION.
+// The response lists the live brokers and the topics that the caller may describe. There are no logger, client metrics
+// or group resources. An unknown type gets UNSUPPORTED_VERSION.
 
-// Types of resources that have configurations, by Kafka's numbers.
+// configResourceTypes lists the config resource types that Kafka defines.
 var configResourceTypes = []kmsg.ConfigResourceType{
 	kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger,
 	kmsg.ConfigResourceTypeClientMetrics, kmsg.ConfigResourceTypeGroupConfig,
@@ -25,10 +25,10 @@ var configResourceTypes = []kmsg.ConfigResourceType{
 
 func handleListConfigResources(c *call) {
 	req := c.req.(*kmsg.ListConfigResourcesRequest)
-	resp := c.response().(*kmsg.ListConfigResourcesResponse)
+	resp := c.emptyResponse().(*kmsg.ListConfigResourcesResponse)
 	resp.ConfigResources = []kmsg.ListConfigResourcesResponseConfigResource{}
-	if err := c.mayListConfigResources(req); err != nil {
-		resp.ErrorCode = c.code(err)
+	if err := c.checkListConfigResources(req); err != nil {
+		resp.ErrorCode = c.errorCode(err)
 		c.reply(resp)
 		return
 	}
@@ -40,18 +40,19 @@ func handleListConfigResources(c *call) {
 		r.Type, r.Name = int8(t), name
 		resp.ConfigResources = append(resp.ConfigResources, r)
 	}
-	view := c.view()
+	image := c.image()
 	if wanted(kmsg.ConfigResourceTypeTopic) {
-		view.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
-			if name := c.srv.names.join(t.Namespace, t.Name); name != "" && visible(t) && mayDescribe(c.caller(), t.Namespace, t.Name) {
+		image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
+			if name := c.srv.names.join(t.Namespace, t.Name); name != "" && visible(t) &&
+				mayDescribe(c.caller(), t.Namespace, t.Name) {
 				add(kmsg.ConfigResourceTypeTopic, name)
 			}
 			return true
 		})
 	}
 	if wanted(kmsg.ConfigResourceTypeBroker) {
-		for i := range view.Nodes() {
-			if n := &view.Nodes()[i]; n.Live {
+		for i := range image.Nodes() {
+			if n := &image.Nodes()[i]; n.Live {
 				add(kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(n.Broker)))
 			}
 		}
@@ -59,9 +60,9 @@ func handleListConfigResources(c *call) {
 	c.reply(resp)
 }
 
-func (c *call) mayListConfigResources(req *kmsg.ListConfigResourcesRequest) error {
+func (c *call) checkListConfigResources(req *kmsg.ListConfigResourcesRequest) error {
 	if !c.caller().Known() {
-		return errNoTenant
+		return errUnauthenticated
 	}
 	for _, t := range req.ResourceTypes {
 		if !slices.Contains(configResourceTypes, kmsg.ConfigResourceType(t)) {

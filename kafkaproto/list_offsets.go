@@ -11,22 +11,22 @@ import (
 
 // ListOffsets, versions 1 to 11.
 //
-//	1   one offset with its timestamp a partition (version 0 had a list)
+//	1   one offset and timestamp per partition (version 0 had a list)
 //	2   isolation level
-//	4   leader epochs, in the request (checked) and in the answer
+//	4   leader epochs, in the request (checked) and in the response
 //	5   OFFSET_NOT_AVAILABLE instead of LEADER_NOT_AVAILABLE
 //	7   timestamp -3: the record with the largest timestamp (KIP-734)
 //	8   -4: the earliest offset on local storage (KIP-405)
 //	9   -5: the latest offset in tiered storage (KIP-1005)
-//	10  the time that the request may take; look-ups here do not wait
+//	10  timeout_ms, ignored because lookups do not wait
 //	11  -6: the earliest offset not yet uploaded (KIP-1023)
 //
-// Rules: Kafka request rules 4.5. Without tiered storage -4 is the log start offset, and -5 and -6 are -1.
+// There is no tiered storage, so -4 returns the log start offset, and -5 and -6 return -1. If no record is at or after
+// the timestamp, the offset and timestamp are -1 with no error.
 //
-// Different from Kafka: the replica id is ignored, everybody reads as a consumer. No record at or after a time is offset -1, timestamp -1 and
-// no error, as there.
+// Differences from Kafka: the replica ID is ignored, and every caller is treated as a consumer.
 
-// The timestamps that stand for something else, and the first version that defines each.
+// Special timestamp values in a ListOffsets request.
 const (
 	tsLatest          int64 = -1
 	tsEarliest        int64 = -2
@@ -36,11 +36,14 @@ const (
 	tsEarliestPending int64 = -6
 )
 
-var tsSince = map[int64]int16{tsLatest: 1, tsEarliest: 1, tsMax: 7, tsEarliestLocal: 8, tsLatestTiered: 9, tsEarliestPending: 11}
+var timestampMinVersion = map[int64]int16{
+	tsLatest: 1, tsEarliest: 1, tsMax: 7, tsEarliestLocal: 8, tsLatestTiered: 9, tsEarliestPending: 11,
+}
 
 var (
-	errTwice     = errcode.New(errcode.InvalidRequest, "the partition is named twice")
-	errTimestamp = errcode.New(errcode.UnsupportedVersion, "this version of the request does not define the timestamp")
+	errDuplicatePartition = errcode.New(errcode.InvalidRequest, "duplicate partition in request")
+	errTimestamp          = errcode.New(errcode.UnsupportedVersion,
+		"the special timestamp is not supported in this request version")
 )
 
 type partitionKey struct {
@@ -50,9 +53,9 @@ type partitionKey struct {
 
 func handleListOffsets(c *call) {
 	req := c.req.(*kmsg.ListOffsetsRequest)
-	resp := c.response().(*kmsg.ListOffsetsResponse)
-	view := c.view()
-	seen := duplicates[partitionKey]{}
+	resp := c.emptyResponse().(*kmsg.ListOffsetsResponse)
+	image := c.image()
+	seen := keyCounts[partitionKey]{}
 	for i := range req.Topics {
 		for j := range req.Topics[i].Partitions {
 			seen.add(partitionKey{req.Topics[i].Topic, req.Topics[i].Partitions[j].Partition})
@@ -60,46 +63,50 @@ func handleListOffsets(c *call) {
 	}
 	resp.Topics = make([]kmsg.ListOffsetsResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		t, topicErr := c.topic(view, asked.Topic)
+		requested := &req.Topics[i]
+		t, topicErr := c.authorizeTopic(image, requested.Topic)
 		out := kmsg.NewListOffsetsResponseTopic()
-		out.Topic = asked.Topic
-		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, 0, len(asked.Partitions))
-		for j := range asked.Partitions {
-			p := &asked.Partitions[j]
+		out.Topic = requested.Topic
+		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, 0, len(requested.Partitions))
+		for j := range requested.Partitions {
+			p := &requested.Partitions[j]
 			found, err := noOffset, topicErr
 			switch {
-			case seen.repeated(partitionKey{asked.Topic, p.Partition}):
-				err = errTwice
+			case seen.repeated(partitionKey{requested.Topic, p.Partition}):
+				err = errDuplicatePartition
 			case err == nil:
 				found, err = c.listOffset(t, p, req.IsolationLevel == 1)
 			}
-			out.Partitions = append(out.Partitions, c.listedOffset(p.Partition, found, err))
+			out.Partitions = append(out.Partitions, c.listOffsetResult(p.Partition, found, err))
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
 	c.reply(resp)
 }
 
-// noOffset is the answer for "nothing there" and beside every error.
+// noOffset is the ListOffsets result for an error or when no record matches.
 var noOffset = broker.TimeOffset{Offset: ids.NoOffset, Timestamp: -1, Epoch: ids.NoEpoch}
 
-func (c *call) listedOffset(partition int32, found broker.TimeOffset, err error) kmsg.ListOffsetsResponseTopicPartition {
+func (c *call) listOffsetResult(
+	partition int32, found broker.TimeOffset, err error,
+) kmsg.ListOffsetsResponseTopicPartition {
 	out := kmsg.NewListOffsetsResponseTopicPartition()
 	out.Partition = partition
 	if err != nil {
 		found = noOffset
-		out.ErrorCode = c.code(err)
+		out.ErrorCode = c.errorCode(err)
 	}
 	out.Offset, out.Timestamp, out.LeaderEpoch = int64(found.Offset), found.Timestamp, int32(found.Epoch)
 	return out
 }
 
-func (c *call) listOffset(t *cluster.Topic, p *kmsg.ListOffsetsRequestTopicPartition, committed bool) (broker.TimeOffset, error) {
-	if since, special := tsSince[p.Timestamp]; p.Timestamp < 0 && (!special || c.version < since) {
+func (c *call) listOffset(
+	t *cluster.Topic, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
+) (broker.TimeOffset, error) {
+	if since, special := timestampMinVersion[p.Timestamp]; p.Timestamp < 0 && (!special || c.version < since) {
 		return noOffset, errTimestamp
 	}
-	s, err := c.shardOf(t, p.Partition)
+	s, err := c.lookupShard(t, p.Partition)
 	if err != nil {
 		return noOffset, err
 	}
@@ -117,19 +124,20 @@ func (c *call) listOffset(t *cluster.Topic, p *kmsg.ListOffsetsRequestTopicParti
 	case tsEarliest, tsEarliestLocal:
 		epoch := s.EpochAt(b.Start)
 		if b.Start == b.End {
-			epoch = b.Epoch // nothing there yet: the next record will be of this leadership
+			epoch = b.Epoch // the log is empty, so its first record will have the current epoch
 		}
 		return broker.TimeOffset{Offset: b.Start, Timestamp: -1, Epoch: epoch}, nil
 	case tsLatestTiered, tsEarliestPending:
 		return noOffset, nil
 	case tsMax:
-		return orNone(s.MaxTimestamp(c.context()))
+		return orNoOffset(s.MaxTimestamp(c.context()))
 	default:
-		return orNone(s.OffsetForTime(c.context(), p.Timestamp))
+		return orNoOffset(s.OffsetForTime(c.context(), p.Timestamp))
 	}
 }
 
-func orNone(found broker.TimeOffset, ok bool, err error) (broker.TimeOffset, error) {
+// orNoOffset returns found, or noOffset if the lookup failed or matched no record.
+func orNoOffset(found broker.TimeOffset, ok bool, err error) (broker.TimeOffset, error) {
 	if err != nil || !ok {
 		return noOffset, err
 	}

@@ -19,19 +19,19 @@ import (
 //	9    GROUP_ID_NOT_FOUND instead of ILLEGAL_GENERATION for a member of a group that does not exist
 //	10   topic ids instead of names
 //
-// Rules: Kafka request rules 4.12. Each partition is answered: with why it cannot be committed at all (topic, partition, rights), else
-// with what the coordinator says. The answer comes when the offsets are durable, and the connection goes on reading meanwhile.
+// Unknown and unauthorized partitions fail individually, and the rest go to the coordinator. The response is deferred
+// until the offsets are durable, and the connection keeps reading meanwhile.
 //
-// Committing from outside a group needs no more rights than from inside: whoever may join an empty group may commit what it likes as
+// A commit by a non-member requires no extra permission, because the caller could join the empty group and commit as
 // its only member.
 
-// commitPlace is where the answer to an offset stands.
-type commitPlace struct{ topic, partition int }
+// responseIndex locates a partition's entry in an OffsetCommit or OffsetDelete response.
+type responseIndex struct{ topic, partition int }
 
 func handleOffsetCommit(c *call) {
 	req := c.req.(*kmsg.OffsetCommitRequest)
-	resp := c.response().(*kmsg.OffsetCommitResponse)
-	key, groupErr := c.group(req.Group, broker.GroupConsume)
+	resp := c.emptyResponse().(*kmsg.OffsetCommitResponse)
+	key, groupErr := c.authorizeGroup(req.Group, broker.GroupConsume)
 	commit := &groups.CommitRequest{
 		Key: key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
 		RetentionMs: req.RetentionTimeMillis,
@@ -39,20 +39,20 @@ func handleOffsetCommit(c *call) {
 	if c.version > 4 {
 		commit.RetentionMs = -1
 	}
-	var places []commitPlace
-	view := c.view()
+	var indexes []responseIndex
+	image := c.image()
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 	for i := range req.Topics {
-		asked, out := &req.Topics[i], &resp.Topics[i]
+		requested, out := &req.Topics[i], &resp.Topics[i]
 		out.Default()
-		out.Topic, out.TopicID = asked.Topic, asked.TopicID
-		out.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(asked.Partitions))
-		t, err := c.offsetTopic(view, asked.Topic, asked.TopicID)
+		out.Topic, out.TopicID = requested.Topic, requested.TopicID
+		out.Partitions = make([]kmsg.OffsetCommitResponseTopicPartition, len(requested.Partitions))
+		t, err := c.authorizeOffsetTopic(image, requested.Topic, requested.TopicID)
 		if groupErr != nil {
 			err = groupErr
 		}
-		for j := range asked.Partitions {
-			p := &asked.Partitions[j]
+		for j := range requested.Partitions {
+			p := &requested.Partitions[j]
 			out.Partitions[j].Default()
 			out.Partitions[j].Partition = p.Partition
 			partitionErr := err
@@ -60,35 +60,36 @@ func handleOffsetCommit(c *call) {
 				partitionErr = errNoPartition
 			}
 			if partitionErr != nil {
-				out.Partitions[j].ErrorCode = c.code(partitionErr)
+				out.Partitions[j].ErrorCode = c.errorCode(partitionErr)
 				continue
 			}
-			places = append(places, commitPlace{i, j})
+			indexes = append(indexes, responseIndex{i, j})
 			commit.Offsets = append(commit.Offsets, groups.OffsetCommit{
-				Topic: t.ID, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
+				Topic: t.ID, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch,
+				Metadata: orEmpty(p.Metadata),
 			})
 		}
 	}
-	if len(places) == 0 {
+	if len(indexes) == 0 {
 		c.reply(resp)
 		return
 	}
-	done := answerLater(c, outcome{err: groups.ErrNotCoordinator}, func(c *call, res outcome) {
-		for i, at := range places {
-			resp.Topics[at.topic].Partitions[at.partition].ErrorCode = c.code(res.of(i))
+	done := deferResponse(c, batchResult{err: groups.ErrNotCoordinator}, func(c *call, res batchResult) {
+		for i, at := range indexes {
+			resp.Topics[at.topic].Partitions[at.partition].ErrorCode = c.errorCode(res.errAt(i))
 		}
 		c.reply(resp)
 	})
-	c.srv.opts.Groups.Commit(commit, func(err error, each []error) { done(outcome{err, each}) })
+	c.srv.opts.Groups.Commit(commit, func(err error, itemErrs []error) { done(batchResult{err, itemErrs}) })
 }
 
-// offsetTopic finds a topic whose offsets are to be committed or told: by name up to version 9 of these APIs, then by id. Errors:
-// errForbidden, errNoTopic, errNoTopicID.
-func (c *call) offsetTopic(view *cluster.Image, name string, id ids.TopicID) (*cluster.Topic, error) {
+// authorizeOffsetTopic looks up a topic for OffsetCommit or OffsetFetch, by name up to version 9 and by ID
+// afterwards. It fails with errForbidden, errNoTopic or errNoTopicID.
+func (c *call) authorizeOffsetTopic(image *cluster.Image, name string, id ids.TopicID) (*cluster.Topic, error) {
 	if c.version < 10 {
-		return c.topic(view, name, broker.StreamSubscribe)
+		return c.authorizeTopic(image, name, broker.StreamSubscribe)
 	}
-	t := view.TopicByID(id)
+	t := image.TopicByID(id)
 	switch {
 	case !visible(t) || t.Tenant != c.caller().Tenant:
 		return nil, errNoTopicID

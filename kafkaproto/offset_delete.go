@@ -9,40 +9,40 @@ import (
 
 // OffsetDelete, version 0.
 //
-// Rules: Kafka request rules 4.12. Partitions of a topic that a member is subscribed to are refused with GROUP_SUBSCRIBED_TO_TOPIC; what
-// was never committed is deleted without an error. The answer comes when the deletion is durable. An error of the group's own is the
-// answer's, without topics.
+// Partitions of a topic that a member subscribes to get GROUP_SUBSCRIBED_TO_TOPIC. Deleting an offset that was never
+// committed succeeds. The response is deferred until the deletion is durable. A group-level error is returned without
+// topics.
 
 func handleOffsetDelete(c *call) {
 	req := c.req.(*kmsg.OffsetDeleteRequest)
-	resp := c.response().(*kmsg.OffsetDeleteResponse)
-	key, err := c.group(req.Group, broker.GroupManage)
+	resp := c.emptyResponse().(*kmsg.OffsetDeleteResponse)
+	key, err := c.authorizeGroup(req.Group, broker.GroupManage)
 	if err != nil {
-		resp.ErrorCode = c.code(err)
+		resp.ErrorCode = c.errorCode(err)
 		c.reply(resp)
 		return
 	}
-	var places []commitPlace
+	var indexes []responseIndex
 	var list []groups.TopicPartition
-	view := c.view()
+	image := c.image()
 	topics := make([]kmsg.OffsetDeleteResponseTopic, len(req.Topics))
 	for i := range req.Topics {
-		asked, out := &req.Topics[i], &topics[i]
+		requested, out := &req.Topics[i], &topics[i]
 		out.Default()
-		out.Topic = asked.Topic
-		out.Partitions = make([]kmsg.OffsetDeleteResponseTopicPartition, len(asked.Partitions))
-		t, err := c.topic(view, asked.Topic, broker.StreamSubscribe)
-		for j := range asked.Partitions {
-			p := asked.Partitions[j].Partition
+		out.Topic = requested.Topic
+		out.Partitions = make([]kmsg.OffsetDeleteResponseTopicPartition, len(requested.Partitions))
+		t, err := c.authorizeTopic(image, requested.Topic, broker.StreamSubscribe)
+		for j := range requested.Partitions {
+			p := requested.Partitions[j].Partition
 			out.Partitions[j].Default()
 			out.Partitions[j].Partition = p
 			switch {
 			case err != nil:
-				out.Partitions[j].ErrorCode = c.code(err)
+				out.Partitions[j].ErrorCode = c.errorCode(err)
 			case p < 0 || int(p) >= len(t.Partitions):
-				out.Partitions[j].ErrorCode = c.code(errNoPartition)
+				out.Partitions[j].ErrorCode = c.errorCode(errNoPartition)
 			default:
-				places = append(places, commitPlace{i, j})
+				indexes = append(indexes, responseIndex{i, j})
 				list = append(list, groups.TopicPartition{Topic: t.ID, Partition: p})
 			}
 		}
@@ -52,14 +52,14 @@ func handleOffsetDelete(c *call) {
 		c.reply(resp)
 		return
 	}
-	done := answerLater(c, outcome{err: groups.ErrNotCoordinator}, func(c *call, res outcome) {
-		if resp.ErrorCode = c.code(res.err); res.err == nil {
-			for i, at := range places {
-				topics[at.topic].Partitions[at.partition].ErrorCode = c.code(res.of(i))
+	done := deferResponse(c, batchResult{err: groups.ErrNotCoordinator}, func(c *call, res batchResult) {
+		if resp.ErrorCode = c.errorCode(res.err); res.err == nil {
+			for i, at := range indexes {
+				topics[at.topic].Partitions[at.partition].ErrorCode = c.errorCode(res.errAt(i))
 			}
 			resp.Topics = topics
 		}
 		c.reply(resp)
 	})
-	c.srv.opts.Groups.DeleteOffsets(key, list, func(err error, each []error) { done(outcome{err, each}) })
+	c.srv.opts.Groups.DeleteOffsets(key, list, func(err error, itemErrs []error) { done(batchResult{err, itemErrs}) })
 }

@@ -12,23 +12,23 @@ import (
 
 // OffsetFetch, versions 1 to 10.
 //
-//	2   null topics mean all; an error of the group's own, which version 1 repeats at each partition
+//	2   null topics mean all; group-level error, which version 1 repeats for each partition
 //	3   throttle_time_ms
 //	5   committed leader epoch
 //	6   flexible
 //	7   require_stable
-//	8   several groups a request
-//	9   member id and epoch, which only the groups of KIP-848 look at
+//	8   multiple groups per request
+//	9   member id and epoch, used only by KIP-848 groups
 //	10  topic ids instead of names
 //
-// Rules: Kafka request rules 4.12. What was never committed is offset -1 and no error, whether the group exists or not. Of all offsets
-// those are told whose topics still exist and may be read. There are no transactions, so every offset is stable.
+// A partition without a committed offset returns -1 and no error, even if the group does not exist. A request for all
+// offsets omits deleted and unauthorized topics. Every offset is stable, because there are no transactions.
 //
-// Different from Kafka: a group, or a partition of a topic, that is named twice is answered once, so that an answer is no larger than what
-// is stored and asked for.
+// Differences from Kafka: duplicate groups and partitions are returned once, so that a request cannot amplify the
+// response.
 
-// wantedOffsets is the part of a request about one group.
-type wantedOffsets struct {
+// offsetQuery is the part of an OffsetFetch request for one group.
+type offsetQuery struct {
 	group  string
 	all    bool
 	topics []kmsg.OffsetFetchRequestGroupTopic
@@ -36,107 +36,115 @@ type wantedOffsets struct {
 
 func handleOffsetFetch(c *call) {
 	req := c.req.(*kmsg.OffsetFetchRequest)
-	resp := c.response().(*kmsg.OffsetFetchResponse)
-	c.conn.awaitOffsets(c.slot)
-	f := offsetFetch{c: c, view: c.view()}
+	resp := c.emptyResponse().(*kmsg.OffsetFetchResponse)
+	c.conn.awaitOffsetWrites(c.slot)
+	f := offsetFetcher{c: c, image: c.image()}
 	if c.version < 8 {
-		want := wantedOffsets{group: req.Group, all: c.version >= 2 && req.Topics == nil}
+		want := offsetQuery{group: req.Group, all: c.version >= 2 && req.Topics == nil}
 		for i := range req.Topics {
-			want.topics = append(want.topics, kmsg.OffsetFetchRequestGroupTopic{Topic: req.Topics[i].Topic, Partitions: req.Topics[i].Partitions})
+			want.topics = append(want.topics, kmsg.OffsetFetchRequestGroupTopic{
+				Topic: req.Topics[i].Topic, Partitions: req.Topics[i].Partitions,
+			})
 		}
-		found := f.group(&want)
-		resp.ErrorCode, resp.Topics = found.ErrorCode, oldOffsetTopics(found.Topics)
+		found := f.fetchGroup(&want)
+		resp.ErrorCode, resp.Topics = found.ErrorCode, legacyOffsetTopics(found.Topics)
 		c.replyCharged(resp)
 		return
 	}
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
 	seen := make(map[string]struct{}, len(req.Groups))
 	for i := range req.Groups {
-		asked := &req.Groups[i]
-		if _, again := seen[asked.Group]; again {
+		requested := &req.Groups[i]
+		if _, duplicate := seen[requested.Group]; duplicate {
 			continue
 		}
-		seen[asked.Group] = struct{}{}
-		resp.Groups = append(resp.Groups, f.group(&wantedOffsets{group: asked.Group, all: asked.Topics == nil, topics: asked.Topics}))
+		seen[requested.Group] = struct{}{}
+		resp.Groups = append(resp.Groups, f.fetchGroup(&offsetQuery{
+			group: requested.Group, all: requested.Topics == nil, topics: requested.Topics,
+		}))
 	}
 	c.replyCharged(resp)
 }
 
-type offsetFetch struct {
-	c    *call
-	view *cluster.Image
+// offsetFetcher builds the groups of an OffsetFetch response.
+type offsetFetcher struct {
+	c     *call
+	image *cluster.Image
 }
 
-func (f *offsetFetch) group(want *wantedOffsets) kmsg.OffsetFetchResponseGroup {
+func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGroup {
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = want.group
-	key, err := f.c.group(want.group, broker.GroupConsume)
+	key, err := f.c.authorizeGroup(want.group, broker.GroupConsume)
 	switch {
 	case err != nil:
 	case want.all:
-		out.Topics, err = f.all(key)
+		out.Topics, err = f.fetchAll(key)
 	default:
-		out.Topics, err = f.asked(key, want.topics)
+		out.Topics, err = f.fetchPartitions(key, want.topics)
 	}
 	switch {
 	case err == nil:
 	case f.c.version >= 2:
-		out.ErrorCode = f.c.code(err)
+		out.ErrorCode = f.c.errorCode(err)
 		out.Topics = []kmsg.OffsetFetchResponseGroupTopic{}
 	default:
-		out.Topics = f.failed(want.topics, err)
+		out.Topics = f.partitionErrors(want.topics, err)
 	}
 	return out
 }
 
-// asked answers for the partitions that are named. An error is of the group.
-func (f *offsetFetch) asked(key groups.Key, topics []kmsg.OffsetFetchRequestGroupTopic) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
-	// Asked before any topic, so that who names none, or none that exists, hears of a coordinator that moved too.
+// fetchPartitions returns the committed offsets of the listed partitions. A returned error applies to the whole
+// group.
+func (f *offsetFetcher) fetchPartitions(
+	key groups.Key, topics []kmsg.OffsetFetchRequestGroupTopic,
+) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
+	// Probe the coordinator first, so that a request without any existing topic still gets NOT_COORDINATOR.
 	if _, _, err := f.c.srv.opts.Groups.Offset(key, ids.TopicID{}, 0); err != nil {
 		return nil, err
 	}
 	out := make([]kmsg.OffsetFetchResponseGroupTopic, 0, len(topics))
 	seen := map[partitionKey]struct{}{}
 	for i := range topics {
-		asked := &topics[i]
-		name := asked.Topic
+		requested := &topics[i]
+		name := requested.Topic
 		if f.c.version >= 10 {
-			name = string(asked.TopicID[:])
+			name = string(requested.TopicID[:])
 		}
-		t, topicErr := f.c.offsetTopic(f.view, asked.Topic, asked.TopicID)
+		t, topicErr := f.c.authorizeOffsetTopic(f.image, requested.Topic, requested.TopicID)
 		if f.c.version < 10 && errcode.Of(topicErr) == errcode.UnknownShard {
-			topicErr = nil // by name, a topic that does not exist has nothing committed
+			topicErr = nil // an unknown topic name is reported as having no committed offsets
 		}
-		answer := kmsg.NewOffsetFetchResponseGroupTopic()
-		answer.Topic, answer.TopicID = asked.Topic, asked.TopicID
-		answer.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, len(asked.Partitions))
-		for _, p := range asked.Partitions {
-			if _, again := seen[partitionKey{name, p}]; again {
+		result := kmsg.NewOffsetFetchResponseGroupTopic()
+		result.Topic, result.TopicID = requested.Topic, requested.TopicID
+		result.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, len(requested.Partitions))
+		for _, p := range requested.Partitions {
+			if _, duplicate := seen[partitionKey{name, p}]; duplicate {
 				continue
 			}
 			seen[partitionKey{name, p}] = struct{}{}
-			part := nothingCommitted(p)
+			part := uncommittedResult(p)
 			switch {
 			case topicErr != nil:
-				part.ErrorCode = f.c.code(topicErr)
+				part.ErrorCode = f.c.errorCode(topicErr)
 			case t != nil:
 				o, ok, err := f.c.srv.opts.Groups.Offset(key, t.ID, p)
 				if err != nil {
 					return nil, err
 				}
 				if ok {
-					part = committed(&o)
+					part = committedResult(&o)
 				}
 			}
-			answer.Partitions = append(answer.Partitions, part)
+			result.Partitions = append(result.Partitions, part)
 		}
-		out = append(out, answer)
+		out = append(out, result)
 	}
 	return out, nil
 }
 
-// all answers with everything that is committed, as far as the caller may see it.
-func (f *offsetFetch) all(key groups.Key) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
+// fetchAll returns the group's committed offsets for all topics that the caller may read.
+func (f *offsetFetcher) fetchAll(key groups.Key) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
 	list, err := f.c.srv.opts.Groups.AllOffsets(key)
 	if err != nil {
 		return nil, err
@@ -148,57 +156,60 @@ func (f *offsetFetch) all(key groups.Key) ([]kmsg.OffsetFetchResponseGroupTopic,
 			n++
 		}
 		if name := f.nameOf(list[0].Topic); name != "" {
-			answer := kmsg.NewOffsetFetchResponseGroupTopic()
-			answer.Topic, answer.TopicID = name, list[0].Topic
+			result := kmsg.NewOffsetFetchResponseGroupTopic()
+			result.Topic, result.TopicID = name, list[0].Topic
 			for i := range list[:n] {
-				answer.Partitions = append(answer.Partitions, committed(&list[i]))
+				result.Partitions = append(result.Partitions, committedResult(&list[i]))
 			}
-			out = append(out, answer)
+			out = append(out, result)
 		}
 		list = list[n:]
 	}
 	return out, nil
 }
 
-// nameOf is the name of a topic that the caller may read, else "".
-func (f *offsetFetch) nameOf(id ids.TopicID) string {
-	t, caller := f.view.TopicByID(id), f.c.caller()
+// nameOf returns the name of a topic, or "" if it does not exist or the caller may not read it.
+func (f *offsetFetcher) nameOf(id ids.TopicID) string {
+	t, caller := f.image.TopicByID(id), f.c.caller()
 	if !visible(t) || t.Tenant != caller.Tenant || !caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name) {
 		return ""
 	}
 	return f.c.srv.names.join(t.Namespace, t.Name)
 }
 
-// failed is a group's error as version 1 has it: at each partition.
-func (f *offsetFetch) failed(topics []kmsg.OffsetFetchRequestGroupTopic, err error) []kmsg.OffsetFetchResponseGroupTopic {
+// partitionErrors repeats a group-level error on every partition, as version 1 requires.
+func (f *offsetFetcher) partitionErrors(
+	topics []kmsg.OffsetFetchRequestGroupTopic, err error,
+) []kmsg.OffsetFetchResponseGroupTopic {
 	out := make([]kmsg.OffsetFetchResponseGroupTopic, 0, len(topics))
 	for i := range topics {
-		answer := kmsg.NewOffsetFetchResponseGroupTopic()
-		answer.Topic = topics[i].Topic
+		result := kmsg.NewOffsetFetchResponseGroupTopic()
+		result.Topic = topics[i].Topic
 		for _, p := range topics[i].Partitions {
-			part := nothingCommitted(p)
-			part.ErrorCode = f.c.code(err)
-			answer.Partitions = append(answer.Partitions, part)
+			part := uncommittedResult(p)
+			part.ErrorCode = f.c.errorCode(err)
+			result.Partitions = append(result.Partitions, part)
 		}
-		out = append(out, answer)
+		out = append(out, result)
 	}
 	return out
 }
 
-func nothingCommitted(partition int32) kmsg.OffsetFetchResponseGroupTopicPartition {
+// uncommittedResult returns the response entry for a partition with no committed offset.
+func uncommittedResult(partition int32) kmsg.OffsetFetchResponseGroupTopicPartition {
 	out := kmsg.NewOffsetFetchResponseGroupTopicPartition()
 	out.Partition, out.Offset, out.LeaderEpoch, out.Metadata = partition, -1, -1, new(string)
 	return out
 }
 
-func committed(o *groups.CommittedOffset) kmsg.OffsetFetchResponseGroupTopicPartition {
+func committedResult(o *groups.CommittedOffset) kmsg.OffsetFetchResponseGroupTopicPartition {
 	out := kmsg.NewOffsetFetchResponseGroupTopicPartition()
 	out.Partition, out.Offset, out.LeaderEpoch, out.Metadata = o.Partition, o.Offset, o.LeaderEpoch, &o.Metadata
 	return out
 }
 
-// oldOffsetTopics is the form of the answer up to version 7.
-func oldOffsetTopics(list []kmsg.OffsetFetchResponseGroupTopic) []kmsg.OffsetFetchResponseTopic {
+// legacyOffsetTopics converts topics to the response format of version 7 and earlier.
+func legacyOffsetTopics(list []kmsg.OffsetFetchResponseGroupTopic) []kmsg.OffsetFetchResponseTopic {
 	out := make([]kmsg.OffsetFetchResponseTopic, 0, len(list))
 	for i := range list {
 		t := kmsg.NewOffsetFetchResponseTopic()

@@ -13,38 +13,40 @@ import (
 //	3  replica id, ignored here
 //	4  flexible
 //
-// Rules: Kafka request rules 4.6. Only the leader answers. An epoch newer than all known, or one asked of a log that knows
-// none, gives epoch -1 and offset -1 without an error; consumers take that as "nothing to truncate".
+// The request must be sent to the leader. If the epoch is newer than any in the log, or the log has no epochs, the
+// result is epoch -1 and offset -1 with no error. Consumers then do not truncate.
 
 func handleOffsetForLeaderEpoch(c *call) {
 	req := c.req.(*kmsg.OffsetForLeaderEpochRequest)
-	resp := c.response().(*kmsg.OffsetForLeaderEpochResponse)
-	view := c.view()
+	resp := c.emptyResponse().(*kmsg.OffsetForLeaderEpochResponse)
+	image := c.image()
 	resp.Topics = make([]kmsg.OffsetForLeaderEpochResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
-		asked := &req.Topics[i]
-		t, topicErr := c.topic(view, asked.Topic)
+		requested := &req.Topics[i]
+		t, topicErr := c.authorizeTopic(image, requested.Topic)
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
-		out.Topic = asked.Topic
-		out.Partitions = make([]kmsg.OffsetForLeaderEpochResponseTopicPartition, 0, len(asked.Partitions))
-		for j := range asked.Partitions {
-			p := &asked.Partitions[j]
+		out.Topic = requested.Topic
+		out.Partitions = make([]kmsg.OffsetForLeaderEpochResponseTopicPartition, 0, len(requested.Partitions))
+		for j := range requested.Partitions {
+			p := &requested.Partitions[j]
 			epoch, end, err := ids.NoEpoch, ids.NoOffset, topicErr
 			if err == nil {
 				epoch, end, err = c.endOfEpoch(t, p)
 			}
-			answer := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
-			answer.Partition, answer.ErrorCode = p.Partition, c.code(err)
-			answer.LeaderEpoch, answer.EndOffset = int32(epoch), int64(end)
-			out.Partitions = append(out.Partitions, answer)
+			result := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
+			result.Partition, result.ErrorCode = p.Partition, c.errorCode(err)
+			result.LeaderEpoch, result.EndOffset = int32(epoch), int64(end)
+			out.Partitions = append(out.Partitions, result)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
 	c.reply(resp)
 }
 
-func (c *call) endOfEpoch(t *cluster.Topic, p *kmsg.OffsetForLeaderEpochRequestTopicPartition) (ids.LeaderEpoch, ids.Offset, error) {
-	s, err := c.shardOf(t, p.Partition)
+func (c *call) endOfEpoch(
+	t *cluster.Topic, p *kmsg.OffsetForLeaderEpochRequestTopicPartition,
+) (ids.LeaderEpoch, ids.Offset, error) {
+	s, err := c.lookupShard(t, p.Partition)
 	if err != nil {
 		return ids.NoEpoch, ids.NoOffset, err
 	}

@@ -1,90 +1,99 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"time"
 
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-
-	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/buf"
 )
 
-// Options say what a Kafka listener is made of. Zero values mean the defaults named at the fields.
+// Options configures a Server. Zero values select the documented defaults.
 type Options struct {
 	Broker *broker.Broker
-	// Pool lends the buffers of requests; the log keeps those of recent produces. Required.
+	// Pool provides request buffers. The log may retain the buffers of recent Produce requests. Required.
 	Pool       *buf.Pool
 	Logger     *zap.Logger
-	Registerer prometheus.Registerer // nil: no metrics
-	// Groups coordinates groups. Nil: their APIs are not served, and FindCoordinator says so.
+	Registerer prometheus.Registerer // nil disables metrics
+	// Groups is the group coordinator. If it is nil, the group APIs are disabled and FindCoordinator returns an
+	// error.
 	Groups Groups
 
-	// Verifier checks SASL credentials; nil offers no SASL.
+	// Verifier checks SASL credentials. If it is nil, SASL is disabled.
 	Verifier Verifier
-	// Anonymous is whom connections without SASL speak for; nil makes every connection authenticate first.
+	// Anonymous is the identity of connections that do not use SASL. If it is nil, authentication is required.
 	Anonymous *Caller
-	// TLSConfig makes every connection TLS; nil means plaintext.
+	// TLSConfig enables TLS for all connections. If it is nil, they use plaintext.
 	TLSConfig *tls.Config
-	// BindCertificates has the certificate that a client shows be issued to the principal of its credential. TLSConfig must ask for one.
+	// BindCertificates requires the client certificate to match the SASL principal. TLSConfig must require client
+	// certificates.
 	BindCertificates bool
 
 	// DefaultNamespace holds the topics whose names have no dot. Default "default".
 	DefaultNamespace string
-	// AutoCreate makes a missing topic that a client names in Metadata, when the request and the caller's rights allow it
-	// (Kafka: auto.create.topics.enable).
+	// AutoCreate lets Metadata requests from authorized callers create missing topics (Kafka:
+	// auto.create.topics.enable).
 	AutoCreate bool
 
-	// MaxConnections is the number of connections served at a time; what comes beyond it is closed on arrival. Default
-	// 10,000 (Kafka: max.connections).
+	// MaxConnections limits open connections. Excess connections are closed immediately. Default 10,000 (Kafka:
+	// max.connections).
 	MaxConnections int
-	// MaxConnectionsPerAddress is the same for one remote address, loopback excepted. Default 1,024; negative: no limit.
+	// MaxConnectionsPerAddress limits open connections from one non-loopback IP address. Default 1,024. A negative
+	// value means no limit.
 	MaxConnectionsPerAddress int
 	// AuthTimeout is how long a connection may take to authenticate, TLS handshake included. Default 10 s.
 	AuthTimeout time.Duration
-	// IdleTimeout closes a connection on which nothing is owed and nothing arrives. Default 10 min (Kafka:
+	// IdleTimeout is how long a connection may stay open with no new or pending requests. Default 10 min (Kafka:
 	// connections.max.idle.ms).
 	IdleTimeout time.Duration
-	writeTick   time.Duration // see the constant
-	// MaxRequestBytes bounds a request of an authenticated connection. Default 100 MiB (Kafka: socket.request.max.bytes).
+	stallWindow time.Duration // overrides defaultStallWindow in tests
+	// MaxRequestBytes is the maximum request size after authentication. Default 100 MiB (Kafka:
+	// socket.request.max.bytes).
 	MaxRequestBytes int
-	// MaxUnauthenticatedBytes bounds a request before authentication. Default 64 KiB.
+	// MaxUnauthenticatedBytes is the maximum request size before authentication. Default 64 KiB.
 	MaxUnauthenticatedBytes int
-	// MemoryBudgetBytes bounds the memory of requests being read or handled and of answers being written, over all
-	// connections. Half of it is for requests, half for answers. Connections wait their turn for it. Default 256 MiB.
+	// MemoryBudgetBytes limits the memory of in-flight requests and responses across all connections, with half for
+	// each. Connections wait when it is exhausted. Default 256 MiB.
 	MemoryBudgetBytes int64
+	// Memory is the parent of the request and response budgets. It may be nil.
+	Memory *budget.Budget
 
-	// FetchMaxBytes bounds the records of one fetch answer. Default 55 MiB (Kafka: fetch.max.bytes).
+	// FetchMaxBytes limits the record bytes in a Fetch response. Default 55 MiB (Kafka: fetch.max.bytes).
 	FetchMaxBytes int
-	// FetchMaxWait bounds a fetch's max_wait_ms. Default 30 s.
+	// FetchMaxWait caps the max_wait_ms of a Fetch request. Default 30 s.
 	FetchMaxWait time.Duration
-	// MaxFetchSessions is the number of incremental fetch sessions remembered. Default 1,000 (Kafka:
+	// MaxFetchSessions is the capacity of the fetch session cache. Default 1,000 (Kafka:
 	// max.incremental.fetch.session.cache.slots).
 	MaxFetchSessions int
-	// CommitTimeout bounds a produce request's timeout_ms for acks=all. Default 5 s (FELIX_PUBLISH_QUORUM_TIMEOUT_MS).
+	// CommitTimeout caps the timeout_ms of a Produce request with acks=all. Default 5 s
+	// (FELIX_PUBLISH_QUORUM_TIMEOUT_MS).
 	CommitTimeout time.Duration
-	// SyncOnCommit: the sync mode is on_commit, so that acks=1 too is answered only when the record is synced.
+	// SyncOnCommit must be set when the log's sync mode is on_commit. Responses for acks=1 then also wait for the
+	// fsync.
 	SyncOnCommit bool
 
-	Now func() time.Time // nil: time.Now
+	Now func() time.Time // defaults to time.Now
 }
 
 func (o Options) withDefaults() Options {
-	setDefault(&o.DefaultNamespace, "default")
-	setDefault(&o.MaxConnections, 10_000)
-	setDefault(&o.MaxConnectionsPerAddress, 1_024)
-	setDefault(&o.AuthTimeout, 10*time.Second)
-	setDefault(&o.IdleTimeout, 10*time.Minute)
-	setDefault(&o.writeTick, writeTick)
-	setDefault(&o.MaxRequestBytes, 100<<20)
-	setDefault(&o.MaxUnauthenticatedBytes, 64<<10)
-	setDefault(&o.MemoryBudgetBytes, 256<<20)
-	setDefault(&o.FetchMaxBytes, 55<<20)
-	setDefault(&o.FetchMaxWait, 30*time.Second)
-	setDefault(&o.MaxFetchSessions, 1_000)
-	setDefault(&o.CommitTimeout, 5*time.Second)
+	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, "default")
+	o.MaxConnections = cmp.Or(o.MaxConnections, 10_000)
+	o.MaxConnectionsPerAddress = cmp.Or(o.MaxConnectionsPerAddress, 1_024)
+	o.AuthTimeout = cmp.Or(o.AuthTimeout, 10*time.Second)
+	o.IdleTimeout = cmp.Or(o.IdleTimeout, 10*time.Minute)
+	o.stallWindow = cmp.Or(o.stallWindow, defaultStallWindow)
+	o.MaxRequestBytes = cmp.Or(o.MaxRequestBytes, 100<<20)
+	o.MaxUnauthenticatedBytes = cmp.Or(o.MaxUnauthenticatedBytes, 64<<10)
+	o.MemoryBudgetBytes = cmp.Or(o.MemoryBudgetBytes, 256<<20)
+	o.FetchMaxBytes = cmp.Or(o.FetchMaxBytes, 55<<20)
+	o.FetchMaxWait = cmp.Or(o.FetchMaxWait, 30*time.Second)
+	o.MaxFetchSessions = cmp.Or(o.MaxFetchSessions, 1_000)
+	o.CommitTimeout = cmp.Or(o.CommitTimeout, 5*time.Second)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -94,24 +103,17 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
-}
-
 func (o *Options) validate() error {
 	switch {
 	case o.Pool == nil:
-		return errors.New("kafkaproto: no buffer pool")
+		return errors.New("kafkaproto: Options.Pool is required")
 	case o.Verifier == nil && o.Anonymous == nil:
-		return errors.New("kafkaproto: neither a verifier nor an anonymous caller: nobody could connect")
+		return errors.New("kafkaproto: Options.Verifier or Options.Anonymous is required")
 	case o.BindCertificates && (o.TLSConfig == nil || o.TLSConfig.ClientAuth != tls.RequireAndVerifyClientCert):
-		return errors.New("kafkaproto: credentials are bound to client certificates that nobody is asked for")
+		return errors.New("kafkaproto: BindCertificates needs a TLSConfig that requires and verifies client certificates")
 	case o.MaxConnections < 0, o.AuthTimeout < 0, o.IdleTimeout < 0, o.FetchMaxWait < 0, o.CommitTimeout < 0,
 		o.FetchMaxBytes < 0, o.MaxFetchSessions < 0:
-		return errors.New("kafkaproto: negative option")
+		return errors.New("kafkaproto: limits and timeouts must not be negative")
 	case o.MaxRequestBytes < minRequestBytes || o.MaxUnauthenticatedBytes < minRequestBytes:
 		return errors.New("kafkaproto: request limit below the size of a request header")
 	case o.MaxUnauthenticatedBytes > o.MaxRequestBytes:

@@ -1,7 +1,6 @@
 package kafkaproto
 
 import (
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,80 +11,86 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Produce, versions 3 to 13 (0 to 2 are advertised and close the connection, see api.advertised).
+// Produce, versions 3 to 13 (0 to 2 are advertised and close the connection, see api.advertisedMin).
 //
 //	3   transactional id; v2 batches only, one per partition
-//	5   log start offset in the answer
+//	5   log start offset in the response
 //	7   zstd
 //	8   record_errors and error_message
 //	9   flexible
-//	10  CurrentLeader and NodeEndpoints when a partition was asked of the wrong broker
-//	11, 12  transactions: a client of these versions sends the same bytes
+//	10  CurrentLeader and NodeEndpoints when this broker is not the leader
+//	11, 12  transaction changes only; same encoding
 //	13  topic id instead of name
 //
-// Rules: Kafka request rules 4.2. The request is decoded by hand: the batches are parts of the buffer that the socket was read
-// into, and go to the log as they are. A large request is handled while it arrives: see produce_stream.go. acks=all is answered when every partition's high watermark has passed its batch, or at the
-// time limit with error 7 for those that have not; meanwhile the connection goes on reading. acks=0 is never answered: a failure
-// closes the connection.
+// A custom decoder passes batches from the request buffer to the log without copying. Large requests are streamed; see
+// streamProduce.
 //
-// Different from Kafka: no transactions, so a transactional id or batch gets 53.
+// With acks=all, the response is deferred until each partition's high watermark passes its batch, and the connection
+// keeps reading meanwhile. Partitions that miss the timeout get REQUEST_TIMED_OUT. With acks=0 there is no response,
+// and an error closes the connection.
+//
+// Differences from Kafka: transactions are not supported, so a transactional ID or batch gets
+// TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
 
-// maxProduceParts bounds the partition entries of one request: each costs more here than its five bytes on the wire.
+// maxProduceParts limits the partitions in a Produce request, because each needs far more memory than its five bytes
+// on the wire.
 const maxProduceParts = 20_000
 
-// produce is one request from decoding to answer. It is pooled: whoever may still call it holds a reference.
-type produce struct {
+// produceOp is the state of a Produce request from decoding to response. It is pooled and reference counted.
+type produceOp struct {
 	refs atomic.Int32
 
-	srv         *Server
-	conn        *conn
-	slot        *slot
-	api         *api
-	version     int16
-	correlation int32
-	acks        int16
-	timeout     time.Duration
-	began       time.Time
-	view        *cluster.Image
-	failure     errcode.Kind
-	hold        time.Duration // the longest of what was appended
-	throttle    int32         // throttle_time_ms
+	srv           *Server
+	conn          *conn
+	slot          *slot
+	api           *api
+	version       int16
+	correlationID int32
+	acks          int16
+	timeout       time.Duration
+	started       time.Time
+	image         *cluster.Image
+	failure       errcode.Kind
+	throttleTime  time.Duration // longest throttle time of any append
+	throttleMs    int32         // throttle_time_ms
 
 	topics []produceTopic
-	parts  []producePart // of all topics, in order
-	names  []byte        // topic names: the request's buffer may be gone when the answer is written
+	parts  []producePart // the partitions of all topics, in request order
+	names  []byte        // copies of the topic names, which must outlive the request buffer
 
-	appended, duplicates, bytes int // records, records of re-sends, and bytes of what was appended
+	appended, duplicates, bytes int // new records, duplicate records and bytes appended
 
-	mu       sync.Mutex
-	left     int  // guarded by mu: parts that wait
-	answered bool // guarded by mu: somebody has taken it on to complete the slot
-	timer    *time.Timer
+	mu      sync.Mutex
+	pending int  // guarded by mu: partitions waiting to be committed
+	claimed bool // guarded by mu: a goroutine has become responsible for completing the slot
+	timer   *time.Timer
 }
 
+// produceTopic is one topic of a Produce request.
 type produceTopic struct {
-	name     []byte // in the request's buffer; valid while the handler runs
-	nameFrom int    // the same in produce.names
+	name     []byte // points into the request buffer; valid while the handler runs
+	nameFrom int    // start of the copy in produceOp.names
 	nameEnd  int
 	id       ids.TopicID
 	parts    int
 }
 
+// producePart is one partition of a Produce request and the result of its append.
 type producePart struct {
 	index   int32
 	records []byte // valid while the handler runs
 	shard   shard  // nil unless appended
 	res     broker.AppendResult
-	err     error         // guarded by produce.mu once the part waits
-	waiting bool          // guarded by produce.mu
-	waiter  broker.Waiter // its Notify calls committed with this part's place
+	err     error         // guarded by produceOp.mu once the partition is waiting
+	waiting bool          // guarded by produceOp.mu
+	waiter  broker.Waiter // calls onCommit with this partition's index
 }
 
-var produces = sync.Pool{New: func() any { return new(produce) }}
+var producePool = sync.Pool{New: func() any { return new(produceOp) }}
 
 var (
 	errAcks          = errcode.New(errcode.InvalidRequiredAcks, "acks must be -1, 0 or 1")
-	errTransactional = errcode.New(errcode.UnauthorizedTransactionalID, "transactions are not served")
+	errTransactional = errcode.New(errcode.UnauthorizedTransactionalID, "transactions are not supported")
 	errCommitTimeout = errcode.New(errcode.QuorumTimeout, "written, but not committed in time")
 )
 
@@ -94,24 +99,25 @@ func handleProduce(c *call) {
 	transactional, ok := p.decode(c.body)
 	if !ok {
 		p.release()
-		c.malformed()
+		c.abortMalformed()
 		return
 	}
-	if err := p.refusal(transactional); err != nil {
+	if err := p.validate(transactional); err != nil {
 		p.failAll(err)
 	} else {
 		p.appendAll(c)
 	}
-	p.conclude(c)
+	p.finish(c)
 }
 
-// commitInline is the size up to which a request's records are synced by the goroutine that read it.
-const commitInline = 16 << 10
+// maxInlineSyncBytes is the largest batch that the connection's reader syncs itself.
+const maxInlineSyncBytes = 16 << 10
 
-// commit has the appended batches made durable. A producer that sends one small batch and waits for the answer is best served by a
-// sync on this goroutine, which spares it two hand-offs and lets others join; one that has more to send keeps being read.
-func (p *produce) commit() {
-	now := len(p.parts) == 1 && p.bytes <= commitInline && p.acks != 0 && p.conn.owesOnlyOne()
+// commit requests an fsync of the appended batches. A single small batch with no other request in flight is synced
+// inline, which saves two goroutine handoffs and still allows group commit. Otherwise the sync is asynchronous, so
+// that reading continues.
+func (p *produceOp) commit() {
+	now := len(p.parts) == 1 && p.bytes <= maxInlineSyncBytes && p.acks != 0 && p.conn.hasSingleRequest()
 	for i := range p.parts {
 		if part := &p.parts[i]; part.shard != nil && part.err == nil {
 			part.shard.Commit(now)
@@ -119,18 +125,18 @@ func (p *produce) commit() {
 	}
 }
 
-// newProduce makes the request of a call. The caller holds its reference.
-func newProduce(c *call) *produce {
-	p := produces.Get().(*produce)
+// newProduce returns a produceOp for c with one reference, owned by the caller.
+func newProduce(c *call) *produceOp {
+	p := producePool.Get().(*produceOp)
 	p.refs.Store(1)
-	p.srv, p.conn, p.slot, p.api, p.version, p.correlation = c.srv, c.conn, c.slot, c.api, c.version, c.correlation
-	p.view = c.view()
-	p.began = time.Now()
+	p.srv, p.conn, p.slot, p.api, p.version, p.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
+	p.image = c.image()
+	p.started = time.Now()
 	return p
 }
 
-// refusal is why nothing of the request is appended, nil if it is.
-func (p *produce) refusal(transactional bool) error {
+// validate returns the error that fails the whole request, or nil.
+func (p *produceOp) validate(transactional bool) error {
 	switch {
 	case p.acks < -1 || p.acks > 1:
 		return errAcks
@@ -141,73 +147,27 @@ func (p *produce) refusal(transactional bool) error {
 	}
 }
 
-// conclude answers, or leaves that to whoever commits the last batch.
-func (p *produce) conclude(c *call) {
+// finish responds according to acks, either now or when the last batch is committed.
+func (p *produceOp) finish(c *call) {
 	if c.srv.opts.SyncOnCommit {
 		p.commit()
 	}
 	switch {
 	case p.acks == 0:
 		failed := p.countFailures()
-		p.srv.metrics.request(p.api, p.failure)
+		p.srv.metrics.countRequest(p.api, p.failure)
 		p.release()
 		if failed {
-			c.conn.ending.Store(true) // the only way to tell
+			c.conn.draining.Store(true) // with acks=0, closing the connection is the only way to report an error
 		}
 		c.conn.complete(c.slot, nil)
 	case p.acks == 1 && !c.srv.opts.SyncOnCommit || !p.wait():
-		p.answer()
+		p.respond()
 	}
 }
 
-// decode reads the request. It reports whether there is a transactional id, and whether the bytes are a request at all.
-func (p *produce) decode(body []byte) (transactional, ok bool) {
-	r := wireReader{b: body}
-	flexible := p.api.isFlexible(p.version)
-	_, transactional = r.str(flexible)
-	p.acks = r.int16()
-	p.timeout = time.Duration(r.int32()) * time.Millisecond
-	for range r.count(flexible, 2) {
-		if len(p.topics) >= maxProduceParts {
-			return false, false
-		}
-		t := produceTopic{}
-		if p.version >= 13 {
-			t.id = r.uuid()
-		} else {
-			t.name, _ = r.str(flexible)
-			t.nameFrom = len(p.names)
-			p.names = append(p.names, t.name...)
-			t.nameEnd = len(p.names)
-		}
-		t.parts = max(r.count(flexible, 5), 0)
-		if len(p.parts)+t.parts > maxProduceParts {
-			return false, false
-		}
-		for range t.parts {
-			part := p.addPart()
-			part.index = r.int32()
-			part.records, _ = r.bytes(flexible)
-			if flexible {
-				r.skipTags()
-			}
-		}
-		if flexible {
-			r.skipTags()
-		}
-		p.topics = append(p.topics, t)
-		if r.bad {
-			return false, false
-		}
-	}
-	if flexible {
-		r.skipTags()
-	}
-	return transactional, !r.bad
-}
-
-// addPart extends parts by one whose waiter knows its place.
-func (p *produce) addPart() *producePart {
+// addPart appends an empty partition whose waiter calls onCommit with the partition's index.
+func (p *produceOp) addPart() *producePart {
 	i := len(p.parts)
 	if i < cap(p.parts) {
 		p.parts = p.parts[:i+1]
@@ -216,19 +176,19 @@ func (p *produce) addPart() *producePart {
 	}
 	part := &p.parts[i]
 	if part.waiter.Notify == nil {
-		part.waiter.Notify = func(err error) { p.committed(i, err) }
+		part.waiter.Notify = func(err error) { p.onCommit(i, err) }
 	}
 	return part
 }
 
-func (p *produce) failAll(err error) {
+func (p *produceOp) failAll(err error) {
 	for i := range p.parts {
 		p.parts[i].err = err
 	}
 }
 
-// appendAll appends each entry on its own: one failing does not touch the others.
-func (p *produce) appendAll(c *call) {
+// appendAll appends the batch of each partition. Partitions fail independently.
+func (p *produceOp) appendAll(c *call) {
 	next := 0
 	for i := range p.topics {
 		t := &p.topics[i]
@@ -244,9 +204,9 @@ func (p *produce) appendAll(c *call) {
 	p.countAppended(c)
 }
 
-// appendPart appends one entry; in says what and who holds it.
-func (p *produce) appendPart(part *producePart, topic *cluster.Topic, in broker.AppendInput) {
-	sh, err := p.srv.node.Shard(topic, part.index)
+// appendPart appends one partition's batch and stores the result in part.
+func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broker.AppendInput) {
+	sh, err := p.srv.backend.Shard(topic, part.index)
 	if err != nil {
 		part.err = err
 		return
@@ -261,17 +221,18 @@ func (p *produce) appendPart(part *producePart, topic *cluster.Topic, in broker.
 	default:
 		p.appended += int(part.res.Records)
 		p.bytes += len(in.Records)
-		p.hold = max(p.hold, part.res.Hold)
+		p.throttleTime = max(p.throttleTime, part.res.Hold)
 	}
 }
 
-// countAppended holds the connection of a tenant that is over its budget, or of a client that is over its quota, whatever the acks, and
-// counts what was appended.
-func (p *produce) countAppended(c *call) {
-	if p.bytes > 0 && p.view.Quotas(c.caller().Tenant) != nil {
-		p.hold = max(p.hold, p.srv.node.DrawClientQuota(c.caller(), viewString(c.client), cluster.ProducerByteRate, p.bytes))
+// countAppended charges the appended bytes to the client's quota, throttles the connection if the client or its
+// tenant is over quota, and updates the metrics.
+func (p *produceOp) countAppended(c *call) {
+	if p.bytes > 0 && p.image.Quotas(c.caller().Tenant) != nil {
+		p.throttleTime = max(p.throttleTime,
+			p.srv.backend.DrawClientQuota(c.caller(), unsafeString(c.clientID), cluster.ProducerByteRate, p.bytes))
 	}
-	p.throttle = c.throttle(p.hold)
+	p.throttleMs = c.throttle(p.throttleTime)
 	m := p.srv.metrics
 	m.produceRecords.Add(float64(p.appended))
 	m.produceBytes.Add(float64(p.bytes))
@@ -280,10 +241,11 @@ func (p *produce) countAppended(c *call) {
 	}
 }
 
-// resolve finds the topic and checks the right to write to it, in the order that tells a stranger nothing.
-func (p *produce) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, error) {
+// resolve returns t's topic if the caller may write to it. For a name, it checks permission first, so that the error
+// does not reveal whether the topic exists.
+func (p *produceOp) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, error) {
 	if p.version >= 13 {
-		topic := p.view.TopicByID(t.id)
+		topic := p.image.TopicByID(t.id)
 		switch {
 		case !visible(topic) || topic.Tenant != caller.Tenant:
 			return nil, errNoTopicID
@@ -293,14 +255,14 @@ func (p *produce) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, erro
 			return topic, nil
 		}
 	}
-	namespace, stream, err := p.srv.names.split(viewString(t.name))
+	namespace, stream, err := p.srv.names.split(unsafeString(t.name))
 	if err != nil {
 		return nil, err
 	}
 	if !caller.Allowed(broker.StreamPublish, namespace, stream) {
 		return nil, errForbidden
 	}
-	topic := p.view.Topic(caller.Tenant, namespace, stream)
+	topic := p.image.Topic(caller.Tenant, namespace, stream)
 	switch {
 	case topic != nil && topic.Internal:
 		return nil, errInternalTopic
@@ -311,15 +273,14 @@ func (p *produce) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, erro
 	}
 }
 
-// wait registers for the commit of every appended part. It returns false when there is nothing left to wait for; otherwise the
-// answer is somebody else's task. The slot learns of p before anybody could complete it, and the lock is held until all
-// parts are registered, so that whoever ends the waiting finds it whole.
-func (p *produce) wait() bool {
+// wait parks the request until all its batches are committed, without blocking. It returns false if the caller should
+// respond now. It holds the lock throughout, so that no callback sees a partly registered request.
+func (p *produceOp) wait() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.conn.park(p.slot, p)
 	if p.conn.closed.Load() {
-		p.answered = true
+		p.claimed = true
 		return false
 	}
 	for i := range p.parts {
@@ -336,64 +297,64 @@ func (p *produce) wait() bool {
 			continue
 		}
 		part.waiting = true
-		p.left++
+		p.pending++
 	}
-	if p.left == 0 {
-		p.answered = true
+	if p.pending == 0 {
+		p.claimed = true
 		return false
 	}
 	limit := min(p.timeout, p.srv.opts.CommitTimeout)
 	if limit <= 0 {
-		p.giveUpLocked(errCommitTimeout)
+		p.failPendingLocked(errCommitTimeout)
 		return false
 	}
 	p.refs.Add(1)
 	if p.timer == nil {
-		p.timer = time.AfterFunc(limit, p.expire)
+		p.timer = time.AfterFunc(limit, p.onTimeout)
 	} else {
 		p.timer.Reset(limit)
 	}
 	return true
 }
 
-// committed is the Notify of part i's waiter.
-func (p *produce) committed(i int, err error) {
+// onCommit is called when the batch of partition i is committed, or with an error if it never will be.
+func (p *produceOp) onCommit(i int, err error) {
 	p.mu.Lock()
 	part := &p.parts[i]
 	if part.waiting {
 		part.waiting = false
 		part.err = err
-		p.left--
+		p.pending--
 	}
-	mine := p.left == 0 && !p.answered
-	if mine {
-		p.answered = true
+	claimed := p.pending == 0 && !p.claimed
+	if claimed {
+		p.claimed = true
 		p.stopTimerLocked()
 	}
 	p.mu.Unlock()
-	if mine {
-		p.answer()
+	if claimed {
+		p.respond()
 	}
 	p.release()
 }
 
-// expire is called when the time limit is over.
-func (p *produce) expire() {
+// onTimeout fails the partitions that are still uncommitted and responds.
+func (p *produceOp) onTimeout() {
 	p.mu.Lock()
-	mine := !p.answered
-	if mine {
-		p.giveUpLocked(errCommitTimeout)
+	claimed := !p.claimed
+	if claimed {
+		p.failPendingLocked(errCommitTimeout)
 	}
 	p.mu.Unlock()
-	if mine {
-		p.answer()
+	if claimed {
+		p.respond()
 	}
 	p.release()
 }
 
-// giveUpLocked ends the waiting of all parts with err and takes the answer on.
-func (p *produce) giveUpLocked(err error) {
-	p.answered = true
+// failPendingLocked claims the request and fails all waiting partitions with err.
+func (p *produceOp) failPendingLocked(err error) {
+	p.claimed = true
 	for i := range p.parts {
 		part := &p.parts[i]
 		if !part.waiting {
@@ -401,42 +362,42 @@ func (p *produce) giveUpLocked(err error) {
 		}
 		part.waiting = false
 		part.err = err
-		p.left--
+		p.pending--
 		if part.shard.CancelWait(&part.waiter) {
 			p.refs.Add(-1)
 		}
 	}
 }
 
-func (p *produce) stopTimerLocked() {
+func (p *produceOp) stopTimerLocked() {
 	if p.timer != nil && p.timer.Stop() {
 		p.refs.Add(-1)
 	}
 }
 
-func (p *produce) retain() { p.refs.Add(1) }
+func (p *produceOp) retain() { p.refs.Add(1) }
 
-// hurry does nothing: what was appended is answered when it is committed, or at its time limit.
-func (p *produce) hurry() {}
+// forceComplete does nothing: even during shutdown, a Produce request waits for its commit or timeout.
+func (p *produceOp) forceComplete() {}
 
-// abandon ends the waiting: nobody reads the answer. What was appended stays.
-func (p *produce) abandon() {
+// abandon implements delayedRequest. The appended records stay in the log.
+func (p *produceOp) abandon() {
 	p.mu.Lock()
-	mine := !p.answered
-	if mine {
-		p.giveUpLocked(errCommitTimeout)
+	claimed := !p.claimed
+	if claimed {
+		p.failPendingLocked(errCommitTimeout)
 		p.stopTimerLocked()
 	}
 	conn, slot := p.conn, p.slot
 	p.mu.Unlock()
-	if mine {
+	if claimed {
 		conn.complete(slot, nil)
 		p.release()
 	}
 }
 
-// release gives up a reference; the last one makes p ready for another request.
-func (p *produce) release() {
+// release drops a reference. Dropping the last one returns p to the pool.
+func (p *produceOp) release() {
 	if p.refs.Add(-1) > 0 {
 		return
 	}
@@ -446,27 +407,28 @@ func (p *produce) release() {
 		*part = producePart{}
 		part.waiter.Notify = notify
 	}
-	if cap(p.parts) > keptParts {
+	if cap(p.parts) > maxPooledProduceParts {
 		return
 	}
 	clear(p.topics)
 	p.topics, p.parts, p.names = p.topics[:0], p.parts[:0], p.names[:0]
-	p.srv, p.conn, p.slot, p.view = nil, nil, nil, nil
-	p.failure, p.hold, p.throttle, p.left, p.answered = errcode.OK, 0, 0, 0, false
+	p.srv, p.conn, p.slot, p.image = nil, nil, nil, nil
+	p.failure, p.throttleTime, p.throttleMs, p.pending, p.claimed = errcode.OK, 0, 0, 0, false
 	p.appended, p.duplicates, p.bytes = 0, 0, 0
-	produces.Put(p)
+	producePool.Put(p)
 }
 
-const keptParts = 256
+// maxPooledProduceParts is the largest partition capacity of a produceOp that is returned to the pool.
+const maxPooledProduceParts = 256
 
-// countFailures notes the failed parts in the metrics and reports whether there are any.
-func (p *produce) countFailures() bool {
+// countFailures counts the failed partitions in the metrics and reports whether there are any.
+func (p *produceOp) countFailures() bool {
 	failed := false
 	for i := range p.parts {
 		if err := p.parts[i].err; err != nil {
 			failed = true
 			kind := errcode.Of(err)
-			p.srv.metrics.produceError(kind, p.parts[i].res.Next > 0)
+			p.srv.metrics.countProduceError(kind, p.parts[i].res.Next > 0)
 			if p.failure == errcode.OK {
 				p.failure = kind
 			}
@@ -475,85 +437,16 @@ func (p *produce) countFailures() bool {
 	return failed
 }
 
-// answer encodes the answer, completes the slot and gives up the reference that the handler took. Whoever set answered calls it.
-func (p *produce) answer() {
+// respond sends the response and releases the handler's reference. Only the goroutine that claimed the request calls
+// it.
+func (p *produceOp) respond() {
 	if !p.countFailures() {
-		p.srv.node.Published(time.Since(p.began))
+		p.srv.backend.Published(time.Since(p.started))
 	}
-	p.srv.metrics.request(p.api, p.failure)
+	p.srv.metrics.countRequest(p.api, p.failure)
 	r := newResponse()
-	r.begin(p.correlation, p.api, p.version)
+	r.begin(p.correlationID, p.api, p.version)
 	r.head = p.encode(r.head)
-	p.conn.complete(p.slot, r) // first: until then the slot names p to whoever closes the connection
+	p.conn.complete(p.slot, r) // must precede release, because the slot refers to p until it is complete
 	p.release()
-}
-
-func (p *produce) encode(dst []byte) []byte {
-	flexible := p.api.isFlexible(p.version)
-	h := hints{view: p.view}
-	dst = appendCount(dst, len(p.topics), flexible)
-	next := 0
-	for i := range p.topics {
-		t := &p.topics[i]
-		if p.version >= 13 {
-			dst = append(dst, t.id[:]...)
-		} else {
-			dst = appendString(dst, p.names[t.nameFrom:t.nameEnd], flexible)
-		}
-		dst = appendCount(dst, t.parts, flexible)
-		for range t.parts {
-			dst = p.encodePart(dst, &p.parts[next], &h, flexible)
-			next++
-		}
-		dst = appendNoTags(dst, flexible)
-	}
-	dst = appendInt32(dst, p.throttle)
-	if p.version >= 10 {
-		return appendEndpoints(dst, h.nodes)
-	}
-	return appendNoTags(dst, flexible)
-}
-
-func (p *produce) encodePart(dst []byte, part *producePart, h *hints, flexible bool) []byte {
-	dst = appendInt32(dst, part.index)
-	base, stamp, start := int64(-1), int64(-1), int64(-1)
-	var code int16
-	if part.err == nil {
-		base, stamp, start = int64(part.res.Base), part.res.AppendTime, int64(part.res.Start)
-	} else {
-		code = wireCode(errcode.Of(part.err), keyProduce, p.version)
-	}
-	dst = appendInt16(dst, code)
-	dst = appendInt64(dst, base)
-	dst = appendInt64(dst, stamp)
-	if p.version >= 5 {
-		dst = appendInt64(dst, start)
-	}
-	if p.version >= 8 {
-		dst = appendRecordErrors(dst, part.err, flexible)
-	}
-	if p.version >= 10 {
-		if hint := h.find(part.err); hint.leader != ids.NoBroker {
-			return hint.appendLeader(append(dst, 1), 0)
-		}
-	}
-	return appendNoTags(dst, flexible)
-}
-
-// appendRecordErrors writes record_errors, which names the record that is to blame, and error_message.
-func appendRecordErrors(dst []byte, err error, flexible bool) []byte {
-	if err == nil {
-		dst = appendCount(dst, 0, flexible)
-		return appendNull(dst, flexible)
-	}
-	var record *errcode.RecordError
-	if errors.As(err, &record) && record.Index >= 0 {
-		dst = appendCount(dst, 1, flexible)
-		dst = appendInt32(dst, record.Index)
-		dst = appendText(dst, record.Text, flexible)
-		dst = appendNoTags(dst, flexible)
-	} else {
-		dst = appendCount(dst, 0, flexible)
-	}
-	return appendText(dst, err.Error(), flexible)
 }

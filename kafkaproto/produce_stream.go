@@ -10,120 +10,120 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/kafkaproto/internal/wire"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// A large produce request is handled while it arrives: each partition's batch is read into a buffer of its own and appended before
-// the next is read. So a batch is checked and written while its bytes are in the processor's cache, memory is taken for a batch
-// and not for the request, and the hot tail keeps exactly what it serves.
+// Large Produce requests are streamed: each partition's batch is read into its own buffer and appended before the
+// next is read. The batch is validated and written while it is in the CPU cache, only one batch is charged to the
+// budget at a time, and the log's tail cache retains no unrelated bytes.
 //
-// What differs from the whole form: a request that turns out malformed, or whose sender goes away in the middle, has appended the
-// batches before that point. It gets no answer, so to the producer that is a lost answer, after which it re-sends.
+// If a streamed request is malformed or truncated, its earlier batches stay appended. No response is sent, so the
+// producer retries as it would after a lost response.
 
 const (
-	// streamFrom is the size of a request from which on it is handled so.
-	streamFrom = 128 << 10
-	// streamHeader bounds what a streamed request may have before its body. Longer client ids take the other way.
-	streamHeader = 1 << 10
+	// minStreamedBytes is the size of the smallest request that is streamed.
+	minStreamedBytes = 128 << 10
+	// maxStreamedHeaderBytes limits the header of a streamed request. A request with a longer client ID is buffered
+	// instead.
+	maxStreamedHeaderBytes = 1 << 10
 )
 
-// streams looks ahead at a request of size bytes and reports whether it is to be streamed. Then h is its header, with a
-// client id that is valid until the input is read, and the input stands at its body of body bytes.
-func (c *conn) streams(size int) (a *api, h header, body int, ok bool) {
+// readStreamedHeader peeks at a request of size bytes and reports whether it should be streamed. If so, it consumes
+// the header and returns it with the size of the body. h.ClientID is valid until the next read.
+func (c *conn) readStreamedHeader(size int) (a *api, h wire.RequestHeader, body int, ok bool) {
 	const fixed = 2 + 2 + 4 + 2
-	if size < streamFrom || !c.ready || c.sasl.expectsRawToken() || c.expired() || c.in.fill(fixed) != nil {
-		return nil, h, 0, false // an error shows again in the next read
+	if size < minStreamedBytes || !c.authenticated || c.sasl.expectsRawToken() || c.sessionExpired() ||
+		c.in.fill(fixed) != nil {
+		return nil, h, 0, false // the next read reports any I/O error again
 	}
 	in := &c.in
-	r := wireReader{b: in.ahead.b[in.r:in.w]}
-	h = r.fixedHeader()
-	a = c.srv.apis.find(h.key)
-	if h.key != keyProduce || a == nil || !a.serves(h.version) {
+	r := wire.NewReader(in.buffer.b[in.r:in.w])
+	h = r.FixedHeader()
+	a = c.srv.apis.find(h.Key)
+	if h.Key != keyProduce || a == nil || !a.supports(h.Version) {
 		return nil, h, 0, false
 	}
-	need := fixed + max(int(r.int16()), 0)
-	flexible := a.isFlexible(h.version)
+	need := fixed + max(int(r.Int16()), 0)
+	flexible := a.isFlexible(h.Version)
 	if flexible {
 		need++ // an empty tag section
 	}
-	if need > streamHeader || in.fill(need) != nil {
+	if need > maxStreamedHeaderBytes || in.fill(need) != nil {
 		return nil, h, 0, false
 	}
-	if flexible && in.ahead.b[in.r+need-1] != 0 {
+	if flexible && in.buffer.b[in.r+need-1] != 0 {
 		return nil, h, 0, false
 	}
-	h.client = in.ahead.b[in.r+fixed:][:max(int(int16(binary.BigEndian.Uint16(in.ahead.b[in.r+fixed-2:]))), 0)]
+	h.ClientID = in.buffer.b[in.r+fixed:][:max(int(int16(binary.BigEndian.Uint16(in.buffer.b[in.r+fixed-2:]))), 0)]
 	in.r += need
 	return a, h, size - need, true
 }
 
-// streamProduce handles a produce request whose header has been read and whose body has size bytes. An error ends the connection.
-func (c *conn) streamProduce(a *api, h header, size int) error {
-	k := calls.Get().(*call)
-	*k = call{srv: c.srv, conn: c, api: a, version: h.version, correlation: h.correlation}
+// streamProduce reads and handles a Produce body of size bytes. An error closes the connection.
+func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
+	k := callPool.Get().(*call)
+	*k = call{srv: c.srv, conn: c, api: a, version: h.Version, correlationID: h.CorrelationID}
 	defer func() {
 		*k = call{}
-		calls.Put(k)
+		callPool.Put(k)
 	}()
-	s := bodyStream{c: c, left: size}
-	now := time.Now()
-	c.in.due = now.Add(requestTime + time.Duration(size/requestRate)*time.Second)
-	c.srv.requests.began(&c.in.lease, now, c.cutStalled)
+	s := bodyStream{c: c, remaining: size}
+	c.in.beginTransfer(size)
 	k.slot = c.newSlot()
 	p := newProduce(k)
-	if p.view.Quotas(c.caller.Tenant) != nil {
-		k.client = bytes.Clone(h.client)
+	if p.image.Quotas(c.caller.Tenant) != nil {
+		k.clientID = bytes.Clone(h.ClientID)
 	}
 	p.stream(&s, &c.caller)
-	s.skip(s.left) // bytes behind the last field are ignored
-	c.in.due = time.Time{}
-	c.srv.requests.arrived(&c.in.lease)
-	c.active = time.Now()
+	s.skip(s.remaining) // ignore trailing bytes
+	c.in.endTransfer()
+	c.lastRequest = time.Now()
 	p.countAppended(k)
 	if s.err != nil {
 		if c.srv.opts.SyncOnCommit {
-			p.commit() // what was appended stays, and readers wait for it
+			p.commit() // consumers are waiting for the batches already appended
 		}
 		p.release()
-		if errors.Is(s.err, errMalformed) {
-			c.srv.metrics.refuse(refusedMalformed)
+		if errors.Is(s.err, wire.ErrMalformed) {
+			c.srv.metrics.countRejection(rejectMalformed)
 		}
 		k.failure = errcode.InvalidRequest
-		k.drop()
+		k.skipResponse()
 		return s.err
 	}
-	if c.in.holdsRequest() {
+	if c.in.hasBufferedRequest() {
 		c.cork()
 	}
-	p.conclude(k)
+	p.finish(k)
 	return nil
 }
 
-// stream decodes the request and appends entry by entry. The stream says whether all went well.
-func (p *produce) stream(s *bodyStream, caller *Caller) {
+// stream decodes the request and appends each batch as it arrives. Read and decoding errors are left in s.err.
+func (p *produceOp) stream(s *bodyStream, caller *Caller) {
 	flexible := p.api.isFlexible(p.version)
 	n := s.length(flexible, false)
 	s.skip(max(n, 0))
 	p.acks = s.int16()
 	p.timeout = time.Duration(s.int32()) * time.Millisecond
-	refused := p.refusal(n >= 0)
+	requestErr := p.validate(n >= 0)
 	for range s.count(flexible, 2) {
 		if len(p.topics) >= maxProduceParts {
-			s.fail(errMalformed)
+			s.fail(wire.ErrMalformed)
 		}
 		if s.err != nil {
 			return
 		}
-		p.streamTopic(s, caller, refused, flexible)
+		p.streamTopic(s, caller, requestErr, flexible)
 	}
 	s.skipTags(flexible)
 }
 
-func (p *produce) streamTopic(s *bodyStream, caller *Caller, refused error, flexible bool) {
+func (p *produceOp) streamTopic(s *bodyStream, caller *Caller, requestErr error, flexible bool) {
 	p.topics = append(p.topics, produceTopic{})
 	t := &p.topics[len(p.topics)-1]
 	if p.version >= 13 {
-		copy(t.id[:], s.small(len(t.id)))
+		copy(t.id[:], s.next(len(t.id)))
 	} else {
 		t.nameFrom = len(p.names)
 		p.names = s.appendTo(p.names, max(s.length(flexible, false), 0))
@@ -132,15 +132,15 @@ func (p *produce) streamTopic(s *bodyStream, caller *Caller, refused error, flex
 	}
 	parts := max(s.count(flexible, 5), 0)
 	if s.err != nil || len(p.parts)+parts > maxProduceParts {
-		s.fail(errMalformed)
+		s.fail(wire.ErrMalformed)
 		return
 	}
 	var topic *cluster.Topic
-	err := refused
+	err := requestErr
 	if err == nil {
 		topic, err = p.resolve(caller, t)
 	}
-	t.name = nil // names may move
+	t.name = nil // p.names may be reallocated
 	for range parts {
 		part := p.addPart()
 		t.parts++
@@ -158,37 +158,37 @@ func (p *produce) streamTopic(s *bodyStream, caller *Caller, refused error, flex
 	s.skipTags(flexible)
 }
 
-// streamPart reads one entry's records and appends them.
-func (p *produce) streamPart(s *bodyStream, part *producePart, topic *cluster.Topic, n int) {
+// streamPart reads and appends the n bytes of records for one partition.
+func (p *produceOp) streamPart(s *bodyStream, part *producePart, topic *cluster.Topic, n int) {
 	var sum recordbatch.Summer
-	ref := s.buffer(n, &sum)
+	ref := s.readRecords(n, &sum)
 	if ref == nil {
 		return
 	}
 	p.appendPart(part, topic, broker.AppendInput{Records: ref.Bytes(), Owner: ref, Summed: true, Sum: sum.Sum()})
 	ref.Release()
-	p.srv.requests.free(&p.conn.in.lease)
+	p.srv.requestMemory.Release(&p.conn.in.memory)
 }
 
-// bodyStream takes Kafka's primitives off a request that is still arriving. Like wireReader it is bad for good after the first
-// failure: then it reads nothing and every value is zero.
+// bodyStream decodes Kafka primitives directly from the connection. As with wire.Reader, errors are sticky: after the
+// first one, every read returns zero.
 type bodyStream struct {
-	c    *conn
-	left int // bytes of the request that have not been taken
-	err  error
+	c         *conn
+	remaining int // unread bytes of the request
+	err       error
 }
 
 func (s *bodyStream) fail(err error) {
 	if s.err == nil {
 		s.err = err
 	}
-	s.left = 0
+	s.remaining = 0
 }
 
-// small returns the next n bytes, at most readAhead; valid until the next call.
-func (s *bodyStream) small(n int) []byte {
-	if n > s.left || s.err != nil {
-		s.fail(errMalformed)
+// next returns the next n bytes, which are valid until the next read. n must not exceed readBufferBytes.
+func (s *bodyStream) next(n int) []byte {
+	if n > s.remaining || s.err != nil {
+		s.fail(wire.ErrMalformed)
 		return nil
 	}
 	in := &s.c.in
@@ -196,21 +196,21 @@ func (s *bodyStream) small(n int) []byte {
 		s.fail(err)
 		return nil
 	}
-	b := in.ahead.b[in.r : in.r+n]
+	b := in.buffer.b[in.r : in.r+n]
 	in.r += n
-	s.left -= n
+	s.remaining -= n
 	return b
 }
 
 func (s *bodyStream) int16() int16 {
-	if b := s.small(2); b != nil {
+	if b := s.next(2); b != nil {
 		return int16(binary.BigEndian.Uint16(b))
 	}
 	return 0
 }
 
 func (s *bodyStream) int32() int32 {
-	if b := s.small(4); b != nil {
+	if b := s.next(4); b != nil {
 		return int32(binary.BigEndian.Uint32(b))
 	}
 	return 0
@@ -219,23 +219,24 @@ func (s *bodyStream) int32() int32 {
 func (s *bodyStream) uvarint() uint32 {
 	var b [5]byte
 	for i := range b {
-		one := s.small(1)
+		one := s.next(1)
 		if one == nil {
 			return 0
 		}
 		if b[i] = one[0]; b[i] < 0x80 {
-			r := wireReader{b: b[:i+1]}
-			if v := r.uvarint(); !r.bad {
+			r := wire.NewReader(b[:i+1])
+			if v := r.Uvarint(); !r.Failed() {
 				return v
 			}
 			break
 		}
 	}
-	s.fail(errMalformed)
+	s.fail(wire.ErrMalformed)
 	return 0
 }
 
-// length reads the length of a string (wide false) or of bytes or an array (wide true), -1 for null.
+// length reads a length prefix and returns -1 for null. wide selects the int32 prefix of bytes and arrays instead of
+// the int16 prefix of strings.
 func (s *bodyStream) length(flexible, wide bool) int {
 	n := 0
 	switch {
@@ -246,8 +247,8 @@ func (s *bodyStream) length(flexible, wide bool) int {
 	default:
 		n = int(s.int16())
 	}
-	if n < -1 || n > s.left {
-		s.fail(errMalformed)
+	if n < -1 || n > s.remaining {
+		s.fail(wire.ErrMalformed)
 	}
 	if s.err != nil {
 		return -1
@@ -255,11 +256,11 @@ func (s *bodyStream) length(flexible, wide bool) int {
 	return n
 }
 
-// count reads an array's count, of elements of at least least bytes each.
-func (s *bodyStream) count(flexible bool, least int) int {
+// count reads the length of an array whose elements occupy at least minElemBytes each.
+func (s *bodyStream) count(flexible bool, minElemBytes int) int {
 	n := s.length(flexible, true)
-	if n > s.left/least {
-		s.fail(errMalformed)
+	if n > s.remaining/minElemBytes {
+		s.fail(wire.ErrMalformed)
 		return 0
 	}
 	return n
@@ -270,8 +271,8 @@ func (s *bodyStream) skipTags(flexible bool) {
 		return
 	}
 	n := int64(s.uvarint())
-	if n > int64(s.left/2) {
-		s.fail(errMalformed)
+	if n > int64(s.remaining/2) {
+		s.fail(wire.ErrMalformed)
 	}
 	for i := int64(0); i < n && s.err == nil; i++ {
 		s.uvarint()
@@ -279,29 +280,29 @@ func (s *bodyStream) skipTags(flexible bool) {
 	}
 }
 
-// read takes up to len(dst) bytes, at least one.
+// read reads between 1 and len(dst) bytes, or 0 on error.
 func (s *bodyStream) read(dst []byte) int {
 	in := &s.c.in
-	dst = dst[:min(len(dst), s.left)]
+	dst = dst[:min(len(dst), s.remaining)]
 	n := 0
 	if have := in.w - in.r; have > 0 {
-		n = copy(dst, in.ahead.b[in.r:in.w])
+		n = copy(dst, in.buffer.b[in.r:in.w])
 		in.r += n
 	} else {
-		in.dropEmpty()
+		in.releaseIfEmpty()
 		var err error
-		if n, err = in.fetch(dst); err != nil {
+		if n, err = in.readSome(dst); err != nil {
 			s.fail(err)
 			return 0
 		}
 	}
-	s.left -= n
+	s.remaining -= n
 	return n
 }
 
 func (s *bodyStream) skip(n int) {
-	if n > s.left {
-		s.fail(errMalformed)
+	if n > s.remaining {
+		s.fail(wire.ErrMalformed)
 	}
 	var sink [4 << 10]byte
 	for n > 0 && s.err == nil {
@@ -312,37 +313,30 @@ func (s *bodyStream) skip(n int) {
 // appendTo appends the next n bytes to dst, which grows as they arrive.
 func (s *bodyStream) appendTo(dst []byte, n int) []byte {
 	for n > 0 && s.err == nil {
-		piece := s.small(min(n, readAhead))
+		piece := s.next(min(n, readBufferBytes))
 		dst = append(dst, piece...)
 		n -= len(piece)
 	}
 	return dst
 }
 
-// buffer reads the next n bytes into a buffer of their own, which the caller releases; nil if that failed. The buffer begins at what
-// the connection has shown itself to send, and doubles as bytes arrive. sum is given each piece as it comes.
-func (s *bodyStream) buffer(n int, sum *recordbatch.Summer) *buf.Ref {
+// readRecords reads n bytes into a new buffer and adds them to the checksum sum. The buffer grows as data arrives,
+// and the caller must release it. It returns nil on error.
+func (s *bodyStream) readRecords(n int, sum *recordbatch.Summer) *buf.Ref {
 	c := s.c
-	if n > s.left || s.err != nil {
-		s.fail(errMalformed)
+	if n > s.remaining || s.err != nil {
+		s.fail(wire.ErrMalformed)
 		return nil
 	}
-	ref, err := c.takeBuffer(min(n, max(unproven, 4*c.in.proven)))
+	ref, err := c.acquireBuffer(min(n, max(initialBufferBytes, 4*c.in.largestRequest)))
 	if err != nil {
 		s.fail(err)
 		return nil
 	}
 	for got := 0; got < n; {
-		if got == len(ref.Bytes()) {
-			larger, err := c.takeBuffer(min(n, 2*got))
-			if err != nil {
-				ref.Release()
-				s.fail(err)
-				return nil
-			}
-			copy(larger.Bytes(), ref.Bytes())
-			ref.Release()
-			ref = larger
+		if ref, err = c.growIfFull(ref, got, n); err != nil {
+			s.fail(err)
+			return nil
 		}
 		m := s.read(ref.Bytes()[got:])
 		if s.err != nil {
@@ -352,6 +346,6 @@ func (s *bodyStream) buffer(n int, sum *recordbatch.Summer) *buf.Ref {
 		sum.Add(ref.Bytes()[got : got+m])
 		got += m
 	}
-	c.in.proven = max(c.in.proven, n)
+	c.in.largestRequest = max(c.in.largestRequest, n)
 	return ref
 }

@@ -5,16 +5,15 @@ import (
 	"encoding/binary"
 	"math/rand/v2"
 	"testing"
-	"time"
-
-	"github.com/google/go-cmp/cmp"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/google/go-cmp/cmp"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// largeProduce is a request over two topics, one of them unknown, with batches small and large: 300 KiB in all.
+// largeProduce returns a 300 kB request with batches of mixed sizes for one known and one unknown topic.
 func largeProduce(t *testing.T, version int16, known, unknown *cluster.Topic) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.SetVersion(version)
@@ -39,20 +38,20 @@ func largeProduce(t *testing.T, version int16, known, unknown *cluster.Topic) *k
 	return req
 }
 
-func TestStreamedProduceAnswersAsTheWholeOne(t *testing.T) {
+func TestStreamedProduceMatchesBuffered(t *testing.T) {
 	for version := int16(3); version <= 13; version++ {
-		var answers []kmsg.Response
+		var responses []kmsg.Response
 		for _, pieces := range []int{0, 1, 7} {
 			h := newHarness(t, nil)
-			topic := h.node.add("ns", "a.b", 3)
+			topic := h.backend.addTopic("ns", "a.b", 3)
 			c := h.dial()
 			req := largeProduce(t, version, topic, &cluster.Topic{ID: [16]byte{9}})
-			if pieces == 0 { // a client id too long for a streamed header
-				b := encodeAs(req, 5, string(make([]byte, 2*streamHeader)))
+			if pieces == 0 { // a long client ID forces the buffered path
+				b := encodeWithClientID(req, 5, string(make([]byte, 2*maxStreamedHeaderBytes)))
 				c.write(b)
 			} else {
 				b := encode(req, 5)
-				if len(b) < streamFrom {
+				if len(b) < minStreamedBytes {
 					t.Fatalf("request of %d bytes would not be streamed", len(b))
 				}
 				random := rand.New(rand.NewPCG(1, uint64(pieces)))
@@ -63,56 +62,54 @@ func TestStreamedProduceAnswersAsTheWholeOne(t *testing.T) {
 				}
 				c.write(b)
 			}
-			answers = append(answers, c.receive(req, 5))
+			responses = append(responses, c.receive(req, 5))
 			for p, want := range []int64{2, 1, 1} {
-				if end := h.node.shard(topic, int32(p)).Bounds().End; int64(end) != want {
+				if end := h.backend.shard(topic, int32(p)).Bounds().End; int64(end) != want {
 					t.Errorf("v%d in %d pieces: partition %d ends at %d, want %d", version, pieces, p, end, want)
 				}
 			}
-			// The connection is in step: a small request follows.
-			if got := c.ask(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse); len(got.Brokers) == 0 {
-				t.Errorf("v%d: no answer after the streamed request", version)
+			// A follow-up request checks that the framing is intact.
+			if got := c.roundTrip(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse); len(got.Brokers) == 0 {
+				t.Errorf("v%d: invalid Metadata response after the streamed request", version)
 			}
 		}
-		for _, got := range answers[1:] {
-			if diff := cmp.Diff(answers[0], got, cmp.AllowUnexported(kmsg.Tags{})); diff != "" {
+		for _, got := range responses[1:] {
+			if diff := cmp.Diff(responses[0], got, cmp.AllowUnexported(kmsg.Tags{})); diff != "" {
 				t.Errorf("v%d (-whole +streamed):\n%s", version, diff)
 			}
 		}
 	}
 }
 
-func encodeAs(req kmsg.Request, correlation int32, client string) []byte {
-	return kmsg.NewRequestFormatter(kmsg.FormatterClientID(client)).AppendRequest(nil, req, correlation)
-}
-
-func TestStreamedProduceKeepsTheOrderOfAnswers(t *testing.T) {
+func TestStreamedProducePreservesResponseOrder(t *testing.T) {
 	h := newHarness(t, nil)
-	topic := h.node.add("ns", "a.b", 3)
+	topic := h.backend.addTopic("ns", "a.b", 3)
 	c := h.dial()
 	req := largeProduce(t, 9, topic, topic)
-	silent := largeProduce(t, 9, topic, topic)
-	silent.Acks = 0
-	silent.Topics = silent.Topics[2:]
-	silent.Topics[0].Partitions[0].Records = makeBatch(t, 1, make([]byte, 2*streamFrom))
+	acksZero := largeProduce(t, 9, topic, topic)
+	acksZero.Acks = 0
+	acksZero.Topics = acksZero.Topics[2:]
+	acksZero.Topics[0].Partitions[0].Records = makeBatch(t, 1, make([]byte, 2*minStreamedBytes))
 	meta := kmsg.NewPtrMetadataRequest()
-	c.write(bytes.Join([][]byte{encode(meta, 1), encode(req, 2), encode(silent, 3), encode(meta, 4), encode(req, 5)}, nil))
+	c.write(bytes.Join([][]byte{
+		encode(meta, 1), encode(req, 2), encode(acksZero, 3), encode(meta, 4), encode(req, 5),
+	}, nil))
 	c.receive(meta, 1)
 	c.receive(req, 2)
 	c.receive(meta, 4)
 	c.receive(req, 5)
-	if end := h.node.shard(topic, 0).Bounds().End; end != 5 {
+	if end := h.backend.shard(topic, 0).Bounds().End; end != 5 {
 		t.Errorf("partition 0 ends at %d, want 5", end)
 	}
 }
 
-func TestStreamedProduceRefusedAsAWhole(t *testing.T) {
+func TestStreamedProduceRequestLevelErrors(t *testing.T) {
 	h := newHarness(t, nil)
-	topic := h.node.add("ns", "a.b", 3)
+	topic := h.backend.addTopic("ns", "a.b", 3)
 	c := h.dial()
 	req := largeProduce(t, 9, topic, topic)
 	req.Acks = 2
-	resp := c.ask(req).(*kmsg.ProduceResponse)
+	resp := c.roundTrip(req).(*kmsg.ProduceResponse)
 	for _, tp := range resp.Topics {
 		for _, p := range tp.Partitions {
 			if p.ErrorCode != errcode.InvalidRequiredAcks.Kafka() {
@@ -120,21 +117,21 @@ func TestStreamedProduceRefusedAsAWhole(t *testing.T) {
 			}
 		}
 	}
-	if end := h.node.shard(topic, 0).Bounds().End; end != 0 {
+	if end := h.backend.shard(topic, 0).Bounds().End; end != 0 {
 		t.Errorf("partition 0 ends at %d, want 0", end)
 	}
 	req.Acks = -1
 	id := "tx"
 	req.TransactionID = &id
-	resp = c.ask(req).(*kmsg.ProduceResponse)
+	resp = c.roundTrip(req).(*kmsg.ProduceResponse)
 	if got := resp.Topics[0].Partitions[0].ErrorCode; got != errcode.UnauthorizedTransactionalID.Kafka() {
 		t.Errorf("transactional: error %d, want 53", got)
 	}
 }
 
-func TestStreamedProduceOfAcksZeroClosesOnFailure(t *testing.T) {
+func TestStreamedProduceAcksZeroClosesOnFailure(t *testing.T) {
 	h := newHarness(t, nil)
-	topic := h.node.add("ns", "a.b", 3)
+	topic := h.backend.addTopic("ns", "a.b", 3)
 	c := h.dial()
 	req := largeProduce(t, 9, topic, topic)
 	req.Acks = 0
@@ -150,68 +147,62 @@ func TestStreamedProduceMalformed(t *testing.T) {
 	frame := func(b []byte, size int) []byte {
 		return append(binary.BigEndian.AppendUint32(nil, uint32(size)), b...)
 	}
-	const size = 2 * streamFrom
+	const size = 2 * minStreamedBytes
 	head := []byte{0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0} // no transactional id, acks -1, timeout 0
 	pad := make([]byte, size)
 	cases := map[string][]byte{
-		"topics beyond the bytes": body(func(b []byte) []byte { return append(append(b, head...), 0x7f, 0xff, 0xff, 0xff) }),
-		"negative count":          body(func(b []byte) []byte { return append(append(b, head...), 0x80, 0, 0, 0) }),
-		"records beyond the bytes": body(func(b []byte) []byte {
+		"topic count exceeds the input": body(func(b []byte) []byte {
+			return append(append(b, head...), 0x7f, 0xff, 0xff, 0xff)
+		}),
+		"negative count": body(func(b []byte) []byte {
+			return append(append(b, head...), 0x80, 0, 0, 0)
+		}),
+		"records length exceeds the input": body(func(b []byte) []byte {
 			return append(append(b, head...), 0, 0, 0, 1, 0, 1, 'a', 0, 0, 0, 1, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff)
 		}),
-		"partitions beyond the bytes": body(func(b []byte) []byte { return append(append(b, head...), 0, 0, 0, 1, 0, 1, 'a', 0x10, 0, 0, 0) }),
-		"name beyond the bytes":       body(func(b []byte) []byte { return append(append(b, head...), 0, 0, 0, 1, 0x80, 1) }),
+		"partition count exceeds the input": body(func(b []byte) []byte {
+			return append(append(b, head...), 0, 0, 0, 1, 0, 1, 'a', 0x10, 0, 0, 0)
+		}),
+		"invalid name length": body(func(b []byte) []byte {
+			return append(append(b, head...), 0, 0, 0, 1, 0x80, 1)
+		}),
 	}
 	for name, b := range cases {
 		t.Run(name, func(t *testing.T) {
 			h := newHarness(t, nil)
-			h.node.add("default", "a", 1)
+			h.backend.addTopic("default", "a", 1)
 			c := h.dial()
 			c.write(frame(append(b, pad[:size-len(b)]...), size))
 			c.wantClosedOrReset()
-			h.dial().ask(kmsg.NewPtrMetadataRequest())
+			h.dial().roundTrip(kmsg.NewPtrMetadataRequest())
 		})
 	}
 }
 
-// wantClosedOrReset is wantClosed for a server that leaves bytes unread.
-func (c *client) wantClosedOrReset() {
-	c.t.Helper()
-	_ = c.nc.SetReadDeadline(time.Now().Add(time.Minute))
-	if n, err := c.nc.Read(make([]byte, 64)); n > 0 || err == nil {
-		c.t.Fatalf("read %d bytes, %v; want the connection closed", n, err)
-	}
-}
-
-func TestStreamedProduceCutOff(t *testing.T) {
+func TestTruncatedProduceAppendsCompleteBatches(t *testing.T) {
 	h := newHarness(t, nil)
-	topic := h.node.add("ns", "a.b", 3)
+	topic := h.backend.addTopic("ns", "a.b", 3)
 	c := h.dial()
 	b := encode(largeProduce(t, 9, topic, topic), 1)
 	c.write(b[:len(b)-20_000])
-	// What arrived whole is appended, without waiting for the rest.
-	eventually(t, "batches of the part that arrived", func() bool { return h.node.shard(topic, 2).Bounds().End == 1 })
+	// Complete batches are appended before the rest of the request arrives.
+	testutil.Eventually(t, "the received batches are appended", func() bool {
+		return h.backend.shard(topic, 2).Bounds().End == 1
+	})
 	if err := c.nc.Close(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "connection forgotten", func() bool { return h.srv.open() == 0 })
+	testutil.Eventually(t, "the connection is removed", func() bool { return h.srv.numConns() == 0 })
 }
 
-// open is how many connections the server knows.
-func (s *Server) open() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.conns.n
-}
-
-func TestCutStreamCommitsWhatItAppended(t *testing.T) {
+func TestTruncatedProduceCommitsAppendedBatches(t *testing.T) {
 	h := newHarness(t, func(o *Options) { o.SyncOnCommit = true })
-	topic := h.node.add("ns", "a.b", 3)
-	sh := h.node.shard(topic, 0)
+	topic := h.backend.addTopic("ns", "a.b", 3)
+	sh := h.backend.shard(topic, 0)
 	b := encode(largeProduce(t, 9, topic, &cluster.Topic{ID: [16]byte{9}}), 1)
 	c := h.dial()
 	c.write(b[:280_000])
-	eventually(t, "the first batch is appended", func() bool { return sh.Bounds().End > 0 })
+	testutil.Eventually(t, "the first batch is appended", func() bool { return sh.Bounds().End > 0 })
 	c.nc.Close()
-	eventually(t, "it is committed", func() bool { return sh.commits.Load() > 0 })
+	testutil.Eventually(t, "the batch is committed", func() bool { return sh.commits.Load() > 0 })
 }

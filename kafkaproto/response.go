@@ -5,63 +5,61 @@ import (
 	"sync"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
 )
 
-// response is one answer, ready to be written: encoded bytes, with stored bytes spliced in where fetch has some. The
-// stored bytes are never copied.
+// response is an encoded response. The record batches of a Fetch response are kept as separate chunks and spliced in
+// by a vectored write, so they are never copied.
 type response struct {
-	head   []byte         // begins with the frame's size
-	cuts   []int          // chunk i goes before head[cuts[i]:]; ascending
-	chunks []broker.Chunk // released after the write
-	stored int            // bytes in chunks
-	charge int64          // what the answers budget gets back after the write
+	head       []byte         // everything except the chunks, starting with the length prefix
+	spliceAt   []int          // chunk i is written before head[spliceAt[i]:]; ascending
+	chunks     []broker.Chunk // released after the write
+	chunkBytes int            // total size of chunks
+	charge     int64          // response memory to release after the write
 }
 
-var responses = sync.Pool{New: func() any { return &response{head: make([]byte, 0, smallResponse)} }}
+var responsePool = sync.Pool{New: func() any { return &response{head: make([]byte, 0, initialResponseBytes)} }}
 
 const (
-	smallResponse = 512
-	// keptResponse is the largest head that goes back to the pool, so that one huge listing does not stay in memory.
-	keptResponse = 64 << 10
+	initialResponseBytes = 512
+	// maxPooledResponseBytes is the largest response buffer that is returned to the pool.
+	maxPooledResponseBytes = 64 << 10
 )
 
-func newResponse() *response {
-	r := responses.Get().(*response)
-	return r
-}
+func newResponse() *response { return responsePool.Get().(*response) }
 
-// begin writes the frame size's place and the response header: the correlation id, and an empty tag section where the API's
-// version is flexible. ApiVersions has the short header in all versions, since its reader does not know them yet.
-func (r *response) begin(correlation int32, a *api, version int16) {
+// begin appends a placeholder for the length prefix and the response header. The ApiVersions header never has tagged
+// fields, because the client parses it before it knows the supported versions.
+func (r *response) begin(correlationID int32, a *api, version int16) {
 	r.head = append(r.head, 0, 0, 0, 0)
-	r.head = binary.BigEndian.AppendUint32(r.head, uint32(correlation))
+	r.head = binary.BigEndian.AppendUint32(r.head, uint32(correlationID))
 	if a.isFlexible(version) && a.key != keyAPIVersions {
 		r.head = append(r.head, 0)
 	}
 }
 
-// splice puts chunks at the present end of the encoded bytes.
+// splice inserts chunks after the bytes encoded so far.
 func (r *response) splice(chunks []broker.Chunk) {
 	for _, c := range chunks {
-		r.cuts = append(r.cuts, len(r.head))
+		r.spliceAt = append(r.spliceAt, len(r.head))
 		r.chunks = append(r.chunks, c)
-		r.stored += len(c.Data)
+		r.chunkBytes += len(c.Data)
 	}
 }
 
-// size is the whole length on the wire.
-func (r *response) size() int { return len(r.head) + r.stored }
+// size returns the length of the response on the wire.
+func (r *response) size() int { return len(r.head) + r.chunkBytes }
 
-// seal writes the frame's size.
+// seal fills in the length prefix.
 func (r *response) seal() {
 	binary.BigEndian.PutUint32(r.head, uint32(r.size()-4))
 }
 
-// appendTo adds the response's pieces in wire order to vecs.
+// appendTo appends the response's buffers to vecs in wire order.
 func (r *response) appendTo(vecs [][]byte) [][]byte {
 	from := 0
 	for i, c := range r.chunks {
-		if at := r.cuts[i]; at > from {
+		if at := r.spliceAt[i]; at > from {
 			vecs = append(vecs, r.head[from:at])
 			from = at
 		}
@@ -75,19 +73,22 @@ func (r *response) appendTo(vecs [][]byte) [][]byte {
 	return vecs
 }
 
-// release gives everything back after the write, or instead of it.
-func (r *response) release(answers *budget) {
+// release frees the response's chunks and memory charge and returns it to the pool.
+func (r *response) release(memory *budget.Budget) {
 	for i := range r.chunks {
 		r.chunks[i].Ref.Release()
 	}
 	clear(r.chunks)
-	answers.put(r.charge)
-	if cap(r.head) > keptResponse || cap(r.chunks) > keptChunks {
+	if r.charge != 0 {
+		memory.Release(r.charge)
+	}
+	if cap(r.head) > maxPooledResponseBytes || cap(r.chunks) > maxPooledChunks {
 		return
 	}
-	r.head, r.cuts, r.chunks = r.head[:0], r.cuts[:0], r.chunks[:0]
-	r.stored, r.charge = 0, 0
-	responses.Put(r)
+	r.head, r.spliceAt, r.chunks = r.head[:0], r.spliceAt[:0], r.chunks[:0]
+	r.chunkBytes, r.charge = 0, 0
+	responsePool.Put(r)
 }
 
-const keptChunks = 1024
+// maxPooledChunks is the largest chunk capacity of a response or fetchOp that is returned to its pool.
+const maxPooledChunks = 1024

@@ -2,59 +2,61 @@ package kafkaproto
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"reflect"
 	"time"
 
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
-
-	"github.com/felixlog/felix/internal/errcode"
 )
 
-// SaslHandshake, versions 0 and 1: after version 0 the tokens travel as bare frames, after version 1 in SaslAuthenticate.
+// SaslHandshake, versions 0 and 1: tokens follow as raw frames (v0) or in SaslAuthenticate (v1).
 //
 // SaslAuthenticate, versions 0 to 2:
 //
 //	1  session_lifetime_ms
 //	2  flexible
 //
-// PLAIN is the one mechanism. A credential with an end makes the session end with it: clients that know KIP-368 authenticate
-// again on the same connection before then, others are closed at their next request.
+// PLAIN is the only mechanism. A session expires with its credential. Clients that support KIP-368 reauthenticate
+// before then, and others are disconnected at their next request.
 //
-// Same as Kafka: a failed authentication is answered after 100 ms, during which nothing is read from that connection, and
-// closes it.
+// As in Kafka, a failed authentication pauses the connection for 100 ms, then sends the error and closes it.
 
 const (
 	mechanismPlain = "PLAIN"
-	// failedAuthDelay slows guessing (connection.failed.authentication.delay.ms).
+	// failedAuthDelay slows down password guessing (Kafka: connection.failed.authentication.delay.ms).
 	failedAuthDelay = 100 * time.Millisecond
 )
 
-// saslState is what a connection knows of its authentication. Connections that never begin one have none.
+// saslState is a connection's SASL state. It is allocated at the first handshake.
 type saslState struct {
-	handshaken bool      // a mechanism was chosen and the next token is awaited
-	raw        bool      // that token comes as a bare frame
-	done       bool      // authenticated at least once
-	expires    time.Time // of the credential; zero: never
+	awaitingToken bool      // the handshake has selected a mechanism
+	raw           bool      // the token has no request header (SaslHandshake v0)
+	done          bool      // authenticated at least once
+	expires       time.Time // when the credential expires; zero means never
 }
 
-func (s *saslState) expectsRawToken() bool { return s != nil && s.raw && s.handshaken }
+// expectsRawToken reports whether the next frame is a SASL token without a request header. The receiver may be nil.
+func (s *saslState) expectsRawToken() bool { return s != nil && s.raw && s.awaitingToken }
 
-// expired reports whether the connection outlived its credential.
-func (c *conn) expired() bool {
+// sessionExpired reports whether the connection's credential has expired.
+func (c *conn) sessionExpired() bool {
 	return c.sasl != nil && !c.sasl.expires.IsZero() && c.srv.opts.Now().After(c.sasl.expires)
 }
 
-// mayAuthenticate: connections that are authenticated for good may not do so again.
+// mayAuthenticate reports whether a SASL handshake is allowed. Reauthentication is allowed only if the credential has
+// an expiry.
 func (c *conn) mayAuthenticate() bool {
 	return c.srv.opts.Verifier != nil && (c.sasl == nil || !c.sasl.done || !c.sasl.expires.IsZero())
 }
 
 func handleSASLHandshake(c *call) {
-	resp := c.response().(*kmsg.SASLHandshakeResponse)
+	resp := c.emptyResponse().(*kmsg.SASLHandshakeResponse)
 	if c.srv.opts.Verifier != nil {
 		resp.SupportedMechanisms = []string{mechanismPlain}
 	}
@@ -69,17 +71,17 @@ func handleSASLHandshake(c *call) {
 		if c.conn.sasl == nil {
 			c.conn.sasl = new(saslState)
 		}
-		c.conn.sasl.handshaken, c.conn.sasl.raw = true, c.version == 0
+		c.conn.sasl.awaitingToken, c.conn.sasl.raw = true, c.version == 0
 		c.reply(resp)
 	}
 }
 
 func handleSASLAuthenticate(c *call) {
-	resp := c.response().(*kmsg.SASLAuthenticateResponse)
-	if s := c.conn.sasl; s == nil || !s.handshaken {
-		text := "SaslAuthenticate without a SaslHandshake that chose a mechanism"
+	resp := c.emptyResponse().(*kmsg.SASLAuthenticateResponse)
+	if s := c.conn.sasl; s == nil || !s.awaitingToken {
+		text := "SaslAuthenticate requires a successful SaslHandshake"
 		resp.ErrorCode, resp.ErrorMessage = c.kindCode(errcode.IllegalSASLState), &text
-		if c.conn.ready {
+		if c.conn.authenticated {
 			c.reply(resp)
 			return
 		}
@@ -90,7 +92,7 @@ func handleSASLAuthenticate(c *call) {
 	if err != nil {
 		text := c.conn.authFailureText(err)
 		resp.ErrorCode, resp.ErrorMessage = c.kindCode(errcode.AuthenticationFailed), &text
-		c.srv.rest(failedAuthDelay)
+		c.srv.sleep(failedAuthDelay)
 		c.replyThenClose(resp)
 		return
 	}
@@ -99,11 +101,12 @@ func handleSASLAuthenticate(c *call) {
 	c.reply(resp)
 }
 
-// rawToken handles a bare token frame. The answer is one too: empty for success, none at all for failure.
-func (c *conn) rawToken(token []byte) {
+// handleRawToken handles the token that follows SaslHandshake v0. It responds with an empty frame on success and
+// closes the connection on failure.
+func (c *conn) handleRawToken(token []byte) {
 	if _, err := c.authenticate(token); err != nil {
-		c.srv.rest(failedAuthDelay)
-		c.shut(err)
+		c.srv.sleep(failedAuthDelay)
+		c.close(err)
 		return
 	}
 	r := newResponse()
@@ -111,15 +114,15 @@ func (c *conn) rawToken(token []byte) {
 	c.complete(c.newSlot(), r)
 }
 
-// authenticate checks one PLAIN message and on success makes its identity the connection's. It returns the time that the
-// credential has left, 0 for no end. The handshake is used up either way.
+// authenticate verifies a PLAIN message and sets the connection's identity. It returns the credential's remaining
+// lifetime, or 0 if it never expires. Each attempt requires a new handshake.
 func (c *conn) authenticate(token []byte) (lifetime time.Duration, err error) {
-	c.sasl.handshaken = false
+	c.sasl.awaitingToken = false
 	user, password, err := parsePlain(token)
 	if err != nil {
 		return 0, err
 	}
-	id, err := c.srv.opts.Verifier.VerifyPlain(c.srv.life, user, password)
+	id, err := c.srv.opts.Verifier.VerifyPlain(c.srv.ctx, user, password)
 	if err != nil {
 		return 0, err
 	}
@@ -129,23 +132,24 @@ func (c *conn) authenticate(token []byte) (lifetime time.Duration, err error) {
 	if err := c.checkCertificate(&id); err != nil {
 		return 0, err
 	}
-	if c.sasl.done && (id.Caller.Tenant != c.caller.Tenant || id.Caller.Principal != c.caller.Principal || id.Caller.Incarnation != c.caller.Incarnation) {
-		return 0, errcode.New(errcode.AuthenticationFailed, "the principal changed on a connection that was authenticated already")
+	if c.sasl.done && (id.Caller.Tenant != c.caller.Tenant || id.Caller.Principal != c.caller.Principal ||
+		id.Caller.Incarnation != c.caller.Incarnation) {
+		return 0, errcode.New(errcode.AuthenticationFailed, "the principal changed during reauthentication")
 	}
 	if !id.Expires.IsZero() {
 		if lifetime = id.Expires.Sub(c.srv.opts.Now()); lifetime < time.Millisecond {
 			return 0, errcode.New(errcode.AuthenticationFailed, "the token has expired")
 		}
 	}
-	c.caller, c.ready = id.Caller, true
-	c.mark(&tenantMark{id.Caller.Tenant, id.Caller.Incarnation})
+	c.caller, c.authenticated = id.Caller, true
+	c.setTenant(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
 	c.sasl.done, c.sasl.expires = true, id.Expires
 	return lifetime, nil
 }
 
-// checkCertificate has the client's certificate be issued to whom its credential belongs to, if certificates are bound: as the credential
-// itself says, or else by the URI felix:principal:<principal>, exactly, or by a DNS name or an address that the principal matches as a
-// server's name would. On a plaintext listener there is nothing to bind to. Source: security rules 6.2.
+// checkCertificate enforces Options.BindCertificates on a TLS connection. It uses id.CheckCertificate if set.
+// Otherwise the certificate must have the URI felix:principal:<principal>, or a DNS name or IP address that matches
+// the principal by hostname rules.
 func (c *conn) checkCertificate(id *Identity) error {
 	tc, ok := c.nc.(*tls.Conn)
 	if !ok || !c.srv.opts.BindCertificates {
@@ -153,7 +157,8 @@ func (c *conn) checkCertificate(id *Identity) error {
 	}
 	certs := tc.ConnectionState().PeerCertificates // verified by the handshake
 	if len(certs) == 0 {
-		return errcode.New(errcode.AuthenticationFailed, "there is no client certificate, and credentials are bound to theirs")
+		return errcode.New(errcode.AuthenticationFailed,
+			"a client certificate is required because credentials are bound to certificates")
 	}
 	if id.CheckCertificate != nil {
 		return id.CheckCertificate(certs[0])
@@ -161,9 +166,10 @@ func (c *conn) checkCertificate(id *Identity) error {
 	if isIssuedTo(certs[0], id.Caller.Principal) {
 		return nil
 	}
-	return errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to somebody else")
+	return errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
 }
 
+// isIssuedTo reports whether one of cert's subject alternative names identifies principal.
 func isIssuedTo(cert *x509.Certificate, principal string) bool {
 	for _, uri := range cert.URIs {
 		if uri.String() == principalURI+principal {
@@ -173,10 +179,11 @@ func isIssuedTo(cert *x509.Certificate, principal string) bool {
 	return principal != "" && cert.VerifyHostname(principal) == nil
 }
 
-// principalURI is what the URI of a certificate has before the principal.
+// principalURI is the prefix of a certificate URI that identifies a principal.
 const principalURI = "felix:principal:"
 
-// authFailureText is what the client may read about err, which is logged and counted. It never names what was sent.
+// authFailureText logs and counts an authentication failure and returns the message for the client, which never
+// includes the credential.
 func (c *conn) authFailureText(err error) string {
 	c.srv.metrics.authFailures.Inc()
 	reason := "the server cannot check credentials now"
@@ -191,7 +198,7 @@ func (c *conn) authFailureText(err error) string {
 
 var errPlain = errcode.New(errcode.AuthenticationFailed, "malformed PLAIN message")
 
-// parsePlain reads "[authzid] NUL authcid NUL passwd" (RFC 4616). A non-empty authorization id must be the user's own.
+// parsePlain parses "[authzid] NUL authcid NUL passwd" (RFC 4616). A non-empty authzid must equal authcid.
 func parsePlain(token []byte) (user, password string, err error) {
 	parts := bytes.Split(token, []byte{0})
 	if len(parts) != 3 || len(parts[1]) == 0 || len(parts[2]) == 0 {
@@ -203,24 +210,24 @@ func parsePlain(token []byte) (user, password string, err error) {
 	return string(parts[1]), string(parts[2]), nil
 }
 
-// errIllegalState ends a connection that asked for something between handshake and token.
+// errIllegalState closes a connection that sent another request in the middle of SASL authentication.
 var errIllegalState = errors.New("request between SASL handshake and token")
 
-// replyIllegalState answers a request that came between handshake and token with error 34, where that API's answer has a place for
-// it, and closes the connection.
+// replyIllegalState rejects a request sent in the middle of SASL authentication. It responds with ILLEGAL_SASL_STATE
+// if the response has an error field, and closes the connection.
 func (c *call) replyIllegalState() {
 	c.failure = errcode.IllegalSASLState
 	code := errcode.IllegalSASLState.Kafka()
 	if c.req == nil {
-		c.drop()
-		c.conn.shut(errIllegalState)
+		c.skipResponse()
+		c.conn.close(errIllegalState)
 		return
 	}
-	resp := c.response()
-	if m, ok := resp.(*kmsg.MetadataResponse); ok { // has an error of its own from version 13 on only
-		for _, asked := range c.req.(*kmsg.MetadataRequest).Topics {
+	resp := c.emptyResponse()
+	if m, ok := resp.(*kmsg.MetadataResponse); ok { // no top-level error before version 13
+		for _, requested := range c.req.(*kmsg.MetadataRequest).Topics {
 			t := kmsg.NewMetadataResponseTopic()
-			t.Topic, t.TopicID, t.ErrorCode = asked.Topic, asked.TopicID, code
+			t.Topic, t.TopicID, t.ErrorCode = requested.Topic, requested.TopicID, code
 			t.Partitions = []kmsg.MetadataResponseTopicPartition{}
 			m.Topics = append(m.Topics, t)
 		}
@@ -229,4 +236,30 @@ func (c *call) replyIllegalState() {
 		top.SetInt(int64(code))
 	}
 	c.replyThenClose(resp)
+}
+
+// Caller is the tenant, principal and permissions of a client. See broker.Caller.
+type Caller = broker.Caller
+
+// Identity is the result of verifying a credential.
+type Identity struct {
+	Caller Caller
+	// Expires is when the credential expires, or zero if it never does. A connection that does not reauthenticate by
+	// then is closed (KIP-368).
+	Expires time.Time
+	// CheckCertificate returns an AuthenticationFailed error if the client certificate does not belong to the
+	// principal. It is called only on TLS connections with Options.BindCertificates. If it is nil, the certificate's
+	// names are compared with the principal.
+	CheckCertificate func(*x509.Certificate) error
+}
+
+// Verifier checks SASL credentials. Implementations are safe for concurrent use.
+type Verifier interface {
+	// VerifyPlain checks a SASL PLAIN user name and password. The user name is the tenant, and the server rejects an
+	// identity for any other tenant. The returned Caller.Incarnation must be that of the tenant that the credential
+	// was checked against.
+	//
+	// The text of an AuthenticationFailed error is sent to the client. Other errors are logged, and the client gets a
+	// generic message. Errors must not contain the password.
+	VerifyPlain(ctx context.Context, user, password string) (Identity, error)
 }

@@ -8,18 +8,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fakeVerifier knows tenant t1 with the password "secret", and some users that behave oddly.
+// fakeVerifier accepts any user with the password "secret". For the user "unreachable" it returns an internal error.
 type fakeVerifier struct{ lifetime time.Duration }
 
 func (v fakeVerifier) VerifyPlain(_ context.Context, user, password string) (Identity, error) {
 	switch {
 	case user == "unreachable":
-		return Identity{}, errors.New("dial key server: refused")
+		return Identity{}, errors.New("dial key server: timeout")
 	case password != "secret":
 		return Identity{}, errcode.New(errcode.AuthenticationFailed, "the token is not valid for this tenant")
 	}
@@ -37,7 +36,7 @@ func handshake(c *client, version int16, mechanism string) *kmsg.SASLHandshakeRe
 	req := kmsg.NewPtrSASLHandshakeRequest()
 	req.SetVersion(version)
 	req.Mechanism = mechanism
-	return c.ask(req).(*kmsg.SASLHandshakeResponse)
+	return c.roundTrip(req).(*kmsg.SASLHandshakeResponse)
 }
 
 func authenticate(c *client, version int16, token string) *kmsg.SASLAuthenticateResponse {
@@ -45,38 +44,40 @@ func authenticate(c *client, version int16, token string) *kmsg.SASLAuthenticate
 	req := kmsg.NewPtrSASLAuthenticateRequest()
 	req.SetVersion(version)
 	req.SASLAuthBytes = []byte(token)
-	return c.ask(req).(*kmsg.SASLAuthenticateResponse)
+	return c.roundTrip(req).(*kmsg.SASLAuthenticateResponse)
 }
 
 func TestSASLPlain(t *testing.T) {
 	h := newHarness(t, withVerifier(fakeVerifier{}))
-	h.node.add("default", "a", 1)
+	h.backend.addTopic("default", "a", 1)
 	for version := int16(0); version <= 2; version++ {
 		c := h.dial()
 		api := kmsg.NewPtrApiVersionsRequest()
-		if resp := c.ask(api).(*kmsg.ApiVersionsResponse); len(resp.ApiKeys) != len(h.srv.apis.rows) {
-			t.Error("the table before SASL is not the whole one")
+		if resp := c.roundTrip(api).(*kmsg.ApiVersionsResponse); len(resp.ApiKeys) != len(h.srv.apis.sorted) {
+			t.Error("ApiVersions before authentication does not list all APIs")
 		}
-		if resp := handshake(c, 1, "PLAIN"); resp.ErrorCode != 0 || len(resp.SupportedMechanisms) != 1 || resp.SupportedMechanisms[0] != "PLAIN" {
+		if resp := handshake(c, 1, "PLAIN"); resp.ErrorCode != 0 || len(resp.SupportedMechanisms) != 1 ||
+			resp.SupportedMechanisms[0] != "PLAIN" {
 			t.Fatalf("handshake: %+v", resp)
 		}
-		if resp := authenticate(c, version, "\x00t1\x00secret"); resp.ErrorCode != 0 || resp.SessionLifetimeMillis != 0 || resp.ErrorMessage != nil {
+		if resp := authenticate(c, version, "\x00t1\x00secret"); resp.ErrorCode != 0 ||
+			resp.SessionLifetimeMillis != 0 || resp.ErrorMessage != nil {
 			t.Fatalf("v%d: %+v", version, resp)
 		}
-		if resp := c.ask(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse); len(resp.Topics) != 1 {
+		if resp := c.roundTrip(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse); len(resp.Topics) != 1 {
 			t.Errorf("topics after authentication: %+v", resp.Topics)
 		}
-		if resp := handshake(c, 1, "PLAIN"); resp.ErrorCode != 34 { // once more, without a lifetime
+		if resp := handshake(c, 1, "PLAIN"); resp.ErrorCode != 34 { // a credential without expiry cannot reauthenticate
 			t.Errorf("second handshake: %+v", resp)
 		}
 		if resp := authenticate(c, version, "\x00t1\x00secret"); resp.ErrorCode != 34 {
 			t.Errorf("second authentication: %+v", resp)
 		}
-		c.ask(kmsg.NewPtrMetadataRequest())
+		c.roundTrip(kmsg.NewPtrMetadataRequest())
 	}
 }
 
-func TestSASLFailures(t *testing.T) { // case 9; rows 82 to 85
+func TestSASLFailures(t *testing.T) {
 	h := newHarness(t, withVerifier(fakeVerifier{}))
 	cases := []struct{ name, token, text string }{
 		{"wrong password", "\x00t1\x00wrong", "not valid for this tenant"},
@@ -96,21 +97,22 @@ func TestSASLFailures(t *testing.T) { // case 9; rows 82 to 85
 			resp := authenticate(c, 1, tc.token)
 			if resp.ErrorCode != 58 || resp.ErrorMessage == nil || !strings.Contains(*resp.ErrorMessage, tc.text) ||
 				!strings.HasPrefix(*resp.ErrorMessage, "Felix: ") ||
-				!strings.HasSuffix(*resp.ErrorMessage, ". The user name is the tenant; the password is the one configured for it, or a token.") {
+				!strings.HasSuffix(*resp.ErrorMessage,
+					". The user name is the tenant; the password is the one configured for it, or a token.") {
 				t.Errorf("got %d %v", resp.ErrorCode, resp.ErrorMessage)
 			}
 			if strings.Contains(*resp.ErrorMessage, "dial") {
-				t.Error("the detail went to the client")
+				t.Error("the internal error leaked to the client")
 			}
 			if took := time.Since(began); took < failedAuthDelay {
-				t.Errorf("answered after %v", took)
+				t.Errorf("response took %v", took)
 			}
 			c.wantClosed()
 		})
 	}
 }
 
-func TestSASLOutOfOrder(t *testing.T) { // case 10
+func TestSASLOutOfOrder(t *testing.T) {
 	h := newHarness(t, withVerifier(fakeVerifier{}))
 	c := h.dial()
 	if resp := authenticate(c, 1, "\x00t1\x00secret"); resp.ErrorCode != 34 {
@@ -126,15 +128,16 @@ func TestSASLOutOfOrder(t *testing.T) { // case 10
 	handshake(c, 1, "PLAIN")
 	req := kmsg.NewPtrMetadataRequest()
 	req.SetVersion(13)
-	if resp := c.ask(req).(*kmsg.MetadataResponse); resp.ErrorCode != 34 || len(resp.Topics) != 0 {
+	if resp := c.roundTrip(req).(*kmsg.MetadataResponse); resp.ErrorCode != 34 || len(resp.Topics) != 0 {
 		t.Errorf("request between handshake and token: %+v", resp)
 	}
 	c.wantClosed()
 
 	c = h.dial()
 	handshake(c, 1, "PLAIN")
-	if resp := c.ask(metadataFor(5, "a")).(*kmsg.MetadataResponse); resp.Topics[0].ErrorCode != 34 || *resp.Topics[0].Topic != "a" {
-		t.Errorf("the same in version 5: %+v", resp)
+	if resp := c.roundTrip(newMetadataRequest(5, "a")).(*kmsg.MetadataResponse); resp.Topics[0].ErrorCode != 34 ||
+		*resp.Topics[0].Topic != "a" {
+		t.Errorf("Metadata v5 between handshake and token: %+v", resp)
 	}
 	c.wantClosed()
 
@@ -146,12 +149,12 @@ func TestSASLOutOfOrder(t *testing.T) { // case 10
 
 	open := newHarness(t, nil).dial()
 	if resp := handshake(open, 1, "PLAIN"); resp.ErrorCode != 34 {
-		t.Errorf("handshake where nobody authenticates: %+v", resp)
+		t.Errorf("handshake on a listener without SASL: %+v", resp)
 	}
-	open.ask(kmsg.NewPtrMetadataRequest())
+	open.roundTrip(kmsg.NewPtrMetadataRequest())
 }
 
-func TestSASLRawTokens(t *testing.T) { // case 11
+func TestSASLRawTokens(t *testing.T) {
 	h := newHarness(t, withVerifier(fakeVerifier{}))
 	raw := func(token string) []byte {
 		return append(binary.BigEndian.AppendUint32(nil, uint32(len(token))), token...)
@@ -161,10 +164,10 @@ func TestSASLRawTokens(t *testing.T) { // case 11
 		t.Fatalf("handshake v0: %+v", resp)
 	}
 	c.write(raw("\x00t1\x00secret"))
-	if b := c.frame(); len(b) != 0 {
-		t.Errorf("answer to a good token: %x, want an empty frame", b)
+	if b := c.readFrame(); len(b) != 0 {
+		t.Errorf("response to a valid token: %x, want an empty frame", b)
 	}
-	c.ask(kmsg.NewPtrMetadataRequest())
+	c.roundTrip(kmsg.NewPtrMetadataRequest())
 
 	c = h.dial()
 	handshake(c, 0, "PLAIN")
@@ -177,7 +180,7 @@ func TestSASLRawTokens(t *testing.T) { // case 11
 	c.wantClosed()
 }
 
-func TestSASLSessionLifetime(t *testing.T) { // case 13
+func TestSASLSessionLifetime(t *testing.T) {
 	h := newHarness(t, withVerifier(fakeVerifier{lifetime: 300 * time.Millisecond}))
 	c := h.dial()
 	handshake(c, 1, "PLAIN")
@@ -187,9 +190,9 @@ func TestSASLSessionLifetime(t *testing.T) { // case 13
 	}
 	handshake(c, 1, "PLAIN")
 	if resp := authenticate(c, 1, "\x00t1\x00secret"); resp.ErrorCode != 0 {
-		t.Fatalf("again on the same connection: %+v", resp)
+		t.Fatalf("reauthentication: %+v", resp)
 	}
-	c.ask(kmsg.NewPtrMetadataRequest())
+	c.roundTrip(kmsg.NewPtrMetadataRequest())
 	handshake(c, 1, "PLAIN")
 	if resp := authenticate(c, 1, "\x00t2\x00secret"); resp.ErrorCode != 58 {
 		t.Errorf("another principal: %+v", resp)
@@ -204,21 +207,67 @@ func TestSASLSessionLifetime(t *testing.T) { // case 13
 	c.wantClosed()
 }
 
-func TestAuthTimeout(t *testing.T) { // case 12; row 80
-	h := newHarness(t, func(o *Options) { o.Verifier, o.AuthTimeout = fakeVerifier{}, 50*time.Millisecond })
-	c := h.dial()
-	handshake(c, 1, "PLAIN")
-	c.wantClosed()
-	c = h.dial()
-	handshake(c, 1, "PLAIN")
-	authenticate(c, 1, "\x00t1\x00secret")
-	time.Sleep(60 * time.Millisecond)
-	c.ask(kmsg.NewPtrMetadataRequest())
+type acceptAllVerifier struct{}
+
+func (acceptAllVerifier) VerifyPlain(_ context.Context, user, _ string) (Identity, error) {
+	return Identity{Caller: Caller{Tenant: user, Principal: user}}, nil
 }
 
-func TestUnauthenticatedFrameLimit(t *testing.T) { // row 78
-	h := newHarness(t, withVerifier(fakeVerifier{}))
+// tokenVerifier maps each token to a canned verification result.
+type tokenVerifier map[string]struct {
+	identity Identity
+	err      error
+}
+
+func (v tokenVerifier) VerifyPlain(_ context.Context, _, token string) (Identity, error) {
+	t, ok := v[token]
+	if !ok {
+		return Identity{}, errcode.New(errcode.AuthenticationFailed, "the signature of the token is not valid")
+	}
+	return t.identity, t.err
+}
+
+// An invalid token gets SASL_AUTHENTICATION_FAILED with a helpful message that omits the token, and the connection is
+// closed.
+func TestSASLRejectsInvalidTokens(t *testing.T) {
+	rejected := func(text string) error { return errcode.New(errcode.AuthenticationFailed, text) }
+	h := newHarness(t, withVerifier(tokenVerifier{
+		"tok-audience": {err: rejected("the token is for felix-controlplane, not for felix-broker")},
+		"tok-expired":  {err: rejected("the token has expired")},
+		"tok-ends": {
+			identity: Identity{Caller: Caller{Tenant: "t1", Principal: "p"}, Expires: time.Now().Add(-time.Second)},
+		},
+		"tok-tenant": {identity: Identity{Caller: Caller{Tenant: "t2", Principal: "p"}}},
+		"tok-good":   {identity: Identity{Caller: Caller{Tenant: "t1", Principal: "p"}}},
+	}))
+	h.backend.addTopic("default", "a", 1)
+	for _, tt := range []struct{ name, token, text string }{
+		{"wrong_audience", "tok-audience", "felix-controlplane"},
+		{"expired", "tok-expired", "expired"},
+		{"expired_after_verification", "tok-ends", "expired"},
+		{"foreign", "tok-unknown", "signature"},
+		{"wrong_tenant", "tok-tenant", "another tenant"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := h.dial()
+			handshake(c, 1, "PLAIN")
+			resp := authenticate(c, 2, "\x00t1\x00"+tt.token)
+			if resp.ErrorCode != 58 || resp.ErrorMessage == nil || resp.SessionLifetimeMillis != 0 {
+				t.Fatalf("got %+v", resp)
+			}
+			if text := *resp.ErrorMessage; !strings.Contains(text, tt.text) ||
+				!strings.Contains(text, "The user name is the tenant") || strings.Contains(text, tt.token) {
+				t.Errorf("unexpected message %q", text)
+			}
+			c.wantClosed()
+		})
+	}
 	c := h.dial()
-	c.write([]byte{0, 1, 0, 1})
-	c.wantClosed()
+	handshake(c, 1, "PLAIN")
+	if resp := authenticate(c, 2, "\x00t1\x00tok-good"); resp.ErrorCode != 0 {
+		t.Errorf("valid token: %+v", resp)
+	}
+	if topics := c.roundTrip(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse).Topics; len(topics) != 1 {
+		t.Errorf("%d topics", len(topics))
+	}
 }

@@ -8,39 +8,39 @@ import (
 
 // DescribeUserScramCredentials and AlterUserScramCredentials, version 0.
 //
-// Rules: Kafka request rules 4.15. SCRAM is not a mechanism of this listener, so no user has credentials of it: a description is empty, a
-// user asked for by name has none (91), and so is one to be deleted. kafka-configs.sh asks for them beside the quotas of users.
+// SCRAM is not supported, but kafka-configs.sh describes SCRAM credentials along with user quotas. Describing all users
+// returns an empty list. Describing or deleting a named user returns RESOURCE_NOT_FOUND.
 //
-// Different from Kafka: credentials are not taken, since no login could use them: UNSUPPORTED_SASL_MECHANISM for each.
+// Differences from Kafka: adding a credential fails with UNSUPPORTED_SASL_MECHANISM.
 
-var errNoSCRAM = errcode.New(errcode.UnsupportedSASLMechanism, "SCRAM is not served: its credentials would be of no use")
+var errNoSCRAM = errcode.New(errcode.UnsupportedSASLMechanism, "SCRAM is not supported")
 
 func handleDescribeSCRAM(c *call) {
 	req := c.req.(*kmsg.DescribeUserSCRAMCredentialsRequest)
-	resp := c.response().(*kmsg.DescribeUserSCRAMCredentialsResponse)
+	resp := c.emptyResponse().(*kmsg.DescribeUserSCRAMCredentialsResponse)
 	resp.Results = []kmsg.DescribeUserSCRAMCredentialsResponseResult{}
 	if !c.caller().Known() {
-		resp.ErrorCode, resp.ErrorMessage = c.describe(errNoTenant)
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 		c.reply(resp)
 		return
 	}
-	seen := duplicates[string]{}
+	seen := keyCounts[string]{}
 	for i := range req.Users {
 		seen.add(req.Users[i].Name)
 	}
 	for i := range req.Users {
 		name := req.Users[i].Name
-		twice := seen.repeated(name)
-		if seen.answered(name) {
+		duplicate := seen.repeated(name)
+		if seen.markHandled(name) {
 			continue
 		}
 		r := kmsg.NewDescribeUserSCRAMCredentialsResponseResult()
 		r.User, r.CredentialInfos = name, []kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{}
 		err := errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials", name)
-		if twice {
-			err = errcode.Newf(errcode.DuplicateResource, "user %.64q is named twice", name)
+		if duplicate {
+			err = errcode.Newf(errcode.DuplicateResource, "duplicate user %.64q", name)
 		}
-		r.ErrorCode, r.ErrorMessage = c.describe(err)
+		r.ErrorCode, r.ErrorMessage = c.errorFields(err)
 		resp.Results = append(resp.Results, r)
 	}
 	c.reply(resp)
@@ -48,35 +48,36 @@ func handleDescribeSCRAM(c *call) {
 
 func handleAlterSCRAM(c *call) {
 	req := c.req.(*kmsg.AlterUserSCRAMCredentialsRequest)
-	resp := c.response().(*kmsg.AlterUserSCRAMCredentialsResponse)
+	resp := c.emptyResponse().(*kmsg.AlterUserSCRAMCredentialsResponse)
 	resp.Results = []kmsg.AlterUserSCRAMCredentialsResponseResult{}
-	seen := duplicates[string]{}
+	seen := keyCounts[string]{}
 	for i := range req.Deletions {
 		seen.add(req.Deletions[i].Name)
 	}
 	for i := range req.Upsertions {
 		seen.add(req.Upsertions[i].Name)
 	}
-	answer := func(name string, err error) {
+	result := func(name string, err error) {
 		if !c.caller().Known() {
-			err = errNoTenant
+			err = errUnauthenticated
 		}
 		if seen.repeated(name) {
-			err = errcode.Newf(errcode.DuplicateResource, "user %.64q is named twice", name)
+			err = errcode.Newf(errcode.DuplicateResource, "duplicate user %.64q", name)
 		}
-		if seen.answered(name) {
+		if seen.markHandled(name) {
 			return
 		}
 		r := kmsg.NewAlterUserSCRAMCredentialsResponseResult()
 		r.User = name
-		r.ErrorCode, r.ErrorMessage = c.describe(err)
+		r.ErrorCode, r.ErrorMessage = c.errorFields(err)
 		resp.Results = append(resp.Results, r)
 	}
 	for i := range req.Deletions {
-		answer(req.Deletions[i].Name, errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials", req.Deletions[i].Name))
+		result(req.Deletions[i].Name, errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials",
+			req.Deletions[i].Name))
 	}
 	for i := range req.Upsertions {
-		answer(req.Upsertions[i].Name, errNoSCRAM)
+		result(req.Upsertions[i].Name, errNoSCRAM)
 	}
 	c.reply(resp)
 }

@@ -5,95 +5,107 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/list"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"golang.org/x/sync/singleflight"
 )
 
 // ErrServerClosed is returned by Serve after Close.
 var ErrServerClosed = errors.New("kafkaproto: server closed")
 
-// Server speaks the Kafka protocol on any number of listeners.
+// Server serves the Kafka protocol on one or more listeners.
 type Server struct {
 	opts    Options
 	logger  *zap.Logger
-	peerLog *zap.Logger // sampled: for what a client can cause at will
-	node    node
-	names   names
+	peerLog *zap.Logger // sampled, for events that clients can trigger at any rate
+	backend backend
+	names   topicNamer
 	apis    *apiTable
 	metrics *metrics
 
-	requests *budget // memory of requests that are being read or handled
-	answers  *budget // memory of answers that are being written
+	requestMemory  *budget.Pool   // requests being read or handled
+	responseMemory *budget.Budget // unwritten responses and prefetched data
 
-	sessions *fetchSessions
-	creating creations
-	wakes    wakeBurst
+	sessions    *fetchSessionCache
+	autoCreates singleflight.Group // deduplicates concurrent auto-creation of a topic
+	wakes       wakeDispatcher
 
-	// life ends when Close is over or begins to force connections shut: handlers that wait stop waiting.
-	life *lifetime
-	// serving ends when Close has told every connection: readers that rest stop resting.
-	serving *lifetime
+	// ctx is canceled when Close finishes or times out. It unblocks handlers.
+	ctx    context.Context
+	cancel context.CancelFunc
+	// serving is canceled once Close has notified every connection. It interrupts sleep.
+	serving     context.Context
+	stopServing context.CancelFunc
 
-	anonymous      atomic.Pointer[tenantMark] // of connections without a login; nil before the first
-	tenantsDeleted atomic.Uint64              // as of the image that Apply was told of last
+	connLimit  *connlimit.Limiter
+	lastConnID atomic.Uint64
+
+	anonymous      atomic.Pointer[tenantRef] // cached result of anonymousTenant
+	tenantsDeleted atomic.Uint64             // deletion count of the last image passed to Apply
 
 	closing atomic.Bool // no new connections, no new requests
 	wg      sync.WaitGroup
 
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{} // guarded by mu
-	conns     connList                  // guarded by mu
-	byAddress map[netip.Addr]int        // guarded by mu; no entry for loopback
+	conns     list.List[conn]           // guarded by mu
 }
 
-// New makes a server. It starts nothing: see Serve.
+// New returns a server. Call Serve to accept connections.
 func New(opts Options) (*Server, error) {
 	if opts.Broker == nil {
-		return nil, errors.New("kafkaproto: no broker")
+		return nil, errors.New("kafkaproto: Options.Broker is required")
 	}
-	return newServer(opts, onBroker{opts.Broker})
+	return newServer(opts, brokerAdapter{opts.Broker})
 }
 
-// newServer is New over any node, for tests.
-func newServer(opts Options, n node) (*Server, error) {
+// newServer is like New but accepts any backend, so that tests can pass a fake.
+func newServer(opts Options, n backend) (*Server, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
 	logger := opts.Logger.Named("kafkaproto")
 	s := &Server{
-		opts:      opts,
-		logger:    logger,
-		peerLog:   sampledLogger(logger),
-		node:      n,
-		names:     names{defaultNamespace: opts.DefaultNamespace},
-		apis:      newAPITable(servedAPIs(opts.Groups != nil)...),
-		requests:  newBudget(opts.MemoryBudgetBytes / 2),
-		answers:   newBudget(opts.MemoryBudgetBytes / 2),
-		sessions:  newFetchSessions(opts.MaxFetchSessions, opts.Now),
-		life:      newLifetime(),
-		serving:   newLifetime(),
-		listeners: map[net.Listener]struct{}{},
-		byAddress: map[netip.Addr]int{},
+		opts:           opts,
+		logger:         logger,
+		peerLog:        sampledLogger(logger),
+		backend:        n,
+		names:          topicNamer{defaultNamespace: opts.DefaultNamespace},
+		apis:           newAPITable(servedAPIs(opts.Groups != nil)...),
+		requestMemory:  newRequestPool(&opts),
+		responseMemory: opts.Memory.Child(opts.MemoryBudgetBytes / 2),
+		sessions:       newFetchSessionCache(opts.MaxFetchSessions, opts.Now),
+		listeners:      map[net.Listener]struct{}{},
+		connLimit: connlimit.New(connlimit.Options{
+			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,
+		}),
 	}
-	s.wakes.began = time.Now()
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.serving, s.stopServing = context.WithCancel(s.ctx)
+	s.wakes.started = time.Now()
 	s.metrics = newMetrics(opts.Registerer, s.apis, s.sessions.len)
 	return s, nil
 }
 
-// sampledLogger passes on the first few entries of one message in a second, and a trickle of the rest.
+// sampledLogger returns a logger that logs the first 5 occurrences of a message each second and every 1,000th after
+// that.
 func sampledLogger(l *zap.Logger) *zap.Logger {
 	return l.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 		return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
 	}))
 }
 
-// Serve accepts connections on ln until Close, and then returns ErrServerClosed; any other error is ln's. It closes ln.
+// Serve accepts connections on ln until Close is called or ln fails. After Close it returns ErrServerClosed. It
+// always closes ln.
 func (s *Server) Serve(ln net.Listener) error {
 	if !s.track(ln) {
 		_ = ln.Close()
@@ -110,10 +122,10 @@ func (s *Server) Serve(ln net.Listener) error {
 		case s.closing.Load():
 			return ErrServerClosed
 		case isTemporary(err):
-			// Out of descriptors, most likely: what is open goes on, and accepting is tried again soon.
+			// The process is probably out of file descriptors. Retry with backoff.
 			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
-			s.logger.Warn("accept", zap.Error(err), zap.Duration("pause", pause))
-			if !s.rest(pause) {
+			s.logger.Warn("accept failed; retrying", zap.Error(err), zap.Duration("pause", pause))
+			if !s.sleep(pause) {
 				return ErrServerClosed
 			}
 		default:
@@ -127,8 +139,8 @@ func isTemporary(err error) bool {
 	return errors.As(err, &t) && t.Temporary()
 }
 
-// rest waits for d, or reports false when the server is being closed and every connection knows.
-func (s *Server) rest(d time.Duration) bool {
+// sleep waits for d. It returns false if server shutdown interrupts it.
+func (s *Server) sleep(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -139,6 +151,7 @@ func (s *Server) rest(d time.Duration) bool {
 	}
 }
 
+// track registers ln so that Close closes it. It returns false if the server is already closing.
 func (s *Server) track(ln net.Listener) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,6 +162,7 @@ func (s *Server) track(ln net.Listener) bool {
 	return true
 }
 
+// untrack unregisters and closes ln.
 func (s *Server) untrack(ln net.Listener) {
 	s.mu.Lock()
 	delete(s.listeners, ln)
@@ -156,77 +170,58 @@ func (s *Server) untrack(ln net.Listener) {
 	_ = ln.Close()
 }
 
-// admit starts serving nc, or closes it when one of the connection caps is reached.
+// admit starts serving nc, or closes it if a connection limit is reached or the server is closing.
 func (s *Server) admit(nc net.Conn) {
-	addr := remoteAddr(nc)
-	c := newConn(s, nc, addr)
-	s.mu.Lock()
-	var refused refusal
-	switch {
-	case s.closing.Load():
-		refused = refusedClosing
-	case s.overAddressLimitLocked(addr):
-		refused = refusedPerAddress
-	case s.conns.n >= s.opts.MaxConnections:
-		refused = refusedConnections
-	}
-	if refused != refusedNot {
-		s.mu.Unlock()
-		s.metrics.refuse(refused)
+	if reason := s.startConn(newConn(s, nc, connlimit.IP(nc.RemoteAddr()))); reason != rejectNone {
+		s.metrics.countRejection(reason)
 		_ = nc.Close()
-		return
 	}
-	s.conns.add(c)
-	if !addr.IsLoopback() {
-		s.byAddress[addr]++
+}
+
+// startConn registers c and starts its reader, or returns the reason to reject it.
+func (s *Server) startConn(c *conn) rejectReason {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closing.Load() {
+		return rejectClosing
 	}
-	s.wg.Go(c.serve)
-	s.mu.Unlock()
+	switch err := s.connLimit.Acquire(c.addr); {
+	case errors.Is(err, connlimit.ErrPerIPLimit):
+		return rejectPerIPLimit
+	case err != nil:
+		return rejectConnectionLimit
+	}
+	s.conns.PushBack(c, &c.node)
 	s.metrics.connected.Inc()
 	s.metrics.connections.Inc()
+	s.wg.Go(c.serve)
+	return rejectNone
 }
 
-func (s *Server) overAddressLimitLocked(addr netip.Addr) bool {
-	limit := s.opts.MaxConnectionsPerAddress
-	return limit > 0 && !addr.IsLoopback() && s.byAddress[addr] >= limit
-}
-
-// forget ends the accounting of a connection that is closed.
-func (s *Server) forget(c *conn) {
+// removeConn unregisters a closed connection.
+func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
-	s.conns.remove(c)
-	if !c.addr.IsLoopback() {
-		if s.byAddress[c.addr]--; s.byAddress[c.addr] <= 0 {
-			delete(s.byAddress, c.addr)
-		}
-	}
+	s.conns.Remove(&c.node)
+	s.connLimit.Release(c.addr)
 	s.mu.Unlock()
 	s.metrics.connections.Dec()
 }
 
-// remoteAddr is the peer's address without port; an IPv4 address in IPv6 form counts as IPv4.
-func remoteAddr(nc net.Conn) netip.Addr {
-	if a, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
-		return a.AddrPort().Addr().Unmap().WithZone("")
-	}
-	return netip.Addr{}
-}
-
-// Close stops accepting and reading, lets every request that was read be answered (waiting fetches at once, with what there
-// is), and closes the connections. When ctx ends first, what is left is cut off and its number is in the error. Close
-// returns when nothing of the server runs any more; calling it again waits too.
+// Close shuts the server down gracefully. It stops accepting connections and reading requests, completes waiting
+// fetches immediately, sends all pending responses and closes the connections. If ctx is done first, it force-closes
+// the remaining connections and returns an error. Every call waits for all the server's goroutines to exit.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	s.closing.Store(true)
 	for ln := range s.listeners {
 		_ = ln.Close()
 	}
-	all := s.conns.all()
+	all := slices.Collect(s.conns.All())
 	s.mu.Unlock()
 	for _, c := range all {
-		c.endSoon()
+		c.beginShutdown()
 	}
-	s.serving.end()
+	s.stopServing()
 	done := make(chan struct{})
 	var waiter sync.WaitGroup
 	waiter.Go(func() {
@@ -238,52 +233,16 @@ func (s *Server) Close(ctx context.Context) error {
 	case <-done:
 	case <-ctx.Done():
 		s.mu.Lock()
-		left := s.conns.all()
+		left := slices.Collect(s.conns.All())
 		s.mu.Unlock()
-		err = fmt.Errorf("kafkaproto: %d connections cut off with requests unanswered: %w", len(left), context.Cause(ctx))
-		s.life.end()
+		err = fmt.Errorf("kafkaproto: force-closed %d connections with requests in flight: %w",
+			len(left), context.Cause(ctx))
+		s.cancel()
 		for _, c := range left {
-			c.shut(ErrServerClosed)
+			c.close(ErrServerClosed)
 		}
 	}
 	waiter.Wait()
-	s.life.end()
+	s.cancel()
 	return err
-}
-
-// connList is the connections being served, an intrusive list: a map would cost more than the rest of an idle connection's
-// accounting.
-type connList struct {
-	first *conn
-	n     int
-}
-
-func (l *connList) add(c *conn) {
-	c.next, c.prev = l.first, nil
-	if l.first != nil {
-		l.first.prev = c
-	}
-	l.first = c
-	l.n++
-}
-
-func (l *connList) remove(c *conn) {
-	if c.prev != nil {
-		c.prev.next = c.next
-	} else {
-		l.first = c.next
-	}
-	if c.next != nil {
-		c.next.prev = c.prev
-	}
-	c.next, c.prev = nil, nil
-	l.n--
-}
-
-func (l *connList) all() []*conn {
-	out := make([]*conn, 0, l.n)
-	for c := l.first; c != nil; c = c.next {
-		out = append(out, c)
-	}
-	return out
 }

@@ -14,19 +14,18 @@ import (
 //	4  flexible
 //	5  protocol type and name, in both directions; the request must have them
 //
-// Rules: Kafka request rules 4.12. The answer comes when the leader has brought the assignments and they are durable; waiting is as for
-// JoinGroup.
+// The response is deferred, as for JoinGroup, until the leader's assignments are durable.
 
 func handleSyncGroup(c *call) {
 	req := c.req.(*kmsg.SyncGroupRequest)
-	resp := c.response().(*kmsg.SyncGroupResponse)
+	resp := c.emptyResponse().(*kmsg.SyncGroupResponse)
 	protocolType, protocol := orEmpty(req.ProtocolType), orEmpty(req.Protocol)
-	key, err := c.group(req.Group, broker.GroupConsume)
+	key, err := c.authorizeGroup(req.Group, broker.GroupConsume)
 	if err == nil && c.version >= 5 && (protocolType == "" || protocol == "") {
 		err = groups.ErrInconsistentProtocol
 	}
 	if err != nil {
-		c.synced(resp, &groups.SyncResult{Err: err})
+		c.replySyncGroup(resp, &groups.SyncResult{Err: err})
 		return
 	}
 	sync := &groups.SyncRequest{
@@ -39,13 +38,13 @@ func handleSyncGroup(c *call) {
 		sync.Assignments = append(sync.Assignments, groups.Assignment{MemberID: a.MemberID, Bytes: a.MemberAssignment})
 	}
 	closing := &groups.SyncResult{Err: groups.ErrNotCoordinator}
-	done := answerLater(c, closing, func(c *call, res *groups.SyncResult) { c.synced(resp, res) })
+	done := deferResponse(c, closing, func(c *call, res *groups.SyncResult) { c.replySyncGroup(resp, res) })
 	c.srv.opts.Groups.Sync(sync, done)
 }
 
-func (c *call) synced(resp *kmsg.SyncGroupResponse, res *groups.SyncResult) {
+func (c *call) replySyncGroup(resp *kmsg.SyncGroupResponse, res *groups.SyncResult) {
 	if res.Err != nil {
-		resp.ErrorCode = c.code(res.Err)
+		resp.ErrorCode = c.errorCode(res.Err)
 		c.reply(resp)
 		return
 	}

@@ -7,15 +7,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// replaceTenant deletes a tenant with its topics, and with again makes one of its name that has a topic of each name too.
-func (n *fakeNode) replaceTenant(name string, again bool) *cluster.Image {
+// deleteTenant deletes a tenant and its topics. If recreate is true, it then creates a new tenant and topics with the
+// same names.
+func (n *fakeBackend) deleteTenant(name string, recreate bool) *cluster.Image {
 	n.mu.Lock()
 	var topics []string
 	b := cluster.NewBuilder(n.image)
@@ -27,23 +28,24 @@ func (n *fakeNode) replaceTenant(name string, again bool) *cluster.Image {
 	b.DeleteTenant(name)
 	version := n.image.Version() + 1
 	b.SetTenantsDeleted(version)
-	if again {
+	if recreate {
 		b.PutTenant(cluster.Tenant{Name: name, Incarnation: version})
 	}
 	n.image = b.Build(version)
 	n.mu.Unlock()
-	if again {
+	if recreate {
 		for _, topic := range topics {
-			n.add("default", topic, 1)
+			n.addTopic("default", topic, 1)
 		}
 	}
 	return n.Image()
 }
 
-// imageVerifier lets everybody in to the tenants that there are at a node, which is set once there is one.
-type imageVerifier struct{ node atomic.Pointer[fakeNode] }
+// imageVerifier accepts any password for a tenant that exists in the backend's metadata.
+type imageVerifier struct{ backend atomic.Pointer[fakeBackend] }
 
-func newLoginHarness(t *testing.T, change func(*Options)) *harness {
+// newSASLHarness returns a harness whose clients authenticate with an imageVerifier.
+func newSASLHarness(t *testing.T, change func(*Options)) *harness {
 	t.Helper()
 	v := new(imageVerifier)
 	h := newHarness(t, func(o *Options) {
@@ -52,53 +54,53 @@ func newLoginHarness(t *testing.T, change func(*Options)) *harness {
 			change(o)
 		}
 	})
-	v.node.Store(h.node)
+	v.backend.Store(h.backend)
 	return h
 }
 
 func (v *imageVerifier) VerifyPlain(_ context.Context, user, _ string) (Identity, error) {
-	t := v.node.Load().Image().Tenant(user)
+	t := v.backend.Load().Image().Tenant(user)
 	if t == nil {
 		return Identity{}, errcode.New(errcode.AuthenticationFailed, "there is no such tenant")
 	}
 	return Identity{Caller: Caller{Tenant: user, Principal: "p", Incarnation: t.Incarnation}}, nil
 }
 
-// TestConnectionsOfADeletedTenant: who is logged in to a tenant when it is deleted is let go, whether or not another one has its name by
-// then: a request that is on its way finds it out by itself, one that waits is ended when the server is told.
-func TestConnectionsOfADeletedTenant(t *testing.T) {
-	for name, again := range map[string]bool{"deleted": false, "made_again": true} {
+// Deleting a tenant closes its connections even if the name is reused. A new request detects the deletion itself;
+// waiting and idle connections are closed by Apply.
+func TestDeletingTenantClosesConnections(t *testing.T) {
+	for name, recreate := range map[string]bool{"deleted": false, "recreated": true} {
 		t.Run(name, func(t *testing.T) {
-			h := newLoginHarness(t, nil)
-			topic := h.node.add("default", "t", 1)
-			asks, waits, idle, other := h.dial(), h.dial(), h.dial(), h.dial()
-			for _, c := range []*client{asks, waits, idle} {
-				c.logIn(testTenant)
+			h := newSASLHarness(t, nil)
+			topic := h.backend.addTopic("default", "t", 1)
+			active, waiting, idle, other := h.dial(), h.dial(), h.dial(), h.dial()
+			for _, c := range []*client{active, waiting, idle} {
+				c.authenticateAs(testTenant)
 			}
-			other.logIn("t2")
-			req := fetchRequestFor("t", 0)
+			other.authenticateAs("t2")
+			req := newFetchRequest("t", 0)
 			req.MaxWaitMillis = 30_000
-			waits.send(req)
-			eventually(t, "the fetch waits", func() bool { return h.node.shard(topic, 0).waiting() > 0 })
+			waiting.send(req)
+			testutil.Eventually(t, "the fetch waits", func() bool { return h.backend.shard(topic, 0).numWaiters() > 0 })
 
-			img := h.node.replaceTenant(testTenant, again)
-			asks.send(fetchRequestFor("t", 0))
-			asks.wantClosed()
+			img := h.backend.deleteTenant(testTenant, recreate)
+			active.send(newFetchRequest("t", 0))
+			active.wantClosed()
 			h.srv.Apply(img)
-			waits.wantClosed()
+			waiting.wantClosed()
 			idle.wantClosed()
-			if resp := other.ask(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse); len(resp.Brokers) == 0 {
-				t.Error("another tenant's connection gets nothing")
+			if resp := other.roundTrip(kmsg.NewPtrMetadataRequest()).(*kmsg.MetadataResponse); len(resp.Brokers) == 0 {
+				t.Error("another tenant's connection was affected")
 			}
 
 			c := h.dial()
 			handshake(c, 1, "PLAIN")
 			resp := authenticate(c, 2, "\x00"+testTenant+"\x00secret")
-			if want := map[bool]int16{false: errcode.AuthenticationFailed.Kafka(), true: 0}[again]; resp.ErrorCode != want {
-				t.Fatalf("who logs in again gets code %d, want %d", resp.ErrorCode, want)
+			if want := map[bool]int16{false: errcode.AuthenticationFailed.Kafka(), true: 0}[recreate]; resp.ErrorCode != want {
+				t.Fatalf("authentication after the deletion: code %d, want %d", resp.ErrorCode, want)
 			}
-			if again {
-				if p := c.ask(fetchRequestFor("t", 0)).(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.ErrorCode != 0 {
+			if recreate {
+				if p := c.roundTrip(newFetchRequest("t", 0)).(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.ErrorCode != 0 {
 					t.Errorf("in the new tenant: %+v", p)
 				}
 			}
@@ -106,52 +108,50 @@ func TestConnectionsOfADeletedTenant(t *testing.T) {
 	}
 }
 
-// TestProduceToADeletedTenant: the streamed request of an old session writes nothing to a topic of the tenant that has the name now.
-func TestProduceToADeletedTenant(t *testing.T) {
-	h := newLoginHarness(t, nil)
-	h.node.add("default", "t", 1)
+// A connection of a deleted tenant must not write to a new tenant with the same name.
+func TestStaleConnectionCannotWriteToRecreatedTenant(t *testing.T) {
+	h := newSASLHarness(t, nil)
+	h.backend.addTopic("default", "t", 1)
 	oneRecord = makeBatch(t, 1, []byte("x"))
 	c := h.dial()
-	c.logIn(testTenant)
-	if code := produceCode0(c, produceRequestFor("t", 0, oneRecord)); code != "0@0" {
+	c.authenticateAs(testTenant)
+	if code := produceSummary(c, newProduceRequest("t", 0, oneRecord)); code != "0@0" {
 		t.Fatalf("produced: %s", code)
 	}
-	img := h.node.replaceTenant(testTenant, true)
-	req := produceRequestFor("t", 0, slices.Clone(oneRecord))
+	img := h.backend.deleteTenant(testTenant, true)
+	req := newProduceRequest("t", 0, slices.Clone(oneRecord))
 	c.write(encode(req, 99))
 	_ = c.nc.SetReadDeadline(time.Now().Add(time.Minute))
-	answer := make([]byte, 1<<10)
-	n, _ := c.nc.Read(answer) // an error code or the end: either will do
-	if s := h.node.shard(img.Topic(testTenant, "default", "t"), 0); s.Bounds().HighWatermark != 0 {
-		t.Errorf("the new tenant's topic has records: %+v, answer %x", s.Bounds(), answer[:n])
+	result := make([]byte, 1<<10)
+	n, _ := c.nc.Read(result) // an error response and a close are both acceptable
+	if s := h.backend.shard(img.Topic(testTenant, "default", "t"), 0); s.Bounds().HighWatermark != 0 {
+		t.Errorf("the new tenant's topic has records: %+v, response %x", s.Bounds(), result[:n])
 	}
 }
 
-// TestAnonymousTenantMadeAgain: nobody has logged in, so who comes back is let in to the tenant as it is now.
-func TestAnonymousTenantMadeAgain(t *testing.T) {
+func TestAnonymousClientReconnectsToRecreatedTenant(t *testing.T) {
 	h := newHarness(t, nil)
-	h.node.add("default", "t", 1)
+	h.backend.addTopic("default", "t", 1)
 	c := h.dial()
-	c.ask(fetchRequestFor("t", 0))
-	h.srv.Apply(h.node.replaceTenant(testTenant, true))
+	c.roundTrip(newFetchRequest("t", 0))
+	h.srv.Apply(h.backend.deleteTenant(testTenant, true))
 	c.wantClosed()
-	if p := h.dial().ask(fetchRequestFor("t", 0)).(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.ErrorCode != 0 {
+	if p := h.dial().roundTrip(newFetchRequest("t", 0)).(*kmsg.FetchResponse).Topics[0].Partitions[0]; p.ErrorCode != 0 {
 		t.Errorf("got %+v", p)
 	}
 }
 
-// TestGroupsOfAnIncarnation: the coordinator is asked for the groups of the tenant that was logged in to.
-func TestGroupsOfAnIncarnation(t *testing.T) {
+func TestGroupKeyIncludesTenantIncarnation(t *testing.T) {
 	fake := newFakeGroups()
-	h := newLoginHarness(t, func(o *Options) { o.Groups = fake })
-	img := h.node.replaceTenant(testTenant, true)
+	h := newSASLHarness(t, func(o *Options) { o.Groups = fake })
+	img := h.backend.deleteTenant(testTenant, true)
 	c := h.dial()
-	c.logIn(testTenant)
-	req := at(kmsg.NewPtrHeartbeatRequest(), 4)
+	c.authenticateAs(testTenant)
+	req := withVersion(kmsg.NewPtrHeartbeatRequest(), 4)
 	req.Group = "g"
-	c.ask(req)
+	c.roundTrip(req)
 	want := groups.Key{Tenant: testTenant, Incarnation: img.TenantsDeleted(), Group: "g"}
-	if asked := noted(fake, &fake.asked); len(asked) != 1 || asked[0] != want {
-		t.Errorf("asked for %+v, want %+v", asked, want)
+	if requested := loadField(fake, &fake.requested); len(requested) != 1 || requested[0] != want {
+		t.Errorf("coordinator received keys %+v, want %+v", requested, want)
 	}
 }

@@ -4,56 +4,45 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
-	"os"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// maxVectors is how many pieces one writev takes (IOV_MAX).
-	maxVectors = 1024
-	// writeTick is how often a write that waits for its client is looked at.
-	writeTick = stallLimit
-	// writeRate is how many bytes a second a client must take while memory for answers is short.
-	writeRate = 16 << 10
-)
+// maxVectors is the maximum number of buffers in one writev call (IOV_MAX).
+const maxVectors = 1024
 
-// errSlowReader is why a connection is closed that takes no answers while memory is short, or for the idle time-out.
-var errSlowReader = errors.New("the client takes no answers")
+// writeBatch is a sequence of completed responses that are written together.
+type writeBatch struct {
+	resps   []*response
+	vecs    net.Buffers
+	backing [][]byte // backing array of vecs, kept for reuse because writing advances vecs
+	bytes   int      // total size of resps
 
-// outgoing is a run of finished answers on its way out.
-type outgoing struct {
-	resps []*response
-	vecs  net.Buffers
-	kept  [][]byte // the array behind vecs, whose start moves as it is written
-	bytes int      // of resps
-
-	// For the attempt that does not block: fn runs inside RawConn.Write.
+	// State of a non-blocking write. fn is writeNonblocking, bound once to avoid allocations.
 	fn      func(fd uintptr) bool
 	err     error
-	vectors []unix.Iovec // scratch of writeSocket
+	vectors []unix.Iovec // scratch space for writeSocket
 }
 
-var outgoings = sync.Pool{New: func() any {
-	o := new(outgoing)
-	o.fn = o.attempt
+var writeBatchPool = sync.Pool{New: func() any {
+	o := new(writeBatch)
+	o.fn = o.writeNonblocking
 	return o
 }}
 
-// complete fills a slot: r is the answer, nil when the request has none. If that makes the head of the line ready, the
-// caller's goroutine writes what the socket takes without waiting; the rest is left to a goroutine. So complete never blocks on
-// the client, and may be called by whoever makes a request finish, another client's reader included.
+// complete stores r in slot s; r is nil if the request has no response. If the head of the queue is then complete, it
+// writes as much as the socket accepts and leaves the rest to a new goroutine. It never blocks on the client, so any
+// goroutine may call it, including another connection's reader.
 func (c *conn) complete(s *slot, r *response) {
 	if r != nil {
 		r.seal()
 	}
 	c.mu.Lock()
 	if r != nil {
-		c.owed += r.size()
+		c.unsentBytes += r.size()
 	}
-	s.resp, s.done, s.wait = r, true, nil
+	s.resp, s.done, s.delayed = r, true, nil
 	ready := c.startWritingLocked()
 	c.mu.Unlock()
 	if ready {
@@ -61,31 +50,31 @@ func (c *conn) complete(s *slot, r *response) {
 	}
 }
 
-// cork holds finished answers back while the reader has more requests at hand. Reading goroutine.
+// cork postpones writes so that the responses to pipelined requests are sent together. Only the reader may call it.
 func (c *conn) cork() {
-	if c.corking {
+	if c.readerCorked {
 		return
 	}
-	c.corking = true
+	c.readerCorked = true
 	c.mu.Lock()
 	c.corked = true
 	c.mu.Unlock()
 }
 
-// uncork ends that. Reading goroutine.
+// uncork undoes cork and flushes. Only the reader may call it.
 func (c *conn) uncork() {
-	if !c.corking {
+	if !c.readerCorked {
 		return
 	}
-	c.corking = false
+	c.readerCorked = false
 	c.mu.Lock()
 	c.corked = false
 	c.mu.Unlock()
-	c.push()
+	c.flush()
 }
 
-// push writes what is finished, if nobody does.
-func (c *conn) push() {
+// flush writes the completed responses unless another goroutine is already writing.
+func (c *conn) flush() {
 	c.mu.Lock()
 	ready := c.startWritingLocked()
 	c.mu.Unlock()
@@ -96,91 +85,88 @@ func (c *conn) push() {
 
 // startWritingLocked makes the caller the connection's writer, if there is something to write and no writer.
 func (c *conn) startWritingLocked() bool {
-	if c.writing || c.first == nil || !c.first.done || c.corked && !c.closed.Load() {
+	if c.writing || c.slots.Len() == 0 || !c.slots.Front().done || c.corked && !c.closed.Load() {
 		return false
 	}
 	c.writing = true
 	return true
 }
 
-// write writes finished answers until there are none or the socket is full. The caller is the connection's writer.
+// write sends completed responses without blocking and hands off to writeBlocking if the socket is full. The caller
+// must be the connection's writer.
 func (c *conn) write() {
-	o := outgoings.Get().(*outgoing)
-	for c.takeFinished(o) {
+	o := writeBatchPool.Get().(*writeBatch)
+	for c.collectCompleted(o) {
 		switch {
 		case c.closed.Load():
-		case c.raw == nil || !c.writeNow(o):
-			c.srv.wg.Go(func() { c.drain(o) })
+		case c.raw == nil || !c.tryWrite(o):
+			c.srv.wg.Go(func() { c.writeBlocking(o) })
 			return
 		}
-		c.written(o)
+		c.releaseBatch(o)
 	}
-	outgoings.Put(o)
+	writeBatchPool.Put(o)
 }
 
-// drain is write for a full socket, on a goroutine of its own.
-func (c *conn) drain(o *outgoing) {
+// writeBlocking writes o and any responses completed meanwhile, waiting for the client as needed.
+func (c *conn) writeBlocking(o *writeBatch) {
 	c.writeAll(o)
-	c.written(o)
-	for c.takeFinished(o) {
+	c.releaseBatch(o)
+	for c.collectCompleted(o) {
 		c.writeAll(o)
-		c.written(o)
+		c.releaseBatch(o)
 	}
-	outgoings.Put(o)
+	writeBatchPool.Put(o)
 }
 
-// takeFinished moves the finished answers at the head of the line to o. False: there are none, and the caller is the
-// writer no longer.
-func (c *conn) takeFinished(o *outgoing) bool {
+// collectCompleted moves the completed responses at the head of the queue to o. If there are none, it returns false
+// and the caller stops being the writer.
+func (c *conn) collectCompleted(o *writeBatch) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for s := c.first; s != nil && s.done; s = c.first {
+	for s := c.slots.Front(); s != nil && s.done; s = c.slots.Front() {
 		if s.resp != nil {
 			o.resps = append(o.resps, s.resp)
 			o.bytes += s.resp.size()
 		}
-		c.first = s.next
-		if c.first == nil {
-			c.last = nil
-		}
-		c.pending--
+		c.slots.Remove(&s.node)
 		c.srv.metrics.inFlight.Add(-1)
 		*s = slot{}
-		slots.Put(s)
+		slotPool.Put(s)
 	}
 	if len(o.resps) == 0 {
 		c.writing = false
-		c.room.Signal()
+		c.progress.Signal()
 		return false
 	}
-	o.vecs = o.kept[:0]
+	o.vecs = o.backing[:0]
 	for _, r := range o.resps {
 		o.vecs = r.appendTo(o.vecs)
 	}
-	o.kept = o.vecs
+	o.backing = o.vecs
 	return true
 }
 
-// written gives back what o held, whether it was written or dropped.
-func (c *conn) written(o *outgoing) {
+// releaseBatch releases the responses in o after they were written or dropped, and resets o.
+func (c *conn) releaseBatch(o *writeBatch) {
 	for i, r := range o.resps {
-		r.release(c.srv.answers)
+		r.release(c.srv.responseMemory)
 		o.resps[i] = nil
 	}
 	c.mu.Lock()
-	c.owed -= o.bytes
-	c.room.Signal()
+	c.unsentBytes -= o.bytes
+	c.progress.Signal()
 	c.mu.Unlock()
-	clear(o.kept[:cap(o.kept)])
-	if cap(o.kept) > maxVectors {
-		o.kept = nil
+	clear(o.backing[:cap(o.backing)])
+	if cap(o.backing) > maxVectors {
+		o.backing = nil
 	}
 	o.resps, o.vecs, o.bytes, o.err = o.resps[:0], nil, 0, nil
 }
 
-// writeNow writes as much of o as the socket takes at once and reports whether that was all. After an error it shuts the
-// connection and reports true.
-func (c *conn) writeNow(o *outgoing) bool {
+// tryWrite writes o without blocking and reports whether it finished. On error it closes the connection and returns
+// true.
+func (c *conn) tryWrite(o *writeBatch) bool {
 	err := c.raw.Write(o.fn)
 	if err == nil {
 		err = o.err
@@ -191,13 +177,14 @@ func (c *conn) writeNow(o *outgoing) bool {
 	case errors.Is(err, unix.EAGAIN):
 		return false
 	default:
-		c.fail(err)
+		c.close(err)
 		return true
 	}
 }
 
-// attempt runs inside RawConn.Write. It returns true always, so that the runtime never waits for the socket here.
-func (o *outgoing) attempt(fd uintptr) bool {
+// writeNonblocking is the RawConn.Write callback. It always returns true, so that the runtime never waits for the
+// socket.
+func (o *writeBatch) writeNonblocking(fd uintptr) bool {
 	for len(o.vecs) > 0 {
 		var n int
 		n, o.vectors, o.err = writeSocket(int(fd), o.vecs, o.vectors)
@@ -213,7 +200,8 @@ func (o *outgoing) attempt(fd uintptr) bool {
 	return true
 }
 
-func (o *outgoing) consume(n int) {
+// consume removes n written bytes from the front of o.vecs.
+func (o *writeBatch) consume(n int) {
 	for n > 0 {
 		if head := len(o.vecs[0]); n >= head {
 			n -= head
@@ -226,88 +214,14 @@ func (o *outgoing) consume(n int) {
 }
 
 // writeAll writes o, waiting for the client.
-func (c *conn) writeAll(o *outgoing) {
+func (c *conn) writeAll(o *writeBatch) {
+	var err error
 	if _, ok := c.nc.(*tls.Conn); ok {
-		if _, err := o.vecs.WriteTo(c.nc); err != nil { // waits in patientConn
-			c.fail(err)
-		}
-		return
+		_, err = o.vecs.WriteTo(c.nc) // tlsTransport detects slow clients
+	} else {
+		_, err = c.srv.writeUnlessStalled(c.nc, func(int64) (int64, error) { return o.vecs.WriteTo(c.nc) })
 	}
-	p := c.newPatience()
-	defer c.noWriteDeadline()
-	for len(o.vecs) > 0 && !c.closed.Load() {
-		err := c.nc.SetWriteDeadline(p.next())
-		if err == nil {
-			var n int64
-			n, err = o.vecs.WriteTo(c.nc)
-			err = p.judge(n, err)
-		}
-		if err != nil {
-			c.fail(err)
-			return
-		}
+	if err != nil {
+		c.close(err)
 	}
 }
-
-// noWriteDeadline takes the deadline of a tick back: once it has passed, it would fail an attempt that does not wait at all.
-func (c *conn) noWriteDeadline() { _ = c.nc.SetWriteDeadline(time.Time{}) }
-
-// patience decides how long to wait for a client that takes its answers slowly, tick by tick. One that takes too little is given up
-// when memory for answers is short, and one that takes nothing in any case after the idle time-out.
-type patience struct {
-	c        *conn
-	progress time.Time
-}
-
-func (c *conn) newPatience() patience { return patience{c: c, progress: time.Now()} }
-
-// next is when the present attempt to write should end.
-func (p *patience) next() time.Time { return time.Now().Add(p.c.srv.opts.writeTick) }
-
-// judge is given what an attempt wrote, and how it ended. It returns nil to go on.
-func (p *patience) judge(n int64, err error) error {
-	if !errors.Is(err, os.ErrDeadlineExceeded) {
-		return err
-	}
-	now := time.Now()
-	if n > 0 {
-		p.progress = now
-	}
-	least := int64(p.c.srv.opts.writeTick.Seconds() * writeRate)
-	if now.Sub(p.progress) >= p.c.srv.opts.IdleTimeout || n < least && p.c.srv.answers.isShort() {
-		return errSlowReader
-	}
-	return nil
-}
-
-// patientConn is the socket beneath TLS, which takes a write that timed out for the end of the connection: so the ticks are kept from
-// it.
-type patientConn struct {
-	net.Conn
-
-	c *conn
-}
-
-// Write implements net.Conn.
-func (w *patientConn) Write(b []byte) (int, error) {
-	if w.c.closed.Load() || !w.c.in.shaken {
-		return w.Conn.Write(b) // within the deadline of the handshake, or of the closing alert
-	}
-	p := w.c.newPatience()
-	defer func() { _ = w.Conn.SetWriteDeadline(time.Time{}) }()
-	total := 0
-	for total < len(b) {
-		if err := w.Conn.SetWriteDeadline(p.next()); err != nil {
-			return total, err
-		}
-		n, err := w.Conn.Write(b[total:])
-		total += n
-		if err := p.judge(int64(n), err); err != nil {
-			return total, err
-		}
-	}
-	return total, nil
-}
-
-// fail shuts the connection for err while the caller is its writer.
-func (c *conn) fail(err error) { c.shut(err) }

@@ -1,0 +1,126 @@
+package kafkaproto
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestAlterConfigs(t *testing.T) {
+	h := newBrokerHarness(t, nil)
+	h.createTopics(1, "t")
+	value := func(s string) *string { return &s }
+	type op struct {
+		name  string
+		op    kmsg.IncrementalAlterConfigOp
+		value *string
+	}
+	incremental := func(kind kmsg.ConfigResourceType, name string, validate bool,
+		ops ...op,
+	) kmsg.IncrementalAlterConfigsResponseResource {
+		t.Helper()
+		req := withVersion(kmsg.NewPtrIncrementalAlterConfigsRequest(), 1)
+		req.ValidateOnly = validate
+		r := kmsg.NewIncrementalAlterConfigsRequestResource()
+		r.ResourceType, r.ResourceName = kind, name
+		for _, o := range ops {
+			rc := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
+			rc.Name, rc.Op, rc.Value = o.name, o.op, o.value
+			r.Configs = append(r.Configs, rc)
+		}
+		req.Resources = append(req.Resources, r)
+		resp := h.roundTrip(req).(*kmsg.IncrementalAlterConfigsResponse)
+		if len(resp.Resources) != 1 || resp.Resources[0].ResourceName != name {
+			t.Fatalf("unexpected response %+v", resp)
+		}
+		return resp.Resources[0]
+	}
+	const topic = kmsg.ConfigResourceTypeTopic
+	has := func(want string) {
+		t.Helper()
+		if got := fmt.Sprint(h.findTopic("t").Overrides); got != want {
+			t.Errorf("overrides = %s, want %s", got, want)
+		}
+	}
+	for _, c := range []struct {
+		name string
+		ops  []op
+		kind errcode.Kind
+		has  string
+	}{
+		{
+			"set",
+			[]op{{"retention.ms", 0, value("1000")}, {"segment.ms", 0, value("7")}},
+			errcode.OK,
+			"map[retention.ms:1000 segment.ms:7]",
+		},
+		{
+			"append",
+			[]op{{"cleanup.policy", 2, value("compact")}},
+			errcode.OK,
+			"map[cleanup.policy:delete,compact retention.ms:1000 segment.ms:7]",
+		},
+		{
+			"subtract",
+			[]op{{"cleanup.policy", 3, value("delete")}},
+			errcode.OK,
+			"map[cleanup.policy:compact retention.ms:1000 segment.ms:7]",
+		},
+		{"delete", []op{{"segment.ms", 1, nil}, {"cleanup.policy", 1, nil}}, errcode.OK, "map[retention.ms:1000]"},
+		{"unknown", []op{{"no.such", 0, value("1")}}, errcode.InvalidConfig, "map[retention.ms:1000]"},
+		{
+			"all_or_nothing",
+			[]op{{"segment.ms", 0, value("9")}, {"retention.ms", 0, value("soon")}},
+			errcode.InvalidConfig, "map[retention.ms:1000]",
+		},
+		{
+			"duplicate_key",
+			[]op{{"segment.ms", 0, value("9")}, {"segment.ms", 0, value("8")}},
+			errcode.InvalidRequest,
+			"map[retention.ms:1000]",
+		},
+		{"null", []op{{"segment.ms", 0, nil}}, errcode.InvalidRequest, "map[retention.ms:1000]"},
+		{"append_to_number", []op{{"segment.ms", 2, value("9")}}, errcode.InvalidConfig, "map[retention.ms:1000]"},
+		{"unknown_operation", []op{{"segment.ms", 9, value("9")}}, errcode.InvalidRequest, "map[retention.ms:1000]"},
+	} {
+		r := incremental(topic, "t", false, c.ops...)
+		wantCode(t, c.name, r.ErrorCode, c.kind)
+		if (c.kind != errcode.OK) != (orEmpty(r.ErrorMessage) != "") {
+			t.Errorf("%s: message %q", c.name, orEmpty(r.ErrorMessage))
+		}
+		has(c.has)
+	}
+	wantCode(t, "validate", incremental(topic, "t", true, op{"segment.ms", 0, value("9")}).ErrorCode, errcode.OK)
+	wantCode(t, "validate invalid value", incremental(topic, "t", true, op{
+		"segment.ms", 0, value("x"),
+	}).ErrorCode, errcode.InvalidConfig)
+	has("map[retention.ms:1000]")
+	if got := h.findTopic("t").Config.RetentionMs; got != 1000 {
+		t.Errorf("effective retention.ms = %d, want 1000", got)
+	}
+	wantCode(t, "missing topic", incremental(topic, "none", false).ErrorCode, errcode.UnknownShard)
+	wantCode(t, "illegal topic", incremental(topic, "a b", false).ErrorCode, errcode.InvalidTopic)
+	wantCode(t, "broker", incremental(kmsg.ConfigResourceTypeBroker, "1", false, op{
+		"num.io.threads", 0, value("9"),
+	}).ErrorCode, errcode.InvalidRequest)
+	wantCode(t, "group", incremental(kmsg.ConfigResourceTypeGroupConfig, "g", false).ErrorCode, errcode.InvalidRequest)
+
+	replace := withVersion(kmsg.NewPtrAlterConfigsRequest(), 2)
+	for _, name := range []string{"t", "dup", "dup"} {
+		r := kmsg.NewAlterConfigsRequestResource()
+		r.ResourceType, r.ResourceName = topic, name
+		rc := kmsg.NewAlterConfigsRequestResourceConfig()
+		rc.Name, rc.Value = "max.message.bytes", value("5000")
+		r.Configs = append(r.Configs, rc)
+		replace.Resources = append(replace.Resources, r)
+	}
+	result := h.roundTrip(replace).(*kmsg.AlterConfigsResponse).Resources
+	if len(result) != 2 {
+		t.Fatalf("got %d results, want 2", len(result))
+	}
+	wantCode(t, "replace", result[0].ErrorCode, errcode.OK)
+	wantCode(t, "duplicate resource", result[1].ErrorCode, errcode.InvalidRequest)
+	has("map[max.message.bytes:5000]")
+}

@@ -1,0 +1,110 @@
+package kafkaproto
+
+import (
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// authorizeTopic returns the named topic if the caller may perform one of the actions, or any action if none is
+// given. It checks permission (errForbidden) before existence (errNoTopic).
+func (c *call) authorizeTopic(image *cluster.Image, name string, actions ...broker.Action) (*cluster.Topic, error) {
+	namespace, stream, err := c.srv.names.split(name)
+	if err != nil {
+		return nil, errNoTopic
+	}
+	if !allowedAny(c.caller(), namespace, stream, actions) {
+		return nil, errForbidden
+	}
+	t := image.Topic(c.caller().Tenant, namespace, stream)
+	if !visible(t) {
+		return nil, errNoTopic
+	}
+	return t, nil
+}
+
+// allowedAny reports whether the caller may perform one of the actions on a stream, or any action if none is given.
+func allowedAny(caller *Caller, namespace, stream string, actions []broker.Action) bool {
+	if len(actions) == 0 {
+		return mayDescribe(caller, namespace, stream)
+	}
+	for _, a := range actions {
+		if caller.Allowed(a, namespace, stream) {
+			return true
+		}
+	}
+	return false
+}
+
+// errForbiddenGroup is returned for a group that the caller may not access, whether or not it exists.
+var errForbiddenGroup = errcode.New(errcode.UnauthorizedGroup, "the principal is not authorized to access this group")
+
+// authorizeGroup returns the key of the named group, or errForbiddenGroup if the caller may perform none of the
+// actions.
+func (c *call) authorizeGroup(name string, actions ...broker.Action) (groups.Key, error) {
+	for _, a := range actions {
+		if c.caller().AllowedGroup(a, name) {
+			return groups.Key{Tenant: c.caller().Tenant, Incarnation: c.caller().Incarnation, Group: name}, nil
+		}
+	}
+	return groups.Key{}, errForbiddenGroup
+}
+
+// noOperations is the value of an authorized operations field that was not requested.
+const noOperations int32 = -1 << 31
+
+// mayDescribe reports whether the caller may see a stream, which requires permission to read, write or manage it.
+func mayDescribe(caller *Caller, namespace, stream string) bool {
+	return caller.Allowed(broker.StreamSubscribe, namespace, stream) ||
+		caller.Allowed(broker.StreamPublish, namespace, stream) ||
+		caller.Allowed(broker.StreamManage, namespace, stream)
+}
+
+// Bits of an authorized operations field (KIP-430). The positions are Kafka's AclOperation codes.
+const (
+	opRead            = 1 << 3
+	opWrite           = 1 << 4
+	opCreate          = 1 << 5
+	opDelete          = 1 << 6
+	opAlter           = 1 << 7
+	opDescribe        = 1 << 8
+	opDescribeConfigs = 1 << 10
+	opAlterConfigs    = 1 << 11
+	opIdempotentWrite = 1 << 12
+)
+
+// topicOperations returns the bit set of the caller's authorized operations on a topic.
+func topicOperations(caller *Caller, namespace, stream string) int32 {
+	var ops int32
+	if caller.Allowed(broker.StreamSubscribe, namespace, stream) {
+		ops |= opRead | opDescribe | opDescribeConfigs
+	}
+	if caller.Allowed(broker.StreamPublish, namespace, stream) {
+		ops |= opWrite | opDescribe
+	}
+	if caller.Allowed(broker.StreamManage, namespace, stream) {
+		ops |= opCreate | opDelete | opAlter | opDescribe | opDescribeConfigs | opAlterConfigs
+	}
+	return ops
+}
+
+// clusterOperations returns the bit set of the caller's authorized operations on the cluster.
+func clusterOperations(caller *Caller) int32 {
+	if !caller.Known() {
+		return 0
+	}
+	return opDescribe | opIdempotentWrite
+}
+
+// groupOperations returns the bit set of the caller's authorized operations on a group.
+func groupOperations(caller *Caller, name string) int32 {
+	var ops int32
+	if caller.AllowedGroup(broker.GroupConsume, name) {
+		ops |= opRead | opDescribe
+	}
+	if caller.AllowedGroup(broker.GroupManage, name) {
+		ops |= opDelete | opDescribe
+	}
+	return ops
+}

@@ -1,0 +1,104 @@
+package kafkaproto
+
+import (
+	"context"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// shard is the subset of *broker.Shard used by Produce and Fetch.
+type shard interface {
+	CheckEpoch(known ids.LeaderEpoch) error
+	Append(in broker.AppendInput) (broker.AppendResult, error)
+	// Commit requests an fsync of the appended records if they need one to be committed. If now is true, it syncs
+	// before returning.
+	Commit(now bool)
+	shardWaiter
+	shardReader
+}
+
+// shardWaiter notifies callers when a shard's high watermark reaches an offset.
+type shardWaiter interface {
+	// Wait registers w and returns true. It returns false if the high watermark has already reached w.Until, and
+	// false with an error if it never will. See replica.Waiter for the lifetime of w.
+	Wait(w *broker.Waiter) (bool, error)
+	// CancelWait unregisters w. It returns false if w.Notify has been or will be called.
+	CancelWait(w *broker.Waiter) bool
+}
+
+// shardReader reads a shard's records and offsets.
+type shardReader interface {
+	Bounds() broker.Bounds
+	Read(from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk) ([]broker.Chunk, int, error)
+	Available(from ids.Offset, limit int) int
+	EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
+}
+
+// backend is the subset of the broker used by Produce, Fetch and Metadata. brokerAdapter implements it.
+type backend interface {
+	Image() *cluster.Image
+	// Shard returns the open shard of a partition that this node leads.
+	Shard(t *cluster.Topic, partition int32) (shard, error)
+	// ObservePublishLatency records the latency of an acknowledged Produce request.
+	Published(took time.Duration)
+	// ChargeClientQuota charges bytes to the client's quota and returns the throttle time. Pass 0 bytes to query the
+	// throttle time only.
+	DrawClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration
+	// CreateTopic creates a durable topic with the broker's defaults. It succeeds if the topic already exists.
+	CreateTopic(ctx context.Context, caller *Caller, namespace, stream string) error
+}
+
+// Groups is the group coordinator; see *groups.Coordinator for the contract of each method. It is safe for concurrent
+// use. Each done callback is called once, on any goroutine, possibly before the method returns, and with no
+// coordinator lock held.
+type Groups interface {
+	// ShardOf returns the partition of the internal groups topic that stores a group.
+	ShardOf(k groups.Key) int32
+	groupMembers
+	groupOffsets
+	groupAdmin
+}
+
+// groupMembers is the membership and rebalancing part of Groups.
+type groupMembers interface {
+	Join(r *groups.JoinRequest, done func(*groups.JoinResult))
+	Sync(r *groups.SyncRequest, done func(*groups.SyncResult))
+	Heartbeat(k groups.Key, member, instance string, generation int32) error
+	Leave(k groups.Key, members []groups.Leaving, done func(err error, itemErrs []error))
+}
+
+// groupOffsets is the committed offsets part of Groups. The caller resolves topics and checks permissions.
+type groupOffsets interface {
+	Commit(r *groups.CommitRequest, done func(err error, itemErrs []error))
+	Offset(k groups.Key, topic ids.TopicID, partition int32) (groups.CommittedOffset, bool, error)
+	AllOffsets(k groups.Key) ([]groups.CommittedOffset, error)
+	DeleteOffsets(k groups.Key, list []groups.TopicPartition, done func(err error, itemErrs []error))
+}
+
+// groupAdmin is the part of Groups used by admin tools.
+type groupAdmin interface {
+	List(tenant string, incarnation uint64, yield func(groups.Overview) bool) error
+	Describe(k groups.Key) (groups.Description, error)
+	Delete(k groups.Key, done func(error))
+}
+
+// brokerAdapter adapts *broker.Broker to the backend and adminBackend interfaces.
+type brokerAdapter struct{ *broker.Broker }
+
+var (
+	_ backend = brokerAdapter{}
+	_ shard   = (*broker.Shard)(nil)
+)
+
+// Shard implements backend.
+func (b brokerAdapter) Shard(t *cluster.Topic, partition int32) (shard, error) {
+	s, err := b.Broker.Shard(t, partition)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}

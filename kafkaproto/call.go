@@ -1,0 +1,164 @@
+package kafkaproto
+
+import (
+	"context"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// handler handles one request. The connection's reader waits for it, so a handler that blocks delays only that
+// connection. A handler must call exactly one of reply, replyThenClose and skipResponse, or hand its slot to a
+// delayedRequest.
+type handler func(c *call)
+
+// maxThrottle keeps throttle times well below the request timeouts of clients.
+const maxThrottle = 5 * time.Second
+
+// call is the state of a request while its handler runs. A handler must not retain the call or any slice that points
+// into frame: body, clientID and every []byte in req. The strings in req are copies.
+type call struct {
+	srv           *Server
+	conn          *conn
+	api           *api
+	slot          *slot // receives the response
+	version       int16
+	correlationID int32
+	clientID      []byte       // nil if null; points into frame
+	body          []byte       // the bytes after the request header; points into frame
+	frame         *buf.Ref     // the reference-counted request buffer
+	req           kmsg.Request // the decoded body; nil for raw APIs
+	failure       errcode.Kind // the first error in the response, for the request metric
+}
+
+// context returns a context that is canceled when the server closes. Handlers must use it for all blocking
+// operations.
+func (c *call) context() context.Context { return c.srv.ctx }
+
+// caller returns the identity of the client. It points to the zero Caller before authentication.
+func (c *call) caller() *Caller { return &c.conn.caller }
+
+// image returns the current cluster metadata. If the caller's tenant has been deleted, it returns an empty image, so
+// that the closing connection cannot see a new tenant with the same name.
+func (c *call) image() *cluster.Image {
+	img := c.srv.backend.Image()
+	if caller := c.caller(); caller.Known() && !img.HasTenant(caller.Tenant, caller.Incarnation) {
+		return cluster.NewImage(img.Defaults())
+	}
+	return img
+}
+
+// errorCode returns the Kafka error code for err in this API version, or 0 for nil. It records the error for the
+// request metric.
+func (c *call) errorCode(err error) int16 {
+	if err == nil {
+		return 0
+	}
+	return c.kindCode(errcode.Of(err))
+}
+
+// kindCode is like errorCode but takes an error kind.
+func (c *call) kindCode(k errcode.Kind) int16 {
+	if k == errcode.OK {
+		return 0
+	}
+	if c.failure == errcode.OK {
+		c.failure = k
+	}
+	return wireCode(k, c.api.key, c.version)
+}
+
+// errorFields returns the ErrorCode and ErrorMessage response fields for err, or 0 and nil if err is nil.
+func (c *call) errorFields(err error) (int16, *string) {
+	if err == nil {
+		return 0, nil
+	}
+	text := err.Error()
+	return c.errorCode(err), &text
+}
+
+// emptyResponse returns a new response of the request's type and version. Handlers must set every field whose kmsg
+// default has a meaning on the wire, such as a nil slice that encodes as null.
+func (c *call) emptyResponse() kmsg.Response {
+	resp := c.req.ResponseKind()
+	resp.SetVersion(c.version)
+	return resp
+}
+
+// reply sends resp, which must have the request's version. The handler must not use c afterwards.
+func (c *call) reply(resp kmsg.Response) {
+	r := newResponse()
+	r.begin(c.correlationID, c.api, c.version)
+	r.head = resp.AppendTo(r.head)
+	c.finish(r)
+}
+
+// replyCharged is like reply, but charges a large response to the response memory budget until it is written.
+func (c *call) replyCharged(resp kmsg.Response) {
+	r := newResponse()
+	r.begin(c.correlationID, c.api, c.version)
+	r.head = resp.AppendTo(r.head)
+	if n := int64(len(r.head)); n > maxPooledResponseBytes {
+		c.srv.responseMemory.Charge(n)
+		r.charge = n
+	}
+	c.finish(r)
+}
+
+// replyThenClose is like reply, but closes the connection once the response has been written.
+func (c *call) replyThenClose(resp kmsg.Response) {
+	c.conn.draining.Store(true)
+	c.reply(resp)
+}
+
+// finish queues an encoded response for writing.
+func (c *call) finish(r *response) {
+	c.recordMetric()
+	c.conn.complete(c.slot, r)
+}
+
+// skipResponse completes the request without sending a response.
+func (c *call) skipResponse() {
+	c.recordMetric()
+	c.conn.complete(c.slot, nil)
+}
+
+// abort closes the connection without a response. It is used when no Kafka error code applies.
+func (c *call) abort() {
+	c.skipResponse()
+	c.conn.close(errProtocol)
+}
+
+// abortMalformed logs and counts a request body that failed to decode, and closes the connection.
+func (c *call) abortMalformed() {
+	c.failure = errcode.InvalidRequest
+	c.srv.metrics.countRejection(rejectMalformed)
+	c.srv.peerLog.Info("malformed request", zap.String("api", c.api.name), zap.Int16("version", c.version),
+		zap.Stringer("remote", c.conn.addr))
+	c.abort()
+}
+
+// throttle mutes the connection for d, up to maxThrottle, and returns the response's throttle_time_ms (KIP-124,
+// KIP-219).
+func (c *call) throttle(d time.Duration) int32 {
+	if d <= 0 {
+		return 0
+	}
+	c.conn.mute(min(d, maxThrottle))
+	return throttleMillis(d)
+}
+
+// throttleMillis converts d to a throttle_time_ms value, capped at maxThrottle.
+func throttleMillis(d time.Duration) int32 {
+	if d <= 0 {
+		return 0
+	}
+	return int32(max(min(d, maxThrottle).Milliseconds(), 1))
+}
+
+func (c *call) recordMetric() { c.srv.metrics.countRequest(c.api, c.failure) }

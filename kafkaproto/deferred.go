@@ -1,0 +1,104 @@
+package kafkaproto
+
+import "sync"
+
+// deferredResponse is a delayedRequest that a group coordinator callback completes, so no goroutine blocks on it. The
+// first of the callback, server shutdown and connection close completes it; later events are ignored. It is not
+// pooled, so the callback may be retained indefinitely.
+type deferredResponse[R any] struct {
+	writesOffsets bool // the request changes committed offsets; see awaitOffsetWrites
+
+	mu             sync.Mutex
+	call           *call // guarded by mu: nil once claimed
+	shutdownResult R     // the result to send if the server shuts down first
+	respond        func(*call, R)
+}
+
+// deferResponse postpones the response to c until done is called, once, from any goroutine. done passes its result to
+// respond. If the server shuts down first, respond receives shutdownResult instead.
+//
+// respond gets a copy of c without the request, so the handler must copy any request data that respond needs. The
+// handler must not reply to c itself.
+func deferResponse[R any](c *call, shutdownResult R, respond func(*call, R)) (done func(R)) {
+	clone := *c
+	clone.clientID, clone.body, clone.frame, clone.req = nil, nil, nil, nil
+	l := &deferredResponse[R]{writesOffsets: c.api.key == keyOffsetCommit ||
+		c.api.key == keyOffsetDelete, call: &clone, shutdownResult: shutdownResult, respond: respond}
+	c.conn.park(c.slot, l)
+	if c.conn.draining.Load() {
+		l.forceComplete()
+	}
+	return l.done
+}
+
+// claim returns the call and the respond function to the first caller, and nil afterwards. It clears both so that the
+// connection can be garbage collected.
+func (l *deferredResponse[R]) claim() (*call, func(*call, R)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c, respond := l.call, l.respond
+	l.call, l.respond = nil, nil
+	return c, respond
+}
+
+// done responds with result unless the request has already completed.
+func (l *deferredResponse[R]) done(result R) {
+	if c, respond := l.claim(); c != nil {
+		respond(c, result)
+		c.conn.progress.Signal() // wake awaitOffsetWrites
+	}
+}
+
+// retain and release do nothing, because a deferredResponse is not pooled.
+func (l *deferredResponse[R]) retain() {}
+
+func (l *deferredResponse[R]) release() {}
+
+// forceComplete responds with the shutdown result.
+func (l *deferredResponse[R]) forceComplete() { l.done(l.shutdownResult) }
+
+// abandon drops the response. The coordinator's operation continues.
+func (l *deferredResponse[R]) abandon() {
+	if c, _ := l.claim(); c != nil {
+		c.skipResponse()
+	}
+}
+
+func (l *deferredResponse[R]) changesOffsets() bool { return l.writesOffsets }
+
+// awaitOffsetWrites waits for the OffsetCommit and OffsetDelete requests that precede s on this connection. This
+// gives a pipelined OffsetFetch read-your-writes consistency. Only handlers may call it.
+func (c *conn) awaitOffsetWrites(s *slot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.offsetWritePendingLocked(s) && !c.closed.Load() {
+		c.progress.Wait()
+	}
+}
+
+func (c *conn) offsetWritePendingLocked(before *slot) bool {
+	for s := c.slots.Front(); s != nil && s != before; s = s.node.Next() {
+		if w, ok := s.delayed.(interface{ changesOffsets() bool }); ok && w.changesOffsets() {
+			return true
+		}
+	}
+	return false
+}
+
+// batchResult is the result of an operation on several items: either one error for all of them or an error per item.
+type batchResult struct {
+	err      error
+	itemErrs []error
+}
+
+// errAt returns the error of item i.
+func (o *batchResult) errAt(i int) error {
+	switch {
+	case o.err != nil:
+		return o.err
+	case i < len(o.itemErrs):
+		return o.itemErrs[i]
+	default:
+		return nil
+	}
+}

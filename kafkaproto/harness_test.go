@@ -1,0 +1,245 @@
+package kafkaproto
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/storetest"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/prometheus/client_golang/prometheus"
+
+	dto "github.com/prometheus/client_model/go"
+	"go.uber.org/goleak"
+)
+
+// brokerHarness runs a server on a real broker and controller with an in-memory file system. It embeds a connected
+// client.
+type brokerHarness struct {
+	*harness
+	b    *broker.Broker
+	meta *controller.Controller
+	self int32
+	*client
+}
+
+// createTopics creates topics directly on the broker.
+func (h *brokerHarness) createTopics(partitions int32, streams ...string) {
+	h.harness.t.Helper()
+	for _, s := range streams {
+		namespace, stream, err := h.srv.names.split(s)
+		if err != nil {
+			h.harness.t.Fatal(err)
+		}
+		res := h.b.CreateTopics(h.harness.t.Context(), &Caller{Tenant: "default"},
+			[]broker.NewTopic{
+				{Namespace: namespace, Stream: stream, Partitions: partitions, ReplicationFactor: 1},
+			}, false)
+		if res[0].Err != nil {
+			h.harness.t.Fatal(res[0].Err)
+		}
+	}
+}
+
+func (h *brokerHarness) findTopic(name string) *cluster.Topic {
+	namespace, stream, _ := h.srv.names.split(name)
+	return h.b.Image().Topic("default", namespace, stream)
+}
+
+// appendRecords appends one batch with the given timestamps in milliseconds and checks that it is committed.
+func (h *brokerHarness) appendRecords(
+	topic string, partition int32, producer *recordbatch.Producer, timestamps ...int64,
+) {
+	h.harness.t.Helper()
+	s, err := h.b.Shard(h.findTopic(topic), partition)
+	if err != nil {
+		h.harness.t.Fatal(err)
+	}
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{LeaderEpoch: -1, Producer: producer})
+	for i, ts := range timestamps {
+		b.Append(ts, fmt.Appendf(nil, "k%d", i), []byte("value"))
+	}
+	batch, err := b.Build()
+	if err != nil {
+		h.harness.t.Fatal(err)
+	}
+	res, err := s.Append(broker.AppendInput{Records: batch})
+	if err != nil {
+		h.harness.t.Fatal(err)
+	}
+	if b := s.Bounds(); b.HighWatermark != res.Next {
+		h.harness.t.Fatalf("high watermark %d after an append up to %d", b.HighWatermark, res.Next)
+	}
+}
+
+func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
+	t.Helper()
+	meta, err := controller.Open(t.Context(), controller.Options{Store: storetest.OpenMemory})
+	if err != nil {
+		t.Fatal(err)
+	}
+	res, err := meta.Propose(t.Context(), cluster.RegisterNode{ID: "n", KafkaHost: "127.0.0.1", KafkaPort: 9092})
+	if err != nil || res.Err != nil {
+		t.Fatal(err, res.Err)
+	}
+	fs := vfs.NewMem()
+	j, err := journal.Open(fs, "data/journal", journal.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	syncer := log.NewSyncer(log.SyncPeriodic, time.Millisecond, 1)
+	syncer.Start()
+	b, err := broker.New(broker.Options{
+		Metadata: meta, Self: res.Node.Broker, Dir: "data/shards", AutoCreateNamespaces: true, DefaultPartitions: 2,
+		Shared: &log.Shared{FS: fs, Journal: j, Syncer: syncer, Pool: buf.NewPool(1 << 20), Now: time.Now},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	opts := Options{
+		Broker: b, Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry(),
+		Anonymous: &Caller{Tenant: "default", Principal: "anonymous"},
+	}
+	if change != nil {
+		change(&opts)
+	}
+	srv, err := New(opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := make(chan error, 1)
+	go func() { served <- srv.Serve(ln) }()
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		if err := srv.Close(ctx); err != nil {
+			t.Errorf("close: %v", err)
+		}
+		if err := <-served; !errors.Is(err, ErrServerClosed) {
+			t.Errorf("serve: %v", err)
+		}
+		if err := errors.Join(b.Close(ctx), meta.Close()); err != nil {
+			t.Errorf("close: %v", err)
+		}
+		syncer.Close()
+		if err := j.Close(); err != nil {
+			t.Errorf("close the journal: %v", err)
+		}
+	})
+	h := &harness{t: t, srv: srv, addr: ln.Addr().String()}
+	return &brokerHarness{harness: h, b: b, meta: meta, self: int32(res.Node.Broker), client: h.dial()}
+}
+
+// permissionSet grants the permissions listed as "action namespace/stream".
+type permissionSet map[string]bool
+
+func (r permissionSet) Allowed(a broker.Action, namespace, stream string) bool {
+	return r[a.String()+" "+namespace+"/"+stream]
+}
+
+// withPermissions gives anonymous clients exactly the listed permissions in the default tenant.
+func withPermissions(list ...string) func(*Options) {
+	r := permissionSet{}
+	for _, s := range list {
+		r[s] = true
+	}
+	return func(o *Options) { o.Anonymous = &Caller{Tenant: "default", Rights: r} }
+}
+
+// harness runs a server on a fakeBackend.
+type harness struct {
+	t       testing.TB
+	backend *fakeBackend
+	srv     *Server
+	addr    string
+}
+
+func (h *harness) dial() *client {
+	h.t.Helper()
+	nc, err := new(net.Dialer).DialContext(h.t.Context(), "tcp", h.addr)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	h.t.Cleanup(func() { nc.Close() })
+	return &client{t: h.t, nc: nc}
+}
+
+// newHarness starts a server on a free port. change, if not nil, modifies its options. By default clients are
+// anonymous members of testTenant.
+func newHarness(t testing.TB, change func(*Options)) *harness {
+	t.Helper()
+	opts := Options{Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry()}
+	if change != nil {
+		change(&opts)
+	}
+	if opts.Verifier == nil && opts.Anonymous == nil {
+		opts.Anonymous = &Caller{Tenant: testTenant, Principal: "anonymous"}
+	}
+	node := newFakeBackend()
+	srv, err := newServer(opts, node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := make(chan error, 1)
+	go func() { served <- srv.Serve(ln) }()
+	h := &harness{t: t, backend: node, srv: srv, addr: ln.Addr().String()}
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		if err := srv.Close(ctx); err != nil {
+			t.Errorf("close: %v", err)
+		}
+		if err := <-served; !errors.Is(err, ErrServerClosed) {
+			t.Errorf("serve: %v", err)
+		}
+		if used := srv.requestMemory.Used(); used != 0 {
+			t.Errorf("leaked %d bytes of request memory", used)
+		}
+		if n := srv.metrics.inFlight.Load(); n != 0 {
+			t.Errorf("%d requests are still in flight", n)
+		}
+		if used := srv.responseMemory.Used(); used != 0 {
+			t.Errorf("leaked %d bytes of response memory", used)
+		}
+	})
+	return h
+}
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func counterValue(t *testing.T, c prometheus.Counter) float64 {
+	t.Helper()
+	var m dto.Metric
+	if err := c.Write(&m); err != nil {
+		t.Fatal(err)
+	}
+	return m.Counter.GetValue()
+}
+
+// numConns returns the number of open connections.
+func (s *Server) numConns() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.conns.Len()
+}

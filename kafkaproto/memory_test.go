@@ -1,0 +1,127 @@
+package kafkaproto
+
+import (
+	"encoding/binary"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func TestAcquireUpTo(t *testing.T) {
+	b := budget.New(100)
+	for _, tc := range []struct{ want, least, got int64 }{
+		{20, 10, 20}, {90, 10, 20}, {90, 45, 45}, {90, 10, 10}, {90, 10, 0}, {5, 10, 5}, {5, 1, 0},
+	} {
+		if got := acquireUpTo(b, tc.want, tc.least); got != tc.got {
+			t.Errorf("acquireUpTo(%d, %d) = %d, want %d", tc.want, tc.least, got, tc.got)
+		}
+	}
+}
+
+func TestAcquireUpToLeavesMemoryForOthers(t *testing.T) {
+	b := budget.New(128 << 20)
+	takers := 0
+	for acquireUpTo(b, 50<<20, minResponseGrant) > 0 {
+		takers++
+	}
+	if takers < 15 {
+		t.Errorf("budget exhausted after %d grants, want at least 15", takers)
+	}
+}
+
+// Connections that declare a large request but send little data reserve little memory and do not block other clients.
+func TestDeclaredSizeDoesNotReserveMemory(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = 32 << 20 })
+	h.backend.addTopic("default", "a", 1)
+	for range 50 {
+		c := h.dial()
+		b := binary.BigEndian.AppendUint32(nil, 90<<20)
+		c.write(append(b, make([]byte, 10_000)...))
+	}
+	testutil.Eventually(t, "all requests have a buffer", func() bool {
+		return h.srv.requestMemory.Used() >= 50*initialBufferBytes
+	})
+	if used := h.srv.requestMemory.Used(); used > 50*initialBufferBytes {
+		t.Errorf("%d bytes reserved for 500,000 received", used)
+	}
+	c := h.dial()
+	for range 20 {
+		c.roundTrip(newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 100_000))))
+	}
+}
+
+// Concurrent requests that together exceed the budget all complete.
+func TestLargeRequestsShareTheBudget(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = 4 << 20 })
+	topic := h.backend.addTopic("default", "a", 1)
+	batch := makeBatch(t, 1, make([]byte, 1500_000))
+	var wg sync.WaitGroup
+	for range 8 {
+		c := h.dial()
+		wg.Go(func() {
+			for range 3 {
+				req := newProduceRequest("a", 0, batch)
+				req.Acks = 1
+				if got := c.roundTrip(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0]; got.ErrorCode != 0 {
+					t.Errorf("got %+v", got)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if got := h.backend.shard(topic, 0).Bounds().End; got != 24 {
+		t.Errorf("log end %d, want 24", got)
+	}
+}
+
+// A client that holds the whole request budget and keeps sending single bytes is disconnected once another client
+// needs memory.
+func TestTricklingClientDoesNotStarveOthers(t *testing.T) {
+	for name, clientID := range map[string]string{"streamed": "c", "buffered": strings.Repeat("c", 2048)} {
+		t.Run(name, func(t *testing.T) {
+			h := newHarness(t, func(o *Options) {
+				o.MemoryBudgetBytes, o.stallWindow = 2*initialBufferBytes, 50*time.Millisecond
+			})
+			h.backend.addTopic("default", "a", 1)
+			frame := encodeWithClientID(newProduceRequest("a", 0, make([]byte, 4<<20)), 1, clientID)
+			slow := h.dial()
+			slow.write(frame[:2<<20])
+			testutil.Eventually(t, "the budget is exhausted", func() bool {
+				return h.srv.requestMemory.Used() >= 2<<20
+			})
+
+			other, req := h.dial(), newMetadataRequest(9, "a")
+			id := other.send(req)
+			testutil.Eventually(t, "the trickling client is disconnected", func() bool {
+				_, err := slow.nc.Write([]byte{0})
+				return err != nil
+			})
+			other.receive(req, id)
+		})
+	}
+}
+
+// The reservation for a fetch's partitions must not wait for the reservation of its own request buffer.
+func TestFetchLargerThanBudgetDoesNotDeadlock(t *testing.T) {
+	const partitions = 1000
+	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = partitions * fetchPartBytes })
+	h.backend.addTopic("default", "a", 1)
+	resp := h.dial().roundTrip(repeatedPartitionFetch(partitions)).(*kmsg.FetchResponse)
+	if got := len(resp.Topics[0].Partitions); got != partitions {
+		t.Errorf("got %d partitions, want %d", got, partitions)
+	}
+}
+
+func TestRequestMemoryIsChargedToParentBudget(t *testing.T) {
+	parent := budget.New(1 << 30)
+	c := newHarness(t, func(o *Options) { o.Memory = parent }).dial()
+	c.write(binary.BigEndian.AppendUint32(nil, 10_000))
+	testutil.Eventually(t, "the buffer is charged", func() bool { return parent.Used() == 10_000 })
+	c.nc.Close()
+	testutil.Eventually(t, "the buffer is released", func() bool { return parent.Used() == 0 })
+}

@@ -1,6 +1,0 @@
-//go:build !race
-
-package kafkaproto
-
-// poolSlack is what sync.Pool adds to allocations of a request: nothing.
-const poolSlack = 0

@@ -1,0 +1,62 @@
+package kafkaproto
+
+import (
+	"errors"
+	"net"
+	"os"
+	"time"
+
+	"github.com/felixlog/felix/internal/stall"
+)
+
+// errSlowReader closes a connection whose client does not read its responses.
+var errSlowReader = errors.New("client is reading responses too slowly")
+
+// minResponseRate is the bytes per second that a client must read while response memory is low.
+const minResponseRate = 16 << 10
+
+// writeUnlessStalled calls write under a short write deadline on nc, repeating after each timeout, and returns the
+// total bytes written. write receives the total so far. The result is errSlowReader if the client reads nothing for
+// IdleTimeout, or reads slower than minResponseRate while response memory is low.
+func (s *Server) writeUnlessStalled(nc net.Conn, write func(written int64) (int64, error)) (total int64, err error) {
+	// An expired deadline would fail later non-blocking writes.
+	defer func() { _ = nc.SetWriteDeadline(time.Time{}) }()
+	window := s.opts.stallWindow
+	slowPolicy := stall.Policy{Window: window, MinBytes: int64(window.Seconds() * minResponseRate)}
+	idlePolicy := stall.Policy{Window: s.opts.IdleTimeout, MinBytes: 1}
+	var slow, idle stall.Detector
+	for {
+		now := time.Now()
+		if idle.Stalled(idlePolicy, now, total) || slow.Stalled(slowPolicy, now, total) && s.responseMemoryLow() {
+			return total, errSlowReader
+		}
+		if err := nc.SetWriteDeadline(now.Add(slowPolicy.PollInterval())); err != nil {
+			return total, err
+		}
+		n, err := write(total)
+		total += n
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return total, err
+		}
+	}
+}
+
+// tlsTransport wraps the socket under a TLS connection to detect slow clients. The check must run below crypto/tls,
+// which treats any write timeout as fatal.
+type tlsTransport struct {
+	net.Conn
+
+	c *conn
+}
+
+// Write implements net.Conn.
+func (w *tlsTransport) Write(b []byte) (int, error) {
+	if w.c.closed.Load() || !w.c.in.handshakeDone {
+		return w.Conn.Write(b) // the handshake and the close alert set their own deadlines
+	}
+	total, err := w.c.srv.writeUnlessStalled(w.Conn, func(written int64) (int64, error) {
+		n, err := w.Conn.Write(b[written:])
+		return int64(n), err
+	})
+	return int(total), err
+}

@@ -1,0 +1,188 @@
+package kafkaproto
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// serverTLSConfig returns a server configuration with a newly generated certificate.
+func serverTLSConfig() *tls.Config {
+	return &tls.Config{Certificates: []tls.Certificate{testcert.NewCA().Server().TLS}, MinVersion: tls.VersionTLS12}
+}
+
+// issueClientCert issues a certificate with the given subject alternative names: "uri:x", "ip:x" or a DNS name.
+func issueClientCert(t *testing.T, ca *testcert.Cert, names ...string) tls.Certificate {
+	t.Helper()
+	var template x509.Certificate
+	for _, name := range names {
+		switch kind, rest, _ := strings.Cut(name, ":"); kind {
+		case "uri":
+			u, err := url.Parse(rest)
+			if err != nil {
+				t.Fatal(err)
+			}
+			template.URIs = append(template.URIs, u)
+		case "ip":
+			template.IPAddresses = append(template.IPAddresses, net.ParseIP(rest))
+		default:
+			template.DNSNames = append(template.DNSNames, name)
+		}
+	}
+	return ca.Issue(template).TLS
+}
+
+func TestProduceAndFetchOverTLS(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.TLSConfig = serverTLSConfig() })
+	topic := h.backend.addTopic("default", "a", 1)
+	sh := h.backend.shard(topic, 0)
+	c := h.dial()
+	c.nc = tls.Client(c.nc, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // test certificate
+	for i := range 3 {
+		resp := c.roundTrip(newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 200_000)))).(*kmsg.ProduceResponse)
+		if got := resp.Topics[0].Partitions[0]; got.ErrorCode != 0 || got.BaseOffset != int64(i) {
+			t.Errorf("produce: %+v", got)
+		}
+	}
+	fetch := newFetchRequest("a", 0)
+	if got := c.roundTrip(fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0]; len(got.RecordBatches) < 600_000 {
+		t.Errorf("fetch: %d bytes", len(got.RecordBatches))
+	}
+	fetch.Topics[0].Partitions[0].FetchOffset, fetch.MaxWaitMillis = 3, 20_000
+	id := c.send(fetch)
+	testutil.Eventually(t, "the request is waiting", func() bool { return sh.numWaiters() == 1 })
+	appendValues(t, sh, "x")
+	if got := c.receive(fetch, id).(*kmsg.FetchResponse).Topics[0].Partitions[0]; len(got.RecordBatches) == 0 {
+		t.Error("the delayed fetch returned no records")
+	}
+	plain := h.dial()
+	plain.write(encode(kmsg.NewPtrMetadataRequest(), 1))
+	_ = plain.nc.SetReadDeadline(time.Now().Add(time.Minute))
+	buf := make([]byte, 64)
+	for {
+		n, err := plain.nc.Read(buf)
+		if n > 0 && buf[0] != 21 { // a TLS alert may come first
+			t.Errorf("TLS listener responded to plaintext: %x", buf[:n])
+		}
+		if err != nil {
+			break
+		}
+	}
+}
+
+func TestTLSHandshakeTimesOut(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.TLSConfig, o.AuthTimeout = serverTLSConfig(), 2*time.Second })
+	c := h.dial()
+	c.nc = tls.Client(c.nc, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // test certificate
+	c.roundTrip(kmsg.NewPtrMetadataRequest())
+	h.dial().wantClosed() // by now the first connection's handshake deadline has passed too
+	c.roundTrip(kmsg.NewPtrMetadataRequest())
+}
+
+func TestPlaintextListenerRejectsTLS(t *testing.T) {
+	h := newHarness(t, nil)
+	c := h.dial()
+	if err := tls.Client(c.nc, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(t.Context()); err == nil { //nolint:gosec // it must fail
+		t.Error("a TLS handshake on a plaintext listener succeeded")
+	}
+}
+
+// principalVerifier accepts any credential. It uses the user name as the tenant and the password as the principal.
+type principalVerifier struct{}
+
+func (principalVerifier) VerifyPlain(_ context.Context, user, password string) (Identity, error) {
+	return Identity{Caller: Caller{Tenant: user, Principal: password}}, nil
+}
+
+// A certificate for a different principal fails SASL authentication. A missing or untrusted certificate fails the TLS
+// handshake.
+func TestClientCertificateMustMatchPrincipal(t *testing.T) {
+	ca := testcert.NewCA()
+	h := newMutualTLSHarness(t, ca, principalVerifier{})
+	for _, tt := range []struct {
+		name, principal string
+		names           []string
+		ok              bool
+	}{
+		{"uri", "p1", []string{"uri:felix:principal:p1"}, true},
+		{"one_of_several", "p1", []string{"other.example", "uri:felix:principal:p0", "uri:felix:principal:p1"}, true},
+		{"dns_name", "svc.example", []string{"svc.example"}, true},
+		{"wildcard", "svc.example", []string{"*.example"}, true},
+		{"address", "192.0.2.1", []string{"ip:192.0.2.1"}, true},
+		{"another_uri", "p1", []string{"uri:felix:principal:p2"}, false},
+		{"longer_uri", "p1", []string{"uri:felix:principal:p11"}, false},
+		{"other_case", "P1", []string{"uri:felix:principal:p1"}, false},
+		{"another_scheme", "p1", []string{"uri:spiffe:principal:p1"}, false},
+		{"another_dns_name", "svc.example", []string{"other.example"}, false},
+		{"no_names", "p1", nil, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := h.dialWithCert(issueClientCert(t, ca, tt.names...))
+			c.t = t
+			handshake(c, 1, "PLAIN")
+			resp := authenticate(c, 2, "\x00t1\x00"+tt.principal)
+			if tt.ok {
+				if resp.ErrorCode != 0 {
+					t.Fatalf("got %d %v", resp.ErrorCode, resp.ErrorMessage)
+				}
+				c.roundTrip(kmsg.NewPtrMetadataRequest())
+				return
+			}
+			if resp.ErrorCode != 58 || resp.ErrorMessage == nil ||
+				!strings.Contains(*resp.ErrorMessage, "certificate was issued to a different principal") {
+				t.Errorf("got %d %v", resp.ErrorCode, resp.ErrorMessage)
+			}
+			c.wantClosed()
+		})
+	}
+	for name, cert := range map[string]tls.Certificate{
+		"none": {}, "untrusted_ca": issueClientCert(t, testcert.NewCA(), "uri:felix:principal:p1"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := h.dialWithCert(cert)
+			// In TLS 1.3 the rejection may arrive after this write.
+			_, _ = c.nc.Write(encode(kmsg.NewPtrApiVersionsRequest(), 1))
+			_ = c.nc.SetReadDeadline(time.Now().Add(time.Minute))
+			if n, err := c.nc.Read(make([]byte, 1)); n > 0 || err == nil {
+				t.Error("the connection was accepted")
+			}
+		})
+	}
+}
+
+func TestBindCertificatesRequiresClientAuth(t *testing.T) {
+	for name, conf := range map[string]*tls.Config{"plaintext": nil, "no client CA": serverTLSConfig()} {
+		opts := Options{
+			BindCertificates: true, TLSConfig: conf, Anonymous: &Caller{}, Pool: buf.NewPool(1 << 20),
+		}.withDefaults()
+		if err := opts.validate(); err == nil || !strings.Contains(err.Error(), "client certificates") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+// newMutualTLSHarness returns a harness that requires client certificates from ca and binds credentials to them.
+func newMutualTLSHarness(t *testing.T, ca *testcert.Cert, v Verifier) *harness {
+	t.Helper()
+	conf := serverTLSConfig()
+	conf.ClientAuth, conf.ClientCAs = tls.RequireAndVerifyClientCert, ca.Pool()
+	return newHarness(t, func(o *Options) { o.Verifier, o.TLSConfig, o.BindCertificates = v, conf, true })
+}
+
+// dialWithCert connects over TLS with a client certificate.
+func (h *harness) dialWithCert(cert tls.Certificate) *client {
+	h.t.Helper()
+	c := h.dial()
+	c.nc = tls.Client(c.nc, &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{cert}}) //nolint:gosec // test certificate
+	return c
+}

@@ -1,0 +1,41 @@
+package kafkaproto
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTopicNameRoundTrip(t *testing.T) {
+	n := topicNamer{defaultNamespace: "default"}
+	for _, tc := range []struct{ topic, namespace, stream string }{
+		{"orders", "default", "orders"},
+		{"shop.orders", "shop", "orders"},
+		{"shop.orders.eu", "shop", "orders.eu"},
+		{"a-b_c.x", "a-b_c", "x"},
+	} {
+		namespace, stream, err := n.split(tc.topic)
+		if err != nil || namespace != tc.namespace || stream != tc.stream {
+			t.Errorf("split %q: %q %q %v", tc.topic, namespace, stream, err)
+		}
+		if got := n.join(namespace, stream); got != tc.topic {
+			t.Errorf("join %q %q: %q, want %q", namespace, stream, got, tc.topic)
+		}
+	}
+}
+
+// FuzzNames checks that join reverses split for every valid topic name.
+func FuzzNames(f *testing.F) {
+	for _, s := range []string{"a", "a.b", ".", "..", "a..b", "default.x", "x.", ".x", "é", strings.Repeat("a", 249)} {
+		f.Add(s)
+	}
+	n := topicNamer{defaultNamespace: "default"}
+	f.Fuzz(func(t *testing.T, topic string) {
+		namespace, stream, err := n.split(topic)
+		if err != nil {
+			return
+		}
+		if got := n.join(namespace, stream); got != topic {
+			t.Errorf("%q splits into stream %q and namespace %q, which join to %q", topic, stream, namespace, got)
+		}
+	})
+}
