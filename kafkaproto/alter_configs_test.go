@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestAlterConfigs(t *testing.T) {
@@ -17,8 +18,8 @@ func TestAlterConfigs(t *testing.T) {
 		op    kmsg.IncrementalAlterConfigOp
 		value *string
 	}
-	incremental := func(kind kmsg.ConfigResourceType, name string, validate bool,
-		ops ...op,
+	incremental := func(
+		kind kmsg.ConfigResourceType, name string, validate bool, ops ...op,
 	) kmsg.IncrementalAlterConfigsResponseResource {
 		t.Helper()
 		req := withVersion(kmsg.NewPtrIncrementalAlterConfigsRequest(), 1)
