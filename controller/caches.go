@@ -6,10 +6,10 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// createResources makes all streams and caches or none. It returns the builder to go on with, as createStreams does.
+// createResources creates streams and caches atomically. It returns b, or a new builder if it rolled back.
 func (s *state) createResources(b *cluster.Builder, c cluster.CreateResources) (*cluster.Builder, cluster.Result) {
 	if n := len(c.Streams) + len(c.Caches); n > cluster.MaxCreateResources {
-		return b, refused(errcode.InvalidRequest, "%d streams and caches are asked for, at most %d are made at a time", n, cluster.MaxCreateResources)
+		return b, errorResult(errcode.InvalidRequest, "request has %d streams and caches; the limit is %d", n, cluster.MaxCreateResources)
 	}
 	items := make([]cluster.ItemResult, 0, len(c.Streams)+len(c.Caches))
 	for i := range c.Streams {
@@ -18,11 +18,12 @@ func (s *state) createResources(b *cluster.Builder, c cluster.CreateResources) (
 	for i := range c.Caches {
 		items = append(items, createCache(b, &c.Caches[i]))
 	}
-	return s.allOrNone(b, items)
+	return s.rollbackOnError(b, items)
 }
 
-// allOrNone throws away what b has when an item failed.
-func (s *state) allOrNone(b *cluster.Builder, items []cluster.ItemResult) (*cluster.Builder, cluster.Result) {
+// rollbackOnError returns b if all items succeeded. Otherwise it marks the created items as not attempted and returns
+// a new builder without their changes.
+func (s *state) rollbackOnError(b *cluster.Builder, items []cluster.ItemResult) (*cluster.Builder, cluster.Result) {
 	failed := false
 	for i := range items {
 		failed = failed || items[i].Err != nil
@@ -38,7 +39,7 @@ func (s *state) allOrNone(b *cluster.Builder, items []cluster.ItemResult) (*clus
 	return cluster.NewBuilder(s.image), cluster.Result{Items: items}
 }
 
-// createCache registers one cache. The order of the checks is the control API's: values, then existence, then state.
+// createCache creates one cache. Like the control API, it checks values, then existence, then state.
 func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 	if err := checkNewCache(n); err != nil {
 		return cluster.ItemResult{Err: err}
@@ -51,23 +52,23 @@ func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, DisplayName: n.DisplayName,
 		Shards: n.Shards, ReplicationFactor: n.ReplicationFactor, Consistency: streamConsistency(n.Consistency),
 	}
-	if have := m.Cache(n.Tenant, n.Namespace, n.Name); have != nil {
-		next.ID = have.ID
-		if *next != *have {
-			return cluster.ItemResult{Err: cluster.Conflictf(cluster.ConflictExists, "cache %s exists with another configuration", have.FullName())}
+	if existing := m.Cache(n.Tenant, n.Namespace, n.Name); existing != nil {
+		next.ID = existing.ID
+		if *next != *existing {
+			return cluster.ItemResult{Err: cluster.Conflictf(cluster.ConflictExists, "cache %s already exists with a different configuration", existing.FullName())}
 		}
-		return cluster.ItemResult{Cache: have, Unchanged: true}
+		return cluster.ItemResult{Cache: existing, Unchanged: true}
 	}
-	if err := checkCacheRoom(m, n); err != nil {
+	if err := checkCacheCapacity(m, n); err != nil {
 		return cluster.ItemResult{Err: err}
 	}
 	b.PutCache(next)
 	return cluster.ItemResult{Cache: next}
 }
 
-// checkCacheRoom looks at the state that a new cache meets. Its shards are not placed, but what could not be placed is refused as it is for
-// a stream.
-func checkCacheRoom(m *cluster.Image, n *cluster.NewCache) error {
+// checkCacheCapacity checks that the cluster can hold a new cache. Cache shards are not placed yet, but the
+// replication factor must be satisfiable, as for a stream.
+func checkCacheCapacity(m *cluster.Image, n *cluster.NewCache) error {
 	live := 0
 	for _, node := range m.Nodes() {
 		if node.Live {
@@ -76,11 +77,11 @@ func checkCacheRoom(m *cluster.Image, n *cluster.NewCache) error {
 	}
 	switch {
 	case n.ID.IsZero():
-		return errcode.Newf(errcode.Internal, "a cache has no id") // ids are drawn by the proposer: a fault of ours
+		return errcode.Newf(errcode.Internal, "cache ID is missing") // a bug in the proposer
 	case int(n.ReplicationFactor) > live:
 		return errcode.Newf(errcode.InvalidReplicationFactor, "the replication factor is %d, but the number of live brokers is %d", n.ReplicationFactor, live)
 	case m.CacheCount() >= cluster.MaxCaches:
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has %d caches, which is as many as are kept", cluster.MaxCaches)
+		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d caches", cluster.MaxCaches)
 	}
 	return nil
 }
@@ -94,66 +95,66 @@ func checkNewCache(n *cluster.NewCache) error {
 	}
 	switch {
 	case n.Shards < 1 || n.Shards > cluster.MaxStreamShards:
-		return errcode.Newf(errcode.InvalidPartitions, "a cache has 1 to %d shards, not %d", cluster.MaxStreamShards, n.Shards)
+		return errcode.Newf(errcode.InvalidPartitions, "shard count must be 1 to %d, got %d", cluster.MaxStreamShards, n.Shards)
 	case n.ReplicationFactor < 1 || n.ReplicationFactor > cluster.MaxStreamReplicas:
-		return errcode.Newf(errcode.InvalidReplicationFactor, "the replication factor is 1 to %d, not %d", cluster.MaxStreamReplicas, n.ReplicationFactor)
+		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d", cluster.MaxStreamReplicas, n.ReplicationFactor)
 	case n.Consistency > cluster.ConsistencyQuorum:
-		return errcode.Newf(errcode.Internal, "cache %.64q has a consistency that does not exist", n.Name)
+		return errcode.Newf(errcode.Internal, "cache %.64q has an invalid consistency level", n.Name)
 	}
-	return checkCacheTitle(n.DisplayName)
+	return checkCacheDisplayName(n.DisplayName)
 }
 
-func checkCacheTitle(name string) error {
-	if len(name) > cluster.MaxCacheTitle {
-		return errcode.Newf(errcode.InvalidRequest, "a display name has at most %d bytes", cluster.MaxCacheTitle)
+func checkCacheDisplayName(name string) error {
+	if len(name) > cluster.MaxCacheDisplayNameLength {
+		return errcode.Newf(errcode.InvalidRequest, "display name exceeds %d bytes", cluster.MaxCacheDisplayNameLength)
 	}
 	return nil
 }
 
 func updateCache(b *cluster.Builder, c cluster.UpdateCache) cluster.ItemResult {
-	have, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
+	existing, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
 	if err != nil {
 		return cluster.ItemResult{Err: err}
 	}
-	if c.DisplayName == nil || *c.DisplayName == have.DisplayName {
-		return cluster.ItemResult{Cache: have, Unchanged: true}
+	if c.DisplayName == nil || *c.DisplayName == existing.DisplayName {
+		return cluster.ItemResult{Cache: existing, Unchanged: true}
 	}
-	if err := checkCacheTitle(*c.DisplayName); err != nil {
+	if err := checkCacheDisplayName(*c.DisplayName); err != nil {
 		return cluster.ItemResult{Err: err}
 	}
-	next := *have
+	next := *existing
 	next.DisplayName = *c.DisplayName
 	b.PutCache(&next)
 	return cluster.ItemResult{Cache: &next}
 }
 
-// deleteCache removes one incarnation: a cache of the same name that somebody made meanwhile is another one.
+// deleteCache deletes a cache only if its ID matches, so a concurrently re-created cache survives.
 func deleteCache(b *cluster.Builder, c cluster.DeleteCache) error {
-	have, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
+	existing, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
 	switch {
 	case err != nil:
 		return err
-	case have.ID != c.ID:
-		return noCache(c.Namespace, c.Name)
+	case existing.ID != c.ID:
+		return cacheNotFound(c.Namespace, c.Name)
 	}
-	b.DeleteCache(have)
+	b.DeleteCache(existing)
 	return nil
 }
 
 func findCache(m *cluster.Image, tenant, namespace, name string) (*cluster.Cache, error) {
 	c := m.Cache(tenant, namespace, name)
 	if c == nil {
-		return nil, noCache(namespace, name)
+		return nil, cacheNotFound(namespace, name)
 	}
 	return c, nil
 }
 
-func noCache(namespace, name string) error {
-	return errcode.Newf(errcode.ResourceNotFound, "there is no cache %.64q in namespace %.64q", name, namespace)
+func cacheNotFound(namespace, name string) error {
+	return errcode.Newf(errcode.ResourceNotFound, "cache %.64q does not exist in namespace %.64q", name, namespace)
 }
 
-// minNewCache is the fewest bytes that a new cache takes.
-const minNewCache = minTopicRef + 1 + 1 + 1 + 1
+// minNewCacheBytes is the minimum encoded size of a cluster.NewCache.
+const minNewCacheBytes = minTopicRefBytes + 1 + 1 + 1 + 1
 
 func (w *writer) newCache(n *cluster.NewCache) {
 	w.topicRef(&n.TopicRef)
@@ -169,7 +170,7 @@ func (r *reader) newCache() cluster.NewCache {
 	}
 }
 
-// caches are stored as they would be registered.
+// caches writes the caches section of a snapshot, encoding each as a cluster.NewCache.
 func (w *writer) caches(m *cluster.Image) {
 	w.count(m.CacheCount())
 	for c := range m.Caches() {
@@ -181,17 +182,17 @@ func (w *writer) caches(m *cluster.Image) {
 }
 
 func (r *reader) caches(build *cluster.Builder) {
-	for range r.count(minNewCache) {
+	for range r.count(minNewCacheBytes) {
 		n := r.newCache()
 		m := build.Current()
 		switch {
 		case r.err != nil:
 			return
 		case n.ID == (ids.TopicID{}) || n.Consistency == cluster.ConsistencyDefault || checkNewCache(&n) != nil || m.Namespace(n.Tenant, n.Namespace) == nil:
-			r.fail("cache that cannot be")
+			r.fail("invalid cache")
 			return
 		case m.Cache(n.Tenant, n.Namespace, n.Name) != nil:
-			r.fail("cache that is there twice")
+			r.fail("duplicate cache")
 			return
 		}
 		build.PutCache(&cluster.Cache{

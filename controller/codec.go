@@ -10,10 +10,10 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// commandVersion is the first byte of every encoded command. A higher one was written by a newer Felix and is refused.
+// commandVersion is the first byte of every encoded command. Other versions are rejected.
 const commandVersion = 1
 
-// Kinds of commands: the second byte. Numbers are never reused.
+// Command kinds, stored in the second byte. Never reuse a value.
 const (
 	kindBootstrap           = 1
 	kindRegisterNode        = 2
@@ -25,18 +25,18 @@ const (
 	kindSetTopicConfigs     = 8
 	kindAllocateProducerIDs = 9
 	kindSetClientQuotas     = 10
-	kindCreateTenantWithKey = 11 // kind 3 is for those without a key
-	kindDisplayedNamespace  = 12 // kind 4 is for those without a display name
+	kindCreateTenantWithKey = 11 // kind 3 plus a signing key
+	kindCreateNamespaceV2   = 12 // kind 4 plus a display name
 	kindCreateStreams       = 13
 	kindUpdateStream        = 14
 	kindDeleteNamespace     = 15
-	kindDeleteTenant        = 16
+	kindDeleteTenantLegacy  = 16
 	kindPutSigningKey       = 17
 	kindActivateSigningKey  = 18
 	kindRetireSigningKey    = 19
 	kindInitializeTenant    = 20
-	kindDeleteTenantCounted = 21 // kind 16 was written before there were incarnations
-	kindGuarded             = 22 // before the kind of what it guards
+	kindDeleteTenant        = 21 // replaces kind 16, which predates tenant incarnations
+	kindGuarded             = 22 // followed by the wrapped command
 	kindCreateResources     = 40
 	kindUpdateCache         = 41
 	kindDeleteCache         = 42
@@ -47,10 +47,10 @@ const (
 	kindPausePlacement      = 47
 )
 
-var errNoEncoding = errors.New("controller: command without an encoding")
+var errNoEncoding = errors.New("controller: command cannot be encoded")
 
-// EncodeCommand returns the bytes of a command (FORMAT.md). Equal commands give equal bytes. ValidateOnly commands have no encoding:
-// they are never logged.
+// EncodeCommand encodes cmd deterministically, as described in FORMAT.md. ValidateOnly commands are never logged and
+// cannot be encoded.
 func EncodeCommand(cmd cluster.Command) ([]byte, error) {
 	w := &writer{b: make([]byte, 0, 64)}
 	w.byte(commandVersion)
@@ -63,10 +63,10 @@ func EncodeCommand(cmd cluster.Command) ([]byte, error) {
 	if err := w.command(cmd); err != nil {
 		return nil, err
 	}
-	return w.seal(), nil
+	return w.finish(), nil
 }
 
-// command writes the kind and the fields of a command without a guard.
+// command writes the kind and fields of cmd, which must not be a cluster.Guarded.
 func (w *writer) command(cmd cluster.Command) error {
 	switch c := cmd.(type) {
 	case cluster.Bootstrap:
@@ -94,7 +94,7 @@ func (w *writer) command(cmd cluster.Command) error {
 		if c.DisplayName == "" {
 			w.byte(kindCreateNamespace)
 		} else {
-			w.byte(kindDisplayedNamespace)
+			w.byte(kindCreateNamespaceV2)
 			w.text(c.DisplayName)
 		}
 		w.text(c.Tenant)
@@ -154,14 +154,15 @@ func (w *writer) command(cmd cluster.Command) error {
 	return nil
 }
 
-// DecodeCommand reads what EncodeCommand wrote. Errors: ErrCorrupt, or a version or kind that this Felix does not know.
+// DecodeCommand is the inverse of EncodeCommand. It returns ErrCorrupt for invalid data, and a different error for an
+// unknown version or kind.
 func DecodeCommand(b []byte) (cluster.Command, error) {
-	r, err := open(b)
+	r, err := newReader(b)
 	if err != nil {
 		return nil, err
 	}
 	if v := r.byte(); v != commandVersion {
-		return nil, fmt.Errorf("command of version %d, this server knows %d", v, commandVersion)
+		return nil, fmt.Errorf("unsupported command version %d; this server supports version %d", v, commandVersion)
 	}
 	kind := r.byte()
 	var g cluster.Guarded
@@ -172,7 +173,7 @@ func DecodeCommand(b []byte) (cluster.Command, error) {
 	}
 	cmd := r.command(kind)
 	if cmd == nil && r.err == nil {
-		return nil, fmt.Errorf("command of kind %d, which this server does not know", kind)
+		return nil, fmt.Errorf("unknown command kind %d", kind)
 	}
 	if guarded {
 		g.Command = cmd
@@ -181,7 +182,7 @@ func DecodeCommand(b []byte) (cluster.Command, error) {
 	return cmd, r.end()
 }
 
-// command reads the fields of a command without a guard; nil: the kind is of none.
+// command reads the fields of an unguarded command. It returns nil if kind is unknown.
 func (r *reader) command(kind byte) cluster.Command {
 	var cmd cluster.Command
 	switch kind {
@@ -194,25 +195,25 @@ func (r *reader) command(kind byte) cluster.Command {
 	case kindCreateNamespace:
 		cmd = cluster.CreateNamespace{Tenant: r.text(), Name: r.text()}
 	case kindCreateTopics:
-		c := cluster.CreateTopics{Topics: make([]cluster.NewTopic, r.count(minNewTopic))}
+		c := cluster.CreateTopics{Topics: make([]cluster.NewTopic, r.count(minNewTopicBytes))}
 		for i := range c.Topics {
 			c.Topics[i] = r.newTopic()
 		}
 		cmd = c
 	case kindDeleteTopics:
-		c := cluster.DeleteTopics{Topics: make([]cluster.TopicRef, r.count(minTopicRef))}
+		c := cluster.DeleteTopics{Topics: make([]cluster.TopicRef, r.count(minTopicRefBytes))}
 		for i := range c.Topics {
 			c.Topics[i] = r.topicRef()
 		}
 		cmd = c
 	case kindCreatePartitions:
-		c := cluster.CreatePartitions{Topics: make([]cluster.MorePartitions, r.count(minTopicRef+2))}
+		c := cluster.CreatePartitions{Topics: make([]cluster.MorePartitions, r.count(minTopicRefBytes+2))}
 		for i := range c.Topics {
 			c.Topics[i] = cluster.MorePartitions{Topic: r.topicRef(), Count: r.int32(), Assignment: r.assignment()}
 		}
 		cmd = c
 	case kindSetTopicConfigs:
-		c := cluster.SetTopicConfigs{Topics: make([]cluster.TopicConfigChange, r.count(minTopicRef+2))}
+		c := cluster.SetTopicConfigs{Topics: make([]cluster.TopicConfigChange, r.count(minTopicRefBytes+2))}
 		for i := range c.Topics {
 			c.Topics[i] = r.configChange()
 		}
@@ -220,7 +221,7 @@ func (r *reader) command(kind byte) cluster.Command {
 	case kindAllocateProducerIDs:
 		cmd = cluster.AllocateProducerIDs{Count: r.int32()}
 	case kindSetClientQuotas:
-		c := cluster.SetClientQuotas{Changes: make([]cluster.QuotaChange, r.count(minQuotaEntity+1))}
+		c := cluster.SetClientQuotas{Changes: make([]cluster.QuotaChange, r.count(minQuotaEntityBytes+1))}
 		for i := range c.Changes {
 			c.Changes[i] = r.quotaChange()
 		}
@@ -233,17 +234,17 @@ func (r *reader) command(kind byte) cluster.Command {
 	return cmd
 }
 
-// Fewest bytes that an element takes: the bound that a count is checked against before its slice is made.
+// Minimum encoded sizes, used to validate list lengths before allocating.
 const (
-	minNewTopic = 16 + 3 + 1 + 1 + 1 + 1 + 1
-	minTopicRef = 16 + 3
+	minNewTopicBytes = 16 + 3 + 1 + 1 + 1 + 1 + 1
+	minTopicRefBytes = 16 + 3
 )
 
-// Flags of a new topic.
+// Flag bits of an encoded cluster.NewTopic.
 const (
 	flagCreateNamespace = 1 << iota
 	flagDurable
-	flagMadeByKafka
+	flagCreatedByKafka
 	flagInternal
 	topicFlags = 1<<iota - 1
 )
@@ -253,8 +254,8 @@ func (w *writer) newTopic(t *cluster.NewTopic) {
 	w.text(t.Tenant)
 	w.text(t.Namespace)
 	w.text(t.Name)
-	w.byte(flag(t.CreateNamespace, flagCreateNamespace) | flag(t.Durable, flagDurable) |
-		flag(t.MadeByKafka, flagMadeByKafka) | flag(t.Internal, flagInternal))
+	w.byte(flagIf(t.CreateNamespace, flagCreateNamespace) | flagIf(t.Durable, flagDurable) |
+		flagIf(t.MadeByKafka, flagCreatedByKafka) | flagIf(t.Internal, flagInternal))
 	w.int(int64(t.Partitions))
 	w.int(int64(t.ReplicationFactor))
 	w.assignment(t.Assignment)
@@ -265,20 +266,20 @@ func (r *reader) newTopic() cluster.NewTopic {
 	t := cluster.NewTopic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 	f := r.flags(topicFlags)
 	t.CreateNamespace, t.Durable = f&flagCreateNamespace != 0, f&flagDurable != 0
-	t.MadeByKafka, t.Internal = f&flagMadeByKafka != 0, f&flagInternal != 0
+	t.MadeByKafka, t.Internal = f&flagCreatedByKafka != 0, f&flagInternal != 0
 	t.Partitions, t.ReplicationFactor = r.int32(), r.int16()
 	t.Assignment, t.Overrides = r.assignment(), r.overrides()
 	return t
 }
 
-func flag(set bool, bit byte) byte {
+func flagIf(set bool, bit byte) byte {
 	if set {
 		return bit
 	}
 	return 0
 }
 
-// flags reads a byte of which only the known bits may be set.
+// flags reads a flag byte and fails if any bit outside known is set.
 func (r *reader) flags(known byte) byte {
 	f := r.byte()
 	if f&^known != 0 {
@@ -299,7 +300,7 @@ func (r *reader) topicRef() cluster.TopicRef {
 	return cluster.TopicRef{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 }
 
-// assignment: nil is an empty list. An empty assignment means the same as none.
+// assignment writes a replica assignment. Nil and empty assignments have the same encoding.
 func (w *writer) assignment(a [][]ids.BrokerID) {
 	w.count(len(a))
 	for _, replicas := range a {
@@ -325,7 +326,7 @@ func (r *reader) assignment() [][]ids.BrokerID {
 	return a
 }
 
-// overrides are written sorted by name, so that equal maps give equal bytes.
+// overrides writes topic configs sorted by name, so that the encoding is deterministic.
 func (w *writer) overrides(m map[string]string) {
 	w.count(len(m))
 	for _, name := range slices.Sorted(maps.Keys(m)) {
@@ -345,7 +346,7 @@ func (r *reader) overrides() map[string]string {
 		m[name] = r.text()
 	}
 	if r.err == nil && len(m) != n {
-		r.fail("configuration named twice")
+		r.fail("duplicate config name")
 	}
 	return m
 }

@@ -2,7 +2,7 @@ package controller
 
 import "github.com/felixlog/felix/internal/cluster"
 
-// resourceCommand writes the commands about caches, access rules and placement; false: cmd is none of them.
+// resourceCommand writes a cache, access rule or placement command. It returns false for any other command.
 func (w *writer) resourceCommand(cmd cluster.Command) bool {
 	switch c := cmd.(type) {
 	case cluster.CreateResources:
@@ -48,7 +48,7 @@ func (w *writer) resourceCommand(cmd cluster.Command) bool {
 	return true
 }
 
-// resourceCommand reads what the writer's wrote behind the kind; nil: the kind is none of them.
+// resourceCommand reads the fields of a cache, access rule or placement command. It returns nil for any other kind.
 func (r *reader) resourceCommand(kind byte) cluster.Command {
 	switch kind {
 	case kindCreateResources:
@@ -78,16 +78,16 @@ func (r *reader) resourceCommand(kind byte) cluster.Command {
 	}
 }
 
-// createResources: an empty list is none.
+// createResources reads a CreateResources command. Empty lists decode as nil.
 func (r *reader) createResources() cluster.Command {
 	var c cluster.CreateResources
-	if n := r.count(minNewStream); n > 0 {
+	if n := r.count(minNewStreamBytes); n > 0 {
 		c.Streams = make([]cluster.NewStream, n)
 	}
 	for i := range c.Streams {
 		c.Streams[i] = r.newStream()
 	}
-	if n := r.count(minNewCache); n > 0 {
+	if n := r.count(minNewCacheBytes); n > 0 {
 		c.Caches = make([]cluster.NewCache, n)
 	}
 	for i := range c.Caches {

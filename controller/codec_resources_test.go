@@ -7,8 +7,8 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// resourceSamples has the commands about caches, access rules and placement, with every field used somewhere.
-func resourceSamples() []cluster.Command {
+// sampleResourceCommands returns cache, access rule and placement commands that together set every field.
+func sampleResourceCommands() []cluster.Command {
 	title := "C é"
 	policy := cluster.Policy{Tenant: "t", Subject: "role:r é", Object: "stream:t/n/*", Action: "stream.publish"}
 	grouping := cluster.Grouping{Tenant: "t", User: "p:u", Role: "role:r é"}
@@ -33,8 +33,8 @@ func resourceSamples() []cluster.Command {
 		cluster.PutGrouping{Grouping: grouping},
 		cluster.DeleteGrouping{Grouping: cluster.Grouping{Tenant: "t", User: "none", Role: "role:r"}},
 		cluster.PausePlacement{Paused: true},
-		cluster.InitializeTenant{Name: "t", DisplayName: "T é", Key: cluster.KeyFromSeed(seed(7)), Policies: []cluster.Policy{policy}, Groupings: []cluster.Grouping{grouping}},
-		cluster.InitializeTenant{Name: "t9", Key: cluster.KeyFromSeed(seed(8))},
+		cluster.InitializeTenant{Name: "t", DisplayName: "T é", Key: cluster.KeyFromSeed(keySeed(7)), Policies: []cluster.Policy{policy}, Groupings: []cluster.Grouping{grouping}},
+		cluster.InitializeTenant{Name: "t9", Key: cluster.KeyFromSeed(keySeed(8))},
 	}
 }
 

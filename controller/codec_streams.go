@@ -2,7 +2,7 @@ package controller
 
 import "github.com/felixlog/felix/internal/cluster"
 
-// streamCommand writes the commands about native streams, what holds them, and signing keys; false: cmd is none of them.
+// streamCommand writes a stream, namespace, tenant or signing key command. It returns false for any other command.
 func (w *writer) streamCommand(cmd cluster.Command) bool {
 	switch c := cmd.(type) {
 	case cluster.CreateStreams:
@@ -19,10 +19,10 @@ func (w *writer) streamCommand(cmd cluster.Command) bool {
 		w.text(c.Tenant)
 		w.text(c.Name)
 	case cluster.DeleteTenant:
-		if c.Uncounted {
-			w.byte(kindDeleteTenant)
+		if c.Legacy {
+			w.byte(kindDeleteTenantLegacy)
 		} else {
-			w.byte(kindDeleteTenantCounted)
+			w.byte(kindDeleteTenant)
 		}
 		w.text(c.Name)
 	case cluster.InitializeTenant:
@@ -46,7 +46,8 @@ func (w *writer) streamCommand(cmd cluster.Command) bool {
 	return true
 }
 
-// streamCommand reads what the writer's wrote behind the kind; nil: the kind is none of them.
+// streamCommand reads the fields of a stream, namespace, tenant or signing key command. It returns nil for any other
+// kind.
 func (r *reader) streamCommand(kind byte) cluster.Command {
 	switch kind {
 	case kindCreateTenantWithKey:
@@ -55,7 +56,7 @@ func (r *reader) streamCommand(kind byte) cluster.Command {
 			r.fail("missing key")
 		}
 		return cluster.CreateTenant{Key: key, Name: r.text(), DisplayName: r.text()}
-	case kindDisplayedNamespace:
+	case kindCreateNamespaceV2:
 		c := cluster.CreateNamespace{DisplayName: r.text()}
 		if c.DisplayName == "" {
 			r.fail("missing display name")
@@ -63,7 +64,7 @@ func (r *reader) streamCommand(kind byte) cluster.Command {
 		c.Tenant, c.Name = r.text(), r.text()
 		return c
 	case kindCreateStreams:
-		c := cluster.CreateStreams{Streams: make([]cluster.NewStream, r.count(minNewStream))}
+		c := cluster.CreateStreams{Streams: make([]cluster.NewStream, r.count(minNewStreamBytes))}
 		for i := range c.Streams {
 			c.Streams[i] = r.newStream()
 		}
@@ -72,9 +73,9 @@ func (r *reader) streamCommand(kind byte) cluster.Command {
 		return r.updateStream()
 	case kindDeleteNamespace:
 		return cluster.DeleteNamespace{Tenant: r.text(), Name: r.text()}
+	case kindDeleteTenantLegacy:
+		return cluster.DeleteTenant{Name: r.text(), Legacy: true}
 	case kindDeleteTenant:
-		return cluster.DeleteTenant{Name: r.text(), Uncounted: true}
-	case kindDeleteTenantCounted:
 		return cluster.DeleteTenant{Name: r.text()}
 	case kindInitializeTenant:
 		return r.initializeTenant()
@@ -89,18 +90,18 @@ func (r *reader) streamCommand(kind byte) cluster.Command {
 	}
 }
 
-// Flags of a new stream.
+// Flag bits of an encoded cluster.NewStream.
 const (
 	flagStreamDurable = 1 << iota
 	flagAnyRouting
 	streamFlags = 1<<iota - 1
 )
 
-const minNewStream = minTopicRef + 10
+const minNewStreamBytes = minTopicRefBytes + 10
 
 func (w *writer) newStream(n *cluster.NewStream) {
 	w.topicRef(&n.TopicRef)
-	w.byte(flag(n.Durable, flagStreamDurable) | flag(n.AnyRouting, flagAnyRouting))
+	w.byte(flagIf(n.Durable, flagStreamDurable) | flagIf(n.AnyRouting, flagAnyRouting))
 	w.byte(byte(n.Kind))
 	w.byte(byte(n.Consistency))
 	w.byte(byte(n.Delivery))
@@ -129,19 +130,19 @@ func (w *writer) retention(p cluster.Retention) {
 
 func (r *reader) retention() cluster.Retention { return cluster.Retention{Ms: r.int(), Bytes: r.int()} }
 
-// What a change of a stream has.
+// Flag bits that mark the fields present in an encoded cluster.UpdateStream.
 const (
 	hasRetention = 1 << iota
 	hasDelivery
 	hasDurable
-	isDurable   // the value, with hasDurable
+	isDurable   // the value of Durable, if hasDurable is set
 	updateFlags = 1<<iota - 1
 )
 
 func (w *writer) updateStream(c *cluster.UpdateStream) {
 	w.topicRef(&c.Stream)
-	w.byte(flag(c.Retention != nil, hasRetention) | flag(c.Delivery != nil, hasDelivery) |
-		flag(c.Durable != nil, hasDurable) | flag(c.Durable != nil && *c.Durable, isDurable))
+	w.byte(flagIf(c.Retention != nil, hasRetention) | flagIf(c.Delivery != nil, hasDelivery) |
+		flagIf(c.Durable != nil, hasDurable) | flagIf(c.Durable != nil && *c.Durable, isDurable))
 	w.byte(byte(c.Consistency))
 	if c.Retention != nil {
 		w.retention(*c.Retention)
@@ -168,7 +169,7 @@ func (r *reader) updateStream() cluster.UpdateStream {
 		durable := f&isDurable != 0
 		c.Durable = &durable
 	case f&isDurable != 0:
-		r.fail("value without its flag")
+		r.fail("durable value without its presence flag")
 	}
 	return c
 }

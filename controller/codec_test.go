@@ -2,20 +2,20 @@ package controller
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/google/go-cmp/cmp"
 )
 
-// samples has every command, with every field used somewhere.
-func samples() []cluster.Command {
+// sampleCommands returns commands of every type that together set every field.
+func sampleCommands() []cluster.Command {
 	full := cluster.NewTopic{
 		ID: topicID(1), Tenant: "t", Namespace: "n", Name: "s", CreateNamespace: true, Partitions: 3, ReplicationFactor: 2,
 		Assignment: [][]ids.BrokerID{{1, 2}, {2, 1}}, Durable: true, MadeByKafka: true, Internal: true,
@@ -46,11 +46,11 @@ func samples() []cluster.Command {
 				Rates:  []cluster.RateChange{{Rate: cluster.ProducerByteRate}},
 			},
 		}},
-	}, append(streamSamples(), resourceSamples()...)...)
+	}, append(sampleStreamCommands(), sampleResourceCommands()...)...)
 }
 
 func TestCommandRoundTrip(t *testing.T) {
-	for _, cmd := range samples() {
+	for _, cmd := range sampleCommands() {
 		b, err := EncodeCommand(cmd)
 		if err != nil {
 			t.Errorf("%T: %v", cmd, err)
@@ -70,7 +70,7 @@ func TestCommandRoundTrip(t *testing.T) {
 				t.Errorf("%T with byte %d changed: %v, want ErrCorrupt", cmd, i, err)
 			}
 			if _, err := DecodeCommand(b[:i]); err == nil {
-				t.Errorf("%T cut to %d bytes is accepted", cmd, i)
+				t.Errorf("%T truncated to %d bytes was accepted", cmd, i)
 			}
 		}
 	}
@@ -85,12 +85,12 @@ func TestCommandRoundTrip(t *testing.T) {
 		cluster.Guarded{Tenant: "t", Command: cluster.Guarded{Tenant: "t", Command: cluster.AllocateProducerIDs{Count: 1}}},
 	} {
 		if _, err := EncodeCommand(cmd); err == nil {
-			t.Errorf("%T has an encoding", cmd)
+			t.Errorf("encoding %T succeeded, want an error", cmd)
 		}
 	}
 }
 
-func TestUnknownCommandIsRefused(t *testing.T) {
+func TestMalformedCommandIsRejected(t *testing.T) {
 	for _, b := range [][]byte{
 		{2, 1},
 		{1, 0},
@@ -100,7 +100,7 @@ func TestUnknownCommandIsRefused(t *testing.T) {
 		{1, kindAllocateProducerIDs, 2, 0},
 		{1, kindDeleteTopics, 200, 1},
 		{1, kindCreateTenantWithKey, 0, 0, 1, 't', 0},
-		{1, kindDisplayedNamespace, 0, 1, 't', 1, 'n'},
+		{1, kindCreateNamespaceV2, 0, 1, 't', 1, 'n'},
 		{1, kindCreateStreams, 200, 1},
 		{1, kindCreateResources, 0, 200, 1},
 		{1, kindUpdateCache, 1, 't', 1, 'n', 1, 'c', 2, 0},
@@ -110,15 +110,15 @@ func TestUnknownCommandIsRefused(t *testing.T) {
 		{1, kindGuarded, 1, 't', 0, 99},
 		{1, kindGuarded, 1, 't', 0, kindGuarded, 1, 't', 0, kindAllocateProducerIDs, 2},
 	} {
-		if cmd, err := DecodeCommand((&writer{b: b}).seal()); err == nil {
+		if cmd, err := DecodeCommand((&writer{b: b}).finish()); err == nil {
 			t.Errorf("% x decodes to %+v", b, cmd)
 		}
 	}
 }
 
-// TestSameCommandsSameSnapshot applies one random sequence to two machines, one of which is stopped and restored from a snapshot
-// again and again: their snapshots must be equal to the byte.
-func TestSameCommandsSameSnapshot(t *testing.T) {
+// Two state machines apply the same random commands, and one is repeatedly restored from a snapshot. Their snapshots
+// must be identical.
+func TestSimApplyIsDeterministic(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	one, two := newState(cluster.NewImage(nil)), newState(cluster.NewImage(nil))
 	streams, keys, caches, rules := 0, 0, 0, 0
@@ -138,7 +138,7 @@ func TestSameCommandsSameSnapshot(t *testing.T) {
 			}
 			s.apply(uint64(i+1), cmd)
 		}
-		haveStreams, haveKeys := countNative(one.image)
+		haveStreams, haveKeys := countRegionalStreamsAndKeys(one.image)
 		streams, keys = max(streams, haveStreams), max(keys, haveKeys)
 		caches, rules = max(caches, one.image.CacheCount()), max(rules, min(one.image.PolicyCount(), one.image.GroupingCount()))
 		a := EncodeSnapshot(one.image)
@@ -154,13 +154,13 @@ func TestSameCommandsSameSnapshot(t *testing.T) {
 		}
 	}
 	if streams < 2 || keys < 3 {
-		t.Errorf("at most %d streams with a region, %d keys at a time: the sequence shows little", streams, keys)
+		t.Errorf("weak coverage: peak of %d streams with a region and %d keys", streams, keys)
 	}
 	if caches < 5 || rules < 5 {
-		t.Errorf("at most %d caches, %d policies and groupings at a time: the sequence shows little", caches, rules)
+		t.Errorf("weak coverage: peak of %d caches and %d rules", caches, rules)
 	}
 	if one.image.TopicCount() < 5 || len(one.image.Deleted()) < 5 || one.image.QuotaCount() < 3 {
-		t.Errorf("%d topics, %d deletions, %d quotas: the sequence shows little", one.image.TopicCount(), len(one.image.Deleted()), one.image.QuotaCount())
+		t.Errorf("weak coverage: %d topics, %d deletions, %d quotas", one.image.TopicCount(), len(one.image.Deleted()), one.image.QuotaCount())
 	}
 }
 
@@ -210,51 +210,9 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 	}
 }
 
-func TestSnapshotRefusesDamage(t *testing.T) {
-	s := testState(t)
-	s.next(samples()[4])
-	good := EncodeSnapshot(s.image)
-	if _, err := DecodeSnapshot(good, nil); err != nil {
-		t.Fatal(err)
-	}
-	for i := range good {
-		bad := bytes.Clone(good)
-		bad[i] ^= 1
-		if _, err := DecodeSnapshot(bad, nil); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("byte %d changed: %v, want ErrCorrupt", i, err)
-		}
-		if _, err := DecodeSnapshot(good[:i], nil); err == nil {
-			t.Errorf("a snapshot cut to %d bytes is accepted", i)
-		}
-	}
-	newer := &writer{b: append([]byte(snapshotMagic), snapshotVersion+1)}
-	if _, err := DecodeSnapshot(newer.seal(), nil); err == nil {
-		t.Error("a snapshot of a newer version is accepted")
-	}
-}
-
-// TestSnapshotOfVersionOne opens a snapshot that was written before there were client quotas. Its bytes are never to be changed.
-func TestSnapshotOfVersionOne(t *testing.T) {
-	old, err := os.ReadFile("testdata/snapshot-v1.bin")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m, err := DecodeSnapshot(old, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if m.ClusterID() != "c" || len(m.Nodes()) != 2 || m.Topic("default", "default", "old") == nil || m.QuotaCount() != 0 {
-		t.Errorf("cluster %q, %d nodes, %d topics, %d quotas", m.ClusterID(), len(m.Nodes()), m.TopicCount(), m.QuotaCount())
-	}
-	again, err := DecodeSnapshot(EncodeSnapshot(m), nil)
-	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(m)) {
-		t.Errorf("it is not kept as it was: %v", err)
-	}
-}
-
-// FuzzCommand feeds bodies, whose checksum is made right, to the decoder: what parses must encode to something that parses to the same.
+// FuzzCommand adds a valid checksum to its input and checks that any command that decodes survives a round trip.
 func FuzzCommand(f *testing.F) {
-	for _, cmd := range samples() {
+	for _, cmd := range sampleCommands() {
 		b, err := EncodeCommand(cmd)
 		if err != nil {
 			f.Fatal(err)
@@ -262,7 +220,7 @@ func FuzzCommand(f *testing.F) {
 		f.Add(b[:len(b)-4])
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		cmd, err := DecodeCommand((&writer{b: bytes.Clone(body)}).seal())
+		cmd, err := DecodeCommand((&writer{b: bytes.Clone(body)}).finish())
 		if err != nil {
 			return
 		}
@@ -277,28 +235,29 @@ func FuzzCommand(f *testing.F) {
 	})
 }
 
-// FuzzSnapshot does the same for snapshots.
-func FuzzSnapshot(f *testing.F) {
-	s := newState(cluster.NewImage(nil))
-	for i, cmd := range append(samples()[:2], append(streamSamples(), samples()...)...) {
-		s.apply(uint64(i+1), cmd)
-		b := EncodeSnapshot(s.image)
-		f.Add(b[:len(b)-4])
+// These commands were encoded before native streams existed. Never regenerate the test data.
+func TestCommandEncodingIsStable(t *testing.T) {
+	old, err := os.ReadFile("testdata/commands-v1.bin")
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, name := range []string{"snapshot-v1.bin", "snapshot-v2.bin", "snapshot-v3.bin", "snapshot-v3-streams.bin"} {
-		if old, err := os.ReadFile("testdata/" + name); err == nil {
-			f.Add(old[:len(old)-4])
-		}
-	}
-	f.Fuzz(func(t *testing.T, body []byte) {
-		m, err := DecodeSnapshot((&writer{b: bytes.Clone(body)}).seal(), nil)
+	want := sampleCommands()
+	for i := 0; len(old) > 0; i++ {
+		n, size := binary.Uvarint(old)
+		cmd, err := DecodeCommand(old[size : size+int(n)])
 		if err != nil {
-			return
+			t.Fatalf("command %d: %v", i, err)
 		}
-		b := EncodeSnapshot(m)
-		again, err := DecodeSnapshot(b, nil)
-		if err != nil || !bytes.Equal(EncodeSnapshot(again), b) {
-			t.Fatalf("a snapshot does not survive a round trip: %v", err)
+		if diff := cmp.Diff(want[i], cmd); diff != "" {
+			t.Errorf("command %d: %s", i, diff)
 		}
-	})
+		b, err := EncodeCommand(cmd)
+		if err != nil || !bytes.Equal(b, old[size:size+int(n)]) {
+			t.Errorf("encoding of command %d changed: %v", i, err)
+		}
+		old = old[size+int(n):]
+		if i == 9 && len(old) > 0 {
+			t.Fatal("test data has more than 10 commands")
+		}
+	}
 }

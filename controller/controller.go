@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -17,60 +18,57 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// maxCommandBytes bounds one command in the log: a hundred thousand topics fit.
+// maxCommandBytes limits the size of an encoded command. It is enough for 100,000 topics.
 const maxCommandBytes = 32 << 20
 
-// OpenStore opens a store that drives m. first are commands for a store that has none yet: they become the first of its order, all or
-// none, before anything else. It returns when m has everything that was acknowledged before.
+// OpenStore opens a Store that applies commands to m. If the store is new, it atomically writes first as its initial
+// commands. It returns once m has applied every previously acknowledged command.
 type OpenStore func(ctx context.Context, m Machine, first [][]byte) (Store, error)
 
-// Options say what a controller is made of.
+// Options configures a Controller.
 type Options struct {
 	// Store opens the command log. Required.
 	Store OpenStore
-	// Tenant and Namespace are made with a new cluster. Default "default", "default".
+	// Tenant and Namespace are created when a new cluster is bootstrapped. Both default to "default".
 	Tenant    string
 	Namespace string
-	// Defaults configure the topics that override nothing, on this node. nil: cluster.DefaultTopicConfig.
+	// Defaults is this node's default topic config. If nil, cluster.DefaultTopicConfig is used.
 	Defaults *cluster.TopicConfig
 
 	Logger     *zap.Logger
-	Registerer prometheus.Registerer // nil: no metrics
+	Registerer prometheus.Registerer // nil disables metrics
 }
 
 func (o Options) withDefaults() Options {
-	if o.Tenant == "" {
-		o.Tenant = "default"
-	}
-	if o.Namespace == "" {
-		o.Namespace = cluster.DefaultNamespace
-	}
+	o.Tenant = cmp.Or(o.Tenant, "default")
+	o.Namespace = cmp.Or(o.Namespace, cluster.DefaultNamespace)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
 	return o
 }
 
-// Controller is this node's part of the control plane. Its methods may run concurrently.
+// Controller proposes metadata changes and publishes the resulting images on this node. It is safe for concurrent
+// use.
 type Controller struct {
 	logger   *zap.Logger
 	metrics  *metrics
 	store    Store
 	defaults *cluster.TopicConfig
 
-	state *state // the store's apply goroutine only
+	state *state // owned by the store's apply goroutine
 	image atomic.Pointer[cluster.Image]
 
 	mu      sync.Mutex
-	changed chan struct{} // guarded by mu; closed and replaced when image moves
+	changed chan struct{} // guarded by mu; closed and replaced when image changes
 }
 
-// Open opens the store and returns once the image shows everything that was acknowledged before. A new store gets a random cluster id,
-// the first tenant and namespace. The caller closes it.
+// Open opens the store and returns once the image includes every acknowledged command. A new store is bootstrapped
+// with a random cluster ID and the initial tenant and namespace. The caller must call Close.
 func Open(ctx context.Context, opts Options) (*Controller, error) {
 	opts = opts.withDefaults()
 	if opts.Store == nil {
-		return nil, errors.New("controller: no store")
+		return nil, errors.New("controller: Store is required")
 	}
 	if opts.Defaults == nil {
 		opts.Defaults = cluster.DefaultTopicConfig()
@@ -91,13 +89,13 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 		return nil, err
 	}
 	m := c.Image()
-	c.logger.Debug("metadata open", zap.String("cluster_id", m.ClusterID()), zap.Uint64("version", m.Version()),
+	c.logger.Debug("metadata loaded", zap.String("cluster_id", m.ClusterID()), zap.Uint64("version", m.Version()),
 		zap.Int("topics", m.TopicCount()), zap.Int("partitions", m.PartitionCount()))
 	return c, nil
 }
 
-// newClusterID is 16 random bytes in the form that Kafka uses for cluster ids: 22 characters, none of them leading dashes, which
-// would read as a flag on a command line.
+// newClusterID returns a random cluster ID in Kafka's 22-character format. It never starts with a dash, which would
+// look like a command-line flag.
 func newClusterID() string {
 	for {
 		var b [16]byte
@@ -108,21 +106,23 @@ func newClusterID() string {
 	}
 }
 
-// Image is the newest image; never nil. It does not wait.
+// Image returns the latest metadata image. It never blocks or returns nil.
 func (c *Controller) Image() *cluster.Image { return c.image.Load() }
 
-// Changed returns a channel that is closed when an image newer than the present one is published. Take it before Image, so that no
-// change falls between.
+// Changed returns a channel that is closed when the next image is published. Call it before Image to avoid missing an
+// update.
 func (c *Controller) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.changed
 }
 
-// Propose has cmd ordered, made durable and applied, and returns its result once Image shows it. The result's Err and the items' errors
-// are errcode kinds; the error of Propose itself says that nothing is known of the effect (ErrUnknownOutcome) or that there was none
-// (ErrNotController, ErrClosed, ErrStopped, InvalidRequest for a command above 32 MiB). ctx bounds the wait, not the effect.
-// ValidateOnly commands are judged by the newest image and change nothing.
+// Propose commits and applies cmd, and returns its result once Image reflects it. Rejections by the state machine are
+// reported in the result. A ValidateOnly command is checked against the latest image and changes nothing.
+//
+// ErrUnknownOutcome means that the command may still take effect; canceling ctx does not cancel the command.
+// ErrNotController, ErrClosed, ErrStopped and InvalidRequest (for a command over 32 MiB) mean that it was not
+// applied.
 func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
 	if validateOnly(cmd) {
 		scratch := newState(c.Image())
@@ -135,7 +135,7 @@ func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.
 	}
 	if len(b) > maxCommandBytes {
 		return cluster.Result{}, errcode.Newf(errcode.InvalidRequest,
-			"the request takes %d bytes in the metadata log, at most %d are allowed: ask for less at a time", len(b), maxCommandBytes)
+			"the request needs %d bytes in the metadata log; the limit is %d: split it into smaller requests", len(b), maxCommandBytes)
 	}
 	res, err := c.store.Propose(ctx, b)
 	if err != nil {
@@ -149,6 +149,7 @@ func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.
 	return r, nil
 }
 
+// validateOnly reports whether cmd is a dry run.
 func validateOnly(cmd cluster.Command) bool {
 	switch c := cmd.(type) {
 	case cluster.Guarded:
@@ -167,12 +168,13 @@ func validateOnly(cmd cluster.Command) bool {
 	}
 }
 
-// Ready says why commands cannot be ordered now; nil when they can, as far as this member knows. It does not wait.
+// Ready returns an error if this node knows that it cannot commit commands. It does not block.
 func (c *Controller) Ready() error { return c.store.Ready() }
 
 // Close closes the store. The last image stays readable.
 func (c *Controller) Close() error { return c.store.Close() }
 
+// publish makes m the current image and notifies callers of Changed.
 func (c *Controller) publish(m *cluster.Image) {
 	c.image.Store(m)
 	c.metrics.observe(m)
@@ -182,10 +184,10 @@ func (c *Controller) publish(m *cluster.Image) {
 	c.mu.Unlock()
 }
 
-// machine is the Controller as its store sees it.
+// machine adapts a Controller to the Machine interface.
 type machine struct{ c *Controller }
 
-// Apply decodes, applies and publishes. See Machine.
+// Apply implements Machine. It decodes and applies a command and publishes the new image.
 func (m machine) Apply(position uint64, command []byte) (any, error) {
 	cmd, err := DecodeCommand(command)
 	if err != nil {
@@ -197,7 +199,7 @@ func (m machine) Apply(position uint64, command []byte) (any, error) {
 	return res, nil
 }
 
-// Snapshot freezes the image, which is immutable. See Machine.
+// Snapshot implements Machine. Images are immutable, so no copy is needed.
 func (m machine) Snapshot() func(io.Writer) error {
 	image := m.c.state.image
 	return func(w io.Writer) error {
@@ -206,7 +208,7 @@ func (m machine) Snapshot() func(io.Writer) error {
 	}
 }
 
-// Restore replaces the image. See Machine.
+// Restore implements Machine.
 func (m machine) Restore(from io.Reader) error {
 	image, err := readSnapshot(from, m.c.defaults)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// memoryStore applies at once and keeps nothing.
+// memoryStore is a Store that applies commands synchronously and persists nothing.
 type memoryStore struct {
 	mu       sync.Mutex
 	m        Machine
@@ -52,13 +52,13 @@ func openController(t *testing.T) *Controller {
 	return c
 }
 
-func TestProposeShowsItsEffect(t *testing.T) {
+func TestProposePublishesImage(t *testing.T) {
 	c := openController(t)
 	if id := c.Image().ClusterID(); len(id) != 22 {
 		t.Errorf("cluster id %q, want 22 characters", id)
 	}
 	changed := c.Changed()
-	res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{named(1, "t")}})
+	res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t")}})
 	if err != nil || res.Items[0].Err != nil {
 		t.Fatal(err, res)
 	}
@@ -75,28 +75,27 @@ func TestProposeShowsItsEffect(t *testing.T) {
 func TestValidateOnlyChangesNothing(t *testing.T) {
 	c := openController(t)
 	before := c.Image()
-	bad := named(2, "bad")
+	bad := newTestTopic(2, "bad")
 	bad.Partitions = 0
-	res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{named(1, "t"), bad}, ValidateOnly: true})
+	res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t"), bad}, ValidateOnly: true})
 	if err != nil || res.Items[0].Err != nil || errcode.Of(res.Items[1].Err) != errcode.InvalidPartitions {
 		t.Errorf("validate only: %v, %+v", err, res)
 	}
 	if got := res.Items[0].Topic; got == nil || len(got.Partitions) != 3 {
-		t.Errorf("the topic as it would be: %+v", got)
+		t.Errorf("dry run returned topic %+v, want 3 partitions", got)
 	}
 	if c.Image() != before {
 		t.Error("the image changed")
 	}
 }
 
-// TestConcurrentCreationsMakeOne is fifty proposers that want one name: one succeeds, all others learn that it exists.
-func TestConcurrentCreationsMakeOne(t *testing.T) {
+func TestConcurrentCreatesSucceedOnce(t *testing.T) {
 	c := openController(t)
 	var wg sync.WaitGroup
 	kinds := make([]errcode.Kind, 50)
 	for i := range kinds {
 		wg.Go(func() {
-			res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{named(i+1, "same")}})
+			res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(i+1, "same")}})
 			if err != nil {
 				t.Error(err)
 				return
@@ -105,24 +104,24 @@ func TestConcurrentCreationsMakeOne(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	made := 0
+	created := 0
 	for _, k := range kinds {
 		switch k {
 		case errcode.OK:
-			made++
+			created++
 		case errcode.TopicExists:
 		default:
-			t.Errorf("a creation ended with %v", k)
+			t.Errorf("unexpected result %v", k)
 		}
 	}
-	if made != 1 {
-		t.Errorf("%d creations succeeded, want 1", made)
+	if created != 1 {
+		t.Errorf("%d creations succeeded, want 1", created)
 	}
 }
 
-func TestOversizedCommandIsRefused(t *testing.T) {
+func TestOversizedCommandIsRejected(t *testing.T) {
 	c := openController(t)
-	big := named(1, "t")
+	big := newTestTopic(1, "t")
 	big.Overrides = map[string]string{"retention.ms": string(make([]byte, maxCommandBytes))}
 	if _, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{big}}); errcode.Of(err) != errcode.InvalidRequest {
 		t.Errorf("%v, want InvalidRequest", err)
@@ -143,7 +142,7 @@ func TestUnreadableCommandStopsTheMachine(t *testing.T) {
 func BenchmarkCreateTenThousandTopics(b *testing.B) {
 	list := make([]cluster.NewTopic, 10_000)
 	for i := range list {
-		list[i] = named(i+1, "t"+string(rune('a'+i%26))+topicID(i).String())
+		list[i] = newTestTopic(i+1, "t"+string(rune('a'+i%26))+topicID(i).String())
 	}
 	b.ReportAllocs()
 	for b.Loop() {

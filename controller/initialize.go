@@ -7,7 +7,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// initializeTenant returns the builder to go on with, a fresh one when what b has is to be thrown away: all of the command or nothing.
+// initializeTenant applies c atomically. It returns b, or a new builder if it rolled back.
 func (s *state) initializeTenant(b *cluster.Builder, c cluster.InitializeTenant) (*cluster.Builder, error) {
 	if err := initialize(b, &c); err != nil {
 		return cluster.NewBuilder(s.image), err
@@ -15,6 +15,7 @@ func (s *state) initializeTenant(b *cluster.Builder, c cluster.InitializeTenant)
 	return b, nil
 }
 
+// initialize applies c to b. On error, the caller must discard b.
 func initialize(b *cluster.Builder, c *cluster.InitializeTenant) error {
 	if b.Current().Tenant(c.Name) == nil {
 		if err := applyCreateTenant(b, cluster.CreateTenant{Name: c.Name, DisplayName: c.DisplayName}).Err; err != nil {
@@ -23,7 +24,7 @@ func initialize(b *cluster.Builder, c *cluster.InitializeTenant) error {
 	}
 	t := *b.Current().Tenant(c.Name)
 	if t.Bootstrapped {
-		return cluster.Conflictf(cluster.ConflictInitialized, "tenant %s was initialized already", t.Name)
+		return cluster.Conflictf(cluster.ConflictInitialized, "tenant %s is already initialized", t.Name)
 	}
 	if err := errors.Join(checkDisplayName(c.DisplayName), checkNewKey(c.Key)); err != nil {
 		return err
@@ -31,12 +32,12 @@ func initialize(b *cluster.Builder, c *cluster.InitializeTenant) error {
 	if c.DisplayName != "" {
 		t.DisplayName = c.DisplayName
 	}
-	if _, signs := t.CurrentKey(); !signs {
+	if _, hasKey := t.CurrentKey(); !hasKey {
 		if len(t.Keys) >= cluster.MaxSigningKeys {
 			return cluster.Conflictf(cluster.ConflictTooManyKeys, "tenant %s has %d signing keys: retire one first", t.Name, len(t.Keys))
 		}
-		if _, twice := t.Key(c.Key.ID); twice {
-			return errcode.Newf(errcode.Internal, "tenant %s has a key %s already", t.Name, c.Key.ID) // keys are drawn: a fault of ours
+		if _, duplicate := t.Key(c.Key.ID); duplicate {
+			return errcode.Newf(errcode.Internal, "tenant %s already has key %s", t.Name, c.Key.ID) // a bug in the proposer
 		}
 		t = t.WithKey(c.Key.Key(cluster.KeyStaged)).WithCurrentKey(c.Key.ID)
 	}
@@ -71,16 +72,16 @@ func (w *writer) initializeTenant(c *cluster.InitializeTenant) {
 	}
 }
 
-// initializeTenant: an empty list is none.
+// initializeTenant reads an InitializeTenant command. Empty lists decode as nil.
 func (r *reader) initializeTenant() cluster.Command {
 	c := cluster.InitializeTenant{Name: r.text(), DisplayName: r.text(), Key: r.newKey()}
-	if n := r.count(minPolicy); n > 0 {
+	if n := r.count(minPolicyBytes); n > 0 {
 		c.Policies = make([]cluster.Policy, n)
 	}
 	for i := range c.Policies {
 		c.Policies[i] = r.policy()
 	}
-	if n := r.count(minGrouping); n > 0 {
+	if n := r.count(minGroupingBytes); n > 0 {
 		c.Groupings = make([]cluster.Grouping, n)
 	}
 	for i := range c.Groupings {

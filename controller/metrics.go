@@ -19,19 +19,19 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	f := promauto.With(reg)
 	return &metrics{
 		applied: f.NewCounter(prometheus.CounterOpts{
-			Name: "felix_controller_commands_applied_total", Help: "Metadata commands applied by this member since it started, replayed ones included.",
+			Name: "felix_controller_commands_applied_total", Help: "Metadata commands applied by this node since startup, including replayed commands.",
 		}),
 		proposalErrors: f.NewCounter(prometheus.CounterOpts{
-			Name: "felix_controller_proposals_failed_total", Help: "Metadata commands of this member that were not taken or whose effect is unknown.",
+			Name: "felix_controller_proposals_failed_total", Help: "Metadata proposals from this node that failed or whose outcome is unknown.",
 		}),
 		version: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_controller_metadata_version", Help: "Position of the last metadata command applied by this member.",
+			Name: "felix_controller_metadata_version", Help: "Log position of the last metadata command applied by this node.",
 		}),
 		topics: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_controller_topics", Help: "Topics of all tenants.",
+			Name: "felix_controller_topics", Help: "Number of topics in the cluster.",
 		}),
 		partitions: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_controller_partitions", Help: "Partitions of all topics.",
+			Name: "felix_controller_partitions", Help: "Number of partitions in the cluster.",
 		}),
 	}
 }

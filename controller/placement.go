@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math"
 	"slices"
@@ -10,34 +11,34 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// checkPartitions bounds the size of a topic and of the cluster.
-func checkPartitions(m *cluster.Image, have, added int) error {
+// checkPartitionLimits checks that adding partitions stays within the per-topic and cluster-wide limits.
+func checkPartitionLimits(m *cluster.Image, existing, added int) error {
 	switch {
-	case have+added > cluster.MaxPartitionsPerTopic:
-		return errcode.Newf(errcode.InvalidPartitions, "%d partitions are asked for, a topic has at most %d", have+added, cluster.MaxPartitionsPerTopic)
+	case existing+added > cluster.MaxPartitionsPerTopic:
+		return errcode.Newf(errcode.InvalidPartitions, "%d partitions requested; the limit per topic is %d", existing+added, cluster.MaxPartitionsPerTopic)
 	case m.PartitionCount()+added > cluster.MaxPartitions:
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has %d partitions and at most %d", m.PartitionCount(), cluster.MaxPartitions)
+		return errcode.Newf(errcode.PolicyViolation, "too many partitions: the cluster has %d and its limit is %d", m.PartitionCount(), cluster.MaxPartitions)
 	}
 	return nil
 }
 
-// placed checks the counts of a new topic and places its partitions.
-func (s *state) placed(m *cluster.Image, n *cluster.NewTopic) ([]cluster.Partition, error) {
+// placeTopic validates a new topic's partition count and replication factor and assigns its replicas.
+func (s *state) placeTopic(m *cluster.Image, n *cluster.NewTopic) ([]cluster.Partition, error) {
 	switch {
 	case n.Partitions <= 0:
-		return nil, errcode.Newf(errcode.InvalidPartitions, "the number of partitions is %d, it must be above 0", n.Partitions)
+		return nil, errcode.Newf(errcode.InvalidPartitions, "number of partitions must be positive, got %d", n.Partitions)
 	case n.ReplicationFactor <= 0:
-		return nil, errcode.Newf(errcode.InvalidReplicationFactor, "the replication factor is %d, it must be above 0", n.ReplicationFactor)
+		return nil, errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be positive, got %d", n.ReplicationFactor)
 	}
-	if err := checkPartitions(m, 0, int(n.Partitions)); err != nil {
+	if err := checkPartitionLimits(m, 0, int(n.Partitions)); err != nil {
 		return nil, err
 	}
 	return s.place(m, n.ID, 0, int(n.Partitions), int(n.ReplicationFactor))
 }
 
-// place chooses the brokers of count partitions from first on: the factor live brokers with the highest weight for the
-// partition (rendezvous hashing), the highest of all as leader. It is a pure function of the topic id, the partition and the set of
-// live brokers; each broker that joins or goes moves only what it gains or had.
+// place assigns replicas to count partitions, starting at index first, using rendezvous hashing. Each partition gets
+// the factor live brokers with the highest weights, and the highest is the leader. The result depends only on the
+// topic ID, the partition index and the set of live brokers.
 func (s *state) place(m *cluster.Image, id ids.TopicID, first, count, factor int) ([]cluster.Partition, error) {
 	var live []ids.BrokerID
 	for _, n := range m.Nodes() {
@@ -50,46 +51,41 @@ func (s *state) place(m *cluster.Image, id ids.TopicID, first, count, factor int
 			"the replication factor is %d, but the number of live brokers is %d", factor, len(live))
 	}
 	out := make([]cluster.Partition, count)
-	ranked := make([]weighted, len(live))
+	ranked := make([]weightedBroker, len(live))
 	for i := range out {
 		for j, b := range live {
-			ranked[j] = weighted{b, weight(id, int32(first+i), b)}
+			ranked[j] = weightedBroker{b, weight(id, int32(first+i), b)}
 		}
-		slices.SortFunc(ranked, weighted.compare)
+		slices.SortFunc(ranked, weightedBroker.compare)
 		out[i] = s.partition(ranked[:factor])
 	}
 	return out, nil
 }
 
-type weighted struct {
+type weightedBroker struct {
 	broker ids.BrokerID
 	weight uint64
 }
 
-// compare orders by falling weight; equal weights, which need luck, by broker.
-func (a weighted) compare(b weighted) int {
-	switch {
-	case a.weight > b.weight:
-		return -1
-	case a.weight < b.weight:
-		return 1
-	default:
-		return int(a.broker) - int(b.broker)
-	}
+// compare orders by descending weight and breaks ties by broker ID.
+func (a weightedBroker) compare(b weightedBroker) int {
+	return cmp.Or(cmp.Compare(b.weight, a.weight), cmp.Compare(a.broker, b.broker))
 }
 
-func (s *state) partition(ranked []weighted) cluster.Partition {
+// partition builds a partition from brokers in rank order. The first is the leader.
+func (s *state) partition(ranked []weightedBroker) cluster.Partition {
 	if len(ranked) == 1 {
-		return cluster.Partition{Leader: ranked[0].broker, Replicas: s.sets.one(ranked[0].broker)}
+		return cluster.Partition{Leader: ranked[0].broker, Replicas: s.sets.internSingle(ranked[0].broker)}
 	}
 	set := make([]ids.BrokerID, len(ranked))
 	for i := range ranked {
 		set[i] = ranked[i].broker
 	}
-	return cluster.Partition{Leader: set[0], Replicas: s.sets.shared(set)}
+	return cluster.Partition{Leader: set[0], Replicas: s.sets.intern(set)}
 }
 
-// weight mixes topic, partition and broker. It must never change: it decides where data lives.
+// weight returns the rendezvous hash of a broker for a partition. It must never change, because replaying the log
+// recomputes placements.
 func weight(id ids.TopicID, partition int32, broker ids.BrokerID) uint64 {
 	h := binary.BigEndian.Uint64(id[:8])
 	h = mix(h ^ binary.BigEndian.Uint64(id[8:]))
@@ -104,10 +100,10 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// assigned checks replica sets that a client chose, one a partition, and returns the partitions. factor is the size that each must
-// have; 0: the size of the first. The checks follow Kafka's.
-func (s *state) assigned(m *cluster.Image, assignment [][]ids.BrokerID, factor int) ([]cluster.Partition, error) {
-	if err := checkPartitions(m, 0, len(assignment)); err != nil {
+// assignManually validates a client-supplied replica assignment as Kafka does and returns the partitions. Each
+// partition must have factor replicas; 0 means as many as the first.
+func (s *state) assignManually(m *cluster.Image, assignment [][]ids.BrokerID, factor int) ([]cluster.Partition, error) {
+	if err := checkPartitionLimits(m, 0, len(assignment)); err != nil {
 		return nil, err
 	}
 	if factor == 0 {
@@ -127,36 +123,36 @@ func (s *state) assigned(m *cluster.Image, assignment [][]ids.BrokerID, factor i
 			n, ok := m.Node(b)
 			switch {
 			case slices.Contains(set[:j], b):
-				return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d names broker %d twice", i, b)
+				return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d lists broker %d twice", i, b)
 			case !ok || !n.Live:
-				return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d names broker %d, which is not live", i, b)
+				return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d lists broker %d, which is not live", i, b)
 			}
 		}
-		out[i] = cluster.Partition{Leader: set[0], Replicas: s.sets.shared(set)}
+		out[i] = cluster.Partition{Leader: set[0], Replicas: s.sets.intern(set)}
 	}
 	return out, nil
 }
 
-// replicaSets keeps one copy of each replica set, so that a partition costs a slice header and no allocation. It only saves memory:
-// what it returns never depends on what it has seen.
+// replicaSets interns replica lists, so that partitions with the same replicas share one slice. It affects only
+// memory use.
 type replicaSets struct {
-	byText map[string][]ids.BrokerID
-	key    []byte // scratch
-	last   []ids.BrokerID
+	byKey map[string][]ids.BrokerID
+	key   []byte // scratch
+	last  []ids.BrokerID
 }
 
-// maxReplicaSets bounds the table; beyond it, it starts over.
+// maxReplicaSets is the size at which the intern table is cleared.
 const maxReplicaSets = 1 << 16
 
-func (s *replicaSets) one(b ids.BrokerID) []ids.BrokerID {
+func (s *replicaSets) internSingle(b ids.BrokerID) []ids.BrokerID {
 	if len(s.last) == 1 && s.last[0] == b {
 		return s.last
 	}
-	return s.shared([]ids.BrokerID{b})
+	return s.intern([]ids.BrokerID{b})
 }
 
-// shared returns a slice equal to set. It may keep set.
-func (s *replicaSets) shared(set []ids.BrokerID) []ids.BrokerID {
+// intern returns a shared slice equal to set. It may retain set.
+func (s *replicaSets) intern(set []ids.BrokerID) []ids.BrokerID {
 	if slices.Equal(set, s.last) {
 		return s.last
 	}
@@ -164,14 +160,22 @@ func (s *replicaSets) shared(set []ids.BrokerID) []ids.BrokerID {
 	for _, b := range set {
 		s.key = binary.LittleEndian.AppendUint32(s.key, uint32(b))
 	}
-	have, ok := s.byText[string(s.key)]
+	existing, ok := s.byKey[string(s.key)]
 	if !ok {
-		if s.byText == nil || len(s.byText) >= maxReplicaSets {
-			s.byText = map[string][]ids.BrokerID{}
+		if s.byKey == nil || len(s.byKey) >= maxReplicaSets {
+			s.byKey = map[string][]ids.BrokerID{}
 		}
-		have = set
-		s.byText[string(s.key)] = have
+		existing = set
+		s.byKey[string(s.key)] = existing
 	}
-	s.last = have
-	return have
+	s.last = existing
+	return existing
+}
+
+func pausePlacement(b *cluster.Builder, paused bool) cluster.Result {
+	if b.Current().PlacementPaused() == paused {
+		return cluster.Result{Unchanged: true}
+	}
+	b.SetPlacementPaused(paused)
+	return cluster.Result{}
 }

@@ -13,7 +13,7 @@ func setClientQuotas(b *cluster.Builder, list []cluster.QuotaChange) []cluster.I
 	return items
 }
 
-// setClientQuota changes what one entity has. A rate that is named twice has the later value.
+// setClientQuota updates one entity's quota. If a rate appears twice, the last value wins.
 func setClientQuota(b *cluster.Builder, c *cluster.QuotaChange) error {
 	m := b.Current()
 	if m.Tenant(c.Entity.Tenant) == nil {
@@ -23,8 +23,8 @@ func setClientQuota(b *cluster.Builder, c *cluster.QuotaChange) error {
 		return err
 	}
 	next := cluster.ClientQuota{Entity: c.Entity}
-	have := m.Quotas(c.Entity.Tenant)
-	old := have.Get(c.Entity.User, c.Entity.Client)
+	existing := m.Quotas(c.Entity.Tenant)
+	old := existing.Get(c.Entity.User, c.Entity.Client)
 	if old != nil {
 		next = *old
 	}
@@ -34,11 +34,11 @@ func setClientQuota(b *cluster.Builder, c *cluster.QuotaChange) error {
 		}
 		next.SetRate(r.Rate, r.Value)
 	}
-	if old == nil && next.Producer|next.Consumer != 0 && len(have.List()) >= cluster.MaxClientQuotas {
-		return errcode.Newf(errcode.PolicyViolation, "the tenant has %d client quotas, which is as many as are kept", cluster.MaxClientQuotas)
+	if old == nil && next.Producer|next.Consumer != 0 && len(existing.List()) >= cluster.MaxClientQuotas {
+		return errcode.Newf(errcode.PolicyViolation, "the tenant has reached its limit of %d client quotas", cluster.MaxClientQuotas)
 	}
 	if old == nil && next.Producer|next.Consumer != 0 && m.QuotaCount() >= cluster.MaxQuotas {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has %d client quotas, which is as many as are kept", cluster.MaxQuotas)
+		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d client quotas", cluster.MaxQuotas)
 	}
 	b.PutQuota(next)
 	return nil
@@ -46,16 +46,16 @@ func setClientQuota(b *cluster.Builder, c *cluster.QuotaChange) error {
 
 func checkQuotaEntity(e *cluster.QuotaEntity) error {
 	if e.User.Kind == cluster.QuotaAny && e.Client.Kind == cluster.QuotaAny {
-		return errcode.Newf(errcode.InvalidRequest, "the entity names neither a user nor a client id")
+		return errcode.Newf(errcode.InvalidRequest, "quota entity must include a user or a client ID")
 	}
 	for _, n := range [...]cluster.QuotaName{e.User, e.Client} {
 		switch {
 		case n.Kind > cluster.QuotaNamed || n.Kind != cluster.QuotaNamed && n.Name != "":
-			return errcode.Newf(errcode.Internal, "entity name of kind %d", n.Kind) // a fault of ours, never of the client
+			return errcode.Newf(errcode.Internal, "invalid quota name of kind %d", n.Kind) // a bug in the proposer
 		case n.Kind == cluster.QuotaNamed && n.Name == "":
-			return errcode.Newf(errcode.InvalidRequest, "a user or client id of a quota is empty; null stands for the default")
+			return errcode.Newf(errcode.InvalidRequest, "quota user or client ID must not be empty; use null for the default")
 		case len(n.Name) > cluster.MaxQuotaNameLength:
-			return errcode.Newf(errcode.InvalidRequest, "a user or client id of a quota has more than %d bytes", cluster.MaxQuotaNameLength)
+			return errcode.Newf(errcode.InvalidRequest, "quota user or client ID exceeds %d bytes", cluster.MaxQuotaNameLength)
 		}
 	}
 	return nil
@@ -71,8 +71,8 @@ func checkQuotaRate(r cluster.RateChange) error {
 	return nil
 }
 
-// minQuotaEntity is the fewest bytes that an entity takes.
-const minQuotaEntity = 1 + 2 + 2
+// minQuotaEntityBytes is the minimum encoded size of a cluster.QuotaEntity.
+const minQuotaEntityBytes = 1 + 2 + 2
 
 func (w *writer) quotaEntity(e *cluster.QuotaEntity) {
 	w.text(e.Tenant)
@@ -117,18 +117,18 @@ func (w *writer) quota(q *cluster.ClientQuota) {
 	w.int(q.Consumer)
 }
 
-// quotas reads a snapshot's quotas, which are sorted, so that each of them is appended.
+// quotas reads the quotas section of a snapshot. It is sorted, so each insertion is an append.
 func (r *reader) quotas(build *cluster.Builder) {
-	for range r.count(minQuotaEntity + 2) {
+	for range r.count(minQuotaEntityBytes + 2) {
 		q := cluster.ClientQuota{Entity: r.quotaEntity(), Producer: r.int(), Consumer: r.int()}
 		switch {
 		case r.err != nil:
 			return
 		case q.Producer < 0 || q.Consumer < 0 || q.Producer|q.Consumer == 0 || checkQuotaEntity(&q.Entity) != nil:
-			r.fail("client quota that cannot be")
+			r.fail("invalid client quota")
 			return
 		case build.Current().Quotas(q.Entity.Tenant).Get(q.Entity.User, q.Entity.Client) != nil:
-			r.fail("client quota that is there twice")
+			r.fail("duplicate client quota")
 			return
 		}
 		build.PutQuota(q)

@@ -8,23 +8,23 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// snapshotMagic and snapshotVersion begin every snapshot (FORMAT.md).
+// Every snapshot starts with snapshotMagic and a version byte. See FORMAT.md.
 const (
 	snapshotMagic   = "FLXMETA\n"
 	snapshotVersion = 4
-	// Versions that are still read: before client quotas; before signing keys and what a native stream has; before incarnations of
-	// tenants, caches and access rules.
+	// Older versions that can still be read. Each constant is the last version without that feature. Native stream
+	// fields were added with keys, and access rules with caches.
 	noQuotasVersion       = 1
 	noKeysVersion         = 2
 	noIncarnationsVersion = 3
 	noCachesVersion       = 3
 )
 
-// maxSnapshotBytes bounds what Restore reads into memory. It is above what the limits of the state machine let a snapshot grow to, since
-// one that cannot be read back is worse than a large one; a test adds them up.
+// maxSnapshotBytes limits how much Restore reads into memory. It must exceed the largest snapshot that the cluster
+// limits allow; TestLargestSnapshotIsReadable checks this.
 const maxSnapshotBytes = 2 << 30
 
-// EncodeSnapshot returns the whole of an image as bytes. Equal metadata gives equal bytes.
+// EncodeSnapshot encodes an image deterministically.
 func EncodeSnapshot(m *cluster.Image) []byte {
 	w := &writer{b: make([]byte, 0, 1024+64*m.TopicCount()+4*m.PartitionCount())}
 	w.b = append(w.b, snapshotMagic...)
@@ -59,7 +59,7 @@ func EncodeSnapshot(m *cluster.Image) []byte {
 	w.count(m.QuotaCount())
 	m.EachQuota(func(q *cluster.ClientQuota) bool { w.quota(q); return true })
 	topics := m.SortedTopics()
-	sets := newSetTable(topics)
+	sets := newReplicaSetTable(topics)
 	w.count(len(sets.list))
 	for _, set := range sets.list {
 		w.count(len(set))
@@ -74,22 +74,23 @@ func EncodeSnapshot(m *cluster.Image) []byte {
 	w.caches(m)
 	w.rules(m)
 	w.bool(m.PlacementPaused())
-	return w.seal()
+	return w.finish()
 }
 
-// DecodeSnapshot reads what EncodeSnapshot wrote. defaults are the reading node's own, see cluster.NewImage.
+// DecodeSnapshot is the inverse of EncodeSnapshot. defaults is this node's default topic config; see
+// cluster.NewImage.
 func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, error) {
 	if len(b) < len(snapshotMagic) || string(b[:len(snapshotMagic)]) != snapshotMagic {
 		return nil, fmt.Errorf("%w: not a metadata snapshot", ErrCorrupt)
 	}
-	r, err := open(b)
+	r, err := newReader(b)
 	if err != nil {
 		return nil, err
 	}
 	r.b = r.b[len(snapshotMagic):]
 	format := r.byte()
 	if format < noQuotasVersion || format > snapshotVersion {
-		return nil, fmt.Errorf("metadata snapshot of version %d, this server knows %d to %d", format, noQuotasVersion, snapshotVersion)
+		return nil, fmt.Errorf("unsupported metadata snapshot version %d; this server supports %d to %d", format, noQuotasVersion, snapshotVersion)
 	}
 	build := cluster.NewBuilder(cluster.NewImage(defaults))
 	version := r.uint()
@@ -124,13 +125,12 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 	return build.Build(version), r.end()
 }
 
-// tenant reads a tenant with its namespaces and keys. Versions up to noKeysVersion have neither keys nor names to display namespaces by;
-// in those up to noIncarnationsVersion every tenant is the first of its name, as far as that is known.
+// tenant reads a tenant with its namespaces and keys. Fields that an older format lacks keep their zero values.
 func (r *reader) tenant(build *cluster.Builder, format byte) {
 	t := cluster.Tenant{Name: r.text(), DisplayName: r.text()}
 	if format > noIncarnationsVersion {
 		if t.Incarnation = r.uint(); t.Incarnation > build.Current().TenantsDeleted() {
-			r.fail("tenant of an incarnation that cannot be")
+			r.fail("invalid tenant incarnation")
 		}
 		t.Bootstrapped = r.bool()
 	}
@@ -166,52 +166,52 @@ func (r *reader) node() cluster.Node {
 	}
 }
 
-// setTable numbers the distinct replica sets in the order in which the sorted topics use them first.
-type setTable struct {
-	list  [][]ids.BrokerID
-	index map[*ids.BrokerID]int // by first element: sets are shared slices, so most look-ups end here
-	text  map[string]int
+// replicaSetTable numbers the distinct replica sets in a snapshot, in order of first use.
+type replicaSetTable struct {
+	list      [][]ids.BrokerID
+	byAddress map[*ids.BrokerID]int // fast path for interned slices, keyed by address
+	byValue   map[string]int
 }
 
-func newSetTable(topics []*cluster.Topic) *setTable {
-	s := &setTable{index: map[*ids.BrokerID]int{}, text: map[string]int{}}
+func newReplicaSetTable(topics []*cluster.Topic) *replicaSetTable {
+	s := &replicaSetTable{byAddress: map[*ids.BrokerID]int{}, byValue: map[string]int{}}
 	for _, t := range topics {
 		for i := range t.Partitions {
-			s.number(t.Partitions[i].Replicas)
+			s.indexOf(t.Partitions[i].Replicas)
 		}
 	}
 	return s
 }
 
-func (s *setTable) number(set []ids.BrokerID) int {
+func (s *replicaSetTable) indexOf(set []ids.BrokerID) int {
 	if len(set) == 0 {
-		return s.byText(set)
+		return s.indexByValue(set)
 	}
-	if i, ok := s.index[&set[0]]; ok && len(s.list[i]) == len(set) {
+	if i, ok := s.byAddress[&set[0]]; ok && len(s.list[i]) == len(set) {
 		return i
 	}
-	i := s.byText(set)
-	s.index[&set[0]] = i
+	i := s.indexByValue(set)
+	s.byAddress[&set[0]] = i
 	return i
 }
 
-func (s *setTable) byText(set []ids.BrokerID) int {
+func (s *replicaSetTable) indexByValue(set []ids.BrokerID) int {
 	key := fmt.Sprint(set)
-	i, ok := s.text[key]
+	i, ok := s.byValue[key]
 	if !ok {
 		i = len(s.list)
-		s.text[key] = i
+		s.byValue[key] = i
 		s.list = append(s.list, set)
 	}
 	return i
 }
 
-func (w *writer) topic(t *cluster.Topic, sets *setTable) {
+func (w *writer) topic(t *cluster.Topic, sets *replicaSetTable) {
 	w.id(t.ID)
 	w.text(t.Tenant)
 	w.text(t.Namespace)
 	w.text(t.Name)
-	w.byte(flag(t.Durable, flagDurable) | flag(t.MadeByKafka, flagMadeByKafka) | flag(t.Internal, flagInternal))
+	w.byte(flagIf(t.Durable, flagDurable) | flagIf(t.MadeByKafka, flagCreatedByKafka) | flagIf(t.Internal, flagInternal))
 	w.byte(byte(t.Consistency))
 	w.byte(byte(t.Kind))
 	w.byte(byte(t.Delivery))
@@ -223,7 +223,7 @@ func (w *writer) topic(t *cluster.Topic, sets *setTable) {
 		p := &t.Partitions[i]
 		w.int(int64(p.Leader))
 		w.int(int64(p.Epoch))
-		w.count(sets.number(p.Replicas))
+		w.count(sets.indexOf(p.Replicas))
 	}
 }
 
@@ -238,12 +238,12 @@ func (r *reader) topics(build *cluster.Builder, format byte) error {
 	for range r.count(16 + 3 + 4) {
 		t := &cluster.Topic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 		f := r.flags(topicFlags &^ flagCreateNamespace)
-		t.Durable, t.MadeByKafka, t.Internal = f&flagDurable != 0, f&flagMadeByKafka != 0, f&flagInternal != 0
+		t.Durable, t.MadeByKafka, t.Internal = f&flagDurable != 0, f&flagCreatedByKafka != 0, f&flagInternal != 0
 		if t.Consistency = cluster.Consistency(r.byte()); t.Consistency > cluster.ConsistencyQuorum {
 			r.fail("unknown consistency")
 		}
 		if format > noKeysVersion {
-			r.native(t)
+			r.streamFields(t)
 		}
 		t.Overrides = r.overrides()
 		t.Partitions = make([]cluster.Partition, r.count(3))
@@ -260,7 +260,7 @@ func (r *reader) topics(build *cluster.Builder, format byte) error {
 			return r.err
 		}
 		if build.Current().TopicByID(t.ID) != nil || build.Current().Topic(t.Tenant, t.Namespace, t.Name) != nil {
-			return fmt.Errorf("%w: topic %s is there twice", ErrCorrupt, t.ID)
+			return fmt.Errorf("%w: duplicate topic %s", ErrCorrupt, t.ID)
 		}
 		if err := build.PutTopic(t); err != nil {
 			return fmt.Errorf("topic %s: %w", t.ID, err)
@@ -269,8 +269,8 @@ func (r *reader) topics(build *cluster.Builder, format byte) error {
 	return r.err
 }
 
-// native reads what a native stream has besides what a Kafka topic has.
-func (r *reader) native(t *cluster.Topic) {
+// streamFields reads the topic fields that apply only to native streams.
+func (r *reader) streamFields(t *cluster.Topic) {
 	t.Kind, t.Delivery, t.Routing = cluster.StreamKind(r.byte()), cluster.Delivery(r.byte()), cluster.Routing(r.byte())
 	if t.Kind > cluster.KindQueue || t.Delivery > cluster.AtMostOnce || t.Routing > cluster.RoutingJumpHash {
 		r.fail("unknown kind, delivery or routing")
@@ -278,14 +278,14 @@ func (r *reader) native(t *cluster.Topic) {
 	t.Region = r.text()
 }
 
-// readSnapshot is DecodeSnapshot on a stream.
+// readSnapshot reads and decodes a snapshot of at most maxSnapshotBytes.
 func readSnapshot(from io.Reader, defaults *cluster.TopicConfig) (*cluster.Image, error) {
 	b, err := io.ReadAll(io.LimitReader(from, maxSnapshotBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read metadata snapshot: %w", err)
 	}
 	if len(b) > maxSnapshotBytes {
-		return nil, fmt.Errorf("%w: snapshot above %d bytes", ErrCorrupt, maxSnapshotBytes)
+		return nil, fmt.Errorf("%w: snapshot exceeds %d bytes", ErrCorrupt, maxSnapshotBytes)
 	}
 	return DecodeSnapshot(b, defaults)
 }

@@ -8,13 +8,13 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Limits of commands about producer ids. Kafka's producer ids stay below bit 62, which marks native ones.
+// Producer ID limits. Kafka producer IDs stay below 1<<62, because that bit marks native producers.
 const (
 	maxProducerIDBlock = 1_000_000
 	endProducerIDs     = int64(1) << 62
 )
 
-// state is the state machine: an image, and what helps to build the next one. apply is its only writer; one goroutine at a time.
+// state is the metadata state machine. It is not safe for concurrent use.
 type state struct {
 	image *cluster.Image
 	sets  replicaSets
@@ -22,28 +22,28 @@ type state struct {
 
 func newState(image *cluster.Image) *state { return &state{image: image} }
 
-// apply carries out cmd as the command at position and moves to the next image. Refusals are in the result; nothing of a refused
-// command or item takes effect. It is a pure function of the state and the command.
+// apply deterministically applies cmd at the given log position and advances s.image. A rejected command or item has
+// no effect, and its error is reported in the result.
 func (s *state) apply(position uint64, cmd cluster.Command) cluster.Result {
 	b := cluster.NewBuilder(s.image)
 	var res cluster.Result
 	if g, ok := cmd.(cluster.Guarded); !ok {
-		b, res = s.carryOut(b, position, cmd)
+		b, res = s.execute(b, position, cmd)
 	} else if s.image.HasTenant(g.Tenant, g.Incarnation) {
-		b, res = s.carryOut(b, position, g.Command)
-		if err := checkShare(s.image, b.Current(), g.Tenant); err != nil {
+		b, res = s.execute(b, position, g.Command)
+		if err := checkFairShare(s.image, b.Current(), g.Tenant); err != nil {
 			b, res = cluster.NewBuilder(s.image), cluster.Result{Err: err}
 		}
 	} else {
-		res = refused(errcode.ResourceNotFound, "tenant %.64q does not exist any more", g.Tenant)
+		res = errorResult(errcode.ResourceNotFound, "tenant %.64q no longer exists", g.Tenant)
 	}
 	s.image = b.Build(position)
 	res.Version = position
 	return res
 }
 
-// carryOut does what a command says, and returns the builder to go on with. A guard has no place inside a guard.
-func (s *state) carryOut(b *cluster.Builder, position uint64, cmd cluster.Command) (*cluster.Builder, cluster.Result) {
+// execute applies an unguarded command to b. It returns b, or a new builder if the command rolled back.
+func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command) (*cluster.Builder, cluster.Result) {
 	var res cluster.Result
 	switch c := cmd.(type) {
 	case cluster.Bootstrap:
@@ -126,9 +126,9 @@ func applyBootstrap(b *cluster.Builder, c cluster.Bootstrap) error {
 func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Result {
 	switch {
 	case c.ID == "" || len(c.ID) > cluster.MaxNameLength:
-		return refused(errcode.InvalidRequest, "a node id has 1 to %d characters", cluster.MaxNameLength)
+		return errorResult(errcode.InvalidRequest, "node ID must have 1 to %d characters", cluster.MaxNameLength)
 	case c.KafkaPort < 0 || c.KafkaPort > 65535:
-		return refused(errcode.InvalidRequest, "node %s: port %d does not exist", c.ID, c.KafkaPort)
+		return errorResult(errcode.InvalidRequest, "node %s: invalid port %d", c.ID, c.KafkaPort)
 	}
 	n, known := b.Current().NodeByID(c.ID)
 	if !known {
@@ -140,15 +140,15 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 	n.Live = true
 	b.PutNode(n)
 	if known && !c.Clean {
-		raiseEpochs(b, n.Broker)
+		bumpLeaderEpochs(b, n.Broker)
 	}
 	return cluster.Result{Node: n}
 }
 
-// raiseEpochs gives every shard that broker leads a new leader epoch: what it served before an unclean stop may not all be there
-// again, so what clients and followers remember of the old leadership must not be taken for the new one.
-func raiseEpochs(b *cluster.Builder, broker ids.BrokerID) {
-	// The topics are collected first: the index is not walked while it changes.
+// bumpLeaderEpochs increments the leader epoch of every shard that broker leads. An unclean shutdown may have lost
+// records, and the new epoch lets clients and followers detect the truncation.
+func bumpLeaderEpochs(b *cluster.Builder, broker ids.BrokerID) {
+	// Collect the topics first to avoid modifying the index while iterating over it.
 	var led []*cluster.Topic
 	b.Current().EachTopic(func(t *cluster.Topic) bool {
 		for i := range t.Partitions {
@@ -177,7 +177,7 @@ func applyCreateTenant(b *cluster.Builder, c cluster.CreateTenant) cluster.Resul
 	}
 	if t := b.Current().Tenant(c.Name); t != nil {
 		if t.DisplayName != c.DisplayName {
-			return cluster.Result{Err: cluster.Conflictf(cluster.ConflictExists, "tenant %s exists with another display name", c.Name)}
+			return cluster.Result{Err: cluster.Conflictf(cluster.ConflictExists, "tenant %s already exists with a different display name", c.Name)}
 		}
 		return cluster.Result{Unchanged: true}
 	}
@@ -185,7 +185,7 @@ func applyCreateTenant(b *cluster.Builder, c cluster.CreateTenant) cluster.Resul
 		return cluster.Result{Err: err}
 	}
 	if n := len(b.Current().Tenants()); n >= cluster.MaxTenants {
-		return refused(errcode.PolicyViolation, "the cluster has %d tenants, which is as many as it may have: delete one first", n)
+		return errorResult(errcode.PolicyViolation, "the cluster has reached its limit of %d tenants: delete one first", n)
 	}
 	t := cluster.Tenant{Name: c.Name, DisplayName: c.DisplayName, Incarnation: b.Current().TenantsDeleted()}
 	if !c.Key.IsZero() {
@@ -203,62 +203,30 @@ func applyCreateNamespace(b *cluster.Builder, c cluster.CreateNamespace) cluster
 		return cluster.Result{Err: err}
 	}
 	if b.Current().Tenant(c.Tenant) == nil {
-		return refused(errcode.ResourceNotFound, "tenant %q does not exist", c.Tenant)
+		return errorResult(errcode.ResourceNotFound, "tenant %q does not exist", c.Tenant)
 	}
 	if b.Current().Namespace(c.Tenant, c.Name) != nil {
 		return cluster.Result{Unchanged: true}
 	}
-	if err := errors.Join(checkDisplayName(c.DisplayName), checkNamespaces(b.Current())); err != nil {
+	if err := errors.Join(checkDisplayName(c.DisplayName), checkNamespaceLimit(b.Current())); err != nil {
 		return cluster.Result{Err: err}
 	}
 	b.PutNamespace(cluster.Namespace(c))
 	return cluster.Result{}
 }
 
-func checkDisplayName(name string) error {
-	if len(name) > cluster.MaxDisplayNameLength {
-		return errcode.Newf(errcode.InvalidRequest, "a display name has at most %d bytes", cluster.MaxDisplayNameLength)
-	}
-	return nil
-}
-
-// checkNamespaces refuses one namespace more than the cluster may have.
-func checkNamespaces(m *cluster.Image) error {
-	if n := m.NamespaceCount(); n >= cluster.MaxNamespaces {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has %d namespaces, which is as many as it may have: delete one first", n)
-	}
-	return nil
-}
-
-// checkTopics refuses one topic more than the cluster may have.
-func checkTopics(m *cluster.Image) error {
-	if n := m.TopicCount(); n >= cluster.MaxTopics {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has %d streams, which is as many as it may have: delete one first", n)
-	}
-	return nil
-}
-
-// checkOverrideBytes refuses configurations of one topic, in place of those that it has, for which the cluster has no room.
-func checkOverrideBytes(m *cluster.Image, have, next map[string]string) error {
-	total := m.OverrideBytes() - cluster.OverrideBytes(have) + cluster.OverrideBytes(next)
-	if total > cluster.MaxOverrideBytes && total > m.OverrideBytes() {
-		return errcode.Newf(errcode.PolicyViolation, "the configurations of all streams would take %d bytes, and %d is as many as are kept", total, cluster.MaxOverrideBytes)
-	}
-	return nil
-}
-
 func applyAllocateProducerIDs(b *cluster.Builder, c cluster.AllocateProducerIDs) cluster.Result {
 	first := b.Current().NextProducerID()
 	switch {
 	case c.Count < 1 || c.Count > maxProducerIDBlock:
-		return refused(errcode.InvalidRequest, "a block has 1 to %d producer ids, not %d", maxProducerIDBlock, c.Count)
+		return errorResult(errcode.InvalidRequest, "producer ID block size must be 1 to %d, got %d", maxProducerIDBlock, c.Count)
 	case first > endProducerIDs-int64(c.Count):
-		return refused(errcode.Internal, "producer ids are used up")
+		return errorResult(errcode.Internal, "producer IDs are exhausted")
 	}
 	b.SetNextProducerID(first + int64(c.Count))
 	return cluster.Result{First: first}
 }
 
-func refused(k errcode.Kind, format string, args ...any) cluster.Result {
+func errorResult(k errcode.Kind, format string, args ...any) cluster.Result {
 	return cluster.Result{Err: errcode.Newf(k, format, args...)}
 }

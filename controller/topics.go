@@ -16,13 +16,13 @@ func (s *state) createTopics(b *cluster.Builder, list []cluster.NewTopic) []clus
 	return items
 }
 
-// createTopic makes one topic. The checks are in the order of Kafka's controller, so that a request with several faults gets the
-// same answer: name, existence, configuration, partitions, replicas.
+// createTopic creates one topic. It validates in the same order as Kafka's controller (name, existence, configs,
+// partitions, replicas), so a request with several problems gets the same error.
 func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.Topic, error) {
 	if err := checkNewName(b.Current(), n); err != nil {
 		return nil, err
 	}
-	if err := checkTopics(b.Current()); err != nil {
+	if err := checkTopicLimit(b.Current()); err != nil {
 		return nil, err
 	}
 	overrides, err := checkOverrides(n.Overrides)
@@ -34,17 +34,17 @@ func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.T
 		Durable: n.Durable, MadeByKafka: n.MadeByKafka, Internal: n.Internal, Overrides: overrides,
 	}
 	if len(n.Assignment) > 0 {
-		t.Partitions, err = s.assigned(b.Current(), n.Assignment, 0)
+		t.Partitions, err = s.assignManually(b.Current(), n.Assignment, 0)
 	} else {
-		t.Partitions, err = s.placed(b.Current(), n)
+		t.Partitions, err = s.placeTopic(b.Current(), n)
 	}
 	if err != nil {
 		return nil, err
 	}
-	// The namespace comes last, so that a topic that is refused leaves none behind.
+	// Create the namespace last, so that a rejected topic does not leave one behind.
 	missing := n.CreateNamespace && b.Current().Namespace(n.Tenant, n.Namespace) == nil
 	if missing {
-		if err := checkNamespaces(b.Current()); err != nil {
+		if err := checkNamespaceLimit(b.Current()); err != nil {
 			return nil, err
 		}
 	}
@@ -54,6 +54,7 @@ func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.T
 	return t, err
 }
 
+// checkNewName validates a new topic's name and ID and checks that its tenant and namespace exist.
 func checkNewName(m *cluster.Image, n *cluster.NewTopic) error {
 	if n.Internal {
 		return checkNewInternal(m, n)
@@ -66,60 +67,61 @@ func checkNewName(m *cluster.Image, n *cluster.NewTopic) error {
 	}
 	switch {
 	case m.Topic(n.Tenant, n.Namespace, n.Name) != nil:
-		return errcode.Newf(errcode.TopicExists, "stream %s of namespace %s exists already", n.Name, n.Namespace)
+		return errcode.Newf(errcode.TopicExists, "stream %s already exists in namespace %s", n.Name, n.Namespace)
 	case m.Tenant(n.Tenant) == nil:
 		return errcode.Newf(errcode.PolicyViolation, "tenant %q does not exist", n.Tenant)
 	case !n.CreateNamespace && m.Namespace(n.Tenant, n.Namespace) == nil:
-		return errcode.Newf(errcode.PolicyViolation, "namespace %s does not exist, and making it takes the right ns.manage", n.Namespace)
+		return errcode.Newf(errcode.PolicyViolation, "namespace %s does not exist, and creating it requires the ns.manage permission", n.Namespace)
 	case n.ID.IsZero() || m.TopicByID(n.ID) != nil:
-		// Ids are drawn at random by the proposer: this is a fault of ours, never of the client.
+		// The proposer generates random IDs, so this is a server bug.
 		return errcode.Newf(errcode.Internal, "topic id %s is in use", n.ID)
 	}
 	return nil
 }
 
-// checkNewInternal checks the name of a topic of the server's own. It lives outside all tenants, under names that none can have.
+// checkNewInternal validates the name and ID of an internal topic, which must use the reserved system tenant and
+// namespace.
 func checkNewInternal(m *cluster.Image, n *cluster.NewTopic) error {
 	switch {
 	case n.Tenant != cluster.SystemTenant || n.Namespace != cluster.SystemNamespace || n.CreateNamespace:
 		return errcode.Newf(errcode.Internal, "an internal topic cannot belong to tenant %q", n.Tenant)
 	case m.Topic(n.Tenant, n.Namespace, n.Name) != nil || m.TopicByID(n.ID) != nil:
-		return errcode.Newf(errcode.TopicExists, "internal topic %s exists already", n.Name)
+		return errcode.Newf(errcode.TopicExists, "internal topic %s already exists", n.Name)
 	case n.ID.IsZero():
-		return errcode.Newf(errcode.Internal, "an internal topic has no id")
+		return errcode.Newf(errcode.Internal, "internal topic ID is missing")
 	}
 	return cluster.ValidateStreamName(n.Namespace, n.Name)
 }
 
-// checkOverrides bounds and parses configurations and returns their canonical texts. A list that names one thing twice is taken, since older
-// logs have such: proposers refuse it, see cluster.CheckDuplicates.
+// checkOverrides validates topic config overrides and returns them in canonical form. It accepts duplicate list
+// elements because older logs contain them; see cluster.CheckDuplicates.
 func checkOverrides(m map[string]string) (map[string]string, error) {
 	if len(m) > cluster.MaxOverrides {
-		return nil, errcode.Newf(errcode.InvalidConfig, "%d configurations are given, at most %d are allowed", len(m), cluster.MaxOverrides)
+		return nil, errcode.Newf(errcode.InvalidConfig, "request has %d configs; the limit is %d", len(m), cluster.MaxOverrides)
 	}
-	long := "" // the smallest name, so that every member gives the same answer
+	long := "" // report the smallest name, to be deterministic
 	for name, value := range m {
 		if len(value) > cluster.MaxOverrideLength && (long == "" || name < long) {
 			long = name
 		}
 	}
 	if long != "" {
-		return nil, errcode.Newf(errcode.InvalidConfig, "the value of %.64q has more than %d bytes", long, cluster.MaxOverrideLength)
+		return nil, errcode.Newf(errcode.InvalidConfig, "the value of %.64q exceeds %d bytes", long, cluster.MaxOverrideLength)
 	}
 	return cluster.CanonicalOverrides(m)
 }
 
-// putTopic resolves what follows from the configurations and adds the topic, which it returns, or nil with an error.
+// putTopic resolves t's consistency level, checks the config size limit and stores t. It returns t on success.
 func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 	level, err := cluster.ParseConsistency(t.Overrides["felix.consistency"])
 	if err != nil {
 		return nil, errcode.Newf(errcode.InvalidConfig, "%w", err)
 	}
-	var have map[string]string
+	var existing map[string]string
 	if old := b.Current().TopicByID(t.ID); old != nil {
-		have = old.Overrides
+		existing = old.Overrides
 	}
-	if err := checkOverrideBytes(b.Current(), have, t.Overrides); err != nil {
+	if err := checkOverrideBytes(b.Current(), existing, t.Overrides); err != nil {
 		return nil, err
 	}
 	t.Consistency = level.Resolve(t.ReplicationFactor())
@@ -129,37 +131,38 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 	return t, nil
 }
 
-// find resolves a reference. Missing by id: UnknownTopicID; by name: UnknownShard, which is Kafka's UNKNOWN_TOPIC_OR_PARTITION.
-func find(m *cluster.Image, ref *cluster.TopicRef) (*cluster.Topic, error) {
+// findTopic resolves ref. A missing topic is UnknownTopicID when referenced by ID, and UnknownShard (Kafka's
+// UNKNOWN_TOPIC_OR_PARTITION) when referenced by name.
+func findTopic(m *cluster.Image, ref *cluster.TopicRef) (*cluster.Topic, error) {
 	if !ref.ID.IsZero() {
 		t := m.TopicByID(ref.ID)
 		if t == nil || ref.Tenant != "" && t.Tenant != ref.Tenant {
-			return nil, errcode.Newf(errcode.UnknownTopicID, "there is no topic with id %s", ref.ID.Base64())
+			return nil, errcode.Newf(errcode.UnknownTopicID, "topic ID %s does not exist", ref.ID.Base64())
 		}
 		return t, nil
 	}
 	t := m.Topic(ref.Tenant, ref.Namespace, ref.Name)
 	if t == nil {
-		return nil, errcode.Newf(errcode.UnknownShard, "there is no stream %.64q in namespace %.64q", ref.Name, ref.Namespace)
+		return nil, errcode.Newf(errcode.UnknownShard, "stream %.64q does not exist in namespace %.64q", ref.Name, ref.Namespace)
 	}
 	return t, nil
 }
 
 func deleteTopics(b *cluster.Builder, refs []cluster.TopicRef) []cluster.ItemResult {
 	items := make([]cluster.ItemResult, len(refs))
-	var gone []ids.TopicID
+	var deleted []ids.TopicID
 	for i := range refs {
-		t, err := find(b.Current(), &refs[i])
+		t, err := findTopic(b.Current(), &refs[i])
 		if err != nil {
 			items[i].Err = err
 			continue
 		}
 		b.DeleteTopic(t)
-		gone = append(gone, t.ID)
+		deleted = append(deleted, t.ID)
 		items[i].Topic = t
 	}
-	if len(gone) > 0 {
-		b.Remember(gone)
+	if len(deleted) > 0 {
+		b.Remember(deleted)
 	}
 	return items
 }
@@ -172,38 +175,39 @@ func (s *state) createPartitions(b *cluster.Builder, list []cluster.MorePartitio
 	return items
 }
 
+// growTopic adds partitions to a topic that was created through the Kafka protocol.
 func (s *state) growTopic(b *cluster.Builder, c *cluster.MorePartitions) (*cluster.Topic, error) {
-	t, err := find(b.Current(), &c.Topic)
+	t, err := findTopic(b.Current(), &c.Topic)
 	if err != nil {
 		return nil, err
 	}
-	have, added := len(t.Partitions), int(c.Count)-len(t.Partitions)
+	existing, added := len(t.Partitions), int(c.Count)-len(t.Partitions)
 	switch {
 	case !t.MadeByKafka:
 		return nil, errcode.Newf(errcode.InvalidPartitions,
-			"stream %s was made natively: its keys are mapped to %d shards for ever, so it cannot grow", t.FullName(), have)
+			"cannot add partitions to native stream %s: its shard count is fixed at %d", t.FullName(), existing)
 	case added == 0:
-		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic already has %d partitions", have)
+		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic already has %d partitions", existing)
 	case added < 0:
-		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic has %d partitions; %d would not be an increase", have, c.Count)
+		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic has %d partitions; %d would not be an increase", existing, c.Count)
 	}
-	if err := checkPartitions(b.Current(), have, added); err != nil {
+	if err := checkPartitionLimits(b.Current(), existing, added); err != nil {
 		return nil, err
 	}
 	var more []cluster.Partition
 	if len(c.Assignment) > 0 {
 		if len(c.Assignment) != added {
-			return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "%d partitions are added, but %d assignments are given", added, len(c.Assignment))
+			return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "request adds %d partitions but has %d assignments", added, len(c.Assignment))
 		}
-		more, err = s.assigned(b.Current(), c.Assignment, t.ReplicationFactor())
+		more, err = s.assignManually(b.Current(), c.Assignment, t.ReplicationFactor())
 	} else {
-		more, err = s.place(b.Current(), t.ID, have, added, t.ReplicationFactor())
+		more, err = s.place(b.Current(), t.ID, existing, added, t.ReplicationFactor())
 	}
 	if err != nil {
 		return nil, err
 	}
 	next := *t
-	next.Partitions = append(append(make([]cluster.Partition, 0, have+added), t.Partitions...), more...)
+	next.Partitions = append(append(make([]cluster.Partition, 0, existing+added), t.Partitions...), more...)
 	b.ReplaceTopic(t, &next)
 	return &next, nil
 }
@@ -217,7 +221,7 @@ func setTopicConfigs(b *cluster.Builder, list []cluster.TopicConfigChange) []clu
 }
 
 func setTopicConfig(b *cluster.Builder, c *cluster.TopicConfigChange) (*cluster.Topic, error) {
-	t, err := find(b.Current(), &c.Topic)
+	t, err := findTopic(b.Current(), &c.Topic)
 	if err != nil {
 		return nil, err
 	}

@@ -9,13 +9,13 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// ErrCorrupt is for commands and snapshots whose bytes are not what was written.
+// ErrCorrupt is returned for a command or snapshot with a bad checksum or invalid contents.
 var ErrCorrupt = errors.New("controller: corrupt metadata")
 
-// checksum is CRC-32C, as in record batches.
+// castagnoli is the CRC-32C table.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// writer appends fields. Integers are variable-length; texts and lists carry their length in front.
+// writer encodes fields into a buffer. Integers are varints, and strings and lists are length-prefixed.
 type writer struct{ b []byte }
 
 func (w *writer) byte(v byte)      { w.b = append(w.b, v) }
@@ -37,23 +37,23 @@ func (w *writer) bool(v bool) {
 	}
 }
 
-// seal appends the checksum of everything so far.
-func (w *writer) seal() []byte {
+// finish appends a checksum and returns the encoded bytes.
+func (w *writer) finish() []byte {
 	return binary.LittleEndian.AppendUint32(w.b, crc32.Checksum(w.b, castagnoli))
 }
 
-// reader takes fields off. After the first error every further read gives zero values; check err once at the end, and
-// before acting on what was read. Counts are bounded by the bytes that are left.
+// reader decodes fields from a buffer. Errors are sticky: after the first one, all reads return zero values. Check
+// err before using the results.
 type reader struct {
 	b   []byte
 	err error
 }
 
-// open checks the checksum of a sealed buffer and returns a reader over what precedes it.
-func open(b []byte) (*reader, error) {
+// newReader verifies the trailing checksum of b and returns a reader for the preceding bytes.
+func newReader(b []byte) (*reader, error) {
 	n := len(b) - crc32.Size
 	if n < 0 {
-		return nil, fmt.Errorf("%w: %d bytes are too few", ErrCorrupt, len(b))
+		return nil, fmt.Errorf("%w: truncated to %d bytes", ErrCorrupt, len(b))
 	}
 	if got, want := crc32.Checksum(b[:n], castagnoli), binary.LittleEndian.Uint32(b[n:]); got != want {
 		return nil, fmt.Errorf("%w: checksum %08x, want %08x", ErrCorrupt, got, want)
@@ -61,9 +61,9 @@ func open(b []byte) (*reader, error) {
 	return &reader{b: b[:n]}, nil
 }
 
-func (r *reader) fail(what string) {
+func (r *reader) fail(desc string) {
 	if r.err == nil {
-		r.err = fmt.Errorf("%w: %s with %d bytes left", ErrCorrupt, what, len(r.b))
+		r.err = fmt.Errorf("%w: %s with %d bytes left", ErrCorrupt, desc, len(r.b))
 	}
 	r.b = nil
 }
@@ -106,7 +106,7 @@ func (r *reader) int() int64 {
 	return v
 }
 
-// int32 reads a number that must fit 32 bits.
+// int32 reads a varint that must fit in 32 bits.
 func (r *reader) int32() int32 {
 	v := r.int()
 	if v != int64(int32(v)) {
@@ -125,11 +125,12 @@ func (r *reader) int16() int16 {
 	return int16(v)
 }
 
-// count reads the length of a list whose elements take at least size bytes each, size > 0.
+// count reads a list length and checks it against the remaining input. size is the minimum element size and must be
+// positive.
 func (r *reader) count(size int) int {
 	v := r.uint()
 	if v > uint64(len(r.b)/size) {
-		r.fail("list longer than the rest")
+		r.fail("list length exceeds the input")
 		return 0
 	}
 	return int(v)
@@ -153,7 +154,7 @@ func (r *reader) id() ids.TopicID {
 	return t
 }
 
-// end checks that nothing is left over.
+// end returns the first decoding error, or an error if input remains.
 func (r *reader) end() error {
 	if r.err == nil && len(r.b) > 0 {
 		r.fail("trailing bytes")

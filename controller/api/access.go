@@ -9,17 +9,17 @@ import (
 	"github.com/felixlog/felix/auth"
 )
 
-// access is how the callers of a route are authenticated.
-type access uint8
+// authMode selects how a route authenticates its callers.
+type authMode uint8
 
 const (
-	open       access = iota // by nothing
-	byTenant                 // a token of the tenant in the path
-	byToken                  // a token of any tenant: what is called belongs to none
-	byOperator               // as byToken, where the path names a tenant that is acted on from outside
+	authNone       authMode = iota // no authentication
+	authPathTenant                 // a token issued by the tenant in the path
+	authAnyTenant                  // a token issued by any tenant, for cluster-wide resources
+	authOperator                   // like authAnyTenant, for operators acting on the tenant in the path
 )
 
-// Reasons of refusals, as the metric calls them.
+// Values of the "reason" label of the rejected-requests metric.
 const (
 	rejectMissing   = "missing_token"
 	rejectMalformed = "malformed_token"
@@ -28,8 +28,9 @@ const (
 	rejectForbidden = "forbidden"
 )
 
-// bearer takes the token out of a request: one header, one scheme, one token. reason is why there is none.
-func bearer(h http.Header) (token, reason string) {
+// bearerToken extracts the token from the Authorization header. Unless there is exactly one bearer token, it returns
+// a rejection reason instead.
+func bearerToken(h http.Header) (token, reason string) {
 	values := h.Values("Authorization")
 	if len(values) == 0 {
 		return "", rejectMissing
@@ -42,33 +43,33 @@ func bearer(h http.Header) (token, reason string) {
 	return token, ""
 }
 
-// authenticate says who calls. Every refusal is the same answer.
+// authenticate verifies the bearer token and sets c.identity. All invalid tokens get the same 401 response.
 func (s *Server) authenticate(c *call) error {
-	if c.route.access == open {
+	if c.route.auth == authNone {
 		return nil
 	}
-	token, reason := bearer(c.request.Header)
+	token, reason := bearerToken(c.request.Header)
 	if reason != "" {
 		return s.reject(reason, c.params["tenant"], "")
 	}
 	tenant := c.params["tenant"]
-	if c.route.access != byTenant {
-		said, err := auth.Look(token)
+	if c.route.auth != authPathTenant {
+		unverified, err := auth.Look(token)
 		if err != nil {
 			return s.reject(rejectMalformed, "", auth.DetailOf(err))
 		}
-		tenant = said.Tenant // it only chooses the keys
+		tenant = unverified.Tenant // unverified; only selects the verification keys
 	}
 	id, err := s.opts.Verifier.Verify(c.ctx, tenant, token)
 	if err != nil {
-		return s.rejected(tenant, token, err)
+		return s.rejectToken(tenant, token, err)
 	}
 	c.identity = id
 	return nil
 }
 
-// rejected counts why a token was refused.
-func (s *Server) rejected(tenant, token string, err error) error {
+// rejectToken classifies a token verification error and returns the error to send to the client.
+func (s *Server) rejectToken(tenant, token string, err error) error {
 	reason := auth.ReasonOf(err)
 	if reason == auth.ReasonKeysUnavailable {
 		return unavailable()
@@ -76,41 +77,42 @@ func (s *Server) rejected(tenant, token string, err error) error {
 	if reason == auth.ReasonMalformed {
 		return s.reject(rejectMalformed, tenant, auth.DetailOf(err))
 	}
-	if said, bad := auth.Look(token); bad == nil && said.Tenant != tenant && s.opts.Controller.Image().Tenant(tenant) != nil {
+	if unverified, bad := auth.Look(token); bad == nil && unverified.Tenant != tenant && s.opts.Controller.Image().Tenant(tenant) != nil {
 		return s.reject(rejectTenant, tenant, auth.DetailOf(err))
 	}
 	return s.reject(rejectInvalid, tenant, auth.DetailOf(err))
 }
 
-// reject turns a call away. The detail is for the log; it holds no part of the credential.
+// reject counts and logs an authentication failure and returns a 401 error. detail is logged, so it must not contain
+// any part of the credential.
 func (s *Server) reject(reason, tenant, detail string) error {
 	s.metrics.rejected.WithLabelValues(reason).Inc()
-	s.peerLog.Info("call turned away", zap.String("reason", reason), zap.String("tenant", clip(tenant)), zap.String("detail", detail))
+	s.peerLog.Info("authentication failed", zap.String("reason", reason), zap.String("tenant", truncate(tenant)), zap.String("detail", detail))
 	return unauthenticated()
 }
 
-// forbid refuses what the caller has no right to.
-func (c *call) forbid(right auth.Action, object string) error {
+// forbid counts and logs an authorization failure and returns a 403 error.
+func (c *call) forbid(perm auth.Action, object string) error {
 	c.server.metrics.rejected.WithLabelValues(rejectForbidden).Inc()
-	c.server.peerLog.Info("call forbidden", zap.String("tenant", c.identity.Tenant), zap.String("principal", c.identity.Principal),
-		zap.Stringer("right", right), zap.String("object", object))
-	return forbidden(right.String(), object)
+	c.server.peerLog.Info("permission denied", zap.String("tenant", c.identity.Tenant), zap.String("principal", c.identity.Principal),
+		zap.Stringer("permission", perm), zap.String("object", object))
+	return forbidden(perm.String(), object)
 }
 
-// needCluster wants a right on the cluster.
-func (c *call) needCluster(a auth.Action) error {
+// authorizeCluster checks that the caller may perform action a on the cluster.
+func (c *call) authorizeCluster(a auth.Action) error {
 	if c.identity.Grants.AllowedCluster(a) {
 		return nil
 	}
 	return c.forbid(a, "cluster:*")
 }
 
-// needOperator wants the right to manage tenants, for a call about the tenant in the path. Who lacks it learns whether the tenant exists
-// only of their own.
-func (c *call) needOperator() error {
+// authorizeOperator checks that the tenant in the path exists and that the caller has tenant.manage on the cluster.
+// The error does not reveal to an unauthorized caller whether another tenant exists.
+func (c *call) authorizeOperator() error {
 	tenant := c.params["tenant"]
 	if c.image.Tenant(tenant) == nil {
-		return c.server.reject(rejectInvalid, tenant, "it does not exist")
+		return c.server.reject(rejectInvalid, tenant, "tenant does not exist")
 	}
 	if c.identity.Grants.AllowedCluster(auth.TenantManage) {
 		return nil
@@ -121,8 +123,8 @@ func (c *call) needOperator() error {
 	return c.forbid(auth.TenantManage, "cluster:*")
 }
 
-// needTenant wants the right to manage the tenant in the path.
-func (c *call) needTenant() error {
+// authorizeTenant checks that the caller may manage the tenant in the path.
+func (c *call) authorizeTenant() error {
 	tenant := c.params["tenant"]
 	if c.identity.Grants.AllowedTenant(auth.TenantManage, tenant) {
 		return nil
@@ -130,39 +132,40 @@ func (c *call) needTenant() error {
 	return c.forbid(auth.TenantManage, "tenant:"+tenant)
 }
 
-// needNamespace wants the right to manage a namespace.
-func (c *call) needNamespace(namespace string) error {
+// authorizeNamespace checks that the caller may manage the namespace.
+func (c *call) authorizeNamespace(namespace string) error {
 	tenant := c.params["tenant"]
 	if c.identity.Grants.AllowedNamespace(auth.NamespaceManage, tenant, namespace) {
 		return nil
 	}
-	return c.forbid(auth.NamespaceManage, "namespace:"+tenant+"/"+clip(namespace))
+	return c.forbid(auth.NamespaceManage, "namespace:"+tenant+"/"+truncate(namespace))
 }
 
-// needStream wants the right to manage a stream.
-func (c *call) needStream(namespace, stream string) error {
+// authorizeStream checks that the caller may manage the stream.
+func (c *call) authorizeStream(namespace, stream string) error {
 	tenant := c.params["tenant"]
 	if c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, stream) {
 		return nil
 	}
-	return c.forbid(auth.StreamManage, "stream:"+tenant+"/"+clip(namespace)+"/"+clip(stream))
+	return c.forbid(auth.StreamManage, "stream:"+tenant+"/"+truncate(namespace)+"/"+truncate(stream))
 }
 
-// needSome wants a right on at least one object that the test accepts, for listings that show what the caller may manage and nothing else.
-func (c *call) needSome(a auth.Action, what string, accepts func(auth.Object) bool) error {
+// authorizeAny checks that the caller may perform action a on at least one matching object in the tenant. List
+// endpoints call it first and then filter each item. desc describes the objects in the error message.
+func (c *call) authorizeAny(a auth.Action, desc string, match func(auth.Object) bool) error {
 	for _, p := range c.identity.Grants.Permissions() {
-		if p.Action == a && p.Object.Tenant == c.params["tenant"] && accepts(p.Object) {
+		if p.Action == a && p.Object.Tenant == c.params["tenant"] && match(p.Object) {
 			return nil
 		}
 	}
-	return c.forbid(a, what)
+	return c.forbid(a, desc)
 }
 
-// clip bounds what an answer repeats of a name that may be anything.
-func clip(s string) string {
-	const most = 128
-	if len(s) <= most {
+// truncate shortens a client-supplied string for use in an error message or log.
+func truncate(s string) string {
+	const maxBytes = 128
+	if len(s) <= maxBytes {
 		return s
 	}
-	return strings.ToValidUTF8(s[:most], "") + "…"
+	return strings.ToValidUTF8(s[:maxBytes], "") + "…"
 }

@@ -4,72 +4,62 @@ import (
 	"iter"
 	"strconv"
 
+	"github.com/felixlog/felix/controller/api/apitypes"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
-type assignmentBody struct {
-	TenantID   string   `json:"tenant_id"`
-	Namespace  string   `json:"namespace"`
-	Stream     string   `json:"stream"`
-	Shard      int      `json:"shard"`
-	Kind       string   `json:"kind" enum:"stream,cache"`
-	Leader     string   `json:"leader,omitempty" about:"left out while nobody leads"`
-	Replicas   []string `json:"replicas"`
-	Generation int64    `json:"generation" about:"the leader epoch"`
-	State      string   `json:"state" enum:"assigning,active,draining"`
-	Routing    string   `json:"routing,omitempty" enum:"modulo,jump_hash" about:"left out for modulo"`
-}
-
-// What holds shards. Those of caches have no place yet, so none is listed.
+// Kinds of resource that have shards. Cache shards are not assigned to nodes yet, so they are never listed.
 const (
-	kindOfStream = "stream"
-	kindOfCache  = "cache"
+	kindStream = "stream"
+	kindCache  = "cache"
 )
 
-// shard is one partition of a topic, on its way into a listing.
+// shard refers to one partition of a topic.
 type shard struct {
 	topic *cluster.Topic
 	index int
 }
 
+// key returns the shard's pagination key.
 func (s shard) key() []string {
-	return []string{s.topic.Tenant, s.topic.Namespace, kindOfStream, s.topic.Name, strconv.Itoa(s.index)}
+	return []string{s.topic.Tenant, s.topic.Namespace, kindStream, s.topic.Name, strconv.Itoa(s.index)}
 }
 
-func listAssignments(c *call) (answer, error) {
-	if err := c.needCluster(auth.NodeView); err != nil {
-		return answer{}, err
+func listAssignments(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
 	}
-	p, err := c.pageOf("shard-assignments", 5)
+	p, err := c.parsePage("shard-assignments", 5)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	leader, err := c.query("leader")
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	from, err := shardsBehind(c.image, p)
+	from, err := shardsAfter(c.image, p)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	if leader != "" {
-		n, there := c.image.NodeByID(ids.NodeID(leader))
-		from = filter(from, func(s shard) bool { return there && s.topic.Partitions[s.index].Leader == n.Broker })
+		n, exists := c.image.NodeByID(ids.NodeID(leader))
+		from = filter(from, func(s shard) bool { return exists && s.topic.Partitions[s.index].Leader == n.Broker })
 	}
-	return ok(fill(p, from, shard.key, func(s shard) any { return assignmentOf(c.image, s) })), nil
+	return ok(paginate(p, from, shard.key, func(s shard) any { return assignmentOf(c.image, s) })), nil
 }
 
-// shardsBehind iterates over the shards that follow the start of a page, by tenant, namespace, kind, name and number.
-func shardsBehind(m *cluster.Image, p page) (iter.Seq[shard], error) {
-	topics, last, next := topicsBehind(m, "", "", ""), (*cluster.Topic)(nil), 0
+// shardsAfter iterates over the shards after p's cursor, ordered by tenant, namespace, kind, name and index.
+func shardsAfter(m *cluster.Image, p page) (iter.Seq[shard], error) {
+	topics, last, next := topicsAfter(m, "", "", ""), (*cluster.Topic)(nil), 0
 	if p.after != nil {
 		n, err := strconv.ParseUint(p.after[4], 10, 31)
 		if err != nil {
-			return nil, invalid("cursor must be the next_cursor of a page of this listing")
+			return nil, badRequest("invalid cursor: pass the next_cursor returned by this endpoint")
 		}
-		topics = topicsBehind(m, p.after[0], p.after[1], p.after[3])
+		topics = topicsAfter(m, p.after[0], p.after[1], p.after[3])
 		last, next = m.Topic(p.after[0], p.after[1], p.after[3]), int(n)+1
 	}
 	return func(yield func(shard) bool) {
@@ -84,8 +74,9 @@ func shardsBehind(m *cluster.Image, p page) (iter.Seq[shard], error) {
 	}, nil
 }
 
+// yieldShards yields the shards of t from index first, unless t is internal. It reports whether to continue.
 func yieldShards(t *cluster.Topic, first int, yield func(shard) bool) bool {
-	if !visible(t) {
+	if !isUserStream(t) {
 		return true
 	}
 	for i := first; i < len(t.Partitions); i++ {
@@ -96,11 +87,12 @@ func yieldShards(t *cluster.Topic, first int, yield func(shard) bool) bool {
 	return true
 }
 
-func assignmentOf(m *cluster.Image, s shard) assignmentBody {
+// assignmentOf returns the API representation of the leader and replicas of s.
+func assignmentOf(m *cluster.Image, s shard) apitypes.Assignment {
 	t, p := s.topic, &s.topic.Partitions[s.index]
-	b := assignmentBody{
-		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Shard: s.index, Kind: kindOfStream,
-		Leader: nodeName(m, p.Leader), Replicas: make([]string, len(p.Replicas)), Generation: int64(p.Epoch), State: "active",
+	b := apitypes.Assignment{
+		ShardName: s.name(),
+		Leader:    nodeName(m, p.Leader), Replicas: make([]string, len(p.Replicas)), Generation: int64(p.Epoch), State: "active",
 	}
 	for i, r := range p.Replicas {
 		b.Replicas[i] = nodeName(m, r)

@@ -2,91 +2,92 @@ package api
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"io"
 	"mime"
 	"net"
 	"net/http"
 	"net/netip"
-	"strconv"
+	"strings"
 	"time"
-	"unicode/utf8"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 )
 
-// Limits of a body.
+// Request body limits.
 const (
 	maxBodyBytes = 1 << 20
 	maxDepth     = 16
-	maxValues    = 16 << 10 // JSON values: what a batch needs several times over
+	maxValues    = 16 << 10 // JSON values; several times the size of the largest batch request
 )
 
-// body is a JSON object that was read strictly. Values are string, json.Number, bool, nil, []any and body.
-type body map[string]any
-
-// readBody reads the body of a request, a JSON object. Refusals: 415 for another type, 413 for more than 1 MiB, 400 for what is no JSON object
-// of UTF-8 with each name once.
-func (c *call) readBody() (body, error) {
+// readBody decodes the request's JSON object into v and refreshes c.image. It returns a 415 error for the wrong
+// content type, 413 for an oversized body and 400 for invalid JSON. On success the call holds a worker slot until its
+// handler returns.
+func (c *call) readBody(v any) error {
 	r := c.request
 	kind, params, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	charset := params["charset"]
 	if err != nil || kind != "application/json" || charset != "" && charset != "utf-8" && charset != "UTF-8" {
-		return nil, refuse(http.StatusUnsupportedMediaType, codeUnsupportedType, "the body must be application/json")
+		return newError(http.StatusUnsupportedMediaType, codeUnsupportedType, "Content-Type must be application/json")
 	}
 	if e := r.Header.Get("Content-Encoding"); e != "" && e != "identity" {
-		return nil, refuse(http.StatusUnsupportedMediaType, codeUnsupportedType, "the body must not be encoded")
+		return newError(http.StatusUnsupportedMediaType, codeUnsupportedType, "Content-Encoding is not supported")
 	}
-	tooLarge := refuse(http.StatusRequestEntityTooLarge, codeTooLarge, "the body has more than %d bytes", maxBodyBytes)
+	tooLarge := newError(http.StatusRequestEntityTooLarge, codeTooLarge, "request body exceeds %d bytes", maxBodyBytes)
 	if r.ContentLength > maxBodyBytes {
-		return nil, tooLarge
+		return tooLarge
 	}
-	if err := c.holdShare(); err != nil {
-		return nil, err
+	if err := c.acquireAccountSlot(); err != nil {
+		return err
 	}
 	since := len(c.releases)
 	if err := c.startReading(); err != nil {
-		return nil, err
+		return err
 	}
 	text, err := io.ReadAll(http.MaxBytesReader(c.writer, r.Body, maxBodyBytes))
 	var over *http.MaxBytesError
 	switch {
 	case errors.As(err, &over):
-		return nil, tooLarge
+		return tooLarge
 	case err != nil:
-		return nil, invalid("the body could not be read to its end")
+		return badRequest("failed to read request body")
 	}
-	// The bound was the body's alone: the connection is listened to while the call runs, and must not be given up for its silence.
+	// Clear the deadline. net/http keeps a background read open while the handler runs, and a timeout there would
+	// cancel the request.
 	if err := c.setReadDeadline(time.Time{}); err != nil {
-		return nil, err
+		return err
 	}
-	release, err := slot(c.ctx, c.server.work)
+	release, err := acquireSlot(c.ctx, c.server.workerSlots)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	b, err := parseBody(text)
-	c.giveBack(since)
-	c.hold(release)
-	// Who may give a role away follows from its policies, and a body may come in as slowly as its sender likes: what counts is how they are now.
+	err = decodeBody(text, v)
+	c.releaseFrom(since)
+	c.deferRelease(release)
+	// The client controls how long the body takes to arrive, and a role's policies may have changed meanwhile.
+	// Authorize against the current image.
 	c.image = c.server.opts.Controller.Image()
-	return b, err
+	return err
 }
 
-// holdShare waits for a part of the account's share, and keeps it until the call has its answer: an account whose bodies stand still, or are
-// much work, fills its own share and leaves slots to the others.
-func (c *call) holdShare() error {
+// acquireAccountSlot waits for one of the principal's slots and holds it until the handler returns. This keeps one
+// principal's slow or expensive requests from using all of the server's slots.
+func (c *call) acquireAccountSlot() error {
 	id := c.identity
 	if id == nil {
 		return nil
 	}
-	release, err := c.server.readers.take(c.ctx, id.Tenant+"/"+id.Principal)
+	release, err := c.server.accountSlots.acquire(c.ctx, id.Tenant+"/"+id.Principal)
 	if err != nil {
 		return err
 	}
-	c.hold(release)
+	c.deferRelease(release)
 	return nil
 }
 
-// startReading waits for the caller's turn, and bounds the time that its body has to arrive.
+// startReading acquires the per-IP and server-wide read slots and sets the deadline for reading the body.
 func (c *call) startReading() error {
 	s := c.server
 	host, _, err := net.SplitHostPort(c.request.RemoteAddr)
@@ -94,223 +95,111 @@ func (c *call) startReading() error {
 		host = c.request.RemoteAddr
 	}
 	if ip, err := netip.ParseAddr(host); err != nil || !ip.Unmap().IsLoopback() {
-		release, err := s.addresses.take(c.ctx, host)
+		release, err := s.addressSlots.acquire(c.ctx, host)
 		if err != nil {
 			return err
 		}
-		c.hold(release)
+		c.deferRelease(release)
 	}
-	release, err := slot(c.ctx, s.reads)
+	release, err := acquireSlot(c.ctx, s.readSlots)
 	if err != nil {
 		return err
 	}
-	c.hold(release)
+	c.deferRelease(release)
 	return c.setReadDeadline(time.Now().Add(bodyTimeout))
 }
 
 func (c *call) setReadDeadline(at time.Time) error {
 	err := http.NewResponseController(c.writer).SetReadDeadline(at)
 	if err != nil && !errors.Is(err, http.ErrNotSupported) {
-		return invalid("the body could not be read to its end")
+		return badRequest("failed to read request body")
 	}
 	return nil
 }
 
-// parseBody reads a JSON object. The standard decoder alone would take the last of two equal names and mend what is not UTF-8.
-func parseBody(text []byte) (body, error) {
-	if !utf8.Valid(text) {
-		return nil, invalid("the body is not UTF-8")
+// decodeBody decodes a JSON object into v. Unlike encoding/json, it matches names case-sensitively and rejects
+// duplicate names and invalid UTF-8. Unknown fields are ignored.
+func decodeBody(text jsontext.Value, v any) error {
+	if text.Kind() != '{' {
+		return badRequest("request body must be a JSON object")
 	}
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	p := parser{d: d}
-	v, err := p.value(0)
+	if err := checkSyntax(text); err != nil {
+		return err
+	}
+	err := json.Unmarshal(text, v)
+	if e, ok := errors.AsType[*json.SemanticError](err); ok {
+		return badRequest("%s has the wrong type or is out of range", strings.TrimPrefix(string(e.JSONPointer), "/"))
+	}
 	if err != nil {
-		return nil, err
-	}
-	b, ok := v.(body)
-	if !ok {
-		return nil, invalid("the body is not a JSON object")
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, invalid("something follows the JSON object of the body")
-	}
-	return b, nil
-}
-
-type parser struct {
-	d      *json.Decoder
-	values int
-}
-
-var errNotJSON = invalid("the body is not JSON")
-
-func (p *parser) value(depth int) (any, error) {
-	if p.values++; p.values > maxValues {
-		return nil, invalid("the body has more than %d values", maxValues)
-	}
-	if depth > maxDepth {
-		return nil, invalid("the body is nested more than %d deep", maxDepth)
-	}
-	t, err := p.d.Token()
-	if err != nil {
-		return nil, errNotJSON
-	}
-	switch t {
-	case json.Delim('{'):
-		return p.object(depth)
-	case json.Delim('['):
-		return p.list(depth)
-	}
-	if _, isDelim := t.(json.Delim); isDelim {
-		return nil, errNotJSON
-	}
-	return t, nil
-}
-
-func (p *parser) object(depth int) (any, error) {
-	b := body{}
-	for p.d.More() {
-		t, err := p.d.Token()
-		name, ok := t.(string)
-		if err != nil || !ok {
-			return nil, errNotJSON
-		}
-		if _, twice := b[name]; twice {
-			return nil, invalid("the name %q appears twice", clip(name))
-		}
-		if b[name], err = p.value(depth + 1); err != nil {
-			return nil, err
-		}
-	}
-	if _, err := p.d.Token(); err != nil {
-		return nil, errNotJSON
-	}
-	return b, nil
-}
-
-func (p *parser) list(depth int) (any, error) {
-	list := []any{}
-	for p.d.More() {
-		v, err := p.value(depth + 1)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, v)
-	}
-	if _, err := p.d.Token(); err != nil {
-		return nil, errNotJSON
-	}
-	return list, nil
-}
-
-// has says that a field is there and not null, which is the same as absent.
-func (b body) has(name string) bool { return b[name] != nil }
-
-// text reads an optional text; def stands for one that is absent.
-func (b body) text(name, def string) (string, error) {
-	if !b.has(name) {
-		return def, nil
-	}
-	s, ok := b[name].(string)
-	if !ok {
-		return "", invalid("%s must be a text", name)
-	}
-	return s, nil
-}
-
-// name reads a text that must be there and not be empty: the part of a body that is needed to know what is asked for.
-func (b body) name(field string) (string, error) {
-	s, err := b.text(field, "")
-	if err == nil && s == "" {
-		err = invalid("%s is missing", field)
-	}
-	return s, err
-}
-
-// boolean reads an optional boolean; one that is absent is false.
-func (b body) boolean(name string) (bool, error) {
-	if !b.has(name) {
-		return false, nil
-	}
-	v, ok := b[name].(bool)
-	if !ok {
-		return false, invalid("%s must be true or false", name)
-	}
-	return v, nil
-}
-
-// number reads an optional whole number from 1 to high.
-func (b body) number(name string, def, high int64) (int64, error) {
-	if !b.has(name) {
-		return def, nil
-	}
-	n, ok := b[name].(json.Number)
-	if !ok {
-		return 0, invalid("%s must be a number", name)
-	}
-	v, err := strconv.ParseInt(n.String(), 10, 64)
-	if err != nil || v < 1 || v > high {
-		return 0, invalid("%s must be a whole number from 1 to %d", name, high)
-	}
-	return v, nil
-}
-
-// object reads an optional object; nil for one that is absent.
-func (b body) object(name string) (body, error) {
-	if !b.has(name) {
-		return nil, nil //nolint:nilnil // absent is no error
-	}
-	v, ok := b[name].(body)
-	if !ok {
-		return nil, invalid("%s must be an object", name)
-	}
-	return v, nil
-}
-
-// objects reads an optional list of objects.
-func (b body) objects(name string) ([]body, error) {
-	if !b.has(name) {
-		return nil, nil
-	}
-	list, ok := b[name].([]any)
-	if !ok {
-		return nil, invalid("%s must be a list", name)
-	}
-	out := make([]body, len(list))
-	for i, v := range list {
-		if out[i], ok = v.(body); !ok {
-			return nil, invalid("item %d of %s must be an object", i, name)
-		}
-	}
-	return out, nil
-}
-
-// texts reads an optional list of texts; there says that it was given.
-func (b body) texts(name string) (list []string, there bool, err error) {
-	if !b.has(name) {
-		return nil, false, nil
-	}
-	values, ok := b[name].([]any)
-	if !ok {
-		return nil, false, invalid("%s must be a list", name)
-	}
-	for i, v := range values {
-		s, ok := v.(string)
-		if !ok {
-			return nil, false, invalid("item %d of %s must be a text", i, name)
-		}
-		list = append(list, s)
-	}
-	return list, true, nil
-}
-
-// only refuses fields that exist for another call and cannot be given in this one: to ignore them would look like success.
-func (b body) only(why string, names ...string) error {
-	for _, n := range names {
-		if b.has(n) {
-			return invalid("%s %s", n, why)
-		}
+		return badRequest("unexpected data after the JSON object")
 	}
 	return nil
+}
+
+// checkSyntax validates the first JSON value in text and enforces maxDepth and maxValues. It runs before decoding, so
+// that a small body cannot expand into a large data structure.
+func checkSyntax(text []byte) error {
+	d := jsontext.NewDecoder(bytes.NewBuffer(text))
+	for values := 0; values <= maxValues; {
+		depth := d.StackDepth()
+		parent, length := d.StackIndex(depth)
+		isName := parent == '{' && length%2 == 0
+		token, err := d.ReadToken()
+		switch {
+		case err != nil:
+			return badRequest("invalid JSON: %s", truncate(strings.TrimPrefix(err.Error(), "jsontext: ")))
+		case d.StackDepth() == 0:
+			return nil
+		case isName || token.Kind() == ']':
+		case depth > maxDepth:
+			return badRequest("request body is nested more than %d levels deep", maxDepth)
+		default:
+			values++
+		}
+	}
+	return badRequest("request body has more than %d values", maxValues)
+}
+
+// required returns a 400 error if a required string field is empty.
+func required(field, value string) error {
+	if value == "" {
+		return badRequest("%s is required", field)
+	}
+	return nil
+}
+
+// immutable returns a 400 error if a PATCH request sets a field that cannot change. Ignoring the field would look
+// like a successful update.
+func immutable(field string, value any) error {
+	if value != nil {
+		return badRequest("%s cannot be changed after creation", field)
+	}
+	return nil
+}
+
+// checkRange returns a 400 error if an optional integer field is present and not between 1 and limit.
+func checkRange(field string, value *int64, limit int64) error {
+	if value != nil && (*value < 1 || *value > limit) {
+		return badRequest("%s must be an integer from 1 to %d", field, limit)
+	}
+	return nil
+}
+
+// parseEnum parses an optional enum field into dst. It leaves dst unchanged if the field is absent.
+func parseEnum[T any](dst *T, value *string, parse func(string) (T, error)) (err error) {
+	if value == nil {
+		return nil
+	}
+	if *dst, err = parse(*value); err != nil {
+		return badRequest("%s", err)
+	}
+	return nil
+}
+
+// valueOr returns *p, or def if p is nil.
+func valueOr[T any](p *T, def T) T {
+	if p == nil {
+		return def
+	}
+	return *p
 }

@@ -1,11 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"net/http"
 	"net/url"
 	"strings"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 
 	"go.uber.org/zap"
 
@@ -16,166 +19,121 @@ import (
 // bootstrapHeader carries the shared secret of the bootstrap listener.
 const bootstrapHeader = "X-Felix-Bootstrap-Token"
 
-// Outcomes and reasons of bootstrap calls, as the metric calls them.
+// Label values of the bootstrap attempts metric.
 const (
 	outcomeOK         = "ok"
-	outcomeRefused    = "refused"
+	outcomeRejected   = "refused"
 	rejectNoToken     = "no_token_configured"
 	reasonOK          = "ok"
 	reasonInvalidBody = "invalid_request"
 )
 
-type tokenBody struct {
-	Token     string `json:"felix_token"`
-	ExpiresIn int64  `json:"expires_in"` // seconds
-	Type      string `json:"token_type"`
-}
-
-// devToken mints a token of any principal for whoever has the bootstrap token. What it allows is every right of a development principal, as
-// far as the request does not narrow it. It is signed by the tenant's own key and verified as every other token is.
-func devToken(c *call) (answer, error) {
+// devToken issues a development token for any principal to a caller that has the bootstrap token. It is an ordinary
+// token signed with the tenant's key. See devPermissions for what it allows.
+func devToken(c *call) (response, error) {
 	return c.bootstrap("development token minted", c.mintDevToken)
 }
 
-// initializeTenant makes a tenant one that people can use, once: see cluster.InitializeTenant.
-func initializeTenant(c *call) (answer, error) {
+// initializeTenant performs a tenant's one-time setup. See cluster.InitializeTenant.
+func initializeTenant(c *call) (response, error) {
 	return c.bootstrap("tenant initialized", c.initialize)
 }
 
-// bootstrap does a call for whoever has the bootstrap token.
-func (c *call) bootstrap(what string, do func() (answer, error)) (answer, error) {
+// bootstrap checks the bootstrap token, runs handler and records the outcome. It logs successMsg on success.
+func (c *call) bootstrap(successMsg string, handler func() (response, error)) (response, error) {
 	if reason := c.server.opts.Bootstrap.check(c.request.Header); reason != "" {
-		c.server.metrics.bootstrap.WithLabelValues(outcomeRefused, reason).Inc()
-		c.server.peerLog.Info("bootstrap call turned away", zap.String("reason", reason), zap.String("tenant", clip(c.params["tenant"])))
-		return answer{}, refuse(http.StatusUnauthorized, codeUnauthenticated, "the bootstrap token was not accepted: send %s", bootstrapHeader)
+		c.server.metrics.bootstrap.WithLabelValues(outcomeRejected, reason).Inc()
+		c.server.peerLog.Info("bootstrap authentication failed", zap.String("reason", reason), zap.String("tenant", truncate(c.params["tenant"])))
+		return response{}, newError(http.StatusUnauthorized, codeUnauthenticated, "missing or invalid bootstrap token: set the %s header", bootstrapHeader)
 	}
-	a, err := do()
+	a, err := handler()
 	if err != nil {
 		reason := reasonInvalidBody
-		if refusalOf(err).code == cluster.ConflictInitialized {
+		if toAPIError(err).code == cluster.ConflictInitialized {
 			reason = cluster.ConflictInitialized
 		}
-		c.server.metrics.bootstrap.WithLabelValues(outcomeRefused, reason).Inc()
-		return answer{}, err
+		c.server.metrics.bootstrap.WithLabelValues(outcomeRejected, reason).Inc()
+		return response{}, err
 	}
 	c.server.metrics.bootstrap.WithLabelValues(outcomeOK, reasonOK).Inc()
-	c.server.logger.Info(what, zap.String("tenant", c.params["tenant"]))
+	c.server.logger.Info(successMsg, zap.String("tenant", c.params["tenant"]))
 	return a, nil
 }
 
-type initializedBody struct {
-	TenantID string `json:"tenant_id"`
-	KeyID    string `json:"kid"`
-	KeySet   string `json:"jwks_url"`
-}
-
-// adminRole is the role that the first administrators of a tenant get, and adminRights what it allows on the tenant.
+// adminRole is the role assigned to a tenant's initial administrators. It grants adminActions on the tenant.
 const adminRole = "role:tenant-admin"
 
-var adminRights = []auth.Action{auth.TenantManage, auth.RBACView, auth.RBACPolicyManage, auth.RBACAssignmentManage}
+var adminActions = []auth.Action{auth.TenantManage, auth.RBACView, auth.RBACPolicyManage, auth.RBACAssignmentManage}
 
-func (c *call) initialize() (answer, error) {
-	b, err := c.readBody()
-	if err != nil {
-		return answer{}, err
+func (c *call) initialize() (response, error) {
+	var req apitypes.InitializeRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
 	}
-	cmd := cluster.InitializeTenant{Name: c.params["tenant"], Key: newKey()}
-	if err := cluster.ValidateName("tenant", cmd.Name); err != nil {
-		return answer{}, err
+	cmd := cluster.InitializeTenant{Name: c.params["tenant"], DisplayName: req.DisplayName, Key: newKey()}
+	if err := cmp.Or(cluster.ValidateName("tenant", cmd.Name), validateInitialize(&req)); err != nil {
+		return response{}, err
 	}
-	if cmd.DisplayName, err = displayName(b); err != nil {
-		return answer{}, err
-	}
-	if strings.TrimSpace(cmd.DisplayName) == "" {
-		return answer{}, invalid("display_name is missing")
-	}
-	if err := checkIssuers(b); err != nil {
-		return answer{}, err
-	}
-	if err := firstRules(b, &cmd); err != nil {
-		return answer{}, err
+	if err := addInitialRules(&cmd, &req); err != nil {
+		return response{}, err
 	}
 	if _, err := c.propose(cmd); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	t := c.server.opts.Controller.Image().Tenant(cmd.Name)
 	if t == nil {
-		return answer{}, notFound("tenant %s was deleted at once", cmd.Name)
+		return response{}, notFound("tenant %s was deleted concurrently", cmd.Name)
 	}
 	k, _ := t.CurrentKey()
-	return ok(initializedBody{t.Name, k.ID, c.server.opts.Bootstrap.APIURL + "/v1/tenants/" + url.PathEscape(t.Name) + "/.well-known/jwks.json"}), nil
+	return ok(apitypes.Initialized{
+		TenantID:  t.Name,
+		KeyID:     k.ID,
+		KeySetURL: c.server.opts.Bootstrap.APIURL + "/v1/tenants/" + url.PathEscape(t.Name) + "/.well-known/jwks.json",
+	}), nil
 }
 
-// checkIssuers refuses identity providers: a tenant would be initialized, for ever, without those that it asked for.
-func checkIssuers(b body) error {
-	issuers, err := b.objects("idp_issuers")
-	if err != nil {
-		return err
-	}
-	for i, issuer := range issuers {
-		if name, err := issuer.text("issuer", ""); err != nil || strings.TrimSpace(name) == "" || strings.Contains(name, "#") {
-			return invalid("item %d of idp_issuers has no issuer, or one with a #", i)
-		}
-	}
-	if len(issuers) > 0 {
-		return invalid("idp_issuers: this release exchanges no tokens of identity providers; leave it out")
-	}
-	return nil
-}
-
-// firstRules reads the rules that a tenant begins with, and adds those of its administrators.
-func firstRules(b body, cmd *cluster.InitializeTenant) error {
-	admins, _, err := b.texts("initial_admin_principals")
+// validateInitialize checks the fields of req other than its access rules.
+func validateInitialize(req *apitypes.InitializeRequest) error {
 	switch {
-	case err != nil:
-		return err
-	case len(admins) == 0:
-		return invalid("initial_admin_principals names nobody")
+	case len(req.Issuers) > 0:
+		// Initialization cannot be repeated, so ignoring the issuers would leave the tenant without them.
+		return badRequest("idp_issuers must be empty: this release does not support external identity providers")
+	case len(req.Admins) == 0:
+		return badRequest("initial_admin_principals must list at least one principal")
 	}
-	for _, a := range adminRights {
-		cmd.Policies = append(cmd.Policies, cluster.Policy{Subject: adminRole, Object: "tenant:" + cmd.Name, Action: a.String()})
+	return cmp.Or(required("display_name", strings.TrimSpace(req.DisplayName)), checkDisplayName(req.DisplayName))
+}
+
+// addInitialRules adds the administrator role, its assignments and the rules in req to cmd.
+func addInitialRules(cmd *cluster.InitializeTenant, req *apitypes.InitializeRequest) error {
+	object := "tenant:" + cmd.Name
+	for _, a := range adminActions {
+		cmd.Policies = append(cmd.Policies, cluster.Policy{Subject: adminRole, Object: object, Action: a.String()})
 	}
-	for i, p := range admins {
+	for i, p := range req.Admins {
 		if strings.TrimSpace(p) == "" {
-			return invalid("item %d of initial_admin_principals is empty", i)
+			return badRequest("item %d of initial_admin_principals is empty", i)
 		}
 		cmd.Groupings = append(cmd.Groupings, cluster.Grouping{User: p, Role: adminRole})
 	}
-	policies, err := b.objects("policies")
-	if err != nil {
-		return err
+	for _, p := range req.Policies {
+		err := cmp.Or(required("subject", p.Subject), required("object", p.Object), required("action", p.Action))
+		if err != nil {
+			return err
+		}
+		cmd.Policies = append(cmd.Policies, cluster.Policy{Subject: p.Subject, Object: p.Object, Action: p.Action})
 	}
-	for _, o := range policies {
-		var p cluster.Policy
-		if p.Subject, err = o.name("subject"); err != nil {
+	for _, g := range req.Groupings {
+		if err := cmp.Or(required("user", g.User), required("role", g.Role)); err != nil {
 			return err
 		}
-		if p.Object, err = o.name("object"); err != nil {
-			return err
-		}
-		if p.Action, err = o.name("action"); err != nil {
-			return err
-		}
-		cmd.Policies = append(cmd.Policies, p)
-	}
-	groupings, err := b.objects("groupings")
-	if err != nil {
-		return err
-	}
-	for _, o := range groupings {
-		var g cluster.Grouping
-		if g.User, err = o.name("user"); err != nil {
-			return err
-		}
-		if g.Role, err = o.name("role"); err != nil {
-			return err
-		}
-		cmd.Groupings = append(cmd.Groupings, g)
+		cmd.Groupings = append(cmd.Groupings, cluster.Grouping{User: g.User, Role: g.Role})
 	}
 	return nil
 }
 
-// check compares the token of a call in constant time. It returns why the call is turned away, "" when it is not.
+// check verifies the request's bootstrap token in constant time. It returns the rejection reason, or "" if the token
+// is valid.
 func (o *BootstrapOptions) check(h http.Header) string {
 	values := h.Values(bootstrapHeader)
 	switch {
@@ -186,7 +144,7 @@ func (o *BootstrapOptions) check(h http.Header) string {
 	case len(values) > 1 || values[0] == "":
 		return rejectMalformed
 	}
-	// Digests are compared: they have one length, whatever was sent.
+	// Compare digests so that timing does not reveal the token's length.
 	got := sha256.Sum256([]byte(values[0]))
 	ok := 0
 	for _, want := range []string{o.Token, o.Previous} {
@@ -202,55 +160,48 @@ func (o *BootstrapOptions) check(h http.Header) string {
 	return ""
 }
 
-func (c *call) mintDevToken() (answer, error) {
-	b, err := c.readBody()
+func (c *call) mintDevToken() (response, error) {
+	var req apitypes.DevTokenRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	if err := required("principal", req.Principal); err != nil {
+		return response{}, err
+	}
+	audience := valueOr(req.Audience, auth.AudienceBroker)
+	if audience != auth.AudienceBroker && audience != auth.AudienceControlPlane {
+		return response{}, badRequest("audience must be %s or %s", auth.AudienceBroker, auth.AudienceControlPlane)
+	}
+	claims := auth.Claims{Tenant: c.params["tenant"], Principal: req.Principal, Audience: audience, Exact: true}
+	n, err := newPermissionFilter(&req)
 	if err != nil {
-		return answer{}, err
-	}
-	claims := auth.Claims{Tenant: c.params["tenant"], Exact: true}
-	if claims.Principal, err = b.name("principal"); err != nil {
-		return answer{}, err
-	}
-	if claims.Audience, err = audience(b); err != nil {
-		return answer{}, err
-	}
-	n, err := narrowingOf(b)
-	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	t := c.image.Tenant(claims.Tenant)
 	if t == nil {
-		return answer{}, notFound("tenant %s does not exist", clip(claims.Tenant))
+		return response{}, notFound("tenant %s does not exist", truncate(claims.Tenant))
 	}
 	key, initialized := t.CurrentKey()
 	if !initialized {
-		return answer{}, notFound("tenant %s has no key that signs: initialize it", t.Name)
+		return response{}, notFound("tenant %s has no signing key: initialize it first", t.Name)
 	}
-	all, err := c.developmentRights(t.Name, claims.Principal)
+	all, err := c.devPermissions(t.Name, claims.Principal)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	if claims.Permissions = n.narrow(auth.Expand(all)); len(claims.Permissions) == 0 {
-		return answer{}, refuse(http.StatusForbidden, codeForbidden, "nothing is left of what the principal may do")
+	if claims.Permissions = n.apply(auth.Expand(all)); len(claims.Permissions) == 0 {
+		return response{}, newError(http.StatusForbidden, codeForbidden, "the principal has none of the requested permissions")
 	}
 	signer, err := auth.NewSigner(key.ID, key.Seed)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	ttl := c.server.opts.Bootstrap.TokenTTL
 	claims.Issued = c.server.opts.Now()
 	claims.Expires = claims.Issued.Add(ttl)
 	token, err := auth.Mint(claims, signer)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return ok(tokenBody{token, int64(ttl.Seconds()), "Bearer"}), nil
-}
-
-func audience(b body) (string, error) {
-	a, err := b.text("audience", auth.AudienceBroker)
-	if err == nil && a != auth.AudienceBroker && a != auth.AudienceControlPlane {
-		err = invalid("audience must be %s or %s", auth.AudienceBroker, auth.AudienceControlPlane)
-	}
-	return a, err
+	return ok(apitypes.Token{Token: token, ExpiresIn: int64(ttl.Seconds()), Type: "Bearer"}), nil
 }

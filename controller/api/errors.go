@@ -10,7 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// The codes of refusals, which are for programs, besides those of cluster.ConflictError.
+// Machine-readable error codes. cluster.ConflictError supplies additional ones.
 const (
 	codeInvalidRequest   = "invalid_request"
 	codeUnauthenticated  = "unauthenticated"
@@ -28,80 +28,73 @@ const (
 	codeInternal         = "internal"
 )
 
-// apiError is a refusal as the client sees it.
+// apiError is an error that is reported to the client.
 type apiError struct {
 	status  int
 	code    string
 	message string
-	index   int // of the item of a batch that is meant; -1: none
+	index   int // index of the failed batch item, or -1
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *apiError) Error() string { return e.message }
 
-func refuse(status int, code, format string, args ...any) *apiError {
+func newError(status int, code, format string, args ...any) *apiError {
 	return &apiError{status: status, code: code, message: fmt.Sprintf(format, args...), index: -1}
 }
 
-func invalid(format string, args ...any) *apiError {
-	return refuse(http.StatusBadRequest, codeInvalidRequest, format, args...)
+func badRequest(format string, args ...any) *apiError {
+	return newError(http.StatusBadRequest, codeInvalidRequest, format, args...)
 }
 
-// unauthenticated is one answer for everything that is wrong with a token and for a tenant that does not exist.
+// unauthenticated returns the 401 error used for every invalid token and for unknown tenants.
 func unauthenticated() *apiError {
-	return refuse(http.StatusUnauthorized, codeUnauthenticated,
-		"the token was not accepted, or the tenant does not exist: send Authorization: Bearer with a token of the tenant for audience felix-controlplane")
+	return newError(http.StatusUnauthorized, codeUnauthenticated,
+		"invalid token or unknown tenant: send Authorization: Bearer with a token for this tenant and audience felix-controlplane")
 }
 
-// forbidden names what would be needed, which says nothing about what exists.
-func forbidden(right, object string) *apiError {
-	return refuse(http.StatusForbidden, codeForbidden, "this takes the right %s on %s", right, object)
+// forbidden returns a 403 error that names the missing permission without revealing whether the object exists.
+func forbidden(perm, object string) *apiError {
+	return newError(http.StatusForbidden, codeForbidden, "requires permission %s on %s", perm, object)
 }
 
 func notFound(format string, args ...any) *apiError {
-	return refuse(http.StatusNotFound, codeNotFound, format, args...)
+	return newError(http.StatusNotFound, codeNotFound, format, args...)
 }
 
-// errorBody is the JSON form of every refusal.
-type errorBody struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
-	Index   *int   `json:"index,omitempty"`
-}
-
-// refusalOf turns any error into what the client is told. What is no refusal of a known kind is internal, and its text stays here.
-func refusalOf(err error) *apiError {
+// toAPIError maps err to a client-facing error. Unrecognized errors become a 500 that hides the original message.
+func toAPIError(err error) *apiError {
 	var a *apiError
 	if errors.As(err, &a) {
 		return a
 	}
 	var c *cluster.ConflictError
 	if errors.As(err, &c) {
-		return refuse(http.StatusConflict, c.Code, "%s", c.Text)
+		return newError(http.StatusConflict, c.Code, "%s", c.Text)
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return unavailable()
 	}
 	switch errcode.Of(err) {
 	case errcode.InvalidTopic, errcode.InvalidPartitions, errcode.InvalidConfig, errcode.InvalidRequest, errcode.RecordListTooLarge:
-		return invalid("%s", err)
+		return badRequest("%s", err)
 	case errcode.InvalidReplicationFactor:
-		// What can never be was refused before it was proposed: there are not enough nodes for it now.
-		return refuse(http.StatusConflict, codeUnplaceable, "%s", err)
+		// Out-of-range values are rejected before proposing, so this means that too few nodes are live.
+		return newError(http.StatusConflict, codeUnplaceable, "%s", err)
 	case errcode.PolicyViolation:
-		return refuse(http.StatusConflict, codeLimitExceeded, "%s", err)
+		return newError(http.StatusConflict, codeLimitExceeded, "%s", err)
 	case errcode.TopicExists:
-		return refuse(http.StatusConflict, codeExists, "%s", err)
+		return newError(http.StatusConflict, codeExists, "%s", err)
 	case errcode.ResourceNotFound, errcode.UnknownShard, errcode.UnknownTopicID:
 		return notFound("%s", err)
 	case errcode.QuorumTimeout, errcode.NotController, errcode.StorageFailed, errcode.Overloaded, errcode.LeadershipLost, errcode.Draining:
 		return unavailable()
 	default:
-		return refuse(http.StatusInternalServerError, codeInternal, "something went wrong here; the log of the server says what")
+		return newError(http.StatusInternalServerError, codeInternal, "internal error; see the server log")
 	}
 }
 
 func unavailable() *apiError {
-	return refuse(http.StatusServiceUnavailable, codeUnavailable,
-		"the metadata log did not answer in time; what was asked for may still take effect")
+	return newError(http.StatusServiceUnavailable, codeUnavailable,
+		"the metadata log did not respond in time; the change may still take effect")
 }

@@ -3,54 +3,58 @@ package api
 import (
 	"context"
 	"net"
-	"net/netip"
 	"sync"
+
+	"github.com/felixlog/felix/internal/connlimit"
 )
 
-// shares bounds what each of many holders has at once; who wants more waits. A holder that has nothing costs nothing. Its methods may run
-// concurrently.
-type shares struct {
-	each int
+// keyedSemaphore is a set of counting semaphores, one per key. Idle keys use no memory. It is safe for concurrent
+// use.
+type keyedSemaphore struct {
+	perKey int
 
 	mu      sync.Mutex
-	holders map[string]*holder // guarded by mu
+	entries map[string]*semaphoreEntry // guarded by mu
 }
 
-type holder struct {
+type semaphoreEntry struct {
 	slots chan struct{}
-	users int // guarded by shares.mu: who holds or waits
+	refs  int // holders plus waiters; guarded by keyedSemaphore.mu
 }
 
-func newShares(each int) *shares { return &shares{each: each, holders: map[string]*holder{}} }
+func newKeyedSemaphore(perKey int) *keyedSemaphore {
+	return &keyedSemaphore{perKey: perKey, entries: map[string]*semaphoreEntry{}}
+}
 
-// take waits for one of the holder's slots until ctx ends, and returns what gives it back.
-func (s *shares) take(ctx context.Context, name string) (func(), error) {
+// acquire waits for one of key's slots, or until ctx is done. It returns a function that releases the slot.
+func (s *keyedSemaphore) acquire(ctx context.Context, key string) (func(), error) {
 	s.mu.Lock()
-	h := s.holders[name]
+	h := s.entries[key]
 	if h == nil {
-		h = &holder{slots: make(chan struct{}, s.each)}
-		s.holders[name] = h
+		h = &semaphoreEntry{slots: make(chan struct{}, s.perKey)}
+		s.entries[key] = h
 	}
-	h.users++
+	h.refs++
 	s.mu.Unlock()
-	leave := func() {
+	unref := func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if h.users--; h.users == 0 {
-			delete(s.holders, name)
+		if h.refs--; h.refs == 0 {
+			delete(s.entries, key)
 		}
 	}
 	select {
 	case h.slots <- struct{}{}:
-		return func() { <-h.slots; leave() }, nil
+		return func() { <-h.slots; unref() }, nil
 	case <-ctx.Done():
-		leave()
+		unref()
 		return nil, unavailable()
 	}
 }
 
-// slot waits for one of a number of slots until ctx ends, and returns what gives it back.
-func slot(ctx context.Context, slots chan struct{}) (func(), error) {
+// acquireSlot waits for a slot in a channel semaphore, or until ctx is done. It returns a function that releases the
+// slot.
+func acquireSlot(ctx context.Context, slots chan struct{}) (func(), error) {
 	select {
 	case slots <- struct{}{}:
 		return func() { <-slots }, nil
@@ -59,76 +63,42 @@ func slot(ctx context.Context, slots chan struct{}) (func(), error) {
 	}
 }
 
-// limitListener closes connections above a number on arrival, and those above a number from one address, 0: any number. Loopback counts for
-// the whole alone: what stands in front of the server for others is there.
+// limitListener wraps ln to close new connections that exceed the total or per-IP limit. A perAddress of 0 or less
+// means no per-IP limit. Loopback is exempt from it, because a local proxy connects for many clients.
 func limitListener(ln net.Listener, limit, perAddress int) net.Listener {
-	return &limited{Listener: ln, limit: limit, perAddress: perAddress, byAddress: map[netip.Addr]int{}}
+	opts := connlimit.Options{Max: limit, MaxPerIP: max(perAddress, 0), ExemptLoopback: true}
+	return &limitedListener{Listener: ln, limiter: connlimit.New(opts)}
 }
 
-type limited struct {
+// limitedListener is a net.Listener that enforces connection limits.
+type limitedListener struct {
 	net.Listener
-	limit, perAddress int
-
-	mu        sync.Mutex
-	open      int                // guarded by mu
-	byAddress map[netip.Addr]int // guarded by mu; no entry for loopback
+	limiter *connlimit.Limiter
 }
 
-// Accept returns the next connection that there is room for.
-func (l *limited) Accept() (net.Conn, error) {
+// Accept returns the next connection that is within the limits.
+func (l *limitedListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
-		if addr := addressOf(conn.RemoteAddr()); l.admit(addr) {
-			return &limitedConn{Conn: conn, dismiss: func() { l.dismiss(addr) }}, nil
+		if ip := connlimit.IP(conn.RemoteAddr()); l.limiter.Acquire(ip) == nil {
+			return &limitedConn{Conn: conn, release: func() { l.limiter.Release(ip) }}, nil
 		}
-		_ = conn.Close() // nothing was promised to it
+		_ = conn.Close()
 	}
 }
 
-func (l *limited) admit(addr netip.Addr) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.open >= l.limit || l.perAddress > 0 && !addr.IsLoopback() && l.byAddress[addr] >= l.perAddress {
-		return false
-	}
-	l.open++
-	if !addr.IsLoopback() {
-		l.byAddress[addr]++
-	}
-	return true
-}
-
-func (l *limited) dismiss(addr netip.Addr) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.open--
-	if addr.IsLoopback() {
-		return
-	}
-	if l.byAddress[addr]--; l.byAddress[addr] <= 0 {
-		delete(l.byAddress, addr)
-	}
-}
-
-// addressOf is a peer's address without port; an IPv4 address in IPv6 form counts as IPv4.
-func addressOf(a net.Addr) netip.Addr {
-	if tcp, ok := a.(*net.TCPAddr); ok {
-		return tcp.AddrPort().Addr().Unmap().WithZone("")
-	}
-	return netip.Addr{}
-}
-
+// limitedConn is a connection that releases its limitedListener slot when closed.
 type limitedConn struct {
 	net.Conn
-	dismiss func()
+	release func()
 	once    sync.Once
 }
 
-// CloseWrite ends what is sent, if the connection can: net/http does that after an answer to a request that it does not read to its end, so
-// that the answer is not lost in a reset.
+// CloseWrite half-closes the connection if it supports that. net/http calls it after responding to a partly read
+// request, so that a TCP reset does not discard the response.
 func (c *limitedConn) CloseWrite() error {
 	if w, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return w.CloseWrite()
@@ -136,8 +106,8 @@ func (c *limitedConn) CloseWrite() error {
 	return nil
 }
 
-// Close closes the connection and makes room.
+// Close closes the connection and releases its slot.
 func (c *limitedConn) Close() error {
-	c.once.Do(c.dismiss)
+	c.once.Do(c.release)
 	return c.Conn.Close()
 }

@@ -6,43 +6,14 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/felixlog/felix/controller/api/apitypes"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
-type nodeSpec struct {
-	Region     string            `json:"region"`
-	Zone       string            `json:"zone,omitempty"`
-	ClientAddr string            `json:"client_addr,omitempty"`
-	KafkaAddr  string            `json:"kafka_addr,omitempty"`
-	Labels     map[string]string `json:"labels"`
-}
-
-type nodeStatus struct {
-	Lifecycle   string   `json:"lifecycle" enum:"live,draining,down,left"`
-	Incarnation uint64   `json:"incarnation"`
-	Features    []string `json:"features"`
-}
-
-type nodeBody struct {
-	NodeID string     `json:"node_id"`
-	Spec   nodeSpec   `json:"spec"`
-	Status nodeStatus `json:"status"`
-}
-
-type placementBody struct {
-	Eligible bool     `json:"eligible"`
-	Routable bool     `json:"routable"`
-	Reasons  []string `json:"reasons"`
-}
-
-type placedNode struct {
-	Node      nodeBody      `json:"node"`
-	Placement placementBody `json:"placement"`
-}
-
-// The lifecycles of a node so far.
+// The node lifecycle states that this release reports.
 const (
 	lifecycleLive = "live"
 	lifecycleDown = "down"
@@ -50,14 +21,15 @@ const (
 
 var lifecycles = []string{lifecycleLive, "draining", lifecycleDown, "left"}
 
-func (c *call) nodeOf(n cluster.Node) placedNode {
-	b := placedNode{
-		Node: nodeBody{
+// nodeOf returns the API representation of n.
+func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
+	b := apitypes.PlacedNode{
+		Node: apitypes.Node{
 			NodeID: string(n.ID),
-			Spec:   nodeSpec{Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: c.server.opts.ClientAddr(n.ID), Labels: map[string]string{}},
-			Status: nodeStatus{Lifecycle: lifecycleDown, Incarnation: n.Incarnation, Features: []string{}},
+			Spec:   apitypes.NodeSpec{Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: c.server.opts.ClientAddr(n.ID), Labels: map[string]string{}},
+			Status: apitypes.NodeStatus{Lifecycle: lifecycleDown, Incarnation: n.Incarnation, Features: []string{}},
 		},
-		Placement: placementBody{Eligible: n.Live, Routable: n.Live, Reasons: []string{}},
+		Placement: apitypes.Placement{Eligible: n.Live, Routable: n.Live, Reasons: []string{}},
 	}
 	if n.KafkaHost != "" {
 		b.Node.Spec.KafkaAddr = net.JoinHostPort(n.KafkaHost, strconv.Itoa(int(n.KafkaPort)))
@@ -70,48 +42,48 @@ func (c *call) nodeOf(n cluster.Node) placedNode {
 	return b
 }
 
-func listNodes(c *call) (answer, error) {
-	if err := c.needCluster(auth.NodeView); err != nil {
-		return answer{}, err
+func listNodes(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
 	}
-	p, err := c.pageOf("nodes", 1)
+	p, err := c.parsePage("nodes", 1)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	lifecycle, err := c.query("lifecycle")
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	if lifecycle != "" && !slices.Contains(lifecycles, lifecycle) {
-		return answer{}, invalid("lifecycle must be one of %s", strings.Join(lifecycles, ", "))
+		return response{}, badRequest("lifecycle must be one of %s", strings.Join(lifecycles, ", "))
 	}
 	region, err := c.query("region")
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	labels := c.request.URL.Query()["label"]
 	for _, l := range labels {
 		if k, _, ok := strings.Cut(l, "="); !ok || k == "" {
-			return answer{}, invalid("label must be KEY=VALUE")
+			return response{}, badRequest("label must be KEY=VALUE")
 		}
 	}
 	nodes := slices.Clone(c.image.Nodes())
 	slices.SortFunc(nodes, func(a, b cluster.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
-	found := filter(behind(nodes, p, func(n cluster.Node) string { return string(n.ID) }), func(n cluster.Node) bool {
+	found := filter(itemsAfter(nodes, p, func(n cluster.Node) string { return string(n.ID) }), func(n cluster.Node) bool {
 		b := c.nodeOf(n).Node
 		return (lifecycle == "" || b.Status.Lifecycle == lifecycle) && (region == "" || b.Spec.Region == region) &&
 			!slices.ContainsFunc(labels, func(l string) bool { k, v, _ := strings.Cut(l, "="); return b.Spec.Labels[k] != v })
 	})
-	return ok(fill(p, found, func(n cluster.Node) []string { return []string{string(n.ID)} }, func(n cluster.Node) any { return c.nodeOf(n) })), nil
+	return ok(paginate(p, found, func(n cluster.Node) []string { return []string{string(n.ID)} }, func(n cluster.Node) any { return c.nodeOf(n) })), nil
 }
 
-func getNode(c *call) (answer, error) {
-	if err := c.needCluster(auth.NodeView); err != nil {
-		return answer{}, err
+func getNode(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
 	}
-	n, there := c.image.NodeByID(ids.NodeID(c.params["node"]))
-	if !there {
-		return answer{}, notFound("node %s does not exist", clip(c.params["node"]))
+	n, exists := c.image.NodeByID(ids.NodeID(c.params["node"]))
+	if !exists {
+		return response{}, notFound("node %s does not exist", truncate(c.params["node"]))
 	}
 	return ok(c.nodeOf(n)), nil
 }

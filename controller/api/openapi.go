@@ -1,83 +1,97 @@
 package api
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"net/http"
 	"reflect"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/invopop/jsonschema"
 )
 
-// The OpenAPI document is made from the table of routes and from the types that the calls read and answer. Tests hold every answer that
-// they get against it, so that a call cannot answer what it does not say.
-
-// parameter is what a call reads from its query.
+// parameter documents a query parameter.
 type parameter struct {
-	name, about string
-	schema      map[string]any
-	repeats     bool
+	name, description string
+	schema            map[string]any
+	repeated          bool
 }
 
-// either is an answer that has one of several forms.
-type either []any
+// oneOf lists the alternative body types of a response.
+type oneOf []any
 
-// pageOf is a listing's type, for the document: calls answer with listing.
-type pageOf[T any] struct {
-	Items      []T    `json:"items"`
-	NextCursor string `json:"next_cursor,omitempty" about:"left out on the last page; send it back as cursor, with the same filters"`
-}
-
+// pathParameters holds the OpenAPI description of each path parameter.
 var pathParameters = map[string]string{
-	"tenant": "name of a tenant", "owner": "name of the tenant of the shard", "namespace": "name of a namespace", "stream": "name of a stream", "cache": "name of a cache",
-	"kid": "id of a signing key", "node": "id of a node", "shard": "number of a shard, from 0", "feature": "name of a feature",
+	"tenant":    "Tenant name.",
+	"owner":     "Name of the tenant that owns the shard.",
+	"namespace": "Namespace name.",
+	"stream":    "Stream name.",
+	"cache":     "Cache name.",
+	"kid":       "Signing key ID.",
+	"node":      "Node ID.",
+	"shard":     "Zero-based shard index.",
+	"feature":   "Feature name.",
 }
 
-// refusals are what the statuses of refusals mean.
-var refusals = map[int]string{
-	http.StatusBadRequest:            "invalid_request: path, query, body, name or value",
-	http.StatusUnauthorized:          "unauthenticated: no token, one that is not accepted, or a tenant that does not exist",
-	http.StatusForbidden:             "forbidden: the right is missing; the message names it",
-	http.StatusNotFound:              "what is named does not exist; the caller had the right",
-	http.StatusConflict:              "it contradicts the state; the code says how",
-	http.StatusRequestEntityTooLarge: "too_large: the body has more than a mebibyte",
-	http.StatusUnsupportedMediaType:  "unsupported_media_type: the body is not application/json",
-	http.StatusServiceUnavailable:    "unavailable or draining; what was asked for may still take effect",
+// errorDescriptions holds the OpenAPI description of each error status.
+var errorDescriptions = map[int]string{
+	http.StatusBadRequest:            "invalid_request: the path, query or body is invalid.",
+	http.StatusUnauthorized:          "unauthenticated: the token is missing or invalid, or the tenant does not exist.",
+	http.StatusForbidden:             "forbidden: the caller lacks the permission named in the message.",
+	http.StatusNotFound:              "The resource does not exist.",
+	http.StatusConflict:              "The request conflicts with the current state. The error code gives the reason.",
+	http.StatusRequestEntityTooLarge: "too_large: the body exceeds 1 MiB.",
+	http.StatusUnsupportedMediaType:  "unsupported_media_type: the body is not application/json.",
+	http.StatusServiceUnavailable:    "unavailable or draining: retry later. A write may still take effect.",
 }
 
-// documentText is the document of the routes, as JSON.
-var documentText = sync.OnceValue(func() json.RawMessage {
-	text, err := json.MarshalIndent(newDocument(documented(), false), "", "  ")
+// openAPIJSON returns the OpenAPI document, generating it on first use.
+var openAPIJSON = sync.OnceValue(func() json.RawMessage {
+	text, err := marshalDocument(false)
 	if err != nil {
-		return json.RawMessage("null") // maps of texts and numbers marshal
+		return json.RawMessage("null") // unreachable: the document is static and covered by tests
 	}
 	return text
 })
 
-func openAPI(*call) (answer, error) { return ok(documentText()), nil }
-
-// documenter collects the schemas that a document refers to.
-type documenter struct {
-	schemas map[string]any
-	strict  bool // no fields but those named: for tests
+// marshalDocument generates the OpenAPI document as JSON. If strict is set, responses may not have undeclared fields.
+func marshalDocument(strict bool) ([]byte, error) {
+	text, err := json.MarshalIndent(newDocument(allRoutes(), strict), "", "  ")
+	// The reflector's references follow the JSON Schema layout; OpenAPI keeps definitions elsewhere.
+	return bytes.ReplaceAll(text, []byte(`"#/$defs/`), []byte(`"#/components/schemas/`)), err
 }
 
+// openAPI serves the OpenAPI document.
+func openAPI(*call) (response, error) { return ok(openAPIJSON()), nil }
+
+// documentBuilder builds the OpenAPI document and collects the schemas it references.
+type documentBuilder struct {
+	schemas jsonschema.Definitions
+	strict  bool // forbid undeclared response fields; used by tests
+}
+
+// object is a JSON object in the OpenAPI document.
 type object = map[string]any
 
 func newDocument(table []route, strict bool) object {
-	d := &documenter{schemas: object{}, strict: strict}
+	d := &documentBuilder{schemas: jsonschema.Definitions{}, strict: strict}
 	paths := object{}
 	for i := range table {
 		rt := &table[i]
-		item, there := paths[rt.path].(object)
-		if !there {
+		item, exists := paths[rt.path].(object)
+		if !exists {
 			item = object{}
 			if list := d.pathParameters(rt); len(list) > 0 {
 				item["parameters"] = list
 			}
-			if rt.ofBootstrap() {
-				item["servers"] = []any{object{"url": "http://127.0.0.1:9095", "description": "the bootstrap listener, which is off by default"}}
+			if rt.isBootstrap() {
+				item["servers"] = []any{object{"url": "http://127.0.0.1:9095", "description": "The bootstrap listener, which is disabled by default."}}
 			}
 			paths[rt.path] = item
 		}
@@ -87,22 +101,24 @@ func newDocument(table []route, strict bool) object {
 		"openapi": "3.1.0",
 		"info": object{
 			"title": "Felix control API", "version": "1", "license": object{"name": "Apache License 2.0", "identifier": "Apache-2.0"},
-			"description": "Streams, caches, tenants, access rules, nodes and shards. Checks come in one order, and the first that fails decides the answer: " +
-				"route, authentication, the body's shape, authorization, the body's values, existence, state. Unknown fields are ignored; null is the same as absent.",
+			"description": "Manages streams, caches, tenants, access rules, nodes and shards. " +
+				"Requests are checked in this order, and the first failure determines the response: route, " +
+				"authentication, body syntax and types, authorization, body values, existence, state. " +
+				"Unknown fields are ignored, and null is equivalent to omitting a field.",
 		},
 		"servers": []any{object{"url": "/"}},
 		"paths":   paths,
 		"components": object{
 			"schemas": d.schemas,
 			"securitySchemes": object{
-				"token":     object{"type": "http", "scheme": "bearer", "description": "a Felix token for audience felix-controlplane"},
-				"bootstrap": object{"type": "apiKey", "in": "header", "name": bootstrapHeader, "description": "the secret of the bootstrap listener"},
+				"token":     object{"type": "http", "scheme": "bearer", "description": "A Felix token with audience felix-controlplane."},
+				"bootstrap": object{"type": "apiKey", "in": "header", "name": bootstrapHeader, "description": "The bootstrap listener's shared secret."},
 			},
 		},
 	}
 }
 
-func (d *documenter) pathParameters(rt *route) []any {
+func (d *documentBuilder) pathParameters(rt *route) []any {
 	var list []any
 	for _, s := range strings.Split(rt.path, "/") {
 		name, isName := strings.CutPrefix(s, "{")
@@ -117,23 +133,23 @@ func (d *documenter) pathParameters(rt *route) []any {
 	return list
 }
 
-func (d *documenter) operation(rt *route) object {
-	op := object{"operationId": rt.operation(), "summary": rt.summary, "responses": d.responses(rt), "tags": []string{rt.tag()}}
+func (d *documentBuilder) operation(rt *route) object {
+	op := object{"operationId": rt.operationID(), "summary": rt.summary, "responses": d.responses(rt), "tags": []string{rt.tag()}}
 	switch {
-	case rt.ofBootstrap():
+	case rt.isBootstrap():
 		op["security"] = []any{object{"bootstrap": []string{}}}
-	case rt.access == open:
+	case rt.auth == authNone:
 		op["security"] = []any{}
 	default:
 		op["security"] = []any{object{"token": []string{}}}
 	}
-	if rt.right != "" {
-		op["description"] = "Takes the right " + rt.right + "."
+	if rt.perm != "" {
+		op["description"] = "Requires permission " + rt.perm + "."
 	}
 	var list []any
 	for _, p := range rt.query {
-		entry := object{"name": p.name, "in": "query", "description": p.about, "schema": p.schema}
-		if p.repeats {
+		entry := object{"name": p.name, "in": "query", "description": p.description, "schema": p.schema}
+		if p.repeated {
 			entry["schema"] = object{"type": "array", "items": p.schema}
 		}
 		list = append(list, entry)
@@ -141,48 +157,48 @@ func (d *documenter) operation(rt *route) object {
 	if list != nil {
 		op["parameters"] = list
 	}
-	if rt.takes != nil {
-		op["requestBody"] = object{"required": true, "content": d.content(reflect.TypeOf(rt.takes), true)}
+	if rt.request != nil {
+		op["requestBody"] = object{"required": true, "content": d.content(reflect.TypeOf(rt.request), true)}
 	}
 	return op
 }
 
-func (d *documenter) content(t reflect.Type, asked bool) object {
-	return object{"application/json": object{"schema": d.schema(t, asked)}}
+func (d *documentBuilder) content(t reflect.Type, isRequest bool) object {
+	return object{"application/json": object{"schema": d.schema(t, isRequest)}}
 }
 
-// statuses are those of all refusals that a call can answer with by what its row says, besides internal errors.
-func (rt *route) statuses() []int {
-	list := rt.refuses
-	if rt.access != open {
+// errorStatuses returns every error status that the route can produce, except for internal errors.
+func (rt *route) errorStatuses() []int {
+	list := rt.extraErrors
+	if rt.auth != authNone {
 		list = append([]int{http.StatusUnauthorized}, list...)
 	}
-	if rt.right != "" {
+	if rt.perm != "" {
 		list = append([]int{http.StatusForbidden}, list...)
 	}
-	if rt.takes != nil {
+	if rt.request != nil {
 		list = append([]int{http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType}, list...)
 	}
-	if rt.takes != nil || rt.query != nil || strings.Contains(rt.path, "{") {
+	if rt.request != nil || rt.query != nil || strings.Contains(rt.path, "{") {
 		list = append([]int{http.StatusBadRequest}, list...)
 	}
-	if rt.method != http.MethodGet && rt.gives != nil {
+	if rt.method != http.MethodGet && rt.responses != nil {
 		list = append([]int{http.StatusServiceUnavailable}, list...)
 	}
 	return list
 }
 
-func (d *documenter) responses(rt *route) object {
-	refusal := d.content(reflect.TypeFor[errorBody](), false)
-	out := object{"default": object{"description": "any other refusal: internal (500), method_not_allowed (405), headers too large (431)", "content": refusal}}
-	for _, status := range rt.statuses() {
-		out[strconv.Itoa(status)] = object{"description": refusals[status], "content": refusal}
+func (d *documentBuilder) responses(rt *route) object {
+	errorContent := d.content(reflect.TypeFor[apitypes.Error](), false)
+	out := object{"default": object{"description": "Other errors: internal (500), method_not_allowed (405) or headers too large (431).", "content": errorContent}}
+	for _, status := range rt.errorStatuses() {
+		out[strconv.Itoa(status)] = object{"description": errorDescriptions[status], "content": errorContent}
 	}
-	for status, body := range rt.gives {
+	for status, body := range rt.responses {
 		entry := object{"description": http.StatusText(status)}
 		switch forms := body.(type) {
 		case nil:
-		case either:
+		case oneOf:
 			var list []any
 			for _, f := range forms {
 				list = append(list, d.schema(reflect.TypeOf(f), false))
@@ -196,18 +212,18 @@ func (d *documenter) responses(rt *route) object {
 	return out
 }
 
-// operation is the name of the call: that of its function.
-func (rt *route) operation() string {
+// operationID returns the route's OpenAPI operation ID, which is the name of its handler function.
+func (rt *route) operationID() string {
 	full := runtime.FuncForPC(reflect.ValueOf(rt.handle).Pointer()).Name()
 	return full[strings.LastIndexByte(full, '.')+1:]
 }
 
-// ofBootstrap says that a route is the bootstrap listener's.
-func (rt *route) ofBootstrap() bool { return strings.HasPrefix(rt.path, bootstrapPrefix) }
+// isBootstrap reports whether the route belongs to the bootstrap listener.
+func (rt *route) isBootstrap() bool { return strings.HasPrefix(rt.path, bootstrapPrefix) }
 
-// tag is what a route is about: the last collection in its path.
+// tag returns the route's OpenAPI tag, which is derived from the last collection name in its path.
 func (rt *route) tag() string {
-	if rt.ofBootstrap() {
+	if rt.isBootstrap() {
 		return "bootstrap"
 	}
 	tag := "api"
@@ -224,99 +240,50 @@ func (rt *route) tag() string {
 	return tag
 }
 
-// schema is the JSON schema of a type; that of a struct is put among the components and referred to. Of what is asked for, fields that may
-// be left out may be null.
-func (d *documenter) schema(t reflect.Type, asked bool) object {
-	switch t.Kind() {
-	case reflect.Pointer:
-		return d.schema(t.Elem(), asked)
-	case reflect.Struct:
-		name := schemaName(t)
-		if _, there := d.schemas[name]; !there {
-			d.schemas[name] = object{} // ends circles
-			d.schemas[name] = d.structSchema(t, asked)
+// reflector derives JSON schemas from the struct tags in apitypes.
+var reflector = jsonschema.Reflector{
+	Anonymous:                 true,
+	AllowAdditionalProperties: true,
+	Namer: func(t reflect.Type) string {
+		if strings.HasPrefix(t.Name(), "Page[") {
+			return t.Field(0).Type.Elem().Name() + "Page" // Page[Stream] becomes StreamPage
 		}
-		return object{"$ref": "#/components/schemas/" + name}
-	case reflect.Slice:
-		return object{"type": "array", "items": d.schema(t.Elem(), asked)}
-	case reflect.Map:
-		return object{"type": "object", "additionalProperties": d.schema(t.Elem(), asked)}
-	case reflect.String:
-		return object{"type": "string"}
-	case reflect.Bool:
-		return object{"type": "boolean"}
-	case reflect.Interface:
-		return object{}
-	case reflect.Int, reflect.Int64, reflect.Uint64:
-		return object{"type": "integer", "format": "int64"}
-	default:
-		panic("api: " + t.String() + " has no schema") // tests make the document of all routes
-	}
+		return t.Name()
+	},
+	Mapper: func(t reflect.Type) *jsonschema.Schema {
+		switch t.Kind() {
+		case reflect.Int, reflect.Int64, reflect.Uint64:
+			return &jsonschema.Schema{Type: "integer", Format: "int64"}
+		case reflect.Interface:
+			return &jsonschema.Schema{Type: "object"}
+		default:
+			return nil
+		}
+	},
 }
 
-// schemaName is the name of a component: the type's without what says that it is a body.
-func schemaName(t reflect.Type) string {
-	name := t.Name()
-	if strings.HasPrefix(name, "pageOf[") {
-		return schemaName(t.Field(0).Type.Elem()) + "Page"
-	}
-	name = strings.TrimSuffix(name, "Body")
-	return strings.ToUpper(name[:1]) + name[1:]
-}
-
-func (d *documenter) structSchema(t reflect.Type, asked bool) object {
-	properties, required := object{}, []string{}
-	for _, f := range reflect.VisibleFields(t) {
-		if f.Anonymous {
-			continue // its own fields are visible here
-		}
-		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		optional := options == "omitempty"
-		properties[name] = d.fieldSchema(f, asked && optional)
-		if !optional {
-			required = append(required, name)
+// schema returns the JSON schema of t and adds the structs that it references to the document's components.
+func (d *documentBuilder) schema(t reflect.Type, isRequest bool) *jsonschema.Schema {
+	s := reflector.ReflectFromType(t)
+	for name, def := range s.Definitions {
+		def = cmp.Or(d.schemas[name], def)
+		d.schemas[name] = def
+		if isRequest {
+			allowNull(def)
+		} else if d.strict {
+			def.AdditionalProperties = jsonschema.FalseSchema
 		}
 	}
-	s := object{"type": "object", "properties": properties}
-	if len(required) > 0 {
-		s["required"] = required
-	}
-	if d.strict && !asked {
-		s["additionalProperties"] = false
-	}
+	s.Version, s.Definitions = "", nil
 	return s
 }
 
-func (d *documenter) fieldSchema(f reflect.StructField, nullable bool) object {
-	s := d.schema(f.Type, nullable)
-	if about := f.Tag.Get("about"); about != "" {
-		s["description"] = about
-	}
-	if words := f.Tag.Get("enum"); words != "" {
-		list := []any{}
-		for _, w := range strings.Split(words, ",") {
-			list = append(list, w)
-		}
-		if nullable {
-			list = append(list, nil)
-		}
-		s["enum"] = list
-	}
-	limits := map[string]string{"min": "minimum", "max": "maximum"}
-	if s["type"] == "string" {
-		limits = map[string]string{"min": "minLength", "max": "maxLength"}
-	}
-	for tag, keyword := range limits {
-		if v, err := strconv.ParseInt(f.Tag.Get(tag), 10, 64); err == nil {
-			s[keyword] = v
+// allowNull makes the optional properties of s nullable, because requests treat null as absent. It is idempotent.
+func allowNull(s *jsonschema.Schema) {
+	for p := s.Properties.Oldest(); p != nil; p = p.Next() {
+		if v := p.Value; v.OneOf == nil && !slices.Contains(s.Required, p.Key) {
+			p.Value = &jsonschema.Schema{Description: v.Description, OneOf: []*jsonschema.Schema{v, {Type: "null"}}}
+			v.Description = ""
 		}
 	}
-	switch {
-	case !nullable:
-	case s["$ref"] != nil:
-		s = object{"oneOf": []any{s, object{"type": "null"}}}
-	default:
-		s["type"] = []any{s["type"], "null"}
-	}
-	return s
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,94 +15,82 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Controller is the part of the control plane that requests are carried out by.
+// Controller is the metadata state machine that the API reads and updates.
 type Controller interface {
-	// Image is the newest image; never nil.
+	// Image returns the latest metadata image. It never returns nil.
 	Image() *cluster.Image
-	// Propose has a command ordered, made durable and applied, and returns its result once Image shows it.
+	// Propose commits and applies cmd. It returns once Image reflects the change.
 	Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error)
 }
 
-// Verifier checks tokens: *auth.Verifier for the audience of the control plane.
+// Verifier verifies bearer tokens. In production it is an *auth.Verifier for the control plane audience.
 type Verifier interface {
 	Verify(ctx context.Context, tenant, token string) (*auth.Identity, error)
 }
 
-// Options say what a server is made of.
+// Options configures a Server.
 type Options struct {
 	Controller Controller // required
 	Verifier   Verifier   // required
-	// TLS is the configuration of the API listener; nil is plain HTTP.
+	// TLS configures the API listener. If nil, the listener serves plain HTTP.
 	TLS *tls.Config
-	// Region is the name of the region in which the nodes of this cluster stand. Default "local".
+	// Region is the region of all nodes in the cluster. The default is "local".
 	Region string
-	// ClientAddr is the address of a node's native listener, "" when it has none or it is not known. nil: of no node.
+	// ClientAddr returns the address of a node's native listener, or "" if it has none or is unknown. It is optional.
 	ClientAddr func(node ids.NodeID) string
-	// Ready says why this member cannot serve; nil while it can. It is asked at most once a second, within ReadyTimeout. nil: always ready.
+	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
 	Ready func(ctx context.Context) error
-	// Bootstrap configures what ServeBootstrap answers.
+	// Bootstrap configures ServeBootstrap.
 	Bootstrap BootstrapOptions
 
-	// MaxConnections bounds the connections of each listener; one more is closed on arrival. Default 1024.
+	// MaxConnections limits the connections of each listener. Excess connections are closed. The default is 1024.
 	MaxConnections int
-	// MaxConnectionsPerAddress bounds those of one address, loopback excepted. Default 128; negative: any number.
+	// MaxConnectionsPerAddress limits the connections from one non-loopback IP address. The default is 128. A
+	// negative value means no limit.
 	MaxConnectionsPerAddress int
-	// WriteTimeout bounds the wait for the metadata log. Default 10 s.
+	// WriteTimeout limits the wait for a write to commit to the metadata log. The default is 10 s.
 	WriteTimeout time.Duration
-	// ReadyTimeout and ReadyCache bound the question for readiness and keep its answer. Defaults 2 s and 1 s.
+	// ReadyTimeout limits a call to Ready (default 2 s). ReadyCache is how long its result is cached (default 1 s).
 	ReadyTimeout, ReadyCache time.Duration
 
 	Logger     *zap.Logger
-	Registerer prometheus.Registerer // nil: no metrics
-	Now        func() time.Time      // nil: time.Now
+	Registerer prometheus.Registerer // nil disables metrics
+	Now        func() time.Time      // defaults to time.Now
 }
 
-// BootstrapOptions configure the bootstrap listener.
+// BootstrapOptions configures the bootstrap listener.
 type BootstrapOptions struct {
-	// Token is the shared secret of its callers, Previous a second one that counts while it is changed. An empty Token turns every
-	// call away.
+	// Token is the shared secret that callers must send. Previous is also accepted, to allow rotation. If Token is
+	// empty, all requests are rejected.
 	Token, Previous string
-	// TLS is the configuration of the bootstrap listener; nil is plain HTTP.
+	// TLS configures the bootstrap listener. If nil, the listener serves plain HTTP.
 	TLS *tls.Config
-	// APIURL is where callers find the API, as in "https://felix.example:8443", for the address of a tenant's key set; empty: it is given
-	// as a path.
+	// APIURL is the API's external base URL, such as "https://felix.example:8443". It prefixes the JWKS URL in
+	// responses. If empty, that URL is relative.
 	APIURL string
-	// DevTokens serves development tokens: any principal's, for whoever has Token.
+	// DevTokens enables the endpoint that issues tokens for any principal.
 	DevTokens bool
-	// Permissions are what a development principal of a tenant may do before its request narrows it. Required with DevTokens.
+	// Permissions returns the development token permissions of a principal that has no access rules. It is required
+	// if DevTokens is set.
 	Permissions func(tenant string) ([]auth.Permission, error)
-	// TokenTTL is how long a development token lasts. Default 15 minutes.
+	// TokenTTL is the lifetime of a development token. The default is 15 minutes.
 	TokenTTL time.Duration
 }
 
 func (o Options) withDefaults() Options {
-	if o.Region == "" {
-		o.Region = "local"
-	}
+	o.Region = cmp.Or(o.Region, "local")
 	if o.ClientAddr == nil {
 		o.ClientAddr = func(ids.NodeID) string { return "" }
 	}
 	if o.Ready == nil {
 		o.Ready = func(context.Context) error { return nil }
 	}
-	if o.MaxConnections == 0 {
-		o.MaxConnections = 1024
-	}
-	if o.MaxConnectionsPerAddress == 0 {
-		o.MaxConnectionsPerAddress = 128
-	}
-	if o.WriteTimeout == 0 {
-		o.WriteTimeout = 10 * time.Second
-	}
-	if o.ReadyTimeout == 0 {
-		o.ReadyTimeout = 2 * time.Second
-	}
-	if o.ReadyCache == 0 {
-		o.ReadyCache = time.Second
-	}
-	if o.Bootstrap.TokenTTL == 0 {
-		o.Bootstrap.TokenTTL = 15 * time.Minute
-	}
+	o.MaxConnections = cmp.Or(o.MaxConnections, 1024)
+	o.MaxConnectionsPerAddress = cmp.Or(o.MaxConnectionsPerAddress, 128)
+	o.WriteTimeout = cmp.Or(o.WriteTimeout, 10*time.Second)
+	o.ReadyTimeout = cmp.Or(o.ReadyTimeout, 2*time.Second)
+	o.ReadyCache = cmp.Or(o.ReadyCache, time.Second)
+	o.Bootstrap.TokenTTL = cmp.Or(o.Bootstrap.TokenTTL, 15*time.Minute)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -114,13 +103,13 @@ func (o Options) withDefaults() Options {
 func (o Options) validate() error {
 	switch {
 	case o.Controller == nil:
-		return errors.New("api: no controller")
+		return errors.New("api: Controller is required")
 	case o.Verifier == nil:
-		return errors.New("api: no verifier")
+		return errors.New("api: Verifier is required")
 	case o.Bootstrap.DevTokens && o.Bootstrap.Permissions == nil:
-		return errors.New("api: development tokens without permissions")
+		return errors.New("api: Bootstrap.DevTokens requires Bootstrap.Permissions")
 	case o.Bootstrap.Token == "" && o.Bootstrap.Previous != "":
-		return errors.New("api: a previous bootstrap token without a present one")
+		return errors.New("api: Bootstrap.Previous requires Bootstrap.Token")
 	}
 	return nil
 }

@@ -1,68 +1,61 @@
 package api
 
 import (
+	"cmp"
 	"iter"
 	"math"
 	"slices"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-type policyBody struct {
-	Subject string `json:"subject" about:"a principal, a role or a group"`
-	Object  string `json:"object" about:"tenant:T, namespace:T/N, stream:T/N/S, cache:T/N/C, group:T/N/S/G, cluster:* or node:ID"`
-	Action  string `json:"action"`
-}
-
-type groupingBody struct {
-	User string `json:"user" about:"a principal, a group or a role"`
-	Role string `json:"role"`
-}
-
-// scope is what a caller has one of the rights over rules on.
+// scope is the set of objects on which the caller holds one RBAC permission, such as rbac.view.
 type scope struct {
-	call    *call
-	objects []auth.Object
-	whole   bool // the tenant is among them
+	call       *call
+	objects    []auth.Object
+	tenantWide bool // objects includes the tenant itself
 }
 
-// scopeOf collects what the caller has a right on in the tenant of the path.
+// scopeOf returns the objects in the path's tenant on which the caller may perform a.
 func (c *call) scopeOf(a auth.Action) scope {
 	s := scope{call: c}
 	for _, p := range c.identity.Grants.Permissions() {
 		if p.Action == a && p.Object.Tenant == c.params["tenant"] {
 			s.objects = append(s.objects, p.Object)
-			s.whole = s.whole || p.Object.Kind == auth.TenantObject
+			s.tenantWide = s.tenantWide || p.Object.Kind == auth.TenantObject
 		}
 	}
 	return s
 }
 
-// covers says that a right on an object may be looked at or given away within the scope. What is of the cluster lies inside nothing: it is
-// for whoever has the whole tenant in scope and holds that very right.
-func (s scope) covers(right auth.Permission) bool {
-	o := right.Object
+// covers reports whether the scope allows viewing or granting perm. A cluster or node permission requires tenant-wide
+// scope, and the caller must also hold that permission.
+func (s scope) covers(perm auth.Permission) bool {
+	o := perm.Object
 	if o.Kind == auth.ClusterObject || o.Kind == auth.NodeObject {
 		grants := s.call.identity.Grants
-		return s.whole && (grants.AllowedCluster(right.Action) || o.Kind == auth.NodeObject && grants.AllowedNode(right.Action, o.Name))
+		return s.tenantWide && (grants.AllowedCluster(perm.Action) || o.Kind == auth.NodeObject && grants.AllowedNode(perm.Action, o.Name))
 	}
 	return slices.ContainsFunc(s.objects, func(have auth.Object) bool { return contains(have, o) })
 }
 
 func (s scope) coversPolicy(p *cluster.Policy) bool {
-	right, err := auth.ParsePermission(p.Action + ":" + p.Object)
-	return err == nil && s.covers(right)
+	perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
+	return err == nil && s.covers(perm)
 }
 
-// needView wants the right to see some rules.
-func (c *call) needView() error {
-	return c.needSome(auth.RBACView, "something of tenant "+c.params["tenant"], func(auth.Object) bool { return true })
+// authorizeRBACView checks that the caller has rbac.view on at least one object in the tenant.
+func (c *call) authorizeRBACView() error {
+	return c.authorizeAny(auth.RBACView, "at least one object in tenant "+c.params["tenant"], func(auth.Object) bool { return true })
 }
 
-// rulesPage is pageOf for the listings that are a bare list when neither limit nor cursor is given.
-func (c *call) rulesPage(kind string, parts int) (p page, bare bool, err error) {
-	if p, err = c.pageOf(kind, parts); err != nil {
+// parseRulesPage is parsePage for RBAC listings. If the request has neither limit nor cursor, bare is true and the
+// response is a plain JSON array of all items.
+func (c *call) parseRulesPage(kind string, parts int) (p page, bare bool, err error) {
+	if p, err = c.parsePage(kind, parts); err != nil {
 		return p, false, err
 	}
 	query := c.request.URL.Query()
@@ -72,26 +65,26 @@ func (c *call) rulesPage(kind string, parts int) (p page, bare bool, err error) 
 	return p, bare, nil
 }
 
-// rules answers a listing of rules in the form that was asked for.
-func rules[T any](p page, bare bool, from iter.Seq[T], key func(T) []string, item func(T) any) answer {
-	list := fill(p, from, key, item)
+// rulesResponse returns RBAC rules as a plain array if bare is set, and as a page otherwise.
+func rulesResponse[T any](p page, bare bool, from iter.Seq[T], key func(T) []string, item func(T) any) response {
+	list := paginate(p, from, key, item)
 	if bare {
 		return ok(list.items)
 	}
 	return ok(list)
 }
 
-func listPolicies(c *call) (answer, error) {
-	if err := c.needView(); err != nil {
-		return answer{}, err
+func listPolicies(c *call) (response, error) {
+	if err := c.authorizeRBACView(); err != nil {
+		return response{}, err
 	}
-	p, bare, err := c.rulesPage("policies", 3)
+	p, bare, err := c.parseRulesPage("policies", 3)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	subject, err := c.query("subject")
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	after := cluster.Policy{Tenant: c.params["tenant"]}
 	if p.after != nil {
@@ -101,18 +94,20 @@ func listPolicies(c *call) (answer, error) {
 	seen := filter(c.image.PoliciesAfter(after), func(q *cluster.Policy) bool {
 		return (subject == "" || q.Subject == subject) && view.coversPolicy(q)
 	})
-	return rules(p, bare, seen, func(q *cluster.Policy) []string { return []string{q.Subject, q.Object, q.Action} },
-		func(q *cluster.Policy) any { return policyBody{q.Subject, q.Object, q.Action} }), nil
+	return rulesResponse(p, bare, seen, func(q *cluster.Policy) []string { return []string{q.Subject, q.Object, q.Action} },
+		func(q *cluster.Policy) any {
+			return apitypes.Policy{Subject: q.Subject, Object: q.Object, Action: q.Action}
+		}), nil
 }
 
-// policy reads the rule of a body and wants the right to give or take it.
-func (c *call) policy() (cluster.Policy, error) {
-	p := cluster.Policy{Tenant: c.params["tenant"]}
-	b, err := c.readBody()
-	if err != nil {
-		return p, err
+// readPolicy reads a policy from the request body and checks that the caller may add or remove it.
+func (c *call) readPolicy() (cluster.Policy, error) {
+	var req apitypes.Policy
+	if err := c.readBody(&req); err != nil {
+		return cluster.Policy{}, err
 	}
-	if p.Object, err = b.name("object"); err != nil {
+	p := cluster.Policy{Tenant: c.params["tenant"], Subject: req.Subject, Object: req.Object, Action: req.Action}
+	if err := cmp.Or(required("object", p.Object), required("action", p.Action)); err != nil {
 		return p, err
 	}
 	object, err := auth.ParseObject(p.Object)
@@ -120,139 +115,135 @@ func (c *call) policy() (cluster.Policy, error) {
 		return p, err
 	}
 	if object.Tenant != "" && object.Tenant != p.Tenant {
-		return p, invalid("object %s is not of tenant %s", clip(p.Object), p.Tenant)
+		return p, badRequest("object %s does not belong to tenant %s", truncate(p.Object), p.Tenant)
 	}
-	if p.Action, err = b.name("action"); err != nil {
-		return p, err
-	}
-	action, _ := auth.ParseAction(p.Action) // an unknown one is refused below, once the caller may know
+	action, _ := auth.ParseAction(p.Action) // an unknown action is rejected after authorization
 	if !c.scopeOf(auth.RBACPolicyManage).covers(auth.Permission{Action: action, Object: object}) {
-		return p, c.forbid(auth.RBACPolicyManage, clip(p.Object))
+		return p, c.forbid(auth.RBACPolicyManage, truncate(p.Object))
 	}
 	if _, err := auth.ParsePermission(p.Action + ":" + p.Object); err != nil {
 		return p, err
 	}
-	p.Subject, err = b.name("subject")
-	return p, err
+	return p, required("subject", p.Subject)
 }
 
-func createPolicy(c *call) (answer, error) {
-	p, err := c.policy()
+func createPolicy(c *call) (response, error) {
+	p, err := c.readPolicy()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return c.createRule(cluster.PutPolicy{Policy: p}, policyBody{p.Subject, p.Object, p.Action})
+	return c.createRule(cluster.PutPolicy{Policy: p}, apitypes.Policy{Subject: p.Subject, Object: p.Object, Action: p.Action})
 }
 
-// createRule stores a policy or grouping and answers with its JSON form.
-func (c *call) createRule(cmd cluster.Command, rule any) (answer, error) {
+// createRule stores a policy or grouping and returns rule as the response body.
+func (c *call) createRule(cmd cluster.Command, rule any) (response, error) {
 	res, err := c.propose(cmd)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return made(rule, res.Unchanged), nil
+	return createdOrOK(rule, res.Unchanged), nil
 }
 
-func deletePolicy(c *call) (answer, error) {
-	p, err := c.policy()
+func deletePolicy(c *call) (response, error) {
+	p, err := c.readPolicy()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return c.carryOut(cluster.DeletePolicy{Policy: p})
+	return c.execute(cluster.DeletePolicy{Policy: p})
 }
 
-func listGroupings(c *call) (answer, error) {
-	if err := c.needView(); err != nil {
-		return answer{}, err
+func listGroupings(c *call) (response, error) {
+	if err := c.authorizeRBACView(); err != nil {
+		return response{}, err
 	}
-	p, bare, err := c.rulesPage("groupings", 2)
+	p, bare, err := c.parseRulesPage("groupings", 2)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	role, err := c.query("role")
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	after := cluster.Grouping{Tenant: c.params["tenant"]}
 	if p.after != nil {
 		after.User, after.Role = p.after[0], p.after[1]
 	}
-	view := c.scopeOf(auth.RBACView).coverage()
-	var gone error // the caller is
+	view := c.scopeOf(auth.RBACView).newRoleChecker()
+	var ctxErr error
 	seen := filter(c.image.GroupingsAfter(after), func(g *cluster.Grouping) bool {
-		if gone != nil || role != "" && g.Role != role {
+		if ctxErr != nil || role != "" && g.Role != role {
 			return false
 		}
 		var visible bool
-		visible, gone = view.coversRole(g.Role)
+		visible, ctxErr = view.coversRole(g.Role)
 		return visible
 	})
-	a := rules(p, bare, seen, func(g *cluster.Grouping) []string { return []string{g.User, g.Role} },
-		func(g *cluster.Grouping) any { return groupingBody{g.User, g.Role} })
-	return a, gone
+	a := rulesResponse(p, bare, seen, func(g *cluster.Grouping) []string { return []string{g.User, g.Role} },
+		func(g *cluster.Grouping) any { return apitypes.Grouping{User: g.User, Role: g.Role} })
+	return a, ctxErr
 }
 
-// grouping reads the pair of a body and wants the right to give or take it.
-func (c *call) grouping() (cluster.Grouping, error) {
-	g := cluster.Grouping{Tenant: c.params["tenant"]}
-	b, err := c.readBody()
-	if err != nil {
+// readGrouping reads a role assignment from the request body and checks that the caller may add or remove it.
+func (c *call) readGrouping() (cluster.Grouping, error) {
+	var req apitypes.Grouping
+	if err := c.readBody(&req); err != nil {
+		return cluster.Grouping{}, err
+	}
+	g := cluster.Grouping{Tenant: c.params["tenant"], User: req.User, Role: req.Role}
+	if err := required("role", g.Role); err != nil {
 		return g, err
 	}
-	if g.Role, err = b.name("role"); err != nil {
-		return g, err
-	}
-	covered, err := c.scopeOf(auth.RBACAssignmentManage).coverage().coversRole(g.Role)
+	covered, err := c.scopeOf(auth.RBACAssignmentManage).newRoleChecker().coversRole(g.Role)
 	if err != nil {
 		return g, err
 	}
 	if !covered {
-		return g, c.forbid(auth.RBACAssignmentManage, "every policy of role "+clip(g.Role))
+		return g, c.forbid(auth.RBACAssignmentManage, "every policy of role "+truncate(g.Role))
 	}
-	g.User, err = b.name("user")
-	return g, err
+	return g, required("user", g.User)
 }
 
-func createGrouping(c *call) (answer, error) {
-	g, err := c.grouping()
+func createGrouping(c *call) (response, error) {
+	g, err := c.readGrouping()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return c.createRule(cluster.PutGrouping{Grouping: g}, groupingBody{g.User, g.Role})
+	return c.createRule(cluster.PutGrouping{Grouping: g}, apitypes.Grouping{User: g.User, Role: g.Role})
 }
 
-func deleteGrouping(c *call) (answer, error) {
-	g, err := c.grouping()
+func deleteGrouping(c *call) (response, error) {
+	g, err := c.readGrouping()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return c.carryOut(cluster.DeleteGrouping{Grouping: g})
+	return c.execute(cluster.DeleteGrouping{Grouping: g})
 }
 
-// rightsOf are what the policies of a principal allow, with those of the groups that it is in and of the roles of all of them; not expanded.
-// ruled says that a policy or grouping names the principal or one of the groups at all.
-func rightsOf(m *cluster.Image, tenant, principal string, groups ...string) (rights []auth.Permission, ruled bool) {
+// permissionsOf returns the unexpanded permissions that policies grant to a principal, its groups and their roles.
+// hasRules reports whether any policy or grouping mentions the principal or one of the groups.
+func permissionsOf(m *cluster.Image, tenant, principal string, groups ...string) (perms []auth.Permission, hasRules bool) {
 	subjects := m.SubjectsOf(tenant, principal, groups...)
-	ruled = len(subjects) > 1+len(groups)
+	hasRules = len(subjects) > 1+len(groups)
 	seen := map[auth.Permission]bool{}
 	for _, s := range subjects {
 		for p := range m.PoliciesOf(tenant, s) {
-			ruled = true
-			right, err := auth.ParsePermission(p.Action + ":" + p.Object)
-			if err == nil && !seen[right] {
-				seen[right] = true
-				rights = append(rights, right)
+			hasRules = true
+			perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
+			if err == nil && !seen[perm] {
+				seen[perm] = true
+				perms = append(perms, perm)
 			}
 		}
 	}
-	return rights, ruled
+	return perms, hasRules
 }
 
-// developmentRights are what a development token of a principal allows before its request narrows it: what its rules say, and for one that
-// no rule names, everything that development may. That adds nothing: whoever may ask for such tokens may name any principal.
-func (c *call) developmentRights(tenant, principal string) ([]auth.Permission, error) {
-	if rights, ruled := rightsOf(c.image, tenant, principal); ruled {
-		return rights, nil
+// devPermissions returns the most that a development token for principal may allow: its RBAC permissions, or
+// BootstrapOptions.Permissions if it has no rules. The fallback is not an escalation, because the caller can choose
+// any principal.
+func (c *call) devPermissions(tenant, principal string) ([]auth.Permission, error) {
+	if perms, hasRules := permissionsOf(c.image, tenant, principal); hasRules {
+		return perms, nil
 	}
 	return c.server.opts.Bootstrap.Permissions(tenant)
 }

@@ -2,52 +2,37 @@ package api
 
 import (
 	"net/http"
+	"slices"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// resourceBody has one of stream and cache.
-type resourceBody struct {
-	Result string      `json:"result" enum:"created,unchanged"`
-	Stream *streamBody `json:"stream,omitempty"`
-	Cache  *cacheBody  `json:"cache,omitempty"`
-}
-
-type resourcesBody struct {
-	Items []resourceBody `json:"items" about:"the streams and behind them the caches, as they were asked for"`
-}
-
-type resourcesRequest struct {
-	Streams []streamRequest `json:"streams,omitempty" about:"1 to 256 together with the caches"`
-	Caches  []cacheRequest  `json:"caches,omitempty"`
-}
-
-// createResource makes the one stream or cache of a body. field has its name, which need wants the right over; command reads the values.
-func (c *call) createResource(field string, need func(namespace, name string) error, command func(b body, name string) (cluster.CreateResources, error)) (answer, error) {
-	b, err := c.readBody()
+// createOne creates the single stream or cache in req and responds with that resource.
+func (c *call) createOne(req apitypes.ResourcesRequest) (response, error) {
+	cmd, _, err := c.newResources(req)
 	if err != nil {
-		return answer{}, err
-	}
-	name, err := b.name(field)
-	if err != nil {
-		return answer{}, err
-	}
-	if err := need(c.params["namespace"], name); err != nil {
-		return answer{}, err
-	}
-	cmd, err := command(b, name)
-	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	item, err := c.proposeItem(cmd)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return made(resourceOf(item), item.Unchanged), nil
+	return createdOrOK(resourceOf(item), item.Unchanged), nil
 }
 
-// proposeItem carries out a command about one stream or cache.
+// newTopicRef returns a reference, with a new ID, to the named resource in the path's namespace.
+func (c *call) newTopicRef(name string) cluster.TopicRef {
+	return cluster.TopicRef{
+		ID: ids.NewTopicID(), Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: name,
+	}
+}
+
+// proposeItem proposes a command that affects a single stream or cache and returns that item's result.
 func (c *call) proposeItem(cmd cluster.Command) (cluster.ItemResult, error) {
 	res, err := c.propose(cmd)
 	if err != nil {
@@ -56,6 +41,7 @@ func (c *call) proposeItem(cmd cluster.Command) (cluster.ItemResult, error) {
 	return res.Items[0], res.Items[0].Err
 }
 
+// resourceOf returns the API representation of the stream or cache in item.
 func resourceOf(item cluster.ItemResult) any {
 	if item.Cache != nil {
 		return cacheOf(item.Cache)
@@ -63,89 +49,104 @@ func resourceOf(item cluster.ItemResult) any {
 	return streamOf(item.Topic)
 }
 
-// createResources makes streams and caches, all or none. The first item that cannot be made decides the answer, whose index says which it
-// is: the streams are counted first.
-func createResources(c *call) (answer, error) {
-	b, err := c.readBody()
+// createResources creates streams and caches atomically. On failure it reports the index of the first bad item,
+// counting streams before caches.
+func createResources(c *call) (response, error) {
+	req, err := c.readBatch()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	streams, err := b.objects("streams")
+	cmd, index, err := c.newResources(req)
 	if err != nil {
-		return answer{}, err
-	}
-	caches, err := b.objects("caches")
-	if err != nil {
-		return answer{}, err
-	}
-	if n := len(streams) + len(caches); n < 1 || n > cluster.MaxCreateResources {
-		return answer{}, invalid("streams and caches must have 1 to %d items together", cluster.MaxCreateResources)
-	}
-	cmd, err := c.newResources(streams, caches)
-	if err != nil {
-		return answer{}, err
+		return response{}, withItemIndex(index, err)
 	}
 	res, err := c.propose(cmd)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return madeResources(res.Items)
+	return resourcesResponse(res.Items)
 }
 
-// newResources reads the items of a batch: first all names with their rights, then all values.
-func (c *call) newResources(streams, caches []body) (cluster.CreateResources, error) {
-	cmd := cluster.CreateResources{Streams: make([]cluster.NewStream, len(streams)), Caches: make([]cluster.NewCache, len(caches))}
-	names := make([]string, 0, len(streams)+len(caches))
-	named := func(list []body, field string) error {
-		for _, item := range list {
-			name, err := item.name(field)
-			if err != nil {
-				return ofItem(len(names), err)
-			}
-			names = append(names, name)
+// readBatch reads a batch request. It decodes each item separately, so that an error can report the item's index.
+func (c *call) readBatch() (req apitypes.ResourcesRequest, err error) {
+	var raw struct {
+		Streams []jsontext.Value `json:"streams"`
+		Caches  []jsontext.Value `json:"caches"`
+	}
+	if err := c.readBody(&raw); err != nil {
+		return req, err
+	}
+	items := slices.Concat(raw.Streams, raw.Caches)
+	if len(items) < 1 || len(items) > cluster.MaxCreateResources {
+		return req, badRequest("streams and caches must contain 1 to %d items in total", cluster.MaxCreateResources)
+	}
+	req.Streams = make([]apitypes.StreamRequest, len(raw.Streams))
+	req.Caches = make([]apitypes.CacheRequest, len(raw.Caches))
+	for i, item := range items {
+		switch {
+		case item.Kind() != '{':
+			return req, badRequest("streams and caches must be lists of objects")
+		case i < len(req.Streams):
+			err = decodeBody(item, &req.Streams[i])
+		default:
+			err = decodeBody(item, &req.Caches[i-len(req.Streams)])
 		}
-		return nil
-	}
-	if err := named(streams, "stream"); err != nil {
-		return cmd, err
-	}
-	if err := named(caches, "cache"); err != nil {
-		return cmd, err
-	}
-	for i, name := range names {
-		need := c.needStream
-		if i >= len(streams) {
-			need = c.needCache
-		}
-		if err := need(c.params["namespace"], name); err != nil {
-			return cmd, ofItem(i, err)
-		}
-	}
-	var err error
-	for i := range streams {
-		if cmd.Streams[i], err = c.newStream(streams[i], names[i]); err != nil {
-			return cmd, ofItem(i, err)
+		if err != nil {
+			return req, withItemIndex(i, err)
 		}
 	}
-	for i := range caches {
-		if cmd.Caches[i], err = c.newCache(caches[i], names[len(streams)+i]); err != nil {
-			return cmd, ofItem(len(streams)+i, err)
-		}
-	}
-	return cmd, nil
+	return req, nil
 }
 
-func madeResources(items []cluster.ItemResult) (answer, error) {
-	out := resourcesBody{Items: make([]resourceBody, len(items))}
+// newResources converts req to a command. It checks all names, then all permissions, then all values. On error, index
+// identifies the failed item.
+func (c *call) newResources(req apitypes.ResourcesRequest) (cmd cluster.CreateResources, index int, err error) {
+	type item struct {
+		field, name string
+		authorize   func(namespace, name string) error
+	}
+	var items []item
+	for _, r := range req.Streams {
+		items = append(items, item{"stream", r.Stream, c.authorizeStream})
+	}
+	for _, r := range req.Caches {
+		items = append(items, item{"cache", r.Cache, c.authorizeCache})
+	}
+	for i, it := range items {
+		if err := required(it.field, it.name); err != nil {
+			return cmd, i, err
+		}
+	}
+	for i, it := range items {
+		if err := it.authorize(c.params["namespace"], it.name); err != nil {
+			return cmd, i, err
+		}
+	}
+	cmd.Streams, cmd.Caches = make([]cluster.NewStream, len(req.Streams)), make([]cluster.NewCache, len(req.Caches))
+	for i := range req.Streams {
+		if cmd.Streams[i], err = c.newStream(&req.Streams[i]); err != nil {
+			return cmd, i, err
+		}
+	}
+	for i := range req.Caches {
+		if cmd.Caches[i], err = c.newCache(&req.Caches[i]); err != nil {
+			return cmd, len(req.Streams) + i, err
+		}
+	}
+	return cmd, 0, nil
+}
+
+func resourcesResponse(items []cluster.ItemResult) (response, error) {
+	out := apitypes.Resources{Items: make([]apitypes.Resource, len(items))}
 	status := http.StatusOK
 	for i, item := range items {
 		if errcode.Of(item.Err) == errcode.OperationNotAttempted {
-			continue // for another's sake, which is found
+			continue // skipped because another item failed
 		}
 		if item.Err != nil {
-			return answer{}, ofItem(i, item.Err)
+			return response{}, withItemIndex(i, item.Err)
 		}
-		r := resourceBody{Result: "created"}
+		r := apitypes.Resource{Result: "created"}
 		if item.Unchanged {
 			r.Result = "unchanged"
 		} else {
@@ -160,12 +161,12 @@ func madeResources(items []cluster.ItemResult) (answer, error) {
 		}
 		out.Items[i] = r
 	}
-	return answer{status, out}, nil
+	return response{status, out}, nil
 }
 
-// ofItem says which item of a batch a refusal is about.
-func ofItem(i int, err error) error {
-	e := *refusalOf(err)
+// withItemIndex attaches the index of the failed batch item to err.
+func withItemIndex(i int, err error) error {
+	e := *toAPIError(err)
 	e.index = i
 	return &e
 }

@@ -8,25 +8,25 @@ import (
 	"unicode/utf8"
 )
 
-// route is one row of the table.
+// route describes one API endpoint.
 type route struct {
 	method  string
-	path    string // "/v1/tenants/{tenant}": names in braces stand for one segment each
-	access  access
-	right   string // the right that is needed, for documents; "" none
-	summary string // what it does, for documents
-	handle  func(*call) (answer, error)
+	path    string // template such as "/v1/tenants/{tenant}"; each parameter matches one segment
+	auth    authMode
+	perm    string // required permission, for documentation only
+	summary string // OpenAPI summary
+	handle  func(*call) (response, error)
 
-	// What the document says of it, and tests hold its answers against.
-	query   []parameter // what it reads from the query
-	takes   any         // a value of the type of its body; nil: it has none
-	gives   map[int]any // a value of the type of the answer for each status of success; nil: no body
-	refuses []int       // statuses of its own refusals, besides those that follow from the rest of the row
+	// These fields feed the OpenAPI document, which tests validate responses against.
+	query       []parameter
+	request     any         // zero value of the request body type, or nil if there is no body
+	responses   map[int]any // zero value of the body type for each success status, or nil for no body
+	extraErrors []int       // error statuses beyond those that errorStatuses infers
 
 	segments []string
 }
 
-// router finds routes. It is immutable.
+// router matches requests to routes. It is immutable.
 type router struct {
 	routes []route
 }
@@ -39,8 +39,8 @@ func newRouter(table []route) *router {
 	return r
 }
 
-// find returns the route of a request and the values of the names in its path. HEAD is served as GET is. Refusals: 400 for a segment that
-// must not be decoded, 404 for no route, 405 with the methods that there are.
+// find returns the route and path parameters for r, treating HEAD as GET. It fails with 400 for an unsafe path, 404
+// for an unknown path, or 405 together with the allowed methods.
 func (t *router) find(r *http.Request) (*route, map[string]string, []string, error) {
 	segments, err := splitPath(r.URL)
 	if err != nil {
@@ -64,9 +64,9 @@ func (t *router) find(r *http.Request) (*route, map[string]string, []string, err
 	}
 	if len(methods) > 0 {
 		slices.Sort(methods)
-		return nil, nil, methods, refuse(http.StatusMethodNotAllowed, codeMethodNotAllowed, "%.16q is not served here", r.Method)
+		return nil, nil, methods, newError(http.StatusMethodNotAllowed, codeMethodNotAllowed, "method %.16q is not allowed", r.Method)
 	}
-	return nil, nil, nil, notFound("there is nothing at this path")
+	return nil, nil, nil, notFound("no such endpoint")
 }
 
 func (rt *route) match(segments []string) (map[string]string, bool) {
@@ -89,24 +89,24 @@ func (rt *route) match(segments []string) (map[string]string, bool) {
 	return params, true
 }
 
-// maxSegments is more than any route has.
+// maxSegments limits the number of path segments. No route has this many.
 const maxSegments = 16
 
-// splitPath decodes a path segment by segment, once. A segment that holds a slash or NUL once decoded, or is a dot or two, is refused: it
-// would be another path to whoever joins or cleans it.
+// splitPath splits a path and percent-decodes each segment once. To prevent path traversal, it rejects ".", ".." and
+// segments that contain a slash or NUL.
 func splitPath(u *url.URL) ([]string, error) {
 	raw := strings.SplitN(strings.TrimPrefix(u.EscapedPath(), "/"), "/", maxSegments+1)
 	if len(raw) > maxSegments {
-		return nil, notFound("there is nothing at this path")
+		return nil, notFound("no such endpoint")
 	}
 	out := make([]string, len(raw))
 	for i, s := range raw {
 		decoded, err := url.PathUnescape(s)
 		switch {
 		case err != nil, !utf8.ValidString(decoded):
-			return nil, invalid("segment %d of the path is not percent-encoded UTF-8", i+1)
+			return nil, badRequest("path segment %d is not valid percent-encoded UTF-8", i+1)
 		case strings.ContainsAny(decoded, "/\x00"), decoded == ".", decoded == "..":
-			return nil, invalid("segment %d of the path holds a slash or NUL, or is a dot or two", i+1)
+			return nil, badRequest("path segment %d must not be '.' or '..' or contain a slash or NUL", i+1)
 		}
 		out[i] = decoded
 	}

@@ -3,318 +3,406 @@ package api
 import (
 	"net/http"
 	"slices"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
-// What calls read from their queries.
+// Query parameters and schemas shared by several routes.
 var (
-	aText = object{"type": "string"}
-	aFlag = object{"type": "boolean"}
-	aKind = object{"type": "string", "enum": []any{kindOfStream, kindOfCache}}
+	stringSchema = object{"type": "string"}
+	boolSchema   = object{"type": "boolean"}
+	kindSchema   = object{"type": "string", "enum": []any{kindStream, kindCache}}
 
-	// paging is clipped: rows append to it.
+	// paging has no spare capacity, so routes can safely append to it.
 	paging = []parameter{
-		{name: "limit", about: "items at most; default 1000", schema: object{"type": "integer", "minimum": 1, "maximum": maxLimit}},
-		{name: "cursor", about: "the next_cursor of the page before", schema: aText},
+		{name: "limit", description: "Maximum number of items. Defaults to 1000.", schema: object{"type": "integer", "minimum": 1, "maximum": maxLimit}},
+		{name: "cursor", description: "The next_cursor of the previous page.", schema: stringSchema},
 	}[:2:2]
 	nodeFilters = append(
-		paging, parameter{name: "lifecycle", about: "only nodes in this state", schema: object{"type": "string", "enum": lifecycles}},
-		parameter{name: "region", about: "only nodes in this region", schema: aText},
-		parameter{name: "label", about: "only nodes with this label, KEY=VALUE", schema: aText, repeats: true},
+		paging, parameter{name: "lifecycle", description: "Return only nodes in this state.", schema: object{"type": "string", "enum": lifecycles}},
+		parameter{name: "region", description: "Return only nodes in this region.", schema: stringSchema},
+		parameter{name: "label", description: "Return only nodes with this label, given as KEY=VALUE.", schema: stringSchema, repeated: true},
 	)
 )
 
-// apiRoutes is everything that the API listener serves, in the order of the documents. What is not in it is 404. It is filled when the
-// program starts, since one of the routes shows the table itself.
+// apiRoutes is the route table of the API listener. It is set in init to avoid an initialization cycle: the OpenAPI
+// handler reads the table.
 var apiRoutes []route
 
-func init() { apiRoutes = served() }
+func init() { apiRoutes = newAPIRoutes() }
 
-// documented is what the document shows: the routes of both listeners, those that are switched off too.
-func documented() []route {
+// allRoutes returns the routes of both listeners, including optional ones.
+func allRoutes() []route {
 	return slices.Concat(apiRoutes, bootstrapRoutes(BootstrapOptions{DevTokens: true}))
 }
 
-func served() []route {
+func newAPIRoutes() []route {
 	return []route{
 		{
 			method: http.MethodGet, path: "/v1/openapi.json",
-			summary: "this document", handle: openAPI,
-			gives: map[int]any{http.StatusOK: map[string]any{}},
+			summary: "Get this OpenAPI document", handle: openAPI,
+			responses: map[int]any{http.StatusOK: map[string]any{}},
 		},
 		{
 			method: http.MethodGet, path: "/v1/system/live",
-			summary: "whether the process answers", handle: live,
-			gives: map[int]any{http.StatusOK: statusBody{}},
+			summary: "Check that the process is running", handle: live,
+			responses: map[int]any{http.StatusOK: apitypes.Status{}},
 		},
 		{
 			method: http.MethodGet, path: "/v1/system/ready",
-			summary: "whether this member can serve", handle: ready,
-			gives: map[int]any{http.StatusOK: statusBody{}}, refuses: []int{http.StatusServiceUnavailable},
+			summary: "Check that this node can serve requests", handle: ready,
+			responses:   map[int]any{http.StatusOK: apitypes.Status{}},
+			extraErrors: []int{http.StatusServiceUnavailable},
 		},
 		{
 			method: http.MethodGet, path: "/v1/system/health",
-			summary: "the same as ready", handle: health,
-			gives: map[int]any{http.StatusOK: statusBody{}}, refuses: []int{http.StatusServiceUnavailable},
+			summary: "Alias of /v1/system/ready", handle: health,
+			responses:   map[int]any{http.StatusOK: apitypes.Status{}},
+			extraErrors: []int{http.StatusServiceUnavailable},
 		},
 
 		{
 			method: http.MethodGet, path: "/v1/tenants/{tenant}/.well-known/jwks.json",
-			summary: "the keys that verify a tenant's tokens", handle: keySet,
-			gives: map[int]any{http.StatusOK: keySetBody{}}, refuses: []int{http.StatusNotFound},
+			summary: "Get the public keys that verify a tenant's tokens", handle: keySet,
+			responses:   map[int]any{http.StatusOK: apitypes.KeySet{}},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/signing-keys", access: byTenant, right: "tenant.manage on the tenant",
-			summary: "the ids of a tenant's keys", handle: listKeys,
-			gives: map[int]any{http.StatusOK: keysBody{}},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/signing-keys",
+			auth: authPathTenant, perm: "tenant.manage on the tenant",
+			summary: "List the IDs of a tenant's signing keys", handle: listKeys,
+			responses: map[int]any{http.StatusOK: apitypes.Keys{}},
 		},
 		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/signing-keys", access: byTenant, right: "tenant.manage on the tenant",
-			summary: "stage a new key: it verifies and does not sign yet", handle: stageKey,
-			gives: map[int]any{http.StatusCreated: keyBody{}}, refuses: []int{http.StatusConflict},
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/signing-keys",
+			auth: authPathTenant, perm: "tenant.manage on the tenant",
+			summary: "Stage a new key, which is published but does not sign tokens until activated", handle: stageKey,
+			responses:   map[int]any{http.StatusCreated: apitypes.Key{}},
+			extraErrors: []int{http.StatusConflict},
 		},
 		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/signing-keys/{kid}/activate", access: byTenant, right: "tenant.manage on the tenant",
-			summary: "sign with a key from now on", handle: activateKey,
-			gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound},
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/signing-keys/{kid}/activate",
+			auth: authPathTenant, perm: "tenant.manage on the tenant",
+			summary: "Make a key the current signing key", handle: activateKey,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodDelete, path: "/v1/tenants/{tenant}/signing-keys/{kid}", access: byTenant, right: "tenant.manage on the tenant",
-			summary: "retire a key that does not sign", handle: retireKey,
-			gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound, http.StatusConflict},
-		},
-
-		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/rbac/policies", access: byTenant, right: "rbac.view",
-			summary: "list the policies that the caller may see: a bare list without limit and cursor", handle: listPolicies,
-			query: append(paging, parameter{name: "subject", about: "only those of this subject", schema: aText}),
-			gives: map[int]any{http.StatusOK: either{[]policyBody{}, pageOf[policyBody]{}}},
-		},
-		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/rbac/policies", access: byTenant, right: "rbac.policy.manage over the object",
-			summary: "add a policy", handle: createPolicy,
-			takes: policyBody{}, gives: map[int]any{http.StatusCreated: policyBody{}, http.StatusOK: policyBody{}},
-			refuses: []int{http.StatusConflict},
-		},
-		{
-			method: http.MethodDelete, path: "/v1/tenants/{tenant}/rbac/policies", access: byTenant, right: "rbac.policy.manage over the object",
-			summary: "remove the policy in the body", handle: deletePolicy,
-			takes: policyBody{}, gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound},
-		},
-		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/rbac/groupings", access: byTenant, right: "rbac.view",
-			summary: "list the groupings to roles that the caller may see: a bare list without limit and cursor", handle: listGroupings,
-			query: append(paging, parameter{name: "role", about: "only those to this role", schema: aText}),
-			gives: map[int]any{http.StatusOK: either{[]groupingBody{}, pageOf[groupingBody]{}}},
-		},
-		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/rbac/groupings", access: byTenant, right: "rbac.assignment.manage over every policy of the role",
-			summary: "give a role to a user", handle: createGrouping,
-			takes: groupingBody{}, gives: map[int]any{http.StatusCreated: groupingBody{}, http.StatusOK: groupingBody{}},
-			refuses: []int{http.StatusConflict},
-		},
-		{
-			method: http.MethodDelete, path: "/v1/tenants/{tenant}/rbac/groupings", access: byTenant, right: "rbac.assignment.manage over every policy of the role",
-			summary: "take the role in the body from its user", handle: deleteGrouping,
-			takes: groupingBody{}, gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound},
+			method: http.MethodDelete, path: "/v1/tenants/{tenant}/signing-keys/{kid}",
+			auth: authPathTenant, perm: "tenant.manage on the tenant",
+			summary: "Retire a key other than the current signing key", handle: retireKey,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 
 		{
-			method: http.MethodGet, path: "/v1/tenants", access: byToken, right: "tenant.manage on cluster:*",
-			summary: "list tenants", handle: listTenants,
-			query: paging, gives: map[int]any{http.StatusOK: pageOf[tenantBody]{}},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/rbac/policies",
+			auth: authPathTenant, perm: "rbac.view",
+			summary: "List visible policies (a plain array unless limit or cursor is set)", handle: listPolicies,
+			query:     append(paging, parameter{name: "subject", description: "Return only policies for this subject.", schema: stringSchema}),
+			responses: map[int]any{http.StatusOK: oneOf{[]apitypes.Policy{}, apitypes.Page[apitypes.Policy]{}}},
 		},
 		{
-			method: http.MethodPost, path: "/v1/tenants", access: byToken, right: "tenant.manage on cluster:*",
-			summary: "make a tenant with its first signing key", handle: createTenant,
-			takes: tenantRequest{}, gives: map[int]any{http.StatusCreated: tenantBody{}}, refuses: []int{http.StatusConflict},
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/rbac/policies",
+			auth: authPathTenant, perm: "rbac.policy.manage on the policy's object",
+			summary: "Add a policy", handle: createPolicy,
+			request:     apitypes.Policy{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Policy{}, http.StatusOK: apitypes.Policy{}},
+			extraErrors: []int{http.StatusConflict},
 		},
 		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}", access: byOperator, right: "tenant.manage on cluster:*",
-			summary: "show a tenant", handle: getTenant,
-			gives: map[int]any{http.StatusOK: tenantBody{}},
+			method: http.MethodDelete, path: "/v1/tenants/{tenant}/rbac/policies",
+			auth: authPathTenant, perm: "rbac.policy.manage on the policy's object",
+			summary: "Remove the policy given in the body", handle: deletePolicy,
+			request:     apitypes.Policy{},
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodDelete, path: "/v1/tenants/{tenant}", access: byOperator, right: "tenant.manage on cluster:*",
-			summary: "delete a tenant with everything in it", handle: deleteTenant,
-			gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound},
-		},
-
-		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces", access: byTenant, right: "ns.manage",
-			summary: "list the namespaces that the caller may manage", handle: listNamespaces,
-			query: paging, gives: map[int]any{http.StatusOK: pageOf[namespaceBody]{}},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/rbac/groupings",
+			auth: authPathTenant, perm: "rbac.view",
+			summary: "List visible role assignments (a plain array unless limit or cursor is set)", handle: listGroupings,
+			query:     append(paging, parameter{name: "role", description: "Return only assignments of this role.", schema: stringSchema}),
+			responses: map[int]any{http.StatusOK: oneOf{[]apitypes.Grouping{}, apitypes.Page[apitypes.Grouping]{}}},
 		},
 		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces", access: byTenant, right: "ns.manage on the namespace",
-			summary: "make a namespace", handle: createNamespace,
-			takes: namespaceRequest{}, gives: map[int]any{http.StatusCreated: namespaceBody{}},
-			refuses: []int{http.StatusNotFound, http.StatusConflict},
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/rbac/groupings",
+			auth: authPathTenant, perm: "rbac.assignment.manage on the objects of all of the role's policies",
+			summary: "Assign a role to a user", handle: createGrouping,
+			request:     apitypes.Grouping{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Grouping{}, http.StatusOK: apitypes.Grouping{}},
+			extraErrors: []int{http.StatusConflict},
 		},
 		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}", access: byTenant, right: "ns.manage on the namespace",
-			summary: "show a namespace", handle: getNamespace,
-			gives: map[int]any{http.StatusOK: namespaceBody{}}, refuses: []int{http.StatusNotFound},
-		},
-		{
-			method: http.MethodDelete, path: "/v1/tenants/{tenant}/namespaces/{namespace}", access: byTenant, right: "ns.manage on the namespace",
-			summary: "delete a namespace with everything in it", handle: deleteNamespace,
-			gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound},
-		},
-
-		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams", access: byTenant, right: "stream.manage",
-			summary: "list the streams that the caller may manage", handle: listStreams,
-			query: paging, gives: map[int]any{http.StatusOK: pageOf[streamBody]{}}, refuses: []int{http.StatusNotFound},
-		},
-		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams", access: byTenant, right: "stream.manage on the stream",
-			summary: "make a stream: 201 made, 200 it exists as asked", handle: createStream,
-			takes: streamRequest{}, gives: map[int]any{http.StatusCreated: streamBody{}, http.StatusOK: streamBody{}},
-			refuses: []int{http.StatusNotFound, http.StatusConflict},
-		},
-		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}", access: byTenant, right: "stream.manage on the stream",
-			summary: "show a stream", handle: getStream,
-			gives: map[int]any{http.StatusOK: streamBody{}}, refuses: []int{http.StatusNotFound},
-		},
-		{
-			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}", access: byTenant, right: "stream.manage on the stream",
-			summary: "change retention, consistency or delivery", handle: patchStream,
-			takes: streamPatch{}, gives: map[int]any{http.StatusOK: streamBody{}},
-			refuses: []int{http.StatusNotFound, http.StatusConflict},
-		},
-		{
-			method: http.MethodDelete, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}", access: byTenant, right: "stream.manage on the stream",
-			summary: "delete a stream with its records", handle: deleteStream,
-			gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound},
+			method: http.MethodDelete, path: "/v1/tenants/{tenant}/rbac/groupings",
+			auth: authPathTenant, perm: "rbac.assignment.manage on the objects of all of the role's policies",
+			summary: "Remove the role assignment given in the body", handle: deleteGrouping,
+			request:     apitypes.Grouping{},
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound},
 		},
 
 		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches", access: byTenant, right: "cache.manage",
-			summary: "list the caches that the caller may manage", handle: listCaches,
-			query: paging, gives: map[int]any{http.StatusOK: pageOf[cacheBody]{}}, refuses: []int{http.StatusNotFound},
+			method: http.MethodGet, path: "/v1/tenants",
+			auth: authAnyTenant, perm: "tenant.manage on cluster:*",
+			summary: "List tenants", handle: listTenants,
+			query:     paging,
+			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Tenant]{}},
 		},
 		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches", access: byTenant, right: "cache.manage on the cache",
-			summary: "register a cache: 201 made, 200 it exists as asked", handle: createCache,
-			takes: cacheRequest{}, gives: map[int]any{http.StatusCreated: cacheBody{}, http.StatusOK: cacheBody{}},
-			refuses: []int{http.StatusNotFound, http.StatusConflict},
+			method: http.MethodPost, path: "/v1/tenants",
+			auth: authAnyTenant, perm: "tenant.manage on cluster:*",
+			summary: "Create a tenant and its first signing key", handle: createTenant,
+			request:     apitypes.TenantRequest{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Tenant{}},
+			extraErrors: []int{http.StatusConflict},
 		},
 		{
-			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}", access: byTenant, right: "cache.manage on the cache",
-			summary: "show a cache", handle: getCache,
-			gives: map[int]any{http.StatusOK: cacheBody{}}, refuses: []int{http.StatusNotFound},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}",
+			auth: authOperator, perm: "tenant.manage on cluster:*",
+			summary: "Get a tenant", handle: getTenant,
+			responses: map[int]any{http.StatusOK: apitypes.Tenant{}},
 		},
 		{
-			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}", access: byTenant, right: "cache.manage on the cache",
-			summary: "change the display name", handle: patchCache,
-			takes: cachePatch{}, gives: map[int]any{http.StatusOK: cacheBody{}}, refuses: []int{http.StatusNotFound},
-		},
-		{
-			method: http.MethodDelete, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}", access: byTenant, right: "cache.manage on the cache",
-			summary: "delete a cache", handle: deleteCache,
-			gives: map[int]any{http.StatusNoContent: nil}, refuses: []int{http.StatusNotFound},
-		},
-		{
-			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/resources", access: byTenant, right: "stream.manage or cache.manage on each item",
-			summary: "make up to 256 streams and caches, all or none: 201 when any was made", handle: createResources,
-			takes: resourcesRequest{}, gives: map[int]any{http.StatusCreated: resourcesBody{}, http.StatusOK: resourcesBody{}},
-			refuses: []int{http.StatusNotFound, http.StatusConflict},
+			method: http.MethodDelete, path: "/v1/tenants/{tenant}",
+			auth: authOperator, perm: "tenant.manage on cluster:*",
+			summary: "Delete a tenant and all of its resources", handle: deleteTenant,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound},
 		},
 
 		{
-			method: http.MethodGet, path: "/v1/nodes", access: byToken, right: "node.view on cluster:*",
-			summary: "list nodes", handle: listNodes,
-			query: nodeFilters, gives: map[int]any{http.StatusOK: pageOf[placedNode]{}},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces",
+			auth: authPathTenant, perm: "ns.manage",
+			summary: "List the namespaces that the caller may manage", handle: listNamespaces,
+			query:     paging,
+			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Namespace]{}},
 		},
 		{
-			method: http.MethodGet, path: "/v1/nodes/{node}", access: byToken, right: "node.view on cluster:*",
-			summary: "show a node", handle: getNode,
-			gives: map[int]any{http.StatusOK: placedNode{}}, refuses: []int{http.StatusNotFound},
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces",
+			auth: authPathTenant, perm: "ns.manage on the namespace",
+			summary: "Create a namespace", handle: createNamespace,
+			request:     apitypes.NamespaceRequest{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Namespace{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
-			method: http.MethodGet, path: "/v1/regions", access: byToken, right: "node.view on cluster:*",
-			summary: "list the regions that nodes stand in", handle: listRegions,
-			gives: map[int]any{http.StatusOK: regionsBody{}},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}",
+			auth: authPathTenant, perm: "ns.manage on the namespace",
+			summary: "Get a namespace", handle: getNamespace,
+			responses:   map[int]any{http.StatusOK: apitypes.Namespace{}},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodGet, path: "/v1/fleet/features", access: byToken, right: "node.view on cluster:*",
-			summary: "what every serving node speaks, and what was finalized", handle: getFeatures,
-			gives: map[int]any{http.StatusOK: featuresBody{}},
-		},
-		{
-			method: http.MethodPost, path: "/v1/fleet/features/{feature}/finalize", access: byToken, right: "node.manage on cluster:*",
-			summary: "refused: no node of this release has a feature to finalize", handle: finalizeFeature,
-			query: []parameter{{name: "dry_run", about: "look and change nothing", schema: aFlag}}, refuses: []int{http.StatusNotFound},
+			method: http.MethodDelete, path: "/v1/tenants/{tenant}/namespaces/{namespace}",
+			auth: authPathTenant, perm: "ns.manage on the namespace",
+			summary: "Delete a namespace and all of its resources", handle: deleteNamespace,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound},
 		},
 
 		{
-			method: http.MethodGet, path: "/v1/shard-assignments", access: byToken, right: "node.view on cluster:*",
-			summary: "list which node leads and holds each shard", handle: listAssignments,
-			query: append(paging, parameter{name: "leader", about: "only those that this node leads", schema: aText}),
-			gives: map[int]any{http.StatusOK: pageOf[assignmentBody]{}},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams",
+			auth: authPathTenant, perm: "stream.manage",
+			summary: "List the streams that the caller may manage", handle: listStreams,
+			query:       paging,
+			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.Stream]{}},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodGet, path: "/v1/shard-moves", access: byToken, right: "node.view on cluster:*",
-			summary: "the moves under way, of which there are none on one node", handle: listMoves,
-			gives: map[int]any{http.StatusOK: movesBody{}},
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Create a stream (200 if an identical stream exists)", handle: createStream,
+			request:     apitypes.StreamRequest{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Stream{}, http.StatusOK: apitypes.Stream{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
-			method: http.MethodPost, path: "/v1/shard-moves", access: byToken, right: "node.manage on cluster:*",
-			summary: "refused: the nodes of this release do not hand shards to each other", handle: startMove,
-			takes: moveRequest{}, refuses: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Get a stream", handle: getStream,
+			responses:   map[int]any{http.StatusOK: apitypes.Stream{}},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodDelete, path: "/v1/shard-moves/{owner}/{namespace}/{stream}/{shard}", access: byToken, right: "node.manage on cluster:*",
-			summary: "refused: no shard moves", handle: cancelMove,
-			query:   []parameter{{name: "kind", about: "what holds the shard; default stream", schema: aKind}},
-			refuses: []int{http.StatusNotFound, http.StatusConflict},
+			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Update a stream's retention, consistency or delivery", handle: patchStream,
+			request:     apitypes.StreamPatch{},
+			responses:   map[int]any{http.StatusOK: apitypes.Stream{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
-			method: http.MethodGet, path: "/v1/placement/plan", access: byToken, right: "node.view on cluster:*",
-			summary: "the shards that want something done; those of a node that is not live wait for it", handle: getPlan,
-			query: paging, gives: map[int]any{http.StatusOK: pageOf[plannedBody]{}},
+			method: http.MethodDelete, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}",
+			auth: authPathTenant, perm: "stream.manage on the stream",
+			summary: "Delete a stream and its records", handle: deleteStream,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound},
+		},
+
+		{
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches",
+			auth: authPathTenant, perm: "cache.manage",
+			summary: "List the caches that the caller may manage", handle: listCaches,
+			query:       paging,
+			responses:   map[int]any{http.StatusOK: apitypes.Page[apitypes.Cache]{}},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodGet, path: "/v1/placement/replication", access: byToken, right: "node.view on cluster:*",
-			summary: "the replicas of each shard", handle: getReplication,
-			query: append(paging, parameter{name: "under_replicated", about: "true: only shards that lack a replica", schema: aFlag}),
-			gives: map[int]any{http.StatusOK: replicationPage{}},
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches",
+			auth: authPathTenant, perm: "cache.manage on the cache",
+			summary: "Create a cache (200 if an identical cache exists)", handle: createCache,
+			request:     apitypes.CacheRequest{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Cache{}, http.StatusOK: apitypes.Cache{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
-			method: http.MethodPost, path: "/v1/placement/pause", access: byToken, right: "node.manage on cluster:*",
-			summary: "leave every shard where it is", handle: pausePlacement,
-			gives: map[int]any{http.StatusOK: pausedBody{}},
+			method: http.MethodGet, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}",
+			auth: authPathTenant, perm: "cache.manage on the cache",
+			summary: "Get a cache", handle: getCache,
+			responses:   map[int]any{http.StatusOK: apitypes.Cache{}},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodPost, path: "/v1/placement/resume", access: byToken, right: "node.manage on cluster:*",
-			summary: "end a pause", handle: resumePlacement,
-			gives: map[int]any{http.StatusOK: pausedBody{}},
+			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}",
+			auth: authPathTenant, perm: "cache.manage on the cache",
+			summary: "Update a cache's display name", handle: patchCache,
+			request:     apitypes.CachePatch{},
+			responses:   map[int]any{http.StatusOK: apitypes.Cache{}},
+			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodPost, path: "/v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}", access: byToken, right: "node.manage on cluster:*",
-			summary: "refused: not_stranded, or unavailable while the node that holds the shard is not live", handle: abandonShard,
-			query:   []parameter{{name: "kind", about: "what holds the shard; default stream", schema: aKind}},
-			refuses: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
+			method: http.MethodDelete, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}",
+			auth: authPathTenant, perm: "cache.manage on the cache",
+			summary: "Delete a cache", handle: deleteCache,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound},
+		},
+		{
+			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/resources",
+			auth: authPathTenant, perm: "stream.manage or cache.manage on each item",
+			summary: "Create up to 256 streams and caches atomically (200 if all already exist)", handle: createResources,
+			request:     apitypes.ResourcesRequest{},
+			responses:   map[int]any{http.StatusCreated: apitypes.Resources{}, http.StatusOK: apitypes.Resources{}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+
+		{
+			method: http.MethodGet, path: "/v1/nodes",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List nodes", handle: listNodes,
+			query:     nodeFilters,
+			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.PlacedNode]{}},
+		},
+		{
+			method: http.MethodGet, path: "/v1/nodes/{node}",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "Get a node", handle: getNode,
+			responses:   map[int]any{http.StatusOK: apitypes.PlacedNode{}},
+			extraErrors: []int{http.StatusNotFound},
+		},
+		{
+			method: http.MethodGet, path: "/v1/regions",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List the regions that contain nodes", handle: listRegions,
+			responses: map[int]any{http.StatusOK: apitypes.Regions{}},
+		},
+		{
+			method: http.MethodGet, path: "/v1/fleet/features",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List supported and finalized features", handle: getFeatures,
+			responses: map[int]any{http.StatusOK: apitypes.Features{}},
+		},
+		{
+			method: http.MethodPost, path: "/v1/fleet/features/{feature}/finalize",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Finalize a feature (always fails: this release has no features)", handle: finalizeFeature,
+			query:       []parameter{{name: "dry_run", description: "Validate the request without applying it.", schema: boolSchema}},
+			extraErrors: []int{http.StatusNotFound},
+		},
+
+		{
+			method: http.MethodGet, path: "/v1/shard-assignments",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List the leader and replicas of each shard", handle: listAssignments,
+			query:     append(paging, parameter{name: "leader", description: "Return only shards led by this node.", schema: stringSchema}),
+			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Assignment]{}},
+		},
+		{
+			method: http.MethodGet, path: "/v1/shard-moves",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List shard moves in progress (always empty in this release)", handle: listMoves,
+			responses: map[int]any{http.StatusOK: apitypes.Moves{}},
+		},
+		{
+			method: http.MethodPost, path: "/v1/shard-moves",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Move a shard to another node (not supported yet)", handle: startMove,
+			request:     apitypes.MoveRequest{},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
+		},
+		{
+			method: http.MethodDelete, path: "/v1/shard-moves/{owner}/{namespace}/{stream}/{shard}",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Cancel a shard move (not supported yet)", handle: cancelMove,
+			query:       []parameter{{name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.", schema: kindSchema}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+		{
+			method: http.MethodGet, path: "/v1/placement/plan",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List shards with a pending placement action", handle: getPlan,
+			query:     paging,
+			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.PlanEntry]{}},
+		},
+		{
+			method: http.MethodGet, path: "/v1/placement/replication",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List the replication status of each shard", handle: getReplication,
+			query:     append(paging, parameter{name: "under_replicated", description: "Return only under-replicated shards.", schema: boolSchema}),
+			responses: map[int]any{http.StatusOK: apitypes.ReplicationPage{}},
+		},
+		{
+			method: http.MethodPost, path: "/v1/placement/pause",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Pause automatic shard placement", handle: pausePlacement,
+			responses: map[int]any{http.StatusOK: apitypes.Paused{}},
+		},
+		{
+			method: http.MethodPost, path: "/v1/placement/resume",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Resume automatic shard placement", handle: resumePlacement,
+			responses: map[int]any{http.StatusOK: apitypes.Paused{}},
+		},
+		{
+			method: http.MethodPost, path: "/v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Abandon a shard whose node is lost (not supported yet)", handle: abandonShard,
+			query:       []parameter{{name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.", schema: kindSchema}},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
 		},
 	}
 }
 
-// bootstrapPrefix begins the paths of the bootstrap listener.
+// bootstrapPrefix is the path prefix of all bootstrap routes.
 const bootstrapPrefix = "/internal/bootstrap/"
 
-// bootstrapRoutes is what the bootstrap listener serves.
+// bootstrapRoutes returns the route table of the bootstrap listener.
 func bootstrapRoutes(o BootstrapOptions) []route {
 	routes := []route{{
 		method: http.MethodPost, path: bootstrapPrefix + "tenants/{tenant}/initialize",
-		summary: "give a tenant its first key and its first administrators, once", handle: initializeTenant,
-		takes: initializeRequest{}, gives: map[int]any{http.StatusOK: initializedBody{}}, refuses: []int{http.StatusUnauthorized, http.StatusNotFound, http.StatusConflict},
+		summary: "Initialize a tenant with its first signing key and administrators", handle: initializeTenant,
+		request:     apitypes.InitializeRequest{},
+		responses:   map[int]any{http.StatusOK: apitypes.Initialized{}},
+		extraErrors: []int{http.StatusUnauthorized, http.StatusNotFound, http.StatusConflict},
 	}}
 	if o.DevTokens {
 		routes = append(routes, route{
-			method: http.MethodPost, path: bootstrapPrefix + "tenants/{tenant}/dev-token", summary: "mint a development token", handle: devToken,
-			takes: devTokenRequest{}, gives: map[int]any{http.StatusOK: tokenBody{}},
-			refuses: []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound},
+			method: http.MethodPost, path: bootstrapPrefix + "tenants/{tenant}/dev-token",
+			summary: "Issue a development token", handle: devToken,
+			request:     apitypes.DevTokenRequest{},
+			responses:   map[int]any{http.StatusOK: apitypes.Token{}},
+			extraErrors: []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound},
 		})
 	}
 	return routes

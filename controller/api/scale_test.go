@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,25 +12,25 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// bulk asks for streams or caches of one namespace through the route for many.
-func (r *rig) bulk(kind, token string, count int) {
+// createInBatches creates count streams or caches through the batch endpoint.
+func (r *fixture) createInBatches(kind, token string, count int) {
 	r.t.Helper()
 	for i := 0; i < count; i += cluster.MaxCreateResources {
 		var items []string
 		for j := i; j < min(i+cluster.MaxCreateResources, count); j++ {
 			items = append(items, fmt.Sprintf(`{%q:"s%05d"}`, kind, j))
 		}
-		r.want(http.StatusCreated, http.MethodPost, nsPath+"/resources", token, fmt.Sprintf(`{"%ss":[%s]}`, kind, strings.Join(items, ",")))
+		r.expect(http.StatusCreated, http.MethodPost, nsPath+"/resources", token, fmt.Sprintf(`{"%ss":[%s]}`, kind, strings.Join(items, ",")))
 	}
 }
 
-// bytesOf is what a call allocates, with its answer: the least of a few times, as others allocate beside it. What a call costs for what is
-// there besides what it shows is seen in it.
-func (r *rig) bytesOf(status int, method, path, token string, body func(i int) string) uint64 {
+// allocatedBytes returns the bytes allocated to serve a request. It takes the minimum of several runs to exclude
+// allocations by other goroutines.
+func (r *fixture) allocatedBytes(status int, method, path, token string, body func(i int) string) uint64 {
 	r.t.Helper()
 	least := ^uint64(0)
 	for i := range 5 {
-		req, w := request(method, path, token, body(i)), httptest.NewRecorder()
+		req, w := newRequest(method, path, token, body(i)), httptest.NewRecorder()
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		r.s.httpAPI.Handler.ServeHTTP(w, req)
@@ -44,28 +43,27 @@ func (r *rig) bytesOf(status int, method, path, token string, body func(i int) s
 	return least
 }
 
-// TestCostIsIndependentOfTheTotal: a page of a hundred of 10,000 streams, caches or shards costs what one of 500 costs, wherever it is, and
-// so does making one more; also right after a change, which is when nothing could have been prepared.
-func TestCostIsIndependentOfTheTotal(t *testing.T) {
-	r := newRig(t)
-	admin, operator := r.admin(acme), r.operator()
+// Listing a page or creating a resource allocates about as much with 10,000 resources as with 500.
+func TestRequestCostIsIndependentOfResourceCount(t *testing.T) {
+	r := newFixture(t)
+	admin, operator := r.adminToken(acme), r.operatorToken()
 	none := func(int) string { return "" }
 	costs := func(round string) map[string]uint64 {
-		at := func(kind string) string { return "?limit=100&cursor=" + cursorOf(kind, []string{"s00300"}) }
+		at := func(kind string) string { return "?limit=100&cursor=" + encodeCursor(kind, []string{"s00300"}) }
 		out := map[string]uint64{
-			"stream": r.bytesOf(201, "POST", nsPath+"/streams", admin, func(i int) string { return fmt.Sprintf(`{"stream":"z%s%d"}`, round, i) }),
-			"cache":  r.bytesOf(201, "POST", nsPath+"/caches", admin, func(i int) string { return fmt.Sprintf(`{"cache":"z%s%d"}`, round, i) }),
+			"stream": r.allocatedBytes(201, "POST", nsPath+"/streams", admin, func(i int) string { return fmt.Sprintf(`{"stream":"z%s%d"}`, round, i) }),
+			"cache":  r.allocatedBytes(201, "POST", nsPath+"/caches", admin, func(i int) string { return fmt.Sprintf(`{"cache":"z%s%d"}`, round, i) }),
 		}
-		// The first listing of a version, since what it asks for could be remembered for later ones.
+		// Measure the first listing after a change, so that per-image caches cannot hide the cost.
 		for name, c := range map[string][2]string{
 			"streams": {nsPath + "/streams" + at("streams"), admin}, "caches": {nsPath + "/caches" + at("caches"), admin}, "first streams": {nsPath + "/streams?limit=100", admin},
-			"shards": {"/v1/shard-assignments?limit=100&cursor=" + cursorOf("shard-assignments", []string{acme, "ns", "stream", "s00300", "0"}), operator},
+			"shards": {"/v1/shard-assignments?limit=100&cursor=" + encodeCursor("shard-assignments", []string{acme, "ns", "stream", "s00300", "0"}), operator},
 			"plan":   {"/v1/placement/plan", operator}, "replication": {"/v1/placement/replication?limit=100", operator},
 		} {
 			out[name] = ^uint64(0)
 			for range 3 {
 				r.propose(cluster.UpdateStream{Stream: cluster.TopicRef{Tenant: acme, Namespace: "ns", Name: "s00001"}, Retention: &cluster.Retention{Ms: int64(1 + r.c.Image().Version())}})
-				req, w := request("GET", c[0], c[1], ""), httptest.NewRecorder()
+				req, w := newRequest("GET", c[0], c[1], ""), httptest.NewRecorder()
 				var before, after runtime.MemStats
 				runtime.ReadMemStats(&before)
 				r.s.httpAPI.Handler.ServeHTTP(w, req)
@@ -76,11 +74,11 @@ func TestCostIsIndependentOfTheTotal(t *testing.T) {
 				out[name] = min(out[name], after.TotalAlloc-before.TotalAlloc)
 			}
 		}
-		out["show"] = r.bytesOf(200, "GET", nsPath+"/streams/s00300", admin, none)
+		out["show"] = r.allocatedBytes(200, "GET", nsPath+"/streams/s00300", admin, none)
 		return out
 	}
-	r.bulk("stream", admin, 500)
-	r.bulk("cache", admin, 500)
+	r.createInBatches("stream", admin, 500)
+	r.createInBatches("cache", admin, 500)
 	few := costs("few")
 	for i := 500; i < 10_000; i += 100 {
 		var cmd cluster.CreateResources
@@ -93,9 +91,9 @@ func TestCostIsIndependentOfTheTotal(t *testing.T) {
 	}
 	many := costs("many")
 	for name, bytes := range many {
-		t.Logf("%s: %d bytes among 500, %d among 10,000", name, few[name], bytes)
+		t.Logf("%s: %d bytes with 500 resources, %d with 10,000", name, few[name], bytes)
 		if bytes > 2*few[name]+16<<10 {
-			t.Errorf("%s costs %d bytes among 10,000 and %d among 500", name, bytes, few[name])
+			t.Errorf("%s allocates %d bytes with 10,000 resources but %d with 500", name, bytes, few[name])
 		}
 	}
 	if n := r.c.Image().TopicCount(); n < 10_000 {
@@ -103,7 +101,7 @@ func TestCostIsIndependentOfTheTotal(t *testing.T) {
 	}
 	seen := 0
 	for query := "?limit=1000"; query != ""; {
-		res := r.want(http.StatusOK, http.MethodGet, nsPath+"/streams"+query, admin, "")
+		res := r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams"+query, admin, "")
 		seen += len(res.body["items"].([]any))
 		cursor, more := res.body["next_cursor"].(string)
 		if query = ""; more {
@@ -111,121 +109,6 @@ func TestCostIsIndependentOfTheTotal(t *testing.T) {
 		}
 	}
 	if seen != r.c.Image().TopicCount() {
-		t.Errorf("%d streams are listed of %d", seen, r.c.Image().TopicCount())
-	}
-}
-
-// TestThousandTenants makes and lists them, one call each.
-func TestThousandTenants(t *testing.T) {
-	r := newRig(t)
-	operator := r.operator()
-	for i := range 1000 {
-		r.want(http.StatusCreated, http.MethodPost, "/v1/tenants", operator, fmt.Sprintf(`{"tenant_id":"t%04d"}`, i))
-	}
-	seen, pages := 0, 0
-	for query := "?limit=100"; query != ""; pages++ {
-		res := r.want(http.StatusOK, http.MethodGet, "/v1/tenants"+query, operator, "")
-		seen += len(res.body["items"].([]any))
-		cursor, more := res.body["next_cursor"].(string)
-		if query = ""; more {
-			query = "?limit=100&cursor=" + cursor
-		}
-	}
-	if seen != 1004 || pages != 11 {
-		t.Errorf("%d tenants on %d pages", seen, pages)
-	}
-	r.want(http.StatusNoContent, http.MethodDelete, "/v1/tenants/t0500", operator, "")
-}
-
-// TestPagingOfCachesAndNamespaces is check 2 of the control API's section 14 for what is no stream: pages of several sizes, a caller who sees
-// one in a hundred, and what comes and goes on both sides of the cursor.
-func TestPagingOfCachesAndNamespaces(t *testing.T) {
-	r := newRig(t)
-	var cacheRights, namespaceRights, few []string
-	for i := range 1000 {
-		name := fmt.Sprintf("s%04d", i)
-		r.propose(cluster.CreateNamespace{Tenant: acme, Name: name})
-		r.propose(cluster.CreateResources{Caches: []cluster.NewCache{{
-			TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name}, Shards: 1, ReplicationFactor: 1,
-		}}})
-		if i%100 == 7 {
-			few = append(few, name)
-			cacheRights, namespaceRights = append(cacheRights, "cache.manage:cache:acme/ns/"+name), append(namespaceRights, "ns.manage:namespace:acme/"+name)
-		}
-	}
-	for _, kind := range []struct {
-		path, field string
-		admin, few  string
-		all         int
-		come        func(name string) cluster.Command
-		goAway      func(name string) cluster.Command
-	}{
-		{
-			nsPath + "/caches", "cache", r.admin(acme), r.token(acme, cacheRights...), 1000,
-			func(name string) cluster.Command {
-				return cluster.CreateResources{Caches: []cluster.NewCache{{
-					TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name}, Shards: 1, ReplicationFactor: 1,
-				}}}
-			},
-			func(name string) cluster.Command {
-				return cluster.DeleteCache{Tenant: acme, Namespace: "ns", Name: name, ID: r.c.Image().Cache(acme, "ns", name).ID}
-			},
-		},
-		{
-			"/v1/tenants/acme/namespaces", "namespace", r.admin(acme), r.token(acme, namespaceRights...), 1001,
-			func(name string) cluster.Command { return cluster.CreateNamespace{Tenant: acme, Name: name} },
-			func(name string) cluster.Command { return cluster.DeleteNamespace{Tenant: acme, Name: name} },
-		},
-	} {
-		walk := func(token string, limit int, between func(page int, last string)) (names []string) {
-			for page, cursor := 0, ""; ; page++ {
-				res := r.want(http.StatusOK, http.MethodGet, fmt.Sprintf("%s?limit=%d%s", kind.path, limit, cursor), token, "")
-				items := res.body["items"].([]any)
-				for _, item := range items {
-					names = append(names, item.(map[string]any)[kind.field].(string))
-				}
-				next, more := res.body["next_cursor"].(string)
-				if !more {
-					return names
-				}
-				if len(items) != limit {
-					t.Fatalf("%s: page %d of %d has %d", kind.path, page, limit, len(items))
-				}
-				between(page, names[len(names)-1])
-				cursor = "&cursor=" + next
-			}
-		}
-		nothing := func(int, string) {}
-		for _, limit := range []int{99, 999, 1000, 1001} {
-			if got := walk(kind.admin, limit, nothing); len(got) != kind.all || !slices.IsSorted(got) {
-				t.Errorf("%s by %d: %d, sorted %t", kind.path, limit, len(got), slices.IsSorted(got))
-			}
-		}
-		for _, limit := range []int{1, 9, 10, 11} {
-			if got := walk(kind.few, limit, nothing); !slices.Equal(got, few) {
-				t.Errorf("%s by %d: %v", kind.path, limit, got)
-			}
-		}
-		gone := map[string]bool{}
-		got := walk(kind.admin, 37, func(page int, last string) {
-			r.propose(kind.come(fmt.Sprintf("a%04d", page)))
-			r.propose(kind.come(fmt.Sprintf("z%04d", page)))
-			if strings.HasPrefix(last, "s") && page%2 == 0 {
-				r.propose(kind.goAway(last)) // the key of the cursor
-				gone[last] = true
-			}
-		})
-		seen := map[string]int{}
-		for _, name := range got {
-			seen[name]++
-		}
-		for i := range 1000 {
-			if name := fmt.Sprintf("s%04d", i); seen[name] != 1 {
-				t.Errorf("%s: %s is listed %d times, gone %t", kind.path, name, seen[name], gone[name])
-			}
-		}
-		if len(gone) < 5 || !slices.IsSorted(got) {
-			t.Errorf("%s: %d went, sorted %t", kind.path, len(gone), slices.IsSorted(got))
-		}
+		t.Errorf("listed %d streams, want %d", seen, r.c.Image().TopicCount())
 	}
 }

@@ -1,19 +1,18 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -22,53 +21,61 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// ErrServerClosed is what Serve returns after Close.
-var ErrServerClosed = errors.New("api: closed")
+// ErrServerClosed is returned by Serve and ServeBootstrap after Close.
+var ErrServerClosed = errors.New("api: server closed")
 
-// What a client that is slow or sends nothing can hold.
+// Limits on the resources that slow or idle clients can hold.
 const (
-	headerTimeout  = 10 * time.Second
-	readTimeout    = 30 * time.Second
-	answerTimeout  = time.Minute
-	idleTimeout    = 2 * time.Minute
-	maxHeaderBytes = 32 << 10
-	bodyTimeout    = 10 * time.Second // for a body to arrive, from when it is read
+	headerTimeout   = 10 * time.Second
+	readTimeout     = 30 * time.Second
+	responseTimeout = time.Minute
+	idleTimeout     = 2 * time.Minute
+	maxHeaderBytes  = 32 << 10
+	bodyTimeout     = 10 * time.Second // measured from the start of the body read
 
-	// Bodies that are read at once, in all and of one caller, by its account and by its address; more wait. So somebody whose bodies do not
-	// arrive keeps none of the others from being read.
+	// Limits on concurrent body reads: in total, per principal and per IP address. Further requests wait. The
+	// per-client limits keep one stalled client from blocking the others.
 	maxReads           = 256
-	maxReadsPerAccount = 16 // those that are worked on among them
+	maxReadsPerAccount = 16 // includes requests that are being processed
 	maxReadsPerAddress = 32
-	maxWork            = 64 // bodies that are worked on at once, until the call has its answer; more wait
+	maxWorkers         = 64 // requests with a body that are processed concurrently
 )
 
-// Server answers the REST API and the bootstrap listener. New starts nothing; Serve and ServeBootstrap answer until Close.
+// Server serves the REST API and the bootstrap endpoints.
 type Server struct {
-	opts      Options
-	logger    *zap.Logger
-	peerLog   *zap.Logger // sampled: for what a client can cause at will
-	metrics   *metrics
-	api       *router
-	bootstrap *router
-	reads     chan struct{} // one taken for each body that is read
-	readers   *shares       // by account: who reads a body or works on it
-	addresses *shares       // by address: who reads a body
-	work      chan struct{} // one taken for each body that is worked on
-	draining  atomic.Bool
-	ready     readiness
+	opts         Options
+	logger       *zap.Logger
+	peerLog      *zap.Logger // sampled, for messages that clients can trigger
+	metrics      *metrics
+	api          *router
+	bootstrap    *router
+	readSlots    chan struct{}   // semaphore for body reads
+	accountSlots *keyedSemaphore // per principal: bodies being read or processed
+	addressSlots *keyedSemaphore // per IP address: bodies being read
+	workerSlots  chan struct{}   // semaphore for processing requests with a body
+	draining     atomic.Bool
+	ready        readinessCache
 
 	httpAPI, httpBootstrap *http.Server
 }
 
-// New makes a server.
+// New returns a Server. It starts no goroutines; call Serve and ServeBootstrap to handle requests.
 func New(opts Options) (*Server, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
 	s := &Server{
-		opts: opts, logger: opts.Logger.Named("api"), peerLog: sampled(opts.Logger.Named("api")), metrics: newMetrics(opts.Registerer),
-		api: newRouter(apiRoutes), bootstrap: newRouter(bootstrapRoutes(opts.Bootstrap)), reads: make(chan struct{}, maxReads), readers: newShares(maxReadsPerAccount), addresses: newShares(maxReadsPerAddress), work: make(chan struct{}, maxWork),
+		opts:         opts,
+		logger:       opts.Logger.Named("api"),
+		peerLog:      sampled(opts.Logger.Named("api")),
+		metrics:      newMetrics(opts.Registerer),
+		api:          newRouter(apiRoutes),
+		bootstrap:    newRouter(bootstrapRoutes(opts.Bootstrap)),
+		readSlots:    make(chan struct{}, maxReads),
+		accountSlots: newKeyedSemaphore(maxReadsPerAccount),
+		addressSlots: newKeyedSemaphore(maxReadsPerAddress),
+		workerSlots:  make(chan struct{}, maxWorkers),
 	}
 	s.httpAPI = s.newHTTP(s.api)
 	s.httpBootstrap = s.newHTTP(s.bootstrap)
@@ -81,25 +88,26 @@ func New(opts Options) (*Server, error) {
 	return s, nil
 }
 
-// sampled passes on the first few entries of one message in a second, and a trickle of the rest.
+// sampled returns a logger that writes the first 5 entries per message each second and every 1000th after that.
 func sampled(l *zap.Logger) *zap.Logger {
 	return l.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 		return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
 	}))
 }
 
+// newHTTP returns an HTTP/1.1 server for the routes of t.
 func (s *Server) newHTTP(t *router) *http.Server {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	return &http.Server{
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(t, w, r) }),
-		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: answerTimeout, IdleTimeout: idleTimeout,
+		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeaderBytes, Protocols: protocols, DisableGeneralOptionsHandler: true,
 		ErrorLog: zap.NewStdLog(s.logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
 	}
 }
 
-// Serve answers the API on ln, over TLS when it is configured, and returns ErrServerClosed after Close.
+// Serve serves the API on ln, using TLS if configured. It returns ErrServerClosed after Close.
 func (s *Server) Serve(ln net.Listener) error {
 	ln = limitListener(ln, s.opts.MaxConnections, s.opts.MaxConnectionsPerAddress)
 	if s.httpAPI.TLSConfig != nil {
@@ -108,7 +116,7 @@ func (s *Server) Serve(ln net.Listener) error {
 	return closedError(s.httpAPI.Serve(ln))
 }
 
-// ServeBootstrap answers the bootstrap routes on ln, which must not be reachable from other machines.
+// ServeBootstrap serves the bootstrap routes on ln, which must not be reachable by untrusted hosts.
 func (s *Server) ServeBootstrap(ln net.Listener) error {
 	ln = limitListener(ln, s.opts.MaxConnections, s.opts.MaxConnectionsPerAddress)
 	if s.httpBootstrap.TLSConfig != nil {
@@ -117,6 +125,7 @@ func (s *Server) ServeBootstrap(ln net.Listener) error {
 	return closedError(s.httpBootstrap.Serve(ln))
 }
 
+// closedError translates http.ErrServerClosed to ErrServerClosed.
 func closedError(err error) error {
 	if errors.Is(err, http.ErrServerClosed) {
 		return ErrServerClosed
@@ -124,11 +133,11 @@ func closedError(err error) error {
 	return err
 }
 
-// Drain makes readiness fall, so that callers look for another member. Calls are still answered.
+// Drain makes the readiness probe fail so that clients move to another node. Requests are still served.
 func (s *Server) Drain() { s.draining.Store(true) }
 
-// Close stops listening, waits for the calls that run, and when ctx ends cuts them off. It returns nil when none was. It may be called
-// again.
+// Close stops the listeners and waits for in-flight requests. If ctx is done first, it aborts them and returns an
+// error. Close may be called more than once.
 func (s *Server) Close(ctx context.Context) error {
 	s.Drain()
 	var errs [2]error
@@ -136,7 +145,7 @@ func (s *Server) Close(ctx context.Context) error {
 	for i, h := range []*http.Server{s.httpAPI, s.httpBootstrap} {
 		wg.Go(func() {
 			if errs[i] = h.Shutdown(ctx); errs[i] != nil {
-				errs[i] = fmt.Errorf("api: calls were cut off: %w", errors.Join(errs[i], h.Close()))
+				errs[i] = fmt.Errorf("api: aborted in-flight requests: %w", errors.Join(errs[i], h.Close()))
 			}
 		})
 	}
@@ -144,24 +153,24 @@ func (s *Server) Close(ctx context.Context) error {
 	return errors.Join(errs[:]...)
 }
 
-// call is one request on its way.
+// call holds the state of one in-flight API request.
 type call struct {
 	server   *Server
 	route    *route
-	params   map[string]string // by the names in the route's path
+	params   map[string]string // path parameters
 	request  *http.Request
 	writer   http.ResponseWriter
-	ctx      context.Context //nolint:containedctx // of this request alone: for what is waited for before the log is
-	image    *cluster.Image  // as it was when the caller was known, with the tenant in the path if the call is its own; newer once a body was read
-	identity *auth.Identity  // nil on open routes
-	releases []func()        // give back what the call took
+	ctx      context.Context //nolint:containedctx // request-scoped; limits waits before the proposal
+	image    *cluster.Image  // loaded after authentication and refreshed by readBody
+	identity *auth.Identity  // nil on unauthenticated routes
+	releases []func()        // release the slots that the call holds
 }
 
-// hold notes what is to be given back at the end of the call.
-func (c *call) hold(release func()) { c.releases = append(c.releases, release) }
+// deferRelease registers release to run when the handler returns.
+func (c *call) deferRelease(release func()) { c.releases = append(c.releases, release) }
 
-// giveBack gives back what was taken since there were so many.
-func (c *call) giveBack(since int) {
+// releaseFrom runs and removes c.releases[since:], in reverse order.
+func (c *call) releaseFrom(since int) {
 	for len(c.releases) > since {
 		last := len(c.releases) - 1
 		c.releases[last]()
@@ -169,25 +178,7 @@ func (c *call) giveBack(since int) {
 	}
 }
 
-// answer is what a call returns: a status, and what goes out as JSON; nil: nothing does.
-type answer struct {
-	status int
-	body   any
-}
-
-func ok(body any) answer      { return answer{http.StatusOK, body} }
-func created(body any) answer { return answer{http.StatusCreated, body} }
-func done() answer            { return answer{status: http.StatusNoContent} }
-
-// made answers a creation; there: it was like that already.
-func made(body any, there bool) answer {
-	if there {
-		return ok(body)
-	}
-	return created(body)
-}
-
-// serve answers one request.
+// serve routes and handles one request, writes the response and records metrics.
 func (s *Server) serve(t *router, w http.ResponseWriter, r *http.Request) {
 	began := s.opts.Now()
 	s.metrics.inFlight.Inc()
@@ -196,16 +187,16 @@ func (s *Server) serve(t *router, w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	template := noRoute
 	rt, params, methods, err := t.find(r)
-	var a answer
+	var a response
 	if err == nil {
 		template = rt.path
 		c := &call{server: s, route: rt, params: params, request: r, writer: w, ctx: ctx}
-		a, err = s.answer(c)
+		a, err = s.dispatch(c)
 	}
 	if err != nil {
-		e := refusalOf(err)
+		e := toAPIError(err)
 		if e.status >= http.StatusInternalServerError {
-			s.peerLog.Warn("call failed", zap.String("method", r.Method), zap.String("route", template), zap.Int("status", e.status), zap.Error(err))
+			s.peerLog.Warn("request failed", zap.String("method", r.Method), zap.String("route", template), zap.Int("status", e.status), zap.Error(err))
 		}
 		if methods != nil {
 			w.Header().Set("Allow", strings.Join(methods, ", "))
@@ -213,12 +204,13 @@ func (s *Server) serve(t *router, w http.ResponseWriter, r *http.Request) {
 		if e.status == http.StatusUnauthorized {
 			w.Header().Set("WWW-Authenticate", "Bearer")
 		}
-		a = answer{e.status, errorBody{Code: e.code, Message: e.message, Index: indexOf(e)}}
+		a = response{e.status, apitypes.Error{Code: e.code, Message: e.message, Index: indexOf(e)}}
 	}
 	s.write(w, a)
 	s.metrics.observe(template, a.status, s.opts.Now().Sub(began))
 }
 
+// indexOf returns the batch item index of e, or nil if it has none.
 func indexOf(e *apiError) *int {
 	if e.index < 0 {
 		return nil
@@ -226,141 +218,36 @@ func indexOf(e *apiError) *int {
 	return &e.index
 }
 
-// answer takes the checks that every route has and hands the call over. A handler that panics has answered 500, and what it took is given
-// back as of any other: before the answer is sent, or callers that are slow to read theirs would keep all others from working.
-func (s *Server) answer(c *call) (a answer, err error) {
-	defer c.giveBack(0)
+// dispatch authenticates the call and runs its handler, converting a panic to a 500 error. It releases the call's
+// slots before the response is written, so that slow readers cannot block other requests.
+func (s *Server) dispatch(c *call) (a response, err error) {
+	defer c.releaseFrom(0)
 	defer func() {
 		if p := recover(); p != nil {
-			s.logger.Error("call panicked", zap.String("method", c.request.Method), zap.String("route", c.route.path), zap.Any("panic", p), zap.StackSkip("stack", 1))
-			a, err = answer{}, errPanic
+			s.logger.Error("handler panicked", zap.String("method", c.request.Method), zap.String("route", c.route.path), zap.Any("panic", p), zap.StackSkip("stack", 1))
+			a, err = response{}, errPanic
 		}
 	}()
 	if err := s.authenticate(c); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	c.image = s.opts.Controller.Image()
 	if id := c.identity; id != nil && !c.image.HasTenant(id.Tenant, id.Incarnation) {
-		return answer{}, s.reject(rejectInvalid, id.Tenant, "it went since its keys were asked")
+		return response{}, s.reject(rejectInvalid, id.Tenant, "tenant was deleted during token verification")
 	}
 	return c.route.handle(c)
 }
 
-// errPanic is answered as internal.
-var errPanic = errors.New("api: the call panicked")
+// errPanic is reported to the client as an internal error.
+var errPanic = errors.New("api: handler panicked")
 
-// write sends an answer. What cannot be written has no reader any more.
-func (s *Server) write(w http.ResponseWriter, a answer) {
-	h := w.Header()
-	h.Set("Cache-Control", "no-store")
-	h.Set("X-Content-Type-Options", "nosniff")
-	if a.body == nil {
-		w.WriteHeader(a.status)
-		return
-	}
-	h.Set("Content-Type", "application/json")
-	out := &answerWriter{w: w, status: a.status}
-	if err := out.encode(a.body); err != nil {
-		s.logger.Error("answer without a JSON form", zap.Error(err))
-		if !out.began {
-			h.Del("Content-Type")
-			w.WriteHeader(http.StatusInternalServerError)
-		}
-		return
-	}
-	out.end()
-}
-
-// answerWriter sends the JSON form of an answer, a long listing in pieces: it never has the whole of one.
-type answerWriter struct {
-	w      http.ResponseWriter
-	status int
-	text   bytes.Buffer
-	began  bool
-}
-
-// piece is how much text is gathered before it is sent.
-const piece = 64 << 10
-
-func (o *answerWriter) encode(body any) error {
-	switch b := body.(type) {
-	case listing:
-		if err := o.items(`{"items":`, b.items); err != nil {
-			return err
-		}
-		if b.nextCursor != "" {
-			o.text.WriteString(`,"next_cursor":`)
-			if err := o.value(b.nextCursor); err != nil {
-				return err
-			}
-		}
-		o.text.WriteByte('}')
-	case items:
-		if err := o.items("", b); err != nil {
-			return err
-		}
-	default:
-		if err := o.value(body); err != nil {
-			return err
-		}
-	}
-	o.text.WriteByte('\n')
-	return nil
-}
-
-func (o *answerWriter) items(before string, list items) error {
-	o.text.WriteString(before)
-	o.text.WriteByte('[')
-	first := true
-	for item := range list {
-		if !first {
-			o.text.WriteByte(',')
-		}
-		first = false
-		if err := o.value(item); err != nil {
-			return err
-		}
-		if o.text.Len() >= piece {
-			o.send()
-		}
-	}
-	o.text.WriteByte(']')
-	return nil
-}
-
-func (o *answerWriter) value(v any) error {
-	e := json.NewEncoder(&o.text)
-	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
-		return err
-	}
-	o.text.Truncate(o.text.Len() - 1) // the line end
-	return nil
-}
-
-func (o *answerWriter) send() {
-	if !o.began {
-		o.began = true
-		o.w.WriteHeader(o.status)
-	}
-	_, _ = o.w.Write(o.text.Bytes()) // the client left; nobody is told
-	o.text.Reset()
-}
-
-func (o *answerWriter) end() {
-	if !o.began {
-		o.w.Header().Set("Content-Length", strconv.Itoa(o.text.Len()))
-	}
-	o.send()
-}
-
-// propose has a command carried out, if the caller's tenant is by then still the one whose key verified the token: a body may come in as
-// slowly as the caller likes. A refusal of the whole is its error; items are the caller's to look at.
+// propose submits cmd to the controller. The command is rejected if the caller's tenant has been deleted or
+// re-created since authentication. The error covers the command as a whole; the caller must check per-item errors.
 func (c *call) propose(cmd cluster.Command) (cluster.Result, error) {
 	if id := c.identity; id != nil {
 		cmd = cluster.Guarded{Tenant: id.Tenant, Incarnation: id.Incarnation, Command: cmd}
 	}
-	// The log has its whole time, however long the body took.
+	// Start a new timeout so that time spent reading the body does not count.
 	ctx, cancel := context.WithTimeout(c.request.Context(), c.server.opts.WriteTimeout)
 	defer cancel()
 	res, err := c.server.opts.Controller.Propose(ctx, cmd)
@@ -370,10 +257,10 @@ func (c *call) propose(cmd cluster.Command) (cluster.Result, error) {
 	return res, err
 }
 
-// carryOut answers a command of which there is nothing to say once it is carried out.
-func (c *call) carryOut(cmd cluster.Command) (answer, error) {
+// execute proposes cmd and returns a 204 response on success.
+func (c *call) execute(cmd cluster.Command) (response, error) {
 	if _, err := c.propose(cmd); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return done(), nil
+	return noContent(), nil
 }

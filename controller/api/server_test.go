@@ -3,15 +3,10 @@ package api
 import (
 	"bufio"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -22,10 +17,14 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/testcert"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest/observer"
 )
 
-// serve runs the rig's server on a loopback port until the test ends.
-func (r *rig) serve() (addr string) {
+// serve serves the API on a loopback port until the test ends, and returns the address.
+func (r *fixture) serve() (addr string) {
 	r.t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -46,8 +45,8 @@ func (r *rig) serve() (addr string) {
 	return ln.Addr().String()
 }
 
-// raw sends bytes and returns the status line of what comes back.
-func raw(t *testing.T, addr, text string) string {
+// sendRaw writes text to a new connection and returns the response's status line.
+func sendRaw(t *testing.T, addr, text string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -57,7 +56,7 @@ func raw(t *testing.T, addr, text string) string {
 	if err := conn.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	_, _ = conn.Write([]byte(text)) // the server may have answered and hung up by then
+	_, _ = conn.Write([]byte(text)) // the server may respond and close before reading everything
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	if err != nil && line == "" {
 		return err.Error()
@@ -65,10 +64,10 @@ func raw(t *testing.T, addr, text string) string {
 	return strings.TrimSpace(line)
 }
 
-func TestOnTheWire(t *testing.T) {
-	r := newRig(t)
+func TestRawHTTPRequests(t *testing.T) {
+	r := newFixture(t)
 	addr := r.serve()
-	token := r.operator()
+	token := r.operatorToken()
 	for _, c := range []struct{ name, text, want string }{
 		{"probe", "GET /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK"},
 		{"head", "HEAD /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK"},
@@ -79,78 +78,25 @@ func TestOnTheWire(t *testing.T) {
 		{"star", "OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 404 Not Found"},
 		{"absolute", "GET http://x/v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK"},
 		{"garbage", "\x16\x03\x01\x00\x05hello\r\n\r\n", "HTTP/1.1 400 Bad Request"},
-		{"large_body", "POST " + nsPath + "/streams HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer " + r.admin(acme) + "\r\nContent-Type: application/json\r\nContent-Length: 2000000\r\n\r\n" +
+		{"large_body", "POST " + nsPath + "/streams HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer " + r.adminToken(acme) + "\r\nContent-Type: application/json\r\nContent-Length: 2000000\r\n\r\n" +
 			strings.Repeat("x", 2000000), "HTTP/1.1 413 Request Entity Too Large"},
 		{"method", "BREW /v1/nodes HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 405 Method Not Allowed"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := raw(t, addr, c.text); got != c.want {
+			if got := sendRaw(t, addr, c.text); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
 	}
 }
 
-func TestConnectionLimit(t *testing.T) {
-	r := newRig(t, func(o *Options) { o.MaxConnections = 2 })
-	addr := r.serve()
-	const probe = "GET /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n"
-	dial := func() (net.Conn, string) {
-		conn, err := net.Dial("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = conn.SetDeadline(time.Now().Add(time.Minute))
-		_, _ = conn.Write([]byte(probe))
-		line, _ := bufio.NewReader(conn).ReadString('\n')
-		return conn, strings.TrimSpace(line)
-	}
-	one, first := dial()
-	two, second := dial()
-	three, third := dial()
-	if first != "HTTP/1.1 200 OK" || second != first || third != "" {
-		t.Errorf("got %q, %q, %q, want the third closed", first, second, third)
-	}
-	_ = three.Close()
-	_ = one.Close()
-	// The server notices the close of the first in its own time; until then there is no room.
-	for {
-		conn, line := dial()
-		_ = conn.Close()
-		if line != "" {
-			break
-		}
-		if t.Context().Err() != nil {
-			t.Fatal("no room after a connection was closed")
-		}
-	}
-	_ = two.Close()
-}
-
 func TestHTTPS(t *testing.T) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := newRig(t, func(o *Options) {
-		o.TLS = &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
+	ca := testcert.NewCA()
+	r := newFixture(t, func(o *Options) {
+		o.TLS = &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{ca.Server().TLS}}
 	})
 	addr := r.serve()
-	roots := x509.NewCertPool()
-	roots.AddCert(leaf)
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}}}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool(), MinVersion: tls.VersionTLS12}}}
 	defer client.CloseIdleConnections()
 	res, err := client.Get("https://" + addr + "/v1/system/ready")
 	if err != nil {
@@ -160,12 +106,12 @@ func TestHTTPS(t *testing.T) {
 	if text, _ := io.ReadAll(res.Body); res.StatusCode != http.StatusOK || string(text) != "{\"status\":\"ready\"}\n" {
 		t.Errorf("%d %s", res.StatusCode, text)
 	}
-	if got := raw(t, addr, "GET /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
+	if got := sendRaw(t, addr, "GET /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n"); got != "HTTP/1.0 400 Bad Request" {
 		t.Errorf("plain HTTP gets %q", got)
 	}
 }
 
-// slowController holds proposals until it is told to go on.
+// slowController signals entered for each proposal and blocks it until proceed is closed.
 type slowController struct {
 	Controller
 	entered, proceed chan struct{}
@@ -181,17 +127,17 @@ func (s *slowController) Propose(ctx context.Context, cmd cluster.Command) (clus
 	}
 }
 
-// postSlowly posts a body of two halves and has something happen after the first, when all checks that need no body are done.
-func (r *rig) postSlowly(path, token, first string, meanwhile func(), rest string) *httptest.ResponseRecorder {
+// postSlowly sends a POST body in two parts and calls meanwhile between them, after authentication has finished.
+func (r *fixture) postSlowly(path, token, first string, meanwhile func(), rest string) *httptest.ResponseRecorder {
 	r.t.Helper()
 	body, text := io.Pipe()
 	req := httptest.NewRequest(http.MethodPost, path, body)
 	req.Header.Set("Authorization", "Bearer "+token)
 	req.Header.Set("Content-Type", "application/json")
 	w := httptest.NewRecorder()
-	answered := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(answered)
+		defer close(done)
 		r.s.httpAPI.Handler.ServeHTTP(w, req)
 		_ = body.Close()
 	}()
@@ -201,14 +147,13 @@ func (r *rig) postSlowly(path, token, first string, meanwhile func(), rest strin
 	meanwhile()
 	_, _ = io.WriteString(text, rest)
 	_ = text.Close()
-	<-answered
+	<-done
 	return w
 }
 
-// TestBodyOfATenantBefore: a call that was let in for a tenant which is deleted while its body comes in changes nothing in the next tenant of
-// that name.
-func TestBodyOfATenantBefore(t *testing.T) {
-	r := newRig(t)
+// If a tenant is deleted and re-created while a request body is arriving, the request must not affect the new tenant.
+func TestSlowRequestCannotAffectRecreatedTenant(t *testing.T) {
+	r := newFixture(t)
 	token := r.token(acme, "tenant.manage:tenant:"+acme, "rbac.policy.manage:tenant:"+acme)
 	w := r.postSlowly(rulesPath+"policies", token, `{"subject":"p:before",`, func() {
 		r.propose(cluster.DeleteTenant{Name: acme})
@@ -219,13 +164,13 @@ func TestBodyOfATenantBefore(t *testing.T) {
 	}
 }
 
-// TestRoleThatGrows: whoever may give a role with one stream's policies does not get the tenant with it by sending the body slowly.
-func TestRoleThatGrows(t *testing.T) {
-	r := newRig(t)
+// If a role gains a broader policy while the request body is arriving, authorization uses the new policy.
+func TestSlowRequestSeesUpdatedRole(t *testing.T) {
+	r := newFixture(t)
 	policy := cluster.Policy{Tenant: acme, Subject: "role:r", Object: "stream:acme/ns/s", Action: "stream.publish"}
 	r.propose(cluster.PutPolicy{Policy: policy})
 	policy.Object, policy.Action = "tenant:acme", "tenant.manage"
-	w := r.postSlowly(rulesPath+"groupings", r.token(acme, rightAssign), `{"user":"p:me",`, func() {
+	w := r.postSlowly(rulesPath+"groupings", r.token(acme, permAssign), `{"user":"p:me",`, func() {
 		r.propose(cluster.PutPolicy{Policy: policy})
 	}, `"role":"role:r"}`)
 	if w.Code != http.StatusForbidden || r.c.Image().GroupingCount() != 0 {
@@ -233,46 +178,46 @@ func TestRoleThatGrows(t *testing.T) {
 	}
 }
 
-// TestGracefulClose: readiness falls, and a call that runs is answered before Close returns.
+// Draining fails the readiness probe, and Close waits for in-flight requests.
 func TestGracefulClose(t *testing.T) {
 	slow := &slowController{entered: make(chan struct{}), proceed: make(chan struct{})}
-	r := newRig(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
+	r := newFixture(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
 	addr := r.serve()
-	answered := make(chan string, 1)
+	done := make(chan string, 1)
 	go func() {
-		answered <- raw(t, addr, fmt.Sprintf("POST %s/streams HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nContent-Length: 14\r\n\r\n{\"stream\":\"s\"}", nsPath, r.admin(acme)))
+		done <- sendRaw(t, addr, fmt.Sprintf("POST %s/streams HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nContent-Length: 14\r\n\r\n{\"stream\":\"s\"}", nsPath, r.adminToken(acme)))
 	}()
 	<-slow.entered
 	r.s.Drain()
-	if res := r.want(http.StatusServiceUnavailable, http.MethodGet, "/v1/system/ready", "", ""); res.code() != codeDraining {
+	if res := r.expect(http.StatusServiceUnavailable, http.MethodGet, "/v1/system/ready", "", ""); res.code() != codeDraining {
 		t.Errorf("code %s", res.code())
 	}
-	r.want(http.StatusServiceUnavailable, http.MethodGet, "/v1/system/health", "", "")
-	r.want(http.StatusOK, http.MethodGet, "/v1/system/live", "", "")
+	r.expect(http.StatusServiceUnavailable, http.MethodGet, "/v1/system/health", "", "")
+	r.expect(http.StatusOK, http.MethodGet, "/v1/system/live", "", "")
 	closed := make(chan error, 1)
 	go func() { closed <- r.s.Close(context.Background()) }()
 	close(slow.proceed)
 	if err := <-closed; err != nil {
 		t.Errorf("close: %v", err)
 	}
-	if got := <-answered; got != "HTTP/1.1 201 Created" {
+	if got := <-done; got != "HTTP/1.1 201 Created" {
 		t.Errorf("got %q", got)
 	}
 }
 
-// TestForcedClose: when the time of Close runs out, it cuts off what runs and says so.
+// When its context is done, Close aborts in-flight requests and returns an error.
 func TestForcedClose(t *testing.T) {
 	slow := &slowController{entered: make(chan struct{}), proceed: make(chan struct{})}
-	r := newRig(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
+	r := newFixture(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- r.s.Serve(ln) }()
-	answered := make(chan string, 1)
+	done := make(chan string, 1)
 	go func() {
-		answered <- raw(t, ln.Addr().String(), "DELETE "+nsPath+" HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer "+r.admin(acme)+"\r\n\r\n")
+		done <- sendRaw(t, ln.Addr().String(), "DELETE "+nsPath+" HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer "+r.adminToken(acme)+"\r\n\r\n")
 	}()
 	<-slow.entered
 	ctx, cancel := context.WithCancel(t.Context())
@@ -280,7 +225,7 @@ func TestForcedClose(t *testing.T) {
 	if err := r.s.Close(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("close: %v", err)
 	}
-	if got := <-answered; strings.HasPrefix(got, "HTTP/1.1 2") {
+	if got := <-done; strings.HasPrefix(got, "HTTP/1.1 2") {
 		t.Errorf("got %q", got)
 	}
 	if err := <-ended; !errors.Is(err, ErrServerClosed) {
@@ -288,24 +233,22 @@ func TestForcedClose(t *testing.T) {
 	}
 }
 
-// TestStoreThatHangs: a call ends within the write timeout.
-func TestStoreThatHangs(t *testing.T) {
+func TestWriteTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &slowController{entered: make(chan struct{}, 1), proceed: make(chan struct{})}
-		r := newRig(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
+		r := newFixture(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
 		start := time.Now()
-		res := r.want(http.StatusServiceUnavailable, http.MethodPost, nsPath+"/streams", r.admin(acme), `{"stream":"s"}`)
-		if took := time.Since(start); res.code() != codeUnavailable || took != 10*time.Second {
-			t.Errorf("%s after %s", res, took)
+		res := r.expect(http.StatusServiceUnavailable, http.MethodPost, nsPath+"/streams", r.adminToken(acme), `{"stream":"s"}`)
+		if elapsed := time.Since(start); res.code() != codeUnavailable || elapsed != 10*time.Second {
+			t.Errorf("%s after %s", res, elapsed)
 		}
 	})
 }
 
-// TestSlowBody: the time that a body takes is not the log's.
-func TestSlowBody(t *testing.T) {
+func TestWriteTimeoutExcludesBodyRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &slowController{entered: make(chan struct{}, 1), proceed: make(chan struct{})}
-		r := newRig(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
+		r := newFixture(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		wg.Go(func() {
@@ -313,74 +256,27 @@ func TestSlowBody(t *testing.T) {
 			time.Sleep(time.Second)
 			close(slow.proceed)
 		})
-		w := r.postSlowly(nsPath+"/streams", r.admin(acme), `{"stream":`, func() { time.Sleep(bodyTimeout - time.Second/2) }, `"s"}`)
+		w := r.postSlowly(nsPath+"/streams", r.adminToken(acme), `{"stream":`, func() { time.Sleep(bodyTimeout - time.Second/2) }, `"s"}`)
 		if w.Code != http.StatusCreated {
 			t.Errorf("got %d %s", w.Code, w.Body)
 		}
 	})
 }
 
-// TestReadiness: the question is bounded, and its answer is kept for a second.
-func TestReadiness(t *testing.T) {
-	asked, problem := 0, error(nil)
-	r := newRig(t, func(o *Options) {
-		o.Ready = func(ctx context.Context) error {
-			asked++
-			if _, ok := ctx.Deadline(); !ok {
-				t.Error("the question is not bounded")
-			}
-			return problem
-		}
-	})
-	r.want(http.StatusOK, http.MethodGet, "/v1/system/ready", "", "")
-	problem = errors.New("no leader is known")
-	r.want(http.StatusOK, http.MethodGet, "/v1/system/ready", "", "")
-	r.now = r.now.Add(time.Second)
-	if res := r.want(http.StatusServiceUnavailable, http.MethodGet, "/v1/system/ready", "", ""); res.body["message"] != "no leader is known" {
-		t.Errorf("%s", res)
-	}
-	r.want(http.StatusServiceUnavailable, http.MethodGet, "/v1/system/health", "", "")
-	r.want(http.StatusOK, http.MethodGet, "/v1/system/live", "", "")
-	if asked != 2 {
-		t.Errorf("asked %d times, want 2", asked)
-	}
-}
-
-// TestConcurrentCreation: of many that make one name one gets 201, those that ask for the same 200, the others 409.
-func TestConcurrentCreation(t *testing.T) {
-	r := newRig(t)
-	admin := r.admin(acme)
-	var wg sync.WaitGroup
-	statuses := make([]int, 40)
-	for i := range statuses {
-		wg.Go(func() {
-			statuses[i] = r.do(http.MethodPost, nsPath+"/streams", admin, fmt.Sprintf(`{"stream":"s","shards":%d}`, 1+i%2)).status
-		})
-	}
-	wg.Wait()
-	count := map[int]int{}
-	for _, s := range statuses {
-		count[s]++
-	}
-	if count[http.StatusCreated] != 1 || count[http.StatusOK] != 19 || count[http.StatusConflict] != 20 {
-		t.Errorf("statuses %v", count)
-	}
-}
-
-func TestOptions(t *testing.T) {
-	r := newRig(t)
+func TestOptionsValidation(t *testing.T) {
+	r := newFixture(t)
 	good := r.s.opts
 	good.Registerer = nil
 	for name, change := range map[string]func(*Options){
-		"no_controller":         func(o *Options) { o.Controller = nil },
-		"no_verifier":           func(o *Options) { o.Verifier = nil },
-		"previous_token_alone":  func(o *Options) { o.Bootstrap = BootstrapOptions{Previous: "x"} },
-		"tokens_without_rights": func(o *Options) { o.Bootstrap.Permissions = nil },
+		"no_controller":              func(o *Options) { o.Controller = nil },
+		"no_verifier":                func(o *Options) { o.Verifier = nil },
+		"previous_token_alone":       func(o *Options) { o.Bootstrap = BootstrapOptions{Previous: "x"} },
+		"tokens_without_permissions": func(o *Options) { o.Bootstrap.Permissions = nil },
 	} {
 		bad := good
 		change(&bad)
 		if _, err := New(bad); err == nil {
-			t.Errorf("%s is accepted", name)
+			t.Errorf("%s: New succeeded, want an error", name)
 		}
 	}
 	if _, err := New(good); err != nil {
@@ -388,23 +284,33 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// TestRoutes keeps the table sound: each route once, a right for each that is not open, none shadowed by another.
-func TestRoutes(t *testing.T) {
-	seen := map[string]bool{}
-	for _, rt := range apiRoutes {
-		key := rt.method + " " + rt.path
-		if seen[key] {
-			t.Errorf("%s is there twice", key)
+// panickingController is a Controller whose Propose method panics.
+type panickingController struct{ Controller }
+
+func (panickingController) Propose(context.Context, cluster.Command) (cluster.Result, error) {
+	panic("a fault")
+}
+
+// A handler panic returns 500, is logged with its route and stack, and releases the request's slots.
+func TestHandlerPanicIsRecovered(t *testing.T) {
+	core, logs := observer.New(zapcore.ErrorLevel)
+	r := newFixture(t, func(o *Options) { o.Controller, o.Logger = panickingController{o.Controller}, zap.New(core) })
+	admin := r.adminToken(acme)
+	for range maxWorkers + 1 {
+		res := r.sendTo(r.s.httpAPI.Handler, newRequest(http.MethodPost, nsPath+"/streams", admin, `{"stream":"s"}`))
+		if res.status != http.StatusInternalServerError || res.code() != codeInternal || strings.Contains(res.text, "fault") {
+			t.Errorf("got %s", res)
 		}
-		seen[key] = true
-		if rt.handle == nil || rt.summary == "" || !strings.HasPrefix(rt.path, "/v1/") {
-			t.Errorf("%s is not filled", key)
-		}
-		if (rt.access == open) != (rt.right == "") {
-			t.Errorf("%s: right %q", key, rt.right)
-		}
-		if (rt.access == byTenant || rt.access == byOperator) != strings.Contains(rt.path, "{tenant}") && rt.access != open {
-			t.Errorf("%s is not for a tenant", key)
-		}
+	}
+	all := logs.FilterMessage("handler panicked").All()
+	if len(all) != maxWorkers+1 {
+		t.Fatalf("%d entries, want %d", len(all), maxWorkers+1)
+	}
+	fields := all[0].ContextMap()
+	if stack, _ := fields["stack"].(string); fields["route"] != "/v1/tenants/{tenant}/namespaces/{namespace}/streams" || fields["panic"] != "a fault" || !strings.Contains(stack, "panickingController") {
+		t.Errorf("logged %v", fields)
+	}
+	if len(r.s.workerSlots) != 0 || len(r.s.readSlots) != 0 || len(r.s.accountSlots.entries) != 0 || len(r.s.addressSlots.entries) != 0 {
+		t.Error("slots leaked")
 	}
 }

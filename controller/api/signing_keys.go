@@ -1,13 +1,16 @@
 package api
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
 	"encoding/json"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// publishedKeys are the keys of a tenant as verifiers take them, in their order.
+// publishedKeys returns a tenant's public keys, with the current signing key first.
 func publishedKeys(t *cluster.Tenant) []auth.Key {
 	keys := make([]auth.Key, len(t.Keys))
 	for i, k := range t.Keys {
@@ -16,24 +19,20 @@ func publishedKeys(t *cluster.Tenant) []auth.Key {
 	return keys
 }
 
-func keySet(c *call) (answer, error) {
+// keySet serves a tenant's public keys as a JSON Web Key Set.
+func keySet(c *call) (response, error) {
 	t := c.image.Tenant(c.params["tenant"])
 	if t == nil {
-		return answer{}, notFound("tenant %s does not exist", clip(c.params["tenant"]))
+		return response{}, notFound("tenant %s does not exist", truncate(c.params["tenant"]))
 	}
 	return ok(json.RawMessage(auth.AppendKeySet(nil, publishedKeys(t)))), nil
 }
 
-type keysBody struct {
-	Current   string   `json:"current,omitempty"` // left out for a tenant that has none
-	Verifying []string `json:"verifying"`
-}
-
-func listKeys(c *call) (answer, error) {
-	if err := c.needTenant(); err != nil {
-		return answer{}, err
+func listKeys(c *call) (response, error) {
+	if err := c.authorizeTenant(); err != nil {
+		return response{}, err
 	}
-	b := keysBody{Verifying: []string{}}
+	b := apitypes.Keys{Verifying: []string{}}
 	for _, k := range c.image.Tenant(c.params["tenant"]).Keys {
 		if k.State == cluster.KeyCurrent {
 			b.Current = k.ID
@@ -44,31 +43,35 @@ func listKeys(c *call) (answer, error) {
 	return ok(b), nil
 }
 
-type keyBody struct {
-	ID string `json:"kid"`
-}
-
-func stageKey(c *call) (answer, error) {
-	if err := c.needTenant(); err != nil {
-		return answer{}, err
+// stageKey adds a key that is published for verification but does not sign until it is activated.
+func stageKey(c *call) (response, error) {
+	if err := c.authorizeTenant(); err != nil {
+		return response{}, err
 	}
 	k := newKey()
 	if _, err := c.propose(cluster.PutSigningKey{Tenant: c.params["tenant"], Key: k}); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return created(keyBody{k.ID}), nil
+	return created(apitypes.Key{ID: k.ID}), nil
 }
 
-func activateKey(c *call) (answer, error) {
-	if err := c.needTenant(); err != nil {
-		return answer{}, err
+func activateKey(c *call) (response, error) {
+	if err := c.authorizeTenant(); err != nil {
+		return response{}, err
 	}
-	return c.carryOut(cluster.ActivateSigningKey{Tenant: c.params["tenant"], ID: c.params["kid"]})
+	return c.execute(cluster.ActivateSigningKey{Tenant: c.params["tenant"], ID: c.params["kid"]})
 }
 
-func retireKey(c *call) (answer, error) {
-	if err := c.needTenant(); err != nil {
-		return answer{}, err
+func retireKey(c *call) (response, error) {
+	if err := c.authorizeTenant(); err != nil {
+		return response{}, err
 	}
-	return c.carryOut(cluster.RetireSigningKey{Tenant: c.params["tenant"], ID: c.params["kid"]})
+	return c.execute(cluster.RetireSigningKey{Tenant: c.params["tenant"], ID: c.params["kid"]})
+}
+
+// newKey generates a random signing key.
+func newKey() cluster.NewSigningKey {
+	seed := make([]byte, ed25519.SeedSize)
+	_, _ = rand.Read(seed) // never fails
+	return cluster.KeyFromSeed(seed)
 }

@@ -1,67 +1,22 @@
 package api
 
 import (
+	"cmp"
 	"iter"
 	"math"
 	"net/http"
 
+	"github.com/felixlog/felix/controller/api/apitypes"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/ids"
 )
 
-type retentionBody struct {
-	MaxAgeSeconds *int64 `json:"max_age_seconds,omitempty"`
-	MaxSizeBytes  *int64 `json:"max_size_bytes,omitempty"`
-}
-
-type streamBody struct {
-	TenantID          string        `json:"tenant_id"`
-	Namespace         string        `json:"namespace"`
-	Stream            string        `json:"stream"`
-	Kind              string        `json:"kind" enum:"Stream,Queue"`
-	Shards            int           `json:"shards"`
-	ReplicationFactor int           `json:"replication_factor"`
-	Retention         retentionBody `json:"retention"`
-	Consistency       string        `json:"consistency" enum:"Leader,Quorum"`
-	Delivery          string        `json:"delivery" enum:"AtLeastOnce,AtMostOnce"`
-	Durable           bool          `json:"durable"`
-	Region            string        `json:"region,omitempty"`
-	Routing           string        `json:"routing,omitempty" enum:"modulo,jump_hash" about:"left out for modulo"`
-}
-
-// retentionRequest is a retentionBody as it is asked for.
-type retentionRequest struct {
-	MaxAgeSeconds int64 `json:"max_age_seconds,omitempty" min:"1" about:"left out: the broker's bound"`
-	MaxSizeBytes  int64 `json:"max_size_bytes,omitempty" min:"1" about:"of each shard; left out: the broker's bound"`
-}
-
-// streamRequest is a streamBody as it is asked for.
-type streamRequest struct {
-	Stream            string           `json:"stream" about:"of A-Z a-z 0-9 . _ -, not . or ..; 249 characters with the namespace"`
-	Kind              string           `json:"kind,omitempty" enum:"Stream,Queue" about:"recorded; default Stream"`
-	Shards            int64            `json:"shards,omitempty" min:"1" max:"1024" about:"fixed for life; default 1"`
-	ReplicationFactor int64            `json:"replication_factor,omitempty" min:"1" max:"7" about:"leader included; fixed for life; default 1"`
-	Retention         retentionRequest `json:"retention,omitempty"`
-	Consistency       string           `json:"consistency,omitempty" enum:"Leader,Quorum" about:"default Leader"`
-	Delivery          string           `json:"delivery,omitempty" enum:"AtLeastOnce,AtMostOnce" about:"recorded; default AtLeastOnce"`
-	Durable           bool             `json:"durable,omitempty" about:"false: in memory alone; fixed for life; default false"`
-	Region            string           `json:"region,omitempty" min:"1" about:"where its replicas may stand; fixed for life; left out: anywhere"`
-	Routing           string           `json:"routing,omitempty" enum:"modulo,jump_hash" about:"how a key finds its shard; fixed for life"`
-}
-
-// streamPatch is what can be changed of a stream.
-type streamPatch struct {
-	Retention   retentionRequest `json:"retention,omitempty" about:"in place of both bounds"`
-	Consistency string           `json:"consistency,omitempty" enum:"Leader,Quorum"`
-	Delivery    string           `json:"delivery,omitempty" enum:"AtLeastOnce,AtMostOnce"`
-	Durable     bool             `json:"durable,omitempty" about:"as it is: another value is refused"`
-}
-
-func streamOf(t *cluster.Topic) streamBody {
-	b := streamBody{
+// streamOf returns the API representation of t.
+func streamOf(t *cluster.Topic) apitypes.Stream {
+	b := apitypes.Stream{
 		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
-		ReplicationFactor: t.ReplicationFactor(), Retention: retentionOf(t.Retention()), Consistency: consistencyWord(t.Consistency),
+		ReplicationFactor: t.ReplicationFactor(), Retention: retentionOf(t.Retention()), Consistency: consistencyName(t.Consistency),
 		Delivery: t.Delivery.String(), Durable: t.Durable, Region: t.Region,
 	}
 	if t.Routing != cluster.RoutingModulo {
@@ -70,10 +25,10 @@ func streamOf(t *cluster.Topic) streamBody {
 	return b
 }
 
-// retentionOf shows what was set. Kafka's tools can set bounds that this API has no words for: a part of a second is shown as the next
-// whole one, and "no bound" as what it is not to have one.
-func retentionOf(r cluster.Retention) retentionBody {
-	var b retentionBody
+// retentionOf converts retention limits to their API form. Kafka clients can set values that the API cannot express:
+// fractions of a second are rounded up, and unlimited retention is omitted.
+func retentionOf(r cluster.Retention) apitypes.Retention {
+	var b apitypes.Retention
 	if r.Ms > 0 {
 		seconds := (r.Ms-1)/1000 + 1
 		b.MaxAgeSeconds = &seconds
@@ -84,51 +39,51 @@ func retentionOf(r cluster.Retention) retentionBody {
 	return b
 }
 
-// The words of this API for levels; configurations have others.
+// API names of the consistency levels. Topic configs spell them differently.
 const (
-	wordLeader = "Leader"
-	wordQuorum = "Quorum"
+	consistencyLeader = "Leader"
+	consistencyQuorum = "Quorum"
 )
 
-func consistencyWord(c cluster.Consistency) string {
+func consistencyName(c cluster.Consistency) string {
 	if c == cluster.ConsistencyQuorum {
-		return wordQuorum
+		return consistencyQuorum
 	}
-	return wordLeader
+	return consistencyLeader
 }
 
-// visible says that a stream is one of those that clients name.
-func visible(t *cluster.Topic) bool { return t != nil && !t.Internal }
+// isUserStream reports whether t exists and is not an internal topic.
+func isUserStream(t *cluster.Topic) bool { return t != nil && !t.Internal }
 
-func listStreams(c *call) (answer, error) {
+func listStreams(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	err := c.needSome(auth.StreamManage, "a stream of namespace "+clip(namespace), func(o auth.Object) bool {
+	err := c.authorizeAny(auth.StreamManage, "at least one stream in namespace "+truncate(namespace), func(o auth.Object) bool {
 		return o.Namespace == auth.Any || o.Namespace == namespace
 	})
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	p, err := c.pageOf("streams", 1)
+	p, err := c.parsePage("streams", 1)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	if c.image.Namespace(tenant, namespace) == nil {
-		return answer{}, notFound("namespace %s does not exist", clip(namespace))
+		return response{}, notFound("namespace %s does not exist", truncate(namespace))
 	}
-	mine := filter(streamsBehind(c.image, tenant, namespace, p), func(t *cluster.Topic) bool {
-		return visible(t) && c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name)
+	allowed := filter(streamsAfter(c.image, tenant, namespace, p), func(t *cluster.Topic) bool {
+		return isUserStream(t) && c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name)
 	})
-	return ok(fill(p, mine, func(t *cluster.Topic) []string { return []string{t.Name} }, func(t *cluster.Topic) any { return streamOf(t) })), nil
+	return ok(paginate(p, allowed, func(t *cluster.Topic) []string { return []string{t.Name} }, func(t *cluster.Topic) any { return streamOf(t) })), nil
 }
 
-// streamsBehind iterates over the streams of a namespace that follow the start of a page, sorted by name.
-func streamsBehind(m *cluster.Image, tenant, namespace string, p page) iter.Seq[*cluster.Topic] {
+// streamsAfter iterates, in name order, over a namespace's streams after p's cursor.
+func streamsAfter(m *cluster.Image, tenant, namespace string, p page) iter.Seq[*cluster.Topic] {
 	after := ""
 	if p.after != nil {
 		after = p.after[0]
 	}
 	return func(yield func(*cluster.Topic) bool) {
-		for t := range topicsBehind(m, tenant, namespace, after) {
+		for t := range topicsAfter(m, tenant, namespace, after) {
 			if t.Tenant != tenant || t.Namespace != namespace || !yield(t) {
 				return
 			}
@@ -136,201 +91,158 @@ func streamsBehind(m *cluster.Image, tenant, namespace string, p page) iter.Seq[
 	}
 }
 
-// topicsBehind iterates over what of all topics, sorted by tenant, namespace and name, follows a key.
-func topicsBehind(m *cluster.Image, tenant, namespace, name string) iter.Seq[*cluster.Topic] {
-	return func(yield func(*cluster.Topic) bool) { m.TopicsBehind(tenant, namespace, name, yield) }
+// topicsAfter iterates over the topics after the given key, ordered by tenant, namespace and name.
+func topicsAfter(m *cluster.Image, tenant, namespace, name string) iter.Seq[*cluster.Topic] {
+	return func(yield func(*cluster.Topic) bool) { m.TopicsAfter(tenant, namespace, name, yield) }
 }
 
-// stream is the one in the path, after its right was checked.
+// stream authorizes the caller and returns the stream named in the path.
 func (c *call) stream() (*cluster.Topic, error) {
 	namespace, name := c.params["namespace"], c.params["stream"]
-	if err := c.needStream(namespace, name); err != nil {
+	if err := c.authorizeStream(namespace, name); err != nil {
 		return nil, err
 	}
 	t := c.image.Topic(c.params["tenant"], namespace, name)
-	if !visible(t) {
-		return nil, noStream(namespace, name)
+	if !isUserStream(t) {
+		return nil, streamNotFound(namespace, name)
 	}
 	return t, nil
 }
 
-func noStream(namespace, name string) error {
-	return notFound("there is no stream %s in namespace %s", clip(name), clip(namespace))
+func streamNotFound(namespace, name string) error {
+	return notFound("stream %s does not exist in namespace %s", truncate(name), truncate(namespace))
 }
 
-func getStream(c *call) (answer, error) {
+func getStream(c *call) (response, error) {
 	t, err := c.stream()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	return ok(streamOf(t)), nil
 }
 
-func createStream(c *call) (answer, error) {
-	return c.createResource("stream", c.needStream, func(b body, name string) (cluster.CreateResources, error) {
-		n, err := c.newStream(b, name)
-		return cluster.CreateResources{Streams: []cluster.NewStream{n}}, err
-	})
+func createStream(c *call) (response, error) {
+	var req apitypes.StreamRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	return c.createOne(apitypes.ResourcesRequest{Streams: []apitypes.StreamRequest{req}})
 }
 
-// newStream reads the values of a stream object. Names and combinations are the state machine's to judge.
-func (c *call) newStream(b body, name string) (cluster.NewStream, error) {
-	n := cluster.NewStream{TopicRef: cluster.TopicRef{
-		ID: ids.NewTopicID(), Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: name,
-	}}
-	if err := cluster.ValidateStreamName(n.Namespace, name); err != nil {
-		return n, err
+// newStream validates the fields of a create request and converts it to a command item. The state machine validates
+// combinations of fields.
+func (c *call) newStream(req *apitypes.StreamRequest) (cluster.NewStream, error) {
+	n := cluster.NewStream{
+		TopicRef:          c.newTopicRef(req.Stream),
+		Shards:            int32(valueOr(req.Shards, 1)),
+		ReplicationFactor: int16(valueOr(req.ReplicationFactor, 1)),
+		Durable:           req.Durable,
+		Region:            valueOr(req.Region, ""),
+		AnyRouting:        req.Routing == nil,
 	}
-	shards, err := b.number("shards", 1, cluster.MaxStreamShards)
-	if err != nil {
-		return n, err
-	}
-	factor, err := b.number("replication_factor", 1, cluster.MaxStreamReplicas)
-	if err != nil {
-		return n, err
-	}
-	n.Shards, n.ReplicationFactor = int32(shards), int16(factor)
-	if n.Durable, err = b.boolean("durable"); err != nil {
-		return n, err
-	}
-	if n.Kind, err = word(b, "kind", cluster.ParseStreamKind); err != nil {
-		return n, err
-	}
-	if n.Delivery, err = word(b, "delivery", cluster.ParseDelivery); err != nil {
-		return n, err
-	}
-	if n.Consistency, err = consistency(b); err != nil {
-		return n, err
-	}
-	if n.Retention, _, err = retention(b); err != nil {
-		return n, err
-	}
-	if n.Routing, err = word(b, "routing", cluster.ParseRouting); err != nil {
-		return n, err
-	}
-	n.AnyRouting = !b.has("routing")
-	n.Region, err = c.region(b)
+	err := cmp.Or(
+		cluster.ValidateStreamName(n.Namespace, n.Name),
+		checkRange("shards", req.Shards, cluster.MaxStreamShards),
+		checkRange("replication_factor", req.ReplicationFactor, cluster.MaxStreamReplicas),
+		parseEnum(&n.Consistency, req.Consistency, parseConsistency),
+		parseEnum(&n.Kind, req.Kind, cluster.ParseStreamKind),
+		parseEnum(&n.Delivery, req.Delivery, cluster.ParseDelivery),
+		parseEnum(&n.Routing, req.Routing, cluster.ParseRouting),
+		parseRetention(&n.Retention, req.Retention),
+		c.checkRegion(req.Region),
+	)
 	return n, err
 }
 
-// word reads an optional enumeration; the zero value stands for one that is absent.
-func word[T any](b body, name string, parse func(string) (T, error)) (v T, err error) {
-	s, err := b.text(name, "")
-	if err != nil || !b.has(name) {
-		return v, err
+func parseConsistency(s string) (cluster.Consistency, error) {
+	switch s {
+	case consistencyLeader:
+		return cluster.ConsistencyLeader, nil
+	case consistencyQuorum:
+		return cluster.ConsistencyQuorum, nil
+	default:
+		return 0, badRequest("unknown consistency %.64q: use %s or %s", s, consistencyLeader, consistencyQuorum)
 	}
-	if v, err = parse(s); err != nil {
-		return v, invalid("%s", err)
-	}
-	return v, nil
 }
 
-func consistency(b body) (cluster.Consistency, error) {
-	return word(b, "consistency", func(s string) (cluster.Consistency, error) {
-		switch s {
-		case wordLeader:
-			return cluster.ConsistencyLeader, nil
-		case wordQuorum:
-			return cluster.ConsistencyQuorum, nil
-		default:
-			return 0, invalid("unknown consistency %.64q: %s or %s", s, wordLeader, wordQuorum)
-		}
-	})
+// parseRetention validates r and stores it in dst, unless r is nil. An omitted limit means the broker's default.
+func parseRetention(dst *cluster.Retention, r *apitypes.Retention) error {
+	if r == nil {
+		return nil
+	}
+	*dst = cluster.Retention{Ms: valueOr(r.MaxAgeSeconds, 0) * 1000, Bytes: valueOr(r.MaxSizeBytes, 0)}
+	return cmp.Or(
+		checkRange("max_age_seconds", r.MaxAgeSeconds, math.MaxInt64/1000),
+		checkRange("max_size_bytes", r.MaxSizeBytes, math.MaxInt64),
+	)
 }
 
-// retention reads the bounds; there says that they were given, in which case a bound that is absent is the broker's.
-func retention(b body) (r cluster.Retention, there bool, err error) {
-	o, err := b.object("retention")
-	if err != nil || o == nil {
-		return r, false, err
-	}
-	seconds, err := o.number("max_age_seconds", 0, math.MaxInt64/1000)
-	if err != nil {
-		return r, true, err
-	}
-	r.Ms = seconds * 1000
-	r.Bytes, err = o.number("max_size_bytes", 0, math.MaxInt64)
-	return r, true, err
-}
-
-// region reads where a stream may stand. All nodes stand in one region so far; a stream for another would have no place.
-func (c *call) region(b body) (string, error) {
-	region, err := b.text("region", "")
+// checkRegion validates a stream's optional region. All nodes are in one region, so no other region is allowed.
+func (c *call) checkRegion(region *string) error {
 	switch {
-	case err != nil || !b.has("region"):
-		return "", err
-	case region == "":
-		return "", invalid("region is empty: leave it out for any region")
-	case region != c.server.opts.Region:
-		return "", refuse(http.StatusConflict, codeRegionNotAllowed, "no node stands in region %s", clip(region))
+	case region == nil || *region == c.server.opts.Region:
+		return nil
+	case *region == "":
+		return badRequest("region must not be empty: omit it to allow any region")
+	default:
+		return newError(http.StatusConflict, codeRegionNotAllowed, "region %s has no nodes", truncate(*region))
 	}
-	return region, nil
 }
 
-func patchStream(c *call) (answer, error) {
-	if err := c.needStream(c.params["namespace"], c.params["stream"]); err != nil {
-		return answer{}, err
+func patchStream(c *call) (response, error) {
+	if err := c.authorizeStream(c.params["namespace"], c.params["stream"]); err != nil {
+		return response{}, err
 	}
-	b, err := c.readBody()
+	var req struct {
+		apitypes.StreamPatch
+		Stream            any `json:"stream"`
+		Kind              any `json:"kind"`
+		Shards            any `json:"shards"`
+		ReplicationFactor any `json:"replication_factor"`
+		Region            any `json:"region"`
+		Routing           any `json:"routing"`
+	}
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
+	}
+	ref := cluster.TopicRef{Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: c.params["stream"]}
+	cmd := cluster.UpdateStream{Stream: ref, Durable: req.Durable}
+	if req.Retention != nil {
+		cmd.Retention = new(cluster.Retention)
+	}
+	if req.Delivery != nil {
+		cmd.Delivery = new(cluster.Delivery)
+	}
+	err := cmp.Or(
+		immutable("stream", req.Stream),
+		immutable("kind", req.Kind),
+		immutable("shards", req.Shards),
+		immutable("replication_factor", req.ReplicationFactor),
+		immutable("region", req.Region),
+		immutable("routing", req.Routing),
+		parseEnum(&cmd.Consistency, req.Consistency, parseConsistency),
+		parseRetention(cmd.Retention, req.Retention),
+		parseEnum(cmd.Delivery, req.Delivery, cluster.ParseDelivery),
+	)
 	if err != nil {
-		return answer{}, err
-	}
-	if err := b.only("is fixed for the life of a stream", "kind", "shards", "replication_factor", "region", "routing", "stream"); err != nil {
-		return answer{}, err
-	}
-	cmd := cluster.UpdateStream{Stream: cluster.TopicRef{Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: c.params["stream"]}}
-	if err := patchOf(b, &cmd); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	item, err := c.proposeItem(cmd)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	return ok(streamOf(item.Topic)), nil
 }
 
-// patchOf reads what a change may have.
-func patchOf(b body, cmd *cluster.UpdateStream) error {
-	var err error
-	if cmd.Consistency, err = consistency(b); err != nil {
-		return err
-	}
-	r, there, err := retention(b)
-	if err != nil {
-		return err
-	}
-	if there {
-		cmd.Retention = &r
-	}
-	delivery, err := word(b, "delivery", cluster.ParseDelivery)
-	if err != nil {
-		return err
-	}
-	if b.has("delivery") {
-		cmd.Delivery = &delivery
-	}
-	durable, err := b.boolean("durable")
-	if err != nil {
-		return err
-	}
-	if b.has("durable") {
-		cmd.Durable = &durable
-	}
-	return nil
-}
-
-func deleteStream(c *call) (answer, error) {
+func deleteStream(c *call) (response, error) {
 	t, err := c.stream()
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	// By id: a stream of the same name that somebody made meanwhile is another one.
-	res, err := c.propose(cluster.DeleteTopics{Topics: []cluster.TopicRef{{ID: t.ID, Tenant: t.Tenant}}})
-	if err == nil {
-		err = res.Items[0].Err
-	}
+	// Delete by ID, in case the stream is concurrently re-created under the same name.
+	_, err = c.proposeItem(cluster.DeleteTopics{Topics: []cluster.TopicRef{{ID: t.ID, Tenant: t.Tenant}}})
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return done(), nil
+	return noContent(), nil
 }

@@ -5,41 +5,39 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
-type statusBody struct {
-	Status string `json:"status"`
-}
+// live handles the liveness probe. It checks no dependencies, because their failure would restart a healthy process.
+func live(*call) (response, error) { return ok(apitypes.Status{Status: "live"}), nil }
 
-// live looks at nothing: a probe that asks a dependency restarts a healthy process.
-func live(*call) (answer, error) { return ok(statusBody{"live"}), nil }
-
-// ready is false while the server drains, before anything is asked.
-func ready(c *call) (answer, error) {
+// ready handles the readiness probe. It fails while the server is draining or Options.Ready returns an error.
+func ready(c *call) (response, error) {
 	s := c.server
 	if s.draining.Load() {
-		return answer{}, refuse(http.StatusServiceUnavailable, codeDraining, "this member is stopping")
+		return response{}, newError(http.StatusServiceUnavailable, codeDraining, "this node is shutting down")
 	}
-	if err := s.ready.ask(c.ctx, &s.opts); err != nil {
-		return answer{}, refuse(http.StatusServiceUnavailable, codeUnavailable, "%s", err)
+	if err := s.ready.check(c.ctx, &s.opts); err != nil {
+		return response{}, newError(http.StatusServiceUnavailable, codeUnavailable, "%s", err)
 	}
-	return ok(statusBody{"ready"}), nil
+	return ok(apitypes.Status{Status: "ready"}), nil
 }
 
-// health is ready by another name.
-func health(c *call) (answer, error) { return ready(c) }
+// health is an alias of ready. It is a separate function because operation IDs are derived from handler names.
+func health(c *call) (response, error) { return ready(c) }
 
-// readiness remembers the last answer for a while, so that probes cost nothing.
-type readiness struct {
-	mu    sync.Mutex
-	asked time.Time
-	err   error
+// readinessCache caches the result of Options.Ready to keep probes cheap.
+type readinessCache struct {
+	mu        sync.Mutex
+	checkedAt time.Time
+	err       error
 }
 
-func (r *readiness) ask(ctx context.Context, o *Options) error {
+func (r *readinessCache) check(ctx context.Context, o *Options) error {
 	now := o.Now()
 	r.mu.Lock()
-	if !r.asked.IsZero() && now.Sub(r.asked) < o.ReadyCache {
+	if !r.checkedAt.IsZero() && now.Sub(r.checkedAt) < o.ReadyCache {
 		defer r.mu.Unlock()
 		return r.err
 	}
@@ -49,6 +47,6 @@ func (r *readiness) ask(ctx context.Context, o *Options) error {
 	err := o.Ready(ctx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.asked, r.err = now, err
+	r.checkedAt, r.err = now, err
 	return err
 }

@@ -1,102 +1,73 @@
 package api
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
-	"iter"
+	"cmp"
 	"net/http"
-	"slices"
-	"strings"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// maxDisplayName bounds names that people are shown, in bytes.
+// maxDisplayName is the maximum length of a display name in bytes.
 const maxDisplayName = 256
 
-type tenantBody struct {
-	TenantID     string `json:"tenant_id"`
-	DisplayName  string `json:"display_name"`
-	Bootstrapped bool   `json:"bootstrapped,omitempty" about:"it was initialized"`
+func tenantOf(t *cluster.Tenant) any {
+	return apitypes.Tenant{TenantID: t.Name, DisplayName: t.DisplayName, Bootstrapped: t.Bootstrapped}
 }
 
-func tenantOf(t *cluster.Tenant) any { return tenantBody{t.Name, t.DisplayName, t.Bootstrapped} }
-
-func listTenants(c *call) (answer, error) {
-	if err := c.needCluster(auth.TenantManage); err != nil {
-		return answer{}, err
+func listTenants(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.TenantManage); err != nil {
+		return response{}, err
 	}
-	p, err := c.pageOf("tenants", 1)
+	p, err := c.parsePage("tenants", 1)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return ok(fill(p, behind(c.image.Tenants(), p, func(t *cluster.Tenant) string { return t.Name }),
+	return ok(paginate(p, itemsAfter(c.image.Tenants(), p, func(t *cluster.Tenant) string { return t.Name }),
 		func(t *cluster.Tenant) []string { return []string{t.Name} }, tenantOf)), nil
 }
 
-// behind iterates over what of a sorted list follows the start of a page whose keys are one name.
-func behind[T any](list []T, p page, name func(T) string) iter.Seq[T] {
-	if p.after != nil {
-		i, found := slices.BinarySearchFunc(list, p.after[0], func(v T, after string) int { return strings.Compare(name(v), after) })
-		if found {
-			i++
-		}
-		list = list[i:]
-	}
-	return slices.Values(list)
-}
-
-func getTenant(c *call) (answer, error) {
-	if err := c.needOperator(); err != nil {
-		return answer{}, err
+func getTenant(c *call) (response, error) {
+	if err := c.authorizeOperator(); err != nil {
+		return response{}, err
 	}
 	return ok(tenantOf(c.image.Tenant(c.params["tenant"]))), nil
 }
 
-func createTenant(c *call) (answer, error) {
-	if err := c.needCluster(auth.TenantManage); err != nil {
-		return answer{}, err
+func createTenant(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.TenantManage); err != nil {
+		return response{}, err
 	}
-	b, err := c.readBody()
-	if err != nil {
-		return answer{}, err
+	var req apitypes.TenantRequest
+	if err := c.readBody(&req); err != nil {
+		return response{}, err
 	}
-	cmd := cluster.CreateTenant{Key: newKey()}
-	if cmd.Name, err = b.name("tenant_id"); err != nil {
-		return answer{}, err
+	if err := cmp.Or(required("tenant_id", req.TenantID), checkDisplayName(req.DisplayName)); err != nil {
+		return response{}, err
 	}
-	if cmd.DisplayName, err = displayName(b); err != nil {
-		return answer{}, err
-	}
+	cmd := cluster.CreateTenant{Name: req.TenantID, DisplayName: req.DisplayName, Key: newKey()}
 	res, err := c.propose(cmd)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	if res.Unchanged {
-		return answer{}, refuse(http.StatusConflict, codeExists, "tenant %s exists", cmd.Name)
+		return response{}, newError(http.StatusConflict, codeExists, "tenant %s already exists", cmd.Name)
 	}
-	return created(tenantBody{TenantID: cmd.Name, DisplayName: cmd.DisplayName}), nil
+	return created(apitypes.Tenant{TenantID: cmd.Name, DisplayName: cmd.DisplayName}), nil
 }
 
-func displayName(b body) (string, error) {
-	s, err := b.text("display_name", "")
-	if err == nil && len(s) > maxDisplayName {
-		err = invalid("display_name has more than %d bytes", maxDisplayName)
+func checkDisplayName(name string) error {
+	if len(name) > maxDisplayName {
+		return badRequest("display_name exceeds %d bytes", maxDisplayName)
 	}
-	return s, err
+	return nil
 }
 
-// newKey draws a signing key.
-func newKey() cluster.NewSigningKey {
-	seed := make([]byte, ed25519.SeedSize)
-	_, _ = rand.Read(seed) // never fails
-	return cluster.KeyFromSeed(seed)
-}
-
-func deleteTenant(c *call) (answer, error) {
-	if err := c.needOperator(); err != nil {
-		return answer{}, err
+func deleteTenant(c *call) (response, error) {
+	if err := c.authorizeOperator(); err != nil {
+		return response{}, err
 	}
-	return c.carryOut(cluster.DeleteTenant{Name: c.params["tenant"]})
+	return c.execute(cluster.DeleteTenant{Name: c.params["tenant"]})
 }

@@ -20,9 +20,9 @@ const (
 	// snapshotsName is the directory that raft.FileSnapshotStore uses.
 	snapshotsName = "snapshots"
 	dirMode       = 0o700
-	lockTimeout   = time.Second // how long to wait for another process that has the database open
-	// initialBytes of zeros make up a new database file, so that the first transactions overwrite allocated blocks: a sync that
-	// need not record a new file size is cheaper.
+	lockTimeout   = time.Second // wait for the database's file lock
+	// initialBytes is the size to which a new database is zero-padded. Early transactions then overwrite allocated
+	// blocks, which makes their syncs cheaper.
 	initialBytes = 128 << 10
 )
 
@@ -32,7 +32,7 @@ func getUint64(b []byte) uint64 { return binary.BigEndian.Uint64(b) }
 
 func openDB(path string, noSync bool) (*raftboltdb.BoltStore, error) {
 	var db *raftboltdb.BoltStore
-	err := guarded(func() (err error) {
+	err := catchCorruption(func() (err error) {
 		db, err = raftboltdb.New(raftboltdb.Options{
 			Path:        path,
 			NoSync:      noSync,
@@ -46,20 +46,21 @@ func openDB(path string, noSync bool) (*raftboltdb.BoltStore, error) {
 	return db, nil
 }
 
-// createFiles makes the database of a new cluster of one member with the given commands as its first entries. It is written aside
-// and renamed, so that a crash leaves either nothing or all of it: one sync of the file, one of the directory, one of the directory above.
+// createFiles creates the database of a new single-member cluster, with commands as its first entries. For crash
+// safety it writes and syncs a temporary file, renames it, and syncs the directory and its parent.
 func createFiles(dir string, server raft.Server, commands [][]byte) error {
 	tmp := filepath.Join(dir, tmpName)
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove the rest of an unfinished start: %w", err)
+		return fmt.Errorf("remove leftover temporary database: %w", err)
 	}
-	if err := fill(tmp, server, commands); err != nil {
+	if err := writeInitialLog(tmp, server, commands); err != nil {
 		return fmt.Errorf("create %s: %w", tmp, err)
 	}
 	if err := syncFile(tmp); err != nil {
 		return err
 	}
-	// Raft's snapshot store makes this directory too, but does not make its name durable; the log is cut once a snapshot is in it.
+	// Raft would create this directory without syncing its parent. It must be durable, because the log is truncated
+	// after a snapshot.
 	if err := os.MkdirAll(filepath.Join(dir, snapshotsName), dirMode); err != nil {
 		return fmt.Errorf("create metadata log: %w", err)
 	}
@@ -69,7 +70,7 @@ func createFiles(dir string, server raft.Server, commands [][]byte) error {
 	return errors.Join(syncFile(dir), syncFile(filepath.Dir(dir)))
 }
 
-func fill(tmp string, server raft.Server, commands [][]byte) error {
+func writeInitialLog(tmp string, server raft.Server, commands [][]byte) error {
 	db, err := openDB(tmp, true)
 	if err != nil {
 		return err
@@ -81,14 +82,14 @@ func fill(tmp string, server raft.Server, commands [][]byte) error {
 	for i, c := range commands {
 		entries = append(entries, &raft.Log{Index: uint64(i + 2), Term: 1, Type: raft.LogCommand, Data: c})
 	}
-	err = errors.Join(db.SetUint64([]byte(keyCurrentTerm), 1), db.StoreLogs(sealed(entries)), db.Close())
+	err = errors.Join(db.SetUint64([]byte(keyCurrentTerm), 1), db.StoreLogs(withChecksums(entries)), db.Close())
 	if err != nil {
 		return err
 	}
 	return pad(tmp)
 }
 
-// pad appends zeros up to initialBytes.
+// pad extends the file with zeros to initialBytes.
 func pad(path string) error {
 	info, err := os.Stat(path)
 	if err != nil || info.Size() >= initialBytes {
@@ -102,7 +103,7 @@ func pad(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncFile makes a file's content, or a directory's entries, durable.
+// syncFile syncs a file or directory.
 func syncFile(path string) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -11,13 +11,13 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// errDamaged is for a metadata log whose bytes are not what was written.
-var errDamaged = errors.New("the metadata log is damaged")
+// errCorrupt reports corruption of the metadata log.
+var errCorrupt = errors.New("the metadata log is corrupt")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksum covers everything of an entry that decides what it does. raft-boltdb keeps none; raft leaves the field Extensions to
-// whoever stands between the two.
+// checksum returns the CRC-32C of an entry's index, term, type and data. raft-boltdb has no checksums, so this one is
+// stored in raft.Log.Extensions.
 func checksum(e *raft.Log) []byte {
 	b := binary.BigEndian.AppendUint64(nil, e.Index)
 	b = binary.BigEndian.AppendUint64(b, e.Term)
@@ -25,8 +25,9 @@ func checksum(e *raft.Log) []byte {
 	return binary.BigEndian.AppendUint32(nil, crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, e.Data))
 }
 
-// sealed returns copies of entries with their checksums. Copies, because raft shares the originals with its replication.
-func sealed(entries []*raft.Log) []*raft.Log {
+// withChecksums returns copies of entries with their checksums set. The originals are shared with raft's replication
+// goroutines.
+func withChecksums(entries []*raft.Log) []*raft.Log {
 	out := make([]*raft.Log, len(entries))
 	for i, e := range entries {
 		c := *e
@@ -36,25 +37,25 @@ func sealed(entries []*raft.Log) []*raft.Log {
 	return out
 }
 
-// readEntry reads and checks one entry. A position that should be there and is not is damage too.
+// readEntry reads one entry into e and verifies its index and checksum.
 func readEntry(db *raftboltdb.BoltStore, index uint64, e *raft.Log) error {
-	*e = raft.Log{} // decoding fills in what is stored and leaves the rest
-	err := guarded(func() error { return db.GetLog(index, e) })
+	*e = raft.Log{} // decoding does not clear absent fields
+	err := catchCorruption(func() error { return db.GetLog(index, e) })
 	if err != nil {
 		return fmt.Errorf("entry %d: %w", index, err)
 	}
 	if e.Index != index || string(e.Extensions) != string(checksum(e)) {
-		return fmt.Errorf("%w: entry %d does not match its checksum", errDamaged, index)
+		return fmt.Errorf("%w: entry %d does not match its checksum", errCorrupt, index)
 	}
 	e.Extensions = nil
 	return nil
 }
 
-// verify reads every entry of the log, so that damage is found, and told, before anything of it is applied. It returns the last entry
-// and the number of servers in the newest configuration of the log, 0 when the log has none.
+// verify checks every log entry, so that corruption is reported before anything is applied. It returns the last entry
+// and the number of servers in the log's latest configuration, or 0 if the log has none.
 func verify(db *raftboltdb.BoltStore) (lastEntry raft.Log, servers int, err error) {
 	var first, last uint64
-	err = guarded(func() (err error) {
+	err = catchCorruption(func() (err error) {
 		if first, err = db.FirstIndex(); err == nil {
 			last, err = db.LastIndex()
 		}
@@ -74,13 +75,13 @@ func verify(db *raftboltdb.BoltStore) (lastEntry raft.Log, servers int, err erro
 	return lastEntry, servers, nil
 }
 
-// guarded turns a panic of the database, which is its answer to a damaged page, into an error. So it does with a fault: a damaged page
-// number leads outside the mapped file.
-func guarded(f func() error) (err error) {
+// catchCorruption runs f and converts a panic or memory fault to errCorrupt. bbolt panics on corrupt pages, and a
+// corrupt page ID can point outside the mapped file.
+func catchCorruption(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("%w: %v", errDamaged, p)
+			err = fmt.Errorf("%w: %v", errCorrupt, p)
 		}
 	}()
 	return f()

@@ -19,12 +19,14 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// childVar holds the directory in which a child process of these tests runs a store until it is killed.
-const childVar = "FELIX_RAFTSTORE_CHILD"
+// childDirEnv is the environment variable that makes the test binary run a store in the given directory until it is
+// killed.
+const childDirEnv = "FELIX_RAFTSTORE_CHILD"
 
-// runChild is the child's main: three writers that print what was acknowledged, one line each, after it was.
+// runChild is the main function of the child process. It runs three writers that print each acknowledged command. It
+// returns false if this process is not a child.
 func runChild() bool {
-	dir := os.Getenv(childVar)
+	dir := os.Getenv(childDirEnv)
 	if dir == "" {
 		return false
 	}
@@ -68,8 +70,8 @@ func runChild() bool {
 	return true
 }
 
-// acked collects what children reported.
-type acked struct {
+// ackLog collects the acknowledged commands that child processes print.
+type ackLog struct {
 	mu      sync.Mutex
 	cluster string
 	topics  map[string]string // name -> id
@@ -78,21 +80,21 @@ type acked struct {
 	first   chan struct{} // closed at the first acknowledgement
 }
 
-func newAcked() *acked {
-	return &acked{topics: map[string]string{}, blocks: map[string]bool{}, first: make(chan struct{})}
+func newAckLog() *ackLog {
+	return &ackLog{topics: map[string]string{}, blocks: map[string]bool{}, first: make(chan struct{})}
 }
 
-// await waits for the first acknowledgement of all.
-func (a *acked) await(t *testing.T) {
+// await waits for the first acknowledgement.
+func (a *ackLog) await(t *testing.T) {
 	t.Helper()
 	select {
 	case <-a.first:
 	case <-time.After(30 * time.Second):
-		t.Fatal("the child acknowledges nothing")
+		t.Fatal("timed out waiting for the child's first acknowledgement")
 	}
 }
 
-func (a *acked) read(r io.Reader) {
+func (a *ackLog) read(r io.Reader) {
 	for s := bufio.NewScanner(r); s.Scan(); {
 		f := strings.Fields(s.Text())
 		a.mu.Lock()
@@ -112,11 +114,11 @@ func (a *acked) read(r io.Reader) {
 	}
 }
 
-// copy is what was acknowledged up to now.
-func (a *acked) copy() *acked {
+// clone returns a copy of the acknowledgements received so far.
+func (a *ackLog) clone() *ackLog {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	c := newAcked()
+	c := newAckLog()
 	c.cluster = a.cluster
 	for k, v := range a.topics {
 		c.topics[k] = v
@@ -127,10 +129,10 @@ func (a *acked) copy() *acked {
 	return c
 }
 
-// check opens dir and compares.
-func (a *acked) check(t *testing.T, dir string) {
+// check opens the store in dir and verifies that it contains every acknowledged command.
+func (a *ackLog) check(t *testing.T, dir string) {
 	t.Helper()
-	c := open(t, dir)
+	c := openController(t, dir)
 	defer func() { _ = c.Close() }()
 	m := c.Image()
 	a.mu.Lock()
@@ -158,11 +160,11 @@ func (a *acked) check(t *testing.T, dir string) {
 	}
 }
 
-// child starts a child on dir and returns it with a channel that ends when its output did.
-func child(t *testing.T, dir string, a *acked) (*exec.Cmd, chan struct{}) {
+// startChild starts a child process that runs a store in dir. The channel is closed when the child's output ends.
+func startChild(t *testing.T, dir string, a *ackLog) (*exec.Cmd, chan struct{}) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), childVar+"="+dir)
+	cmd.Env = append(os.Environ(), childDirEnv+"="+dir)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -178,50 +180,55 @@ func child(t *testing.T, dir string, a *acked) (*exec.Cmd, chan struct{}) {
 	return cmd, done
 }
 
-func kill(cmd *exec.Cmd, done chan struct{}) {
+func killChild(cmd *exec.Cmd, done chan struct{}) {
 	_ = cmd.Process.Kill()
 	<-done
 	_ = cmd.Wait()
 }
 
-// TestKill kills the process at random moments, from its first millisecond on, and looks for every acknowledged command after each.
-func TestKill(t *testing.T) {
+// This test kills a child process at random times, including during startup.
+func TestAcknowledgedCommandsSurviveKill(t *testing.T) {
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0))
-	for range 3 {
+	runs := 3
+	if testing.Short() {
+		runs = 1
+	}
+	for range runs {
 		dir := filepath.Join(t.TempDir(), "raft")
-		a := newAcked()
+		a := newAckLog()
 		for round := range 8 {
-			cmd, done := child(t, dir, a)
-			// The first rounds of a directory hit its making, later ones its use, snapshots included.
+			cmd, done := startChild(t, dir, a)
+			// Early rounds interrupt store creation. Later rounds interrupt writes and snapshots.
 			if round >= 4 {
 				a.await(t)
 			}
 			time.Sleep(time.Duration(rng.IntN(120)) * time.Millisecond)
-			kill(cmd, done)
+			killChild(cmd, done)
 			a.check(t, dir)
 		}
 	}
 }
 
-// TestCrashImages freezes a running process at random moments and opens copies of its directory: each has what was acknowledged.
-func TestCrashImages(t *testing.T) {
+// This test suspends a child process at random times and checks that a copy of its directory has every acknowledged
+// command.
+func TestRecoveryFromCrashImages(t *testing.T) {
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0))
 	dir := filepath.Join(t.TempDir(), "raft")
-	a := newAcked()
-	cmd, done := child(t, dir, a)
-	defer kill(cmd, done)
+	a := newAckLog()
+	cmd, done := startChild(t, dir, a)
+	defer killChild(cmd, done)
 	a.await(t)
 	for range 12 {
 		time.Sleep(time.Duration(rng.IntN(40)) * time.Millisecond)
 		if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		// Only when the kernel reports the stop does no thread run any more.
+		// Wait until the kernel confirms that all threads have stopped.
 		var status syscall.WaitStatus
 		if _, err := syscall.Wait4(cmd.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil || !status.Stopped() {
 			t.Fatalf("the child did not stop: %v, %v", status, err)
 		}
-		before := a.copy()
+		before := a.clone()
 		image := filepath.Join(t.TempDir(), "image")
 		err := os.CopyFS(image, os.DirFS(dir))
 		_ = cmd.Process.Signal(syscall.SIGCONT)

@@ -1,48 +1,36 @@
-// Package raftstore is the controller's command log over hashicorp/raft in the same process: raft-boltdb for the log and the file
-// snapshot store, under one directory.
+// Package raftstore implements controller.Store with hashicorp/raft, using raft-boltdb for the log and files for
+// snapshots.
 //
-//	store.go      Store: Open, Propose, Close
-//	bootstrap.go  making the files of a new cluster, all or nothing
-//	seal.go       a checksum of the whole database at a clean stop
-//	checksum.go   a checksum in every entry, and reading the log through
-//	logs.go       what stands between raft and raft-boltdb: latching, and the term of a lone member
-//	private.go    snapshots that nobody but the owner can read
-//	transport.go  what stands between raft and the network: electing a lone member at once, withholding votes
-//	fsm.go        raft's state machine over controller.Machine
-//	hclog.go      raft's logger onto zap
+// # Durability
 //
-// # What is durable when
+// Propose returns after the entry is synced, committed and applied. A process or machine crash loses no acknowledged
+// command, and a command with an unknown outcome is applied at most once. Raft would retry after a failed write, but
+// a disk that failed a sync cannot be trusted, so the first write error is permanent.
 //
-// An entry is synced before raft counts it as written; a lone member's own write commits it. Propose returns after that and after the
-// machine applied it. A crash of the process or the machine at any point loses no acknowledged command, and a command whose
-// outcome was unknown is there once or not at all.
+// # Directory layout
 //
-// # Files
+//   - raft.db holds the log entries, term and vote. It is created atomically with its first entries.
+//   - raft.db.tmp is left by a crash during that creation and is removed at the next start.
+//   - raft.seal holds the checksum of raft.db after a clean shutdown.
+//   - snapshots/ holds the two latest snapshots.
 //
-//	raft.db          raft-boltdb: log entries, term, vote. Appears by rename, complete with the first entries.
-//	raft.seal        checksum of raft.db at a clean stop; checked and removed at the next start
-//	raft.db.tmp      left by a crash before that rename; removed at the next start
-//	snapshots/       hashicorp/raft's file snapshots, the last two
+// # Corruption detection
 //
-// # Locks
+// raft-boltdb has no checksums and panics on some corrupt pages. This package adds a checksum to each entry, verifies
+// the whole log at startup and converts panics to errors. Entry checksums cannot detect a corrupt page that hides
+// entries, but the seal file can.
 //
-// fsm.mu guards the applied position and its waiters. It is not held across a call into the machine.
+// bbolt writes pages before it commits a transaction, so the file can change without its logical state changing. The
+// seal must therefore be durably removed before the database is opened for writing.
 //
-// # Non-obvious
+// # Single-member startup
 //
-//   - A member that is alone need not make its term and vote durable before it asks itself for a vote: nobody else saw them, and
-//     the first entry of the new term carries the term. At the next start the term is at least that of the last entry. This saves three
-//     transactions, six syncs, at every start. Before a configuration with a second member is written, both are written too.
-//   - Electing a lone member at once needs no change in raft: the transport delivers a TimeoutNow request from the member to itself.
-//   - bbolt writes the pages of a transaction long before the transaction counts, so the bytes of the file change although its state does
-//     not. A seal must be gone, durably, before the database is opened for writing; a version of it that went by the
-//     transaction's number refused a good database after a kill.
-//   - raft retries after a failed write by electing again and writing again. A disk that failed a sync must not be trusted with
-//     that, so logs.go latches the first error.
-//   - hashicorp/raft's AppliedIndex runs ahead of the state machine; fsm counts for itself.
-//   - raft-boltdb keeps no checksum of an entry and panics on some damaged pages. Each entry gets a checksum over all that it does, in
-//     raft's field for such things (checksum.go); the log is read through once at the start; panics become errors. What these cannot see
-//     is entries that a damaged page hides: the seal of a clean stop can.
+// A sole member elects itself immediately by sending itself a TimeoutNow request. It also keeps its term and vote in
+// memory, which saves six syncs at startup. This is safe because no other member has seen them, and after a restart
+// the term is at least that of the last entry. Both are persisted before a second member is added.
 //
-// Sources: hashicorp/raft v1.7.3, cluster rules 8.4, design decision 19.
+// # Concurrency
+//
+// fsm.mu guards the applied position and is not held while calling the state machine. The position is tracked here
+// because raft's AppliedIndex runs ahead of the state machine.
 package raftstore

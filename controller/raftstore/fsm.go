@@ -11,98 +11,100 @@ import (
 	"github.com/felixlog/felix/controller"
 )
 
-// fsm is raft's state machine over a controller.Machine. Raft calls Apply, Snapshot and Restore from one goroutine.
+// fsm adapts a controller.Machine to raft.FSM. Raft calls Apply, Snapshot and Restore from one goroutine.
 type fsm struct {
-	machine controller.Machine
-	stopped func(error) // told once, of what stops the machine
+	machine   controller.Machine
+	onFailure func(error) // called once if the machine fails
 
 	mu      sync.Mutex
 	applied uint64        // position of the last command applied
-	err     error         // why nothing is applied any more
-	moved   chan struct{} // closed and replaced when applied or err changes
+	err     error         // the fatal error, if any
+	changed chan struct{} // closed and replaced when applied or err changes
 }
 
-func newFSM(m controller.Machine, stopped func(error)) *fsm {
-	return &fsm{machine: m, stopped: stopped, moved: make(chan struct{})}
+func newFSM(m controller.Machine, onFailure func(error)) *fsm {
+	return &fsm{machine: m, onFailure: onFailure, changed: make(chan struct{})}
 }
 
-// failure travels through raft's response to the proposer.
-type failure struct{ err error }
+// applyError is the raft response that carries a fatal Apply error to the proposer.
+type applyError struct{ err error }
 
 // Apply applies one committed command.
 func (f *fsm) Apply(entry *raft.Log) any {
-	if err := f.stop(); err != nil {
-		return failure{err}
+	if err := f.fatalError(); err != nil {
+		return applyError{err}
 	}
 	res, err := f.machine.Apply(entry.Index, entry.Data)
 	if err != nil {
 		err = fmt.Errorf("%w: %w", controller.ErrStopped, err)
-		f.note(entry.Index, err)
-		f.stopped(err)
-		return failure{err}
+		f.advance(entry.Index, err)
+		f.onFailure(err)
+		return applyError{err}
 	}
-	f.note(entry.Index, nil)
+	f.advance(entry.Index, nil)
 	return res
 }
 
-func (f *fsm) stop() error {
+func (f *fsm) fatalError() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.err
 }
 
-func (f *fsm) note(position uint64, err error) {
+// advance records the applied position and an optional fatal error, and wakes waiters.
+func (f *fsm) advance(position uint64, err error) {
 	f.mu.Lock()
 	f.applied = max(f.applied, position)
 	if err != nil {
 		f.err = err
 	}
-	close(f.moved)
-	f.moved = make(chan struct{})
+	close(f.changed)
+	f.changed = make(chan struct{})
 	f.mu.Unlock()
 }
 
-// waitFor returns once the command at position is applied, or the machine has stopped, or ctx ends.
+// waitFor blocks until the command at position is applied, the machine fails or ctx is done.
 func (f *fsm) waitFor(ctx context.Context, position uint64) error {
 	for {
 		f.mu.Lock()
-		applied, err, moved := f.applied, f.err, f.moved
+		applied, err, changed := f.applied, f.err, f.changed
 		f.mu.Unlock()
 		if err != nil || applied >= position {
 			return err
 		}
 		select {
-		case <-moved:
+		case <-changed:
 		case <-ctx.Done():
 			return fmt.Errorf("raftstore: at entry %d of %d: %w", applied, position, context.Cause(ctx))
 		}
 	}
 }
 
-// Snapshot freezes the machine's state; raft writes it beside later Applies.
+// Snapshot captures the machine's state. Raft persists it concurrently with later Apply calls.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
-	if err := f.stop(); err != nil {
+	if err := f.fatalError(); err != nil {
 		return nil, err
 	}
-	return frozen(f.machine.Snapshot()), nil
+	return snapshotFunc(f.machine.Snapshot()), nil
 }
 
 // Restore replaces the machine's state.
 func (f *fsm) Restore(from io.ReadCloser) error {
-	defer func() { _ = from.Close() }() // only read from
+	defer func() { _ = from.Close() }() // read-only
 	return f.machine.Restore(from)
 }
 
-type frozen func(io.Writer) error
+// snapshotFunc adapts a function that writes a snapshot to raft.FSMSnapshot.
+type snapshotFunc func(io.Writer) error
 
-// Persist writes the frozen state to a file of raft's snapshot store.
-func (s frozen) Persist(sink raft.SnapshotSink) error {
+// Persist writes the snapshot to sink.
+func (s snapshotFunc) Persist(sink raft.SnapshotSink) error {
 	if err := s(sink); err != nil {
-		_ = sink.Cancel() // the error that counts is the write's
+		_ = sink.Cancel() // report the write error instead
 		return fmt.Errorf("write snapshot: %w", err)
 	}
 	return sink.Close()
 }
 
-// Release has nothing to give back.
-func (s frozen) Release() {}
+// Release implements raft.FSMSnapshot. It does nothing.
+func (s snapshotFunc) Release() {}

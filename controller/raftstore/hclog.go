@@ -6,8 +6,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// raftLogger passes raft's messages to zap. Raft is talkative at every start and election, so all but its errors are debug messages.
-// The embedded null logger answers what raft never asks.
+// raftLogger adapts zap to hclog.Logger. Raft is verbose, so everything below error level is logged as debug. The
+// embedded null logger supplies the methods that raft does not use.
 type raftLogger struct {
 	hclog.Logger
 	z    *zap.Logger
@@ -53,7 +53,7 @@ func (l *raftLogger) write(level zapcore.Level, msg string, args []any) {
 	}
 }
 
-// fields turns alternating keys and values into fields.
+// fields converts alternating keys and values to zap fields.
 func fields(args []any) []zap.Field {
 	out := make([]zap.Field, 0, len(args)/2)
 	for i := 0; i+1 < len(args); i += 2 {

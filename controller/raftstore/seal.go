@@ -10,16 +10,18 @@ import (
 	"path/filepath"
 )
 
-// sealName is the file that a clean stop leaves: the checksum of the whole database. raft-boltdb protects neither its pages nor its choice
-// between two root pages, so a flipped bit can hide whole entries; entries' own checksums cannot tell.
+// sealName is the file that holds the whole database's checksum after a clean shutdown. It detects page corruption
+// that hides entire entries, which per-entry checksums cannot.
 const sealName = "raft.seal"
 
-// sealMagic begins the file: magic, checksum of the database (4 bytes), checksum of all before (4); big-endian.
+// sealMagic starts the seal file. Two big-endian CRC-32C values follow: one of the database, and one of the preceding
+// seal bytes.
 const sealMagic = "FLXSEAL1"
 
 const sealBytes = len(sealMagic) + 4 + 4
 
-// writeSeal seals the database of a closed store. It needs no sync: a seal that is torn or missing only means that nothing is checked.
+// writeSeal writes the checksum file for a closed database. It does not sync, because a torn or missing seal only
+// skips the check.
 func writeSeal(dir string) error {
 	db, err := os.ReadFile(filepath.Join(dir, dbName))
 	if err != nil {
@@ -33,10 +35,10 @@ func writeSeal(dir string) error {
 	return nil
 }
 
-// breakSeal compares the database with the seal, if there is one, and removes the seal. It runs before the database is opened, and the
-// removal is durable on return: a transaction writes pages long before it counts, so a seal that outlived the first of them would
-// condemn a database that is whole.
-func breakSeal(dir string) error {
+// verifyAndRemoveSeal checks the database against the checksum from the last clean shutdown, if any, and durably
+// removes that file. It must run before the database is opened; a stale seal would make a valid database look
+// corrupt.
+func verifyAndRemoveSeal(dir string) error {
 	path := filepath.Join(dir, sealName)
 	b, err := os.ReadFile(path)
 	switch {
@@ -45,7 +47,7 @@ func breakSeal(dir string) error {
 	case err != nil:
 		return fmt.Errorf("raftstore: seal: %w", err)
 	}
-	if isSeal(b) {
+	if isValidSeal(b) {
 		if err := checkSeal(dir, binary.BigEndian.Uint32(b[len(sealMagic):])); err != nil {
 			return err
 		}
@@ -56,7 +58,7 @@ func breakSeal(dir string) error {
 	return syncFile(dir)
 }
 
-func isSeal(b []byte) bool {
+func isValidSeal(b []byte) bool {
 	return len(b) == sealBytes && string(b[:len(sealMagic)]) == sealMagic &&
 		crc32.Checksum(b[:sealBytes-4], castagnoli) == binary.BigEndian.Uint32(b[sealBytes-4:])
 }
@@ -68,7 +70,7 @@ func checkSeal(dir string, want uint32) error {
 		return fmt.Errorf("raftstore: %w", err)
 	}
 	if got := crc32.Checksum(db, castagnoli); got != want {
-		return fmt.Errorf("raftstore: %s: %w: its checksum is %08x, at the clean stop it was %08x", path, errDamaged, got, want)
+		return fmt.Errorf("raftstore: %s: %w: checksum is %08x but was %08x at shutdown", path, errCorrupt, got, want)
 	}
 	return nil
 }

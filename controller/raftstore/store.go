@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,19 +20,20 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Options say where and as whom a store runs.
+// Options configures a Store.
 type Options struct {
-	// Dir is the store's own directory; made if missing, with access for the owner only.
+	// Dir is the store's directory. It is created with mode 0700 if it is missing.
 	Dir string
-	// Node is this member's name in the group. It must stay the same for a directory.
+	// Node is this member's raft server ID. It must not change for a given Dir.
 	Node ids.NodeID
-	// SnapshotEntries is the number of entries after which a snapshot is taken. Default 500; 100 are kept behind it.
+	// SnapshotEntries is the number of new entries that triggers a snapshot. The default is 500. The last 100 entries
+	// stay in the log.
 	SnapshotEntries uint64
-	// SnapshotInterval is how often that is looked at. Default 10 s.
+	// SnapshotInterval is how often to check whether a snapshot is due. The default is 10 s.
 	SnapshotInterval time.Duration
 
 	Logger     *zap.Logger
-	Registerer prometheus.Registerer // nil: no metrics
+	Registerer prometheus.Registerer // nil disables metrics
 }
 
 const (
@@ -39,39 +41,35 @@ const (
 	defaultSnapshotInterval = 10 * time.Second
 	keptEntries             = 100
 	keptSnapshots           = 2
-	// closeSnapshotEntries is the number of entries beyond the last snapshot from which on a clean stop takes one, so that the
-	// next start need not replay them.
+	// closeSnapshotEntries is the number of entries since the last snapshot at which Close takes a new one, to
+	// shorten the next startup.
 	closeSnapshotEntries = 50
 )
 
 func (o Options) withDefaults() Options {
-	if o.SnapshotEntries == 0 {
-		o.SnapshotEntries = defaultSnapshotEntries
-	}
-	if o.SnapshotInterval == 0 {
-		o.SnapshotInterval = defaultSnapshotInterval
-	}
+	o.SnapshotEntries = cmp.Or(o.SnapshotEntries, defaultSnapshotEntries)
+	o.SnapshotInterval = cmp.Or(o.SnapshotInterval, defaultSnapshotInterval)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
 	return o
 }
 
-// Store is a member of a Raft group of one. It implements controller.Store.
+// Store implements controller.Store with a single-member Raft group.
 type Store struct {
 	logger    *zap.Logger
 	metrics   *metrics
 	raft      *raft.Raft
 	fsm       *fsm
-	logs      *logs
+	logs      *logStore
 	transport *transport
 	self      raft.Server
 	dir       string
 
-	wg      sync.WaitGroup // forward, and proposals that are waited for
+	wg      sync.WaitGroup // transport.forward and in-flight proposals
 	mu      sync.Mutex
 	closed  bool                  // guarded by mu
-	failure atomic.Pointer[error] // what stopped the store, if anything did
+	failure atomic.Pointer[error] // the first fatal error
 }
 
 // Opener returns a function that opens the store for controller.Open.
@@ -81,19 +79,19 @@ func Opener(opts Options) controller.OpenStore {
 	}
 }
 
-// Open opens the store in opts.Dir, makes it with first as its first commands if there is none, elects this member, and returns when
-// m has applied every command that the log holds. The caller closes it.
+// Open opens the store in opts.Dir, or creates it with first as its initial commands. It returns once this member is
+// the leader and m has applied the whole log. The caller must call Close.
 func Open(ctx context.Context, opts Options, m controller.Machine, first [][]byte) (*Store, error) {
 	opts = opts.withDefaults()
 	if opts.Dir == "" || opts.Node == "" {
-		return nil, errors.New("raftstore: no directory or no node id")
+		return nil, errors.New("raftstore: Dir and Node are required")
 	}
 	self := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(opts.Node), Address: raft.ServerAddress(opts.Node)}
-	if err := prepare(opts.Dir, self, first); err != nil {
+	if err := ensureDatabase(opts.Dir, self, first); err != nil {
 		return nil, err
 	}
 	s := &Store{logger: opts.Logger.Named("raftstore"), self: self, dir: opts.Dir}
-	s.fsm = newFSM(m, s.stopped)
+	s.fsm = newFSM(m, s.fail)
 	if err := s.start(opts); err != nil {
 		return nil, err
 	}
@@ -103,8 +101,8 @@ func Open(ctx context.Context, opts Options, m controller.Machine, first [][]byt
 	return s, nil
 }
 
-// prepare makes sure that there is a directory with a complete database in it.
-func prepare(dir string, self raft.Server, first [][]byte) error {
+// ensureDatabase creates the directory and the database if they do not exist.
+func ensureDatabase(dir string, self raft.Server, first [][]byte) error {
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return fmt.Errorf("raftstore: %w", err)
 	}
@@ -114,15 +112,16 @@ func prepare(dir string, self raft.Server, first [][]byte) error {
 	case !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("raftstore: %w", err)
 	}
-	// A directory with snapshots but without a log is not a new one: somebody lost a file.
+	// Snapshots without a database mean that the database was lost, not that the store is new.
 	if left, err := os.ReadDir(filepath.Join(dir, snapshotsName)); err == nil && len(left) > 0 {
-		return fmt.Errorf("raftstore: %s has snapshots but no %s: it is damaged, restore it from a backup", dir, dbName)
+		return fmt.Errorf("raftstore: %s has snapshots but %s is missing: restore the directory from a backup", dir, dbName)
 	}
 	return createFiles(dir, self, first)
 }
 
+// start verifies and opens the database and snapshots, and starts raft.
 func (s *Store) start(opts Options) error {
-	if err := breakSeal(opts.Dir); err != nil {
+	if err := verifyAndRemoveSeal(opts.Dir); err != nil {
 		return err
 	}
 	db, err := openDB(filepath.Join(opts.Dir, dbName), false)
@@ -138,10 +137,10 @@ func (s *Store) start(opts Options) error {
 	if err != nil {
 		return errors.Join(err, db.Close())
 	}
-	if s.logs, err = newLogs(db, members(snapshots), s.stopped); err != nil {
+	if s.logs, err = newLogStore(db, snapshotMemberCount(snapshots), s.fail); err != nil {
 		return errors.Join(fmt.Errorf("raftstore: %s: %w", filepath.Join(opts.Dir, dbName), err), db.Close())
 	}
-	// There is no other member yet: the network is one that reaches nobody. internal/peer takes its place.
+	// There are no other members yet, so use an unconnected in-memory transport.
 	_, network := raft.NewInmemTransport(s.self.Address)
 	s.transport = newTransport(network)
 	conf := raft.DefaultConfig()
@@ -151,8 +150,8 @@ func (s *Store) start(opts Options) error {
 	conf.SnapshotInterval = opts.SnapshotInterval
 	conf.TrailingLogs = keptEntries
 	conf.NoLegacyTelemetry = true
-	conf.BatchApplyCh = true // proposals that come while a sync runs share the next one
-	err = guarded(func() (err error) {
+	conf.BatchApplyCh = true // group commit: proposals that arrive during a sync share the next one
+	err = catchCorruption(func() (err error) {
 		s.raft, err = raft.NewRaft(conf, s.fsm, s.logs, s.logs, snapshots, s.transport)
 		return err
 	})
@@ -164,16 +163,16 @@ func (s *Store) start(opts Options) error {
 	return nil
 }
 
-// members is the number of servers in the newest snapshot, 0 when there is none.
-func members(snapshots raft.SnapshotStore) int {
+// snapshotMemberCount returns the number of servers in the latest snapshot, or 0 if there is none.
+func snapshotMemberCount(snapshots raft.SnapshotStore) int {
 	list, err := snapshots.List()
 	if err != nil || len(list) == 0 {
-		return 0 // raft lists them again and reports why it cannot
+		return 0 // raft lists snapshots again and reports the error
 	}
 	return len(list[0].Configuration.Servers)
 }
 
-// catchUp elects this member and waits until the machine has every command of the log.
+// catchUp elects this member and waits until every logged command is applied.
 func (s *Store) catchUp(ctx context.Context) error {
 	servers := s.raft.GetConfiguration()
 	if err := servers.Error(); err != nil {
@@ -181,7 +180,7 @@ func (s *Store) catchUp(ctx context.Context) error {
 	}
 	list := servers.Configuration().Servers
 	if len(list) != 1 || list[0].ID != s.self.ID {
-		return fmt.Errorf("raftstore: the log in this directory belongs to %v, not to node %s alone", list, s.self.ID)
+		return fmt.Errorf("raftstore: the log in this directory has members %v, want only node %s", list, s.self.ID)
 	}
 	last, err := s.lastCommand()
 	if err != nil {
@@ -194,14 +193,14 @@ func (s *Store) catchUp(ctx context.Context) error {
 	return s.fsm.waitFor(ctx, last)
 }
 
-// lastCommand is the position of the last command in the log beyond the last snapshot, 0 if there is none.
+// lastCommand returns the position of the last command after the latest snapshot, or 0 if there is none.
 func (s *Store) lastCommand() (uint64, error) {
 	first, err := s.logs.FirstIndex()
 	if err != nil {
 		return 0, fmt.Errorf("raftstore: %w", err)
 	}
 	var entry raft.Log
-	covered := s.raft.AppliedIndex() // before the election: what the snapshot holds
+	covered := s.raft.AppliedIndex() // before the election, this is the snapshot index
 	for i := s.raft.LastIndex(); i > covered && i >= first && i > 0; i-- {
 		if err := s.logs.GetLog(i, &entry); err != nil {
 			return 0, fmt.Errorf("raftstore: entry %d: %w", i, err)
@@ -215,7 +214,7 @@ func (s *Store) lastCommand() (uint64, error) {
 
 func (s *Store) awaitLeader(ctx context.Context) error {
 	for s.raft.State() != raft.Leader {
-		if err := s.stopError(); err != nil {
+		if err := s.fatalError(); err != nil {
 			return err
 		}
 		select {
@@ -227,9 +226,9 @@ func (s *Store) awaitLeader(ctx context.Context) error {
 	return nil
 }
 
-// Propose is controller.Store's.
+// Propose implements controller.Store.
 func (s *Store) Propose(ctx context.Context, command []byte) (any, error) {
-	if err := s.stopError(); err != nil {
+	if err := s.fatalError(); err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
@@ -238,10 +237,10 @@ func (s *Store) Propose(ctx context.Context, command []byte) (any, error) {
 		return nil, controller.ErrClosed
 	}
 	done := make(chan raft.ApplyFuture, 1)
-	// A future cannot be waited for together with a context, so each proposal waits on a goroutine. Proposals are rare.
+	// Raft futures do not support cancellation, so wait in a goroutine. Proposals are infrequent.
 	s.wg.Go(func() {
 		f := s.raft.Apply(command, 0)
-		_ = f.Error() // waits; the receiver asks again
+		_ = f.Error() // blocks until done; outcome checks the error
 		done <- f
 	})
 	s.mu.Unlock()
@@ -254,9 +253,9 @@ func (s *Store) Propose(ctx context.Context, command []byte) (any, error) {
 	}
 }
 
-// Ready is controller.Store's.
+// Ready implements controller.Store.
 func (s *Store) Ready() error {
-	if err := s.stopError(); err != nil {
+	if err := s.fatalError(); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -271,10 +270,11 @@ func (s *Store) Ready() error {
 	return nil
 }
 
+// outcome converts a completed raft future to the result of Propose.
 func (s *Store) outcome(f raft.ApplyFuture) (any, error) {
 	switch err := f.Error(); {
 	case err == nil:
-		if failed, ok := f.Response().(failure); ok {
+		if failed, ok := f.Response().(applyError); ok {
 			return nil, failed.err
 		}
 		return f.Response(), nil
@@ -287,22 +287,22 @@ func (s *Store) outcome(f raft.ApplyFuture) (any, error) {
 	}
 }
 
-// stopped latches what ended the store's service. The first caller's error counts.
-func (s *Store) stopped(err error) {
+// fail stops the store permanently. Only the first error is kept.
+func (s *Store) fail(err error) {
 	if s.failure.CompareAndSwap(nil, &err) {
 		s.logger.Error("metadata log stopped", zap.Error(err))
-		s.fsm.note(0, err) // whoever waits for the machine
+		s.fsm.advance(0, err) // wake callers of waitFor
 	}
 }
 
-func (s *Store) stopError() error {
+func (s *Store) fatalError() error {
 	if p := s.failure.Load(); p != nil {
 		return *p
 	}
 	return nil
 }
 
-// Close is controller.Store's. A log with many entries beyond its snapshot gets a snapshot first.
+// Close implements controller.Store. It first takes a snapshot if many entries were written since the last one.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	if s.closed {
@@ -311,21 +311,21 @@ func (s *Store) Close() error {
 	}
 	s.closed = true
 	s.mu.Unlock()
-	if s.stopError() == nil && s.sinceSnapshot() >= closeSnapshotEntries {
+	if s.fatalError() == nil && s.entriesSinceSnapshot() >= closeSnapshotEntries {
 		if err := s.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-			s.logger.Warn("no metadata snapshot at the stop; the next start replays the log", zap.Error(err))
+			s.logger.Warn("metadata snapshot at shutdown failed; the next start will replay the log", zap.Error(err))
 		}
 	}
 	err := s.raft.Shutdown().Error()
 	err = errors.Join(err, s.transport.close())
 	s.wg.Wait()
-	if err = errors.Join(err, s.logs.Close()); err != nil || s.stopError() != nil {
+	if err = errors.Join(err, s.logs.Close()); err != nil || s.fatalError() != nil {
 		return err
 	}
 	return writeSeal(s.dir)
 }
 
-// sinceSnapshot is the number of entries that the last snapshot does not cover.
-func (s *Store) sinceSnapshot() uint64 {
-	return s.raft.LastIndex() - min(s.raft.LastIndex(), lastSnapshot(s.raft))
+// entriesSinceSnapshot returns the number of log entries after the latest snapshot.
+func (s *Store) entriesSinceSnapshot() uint64 {
+	return s.raft.LastIndex() - min(s.raft.LastIndex(), lastSnapshotIndex(s.raft))
 }

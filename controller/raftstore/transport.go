@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// errVoteWithheld answers a candidate while the member withholds its vote. The candidate counts it as no answer.
-var errVoteWithheld = errors.New("raftstore: this member withholds its vote until it has caught up")
+// errVoteWithheld is returned to a candidate while voting is disabled. The candidate treats it as no response.
+var errVoteWithheld = errors.New("raftstore: this member does not vote until it has caught up")
 
-// transport stands between raft and the network, which it wraps. It gives raft its own inbox, so that it can put a request of its own
-// there (electNow) and keep requests out (withholding votes of a member that came back empty, cluster rules 8.4).
+// transport wraps a raft.Transport to intercept incoming RPCs. It can inject a request to start an election, and can
+// block vote requests while a member that lost its state catches up.
 type transport struct {
 	raft.Transport
 	inbox    chan raft.RPC
@@ -24,10 +24,10 @@ func newTransport(inner raft.Transport) *transport {
 	return &transport{Transport: inner, inbox: make(chan raft.RPC), stop: make(chan struct{})}
 }
 
-// Consumer is raft's inbox.
+// Consumer returns the channel from which raft receives RPCs.
 func (t *transport) Consumer() <-chan raft.RPC { return t.inbox }
 
-// forward moves requests from the network to raft until close. Run it on a goroutine of the store.
+// forward passes incoming RPCs to raft until close is called. It runs in its own goroutine.
 func (t *transport) forward() {
 	from := t.Transport.Consumer()
 	for {
@@ -57,14 +57,15 @@ func isVote(rpc raft.RPC) bool {
 	}
 }
 
-// electNow has raft stand for election at once instead of after a time-out without a leader. It waits until raft took the request.
+// electNow makes raft start an election without waiting for the election timeout. It blocks until raft receives the
+// request.
 func (t *transport) electNow(self raft.Server) {
-	answer := make(chan raft.RPCResponse, 1)
+	resp := make(chan raft.RPCResponse, 1)
 	rpc := raft.RPC{
 		Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
 			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self.ID), Addr: []byte(self.Address),
 		}},
-		RespChan: answer,
+		RespChan: resp,
 	}
 	select {
 	case t.inbox <- rpc:
@@ -72,15 +73,15 @@ func (t *transport) electNow(self raft.Server) {
 	}
 }
 
-// RequestPreVote passes on to networks that have it.
+// RequestPreVote delegates to the wrapped transport if it supports pre-vote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if p, ok := t.Transport.(raft.WithPreVote); ok {
 		return p.RequestPreVote(id, to, args, resp)
 	}
-	return errors.New("raftstore: the transport has no pre-vote")
+	return errors.New("raftstore: the transport does not support pre-vote")
 }
 
-// close stops forward and ends the network side, if it can be ended.
+// close stops forward and closes the wrapped transport if it is an io.Closer.
 func (t *transport) close() error {
 	close(t.stop)
 	if c, ok := t.Transport.(io.Closer); ok {

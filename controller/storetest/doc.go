@@ -1,2 +1,3 @@
-// Package storetest is the suite that every controller.Store must pass, so that all stores behave alike. It is for tests only.
+// Package storetest provides a conformance suite for controller.Store implementations, and an in-memory store for
+// tests.
 package storetest

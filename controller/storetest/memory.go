@@ -7,8 +7,8 @@ import (
 	"github.com/felixlog/felix/controller"
 )
 
-// Memory is a Store that applies each command at once and keeps nothing over its end: for tests of what stands on a controller. It does
-// not pass the suite, which reopens stores.
+// Memory is a controller.Store for tests that applies commands synchronously and persists nothing. It does not pass
+// the conformance suite, which reopens stores.
 type Memory struct {
 	mu       sync.Mutex
 	m        controller.Machine
@@ -16,7 +16,7 @@ type Memory struct {
 	fail     error
 }
 
-// OpenMemory makes a Memory; it is a controller.OpenStore.
+// OpenMemory is a controller.OpenStore that returns a *Memory.
 func OpenMemory(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
 	s := &Memory{m: m}
 	for _, c := range first {
@@ -27,14 +27,14 @@ func OpenMemory(ctx context.Context, m controller.Machine, first [][]byte) (cont
 	return s, nil
 }
 
-// Fail makes every later Propose return err without applying anything; nil ends that.
+// Fail makes subsequent Propose and Ready calls return err. Fail(nil) restores normal operation.
 func (s *Memory) Fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.fail = err
 }
 
-// Propose is controller.Store's.
+// Propose implements controller.Store.
 func (s *Memory) Propose(_ context.Context, command []byte) (any, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,7 @@ func (s *Memory) Propose(_ context.Context, command []byte) (any, error) {
 	return s.m.Apply(s.position, command)
 }
 
-// Ready is controller.Store's.
+// Ready implements controller.Store.
 func (s *Memory) Ready() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -13,48 +13,49 @@ import (
 	"github.com/felixlog/felix/controller"
 )
 
-// Open opens the store in dir, or makes it there, as controller.OpenStore does.
+// Open opens or creates the store under test in dir. See controller.OpenStore.
 type Open func(ctx context.Context, dir string, m controller.Machine, first [][]byte) (controller.Store, error)
 
-// Run runs the suite. many is a number of commands after which the store has taken a snapshot by itself, or at its Close.
-func Run(t *testing.T, many int, open Open) {
-	s := suite{open: open, many: many}
-	t.Run("first_commands", s.firstCommands)
-	t.Run("results_and_order", s.resultsAndOrder)
-	t.Run("reopen", s.reopen)
-	t.Run("snapshot", s.snapshot)
-	t.Run("machine_error_stops", s.machineErrorStops)
-	t.Run("close", s.close)
-	t.Run("context", s.context)
+// Run runs the conformance suite. snapshotAfter is a number of commands after which the store takes a snapshot, at
+// the latest when closed.
+func Run(t *testing.T, snapshotAfter int, open Open) {
+	s := suite{open: open, snapshotAfter: snapshotAfter}
+	t.Run("first_commands", s.testInitialCommands)
+	t.Run("results_and_order", s.testResultsAndOrder)
+	t.Run("reopen", s.testReopen)
+	t.Run("snapshot", s.testSnapshot)
+	t.Run("machine_error_stops", s.testApplyErrorStopsStore)
+	t.Run("close", s.testClose)
+	t.Run("context", s.testCanceledContext)
 }
 
 type suite struct {
-	open Open
-	many int
+	open          Open
+	snapshotAfter int
 }
 
-// Journal is a Machine that remembers every command. Apply returns the number of commands before it.
+// Journal is a controller.Machine that records every command.
 type Journal struct {
 	mu        sync.Mutex
 	positions []uint64
 	commands  []string
-	broken    error // returned by Apply from now on
+	applyErr  error // if set, Apply returns it
 	restored  int
 }
 
-// Apply notes the command.
+// Apply records the command and returns its zero-based index.
 func (j *Journal) Apply(position uint64, command []byte) (any, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.broken != nil {
-		return nil, j.broken
+	if j.applyErr != nil {
+		return nil, j.applyErr
 	}
 	j.positions = append(j.positions, position)
 	j.commands = append(j.commands, string(command))
 	return len(j.commands) - 1, nil
 }
 
-// Snapshot freezes what was noted.
+// Snapshot captures the recorded commands.
 func (j *Journal) Snapshot() func(io.Writer) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -71,7 +72,7 @@ func (j *Journal) Snapshot() func(io.Writer) error {
 	}
 }
 
-// Restore replaces what was noted.
+// Restore replaces the recorded commands with a snapshot.
 func (j *Journal) Restore(r io.Reader) error {
 	b, err := io.ReadAll(r)
 	if err != nil {
@@ -92,14 +93,14 @@ func (j *Journal) Restore(r io.Reader) error {
 	return nil
 }
 
-// Commands returns what was applied, in order.
+// Commands returns the applied commands in order.
 func (j *Journal) Commands() []string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return slices.Clone(j.commands)
 }
 
-func (j *Journal) check(t *testing.T) {
+func (j *Journal) checkPositionsIncrease(t *testing.T) {
 	t.Helper()
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -110,7 +111,7 @@ func (j *Journal) check(t *testing.T) {
 	}
 }
 
-func (s suite) start(t *testing.T, dir string, first ...string) (*Journal, controller.Store) {
+func (s suite) openStore(t *testing.T, dir string, first ...string) (*Journal, controller.Store) {
 	t.Helper()
 	j := &Journal{}
 	var commands [][]byte
@@ -134,23 +135,23 @@ func propose(t *testing.T, st controller.Store, command string) int {
 	return res.(int)
 }
 
-func (s suite) firstCommands(t *testing.T) {
+func (s suite) testInitialCommands(t *testing.T) {
 	dir := t.TempDir()
-	j, st := s.start(t, dir, "a", "b")
+	j, st := s.openStore(t, dir, "a", "b")
 	if got, want := j.Commands(), []string{"a", "b"}; !slices.Equal(got, want) {
 		t.Errorf("a new store has %v, want %v", got, want)
 	}
 	mustClose(t, st)
-	j, _ = s.start(t, dir, "c")
+	j, _ = s.openStore(t, dir, "c")
 	if got, want := j.Commands(), []string{"a", "b"}; !slices.Equal(got, want) {
-		t.Errorf("reopened, the store has %v, want %v: first commands are for new stores only", got, want)
+		t.Errorf("reopened store has %v, want %v: initial commands apply only to new stores", got, want)
 	}
-	j.check(t)
+	j.checkPositionsIncrease(t)
 }
 
-func (s suite) resultsAndOrder(t *testing.T) {
+func (s suite) testResultsAndOrder(t *testing.T) {
 	dir := t.TempDir()
-	j, st := s.start(t, dir)
+	j, st := s.openStore(t, dir)
 	const writers, each = 8, 20
 	var wg sync.WaitGroup
 	index := make([][]int, writers)
@@ -172,86 +173,86 @@ func (s suite) resultsAndOrder(t *testing.T) {
 	for w := range writers {
 		for i, at := range index[w] {
 			if want := fmt.Sprintf("%d/%d", w, i); at >= len(got) || got[at] != want {
-				t.Errorf("the result of %s says it is number %d, which it is not", want, at)
+				t.Errorf("command %s returned the wrong index %d", want, at)
 			}
 		}
 		if !slices.IsSorted(index[w]) {
-			t.Errorf("writer %d's commands, proposed one after the other, are out of order", w)
+			t.Errorf("sequential commands of writer %d were reordered", w)
 		}
 	}
 	if len(got) != writers*each {
 		t.Errorf("%d commands applied, want %d", len(got), writers*each)
 	}
-	j.check(t)
+	j.checkPositionsIncrease(t)
 }
 
-func (s suite) reopen(t *testing.T) {
+func (s suite) testReopen(t *testing.T) {
 	dir := t.TempDir()
 	var want []string
 	for round := range 4 {
-		j, st := s.start(t, dir)
+		j, st := s.openStore(t, dir)
 		if got := j.Commands(); !slices.Equal(got, want) {
 			t.Fatalf("round %d: the store has %v, want %v", round, got, want)
 		}
 		for i := range 5 {
 			c := fmt.Sprintf("%d.%d", round, i)
 			if at := propose(t, st, c); at != len(want) {
-				t.Fatalf("command %s is number %d, want %d", c, at, len(want))
+				t.Fatalf("command %s has index %d, want %d", c, at, len(want))
 			}
 			want = append(want, c)
 		}
-		j.check(t)
+		j.checkPositionsIncrease(t)
 		mustClose(t, st)
 	}
 }
 
-func (s suite) snapshot(t *testing.T) {
+func (s suite) testSnapshot(t *testing.T) {
 	dir := t.TempDir()
-	_, st := s.start(t, dir)
+	_, st := s.openStore(t, dir)
 	var want []string
-	for i := range s.many {
+	for i := range s.snapshotAfter {
 		want = append(want, fmt.Sprint(i))
 		propose(t, st, fmt.Sprint(i))
 	}
 	mustClose(t, st)
-	j, st := s.start(t, dir)
+	j, st := s.openStore(t, dir)
 	if j.restored == 0 {
-		t.Errorf("%d commands and a stop made no snapshot", s.many)
+		t.Errorf("no snapshot after %d commands and Close", s.snapshotAfter)
 	}
 	if got := j.Commands(); !slices.Equal(got, want) {
 		t.Errorf("after a snapshot the store has %d commands, want %d in order", len(got), len(want))
 	}
-	if at := propose(t, st, "next"); at != s.many {
-		t.Errorf("the command after the snapshot is number %d, want %d", at, s.many)
+	if at := propose(t, st, "next"); at != s.snapshotAfter {
+		t.Errorf("command after the snapshot has index %d, want %d", at, s.snapshotAfter)
 	}
-	j.check(t)
+	j.checkPositionsIncrease(t)
 }
 
-func (s suite) machineErrorStops(t *testing.T) {
+func (s suite) testApplyErrorStopsStore(t *testing.T) {
 	dir := t.TempDir()
-	j, st := s.start(t, dir)
+	j, st := s.openStore(t, dir)
 	propose(t, st, "good")
 	if err := st.Ready(); err != nil {
 		t.Errorf("ready: %v", err)
 	}
 	j.mu.Lock()
-	j.broken = errors.New("cannot apply this")
+	j.applyErr = errors.New("injected apply failure")
 	j.mu.Unlock()
 	for range 2 {
 		if _, err := st.Propose(t.Context(), []byte("bad")); !errors.Is(err, controller.ErrStopped) {
-			t.Errorf("a command that the machine refuses: %v, want ErrStopped", err)
+			t.Errorf("Propose with a failing machine: %v, want ErrStopped", err)
 		}
 	}
 	if err := st.Ready(); !errors.Is(err, controller.ErrStopped) {
 		t.Errorf("ready after a failure: %v, want ErrStopped", err)
 	}
 	if got := j.Commands(); !slices.Equal(got, []string{"good"}) {
-		t.Errorf("applied %v, want only the good one", got)
+		t.Errorf("applied %v, want [good]", got)
 	}
 	if err := st.Close(); err != nil {
 		t.Errorf("close: %v", err)
 	}
-	broken := &Journal{broken: errors.New("still cannot")}
+	broken := &Journal{applyErr: errors.New("injected replay failure")}
 	if st, err := s.open(t.Context(), dir, broken, nil); !errors.Is(err, controller.ErrStopped) {
 		t.Errorf("open with a machine that cannot apply the log: %v, want ErrStopped", err)
 		if err == nil {
@@ -260,8 +261,8 @@ func (s suite) machineErrorStops(t *testing.T) {
 	}
 }
 
-func (s suite) close(t *testing.T) {
-	_, st := s.start(t, t.TempDir())
+func (s suite) testClose(t *testing.T) {
+	_, st := s.openStore(t, t.TempDir())
 	propose(t, st, "a")
 	mustClose(t, st)
 	mustClose(t, st)
@@ -273,16 +274,16 @@ func (s suite) close(t *testing.T) {
 	}
 }
 
-func (s suite) context(t *testing.T) {
-	j, st := s.start(t, t.TempDir())
+func (s suite) testCanceledContext(t *testing.T) {
+	j, st := s.openStore(t, t.TempDir())
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	// The command may have made it before the wait was given up.
+	// The command may commit before the cancellation is noticed.
 	if _, err := st.Propose(ctx, []byte("maybe")); err != nil && !errors.Is(err, controller.ErrUnknownOutcome) {
-		t.Errorf("propose with an ended context: %v, want ErrUnknownOutcome", err)
+		t.Errorf("Propose with a canceled context: %v, want ErrUnknownOutcome", err)
 	}
 	propose(t, st, "after")
-	// It may also come later: that its outcome is unknown means just that.
+	// The canceled command may be applied at any later time.
 	if got := j.Commands(); len(got) > 2 || !slices.Contains(got, "after") {
 		t.Errorf("applied %v", got)
 	}

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// BrokerConfig is a configuration of a node as DescribeConfigs shows it to Kafka's tools. All are read-only there: a node is
-// configured by its own flags, environment and file.
+// BrokerConfig is a broker setting as reported by DescribeConfigs. These settings are read-only over the Kafka
+// protocol, because a node is configured by its flags, environment and config file.
 type BrokerConfig struct {
 	Name    string
 	Type    ConfigType
@@ -15,40 +15,40 @@ type BrokerConfig struct {
 	Doc     string
 }
 
-type brokerDef struct {
+type brokerConfigDef struct {
 	name string
 	typ  ConfigType
 	def  string
 	doc  string
 }
 
-// brokerConfigs are the node-wide configurations that mean something here, beside the defaults of topic configurations, which
-// come from the topic table. Sorted by name. The defaults are Felix's, which are Kafka's where nothing is said.
-var brokerConfigs = []brokerDef{
-	{"advertised.listeners", TypeList, "", "Addresses that clients are told to connect to."},
-	{"auto.create.topics.enable", TypeBoolean, "true", "Whether a topic that a client asks for is made if it is missing."},
-	{"broker.id", TypeInt, "", "Number of this broker, assigned by the controller when the node registered first."},
-	{"broker.rack", TypeString, "", "Where the node stands, for clients that prefer near replicas."},
-	{"connections.max.idle.ms", TypeLong, "600000", "Time after which a connection without requests is closed."},
-	{"default.replication.factor", TypeInt, "1", "Replicas of a topic that does not ask for a number."},
+// brokerConfigs lists the supported broker settings, sorted by name, with Felix's defaults. Broker settings that are
+// defaults for topic configs come from topicConfigs instead.
+var brokerConfigs = []brokerConfigDef{
+	{"advertised.listeners", TypeList, "", "Addresses advertised to clients."},
+	{"auto.create.topics.enable", TypeBoolean, "true", "Whether a missing topic is created when a client requests it."},
+	{"broker.id", TypeInt, "", "This broker's ID, assigned by the controller when the node first registers."},
+	{"broker.rack", TypeString, "", "This broker's rack, for clients that prefer nearby replicas."},
+	{"connections.max.idle.ms", TypeLong, "600000", "Time after which an idle connection is closed."},
+	{"default.replication.factor", TypeInt, "1", "Default replication factor of new topics."},
 	{"delete.topic.enable", TypeBoolean, "true", "Whether topics can be deleted."},
-	{"fetch.max.bytes", TypeInt, "57671680", "Most bytes of records in one answer to a fetch."},
+	{"fetch.max.bytes", TypeInt, "57671680", "Maximum bytes of records in one fetch response."},
 	{"listeners", TypeList, "", "Addresses that the Kafka listener is bound to."},
-	{"log.dirs", TypeList, "", "Where records are stored."},
-	{"max.connections", TypeInt, "10000", "Most connections to the Kafka listener at one time."},
-	{"max.connections.per.ip", TypeInt, "1024", "Most connections from one address; the loopback is exempt."},
-	{"max.incremental.fetch.session.cache.slots", TypeInt, "1000", "Most fetch sessions kept at one time."},
-	{"node.id", TypeInt, "", "Number of this broker, as broker.id."},
-	{"num.partitions", TypeInt, "1", "Partitions of a topic that does not ask for a number."},
-	{"process.roles", TypeList, "broker,controller", "What this process does."},
-	{"producer.id.expiration.ms", TypeInt, "86400000", "Time after which an idle producer's sequence numbers are forgotten."},
-	{"replica.lag.time.max.ms", TypeLong, "30000", "How long a replica may lag and still be shown as in sync."},
-	{"socket.request.max.bytes", TypeInt, "104857600", "Largest request that the Kafka listener takes."},
+	{"log.dirs", TypeList, "", "Directory in which records are stored."},
+	{"max.connections", TypeInt, "10000", "Maximum number of connections to the Kafka listener."},
+	{"max.connections.per.ip", TypeInt, "1024", "Maximum number of connections from one IP address. Loopback is exempt."},
+	{"max.incremental.fetch.session.cache.slots", TypeInt, "1000", "Maximum number of cached fetch sessions."},
+	{"node.id", TypeInt, "", "Alias of broker.id."},
+	{"num.partitions", TypeInt, "1", "Default number of partitions of new topics."},
+	{"process.roles", TypeList, "broker,controller", "The roles that this process performs."},
+	{"producer.id.expiration.ms", TypeInt, "86400000", "Time after which an idle producer's sequence numbers expire."},
+	{"replica.lag.time.max.ms", TypeLong, "30000", "How long a replica may lag and still be reported as in sync."},
+	{"socket.request.max.bytes", TypeInt, "104857600", "Maximum size of a Kafka request."},
 }
 
-// BrokerConfigs returns what this node shows of itself, sorted by name: the table's rows with the values the node passes by name,
-// and one row for each broker configuration behind a topic configuration, with its value in defaults. Values of names that are in
-// neither are ignored.
+// BrokerConfigs returns this node's broker settings, sorted by name. values overrides the built-in defaults; unknown
+// names in it are ignored. The result also includes the broker-level synonym of each topic config, with its value
+// taken from defaults.
 func BrokerConfigs(values map[string]string, defaults *TopicConfig) []BrokerConfig {
 	if defaults == nil {
 		defaults = DefaultTopicConfig()
@@ -66,7 +66,7 @@ func BrokerConfigs(values map[string]string, defaults *TopicConfig) []BrokerConf
 		if len(d.Synonyms) == 0 {
 			continue
 		}
-		// The strongest synonym carries the value in the topic's own unit; the weaker ones would repeat it.
+		// Report only the highest-precedence synonym, which uses the topic config's unit.
 		v := d.Value(defaults)
 		out = append(out, BrokerConfig{Name: d.Synonyms[0].Name, Type: d.Type, Value: v, Default: v == d.Default, Doc: d.Doc})
 	}

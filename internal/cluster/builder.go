@@ -8,8 +8,8 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Builder makes the next version of an image. It is used by one goroutine and is spent after Build. What it is given (topics, nodes,
-// slices in them) belongs to the image from then on and must not be written again.
+// Builder creates the next version of an Image using copy-on-write. It is not safe for concurrent use and must not be
+// used after Build. It takes ownership of the values passed to it, which the caller must not modify afterwards.
 type Builder struct {
 	owner *owner
 	base  *Image
@@ -17,25 +17,20 @@ type Builder struct {
 
 	ownTenants    bool            // m.tenants is not shared with base
 	ownNamespaces bool            // m.namespaces is not shared with base
-	ownQuotas     map[string]bool // tenants whose quotas are not shared with base; nil while m.quotas itself is
+	ownQuotas     map[string]bool // tenants whose quota lists have been copied; nil until m.quotas is copied
 }
 
-// NewBuilder starts from base, which stays as it is.
+// NewBuilder returns a Builder that starts from base. It never modifies base.
 func NewBuilder(base *Image) *Builder {
-	return &Builder{owner: new(owner), base: base, m: &Image{
-		version: base.version, clusterID: base.clusterID,
-		nodes: base.nodes, tenants: base.tenants, namespaces: base.namespaces, quotas: base.quotas,
-		byName: base.byName, byID: base.byID, sorted: base.sorted, partitions: base.partitions, overrides: base.overrides,
-		caches: base.caches, policies: base.policies, groupings: base.groupings, ruleBytes: base.ruleBytes, paused: base.paused,
-		deleted: base.deleted, nextBroker: base.nextBroker, nextProducerID: base.nextProducerID,
-		tenantsDeleted: base.tenantsDeleted, defaults: base.defaults,
-	}}
+	m := *base
+	return &Builder{owner: new(owner), base: base, m: &m}
 }
 
-// Current is the image as built so far, for looking things up while building. Do not keep it, and do not change what is being listed.
+// Current returns the image under construction, for lookups. Do not retain it or modify a collection while iterating
+// over it.
 func (b *Builder) Current() *Image { return b.m }
 
-// Build ends the builder and returns the image, as version v.
+// Build returns the finished image with version v.
 func (b *Builder) Build(v uint64) *Image {
 	m := b.m
 	m.version = v
@@ -43,19 +38,19 @@ func (b *Builder) Build(v uint64) *Image {
 	return m
 }
 
-// SetClusterID names the cluster.
+// SetClusterID sets the cluster ID.
 func (b *Builder) SetClusterID(id string) { b.m.clusterID = id }
 
-// SetNextBroker sets the number for the next new node.
+// SetNextBroker sets the broker ID to assign to the next new node.
 func (b *Builder) SetNextBroker(n ids.BrokerID) { b.m.nextBroker = n }
 
-// SetPlacementPaused says whether placement is paused.
+// SetPlacementPaused pauses or resumes automatic shard placement.
 func (b *Builder) SetPlacementPaused(paused bool) { b.m.paused = paused }
 
-// SetNextProducerID sets the first producer id not handed out.
+// SetNextProducerID sets the first unallocated producer ID.
 func (b *Builder) SetNextProducerID(id int64) { b.m.nextProducerID = id }
 
-// PutNode adds a node or replaces the one with the same broker number.
+// PutNode adds a node or replaces the node with the same broker ID.
 func (b *Builder) PutNode(n Node) {
 	nodes := slices.Clone(b.m.nodes)
 	i, ok := slices.BinarySearchFunc(nodes, n.Broker, func(n Node, id ids.BrokerID) int { return cmp.Compare(n.Broker, id) })
@@ -67,12 +62,12 @@ func (b *Builder) PutNode(n Node) {
 	b.m.nodes = nodes
 }
 
-// SetTenantsDeleted notes the version at which a tenant was deleted last.
-func (b *Builder) SetTenantsDeleted(v uint64) { b.m.tenantsDeleted = v }
+// SetLastTenantDeletion records the image version of the most recent tenant deletion.
+func (b *Builder) SetTenantsDeleted(v uint64) { b.m.lastTenantDeletion = v }
 
-// PutTenant adds a tenant or replaces the one of the same name.
+// PutTenant adds a tenant or replaces the tenant with the same name.
 func (b *Builder) PutTenant(t Tenant) {
-	b.writeTenants()
+	b.unshareTenants()
 	i, ok := b.findTenant(t.Name)
 	if ok {
 		b.m.tenants[i] = &t
@@ -85,20 +80,21 @@ func (b *Builder) findTenant(name string) (int, bool) {
 	return slices.BinarySearchFunc(b.m.tenants, name, func(t *Tenant, name string) int { return cmp.Compare(t.Name, name) })
 }
 
-func (b *Builder) writeTenants() {
+// unshareTenants copies the tenant list before its first modification.
+func (b *Builder) unshareTenants() {
 	if !b.ownTenants {
 		b.m.tenants, b.ownTenants = slices.Clone(b.m.tenants), true
 	}
 }
 
-// PutNamespace adds a namespace; one that exists is left alone.
+// PutNamespace adds a namespace. It does nothing if the namespace exists.
 func (b *Builder) PutNamespace(n Namespace) {
 	i, ok := b.m.findNamespace(n.Tenant, n.Name)
 	if ok {
 		return
 	}
 	if t := b.m.Tenant(n.Tenant); t != nil {
-		n.Tenant = t.Name // one copy of the text
+		n.Tenant = t.Name // intern the string
 	}
 	if !b.ownNamespaces {
 		b.m.namespaces, b.ownNamespaces = slices.Clone(b.m.namespaces), true
@@ -106,7 +102,7 @@ func (b *Builder) PutNamespace(n Namespace) {
 	b.m.namespaces = slices.Insert(b.m.namespaces, i, &n)
 }
 
-// DeleteNamespace removes a namespace with its caches. Its topics must be gone.
+// DeleteNamespace removes a namespace and its caches. The caller must delete its topics first.
 func (b *Builder) DeleteNamespace(tenant, name string) {
 	i, ok := b.m.findNamespace(tenant, name)
 	if !ok {
@@ -119,13 +115,14 @@ func (b *Builder) DeleteNamespace(tenant, name string) {
 	b.deleteCaches(tenant, name)
 }
 
-// DeleteTenant removes a tenant with its namespaces, caches, access rules and client quotas. Its topics must be gone.
+// DeleteTenant removes a tenant and its namespaces, caches, access rules and client quotas. The caller must delete
+// its topics first.
 func (b *Builder) DeleteTenant(name string) {
 	i, ok := b.findTenant(name)
 	if !ok {
 		return
 	}
-	b.writeTenants()
+	b.unshareTenants()
 	b.m.tenants = slices.Delete(b.m.tenants, i, i+1)
 	b.m.namespaces = slices.DeleteFunc(slices.Clone(b.m.namespaces), func(n *Namespace) bool { return n.Tenant == name })
 	b.ownNamespaces = true
@@ -140,7 +137,8 @@ func (b *Builder) DeleteTenant(name string) {
 	}
 }
 
-// PutTopic adds a topic or replaces the one with the same id, whose names must be the same. It fills Config from Overrides.
+// PutTopic adds a topic or replaces the topic with the same ID, which must have the same name. It computes t.Config
+// from t.Overrides.
 func (b *Builder) PutTopic(t *Topic) error {
 	if len(t.Overrides) == 0 {
 		t.Overrides, t.Config = nil, b.m.defaults
@@ -159,22 +157,24 @@ func (b *Builder) PutTopic(t *Topic) error {
 	return nil
 }
 
-// ReplaceTopic puts t in place of old, which Current has, where only partitions differ: the configuration is taken over as it is.
+// ReplaceTopic replaces the existing topic old with t. It does not recompute t.Config, so only the partitions may
+// differ.
 func (b *Builder) ReplaceTopic(old, t *Topic) { b.replace(old, t) }
 
-// DeleteTopic removes a topic that Current has. Call Remember for those that clients deleted.
+// DeleteTopic removes an existing topic. For a client-requested deletion, also call RecordDeletions.
 func (b *Builder) DeleteTopic(t *Topic) { b.replace(t, nil) }
 
-// Remember notes deleted topic ids, in order, so that a node that was away removes their files. The oldest beyond MaxRemembered
-// are forgotten.
+// RecordDeletions appends to the list of deleted topic IDs, which lets a node that was offline remove their files.
+// Only the latest MaxDeletedTopicIDs are kept.
 func (b *Builder) Remember(deleted []ids.TopicID) {
 	all := slices.Concat(b.m.deleted, deleted)
-	if n := len(all) - MaxRemembered; n > 0 {
+	if n := len(all) - MaxDeletedTopicIDs; n > 0 {
 		all = slices.Clone(all[n:])
 	}
 	b.m.deleted = all
 }
 
+// replace swaps old for t in every topic index and updates the totals. Either may be nil.
 func (b *Builder) replace(old, t *Topic) {
 	key := t
 	if key == nil {
@@ -197,7 +197,7 @@ func (b *Builder) replace(old, t *Topic) {
 	}
 }
 
-// OverrideBytes is what the configurations of one topic count for MaxOverrideBytes.
+// OverrideBytes returns the size of a topic's config overrides, as counted toward MaxOverrideBytes.
 func OverrideBytes(overrides map[string]string) int {
 	n := 0
 	for name, value := range overrides {
@@ -206,8 +206,8 @@ func OverrideBytes(overrides map[string]string) int {
 	return n
 }
 
-// Clone returns a copy of t whose top-level fields and Overrides may be written until it is given to a Builder. Partitions is
-// still shared: replace it, do not write into it.
+// Clone returns a copy of t whose fields and Overrides may be modified until it is passed to a Builder. The
+// Partitions slice is shared, so replace it instead of modifying it.
 func (t *Topic) Clone() *Topic {
 	c := *t
 	c.Overrides = maps.Clone(t.Overrides)

@@ -8,14 +8,14 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Limits of caches. The state machine enforces them.
+// Cache limits, enforced by the controller.
 const (
-	MaxCaches          = 100_000 // in the whole cluster
-	MaxCreateResources = 256     // streams and caches of one command
-	MaxCacheTitle      = 256     // bytes of the name that people are shown for a cache
+	MaxCaches                 = 100_000 // per cluster
+	MaxCreateResources        = 256     // streams plus caches per command
+	MaxCacheDisplayNameLength = 256     // bytes
 )
 
-// Cache is one incarnation of a registered cache. Immutable. Its shards have no place yet: nothing serves them so far.
+// Cache is the immutable metadata of a cache. Cache shards are not yet assigned to nodes or served.
 type Cache struct {
 	ID        ids.TopicID
 	Tenant    string
@@ -25,17 +25,17 @@ type Cache struct {
 	DisplayName       string
 	Shards            int32
 	ReplicationFactor int16
-	Consistency       Consistency // of puts, deletes and counter adds; never ConsistencyDefault
+	Consistency       Consistency // for puts, deletes and counter updates; never ConsistencyDefault
 }
 
-// FullName is "namespace/name", for errors.
+// FullName returns "namespace/name".
 func (c *Cache) FullName() string { return c.Namespace + "/" + c.Name }
 
 func (c *Cache) compareKey(o *Cache) int {
 	return compareNames(c.Tenant, o.Tenant, c.Namespace, o.Namespace, c.Name, o.Name)
 }
 
-// compareNames compares pairs of names, the first pair first.
+// compareNames compares its arguments in pairs (a1, b1, a2, b2, ...) and returns the first nonzero result.
 func compareNames(pairs ...string) int {
 	for i := 0; i+1 < len(pairs); i += 2 {
 		if c := strings.Compare(pairs[i], pairs[i+1]); c != 0 {
@@ -45,15 +45,15 @@ func compareNames(pairs ...string) int {
 	return 0
 }
 
-// Cache returns a cache by name, nil if there is none.
+// Cache returns the named cache, or nil if it does not exist.
 func (m *Image) Cache(tenant, namespace, name string) *Cache {
 	c, _ := m.caches.get(&Cache{Tenant: tenant, Namespace: namespace, Name: name})
 	return c
 }
 
-// CachesAfter iterates over the caches of a namespace whose names are behind one, sorted by name.
+// CachesAfter iterates, in name order, over the caches in a namespace that sort after name.
 func (m *Image) CachesAfter(tenant, namespace, name string) iter.Seq[*Cache] {
-	return takeUntil(m.caches.from(&Cache{Tenant: tenant, Namespace: namespace, Name: name}, false), func(c *Cache) bool {
+	return takeWhile(m.caches.from(&Cache{Tenant: tenant, Namespace: namespace, Name: name}, false), func(c *Cache) bool {
 		return c.Tenant == tenant && c.Namespace == namespace
 	})
 }
@@ -61,54 +61,54 @@ func (m *Image) CachesAfter(tenant, namespace, name string) iter.Seq[*Cache] {
 // Caches iterates over the caches of all tenants, sorted by tenant, namespace and name.
 func (m *Image) Caches() iter.Seq[*Cache] { return m.caches.each() }
 
-// CacheCount is the number of caches over all tenants.
-func (m *Image) CacheCount() int { return m.caches.n }
+// CacheCount returns the number of caches in the cluster.
+func (m *Image) CacheCount() int { return m.caches.len() }
 
-// PutCache adds a cache or replaces the one of the same name.
+// PutCache adds a cache or replaces the cache with the same name.
 func (b *Builder) PutCache(c *Cache) {
 	if ns := b.m.Namespace(c.Tenant, c.Namespace); ns != nil {
-		c.Tenant, c.Namespace = ns.Tenant, ns.Name // one copy of the texts
+		c.Tenant, c.Namespace = ns.Tenant, ns.Name // intern the strings
 	}
 	b.m.caches.put(b.owner, c)
 }
 
-// DeleteCache removes a cache that Current has.
+// DeleteCache removes an existing cache.
 func (b *Builder) DeleteCache(c *Cache) { b.m.caches.remove(b.owner, c) }
 
-// deleteCaches removes the caches of a namespace; with none named, those of the tenant.
+// deleteCaches removes all caches in a namespace, or in the whole tenant if namespace is empty.
 func (b *Builder) deleteCaches(tenant, namespace string) {
-	gone := slices.Collect(takeUntil(b.m.caches.from(&Cache{Tenant: tenant, Namespace: namespace}, true), func(c *Cache) bool {
+	deleted := slices.Collect(takeWhile(b.m.caches.from(&Cache{Tenant: tenant, Namespace: namespace}, true), func(c *Cache) bool {
 		return c.Tenant == tenant && (namespace == "" || c.Namespace == namespace)
 	}))
-	for _, c := range gone {
+	for _, c := range deleted {
 		b.DeleteCache(c)
 	}
 }
 
-// NewCache is one cache to register.
+// NewCache describes a cache to create.
 type NewCache struct {
-	TopicRef // ID: drawn by the proposer. The tenant and the namespace must exist
+	TopicRef // the proposer generates the ID; the namespace must exist
 
 	DisplayName       string
-	Shards            int32       // 1 to MaxStreamShards, fixed for life
-	ReplicationFactor int16       // 1 to MaxStreamReplicas, leader included, fixed for life
-	Consistency       Consistency // ConsistencyDefault: Leader
+	Shards            int32       // 1 to MaxStreamShards; immutable
+	ReplicationFactor int16       // 1 to MaxStreamReplicas, including the leader; immutable
+	Consistency       Consistency // ConsistencyDefault means ConsistencyLeader
 }
 
-// CreateResources makes streams and caches, all or none, as CreateStreams does. The result has an item for each stream and behind them one
-// for each cache.
+// CreateResources creates streams and caches atomically, like CreateStreams. The result has one item per stream
+// followed by one per cache.
 type CreateResources struct {
 	Streams []NewStream
-	Caches  []NewCache // at most MaxCreateResources together
+	Caches  []NewCache // at most MaxCreateResources, including Streams
 }
 
-// UpdateCache changes one cache. A nil field stays as it is.
+// UpdateCache updates a cache. Nil fields are left unchanged.
 type UpdateCache struct {
 	Tenant, Namespace, Name string
 	DisplayName             *string
 }
 
-// DeleteCache removes the incarnation of a cache.
+// DeleteCache deletes the named cache if it still has the given ID.
 type DeleteCache struct {
 	Tenant, Namespace, Name string
 	ID                      ids.TopicID

@@ -2,41 +2,43 @@ package cluster
 
 import "github.com/felixlog/felix/internal/ids"
 
-// Command is a request to change the metadata. The concrete types are in this file. A command holds everything that the state does
-// not determine, in particular random ids, so that applying it is a pure function. A command is not written after it was proposed.
+// Command is a request to change the metadata. It carries all nondeterministic input, such as random IDs, so applying
+// it is deterministic. A command must not be modified after it is proposed.
 type Command interface{ command() }
 
-// Result answers a command.
+// Result is the outcome of a command.
 type Result struct {
-	Version uint64       // the image version that contains the effect; the proposer's own image has reached it
-	Items   []ItemResult // one for each item of a command that has items, in the same order
-	First   int64        // AllocateProducerIDs: the first id of the block
-	Node    Node         // RegisterNode: the node as registered
-	Err     error        // the command as a whole was refused; an errcode kind
-	// Unchanged, with CreateTenant, CreateNamespace, PutSigningKey, PutPolicy, PutGrouping and PausePlacement: what was asked for was there
-	// already.
+	Version uint64       // image version that includes the change; already visible to the proposer
+	Items   []ItemResult // per-item results, in command order
+	First   int64        // for AllocateProducerIDs: the first ID of the block
+	Node    Node         // for RegisterNode: the registered node
+	Err     error        // an errcode error if the whole command was rejected
+	// Unchanged reports that the requested state already existed. It is set by CreateTenant, CreateNamespace,
+	// PutSigningKey, PutPolicy, PutGrouping and PausePlacement.
 	Unchanged bool
 }
 
-// ItemResult answers one item of a command.
+// ItemResult is the outcome of one item of a command.
 type ItemResult struct {
-	Err   error  // an errcode kind; nil when done
-	Topic *Topic // the topic after the command; before it, for DeleteTopics; as it would be, for ValidateOnly; nil on error
-	// Unchanged, with CreateStreams, CreateResources, UpdateStream and UpdateCache: the stream or cache was like that already.
+	Err   error  // an errcode error, or nil on success
+	Topic *Topic // the resulting topic (hypothetical for ValidateOnly) or the deleted topic; nil on error
+	// Unchanged reports that the stream or cache already had the requested settings. It is set by CreateStreams,
+	// CreateResources, UpdateStream and UpdateCache.
 	Unchanged bool
-	Cache     *Cache // CreateResources and UpdateCache: the cache after the command; nil on error
+	Cache     *Cache // for CreateResources and UpdateCache: the resulting cache; nil on error
 }
 
-// Bootstrap names the cluster and makes its first tenant and namespace. On a cluster that has a name it changes nothing.
+// Bootstrap sets the cluster ID and creates the first tenant and namespace. It is a no-op if the cluster already has
+// an ID.
 type Bootstrap struct {
 	ClusterID string
 	Tenant    string
 	Namespace string
 }
 
-// RegisterNode announces a node that can serve. A new ID gets the next broker number; a known one keeps its number and its
-// incarnation rises. Clean says that the node's previous stop wrote everything it had promised; if not, every shard that it leads
-// gets a new leader epoch in the same command.
+// RegisterNode marks a node as live. A new node gets the next broker ID. A known node keeps its broker ID, and its
+// incarnation is incremented. Clean reports that the node's last shutdown synced all acknowledged data; otherwise
+// every shard that it leads gets a new leader epoch.
 type RegisterNode struct {
 	ID        ids.NodeID
 	KafkaHost string
@@ -45,49 +47,51 @@ type RegisterNode struct {
 	Clean     bool
 }
 
-// CreateTenant makes a tenant. An existing one of the same display name is success, and keeps its keys.
+// CreateTenant creates a tenant. If the tenant exists with the same display name, the command succeeds and leaves its
+// keys unchanged.
 type CreateTenant struct {
 	Name        string
 	DisplayName string
-	Key         NewSigningKey // signs for the new tenant from the start; zero: the tenant has no key yet
+	Key         NewSigningKey // optional initial signing key
 }
 
-// CreateNamespace makes a namespace in a tenant that must exist. An existing one is success, whatever it is displayed as.
+// CreateNamespace creates a namespace in an existing tenant. It succeeds without effect if the namespace exists, even
+// with a different display name.
 type CreateNamespace struct {
 	Tenant      string
 	Name        string
 	DisplayName string
 }
 
-// NewTopic is one topic to make. Exactly one of Partitions and Assignment is used.
+// NewTopic describes a topic to create. Set either Partitions or Assignment.
 type NewTopic struct {
-	ID              ids.TopicID // drawn by the proposer; must be unused
+	ID              ids.TopicID // generated by the proposer; must be unused
 	Tenant          string
 	Namespace       string
 	Name            string
-	CreateNamespace bool // make the namespace if it is missing; otherwise a missing one is UnknownShard
+	CreateNamespace bool // create the namespace if it is missing, instead of failing
 
 	Partitions        int32            // > 0
 	ReplicationFactor int16            // > 0
-	Assignment        [][]ids.BrokerID // by partition; the first of each is the leader; nil: the state machine places
+	Assignment        [][]ids.BrokerID // replicas per partition, leader first; nil for automatic placement
 
 	Durable     bool
 	MadeByKafka bool
 	Internal    bool
-	Overrides   map[string]string // as the user wrote them; canonical in the result
+	Overrides   map[string]string // topic configs as supplied; canonicalized in the result
 }
 
-// CreateTopics makes topics, each on its own terms: one that fails does not stop the others. A name that appears twice in
-// the command is made once; the second is TopicExists.
+// CreateTopics creates topics. Each succeeds or fails independently. If a name appears twice, the second fails with
+// TopicExists.
 type CreateTopics struct {
 	Topics       []NewTopic
-	ValidateOnly bool // check and answer as if made, change nothing; costs no entry in the command log
+	ValidateOnly bool // dry run: compute the result without logging or applying the command
 }
 
-// TopicRef names an existing topic: by ID when it is not zero (the names are ignored), else by names.
+// TopicRef identifies a topic by ID, or by name if ID is zero.
 type TopicRef struct {
 	ID        ids.TopicID
-	Tenant    string // with an ID: when not empty, the topic must belong to this tenant
+	Tenant    string // if set together with ID, the topic must belong to this tenant
 	Namespace string
 	Name      string
 }
@@ -97,41 +101,41 @@ type DeleteTopics struct {
 	Topics []TopicRef
 }
 
-// MorePartitions asks for a topic to have Count partitions in all.
+// NewPartitions increases a topic's total partition count to Count.
 type MorePartitions struct {
 	Topic      TopicRef
 	Count      int32
-	Assignment [][]ids.BrokerID // of the added partitions only; nil: the state machine places
+	Assignment [][]ids.BrokerID // replicas of the added partitions; nil for automatic placement
 }
 
-// CreatePartitions grows topics that were made through Kafka.
+// CreatePartitions adds partitions to topics that were created through the Kafka protocol.
 type CreatePartitions struct {
 	Topics       []MorePartitions
 	ValidateOnly bool
 }
 
-// ConfigOp is what to do with one configuration. The numbers are those of IncrementalAlterConfigs.
+// ConfigOp is an operation on a topic config. The values match IncrementalAlterConfigs.
 type ConfigOp uint8
 
-// The operations.
+// Config operations.
 const (
 	ConfigSet      ConfigOp = 0
-	ConfigDelete   ConfigOp = 1 // back to the default
+	ConfigDelete   ConfigOp = 1 // reset to the default
 	ConfigAppend   ConfigOp = 2 // add the elements of Value to a list
 	ConfigSubtract ConfigOp = 3 // remove the elements of Value from a list
 )
 
-// ConfigChange changes one configuration of a topic.
+// ConfigChange is a change to one topic config.
 type ConfigChange struct {
 	Name  string
 	Op    ConfigOp
 	Value string // unused by ConfigDelete
 }
 
-// TopicConfigChange changes the configurations of one topic, all or none.
+// TopicConfigChange is a set of config changes applied atomically to one topic.
 type TopicConfigChange struct {
 	Topic   TopicRef
-	Replace bool // start from no overrides (AlterConfigs) instead of the present ones
+	Replace bool // clear the existing overrides first, as AlterConfigs does
 	Changes []ConfigChange
 }
 
@@ -141,18 +145,18 @@ type SetTopicConfigs struct {
 	ValidateOnly bool
 }
 
-// AllocateProducerIDs takes a block of Count producer ids. They are never handed out again, used or not.
+// AllocateProducerIDs reserves a block of Count producer IDs. They are never allocated again, even if unused.
 type AllocateProducerIDs struct {
 	Count int32
 }
 
-// Guarded carries out a command on behalf of a caller of a tenant, if the tenant is still the one that the caller belongs to; otherwise the
-// whole is refused as ResourceNotFound and nothing happens. What checks a caller before it proposes checks too early: the tenant may be
-// deleted, and another one have its name, before the command is applied.
+// Guarded applies Command only if the caller's tenant still exists with the given incarnation, and otherwise fails
+// with ResourceNotFound. It closes the race in which the tenant is deleted and re-created between authorizing and
+// applying a command.
 type Guarded struct {
 	Tenant      string
 	Incarnation uint64
-	Command     Command // not another Guarded
+	Command     Command // must not be a Guarded
 }
 
 func (Guarded) command()             {}

@@ -9,10 +9,10 @@ import (
 	"strings"
 )
 
-// ConfigType is the type of a configuration's value. The numbers are those of DescribeConfigs.
+// ConfigType is the type of a config value. The values match DescribeConfigs.
 type ConfigType int8
 
-// The types in use.
+// Config value types.
 const (
 	TypeBoolean  ConfigType = 1
 	TypeString   ConfigType = 2
@@ -25,37 +25,37 @@ const (
 	TypePassword ConfigType = 9
 )
 
-// Synonym names the broker configuration from which a topic configuration takes its default, and how to show a value there.
+// Synonym names a broker setting that provides the default for a topic config.
 type Synonym struct {
 	Name   string
-	UnitMs int64 // the synonym's unit in milliseconds where it differs (hours, minutes); 0: the same value
+	UnitMs int64 // milliseconds per unit, for settings in hours or minutes; 0 if the units match
 }
 
-// ConfigDef is one row of the table of topic configurations.
+// ConfigDef defines a topic config: its name, type, default and parser.
 type ConfigDef struct {
 	Name    string
 	Type    ConfigType
-	Default string // canonical text of the built-in default
+	Default string // built-in default in canonical form
 	Doc     string
-	// Synonyms are the broker configurations behind it, the strongest first. A topic's Kafka tools show them.
+	// Synonyms lists the equivalent broker settings, highest precedence first, for DescribeConfigs.
 	Synonyms []Synonym
 
 	// set parses value into c and returns the canonical text.
 	set func(c *TopicConfig, value string) (string, error)
-	// get is the canonical text of what c has.
+	// get returns the value in c as canonical text.
 	get func(c *TopicConfig) string
 }
 
-// Value is the canonical text of the configuration in c.
+// Value returns this config's value in c as canonical text.
 func (d *ConfigDef) Value(c *TopicConfig) string { return d.get(c) }
 
 // Check parses a value and returns its canonical text.
 func (d *ConfigDef) Check(value string) (string, error) { return d.set(new(TopicConfig), value) }
 
-// TopicConfigs returns the table, sorted by name. Shared: do not write to it.
+// TopicConfigs returns all topic config definitions, sorted by name. The caller must not modify the slice.
 func TopicConfigs() []ConfigDef { return topicConfigs }
 
-// TopicConfigByName returns a row, nil for an unknown name.
+// TopicConfigByName returns the definition of a topic config, or nil if the name is unknown.
 func TopicConfigByName(name string) *ConfigDef {
 	i, ok := slices.BinarySearchFunc(topicConfigs, name, func(d ConfigDef, name string) int { return strings.Compare(d.Name, name) })
 	if !ok {
@@ -64,7 +64,7 @@ func TopicConfigByName(name string) *ConfigDef {
 	return &topicConfigs[i]
 }
 
-var errNotBoolean = errors.New("neither true nor false")
+var errNotBoolean = errors.New("must be true or false")
 
 func parseBool(s string) (bool, error) {
 	switch strings.ToLower(strings.TrimSpace(s)) {
@@ -80,7 +80,7 @@ func parseBool(s string) (bool, error) {
 func parseInt(s string, bits int, low, high int64) (int64, error) {
 	v, err := strconv.ParseInt(strings.TrimSpace(s), 10, bits)
 	if err != nil {
-		return 0, fmt.Errorf("not a %d-bit whole number", bits)
+		return 0, fmt.Errorf("must be a %d-bit integer", bits)
 	}
 	if v < low {
 		return 0, fmt.Errorf("must be at least %d", low)
@@ -91,7 +91,7 @@ func parseInt(s string, bits int, low, high int64) (int64, error) {
 	return v, nil
 }
 
-// splitList splits at commas and trims; an empty text is an empty list.
+// splitList splits a comma-separated list and trims each element. It returns nil for an empty string.
 func splitList(s string) []string {
 	s = strings.TrimSpace(s)
 	if s == "" {
@@ -142,7 +142,7 @@ func longDef(name, def string, low int64, field func(*TopicConfig) *int64, doc s
 	return d
 }
 
-// wideIntDef is a 32-bit configuration that is kept in 64 bits, where the sums are done in 64.
+// wideIntDef defines a config of Kafka type INT that is stored as an int64, for use in 64-bit arithmetic.
 func wideIntDef(name, def string, low, high int64, field func(*TopicConfig) *int64, doc string, synonyms ...Synonym) ConfigDef {
 	return ConfigDef{
 		Name: name, Type: TypeInt, Default: def, Doc: doc, Synonyms: synonyms,
@@ -162,14 +162,14 @@ func wideIntDef(name, def string, low, high int64, field func(*TopicConfig) *int
 	}
 }
 
-// wordDef is a configuration with a closed set of values, case-sensitive.
-func wordDef(name, def string, words []string, field func(c *TopicConfig, set *string) string, doc string, synonyms ...Synonym) ConfigDef {
+// enumDef defines a string config with a fixed, case-sensitive set of values.
+func enumDef(name, def string, names []string, field func(c *TopicConfig, set *string) string, doc string, synonyms ...Synonym) ConfigDef {
 	return ConfigDef{
 		Name: name, Type: TypeString, Default: def, Doc: doc, Synonyms: synonyms,
 		set: func(c *TopicConfig, value string) (string, error) {
 			value = strings.TrimSpace(value)
-			if !slices.Contains(words, value) {
-				return "", fmt.Errorf("must be one of %s", strings.Join(words, ", "))
+			if !slices.Contains(names, value) {
+				return "", fmt.Errorf("must be one of %s", strings.Join(names, ", "))
 			}
 			field(c, &value)
 			return value, nil
@@ -178,7 +178,8 @@ func wordDef(name, def string, words []string, field func(c *TopicConfig, set *s
 	}
 }
 
-// throttleDef is a list of partition:broker pairs, or "*". Kept as written: there is no replication to throttle by replica.
+// throttleDef defines a config that holds a list of partition:broker pairs, or "*". The value is validated and stored
+// but has no effect.
 func throttleDef(name string, field func(*TopicConfig) *string, doc string) ConfigDef {
 	return ConfigDef{
 		Name: name, Type: TypeList, Default: "", Doc: doc,

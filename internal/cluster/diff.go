@@ -1,9 +1,11 @@
 package cluster
 
-// Diff calls changed once for every topic that differs between two images: (nil, new) for one that appeared, (old, nil) for one that
-// went, both for one of which anything changed. Topics are matched by id, so a name that was deleted and made again is one call
-// of each kind. The order is not specified. Cost: what changed, plus a glance at the shared rest, when the images are of one
-// lineage; the whole of both otherwise. A nil image counts as empty.
+// Diff calls changed, in unspecified order, for each topic that differs between two images: (nil, new) for a created
+// topic, (old, nil) for a deleted topic and (old, new) for a modified topic. Topics are matched by ID, so a
+// re-created name is reported as a deletion and a creation. A nil image is treated as empty.
+//
+// Diff skips shared index nodes. If one image derives from the other, its cost is proportional to the number of
+// changes.
 func Diff(from, to *Image, changed func(from, to *Topic)) {
 	var a, b *indexRoot
 	if from != nil {
@@ -15,13 +17,13 @@ func Diff(from, to *Image, changed func(from, to *Topic)) {
 	if a == b {
 		return
 	}
-	for i := range indexFan {
+	for i := range indexFanout {
 		var la, lb *indexLeaf
 		if a != nil {
-			la = a.kids[i]
+			la = a.children[i]
 		}
 		if b != nil {
-			lb = b.kids[i]
+			lb = b.children[i]
 		}
 		if la != lb {
 			diffLeaf(la, lb, changed)
@@ -29,8 +31,9 @@ func Diff(from, to *Image, changed func(from, to *Topic)) {
 	}
 }
 
+// diffLeaf reports the topics that differ between two index leaves, either of which may be nil.
 func diffLeaf(a, b *indexLeaf, changed func(from, to *Topic)) {
-	for j := range indexFan {
+	for j := range indexFanout {
 		var ba, bb []*Topic
 		if a != nil {
 			ba = a.buckets[j]
@@ -54,6 +57,7 @@ func diffLeaf(a, b *indexLeaf, changed func(from, to *Topic)) {
 	}
 }
 
+// findID returns the topic in bucket b with the same ID as t, or nil.
 func findID(b []*Topic, t *Topic) *Topic {
 	for _, u := range b {
 		if u.ID == t.ID {

@@ -1,46 +1,40 @@
-// Package cluster holds what every part of Felix knows about the cluster: the immutable metadata image, the commands that change
-// it, the table of topic and broker configurations, and the rules for names.
+// Package cluster defines the cluster metadata: the immutable Image, the commands that change it, topic and broker
+// configs, and naming rules.
 //
-// # Image
+// # Images
 //
-// An Image is one version of the metadata: nodes, tenants, namespaces, client quotas, topics with their partitions and configurations. It
-// never changes after Build; whoever holds one may read it without a lock for as long as it likes. Versions share what did not change
-// (see index.go), so that creating one topic among ten thousand copies a few kilobytes, and Diff visits only what differs.
+// An Image is one version of the metadata: nodes, tenants, namespaces, topics, caches, access rules and client
+// quotas. It never changes after Build, so readers need no lock. Versions are copy-on-write and share unchanged data.
+// Creating one topic among ten thousand copies a few kilobytes, and Diff visits only the differences.
 //
-// A tenant's name may come again after it was deleted; its incarnation does not. Whoever keeps something on behalf of a tenant (a session, a
-// group) keeps the incarnation with it and asks HasTenant.
+// A tenant name can be reused after deletion, but the new tenant has a different incarnation number. Code that keeps
+// per-tenant state, such as sessions and groups, stores the incarnation and checks it with Image.HasTenant.
 //
 // # Commands
 //
-// A Command is a request to the control plane's state machine. It carries everything that is not a function of the state: random
-// topic ids and the cluster id are drawn by the proposer. Package controller encodes, orders and applies commands; this package only says
-// what they are, so that broker can propose without importing controller.
+// A Command is a request to the controller's state machine. Package controller encodes, orders and applies commands.
+// They are defined here so that the broker can propose them without importing the controller.
 //
 // # Streams and topics
 //
-// There is one type for both, Topic. A native stream is one that was not made by Kafka: it has a kind, a delivery, a routing and a
-// region, may be ephemeral, and never grows. Its retention and consistency are overrides like those that Kafka's tools set (stream.go),
-// so that each is stored once.
+// Topic represents both Kafka topics and native streams. A native stream also has a kind, delivery guarantee, routing
+// scheme and region. It may be in-memory only, and its shard count is fixed. Its retention and consistency are stored
+// as ordinary topic config overrides. The default namespace is special only in that Kafka clients omit its prefix;
+// package kafkaproto translates those names.
 //
 // # Invariants
 //
-//   - The seed of a signing key is in the image and in commands, and leaves the process in neither text nor JSON (keys.go).
-//   - Topic, Partition, Node, TopicConfig, Tenant and Namespace values reachable from an Image are never written after Build.
-//     Slices and maps in them are shared between versions.
-//   - A topic id names one incarnation. A name that is deleted and made again gets a new id; leader epochs restart only then.
-//   - Broker numbers and producer ids are handed out once and never again, also after the node or the producer is gone.
-//   - Leader epochs of a topic id never fall.
+//   - Values reachable from an Image are never modified after Build.
+//   - Signing key seeds are never exposed by fmt or JSON encoding.
+//   - A re-created topic gets a new ID. Leader epochs never decrease for a given topic ID.
+//   - Broker IDs and producer IDs are never reused.
+//   - Topic.Config depends on node-local defaults and is not replicated, so the state machine must not base decisions
+//     on it.
+//   - Config overrides are canonicalized but keep their list order. Otherwise declarative tools would see a permanent
+//     difference between "delete,compact" and "compact,delete".
+//   - The topic index uses a per-process hash seed, so nothing may depend on its iteration order. Listings and
+//     snapshots are sorted.
 //
-// # Non-obvious
-//
-//   - Topic.Config is derived from Overrides and from this node's own defaults. It is not replicated: two nodes with different
-//     default settings see different values, and decisions of the state machine must never depend on it.
-//   - Overrides keep the text in canonical form but in the order the user gave (cleanup.policy "delete,compact" stays so): tools
-//     that compare what they wrote with what they read otherwise plan a change for ever.
-//   - The hash behind the index has a random seed per process. Nothing may depend on the order in which buckets are visited;
-//     listings and snapshots are sorted.
-//   - The default namespace is special only in how Kafka clients spell its topics (no prefix). Package kafkaproto alone translates those names.
-//
-// Sources: Apache Kafka 4.3.1 (names, types, defaults and bounds of configurations), KIP-516 (topic ids), KIP-107, KIP-1161
+// Config names, types, defaults and ranges follow Apache Kafka 4.3.1. See also KIP-516 (topic IDs) and KIP-1161
 // (empty cleanup.policy).
 package cluster

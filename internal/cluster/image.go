@@ -7,40 +7,41 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Image is one immutable version of the cluster's metadata. All methods may run concurrently.
+// Image is one immutable version of the cluster metadata. It is safe for concurrent use.
 type Image struct {
 	version    uint64
 	clusterID  string
-	nodes      []Node          // by Broker
-	tenants    []*Tenant       // by Name
-	namespaces []*Namespace    // by (Tenant, Name)
-	quotas     []*TenantQuotas // by tenant; none is empty
-	byName     index
-	byID       index
-	sorted     sortedTopics
-	partitions int // over all topics
-	overrides  int // bytes of their Overrides, over all topics
+	nodes      []Node          // sorted by Broker
+	tenants    []*Tenant       // sorted by Name
+	namespaces []*Namespace    // sorted by (Tenant, Name)
+	quotas     []*TenantQuotas // sorted by tenant; no empty entries
+	byName     topicIndex
+	byID       topicIndex
+	sorted     sortedSet[*Topic]
+	partitions int // total partition count
+	overrides  int // total bytes of topic config overrides
 
-	caches    ordered[*Cache]
-	policies  ordered[*Policy]
-	groupings ordered[*Grouping]
-	ruleBytes int  // of all policies and groupings
-	paused    bool // placement is
+	caches    sortedSet[*Cache]
+	policies  sortedSet[*Policy]
+	groupings sortedSet[*Grouping]
+	ruleBytes int  // total bytes of policies and groupings
+	paused    bool // automatic placement is paused
 
-	// deleted are the ids of the topics deleted last, the oldest first, at most MaxRemembered. Shared, never appended to in place.
+	// deleted holds up to MaxDeletedTopicIDs recently deleted topic IDs, oldest first. Versions share it, so never
+	// append in place.
 	deleted []ids.TopicID
 
-	nextBroker     ids.BrokerID
-	nextProducerID int64
-	tenantsDeleted uint64
+	nextBroker         ids.BrokerID
+	nextProducerID     int64
+	lastTenantDeletion uint64
 
-	defaults *TopicConfig // this node's; not replicated
+	defaults *TopicConfig // node-local; not replicated
 }
 
-// FirstBroker is the number that the first registered node gets.
+// FirstBroker is the broker ID of the first node to register.
 const FirstBroker ids.BrokerID = 1
 
-// NewImage returns the empty image, version 0. defaults is what topics without overrides are configured as on this node; nil means
+// NewImage returns an empty image with version 0. defaults is this node's default topic config; nil means
 // DefaultTopicConfig().
 func NewImage(defaults *TopicConfig) *Image {
 	if defaults == nil {
@@ -49,16 +50,17 @@ func NewImage(defaults *TopicConfig) *Image {
 	return &Image{nextBroker: FirstBroker, defaults: defaults}
 }
 
-// Version counts the applied commands that changed or could have changed something. It only rises.
+// Version returns the log position of the last applied command. It increases monotonically.
 func (m *Image) Version() uint64 { return m.version }
 
-// ClusterID is the one id of the whole cluster, "" before bootstrap.
+// ClusterID returns the cluster ID, or "" before bootstrap.
 func (m *Image) ClusterID() string { return m.clusterID }
 
-// Defaults is the configuration of a topic that overrides nothing, on this node.
+// Defaults returns this node's default topic config.
 func (m *Image) Defaults() *TopicConfig { return m.defaults }
 
-// Controller is a live broker that takes administrative requests: the live one with the lowest number, NoBroker when none is live.
+// Controller returns the broker to which clients should send admin requests: the live broker with the lowest ID, or
+// NoBroker if none is live.
 func (m *Image) Controller() ids.BrokerID {
 	for i := range m.nodes {
 		if m.nodes[i].Live {
@@ -68,10 +70,10 @@ func (m *Image) Controller() ids.BrokerID {
 	return ids.NoBroker
 }
 
-// Nodes returns all registered nodes, sorted by broker number. The slice is shared: do not write to it.
+// Nodes returns all registered nodes, sorted by broker ID. The caller must not modify the slice.
 func (m *Image) Nodes() []Node { return m.nodes }
 
-// Node returns the node with a broker number.
+// Node looks up a node by broker ID.
 func (m *Image) Node(b ids.BrokerID) (Node, bool) {
 	i, ok := slices.BinarySearchFunc(m.nodes, b, func(n Node, b ids.BrokerID) int { return cmp.Compare(n.Broker, b) })
 	if !ok {
@@ -80,7 +82,7 @@ func (m *Image) Node(b ids.BrokerID) (Node, bool) {
 	return m.nodes[i], true
 }
 
-// NodeByID returns the node with a node id.
+// NodeByID looks up a node by node ID.
 func (m *Image) NodeByID(id ids.NodeID) (Node, bool) {
 	for i := range m.nodes {
 		if m.nodes[i].ID == id {
@@ -90,13 +92,13 @@ func (m *Image) NodeByID(id ids.NodeID) (Node, bool) {
 	return Node{}, false
 }
 
-// NextProducerID is the first producer id that was not handed out yet.
+// NextProducerID returns the first unallocated producer ID.
 func (m *Image) NextProducerID() int64 { return m.nextProducerID }
 
-// NextBroker is the number that the next new node will get.
+// NextBroker returns the broker ID that the next new node will get.
 func (m *Image) NextBroker() ids.BrokerID { return m.nextBroker }
 
-// Tenant returns a tenant by name, nil if there is none.
+// Tenant returns the named tenant, or nil if it does not exist.
 func (m *Image) Tenant(name string) *Tenant {
 	i, ok := slices.BinarySearchFunc(m.tenants, name, func(t *Tenant, name string) int { return cmp.Compare(t.Name, name) })
 	if !ok {
@@ -105,19 +107,20 @@ func (m *Image) Tenant(name string) *Tenant {
 	return m.tenants[i]
 }
 
-// Tenants returns all tenants, sorted by name. Shared: do not write to it.
+// Tenants returns all tenants, sorted by name. The caller must not modify the slice.
 func (m *Image) Tenants() []*Tenant { return m.tenants }
 
-// TenantsDeleted is the version at which a tenant was deleted last, 0 before the first time.
-func (m *Image) TenantsDeleted() uint64 { return m.tenantsDeleted }
+// LastTenantDeletion returns the image version of the most recent tenant deletion, or 0 if there has been none.
+func (m *Image) TenantsDeleted() uint64 { return m.lastTenantDeletion }
 
-// HasTenant reports whether a tenant that was known once is there still, and not another one of its name. It does not allocate.
+// HasTenant reports whether the tenant exists with the given incarnation, meaning that it has not been deleted or
+// re-created. It does not allocate.
 func (m *Image) HasTenant(name string, incarnation uint64) bool {
 	t := m.Tenant(name)
 	return t != nil && t.Incarnation == incarnation
 }
 
-// Namespace returns a namespace, nil if there is none.
+// Namespace returns the named namespace, or nil if it does not exist.
 func (m *Image) Namespace(tenant, name string) *Namespace {
 	i, ok := m.findNamespace(tenant, name)
 	if !ok {
@@ -135,14 +138,14 @@ func (m *Image) findNamespace(tenant, name string) (int, bool) {
 	})
 }
 
-// Namespaces returns the namespaces of a tenant, sorted by name. Shared: do not write to it.
+// Namespaces returns a tenant's namespaces, sorted by name. The caller must not modify the slice.
 func (m *Image) Namespaces(tenant string) []*Namespace {
 	i, _ := m.findNamespace(tenant, "")
-	j, _ := m.findNamespace(tenant+"\x00", "") // no name lies between a tenant's and the same with NUL behind it
+	j, _ := m.findNamespace(tenant+"\x00", "") // the smallest string that sorts after tenant
 	return m.namespaces[i:j:j]
 }
 
-// Topic returns a topic by name, nil if there is none. It does not allocate.
+// Topic returns the named topic, or nil if it does not exist. It does not allocate.
 func (m *Image) Topic(tenant, namespace, name string) *Topic {
 	for _, t := range m.byName.bucket(hashName(tenant, namespace, name)) {
 		if t.Name == name && t.Namespace == namespace && t.Tenant == tenant {
@@ -152,7 +155,7 @@ func (m *Image) Topic(tenant, namespace, name string) *Topic {
 	return nil
 }
 
-// TopicByID returns a topic by id, nil if there is none. It does not allocate.
+// TopicByID returns the topic with the given ID, or nil if it does not exist. It does not allocate.
 func (m *Image) TopicByID(id ids.TopicID) *Topic {
 	for _, t := range m.byID.bucket(hashID(id)) {
 		if t.ID == id {
@@ -162,46 +165,42 @@ func (m *Image) TopicByID(id ids.TopicID) *Topic {
 	return nil
 }
 
-// WasDeleted reports whether id was a topic that was deleted, as far as that is remembered: the last MaxRemembered deletions.
+// WasDeleted reports whether id is among the last MaxDeletedTopicIDs deleted topics.
 func (m *Image) WasDeleted(id ids.TopicID) bool { return slices.Contains(m.deleted, id) }
 
-// Deleted returns the remembered deletions, the oldest first. Shared: do not write to it.
+// Deleted returns the IDs of recently deleted topics, oldest first. The caller must not modify the slice.
 func (m *Image) Deleted() []ids.TopicID { return m.deleted }
 
-// PlacementPaused says that the control plane leaves every shard where it is.
+// PlacementPaused reports whether automatic shard placement is paused.
 func (m *Image) PlacementPaused() bool { return m.paused }
 
-// TopicCount is the number of topics over all tenants.
+// TopicCount returns the number of topics in the cluster.
 func (m *Image) TopicCount() int { return m.byID.n }
 
-// PartitionCount is the number of partitions over all topics.
+// PartitionCount returns the number of partitions in the cluster.
 func (m *Image) PartitionCount() int { return m.partitions }
 
-// NamespaceCount is the number of namespaces over all tenants.
+// NamespaceCount returns the number of namespaces in the cluster.
 func (m *Image) NamespaceCount() int { return len(m.namespaces) }
 
-// OverrideBytes is the size of the configurations that are set on topics, over all of them.
+// OverrideBytes returns the total size of all topic config overrides.
 func (m *Image) OverrideBytes() int { return m.overrides }
 
-// EachTopic calls yield for every topic of every tenant, in no particular order, until it returns false. Cheaper than a listing.
+// EachTopic calls yield for every topic, in unspecified order, until yield returns false.
 func (m *Image) EachTopic(yield func(*Topic) bool) { m.byID.each(yield) }
 
 // TopicsOf calls yield for every topic of a tenant, sorted by (namespace, name), until it returns false.
 func (m *Image) TopicsOf(tenant string, yield func(*Topic) bool) {
-	m.sorted.from(topicKey{tenant: tenant}, func(t *Topic) bool { return t.Tenant == tenant && yield(t) })
+	m.sorted.from(&Topic{Tenant: tenant}, true)(func(t *Topic) bool { return t.Tenant == tenant && yield(t) })
 }
 
-// TopicsBehind calls yield for every topic of every tenant, sorted by (tenant, namespace, name), that follows a key, until it returns
-// false. Nothing has to have the key. Finding the first one takes as long as a look-up does.
-func (m *Image) TopicsBehind(tenant, namespace, name string, yield func(*Topic) bool) {
-	m.sorted.from(topicKey{tenant, namespace, name}, func(t *Topic) bool {
-		return t.Name == name && t.Namespace == namespace && t.Tenant == tenant || yield(t)
-	})
+// TopicsAfter calls yield, in order, for each topic that sorts after (tenant, namespace, name), until yield returns
+// false. The key need not exist. Seeking takes logarithmic time.
+func (m *Image) TopicsAfter(tenant, namespace, name string, yield func(*Topic) bool) {
+	m.sorted.from(&Topic{Tenant: tenant, Namespace: namespace, Name: name}, false)(yield)
 }
 
-// SortedTopics returns every topic sorted by (tenant, namespace, name), in a slice made for the caller: for whoever needs all of them.
+// SortedTopics returns a new slice of all topics, sorted by tenant, namespace and name.
 func (m *Image) SortedTopics() []*Topic {
-	all := make([]*Topic, 0, m.byName.n)
-	m.sorted.from(topicKey{}, func(t *Topic) bool { all = append(all, t); return true })
-	return all
+	return slices.AppendSeq(make([]*Topic, 0, m.sorted.len()), m.sorted.each())
 }

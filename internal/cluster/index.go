@@ -6,32 +6,34 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// An index is a persistent hash table of topics: two fixed levels of 64 ways and a small slice at the end. Versions share all nodes
-// that did not change. Copying the path to one topic costs about two kilobytes whatever the size; a builder that changes many
-// topics copies each node once, because it marks the nodes it owns.
+// topicIndex is a copy-on-write hash trie of topics, with two 64-way levels above small buckets. Versions share
+// unchanged nodes. Changing one topic copies about 2 KB regardless of the index size. A builder marks the nodes it
+// has copied, so it copies each at most once.
 //
-// Buckets are always copied on change, never appended to in place: they hold a few entries even at a hundred thousand topics.
-type index struct {
+// Buckets are copied on every change. They stay small even with 100,000 topics.
+type topicIndex struct {
 	root *indexRoot
 	n    int
 }
 
-const indexFan = 64
+const indexFanout = 64
 
 type indexRoot struct {
-	owner *owner // the builder that may write this node in place; meaningless after Build
-	kids  [indexFan]*indexLeaf
+	owner    *owner // the builder that may modify this node in place
+	children [indexFanout]*indexLeaf
 }
 
 type indexLeaf struct {
 	owner   *owner
-	buckets [indexFan][]*Topic
+	buckets [indexFanout][]*Topic
 }
 
-// owner is the identity of one builder.
+// owner identifies a Builder, to mark the copy-on-write data that it may modify in place. It has nonzero size so that
+// each pointer is unique.
 type owner struct{ _ byte }
 
-// hashSeed makes bucket choice unpredictable to whoever names topics. One a process, so that images of one lineage compare.
+// hashSeed is random to prevent hash flooding. All images in a process share it, so that Diff can compare them bucket
+// by bucket.
 var hashSeed = maphash.MakeSeed()
 
 func hashName(tenant, namespace, name string) uint64 {
@@ -47,23 +49,26 @@ func hashName(tenant, namespace, name string) uint64 {
 
 func hashID(id ids.TopicID) uint64 { return maphash.Bytes(hashSeed, id[:]) }
 
-func split(h uint64) (i, j int) { return int(h>>58) & (indexFan - 1), int(h>>52) & (indexFan - 1) }
+// indexPath returns the root and leaf positions for hash h.
+func indexPath(h uint64) (i, j int) {
+	return int(h>>58) & (indexFanout - 1), int(h>>52) & (indexFanout - 1)
+}
 
-// bucket returns the topics whose hash leads to the same slot as h. The caller compares names or ids.
-func (x *index) bucket(h uint64) []*Topic {
+// bucket returns the topics in the bucket for hash h. The caller must compare names or IDs.
+func (x *topicIndex) bucket(h uint64) []*Topic {
 	if x.root == nil {
 		return nil
 	}
-	i, j := split(h)
-	leaf := x.root.kids[i]
+	i, j := indexPath(h)
+	leaf := x.root.children[i]
 	if leaf == nil {
 		return nil
 	}
 	return leaf.buckets[j]
 }
 
-// slot returns the bucket of h for writing on behalf of o, copying the path to it unless o owns it already.
-func (x *index) slot(o *owner, h uint64) *[]*Topic {
+// mutableBucket returns a pointer to the bucket for h, first copying any nodes on its path that o does not own.
+func (x *topicIndex) mutableBucket(o *owner, h uint64) *[]*Topic {
 	switch {
 	case x.root == nil:
 		x.root = &indexRoot{owner: o}
@@ -72,8 +77,8 @@ func (x *index) slot(o *owner, h uint64) *[]*Topic {
 		root.owner = o
 		x.root = &root
 	}
-	i, j := split(h)
-	leaf := x.root.kids[i]
+	i, j := indexPath(h)
+	leaf := x.root.children[i]
 	switch {
 	case leaf == nil:
 		leaf = &indexLeaf{owner: o}
@@ -82,17 +87,17 @@ func (x *index) slot(o *owner, h uint64) *[]*Topic {
 		c.owner = o
 		leaf = &c
 	}
-	x.root.kids[i] = leaf
+	x.root.children[i] = leaf
 	return &leaf.buckets[j]
 }
 
-// replace puts t in place of old in the bucket of h. A nil old adds, a nil t removes.
-func (x *index) replace(o *owner, h uint64, old, t *Topic) {
-	b := x.slot(o, h)
+// replace replaces old with t in the bucket for h. A nil old inserts, and a nil t deletes.
+func (x *topicIndex) replace(o *owner, h uint64, old, t *Topic) {
+	b := x.mutableBucket(o, h)
 	next := make([]*Topic, 0, len(*b)+1)
-	for _, have := range *b {
-		if have != old {
-			next = append(next, have)
+	for _, existing := range *b {
+		if existing != old {
+			next = append(next, existing)
 		}
 	}
 	if t != nil {
@@ -106,11 +111,11 @@ func (x *index) replace(o *owner, h uint64, old, t *Topic) {
 }
 
 // each calls f for every topic, in no particular order, until f returns false.
-func (x *index) each(f func(*Topic) bool) {
+func (x *topicIndex) each(f func(*Topic) bool) {
 	if x.root == nil {
 		return
 	}
-	for _, leaf := range x.root.kids {
+	for _, leaf := range x.root.children {
 		if leaf == nil {
 			continue
 		}

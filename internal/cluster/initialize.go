@@ -1,12 +1,13 @@
 package cluster
 
-// InitializeTenant gives a tenant what people need to begin with, all of it or none: the tenant itself if it is missing, a key that signs if
-// it has none, and its first access rules, which may allow anything. It is carried out once for a tenant; again is ConflictInitialized.
+// InitializeTenant atomically performs a tenant's one-time setup. It creates the tenant and a signing key if they are
+// missing, and stores the initial access rules, which may grant any permission. Repeating it fails with
+// ConflictInitialized.
 type InitializeTenant struct {
 	Name        string
-	DisplayName string // empty: as it is
+	DisplayName string // empty leaves it unchanged
 	Key         NewSigningKey
-	Policies    []Policy // of the tenant, whatever their field says
+	Policies    []Policy // the Tenant field of each rule is ignored
 	Groupings   []Grouping
 }
 

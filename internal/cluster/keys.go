@@ -10,17 +10,17 @@ import (
 	"slices"
 )
 
-// KeyState is what a tenant's signing key is used for. Every published key verifies. The numbers are stored.
+// KeyState is a signing key's stage in rotation. Keys in every state verify tokens. The values are persisted.
 type KeyState uint8
 
-// The states, in the order of a key's life.
+// Key states, in lifecycle order.
 const (
-	KeyStaged   KeyState = 1 // published, has not signed yet
-	KeyCurrent  KeyState = 2 // signs
-	KeyPrevious KeyState = 3 // has signed; what it signed still verifies
+	KeyStaged   KeyState = 1 // published but not yet used for signing
+	KeyCurrent  KeyState = 2 // signs new tokens
+	KeyPrevious KeyState = 3 // replaced, but still verifies tokens that it signed
 )
 
-// String is for tables and logs.
+// String returns the state's name.
 func (s KeyState) String() string {
 	switch s {
 	case KeyStaged:
@@ -34,69 +34,70 @@ func (s KeyState) String() string {
 	}
 }
 
-// MaxSigningKeys bounds the keys of one tenant: a verifier tries each of them.
+// MaxSigningKeys limits the keys per tenant, because a verifier may try each one.
 const MaxSigningKeys = 16
 
-// SigningKey is one Ed25519 key of a tenant. Immutable. The seed never leaves the process: formatting and marshalling show the id alone.
+// SigningKey is a tenant's immutable Ed25519 key. To keep the seed secret, it formats as its ID and cannot be
+// marshaled to JSON.
 type SigningKey struct {
-	ID     string // the kid
+	ID     string // the JWT "kid"
 	Public []byte // 32 bytes
-	Seed   []byte // 32 bytes: ed25519.NewKeyFromSeed
+	Seed   []byte // 32-byte private seed for ed25519.NewKeyFromSeed
 	State  KeyState
 }
 
-// Format writes the id, whatever the verb: a seed must not reach a log by way of the struct that holds it.
+// Format prints only the key ID for every verb, so that logging an enclosing struct cannot leak the seed.
 func (k SigningKey) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "signing key "+k.ID) }
 
-// MarshalJSON refuses.
+// MarshalJSON always fails, to avoid leaking the seed.
 func (k SigningKey) MarshalJSON() ([]byte, error) { return nil, errSecret }
 
-var errSecret = errors.New("cluster: signing keys have no JSON form")
+var errSecret = errors.New("cluster: signing keys cannot be marshaled to JSON")
 
-// NewSigningKey is a key to be stored for a tenant. The proposer draws the seed; everything else follows from it.
+// NewSigningKey is a key to add to a tenant. The proposer generates the seed, and the rest is derived from it.
 type NewSigningKey struct {
 	ID   string
 	Seed []byte
 }
 
-// Format writes the id, as SigningKey's.
+// Format prints only the key ID, to avoid leaking the seed.
 func (k NewSigningKey) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "signing key "+k.ID) }
 
-// MarshalJSON refuses.
+// MarshalJSON always fails, to avoid leaking the seed.
 func (k NewSigningKey) MarshalJSON() ([]byte, error) { return nil, errSecret }
 
-// IsZero says that there is no key.
+// IsZero reports whether k is unset.
 func (k NewSigningKey) IsZero() bool { return k.ID == "" && len(k.Seed) == 0 }
 
-// KeyFromSeed names the key of a seed of 32 random bytes, which it keeps: by the head of the digest of the public key, as auth.KeyID
-// does, so that one key never has two names.
+// KeyFromSeed returns the key for a 32-byte random seed, which it retains. The ID is a prefix of the public key's
+// SHA-256 digest and matches auth.KeyID.
 func KeyFromSeed(seed []byte) NewSigningKey {
-	sum := sha256.Sum256(publicOf(seed))
+	sum := sha256.Sum256(publicKeyFromSeed(seed))
 	return NewSigningKey{ID: base64.RawURLEncoding.EncodeToString(sum[:12]), Seed: seed}
 }
 
-func publicOf(seed []byte) []byte {
+func publicKeyFromSeed(seed []byte) []byte {
 	return ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey)
 }
 
-// Key makes what is stored of k. Its seed must have 32 bytes.
+// Key returns the stored form of k in the given state. The seed must be 32 bytes long.
 func (k NewSigningKey) Key(state KeyState) SigningKey {
-	return SigningKey{ID: k.ID, Public: publicOf(k.Seed), Seed: k.Seed, State: state}
+	return SigningKey{ID: k.ID, Public: publicKeyFromSeed(k.Seed), Seed: k.Seed, State: state}
 }
 
-// PutSigningKey publishes a key of a tenant without signing with it. The same key again is success.
+// PutSigningKey stages a key: it is published for verification but does not sign. The command is idempotent.
 type PutSigningKey struct {
 	Tenant string
 	Key    NewSigningKey
 }
 
-// ActivateSigningKey makes a published key the one that signs. The replaced one keeps verifying.
+// ActivateSigningKey makes a published key the current signing key. The previous key still verifies tokens.
 type ActivateSigningKey struct {
 	Tenant string
 	ID     string
 }
 
-// RetireSigningKey unpublishes a key that does not sign.
+// RetireSigningKey removes a key other than the current signing key.
 type RetireSigningKey struct {
 	Tenant string
 	ID     string
@@ -106,7 +107,7 @@ func (PutSigningKey) command()      {}
 func (ActivateSigningKey) command() {}
 func (RetireSigningKey) command()   {}
 
-// CurrentKey is the key that signs; ok is false for a tenant that has none.
+// CurrentKey returns the tenant's current signing key, if it has one.
 func (t *Tenant) CurrentKey() (k SigningKey, ok bool) {
 	if len(t.Keys) == 0 || t.Keys[0].State != KeyCurrent {
 		return SigningKey{}, false
@@ -114,7 +115,7 @@ func (t *Tenant) CurrentKey() (k SigningKey, ok bool) {
 	return t.Keys[0], true
 }
 
-// Key returns a published key by id.
+// Key looks up one of the tenant's keys by ID.
 func (t *Tenant) Key(id string) (k SigningKey, ok bool) {
 	i := t.keyIndex(id)
 	if i < 0 {
@@ -127,13 +128,14 @@ func (t *Tenant) keyIndex(id string) int {
 	return slices.IndexFunc(t.Keys, func(k SigningKey) bool { return k.ID == id })
 }
 
-// WithKey returns t with a key added behind the others. It shares nothing that is written.
+// WithKey returns a copy of t with k appended to its keys.
 func (t Tenant) WithKey(k SigningKey) Tenant {
 	t.Keys = append(slices.Clip(t.Keys), k)
 	return t
 }
 
-// WithCurrentKey returns t with a published key signing, which puts it first, and the former one behind it.
+// WithCurrentKey returns a copy of t in which key id is current and listed first. The former current key becomes
+// KeyPrevious.
 func (t Tenant) WithCurrentKey(id string) Tenant {
 	i := t.keyIndex(id)
 	if i < 0 {
@@ -151,7 +153,7 @@ func (t Tenant) WithCurrentKey(id string) Tenant {
 	return t
 }
 
-// WithoutKey returns t without a key.
+// WithoutKey returns a copy of t with key id removed.
 func (t Tenant) WithoutKey(id string) Tenant {
 	if i := t.keyIndex(id); i >= 0 {
 		t.Keys = slices.Delete(slices.Clone(t.Keys), i, i+1)

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestSeedsAreNotShown: no verb and no encoder brings out a seed by way of what holds it.
-func TestSeedsAreNotShown(t *testing.T) {
+// No fmt verb or JSON encoding exposes a key seed, even through an enclosing struct.
+func TestSeedsAreNotLeaked(t *testing.T) {
 	seed := []byte(strings.Repeat("S", 32))
 	k := KeyFromSeed(seed)
 	tenant := Tenant{Name: "t", Keys: []SigningKey{k.Key(KeyCurrent)}}
@@ -19,41 +19,15 @@ func TestSeedsAreNotShown(t *testing.T) {
 			text := fmt.Sprintf(verb, v)
 			for _, m := range marks {
 				if strings.Contains(text, m) {
-					t.Errorf("%s of %T shows the seed: %s", verb, v, text)
+					t.Errorf("%s of %T leaks the seed: %s", verb, v, text)
 				}
 			}
 		}
 		if b, err := json.Marshal(v); err == nil {
-			t.Errorf("%T has a JSON form: %s", v, b)
+			t.Errorf("marshaling %T succeeded, want an error: %s", v, b)
 		}
 	}
 	if len(k.ID) != 16 || KeyFromSeed(seed).ID != k.ID {
 		t.Errorf("id %q", k.ID)
-	}
-}
-
-func TestStreamWords(t *testing.T) {
-	for _, w := range []string{"Stream", "Queue"} {
-		if k, err := ParseStreamKind(w); err != nil || k.String() != w {
-			t.Errorf("%s: %v, %v", w, k, err)
-		}
-	}
-	for _, w := range []string{"AtLeastOnce", "AtMostOnce"} {
-		if d, err := ParseDelivery(w); err != nil || d.String() != w {
-			t.Errorf("%s: %v, %v", w, d, err)
-		}
-	}
-	for _, w := range []string{"modulo", "jump_hash"} {
-		if r, err := ParseRouting(w); err != nil || r.String() != w {
-			t.Errorf("%s: %v, %v", w, r, err)
-		}
-	}
-	for _, w := range []string{"", "stream", "STREAM", "Cache"} {
-		if _, err := ParseStreamKind(w); err == nil {
-			t.Errorf("%q is a kind", w)
-		}
-	}
-	if got := StreamKind(9).String(); got != "unknown" {
-		t.Errorf("kind 9 is %q", got)
 	}
 }

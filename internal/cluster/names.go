@@ -7,32 +7,33 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Limits of names and sizes. The state machine enforces them, so they are the same on every node.
+// Name and size limits. The state machine enforces them, so they must be the same on every node.
 const (
 	MaxNameLength         = ids.MaxNameLength // tenant and namespace
 	MaxTopicLength        = 249               // "<namespace>.<stream>", or the stream alone in the default namespace
 	MaxPartitionsPerTopic = 100_000
-	MaxPartitions         = 1_000_000 // in the whole cluster
-	MaxRemembered         = 16_384    // deleted topic ids that an image still knows
-	MaxOverrides          = 128       // configurations set on one topic
-	MaxOverrideLength     = 8 << 10   // bytes of one configuration's value
-	MaxDisplayNameLength  = 256       // bytes of what people are shown for a tenant or namespace
+	MaxPartitions         = 1_000_000 // per cluster
+	MaxDeletedTopicIDs    = 16_384    // deleted topic IDs kept in an image
+	MaxOverrides          = 128       // config overrides per topic
+	MaxOverrideLength     = 8 << 10   // bytes per config value
+	MaxDisplayNameLength  = 256       // bytes, for a tenant or namespace
 )
 
-// Limits of what the whole cluster has. They bound the memory of every member and the size of a snapshot.
+// Cluster-wide limits, which cap each node's memory use and the snapshot size.
 const (
 	MaxTenants       = 10_000
 	MaxNamespaces    = 100_000
 	MaxTopics        = 250_000
 	MaxQuotas        = 100_000   // client quotas of all tenants
-	MaxOverrideBytes = 256 << 20 // names and values of the configurations set on all topics
+	MaxOverrideBytes = 256 << 20 // total size of config override names and values
 )
 
-// DefaultNamespace is the namespace whose streams Kafka clients name without a prefix, unless the node is configured otherwise.
+// DefaultNamespace is the namespace that Kafka clients address without a prefix, unless the node is configured
+// otherwise.
 const DefaultNamespace = "default"
 
-// ValidateName checks the name of a tenant or namespace (kind says which, for the error): 1 to 128 of A-Z a-z 0-9 . _ -, the first
-// a letter or digit. Error: errcode.InvalidTopic.
+// ValidateName checks that name has 1 to 128 characters from A-Z a-z 0-9 . _ - and starts with a letter or digit.
+// kind, such as "tenant", appears in the message. The error kind is errcode.InvalidTopic.
 func ValidateName(kind, name string) error {
 	switch {
 	case name == "":
@@ -40,15 +41,15 @@ func ValidateName(kind, name string) error {
 	case len(name) > MaxNameLength:
 		return errcode.Newf(errcode.InvalidTopic, "the %s name has %d characters, at most %d are allowed", kind, len(name), MaxNameLength)
 	case !ids.ValidNameChars(name):
-		return errcode.Newf(errcode.InvalidTopic, "%s name %q: only letters, digits, '.', '_' and '-' are allowed", kind, clip(name))
+		return errcode.Newf(errcode.InvalidTopic, "%s name %q: only letters, digits, '.', '_' and '-' are allowed", kind, truncate(name))
 	case !ids.ValidName(name):
 		return errcode.Newf(errcode.InvalidTopic, "%s name %q: the first character must be a letter or a digit", kind, name)
 	}
 	return nil
 }
 
-// ValidateStreamName checks the name of a stream in a namespace: Kafka's topic rule for it, and 249 for the full name, which is the
-// name alone in the default namespace. Error: errcode.InvalidTopic.
+// ValidateStreamName checks name against Kafka's topic naming rules. The 249-character limit includes the namespace
+// prefix, except in the default namespace. The error kind is errcode.InvalidTopic.
 func ValidateStreamName(namespace, name string) error {
 	full := len(name)
 	if namespace != DefaultNamespace {
@@ -62,16 +63,16 @@ func ValidateStreamName(namespace, name string) error {
 	case full > MaxTopicLength:
 		return errcode.Newf(errcode.InvalidTopic, "the topic name has %d characters, at most %d are allowed", full, MaxTopicLength)
 	case !ids.ValidNameChars(name):
-		return errcode.Newf(errcode.InvalidTopic, "topic name %q: only letters, digits, '.', '_' and '-' are allowed", clip(name))
+		return errcode.Newf(errcode.InvalidTopic, "topic name %q: only letters, digits, '.', '_' and '-' are allowed", truncate(name))
 	}
 	return nil
 }
 
-// clip bounds what an error repeats of a name that may be anything.
-func clip(s string) string {
-	const most = 64
-	if len(s) <= most {
+// truncate shortens a client-supplied name for use in an error message.
+func truncate(s string) string {
+	const maxBytes = 64
+	if len(s) <= maxBytes {
 		return s
 	}
-	return strings.ToValidUTF8(s[:most], "") + "…"
+	return strings.ToValidUTF8(s[:maxBytes], "") + "…"
 }

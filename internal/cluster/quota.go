@@ -8,18 +8,18 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// QuotaRate is one of the rates that a client quota can bound. The numbers are stored: never reused.
+// QuotaRate identifies a rate that a client quota can limit. The values are persisted and must not be reused.
 type QuotaRate uint8
 
-// The rates.
+// Supported quota rates.
 const (
-	ProducerByteRate QuotaRate = 1 // bytes of batches appended in a second
-	ConsumerByteRate QuotaRate = 2 // bytes of batches fetched in a second
+	ProducerByteRate QuotaRate = 1 // batch bytes produced per second
+	ConsumerByteRate QuotaRate = 2 // batch bytes fetched per second
 )
 
 var quotaRateNames = map[string]QuotaRate{"producer_byte_rate": ProducerByteRate, "consumer_byte_rate": ConsumerByteRate}
 
-// String is the configuration name that Kafka gives the rate.
+// String returns the rate's Kafka config name.
 func (r QuotaRate) String() string {
 	for name, rate := range quotaRateNames {
 		if rate == r {
@@ -29,52 +29,52 @@ func (r QuotaRate) String() string {
 	return "unknown_rate"
 }
 
-// Kafka's other client quotas, which nothing here enforces.
+// unenforcedRates lists the Kafka client quotas that Felix does not support.
 var unenforcedRates = []string{"request_percentage", "controller_mutation_rate", "connection_creation_rate"}
 
-// ParseQuotaRate finds a rate by the name that String gives. A quota that Kafka has and nothing here enforces is refused as well: what
-// is stored is kept to.
+// ParseQuotaRate parses a Kafka quota name. It rejects unsupported quotas, so that every stored quota is enforced.
 func ParseQuotaRate(name string) (QuotaRate, error) {
 	if r, ok := quotaRateNames[name]; ok {
 		return r, nil
 	}
 	if slices.Contains(unenforcedRates, name) {
-		return 0, errcode.Newf(errcode.InvalidConfig, "%s is not enforced here, so it is not stored; producer_byte_rate and consumer_byte_rate are", name)
+		return 0, errcode.Newf(errcode.InvalidConfig, "quota %s is not supported; use producer_byte_rate or consumer_byte_rate", name)
 	}
 	return 0, errcode.Newf(errcode.InvalidRequest, "invalid configuration key %.64q", name)
 }
 
-// QuotaName is one half of a quota's entity: a user or a client id.
+// QuotaName is the user or client ID component of a quota entity.
 type QuotaName struct {
 	Kind QuotaNameKind
-	Name string // of QuotaNamed only
+	Name string // set only for QuotaNamed
 }
 
-// QuotaNameKind says whom a QuotaName means. The numbers are stored.
+// QuotaNameKind determines how a QuotaName matches. The values are persisted.
 type QuotaNameKind uint8
 
-// The kinds. They are in the order in which entities are listed.
+// Quota name kinds, in sort order.
 const (
-	QuotaAny     QuotaNameKind = 0 // the entity does not tell by this half
-	QuotaDefault QuotaNameKind = 1 // everyone who is not named
+	QuotaAny     QuotaNameKind = 0 // the entity omits this component
+	QuotaDefault QuotaNameKind = 1 // the default for names without their own quota
 	QuotaNamed   QuotaNameKind = 2
 )
 
-// QuotaEntity is whom a quota is for: users by the name of their principal within the tenant, client ids as clients call themselves, or
-// both together. At least one half is not QuotaAny.
+// QuotaEntity identifies the clients that a quota applies to: a user (a principal in the tenant), a client ID, or
+// both. At least one component is not QuotaAny.
 type QuotaEntity struct {
 	Tenant       string
 	User, Client QuotaName
 }
 
-// ClientQuota is what was set for one entity; a rate of 0 is not set, and at least one is. Immutable.
+// ClientQuota holds the rate limits of one entity. A rate of 0 is unset. A stored quota is immutable and has at least
+// one rate set.
 type ClientQuota struct {
 	Entity   QuotaEntity
-	Producer int64 // bytes a second on each node
+	Producer int64 // bytes per second per node
 	Consumer int64
 }
 
-// Rate returns one of the rates, 0 if it is not set.
+// Rate returns the limit for r, or 0 if it is unset.
 func (q *ClientQuota) Rate(r QuotaRate) int64 {
 	if r == ConsumerByteRate {
 		return q.Consumer
@@ -82,7 +82,7 @@ func (q *ClientQuota) Rate(r QuotaRate) int64 {
 	return q.Producer
 }
 
-// SetRate changes one of the rates; 0 removes it.
+// SetRate sets the limit for r. A value of 0 removes it.
 func (q *ClientQuota) SetRate(r QuotaRate, value int64) {
 	if r == ConsumerByteRate {
 		q.Consumer = value
@@ -91,19 +91,19 @@ func (q *ClientQuota) SetRate(r QuotaRate, value int64) {
 	}
 }
 
-// Bounds of what a tenant may set.
+// Client quota limits.
 const (
-	MaxClientQuotas    = 10_000 // entities of one tenant: each of them is copied at every change
-	MaxQuotaNameLength = 1024   // bytes of a user or client id
+	MaxClientQuotas    = 10_000 // entities per tenant; the list is copied on every change
+	MaxQuotaNameLength = 1024   // bytes in a user name or client ID
 )
 
-// TenantQuotas are the client quotas of one tenant: immutable, shared by images until one of them changes.
+// TenantQuotas is the immutable set of a tenant's client quotas. Images share it until a quota changes.
 type TenantQuotas struct {
 	tenant string
-	list   []*ClientQuota // by entity; never empty
+	list   []*ClientQuota // sorted by entity; never empty
 }
 
-// List returns the quotas, sorted by entity. Shared: do not write to it. A nil TenantQuotas has none.
+// List returns the quotas sorted by entity, or nil if t is nil. The caller must not modify the slice.
 func (t *TenantQuotas) List() []*ClientQuota {
 	if t == nil {
 		return nil
@@ -111,7 +111,7 @@ func (t *TenantQuotas) List() []*ClientQuota {
 	return t.list
 }
 
-// Get returns what is set for exactly this entity, nil if nothing is. It does not allocate.
+// Get returns the quota for exactly this entity, or nil. It does not allocate.
 func (t *TenantQuotas) Get(user, client QuotaName) *ClientQuota {
 	if t == nil {
 		return nil
@@ -129,9 +129,9 @@ func findQuota(list []*ClientQuota, user, client QuotaName) (int, bool) {
 	})
 }
 
-// Find returns the quota that bounds a rate of a user's client, nil if none does. The first that sets the rate wins, in Kafka's order: the
-// named user with the named client, with the default client, with any; then the default user in the same way; then the named client
-// and the default client of any user. It does not allocate.
+// Find returns the most specific quota that limits rate for the user and client ID, or nil. It follows Kafka's
+// precedence: named user, default user, then no user; and within each, named client, default client, then no client.
+// It does not allocate.
 func (t *TenantQuotas) Find(rate QuotaRate, user, client string) *ClientQuota {
 	if t == nil {
 		return nil
@@ -151,7 +151,7 @@ func compareQuotaNames(a, b QuotaName) int {
 	return cmp.Or(cmp.Compare(a.Kind, b.Kind), strings.Compare(a.Name, b.Name))
 }
 
-// Quotas returns the client quotas of a tenant, nil if none are set.
+// Quotas returns a tenant's client quotas, or nil if it has none.
 func (m *Image) Quotas(tenant string) *TenantQuotas {
 	i, ok := m.findQuotas(tenant)
 	if !ok {
@@ -175,7 +175,7 @@ func (m *Image) EachQuota(yield func(*ClientQuota) bool) {
 	}
 }
 
-// QuotaCount is the number of client quotas over all tenants.
+// QuotaCount returns the number of client quotas in the cluster.
 func (m *Image) QuotaCount() int {
 	n := 0
 	for _, t := range m.quotas {
@@ -184,16 +184,16 @@ func (m *Image) QuotaCount() int {
 	return n
 }
 
-// PutQuota sets what an entity has, in place of what it had; a quota without rates removes the entity.
+// PutQuota replaces an entity's quota. A quota with no rates set removes the entity.
 func (b *Builder) PutQuota(q ClientQuota) {
 	i, known := b.m.findQuotas(q.Entity.Tenant)
 	var list []*ClientQuota
 	if known {
 		list = b.m.quotas[i].list
 	}
-	j, there := findQuota(list, q.Entity.User, q.Entity.Client)
+	j, exists := findQuota(list, q.Entity.User, q.Entity.Client)
 	empty := q.Producer == 0 && q.Consumer == 0
-	if empty && !there {
+	if empty && !exists {
 		return
 	}
 	if b.ownQuotas == nil {
@@ -206,7 +206,7 @@ func (b *Builder) PutQuota(q ClientQuota) {
 	switch {
 	case empty:
 		list = slices.Delete(list, j, j+1)
-	case there:
+	case exists:
 		list[j] = &q
 	default:
 		list = slices.Insert(list, j, &q)
@@ -222,7 +222,7 @@ func (b *Builder) PutQuota(q ClientQuota) {
 	}
 }
 
-// QuotaChange changes what one entity has, all or nothing.
+// QuotaChange is a set of rate changes applied atomically to one entity.
 type QuotaChange struct {
 	Entity QuotaEntity
 	Rates  []RateChange
@@ -231,10 +231,11 @@ type QuotaChange struct {
 // RateChange sets one rate of an entity, or removes it with a value of 0.
 type RateChange struct {
 	Rate  QuotaRate
-	Value int64 // bytes a second
+	Value int64 // bytes per second
 }
 
-// SetClientQuotas changes client quotas, each entity on its own terms. Items of the result carry no topic.
+// SetClientQuotas changes client quotas. Each entity succeeds or fails independently, and its result item has only
+// Err set.
 type SetClientQuotas struct {
 	Changes      []QuotaChange
 	ValidateOnly bool

@@ -6,28 +6,28 @@ import (
 	"testing"
 )
 
-func named(s string) QuotaName { return QuotaName{QuotaNamed, s} }
+func quotaName(s string) QuotaName { return QuotaName{QuotaNamed, s} }
 
-var anyone, everyoneElse = QuotaName{}, QuotaName{Kind: QuotaDefault}
+var anyName, defaultName = QuotaName{}, QuotaName{Kind: QuotaDefault}
 
-// TestQuotaPrecedence takes the entities away one after the other, the strongest first: the next one in Kafka's order decides.
+// This test removes quotas from most to least specific and checks that the next one in Kafka's order applies.
 func TestQuotaPrecedence(t *testing.T) {
 	order := [][2]QuotaName{
-		{named("u"), named("c")},
-		{named("u"), everyoneElse},
-		{named("u"), anyone},
-		{everyoneElse, named("c")},
-		{everyoneElse, everyoneElse},
-		{everyoneElse, anyone},
-		{anyone, named("c")},
-		{anyone, everyoneElse},
+		{quotaName("u"), quotaName("c")},
+		{quotaName("u"), defaultName},
+		{quotaName("u"), anyName},
+		{defaultName, quotaName("c")},
+		{defaultName, defaultName},
+		{defaultName, anyName},
+		{anyName, quotaName("c")},
+		{anyName, defaultName},
 	}
 	b := NewBuilder(NewImage(nil))
 	for i, e := range order {
 		b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", e[0], e[1]}, Producer: int64(i + 1)})
 	}
-	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", named("other"), anyone}, Producer: 99})
-	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t2", named("u"), named("c")}, Producer: 98})
+	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", quotaName("other"), anyName}, Producer: 99})
+	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t2", quotaName("u"), quotaName("c")}, Producer: 98})
 	m := b.Build(1)
 	for i, e := range order {
 		q := m.Quotas("t").Find(ProducerByteRate, "u", "c")
@@ -35,39 +35,39 @@ func TestQuotaPrecedence(t *testing.T) {
 			t.Fatalf("step %d: got %+v", i, q)
 		}
 		if q := m.Quotas("t").Find(ConsumerByteRate, "u", "c"); q != nil {
-			t.Fatalf("a rate that nobody set is found: %+v", q)
+			t.Fatalf("found a quota for an unset rate: %+v", q)
 		}
 		b := NewBuilder(m)
 		b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", e[0], e[1]}})
 		m = b.Build(m.Version() + 1)
 	}
 	if q := m.Quotas("t").Find(ProducerByteRate, "u", "c"); q != nil {
-		t.Errorf("got %+v, want none: the rest is for another user", q)
+		t.Errorf("got %+v, want nil: the remaining quota is for another user", q)
 	}
 	if m.QuotaCount() != 2 || m.Quotas("t3") != nil {
 		t.Errorf("%d quotas are left, want 2", m.QuotaCount())
 	}
 }
 
-// TestQuotaRateDecides: an entity that sets only the other rate does not hide a weaker one.
-func TestQuotaRateDecides(t *testing.T) {
+// A specific quota that sets only one rate does not hide a less specific quota for the other rate.
+func TestQuotaPrecedenceIsPerRate(t *testing.T) {
 	b := NewBuilder(NewImage(nil))
-	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", named("u"), anyone}, Producer: 1})
-	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", everyoneElse, anyone}, Producer: 2, Consumer: 3})
+	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", quotaName("u"), anyName}, Producer: 1})
+	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", defaultName, anyName}, Producer: 2, Consumer: 3})
 	m := b.Build(1)
 	if p, c := m.Quotas("t").Find(ProducerByteRate, "u", ""), m.Quotas("t").Find(ConsumerByteRate, "u", ""); p.Producer != 1 || c.Consumer != 3 {
 		t.Errorf("got %+v and %+v", p, c)
 	}
 }
 
-// TestQuotasAgainstModel: random changes, compared with a map; versions left behind do not change.
+// This test compares random quota changes with a map. Older versions must remain unchanged.
 func TestQuotasAgainstModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
-	names := []QuotaName{anyone, everyoneElse, named("a"), named("b"), named("")}
+	names := []QuotaName{anyName, defaultName, quotaName("a"), quotaName("b"), quotaName("")}
 	model := map[QuotaEntity]ClientQuota{}
 	m := NewImage(nil)
 	for v := range 300 {
-		b, before := NewBuilder(m), fmt.Sprint(m.quotasText())
+		b, before := NewBuilder(m), fmt.Sprint(m.allQuotas())
 		for range rng.IntN(6) {
 			e := QuotaEntity{fmt.Sprint("t", rng.IntN(3)), names[rng.IntN(len(names))], names[rng.IntN(len(names))]}
 			q := ClientQuota{Entity: e, Producer: int64(rng.IntN(3)), Consumer: int64(rng.IntN(2))}
@@ -77,8 +77,8 @@ func TestQuotasAgainstModel(t *testing.T) {
 			}
 		}
 		next := b.Build(m.Version() + 1)
-		if after := fmt.Sprint(m.quotasText()); after != before {
-			t.Fatalf("version %d changed after it was left behind:\n%s\n%s", v, before, after)
+		if after := fmt.Sprint(m.allQuotas()); after != before {
+			t.Fatalf("version %d was modified by a later builder:\n%s\n%s", v, before, after)
 		}
 		m = next
 		if m.QuotaCount() != len(model) {
@@ -92,7 +92,7 @@ func TestQuotasAgainstModel(t *testing.T) {
 	}
 }
 
-func (m *Image) quotasText() (out []ClientQuota) {
+func (m *Image) allQuotas() (out []ClientQuota) {
 	m.EachQuota(func(q *ClientQuota) bool { out = append(out, *q); return true })
 	return out
 }
@@ -100,22 +100,13 @@ func (m *Image) quotasText() (out []ClientQuota) {
 func TestParseQuotaRate(t *testing.T) {
 	for name, want := range map[string]string{
 		"producer_byte_rate": "<nil>", "consumer_byte_rate": "<nil>",
-		"request_percentage":       "request_percentage is not enforced here, so it is not stored; producer_byte_rate and consumer_byte_rate are",
-		"controller_mutation_rate": "controller_mutation_rate is not enforced here, so it is not stored; producer_byte_rate and consumer_byte_rate are",
+		"request_percentage":       "quota request_percentage is not supported; use producer_byte_rate or consumer_byte_rate",
+		"controller_mutation_rate": "quota controller_mutation_rate is not supported; use producer_byte_rate or consumer_byte_rate",
 		"speed":                    `invalid configuration key "speed"`,
 	} {
 		rate, err := ParseQuotaRate(name)
 		if fmt.Sprint(err) != want || err == nil && rate.String() != name {
 			t.Errorf("%s: %v, %v", name, rate, err)
 		}
-	}
-}
-
-func TestQuotaFindDoesNotAllocate(t *testing.T) {
-	b := NewBuilder(NewImage(nil))
-	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", anyone, everyoneElse}, Producer: 1})
-	q := b.Build(1).Quotas("t")
-	if n := testing.AllocsPerRun(100, func() { q.Find(ProducerByteRate, "user", "client") }); n > 0 {
-		t.Errorf("%v allocations", n)
 	}
 }

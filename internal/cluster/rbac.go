@@ -5,16 +5,16 @@ import (
 	"slices"
 )
 
-// Limits of access rules. The state machine enforces them.
+// Access rule limits, enforced by the controller.
 const (
-	MaxPolicies      = 10_000    // of one tenant
-	MaxGroupings     = 10_000    // of one tenant
+	MaxPolicies      = 10_000    // per tenant
+	MaxGroupings     = 10_000    // per tenant
 	MaxSubjectLength = 1024      // bytes of a subject, user or role
-	MaxRuleBytes     = 128 << 20 // texts of the rules of all tenants
+	MaxRuleBytes     = 128 << 20 // total size of all rules in the cluster
 )
 
-// Policy says that a subject (a principal, a role or a group) may do an action to an object of a tenant. The texts are those of package
-// auth's grammar, canonical. Immutable.
+// Policy allows a subject (a principal, role or group) to perform an action on an object. Object and Action use
+// package auth's canonical syntax. A stored Policy is immutable.
 type Policy struct {
 	Tenant  string
 	Subject string
@@ -22,67 +22,68 @@ type Policy struct {
 	Action  string
 }
 
-// Bytes is what the rule counts for MaxRuleBytes.
+// Bytes returns the policy's size, as counted toward MaxRuleBytes.
 func (p *Policy) Bytes() int { return len(p.Tenant) + len(p.Subject) + len(p.Object) + len(p.Action) }
 
 func (p *Policy) compareKey(o *Policy) int {
 	return compareNames(p.Tenant, o.Tenant, p.Subject, o.Subject, p.Object, o.Object, p.Action, o.Action)
 }
 
-// Grouping says that a user (a principal, a group or a role) has what a role's policies allow. Immutable.
+// Grouping assigns a role to a user, which may be a principal, a group or another role. A stored Grouping is
+// immutable.
 type Grouping struct {
 	Tenant string
 	User   string
 	Role   string
 }
 
-// Bytes is what the rule counts for MaxRuleBytes.
+// Bytes returns the grouping's size, as counted toward MaxRuleBytes.
 func (g *Grouping) Bytes() int { return len(g.Tenant) + len(g.User) + len(g.Role) }
 
 func (g *Grouping) compareKey(o *Grouping) int {
 	return compareNames(g.Tenant, o.Tenant, g.User, o.User, g.Role, o.Role)
 }
 
-// HasPolicy says that exactly this rule is stored.
+// HasPolicy reports whether p is stored.
 func (m *Image) HasPolicy(p Policy) bool {
-	_, there := m.policies.get(&p)
-	return there
+	_, exists := m.policies.get(&p)
+	return exists
 }
 
-// PoliciesAfter iterates over the policies of a tenant that are behind one, sorted by subject, object and action. With an empty subject it
-// begins at the first.
+// PoliciesAfter iterates over the policies of p.Tenant that sort after p by subject, object and action. An empty
+// subject starts at the beginning.
 func (m *Image) PoliciesAfter(p Policy) iter.Seq[*Policy] {
-	return takeUntil(m.policies.from(&p, false), func(q *Policy) bool { return q.Tenant == p.Tenant })
+	return takeWhile(m.policies.from(&p, false), func(q *Policy) bool { return q.Tenant == p.Tenant })
 }
 
 // PoliciesOf iterates over the policies of one subject.
 func (m *Image) PoliciesOf(tenant, subject string) iter.Seq[*Policy] {
-	return takeUntil(m.policies.from(&Policy{Tenant: tenant, Subject: subject}, true), func(q *Policy) bool {
+	return takeWhile(m.policies.from(&Policy{Tenant: tenant, Subject: subject}, true), func(q *Policy) bool {
 		return q.Tenant == tenant && q.Subject == subject
 	})
 }
 
-// HasGrouping says that exactly this pair is stored.
+// HasGrouping reports whether g is stored.
 func (m *Image) HasGrouping(g Grouping) bool {
-	_, there := m.groupings.get(&g)
-	return there
+	_, exists := m.groupings.get(&g)
+	return exists
 }
 
-// GroupingsAfter iterates over the groupings of a tenant that are behind one, sorted by user and role. With an empty user it begins at the
-// first.
+// GroupingsAfter iterates over the groupings of g.Tenant that sort after g by user and role. An empty user starts at
+// the beginning.
 func (m *Image) GroupingsAfter(g Grouping) iter.Seq[*Grouping] {
-	return takeUntil(m.groupings.from(&g, false), func(h *Grouping) bool { return h.Tenant == g.Tenant })
+	return takeWhile(m.groupings.from(&g, false), func(h *Grouping) bool { return h.Tenant == g.Tenant })
 }
 
-// RolesOf iterates over the groupings of one user.
+// RolesOf iterates over a user's direct role assignments.
 func (m *Image) RolesOf(tenant, user string) iter.Seq[*Grouping] {
-	return takeUntil(m.groupings.from(&Grouping{Tenant: tenant, User: user}, true), func(h *Grouping) bool {
+	return takeWhile(m.groupings.from(&Grouping{Tenant: tenant, User: user}, true), func(h *Grouping) bool {
 		return h.Tenant == tenant && h.User == user
 	})
 }
 
-// SubjectsOf returns all subjects whose policies a principal has: itself, the groups that it is in, and the roles of each of them, those of
-// roles included. Each is there once; circles end.
+// SubjectsOf returns the distinct subjects whose policies apply to a principal: the principal, its groups, and all of
+// their direct and inherited roles. It tolerates cycles.
 func (m *Image) SubjectsOf(tenant, principal string, groups ...string) []string {
 	subjects := make([]string, 0, 1+len(groups))
 	seen := map[string]bool{}
@@ -104,31 +105,31 @@ func (m *Image) SubjectsOf(tenant, principal string, groups ...string) []string 
 	return subjects
 }
 
-// RuleBytes is the size of the policies and groupings of all tenants.
+// RuleBytes returns the total size of all policies and groupings.
 func (m *Image) RuleBytes() int { return m.ruleBytes }
 
-// Policies iterates over the policies of all tenants in their order.
+// Policies iterates over all policies in sorted order.
 func (m *Image) Policies() iter.Seq[*Policy] { return m.policies.each() }
 
-// PolicyCount is the number of policies over all tenants.
-func (m *Image) PolicyCount() int { return m.policies.n }
+// PolicyCount returns the number of policies in the cluster.
+func (m *Image) PolicyCount() int { return m.policies.len() }
 
-// Groupings iterates over the groupings of all tenants in their order.
+// Groupings iterates over all groupings in sorted order.
 func (m *Image) Groupings() iter.Seq[*Grouping] { return m.groupings.each() }
 
-// GroupingCount is the number of groupings over all tenants.
-func (m *Image) GroupingCount() int { return m.groupings.n }
+// GroupingCount returns the number of groupings in the cluster.
+func (m *Image) GroupingCount() int { return m.groupings.len() }
 
-// PutPolicy adds a policy; one that is there stays.
+// PutPolicy adds a policy unless it exists.
 func (b *Builder) PutPolicy(p Policy) { putRule(b, &b.m.policies, &p) }
 
-// DeletePolicy removes a policy, if it is there.
+// DeletePolicy removes a policy if it exists.
 func (b *Builder) DeletePolicy(p Policy) { deleteRule(b, &b.m.policies, &p) }
 
-// PutGrouping adds a grouping; one that is there stays.
+// PutGrouping adds a grouping unless it exists.
 func (b *Builder) PutGrouping(g Grouping) { putRule(b, &b.m.groupings, &g) }
 
-// DeleteGrouping removes a grouping, if it is there.
+// DeleteGrouping removes a grouping if it exists.
 func (b *Builder) DeleteGrouping(g Grouping) { deleteRule(b, &b.m.groupings, &g) }
 
 // rule is a policy or a grouping.
@@ -137,15 +138,15 @@ type rule[T any] interface {
 	Bytes() int
 }
 
-func putRule[T rule[T]](b *Builder, to *ordered[T], r T) {
-	if _, there := to.get(r); !there {
+func putRule[T rule[T]](b *Builder, to *sortedSet[T], r T) {
+	if _, exists := to.get(r); !exists {
 		to.put(b.owner, r)
 		b.m.ruleBytes += r.Bytes()
 	}
 }
 
-func deleteRule[T rule[T]](b *Builder, from *ordered[T], r T) {
-	if _, there := from.get(r); there {
+func deleteRule[T rule[T]](b *Builder, from *sortedSet[T], r T) {
+	if _, exists := from.get(r); exists {
 		from.remove(b.owner, r)
 		b.m.ruleBytes -= r.Bytes()
 	}
@@ -161,19 +162,19 @@ func (b *Builder) deleteRules(tenant string) {
 	}
 }
 
-// PutPolicy stores a policy. One that is there already is success, and Unchanged.
+// PutPolicy stores a policy. If it exists, the command succeeds with Result.Unchanged set.
 type PutPolicy struct{ Policy Policy }
 
-// DeletePolicy removes a policy that must be there.
+// DeletePolicy removes a policy. It fails if the policy does not exist.
 type DeletePolicy struct{ Policy Policy }
 
-// PutGrouping stores a grouping. One that is there already is success, and Unchanged.
+// PutGrouping stores a role assignment. If it exists, the command succeeds with Result.Unchanged set.
 type PutGrouping struct{ Grouping Grouping }
 
-// DeleteGrouping removes a grouping that must be there.
+// DeleteGrouping removes a role assignment. It fails if the assignment does not exist.
 type DeleteGrouping struct{ Grouping Grouping }
 
-// PausePlacement stores whether the control plane leaves every shard where it is. The same again is success, and Unchanged.
+// PausePlacement pauses or resumes automatic shard placement. Repeating it succeeds with Result.Unchanged set.
 type PausePlacement struct{ Paused bool }
 
 func (PutPolicy) command()      {}

@@ -3,121 +3,111 @@ package cluster
 import (
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// StreamKind is what a stream was declared to be. It is recorded and shown, and has no effect: any durable stream can be read as a
-// queue. The numbers are stored.
+// StreamKind is a stream's declared use. It is informational, because any durable stream can be consumed as a queue.
+// The values are persisted.
 type StreamKind uint8
 
-// The kinds.
+// Stream kinds.
 const (
 	KindStream StreamKind = 0
 	KindQueue  StreamKind = 1
 )
 
-// String is the word of the control API.
-func (k StreamKind) String() string { return wordOf(streamKinds, k) }
+// String returns the name used by the control API.
+func (k StreamKind) String() string { return enumName(streamKinds, k) }
 
 var streamKinds = []string{KindStream: "Stream", KindQueue: "Queue"}
 
-// ParseStreamKind reads the word that String writes.
+// ParseStreamKind is the inverse of StreamKind.String.
 func ParseStreamKind(s string) (StreamKind, error) {
-	return parseWord[StreamKind]("kind", streamKinds, s)
+	return parseEnum[StreamKind]("kind", streamKinds, s)
 }
 
-// Delivery is the guarantee that a stream was declared with. It is recorded and shown, and has no effect: the guarantee follows from
-// whether the stream is durable and from the way of reading. The numbers are stored.
+// Delivery is a stream's declared delivery guarantee. It is informational: the actual guarantee depends on durability
+// and on how the stream is consumed. The values are persisted.
 type Delivery uint8
 
-// The guarantees.
+// Delivery guarantees.
 const (
 	AtLeastOnce Delivery = 0
 	AtMostOnce  Delivery = 1
 )
 
-// String is the word of the control API.
-func (d Delivery) String() string { return wordOf(deliveries, d) }
+// String returns the name used by the control API.
+func (d Delivery) String() string { return enumName(deliveries, d) }
 
 var deliveries = []string{AtLeastOnce: "AtLeastOnce", AtMostOnce: "AtMostOnce"}
 
-// ParseDelivery reads the word that String writes.
-func ParseDelivery(s string) (Delivery, error) { return parseWord[Delivery]("delivery", deliveries, s) }
+// ParseDelivery is the inverse of Delivery.String.
+func ParseDelivery(s string) (Delivery, error) { return parseEnum[Delivery]("delivery", deliveries, s) }
 
-// Routing maps the hash of a record's key to a shard. It is fixed for a stream's life. The numbers are stored.
+// Routing selects how a record key's hash maps to a shard. It cannot change after a stream is created. The values are
+// persisted.
 type Routing uint8
 
-// The mappings.
+// Routing schemes.
 const (
 	RoutingModulo   Routing = 0 // hash % shards
-	RoutingJumpHash Routing = 1 // jump consistent hash of the same hash
+	RoutingJumpHash Routing = 1 // jump consistent hashing
 )
 
-// String is the word of the control API.
-func (r Routing) String() string { return wordOf(routings, r) }
+// String returns the name used by the control API.
+func (r Routing) String() string { return enumName(routings, r) }
 
 var routings = []string{RoutingModulo: "modulo", RoutingJumpHash: "jump_hash"}
 
-// ParseRouting reads the word that String writes.
-func ParseRouting(s string) (Routing, error) { return parseWord[Routing]("routing", routings, s) }
+// ParseRouting is the inverse of Routing.String.
+func ParseRouting(s string) (Routing, error) { return parseEnum[Routing]("routing", routings, s) }
 
-func wordOf[T ~uint8](words []string, v T) string {
-	if int(v) < len(words) {
-		return words[v]
+func enumName[T ~uint8](names []string, v T) string {
+	if int(v) < len(names) {
+		return names[v]
 	}
 	return "unknown"
 }
 
-// parseWord finds a word in a closed set. An unknown one is an error, never the default.
-func parseWord[T ~uint8](what string, words []string, s string) (T, error) {
-	for i, w := range words {
+// parseEnum returns the index of s in names, or an error that lists the valid names.
+func parseEnum[T ~uint8](field string, names []string, s string) (T, error) {
+	for i, w := range names {
 		if w == s {
 			return T(i), nil
 		}
 	}
-	return 0, fmt.Errorf("unknown %s %.64q: %s", what, s, orList(words))
+	return 0, fmt.Errorf("unknown %s %.64q: use %s", field, s, strings.Join(names, " or "))
 }
 
-func orList(words []string) string {
-	text := words[0]
-	for i, w := range words[1:] {
-		if i == len(words)-2 {
-			text += " or " + w
-		} else {
-			text += ", " + w
-		}
-	}
-	return text
-}
-
-// Limits of native streams. The state machine enforces them.
+// Native stream limits, enforced by the controller.
 const (
 	MaxStreamShards   = 1024
 	MaxStreamReplicas = 7
-	MaxCreateStreams  = 256 // streams of one command
+	MaxCreateStreams  = 256 // streams per command
 )
 
-// The topic configurations behind what a native stream calls by other names.
+// The topic configs that store a native stream's retention and consistency.
 const (
 	configRetentionMs    = "retention.ms"
 	configRetentionBytes = "retention.bytes"
 	configConsistency    = "felix.consistency"
 )
 
-// Retention bounds what each shard of a stream keeps. 0 leaves a bound to the broker.
+// Retention holds the age and size limits of each shard of a stream. Zero means the broker's default.
 type Retention struct {
 	Ms    int64
 	Bytes int64
 }
 
-// Retention is what was set for this stream. A bound that was set to "unlimited" through Kafka's tools shows as -1.
+// Retention returns the topic's retention overrides. A limit set to unlimited through the Kafka protocol is -1.
 func (t *Topic) Retention() Retention {
-	return Retention{Ms: overrideNumber(t.Overrides, configRetentionMs), Bytes: overrideNumber(t.Overrides, configRetentionBytes)}
+	return Retention{Ms: intOverride(t.Overrides, configRetentionMs), Bytes: intOverride(t.Overrides, configRetentionBytes)}
 }
 
-// overrideNumber reads a number that CanonicalOverrides wrote, 0 when it is not set.
-func overrideNumber(overrides map[string]string, name string) int64 {
+// intOverride returns the value of a canonical integer override, or 0 if it is unset.
+func intOverride(overrides map[string]string, name string) int64 {
 	v, err := strconv.ParseInt(overrides[name], 10, 64)
 	if err != nil {
 		return 0
@@ -125,13 +115,13 @@ func overrideNumber(overrides map[string]string, name string) int64 {
 	return v
 }
 
-// Apply sets the bounds in overrides, and removes those that are left to the broker.
+// Apply writes r to overrides, deleting the override for any limit that is zero.
 func (r Retention) Apply(overrides map[string]string) {
-	setNumber(overrides, configRetentionMs, r.Ms)
-	setNumber(overrides, configRetentionBytes, r.Bytes)
+	setIntOverride(overrides, configRetentionMs, r.Ms)
+	setIntOverride(overrides, configRetentionBytes, r.Bytes)
 }
 
-func setNumber(overrides map[string]string, name string, v int64) {
+func setIntOverride(overrides map[string]string, name string, v int64) {
 	if v == 0 {
 		delete(overrides, name)
 	} else {
@@ -139,56 +129,57 @@ func setNumber(overrides map[string]string, name string, v int64) {
 	}
 }
 
-// SetConsistency sets the level in overrides.
+// SetConsistency stores the consistency level in overrides.
 func SetConsistency(overrides map[string]string, c Consistency) {
 	overrides[configConsistency] = c.String()
 }
 
-// NewStream is one native stream to make.
+// NewStream describes a native stream to create.
 type NewStream struct {
-	TopicRef // ID: drawn by the proposer, must be unused. The tenant and the namespace must exist
+	TopicRef // the proposer generates an unused ID; the namespace must exist
 
 	Kind              StreamKind
-	Shards            int32 // 1 to MaxStreamShards, fixed for life
-	ReplicationFactor int16 // 1 to MaxStreamReplicas, leader included, fixed for life
-	Durable           bool  // false: in memory alone
+	Shards            int32 // 1 to MaxStreamShards; immutable
+	ReplicationFactor int16 // 1 to MaxStreamReplicas, including the leader; immutable
+	Durable           bool  // false keeps records only in memory
 	Consistency       Consistency
 	Delivery          Delivery
 	Retention         Retention
-	Region            string // "" anywhere
+	Region            string // "" means any region
 	Routing           Routing
-	AnyRouting        bool // nobody asked for Routing: a stream that exists may have another
+	AnyRouting        bool // Routing was not specified, so ignore it when comparing with an existing stream
 }
 
-// CreateStreams makes native streams, all or none. A stream that exists as asked stays as it is and is Unchanged in the result; one
-// that exists otherwise fails the command. When any item fails nothing is made, and the items that would have been made fail with
-// OperationNotAttempted.
+// CreateStreams creates native streams atomically. An existing stream with the same settings is reported as
+// Unchanged; one with different settings fails. If any item fails, nothing is created and the other new items fail
+// with OperationNotAttempted.
 type CreateStreams struct {
 	Streams []NewStream // at most MaxCreateStreams
 }
 
-// UpdateStream changes one stream, wholly or not at all. Nil fields stay as they are. A change of Durable is refused with a
-// ConflictError: no cursor into memory may survive into a log.
+// UpdateStream updates a stream atomically. Nil fields are left unchanged. Changing Durable fails with a
+// ConflictError, because offsets into an in-memory stream would not be valid in a disk log.
 type UpdateStream struct {
 	Stream      TopicRef
-	Retention   *Retention // in place of both bounds
+	Retention   *Retention // replaces both limits
 	Consistency Consistency
 	Delivery    *Delivery
 	Durable     *bool
 }
 
-// DeleteNamespace removes a namespace with every stream in it.
+// DeleteNamespace deletes a namespace and its streams and caches.
 type DeleteNamespace struct {
 	Tenant string
 	Name   string
 }
 
-// DeleteTenant removes a tenant with everything in it: namespaces, streams, signing keys, client quotas.
+// DeleteTenant deletes a tenant and its namespaces, streams, caches, access rules, signing keys and client quotas.
 type DeleteTenant struct {
 	Name string
-	// Uncounted is read from logs of before there were incarnations, and never asked for: the deletion gives later tenants no incarnation,
-	// so what was stored under those tenants stays theirs, as it does from a snapshot of that time.
-	Uncounted bool
+	// Legacy is set only when decoding commands logged before tenant incarnations existed. Such a deletion does not
+	// advance the incarnation of later tenants, so replay matches old snapshots and those tenants keep their stored
+	// data.
+	Legacy bool
 }
 
 func (CreateStreams) command()   {}
@@ -196,30 +187,31 @@ func (UpdateStream) command()    {}
 func (DeleteNamespace) command() {}
 func (DeleteTenant) command()    {}
 
-// ConflictError says that a command contradicts what is stored. Code is the stable word that programs of the control API see.
+// ConflictError reports that a command conflicts with the current metadata. Code is the error code returned by the
+// control API.
 type ConflictError struct {
 	Code string
 	Text string
 }
 
-// The codes of conflicts.
+// Values of ConflictError.Code.
 const (
-	ConflictExists          = "exists"           // it exists with another configuration
-	ConflictDurabilityFixed = "durability_fixed" // whether a stream is durable cannot change
-	ConflictSigningKey      = "signing_key"      // the key signs, so it cannot go
-	ConflictTooManyKeys     = "too_many_keys"    // retire one first
+	ConflictExists          = "exists"           // the resource exists with different settings
+	ConflictDurabilityFixed = "durability_fixed" // a stream's durability cannot change
+	ConflictSigningKey      = "signing_key"      // the current signing key cannot be retired
+	ConflictTooManyKeys     = "too_many_keys"    // the tenant has MaxSigningKeys keys
 	ConflictInitialized     = "already_initialized"
 )
 
-// Conflictf makes a ConflictError.
+// Conflictf returns a ConflictError with a formatted message.
 func Conflictf(code, format string, args ...any) *ConflictError {
 	return &ConflictError{Code: code, Text: fmt.Sprintf(format, args...)}
 }
 
-// Error is the sentence.
+// Error implements error.
 func (e *ConflictError) Error() string { return e.Text }
 
-// Kind is PolicyViolation, except for what exists.
+// Kind returns TopicExists for ConflictExists and PolicyViolation for all other codes.
 func (e *ConflictError) Kind() errcode.Kind {
 	if e.Code == ConflictExists {
 		return errcode.TopicExists

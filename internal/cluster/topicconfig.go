@@ -8,13 +8,13 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// TopicConfig is every configuration of a topic, parsed. Immutable once published. Field order is the table's; the configuration's
-// name is beside each field. Times are milliseconds as on the wire; -1 and math.MaxInt64 mean unlimited where the table says so.
+// TopicConfig holds a topic's parsed configs. It is immutable once it is part of an Image. Durations are in
+// milliseconds. As in Kafka, some configs use -1 or math.MaxInt64 for unlimited.
 type TopicConfig struct {
 	CleanupCompact bool // cleanup.policy contains compact
-	CleanupDelete  bool // cleanup.policy contains delete; neither: records are kept for ever
+	CleanupDelete  bool // cleanup.policy contains delete; if neither is set, records are kept forever
 
-	CompressionType      string // compression.type: "producer" or a codec's name ("uncompressed", "gzip", "snappy", "lz4", "zstd")
+	CompressionType      string // compression.type: producer, uncompressed, gzip, snappy, lz4 or zstd
 	CompressionGzipLevel int32  // compression.gzip.level
 	CompressionLZ4Level  int32  // compression.lz4.level
 	CompressionZstdLevel int32  // compression.zstd.level
@@ -27,34 +27,34 @@ type TopicConfig struct {
 	SyncMessages           int64   // flush.messages
 	SyncMs                 int64   // flush.ms
 	IndexIntervalBytes     int32   // index.interval.bytes
-	MaxMessageBytes        int32   // max.message.bytes: the largest batch as stored
+	MaxMessageBytes        int32   // max.message.bytes: maximum stored batch size
 	LogAppendTime          bool    // message.timestamp.type is LogAppendTime
 	TimestampBeforeMaxMs   int64   // message.timestamp.before.max.ms
 	TimestampAfterMaxMs    int64   // message.timestamp.after.max.ms
 	MinInSyncReplicas      int32   // min.insync.replicas
 	Preallocate            bool    // preallocate
-	RetentionBytes         int64   // retention.bytes, a partition; -1 unlimited
-	RetentionMs            int64   // retention.ms; -1 unlimited
+	RetentionBytes         int64   // retention.bytes, per partition; -1 means unlimited
+	RetentionMs            int64   // retention.ms; -1 means unlimited
 	SegmentBytes           int64   // segment.bytes
 	SegmentMs              int64   // segment.ms
 	SegmentJitterMs        int64   // segment.jitter.ms
 	SegmentIndexBytes      int32   // segment.index.bytes
-	UncleanLeaderElection  bool    // unclean.leader.election.enable; accepted and shown, never acted on
+	UncleanLeaderElection  bool    // unclean.leader.election.enable; ignored
 
-	LocalRetentionBytes   int64 // local.retention.bytes; -2 means as retention.bytes. There is no other tier.
-	LocalRetentionMs      int64 // local.retention.ms; -2 means as retention.ms
+	LocalRetentionBytes   int64 // local.retention.bytes; ignored
+	LocalRetentionMs      int64 // local.retention.ms; ignored
 	RemoteStorage         bool  // remote.storage.enable; always false
 	RemoteCopyDisable     bool  // remote.log.copy.disable; always false
 	RemoteDeleteOnDisable bool  // remote.log.delete.on.disable; always false
 
-	LeaderThrottled   string // leader.replication.throttled.replicas, as written
-	FollowerThrottled string // follower.replication.throttled.replicas, as written
+	LeaderThrottled   string // leader.replication.throttled.replicas; ignored
+	FollowerThrottled string // follower.replication.throttled.replicas; ignored
 
-	Consistency Consistency // felix.consistency; ConsistencyDefault: by replication factor
+	Consistency Consistency // felix.consistency; see Consistency.Resolve for the default
 }
 
-// Codec is the codec in which batches are stored, as the batch header numbers it (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd). keep
-// means that batches stay as the producer sent them, whatever codec says.
+// Codec returns the compression codec ID for stored batches (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd). If keep is
+// true, batches keep the producer's codec instead.
 func (c *TopicConfig) Codec() (codec int8, keep bool) {
 	switch c.CompressionType {
 	case "uncompressed":
@@ -72,7 +72,7 @@ func (c *TopicConfig) Codec() (codec int8, keep bool) {
 	}
 }
 
-// CodecLevel is the level for batches that are compressed here in the codec of Codec; 0 for the codecs that have none.
+// CodecLevel returns the compression level for the configured codec, or 0 if the codec has no levels.
 func (c *TopicConfig) CodecLevel() int {
 	switch c.CompressionType {
 	case "gzip":
@@ -86,21 +86,21 @@ func (c *TopicConfig) CodecLevel() int {
 	}
 }
 
-// DefaultTopicConfig is the built-in configuration: every value as the table's default.
+// DefaultTopicConfig returns a new TopicConfig with the built-in defaults.
 func DefaultTopicConfig() *TopicConfig {
 	c := new(TopicConfig)
 	for i := range topicConfigs {
 		d := &topicConfigs[i]
 		if _, err := d.set(c, d.Default); err != nil {
-			panic(fmt.Sprintf("cluster: default of %s: %v", d.Name, err)) // the table itself is wrong; a test visits every row
+			panic(fmt.Sprintf("cluster: default of %s: %v", d.Name, err)) // a bug in topicConfigs
 		}
 	}
 	return c
 }
 
-// ParseTopicConfig returns base with overrides applied. Overrides are checked one by one and against each other; relations that
-// involve a value not overridden are judged by the built-in default, never by base, so that every node decides alike. base is not
-// changed; nil means DefaultTopicConfig(). Errors: errcode.InvalidConfig, naming the configuration.
+// ParseTopicConfig returns a copy of base with overrides applied. A nil base means DefaultTopicConfig(). An invalid
+// override produces an errcode.InvalidConfig error that names the config. CanonicalOverrides checks constraints
+// between configs.
 func ParseTopicConfig(overrides map[string]string, base *TopicConfig) (*TopicConfig, error) {
 	if base == nil {
 		base = DefaultTopicConfig()
@@ -114,8 +114,9 @@ func ParseTopicConfig(overrides map[string]string, base *TopicConfig) (*TopicCon
 	return &c, nil
 }
 
-// CanonicalOverrides checks overrides as ParseTopicConfig does and returns them with each value's text in canonical form (spaces
-// trimmed, numbers without leading zeros, list order kept). It returns nil for no overrides.
+// CanonicalOverrides validates overrides and returns them in canonical form: spaces trimmed, no leading zeros and
+// list order preserved. It checks constraints between configs against the built-in defaults, so that every node
+// reaches the same result. It returns nil if overrides is empty.
 func CanonicalOverrides(overrides map[string]string) (map[string]string, error) {
 	if len(overrides) == 0 {
 		return nil, nil
@@ -144,7 +145,7 @@ func setConfig(c *TopicConfig, name, value string) (string, error) {
 	return text, nil
 }
 
-// validate checks what involves more than one value.
+// validate checks constraints between configs and rejects unsupported features.
 func (c *TopicConfig) validate() error {
 	switch {
 	case c.MinCompactionLagMs > c.MaxCompactionLagMs:
@@ -159,9 +160,11 @@ func (c *TopicConfig) validate() error {
 	return nil
 }
 
-// ApplyConfigChange returns what overrides[ch.Name] becomes under ch, and whether it is set at all. The value is not checked
-// further than lists need it; see CanonicalOverrides. The present value of a list that is not overridden is the built-in default.
-// Errors: errcode.InvalidConfig for an unknown name, for append or subtract on something that is not a list.
+// ApplyConfigChange returns the value of overrides[ch.Name] after applying ch, and whether the override remains set.
+// A list without an override starts from its built-in default. The caller must validate the result with
+// CanonicalOverrides.
+//
+// It returns errcode.InvalidConfig for an unknown name or a list operation on a non-list config.
 func ApplyConfigChange(overrides map[string]string, ch ConfigChange) (value string, set bool, err error) {
 	d := TopicConfigByName(ch.Name)
 	if d == nil {
@@ -176,18 +179,18 @@ func ApplyConfigChange(overrides map[string]string, ch ConfigChange) (value stri
 		if d.Type != TypeList {
 			return "", false, errcode.Newf(errcode.InvalidConfig, "cannot append to or subtract from %s: it is not a list", ch.Name)
 		}
-		now, ok := overrides[ch.Name]
+		current, ok := overrides[ch.Name]
 		if !ok {
-			now = d.Default
+			current = d.Default
 		}
-		return editList(now, ch.Op, ch.Value), true, nil
+		return editList(current, ch.Op, ch.Value), true, nil
 	default:
 		return "", false, errcode.Newf(errcode.InvalidRequest, "unknown operation %d on configuration %s", ch.Op, ch.Name)
 	}
 }
 
-// CheckDuplicates refuses a list that names one thing twice, as the reference broker does. It is for proposers: what is in the log or in a
-// snapshot already is taken all the same.
+// CheckDuplicates rejects a cleanup.policy with repeated elements, as Apache Kafka does. Proposers call it. The state
+// machine does not, because existing logs and snapshots may contain duplicates.
 func CheckDuplicates(name, value string) error {
 	if name != "cleanup.policy" {
 		return nil
@@ -195,16 +198,16 @@ func CheckDuplicates(name, value string) error {
 	seen := map[string]bool{}
 	for _, word := range splitList(value) {
 		if word != "" && seen[word] {
-			return errcode.Newf(errcode.InvalidConfig, "%s names %.64q twice", name, word)
+			return errcode.Newf(errcode.InvalidConfig, "%s contains %.64q twice", name, word)
 		}
 		seen[word] = true
 	}
 	return nil
 }
 
-// editList appends the elements that are not there yet, or removes those that are.
-func editList(now string, op ConfigOp, value string) string {
-	list := splitList(now)
+// editList applies an append or subtract operation to a comma-separated list, without adding duplicates.
+func editList(current string, op ConfigOp, value string) string {
+	list := splitList(current)
 	for _, e := range splitList(value) {
 		i := slices.Index(list, e)
 		switch {

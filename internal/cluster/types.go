@@ -6,26 +6,27 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Node is one registered broker.
+// Node is a registered broker.
 type Node struct {
 	ID          ids.NodeID
-	Broker      ids.BrokerID // number assigned at first registration, for ever
+	Broker      ids.BrokerID // assigned permanently at first registration
 	KafkaHost   string       // advertised to Kafka clients; never a wildcard address
 	KafkaPort   int32
-	Rack        string // "" when none
-	Incarnation uint64 // counts the registrations of this ID, from 1
+	Rack        string // optional
+	Incarnation uint64 // number of times the node has registered
 	Live        bool
 }
 
-// Tenant is a realm of names: two tenants can each have a namespace of one name.
+// Tenant is an isolated set of namespaces, access rules and signing keys.
 type Tenant struct {
 	Name        string
 	DisplayName string
-	// Incarnation tells the tenants of one name apart, of which there is one at a time: it is Image.TenantsDeleted as of the creation.
+	// Incarnation distinguishes this tenant from deleted tenants with the same name. It is the value of
+	// Image.LastTenantDeletion when the tenant was created.
 	Incarnation uint64
-	// Bootstrapped says that InitializeTenant has been carried out, which it is once.
+	// Bootstrapped reports whether InitializeTenant has been applied.
 	Bootstrapped bool
-	// Keys are the tenant's published signing keys: the one that signs first, the others in the order in which they came behind it.
+	// Keys holds the tenant's signing keys. The current key, if any, is first.
 	Keys []SigningKey
 }
 
@@ -36,17 +37,17 @@ type Namespace struct {
 	DisplayName string
 }
 
-// Consistency is when a write counts as committed.
+// Consistency determines when a write is committed.
 type Consistency uint8
 
-// The levels. The zero value means "not set: by replication factor", see Resolve.
+// Consistency levels. ConsistencyDefault depends on the replication factor; see Resolve.
 const (
 	ConsistencyDefault Consistency = iota
-	ConsistencyLeader              // the leader's own write
-	ConsistencyQuorum              // a majority of the replica set
+	ConsistencyLeader              // committed once the leader has written it
+	ConsistencyQuorum              // committed once a majority of replicas have written it
 )
 
-// String is the word used in configurations: "", "leader" or "quorum".
+// String returns the topic config value: "", "leader" or "quorum".
 func (c Consistency) String() string {
 	switch c {
 	case ConsistencyLeader:
@@ -58,7 +59,7 @@ func (c Consistency) String() string {
 	}
 }
 
-// ParseConsistency reads the word that String writes. An unknown word is an error, never Leader.
+// ParseConsistency is the inverse of Consistency.String. It rejects unknown values.
 func ParseConsistency(s string) (Consistency, error) {
 	switch s {
 	case "":
@@ -68,12 +69,12 @@ func ParseConsistency(s string) (Consistency, error) {
 	case "quorum":
 		return ConsistencyQuorum, nil
 	default:
-		return ConsistencyDefault, fmt.Errorf("unknown consistency %q: leader or quorum", s)
+		return ConsistencyDefault, fmt.Errorf("unknown consistency %q: use leader or quorum", s)
 	}
 }
 
-// Resolve turns the default into a level: Leader for one and two replicas, Quorum for three and more. (A majority of two is two:
-// Quorum there would stop at the first failure.)
+// Resolve replaces ConsistencyDefault with ConsistencyQuorum for three or more replicas and ConsistencyLeader
+// otherwise. A quorum of two replicas could not tolerate any failure.
 func (c Consistency) Resolve(replicas int) Consistency {
 	switch {
 	case c != ConsistencyDefault:
@@ -85,37 +86,38 @@ func (c Consistency) Resolve(replicas int) Consistency {
 	}
 }
 
-// Partition is one shard's assignment. Replicas is shared and immutable; the in-sync set is Replicas until replication exists.
+// Partition holds a shard's leader and replicas. Replicas is shared and must not be modified. Until replication is
+// implemented, it is also the in-sync set.
 type Partition struct {
-	Leader   ids.BrokerID // NoBroker when nobody leads
+	Leader   ids.BrokerID // NoBroker if there is no leader
 	Epoch    ids.LeaderEpoch
 	Replicas []ids.BrokerID
 }
 
-// Topic is one incarnation of a stream. All of it is immutable.
+// Topic is the immutable metadata of a Kafka topic or native stream.
 type Topic struct {
 	ID        ids.TopicID
 	Tenant    string
 	Namespace string
-	Name      string // the stream's name, without namespace
+	Name      string // without the namespace
 
-	Durable     bool        // false: an ephemeral stream, in memory alone
-	MadeByKafka bool        // made through the Kafka listener: its partition count may grow
-	Internal    bool        // one of ours, not nameable by clients
+	Durable     bool        // false for an ephemeral, in-memory stream
+	MadeByKafka bool        // created through the Kafka protocol, so partitions can be added
+	Internal    bool        // a system topic, hidden from clients
 	Consistency Consistency // resolved, never ConsistencyDefault
 
-	Kind     StreamKind // recorded
-	Delivery Delivery   // recorded
-	Routing  Routing    // how native publishes choose a shard by key
-	Region   string     // where its replicas may stand; "" anywhere
+	Kind     StreamKind // informational
+	Delivery Delivery   // informational
+	Routing  Routing    // maps the keys of native publishes to shards
+	Region   string     // restricts replica placement; "" means any region
 
-	Overrides map[string]string // configurations that were set, canonical text; nil when none
-	Config    *TopicConfig      // Overrides over this node's defaults; shared by all topics without overrides
+	Overrides map[string]string // explicitly set configs in canonical form, or nil
+	Config    *TopicConfig      // Overrides applied to this node's defaults; may be shared
 
 	Partitions []Partition
 }
 
-// ReplicationFactor is the size of partition 0's replica set, which is what Kafka's tools call so.
+// ReplicationFactor returns the number of replicas of partition 0, as Kafka's tools do.
 func (t *Topic) ReplicationFactor() int {
 	if len(t.Partitions) == 0 {
 		return 0
@@ -123,10 +125,14 @@ func (t *Topic) ReplicationFactor() int {
 	return len(t.Partitions[0].Replicas)
 }
 
-// FullName is "namespace/name", for logs and errors.
+// FullName returns "namespace/name".
 func (t *Topic) FullName() string { return t.Namespace + "/" + t.Name }
 
-// Shard is the id of one partition of t.
+// Shard returns the shard ID of a partition of t.
 func (t *Topic) Shard(partition int32) ids.ShardID {
 	return ids.ShardID{Topic: t.ID, Partition: partition}
+}
+
+func (t *Topic) compareKey(o *Topic) int {
+	return compareNames(t.Tenant, o.Tenant, t.Namespace, o.Namespace, t.Name, o.Name)
 }

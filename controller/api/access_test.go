@@ -1,0 +1,246 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+)
+
+// This test calls every endpoint, for existing and missing resources, with no token, a broker token, another tenant's
+// token, insufficient permissions, the minimal permission and an operator token.
+func TestAuthorizationMatrix(t *testing.T) {
+	all := []string{
+		permTenant, permNS, permN2, permStream, permCache, permRBACView, permPolicy, permAssign, permOperator, permNodeView, permNodeManage,
+		"stream.publish:stream:acme/ns/s", "stream.manage:stream:acme/ns/y", "cache.manage:cache:acme/ns/y", "node.manage:node:node-1", "rbac.view:cache:acme/ns/c",
+		"rbac.policy.manage:cache:acme/ns/*", "rbac.assignment.manage:stream:acme/n2/*", "cache.write:cache:acme/ns/*", "group.manage:stream:acme/ns/s",
+	}
+	exact := func(r *fixture, perms ...string) string {
+		c := r.claims(acme, perms...)
+		c.Exact = true
+		return r.sign(c, acme)
+	}
+	for i := range apiRoutes {
+		rt := &apiRoutes[i]
+		name := rt.method + " " + rt.path
+		e, exists := endpoints[name]
+		if exists == (rt.auth == authNone) {
+			t.Errorf("%s: listed in endpoints = %t, want only authenticated routes listed", name, exists)
+		}
+		if !exists {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			r, key := newPopulatedFixture(t)
+			broker := r.claims(acme, all...)
+			broker.Audience = auth.AudienceBroker
+			before := r.c.Image()
+			for _, missing := range []bool{false, true} {
+				path, body := e.expand(rt.path, key, missing)
+				for caller, token := range map[string]string{"none": "", "broker": r.sign(broker, acme)} {
+					if res := r.expect(401, rt.method, path, token, body); res.code() != codeUnauthenticated {
+						t.Errorf("%s: %s", caller, res)
+					}
+				}
+				foreign := map[authMode]int{authPathTenant: 401, authAnyTenant: 403, authOperator: 401}
+				r.expect(foreign[rt.auth], rt.method, path, r.token(other, "tenant.manage:tenant:other", "stream.publish:stream:other/*/*"), body)
+				// All other permissions combined must not be sufficient.
+				others := slices.DeleteFunc(slices.Clone(all), func(perm string) bool {
+					return perm == e.perm || strings.HasPrefix(perm, "rbac.view:") && strings.HasPrefix(e.perm, "rbac.view:") ||
+						rt.operationID() == "listNamespaces" && strings.HasPrefix(perm, "ns.manage:") ||
+						(rt.operationID() == "listStreams" || rt.operationID() == "listCaches") && strings.HasPrefix(perm, strings.TrimRight(e.perm, "sc"))
+				})
+				r.expect(403, rt.method, path, exact(r, others...), body)
+			}
+			if r.c.Image() != before {
+				t.Error("a rejected request changed the metadata")
+			}
+			for _, missing := range []bool{false, true} {
+				if missing && e.absent == 0 {
+					continue
+				}
+				status := e.ok
+				if missing {
+					status = e.absent
+				}
+				path, body := e.expand(rt.path, key, missing)
+				perm := e.perm
+				if missing {
+					perm = strings.NewReplacer("acme/ns/s", "acme/*/*", "acme/ns/c", "acme/*/*", "acme/ns", "acme/*").Replace(perm)
+				}
+				r, _ := newPopulatedFixture(t)
+				r.expect(status, rt.method, path, exact(r, perm), body)
+				r, _ = newPopulatedFixture(t)
+				if rt.auth == authPathTenant {
+					status = 401 // the operator belongs to a different tenant
+				}
+				r.expect(status, rt.method, path, r.operatorToken(), body)
+			}
+		})
+	}
+}
+
+func TestInvalidTokensGetIdenticalResponses(t *testing.T) {
+	r := newFixture(t)
+	broker := r.claims(acme, "tenant.manage:tenant:acme")
+	broker.Audience = auth.AudienceBroker
+	good := r.adminToken(acme)
+	expired := r.claims(acme, "tenant.manage:tenant:acme")
+	expired.Issued, expired.Expires = startTime.Add(-time.Hour), startTime.Add(-2*time.Minute)
+	cases := []struct {
+		name   string
+		header []string
+		reason string
+	}{
+		{"no_header", nil, rejectMissing},
+		{"basic", []string{"Basic " + good}, rejectMalformed},
+		{"no_scheme", []string{good}, rejectMalformed},
+		{"two_tokens", []string{"Bearer " + good + " " + good}, rejectMalformed},
+		{"two_with_comma", []string{"Bearer " + good + "," + good}, rejectMalformed},
+		{"two_headers", []string{"Bearer " + good, "Bearer " + good}, rejectMalformed},
+		{"empty", []string{"Bearer "}, rejectMalformed},
+		{"rubbish", []string{"Bearer rubbish"}, rejectMalformed},
+		{"broker", []string{"Bearer " + r.sign(broker, acme)}, rejectInvalid},
+		{"expired", []string{"Bearer " + r.sign(expired, acme)}, rejectInvalid},
+		{"forged", []string{"Bearer " + r.sign(r.claims(acme, "tenant.manage:tenant:acme"), other)}, rejectInvalid},
+	}
+	before := r.c.Image()
+	bodies := map[string]bool{}
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			count := r.counter("felix_controlplane_auth_rejected_total", c.reason)
+			calls := 0.
+			try := func(method, path, body string) {
+				req := newRequest(method, path, "", body)
+				req.Header["Authorization"] = c.header
+				res := r.send(req)
+				if res.status != http.StatusUnauthorized || res.header.Get("WWW-Authenticate") != "Bearer" {
+					t.Errorf("%s %s: got %s, want 401", method, path, res)
+				}
+				bodies[res.text] = true
+				calls++
+			}
+			for _, rt := range tenantRoutes {
+				try(rt.method, "/v1/tenants/acme"+rt.path, rt.body)
+			}
+			for _, rt := range operatorRoutes {
+				try(rt.method, rt.path, rt.body)
+			}
+			if got := r.counter("felix_controlplane_auth_rejected_total", c.reason) - count; got != calls {
+				t.Errorf("%v requests counted as %s, want %v", got, c.reason, calls)
+			}
+		})
+	}
+	if len(bodies) != 1 {
+		t.Errorf("got %d distinct responses, want 1: %v", len(bodies), bodies)
+	}
+	if r.c.Image() != before {
+		t.Error("a rejected request changed the metadata")
+	}
+}
+
+func TestUnknownAndForeignTenantsAreIndistinguishable(t *testing.T) {
+	r := newFixture(t)
+	token := r.adminToken(other)
+	operator := r.operatorToken()
+	bodies := map[string]bool{}
+	for _, rt := range append(tenantRoutes, struct{ method, path, body string }{http.MethodGet, "", ""}, struct{ method, path, body string }{http.MethodDelete, "", ""}) {
+		for _, tenant := range []string{"nobody", "acme", "$system", "%20", "x%2ey"} {
+			res := r.expect(http.StatusUnauthorized, rt.method, "/v1/tenants/"+tenant+rt.path, token, rt.body)
+			bodies[res.text] = true
+		}
+		bodies[r.expect(http.StatusUnauthorized, rt.method, "/v1/tenants/nobody"+rt.path, operator, rt.body).text] = true
+	}
+	if len(bodies) != 1 {
+		t.Errorf("got %d distinct responses, want 1: %v", len(bodies), bodies)
+	}
+	if got := r.counter("felix_controlplane_auth_rejected_total", rejectTenant); got != float64(len(tenantRoutes)+2) {
+		t.Errorf("%v tenant mismatches counted, want %d", got, len(tenantRoutes)+2)
+	}
+	r.expect(http.StatusNotFound, http.MethodGet, "/v1/tenants/nobody/.well-known/jwks.json", "", "")
+	r.expect(http.StatusUnauthorized, http.MethodGet, "/v1/tenants/bare/namespaces", token, "")
+}
+
+func TestForbiddenDoesNotRevealExistence(t *testing.T) {
+	r := newFixture(t)
+	token := r.token(acme, "stream.publish:stream:acme/*/*", "cache.read:cache:acme/*/*", "node.manage:node:node-1")
+	admin := r.rbacAdminToken(acme)
+	var before []string
+	for _, round := range []string{"missing", "existing"} {
+		if round == "existing" {
+			r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s"}`)
+			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/namespaces", admin, `{"namespace":"n2"}`)
+			r.expect(http.StatusCreated, http.MethodPost, nsPath+"/caches", admin, `{"cache":"s"}`)
+			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/rbac/policies", admin, `{"subject":"role:r","object":"stream:acme/ns/s","action":"stream.publish"}`)
+			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/rbac/groupings", admin, `{"user":"p:u","role":"role:r"}`)
+		}
+		for i, rt := range tenantRoutes {
+			res := r.expect(http.StatusForbidden, rt.method, "/v1/tenants/acme"+rt.path, token, rt.body)
+			if round == "missing" {
+				before = append(before, res.text)
+			} else if res.text != before[i] {
+				t.Errorf("%s %s: %s when it exists, %s when not", rt.method, rt.path, res.text, before[i])
+			}
+		}
+	}
+	for _, rt := range operatorRoutes {
+		// A tenant administrator has no cluster permissions.
+		if res := r.expect(http.StatusForbidden, rt.method, rt.path, admin, rt.body); res.code() != codeForbidden {
+			t.Errorf("%s %s: code %s", rt.method, rt.path, res.code())
+		}
+	}
+	if a, b := r.do(http.MethodGet, "/v1/nodes/none", admin, ""), r.do(http.MethodGet, "/v1/nodes/node-1", admin, ""); a.text != b.text {
+		t.Errorf("responses differ for a missing and an existing node: %s, %s", a, b)
+	}
+	if got := r.counter("felix_controlplane_auth_rejected_total", rejectForbidden); got != float64(2*len(tenantRoutes)+len(operatorRoutes)+2) {
+		t.Errorf("wrong count of forbidden requests: %v", got)
+	}
+	if r.c.Image().Tenant(acme) == nil || r.c.Image().Topic(acme, "ns", "s") == nil {
+		t.Error("a forbidden request took effect")
+	}
+}
+
+// No response or log entry contains a key seed or a client's token.
+func TestSecretsAreNotLeaked(t *testing.T) {
+	var log bytes.Buffer
+	r := newFixture(t, func(o *Options) {
+		o.Logger = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), zapcore.AddSync(&log), zap.DebugLevel))
+	})
+	operator, admin := r.operatorToken(), r.adminToken(acme)
+	r.bootstrap(devTokenPath, "secret", `{"principal":"p:a"}`)
+	r.bootstrap(devTokenPath, "secret but wrong", `{"principal":"p:a"}`)
+	r.do(http.MethodGet, "/v1/nodes", operator+"x", "")
+	r.do(http.MethodGet, "/v1/tenants/other/namespaces", admin, "")
+	defer func() {
+		if log.Len() == 0 {
+			t.Error("nothing is logged")
+		}
+		for _, secret := range []string{operator, admin, "secret", "000000000000"} {
+			if strings.Contains(log.String(), secret) {
+				t.Errorf("log leaks %.20s: %s", secret, log.String())
+			}
+		}
+	}()
+	for _, rt := range apiRoutes {
+		path := strings.NewReplacer("{tenant}", acme, "{namespace}", "ns", "{stream}", "s", "{kid}", "k", "{node}", "node-1").Replace(rt.path)
+		for _, token := range []string{operator, admin} {
+			if rt.method == http.MethodDelete {
+				continue
+			}
+			res := r.do(rt.method, path, token, `{"tenant_id":"t","namespace":"x","stream":"s"}`)
+			if strings.Contains(res.text, token) || strings.Contains(res.text, "000000000000") {
+				t.Errorf("%s %s: %s", rt.method, path, res)
+			}
+		}
+	}
+	if _, err := json.Marshal(r.c.Image().Tenant(acme)); err == nil {
+		t.Error("marshaling a tenant with private keys succeeded, want an error")
+	}
+}

@@ -1,0 +1,195 @@
+package controller
+
+import (
+	"iter"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// putPolicy validates and stores a policy. The proposer is responsible for authorization.
+func putPolicy(b *cluster.Builder, p cluster.Policy) cluster.Result {
+	if err := checkPolicy(&p); err != nil {
+		return cluster.Result{Err: err}
+	}
+	m := b.Current()
+	if _, err := findTenant(m, p.Tenant); err != nil {
+		return cluster.Result{Err: err}
+	}
+	if m.HasPolicy(p) {
+		return cluster.Result{Unchanged: true}
+	}
+	if count(m.PoliciesAfter(cluster.Policy{Tenant: p.Tenant})) >= cluster.MaxPolicies {
+		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d policies", p.Tenant, cluster.MaxPolicies)
+	}
+	if err := checkRuleBytes(m, p.Bytes()); err != nil {
+		return cluster.Result{Err: err}
+	}
+	b.PutPolicy(p)
+	return cluster.Result{}
+}
+
+func deletePolicy(b *cluster.Builder, p cluster.Policy) error {
+	if !b.Current().HasPolicy(p) {
+		return errcode.Newf(errcode.ResourceNotFound, "policy does not exist")
+	}
+	b.DeletePolicy(p)
+	return nil
+}
+
+func putGrouping(b *cluster.Builder, g cluster.Grouping) cluster.Result {
+	if err := checkGrouping(&g); err != nil {
+		return cluster.Result{Err: err}
+	}
+	m := b.Current()
+	if _, err := findTenant(m, g.Tenant); err != nil {
+		return cluster.Result{Err: err}
+	}
+	if m.HasGrouping(g) {
+		return cluster.Result{Unchanged: true}
+	}
+	if count(m.GroupingsAfter(cluster.Grouping{Tenant: g.Tenant})) >= cluster.MaxGroupings {
+		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d groupings", g.Tenant, cluster.MaxGroupings)
+	}
+	if err := checkRuleBytes(m, g.Bytes()); err != nil {
+		return cluster.Result{Err: err}
+	}
+	b.PutGrouping(g)
+	return cluster.Result{}
+}
+
+func deleteGrouping(b *cluster.Builder, g cluster.Grouping) error {
+	if !b.Current().HasGrouping(g) {
+		return errcode.Newf(errcode.ResourceNotFound, "grouping does not exist")
+	}
+	b.DeleteGrouping(g)
+	return nil
+}
+
+// checkRuleBytes checks that a new rule fits within cluster.MaxRuleBytes.
+func checkRuleBytes(m *cluster.Image, more int) error {
+	if m.RuleBytes()+more > cluster.MaxRuleBytes {
+		return errcode.Newf(errcode.PolicyViolation, "the cluster's access rules use %d bytes and have reached their size limit", m.RuleBytes())
+	}
+	return nil
+}
+
+func count[T any](from iter.Seq[T]) (n int) {
+	for range from {
+		n++
+	}
+	return n
+}
+
+// checkPolicy checks that p is a valid permission and does not refer to another tenant's object.
+func checkPolicy(p *cluster.Policy) error {
+	if err := checkSubject("subject", p.Subject); err != nil {
+		return err
+	}
+	perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
+	if err != nil {
+		return err
+	}
+	if t := perm.Object.Tenant; t != "" && t != p.Tenant {
+		return errcode.Newf(errcode.InvalidRequest, "object %.64q does not belong to tenant %s", p.Object, p.Tenant)
+	}
+	return nil
+}
+
+func checkGrouping(g *cluster.Grouping) error {
+	if err := checkSubject("user", g.User); err != nil {
+		return err
+	}
+	if err := checkSubject("role", g.Role); err != nil {
+		return err
+	}
+	if g.User == g.Role {
+		return errcode.Newf(errcode.InvalidRequest, "a role cannot be assigned to itself")
+	}
+	return nil
+}
+
+// checkSubject validates the name of a principal, group or role. Names may come from external systems, so any UTF-8
+// without control characters is allowed.
+func checkSubject(desc, name string) error {
+	switch {
+	case name == "":
+		return errcode.Newf(errcode.InvalidRequest, "%s is empty", desc)
+	case len(name) > cluster.MaxSubjectLength:
+		return errcode.Newf(errcode.InvalidRequest, "%s has %d bytes, at most %d are allowed", desc, len(name), cluster.MaxSubjectLength)
+	case !utf8.ValidString(name):
+		return errcode.Newf(errcode.InvalidRequest, "%s is not UTF-8", desc)
+	}
+	for _, c := range name {
+		if unicode.IsControl(c) {
+			return errcode.Newf(errcode.InvalidRequest, "%s has a control character", desc)
+		}
+	}
+	return nil
+}
+
+// Minimum encoded sizes of access rules.
+const (
+	minPolicyBytes   = 4
+	minGroupingBytes = 3
+)
+
+func (w *writer) policy(p cluster.Policy) {
+	w.text(p.Tenant)
+	w.text(p.Subject)
+	w.text(p.Object)
+	w.text(p.Action)
+}
+
+func (r *reader) policy() cluster.Policy {
+	return cluster.Policy{Tenant: r.text(), Subject: r.text(), Object: r.text(), Action: r.text()}
+}
+
+func (w *writer) grouping(g cluster.Grouping) {
+	w.text(g.Tenant)
+	w.text(g.User)
+	w.text(g.Role)
+}
+
+func (r *reader) grouping() cluster.Grouping {
+	return cluster.Grouping{Tenant: r.text(), User: r.text(), Role: r.text()}
+}
+
+func (w *writer) rules(m *cluster.Image) {
+	w.count(m.PolicyCount())
+	for p := range m.Policies() {
+		w.policy(*p)
+	}
+	w.count(m.GroupingCount())
+	for g := range m.Groupings() {
+		w.grouping(*g)
+	}
+}
+
+func (r *reader) rules(build *cluster.Builder) {
+	for range r.count(minPolicyBytes) {
+		p := r.policy()
+		if r.err != nil {
+			return
+		}
+		if checkPolicy(&p) != nil || build.Current().Tenant(p.Tenant) == nil || build.Current().HasPolicy(p) {
+			r.fail("invalid policy")
+			return
+		}
+		build.PutPolicy(p)
+	}
+	for range r.count(minGroupingBytes) {
+		g := r.grouping()
+		if r.err != nil {
+			return
+		}
+		if checkGrouping(&g) != nil || build.Current().Tenant(g.Tenant) == nil || build.Current().HasGrouping(g) {
+			r.fail("invalid grouping")
+			return
+		}
+		build.PutGrouping(g)
+	}
+}

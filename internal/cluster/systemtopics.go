@@ -1,0 +1,35 @@
+package cluster
+
+import "github.com/felixlog/felix/internal/ids"
+
+// The tenant and namespace of internal topics. ValidateName rejects these names, so clients cannot create or refer to
+// them.
+const (
+	SystemTenant    = "$system"
+	SystemNamespace = "$system"
+)
+
+// The internal topic that stores Kafka consumer groups. Groups are mapped to partitions by hash, so these values must
+// never change.
+const (
+	GroupsTopicName  = "groups"
+	GroupsPartitions = 16
+)
+
+// GroupsTopicID is the fixed ID of the groups topic. It is a version 8 UUID, so it cannot collide with a random topic
+// ID.
+var GroupsTopicID = ids.TopicID{0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 'g', 'r', 'o', 'u', 'p', 's'}
+
+// GroupsTopic returns the definition of the groups topic, with replication factor 1.
+func GroupsTopic() NewTopic {
+	return NewTopic{
+		ID: GroupsTopicID, Tenant: SystemTenant, Namespace: SystemNamespace, Name: GroupsTopicName,
+		Partitions: GroupsPartitions, ReplicationFactor: 1, Durable: true, Internal: true,
+		Overrides: map[string]string{
+			"cleanup.policy": "compact",
+			// The active segment is not compacted and is replayed at startup, so keep segments small.
+			"segment.bytes": "33554432",
+			"preallocate":   "false",
+		},
+	}
+}
