@@ -9,7 +9,8 @@ import (
 // createResources creates streams and caches atomically. It returns b, or a new builder if it rolled back.
 func (s *state) createResources(b *cluster.Builder, c cluster.CreateResources) (*cluster.Builder, cluster.Result) {
 	if n := len(c.Streams) + len(c.Caches); n > cluster.MaxCreateResources {
-		return b, errorResult(errcode.InvalidRequest, "request has %d streams and caches; the limit is %d", n, cluster.MaxCreateResources)
+		return b, errorResult(errcode.InvalidRequest, "request has %d streams and caches; the limit is %d",
+			n, cluster.MaxCreateResources)
 	}
 	items := make([]cluster.ItemResult, 0, len(c.Streams)+len(c.Caches))
 	for i := range c.Streams {
@@ -46,7 +47,9 @@ func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 	}
 	m := b.Current()
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
-		return cluster.ItemResult{Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace)}
+		return cluster.ItemResult{
+			Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace),
+		}
 	}
 	next := &cluster.Cache{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, DisplayName: n.DisplayName,
@@ -55,7 +58,10 @@ func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 	if existing := m.Cache(n.Tenant, n.Namespace, n.Name); existing != nil {
 		next.ID = existing.ID
 		if *next != *existing {
-			return cluster.ItemResult{Err: cluster.Conflictf(cluster.ConflictExists, "cache %s already exists with a different configuration", existing.FullName())}
+			return cluster.ItemResult{
+				Err: cluster.Conflictf(cluster.ConflictExists, "cache %s already exists with a different configuration",
+					existing.FullName()),
+			}
 		}
 		return cluster.ItemResult{Cache: existing, Unchanged: true}
 	}
@@ -79,9 +85,11 @@ func checkCacheCapacity(m *cluster.Image, n *cluster.NewCache) error {
 	case n.ID.IsZero():
 		return errcode.Newf(errcode.Internal, "cache ID is missing") // a bug in the proposer
 	case int(n.ReplicationFactor) > live:
-		return errcode.Newf(errcode.InvalidReplicationFactor, "the replication factor is %d, but the number of live brokers is %d", n.ReplicationFactor, live)
+		return errcode.Newf(errcode.InvalidReplicationFactor,
+			"the replication factor is %d, but the number of live brokers is %d", n.ReplicationFactor, live)
 	case m.CacheCount() >= cluster.MaxCaches:
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d caches", cluster.MaxCaches)
+		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d caches",
+			cluster.MaxCaches)
 	}
 	return nil
 }
@@ -95,9 +103,11 @@ func checkNewCache(n *cluster.NewCache) error {
 	}
 	switch {
 	case n.Shards < 1 || n.Shards > cluster.MaxStreamShards:
-		return errcode.Newf(errcode.InvalidPartitions, "shard count must be 1 to %d, got %d", cluster.MaxStreamShards, n.Shards)
+		return errcode.Newf(errcode.InvalidPartitions, "shard count must be 1 to %d, got %d",
+			cluster.MaxStreamShards, n.Shards)
 	case n.ReplicationFactor < 1 || n.ReplicationFactor > cluster.MaxStreamReplicas:
-		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d", cluster.MaxStreamReplicas, n.ReplicationFactor)
+		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d",
+			cluster.MaxStreamReplicas, n.ReplicationFactor)
 	case n.Consistency > cluster.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "cache %.64q has an invalid consistency level", n.Name)
 	}
@@ -166,7 +176,8 @@ func (w *writer) newCache(n *cluster.NewCache) {
 
 func (r *reader) newCache() cluster.NewCache {
 	return cluster.NewCache{
-		TopicRef: r.topicRef(), DisplayName: r.text(), Shards: r.int32(), ReplicationFactor: r.int16(), Consistency: cluster.Consistency(r.byte()),
+		TopicRef: r.topicRef(), DisplayName: r.text(), Shards: r.int32(), ReplicationFactor: r.int16(),
+		Consistency: cluster.Consistency(r.byte()),
 	}
 }
 
@@ -176,7 +187,8 @@ func (w *writer) caches(m *cluster.Image) {
 	for c := range m.Caches() {
 		w.newCache(&cluster.NewCache{
 			TopicRef:    cluster.TopicRef{ID: c.ID, Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name},
-			DisplayName: c.DisplayName, Shards: c.Shards, ReplicationFactor: c.ReplicationFactor, Consistency: c.Consistency,
+			DisplayName: c.DisplayName, Shards: c.Shards, ReplicationFactor: c.ReplicationFactor,
+			Consistency: c.Consistency,
 		})
 	}
 }
@@ -188,7 +200,8 @@ func (r *reader) caches(build *cluster.Builder) {
 		switch {
 		case r.err != nil:
 			return
-		case n.ID == (ids.TopicID{}) || n.Consistency == cluster.ConsistencyDefault || checkNewCache(&n) != nil || m.Namespace(n.Tenant, n.Namespace) == nil:
+		case n.ID == (ids.TopicID{}) || n.Consistency == cluster.ConsistencyDefault || checkNewCache(&n) != nil ||
+			m.Namespace(n.Tenant, n.Namespace) == nil:
 			r.fail("invalid cache")
 			return
 		case m.Cache(n.Tenant, n.Namespace, n.Name) != nil:

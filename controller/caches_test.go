@@ -13,7 +13,8 @@ import (
 
 func newTestCache(n int, name string) cluster.NewCache {
 	return cluster.NewCache{
-		TopicRef: cluster.TopicRef{ID: topicID(n), Tenant: "default", Namespace: "default", Name: name}, Shards: 1, ReplicationFactor: 1,
+		TopicRef: cluster.TopicRef{ID: topicID(n), Tenant: "default", Namespace: "default", Name: name}, Shards: 1,
+		ReplicationFactor: 1,
 	}
 }
 
@@ -28,7 +29,8 @@ func cacheNames(m *cluster.Image, tenant, namespace string) []string {
 func TestCacheLifecycle(t *testing.T) {
 	s := newTestState(t)
 	res := s.applyNext(cluster.CreateResources{Caches: []cluster.NewCache{newTestCache(1, "b"), newTestCache(2, "a")}})
-	if res.Err != nil || res.Items[0].Err != nil || res.Items[1].Cache.Name != "a" || res.Items[1].Cache.Consistency != cluster.ConsistencyLeader {
+	if res.Err != nil || res.Items[0].Err != nil || res.Items[1].Cache.Name != "a" ||
+		res.Items[1].Cache.Consistency != cluster.ConsistencyLeader {
 		t.Fatalf("%+v", res)
 	}
 	again := s.applyNext(cluster.CreateResources{Caches: []cluster.NewCache{newTestCache(3, "b")}}).Items[0]
@@ -36,19 +38,24 @@ func TestCacheLifecycle(t *testing.T) {
 		t.Errorf("repeated create: %+v", again)
 	}
 	title := "B"
-	if item := s.applyNext(cluster.UpdateCache{Tenant: "default", Namespace: "default", Name: "b", DisplayName: &title}).Items[0]; item.Err != nil || item.Cache.DisplayName != "B" || item.Unchanged {
+	if item := s.applyNext(cluster.UpdateCache{Tenant: "default", Namespace: "default", Name: "b", DisplayName: &title}).Items[0]; item.Err != nil ||
+
+		item.Cache.DisplayName != "B" || item.Unchanged {
 		t.Errorf("update: %+v", item)
 	}
 	if item := s.applyNext(cluster.UpdateCache{Tenant: "default", Namespace: "default", Name: "none", DisplayName: &title}).Items[0]; errcode.Of(item.Err) != errcode.ResourceNotFound {
 		t.Errorf("update of a missing cache: %+v", item)
 	}
-	if got := cacheNames(s.image, "default", "default"); !cmp.Equal(got, []string{"a", "b"}) || s.image.CacheCount() != 2 {
+	if got := cacheNames(s.image, "default", "default"); !cmp.Equal(got, []string{"a", "b"}) ||
+		s.image.CacheCount() != 2 {
 		t.Errorf("caches %q", got)
 	}
 	if err := s.applyNext(cluster.DeleteCache{Tenant: "default", Namespace: "default", Name: "b", ID: topicID(9)}).Err; errcode.Of(err) != errcode.ResourceNotFound {
 		t.Errorf("delete with the wrong ID: %v", err)
 	}
-	if err := s.applyNext(cluster.DeleteCache{Tenant: "default", Namespace: "default", Name: "b", ID: topicID(1)}).Err; err != nil || s.image.CacheCount() != 1 {
+	if err := s.applyNext(cluster.DeleteCache{Tenant: "default", Namespace: "default", Name: "b", ID: topicID(1)}).Err; err != nil ||
+
+		s.image.CacheCount() != 1 {
 		t.Errorf("deleted: %v, %d left", err, s.image.CacheCount())
 	}
 	s.applyNext(cluster.DeleteNamespace{Tenant: "default", Name: "default"})
@@ -78,9 +85,16 @@ func TestCreateResourcesIsAtomic(t *testing.T) {
 			s.applyNext(cluster.CreateResources{Caches: []cluster.NewCache{newTestCache(1, "have")}})
 			bad := newTestCache(3, "bad")
 			c.change(&bad)
-			stream := cluster.NewStream{TopicRef: cluster.TopicRef{ID: topicID(5), Tenant: "default", Namespace: "default", Name: "s"}, Shards: 1, ReplicationFactor: 1}
-			res := s.applyNext(cluster.CreateResources{Streams: []cluster.NewStream{stream}, Caches: []cluster.NewCache{newTestCache(2, "good"), bad, newTestCache(4, "have")}})
-			if len(res.Items) != 4 || errcode.Of(res.Items[0].Err) != errcode.OperationNotAttempted || errcode.Of(res.Items[1].Err) != errcode.OperationNotAttempted ||
+			stream := cluster.NewStream{
+				TopicRef: cluster.TopicRef{ID: topicID(5), Tenant: "default", Namespace: "default", Name: "s"},
+				Shards:   1, ReplicationFactor: 1,
+			}
+			res := s.applyNext(cluster.CreateResources{
+				Streams: []cluster.NewStream{stream},
+				Caches:  []cluster.NewCache{newTestCache(2, "good"), bad, newTestCache(4, "have")},
+			})
+			if len(res.Items) != 4 || errcode.Of(res.Items[0].Err) != errcode.OperationNotAttempted ||
+				errcode.Of(res.Items[1].Err) != errcode.OperationNotAttempted ||
 				errcode.Of(res.Items[2].Err) != c.kind || !res.Items[3].Unchanged {
 				t.Errorf("%+v", res)
 			}

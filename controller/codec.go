@@ -189,7 +189,9 @@ func (r *reader) command(kind byte) cluster.Command {
 	case kindBootstrap:
 		cmd = cluster.Bootstrap{ClusterID: r.text(), Tenant: r.text(), Namespace: r.text()}
 	case kindRegisterNode:
-		cmd = cluster.RegisterNode{ID: ids.NodeID(r.text()), KafkaHost: r.text(), KafkaPort: r.int32(), Rack: r.text(), Clean: r.bool()}
+		cmd = cluster.RegisterNode{
+			ID: ids.NodeID(r.text()), KafkaHost: r.text(), KafkaPort: r.int32(), Rack: r.text(), Clean: r.bool(),
+		}
 	case kindCreateTenant:
 		cmd = cluster.CreateTenant{Name: r.text(), DisplayName: r.text()}
 	case kindCreateNamespace:

@@ -25,15 +25,20 @@ func sampleStreamCommands() []cluster.Command {
 		cluster.CreateTenant{Name: "t", DisplayName: "T", Key: cluster.KeyFromSeed(keySeed(0))},
 		cluster.CreateNamespace{Tenant: "t", Name: "n", DisplayName: "N é"},
 		cluster.CreateStreams{Streams: []cluster.NewStream{
-			{TopicRef: cluster.TopicRef{ID: topicID(50), Tenant: "t", Namespace: "n", Name: "s"}, Shards: 3, ReplicationFactor: 1, AnyRouting: true},
 			{
-				TopicRef: cluster.TopicRef{ID: topicID(51), Tenant: "t", Namespace: "n", Name: "full"}, Kind: cluster.KindQueue, Shards: 2, ReplicationFactor: 1,
+				TopicRef: cluster.TopicRef{ID: topicID(50), Tenant: "t", Namespace: "n", Name: "s"}, Shards: 3,
+				ReplicationFactor: 1, AnyRouting: true,
+			},
+			{
+				TopicRef: cluster.TopicRef{ID: topicID(51), Tenant: "t", Namespace: "n", Name: "full"},
+				Kind:     cluster.KindQueue, Shards: 2, ReplicationFactor: 1,
 				Durable: true, Consistency: cluster.ConsistencyQuorum, Delivery: cluster.AtMostOnce,
 				Retention: cluster.Retention{Ms: 60000, Bytes: 1 << 30}, Region: "eu", Routing: cluster.RoutingJumpHash,
 			},
 		}},
 		cluster.UpdateStream{
-			Stream: ref, Retention: &cluster.Retention{Ms: 1000}, Consistency: cluster.ConsistencyQuorum, Delivery: &delivery, Durable: &ephemeral,
+			Stream: ref, Retention: &cluster.Retention{Ms: 1000}, Consistency: cluster.ConsistencyQuorum,
+			Delivery: &delivery, Durable: &ephemeral,
 		},
 		cluster.UpdateStream{Stream: ref, Durable: &durable},
 		cluster.UpdateStream{Stream: ref},
@@ -45,7 +50,13 @@ func sampleStreamCommands() []cluster.Command {
 		cluster.DeleteTenant{Name: "gone"},
 		cluster.DeleteTenant{Name: "legacy", Legacy: true},
 		cluster.Guarded{Tenant: "t", Incarnation: 300, Command: cluster.DeleteNamespace{Tenant: "t", Name: "n"}},
-		cluster.Guarded{Tenant: "t", Command: cluster.CreateTopics{Topics: []cluster.NewTopic{{ID: topicID(9), Tenant: "t", Namespace: "n", Name: "guarded", Partitions: 1, ReplicationFactor: 1}}}},
+		cluster.Guarded{
+			Tenant: "t", Command: cluster.CreateTopics{
+				Topics: []cluster.NewTopic{{
+					ID: topicID(9), Tenant: "t", Namespace: "n", Name: "guarded", Partitions: 1, ReplicationFactor: 1,
+				}},
+			},
+		},
 	}
 }
 
@@ -56,9 +67,13 @@ func randomStreamCommand(rng *rand.Rand, i int) cluster.Command {
 	stream := func(i int) cluster.NewStream {
 		tenant := []string{tenant, "default"}[rng.IntN(2)]
 		n := cluster.NewStream{
-			TopicRef: cluster.TopicRef{ID: topicID(i), Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10))},
-			Kind:     cluster.StreamKind(rng.IntN(2)), Shards: int32(rng.IntN(4)), ReplicationFactor: int16(1 + rng.IntN(2)), Durable: rng.IntN(2) == 0,
-			Consistency: cluster.Consistency(rng.IntN(3)), Delivery: cluster.Delivery(rng.IntN(2)), Routing: cluster.Routing(rng.IntN(2)),
+			TopicRef: cluster.TopicRef{
+				ID: topicID(i), Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10)),
+			},
+			Kind: cluster.StreamKind(rng.IntN(2)), Shards: int32(rng.IntN(4)),
+			ReplicationFactor: int16(1 + rng.IntN(2)), Durable: rng.IntN(2) == 0,
+			Consistency: cluster.Consistency(rng.IntN(3)), Delivery: cluster.Delivery(rng.IntN(2)),
+			Routing:   cluster.Routing(rng.IntN(2)),
 			Retention: cluster.Retention{Ms: int64(rng.IntN(3)) * 1000},
 		}
 		if rng.IntN(2) == 0 {
@@ -82,7 +97,9 @@ func randomStreamCommand(rng *rand.Rand, i int) cluster.Command {
 	case 9, 10, 11:
 		return cluster.CreateNamespace{Tenant: tenant, Name: ns, DisplayName: fmt.Sprint("N", rng.IntN(2))}
 	case 12:
-		return cluster.DeleteTopics{Topics: []cluster.TopicRef{{Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10))}}}
+		return cluster.DeleteTopics{
+			Topics: []cluster.TopicRef{{Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10))}},
+		}
 	case 13, 14:
 		return cluster.UpdateStream{
 			Stream:    cluster.TopicRef{Tenant: tenant, Namespace: ns, Name: fmt.Sprint("s", rng.IntN(10))},
@@ -120,7 +137,8 @@ func TestReplayLegacyTenantDeletion(t *testing.T) {
 		return w.finish()
 	}
 	for _, b := range [][]byte{
-		command(kindBootstrap, "c", "default", "default"), command(kindCreateTenant, "a", ""), command(kindDeleteTenantLegacy, "a"),
+		command(kindBootstrap, "c", "default", "default"), command(kindCreateTenant, "a", ""),
+		command(kindDeleteTenantLegacy, "a"),
 		command(kindCreateTenant, "a", ""), command(kindCreateTenant, "b", "B"),
 	} {
 		cmd, err := DecodeCommand(b)

@@ -9,15 +9,17 @@ import (
 	"os"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/google/go-cmp/cmp"
 )
 
 // sampleCommands returns commands of every type that together set every field.
 func sampleCommands() []cluster.Command {
 	full := cluster.NewTopic{
-		ID: topicID(1), Tenant: "t", Namespace: "n", Name: "s", CreateNamespace: true, Partitions: 3, ReplicationFactor: 2,
+		ID: topicID(1), Tenant: "t", Namespace: "n", Name: "s",
+		CreateNamespace: true, Partitions: 3, ReplicationFactor: 2,
 		Assignment: [][]ids.BrokerID{{1, 2}, {2, 1}}, Durable: true, MadeByKafka: true, Internal: true,
 		Overrides: map[string]string{"retention.ms": "1", "cleanup.policy": "compact", "": ""},
 	}
@@ -27,23 +29,35 @@ func sampleCommands() []cluster.Command {
 		cluster.RegisterNode{ID: "n1", KafkaHost: "::1", KafkaPort: 9092, Rack: "r", Clean: true},
 		cluster.CreateTenant{Name: "t", DisplayName: "T é"},
 		cluster.CreateNamespace{Tenant: "t", Name: "n"},
-		cluster.CreateTopics{Topics: []cluster.NewTopic{full, {ID: topicID(3), Name: "x", Partitions: -1, ReplicationFactor: -1}}},
+		cluster.CreateTopics{
+			Topics: []cluster.NewTopic{full, {ID: topicID(3), Name: "x", Partitions: -1, ReplicationFactor: -1}},
+		},
 		cluster.DeleteTopics{Topics: []cluster.TopicRef{ref, {Name: "x"}}},
-		cluster.CreatePartitions{Topics: []cluster.MorePartitions{{Topic: ref, Count: 7, Assignment: [][]ids.BrokerID{{1}}}}},
-		cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{Topic: ref, Replace: true, Changes: []cluster.ConfigChange{
-			{Name: "a", Op: cluster.ConfigAppend, Value: "v"}, {Name: "b", Op: cluster.ConfigDelete},
-		}}}},
+		cluster.CreatePartitions{
+			Topics: []cluster.MorePartitions{{Topic: ref, Count: 7, Assignment: [][]ids.BrokerID{{1}}}},
+		},
+		cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
+			Topic: ref, Replace: true,
+			Changes: []cluster.ConfigChange{
+				{Name: "a", Op: cluster.ConfigAppend, Value: "v"}, {Name: "b", Op: cluster.ConfigDelete},
+			},
+		}}},
 		cluster.AllocateProducerIDs{Count: 1000},
 		cluster.SetClientQuotas{Changes: []cluster.QuotaChange{
 			{
 				Entity: cluster.QuotaEntity{
-					Tenant: "default", User: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: "u é"}, Client: cluster.QuotaName{Kind: cluster.QuotaDefault},
+					Tenant: "default", User: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: "u é"},
+					Client: cluster.QuotaName{Kind: cluster.QuotaDefault},
 				},
-				Rates: []cluster.RateChange{{Rate: cluster.ProducerByteRate, Value: 1 << 40}, {Rate: cluster.ConsumerByteRate, Value: 1}},
+				Rates: []cluster.RateChange{
+					{Rate: cluster.ProducerByteRate, Value: 1 << 40}, {Rate: cluster.ConsumerByteRate, Value: 1},
+				},
 			},
 			{
-				Entity: cluster.QuotaEntity{Tenant: "default", Client: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: "c"}},
-				Rates:  []cluster.RateChange{{Rate: cluster.ProducerByteRate}},
+				Entity: cluster.QuotaEntity{
+					Tenant: "default", Client: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: "c"},
+				},
+				Rates: []cluster.RateChange{{Rate: cluster.ProducerByteRate}},
 			},
 		}},
 	}, append(sampleStreamCommands(), sampleResourceCommands()...)...)
@@ -82,7 +96,9 @@ func TestCommandRoundTrip(t *testing.T) {
 		cluster.SetClientQuotas{ValidateOnly: true},
 		cluster.Guarded{Tenant: "t"},
 		cluster.Guarded{Tenant: "t", Command: cluster.CreateTopics{ValidateOnly: true}},
-		cluster.Guarded{Tenant: "t", Command: cluster.Guarded{Tenant: "t", Command: cluster.AllocateProducerIDs{Count: 1}}},
+		cluster.Guarded{
+			Tenant: "t", Command: cluster.Guarded{Tenant: "t", Command: cluster.AllocateProducerIDs{Count: 1}},
+		},
 	} {
 		if _, err := EncodeCommand(cmd); err == nil {
 			t.Errorf("encoding %T succeeded, want an error", cmd)
@@ -140,7 +156,8 @@ func TestSimApplyIsDeterministic(t *testing.T) {
 		}
 		haveStreams, haveKeys := countRegionalStreamsAndKeys(one.image)
 		streams, keys = max(streams, haveStreams), max(keys, haveKeys)
-		caches, rules = max(caches, one.image.CacheCount()), max(rules, min(one.image.PolicyCount(), one.image.GroupingCount()))
+		caches, rules = max(caches, one.image.CacheCount()),
+			max(rules, min(one.image.PolicyCount(), one.image.GroupingCount()))
 		a := EncodeSnapshot(one.image)
 		if i%20 == 0 {
 			m, err := DecodeSnapshot(a, nil)
@@ -160,7 +177,8 @@ func TestSimApplyIsDeterministic(t *testing.T) {
 		t.Errorf("weak coverage: peak of %d caches and %d rules", caches, rules)
 	}
 	if one.image.TopicCount() < 5 || len(one.image.Deleted()) < 5 || one.image.QuotaCount() < 3 {
-		t.Errorf("weak coverage: %d topics, %d deletions, %d quotas", one.image.TopicCount(), len(one.image.Deleted()), one.image.QuotaCount())
+		t.Errorf("weak coverage: %d topics, %d deletions, %d quotas",
+			one.image.TopicCount(), len(one.image.Deleted()), one.image.QuotaCount())
 	}
 }
 
@@ -172,7 +190,9 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 	case i == 0:
 		return cluster.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"}
 	case i < 4 || rng.IntN(30) == 0:
-		return cluster.RegisterNode{ID: ids.NodeID(fmt.Sprint("node", rng.IntN(4))), KafkaHost: "h", KafkaPort: 1, Clean: rng.IntN(2) == 0}
+		return cluster.RegisterNode{
+			ID: ids.NodeID(fmt.Sprint("node", rng.IntN(4))), KafkaHost: "h", KafkaPort: 1, Clean: rng.IntN(2) == 0,
+		}
 	}
 	switch rng.IntN(11) {
 	case 6, 7:
@@ -196,16 +216,24 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 	case 1:
 		return cluster.CreatePartitions{Topics: []cluster.MorePartitions{{Topic: ref, Count: int32(rng.IntN(8))}}}
 	case 2:
-		return cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{Topic: ref, Replace: rng.IntN(2) == 0, Changes: []cluster.ConfigChange{
-			{Name: "retention.ms", Op: cluster.ConfigOp(rng.IntN(2)), Value: fmt.Sprint(rng.IntN(100))},
-			{Name: "cleanup.policy", Op: cluster.ConfigOp(rng.IntN(4)), Value: []string{"compact", "delete"}[rng.IntN(2)]},
-		}}}}
+		return cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
+			Topic: ref, Replace: rng.IntN(2) == 0,
+			Changes: []cluster.ConfigChange{
+				{Name: "retention.ms", Op: cluster.ConfigOp(rng.IntN(2)), Value: fmt.Sprint(rng.IntN(100))},
+				{
+					Name: "cleanup.policy", Op: cluster.ConfigOp(rng.IntN(4)),
+					Value: []string{"compact", "delete"}[rng.IntN(2)],
+				},
+			},
+		}}}
 	case 3:
 		return cluster.AllocateProducerIDs{Count: int32(rng.IntN(100))}
 	default:
 		return cluster.CreateTopics{Topics: []cluster.NewTopic{{
-			ID: topicID(i), Tenant: "default", Namespace: ns, Name: name, CreateNamespace: true, Partitions: int32(rng.IntN(4)),
-			ReplicationFactor: int16(rng.IntN(3)), MadeByKafka: true, Overrides: map[string]string{"segment.ms": fmt.Sprint(1 + rng.IntN(9))},
+			ID: topicID(i), Tenant: "default",
+			Namespace: ns, Name: name, CreateNamespace: true, Partitions: int32(rng.IntN(4)),
+			ReplicationFactor: int16(rng.IntN(3)), MadeByKafka: true,
+			Overrides: map[string]string{"segment.ms": fmt.Sprint(1 + rng.IntN(9))},
 		}}}
 	}
 }

@@ -73,7 +73,9 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 	if opts.Defaults == nil {
 		opts.Defaults = cluster.DefaultTopicConfig()
 	}
-	first, err := EncodeCommand(cluster.Bootstrap{ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace})
+	first, err := EncodeCommand(cluster.Bootstrap{
+		ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +137,8 @@ func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.
 	}
 	if len(b) > maxCommandBytes {
 		return cluster.Result{}, errcode.Newf(errcode.InvalidRequest,
-			"the request needs %d bytes in the metadata log; the limit is %d: split it into smaller requests", len(b), maxCommandBytes)
+			"the request needs %d bytes in the metadata log; the limit is %d: split it into smaller requests",
+			len(b), maxCommandBytes)
 	}
 	res, err := c.store.Propose(ctx, b)
 	if err != nil {

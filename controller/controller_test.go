@@ -77,7 +77,8 @@ func TestValidateOnlyChangesNothing(t *testing.T) {
 	before := c.Image()
 	bad := newTestTopic(2, "bad")
 	bad.Partitions = 0
-	res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t"), bad}, ValidateOnly: true})
+	res, err := c.Propose(t.Context(),
+		cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t"), bad}, ValidateOnly: true})
 	if err != nil || res.Items[0].Err != nil || errcode.Of(res.Items[1].Err) != errcode.InvalidPartitions {
 		t.Errorf("validate only: %v, %+v", err, res)
 	}
@@ -95,7 +96,8 @@ func TestConcurrentCreatesSucceedOnce(t *testing.T) {
 	kinds := make([]errcode.Kind, 50)
 	for i := range kinds {
 		wg.Go(func() {
-			res, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(i+1, "same")}})
+			res, err := c.Propose(t.Context(),
+				cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(i+1, "same")}})
 			if err != nil {
 				t.Error(err)
 				return
@@ -151,7 +153,8 @@ func BenchmarkCreateTenThousandTopics(b *testing.B) {
 			b.Fatal(err)
 		}
 		_, _ = c.Propose(b.Context(), cluster.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1})
-		if res, err := c.Propose(b.Context(), cluster.CreateTopics{Topics: list}); err != nil || res.Items[9999].Err != nil {
+		if res, err := c.Propose(b.Context(), cluster.CreateTopics{Topics: list}); err != nil ||
+			res.Items[9999].Err != nil {
 			b.Fatal(err)
 		}
 	}

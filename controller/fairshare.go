@@ -20,19 +20,29 @@ var sharedLimits = [...]sharedLimit{
 		return len(m.Namespaces(tenant))
 	}},
 	{"streams", cluster.MaxTopics, (*cluster.Image).TopicCount, sumTopics(func(*cluster.Topic) int { return 1 })},
-	{"shards", cluster.MaxPartitions, (*cluster.Image).PartitionCount, sumTopics(func(t *cluster.Topic) int { return len(t.Partitions) })},
-	{"bytes of topic configs", cluster.MaxOverrideBytes, (*cluster.Image).OverrideBytes, sumTopics(func(t *cluster.Topic) int {
-		return cluster.OverrideBytes(t.Overrides)
-	})},
+	{
+		"shards", cluster.MaxPartitions, (*cluster.Image).PartitionCount,
+		sumTopics(func(t *cluster.Topic) int { return len(t.Partitions) }),
+	},
+	{
+		"bytes of topic configs", cluster.MaxOverrideBytes, (*cluster.Image).OverrideBytes,
+		sumTopics(func(t *cluster.Topic) int {
+			return cluster.OverrideBytes(t.Overrides)
+		}),
+	},
 	{"caches", cluster.MaxCaches, (*cluster.Image).CacheCount, func(m *cluster.Image, tenant string) (n int) {
 		for _, ns := range m.Namespaces(tenant) {
 			n += count(m.CachesAfter(tenant, ns.Name, ""))
 		}
 		return n
 	}},
-	{"bytes of access rules", cluster.MaxRuleBytes, (*cluster.Image).RuleBytes, func(m *cluster.Image, tenant string) int {
-		return sumBytes(m.PoliciesAfter(cluster.Policy{Tenant: tenant})) + sumBytes(m.GroupingsAfter(cluster.Grouping{Tenant: tenant}))
-	}},
+	{
+		"bytes of access rules", cluster.MaxRuleBytes, (*cluster.Image).RuleBytes,
+		func(m *cluster.Image, tenant string) int {
+			return sumBytes(m.PoliciesAfter(cluster.Policy{Tenant: tenant})) +
+				sumBytes(m.GroupingsAfter(cluster.Grouping{Tenant: tenant}))
+		},
+	},
 }
 
 // sumTopics returns a function that sums size over a tenant's topics.
@@ -67,7 +77,8 @@ func checkFairShare(before, after *cluster.Image, tenant string) error {
 		}
 		if used, free := s.used(after, tenant), s.limit-total; used > free && used > s.used(before, tenant) {
 			return errcode.Newf(errcode.PolicyViolation,
-				"tenant %s would exceed its fair share: it would use %d %s and leave only %d for other tenants", tenant, used, s.desc, max(free, 0))
+				"tenant %s would exceed its fair share: it would use %d %s and leave only %d for other tenants",
+				tenant, used, s.desc, max(free, 0))
 		}
 	}
 	return nil

@@ -14,11 +14,14 @@ func TestTenantFairShare(t *testing.T) {
 	const wantKind = errcode.PolicyViolation
 	stream := func(tenant string) cluster.Command {
 		return cluster.CreateStreams{Streams: []cluster.NewStream{{
-			TopicRef: cluster.TopicRef{ID: topicID(len(tenant)), Tenant: tenant, Namespace: "ns", Name: "more"}, Shards: 1, ReplicationFactor: 1,
+			TopicRef: cluster.TopicRef{ID: topicID(len(tenant)), Tenant: tenant, Namespace: "ns", Name: "more"},
+			Shards:   1, ReplicationFactor: 1,
 		}}}
 	}
 	rule := func(tenant string, i int) cluster.Policy {
-		return cluster.Policy{Tenant: tenant, Subject: fmt.Sprintf("p:%05d", i), Object: "tenant:" + tenant, Action: "tenant.manage"}
+		return cluster.Policy{
+			Tenant: tenant, Subject: fmt.Sprintf("p:%05d", i), Object: "tenant:" + tenant, Action: "tenant.manage",
+		}
 	}
 	cases := []struct {
 		name   string
@@ -36,18 +39,25 @@ func TestTenantFairShare(t *testing.T) {
 		{
 			"streams", func(b *cluster.Builder) {
 				for i := range cluster.MaxTopics / 2 {
-					_ = b.PutTopic(&cluster.Topic{ID: topicID(1000 + i), Tenant: "a", Namespace: "ns", Name: fmt.Sprintf("s%06d", i), Consistency: cluster.ConsistencyLeader})
+					_ = b.PutTopic(&cluster.Topic{
+						ID: topicID(1000 + i), Tenant: "a", Namespace: "ns",
+						Name: fmt.Sprintf("s%06d", i), Consistency: cluster.ConsistencyLeader,
+					})
 				}
 			},
 			func(tenant string) cluster.Command {
 				return cluster.CreateTopics{Topics: []cluster.NewTopic{{
-					ID: topicID(len(tenant)), Tenant: tenant, Namespace: "ns", Name: "more", Partitions: 1, ReplicationFactor: 1,
+					ID: topicID(len(tenant)), Tenant: tenant, Namespace: "ns", Name: "more",
+					Partitions: 1, ReplicationFactor: 1,
 				}}}
 			},
 		},
 		{
 			"shards", func(b *cluster.Builder) {
-				_ = b.PutTopic(&cluster.Topic{ID: topicID(1000), Tenant: "a", Namespace: "ns", Name: "s", Partitions: make([]cluster.Partition, cluster.MaxPartitions/2)})
+				_ = b.PutTopic(&cluster.Topic{
+					ID: topicID(1000), Tenant: "a", Namespace: "ns", Name: "s",
+					Partitions: make([]cluster.Partition, cluster.MaxPartitions/2),
+				})
 			},
 			stream,
 		},
@@ -61,19 +71,26 @@ func TestTenantFairShare(t *testing.T) {
 		{
 			"caches", func(b *cluster.Builder) {
 				for i := range cluster.MaxCaches / 2 {
-					b.PutCache(&cluster.Cache{ID: topicID(1000 + i), Tenant: "a", Namespace: "ns", Name: fmt.Sprintf("c%06d", i), Shards: 1, ReplicationFactor: 1})
+					b.PutCache(&cluster.Cache{
+						ID: topicID(1000 + i), Tenant: "a", Namespace: "ns",
+						Name: fmt.Sprintf("c%06d", i), Shards: 1, ReplicationFactor: 1,
+					})
 				}
 			},
 			func(tenant string) cluster.Command {
 				return cluster.CreateResources{Caches: []cluster.NewCache{{
-					TopicRef: cluster.TopicRef{ID: topicID(len(tenant)), Tenant: tenant, Namespace: "ns", Name: "more"}, Shards: 1, ReplicationFactor: 1,
+					TopicRef: cluster.TopicRef{ID: topicID(len(tenant)), Tenant: tenant, Namespace: "ns", Name: "more"},
+					Shards:   1, ReplicationFactor: 1,
 				}}}
 			},
 		},
 		{
 			"rules", func(b *cluster.Builder) {
 				for i := 0; b.Current().RuleBytes() < cluster.MaxRuleBytes/2; i++ {
-					b.PutGrouping(cluster.Grouping{Tenant: "a", User: fmt.Sprintf("%0*d", cluster.MaxSubjectLength, i), Role: strings.Repeat("r", 50_000)})
+					b.PutGrouping(cluster.Grouping{
+						Tenant: "a", User: fmt.Sprintf("%0*d", cluster.MaxSubjectLength, i),
+						Role: strings.Repeat("r", 50_000),
+					})
 				}
 			},
 			func(tenant string) cluster.Command { return cluster.PutPolicy{Policy: rule(tenant, 1)} },
@@ -83,7 +100,8 @@ func TestTenantFairShare(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newState(cluster.NewImage(nil))
 			for _, cmd := range []cluster.Command{
-				cluster.Bootstrap{ClusterID: "c", Tenant: "a", Namespace: "ns"}, cluster.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1},
+				cluster.Bootstrap{ClusterID: "c", Tenant: "a", Namespace: "ns"},
+				cluster.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1},
 			} {
 				if res := s.applyNext(cmd); res.Err != nil {
 					t.Fatal(res.Err)

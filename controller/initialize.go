@@ -34,10 +34,12 @@ func initialize(b *cluster.Builder, c *cluster.InitializeTenant) error {
 	}
 	if _, hasKey := t.CurrentKey(); !hasKey {
 		if len(t.Keys) >= cluster.MaxSigningKeys {
-			return cluster.Conflictf(cluster.ConflictTooManyKeys, "tenant %s has %d signing keys: retire one first", t.Name, len(t.Keys))
+			return cluster.Conflictf(cluster.ConflictTooManyKeys, "tenant %s has %d signing keys: retire one first",
+				t.Name, len(t.Keys))
 		}
 		if _, duplicate := t.Key(c.Key.ID); duplicate {
-			return errcode.Newf(errcode.Internal, "tenant %s already has key %s", t.Name, c.Key.ID) // a bug in the proposer
+			// a bug in the proposer
+			return errcode.Newf(errcode.Internal, "tenant %s already has key %s", t.Name, c.Key.ID)
 		}
 		t = t.WithKey(c.Key.Key(cluster.KeyStaged)).WithCurrentKey(c.Key.ID)
 	}

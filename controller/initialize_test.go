@@ -13,7 +13,10 @@ func TestInitializeTenant(t *testing.T) {
 	validCommand := func(name string, key int) cluster.InitializeTenant {
 		return cluster.InitializeTenant{
 			Name: name, DisplayName: "A", Key: cluster.KeyFromSeed(keySeed(key)),
-			Policies:  []cluster.Policy{{Subject: "role:admin", Object: "tenant:" + name, Action: "tenant.manage"}, {Subject: "p:op", Object: "cluster:*", Action: "node.view"}},
+			Policies: []cluster.Policy{
+				{Subject: "role:admin", Object: "tenant:" + name, Action: "tenant.manage"},
+				{Subject: "p:op", Object: "cluster:*", Action: "node.view"},
+			},
 			Groupings: []cluster.Grouping{{User: "p:a", Role: "role:admin"}},
 		}
 	}
@@ -38,7 +41,8 @@ func TestInitializeTenant(t *testing.T) {
 		t.Fatal(res.Err)
 	}
 	k, hasKey := s.image.Tenant("acme").CurrentKey()
-	if !hasKey || k.ID != cluster.KeyFromSeed(keySeed(1)).ID || s.image.PolicyCount() != 2 || s.image.GroupingCount() != 1 || s.image.Tenant("acme").DisplayName != "A" {
+	if !hasKey || k.ID != cluster.KeyFromSeed(keySeed(1)).ID || s.image.PolicyCount() != 2 ||
+		s.image.GroupingCount() != 1 || s.image.Tenant("acme").DisplayName != "A" {
 		t.Errorf("tenant %+v with %d policies", s.image.Tenant("acme"), s.image.PolicyCount())
 	}
 	if res := s.applyNext(validCommand("acme", 2)); conflictCode(res.Err) != cluster.ConflictInitialized {
@@ -52,7 +56,8 @@ func TestInitializeTenant(t *testing.T) {
 	if res := s.applyNext(c); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	if tenant := s.image.Tenant("made"); len(tenant.Keys) != 1 || tenant.Keys[0].ID != cluster.KeyFromSeed(keySeed(3)).ID || tenant.DisplayName != "M" || !tenant.Bootstrapped {
+	if tenant := s.image.Tenant("made"); len(tenant.Keys) != 1 ||
+		tenant.Keys[0].ID != cluster.KeyFromSeed(keySeed(3)).ID || tenant.DisplayName != "M" || !tenant.Bootstrapped {
 		t.Errorf("got %+v", tenant)
 	}
 	// A deleted tenant can be initialized again.

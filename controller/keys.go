@@ -31,12 +31,18 @@ func putSigningKey(b *cluster.Builder, c cluster.PutSigningKey) cluster.Result {
 	}
 	if existing, ok := t.Key(c.Key.ID); ok {
 		if !bytes.Equal(existing.Seed, c.Key.Seed) {
-			return cluster.Result{Err: cluster.Conflictf(cluster.ConflictExists, "tenant %s already has a different signing key with ID %s", t.Name, c.Key.ID)}
+			return cluster.Result{
+				Err: cluster.Conflictf(cluster.ConflictExists,
+					"tenant %s already has a different signing key with ID %s", t.Name, c.Key.ID),
+			}
 		}
 		return cluster.Result{Unchanged: true}
 	}
 	if len(t.Keys) >= cluster.MaxSigningKeys {
-		return cluster.Result{Err: cluster.Conflictf(cluster.ConflictTooManyKeys, "tenant %s has %d signing keys: retire one first", t.Name, len(t.Keys))}
+		return cluster.Result{
+			Err: cluster.Conflictf(cluster.ConflictTooManyKeys, "tenant %s has %d signing keys: retire one first",
+				t.Name, len(t.Keys)),
+		}
 	}
 	b.PutTenant(t.WithKey(c.Key.Key(cluster.KeyStaged)))
 	return cluster.Result{}
@@ -59,7 +65,8 @@ func retireSigningKey(b *cluster.Builder, c cluster.RetireSigningKey) error {
 		return err
 	}
 	if k.State == cluster.KeyCurrent {
-		return cluster.Conflictf(cluster.ConflictSigningKey, "key %s is the current signing key of tenant %s: activate another key first", c.ID, t.Name)
+		return cluster.Conflictf(cluster.ConflictSigningKey,
+			"key %s is the current signing key of tenant %s: activate another key first", c.ID, t.Name)
 	}
 	b.PutTenant(t.WithoutKey(c.ID))
 	return nil

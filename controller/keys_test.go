@@ -49,9 +49,19 @@ func TestSigningKeyRotation(t *testing.T) {
 		{retire(0), errcode.OK, "", "2:current 1:staged"},
 		{activate(1), errcode.OK, "", "1:current 2:previous"},
 		{activate(2), errcode.OK, "", "2:current 1:previous"},
-		{cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{ID: key(1).ID, Seed: keySeed(5)}}, errcode.TopicExists, cluster.ConflictExists, "2:current 1:previous"},
-		{cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{ID: "k", Seed: []byte("short")}}, errcode.Internal, "", "2:current 1:previous"},
-		{cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{Seed: keySeed(5)}}, errcode.Internal, "", "2:current 1:previous"},
+		{
+			cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{ID: key(1).ID, Seed: keySeed(5)}},
+			errcode.TopicExists, cluster.ConflictExists, "2:current 1:previous",
+		},
+		{
+			cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{ID: "k", Seed: []byte("short")}},
+			errcode.Internal, "", "2:current 1:previous",
+		},
+		{
+			cluster.PutSigningKey{Tenant: "t", Key: cluster.NewSigningKey{Seed: keySeed(5)}},
+			errcode.Internal, "",
+			"2:current 1:previous",
+		},
 		{cluster.PutSigningKey{Tenant: "u", Key: key(5)}, errcode.ResourceNotFound, "", "2:current 1:previous"},
 		{cluster.ActivateSigningKey{Tenant: "u", ID: key(1).ID}, errcode.ResourceNotFound, "", "2:current 1:previous"},
 	} {
@@ -64,7 +74,8 @@ func TestSigningKeyRotation(t *testing.T) {
 		}
 	}
 	current, ok := s.image.Tenant("t").CurrentKey()
-	if want := ed25519.NewKeyFromSeed(keySeed(2)).Public().(ed25519.PublicKey); !ok || !want.Equal(ed25519.PublicKey(current.Public)) {
+	if want := ed25519.NewKeyFromSeed(keySeed(2)).Public().(ed25519.PublicKey); !ok ||
+		!want.Equal(ed25519.PublicKey(current.Public)) {
 		t.Errorf("current key %v, %t", current, ok)
 	}
 	back, err := DecodeSnapshot(EncodeSnapshot(s.image), nil)
@@ -90,7 +101,8 @@ func TestActivateFirstKey(t *testing.T) {
 	if _, ok := s.image.Tenant("default").CurrentKey(); ok {
 		t.Error("staged key became current without activation")
 	}
-	if res := s.applyNext(cluster.ActivateSigningKey{Tenant: "default", ID: k.ID}); res.Err != nil || formatKeys(s.image, "default") != "0:current" {
+	if res := s.applyNext(cluster.ActivateSigningKey{Tenant: "default", ID: k.ID}); res.Err != nil ||
+		formatKeys(s.image, "default") != "0:current" {
 		t.Errorf("%v: %s", res.Err, formatKeys(s.image, "default"))
 	}
 }

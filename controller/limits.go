@@ -15,7 +15,8 @@ func checkDisplayName(name string) error {
 // checkNamespaceLimit returns an error if the cluster cannot hold another namespace.
 func checkNamespaceLimit(m *cluster.Image) error {
 	if n := m.NamespaceCount(); n >= cluster.MaxNamespaces {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d namespaces: delete one first", n)
+		return errcode.Newf(errcode.PolicyViolation,
+			"the cluster has reached its limit of %d namespaces: delete one first", n)
 	}
 	return nil
 }
@@ -23,7 +24,8 @@ func checkNamespaceLimit(m *cluster.Image) error {
 // checkTopicLimit returns an error if the cluster cannot hold another topic.
 func checkTopicLimit(m *cluster.Image) error {
 	if n := m.TopicCount(); n >= cluster.MaxTopics {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d streams: delete one first", n)
+		return errcode.Newf(errcode.PolicyViolation,
+			"the cluster has reached its limit of %d streams: delete one first", n)
 	}
 	return nil
 }
@@ -33,7 +35,9 @@ func checkTopicLimit(m *cluster.Image) error {
 func checkOverrideBytes(m *cluster.Image, existing, next map[string]string) error {
 	total := m.OverrideBytes() - cluster.OverrideBytes(existing) + cluster.OverrideBytes(next)
 	if total > cluster.MaxOverrideBytes && total > m.OverrideBytes() {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster's topic configs would use %d bytes, exceeding its limit of %d", total, cluster.MaxOverrideBytes)
+		return errcode.Newf(errcode.PolicyViolation,
+			"the cluster's topic configs would use %d bytes, exceeding its limit of %d",
+			total, cluster.MaxOverrideBytes)
 	}
 	return nil
 }

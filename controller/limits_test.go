@@ -45,14 +45,20 @@ func TestClusterLimits(t *testing.T) {
 				}
 			},
 			cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(1, "more")}},
-			cluster.DeleteTopics{Topics: []cluster.TopicRef{{Tenant: "default", Namespace: "default", Name: "s000100"}}},
+			cluster.DeleteTopics{
+				Topics: []cluster.TopicRef{{Tenant: "default", Namespace: "default", Name: "s000100"}},
+			},
 		},
 		{
 			"configurations", func(b *cluster.Builder) {
 				b.PutNamespace(cluster.Namespace{Tenant: "default", Name: "big"})
 				addTopicWithLargeConfig(b, "default", strings.Repeat("x", cluster.MaxOverrideBytes/1024-4))
 			},
-			cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(1, "more", func(n *cluster.NewStream) { n.Retention.Ms = 1000 })}},
+			cluster.CreateStreams{
+				Streams: []cluster.NewStream{
+					newTestStream(1, "more", func(n *cluster.NewStream) { n.Retention.Ms = 1000 }),
+				},
+			},
 			cluster.DeleteNamespace{Tenant: "default", Name: "big"},
 		},
 	}
@@ -85,7 +91,8 @@ func TestRejectedTopicCreatesNoNamespace(t *testing.T) {
 	n := newTestTopic(1, "more")
 	n.Namespace, n.CreateNamespace, n.Overrides = "new", true, map[string]string{"retention.ms": "1"}
 	item := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{n}}).Items[0]
-	if errcode.Of(item.Err) != errcode.PolicyViolation || item.Topic != nil || s.image.Namespace("default", "new") != nil {
+	if errcode.Of(item.Err) != errcode.PolicyViolation || item.Topic != nil ||
+		s.image.Namespace("default", "new") != nil {
 		t.Errorf("%+v, namespace %v", item, s.image.Namespace("default", "new"))
 	}
 }
@@ -93,7 +100,10 @@ func TestRejectedTopicCreatesNoNamespace(t *testing.T) {
 // addTopicWithLargeConfig adds a topic with 1024 overrides, each with a 4-byte name and text as its value. It
 // bypasses PutTopic, which would reject them.
 func addTopicWithLargeConfig(b *cluster.Builder, tenant, text string) {
-	t := &cluster.Topic{ID: topicID(99), Tenant: tenant, Namespace: "big", Name: "big", Config: b.Current().Defaults(), Overrides: map[string]string{}}
+	t := &cluster.Topic{
+		ID: topicID(99), Tenant: tenant, Namespace: "big", Name: "big",
+		Config: b.Current().Defaults(), Overrides: map[string]string{},
+	}
 	for i := range 1024 {
 		t.Overrides[fmt.Sprintf("%04d", i)] = text
 	}

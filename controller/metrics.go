@@ -19,13 +19,16 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	f := promauto.With(reg)
 	return &metrics{
 		applied: f.NewCounter(prometheus.CounterOpts{
-			Name: "felix_controller_commands_applied_total", Help: "Metadata commands applied by this node since startup, including replayed commands.",
+			Name: "felix_controller_commands_applied_total",
+			Help: "Metadata commands applied by this node since startup, including replayed commands.",
 		}),
 		proposalErrors: f.NewCounter(prometheus.CounterOpts{
-			Name: "felix_controller_proposals_failed_total", Help: "Metadata proposals from this node that failed or whose outcome is unknown.",
+			Name: "felix_controller_proposals_failed_total",
+			Help: "Metadata proposals from this node that failed or whose outcome is unknown.",
 		}),
 		version: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_controller_metadata_version", Help: "Log position of the last metadata command applied by this node.",
+			Name: "felix_controller_metadata_version",
+			Help: "Log position of the last metadata command applied by this node.",
 		}),
 		topics: f.NewGauge(prometheus.GaugeOpts{
 			Name: "felix_controller_topics", Help: "Number of topics in the cluster.",

@@ -15,9 +15,11 @@ import (
 func checkPartitionLimits(m *cluster.Image, existing, added int) error {
 	switch {
 	case existing+added > cluster.MaxPartitionsPerTopic:
-		return errcode.Newf(errcode.InvalidPartitions, "%d partitions requested; the limit per topic is %d", existing+added, cluster.MaxPartitionsPerTopic)
+		return errcode.Newf(errcode.InvalidPartitions, "%d partitions requested; the limit per topic is %d",
+			existing+added, cluster.MaxPartitionsPerTopic)
 	case m.PartitionCount()+added > cluster.MaxPartitions:
-		return errcode.Newf(errcode.PolicyViolation, "too many partitions: the cluster has %d and its limit is %d", m.PartitionCount(), cluster.MaxPartitions)
+		return errcode.Newf(errcode.PolicyViolation, "too many partitions: the cluster has %d and its limit is %d",
+			m.PartitionCount(), cluster.MaxPartitions)
 	}
 	return nil
 }
@@ -26,9 +28,11 @@ func checkPartitionLimits(m *cluster.Image, existing, added int) error {
 func (s *state) placeTopic(m *cluster.Image, n *cluster.NewTopic) ([]cluster.Partition, error) {
 	switch {
 	case n.Partitions <= 0:
-		return nil, errcode.Newf(errcode.InvalidPartitions, "number of partitions must be positive, got %d", n.Partitions)
+		return nil, errcode.Newf(errcode.InvalidPartitions, "number of partitions must be positive, got %d",
+			n.Partitions)
 	case n.ReplicationFactor <= 0:
-		return nil, errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be positive, got %d", n.ReplicationFactor)
+		return nil, errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be positive, got %d",
+			n.ReplicationFactor)
 	}
 	if err := checkPartitionLimits(m, 0, int(n.Partitions)); err != nil {
 		return nil, err
@@ -115,7 +119,8 @@ func (s *state) assignManually(m *cluster.Image, assignment [][]ids.BrokerID, fa
 		case len(set) == 0:
 			return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d has an empty list of replicas", i)
 		case len(set) != factor:
-			return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d has %d replicas, others have %d", i, len(set), factor)
+			return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d has %d replicas, others have %d",
+				i, len(set), factor)
 		case len(set) > math.MaxInt16:
 			return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d has too many replicas", i)
 		}
@@ -125,7 +130,8 @@ func (s *state) assignManually(m *cluster.Image, assignment [][]ids.BrokerID, fa
 			case slices.Contains(set[:j], b):
 				return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d lists broker %d twice", i, b)
 			case !ok || !n.Live:
-				return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "partition %d lists broker %d, which is not live", i, b)
+				return nil, errcode.Newf(errcode.InvalidReplicaAssignment,
+					"partition %d lists broker %d, which is not live", i, b)
 			}
 		}
 		out[i] = cluster.Partition{Leader: set[0], Replicas: s.sets.intern(set)}

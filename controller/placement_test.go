@@ -4,15 +4,17 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/google/go-cmp/cmp"
 )
 
 func TestPausePlacement(t *testing.T) {
 	s := newTestState(t)
 	for _, c := range []struct{ paused, unchanged bool }{{false, true}, {true, false}, {true, true}, {false, false}} {
-		if res := s.applyNext(cluster.PausePlacement{Paused: c.paused}); res.Err != nil || res.Unchanged != c.unchanged || s.image.PlacementPaused() != c.paused {
+		if res := s.applyNext(cluster.PausePlacement{Paused: c.paused}); res.Err != nil ||
+			res.Unchanged != c.unchanged || s.image.PlacementPaused() != c.paused {
 			t.Errorf("%+v: %+v", c, res)
 		}
 	}
@@ -30,7 +32,8 @@ func TestPlacementIsEvenAndStable(t *testing.T) {
 	leads := map[ids.BrokerID]int{}
 	for i, p := range parts {
 		leads[p.Leader]++
-		if p.Leader != p.Replicas[0] || len(p.Replicas) != 3 || p.Replicas[0] == p.Replicas[1] || p.Replicas[1] == p.Replicas[2] || p.Replicas[0] == p.Replicas[2] {
+		if p.Leader != p.Replicas[0] || len(p.Replicas) != 3 || p.Replicas[0] == p.Replicas[1] ||
+			p.Replicas[1] == p.Replicas[2] || p.Replicas[0] == p.Replicas[2] {
 			t.Fatalf("partition %d is %+v", i, p)
 		}
 	}

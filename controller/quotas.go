@@ -35,10 +35,12 @@ func setClientQuota(b *cluster.Builder, c *cluster.QuotaChange) error {
 		next.SetRate(r.Rate, r.Value)
 	}
 	if old == nil && next.Producer|next.Consumer != 0 && len(existing.List()) >= cluster.MaxClientQuotas {
-		return errcode.Newf(errcode.PolicyViolation, "the tenant has reached its limit of %d client quotas", cluster.MaxClientQuotas)
+		return errcode.Newf(errcode.PolicyViolation, "the tenant has reached its limit of %d client quotas",
+			cluster.MaxClientQuotas)
 	}
 	if old == nil && next.Producer|next.Consumer != 0 && m.QuotaCount() >= cluster.MaxQuotas {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d client quotas", cluster.MaxQuotas)
+		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d client quotas",
+			cluster.MaxQuotas)
 	}
 	b.PutQuota(next)
 	return nil
@@ -53,9 +55,11 @@ func checkQuotaEntity(e *cluster.QuotaEntity) error {
 		case n.Kind > cluster.QuotaNamed || n.Kind != cluster.QuotaNamed && n.Name != "":
 			return errcode.Newf(errcode.Internal, "invalid quota name of kind %d", n.Kind) // a bug in the proposer
 		case n.Kind == cluster.QuotaNamed && n.Name == "":
-			return errcode.Newf(errcode.InvalidRequest, "quota user or client ID must not be empty; use null for the default")
+			return errcode.Newf(errcode.InvalidRequest,
+				"quota user or client ID must not be empty; use null for the default")
 		case len(n.Name) > cluster.MaxQuotaNameLength:
-			return errcode.Newf(errcode.InvalidRequest, "quota user or client ID exceeds %d bytes", cluster.MaxQuotaNameLength)
+			return errcode.Newf(errcode.InvalidRequest, "quota user or client ID exceeds %d bytes",
+				cluster.MaxQuotaNameLength)
 		}
 	}
 	return nil

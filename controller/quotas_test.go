@@ -10,7 +10,10 @@ import (
 )
 
 func userQuotaChange(tenant, user string, rates ...cluster.RateChange) cluster.QuotaChange {
-	return cluster.QuotaChange{Entity: cluster.QuotaEntity{Tenant: tenant, User: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: user}}, Rates: rates}
+	return cluster.QuotaChange{
+		Entity: cluster.QuotaEntity{Tenant: tenant, User: cluster.QuotaName{Kind: cluster.QuotaNamed, Name: user}},
+		Rates:  rates,
+	}
 }
 
 func TestSetClientQuotas(t *testing.T) {
@@ -27,16 +30,32 @@ func TestSetClientQuotas(t *testing.T) {
 		{"another_rate", userQuotaChange("default", "u", consumed(6)), errcode.OK, "u:5/6"},
 		{"another_user", userQuotaChange("default", "a", consumed(7)), errcode.OK, "a:0/7 u:5/6"},
 		{"remove_one_rate", userQuotaChange("default", "u", produced(0)), errcode.OK, "a:0/7 u:0/6"},
-		{"all_or_nothing", userQuotaChange("default", "u", produced(9), consumed(-1)), errcode.InvalidRequest, "a:0/7 u:0/6"},
+		{
+			"all_or_nothing", userQuotaChange("default", "u", produced(9), consumed(-1)), errcode.InvalidRequest,
+			"a:0/7 u:0/6",
+		},
 		{"no_rates", userQuotaChange("default", "new"), errcode.OK, "a:0/7 u:0/6"},
 		{"remove_missing", userQuotaChange("default", "new", produced(0)), errcode.OK, "a:0/7 u:0/6"},
-		{"duplicate_rate", userQuotaChange("default", "u", produced(1), produced(2), consumed(0)), errcode.OK, "a:0/7 u:2/0"},
+		{
+			"duplicate_rate", userQuotaChange("default", "u", produced(1), produced(2), consumed(0)), errcode.OK,
+			"a:0/7 u:2/0",
+		},
 		{"remove", userQuotaChange("default", "u", produced(0)), errcode.OK, "a:0/7"},
 		{"no_tenant", userQuotaChange("nobody", "u", produced(1)), errcode.PolicyViolation, "a:0/7"},
 		{"empty_name", userQuotaChange("default", "", produced(1)), errcode.InvalidRequest, "a:0/7"},
-		{"long_name", userQuotaChange("default", strings.Repeat("x", 1025), produced(1)), errcode.InvalidRequest, "a:0/7"},
-		{"empty_entity", cluster.QuotaChange{Entity: cluster.QuotaEntity{Tenant: "default"}, Rates: []cluster.RateChange{produced(1)}}, errcode.InvalidRequest, "a:0/7"},
-		{"unknown_rate", userQuotaChange("default", "u", cluster.RateChange{Rate: 3, Value: 1}), errcode.Internal, "a:0/7"},
+		{
+			"long_name", userQuotaChange("default", strings.Repeat("x", 1025), produced(1)), errcode.InvalidRequest,
+			"a:0/7",
+		},
+		{
+			"empty_entity", cluster.QuotaChange{
+				Entity: cluster.QuotaEntity{Tenant: "default"}, Rates: []cluster.RateChange{produced(1)},
+			}, errcode.InvalidRequest, "a:0/7",
+		},
+		{
+			"unknown_rate", userQuotaChange("default", "u", cluster.RateChange{Rate: 3, Value: 1}), errcode.Internal,
+			"a:0/7",
+		},
 	}
 	for _, step := range steps {
 		t.Run(step.name, func(t *testing.T) {
@@ -60,7 +79,8 @@ func TestClientQuotaLimit(t *testing.T) {
 	s := newTestState(t)
 	var all []cluster.QuotaChange
 	for i := range cluster.MaxClientQuotas + 1 {
-		all = append(all, userQuotaChange("default", fmt.Sprint("u", i), cluster.RateChange{Rate: cluster.ProducerByteRate, Value: 1}))
+		all = append(all, userQuotaChange("default",
+			fmt.Sprint("u", i), cluster.RateChange{Rate: cluster.ProducerByteRate, Value: 1}))
 	}
 	items := s.applyNext(cluster.SetClientQuotas{Changes: all}).Items
 	for i, item := range items {
@@ -74,7 +94,8 @@ func TestClientQuotaLimit(t *testing.T) {
 	}
 	res := s.applyNext(cluster.SetClientQuotas{Changes: []cluster.QuotaChange{
 		userQuotaChange("default", "u1", cluster.RateChange{Rate: cluster.ProducerByteRate, Value: 2}),
-		userQuotaChange("default", "u2", cluster.RateChange{Rate: cluster.ProducerByteRate}), all[cluster.MaxClientQuotas],
+		userQuotaChange("default", "u2", cluster.RateChange{Rate: cluster.ProducerByteRate}),
+		all[cluster.MaxClientQuotas],
 	}})
 	for i, item := range res.Items {
 		if item.Err != nil {

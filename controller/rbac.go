@@ -23,7 +23,8 @@ func putPolicy(b *cluster.Builder, p cluster.Policy) cluster.Result {
 		return cluster.Result{Unchanged: true}
 	}
 	if count(m.PoliciesAfter(cluster.Policy{Tenant: p.Tenant})) >= cluster.MaxPolicies {
-		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d policies", p.Tenant, cluster.MaxPolicies)
+		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d policies",
+			p.Tenant, cluster.MaxPolicies)
 	}
 	if err := checkRuleBytes(m, p.Bytes()); err != nil {
 		return cluster.Result{Err: err}
@@ -52,7 +53,8 @@ func putGrouping(b *cluster.Builder, g cluster.Grouping) cluster.Result {
 		return cluster.Result{Unchanged: true}
 	}
 	if count(m.GroupingsAfter(cluster.Grouping{Tenant: g.Tenant})) >= cluster.MaxGroupings {
-		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d groupings", g.Tenant, cluster.MaxGroupings)
+		return errorResult(errcode.PolicyViolation, "tenant %s has reached its limit of %d groupings",
+			g.Tenant, cluster.MaxGroupings)
 	}
 	if err := checkRuleBytes(m, g.Bytes()); err != nil {
 		return cluster.Result{Err: err}
@@ -72,7 +74,8 @@ func deleteGrouping(b *cluster.Builder, g cluster.Grouping) error {
 // checkRuleBytes checks that a new rule fits within cluster.MaxRuleBytes.
 func checkRuleBytes(m *cluster.Image, more int) error {
 	if m.RuleBytes()+more > cluster.MaxRuleBytes {
-		return errcode.Newf(errcode.PolicyViolation, "the cluster's access rules use %d bytes and have reached their size limit", m.RuleBytes())
+		return errcode.Newf(errcode.PolicyViolation,
+			"the cluster's access rules use %d bytes and have reached their size limit", m.RuleBytes())
 	}
 	return nil
 }
@@ -119,7 +122,8 @@ func checkSubject(desc, name string) error {
 	case name == "":
 		return errcode.Newf(errcode.InvalidRequest, "%s is empty", desc)
 	case len(name) > cluster.MaxSubjectLength:
-		return errcode.Newf(errcode.InvalidRequest, "%s has %d bytes, at most %d are allowed", desc, len(name), cluster.MaxSubjectLength)
+		return errcode.Newf(errcode.InvalidRequest, "%s has %d bytes, at most %d are allowed",
+			desc, len(name), cluster.MaxSubjectLength)
 	case !utf8.ValidString(name):
 		return errcode.Newf(errcode.InvalidRequest, "%s is not UTF-8", desc)
 	}

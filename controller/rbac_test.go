@@ -6,9 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/google/go-cmp/cmp"
 )
 
 func TestPutAndDeleteAccessRules(t *testing.T) {
@@ -18,7 +19,8 @@ func TestPutAndDeleteAccessRules(t *testing.T) {
 	}
 	good := policy("role:r", "stream:default/n/*", "stream.publish")
 	for _, p := range []cluster.Policy{
-		good, policy("role:a", "tenant:default", "tenant.manage"), policy("role:r", "stream:default/a/*", "stream.publish"), policy("p:o", "cluster:*", "node.view"),
+		good, policy("role:a", "tenant:default", "tenant.manage"),
+		policy("role:r", "stream:default/a/*", "stream.publish"), policy("p:o", "cluster:*", "node.view"),
 		policy("group:https://idp#a b", "cache:default/n/c/k*", "cache.read"),
 	} {
 		if res := s.applyNext(cluster.PutPolicy{Policy: p}); res.Err != nil || res.Unchanged {
@@ -29,10 +31,14 @@ func TestPutAndDeleteAccessRules(t *testing.T) {
 		t.Errorf("repeated PutPolicy: %+v", res)
 	}
 	for _, p := range []cluster.Policy{
-		policy("", "tenant:default", "rbac.view"), policy("a\n", "tenant:default", "rbac.view"), policy("a\xff", "tenant:default", "rbac.view"),
-		policy(strings.Repeat("s", 1025), "tenant:default", "rbac.view"), policy("a", "tenant:other", "rbac.view"), policy("a", "tenant:*", "rbac.view"),
-		policy("a", "stream:*", "stream.publish"), policy("a", "node:*", "node.manage"), policy("a", "cluster:nodes", "node.view"), policy("a", "tenant:default", "no.such"),
-		policy("a", "cache:default/n/c/k", "cache.manage"), policy("a", "", ""), policy("a", "stream:default/n/"+strings.Repeat("s", 1024), "stream.publish"),
+		policy("", "tenant:default", "rbac.view"), policy("a\n", "tenant:default", "rbac.view"),
+		policy("a\xff", "tenant:default", "rbac.view"),
+		policy(strings.Repeat("s", 1025), "tenant:default", "rbac.view"), policy("a", "tenant:other", "rbac.view"),
+		policy("a", "tenant:*", "rbac.view"),
+		policy("a", "stream:*", "stream.publish"), policy("a", "node:*", "node.manage"),
+		policy("a", "cluster:nodes", "node.view"), policy("a", "tenant:default", "no.such"),
+		policy("a", "cache:default/n/c/k", "cache.manage"), policy("a", "", ""),
+		policy("a", "stream:default/n/"+strings.Repeat("s", 1024), "stream.publish"),
 	} {
 		if res := s.applyNext(cluster.PutPolicy{Policy: p}); errcode.Of(res.Err) != errcode.InvalidRequest {
 			t.Errorf("%.80v: %v", p, res.Err)
@@ -53,14 +59,18 @@ func TestPutAndDeleteAccessRules(t *testing.T) {
 	if err := s.applyNext(cluster.DeletePolicy{Policy: policy("role:r", "stream:default/n/*", "stream.subscribe")}).Err; errcode.Of(err) != errcode.ResourceNotFound {
 		t.Errorf("delete of a missing rule: %v", err)
 	}
-	if err := s.applyNext(cluster.DeletePolicy{Policy: good}).Err; err != nil || s.image.HasPolicy(good) || s.image.PolicyCount() != 4 {
+	if err := s.applyNext(cluster.DeletePolicy{Policy: good}).Err; err != nil || s.image.HasPolicy(good) ||
+		s.image.PolicyCount() != 4 {
 		t.Errorf("deleted: %v, %d left", err, s.image.PolicyCount())
 	}
 
 	pair := func(user, role string) cluster.Grouping {
 		return cluster.Grouping{Tenant: "default", User: user, Role: role}
 	}
-	for _, g := range []cluster.Grouping{pair("p:a", "role:r"), pair("role:r", "role:s"), pair("role:s", "role:r"), pair("group:g", "role:t"), pair("p:b", "role:u")} {
+	for _, g := range []cluster.Grouping{
+		pair("p:a", "role:r"), pair("role:r", "role:s"), pair("role:s", "role:r"), pair("group:g", "role:t"),
+		pair("p:b", "role:u"),
+	} {
 		if res := s.applyNext(cluster.PutGrouping{Grouping: g}); res.Err != nil || res.Unchanged {
 			t.Errorf("%+v: %+v", g, res)
 		}
@@ -68,7 +78,9 @@ func TestPutAndDeleteAccessRules(t *testing.T) {
 	if got := s.image.SubjectsOf("default", "p:a", "group:g"); !cmp.Equal(got, []string{"p:a", "group:g", "role:r", "role:t", "role:s"}) {
 		t.Errorf("subjects %q", got)
 	}
-	for _, g := range []cluster.Grouping{pair("", "r"), pair("u", ""), pair("u\x00", "r"), pair("u", strings.Repeat("r", 1025)), pair("r", "r")} {
+	for _, g := range []cluster.Grouping{
+		pair("", "r"), pair("u", ""), pair("u\x00", "r"), pair("u", strings.Repeat("r", 1025)), pair("r", "r"),
+	} {
 		if res := s.applyNext(cluster.PutGrouping{Grouping: g}); errcode.Of(res.Err) != errcode.InvalidRequest {
 			t.Errorf("%.80v: %v", g, res.Err)
 		}
@@ -76,12 +88,14 @@ func TestPutAndDeleteAccessRules(t *testing.T) {
 	if err := s.applyNext(cluster.DeleteGrouping{Grouping: pair("p:a", "role:none")}).Err; errcode.Of(err) != errcode.ResourceNotFound {
 		t.Errorf("delete of a missing rule: %v", err)
 	}
-	if err := s.applyNext(cluster.DeleteGrouping{Grouping: pair("p:a", "role:r")}).Err; err != nil || s.image.GroupingCount() != 4 {
+	if err := s.applyNext(cluster.DeleteGrouping{Grouping: pair("p:a", "role:r")}).Err; err != nil ||
+		s.image.GroupingCount() != 4 {
 		t.Errorf("deleted: %v", err)
 	}
 	s.applyNext(cluster.DeleteTenant{Name: "default"})
 	if s.image.PolicyCount() != 0 || s.image.GroupingCount() != 0 || s.image.RuleBytes() != 0 {
-		t.Errorf("%d policies, %d groupings, %d bytes outlived the tenant", s.image.PolicyCount(), s.image.GroupingCount(), s.image.RuleBytes())
+		t.Errorf("%d policies, %d groupings, %d bytes outlived the tenant",
+			s.image.PolicyCount(), s.image.GroupingCount(), s.image.RuleBytes())
 	}
 }
 
@@ -89,7 +103,9 @@ func TestPerTenantRuleLimits(t *testing.T) {
 	s := newTestState(t)
 	b := cluster.NewBuilder(s.image)
 	for i := range cluster.MaxPolicies {
-		b.PutPolicy(cluster.Policy{Tenant: "default", Subject: fmt.Sprint("s", i), Object: "tenant:default", Action: "rbac.view"})
+		b.PutPolicy(cluster.Policy{
+			Tenant: "default", Subject: fmt.Sprint("s", i), Object: "tenant:default", Action: "rbac.view",
+		})
 		b.PutGrouping(cluster.Grouping{Tenant: "default", User: fmt.Sprint("s", i), Role: "r"})
 	}
 	s.image = b.Build(s.image.Version() + 1)

@@ -90,7 +90,8 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 	r.b = r.b[len(snapshotMagic):]
 	format := r.byte()
 	if format < noQuotasVersion || format > snapshotVersion {
-		return nil, fmt.Errorf("unsupported metadata snapshot version %d; this server supports %d to %d", format, noQuotasVersion, snapshotVersion)
+		return nil, fmt.Errorf("unsupported metadata snapshot version %d; this server supports %d to %d",
+			format, noQuotasVersion, snapshotVersion)
 	}
 	build := cluster.NewBuilder(cluster.NewImage(defaults))
 	version := r.uint()
@@ -211,7 +212,8 @@ func (w *writer) topic(t *cluster.Topic, sets *replicaSetTable) {
 	w.text(t.Tenant)
 	w.text(t.Namespace)
 	w.text(t.Name)
-	w.byte(flagIf(t.Durable, flagDurable) | flagIf(t.MadeByKafka, flagCreatedByKafka) | flagIf(t.Internal, flagInternal))
+	w.byte(flagIf(t.Durable, flagDurable) | flagIf(t.MadeByKafka, flagCreatedByKafka) | flagIf(t.Internal,
+		flagInternal))
 	w.byte(byte(t.Consistency))
 	w.byte(byte(t.Kind))
 	w.byte(byte(t.Delivery))

@@ -42,8 +42,10 @@ func TestUpgradeSnapshotV1(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.ClusterID() != "c" || len(m.Nodes()) != 2 || m.Topic("default", "default", "old") == nil || m.QuotaCount() != 0 {
-		t.Errorf("cluster %q, %d nodes, %d topics, %d quotas", m.ClusterID(), len(m.Nodes()), m.TopicCount(), m.QuotaCount())
+	if m.ClusterID() != "c" || len(m.Nodes()) != 2 || m.Topic("default", "default", "old") == nil ||
+		m.QuotaCount() != 0 {
+		t.Errorf("cluster %q, %d nodes, %d topics, %d quotas",
+			m.ClusterID(), len(m.Nodes()), m.TopicCount(), m.QuotaCount())
 	}
 	again, err := DecodeSnapshot(EncodeSnapshot(m), nil)
 	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(m)) {
@@ -88,10 +90,13 @@ func TestUpgradeSnapshotV2(t *testing.T) {
 		t.Fatal(err)
 	}
 	topic := m.Topic("default", "n", "old")
-	if m.ClusterID() != "c" || len(m.Nodes()) != 2 || topic == nil || m.QuotaCount() != 1 || m.Namespace("default", "n") == nil {
-		t.Fatalf("cluster %q, %d nodes, %d topics, %d quotas", m.ClusterID(), len(m.Nodes()), m.TopicCount(), m.QuotaCount())
+	if m.ClusterID() != "c" || len(m.Nodes()) != 2 || topic == nil || m.QuotaCount() != 1 ||
+		m.Namespace("default", "n") == nil {
+		t.Fatalf("cluster %q, %d nodes, %d topics, %d quotas",
+			m.ClusterID(), len(m.Nodes()), m.TopicCount(), m.QuotaCount())
 	}
-	if topic.Kind != cluster.KindStream || topic.Delivery != cluster.AtLeastOnce || topic.Routing != cluster.RoutingModulo || topic.Region != "" || topic.Config.RetentionMs != 7000 {
+	if topic.Kind != cluster.KindStream || topic.Delivery != cluster.AtLeastOnce ||
+		topic.Routing != cluster.RoutingModulo || topic.Region != "" || topic.Config.RetentionMs != 7000 {
 		t.Errorf("topic %+v", topic)
 	}
 	s := newState(m)
@@ -99,7 +104,8 @@ func TestUpgradeSnapshotV2(t *testing.T) {
 		t.Error(res.Err)
 	}
 	again, err := DecodeSnapshot(EncodeSnapshot(s.image), nil)
-	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(s.image)) || len(again.Tenant("default").Keys) != 1 {
+	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(s.image)) ||
+		len(again.Tenant("default").Keys) != 1 {
 		t.Errorf("snapshot round trip changed the image: %v", err)
 	}
 }
@@ -115,7 +121,8 @@ func TestUpgradeSnapshotV3AddsIncarnations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.TenantsDeleted() != 0 || !m.HasTenant("t", 0) || len(m.Tenant("t").Keys) != 2 || m.Topic("t", "n", "full") == nil {
+	if m.TenantsDeleted() != 0 || !m.HasTenant("t", 0) || len(m.Tenant("t").Keys) != 2 ||
+		m.Topic("t", "n", "full") == nil {
 		t.Fatalf("last tenant deletion %d, tenant %+v, %d topics", m.TenantsDeleted(), m.Tenant("t"), m.TopicCount())
 	}
 	s := newState(m)
@@ -128,7 +135,8 @@ func TestUpgradeSnapshotV3AddsIncarnations(t *testing.T) {
 	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(s.image)) {
 		t.Fatalf("snapshot round trip changed the image: %v", err)
 	}
-	if want := s.image.TenantsDeleted(); want == 0 || again.TenantsDeleted() != want || again.HasTenant("t", 0) || !again.HasTenant("t", want) || !again.HasTenant("default", 0) {
+	if want := s.image.TenantsDeleted(); want == 0 || again.TenantsDeleted() != want || again.HasTenant("t", 0) ||
+		!again.HasTenant("t", want) || !again.HasTenant("default", 0) {
 		t.Errorf("last tenant deletion %d, tenant %+v", again.TenantsDeleted(), again.Tenant("t"))
 	}
 }
@@ -143,7 +151,8 @@ func TestUpgradeSnapshotV3AddsCaches(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.ClusterID() != "c" || m.Topic("t", "n", "full") == nil || len(m.Tenant("t").Keys) != 2 || m.CacheCount() != 0 || m.PolicyCount() != 0 || m.PlacementPaused() {
+	if m.ClusterID() != "c" || m.Topic("t", "n", "full") == nil || len(m.Tenant("t").Keys) != 2 ||
+		m.CacheCount() != 0 || m.PolicyCount() != 0 || m.PlacementPaused() {
 		t.Fatalf("cluster %q, %d topics, %d caches", m.ClusterID(), m.TopicCount(), m.CacheCount())
 	}
 	s := newState(m)
@@ -151,7 +160,8 @@ func TestUpgradeSnapshotV3AddsCaches(t *testing.T) {
 		s.applyNext(cmd)
 	}
 	again, err := DecodeSnapshot(EncodeSnapshot(s.image), nil)
-	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(s.image)) || again.CacheCount() != 2 || again.PolicyCount() != 2 || !again.PlacementPaused() {
+	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(s.image)) || again.CacheCount() != 2 ||
+		again.PolicyCount() != 2 || !again.PlacementPaused() {
 		t.Errorf("snapshot round trip changed the image: %v", err)
 	}
 }

@@ -177,7 +177,10 @@ func applyCreateTenant(b *cluster.Builder, c cluster.CreateTenant) cluster.Resul
 	}
 	if t := b.Current().Tenant(c.Name); t != nil {
 		if t.DisplayName != c.DisplayName {
-			return cluster.Result{Err: cluster.Conflictf(cluster.ConflictExists, "tenant %s already exists with a different display name", c.Name)}
+			return cluster.Result{
+				Err: cluster.Conflictf(cluster.ConflictExists, "tenant %s already exists with a different display name",
+					c.Name),
+			}
 		}
 		return cluster.Result{Unchanged: true}
 	}
@@ -185,7 +188,8 @@ func applyCreateTenant(b *cluster.Builder, c cluster.CreateTenant) cluster.Resul
 		return cluster.Result{Err: err}
 	}
 	if n := len(b.Current().Tenants()); n >= cluster.MaxTenants {
-		return errorResult(errcode.PolicyViolation, "the cluster has reached its limit of %d tenants: delete one first", n)
+		return errorResult(errcode.PolicyViolation,
+			"the cluster has reached its limit of %d tenants: delete one first", n)
 	}
 	t := cluster.Tenant{Name: c.Name, DisplayName: c.DisplayName, Incarnation: b.Current().TenantsDeleted()}
 	if !c.Key.IsZero() {
@@ -219,7 +223,8 @@ func applyAllocateProducerIDs(b *cluster.Builder, c cluster.AllocateProducerIDs)
 	first := b.Current().NextProducerID()
 	switch {
 	case c.Count < 1 || c.Count > maxProducerIDBlock:
-		return errorResult(errcode.InvalidRequest, "producer ID block size must be 1 to %d, got %d", maxProducerIDBlock, c.Count)
+		return errorResult(errcode.InvalidRequest, "producer ID block size must be 1 to %d, got %d",
+			maxProducerIDBlock, c.Count)
 	case first > endProducerIDs-int64(c.Count):
 		return errorResult(errcode.Internal, "producer IDs are exhausted")
 	}

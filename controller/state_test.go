@@ -6,10 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/google/go-cmp/cmp"
 )
 
 func topicID(n int) ids.TopicID {
@@ -69,7 +70,9 @@ func TestRegisterNode(t *testing.T) {
 	if res := s.applyNext(cluster.RegisterNode{ID: "c"}); res.Node.Broker != 3 {
 		t.Errorf("third node has broker ID %d, want 3", res.Node.Broker)
 	}
-	for _, bad := range []cluster.RegisterNode{{}, {ID: ids.NodeID(strings.Repeat("n", 129))}, {ID: "d", KafkaPort: 70000}} {
+	for _, bad := range []cluster.RegisterNode{
+		{}, {ID: ids.NodeID(strings.Repeat("n", 129))}, {ID: "d", KafkaPort: 70000},
+	} {
 		if res := s.applyNext(bad); errcode.Of(res.Err) != errcode.InvalidRequest {
 			t.Errorf("%+v: %v, want InvalidRequest", bad, res.Err)
 		}
@@ -101,7 +104,8 @@ func TestProducerIDBlocks(t *testing.T) {
 
 func TestTenantsAndBootstrap(t *testing.T) {
 	s := newTestState(t)
-	if res := s.applyNext(cluster.Bootstrap{ClusterID: "other", Tenant: "t", Namespace: "n"}); res.Err != nil || s.image.ClusterID() != "c" || s.image.Tenant("t") != nil {
+	if res := s.applyNext(cluster.Bootstrap{ClusterID: "other", Tenant: "t", Namespace: "n"}); res.Err != nil ||
+		s.image.ClusterID() != "c" || s.image.Tenant("t") != nil {
 		t.Errorf("a second bootstrap: %v, cluster %s", res.Err, s.image.ClusterID())
 	}
 	for _, c := range []struct {
@@ -127,7 +131,9 @@ func TestRecreatedTenantGetsNewIncarnation(t *testing.T) {
 	s := newTestState(t)
 	seen := map[uint64]bool{}
 	for i := range 4 {
-		for _, cmd := range []cluster.Command{cluster.CreateTenant{Name: "t"}, cluster.CreateTenant{Name: fmt.Sprint("other", i)}} {
+		for _, cmd := range []cluster.Command{
+			cluster.CreateTenant{Name: "t"}, cluster.CreateTenant{Name: fmt.Sprint("other", i)},
+		} {
 			if res := s.applyNext(cmd); res.Err != nil {
 				t.Fatal(res.Err)
 			}
@@ -141,7 +147,9 @@ func TestRecreatedTenantGetsNewIncarnation(t *testing.T) {
 		if !s.image.HasTenant("t", now) {
 			t.Error("repeating CreateTenant changed the incarnation")
 		}
-		if res := s.applyNext(cluster.PutSigningKey{Tenant: "t", Key: cluster.KeyFromSeed(keySeed(i))}); res.Err != nil || !s.image.HasTenant("t", now) {
+		if res := s.applyNext(cluster.PutSigningKey{Tenant: "t", Key: cluster.KeyFromSeed(keySeed(i))}); res.Err != nil ||
+
+			!s.image.HasTenant("t", now) {
 			t.Errorf("PutSigningKey failed or changed the incarnation: %v", res.Err)
 		}
 		if res := s.applyNext(cluster.DeleteTenant{Name: "t"}); res.Err != nil || s.image.HasTenant("t", now) {
@@ -166,7 +174,10 @@ func TestGuardedCommandRejectsStaleTenant(t *testing.T) {
 	}
 	propose(cluster.RegisterNode{ID: "n", KafkaHost: "h", KafkaPort: 1})
 	guarded := func(name string, dryRun bool) cluster.Guarded {
-		topics := []cluster.NewTopic{{ID: topicID(len(name)), Tenant: "t", Namespace: "n", Name: name, CreateNamespace: true, Partitions: 1, ReplicationFactor: 1}}
+		topics := []cluster.NewTopic{{
+			ID: topicID(len(name)), Tenant: "t", Namespace: "n",
+			Name: name, CreateNamespace: true, Partitions: 1, ReplicationFactor: 1,
+		}}
 		return cluster.Guarded{Tenant: "t", Command: cluster.CreateTopics{Topics: topics, ValidateOnly: dryRun}}
 	}
 	propose(cluster.CreateTenant{Name: "t"})
@@ -184,7 +195,8 @@ func TestGuardedCommandRejectsStaleTenant(t *testing.T) {
 			propose(cluster.CreateTenant{Name: "t"})
 		}
 		for _, dryRun := range []bool{true, false} {
-			if res := propose(guarded("late", dryRun)); errcode.Of(res.Err) != errcode.ResourceNotFound || res.Items != nil {
+			if res := propose(guarded("late", dryRun)); errcode.Of(res.Err) != errcode.ResourceNotFound ||
+				res.Items != nil {
 				t.Errorf("stale incarnation (tenant re-created: %v): %+v", again, res)
 			}
 		}
@@ -211,7 +223,9 @@ func BenchmarkLargeCluster(b *testing.B) {
 		for range n {
 			created++
 			cmd.Streams = append(cmd.Streams, cluster.NewStream{
-				TopicRef: cluster.TopicRef{ID: topicID(created), Tenant: tenant, Namespace: "n", Name: fmt.Sprintf("s%08d", created)}, Shards: 1, ReplicationFactor: 1,
+				TopicRef: cluster.TopicRef{
+					ID: topicID(created), Tenant: tenant, Namespace: "n", Name: fmt.Sprintf("s%08d", created),
+				}, Shards: 1, ReplicationFactor: 1,
 			})
 		}
 		for _, item := range s.applyNext(cmd).Items {

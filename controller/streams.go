@@ -11,7 +11,8 @@ import (
 // createStreams creates streams atomically. It returns b, or a new builder if it rolled back.
 func (s *state) createStreams(b *cluster.Builder, list []cluster.NewStream) (*cluster.Builder, cluster.Result) {
 	if n := len(list); n > cluster.MaxCreateStreams {
-		return b, errorResult(errcode.InvalidRequest, "request has %d streams; the limit is %d", n, cluster.MaxCreateStreams)
+		return b, errorResult(errcode.InvalidRequest, "request has %d streams; the limit is %d",
+			n, cluster.MaxCreateStreams)
 	}
 	items := make([]cluster.ItemResult, len(list))
 	for i := range list {
@@ -20,7 +21,8 @@ func (s *state) createStreams(b *cluster.Builder, list []cluster.NewStream) (*cl
 	return s.rollbackOnError(b, items)
 }
 
-var errNotAttempted = errcode.New(errcode.OperationNotAttempted, "controller: not created because another item in the request failed")
+var errNotAttempted = errcode.New(errcode.OperationNotAttempted,
+	"controller: not created because another item in the request failed")
 
 // createStream creates one stream. Like the control API, it checks values, then existence, then state.
 func (s *state) createStream(b *cluster.Builder, n *cluster.NewStream) cluster.ItemResult {
@@ -29,11 +31,16 @@ func (s *state) createStream(b *cluster.Builder, n *cluster.NewStream) cluster.I
 	}
 	m := b.Current()
 	if m.Namespace(n.Tenant, n.Namespace) == nil {
-		return cluster.ItemResult{Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace)}
+		return cluster.ItemResult{
+			Err: errcode.Newf(errcode.ResourceNotFound, "namespace %s does not exist", n.Namespace),
+		}
 	}
 	if t := m.Topic(n.Tenant, n.Namespace, n.Name); t != nil {
 		if !matchesRequest(t, n) {
-			return cluster.ItemResult{Err: cluster.Conflictf(cluster.ConflictExists, "stream %s already exists with a different configuration", t.FullName())}
+			return cluster.ItemResult{
+				Err: cluster.Conflictf(cluster.ConflictExists,
+					"stream %s already exists with a different configuration", t.FullName()),
+			}
 		}
 		return cluster.ItemResult{Topic: t, Unchanged: true}
 	}
@@ -84,13 +91,17 @@ func checkNewStream(n *cluster.NewStream) error {
 	}
 	switch {
 	case n.Shards < 1 || n.Shards > cluster.MaxStreamShards:
-		return errcode.Newf(errcode.InvalidPartitions, "shard count must be 1 to %d, got %d", cluster.MaxStreamShards, n.Shards)
+		return errcode.Newf(errcode.InvalidPartitions, "shard count must be 1 to %d, got %d",
+			cluster.MaxStreamShards, n.Shards)
 	case n.ReplicationFactor < 1 || n.ReplicationFactor > cluster.MaxStreamReplicas:
-		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d", cluster.MaxStreamReplicas, n.ReplicationFactor)
+		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d",
+			cluster.MaxStreamReplicas, n.ReplicationFactor)
 	case len(n.Region) > cluster.MaxNameLength:
 		return errcode.Newf(errcode.InvalidRequest, "region name exceeds %d bytes", cluster.MaxNameLength)
-	case n.Kind > cluster.KindQueue || n.Delivery > cluster.AtMostOnce || n.Routing > cluster.RoutingJumpHash || n.Consistency > cluster.ConsistencyQuorum:
-		return errcode.Newf(errcode.Internal, "stream %.64q has an invalid kind, delivery, routing or consistency", n.Name)
+	case n.Kind > cluster.KindQueue || n.Delivery > cluster.AtMostOnce || n.Routing > cluster.RoutingJumpHash ||
+		n.Consistency > cluster.ConsistencyQuorum:
+		return errcode.Newf(errcode.Internal, "stream %.64q has an invalid kind, delivery, routing or consistency",
+			n.Name)
 	}
 	return checkRetention(n.Retention)
 }
@@ -105,9 +116,11 @@ func checkRetention(r cluster.Retention) error {
 // matchesRequest reports whether the existing stream t has the settings in n. Routing is compared only if n specifies
 // it.
 func matchesRequest(t *cluster.Topic, n *cluster.NewStream) bool {
-	return !t.Internal && t.Kind == n.Kind && t.Delivery == n.Delivery && t.Durable == n.Durable && t.Region == n.Region &&
+	return !t.Internal && t.Kind == n.Kind && t.Delivery == n.Delivery && t.Durable == n.Durable &&
+		t.Region == n.Region &&
 		len(t.Partitions) == int(n.Shards) && t.ReplicationFactor() == int(n.ReplicationFactor) &&
-		t.Consistency == streamConsistency(n.Consistency) && t.Retention() == n.Retention && (n.AnyRouting || t.Routing == n.Routing)
+		t.Consistency == streamConsistency(n.Consistency) && t.Retention() == n.Retention &&
+		(n.AnyRouting || t.Routing == n.Routing)
 }
 
 func updateStream(b *cluster.Builder, c *cluster.UpdateStream) cluster.ItemResult {

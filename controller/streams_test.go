@@ -16,7 +16,8 @@ import (
 
 func newTestStream(n int, name string, change ...func(*cluster.NewStream)) cluster.NewStream {
 	s := cluster.NewStream{
-		TopicRef: cluster.TopicRef{ID: topicID(n), Tenant: "default", Namespace: "default", Name: name}, Shards: 2, ReplicationFactor: 1,
+		TopicRef: cluster.TopicRef{ID: topicID(n), Tenant: "default", Namespace: "default", Name: name}, Shards: 2,
+		ReplicationFactor: 1,
 	}
 	for _, f := range change {
 		f(&s)
@@ -46,29 +47,69 @@ func TestCreateStreamValidation(t *testing.T) {
 		{"bad_name", newTestStream(2, "a b"), errcode.InvalidTopic},
 		{"dot_dot", newTestStream(2, ".."), errcode.InvalidTopic},
 		{"long_name", newTestStream(2, strings.Repeat("x", 250)), errcode.InvalidTopic},
-		{"long_with_namespace", newTestStream(2, strings.Repeat("x", 240), func(n *cluster.NewStream) { n.Namespace = "namespace0" }), errcode.InvalidTopic},
-		{"bad_namespace", newTestStream(2, "s", func(n *cluster.NewStream) { n.Namespace = "-" }), errcode.InvalidTopic},
+		{
+			"long_with_namespace", newTestStream(2, strings.Repeat("x", 240), func(n *cluster.NewStream) {
+				n.Namespace = "namespace0"
+			}), errcode.InvalidTopic,
+		},
+		{
+			"bad_namespace", newTestStream(2, "s", func(n *cluster.NewStream) { n.Namespace = "-" }),
+			errcode.InvalidTopic,
+		},
 		{"no_shards", newTestStream(2, "s", func(n *cluster.NewStream) { n.Shards = 0 }), errcode.InvalidPartitions},
-		{"too_many_shards", newTestStream(2, "s", func(n *cluster.NewStream) { n.Shards = 1025 }), errcode.InvalidPartitions},
-		{"no_replicas", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 0 }), errcode.InvalidReplicationFactor},
-		{"eight_replicas", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 8 }), errcode.InvalidReplicationFactor},
-		{"too_few_brokers", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 3 }), errcode.InvalidReplicationFactor},
-		{"negative_age", newTestStream(2, "s", func(n *cluster.NewStream) { n.Retention.Ms = -1 }), errcode.InvalidRequest},
-		{"negative_size", newTestStream(2, "s", func(n *cluster.NewStream) { n.Retention.Bytes = -1 }), errcode.InvalidRequest},
-		{"long_region", newTestStream(2, "s", func(n *cluster.NewStream) { n.Region = strings.Repeat("r", 129) }), errcode.InvalidRequest},
+		{
+			"too_many_shards", newTestStream(2, "s", func(n *cluster.NewStream) { n.Shards = 1025 }),
+			errcode.InvalidPartitions,
+		},
+		{
+			"no_replicas", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 0 }),
+			errcode.InvalidReplicationFactor,
+		},
+		{
+			"eight_replicas", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 8 }),
+			errcode.InvalidReplicationFactor,
+		},
+		{
+			"too_few_brokers", newTestStream(2, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 3 }),
+			errcode.InvalidReplicationFactor,
+		},
+		{
+			"negative_age", newTestStream(2, "s", func(n *cluster.NewStream) { n.Retention.Ms = -1 }),
+			errcode.InvalidRequest,
+		},
+		{
+			"negative_size", newTestStream(2, "s", func(n *cluster.NewStream) { n.Retention.Bytes = -1 }),
+			errcode.InvalidRequest,
+		},
+		{
+			"long_region", newTestStream(2, "s", func(n *cluster.NewStream) { n.Region = strings.Repeat("r", 129) }),
+			errcode.InvalidRequest,
+		},
 		{"no_such_kind", newTestStream(2, "s", func(n *cluster.NewStream) { n.Kind = 2 }), errcode.Internal},
-		{"no_namespace", newTestStream(2, "s", func(n *cluster.NewStream) { n.Namespace = "other" }), errcode.ResourceNotFound},
-		{"no_tenant", newTestStream(2, "s", func(n *cluster.NewStream) { n.Tenant = "nobody" }), errcode.ResourceNotFound},
+		{
+			"no_namespace", newTestStream(2, "s", func(n *cluster.NewStream) { n.Namespace = "other" }),
+			errcode.ResourceNotFound,
+		},
+		{
+			"no_tenant", newTestStream(2, "s", func(n *cluster.NewStream) { n.Tenant = "nobody" }),
+			errcode.ResourceNotFound,
+		},
 		{"used_id", newTestStream(1, "s"), errcode.Internal},
-		{"conflicting_settings", newTestStream(2, "have", func(n *cluster.NewStream) { n.Shards = 3 }), errcode.TopicExists},
+		{
+			"conflicting_settings", newTestStream(2, "have", func(n *cluster.NewStream) { n.Shards = 3 }),
+			errcode.TopicExists,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before, version := EncodeSnapshot(s.image), s.image.Version()
-			res := s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(9, "first"), c.n, newTestStream(1, "have")}})
+			res := s.applyNext(cluster.CreateStreams{
+				Streams: []cluster.NewStream{newTestStream(9, "first"), c.n, newTestStream(1, "have")},
+			})
 			if got := errcode.Of(res.Items[1].Err); got != c.kind {
 				t.Errorf("%v (%v), want %v", res.Items[1].Err, got, c.kind)
 			}
-			if errcode.Of(res.Items[0].Err) != errcode.OperationNotAttempted || res.Items[0].Topic != nil || !res.Items[2].Unchanged {
+			if errcode.Of(res.Items[0].Err) != errcode.OperationNotAttempted || res.Items[0].Topic != nil ||
+				!res.Items[2].Unchanged {
 				t.Errorf("other items: %+v, %+v", res.Items[0], res.Items[2])
 			}
 			s.image = withVersion(s.image, version)
@@ -101,12 +142,15 @@ func TestCreateStreams(t *testing.T) {
 		t.Fatal(res)
 	}
 	plain := s.image.Topic("default", "default", "plain")
-	if plain.Durable || plain.MadeByKafka || plain.Consistency != cluster.ConsistencyLeader || len(plain.Partitions) != 2 || plain.Retention() != (cluster.Retention{}) {
+	if plain.Durable || plain.MadeByKafka || plain.Consistency != cluster.ConsistencyLeader ||
+		len(plain.Partitions) != 2 || plain.Retention() != (cluster.Retention{}) {
 		t.Errorf("plain: %+v", plain)
 	}
 	got := s.image.Topic("default", "default", "full")
-	if got.Kind != cluster.KindQueue || got.Delivery != cluster.AtMostOnce || got.Routing != cluster.RoutingJumpHash || got.Region != "eu" || !got.Durable ||
-		got.Consistency != cluster.ConsistencyQuorum || got.Config.RetentionMs != 5000 || got.Config.RetentionBytes != 1<<20 || got.ReplicationFactor() != 2 {
+	if got.Kind != cluster.KindQueue || got.Delivery != cluster.AtMostOnce || got.Routing != cluster.RoutingJumpHash ||
+		got.Region != "eu" || !got.Durable ||
+		got.Consistency != cluster.ConsistencyQuorum || got.Config.RetentionMs != 5000 ||
+		got.Config.RetentionBytes != 1<<20 || got.ReplicationFactor() != 2 {
 		t.Errorf("full: %+v", got)
 	}
 	if res.Items[1].Topic != got || res.Items[1].Unchanged {
@@ -123,18 +167,20 @@ func TestCreateStreams(t *testing.T) {
 		n    cluster.NewStream
 		same bool
 	}{
-		"same":            {with(func(*cluster.NewStream) {}), true},
-		"routing_omitted": {with(func(n *cluster.NewStream) { n.Routing, n.AnyRouting = cluster.RoutingModulo, true }), true},
-		"routing":         {with(func(n *cluster.NewStream) { n.Routing = cluster.RoutingModulo }), false},
-		"kind":            {with(func(n *cluster.NewStream) { n.Kind = cluster.KindStream }), false},
-		"shards":          {with(func(n *cluster.NewStream) { n.Shards = 4 }), false},
-		"factor":          {with(func(n *cluster.NewStream) { n.ReplicationFactor = 1 }), false},
-		"durable":         {with(func(n *cluster.NewStream) { n.Durable = false }), false},
-		"consistency":     {with(func(n *cluster.NewStream) { n.Consistency = cluster.ConsistencyDefault }), false},
-		"delivery":        {with(func(n *cluster.NewStream) { n.Delivery = cluster.AtLeastOnce }), false},
-		"age":             {with(func(n *cluster.NewStream) { n.Retention.Ms = 5001 }), false},
-		"size":            {with(func(n *cluster.NewStream) { n.Retention.Bytes = 0 }), false},
-		"region":          {with(func(n *cluster.NewStream) { n.Region = "" }), false},
+		"same": {with(func(*cluster.NewStream) {}), true},
+		"routing_omitted": {
+			with(func(n *cluster.NewStream) { n.Routing, n.AnyRouting = cluster.RoutingModulo, true }), true,
+		},
+		"routing":     {with(func(n *cluster.NewStream) { n.Routing = cluster.RoutingModulo }), false},
+		"kind":        {with(func(n *cluster.NewStream) { n.Kind = cluster.KindStream }), false},
+		"shards":      {with(func(n *cluster.NewStream) { n.Shards = 4 }), false},
+		"factor":      {with(func(n *cluster.NewStream) { n.ReplicationFactor = 1 }), false},
+		"durable":     {with(func(n *cluster.NewStream) { n.Durable = false }), false},
+		"consistency": {with(func(n *cluster.NewStream) { n.Consistency = cluster.ConsistencyDefault }), false},
+		"delivery":    {with(func(n *cluster.NewStream) { n.Delivery = cluster.AtLeastOnce }), false},
+		"age":         {with(func(n *cluster.NewStream) { n.Retention.Ms = 5001 }), false},
+		"size":        {with(func(n *cluster.NewStream) { n.Retention.Bytes = 0 }), false},
+		"region":      {with(func(n *cluster.NewStream) { n.Region = "" }), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			item := s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{c.n}}).Items[0]
@@ -146,11 +192,16 @@ func TestCreateStreams(t *testing.T) {
 			}
 		})
 	}
-	duplicate := s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(4, "two"), newTestStream(5, "two")}})
-	if duplicate.Items[0].Err != nil || !duplicate.Items[1].Unchanged || s.image.Topic("default", "default", "two").ID != topicID(4) {
+	duplicate := s.applyNext(cluster.CreateStreams{
+		Streams: []cluster.NewStream{newTestStream(4, "two"), newTestStream(5, "two")},
+	})
+	if duplicate.Items[0].Err != nil || !duplicate.Items[1].Unchanged ||
+		s.image.Topic("default", "default", "two").ID != topicID(4) {
 		t.Errorf("duplicate name: %+v", duplicate)
 	}
-	grow := s.applyNext(cluster.CreatePartitions{Topics: []cluster.MorePartitions{{Topic: cluster.TopicRef{ID: topicID(1)}, Count: 9}}})
+	grow := s.applyNext(cluster.CreatePartitions{
+		Topics: []cluster.MorePartitions{{Topic: cluster.TopicRef{ID: topicID(1)}, Count: 9}},
+	})
 	if errcode.Of(grow.Items[0].Err) != errcode.InvalidPartitions {
 		t.Errorf("adding partitions to a native stream: %v, want InvalidPartitions", grow.Items[0].Err)
 	}
@@ -160,7 +211,9 @@ func TestCreateStreams(t *testing.T) {
 func TestStreamDefaultsToLeaderConsistency(t *testing.T) {
 	s := newTestState(t)
 	s.applyNext(cluster.RegisterNode{ID: "c", KafkaHost: "h", KafkaPort: 3})
-	s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{newTestStream(1, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 3 })}})
+	s.applyNext(cluster.CreateStreams{
+		Streams: []cluster.NewStream{newTestStream(1, "s", func(n *cluster.NewStream) { n.ReplicationFactor = 3 })},
+	})
 	if got := s.image.TopicByID(topicID(1)).Consistency; got != cluster.ConsistencyLeader {
 		t.Errorf("consistency %v, want leader", got)
 	}
@@ -182,15 +235,52 @@ func TestUpdateStream(t *testing.T) {
 		want   string // expected retention, consistency and delivery
 	}{
 		{"nothing", cluster.UpdateStream{Stream: ref}, errcode.OK, "", "5000/10 leader AtLeastOnce"},
-		{"same_durable", cluster.UpdateStream{Stream: ref, Durable: &yes}, errcode.OK, "", "5000/10 leader AtLeastOnce"},
-		{"durable", cluster.UpdateStream{Stream: ref, Durable: &no, Delivery: &once}, errcode.PolicyViolation, cluster.ConflictDurabilityFixed, "5000/10 leader AtLeastOnce"},
-		{"negative", cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{Ms: -1}, Delivery: &once}, errcode.InvalidRequest, "", "5000/10 leader AtLeastOnce"},
-		{"bad_delivery", cluster.UpdateStream{Stream: ref, Delivery: &bad}, errcode.Internal, "", "5000/10 leader AtLeastOnce"},
+		{
+			"same_durable",
+			cluster.UpdateStream{Stream: ref, Durable: &yes},
+			errcode.OK, "",
+			"5000/10 leader AtLeastOnce",
+		},
+		{
+			"durable",
+			cluster.UpdateStream{Stream: ref, Durable: &no, Delivery: &once},
+			errcode.PolicyViolation,
+			cluster.ConflictDurabilityFixed, "5000/10 leader AtLeastOnce",
+		},
+		{
+			"negative",
+			cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{Ms: -1}, Delivery: &once},
+			errcode.InvalidRequest, "", "5000/10 leader AtLeastOnce",
+		},
+		{
+			"bad_delivery",
+			cluster.UpdateStream{Stream: ref, Delivery: &bad},
+			errcode.Internal, "",
+			"5000/10 leader AtLeastOnce",
+		},
 		{"delivery", cluster.UpdateStream{Stream: ref, Delivery: &once}, errcode.OK, "", "5000/10 leader AtMostOnce"},
-		{"consistency", cluster.UpdateStream{Stream: ref, Consistency: cluster.ConsistencyQuorum}, errcode.OK, "", "5000/10 quorum AtMostOnce"},
-		{"replaces_both_limits", cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{Ms: 6000}}, errcode.OK, "", "6000/0 quorum AtMostOnce"},
-		{"defaults", cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{}}, errcode.OK, "", "0/0 quorum AtMostOnce"},
-		{"missing", cluster.UpdateStream{Stream: cluster.TopicRef{Tenant: "default", Namespace: "default", Name: "x"}}, errcode.UnknownShard, "", "0/0 quorum AtMostOnce"},
+		{
+			"consistency",
+			cluster.UpdateStream{Stream: ref, Consistency: cluster.ConsistencyQuorum},
+			errcode.OK, "",
+			"5000/10 quorum AtMostOnce",
+		},
+		{
+			"replaces_both_limits",
+			cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{Ms: 6000}},
+			errcode.OK, "", "6000/0 quorum AtMostOnce",
+		},
+		{
+			"defaults",
+			cluster.UpdateStream{Stream: ref, Retention: &cluster.Retention{}},
+			errcode.OK, "",
+			"0/0 quorum AtMostOnce",
+		},
+		{
+			"missing", cluster.UpdateStream{
+				Stream: cluster.TopicRef{Tenant: "default", Namespace: "default", Name: "x"},
+			}, errcode.UnknownShard, "", "0/0 quorum AtMostOnce",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := s.image.TopicByID(topicID(1))
@@ -232,7 +322,9 @@ func TestDeleteNamespaceAndTenant(t *testing.T) {
 	}
 	before := s.image
 	for _, cmd := range []cluster.Command{
-		cluster.DeleteNamespace{Tenant: "t", Name: "none"}, cluster.DeleteNamespace{Tenant: "none", Name: "a"}, cluster.DeleteTenant{Name: "none"},
+		cluster.DeleteNamespace{Tenant: "t", Name: "none"},
+		cluster.DeleteNamespace{Tenant: "none", Name: "a"},
+		cluster.DeleteTenant{Name: "none"},
 	} {
 		if res := s.applyNext(cmd); errcode.Of(res.Err) != errcode.ResourceNotFound {
 			t.Errorf("%+v: %v, want ResourceNotFound", cmd, res.Err)
@@ -244,19 +336,23 @@ func TestDeleteNamespaceAndTenant(t *testing.T) {
 	if got, want := s.image.Deleted(), []ids.TopicID{topicID(2), topicID(1)}; !cmp.Equal(got, want) {
 		t.Errorf("Deleted() = %v, want name order %v", got, want)
 	}
-	if s.image.Namespace("t", "a") != nil || s.image.Namespace("t", "b") == nil || s.image.TopicCount() != 2 || s.image.PartitionCount() != 4 {
+	if s.image.Namespace("t", "a") != nil || s.image.Namespace("t", "b") == nil || s.image.TopicCount() != 2 ||
+		s.image.PartitionCount() != 4 {
 		t.Errorf("%d topics with %d partitions are left", s.image.TopicCount(), s.image.PartitionCount())
 	}
 	if res := s.applyNext(cluster.DeleteTenant{Name: "t"}); res.Err != nil {
 		t.Fatal(res.Err)
 	}
-	if s.image.Tenant("t") != nil || len(s.image.Namespaces("t")) != 0 || s.image.TopicCount() != 1 || s.image.Quotas("t") != nil || !s.image.WasDeleted(topicID(3)) {
+	if s.image.Tenant("t") != nil || len(s.image.Namespaces("t")) != 0 || s.image.TopicCount() != 1 ||
+		s.image.Quotas("t") != nil || !s.image.WasDeleted(topicID(3)) {
 		t.Error("tenant was not fully deleted")
 	}
-	if s.image.Quotas("default") == nil || s.image.Namespace("default", "default") == nil || s.image.TopicByID(topicID(4)) == nil {
+	if s.image.Quotas("default") == nil || s.image.Namespace("default", "default") == nil ||
+		s.image.TopicByID(topicID(4)) == nil {
 		t.Error("another tenant's data was deleted")
 	}
-	if before.Tenant("t") == nil || before.Quotas("t") == nil || before.Namespace("t", "a") == nil || before.TopicCount() != 4 {
+	if before.Tenant("t") == nil || before.Quotas("t") == nil || before.Namespace("t", "a") == nil ||
+		before.TopicCount() != 4 {
 		t.Error("an older image changed")
 	}
 	gone := map[ids.TopicID]bool{}
@@ -264,7 +360,8 @@ func TestDeleteNamespaceAndTenant(t *testing.T) {
 	if want := (map[ids.TopicID]bool{topicID(1): true, topicID(2): true, topicID(3): true}); !cmp.Equal(gone, want) {
 		t.Errorf("Diff reports deletions %v, want %v", gone, want)
 	}
-	if res := s.applyNext(cluster.CreateTenant{Name: "t"}); res.Err != nil || res.Unchanged || len(s.image.Tenant("t").Keys) != 0 {
+	if res := s.applyNext(cluster.CreateTenant{Name: "t"}); res.Err != nil || res.Unchanged ||
+		len(s.image.Tenant("t").Keys) != 0 {
 		t.Errorf("re-create: %+v", res)
 	}
 }

@@ -71,7 +71,8 @@ func checkNewName(m *cluster.Image, n *cluster.NewTopic) error {
 	case m.Tenant(n.Tenant) == nil:
 		return errcode.Newf(errcode.PolicyViolation, "tenant %q does not exist", n.Tenant)
 	case !n.CreateNamespace && m.Namespace(n.Tenant, n.Namespace) == nil:
-		return errcode.Newf(errcode.PolicyViolation, "namespace %s does not exist, and creating it requires the ns.manage permission", n.Namespace)
+		return errcode.Newf(errcode.PolicyViolation,
+			"namespace %s does not exist, and creating it requires the ns.manage permission", n.Namespace)
 	case n.ID.IsZero() || m.TopicByID(n.ID) != nil:
 		// The proposer generates random IDs, so this is a server bug.
 		return errcode.Newf(errcode.Internal, "topic id %s is in use", n.ID)
@@ -97,7 +98,8 @@ func checkNewInternal(m *cluster.Image, n *cluster.NewTopic) error {
 // elements because older logs contain them; see cluster.CheckDuplicates.
 func checkOverrides(m map[string]string) (map[string]string, error) {
 	if len(m) > cluster.MaxOverrides {
-		return nil, errcode.Newf(errcode.InvalidConfig, "request has %d configs; the limit is %d", len(m), cluster.MaxOverrides)
+		return nil, errcode.Newf(errcode.InvalidConfig, "request has %d configs; the limit is %d",
+			len(m), cluster.MaxOverrides)
 	}
 	long := "" // report the smallest name, to be deterministic
 	for name, value := range m {
@@ -106,7 +108,8 @@ func checkOverrides(m map[string]string) (map[string]string, error) {
 		}
 	}
 	if long != "" {
-		return nil, errcode.Newf(errcode.InvalidConfig, "the value of %.64q exceeds %d bytes", long, cluster.MaxOverrideLength)
+		return nil, errcode.Newf(errcode.InvalidConfig, "the value of %.64q exceeds %d bytes",
+			long, cluster.MaxOverrideLength)
 	}
 	return cluster.CanonicalOverrides(m)
 }
@@ -143,7 +146,8 @@ func findTopic(m *cluster.Image, ref *cluster.TopicRef) (*cluster.Topic, error) 
 	}
 	t := m.Topic(ref.Tenant, ref.Namespace, ref.Name)
 	if t == nil {
-		return nil, errcode.Newf(errcode.UnknownShard, "stream %.64q does not exist in namespace %.64q", ref.Name, ref.Namespace)
+		return nil, errcode.Newf(errcode.UnknownShard, "stream %.64q does not exist in namespace %.64q",
+			ref.Name, ref.Namespace)
 	}
 	return t, nil
 }
@@ -189,7 +193,8 @@ func (s *state) growTopic(b *cluster.Builder, c *cluster.MorePartitions) (*clust
 	case added == 0:
 		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic already has %d partitions", existing)
 	case added < 0:
-		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic has %d partitions; %d would not be an increase", existing, c.Count)
+		return nil, errcode.Newf(errcode.InvalidPartitions, "the topic has %d partitions; %d would not be an increase",
+			existing, c.Count)
 	}
 	if err := checkPartitionLimits(b.Current(), existing, added); err != nil {
 		return nil, err
@@ -197,7 +202,8 @@ func (s *state) growTopic(b *cluster.Builder, c *cluster.MorePartitions) (*clust
 	var more []cluster.Partition
 	if len(c.Assignment) > 0 {
 		if len(c.Assignment) != added {
-			return nil, errcode.Newf(errcode.InvalidReplicaAssignment, "request adds %d partitions but has %d assignments", added, len(c.Assignment))
+			return nil, errcode.Newf(errcode.InvalidReplicaAssignment,
+				"request adds %d partitions but has %d assignments", added, len(c.Assignment))
 		}
 		more, err = s.assignManually(b.Current(), c.Assignment, t.ReplicationFactor())
 	} else {

@@ -5,10 +5,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/google/go-cmp/cmp"
 )
 
 func newTestTopic(n int, name string) cluster.NewTopic {
@@ -34,24 +35,56 @@ func TestCreateTopicValidation(t *testing.T) {
 		kind errcode.Kind
 	}{
 		{"exists", with(func(n *cluster.NewTopic) { n.Name = "have" }), errcode.TopicExists},
-		{"exists_before_config", with(func(n *cluster.NewTopic) { n.Name = "have"; n.Overrides = map[string]string{"x": "y"} }), errcode.TopicExists},
+		{
+			"exists_before_config", with(func(n *cluster.NewTopic) {
+				n.Name = "have"
+				n.Overrides = map[string]string{"x": "y"}
+			}), errcode.TopicExists,
+		},
 		{"bad_name", with(func(n *cluster.NewTopic) { n.Name = "a b" }), errcode.InvalidTopic},
-		{"bad_namespace", with(func(n *cluster.NewTopic) { n.Namespace = "_x"; n.CreateNamespace = true }), errcode.InvalidTopic},
+		{
+			"bad_namespace", with(func(n *cluster.NewTopic) { n.Namespace = "_x"; n.CreateNamespace = true }),
+			errcode.InvalidTopic,
+		},
 		{"no_namespace", with(func(n *cluster.NewTopic) { n.Namespace = "other" }), errcode.PolicyViolation},
 		{"no_tenant", with(func(n *cluster.NewTopic) { n.Tenant = "nobody" }), errcode.PolicyViolation},
 		{"no_partitions", with(func(n *cluster.NewTopic) { n.Partitions = 0 }), errcode.InvalidPartitions},
-		{"too_many", with(func(n *cluster.NewTopic) { n.Partitions = cluster.MaxPartitionsPerTopic + 1 }), errcode.InvalidPartitions},
+		{
+			"too_many", with(func(n *cluster.NewTopic) { n.Partitions = cluster.MaxPartitionsPerTopic + 1 }),
+			errcode.InvalidPartitions,
+		},
 		{"no_replicas", with(func(n *cluster.NewTopic) { n.ReplicationFactor = 0 }), errcode.InvalidReplicationFactor},
-		{"too_few_brokers", with(func(n *cluster.NewTopic) { n.ReplicationFactor = 3 }), errcode.InvalidReplicationFactor},
-		{"bad_config", with(func(n *cluster.NewTopic) { n.Overrides = map[string]string{"retention.ms": "x"} }), errcode.InvalidConfig},
-		{"unknown_config", with(func(n *cluster.NewTopic) { n.Overrides = map[string]string{"no.such": "x"} }), errcode.InvalidConfig},
+		{
+			"too_few_brokers", with(func(n *cluster.NewTopic) { n.ReplicationFactor = 3 }),
+			errcode.InvalidReplicationFactor,
+		},
+		{
+			"bad_config", with(func(n *cluster.NewTopic) { n.Overrides = map[string]string{"retention.ms": "x"} }),
+			errcode.InvalidConfig,
+		},
+		{
+			"unknown_config", with(func(n *cluster.NewTopic) { n.Overrides = map[string]string{"no.such": "x"} }),
+			errcode.InvalidConfig,
+		},
 		{"long_config", with(func(n *cluster.NewTopic) {
 			n.Overrides = map[string]string{"leader.replication.throttled.replicas": strings.Repeat("0:1,", 4000)}
 		}), errcode.InvalidConfig},
-		{"empty_set", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{}} }), errcode.InvalidReplicaAssignment},
-		{"unequal_sets", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{1}, {1, 2}} }), errcode.InvalidReplicaAssignment},
-		{"duplicate_broker", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{1, 1}} }), errcode.InvalidReplicaAssignment},
-		{"unknown_broker", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{3}} }), errcode.InvalidReplicaAssignment},
+		{
+			"empty_set", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{}} }),
+			errcode.InvalidReplicaAssignment,
+		},
+		{
+			"unequal_sets", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{1}, {1, 2}} }),
+			errcode.InvalidReplicaAssignment,
+		},
+		{
+			"duplicate_broker", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{1, 1}} }),
+			errcode.InvalidReplicaAssignment,
+		},
+		{
+			"unknown_broker", with(func(n *cluster.NewTopic) { n.Assignment = [][]ids.BrokerID{{3}} }),
+			errcode.InvalidReplicaAssignment,
+		},
 		{"used_id", with(func(n *cluster.NewTopic) { n.ID = topicID(1) }), errcode.Internal},
 		{"zero_id", with(func(n *cluster.NewTopic) { n.ID = ids.TopicID{} }), errcode.Internal},
 	} {
@@ -76,7 +109,9 @@ func TestCreateTopics(t *testing.T) {
 	elsewhere.Namespace, elsewhere.CreateNamespace = "ns", true
 	quorum.Assignment = [][]ids.BrokerID{{2, 1}, {1, 2}}
 	quorum.Overrides = map[string]string{"felix.consistency": "quorum", "retention.ms": " 007 "}
-	res := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "one"), again, elsewhere, quorum}})
+	res := s.applyNext(cluster.CreateTopics{
+		Topics: []cluster.NewTopic{newTestTopic(1, "one"), again, elsewhere, quorum},
+	})
 	var kinds []errcode.Kind
 	for _, item := range res.Items {
 		kinds = append(kinds, errcode.Of(item.Err))
@@ -85,7 +120,8 @@ func TestCreateTopics(t *testing.T) {
 		t.Fatalf("results %v, want %v", kinds, want)
 	}
 	one := s.image.Topic("default", "default", "one")
-	if one == nil || one.ID != topicID(1) || len(one.Partitions) != 3 || one.Consistency != cluster.ConsistencyLeader || !one.MadeByKafka {
+	if one == nil || one.ID != topicID(1) || len(one.Partitions) != 3 || one.Consistency != cluster.ConsistencyLeader ||
+		!one.MadeByKafka {
 		t.Errorf("topic one is %+v", one)
 	}
 	for i, p := range one.Partitions {
@@ -97,7 +133,8 @@ func TestCreateTopics(t *testing.T) {
 		t.Error("namespace was not created with its first topic")
 	}
 	three := s.image.TopicByID(topicID(4))
-	if three.Consistency != cluster.ConsistencyQuorum || three.Overrides["retention.ms"] != "7" || three.Config.RetentionMs != 7 {
+	if three.Consistency != cluster.ConsistencyQuorum || three.Overrides["retention.ms"] != "7" ||
+		three.Config.RetentionMs != 7 {
 		t.Errorf("topic three is %+v", three)
 	}
 	if p := three.Partitions[0]; p.Leader != 2 || !cmp.Equal(p.Replicas, []ids.BrokerID{2, 1}) {
@@ -123,10 +160,13 @@ func TestDeleteAndRecreateTopic(t *testing.T) {
 	if !cmp.Equal(kinds, want) {
 		t.Errorf("results %v, want %v", kinds, want)
 	}
-	if s.image.TopicCount() != 0 || !s.image.WasDeleted(topicID(1)) || !s.image.WasDeleted(topicID(2)) || s.image.WasDeleted(topicID(3)) {
+	if s.image.TopicCount() != 0 || !s.image.WasDeleted(topicID(1)) || !s.image.WasDeleted(topicID(2)) ||
+		s.image.WasDeleted(topicID(3)) {
 		t.Errorf("%d topics, deleted %v", s.image.TopicCount(), s.image.Deleted())
 	}
-	if res := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(3, "t")}}); res.Items[0].Err != nil || res.Items[0].Topic.ID != topicID(3) {
+	if res := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(3, "t")}}); res.Items[0].Err != nil ||
+
+		res.Items[0].Topic.ID != topicID(3) {
 		t.Errorf("re-create: %+v", res.Items[0])
 	}
 }
@@ -143,7 +183,8 @@ func TestDeletedTopicIDLimit(t *testing.T) {
 	m := b.Build(1)
 	last := (cluster.MaxDeletedTopicIDs/100+2)*100 - 1
 	if len(m.Deleted()) != cluster.MaxDeletedTopicIDs || m.WasDeleted(topicID(0)) || !m.WasDeleted(topicID(last)) {
-		t.Errorf("%d deleted IDs kept, first %t, last %t", len(m.Deleted()), m.WasDeleted(topicID(0)), m.WasDeleted(topicID(last)))
+		t.Errorf("%d deleted IDs kept, first %t, last %t",
+			len(m.Deleted()), m.WasDeleted(topicID(0)), m.WasDeleted(topicID(last)))
 	}
 }
 
@@ -166,9 +207,21 @@ func TestCreatePartitions(t *testing.T) {
 		{"equal", cluster.MorePartitions{Topic: ref("t"), Count: 3}, errcode.InvalidPartitions},
 		{"less", cluster.MorePartitions{Topic: ref("t"), Count: 2}, errcode.InvalidPartitions},
 		{"negative", cluster.MorePartitions{Topic: ref("t"), Count: -1}, errcode.InvalidPartitions},
-		{"too_many", cluster.MorePartitions{Topic: ref("t"), Count: cluster.MaxPartitionsPerTopic + 1}, errcode.InvalidPartitions},
-		{"assignments_short", cluster.MorePartitions{Topic: ref("t"), Count: 5, Assignment: [][]ids.BrokerID{{1}}}, errcode.InvalidReplicaAssignment},
-		{"assignment_factor", cluster.MorePartitions{Topic: ref("t"), Count: 4, Assignment: [][]ids.BrokerID{{1, 2}}}, errcode.InvalidReplicaAssignment},
+		{
+			"too_many",
+			cluster.MorePartitions{Topic: ref("t"), Count: cluster.MaxPartitionsPerTopic + 1},
+			errcode.InvalidPartitions,
+		},
+		{
+			"assignments_short",
+			cluster.MorePartitions{Topic: ref("t"), Count: 5, Assignment: [][]ids.BrokerID{{1}}},
+			errcode.InvalidReplicaAssignment,
+		},
+		{
+			"assignment_factor", cluster.MorePartitions{
+				Topic: ref("t"), Count: 4, Assignment: [][]ids.BrokerID{{1, 2}},
+			}, errcode.InvalidReplicaAssignment,
+		},
 	} {
 		res := s.applyNext(cluster.CreatePartitions{Topics: []cluster.MorePartitions{c.more}})
 		if got := errcode.Of(res.Items[0].Err); got != c.kind {
@@ -182,7 +235,8 @@ func TestCreatePartitions(t *testing.T) {
 		t.Fatal(res.Items[0].Err, res.Items[1].Err)
 	}
 	now := s.image.Topic("default", "default", "t")
-	if len(now.Partitions) != 6 || now.Partitions[3].Leader != 2 || now.Partitions[4].Leader != 1 || !cmp.Equal(now.Partitions[:3], old.Partitions) {
+	if len(now.Partitions) != 6 || now.Partitions[3].Leader != 2 || now.Partitions[4].Leader != 1 ||
+		!cmp.Equal(now.Partitions[:3], old.Partitions) {
 		t.Errorf("grown to %+v", now.Partitions)
 	}
 	if len(old.Partitions) != 3 {
@@ -198,7 +252,10 @@ func TestReplayAcceptsDuplicateListElements(t *testing.T) {
 	if item := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{n}}).Items[0]; item.Err != nil {
 		t.Fatal(item.Err)
 	}
-	change := cluster.TopicConfigChange{Topic: cluster.TopicRef{ID: n.ID}, Changes: []cluster.ConfigChange{{Name: "cleanup.policy", Value: "delete,compact,delete"}}}
+	change := cluster.TopicConfigChange{
+		Topic:   cluster.TopicRef{ID: n.ID},
+		Changes: []cluster.ConfigChange{{Name: "cleanup.policy", Value: "delete,compact,delete"}},
+	}
 	if item := s.applyNext(cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{change}}).Items[0]; item.Err != nil {
 		t.Fatal(item.Err)
 	}
@@ -218,11 +275,14 @@ func TestSetTopicConfigs(t *testing.T) {
 	s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{n}})
 	ref := cluster.TopicRef{ID: topicID(1)}
 	set := func(replace bool, changes ...cluster.ConfigChange) error {
-		return s.applyNext(cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{Topic: ref, Replace: replace, Changes: changes}}}).Items[0].Err
+		return s.applyNext(cluster.SetTopicConfigs{
+			Topics: []cluster.TopicConfigChange{{Topic: ref, Replace: replace, Changes: changes}},
+		}).Items[0].Err
 	}
 	overrides := func() map[string]string { return s.image.TopicByID(topicID(1)).Overrides }
 	if err := set(false, cluster.ConfigChange{Name: "cleanup.policy", Op: cluster.ConfigAppend, Value: "delete"},
-		cluster.ConfigChange{Name: "retention.ms", Op: cluster.ConfigDelete}, cluster.ConfigChange{Name: "segment.bytes", Value: "2000000"}); err != nil {
+		cluster.ConfigChange{Name: "retention.ms", Op: cluster.ConfigDelete},
+		cluster.ConfigChange{Name: "segment.bytes", Value: "2000000"}); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(map[string]string{"cleanup.policy": "compact,delete", "segment.bytes": "2000000"}, overrides()); diff != "" {
@@ -230,7 +290,8 @@ func TestSetTopicConfigs(t *testing.T) {
 	}
 	before := overrides()
 	for name, err := range map[string]error{
-		"all_or_nothing": set(false, cluster.ConfigChange{Name: "retention.ms", Value: "9"}, cluster.ConfigChange{Name: "segment.bytes", Value: "1"}),
+		"all_or_nothing": set(false, cluster.ConfigChange{Name: "retention.ms", Value: "9"},
+			cluster.ConfigChange{Name: "segment.bytes", Value: "1"}),
 		"relation": set(false, cluster.ConfigChange{Name: "min.compaction.lag.ms", Value: "9"},
 			cluster.ConfigChange{Name: "max.compaction.lag.ms", Value: "8"}),
 		"not_a_list": set(false, cluster.ConfigChange{Name: "retention.ms", Op: cluster.ConfigAppend, Value: "9"}),
@@ -246,7 +307,8 @@ func TestSetTopicConfigs(t *testing.T) {
 		t.Fatal(err)
 	}
 	topic := s.image.TopicByID(topicID(1))
-	if !cmp.Equal(topic.Overrides, map[string]string{"felix.consistency": "quorum"}) || topic.Consistency != cluster.ConsistencyQuorum {
+	if !cmp.Equal(topic.Overrides, map[string]string{"felix.consistency": "quorum"}) ||
+		topic.Consistency != cluster.ConsistencyQuorum {
 		t.Errorf("replaced: %+v", topic)
 	}
 	if err := set(true); err != nil {
@@ -277,10 +339,17 @@ func TestInternalTopic(t *testing.T) {
 		topic cluster.NewTopic
 		want  errcode.Kind
 	}{
-		{"in_user_tenant", change(func(n *cluster.NewTopic) { n.Tenant, n.Namespace = "t", "default" }), errcode.Internal},
+		{
+			"in_user_tenant", change(func(n *cluster.NewTopic) { n.Tenant, n.Namespace = "t", "default" }),
+			errcode.Internal,
+		},
 		{"without_an_id", change(func(n *cluster.NewTopic) { n.ID = ids.TopicID{} }), errcode.Internal},
 		{"by_a_client", change(func(n *cluster.NewTopic) { n.Internal = false }), errcode.InvalidTopic},
-		{"by_a_client_in_a_namespace", change(func(n *cluster.NewTopic) { n.Internal, n.Namespace = false, "default" }), errcode.PolicyViolation},
+		{
+			"by_a_client_in_a_namespace", change(func(n *cluster.NewTopic) {
+				n.Internal, n.Namespace = false, "default"
+			}), errcode.PolicyViolation,
+		},
 		{"first", cluster.GroupsTopic(), errcode.OK},
 		{"again", cluster.GroupsTopic(), errcode.TopicExists},
 	}
@@ -293,7 +362,8 @@ func TestInternalTopic(t *testing.T) {
 		})
 	}
 	topic := s.image.TopicByID(cluster.GroupsTopicID)
-	if topic == nil || !topic.Internal || len(topic.Partitions) != cluster.GroupsPartitions || !topic.Config.CleanupCompact || topic.Config.CleanupDelete {
+	if topic == nil || !topic.Internal || len(topic.Partitions) != cluster.GroupsPartitions ||
+		!topic.Config.CleanupCompact || topic.Config.CleanupDelete {
 		t.Fatalf("topic: %+v", topic)
 	}
 	for _, tenant := range s.image.Tenants() {
@@ -306,7 +376,8 @@ func TestInternalTopic(t *testing.T) {
 	if err != nil || again.TopicByID(cluster.GroupsTopicID) == nil {
 		t.Errorf("after a snapshot: %v", err)
 	}
-	if cluster.ValidateName("tenant", cluster.SystemTenant) == nil || cluster.ValidateName("namespace", cluster.SystemNamespace) == nil {
+	if cluster.ValidateName("tenant", cluster.SystemTenant) == nil ||
+		cluster.ValidateName("namespace", cluster.SystemNamespace) == nil {
 		t.Error("ValidateName accepts a reserved system name")
 	}
 }

@@ -77,7 +77,8 @@ func (s *Server) rejectToken(tenant, token string, err error) error {
 	if reason == auth.ReasonMalformed {
 		return s.reject(rejectMalformed, tenant, auth.DetailOf(err))
 	}
-	if unverified, bad := auth.Look(token); bad == nil && unverified.Tenant != tenant && s.opts.Controller.Image().Tenant(tenant) != nil {
+	if unverified, bad := auth.Look(token); bad == nil && unverified.Tenant != tenant &&
+		s.opts.Controller.Image().Tenant(tenant) != nil {
 		return s.reject(rejectTenant, tenant, auth.DetailOf(err))
 	}
 	return s.reject(rejectInvalid, tenant, auth.DetailOf(err))
@@ -87,14 +88,16 @@ func (s *Server) rejectToken(tenant, token string, err error) error {
 // any part of the credential.
 func (s *Server) reject(reason, tenant, detail string) error {
 	s.metrics.rejected.WithLabelValues(reason).Inc()
-	s.peerLog.Info("authentication failed", zap.String("reason", reason), zap.String("tenant", truncate(tenant)), zap.String("detail", detail))
+	s.peerLog.Info("authentication failed", zap.String("reason", reason), zap.String("tenant", truncate(tenant)),
+		zap.String("detail", detail))
 	return unauthenticated()
 }
 
 // forbid counts and logs an authorization failure and returns a 403 error.
 func (c *call) forbid(perm auth.Action, object string) error {
 	c.server.metrics.rejected.WithLabelValues(rejectForbidden).Inc()
-	c.server.peerLog.Info("permission denied", zap.String("tenant", c.identity.Tenant), zap.String("principal", c.identity.Principal),
+	c.server.peerLog.Info("permission denied",
+		zap.String("tenant", c.identity.Tenant), zap.String("principal", c.identity.Principal),
 		zap.Stringer("permission", perm), zap.String("object", object))
 	return forbidden(perm.String(), object)
 }

@@ -9,18 +9,22 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/auth"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"github.com/felixlog/felix/auth"
 )
 
 // This test calls every endpoint, for existing and missing resources, with no token, a broker token, another tenant's
 // token, insufficient permissions, the minimal permission and an operator token.
 func TestAuthorizationMatrix(t *testing.T) {
 	all := []string{
-		permTenant, permNS, permN2, permStream, permCache, permRBACView, permPolicy, permAssign, permOperator, permNodeView, permNodeManage,
-		"stream.publish:stream:acme/ns/s", "stream.manage:stream:acme/ns/y", "cache.manage:cache:acme/ns/y", "node.manage:node:node-1", "rbac.view:cache:acme/ns/c",
-		"rbac.policy.manage:cache:acme/ns/*", "rbac.assignment.manage:stream:acme/n2/*", "cache.write:cache:acme/ns/*", "group.manage:stream:acme/ns/s",
+		permTenant, permNS, permN2, permStream, permCache, permRBACView, permPolicy, permAssign, permOperator,
+		permNodeView, permNodeManage,
+		"stream.publish:stream:acme/ns/s", "stream.manage:stream:acme/ns/y", "cache.manage:cache:acme/ns/y",
+		"node.manage:node:node-1", "rbac.view:cache:acme/ns/c",
+		"rbac.policy.manage:cache:acme/ns/*", "rbac.assignment.manage:stream:acme/n2/*", "cache.write:cache:acme/ns/*",
+		"group.manage:stream:acme/ns/s",
 	}
 	exact := func(r *fixture, perms ...string) string {
 		c := r.claims(acme, perms...)
@@ -50,12 +54,15 @@ func TestAuthorizationMatrix(t *testing.T) {
 					}
 				}
 				foreign := map[authMode]int{authPathTenant: 401, authAnyTenant: 403, authOperator: 401}
-				r.expect(foreign[rt.auth], rt.method, path, r.token(other, "tenant.manage:tenant:other", "stream.publish:stream:other/*/*"), body)
+				r.expect(foreign[rt.auth], rt.method, path,
+					r.token(other, "tenant.manage:tenant:other", "stream.publish:stream:other/*/*"), body)
 				// All other permissions combined must not be sufficient.
 				others := slices.DeleteFunc(slices.Clone(all), func(perm string) bool {
-					return perm == e.perm || strings.HasPrefix(perm, "rbac.view:") && strings.HasPrefix(e.perm, "rbac.view:") ||
+					return perm == e.perm || strings.HasPrefix(perm, "rbac.view:") &&
+						strings.HasPrefix(e.perm, "rbac.view:") ||
 						rt.operationID() == "listNamespaces" && strings.HasPrefix(perm, "ns.manage:") ||
-						(rt.operationID() == "listStreams" || rt.operationID() == "listCaches") && strings.HasPrefix(perm, strings.TrimRight(e.perm, "sc"))
+						(rt.operationID() == "listStreams" || rt.operationID() == "listCaches") &&
+							strings.HasPrefix(perm, strings.TrimRight(e.perm, "sc"))
 				})
 				r.expect(403, rt.method, path, exact(r, others...), body)
 			}
@@ -73,7 +80,8 @@ func TestAuthorizationMatrix(t *testing.T) {
 				path, body := e.expand(rt.path, key, missing)
 				perm := e.perm
 				if missing {
-					perm = strings.NewReplacer("acme/ns/s", "acme/*/*", "acme/ns/c", "acme/*/*", "acme/ns", "acme/*").Replace(perm)
+					perm = strings.NewReplacer("acme/ns/s", "acme/*/*", "acme/ns/c", "acme/*/*", "acme/ns",
+						"acme/*").Replace(perm)
 				}
 				r, _ := newPopulatedFixture(t)
 				r.expect(status, rt.method, path, exact(r, perm), body)
@@ -151,7 +159,8 @@ func TestUnknownAndForeignTenantsAreIndistinguishable(t *testing.T) {
 	token := r.adminToken(other)
 	operator := r.operatorToken()
 	bodies := map[string]bool{}
-	for _, rt := range append(tenantRoutes, struct{ method, path, body string }{http.MethodGet, "", ""}, struct{ method, path, body string }{http.MethodDelete, "", ""}) {
+	for _, rt := range append(tenantRoutes, struct{ method, path, body string }{http.MethodGet, "", ""},
+		struct{ method, path, body string }{http.MethodDelete, "", ""}) {
 		for _, tenant := range []string{"nobody", "acme", "$system", "%20", "x%2ey"} {
 			res := r.expect(http.StatusUnauthorized, rt.method, "/v1/tenants/"+tenant+rt.path, token, rt.body)
 			bodies[res.text] = true
@@ -178,8 +187,10 @@ func TestForbiddenDoesNotRevealExistence(t *testing.T) {
 			r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s"}`)
 			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/namespaces", admin, `{"namespace":"n2"}`)
 			r.expect(http.StatusCreated, http.MethodPost, nsPath+"/caches", admin, `{"cache":"s"}`)
-			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/rbac/policies", admin, `{"subject":"role:r","object":"stream:acme/ns/s","action":"stream.publish"}`)
-			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/rbac/groupings", admin, `{"user":"p:u","role":"role:r"}`)
+			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/rbac/policies",
+				admin, `{"subject":"role:r","object":"stream:acme/ns/s","action":"stream.publish"}`)
+			r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/rbac/groupings",
+				admin, `{"user":"p:u","role":"role:r"}`)
 		}
 		for i, rt := range tenantRoutes {
 			res := r.expect(http.StatusForbidden, rt.method, "/v1/tenants/acme"+rt.path, token, rt.body)
@@ -211,7 +222,8 @@ func TestForbiddenDoesNotRevealExistence(t *testing.T) {
 func TestSecretsAreNotLeaked(t *testing.T) {
 	var log bytes.Buffer
 	r := newFixture(t, func(o *Options) {
-		o.Logger = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), zapcore.AddSync(&log), zap.DebugLevel))
+		o.Logger = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()),
+			zapcore.AddSync(&log), zap.DebugLevel))
 	})
 	operator, admin := r.operatorToken(), r.adminToken(acme)
 	r.bootstrap(devTokenPath, "secret", `{"principal":"p:a"}`)
@@ -229,7 +241,8 @@ func TestSecretsAreNotLeaked(t *testing.T) {
 		}
 	}()
 	for _, rt := range apiRoutes {
-		path := strings.NewReplacer("{tenant}", acme, "{namespace}", "ns", "{stream}", "s", "{kid}", "k", "{node}", "node-1").Replace(rt.path)
+		path := strings.NewReplacer("{tenant}", acme, "{namespace}", "ns", "{stream}", "s", "{kid}", "k", "{node}",
+			"node-1").Replace(rt.path)
 		for _, token := range []string{operator, admin} {
 			if rt.method == http.MethodDelete {
 				continue

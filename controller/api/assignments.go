@@ -4,9 +4,8 @@ import (
 	"iter"
 	"strconv"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -92,7 +91,8 @@ func assignmentOf(m *cluster.Image, s shard) apitypes.Assignment {
 	t, p := s.topic, &s.topic.Partitions[s.index]
 	b := apitypes.Assignment{
 		ShardName: s.name(),
-		Leader:    nodeName(m, p.Leader), Replicas: make([]string, len(p.Replicas)), Generation: int64(p.Epoch), State: "active",
+		Leader:    nodeName(m, p.Leader), Replicas: make([]string, len(p.Replicas)), Generation: int64(p.Epoch),
+		State: "active",
 	}
 	for i, r := range p.Replicas {
 		b.Replicas[i] = nodeName(m, r)

@@ -12,7 +12,8 @@ import (
 
 func FuzzBody(f *testing.F) {
 	for _, s := range []string{
-		`{"stream":"s","shards":3,"retention":{"max_age_seconds":1},"x":[1,"a",null,true,{"y":[]}]}`, `{"a":1,"a":2}`, `[]`, `{`, `{"a":"\ud800"}`, `{"":{}}`, "{\"a\":\"\xff\"}",
+		`{"stream":"s","shards":3,"retention":{"max_age_seconds":1},"x":[1,"a",null,true,{"y":[]}]}`, `{"a":1,"a":2}`,
+		`[]`, `{`, `{"a":"\ud800"}`, `{"":{}}`, "{\"a\":\"\xff\"}",
 	} {
 		f.Add([]byte(s))
 	}
@@ -68,7 +69,9 @@ func TestEveryRouteRejectsMalformedBodies(t *testing.T) {
 		}
 		path, body := endpoints[rt.method+" "+rt.path].expand(rt.path, key, true)
 		token := r.tokenFor(rt)
-		for _, bad := range []string{"[]", "{", "7", `{"a":1,"a":1}`, body + body, strings.Replace(body, "{", `{"x":[{"y":1,"y":2}],`, 1)} {
+		for _, bad := range []string{
+			"[]", "{", "7", `{"a":1,"a":1}`, body + body, strings.Replace(body, "{", `{"x":[{"y":1,"y":2}],`, 1),
+		} {
 			r.expect(http.StatusBadRequest, rt.method, path, token, bad)
 		}
 		req := newRequest(rt.method, path, token, body)
@@ -76,7 +79,8 @@ func TestEveryRouteRejectsMalformedBodies(t *testing.T) {
 		if res := r.send(req); res.status != http.StatusUnsupportedMediaType {
 			t.Errorf("%s %s with text/plain: got %s, want 415", rt.method, path, res)
 		}
-		r.expect(http.StatusRequestEntityTooLarge, rt.method, path, token, strings.Replace(body, "{", `{"x":"`+strings.Repeat("x", maxBodyBytes)+`",`, 1))
+		r.expect(http.StatusRequestEntityTooLarge, rt.method, path, token,
+			strings.Replace(body, "{", `{"x":"`+strings.Repeat("x", maxBodyBytes)+`",`, 1))
 	}
 	if r.c.Image() != before {
 		t.Error("a rejected request changed the metadata")
@@ -88,12 +92,14 @@ func TestBodyFieldNames(t *testing.T) {
 	r := newFixture(t)
 	admin := r.adminToken(acme)
 	for _, body := range []string{
-		`{"stream":"a","stream":"b"}`, `{"stream":"a","retention":{"max_age_seconds":1,"max_age_seconds":2}}`, `{"stream":"a","x":[{"y":1,"y":1}]}`,
+		`{"stream":"a","stream":"b"}`, `{"stream":"a","retention":{"max_age_seconds":1,"max_age_seconds":2}}`,
+		`{"stream":"a","x":[{"y":1,"y":1}]}`,
 		`{"stream":"a","str\u0065am":"a"}`,
 	} {
 		r.expect(http.StatusBadRequest, http.MethodPost, nsPath+"/streams", admin, body)
 	}
-	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"a","colour":"blue","Shards":7,"more":{"x":[1,{"y":null}]}}`)
+	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams",
+		admin, `{"stream":"a","colour":"blue","Shards":7,"more":{"x":[1,{"y":null}]}}`)
 	if got := len(r.c.Image().Topic(acme, "ns", "a").Partitions); got != 1 {
 		t.Errorf("got %d shards, want 1: field names must be case-sensitive", got)
 	}
@@ -103,8 +109,10 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 	r := newFixture(t)
 	admin := r.adminToken(acme)
 	for name, body := range map[string]string{
-		"empty": "", "text": "stream", "half": `{"stream":`, "list": `["stream"]`, "two": `{"stream":"a"}{}`, "trailing": `{"stream":"a"} x`,
-		"not_utf8": "{\"stream\":\"a\xff\"}", "single_quotes": `{'stream':'a'}`, "comment": `{"stream":"a"/**/}`, "bare_number": "1", "null": "null",
+		"empty": "", "text": "stream", "half": `{"stream":`, "list": `["stream"]`, "two": `{"stream":"a"}{}`,
+		"trailing": `{"stream":"a"} x`,
+		"not_utf8": "{\"stream\":\"a\xff\"}", "single_quotes": `{'stream':'a'}`, "comment": `{"stream":"a"/**/}`,
+		"bare_number": "1", "null": "null",
 		"deep":        `{"stream":"a","x":` + strings.Repeat("[", 5000) + strings.Repeat("]", 5000) + `}`,
 		"many_values": `{"stream":"a","x":[` + strings.Repeat("1,", 20000) + `1]}`, "trailing_comma": `{"stream":"a",}`,
 	} {
@@ -116,7 +124,10 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 			}
 		})
 	}
-	for _, kind := range []string{"", "text/plain", "application/x-www-form-urlencoded", "application/json; charset=utf-16", "application/json;;", "json"} {
+	for _, kind := range []string{
+		"", "text/plain", "application/x-www-form-urlencoded", "application/json; charset=utf-16", "application/json;;",
+		"json",
+	} {
 		req := newRequest(http.MethodPost, nsPath+"/streams", admin, `{"stream":"a"}`)
 		req.Header.Set("Content-Type", kind)
 		if res := r.send(req); res.status != http.StatusUnsupportedMediaType {
@@ -138,7 +149,9 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 	if r.c.Image().TopicCount() != 0 {
 		t.Error("a rejected request created a resource")
 	}
-	for _, kind := range []string{"application/json", "application/json; charset=utf-8", "Application/JSON;charset=UTF-8"} {
+	for _, kind := range []string{
+		"application/json", "application/json; charset=utf-8", "Application/JSON;charset=UTF-8",
+	} {
 		req := newRequest(http.MethodPost, nsPath+"/streams", admin, `{"stream":"a"}`)
 		req.Header.Set("Content-Type", kind)
 		if res := r.send(req); res.status/100 != 2 {

@@ -8,11 +8,10 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -43,8 +42,10 @@ func initializeTenant(c *call) (response, error) {
 func (c *call) bootstrap(successMsg string, handler func() (response, error)) (response, error) {
 	if reason := c.server.opts.Bootstrap.check(c.request.Header); reason != "" {
 		c.server.metrics.bootstrap.WithLabelValues(outcomeRejected, reason).Inc()
-		c.server.peerLog.Info("bootstrap authentication failed", zap.String("reason", reason), zap.String("tenant", truncate(c.params["tenant"])))
-		return response{}, newError(http.StatusUnauthorized, codeUnauthenticated, "missing or invalid bootstrap token: set the %s header", bootstrapHeader)
+		c.server.peerLog.Info("bootstrap authentication failed",
+			zap.String("reason", reason), zap.String("tenant", truncate(c.params["tenant"])))
+		return response{}, newError(http.StatusUnauthorized, codeUnauthenticated,
+			"missing or invalid bootstrap token: set the %s header", bootstrapHeader)
 	}
 	a, err := handler()
 	if err != nil {
@@ -190,7 +191,8 @@ func (c *call) mintDevToken() (response, error) {
 		return response{}, err
 	}
 	if claims.Permissions = n.apply(auth.Expand(all)); len(claims.Permissions) == 0 {
-		return response{}, newError(http.StatusForbidden, codeForbidden, "the principal has none of the requested permissions")
+		return response{}, newError(http.StatusForbidden, codeForbidden,
+			"the principal has none of the requested permissions")
 	}
 	signer, err := auth.NewSigner(key.ID, key.Seed)
 	if err != nil {

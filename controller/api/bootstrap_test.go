@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/google/go-cmp/cmp"
 )
 
 // bootstrap sends a POST request to the bootstrap listener.
@@ -87,7 +88,8 @@ func TestBootstrapAuthentication(t *testing.T) {
 func TestDevToken(t *testing.T) {
 	r := newFixture(t, func(o *Options) { o.Bootstrap.TokenTTL = 10 * time.Minute })
 	res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:alice","audience":"felix-controlplane"}`)
-	if res.status != http.StatusOK || res.body["token_type"] != "Bearer" || res.body["expires_in"] != 600. || len(res.body) != 3 {
+	if res.status != http.StatusOK || res.body["token_type"] != "Bearer" || res.body["expires_in"] != 600. ||
+		len(res.body) != 3 {
 		t.Fatalf("got %s", res)
 	}
 	token, _ := res.body["felix_token"].(string)
@@ -95,7 +97,8 @@ func TestDevToken(t *testing.T) {
 	r.expect(http.StatusOK, http.MethodGet, "/v1/nodes", token, "")
 	r.expect(http.StatusForbidden, http.MethodGet, "/v1/tenants", token, "")
 	unverified, err := auth.Look(token)
-	if err != nil || unverified.Principal != "p:alice" || unverified.Tenant != acme || !unverified.Expires.Equal(startTime.Add(10*time.Minute)) {
+	if err != nil || unverified.Principal != "p:alice" || unverified.Tenant != acme ||
+		!unverified.Expires.Equal(startTime.Add(10*time.Minute)) {
 		t.Errorf("%+v, %v", unverified, err)
 	}
 	r.now = startTime.Add(10*time.Minute + 61*time.Second)
@@ -122,7 +125,10 @@ func TestDevToken(t *testing.T) {
 		{devTokenPath, `{"principal":"p:a","permissions":["x"],"requested":[],"resources":[]}`, http.StatusBadRequest},
 		{devTokenPath, `{"principal":"p:a","requested":"stream.publish"}`, http.StatusBadRequest},
 		{devTokenPath, `{"principal":"p:a","requested":[]}`, http.StatusForbidden},
-		{devTokenPath, `{"principal":"p:a","resources":["stream:other/ns/s","stream:acme/ns/s/*"]}`, http.StatusForbidden},
+		{
+			devTokenPath, `{"principal":"p:a","resources":["stream:other/ns/s","stream:acme/ns/s/*"]}`,
+			http.StatusForbidden,
+		},
 	} {
 		if res := r.bootstrap(c.path, "secret", c.body); res.status != c.status {
 			t.Errorf("%s %s: %s, want %d", c.path, c.body, res, c.status)
@@ -141,18 +147,22 @@ const initializeJSON = `{"display_name":"New","initial_admin_principals":["p:a"]
 func TestInitialize(t *testing.T) {
 	r := newFixture(t, func(o *Options) { o.Bootstrap.APIURL = "https://api.example:8443" })
 	for _, secret := range []string{"", "wrong"} {
-		if res := r.bootstrap(initializePath("new"), secret, initializeJSON); res.status != http.StatusUnauthorized || r.c.Image().Tenant("new") != nil {
+		if res := r.bootstrap(initializePath("new"), secret, initializeJSON); res.status != http.StatusUnauthorized ||
+			r.c.Image().Tenant("new") != nil {
 			t.Errorf("bootstrap token %q: %s", secret, res)
 		}
 	}
 	res := r.bootstrap(initializePath("new"), "secret", initializeJSON)
 	k, _ := r.c.Image().Tenant("new").CurrentKey()
-	want := map[string]any{"tenant_id": "new", "kid": k.ID, "jwks_url": "https://api.example:8443/v1/tenants/new/.well-known/jwks.json"}
+	want := map[string]any{
+		"tenant_id": "new", "kid": k.ID, "jwks_url": "https://api.example:8443/v1/tenants/new/.well-known/jwks.json",
+	}
 	if res.status != http.StatusOK || k.ID == "" || !cmp.Equal(res.body, want) {
 		t.Fatalf("got %s, want %v", res, want)
 	}
 	token := func(principal string) string {
-		res := r.bootstrap("/internal/bootstrap/tenants/new/dev-token", "secret", `{"principal":"`+principal+`","audience":"felix-controlplane"}`)
+		res := r.bootstrap("/internal/bootstrap/tenants/new/dev-token", "secret",
+			`{"principal":"`+principal+`","audience":"felix-controlplane"}`)
 		s, _ := res.body["felix_token"].(string)
 		return s
 	}
@@ -168,7 +178,8 @@ func TestInitialize(t *testing.T) {
 		t.Errorf("a tenant without a key: %s", res)
 	}
 	before, _ := r.c.Image().Tenant(acme).CurrentKey()
-	if res := r.bootstrap(initializePath(acme), "secret", initializeJSON); res.status != http.StatusOK || res.body["kid"] != before.ID {
+	if res := r.bootstrap(initializePath(acme), "secret", initializeJSON); res.status != http.StatusOK ||
+		res.body["kid"] != before.ID {
 		t.Errorf("a tenant with a key: %s, want key %s", res, before.ID)
 	}
 	relative := newFixture(t)
@@ -233,7 +244,8 @@ func TestInitializeRejectsInvalidRequests(t *testing.T) {
 func TestBootstrapBodyAndAvailabilityErrors(t *testing.T) {
 	r := newFixture(t)
 	for path, body := range map[string]string{
-		devTokenPath: `{"principal":"p:a"}`, bootstrapPrefix + "tenants/new/initialize": `{"display_name":"New","initial_admin_principals":["p:a"]}`,
+		devTokenPath: `{"principal":"p:a"}`,
+		bootstrapPrefix + "tenants/new/initialize": `{"display_name":"New","initial_admin_principals":["p:a"]}`,
 	} {
 		for _, bad := range []string{"[]", "{", body + body, strings.Replace(body, "{", `{"x":[{"y":1,"y":2}],`, 1)} {
 			if res := r.bootstrap(path, "secret", bad); res.status != http.StatusBadRequest {
@@ -275,7 +287,9 @@ func TestBootstrapBodyAndAvailabilityErrors(t *testing.T) {
 func TestDevTokenFollowsRBACRules(t *testing.T) {
 	r := newFixture(t)
 	for _, p := range [][3]string{
-		{"p:alice", "stream:acme/ns/a", "stream.manage"}, {"role:lead", "namespace:acme/ns", "ns.manage"}, {"role:see", "cluster:*", "node.view"},
+		{"p:alice", "stream:acme/ns/a", "stream.manage"},
+		{"role:lead", "namespace:acme/ns", "ns.manage"},
+		{"role:see", "cluster:*", "node.view"},
 	} {
 		r.propose(cluster.PutPolicy{Policy: cluster.Policy{Tenant: acme, Subject: p[0], Object: p[1], Action: p[2]}})
 	}
@@ -303,7 +317,11 @@ func TestDevTokenFollowsRBACRules(t *testing.T) {
 
 	// If the permissions do not fit in a token, the request must restrict them.
 	for i := range 600 {
-		r.propose(cluster.PutPolicy{Policy: cluster.Policy{Tenant: acme, Subject: "p:erin", Object: fmt.Sprintf("namespace:acme/n%d", i), Action: "ns.manage"}})
+		r.propose(cluster.PutPolicy{
+			Policy: cluster.Policy{
+				Tenant: acme, Subject: "p:erin", Object: fmt.Sprintf("namespace:acme/n%d", i), Action: "ns.manage",
+			},
+		})
 	}
 	token("p:erin", 400)
 	if res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:erin","requested":["ns.manage"],"resources":["namespace:acme/n7"]}`); res.status != 200 {
@@ -313,7 +331,8 @@ func TestDevTokenFollowsRBACRules(t *testing.T) {
 	// Deleting a rule affects the next token issued.
 	r.propose(cluster.DeleteGrouping{Grouping: cluster.Grouping{Tenant: acme, User: "role:lead", Role: "role:see"}})
 	r.expect(403, "GET", "/v1/nodes", token("p:bob", 200), "")
-	if perms, hasRules := permissionsOf(r.c.Image(), acme, "p:new", "role:lead"); !hasRules || len(perms) != 1 || !cmp.Equal(perms[0].String(), "ns.manage:namespace:acme/ns") {
+	if perms, hasRules := permissionsOf(r.c.Image(), acme, "p:new", "role:lead"); !hasRules || len(perms) != 1 ||
+		!cmp.Equal(perms[0].String(), "ns.manage:namespace:acme/ns") {
 		t.Errorf("permissions through a group: %v, %t", perms, hasRules)
 	}
 }

@@ -27,9 +27,10 @@ func (c *call) authorizeCache(namespace, cache string) error {
 
 func listCaches(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	err := c.authorizeAny(auth.CacheManage, "at least one cache in namespace "+truncate(namespace), func(o auth.Object) bool {
-		return o.Namespace == auth.Any || o.Namespace == namespace
-	})
+	err := c.authorizeAny(auth.CacheManage,
+		"at least one cache in namespace "+truncate(namespace), func(o auth.Object) bool {
+			return o.Namespace == auth.Any || o.Namespace == namespace
+		})
 	if err != nil {
 		return response{}, err
 	}
@@ -47,7 +48,8 @@ func listCaches(c *call) (response, error) {
 	allowed := filter(c.image.CachesAfter(tenant, namespace, after), func(k *cluster.Cache) bool {
 		return c.identity.Grants.AllowedCache(auth.CacheManage, tenant, namespace, k.Name)
 	})
-	return ok(paginate(p, allowed, func(k *cluster.Cache) []string { return []string{k.Name} }, func(k *cluster.Cache) any { return cacheOf(k) })), nil
+	return ok(paginate(p, allowed, func(k *cluster.Cache) []string { return []string{k.Name} },
+		func(k *cluster.Cache) any { return cacheOf(k) })), nil
 }
 
 // cache authorizes the caller and returns the cache named in the path.

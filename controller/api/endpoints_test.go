@@ -35,10 +35,14 @@ const (
 
 // endpoints has an entry for every authenticated route.
 var endpoints = map[string]endpoint{
-	"GET /v1/tenants/{tenant}/signing-keys":                 {perm: permTenant, ok: 200},
-	"POST /v1/tenants/{tenant}/signing-keys":                {perm: permTenant, ok: 201},
-	"POST /v1/tenants/{tenant}/signing-keys/{kid}/activate": {exists: "KEY", missing: "none", perm: permTenant, ok: 204, absent: 404},
-	"DELETE /v1/tenants/{tenant}/signing-keys/{kid}":        {exists: "KEY", missing: "none", perm: permTenant, ok: 204, absent: 404},
+	"GET /v1/tenants/{tenant}/signing-keys":  {perm: permTenant, ok: 200},
+	"POST /v1/tenants/{tenant}/signing-keys": {perm: permTenant, ok: 201},
+	"POST /v1/tenants/{tenant}/signing-keys/{kid}/activate": {
+		exists: "KEY", missing: "none", perm: permTenant, ok: 204, absent: 404,
+	},
+	"DELETE /v1/tenants/{tenant}/signing-keys/{kid}": {
+		exists: "KEY", missing: "none", perm: permTenant, ok: 204, absent: 404,
+	},
 
 	"GET /v1/tenants/{tenant}/rbac/policies": {perm: permRBACView, ok: 200},
 	"POST /v1/tenants/{tenant}/rbac/policies": {
@@ -51,62 +55,91 @@ var endpoints = map[string]endpoint{
 	},
 	"GET /v1/tenants/{tenant}/rbac/groupings": {perm: permRBACView, ok: 200},
 	"POST /v1/tenants/{tenant}/rbac/groupings": {
-		body: `{"user":"p:u","role":"role:r"}`, perm: permAssign, ok: 200, missingBody: `{"user":"p:none","role":"role:r"}`, absent: 201,
+		body: `{"user":"p:u","role":"role:r"}`, perm: permAssign, ok: 200,
+		missingBody: `{"user":"p:none","role":"role:r"}`, absent: 201,
 	},
 	"DELETE /v1/tenants/{tenant}/rbac/groupings": {
-		body: `{"user":"p:u","role":"role:r"}`, perm: permAssign, ok: 204, missingBody: `{"user":"p:none","role":"role:r"}`, absent: 404,
+		body: `{"user":"p:u","role":"role:r"}`, perm: permAssign, ok: 204,
+		missingBody: `{"user":"p:none","role":"role:r"}`, absent: 404,
 	},
 
-	"GET /v1/tenants":             {perm: permOperator, ok: 200},
-	"POST /v1/tenants":            {body: `{"tenant_id":"other"}`, missingBody: `{"tenant_id":"new"}`, perm: permOperator, ok: 409, absent: 201},
+	"GET /v1/tenants": {perm: permOperator, ok: 200},
+	"POST /v1/tenants": {
+		body: `{"tenant_id":"other"}`, missingBody: `{"tenant_id":"new"}`, perm: permOperator, ok: 409, absent: 201,
+	},
 	"GET /v1/tenants/{tenant}":    {perm: permOperator, ok: 200},
 	"DELETE /v1/tenants/{tenant}": {perm: permOperator, ok: 204},
 
-	"GET /v1/tenants/{tenant}/namespaces":                {perm: permNS, ok: 200},
-	"POST /v1/tenants/{tenant}/namespaces":               {body: `{"namespace":"n2"}`, perm: permN2, ok: 201},
-	"GET /v1/tenants/{tenant}/namespaces/{namespace}":    {exists: "ns", missing: "n9", perm: permNS, ok: 200, absent: 404},
-	"DELETE /v1/tenants/{tenant}/namespaces/{namespace}": {exists: "ns", missing: "n9", perm: permNS, ok: 204, absent: 404},
+	"GET /v1/tenants/{tenant}/namespaces":  {perm: permNS, ok: 200},
+	"POST /v1/tenants/{tenant}/namespaces": {body: `{"namespace":"n2"}`, perm: permN2, ok: 201},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}": {
+		exists: "ns", missing: "n9", perm: permNS, ok: 200, absent: 404,
+	},
+	"DELETE /v1/tenants/{tenant}/namespaces/{namespace}": {
+		exists: "ns", missing: "n9", perm: permNS, ok: 204, absent: 404,
+	},
 
-	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams": {exists: "ns", missing: "n2", perm: permStream, ok: 200, absent: 404},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams": {
+		exists: "ns", missing: "n2", perm: permStream, ok: 200, absent: 404,
+	},
 	"POST /v1/tenants/{tenant}/namespaces/{namespace}/streams": {
 		exists: "ns", missing: "n2", body: `{"stream":"s"}`, perm: permStream, ok: 200, absent: 404,
 	},
-	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
+		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
+	},
 	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
 		exists: "ns s", missing: "ns x", body: `{"delivery":"AtMostOnce"}`, perm: permStream, ok: 200, absent: 404,
 	},
-	"DELETE /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {exists: "ns s", missing: "ns x", perm: permStream, ok: 204, absent: 404},
+	"DELETE /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
+		exists: "ns s", missing: "ns x", perm: permStream, ok: 204, absent: 404,
+	},
 
-	"GET /v1/tenants/{tenant}/namespaces/{namespace}/caches": {exists: "ns", missing: "n2", perm: permCache, ok: 200, absent: 404},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/caches": {
+		exists: "ns", missing: "n2", perm: permCache, ok: 200, absent: 404,
+	},
 	"POST /v1/tenants/{tenant}/namespaces/{namespace}/caches": {
 		exists: "ns", missing: "n2", body: `{"cache":"c"}`, perm: permCache, ok: 200, absent: 404,
 	},
-	"GET /v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}": {exists: "ns c", missing: "ns x", perm: permCache, ok: 200, absent: 404},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}": {
+		exists: "ns c", missing: "ns x", perm: permCache, ok: 200, absent: 404,
+	},
 	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}": {
 		exists: "ns c", missing: "ns x", body: `{"display_name":"C"}`, perm: permCache, ok: 200, absent: 404,
 	},
-	"DELETE /v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}": {exists: "ns c", missing: "ns x", perm: permCache, ok: 204, absent: 404},
+	"DELETE /v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}": {
+		exists: "ns c", missing: "ns x", perm: permCache, ok: 204, absent: 404,
+	},
 	"POST /v1/tenants/{tenant}/namespaces/{namespace}/resources": {
 		exists: "ns", missing: "n2", body: `{"streams":[{"stream":"s"}]}`, perm: permStream, ok: 200, absent: 404,
 	},
 
-	"GET /v1/nodes":                              {perm: permNodeView, ok: 200},
-	"GET /v1/nodes/{node}":                       {exists: "node-1", missing: "none", perm: permNodeView, ok: 200, absent: 404},
-	"GET /v1/regions":                            {perm: permNodeView, ok: 200},
-	"GET /v1/fleet/features":                     {perm: permNodeView, ok: 200},
-	"POST /v1/fleet/features/{feature}/finalize": {exists: "f", missing: "g", perm: permNodeManage, ok: 404, absent: 404},
-	"GET /v1/shard-assignments":                  {perm: permNodeView, ok: 200},
-	"GET /v1/shard-moves":                        {perm: permNodeView, ok: 200},
+	"GET /v1/nodes": {perm: permNodeView, ok: 200},
+	"GET /v1/nodes/{node}": {
+		exists: "node-1", missing: "none", perm: permNodeView, ok: 200, absent: 404,
+	},
+	"GET /v1/regions":        {perm: permNodeView, ok: 200},
+	"GET /v1/fleet/features": {perm: permNodeView, ok: 200},
+	"POST /v1/fleet/features/{feature}/finalize": {
+		exists: "f", missing: "g", perm: permNodeManage, ok: 404, absent: 404,
+	},
+	"GET /v1/shard-assignments": {perm: permNodeView, ok: 200},
+	"GET /v1/shard-moves":       {perm: permNodeView, ok: 200},
 	"POST /v1/shard-moves": {
-		body: `{"tenant_id":"acme","namespace":"ns","stream":"s","shard":0,"destination":"node-1"}`, perm: permNodeManage, ok: 409,
+		body: `{"tenant_id":"acme","namespace":"ns","stream":"s","shard":0,"destination":"node-1"}`,
+		perm: permNodeManage, ok: 409,
 		missingBody: `{"tenant_id":"acme","namespace":"ns","stream":"x","shard":0,"destination":"node-1"}`, absent: 404,
 	},
-	"DELETE /v1/shard-moves/{owner}/{namespace}/{stream}/{shard}": {exists: "acme ns s 0", missing: "acme ns s 1", perm: permNodeManage, ok: 409, absent: 404},
-	"GET /v1/placement/plan":                                          {perm: permNodeView, ok: 200},
-	"GET /v1/placement/replication":                                   {perm: permNodeView, ok: 200},
-	"POST /v1/placement/pause":                                        {perm: permNodeManage, ok: 200},
-	"POST /v1/placement/resume":                                       {perm: permNodeManage, ok: 200},
-	"POST /v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}": {exists: "acme ns s 0", missing: "acme ns s 1", perm: permNodeManage, ok: 409, absent: 404},
+	"DELETE /v1/shard-moves/{owner}/{namespace}/{stream}/{shard}": {
+		exists: "acme ns s 0", missing: "acme ns s 1", perm: permNodeManage, ok: 409, absent: 404,
+	},
+	"GET /v1/placement/plan":        {perm: permNodeView, ok: 200},
+	"GET /v1/placement/replication": {perm: permNodeView, ok: 200},
+	"POST /v1/placement/pause":      {perm: permNodeManage, ok: 200},
+	"POST /v1/placement/resume":     {perm: permNodeManage, ok: 200},
+	"POST /v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}": {
+		exists: "acme ns s 0", missing: "acme ns s 1", perm: permNodeManage, ok: 409, absent: 404,
+	},
 }
 
 // newPopulatedFixture returns a fixture with the resources that endpoints refers to, and the ID of a staged key.
@@ -122,10 +155,18 @@ var stagedKey = cluster.KeyFromSeed([]byte(strings.Repeat("k", 32)))
 func populate(r *fixture) {
 	r.propose(cluster.PutSigningKey{Tenant: acme, Key: stagedKey})
 	r.propose(cluster.CreateResources{
-		Streams: []cluster.NewStream{{TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: "s"}, Shards: 1, ReplicationFactor: 1}},
-		Caches:  []cluster.NewCache{{TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: "c"}, Shards: 1, ReplicationFactor: 1}},
+		Streams: []cluster.NewStream{{
+			TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: "s"}, Shards: 1,
+			ReplicationFactor: 1,
+		}},
+		Caches: []cluster.NewCache{{
+			TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: "c"}, Shards: 1,
+			ReplicationFactor: 1,
+		}},
 	})
-	r.propose(cluster.PutPolicy{Policy: cluster.Policy{Tenant: acme, Subject: "role:r", Object: "stream:acme/ns/s", Action: "stream.publish"}})
+	r.propose(cluster.PutPolicy{
+		Policy: cluster.Policy{Tenant: acme, Subject: "role:r", Object: "stream:acme/ns/s", Action: "stream.publish"},
+	})
 	r.propose(cluster.PutGrouping{Grouping: cluster.Grouping{Tenant: acme, User: "p:u", Role: "role:r"}})
 }
 
@@ -188,7 +229,10 @@ var operatorRoutes = []struct{ method, path, body string }{
 	{http.MethodGet, "/v1/fleet/features", ""},
 	{http.MethodPost, "/v1/fleet/features/f/finalize", ""},
 	{http.MethodGet, "/v1/shard-moves", ""},
-	{http.MethodPost, "/v1/shard-moves", `{"tenant_id":"acme","namespace":"ns","stream":"s","shard":0,"destination":"node-1"}`},
+	{
+		http.MethodPost, "/v1/shard-moves",
+		`{"tenant_id":"acme","namespace":"ns","stream":"s","shard":0,"destination":"node-1"}`,
+	},
 	{http.MethodDelete, "/v1/shard-moves/acme/ns/s/0", ""},
 	{http.MethodGet, "/v1/placement/plan", ""},
 	{http.MethodGet, "/v1/placement/replication", ""},

@@ -76,7 +76,8 @@ func toAPIError(err error) *apiError {
 		return unavailable()
 	}
 	switch errcode.Of(err) {
-	case errcode.InvalidTopic, errcode.InvalidPartitions, errcode.InvalidConfig, errcode.InvalidRequest, errcode.RecordListTooLarge:
+	case errcode.InvalidTopic, errcode.InvalidPartitions, errcode.InvalidConfig, errcode.InvalidRequest,
+		errcode.RecordListTooLarge:
 		return badRequest("%s", err)
 	case errcode.InvalidReplicationFactor:
 		// Out-of-range values are rejected before proposing, so this means that too few nodes are live.
@@ -87,7 +88,8 @@ func toAPIError(err error) *apiError {
 		return newError(http.StatusConflict, codeExists, "%s", err)
 	case errcode.ResourceNotFound, errcode.UnknownShard, errcode.UnknownTopicID:
 		return notFound("%s", err)
-	case errcode.QuorumTimeout, errcode.NotController, errcode.StorageFailed, errcode.Overloaded, errcode.LeadershipLost, errcode.Draining:
+	case errcode.QuorumTimeout, errcode.NotController, errcode.StorageFailed, errcode.Overloaded,
+		errcode.LeadershipLost, errcode.Draining:
 		return unavailable()
 	default:
 		return newError(http.StatusInternalServerError, codeInternal, "internal error; see the server log")

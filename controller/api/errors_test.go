@@ -34,7 +34,8 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		if !exists || rt.responses == nil {
 			continue
 		}
-		missing := rt.operationID() == "createTenant" || rt.operationID() == "createPolicy" || rt.operationID() == "createGrouping"
+		missing := rt.operationID() == "createTenant" || rt.operationID() == "createPolicy" ||
+			rt.operationID() == "createGrouping"
 		path, body := e.expand(rt.path, stagedKey.ID, missing)
 		began := time.Now()
 		res := r.do(rt.method, path, r.tokenFor(rt), body)
@@ -44,7 +45,8 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		switch {
 		case rt.method == http.MethodGet && res.status != http.StatusOK:
 			t.Errorf("%s %s: %s", rt.method, path, res)
-		case rt.method != http.MethodGet && (res.status != http.StatusServiceUnavailable || res.code() != codeUnavailable):
+		case rt.method != http.MethodGet &&
+			(res.status != http.StatusServiceUnavailable || res.code() != codeUnavailable):
 			t.Errorf("%s %s: %s", rt.method, path, res)
 		}
 	}
@@ -75,11 +77,16 @@ func TestControllerErrorMapping(t *testing.T) {
 	}{
 		{"DELETE", "/v1/tenants/acme", "", gone, 404, codeNotFound},
 		{"POST", "/v1/tenants/acme/namespaces", `{"namespace":"n2"}`, gone, 404, codeNotFound},
-		{"POST", "/v1/tenants/acme/rbac/policies", `{"subject":"s","object":"tenant:acme","action":"rbac.view"}`, full, 409, codeLimitExceeded},
+		{
+			"POST", "/v1/tenants/acme/rbac/policies",
+			`{"subject":"s","object":"tenant:acme","action":"rbac.view"}`, full, 409, codeLimitExceeded,
+		},
 		{"POST", "/v1/tenants/acme/rbac/groupings", `{"user":"u","role":"r"}`, full, 409, codeLimitExceeded},
 	} {
 		r := newFixture(t, func(o *Options) {
-			o.Controller = stubController{o.Controller, func(cluster.Command) (cluster.Result, error) { return cluster.Result{Err: c.err}, nil }}
+			o.Controller = stubController{
+				o.Controller, func(cluster.Command) (cluster.Result, error) { return cluster.Result{Err: c.err}, nil },
+			}
 		})
 		token := r.rbacAdminToken(acme)
 		if c.method == "DELETE" {
@@ -90,7 +97,9 @@ func TestControllerErrorMapping(t *testing.T) {
 		}
 	}
 	r := newFixture(t, func(o *Options) {
-		o.Controller = stubController{o.Controller, func(cluster.Command) (cluster.Result, error) { return cluster.Result{}, nil }}
+		o.Controller = stubController{
+			o.Controller, func(cluster.Command) (cluster.Result, error) { return cluster.Result{}, nil },
+		}
 	})
 	if res := r.bootstrap(bootstrapPrefix+"tenants/new/initialize", "secret", `{"display_name":"New","initial_admin_principals":["p:a"]}`); res.status != http.StatusNotFound {
 		t.Errorf("tenant deleted during initialization: got %s, want 404", res)

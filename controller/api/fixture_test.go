@@ -12,13 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/goleak"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/google/go-cmp/cmp"
-	"github.com/prometheus/client_golang/prometheus"
-	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(statusCoverage{m}) }
@@ -59,13 +60,17 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 	t.Helper()
 	r := &fixture{t: t, registry: prometheus.NewRegistry(), now: startTime}
 	var err error
-	r.c, err = controller.Open(t.Context(), controller.Options{Tenant: bare, Store: func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
-		s, err := storetest.OpenMemory(ctx, m, first)
-		if err == nil {
-			r.store = s.(*storetest.Memory)
-		}
-		return s, err
-	}})
+	r.c, err = controller.Open(t.Context(),
+		controller.Options{
+			Tenant: bare,
+			Store: func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
+				s, err := storetest.OpenMemory(ctx, m, first)
+				if err == nil {
+					r.store = s.(*storetest.Memory)
+				}
+				return s, err
+			},
+		})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,9 +87,12 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 	}
 	opts := Options{
 		Controller: r.c, Verifier: verifier, Registerer: r.registry, Now: func() time.Time { return r.now },
-		Bootstrap: BootstrapOptions{Token: "secret", Previous: "old secret", DevTokens: true, Permissions: func(tenant string) ([]auth.Permission, error) {
-			return auth.ParsePermissions([]string{"tenant.manage:tenant:" + tenant, "node.view:cluster:*"})
-		}},
+		Bootstrap: BootstrapOptions{
+			Token: "secret", Previous: "old secret",
+			DevTokens: true, Permissions: func(tenant string) ([]auth.Permission, error) {
+				return auth.ParsePermissions([]string{"tenant.manage:tenant:" + tenant, "node.view:cluster:*"})
+			},
+		},
 	}
 	for _, f := range change {
 		f(&opts)

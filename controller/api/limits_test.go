@@ -58,7 +58,8 @@ func TestStalledBodiesDoNotBlockOtherAccounts(t *testing.T) {
 	if n := len(r.s.workerSlots); n != 0 {
 		t.Errorf("%d stalled requests hold worker slots", n)
 	}
-	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/other/namespaces/ns/streams", r.adminToken(other), `{"stream":"s"}`)
+	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/other/namespaces/ns/streams",
+		r.adminToken(other), `{"stream":"s"}`)
 }
 
 // blockedWriter is an http.ResponseWriter that simulates a client that does not read its response.
@@ -85,7 +86,8 @@ func TestUnreadResponsesHoldNoSlots(t *testing.T) {
 	defer close(read)
 	for i := range maxWorkers + 1 {
 		wg.Go(func() {
-			r.s.httpAPI.Handler.ServeHTTP(&blockedWriter{http.Header{}, began, read}, newRequest(http.MethodPost, nsPath+"/streams", admin, fmt.Sprintf(`{"stream":"s%d"}`, i)))
+			r.s.httpAPI.Handler.ServeHTTP(&blockedWriter{http.Header{}, began, read},
+				newRequest(http.MethodPost, nsPath+"/streams", admin, fmt.Sprintf(`{"stream":"s%d"}`, i)))
 		})
 	}
 	for i := range maxWorkers + 1 {
@@ -98,7 +100,8 @@ func TestUnreadResponsesHoldNoSlots(t *testing.T) {
 	if n, shares := len(r.s.workerSlots), len(r.s.accountSlots.entries); n != 0 || shares != 0 {
 		t.Errorf("finished handlers hold %d worker slots and the slots of %d accounts", n, shares)
 	}
-	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/other/namespaces/ns/streams", r.adminToken(other), `{"stream":"s"}`)
+	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/other/namespaces/ns/streams",
+		r.adminToken(other), `{"stream":"s"}`)
 }
 
 // tenantBlockingController blocks one tenant's CreateNamespace commands until proceed is closed.
@@ -133,7 +136,9 @@ func TestOneAccountCannotUseAllWorkers(t *testing.T) {
 	defer close(slow.proceed)
 	for i := range maxWorkers {
 		wg.Go(func() {
-			r.s.httpAPI.Handler.ServeHTTP(httptest.NewRecorder(), newRequest(http.MethodPost, "/v1/tenants/acme/namespaces", admin, fmt.Sprintf(`{"namespace":"n%d"}`, i)))
+			r.s.httpAPI.Handler.ServeHTTP(httptest.NewRecorder(),
+				newRequest(http.MethodPost, "/v1/tenants/acme/namespaces",
+					admin, fmt.Sprintf(`{"namespace":"n%d"}`, i)))
 		})
 	}
 	users := func() int {
@@ -150,7 +155,8 @@ func TestOneAccountCannotUseAllWorkers(t *testing.T) {
 	if n := len(r.s.workerSlots); n != maxReadsPerAccount {
 		t.Errorf("one account holds %d worker slots, want %d", n, maxReadsPerAccount)
 	}
-	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/other/namespaces", r.adminToken(other), `{"namespace":"n"}`)
+	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/other/namespaces",
+		r.adminToken(other), `{"namespace":"n"}`)
 }
 
 func TestKeyedSemaphore(t *testing.T) {
@@ -219,7 +225,9 @@ func TestPerIPConnectionLimit(t *testing.T) {
 	in := fakeListener{conns: make(chan net.Conn, 16)}
 	ln := limitListener(in, 7, 2)
 	var made []fakeConn
-	for _, from := range []string{"192.0.2.1", "::ffff:192.0.2.1", "192.0.2.1", "192.0.2.2", "127.0.0.1", "127.0.0.1", "::1", "::1"} {
+	for _, from := range []string{
+		"192.0.2.1", "::ffff:192.0.2.1", "192.0.2.1", "192.0.2.2", "127.0.0.1", "127.0.0.1", "::1", "::1",
+	} {
 		c := fakeConn{from: from, closed: make(chan struct{})}
 		made = append(made, c)
 		in.conns <- c

@@ -19,10 +19,12 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	f := promauto.With(reg)
 	m := &metrics{
 		rejected: f.NewCounterVec(prometheus.CounterOpts{
-			Name: "felix_controlplane_auth_rejected_total", Help: "Control API requests that failed authentication or authorization, by reason.",
+			Name: "felix_controlplane_auth_rejected_total",
+			Help: "Control API requests that failed authentication or authorization, by reason.",
 		}, []string{"reason"}),
 		seconds: f.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "felix_controlplane_request_duration_seconds", Help: "Control API request latency, by route and status class.",
+			Name:    "felix_controlplane_request_duration_seconds",
+			Help:    "Control API request latency, by route and status class.",
 			Buckets: []float64{.001, .005, .025, .1, .5, 2.5, 10},
 		}, []string{"route", "class"}),
 		bootstrap: f.NewCounterVec(prometheus.CounterOpts{

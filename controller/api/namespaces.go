@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"net/http"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -16,7 +15,8 @@ func namespaceOf(n *cluster.Namespace) any {
 
 func listNamespaces(c *call) (response, error) {
 	tenant := c.params["tenant"]
-	err := c.authorizeAny(auth.NamespaceManage, "at least one namespace in tenant "+tenant, func(auth.Object) bool { return true })
+	err := c.authorizeAny(auth.NamespaceManage,
+		"at least one namespace in tenant "+tenant, func(auth.Object) bool { return true })
 	if err != nil {
 		return response{}, err
 	}

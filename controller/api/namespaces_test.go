@@ -8,10 +8,13 @@ import (
 func TestNamespaceLifecycle(t *testing.T) {
 	r := newFixture(t)
 	admin := r.adminToken(acme)
-	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/namespaces", admin, `{"namespace":"a","display_name":"A"}`), `{"tenant_id":"acme","namespace":"a","display_name":"A"}`)
-	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/tenants/acme/namespaces/a", admin, ""), `{"tenant_id":"acme","namespace":"a","display_name":"A"}`)
+	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/namespaces", admin,
+		`{"namespace":"a","display_name":"A"}`), `{"tenant_id":"acme","namespace":"a","display_name":"A"}`)
+	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/tenants/acme/namespaces/a", admin, ""),
+		`{"tenant_id":"acme","namespace":"a","display_name":"A"}`)
 	one := r.token(acme, "ns.manage:namespace:acme/a")
-	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/tenants/acme/namespaces", one, ""), `{"items":[{"tenant_id":"acme","namespace":"a","display_name":"A"}]}`)
+	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/tenants/acme/namespaces", one, ""),
+		`{"items":[{"tenant_id":"acme","namespace":"a","display_name":"A"}]}`)
 	r.expect(http.StatusForbidden, http.MethodGet, nsPath, one, "")
 	r.expect(http.StatusForbidden, http.MethodPost, "/v1/tenants/acme/namespaces", one, `{"namespace":"b"}`)
 	r.expect(http.StatusCreated, http.MethodPost, "/v1/tenants/acme/namespaces/a/streams", one, `{"stream":"s"}`)

@@ -6,9 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -26,7 +25,10 @@ func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
 	b := apitypes.PlacedNode{
 		Node: apitypes.Node{
 			NodeID: string(n.ID),
-			Spec:   apitypes.NodeSpec{Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: c.server.opts.ClientAddr(n.ID), Labels: map[string]string{}},
+			Spec: apitypes.NodeSpec{
+				Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: c.server.opts.ClientAddr(n.ID),
+				Labels: map[string]string{},
+			},
 			Status: apitypes.NodeStatus{Lifecycle: lifecycleDown, Incarnation: n.Incarnation, Features: []string{}},
 		},
 		Placement: apitypes.Placement{Eligible: n.Live, Routable: n.Live, Reasons: []string{}},
@@ -69,12 +71,17 @@ func listNodes(c *call) (response, error) {
 	}
 	nodes := slices.Clone(c.image.Nodes())
 	slices.SortFunc(nodes, func(a, b cluster.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
-	found := filter(itemsAfter(nodes, p, func(n cluster.Node) string { return string(n.ID) }), func(n cluster.Node) bool {
-		b := c.nodeOf(n).Node
-		return (lifecycle == "" || b.Status.Lifecycle == lifecycle) && (region == "" || b.Spec.Region == region) &&
-			!slices.ContainsFunc(labels, func(l string) bool { k, v, _ := strings.Cut(l, "="); return b.Spec.Labels[k] != v })
-	})
-	return ok(paginate(p, found, func(n cluster.Node) []string { return []string{string(n.ID)} }, func(n cluster.Node) any { return c.nodeOf(n) })), nil
+	found := filter(itemsAfter(nodes, p, func(n cluster.Node) string { return string(n.ID) }),
+		func(n cluster.Node) bool {
+			b := c.nodeOf(n).Node
+			return (lifecycle == "" || b.Status.Lifecycle == lifecycle) && (region == "" || b.Spec.Region == region) &&
+				!slices.ContainsFunc(labels, func(l string) bool {
+					k, v, _ := strings.Cut(l, "=")
+					return b.Spec.Labels[k] != v
+				})
+		})
+	return ok(paginate(p, found, func(n cluster.Node) []string { return []string{string(n.ID)} },
+		func(n cluster.Node) any { return c.nodeOf(n) })), nil
 }
 
 func getNode(c *call) (response, error) {

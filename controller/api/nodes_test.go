@@ -23,7 +23,8 @@ func TestGetAndListNodes(t *testing.T) {
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/nodes/node-1", operator, ""), one)
 	r.expect(http.StatusNotFound, http.MethodGet, "/v1/nodes/node-2", operator, "")
 	for query, want := range map[string]bool{
-		"": true, "?lifecycle=live": true, "?lifecycle=down": false, "?region=local": true, "?region=x": false, "?label=k%3Dv": false,
+		"": true, "?lifecycle=live": true, "?lifecycle=down": false, "?region=local": true, "?region=x": false,
+		"?label=k%3Dv":                 false,
 		"?lifecycle=live&region=local": true, "?lifecycle=live&region=x": false,
 	} {
 		text := `{"items":[]}`
@@ -37,7 +38,8 @@ func TestGetAndListNodes(t *testing.T) {
 	}
 	r.propose(cluster.RegisterNode{ID: "a-node", KafkaHost: "h", KafkaPort: 1, Rack: "z"})
 	items := r.expect(http.StatusOK, http.MethodGet, "/v1/nodes", operator, "").body["items"].([]any)
-	if first := items[0].(map[string]any)["node"].(map[string]any); len(items) != 2 || first["node_id"] != "a-node" || first["spec"].(map[string]any)["zone"] != "z" {
+	if first := items[0].(map[string]any)["node"].(map[string]any); len(items) != 2 || first["node_id"] != "a-node" ||
+		first["spec"].(map[string]any)["zone"] != "z" {
 		t.Errorf("nodes %v", items)
 	}
 }

@@ -12,8 +12,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/invopop/jsonschema"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // parameter documents a query parameter.
@@ -91,7 +92,12 @@ func newDocument(table []route, strict bool) object {
 				item["parameters"] = list
 			}
 			if rt.isBootstrap() {
-				item["servers"] = []any{object{"url": "http://127.0.0.1:9095", "description": "The bootstrap listener, which is disabled by default."}}
+				item["servers"] = []any{
+					object{
+						"url":         "http://127.0.0.1:9095",
+						"description": "The bootstrap listener, which is disabled by default.",
+					},
+				}
 			}
 			paths[rt.path] = item
 		}
@@ -100,7 +106,8 @@ func newDocument(table []route, strict bool) object {
 	return object{
 		"openapi": "3.1.0",
 		"info": object{
-			"title": "Felix control API", "version": "1", "license": object{"name": "Apache License 2.0", "identifier": "Apache-2.0"},
+			"title": "Felix control API", "version": "1",
+			"license": object{"name": "Apache License 2.0", "identifier": "Apache-2.0"},
 			"description": "Manages streams, caches, tenants, access rules, nodes and shards. " +
 				"Requests are checked in this order, and the first failure determines the response: route, " +
 				"authentication, body syntax and types, authorization, body values, existence, state. " +
@@ -111,8 +118,14 @@ func newDocument(table []route, strict bool) object {
 		"components": object{
 			"schemas": d.schemas,
 			"securitySchemes": object{
-				"token":     object{"type": "http", "scheme": "bearer", "description": "A Felix token with audience felix-controlplane."},
-				"bootstrap": object{"type": "apiKey", "in": "header", "name": bootstrapHeader, "description": "The bootstrap listener's shared secret."},
+				"token": object{
+					"type": "http", "scheme": "bearer",
+					"description": "A Felix token with audience felix-controlplane.",
+				},
+				"bootstrap": object{
+					"type": "apiKey", "in": "header", "name": bootstrapHeader,
+					"description": "The bootstrap listener's shared secret.",
+				},
 			},
 		},
 	}
@@ -127,14 +140,18 @@ func (d *documentBuilder) pathParameters(rt *route) []any {
 		}
 		name = strings.TrimSuffix(name, "}")
 		list = append(list, object{
-			"name": name, "in": "path", "required": true, "description": pathParameters[name], "schema": object{"type": "string"},
+			"name": name, "in": "path", "required": true, "description": pathParameters[name],
+			"schema": object{"type": "string"},
 		})
 	}
 	return list
 }
 
 func (d *documentBuilder) operation(rt *route) object {
-	op := object{"operationId": rt.operationID(), "summary": rt.summary, "responses": d.responses(rt), "tags": []string{rt.tag()}}
+	op := object{
+		"operationId": rt.operationID(), "summary": rt.summary, "responses": d.responses(rt),
+		"tags": []string{rt.tag()},
+	}
 	switch {
 	case rt.isBootstrap():
 		op["security"] = []any{object{"bootstrap": []string{}}}
@@ -190,7 +207,12 @@ func (rt *route) errorStatuses() []int {
 
 func (d *documentBuilder) responses(rt *route) object {
 	errorContent := d.content(reflect.TypeFor[apitypes.Error](), false)
-	out := object{"default": object{"description": "Other errors: internal (500), method_not_allowed (405) or headers too large (431).", "content": errorContent}}
+	out := object{
+		"default": object{
+			"description": "Other errors: internal (500), method_not_allowed (405) or headers too large (431).",
+			"content":     errorContent,
+		},
+	}
 	for _, status := range rt.errorStatuses() {
 		out[strconv.Itoa(status)] = object{"description": errorDescriptions[status], "content": errorContent}
 	}
@@ -229,7 +251,8 @@ func (rt *route) tag() string {
 	tag := "api"
 	for _, s := range strings.Split(rt.path, "/") {
 		switch s {
-		case "system", "tenants", "signing-keys", "rbac", "namespaces", "streams", "caches", "nodes", "regions", "placement", "fleet":
+		case "system", "tenants", "signing-keys", "rbac", "namespaces", "streams", "caches", "nodes", "regions",
+			"placement", "fleet":
 			tag = s
 		case "shard-moves", "shard-assignments":
 			return "placement"

@@ -16,9 +16,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/felixlog/felix/internal/testutil"
 	"github.com/getkin/kin-openapi/openapi3"
 	"github.com/santhosh-tekuri/jsonschema/v6"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 const openAPIDocument = "../../docs/reference/openapi.json"
@@ -146,7 +148,8 @@ func (r *fixture) checkAgainstOpenAPI(req *http.Request, sent []byte, res testRe
 		table = r.s.bootstrap
 	}
 	rt, _, _, err := table.find(req)
-	elsewhere := res.status == http.StatusNotFound && strings.Contains(res.text, "no such endpoint") // sent to the other listener
+	// sent to the other listener
+	elsewhere := res.status == http.StatusNotFound && strings.Contains(res.text, apitypes.NoRouteMessage)
 	if err != nil || elsewhere {
 		if err := validateJSON([]byte(res.text), "components", "schemas", "Error"); err != nil {
 			r.t.Errorf("%s %s: %s: %v", req.Method, req.URL.Path, res, err)
@@ -188,7 +191,8 @@ func (d statusCoverage) Run() int {
 	code := d.m.Run()
 	run := flag.Lookup("test.run").Value.String()
 	if code != 0 || run != "" && run != "." || flag.Lookup("test.list").Value.String() != "" ||
-		flag.Lookup("test.skip").Value.String() != "" || flag.Lookup("test.fuzz").Value.String() != "" || len(schemas.seen) == 0 {
+		flag.Lookup("test.skip").Value.String() != "" || flag.Lookup("test.fuzz").Value.String() != "" ||
+		len(schemas.seen) == 0 {
 		return code
 	}
 	all := allRoutes()
@@ -257,7 +261,8 @@ func (r *fixture) callOverNetwork(addr string, rt *route, key string, missing bo
 	if kind := resp.Header.Get("Content-Type"); res.text != "" && kind != "application/json" {
 		r.t.Errorf("%s %s: content type %q", rt.method, path, kind)
 	}
-	if res.status >= http.StatusInternalServerError && rt.responses != nil || !missing && res.status == http.StatusUnauthorized {
+	if res.status >= http.StatusInternalServerError && rt.responses != nil ||
+		!missing && res.status == http.StatusUnauthorized {
 		r.t.Errorf("%s %s: %s", rt.method, path, res)
 	}
 	r.checkAgainstOpenAPI(req, []byte(body), res)

@@ -115,7 +115,8 @@ func (c *call) query(name string) (string, error) {
 // itemsAfter iterates over the elements of list after p's cursor. list must be sorted by name.
 func itemsAfter[T any](list []T, p page, name func(T) string) iter.Seq[T] {
 	if p.after != nil {
-		i, found := slices.BinarySearchFunc(list, p.after[0], func(v T, after string) int { return strings.Compare(name(v), after) })
+		i, found := slices.BinarySearchFunc(list, p.after[0],
+			func(v T, after string) int { return strings.Compare(name(v), after) })
 		if found {
 			i++
 		}

@@ -7,9 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/google/go-cmp/cmp"
 )
 
 func streamName(i int) string { return fmt.Sprintf("s%04d", i) }
@@ -20,7 +21,8 @@ func (r *fixture) createStreams(from, limit int) {
 		var cmd cluster.CreateStreams
 		for j := i; j < min(i+cluster.MaxCreateStreams, limit); j++ {
 			cmd.Streams = append(cmd.Streams, cluster.NewStream{
-				TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: streamName(j)}, Shards: 1, ReplicationFactor: 1,
+				TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: streamName(j)},
+				Shards:   1, ReplicationFactor: 1,
 			})
 		}
 		r.propose(cmd)
@@ -102,12 +104,15 @@ func TestPaginationWithConcurrentChanges(t *testing.T) {
 			}
 			create := func(name string) {
 				r.propose(cluster.CreateStreams{Streams: []cluster.NewStream{{
-					TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name}, Shards: 1, ReplicationFactor: 1,
+					TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name},
+					Shards:   1, ReplicationFactor: 1,
 				}}})
 			}
 			remove := func(i int) {
 				if r.c.Image().Topic(acme, "ns", streamName(i)) != nil {
-					r.propose(cluster.DeleteTopics{Topics: []cluster.TopicRef{{Tenant: acme, Namespace: "ns", Name: streamName(i)}}})
+					r.propose(cluster.DeleteTopics{
+						Topics: []cluster.TopicRef{{Tenant: acme, Namespace: "ns", Name: streamName(i)}},
+					})
 				}
 			}
 			create(fmt.Sprintf("a%04d", page)) // before the cursor
@@ -168,7 +173,8 @@ func TestPagesAreFilledAfterFiltering(t *testing.T) {
 	if names, next := r.pageOfStreams(elsewhere, "", 1000); len(names) != 0 || next != "" {
 		t.Errorf("token for a nonexistent stream listed %v", names)
 	}
-	r.expect(http.StatusForbidden, http.MethodGet, nsPath+"/streams", r.token(acme, "stream.manage:stream:acme/n2/*"), "")
+	r.expect(http.StatusForbidden, http.MethodGet, nsPath+"/streams", r.token(acme, "stream.manage:stream:acme/n2/*"),
+		"")
 }
 
 // A policy may name a cache key that contains NUL, and that key ends up in the cursor.
@@ -176,7 +182,8 @@ func TestCursorAllowsAnyCharacter(t *testing.T) {
 	r := newFixture(t)
 	admin := r.rbacAdminToken(acme)
 	for i := range 3 {
-		r.expect(http.StatusCreated, http.MethodPost, rulesPath+"policies", admin, fmt.Sprintf(`{"subject":"p:u","object":"cache:acme/ns/c/\u0000%d","action":"cache.read"}`, i))
+		r.expect(http.StatusCreated, http.MethodPost, rulesPath+"policies", admin,
+			fmt.Sprintf(`{"subject":"p:u","object":"cache:acme/ns/c/\u0000%d","action":"cache.read"}`, i))
 	}
 	cursor := ""
 	for i := range 3 {
@@ -191,7 +198,9 @@ func TestCursorAllowsAnyCharacter(t *testing.T) {
 }
 
 func TestCursorRoundTrip(t *testing.T) {
-	for _, key := range [][]string{{"a"}, {""}, {"a", "b", "stream", "c", "0"}, {"p:u", "cache:t/n/c/\x00", "cache.read"}} {
+	for _, key := range [][]string{
+		{"a"}, {""}, {"a", "b", "stream", "c", "0"}, {"p:u", "cache:t/n/c/\x00", "cache.read"},
+	} {
 		got, ok := parseCursor("k", encodeCursor("k", key))
 		if !ok || !cmp.Equal(got, key) {
 			t.Errorf("%q: %q, %t", key, got, ok)
@@ -239,19 +248,24 @@ func BenchmarkListLastPage(b *testing.B) {
 func TestLimitAndCursorValidation(t *testing.T) {
 	r := newFixture(t)
 	admin, operator := r.adminToken(acme), r.operatorToken()
-	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/resources", admin, `{"streams":[{"stream":"a"},{"stream":"b"}]}`)
-	cursor, _ := r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams?limit=1", admin, "").body["next_cursor"].(string)
+	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/resources",
+		admin, `{"streams":[{"stream":"a"},{"stream":"b"}]}`)
+	cursor, _ := r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams?limit=1", admin,
+		"").body["next_cursor"].(string)
 	if cursor == "" {
 		t.Fatal("no cursor")
 	}
 	paged := map[string]string{
-		"/v1/tenants": operator, "/v1/nodes": operator, "/v1/shard-assignments": operator, "/v1/tenants/acme/namespaces": admin, nsPath + "/streams": admin,
+		"/v1/tenants": operator, "/v1/nodes": operator, "/v1/shard-assignments": operator,
+		"/v1/tenants/acme/namespaces": admin, nsPath + "/streams": admin,
 	}
 	shard := encodeCursor("shard-assignments", []string{acme, "ns", "stream", "a", "x"})
 	for path, token := range paged {
 		for _, query := range []string{
-			"limit=0", "limit=10001", "limit=-1", "limit=x", "limit=", "limit=1.0", "limit=01", "limit=+1", "limit=1&limit=1", "limit=99999999999999999999",
-			"cursor=", "cursor=x", "cursor=%00", "cursor=AAAA", "cursor=" + shard, "cursor=" + cursor + "=", "cursor=" + cursor + "&cursor=" + cursor, "limit=%zz",
+			"limit=0", "limit=10001", "limit=-1", "limit=x", "limit=", "limit=1.0", "limit=01", "limit=+1",
+			"limit=1&limit=1", "limit=99999999999999999999",
+			"cursor=", "cursor=x", "cursor=%00", "cursor=AAAA", "cursor=" + shard, "cursor=" + cursor + "=",
+			"cursor=" + cursor + "&cursor=" + cursor, "limit=%zz",
 		} {
 			r.expect(http.StatusBadRequest, http.MethodGet, path+"?"+query, token, "")
 		}
@@ -259,7 +273,8 @@ func TestLimitAndCursorValidation(t *testing.T) {
 			r.expect(http.StatusOK, http.MethodGet, path+"?"+query, token, "")
 		}
 		if path != nsPath+"/streams" {
-			r.expect(http.StatusBadRequest, http.MethodGet, path+"?cursor="+cursor, token, "") // another endpoint's cursor
+			// another endpoint's cursor
+			r.expect(http.StatusBadRequest, http.MethodGet, path+"?cursor="+cursor, token, "")
 		}
 	}
 }
@@ -272,11 +287,13 @@ func TestCacheAndNamespacePagination(t *testing.T) {
 		name := fmt.Sprintf("s%04d", i)
 		r.propose(cluster.CreateNamespace{Tenant: acme, Name: name})
 		r.propose(cluster.CreateResources{Caches: []cluster.NewCache{{
-			TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name}, Shards: 1, ReplicationFactor: 1,
+			TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name}, Shards: 1,
+			ReplicationFactor: 1,
 		}}})
 		if i%100 == 7 {
 			few = append(few, name)
-			cachePerms, namespacePerms = append(cachePerms, "cache.manage:cache:acme/ns/"+name), append(namespacePerms, "ns.manage:namespace:acme/"+name)
+			cachePerms, namespacePerms = append(cachePerms, "cache.manage:cache:acme/ns/"+name),
+				append(namespacePerms, "ns.manage:namespace:acme/"+name)
 		}
 	}
 	for _, kind := range []struct {
@@ -290,11 +307,14 @@ func TestCacheAndNamespacePagination(t *testing.T) {
 			nsPath + "/caches", "cache", r.adminToken(acme), r.token(acme, cachePerms...), 1000,
 			func(name string) cluster.Command {
 				return cluster.CreateResources{Caches: []cluster.NewCache{{
-					TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name}, Shards: 1, ReplicationFactor: 1,
+					TopicRef: cluster.TopicRef{ID: ids.NewTopicID(), Tenant: acme, Namespace: "ns", Name: name},
+					Shards:   1, ReplicationFactor: 1,
 				}}}
 			},
 			func(name string) cluster.Command {
-				return cluster.DeleteCache{Tenant: acme, Namespace: "ns", Name: name, ID: r.c.Image().Cache(acme, "ns", name).ID}
+				return cluster.DeleteCache{
+					Tenant: acme, Namespace: "ns", Name: name, ID: r.c.Image().Cache(acme, "ns", name).ID,
+				}
 			},
 		},
 		{
@@ -305,7 +325,8 @@ func TestCacheAndNamespacePagination(t *testing.T) {
 	} {
 		walk := func(token string, limit int, between func(page int, last string)) (names []string) {
 			for page, cursor := 0, ""; ; page++ {
-				res := r.expect(http.StatusOK, http.MethodGet, fmt.Sprintf("%s?limit=%d%s", kind.path, limit, cursor), token, "")
+				res := r.expect(http.StatusOK, http.MethodGet, fmt.Sprintf("%s?limit=%d%s", kind.path, limit, cursor),
+					token, "")
 				items := res.body["items"].([]any)
 				for _, item := range items {
 					names = append(names, item.(map[string]any)[kind.field].(string))

@@ -3,9 +3,8 @@ package api
 import (
 	"slices"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // permissionFilter restricts the permissions of a requested token. It never adds a permission.
@@ -101,7 +100,8 @@ func contains(a, b auth.Object) bool {
 	if a == b {
 		return true
 	}
-	if a.Kind == auth.ClusterObject || a.Kind == auth.NodeObject || a.Tenant != b.Tenant || b.Kind == auth.ClusterObject || b.Kind == auth.NodeObject {
+	if a.Kind == auth.ClusterObject || a.Kind == auth.NodeObject || a.Tenant != b.Tenant ||
+		b.Kind == auth.ClusterObject || b.Kind == auth.NodeObject {
 		return false
 	}
 	namespace := a.Namespace == auth.Any || a.Namespace == b.Namespace
@@ -118,7 +118,8 @@ func contains(a, b auth.Object) bool {
 	case auth.GroupObject:
 		return b.Kind == auth.GroupObject && name && (a.Leaf == auth.Any || a.Leaf == b.Leaf)
 	case auth.KeyObject:
-		return b.Kind == auth.KeyObject && name && a.Prefix && len(b.Leaf) >= len(a.Leaf) && b.Leaf[:len(a.Leaf)] == a.Leaf
+		return b.Kind == auth.KeyObject && name && a.Prefix && len(b.Leaf) >= len(a.Leaf) &&
+			b.Leaf[:len(a.Leaf)] == a.Leaf
 	default:
 		return false
 	}

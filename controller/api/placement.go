@@ -8,9 +8,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -61,7 +60,8 @@ func finalizeFeature(c *call) (response, error) {
 	if _, err := c.boolQuery("dry_run"); err != nil {
 		return response{}, err
 	}
-	return response{}, newError(http.StatusNotFound, codeUnknownFeature, "unknown feature %s", truncate(c.params["feature"]))
+	return response{}, newError(http.StatusNotFound, codeUnknownFeature, "unknown feature %s",
+		truncate(c.params["feature"]))
 }
 
 // boolQuery parses a boolean query parameter, which defaults to false.
@@ -109,9 +109,11 @@ func startMove(c *call) (response, error) {
 	n, exists := c.image.NodeByID(ids.NodeID(req.Destination))
 	switch {
 	case !exists:
-		return response{}, newError(http.StatusNotFound, codeUnknownNode, "node %s does not exist", truncate(req.Destination))
+		return response{}, newError(http.StatusNotFound, codeUnknownNode, "node %s does not exist",
+			truncate(req.Destination))
 	case p.Leader == n.Broker:
-		return response{}, newError(http.StatusConflict, codeAlreadyLeader, "node %s is already the shard's leader", n.ID)
+		return response{}, newError(http.StatusConflict, codeAlreadyLeader, "node %s is already the shard's leader",
+			n.ID)
 	case !n.Live:
 		return response{}, newError(http.StatusConflict, codeDestinationNotLive, "node %s is not live", n.ID)
 	}
@@ -120,7 +122,8 @@ func startMove(c *call) (response, error) {
 
 // movesUnsupported returns the error for a valid request that would move a shard.
 func movesUnsupported() error {
-	return newError(http.StatusServiceUnavailable, codeUnavailable, "this release does not support moving shards between nodes")
+	return newError(http.StatusServiceUnavailable, codeUnavailable,
+		"this release does not support moving shards between nodes")
 }
 
 func checkKind(kind string) error {
@@ -134,7 +137,8 @@ func checkKind(kind string) error {
 func (c *call) findShard(tenant, namespace, name, kind string, index int64) (*cluster.Partition, error) {
 	t := c.image.Topic(tenant, namespace, name)
 	if kind != kindStream || !isUserStream(t) || index >= int64(len(t.Partitions)) {
-		return nil, newError(http.StatusNotFound, codeUnknownShard, "shard %d of %s %s does not exist in namespace %s", index, kind, truncate(name), truncate(namespace))
+		return nil, newError(http.StatusNotFound, codeUnknownShard, "shard %d of %s %s does not exist in namespace %s",
+			index, kind, truncate(name), truncate(namespace))
 	}
 	return &t.Partitions[index], nil
 }
@@ -179,7 +183,8 @@ func abandonShard(c *call) (response, error) {
 		return response{}, err
 	}
 	if n, exists := c.image.Node(p.Leader); exists && n.Live {
-		return response{}, newError(http.StatusConflict, codeNotStranded, "the shard has a live leader on node %s", n.ID)
+		return response{}, newError(http.StatusConflict, codeNotStranded, "the shard has a live leader on node %s",
+			n.ID)
 	}
 	return response{}, movesUnsupported()
 }
@@ -311,8 +316,9 @@ func countUnderReplicated(m *cluster.Image) (n int) {
 func (c *call) replicationOf(s shard, live nodeLiveness) apitypes.Replication {
 	p := s.partition()
 	b := apitypes.Replication{
-		ShardName: s.name(), Leader: nodeName(c.image, p.Leader), Desired: len(p.Replicas), UnderReplicated: s.underReplicated(live),
-		Unavailable: []string{}, Halted: []string{},
+		ShardName: s.name(), Leader: nodeName(c.image, p.Leader), Desired: len(p.Replicas),
+		UnderReplicated: s.underReplicated(live),
+		Unavailable:     []string{}, Halted: []string{},
 	}
 	for _, r := range p.Replicas {
 		if live[r] {

@@ -50,19 +50,25 @@ func TestPlacementReportsDownNode(t *testing.T) {
 			"under_replicated":true,"unavailable":["node-2"],"halted":[]}`
 	one := `{"tenant_id":"acme","namespace":"ns","stream":"s0","shard":0,"kind":"stream","leader":"node-1","desired_replicas":1,"current_replicas":1,
 			"under_replicated":false,"unavailable":[],"halted":[]}`
-	checkJSON(t, r.expect(200, "GET", "/v1/placement/replication", operator, ""), `{"under_replicated":2,"items":[`+one+`,`+two+`]}`)
-	checkJSON(t, r.expect(200, "GET", "/v1/placement/replication?under_replicated=true", operator, ""), `{"under_replicated":2,"items":[`+two+`]}`)
+	checkJSON(t, r.expect(200, "GET", "/v1/placement/replication", operator, ""),
+		`{"under_replicated":2,"items":[`+one+`,`+two+`]}`)
+	checkJSON(t, r.expect(200, "GET", "/v1/placement/replication?under_replicated=true", operator, ""),
+		`{"under_replicated":2,"items":[`+two+`]}`)
 	page := r.expect(200, "GET", "/v1/placement/replication?under_replicated=true&limit=1", operator, "")
 	cursor, _ := page.body["next_cursor"].(string)
 	next := r.expect(200, "GET", "/v1/placement/replication?under_replicated=true&limit=1&cursor="+cursor, operator, "")
-	if items := next.body["items"].([]any); len(items) != 1 || items[0].(map[string]any)["stream"] != "s2" || next.body["next_cursor"] != nil {
+	if items := next.body["items"].([]any); len(items) != 1 || items[0].(map[string]any)["stream"] != "s2" ||
+		next.body["next_cursor"] != nil {
 		t.Errorf("the second page: %s", next)
 	}
-	for _, query := range []string{"?under_replicated=1", "?under_replicated=yes", "?under_replicated=true&under_replicated=true"} {
+	for _, query := range []string{
+		"?under_replicated=1", "?under_replicated=yes", "?under_replicated=true&under_replicated=true",
+	} {
 		r.expect(400, "GET", "/v1/placement/replication"+query, operator, "")
 	}
 	checkJSON(t, r.expect(200, "GET", "/v1/regions", operator, ""), `{"items":["local"]}`)
-	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""), `{"supported":[],"enabled":[],"serving_nodes":2}`)
+	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""),
+		`{"supported":[],"enabled":[],"serving_nodes":2}`)
 }
 
 func TestShardMoveErrorCodes(t *testing.T) {
@@ -122,7 +128,9 @@ func TestPauseAndResumePlacement(t *testing.T) {
 		path   string
 		paused bool
 	}{{"resume", false}, {"pause", true}, {"pause", true}, {"resume", false}} {
-		checkJSON(t, r.expect(200, "POST", "/v1/placement/"+c.path, operator, ""), fmt.Sprintf(`{"paused":%t}`, c.paused))
-		checkJSON(t, r.expect(200, "GET", "/v1/shard-moves", operator, ""), fmt.Sprintf(`{"paused":%t,"items":[]}`, c.paused))
+		checkJSON(t, r.expect(200, "POST", "/v1/placement/"+c.path, operator, ""),
+			fmt.Sprintf(`{"paused":%t}`, c.paused))
+		checkJSON(t, r.expect(200, "GET", "/v1/shard-moves", operator, ""),
+			fmt.Sprintf(`{"paused":%t,"items":[]}`, c.paused))
 	}
 }

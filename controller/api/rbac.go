@@ -6,9 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -37,7 +36,8 @@ func (s scope) covers(perm auth.Permission) bool {
 	o := perm.Object
 	if o.Kind == auth.ClusterObject || o.Kind == auth.NodeObject {
 		grants := s.call.identity.Grants
-		return s.tenantWide && (grants.AllowedCluster(perm.Action) || o.Kind == auth.NodeObject && grants.AllowedNode(perm.Action, o.Name))
+		return s.tenantWide && (grants.AllowedCluster(perm.Action) ||
+			o.Kind == auth.NodeObject && grants.AllowedNode(perm.Action, o.Name))
 	}
 	return slices.ContainsFunc(s.objects, func(have auth.Object) bool { return contains(have, o) })
 }
@@ -49,7 +49,8 @@ func (s scope) coversPolicy(p *cluster.Policy) bool {
 
 // authorizeRBACView checks that the caller has rbac.view on at least one object in the tenant.
 func (c *call) authorizeRBACView() error {
-	return c.authorizeAny(auth.RBACView, "at least one object in tenant "+c.params["tenant"], func(auth.Object) bool { return true })
+	return c.authorizeAny(auth.RBACView,
+		"at least one object in tenant "+c.params["tenant"], func(auth.Object) bool { return true })
 }
 
 // parseRulesPage is parsePage for RBAC listings. If the request has neither limit nor cursor, bare is true and the
@@ -94,7 +95,8 @@ func listPolicies(c *call) (response, error) {
 	seen := filter(c.image.PoliciesAfter(after), func(q *cluster.Policy) bool {
 		return (subject == "" || q.Subject == subject) && view.coversPolicy(q)
 	})
-	return rulesResponse(p, bare, seen, func(q *cluster.Policy) []string { return []string{q.Subject, q.Object, q.Action} },
+	return rulesResponse(p, bare, seen,
+		func(q *cluster.Policy) []string { return []string{q.Subject, q.Object, q.Action} },
 		func(q *cluster.Policy) any {
 			return apitypes.Policy{Subject: q.Subject, Object: q.Object, Action: q.Action}
 		}), nil
@@ -132,7 +134,8 @@ func createPolicy(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	return c.createRule(cluster.PutPolicy{Policy: p}, apitypes.Policy{Subject: p.Subject, Object: p.Object, Action: p.Action})
+	return c.createRule(cluster.PutPolicy{Policy: p},
+		apitypes.Policy{Subject: p.Subject, Object: p.Object, Action: p.Action})
 }
 
 // createRule stores a policy or grouping and returns rule as the response body.
@@ -221,7 +224,9 @@ func deleteGrouping(c *call) (response, error) {
 
 // permissionsOf returns the unexpanded permissions that policies grant to a principal, its groups and their roles.
 // hasRules reports whether any policy or grouping mentions the principal or one of the groups.
-func permissionsOf(m *cluster.Image, tenant, principal string, groups ...string) (perms []auth.Permission, hasRules bool) {
+func permissionsOf(
+	m *cluster.Image, tenant, principal string, groups ...string,
+) (perms []auth.Permission, hasRules bool) {
 	subjects := m.SubjectsOf(tenant, principal, groups...)
 	hasRules = len(subjects) > 1+len(groups)
 	seen := map[auth.Permission]bool{}

@@ -50,7 +50,8 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 		}
 	}
 	for _, subject := range []string{"", "a\\u0000b", "a\\nb", strings.Repeat("s", 1025)} {
-		r.expect(400, "POST", rulesPath+"policies", rbacAdmin, `{"subject":"`+subject+`","object":"tenant:acme","action":"rbac.view"}`)
+		r.expect(400, "POST", rulesPath+"policies",
+			rbacAdmin, `{"subject":"`+subject+`","object":"tenant:acme","action":"rbac.view"}`)
 		r.expect(400, "POST", rulesPath+"groupings", rbacAdmin, `{"user":"`+subject+`","role":"role:r"}`)
 		r.expect(400, "POST", rulesPath+"groupings", rbacAdmin, `{"user":"p:u","role":"`+subject+`"}`)
 	}
@@ -58,22 +59,32 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 		t.Error("an invalid rule was stored")
 	}
 	for _, c := range [][2]string{
-		{"cache:acme/ns/c/k/with/slashes", "cache.read"}, {"cache:acme/ns/c/k*", "cache.write"}, {"group:acme/ns/s/*", "group.consume"}, {"namespace:acme/*", "ns.manage"},
+		{"cache:acme/ns/c/k/with/slashes", "cache.read"},
+		{"cache:acme/ns/c/k*", "cache.write"},
+		{"group:acme/ns/s/*", "group.consume"},
+		{"namespace:acme/*", "ns.manage"},
 	} {
-		r.expect(201, "POST", rulesPath+"policies", rbacAdmin, policyJSON("group:https://idp.example#ops é", c[0], c[1]))
+		r.expect(201, "POST", rulesPath+"policies",
+			rbacAdmin, policyJSON("group:https://idp.example#ops é", c[0], c[1]))
 	}
 }
 
 func TestPolicyMustBeWithinCallerScope(t *testing.T) {
 	r := newFixture(t)
 	rbacAdmin := r.rbacAdminToken(acme)
-	for _, c := range [][2]string{{"cluster:*", "node.view"}, {"cluster:*", "tenant.manage"}, {"node:node-1", "node.manage"}, {"cluster:*", "no.such"}} {
+	for _, c := range [][2]string{
+		{"cluster:*", "node.view"},
+		{"cluster:*", "tenant.manage"},
+		{"node:node-1", "node.manage"},
+		{"cluster:*", "no.such"},
+	} {
 		for _, method := range []string{"POST", "DELETE"} {
 			r.expect(403, method, rulesPath+"policies", rbacAdmin, policyJSON("role:r", c[0], c[1]))
 		}
 	}
 	// Granting or viewing a cluster permission requires tenant-wide scope and that same permission.
-	holder := r.token(acme, "rbac.policy.manage:tenant:acme", "rbac.view:tenant:acme", "node.view:cluster:*", "node.manage:node:node-1")
+	holder := r.token(acme, "rbac.policy.manage:tenant:acme", "rbac.view:tenant:acme", "node.view:cluster:*",
+		"node.manage:node:node-1")
 	r.expect(201, "POST", rulesPath+"policies", holder, policyJSON("role:r", "cluster:*", "node.view"))
 	r.expect(201, "POST", rulesPath+"policies", holder, policyJSON("role:r", "node:node-1", "node.manage"))
 	r.expect(403, "POST", rulesPath+"policies", holder, policyJSON("role:r", "node:node-2", "node.manage"))
@@ -84,7 +95,8 @@ func TestPolicyMustBeWithinCallerScope(t *testing.T) {
 	if res := r.expect(200, "GET", rulesPath+"policies", rbacAdmin, ""); res.text != "[]" {
 		t.Errorf("tenant admin got %s, want no policies", res)
 	}
-	r.expect(403, "POST", rulesPath+"groupings", rbacAdmin, `{"user":"p:u","role":"role:r"}`) // the role has cluster policies
+	// the role has cluster policies
+	r.expect(403, "POST", rulesPath+"groupings", rbacAdmin, `{"user":"p:u","role":"role:r"}`)
 
 	narrow := r.token(acme, "rbac.policy.manage:namespace:acme/ns")
 	for object, status := range map[string]int{
@@ -92,20 +104,28 @@ func TestPolicyMustBeWithinCallerScope(t *testing.T) {
 	} {
 		r.expect(status, "POST", rulesPath+"policies", narrow, policyJSON("role:n", object, "rbac.view"))
 	}
-	for object, status := range map[string]int{"stream:acme/ns/s": 201, "stream:acme/ns/*": 201, "stream:acme/*/*": 403, "stream:acme/n2/s": 403} {
+	for object, status := range map[string]int{
+		"stream:acme/ns/s": 201, "stream:acme/ns/*": 201, "stream:acme/*/*": 403, "stream:acme/n2/s": 403,
+	} {
 		r.expect(status, "POST", rulesPath+"policies", narrow, policyJSON("role:n", object, "stream.publish"))
-		r.expect(map[int]int{201: 204, 403: 403}[status], "DELETE", rulesPath+"policies", narrow, policyJSON("role:n", object, "stream.publish"))
+		r.expect(map[int]int{201: 204, 403: 403}[status], "DELETE", rulesPath+"policies",
+			narrow, policyJSON("role:n", object, "stream.publish"))
 	}
 	one := r.token(acme, "rbac.policy.manage:stream:acme/ns/s")
-	for object, status := range map[string]int{"group:acme/ns/s/g": 201, "group:acme/ns/s/*": 201, "group:acme/ns/*/*": 403, "group:acme/ns/t/g": 403} {
+	for object, status := range map[string]int{
+		"group:acme/ns/s/g": 201, "group:acme/ns/s/*": 201, "group:acme/ns/*/*": 403, "group:acme/ns/t/g": 403,
+	} {
 		r.expect(status, "POST", rulesPath+"policies", one, policyJSON("role:g", object, "group.consume"))
 	}
 	keys := r.token(acme, "rbac.policy.manage:cache:acme/ns/c")
-	for object, status := range map[string]int{"cache:acme/ns/c": 201, "cache:acme/ns/c/k*": 201, "cache:acme/ns/d/k": 403} {
+	for object, status := range map[string]int{
+		"cache:acme/ns/c": 201, "cache:acme/ns/c/k*": 201, "cache:acme/ns/d/k": 403,
+	} {
 		r.expect(status, "POST", rulesPath+"policies", keys, policyJSON("role:k", object, "cache.read"))
 	}
 	// Permission to manage a resource does not include managing its access rules.
-	r.expect(403, "POST", rulesPath+"policies", r.adminToken(acme), policyJSON("role:n", "stream:acme/ns/s", "stream.publish"))
+	r.expect(403, "POST", rulesPath+"policies",
+		r.adminToken(acme), policyJSON("role:n", "stream:acme/ns/s", "stream.publish"))
 	r.expect(403, "GET", rulesPath+"policies", r.adminToken(acme), "")
 }
 
@@ -157,7 +177,9 @@ func TestDeleteMissingRuleReturnsNotFound(t *testing.T) {
 	body := policyJSON("role:r", "stream:acme/ns/s", "stream.publish")
 	r.expect(404, "DELETE", rulesPath+"policies", rbacAdmin, body)
 	r.expect(404, "DELETE", rulesPath+"groupings", rbacAdmin, `{"user":"p:u","role":"role:r"}`)
-	if first, again := r.expect(201, "POST", rulesPath+"policies", rbacAdmin, body), r.expect(200, "POST", rulesPath+"policies", rbacAdmin, body); first.text != body || again.text != body {
+	if first, again := r.expect(201, "POST", rulesPath+"policies", rbacAdmin, body), r.expect(200, "POST", rulesPath+"policies", rbacAdmin, body); first.text != body ||
+
+		again.text != body {
 		t.Errorf("first create: %s; second create: %s", first, again)
 	}
 	r.expect(204, "DELETE", rulesPath+"policies", rbacAdmin, body)
@@ -170,12 +192,21 @@ func TestRulePagination(t *testing.T) {
 	var want []string
 	for i := range 25 {
 		for _, ns := range []string{"a", "ns"} {
-			r.propose(cluster.PutPolicy{Policy: cluster.Policy{Tenant: acme, Subject: fmt.Sprintf("role:%02d", i), Object: "stream:acme/" + ns + "/*", Action: "stream.publish"}})
+			r.propose(cluster.PutPolicy{
+				Policy: cluster.Policy{
+					Tenant: acme, Subject: fmt.Sprintf("role:%02d", i), Object: "stream:acme/" + ns + "/*",
+					Action: "stream.publish",
+				},
+			})
 		}
-		r.propose(cluster.PutGrouping{Grouping: cluster.Grouping{Tenant: acme, User: fmt.Sprintf("p:%02d", i), Role: "role:00"}})
+		r.propose(cluster.PutGrouping{
+			Grouping: cluster.Grouping{Tenant: acme, User: fmt.Sprintf("p:%02d", i), Role: "role:00"},
+		})
 		want = append(want, fmt.Sprintf("role:%02d", i))
 	}
-	r.propose(cluster.PutPolicy{Policy: cluster.Policy{Tenant: other, Subject: "role:00", Object: "tenant:other", Action: "rbac.view"}})
+	r.propose(cluster.PutPolicy{
+		Policy: cluster.Policy{Tenant: other, Subject: "role:00", Object: "tenant:other", Action: "rbac.view"},
+	})
 	token := r.token(acme, "rbac.view:namespace:acme/ns")
 	for _, limit := range []int{1, 7, 24, 25, 26} {
 		var got []string
@@ -201,7 +232,9 @@ func TestRulePagination(t *testing.T) {
 		t.Errorf("filtered by subject: %s", res)
 	}
 	rbacAdmin := r.rbacAdminToken(acme)
-	if res := r.expect(200, "GET", rulesPath+"groupings?limit=10&role=role:00", rbacAdmin, ""); len(res.body["items"].([]any)) != 10 || res.body["next_cursor"] == nil {
+	if res := r.expect(200, "GET", rulesPath+"groupings?limit=10&role=role:00", rbacAdmin, ""); len(res.body["items"].([]any)) != 10 ||
+
+		res.body["next_cursor"] == nil {
 		t.Errorf("groupings %s", res)
 	}
 	if res := r.expect(200, "GET", rulesPath+"groupings?role=role:01", rbacAdmin, ""); res.text != "[]" {

@@ -13,7 +13,8 @@ func TestBatchCreateIsAtomic(t *testing.T) {
 	r := newFixture(t)
 	admin := r.token(acme, "stream.manage:stream:acme/ns/*")
 	path := nsPath + "/resources"
-	res := r.expect(http.StatusCreated, http.MethodPost, path, admin, `{"streams":[{"stream":"a"},{"stream":"b","shards":2}]}`)
+	res := r.expect(http.StatusCreated, http.MethodPost, path, admin,
+		`{"streams":[{"stream":"a"},{"stream":"b","shards":2}]}`)
 	if got := summarizeBatch(res); got != "a:created b:created" {
 		t.Errorf("got %s", got)
 	}
@@ -78,10 +79,16 @@ func TestConcurrentIdenticalCreates(t *testing.T) {
 	}{
 		{"stream", nsPath + "/streams", r.rbacAdminToken(acme), `{"stream":"s","shards":3}`, 200},
 		{"cache", nsPath + "/caches", r.rbacAdminToken(acme), `{"cache":"s","shards":3}`, 200},
-		{"resources", nsPath + "/resources", r.rbacAdminToken(acme), `{"streams":[{"stream":"a"},{"stream":"b"}],"caches":[{"cache":"a"}]}`, 200},
+		{
+			"resources", nsPath + "/resources", r.rbacAdminToken(acme),
+			`{"streams":[{"stream":"a"},{"stream":"b"}],"caches":[{"cache":"a"}]}`, 200,
+		},
 		{"namespace", "/v1/tenants/acme/namespaces", r.rbacAdminToken(acme), `{"namespace":"n2"}`, 409},
 		{"tenant", "/v1/tenants", r.operatorToken(), `{"tenant_id":"new"}`, 409},
-		{"policy", rulesPath + "policies", r.rbacAdminToken(acme), policyJSON("role:r", "tenant:acme", "rbac.view"), 200},
+		{
+			"policy", rulesPath + "policies",
+			r.rbacAdminToken(acme), policyJSON("role:r", "tenant:acme", "rbac.view"), 200,
+		},
 		{"grouping", rulesPath + "groupings", r.rbacAdminToken(acme), `{"user":"p:u","role":"role:r"}`, 200},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -140,13 +147,16 @@ func TestResourceNameValidation(t *testing.T) {
 	admin, operator := r.adminToken(acme), r.operatorToken()
 	long := strings.Repeat("x", 129)
 	for _, name := range []string{"", ".a", "-a", "_a", "a b", "a/b", "ä", "a:b", "*", long, "$system", "a\\u0000"} {
-		r.expect(http.StatusBadRequest, http.MethodPost, "/v1/tenants", operator, fmt.Sprintf(`{"tenant_id":"%s"}`, name))
-		r.expect(http.StatusBadRequest, http.MethodPost, "/v1/tenants/acme/namespaces", admin, fmt.Sprintf(`{"namespace":"%s"}`, name))
+		r.expect(http.StatusBadRequest, http.MethodPost, "/v1/tenants",
+			operator, fmt.Sprintf(`{"tenant_id":"%s"}`, name))
+		r.expect(http.StatusBadRequest, http.MethodPost, "/v1/tenants/acme/namespaces",
+			admin, fmt.Sprintf(`{"namespace":"%s"}`, name))
 		r.expect(http.StatusBadRequest, http.MethodPost, nsPath+"/caches", admin, fmt.Sprintf(`{"cache":"%s"}`, name))
 	}
 	for _, name := range []string{"", ".", "..", "a b", "a/b", "ä", "a:b", "*", strings.Repeat("x", 247), "a\\u0000"} {
 		r.expect(http.StatusBadRequest, http.MethodPost, nsPath+"/streams", admin, fmt.Sprintf(`{"stream":"%s"}`, name))
-		r.expect(http.StatusBadRequest, http.MethodPost, nsPath+"/resources", admin, fmt.Sprintf(`{"streams":[{"stream":"good"},{"stream":"%s"}]}`, name))
+		r.expect(http.StatusBadRequest, http.MethodPost, nsPath+"/resources",
+			admin, fmt.Sprintf(`{"streams":[{"stream":"good"},{"stream":"%s"}]}`, name))
 	}
 	for _, name := range []string{"_a", "-a", "...", "a.b", strings.Repeat("x", 246)} {
 		r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, fmt.Sprintf(`{"stream":"%s"}`, name))
@@ -164,11 +174,15 @@ func TestRepeatedCreate(t *testing.T) {
 	r := newFixture(t)
 	admin, operator := r.adminToken(acme), r.operatorToken()
 	first := r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","shards":3}`)
-	again := r.expect(http.StatusOK, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","shards":3,"durable":false,"kind":"Stream"}`)
+	again := r.expect(http.StatusOK, http.MethodPost, nsPath+"/streams",
+		admin, `{"stream":"s","shards":3,"durable":false,"kind":"Stream"}`)
 	if first.text != again.text {
 		t.Errorf("first create: %s; second create: %s", first, again)
 	}
-	for _, fields := range []string{`"shards":4`, `"shards":3,"durable":true`, `"shards":3,"consistency":"Quorum"`, `"shards":3,"retention":{"max_size_bytes":1}`, `"shards":3,"routing":"jump_hash"`} {
+	for _, fields := range []string{
+		`"shards":4`, `"shards":3,"durable":true`, `"shards":3,"consistency":"Quorum"`,
+		`"shards":3,"retention":{"max_size_bytes":1}`, `"shards":3,"routing":"jump_hash"`,
+	} {
 		if res := r.expect(http.StatusConflict, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s",`+fields+`}`); res.code() != codeExists {
 			t.Errorf("code %s", res.code())
 		}
@@ -188,7 +202,8 @@ func TestConcurrentMixedCreates(t *testing.T) {
 	statuses := make([]int, 40)
 	for i := range statuses {
 		wg.Go(func() {
-			statuses[i] = r.do(http.MethodPost, nsPath+"/streams", admin, fmt.Sprintf(`{"stream":"s","shards":%d}`, 1+i%2)).status
+			statuses[i] = r.do(http.MethodPost, nsPath+"/streams",
+				admin, fmt.Sprintf(`{"stream":"s","shards":%d}`, 1+i%2)).status
 		})
 	}
 	wg.Wait()

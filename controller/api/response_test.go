@@ -29,7 +29,8 @@ func TestUnreadListingsUseLimitedMemory(t *testing.T) {
 	defer close(read)
 	for range callers {
 		wg.Go(func() {
-			r.s.httpAPI.Handler.ServeHTTP(&blockedWriter{http.Header{}, began, read}, newRequest(http.MethodGet, fmt.Sprintf("%s/streams?limit=%d", nsPath, streams), admin, ""))
+			r.s.httpAPI.Handler.ServeHTTP(&blockedWriter{http.Header{}, began, read},
+				newRequest(http.MethodGet, fmt.Sprintf("%s/streams?limit=%d", nsPath, streams), admin, ""))
 		})
 	}
 	for range callers {
@@ -46,7 +47,8 @@ func TestLongListingIsChunked(t *testing.T) {
 	r.createStreams(0, 1500)
 	addr := r.serveWithForcedClose()
 	for limit, chunked := range map[int]bool{1: false, 1500: true} {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, fmt.Sprintf("http://%s%s/streams?limit=%d", addr, nsPath, limit), nil)
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
+			fmt.Sprintf("http://%s%s/streams?limit=%d", addr, nsPath, limit), nil)
 		if err != nil {
 			t.Fatal(err)
 		}

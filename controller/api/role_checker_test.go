@@ -47,7 +47,8 @@ func TestRoleCheckerMatchesReference(t *testing.T) {
 			b.PutPolicy(cluster.Policy{Tenant: acme, Subject: name(), Object: object, Action: "stream.publish"})
 		}
 		c := &call{
-			params: map[string]string{"tenant": acme}, request: httptest.NewRequest(http.MethodGet, "/", http.NoBody), image: b.Build(1),
+			params: map[string]string{"tenant": acme}, request: httptest.NewRequest(http.MethodGet, "/", http.NoBody),
+			image:    b.Build(1),
 			identity: &auth.Identity{},
 		}
 		s := scope{call: c, objects: []auth.Object{in}, tenantWide: rnd.IntN(2) == 0}
@@ -58,7 +59,8 @@ func TestRoleCheckerMatchesReference(t *testing.T) {
 			got, err := together.coversRole(role)
 			alone, aloneErr := s.newRoleChecker().coversRole(role)
 			if err != nil || aloneErr != nil || got != want || alone != want {
-				t.Fatalf("seed %d: %s: shared checker = %t, %v; new checker = %t, %v; want %t", seed, role, got, err, alone, aloneErr, want)
+				t.Fatalf("seed %d: %s: shared checker = %t, %v; new checker = %t, %v; want %t",
+					seed, role, got, err, alone, aloneErr, want)
 			}
 			if want {
 				outcomes[1]++
@@ -80,7 +82,11 @@ func TestListingRoleChainIsLinear(t *testing.T) {
 	const few, many = 300, 8 * 300
 	grow := func(from, to int) {
 		for i := from; i < to; i++ {
-			r.propose(cluster.PutGrouping{Grouping: cluster.Grouping{Tenant: acme, User: fmt.Sprintf("r%05d", i), Role: fmt.Sprintf("r%05d", i+1)}})
+			r.propose(cluster.PutGrouping{
+				Grouping: cluster.Grouping{
+					Tenant: acme, User: fmt.Sprintf("r%05d", i), Role: fmt.Sprintf("r%05d", i+1),
+				},
+			})
 		}
 	}
 	const path = "/v1/tenants/acme/rbac/groupings"

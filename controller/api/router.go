@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // route describes one API endpoint.
@@ -64,9 +66,10 @@ func (t *router) find(r *http.Request) (*route, map[string]string, []string, err
 	}
 	if len(methods) > 0 {
 		slices.Sort(methods)
-		return nil, nil, methods, newError(http.StatusMethodNotAllowed, codeMethodNotAllowed, "method %.16q is not allowed", r.Method)
+		return nil, nil, methods, newError(http.StatusMethodNotAllowed, codeMethodNotAllowed,
+			"method %.16q is not allowed", r.Method)
 	}
-	return nil, nil, nil, notFound("no such endpoint")
+	return nil, nil, nil, notFound(apitypes.NoRouteMessage)
 }
 
 func (rt *route) match(segments []string) (map[string]string, bool) {
@@ -97,7 +100,7 @@ const maxSegments = 16
 func splitPath(u *url.URL) ([]string, error) {
 	raw := strings.SplitN(strings.TrimPrefix(u.EscapedPath(), "/"), "/", maxSegments+1)
 	if len(raw) > maxSegments {
-		return nil, notFound("no such endpoint")
+		return nil, notFound(apitypes.NoRouteMessage)
 	}
 	out := make([]string, len(raw))
 	for i, s := range raw {

@@ -30,14 +30,19 @@ func TestPathTraversalIsRejected(t *testing.T) {
 	r := newFixture(t)
 	token := r.operatorToken()
 	for _, path := range []string{
-		"/v1/tenants/acme%2Fnamespaces", "/v1/tenants/acme%2fnamespaces/ns", "/v1/tenants/..", "/v1/tenants/%2e%2e", "/v1/tenants/%2E%2e/nodes",
-		"/v1/tenants/acme/../../nodes", "/v1/nodes/../tenants", "/v1/./nodes", "/v1/tenants/a%00b", "/v1/nodes/%00", "/v1/nodes/%ff",
+		"/v1/tenants/acme%2Fnamespaces", "/v1/tenants/acme%2fnamespaces/ns", "/v1/tenants/..", "/v1/tenants/%2e%2e",
+		"/v1/tenants/%2E%2e/nodes",
+		"/v1/tenants/acme/../../nodes", "/v1/nodes/../tenants", "/v1/./nodes", "/v1/tenants/a%00b", "/v1/nodes/%00",
+		"/v1/nodes/%ff",
 	} {
 		for _, method := range []string{http.MethodGet, http.MethodDelete, http.MethodPost} {
 			r.expect(http.StatusBadRequest, method, path, token, "")
 		}
 	}
-	for _, path := range []string{"/", "//v1/nodes", "/v1//nodes", "/v1/nodes/", "/v1", "/v2/nodes", "/v1/caches", "/v1/tenants/acme/namespaces/ns/groups", strings.Repeat("/x", 100)} {
+	for _, path := range []string{
+		"/", "//v1/nodes", "/v1//nodes", "/v1/nodes/", "/v1", "/v2/nodes", "/v1/caches",
+		"/v1/tenants/acme/namespaces/ns/groups", strings.Repeat("/x", 100),
+	} {
 		r.expect(http.StatusNotFound, http.MethodGet, path, token, "")
 	}
 	// These decode to ordinary names: an embedded dot is allowed, and double encoding is decoded only once.
@@ -50,7 +55,9 @@ func TestPathTraversalIsRejected(t *testing.T) {
 }
 
 func FuzzPath(f *testing.F) {
-	for _, s := range []string{"/v1/tenants/a%2Fb", "/v1/../x", "//", "/%00", "/v1/tenants/acme/namespaces/ns/streams/s", "/a%ff", "/%252F"} {
+	for _, s := range []string{
+		"/v1/tenants/a%2Fb", "/v1/../x", "//", "/%00", "/v1/tenants/acme/namespaces/ns/streams/s", "/a%ff", "/%252F",
+	} {
 		f.Add(s)
 	}
 	router := newRouter(apiRoutes)
@@ -69,7 +76,8 @@ func FuzzPath(f *testing.F) {
 			}
 		}
 		for i := range router.routes {
-			if params, ok := router.routes[i].match(segments); ok && strings.Count(u.EscapedPath(), "/") != strings.Count(router.routes[i].path, "/") {
+			if params, ok := router.routes[i].match(segments); ok &&
+				strings.Count(u.EscapedPath(), "/") != strings.Count(router.routes[i].path, "/") {
 				t.Errorf("path %q wrongly matches %s with parameters %v", path, router.routes[i].path, params)
 			}
 		}
@@ -91,7 +99,8 @@ func TestRouteTableIsConsistent(t *testing.T) {
 		if (rt.auth == authNone) != (rt.perm == "") {
 			t.Errorf("%s: permission %q does not match the auth mode", key, rt.perm)
 		}
-		if (rt.auth == authPathTenant || rt.auth == authOperator) != strings.Contains(rt.path, "{tenant}") && rt.auth != authNone {
+		if (rt.auth == authPathTenant || rt.auth == authOperator) != strings.Contains(rt.path, "{tenant}") &&
+			rt.auth != authNone {
 			t.Errorf("%s: path does not match the auth mode", key)
 		}
 	}

@@ -15,13 +15,22 @@ var (
 
 	// paging has no spare capacity, so routes can safely append to it.
 	paging = []parameter{
-		{name: "limit", description: "Maximum number of items. Defaults to 1000.", schema: object{"type": "integer", "minimum": 1, "maximum": maxLimit}},
+		{
+			name: "limit", description: "Maximum number of items. Defaults to 1000.",
+			schema: object{"type": "integer", "minimum": 1, "maximum": maxLimit},
+		},
 		{name: "cursor", description: "The next_cursor of the previous page.", schema: stringSchema},
 	}[:2:2]
 	nodeFilters = append(
-		paging, parameter{name: "lifecycle", description: "Return only nodes in this state.", schema: object{"type": "string", "enum": lifecycles}},
+		paging, parameter{
+			name: "lifecycle", description: "Return only nodes in this state.",
+			schema: object{"type": "string", "enum": lifecycles},
+		},
 		parameter{name: "region", description: "Return only nodes in this region.", schema: stringSchema},
-		parameter{name: "label", description: "Return only nodes with this label, given as KEY=VALUE.", schema: stringSchema, repeated: true},
+		parameter{
+			name: "label", description: "Return only nodes with this label, given as KEY=VALUE.",
+			schema: stringSchema, repeated: true,
+		},
 	)
 )
 
@@ -99,7 +108,9 @@ func newAPIRoutes() []route {
 			method: http.MethodGet, path: "/v1/tenants/{tenant}/rbac/policies",
 			auth: authPathTenant, perm: "rbac.view",
 			summary: "List visible policies (a plain array unless limit or cursor is set)", handle: listPolicies,
-			query:     append(paging, parameter{name: "subject", description: "Return only policies for this subject.", schema: stringSchema}),
+			query: append(paging, parameter{
+				name: "subject", description: "Return only policies for this subject.", schema: stringSchema,
+			}),
 			responses: map[int]any{http.StatusOK: oneOf{[]apitypes.Policy{}, apitypes.Page[apitypes.Policy]{}}},
 		},
 		{
@@ -121,8 +132,11 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodGet, path: "/v1/tenants/{tenant}/rbac/groupings",
 			auth: authPathTenant, perm: "rbac.view",
-			summary: "List visible role assignments (a plain array unless limit or cursor is set)", handle: listGroupings,
-			query:     append(paging, parameter{name: "role", description: "Return only assignments of this role.", schema: stringSchema}),
+			summary: "List visible role assignments (a plain array unless limit or cursor is set)",
+			handle:  listGroupings,
+			query: append(paging, parameter{
+				name: "role", description: "Return only assignments of this role.", schema: stringSchema,
+			}),
 			responses: map[int]any{http.StatusOK: oneOf{[]apitypes.Grouping{}, apitypes.Page[apitypes.Grouping]{}}},
 		},
 		{
@@ -281,7 +295,8 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodPost, path: "/v1/tenants/{tenant}/namespaces/{namespace}/resources",
 			auth: authPathTenant, perm: "stream.manage or cache.manage on each item",
-			summary: "Create up to 256 streams and caches atomically (200 if all already exist)", handle: createResources,
+			summary:     "Create up to 256 streams and caches atomically (200 if all already exist)",
+			handle:      createResources,
 			request:     apitypes.ResourcesRequest{},
 			responses:   map[int]any{http.StatusCreated: apitypes.Resources{}, http.StatusOK: apitypes.Resources{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
@@ -317,7 +332,9 @@ func newAPIRoutes() []route {
 			method: http.MethodPost, path: "/v1/fleet/features/{feature}/finalize",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
 			summary: "Finalize a feature (always fails: this release has no features)", handle: finalizeFeature,
-			query:       []parameter{{name: "dry_run", description: "Validate the request without applying it.", schema: boolSchema}},
+			query: []parameter{{
+				name: "dry_run", description: "Validate the request without applying it.", schema: boolSchema,
+			}},
 			extraErrors: []int{http.StatusNotFound},
 		},
 
@@ -325,7 +342,9 @@ func newAPIRoutes() []route {
 			method: http.MethodGet, path: "/v1/shard-assignments",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List the leader and replicas of each shard", handle: listAssignments,
-			query:     append(paging, parameter{name: "leader", description: "Return only shards led by this node.", schema: stringSchema}),
+			query: append(paging, parameter{
+				name: "leader", description: "Return only shards led by this node.", schema: stringSchema,
+			}),
 			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Assignment]{}},
 		},
 		{
@@ -345,7 +364,10 @@ func newAPIRoutes() []route {
 			method: http.MethodDelete, path: "/v1/shard-moves/{owner}/{namespace}/{stream}/{shard}",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
 			summary: "Cancel a shard move (not supported yet)", handle: cancelMove,
-			query:       []parameter{{name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.", schema: kindSchema}},
+			query: []parameter{{
+				name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.",
+				schema: kindSchema,
+			}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
@@ -359,7 +381,9 @@ func newAPIRoutes() []route {
 			method: http.MethodGet, path: "/v1/placement/replication",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List the replication status of each shard", handle: getReplication,
-			query:     append(paging, parameter{name: "under_replicated", description: "Return only under-replicated shards.", schema: boolSchema}),
+			query: append(paging, parameter{
+				name: "under_replicated", description: "Return only under-replicated shards.", schema: boolSchema,
+			}),
 			responses: map[int]any{http.StatusOK: apitypes.ReplicationPage{}},
 		},
 		{
@@ -378,7 +402,10 @@ func newAPIRoutes() []route {
 			method: http.MethodPost, path: "/v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
 			summary: "Abandon a shard whose node is lost (not supported yet)", handle: abandonShard,
-			query:       []parameter{{name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.", schema: kindSchema}},
+			query: []parameter{{
+				name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.",
+				schema: kindSchema,
+			}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
 		},
 	}

@@ -20,7 +20,8 @@ func (r *fixture) createInBatches(kind, token string, count int) {
 		for j := i; j < min(i+cluster.MaxCreateResources, count); j++ {
 			items = append(items, fmt.Sprintf(`{%q:"s%05d"}`, kind, j))
 		}
-		r.expect(http.StatusCreated, http.MethodPost, nsPath+"/resources", token, fmt.Sprintf(`{"%ss":[%s]}`, kind, strings.Join(items, ",")))
+		r.expect(http.StatusCreated, http.MethodPost, nsPath+"/resources",
+			token, fmt.Sprintf(`{"%ss":[%s]}`, kind, strings.Join(items, ",")))
 	}
 }
 
@@ -51,18 +52,29 @@ func TestRequestCostIsIndependentOfResourceCount(t *testing.T) {
 	costs := func(round string) map[string]uint64 {
 		at := func(kind string) string { return "?limit=100&cursor=" + encodeCursor(kind, []string{"s00300"}) }
 		out := map[string]uint64{
-			"stream": r.allocatedBytes(201, "POST", nsPath+"/streams", admin, func(i int) string { return fmt.Sprintf(`{"stream":"z%s%d"}`, round, i) }),
-			"cache":  r.allocatedBytes(201, "POST", nsPath+"/caches", admin, func(i int) string { return fmt.Sprintf(`{"cache":"z%s%d"}`, round, i) }),
+			"stream": r.allocatedBytes(201, "POST", nsPath+"/streams",
+				admin, func(i int) string { return fmt.Sprintf(`{"stream":"z%s%d"}`, round, i) }),
+			"cache": r.allocatedBytes(201, "POST", nsPath+"/caches",
+				admin, func(i int) string { return fmt.Sprintf(`{"cache":"z%s%d"}`, round, i) }),
 		}
 		// Measure the first listing after a change, so that per-image caches cannot hide the cost.
 		for name, c := range map[string][2]string{
-			"streams": {nsPath + "/streams" + at("streams"), admin}, "caches": {nsPath + "/caches" + at("caches"), admin}, "first streams": {nsPath + "/streams?limit=100", admin},
-			"shards": {"/v1/shard-assignments?limit=100&cursor=" + encodeCursor("shard-assignments", []string{acme, "ns", "stream", "s00300", "0"}), operator},
-			"plan":   {"/v1/placement/plan", operator}, "replication": {"/v1/placement/replication?limit=100", operator},
+			"streams":       {nsPath + "/streams" + at("streams"), admin},
+			"caches":        {nsPath + "/caches" + at("caches"), admin},
+			"first streams": {nsPath + "/streams?limit=100", admin},
+			"shards": {
+				"/v1/shard-assignments?limit=100&cursor=" + encodeCursor("shard-assignments",
+					[]string{acme, "ns", "stream", "s00300", "0"}), operator,
+			},
+			"plan":        {"/v1/placement/plan", operator},
+			"replication": {"/v1/placement/replication?limit=100", operator},
 		} {
 			out[name] = ^uint64(0)
 			for range 3 {
-				r.propose(cluster.UpdateStream{Stream: cluster.TopicRef{Tenant: acme, Namespace: "ns", Name: "s00001"}, Retention: &cluster.Retention{Ms: int64(1 + r.c.Image().Version())}})
+				r.propose(cluster.UpdateStream{
+					Stream:    cluster.TopicRef{Tenant: acme, Namespace: "ns", Name: "s00001"},
+					Retention: &cluster.Retention{Ms: int64(1 + r.c.Image().Version())},
+				})
 				req, w := newRequest("GET", c[0], c[1], ""), httptest.NewRecorder()
 				var before, after runtime.MemStats
 				runtime.ReadMemStats(&before)

@@ -12,12 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -101,7 +100,8 @@ func (s *Server) newHTTP(t *router) *http.Server {
 	protocols.SetHTTP1(true)
 	return &http.Server{
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(t, w, r) }),
-		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout,
+		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: responseTimeout,
+		IdleTimeout:    idleTimeout,
 		MaxHeaderBytes: maxHeaderBytes, Protocols: protocols, DisableGeneralOptionsHandler: true,
 		ErrorLog: zap.NewStdLog(s.logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
 	}
@@ -196,7 +196,8 @@ func (s *Server) serve(t *router, w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		e := toAPIError(err)
 		if e.status >= http.StatusInternalServerError {
-			s.peerLog.Warn("request failed", zap.String("method", r.Method), zap.String("route", template), zap.Int("status", e.status), zap.Error(err))
+			s.peerLog.Warn("request failed", zap.String("method", r.Method), zap.String("route", template),
+				zap.Int("status", e.status), zap.Error(err))
 		}
 		if methods != nil {
 			w.Header().Set("Allow", strings.Join(methods, ", "))
@@ -224,7 +225,8 @@ func (s *Server) dispatch(c *call) (a response, err error) {
 	defer c.releaseFrom(0)
 	defer func() {
 		if p := recover(); p != nil {
-			s.logger.Error("handler panicked", zap.String("method", c.request.Method), zap.String("route", c.route.path), zap.Any("panic", p), zap.StackSkip("stack", 1))
+			s.logger.Error("handler panicked", zap.String("method", c.request.Method),
+				zap.String("route", c.route.path), zap.Any("panic", p), zap.StackSkip("stack", 1))
 			a, err = response{}, errPanic
 		}
 	}()

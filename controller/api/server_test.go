@@ -16,11 +16,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/testcert"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/testcert"
 )
 
 // serve serves the API on a loopback port until the test ends, and returns the address.
@@ -71,8 +72,14 @@ func TestRawHTTPRequests(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"probe", "GET /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK"},
 		{"head", "HEAD /v1/system/live HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 200 OK"},
-		{"nodes", "GET /v1/nodes HTTP/1.1\r\nHost: x\r\nAuthorization: bearer " + token + "\r\n\r\n", "HTTP/1.1 200 OK"},
-		{"long_header", "GET /v1/nodes HTTP/1.1\r\nHost: x\r\nX: " + strings.Repeat("y", 40<<10) + "\r\n\r\n", "HTTP/1.1 431 Request Header Fields Too Large"},
+		{
+			"nodes", "GET /v1/nodes HTTP/1.1\r\nHost: x\r\nAuthorization: bearer " + token + "\r\n\r\n",
+			"HTTP/1.1 200 OK",
+		},
+		{
+			"long_header", "GET /v1/nodes HTTP/1.1\r\nHost: x\r\nX: " + strings.Repeat("y", 40<<10) + "\r\n\r\n",
+			"HTTP/1.1 431 Request Header Fields Too Large",
+		},
 		{"dots", "GET /v1/../v1/nodes HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 400 Bad Request"},
 		{"encoded_slash", "GET /v1%2Fnodes HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 400 Bad Request"},
 		{"star", "OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/1.1 404 Not Found"},
@@ -96,7 +103,9 @@ func TestHTTPS(t *testing.T) {
 		o.TLS = &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{ca.Server().TLS}}
 	})
 	addr := r.serve()
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool(), MinVersion: tls.VersionTLS12}}}
+	client := &http.Client{
+		Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: ca.Pool(), MinVersion: tls.VersionTLS12}},
+	}
 	defer client.CloseIdleConnections()
 	res, err := client.Get("https://" + addr + "/v1/system/ready")
 	if err != nil {
@@ -217,7 +226,8 @@ func TestForcedClose(t *testing.T) {
 	go func() { ended <- r.s.Serve(ln) }()
 	done := make(chan string, 1)
 	go func() {
-		done <- sendRaw(t, ln.Addr().String(), "DELETE "+nsPath+" HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer "+r.adminToken(acme)+"\r\n\r\n")
+		done <- sendRaw(t, ln.Addr().String(),
+			"DELETE "+nsPath+" HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer "+r.adminToken(acme)+"\r\n\r\n")
 	}()
 	<-slow.entered
 	ctx, cancel := context.WithCancel(t.Context())
@@ -238,7 +248,8 @@ func TestWriteTimeout(t *testing.T) {
 		slow := &slowController{entered: make(chan struct{}, 1), proceed: make(chan struct{})}
 		r := newFixture(t, func(o *Options) { slow.Controller, o.Controller = o.Controller, slow })
 		start := time.Now()
-		res := r.expect(http.StatusServiceUnavailable, http.MethodPost, nsPath+"/streams", r.adminToken(acme), `{"stream":"s"}`)
+		res := r.expect(http.StatusServiceUnavailable, http.MethodPost, nsPath+"/streams",
+			r.adminToken(acme), `{"stream":"s"}`)
 		if elapsed := time.Since(start); res.code() != codeUnavailable || elapsed != 10*time.Second {
 			t.Errorf("%s after %s", res, elapsed)
 		}
@@ -256,7 +267,8 @@ func TestWriteTimeoutExcludesBodyRead(t *testing.T) {
 			time.Sleep(time.Second)
 			close(slow.proceed)
 		})
-		w := r.postSlowly(nsPath+"/streams", r.adminToken(acme), `{"stream":`, func() { time.Sleep(bodyTimeout - time.Second/2) }, `"s"}`)
+		w := r.postSlowly(nsPath+"/streams", r.adminToken(acme), `{"stream":`,
+			func() { time.Sleep(bodyTimeout - time.Second/2) }, `"s"}`)
 		if w.Code != http.StatusCreated {
 			t.Errorf("got %d %s", w.Code, w.Body)
 		}
@@ -298,7 +310,8 @@ func TestHandlerPanicIsRecovered(t *testing.T) {
 	admin := r.adminToken(acme)
 	for range maxWorkers + 1 {
 		res := r.sendTo(r.s.httpAPI.Handler, newRequest(http.MethodPost, nsPath+"/streams", admin, `{"stream":"s"}`))
-		if res.status != http.StatusInternalServerError || res.code() != codeInternal || strings.Contains(res.text, "fault") {
+		if res.status != http.StatusInternalServerError || res.code() != codeInternal ||
+			strings.Contains(res.text, "fault") {
 			t.Errorf("got %s", res)
 		}
 	}
@@ -307,10 +320,12 @@ func TestHandlerPanicIsRecovered(t *testing.T) {
 		t.Fatalf("%d entries, want %d", len(all), maxWorkers+1)
 	}
 	fields := all[0].ContextMap()
-	if stack, _ := fields["stack"].(string); fields["route"] != "/v1/tenants/{tenant}/namespaces/{namespace}/streams" || fields["panic"] != "a fault" || !strings.Contains(stack, "panickingController") {
+	if stack, _ := fields["stack"].(string); fields["route"] != "/v1/tenants/{tenant}/namespaces/{namespace}/streams" ||
+		fields["panic"] != "a fault" || !strings.Contains(stack, "panickingController") {
 		t.Errorf("logged %v", fields)
 	}
-	if len(r.s.workerSlots) != 0 || len(r.s.readSlots) != 0 || len(r.s.accountSlots.entries) != 0 || len(r.s.addressSlots.entries) != 0 {
+	if len(r.s.workerSlots) != 0 || len(r.s.readSlots) != 0 || len(r.s.accountSlots.entries) != 0 ||
+		len(r.s.addressSlots.entries) != 0 {
 		t.Error("slots leaked")
 	}
 }

@@ -4,8 +4,9 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/felixlog/felix/internal/cluster"
 )
 
 func TestSigningKeyRotation(t *testing.T) {
@@ -24,7 +25,8 @@ func TestSigningKeyRotation(t *testing.T) {
 		for _, k := range res.body["keys"].([]any) {
 			m := k.(map[string]any)
 			kids = append(kids, m["kid"].(string))
-			if len(m) != 6 || m["kty"] != "OKP" || m["crv"] != "Ed25519" || m["alg"] != "EdDSA" || m["use"] != "sig" || len(m["x"].(string)) != 43 {
+			if len(m) != 6 || m["kty"] != "OKP" || m["crv"] != "Ed25519" || m["alg"] != "EdDSA" || m["use"] != "sig" ||
+				len(m["x"].(string)) != 43 {
 				t.Errorf("key %v", m)
 			}
 		}
@@ -32,11 +34,13 @@ func TestSigningKeyRotation(t *testing.T) {
 	}
 	first, _ := list()
 	staged, _ := r.expect(http.StatusCreated, http.MethodPost, keys, admin, "").body["kid"].(string)
-	if current, verifying := list(); current != first || !cmp.Equal(verifying, []string{staged}) || !cmp.Equal(set(), []string{first, staged}) {
+	if current, verifying := list(); current != first || !cmp.Equal(verifying, []string{staged}) ||
+		!cmp.Equal(set(), []string{first, staged}) {
 		t.Errorf("staged: %s, %v, %v", current, verifying, set())
 	}
 	r.expect(http.StatusNoContent, http.MethodPost, keys+"/"+staged+"/activate", admin, "")
-	if current, verifying := list(); current != staged || !cmp.Equal(verifying, []string{first}) || !cmp.Equal(set(), []string{staged, first}) {
+	if current, verifying := list(); current != staged || !cmp.Equal(verifying, []string{first}) ||
+		!cmp.Equal(set(), []string{staged, first}) {
 		t.Errorf("activated: %s, %v, %v", current, verifying, set())
 	}
 	r.expect(http.StatusOK, http.MethodGet, keys, admin, "") // signed with the old key, which still verifies
@@ -53,7 +57,8 @@ func TestSigningKeyRotation(t *testing.T) {
 	if res := r.expect(http.StatusConflict, http.MethodPost, keys, admin, ""); res.code() != cluster.ConflictTooManyKeys {
 		t.Errorf("code %s", res.code())
 	}
-	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/tenants/bare/.well-known/jwks.json", "", ""), `{"keys":[]}`)
+	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, "/v1/tenants/bare/.well-known/jwks.json", "", ""),
+		`{"keys":[]}`)
 }
 
 // The current signing key cannot be retired, and an unknown key cannot be activated or retired.

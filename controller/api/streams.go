@@ -6,9 +6,8 @@ import (
 	"math"
 	"net/http"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -16,8 +15,9 @@ import (
 func streamOf(t *cluster.Topic) apitypes.Stream {
 	b := apitypes.Stream{
 		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
-		ReplicationFactor: t.ReplicationFactor(), Retention: retentionOf(t.Retention()), Consistency: consistencyName(t.Consistency),
-		Delivery: t.Delivery.String(), Durable: t.Durable, Region: t.Region,
+		ReplicationFactor: t.ReplicationFactor(), Retention: retentionOf(t.Retention()),
+		Consistency: consistencyName(t.Consistency),
+		Delivery:    t.Delivery.String(), Durable: t.Durable, Region: t.Region,
 	}
 	if t.Routing != cluster.RoutingModulo {
 		b.Routing = t.Routing.String()
@@ -57,9 +57,10 @@ func isUserStream(t *cluster.Topic) bool { return t != nil && !t.Internal }
 
 func listStreams(c *call) (response, error) {
 	tenant, namespace := c.params["tenant"], c.params["namespace"]
-	err := c.authorizeAny(auth.StreamManage, "at least one stream in namespace "+truncate(namespace), func(o auth.Object) bool {
-		return o.Namespace == auth.Any || o.Namespace == namespace
-	})
+	err := c.authorizeAny(auth.StreamManage,
+		"at least one stream in namespace "+truncate(namespace), func(o auth.Object) bool {
+			return o.Namespace == auth.Any || o.Namespace == namespace
+		})
 	if err != nil {
 		return response{}, err
 	}
@@ -73,7 +74,8 @@ func listStreams(c *call) (response, error) {
 	allowed := filter(streamsAfter(c.image, tenant, namespace, p), func(t *cluster.Topic) bool {
 		return isUserStream(t) && c.identity.Grants.Allowed(auth.StreamManage, tenant, namespace, t.Name)
 	})
-	return ok(paginate(p, allowed, func(t *cluster.Topic) []string { return []string{t.Name} }, func(t *cluster.Topic) any { return streamOf(t) })), nil
+	return ok(paginate(p, allowed, func(t *cluster.Topic) []string { return []string{t.Name} },
+		func(t *cluster.Topic) any { return streamOf(t) })), nil
 }
 
 // streamsAfter iterates, in name order, over a namespace's streams after p's cursor.

@@ -20,7 +20,8 @@ func TestStreamLifecycle(t *testing.T) {
 	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, full), full)
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/full", admin, ""), full)
 	topic := r.c.Image().Topic(acme, "ns", "full")
-	if !topic.Durable || topic.MadeByKafka || topic.Config.RetentionMs != 60_000 || topic.Consistency != cluster.ConsistencyQuorum || topic.ID[6]>>4 != 4 {
+	if !topic.Durable || topic.MadeByKafka || topic.Config.RetentionMs != 60_000 ||
+		topic.Consistency != cluster.ConsistencyQuorum || topic.ID[6]>>4 != 4 {
 		t.Errorf("%+v", topic)
 	}
 
@@ -47,7 +48,8 @@ func TestStreamLifecycle(t *testing.T) {
 			checkJSON(t, r.do(http.MethodGet, path, admin, ""), full)
 		})
 	}
-	changed := r.expect(http.StatusOK, http.MethodPatch, path, admin, `{"retention":{"max_age_seconds":5},"consistency":"Leader","delivery":"AtLeastOnce"}`)
+	changed := r.expect(http.StatusOK, http.MethodPatch, path, admin,
+		`{"retention":{"max_age_seconds":5},"consistency":"Leader","delivery":"AtLeastOnce"}`)
 	checkJSON(t, changed, `{"tenant_id":"acme","namespace":"ns","stream":"full","kind":"Queue","shards":4,"replication_factor":1,
 		"retention":{"max_age_seconds":5},"consistency":"Leader","delivery":"AtLeastOnce","durable":true,"region":"local","routing":"jump_hash"}`)
 	r.expect(http.StatusOK, http.MethodPatch, path, admin, `{"retention":{}}`)
@@ -72,7 +74,8 @@ func TestStreamLifecycle(t *testing.T) {
 func TestKafkaTopicsAreStreams(t *testing.T) {
 	r := newFixture(t)
 	r.propose(cluster.CreateTopics{Topics: []cluster.NewTopic{{
-		ID: ids.TopicID{1}, Tenant: acme, Namespace: "ns", Name: "k", Partitions: 2, ReplicationFactor: 1, Durable: true, MadeByKafka: true,
+		ID: ids.TopicID{1}, Tenant: acme, Namespace: "ns", Name: "k",
+		Partitions: 2, ReplicationFactor: 1, Durable: true, MadeByKafka: true,
 		Overrides: map[string]string{"retention.ms": "1500", "retention.bytes": "-1", "cleanup.policy": "compact"},
 	}}})
 	r.propose(cluster.CreateTopics{Topics: []cluster.NewTopic{cluster.GroupsTopic()}})
@@ -86,7 +89,8 @@ func TestKafkaTopicsAreStreams(t *testing.T) {
 	if got := r.c.Image().Topic(acme, "ns", "k").Overrides["cleanup.policy"]; got != "compact" {
 		t.Errorf("cleanup.policy = %q after an unrelated update", got)
 	}
-	items := r.expect(http.StatusOK, http.MethodGet, "/v1/shard-assignments", r.operatorToken(), "").body["items"].([]any)
+	items := r.expect(http.StatusOK, http.MethodGet, "/v1/shard-assignments", r.operatorToken(),
+		"").body["items"].([]any)
 	if len(items) != 2 {
 		t.Errorf("listed %d shards, want 2 (internal topics must be hidden)", len(items))
 	}
@@ -96,11 +100,14 @@ func TestCreateStreamValidation(t *testing.T) {
 	r := newFixture(t)
 	admin := r.adminToken(acme)
 	for _, fields := range []string{
-		`"shards":0`, `"shards":-1`, `"shards":1025`, `"shards":1e3`, `"shards":1.0`, `"shards":"1"`, `"shards":99999999999999999999`, `"shards":true`,
+		`"shards":0`, `"shards":-1`, `"shards":1025`, `"shards":1e3`, `"shards":1.0`, `"shards":"1"`,
+		`"shards":99999999999999999999`, `"shards":true`,
 		`"replication_factor":0`, `"replication_factor":8`, `"replication_factor":-1`,
 		`"region":""`, `"region":7`,
-		`"retention":{"max_age_seconds":0}`, `"retention":{"max_age_seconds":-1}`, `"retention":{"max_size_bytes":0}`, `"retention":{"max_age_seconds":9223372036854775807}`,
-		`"retention":7`, `"kind":"stream"`, `"kind":"Cache"`, `"kind":""`, `"delivery":"atleastonce"`, `"consistency":"leader"`, `"consistency":""`,
+		`"retention":{"max_age_seconds":0}`, `"retention":{"max_age_seconds":-1}`, `"retention":{"max_size_bytes":0}`,
+		`"retention":{"max_age_seconds":9223372036854775807}`,
+		`"retention":7`, `"kind":"stream"`, `"kind":"Cache"`, `"kind":""`, `"delivery":"atleastonce"`,
+		`"consistency":"leader"`, `"consistency":""`,
 		`"routing":"hash"`, `"routing":""`, `"durable":"true"`, `"durable":1`,
 	} {
 		r.expect(http.StatusBadRequest, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s",`+fields+`}`)
@@ -114,7 +121,8 @@ func TestCreateStreamValidation(t *testing.T) {
 	if res := r.expect(http.StatusConflict, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","region":"mars"}`); res.code() != codeRegionNotAllowed {
 		t.Errorf("another region: %s", res)
 	}
-	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, `{"stream":"s","shards":1024,"replication_factor":1,"region":"local"}`)
+	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams",
+		admin, `{"stream":"s","shards":1024,"replication_factor":1,"region":"local"}`)
 	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin,
 		`{"stream":"nulls","shards":null,"replication_factor":null,"region":null,"retention":null,"kind":null,"delivery":null,"consistency":null,"routing":null,"durable":null}`)
 }

@@ -72,7 +72,8 @@ func TestCorruptLogIsDetected(t *testing.T) {
 			continue
 		}
 		for i, got := range c.Image().SortedTopics() {
-			if len(c.Image().SortedTopics()) != len(topics) || got.ID != topics[i].ID || got.Name != topics[i].Name || len(got.Partitions) != 2 {
+			if len(c.Image().SortedTopics()) != len(topics) || got.ID != topics[i].ID || got.Name != topics[i].Name ||
+				len(got.Partitions) != 2 {
 				t.Errorf("byte %d changed: the store opens with topic %+v, was %+v", at, got, topics[i])
 			}
 		}

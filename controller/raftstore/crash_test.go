@@ -49,7 +49,10 @@ func runChild() bool {
 		wg.Go(func() {
 			for i := 0; ; i++ {
 				name := fmt.Sprintf("p%d.w%d.%d", os.Getpid(), w, i)
-				topic := cluster.NewTopic{ID: randomID(), Tenant: "default", Namespace: "default", Name: name, Partitions: 1, ReplicationFactor: 1}
+				topic := cluster.NewTopic{
+					ID: randomID(), Tenant: "default", Namespace: "default",
+					Name: name, Partitions: 1, ReplicationFactor: 1,
+				}
 				res, err := c.Propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
 				if err != nil || res.Items[0].Err != nil {
 					fmt.Println("failed", err, res)

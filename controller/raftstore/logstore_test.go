@@ -120,13 +120,16 @@ func openControllerAndStore(t *testing.T, dir string) (*controller.Controller, *
 	t.Helper()
 	var st *Store
 	opener := Opener(Options{Dir: dir, Node: "n1"})
-	c, err := controller.Open(t.Context(), controller.Options{Store: func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
-		s, err := opener(ctx, m, first)
-		if err == nil {
-			st = s.(*Store)
-		}
-		return s, err
-	}})
+	c, err := controller.Open(t.Context(),
+		controller.Options{Store: func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store,
+			error,
+		) {
+			s, err := opener(ctx, m, first)
+			if err == nil {
+				st = s.(*Store)
+			}
+			return s, err
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}

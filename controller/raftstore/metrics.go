@@ -18,7 +18,8 @@ func newMetrics(reg prometheus.Registerer, r *raft.Raft) *metrics {
 	gauge := func(name, help string, value func() float64) {
 		f.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value)
 	}
-	gauge("felix_meta_raft_term", "Current term of the metadata log.", func() float64 { return float64(r.CurrentTerm()) })
+	gauge("felix_meta_raft_term", "Current term of the metadata log.",
+		func() float64 { return float64(r.CurrentTerm()) })
 	gauge("felix_meta_raft_is_leader", "1 if this node is the metadata log leader.", func() float64 {
 		return boolToFloat(r.State() == raft.Leader)
 	})
@@ -26,15 +27,18 @@ func newMetrics(reg prometheus.Registerer, r *raft.Raft) *metrics {
 		_, id := r.LeaderWithID()
 		return boolToFloat(id != "")
 	})
-	gauge("felix_meta_raft_last_log_index", "Index of the last entry in this node's metadata log.", func() float64 { return float64(r.LastIndex()) })
-	gauge("felix_meta_raft_last_applied_index", "Index of the last entry passed to this node's state machine.", func() float64 {
-		return float64(r.AppliedIndex())
-	})
+	gauge("felix_meta_raft_last_log_index", "Index of the last entry in this node's metadata log.",
+		func() float64 { return float64(r.LastIndex()) })
+	gauge("felix_meta_raft_last_applied_index", "Index of the last entry passed to this node's state machine.",
+		func() float64 {
+			return float64(r.AppliedIndex())
+		})
 	gauge("felix_meta_raft_snapshot_index", "Index of the last entry in this node's latest snapshot.", func() float64 {
 		return float64(lastSnapshotIndex(r))
 	})
 	return &metrics{writeTimeouts: f.NewCounter(prometheus.CounterOpts{
-		Name: "felix_meta_raft_write_timeouts_total", Help: "Metadata writes that timed out or were canceled before their outcome was known.",
+		Name: "felix_meta_raft_write_timeouts_total",
+		Help: "Metadata writes that timed out or were canceled before their outcome was known.",
 	})}
 }
 

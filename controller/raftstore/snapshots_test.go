@@ -7,17 +7,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // Only the owner can access the store's files, including snapshots written by older releases.
 func TestFilesArePrivate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "raft")
 	open := func() *controller.Controller {
-		c, err := controller.Open(t.Context(), controller.Options{Store: Opener(Options{Dir: dir, Node: "n1", SnapshotEntries: 5, SnapshotInterval: 5 * time.Millisecond})})
+		c, err := controller.Open(t.Context(),
+			controller.Options{
+				Store: Opener(Options{
+					Dir: dir, Node: "n1", SnapshotEntries: 5, SnapshotInterval: 5 * time.Millisecond,
+				}),
+			})
 		if err != nil {
 			t.Fatal(err)
 		}

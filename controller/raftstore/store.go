@@ -114,7 +114,8 @@ func ensureDatabase(dir string, self raft.Server, first [][]byte) error {
 	}
 	// Snapshots without a database mean that the database was lost, not that the store is new.
 	if left, err := os.ReadDir(filepath.Join(dir, snapshotsName)); err == nil && len(left) > 0 {
-		return fmt.Errorf("raftstore: %s has snapshots but %s is missing: restore the directory from a backup", dir, dbName)
+		return fmt.Errorf("raftstore: %s has snapshots but %s is missing: restore the directory from a backup",
+			dir, dbName)
 	}
 	return createFiles(dir, self, first)
 }
@@ -278,7 +279,8 @@ func (s *Store) outcome(f raft.ApplyFuture) (any, error) {
 			return nil, failed.err
 		}
 		return f.Response(), nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress),
+		errors.Is(err, raft.ErrEnqueueTimeout):
 		return nil, controller.ErrNotController
 	case errors.Is(err, controller.ErrStopped):
 		return nil, err

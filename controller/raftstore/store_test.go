@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) {
@@ -23,8 +24,11 @@ func TestMain(m *testing.M) {
 }
 
 func TestStoreConformance(t *testing.T) {
-	storetest.Run(t, 60, func(ctx context.Context, dir string, m controller.Machine, first [][]byte) (controller.Store, error) {
-		return Open(ctx, Options{Dir: dir, Node: "n1", SnapshotEntries: 20, SnapshotInterval: 5 * time.Millisecond}, m, first)
+	storetest.Run(t, 60, func(ctx context.Context, dir string, m controller.Machine, first [][]byte) (controller.Store,
+		error,
+	) {
+		return Open(ctx, Options{Dir: dir, Node: "n1", SnapshotEntries: 20, SnapshotInterval: 5 * time.Millisecond}, m,
+			first)
 	})
 }
 
@@ -55,7 +59,8 @@ func randomID() (id ids.TopicID) {
 
 func registerNode(tb testing.TB, c *controller.Controller, clean bool) cluster.Node {
 	tb.Helper()
-	res, err := c.Propose(tb.Context(), cluster.RegisterNode{ID: "n1", KafkaHost: "127.0.0.1", KafkaPort: 9092, Clean: clean})
+	res, err := c.Propose(tb.Context(),
+		cluster.RegisterNode{ID: "n1", KafkaHost: "127.0.0.1", KafkaPort: 9092, Clean: clean})
 	if err != nil || res.Err != nil {
 		tb.Fatal(err, res.Err)
 	}

@@ -74,7 +74,9 @@ func (t *transport) electNow(self raft.Server) {
 }
 
 // RequestPreVote delegates to the wrapped transport if it supports pre-vote.
-func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	if p, ok := t.Transport.(raft.WithPreVote); ok {
 		return p.RequestPreVote(id, to, args, resp)
 	}

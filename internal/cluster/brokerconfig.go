@@ -36,7 +36,10 @@ var brokerConfigs = []brokerConfigDef{
 	{"listeners", TypeList, "", "Addresses that the Kafka listener is bound to."},
 	{"log.dirs", TypeList, "", "Directory in which records are stored."},
 	{"max.connections", TypeInt, "10000", "Maximum number of connections to the Kafka listener."},
-	{"max.connections.per.ip", TypeInt, "1024", "Maximum number of connections from one IP address. Loopback is exempt."},
+	{
+		"max.connections.per.ip", TypeInt, "1024",
+		"Maximum number of connections from one IP address. Loopback is exempt.",
+	},
 	{"max.incremental.fetch.session.cache.slots", TypeInt, "1000", "Maximum number of cached fetch sessions."},
 	{"node.id", TypeInt, "", "Alias of broker.id."},
 	{"num.partitions", TypeInt, "1", "Default number of partitions of new topics."},
@@ -68,7 +71,9 @@ func BrokerConfigs(values map[string]string, defaults *TopicConfig) []BrokerConf
 		}
 		// Report only the highest-precedence synonym, which uses the topic config's unit.
 		v := d.Value(defaults)
-		out = append(out, BrokerConfig{Name: d.Synonyms[0].Name, Type: d.Type, Value: v, Default: v == d.Default, Doc: d.Doc})
+		out = append(out, BrokerConfig{
+			Name: d.Synonyms[0].Name, Type: d.Type, Value: v, Default: v == d.Default, Doc: d.Doc,
+		})
 	}
 	slices.SortFunc(out, func(a, b BrokerConfig) int { return strings.Compare(a.Name, b.Name) })
 	return out

@@ -53,7 +53,8 @@ func (b *Builder) SetNextProducerID(id int64) { b.m.nextProducerID = id }
 // PutNode adds a node or replaces the node with the same broker ID.
 func (b *Builder) PutNode(n Node) {
 	nodes := slices.Clone(b.m.nodes)
-	i, ok := slices.BinarySearchFunc(nodes, n.Broker, func(n Node, id ids.BrokerID) int { return cmp.Compare(n.Broker, id) })
+	i, ok := slices.BinarySearchFunc(nodes, n.Broker,
+		func(n Node, id ids.BrokerID) int { return cmp.Compare(n.Broker, id) })
 	if ok {
 		nodes[i] = n
 	} else {
@@ -77,7 +78,8 @@ func (b *Builder) PutTenant(t Tenant) {
 }
 
 func (b *Builder) findTenant(name string) (int, bool) {
-	return slices.BinarySearchFunc(b.m.tenants, name, func(t *Tenant, name string) int { return cmp.Compare(t.Name, name) })
+	return slices.BinarySearchFunc(b.m.tenants, name,
+		func(t *Tenant, name string) int { return cmp.Compare(t.Name, name) })
 }
 
 // unshareTenants copies the tenant list before its first modification.
@@ -124,7 +126,8 @@ func (b *Builder) DeleteTenant(name string) {
 	}
 	b.unshareTenants()
 	b.m.tenants = slices.Delete(b.m.tenants, i, i+1)
-	b.m.namespaces = slices.DeleteFunc(slices.Clone(b.m.namespaces), func(n *Namespace) bool { return n.Tenant == name })
+	b.m.namespaces = slices.DeleteFunc(slices.Clone(b.m.namespaces),
+		func(n *Namespace) bool { return n.Tenant == name })
 	b.ownNamespaces = true
 	b.deleteCaches(name, "")
 	b.deleteRules(name)

@@ -53,9 +53,10 @@ func (m *Image) Cache(tenant, namespace, name string) *Cache {
 
 // CachesAfter iterates, in name order, over the caches in a namespace that sort after name.
 func (m *Image) CachesAfter(tenant, namespace, name string) iter.Seq[*Cache] {
-	return takeWhile(m.caches.from(&Cache{Tenant: tenant, Namespace: namespace, Name: name}, false), func(c *Cache) bool {
-		return c.Tenant == tenant && c.Namespace == namespace
-	})
+	return takeWhile(m.caches.from(&Cache{Tenant: tenant, Namespace: namespace, Name: name}, false),
+		func(c *Cache) bool {
+			return c.Tenant == tenant && c.Namespace == namespace
+		})
 }
 
 // Caches iterates over the caches of all tenants, sorted by tenant, namespace and name.
@@ -77,9 +78,10 @@ func (b *Builder) DeleteCache(c *Cache) { b.m.caches.remove(b.owner, c) }
 
 // deleteCaches removes all caches in a namespace, or in the whole tenant if namespace is empty.
 func (b *Builder) deleteCaches(tenant, namespace string) {
-	deleted := slices.Collect(takeWhile(b.m.caches.from(&Cache{Tenant: tenant, Namespace: namespace}, true), func(c *Cache) bool {
-		return c.Tenant == tenant && (namespace == "" || c.Namespace == namespace)
-	}))
+	deleted := slices.Collect(takeWhile(b.m.caches.from(&Cache{Tenant: tenant, Namespace: namespace}, true),
+		func(c *Cache) bool {
+			return c.Tenant == tenant && (namespace == "" || c.Namespace == namespace)
+		}))
 	for _, c := range deleted {
 		b.DeleteCache(c)
 	}

@@ -57,7 +57,8 @@ func TopicConfigs() []ConfigDef { return topicConfigs }
 
 // TopicConfigByName returns the definition of a topic config, or nil if the name is unknown.
 func TopicConfigByName(name string) *ConfigDef {
-	i, ok := slices.BinarySearchFunc(topicConfigs, name, func(d ConfigDef, name string) int { return strings.Compare(d.Name, name) })
+	i, ok := slices.BinarySearchFunc(topicConfigs, name,
+		func(d ConfigDef, name string) int { return strings.Compare(d.Name, name) })
 	if !ok {
 		return nil
 	}
@@ -121,7 +122,9 @@ func boolDef(name, def string, field func(*TopicConfig) *bool, doc string, synon
 	}
 }
 
-func intDef(name, def string, low, high int64, field func(*TopicConfig) *int32, doc string, synonyms ...Synonym) ConfigDef {
+func intDef(
+	name, def string, low, high int64, field func(*TopicConfig) *int32, doc string, synonyms ...Synonym,
+) ConfigDef {
 	return ConfigDef{
 		Name: name, Type: TypeInt, Default: def, Doc: doc, Synonyms: synonyms,
 		set: func(c *TopicConfig, value string) (string, error) {
@@ -143,7 +146,9 @@ func longDef(name, def string, low int64, field func(*TopicConfig) *int64, doc s
 }
 
 // wideIntDef defines a config of Kafka type INT that is stored as an int64, for use in 64-bit arithmetic.
-func wideIntDef(name, def string, low, high int64, field func(*TopicConfig) *int64, doc string, synonyms ...Synonym) ConfigDef {
+func wideIntDef(
+	name, def string, low, high int64, field func(*TopicConfig) *int64, doc string, synonyms ...Synonym,
+) ConfigDef {
 	return ConfigDef{
 		Name: name, Type: TypeInt, Default: def, Doc: doc, Synonyms: synonyms,
 		set: func(c *TopicConfig, value string) (string, error) {
@@ -163,7 +168,9 @@ func wideIntDef(name, def string, low, high int64, field func(*TopicConfig) *int
 }
 
 // enumDef defines a string config with a fixed, case-sensitive set of values.
-func enumDef(name, def string, names []string, field func(c *TopicConfig, set *string) string, doc string, synonyms ...Synonym) ConfigDef {
+func enumDef(
+	name, def string, names []string, field func(c *TopicConfig, set *string) string, doc string, synonyms ...Synonym,
+) ConfigDef {
 	return ConfigDef{
 		Name: name, Type: TypeString, Default: def, Doc: doc, Synonyms: synonyms,
 		set: func(c *TopicConfig, value string) (string, error) {

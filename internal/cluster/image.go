@@ -100,7 +100,8 @@ func (m *Image) NextBroker() ids.BrokerID { return m.nextBroker }
 
 // Tenant returns the named tenant, or nil if it does not exist.
 func (m *Image) Tenant(name string) *Tenant {
-	i, ok := slices.BinarySearchFunc(m.tenants, name, func(t *Tenant, name string) int { return cmp.Compare(t.Name, name) })
+	i, ok := slices.BinarySearchFunc(m.tenants, name,
+		func(t *Tenant, name string) int { return cmp.Compare(t.Name, name) })
 	if !ok {
 		return nil
 	}
@@ -130,12 +131,13 @@ func (m *Image) Namespace(tenant, name string) *Namespace {
 }
 
 func (m *Image) findNamespace(tenant, name string) (int, bool) {
-	return slices.BinarySearchFunc(m.namespaces, Namespace{Tenant: tenant, Name: name}, func(n *Namespace, k Namespace) int {
-		if c := cmp.Compare(n.Tenant, k.Tenant); c != 0 {
-			return c
-		}
-		return cmp.Compare(n.Name, k.Name)
-	})
+	return slices.BinarySearchFunc(m.namespaces, Namespace{Tenant: tenant, Name: name},
+		func(n *Namespace, k Namespace) int {
+			if c := cmp.Compare(n.Tenant, k.Tenant); c != 0 {
+				return c
+			}
+			return cmp.Compare(n.Name, k.Name)
+		})
 }
 
 // Namespaces returns a tenant's namespaces, sorted by name. The caller must not modify the slice.

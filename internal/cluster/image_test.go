@@ -18,7 +18,10 @@ func testTopicID(n int) ids.TopicID {
 
 func putTestTopic(t testing.TB, b *Builder, n int) *Topic {
 	t.Helper()
-	topic := &Topic{ID: testTopicID(n), Tenant: "default", Namespace: "default", Name: fmt.Sprintf("t%06d", n), Partitions: make([]Partition, 1)}
+	topic := &Topic{
+		ID: testTopicID(n), Tenant: "default", Namespace: "default",
+		Name: fmt.Sprintf("t%06d", n), Partitions: make([]Partition, 1),
+	}
 	if err := b.PutTopic(topic); err != nil {
 		t.Fatal(err)
 	}
@@ -102,12 +105,14 @@ func checkImage(t *testing.T, m *Image, model map[int]*Topic) {
 		}
 	}
 	if m.TopicCount() != len(model) || m.PartitionCount() != partitions {
-		t.Fatalf("version %d: counts %d, %d, want %d, %d", m.Version(), m.TopicCount(), m.PartitionCount(), len(model), partitions)
+		t.Fatalf("version %d: counts %d, %d, want %d, %d",
+			m.Version(), m.TopicCount(), m.PartitionCount(), len(model), partitions)
 	}
 	var names []string
 	m.TopicsOf("default", func(topic *Topic) bool { names = append(names, topic.Name); return true })
 	if len(names) != len(model) || !slices.IsSorted(names) {
-		t.Fatalf("version %d: listing of %d names, sorted %t, want %d", m.Version(), len(names), slices.IsSorted(names), len(model))
+		t.Fatalf("version %d: listing of %d names, sorted %t, want %d",
+			m.Version(), len(names), slices.IsSorted(names), len(model))
 	}
 }
 
@@ -164,7 +169,9 @@ func TestNodeTenantAndNamespaceLookups(t *testing.T) {
 func BenchmarkAddOneAmongTenThousand(b *testing.B) {
 	build := NewBuilder(NewImage(nil))
 	for n := range 10_000 {
-		_ = build.PutTopic(&Topic{ID: testTopicID(n), Tenant: "default", Namespace: "default", Name: fmt.Sprint("t", n)})
+		_ = build.PutTopic(&Topic{
+			ID: testTopicID(n), Tenant: "default", Namespace: "default", Name: fmt.Sprint("t", n),
+		})
 	}
 	m := build.Build(1)
 	b.ReportAllocs()
@@ -178,7 +185,9 @@ func BenchmarkAddOneAmongTenThousand(b *testing.B) {
 func BenchmarkTopicByName(b *testing.B) {
 	build := NewBuilder(NewImage(nil))
 	for n := range 10_000 {
-		_ = build.PutTopic(&Topic{ID: testTopicID(n), Tenant: "default", Namespace: "default", Name: fmt.Sprint("t", n)})
+		_ = build.PutTopic(&Topic{
+			ID: testTopicID(n), Tenant: "default", Namespace: "default", Name: fmt.Sprint("t", n),
+		})
 	}
 	m := build.Build(1)
 	b.ReportAllocs()
@@ -201,7 +210,9 @@ func TestSortedTopicsAgainstModel(t *testing.T) {
 	for range 120 {
 		b := NewBuilder(m)
 		for range rng.IntN(200) {
-			k := topicKey{fmt.Sprint("t", rng.IntN(3)), fmt.Sprint("n", rng.IntN(3)), fmt.Sprintf("s%04d", rng.IntN(700))}
+			k := topicKey{
+				fmt.Sprint("t", rng.IntN(3)), fmt.Sprint("n", rng.IntN(3)), fmt.Sprintf("s%04d", rng.IntN(700)),
+			}
 			if existing := b.Current().Topic(k.tenant, k.namespace, k.name); existing != nil {
 				b.DeleteTopic(existing)
 				continue
@@ -223,10 +234,13 @@ func TestSortedTopicsAgainstModel(t *testing.T) {
 			got = append(got, keyOf(topic))
 		}
 		if !slices.Equal(got, v.want) {
-			t.Fatalf("version %d: listing of %d topics differs from the model's %d", v.m.Version(), len(got), len(v.want))
+			t.Fatalf("version %d: listing of %d topics differs from the model's %d",
+				v.m.Version(), len(got), len(v.want))
 		}
 		for range 20 {
-			after := topicKey{fmt.Sprint("t", rng.IntN(4)), fmt.Sprint("n", rng.IntN(4)), fmt.Sprintf("s%04d", rng.IntN(700))}
+			after := topicKey{
+				fmt.Sprint("t", rng.IntN(4)), fmt.Sprint("n", rng.IntN(4)), fmt.Sprintf("s%04d", rng.IntN(700)),
+			}
 			i, found := slices.BinarySearchFunc(v.want, after, compareKeys)
 			if found {
 				i++

@@ -14,7 +14,9 @@ func TestSeedsAreNotLeaked(t *testing.T) {
 	tenant := Tenant{Name: "t", Keys: []SigningKey{k.Key(KeyCurrent)}}
 	create := CreateTenant{Name: "t", Key: k}
 	marks := []string{"SSS", "83 83", "0x53", "5353", "U1NT"}
-	for _, v := range []any{tenant, &tenant, tenant.Keys, &tenant.Keys[0], k, create, PutSigningKey{Tenant: "t", Key: k}} {
+	for _, v := range []any{
+		tenant, &tenant, tenant.Keys, &tenant.Keys[0], k, create, PutSigningKey{Tenant: "t", Key: k},
+	} {
 		for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%x", "%q", "%d"} {
 			text := fmt.Sprintf(verb, v)
 			for _, m := range marks {

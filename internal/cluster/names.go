@@ -39,11 +39,14 @@ func ValidateName(kind, name string) error {
 	case name == "":
 		return errcode.Newf(errcode.InvalidTopic, "the %s name is empty", kind)
 	case len(name) > MaxNameLength:
-		return errcode.Newf(errcode.InvalidTopic, "the %s name has %d characters, at most %d are allowed", kind, len(name), MaxNameLength)
+		return errcode.Newf(errcode.InvalidTopic, "the %s name has %d characters, at most %d are allowed",
+			kind, len(name), MaxNameLength)
 	case !ids.ValidNameChars(name):
-		return errcode.Newf(errcode.InvalidTopic, "%s name %q: only letters, digits, '.', '_' and '-' are allowed", kind, truncate(name))
+		return errcode.Newf(errcode.InvalidTopic, "%s name %q: only letters, digits, '.', '_' and '-' are allowed",
+			kind, truncate(name))
 	case !ids.ValidName(name):
-		return errcode.Newf(errcode.InvalidTopic, "%s name %q: the first character must be a letter or a digit", kind, name)
+		return errcode.Newf(errcode.InvalidTopic, "%s name %q: the first character must be a letter or a digit",
+			kind, name)
 	}
 	return nil
 }
@@ -61,9 +64,11 @@ func ValidateStreamName(namespace, name string) error {
 	case name == "." || name == "..":
 		return errcode.Newf(errcode.InvalidTopic, "the topic name cannot be %q", name)
 	case full > MaxTopicLength:
-		return errcode.Newf(errcode.InvalidTopic, "the topic name has %d characters, at most %d are allowed", full, MaxTopicLength)
+		return errcode.Newf(errcode.InvalidTopic, "the topic name has %d characters, at most %d are allowed",
+			full, MaxTopicLength)
 	case !ids.ValidNameChars(name):
-		return errcode.Newf(errcode.InvalidTopic, "topic name %q: only letters, digits, '.', '_' and '-' are allowed", truncate(name))
+		return errcode.Newf(errcode.InvalidTopic, "topic name %q: only letters, digits, '.', '_' and '-' are allowed",
+			truncate(name))
 	}
 	return nil
 }

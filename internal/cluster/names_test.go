@@ -27,11 +27,15 @@ func TestNameValidation(t *testing.T) {
 		{"n", long[:247], true},
 		{"n", long[:248], false},
 	} {
-		if err := ValidateStreamName(c.namespace, c.name); (err == nil) != c.ok || err != nil && errcode.Of(err) != errcode.InvalidTopic {
+		if err := ValidateStreamName(c.namespace, c.name); (err == nil) != c.ok ||
+			err != nil && errcode.Of(err) != errcode.InvalidTopic {
 			t.Errorf("ValidateStreamName(%q, %q) = %v, want ok %t", c.namespace, c.name, err, c.ok)
 		}
 	}
-	for name, ok := range map[string]bool{"a": true, "9": true, "a.b_c-d": true, "": false, ".a": false, "-a": false, "_a": false, "a/b": false, strings.Repeat("x", 129): false} {
+	for name, ok := range map[string]bool{
+		"a": true, "9": true, "a.b_c-d": true, "": false, ".a": false, "-a": false, "_a": false,
+		"a/b": false, strings.Repeat("x", 129): false,
+	} {
 		if err := ValidateName("namespace", name); (err == nil) != ok {
 			t.Errorf("ValidateName(%q) = %v, want ok %t", name, err, ok)
 		}

@@ -17,7 +17,9 @@ const (
 	ConsumerByteRate QuotaRate = 2 // batch bytes fetched per second
 )
 
-var quotaRateNames = map[string]QuotaRate{"producer_byte_rate": ProducerByteRate, "consumer_byte_rate": ConsumerByteRate}
+var quotaRateNames = map[string]QuotaRate{
+	"producer_byte_rate": ProducerByteRate, "consumer_byte_rate": ConsumerByteRate,
+}
 
 // String returns the rate's Kafka config name.
 func (r QuotaRate) String() string {
@@ -38,7 +40,8 @@ func ParseQuotaRate(name string) (QuotaRate, error) {
 		return r, nil
 	}
 	if slices.Contains(unenforcedRates, name) {
-		return 0, errcode.Newf(errcode.InvalidConfig, "quota %s is not supported; use producer_byte_rate or consumer_byte_rate", name)
+		return 0, errcode.Newf(errcode.InvalidConfig,
+			"quota %s is not supported; use producer_byte_rate or consumer_byte_rate", name)
 	}
 	return 0, errcode.Newf(errcode.InvalidRequest, "invalid configuration key %.64q", name)
 }
@@ -124,9 +127,10 @@ func (t *TenantQuotas) Get(user, client QuotaName) *ClientQuota {
 }
 
 func findQuota(list []*ClientQuota, user, client QuotaName) (int, bool) {
-	return slices.BinarySearchFunc(list, QuotaEntity{User: user, Client: client}, func(q *ClientQuota, want QuotaEntity) int {
-		return cmp.Or(compareQuotaNames(q.Entity.User, want.User), compareQuotaNames(q.Entity.Client, want.Client))
-	})
+	return slices.BinarySearchFunc(list, QuotaEntity{User: user, Client: client},
+		func(q *ClientQuota, want QuotaEntity) int {
+			return cmp.Or(compareQuotaNames(q.Entity.User, want.User), compareQuotaNames(q.Entity.Client, want.Client))
+		})
 }
 
 // Find returns the most specific quota that limits rate for the user and client ID, or nil. It follows Kafka's
@@ -161,7 +165,8 @@ func (m *Image) Quotas(tenant string) *TenantQuotas {
 }
 
 func (m *Image) findQuotas(tenant string) (int, bool) {
-	return slices.BinarySearchFunc(m.quotas, tenant, func(t *TenantQuotas, tenant string) int { return cmp.Compare(t.tenant, tenant) })
+	return slices.BinarySearchFunc(m.quotas, tenant,
+		func(t *TenantQuotas, tenant string) int { return cmp.Compare(t.tenant, tenant) })
 }
 
 // EachQuota calls yield for every quota, sorted by tenant and entity, until it returns false.

@@ -55,7 +55,9 @@ func TestQuotaPrecedenceIsPerRate(t *testing.T) {
 	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", quotaName("u"), anyName}, Producer: 1})
 	b.PutQuota(ClientQuota{Entity: QuotaEntity{"t", defaultName, anyName}, Producer: 2, Consumer: 3})
 	m := b.Build(1)
-	if p, c := m.Quotas("t").Find(ProducerByteRate, "u", ""), m.Quotas("t").Find(ConsumerByteRate, "u", ""); p.Producer != 1 || c.Consumer != 3 {
+	if p, c := m.Quotas("t").Find(ProducerByteRate, "u", ""), m.Quotas("t").Find(ConsumerByteRate, "u", ""); p.Producer != 1 ||
+
+		c.Consumer != 3 {
 		t.Errorf("got %+v and %+v", p, c)
 	}
 }

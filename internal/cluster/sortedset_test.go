@@ -22,7 +22,8 @@ func TestSortedSetAgainstModel(t *testing.T) {
 			got = append(got, c.Name)
 		}
 		if !slices.Equal(got, v.names) || v.list.len() != len(v.names) {
-			t.Fatalf("%d entries, sorted %t, counted %d; want %d", len(got), slices.IsSorted(got), v.list.len(), len(v.names))
+			t.Fatalf("%d entries, sorted %t, counted %d; want %d",
+				len(got), slices.IsSorted(got), v.list.len(), len(v.names))
 		}
 		key := &Cache{Name: fmt.Sprintf("%05d", rng.IntN(3000))}
 		i, exists := slices.BinarySearch(v.names, key.Name)

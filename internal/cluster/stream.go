@@ -103,7 +103,9 @@ type Retention struct {
 
 // Retention returns the topic's retention overrides. A limit set to unlimited through the Kafka protocol is -1.
 func (t *Topic) Retention() Retention {
-	return Retention{Ms: intOverride(t.Overrides, configRetentionMs), Bytes: intOverride(t.Overrides, configRetentionBytes)}
+	return Retention{
+		Ms: intOverride(t.Overrides, configRetentionMs), Bytes: intOverride(t.Overrides, configRetentionBytes),
+	}
 }
 
 // intOverride returns the value of a canonical integer override, or 0 if it is unset.

@@ -18,7 +18,9 @@ const (
 
 // GroupsTopicID is the fixed ID of the groups topic. It is a version 8 UUID, so it cannot collide with a random topic
 // ID.
-var GroupsTopicID = ids.TopicID{0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 'g', 'r', 'o', 'u', 'p', 's'}
+var GroupsTopicID = ids.TopicID{
+	0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 'g', 'r', 'o', 'u', 'p', 's',
+}
 
 // GroupsTopic returns the definition of the groups topic, with replication factor 1.
 func GroupsTopic() NewTopic {

@@ -149,7 +149,8 @@ func setConfig(c *TopicConfig, name, value string) (string, error) {
 func (c *TopicConfig) validate() error {
 	switch {
 	case c.MinCompactionLagMs > c.MaxCompactionLagMs:
-		return errcode.Newf(errcode.InvalidConfig, "conflict: min.compaction.lag.ms (%d) > max.compaction.lag.ms (%d)", c.MinCompactionLagMs, c.MaxCompactionLagMs)
+		return errcode.Newf(errcode.InvalidConfig, "conflict: min.compaction.lag.ms (%d) > max.compaction.lag.ms (%d)",
+			c.MinCompactionLagMs, c.MaxCompactionLagMs)
 	case c.RemoteStorage:
 		return errcode.Newf(errcode.InvalidConfig, "remote.storage.enable: this cluster has no tiered storage")
 	case c.RemoteCopyDisable:
@@ -177,7 +178,8 @@ func ApplyConfigChange(overrides map[string]string, ch ConfigChange) (value stri
 		return "", false, nil
 	case ConfigAppend, ConfigSubtract:
 		if d.Type != TypeList {
-			return "", false, errcode.Newf(errcode.InvalidConfig, "cannot append to or subtract from %s: it is not a list", ch.Name)
+			return "", false, errcode.Newf(errcode.InvalidConfig,
+				"cannot append to or subtract from %s: it is not a list", ch.Name)
 		}
 		current, ok := overrides[ch.Name]
 		if !ok {
@@ -185,7 +187,8 @@ func ApplyConfigChange(overrides map[string]string, ch ConfigChange) (value stri
 		}
 		return editList(current, ch.Op, ch.Value), true, nil
 	default:
-		return "", false, errcode.Newf(errcode.InvalidRequest, "unknown operation %d on configuration %s", ch.Op, ch.Name)
+		return "", false, errcode.Newf(errcode.InvalidRequest, "unknown operation %d on configuration %s",
+			ch.Op, ch.Name)
 	}
 }
 

@@ -13,18 +13,28 @@ var kafkaTopicConfigs = map[string]struct {
 	typ ConfigType
 	def string
 }{
-	"cleanup.policy": {TypeList, "delete"}, "compression.gzip.level": {TypeInt, "-1"}, "compression.lz4.level": {TypeInt, "9"},
-	"compression.type": {TypeString, "producer"}, "compression.zstd.level": {TypeInt, "3"}, "delete.retention.ms": {TypeLong, "86400000"},
-	"file.delete.delay.ms": {TypeLong, "60000"}, "flush.messages": {TypeLong, "9223372036854775807"}, "flush.ms": {TypeLong, "9223372036854775807"},
+	"cleanup.policy": {TypeList, "delete"}, "compression.gzip.level": {TypeInt, "-1"},
+	"compression.lz4.level": {TypeInt, "9"},
+	"compression.type":      {TypeString, "producer"}, "compression.zstd.level": {TypeInt, "3"},
+	"delete.retention.ms":  {TypeLong, "86400000"},
+	"file.delete.delay.ms": {TypeLong, "60000"}, "flush.messages": {TypeLong, "9223372036854775807"},
+	"flush.ms": {TypeLong, "9223372036854775807"},
 	"follower.replication.throttled.replicas": {TypeList, ""}, "index.interval.bytes": {TypeInt, "4096"},
-	"leader.replication.throttled.replicas": {TypeList, ""}, "local.retention.bytes": {TypeLong, "-2"}, "local.retention.ms": {TypeLong, "-2"},
+	"leader.replication.throttled.replicas": {TypeList, ""}, "local.retention.bytes": {TypeLong, "-2"},
+	"local.retention.ms":    {TypeLong, "-2"},
 	"max.compaction.lag.ms": {TypeLong, "9223372036854775807"}, "max.message.bytes": {TypeInt, "1048588"},
-	"message.timestamp.after.max.ms": {TypeLong, "3600000"}, "message.timestamp.before.max.ms": {TypeLong, "9223372036854775807"},
-	"message.timestamp.type": {TypeString, "CreateTime"}, "min.cleanable.dirty.ratio": {TypeDouble, "0.5"}, "min.compaction.lag.ms": {TypeLong, "0"},
-	"min.insync.replicas": {TypeInt, "1"}, "preallocate": {TypeBoolean, "true"}, "remote.log.copy.disable": {TypeBoolean, "false"},
-	"remote.log.delete.on.disable": {TypeBoolean, "false"}, "remote.storage.enable": {TypeBoolean, "false"}, "retention.bytes": {TypeLong, "-1"},
-	"retention.ms": {TypeLong, "604800000"}, "segment.bytes": {TypeInt, "268435456"}, "segment.index.bytes": {TypeInt, "10485760"},
-	"segment.jitter.ms": {TypeLong, "0"}, "segment.ms": {TypeLong, "604800000"}, "unclean.leader.election.enable": {TypeBoolean, "false"},
+	"message.timestamp.after.max.ms":  {TypeLong, "3600000"},
+	"message.timestamp.before.max.ms": {TypeLong, "9223372036854775807"},
+	"message.timestamp.type":          {TypeString, "CreateTime"}, "min.cleanable.dirty.ratio": {TypeDouble, "0.5"},
+	"min.compaction.lag.ms": {TypeLong, "0"},
+	"min.insync.replicas":   {TypeInt, "1"}, "preallocate": {TypeBoolean, "true"},
+	"remote.log.copy.disable":      {TypeBoolean, "false"},
+	"remote.log.delete.on.disable": {TypeBoolean, "false"}, "remote.storage.enable": {TypeBoolean, "false"},
+	"retention.bytes": {TypeLong, "-1"},
+	"retention.ms":    {TypeLong, "604800000"}, "segment.bytes": {TypeInt, "268435456"},
+	"segment.index.bytes": {TypeInt, "10485760"},
+	"segment.jitter.ms":   {TypeLong, "0"}, "segment.ms": {TypeLong, "604800000"},
+	"unclean.leader.election.enable": {TypeBoolean, "false"},
 }
 
 func TestTopicConfigTable(t *testing.T) {

@@ -1,5 +1,8 @@
 package apitypes
 
+// NoRouteMessage is the Error.Message of a 404 for an unknown path, as opposed to a missing resource.
+const NoRouteMessage = "no such endpoint"
+
 // Error is the body of every error response.
 type Error struct {
 	Code    string `json:"code" jsonschema_description:"Stable error code for programs to match."`

@@ -107,7 +107,7 @@ func (c *ControlClient) NamespacePath(segments ...string) string {
 }
 
 // NoRouteMessage is the server's 404 message for an unknown endpoint, as opposed to a nonexistent resource.
-const NoRouteMessage = "there is nothing at this path"
+const NoRouteMessage = apitypes.NoRouteMessage
 
 // APIError is an error response from the control API.
 type APIError struct {

@@ -13,11 +13,15 @@ func TestStreamLifecycle(t *testing.T) {
 	c, _ := startDevNode(t)
 	expectRun(t, cli.ExitOK, "", []string{"stream", "ls", c}, "STREAM", "MAX AGE")
 	expectRun(t, cli.ExitOK, "",
-		[]string{"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "Quorum",
-			c}, "created stream orders with 3 shards")
+		[]string{
+			"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "Quorum",
+			c,
+		}, "created stream orders with 3 shards")
 	same := expectRun(t, cli.ExitOK, "",
-		[]string{"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "quorum",
-			"--json", c})
+		[]string{
+			"stream", "create", "orders", "--shards", "3", "--retention-secs", "90000", "--consistency", "quorum",
+			"--json", c,
+		})
 	result := decode[struct {
 		apitypes.Stream
 		Result string
@@ -27,7 +31,7 @@ func TestStreamLifecycle(t *testing.T) {
 		t.Errorf("got %+v", result)
 	}
 	expectRun(t, cli.ExitRejected, "", []string{"stream", "create", "orders", "--shards", "2", c},
-		"another configuration", "409 exists", "shards is 3 (requested 2); ")
+		"different configuration", "409 exists", "shards is 3 (requested 2); ")
 	expectRun(t, cli.ExitRejected, "",
 		[]string{
 			"stream", "create", "orders", "--shards", "3", "--retention-secs", "90001", "--consistency", "quorum", c,
@@ -50,8 +54,10 @@ func TestStreamLifecycle(t *testing.T) {
 
 	changes := decode[[]admincmd.FieldChange](t,
 		expectRun(t, cli.ExitOK, "",
-			[]string{"stream", "set", "orders", "--retention-bytes", "5000", "--delivery", "at-most-once", "--json",
-				c}))
+			[]string{
+				"stream", "set", "orders", "--retention-bytes", "5000", "--delivery", "at-most-once", "--json",
+				c,
+			}))
 	if len(changes) != 2 ||
 		changes[0] != (admincmd.FieldChange{Field: "retention.max_size_bytes", Before: "default", After: "5000"}) ||
 		changes[1] != (admincmd.FieldChange{Field: "delivery", Before: "AtLeastOnce", After: "AtMostOnce"}) {

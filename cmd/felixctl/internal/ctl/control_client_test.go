@@ -51,7 +51,7 @@ func TestControlAPIConnectionErrors(t *testing.T) {
 		{
 			"missing_permission",
 			[]string{"--controlplane-token", mintToken(t, dev, nil, "cache.manage:cache:default/default/*")},
-			cli.ExitRejected, "takes the right stream.manage",
+			cli.ExitRejected, "requires permission stream.manage",
 		},
 		{"has_permission", []string{"--controlplane-token", mintToken(t, dev, nil, managing)}, cli.ExitOK, "STREAM"},
 		{

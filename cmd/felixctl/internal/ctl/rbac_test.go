@@ -31,7 +31,7 @@ func TestAccessRules(t *testing.T) {
 	expectRun(t, cli.ExitUsage, "", []string{"rbac", "grouping", "rm", "p:alice", "role:reader", c}, "pass --yes")
 	expectRun(t, cli.ExitOK, "", []string{"rbac", "grouping", "rm", "p:alice", "role:reader", "--yes", c}, "removed")
 	expectRun(t, cli.ExitNotFound, "", []string{"rbac", "grouping", "rm", "p:alice", "role:reader", "--yes", c},
-		"no such grouping")
+		"grouping does not exist")
 	expectRun(t, cli.ExitOK, "", command("rm", "--yes"), "removed the policy granting role:reader permission")
 	expectRun(t, cli.ExitNotFound, "", command("rm", "--yes"), "404")
 }

@@ -140,11 +140,15 @@ func TestTokenMintErrors(t *testing.T) {
 		{"too_short", []string{"--key", key, "--ttl", "0s"}, cli.ExitUsage, "--ttl"},
 		{"other_tenant_without_api", []string{"--key", key, "--tenant", "acme"}, cli.ExitNotFound, "felix serve"},
 		{
-			"ttl_of_another_tenant", []string{"--key", key, "--tenant", "acme", "--ttl", "8h"}, cli.ExitUsage,
+			"ttl_of_another_tenant",
+			[]string{"--key", key, "--tenant", "acme", "--ttl", "8h"},
+			cli.ExitUsage,
 			"the node decides",
 		},
 		{
-			"permission", []string{"--key", key, "--allow", "stream.fly:stream:a/b/c"}, cli.ExitUsage,
+			"permission",
+			[]string{"--key", key, "--allow", "stream.fly:stream:a/b/c"},
+			cli.ExitUsage,
 			"valid actions are stream.publish, ",
 		},
 		{"principal", []string{"--key", key, "--principal", ""}, cli.ExitUsage, "principal"},
@@ -190,7 +194,7 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 		t.Errorf("got %+v, %v", u, err)
 	}
 	expectRun(t, cli.ExitRejected, "",
-		[]string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "nothing is left")
+		[]string{"token", "mint", key, "--tenant", "acme", "--allow", "tenant.manage:cluster:*"}, "none of the requested")
 	if row := decode[tokenRow](t, expectRun(t, cli.ExitOK, "", []string{"token", "mint", key, "--tenant", "acme", "--json"})); row.Tenant != "acme" || row.Token == "" {
 		t.Errorf("got %+v", row)
 	}
