@@ -71,7 +71,8 @@ func runBench(ctx context.Context, args []string) error {
 	fs.BoolVar(&b.quick, "quick", false, "run one short trial per scenario, as a smoke test")
 	serverList := fs.String("servers", "kafka,felix,null,relay,nats,nats-tls", "servers to run")
 	fs.BoolVar(&b.java, "java", true, "include Kafka's producer-perf-test in the produce benchmark")
-	fs.StringVar(&b.profiles, "cpuprofile", "", "directory for CPU profiles of Felix, taken in one extra trial per scenario")
+	fs.StringVar(&b.profiles, "cpuprofile", "",
+		"directory for CPU profiles of Felix, taken in one extra trial per scenario")
 	fs.Float64Var(&b.seconds, "sustained-seconds", 300, "duration of the sustained benchmark")
 	felix := fs.String("felix", filepath.Join(b.root, "bin", "felix"), "Felix's binary")
 	work := fs.String("work", "", "parent directory for up to 20 GiB of scratch data (default $TMPDIR)")
@@ -201,7 +202,10 @@ func measureIdle(ctx context.Context, d time.Duration) (report.Idle, error) {
 		return report.Idle{}, err
 	}
 	m := after.Sub(before)
-	i := report.Idle{Seconds: d.Seconds(), BusyShare: m.Busy.Seconds() / m.Total.Seconds(), Steal: m.Steal.Seconds() / m.Total.Seconds()}
+	i := report.Idle{
+		Seconds: d.Seconds(), BusyShare: m.Busy.Seconds() / m.Total.Seconds(),
+		Steal: m.Steal.Seconds() / m.Total.Seconds(),
+	}
 	i.Quiet = i.BusyShare+i.Steal <= maxIdleBusyShare
 	return i, nil
 }
@@ -214,7 +218,10 @@ func describeMachine(work string) string {
 	_ = unix.Sysinfo(&info)
 	var fs unix.Statfs_t
 	_ = unix.Statfs(work, &fs)
-	kind := map[int64]string{unix.EXT4_SUPER_MAGIC: "ext4", unix.TMPFS_MAGIC: "tmpfs", unix.XFS_SUPER_MAGIC: "xfs"}[fs.Type]
+	kind := map[int64]string{
+		unix.EXT4_SUPER_MAGIC: "ext4", unix.TMPFS_MAGIC: "tmpfs",
+		unix.XFS_SUPER_MAGIC: "xfs",
+	}[fs.Type]
 	if kind == "" {
 		kind = fmt.Sprintf("file system %#x", fs.Type)
 	}
@@ -238,5 +245,6 @@ func (b *bench) logf(format string, args ...any) {
 // anySelected reports whether keep accepts any benchmark in a comma-separated list. An empty list selects all.
 func anySelected(list string, keep func(string) bool) bool {
 	names := strings.Split(list, ",")
-	return slices.ContainsFunc(benchmarks, func(r benchmark) bool { return (list == "" || slices.Contains(names, r.name)) && keep(r.name) })
+	return slices.ContainsFunc(benchmarks,
+		func(r benchmark) bool { return (list == "" || slices.Contains(names, r.name)) && keep(r.name) })
 }

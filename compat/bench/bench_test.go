@@ -43,7 +43,10 @@ func testBench(t *testing.T) *bench {
 		t.Fatal(err)
 	}
 	b.work = work
-	b.in = &server.Installation{FelixBinary: filepath.Join(work, "no-such-binary"), Self: self, LogDir: filepath.Join(work, "logs")}
+	b.in = &server.Installation{
+		FelixBinary: filepath.Join(work, "no-such-binary"), Self: self,
+		LogDir: filepath.Join(work, "logs"),
+	}
 	return b
 }
 

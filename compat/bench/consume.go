@@ -21,7 +21,8 @@ type dataset struct {
 }
 
 var coldColumns = []string{
-	"MB/s", "direct read MB/s", "core-s/GB", "alone p50 ms", "alone p99 ms", "contended p50 ms", "contended p99 ms", "resident", "other cores", "seconds",
+	"MB/s", "direct read MB/s", "core-s/GB", "alone p50 ms", "alone p99 ms", "contended p50 ms", "contended p99 ms",
+	"resident", "other cores", "seconds",
 }
 
 // consumeThroughput measures fetching from the page cache and from disk.
@@ -51,7 +52,10 @@ func (b *bench) consumeThroughput(ctx context.Context) error {
 		consumers          int
 		warm, bytes        int64 // per consumer
 	}{
-		{"hot/franz/1", "franz-go, one consumer of 4 partitions, 1 KiB records in 64 KiB batches, page cache.", "franz", 1, total / 2, total},
+		{
+			"hot/franz/1", "franz-go, one consumer of 4 partitions, 1 KiB records in 64 KiB batches, page cache.",
+			"franz", 1, total / 2, total,
+		},
 		{"hot/franz/4", "As hot/franz/1, with four independent consumers.", "franz", 4, total / 8, total / 4},
 		{"hot/confluent/1", "confluent-kafka-go, one consumer of 4 partitions, 1 KiB records in 64 KiB batches, page cache.", "confluent", 1, total / 8, total / 4},
 	} {
@@ -64,8 +68,9 @@ func (b *bench) consumeThroughput(ctx context.Context) error {
 			errs = append(errs, b.runConsume(ctx, s, spec, data))
 		}
 	}
-	if s := b.newScenario("consume", "cold/franz/1", "One franz-go consumer reads uncached data while a producer writes 20 MB/s. "+
-		"The baseline is a sequential read of the same uncached files.", coldColumns...); s != nil {
+	if s := b.newScenario("consume", "cold/franz/1",
+		"One franz-go consumer reads uncached data while a producer writes 20 MB/s. "+
+			"The baseline is a sequential read of the same uncached files.", coldColumns...); s != nil {
 		errs = append(errs, b.runColdConsume(ctx, s, data))
 	}
 	return errors.Join(errs...)
@@ -83,8 +88,9 @@ func (b *bench) fill(ctx context.Context, k server.Kind, partitions int, bytes i
 		}
 		for d.bytes < bytes {
 			res, err := b.load(ctx, srv, load.Spec{
-				Kind: load.Produce, Topic: topic, Partitions: partitions, RecordBytes: 1024, Acks: 1, LingerMS: 5, BatchBytes: 64 << 10,
-				Spread: "turn", Bytes: min(1600e6, bytes-d.bytes),
+				Kind: load.Produce, Topic: topic, Partitions: partitions, RecordBytes: 1024, Acks: 1, LingerMS: 5,
+				BatchBytes: 64 << 10,
+				Spread:     "turn", Bytes: min(1600e6, bytes-d.bytes),
 			})
 			if err != nil {
 				return err
@@ -98,12 +104,15 @@ func (b *bench) fill(ctx context.Context, k server.Kind, partitions int, bytes i
 }
 
 // withDataset calls f with a new server of kind k that runs on its dataset.
-func (b *bench) withDataset(ctx context.Context, k server.Kind, data map[server.Kind]dataset, f func(*server.Server, dataset) error) error {
+func (b *bench) withDataset(
+	ctx context.Context, k server.Kind, data map[server.Kind]dataset, f func(*server.Server, dataset) error,
+) error {
 	d, ok := data[k]
 	if !ok && k != server.Null {
 		return errors.New("there is no data to read")
 	}
-	return b.withServer(ctx, server.Config{Kind: k, DataDir: d.dir, Partitions: 4}, func(srv *server.Server) error { return f(srv, d) })
+	return b.withServer(ctx, server.Config{Kind: k, DataDir: d.dir, Partitions: 4},
+		func(srv *server.Server) error { return f(srv, d) })
 }
 
 func (b *bench) runConsume(ctx context.Context, s *report.Scenario, spec load.Spec, data map[server.Kind]dataset) error {
@@ -155,8 +164,10 @@ func (b *bench) runColdConsume(ctx context.Context, s *report.Scenario, data map
 				return err
 			}
 			res, err := b.load(ctx, srv, load.Spec{
-				Kind: load.Cold, Topic: topic, Partitions: 4, RecordBytes: 1024, Acks: 1, LingerMS: 5, Rate: 20e6 / 1024, SideTopic: side,
-				Producers: 1, WarmSeconds: pick(b, 0.5, 2.0), Seconds: pick(b, 1.0, 3.0), PassBytes: d.bytes, Files: files,
+				Kind: load.Cold, Topic: topic, Partitions: 4, RecordBytes: 1024, Acks: 1, LingerMS: 5,
+				Rate: 20e6 / 1024, SideTopic: side,
+				Producers: 1, WarmSeconds: pick(b, 0.5, 2.0), Seconds: pick(b, 1.0, 3.0), PassBytes: d.bytes,
+				Files: files,
 			})
 			if err != nil {
 				return err
@@ -171,7 +182,8 @@ func (b *bench) runColdConsume(ctx context.Context, s *report.Scenario, data map
 	})
 	if felix := string(server.Felix); s.Has(felix, "MB/s") {
 		s.AtLeast("rate relative to a direct read", s.Median(felix, "MB/s")/s.Median(felix, "direct read MB/s"), 0.85)
-		s.AtMost("producer p99 relative to no consumer", s.Median(felix, "contended p99 ms")/s.Median(felix, "alone p99 ms"), 2)
+		s.AtMost("producer p99 relative to no consumer",
+			s.Median(felix, "contended p99 ms")/s.Median(felix, "alone p99 ms"), 2)
 	}
 	return err
 }

@@ -18,8 +18,10 @@ import (
 // idleFootprint measures idle memory, memory per connection and binary size.
 func (b *bench) idleFootprint(ctx context.Context) error {
 	n := pick(b, 1000, 5000)
-	s := b.newScenario("footprint", "idle", fmt.Sprintf("RSS shortly after start-up, extra RSS for each of %d idle connections, "+
-		"and the size of the stripped binary.", n), "idle RSS MiB", "file-backed MiB", "KiB/connection", "idle %", "binary MiB")
+	s := b.newScenario("footprint", "idle",
+		fmt.Sprintf("RSS shortly after start-up, extra RSS for each of %d idle connections, "+
+			"and the size of the stripped binary.", n), "idle RSS MiB", "file-backed MiB", "KiB/connection", "idle %",
+		"binary MiB")
 	if s == nil {
 		return nil
 	}
@@ -86,7 +88,8 @@ func (b *bench) footprintTrial(ctx context.Context, srv *server.Server, connecti
 		return nil, err
 	}
 	return report.Figures{
-		"idle RSS MiB": float64(before.RSS) / (1 << 20), "file-backed MiB": float64(before.File) / (1 << 20), "idle %": share,
+		"idle RSS MiB": float64(before.RSS) / (1 << 20), "file-backed MiB": float64(before.File) / (1 << 20),
+		"idle %":         share,
 		"KiB/connection": float64(after.RSS-before.RSS) / 1024 / float64(connections),
 	}, nil
 }

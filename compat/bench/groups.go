@@ -24,24 +24,29 @@ func (b *bench) consumerGroups(ctx context.Context) error {
 	for _, balancer := range []string{"range", "cooperative-sticky"} {
 		members := pick(b, 10, 50)
 		spec := load.Spec{
-			Kind: load.Rebalance, Topic: topic, Partitions: 2 * members, Members: members, Balancer: balancer, HeartbeatMS: heartbeatMS,
-			WarmRounds: pick(b, 1, 5), Rounds: pick(b, 3, 9),
+			Kind: load.Rebalance, Topic: topic, Partitions: 2 * members, Members: members, Balancer: balancer,
+			HeartbeatMS: heartbeatMS,
+			WarmRounds:  pick(b, 1, 5), Rounds: pick(b, 3, 9),
 		}
 		text := fmt.Sprintf("Time for %d franz-go members (%s) of a new group to balance %d partitions. "+
-			"Median of %d groups per trial, no initial rebalance delay, heartbeats every %d ms.", members, balancer, spec.Partitions, spec.Rounds, heartbeatMS)
+			"Median of %d groups per trial, no initial rebalance delay, heartbeats every %d ms.", members, balancer,
+			spec.Partitions, spec.Rounds, heartbeatMS)
 		name := map[string]string{"range": "members/eager", "cooperative-sticky": "members/cooperative"}[balancer]
-		if s := b.newScenario("groups", name, text, "stable ms", "slowest ms", "generation", "server ms/group", "client ms/group", "other cores"); s != nil {
+		if s := b.newScenario("groups", name, text, "stable ms", "slowest ms", "generation", "server ms/group",
+			"client ms/group", "other cores"); s != nil {
 			errs = append(errs, b.runRebalance(ctx, s, spec))
 		}
 	}
 	spec := load.Spec{
-		Kind: load.Commit, Client: "raw", Topic: topic, Partitions: 10, Groups: pick(b, 100, 1000), Rate: pick(b, 100.0, 1000.0),
+		Kind: load.Commit, Client: "raw", Topic: topic, Partitions: 10, Groups: pick(b, 100, 1000),
+		Rate:     pick(b, 100.0, 1000.0),
 		WarmRate: pick(b, 200.0, 2000.0), WarmSeconds: pick(b, 2.0, 15.0), Seconds: pick(b, 3.0, 20.0),
 	}
 	text := fmt.Sprintf("%d single-member groups each commit %d partitions every second and heartbeat every 3 s. "+
 		"Measured for %.0f s after a %.0f s warm-up at twice the rate.", spec.Groups, spec.Partitions, spec.Seconds,
 		spec.WarmSeconds)
-	s := b.newScenario("groups", "commits", text, "commit p50 ms", "commit p99 ms", "commit p99.9 ms", "commit max ms", "server µs/commit", "client µs/commit",
+	s := b.newScenario("groups", "commits", text, "commit p50 ms", "commit p99 ms", "commit p99.9 ms", "commit max ms",
+		"server µs/commit", "client µs/commit",
 		"commits/s", "other cores")
 	if s != nil {
 		errs = append(errs, b.runCommits(ctx, s, spec))
@@ -55,8 +60,10 @@ func (b *bench) runRebalance(ctx context.Context, s *report.Scenario, spec load.
 			sorted := slices.Sorted(slices.Values(res.RoundMS))
 			rounds := float64(len(sorted))
 			f = report.Figures{
-				"stable ms": sorted[len(sorted)/2], "slowest ms": sorted[len(sorted)-1], "generation": float64(slices.Max(res.Generations)),
-				"server ms/group": 1e3 * res.ServerCPU / rounds, "client ms/group": 1e3 * res.ClientCPU / rounds, "other cores": res.OtherCPU / res.Seconds,
+				"stable ms": sorted[len(sorted)/2], "slowest ms": sorted[len(sorted)-1],
+				"generation":      float64(slices.Max(res.Generations)),
+				"server ms/group": 1e3 * res.ServerCPU / rounds, "client ms/group": 1e3 * res.ClientCPU / rounds,
+				"other cores": res.OtherCPU / res.Seconds,
 			}
 		})
 		return f, err
@@ -73,7 +80,8 @@ func (b *bench) runCommits(ctx context.Context, s *report.Scenario, spec load.Sp
 		err = b.groupTrial(ctx, k, spec, func(res *load.Result) {
 			n := float64(res.Records)
 			f = report.Figures{
-				"server µs/commit": 1e6 * res.ServerCPU / n, "client µs/commit": 1e6 * res.ClientCPU / n, "commits/s": n / res.Seconds,
+				"server µs/commit": 1e6 * res.ServerCPU / n, "client µs/commit": 1e6 * res.ClientCPU / n,
+				"commits/s":   n / res.Seconds,
 				"other cores": res.OtherCPU / res.Seconds,
 			}
 			quantiles(f, "commit ", res.Ack)
@@ -82,7 +90,8 @@ func (b *bench) runCommits(ctx context.Context, s *report.Scenario, spec load.Sp
 	})
 	kafka, felix := string(server.Kafka), string(server.Felix)
 	if s.Has(felix, "commit p99 ms") && s.Has(kafka, "commit p99 ms") {
-		s.AtMost("server CPU per commit relative to Kafka", s.Median(felix, "server µs/commit")/s.Median(kafka, "server µs/commit"), 0.4)
+		s.AtMost("server CPU per commit relative to Kafka",
+			s.Median(felix, "server µs/commit")/s.Median(kafka, "server µs/commit"), 0.4)
 		s.AtMost("commit p99 relative to Kafka", s.Median(felix, "commit p99 ms")/s.Median(kafka, "commit p99 ms"), 0.5)
 	}
 	return err

@@ -61,7 +61,10 @@ func groupBench(t *testing.T) *bench {
 }
 
 // mayBeZero lists the CPU columns, which can be zero in a short run because of their 10 ms resolution.
-var mayBeZero = []string{"other cores", "server µs/commit", "client µs/commit", "server ms/group", "client ms/group", "CPU s", "CPU after kill s"}
+var mayBeZero = []string{
+	"other cores", "server µs/commit", "client µs/commit", "server ms/group", "client ms/group",
+	"CPU s", "CPU after kill s",
+}
 
 // wantColumns checks that a scenario has one trial with positive values in its columns.
 func wantColumns(t *testing.T, s *report.Scenario) {

@@ -53,11 +53,14 @@ func (b *bench) javaProduce(ctx context.Context, s *report.Scenario, spec load.S
 	return errors.Join(errs...)
 }
 
-func (b *bench) javaTool(ctx context.Context, srv *server.Server, spec load.Spec, payload string) (report.Figures, error) {
+func (b *bench) javaTool(
+	ctx context.Context, srv *server.Server, spec load.Spec, payload string,
+) (report.Figures, error) {
 	records := spec.Bytes / int64(spec.RecordBytes)
 	cmd := exec.CommandContext(ctx, "java", "-Xmx512m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 		"-cp", filepath.Join(b.in.KafkaLibs, "*"), "org.apache.kafka.tools.ProducerPerformance",
-		"--topic", spec.Topic, "--num-records", strconv.FormatInt(records, 10), "--payload-file", payload, "--throughput", "-1",
+		"--topic", spec.Topic, "--num-records", strconv.FormatInt(records, 10), "--payload-file", payload,
+		"--throughput", "-1",
 		"--producer-props", "bootstrap.servers="+srv.Addr, "acks="+strconv.Itoa(spec.Acks), "enable.idempotence=false",
 		fmt.Sprintf("linger.ms=%d", spec.LingerMS), "batch.size=1000000", "compression.type="+spec.Codec)
 	before, err := harness.CPUTime(srv.PID())
@@ -84,6 +87,7 @@ func (b *bench) javaTool(ctx context.Context, srv *server.Server, spec load.Spec
 	bytesSent := float64(records) * float64(spec.RecordBytes)
 	return report.Figures{
 		"MB/s": rate * float64(spec.RecordBytes) / 1e6, "krec/s": rate / 1e3,
-		"core-s/GB": (after - before).Seconds() / (bytesSent / 1e9), "core-s/Mrec": (after - before).Seconds() / (float64(records) / 1e6),
+		"core-s/GB":   (after - before).Seconds() / (bytesSent / 1e9),
+		"core-s/Mrec": (after - before).Seconds() / (float64(records) / 1e6),
 	}, nil
 }

@@ -11,7 +11,8 @@ import (
 )
 
 var latencyColumns = []string{
-	"e2e p50 ms", "e2e p99 ms", "e2e p99.9 ms", "e2e max ms", "ack p50 ms", "ack p99 ms", "ack p99.9 ms", "core-s/Mrec", "other cores",
+	"e2e p50 ms", "e2e p99 ms", "e2e p99.9 ms", "e2e max ms", "ack p50 ms", "ack p99 ms", "ack p99.9 ms",
+	"core-s/Mrec", "other cores",
 }
 
 // endToEndLatency measures the latency from scheduled send to consumption, with one producer and one consumer.
@@ -22,9 +23,13 @@ func (b *bench) endToEndLatency(ctx context.Context) error {
 			if b.quick && (fsync == "none") != (rate == 10_000) {
 				continue
 			}
-			text := map[string]string{"none": "without fsync", "on_commit": "fsync before each response (Kafka: flush.messages=1)"}[fsync]
-			s := b.newScenario("latency", fmt.Sprintf("%s/%.0f", fsync, rate), fmt.Sprintf("franz-go, 256 B records at %.0f/s, open loop, linger 0, idempotent "+
-				"acks=all, 1 partition, %s.", rate, text), latencyColumns...)
+			text := map[string]string{
+				"none":      "without fsync",
+				"on_commit": "fsync before each response (Kafka: flush.messages=1)",
+			}[fsync]
+			s := b.newScenario("latency", fmt.Sprintf("%s/%.0f", fsync, rate),
+				fmt.Sprintf("franz-go, 256 B records at %.0f/s, open loop, linger 0, idempotent "+
+					"acks=all, 1 partition, %s.", rate, text), latencyColumns...)
 			if s == nil {
 				continue
 			}
@@ -49,13 +54,16 @@ func (b *bench) endToEndLatency(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (b *bench) latencyTrial(ctx context.Context, k server.Kind, rate float64, fsync string) (f report.Figures, err error) {
+func (b *bench) latencyTrial(
+	ctx context.Context, k server.Kind, rate float64, fsync string,
+) (f report.Figures, err error) {
 	err = b.withServer(ctx, server.Config{Kind: k, Fsync: fsync}, func(srv *server.Server) error {
 		if err := b.createTopic(ctx, srv, topic, 1, topicConfigs(k, fsync == "on_commit")); err != nil {
 			return err
 		}
 		res, err := b.load(ctx, srv, load.Spec{
-			Kind: load.Latency, Topic: topic, Partitions: 1, RecordBytes: 256, Acks: -1, Idempotent: true, Producers: 1, Consumers: 1,
+			Kind: load.Latency, Topic: topic, Partitions: 1, RecordBytes: 256, Acks: -1, Idempotent: true,
+			Producers: 1, Consumers: 1,
 			Rate: rate, WarmSeconds: pick(b, 1.0, 2.0), Seconds: pick(b, 2.0, 5.0),
 		})
 		if err != nil {

@@ -45,7 +45,9 @@ var (
 const streamName = "bench"
 
 // runVariants calls runTrials for the variants whose server is enabled.
-func (b *bench) runVariants(ctx context.Context, s *report.Scenario, all []variant, trial func(context.Context, variant) (report.Figures, error)) error {
+func (b *bench) runVariants(
+	ctx context.Context, s *report.Scenario, all []variant, trial func(context.Context, variant) (report.Figures, error),
+) error {
 	byName := map[server.Kind]variant{}
 	names := make([]server.Kind, 0, len(all))
 	for _, v := range all {
@@ -54,11 +56,14 @@ func (b *bench) runVariants(ctx context.Context, s *report.Scenario, all []varia
 			names = append(names, server.Kind(v.name))
 		}
 	}
-	return b.runTrials(ctx, s, names, func(ctx context.Context, k server.Kind) (report.Figures, error) { return trial(ctx, byName[k]) })
+	return b.runTrials(ctx, s, names,
+		func(ctx context.Context, k server.Kind) (report.Figures, error) { return trial(ctx, byName[k]) })
 }
 
 // pubSubTrial runs a native or NATS load against a new server and passes the result to measured.
-func (b *bench) pubSubTrial(ctx context.Context, v variant, spec load.Spec, measured func(*server.Server, *load.Result) error) error {
+func (b *bench) pubSubTrial(
+	ctx context.Context, v variant, spec load.Spec, measured func(*server.Server, *load.Result) error,
+) error {
 	return b.pubSubTrialWithSetup(ctx, v, spec, func(context.Context, *server.Server) error { return nil }, measured)
 }
 
@@ -78,7 +83,10 @@ func (b *bench) pubSubTrialWithSetup(ctx context.Context, v variant, spec load.S
 		switch v.kind {
 		case server.Felix:
 			dev := filepath.Join(srv.DataDir, "dev")
-			bus.Native = &native.Target{Addr: srv.Native, CAFile: filepath.Join(dev, "ca.pem"), TokenFile: filepath.Join(dev, "token")}
+			bus.Native = &native.Target{
+				Addr: srv.Native, CAFile: filepath.Join(dev, "ca.pem"),
+				TokenFile: filepath.Join(dev, "token"),
+			}
 			if err := createStream(ctx, srv, streamName, v.durable); err != nil {
 				return err
 			}
@@ -164,7 +172,10 @@ func metric(ctx context.Context, srv *server.Server, name string) (float64, erro
 
 // checkNoDrops returns an error if Felix's metrics show dropped records.
 func checkNoDrops(ctx context.Context, srv *server.Server) error {
-	for _, name := range []string{"felix_broker_ingress_dropped_total", "felix_sub_queue_dropped_total", "felix_sub_overrun_total"} {
+	for _, name := range []string{
+		"felix_broker_ingress_dropped_total", "felix_sub_queue_dropped_total",
+		"felix_sub_overrun_total",
+	} {
 		n, err := metric(ctx, srv, name)
 		if err != nil && !strings.HasPrefix(err.Error(), "no metric") { // unused labelled counters are absent
 			return err

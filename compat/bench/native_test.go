@@ -33,7 +33,10 @@ func TestNativeBenchmarksAgainstRelay(t *testing.T) {
 		{(*bench).nativeIngest, "native-ingest", "acked", 1, []string{"MB/s"}},
 		{(*bench).nativeFanout, "native-fanout", "256B/fanout-10", 2, []string{"kdeliveries/s", "MB/s"}},
 		{(*bench).nativeDurablePublish, "native-durable", "", 1, []string{"krec/s"}},
-		{(*bench).nativeIdle, "native-idle", "", 1, []string{"KiB/connection", "KiB/stream", "KiB/subscription", "RSS MiB"}},
+		{
+			(*bench).nativeIdle, "native-idle", "", 1,
+			[]string{"KiB/connection", "KiB/stream", "KiB/subscription", "RSS MiB"},
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -12,10 +12,13 @@ import (
 // nativeDurablePublish measures the throughput of single acknowledged records on a durable stream.
 func (b *bench) nativeDurablePublish(ctx context.Context) error {
 	spec := load.Spec{
-		Kind: load.Singles, RecordBytes: 256, WarmSeconds: pick(b, 0.3, 1.0), Seconds: pick(b, 0.5, 3.0), PubSub: &load.PubSubSpec{Acked: true, Batch: 1, Window: 64},
+		Kind: load.Singles, RecordBytes: 256, WarmSeconds: pick(b, 0.3, 1.0), Seconds: pick(b, 0.5, 3.0),
+		PubSub: &load.PubSubSpec{Acked: true, Batch: 1, Window: 64},
 	}
-	text := fmt.Sprintf("Single acknowledged 256 B records for %.1f s, with 64 in flight. The relay stores nothing.", spec.Seconds)
-	s := b.newScenario("native-durable", "singles", text, "krec/s", "server µs/record", "client µs/record", "appends/sync", "other cores")
+	text := fmt.Sprintf("Single acknowledged 256 B records for %.1f s, with 64 in flight. The relay stores nothing.",
+		spec.Seconds)
+	s := b.newScenario("native-durable", "singles", text, "krec/s", "server µs/record", "client µs/record",
+		"appends/sync", "other cores")
 	if s == nil {
 		return nil
 	}
@@ -25,8 +28,9 @@ func (b *bench) nativeDurablePublish(ctx context.Context) error {
 		err = b.pubSubTrial(ctx, v, spec, func(srv *server.Server, r *load.Result) error {
 			n := float64(r.Records)
 			f = report.Figures{
-				"krec/s": n / 1e3 / r.Seconds, "server µs/record": 1e6 * r.ServerCPU / n, "client µs/record": 1e6 * r.ClientCPU / n,
-				"other cores": r.OtherCPU / r.Seconds,
+				"krec/s": n / 1e3 / r.Seconds, "server µs/record": 1e6 * r.ServerCPU / n,
+				"client µs/record": 1e6 * r.ClientCPU / n,
+				"other cores":      r.OtherCPU / r.Seconds,
 			}
 			if v.fsync == "" {
 				return nil

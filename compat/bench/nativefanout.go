@@ -21,7 +21,8 @@ func (b *bench) nativeFanout(ctx context.Context) error {
 			}
 			text := fmt.Sprintf("Batches of 64 records of %d B (single messages on NATS) at fan-out %d for %.1f s. "+
 				"In memory and lossless, with 128 batches in flight.", size, fanout, spec.Seconds)
-			s := b.newScenario("native-fanout", fmt.Sprintf("%dB/fanout-%d", size, fanout), text, "kdeliveries/s", "MB/s", "core-s/GB", "server µs/delivery",
+			s := b.newScenario("native-fanout", fmt.Sprintf("%dB/fanout-%d", size, fanout), text, "kdeliveries/s",
+				"MB/s", "core-s/GB", "server µs/delivery",
 				"client µs/delivery", "encodes/batch", "other cores")
 			if s == nil {
 				continue
@@ -38,8 +39,10 @@ func (b *bench) runFanout(ctx context.Context, s *report.Scenario, spec load.Spe
 		err = b.pubSubTrial(ctx, v, spec, func(srv *server.Server, r *load.Result) error {
 			n := float64(r.Deliveries)
 			f = report.Figures{
-				"kdeliveries/s": n / 1e3 / r.Seconds, "MB/s": float64(r.Bytes) / 1e6 / r.Seconds, "core-s/GB": r.ServerCPU / float64(r.Bytes) * 1e9,
-				"server µs/delivery": 1e6 * r.ServerCPU / n, "client µs/delivery": 1e6 * r.ClientCPU / n, "other cores": r.OtherCPU / r.Seconds,
+				"kdeliveries/s": n / 1e3 / r.Seconds, "MB/s": float64(r.Bytes) / 1e6 / r.Seconds,
+				"core-s/GB":          r.ServerCPU / float64(r.Bytes) * 1e9,
+				"server µs/delivery": 1e6 * r.ServerCPU / n, "client µs/delivery": 1e6 * r.ClientCPU / n,
+				"other cores": r.OtherCPU / r.Seconds,
 			}
 			if v.kind != server.Felix {
 				return nil
@@ -63,7 +66,8 @@ func (b *bench) runFanout(ctx context.Context, s *report.Scenario, spec load.Spe
 		{256, 100, natsTLSVariant, 2},
 		{1024, 10, natsTLSVariant, 0.9},
 	} {
-		if got, ok := ratio(s, "kdeliveries/s", felixVariant, c.baseline); ok && c.bytes == spec.RecordBytes && c.fanout == spec.PubSub.Fanout {
+		if got, ok := ratio(s, "kdeliveries/s", felixVariant, c.baseline); ok && c.bytes == spec.RecordBytes &&
+			c.fanout == spec.PubSub.Fanout {
 			s.AtLeast("deliveries/s relative to "+c.baseline.name, got, c.minRatio)
 		}
 	}

@@ -17,9 +17,11 @@ func (b *bench) nativeIdle(ctx context.Context) error {
 	}
 	registered := pick(b, 100, 10_000)
 	text := fmt.Sprintf("%d connections, each with %d extra QUIC streams and %d subscriptions, idle for %.0f s. "+
-		"Felix has %d streams registered. Targets apply to heap and stacks after a GC.", spec.PubSub.Connections, spec.PubSub.Streams,
+		"Felix has %d streams registered. Targets apply to heap and stacks after a GC.", spec.PubSub.Connections,
+		spec.PubSub.Streams,
 		spec.PubSub.Subscriptions, spec.Seconds, registered)
-	s := b.newScenario("native-idle", "idle", text, "KiB/connection", "KiB/stream", "KiB/subscription", "RSS KiB/connection", "RSS KiB/stream", "RSS KiB/subscription",
+	s := b.newScenario("native-idle", "idle", text, "KiB/connection", "KiB/stream", "KiB/subscription",
+		"RSS KiB/connection", "RSS KiB/stream", "RSS KiB/subscription",
 		"RSS MiB", "idle %", "other cores")
 	if s == nil {
 		return nil
@@ -50,7 +52,8 @@ func (b *bench) nativeIdle(ctx context.Context) error {
 		limit  float64
 	}{{"KiB/connection", 16}, {"KiB/stream", 6}, {"KiB/subscription", 4}} {
 		if s.Has(felixVariant.name, c.column) && s.Has(relayVariant.name, c.column) {
-			s.AtMost(c.column+" above the relay", s.Median(felixVariant.name, c.column)-s.Median(relayVariant.name, c.column), c.limit)
+			s.AtMost(c.column+" above the relay",
+				s.Median(felixVariant.name, c.column)-s.Median(relayVariant.name, c.column), c.limit)
 		}
 	}
 	if s.Has(felixVariant.name, "idle %") {
@@ -62,7 +65,8 @@ func (b *bench) nativeIdle(ctx context.Context) error {
 // idleFigures converts the Idle load's samples to memory per connection, stream and subscription.
 func idleFigures(r *load.Result, bus *load.PubSubSpec) report.Figures {
 	f := report.Figures{
-		"RSS MiB": float64(r.Memory[len(r.Memory)-1].RSS) / (1 << 20), "idle %": 100 * r.ServerCPU / r.Seconds, "other cores": r.OtherCPU / r.Seconds,
+		"RSS MiB": float64(r.Memory[len(r.Memory)-1].RSS) / (1 << 20), "idle %": 100 * r.ServerCPU / r.Seconds,
+		"other cores": r.OtherCPU / r.Seconds,
 	}
 	opened := []int{bus.Connections, bus.Connections * bus.Streams, bus.Connections * bus.Subscriptions}
 	for i, name := range []string{"connection", "stream", "subscription"} {

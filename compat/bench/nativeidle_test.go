@@ -16,8 +16,9 @@ func TestIdleFiguresReportMemoryPerObject(t *testing.T) {
 	}}
 	got := idleFigures(r, &load.PubSubSpec{Connections: 16, Streams: 4, Subscriptions: 2})
 	want := report.Figures{
-		"KiB/connection": 64, "KiB/stream": 16, "KiB/subscription": 32, "RSS KiB/connection": 128, "RSS KiB/stream": 0, "RSS KiB/subscription": 64,
-		"RSS MiB": 5, "idle %": 0.5,
+		"KiB/connection": 64, "KiB/stream": 16, "KiB/subscription": 32, "RSS KiB/connection": 128, "RSS KiB/stream": 0,
+		"RSS KiB/subscription": 64,
+		"RSS MiB":              5, "idle %": 0.5,
 	}
 	for name, want := range want {
 		if got[name] != want {

@@ -22,7 +22,8 @@ func (b *bench) nativeIngest(ctx context.Context) error {
 		name := map[bool]string{false: "fire-and-forget", true: "acked"}[acked]
 		text := fmt.Sprintf("One publisher sends batches of 64 records of 4 KiB for %.1f s; %s. There are no subscribers.", spec.Seconds,
 			map[bool]string{false: "only the last publish is acknowledged", true: "at most 16 are unacknowledged"}[acked])
-		s := b.newScenario("native-ingest", name, text, "MB/s", "core-s/GB", "client core-s/GB", "UDP %", "crypto %", "quic-go %", "app %", "runtime %", "other cores")
+		s := b.newScenario("native-ingest", name, text, "MB/s", "core-s/GB", "client core-s/GB", "UDP %", "crypto %",
+			"quic-go %", "app %", "runtime %", "other cores")
 		if s == nil {
 			continue
 		}
@@ -37,7 +38,8 @@ func (b *bench) nativeIngest(ctx context.Context) error {
 		if got, ok := ratio(s, "core-s/GB", felixVariant, relayVariant); ok {
 			s.AtMost("core-s/GB relative to the relay", got, 1.2)
 			if s.Has(durableVariant.name, "core-s/GB") {
-				s.AtMost("extra core-s/GB for durability", s.Median(durableVariant.name, "core-s/GB")-s.Median(felixVariant.name, "core-s/GB"), 0.4)
+				s.AtMost("extra core-s/GB for durability",
+					s.Median(durableVariant.name, "core-s/GB")-s.Median(felixVariant.name, "core-s/GB"), 0.4)
 			}
 		}
 		for _, v := range all {
@@ -53,7 +55,9 @@ func (b *bench) nativeIngest(ctx context.Context) error {
 }
 
 // ingestTrial is like pubSubTrial, but prefaults memory for the page cache.
-func (b *bench) ingestTrial(ctx context.Context, v variant, spec load.Spec, measured func(*server.Server, *load.Result) error) error {
+func (b *bench) ingestTrial(
+	ctx context.Context, v variant, spec load.Spec, measured func(*server.Server, *load.Result) error,
+) error {
 	release, err := prefaultMemory(pick(b, 64<<20, 2<<30))
 	if err != nil {
 		return err
@@ -68,10 +72,13 @@ func (b *bench) ingestTrial(ctx context.Context, v variant, spec load.Spec, meas
 // transportSettings measures the effect of individual socket and QUIC settings on the relay's ingest rate.
 func (b *bench) transportSettings(ctx context.Context) error {
 	spec := load.Spec{
-		Kind: load.Ingest, RecordBytes: 4 << 10, WarmSeconds: pick(b, 0.3, 0.5), Seconds: pick(b, 0.5, 1.5), PubSub: &load.PubSubSpec{Batch: 64, Window: 16},
+		Kind: load.Ingest, RecordBytes: 4 << 10, WarmSeconds: pick(b, 0.3, 0.5), Seconds: pick(b, 0.5, 1.5),
+		PubSub: &load.PubSubSpec{Batch: 64, Window: 16},
 	}
-	s := b.newScenario("native-ingest", "settings", fmt.Sprintf("The fire-and-forget load for %.1f s against the relay, varying its settings. "+
-		"GSO changes on both sides, other settings only on the relay.", spec.Seconds), "MB/s", "core-s/GB", "client core-s/GB", "other cores")
+	s := b.newScenario("native-ingest", "settings",
+		fmt.Sprintf("The fire-and-forget load for %.1f s against the relay, varying its settings. "+
+			"GSO changes on both sides, other settings only on the relay.", spec.Seconds), "MB/s", "core-s/GB",
+		"client core-s/GB", "other cores")
 	if s == nil {
 		return nil
 	}
@@ -79,7 +86,10 @@ func (b *bench) transportSettings(ctx context.Context) error {
 		relayVariant,
 		{name: "no UDP_GRO", kind: server.Relay, args: []string{"-plain-socket"}},
 		{name: "no GSO", kind: server.Relay, env: []string{"QUIC_GO_DISABLE_GSO=true"}},
-		{name: "no GSO or UDP_GRO", kind: server.Relay, args: []string{"-plain-socket"}, env: []string{"QUIC_GO_DISABLE_GSO=true"}},
+		{
+			name: "no GSO or UDP_GRO", kind: server.Relay, args: []string{"-plain-socket"},
+			env: []string{"QUIC_GO_DISABLE_GSO=true"},
+		},
 		{name: "windows 256 KiB", kind: server.Relay, args: []string{"-window-bytes", "262144"}},
 		{name: "windows 1 MiB", kind: server.Relay, args: []string{"-window-bytes", "1048576"}},
 		{name: "socket 208 KiB", kind: server.Relay, args: []string{"-socket-bytes", "212992"}},

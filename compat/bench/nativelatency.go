@@ -21,7 +21,8 @@ func (b *bench) nativeLatency(ctx context.Context) error {
 		}
 		text := fmt.Sprintf("Single 256 B records at 2,000/s for %.1f s, acknowledged except on NATS. "+
 			"Latency from scheduled send to delivery, at fan-out %d.", spec.Seconds, fanout)
-		s := b.newScenario("native-latency", fmt.Sprintf("fanout-%d", fanout), text, "p50 ms", "p99 ms", "p99.9 ms", "max ms", "server µs/publish", "client µs/publish", "other cores")
+		s := b.newScenario("native-latency", fmt.Sprintf("fanout-%d", fanout), text, "p50 ms", "p99 ms", "p99.9 ms",
+			"max ms", "server µs/publish", "client µs/publish", "other cores")
 		if s == nil {
 			continue
 		}
@@ -29,7 +30,10 @@ func (b *bench) nativeLatency(ctx context.Context) error {
 		errs = append(errs, b.runVariants(ctx, s, all, func(ctx context.Context, v variant) (f report.Figures, err error) {
 			err = b.pubSubTrial(ctx, v, spec, func(_ *server.Server, r *load.Result) error {
 				n := float64(r.Records)
-				f = report.Figures{"server µs/publish": 1e6 * r.ServerCPU / n, "client µs/publish": 1e6 * r.ClientCPU / n, "other cores": r.OtherCPU / r.Seconds}
+				f = report.Figures{
+					"server µs/publish": 1e6 * r.ServerCPU / n,
+					"client µs/publish": 1e6 * r.ClientCPU / n, "other cores": r.OtherCPU / r.Seconds,
+				}
 				quantiles(f, "", r.EndToEnd)
 				return nil
 			})

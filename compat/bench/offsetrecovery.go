@@ -28,10 +28,12 @@ const (
 // offsetRecovery measures the start-up time of a server with a million committed offsets.
 func (b *bench) offsetRecovery(ctx context.Context) error {
 	groups := pick(b, 100, 10_000)
-	s := b.newScenario("offset-recovery", "offsets", fmt.Sprintf("Restart with %d committed offsets (%d groups, %d partitions each) and a warm page cache. "+
-		"Time from launch to OffsetFetch responses for the first group and for a sample of %d.",
-		groups*offsetPartitions, groups, offsetPartitions, min(offsetSample, groups)),
-		"first s", "sample s", "CPU s", "first after kill s", "sample after kill s", "CPU after kill s", "RSS MiB", "stored MiB")
+	s := b.newScenario("offset-recovery", "offsets",
+		fmt.Sprintf("Restart with %d committed offsets (%d groups, %d partitions each) and a warm page cache. "+
+			"Time from launch to OffsetFetch responses for the first group and for a sample of %d.",
+			groups*offsetPartitions, groups, offsetPartitions, min(offsetSample, groups)),
+		"first s", "sample s", "CPU s", "first after kill s", "sample after kill s", "CPU after kill s", "RSS MiB",
+		"stored MiB")
 	if s == nil {
 		return nil
 	}

@@ -16,7 +16,8 @@ import (
 )
 
 var partitionColumns = []string{
-	"create s", "MB/s", "core-s/GB", "KiB/partition created", "KiB/partition used", "idle % created", "idle % used", "files open",
+	"create s", "MB/s", "core-s/GB", "KiB/partition created", "KiB/partition used", "idle % created", "idle % used",
+	"files open",
 	"restart s", "restart after kill s", "empty RSS MiB", "used RSS MiB",
 }
 
@@ -26,14 +27,16 @@ const fileLimit = 12_000
 // manyPartitions measures creating, writing and restarting 10,000 partitions on one node.
 func (b *bench) manyPartitions(ctx context.Context) error {
 	n := pick(b, 1000, 10_000)
-	s := b.newScenario("partitions", "partitions", fmt.Sprintf("%d partitions (100 per topic) are created, written round-robin in 64 KiB batches "+
-		"(franz-go, acks=1) and restarted. Felix may open %d files. The baseline is the produce load on 4 partitions.",
-		n, fileLimit), partitionColumns...)
+	s := b.newScenario("partitions", "partitions",
+		fmt.Sprintf("%d partitions (100 per topic) are created, written round-robin in 64 KiB batches "+
+			"(franz-go, acks=1) and restarted. Felix may open %d files. The baseline is the produce load on 4 partitions.",
+			n, fileLimit), partitionColumns...)
 	if s == nil {
 		return nil
 	}
 	spec := load.Spec{
-		Kind: load.Produce, Topic: topic, Topics: n / 100, Partitions: 100, RecordBytes: 1024, Acks: 1, LingerMS: 5, BatchBytes: 64 << 10, Spread: "turn",
+		Kind: load.Produce, Topic: topic, Topics: n / 100, Partitions: 100, RecordBytes: 1024, Acks: 1, LingerMS: 5,
+		BatchBytes: 64 << 10, Spread: "turn",
 	}
 	round := int64(n) * 63 * 1024 // one batch per partition
 	spec.WarmBytes, spec.Bytes = round, pick[int64](b, 4, 2)*round
@@ -132,7 +135,8 @@ func (b *bench) measurePartitions(ctx context.Context, srv *server.Server, spec 
 		return err
 	}
 	start := time.Now()
-	if err := b.createTopics(ctx, srv, spec.TopicNames(), spec.Partitions, map[string]string{"segment.bytes": "1073741824"}); err != nil {
+	if err := b.createTopics(ctx, srv, spec.TopicNames(), spec.Partitions,
+		map[string]string{"segment.bytes": "1073741824"}); err != nil {
 		return err
 	}
 	f["create s"] = time.Since(start).Seconds()

@@ -15,7 +15,8 @@ const topic = "bench"
 // produceSpec returns the standard produce load: acks=1, 5 ms linger, batches of up to 1 MB, four partitions.
 func (b *bench) produceSpec(client, codec string, recordBytes int) load.Spec {
 	spec := load.Spec{
-		Kind: load.Produce, Client: client, Topic: topic, Partitions: 4, RecordBytes: recordBytes, Codec: codec, Acks: 1, LingerMS: 5,
+		Kind: load.Produce, Client: client, Topic: topic, Partitions: 4, RecordBytes: recordBytes, Codec: codec,
+		Acks: 1, LingerMS: 5,
 		WarmBytes: pick[int64](b, 150e6, 500e6), Bytes: pick[int64](b, 400e6, 1400e6),
 		WarmSeconds: pick(b, 1.0, 2.5), Seconds: pick(b, 1.5, 5.0),
 	}
@@ -34,12 +35,14 @@ func (b *bench) produceThroughput(ctx context.Context) error {
 			bytes int
 		}{{"1KiB", 1024}, {"100B", 100}} {
 			for _, codec := range []string{"none", "lz4"} {
-				if b.quick && (codec != "none" || size.bytes != 1024) && (codec != "lz4" || size.bytes != 100 || client != "franz") {
+				if b.quick && (codec != "none" || size.bytes != 1024) &&
+					(codec != "lz4" || size.bytes != 100 || client != "franz") {
 					continue
 				}
 				spec := b.produceSpec(client, codec, size.bytes)
 				s := b.newScenario("produce", fmt.Sprintf("%s/%s/%s", client, size.name, codec),
-					fmt.Sprintf("%s, produce acks=1, %s records, 4 partitions, linger 5 ms, codec %s.", clientName(client), size.name, codec),
+					fmt.Sprintf("%s, produce acks=1, %s records, 4 partitions, linger 5 ms, codec %s.",
+						clientName(client), size.name, codec),
 					throughputColumns...)
 				if s != nil {
 					errs = append(errs, b.runProduce(ctx, s, spec))
@@ -51,7 +54,8 @@ func (b *bench) produceThroughput(ctx context.Context) error {
 	if b.quick {
 		return errors.Join(errs...)
 	}
-	s := b.newScenario("produce", "franz/1KiB/none/64KiB-batches", "As franz/1KiB/none, batches of at most 64 KiB.", throughputColumns...)
+	s := b.newScenario("produce", "franz/1KiB/none/64KiB-batches", "As franz/1KiB/none, batches of at most 64 KiB.",
+		throughputColumns...)
 	if s != nil {
 		spec := b.produceSpec("franz", "none", 1024)
 		spec.BatchBytes = 64 << 10
@@ -79,7 +83,8 @@ func (b *bench) runProduce(ctx context.Context, s *report.Scenario, spec load.Sp
 		s.AtMost("server core-s/GB relative to Kafka", s.Median(felix, "core-s/GB")/s.Median(kafka, "core-s/GB"), 1.0/3)
 	}
 	if s.Has(felix, "MB/s") && s.Has(null, "MB/s") {
-		s.AtLeast("rate relative to the null server", s.Median(felix, "MB/s")/s.Median(null, "MB/s"), 0.6).Alternative = true
+		s.AtLeast("rate relative to the null server", s.Median(felix, "MB/s")/s.Median(null, "MB/s"),
+			0.6).Alternative = true
 	}
 	if s.Has(felix, "MB/s") && spec.RecordBytes == 1024 && spec.Codec == "none" {
 		s.AtMost("server core-s/GB", s.Median(felix, "core-s/GB"), 0.65)
@@ -88,10 +93,13 @@ func (b *bench) runProduce(ctx context.Context, s *report.Scenario, spec load.Sp
 }
 
 // produceTrial runs a produce load on a new server and verifies the log end offsets.
-func (b *bench) produceTrial(ctx context.Context, k server.Kind, spec load.Spec, fsync string) (f report.Figures, err error) {
+func (b *bench) produceTrial(
+	ctx context.Context, k server.Kind, spec load.Spec, fsync string,
+) (f report.Figures, err error) {
 	cfg := server.Config{Kind: k, Fsync: fsync, Partitions: spec.Partitions}
 	err = b.withServer(ctx, cfg, func(srv *server.Server) error {
-		if err := b.createTopics(ctx, srv, spec.TopicNames(), spec.Partitions, topicConfigs(k, fsync == "on_commit")); err != nil {
+		if err := b.createTopics(ctx, srv, spec.TopicNames(), spec.Partitions,
+			topicConfigs(k, fsync == "on_commit")); err != nil {
 			return err
 		}
 		res, err := b.load(ctx, srv, spec)

@@ -66,20 +66,28 @@ var profileClasses = []struct {
 }{
 	// Socket system calls and the splitting of GRO datagrams.
 	{"UDP", []string{
-		"golang.org/x/net/", "net.(*UDPConn)", "net.(*netFD)", "net.(*conn)", "internal/poll.(*FD).ReadMsg", "internal/poll.(*FD).WriteMsg",
-		"internal/poll.(*FD).RawRead", "internal/poll.(*FD).RawWrite", "internal/poll.(*FD).ReadFrom", "internal/poll.(*FD).WriteTo",
+		"golang.org/x/net/", "net.(*UDPConn)", "net.(*netFD)", "net.(*conn)", "internal/poll.(*FD).ReadMsg",
+		"internal/poll.(*FD).WriteMsg",
+		"internal/poll.(*FD).RawRead", "internal/poll.(*FD).RawWrite", "internal/poll.(*FD).ReadFrom",
+		"internal/poll.(*FD).WriteTo",
 		"github.com/felixlog/felix/internal/udp.",
 	}},
 	{"crypto", []string{"crypto/", "golang.org/x/crypto/", "math/big", "vendor/golang.org/x/crypto/"}},
 	{"quic-go", []string{"github.com/quic-go/"}},
-	{"app", []string{"github.com/felixlog/felix/", "os.(*File)", "internal/poll.(*FD)", "hash/crc32", "github.com/prometheus/", "main."}},
+	{"app", []string{
+		"github.com/felixlog/felix/", "os.(*File)", "internal/poll.(*FD)", "hash/crc32",
+		"github.com/prometheus/", "main.",
+	}},
 }
 
 // attributedToCaller lists prefixes of runtime and library functions whose CPU time is charged to their caller.
 var attributedToCaller = []string{
-	"runtime.", "runtime/", "internal/runtime/", "sync.", "sync/", "internal/sync.", "syscall.", "internal/bytealg", "time.", "context.", "sort.", "slices.", "bytes.",
-	"internal/race", "golang.org/x/sys/", "encoding/binary", "errors.", "io.", "container/", "internal/syscall", "aeshash", "memeq", "cmpbody",
-	"gogo", "indexbyte", "reflect.", "maps.", "iter.", "atomic.", "strconv.", "unicode/", "net/netip.", "math/", "cmp.", "hash/maphash", "internal/reflectlite",
+	"runtime.", "runtime/", "internal/runtime/", "sync.", "sync/", "internal/sync.", "syscall.", "internal/bytealg",
+	"time.", "context.", "sort.", "slices.", "bytes.",
+	"internal/race", "golang.org/x/sys/", "encoding/binary", "errors.", "io.", "container/", "internal/syscall",
+	"aeshash", "memeq", "cmpbody",
+	"gogo", "indexbyte", "reflect.", "maps.", "iter.", "atomic.", "strconv.", "unicode/", "net/netip.", "math/",
+	"cmp.", "hash/maphash", "internal/reflectlite",
 }
 
 // profileShares returns each category's fraction of a CPU profile. GC and scheduling count as "runtime".

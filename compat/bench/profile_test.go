@@ -13,12 +13,24 @@ func TestProfileSamplesAreClassified(t *testing.T) {
 		want  string
 		stack []string // innermost first
 	}{
-		{"UDP", []string{"internal/runtime/syscall.Syscall6", "syscall.RawSyscall6", "golang.org/x/net/internal/socket.recvmmsg", "github.com/quic-go/quic-go.x"}},
-		{"UDP", []string{"runtime.memmove", "github.com/felixlog/felix/internal/udp.(*packetConn).next", "github.com/quic-go/quic-go.x"}},
-		{"crypto", []string{"crypto/internal/fips140/aes/gcm.gcmAesDec", "crypto/cipher.x", "github.com/quic-go/quic-go/internal/handshake.x"}},
+		{"UDP", []string{
+			"internal/runtime/syscall.Syscall6", "syscall.RawSyscall6",
+			"golang.org/x/net/internal/socket.recvmmsg", "github.com/quic-go/quic-go.x",
+		}},
+		{"UDP", []string{
+			"runtime.memmove", "github.com/felixlog/felix/internal/udp.(*packetConn).next",
+			"github.com/quic-go/quic-go.x",
+		}},
+		{"crypto", []string{
+			"crypto/internal/fips140/aes/gcm.gcmAesDec", "crypto/cipher.x",
+			"github.com/quic-go/quic-go/internal/handshake.x",
+		}},
 		{"quic-go", []string{"runtime.mallocgc", "sync.(*Pool).Get", "github.com/quic-go/quic-go.getPacketBuffer"}},
 		{"app", []string{"runtime.memmove", "github.com/felixlog/felix/felixproto.x"}},
-		{"app", []string{"internal/runtime/syscall.Syscall6", "syscall.pwrite", "internal/poll.(*FD).Pwrite", "os.(*File).WriteAt", "github.com/felixlog/felix/log.x"}},
+		{"app", []string{
+			"internal/runtime/syscall.Syscall6", "syscall.pwrite", "internal/poll.(*FD).Pwrite",
+			"os.(*File).WriteAt", "github.com/felixlog/felix/log.x",
+		}},
 		{"runtime", []string{"runtime.futex", "runtime.mcall"}},
 		{"other", []string{"net/http.x", "runtime.goexit"}},
 	}

@@ -24,7 +24,8 @@ const crashPartitions = 10
 // startupTime measures start-up on an empty directory and after a crash, and the speed of `felix log verify`.
 func (b *bench) startupTime(ctx context.Context) error {
 	var errs []error
-	if s := b.newScenario("startup", "empty", "Time from launch to the first Metadata response, with no data. Kafka's directory is preformatted.",
+	if s := b.newScenario("startup", "empty",
+		"Time from launch to the first Metadata response, with no data. Kafka's directory is preformatted.",
 		"ms"); s != nil {
 		errs = append(errs, b.emptyStart(ctx, s))
 	}
@@ -130,7 +131,8 @@ func (b *bench) killUnderLoad(ctx context.Context, srv *server.Server) error {
 	wg.Go(func() {
 		defer close(ended)
 		_, loadErr = b.loadWithCallback(loadCtx, srv, load.Spec{
-			Kind: load.Sustain, Topic: topic, Partitions: crashPartitions, RecordBytes: 1024, Acks: 1, LingerMS: 5, Rate: 20e6 / 1024,
+			Kind: load.Sustain, Topic: topic, Partitions: crashPartitions, RecordBytes: 1024, Acks: 1, LingerMS: 5,
+			Rate:   20e6 / 1024,
 			Spread: "each", Producers: 1, WarmSeconds: 0.1, Seconds: 3600,
 		}, func() { close(began) })
 	})
@@ -210,7 +212,10 @@ func (b *bench) verify(ctx context.Context, d dataset) error {
 		if err != nil {
 			return err
 		}
-		s.Add("buffered read", report.Figures{"GB/s": float64(n) / 1e9 / took.Seconds(), "seconds": took.Seconds(), "GB": float64(n) / 1e9})
+		s.Add("buffered read", report.Figures{
+			"GB/s": float64(n) / 1e9 / took.Seconds(), "seconds": took.Seconds(),
+			"GB": float64(n) / 1e9,
+		})
 		start := time.Now()
 		out, err := exec.CommandContext(ctx, b.in.FelixBinary, "log", "verify", "--data-dir", d.dir).CombinedOutput()
 		if err != nil {
@@ -220,6 +225,7 @@ func (b *bench) verify(ctx context.Context, d dataset) error {
 		s.Add("felix", report.Figures{"GB/s": float64(total) / 1e9 / sec, "seconds": sec, "GB": float64(total) / 1e9})
 	}
 	s.AtLeast("rate relative to a direct read", s.Median("felix", "GB/s")/s.Median("buffered read", "GB/s"), 0.9)
-	b.logf("%s %-28s felix %.3g GB/s, read %.3g GB/s", s.Benchmark, s.Name, s.Median("felix", "GB/s"), s.Median("buffered read", "GB/s"))
+	b.logf("%s %-28s felix %.3g GB/s, read %.3g GB/s", s.Benchmark, s.Name, s.Median("felix", "GB/s"),
+		s.Median("buffered read", "GB/s"))
 	return nil
 }

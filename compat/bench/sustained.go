@@ -14,9 +14,11 @@ import (
 
 // sustainedLoad measures latency and memory over minutes of constant load with retention active.
 func (b *bench) sustainedLoad(ctx context.Context) error {
-	s := b.newScenario("sustained", "steady", fmt.Sprintf("franz-go, %.0f s of 200 MB/s produced (1 KiB, acks=1, linger 5 ms) and consumed, 4 producers, 4 "+
-		"consumers, 4 partitions, retention.bytes 1 GiB per partition.", b.seconds),
-		"ack p50 ms", "ack p99 ms", "ack p99.9 ms", "ack max ms", "e2e p99.9 ms", "MB/s", "core-s/GB", "RSS max MiB", "RSS first third MiB",
+	s := b.newScenario("sustained", "steady",
+		fmt.Sprintf("franz-go, %.0f s of 200 MB/s produced (1 KiB, acks=1, linger 5 ms) and consumed, 4 producers, 4 "+
+			"consumers, 4 partitions, retention.bytes 1 GiB per partition.", b.seconds),
+		"ack p50 ms", "ack p99 ms", "ack p99.9 ms", "ack max ms", "e2e p99.9 ms", "MB/s", "core-s/GB", "RSS max MiB",
+		"RSS first third MiB",
 		"RSS last third MiB", "disk GiB", "other cores")
 	if s == nil {
 		return nil
@@ -32,7 +34,8 @@ func (b *bench) sustainedLoad(ctx context.Context) error {
 		return err
 	}
 	s.AtMost("RSS MiB", s.Median(felix, "RSS max MiB"), 300)
-	s.AtMost("RSS in the last third relative to the first", s.Median(felix, "RSS last third MiB")/s.Median(felix, "RSS first third MiB"), 1.1)
+	s.AtMost("RSS in the last third relative to the first",
+		s.Median(felix, "RSS last third MiB")/s.Median(felix, "RSS first third MiB"), 1.1)
 	if s.Has(kafka, "ack p99.9 ms") {
 		s.AtMost("produce p99.9 relative to Kafka", s.Median(felix, "ack p99.9 ms")/s.Median(kafka, "ack p99.9 ms"), 0.5)
 	}
@@ -46,7 +49,8 @@ func (b *bench) steadyTrial(ctx context.Context, k server.Kind) (f report.Figure
 			return err
 		}
 		res, err := b.load(ctx, srv, load.Spec{
-			Kind: load.Sustain, Topic: topic, Partitions: 4, RecordBytes: 1024, Acks: 1, LingerMS: 5, Rate: 200e6 / 1024, Spread: "own",
+			Kind: load.Sustain, Topic: topic, Partitions: 4, RecordBytes: 1024, Acks: 1, LingerMS: 5,
+			Rate: 200e6 / 1024, Spread: "own",
 			Producers: 4, Consumers: 4, WarmSeconds: pick(b, 1.0, 3.0), Seconds: b.seconds,
 		})
 		if err != nil {

@@ -37,26 +37,31 @@ func (b *bench) syncProduce(ctx context.Context) error {
 
 	var errs []error
 	var single *report.Scenario
-	if s := b.newScenario("sync-produce", "1-producer", "One idempotent franz-go producer, acks=all, one 1 KiB record per request, "+
-		"fsync before each response, 1 partition.", syncColumns...); s != nil {
+	if s := b.newScenario("sync-produce", "1-producer",
+		"One idempotent franz-go producer, acks=all, one 1 KiB record per request, "+
+			"fsync before each response, 1 partition.", syncColumns...); s != nil {
 		single = s
 		errs = append(errs, b.runSyncProduce(ctx, s, one))
 		if felix := string(server.Felix); s.Has(felix, "p50 ms") {
-			s.AtMost("p50 ms against 1.5 x fdatasync + 0.1 ms", s.Median(felix, "p50 ms"), 1.5*s.Median(probeName, "p50 ms")+0.1)
+			s.AtMost("p50 ms against 1.5 x fdatasync + 0.1 ms", s.Median(felix, "p50 ms"),
+				1.5*s.Median(probeName, "p50 ms")+0.1)
 		}
 	}
-	if s := b.newScenario("sync-produce", "64-producers", "As 1-producer, with 64 producers on separate connections.", syncColumns...); s != nil {
+	if s := b.newScenario("sync-produce", "64-producers", "As 1-producer, with 64 producers on separate connections.",
+		syncColumns...); s != nil {
 		errs = append(errs, b.runSyncProduce(ctx, s, many))
 		if felix := string(server.Felix); single != nil && s.Has(felix, "krec/s") && single.Has(felix, "krec/s") {
 			s.AtLeast("rate relative to one producer", s.Median(felix, "krec/s")/single.Median(felix, "krec/s"), 10)
 		}
 	}
 	if !b.quick {
-		if s := b.newScenario("sync-produce", "64-producers-4-partitions", "As 64-producers, with 4 partitions.", syncColumns...); s != nil {
+		if s := b.newScenario("sync-produce", "64-producers-4-partitions", "As 64-producers, with 4 partitions.",
+			syncColumns...); s != nil {
 			errs = append(errs, b.runSyncProduce(ctx, s, spread))
 		}
 	}
-	if s := b.newScenario("sync-produce", "batched", "franz-go, idempotent acks=all, batches of 64 KiB, 16 in flight, 4 partitions.", syncColumns...); s != nil {
+	if s := b.newScenario("sync-produce", "batched",
+		"franz-go, idempotent acks=all, batches of 64 KiB, 16 in flight, 4 partitions.", syncColumns...); s != nil {
 		errs = append(errs, b.runSyncProduce(ctx, s, batched))
 		if kafka, felix := string(server.Kafka), string(server.Felix); s.Has(felix, "MB/s") && s.Has(kafka, "MB/s") {
 			s.AtLeast("rate relative to Kafka with flush.messages=1", s.Median(felix, "MB/s")/s.Median(kafka, "MB/s"), 5)

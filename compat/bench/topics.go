@@ -60,7 +60,9 @@ func checkLeaders(addr string, conn **rawkafka.Conn, topics []string) (ok bool, 
 }
 
 // createTopic creates a topic and waits for its partition leaders. It does nothing on the null server.
-func (b *bench) createTopic(ctx context.Context, s *server.Server, topic string, partitions int, configs map[string]string) error {
+func (b *bench) createTopic(
+	ctx context.Context, s *server.Server, topic string, partitions int, configs map[string]string,
+) error {
 	return b.createTopics(ctx, s, []string{topic}, partitions, configs)
 }
 
@@ -68,7 +70,9 @@ func (b *bench) createTopic(ctx context.Context, s *server.Server, topic string,
 const maxPartitionsPerCreate = 5000
 
 // createTopics is like createTopic for several topics.
-func (b *bench) createTopics(ctx context.Context, s *server.Server, topics []string, partitions int, configs map[string]string) error {
+func (b *bench) createTopics(
+	ctx context.Context, s *server.Server, topics []string, partitions int, configs map[string]string,
+) error {
 	if s.Kind == server.Null {
 		return nil
 	}

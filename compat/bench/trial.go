@@ -39,7 +39,10 @@ func (b *bench) newScenario(row, name, workload string, columns ...string) *repo
 func (b *bench) has(k server.Kind) bool { return slices.Contains(b.servers, k) }
 
 // interleave calls runTrials for the enabled servers among kinds.
-func (b *bench) interleave(ctx context.Context, s *report.Scenario, kinds []server.Kind, trial func(ctx context.Context, k server.Kind) (report.Figures, error)) error {
+func (b *bench) interleave(
+	ctx context.Context, s *report.Scenario, kinds []server.Kind,
+	trial func(ctx context.Context, k server.Kind) (report.Figures, error),
+) error {
 	var some []server.Kind
 	for _, k := range kinds {
 		if b.has(k) {
@@ -51,7 +54,10 @@ func (b *bench) interleave(ctx context.Context, s *report.Scenario, kinds []serv
 
 // runTrials runs b.trials rounds with one trial per server, plus a profiled Felix trial if requested. A server whose
 // trial fails is skipped in later rounds, and its error is returned at the end.
-func (b *bench) runTrials(ctx context.Context, s *report.Scenario, kinds []server.Kind, trial func(ctx context.Context, k server.Kind) (report.Figures, error)) error {
+func (b *bench) runTrials(
+	ctx context.Context, s *report.Scenario, kinds []server.Kind,
+	trial func(ctx context.Context, k server.Kind) (report.Figures, error),
+) error {
 	var errs []error
 	broken := map[server.Kind]bool{}
 	one := func(k server.Kind, counted bool) {
@@ -84,7 +90,8 @@ func (b *bench) runTrials(ctx context.Context, s *report.Scenario, kinds []serve
 		if b.profiles == "" || !strings.HasPrefix(string(k), string(server.Felix)) { // also matches Felix variants
 			continue
 		}
-		ctx := context.WithValue(ctx, profileKey{}, filepath.Join(b.profiles, safeFileName(s.Benchmark+"-"+s.Name+"-"+string(k))+".pprof"))
+		ctx := context.WithValue(ctx, profileKey{},
+			filepath.Join(b.profiles, safeFileName(s.Benchmark+"-"+s.Name+"-"+string(k))+".pprof"))
 		f, err := trial(ctx, k)
 		b.logf("%s %-28s profiled %s %s %v", s.Benchmark, s.Name, k, formatFigures(s.Columns, f), errorText(err))
 	}
@@ -180,7 +187,9 @@ func (b *bench) load(ctx context.Context, s *server.Server, spec load.Spec) (*lo
 }
 
 // loadWithCallback is like load, but calls began when the measurement starts.
-func (b *bench) loadWithCallback(ctx context.Context, s *server.Server, spec load.Spec, began func()) (*load.Result, error) {
+func (b *bench) loadWithCallback(
+	ctx context.Context, s *server.Server, spec load.Spec, began func(),
+) (*load.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
 	spec.Broker, spec.ServerPID = s.Addr, s.PID()
@@ -253,7 +262,10 @@ func throughput(r *load.Result) report.Figures {
 }
 
 // throughputColumns lists the table columns of throughput scenarios.
-var throughputColumns = []string{"MB/s", "krec/s", "core-s/GB", "core-s/Mrec", "wire MB/s", "batch KB", "client core-s/GB", "other cores", "seconds"}
+var throughputColumns = []string{
+	"MB/s", "krec/s", "core-s/GB", "core-s/Mrec", "wire MB/s", "batch KB",
+	"client core-s/GB", "other cores", "seconds",
+}
 
 // quantiles adds latencies to f under a prefix.
 func quantiles(f report.Figures, prefix string, q *load.Quantiles) {

@@ -39,19 +39,23 @@ func main() {
 	flag.StringVar(&o.Kind, "kind", "kill", "kill, disk, hostile, streams, connect, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
-	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"), "Markdown file to append the result to; empty to disable")
-	flag.StringVar(&o.Out, "out", filepath.Join(harness.ModuleDir(), "campaign", "out"), "directory for the data of interrupted and failed runs")
+	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
+		"Markdown file to append the result to; empty to disable")
+	flag.StringVar(&o.Out, "out", filepath.Join(harness.ModuleDir(), "campaign", "out"),
+		"directory for the data of interrupted and failed runs")
 	flag.IntVar(&o.Rate, "rate", 2000, "maximum records per second per producer")
 	flag.IntVar(&o.Size, "size", 0, "bytes per record; 0 uses the campaign's default sizes")
 	flag.StringVar(&o.Fsync, "fsync", "", "fsync mode: none, periodic or on_commit; by default the campaign chooses")
 	flag.BoolVar(&o.Verify, "verify", true, "run felix log verify after the server stops")
 	flag.IntVar(&o.Parallel, "parallel", 0, "fuzz: number of workers; 0 means one per core")
-	flag.IntVar(&o.TargetTotal, "target-total", 0, "fuzz: skip targets whose current code has this many minutes in the ledger")
+	flag.IntVar(&o.TargetTotal, "target-total", 0,
+		"fuzz: skip targets whose current code has this many minutes in the ledger")
 	flag.DurationVar(&o.FuzzTime, "fuzztime", 0, "fuzz: time per target, overriding -n")
 	flag.DurationVar(&o.Phase, "phase", 5*time.Second, "hostile: how long each phase is measured")
 	flag.IntVar(&o.SteadyRate, "steady-rate", 500, "hostile: records per second of the healthy producer")
 	flag.Float64Var(&o.TrafficRate, "traffic-rate", 2, "hostile: actions per second per background connection")
-	flag.StringVar(&o.Only, "only", "", "hostile: send only this kind of frame; streams, connect: filter faults by substring")
+	flag.StringVar(&o.Only, "only", "",
+		"hostile: send only this kind of frame; streams, connect: filter faults by substring")
 	traffic := flag.String("traffic", "", "internal: run the hostile campaign's background traffic")
 	flag.Parse()
 	if *traffic != "" {
@@ -65,8 +69,9 @@ func run(o campaign.Options) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	kinds := map[string]func(context.Context, campaign.Options) (campaign.Result, error){
-		"kill": kill.Run, "disk": disk.Run, "hostile": hostile.Run, "streams": kafkastreams.Run, "connect": kafkaconnect.Run,
-		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
+		"kill": kill.Run, "disk": disk.Run, "hostile": hostile.Run, "streams": kafkastreams.Run,
+		"connect": kafkaconnect.Run,
+		"groups":  groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {

@@ -122,8 +122,9 @@ func buildBatch(opts Options) (batch []byte, records int64, err error) {
 	}
 	rb := kmsg.RecordBatch{
 		Length: int32(49 + len(body)), Magic: 2, Attributes: attributes, LastOffsetDelta: int32(records - 1),
-		FirstTimestamp: 1_770_000_000_000, MaxTimestamp: 1_770_000_000_000, ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1,
-		NumRecords: int32(records), Records: body,
+		FirstTimestamp: 1_770_000_000_000, MaxTimestamp: 1_770_000_000_000, ProducerID: -1, ProducerEpoch: -1,
+		FirstSequence: -1,
+		NumRecords:    int32(records), Records: body,
 	}
 	batch = rb.AppendTo(nil)
 	binary.BigEndian.PutUint32(batch[17:], crc32.Checksum(batch[21:], crc32.MakeTable(crc32.Castagnoli)))

@@ -83,7 +83,10 @@ func Listen(addr string, cert tls.Certificate, opts Options) (*Server, error) {
 	if opts.LargePackets {
 		conf.InitialPacketSize, conf.DisablePathMTUDiscovery = largestPacket, true
 	}
-	s.listener, err = s.transport.Listen(&tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{native.Protocol}, MinVersion: tls.VersionTLS13}, conf)
+	s.listener, err = s.transport.Listen(&tls.Config{
+		Certificates: []tls.Certificate{cert},
+		NextProtos:   []string{native.Protocol}, MinVersion: tls.VersionTLS13,
+	}, conf)
 	if err != nil {
 		return nil, errors.Join(err, s.transport.Conn.Close())
 	}

@@ -110,7 +110,8 @@ func residentPages(f *os.File, size int64) (resident, pages int64, err error) {
 	defer func() { _ = unix.Munmap(m) }()
 	n := (size + int64(os.Getpagesize()) - 1) / int64(os.Getpagesize())
 	vec := make([]byte, n)
-	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(size), uintptr(unsafe.Pointer(&vec[0])))
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(size),
+		uintptr(unsafe.Pointer(&vec[0])))
 	if errno != 0 {
 		return 0, 0, errno
 	}

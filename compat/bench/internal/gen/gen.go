@@ -20,13 +20,15 @@ var (
 	levels   = []string{"debug", "info", "info", "info", "info", "warn", "error"}
 	verbs    = []string{"GET", "GET", "GET", "POST", "PUT", "DELETE"}
 	words    = []string{
-		"order", "accepted", "customer", "retry", "timeout", "queue", "session", "expired", "token", "cache", "miss", "hit",
-		"update", "stock", "level", "item", "basket", "total", "currency", "invoice", "address", "verified", "shipment", "ready",
+		"order", "accepted", "customer", "retry", "timeout", "queue", "session", "expired", "token", "cache", "miss",
+		"hit",
+		"update", "stock", "level", "item", "basket", "total", "currency", "invoice", "address", "verified",
+		"shipment", "ready",
 	}
 )
 
-// Values returns a fixed pool of values of exactly size bytes each. All values share one backing array; callers must not
-// write to them. size is at least 16.
+// Values returns a fixed pool of values of exactly size bytes each. All values share one backing array; callers must
+// not write to them. size is at least 16.
 func Values(size int) [][]byte {
 	rng := rand.New(rand.NewPCG(0x66656c6978, uint64(size)))
 	n := min(max(poolBytes/size, minPool), maxPool)
@@ -52,7 +54,8 @@ func appendLine(dst []byte, rng *rand.Rand, i int) []byte {
 	return fmt.Appendf(dst,
 		`{"ts":"2026-03-14T09:%02d:%02d.%03dZ","id":%d,"svc":"%s","level":"%s","user":%d,"verb":"%s","path":"/v1/%s/%d",`+
 			`"status":%d,"ms":%d.%02d,"trace":"%016x%016x","msg":"`,
-		rng.IntN(60), rng.IntN(60), rng.IntN(1000), 100000+i, services[rng.IntN(len(services))], levels[rng.IntN(len(levels))],
+		rng.IntN(60), rng.IntN(60), rng.IntN(1000), 100000+i, services[rng.IntN(len(services))],
+		levels[rng.IntN(len(levels))],
 		rng.IntN(5_000_000), verbs[rng.IntN(len(verbs))], words[rng.IntN(len(words))], rng.IntN(100_000),
 		200+100*rng.IntN(4), rng.IntN(900), rng.IntN(100), rng.Uint64(), rng.Uint64())
 }

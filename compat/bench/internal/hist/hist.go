@@ -12,8 +12,8 @@ const (
 	buckets    = (64 - subBits + 1) * subBuckets
 )
 
-// Hist is a histogram of durations. The zero value is ready. It is not safe for concurrent use: give each goroutine its own
-// and Merge them.
+// Hist is a histogram of durations. The zero value is ready. It is not safe for concurrent use: give each goroutine
+// its own and Merge them.
 type Hist struct {
 	counts [buckets]uint32
 	n      int64
@@ -47,7 +47,8 @@ func (h *Hist) Count() int64 { return h.n }
 // Max returns the largest duration that was added.
 func (h *Hist) Max() time.Duration { return h.max }
 
-// Quantile returns the upper bound of the bucket that holds the q-th quantile, 0 < q <= 1; zero when the histogram is empty.
+// Quantile returns the upper bound of the bucket that holds the q-th quantile, 0 < q <= 1; zero when the histogram is
+// empty.
 func (h *Hist) Quantile(q float64) time.Duration {
 	if h.n == 0 {
 		return 0

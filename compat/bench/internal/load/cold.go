@@ -64,7 +64,8 @@ func runCold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	return res, nil
 }
 
-// sampleRSS reads a process's resident memory once a second until the returned function is called, which returns the samples.
+// sampleRSS reads a process's resident memory once a second until the returned function is called, which returns the
+// samples.
 func sampleRSS(pid int) (stop func() []int64) {
 	var samples []int64
 	done := make(chan struct{})

@@ -109,7 +109,10 @@ func newCommitter(ctx context.Context, spec *Spec, group string) (*committer, er
 		_ = conn.Close()
 		return nil, err
 	}
-	m := &committer{conn: conn, commit: rawkafka.CommitRequest(group, spec.Topic, make([]int64, spec.Partitions)), inFlight: make(chan pendingRequest, maxInFlight)}
+	m := &committer{
+		conn: conn, commit: rawkafka.CommitRequest(group, spec.Topic, make([]int64, spec.Partitions)),
+		inFlight: make(chan pendingRequest, maxInFlight),
+	}
 	m.commit.MemberID, m.commit.Generation = member, generation
 	m.heartbeat = kmsg.NewPtrHeartbeatRequest()
 	m.heartbeat.Version = 4
@@ -151,7 +154,10 @@ func syncAlone(conn *rawkafka.Conn, group, member string, generation int32) erro
 	req.Version = 5
 	consumer, balancer := "consumer", "range"
 	req.Group, req.MemberID, req.Generation, req.ProtocolType, req.Protocol = group, member, generation, &consumer, &balancer
-	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member, MemberAssignment: []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 0}}}
+	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{
+		MemberID:         member,
+		MemberAssignment: []byte{0, 0, 0, 0, 0, 0, 0, 0, 0, 0},
+	}}
 	resp, err := conn.Do(req, commitTimeout)
 	if err != nil {
 		return err

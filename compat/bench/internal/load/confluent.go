@@ -26,8 +26,9 @@ func confluentConfig(spec *Spec) *kafka.ConfigMap {
 		batch = 1_000_000
 	}
 	return &kafka.ConfigMap{
-		"bootstrap.servers": spec.Broker, "acks": spec.Acks, "enable.idempotence": spec.Idempotent, "compression.type": codec,
-		"linger.ms": spec.LingerMS, "batch.size": batch, "batch.num.messages": 1_000_000,
+		"bootstrap.servers": spec.Broker, "acks": spec.Acks, "enable.idempotence": spec.Idempotent,
+		"compression.type": codec,
+		"linger.ms":        spec.LingerMS, "batch.size": batch, "batch.num.messages": 1_000_000,
 		"queue.buffering.max.kbytes": 64 << 10, "queue.buffering.max.messages": 1_000_000,
 		// Delivery reports would make a Go channel the bottleneck. Losses are detected from the log end offsets after
 		// each trial.
@@ -69,7 +70,8 @@ func runProduceConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 					break
 				}
 			}
-			if err := enqueue(p, &kafka.Message{TopicPartition: tp, Value: values[int(n)%len(values)]}, wait); err != nil {
+			if err := enqueue(p, &kafka.Message{TopicPartition: tp, Value: values[int(n)%len(values)]},
+				wait); err != nil {
 				return n, err
 			}
 		}
@@ -113,7 +115,8 @@ func enqueue(p *kafka.Producer, msg *kafka.Message, wait *time.Timer) error {
 func runConsumeConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	pass := func(bytes int64) (int64, error) {
 		c, err := kafka.NewConsumer(&kafka.ConfigMap{
-			"bootstrap.servers": spec.Broker, "group.id": "bench", "enable.auto.commit": false, "auto.offset.reset": "earliest",
+			"bootstrap.servers": spec.Broker, "group.id": "bench", "enable.auto.commit": false,
+			"auto.offset.reset":   "earliest",
 			"queued.min.messages": 100_000, "fetch.max.bytes": 50 << 20, "queued.max.messages.kbytes": 64 << 10,
 			// The default pauses for a second whenever the queue is full, which penalizes faster servers.
 			"fetch.queue.backoff.ms": 5,
@@ -124,7 +127,10 @@ func runConsumeConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 		defer func() { _ = c.Close() }()
 		var tps []kafka.TopicPartition
 		for i := range spec.Partitions {
-			tps = append(tps, kafka.TopicPartition{Topic: &spec.Topic, Partition: int32(i), Offset: kafka.OffsetBeginning})
+			tps = append(tps, kafka.TopicPartition{
+				Topic: &spec.Topic, Partition: int32(i),
+				Offset: kafka.OffsetBeginning,
+			})
 		}
 		if err := c.Assign(tps); err != nil {
 			return 0, err

@@ -10,9 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// readPass consumes bytes of record values from offset 0 of all partitions with a fresh client, and returns the records read.
+// readPass consumes bytes of record values from offset 0 of all partitions with a fresh client, and returns the
+// records read.
 func readPass(ctx context.Context, spec *Spec, bytes int64, w *wireStats) (records int64, err error) {
-	cl, err := kgo.NewClient(consumerOpts(spec, spec.Topic, allPartitions(spec.Partitions), kgo.NewOffset().AtStart(), w)...)
+	cl, err := kgo.NewClient(consumerOpts(spec, spec.Topic, allPartitions(spec.Partitions), kgo.NewOffset().AtStart(),
+		w)...)
 	if err != nil {
 		return 0, err
 	}

@@ -223,7 +223,8 @@ func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 
 // runFanout runs the Fanout load. The publisher stays at most Window batches ahead of the slowest subscriber.
 func runFanout(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
-	if spec.PubSub == nil || spec.PubSub.Fanout < 1 || spec.PubSub.Window < 2*wakeEvery || spec.PubSub.Window%wakeEvery != 0 {
+	if spec.PubSub == nil || spec.PubSub.Fanout < 1 || spec.PubSub.Window < 2*wakeEvery ||
+		spec.PubSub.Window%wakeEvery != 0 {
 		return nil, fmt.Errorf("a fanout load needs subscribers and a window that is a multiple of %d, at least twice that", wakeEvery)
 	}
 	d, err := newDeliveries(ctx, spec)

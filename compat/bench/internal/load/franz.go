@@ -31,8 +31,10 @@ func (w *wireStats) OnBrokerRead(_ kgo.BrokerMetadata, _ int16, n int, _, _ time
 // producerOpts returns the franz-go producer options for spec.
 func producerOpts(spec *Spec, w *wireStats) ([]kgo.Opt, error) {
 	opts := []kgo.Opt{
-		kgo.SeedBrokers(spec.Broker), kgo.WithHooks(w), kgo.ProducerLinger(time.Duration(spec.LingerMS) * time.Millisecond),
-		kgo.RecordDeliveryTimeout(time.Minute), kgo.RequestTimeoutOverhead(30 * time.Second), kgo.ProduceRequestTimeout(30 * time.Second),
+		kgo.SeedBrokers(spec.Broker), kgo.WithHooks(w),
+		kgo.ProducerLinger(time.Duration(spec.LingerMS) * time.Millisecond),
+		kgo.RecordDeliveryTimeout(time.Minute), kgo.RequestTimeoutOverhead(30 * time.Second),
+		kgo.ProduceRequestTimeout(30 * time.Second),
 		kgo.Dialer((&net.Dialer{Timeout: 10 * time.Second}).DialContext),
 	}
 	switch spec.Acks {

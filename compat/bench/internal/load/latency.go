@@ -55,7 +55,10 @@ type openLoop struct {
 // newOpenLoop connects the clients and divides the partitions among the consumers. They start at the earliest offset,
 // because looking up the log end would race with the first records.
 func newOpenLoop(ctx context.Context, spec *Spec) (*openLoop, error) {
-	f := &openLoop{spec: spec, w: &wireStats{}, values: gen.Values(spec.RecordBytes), end: make([]hist.Hist, spec.Consumers)}
+	f := &openLoop{
+		spec: spec, w: &wireStats{}, values: gen.Values(spec.RecordBytes),
+		end: make([]hist.Hist, spec.Consumers),
+	}
 	f.measureFrom.Store(1 << 62)
 	for i := range spec.Consumers {
 		var mine []int32

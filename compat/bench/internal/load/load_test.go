@@ -54,12 +54,21 @@ func run(t *testing.T, spec Spec) (*Result, error) {
 func TestLoadsReportRecordCounts(t *testing.T) {
 	const size = 100
 	for name, spec := range map[string]Spec{
-		"produce":             {Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, WarmBytes: 200_000},
-		"produce round-robin": {Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, Spread: "turn", BatchBytes: 4096},
-		"confluent produce":   {Kind: Produce, Client: "confluent", Acks: 1, LingerMS: 1, Bytes: 2_000_000, WarmBytes: 200_000, Codec: "lz4"},
-		"consume":             {Kind: Consume, Client: "franz", Bytes: 2_000_000, PassBytes: 700_000, WarmBytes: 100_000},
-		"two consumers":       {Kind: Consume, Client: "franz", Bytes: 1_000_000, Consumers: 2},
-		"confluent consume":   {Kind: Consume, Client: "confluent", Bytes: 2_000_000},
+		"produce": {
+			Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000,
+			WarmBytes: 200_000,
+		},
+		"produce round-robin": {
+			Kind: Produce, Client: "franz", Acks: 1, LingerMS: 1, Bytes: 2_000_000, Spread: "turn",
+			BatchBytes: 4096,
+		},
+		"confluent produce": {
+			Kind: Produce, Client: "confluent", Acks: 1, LingerMS: 1, Bytes: 2_000_000,
+			WarmBytes: 200_000, Codec: "lz4",
+		},
+		"consume":           {Kind: Consume, Client: "franz", Bytes: 2_000_000, PassBytes: 700_000, WarmBytes: 100_000},
+		"two consumers":     {Kind: Consume, Client: "franz", Bytes: 1_000_000, Consumers: 2},
+		"confluent consume": {Kind: Consume, Client: "confluent", Bytes: 2_000_000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			spec.Partitions, spec.RecordBytes = 4, size
@@ -79,7 +88,8 @@ func TestLoadsReportRecordCounts(t *testing.T) {
 
 func TestSyncWorkersStopAtByteLimit(t *testing.T) {
 	res, err := run(t, Spec{
-		Kind: Sync, Client: "franz", Acks: -1, Idempotent: true, Partitions: 4, RecordBytes: 100, Producers: 2, InFlight: 2, Spread: "own",
+		Kind: Sync, Client: "franz", Acks: -1, Idempotent: true, Partitions: 4, RecordBytes: 100, Producers: 2,
+		InFlight: 2, Spread: "own",
 		Seconds: 30, Bytes: 40_000,
 	})
 	if err != nil {

@@ -36,7 +36,9 @@ func (p *franzProducer) done(_ *kgo.Record, err error) {
 }
 
 // send produces values until limit bytes are sent or until is past, then waits for the acknowledgements.
-func (p *franzProducer) send(ctx context.Context, topics []string, partitions int, values [][]byte, limit int64, until time.Time) (records int64, err error) {
+func (p *franzProducer) send(
+	ctx context.Context, topics []string, partitions int, values [][]byte, limit int64, until time.Time,
+) (records int64, err error) {
 	size := int64(len(values[0]))
 	for records*size < limit && (until.IsZero() || time.Now().Before(until)) {
 		recs := make([]kgo.Record, recordsPerAlloc)

@@ -81,7 +81,11 @@ func memberOpts(spec *Spec, group string, s *assignmentTracker, i int) []kgo.Opt
 	return []kgo.Opt{
 		kgo.SeedBrokers(spec.Broker), kgo.ConsumerGroup(group), kgo.Balancers(balancer), kgo.DisableAutoCommit(),
 		kgo.HeartbeatInterval(time.Duration(spec.HeartbeatMS) * time.Millisecond),
-		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, m map[string][]int32) { s.assigned(i, m[spec.Topic]) }),
+		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client,
+			m map[string][]int32,
+		) {
+			s.assigned(i, m[spec.Topic])
+		}),
 		kgo.OnPartitionsRevoked(lost), kgo.OnPartitionsLost(lost),
 	}
 }
@@ -123,7 +127,10 @@ type assignmentTracker struct {
 }
 
 func newAssignmentTracker(members, partitions int) *assignmentTracker {
-	s := &assignmentTracker{perMember: partitions / members, balanced: make(chan struct{}), owner: make([]int, partitions), held: make([]int, members), unbalanced: members}
+	s := &assignmentTracker{
+		perMember: partitions / members, balanced: make(chan struct{}),
+		owner: make([]int, partitions), held: make([]int, members), unbalanced: members,
+	}
 	for p := range s.owner {
 		s.owner[p] = -1
 	}

@@ -16,9 +16,11 @@ func Run(ctx context.Context, in io.Reader, out io.Writer) error {
 	run := map[string]func(context.Context, *Spec, io.Writer) (*Result, error){
 		Produce + "/franz": runProduce, Produce + "/confluent": runProduceConfluent,
 		Consume + "/franz": runConsume, Consume + "/confluent": runConsumeConfluent,
-		Sync + "/franz": runSync, Latency + "/franz": runOpenLoop, Sustain + "/franz": runOpenLoop, Cold + "/franz": runCold,
+		Sync + "/franz": runSync, Latency + "/franz": runOpenLoop, Sustain + "/franz": runOpenLoop,
+		Cold + "/franz":      runCold,
 		Rebalance + "/franz": runRebalance, Commit + "/raw": runCommit,
-		Deliver + "/pubsub": runDeliver, Fanout + "/pubsub": runFanout, Ingest + "/pubsub": runIngest, Singles + "/pubsub": runIngest, Idle + "/pubsub": runIdle,
+		Deliver + "/pubsub": runDeliver, Fanout + "/pubsub": runFanout, Ingest + "/pubsub": runIngest,
+		Singles + "/pubsub": runIngest, Idle + "/pubsub": runIdle,
 	}[spec.Kind+"/"+spec.Client]
 	if run == nil {
 		return fmt.Errorf("no load %q with client %q", spec.Kind, spec.Client)

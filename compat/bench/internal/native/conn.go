@@ -78,10 +78,15 @@ func (t Target) Dial(ctx context.Context) (*Conn, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
-	conf := &tls.Config{RootCAs: roots, ServerName: "localhost", NextProtos: []string{Protocol}, MinVersion: tls.VersionTLS13}
+	conf := &tls.Config{
+		RootCAs: roots, ServerName: "localhost", NextProtos: []string{Protocol},
+		MinVersion: tls.VersionTLS13,
+	}
 	q, err := transport.Dial(ctx, addr, conf, &quic.Config{
-		Versions: []quic.Version{quic.Version1}, KeepAlivePeriod: 2 * time.Second, MaxIdleTimeout: 6 * time.Second, MaxIncomingUniStreams: 1024,
-		InitialStreamReceiveWindow: 16 << 20, MaxStreamReceiveWindow: 16 << 20, InitialConnectionReceiveWindow: 24 << 20, MaxConnectionReceiveWindow: 24 << 20,
+		Versions: []quic.Version{quic.Version1}, KeepAlivePeriod: 2 * time.Second, MaxIdleTimeout: 6 * time.Second,
+		MaxIncomingUniStreams:      1024,
+		InitialStreamReceiveWindow: 16 << 20, MaxStreamReceiveWindow: 16 << 20,
+		InitialConnectionReceiveWindow: 24 << 20, MaxConnectionReceiveWindow: 24 << 20,
 	})
 	if err != nil {
 		return nil, errors.Join(err, closeTransport(transport))
@@ -193,7 +198,8 @@ func (s *Stream) Acks(got func(n int, offset int64)) error {
 // AppendPublish appends a publish frame to dst. id is used only if acked is set.
 func AppendPublish(dst []byte, stream string, id uint64, acked bool, payloads ...[]byte) ([]byte, error) {
 	p := wire.BinaryPublish{
-		RequestID: id, TenantID: []byte(Tenant), Namespace: []byte(Namespace), Stream: []byte(stream), Payloads: wire.MakePayloads(payloads...),
+		RequestID: id, TenantID: []byte(Tenant), Namespace: []byte(Namespace), Stream: []byte(stream),
+		Payloads: wire.MakePayloads(payloads...),
 	}
 	if acked {
 		p.Ack = wire.AckPerBatch
@@ -214,7 +220,8 @@ func (c *Conn) Subscribe(ctx context.Context, stream string) (*Subscription, err
 		return nil, err
 	}
 	m, err := s.roundTrip(&wire.Subscribe{
-		StreamScope: wire.StreamScope{TenantID: Tenant, Namespace: Namespace, Stream: stream}, Start: wire.Start{Kind: wire.StartLatest},
+		StreamScope:   wire.StreamScope{TenantID: Tenant, Namespace: Namespace, Stream: stream},
+		Start:         wire.Start{Kind: wire.StartLatest},
 		QueueCapacity: wire.Some(uint32(queueCapacity)),
 	})
 	if err != nil {

@@ -89,7 +89,8 @@ func Tables(runs []*Run) []byte {
 	b.WriteString("### Targets\n\n| benchmark | scenario | check | measured | target | result |\n|---|---|---|---|---|---|\n")
 	for _, p := range results {
 		for _, c := range p.scenario.Checks {
-			fmt.Fprintf(&b, "| %s | %s | %s | %s | %s %s | %s |\n", p.scenario.Benchmark, p.scenario.Name, c.Name, number(c.Got),
+			fmt.Fprintf(&b, "| %s | %s | %s | %s | %s %s | %s |\n", p.scenario.Benchmark, p.scenario.Name, c.Name,
+				number(c.Got),
 				map[bool]string{true: "<=", false: ">="}[c.Upper], number(c.Want), verdict(p, c))
 		}
 	}
@@ -129,7 +130,8 @@ func writeScenario(b *bytes.Buffer, p result) {
 	}
 	state := "quiet machine"
 	if !p.quiet() {
-		state = fmt.Sprintf("busy machine: %.0f %% before the run, %s other cores during Felix's trials", 100*p.run.Before.BusyShare,
+		state = fmt.Sprintf("busy machine: %.0f %% before the run, %s other cores during Felix's trials",
+			100*p.run.Before.BusyShare,
 			number(p.scenario.Median("felix", "other cores")))
 	}
 	fmt.Fprintf(b, "\n**%s** %s (%s run of %s, commit %s, %s)\n\n", p.scenario.Name, p.scenario.Workload, kind,
@@ -166,7 +168,10 @@ func writeScenario(b *bytes.Buffer, p result) {
 
 // order returns a server's sort key in the tables.
 func order(server string) int {
-	if i := slices.Index([]string{"kafka", "nats", "nats-tls", "felix", "felix durable", "felix on_commit", "relay", "null"}, server); i >= 0 {
+	if i := slices.Index([]string{
+		"kafka", "nats", "nats-tls", "felix", "felix durable", "felix on_commit", "relay",
+		"null",
+	}, server); i >= 0 {
 		return i
 	}
 	return 100 // tools and probes come last

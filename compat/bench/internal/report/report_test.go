@@ -42,7 +42,10 @@ func TestMedianAndPassed(t *testing.T) {
 func TestDocsUseNewestFullRun(t *testing.T) {
 	dir := t.TempDir()
 	day := time.Date(2026, 3, 1, 10, 0, 0, 0, time.UTC)
-	for _, r := range []*Run{sample(false, day, 500), sample(false, day.Add(time.Hour), 700), sample(true, day.Add(2*time.Hour), 900)} {
+	for _, r := range []*Run{
+		sample(false, day, 500), sample(false, day.Add(time.Hour), 700),
+		sample(true, day.Add(2*time.Hour), 900),
+	} {
 		if _, err := r.Save(dir); err != nil {
 			t.Fatal(err)
 		}

@@ -110,7 +110,10 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 	case NATS, NATSTLS:
 		argv, err = in.natsArgs(cfg, s)
 	case Null:
-		argv = append([]string{in.Self, "null", "-listen", s.Addr, "-partitions", strconv.Itoa(max(cfg.Partitions, 1))}, cfg.Args...)
+		argv = append([]string{
+			in.Self, "null", "-listen", s.Addr, "-partitions",
+			strconv.Itoa(max(cfg.Partitions, 1)),
+		}, cfg.Args...)
 	default:
 		err = fmt.Errorf("unknown server %q", cfg.Kind)
 	}
@@ -188,7 +191,8 @@ func (s *Server) Stop() error {
 
 func (in *Installation) relayArgs(cfg Config) []string {
 	return []string{
-		in.Self, "relay", "-listen", "127.0.0.1:0", "-cert", in.TLS.Cert(), "-key", in.TLS.Key(), "-ready-file", readyFile(cfg.DataDir),
+		in.Self, "relay", "-listen", "127.0.0.1:0", "-cert", in.TLS.Cert(), "-key", in.TLS.Key(), "-ready-file",
+		readyFile(cfg.DataDir),
 		"-metrics", "127.0.0.1:0",
 	}
 }

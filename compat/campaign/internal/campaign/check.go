@@ -53,7 +53,8 @@ func (c *Checker) Ack(producer string, a agent.Ack) {
 	c.acks++
 	s := c.sequenceLocked(sequenceKey{producer, a.Partition})
 	if a.Sequence != s.acked {
-		c.Failf("%s partition %d: sequence %d was acknowledged, the one before was %d", producer, a.Partition, a.Sequence, s.acked-1)
+		c.Failf("%s partition %d: sequence %d was acknowledged, the one before was %d", producer, a.Partition,
+			a.Sequence, s.acked-1)
 	}
 	s.acked = max(s.acked, a.Sequence+1)
 	if a.Offset < 0 {
@@ -71,7 +72,8 @@ func (c *Checker) Ack(producer string, a agent.Ack) {
 
 func (c *Checker) checkOffsetLocked(producer string, partition int32, sequence, acked, inLog int64) {
 	if acked != inLog {
-		c.Failf("%s partition %d: sequence %d was acknowledged at offset %d but stored at %d", producer, partition, sequence, acked, inLog)
+		c.Failf("%s partition %d: sequence %d was acknowledged at offset %d but stored at %d", producer, partition,
+			sequence, acked, inLog)
 	}
 }
 
@@ -92,9 +94,11 @@ func (c *Checker) record(partition int32, offset int64, value []byte) {
 	s := c.sequenceLocked(sequenceKey{producer, partition})
 	switch {
 	case sequence < s.next:
-		c.Failf("%s partition %d: sequence %d again at offset %d, the log was at %d", producer, partition, sequence, offset, s.next-1)
+		c.Failf("%s partition %d: sequence %d again at offset %d, the log was at %d", producer, partition, sequence,
+			offset, s.next-1)
 	case sequence > s.next:
-		c.Failf("%s partition %d: sequence %d at offset %d, and %d to %d are missing", producer, partition, sequence, offset, s.next, sequence-1)
+		c.Failf("%s partition %d: sequence %d at offset %d, and %d to %d are missing", producer, partition, sequence,
+			offset, s.next, sequence-1)
 	}
 	s.next = max(s.next, sequence+1)
 	if acked, ok := s.ackAt[sequence]; ok {
@@ -122,7 +126,8 @@ func (c *Checker) checkAckedPresent(acked map[sequenceKey]int64) {
 	defer c.mu.Unlock()
 	for key, upTo := range acked {
 		if s := c.sequences[key]; s.next < upTo {
-			c.Failf("%s partition %d: sequences %d to %d were acknowledged and are not in the log", key.producer, key.partition, s.next, upTo-1)
+			c.Failf("%s partition %d: sequences %d to %d were acknowledged and are not in the log", key.producer,
+				key.partition, s.next, upTo-1)
 		}
 	}
 }

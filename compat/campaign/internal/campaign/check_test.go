@@ -26,7 +26,11 @@ func TestCheckerComparesAcksWithLog(t *testing.T) {
 		{"ack then log", []step{ack(0, 0), ack(1, 1), rec(0, 0), rec(1, 1)}, ""},
 		{"unacknowledged tail", []step{ack(0, 0), rec(0, 0), rec(1, 1), rec(2, 2)}, ""},
 		{"duplicate without offset", []step{ack(0, -1), rec(0, 0)}, ""},
-		{"lost at the end", []step{ack(0, 0), ack(1, 1), rec(0, 0)}, "sequences 1 to 1 were acknowledged and are not in the log"},
+		{
+			"lost at the end",
+			[]step{ack(0, 0), ack(1, 1), rec(0, 0)},
+			"sequences 1 to 1 were acknowledged and are not in the log",
+		},
 		{"lost in the middle", []step{ack(0, 0), ack(1, 1), rec(1, 0)}, "0 to 0 are missing"},
 		{"written twice", []step{ack(0, 0), rec(0, 0), rec(0, 1)}, "sequence 0 again at offset 1"},
 		{"out of order", []step{rec(1, 0), rec(0, 1)}, "are missing"},

@@ -56,7 +56,8 @@ func AppendLedger(o Options, v Result) error {
 		first, _, _ := strings.Cut(v.Violations[0], "\n")
 		outcome = fmt.Sprintf("**%d violations**: %s", len(v.Violations), strings.ReplaceAll(first, "|", "/"))
 	}
-	text += fmt.Sprintf("| %s | %s | %s | %d | %s | %s |\n", time.Now().UTC().Format("2006-01-02 15:04"), o.Kind, version, o.Seed, v.Summary, outcome)
+	text += fmt.Sprintf("| %s | %s | %s | %d | %s | %s |\n", time.Now().UTC().Format("2006-01-02 15:04"), o.Kind,
+		version, o.Seed, v.Summary, outcome)
 	_, err = f.WriteString(text)
 	return errors.Join(err, f.Close())
 }

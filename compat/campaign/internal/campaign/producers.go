@@ -58,7 +58,9 @@ func (f *Producers) close() error {
 
 // Start makes every client produce to topic and report acknowledgements to c. generation keeps the producer names
 // unique across calls.
-func (f *Producers) Start(ctx context.Context, addr, topic string, partitions int32, generation, rate, size int, c *Checker) error {
+func (f *Producers) Start(
+	ctx context.Context, addr, topic string, partitions int32, generation, rate, size int, c *Checker,
+) error {
 	for _, client := range f.clients {
 		l := &producer{name: fmt.Sprintf("%s#%d", ShortName(client.Name), generation)}
 		stop, err := client.Stream(ctx, agent.Request{

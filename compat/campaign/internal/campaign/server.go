@@ -127,7 +127,10 @@ func felixBinary() string {
 func StartServer(ctx context.Context, o Options, dir string) (harness.Server, error) {
 	mode := o.FsyncMode()
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, o.Seed, dir)
-	server, err := harness.FromEnv(harness.Options{Dir: filepath.Join(dir, "server"), FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}})
+	server, err := harness.FromEnv(harness.Options{
+		Dir:      filepath.Join(dir, "server"),
+		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode},
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -26,13 +26,15 @@ func Dial(addr string, opts ...kgo.Opt) (*kgo.Client, error) {
 // CreateTopic creates a topic with unlimited retention and 1 MiB segments, so that segments roll often.
 func CreateTopic(ctx context.Context, addr, topic string, partitions int32) error {
 	return CreateTopicWithConfig(ctx, addr, topic, partitions, map[string]*string{
-		"retention.ms": kadm.StringPtr("-1"), "retention.bytes": kadm.StringPtr("-1"), "segment.bytes": kadm.StringPtr("1048576"),
+		"retention.ms": kadm.StringPtr("-1"), "retention.bytes": kadm.StringPtr("-1"),
+		"segment.bytes": kadm.StringPtr("1048576"),
 	})
 }
 
 // CreateCompactedTopic creates a compacted topic. The server decompresses its batches to check for keys.
 func CreateCompactedTopic(ctx context.Context, addr, topic string, partitions int32) error {
-	return CreateTopicWithConfig(ctx, addr, topic, partitions, map[string]*string{"cleanup.policy": kadm.StringPtr("compact")})
+	return CreateTopicWithConfig(ctx, addr, topic, partitions,
+		map[string]*string{"cleanup.policy": kadm.StringPtr("compact")})
 }
 
 // CreateTopicWithConfig creates a topic with the given configuration.
@@ -108,7 +110,8 @@ func readToEnd(ctx context.Context, addr, topic string, c *Checker) error {
 	if len(open) == 0 {
 		return nil
 	}
-	reader, err := Dial(addr, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: assign}), kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+	reader, err := Dial(addr, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: assign}),
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.FetchMaxWait(100*time.Millisecond))
 	if err != nil {
 		return err

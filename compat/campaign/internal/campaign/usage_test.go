@@ -53,7 +53,8 @@ func TestReadUsage(t *testing.T) {
 				_, _ = w.Write([]byte(tt.page)) // a failed write surfaces in the client
 			}))
 			defer site.Close()
-			got, err := ReadUsage(t.Context(), fakeServer{pid: os.Getpid(), metrics: strings.TrimPrefix(site.URL, "http://")})
+			got, err := ReadUsage(t.Context(),
+				fakeServer{pid: os.Getpid(), metrics: strings.TrimPrefix(site.URL, "http://")})
 			if text := fmt.Sprint(err); tt.want == "" && err != nil || !strings.Contains(text, tt.want) {
 				t.Fatalf("got %q, want %q", text, tt.want)
 			}
@@ -65,7 +66,8 @@ func TestReadUsage(t *testing.T) {
 	t.Run("no-answer", func(t *testing.T) {
 		site := httptest.NewServer(http.NotFoundHandler())
 		site.Close()
-		if _, err := ReadUsage(t.Context(), fakeServer{pid: os.Getpid(), metrics: strings.TrimPrefix(site.URL, "http://")}); err == nil {
+		if _, err := ReadUsage(t.Context(),
+			fakeServer{pid: os.Getpid(), metrics: strings.TrimPrefix(site.URL, "http://")}); err == nil {
 			t.Error("ReadUsage succeeded for a stopped server")
 		}
 	})
@@ -90,7 +92,8 @@ func TestProcessUsage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if resident, descriptors, err := processUsage(cmd.Process.Pid); err != nil || resident <= 0 || descriptors < 5 {
-		t.Errorf("got %g bytes, %g descriptors, %v; want nonzero RSS and at least 5 descriptors", resident, descriptors, err)
+		t.Errorf("got %g bytes, %g descriptors, %v; want nonzero RSS and at least 5 descriptors", resident,
+			descriptors, err)
 	}
 	in.Close()
 	_ = cmd.Wait() // its output was not read to the end

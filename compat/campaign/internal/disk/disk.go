@@ -36,7 +36,8 @@ type totals struct {
 
 func (t totals) String() string {
 	return fmt.Sprintf("%d full disks (%d kills while full, %d failed starts while full; %d freed by deleting a topic, "+
-		"%d failed deletions), %d storage errors seen, %d acknowledged, %d read", t.rounds, t.kills, t.failedStarts, t.byDelete, t.failedDeletes, t.storageErrors, t.acks, t.records)
+		"%d failed deletions), %d storage errors seen, %d acknowledged, %d read", t.rounds, t.kills, t.failedStarts,
+		t.byDelete, t.failedDeletes, t.storageErrors, t.acks, t.records)
 }
 
 // runner holds the state of one run of the campaign.
@@ -90,9 +91,11 @@ func (d *runner) mount(ctx context.Context) (unmount func() error, err error) {
 	if err := errors.Join(os.RemoveAll(d.dir), os.MkdirAll(d.data, 0o755)); err != nil {
 		return nil, err
 	}
-	out, err := exec.CommandContext(ctx, "mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%d", diskBytes), "felix-campaign", d.data).CombinedOutput()
+	out, err := exec.CommandContext(ctx, "mount", "-t", "tmpfs", "-o", fmt.Sprintf("size=%d", diskBytes),
+		"felix-campaign", d.data).CombinedOutput()
 	if err != nil {
-		return nil, fmt.Errorf("a disk campaign needs to mount a tmpfs (as root): %w: %s", err, strings.TrimSpace(string(out)))
+		return nil, fmt.Errorf("a disk campaign needs to mount a tmpfs (as root): %w: %s", err,
+			strings.TrimSpace(string(out)))
 	}
 	return func() error {
 		if out, err := exec.Command("umount", d.data).CombinedOutput(); err != nil {
@@ -109,7 +112,10 @@ func (d *runner) start(ctx context.Context) error {
 	if d.producers, err = campaign.OpenDefaultProducers(ctx); err != nil {
 		return err
 	}
-	if d.felix, err = harness.NewFelix(harness.Options{Dir: d.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}); err != nil {
+	if d.felix, err = harness.NewFelix(harness.Options{
+		Dir:      d.dir,
+		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode},
+	}); err != nil {
 		return err
 	}
 	if err := d.felix.Start(ctx); err != nil {
@@ -124,7 +130,9 @@ func (d *runner) round(ctx context.Context, number int) error {
 	began := time.Now()
 	topic, fillerTopic := fmt.Sprintf("campaign.disk-%d", number), fmt.Sprintf("campaign.victim-%d", number)
 	addr := d.felix.Addr()
-	if err := errors.Join(campaign.CreateTopic(ctx, addr, topic, partitions), campaign.CreateTopic(ctx, addr, fillerTopic, 1), fillTopic(ctx, addr, fillerTopic, fillerTopicBytes)); err != nil {
+	if err := errors.Join(campaign.CreateTopic(ctx, addr, topic, partitions),
+		campaign.CreateTopic(ctx, addr, fillerTopic, 1), fillTopic(ctx, addr, fillerTopic,
+			fillerTopicBytes)); err != nil {
 		return err
 	}
 	if err := d.producers.Start(ctx, addr, topic, partitions, number, d.o.Rate, valueBytes, d.check); err != nil {

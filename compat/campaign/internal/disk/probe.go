@@ -33,7 +33,8 @@ type probe struct {
 
 // startProbe starts a probe that produces every 20 ms until it is stopped.
 func startProbe(addr string) (*probe, error) {
-	cl, err := campaign.Dial(addr, kgo.DefaultProduceTopic(probeTopic), kgo.DisableIdempotentWrite(), kgo.RecordRetries(0), kgo.ProducerLinger(0),
+	cl, err := campaign.Dial(addr, kgo.DefaultProduceTopic(probeTopic), kgo.DisableIdempotentWrite(),
+		kgo.RecordRetries(0), kgo.ProducerLinger(0),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.UnknownTopicRetries(0))
 	if err != nil {
 		return nil, err

@@ -49,7 +49,10 @@ type runner struct {
 
 // Run fuzzes each target of the root module in turn for o.Rounds minutes.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	f := &runner{o: o, root: filepath.Join(harness.ModuleDir(), ".."), path: filepath.Join(o.Out, fmt.Sprintf("fuzz-%d.json", o.Seed))}
+	f := &runner{
+		o: o, root: filepath.Join(harness.ModuleDir(), ".."),
+		path: filepath.Join(o.Out, fmt.Sprintf("fuzz-%d.json", o.Seed)),
+	}
 	err := f.runAll(ctx)
 	v := campaign.Result{Summary: formatSummary(f.done), Skipped: len(f.done) == 0}
 	for _, r := range f.done {
@@ -165,9 +168,13 @@ func (f *runner) run(ctx context.Context, t fuzzTarget) (fuzzRun, error) {
 	if f.o.FuzzTime > 0 {
 		minutes = f.o.FuzzTime
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, minutes+fuzzGrace, fmt.Errorf("%s overran its fuzz time by %v", t.id(), fuzzGrace))
+	ctx, cancel := context.WithTimeoutCause(ctx, minutes+fuzzGrace,
+		fmt.Errorf("%s overran its fuzz time by %v", t.id(), fuzzGrace))
 	defer cancel()
-	args := []string{"test", "-tags", "invariants", "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime", minutes.String(), "-timeout", "0"}
+	args := []string{
+		"test", "-tags", "invariants", "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime",
+		minutes.String(), "-timeout", "0",
+	}
 	if f.o.Parallel > 0 {
 		args = append(args, "-parallel", strconv.Itoa(f.o.Parallel))
 	}
@@ -218,7 +225,8 @@ var spuriousDeadline = regexp.MustCompile(`(?m)^--- FAIL: Fuzz\w+ \(\S+\)\n    c
 
 // isSpuriousDeadline reports whether the only failure in out matches spuriousDeadline.
 func isSpuriousDeadline(out string) bool {
-	return spuriousDeadline.MatchString(out) && strings.Count(out, "--- FAIL") == 1 && !strings.Contains(out, "Failing input") && !strings.Contains(out, "panic")
+	return spuriousDeadline.MatchString(out) && strings.Count(out, "--- FAIL") == 1 &&
+		!strings.Contains(out, "Failing input") && !strings.Contains(out, "panic")
 }
 
 // failureSummary returns a one-line description of a failure, with the path of the failing input if there is one.

@@ -41,7 +41,8 @@ ok  	github.com/felixlog/felix/log	70.011s
 	if got := failureSummary(failed, os.ErrInvalid); got != "Failing input written to testdata/fuzz/FuzzX/12ab" {
 		t.Error(got)
 	}
-	if got := failureSummary("# x\nvet: y\nFAIL\tx/log [build failed]\n", os.ErrInvalid); got != "FAIL x/log [build failed]" {
+	if got := failureSummary("# x\nvet: y\nFAIL\tx/log [build failed]\n",
+		os.ErrInvalid); got != "FAIL x/log [build failed]" {
 		t.Error(got)
 	}
 	const late = "fuzz: elapsed: 2s, execs: 26718 (12754/sec), new interesting: 0 (total: 75)\n" +
@@ -49,7 +50,10 @@ ok  	github.com/felixlog/felix/log	70.011s
 	if !isSpuriousDeadline(late) {
 		t.Error("spurious deadline treated as a failure")
 	}
-	for _, out := range []string{failed, "panic: x\n" + late, strings.ReplaceAll(late, "    context", "    x_test.go:1: context"), failed + late, ""} {
+	for _, out := range []string{
+		failed, "panic: x\n" + late,
+		strings.ReplaceAll(late, "    context", "    x_test.go:1: context"), failed + late, "",
+	} {
 		if isSpuriousDeadline(out) {
 			t.Errorf("failure treated as a spurious deadline:\n%s", out)
 		}
@@ -92,7 +96,10 @@ func TestSkipsTargetsAlreadyFuzzed(t *testing.T) {
 
 func TestStateRoundTrip(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "out", "fuzz-1.json")
-	f := &runner{path: path, done: []fuzzRun{{Target: "a.FuzzX", CodeHash: "11111111", Elapsed: time.Minute, Execs: 3, Failure: "x"}}}
+	f := &runner{path: path, done: []fuzzRun{{
+		Target: "a.FuzzX", CodeHash: "11111111", Elapsed: time.Minute, Execs: 3,
+		Failure: "x",
+	}}}
 	if err := f.save(); err != nil {
 		t.Fatal(err)
 	}

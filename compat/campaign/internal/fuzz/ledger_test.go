@@ -26,7 +26,10 @@ func TestFuzzLedgerRoundTrip(t *testing.T) {
 		v    campaign.Result
 	}{
 		{"kill", campaign.Result{Summary: "70 kills log.FuzzSnapshot@0a1b2c3d 1m0s 1"}},
-		{"fuzz", campaign.Result{Summary: formatSummary(first), Violations: []string{"log.FuzzSnapshot: Failing input written to testdata/x"}}},
+		{"fuzz", campaign.Result{
+			Summary:    formatSummary(first),
+			Violations: []string{"log.FuzzSnapshot: Failing input written to testdata/x"},
+		}},
 		{"fuzz", campaign.Result{Skipped: true}},
 		{"fuzz", campaign.Result{Summary: formatSummary(second)}},
 		{"fuzz", campaign.Result{Summary: formatSummary(second)}},
@@ -46,14 +49,18 @@ func TestFuzzLedgerRoundTrip(t *testing.T) {
 	}
 	totals := fuzzTotals(got)
 	wantTotals := []fuzzTotal{
-		{target: "log.FuzzSnapshot", elapsed: 21*time.Minute + 30*time.Second, execs: 27, latest: "00000000", latestTime: 20 * time.Minute},
+		{
+			target: "log.FuzzSnapshot", elapsed: 21*time.Minute + 30*time.Second, execs: 27, latest: "00000000",
+			latestTime: 20 * time.Minute,
+		},
 		{target: "log/recordbatch.FuzzZstd", elapsed: time.Minute, execs: 7, latest: "ffffffff", latestTime: time.Minute},
 	}
 	if !slices.Equal(totals, wantTotals) {
 		t.Errorf("got %+v\nwant %+v", totals, wantTotals)
 	}
 	var text strings.Builder
-	if err := PrintTotals(&text, page); err != nil || !strings.Contains(text.String(), "all                       22m30s") {
+	if err := PrintTotals(&text, page); err != nil ||
+		!strings.Contains(text.String(), "all                       22m30s") {
 		t.Errorf("%v\n%s", err, text.String())
 	}
 }

@@ -220,7 +220,8 @@ func (c *checker) checkNewRecordLocked(at shardID, s *shardLog, offset int64, va
 	last := order.at - 1
 	switch repeats := c.kinds[r.publisher] == atLeastOnce; {
 	case !order.next(r.number, repeats):
-		c.Failf("%v offset %d: record %d of publisher %d after %d", at, offset, r.number, r.publisher, order.numbers[last])
+		c.Failf("%v offset %d: record %d of publisher %d after %d", at, offset, r.number, r.publisher,
+			order.numbers[last])
 	case f.seen > 1 && !repeats:
 		c.Failf("%v offset %d: record %d of publisher %d is stored %d times", at, offset, r.number, r.publisher, f.seen)
 	case f.seen > 1:

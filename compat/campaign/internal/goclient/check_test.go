@@ -76,7 +76,10 @@ func TestCheckerDetectsBadHistories(t *testing.T) {
 			c.observe(at, 0, value(once, 0))
 			c.observe(at, 0, value(once, 1))
 		}},
-		{name: "stranger", want: "unexpected record", do: func(c *checker, _, _, _ int) { c.observe(at, 0, []byte("who")) }},
+		{
+			name: "stranger", want: "unexpected record",
+			do: func(c *checker, _, _, _ int) { c.observe(at, 0, []byte("who")) },
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := newChecker()

@@ -69,7 +69,8 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	if err == nil {
 		first, last := thirds(c.goroutines)
 		if last > first+maxGoroutineGrowth {
-			c.check.Failf("client goroutines grew from %.0f in the first third of the kills to %.0f in the last", first, last)
+			c.check.Failf("client goroutines grew from %.0f in the first third of the kills to %.0f in the last",
+				first, last)
 		}
 	}
 	err = errors.Join(err, c.finish(ctx, err == nil))
@@ -99,7 +100,8 @@ func (c *runner) counts() string {
 	return fmt.Sprintf("%d kills (%d while starting), %d acknowledged, %d failed with unknown outcome, %d not stored, "+
 		"%d allowed duplicates, %d events to %d subscribers, %d resubscriptions, %d lag notifications, "+
 		"slowest recovery %v, goroutines %.0f -> %.0f and %d leaked, log verify %d clean %d to repair",
-		c.kills, c.startKills, k.acked, k.unknown, k.rejected, k.repeated, k.events, len(c.subscribers), c.resumed.Load(), c.lags.Load(),
+		c.kills, c.startKills, k.acked, k.unknown, k.rejected, k.repeated, k.events, len(c.subscribers),
+		c.resumed.Load(), c.lags.Load(),
 		c.slowest.Round(time.Millisecond), first, last, c.leaked, c.clean, c.repaired)
 }
 
@@ -113,7 +115,10 @@ func (c *runner) open(ctx context.Context) error {
 		env = append(env, "FELIX_DURABLE_FSYNC_MODE="+c.o.Fsync)
 	}
 	var err error
-	if c.server, err = harness.NewFelix(harness.Options{Dir: c.dir, Security: harness.Development, FelixEnv: env}); err != nil {
+	if c.server, err = harness.NewFelix(harness.Options{
+		Dir: c.dir, Security: harness.Development,
+		FelixEnv: env,
+	}); err != nil {
 		return err
 	}
 	if err := c.server.Start(ctx); err != nil {
@@ -126,7 +131,8 @@ func (c *runner) open(ctx context.Context) error {
 	}
 	dev := filepath.Join(c.server.DataDir(), "dev")
 	config := client.Config{
-		Addrs: []string{c.server.ListenerAddr("native")}, CAFile: filepath.Join(dev, "ca.pem"), Token: client.TokenFile(filepath.Join(dev, "token")),
+		Addrs: []string{c.server.ListenerAddr("native")}, CAFile: filepath.Join(dev, "ca.pem"),
+		Token:          client.TokenFile(filepath.Join(dev, "token")),
 		RequestTimeout: callTimeout,
 	}
 	if c.writers, err = client.Connect(ctx, config); err != nil {
@@ -152,7 +158,11 @@ func (c *runner) open(ctx context.Context) error {
 		c.publishers = append(c.publishers, p)
 	}
 	for _, f := range []*subscriber{
-		{stream: oneShardStream}, {stream: fourShardStream}, {stream: oneShardStream, resubscribes: true}, {stream: fourShardStream, resubscribes: true}, {stream: fourShardStream, fromLatest: true},
+		{stream: oneShardStream},
+		{stream: fourShardStream},
+		{stream: oneShardStream, resubscribes: true},
+		{stream: fourShardStream, resubscribes: true},
+		{stream: fourShardStream, fromLatest: true},
 	} {
 		f.c = c
 		c.subscribers = append(c.subscribers, f)
@@ -162,7 +172,8 @@ func (c *runner) open(ctx context.Context) error {
 
 // run starts the workload, performs the kills and waits for all subscribers to catch up.
 func (c *runner) run(ctx context.Context) error {
-	fmt.Printf("%d kills, seed %d, %d publishers, %d subscribers, in %s\n", c.o.Rounds, c.o.Seed, len(c.publishers), len(c.subscribers), c.dir)
+	fmt.Printf("%d kills, seed %d, %d publishers, %d subscribers, in %s\n", c.o.Rounds, c.o.Seed, len(c.publishers),
+		len(c.subscribers), c.dir)
 	stop, end := context.WithCancel(ctx)
 	defer end()
 	following, endFollowing := context.WithCancel(ctx)
@@ -290,7 +301,8 @@ func (c *runner) awaitProgress(ctx context.Context, before []int64) error {
 			case i < len(c.publishers):
 				missing = fmt.Sprintf("publisher %d to %s", i, c.publishers[i].stream)
 			default:
-				missing = fmt.Sprintf("subscriber %d of %s", i-len(c.publishers), c.subscribers[i-len(c.publishers)].stream)
+				missing = fmt.Sprintf("subscriber %d of %s", i-len(c.publishers),
+					c.subscribers[i-len(c.publishers)].stream)
 			}
 		}
 		if missing == "" || len(c.check.Failures()) > 0 {
@@ -321,7 +333,8 @@ func (c *runner) awaitEnd(ctx context.Context) error {
 			}
 			for f.next(shard) < b.End {
 				if time.Now().After(limit) {
-					c.check.Failf("%s shard %d: log end offset is %d, but a subscriber is stuck at %d", f.stream, shard, b.End, f.next(shard))
+					c.check.Failf("%s shard %d: log end offset is %d, but a subscriber is stuck at %d", f.stream,
+						shard, b.End, f.next(shard))
 					return nil
 				}
 				if err := harness.Sleep(ctx, 20*time.Millisecond); err != nil {
@@ -362,7 +375,8 @@ func (c *runner) awaitGoroutines(ctx context.Context, before int) (int, error) {
 		if time.Now().After(limit) {
 			stacks := make([]byte, 1<<20)
 			stacks = stacks[:runtime.Stack(stacks, true)]
-			c.check.Failf("%d goroutines before, %d after all clients were closed\n%s", before, runtime.NumGoroutine(), stacks)
+			c.check.Failf("%d goroutines before, %d after all clients were closed\n%s", before, runtime.NumGoroutine(),
+				stacks)
 			return runtime.NumGoroutine() - before, nil
 		}
 		if err := harness.Sleep(ctx, 20*time.Millisecond); err != nil {

@@ -62,7 +62,8 @@ func (p *publisher) run(ctx, stop context.Context, random *rand.Rand) {
 func (p *publisher) publish(ctx context.Context, first int64, key []byte, values [][]byte) {
 	switch {
 	case p.async:
-		err := p.p.PublishAsync(ctx, client.Record{Key: key, Value: values[0]}, func(ack client.Ack, err error) { p.recordOutcome(first, 1, ack, err) })
+		err := p.p.PublishAsync(ctx, client.Record{Key: key, Value: values[0]},
+			func(ack client.Ack, err error) { p.recordOutcome(first, 1, ack, err) })
 		if err != nil {
 			p.recordOutcome(first, 1, client.Ack{}, err)
 		}

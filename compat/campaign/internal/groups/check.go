@@ -67,7 +67,8 @@ func newGroupChecker(groups, partitions int, failf func(format string, args ...a
 	c := &groupChecker{failf: failf}
 	for i := range groups {
 		g := &groupState{
-			name: fmt.Sprintf("campaign.group-%d", i+1), members: map[*memberState]bool{}, next: make([]int64, partitions), floor: make([]int64, partitions),
+			name: fmt.Sprintf("campaign.group-%d", i+1), members: map[*memberState]bool{},
+			next: make([]int64, partitions), floor: make([]int64, partitions),
 			unowned: make([]time.Time, partitions), reported: make([]bool, partitions),
 		}
 		for p := range g.floor {
@@ -206,7 +207,8 @@ func (c *groupChecker) onRecord(m *memberState, partition int32, offset int64, n
 		c.repeated++
 		return
 	case offset > next:
-		c.failf("%s partition %d: offset %d delivered to %s, but %d to %d were skipped", g.name, partition, offset, m.name, next, offset-1)
+		c.failf("%s partition %d: offset %d delivered to %s, but %d to %d were skipped", g.name, partition, offset,
+			m.name, next, offset-1)
 	}
 	c.consumed++
 	g.next[partition] = offset + 1
@@ -229,7 +231,8 @@ func (c *groupChecker) committed(m *memberState, partition int32, offset, floor 
 	m.lastCommit = now
 	c.commits++
 	if offset < floor {
-		c.failf("%s partition %d: a commit of %d by %s was accepted, %d was committed before it was sent", g.name, partition, offset, m.name, floor)
+		c.failf("%s partition %d: a commit of %d by %s was accepted, %d was committed before it was sent", g.name,
+			partition, offset, m.name, floor)
 	}
 	g.floor[partition] = max(g.floor[partition], offset)
 }
@@ -272,7 +275,8 @@ func (c *groupChecker) checkTimeouts(now time.Time) {
 			}
 			if d := now.Sub(c.timeoutStartLocked(g, since)); d > maxUnowned {
 				g.reported[p] = true
-				c.failf("%s partition %d is owned by no member for %v (at most %v)", g.name, p, d.Round(time.Millisecond), maxUnowned)
+				c.failf("%s partition %d is owned by no member for %v (at most %v)", g.name, p,
+					d.Round(time.Millisecond), maxUnowned)
 			}
 		}
 	}
@@ -380,7 +384,10 @@ func (c *groupChecker) save() []savedGroup {
 	defer c.mu.Unlock()
 	var out []savedGroup
 	for _, g := range c.groups {
-		out = append(out, savedGroup{Name: g.name, Next: append([]int64(nil), g.next...), Floor: append([]int64(nil), g.floor...), Generation: g.generation})
+		out = append(out, savedGroup{
+			Name: g.name, Next: append([]int64(nil), g.next...),
+			Floor: append([]int64(nil), g.floor...), Generation: g.generation,
+		})
 	}
 	return out
 }
@@ -399,7 +406,8 @@ func (c *groupChecker) restore(saved []savedGroup, committed map[string][]int64)
 		for p := range g.next {
 			at := committed[g.name][p]
 			if at < s.Floor[p] {
-				c.failf("%s partition %d: committed is %d, it was %d before the campaign was interrupted", g.name, p, at, s.Floor[p])
+				c.failf("%s partition %d: committed is %d, it was %d before the campaign was interrupted", g.name, p,
+					at, s.Floor[p])
 			}
 			g.floor[p], g.next[p] = max(s.Floor[p], at), max(s.Next[p], at)
 		}

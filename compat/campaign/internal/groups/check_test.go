@@ -16,7 +16,11 @@ type groupScript struct {
 
 func newGroupScript() *groupScript {
 	s := &groupScript{now: time.Unix(1000, 0)}
-	s.c = newGroupChecker(1, 2, func(format string, args ...any) { s.found = append(s.found, fmt.Sprintf(format, args...)) })
+	s.c = newGroupChecker(1, 2, func(format string,
+		args ...any,
+	) {
+		s.found = append(s.found, fmt.Sprintf(format, args...))
+	})
 	s.c.serverUp(s.now)
 	return s
 }
@@ -82,7 +86,10 @@ func TestGroupChecker(t *testing.T) {
 			s.c.onRecord(m, 0, 0, s.now)
 			s.c.onRecord(m, 0, 2, s.now)
 		}, "offset 2 delivered to a, but 1 to 1 were skipped"},
-		{"commit past the consumed position", func(s *groupScript) { s.fetch(0, 1, -1) }, "committed offset 1 is past the consumed position 0"},
+		{
+			"commit past the consumed position", func(s *groupScript) { s.fetch(0, 1, -1) },
+			"committed offset 1 is past the consumed position 0",
+		},
 		{"an acknowledged commit is gone", func(s *groupScript) {
 			m := s.start("a")
 			s.assign(m, 1, 0, 1)
@@ -321,7 +328,8 @@ func TestGroupSaveAndRestore(t *testing.T) {
 			s := newGroupScript()
 			s.c.restore(saved, map[string][]int64{name: tt.committed})
 			if g := s.c.groups[0]; g.next[0] != tt.next || g.generation != 4 || len(s.found) != tt.want {
-				t.Errorf("next %d, generation %d, violations %q; want %d, 4 and %d of them", g.next[0], g.generation, s.found, tt.next, tt.want)
+				t.Errorf("next %d, generation %d, violations %q; want %d, 4 and %d of them", g.next[0], g.generation,
+					s.found, tt.next, tt.want)
 			}
 		})
 	}

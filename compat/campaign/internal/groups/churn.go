@@ -76,7 +76,7 @@ func planGroup(random *rand.Rand, group int, live []bool) []churnStep {
 		at := time.Duration(i)*part + time.Duration(random.Int64N(int64(part)))
 		slot, kind := random.IntN(len(live)), random.Float64()
 		after := time.Duration(random.Int64N(int64(2 * time.Second)))
-		add := func(at time.Duration, what churnAction) { steps = append(steps, churnStep{at, group, slot, what}) }
+		add := func(at time.Duration, action churnAction) { steps = append(steps, churnStep{at, group, slot, action}) }
 		switch {
 		case busy[slot]:
 		case !live[slot]:
@@ -89,11 +89,11 @@ func planGroup(random *rand.Rand, group int, live []bool) []churnStep {
 		case kind < 0.4 || countLive(live) <= minMembers:
 			// Rejoin within the session timeout, so that a static member keeps its assignment.
 			busy[slot] = true
-			what := churnCrash
+			action := churnCrash
 			if random.IntN(2) == 0 {
-				what = churnLeave
+				action = churnLeave
 			}
-			add(at, what)
+			add(at, action)
 			add(at+after, churnJoin)
 		case kind < 0.7:
 			add(at, churnLeave)

@@ -58,9 +58,9 @@ func TestPlanChurn(t *testing.T) {
 			t.Fatalf("round %d: the last step is at %v, want at most %v", round, last, limit)
 		}
 	}
-	for _, what := range []churnAction{churnJoin, churnLeave, churnCrash, churnDisconnect, churnReconnect} {
-		if seen[what] < 100 {
-			t.Errorf("%d steps are %s: too few", seen[what], what)
+	for _, action := range []churnAction{churnJoin, churnLeave, churnCrash, churnDisconnect, churnReconnect} {
+		if seen[action] < 100 {
+			t.Errorf("%d steps are %s: too few", seen[action], action)
 		}
 	}
 }

@@ -109,7 +109,10 @@ func (g *runner) open(ctx context.Context) error {
 	}
 	mode := g.o.FsyncMode()
 	fmt.Printf("fsync mode %s, seed %d, in %s\n", mode, g.o.Seed, g.dir)
-	if g.server, err = harness.FromEnv(harness.Options{Dir: g.dir, FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode}}); err != nil {
+	if g.server, err = harness.FromEnv(harness.Options{
+		Dir:      g.dir,
+		FelixEnv: []string{"FELIX_DURABLE_FSYNC_MODE=" + mode},
+	}); err != nil {
 		return err
 	}
 	if g.server.DataDir() == "" {
@@ -129,7 +132,8 @@ func (g *runner) open(ctx context.Context) error {
 	}
 	// Wait for the coordinator to load before applying the liveness limits.
 	committed, err := g.committed(ctx)
-	for deadline := time.Now().Add(campaign.StartTimeout); err != nil && time.Now().Before(deadline); committed, err = g.committed(ctx) {
+	for deadline := time.Now().Add(campaign.StartTimeout); err != nil &&
+		time.Now().Before(deadline); committed, err = g.committed(ctx) {
 		if err := harness.Sleep(ctx, offsetPollInterval); err != nil {
 			return err
 		}
@@ -147,7 +151,8 @@ func (g *runner) open(ctx context.Context) error {
 func (g *runner) run(ctx context.Context) error {
 	g.check.serverUp(time.Now())
 	g.state.Generation++
-	err := g.producers.Start(ctx, g.addr, groupsTopic, groupsPartitions, g.state.Generation, min(g.o.Rate, recordsPerSecond), recordBytes, g.log)
+	err := g.producers.Start(ctx, g.addr, groupsTopic, groupsPartitions, g.state.Generation,
+		min(g.o.Rate, recordsPerSecond), recordBytes, g.log)
 	if err == nil {
 		err = g.startMembers()
 	}
@@ -210,7 +215,10 @@ func (g *runner) startMembers() error {
 }
 
 // groupBalancers lists the assignors given to the groups round-robin, alternating eager and cooperative.
-var groupBalancers = []func() kgo.GroupBalancer{kgo.RangeBalancer, kgo.CooperativeStickyBalancer, kgo.StickyBalancer, kgo.CooperativeStickyBalancer}
+var groupBalancers = []func() kgo.GroupBalancer{
+	kgo.RangeBalancer, kgo.CooperativeStickyBalancer, kgo.StickyBalancer,
+	kgo.CooperativeStickyBalancer,
+}
 
 // join starts a member in the given slot of a group.
 func (g *runner) join(group, slot int) error {
@@ -260,7 +268,8 @@ func (g *runner) round(ctx context.Context) error {
 	g.updateTotals()
 	fmt.Printf("kill %3d/%d after %4d ms%s; %d membership changes, stable after %v, round %v; "+
 		"%d commits, %d records consumed, longest without owner %v\n",
-		t.Kills, g.o.Rounds, killAt.Milliseconds(), how, len(steps), rested.Round(time.Millisecond), time.Since(began).Round(100*time.Millisecond),
+		t.Kills, g.o.Rounds, killAt.Milliseconds(), how, len(steps), rested.Round(time.Millisecond),
+		time.Since(began).Round(100*time.Millisecond),
 		t.Commits, t.Consumed, time.Duration(t.UnownedMS)*time.Millisecond)
 	if len(g.log.Failures()) > 0 {
 		return campaign.ErrViolated
@@ -399,7 +408,8 @@ func (g *runner) await(ctx context.Context, what string, waiting func() []string
 			return campaign.ErrViolated
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("not %s within %v: %v", what, stabilizeTimeout, left[:min(len(left), campaign.MaxViolations)])
+			return fmt.Errorf("not %s within %v: %v", what, stabilizeTimeout,
+				left[:min(len(left), campaign.MaxViolations)])
 		}
 		if err := harness.Sleep(ctx, 20*time.Millisecond); err != nil {
 			return err

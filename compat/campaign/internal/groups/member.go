@@ -48,18 +48,35 @@ type groupMember struct {
 
 // startMember starts a member without waiting for it to join.
 func startMember(o memberOptions, check *groupChecker, counters *counters) (*groupMember, error) {
-	m := &groupMember{o: o, check: check, counters: counters, link: newLink(), done: make(chan struct{}), uncommitted: map[int32]kgo.EpochOffset{}}
+	m := &groupMember{
+		o: o, check: check, counters: counters, link: newLink(), done: make(chan struct{}),
+		uncommitted: map[int32]kgo.EpochOffset{},
+	}
 	m.state = check.started(o.group, o.name, time.Now())
 	opts := []kgo.Opt{
-		kgo.ClientID(o.name), kgo.ConsumerGroup(m.state.group.name), kgo.ConsumeTopics(o.topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.ClientID(o.name), kgo.ConsumerGroup(m.state.group.name), kgo.ConsumeTopics(o.topic),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.Balancers(o.balancer), kgo.Dialer(m.link.dial),
-		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(heartbeatInterval), kgo.RebalanceTimeout(rebalanceTimeout),
+		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(heartbeatInterval),
+		kgo.RebalanceTimeout(rebalanceTimeout),
 		// Fetch infrequently: the campaign checks liveness, not throughput.
 		kgo.FetchMinBytes(64 << 10), kgo.FetchMaxWait(250 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 150 * time.Millisecond }),
-		kgo.OnPartitionsAssigned(func(_ context.Context, cl *kgo.Client, got map[string][]int32) { m.assigned(cl, got[o.topic]) }),
-		kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { m.revoked(gone[o.topic], true) }),
-		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { m.revoked(gone[o.topic], false) }),
+		kgo.OnPartitionsAssigned(func(_ context.Context, cl *kgo.Client,
+			got map[string][]int32,
+		) {
+			m.assigned(cl, got[o.topic])
+		}),
+		kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client,
+			gone map[string][]int32,
+		) {
+			m.revoked(gone[o.topic], true)
+		}),
+		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client,
+			gone map[string][]int32,
+		) {
+			m.revoked(gone[o.topic], false)
+		}),
 	}
 	if o.instance != "" {
 		opts = append(opts, kgo.InstanceID(o.instance))
@@ -111,7 +128,8 @@ func (m *groupMember) poll(ctx context.Context) {
 
 // pollError counts a poll error. Only data loss is a violation.
 func (m *groupMember) pollError(err error) {
-	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kgo.ErrClientClosed) || m.isCrashed() {
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, kgo.ErrClientClosed) || m.isCrashed() {
 		return
 	}
 	var lost *kgo.ErrDataLoss
@@ -164,7 +182,8 @@ func (m *groupMember) committed(partition int32, offset, floor int64, code int16
 		if m.uncommitted[partition].Offset == offset {
 			delete(m.uncommitted, partition)
 		}
-	case errors.Is(err, kerr.RebalanceInProgress), errors.Is(err, kerr.IllegalGeneration), errors.Is(err, kerr.UnknownMemberID), kerr.IsRetriable(err):
+	case errors.Is(err, kerr.RebalanceInProgress), errors.Is(err, kerr.IllegalGeneration), errors.Is(err,
+		kerr.UnknownMemberID), kerr.IsRetriable(err):
 		m.counters.rejectedCommits.Add(1)
 	default:
 		m.check.failf("%s: commit of %s was rejected with %v", m.state.group.name, m.o.name, err)

@@ -62,11 +62,13 @@ func (g *runner) checkCommitsRejected(commits []staleCommit) error {
 			return fmt.Errorf("commit of %s: unexpected response %+v", late.sender, resp)
 		}
 		switch err := kerr.ErrorForCode(response.Topics[0].Partitions[0].ErrorCode); {
-		case errors.Is(err, kerr.UnknownMemberID), errors.Is(err, kerr.IllegalGeneration), errors.Is(err, kerr.FencedInstanceID),
+		case errors.Is(err, kerr.UnknownMemberID), errors.Is(err, kerr.IllegalGeneration),
+			errors.Is(err, kerr.FencedInstanceID),
 			errors.Is(err, kerr.RebalanceInProgress):
 			g.state.Totals.Stale++
 		default:
-			g.log.Failf("%s: commit of %s in generation %d returned %v, want a fencing error", late.group, late.sender, late.generation, err)
+			g.log.Failf("%s: commit of %s in generation %d returned %v, want a fencing error", late.group, late.sender,
+				late.generation, err)
 		}
 	}
 	return nil

@@ -9,7 +9,10 @@ import (
 // The request must carry the member's identity and commit offset 0.
 func TestStaleCommitRequest(t *testing.T) {
 	for _, instance := range []string{"", "static-1-0"} {
-		req := staleCommit{sender: "former member a", group: "g", member: "m", instance: instance, generation: 7}.request()
+		req := staleCommit{
+			sender: "former member a", group: "g", member: "m", instance: instance,
+			generation: 7,
+		}.request()
 		frame, correlation := raw.NewConn(nil).Encode(req)
 		if len(frame) == 0 || correlation == 0 {
 			t.Fatal("the request has no bytes")

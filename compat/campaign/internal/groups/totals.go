@@ -44,7 +44,8 @@ func (t totals) String() string {
 		"%d assignments, %d acknowledged records, %d consumed, %d redelivered, "+
 		"%d commits acknowledged, %d rejected, %d without response, %d stale commits rejected, %d offset checks, "+
 		"longest without owner %v of %v, longest member stall %v of %v, log verify %d clean %d to repair",
-		t.Kills, t.StartKills, t.CleanStops, groupCount, t.Churn[churnJoin], t.Churn[churnLeave], t.Churn[churnCrash], t.Churn[churnDisconnect],
+		t.Kills, t.StartKills, t.CleanStops, groupCount, t.Churn[churnJoin], t.Churn[churnLeave], t.Churn[churnCrash],
+		t.Churn[churnDisconnect],
 		t.Assignments, t.Acks, t.Consumed, t.Repeated, t.Commits, t.Rejected, t.Lost, t.Stale, t.Fetches,
 		millis(t.UnownedMS), maxUnowned, millis(t.SilenceMS), maxStall, t.Clean, t.Repaired)
 }

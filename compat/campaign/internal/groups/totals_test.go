@@ -6,8 +6,13 @@ import (
 
 func TestLedgerSummary(t *testing.T) {
 	totals := totals{
-		Kills: 34, StartKills: 3, CleanStops: 6, Churn: map[churnAction]int{churnJoin: 10, churnLeave: 4, churnCrash: 5, churnDisconnect: 2, churnReconnect: 2},
-		Acks: 100, Consumed: 1000, Repeated: 7, Commits: 50, Rejected: 1, Lost: 2, Stale: 9, Assignments: 60, Fetches: 70, Clean: 33, Repaired: 1,
+		Kills: 34, StartKills: 3, CleanStops: 6,
+		Churn: map[churnAction]int{
+			churnJoin: 10, churnLeave: 4, churnCrash: 5, churnDisconnect: 2,
+			churnReconnect: 2,
+		},
+		Acks: 100, Consumed: 1000, Repeated: 7, Commits: 50, Rejected: 1, Lost: 2, Stale: 9, Assignments: 60,
+		Fetches: 70, Clean: 33, Repaired: 1,
 		UnownedMS: 6500, SilenceMS: 7250,
 	}
 	const want = "34 kills (3 while starting), 6 clean restarts, 10 groups, " +

@@ -36,7 +36,8 @@ func TestAttackersTolerateUnresponsiveServer(t *testing.T) {
 			for r := range roleFrames + 1 {
 				report := trafficReport{Actions: map[string]int64{}}
 				m := &attacker{
-					o: TrafficOptions{Addr: l.Addr().String(), Topic: "t"}, frames: frames, random: rand.New(rand.NewPCG(1, uint64(r))), report: &report,
+					o: TrafficOptions{Addr: l.Addr().String(), Topic: "t"}, frames: frames,
+					random: rand.New(rand.NewPCG(1, uint64(r))), report: &report,
 					chosen: true, role: r,
 				}
 				for range 2 * stallTicks {

@@ -91,7 +91,9 @@ func (h *runner) prepare(ctx context.Context) error {
 		return err
 	}
 	addr := h.felix.Addr()
-	if err := errors.Join(campaign.CreateTopic(ctx, addr, producerTopic, 1), campaign.CreateTopic(ctx, addr, trafficTopic, 2), campaign.CreateCompactedTopic(ctx, addr, compactedTopic, 2)); err != nil {
+	if err := errors.Join(campaign.CreateTopic(ctx, addr, producerTopic, 1),
+		campaign.CreateTopic(ctx, addr, trafficTopic, 2), campaign.CreateCompactedTopic(ctx, addr, compactedTopic,
+			2)); err != nil {
 		return err
 	}
 	fmt.Printf("healthy producer: %d records/s of %d bytes; %d connections at %g actions/s; phases of %v; seed %d\n",
@@ -112,7 +114,8 @@ func (h *runner) rounds(ctx context.Context) error {
 			h.result.phases = append(h.result.phases, p)
 			fmt.Printf("round %d/%d %-7s: %d records, p50 %s p99 %s max %s ms; server %.2f cores, peak memory %d MiB; "+
 				"%d actions, %d closed, %d responses\n",
-				round+1, h.o.Rounds, p.kind, p.records, ms(p.p50), ms(p.p99), ms(p.max), p.cpu.Seconds()/h.o.Phase.Seconds(), p.peak>>20,
+				round+1, h.o.Rounds, p.kind, p.records, ms(p.p50), ms(p.p99), ms(p.max),
+				p.cpu.Seconds()/h.o.Phase.Seconds(), p.peak>>20,
 				p.traffic.total(), p.traffic.Closed, p.traffic.Responses)
 		}
 	}
@@ -130,7 +133,11 @@ func (h *runner) phase(ctx context.Context, kind phaseKind, seed uint64) (phase,
 	var err error
 	began := time.Now()
 	if kind != phaseAlone {
-		c, err = startTraffic(ctx, TrafficOptions{Kind: kind, Addr: h.felix.Addr(), Topic: trafficTopic, CompactedTopic: compactedTopic, Only: h.o.Only, Size: trafficConns, Rate: h.o.TrafficRate, Seed: seed})
+		c, err = startTraffic(ctx,
+			TrafficOptions{
+				Kind: kind, Addr: h.felix.Addr(), Topic: trafficTopic, CompactedTopic: compactedTopic,
+				Only: h.o.Only, Size: trafficConns, Rate: h.o.TrafficRate, Seed: seed,
+			})
 		if err != nil {
 			return p, err
 		}
@@ -197,13 +204,15 @@ func (h *runner) checkLog(ctx context.Context) error {
 
 // print prints the median latencies and the counts of hostile actions.
 func (h *runner) print() {
-	fmt.Printf("\n%-8s %9s %9s %9s   (medians of %d rounds, ms)\n", "phase", "p50", "p99", "max", h.result.count(phaseHostile))
+	fmt.Printf("\n%-8s %9s %9s %9s   (medians of %d rounds, ms)\n", "phase", "p50", "p99", "max",
+		h.result.count(phaseHostile))
 	for _, kind := range phaseKinds {
 		over := func(of func(phase) time.Duration) string { return ms(h.result.medianOf(kind, of)) }
 		fmt.Printf("%-8s %9s %9s %9s\n", kind, over(func(p phase) time.Duration { return p.p50 }),
 			over(func(p phase) time.Duration { return p.p99 }), over(func(p phase) time.Duration { return p.max }))
 	}
-	fmt.Printf("p99 limit with hostile traffic: %g x p99 with valid traffic + %s ms = %s ms\n", maxSlowdown, ms(noiseFloor), ms(h.result.maxP99()))
+	fmt.Printf("p99 limit with hostile traffic: %g x p99 with valid traffic + %s ms = %s ms\n", maxSlowdown,
+		ms(noiseFloor), ms(h.result.maxP99()))
 	var did trafficReport
 	for _, p := range h.result.phases {
 		if p.kind == phaseHostile {

@@ -184,9 +184,11 @@ func badArrayLength(random *rand.Rand) []byte {
 	case 2: // CreateTopics: configs
 		return request(19, 2, false, append([]byte{0, 0, 0, 1, 0, 1, 'a', 0, 0, 0, 1, 0, 1, 0, 0, 0, 0}, huge...))
 	case 3: // Fetch: topics
-		return request(1, 4, false, append([]byte{0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0}, 0x10, 0, 0, 0))
+		return request(1, 4, false,
+			append([]byte{0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0}, 0x10, 0, 0, 0))
 	default: // Metadata: one invalid topic per byte
-		return request(3, 9, true, append(binary.AppendUvarint(nil, tinyElementCount+1), make([]byte, tinyElementCount)...))
+		return request(3, 9, true,
+			append(binary.AppendUvarint(nil, tinyElementCount+1), make([]byte, tinyElementCount)...))
 	}
 }
 

@@ -45,7 +45,8 @@ func TestFramesAreDeterministicAndCoverAllKinds(t *testing.T) {
 		}
 		// Every kind except "size" has a correct length prefix.
 		if name != "size" && int(binary.BigEndian.Uint32(frames[i])) != len(frames[i])-4 {
-			t.Errorf("%s: frame of %d bytes has length prefix %d", name, len(frames[i])-4, binary.BigEndian.Uint32(frames[i]))
+			t.Errorf("%s: frame of %d bytes has length prefix %d", name, len(frames[i])-4,
+				binary.BigEndian.Uint32(frames[i]))
 		}
 	}
 	for _, kind := range []string{"size", "garbage", "malformed", "count", "tags", "crc", "bomb"} {

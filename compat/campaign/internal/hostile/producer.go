@@ -42,7 +42,8 @@ type sample struct {
 
 // startProducer starts producing rate records per second, of size bytes each, to partition 0 of topic.
 func startProducer(addr, topic string, rate, size int, check *campaign.Checker) (*healthyProducer, error) {
-	cl, err := campaign.Dial(addr, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic(topic), kgo.RequiredAcks(kgo.AllISRAcks()),
+	cl, err := campaign.Dial(addr, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic(topic),
+		kgo.RequiredAcks(kgo.AllISRAcks()),
 		kgo.ProducerLinger(0), kgo.UnknownTopicRetries(-1))
 	if err != nil {
 		return nil, err
@@ -97,7 +98,9 @@ func (s *healthyProducer) failures() []string {
 
 // latencies waits for the records scheduled in [from, to) and returns their sorted latencies.
 func (s *healthyProducer) latencies(ctx context.Context, from, to time.Time) ([]time.Duration, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, campaign.ProgressTimeout, fmt.Errorf("records due before %v were not acknowledged within %v", to.Format(time.TimeOnly), campaign.ProgressTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, campaign.ProgressTimeout,
+		fmt.Errorf("records due before %v were not acknowledged within %v", to.Format(time.TimeOnly),
+			campaign.ProgressTimeout))
 	defer cancel()
 	// Acknowledgements arrive in order, so one for a later record means that the interval is complete.
 	for {

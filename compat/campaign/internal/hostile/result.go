@@ -109,7 +109,8 @@ func (r measurements) problems() []string {
 			out = append(out, where+": no record was measured")
 		}
 		if done := p.traffic.total(); float64(done) < minActionFraction*float64(p.wantActions) {
-			out = append(out, fmt.Sprintf("%s: the connections took %d of %d actions: not comparable", where, done, p.wantActions))
+			out = append(out, fmt.Sprintf("%s: the connections took %d of %d actions: not comparable", where, done,
+				p.wantActions))
 		}
 		for _, problem := range p.traffic.Problems {
 			out = append(out, where+": "+problem)
@@ -143,7 +144,8 @@ func (r measurements) String() string {
 			ms(r.medianOf(kind, func(p phase) time.Duration { return p.max }))))
 	}
 	return fmt.Sprintf("%d rounds, medians of p50/p99/max: %s ms (allowed p99 %s ms); %d hostile actions, %d connections closed by the server; "+
-		"peak memory %d MiB of %d + %d", r.count(phaseHostile), strings.Join(parts, ", "), ms(r.maxP99()), hostile.total(), hostile.Closed,
+		"peak memory %d MiB of %d + %d", r.count(phaseHostile), strings.Join(parts, ", "), ms(r.maxP99()),
+		hostile.total(), hostile.Closed,
 		r.peak()>>20, r.budget>>20, memoryOverheadBytes>>20)
 }
 

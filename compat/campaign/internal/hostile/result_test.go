@@ -45,18 +45,35 @@ func TestLatencyAndMemoryLimits(t *testing.T) {
 		{"equal", result(times(unit), times(unit), nil), ""},
 		{"better", result(times(unit), times(unit/2), nil), ""},
 		{"at the limit", result(times(unit), times(12*time.Millisecond), nil), ""},
-		{"over the limit", result(times(unit), times(12*time.Millisecond+1), nil), "p99 with hostile traffic is 12.000001ms, at most 12ms is allowed"},
+		{
+			"over the limit", result(times(unit), times(12*time.Millisecond+1), nil),
+			"p99 with hostile traffic is 12.000001ms, at most 12ms is allowed",
+		},
 		{"one bad round of three", result(times(unit, unit, unit), times(unit, 50*unit, unit), nil), ""},
-		{"one bad valid round does not excuse", result(times(unit, unit, 50*unit), times(2*unit, 2*unit, 2*unit), nil), "at most 12ms"},
+		{
+			"one bad valid round does not excuse", result(times(unit, unit, 50*unit), times(2*unit, 2*unit, 2*unit), nil),
+			"at most 12ms",
+		},
 		{"two rounds count both", result(times(unit, unit), times(unit, 2*unit), nil), "is 15ms"},
 		{"no rounds", result(nil, nil, nil), "0 phases alone"},
 		{"a hostile phase missing", result(times(unit, unit), times(unit), nil), "1 phases hostile, 2 alone"},
-		{"nothing measured", result(times(unit), times(unit), func(r *measurements) { last(r).records = 0 }), "no record was measured"},
-		{"idle attackers", result(times(unit), times(unit), func(r *measurements) { last(r).wantActions = 1112 }), "took 1000 of 1112 actions"},
+		{
+			"nothing measured", result(times(unit), times(unit), func(r *measurements) { last(r).records = 0 }),
+			"no record was measured",
+		},
+		{
+			"idle attackers", result(times(unit), times(unit), func(r *measurements) { last(r).wantActions = 1112 }),
+			"took 1000 of 1112 actions",
+		},
 		{"busy enough", result(times(unit), times(unit), func(r *measurements) { last(r).wantActions = 1111 }), ""},
-		{"a member gave up", result(times(unit), times(unit), func(r *measurements) { last(r).traffic.Problems = []string{"connect: refused"} }), "phase 3 (hostile): connect: refused"},
+		{"a member gave up", result(times(unit), times(unit),
+			func(r *measurements) { last(r).traffic.Problems = []string{"connect: refused"} }), "phase 3 (hostile): connect: refused"},
 		{"memory at the limit", result(times(unit), times(unit), func(r *measurements) { last(r).peak = 400 << 20 }), ""},
-		{"memory over the limit", result(times(unit), times(unit), func(r *measurements) { r.phases[0].peak = 401 << 20 }), "peak memory 401 MiB, the limit is 400 MiB"},
+		{
+			"memory over the limit",
+			result(times(unit), times(unit),
+				func(r *measurements) { r.phases[0].peak = 401 << 20 }), "peak memory 401 MiB, the limit is 400 MiB",
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got := ""

@@ -183,7 +183,8 @@ func startTraffic(ctx context.Context, o TrafficOptions) (*trafficProcess, error
 	}
 	var word string
 	if _, err := fmt.Fscanln(c.out, &word); err != nil || word != trafficReady {
-		return nil, errors.Join(fmt.Errorf("open %s connections: %q, %w", o.Kind, word, err), c.cmd.Process.Kill(), c.cmd.Wait())
+		return nil, errors.Join(fmt.Errorf("open %s connections: %q, %w", o.Kind, word, err), c.cmd.Process.Kill(),
+			c.cmd.Wait())
 	}
 	c.dec = json.NewDecoder(c.out)
 	return c, nil

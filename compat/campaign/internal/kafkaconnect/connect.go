@@ -84,7 +84,8 @@ func (c *runner) start(ctx context.Context) error {
 		pipes = append(pipes, p)
 	}
 	workers := []*connect.Worker{
-		connect.NewWorker(cluster, filepath.Join(c.dir, "worker-1")), connect.NewWorker(cluster, filepath.Join(c.dir, "worker-2")),
+		connect.NewWorker(cluster, filepath.Join(c.dir, "worker-1")),
+		connect.NewWorker(cluster, filepath.Join(c.dir, "worker-2")),
 	}
 	if c.deployment, err = connect.NewCrew(cluster, workers, pipes); err != nil {
 		return err
@@ -106,12 +107,14 @@ func (c *runner) faults() []campaign.Fault {
 		{Name: "stop and start a worker", Graceful: true, Inject: func(ctx context.Context, random *rand.Rand) error {
 			c.totals.stops++
 			w := worker(random)
-			return errors.Join(awaitRunning(ctx), w.Stop(), harness.Sleep(ctx, time.Duration(random.IntN(3000))*time.Millisecond), w.Start())
+			return errors.Join(awaitRunning(ctx), w.Stop(),
+				harness.Sleep(ctx, time.Duration(random.IntN(3000))*time.Millisecond), w.Start())
 		}},
 		{Name: "kill and start a worker", Inject: func(ctx context.Context, random *rand.Rand) error {
 			c.totals.kills++
 			w := worker(random)
-			return errors.Join(w.Kill9(), harness.Sleep(ctx, time.Duration(random.IntN(3000))*time.Millisecond), w.Start())
+			return errors.Join(w.Kill9(), harness.Sleep(ctx, time.Duration(random.IntN(3000))*time.Millisecond),
+				w.Start())
 		}},
 		{Name: "kill and start both workers", Inject: func(context.Context, *rand.Rand) error {
 			var err error
@@ -141,7 +144,8 @@ func (c *runner) faults() []campaign.Fault {
 		}},
 		{Name: "pause and resume connectors", Graceful: true, Inject: func(ctx context.Context, random *rand.Rand) error {
 			c.totals.pauses++
-			return errors.Join(awaitRunning(ctx), c.deployment.Pause(ctx, pipe(random), time.Duration(random.IntN(2000))*time.Millisecond))
+			return errors.Join(awaitRunning(ctx),
+				c.deployment.Pause(ctx, pipe(random), time.Duration(random.IntN(2000))*time.Millisecond))
 		}},
 		{Name: "delete and create connectors", Graceful: true, Inject: func(ctx context.Context, random *rand.Rand) error {
 			c.totals.replaced++
@@ -160,7 +164,8 @@ func (c *runner) round(ctx context.Context, number int) ([]string, error) {
 	}
 	after := time.Duration(random.Int64N(int64(linesPerRound * time.Second / linesPerSecond)))
 	where := fmt.Sprintf("round %d, %s", number, chosen.Name)
-	roundCtx, cancel := context.WithTimeoutCause(ctx, roundTimeout, fmt.Errorf("round did not finish within %v", roundTimeout))
+	roundCtx, cancel := context.WithTimeoutCause(ctx, roundTimeout,
+		fmt.Errorf("round did not finish within %v", roundTimeout))
 	defer cancel()
 	err = campaign.Concurrently(func() error { return c.deployment.Feed(roundCtx, linesPerRound, linesPerSecond) }, func() error {
 		if err := harness.Sleep(ctx, after); err != nil {
@@ -184,7 +189,8 @@ func (c *runner) round(ctx context.Context, number int) ([]string, error) {
 	c.totals.lines, c.totals.duplicates = c.deployment.Totals()
 	c.totals.slowest = max(c.totals.slowest, time.Since(began))
 	fmt.Printf("round %d/%d: %s after %v: %d lines written, %d duplicates in total, %v\n",
-		number, c.o.Rounds, chosen.Name, after.Round(time.Millisecond), c.totals.lines, c.totals.duplicates, time.Since(began).Round(time.Millisecond))
+		number, c.o.Rounds, chosen.Name, after.Round(time.Millisecond), c.totals.lines, c.totals.duplicates,
+		time.Since(began).Round(time.Millisecond))
 	for i, problem := range problems {
 		problems[i] = where + ": " + problem
 	}

@@ -36,7 +36,8 @@ func (t totals) String() string {
 	return fmt.Sprintf("%d rounds (%d closes and %d kills of the application, %d state wipes, %d second instances, "+
 		"%d kills and %d clean restarts of the server), %d words counted, %d duplicates, %d rounds with exact counts, "+
 		"%d task recoveries, %d applications, changelogs hold %d of %d updates, slowest round %v",
-		t.rounds, t.closes, t.kills, t.wipes, t.secondInstances, t.serverKills, t.serverStops, t.words, t.duplicates, t.exact, t.recoveries, t.jobs,
+		t.rounds, t.closes, t.kills, t.wipes, t.secondInstances, t.serverKills, t.serverStops, t.words, t.duplicates,
+		t.exact, t.recoveries, t.jobs,
 		t.left, t.updates, t.slowest.Round(time.Second))
 }
 
@@ -98,7 +99,8 @@ func (s *runner) newJob(ctx context.Context, random *rand.Rand) error {
 	for i := range s.apps {
 		// Short segments let the changelog be compacted during the run.
 		settings := []string{
-			"changelog.segment.ms=3000", "changelog.min.cleanable.dirty.ratio=0.01", fmt.Sprintf("commit.interval.ms=%d", interval),
+			"changelog.segment.ms=3000", "changelog.min.cleanable.dirty.ratio=0.01",
+			fmt.Sprintf("commit.interval.ms=%d", interval),
 		}
 		if static {
 			settings = append(settings, fmt.Sprintf("group.instance.id=app-%d", i+1))
@@ -176,7 +178,8 @@ func (s *runner) round(ctx context.Context, number int) error {
 	lines := rand.New(rand.NewPCG(s.o.Seed, uint64(number)<<32)) // separate generator: runs concurrently with the fault
 	after := time.Duration(random.Int64N(int64(linesPerRound * time.Second / linesPerSecond)))
 	where := fmt.Sprintf("round %d, %s", number, chosen.Name)
-	roundCtx, cancel := context.WithTimeoutCause(ctx, roundTimeout, fmt.Errorf("round did not finish within %v", roundTimeout))
+	roundCtx, cancel := context.WithTimeoutCause(ctx, roundTimeout,
+		fmt.Errorf("round did not finish within %v", roundTimeout))
 	defer cancel()
 	err = campaign.Concurrently(func() error { return s.job.Feed(roundCtx, lines, linesPerRound, linesPerSecond) }, func() error {
 		if err := harness.Sleep(ctx, after); err != nil {
@@ -193,7 +196,8 @@ func (s *runner) round(ctx context.Context, number int) error {
 	}
 	words, duplicates := s.job.Totals()
 	fmt.Printf("round %d/%d: %s after %v: %d words written, %d duplicates in total, %d task recoveries, %v\n",
-		number, s.o.Rounds, chosen.Name, after.Round(time.Millisecond), words, duplicates, recoveries, time.Since(began).Round(time.Millisecond))
+		number, s.o.Rounds, chosen.Name, after.Round(time.Millisecond), words, duplicates, recoveries,
+		time.Since(began).Round(time.Millisecond))
 	s.totals.rounds++
 	s.totals.recoveries += recoveries
 	if chosen.Graceful && recoveries == 0 {

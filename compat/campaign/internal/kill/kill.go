@@ -214,7 +214,8 @@ func (k *runner) round(ctx context.Context) error {
 	k.updateTotals()
 	fmt.Printf("kill %3d/%d after %4d ms%s: log verify %s, ready in %d ms, clients recovered in %d ms, "+
 		"%d new acks, %d records checked\n",
-		number, k.o.Rounds, run.Milliseconds(), note, verifyResult, took.Milliseconds(), resumed.Milliseconds(), t.Acks-ackedBefore, t.Records)
+		number, k.o.Rounds, run.Milliseconds(), note, verifyResult, took.Milliseconds(), resumed.Milliseconds(),
+		t.Acks-ackedBefore, t.Records)
 	if len(k.check.Failures()) > 0 {
 		return campaign.ErrViolated
 	}

@@ -23,7 +23,8 @@ type totals struct {
 func (t totals) String() string {
 	return fmt.Sprintf("%d kills (%d while starting), %d clean restarts, %d acknowledged, %d read, "+
 		"log verify %d clean %d to repair, slowest start %v, %d topics",
-		t.Kills, t.StartKills, t.CleanStops, t.Acks, t.Records, t.Clean, t.Repaired, time.Duration(t.SlowestMS)*time.Millisecond, t.Topics)
+		t.Kills, t.StartKills, t.CleanStops, t.Acks, t.Records, t.Clean, t.Repaired,
+		time.Duration(t.SlowestMS)*time.Millisecond, t.Topics)
 }
 
 // state is persisted after each round so that an interrupted run can resume.

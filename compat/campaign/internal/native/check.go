@@ -97,7 +97,8 @@ func (c *checker) recordOutcome(publisher int32, first int64, n int, f outcome, 
 		if r.outcome == outcomeAcked {
 			// A resent batch must be acknowledged at its original offset.
 			if f != outcomeAcked || offset >= 0 && r.acked >= 0 && r.acked != offset+i {
-				c.Failf("publisher %d, record %d: acknowledged at %d, but a resend returned %v at %d", publisher, first+i, r.acked, f, offset+i)
+				c.Failf("publisher %d, record %d: acknowledged at %d, but a resend returned %v at %d", publisher,
+					first+i, r.acked, f, offset+i)
 			}
 			continue
 		}
@@ -138,17 +139,20 @@ func (c *checker) observeInOrder(p shardID, offset int64, value []byte) {
 			c.Failf("%v offset %d: %v for one reader and %v for another", p, offset, seen, r)
 		}
 	}
-	if !ok || int(r.publisher) >= len(c.publishers) || r.number >= int64(len(c.publishers[r.publisher])) || c.streams[r.publisher] != p.stream {
+	if !ok || int(r.publisher) >= len(c.publishers) || r.number >= int64(len(c.publishers[r.publisher])) ||
+		c.streams[r.publisher] != p.stream {
 		c.Failf("%v offset %d: unexpected record %.60q", p, offset, value)
 		return
 	}
 	if last, some := l.last[r.publisher]; some && r.number <= last {
-		c.Failf("%v offset %d: record %d of publisher %d comes after its record %d", p, offset, r.number, r.publisher, last)
+		c.Failf("%v offset %d: record %d of publisher %d comes after its record %d", p, offset, r.number, r.publisher,
+			last)
 	}
 	l.last[r.publisher] = r.number
 	f := &c.publishers[r.publisher][r.number]
 	if f.offset >= 0 {
-		c.Failf("%v offset %d: record %d of publisher %d again, the first is at %d of shard %d", p, offset, r.number, r.publisher, f.offset, f.shard)
+		c.Failf("%v offset %d: record %d of publisher %d again, the first is at %d of shard %d", p, offset, r.number,
+			r.publisher, f.offset, f.shard)
 	}
 	f.offset, f.shard = offset, p.shard
 }
@@ -194,11 +198,14 @@ func (c *checker) checkFinal() {
 		for number, r := range records {
 			switch {
 			case r.outcome == outcomeAcked && r.offset < 0:
-				c.Failf("publisher %d to %s: record %d was acknowledged at %d but never delivered", publisher, c.streams[publisher], number, r.acked)
+				c.Failf("publisher %d to %s: record %d was acknowledged at %d but never delivered", publisher,
+					c.streams[publisher], number, r.acked)
 			case r.outcome == outcomeAcked && r.acked != r.offset:
-				c.Failf("publisher %d to %s: record %d was acknowledged at %d but read at %d", publisher, c.streams[publisher], number, r.acked, r.offset)
+				c.Failf("publisher %d to %s: record %d was acknowledged at %d but read at %d", publisher,
+					c.streams[publisher], number, r.acked, r.offset)
 			case r.outcome == outcomeRejected && r.offset >= 0:
-				c.Failf("publisher %d to %s: record %d was rejected but read at %d", publisher, c.streams[publisher], number, r.offset)
+				c.Failf("publisher %d to %s: record %d was rejected but read at %d", publisher, c.streams[publisher],
+					number, r.offset)
 			}
 		}
 	}

@@ -81,20 +81,25 @@ func (r measurements) problems() []string {
 	for i, phase := range r.phases {
 		first, last := thirds(phase)
 		if len(first) < minSamples || len(last) < minSamples {
-			out = append(out, fmt.Sprintf("phase %d: inconclusive: only %d and %d samples in its first and last third", i+1, len(first), len(last)))
+			out = append(out, fmt.Sprintf("phase %d: inconclusive: only %d and %d samples in its first and last third",
+				i+1, len(first), len(last)))
 			continue
 		}
 		for name, third := range map[string][]usageSample{"first": first, "last": last} {
 			a, b := third[0], third[len(third)-1]
 			if got := float64(b.acked-a.acked) / b.at.Sub(a.at).Seconds(); got < minRateFraction*r.rate {
-				out = append(out, fmt.Sprintf("phase %d: %.0f acknowledgements per second in its %s third, want about %.0f", i+1, got, name, r.rate))
+				out = append(out,
+					fmt.Sprintf("phase %d: %.0f acknowledgements per second in its %s third, want about %.0f", i+1,
+						got, name, r.rate))
 			}
 		}
 		compare := func(than string, from []usageSample) {
 			for _, q := range growthLimits {
 				was, is := q.median(from), q.median(last)
 				if is > q.factor*was+q.slack {
-					out = append(out, fmt.Sprintf("phase %d: %s %.0f in its last third, %.0f in %s", i+1, q.name, is/q.unit, was/q.unit, than))
+					out = append(out,
+						fmt.Sprintf("phase %d: %s %.0f in its last third, %.0f in %s", i+1, q.name, is/q.unit,
+							was/q.unit, than))
 				}
 			}
 		}

@@ -30,8 +30,16 @@ func TestLeakCheck(t *testing.T) {
 	}{
 		{"flat", [][]usageSample{phase(nil), phase(nil)}, ""},
 		{"leak", [][]usageSample{phase(func(i int, s *usageSample) { s.Goroutines += float64(5 * i) })}, "goroutines"},
-		{"later-phase", [][]usageSample{phase(nil), phase(func(_ int, s *usageSample) { s.Resident *= 2 })}, "the last third of phase 1"},
-		{"idle", [][]usageSample{phase(func(i int, s *usageSample) { s.acked = int64(i * 20) })}, "acknowledgements per second"},
+		{
+			"later-phase",
+			[][]usageSample{phase(nil), phase(func(_ int, s *usageSample) { s.Resident *= 2 })},
+			"the last third of phase 1",
+		},
+		{
+			"idle",
+			[][]usageSample{phase(func(i int, s *usageSample) { s.acked = int64(i * 20) })},
+			"acknowledgements per second",
+		},
 		{"short", [][]usageSample{phase(nil)[:6]}, "inconclusive"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

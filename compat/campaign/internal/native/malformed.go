@@ -82,7 +82,8 @@ func (c *runner) runMalformedPeers(ctx, stop context.Context, random *rand.Rand)
 			err := peer.act(ctx, c.target, own)
 			c.hostile.Add(1)
 			if err != nil && ctx.Err() == nil && !c.inOutage(began) {
-				c.check.Failf("a malformed peer (%s), after %v: %v", peer.name, time.Since(began).Round(time.Millisecond), err)
+				c.check.Failf("a malformed peer (%s), after %v: %v", peer.name,
+					time.Since(began).Round(time.Millisecond), err)
 			}
 		})
 	}
@@ -430,7 +431,8 @@ func subscribeAndLeave(ctx context.Context, t endpoint, random *rand.Rand) error
 			return err
 		}
 		reply, err := s.roundTrip(map[string]any{
-			"type": "subscribe", "tenant_id": defaultTenant, "namespace": defaultNamespace, "stream": idleStream, "start": "earliest",
+			"type": "subscribe", "tenant_id": defaultTenant, "namespace": defaultNamespace, "stream": idleStream,
+			"start": "earliest",
 		})
 		if err != nil {
 			return err

@@ -73,7 +73,10 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	if o.Size == 0 {
 		o.Size = defaultRecordBytes
 	}
-	c := &runner{o: o, dir: filepath.Join(o.Out, fmt.Sprintf("native-%d", o.Seed)), check: newChecker(), nextDropCheckID: 1 << 20}
+	c := &runner{
+		o: o, dir: filepath.Join(o.Out, fmt.Sprintf("native-%d", o.Seed)), check: newChecker(),
+		nextDropCheckID: 1 << 20,
+	}
 	began := time.Now()
 	err := c.open(ctx)
 	if err == nil {
@@ -94,8 +97,10 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	v.Summary = fmt.Sprintf("%v, %d phases, %d clean restarts, %d kills, %d acknowledged (%d resent on purpose, %d rejected), "+
 		"%d events, %d tail readers with %d subscriptions, %d replays (%d too old), %d lag notifications (%d forced), "+
 		"%d of %d drop check records missed by stalled subscribers, %d malformed peers; %s",
-		time.Since(began).Round(time.Second), len(c.result.phases), c.stops, c.kills, acked, c.repeats.Load(), rejected, events, len(c.tailReaders), subscriptions,
-		c.replays.Load(), c.tooOld.Load(), c.lags.Load()+c.forcedLags.Load(), c.forcedLags.Load(), c.missed.Load(), c.dropCheckRecords.Load(), c.hostile.Load(), c.result)
+		time.Since(began).Round(time.Second), len(c.result.phases), c.stops, c.kills, acked, c.repeats.Load(),
+		rejected, events, len(c.tailReaders), subscriptions,
+		c.replays.Load(), c.tooOld.Load(), c.lags.Load()+c.forcedLags.Load(), c.forcedLags.Load(), c.missed.Load(),
+		c.dropCheckRecords.Load(), c.hostile.Load(), c.result)
 	if ctx.Err() == nil && err == nil && len(v.Violations) == 0 {
 		return v, os.RemoveAll(c.dir)
 	}
@@ -113,7 +118,10 @@ func (c *runner) open(ctx context.Context) error {
 		env = append(env, "FELIX_DURABLE_FSYNC_MODE="+c.o.Fsync)
 	}
 	var err error
-	if c.server, err = harness.NewFelix(harness.Options{Dir: c.dir, Security: harness.Development, FelixEnv: env}); err != nil {
+	if c.server, err = harness.NewFelix(harness.Options{
+		Dir: c.dir, Security: harness.Development,
+		FelixEnv: env,
+	}); err != nil {
 		return err
 	}
 	if err := c.server.Start(ctx); err != nil {
@@ -127,7 +135,8 @@ func (c *runner) open(ctx context.Context) error {
 		retention int
 	}{{oneShardStream, 1, 12 << 20}, {fourShardStream, 4, 3 << 20}, {lossyStream, 1, 2 << 20}, {idleStream, 1, 1 << 20}} {
 		err := campaign.CreateTopicWithConfig(ctx, c.server.Addr(), s.name, s.shards, map[string]*string{
-			"retention.bytes": kadm.StringPtr(strconv.Itoa(s.retention)), "segment.bytes": kadm.StringPtr(strconv.Itoa(1 << 20)),
+			"retention.bytes": kadm.StringPtr(strconv.Itoa(s.retention)),
+			"segment.bytes":   kadm.StringPtr(strconv.Itoa(1 << 20)),
 		})
 		if err != nil {
 			return err
@@ -169,7 +178,8 @@ func (c *runner) createEphemeralStream(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	url := fmt.Sprintf("http://%s/v1/tenants/%s/namespaces/%s/streams", c.server.ListenerAddr("api"), defaultTenant, defaultNamespace)
+	url := fmt.Sprintf("http://%s/v1/tenants/%s/namespaces/%s/streams", c.server.ListenerAddr("api"), defaultTenant,
+		defaultNamespace)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -268,7 +278,9 @@ func (c *runner) runPhases(ctx context.Context) error {
 
 // runPhase samples the server's resource usage for one phase. Concurrently, it runs the lag notification check during
 // the warm-up and the drop check afterwards.
-func (c *runner) runPhase(ctx context.Context, phase int, began time.Time, length time.Duration, random *rand.Rand) error {
+func (c *runner) runPhase(
+	ctx context.Context, phase int, began time.Time, length time.Duration, random *rand.Rand,
+) error {
 	over := began.Add(length)
 	warm := time.Now().Add(min(warmUp, time.Until(over)/2))
 	dropCheckCtx, stopDropCheck := context.WithDeadline(ctx, over.Add(-dropCheckMargin))
@@ -310,7 +322,8 @@ func (c *runner) runPhase(ctx context.Context, phase int, began time.Time, lengt
 			lastPrint = time.Now()
 			fmt.Printf("phase %d, %v left: resident %.0f MiB, heap %.0f MiB, %.0f goroutines, %.0f descriptors, "+
 				"%d acknowledged, %d replays, %d missed in drop checks, %d malformed peers\n",
-				phase+1, time.Until(over).Round(time.Second), s.Resident/(1<<20), s.Heap/(1<<20), s.Goroutines, s.Descriptors, s.acked,
+				phase+1, time.Until(over).Round(time.Second), s.Resident/(1<<20), s.Heap/(1<<20), s.Goroutines,
+				s.Descriptors, s.acked,
 				c.replays.Load(), c.missed.Load(), c.hostile.Load())
 		}
 	}
@@ -366,7 +379,8 @@ func (c *runner) restart(ctx context.Context, kill bool) error {
 			return err
 		}
 	}
-	fmt.Printf("restart (killed: %v): ready after %v, clients recovered after %v\n", kill, ready.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+	fmt.Printf("restart (killed: %v): ready after %v, clients recovered after %v\n", kill,
+		ready.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
 	return nil
 }
 
@@ -385,14 +399,19 @@ func (c *runner) progress() (acks, positions []int64) {
 func (c *runner) awaitEnd(ctx context.Context) error {
 	limit := time.Now().Add(campaign.ProgressTimeout)
 	for _, f := range c.tailReaders {
-		sub, err := c.target.subscribe(ctx, subscribeRequest{stream: f.shardID.stream, shard: f.shardID.shard, start: "latest", features: offeredFeatures})
+		sub, err := c.target.subscribe(ctx,
+			subscribeRequest{
+				stream: f.shardID.stream, shard: f.shardID.shard, start: "latest",
+				features: offeredFeatures,
+			})
 		if err != nil {
 			return err
 		}
 		sub.close()
 		for f.next.Load() < sub.start {
 			if time.Now().After(limit) {
-				c.check.Failf("%v: log end offset is %d, but a tail reader is stuck at %d", f.shardID, sub.start, f.next.Load())
+				c.check.Failf("%v: log end offset is %d, but a tail reader is stuck at %d", f.shardID, sub.start,
+					f.next.Load())
 				return nil
 			}
 			if err := harness.Sleep(ctx, 50*time.Millisecond); err != nil {

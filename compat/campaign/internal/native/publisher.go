@@ -148,7 +148,8 @@ func (p *publisher) readAcks(s *frameStream, sent <-chan sentBatch) error {
 	for b := range sent {
 		a, err := s.readAck(responseTimeout)
 		if err == nil && a.request != b.publish.request {
-			p.c.check.Failf("publisher %d to %s: got ack for request %d, want %d", p.id, p.stream, a.request, b.publish.request)
+			p.c.check.Failf("publisher %d to %s: got ack for request %d, want %d", p.id, p.stream, a.request,
+				b.publish.request)
 			err = campaign.ErrViolated
 		}
 		if err == nil {
@@ -180,7 +181,8 @@ func (p *publisher) publishIdempotent(ctx, stop context.Context, random *rand.Ra
 	}
 	if p.producer == 0 {
 		reply, err := s.roundTrip(map[string]any{
-			"type": "producer_init", "tenant_id": defaultTenant, "namespace": defaultNamespace, "stream": p.stream, "request_id": 1,
+			"type": "producer_init", "tenant_id": defaultTenant, "namespace": defaultNamespace, "stream": p.stream,
+			"request_id": 1,
 		})
 		if err != nil {
 			return err

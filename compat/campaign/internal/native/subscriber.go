@@ -53,7 +53,8 @@ var errLagged = errors.New("subscription lagged")
 func (f *tailReader) session(ctx context.Context) error {
 	next := f.next.Load()
 	sub, err := f.c.target.subscribe(ctx, subscribeRequest{
-		stream: f.shardID.stream, shard: f.shardID.shard, start: map[string]int64{"offset": next}, features: offeredFeatures,
+		stream: f.shardID.stream, shard: f.shardID.shard, start: map[string]int64{"offset": next},
+		features: offeredFeatures,
 	})
 	if err != nil {
 		return err
@@ -62,7 +63,8 @@ func (f *tailReader) session(ctx context.Context) error {
 	defer context.AfterFunc(ctx, sub.close)()
 	f.count.Add(1)
 	if sub.start != next || sub.live < next {
-		f.c.check.Failf("%v: subscribed at %d, got start offset %d and live offset %d", f.shardID, next, sub.start, sub.live)
+		f.c.check.Failf("%v: subscribed at %d, got start offset %d and live offset %d", f.shardID, next, sub.start,
+			sub.live)
 	}
 	for {
 		e, end, err := sub.next(noTimeout)
@@ -85,7 +87,8 @@ func (f *tailReader) session(ctx context.Context) error {
 // checkContiguous checks that a batch is not empty and continues at offset next.
 func (c *runner) checkContiguous(p shardID, next int64, e eventBatch) error {
 	if e.base-e.skipped != next || len(e.values) == 0 {
-		c.check.Failf("%v: %d events at offset %d with %d skipped, after offset %d", p, len(e.values), e.base, e.skipped, next-1)
+		c.check.Failf("%v: %d events at offset %d with %d skipped, after offset %d", p, len(e.values), e.base,
+			e.skipped, next-1)
 		return campaign.ErrViolated
 	}
 	return nil

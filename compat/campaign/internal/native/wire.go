@@ -147,7 +147,8 @@ func openRaw(ctx context.Context, conn *quic.Conn) (*frameStream, error) {
 
 func authMessage(tenant, token string, features uint32) map[string]any {
 	return map[string]any{
-		"type": "auth", "tenant_id": tenant, "token": token, "client_flags": offeredFlags, "client_features": features, "client_features_hi": 1,
+		"type": "auth", "tenant_id": tenant, "token": token, "client_flags": offeredFlags, "client_features": features,
+		"client_features_hi": 1,
 	}
 }
 
@@ -292,7 +293,8 @@ const (
 
 var (
 	ackCodes = []string{
-		"", "unauthenticated", "forbidden", "not_found", "invalid_request", "shard_unavailable", "not_leader", "quorum_timeout", "leadership_lost",
+		"", "unauthenticated", "forbidden", "not_found", "invalid_request", "shard_unavailable", "not_leader",
+		"quorum_timeout", "leadership_lost",
 		"unacknowledged", "overloaded", "limit_exceeded", "draining", "internal", "storage",
 	}
 	ackClasses = []string{"", "retry", "retry_after", "redirect", "outcome_unknown", "fatal"}
@@ -431,7 +433,8 @@ func (t endpoint) subscribe(ctx context.Context, o subscribeRequest) (sub *subsc
 		return nil, err
 	}
 	m := map[string]any{
-		"type": "subscribe", "tenant_id": defaultTenant, "namespace": defaultNamespace, "stream": o.stream, "start": o.start, "shard": o.shard,
+		"type": "subscribe", "tenant_id": defaultTenant, "namespace": defaultNamespace, "stream": o.stream,
+		"start": o.start, "shard": o.shard,
 	}
 	if o.capacity > 0 {
 		m["queue_capacity"] = o.capacity

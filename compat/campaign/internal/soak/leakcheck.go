@@ -110,7 +110,8 @@ func (r measurements) problems() []string {
 		where := fmt.Sprintf("phase %d", i+1)
 		first, last := l.thirds()
 		if len(first) < minSamples || len(last) < minSamples {
-			out = append(out, fmt.Sprintf("%s: inconclusive: only %d and %d samples in its first and last third", where, len(first), len(last)))
+			out = append(out, fmt.Sprintf("%s: inconclusive: only %d and %d samples in its first and last third",
+				where, len(first), len(last)))
 			continue
 		}
 		for _, name := range r.members {
@@ -125,7 +126,9 @@ func (r measurements) problems() []string {
 		}
 		for j, third := range [][]usageSample{first, last} {
 			if got := ackRate(third); got < minRateFraction*r.rate {
-				out = append(out, fmt.Sprintf("%s, third %d: %.0f acknowledgements a second of %.0f: not comparable", where, 2*j+1, got, r.rate))
+				out = append(out,
+					fmt.Sprintf("%s, third %d: %.0f acknowledgements a second of %.0f: not comparable", where, 2*j+1,
+						got, r.rate))
 			}
 		}
 		out = append(out, checkGrowth(where, first, last)...)
@@ -144,7 +147,8 @@ func checkGrowth(where string, before, after []usageSample) []string {
 	for _, q := range growthLimits {
 		was, is := medianOf(before, q.of), medianOf(after, q.of)
 		if bound := q.allowed(was); is > bound {
-			out = append(out, fmt.Sprintf("%s: %s went from %.1f to %.1f, at most %.1f is allowed", where, q.name, was/q.unit, is/q.unit, bound/q.unit))
+			out = append(out, fmt.Sprintf("%s: %s went from %.1f to %.1f, at most %.1f is allowed", where, q.name,
+				was/q.unit, is/q.unit, bound/q.unit))
 		}
 	}
 	return out

@@ -49,16 +49,31 @@ func TestLeakCheck(t *testing.T) {
 	}{
 		{"flat", result(), ""},
 		{"a little growth", result(grow(100, 130, resident)), ""},
-		{"memory grows", result(grow(100, 200, resident)), "phase 1: resident MiB went from 116.3 to 183.7, at most 149.7 is allowed"},
-		{"heap grows", result(nil, grow(40, 90, func(s *usageSample, v float64) { s.Heap = v * mib })), "phase 2: heap MiB went from"},
-		{"goroutines grow", result(nil, nil, grow(200, 300, func(s *usageSample, v float64) { s.Goroutines = v })), "phase 3: goroutines went from"},
-		{"descriptors grow", result(grow(150, 300, func(s *usageSample, v float64) { s.Descriptors = v })), "phase 1: descriptors went from"},
+		{
+			"memory grows", result(grow(100, 200, resident)),
+			"phase 1: resident MiB went from 116.3 to 183.7, at most 149.7 is allowed",
+		},
+		{
+			"heap grows", result(nil, grow(40, 90, func(s *usageSample, v float64) { s.Heap = v * mib })),
+			"phase 2: heap MiB went from",
+		},
+		{
+			"goroutines grow", result(nil, nil, grow(200, 300, func(s *usageSample, v float64) { s.Goroutines = v })),
+			"phase 3: goroutines went from",
+		},
+		{
+			"descriptors grow", result(grow(150, 300, func(s *usageSample, v float64) { s.Descriptors = v })),
+			"phase 1: descriptors went from",
+		},
 		{"peaks do not count", result(func(i int, s *usageSample) {
 			if i%10 == 9 {
 				resident(s, 900)
 			}
 		}), ""},
-		{"grows from phase to phase", result(nil, nil, func(_ int, s *usageSample) { resident(s, 150) }), "phase 3 after phase 1: resident MiB went from 100.0 to 150.0"},
+		{
+			"grows from phase to phase", result(nil, nil, func(_ int, s *usageSample) { resident(s, 150) }),
+			"phase 3 after phase 1: resident MiB went from 100.0 to 150.0",
+		},
 		{"shrinks", result(grow(400, 100, resident)), ""},
 		{"no load", result(func(_ int, s *usageSample) { s.acks = 5 }), "third 1: 0 acknowledgements a second of 100"},
 		{"producers stall", result(func(i int, s *usageSample) { s.acks = int64(100 * min(i, 60)) }), "third 3: "},

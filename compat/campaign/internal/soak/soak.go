@@ -57,7 +57,10 @@ type runner struct {
 
 // Run runs a mixed workload for o.Rounds minutes. An interrupted run cannot be resumed.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	s := &runner{o: o, dir: filepath.Join(o.Out, fmt.Sprintf("soak-%d", o.Seed)), check: campaign.NewChecker(), sessionsByClient: map[string]int{}, tripsByClient: map[string]int{}}
+	s := &runner{
+		o: o, dir: filepath.Join(o.Out, fmt.Sprintf("soak-%d", o.Seed)), check: campaign.NewChecker(),
+		sessionsByClient: map[string]int{}, tripsByClient: map[string]int{},
+	}
 	began := time.Now()
 	err := s.open(ctx)
 	if err == nil {
@@ -76,8 +79,10 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 		"%d round trips (%d failed in an outage, %d read retries), "+
 		"%d group memberships (%d crashes, %d ended in an outage), "+
 		"%d topics created, %d deleted (%d failed in an outage); %s",
-		took.Round(time.Second), len(clientSpecs), s.stops, s.kills, s.acks, s.result.rate, n.trips.Load(), n.tripsInOutage.Load(), n.readRetries.Load(),
-		n.sessions.Load(), n.crashes.Load(), n.sessionsInOutage.Load(), n.topics.Load(), n.deleted.Load(), n.inOutage.Load(), s.result)
+		took.Round(time.Second), len(clientSpecs), s.stops, s.kills, s.acks, s.result.rate, n.trips.Load(),
+		n.tripsInOutage.Load(), n.readRetries.Load(),
+		n.sessions.Load(), n.crashes.Load(), n.sessionsInOutage.Load(), n.topics.Load(), n.deleted.Load(),
+		n.inOutage.Load(), s.result)
 	if ctx.Err() == nil && err == nil && len(v.Violations) == 0 {
 		return v, os.RemoveAll(s.dir)
 	}
@@ -120,13 +125,15 @@ func (s *runner) open(ctx context.Context) error {
 	s.addr = s.server.Addr()
 	for topic, partitions := range map[string]int32{loadTopic: soakPartitions, roundTripTopic: int32(len(clientSpecs))} {
 		err := campaign.CreateTopicWithConfig(ctx, s.addr, topic, partitions, map[string]*string{
-			"retention.bytes": kadm.StringPtr(strconv.Itoa(retentionBytes)), "segment.bytes": kadm.StringPtr(strconv.Itoa(segmentBytes)),
+			"retention.bytes": kadm.StringPtr(strconv.Itoa(retentionBytes)),
+			"segment.bytes":   kadm.StringPtr(strconv.Itoa(segmentBytes)),
 		})
 		if err != nil {
 			return err
 		}
 	}
-	fmt.Printf("%d minutes, seed %d: %d clients, producers at %d records/s of %d bytes, in %s\n", s.o.Rounds, s.o.Seed, len(clientSpecs), recordsPerSecond, recordBytes, s.dir)
+	fmt.Printf("%d minutes, seed %d: %d clients, producers at %d records/s of %d bytes, in %s\n", s.o.Rounds, s.o.Seed,
+		len(clientSpecs), recordsPerSecond, recordBytes, s.dir)
 	return s.producers.Start(ctx, s.addr, loadTopic, soakPartitions, 1, recordsPerSecond, recordBytes, s.check)
 }
 
@@ -153,10 +160,14 @@ func (s *runner) run(ctx context.Context) error {
 			work(c.name, func() error { return s.roundTripLoop(ctx, stop, c, int32(i)) })
 		}
 		if c.member {
-			work(c.name+"'s member", func() error { return s.memberLoop(ctx, stop, c, rand.New(rand.NewPCG(s.o.Seed, uint64(i)))) })
+			work(c.name+"'s member",
+				func() error { return s.memberLoop(ctx, stop, c, rand.New(rand.NewPCG(s.o.Seed, uint64(i)))) })
 		}
 	}
-	work("topics", func() error { return s.topicLoop(ctx, stop, rand.New(rand.NewPCG(s.o.Seed, uint64(len(clientSpecs))))) })
+	work("topics", func() error {
+		return s.topicLoop(ctx, stop,
+			rand.New(rand.NewPCG(s.o.Seed, uint64(len(clientSpecs)))))
+	})
 	err := s.runPhases(ctx)
 	end()
 	wg.Wait()
@@ -217,7 +228,8 @@ func (s *runner) runPhase(ctx context.Context, phase int, length time.Duration) 
 			}
 			fmt.Printf("phase %d, %v: resident %.0f MiB, heap %.0f MiB, %.0f goroutines, %.0f descriptors, "+
 				"%d acknowledged, %d round trips, %d memberships, %d topics\n",
-				phase+1, time.Since(began).Round(time.Second), sample.Resident/(1<<20), sample.Heap/(1<<20), sample.Goroutines, sample.Descriptors, sample.acks,
+				phase+1, time.Since(began).Round(time.Second), sample.Resident/(1<<20), sample.Heap/(1<<20),
+				sample.Goroutines, sample.Descriptors, sample.acks,
 				s.counts.trips.Load(), s.counts.sessions.Load(), s.counts.topics.Load())
 			if len(s.check.Failures()) > 0 {
 				return nil

@@ -103,7 +103,10 @@ func (s *runner) roundTripLoop(ctx, stop context.Context, c clientSpec, partitio
 }
 
 func (s *runner) roundTrip(ctx context.Context, client *driver.Client, c clientSpec, partition int32, n int) error {
-	req := agent.Request{Bootstrap: s.addr, Topic: roundTripTopic, Partition: partition, Assign: []int32{partition}, TimeoutMS: operationTimeout.Milliseconds()}
+	req := agent.Request{
+		Bootstrap: s.addr, Topic: roundTripTopic, Partition: partition, Assign: []int32{partition},
+		TimeoutMS: operationTimeout.Milliseconds(),
+	}
 	call := func(op string, change func(*agent.Request)) (agent.Response, error) {
 		r := req
 		r.Op = op
@@ -125,7 +128,11 @@ func (s *runner) roundTrip(ctx context.Context, client *driver.Client, c clientS
 	}
 	var records []agent.Record
 	for i := range tripRecords {
-		records = append(records, agent.Record{Partition: partition, Value: agent.LoadValue(c.name, partition, int64(n*tripRecords+i), recordBytes)})
+		records = append(records,
+			agent.Record{
+				Partition: partition,
+				Value:     agent.LoadValue(c.name, partition, int64(n*tripRecords+i), recordBytes),
+			})
 	}
 	res, err := call(agent.OpProduce, func(r *agent.Request) { r.Records = records })
 	if err != nil {
@@ -137,7 +144,11 @@ func (s *runner) roundTrip(ctx context.Context, client *driver.Client, c clientS
 		}
 		from = res.Offsets[0]
 	}
-	got, err := s.readBack(func() (agent.Response, error) { return call(agent.OpConsume, func(r *agent.Request) { r.From = from }) })
+	got, err := s.readBack(func() (agent.Response,
+		error,
+	) {
+		return call(agent.OpConsume, func(r *agent.Request) { r.From = from })
+	})
 	if err != nil {
 		return err
 	}
@@ -146,7 +157,8 @@ func (s *runner) roundTrip(ctx context.Context, client *driver.Client, c clientS
 	}
 	for i, r := range got {
 		if r.Offset != from+int64(i) || string(r.Value) != string(records[i].Value) {
-			return fmt.Errorf("offset %d holds %.40q, wrote %.40q at %d", r.Offset, r.Value, records[i].Value, from+int64(i))
+			return fmt.Errorf("offset %d holds %.40q, wrote %.40q at %d", r.Offset, r.Value, records[i].Value,
+				from+int64(i))
 		}
 	}
 	return nil
@@ -210,7 +222,9 @@ func (s *runner) reopenClient(ctx context.Context, c clientSpec) (*driver.Client
 }
 
 // session joins a group for the duration stay and returns the number of records received.
-func (s *runner) session(ctx, stop context.Context, client *driver.Client, group string, stay time.Duration, crash bool) (int64, error) {
+func (s *runner) session(
+	ctx, stop context.Context, client *driver.Client, group string, stay time.Duration, crash bool,
+) (int64, error) {
 	var records atomic.Int64
 	callCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -290,7 +304,8 @@ func (s *runner) useTopic(ctx context.Context, adm *kadm.Client, cl *kgo.Client,
 	var records []*kgo.Record
 	var offsets kadm.Offsets
 	for p := range partitions {
-		records = append(records, &kgo.Record{Topic: name, Partition: p, Value: agent.LoadValue("topic", p, 0, recordBytes)})
+		records = append(records,
+			&kgo.Record{Topic: name, Partition: p, Value: agent.LoadValue("topic", p, 0, recordBytes)})
 		offsets.AddOffset(name, p, 1, -1)
 	}
 	if err := cl.ProduceSync(ctx, records...).FirstErr(); err != nil {

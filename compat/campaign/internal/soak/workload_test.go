@@ -99,7 +99,10 @@ func (l *fakeLibrary) client(f driver.Features) clientSpec {
 
 // newTestRunner returns a runner whose imaginary server is either down or past its outage grace period.
 func newTestRunner(down bool) *runner {
-	return &runner{check: campaign.NewChecker(), sessionsByClient: map[string]int{}, tripsByClient: map[string]int{}, addr: "nowhere", down: down, readyAt: time.Now().Add(-time.Hour)}
+	return &runner{
+		check: campaign.NewChecker(), sessionsByClient: map[string]int{}, tripsByClient: map[string]int{},
+		addr: "nowhere", down: down, readyAt: time.Now().Add(-time.Hour),
+	}
 }
 
 func TestSoakCoversAllClients(t *testing.T) {
@@ -126,7 +129,11 @@ func TestMemberGroup(t *testing.T) {
 		want     []string
 	}{
 		{"either", "librdkafka 2", driver.Features{}, []string{"campaign.soak-all", "campaign.soak-rdkafka"}},
-		{"one-that-reads-in-groups-only", "kafkajs", driver.Features{GroupsOnly: true}, []string{"campaign.soak-all", "campaign.soak-kafkajs"}},
+		{
+			"one-that-reads-in-groups-only", "kafkajs",
+			driver.Features{GroupsOnly: true},
+			[]string{"campaign.soak-all", "campaign.soak-kafkajs"},
+		},
 		{"own", "kafka-go", driver.Features{OldSubscriptions: true}, []string{"campaign.soak-kafka-go"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -225,7 +232,8 @@ func TestRoundTripMayFailOnlyDuringOutage(t *testing.T) {
 			}
 			if trips, outages, broken := s.counts.trips.Load(), s.counts.tripsInOutage.Load(), int64(len(s.check.Failures())); trips != tt.trips ||
 				outages != tt.outages || broken != tt.broken {
-				t.Errorf("%d trips, %d in an outage, %d violations, want %d, %d and %d", trips, outages, broken, tt.trips, tt.outages, tt.broken)
+				t.Errorf("%d trips, %d in an outage, %d violations, want %d, %d and %d", trips, outages, broken,
+					tt.trips, tt.outages, tt.broken)
 			}
 			if got := int64(s.tripsByClient["library"]); got != tt.trips {
 				t.Errorf("%d trips in this phase, want %d", got, tt.trips)
@@ -262,12 +270,14 @@ func TestMemberLoopCountsSessions(t *testing.T) {
 				t.Errorf("%d sessions, %d with records, want 1 and %d", sessions, had, tt.had)
 			}
 			if outages, broken := s.counts.sessionsInOutage.Load(), int64(len(s.check.Failures())); outages != tt.outages || broken != tt.broken {
-				t.Errorf("%d ended in an outage, %d violations, want %d and %d: %q", outages, broken, tt.outages, tt.broken, s.check.Failures())
+				t.Errorf("%d ended in an outage, %d violations, want %d and %d: %q", outages, broken, tt.outages,
+					tt.broken, s.check.Failures())
 			}
 			if l.opened != tt.opened {
 				t.Errorf("%d clients, want %d: one whose session failed is replaced", l.opened, tt.opened)
 			}
-			if len(l.groups) != 1 || l.groups[0].Assignor != agent.Range || tt.features.OldSubscriptions && l.groups[0].ID != "campaign.soak-library" {
+			if len(l.groups) != 1 || l.groups[0].Assignor != agent.Range || tt.features.OldSubscriptions &&
+				l.groups[0].ID != "campaign.soak-library" {
 				t.Errorf("was a member of %+v", l.groups)
 			}
 		})
