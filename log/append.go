@@ -9,76 +9,83 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/invariant"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 const (
-	// writeChunk bounds one write: larger ones take cold memory for the page cache and cost several times as much.
+	// writeChunk is the maximum size of one write call. Larger writes make the page cache allocate cold memory and
+	// are several times slower.
 	writeChunk = 256 << 10
-	// reserveFrom is the size from which disk space is reserved ahead, so that small logs stay small.
-	reserveFrom = 1 << 20
-	// maxReserve bounds one reservation.
-	maxReserve = 32 << 20
+	// preallocateThreshold is the segment size at which preallocation starts, so that small logs stay small.
+	preallocateThreshold = 1 << 20
+	// maxPreallocateBytes is the most disk space preallocated at once.
+	maxPreallocateBytes = 32 << 20
 )
 
-// fileIO is what the log does with an open file.
-type fileIO = vfs.File
-
-// Origin says where a batch comes from.
+// Origin identifies the source of an appended batch.
 type Origin uint8
 
-// The origins.
+// Batch origins.
 const (
-	// OriginClient is a producer: sequences are checked.
+	// OriginClient is a batch from a producer. Its sequence numbers are validated.
 	OriginClient Origin = iota
-	// OriginReplica is the shard's leader: the batch has its offset and epoch already.
+	// OriginReplica is a batch replicated from the leader. It already has its offset and leader epoch.
 	OriginReplica
-	// OriginCoordinator is a coordinator of this node: its state, or markers. A batch may be larger than a segment, which then holds
-	// nothing else: the largest group must be storable.
+	// OriginCoordinator is a state or marker batch from a local coordinator. It may exceed the segment size, and then
+	// gets its own segment, so that even the largest group can be stored.
 	OriginCoordinator
 )
 
 // AppendInput is one batch to append.
 type AppendInput struct {
-	// Batch is exactly one validated batch. Base offset and leader epoch are stamped in place, unless it comes from a replica;
-	// the caller gives the bytes up.
+	// Batch is exactly one validated batch. Append takes ownership and sets the base offset and leader epoch in
+	// place.
 	Batch []byte
-	// Owner holds Batch. The log retains it if it keeps the bytes. Nil means that nobody does, and the log copies.
+	// Owner is the buffer that contains Batch. To cache the batch, the log retains Owner, or copies Batch if Owner is
+	// nil.
 	Owner *buf.Ref
-	// Epoch is the leader epoch to stamp; of a replicated batch, the one that it carries.
+	// Epoch is the leader epoch to write. For a replicated batch it is the epoch in the header.
 	Epoch  ids.LeaderEpoch
 	Origin Origin
 	// Header is the parsed header of Batch.
 	Header recordbatch.Header
-	// Sequence is all of a native producer's sequence; the header has its low 31 bits. Of other producers it says nothing.
+	// Sequence is a native producer's full sequence number; the header has only the low 31 bits. It is ignored for
+	// Kafka producers.
 	Sequence uint64
-	// Conditional has the batch appended only if its first record gets the offset Expected.
+	// Conditional makes the append fail unless the log end offset equals Expected.
 	Conditional bool
 	Expected    ids.Offset
 }
 
-// AppendResult says where a batch is.
+// AppendResult holds the offsets assigned to an appended batch.
 type AppendResult struct {
-	// Base is the offset of its first record, Next the offset behind its last.
+	// The batch occupies the offsets [Base, Next).
 	Base, Next ids.Offset
-	// Duplicate says that the batch was a re-send: Base, Next and MaxTimestamp are the original's and nothing was written. Of a native
-	// producer only the sequence was compared: whether the payloads are the same is found out by reading the original.
+	// Duplicate is true if the batch was a retry. Nothing was written, and the other fields describe the original
+	// batch. Payloads are not compared; the caller can read the original to do that.
 	Duplicate bool
 	// MaxTimestamp is the largest timestamp of the batch, in milliseconds.
 	MaxTimestamp int64
 }
 
-// Append writes one batch as the next records: into the page cache, not to the device; see RequestSync and SyncNow. One caller at a
-// time; reads run alongside. On an error nothing was appended.
+// Append writes one batch to the end of the log. The data is not durable until it is synced; see RequestSync and
+// SyncNow. Calls must not overlap, but Read may run concurrently.
 //
-// Errors, by kind: FencedEpoch for an epoch older than the log's latest; OutOfOrderSequence and InvalidProducerEpoch by the rules of
-// idempotence (spec/kafka.md 3.5), *errcode.SequenceError by those of native producers; OffsetMismatch; RecordListTooLarge for a batch larger than a segment; Overloaded when a write failed, as on a full
-// disk, and was undone; StorageFailed when the log is stopped.
+// On error, nothing is appended. The error kinds are:
+//
+//   - FencedEpoch if in.Epoch is older than the log's latest leader epoch.
+//   - OutOfOrderSequence or InvalidProducerEpoch for a Kafka producer (KIP-98), or an *errcode.SequenceError for a
+//     native producer.
+//   - OffsetMismatch if a conditional append expected a different offset.
+//   - RecordListTooLarge if the batch is larger than a segment.
+//   - Overloaded if the write failed and was rolled back, for example on a full disk.
+//   - StorageFailed if the log is closed or has failed.
 func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.usableLocked(); err != nil {
+	if err := l.checkWritableLocked(); err != nil {
 		return AppendResult{}, err
 	}
 	h := &in.Header
@@ -91,7 +98,7 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, ErrRecordListTooLarge
 	}
 	if in.Origin == OriginReplica && ids.Offset(h.BaseOffset) != end {
-		return AppendResult{}, ErrNotNext
+		return AppendResult{}, ErrNonContiguous
 	}
 	if in.Origin == OriginClient && h.HasProducer() {
 		dup, err := l.checkProducerLocked(&in, end)
@@ -99,14 +106,17 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 			return AppendResult{}, err
 		}
 		if dup != nil {
-			return dup.result(h.ProducerID), nil
+			return dup.duplicateResult(h.ProducerID), nil
 		}
 	}
 	if in.Conditional && in.Expected != end {
 		return AppendResult{}, &errcode.OffsetMismatchError{Tail: int64(end)}
 	}
-	if err := l.roomLocked(h, len(in.Batch), end); err != nil {
+	if err := l.maybeRollLocked(h, len(in.Batch), end); err != nil {
 		return AppendResult{}, err
+	}
+	if err := invariant.Check(l.active.endOffset() == end, "active segment ends at the log end offset"); err != nil {
+		return AppendResult{}, l.failLocked(err)
 	}
 	recordbatch.SetBaseOffset(in.Batch, int64(end))
 	recordbatch.SetLeaderEpoch(in.Batch, int32(in.Epoch))
@@ -116,23 +126,25 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	next := ids.Offset(h.NextOffset())
-	l.appendedLocked(&in, pos, next, epochs)
+	l.recordAppendLocked(&in, pos, next, epochs)
 	return AppendResult{Base: end, Next: next, MaxTimestamp: h.MaxTimestamp}, nil
 }
 
-// checkProducerLocked judges the batch of an idempotent producer by the rules of its kind.
-func (l *Log) checkProducerLocked(in *AppendInput, end ids.Offset) (*sentBatch, error) {
+// checkProducerLocked validates the sequence number of a Kafka or native producer's batch. For a duplicate it returns
+// the original batch.
+func (l *Log) checkProducerLocked(in *AppendInput, end ids.Offset) (*batchMetadata, error) {
 	if IsNativeProducer(in.Header.ProducerID) {
 		return l.producers.checkNative(in.Header.ProducerID, in.Sequence)
 	}
 	return l.producers.check(&in.Header, end == 0)
 }
 
-// appendedLocked takes note of a batch that was written at pos.
-func (l *Log) appendedLocked(in *AppendInput, pos int64, next ids.Offset, epochs epochTable) {
+// recordAppendLocked updates the index, epochs, producer state, tail cache and log end offset for a batch written at
+// pos.
+func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, epochs epochTable) {
 	s, h := l.active, &in.Header
 	base := ids.Offset(h.BaseOffset)
-	s.note(pos, h, in.Batch, int64(l.cfg.IndexIntervalBytes))
+	s.addBatch(pos, h, in.Batch, int64(l.cfg.IndexIntervalBytes))
 	if in.Epoch > epochs.latest() {
 		l.publishLocked(l.view.Load().segments, epochs.with(in.Epoch, base))
 	}
@@ -148,36 +160,38 @@ func (l *Log) appendedLocked(in *AppendInput, pos int64, next ids.Offset, epochs
 		}
 	}
 	l.shared.Tail.insert(l.tail, base, next, pos, in.Batch, in.Owner)
-	l.end.Store(int64(next)) // last: a reader that sees the new end finds everything below it
+	// Publish the end offset last, so that a reader that sees it also sees the batch.
+	l.end.Store(int64(next))
 	l.appended = true
-	l.appends++
-	l.bytes += int64(len(in.Batch))
+	l.unsyncedAppends++
+	l.unsyncedBytes += int64(len(in.Batch))
 	l.addUnsyncedLocked(int64(len(in.Batch)))
 	l.markDirtyLocked()
 }
 
-// note takes a batch that is in the file at pos into the segment's index and marks.
-func (s *segment) note(pos int64, h *recordbatch.Header, batch []byte, interval int64) {
-	if s.first == noTimestamp {
-		s.first = h.MaxTimestamp
+// addBatch updates the segment's index, size, end offset and timestamps for a batch stored at pos.
+func (s *segment) addBatch(pos int64, h *recordbatch.Header, batch []byte, interval int64) {
+	if s.firstTimestamp == noTimestamp {
+		s.firstTimestamp = h.MaxTimestamp
 	}
 	s.idx.Load().add(h.BaseOffset-int64(s.base), pos, batch, h, interval)
-	if h.MaxTimestamp > s.largest.Load() {
-		s.largest.Store(h.MaxTimestamp)
+	if h.MaxTimestamp > s.maxTimestamp.Load() {
+		s.maxTimestamp.Store(h.MaxTimestamp)
 	}
 	s.size.Store(pos + int64(len(batch)))
 	s.setEnd(ids.Offset(h.NextOffset()))
 }
 
-// roomLocked makes sure that a batch of n bytes goes whole into the active segment: it begins one if there is none, and rolls
-// before the write if there must be a new one.
-func (l *Log) roomLocked(h *recordbatch.Header, n int, end ids.Offset) error {
+// maybeRollLocked ensures that there is an active segment that can accept a batch of n bytes, creating or rolling one
+// if necessary.
+func (l *Log) maybeRollLocked(h *recordbatch.Header, n int, end ids.Offset) error {
 	s := l.active
 	if s == nil {
-		return l.beginLocked(end)
+		return l.createFirstSegmentLocked(end)
 	}
 	if s.compacted {
-		// What was active behind it was lost in a crash. Its header says where its offsets end, so nothing is appended to it.
+		// A crash lost the segments after this one. A compacted segment's header fixes its end offset, so it cannot
+		// be appended to.
 		return l.rollLocked()
 	}
 	size := s.size.Load()
@@ -185,32 +199,32 @@ func (l *Log) roomLocked(h *recordbatch.Header, n int, end ids.Offset) error {
 		return nil
 	}
 	full := size+int64(n) > l.cfg.SegmentBytes
-	far := int64(end-s.base)+int64(h.LastOffsetDelta) > math.MaxInt32
-	old := s.first >= 0 && h.MaxTimestamp >= 0 && h.MaxTimestamp-s.first > l.cfg.SegmentAge.Milliseconds()
-	if !full && !far && !old {
+	offsetOverflow := int64(end-s.base)+int64(h.LastOffsetDelta) > math.MaxInt32
+	old := s.firstTimestamp >= 0 && h.MaxTimestamp >= 0 && h.MaxTimestamp-s.firstTimestamp > l.cfg.SegmentAge.Milliseconds()
+	if !full && !offsetOverflow && !old {
 		return nil
 	}
 	return l.rollLocked()
 }
 
-// beginLocked makes the directory and the first segment, at end.
-func (l *Log) beginLocked(end ids.Offset) error {
+// createFirstSegmentLocked creates the log directory and a segment with base offset end.
+func (l *Log) createFirstSegmentLocked(end ids.Offset) error {
 	if err := l.shared.FS.MkdirAll(l.dir, 0o700); err != nil {
-		return l.writeFailedLocked("make the directory", err)
+		return l.writeFailedLocked("create directory", err)
 	}
-	// Noted after the directory was made and before anybody can sync those above.
-	l.madeDir = l.shared.dirs.made()
+	// Tick after MkdirAll, so that only later syncs of the parent directories count.
+	l.dirCreatedAt = l.shared.dirs.tick()
 	return l.newSegmentLocked(end)
 }
 
-// newSegmentLocked makes a segment at end and makes it the active one.
+// newSegmentLocked creates a new active segment with base offset end.
 func (l *Log) newSegmentLocked(end ids.Offset) error {
-	if err := l.shared.Files.room(); err != nil {
+	if err := l.shared.Files.ensureCapacity(); err != nil {
 		return err
 	}
 	s, f, err := createSegment(l.shared.FS, l.dir, end, l.shared.nowMs())
 	if err != nil {
-		return l.writeFailedLocked("make a segment", err)
+		return l.writeFailedLocked("create segment", err)
 	}
 	l.dirtyDir = true
 	l.shared.Files.adopt(&s.h, f)
@@ -221,14 +235,13 @@ func (l *Log) newSegmentLocked(end ids.Offset) error {
 	return nil
 }
 
-// rollLocked ends the active segment and begins the next. The old one is synced, and its index and the producer snapshot written,
-// in the background.
+// rollLocked starts a new active segment. The old one is synced and sealed in the background.
 func (l *Log) rollLocked() error {
 	old, end := l.active, ids.Offset(l.end.Load())
 	if err := l.newSegmentLocked(end); err != nil {
 		return err
 	}
-	old.frozen.Store(true)
+	old.rolled.Store(true)
 	l.shared.Metrics.SegmentsRolled.Inc()
 	l.seals = append(l.seals, pendingSeal{
 		segment:  old,
@@ -240,27 +253,27 @@ func (l *Log) rollLocked() error {
 	return nil
 }
 
-// writeLocked writes a batch behind the active segment's last one. A failed write is undone.
+// writeLocked writes b to the active segment at pos. If the write fails, it truncates the file back to pos.
 func (l *Log) writeLocked(b []byte, pos int64) error {
 	s := l.active
 	f, err := l.openFile(s)
 	if err != nil {
-		return l.writeFailedLocked("open the segment", err)
+		return l.writeFailedLocked("open segment", err)
 	}
 	defer l.shared.Files.release(&s.h)
-	l.reserveLocked(f, pos+int64(len(b)))
+	l.preallocateLocked(f, pos+int64(len(b)))
 	for at := 0; at < len(b); at += writeChunk {
 		chunk := b[at:min(at+writeChunk, len(b))]
 		if _, err := f.WriteAt(chunk, pos+int64(at)); err != nil {
 			if terr := f.Truncate(pos); terr != nil {
-				// Unknown bytes stay behind the last batch, and what follows them would not be found by recovery.
+				// A partial batch remains in the file, and recovery would not find anything appended after it.
 				l.shared.Metrics.WriteFailures.Inc()
 				return l.failLocked(errors.Join(err, terr))
 			}
-			s.reserved = 0
-			// The cut must be synced like a write: a crash could bring the partial batch back, and after a roll it would stand in the
-			// middle of the log.
-			s.doubtful = true
+			s.preallocated = 0
+			// The truncation must be synced too. Otherwise a crash could restore the partial batch, which after a
+			// roll would be in the middle of the log.
+			s.unsyncedTruncate = true
 			l.markDirtyLocked()
 			return l.writeFailedLocked("append", err)
 		}
@@ -268,32 +281,32 @@ func (l *Log) writeLocked(b []byte, pos int64) error {
 	return nil
 }
 
-// writeFailedLocked is the error of an append that left nothing behind.
-func (l *Log) writeFailedLocked(what string, err error) error {
+// writeFailedLocked counts a rolled-back append and returns err wrapped as a retriable error.
+func (l *Log) writeFailedLocked(op string, err error) error {
 	l.shared.Metrics.WriteFailures.Inc()
-	if isFull(err) {
+	if isDiskFull(err) {
 		l.shared.Metrics.Full.Inc()
 	} else {
-		l.logger().Warn("append failed and was undone", zap.String("step", what), zap.Error(err))
+		l.logger().Warn("append failed and was rolled back", zap.String("step", op), zap.Error(err))
 	}
-	return errcode.Newf(errcode.Overloaded, "%w: %s: %w", ErrNothingWritten, what, err)
+	return errcode.Newf(errcode.Overloaded, "%w: %s: %w", ErrNothingWritten, op, err)
 }
 
-// reserveLocked reserves disk blocks ahead of end: none for a small segment, then doubling. It is a courtesy to the file system,
-// so a failure is counted and forgotten; the write will tell.
-func (l *Log) reserveLocked(f vfs.File, end int64) {
+// preallocateLocked reserves disk space beyond byte position end, in steps that double with the segment size. This is
+// only an optimization, so errors are counted and ignored.
+func (l *Log) preallocateLocked(f vfs.File, end int64) {
 	s := l.active
-	if !l.shared.Preallocate || end <= reserveFrom || end <= s.reserved {
+	if !l.shared.Preallocate || end <= preallocateThreshold || end <= s.preallocated {
 		return
 	}
-	step := min(max(end, reserveFrom), maxReserve)
+	step := min(max(end, preallocateThreshold), maxPreallocateBytes)
 	to := min(end+step, max(l.cfg.SegmentBytes, end))
-	from := max(s.reserved, end)
+	from := max(s.preallocated, end)
 	if to <= from {
 		return
 	}
 	if err := f.Preallocate(from, to-from); err != nil {
 		l.shared.Metrics.ReserveFailed.Inc()
 	}
-	s.reserved = to
+	s.preallocated = to
 }

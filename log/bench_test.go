@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// newDiskEnv is an env over the real disk, with the settings of a server.
+// newDiskEnv returns a test environment on the real file system with production settings.
 func newDiskEnv(b testing.TB, mode SyncMode) *env {
 	b.Helper()
 	return newDiskEnvAt(b, b.TempDir(), mode)
@@ -49,10 +49,10 @@ func (e *env) openAt(dir string, partition int32) *Log {
 	return l
 }
 
-// sized makes a batch of about n bytes from records of 1 KiB.
-func sized(b testing.TB, n int) ([]byte, recordbatch.Header) {
+// batchOfSize returns a batch of about n bytes, made of 1 KiB records.
+func batchOfSize(b testing.TB, n int) ([]byte, recordbatch.Header) {
 	b.Helper()
-	return spec{records: max(1, n/1024), size: min(n, 1024) - 75}.build(b)
+	return batchSpec{records: max(1, n/1024), size: min(n, 1024) - 75}.build(b)
 }
 
 var batchSizes = []struct {
@@ -67,7 +67,7 @@ func BenchmarkAppend(b *testing.B) {
 			e.config.SegmentBytes = 64 << 20
 			e.config.RetentionBytes = 256 << 20
 			l := e.openAt(b.TempDir()+"/x/0", 0)
-			batch, h := sized(b, size.bytes)
+			batch, h := batchOfSize(b, size.bytes)
 			owner := buf.Wrap(batch)
 			b.SetBytes(int64(len(batch)))
 			b.ReportAllocs()
@@ -96,7 +96,7 @@ func BenchmarkAppend(b *testing.B) {
 func BenchmarkAppendSynced(b *testing.B) {
 	e := newDiskEnv(b, SyncOnCommit)
 	l := e.openAt(b.TempDir()+"/x/0", 0)
-	batch, h := sized(b, 1<<10)
+	batch, h := batchOfSize(b, 1<<10)
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := l.Append(AppendInput{Batch: batch, Header: h}); err != nil {
@@ -111,17 +111,17 @@ func BenchmarkAppendSynced(b *testing.B) {
 	}
 }
 
-// BenchmarkRead reads what is hot, in memory, and what is in the page cache.
+// BenchmarkRead measures reads from the tail cache and from the page cache.
 func BenchmarkRead(b *testing.B) {
 	for _, where := range []string{"hot", "page_cache"} {
 		for _, size := range batchSizes {
 			b.Run(where+"/"+size.name, func(b *testing.B) {
 				e := newDiskEnv(b, SyncNone)
 				if where != "hot" {
-					e.shared.Tail = NewTailCache(-1, e.shared.Pool, nil)
+					e.shared.Tail = NewTailCache(nil, -1, e.shared.Pool, nil)
 				}
 				l := e.openAt(b.TempDir()+"/x/0", 0)
-				batch, h := sized(b, size.bytes)
+				batch, h := batchOfSize(b, size.bytes)
 				owner := e.shared.Pool.Get(len(batch))
 				copy(owner.Bytes(), batch)
 				for range (8 << 20) / len(batch) {
@@ -163,9 +163,9 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-func BenchmarkIndexLookUp(b *testing.B) {
+func BenchmarkIndexLookup(b *testing.B) {
 	x := newIndex()
-	batch, h := spec{}.build(b)
+	batch, h := batchSpec{}.build(b)
 	for i := range int64(1 << 16) {
 		h.BaseOffset, h.MaxTimestamp = i*10, 1000+i
 		x.add(h.BaseOffset, segmentHeaderBytes+i*4096, batch, &h, 4096)
@@ -187,7 +187,7 @@ func BenchmarkRecoveryScan(b *testing.B) {
 			e := newDiskEnv(b, SyncNone)
 			dir := b.TempDir() + "/x/0"
 			l := e.openAt(dir, 0)
-			batch, h := sized(b, size.bytes)
+			batch, h := batchOfSize(b, size.bytes)
 			for range (128 << 20) / len(batch) {
 				if _, err := l.Append(AppendInput{Batch: batch, Header: h}); err != nil {
 					b.Fatal(err)
@@ -214,7 +214,7 @@ func BenchmarkOpenSmallLogs(b *testing.B) {
 	const logs = 10_000
 	e := newDiskEnv(b, SyncPeriodic)
 	root := b.TempDir()
-	batch, h := sized(b, 1<<10)
+	batch, h := batchOfSize(b, 1<<10)
 	began := time.Now()
 	for i := range int32(logs) {
 		l := e.openAt(fmt.Sprintf("%s/x/%d", root, i), i)
@@ -236,8 +236,8 @@ func BenchmarkOpenSmallLogs(b *testing.B) {
 	}
 }
 
-// BenchmarkAppendManyLogs appends 64 KiB batches, another log each time, under periodic syncs. The bytes are to be compared with those
-// of BenchmarkAppend.
+// BenchmarkAppendManyLogs appends 64 KiB batches round-robin to 10,000 logs with periodic syncs. Compare its
+// throughput with BenchmarkAppend.
 func BenchmarkAppendManyLogs(b *testing.B) {
 	const logs = 10_000
 	e := newDiskEnv(b, SyncPeriodic)
@@ -246,7 +246,7 @@ func BenchmarkAppendManyLogs(b *testing.B) {
 	for i := range all {
 		all[i] = e.openAt(fmt.Sprintf("%s/x/%d", root, i), int32(i))
 	}
-	batch, h := sized(b, 64<<10)
+	batch, h := batchOfSize(b, 64<<10)
 	owner := buf.Wrap(batch)
 	b.SetBytes(int64(len(batch)))
 	b.ReportAllocs()

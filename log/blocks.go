@@ -10,34 +10,35 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// blocks is a run of whole blocks read from a segment.
-type blocks struct {
-	l    *Log
-	s    *segment
-	ref  *buf.Ref
-	data []byte
-	pos  int64   // of data in the file
-	list []entry // the segment's index
-	i    int     // number of the first block
-	// closing is the checksum over the last block of the segment, if that is sealed.
-	closing uint32
-	closed  bool
-	end     ids.Offset // one past the last offset that the blocks stand for
+// blockRange holds consecutive index blocks read from a segment file. A block is the batches between two index
+// entries.
+type blockRange struct {
+	l          *Log
+	s          *segment
+	ref        *buf.Ref
+	data       []byte
+	pos        int64        // file position of data
+	entries    []indexEntry // the segment's index
+	firstBlock int          // index in entries of the first block in data
+	// lastBlockCRC is the prefix checksum of the segment's last block. It is known only for a rolled segment.
+	lastBlockCRC    uint32
+	hasLastBlockCRC bool
+	end             ids.Offset // exclusive end of the offsets that data covers
 }
 
-func (b *blocks) empty() bool { return b.ref == nil }
+func (b *blockRange) empty() bool { return b.ref == nil }
 
-// chain returns what the first batch must follow.
-func (b *blocks) chain(s *segment) chain {
-	return chain{next: s.base + ids.Offset(b.list[b.i].rel), epoch: ids.NoEpoch, gaps: s.compacted}
+// newOrderChecker returns an orderChecker that expects the first batch of b.
+func (b *blockRange) newOrderChecker(s *segment) orderChecker {
+	return orderChecker{next: s.base + ids.Offset(b.entries[b.firstBlock].rel), epoch: ids.NoEpoch, allowGaps: s.compacted}
 }
 
-// fits says whether the block that holds an offset is no larger than a number of bytes.
-func (l *Log) fits(s *segment, from ids.Offset, bytes int) bool {
+// blockFits reports whether the index block that contains offset from is at most the given size.
+func (l *Log) blockFits(s *segment, from ids.Offset, bytes int) bool {
 	size := s.size.Load()
 	x, err := l.indexOf(s)
 	if err != nil {
-		return true // whoever reads it will tell
+		return true // the read will report the error
 	}
 	list := x.view()
 	i := max(0, floorOffset(list, int64(from-s.base)))
@@ -51,33 +52,34 @@ func (l *Log) fits(s *segment, from ids.Offset, bytes int) bool {
 	return end-int64(list[i].pos) <= int64(bytes)
 }
 
-// readBlocks reads the block that holds from and those after it: about budget bytes, at most a piece, and nothing behind limit. An
-// empty result says that the segment has nothing there. The caller releases ref.
-func (l *Log) readBlocks(s *segment, from, limit ids.Offset, budget int) (blocks, error) {
-	sealed := s.isSealed() // before the size: once sealed, that is final, and so is the checksum over the last block
-	size := s.size.Load()  // before the index, so that every batch below it is in there
+// readBlocks reads about min(budget, maxReadBytes) bytes of complete index blocks, starting with the block that
+// contains from and excluding blocks that start at or after limit. The result is empty if the segment has no data
+// there. Otherwise the caller must release its ref.
+func (l *Log) readBlocks(s *segment, from, limit ids.Offset, budget int) (blockRange, error) {
+	sealed := s.isRolled() // load before the size, which is final once the segment is rolled
+	size := s.size.Load()  // load before the index, so that the index covers size
 	x, err := l.indexOf(s)
 	if err != nil {
-		return blocks{}, err
+		return blockRange{}, err
 	}
-	b := blocks{l: l, s: s, list: x.view()}
-	if len(b.list) == 0 || size <= segmentHeaderBytes {
-		return blocks{}, nil
+	b := blockRange{l: l, s: s, entries: x.view()}
+	if len(b.entries) == 0 || size <= segmentHeaderBytes {
+		return blockRange{}, nil
 	}
-	b.i = max(0, floorOffset(b.list, int64(from-s.base)))
-	b.pos = int64(b.list[b.i].pos)
+	b.firstBlock = max(0, floorOffset(b.entries, int64(from-s.base)))
+	b.pos = int64(b.entries[b.firstBlock].pos)
 	if b.pos >= size {
-		return blocks{}, nil // the list is newer than the size
+		return blockRange{}, nil // the entry was appended after size was loaded
 	}
-	to := b.bound(size, limit, min(max(budget, 1), readPiece))
+	to := b.chooseEnd(size, limit, min(max(budget, 1), maxReadBytes))
 	b.ref = l.shared.Pool.Get(int(to - b.pos))
 	b.data = b.ref.Bytes()
 	if err := l.readAt(s, b.data, b.pos); err != nil {
 		b.ref.Release()
-		return blocks{}, err
+		return blockRange{}, err
 	}
 	if sealed && to == size {
-		b.closed, b.closing = true, x.block
+		b.hasLastBlockCRC, b.lastBlockCRC = true, x.blockCRC
 	}
 	return b, nil
 }
@@ -91,7 +93,7 @@ func (l *Log) readAt(s *segment, b []byte, pos int64) error {
 	defer l.shared.Files.release(&s.h)
 	n, err := f.ReadAt(b, pos)
 	if isEOF(err) && n < len(b) {
-		return l.damageIn(s, pos+int64(n), "file ends here, before what was written to it")
+		return l.corruptionAt(s, pos+int64(n), "unexpected end of file")
 	}
 	if isEOF(err) {
 		return nil
@@ -99,126 +101,127 @@ func (l *Log) readAt(s *segment, b []byte, pos int64) error {
 	return err
 }
 
-// bound returns where to stop reading: at the end of a block, so that the next piece begins at one and no byte is read twice. It is the
-// last block that begins within the wanted bytes, unless that makes the piece too large and there is another one before it.
-func (b *blocks) bound(size int64, limit ids.Offset, want int) int64 {
+// chooseEnd returns the file position at which a read of about want bytes should stop, and sets b.end to match. It
+// rounds up to a block boundary so that no byte is read twice, or down if a multi-block read would exceed
+// maxReadBytes.
+func (b *blockRange) chooseEnd(size int64, limit ids.Offset, want int) int64 {
 	stop := size
 	b.end = b.s.endOffset()
-	// Batches at or behind limit are not for this reader: those begin at the latest with the first entry there.
-	if k := floorOffset(b.list, int64(limit-b.s.base)-1) + 1; k < len(b.list) && k > b.i && int64(b.list[k].pos) < size {
-		stop = int64(b.list[k].pos)
-		b.end = b.s.base + ids.Offset(b.list[k].rel)
+	// Exclude blocks that start at or after limit.
+	if k := floorOffset(b.entries, int64(limit-b.s.base)-1) + 1; k < len(b.entries) && k > b.firstBlock && int64(b.entries[k].pos) < size {
+		stop = int64(b.entries[k].pos)
+		b.end = b.s.base + ids.Offset(b.entries[k].rel)
 	}
-	j := max(floorPosition(b.list, b.pos+int64(want)), b.i)
-	if int64(b.list[j].pos) < b.pos+int64(want) || j == b.i {
-		j++ // the block that the wanted end lies in
+	j := max(floorPosition(b.entries, b.pos+int64(want)), b.firstBlock)
+	if int64(b.entries[j].pos) < b.pos+int64(want) || j == b.firstBlock {
+		j++ // round up to the end of the block
 	}
-	if j-b.i > 1 && j < len(b.list) && int64(b.list[j].pos)-b.pos > readPiece {
+	if j-b.firstBlock > 1 && j < len(b.entries) && int64(b.entries[j].pos)-b.pos > maxReadBytes {
 		j--
 	}
-	if j < len(b.list) && int64(b.list[j].pos) < stop {
-		stop = int64(b.list[j].pos)
-		b.end = b.s.base + ids.Offset(b.list[j].rel)
+	if j < len(b.entries) && int64(b.entries[j].pos) < stop {
+		stop = int64(b.entries[j].pos)
+		b.end = b.s.base + ids.Offset(b.entries[j].rel)
 	}
 	return stop
 }
 
-// isSealed says that nothing is appended any more: the end of the last block is final.
-func (s *segment) isSealed() bool { return s.frozen.Load() }
+// isRolled reports whether the segment no longer accepts appends.
+func (s *segment) isRolled() bool { return s.rolled.Load() }
 
-func (l *Log) damageIn(s *segment, pos int64, format string, args ...any) error {
-	return &DamageError{Log: l.name, File: offsetName(l.dir, s.base, segmentSuffix), Position: pos, Reason: fmt.Sprintf(format, args...)}
+func (l *Log) corruptionAt(s *segment, pos int64, format string, args ...any) error {
+	return &CorruptionError{Log: l.name, File: offsetName(l.dir, s.base, segmentSuffix), Position: pos, Reason: fmt.Sprintf(format, args...)}
 }
 
-// walk goes through the batches of blocks and verifies all but their own checksums: that each is where the one before ends, follows it
-// in offset and epoch, has the epoch that the table says, and that each block begins where the index says and has the headers that it
-// knew. Checksums over the records are left to the caller, who may not want every batch.
-type walk struct {
-	blocks
+// batchIterator iterates over the batches in a blockRange. It verifies framing, offset order and leader epochs, and
+// checks each block's position and prefix checksum against the index. The caller runs checkCRC on the batches it
+// uses.
+type batchIterator struct {
+	blockRange
 	epochs epochTable
-	chain  chain
+	order  orderChecker
 
 	h     recordbatch.Header
 	batch []byte
-	at    int // of batch in data
+	at    int // position of batch in data
 	err   error
 
-	after  int    // where the next batch begins
-	crc    uint32 // over the prefixes of the block so far
-	inside int    // number of the block, relative to i
-	began  int    // where the block begins in data
+	nextAt     int    // position of the next batch in data
+	crc        uint32 // running prefix checksum of the current block
+	block      int    // current block, relative to firstBlock
+	blockStart int    // position of the current block in data
 }
 
-// next moves to the next batch. It returns false at the end and at damage: see err.
-func (w *walk) next() bool {
-	if w.err != nil || w.after >= len(w.data) {
-		w.at = w.after
+// next advances to the next batch. It returns false at the end, or sets w.err and returns false on corruption.
+func (w *batchIterator) next() bool {
+	if w.err != nil || w.nextAt >= len(w.data) {
+		w.at = w.nextAt
 		return false
 	}
-	w.at = w.after
+	w.at = w.nextAt
 	pos := w.pos + int64(w.at)
-	if k := w.i + w.inside + 1; k < len(w.list) && pos >= int64(w.list[k].pos) {
-		if pos != int64(w.list[k].pos) || w.crc != w.list[k].prev {
-			w.fail(w.pos+int64(w.began), errPrefixes)
+	if k := w.firstBlock + w.block + 1; k < len(w.entries) && pos >= int64(w.entries[k].pos) {
+		if pos != int64(w.entries[k].pos) || w.crc != w.entries[k].prevBlockCRC {
+			w.fail(w.pos+int64(w.blockStart), errPrefixCRC)
 			return false
 		}
-		w.inside, w.began, w.crc = w.inside+1, w.at, 0
+		w.block, w.blockStart, w.crc = w.block+1, w.at, 0
 	}
 	h, batch, _, err := recordbatch.Next(w.data[w.at:])
 	if err == nil {
-		err = w.chain.check(pos, &h)
+		err = w.order.check(pos, &h)
 	}
 	if err == nil {
 		if e := w.epochs.at(ids.Offset(h.BaseOffset)); e != ids.NoEpoch && e != ids.LeaderEpoch(h.LeaderEpoch) {
-			err = errEpochUnknown
+			err = errEpochMismatch
 		}
 	}
 	if err != nil {
 		w.fail(pos, err)
 		return false
 	}
-	w.crc = crc32.Update(w.crc, castagnoli, batch[:headPrefix])
+	w.crc = crc32.Update(w.crc, castagnoli, batch[:batchPrefixBytes])
 	w.h, w.batch = h, batch
-	w.after = w.at + len(batch)
+	w.nextAt = w.at + len(batch)
 	return true
 }
 
-func (w *walk) fail(pos int64, err error) {
-	w.err = w.l.damageIn(w.s, pos, "%v", err)
+func (w *batchIterator) fail(pos int64, err error) {
+	w.err = w.l.corruptionAt(w.s, pos, "%v", err)
 }
 
-func (w *walk) checkCRC() error {
+func (w *batchIterator) checkCRC() error {
 	if err := recordbatch.CheckCRC(w.batch); err != nil {
-		return w.l.damageIn(w.s, w.pos+int64(w.at), "%v", err)
+		return w.l.corruptionAt(w.s, w.pos+int64(w.at), "%v", err)
 	}
 	return nil
 }
 
-// finishBlock goes on to the end of the block, so that its checksum has been compared.
-func (w *walk) finishBlock() {
-	block := w.inside
-	for w.inside == block && w.next() {
+// finishBlock advances to the end of the current block to verify its prefix checksum.
+func (w *batchIterator) finishBlock() {
+	block := w.block
+	for w.block == block && w.next() {
 	}
-	if w.err != nil || w.after < len(w.data) {
+	if w.err != nil || w.nextAt < len(w.data) {
 		return
 	}
-	want, known := w.closing, w.closed
-	if k := w.i + w.inside + 1; k < len(w.list) && w.pos+int64(len(w.data)) == int64(w.list[k].pos) {
-		want, known = w.list[k].prev, true
+	want, known := w.lastBlockCRC, w.hasLastBlockCRC
+	if k := w.firstBlock + w.block + 1; k < len(w.entries) && w.pos+int64(len(w.data)) == int64(w.entries[k].pos) {
+		want, known = w.entries[k].prevBlockCRC, true
 	}
 	if known && w.crc != want {
-		w.fail(w.pos+int64(w.began), errPrefixes)
+		w.fail(w.pos+int64(w.blockStart), errPrefixCRC)
 	}
 }
 
-// badBlock returns where in data what must not be given out begins: the damaged batch, or the block whose headers are in doubt.
-func (w *walk) badBlock() int {
-	var d *DamageError
+// corruptionStart returns the position in data of the corrupt batch or block that stopped the iteration.
+func (w *batchIterator) corruptionStart() int {
+	var d *CorruptionError
 	if errors.As(w.err, &d) {
 		return int(d.Position - w.pos)
 	}
 	return 0
 }
 
-// endOffset is one past the last offset that the blocks stand for.
-func (w *walk) endOffset() ids.Offset { return w.end }
+// endOffset returns the exclusive end of the offsets that the blocks cover.
+func (w *batchIterator) endOffset() ids.Offset { return w.end }

@@ -4,57 +4,60 @@ import (
 	"context"
 	"errors"
 	"math"
-	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/time/rate"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// Compaction is Kafka's log cleaner: it keeps the newest record of each key, at its own offset. A pass reads the part of the log that
-// has not been compacted yet (dirty) and notes the newest offset of each key; then it rewrites all segments up to there, some together,
-// without the records that a newer one has replaced. The active segment is never touched.
+// Compaction works like Kafka's log cleaner: it keeps the latest record for each key at its original offset. A pass
+// first maps each key in the dirty (not yet compacted) range to its latest offset. It then rewrites the segments up
+// to the end of that range without the superseded records, merging small segments. The active segment is never
+// compacted.
 //
-// A rewritten segment takes the place of the first of its group in one step, by a rename. Its header says up to which offset it
-// stands for the others, so a crash before those are removed leaves nothing that recovery could mistake.
+// A rewritten segment atomically replaces the first segment of its group by rename. Its header records the group's
+// end offset, so recovery can recognize the other replaced segments after a crash.
 
-// cleanState is what the passes of a log share with those who need them to stop.
-type cleanState struct {
-	stop atomic.Int32 // number of callers that wait for the turn
-}
-
-// errStopped says that a pass was given up: the log is to be truncated or closed, or the context ended.
+// errStopped means that a compaction pass was preempted or canceled.
 var errStopped = errors.New("compaction was stopped")
 
-// cleaner is one pass over one log.
+// cleaner holds the state of one compaction pass over a log.
 type cleaner struct {
-	l     *Log
-	ctx   context.Context //nolint:containedctx // a pass lives as long as one call of compact
-	cfg   *Config
-	now   int64
-	res   *MaintainResult
-	keys  *offsetMap
-	dirty ids.Offset // where the dirty part begins
-	clean ids.Offset // one past the last offset whose key is in keys
-	pace  pace
+	l          *Log
+	ctx        context.Context //nolint:containedctx // scoped to one call of compact
+	cfg        *Config
+	now        int64
+	res        *MaintainResult
+	keys       *offsetMap
+	dirtyStart ids.Offset    // first offset that has not been compacted
+	mapEnd     ids.Offset    // exclusive end of the offsets covered by keys
+	limiter    *rate.Limiter // bytes read; nil if unlimited
 }
 
-// compact makes one pass if it is worth it.
+// compact runs one compaction pass if the log needs it.
 func (l *Log) compact(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
-	c := &cleaner{l: l, ctx: ctx, cfg: cfg, now: now, res: res, pace: pace{rate: l.shared.CompactionBytesPerSecond}}
+	c := &cleaner{l: l, ctx: ctx, cfg: cfg, now: now, res: res}
+	if limit := l.shared.CompactionBytesPerSecond; limit > 0 {
+		// A burst of 10 ms absorbs timer overshoot. The bucket starts empty, so short passes are limited too.
+		c.limiter = rate.NewLimiter(rate.Limit(limit), int(max(1, limit/100)))
+		c.limiter.AllowN(time.Now(), c.limiter.Burst())
+	}
 	return c.run(maxCompactionKeys)
 }
 
-// run makes the pass, with room for some keys. Where there are more it covers the log up to where the room ended, and the next pass
-// goes on from there.
+// run compacts as much of the dirty range as fits in an offset map of maxKeys keys. The next pass continues from
+// there.
 func (c *cleaner) run(maxKeys int) error {
 	segments := c.cleanable(c.l.view.Load())
-	if !c.worthwhile(segments) {
+	if !c.needsCompaction(segments) {
 		return nil
 	}
 	c.keys = newOffsetMap(maxKeys)
-	err := c.readKeys(segments)
+	err := c.buildOffsetMap(segments)
 	if err == nil {
 		err = c.rewrite(segments)
 	}
@@ -64,130 +67,135 @@ func (c *cleaner) run(maxKeys int) error {
 	return err
 }
 
-// cleanable returns the sealed segments, from the first on, that may be compacted: synced, below the floor, and not too young. It ends at
-// the first that may not: a record can be dropped only for a newer one, so the order must be kept.
-//
-// Where the dirty part begins is read from the headers of the segments that were compacted, so it needs no file of its own.
+// cleanable returns the longest prefix of v's segments that are sealed, below the high watermark and older than
+// MinCompactionLag. It also derives c.dirtyStart from the segment headers, so no checkpoint file is needed.
 func (c *cleaner) cleanable(v *view) []*segment {
 	floor := ids.Offset(c.l.floor.Load())
 	var out []*segment
 	for _, s := range v.segments[:max(0, len(v.segments)-1)] {
-		young := c.cfg.MinCompactionLag > 0 && s.largest.Load() > c.now-c.cfg.MinCompactionLag.Milliseconds()
-		if s.endOffset() > floor || young || !c.l.isSynced(s) {
+		young := c.cfg.MinCompactionLag > 0 && s.maxTimestamp.Load() > c.now-c.cfg.MinCompactionLag.Milliseconds()
+		if s.endOffset() > floor || young || !c.l.isSealed(s) {
 			break
 		}
 		out = append(out, s)
 	}
-	c.dirty = ids.Offset(c.l.start.Load())
+	c.dirtyStart = ids.Offset(c.l.start.Load())
 	for _, s := range out {
 		if !s.compacted {
 			break
 		}
-		c.dirty = max(c.dirty, s.clean)
-		if s.clean < s.endOffset() {
+		c.dirtyStart = max(c.dirtyStart, s.cleanEnd)
+		if s.cleanEnd < s.endOffset() {
 			break
 		}
 	}
 	return out
 }
 
-// isSynced says that a segment is sealed: its index file is written and everything is on the device.
-func (l *Log) isSynced(s *segment) bool {
+// isSealed reports whether s is fully synced and its index file has been written.
+func (l *Log) isSealed(s *segment) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return s.sealed
 }
 
-// worthwhile compares the dirty part with the whole.
-func (c *cleaner) worthwhile(segments []*segment) bool {
+// needsCompaction reports whether the dirty ratio has reached MinCleanableRatio or a dirty segment is older than
+// MaxCompactionLag.
+func (c *cleaner) needsCompaction(segments []*segment) bool {
 	var dirty, total int64
 	late := false
 	for _, s := range segments {
 		size := s.size.Load() - segmentHeaderBytes
 		total += size
-		if s.endOffset() <= c.dirty {
+		if s.endOffset() <= c.dirtyStart {
 			continue
 		}
 		dirty += size
-		late = late || c.cfg.MaxCompactionLag > 0 && s.first >= 0 && c.now-s.first > c.cfg.MaxCompactionLag.Milliseconds()
+		late = late || c.cfg.MaxCompactionLag > 0 && s.firstTimestamp >= 0 && c.now-s.firstTimestamp > c.cfg.MaxCompactionLag.Milliseconds()
 	}
 	return dirty > 0 && (late || float64(dirty) >= c.cfg.MinCleanableRatio*float64(total))
 }
 
-// readKeys fills the map from the dirty part, as far as it goes. Of what the map does not cover nothing is dropped, and clean says
-// where that begins: in the middle of a segment if the map is full there.
-func (c *cleaner) readKeys(segments []*segment) error {
-	c.clean = c.dirty
-	errFull := errors.New("no room for more keys")
+// buildOffsetMap adds the keys of the dirty range to c.keys until the map is full. It sets c.mapEnd to the offset
+// where it stopped, which may be in the middle of a segment.
+func (c *cleaner) buildOffsetMap(segments []*segment) error {
+	c.mapEnd = c.dirtyStart
+	errFull := errors.New("offset map is full")
 	for _, s := range segments {
-		if s.endOffset() <= c.dirty {
+		if s.endOffset() <= c.dirtyStart {
 			continue
 		}
 		err := c.scan(s, func(_ int64, h *recordbatch.Header, batch []byte) error {
-			if ids.Offset(h.NextOffset()) <= c.dirty || h.IsControl() {
+			if ids.Offset(h.NextOffset()) <= c.dirtyStart || h.IsControl() {
 				return nil
 			}
 			return c.eachRecord(h, batch, func(r *recordbatch.Record) error {
-				if ids.Offset(r.Offset) >= c.dirty && r.Key != nil && !c.keys.put(r.Key, ids.Offset(r.Offset)) {
+				if ids.Offset(r.Offset) >= c.dirtyStart && r.Key != nil && !c.keys.put(r.Key, ids.Offset(r.Offset)) {
 					return errFull
 				}
-				c.clean = ids.Offset(r.Offset) + 1
+				c.mapEnd = ids.Offset(r.Offset) + 1
 				return nil
 			})
 		})
 		if errors.Is(err, errFull) {
-			return nil // the next pass goes on from here
+			return nil // the next pass continues from here
 		}
 		if err != nil {
 			return err
 		}
-		c.clean = s.endOffset()
+		c.mapEnd = s.endOffset()
 	}
 	return nil
 }
 
-// scan reads a segment with all checks.
+// scan verifies every batch of s and passes it to visit, subject to the rate limit.
 func (c *cleaner) scan(s *segment, visit visitor) error {
 	l := c.l
 	v := l.view.Load()
-	ch := chain{next: s.base, epoch: ids.NoEpoch, gaps: s.compacted}
+	ch := orderChecker{next: s.base, epoch: ids.NoEpoch, allowGaps: s.compacted}
 	x, err := l.indexOf(s)
 	if err != nil {
 		return err
 	}
 	seen := newIndex()
-	return l.withFile(s, func(f fileIO) error {
+	return l.withFile(s, func(f vfs.File) error {
 		_, bad, err := scanFile(f, s.size.Load(), &ch, func(pos int64, h *recordbatch.Header, batch []byte) error {
-			if err := c.wait(len(batch)); err != nil {
+			if err := c.throttle(len(batch)); err != nil {
 				return err
 			}
 			if e := v.epochs.at(ids.Offset(h.BaseOffset)); e != ids.NoEpoch && e != ids.LeaderEpoch(h.LeaderEpoch) {
-				return l.damageIn(s, pos, "%v", errEpochUnknown)
+				return l.corruptionAt(s, pos, "%v", errEpochMismatch)
 			}
 			seen.add(h.BaseOffset-int64(s.base), pos, batch, h, math.MaxInt64)
 			return visit(pos, h, batch)
 		})
 		if err == nil && bad != nil {
-			err = l.damageIn(s, bad.suspect, "%v", bad.reason)
+			err = l.corruptionAt(s, bad.suspect, "%v", bad.reason)
 		}
-		if err == nil && seen.total != x.total {
-			err = l.damageIn(s, segmentHeaderBytes, "%v", errPrefixes)
+		if err == nil && seen.prefixCRC != x.prefixCRC {
+			err = l.corruptionAt(s, segmentHeaderBytes, "%v", errPrefixCRC)
 		}
 		return err
 	})
 }
 
-// wait paces the pass and ends it when somebody needs the log.
-func (c *cleaner) wait(n int) error {
+// throttle accounts for n bytes read and waits for the rate limiter. It returns errStopped if the pass is canceled or
+// preempted.
+func (c *cleaner) throttle(n int) error {
 	c.res.CompactedBytes += int64(n)
 	c.l.shared.Metrics.CompactedBytes.Add(float64(n))
-	if c.ctx.Err() != nil || c.l.clean.stop.Load() > 0 || c.l.hasFailed() {
+	if c.ctx.Err() != nil || c.l.preemptors.Load() > 0 || c.l.isStopped() {
 		return errStopped
 	}
-	return c.pace.spend(c.ctx, n)
+	for ; c.limiter != nil && n > 0; n -= c.limiter.Burst() {
+		if c.limiter.WaitN(c.ctx, min(n, c.limiter.Burst())) != nil {
+			return errStopped
+		}
+	}
+	return nil
 }
 
-// eachRecord opens a batch.
+// eachRecord decompresses batch and calls visit for each record.
 func (c *cleaner) eachRecord(h *recordbatch.Header, batch []byte, visit func(*recordbatch.Record) error) error {
 	records := batch[recordbatch.HeaderSize:]
 	if h.Codec() != recordbatch.CodecNone {
@@ -207,14 +215,14 @@ func (c *cleaner) eachRecord(h *recordbatch.Header, batch []byte, visit func(*re
 	return it.Err()
 }
 
-// rewrite writes the segments up to the end of what the map covers, group by group.
+// rewrite compacts the segments that start below c.mapEnd, merging adjacent small ones.
 func (c *cleaner) rewrite(segments []*segment) error {
 	n := 0
-	for n < len(segments) && segments[n].base < c.clean {
+	for n < len(segments) && segments[n].base < c.mapEnd {
 		n++
 	}
 	for segments = segments[:n]; len(segments) > 0; {
-		k := c.group(segments)
+		k := c.groupSize(segments)
 		if err := c.rewriteGroup(segments[:k]); err != nil {
 			return err
 		}
@@ -223,8 +231,8 @@ func (c *cleaner) rewrite(segments []*segment) error {
 	return nil
 }
 
-// group returns how many of the segments go into one new one: as many as are together no larger than one may be.
-func (c *cleaner) group(segments []*segment) int {
+// groupSize returns how many leading segments can be merged without exceeding a segment's size and offset limits.
+func (c *cleaner) groupSize(segments []*segment) int {
 	size := segments[0].size.Load()
 	k := 1
 	for ; k < len(segments); k++ {
@@ -236,19 +244,18 @@ func (c *cleaner) group(segments []*segment) int {
 	return k
 }
 
-// rewriteGroup writes what is left of some segments into a new file and puts that in their place.
+// rewriteGroup replaces the segments in group with one compacted segment.
 func (c *cleaner) rewriteGroup(group []*segment) error {
-	l := c.l
-	first, through := group[0], group[len(group)-1].endOffset()
-	if len(group) == 1 && first.compacted && through <= c.dirty && !c.loses(first) {
-		return nil // nothing newer has come for any of its keys, and no tombstone is due
+	first, end := group[0], group[len(group)-1].endOffset()
+	if len(group) == 1 && first.compacted && end <= c.dirtyStart && !c.needsRewrite(first) {
+		return nil // no record is superseded and no tombstone has expired
 	}
-	w, err := c.begin(first.base, through)
+	w, err := c.newWriter(first.base, end)
 	if err != nil {
 		return err
 	}
 	for _, s := range group {
-		if err = c.scan(s, w.visit); err != nil {
+		if err = c.scan(s, w.addBatch); err != nil {
 			break
 		}
 	}
@@ -256,28 +263,30 @@ func (c *cleaner) rewriteGroup(group []*segment) error {
 		err = w.finish()
 	}
 	if err != nil {
-		return errors.Join(err, w.undo())
+		return errors.Join(err, w.abort())
 	}
-	// Readers that have the old segments keep reading the old files: those stay open until the list is changed.
-	held, err := c.hold(group)
-	defer c.letGo(held)
+	// Keep the old files open until the new view is published, so that readers of the old view do not open the new
+	// file.
+	held, err := c.acquireFiles(group)
+	defer c.releaseFiles(held)
 	if err != nil {
-		return errors.Join(err, w.undo())
+		return errors.Join(err, w.abort())
 	}
-	return c.swap(group, w, l)
+	return c.replaceSegments(group, w)
 }
 
-// loses says whether a compacted segment below the dirty part would lose a record. Reading it is cheaper than writing it again.
-func (c *cleaner) loses(s *segment) bool {
-	errLoses := errors.New("loses a record")
+// needsRewrite reports whether compacting s again would drop a record or set a delete horizon. Checking is cheaper
+// than rewriting.
+func (c *cleaner) needsRewrite(s *segment) bool {
+	errChanged := errors.New("segment would change")
 	err := c.scan(s, func(_ int64, h *recordbatch.Header, batch []byte) error {
 		if h.IsControl() {
 			return nil
 		}
 		horizon, has := h.DeleteHorizon()
 		return c.eachRecord(h, batch, func(r *recordbatch.Record) error {
-			if !c.keep(r, has, horizon) || r.Value == nil && !has {
-				return errLoses
+			if !c.shouldRetain(r, has, horizon) || r.Value == nil && !has {
+				return errChanged
 			}
 			return nil
 		})
@@ -285,7 +294,7 @@ func (c *cleaner) loses(s *segment) bool {
 	return err != nil
 }
 
-func (c *cleaner) hold(group []*segment) (held []*segment, err error) {
+func (c *cleaner) acquireFiles(group []*segment) (held []*segment, err error) {
 	for _, s := range group {
 		if _, err := c.l.openFile(s); err != nil {
 			return held, err
@@ -295,24 +304,24 @@ func (c *cleaner) hold(group []*segment) (held []*segment, err error) {
 	return held, nil
 }
 
-func (c *cleaner) letGo(held []*segment) {
+func (c *cleaner) releaseFiles(held []*segment) {
 	for _, s := range held {
 		c.l.shared.Files.release(&s.h)
 	}
 }
 
-// swap puts the new segment in the place of a group.
+// replaceSegments replaces the segments in group with the compacted segment written by w.
 //
-// After the rename the file is the new one whatever happens, so from there on nothing is undone: the list follows, the files of the rest
-// of the group go, and an index is written. A crash in between is recognised by the new segment's header (through). The old index of
-// the first segment stays until it is overwritten; it has another identity, so nobody believes it.
-func (c *cleaner) swap(group []*segment, w *cleanedWriter, l *Log) error {
-	first := group[0]
+// The rename is the commit point. After it, replaceSegments publishes the new view, writes the index and deletes the
+// other old files. After a crash, recovery identifies leftover segments by the end offset in the new header, and a
+// stale index by its identity field.
+func (c *cleaner) replaceSegments(group []*segment, w *cleanedWriter) error {
+	l, first := c.l, group[0]
 	name := offsetName(l.dir, first.base, segmentSuffix)
 	if err := l.shared.FS.Rename(w.name, name); err != nil {
-		return errors.Join(err, w.undo())
+		return errors.Join(err, w.abort())
 	}
-	syncErr := l.syncDir() // a failure stops the log, but what readers see must follow the file all the same
+	syncErr := l.syncDir() // an error fails the log, but the view must still match the files
 	l.mu.Lock()
 	if l.closed {
 		l.mu.Unlock()
@@ -330,10 +339,10 @@ func (c *cleaner) swap(group []*segment, w *cleanedWriter, l *Log) error {
 		}
 	}
 	l.publishLocked(list, v.epochs)
-	// The tail holds what was written, at positions of the files that went: readers would go on seeing what was compacted.
+	// The tail cache may still hold records that were compacted away.
 	l.shared.Tail.drop(l.tail, -1)
 	for _, s := range group[1:] {
-		l.doomed = append(l.doomed, s.base)
+		l.obsolete = append(l.obsolete, s.base)
 	}
 	l.mu.Unlock()
 	before := int64(0)
@@ -352,15 +361,15 @@ func (c *cleaner) swap(group []*segment, w *cleanedWriter, l *Log) error {
 	if err := l.writeIndex(w.segment, v.epochs); err != nil {
 		return err
 	}
-	l.shared.indexes.keep(w.segment)
-	return l.removeDoomed()
+	l.shared.indexes.track(w.segment)
+	return l.deleteObsoleteSegments()
 }
 
-// keep decides about a record: it stays if nothing newer has its key, and if it is no tombstone whose time is over. A record
-// without a key has no business in a compacted log and goes.
-func (c *cleaner) keep(r *recordbatch.Record, hasHorizon bool, horizon int64) bool {
+// shouldRetain reports whether compaction keeps r. Below c.mapEnd it drops superseded records, expired tombstones and
+// records without a key.
+func (c *cleaner) shouldRetain(r *recordbatch.Record, hasHorizon bool, horizon int64) bool {
 	off := ids.Offset(r.Offset)
-	if off >= c.clean {
+	if off >= c.mapEnd {
 		return true
 	}
 	if r.Key == nil || c.keys.newest(r.Key) > off {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -17,8 +18,8 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// kept is one record as a reader sees it.
-type kept struct {
+// testRecord is a decoded record in comparable form.
+type testRecord struct {
 	Offset    int64
 	Timestamp int64
 	Key       string
@@ -26,9 +27,9 @@ type kept struct {
 	Null      bool
 }
 
-// records reads all records of a log.
-func records(l *Log, from ids.Offset, maxBytes int) ([]kept, error) {
-	var out []kept
+// readRecords returns the records of l, starting with the batch that contains from.
+func readRecords(l *Log, from ids.Offset, maxBytes int) ([]testRecord, error) {
+	var out []testRecord
 	end := l.Bounds().End
 	for from < end {
 		chunks, n, err := l.Read(from, end, maxBytes, true, nil)
@@ -36,7 +37,7 @@ func records(l *Log, from ids.Offset, maxBytes int) ([]kept, error) {
 			return nil, err
 		}
 		if n == 0 {
-			return out, nil // nothing is left up to the end
+			return out, nil // compaction removed the remaining records
 		}
 		for _, c := range chunks {
 			for rest := c.Data; len(rest) > 0; {
@@ -51,7 +52,7 @@ func records(l *Log, from ids.Offset, maxBytes int) ([]kept, error) {
 				it := recordbatch.Records(h, opened)
 				for it.Next() {
 					r := it.Record
-					out = append(out, kept{r.Offset, r.Timestamp, string(r.Key), string(r.Value), r.Value == nil})
+					out = append(out, testRecord{r.Offset, r.Timestamp, string(r.Key), string(r.Value), r.Value == nil})
 				}
 				if err := it.Err(); err != nil {
 					return nil, err
@@ -64,17 +65,17 @@ func records(l *Log, from ids.Offset, maxBytes int) ([]kept, error) {
 	return out, nil
 }
 
-func mustRecords(t testing.TB, l *Log, from ids.Offset) []kept {
+func mustReadRecords(t testing.TB, l *Log, from ids.Offset) []testRecord {
 	t.Helper()
-	out, err := records(l, from, 1<<20)
+	out, err := readRecords(l, from, 1<<20)
 	if err != nil {
 		t.Fatalf("read: %v", err)
 	}
 	return out
 }
 
-// keyed builds a batch of keyed records; a value of "" is a tombstone.
-func keyed(t testing.TB, o recordbatch.BuilderOptions, ts int64, pairs ...string) AppendInput {
+// keyedBatch builds a batch from alternating keys and values. An empty value becomes a tombstone.
+func keyedBatch(t testing.TB, o recordbatch.BuilderOptions, ts int64, pairs ...string) AppendInput {
 	t.Helper()
 	b := recordbatch.NewBuilder(nil, o)
 	for i := 0; i < len(pairs); i += 2 {
@@ -95,12 +96,12 @@ func keyed(t testing.TB, o recordbatch.BuilderOptions, ts int64, pairs ...string
 	return AppendInput{Batch: batch, Header: h}
 }
 
-func compacting(c *Config) {
+func enableCompaction(c *Config) {
 	c.Compact, c.Delete, c.SegmentBytes, c.DeleteRetention = true, false, 900, time.Hour
 }
 
-// pass makes a pass of Maintain over all sealed segments.
-func (e *env) pass(l *Log) MaintainResult {
+// syncAndMaintain syncs l, treats all its records as committed, and runs Maintain.
+func (e *env) syncAndMaintain(l *Log) MaintainResult {
 	e.t.Helper()
 	if err := l.Sync(); err != nil {
 		e.t.Fatal(err)
@@ -113,8 +114,8 @@ func (e *env) pass(l *Log) MaintainResult {
 	return res
 }
 
-// roll makes what was appended so far sealed.
-func roll(t testing.TB, l *Log) {
+// rollAndSeal rolls the active segment, syncs it and writes its index and producer snapshot.
+func rollAndSeal(t testing.TB, l *Log) {
 	t.Helper()
 	l.mu.Lock()
 	err := l.rollLocked()
@@ -131,24 +132,24 @@ func roll(t testing.TB, l *Log) {
 }
 
 func TestCompactKeepsNewestAtItsOffset(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(compacting))
+	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
 	l := e.open()
 	for _, in := range []AppendInput{
-		keyed(t, recordbatch.BuilderOptions{}, 100, "a", "1", "b", "1"),
-		keyed(t, recordbatch.BuilderOptions{Codec: recordbatch.CodecLZ4}, 200, "a", "2", "c", "1"),
-		keyed(t, recordbatch.BuilderOptions{}, 300, "b", ""),
-		keyed(t, recordbatch.BuilderOptions{}, 400, "a", "3", "a", "4"),
+		keyedBatch(t, recordbatch.BuilderOptions{}, 100, "a", "1", "b", "1"),
+		keyedBatch(t, recordbatch.BuilderOptions{Codec: recordbatch.CodecLZ4}, 200, "a", "2", "c", "1"),
+		keyedBatch(t, recordbatch.BuilderOptions{}, 300, "b", ""),
+		keyedBatch(t, recordbatch.BuilderOptions{}, 400, "a", "3", "a", "4"),
 	} {
 		if _, err := l.Append(in); err != nil {
 			t.Fatal(err)
 		}
 	}
-	roll(t, l)
-	if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 500, "c", "active")); err != nil {
+	rollAndSeal(t, l)
+	if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 500, "c", "active")); err != nil {
 		t.Fatal(err)
 	}
-	res := e.pass(l)
-	want := []kept{
+	res := e.syncAndMaintain(l)
+	want := []testRecord{
 		{3, 201, "c", "1", false}, {4, 300, "b", "", true}, {6, 401, "a", "4", false}, {7, 500, "c", "active", false},
 	}
 	if res.Compacted != 1 || res.ReclaimedBytes <= 0 {
@@ -159,8 +160,8 @@ func TestCompactKeepsNewestAtItsOffset(t *testing.T) {
 		for i < len(want) && want[i].Offset < int64(from) {
 			i++
 		}
-		// A batch is given out whole, so a reader may see records of it from before.
-		got := mustRecords(t, l, from)
+		// Read returns entire batches, which may include records before from.
+		got := mustReadRecords(t, l, from)
 		for len(got) > 0 && got[0].Offset < int64(from) {
 			got = got[1:]
 		}
@@ -168,50 +169,50 @@ func TestCompactKeepsNewestAtItsOffset(t *testing.T) {
 			t.Errorf("from %d (-want +got):\n%s", from, diff)
 		}
 	}
-	if res := e.pass(l); res.Compacted != 0 {
+	if res := e.syncAndMaintain(l); res.Compacted != 0 {
 		t.Errorf("a second pass over a clean log rewrites %d segments", res.Compacted)
 	}
 	_, l = e.restart(l, false)
-	if diff := cmp.Diff(want, mustRecords(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(want, mustReadRecords(t, l, 0)); diff != "" {
 		t.Errorf("after a restart (-want +got):\n%s", diff)
 	}
 }
 
-func TestTombstonesGoAfterTheirTime(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(compacting))
+func TestTombstonesExpireAfterDeleteRetention(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
 	l := e.open()
-	if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 100, "a", "1", "b", "1", "a", "")); err != nil {
+	if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, "a", "1", "b", "1", "a", "")); err != nil {
 		t.Fatal(err)
 	}
-	roll(t, l)
-	e.pass(l)
-	want := []kept{{1, 101, "b", "1", false}, {2, 102, "a", "", true}}
-	if diff := cmp.Diff(want, mustRecords(t, l, 0)); diff != "" {
-		t.Fatalf("the tombstone does not stay for its time (-want +got):\n%s", diff)
+	rollAndSeal(t, l)
+	e.syncAndMaintain(l)
+	want := []testRecord{{1, 101, "b", "1", false}, {2, 102, "a", "", true}}
+	if diff := cmp.Diff(want, mustReadRecords(t, l, 0)); diff != "" {
+		t.Fatalf("after the first compaction (-want +got):\n%s", diff)
 	}
 	e.now = e.now.Add(59 * time.Minute)
-	if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 900, "c", "1")); err != nil {
+	if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 900, "c", "1")); err != nil {
 		t.Fatal(err)
 	}
-	roll(t, l)
-	e.pass(l)
-	want = append(want, kept{3, 900, "c", "1", false})
-	if diff := cmp.Diff(want, mustRecords(t, l, 0)); diff != "" {
-		t.Fatalf("before its time (-want +got):\n%s", diff)
+	rollAndSeal(t, l)
+	e.syncAndMaintain(l)
+	want = append(want, testRecord{3, 900, "c", "1", false})
+	if diff := cmp.Diff(want, mustReadRecords(t, l, 0)); diff != "" {
+		t.Fatalf("before the delete horizon (-want +got):\n%s", diff)
 	}
 	e.now = e.now.Add(2 * time.Minute)
-	if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 901, "d", "1")); err != nil {
+	if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 901, "d", "1")); err != nil {
 		t.Fatal(err)
 	}
-	roll(t, l)
-	e.pass(l)
-	want = []kept{{1, 101, "b", "1", false}, {3, 900, "c", "1", false}, {4, 901, "d", "1", false}}
-	if diff := cmp.Diff(want, mustRecords(t, l, 0)); diff != "" {
-		t.Fatalf("after its time (-want +got):\n%s", diff)
+	rollAndSeal(t, l)
+	e.syncAndMaintain(l)
+	want = []testRecord{{1, 101, "b", "1", false}, {3, 900, "c", "1", false}, {4, 901, "d", "1", false}}
+	if diff := cmp.Diff(want, mustReadRecords(t, l, 0)); diff != "" {
+		t.Fatalf("after the delete horizon (-want +got):\n%s", diff)
 	}
 }
 
-func TestCompactionLagAndFloor(t *testing.T) {
+func TestCompactionRespectsLagRatioAndHighWatermark(t *testing.T) {
 	tests := []struct {
 		name   string
 		config func(*Config)
@@ -228,7 +229,7 @@ func TestCompactionLagAndFloor(t *testing.T) {
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
-			e := newEnv(t, vfs.NewMem(), withConfig(compacting), withConfig(func(c *Config) {
+			e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction), withConfig(func(c *Config) {
 				if tc.config != nil {
 					tc.config(c)
 				}
@@ -236,11 +237,11 @@ func TestCompactionLagAndFloor(t *testing.T) {
 			l := e.open()
 			now := e.now.UnixMilli()
 			for i, age := range []int64{120_000, 60_000} {
-				in := keyed(t, recordbatch.BuilderOptions{}, now-age, "a", fmt.Sprint(i), "a", fmt.Sprint(i), "a", strings.Repeat("x", 500))
+				in := keyedBatch(t, recordbatch.BuilderOptions{}, now-age, "a", fmt.Sprint(i), "a", fmt.Sprint(i), "a", strings.Repeat("x", 500))
 				if _, err := l.Append(in); err != nil {
 					t.Fatal(err)
 				}
-				roll(t, l)
+				rollAndSeal(t, l)
 			}
 			l.SetFloor(tc.floor)
 			res, err := l.Maintain(t.Context())
@@ -251,27 +252,26 @@ func TestCompactionLagAndFloor(t *testing.T) {
 	}
 }
 
-// TestCompactKeepsProducers: the sequence of a producer all of whose records are gone is still known, also after a restart without
-// snapshots.
+// A producer's sequence number survives the compaction of all its records, even after a restart without snapshots.
 func TestCompactKeepsProducers(t *testing.T) {
 	disk := vfs.NewMem()
-	e := newEnv(t, disk, withConfig(compacting))
+	e := newEnv(t, disk, withConfig(enableCompaction))
 	l := e.open()
 	producer := func(seq int32) recordbatch.BuilderOptions {
 		return recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: 9, Epoch: 1, BaseSequence: seq}}
 	}
 	for i := range int32(3) {
-		if _, err := l.Append(keyed(t, producer(i), 100, "a", "x")); err != nil {
+		if _, err := l.Append(keyedBatch(t, producer(i), 100, "a", "x")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	roll(t, l)
-	if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 101, "a", "newer")); err != nil {
+	rollAndSeal(t, l)
+	if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 101, "a", "newer")); err != nil {
 		t.Fatal(err)
 	}
-	roll(t, l)
-	e.pass(l)
-	if diff := cmp.Diff([]kept{{3, 101, "a", "newer", false}}, mustRecords(t, l, 0)); diff != "" {
+	rollAndSeal(t, l)
+	e.syncAndMaintain(l)
+	if diff := cmp.Diff([]testRecord{{3, 101, "a", "newer", false}}, mustReadRecords(t, l, 0)); diff != "" {
 		t.Fatalf("(-want +got):\n%s", diff)
 	}
 	if err := l.Close(true); err != nil {
@@ -289,50 +289,22 @@ func TestCompactKeepsProducers(t *testing.T) {
 		}
 	}
 	l = e.open()
-	res, err := l.Append(keyed(t, producer(2), 100, "a", "x"))
+	res, err := l.Append(keyedBatch(t, producer(2), 100, "a", "x"))
 	if err != nil || !res.Duplicate || res.Base != 2 {
-		t.Errorf("re-send: %+v, %v", res, err)
+		t.Errorf("retry: %+v, %v", res, err)
 	}
-	if _, err := l.Append(keyed(t, producer(3), 100, "a", "x")); err != nil {
+	if _, err := l.Append(keyedBatch(t, producer(3), 100, "a", "x")); err != nil {
 		t.Errorf("next sequence: %v", err)
 	}
 }
 
-// TestCompactManyKeysInPasses: with room for few keys a log is compacted in several passes, and ends up the same.
-func TestOffsetMap(t *testing.T) {
-	m := newOffsetMap(5000)
-	for i := range 5000 {
-		if !m.put(fmt.Append(nil, "key", i), ids.Offset(i)) {
-			t.Fatalf("full after %d", i)
-		}
-	}
-	if m.put([]byte("one more"), 1) {
-		t.Error("takes more than its limit")
-	}
-	if !m.put([]byte("key7"), 9000) {
-		t.Error("refuses a known key")
-	}
-	for i := range 5000 {
-		want := ids.Offset(i)
-		if i == 7 {
-			want = 9000
-		}
-		if got := m.newest(fmt.Append(nil, "key", i)); got != want {
-			t.Fatalf("key %d at %d", i, got)
-		}
-	}
-	if got := m.newest([]byte("unknown")); got != -1 {
-		t.Errorf("unknown key at %d", got)
-	}
-}
-
-// history is every record appended, for checking what compaction left.
+// history lists every appended record, as a reference for checking a compacted log.
 type history struct {
-	all []kept
+	all []testRecord
 }
 
-// check compares what a log holds with the history: only what was written, at its offset, in order; and everything that must stay.
-func (h *history) check(got []kept, upTo int64) error {
+// check verifies that got is a subsequence of the history below upTo and contains the latest value of every live key.
+func (h *history) check(got []testRecord, upTo int64) error {
 	i := 0
 	newest := map[string]int64{}
 	for _, r := range h.all {
@@ -361,11 +333,12 @@ func (h *history) check(got []kept, upTo int64) error {
 	return nil
 }
 
-// compactScript appends keyed records, compacts and restarts, for as long as calls succeed.
-func compactScript(t testing.TB, fs vfs.FS, h *history, rnd *rand.Rand, keysOf int) error {
-	e, _ := tryEnv(t, fs, withConfig(compacting))
+// runCompactionWorkload alternates random keyed appends with compaction and checks the log against h. It tolerates
+// injected I/O errors.
+func runCompactionWorkload(t testing.TB, fs vfs.FS, h *history, rnd *rand.Rand, keysOf int) error {
+	e, _ := tryEnv(t, fs, withConfig(enableCompaction))
 	if e == nil {
-		return nil // nothing was promised
+		return nil // an injected fault prevented startup
 	}
 	l, _ := e.tryOpen()
 	if l == nil {
@@ -382,11 +355,11 @@ func compactScript(t testing.TB, fs vfs.FS, h *history, rnd *rand.Rand, keysOf i
 					v = ""
 				}
 				pairs = append(pairs, k, v)
-				h.all = append(h.all, kept{end + int64(i), 1000 + int64(i), k, v, v == ""})
+				h.all = append(h.all, testRecord{end + int64(i), 1000 + int64(i), k, v, v == ""})
 			}
-			if _, err := l.Append(keyed(t, o, 1000, pairs...)); err != nil {
+			if _, err := l.Append(keyedBatch(t, o, 1000, pairs...)); err != nil {
 				h.all = h.all[:len(h.all)-len(pairs)/2]
-				if !l.hasFailed() {
+				if !l.isStopped() {
 					continue
 				}
 				return nil
@@ -395,9 +368,9 @@ func compactScript(t testing.TB, fs vfs.FS, h *history, rnd *rand.Rand, keysOf i
 		_ = l.Sync()
 		l.SetFloor(l.Bounds().End)
 		_, _ = l.Maintain(t.Context())
-		got, err := records(l, 0, 700)
-		if injected(err) {
-			if got, err = records(l, 0, 700); injected(err) {
+		got, err := readRecords(l, 0, 700)
+		if isInjected(err) {
+			if got, err = readRecords(l, 0, 700); isInjected(err) {
 				return nil
 			}
 		}
@@ -415,35 +388,35 @@ func compactScript(t testing.TB, fs vfs.FS, h *history, rnd *rand.Rand, keysOf i
 }
 
 func TestCompactRandom(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range uint64(shortOr(8, 30)) {
 		disk := vfs.NewMem()
 		h := &history{}
-		if err := compactScript(t, disk, h, rand.New(rand.NewPCG(seed, 0)), 1+int(seed)); err != nil {
+		if err := runCompactionWorkload(t, disk, h, rand.New(rand.NewPCG(seed, 0)), 1+int(seed)); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		l := newEnv(t, disk).open()
-		if err := h.check(mustRecords(t, l, 0), int64(l.Bounds().End)); err != nil {
+		if err := h.check(mustReadRecords(t, l, 0), int64(l.Bounds().End)); err != nil {
 			t.Fatalf("seed %d, after a restart: %v", seed, err)
 		}
 	}
 }
 
-// TestCompactFaults fails every call of a life with compaction once.
+// TestCompactFaults fails each file system call of the compaction workload in turn and checks for data loss.
 func TestCompactFaults(t *testing.T) {
 	probe := vfs.NewFault(vfs.NewMem())
-	if err := compactScript(t, probe, &history{}, rand.New(rand.NewPCG(1, 1)), 7); err != nil {
+	if err := runCompactionWorkload(t, probe, &history{}, rand.New(rand.NewPCG(1, 1)), 7); err != nil {
 		t.Fatal(err)
 	}
-	for n := int64(1); n <= probe.Calls(); n++ {
+	for n := int64(1); n <= probe.Calls(); n += int64(shortOr(5, 1)) {
 		for _, rule := range []vfs.Rule{{Nth: n, Err: syscall.EIO}, {Nth: n, Err: syscall.ENOSPC, ShortWrite: true}} {
 			mem := vfs.NewMem()
 			faulty := vfs.NewFault(mem, rule)
 			h := &history{}
-			if err := compactScript(t, faulty, h, rand.New(rand.NewPCG(1, 1)), 7); err != nil {
+			if err := runCompactionWorkload(t, faulty, h, rand.New(rand.NewPCG(1, 1)), 7); err != nil {
 				t.Fatalf("call %d %v: %v", n, faulty.Fired(), err)
 			}
 			l := newEnv(t, mem.ProcessKillImage()).open()
-			if err := h.check(mustRecords(t, l, 0), int64(l.Bounds().End)); err != nil {
+			if err := h.check(mustReadRecords(t, l, 0), int64(l.Bounds().End)); err != nil {
 				t.Fatalf("call %d %v: after a restart: %v", n, faulty.Fired(), err)
 			}
 			if want := int64(len(h.all)); int64(l.Bounds().End) < want {
@@ -453,7 +426,7 @@ func TestCompactFaults(t *testing.T) {
 	}
 }
 
-// TestCompactCrash stops the machine and the process after every call of a life with compaction.
+// TestCompactCrash simulates a power loss and a process kill after each disk change of the compaction workload.
 func TestCompactCrash(t *testing.T) {
 	disk := vfs.NewMem()
 	h := &history{}
@@ -467,7 +440,7 @@ func TestCompactCrash(t *testing.T) {
 		n++
 		images = append(images, image{disk.CrashImage(rand.New(rand.NewPCG(4, n))), op}, image{disk.ProcessKillImage(), op})
 	})
-	if err := compactScript(t, disk, h, rand.New(rand.NewPCG(2, 2)), 7); err != nil {
+	if err := runCompactionWorkload(t, disk, h, rand.New(rand.NewPCG(2, 2)), 7); err != nil {
 		t.Fatal(err)
 	}
 	disk.SetHook(nil)
@@ -476,7 +449,7 @@ func TestCompactCrash(t *testing.T) {
 		if err != nil {
 			t.Fatalf("image %d, after %v %s: %v", i, at.op.Kind, at.op.Path, err)
 		}
-		got, err := records(l, 0, 1<<20)
+		got, err := readRecords(l, 0, 1<<20)
 		if err != nil {
 			t.Fatalf("image %d, after %v %s: %v", i, at.op.Kind, at.op.Path, err)
 		}
@@ -486,70 +459,79 @@ func TestCompactCrash(t *testing.T) {
 	}
 }
 
-// TestCompactStopsForTruncation: whoever needs the turn does not wait for the end of a pass.
-func TestCompactStops(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(compacting))
+func TestCompactionStopsWhenPreemptedOrCanceled(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
 	l := e.open()
 	for i := range 20 {
-		if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 100, "a", strings.Repeat("x", 300+i))); err != nil {
+		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, "a", strings.Repeat("x", 300+i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	roll(t, l)
+	rollAndSeal(t, l)
 	l.SetFloor(l.Bounds().End)
-	before := mustRecords(t, l, 0)
-	l.clean.stop.Add(1)
+	before := mustReadRecords(t, l, 0)
+	l.preemptors.Add(1)
 	res, err := l.Maintain(t.Context())
-	l.clean.stop.Add(-1)
+	l.preemptors.Add(-1)
 	if err != nil || res.Compacted != 0 {
-		t.Errorf("with somebody waiting: %+v, %v", res, err)
+		t.Errorf("when preempted: %+v, %v", res, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if res, err := l.Maintain(ctx); err != nil || res.Compacted != 0 {
-		t.Errorf("with a context that has ended: %+v, %v", res, err)
+		t.Errorf("when canceled: %+v, %v", res, err)
 	}
-	if diff := cmp.Diff(before, mustRecords(t, l, 0)); diff != "" {
+	if diff := cmp.Diff(before, mustReadRecords(t, l, 0)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	if res := e.pass(l); res.Compacted == 0 {
+	if res := e.syncAndMaintain(l); res.Compacted == 0 {
 		t.Error("nothing compacted afterwards")
 	}
 }
 
-func TestPace(t *testing.T) {
-	p := pace{rate: 1 << 20}
-	began := time.Now()
-	for range 10 {
-		if err := p.spend(t.Context(), 4<<10); err != nil {
-			t.Fatal(err)
+func TestCompactionIsRateLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const bytesPerSecond = 1000 // the limiter's burst is then smaller than a batch
+		e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
+		e.shared.CompactionBytesPerSecond = bytesPerSecond
+		l := e.open()
+		for range 10 {
+			mustAppend(t, l, batchSpec{key: "a", size: 300})
 		}
-	}
-	if took := time.Since(began); took < 25*time.Millisecond {
-		t.Errorf("40 KiB at 1 MiB/s took %v", took)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := p.spend(ctx, 1<<30); err != errStopped { //nolint:errorlint // the very value
-		t.Errorf("an ended context gives %v", err)
-	}
+		rollAndSeal(t, l)
+		l.SetFloor(l.Bounds().End)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+		start := time.Now()
+		if res, err := l.Maintain(ctx); err != nil || res.Compacted != 0 || time.Since(start) != time.Second {
+			t.Errorf("Maintain canceled after 1s = %+v, %v after %v", res, err, time.Since(start))
+		}
+
+		start = time.Now()
+		res := e.syncAndMaintain(l)
+		want := time.Duration(res.CompactedBytes) * time.Second / bytesPerSecond
+		if got := time.Since(start); res.Compacted == 0 || (got-want).Abs() > time.Millisecond {
+			t.Errorf("compaction %+v took %v, want %v", res, got, want)
+		}
+	})
 }
 
-// TestCompactInParts: with room for few keys, passes go on where the one before ended, and end up with the same.
-func TestCompactInParts(t *testing.T) {
-	result := func(maxKeys int) []kept {
-		e := newEnv(t, vfs.NewMem(), withConfig(compacting))
+// Several passes with a small offset map give the same result as one pass with a large one.
+func TestCompactInMultiplePasses(t *testing.T) {
+	result := func(maxKeys int) []testRecord {
+		e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
 		l := e.open()
 		rnd := rand.New(rand.NewPCG(6, 6))
 		h := &history{}
 		for i := range int64(120) {
 			k := fmt.Sprint("key", rnd.IntN(25))
-			h.all = append(h.all, kept{i, 1000, k, fmt.Sprint("value", i), false})
-			if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 1000, k, fmt.Sprint("value", i))); err != nil {
+			h.all = append(h.all, testRecord{i, 1000, k, fmt.Sprint("value", i), false})
+			if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 1000, k, fmt.Sprint("value", i))); err != nil {
 				t.Fatal(err)
 			}
 		}
-		roll(t, l)
+		rollAndSeal(t, l)
 		l.SetFloor(l.Bounds().End)
 		for pass := 0; ; pass++ {
 			var res MaintainResult
@@ -558,18 +540,18 @@ func TestCompactInParts(t *testing.T) {
 			if err := c.run(maxKeys); err != nil {
 				t.Fatal(err)
 			}
-			if err := h.check(mustRecords(t, l, 0), 120); err != nil {
+			if err := h.check(mustReadRecords(t, l, 0), 120); err != nil {
 				t.Fatalf("%d keys, pass %d: %v", maxKeys, pass, err)
 			}
 			if res.Compacted == 0 {
 				break
 			}
 			if pass > 60 {
-				t.Fatalf("%d keys: no end", maxKeys)
+				t.Fatalf("%d keys: compaction did not converge", maxKeys)
 			}
 		}
 		_, l = e.restart(l, true)
-		return mustRecords(t, l, 0)
+		return mustReadRecords(t, l, 0)
 	}
 	whole := result(1000)
 	if len(whole) != 25 {
@@ -582,26 +564,25 @@ func TestCompactInParts(t *testing.T) {
 	}
 }
 
-// TestCompactMergesSegments: what is left of several segments goes into one.
 func TestCompactMergesSegments(t *testing.T) {
 	disk := vfs.NewMem()
-	e := newEnv(t, disk, withConfig(compacting))
+	e := newEnv(t, disk, withConfig(enableCompaction))
 	l := e.open()
 	for i := range 30 {
-		if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 1000, "same", strings.Repeat("x", 300+i))); err != nil {
+		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 1000, "same", strings.Repeat("x", 300+i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	roll(t, l)
+	rollAndSeal(t, l)
 	before := len(l.view.Load().segments)
-	for range 6 { // a pass merges what is left by the one before
-		e.pass(l)
-		if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 1000, "same", "y")); err != nil {
+	for range 6 { // each pass merges the output of the previous one
+		e.syncAndMaintain(l)
+		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 1000, "same", "y")); err != nil {
 			t.Fatal(err)
 		}
-		roll(t, l)
+		rollAndSeal(t, l)
 	}
-	e.pass(l)
+	e.syncAndMaintain(l)
 	after := len(l.view.Load().segments)
 	if before < 10 || after > 4 {
 		t.Errorf("%d segments, were %d", after, before)
@@ -609,12 +590,12 @@ func TestCompactMergesSegments(t *testing.T) {
 	if n := len(segmentFiles(t, disk)); n != after {
 		t.Errorf("%d files for %d segments", n, after)
 	}
-	if got := mustRecords(t, l, 0); len(got) != 1 || got[0].Offset != 35 {
+	if got := mustReadRecords(t, l, 0); len(got) != 1 || got[0].Offset != 35 {
 		t.Errorf("%+v", got)
 	}
-	// Offsets that are gone lead to what follows them.
+	// Reading at a removed offset returns the next surviving record.
 	for from := range ids.Offset(36) {
-		if got := mustRecords(t, l, from); len(got) != 1 || got[0].Offset != 35 {
+		if got := mustReadRecords(t, l, from); len(got) != 1 || got[0].Offset != 35 {
 			t.Fatalf("from %d: %+v", from, got)
 		}
 	}
@@ -624,47 +605,45 @@ func TestCompactMergesSegments(t *testing.T) {
 	}
 }
 
-// TestCompactOddRecords drops records that have none, and keeps control batches.
-func TestCompactOddRecords(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(compacting))
+func TestCompactDropsNullKeysAndKeepsControlBatches(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction))
 	l := e.open()
-	if _, err := l.Append(stamped(t, recordbatch.BuilderOptions{}, 0, 1000, 1001)); err != nil {
+	if _, err := l.Append(batchWithTimestamps(t, recordbatch.BuilderOptions{}, 0, 1000, 1001)); err != nil {
 		t.Fatal(err)
 	}
-	control := keyed(t, recordbatch.BuilderOptions{Control: true, Transactional: true, Producer: &recordbatch.Producer{ID: 3, BaseSequence: -1}}, 1000, "\x00\x00\x00\x01", "marker")
+	control := keyedBatch(t, recordbatch.BuilderOptions{Control: true, Transactional: true, Producer: &recordbatch.Producer{ID: 3, BaseSequence: -1}}, 1000, "\x00\x00\x00\x01", "marker")
 	control.Origin = OriginCoordinator
 	if _, err := l.Append(control); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{LogAppendTime: true, AppendTime: 5000}, 1, "k", "v", "k", "w")); err != nil {
+	if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{LogAppendTime: true, AppendTime: 5000}, 1, "k", "v", "k", "w")); err != nil {
 		t.Fatal(err)
 	}
-	roll(t, l)
-	e.pass(l)
-	want := []kept{{2, 1000, "\x00\x00\x00\x01", "marker", false}, {4, 5000, "k", "w", false}}
-	if diff := cmp.Diff(want, mustRecords(t, l, 0)); diff != "" {
+	rollAndSeal(t, l)
+	e.syncAndMaintain(l)
+	want := []testRecord{{2, 1000, "\x00\x00\x00\x01", "marker", false}, {4, 5000, "k", "w", false}}
+	if diff := cmp.Diff(want, mustReadRecords(t, l, 0)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 
-// TestCompactDamage: damage in a segment is reported and nothing is replaced.
-func TestCompactDamage(t *testing.T) {
+func TestCompactLeavesCorruptSegmentUnchanged(t *testing.T) {
 	disk := vfs.NewMem()
-	e := newEnv(t, disk, withConfig(compacting))
+	e := newEnv(t, disk, withConfig(enableCompaction))
 	l := e.open()
 	for range 4 {
-		if _, err := l.Append(keyed(t, recordbatch.BuilderOptions{}, 1000, "same", strings.Repeat("x", 300))); err != nil {
+		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 1000, "same", strings.Repeat("x", 300))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	roll(t, l)
+	rollAndSeal(t, l)
 	name := segmentFiles(t, disk)[0]
 	bad := readFile(t, disk, name)
 	bad[200] ^= 1
-	writeBack(t, disk, name, bad)
+	overwriteFile(t, disk, name, bad)
 	l.SetFloor(4)
 	_, err := l.Maintain(t.Context())
-	var d *DamageError
+	var d *CorruptionError
 	if !errors.As(err, &d) || d.File != name {
 		t.Errorf("%v", err)
 	}

@@ -8,24 +8,19 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// TestReadersBesideEverything reads, looks up and estimates from several goroutines while one appends and others sync, delete, move the
-// start and compact.
-func TestReadersBesideEverything(t *testing.T) {
+// TestConcurrentReadsAndMaintenance runs readers concurrently with appends, syncs, retention and compaction.
+func TestConcurrentReadsAndMaintenance(t *testing.T) {
 	for _, compact := range []bool{false, true} {
 		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) {
 			c.SegmentBytes, c.RetentionBytes, c.Compact, c.Delete = 3000, 12000, compact, !compact
 		}), func(e *env) { e.shared.Syncer = NewSyncer(SyncPeriodic, time.Millisecond, 2) },
-			withShared(func(s *Shared) { s.Tail = NewTailCache(5000, s.Pool, nil) }))
+			withShared(func(s *Shared) { s.Tail = NewTailCache(nil, 5000, s.Pool, nil) }))
 		e.shared.Syncer.Start()
 		l := e.open()
 		var done atomic.Bool
@@ -50,7 +45,7 @@ func TestReadersBesideEverything(t *testing.T) {
 			}
 		})
 		for i := range 3000 {
-			in := keyed(t, recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: int64(i % 5), BaseSequence: int32(i / 5)}}, int64(1000+i),
+			in := keyedBatch(t, recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: int64(i % 5), BaseSequence: int32(i / 5)}}, int64(1000+i),
 				fmt.Sprint("key", i%17), fmt.Sprint("value", i))
 			in.Epoch = ids.LeaderEpoch(i / 500)
 			if _, err := l.Append(in); err != nil {
@@ -73,7 +68,7 @@ func TestReadersBesideEverything(t *testing.T) {
 	}
 }
 
-// readSome makes a few calls of a reader and checks what can be checked while everything moves.
+// readSome performs a random read and lookups on a log that is changing, and checks checksums and offset order.
 func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 	b := l.Bounds()
 	if b.Start > b.End || b.DurableEnd > b.End {
@@ -92,7 +87,7 @@ func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 		for rest := c.Data; len(rest) > 0; {
 			h, batch, tail, err := recordbatch.Next(rest)
 			if err != nil || recordbatch.CheckCRC(batch) != nil {
-				t.Errorf("read gives out damage: %v", err)
+				t.Errorf("Read returned a corrupt batch: %v", err)
 				return
 			}
 			if next >= 0 && h.BaseOffset != next && !(gaps && h.BaseOffset > next) {
@@ -104,20 +99,93 @@ func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 	}
 	l.Available(from, b.End, 10_000)
 	if _, _, err := l.OffsetForTime(1000+rnd.Int64N(3000), b.End); err != nil && errcode.Of(err) != errcode.OffsetOutOfRange {
-		t.Errorf("look-up: %v", err)
+		t.Errorf("OffsetForTime: %v", err)
 	}
 	l.EndOfEpoch(ids.LeaderEpoch(rnd.IntN(6)))
 }
 
-// TestSyncerClosesWithWorkLeft: what nobody came to sync is synced by the close of its log.
-func TestSyncerClosesWithWorkLeft(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withMode(SyncOnCommit))
+// A reader must not combine a segment size loaded before a roll with the last block's checksum loaded after it. That
+// would falsely report corruption.
+func TestConcurrentReadsAndRolls(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 1500, 256 }))
 	l := e.open()
-	mustAppend(t, l, spec{})
-	l.RequestSync() // not started: it stays in the queue
-	e.shared.Syncer.Close()
-	e.shared.Syncer.Start() // too late
-	if err := l.Close(true); err != nil {
-		t.Fatal(err)
+	mustAppend(t, l, batchSpec{size: 100})
+	var done atomic.Bool
+	var wg sync.WaitGroup
+	for g := range 4 {
+		wg.Go(func() {
+			rnd := rand.New(rand.NewPCG(uint64(g), 2))
+			for !done.Load() {
+				end := l.Bounds().End
+				from := max(0, end-1-ids.Offset(rnd.IntN(8)))
+				chunks, n, err := l.Read(from, end, 1+rnd.IntN(2000), true, nil)
+				if err != nil || n == 0 {
+					t.Errorf("from %d of %d: %d bytes, %v", from, end, n, err)
+					return
+				}
+				for _, c := range chunks {
+					c.Ref.Release()
+				}
+			}
+		})
+	}
+	for range 4000 {
+		mustAppend(t, l, batchSpec{size: 100})
+	}
+	done.Store(true)
+	wg.Wait()
+}
+
+// Reads below the high watermark must succeed while the log is repeatedly extended and truncated back to it.
+func TestConcurrentReadsAndTruncation(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 1500 }), withShared(func(s *Shared) {
+		s.Tail = NewTailCache(nil, 3000, s.Pool, nil)
+	}))
+	l := e.open()
+	m := newModel()
+	for range 20 {
+		if err := m.append(l, batchSpec{size: 100}.input(t)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mark := m.end
+	var done atomic.Bool
+	var wg sync.WaitGroup
+	for g := range 3 {
+		wg.Go(func() {
+			rnd := rand.New(rand.NewPCG(uint64(g), 1))
+			for !done.Load() {
+				from := ids.Offset(rnd.Int64N(int64(mark)))
+				chunks, n, err := l.Read(from, mark, 1+rnd.IntN(3000), true, nil)
+				if err != nil || n == 0 {
+					t.Errorf("from %d: %d bytes, %v", from, n, err)
+					return
+				}
+				h, err := recordbatch.ParseHeader(chunks[0].Data)
+				if err != nil || ids.Offset(h.BaseOffset) != from {
+					t.Errorf("from %d: batch at %d, %v", from, h.BaseOffset, err)
+				}
+				for _, c := range chunks {
+					c.Ref.Release()
+				}
+			}
+		})
+	}
+	for i := range 60 {
+		for range 1 + i%12 {
+			mustAppend(t, l, batchSpec{size: 100 + i, epoch: ids.LeaderEpoch(i)})
+		}
+		if err := l.TruncateTo(mark); err != nil {
+			t.Error(err)
+			break
+		}
+	}
+	done.Store(true)
+	wg.Wait()
+	if err := m.check(l, mark); err != nil {
+		t.Error(err)
+	}
+	if _, _, err := l.Read(mark+1, mark+2, 10, true, nil); errcode.Of(err) != errcode.OffsetOutOfRange {
+		t.Errorf("reading truncated offsets: %v", err)
 	}
 }

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// SyncMode says when what is appended is synced to the device.
+// SyncMode determines when appended records are synced to disk.
 type SyncMode uint8
 
-// The sync modes; see the cluster rules, 2.1.
+// Sync modes. See docs/design/storage.md.
 const (
-	// SyncNone leaves it to the operating system. Sealed segments are synced all the same, in the background.
+	// SyncNone leaves write-back to the operating system. Rolled segments are still synced in the background.
 	SyncNone SyncMode = iota
-	// SyncPeriodic syncs what is dirty once an interval.
+	// SyncPeriodic syncs dirty logs at a fixed interval.
 	SyncPeriodic
-	// SyncOnCommit syncs before an append is acknowledged, many appends at once.
+	// SyncOnCommit syncs appends before they are acknowledged, using group commit.
 	SyncOnCommit
 )
 
@@ -28,7 +28,7 @@ func (m SyncMode) String() string {
 	return "unknown"
 }
 
-// ParseSyncMode reads the name of a mode.
+// ParseSyncMode returns the mode with the given name.
 func ParseSyncMode(s string) (SyncMode, error) {
 	for m, name := range syncModeNames {
 		if s == name {
@@ -38,15 +38,16 @@ func ParseSyncMode(s string) (SyncMode, error) {
 	return 0, fmt.Errorf("sync mode %q: want none, periodic or on_commit", s)
 }
 
-// Config is what a topic says about its logs. It may change while a log is open: see Log.SetConfig.
+// Config holds the per-topic settings of a log. Use Log.SetConfig to change them while the log is open.
 type Config struct {
 	// SegmentBytes is the size at which a segment is full, headers included (segment.bytes). Default 256 MiB, at most 2 GiB.
 	SegmentBytes int64
-	// SegmentAge is how much record time a segment may span, and how long it may be active (segment.ms). Default 7 days.
+	// SegmentAge limits both a segment's timestamp range and how long it stays active (segment.ms). Default 7 days.
 	SegmentAge time.Duration
-	// RetentionBytes bounds the size of the log; -1 is unlimited (retention.bytes). Whole segments go, so more is kept.
+	// RetentionBytes is the log size to retain, or -1 for no limit (retention.bytes). Only entire segments are
+	// deleted, so the log can be larger.
 	RetentionBytes int64
-	// RetentionAge bounds the age of a segment's newest record; below 0 is unlimited (retention.ms).
+	// RetentionAge is how long a segment is kept after its latest timestamp. Negative means forever (retention.ms).
 	RetentionAge time.Duration
 	// Delete applies RetentionBytes and RetentionAge; Compact keeps the last record of each key (cleanup.policy).
 	Delete, Compact bool
@@ -56,7 +57,7 @@ type Config struct {
 	MinCompactionLag time.Duration
 	// MaxCompactionLag is the age above which a record must be compacted; 0 is never (max.compaction.lag.ms).
 	MaxCompactionLag time.Duration
-	// MinCleanableRatio is the part of the log that must be uncompacted before a pass is worth it (min.cleanable.dirty.ratio).
+	// MinCleanableRatio is the uncompacted fraction of the log that triggers compaction (min.cleanable.dirty.ratio).
 	MinCleanableRatio float64
 	// IndexIntervalBytes is the distance between index entries (index.interval.bytes). Default 4096.
 	IndexIntervalBytes int

@@ -9,50 +9,50 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// moment is a disk and what must be found on it.
-type moment struct {
-	op    vfs.Op
-	disk  *vfs.Mem
-	model *model
-	lost  ids.Offset // what lies above may be gone
+// crashPoint is the disk after a simulated crash, with the expected log contents.
+type crashPoint struct {
+	op     vfs.Op
+	disk   *vfs.Mem
+	model  *model
+	minEnd ids.Offset // records below this offset must survive
 }
 
-// TestCrashAfterEveryCall stops the machine, and the process, after every call that changes the disk. After a crash of the machine
-// everything that a sync covered is there; after one of the process everything that was appended. Nothing is there that was not
-// written, and recovery may itself be interrupted.
+// TestCrashAfterEveryCall simulates crashes after each disk change. Synced records must survive a power loss, and all
+// appended records must survive a process kill. It also crashes during recovery.
 func TestCrashAfterEveryCall(t *testing.T) {
 	for _, mode := range []SyncMode{SyncNone, SyncPeriodic, SyncOnCommit} {
 		t.Run(mode.String(), func(t *testing.T) {
 			disk := vfs.NewMem()
 			m := newModel()
-			var moments []moment
+			var points []crashPoint
 			seed := uint64(0)
 			disk.SetHook(func(op vfs.Op) {
 				at := m.clone()
-				moments = append(moments, moment{op, disk.ProcessKillImage(), at, at.end})
+				points = append(points, crashPoint{op, disk.ProcessKillImage(), at, at.end})
 				for range 4 {
 					seed++
-					moments = append(moments, moment{op, disk.CrashImage(rand.New(rand.NewPCG(1, seed))), at, at.synced})
+					points = append(points, crashPoint{op, disk.CrashImage(rand.New(rand.NewPCG(1, seed))), at, at.synced})
 				}
 			})
-			if err := script(t, disk, m, mode); err != nil {
+			if err := runWorkload(t, disk, m, mode); err != nil {
 				t.Fatal(err)
 			}
 			disk.SetHook(nil)
-			if len(moments) < 500 {
-				t.Fatalf("only %d moments", len(moments))
+			if len(points) < 500 {
+				t.Fatalf("only %d crash points", len(points))
 			}
-			for i := range moments {
-				if err := recoverFrom(t, &moments[i], mode, i%7 == 0); err != nil {
-					t.Fatalf("moment %d, after %v %s at %d, lost from %d on: %v", i, moments[i].op.Kind, moments[i].op.Path, moments[i].op.Off, moments[i].lost, err)
+			for i := range points {
+				if err := recoverFrom(t, &points[i], mode, i%7 == 0); err != nil {
+					t.Fatalf("crash point %d, after %v %s at %d, minimum end %d: %v", i, points[i].op.Kind, points[i].op.Path, points[i].op.Off, points[i].minEnd, err)
 				}
 			}
 		})
 	}
 }
 
-// recoverFrom opens a log over what a crash left, twice, and appends.
-func recoverFrom(t *testing.T, at *moment, mode SyncMode, again bool) error {
+// recoverFrom recovers the log at a crash point, checks it, appends, and then crashes and checks again. If again is
+// true, it also crashes during recovery.
+func recoverFrom(t *testing.T, at *crashPoint, mode SyncMode, again bool) error {
 	t.Helper()
 	if again {
 		if err := interruptRecovery(t, at, mode); err != nil {
@@ -67,14 +67,14 @@ func recoverFrom(t *testing.T, at *moment, mode SyncMode, again bool) error {
 	if err != nil {
 		return err
 	}
-	if err := at.model.check(l, at.lost); err != nil {
+	if err := at.model.check(l, at.minEnd); err != nil {
 		return err
 	}
 	m := at.model.clone()
 	b := l.Bounds()
-	m.cut(b.End)
+	m.applyTruncation(b.End)
 	m.startMax = max(m.startMax, b.Start)
-	if m.end != b.End { // the batch that was under way has made it
+	if m.end != b.End { // the in-flight batch survived
 		got, err := readAll(l, m.end, 1<<20)
 		if err != nil || len(got) != 1 {
 			return fmt.Errorf("%d batches from %d on: %w", len(got), m.end, err)
@@ -83,7 +83,7 @@ func recoverFrom(t *testing.T, at *moment, mode SyncMode, again bool) error {
 		m.end = b.End
 	}
 	m.pending = nil
-	if err := m.append(l, spec{epoch: 1 << 20, size: 50}.input(t)); err != nil {
+	if err := m.append(l, batchSpec{epoch: 1 << 20, size: 50}.input(t)); err != nil {
 		return err
 	}
 	m.sync(l)
@@ -101,8 +101,8 @@ func recoverFrom(t *testing.T, at *moment, mode SyncMode, again bool) error {
 	return m.check(l, m.end)
 }
 
-// interruptRecovery crashes after every call that recovery makes, and recovers from that.
-func interruptRecovery(t *testing.T, at *moment, mode SyncMode) error {
+// interruptRecovery crashes after each disk change made by recovery and checks that the next recovery succeeds.
+func interruptRecovery(t *testing.T, at *crashPoint, mode SyncMode) error {
 	t.Helper()
 	work := at.disk.ProcessKillImage()
 	var inner []*vfs.Mem
@@ -128,8 +128,8 @@ func interruptRecovery(t *testing.T, at *moment, mode SyncMode) error {
 		if err != nil {
 			return fmt.Errorf("after an interrupted recovery (%d): %w", i, err)
 		}
-		lost := at.lost
-		if i%2 == 1 { // a crash of the machine, after one of the process perhaps
+		lost := at.minEnd
+		if i%2 == 1 { // odd images are power losses
 			lost = at.model.synced
 		}
 		if err := at.model.check(l, lost); err != nil {

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"os"
 	"path"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,9 +16,10 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
+	"go.uber.org/goleak"
 )
 
-// env is a node's worth of what logs share, over a disk that a test chooses.
+// env is a test fixture with the journal, shared resources, configuration and fake clock needed to open logs.
 type env struct {
 	t       testing.TB
 	fs      vfs.FS
@@ -24,7 +27,7 @@ type env struct {
 	journal *journal.Journal
 	config  Config
 	now     time.Time
-	// durable collects what OnDurable said.
+	// durable records the calls to OnDurable.
 	durable []durableReport
 }
 
@@ -33,18 +36,18 @@ type durableReport struct {
 	err error
 }
 
-// setup changes what newEnv makes.
-type setup func(*env)
+// envOption customizes the fixture created by newEnv.
+type envOption func(*env)
 
-func withMode(mode SyncMode) setup {
+func withMode(mode SyncMode) envOption {
 	return func(e *env) { e.shared.Syncer = NewSyncer(mode, time.Hour, 1) }
 }
 
-func withConfig(change func(*Config)) setup { return func(e *env) { change(&e.config) } }
+func withConfig(change func(*Config)) envOption { return func(e *env) { change(&e.config) } }
 
-func withShared(change func(*Shared)) setup { return func(e *env) { change(e.shared) } }
+func withShared(change func(*Shared)) envOption { return func(e *env) { change(e.shared) } }
 
-// testMetrics are shared by all tests: making them takes longer than most of what they measure.
+// testMetrics is shared by all tests, because creating metrics is slow.
 var testMetrics = NewMetrics(nil)
 
 const (
@@ -54,9 +57,9 @@ const (
 
 var testShard = ids.ShardID{Topic: ids.TopicID{1, 2, 3}, Partition: 0}
 
-// newEnv makes an env over fsys, which may hold the files of an earlier one. The syncer is not started unless a test does: nothing
-// then happens by itself.
-func newEnv(t testing.TB, fsys vfs.FS, setups ...setup) *env {
+// newEnv returns a test fixture on fsys, which may contain existing data. It does not start the syncer, so nothing
+// runs in the background.
+func newEnv(t testing.TB, fsys vfs.FS, setups ...envOption) *env {
 	t.Helper()
 	e, err := tryEnv(t, fsys, setups...)
 	if err != nil {
@@ -65,7 +68,7 @@ func newEnv(t testing.TB, fsys vfs.FS, setups ...setup) *env {
 	return e
 }
 
-func tryEnv(t testing.TB, fsys vfs.FS, setups ...setup) (*env, error) {
+func tryEnv(t testing.TB, fsys vfs.FS, setups ...envOption) (*env, error) {
 	t.Helper()
 	if err := errors.Join(fsys.MkdirAll(testData, 0o755), fsys.SyncDir(".")); err != nil {
 		return nil, err
@@ -79,7 +82,7 @@ func tryEnv(t testing.TB, fsys vfs.FS, setups ...setup) (*env, error) {
 	e.config = Config{SegmentBytes: 1 << 20, RetentionBytes: -1, RetentionAge: -1, Delete: true, IndexIntervalBytes: 256}
 	e.shared = &Shared{
 		FS: fsys, Pool: pool, Journal: j, Syncer: NewSyncer(SyncPeriodic, time.Hour, 1),
-		Tail:    NewTailCache(-1, pool, testMetrics), // readers go to the files unless a test says otherwise
+		Tail:    NewTailCache(nil, -1, pool, testMetrics), // disabled, so that reads use the files
 		Metrics: testMetrics,
 		Now:     func() time.Time { return e.now },
 	}
@@ -106,7 +109,7 @@ func (e *env) open() *Log {
 }
 
 // restart closes the log and the journal and opens both again over the same disk, as a new process would.
-func (e *env) restart(l *Log, clean bool, setups ...setup) (*env, *Log) {
+func (e *env) restart(l *Log, clean bool, setups ...envOption) (*env, *Log) {
 	e.t.Helper()
 	if err := l.Close(clean); err != nil {
 		e.t.Fatalf("close: %v", err)
@@ -114,14 +117,14 @@ func (e *env) restart(l *Log, clean bool, setups ...setup) (*env, *Log) {
 	if err := e.journal.Close(); err != nil {
 		e.t.Fatalf("close journal: %v", err)
 	}
-	next := newEnv(e.t, e.fs, append([]setup{func(n *env) { n.config, n.now = e.config, e.now }}, setups...)...)
+	next := newEnv(e.t, e.fs, append([]envOption{func(n *env) { n.config, n.now = e.config, e.now }}, setups...)...)
 	return next, next.open()
 }
 
-// spec is a batch as a test writes it.
-type spec struct {
+// batchSpec describes a record batch to generate for a test.
+type batchSpec struct {
 	records   int // default 1
-	size      int // of each value; default 8
+	size      int // bytes per value; default 8
 	value     string
 	key       string
 	timestamp int64 // default 1_000
@@ -130,7 +133,7 @@ type spec struct {
 	epoch     ids.LeaderEpoch
 }
 
-func (s spec) build(t testing.TB) ([]byte, recordbatch.Header) {
+func (s batchSpec) build(t testing.TB) ([]byte, recordbatch.Header) {
 	t.Helper()
 	if s.timestamp == 0 {
 		s.timestamp = 1000
@@ -158,14 +161,14 @@ func (s spec) build(t testing.TB) ([]byte, recordbatch.Header) {
 	return batch, h
 }
 
-// input is what Append takes for a batch.
-func (s spec) input(t testing.TB) AppendInput {
+// input builds the batch and returns it as an AppendInput.
+func (s batchSpec) input(t testing.TB) AppendInput {
 	t.Helper()
 	batch, h := s.build(t)
 	return AppendInput{Batch: batch, Header: h, Epoch: s.epoch}
 }
 
-func mustAppend(t testing.TB, l *Log, s spec) AppendResult {
+func mustAppend(t testing.TB, l *Log, s batchSpec) AppendResult {
 	t.Helper()
 	r, err := l.Append(s.input(t))
 	if err != nil {
@@ -174,7 +177,7 @@ func mustAppend(t testing.TB, l *Log, s spec) AppendResult {
 	return r
 }
 
-// readAll reads everything from an offset on in pieces of at most maxBytes and returns the batches.
+// readAll returns all batches starting at from, using reads of at most maxBytes.
 func readAll(l *Log, from ids.Offset, maxBytes int) ([][]byte, error) {
 	var out [][]byte
 	end := l.Bounds().End
@@ -194,7 +197,7 @@ func readAll(l *Log, from ids.Offset, maxBytes int) ([][]byte, error) {
 					return out, err
 				}
 				if err := recordbatch.CheckCRC(batch); err != nil {
-					return out, fmt.Errorf("batch at %d was given out: %w", h.BaseOffset, err)
+					return out, fmt.Errorf("got a corrupt batch at %d: %w", h.BaseOffset, err)
 				}
 				out = append(out, bytes.Clone(batch))
 				from = ids.Offset(h.NextOffset())
@@ -233,7 +236,7 @@ func appendMany(t testing.TB, l *Log, n int) [][]byte {
 	t.Helper()
 	var out [][]byte
 	for i := range n {
-		in := spec{records: 1 + i%3, size: 20 + (i*37)%200, timestamp: int64(1000 + i*10)}.input(t)
+		in := batchSpec{records: 1 + i%3, size: 20 + (i*37)%200, timestamp: int64(1000 + i*10)}.input(t)
 		if _, err := l.Append(in); err != nil {
 			t.Fatalf("append %d: %v", i, err)
 		}
@@ -242,5 +245,104 @@ func appendMany(t testing.TB, l *Log, n int) [][]byte {
 	return out
 }
 
-// crcOf is the checksum that all files use.
+// crcOf returns the CRC-32C of b.
 func crcOf(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// shortOr returns short when the tests run with -short, and full otherwise.
+func shortOr(short, full int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// readFile returns the contents of a file or fails the test.
+func readFile(t testing.TB, fs vfs.FS, name string) []byte {
+	t.Helper()
+	b, err := readFileLimited(fs, name, 1<<30)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func overwriteFile(t testing.TB, fs vfs.FS, name string, b []byte) {
+	t.Helper()
+	f, err := fs.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if _, err := f.WriteAt(b, 0); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Sync(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// copyDisk returns an independent copy of an in-memory file system.
+func copyDisk(t testing.TB, from *vfs.Mem) *vfs.Mem {
+	t.Helper()
+	return from.ProcessKillImage()
+}
+
+// multiSegmentLog returns a disk with a cleanly closed log of several segments and leader epochs, and the log's
+// batches.
+func multiSegmentLog(t testing.TB, compact bool) (*vfs.Mem, [][]byte) {
+	t.Helper()
+	disk := vfs.NewMem()
+	e := newEnv(t, disk, withConfig(func(c *Config) {
+		c.SegmentBytes, c.Compact, c.DeleteRetention = 1200, compact, 1<<40
+	}))
+	l := e.open()
+	var want [][]byte
+	for i := range 14 {
+		in := batchSpec{
+			records: 1 + i%2, size: 30, timestamp: int64(1000 + i), epoch: ids.LeaderEpoch(i / 4), key: string(rune('a' + i%3)),
+			producer: &recordbatch.Producer{ID: 7, BaseSequence: int32(i + i/2)},
+		}.input(t)
+		if _, err := l.Append(in); err != nil {
+			t.Fatal(err)
+		}
+		want = append(want, append([]byte(nil), in.Batch...))
+	}
+	if err := l.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	if compact {
+		l.SetFloor(l.Bounds().End)
+		if _, err := l.Maintain(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		want = mustReadAll(t, l, 0)
+	}
+	if n := len(l.view.Load().segments); n < 2 {
+		t.Fatalf("%d segments", n)
+	}
+	if err := l.Close(true); err != nil {
+		t.Fatal(err)
+	}
+	if err := e.journal.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return disk, want
+}
+
+// segmentFiles returns the segment files of a disk in order.
+func segmentFiles(t testing.TB, fs vfs.FS) []string {
+	t.Helper()
+	entries, err := fs.ReadDir(testDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out []string
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name, segmentSuffix) {
+			out = append(out, testDir+"/"+e.Name)
+		}
+	}
+	return out
+}

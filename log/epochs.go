@@ -6,14 +6,14 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// epochStart says at which offset the records of a leader epoch begin.
+// epochStart records the first offset of a leader epoch.
 type epochStart struct {
 	epoch  ids.LeaderEpoch
 	offset ids.Offset
 }
 
-// epochTable is the leader epochs of a log, both fields rising. It is immutable: changes make a new one, so that readers need no
-// lock. It holds one element a leadership, which is a handful.
+// epochTable is a log's leader epoch history (KIP-101), sorted by epoch and offset. It is copy-on-write, so readers
+// need no lock.
 type epochTable []epochStart
 
 // with returns the table after a batch of epoch was appended at offset.
@@ -41,8 +41,9 @@ func (t epochTable) at(off ids.Offset) ids.LeaderEpoch {
 	return t[i].epoch
 }
 
-// endOf answers OffsetForLeaderEpoch: the largest known epoch at or below e and where it ends, which for the newest is end. For an
-// epoch older than all known ones it is that epoch and the start of the first known one. (-1, -1) when e is newer than all.
+// endOf implements OffsetForLeaderEpoch. It returns the largest known epoch <= e and its end offset, which is end for
+// the latest epoch. If e precedes all known epochs, it returns e and the first known start offset. If e is newer than
+// all of them, it returns (-1, -1).
 func (t epochTable) endOf(e ids.LeaderEpoch, end ids.Offset) (ids.LeaderEpoch, ids.Offset) {
 	if len(t) == 0 || e > t.latest() || e < 0 {
 		return ids.NoEpoch, ids.NoOffset
@@ -58,13 +59,13 @@ func (t epochTable) endOf(e ids.LeaderEpoch, end ids.Offset) (ids.LeaderEpoch, i
 	}
 }
 
-// truncated returns the table of a log that ends at end.
+// truncated returns t without the epochs that start at or after end.
 func (t epochTable) truncated(end ids.Offset) epochTable {
 	i := sort.Search(len(t), func(i int) bool { return t[i].offset >= end })
 	return t[:i:i]
 }
 
-// from returns the table of a log that starts at start: the epoch in force there is kept and begins there.
+// from returns t trimmed to offsets >= start. The epoch that contains start is adjusted to begin there.
 func (t epochTable) from(start ids.Offset) epochTable {
 	i := sort.Search(len(t), func(i int) bool { return t[i].offset > start }) - 1
 	if i < 0 || i == 0 && t[0].offset == start {
@@ -76,7 +77,7 @@ func (t epochTable) from(start ids.Offset) epochTable {
 	return kept
 }
 
-// between returns the part of the table that concerns from <= offset < limit, the epoch in force at from included.
+// between returns t trimmed to the offsets [from, limit).
 func (t epochTable) between(from, limit ids.Offset) epochTable {
 	return t.from(from).truncated(limit)
 }

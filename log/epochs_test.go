@@ -36,7 +36,7 @@ func TestEpochTable(t *testing.T) {
 		}
 	}
 	if e, off := epochTable(nil).endOf(0, 0); e != -1 || off != -1 {
-		t.Errorf("of an empty table: %d, %d", e, off)
+		t.Errorf("endOf on an empty table = %d, %d", e, off)
 	}
 	changes := []struct {
 		name string
@@ -58,17 +58,17 @@ func TestEpochTable(t *testing.T) {
 		}
 	}
 	if table[1].offset != 10 {
-		t.Error("a change has changed the table itself")
+		t.Error("the original table was modified")
 	}
 }
 
-func TestEpochsOfALog(t *testing.T) {
+func TestLogTracksLeaderEpochs(t *testing.T) {
 	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 400 }))
 	l := e.open()
 	for i := range 12 {
-		mustAppend(t, l, spec{epoch: ids.LeaderEpoch(i / 3 * 2)})
+		mustAppend(t, l, batchSpec{epoch: ids.LeaderEpoch(i / 3 * 2)})
 	}
-	if _, err := l.Append(spec{epoch: 5}.input(t)); !errors.Is(err, ErrFencedEpoch) {
+	if _, err := l.Append(batchSpec{epoch: 5}.input(t)); !errors.Is(err, ErrFencedEpoch) {
 		t.Errorf("an older epoch: %v", err)
 	}
 	check := func(when string) {

@@ -17,20 +17,20 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// goldenLife makes the data directory that is kept in testdata/v1: all kinds of files, in their first version.
-func goldenLife(t testing.TB, fs vfs.FS) {
+// writeGoldenData writes the data directory stored in testdata/v1, which has every kind of file.
+func writeGoldenData(t testing.TB, fs vfs.FS) {
 	t.Helper()
 	e := newEnv(t, fs, withConfig(func(c *Config) { c.SegmentBytes, c.Compact, c.IndexIntervalBytes = 700, true, 200 }))
 	l := e.open()
 	for i := range 9 {
-		in := keyed(t, recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: 11, BaseSequence: int32(i * 2)}}, int64(5000+i),
+		in := keyedBatch(t, recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: 11, BaseSequence: int32(i * 2)}}, int64(5000+i),
 			string(rune('a'+i%4)), strings.Repeat("v", 60+i), string(rune('x'+i%2)), "w")
 		in.Epoch = ids.LeaderEpoch(i / 3)
 		if _, err := l.Append(in); err != nil {
 			t.Fatal(err)
 		}
 		if i == 5 {
-			e.pass(l)
+			e.syncAndMaintain(l)
 		}
 	}
 	err := errors.Join(l.Sync(), l.sealPending(), l.AdvanceStart(1), e.journal.SetFloor(testShard, 6),
@@ -40,7 +40,7 @@ func goldenLife(t testing.TB, fs vfs.FS) {
 	}
 }
 
-// goldenFiles lists the files of the data directory, by name.
+// goldenFiles returns the contents of all files under dir, keyed by path.
 func goldenFiles(t testing.TB, fs vfs.FS, dir string) map[string][]byte {
 	t.Helper()
 	out := map[string][]byte{}
@@ -63,20 +63,12 @@ func goldenFiles(t testing.TB, fs vfs.FS, dir string) map[string][]byte {
 
 const goldenDir = "testdata/v1"
 
-// TestFormatVersion1 opens files of version 1 as they were first written, and writes the same bytes again. If it fails a format has
-// changed, which takes a new version and this test for both: see FORMAT.md.
+// TestFormatVersion1 checks that the files in testdata/v1 can be read and that the current code writes identical
+// bytes. Never regenerate them: a format change needs a new version, as described in FORMAT.md.
 func TestFormatVersion1(t *testing.T) {
 	disk := vfs.NewMem()
-	goldenLife(t, disk)
+	writeGoldenData(t, disk)
 	now := goldenFiles(t, disk, testData)
-	if *rewrite {
-		for name, b := range now {
-			file := filepath.Join(goldenDir, name)
-			if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, b, 0o644)); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
 	kept := vfs.NewMem()
 	found := 0
 	err := filepath.WalkDir(goldenDir, func(file string, d os.DirEntry, err error) error {
@@ -99,18 +91,18 @@ func TestFormatVersion1(t *testing.T) {
 		if err := kept.MkdirAll(path.Dir(name), 0o755); err != nil {
 			return err
 		}
-		writeBack(t, kept, name, b)
+		overwriteFile(t, kept, name, b)
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if found != len(now) || found < 6 {
-		t.Errorf("%d files are kept, %d are written", found, len(now))
+		t.Errorf("testdata has %d files, but %d were written", found, len(now))
 	}
 	e := newEnv(t, kept)
 	if !e.journal.TakeClean() {
-		t.Error("the clean stop is not known")
+		t.Error("clean shutdown was not detected")
 	}
 	entry := e.journal.Get(testShard)
 	if entry.Start != 1 || entry.Floor != 6 || entry.PromiseEpoch != 2 || entry.PromiseLeader != "node-a" || entry.Mark != 18 {
@@ -122,7 +114,7 @@ func TestFormatVersion1(t *testing.T) {
 		t.Errorf("%+v", b)
 	}
 	want := newEnv(t, disk).open()
-	if diff := cmp.Diff(mustRecords(t, want, 1), mustRecords(t, l, 1)); diff != "" {
+	if diff := cmp.Diff(mustReadRecords(t, want, 1), mustReadRecords(t, l, 1)); diff != "" {
 		t.Errorf("records (-now +kept):\n%s", diff)
 	}
 	if at, off := l.EndOfEpoch(1); at != 1 || off != 12 {
@@ -133,36 +125,36 @@ func TestFormatVersion1(t *testing.T) {
 		compacted = compacted || s.compacted
 	}
 	if !compacted {
-		t.Error("no compacted segment is among them")
+		t.Error("testdata has no compacted segment")
 	}
 }
 
-// TestNewerVersionsAreRefused: a file of a later version stops the opening, whatever else it holds.
-func TestNewerVersionsAreRefused(t *testing.T) {
+// Open rejects a segment or journal with a newer version, and rebuilds such an index or snapshot.
+func TestNewerFormatVersions(t *testing.T) {
 	disk := vfs.NewMem()
-	goldenLife(t, disk)
+	writeGoldenData(t, disk)
 	for name, b := range goldenFiles(t, disk, testData) {
 		newer := bytes.Clone(b)
-		newer[9]++ // the version, in every kind of file
+		newer[9]++ // every format has its version here
 		if path.Ext(name) == segmentSuffix {
 			rechecksum(newer)
 		}
-		spoiled := copyDisk(t, disk)
-		writeBack(t, spoiled, name, newer)
+		corrupted := copyDisk(t, disk)
+		overwriteFile(t, corrupted, name, newer)
 		switch path.Ext(name) {
 		case segmentSuffix:
-			_, err := newEnv(t, spoiled).tryOpen()
-			var d *DamageError
+			_, err := newEnv(t, corrupted).tryOpen()
+			var d *CorruptionError
 			if !errors.As(err, &d) || d.File != name || !strings.Contains(err.Error(), "version") {
 				t.Errorf("%s: %v", name, err)
 			}
-		case indexSuffix, producersSuffix: // hints, which are made anew
-			l := newEnv(t, spoiled).open()
-			if got := mustRecords(t, l, 1); len(got) == 0 {
+		case indexSuffix, producersSuffix: // these can be rebuilt
+			l := newEnv(t, corrupted).open()
+			if got := mustReadRecords(t, l, 1); len(got) == 0 {
 				t.Errorf("%s: nothing can be read", name)
 			}
 		default:
-			if _, err := journal.Open(spoiled, testData+"/journal", journal.Options{}); err == nil || !strings.Contains(err.Error(), "version") {
+			if _, err := journal.Open(corrupted, testData+"/journal", journal.Options{}); err == nil || !strings.Contains(err.Error(), "version") {
 				t.Errorf("%s: %v", name, err)
 			}
 		}

@@ -9,60 +9,60 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// headPrefix is the number of bytes of a batch that its own checksum leaves out: base offset, length, leader epoch, magic and
-// the checksum itself. Index entries carry a checksum over these, so that a flipped bit in them is found too.
-const headPrefix = 21
+// batchPrefixBytes is the size of the leading batch fields that the batch CRC does not cover: base offset, length,
+// leader epoch, magic and the CRC itself. The index stores separate checksums for them.
+const batchPrefixBytes = 21
 
-// entryMemory is the size of an entry in memory.
+// entryMemory is the size of an indexEntry in bytes.
 const entryMemory = 24
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// noTimestamp is the largest timestamp of no batch at all.
+// noTimestamp is the maximum timestamp of an empty segment. It is less than every real timestamp.
 const noTimestamp = math.MinInt64
 
-// entry points at a batch. A block is what lies from one entry to the next, or to the end of the segment.
-type entry struct {
-	rel  uint32 // base offset of the batch, less the segment's
-	pos  uint32 // where the batch begins in the file
-	prev uint32 // checksum over the batch prefixes of the block before this entry; 0 for the first
-	// before is the largest timestamp of all batches of the segment before this entry, noTimestamp if there is none.
-	before int64
+// indexEntry maps an offset to the file position of a batch. The batches from one entry to the next form a block.
+type indexEntry struct {
+	rel          uint32 // the batch's base offset, relative to the segment's
+	pos          uint32 // file position of the batch
+	prevBlockCRC uint32 // prefix checksum of the previous block; 0 in the first entry
+	// maxTimestampBefore is the largest timestamp of the segment's earlier batches, or noTimestamp.
+	maxTimestampBefore int64
 }
 
-// index is the sparse index of one segment: offset and time in one. The first entry is the first batch. One writer appends;
-// readers run alongside and see a prefix.
+// index is a segment's combined sparse offset and time index. The first batch always has an entry. It supports one
+// writer and concurrent lock-free readers.
 type index struct {
-	entries atomic.Pointer[[]entry] // its length is the room; only the first count are valid
+	entries atomic.Pointer[[]indexEntry] // only the first count elements are valid
 	count   atomic.Int32
 
-	// The writer's alone, and frozen once the segment is sealed.
-	block   uint32 // running checksum over the batch prefixes of the last block
-	total   uint32 // the same over the whole segment
-	last    int64  // position of the last entry, -1 without one
-	largest int64  // largest timestamp so far
+	// These fields belong to the writer and are immutable after the segment is rolled.
+	blockCRC     uint32 // running checksum over the batch prefixes of the last block
+	prefixCRC    uint32 // running checksum over all batch prefixes in the segment
+	lastEntryPos int64  // file position in the last entry, or -1
+	maxTimestamp int64
 }
 
-func newIndex() *index { return &index{last: -1, largest: noTimestamp} }
+func newIndex() *index { return &index{lastEntryPos: -1, maxTimestamp: noTimestamp} }
 
-// add takes note of a batch at pos that begins at offset rel of the segment. An entry is made when the last one is at least
-// interval bytes away.
+// add records a batch with relative offset rel at file position pos. It creates an entry if pos is at least interval
+// bytes past the previous one.
 func (x *index) add(rel, pos int64, batch []byte, h *recordbatch.Header, interval int64) {
-	if x.last < 0 || pos-x.last >= interval {
-		x.push(entry{rel: uint32(rel), pos: uint32(pos), prev: x.block, before: x.largest})
-		x.last = pos
-		x.block = 0
+	if x.lastEntryPos < 0 || pos-x.lastEntryPos >= interval {
+		x.push(indexEntry{rel: uint32(rel), pos: uint32(pos), prevBlockCRC: x.blockCRC, maxTimestampBefore: x.maxTimestamp})
+		x.lastEntryPos = pos
+		x.blockCRC = 0
 	}
-	x.block = crc32.Update(x.block, castagnoli, batch[:headPrefix])
-	x.total = crc32.Update(x.total, castagnoli, batch[:headPrefix])
-	x.largest = max(x.largest, h.MaxTimestamp)
+	x.blockCRC = crc32.Update(x.blockCRC, castagnoli, batch[:batchPrefixBytes])
+	x.prefixCRC = crc32.Update(x.prefixCRC, castagnoli, batch[:batchPrefixBytes])
+	x.maxTimestamp = max(x.maxTimestamp, h.MaxTimestamp)
 }
 
-func (x *index) push(e entry) {
+func (x *index) push(e indexEntry) {
 	n := int(x.count.Load())
 	list := x.entries.Load()
 	if list == nil || n == len(*list) {
-		grown := make([]entry, max(2, 2*n))
+		grown := make([]indexEntry, max(2, 2*n))
 		if list != nil {
 			copy(grown, *list)
 		}
@@ -73,8 +73,8 @@ func (x *index) push(e entry) {
 	x.count.Store(int32(n + 1)) // publishes the entry
 }
 
-// view returns the entries so far. They do not change any more.
-func (x *index) view() []entry {
+// view returns an immutable snapshot of the entries.
+func (x *index) view() []indexEntry {
 	n := int(x.count.Load())
 	if n == 0 {
 		return nil
@@ -82,7 +82,7 @@ func (x *index) view() []entry {
 	return (*x.entries.Load())[:n] // the list may be newer than the count, never older
 }
 
-// memory is the number of bytes that the entries take.
+// memory returns the bytes allocated for entries.
 func (x *index) memory() int64 {
 	if list := x.entries.Load(); list != nil {
 		return int64(len(*list)) * entryMemory
@@ -90,18 +90,17 @@ func (x *index) memory() int64 {
 	return 0
 }
 
-// floorOffset returns the number of the last entry at or below the offset rel, -1 if rel is below all.
-func floorOffset(list []entry, rel int64) int {
+// floorOffset returns the index of the last entry with a relative offset <= rel, or -1.
+func floorOffset(list []indexEntry, rel int64) int {
 	return sort.Search(len(list), func(i int) bool { return int64(list[i].rel) > rel }) - 1
 }
 
-// floorPosition returns the number of the last entry at or before pos, -1 if pos is before all.
-func floorPosition(list []entry, pos int64) int {
+// floorPosition returns the index of the last entry with a file position <= pos, or -1.
+func floorPosition(list []indexEntry, pos int64) int {
 	return sort.Search(len(list), func(i int) bool { return int64(list[i].pos) > pos }) - 1
 }
 
-// floorTime returns the number of the block in which the first batch with a timestamp of at least ts lies, if there is one: the
-// block before the first entry that has seen such a timestamp. -1 if the list is empty.
-func floorTime(list []entry, ts int64) int {
-	return sort.Search(len(list), func(i int) bool { return list[i].before >= ts }) - 1
+// floorTime returns the index of the first block that can contain a timestamp >= ts, or -1 if list is empty.
+func floorTime(list []indexEntry, ts int64) int {
+	return sort.Search(len(list), func(i int) bool { return list[i].maxTimestampBefore >= ts }) - 1
 }

@@ -12,42 +12,43 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// The index file of a sealed segment; drawn in FORMAT.md. It is a hint: what it says is verified by every read, and a file that
-// does not fit its segment is made anew.
+// Index file layout; see FORMAT.md. Reads verify the index against the segment, and an index file that does not match
+// its segment is rebuilt.
 const (
-	indexMagic      = "FELIXIDX"
-	indexVersion    = 1
-	indexHeadBytes  = 80
-	indexEpochBytes = 12
-	indexEntryBytes = 20
-	// maxIndexEpochs bounds the epochs of one segment that a file may claim.
+	indexMagic       = "FELIXIDX"
+	indexVersion     = 1
+	indexHeaderBytes = 80
+	indexEpochBytes  = 12
+	indexEntryBytes  = 20
+	// maxIndexEpochs limits the number of leader epochs in an index file.
 	maxIndexEpochs = 1 << 20
-	// maxIndexBytes bounds the file: an entry for every smallest batch of the largest segment.
-	maxIndexBytes = maxSegmentBytes/61*indexEntryBytes + indexHeadBytes
-	// indexHeadRead is what is read to learn of a segment without its entries: nearly always the whole of head and epochs.
-	indexHeadRead = 512
+	// maxIndexBytes is the index size for a maximum-size segment of minimum-size batches.
+	maxIndexBytes = maxSegmentBytes/61*indexEntryBytes + indexHeaderBytes
+	// indexHeaderReadBytes is the size of the first read of an index file. It nearly always covers the header and
+	// epochs.
+	indexHeaderReadBytes = 512
 )
 
-var errIndex = errors.New("index does not fit its segment or is damaged")
+var errIndex = errors.New("index is corrupt or does not match its segment")
 
-// indexHead is what an index file says of its segment beside the entries.
-type indexHead struct {
-	identity  uint32 // of the segment's header
-	base, end ids.Offset
-	fileBytes int64 // of the segment
-	largest   int64
-	first     int64 // timestamp of the first batch
-	block     uint32
-	total     uint32
-	entries   int
-	entryCRC  uint32
-	epochs    epochTable // that are in force in the segment; the first one begins at base
+// indexHeader is the segment summary at the start of an index file.
+type indexHeader struct {
+	identity       uint32 // CRC of the segment header
+	base, end      ids.Offset
+	fileBytes      int64 // size of the segment file
+	maxTimestamp   int64
+	firstTimestamp int64 // timestamp of the first batch
+	blockCRC       uint32
+	prefixCRC      uint32
+	entries        int
+	entryCRC       uint32
+	epochs         epochTable // leader epochs in the segment; the first starts at base
 }
 
 // appendIndexFile encodes a whole index file.
-func appendIndexFile(dst []byte, h indexHead, list []entry) []byte {
+func appendIndexFile(dst []byte, h indexHeader, list []indexEntry) []byte {
 	at := len(dst)
-	dst = append(dst, make([]byte, indexHeadBytes)...)
+	dst = append(dst, make([]byte, indexHeaderBytes)...)
 	for _, e := range h.epochs {
 		dst = binary.BigEndian.AppendUint32(dst, uint32(e.epoch))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(e.offset))
@@ -56,8 +57,8 @@ func appendIndexFile(dst []byte, h indexHead, list []entry) []byte {
 	for _, e := range list {
 		dst = binary.BigEndian.AppendUint32(dst, e.rel)
 		dst = binary.BigEndian.AppendUint32(dst, e.pos)
-		dst = binary.BigEndian.AppendUint32(dst, e.prev)
-		dst = binary.BigEndian.AppendUint64(dst, uint64(e.before))
+		dst = binary.BigEndian.AppendUint32(dst, e.prevBlockCRC)
+		dst = binary.BigEndian.AppendUint64(dst, uint64(e.maxTimestampBefore))
 	}
 	b := dst[at:]
 	copy(b, indexMagic)
@@ -68,24 +69,25 @@ func appendIndexFile(dst []byte, h indexHead, list []entry) []byte {
 	binary.BigEndian.PutUint64(b[24:], uint64(h.base))
 	binary.BigEndian.PutUint64(b[32:], uint64(h.end))
 	binary.BigEndian.PutUint64(b[40:], uint64(h.fileBytes))
-	binary.BigEndian.PutUint64(b[48:], uint64(h.largest))
-	binary.BigEndian.PutUint64(b[56:], uint64(h.first))
-	binary.BigEndian.PutUint32(b[64:], h.block)
-	binary.BigEndian.PutUint32(b[68:], h.total)
+	binary.BigEndian.PutUint64(b[48:], uint64(h.maxTimestamp))
+	binary.BigEndian.PutUint64(b[56:], uint64(h.firstTimestamp))
+	binary.BigEndian.PutUint32(b[64:], h.blockCRC)
+	binary.BigEndian.PutUint32(b[68:], h.prefixCRC)
 	binary.BigEndian.PutUint32(b[72:], crc32.Checksum(dst[entriesAt:], castagnoli))
-	binary.BigEndian.PutUint32(b[76:], headCRC(b[:entriesAt-at]))
+	binary.BigEndian.PutUint32(b[76:], indexHeaderCRC(b[:entriesAt-at]))
 	return dst
 }
 
-// headCRC is the checksum over head and epochs, leaving out its own field.
-func headCRC(b []byte) uint32 {
+// indexHeaderCRC returns the checksum of an index header and its epochs, excluding the checksum field.
+func indexHeaderCRC(b []byte) uint32 {
 	crc := crc32.Checksum(b[:76], castagnoli)
-	return crc32.Update(crc, castagnoli, b[indexHeadBytes:])
+	return crc32.Update(crc, castagnoli, b[indexHeaderBytes:])
 }
 
-// parseIndexHead reads head and epochs. need is their length when b is too short for them.
-func parseIndexHead(b []byte) (h indexHead, need int, err error) {
-	if len(b) < indexHeadBytes || string(b[:8]) != indexMagic {
+// parseIndexHeader decodes the header and epochs and returns their size as need. If need > len(b), the caller must
+// retry with more data.
+func parseIndexHeader(b []byte) (h indexHeader, need int, err error) {
+	if len(b) < indexHeaderBytes || string(b[:8]) != indexMagic {
 		return h, 0, errIndex
 	}
 	if v := binary.BigEndian.Uint16(b[8:]); v != indexVersion {
@@ -95,26 +97,26 @@ func parseIndexHead(b []byte) (h indexHead, need int, err error) {
 	if epochs > maxIndexEpochs || binary.BigEndian.Uint16(b[10:]) != 0 {
 		return h, 0, errIndex
 	}
-	need = indexHeadBytes + int(epochs)*indexEpochBytes
+	need = indexHeaderBytes + int(epochs)*indexEpochBytes
 	if len(b) < need {
 		return h, need, nil
 	}
-	if headCRC(b[:need]) != binary.BigEndian.Uint32(b[76:]) {
+	if indexHeaderCRC(b[:need]) != binary.BigEndian.Uint32(b[76:]) {
 		return h, 0, errIndex
 	}
-	h = indexHead{
-		identity:  binary.BigEndian.Uint32(b[20:]),
-		base:      ids.Offset(binary.BigEndian.Uint64(b[24:])),
-		end:       ids.Offset(binary.BigEndian.Uint64(b[32:])),
-		fileBytes: int64(binary.BigEndian.Uint64(b[40:])),
-		largest:   int64(binary.BigEndian.Uint64(b[48:])),
-		first:     int64(binary.BigEndian.Uint64(b[56:])),
-		block:     binary.BigEndian.Uint32(b[64:]),
-		total:     binary.BigEndian.Uint32(b[68:]),
-		entries:   int(binary.BigEndian.Uint32(b[16:])),
-		entryCRC:  binary.BigEndian.Uint32(b[72:]),
+	h = indexHeader{
+		identity:       binary.BigEndian.Uint32(b[20:]),
+		base:           ids.Offset(binary.BigEndian.Uint64(b[24:])),
+		end:            ids.Offset(binary.BigEndian.Uint64(b[32:])),
+		fileBytes:      int64(binary.BigEndian.Uint64(b[40:])),
+		maxTimestamp:   int64(binary.BigEndian.Uint64(b[48:])),
+		firstTimestamp: int64(binary.BigEndian.Uint64(b[56:])),
+		blockCRC:       binary.BigEndian.Uint32(b[64:]),
+		prefixCRC:      binary.BigEndian.Uint32(b[68:]),
+		entries:        int(binary.BigEndian.Uint32(b[16:])),
+		entryCRC:       binary.BigEndian.Uint32(b[72:]),
 	}
-	for p := b[indexHeadBytes:need]; len(p) > 0; p = p[indexEpochBytes:] {
+	for p := b[indexHeaderBytes:need]; len(p) > 0; p = p[indexEpochBytes:] {
 		h.epochs = append(h.epochs, epochStart{
 			epoch:  ids.LeaderEpoch(binary.BigEndian.Uint32(p)),
 			offset: ids.Offset(binary.BigEndian.Uint64(p[4:])),
@@ -123,8 +125,8 @@ func parseIndexHead(b []byte) (h indexHead, need int, err error) {
 	return h, need, h.check()
 }
 
-// check looks whether the parts of a head fit each other.
-func (h *indexHead) check() error {
+// check returns errIndex if the header's fields are inconsistent.
+func (h *indexHeader) check() error {
 	ok := h.base >= 0 && h.end >= h.base && h.fileBytes >= segmentHeaderBytes && h.fileBytes <= math.MaxUint32 &&
 		int64(h.entries) <= (h.fileBytes-segmentHeaderBytes)/61 && (h.entries > 0) == (h.fileBytes > segmentHeaderBytes)
 	for i, e := range h.epochs {
@@ -137,26 +139,26 @@ func (h *indexHead) check() error {
 	return nil
 }
 
-// parseIndexFile reads a whole index file.
-func parseIndexFile(b []byte) (h indexHead, x *index, err error) {
-	h, need, err := parseIndexHead(b)
+// parseIndexFile decodes and validates an index file.
+func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
+	h, need, err := parseIndexHeader(b)
 	if err != nil {
 		return h, nil, err
 	}
 	if len(b) < need || len(b)-need != h.entries*indexEntryBytes || crc32.Checksum(b[need:], castagnoli) != h.entryCRC {
 		return h, nil, errIndex
 	}
-	list := make([]entry, h.entries)
+	list := make([]indexEntry, h.entries)
 	for i := range list {
 		p := b[need+i*indexEntryBytes:]
-		list[i] = entry{
-			rel: binary.BigEndian.Uint32(p), pos: binary.BigEndian.Uint32(p[4:]), prev: binary.BigEndian.Uint32(p[8:]),
-			before: int64(binary.BigEndian.Uint64(p[12:])),
+		list[i] = indexEntry{
+			rel: binary.BigEndian.Uint32(p), pos: binary.BigEndian.Uint32(p[4:]), prevBlockCRC: binary.BigEndian.Uint32(p[8:]),
+			maxTimestampBefore: int64(binary.BigEndian.Uint64(p[12:])),
 		}
 		low := int64(segmentHeaderBytes)
 		if i > 0 {
 			low = int64(list[i-1].pos) + 1
-			if list[i].rel <= list[i-1].rel || list[i].before < list[i-1].before {
+			if list[i].rel <= list[i-1].rel || list[i].maxTimestampBefore < list[i-1].maxTimestampBefore {
 				return h, nil, errIndex
 			}
 		}
@@ -165,52 +167,52 @@ func parseIndexFile(b []byte) (h indexHead, x *index, err error) {
 		}
 	}
 	x = newIndex()
-	x.block, x.total, x.largest = h.block, h.total, h.largest
+	x.blockCRC, x.prefixCRC, x.maxTimestamp = h.blockCRC, h.prefixCRC, h.maxTimestamp
 	if len(list) > 0 {
-		x.last = int64(list[len(list)-1].pos)
+		x.lastEntryPos = int64(list[len(list)-1].pos)
 		x.entries.Store(&list)
 		x.count.Store(int32(len(list)))
 	}
 	return h, x, nil
 }
 
-// readIndexHead reads the head of an index file.
-func readIndexHead(fs vfs.FS, name string) (indexHead, error) {
+// readIndexHeader reads an index file's header without its entries.
+func readIndexHeader(fs vfs.FS, name string) (indexHeader, error) {
 	f, err := fs.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
-		return indexHead{}, err
+		return indexHeader{}, err
 	}
 	defer f.Close()
-	b := make([]byte, indexHeadRead)
+	b := make([]byte, indexHeaderReadBytes)
 	n, err := f.ReadAt(b, 0)
 	if err != nil && !isEOF(err) {
-		return indexHead{}, err
+		return indexHeader{}, err
 	}
-	h, need, err := parseIndexHead(b[:n])
+	h, need, err := parseIndexHeader(b[:n])
 	if err != nil || need <= n {
 		return h, err
 	}
 	b = make([]byte, need)
 	if n, err = f.ReadAt(b, 0); err != nil && !isEOF(err) {
-		return indexHead{}, err
+		return indexHeader{}, err
 	}
-	if h, need, err = parseIndexHead(b[:n]); err == nil && need > n {
+	if h, need, err = parseIndexHeader(b[:n]); err == nil && need > n {
 		err = errIndex
 	}
 	return h, err
 }
 
 // readIndexFile reads a whole index file.
-func readIndexFile(fs vfs.FS, name string) (indexHead, *index, error) {
-	b, err := readWhole(fs, name, maxIndexBytes)
+func readIndexFile(fs vfs.FS, name string) (indexHeader, *index, error) {
+	b, err := readFileLimited(fs, name, maxIndexBytes)
 	if err != nil {
-		return indexHead{}, nil, err
+		return indexHeader{}, nil, err
 	}
 	return parseIndexFile(b)
 }
 
-// readWhole reads a file of at most limit bytes.
-func readWhole(fs vfs.FS, name string, limit int64) ([]byte, error) {
+// readFileLimited returns a file's contents, or an error if it is larger than limit bytes.
+func readFileLimited(fs vfs.FS, name string, limit int64) ([]byte, error) {
 	f, err := fs.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
@@ -221,7 +223,7 @@ func readWhole(fs vfs.FS, name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	if size > limit {
-		return nil, fmt.Errorf("%s: %d bytes are more than the format allows", name, size)
+		return nil, fmt.Errorf("%s: size %d exceeds the format's limit", name, size)
 	}
 	b := make([]byte, size)
 	n, err := f.ReadAt(b, 0)
@@ -231,8 +233,8 @@ func readWhole(fs vfs.FS, name string, limit int64) ([]byte, error) {
 	return b[:n], nil
 }
 
-// writeFile makes a small file with the given content, synced if asked to. It is not for content that must replace other content
-// in one step. On a failed write nothing is left; syncFailed says that the error came from the sync.
+// writeFile creates or overwrites a small file, non-atomically, and optionally syncs it. It removes the file if the
+// write fails. syncFailed reports whether err came from the sync.
 func writeFile(fs vfs.FS, name string, b []byte, sync bool) (syncFailed bool, err error) {
 	f, err := fs.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

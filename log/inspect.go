@@ -13,19 +13,19 @@ import (
 	"github.com/felixlog/felix/log/journal"
 )
 
-// Verdict is what start-up would do with files.
+// Verdict is the result of inspecting a log or journal: how recovery would treat it at startup.
 type Verdict uint8
 
-// The verdicts, from good to bad.
+// Verdicts in order of increasing severity.
 const (
-	// Clean: it would open them as they are.
+	// Clean means that the files need no repair.
 	Clean Verdict = iota
-	// WouldRepair: it would cut or remove something that was never acknowledged as synced, and open them.
+	// WouldRepair means that recovery would succeed after discarding unsynced data or rebuilding an index.
 	WouldRepair
-	// Damaged: it would open them, since it does not read what was synced long ago, and reads of the damaged records would fail.
-	// Only VerifyAll finds this. With Shared.VerifyAllOnOpen it would refuse them.
+	// Damaged means that a sealed segment is corrupt. Only VerifyAll detects this. The log would open, unless
+	// Shared.VerifyAllOnOpen is set, but reads of the corrupt records would fail.
 	Damaged
-	// WouldRefuse: it would not open them.
+	// WouldRefuse means that recovery would fail.
 	WouldRefuse
 )
 
@@ -39,27 +39,27 @@ func (v Verdict) String() string {
 	return "unknown"
 }
 
-// InspectOptions say what to look at and how start-up is configured.
+// InspectOptions configures Inspect.
 type InspectOptions struct {
-	// Shards chooses the logs to look at; nil means all.
+	// Shards selects the logs to inspect. Nil selects all.
 	Shards func(ids.ShardID) bool
-	// VerifyAll reads every segment, not only what start-up must.
+	// VerifyAll also verifies the sealed segments, which recovery skips.
 	VerifyAll bool
 	// RepairChecksumTail is as in Shared.
 	RepairChecksumTail bool
-	// Workers is how many logs and segments are read at once. Default: one a processor.
+	// Workers is the number of logs or segments read concurrently. Default GOMAXPROCS.
 	Workers int
 }
 
-// Finding is one thing that start-up would repair or refuse, or the damage in one file.
+// Finding describes a problem that Inspect found in one file.
 type Finding struct {
 	Verdict  Verdict
 	File     string
-	Position int64 // of the first bad place
+	Position int64 // byte position of the first problem
 	Reason   string
-	// Bytes is how much would be cut or removed that may have held records; of damage, how much cannot be read.
+	// Bytes is the amount of record data that a repair would discard, or that is unreadable.
 	Bytes int64
-	// Places is how many bad places the file has, 0 where they were not counted.
+	// Regions is the number of corrupt byte ranges in the file, or 0 if they were not counted.
 	Places int
 }
 
@@ -67,36 +67,36 @@ type Finding struct {
 type SegmentReport struct {
 	Base, End    ids.Offset
 	Bytes        int64
-	MaxTimestamp int64 // milliseconds, -1 without a record that has one
+	MaxTimestamp int64 // milliseconds, or -1 if no record has a timestamp
 	Compacted    bool
 	Sealed       bool
 }
 
-// ShardReport is the result for one log.
+// ShardReport is the result of inspecting one log.
 type ShardReport struct {
 	Shard      ids.ShardID
 	Dir        string
 	Verdict    Verdict
 	Findings   []Finding
 	Start, End ids.Offset
-	// Mark is the durable mark, -1 if there is none.
+	// Mark is the offset up to which the journal records the log as synced, or -1 if unknown.
 	Mark      ids.Offset
 	Epoch     ids.LeaderEpoch
 	Producers int
-	Bytes     int64 // of all segments
-	Scanned   int64 // of these, how many were read and checked
+	Bytes     int64 // total size of the segments
+	Scanned   int64 // bytes read and verified
 	Segments  []SegmentReport
 }
 
-// Report is the result for a data directory.
+// Report is the result of inspecting a data directory.
 type Report struct {
-	// JournalVerdict and Journal are about the journal; when it would be refused, no log would be opened.
+	// JournalVerdict and Journal describe the journal. If it cannot be opened, neither can any log.
 	JournalVerdict Verdict
 	Journal        []Finding
 	Shards         []ShardReport
 }
 
-// Verdict is the worst of all.
+// Verdict returns the most severe verdict in the report.
 func (r *Report) Verdict() Verdict {
 	v := r.JournalVerdict
 	for i := range r.Shards {
@@ -105,14 +105,13 @@ func (r *Report) Verdict() Verdict {
 	return v
 }
 
-// Inspect looks at the logs of a data directory with the code that opens them, and changes nothing. progress, if not nil, is called
-// after each log, from one goroutine at a time. A log's verdict is that of a start; VerifyAll then reads what the start does not, past every bad
-// place to the end of each segment. An error means that the files could not be looked at; what is wrong with them is in
-// the report.
+// Inspect performs a read-only dry run of recovery on the logs in dataDir. Corruption is described in the report; an
+// error means that the files could not be read. If progress is not nil, it is called after each log, never
+// concurrently.
 func Inspect(fsys vfs.FS, dataDir string, opts InspectOptions, progress func(done, total int, shard *ShardReport)) (*Report, error) {
 	report := &Report{}
 	view, err := journal.Load(fsys, path.Join(dataDir, "journal"))
-	var damaged *journal.DamageError
+	var damaged *journal.CorruptionError
 	switch {
 	case errors.As(err, &damaged):
 		report.JournalVerdict = WouldRefuse
@@ -120,9 +119,9 @@ func Inspect(fsys vfs.FS, dataDir string, opts InspectOptions, progress func(don
 		view = nil
 	case err != nil:
 		return nil, fmt.Errorf("journal: %w", err)
-	case view.Cut > 0:
+	case view.TornBytes > 0:
 		report.JournalVerdict = WouldRepair
-		report.Journal = []Finding{{Verdict: WouldRepair, File: path.Join(dataDir, "journal"), Reason: "torn end of the journal", Bytes: view.Cut}}
+		report.Journal = []Finding{{Verdict: WouldRepair, File: path.Join(dataDir, "journal"), Reason: "torn write at the end of the journal", Bytes: view.TornBytes}}
 	}
 	shards, err := listShards(fsys, path.Join(dataDir, "shards"), opts.Shards)
 	if err != nil {
@@ -133,13 +132,13 @@ func Inspect(fsys vfs.FS, dataDir string, opts InspectOptions, progress func(don
 	return report, in.run()
 }
 
-// shardDir is a log on disk.
+// shardDir pairs a shard with its log directory.
 type shardDir struct {
 	shard ids.ShardID
 	dir   string
 }
 
-// listShards finds the logs below a directory, by topic id and number.
+// listShards returns the log directories under dir, sorted by topic ID and partition.
 func listShards(fsys vfs.FS, dir string, want func(ids.ShardID) bool) ([]shardDir, error) {
 	topics, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// TestInspect looks at a data directory with a good log, a torn one, a damaged one and things that are no logs.
+// TestInspect inspects a data directory with a valid log, a torn log, a corrupt log and unrelated directories.
 func TestInspect(t *testing.T) {
 	disk := vfs.NewMem()
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
@@ -43,11 +43,11 @@ func TestInspect(t *testing.T) {
 	}
 	torn := files(1)[len(files(1))-1]
 	b := readFile(t, disk, torn)
-	writeBack(t, disk, torn, b[:len(b)-1])
+	overwriteFile(t, disk, torn, b[:len(b)-1])
 	bad := files(2)[0]
 	b = readFile(t, disk, bad)
 	b[100] ^= 1
-	writeBack(t, disk, bad, b)
+	overwriteFile(t, disk, bad, b)
 
 	calls := 0
 	progress := func(done, total int, _ *ShardReport) {
@@ -65,9 +65,9 @@ func TestInspect(t *testing.T) {
 		}
 		return out
 	}
-	// The damage is in a sealed segment, which is not read unless that is asked for.
+	// The corruption is in a sealed segment, which only VerifyAll reads.
 	if v := verdicts(report); len(v) != 3 || v[0] != Clean || v[1] != WouldRepair || v[2] != Clean || report.Verdict() != WouldRepair {
-		t.Errorf("verdicts %v, in all %v", v, report.Verdict())
+		t.Errorf("verdicts %v, overall %v", v, report.Verdict())
 	}
 	good := report.Shards[0]
 	if good.End == 0 || good.Start != 0 || good.Mark != good.End || len(good.Segments) < 2 || good.Bytes == 0 || good.Segments[0].End != good.Segments[1].Base ||
@@ -82,13 +82,13 @@ func TestInspect(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := verdicts(report); v[0] != Clean || v[2] != Damaged || report.Verdict() != Damaged {
-		t.Errorf("verdicts %v, in all %v", v, report.Verdict())
+		t.Errorf("verdicts %v, overall %v", v, report.Verdict())
 	}
 	if f := report.Shards[2].Findings; len(f) != 1 || f[0].File != bad || f[0].Position > 100 || f[0].Places != 1 || f[0].Bytes == 0 || f[0].Verdict != Damaged {
 		t.Errorf("findings %+v", f)
 	}
 	if s := report.Shards[2]; s.End != good.End || len(s.Segments) != len(good.Segments) || s.Bytes != good.Bytes || s.Scanned != s.Bytes {
-		t.Errorf("the damaged log: %+v, want what the good one has: %+v", s, good)
+		t.Errorf("corrupt log: got %+v, want the offsets and size of %+v", s, good)
 	}
 	if s := report.Shards[0]; s.Scanned != s.Bytes {
 		t.Errorf("scanned %d of %d bytes", s.Scanned, s.Bytes)
@@ -114,26 +114,26 @@ func TestInspectJournal(t *testing.T) {
 	}
 	name := "data/journal/" + entries[0].Name
 	good := readFile(t, disk, name)
-	writeBack(t, disk, name, append(append([]byte(nil), good...), 1, 2, 3))
+	overwriteFile(t, disk, name, append(append([]byte(nil), good...), 1, 2, 3))
 	if r, err := Inspect(disk, "data", InspectOptions{}, nil); err != nil || r.Verdict() != WouldRepair || r.Journal[0].Bytes != 3 {
 		t.Errorf("a torn journal: %+v, %v", r, err)
 	}
 	bad := append([]byte(nil), good...)
 	bad[50] ^= 1
-	writeBack(t, disk, name, bad)
+	overwriteFile(t, disk, name, bad)
 	if r, err := Inspect(disk, "data", InspectOptions{}, nil); err != nil || r.Verdict() != WouldRefuse || r.Journal[0].File != name {
 		t.Errorf("a damaged journal: %+v, %v", r, err)
 	}
 	if r, err := Inspect(vfs.NewMem(), "nowhere", InspectOptions{}, nil); err != nil || r.Verdict() != Clean || len(r.Shards) != 0 {
-		t.Errorf("nothing at all: %+v, %v", r, err)
+		t.Errorf("missing directory: %+v, %v", r, err)
 	}
 	if Clean.String() != "clean" || Verdict(7).String() != "unknown" {
-		t.Error("verdicts have other names")
+		t.Error("unexpected verdict names")
 	}
 }
 
-// TestInspectDamageInManyPlaces spoils several segments of one log: each gets its finding and its count, and what is good is still told.
-func TestInspectDamageInManyPlaces(t *testing.T) {
+// Each corrupt segment gets its own finding, and the log's offsets and size are still reported.
+func TestInspectCountsCorruptRegions(t *testing.T) {
 	build := func(t *testing.T) (disk *vfs.Mem, names []string, whole ShardReport) {
 		disk = vfs.NewMem()
 		e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 3500 }))
@@ -149,7 +149,7 @@ func TestInspectDamageInManyPlaces(t *testing.T) {
 		}
 		return disk, names, whole
 	}
-	// starts are the positions of a file's batches.
+	// starts returns the position of each batch in a segment file.
 	starts := func(b []byte) (out []int) {
 		rest := b[segmentHeaderBytes:]
 		for len(rest) > 0 {
@@ -164,10 +164,10 @@ func TestInspectDamageInManyPlaces(t *testing.T) {
 	}
 	flipLast := func(b []byte, at []int, n int) { b[at[n+1]-1] ^= 1 } // the last byte of batch n
 	tests := []struct {
-		name   string
-		spoil  func(b []byte, at []int)
-		places int
-		first  func(at []int) int
+		name    string
+		corrupt func(b []byte, at []int)
+		places  int
+		first   func(at []int) int
 	}{
 		{"checksum", func(b []byte, at []int) { flipLast(b, at, 2) }, 1, func(at []int) int { return at[2] }},
 		{"three_apart", func(b []byte, at []int) { flipLast(b, at, 1); flipLast(b, at, 3); flipLast(b, at, 5) }, 3, func(at []int) int { return at[1] }},
@@ -185,30 +185,30 @@ func TestInspectDamageInManyPlaces(t *testing.T) {
 			originals := copyDisk(t, disk)
 			for _, name := range []string{names[0], names[2]} {
 				b := readFile(t, disk, name)
-				tt.spoil(b, starts(readFile(t, disk, name)))
-				writeBack(t, disk, name, b)
+				tt.corrupt(b, starts(readFile(t, disk, name)))
+				overwriteFile(t, disk, name, b)
 			}
 			got := inspect(t, disk, InspectOptions{VerifyAll: true}).Shards[0]
 			want := Damaged
-			if tt.name == "header" { // which a start reads
+			if tt.name == "header" { // recovery reads every segment header
 				want = WouldRefuse
 			}
 			if got.Verdict != want || got.Start != whole.Start || got.End != whole.End || len(got.Segments) != len(whole.Segments) || got.Bytes != whole.Bytes || got.Scanned != got.Bytes {
 				t.Errorf("got %+v, want %v of %+v", got, want, whole)
 			}
 			if len(got.Findings) != 2 {
-				t.Fatalf("got findings %+v, want one of each spoiled segment", got.Findings)
+				t.Fatalf("got findings %+v, want one per corrupt segment", got.Findings)
 			}
 			for i, name := range []string{names[0], names[2]} {
 				f := got.Findings[i]
 				at := starts(readFile(t, originals, name))
 				if f.File != name || f.Places != tt.places || f.Position != int64(tt.first(at)) {
-					t.Errorf("got %+v, want %d places of %s", f, tt.places, name)
+					t.Errorf("got %+v, want %d corrupt regions in %s", f, tt.places, name)
 				}
 			}
 		})
 	}
-	t.Run("refused_by_its_newest_segment", func(t *testing.T) {
+	t.Run("corrupt_active_segment", func(t *testing.T) {
 		disk, names, whole := build(t)
 		newest := names[len(names)-1]
 		b := readFile(t, disk, newest)
@@ -217,11 +217,11 @@ func TestInspectDamageInManyPlaces(t *testing.T) {
 			t.Fatalf("%d batches", len(at))
 		}
 		flipLast(b, at, 0)
-		writeBack(t, disk, newest, b)
+		overwriteFile(t, disk, newest, b)
 		for _, all := range []bool{false, true} {
 			got := inspect(t, disk, InspectOptions{VerifyAll: all}).Shards[0]
 			if got.Verdict != WouldRefuse || got.Start != whole.Start || got.End != whole.End || len(got.Segments) != len(whole.Segments) || got.Bytes != whole.Bytes {
-				t.Errorf("all %v: got %+v, want the refusal of %+v", all, got, whole)
+				t.Errorf("VerifyAll=%v: got %+v, want WouldRefuse with the offsets and size of %+v", all, got, whole)
 			}
 			if f := got.Findings; len(f) != 1 || f[0].File != newest || f[0].Places != 1 || f[0].Bytes != int64(at[1]-at[0]) {
 				t.Errorf("all %v: got findings %+v", all, f)

@@ -2,6 +2,7 @@ package log
 
 import (
 	"errors"
+	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -11,45 +12,46 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
-// Chunk is a run of whole batches that Read gives out. The reader must not change Data, and calls Ref.Release when done with it
-// (Ref may be nil; Release takes nil).
+// Chunk holds consecutive complete batches returned by Read. The caller must not modify Data and must call
+// Ref.Release when done. Release is safe on a nil Ref.
 type Chunk struct {
 	Data []byte
 	Ref  *buf.Ref
 }
 
-// Bounds are the ends of a log at one moment.
+// Bounds is a snapshot of a log's offsets, leader epoch and size.
 type Bounds struct {
 	// Start is the log start offset: the first offset that can be read.
 	Start ids.Offset
-	// End is the log end offset: what the next record will get.
+	// End is the log end offset: the offset of the next record to be appended.
 	End ids.Offset
 	// DurableEnd is one past the last record known to be synced.
 	DurableEnd ids.Offset
-	// Epoch is the leader epoch of the last batch, -1 if there never was one or all were removed.
+	// Epoch is the leader epoch of the last batch, or -1 if there is none.
 	Epoch ids.LeaderEpoch
-	// NeverWritten says that the log has never held a record.
+	// NeverWritten is true if no record was ever appended.
 	NeverWritten bool
 	// SizeBytes is the size of all segment files.
 	SizeBytes int64
 }
 
-// view is what readers see of a log beside its ends. It is immutable; a change publishes a new one.
+// view is a copy-on-write snapshot of a log's segments and leader epochs, for lock-free readers.
 type view struct {
-	segments []*segment // by base offset, never empty once written; the last is active
-	epochs   epochTable
-	sealed   int64 // bytes of all but the last segment
+	segments      []*segment // sorted by base offset; the last is active
+	epochs        epochTable
+	inactiveBytes int64 // bytes of all but the last segment
 }
 
-// find returns the number of the segment that holds off, or would.
+// find returns the index of the last segment with a base offset <= off, or 0 if there is none.
 func (v *view) find(off ids.Offset) int {
 	return max(0, sort.Search(len(v.segments), func(i int) bool { return v.segments[i].base > off })-1)
 }
 
-// Log is one copy of one shard on disk. Append, TruncateTo and AdvanceStart are for one caller at a time, the owner of the shard;
-// everything else may be called at any time from anywhere.
+// Log is the on-disk log of one shard replica. Calls to Append, TruncateTo and AdvanceStart must not overlap. All
+// other methods are safe for concurrent use.
 type Log struct {
 	shared    *Shared
 	dir       string
@@ -58,43 +60,44 @@ type Log struct {
 	onDurable func(ids.Offset, error)
 	tail      *tailLog
 
-	// Published for readers. Written under mu.
-	view    atomic.Pointer[view]
-	start   atomic.Int64
-	end     atomic.Int64
-	durable atomic.Int64
-	cuts    atomic.Uint32 // truncations begun and ended: odd while one changes the files
-	floor   atomic.Int64
+	// Written under mu and read without it.
+	view        atomic.Pointer[view]
+	start       atomic.Int64
+	end         atomic.Int64
+	durable     atomic.Int64
+	truncateSeq atomic.Uint32 // sequence lock; odd while a truncation is changing files
+	floor       atomic.Int64
 
-	mu        sync.Mutex // guards what follows
-	cfg       Config
-	producers *producerTable
-	active    *segment // the last of view.segments, nil before the first append
-	unsynced  []*segment
-	seals     []pendingSeal
-	doomed    []ids.Offset // segments that are out of the log and whose files are still to be removed
-	dirtyDir  bool         // names in dir are not synced
-	madeDir   uint64       // when the directories above were made, in terms of Shared.dirs; 0 when they are synced
-	dirty     bool         // the syncer knows of unsynced bytes
-	pinned    *segment     // whose file is kept open until its sync
-	gen       uint32       // number of truncations; a sync that spans one says nothing
-	appends   int64        // since the last sync
-	bytes     int64        // since the last sync
-	closed    bool
-	failed    error // ErrFailed around the reason
-	appended  bool  // OnDurable may be called
+	mu              sync.Mutex // guards the fields below
+	cfg             Config
+	producers       *producerTable
+	active          *segment // the last of view.segments, nil before the first append
+	unsynced        []*segment
+	seals           []pendingSeal
+	obsolete        []ids.Offset // base offsets of removed segments whose files await deletion
+	dirtyDir        bool         // dir has unsynced entries
+	dirCreatedAt    uint64       // Shared.dirs clock when dir was created; 0 once its parents are synced
+	dirty           bool         // the log is on the syncer's dirty list
+	pinned          *segment     // its file stays open until the next sync
+	gen             uint32       // incremented by truncation to invalidate in-flight syncs
+	unsyncedAppends int64
+	unsyncedBytes   int64
+	closed          bool
+	failed          error // wraps ErrFailed and the cause
+	appended        bool  // OnDurable may be called
 
 	sync syncState
 
-	// turn is taken by whoever changes files beside appending: sealing, retention, compaction, truncation, deletion. It is not a
-	// lock over state, it is held across IO, and it comes before mu.
-	turn  sync.Mutex
-	clean cleanState
+	// maintenanceMu serializes sealing, retention, compaction, truncation and deletion. It is held across I/O and is
+	// acquired before mu.
+	maintenanceMu sync.Mutex
+	// preemptors counts the goroutines waiting in preemptCompaction. Compaction stops while it is positive.
+	preemptors atomic.Int32
 }
 
-// Open recovers the log of opts.Dir. It makes nothing on disk before the first Append, except that it repairs what a crash left;
-// see the cluster rules, 2.3, for what is repaired and what is refused. A refusal is of kind StorageFailed and wraps a
-// *DamageError that names file and position.
+// Open opens the log in opts.Dir and repairs the effects of a crash, as described in docs/design/storage.md. A new
+// log creates no files until the first Append. If the log cannot be repaired safely, Open returns a StorageFailed
+// error that wraps a *CorruptionError.
 func Open(opts Options) (*Log, error) {
 	if err := opts.Shared.Init(); err != nil {
 		return nil, err
@@ -107,26 +110,26 @@ func Open(opts Options) (*Log, error) {
 	l.view.Store(&view{})
 	r, err := recoverLog(l.recoveryInput())
 	if err != nil {
-		if d := (*DamageError)(nil); errors.As(err, &d) {
+		if d := (*CorruptionError)(nil); errors.As(err, &d) {
 			s.Metrics.DamageFound.Inc()
 		}
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
-	if err := l.adoptRecovered(r); err != nil {
-		l.noteSyncFailed() // it may have been a sync
-		l.shut()
+	if err := l.applyRecovery(r); err != nil {
+		l.recordSyncFailure() // the error may have come from a sync
+		l.shutdown()
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
 	return l, nil
 }
 
-// logger is made on use: ten thousand logs do not need one each.
+// logger returns a logger tagged with the shard name. It is built on demand to keep idle logs small.
 func (l *Log) logger() *zap.Logger {
 	return l.shared.Logger.Named("log").With(zap.String("shard", l.name))
 }
 
-// Bounds returns the ends of the log. It takes no lock: the fields are each as of some moment during the call, read in an order
-// that keeps Start <= DurableEnd <= End true of what is returned unless the log is being truncated.
+// Bounds returns the log's current offsets and size without locking. The fields are not read atomically, but Start <=
+// DurableEnd <= End holds unless a truncation is in progress.
 func (l *Log) Bounds() Bounds {
 	v := l.view.Load()
 	b := Bounds{
@@ -136,7 +139,7 @@ func (l *Log) Bounds() Bounds {
 		Epoch:      v.epochs.latest(),
 	}
 	b.NeverWritten = b.End == 0
-	b.SizeBytes = v.sealed
+	b.SizeBytes = v.inactiveBytes
 	if n := len(v.segments); n > 0 {
 		b.SizeBytes += v.segments[n-1].size.Load()
 	}
@@ -151,48 +154,41 @@ func (l *Log) EpochAt(off ids.Offset) ids.LeaderEpoch {
 	return l.view.Load().epochs.at(off)
 }
 
-// EndOfEpoch returns the largest known epoch at or below e and the offset at which it ended, by the rules of spec/kafka.md 4.6:
-// the log end for the newest one, (-1, -1) when e is newer than all or nothing is known.
+// EndOfEpoch returns the largest known leader epoch <= e and its end offset, as for OffsetForLeaderEpoch (KIP-101).
+// The latest epoch ends at the log end offset. It returns (-1, -1) if e is newer than every known epoch.
 func (l *Log) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	end := ids.Offset(l.end.Load())
 	return l.view.Load().epochs.endOf(e, end)
 }
 
-// SetFloor tells the log the offset that retention and compaction must not pass: the high watermark.
+// SetFloor sets the offset that retention and compaction must not pass, normally the high watermark.
 func (l *Log) SetFloor(f ids.Offset) { l.floor.Store(int64(f)) }
 
-// SetConfig changes the configuration; it holds from the next append and the next pass of Maintain on.
+// SetConfig changes the configuration for subsequent calls to Append and Maintain.
 func (l *Log) SetConfig(c Config) {
 	l.mu.Lock()
 	l.cfg = c.withDefaults()
 	l.mu.Unlock()
 }
 
-// Producers calls yield for each idempotent producer that is remembered, until it returns false. The state is a copy: yield may
-// call the log.
+// Producers iterates over a snapshot of the idempotent producer state. yield may call methods of l.
 func (l *Log) Producers(yield func(ProducerState) bool) {
 	l.mu.Lock()
-	list := make([]ProducerState, 0, l.producers.len())
-	for p := l.producers.oldest; p != nil; p = p.newer {
-		list = append(list, p.state())
-	}
+	states := l.producers.states()
 	l.mu.Unlock()
-	for _, p := range list {
-		if !yield(p) {
-			return
-		}
-	}
+	slices.Values(states)(yield)
 }
 
-// usableLocked returns why the log takes no more changes, or nil.
-func (l *Log) usableLocked() error {
+// checkWritableLocked returns an error if the log is closed or has failed.
+func (l *Log) checkWritableLocked() error {
 	if l.closed {
 		return ErrClosed
 	}
 	return l.failed
 }
 
-// failLocked latches the log: nothing more is appended or synced until it is opened anew.
+// failLocked marks the log as failed and returns the first failure. Appends and syncs are rejected until it is
+// reopened.
 func (l *Log) failLocked(err error) error {
 	if l.failed == nil {
 		l.failed = errcode.Newf(errcode.StorageFailed, "%w: %w", ErrFailed, err)
@@ -204,13 +200,13 @@ func (l *Log) failLocked(err error) error {
 func (l *Log) publishLocked(segments []*segment, epochs epochTable) {
 	v := &view{segments: segments, epochs: epochs}
 	for _, s := range segments[:max(0, len(segments)-1)] {
-		v.sealed += s.size.Load()
+		v.inactiveBytes += s.size.Load()
 	}
 	l.view.Store(v)
 }
 
 // withFile runs use with the file of a segment.
-func (l *Log) withFile(s *segment, use func(f fileIO) error) error {
+func (l *Log) withFile(s *segment, use func(f vfs.File) error) error {
 	f, err := l.openFile(s)
 	if err != nil {
 		return err
@@ -220,12 +216,12 @@ func (l *Log) withFile(s *segment, use func(f fileIO) error) error {
 }
 
 // openFile returns the file of a segment; the caller releases the segment's handle.
-func (l *Log) openFile(s *segment) (fileIO, error) {
+func (l *Log) openFile(s *segment) (vfs.File, error) {
 	return l.shared.Files.acquire(&s.h, l.shared.FS, l.dir, s.base)
 }
 
-// Close ends the log. A clean close syncs what is written and records how far; otherwise the files are left as they are, as after a
-// crash of the process. Readers that are under way finish. A second Close does nothing.
+// Close closes the log and lets in-flight reads finish. If clean is true, it first syncs the log and seals rolled
+// segments. Otherwise it leaves the files as a process crash would. Close is idempotent.
 func (l *Log) Close(clean bool) error {
 	var err error
 	if clean {
@@ -235,14 +231,15 @@ func (l *Log) Close(clean bool) error {
 		}
 		err = errors.Join(err, l.sealPending())
 	}
-	if !l.shut() {
+	if !l.shutdown() {
 		return nil
 	}
 	return err
 }
 
-// shut marks the log closed and lets go of files and memory. It reports false if it was closed already.
-func (l *Log) shut() bool {
+// shutdown marks the log closed and releases its files and cached batches. It returns false if the log was already
+// closed.
+func (l *Log) shutdown() bool {
 	l.mu.Lock()
 	if l.closed {
 		l.mu.Unlock()
@@ -252,8 +249,8 @@ func (l *Log) shut() bool {
 	v := l.view.Load()
 	pinned := l.pinned
 	l.pinned = nil
-	l.addUnsyncedLocked(-l.bytes)
-	l.bytes = 0
+	l.addUnsyncedLocked(-l.unsyncedBytes)
+	l.unsyncedBytes = 0
 	l.mu.Unlock()
 	if pinned != nil {
 		l.shared.Files.unpin(&pinned.h)
@@ -261,22 +258,22 @@ func (l *Log) shut() bool {
 	for _, s := range v.segments {
 		l.shared.Files.retire(&s.h)
 	}
-	l.shared.Tail.forget(l.tail)
+	l.shared.Tail.removeLog(l.tail)
 	l.waitSyncs()
 	return true
 }
 
-// takeTurn takes the turn and has a compaction that is under way give up.
-func (l *Log) takeTurn() {
-	l.clean.stop.Add(1)
-	l.turn.Lock()
-	l.clean.stop.Add(-1)
+// preemptCompaction cancels any running compaction and acquires l.maintenanceMu.
+func (l *Log) preemptCompaction() {
+	l.preemptors.Add(1)
+	l.maintenanceMu.Lock()
+	l.preemptors.Add(-1)
 }
 
-// Delete closes the log and removes its directory. What the journal knows of it stays: see journal.Forget.
+// Delete closes the log and removes its directory. It does not remove the log's journal entry.
 func (l *Log) Delete() error {
-	l.shut()
-	l.takeTurn() // a pass that is under way must not bring files back
-	defer l.turn.Unlock()
+	l.shutdown()
+	l.preemptCompaction() // a running compaction could recreate files
+	defer l.maintenanceMu.Unlock()
 	return RemoveDir(l.shared.FS, l.dir)
 }

@@ -13,21 +13,21 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// model is what a log must hold, as the answers of its calls say.
+// model is a reference model of a log's contents, updated from the results of operations on the real log.
 type model struct {
 	batches []modelBatch
 	end     ids.Offset
-	// start is the least log start that is possible, startMax the largest: retention may or may not have got further.
+	// The log start offset must be in [start, startMax].
 	start, startMax ids.Offset
-	// synced is the end of what a sync has covered.
+	// synced is the offset up to which records must survive a power loss.
 	synced ids.Offset
-	// cutTo is where a truncation with an unknown outcome may have cut; -1 without one.
-	cutTo ids.Offset
-	// pending is the batch that is being appended: a crash may find it or not.
+	// pendingTruncation is the target of a truncation with an unknown outcome, or -1.
+	pendingTruncation ids.Offset
+	// pending is the in-flight batch, which may or may not survive a crash.
 	pending []byte
 }
 
-// clone is the model as it is now, for a later comparison with the disk as it is now.
+// clone returns a snapshot of the model.
 func (m *model) clone() *model {
 	c := *m
 	c.batches = slices.Clone(m.batches)
@@ -40,9 +40,9 @@ type modelBatch struct {
 	bytes      []byte
 }
 
-func newModel() *model { return &model{cutTo: -1} }
+func newModel() *model { return &model{pendingTruncation: -1} }
 
-// append appends to the log and takes note of a success. An error must be of a kind that says what it means.
+// append appends to l and, on success, to the model. It tolerates storage errors that leave the log unchanged.
 func (m *model) append(l *Log, in AppendInput) error {
 	m.pending = in.Batch
 	res, err := l.Append(in)
@@ -67,7 +67,7 @@ func (m *model) append(l *Log, in AppendInput) error {
 	return nil
 }
 
-// sync syncs and takes note of a success.
+// sync syncs l and, on success, advances m.synced.
 func (m *model) sync(l *Log) {
 	if end, err := l.SyncNow(); err == nil {
 		m.synced = max(m.synced, end)
@@ -82,7 +82,7 @@ func (m *model) advance(l *Log, to ids.Offset) {
 	}
 }
 
-// maintain makes a pass of Maintain. What it removes is gone at once for readers; after a crash some of it may be back.
+// maintain runs Maintain. It raises only startMax, because a crash may undo retention.
 func (m *model) maintain(ctx context.Context, l *Log) {
 	before := m.startMax
 	m.startMax = m.end
@@ -90,34 +90,34 @@ func (m *model) maintain(ctx context.Context, l *Log) {
 	m.startMax = max(before, l.Bounds().Start)
 }
 
-// truncate truncates at the boundary of a batch.
+// truncate truncates l and the model. to must be a batch boundary.
 func (m *model) truncate(l *Log, to ids.Offset) {
-	m.cutTo = to
+	m.pendingTruncation = to
 	m.synced = min(m.synced, to)
 	if err := l.TruncateTo(to); err == nil {
-		m.cut(to)
+		m.applyTruncation(to)
 	}
 }
 
-func (m *model) cut(to ids.Offset) {
+func (m *model) applyTruncation(to ids.Offset) {
 	for n := len(m.batches); n > 0 && m.batches[n-1].base >= to; n-- {
 		m.batches = m.batches[:n-1]
 		m.end = to
 	}
 	m.synced = min(m.synced, to)
-	m.cutTo = -1
+	m.pendingTruncation = -1
 }
 
-// check compares a log with the model. lost allows for everything above that offset to be gone, as after a crash of the machine;
-// pass the model's end when nothing may be.
-func (m *model) check(l *Log, lost ids.Offset) error {
+// check compares l with the model. Records at or after minEnd may be missing, as after a power loss. Pass m.end to
+// allow no loss.
+func (m *model) check(l *Log, minEnd ids.Offset) error {
 	b := l.Bounds()
 	if b.Start < m.start || b.Start > m.startMax {
 		return fmt.Errorf("log starts at %d, want %d to %d", b.Start, m.start, m.startMax)
 	}
-	least := lost
-	if m.cutTo >= 0 {
-		least = min(least, m.cutTo)
+	least := minEnd
+	if m.pendingTruncation >= 0 {
+		least = min(least, m.pendingTruncation)
 	}
 	batches, most := m.batches, m.end
 	if m.pending != nil {
@@ -134,9 +134,9 @@ func (m *model) check(l *Log, lost ids.Offset) error {
 		return fmt.Errorf("log ends at %d, want %d to %d", b.End, least, most)
 	}
 	got, err := readAll(l, b.Start, 900)
-	if injected(err) {
-		if got, err = readAll(l, b.Start, 900); injected(err) {
-			return nil // the disk is gone for good
+	if isInjected(err) {
+		if got, err = readAll(l, b.Start, 900); isInjected(err) {
+			return nil // the injected fault is permanent
 		}
 	}
 	if err != nil {
@@ -161,5 +161,5 @@ func (m *model) check(l *Log, lost ids.Offset) error {
 	return nil
 }
 
-// injected says that an error comes from a disk that a test has made faulty.
-func injected(err error) bool { return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) }
+// isInjected reports whether err is one of the I/O errors that tests inject.
+func isInjected(err error) bool { return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) }

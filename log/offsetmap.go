@@ -7,15 +7,14 @@ import (
 )
 
 const (
-	// maxCompactionKeys bounds the keys of one pass of compaction, and with them its memory: 24 bytes a slot, at most twice as many
-	// slots as keys.
+	// maxCompactionKeys limits the distinct keys in one compaction pass. Each key needs up to two 24-byte slots.
 	maxCompactionKeys = 1 << 20
-	// minOffsetSlots is the room of a new map.
+	// minOffsetSlots is the initial capacity of an offsetMap.
 	minOffsetSlots = 1 << 10
 )
 
-// offsetMap knows the newest offset of each key. It keeps 128 bits of hash instead of keys, under random seeds, so that nobody can
-// choose two keys that it takes for one; by chance that happens once in 10^26 pairs.
+// offsetMap is an open-addressing hash table from record key to latest offset, used by compaction. It stores 128-bit
+// hashes instead of keys. Accidental collisions are negligible, and random seeds prevent crafted ones.
 type offsetMap struct {
 	seeds [2]maphash.Seed
 	slots []offsetSlot // a power of two, at most three quarters full
@@ -44,7 +43,7 @@ func (m *offsetMap) hash(key []byte) (high, low uint64) {
 	return maphash.Bytes(m.seeds[0], key), maphash.Bytes(m.seeds[1], key)
 }
 
-// put takes note of a key at an offset, which is larger than all before. It returns false if the map is full.
+// put records off as the latest offset of key. It returns false if the key is new and the map is full.
 func (m *offsetMap) put(key []byte, off ids.Offset) bool {
 	high, low := m.hash(key)
 	s := m.slot(high, low)
@@ -61,7 +60,7 @@ func (m *offsetMap) put(key []byte, off ids.Offset) bool {
 	return true
 }
 
-// newest returns the newest offset known of a key, -1 if there is none.
+// newest returns the latest offset of key, or -1 if it is not in the map.
 func (m *offsetMap) newest(key []byte) ids.Offset { return m.slot(m.hash(key)).offset }
 
 // slot returns the slot of a key, or the free one where it belongs.

@@ -13,19 +13,20 @@ import (
 	"github.com/felixlog/felix/log/journal"
 )
 
-// Shared is what all logs of a node have in common. Make it once, before the first Open; its fields do not change afterwards.
+// Shared holds the resources and settings used by all logs of a node. Its fields must not change after the first
+// Open.
 type Shared struct {
-	// FS is the disk. Required.
+	// FS is the file system. Required.
 	FS vfs.FS
-	// Pool gives read buffers and the arenas of the tail. Required.
+	// Pool provides buffers for reads and the tail cache. Required.
 	Pool *buf.Pool
-	// Files bounds the open files. Default NewFileCache(0, Metrics).
+	// Files limits the number of open files. Default NewFileCache(0, Metrics).
 	Files *FileCache
-	// Tail is the hot tail. Default NewTailCache(0, Pool, Metrics).
+	// Tail caches recently appended batches. Default NewTailCache(nil, 0, Pool, Metrics).
 	Tail *TailCache
-	// Syncer syncs in the background, and its mode is the node's. Required; it must be started by the owner.
+	// Syncer runs background syncs and sets the sync mode. Required. The caller must start it.
 	Syncer *Syncer
-	// Journal keeps marks and log starts. Required.
+	// Journal stores durable marks and log start offsets. Required.
 	Journal *journal.Journal
 	// Metrics may be nil.
 	Metrics *Metrics
@@ -34,28 +35,30 @@ type Shared struct {
 	// Now is the wall clock. Default time.Now.
 	Now func() time.Time
 
-	// MaxProducers is how many idempotent producers a shard remembers, ProducerBatches how many batches of each. Defaults
-	// 100,000 and 64.
+	// MaxProducers limits the idempotent producers tracked per shard (default 100,000). ProducerBatches is the number
+	// of recent batches tracked per producer (default 64).
 	MaxProducers    int
 	ProducerBatches int
-	// ProducerExpiry is how long an idle producer is remembered (producer.id.expiration.ms). Default 24 h.
+	// ProducerExpiry is how long an idle producer's state is kept (producer.id.expiration.ms). Default 24 h.
 	ProducerExpiry time.Duration
 	// VerifyAllOnOpen reads every sealed segment at Open (FELIX_DURABLE_VERIFY_ALL_ON_OPEN).
 	VerifyAllOnOpen bool
-	// RepairChecksumTail lets Open cut a complete last batch whose checksum fails (FELIX_DURABLE_REPAIR_CHECKSUM_TAIL).
+	// RepairChecksumTail lets Open truncate a complete last batch with a bad checksum
+	// (FELIX_DURABLE_REPAIR_CHECKSUM_TAIL).
 	RepairChecksumTail bool
 	// Preallocate reserves disk blocks ahead (FELIX_DURABLE_PREALLOCATE).
 	Preallocate bool
-	// MaxDecodedBytes bounds the decompression of a batch where one must be opened. Default 16 MiB.
+	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.
 	MaxDecodedBytes int
-	// CompactionBytesPerSecond paces compaction; 0 is unlimited (FELIX_STORAGE_COMPACTION_BYTES_PER_SEC).
+	// CompactionBytesPerSecond limits compaction's read rate; 0 is unlimited
+	// (FELIX_STORAGE_COMPACTION_BYTES_PER_SEC).
 	CompactionBytesPerSecond int64
 
 	once    sync.Once
-	bad     error
-	dirs    dirSyncs
-	indexes loadedIndexes
-	// syncWaiters are not of the package: their channels belong to one bubble of a test.
+	initErr error
+	dirs    dirSyncCache
+	indexes indexCache
+	// syncWaiters is not a global pool, because channels cannot be shared between synctest bubbles.
 	syncWaiters sync.Pool
 }
 
@@ -64,12 +67,12 @@ const (
 	defaultMaxDecodedBytes = 16 << 20
 )
 
-// Init fills in the defaults, once. Open does so too; whoever reads fields beside logs that are being opened calls it before. It fails without
-// the required fields.
+// Init checks the required fields and fills in defaults. It is idempotent, and Open calls it. Call it explicitly
+// before reading fields concurrently with Open.
 func (s *Shared) Init() error {
 	s.once.Do(func() {
 		if s.FS == nil || s.Pool == nil || s.Syncer == nil || s.Journal == nil {
-			s.bad = errors.New("log: Shared needs FS, Pool, Syncer and Journal")
+			s.initErr = errors.New("log: Shared needs FS, Pool, Syncer and Journal")
 			return
 		}
 		if s.Metrics == nil {
@@ -79,7 +82,7 @@ func (s *Shared) Init() error {
 			s.Files = NewFileCache(0, s.Metrics)
 		}
 		if s.Tail == nil {
-			s.Tail = NewTailCache(0, s.Pool, s.Metrics)
+			s.Tail = NewTailCache(nil, 0, s.Pool, s.Metrics)
 		}
 		if s.Logger == nil {
 			s.Logger = zap.NewNop()
@@ -99,27 +102,27 @@ func (s *Shared) Init() error {
 		if s.MaxDecodedBytes <= 0 {
 			s.MaxDecodedBytes = defaultMaxDecodedBytes
 		}
-		s.Files.pressure = s.Syncer.kickNow
+		s.Files.onPressure = s.Syncer.syncEarly
 		s.Syncer.attach(s)
 	})
-	return s.bad
+	return s.initErr
 }
 
 func (s *Shared) nowMs() int64 { return s.Now().UnixMilli() }
 
-// Options of one log.
+// Options configures a Log.
 type Options struct {
-	// Shared is the node's. Required.
+	// Shared holds the node-wide resources. Required.
 	Shared *Shared
-	// Dir is the log's own directory, made at the first append.
+	// Dir is the log's directory. The first append creates it.
 	Dir string
 	// Shard names the log in the journal.
 	Shard ids.ShardID
-	// Name is what errors and log lines call it: "tenant/namespace/stream/3".
+	// Name identifies the log in errors and log messages, for example "tenant/namespace/stream/3".
 	Name string
-	// Config is the topic's; see SetConfig.
+	// Config is the initial topic configuration.
 	Config Config
-	// OnDurable is called outside all locks, on the goroutine that synced, when the durable end has moved or a sync has failed.
-	// It is not called before the first Append. May be nil.
+	// OnDurable, if set, is called when the synced offset advances or a sync fails. It runs on the syncing goroutine
+	// without Log.mu held, and never before the first Append.
 	OnDurable func(end ids.Offset, err error)
 }

@@ -1,25 +1,22 @@
 package log
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"math"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// sent makes the header of a producer's batch.
-func sent(id int64, epoch int16, seq, n int32) *recordbatch.Header {
+// producerHeader returns the header of an idempotent batch of n records.
+func producerHeader(id int64, epoch int16, seq, n int32) *recordbatch.Header {
 	return &recordbatch.Header{ProducerID: id, ProducerEpoch: epoch, BaseSequence: seq, LastOffsetDelta: n - 1, MaxTimestamp: 1000 + int64(seq), RecordCount: n}
 }
 
-// TestIdempotence goes through the table of spec/kafka.md 3.5.
+// TestIdempotence checks Kafka's sequence number and producer epoch rules (KIP-98, KIP-360).
 func TestIdempotence(t *testing.T) {
 	type step struct {
 		h     *recordbatch.Header
@@ -31,23 +28,23 @@ func TestIdempotence(t *testing.T) {
 		name  string
 		steps []step
 	}{
-		{"first_batch_of_empty_log_starts_at_zero", []step{{h: sent(1, 0, 0, 3), never: true}}},
-		{"first_batch_of_empty_log_out_of_order", []step{{h: sent(1, 0, 3, 1), never: true, err: ErrOutOfOrderSequence}}},
-		{"unknown_producer_of_used_log_takes_any_sequence", []step{{h: sent(1, 0, 77, 1)}, {h: sent(1, 0, 78, 1)}}},
-		{"next_sequence", []step{{h: sent(1, 0, 0, 3)}, {h: sent(1, 0, 3, 1)}}},
-		{"gap", []step{{h: sent(1, 0, 0, 3)}, {h: sent(1, 0, 4, 1), err: ErrOutOfOrderSequence}}},
-		{"overlap_is_no_duplicate", []step{{h: sent(1, 0, 0, 3)}, {h: sent(1, 0, 1, 2), err: ErrOutOfOrderSequence}}},
-		{"duplicate_of_last", []step{{h: sent(1, 0, 0, 3)}, {h: sent(1, 0, 0, 3), dup: true}}},
-		{"duplicate_of_earlier", []step{{h: sent(1, 0, 0, 1)}, {h: sent(1, 0, 1, 1)}, {h: sent(1, 0, 2, 1)}, {h: sent(1, 0, 0, 1), dup: true}}},
-		{"same_first_other_last", []step{{h: sent(1, 0, 0, 3)}, {h: sent(1, 0, 0, 2), err: ErrOutOfOrderSequence}}},
-		{"older_epoch", []step{{h: sent(1, 5, 0, 1)}, {h: sent(1, 4, 1, 1), err: ErrInvalidProducerEpoch}}},
-		{"newer_epoch_from_zero", []step{{h: sent(1, 5, 0, 1)}, {h: sent(1, 6, 0, 1)}, {h: sent(1, 6, 1, 1)}}},
-		{"newer_epoch_not_from_zero", []step{{h: sent(1, 5, 0, 1)}, {h: sent(1, 6, 1, 1), err: ErrOutOfOrderSequence}}},
-		{"newer_epoch_forgets_batches", []step{{h: sent(1, 5, 0, 1)}, {h: sent(1, 6, 0, 2)}, {h: sent(1, 6, 0, 1), err: ErrOutOfOrderSequence}}},
-		{"wraps_to_zero", []step{{h: sent(1, 0, math.MaxInt32, 1)}, {h: sent(1, 0, 0, 1)}}},
-		{"straddles_the_wrap", []step{{h: sent(1, 0, math.MaxInt32-1, 4)}, {h: sent(1, 0, math.MaxInt32-1, 4), dup: true}, {h: sent(1, 0, 2, 1)}}},
-		{"producers_are_apart", []step{{h: sent(1, 0, 0, 1)}, {h: sent(2, 0, 0, 1)}, {h: sent(1, 0, 1, 1)}, {h: sent(2, 0, 1, 1)}}},
-		{"marker_leaves_epoch_without_batches", []step{{h: sent(1, 3, -1, 1)}, {h: sent(1, 3, 1, 1), err: ErrOutOfOrderSequence}, {h: sent(1, 3, 0, 1)}}},
+		{"first_batch_of_empty_log_starts_at_zero", []step{{h: producerHeader(1, 0, 0, 3), never: true}}},
+		{"first_batch_of_empty_log_out_of_order", []step{{h: producerHeader(1, 0, 3, 1), never: true, err: ErrOutOfOrderSequence}}},
+		{"unknown_producer_of_used_log_takes_any_sequence", []step{{h: producerHeader(1, 0, 77, 1)}, {h: producerHeader(1, 0, 78, 1)}}},
+		{"next_sequence", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 3, 1)}}},
+		{"gap", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 4, 1), err: ErrOutOfOrderSequence}}},
+		{"overlap_is_no_duplicate", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 1, 2), err: ErrOutOfOrderSequence}}},
+		{"duplicate_of_last", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 0, 3), dup: true}}},
+		{"duplicate_of_earlier", []step{{h: producerHeader(1, 0, 0, 1)}, {h: producerHeader(1, 0, 1, 1)}, {h: producerHeader(1, 0, 2, 1)}, {h: producerHeader(1, 0, 0, 1), dup: true}}},
+		{"same_first_other_last", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 0, 2), err: ErrOutOfOrderSequence}}},
+		{"older_epoch", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 4, 1, 1), err: ErrInvalidProducerEpoch}}},
+		{"newer_epoch_from_zero", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 0, 1)}, {h: producerHeader(1, 6, 1, 1)}}},
+		{"newer_epoch_not_from_zero", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 1, 1), err: ErrOutOfOrderSequence}}},
+		{"newer_epoch_forgets_batches", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 0, 2)}, {h: producerHeader(1, 6, 0, 1), err: ErrOutOfOrderSequence}}},
+		{"wraps_to_zero", []step{{h: producerHeader(1, 0, math.MaxInt32, 1)}, {h: producerHeader(1, 0, 0, 1)}}},
+		{"straddles_the_wrap", []step{{h: producerHeader(1, 0, math.MaxInt32-1, 4)}, {h: producerHeader(1, 0, math.MaxInt32-1, 4), dup: true}, {h: producerHeader(1, 0, 2, 1)}}},
+		{"independent_producers", []step{{h: producerHeader(1, 0, 0, 1)}, {h: producerHeader(2, 0, 0, 1)}, {h: producerHeader(1, 0, 1, 1)}, {h: producerHeader(2, 0, 1, 1)}}},
+		{"marker_leaves_epoch_without_batches", []step{{h: producerHeader(1, 3, -1, 1)}, {h: producerHeader(1, 3, 1, 1), err: ErrOutOfOrderSequence}, {h: producerHeader(1, 3, 0, 1)}}},
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
@@ -77,10 +74,10 @@ func TestIdempotence(t *testing.T) {
 func TestProducerWindow(t *testing.T) {
 	table := newProducerTable(10, 5)
 	for i := range int32(8) {
-		table.append(sent(1, 0, i, 1), ids.Offset(i), 0)
+		table.append(producerHeader(1, 0, i, 1), ids.Offset(i), 0)
 	}
 	for i := range int32(8) {
-		dup, err := table.check(sent(1, 0, i, 1), false)
+		dup, err := table.check(producerHeader(1, 0, i, 1), false)
 		if i < 3 {
 			if !errors.Is(err, ErrOutOfOrderSequence) {
 				t.Errorf("sequence %d has left the window: %v", i, err)
@@ -91,101 +88,45 @@ func TestProducerWindow(t *testing.T) {
 			t.Errorf("sequence %d: %+v, %v", i, dup, err)
 		}
 	}
-	if n := cap(table.byID[1].sent); n > 8 {
-		t.Errorf("room for %d batches", n)
+	if n := cap(table.byID[1].recent); n > 8 {
+		t.Errorf("capacity is %d batches, want at most 8", n)
 	}
 }
 
 func TestProducerEvictionAndExpiry(t *testing.T) {
 	table := newProducerTable(3, 5)
 	for i := range int64(3) {
-		table.append(sent(i, 0, 0, 1), 0, 100+i)
+		table.append(producerHeader(i, 0, 0, 1), 0, 100+i)
 	}
-	table.append(sent(0, 0, 1, 1), 0, 200) // producer 1 is now the longest idle
-	table.append(sent(9, 0, 0, 1), 0, 201)
+	table.append(producerHeader(0, 0, 1, 1), 0, 200) // producer 1 is now the least recently used
+	table.append(producerHeader(9, 0, 0, 1), 0, 201)
 	if table.evicted != 1 || table.byID[1] != nil || table.len() != 3 {
 		t.Fatalf("evicted %d, %d left", table.evicted, table.len())
 	}
 	if n := table.expire(200); n != 1 || table.byID[2] != nil {
 		t.Errorf("expired %d", n)
 	}
-	if n := table.expire(1000); n != 2 || table.byID != nil || table.oldest != nil || table.newest != nil {
-		t.Errorf("expired %d, list %v %v", n, table.oldest, table.newest)
+	if n := table.expire(1000); n != 2 || table.byID != nil || table.lru.Len() != 0 {
+		t.Errorf("expired %d, %d left in the LRU list", n, table.lru.Len())
 	}
-	table.append(sent(5, 0, 0, 1), 0, 1000)
+	table.append(producerHeader(5, 0, 0, 1), 0, 1000)
 	if table.len() != 1 {
-		t.Error("an emptied table takes no producer")
+		t.Error("producer was not added after the table was emptied")
 	}
 }
 
-func TestSnapshotRoundTrip(t *testing.T) {
-	table := newProducerTable(100, 64)
-	for i := range int64(20) {
-		for s := range int32(i * 5) {
-			table.append(sent(i, int16(i), s, 1), ids.Offset(s), 500+i)
-		}
-	}
-	table.append(sent(77, 3, -1, 1), 5, 900)
-	b := table.appendSnapshot([]byte("prefix"), 1234)[6:]
-	got := newProducerTable(100, 64)
-	off, err := got.loadSnapshot(b)
-	if err != nil || off != 1234 {
-		t.Fatal(off, err)
-	}
-	all := cmp.AllowUnexported(producerTable{}, producer{}, sentBatch{})
-	for p, q := table.oldest, got.oldest; p != nil || q != nil; p, q = p.newer, q.newer {
-		a, b := *p, *q
-		a.older, a.newer, b.older, b.newer = nil, nil, nil, nil
-		if diff := cmp.Diff(a, b, all); diff != "" {
-			t.Fatalf("(-want +got):\n%s", diff)
-		}
-	}
-	if again := got.appendSnapshot(nil, 1234); string(again) != string(b) {
-		t.Error("encodes differently")
-	}
-	for n := range b {
-		if _, err := newProducerTable(100, 64).loadSnapshot(b[:n]); !errors.Is(err, errSnapshot) {
-			t.Fatalf("cut to %d bytes: %v", n, err)
-		}
-	}
-}
-
-func FuzzSnapshot(f *testing.F) {
-	table := newProducerTable(100, 64)
-	f.Add(table.appendSnapshot(nil, 0))
-	for i := range int32(3) {
-		table.append(sent(int64(i), 1, i, 2), 5, 100)
-		table.append(sent(nativeID, 0, i, 2), 5, 100)
-	}
-	f.Add(table.appendSnapshot(nil, 12))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if b = bytes.Clone(b); len(b) >= snapshotHeadBytes { // or the checksum would stop nearly every input
-			binary.BigEndian.PutUint32(b[24:], snapshotCRC(b))
-		}
-		table := newProducerTable(1<<20, 64)
-		off, err := table.loadSnapshot(b)
-		if err != nil {
-			return
-		}
-		again := newProducerTable(1<<20, 64)
-		if o, err := again.loadSnapshot(table.appendSnapshot(nil, off)); err != nil || o != off || again.len() != table.len() {
-			t.Fatalf("%d, %v", o, err)
-		}
-	})
-}
-
-// TestProducersOverLifetime: duplicates are answered with where the original is, over rolls, restarts of both kinds and retention.
-func TestProducersOverLifetime(t *testing.T) {
+// A retry returns the original offsets, even after rolls, retention and clean or unclean restarts.
+func TestProducerStateSurvivesRestarts(t *testing.T) {
 	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 	l := e.open()
-	batch := func(seq int32) spec {
-		return spec{records: 2, size: 60, producer: &recordbatch.Producer{ID: 4, BaseSequence: seq}, timestamp: int64(5000 + seq)}
+	batch := func(seq int32) batchSpec {
+		return batchSpec{records: 2, size: 60, producer: &recordbatch.Producer{ID: 4, BaseSequence: seq}, timestamp: int64(5000 + seq)}
 	}
 	seq := int32(0)
-	for life := range 6 {
+	for run := range 6 {
 		for range 4 {
 			if r := mustAppend(t, l, batch(seq)); r.Duplicate || r.Base != ids.Offset(seq) {
-				t.Fatalf("life %d: %+v", life, r)
+				t.Fatalf("run %d: %+v", run, r)
 			}
 			seq += 2
 		}
@@ -194,24 +135,24 @@ func TestProducersOverLifetime(t *testing.T) {
 			in := batch(at).input(t)
 			r, err := l.Append(in)
 			if err != nil {
-				t.Fatalf("life %d, seq %d: re-send of %d: %v", life, seq, at, err)
+				t.Fatalf("run %d, seq %d: retry of %d: %v", run, seq, at, err)
 			}
 			want := AppendResult{Base: ids.Offset(at), Next: ids.Offset(at + 2), Duplicate: true, MaxTimestamp: int64(5001 + at)}
 			if r != want {
-				t.Fatalf("life %d: re-send of %d: %+v, want %+v", life, at, r, want)
+				t.Fatalf("run %d: retry of %d: %+v, want %+v", run, at, r, want)
 			}
 		}
 		in := batch(seq + 2).input(t)
 		if _, err := l.Append(in); !errors.Is(err, ErrOutOfOrderSequence) {
-			t.Fatalf("life %d: a gap gives %v", life, err)
+			t.Fatalf("run %d: sequence gap returned %v", run, err)
 		}
-		if life == 3 {
+		if run == 3 {
 			if err := l.AdvanceStart(l.Bounds().End); err != nil {
 				t.Fatal(err)
 			}
-			e.pass(l)
+			e.syncAndMaintain(l)
 		}
-		e, l = e.restart(l, life%2 == 0)
+		e, l = e.restart(l, run%2 == 0)
 	}
 	var states []ProducerState
 	l.Producers(func(p ProducerState) bool { states = append(states, p); return true })
@@ -223,6 +164,122 @@ func TestProducersOverLifetime(t *testing.T) {
 		t.Errorf("a day later: %+v, %v", res, err)
 	}
 	if r := mustAppend(t, l, batch(5000)); r.Duplicate {
-		t.Errorf("a forgotten producer: %+v", r)
+		t.Errorf("expired producer: %+v", r)
 	}
+}
+
+const nativeID = NativeProducer | 5
+
+// sequenceError returns the SequenceError in err's chain, or nil.
+func sequenceError(err error) *errcode.SequenceError {
+	var s *errcode.SequenceError
+	errors.As(err, &s)
+	return s
+}
+
+// TestNativeIdempotence checks the sequence number rules for native protocol producers.
+func TestNativeIdempotence(t *testing.T) {
+	gap := func(expected uint64) *errcode.SequenceError {
+		return &errcode.SequenceError{Reason: errcode.SequenceGap, Expected: expected}
+	}
+	unknown := &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}
+	expired := &errcode.SequenceError{Reason: errcode.SequenceExpired}
+	type step struct {
+		seq    uint64
+		dup    bool
+		err    *errcode.SequenceError
+		reload bool // reload from a snapshot first, which keeps only 31 bits of the sequence
+	}
+	tests := []struct {
+		name  string
+		from  uint64 // initial next sequence number
+		steps []step
+	}{
+		{"counts_batches_from_zero", 0, []step{{seq: 0}, {seq: 1}, {seq: 2}}},
+		{"unknown_producer", 0, []step{{seq: 1, err: unknown}, {seq: 0}}},
+		{"gap_reports_expected", 0, []step{{seq: 0}, {seq: 1}, {seq: 3, err: gap(2)}, {seq: 2}}},
+		{"remembered", 0, []step{{seq: 0}, {seq: 1}, {seq: 0, dup: true}, {seq: 1, dup: true}, {seq: 2}}},
+		{"older_than_window", 0, []step{{seq: 0}, {seq: 1}, {seq: 2}, {seq: 3}, {seq: 0, err: expired}, {seq: 1, dup: true}}},
+		{"over_31_bits", 1 << 31, []step{{seq: 1 << 31}, {seq: 1<<31 + 1}, {seq: 1 << 31, dup: true}, {seq: 1<<31 + 3, err: gap(1<<31 + 2)}}},
+		{"same_low_31_bits", 1<<31 + 5, []step{{seq: 1<<31 + 5}, {seq: 5, err: expired}, {seq: 1<<32 + 5, err: gap(1<<31 + 6)}}},
+		{"after_reload", 7, []step{{seq: 7, reload: true}, {seq: 8}, {seq: 7, dup: true}}},
+		{"gap_after_reload", 7, []step{{seq: 9, reload: true, err: gap(7)}, {seq: 7}}},
+		{"retry_after_reload", 7, []step{{seq: 6, reload: true, dup: true}, {seq: 7}}},
+		{"expired_after_reload", 7, []step{{seq: 2, reload: true, err: expired}, {seq: 7}}},
+		{"over_31_bits_after_reload", 1 << 31, []step{{seq: 1<<31 - 1, reload: true, dup: true}, {seq: 1<<31 + 2, err: gap(1 << 31)}, {seq: 1 << 31}, {seq: 1<<31 + 1}}},
+		{"distant_sequence_after_reload", 1<<31 + 9, []step{{seq: 3, reload: true, err: expired}, {seq: 1<<31 + 9}}},
+	}
+	for _, tc := range tests {
+		t.Run(tc.name, func(t *testing.T) {
+			table := newProducerTable(10, 3)
+			base := ids.Offset(100)
+			note := func(seq uint64) {
+				h := producerHeader(nativeID, 0, NativeSequence(seq), 2)
+				table.appendNative(h, seq, base, 0)
+				base += 2
+			}
+			if tc.from > 0 {
+				note(tc.from - 1)
+			}
+			for i, s := range tc.steps {
+				if s.reload {
+					again := newProducerTable(10, 3)
+					if _, err := again.loadSnapshot(table.appendSnapshot(nil, base)); err != nil {
+						t.Fatal(err)
+					}
+					table = again
+				}
+				dup, err := table.checkNative(nativeID, s.seq)
+				got := sequenceError(err)
+				if (dup != nil) != s.dup || (got == nil) != (s.err == nil) || got != nil && *got != *s.err {
+					t.Fatalf("step %d, sequence %d: duplicate %v, %v; want %v, %v", i, s.seq, dup != nil, err, s.dup, s.err)
+				}
+				if dup != nil && dup.next(nativeID)-dup.base != 2 {
+					t.Errorf("step %d: the original spans %d offsets", i, dup.next(nativeID)-dup.base)
+				}
+				if dup == nil && err == nil {
+					note(s.seq)
+				}
+			}
+		})
+	}
+}
+
+func TestNativeProducerStateSurvivesRestarts(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
+	l := e.open()
+	const first = math.MaxInt32 - 6 // so that the low 31 bits wrap
+	input := func(seq uint64) AppendInput {
+		in := batchSpec{records: 3, size: 60, producer: &recordbatch.Producer{ID: nativeID, BaseSequence: NativeSequence(seq)}}.input(t)
+		in.Sequence = seq
+		return in
+	}
+	if _, err := l.Append(input(0)); err != nil {
+		t.Fatal(err)
+	}
+	l.mu.Lock()
+	p := l.producers.byID[nativeID]
+	p.nextSeq, p.lastSeq, p.recent = first, NativeSequence(first-1), nil
+	l.mu.Unlock()
+	next := uint64(first)
+	for run := range 4 {
+		for range 4 {
+			r, err := l.Append(input(next))
+			if err != nil || r.Duplicate || r.Next-r.Base != 3 {
+				t.Fatalf("run %d: sequence %d: %+v, %v", run, next, r, err)
+			}
+			next++
+		}
+		for seq := uint64(first); seq < next; seq++ {
+			r, err := l.Append(input(seq))
+			if want := ids.Offset(3 + 3*(seq-first)); err != nil || !r.Duplicate || r.Base != want || r.Next != want+3 {
+				t.Fatalf("run %d: retry of %d: %+v, %v", run, seq, r, err)
+			}
+		}
+		if _, err := l.Append(input(next + 1)); sequenceError(err) == nil || *sequenceError(err) != (errcode.SequenceError{Expected: next}) {
+			t.Fatalf("run %d: sequence gap returned %v", run, err)
+		}
+		e, l = e.restart(l, run%2 == 0)
+	}
+	_ = e
 }

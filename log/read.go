@@ -12,25 +12,25 @@ import (
 )
 
 const (
-	// readPiece bounds one read of a file, unless a single block is larger.
-	readPiece = 1 << 20
-	// readAttempts bounds how often a read starts over because the files changed under it.
+	// maxReadBytes limits the size of one file read, unless a single index block is larger.
+	maxReadBytes = 1 << 20
+	// readAttempts limits how often a read is attempted when segments change concurrently.
 	readAttempts = 8
 )
 
-// errMoved says that a segment has been replaced or cut since the reader looked at the list.
-var errMoved = errors.New("segment was replaced")
+// errSegmentReplaced means that a segment was replaced or removed after the reader loaded its view.
+var errSegmentReplaced = errors.New("segment was replaced")
 
-// Read adds whole batches to dst and returns it and the number of bytes added: from the batch that contains from, or follows it
-// where compaction has removed it, up to the last one that ends at or below limit (exclusive: the reader's high watermark). At most
-// maxBytes, but with firstWhole at least one batch, if there is one. It may stop early, never before the first batch that it may
-// give. The reader releases the chunks.
+// Read appends complete batches to dst and returns it with the number of bytes added. It starts at the batch that
+// contains from, or the next one if compaction removed it, and returns only batches entirely below limit. It adds at
+// most maxBytes, except that minOneBatch allows an oversized first batch. It may stop early after the first batch.
+// The caller must release the chunks.
 //
-// Every batch that comes from a file has had its header and checksum verified. Runs alongside Append and takes no lock of the log.
+// Read verifies every batch that comes from a file. It may run concurrently with Append.
 //
-// Errors: *errcode.RangeError if from is outside [start, end]; *DamageError, of kind CorruptBatch, if the first batch is not what
-// was written; StorageFailed if the file cannot be read. After an error nothing was added.
-func (l *Log) Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
+// It returns an *errcode.RangeError if from is out of range, a *CorruptionError if the first batch is corrupt, or a
+// StorageFailed error if I/O fails. On error nothing is added.
+func (l *Log) Read(from, limit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk) ([]Chunk, int, error) {
 	if err := l.checkRange(from); err != nil {
 		return dst, 0, err
 	}
@@ -38,12 +38,12 @@ func (l *Log) Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst []
 	if from >= limit {
 		return dst, 0, nil
 	}
-	if out, n, ok := l.shared.Tail.read(l.tail, from, limit, maxBytes, firstWhole, dst); ok {
+	if out, n, ok := l.shared.Tail.read(l.tail, from, limit, maxBytes, minOneBatch, dst); ok {
 		l.shared.Metrics.TailHits.Inc()
 		return out, n, nil
 	}
 	l.shared.Metrics.TailMisses.Inc()
-	r := reader{l: l, from: from, limit: limit, maxBytes: maxBytes, firstWhole: firstWhole, dst: dst, first: len(dst)}
+	r := reader{l: l, from: from, limit: limit, maxBytes: maxBytes, minOneBatch: minOneBatch, dst: dst, first: len(dst)}
 	err := r.run()
 	if err == nil {
 		return r.dst, r.total, nil
@@ -60,14 +60,14 @@ func (l *Log) checkRange(from ids.Offset) error {
 	return nil
 }
 
-// readError gives a failed read its kind, and counts and logs damage.
+// readError converts err to the error that Read returns. It also counts and logs corruption.
 func (l *Log) readError(from ids.Offset, err error) error {
 	if rerr := l.checkRange(from); rerr != nil {
-		return rerr // retention was faster
+		return rerr // retention removed the offset during the read
 	}
-	if d := (*DamageError)(nil); errors.As(err, &d) {
+	if d := (*CorruptionError)(nil); errors.As(err, &d) {
 		l.shared.Metrics.DamageFound.Inc()
-		l.logger().Error("stored bytes are damaged", zap.String("file", d.File), zap.Int64("position", d.Position), zap.String("reason", d.Reason))
+		l.logger().Error("found corrupt data in segment", zap.String("file", d.File), zap.Int64("position", d.Position), zap.String("reason", d.Reason))
 		return err
 	}
 	if k := errcode.Of(err); k != errcode.Internal {
@@ -76,16 +76,16 @@ func (l *Log) readError(from ids.Offset, err error) error {
 	return errcode.Newf(errcode.StorageFailed, "log %s: read: %w", l.name, err)
 }
 
-// reader is one Read from files.
+// reader holds the state of a Read call that missed the tail cache.
 type reader struct {
 	l           *Log
 	from, limit ids.Offset
 	maxBytes    int
-	firstWhole  bool
+	minOneBatch bool
 	dst         []Chunk
-	first       int // where our chunks begin in dst
+	first       int // index in dst of the first chunk added
 	total       int
-	cuts        uint32 // Log.cuts when the reading began
+	truncateSeq uint32 // Log.truncateSeq at the start of the read
 }
 
 func (r *reader) release() {
@@ -96,41 +96,40 @@ func (r *reader) release() {
 	r.dst = r.dst[:r.first]
 }
 
-// run reads piece after piece. Once something was added, an error ends the reading without being shown: the next read will meet it.
-//
-// A reader holds no lock, so compaction may replace a segment, and retention remove it, between the look at the list and the read of
-// the file. Then the list has changed, and the reader looks again; an error counts only while the segment is still in the list.
+// run reads chunks until it reaches the offset or size limit. An error after some data has been read is left for the
+// next Read to report. Readers hold no lock, so run retries if compaction or retention removes a segment during the
+// read.
 func (r *reader) run() error {
 	next := r.from
-	r.cuts = r.l.cuts.Load()
+	r.truncateSeq = r.l.truncateSeq.Load()
 	for attempt := 0; ; {
-		more, err := r.piece(&next)
+		more, err := r.readChunk(&next)
 		switch {
 		case err == nil && !more:
 			return nil
 		case err == nil:
 		case r.total > 0:
 			return nil
-		case errors.Is(err, errMoved) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrClosed):
+		case errors.Is(err, errSegmentReplaced) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrClosed):
 			if attempt++; attempt == readAttempts || r.l.checkRange(r.from) != nil {
 				return err
 			}
-		case r.cuts%2 == 1 || r.l.cuts.Load() != r.cuts:
-			return r.runAlone()
+		case r.truncateSeq%2 == 1 || r.l.truncateSeq.Load() != r.truncateSeq:
+			return r.runExclusive()
 		default:
 			return err
 		}
 	}
 }
 
-// runAlone is run for a reader that met a truncation: what it read may be neither what was there before nor what is there now. It keeps
-// truncation, retention and compaction away while it reads, which a reader may do only because this is rare.
-func (r *reader) runAlone() error {
-	r.l.takeTurn()
-	defer r.l.turn.Unlock()
+// runExclusive repeats a read that raced with a truncation, this time holding maintenanceMu so that the files cannot
+// change. This interrupts compaction, which is acceptable because truncation is rare.
+func (r *reader) runExclusive() error {
+	r.l.preemptCompaction()
+	defer r.l.maintenanceMu.Unlock()
 	next := r.from
 	for {
-		more, err := r.piece(&next)
+		more, err := r.readChunk(&next)
 		if err != nil && r.total == 0 {
 			return err
 		}
@@ -140,70 +139,70 @@ func (r *reader) runAlone() error {
 	}
 }
 
-// piece reads one piece from next on and moves next. more is false when the reader has what it may have.
-func (r *reader) piece(next *ids.Offset) (more bool, err error) {
+// readChunk performs at most one file read starting at *next, and advances *next. more is false when the Read is
+// complete.
+func (r *reader) readChunk(next *ids.Offset) (more bool, err error) {
 	if *next >= r.limit || r.total > 0 && r.total >= r.maxBytes {
 		return false, nil
 	}
 	v := r.l.view.Load()
 	i := v.find(*next)
 	if i >= len(v.segments) {
-		return false, errMoved
+		return false, errSegmentReplaced
 	}
 	s := v.segments[i]
-	if *next < s.base { // retention has removed what comes next
+	if *next < s.base { // removed by retention
 		if r.total > 0 {
 			return false, nil
 		}
-		return false, errMoved
+		return false, errSegmentReplaced
 	}
 	if *next >= s.endOffset() {
 		if i+1 >= len(v.segments) {
-			return false, nil // a limit past what the list holds: it was cut meanwhile
+			return false, nil // the log was truncated concurrently
 		}
 		*next = v.segments[i+1].base
 		return true, nil
 	}
-	if r.total > 0 && !r.l.fits(s, *next, r.maxBytes-r.total) {
-		return false, nil // a large block would be read, and most of it for nothing
+	if r.total > 0 && !r.l.blockFits(s, *next, r.maxBytes-r.total) {
+		return false, nil // avoid reading a large block only to discard most of it
 	}
 	b, err := r.l.readBlocks(s, *next, r.limit, r.maxBytes-r.total)
 	if err != nil {
-		return false, r.l.moved(s, err)
+		return false, r.l.wrapIfReplaced(s, err)
 	}
 	if b.empty() {
-		*next = s.endOffset() // nothing is left of what this segment held
+		*next = s.endOffset() // compaction emptied the segment
 		return true, nil
 	}
-	w := walk{blocks: b, epochs: v.epochs, chain: b.chain(s)}
-	more, err = r.take(&w, next)
+	w := batchIterator{blockRange: b, epochs: v.epochs, order: b.newOrderChecker(s)}
+	more, err = r.collectBatches(&w, next)
 	b.ref.Release()
 	if err != nil {
-		return false, r.l.moved(s, err)
+		return false, r.l.wrapIfReplaced(s, err)
 	}
 	return more, nil
 }
 
-// take adds what it may of the blocks and moves next behind them.
+// collectBatches adds the batches from w that fit the read's limits to r.dst, and advances *next past them.
 //
-// After the last batch that is given out it goes on to the end of that batch's block, headers only: the checksum over the block's
-// headers is the one check that a flipped bit in a base offset of a compacted segment does not pass. If a block is in doubt, nothing
-// of it is given out.
-func (r *reader) take(w *walk, next *ids.Offset) (more bool, err error) {
+// It then verifies the rest of the last block, because only the block's prefix checksum detects a corrupt base offset
+// in a compacted segment. No batch is returned from a block that fails this check.
+func (r *reader) collectBatches(w *batchIterator, next *ids.Offset) (more bool, err error) {
 	begin, end := -1, 0
 	from := *next
 	more = true
 	for w.next() {
 		h := &w.h
 		if ids.Offset(h.NextOffset()) <= *next {
-			continue // before what was asked for, in the same block
+			continue // precedes the requested offset
 		}
 		if err := w.checkCRC(); err != nil {
 			w.err = err
 			break
 		}
 		size := len(w.batch)
-		if ids.Offset(h.NextOffset()) > r.limit || r.total+size > r.maxBytes && (!r.firstWhole || r.total > 0) {
+		if ids.Offset(h.NextOffset()) > r.limit || r.total+size > r.maxBytes && (!r.minOneBatch || r.total > 0) {
 			more = false
 			break
 		}
@@ -218,11 +217,11 @@ func (r *reader) take(w *walk, next *ids.Offset) (more bool, err error) {
 		w.finishBlock()
 	}
 	if w.err != nil {
-		if bad := w.badBlock(); begin < 0 || bad <= begin {
+		if bad := w.corruptionStart(); begin < 0 || bad <= begin {
 			if begin >= 0 {
 				r.total -= end - begin
 			}
-			*next = from // nothing was given out, so a second attempt must not begin behind it
+			*next = from // nothing was returned, so a retry must start at the same offset
 			return false, w.err
 		} else if bad < end {
 			r.total -= end - bad
@@ -230,7 +229,7 @@ func (r *reader) take(w *walk, next *ids.Offset) (more bool, err error) {
 		}
 		more = false
 	} else if more && begin < 0 && w.at >= len(w.data) {
-		*next = max(*next, w.endOffset()) // a hole that compaction left, up to the end of the piece
+		*next = max(*next, w.endOffset()) // skip a gap left by compaction
 	}
 	if begin >= 0 {
 		r.dst = append(r.dst, Chunk{Data: w.data[begin:end:end], Ref: w.ref.Retain()})
@@ -238,41 +237,41 @@ func (r *reader) take(w *walk, next *ids.Offset) (more bool, err error) {
 	return more, nil
 }
 
-// moved says whether an error comes from reading a segment that is not in the log any more.
-func (l *Log) moved(s *segment, err error) error {
+// wrapIfReplaced wraps err in errSegmentReplaced if s is no longer part of the log.
+func (l *Log) wrapIfReplaced(s *segment, err error) error {
 	for _, now := range l.view.Load().segments {
 		if now == s {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: %w", errMoved, err)
+	return fmt.Errorf("%w: %w", errSegmentReplaced, err)
 }
 
-// Available estimates how many bytes a Read from one offset to a limit would give, at most most. It is exact in the hot tail, and
-// elsewhere up to two blocks of the index too large; it reads no file unless an index has to be loaded.
-func (l *Log) Available(from, limit ids.Offset, most int) int {
+// Available estimates the bytes between the offsets from and limit, up to maxBytes. The result is exact within the
+// tail cache and otherwise up to two index blocks too large. It does no I/O except to load an index.
+func (l *Log) Available(from, limit ids.Offset, maxBytes int) int {
 	limit = min(limit, ids.Offset(l.end.Load()))
 	if from >= limit || int64(from) < l.start.Load() {
 		return 0
 	}
-	if n, ok := l.shared.Tail.span(l.tail, from, limit, most); ok {
-		return min(n, most)
+	if n, ok := l.shared.Tail.bytesBetween(l.tail, from, limit, maxBytes); ok {
+		return min(n, maxBytes)
 	}
 	v := l.view.Load()
 	n := int64(0)
-	for i := v.find(from); i < len(v.segments) && n < int64(most); i++ {
+	for i := v.find(from); i < len(v.segments) && n < int64(maxBytes); i++ {
 		s := v.segments[i]
 		if s.base >= limit {
 			break
 		}
-		from, to := l.around(s, from, limit)
+		from, to := l.byteRange(s, from, limit)
 		n += to - from
 	}
-	return int(min(n, int64(most)))
+	return int(min(n, int64(maxBytes)))
 }
 
-// around returns positions in a segment at or before one offset and at or behind another, as near as the index tells.
-func (l *Log) around(s *segment, from, limit ids.Offset) (low, high int64) {
+// byteRange uses the index to find file positions in s that enclose the offsets [from, limit).
+func (l *Log) byteRange(s *segment, from, limit ids.Offset) (low, high int64) {
 	low, high = segmentHeaderBytes, s.size.Load()
 	if from <= s.base && limit >= s.endOffset() {
 		return low, high

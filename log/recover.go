@@ -11,109 +11,109 @@ import (
 	"github.com/felixlog/felix/log/journal"
 )
 
-// recoveryInput is all that recovery looks at. It only reads, so that inspection can use the same code.
+// recoveryInput holds the parameters of recoverLog.
 type recoveryInput struct {
 	fs         vfs.FS
 	dir, name  string
 	entry      journal.Entry
 	verifyAll  bool
 	repairTail bool
-	interval   int64 // of index entries
+	interval   int64 // bytes between index entries
 	producers  int   // limits of the producer table
 	batches    int
-	now        int64 // milliseconds: what counts as the last write of producers found in batches
+	now        int64 // Unix milliseconds; used as the last write time of replayed producers
 }
 
-// actionKind is what a repair does to a file.
-type actionKind uint8
+// repairKind is the file operation that a repairAction performs.
+type repairKind uint8
 
 const (
-	actRemove actionKind = iota
-	actTruncate
+	repairRemove repairKind = iota
+	repairTruncate
 )
 
-// action is one repair. Actions are carried out in order; a crash between two of them leaves something that recovery repairs the
-// same way again.
-type action struct {
-	kind actionKind
-	file string
-	size int64 // to truncate to
-	why  string
-	lost int64 // bytes that held or may have held records
+// repairAction is a file removal or truncation planned by recovery. Actions are applied in order. After a crash
+// between two of them, the next recovery plans the remaining ones again.
+type repairAction struct {
+	kind   repairKind
+	file   string
+	size   int64 // new size, for repairTruncate
+	reason string
+	lost   int64 // bytes of record data discarded
 }
 
-// recovered is what a log's files add up to.
-type recovered struct {
-	segments  []*segment // the last is active
-	epochs    epochTable
-	producers *producerTable
-	start     ids.Offset
-	end       ids.Offset
-	actions   []action
-	seals     []pendingSeal
-	rebuilt   []*segment // sealed, with an index that must be written again
-	noState   bool       // producer state had to be rebuilt
-	scanned   int64      // bytes
-	unread    int        // how many of the first segments were taken from their indexes, for all that is known without reading them
+// recoveredState is the log state reconstructed from disk, with the repairs that the files need.
+type recoveredState struct {
+	segments         []*segment // the last is active
+	epochs           epochTable
+	producers        *producerTable
+	start            ids.Offset
+	end              ids.Offset
+	actions          []repairAction
+	seals            []pendingSeal
+	rebuilt          []*segment // sealed segments whose index files must be rewritten
+	producersRebuilt bool       // sealed segments were replayed because a snapshot was missing
+	scanned          int64      // bytes
+	unscanned        int        // number of leading segments loaded from their indexes without a scan
 }
 
-// found is a segment's file before it is judged.
-type found struct {
-	base     ids.Offset
-	size     int64
-	head     segmentHeader
-	identity uint32
-	headErr  error
+// segmentFile describes a segment file found in the log directory, before its batches are validated.
+type segmentFile struct {
+	base      ids.Offset
+	size      int64
+	header    segmentHeader
+	identity  uint32
+	headerErr error
 }
 
-// recovery is one run of recoverLog.
+// recovery holds the working state of recoverLog.
 type recovery struct {
 	recoveryInput
-	recovered
-	files     []found
+	recoveredState
+	files     []segmentFile
 	indexes   map[ids.Offset]bool
 	snapshots []ids.Offset
-	chain     chain
+	order     orderChecker
 }
 
-// recoverLog works out what a log's directory holds and what must be repaired. See the cluster rules, 2.3: a refusal is a
-// *DamageError.
+// recoverLog reconstructs a log's state from its directory and plans any repairs. It only reads, so Inspect can share
+// it. It returns a *CorruptionError if the log cannot be repaired safely.
 //
-// The durable mark divides the work. Segments that end at or below it are sealed: taken from their indexes, never cut. The segment
-// that holds it and all after it are scanned in full, and cut at the first fault that lies at or past the mark. Producer state at the
-// line between the two comes from a snapshot, made when the segment after it was begun.
-func recoverLog(in recoveryInput) (*recovered, error) {
+// Segments that end at or below the durable mark are loaded from their indexes and never truncated. Later segments
+// are scanned, and the log is truncated at the first invalid batch at or after the mark. Producer state comes from a
+// snapshot plus the scanned batches.
+func recoverLog(in recoveryInput) (*recoveredState, error) {
 	return newRecovery(in).run()
 }
 
 func newRecovery(in recoveryInput) *recovery {
 	r := &recovery{recoveryInput: in}
-	r.recovered.producers = newProducerTable(in.producers, in.batches)
+	r.recoveredState.producers = newProducerTable(in.producers, in.batches)
 	return r
 }
 
-// run is recoverLog. After a refusal, files holds every segment that is there.
-func (r *recovery) run() (*recovered, error) {
-	err := r.list()
+// run implements recoverLog. r.files lists all segments even if run returns a *CorruptionError.
+func (r *recovery) run() (*recoveredState, error) {
+	err := r.listFiles()
 	r.dropSuperseded()
 	if err != nil {
 		return nil, err
 	}
 	if len(r.files) == 0 {
-		return r.empty()
+		return r.finishEmpty()
 	}
-	first := r.scanFrom()
-	r.chain = chain{next: r.files[0].base, epoch: ids.NoEpoch}
+	first := r.firstSegmentToScan()
+	r.order = orderChecker{next: r.files[0].base, epoch: ids.NoEpoch}
 	for i := range first {
-		if err := r.sealed(i); err != nil {
+		if err := r.loadSealed(i); err != nil {
 			return nil, err
 		}
 	}
-	r.unread = len(r.segments)
+	r.unscanned = len(r.segments)
 	if err := r.loadProducers(); err != nil {
 		return nil, err
 	}
-	if err := r.scanRest(first); err != nil {
+	if err := r.recoverSegments(first); err != nil {
 		return nil, err
 	}
 	return r.finish()
@@ -123,19 +123,21 @@ func (r *recovery) path(base ids.Offset, suffix string) string {
 	return offsetName(r.dir, base, suffix)
 }
 
-func (r *recovery) damage(file string, pos int64, format string, args ...any) error {
-	return &DamageError{Log: r.name, File: file, Position: pos, Reason: fmt.Sprintf(format, args...)}
+func (r *recovery) corruptionAt(file string, pos int64, format string, args ...any) error {
+	return &CorruptionError{Log: r.name, File: file, Position: pos, Reason: fmt.Sprintf(format, args...)}
 }
 
-// vouched says that records at and after off may have been acknowledged as synced: damage there is never cut.
-func (r *recovery) vouched(off ids.Offset) bool { return !r.entry.MarkKnown || off < r.entry.Mark }
+// mayBeDurable reports whether the record at off must be treated as synced: it is below the durable mark, or the mark
+// is unknown.
+func (r *recovery) mayBeDurable(off ids.Offset) bool { return !r.entry.MarkKnown || off < r.entry.Mark }
 
-func (r *recovery) remove(file, why string, lost int64) {
-	r.actions = append(r.actions, action{kind: actRemove, file: file, why: why, lost: lost})
+func (r *recovery) remove(file, reason string, lost int64) {
+	r.actions = append(r.actions, repairAction{kind: repairRemove, file: file, reason: reason, lost: lost})
 }
 
-// list reads the directory and the head of each segment. A segment of another format is refused once all were listed.
-func (r *recovery) list() error {
+// listFiles reads the directory and each segment's header. It finishes the listing before it reports an unknown
+// format version.
+func (r *recovery) listFiles() error {
 	entries, err := r.fs.ReadDir(r.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -144,14 +146,14 @@ func (r *recovery) list() error {
 		return err
 	}
 	var indexes []ids.Offset
-	var refusal error
+	var formatErr error
 	for _, e := range entries {
 		if base, ok := parseOffsetName(e.Name, segmentSuffix); ok {
-			f, err := r.probe(base)
-			if errors.Is(f.headErr, errFormat) && refusal == nil {
-				refusal, err = err, nil
+			f, err := r.readSegmentHeader(base)
+			if errors.Is(f.headerErr, errFormat) && formatErr == nil {
+				formatErr, err = err, nil
 			}
-			if err != nil && !errors.Is(f.headErr, errFormat) {
+			if err != nil && !errors.Is(f.headerErr, errFormat) {
 				return err
 			}
 			r.files = append(r.files, f)
@@ -169,18 +171,18 @@ func (r *recovery) list() error {
 		}
 		r.indexes[base] = true
 	}
-	return refusal
+	return formatErr
 }
 
-// probe reads the head of a segment's file.
-func (r *recovery) probe(base ids.Offset) (found, error) {
+// readSegmentHeader returns the size and header of the segment file with the given base offset.
+func (r *recovery) readSegmentHeader(base ids.Offset) (segmentFile, error) {
 	name := r.path(base, segmentSuffix)
 	f, err := r.fs.OpenFile(name, os.O_RDONLY, 0)
 	if err != nil {
-		return found{}, err
+		return segmentFile{}, err
 	}
 	defer f.Close()
-	p := found{base: base}
+	p := segmentFile{base: base}
 	if p.size, err = f.Size(); err != nil {
 		return p, err
 	}
@@ -189,53 +191,54 @@ func (r *recovery) probe(base ids.Offset) (found, error) {
 	if err != nil && !isEOF(err) {
 		return p, err
 	}
-	p.head, p.identity, p.headErr = parseSegmentHeader(b[:n])
-	if p.headErr == nil && p.head.base != base {
-		p.headErr = errSegmentHeader
+	p.header, p.identity, p.headerErr = parseSegmentHeader(b[:n])
+	if p.headerErr == nil && p.header.base != base {
+		p.headerErr = errSegmentHeader
 	}
-	if errors.Is(p.headErr, errFormat) {
-		return p, r.damage(name, 8, "%v", p.headErr)
+	if errors.Is(p.headerErr, errFormat) {
+		return p, r.corruptionAt(name, 8, "%v", p.headerErr)
 	}
 	return p, nil
 }
 
-// dropSuperseded must come before anything that looks at neighbours. It removes segments whose offsets a compacted segment before them stands for: compaction was interrupted between
-// putting the new segment in place and removing the old ones.
+// dropSuperseded plans the removal of segments that an interrupted compaction replaced but did not delete. It must
+// run before any check that compares adjacent segments.
 func (r *recovery) dropSuperseded() {
 	kept := r.files[:0]
-	through := ids.Offset(-1)
+	compactedEnd := ids.Offset(-1)
 	for _, f := range r.files {
-		if f.base < through {
+		if f.base < compactedEnd {
 			r.removeSegment(f.base, "superseded by a compacted segment", 0)
 			continue
 		}
-		if f.headErr == nil && f.head.compacted {
-			through = f.head.through
+		if f.headerErr == nil && f.header.compacted {
+			compactedEnd = f.header.end
 		}
 		kept = append(kept, f)
 	}
 	r.files = kept
 }
 
-// removeSegment removes a segment's file and its index.
-func (r *recovery) removeSegment(base ids.Offset, why string, lost int64) {
+// removeSegment plans the removal of a segment file and its index.
+func (r *recovery) removeSegment(base ids.Offset, reason string, lost int64) {
 	if r.indexes[base] {
 		delete(r.indexes, base)
-		r.remove(r.path(base, indexSuffix), why, 0)
+		r.remove(r.path(base, indexSuffix), reason, 0)
 	}
-	r.remove(r.path(base, segmentSuffix), why, lost)
+	r.remove(r.path(base, segmentSuffix), reason, lost)
 }
 
-// empty is the result for a log without segments.
-func (r *recovery) empty() (*recovered, error) {
+// finishEmpty completes recovery of a log without segment files.
+func (r *recovery) finishEmpty() (*recoveredState, error) {
 	if r.entry.MarkKnown && r.entry.Mark > 0 {
-		return nil, r.damage(r.dir, 0, "no segment is there, although records below offset %d were synced", r.entry.Mark)
+		return nil, r.corruptionAt(r.dir, 0, "no segments found, although records below offset %d were synced", r.entry.Mark)
 	}
 	return r.finish()
 }
 
-// scanFrom returns the number of the first segment to scan: that of the durable mark, or the newest one when there is no mark.
-func (r *recovery) scanFrom() int {
+// firstSegmentToScan returns the index of the segment that contains the durable mark, or of the last segment if the
+// mark is unknown. With verifyAll it returns 0.
+func (r *recovery) firstSegmentToScan() int {
 	last := len(r.files) - 1
 	if r.verifyAll {
 		return 0
@@ -250,46 +253,46 @@ func (r *recovery) scanFrom() int {
 	return i
 }
 
-// finish checks the end against the mark and clears away files that speak of what is not there.
+// finish computes the log's start and end offsets and plans the removal of orphaned files.
 //
-// A log that ends before its mark has lost records that may have been acknowledged, even if every byte that is left is good: a file was
-// cut at the boundary of a batch, or a whole one is gone. A log start above the end, on the other hand, can only be of records that were
-// deleted on purpose, and the log goes on from there.
-func (r *recovery) finish() (*recovered, error) {
-	r.recovered.end = r.chain.next
+// A log that ends before its durable mark has lost synced records, which is an error even if the remaining batches
+// are valid. A start offset beyond the end means that the records were deleted deliberately, so the log resumes at
+// the start offset.
+func (r *recovery) finish() (*recoveredState, error) {
+	r.recoveredState.end = r.order.next
 	if n := len(r.segments); n > 0 {
 		last := r.segments[n-1]
-		r.recovered.end = last.endOffset()
-		if r.entry.MarkKnown && r.recovered.end < r.entry.Mark {
-			return nil, r.damage(r.path(last.base, segmentSuffix), last.size.Load(),
-				"log ends at offset %d, although records below %d were synced", r.recovered.end, r.entry.Mark)
+		r.recoveredState.end = last.endOffset()
+		if r.entry.MarkKnown && r.recoveredState.end < r.entry.Mark {
+			return nil, r.corruptionAt(r.path(last.base, segmentSuffix), last.size.Load(),
+				"log ends at offset %d, although records below %d were synced", r.recoveredState.end, r.entry.Mark)
 		}
-		r.recovered.start = r.segments[0].base
+		r.recoveredState.start = r.segments[0].base
 		if err := r.activate(last); err != nil {
 			return nil, err
 		}
 	} else {
-		r.recovered.end = max(r.recovered.end, r.entry.Start)
+		r.recoveredState.end = max(r.recoveredState.end, r.entry.Start)
 		if len(r.files) > 0 {
-			r.recovered.end = max(r.files[0].base, r.entry.Start)
+			r.recoveredState.end = max(r.files[0].base, r.entry.Start)
 		}
-		r.recovered.start = r.recovered.end
+		r.recoveredState.start = r.recoveredState.end
 	}
-	r.recovered.start = max(r.recovered.start, r.entry.Start)
-	if r.recovered.start > r.recovered.end {
+	r.recoveredState.start = max(r.recoveredState.start, r.entry.Start)
+	if r.recoveredState.start > r.recoveredState.end {
 		for i := len(r.segments) - 1; i >= 0; i-- {
 			r.removeSegment(r.segments[i].base, "below the log start offset", 0)
 		}
-		r.segments, r.seals, r.rebuilt, r.unread = nil, nil, nil, 0
+		r.segments, r.seals, r.rebuilt, r.unscanned = nil, nil, nil, 0
 		r.epochs = nil
-		r.recovered.end = r.recovered.start
+		r.recoveredState.end = r.recoveredState.start
 	}
-	r.epochs = r.epochs.from(r.recovered.start)
+	r.epochs = r.epochs.from(r.recoveredState.start)
 	r.dropOrphans()
-	return &r.recovered, nil
+	return &r.recoveredState, nil
 }
 
-// dropOrphans removes index files without a segment and snapshots from beyond the end.
+// dropOrphans plans the removal of indexes without a segment and of producer snapshots beyond the log end offset.
 func (r *recovery) dropOrphans() {
 	for _, s := range r.segments {
 		delete(r.indexes, s.base)
@@ -298,8 +301,8 @@ func (r *recovery) dropOrphans() {
 		r.remove(r.path(base, indexSuffix), "index without a segment", 0)
 	}
 	for _, off := range r.snapshots {
-		if off > r.recovered.end {
-			r.remove(r.path(off, producersSuffix), "producer snapshot from beyond the end", 0)
+		if off > r.recoveredState.end {
+			r.remove(r.path(off, producersSuffix), "producer snapshot is beyond the log end offset", 0)
 		}
 	}
 }

@@ -13,114 +13,114 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// tail is a log of one segment and what a test does to its end.
+// tailCase is a test case that corrupts a single-segment log of ten batches.
 type tailCase struct {
 	name string
-	// spoil returns what the file holds afterwards. last is where the last batch begins.
-	spoil func(file []byte, last int) []byte
-	// By what the journal knows: a mark at the end, a mark before the last batch, no mark at all. The number of batches that
-	// must be left of ten, -1 for a refusal.
+	// corrupt returns the modified file. last is the position of the last batch.
+	corrupt func(file []byte, last int) []byte
+	// The number of batches expected to survive, or -1 if Open must fail, when the durable mark is at the end, before
+	// the last batch, or unknown.
 	synced, lagging, unknown int
 	repairTail               bool
 }
 
-func TestRecoveryOfTheEnd(t *testing.T) {
+func TestRecoveryOfCorruptTail(t *testing.T) {
 	tests := []tailCase{
-		{name: "untouched", spoil: func(b []byte, _ int) []byte { return b }, synced: 10, lagging: 10, unknown: 10},
-		{name: "cut_in_last_records", spoil: func(b []byte, _ int) []byte { return b[:len(b)-3] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "cut_in_last_header", spoil: func(b []byte, last int) []byte { return b[:last+20] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "cut_in_last_length", spoil: func(b []byte, last int) []byte { return b[:last+5] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "cut_between_batches", spoil: func(b []byte, last int) []byte { return b[:last] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "zeros_behind", spoil: func(b []byte, _ int) []byte { return append(b, make([]byte, 5000)...) }, synced: 10, lagging: 10, unknown: 10},
-		{name: "few_zeros_behind", spoil: func(b []byte, _ int) []byte { return append(b, 0, 0, 0) }, synced: 10, lagging: 10, unknown: 10},
-		{name: "last_is_zero", spoil: func(b []byte, last int) []byte { clear(b[last:]); return b }, synced: -1, lagging: 9, unknown: 9},
-		{name: "zeros_from_a_sector_on", spoil: func(b []byte, last int) []byte {
+		{name: "untouched", corrupt: func(b []byte, _ int) []byte { return b }, synced: 10, lagging: 10, unknown: 10},
+		{name: "cut_in_last_records", corrupt: func(b []byte, _ int) []byte { return b[:len(b)-3] }, synced: -1, lagging: 9, unknown: 9},
+		{name: "cut_in_last_header", corrupt: func(b []byte, last int) []byte { return b[:last+20] }, synced: -1, lagging: 9, unknown: 9},
+		{name: "cut_in_last_length", corrupt: func(b []byte, last int) []byte { return b[:last+5] }, synced: -1, lagging: 9, unknown: 9},
+		{name: "cut_between_batches", corrupt: func(b []byte, last int) []byte { return b[:last] }, synced: -1, lagging: 9, unknown: 9},
+		{name: "trailing_zeros", corrupt: func(b []byte, _ int) []byte { return append(b, make([]byte, 5000)...) }, synced: 10, lagging: 10, unknown: 10},
+		{name: "short_trailing_zeros", corrupt: func(b []byte, _ int) []byte { return append(b, 0, 0, 0) }, synced: 10, lagging: 10, unknown: 10},
+		{name: "last_is_zero", corrupt: func(b []byte, last int) []byte { clear(b[last:]); return b }, synced: -1, lagging: 9, unknown: 9},
+		{name: "sector_aligned_zeros", corrupt: func(b []byte, last int) []byte {
 			from := (last/512 + 1) * 512
 			clear(b[from:])
 			return append(b, make([]byte, 700)...)
 		}, synced: -1, lagging: 9, unknown: 9},
-		{name: "zeros_from_elsewhere_on", spoil: func(b []byte, _ int) []byte {
+		{name: "unaligned_zeros", corrupt: func(b []byte, _ int) []byte {
 			if (len(b)-20)/512 != (len(b)-1)/512 {
 				panic("a sector begins in the last bytes")
 			}
 			clear(b[len(b)-20:])
 			return b
 		}, synced: -1, lagging: 9, unknown: -1},
-		{name: "zeros_then_more", spoil: func(b []byte, _ int) []byte {
+		{name: "zeros_then_more", corrupt: func(b []byte, _ int) []byte {
 			return append(append(b, make([]byte, 1000)...), 1, 2, 3)
 		}, synced: 10, lagging: 10, unknown: -1},
-		{name: "garbage_behind", spoil: func(b []byte, _ int) []byte { return append(b, bytes.Repeat([]byte{0xa5}, 300)...) }, synced: 10, lagging: 10, unknown: -1},
-		{name: "checksum_of_last", spoil: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b }, synced: -1, lagging: 9, unknown: -1},
-		{name: "checksum_of_last_repaired", spoil: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b }, synced: -1, lagging: 9, unknown: 9, repairTail: true},
-		{name: "checksum_of_first", spoil: func(b []byte, _ int) []byte { b[segmentHeaderBytes+80] ^= 1; return b }, synced: -1, lagging: -1, unknown: -1, repairTail: true},
-		{name: "length_of_first_beyond_the_end", spoil: func(b []byte, _ int) []byte { b[segmentHeaderBytes+9] = 0x7f; return b }, synced: -1, lagging: -1, unknown: -1},
-		{name: "first_batch_twice", spoil: func(b []byte, last int) []byte {
+		{name: "trailing_garbage", corrupt: func(b []byte, _ int) []byte { return append(b, bytes.Repeat([]byte{0xa5}, 300)...) }, synced: 10, lagging: 10, unknown: -1},
+		{name: "checksum_of_last", corrupt: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b }, synced: -1, lagging: 9, unknown: -1},
+		{name: "checksum_of_last_repaired", corrupt: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b }, synced: -1, lagging: 9, unknown: 9, repairTail: true},
+		{name: "checksum_of_first", corrupt: func(b []byte, _ int) []byte { b[segmentHeaderBytes+80] ^= 1; return b }, synced: -1, lagging: -1, unknown: -1, repairTail: true},
+		{name: "length_of_first_beyond_the_end", corrupt: func(b []byte, _ int) []byte { b[segmentHeaderBytes+9] = 0x7f; return b }, synced: -1, lagging: -1, unknown: -1},
+		{name: "first_batch_twice", corrupt: func(b []byte, last int) []byte {
 			return append(b, b[segmentHeaderBytes:segmentHeaderBytes+(len(b)-last)]...)
 		}, synced: 10, lagging: 10, unknown: -1},
-		{name: "gap", spoil: func(b []byte, last int) []byte {
+		{name: "gap", corrupt: func(b []byte, last int) []byte {
 			size := len(b) - last
 			return append(b[:last-size:last-size], b[last:]...)
 		}, synced: -1, lagging: -1, unknown: -1},
 	}
 	for _, tc := range tests {
-		for journalKnows, want := range map[string]int{"synced": tc.synced, "lagging": tc.lagging, "unknown": tc.unknown} {
-			t.Run(tc.name+"/"+journalKnows, func(t *testing.T) { tc.run(t, journalKnows, want) })
+		for markState, want := range map[string]int{"synced": tc.synced, "lagging": tc.lagging, "unknown": tc.unknown} {
+			t.Run(tc.name+"/"+markState, func(t *testing.T) { tc.run(t, markState, want) })
 		}
 	}
 }
 
-func (tc *tailCase) run(t *testing.T, journalKnows string, want int) {
+func (tc *tailCase) run(t *testing.T, markState string, want int) {
 	disk := vfs.NewMem()
 	e := newEnv(t, disk)
 	l := e.open()
 	var batches [][]byte
 	last := int64(0)
 	for i := range 10 {
-		if i == 9 && journalKnows == "lagging" {
+		if i == 9 && markState == "lagging" {
 			if err := l.Sync(); err != nil {
 				t.Fatal(err)
 			}
 		}
 		last = l.Bounds().SizeBytes
-		in := spec{size: 700}.input(t)
+		in := batchSpec{size: 700}.input(t)
 		if _, err := l.Append(in); err != nil {
 			t.Fatal(err)
 		}
 		batches = append(batches, in.Batch)
 	}
-	if err := errors.Join(l.Close(journalKnows == "synced"), e.journal.Close()); err != nil {
+	if err := errors.Join(l.Close(markState == "synced"), e.journal.Close()); err != nil {
 		t.Fatal(err)
 	}
 	name := segmentFiles(t, disk)[0]
-	writeBack(t, disk, name, tc.spoil(readFile(t, disk, name), int(last)))
-	if journalKnows == "unknown" {
+	overwriteFile(t, disk, name, tc.corrupt(readFile(t, disk, name), int(last)))
+	if markState == "unknown" {
 		loseJournal(t, disk)
 	}
-	for range 2 { // what was repaired stays so
+	for range 2 { // recovery must be idempotent
 		report := inspect(t, disk, InspectOptions{RepairChecksumTail: tc.repairTail})
 		e = newEnv(t, disk, withShared(func(s *Shared) { s.RepairChecksumTail = tc.repairTail }))
 		l, err := e.tryOpen()
 		if want < 0 {
-			var d *DamageError
+			var d *CorruptionError
 			if !errors.As(err, &d) || errcode.Of(err) != errcode.StorageFailed || d.File != name {
-				t.Fatalf("opens with %v, want a refusal", err)
+				t.Fatalf("Open = %v, want a CorruptionError", err)
 			}
 			if report.Verdict() != WouldRefuse || report.Shards[0].Findings[0].Position != d.Position {
-				t.Errorf("inspection says %v, %+v", report.Verdict(), report.Shards[0].Findings)
+				t.Errorf("got verdict %v, findings %+v", report.Verdict(), report.Shards[0].Findings)
 			}
 			if got := readFile(t, disk, name); len(got) == 0 {
-				t.Error("a refused file was changed")
+				t.Error("Open modified a corrupt file")
 			}
 			return
 		}
 		if err != nil {
-			t.Fatalf("refused: %v", err)
+			t.Fatalf("Open: %v", err)
 		}
 		wantBatches(t, mustReadAll(t, l, 0), batches[:want])
 		repaired := report.Verdict() == WouldRepair
 		changed := int64(len(readFile(t, disk, name))) != report.sizeBefore(t)
 		if repaired != changed {
-			t.Errorf("inspection says %v, the file changes: %v", report.Verdict(), changed)
+			t.Errorf("got verdict %v, but file changed = %v", report.Verdict(), changed)
 		}
 		if err := errors.Join(l.Close(true), e.journal.Close()); err != nil {
 			t.Fatal(err)
@@ -128,7 +128,7 @@ func (tc *tailCase) run(t *testing.T, journalKnows string, want int) {
 	}
 }
 
-// loseJournal replaces the journal by one that knows nothing.
+// loseJournal replaces the journal with an empty one, so that all durable marks are unknown.
 func loseJournal(t testing.TB, disk vfs.FS) {
 	t.Helper()
 	if err := disk.RemoveAll(testData + "/journal"); err != nil {
@@ -143,29 +143,29 @@ func loseJournal(t testing.TB, disk vfs.FS) {
 	}
 }
 
-// inspected is a report with what the disk held when it was made.
-type inspected struct {
+// inspectResult is an inspection report and the total size of the segment files at that time.
+type inspectResult struct {
 	*Report
 	size int64
 }
 
-func (r *inspected) sizeBefore(testing.TB) int64 { return r.size }
+func (r *inspectResult) sizeBefore(testing.TB) int64 { return r.size }
 
-// inspect inspects a disk and checks that nothing is written.
-func inspect(t testing.TB, disk *vfs.Mem, opts InspectOptions) *inspected {
+// inspect inspects the test log and fails the test if that writes to the disk.
+func inspect(t testing.TB, disk *vfs.Mem, opts InspectOptions) *inspectResult {
 	t.Helper()
 	disk.SetHook(func(op vfs.Op) {
 		if op.Kind != vfs.OpOpen {
-			t.Errorf("inspection does %v %s", op.Kind, op.Path)
+			t.Errorf("inspection modified the disk: %v %s", op.Kind, op.Path)
 		}
 	})
 	defer disk.SetHook(nil)
-	// The tests' directory is not named by a topic id, so the shard is looked at by itself.
+	// Inspect would skip testDir, whose name is not a topic ID, so run the inspection directly.
 	view, err := journal.Load(disk, testData+"/journal")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &inspected{Report: &Report{Shards: make([]ShardReport, 1)}}
+	r := &inspectResult{Report: &Report{Shards: make([]ShardReport, 1)}}
 	in := &inspection{fs: disk, view: view, opts: opts, report: r.Report, shards: []shardDir{{testShard, testDir}}}
 	if err := in.run(); err != nil {
 		t.Fatal(err)
@@ -176,14 +176,14 @@ func inspect(t testing.TB, disk *vfs.Mem, opts InspectOptions) *inspected {
 	return r
 }
 
-// TestRecoveryOfSegments spoils files of a log of several segments.
-func TestRecoveryOfSegments(t *testing.T) {
+func TestRecoveryOfMissingOrCorruptSegments(t *testing.T) {
 	seg := func(n int) func([]string) string { return func(s []string) string { return s[(n+len(s))%len(s)] } }
 	tests := []struct {
-		name  string
-		file  func([]string) string
-		spoil func([]byte) []byte // nil removes the file
-		// batches left when everything is synced, when nothing is, and when no mark is known; -1 for a refusal, -2 for "fewer".
+		name    string
+		file    func([]string) string
+		corrupt func([]byte) []byte // nil removes the file
+		// The number of batches expected to survive when all, none or an unknown amount is synced. -1 means that Open
+		// fails, -2 that a prefix survives, and -3 that a suffix survives.
 		synced, nothing, unknown int
 	}{
 		{"untouched", seg(0), func(b []byte) []byte { return b }, 20, 20, 20},
@@ -202,13 +202,13 @@ func TestRecoveryOfSegments(t *testing.T) {
 		{"newest_blank_header_with_batches", seg(-1), func(b []byte) []byte { clear(b[:segmentHeaderBytes]); return b }, -1, -2, -1},
 	}
 	for _, tc := range tests {
-		for knows, want := range map[string]int{"synced": tc.synced, "nothing": tc.nothing, "unknown": tc.unknown} {
-			t.Run(tc.name+"/"+knows, func(t *testing.T) {
+		for markState, want := range map[string]int{"synced": tc.synced, "nothing": tc.nothing, "unknown": tc.unknown} {
+			t.Run(tc.name+"/"+markState, func(t *testing.T) {
 				disk := vfs.NewMem()
 				e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 				l := e.open()
 				batches := appendMany(t, l, 20)
-				if knows == "synced" {
+				if markState == "synced" {
 					if err := l.Sync(); err != nil {
 						t.Fatal(err)
 					}
@@ -216,7 +216,7 @@ func TestRecoveryOfSegments(t *testing.T) {
 				if err := errors.Join(l.Close(false), e.journal.Close()); err != nil {
 					t.Fatal(err)
 				}
-				if knows == "unknown" {
+				if markState == "unknown" {
 					loseJournal(t, disk)
 				}
 				names := segmentFiles(t, disk)
@@ -224,46 +224,46 @@ func TestRecoveryOfSegments(t *testing.T) {
 					t.Fatalf("%d segments", len(names))
 				}
 				name := tc.file(names)
-				if tc.spoil == nil {
+				if tc.corrupt == nil {
 					if err := disk.Remove(name); err != nil {
 						t.Fatal(err)
 					}
 				} else {
-					writeBack(t, disk, name, tc.spoil(readFile(t, disk, name)))
+					overwriteFile(t, disk, name, tc.corrupt(readFile(t, disk, name)))
 				}
 				report := inspect(t, disk, InspectOptions{})
 				l, err := newEnv(t, disk).tryOpen()
 				if want == -1 {
-					var d *DamageError
+					var d *CorruptionError
 					if !errors.As(err, &d) || report.Verdict() != WouldRefuse {
-						t.Fatalf("opens with %v, inspection says %v; want a refusal", err, report.Verdict())
+						t.Fatalf("Open = %v, verdict %v; want a CorruptionError and WouldRefuse", err, report.Verdict())
 					}
 					return
 				}
 				if err != nil {
-					t.Fatalf("refused: %v", err)
+					t.Fatalf("Open: %v", err)
 				}
 				start := l.Bounds().Start
 				got := mustReadAll(t, l, start)
 				switch want {
 				case -2:
-					// A segment of a header alone is as good as one that was just begun.
+					// A segment with only a header looks newly rolled and needs no repair.
 					if len(got) >= 20 || report.Verdict() != WouldRepair && tc.name != "newest_header_only" {
-						t.Errorf("%d batches are left, inspection says %v", len(got), report.Verdict())
+						t.Errorf("%d batches survived, verdict %v", len(got), report.Verdict())
 					}
 					wantBatches(t, got, batches[:len(got)])
 				case -3:
-					wantBatches(t, got, batches[20-len(got):]) // a log may begin anywhere
+					wantBatches(t, got, batches[20-len(got):]) // indistinguishable from retention
 				default:
 					wantBatches(t, got, batches[:want])
 				}
-				mustAppend(t, l, spec{})
+				mustAppend(t, l, batchSpec{})
 			})
 		}
 	}
 }
 
-// withVersion and withFlags change a field of a segment header and make its checksum right again.
+// withVersion and withFlags change a segment header field and recompute the checksum.
 func withVersion(b []byte, v byte) []byte { b[9] = v; return rechecksum(b) }
 func withFlags(b []byte, f byte) []byte   { b[11] = f; return rechecksum(b) }
 
@@ -273,8 +273,7 @@ func rechecksum(b []byte) []byte {
 	return b
 }
 
-// TestEmptyFileInTheChain: an interrupted roll may leave an empty file between two segments that meet.
-func TestEmptyFileInTheChain(t *testing.T) {
+func TestOpenRejectsOverlappingEmptySegment(t *testing.T) {
 	for _, content := range [][]byte{nil, make([]byte, 10), make([]byte, segmentHeaderBytes)} {
 		disk := vfs.NewMem()
 		e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
@@ -284,11 +283,11 @@ func TestEmptyFileInTheChain(t *testing.T) {
 			t.Fatal(err)
 		}
 		first := l.view.Load().segments[1]
-		// Its name is one that no batch begins at, so it lies between two segments that meet exactly.
-		writeBack(t, disk, offsetName(testDir, first.base+1, segmentSuffix), content)
+		// The empty file's base offset is inside another segment's range.
+		overwriteFile(t, disk, offsetName(testDir, first.base+1, segmentSuffix), content)
 		l, err := newEnv(t, disk).tryOpen()
 		if err == nil {
-			t.Fatal("a file inside another segment's range passes")
+			t.Fatal("Open accepted a file inside another segment's range")
 		}
 		_ = l
 		if err := disk.Remove(offsetName(testDir, first.base+1, segmentSuffix)); err != nil {
@@ -299,8 +298,7 @@ func TestEmptyFileInTheChain(t *testing.T) {
 	}
 }
 
-// TestRemovedDirectory: a log whose files are gone although they were synced does not start as an empty one.
-func TestRemovedDirectory(t *testing.T) {
+func TestOpenFailsIfSyncedLogIsMissing(t *testing.T) {
 	disk := vfs.NewMem()
 	e := newEnv(t, disk)
 	l := e.open()
@@ -309,15 +307,15 @@ func TestRemovedDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := newEnv(t, disk).tryOpen()
-	var d *DamageError
+	var d *CorruptionError
 	if !errors.As(err, &d) || d.File != testDir || !strings.Contains(err.Error(), "tenant/ns/stream/0") {
-		t.Errorf("opens with %v", err)
+		t.Errorf("Open = %v, want a CorruptionError", err)
 	}
 }
 
-// TestVerifyAllOnOpen finds damage in a sealed segment that is not read otherwise.
+// TestVerifyAllOnOpen checks that the option detects corruption in a sealed segment.
 func TestVerifyAllOnOpen(t *testing.T) {
-	disk, want := twoSegments(t, false)
+	disk, want := multiSegmentLog(t, false)
 	l := newEnv(t, copyDisk(t, disk), withShared(func(s *Shared) { s.VerifyAllOnOpen = true })).open()
 	wantBatches(t, mustReadAll(t, l, 0), want)
 	name := segmentFiles(t, disk)[0]
@@ -325,21 +323,20 @@ func TestVerifyAllOnOpen(t *testing.T) {
 	for at := range good {
 		bad := append([]byte(nil), good...)
 		bad[at] ^= 0x10
-		spoiled := copyDisk(t, disk)
-		writeBack(t, spoiled, name, bad)
-		_, err := newEnv(t, spoiled, withShared(func(s *Shared) { s.VerifyAllOnOpen = true })).tryOpen()
-		var d *DamageError
+		corrupted := copyDisk(t, disk)
+		overwriteFile(t, corrupted, name, bad)
+		_, err := newEnv(t, corrupted, withShared(func(s *Shared) { s.VerifyAllOnOpen = true })).tryOpen()
+		var d *CorruptionError
 		if !errors.As(err, &d) || d.File != name || d.Position > int64(at) {
 			t.Fatalf("flip at byte %d: %v", at, err)
 		}
-		if r := inspect(t, spoiled, InspectOptions{VerifyAll: true}); r.Verdict() < Damaged {
-			t.Fatalf("flip at byte %d: inspection says %v", at, r.Verdict())
+		if r := inspect(t, corrupted, InspectOptions{VerifyAll: true}); r.Verdict() < Damaged {
+			t.Fatalf("flip at byte %d: got verdict %v", at, r.Verdict())
 		}
 	}
 }
 
-// TestStartAboveTheEnd: a log start that is above what is left stays where it is.
-func TestStartAboveTheEnd(t *testing.T) {
+func TestRecoveryKeepsStartOffsetBeyondEnd(t *testing.T) {
 	disk := vfs.NewMem()
 	e := newEnv(t, disk)
 	l := e.open()
@@ -359,7 +356,7 @@ func TestStartAboveTheEnd(t *testing.T) {
 		}
 	}
 	l = newEnv(t, disk).open()
-	if r := mustAppend(t, l, spec{}); r.Base != end+10 {
+	if r := mustAppend(t, l, batchSpec{}); r.Base != end+10 {
 		t.Errorf("appends at %d", r.Base)
 	}
 	if _, _, err := l.Read(0, 1000, 10, true, nil); errcode.Of(err) != errcode.OffsetOutOfRange {
@@ -369,18 +366,18 @@ func TestStartAboveTheEnd(t *testing.T) {
 
 // FuzzSegmentRecovery opens a log whose segment is the input.
 func FuzzSegmentRecovery(f *testing.F) {
-	disk, _ := twoSegments(f, false)
+	disk, _ := multiSegmentLog(f, false)
 	for _, name := range segmentFiles(f, disk) {
 		b := readFile(f, disk, name)
 		f.Add(b, true)
 		f.Add(b[:len(b)-7], false)
 		f.Add(append(append([]byte(nil), b...), make([]byte, 600)...), false)
 	}
-	compacted, _ := twoSegments(f, true)
+	compacted, _ := multiSegmentLog(f, true)
 	f.Add(readFile(f, compacted, segmentFiles(f, compacted)[0]), true)
 	f.Fuzz(func(t *testing.T, b []byte, known bool) {
 		if b = bytes.Clone(b); len(b)%3 != 0 {
-			rechecksumAll(b) // or the checksums would stop nearly every input
+			rechecksumAll(b) // so that inputs reach the parser
 		}
 		disk := vfs.NewMem()
 		e := newEnv(t, disk)
@@ -398,7 +395,7 @@ func FuzzSegmentRecovery(f *testing.F) {
 		if h, _, err := parseSegmentHeader(b); err == nil {
 			base = h.base
 		}
-		writeBack(t, disk, offsetName(testDir, base, segmentSuffix), b)
+		overwriteFile(t, disk, offsetName(testDir, base, segmentSuffix), b)
 		l, err := e.tryOpen()
 		if err != nil {
 			if errcode.Of(err) != errcode.StorageFailed {
@@ -406,8 +403,8 @@ func FuzzSegmentRecovery(f *testing.F) {
 			}
 			return
 		}
-		// What was accepted is readable and stays so.
-		got, err := records(l, l.Bounds().Start, 1<<20)
+		// A recovered log must be readable and must recover again with the same offsets.
+		got, err := readRecords(l, l.Bounds().Start, 1<<20)
 		_ = got
 		if err != nil && errcode.Of(err) != errcode.CorruptBatch && errcode.Of(err) != errcode.InvalidRecord && errcode.Of(err) != errcode.BatchTooLarge {
 			t.Fatalf("read: %v", err)
@@ -418,7 +415,7 @@ func FuzzSegmentRecovery(f *testing.F) {
 		}
 		l, err = newEnv(t, disk).tryOpen()
 		if err != nil {
-			t.Fatalf("opened once, then refused: %v", err)
+			t.Fatalf("second Open: %v", err)
 		}
 		if after := l.Bounds(); after.End != before.End || after.Start != before.Start {
 			t.Fatalf("%+v, then %+v", before, after)
@@ -426,7 +423,7 @@ func FuzzSegmentRecovery(f *testing.F) {
 	})
 }
 
-// rechecksumAll makes the checksums of a segment right, as far as its lengths lead.
+// rechecksumAll recomputes the header and batch checksums of a segment file, stopping at an invalid batch.
 func rechecksumAll(b []byte) {
 	if len(b) < segmentHeaderBytes {
 		return

@@ -7,20 +7,19 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// removedSuffix ends the name of a directory that is being removed.
+// removedSuffix is appended to the name of a directory that is being removed.
 const removedSuffix = ".removed"
 
-// RemoveDir removes the directory of a log, or one with the directories of several. It takes another name first, in one step: a crash
-// in the middle of the removal must not leave what looks like a log with holes. Whoever lists directories removes those for which
-// IsRemoved is true.
+// RemoveDir removes a log or topic directory. It renames the directory first, so that a crash cannot leave a partly
+// deleted log under its original name. Use IsRemoved to find such leftovers at startup.
 func RemoveDir(fsys vfs.FS, dir string) error {
 	gone := dir + removedSuffix
 	if err := fsys.Rename(dir, gone); err != nil {
-		// It is not there, or what an earlier removal left is in the way, or the disk fails: then it goes as it stands.
+		// dir is missing, an earlier leftover is in the way, or the disk is failing. Remove both in place.
 		return errors.Join(fsys.RemoveAll(gone), fsys.RemoveAll(dir))
 	}
 	return fsys.RemoveAll(gone)
 }
 
-// IsRemoved reports whether a name is that of a directory whose removal did not come to its end.
+// IsRemoved reports whether name is a directory left by an interrupted RemoveDir.
 func IsRemoved(name string) bool { return strings.HasSuffix(name, removedSuffix) }

@@ -2,9 +2,10 @@ package log
 
 import (
 	"errors"
-	"io/fs"
 	"os"
 
+	"github.com/felixlog/felix/internal/invariant"
+	"github.com/felixlog/felix/internal/vfs"
 	"go.uber.org/zap"
 )
 
@@ -17,25 +18,28 @@ func (l *Log) recoveryInput() recoveryInput {
 	}
 }
 
-// adoptRecovered carries out the repairs and makes what was recovered the state of the log. TruncateTo comes through here too, so
-// it replaces whatever state there was.
+// applyRecovery applies the planned repairs and replaces the log's in-memory state with r. Both Open and TruncateTo
+// use it.
 //
-// What was found beyond the mark is in the page cache for all that is known (the process was killed) and will be synced like any
-// append. Under on_commit it is synced before anybody can read it: there, what is read is on the device.
-func (l *Log) adoptRecovered(r *recovered) error {
+// Records past the durable mark may exist only in the page cache, so they count as unsynced. In on_commit mode they
+// are synced before applyRecovery returns.
+func (l *Log) applyRecovery(r *recoveredState) error {
+	if err := invariant.Check(r.start <= r.end, "recovered log start offset <= log end offset"); err != nil {
+		return err
+	}
 	if err := l.repair(r); err != nil {
 		return err
 	}
 	entry := l.shared.Journal.Get(l.shard)
 	l.mu.Lock()
 	l.producers = r.producers
-	if r.noState {
+	if r.producersRebuilt {
 		l.shared.Metrics.ProducersRebuilt.Inc()
 	}
 	l.start.Store(int64(r.start))
 	l.end.Store(int64(r.end))
 	l.floor.Store(max(l.floor.Load(), int64(r.start)))
-	// Without a mark nothing is known to be synced, which is not the same as nothing being there.
+	// Without a mark, treat all records as unsynced.
 	durable := r.start
 	if entry.MarkKnown {
 		durable = max(min(entry.Mark, r.end), r.start)
@@ -48,22 +52,23 @@ func (l *Log) adoptRecovered(r *recovered) error {
 		switch {
 		case s.sealed || entry.MarkKnown && s.base < entry.MarkSegment:
 			s.synced = s.size.Load()
-		case entry.MarkKnown && s.base == entry.MarkSegment: // of one behind it not even the header is known to be synced
+		case entry.MarkKnown && s.base == entry.MarkSegment: // later segments are entirely unsynced
 			s.synced = min(entry.MarkBytes, s.size.Load())
 		}
 	}
-	for _, old := range l.view.Load().segments { // of a log that is being truncated
+	for _, old := range l.view.Load().segments { // non-empty only during TruncateTo
 		for _, s := range r.segments {
 			if s.base == old.base {
-				s.synced, s.doubtful = min(s.synced, old.synced), old.doubtful
+				s.synced, s.unsyncedTruncate = min(s.synced, old.synced), old.unsyncedTruncate
 			}
 		}
 	}
 	if n := len(r.segments); n > 0 {
 		l.active = r.segments[n-1]
-		l.active.doubtful = true // the process before may have cut off a write that failed, and ended before it synced that
+		// The previous process may have rolled back a failed write and exited before syncing.
+		l.active.unsyncedTruncate = true
 		for _, s := range r.segments[:n-1] {
-			s.frozen.Store(true)
+			s.rolled.Store(true)
 			l.addUnsyncedSegmentLocked(s)
 		}
 	}
@@ -72,15 +77,15 @@ func (l *Log) adoptRecovered(r *recovered) error {
 	rewrite := entry.SyncFailed && l.active != nil
 	dirty := rewrite || l.active != nil && (len(l.unsynced) > 0 || l.active.synced < l.active.size.Load())
 	if l.active != nil {
-		// The names that were found may be no more durable than the bytes. The first sync will see to it.
+		// The directory entries may be unsynced too, so include them in the next sync.
 		l.dirtyDir = true
-		l.madeDir = l.shared.dirs.made()
+		l.dirCreatedAt = l.shared.dirs.tick()
 	}
 	if dirty {
 		l.markDirtyLocked()
 	}
 	l.mu.Unlock()
-	l.writeRebuilt(r)
+	l.writeRebuiltIndexes(r)
 	if rewrite {
 		if err := l.rewriteUnsynced(r.segments); err != nil {
 			return err
@@ -88,7 +93,7 @@ func (l *Log) adoptRecovered(r *recovered) error {
 		return l.Sync()
 	}
 	if dirty && l.shared.Syncer.mode == SyncOnCommit {
-		return l.Sync() // what is served under on_commit is on the device
+		return l.Sync() // on_commit serves only synced records
 	}
 	if len(r.seals) > 0 {
 		l.RequestSync()
@@ -96,16 +101,16 @@ func (l *Log) adoptRecovered(r *recovered) error {
 	return nil
 }
 
-// rewriteUnsynced writes again, as it reads it, everything above the mark of a log whose last process had a sync fail. Linux counts
-// the pages of such a sync as clean, so no later sync would write them, and what is appended behind them would stand behind a hole.
+// rewriteUnsynced rewrites and syncs all data past the durable mark, after a sync failed in the previous process.
+// Linux marks pages clean when their write-back fails, so a later sync alone would leave a hole on disk.
 func (l *Log) rewriteUnsynced(segments []*segment) error {
-	l.logger().Warn("a sync had failed: unsynced records are written again", zap.Int64("from", l.durable.Load()))
+	l.logger().Warn("rewriting unsynced records after an earlier sync failure", zap.Int64("from", l.durable.Load()))
 	buffer := make([]byte, writeChunk)
 	for i, s := range segments {
 		if s.sealed && i < len(segments)-1 {
 			continue
 		}
-		err := l.withFile(s, func(f fileIO) error {
+		err := l.withFile(s, func(f vfs.File) error {
 			size := s.size.Load()
 			for pos := min(s.synced, size); pos < size; {
 				b := buffer[:min(int64(len(buffer)), size-pos)]
@@ -117,7 +122,7 @@ func (l *Log) rewriteUnsynced(segments []*segment) error {
 				}
 				pos += int64(len(b))
 			}
-			return f.Sync() // the length as well: it may be that of a truncation whose sync failed
+			return f.Sync() // the failed sync may also have covered a truncation
 		})
 		if err != nil {
 			return err
@@ -126,38 +131,36 @@ func (l *Log) rewriteUnsynced(segments []*segment) error {
 	return l.shared.FS.SyncDir(l.dir)
 }
 
-// writeRebuilt writes the indexes of sealed segments anew. They stay in memory where that fails; the next opening tries again.
-func (l *Log) writeRebuilt(r *recovered) {
+// writeRebuiltIndexes writes the indexes that recovery rebuilt. If a write fails, that index stays in memory and the
+// next Open retries.
+func (l *Log) writeRebuiltIndexes(r *recoveredState) {
 	for _, s := range r.rebuilt {
 		l.shared.Metrics.IndexRebuilt.Inc()
 		s.sealed = true
 		if err := l.writeIndex(s, r.epochs); err != nil {
-			l.logger().Warn("rebuilt index is not written", zap.Int64("segment", int64(s.base)), zap.Error(err))
+			l.logger().Warn("failed to write rebuilt index", zap.Int64("segment", int64(s.base)), zap.Error(err))
 			continue
 		}
-		l.shared.indexes.keep(s)
+		l.shared.indexes.track(s)
 	}
 }
 
-// repair carries out the actions of a recovery, in order. Each is durable before the next, so that a crash leaves a state that
-// recovery would have chosen on its way.
-func (l *Log) repair(r *recovered) error {
+// repair applies the actions planned by recovery. Each is made durable before the next, so recovery can resume after
+// a crash.
+func (l *Log) repair(r *recoveredState) error {
 	for _, a := range r.actions {
-		l.logger().Warn("log is repaired", zap.String("file", a.file), zap.String("why", a.why), zap.Int64("size", a.size), zap.Int64("bytes_cut", a.lost))
+		l.logger().Warn("repairing log", zap.String("file", a.file), zap.String("reason", a.reason), zap.Int64("size", a.size), zap.Int64("bytes_cut", a.lost))
 		l.shared.Metrics.RecoveryTruncated.Add(float64(a.lost))
-		if err := l.act(a); err != nil {
+		if err := l.applyRepair(a); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *Log) act(a action) error {
-	if a.kind == actRemove {
-		if err := l.shared.FS.Remove(a.file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return l.shared.FS.SyncDir(l.dir)
+func (l *Log) applyRepair(a repairAction) error {
+	if a.kind == repairRemove {
+		return l.removeFile(a.file)
 	}
 	f, err := l.shared.FS.OpenFile(a.file, os.O_RDWR, 0)
 	if err != nil {
@@ -166,8 +169,5 @@ func (l *Log) act(a action) error {
 	if err := f.Truncate(a.size); err != nil {
 		return errors.Join(err, f.Close())
 	}
-	if err := f.Sync(); err != nil {
-		return errors.Join(err, f.Close())
-	}
-	return f.Close()
+	return errors.Join(f.Sync(), f.Close())
 }

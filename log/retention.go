@@ -6,35 +6,37 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/invariant"
 )
 
-// MaintainResult is what one pass of Maintain did.
+// MaintainResult summarizes one call to Maintain.
 type MaintainResult struct {
 	ExpiredProducers int
 	DeletedSegments  int
 	DeletedBytes     int64
 	Rolled           bool
-	// Compacted is the number of segments that were rewritten, CompactedBytes what was read for it and ReclaimedBytes what it freed.
+	// Compacted, CompactedBytes and ReclaimedBytes count the segments rewritten, bytes read and bytes freed by
+	// compaction.
 	Compacted      int
 	CompactedBytes int64
 	ReclaimedBytes int64
 }
 
-// Maintain makes one pass of what a log needs from time to time: it forgets expired producers, finishes sealed segments, rolls an
-// active segment that is too old, deletes what retention allows and compacts. It takes no lock across IO that Append or Read need.
-// One pass of a log runs at a time. It stops early, without an error, when ctx ends.
+// Maintain performs periodic housekeeping. It seals rolled segments, expires idle producers, rolls an old active
+// segment, applies retention and compacts. Calls are serialized, and Append and Read may run concurrently. If ctx is
+// canceled, Maintain stops early without an error.
 func (l *Log) Maintain(ctx context.Context) (MaintainResult, error) {
 	var res MaintainResult
 	if err := l.sealPending(); err != nil {
 		return res, err
 	}
-	l.turn.Lock()
-	defer l.turn.Unlock()
-	if err := l.removeDoomed(); err != nil {
+	l.maintenanceMu.Lock()
+	defer l.maintenanceMu.Unlock()
+	if err := l.deleteObsoleteSegments(); err != nil {
 		return res, err
 	}
 	l.mu.Lock()
-	if err := l.usableLocked(); err != nil || l.active == nil {
+	if err := l.checkWritableLocked(); err != nil || l.active == nil {
 		l.mu.Unlock()
 		return res, err
 	}
@@ -48,7 +50,7 @@ func (l *Log) Maintain(ctx context.Context) (MaintainResult, error) {
 	if err != nil {
 		return res, err
 	}
-	if err := l.retain(ctx, &cfg, now, &res); err != nil || ctx.Err() != nil {
+	if err := l.applyRetention(ctx, &cfg, now, &res); err != nil || ctx.Err() != nil {
 		return res, err
 	}
 	if cfg.Compact {
@@ -56,10 +58,10 @@ func (l *Log) Maintain(ctx context.Context) (MaintainResult, error) {
 			return res, err
 		}
 	}
-	return res, l.sealInTurn() // of what was rolled meanwhile
+	return res, l.sealSynced() // segments may have rolled in the meantime
 }
 
-// rollAgedLocked rolls the active segment if it has been active for too long, or if all it holds has expired and could go.
+// rollAgedLocked rolls the active segment if it is too old or all its records are past retention.
 func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	s := l.active
 	if s.size.Load() == segmentHeaderBytes {
@@ -67,7 +69,7 @@ func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	}
 	age := cfg.SegmentAge
 	if cfg.Compact && cfg.MaxCompactionLag > 0 {
-		age = min(age, cfg.MaxCompactionLag) // the active segment is not compacted, so it must not stay active for longer
+		age = min(age, cfg.MaxCompactionLag) // only rolled segments can be compacted
 	}
 	aged := now-s.created >= age.Milliseconds()
 	if !aged && !(s.endOffset() <= ids.Offset(l.floor.Load()) && l.expired(s, cfg, now)) {
@@ -76,26 +78,23 @@ func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	return true, l.rollLocked()
 }
 
-// expired says that the newest record of a segment is older than retention allows. A segment without timestamps goes by the time at
-// which it was begun.
+// expired reports whether s is older than RetentionAge, based on its max timestamp or, if it has none, its creation
+// time.
 func (l *Log) expired(s *segment, cfg *Config, now int64) bool {
 	if !cfg.Delete || cfg.RetentionAge < 0 {
 		return false
 	}
-	// As in Kafka it is the newest record's own timestamp that counts, so a record stamped far ahead keeps its segment.
-	newest := s.largest.Load()
+	// As in Kafka, a timestamp far in the future delays deletion of its segment.
+	newest := s.maxTimestamp.Load()
 	if newest < 0 {
 		newest = s.created
 	}
 	return now-newest > cfg.RetentionAge.Milliseconds()
 }
 
-// retain deletes sealed segments, the oldest first, as far as they may go: below the log start, expired, or above the size bound; and
-// never at or above the floor.
-//
-// A segment leaves the list before its file goes, so that readers are told that an offset is gone rather than that a file is missing. It
-// is one segment at a time: another one may be appended or sealed meanwhile, and each decision is made on what is there then.
-func (l *Log) retain(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
+// applyRetention deletes the oldest inactive segments, one at a time, while mayDelete allows it. Each segment is
+// removed from the view before its file is deleted, so readers get an out-of-range error instead of a missing file.
+func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
 	var forced *segment
 	for ctx.Err() == nil {
 		v := l.view.Load()
@@ -107,16 +106,16 @@ func (l *Log) retain(ctx context.Context, cfg *Config, now int64, res *MaintainR
 			return nil
 		}
 		l.mu.Lock()
-		if err := l.usableLocked(); err != nil {
+		if err := l.checkWritableLocked(); err != nil {
 			l.mu.Unlock()
 			return err
 		}
-		if v = l.view.Load(); v.segments[0] != s { // only whoever has the turn removes the first one
+		if v = l.view.Load(); v.segments[0] != s { // should not happen while maintenanceMu is held
 			l.mu.Unlock()
 			return nil
 		}
 		if next := v.segments[1]; next.synced < segmentHeaderBytes || next != l.active && next.unsynced() {
-			// What stays must be on the device before what goes is gone: a crash could leave a log without any segment.
+			// Sync the next segment before deleting this one, or a crash could leave the log with no segments.
 			l.mu.Unlock()
 			if forced == s {
 				return nil // appends are faster than syncs; the next pass tries again
@@ -127,28 +126,34 @@ func (l *Log) retain(ctx context.Context, cfg *Config, now int64, res *MaintainR
 			}
 			continue
 		}
+		if err := invariant.Check(s.endOffset() == v.segments[1].base, "adjacent segments are contiguous"); err != nil {
+			l.mu.Unlock()
+			l.fail(err)
+			return err
+		}
 		start := max(ids.Offset(l.start.Load()), s.endOffset())
 		l.raiseStartLocked(start, v.segments[1:])
-		l.forgetSealLocked(s)
+		l.cancelPendingWorkLocked(s)
 		l.mu.Unlock()
 		l.shared.Journal.RaiseStart(l.shard, start)
-		l.shared.Syncer.markMarks()
+		l.shared.Syncer.scheduleMarkWrite()
 		l.shared.Files.retire(&s.h)
 		res.DeletedSegments++
 		res.DeletedBytes += s.size.Load()
 		l.shared.Metrics.SegmentsDeleted.Inc()
 		l.logger().Debug("segment deleted", zap.Int64("segment", int64(s.base)), zap.Int64("log_start_offset", int64(start)))
 		l.mu.Lock()
-		l.doomed = append(l.doomed, s.base)
+		l.obsolete = append(l.obsolete, s.base)
 		l.mu.Unlock()
-		if err := l.removeDoomed(); err != nil {
+		if err := l.deleteObsoleteSegments(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// mayDelete says whether the oldest segment may go.
+// mayDelete reports whether retention may delete the oldest segment. It must be below the high watermark, and either
+// below the log start offset, expired or in excess of RetentionBytes.
 func (l *Log) mayDelete(v *view, cfg *Config, now int64) bool {
 	s := v.segments[0]
 	end := s.endOffset()
@@ -169,8 +174,8 @@ func (l *Log) mayDelete(v *view, cfg *Config, now int64) bool {
 	return total-s.size.Load() >= cfg.RetentionBytes
 }
 
-// forgetSealLocked drops what was still to be done for a segment.
-func (l *Log) forgetSealLocked(s *segment) {
+// cancelPendingWorkLocked removes s from the lists of segments waiting to be synced and sealed.
+func (l *Log) cancelPendingWorkLocked(s *segment) {
 	for i := range l.seals {
 		if l.seals[i].segment == s {
 			l.seals = append(l.seals[:i:i], l.seals[i+1:]...)
@@ -185,17 +190,17 @@ func (l *Log) forgetSealLocked(s *segment) {
 	}
 }
 
-// removeDoomed removes the files of segments that are not in the log any more, each durably before the next, so that what a crash
-// leaves is always a log without a hole. What cannot be removed is tried again by the next pass.
-func (l *Log) removeDoomed() error {
+// deleteObsoleteSegments deletes the files of segments that retention or compaction removed from the log. It syncs
+// the directory after each, so a crash leaves no gap. The next call retries failed deletions.
+func (l *Log) deleteObsoleteSegments() error {
 	for {
 		l.mu.Lock()
-		if len(l.doomed) == 0 {
-			l.doomed = nil
+		if len(l.obsolete) == 0 {
+			l.obsolete = nil
 			l.mu.Unlock()
 			return nil
 		}
-		base := l.doomed[0]
+		base := l.obsolete[0]
 		l.mu.Unlock()
 		for _, suffix := range []string{indexSuffix, segmentSuffix} {
 			if err := l.remove(offsetName(l.dir, base, suffix)); err != nil {
@@ -206,7 +211,7 @@ func (l *Log) removeDoomed() error {
 			return err
 		}
 		l.mu.Lock()
-		l.doomed = l.doomed[1:]
+		l.obsolete = l.obsolete[1:]
 		l.mu.Unlock()
 	}
 }

@@ -10,57 +10,61 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// scanBytes is the piece in which a segment is read: large enough for the disk, small enough to stay in the processor's cache.
+// scanBytes is the read size for segment scans. It is large enough for efficient I/O and small enough for the CPU
+// cache.
 const scanBytes = 1 << 20
 
-// scanBuffers are the buffers of scans. All are of one size, but for those that met a larger batch, which are dropped.
+// scanBuffers pools scan buffers. A batch larger than scanBytes gets a temporary buffer instead.
 var scanBuffers = sync.Pool{New: func() any { return new([scanBytes]byte) }}
 
-// fault is where and why a scan found something other than a whole batch.
-type fault struct {
+// badBatch describes the invalid data at which a segment scan stopped.
+type badBatch struct {
 	pos    int64
 	reason error
-	// whole says that the bytes claim to be a batch that ends within the file, at end: damaged, not cut short.
-	whole bool
-	end   int64
-	// suspect is where the damage is taken to be, at or before pos: an epoch that is too high shows only in the batch behind.
+	// complete is true if the batch is corrupt rather than truncated. end is then the position after it.
+	complete bool
+	end      int64
+	// suspect is the likely position of the corruption. It can precede pos, because an inflated leader epoch is
+	// detected only at the next batch.
 	suspect int64
 }
 
-// faultAt is a fault that shows where it is.
-func faultAt(pos int64, reason error) *fault { return &fault{pos: pos, reason: reason, suspect: pos} }
-
-// Reasons of faults beside those of the codec.
-var (
-	errOffsetGap    = errors.New("offset does not follow the one before")
-	errEpochBack    = errors.New("leader epoch is older than the one before")
-	errEpochUnknown = errors.New("leader epoch is not the one that the log has at this offset")
-	errNegative     = errors.New("batch covers no offset")
-	errPrefixes     = errors.New("checksum over batch headers does not match")
-)
-
-// chain checks that each batch follows the one before.
-type chain struct {
-	next  ids.Offset
-	epoch ids.LeaderEpoch
-	gaps  bool  // offsets may be missing: a compacted segment
-	began int64 // where in the file the first batch of epoch stands, 0 if in an earlier one
+// badBatchAt returns a badBatch for corruption located exactly at pos.
+func badBatchAt(pos int64, reason error) *badBatch {
+	return &badBatch{pos: pos, reason: reason, suspect: pos}
 }
 
-// check judges the header of a batch at pos and moves on.
-func (c *chain) check(pos int64, h *recordbatch.Header) error {
+// Batch validation errors, in addition to those of package recordbatch.
+var (
+	errOffsetGap      = errors.New("non-contiguous offset")
+	errEpochDecreased = errors.New("leader epoch decreased")
+	errEpochMismatch  = errors.New("leader epoch does not match the epoch history")
+	errNegativeDelta  = errors.New("negative last offset delta")
+	errPrefixCRC      = errors.New("checksum over batch headers does not match")
+)
+
+// orderChecker verifies that consecutive batches have contiguous offsets and non-decreasing leader epochs.
+type orderChecker struct {
+	next          ids.Offset
+	epoch         ids.LeaderEpoch
+	allowGaps     bool  // set for compacted segments
+	epochStartPos int64 // file position where epoch starts; 0 if in an earlier segment
+}
+
+// check validates the header of the batch at pos and advances past it.
+func (c *orderChecker) check(pos int64, h *recordbatch.Header) error {
 	base := ids.Offset(h.BaseOffset)
 	switch {
 	case h.LastOffsetDelta < 0:
-		return errNegative
-	case base != c.next && (!c.gaps || base < c.next):
+		return errNegativeDelta
+	case base != c.next && (!c.allowGaps || base < c.next):
 		return fmt.Errorf("%w: %d, want %d", errOffsetGap, base, c.next)
 	case ids.LeaderEpoch(h.LeaderEpoch) < c.epoch:
-		return fmt.Errorf("%w: %d after %d", errEpochBack, h.LeaderEpoch, c.epoch)
+		return fmt.Errorf("%w: %d after %d", errEpochDecreased, h.LeaderEpoch, c.epoch)
 	}
 	c.next = ids.Offset(h.NextOffset())
 	if e := ids.LeaderEpoch(h.LeaderEpoch); e != c.epoch {
-		c.epoch, c.began = e, pos
+		c.epoch, c.epochStartPos = e, pos
 	}
 	return nil
 }
@@ -68,20 +72,20 @@ func (c *chain) check(pos int64, h *recordbatch.Header) error {
 // visitor is called for each batch of a scan, in order. The bytes are valid during the call. An error ends the scan.
 type visitor func(pos int64, h *recordbatch.Header, batch []byte) error
 
-// scanFile reads the batches of a segment's file up to limit, checks header, chain and checksum of each, and returns where the good
-// part ends. A fault is nil when that is at limit. err is about reading or comes from visit.
-func scanFile(f vfs.File, limit int64, c *chain, visit visitor) (good int64, bad *fault, err error) {
+// scanFile verifies and visits the batches of a segment file up to byte position limit. good is the end of the valid
+// prefix, and bad describes the invalid data after it, if any. err is an I/O error or an error from visit.
+func scanFile(f vfs.File, limit int64, c *orderChecker, visit visitor) (good int64, bad *badBatch, err error) {
 	return scanFrom(f, segmentHeaderBytes, limit, c, visit)
 }
 
-// scanFrom is scanFile from the batch at pos on.
-func scanFrom(f vfs.File, pos, limit int64, c *chain, visit visitor) (good int64, bad *fault, err error) {
+// scanFrom is like scanFile but starts at the batch at pos.
+func scanFrom(f vfs.File, pos, limit int64, c *orderChecker, visit visitor) (good int64, bad *badBatch, err error) {
 	pooled := scanBuffers.Get().(*[scanBytes]byte)
 	defer scanBuffers.Put(pooled)
 	buffer := pooled[:]
-	c.began = 0 // it is about this file
+	c.epochStartPos = 0 // positions are per file
 	var window []byte
-	var h recordbatch.Header // one for all batches: visit makes it escape
+	var h recordbatch.Header // declared once because it escapes to the heap
 	for pos < limit {
 		if window, err = refill(f, &buffer, window, pos, limit); err != nil {
 			return pos, nil, err
@@ -93,7 +97,7 @@ func scanFrom(f vfs.File, pos, limit int64, c *chain, visit visitor) (good int64
 		}
 		window = window[used:]
 		if need > len(buffer) {
-			grown := make([]byte, need) // one batch larger than a piece; its length was checked against the file
+			grown := make([]byte, need) // need was checked against the file size
 			window = grown[:copy(grown, window)]
 			buffer = grown
 		}
@@ -101,7 +105,7 @@ func scanFrom(f vfs.File, pos, limit int64, c *chain, visit visitor) (good int64
 	return pos, nil, nil
 }
 
-// refill moves the rest of a window to the front of the buffer and reads on behind it.
+// refill moves the unconsumed bytes in rest to the front of the buffer and fills the remainder from f.
 func refill(f vfs.File, buffer *[]byte, rest []byte, pos, limit int64) ([]byte, error) {
 	b := *buffer
 	n := copy(b, rest)
@@ -113,9 +117,9 @@ func refill(f vfs.File, buffer *[]byte, rest []byte, pos, limit int64) ([]byte, 
 	return b[:n+m], nil
 }
 
-// scanWindow visits the whole batches of a window that begins at pos. need is the size of the batch that the window ends in, 0
-// if it ends with a whole one.
-func scanWindow(window []byte, pos, limit int64, c *chain, h *recordbatch.Header, visit visitor) (used, need int, bad *fault, err error) {
+// scanWindow verifies and visits the complete batches in window, which starts at file position pos. If window ends
+// inside a batch, need is the number of bytes required to continue.
+func scanWindow(window []byte, pos, limit int64, c *orderChecker, h *recordbatch.Header, visit visitor) (used, need int, bad *badBatch, err error) {
 	for used < len(window) {
 		b := window[used:]
 		at := pos + int64(used)
@@ -124,11 +128,11 @@ func scanWindow(window []byte, pos, limit int64, c *chain, h *recordbatch.Header
 			return used, recordbatch.HeaderSize, nil, nil
 		}
 		if err != nil {
-			return used, 0, faultAt(at, err), nil
+			return used, 0, badBatchAt(at, err), nil
 		}
 		size := int64(h.Size())
 		if at+size > limit {
-			return used, 0, faultAt(at, recordbatch.ErrShort), nil
+			return used, 0, badBatchAt(at, recordbatch.ErrShort), nil
 		}
 		if size > int64(len(b)) {
 			return used, int(size), nil, nil
@@ -138,9 +142,9 @@ func scanWindow(window []byte, pos, limit int64, c *chain, h *recordbatch.Header
 			err = c.check(at, h)
 		}
 		if err != nil {
-			bad := &fault{pos: at, reason: err, whole: true, end: at + size, suspect: at}
-			if errors.Is(err, errEpochBack) && c.began > 0 {
-				bad.suspect = c.began
+			bad := &badBatch{pos: at, reason: err, complete: true, end: at + size, suspect: at}
+			if errors.Is(err, errEpochDecreased) && c.epochStartPos > 0 {
+				bad.suspect = c.epochStartPos
 			}
 			return used, 0, bad, nil
 		}

@@ -7,50 +7,52 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // keptSnapshots is how many producer snapshots of a log are kept: the newest, and one in case it is damaged.
 const keptSnapshots = 2
 
-// pendingSeal is a segment that is not active any more and whose index and snapshot are still to be written. Until then its index is
-// in memory, and a crash costs the next opening a scan.
+// pendingSeal is a rolled segment whose index and producer snapshot have not been written yet. Until they are, the
+// index stays in memory and recovery must scan the segment.
 type pendingSeal struct {
 	segment  *segment
 	end      ids.Offset
-	snapshot []byte // the producers as they are at end
+	snapshot []byte // encoded producer state as of end, captured during the roll
 }
 
-// sealPending writes index and snapshot of the segments that were rolled and are synced by now. Without space it leaves them for
-// later: the index stays in memory, and recovery can do without the files.
+// sealPending writes the index and producer snapshot of each rolled segment that is fully synced. After an error such
+// as a full disk, the segment stays pending for the next call.
 func (l *Log) sealPending() error {
 	if !l.hasSeals() {
 		return nil
 	}
-	l.turn.Lock()
-	defer l.turn.Unlock()
-	return l.sealInTurn()
+	l.maintenanceMu.Lock()
+	defer l.maintenanceMu.Unlock()
+	return l.sealSynced()
 }
 
-// sealInBackground is sealPending for the syncer: if somebody has the turn, perhaps a compaction for minutes, it leaves the work to him.
-func (l *Log) sealInBackground() error {
-	if !l.hasSeals() || !l.turn.TryLock() {
+// trySealPending is like sealPending but does nothing if maintenanceMu is held, so that a long compaction cannot
+// block the syncer. Maintain seals the segments when it finishes.
+func (l *Log) trySealPending() error {
+	if !l.hasSeals() || !l.maintenanceMu.TryLock() {
 		return nil
 	}
-	defer l.turn.Unlock()
-	return l.sealInTurn()
+	defer l.maintenanceMu.Unlock()
+	return l.sealSynced()
 }
 
 func (l *Log) hasSeals() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.seals) > 0 && l.usableLocked() == nil
+	return len(l.seals) > 0 && l.checkWritableLocked() == nil
 }
 
-// sealInTurn does the work of sealPending. The caller has the turn.
-func (l *Log) sealInTurn() error {
+// sealSynced implements sealPending. The caller must hold maintenanceMu.
+func (l *Log) sealSynced() error {
 	for {
 		l.mu.Lock()
-		if err := l.usableLocked(); err != nil {
+		if err := l.checkWritableLocked(); err != nil {
 			l.mu.Unlock()
 			return err
 		}
@@ -71,24 +73,22 @@ func (l *Log) sealInTurn() error {
 			l.seals = nil
 		}
 		l.mu.Unlock()
-		l.shared.indexes.keep(seal.segment)
+		l.shared.indexes.track(seal.segment)
 	}
 }
 
-// seal writes the files of one seal. The caller has the turn, so the segment can neither go nor be cut meanwhile.
-//
-// The snapshot comes first: without the index a segment is scanned, which finds its producers again, but a snapshot that is missing
-// beside an index that is there has the opening read more than it would have to.
+// seal writes a rolled segment's producer snapshot and index. The caller must hold maintenanceMu. The snapshot is
+// written first, because an index without a snapshot would make recovery replay sealed segments.
 func (l *Log) seal(p *pendingSeal, epochs epochTable) error {
-	if err := l.writeHint(offsetName(l.dir, p.end, producersSuffix), p.snapshot); err != nil {
+	if err := l.writeDerivedFile(offsetName(l.dir, p.end, producersSuffix), p.snapshot); err != nil {
 		return err
 	}
 	if err := l.writeIndex(p.segment, epochs); err != nil {
 		return err
 	}
-	if size := p.segment.size.Load(); p.segment.reserved > size {
-		// Gives back what was reserved behind the end. A failure costs space, and retention gives that back too.
-		_ = l.withFile(p.segment, func(f fileIO) error { return f.Truncate(size) })
+	if size := p.segment.size.Load(); p.segment.preallocated > size {
+		// Release preallocated space. A failure only wastes space until retention deletes the segment.
+		_ = l.withFile(p.segment, func(f vfs.File) error { return f.Truncate(size) })
 	}
 	if err := l.syncDir(); err != nil {
 		return err
@@ -102,16 +102,16 @@ func (l *Log) writeIndex(s *segment, epochs epochTable) error {
 	if x == nil {
 		return nil
 	}
-	head := indexHead{
-		identity: s.identity, base: s.base, end: s.endOffset(), fileBytes: s.size.Load(), largest: s.largest.Load(),
-		first: s.first, block: x.block, total: x.total, epochs: epochs.between(s.base, s.endOffset()),
+	head := indexHeader{
+		identity: s.identity, base: s.base, end: s.endOffset(), fileBytes: s.size.Load(), maxTimestamp: s.maxTimestamp.Load(),
+		firstTimestamp: s.firstTimestamp, blockCRC: x.blockCRC, prefixCRC: x.prefixCRC, epochs: epochs.between(s.base, s.endOffset()),
 	}
-	return l.writeHint(offsetName(l.dir, s.base, indexSuffix), appendIndexFile(nil, head, x.view()))
+	return l.writeDerivedFile(offsetName(l.dir, s.base, indexSuffix), appendIndexFile(nil, head, x.view()))
 }
 
-// writeHint writes a file that recovery can do without, and syncs it. A sync that fails stops the log all the same: the disk is not
-// to be trusted.
-func (l *Log) writeHint(name string, b []byte) error {
+// writeDerivedFile writes and syncs an index or snapshot file. Although such files can be rebuilt, a sync error fails
+// the log because the disk is unreliable.
+func (l *Log) writeDerivedFile(name string, b []byte) error {
 	syncFailed, err := writeFile(l.shared.FS, name, b, true)
 	if syncFailed {
 		l.fail(err)
@@ -119,7 +119,7 @@ func (l *Log) writeHint(name string, b []byte) error {
 	return err
 }
 
-// syncDir syncs the log's directory; a failure stops the log.
+// syncDir syncs the log's directory. An error fails the log.
 func (l *Log) syncDir() error {
 	err := l.shared.FS.SyncDir(l.dir)
 	if err != nil {
@@ -128,7 +128,7 @@ func (l *Log) syncDir() error {
 	return err
 }
 
-// fail stops the log after a failed sync outside of runSync, and reports it.
+// fail marks the log as failed after a sync error outside runSync, and calls OnDurable.
 func (l *Log) fail(err error) {
 	l.mu.Lock()
 	first := l.failed == nil
@@ -138,22 +138,22 @@ func (l *Log) fail(err error) {
 	l.mu.Unlock()
 	if first {
 		l.shared.Metrics.SyncFailures.Inc()
-		l.logger().Error("sync failed: the log is stopped", zap.Error(err))
-		l.noteSyncFailed()
+		l.logger().Error("sync failed; stopping the log", zap.Error(err))
+		l.recordSyncFailure()
 	}
 	if report {
 		l.onDurable(durable, err)
 	}
 }
 
-// noteSyncFailed tells the next process that what is above the mark may not be what a sync would write: see rewriteUnsynced.
-func (l *Log) noteSyncFailed() {
-	if err := l.shared.Journal.NoteSyncFailed(l.shard); err != nil {
-		l.logger().Warn("the journal does not take note of a failed sync", zap.Error(err))
+// recordSyncFailure records the failure in the journal, so that the next Open calls rewriteUnsynced.
+func (l *Log) recordSyncFailure() {
+	if err := l.shared.Journal.RecordSyncFailure(l.shard); err != nil {
+		l.logger().Warn("failed to record sync failure in the journal", zap.Error(err))
 	}
 }
 
-// dropSnapshots removes producer snapshots but the newest ones at or below newest. A failure is of no consequence.
+// dropSnapshots deletes all producer snapshots except the latest keptSnapshots, and any beyond offset newest.
 func (l *Log) dropSnapshots(newest ids.Offset) error {
 	entries, err := l.shared.FS.ReadDir(l.dir)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// Files of a log; see FORMAT.md.
+// File names and segment header constants; see FORMAT.md.
 const (
 	segmentSuffix   = ".log"
 	indexSuffix     = ".index"
@@ -26,17 +26,17 @@ const (
 	segmentVersion = 1
 	// segmentHeaderBytes is where the first batch begins.
 	segmentHeaderBytes = 48
-	// flagCompacted: offsets may be missing, and the segment stands for all offsets up to through.
+	// flagCompacted marks a segment that may have offset gaps and whose end offset is in its header.
 	flagCompacted = 1
 )
 
-// segmentHeader is the start of a segment's file.
+// segmentHeader is the decoded header of a segment file.
 type segmentHeader struct {
 	base      ids.Offset
 	created   int64 // milliseconds; when the segment became active, or was compacted
 	compacted bool
-	through   ids.Offset // of a compacted segment: one past the last offset that it stands for
-	clean     ids.Offset // of a compacted segment: one past the last offset whose key was looked for in what came before
+	end       ids.Offset // compacted only: exclusive end of the segment's offset range
+	cleanEnd  ids.Offset // compacted only: records below this offset have been deduplicated by key
 }
 
 func appendSegmentHeader(dst []byte, h segmentHeader) []byte {
@@ -50,8 +50,8 @@ func appendSegmentHeader(dst []byte, h segmentHeader) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, flags)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.base))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.created))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(h.through))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(h.clean))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.end))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.cleanEnd))
 	return binary.BigEndian.AppendUint32(dst, crc32.Checksum(dst[at:], castagnoli))
 }
 
@@ -62,7 +62,8 @@ var (
 	errFormat        = errors.New("format version is unknown")
 )
 
-// parseSegmentHeader reads the header at the start of b. identity is its checksum: two files with the same identity are one.
+// parseSegmentHeader decodes the header at the start of b. identity is its checksum, which ties an index to this
+// version of the file.
 func parseSegmentHeader(b []byte) (h segmentHeader, identity uint32, err error) {
 	if len(b) < segmentHeaderBytes || allZero(b[:segmentHeaderBytes]) {
 		return h, 0, errBlankHeader
@@ -90,10 +91,10 @@ func parseSegmentHeader(b []byte) (h segmentHeader, identity uint32, err error) 
 		base:      ids.Offset(binary.BigEndian.Uint64(b[12:])),
 		created:   int64(binary.BigEndian.Uint64(b[20:])),
 		compacted: flags&flagCompacted != 0,
-		through:   ids.Offset(binary.BigEndian.Uint64(b[28:])),
-		clean:     ids.Offset(binary.BigEndian.Uint64(b[36:])),
+		end:       ids.Offset(binary.BigEndian.Uint64(b[28:])),
+		cleanEnd:  ids.Offset(binary.BigEndian.Uint64(b[36:])),
 	}
-	if h.base < 0 || h.compacted && (h.through < h.base || h.clean > h.through) || !h.compacted && (h.through != 0 || h.clean != 0) {
+	if h.base < 0 || h.compacted && (h.end < h.base || h.cleanEnd > h.end) || !h.compacted && (h.end != 0 || h.cleanEnd != 0) {
 		return h, 0, errSegmentHeader
 	}
 	return h, identity, nil
@@ -108,41 +109,43 @@ func allZero(b []byte) bool {
 	return true
 }
 
-// segment is one file of a log. Readers use the atomics, the index and the handle; the rest belongs to the log's lock.
+// segment is one file of a log. Readers use its atomic fields and file handle. The other mutable fields are guarded
+// by Log.mu.
 type segment struct {
 	base      ids.Offset
 	created   int64
 	identity  uint32
 	compacted bool
-	clean     ids.Offset // see segmentHeader
+	cleanEnd  ids.Offset // see segmentHeader
 
-	size    atomic.Int64 // bytes that hold whole batches, the header included
-	end     atomic.Int64 // one past the last offset that it stands for
-	largest atomic.Int64 // largest timestamp, noTimestamp without a batch
+	size         atomic.Int64 // bytes of the header and complete batches
+	end          atomic.Int64 // exclusive end of the segment's offset range
+	maxTimestamp atomic.Int64 // noTimestamp if the segment is empty
 
-	// idx is nil for a sealed segment whose index has not been needed yet.
+	// idx is nil if the segment is sealed and its index is not cached.
 	idx atomic.Pointer[index]
-	h   handle
+	h   fileHandle
 
-	// frozen says that nothing is appended any more.
-	frozen atomic.Bool
+	// rolled is set once the segment no longer accepts appends.
+	rolled atomic.Bool
 
-	sealed   bool  // its index file is written
-	first    int64 // timestamp of the first batch, noTimestamp without one
-	reserved int64 // bytes of the file that were preallocated
-	synced   int64 // bytes known to be synced
-	// doubtful: the file was, or may have been, longer than it is, and nobody synced it since. A crash could bring the rest back.
-	doubtful bool
+	sealed         bool  // its index file is written
+	firstTimestamp int64 // max timestamp of the first batch, or noTimestamp
+	preallocated   int64 // bytes of the file that were preallocated
+	synced         int64 // bytes known to be synced
+	// unsyncedTruncate is true if the file may have been truncated since its last sync, so a crash could restore the
+	// removed bytes.
+	unsyncedTruncate bool
 }
 
-// unsynced says that the next sync has to do something about the file.
-func (s *segment) unsynced() bool { return s.synced < s.size.Load() || s.doubtful }
+// unsynced reports whether the file has changes that need a sync.
+func (s *segment) unsynced() bool { return s.synced < s.size.Load() || s.unsyncedTruncate }
 
 func (s *segment) setEnd(end ids.Offset) { s.end.Store(int64(end)) }
 
 func (s *segment) endOffset() ids.Offset { return ids.Offset(s.end.Load()) }
 
-// offsetName is the name of a file that belongs to an offset.
+// offsetName returns the path of the file in dir named by the zero-padded offset and suffix.
 func offsetName(dir string, off ids.Offset, suffix string) string {
 	digits := strconv.FormatInt(int64(off), 10)
 	var b strings.Builder
@@ -157,7 +160,7 @@ func offsetName(dir string, off ids.Offset, suffix string) string {
 	return b.String()
 }
 
-// parseOffsetName reads a name made by offsetName, without its directory.
+// parseOffsetName extracts the offset from a file's base name. It is the inverse of offsetName.
 func parseOffsetName(name, suffix string) (ids.Offset, bool) {
 	digits, ok := strings.CutSuffix(name, suffix)
 	if !ok || len(digits) != nameDigits {
@@ -167,8 +170,8 @@ func parseOffsetName(name, suffix string) (ids.Offset, bool) {
 	return ids.Offset(n), err == nil && n >= 0
 }
 
-// createSegment makes the file of a new segment that begins at base. The name is not synced. On an error nothing is left behind,
-// unless removing it failed too, which the error then says.
+// createSegment creates a segment file and writes its header, without syncing. If the write fails, it removes the
+// file.
 func createSegment(fs vfs.FS, dir string, base ids.Offset, created int64) (*segment, vfs.File, error) {
 	name := offsetName(dir, base, segmentSuffix)
 	f, err := fs.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -188,10 +191,10 @@ func createSegment(fs vfs.FS, dir string, base ids.Offset, created int64) (*segm
 }
 
 func newSegment(base ids.Offset) *segment {
-	s := &segment{base: base, first: noTimestamp}
+	s := &segment{base: base, firstTimestamp: noTimestamp}
 	s.size.Store(segmentHeaderBytes)
 	s.setEnd(base)
-	s.largest.Store(noTimestamp)
-	s.h.lane = uint8(base)
+	s.maxTimestamp.Store(noTimestamp)
+	s.h.stripe = uint8(base)
 	return s
 }

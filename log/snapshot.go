@@ -8,11 +8,11 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// The producer snapshot; drawn in FORMAT.md.
+// Producer snapshot layout; see FORMAT.md.
 const (
 	snapshotMagic        = "FELIXPRD"
 	snapshotVersion      = 1
-	snapshotHeadBytes    = 32
+	snapshotHeaderBytes  = 32
 	snapshotProducer     = 28
 	snapshotBatch        = 24
 	maxSnapshotBytes     = 1 << 30
@@ -21,7 +21,7 @@ const (
 
 var errSnapshot = errors.New("producer snapshot is damaged")
 
-// appendSnapshot encodes the producers as they are after all batches below off.
+// appendSnapshot appends an encoded snapshot of t to dst. off is the log end offset that the state corresponds to.
 func (t *producerTable) appendSnapshot(dst []byte, off ids.Offset) []byte {
 	at := len(dst)
 	dst = append(dst, snapshotMagic...)
@@ -29,16 +29,16 @@ func (t *producerTable) appendSnapshot(dst []byte, off ids.Offset) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, 0)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(off))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(t.len()))
-	dst = append(dst, make([]byte, snapshotHeadBytes-24)...) // the checksum, and room
-	for p := t.oldest; p != nil; p = p.newer {
+	dst = append(dst, make([]byte, snapshotHeaderBytes-24)...) // checksum and reserved bytes
+	for p := range t.lru.All() {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.id))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.lastWrite))
 		dst = binary.BigEndian.AppendUint16(dst, uint16(p.epoch))
-		dst = binary.BigEndian.AppendUint16(dst, uint16(len(p.sent)))
+		dst = binary.BigEndian.AppendUint16(dst, uint16(len(p.recent)))
 		dst = binary.BigEndian.AppendUint32(dst, uint32(p.lastSeq))
-		dst = binary.BigEndian.AppendUint32(dst, 0) // room for transactions
-		for i := range p.sent {
-			b := &p.sent[i]
+		dst = binary.BigEndian.AppendUint32(dst, 0) // reserved for transactions
+		for i := range p.recent {
+			b := &p.recent[i]
 			dst = binary.BigEndian.AppendUint32(dst, uint32(b.first))
 			dst = binary.BigEndian.AppendUint32(dst, uint32(b.last))
 			dst = binary.BigEndian.AppendUint64(dst, uint64(b.base))
@@ -56,15 +56,16 @@ func snapshotCRC(b []byte) uint32 {
 	return crc32.Update(crc, castagnoli, b[28:])
 }
 
-// loadSnapshot fills an empty table from a snapshot and returns the offset that it speaks of. The table is unusable after an error.
+// loadSnapshot decodes a snapshot into an empty table and returns the snapshot's offset. The table is unusable after
+// an error.
 func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
-	if len(b) < snapshotHeadBytes || string(b[:8]) != snapshotMagic || binary.BigEndian.Uint16(b[8:]) != snapshotVersion ||
+	if len(b) < snapshotHeaderBytes || string(b[:8]) != snapshotMagic || binary.BigEndian.Uint16(b[8:]) != snapshotVersion ||
 		binary.BigEndian.Uint16(b[10:]) != 0 || snapshotCRC(b) != binary.BigEndian.Uint32(b[24:]) {
 		return 0, errSnapshot
 	}
 	off := ids.Offset(binary.BigEndian.Uint64(b[12:]))
 	count := int(binary.BigEndian.Uint32(b[20:]))
-	b = b[snapshotHeadBytes:]
+	b = b[snapshotHeaderBytes:]
 	if off < 0 || count > maxSnapshotProducers || count > len(b)/snapshotProducer {
 		return 0, errSnapshot
 	}
@@ -95,7 +96,7 @@ func (t *producerTable) loadProducer(b []byte) (int, error) {
 	p.lastWrite = int64(binary.BigEndian.Uint64(b[8:]))
 	p.lastSeq = int32(binary.BigEndian.Uint32(b[20:]))
 	for at := snapshotProducer; at < n; at += snapshotBatch {
-		p.remember(sentBatch{
+		p.addBatch(batchMetadata{
 			first: int32(binary.BigEndian.Uint32(b[at:])), last: int32(binary.BigEndian.Uint32(b[at+4:])),
 			base: ids.Offset(binary.BigEndian.Uint64(b[at+8:])), timestamp: int64(binary.BigEndian.Uint64(b[at+16:])),
 		}, t.window)

@@ -13,33 +13,34 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 )
 
-// syncState lets one goroutine sync a log while others wait for it. Its lock is a leaf.
+// syncState coordinates group commit: one goroutine syncs the log while the others wait. mu is a leaf lock.
 type syncState struct {
 	mu      sync.Mutex
-	running bool // somebody syncs
-	queued  bool // a worker of the syncer will
-	again   bool // asked for while running, by somebody who does not wait
+	running bool // a sync is in progress
+	queued  bool // the log is in the syncer's queue
+	rerun   bool // a background sync was requested during the current one
 	waiting []*syncWaiter
 }
 
-// syncWaiter waits for a sync that covers target.
+// syncWaiter is a goroutine waiting for the log to be synced up to target.
 type syncWaiter struct {
 	target ids.Offset
-	wake   chan struct{} // of room 1
+	wake   chan struct{} // capacity 1
 }
 
-// RequestSync asks for a sync of what is written, by a goroutine of the syncer. Requests that come before it begins share it.
-// OnDurable reports.
+// RequestSync schedules a background sync, whose result is reported through OnDurable. Requests made before the sync
+// starts are coalesced.
 func (l *Log) RequestSync() {
 	st := &l.sync
 	st.mu.Lock()
 	enqueue := false
 	switch {
 	case st.running:
-		st.again = true
+		st.rerun = true
 	case !st.queued:
 		st.queued, enqueue = true, true
 	}
@@ -49,27 +50,26 @@ func (l *Log) RequestSync() {
 	}
 }
 
-// Sync makes everything durable that was written before the call.
+// Sync makes all previously appended records durable.
 func (l *Log) Sync() error {
 	_, err := l.SyncNow()
 	return err
 }
 
-// SyncNow makes everything durable that was written before the call, and returns the durable end. If nobody syncs this log it does
-// so on the caller's goroutine, which spares a lone producer the hand-off; otherwise it waits for a sync that began late enough,
-// and of those who wait one carries it out. OnDurable is called before it returns, by whoever syncs.
+// SyncNow makes all previously appended records durable and returns the offset up to which the log is synced. If no
+// sync is running, it syncs on the calling goroutine. Otherwise it waits, and one waiter runs the next sync for all
+// of them (group commit). The syncing goroutine calls OnDurable.
 func (l *Log) SyncNow() (ids.Offset, error) {
 	target := ids.Offset(l.end.Load())
 	for {
-		if durable := ids.Offset(l.durable.Load()); durable >= target && !l.hasFailed() {
+		if durable := ids.Offset(l.durable.Load()); durable >= target && !l.isStopped() {
 			return durable, nil
 		}
-		if !l.takeSync(target) {
-			continue // waited; look again
+		if !l.beginSyncOrWait(target) {
+			continue // another sync finished; check whether it covered target
 		}
-		// Whoever is ready to append may do so first: each append more is one that need not wait for the next sync. With
-		// nobody ready this costs next to nothing.
-		for range gatherYields {
+		// Yield so that runnable appenders can join this sync. This is nearly free if there are none.
+		for range groupCommitYields {
 			runtime.Gosched()
 		}
 		err := l.runSync()
@@ -80,17 +80,19 @@ func (l *Log) SyncNow() (ids.Offset, error) {
 	}
 }
 
-// gatherYields is how often SyncNow lets others run before it syncs. Once more than once catches those that the first woke.
-const gatherYields = 2
+// groupCommitYields is how many times SyncNow yields before syncing. The second yield admits goroutines woken during
+// the first.
+const groupCommitYields = 2
 
-func (l *Log) hasFailed() bool {
+func (l *Log) isStopped() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.usableLocked() != nil
+	return l.checkWritableLocked() != nil
 }
 
-// takeSync makes the caller the one who syncs, or waits for who does and returns false.
-func (l *Log) takeSync(target ids.Offset) bool {
+// beginSyncOrWait returns true if no sync is running; the caller must then sync and call endSync. Otherwise it waits
+// to be woken by endSync and returns false.
+func (l *Log) beginSyncOrWait(target ids.Offset) bool {
 	st := &l.sync
 	st.mu.Lock()
 	if !st.running {
@@ -110,15 +112,15 @@ func (l *Log) takeSync(target ids.Offset) bool {
 	return false
 }
 
-// endSync lets the next one sync: those whose records are durable are woken, and one of the others to go on. Waking all of the others
-// would have them fight for the turn, and all but one would go back to sleep.
+// endSync marks the current sync as finished and wakes the waiters it covered. To avoid a thundering herd, it wakes
+// only one other waiter, which runs the next sync.
 func (l *Log) endSync() {
 	durable := ids.Offset(l.durable.Load())
-	all := l.hasFailed()
+	all := l.isStopped()
 	st := &l.sync
 	st.mu.Lock()
 	st.running = false
-	kept := st.waiting[:0] // in place: the list is short-lived and this is the hot path of on_commit
+	kept := st.waiting[:0] // filter in place; this is the on_commit hot path
 	leader := false
 	for _, w := range st.waiting {
 		switch {
@@ -129,124 +131,125 @@ func (l *Log) endSync() {
 			kept = append(kept, w)
 			continue
 		}
-		w.wake <- struct{}{} // of room 1, and nobody else sends
+		w.wake <- struct{}{} // never blocks: capacity 1 and a single sender
 	}
 	clear(st.waiting[len(kept):])
 	st.waiting = kept
-	enqueue := st.again && !leader && !st.queued && !all
+	enqueue := st.rerun && !leader && !st.queued && !all
 	st.queued = st.queued || enqueue
-	st.again = false
+	st.rerun = false
 	st.mu.Unlock()
 	if enqueue {
 		l.shared.Syncer.enqueue(l)
 	}
 }
 
-// forceSync syncs everything that is not known to be synced, names and headers of segments without records too.
+// forceSync syncs even if all records are durable, which covers the headers and directory entries of empty segments.
 func (l *Log) forceSync() error {
-	for !l.takeSync(math.MaxInt64) {
+	for !l.beginSyncOrWait(math.MaxInt64) {
 	}
 	defer l.endSync()
 	return l.runSync()
 }
 
-// waitSyncs returns when nobody syncs. The log is closed, so no sync begins afterwards that touches a file.
+// waitSyncs waits for any running sync. The log must be closed, so that no later sync touches its files.
 func (l *Log) waitSyncs() {
-	for !l.takeSync(math.MaxInt64) {
+	for !l.beginSyncOrWait(math.MaxInt64) {
 	}
 	l.endSync()
 }
 
-// beginBackground makes a goroutine of the syncer the one who syncs, unless somebody does: then it is done again afterwards.
+// beginBackground is the non-blocking form of beginSyncOrWait. If a sync is running, it requests another and returns
+// false.
 func (l *Log) beginBackground() bool {
 	st := &l.sync
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.queued = false
 	if st.running {
-		st.again = true
+		st.rerun = true
 		return false
 	}
 	st.running = true
 	return true
 }
 
-// syncInBackground syncs what is written and finishes sealed segments, on a goroutine of the syncer.
+// syncInBackground syncs the log and seals its rolled segments. It runs on a Syncer goroutine.
 func (l *Log) syncInBackground() {
 	if l.beginBackground() {
 		l.endBackground(l.runSync())
 	}
 }
 
-// endBackground ends what beginBackground began.
+// endBackground finishes a sync started by beginBackground and, if it succeeded, seals rolled segments.
 func (l *Log) endBackground(err error) {
 	l.endSync()
 	if err == nil {
-		err = l.sealInBackground()
+		err = l.trySealPending()
 	}
 	if err != nil && !errors.Is(err, ErrClosed) && !errors.Is(err, ErrFailed) {
-		l.logger().Warn("sync is tried again later", zap.Error(err))
+		l.logger().Warn("background sync failed; will retry", zap.Error(err))
 	}
 }
 
-// syncJob is what one sync covers.
+// syncJob is a snapshot of the files and offsets that one sync covers.
 type syncJob struct {
-	segments []*segment
-	sizes    []int64
-	mark     journal.Mark
-	gen      uint32
-	dir      bool
-	madeDir  uint64
-	appends  int64
-	bytes    int64
+	segments     []*segment
+	sizes        []int64
+	mark         journal.Mark
+	gen          uint32
+	dir          bool
+	dirCreatedAt uint64
+	appends      int64
+	bytes        int64
 
-	// Room for what nearly every job has.
-	segmentRoom [2]*segment
-	sizeRoom    [2]int64
+	// Inline storage for segments and sizes, to avoid allocating in the common case.
+	segmentBuf [2]*segment
+	sizeBuf    [2]int64
 }
 
-// empty says that there is nothing to sync.
-func (j *syncJob) empty() bool { return len(j.segments) == 0 && !j.dir && j.madeDir == 0 }
+// empty reports whether there is nothing to sync.
+func (j *syncJob) empty() bool { return len(j.segments) == 0 && !j.dir && j.dirCreatedAt == 0 }
 
-// runSync syncs what is written now. The caller is the one who syncs.
+// runSync syncs everything written so far. The caller must have set l.sync.running.
 func (l *Log) runSync() error {
 	var job syncJob
 	if err := l.planSync(&job); err != nil || job.empty() {
 		return err
 	}
 	began := time.Now()
-	failed, err := l.carryOut(&job)
+	failed, err := l.syncFiles(&job)
 	l.shared.Metrics.SyncSeconds.Observe(time.Since(began).Seconds())
-	return l.settle(&job, failed, err)
+	return l.finishSync(&job, failed, err)
 }
 
-// planSync finds out what there is to sync.
+// planSync fills job with the log's unsynced files. It returns an error if the log is closed or has failed.
 func (l *Log) planSync(job *syncJob) error {
-	job.segments, job.sizes = job.segmentRoom[:0], job.sizeRoom[:0]
+	job.segments, job.sizes = job.segmentBuf[:0], job.sizeBuf[:0]
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.usableLocked(); err != nil {
+	if err := l.checkWritableLocked(); err != nil {
 		return err
 	}
 	l.planSyncLocked(job)
 	return nil
 }
 
-// settle takes note of how a sync went, and reports it.
-func (l *Log) settle(job *syncJob, failed bool, err error) error {
+// finishSync records the result of a sync, unpins the file and calls OnDurable. If failed is true, it fails the log.
+func (l *Log) finishSync(job *syncJob, failed bool, err error) error {
 	l.mu.Lock()
 	var moved bool
 	switch {
 	case err == nil:
-		moved = l.syncedLocked(job)
+		moved = l.recordSyncLocked(job)
 	case failed:
 		l.shared.Metrics.SyncFailures.Inc()
-		l.logger().Error("sync failed: the log is stopped", zap.Int64("durable_end", l.durable.Load()), zap.Error(err))
+		l.logger().Error("sync failed; stopping the log", zap.Int64("durable_end", l.durable.Load()), zap.Error(err))
 		err = l.failLocked(err)
-	default: // a file could not be opened: nothing is known to be lost, and the next interval tries again
+	default: // a file could not be opened; no data was lost, so retry later
 		l.dirtyDir = l.dirtyDir || job.dir
 		for _, s := range job.segments {
-			s.doubtful = true
+			s.unsyncedTruncate = true
 		}
 		l.markDirtyLocked()
 	}
@@ -264,22 +267,16 @@ func (l *Log) settle(job *syncJob, failed bool, err error) error {
 		l.shared.Files.unpin(&unpin.h)
 	}
 	if failed {
-		l.noteSyncFailed()
+		l.recordSyncFailure()
 	}
 	if report {
-		if failed {
-			l.onDurable(durable, err)
-		} else {
-			l.onDurable(durable, nil)
-		}
+		l.onDurable(durable, err)
 	}
 	return err
 }
 
-// planSyncLocked fills in what there is to sync. From here on, what is appended makes the log dirty again.
-//
-// The mark is taken together with the sizes, under the lock: what it says must be what the syncs that follow cover, however much is
-// appended while they run.
+// planSyncLocked fills in job and clears the dirty flags. It captures the durable mark together with the file sizes,
+// so that the mark excludes appends made during the sync.
 func (l *Log) planSyncLocked(job *syncJob) {
 	for _, s := range l.unsynced {
 		job.segments = append(job.segments, s)
@@ -291,28 +288,28 @@ func (l *Log) planSyncLocked(job *syncJob) {
 			job.sizes = append(job.sizes, size)
 		}
 		job.mark = journal.Mark{
-			End: ids.Offset(l.end.Load()), Segment: s.base, Bytes: s.size.Load(), Headers: s.idx.Load().total,
+			End: ids.Offset(l.end.Load()), Segment: s.base, Bytes: s.size.Load(), Headers: s.idx.Load().prefixCRC,
 		}
 	}
 	for _, s := range job.segments {
-		s.doubtful = false // a write that fails while the sync runs makes it so again
+		s.unsyncedTruncate = false // set again if a write fails during the sync
 	}
-	job.gen, job.dir, job.madeDir = l.gen, l.dirtyDir, l.madeDir
-	job.appends, job.bytes = l.appends, l.bytes
-	l.dirty, l.dirtyDir, l.appends = false, false, 0
+	job.gen, job.dir, job.dirCreatedAt = l.gen, l.dirtyDir, l.dirCreatedAt
+	job.appends, job.bytes = l.unsyncedAppends, l.unsyncedBytes
+	l.dirty, l.dirtyDir, l.unsyncedAppends = false, false, 0
 }
 
-// carryOut does the syncs, older segments first, so that what is durable never has a hole. failed tells a sync that failed from a
-// file that could not be opened.
-func (l *Log) carryOut(job *syncJob) (failed bool, err error) {
+// syncFiles syncs the job's segments, oldest first, and then its directories. failed distinguishes a sync error,
+// which is fatal, from a failure to open a segment.
+func (l *Log) syncFiles(job *syncJob) (failed bool, err error) {
 	for _, s := range job.segments {
-		err := l.withFile(s, func(f fileIO) error {
+		err := l.withFile(s, func(f vfs.File) error {
 			err := f.Datasync()
 			failed = err != nil
 			return err
 		})
-		if err != nil && !failed && l.isGone(s) {
-			continue // retention or a truncation was faster
+		if err != nil && !failed && l.segmentRemoved(s) {
+			continue // removed by retention or truncation
 		}
 		if err != nil {
 			return failed, fmt.Errorf("sync segment %d: %w", s.base, err)
@@ -323,12 +320,12 @@ func (l *Log) carryOut(job *syncJob) (failed bool, err error) {
 			return true, err
 		}
 	}
-	if job.madeDir != 0 {
-		// The log's own name, its topic's, and that of the directory of all topics: each may have been made with it.
+	if job.dirCreatedAt != 0 {
+		// The log, topic and shards directories may all be new, so sync the parent of each.
 		dir := l.dir
 		for range 3 {
 			dir = path.Dir(dir)
-			if err := l.shared.dirs.sync(l.shared.FS, dir, job.madeDir); err != nil {
+			if err := l.shared.dirs.sync(l.shared.FS, dir, job.dirCreatedAt); err != nil {
 				return true, err
 			}
 		}
@@ -336,51 +333,43 @@ func (l *Log) carryOut(job *syncJob) (failed bool, err error) {
 	return false, nil
 }
 
-// isGone says that a segment is not in the log any more, and that this is not because the log was closed.
-func (l *Log) isGone(s *segment) bool {
+// segmentRemoved reports whether the log is still open and no longer contains s.
+func (l *Log) segmentRemoved(s *segment) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !l.closed && !slices.Contains(l.view.Load().segments, s)
 }
 
-// syncedLocked takes note of a sync that succeeded. It reports whether the durable end has moved.
-func (l *Log) syncedLocked(job *syncJob) bool {
-	l.bytes -= job.bytes
+// recordSyncLocked updates the log and its journal mark after a successful sync. It reports whether the synced offset
+// advanced.
+func (l *Log) recordSyncLocked(job *syncJob) bool {
+	l.unsyncedBytes -= job.bytes
 	l.shared.Metrics.UnsyncedBytes.Sub(float64(job.bytes))
 	if job.appends > 0 {
 		l.shared.Metrics.SyncBatchAppends.Observe(float64(job.appends))
 	}
-	if l.madeDir == job.madeDir {
-		l.madeDir = 0
+	if l.dirCreatedAt == job.dirCreatedAt {
+		l.dirCreatedAt = 0
 	}
-	// The unsynced bytes were those of the job, whatever has become of them.
 	if job.gen != l.gen {
-		return false // the log was truncated meanwhile: the sync says nothing of what stands there now
+		return false // the log was truncated, so the job's offsets are stale
 	}
 	for i, s := range job.segments {
 		s.synced = max(s.synced, job.sizes[i])
 	}
-	kept := l.unsynced[:0]
-	for _, s := range l.unsynced {
-		if s.unsynced() {
-			kept = append(kept, s)
-		}
-	}
-	clear(l.unsynced[len(kept):])
-	l.unsynced = kept
+	l.unsynced = slices.DeleteFunc(l.unsynced, func(s *segment) bool { return !s.unsynced() })
 	if int64(job.mark.End) <= l.durable.Load() && job.mark.Bytes == 0 {
 		return false
 	}
 	moved := int64(job.mark.End) > l.durable.Load()
 	l.durable.Store(max(l.durable.Load(), int64(job.mark.End)))
 	l.shared.Journal.SetMark(l.shard, job.mark)
-	l.shared.Syncer.markMarks()
+	l.shared.Syncer.scheduleMarkWrite()
 	return moved
 }
 
-// markDirtyLocked tells the syncer that there is something to sync, once, and keeps the file open that was written to, if there is
-// room: an error that the disk meets later belongs to those who had it open. (Linux also tells whoever opens the file next, as
-// long as it remembers the file.)
+// markDirtyLocked schedules the log for the next periodic sync. It also tries to pin the active file open until then,
+// because Linux may forget a write-back error once no descriptor refers to the file.
 func (l *Log) markDirtyLocked() {
 	if l.dirty || l.shared.Syncer.mode != SyncPeriodic || l.closed {
 		return
@@ -392,7 +381,7 @@ func (l *Log) markDirtyLocked() {
 	l.shared.Syncer.markDirty(l)
 }
 
-// addUnsyncedSegmentLocked remembers a segment that is not active any more and not synced yet.
+// addUnsyncedSegmentLocked adds a rolled segment to the next sync if it needs one.
 func (l *Log) addUnsyncedSegmentLocked(s *segment) {
 	if s.unsynced() {
 		l.unsynced = append(l.unsynced, s)

@@ -12,41 +12,41 @@ import (
 )
 
 const (
-	// defaultSyncInterval is the period of SyncPeriodic, and of writing marks in every mode.
+	// defaultSyncInterval is the default interval for periodic syncs and, in every mode, for journal writes.
 	defaultSyncInterval = 250 * time.Millisecond
-	// wholeFrom is how many dirty logs make one sync of the file system cheaper than theirs, even if others write to it too.
-	wholeFrom = 64
+	// syncfsThreshold is the number of dirty logs at which one syncfs is cheaper than syncing each log.
+	syncfsThreshold = 64
 	// defaultSyncWorkers is how many logs are synced at the same time.
 	defaultSyncWorkers = 4
 )
 
-// Syncer syncs the logs of a node in the background: what is dirty once an interval (SyncPeriodic), what is asked for at once
-// (SyncOnCommit), and sealed segments in every mode. It has a few goroutines for all logs, and no timer while nothing is dirty.
+// Syncer runs the background syncs for all logs of a node on a small worker pool. It handles periodic syncs,
+// RequestSync calls and rolled segments. It has no running timer while nothing is dirty.
 type Syncer struct {
 	mode     SyncMode
 	interval time.Duration
 	workers  int
 
-	kick chan struct{} // something is dirty: the interval begins
-	now  chan struct{} // do not wait for the interval to end
+	kick chan struct{} // starts the interval timer
+	now  chan struct{} // ends the interval early
 	stop chan struct{}
 	wg   sync.WaitGroup
 
 	mu      sync.Mutex
-	work    sync.Cond // queue grew, or closing
+	work    sync.Cond // signaled when the queue grows or the syncer closes
 	shared  *Shared
 	queue   deque[*Log]
 	dirty   []*Log // to be synced when the interval ends
-	armed   bool   // the interval runs, or is about to
+	armed   bool   // the timer is running or about to start
 	started bool
 	closing bool
 
-	// Of the goroutine that runs the passes.
-	whole   vfs.Whole // the file system, once many logs were dirty at once
-	noWhole bool      // it cannot be synced as a whole
+	// Owned by the runInterval goroutine.
+	volume   vfs.Volume // opened when syncfsThreshold is first reached
+	noSyncfs bool       // syncfs is unsupported
 }
 
-// NewSyncer returns a syncer; Start starts it. interval 0 chooses 250 ms, workers 0 chooses 4.
+// NewSyncer returns a syncer that is not yet started. A zero interval means 250 ms, and zero workers means 4.
 func NewSyncer(mode SyncMode, interval time.Duration, workers int) *Syncer {
 	if interval <= 0 {
 		interval = defaultSyncInterval
@@ -65,7 +65,7 @@ func NewSyncer(mode SyncMode, interval time.Duration, workers int) *Syncer {
 // Mode returns the sync mode of the node.
 func (s *Syncer) Mode() SyncMode { return s.mode }
 
-// attach tells the syncer what its logs share.
+// attach gives the syncer access to the node's journal, file system, logger and metrics.
 func (s *Syncer) attach(shared *Shared) {
 	s.mu.Lock()
 	s.shared = shared
@@ -86,7 +86,7 @@ func (s *Syncer) Start() {
 	}
 }
 
-// Close ends the goroutines and waits for them. Logs are to be closed first: what is dirty then stays so.
+// Close stops the goroutines and waits for them. It does not sync, so close the logs first.
 func (s *Syncer) Close() {
 	s.mu.Lock()
 	if s.closing {
@@ -99,12 +99,12 @@ func (s *Syncer) Close() {
 	s.work.Broadcast()
 	s.mu.Unlock()
 	s.wg.Wait()
-	if s.whole != nil {
-		_ = s.whole.Close()
+	if s.volume != nil {
+		_ = s.volume.Close()
 	}
 }
 
-// markDirty has a log synced when the interval ends.
+// markDirty schedules l to be synced at the end of the interval.
 func (s *Syncer) markDirty(l *Log) {
 	s.mu.Lock()
 	s.dirty = append(s.dirty, l)
@@ -112,8 +112,8 @@ func (s *Syncer) markDirty(l *Log) {
 	s.mu.Unlock()
 }
 
-// markMarks has the journal's marks written when the interval ends.
-func (s *Syncer) markMarks() {
+// scheduleMarkWrite schedules a write of the journal's buffered updates at the end of the interval.
+func (s *Syncer) scheduleMarkWrite() {
 	s.mu.Lock()
 	s.armLocked()
 	s.mu.Unlock()
@@ -130,15 +130,15 @@ func (s *Syncer) armLocked() {
 	}
 }
 
-// kickNow ends the interval early: too many files are pinned until their sync.
-func (s *Syncer) kickNow() {
+// syncEarly ends the current interval immediately. The FileCache calls it to get files unpinned.
+func (s *Syncer) syncEarly() {
 	select {
 	case s.now <- struct{}{}:
 	default:
 	}
 }
 
-// enqueue hands a log to a worker.
+// enqueue queues l for an immediate sync by a worker.
 func (s *Syncer) enqueue(l *Log) {
 	s.mu.Lock()
 	s.queue.push(l)
@@ -146,8 +146,8 @@ func (s *Syncer) enqueue(l *Log) {
 	s.work.Signal()
 }
 
-// runInterval waits for something dirty, lets an interval pass, and syncs what has gathered. The interval begins with the first dirty
-// log, so an idle node has no timer, and what is dirty stays so for an interval at most, and for as long as the pass before takes.
+// runInterval is the periodic sync loop. The timer starts when the first log becomes dirty, so data stays unsynced
+// for at most one interval plus the duration of the previous pass.
 func (s *Syncer) runInterval() {
 	timer := time.NewTimer(s.interval)
 	timer.Stop()
@@ -170,7 +170,7 @@ func (s *Syncer) runInterval() {
 	}
 }
 
-// syncDirty syncs what is dirty and writes the marks.
+// syncDirty syncs the dirty logs and writes their durable marks to the journal.
 func (s *Syncer) syncDirty() {
 	s.mu.Lock()
 	list := s.dirty
@@ -181,15 +181,15 @@ func (s *Syncer) syncDirty() {
 	if shared == nil {
 		return
 	}
-	if len(list) < wholeFrom || !s.syncWhole(shared, list) {
+	if len(list) < syncfsThreshold || !s.syncfs(shared, list) {
 		s.inParallel(len(list), func(i int) { list[i].syncInBackground() })
 	}
 	if err := shared.Journal.WriteMarks(); err != nil {
-		shared.Logger.Named("log").Warn("durable marks are not written", zap.Error(err))
+		shared.Logger.Named("log").Warn("failed to write durable marks to the journal", zap.Error(err))
 	}
 }
 
-// inParallel calls do for 0 to n-1, several at a time.
+// inParallel calls do for each i in [0, n), using up to s.workers goroutines.
 func (s *Syncer) inParallel(n int, do func(i int)) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -203,17 +203,17 @@ func (s *Syncer) inParallel(n int, do func(i int)) {
 	wg.Wait()
 }
 
-// syncWhole syncs many logs by one sync of the file system. Thousands of syncs of a file each are a commit of the file system's
-// journal each, which everybody who writes waits for. It reports false if that cannot be done here.
+// syncfs syncs the listed logs with one syncfs call, and returns false if that is unavailable. Syncing each file
+// would cost one file system journal commit per log and stall writers.
 //
-// When it fails the kernel does not say for which file, so each log syncs its own then, and those that had an error are told.
-func (s *Syncer) syncWhole(shared *Shared, list []*Log) bool {
-	fresh := s.whole == nil && !s.noWhole
+// A syncfs error does not identify the file, so after one each log is synced individually.
+func (s *Syncer) syncfs(shared *Shared, list []*Log) bool {
+	fresh := s.volume == nil && !s.noSyncfs
 	if fresh {
-		s.openWhole(shared, list[0].dir)
+		s.openVolume(shared, list[0].dir)
 	}
-	if fresh || s.whole == nil {
-		return false // errors are told from the opening on, so it counts from the next pass
+	if fresh || s.volume == nil {
+		return false // the new handle would miss earlier write-back errors
 	}
 	jobs := make([]syncJob, 0, len(list))
 	logs := make([]*Log, 0, len(list))
@@ -221,7 +221,7 @@ func (s *Syncer) syncWhole(shared *Shared, list []*Log) bool {
 		if !l.beginBackground() {
 			continue
 		}
-		jobs = append(jobs, syncJob{}) // within the room, so that the slices inside stay valid
+		jobs = append(jobs, syncJob{}) // never reallocates, so the jobs' inline slices stay valid
 		if err := l.planSync(&jobs[len(jobs)-1]); err != nil {
 			jobs = jobs[:len(jobs)-1]
 			l.endBackground(err)
@@ -230,38 +230,38 @@ func (s *Syncer) syncWhole(shared *Shared, list []*Log) bool {
 		logs = append(logs, l)
 	}
 	began := time.Now()
-	err := s.whole.Sync()
+	err := s.volume.Sync()
 	shared.Metrics.SyncSeconds.Observe(time.Since(began).Seconds())
 	if err == nil {
 		for i, l := range logs {
-			l.endBackground(l.settle(&jobs[i], false, nil))
+			l.endBackground(l.finishSync(&jobs[i], false, nil))
 		}
 		return true
 	}
-	shared.Logger.Named("log").Warn("sync of the file system failed, each log is synced by itself", zap.Error(err))
+	shared.Logger.Named("log").Warn("syncfs failed; syncing each log individually", zap.Error(err))
 	s.inParallel(len(logs), func(i int) {
-		failed, err := logs[i].carryOut(&jobs[i])
-		logs[i].endBackground(logs[i].settle(&jobs[i], failed, err))
+		failed, err := logs[i].syncFiles(&jobs[i])
+		logs[i].endBackground(logs[i].finishSync(&jobs[i], failed, err))
 	})
 	return true
 }
 
-// openWhole opens the file system of the logs, if it can be synced as a whole.
-func (s *Syncer) openWhole(shared *Shared, dir string) {
-	fs, ok := shared.FS.(vfs.WholeFS)
+// openVolume opens the handle used for syncfs, or records that syncfs is unsupported.
+func (s *Syncer) openVolume(shared *Shared, dir string) {
+	fs, ok := shared.FS.(vfs.VolumeFS)
 	if !ok {
-		s.noWhole = true
+		s.noSyncfs = true
 		return
 	}
-	w, err := fs.OpenWhole(dir)
+	w, err := fs.OpenVolume(dir)
 	if err != nil {
-		s.noWhole = errors.Is(err, vfs.ErrNotWhole)
+		s.noSyncfs = errors.Is(err, vfs.ErrNoSyncfs)
 		return
 	}
-	s.whole = w
+	s.volume = w
 }
 
-// runWorker syncs the logs that are asked for.
+// runWorker syncs queued logs until the syncer closes.
 func (s *Syncer) runWorker() {
 	for {
 		s.mu.Lock()

@@ -6,14 +6,16 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// AdvanceStart moves the log start offset up to to (DeleteRecords): what is below cannot be read any more. It is durable on return;
-// the files go with the next pass of Maintain. An offset at or below the present start changes nothing.
+// AdvanceStart durably raises the log start offset, as for DeleteRecords. It never lowers it. The next Maintain
+// deletes the segments that are no longer needed.
 //
-// Errors: *errcode.RangeError if to is above the log end; StorageFailed or Overloaded if it could not be made durable.
+// It returns an *errcode.RangeError if to is beyond the log end offset, and a StorageFailed or Overloaded error if
+// the change cannot be made durable.
 func (l *Log) AdvanceStart(to ids.Offset) error {
 	start, end := l.start.Load(), l.end.Load()
 	if int64(to) > end {
@@ -21,15 +23,16 @@ func (l *Log) AdvanceStart(to ids.Offset) error {
 	}
 	if int64(to) <= start {
 		l.mu.Lock()
-		lingering := len(l.doomed) > 0
+		lingering := len(l.obsolete) > 0
 		l.mu.Unlock()
 		if !lingering {
 			return nil
 		}
-		// Retention has moved the start, but files below it could not be removed yet: the next opening would find them.
+		// Retention advanced the start offset but has not deleted the files. Persist the offset so that recovery does
+		// not expose them again.
 		return l.shared.Journal.SetStart(l.shard, ids.Offset(start))
 	}
-	// A start above what a crash leaves would be a log without an end.
+	// Sync first, so that a crash cannot leave the start offset beyond the end of the log.
 	if l.durable.Load() < int64(to) {
 		if err := l.Sync(); err != nil {
 			return err
@@ -44,7 +47,7 @@ func (l *Log) AdvanceStart(to ids.Offset) error {
 	return nil
 }
 
-// raiseStartLocked publishes a log start and the segments that are left.
+// raiseStartLocked raises the log start offset and publishes the remaining segments.
 func (l *Log) raiseStartLocked(to ids.Offset, segments []*segment) {
 	if int64(to) > l.start.Load() {
 		l.start.Store(int64(to))
@@ -53,15 +56,16 @@ func (l *Log) raiseStartLocked(to ids.Offset, segments []*segment) {
 	l.publishLocked(segments, v.epochs.from(ids.Offset(l.start.Load())))
 }
 
-// TruncateTo removes the records at and above end, and the whole batch if end lies inside one. It is durable on return. The caller
-// is the one who appends; readers may run alongside, below the new end.
+// TruncateTo durably removes the records at and after end. If end is inside a batch, it removes the entire batch. It
+// must not overlap Append, but reads below the new end may run concurrently.
 //
-// Errors: *errcode.RangeError if end is below the log start; StorageFailed if it could not be carried out, which stops the log.
+// It returns an *errcode.RangeError if end is below the log start offset. An error while changing files fails the
+// log.
 func (l *Log) TruncateTo(end ids.Offset) error {
-	l.takeTurn()
-	defer l.turn.Unlock()
+	l.preemptCompaction()
+	defer l.maintenanceMu.Unlock()
 	l.mu.Lock()
-	err := l.usableLocked()
+	err := l.checkWritableLocked()
 	v := l.view.Load()
 	l.mu.Unlock()
 	if err != nil {
@@ -73,35 +77,35 @@ func (l *Log) TruncateTo(end ids.Offset) error {
 	if int64(end) >= l.end.Load() || len(v.segments) == 0 {
 		return nil
 	}
-	mark, err := l.cutPoint(v, end)
+	mark, err := l.truncationPoint(v, end)
 	if err != nil {
 		return err
 	}
-	if err := l.cut(v, mark); err != nil {
+	if err := l.truncateFiles(v, mark); err != nil {
 		l.fail(err)
 		return errcode.Newf(errcode.StorageFailed, "%w: truncate: %w", ErrFailed, err)
 	}
 	return nil
 }
 
-// cutPoint finds where the batches below end stop, as a mark.
-func (l *Log) cutPoint(v *view, end ids.Offset) (journal.Mark, error) {
+// truncationPoint returns the position after the last batch that is entirely below end.
+func (l *Log) truncationPoint(v *view, end ids.Offset) (journal.Mark, error) {
 	s := v.segments[v.find(end)]
 	m := journal.Mark{End: s.base, Segment: s.base, Bytes: segmentHeaderBytes}
 	x := newIndex()
-	c := chain{next: s.base, epoch: ids.NoEpoch, gaps: s.compacted}
+	c := orderChecker{next: s.base, epoch: ids.NoEpoch, allowGaps: s.compacted}
 	done := errors.New("found")
-	err := l.withFile(s, func(f fileIO) error {
+	err := l.withFile(s, func(f vfs.File) error {
 		_, bad, err := scanFile(f, s.size.Load(), &c, func(pos int64, h *recordbatch.Header, batch []byte) error {
 			if ids.Offset(h.NextOffset()) > end {
 				return done
 			}
 			x.add(h.BaseOffset-int64(s.base), pos, batch, h, 1<<30)
-			m.End, m.Bytes, m.Headers = ids.Offset(h.NextOffset()), pos+int64(len(batch)), x.total
+			m.End, m.Bytes, m.Headers = ids.Offset(h.NextOffset()), pos+int64(len(batch)), x.prefixCRC
 			return nil
 		})
 		if bad != nil {
-			return l.damageIn(s, bad.suspect, "%v", bad.reason)
+			return l.corruptionAt(s, bad.suspect, "%v", bad.reason)
 		}
 		return err
 	})
@@ -114,15 +118,13 @@ func (l *Log) cutPoint(v *view, end ids.Offset) (journal.Mark, error) {
 	return m, nil
 }
 
-// cut removes everything behind a mark: the mark is rewound first, durably, then go snapshots and segments, the newest first, then
-// the state is made anew from the files.
+// truncateFiles removes all data after m and rebuilds the in-memory state by running recovery. The order of steps
+// makes it crash-safe:
 //
-// The order is what makes a crash harmless. With the mark rewound, whatever is left behind it is unpromised, and may stay or go. A
-// snapshot from behind the cut must be gone before anything is written there: it would speak of batches that another history has at
-// the same offsets. Segments go from the end, so that what is left never has a hole.
-//
-// gen tells a sync that is under way that its result says nothing of what is appended from now on.
-func (l *Log) cut(v *view, m journal.Mark) error {
+//   - It first rewinds the durable mark, so that recovery accepts the loss of later data.
+//   - It then deletes later producer snapshots, which would be wrong once their offsets are reused.
+//   - It deletes segments newest first, so that the log never has a gap.
+func (l *Log) truncateFiles(v *view, m journal.Mark) error {
 	if l.durable.Load() > int64(m.End) || l.shared.Journal.Get(l.shard).Mark > m.End {
 		if err := l.shared.Journal.RewindMark(l.shard, m); err != nil {
 			return err
@@ -132,9 +134,9 @@ func (l *Log) cut(v *view, m journal.Mark) error {
 	l.gen++
 	l.unsynced, l.seals = nil, nil
 	l.mu.Unlock()
-	// Readers hold no lock: one that meets a file in between, or files that its list of segments does not speak of, looks again.
-	l.cuts.Add(1)
-	defer l.cuts.Add(1)
+	// Make concurrent readers retry if they fail while the files are changing.
+	l.truncateSeq.Add(1)
+	defer l.truncateSeq.Add(1)
 	l.shared.Tail.drop(l.tail, m.End)
 	if err := l.removeSnapshotsAbove(m.End); err != nil {
 		return err
@@ -147,16 +149,16 @@ func (l *Log) cut(v *view, m journal.Mark) error {
 	if err := l.removeFile(offsetName(l.dir, m.Segment, indexSuffix)); err != nil {
 		return err
 	}
-	if err := l.act(action{kind: actTruncate, file: offsetName(l.dir, m.Segment, segmentSuffix), size: m.Bytes}); err != nil {
+	if err := l.applyRepair(repairAction{kind: repairTruncate, file: offsetName(l.dir, m.Segment, segmentSuffix), size: m.Bytes}); err != nil {
 		return err
 	}
 	r, err := recoverLog(l.recoveryInput())
 	if err != nil {
 		return err
 	}
-	err = l.adoptRecovered(r)
+	err = l.applyRecovery(r)
 	for _, s := range v.segments {
-		l.shared.Files.retire(&s.h) // the recovered ones have handles of their own
+		l.shared.Files.retire(&s.h) // the recovered segments have new handles
 	}
 	return err
 }
@@ -184,7 +186,7 @@ func (l *Log) removeFiles(base ids.Offset) error {
 	return l.removeFile(offsetName(l.dir, base, segmentSuffix))
 }
 
-// removeFile removes one file, durably. One that is not there is no error.
+// removeFile removes a file if it exists and syncs the directory.
 func (l *Log) removeFile(name string) error {
 	if err := l.remove(name); err != nil {
 		return err

@@ -1,30 +1,21 @@
-// Package replica is one copy of one shard: it decides what is committed, who leads, and who may wait for what.
+// Package replica manages one replica of a shard: its leader epoch (KIP-101), its high watermark and the callers
+// waiting for the high watermark to advance.
 //
-// It owns the high watermark, the leader epoch and the waiters of a shard. Nothing else does: the log below knows bytes and
-// offsets, the broker above knows names and front ends. A replica set has one member for now; positions of followers enter
-// the same machine through progress, so replication is added inside this package.
+// The rules are in machine, a state machine with no clock, locks or I/O. Replica drives it under a mutex on the
+// calling goroutine. Replica sets currently have one member, but the machine already tracks progress per member.
 //
-// Parts:
+// # Invariants
 //
-//	machine.go   the pure step function: inputs (append, durable, leadership, failure), no clock, lock, goroutine or IO
-//	progress.go  how far each member of the replica set is known to hold the log
-//	quorum.go    the committed position that follows from those
-//	waiters.go   who waits for which offset
-//	replica.go   drives the machine under the shard's lock, on whichever goroutine brings the input
-//	ports.go     what it asks of the copy below, on disk or in memory
+//   - log start offset <= high watermark <= log end offset. The high watermark never decreases within a leader epoch.
+//   - A record is committed once a quorum of the replica set has stored it. Stored means synced in on_commit mode,
+//     and written in the other modes. In on_commit mode, unsynced records are therefore never read or acknowledged.
+//   - A failed sync stops the replica. It no longer serves or acknowledges unsynced records.
+//   - Each waiter is either notified exactly once or removed by CancelWait.
+//   - The leader epoch never decreases.
 //
-// Invariants:
-//   - log start <= high watermark <= log end, and the high watermark never falls within one leadership.
-//   - a record is committed when enough of the replica set holds it, where "holds" follows the sync mode: written for none and
-//     periodic, synced for on_commit. So under on_commit no reader and no acknowledgement is ahead of the device.
-//   - after a failed sync the copy is stopped: nothing at or above the durable end is acknowledged or served any more.
-//   - a waiter is notified exactly once, outside the lock, or removed by CancelWait.
-//   - the leader epoch only rises.
+// # Locking
 //
-// Locks: Replica.mu only. The log's page-cache write happens under it (design decision 3); syncs, reads and notifications never.
-//
-// Sources: cluster rules sections 2 and 3; KIP-101 for leader epochs; design sections 4 and 10.
-//
-// Non-obvious:
-//   - Notify runs on the goroutine that moved the high watermark, often another client's: it must not block.
+// Replica.mu is the only lock. It is held while the log writes to the page cache, but never during a sync, read or
+// callback. Waiter.Notify runs on the goroutine that advanced the high watermark, which often serves another client,
+// so it must not block.
 package replica

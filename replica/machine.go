@@ -6,109 +6,109 @@ import (
 	"github.com/felixlog/felix/internal/invariant"
 )
 
-// role is what this copy may do.
+// role determines whether a replica accepts appends and reads.
 type role uint8
 
 const (
-	roleIdle    role = iota // not led here: neither appends nor serves
-	roleLeader              // appends and serves
-	roleStopped             // a sync failed: serves what is durable, refuses appends until the process restarts
+	roleIdle    role = iota // not the leader
+	roleLeader              // accepts appends and reads
+	roleStopped             // a sync failed; serves only durable records and rejects appends until restart
 )
 
-// machine is the state of one copy. It is pure: every method is a step that reads and changes only its fields.
+// machine is the state machine for a replica's leadership and high watermark. Its methods do no I/O or locking.
 type machine struct {
-	self  ids.BrokerID
-	role  role
-	epoch ids.LeaderEpoch // of the present or last leadership; only rises
-	lead  ids.BrokerID    // who leads at epoch, NoBroker unknown
+	self   ids.BrokerID
+	role   role
+	epoch  ids.LeaderEpoch // latest known leader epoch; never decreases
+	leader ids.BrokerID    // leader for epoch, or NoBroker if unknown
 
-	// commitOnSync: a member holds what it has synced (on_commit); otherwise what it has written.
+	// commitOnSync makes records count toward the quorum when they are synced instead of when they are written.
 	commitOnSync bool
-	// need is how many members must hold a record before it is committed.
-	need int
-	set  []progress // the replica set, self included
+	// quorum is the number of members that must store a record to commit it.
+	quorum  int
+	members []progress // the replica set, self included
 
-	logEnd     ids.Offset // exclusive; what self has written
-	durableEnd ids.Offset // exclusive; what self has synced; <= logEnd
-	hw         ids.Offset // exclusive; high watermark
+	logEnd        ids.Offset // end of the locally written records
+	durableEnd    ids.Offset // end of the locally synced records; <= logEnd
+	highWatermark ids.Offset // end of the committed records
 }
 
-// opened starts a copy that recovered with the given bounds. What recovery kept was read back from the files, so it counts
-// as held: a lone copy's tail is committed.
-func (m *machine) opened(start, end, durable ids.Offset) {
+// init sets the offsets from a recovered log. If this is the only replica, the recovered records are committed when
+// it becomes leader.
+func (m *machine) init(start, end, durable ids.Offset) {
 	m.logEnd = end
 	m.durableEnd = max(durable, start)
-	m.hw = start
-	m.hold()
+	m.highWatermark = start
+	m.maybeAdvanceHighWatermark()
 }
 
-// becomeLeader takes leadership at epoch. It reports false when the epoch is older than one known already.
-func (m *machine) becomeLeader(epoch ids.LeaderEpoch, set []ids.BrokerID, need int) bool {
+// becomeLeader makes this replica the leader at epoch. It returns false if epoch is stale.
+func (m *machine) becomeLeader(epoch ids.LeaderEpoch, set []ids.BrokerID, quorum int) bool {
 	if epoch < m.epoch {
 		return false
 	}
-	m.epoch, m.lead = epoch, m.self
+	m.epoch, m.leader = epoch, m.self
 	if m.role != roleStopped {
 		m.role = roleLeader
 	}
-	m.need = need
+	m.quorum = quorum
 	members := make([]progress, 0, len(set))
 	for _, b := range set {
 		p := progress{broker: b}
-		for _, old := range m.set {
+		for _, old := range m.members {
 			if old.broker == b {
 				p = old
 			}
 		}
 		members = append(members, p)
 	}
-	m.set = members
-	m.hold()
+	m.members = members
+	m.maybeAdvanceHighWatermark()
 	return true
 }
 
-// resign ends leadership in favour of leader at epoch.
+// resign records that another broker is the leader at epoch. It returns false if epoch is stale.
 func (m *machine) resign(epoch ids.LeaderEpoch, leader ids.BrokerID) bool {
 	if epoch < m.epoch {
 		return false
 	}
-	m.epoch, m.lead = epoch, leader
+	m.epoch, m.leader = epoch, leader
 	if m.role == roleLeader {
 		m.role = roleIdle
 	}
 	return true
 }
 
-// appended takes note that self has written records up to end.
-func (m *machine) appended(end ids.Offset) {
+// onAppend records that the local log has been written up to end.
+func (m *machine) onAppend(end ids.Offset) {
 	m.logEnd = max(m.logEnd, end)
-	m.hold()
+	m.maybeAdvanceHighWatermark()
 }
 
-// synced takes note that self has synced records up to end.
-func (m *machine) synced(end ids.Offset) {
+// onSync records that the local log has been synced up to end.
+func (m *machine) onSync(end ids.Offset) {
 	m.durableEnd = max(m.durableEnd, min(end, m.logEnd))
-	m.hold()
+	m.maybeAdvanceHighWatermark()
 }
 
-// startAdvanced takes note of a new log start offset.
-func (m *machine) startAdvanced(start ids.Offset) {
-	m.hw = max(m.hw, start)
+// onStartAdvanced raises the high watermark to at least the new log start offset.
+func (m *machine) onStartAdvanced(start ids.Offset) {
+	m.highWatermark = max(m.highWatermark, start)
 }
 
-// failed stops the copy: a sync failed, so nothing past the durable end can be vouched for.
-func (m *machine) failed() { m.role = roleStopped }
+// onSyncFailure stops the replica, because its unsynced records may be lost.
+func (m *machine) onSyncFailure() { m.role = roleStopped }
 
-// readLimit is the exclusive bound of what readers may see.
+// readLimit returns the first offset that readers may not see.
 func (m *machine) readLimit() ids.Offset {
 	if m.role == roleStopped {
-		return min(m.hw, m.durableEnd)
+		return min(m.highWatermark, m.durableEnd)
 	}
-	return m.hw
+	return m.highWatermark
 }
 
-// mayAppend tells whether a client's append is accepted, and if not, why.
-func (m *machine) mayAppend() error {
+// checkAppend returns an error if the replica cannot accept appends.
+func (m *machine) checkAppend() error {
 	switch m.role {
 	case roleLeader:
 		return nil
@@ -120,27 +120,28 @@ func (m *machine) mayAppend() error {
 }
 
 func (m *machine) notLeader() error {
-	return &errcode.NotLeaderError{Leader: int32(m.lead), Epoch: int32(m.epoch)}
+	return &errcode.NotLeaderError{Leader: int32(m.leader), Epoch: int32(m.epoch)}
 }
 
-// hold recomputes what self holds and what follows for the high watermark.
-func (m *machine) hold() {
-	held := m.logEnd
+// maybeAdvanceHighWatermark updates the local replica's progress. On the leader it then advances the high watermark
+// to the offset stored by a quorum.
+func (m *machine) maybeAdvanceHighWatermark() {
+	match := m.logEnd
 	if m.commitOnSync {
-		held = m.durableEnd
+		match = m.durableEnd
 	}
-	for i := range m.set {
-		if m.set[i].broker == m.self {
-			m.set[i].held = max(m.set[i].held, held)
+	for i := range m.members {
+		if m.members[i].broker == m.self {
+			m.members[i].match = max(m.members[i].match, match)
 		}
 	}
 	if m.role != roleLeader {
 		return
 	}
-	if mark := committed(m.set, m.need); mark > m.hw {
-		m.hw = mark
+	if mark := committedOffset(m.members, m.quorum); mark > m.highWatermark {
+		m.highWatermark = mark
 	}
-	if err := invariant.Check(m.hw <= m.logEnd, "high watermark past the log end"); err != nil {
+	if err := invariant.Check(m.highWatermark <= m.logEnd, "high watermark <= log end offset"); err != nil {
 		m.role = roleStopped
 	}
 }

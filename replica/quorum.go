@@ -1,27 +1,33 @@
 package replica
 
-import "github.com/felixlog/felix/internal/ids"
+import (
+	"github.com/felixlog/felix/internal/ids"
+)
 
-// committed is the highest offset that at least need members of the set hold, need between 1 and the set's size. A set
-// that is too small for need has committed nothing that was not committed before: it gives 0.
-//
-// The set is a handful of members, so the positions are searched by counting: no allocation on the append path.
-func committed(set []progress, need int) ids.Offset {
+// committedOffset returns the highest offset that at least quorum members have reached, or 0 if set has fewer members
+// than that. Replica sets are small, so it uses a quadratic search that does not allocate.
+func committedOffset(set []progress, quorum int) ids.Offset {
 	var best ids.Offset
 	for i := range set {
-		candidate := set[i].held
+		candidate := set[i].match
 		if candidate <= best {
 			continue
 		}
 		holders := 0
 		for j := range set {
-			if set[j].held >= candidate {
+			if set[j].match >= candidate {
 				holders++
 			}
 		}
-		if holders >= need {
+		if holders >= quorum {
 			best = candidate
 		}
 	}
 	return best
+}
+
+// progress is the leader's view of how much of the log one replica has stored.
+type progress struct {
+	broker ids.BrokerID
+	match  ids.Offset // the replica has stored every record below this offset; never decreases
 }

@@ -5,143 +5,145 @@ import (
 	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
 	"github.com/felixlog/felix/log"
 )
 
-// Options say what a replica is made of.
+// Options configures a Replica.
 type Options struct {
-	Store Store        // owned by the replica from New on
+	Store Store        // New takes ownership
 	Self  ids.BrokerID // this node
-	// CommitOnSync: under on_commit a record counts as held once it is synced. See machine.
+	// CommitOnSync commits records only after they are synced (the on_commit sync mode).
 	CommitOnSync bool
 }
 
-// Replica drives the machine of one copy. Append, Lead, Resign and the waits may be called from any goroutine; they are
-// serialised by the replica's lock. Reads go to the store itself, below ReadLimit, and take no lock.
+// Replica tracks leadership and the high watermark for one replica of a shard. It is safe for concurrent use. Readers
+// do not lock it: they read the store directly, up to ReadLimit.
 type Replica struct {
 	store Store
 
-	// Published for readers that take no lock. Written under mu.
-	readLimit atomic.Int64 // exclusive bound of what readers may see
+	// Written under mu and read without it.
+	readLimit atomic.Int64 // first offset that readers may not see
 	epoch     atomic.Int32
 
-	mu      sync.Mutex
-	m       machine
-	ended   error // why no more is accepted: ErrClosed, ErrDeleted; nil while open
-	waiters waitList
+	mu       sync.Mutex
+	m        machine
+	closeErr error // ErrClosed or ErrDeleted; nil while open
+	waiters  waitList
 }
 
-// New makes a replica over an opened store. It leads nothing until Lead is called.
+// New returns a replica for an open store. It rejects appends until Lead is called.
 func New(opts Options) *Replica {
 	r := &Replica{store: opts.Store}
 	b := opts.Store.Bounds()
-	r.m = machine{self: opts.Self, lead: ids.NoBroker, epoch: b.Epoch, commitOnSync: opts.CommitOnSync}
-	r.m.opened(b.Start, b.End, b.DurableEnd)
+	r.m = machine{self: opts.Self, leader: ids.NoBroker, epoch: b.Epoch, commitOnSync: opts.CommitOnSync}
+	r.m.init(b.Start, b.End, b.DurableEnd)
 	r.publishLocked()
 	return r
 }
 
-// Lead makes this copy the leader of its shard at epoch with the given replica set, of which need members must hold a
-// record before it is committed. An epoch older than one known is ignored and reported as false.
-func (r *Replica) Lead(epoch ids.LeaderEpoch, set []ids.BrokerID, need int) bool {
+// Lead makes r the shard's leader at epoch. A record is committed once quorum members of set have stored it. If epoch
+// is stale, Lead does nothing and returns false.
+func (r *Replica) Lead(epoch ids.LeaderEpoch, set []ids.BrokerID, quorum int) bool {
 	r.mu.Lock()
-	ok := r.m.becomeLeader(epoch, set, need)
-	chain := r.publishLocked()
+	ok := r.m.becomeLeader(epoch, set, quorum)
+	ready := r.publishLocked()
 	r.mu.Unlock()
-	notify(chain)
+	notify(ready)
 	return ok
 }
 
-// Resign gives leadership up to leader at epoch; every waiter is told who leads now.
+// Resign records that leader took over at epoch and fails all waiters with an *errcode.NotLeaderError. If epoch is
+// stale, Resign does nothing and returns false.
 func (r *Replica) Resign(epoch ids.LeaderEpoch, leader ids.BrokerID) bool {
 	r.mu.Lock()
 	ok := r.m.resign(epoch, leader)
-	var chain *Waiter
+	var ready list.List[Waiter]
 	if ok {
-		chain = r.waiters.takeAll(r.m.notLeader())
+		ready = r.waiters.takeAll(r.m.notLeader())
 		r.publishLocked()
 	}
 	r.mu.Unlock()
-	notify(chain)
+	notify(ready)
 	return ok
 }
 
-// Append writes one validated batch as the next records, stamped with the current leader epoch. See log.Append for who owns
-// the bytes and for the errors of the log; besides those: *errcode.NotLeaderError, ErrStopped, ErrClosed, ErrDeleted.
-// The records are written, not committed: call Commit, and wait for the high watermark to reach the result's Next.
+// Append appends one validated batch with the current leader epoch. The records may not be committed yet: call
+// Commit, then wait for the high watermark to reach the result's Next.
+//
+// See log.Log.Append for buffer ownership and storage errors. Append can also return *errcode.NotLeaderError,
+// ErrStopped, ErrClosed or ErrDeleted.
 func (r *Replica) Append(in log.AppendInput) (log.AppendResult, error) {
 	r.mu.Lock()
-	if err := r.mayAppendLocked(); err != nil {
+	if err := r.checkAppendLocked(); err != nil {
 		r.mu.Unlock()
 		return log.AppendResult{}, err
 	}
 	in.Epoch = r.m.epoch
 	res, err := r.store.Append(in)
-	if err != nil {
+	if err != nil || res.Duplicate {
 		r.mu.Unlock()
 		return res, err
 	}
-	if res.Duplicate {
-		r.mu.Unlock()
-		return res, nil
-	}
-	r.m.appended(res.Next)
-	chain := r.publishLocked()
+	r.m.onAppend(res.Next)
+	ready := r.publishLocked()
 	r.mu.Unlock()
-	notify(chain)
+	notify(ready)
 	return res, nil
 }
 
-// Commit has what was appended so far made durable, where that is what commits it (on_commit); under the other sync modes it does
-// nothing. With now it syncs on the caller's goroutine or joins a sync that covers the caller's records, and returns after it: a
-// lone producer is spared two hand-offs. Otherwise a background goroutine syncs. Every Append must be followed by a Commit of the
-// same or a later caller. A failure is reported to the waiters.
+// Commit syncs the appended records in on_commit mode and does nothing in other modes. Every Append must be followed
+// by a Commit, though one Commit can cover several appends. Sync errors are reported to the waiters.
+//
+// If now is true, Commit runs or joins a sync and waits for it, which saves a lone producer two goroutine handoffs.
+// Otherwise the sync runs in the background.
 func (r *Replica) Commit(now bool) {
 	switch {
 	case !r.m.commitOnSync: // never changes, so it needs no lock
 	case now:
-		_, _ = r.store.SyncNow() // the log reports a failure through Durable
+		_, _ = r.store.SyncNow() // the log reports failures through its OnDurable callback
 	default:
 		r.store.RequestSync()
 	}
 }
 
-// Durable is the log's report that its durable end moved to end, or that a sync failed. Give it to log.Options.OnDurable.
+// OnDurable records that the log is synced up to end, or that a sync failed. Use it as log.Options.OnDurable.
 func (r *Replica) Durable(end ids.Offset, err error) {
 	r.mu.Lock()
-	var chain *Waiter
+	var ready list.List[Waiter]
 	if err != nil {
-		r.m.failed()
-		chain = r.waiters.takeAll(ErrStopped)
+		r.m.onSyncFailure()
+		ready = r.waiters.takeAll(ErrStopped)
 		r.publishLocked()
 	} else {
-		r.m.synced(end)
-		chain = r.publishLocked()
+		r.m.onSync(end)
+		ready = r.publishLocked()
 	}
 	r.mu.Unlock()
-	notify(chain)
+	notify(ready)
 }
 
-// AdvanceStart moves the log start offset to to, at most the high watermark; it is durable on return.
+// AdvanceStart durably raises the log start offset. The new offset must not exceed the high watermark.
 func (r *Replica) AdvanceStart(to ids.Offset) error {
 	if err := r.store.AdvanceStart(to); err != nil {
 		return err
 	}
 	r.mu.Lock()
-	r.m.startAdvanced(to)
-	chain := r.publishLocked()
+	r.m.onStartAdvanced(to)
+	ready := r.publishLocked()
 	r.mu.Unlock()
-	notify(chain)
+	notify(ready)
 	return nil
 }
 
-// ReadLimit is the exclusive bound of what readers may see: the high watermark, or the durable end of a stopped copy if lower.
+// ReadLimit returns the first offset that readers may not see. It is the high watermark, capped at the end of the
+// synced records if a sync has failed.
 func (r *Replica) ReadLimit() ids.Offset { return ids.Offset(r.readLimit.Load()) }
 
-// Epoch is the current leader epoch, NoEpoch before the first.
+// Epoch returns the current leader epoch, or NoEpoch if there has been no leader.
 func (r *Replica) Epoch() ids.LeaderEpoch { return ids.LeaderEpoch(r.epoch.Load()) }
 
-// CheckEpoch compares the leader epoch that a client knows with ours (KIP-320). NoEpoch checks nothing.
+// CheckEpoch validates a client's leader epoch against the current one (KIP-320). NoEpoch skips the check.
 func (r *Replica) CheckEpoch(known ids.LeaderEpoch) error {
 	switch current := r.Epoch(); {
 	case known == ids.NoEpoch || known == current:
@@ -153,22 +155,23 @@ func (r *Replica) CheckEpoch(known ids.LeaderEpoch) error {
 	}
 }
 
-// Wait registers w unless the high watermark is at or above w.Until already. It reports whether w waits: false with a nil
-// error means reached, false with an error means it never will be here. Notify is called only after true.
+// Wait registers w to be notified when the high watermark reaches w.Until. It returns false, and never calls Notify,
+// if the offset has already been reached or, with an error, if this replica can no longer reach it.
 func (r *Replica) Wait(w *Waiter) (waiting bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ReadLimit() >= w.Until {
 		return false, nil
 	}
-	if err := r.mayAppendLocked(); err != nil {
+	if err := r.checkAppendLocked(); err != nil {
 		return false, err
 	}
 	r.waiters.add(w)
 	return true, nil
 }
 
-// CancelWait takes w back. False means that Notify ran, runs or is about to: w must not be reused before it has.
+// CancelWait unregisters w. It returns false if Notify has been or will be called, in which case w must not be reused
+// until then.
 func (r *Replica) CancelWait(w *Waiter) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -179,45 +182,47 @@ func (r *Replica) CancelWait(w *Waiter) bool {
 	return true
 }
 
-// Close ends the replica and closes its store. Waiters get ErrClosed. A clean close syncs and leaves nothing to recover.
+// Close closes the replica and its store, and fails waiters with ErrClosed. If clean is true, it syncs the store
+// first.
 func (r *Replica) Close(clean bool) error {
-	if !r.end(ErrClosed) {
+	if !r.shutdown(ErrClosed) {
 		return nil
 	}
 	return r.store.Close(clean)
 }
 
-// Delete ends the replica and removes its records. Waiters get ErrDeleted.
+// Delete closes the replica, deletes its records and fails waiters with ErrDeleted.
 func (r *Replica) Delete() error {
-	r.end(ErrDeleted)
+	r.shutdown(ErrDeleted)
 	return r.store.Delete()
 }
 
-func (r *Replica) end(why error) bool {
+func (r *Replica) shutdown(reason error) bool {
 	r.mu.Lock()
-	first := r.ended == nil
-	var chain *Waiter
+	first := r.closeErr == nil
+	var ready list.List[Waiter]
 	if first {
-		r.ended = why
-		chain = r.waiters.takeAll(why)
+		r.closeErr = reason
+		ready = r.waiters.takeAll(reason)
 	}
 	r.mu.Unlock()
-	notify(chain)
+	notify(ready)
 	return first
 }
 
-func (r *Replica) mayAppendLocked() error {
-	if r.ended != nil {
-		return r.ended
+func (r *Replica) checkAppendLocked() error {
+	if r.closeErr != nil {
+		return r.closeErr
 	}
-	return r.m.mayAppend()
+	return r.m.checkAppend()
 }
 
-// publishLocked makes the machine's marks visible to readers and takes the waiters that they satisfy.
-func (r *Replica) publishLocked() *Waiter {
+// publishLocked publishes the read limit and epoch to readers. It removes and returns the waiters that are now
+// satisfied, for the caller to notify after unlocking.
+func (r *Replica) publishLocked() list.List[Waiter] {
 	limit := r.m.readLimit()
 	r.readLimit.Store(int64(limit))
 	r.epoch.Store(int32(r.m.epoch))
-	r.store.SetFloor(r.m.hw)
+	r.store.SetFloor(r.m.highWatermark)
 	return r.waiters.takeUntil(limit)
 }

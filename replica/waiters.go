@@ -1,94 +1,72 @@
 package replica
 
-import "github.com/felixlog/felix/internal/ids"
+import (
+	"math"
 
-// Waiter waits for the high watermark of one shard to reach an offset. The caller allocates it, may embed it, and may use
-// it again after Notify ran or CancelWait returned true. Its address must not change while it waits.
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
+)
+
+// Waiter is a request to be notified when a shard's high watermark reaches an offset. The caller allocates it and may
+// reuse it once Notify is called or CancelWait returns true. It must not be copied while it is registered.
 type Waiter struct {
-	// Until is the offset to wait for: Notify runs once the high watermark is at or above it. To be told of the next
-	// record at offset o, wait until o+1.
+	// Until is the high watermark to wait for. To wait for the record at offset o, use o+1.
 	Until ids.Offset
-	// Notify is called exactly once, on any goroutine and outside all locks: with nil when Until was reached, else with
-	// the reason why it never will be here. It must not block.
+	// Notify is called once, on any goroutine and without the replica's lock. err is nil if Until was reached, and
+	// otherwise explains why this replica cannot reach it. Notify must not block.
 	Notify func(err error)
 
-	next, prev *Waiter
-	waiting    bool
-	err        error
+	node    list.Node[Waiter]
+	waiting bool // in the replica's waitList; guarded by Replica.mu
+	err     error
 }
 
-// waitList is a doubly linked list of waiters, oldest first. The zero value is empty.
+// waitList holds a replica's registered waiters, oldest first. The zero value is empty.
 type waitList struct {
-	first, last *Waiter
-	least       ids.Offset // a lower bound of every Until in the list; meaningless when empty
+	waiters  list.List[Waiter]
+	minUntil ids.Offset // no waiter has a smaller Until
 }
 
 func (l *waitList) add(w *Waiter) {
-	w.next, w.prev, w.waiting, w.err = nil, l.last, true, nil
-	if l.last == nil {
-		l.first, l.least = w, w.Until
-	} else {
-		l.last.next = w
-		l.least = min(l.least, w.Until)
-	}
-	l.last = w
+	w.waiting, w.err = true, nil
+	l.minUntil = min(l.minUntil, w.Until)
+	l.waiters.PushBack(w, &w.node)
 }
 
 func (l *waitList) remove(w *Waiter) {
-	if w.prev == nil {
-		l.first = w.next
-	} else {
-		w.prev.next = w.next
-	}
-	if w.next == nil {
-		l.last = w.prev
-	} else {
-		w.next.prev = w.prev
-	}
-	w.next, w.prev, w.waiting = nil, nil, false
+	l.waiters.Remove(&w.node)
+	w.waiting = false
 }
 
-// takeUntil removes the waiters that mark satisfies and returns them as a chain through next, oldest first.
-func (l *waitList) takeUntil(mark ids.Offset) *Waiter {
-	if l.first == nil || l.least > mark {
-		return nil
+// takeUntil removes and returns the waiters with Until <= offset, oldest first.
+func (l *waitList) takeUntil(offset ids.Offset) (ready list.List[Waiter]) {
+	if l.minUntil > offset {
+		return ready
 	}
-	var head, tail *Waiter
-	rest := ids.Offset(1<<63 - 1)
-	for w := l.first; w != nil; {
-		next := w.next
-		if w.Until <= mark {
+	l.minUntil = math.MaxInt64
+	for w := range l.waiters.All() {
+		if w.Until <= offset {
 			l.remove(w)
-			if tail == nil {
-				head = w
-			} else {
-				tail.next = w
-			}
-			tail = w
+			ready.PushBack(w, &w.node)
 		} else {
-			rest = min(rest, w.Until)
+			l.minUntil = min(l.minUntil, w.Until)
 		}
-		w = next
 	}
-	l.least = rest
-	return head
+	return ready
 }
 
-// takeAll removes every waiter, to be told err.
-func (l *waitList) takeAll(err error) *Waiter {
-	head := l.takeUntil(1<<63 - 1)
-	for w := head; w != nil; w = w.next {
+// takeAll removes and returns all waiters, and sets err as their result.
+func (l *waitList) takeAll(err error) list.List[Waiter] {
+	ready := l.takeUntil(math.MaxInt64)
+	for w := range ready.All() {
 		w.err = err
 	}
-	return head
+	return ready
 }
 
-// notify tells a chain of taken waiters. A waiter may be reused from inside its Notify, so its link is read first.
-func notify(chain *Waiter) {
-	for chain != nil {
-		w := chain
-		chain = w.next
-		w.next = nil
+// notify calls Notify on each waiter. It unlinks the waiter first, because Notify may register it again.
+func notify(ready list.List[Waiter]) {
+	for w := ready.PopFront(); w != nil; w = ready.PopFront() {
 		w.Notify(w.err)
 	}
 }

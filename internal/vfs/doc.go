@@ -1,42 +1,29 @@
-// Package vfs is the file system as the log sees it: the one door through which all disk access of `log` and `replica` goes,
-// so that a test can put a faulty or forgetful disk behind it.
+// Package vfs abstracts the file system so that tests can inject disk faults and simulate crashes. All disk access by
+// package log goes through it. There are three implementations:
 //
-// Three implementations:
-//
-//   - OS, the real thing: raw file descriptors and positional IO. A File is a 24-byte struct without finalizer, poller or seek
-//     offset, since a node holds many thousands of them.
-//   - Mem, in memory. It remembers for every file and directory what has been synced and what has not, and gives images of
-//     itself: as a power loss would leave it (CrashImage) and as a killed process would (ProcessKillImage).
-//   - Fault, a wrapper that counts the calls it sees and fails the chosen ones.
+//   - OS uses raw file descriptors and positional I/O. Its files have no finalizer, poller registration or seek
+//     offset, because a node keeps thousands of them open.
+//   - Mem is in memory and tracks which changes have been synced. It can produce the state left by a power loss
+//     (CrashImage) or by a killed process (ProcessKillImage). Any subset of the unsynced sectors may survive a power
+//     loss.
+//   - Fault wraps another FS, counts calls and fails selected ones.
 //
 // # Invariants
 //
-//   - A WriteAt that returns nil wrote all of its bytes; one that returns an error may have written a prefix of them.
-//   - A ReadAt that returns fewer bytes than asked for returns an error, io.EOF at the end of the file.
-//   - Errors of the OS implementation are *os.PathError or *os.LinkError around the errno, and Mem returns the same shapes, so
-//     errors.Is(err, fs.ErrNotExist) and errors.Is(err, syscall.ENOSPC) work with each.
-//   - What a file holds is durable after its Sync or Datasync; that a file exists under its name is durable after SyncDir of the
-//     directory. Mem takes this literally (POSIX): syncing a file does not make its name durable, although some file systems do
-//     that too.
+//   - WriteAt returns nil only if it wrote every byte; OS continues after a short write. After an error, a prefix may
+//     have been written.
+//   - A short ReadAt returns an error, which is io.EOF at the end of the file.
+//   - Errors are *os.PathError or *os.LinkError wrapping an errno, so errors.Is works with every implementation.
+//   - File contents are durable after Sync or Datasync. The file's directory entry is durable only after SyncDir. Mem
+//     follows POSIX strictly here, although some real file systems are more forgiving.
+//   - O_APPEND is rejected, because it makes pwrite ignore its offset on Linux.
+//   - Preallocate does not change the file size, so a file always ends at its last write.
 //
-// # Ownership and locks
+// After a failed fsync the kernel may mark dirty pages clean, so the next fsync succeeds without writing them. Fault
+// reproduces this on Mem, which lets tests catch code that retries a failed sync.
 //
-// A File may be used by any number of goroutines at once, except that nobody may be in another call when Close is called: a
-// number of a closed descriptor is reused at once by the kernel, so the owner counts its readers first. Mem and Fault each have
-// one lock, never held while they call the other one or a hook; their order is Fault before Mem.
+// # Concurrency
 //
-// # Sources
-//
-// POSIX open, pread, pwrite, rename, fsync. The crash model is that of spec/cluster.md 10: any part of what was not synced
-// may survive, in units of a sector.
-//
-// # Non-obvious
-//
-//   - O_APPEND is refused. On Linux pwrite ignores its offset on such a file, and everything here is positional.
-//   - After a failed fsync the kernel may mark the dirty pages clean, so that the next fsync succeeds without having written
-//     them. Fault tells Mem to behave just so; whoever retries a failed sync is found out by the next CrashImage.
-//   - Preallocate does not change the size of the file. A log that was preallocated and then killed still ends where its last
-//     write ended.
-//   - Linux writes at most 0x7ffff000 bytes a call and may write less at any time (signals, a disk about to be full). The OS
-//     implementation completes short writes and reports the error that ends them.
+// A File is safe for concurrent use, except that Close must not overlap another call: the kernel reuses descriptor
+// numbers immediately. Mem and Fault each have one mutex, and neither holds it while calling the other or a hook.
 package vfs

@@ -6,23 +6,23 @@ import (
 	"sync"
 )
 
-// Rule says which calls a Fault fails, and how.
+// Rule selects the calls that a Fault fails and the error they return.
 type Rule struct {
-	// Match chooses the calls that the rule is about; nil means every call.
+	// Match selects the calls the rule applies to. Nil matches every call.
 	Match func(Op) bool
-	// Nth is the one of the matching calls that fails, counted from 1 since the rule was added. 0 fails all of them.
+	// Nth fails only the nth matching call since the rule was added, counting from 1. Zero fails all of them.
 	Nth int64
 	// Sticky makes every matching call after the Nth fail too.
 	Sticky bool
-	// Err is what the call returns, for example syscall.EIO; it comes wrapped in an *os.PathError.
+	// Err is the injected error, such as syscall.EIO. It is wrapped in an *os.PathError.
 	Err error
 	// ShortWrite lets a failing write write the first half of its bytes before it fails.
 	ShortWrite bool
 }
 
-// Fault wraps a file system, counts the calls it sees and fails those that a rule chooses. A failed call does not reach the
-// inner file system, but for Close, which closes so that nothing leaks, and short writes. A failed Sync or Datasync over Mem
-// also loses what was not synced, the way a kernel does.
+// Fault is an FS wrapper that injects errors according to a list of rules. A failed call does not reach the inner FS,
+// except for short writes and Close. If the inner FS is a Mem, a failed Sync or Datasync also discards the pending
+// writes, as the kernel may.
 type Fault struct {
 	inner FS
 
@@ -32,16 +32,16 @@ type Fault struct {
 	fired []Op
 }
 
-// ruleState is a rule and how often it matched.
+// ruleState is a Rule and its match count.
 type ruleState struct {
 	Rule
-	seen int64
+	matches int64
 }
 
 var _ FS = (*Fault)(nil)
 
-// unsyncedLoser is what Mem's files can do when a sync fails.
-type unsyncedLoser interface{ loseUnsynced() }
+// unsyncedDropper is implemented by Mem's files and volumes to simulate the data loss caused by a failed sync.
+type unsyncedDropper interface{ dropUnsynced() }
 
 // NewFault returns a Fault over inner with the given rules.
 func NewFault(inner FS, rules ...Rule) *Fault {
@@ -52,22 +52,22 @@ func NewFault(inner FS, rules ...Rule) *Fault {
 	return f
 }
 
-// Add adds a rule. The first rule that fails a call decides.
+// Add appends a rule. If several rules fail a call, the first takes precedence.
 func (f *Fault) Add(r Rule) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.rules = append(f.rules, &ruleState{Rule: r})
 }
 
-// Clear removes all rules: the disk is healthy again.
+// Clear removes all rules.
 func (f *Fault) Clear() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.rules = nil
 }
 
-// Calls returns the number of calls seen, failed ones included. A test runs once without rules, reads it, and then runs once
-// for each n up to it with Rule{Nth: n}.
+// Calls returns the number of calls so far, including failed ones. To fail each call in turn, run a test once without
+// rules and then with Rule{Nth: n} for every n up to Calls.
 func (f *Fault) Calls() int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -81,8 +81,8 @@ func (f *Fault) Fired() []Op {
 	return slices.Clone(f.fired)
 }
 
-// see counts a call and returns the rule that fails it, or nil.
-func (f *Fault) see(op Op) *Rule {
+// matchRule counts op and returns the rule that fails it, or nil.
+func (f *Fault) matchRule(op Op) *Rule {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
@@ -91,8 +91,8 @@ func (f *Fault) see(op Op) *Rule {
 		if r.Match != nil && !r.Match(op) {
 			continue
 		}
-		r.seen++
-		if failing == nil && (r.Nth == 0 || r.seen == r.Nth || r.Sticky && r.seen > r.Nth) {
+		r.matches++
+		if failing == nil && (r.Nth == 0 || r.matches == r.Nth || r.Sticky && r.matches > r.Nth) {
 			failing = &r.Rule
 		}
 	}
@@ -102,9 +102,9 @@ func (f *Fault) see(op Op) *Rule {
 	return failing
 }
 
-// fail sees a call and returns the error it must fail with, or nil.
-func (f *Fault) fail(op Op) error {
-	r := f.see(op)
+// injectedError counts op and returns the error to inject, or nil.
+func (f *Fault) injectedError(op Op) error {
+	r := f.matchRule(op)
 	if r == nil {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (r *Rule) wrap(op Op) error {
 
 // OpenFile implements FS.
 func (f *Fault) OpenFile(name string, flag int, perm os.FileMode) (File, error) {
-	if err := f.fail(Op{Kind: OpOpen, Path: name}); err != nil {
+	if err := f.injectedError(Op{Kind: OpOpen, Path: name}); err != nil {
 		return nil, err
 	}
 	inner, err := f.inner.OpenFile(name, flag, perm)
@@ -129,7 +129,7 @@ func (f *Fault) OpenFile(name string, flag int, perm os.FileMode) (File, error) 
 
 // Remove implements FS.
 func (f *Fault) Remove(name string) error {
-	if err := f.fail(Op{Kind: OpRemove, Path: name}); err != nil {
+	if err := f.injectedError(Op{Kind: OpRemove, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.Remove(name)
@@ -137,7 +137,7 @@ func (f *Fault) Remove(name string) error {
 
 // RemoveAll implements FS.
 func (f *Fault) RemoveAll(name string) error {
-	if err := f.fail(Op{Kind: OpRemoveAll, Path: name}); err != nil {
+	if err := f.injectedError(Op{Kind: OpRemoveAll, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.RemoveAll(name)
@@ -145,7 +145,7 @@ func (f *Fault) RemoveAll(name string) error {
 
 // Rename implements FS.
 func (f *Fault) Rename(oldName, newName string) error {
-	if err := f.fail(Op{Kind: OpRename, Path: oldName, NewPath: newName}); err != nil {
+	if err := f.injectedError(Op{Kind: OpRename, Path: oldName, NewPath: newName}); err != nil {
 		return err
 	}
 	return f.inner.Rename(oldName, newName)
@@ -153,7 +153,7 @@ func (f *Fault) Rename(oldName, newName string) error {
 
 // MkdirAll implements FS.
 func (f *Fault) MkdirAll(name string, perm os.FileMode) error {
-	if err := f.fail(Op{Kind: OpMkdirAll, Path: name}); err != nil {
+	if err := f.injectedError(Op{Kind: OpMkdirAll, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.MkdirAll(name, perm)
@@ -161,7 +161,7 @@ func (f *Fault) MkdirAll(name string, perm os.FileMode) error {
 
 // ReadDir implements FS.
 func (f *Fault) ReadDir(name string) ([]DirEntry, error) {
-	if err := f.fail(Op{Kind: OpReadDir, Path: name}); err != nil {
+	if err := f.injectedError(Op{Kind: OpReadDir, Path: name}); err != nil {
 		return nil, err
 	}
 	return f.inner.ReadDir(name)
@@ -169,7 +169,7 @@ func (f *Fault) ReadDir(name string) ([]DirEntry, error) {
 
 // Stat implements FS.
 func (f *Fault) Stat(name string) (Info, error) {
-	if err := f.fail(Op{Kind: OpStat, Path: name}); err != nil {
+	if err := f.injectedError(Op{Kind: OpStat, Path: name}); err != nil {
 		return Info{}, err
 	}
 	return f.inner.Stat(name)
@@ -177,13 +177,13 @@ func (f *Fault) Stat(name string) (Info, error) {
 
 // SyncDir implements FS.
 func (f *Fault) SyncDir(name string) error {
-	if err := f.fail(Op{Kind: OpSyncDir, Path: name}); err != nil {
+	if err := f.injectedError(Op{Kind: OpSyncDir, Path: name}); err != nil {
 		return err
 	}
 	return f.inner.SyncDir(name)
 }
 
-// faultFile is a File of a Fault.
+// faultFile is a File opened through a Fault.
 type faultFile struct {
 	fs    *Fault
 	inner File
@@ -192,7 +192,7 @@ type faultFile struct {
 
 // ReadAt implements io.ReaderAt.
 func (f *faultFile) ReadAt(p []byte, off int64) (int, error) {
-	if err := f.fs.fail(Op{Kind: OpRead, Path: f.name, Off: off, Len: int64(len(p))}); err != nil {
+	if err := f.fs.injectedError(Op{Kind: OpRead, Path: f.name, Off: off, Len: int64(len(p))}); err != nil {
 		return 0, err
 	}
 	return f.inner.ReadAt(p, off)
@@ -201,7 +201,7 @@ func (f *faultFile) ReadAt(p []byte, off int64) (int, error) {
 // WriteAt implements io.WriterAt.
 func (f *faultFile) WriteAt(p []byte, off int64) (int, error) {
 	op := Op{Kind: OpWrite, Path: f.name, Off: off, Len: int64(len(p))}
-	r := f.fs.see(op)
+	r := f.fs.matchRule(op)
 	if r == nil {
 		return f.inner.WriteAt(p, off)
 	}
@@ -217,7 +217,7 @@ func (f *faultFile) WriteAt(p []byte, off int64) (int, error) {
 
 // Close implements io.Closer.
 func (f *faultFile) Close() error {
-	err := f.fs.fail(Op{Kind: OpClose, Path: f.name})
+	err := f.fs.injectedError(Op{Kind: OpClose, Path: f.name})
 	if closeErr := f.inner.Close(); err == nil {
 		err = closeErr
 	}
@@ -226,7 +226,7 @@ func (f *faultFile) Close() error {
 
 // Size implements File.
 func (f *faultFile) Size() (int64, error) {
-	if err := f.fs.fail(Op{Kind: OpSize, Path: f.name}); err != nil {
+	if err := f.fs.injectedError(Op{Kind: OpSize, Path: f.name}); err != nil {
 		return 0, err
 	}
 	return f.inner.Size()
@@ -234,7 +234,7 @@ func (f *faultFile) Size() (int64, error) {
 
 // Truncate implements File.
 func (f *faultFile) Truncate(size int64) error {
-	if err := f.fs.fail(Op{Kind: OpTruncate, Path: f.name, Off: size}); err != nil {
+	if err := f.fs.injectedError(Op{Kind: OpTruncate, Path: f.name, Off: size}); err != nil {
 		return err
 	}
 	return f.inner.Truncate(size)
@@ -257,10 +257,10 @@ func (f *faultFile) Datasync() error {
 }
 
 func (f *faultFile) failSync(kind OpKind) error {
-	err := f.fs.fail(Op{Kind: kind, Path: f.name})
+	err := f.fs.injectedError(Op{Kind: kind, Path: f.name})
 	if err != nil {
-		if l, ok := f.inner.(unsyncedLoser); ok {
-			l.loseUnsynced()
+		if l, ok := f.inner.(unsyncedDropper); ok {
+			l.dropUnsynced()
 		}
 	}
 	return err
@@ -268,7 +268,7 @@ func (f *faultFile) failSync(kind OpKind) error {
 
 // Preallocate implements File.
 func (f *faultFile) Preallocate(off, n int64) error {
-	if err := f.fs.fail(Op{Kind: OpPreallocate, Path: f.name, Off: off, Len: n}); err != nil {
+	if err := f.fs.injectedError(Op{Kind: OpPreallocate, Path: f.name, Off: off, Len: n}); err != nil {
 		return err
 	}
 	return f.inner.Preallocate(off, n)

@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// script makes one call of each kind and returns the first error.
-func script(fsys vfs.FS) error {
+// callEveryOp performs one file system call of each kind and returns the first error.
+func callEveryOp(fsys vfs.FS) error {
 	if err := fsys.MkdirAll("d", 0o755); err != nil {
 		return err
 	}
@@ -43,21 +43,21 @@ func script(fsys vfs.FS) error {
 	return nil
 }
 
-func TestFaultEachCallOnce(t *testing.T) {
+func TestFaultCanFailEveryOperation(t *testing.T) {
 	healthy := vfs.NewFault(vfs.NewMem())
-	if err := script(healthy); err != nil {
+	if err := callEveryOp(healthy); err != nil {
 		t.Fatal(err)
 	}
 	kinds := map[vfs.OpKind]bool{}
 	for n := int64(1); n <= healthy.Calls(); n++ {
 		faulty := vfs.NewFault(vfs.NewMem(), vfs.Rule{Nth: n, Err: syscall.EIO})
-		err := script(faulty)
+		err := callEveryOp(faulty)
 		var pathErr *os.PathError
 		if !errors.Is(err, syscall.EIO) || !errors.As(err, &pathErr) {
 			t.Errorf("call %d: %v", n, err)
 		}
 		if faulty.Calls() != n {
-			t.Errorf("call %d: the script went on to call %d", n, faulty.Calls())
+			t.Errorf("call %d: execution continued to call %d", n, faulty.Calls())
 		}
 		fired := faulty.Fired()
 		if len(fired) != 1 {
@@ -136,7 +136,7 @@ func TestFaultFailedSyncLosesWrites(t *testing.T) {
 	if err := f.Datasync(); !errors.Is(err, syscall.EIO) {
 		t.Fatal(err)
 	}
-	if err := f.Datasync(); err != nil { // the lie
+	if err := f.Datasync(); err != nil { // succeeds although the write was lost
 		t.Fatal(err)
 	}
 	if got := content(t, f); got != "new!" {

@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"errors"
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -10,28 +11,28 @@ import (
 	"syscall"
 )
 
-// Mem is a file system in memory that knows what has been synced. It is for tests: it keeps every file two or three times and
-// one lock is held over every call. Names are cleaned, and relative and absolute names mean the same.
+// Mem is an in-memory FS for tests that tracks which changes have been synced. It stores up to three copies of each
+// file and serializes all calls. Relative paths are resolved against the root.
 type Mem struct {
 	mu   sync.Mutex
 	root *memNode
-	// entryOps are the changes of directory entries since the last SyncDir of their directory, oldest first.
+	// entryOps lists the unsynced directory changes, oldest first.
 	entryOps []entryOp
 	hook     func(Op)
 }
 
 var _ FS = (*Mem)(nil)
 
-// entryOp is one change of names that is not durable yet. A rename removes and adds in one step.
+// entryOp is an unsynced directory change. A rename removes one entry and adds another atomically.
 type entryOp struct {
-	removeFrom *memNode // nil: removes nothing
+	removeFrom *memNode // nil if no entry is removed
 	removeName string
-	addTo      *memNode // nil: adds nothing
+	addTo      *memNode // nil if no entry is added
 	addName    string
 	node       *memNode
 }
 
-// apply makes the change in the durable entries.
+// apply makes the change durable.
 func (op *entryOp) apply() {
 	if op.removeFrom != nil {
 		delete(op.removeFrom.syncedEntries, op.removeName)
@@ -44,16 +45,16 @@ func (op *entryOp) apply() {
 // NewMem returns an empty file system; its root directory exists.
 func NewMem() *Mem { return &Mem{root: newMemDir()} }
 
-// SetHook makes f run after every call that succeeded and may have changed what is visible or what is durable, on the goroutine of the
-// call, outside the lock, so that f may take images. Nil removes it.
+// SetHook registers f to run after every successful call that may change visible or durable state. f runs on the
+// calling goroutine without the lock held, so it may call CrashImage. A nil f removes the hook.
 func (m *Mem) SetHook(f func(Op)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hook = f
 }
 
-// done ends a mutating call: it runs the hook if the call succeeded.
-func (m *Mem) done(op Op, err error) {
+// runHook calls the hook for op if err is nil.
+func (m *Mem) runHook(op Op, err error) {
 	if err != nil {
 		return
 	}
@@ -65,7 +66,7 @@ func (m *Mem) done(op Op, err error) {
 	}
 }
 
-// splitName cleans a name and cuts it into its elements; the root has none.
+// splitName splits a cleaned path into its elements. It returns nil for the root.
 func splitName(name string) []string {
 	clean := strings.TrimPrefix(path.Clean("/"+name), "/")
 	if clean == "" {
@@ -74,7 +75,7 @@ func splitName(name string) []string {
 	return strings.Split(clean, "/")
 }
 
-// lookupLocked finds the node of a name.
+// lookupLocked resolves path elements to a node.
 func (m *Mem) lookupLocked(parts []string) (*memNode, error) {
 	n := m.root
 	for _, part := range parts {
@@ -90,7 +91,7 @@ func (m *Mem) lookupLocked(parts []string) (*memNode, error) {
 	return n, nil
 }
 
-// parentLocked finds the directory that holds, or would hold, the last element of a name.
+// parentLocked returns the parent directory and the last element of name. The element need not exist.
 func (m *Mem) parentLocked(name string) (dir *memNode, base string, err error) {
 	parts := splitName(name)
 	if len(parts) == 0 {
@@ -106,8 +107,8 @@ func (m *Mem) parentLocked(name string) (dir *memNode, base string, err error) {
 	return dir, parts[len(parts)-1], nil
 }
 
-// changeLocked makes a change of names visible and remembers that it is not durable.
-func (m *Mem) changeLocked(op entryOp) {
+// changeEntryLocked applies op to the visible directory entries and records it as unsynced.
+func (m *Mem) changeEntryLocked(op entryOp) {
 	if op.removeFrom != nil {
 		delete(op.removeFrom.entries, op.removeName)
 	}
@@ -124,12 +125,12 @@ func (m *Mem) OpenFile(name string, flag int, _ os.FileMode) (File, error) {
 		return nil, &os.PathError{Op: "open", Path: name, Err: err}
 	}
 	if changed {
-		m.done(Op{Kind: OpOpen, Path: name}, nil)
+		m.runHook(Op{Kind: OpOpen, Path: name}, nil)
 	}
 	return f, nil
 }
 
-// openFile opens and says whether that created or emptied the file.
+// openFile opens name and reports whether that created or truncated the file.
 func (m *Mem) openFile(name string, flag int) (f *memFile, changed bool, err error) {
 	if flag&os.O_APPEND != 0 {
 		return nil, false, syscall.EINVAL
@@ -147,7 +148,7 @@ func (m *Mem) openFile(name string, flag int) (f *memFile, changed bool, err err
 		return nil, false, syscall.ENOENT
 	case n == nil:
 		n = &memNode{}
-		m.changeLocked(entryOp{addTo: dir, addName: base, node: n})
+		m.changeEntryLocked(entryOp{addTo: dir, addName: base, node: n})
 		changed = true
 	case flag&(os.O_CREATE|os.O_EXCL) == os.O_CREATE|os.O_EXCL:
 		return nil, false, syscall.EEXIST
@@ -170,7 +171,7 @@ func (m *Mem) Remove(name string) error {
 	if err != nil {
 		err = &os.PathError{Op: "remove", Path: name, Err: err}
 	}
-	m.done(Op{Kind: OpRemove, Path: name}, err)
+	m.runHook(Op{Kind: OpRemove, Path: name}, err)
 	return err
 }
 
@@ -188,7 +189,7 @@ func (m *Mem) remove(name string) error {
 	if n.dir && len(n.entries) > 0 {
 		return syscall.ENOTEMPTY
 	}
-	m.changeLocked(entryOp{removeFrom: dir, removeName: base})
+	m.changeEntryLocked(entryOp{removeFrom: dir, removeName: base})
 	return nil
 }
 
@@ -208,16 +209,16 @@ func (m *Mem) RemoveAll(name string) error {
 	if err != nil {
 		err = &os.PathError{Op: "removeall", Path: name, Err: err}
 	}
-	m.done(Op{Kind: OpRemoveAll, Path: name}, err)
+	m.runHook(Op{Kind: OpRemoveAll, Path: name}, err)
 	return err
 }
 
-// removeTreeLocked removes n from dir, its children first, as the system calls beneath os.RemoveAll would.
+// removeTreeLocked removes n from dir, children first, like os.RemoveAll.
 func (m *Mem) removeTreeLocked(dir *memNode, base string, n *memNode) {
 	for _, child := range sortedNames(n.entries) {
 		m.removeTreeLocked(n, child, n.entries[child])
 	}
-	m.changeLocked(entryOp{removeFrom: dir, removeName: base})
+	m.changeEntryLocked(entryOp{removeFrom: dir, removeName: base})
 }
 
 // Rename implements FS.
@@ -226,7 +227,7 @@ func (m *Mem) Rename(oldName, newName string) error {
 	if err != nil {
 		err = &os.LinkError{Op: "rename", Old: oldName, New: newName, Err: err}
 	}
-	m.done(Op{Kind: OpRename, Path: oldName, NewPath: newName}, err)
+	m.runHook(Op{Kind: OpRename, Path: oldName, NewPath: newName}, err)
 	return err
 }
 
@@ -247,7 +248,7 @@ func (m *Mem) rename(oldName, newName string) error {
 	}
 	oldParts, newParts := splitName(oldName), splitName(newName)
 	if n.dir && len(newParts) > len(oldParts) && slices.Equal(newParts[:len(oldParts)], oldParts) {
-		return syscall.EINVAL // into itself
+		return syscall.EINVAL // cannot move a directory into itself
 	}
 	if target := newDir.entries[newBase]; target != nil {
 		switch {
@@ -259,7 +260,7 @@ func (m *Mem) rename(oldName, newName string) error {
 			return nil
 		}
 	}
-	m.changeLocked(entryOp{removeFrom: oldDir, removeName: oldBase, addTo: newDir, addName: newBase, node: n})
+	m.changeEntryLocked(entryOp{removeFrom: oldDir, removeName: oldBase, addTo: newDir, addName: newBase, node: n})
 	return nil
 }
 
@@ -269,7 +270,7 @@ func (m *Mem) MkdirAll(name string, _ os.FileMode) error {
 	if err != nil {
 		err = &os.PathError{Op: "mkdir", Path: name, Err: err}
 	}
-	m.done(Op{Kind: OpMkdirAll, Path: name}, err)
+	m.runHook(Op{Kind: OpMkdirAll, Path: name}, err)
 	return err
 }
 
@@ -282,7 +283,7 @@ func (m *Mem) mkdirAll(name string) error {
 		switch {
 		case next == nil:
 			next = newMemDir()
-			m.changeLocked(entryOp{addTo: n, addName: part, node: next})
+			m.changeEntryLocked(entryOp{addTo: n, addName: part, node: next})
 		case !next.dir:
 			return syscall.ENOTDIR
 		}
@@ -334,12 +335,12 @@ func (m *Mem) SyncDir(name string) error {
 	if err != nil {
 		err = &os.PathError{Op: "fsync", Path: name, Err: err}
 	}
-	m.done(Op{Kind: OpSyncDir, Path: name}, err)
+	m.runHook(Op{Kind: OpSyncDir, Path: name}, err)
 	return err
 }
 
-// syncDirLocked makes the changes of dir durable. A rename out of or into another directory is one step, so it takes the
-// earlier changes of that other directory with it: a change must not overtake an earlier one of the same name.
+// syncDirLocked makes the changes to dir durable. A cross-directory rename is atomic, so it also makes the earlier
+// changes to the other directory durable. Otherwise two changes to one name could be reordered.
 func (m *Mem) syncDirLocked(dir *memNode) {
 	dirs := map[*memNode]bool{dir: true}
 	take := make([]bool, len(m.entryOps))
@@ -367,12 +368,7 @@ func (m *Mem) syncDirLocked(dir *memNode) {
 	m.entryOps = rest
 }
 
-// sortedNames returns the keys of a directory in order.
+// sortedNames returns the names in a directory in sorted order.
 func sortedNames(entries map[string]*memNode) []string {
-	names := make([]string, 0, len(entries))
-	for name := range entries {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
+	return slices.Sorted(maps.Keys(entries))
 }

@@ -11,18 +11,18 @@ import (
 type memNode struct {
 	dir bool
 
-	// Of a directory: what a reader sees, and what a power loss leaves for certain.
+	// Directories only: the visible entries and the durable entries.
 	entries       map[string]*memNode
 	syncedEntries map[string]*memNode
 
-	// Of a file: what a reader sees, what a power loss leaves for certain, and the changes from the second to the first.
+	// Files only: the visible contents, the durable contents, and the changes since the last sync.
 	data    []byte
 	synced  []byte
 	pending []dataOp
 }
 
-// dataOp is one change of a file that is not durable yet: a write of bytes at off, or, with bytes nil, a truncation to off.
-// The bytes are never changed, so images share them.
+// dataOp is an unsynced change to a file: a write of bytes at off, or a truncation to off if bytes is nil. The bytes
+// are immutable, so copies of the file system share them.
 type dataOp struct {
 	bytes []byte
 	off   int64
@@ -55,13 +55,13 @@ func (n *memNode) sync() {
 	n.pending = nil
 }
 
-// loseWrites is what a failed fsync does to a page cache: the pages stay readable and count as clean, so nothing will ever
-// write them. Sizes are metadata and survive.
-func (n *memNode) loseWrites() {
+// dropPendingWrites simulates a failed fsync: unsynced writes stay readable but never become durable. The file size
+// is metadata and can still be synced.
+func (n *memNode) dropPendingWrites() {
 	n.pending = []dataOp{{off: int64(len(n.data))}}
 }
 
-// resized returns b cut off or extended with zeros.
+// resized returns b truncated or zero-extended to size.
 func resized(b []byte, size int64) []byte {
 	if size <= int64(len(b)) {
 		return b[:size]
@@ -78,7 +78,7 @@ func overwrite(b, p []byte, off int64) []byte {
 	return b
 }
 
-// memFile is an open handle.
+// memFile is an open file in a Mem.
 type memFile struct {
 	fs                 *Mem
 	node               *memNode
@@ -87,7 +87,7 @@ type memFile struct {
 	closed             atomic.Bool
 }
 
-// check returns an error if the handle is closed or was not opened for this.
+// check returns an error if f is closed or its access mode does not allow the operation.
 func (f *memFile) check(allowed bool) error {
 	if f.closed.Load() {
 		return os.ErrClosed
@@ -144,7 +144,7 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	f.fs.mu.Lock()
 	f.node.write(p, off)
 	f.fs.mu.Unlock()
-	f.fs.done(Op{Kind: OpWrite, Path: f.name, Off: off, Len: int64(len(p))}, nil)
+	f.fs.runHook(Op{Kind: OpWrite, Path: f.name, Off: off, Len: int64(len(p))}, nil)
 	return len(p), nil
 }
 
@@ -177,14 +177,14 @@ func (f *memFile) Truncate(size int64) error {
 		f.node.truncate(size)
 		f.fs.mu.Unlock()
 	}
-	f.fs.done(Op{Kind: OpTruncate, Path: f.name, Off: size}, err)
+	f.fs.runHook(Op{Kind: OpTruncate, Path: f.name, Off: size}, err)
 	return f.wrap("truncate", err)
 }
 
 // Sync implements File.
 func (f *memFile) Sync() error { return f.sync(OpSync, "fsync") }
 
-// Datasync implements File. It does what Sync does: there is no metadata here that is not needed to read the data back.
+// Datasync implements File. It is equivalent to Sync.
 func (f *memFile) Datasync() error { return f.sync(OpDatasync, "fdatasync") }
 
 func (f *memFile) sync(kind OpKind, name string) error {
@@ -194,18 +194,18 @@ func (f *memFile) sync(kind OpKind, name string) error {
 		f.node.sync()
 		f.fs.mu.Unlock()
 	}
-	f.fs.done(Op{Kind: kind, Path: f.name}, err)
+	f.fs.runHook(Op{Kind: kind, Path: f.name}, err)
 	return f.wrap(name, err)
 }
 
-// Preallocate implements File: there is nothing to reserve.
+// Preallocate implements File. It only checks that f is writable.
 func (f *memFile) Preallocate(int64, int64) error {
 	return f.wrap("fallocate", f.check(f.writable))
 }
 
-// loseUnsynced implements unsyncedLoser.
-func (f *memFile) loseUnsynced() {
+// dropUnsynced implements unsyncedDropper.
+func (f *memFile) dropUnsynced() {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
-	f.node.loseWrites()
+	f.node.dropPendingWrites()
 }

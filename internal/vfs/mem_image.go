@@ -6,25 +6,24 @@ import (
 	"slices"
 )
 
-// sectorBytes is the unit in which a disk writes: a sector is old or new, never half of each.
+// sectorBytes is the size of an atomic disk write.
 const sectorBytes = 512
 
-// CrashImage returns a new file system as a power loss at this moment could leave it, chosen by rnd: of each file, what was
-// synced and an arbitrary part of what was not, in units of a sector; of each directory, what was synced and an arbitrary part
-// of the later changes of names. Equal states and equal rnd give equal images. Everything in the image counts as synced; m is
-// unchanged, and Files opened on m do not reach into the image.
+// CrashImage returns an independent copy of m as a power loss might leave it. The copy has all synced data plus a
+// random subset of the unsynced sectors and directory changes, and everything in it counts as synced. The result is
+// deterministic for a given state and rnd.
 //
-// An unsynced file may come out longer than its surviving writes, with zeros or older bytes between them, as with file systems
-// that journal sizes but not data.
+// An unsynced file may have zeros or stale bytes between and after its surviving writes, as on file systems that
+// journal metadata but not data.
 func (m *Mem) CrashImage(rnd *rand.Rand) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	// Work on a copy of the durable entries, reachable from the root by whatever changes survive.
+	// Apply the surviving changes to a copy of the durable directory entries.
 	c := cloner{nodes: map[*memNode]*memNode{}}
-	kept := surviving(rnd, len(m.entryOps))
+	kept := chooseSurvivors(rnd, len(m.entryOps))
 	entries := map[*memNode]map[string]*memNode{}
-	of := func(dir *memNode) map[string]*memNode {
+	entriesOf := func(dir *memNode) map[string]*memNode {
 		e := entries[dir]
 		if e == nil {
 			e = maps.Clone(dir.syncedEntries)
@@ -37,38 +36,38 @@ func (m *Mem) CrashImage(rnd *rand.Rand) *Mem {
 			continue
 		}
 		if op.removeFrom != nil {
-			delete(of(op.removeFrom), op.removeName)
+			delete(entriesOf(op.removeFrom), op.removeName)
 		}
 		if op.addTo != nil {
-			of(op.addTo)[op.addName] = op.node
+			entriesOf(op.addTo)[op.addName] = op.node
 		}
 	}
-	return &Mem{root: c.crash(m.root, of, rnd)}
+	return &Mem{root: c.cloneAfterCrash(m.root, entriesOf, rnd)}
 }
 
-// ProcessKillImage returns a new file system as kill -9 at this moment leaves it to the next process: everything written is
-// there, and what was not synced still is not.
+// ProcessKillImage returns an independent copy of m as kill -9 would leave it: every write is visible, and unsynced
+// writes are still unsynced.
 func (m *Mem) ProcessKillImage() *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := cloner{nodes: map[*memNode]*memNode{}}
-	image := &Mem{root: c.whole(m.root)}
+	image := &Mem{root: c.clone(m.root)}
 	for _, op := range m.entryOps {
 		image.entryOps = append(image.entryOps, entryOp{
-			removeFrom: c.whole(op.removeFrom), removeName: op.removeName,
-			addTo: c.whole(op.addTo), addName: op.addName, node: c.whole(op.node),
+			removeFrom: c.clone(op.removeFrom), removeName: op.removeName,
+			addTo: c.clone(op.addTo), addName: op.addName, node: c.clone(op.node),
 		})
 	}
 	return image
 }
 
-// cloner copies nodes, each once: a node may hang in two places, in the visible entries and the durable ones.
+// cloner deep-copies Mem nodes. It copies each node once, even if both a visible and a durable entry refer to it.
 type cloner struct {
 	nodes map[*memNode]*memNode
 }
 
-// whole copies a node with all that is known of it.
-func (c *cloner) whole(n *memNode) *memNode {
+// clone copies n, including its unsynced changes.
+func (c *cloner) clone(n *memNode) *memNode {
 	if n == nil {
 		return nil
 	}
@@ -83,39 +82,39 @@ func (c *cloner) whole(n *memNode) *memNode {
 	copied := newMemDir()
 	c.nodes[n] = copied
 	for name, child := range n.entries {
-		copied.entries[name] = c.whole(child)
+		copied.entries[name] = c.clone(child)
 	}
 	for name, child := range n.syncedEntries {
-		copied.syncedEntries[name] = c.whole(child)
+		copied.syncedEntries[name] = c.clone(child)
 	}
 	return copied
 }
 
-// crash copies a node as a power loss leaves it; of gives the entries of a directory that survive.
-func (c *cloner) crash(n *memNode, of func(*memNode) map[string]*memNode, rnd *rand.Rand) *memNode {
+// cloneAfterCrash copies n as a power loss might leave it. entriesOf returns a directory's surviving entries.
+func (c *cloner) cloneAfterCrash(n *memNode, entriesOf func(*memNode) map[string]*memNode, rnd *rand.Rand) *memNode {
 	if copied := c.nodes[n]; copied != nil {
 		return copied
 	}
 	if !n.dir {
-		data := n.crashed(rnd)
+		data := n.contentAfterCrash(rnd)
 		copied := &memNode{data: data, synced: slices.Clone(data)}
 		c.nodes[n] = copied
 		return copied
 	}
 	copied := newMemDir()
 	c.nodes[n] = copied
-	survivors := of(n)
-	for _, name := range sortedNames(survivors) { // in order, or equal seeds would give different images
-		child := c.crash(survivors[name], of, rnd)
+	survivors := entriesOf(n)
+	for _, name := range sortedNames(survivors) { // sorted for determinism
+		child := c.cloneAfterCrash(survivors[name], entriesOf, rnd)
 		copied.entries[name] = child
 		copied.syncedEntries[name] = child
 	}
 	return copied
 }
 
-// crashed returns the content of a file after a power loss. Sizes come from a prefix of the pending changes, as from a journal;
-// the bytes of each write survive sector by sector, whatever the order they were written in.
-func (n *memNode) crashed(rnd *rand.Rand) []byte {
+// contentAfterCrash returns the file's contents after a simulated power loss. A prefix of the pending size changes
+// survives, as on a journaling file system. Written sectors survive independently of write order.
+func (n *memNode) contentAfterCrash(rnd *rand.Rand) []byte {
 	image := slices.Clone(n.synced)
 	if len(n.pending) == 0 {
 		return image
@@ -144,8 +143,8 @@ func (n *memNode) crashed(rnd *rand.Rand) []byte {
 	return image
 }
 
-// sectorChooser returns a function that says of one sector after the other whether it survives. Each way is likely enough that
-// a few images find a bug that needs it: nothing, everything, everything up to a moment, and any.
+// sectorChooser returns a function that reports whether each successive sector survives a crash. It picks one of four
+// patterns with equal probability: none, all, a prefix or a random subset.
 func sectorChooser(rnd *rand.Rand) func() bool {
 	switch rnd.IntN(4) {
 	case 0:
@@ -153,15 +152,15 @@ func sectorChooser(rnd *rand.Rand) func() bool {
 	case 1:
 		return func() bool { return true }
 	case 2:
-		left := rnd.IntN(1 << rnd.IntN(12)) // up to 2048 sectors, small numbers as likely as large ones
+		left := rnd.IntN(1 << rnd.IntN(12)) // log-uniform, up to 2048 sectors
 		return func() bool { left--; return left >= 0 }
 	default:
 		return func() bool { return rnd.IntN(2) == 0 }
 	}
 }
 
-// surviving chooses which of n changes survive, in the same four ways.
-func surviving(rnd *rand.Rand, n int) []bool {
+// chooseSurvivors picks which of n changes survive a crash: none, all, a prefix or a random subset.
+func chooseSurvivors(rnd *rand.Rand, n int) []bool {
 	kept := make([]bool, n)
 	way, prefix := rnd.IntN(4), rnd.IntN(n+1)
 	for i := range kept {

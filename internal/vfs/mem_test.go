@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// tree returns the content of every file below the root, and "dir" for directories.
-func tree(t *testing.T, fsys vfs.FS) map[string]string {
+// readTree maps each path in fsys to its contents, or to "dir" for a directory.
+func readTree(t *testing.T, fsys vfs.FS) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	var walk func(dir string)
@@ -36,12 +36,12 @@ func tree(t *testing.T, fsys vfs.FS) map[string]string {
 	return out
 }
 
-// images collects the distinct trees of many crash images.
-func images(t *testing.T, m *vfs.Mem, n int) []map[string]string {
+// crashOutcomes simulates n power losses and returns the distinct resulting file trees.
+func crashOutcomes(t *testing.T, m *vfs.Mem, n int) []map[string]string {
 	t.Helper()
 	var out []map[string]string
 	for seed := range uint64(n) {
-		got := tree(t, m.CrashImage(rand.New(rand.NewPCG(seed, 0))))
+		got := readTree(t, m.CrashImage(rand.New(rand.NewPCG(seed, 0))))
 		if !slices.ContainsFunc(out, func(have map[string]string) bool { return cmp.Equal(have, got) }) {
 			out = append(out, got)
 		}
@@ -49,7 +49,7 @@ func images(t *testing.T, m *vfs.Mem, n int) []map[string]string {
 	return out
 }
 
-func TestCrashKeepsWhatWasSynced(t *testing.T) {
+func TestCrashKeepsSyncedData(t *testing.T) {
 	m := vfs.NewMem()
 	if err := m.MkdirAll("d", 0o755); err != nil {
 		t.Fatal(err)
@@ -60,9 +60,9 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The name is not durable: neither directory was synced.
+	// Neither directory was synced, so the file may disappear.
 	var lost, found bool
-	for _, got := range images(t, m, 200) {
+	for _, got := range crashOutcomes(t, m, 200) {
 		content, ok := got["/d/f"]
 		lost, found = lost || !ok, found || ok
 		if ok && content != "synced" {
@@ -70,7 +70,7 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		}
 	}
 	if !lost || !found {
-		t.Errorf("of an unsynced name, lost %t and found %t; want both", lost, found)
+		t.Errorf("unsynced directory entry: lost %t, found %t; want both outcomes", lost, found)
 	}
 
 	for _, dir := range []string{"d", "/"} {
@@ -79,7 +79,7 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 		}
 	}
 	want := []map[string]string{{"/d": "dir", "/d/f": "synced"}}
-	if diff := cmp.Diff(want, images(t, m, 50)); diff != "" {
+	if diff := cmp.Diff(want, crashOutcomes(t, m, 50)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -94,26 +94,26 @@ func TestCrashTearsUnsyncedWrites(t *testing.T) {
 	if err := m.SyncDir("/"); err != nil {
 		t.Fatal(err)
 	}
-	// Three sectors: two over the old ones, beginning in the middle of the first, and one beyond the old end.
+	// This write covers half of sector 0, all of sector 1, and a new sector 2.
 	mustWrite(t, f, 256, strings.Repeat("b", 1280))
 	a, b, zero := strings.Repeat("a", 256), strings.Repeat("b", 256), strings.Repeat("\x00", 256)
 	seen := map[string]bool{}
-	for _, got := range images(t, m, 500) {
+	for _, got := range crashOutcomes(t, m, 500) {
 		seen[got["/f"]] = true
 	}
 	for _, want := range []string{
 		a + a + a + a,               // nothing
 		a + b + b + b + b + b,       // everything
 		a + b + a + a,               // a prefix
-		a + a + b + b,               // the middle alone
-		a + a + a + a + zero + zero, // the size alone
-		a + a + a + a + b + b,       // the end alone
+		a + a + b + b,               // only sector 1
+		a + a + a + a + zero + zero, // only the new size
+		a + a + a + a + b + b,       // only sector 2
 		a + b + b + b + zero + zero, // all but the end
-		a + a + b + b + zero + zero, //
-		a + b + a + a + b + b,       //
-		a + b + b + b,               //
-		a + b + a + a + zero + zero, //
-		a + a + b + b + b + b,       //
+		a + a + b + b + zero + zero,
+		a + b + a + a + b + b,
+		a + b + b + b,
+		a + b + a + a + zero + zero,
+		a + a + b + b + b + b,
 	} {
 		if !seen[want] {
 			t.Errorf("never seen: %q", shorten(want))
@@ -125,7 +125,7 @@ func TestCrashTearsUnsyncedWrites(t *testing.T) {
 	}
 }
 
-// shorten prints a byte for each 256.
+// shorten returns every 256th byte of s, for failure messages.
 func shorten(s string) string {
 	var out []byte
 	for i := 0; i < len(s); i += 256 {
@@ -148,7 +148,7 @@ func TestCrashTruncation(t *testing.T) {
 		t.Fatal(err)
 	}
 	seen := map[string]bool{}
-	for _, got := range images(t, m, 50) {
+	for _, got := range crashOutcomes(t, m, 50) {
 		seen[got["/f"]] = true
 	}
 	if diff := cmp.Diff(map[string]bool{"0123456789": true, "0123": true}, seen); diff != "" {
@@ -157,7 +157,7 @@ func TestCrashTruncation(t *testing.T) {
 	if err := f.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([]map[string]string{{"/f": "0123"}}, images(t, m, 50)); diff != "" {
+	if diff := cmp.Diff([]map[string]string{{"/f": "0123"}}, crashOutcomes(t, m, 50)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -179,9 +179,9 @@ func TestCrashRename(t *testing.T) {
 	}
 	before := map[string]string{"/old": "old", "/new": "new"}
 	after := map[string]string{"/new": "old"}
-	got := images(t, m, 100)
+	got := crashOutcomes(t, m, 100)
 	if len(got) != 2 {
-		t.Errorf("a rename is one step, got %v", got)
+		t.Errorf("got outcomes %v, want 2 for an atomic rename", got)
 	}
 	for _, g := range got {
 		if !cmp.Equal(g, before) && !cmp.Equal(g, after) {
@@ -191,7 +191,7 @@ func TestCrashRename(t *testing.T) {
 	if err := m.SyncDir("/"); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([]map[string]string{after}, images(t, m, 50)); diff != "" {
+	if diff := cmp.Diff([]map[string]string{after}, crashOutcomes(t, m, 50)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -211,17 +211,17 @@ func TestCrashRenameAcrossDirectories(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustOpen(t, m, "a/g", os.O_RDWR|os.O_CREATE)
-	// The sync of the target takes the creation in the other directory along, but nothing later.
+	// Syncing b also makes the earlier creation of a/f durable, but not that of a/g.
 	if err := m.SyncDir("b"); err != nil {
 		t.Fatal(err)
 	}
-	for _, got := range images(t, m, 100) {
+	for _, got := range crashOutcomes(t, m, 100) {
 		delete(got, "/a/g")
 		if diff := cmp.Diff(map[string]string{"/a": "dir", "/b": "dir", "/b/f": ""}, got); diff != "" {
 			t.Error(diff)
 		}
 	}
-	if n := len(images(t, m, 100)); n != 2 {
+	if n := len(crashOutcomes(t, m, 100)); n != 2 {
 		t.Errorf("%d images, want with and without a/g", n)
 	}
 }
@@ -243,7 +243,7 @@ func TestCrashRemove(t *testing.T) {
 	whole := map[string]string{"/d": "dir", "/d/f": ""}
 	empty := map[string]string{"/d": "dir"}
 	gone := map[string]string{}
-	got := images(t, m, 200)
+	got := crashOutcomes(t, m, 200)
 	for _, want := range []map[string]string{whole, empty, gone} {
 		if !slices.ContainsFunc(got, func(g map[string]string) bool { return cmp.Equal(g, want) }) {
 			t.Errorf("never seen: %v", want)
@@ -255,7 +255,7 @@ func TestCrashRemove(t *testing.T) {
 	if err := m.SyncDir("/"); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([]map[string]string{gone}, images(t, m, 50)); diff != "" {
+	if diff := cmp.Diff([]map[string]string{gone}, crashOutcomes(t, m, 50)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -267,15 +267,15 @@ func TestCrashImageIsDeterministic(t *testing.T) {
 		mustWrite(t, f, 0, strings.Repeat(name, 5000))
 	}
 	for seed := range uint64(20) {
-		one := tree(t, m.CrashImage(rand.New(rand.NewPCG(seed, 0))))
-		two := tree(t, m.CrashImage(rand.New(rand.NewPCG(seed, 0))))
+		one := readTree(t, m.CrashImage(rand.New(rand.NewPCG(seed, 0))))
+		two := readTree(t, m.CrashImage(rand.New(rand.NewPCG(seed, 0))))
 		if diff := cmp.Diff(one, two); diff != "" {
 			t.Errorf("seed %d: %s", seed, diff)
 		}
 	}
 }
 
-func TestImagesAreSeparate(t *testing.T) {
+func TestProcessKillImageIsIndependent(t *testing.T) {
 	m := vfs.NewMem()
 	f := mustOpen(t, m, "f", os.O_RDWR|os.O_CREATE)
 	mustWrite(t, f, 0, "before")
@@ -291,16 +291,16 @@ func TestImagesAreSeparate(t *testing.T) {
 	}
 }
 
-func TestProcessKillKeepsAllButSyncsNothing(t *testing.T) {
+func TestProcessKillKeepsWritesUnsynced(t *testing.T) {
 	m := vfs.NewMem()
 	f := mustOpen(t, m, "f", os.O_RDWR|os.O_CREATE)
 	mustWrite(t, f, 0, "page cache")
 	killed := m.ProcessKillImage()
-	if diff := cmp.Diff(map[string]string{"/f": "page cache"}, tree(t, killed)); diff != "" {
+	if diff := cmp.Diff(map[string]string{"/f": "page cache"}, readTree(t, killed)); diff != "" {
 		t.Error(diff)
 	}
 	var lost bool
-	for _, got := range images(t, killed, 100) {
+	for _, got := range crashOutcomes(t, killed, 100) {
 		_, ok := got["/f"]
 		lost = lost || !ok
 	}
@@ -316,7 +316,7 @@ func TestHookSeesEveryChange(t *testing.T) {
 		if !op.Kind.Mutates() {
 			t.Errorf("hook after %v", op)
 		}
-		m.CrashImage(rand.New(rand.NewPCG(1, 1))) // the lock is free
+		m.CrashImage(rand.New(rand.NewPCG(1, 1))) // would deadlock if the hook held the lock
 		got = append(got, op.Kind.String()+" "+op.Path)
 	})
 	if err := m.MkdirAll("d", 0o755); err != nil {
@@ -327,7 +327,7 @@ func TestHookSeesEveryChange(t *testing.T) {
 	mustOpen(t, m, "d/f", os.O_RDWR) // changes nothing
 	content(t, f)
 	if _, err := m.OpenFile("nothing", os.O_RDWR, 0); err == nil {
-		t.Fatal("opened nothing")
+		t.Fatal("opening a missing file succeeded")
 	}
 	for _, err := range []error{
 		f.Truncate(0), f.Sync(), f.Datasync(), m.Rename("d/f", "d/g"), m.SyncDir("d"), m.Remove("d/g"), m.RemoveAll("d"),

@@ -21,14 +21,15 @@ const (
 	OpSync
 	OpDatasync
 	OpPreallocate
-	OpOpenWhole
-	OpSyncWhole
+	OpOpenVolume
+	OpSyncfs
 )
 
 var opNames = [...]string{
 	OpOpen: "open", OpRemove: "remove", OpRemoveAll: "remove all", OpRename: "rename", OpMkdirAll: "mkdir all",
 	OpReadDir: "read dir", OpStat: "stat", OpSyncDir: "sync dir", OpRead: "read", OpWrite: "write", OpClose: "close",
 	OpSize: "size", OpTruncate: "truncate", OpSync: "sync", OpDatasync: "datasync", OpPreallocate: "preallocate",
+	OpOpenVolume: "open volume", OpSyncfs: "syncfs",
 }
 
 // String returns the name of the call.
@@ -39,24 +40,24 @@ func (k OpKind) String() string {
 	return "unknown"
 }
 
-// Mutates says whether calls of this kind can change what is visible or what is durable: the calls after which a crash may
-// find another disk than before. Opening counts, since it can create or empty a file.
+// Mutates reports whether calls of this kind can change visible or durable state. OpOpen can, by creating or
+// truncating a file.
 func (k OpKind) Mutates() bool {
 	switch k {
-	case OpOpen, OpRemove, OpRemoveAll, OpRename, OpMkdirAll, OpSyncDir, OpWrite, OpTruncate, OpSync, OpDatasync, OpSyncWhole:
+	case OpOpen, OpRemove, OpRemoveAll, OpRename, OpMkdirAll, OpSyncDir, OpWrite, OpTruncate, OpSync, OpDatasync, OpSyncfs:
 		return true
 	default:
 		return false
 	}
 }
 
-// Op is one call, as predicates and hooks see it.
+// Op describes a file system call. It is passed to Rule.Match and to Mem's hook.
 type Op struct {
 	// Kind is the method.
 	Kind OpKind
-	// Path is the file as it was opened, or the first name of an FS call.
+	// Path is the name the file was opened with, or the first path argument of an FS method.
 	Path string
-	// NewPath is the second name of a rename.
+	// NewPath is the destination of a rename.
 	NewPath string
 	// Off is the offset of a read, write or preallocation, or the size given to a truncation.
 	Off int64

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OS is the file system of the machine. The zero value is ready to use.
+// OS is the operating system's file system. The zero value is ready to use.
 type OS struct{}
 
 var _ FS = OS{}
@@ -28,7 +28,7 @@ func (OS) OpenFile(name string, flag int, perm os.FileMode) (File, error) {
 		return nil, &os.PathError{Op: "open", Path: name, Err: unix.EINVAL}
 	}
 	var fd int
-	err := retry(func() (err error) {
+	err := retryOnEINTR(func() (err error) {
 		fd, err = unix.Open(name, flag|unix.O_CLOEXEC, uint32(perm.Perm()))
 		return err
 	})
@@ -77,14 +77,14 @@ func (OS) Stat(name string) (Info, error) {
 // SyncDir implements FS.
 func (OS) SyncDir(name string) error {
 	var fd int
-	err := retry(func() (err error) {
+	err := retryOnEINTR(func() (err error) {
 		fd, err = unix.Open(name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 		return err
 	})
 	if err != nil {
 		return &os.PathError{Op: "open", Path: name, Err: err}
 	}
-	err = retry(func() error { return fsync(fd) })
+	err = retryOnEINTR(func() error { return fsync(fd) })
 	if closeErr := unix.Close(fd); err == nil {
 		err = closeErr
 	}
@@ -146,7 +146,7 @@ func (f *osFile) Close() error {
 // Size implements File.
 func (f *osFile) Size() (int64, error) {
 	var st unix.Stat_t
-	if err := retry(func() error { return unix.Fstat(int(f.fd.Load()), &st) }); err != nil {
+	if err := retryOnEINTR(func() error { return unix.Fstat(int(f.fd.Load()), &st) }); err != nil {
 		return 0, f.wrap("stat", err)
 	}
 	return st.Size, nil
@@ -154,17 +154,17 @@ func (f *osFile) Size() (int64, error) {
 
 // Truncate implements File.
 func (f *osFile) Truncate(size int64) error {
-	return f.wrap("truncate", retry(func() error { return unix.Ftruncate(int(f.fd.Load()), size) }))
+	return f.wrap("truncate", retryOnEINTR(func() error { return unix.Ftruncate(int(f.fd.Load()), size) }))
 }
 
 // Sync implements File.
 func (f *osFile) Sync() error {
-	return f.wrap("fsync", retry(func() error { return fsync(int(f.fd.Load())) }))
+	return f.wrap("fsync", retryOnEINTR(func() error { return fsync(int(f.fd.Load())) }))
 }
 
 // Datasync implements File.
 func (f *osFile) Datasync() error {
-	return f.wrap("fdatasync", retry(func() error { return fdatasync(int(f.fd.Load())) }))
+	return f.wrap("fdatasync", retryOnEINTR(func() error { return fdatasync(int(f.fd.Load())) }))
 }
 
 // Preallocate implements File.
@@ -172,15 +172,14 @@ func (f *osFile) Preallocate(off, n int64) error {
 	if n <= 0 {
 		return nil
 	}
-	err := retry(func() error { return preallocate(int(f.fd.Load()), off, n) })
+	err := retryOnEINTR(func() error { return preallocate(int(f.fd.Load()), off, n) })
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
 		return nil // a file system without fallocate, or a sandbox that forbids it
 	}
 	return f.wrap("fallocate", err)
 }
 
-// wrap gives err the operation and the file's name. A call on a closed file reaches the kernel as descriptor -1 and comes back
-// as EBADF, which reads better as os.ErrClosed.
+// wrap wraps a non-nil err in an *os.PathError. It translates EBADF on a closed file to os.ErrClosed.
 func (f *osFile) wrap(op string, err error) error {
 	if err == nil {
 		return nil
@@ -191,9 +190,9 @@ func (f *osFile) wrap(op string, err error) error {
 	return &os.PathError{Op: op, Path: f.name, Err: err}
 }
 
-// retry repeats a system call that a signal interrupted. The Go runtime sends itself signals to preempt goroutines, and some
-// file systems return EINTR in spite of SA_RESTART.
-func retry(call func() error) error {
+// retryOnEINTR repeats call until it is not interrupted by a signal. The Go runtime uses signals for preemption, and
+// some file systems return EINTR despite SA_RESTART.
+func retryOnEINTR(call func() error) error {
 	for {
 		if err := call(); !errors.Is(err, unix.EINTR) {
 			return err

@@ -13,19 +13,19 @@ func preallocate(fd int, off, n int64) error {
 	return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, off, n)
 }
 
-// cachedPiece bounds one call of preadCached, since nothing else runs on the processor meanwhile.
-const cachedPiece = 512 << 10
+// maxCachedReadBytes limits each raw system call in preadCached, during which the goroutine cannot be preempted.
+const maxCachedReadBytes = 512 << 10
 
-// preadCached reads what the page cache holds of a file at off, from the front of b, and does not wait for the disk. Since it cannot
-// block, the scheduler is not told: told, it would take the processor away from every call that lasts longer than its tick, as those
-// of a large read do. 0 says nothing: not cached, at the end, or not supported. The caller reads the rest with pread.
+// preadCached reads as much of b as is in the page cache, without blocking, and returns the number of bytes read. It
+// returns 0 on a cache miss, at EOF, or if RWF_NOWAIT is unsupported; the caller reads the rest with pread. It uses a
+// raw system call so that the Go scheduler does not hand off the P during a large copy.
 func preadCached(fd int, b []byte, off int64) int {
 	if off < 0 {
-		return 0 // to the call, -1 is the file's own position
+		return 0 // preadv2 treats -1 as the current file position
 	}
 	n := 0
 	for n < len(b) {
-		piece := b[n:min(len(b), n+cachedPiece)]
+		piece := b[n:min(len(b), n+maxCachedReadBytes)]
 		v := unix.Iovec{Base: &piece[0]}
 		v.SetLen(len(piece))
 		at := uint64(off) + uint64(n)

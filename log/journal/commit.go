@@ -11,37 +11,38 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// commit adds records to the next batch and returns when that batch is written, and synced if any of its members asked for it.
+// commit adds records to the pending batch and waits until that batch is written, and synced if any caller requested
+// it. If marks is true, the batch also includes the buffered durable marks.
 //
-// Whoever finds nobody writing carries the batch out that has gathered, its own records in it; the others wait and find theirs done, or
-// carry out the next. So a burst of changes costs two syncs, and a lone one no hand-off.
+// This is group commit: a caller that finds no write in progress writes the whole batch while the others wait. A
+// burst of changes costs two syncs, and a single change needs no goroutine handoff.
 func (j *Journal) commit(sync, marks bool, records ...record) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.closed {
 		return ErrClosed
 	}
-	if j.next == nil {
-		j.next = &batch{}
+	if j.pending == nil {
+		j.pending = &batch{}
 	}
-	b := j.next
+	b := j.pending
 	b.records = append(b.records, records...)
 	b.sync = b.sync || sync
 	b.marks = b.marks || marks
 	for !b.done {
-		if j.busy {
+		if j.writing {
 			j.idle.Wait()
 			continue
 		}
-		j.runLocked()
+		j.commitPendingLocked()
 	}
 	return b.err
 }
 
-// runLocked takes the waiting batch and carries it out, with the lock released meanwhile.
-func (j *Journal) runLocked() {
-	b := j.next
-	j.next = nil
+// commitPendingLocked writes the pending batch and applies it to the in-memory state. It releases j.mu during I/O.
+func (j *Journal) commitPendingLocked() {
+	b := j.pending
+	j.pending = nil
 	if b == nil {
 		return
 	}
@@ -49,13 +50,13 @@ func (j *Journal) runLocked() {
 		b.done, b.err = true, j.failed
 		return
 	}
-	j.busy = true
-	var taken []*slot
+	j.writing = true
+	var taken []*shardState
 	if b.marks {
 		taken = j.takeDirtyLocked(b)
 	}
 	j.mu.Unlock()
-	latch, err := j.write(b)
+	fatal, err := j.write(b)
 	j.mu.Lock()
 	switch {
 	case err == nil:
@@ -65,59 +66,59 @@ func (j *Journal) runLocked() {
 		if b.sync {
 			j.syncs++
 		}
-	case latch:
+	case fatal:
 		j.failed = errcode.Newf(errcode.StorageFailed, "%w: %w", ErrFailed, err)
 		err = j.failed
 	default:
-		// Nothing is in the file, and nothing of it in the state: as if it had not been asked for.
+		// The write was rolled back, so the caller can retry.
 		j.restoreDirtyLocked(taken)
 		err = errcode.Newf(errcode.Overloaded, "journal: nothing written: %w", err)
 	}
-	if err == nil && j.size >= j.opts.CheckpointBytes && j.size >= 2*j.recorded {
-		j.recorded = j.size
+	if err == nil && j.size >= j.opts.CheckpointBytes && j.size >= 2*j.lastCheckpointSize {
+		j.lastCheckpointSize = j.size
 		j.mu.Unlock()
 		if cerr := j.checkpoint(); cerr != nil {
-			j.logger.Warn("journal is not rewritten", zap.Error(cerr))
+			j.logger.Warn("failed to checkpoint journal", zap.Error(cerr))
 		}
 		j.mu.Lock()
 	}
 	b.done, b.err = true, err
-	j.busy = false
+	j.writing = false
 	j.idle.Broadcast()
 }
 
-// takeDirtyLocked moves the lazy marks into b.
-func (j *Journal) takeDirtyLocked(b *batch) []*slot {
+// takeDirtyLocked adds records for the buffered marks and start offsets to b, and returns the affected shards.
+func (j *Journal) takeDirtyLocked(b *batch) []*shardState {
 	taken := j.dirty
 	j.dirty = nil
 	for _, sl := range taken {
 		sl.isDirty = false
-		if j.st.slots[sl.shard] != sl {
-			continue // forgotten meanwhile
+		if j.st.shards[sl.shard] != sl {
+			continue // the topic was deleted
 		}
-		if sl.lazy != sl.mark() || !sl.MarkKnown || sl.SyncFailed {
-			b.records = append(b.records, record{kind: kindMark, shard: sl.shard, mark: sl.lazy})
+		if sl.pendingMark != sl.mark() || !sl.MarkKnown || sl.SyncFailed {
+			b.records = append(b.records, record{kind: kindMark, shard: sl.shard, mark: sl.pendingMark})
 		}
-		if sl.lazyStart > sl.Start {
-			b.records = append(b.records, record{kind: kindStart, shard: sl.shard, offset: sl.lazyStart})
+		if sl.pendingStart > sl.Start {
+			b.records = append(b.records, record{kind: kindStart, shard: sl.shard, offset: sl.pendingStart})
 		}
 	}
 	return taken
 }
 
-// restoreDirtyLocked takes lazy marks back after a write that failed, unless newer ones have come.
-func (j *Journal) restoreDirtyLocked(taken []*slot) {
+// restoreDirtyLocked marks shards dirty again after a failed write, so that their buffered values are retried.
+func (j *Journal) restoreDirtyLocked(taken []*shardState) {
 	for _, sl := range taken {
-		if !sl.isDirty && j.st.slots[sl.shard] == sl {
+		if !sl.isDirty && j.st.shards[sl.shard] == sl {
 			sl.isDirty = true
 			j.dirty = append(j.dirty, sl)
 		}
 	}
 }
 
-// write writes a batch and syncs it if asked to. Called by whoever set busy. latch says that the error leaves the file in doubt: a sync
-// that failed, or bytes behind the last record that could not be cut off.
-func (j *Journal) write(b *batch) (latch bool, err error) {
+// write appends b to the file and syncs it if requested. The caller must have set j.writing. fatal reports that the
+// file's state is unknown, because a sync or the rollback of a write failed.
+func (j *Journal) write(b *batch) (fatal bool, err error) {
 	j.buf = j.buf[:0]
 	for _, r := range b.records {
 		r.synced = j.synced
@@ -139,23 +140,24 @@ func (j *Journal) write(b *batch) (latch bool, err error) {
 		return true, err
 	}
 	j.synced = j.size
-	// The note makes later damage of what was just synced recognisable. It is not synced: the next sync will do.
+	// Append a sync marker, so that recovery can distinguish corruption of the synced records from a torn write. The
+	// marker itself is covered by the next sync.
 	j.buf = appendRecord(j.buf[:0], record{kind: kindSynced, synced: j.synced})
 	if _, err := j.file.WriteAt(j.buf, j.size); err != nil {
 		if terr := j.file.Truncate(j.size); terr != nil {
 			return true, errors.Join(err, terr)
 		}
-		return false, nil // the records are durable; only their note is missing
+		return false, nil // the records are durable; only the marker is missing
 	}
 	j.size += int64(len(j.buf))
 	return false, nil
 }
 
-// checkpoint writes the whole state as a new file and makes it the journal. Called by whoever set busy, or before anybody else
-// knows the journal. An error leaves the old file in use.
+// checkpoint replaces the journal with a new file that contains only the current state. The caller must have set
+// j.writing or have exclusive access. After an error before the rename, the old file stays in use.
 //
-// The new file is whole and synced before it gets its name, and a crash finds either name, or both, in which case the higher number
-// counts. Nothing is written to either until the name is synced.
+// The new file is synced before it is renamed, and nothing is appended until the directory is synced. If a crash
+// leaves both files, recovery uses the one with the higher number.
 func (j *Journal) checkpoint() error {
 	j.mu.Lock()
 	body := j.stateRecordsLocked()
@@ -180,11 +182,11 @@ func (j *Journal) checkpoint() error {
 	if err := j.fs.Rename(temp, name); err != nil {
 		return undo(err)
 	}
-	// From here on the new file may be found by the next start, so it is the one to write to, whatever else fails.
+	// Recovery may now find the new file, so switch to it even if a later step fails.
 	old, oldSeq := j.file, j.seq
 	j.file, j.seq, j.size, j.synced = f, seq, int64(len(b)), int64(len(b))
 	if err := j.fs.SyncDir(j.dir); err != nil {
-		j.latch(err)
+		j.fail(err)
 		return err
 	}
 	if old == nil {
@@ -193,20 +195,21 @@ func (j *Journal) checkpoint() error {
 	return errors.Join(old.Close(), j.fs.Remove(fileName(j.dir, oldSeq)))
 }
 
-func (j *Journal) latch(err error) {
+func (j *Journal) fail(err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.failed = errcode.Newf(errcode.StorageFailed, "%w: %w", ErrFailed, err)
 }
 
-// stateRecordsLocked encodes the state; order is of no meaning. Records know of no synced length: the header's does for them.
+// stateRecordsLocked encodes the current state as checkpoint records. Their synced field is zero, because the file
+// header records the checkpoint's length.
 func (j *Journal) stateRecordsLocked() []byte {
 	var b []byte
-	if !j.st.known {
+	if !j.st.marksKnown {
 		b = appendRecord(b, record{kind: kindUnknownMarks})
 	}
-	for _, sl := range j.st.slots {
-		if sl.MarkKnown && (sl.mark() != Mark{} || !j.st.known) {
+	for _, sl := range j.st.shards {
+		if sl.MarkKnown && (sl.mark() != Mark{} || !j.st.marksKnown) {
 			b = appendRecord(b, record{kind: kindMark, shard: sl.shard, mark: sl.mark()})
 		}
 		if sl.SyncFailed {

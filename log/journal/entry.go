@@ -2,11 +2,11 @@ package journal
 
 import "github.com/felixlog/felix/internal/ids"
 
-// Mark says how far a log is known to be on the device.
+// Mark is a durable mark: the position up to which a log is known to be synced.
 type Mark struct {
-	// End is one past the last record that is synced.
+	// End is the offset after the last synced record.
 	End ids.Offset
-	// Segment is the base offset of the segment that was active then.
+	// Segment is the base offset of the segment that was active at the time of the sync.
 	Segment ids.Offset
 	// Bytes is the length of that segment's file up to End.
 	Bytes int64
@@ -14,23 +14,23 @@ type Mark struct {
 	Headers uint32
 }
 
-// Entry is what the journal knows of one shard copy. The zero value is what an absent entry reads as.
+// Entry is the metadata that the journal stores for one shard.
 type Entry struct {
-	// Mark is one past the last record known to be synced; never ahead of the device.
+	// Mark is the offset after the last record known to be synced.
 	Mark ids.Offset
-	// MarkSegment, MarkBytes and MarkHeaders place the mark; see Mark.
+	// MarkSegment, MarkBytes and MarkHeaders are the remaining fields of the durable mark; see type Mark.
 	MarkSegment ids.Offset
 	MarkBytes   int64
 	MarkHeaders uint32
-	// MarkKnown says that Mark may be relied on as the bound of what can have been acknowledged as synced: it was recorded,
-	// or the journal is older than the shard and would have recorded it. False only where the journal was lost.
+	// MarkKnown reports whether Mark is valid. It is false only if an earlier journal was lost and no mark has been
+	// recorded since.
 	MarkKnown bool
-	// SyncFailed says that a sync of the log failed after Mark was recorded. The kernel may count the bytes above the mark as clean
-	// without having written them: they must be written again before a sync means anything. A new mark ends it.
+	// SyncFailed is true if a sync of the log failed after Mark was recorded. The kernel may have marked later pages
+	// clean without writing them, so they must be rewritten before the next sync. A new mark clears it.
 	SyncFailed bool
 	// Start is the explicit log start offset (DeleteRecords), 0 when never set.
 	Start ids.Offset
-	// Floor bounds retention and compaction from above, 0 when never set. It only rises.
+	// Floor is the offset that retention and compaction must not pass, or 0 if unset. It never decreases.
 	Floor ids.Offset
 	// PromiseEpoch is the highest leader epoch accepted, -1 when none was.
 	PromiseEpoch ids.LeaderEpoch
@@ -38,7 +38,7 @@ type Entry struct {
 	PromiseLeader ids.NodeID
 }
 
-// mark returns the mark part of e.
+// mark returns e's durable mark.
 func (e *Entry) mark() Mark {
 	return Mark{End: e.Mark, Segment: e.MarkSegment, Bytes: e.MarkBytes, Headers: e.MarkHeaders}
 }
@@ -48,60 +48,62 @@ func (e *Entry) setMark(m Mark) {
 	e.SyncFailed = false
 }
 
-// emptyEntry is what an absent entry reads as.
+// emptyEntry returns the Entry for a shard that has no journal records.
 func emptyEntry(known bool) Entry { return Entry{MarkKnown: known, PromiseEpoch: ids.NoEpoch} }
 
-// slot is the entry of one shard in memory.
-type slot struct {
+// shardState is a shard's written Entry plus its buffered updates.
+type shardState struct {
 	shard ids.ShardID
 	Entry
-	// lazy is a mark that is newer than what the file says; written by WriteMarks.
-	lazy      Mark
-	lazyStart ids.Offset
-	isDirty   bool
+	// If isDirty is set, pendingMark and pendingStart are waiting for WriteMarks.
+	pendingMark  Mark
+	pendingStart ids.Offset
+	isDirty      bool
 }
 
-// state is what a file's records add up to.
+// state is the result of replaying the journal's records.
 type state struct {
-	slots map[ids.ShardID]*slot
-	known bool // what MarkKnown of an absent entry is
-	clean bool // the last record says that the node stopped cleanly
+	shards     map[ids.ShardID]*shardState
+	marksKnown bool // MarkKnown for shards without an entry
+	clean      bool // the last record marks a clean shutdown
 }
 
-func newState(known bool) *state { return &state{slots: map[ids.ShardID]*slot{}, known: known} }
+func newState(known bool) *state {
+	return &state{shards: map[ids.ShardID]*shardState{}, marksKnown: known}
+}
 
-func (s *state) slot(shard ids.ShardID) *slot {
-	sl := s.slots[shard]
+func (s *state) shard(shard ids.ShardID) *shardState {
+	sl := s.shards[shard]
 	if sl == nil {
-		sl = &slot{shard: shard, Entry: emptyEntry(s.known)}
-		s.slots[shard] = sl
+		sl = &shardState{shard: shard, Entry: emptyEntry(s.marksKnown)}
+		s.shards[shard] = sl
 	}
 	return sl
 }
 
-// apply makes the change that r records.
+// apply updates the state with one journal record.
 func (s *state) apply(r record) {
 	s.clean = s.clean && r.kind == kindSynced || r.kind == kindClean
 	switch r.kind {
 	case kindMark:
-		s.slot(r.shard).setMark(r.mark)
+		s.shard(r.shard).setMark(r.mark)
 	case kindStart:
-		s.slot(r.shard).Start = r.offset
+		s.shard(r.shard).Start = r.offset
 	case kindFloor:
-		s.slot(r.shard).Floor = r.offset
+		s.shard(r.shard).Floor = r.offset
 	case kindPromise:
-		sl := s.slot(r.shard)
+		sl := s.shard(r.shard)
 		sl.PromiseEpoch, sl.PromiseLeader = r.epoch, r.leader
 	case kindForget:
-		for shard := range s.slots {
+		for shard := range s.shards {
 			if shard.Topic == r.shard.Topic {
-				delete(s.slots, shard)
+				delete(s.shards, shard)
 			}
 		}
 	case kindSyncFailed:
-		s.slot(r.shard).SyncFailed = true
+		s.shard(r.shard).SyncFailed = true
 	case kindUnknownMarks:
-		s.known = false
+		s.marksKnown = false
 	case kindClean, kindOpened, kindSynced:
 	}
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 )
 
-// DefaultCheckpointBytes is the size from which a journal is rewritten.
+// DefaultCheckpointBytes is the default for Options.CheckpointBytes.
 const DefaultCheckpointBytes = 4 << 20
 
-// Options of a journal; the zero value is the default.
+// Options configures a Journal. The zero value selects the defaults.
 type Options struct {
-	// CheckpointBytes is the size from which the file is rewritten, if that makes it half as large. Default 4 MiB.
+	// CheckpointBytes is the minimum file size at which the journal is rewritten as a checkpoint. Default 4 MiB.
 	CheckpointBytes int64
-	// MarksUnknown is for a journal that is made new: shards may exist that an earlier, lost journal knew. Absent marks are
-	// then unknown and not zero. It is remembered in the file.
+	// MarksUnknown applies when Open creates the journal. Set it if logs may already exist, so that their missing
+	// marks are treated as unknown instead of zero. The setting is stored in the file.
 	MarksUnknown bool
 	// Logger may be nil.
 	Logger *zap.Logger
@@ -37,44 +37,46 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Journal is the open journal of a node. All methods may be called concurrently.
+// Journal stores durable marks, log start offsets and other metadata for all shards of a node. It is safe for
+// concurrent use.
 type Journal struct {
 	fs     vfs.FS
 	dir    string
 	opts   Options
 	logger *zap.Logger
 	fresh  bool
-	clean  bool // the previous stop was clean, and nobody has taken it yet
+	clean  bool // the last shutdown was clean and the flag has not been consumed
 
-	mu       sync.Mutex
-	idle     sync.Cond // busy became false
-	st       *state    // as the file says
-	dirty    []*slot   // with a lazy mark or start
-	next     *batch    // collects what comes while busy
-	busy     bool      // somebody writes; file, size and synced are his
-	closed   bool
-	failed   error // after a failed sync
-	syncs    int64 // how many syncs were made; for tests of group commit
-	recorded int64 // size at which the last checkpoint attempt was made
+	mu                 sync.Mutex
+	idle               sync.Cond     // signaled when writing becomes false
+	st                 *state        // matches the file's contents
+	dirty              []*shardState // shards with a buffered mark or start offset
+	pending            *batch        // next batch to write
+	writing            bool          // a goroutine is writing a batch
+	closed             bool
+	failed             error // after a failed sync
+	syncs              int64 // number of syncs, for tests
+	lastCheckpointSize int64 // file size at the last checkpoint attempt
 
-	// Owned by whoever set busy.
+	// Owned by the goroutine that set writing.
 	file   vfs.File
 	seq    uint64
-	size   int64 // written
-	synced int64 // known to be synced
+	size   int64 // bytes written
+	synced int64 // bytes synced
 	buf    []byte
 }
 
-// batch is what one write and one sync carry.
+// batch is a group of journal records committed with one write and at most one sync.
 type batch struct {
 	records []record
-	marks   bool // take the lazy marks along
+	marks   bool // include the buffered marks
 	sync    bool
 	done    bool
 	err     error
 }
 
-// Open opens the journal of dir, or makes it. A torn end is cut; damage that no crash explains is a *DamageError.
+// Open opens or creates the journal in dir. It truncates a torn write at the end, and returns a *CorruptionError if
+// synced data is corrupt.
 func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	opts = opts.withDefaults()
 	l, err := load(fsys, dir)
@@ -101,16 +103,16 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	if j.file, err = fsys.OpenFile(fileName(dir, l.seq), os.O_RDWR, 0); err != nil {
 		return nil, err
 	}
-	j.size = l.size
-	if l.file > l.size {
-		j.logger.Warn("torn end of the journal is cut", zap.Int64("position", l.size), zap.Int64("bytes", l.file-l.size))
-		if err := j.cut(); err != nil {
+	j.size = l.validBytes
+	if l.fileBytes > l.validBytes {
+		j.logger.Warn("truncating torn write at the end of the journal", zap.Int64("position", l.validBytes), zap.Int64("bytes", l.fileBytes-l.validBytes))
+		if err := j.truncateTornTail(); err != nil {
 			return nil, errors.Join(err, j.file.Close())
 		}
 	}
 	if !j.clean && j.size > headerBytes {
-		// The process before may have ended for a sync that failed. Then what it wrote may be in the page cache alone, counted as clean,
-		// and a sync of new records behind it would leave a hole. A new file has none.
+		// The previous process may have exited after a failed sync, leaving pages that are marked clean but are not
+		// on disk. Appending after them would leave a hole, so start a new file.
 		if err := j.checkpoint(); err != nil {
 			return nil, errors.Join(err, j.file.Close())
 		}
@@ -118,8 +120,9 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	return j, nil
 }
 
-// cut removes what a crash left behind the last good record, durably: later records must not be followed by old bytes.
-func (j *Journal) cut() error {
+// truncateTornTail durably removes the bytes after the last valid record, so that stale bytes cannot follow new
+// records.
+func (j *Journal) truncateTornTail() error {
 	if err := j.file.Truncate(j.size); err != nil {
 		return err
 	}
@@ -130,9 +133,9 @@ func (j *Journal) cut() error {
 	return nil
 }
 
-// create makes the first file.
+// create creates the journal directory and its first file.
 func (j *Journal) create() error {
-	j.st.known = !j.opts.MarksUnknown
+	j.st.marksKnown = !j.opts.MarksUnknown
 	if err := j.fs.MkdirAll(j.dir, 0o700); err != nil {
 		return err
 	}
@@ -142,51 +145,53 @@ func (j *Journal) create() error {
 	return j.checkpoint()
 }
 
-// Fresh says that Open made the journal, because there was none.
+// Fresh reports whether Open created the journal.
 func (j *Journal) Fresh() bool { return j.fresh }
 
-// Get returns what is known of a shard, lazy marks included.
+// Get returns a shard's entry, including buffered updates.
 func (j *Journal) Get(shard ids.ShardID) Entry {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	sl := j.st.slots[shard]
+	sl := j.st.shards[shard]
 	if sl == nil {
-		return emptyEntry(j.st.known)
+		return emptyEntry(j.st.marksKnown)
 	}
 	e := sl.Entry
 	if sl.isDirty {
-		e.setMark(sl.lazy)
-		e.Start = max(e.Start, sl.lazyStart)
+		e.setMark(sl.pendingMark)
+		e.Start = max(e.Start, sl.pendingStart)
 	}
 	return e
 }
 
-// SetMark takes note of how far a log is synced. It is written by the next WriteMarks and is lost if the process is killed before.
+// SetMark records in memory how far a shard's log is synced. The next WriteMarks writes it to the file.
 func (j *Journal) SetMark(shard ids.ShardID, m Mark) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.lazySlotLocked(shard).lazy = m
+	j.markDirtyLocked(shard).pendingMark = m
 }
 
-// RaiseStart takes note, lazily as SetMark, that retention has moved the log start offset up to off.
+// RaiseStart records in memory that retention raised the log start offset to off. The next WriteMarks writes it to
+// the file.
 func (j *Journal) RaiseStart(shard ids.ShardID, off ids.Offset) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	sl := j.lazySlotLocked(shard)
-	sl.lazyStart = max(sl.lazyStart, off)
+	sl := j.markDirtyLocked(shard)
+	sl.pendingStart = max(sl.pendingStart, off)
 }
 
-func (j *Journal) lazySlotLocked(shard ids.ShardID) *slot {
-	sl := j.st.slot(shard)
+func (j *Journal) markDirtyLocked(shard ids.ShardID) *shardState {
+	sl := j.st.shard(shard)
 	if !sl.isDirty {
 		sl.isDirty = true
-		sl.lazy, sl.lazyStart = sl.mark(), sl.Start
+		sl.pendingMark, sl.pendingStart = sl.mark(), sl.Start
 		j.dirty = append(j.dirty, sl)
 	}
 	return sl
 }
 
-// WriteMarks writes the lazy marks to the file, without a sync: they then outlive the process.
+// WriteMarks writes the updates buffered by SetMark and RaiseStart. It does not sync, so they survive a process crash
+// but not necessarily a power loss.
 func (j *Journal) WriteMarks() error {
 	j.mu.Lock()
 	idle := len(j.dirty) == 0
@@ -197,45 +202,45 @@ func (j *Journal) WriteMarks() error {
 	return j.commit(false, true)
 }
 
-// RewindMark moves a mark, also back, durably. It comes before records above it are cut off.
+// RewindMark durably sets a shard's mark, even to a lower offset. Call it before truncating the log.
 func (j *Journal) RewindMark(shard ids.ShardID, m Mark) error {
 	j.mu.Lock()
-	if sl := j.st.slots[shard]; sl != nil && sl.isDirty {
-		sl.lazy = m // an older lazy mark must not overtake the rewound one
+	if sl := j.st.shards[shard]; sl != nil && sl.isDirty {
+		sl.pendingMark = m // keep an older buffered mark from overwriting m
 	}
 	j.mu.Unlock()
 	return j.commit(true, false, record{kind: kindMark, shard: shard, mark: m})
 }
 
-// NoteSyncFailed records that a sync of a log failed. It is written and not synced: what it guards against ends with the page cache that
-// it is in.
-func (j *Journal) NoteSyncFailed(shard ids.ShardID) error {
+// RecordSyncFailure sets Entry.SyncFailed for a shard. The record is not synced, because it matters only as long as
+// the page cache survives.
+func (j *Journal) RecordSyncFailure(shard ids.ShardID) error {
 	return j.commit(false, false, record{kind: kindSyncFailed, shard: shard})
 }
 
-// SetStart sets the explicit log start offset, durably.
+// SetStart durably sets a shard's log start offset.
 func (j *Journal) SetStart(shard ids.ShardID, off ids.Offset) error {
 	return j.commit(true, false, record{kind: kindStart, shard: shard, offset: off})
 }
 
-// SetFloor sets the floor of retention, durably.
+// SetFloor durably sets the offset that retention and compaction must not pass.
 func (j *Journal) SetFloor(shard ids.ShardID, off ids.Offset) error {
 	return j.commit(true, false, record{kind: kindFloor, shard: shard, offset: off})
 }
 
-// SetPromise records the highest leader epoch accepted and from whom, durably.
+// SetPromise durably records the highest leader epoch that a shard has accepted, and that epoch's leader.
 func (j *Journal) SetPromise(shard ids.ShardID, epoch ids.LeaderEpoch, leader ids.NodeID) error {
 	if len(leader) > 255 {
-		return errcode.Newf(errcode.InvalidRequest, "journal: node id of %d bytes", len(leader))
+		return errcode.Newf(errcode.InvalidRequest, "journal: node ID is too long (%d bytes)", len(leader))
 	}
 	return j.commit(true, false, record{kind: kindPromise, shard: shard, epoch: epoch, leader: leader})
 }
 
-// Forget removes everything that is known of a topic's shards, durably.
+// DeleteTopic durably removes the entries of all shards of a topic.
 func (j *Journal) Forget(topic ids.TopicID) error {
 	j.mu.Lock()
 	known := false
-	for shard := range j.st.slots {
+	for shard := range j.st.shards {
 		if shard.Topic == topic {
 			known = true
 			break
@@ -248,8 +253,8 @@ func (j *Journal) Forget(topic ids.TopicID) error {
 	return j.commit(true, false, record{kind: kindForget, shard: ids.ShardID{Topic: topic}})
 }
 
-// TakeClean says whether the previous stop was clean, once, and makes sure that a crash from now on reads as unclean. An error
-// to write that down reads as unclean too.
+// ConsumeCleanShutdown reports whether the last shutdown was clean and durably clears the flag, so that a later crash
+// is detected. It returns false if the flag cannot be cleared.
 func (j *Journal) TakeClean() bool {
 	j.mu.Lock()
 	clean := j.clean
@@ -258,7 +263,7 @@ func (j *Journal) TakeClean() bool {
 	return clean && j.commit(true, false, record{kind: kindOpened}) == nil
 }
 
-// SetClean records a clean stop, durably. It must be the last change before Close.
+// MarkCleanShutdown durably records a clean shutdown. It must be the last update before Close.
 func (j *Journal) SetClean() error {
 	if err := j.WriteMarks(); err != nil {
 		return err
@@ -266,7 +271,7 @@ func (j *Journal) SetClean() error {
 	return j.commit(true, false, record{kind: kindClean})
 }
 
-// Close writes the lazy marks, syncs and closes the file. A second Close does nothing.
+// Close writes the buffered updates, then syncs and closes the file. It is idempotent.
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	closed, failed := j.closed, j.failed
@@ -280,7 +285,7 @@ func (j *Journal) Close() error {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	for j.busy {
+	for j.writing {
 		j.idle.Wait()
 	}
 	if j.closed {

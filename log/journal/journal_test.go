@@ -47,7 +47,7 @@ func open(t testing.TB, fs vfs.FS, opts Options) *Journal {
 	return j
 }
 
-func newest(t testing.TB, fs vfs.FS) string {
+func newestFile(t testing.TB, fs vfs.FS) string {
 	t.Helper()
 	entries, err := fs.ReadDir(dir)
 	if err != nil {
@@ -56,7 +56,7 @@ func newest(t testing.TB, fs vfs.FS) string {
 	return dir + "/" + entries[len(entries)-1].Name
 }
 
-func write(t testing.TB, fs vfs.FS, name string, b []byte) {
+func overwriteFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 	t.Helper()
 	f, err := fs.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
@@ -68,11 +68,11 @@ func write(t testing.TB, fs vfs.FS, name string, b []byte) {
 	}
 }
 
-func TestEverythingIsRemembered(t *testing.T) {
+func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	if !j.Fresh() || j.TakeClean() {
-		t.Error("a new journal is not fresh, or clean")
+		t.Error("a new journal must be fresh and must not report a clean shutdown")
 	}
 	if diff := cmp.Diff(Entry{PromiseEpoch: -1, MarkKnown: true}, j.Get(shard(1))); diff != "" {
 		t.Errorf("an absent entry (-want +got):\n%s", diff)
@@ -86,7 +86,7 @@ func TestEverythingIsRemembered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Shards 3 and 6 are of the topic that was forgotten.
+	// Shards 3 and 6 belong to the deleted topic.
 	want := map[int]Entry{
 		1: {Mark: 100, MarkSegment: 50, MarkBytes: 4000, MarkHeaders: 7, MarkKnown: true, Start: 10, PromiseEpoch: -1},
 		2: {MarkKnown: true, Start: 33, Floor: 44, PromiseEpoch: -1},
@@ -112,7 +112,7 @@ func TestEverythingIsRemembered(t *testing.T) {
 			t.Fatal(err)
 		}
 		view, err := Load(disk, dir)
-		if err != nil || !view.Found || view.Cut != 0 || view.Clean {
+		if err != nil || !view.Found || view.TornBytes != 0 || view.Clean {
 			t.Fatalf("%+v, %v", view, err)
 		}
 		check("loaded", view.Get)
@@ -122,13 +122,13 @@ func TestEverythingIsRemembered(t *testing.T) {
 			t.Error("an old journal is fresh")
 		}
 		j.mu.Lock()
-		j.busy = true
+		j.writing = true
 		j.mu.Unlock()
 		if err := j.checkpoint(); err != nil {
 			t.Fatal(err)
 		}
 		j.mu.Lock()
-		j.busy = false
+		j.writing = false
 		j.mu.Unlock()
 		check("after a checkpoint", j.Get)
 	}
@@ -137,42 +137,41 @@ func TestEverythingIsRemembered(t *testing.T) {
 	}
 }
 
-func TestClean(t *testing.T) {
+func TestCleanShutdownFlag(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	j.SetMark(shard(1), Mark{End: 5})
 	if err := errors.Join(j.SetClean(), j.Close()); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // looking takes nothing
+	for range 2 { // Load does not clear the flag
 		if v, err := Load(disk, dir); err != nil || !v.Clean {
 			t.Fatalf("%+v, %v", v, err)
 		}
 	}
 	j = open(t, disk, Options{})
 	if !j.TakeClean() {
-		t.Error("a clean stop is not known")
+		t.Error("clean shutdown was not detected")
 	}
 	if j.TakeClean() {
-		t.Error("it can be taken twice")
+		t.Error("clean shutdown flag was not cleared")
 	}
 	if e := j.Get(shard(1)); e.Mark != 5 {
 		t.Errorf("%+v", e)
 	}
 	crashed := open(t, disk.CrashImage(rand.New(rand.NewPCG(1, 1))), Options{})
 	if crashed.TakeClean() {
-		t.Error("a crash after a clean start reads as clean")
+		t.Error("a crash was reported as a clean shutdown")
 	}
 	if err := errors.Join(j.SetClean(), j.SetFloor(shard(2), 3), j.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if open(t, disk, Options{}).TakeClean() {
-		t.Error("a change after the clean stop leaves it clean")
+		t.Error("a later update did not clear the clean shutdown flag")
 	}
 }
 
-// TestMarksAreLazy: marks outlive the process once written, and cost no sync.
-func TestMarksAreLazy(t *testing.T) {
+func TestWriteMarksDoesNotSync(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	syncs := 0
@@ -197,11 +196,11 @@ func TestMarksAreLazy(t *testing.T) {
 		}
 	}
 	size := j.size
-	j.SetMark(shard(1), Mark{End: 91}) // what the file says already
+	j.SetMark(shard(1), Mark{End: 91}) // unchanged, so nothing is written
 	if err := j.WriteMarks(); err != nil || j.size != size {
 		t.Errorf("%v, %d bytes more", err, j.size-size)
 	}
-	// A lazy mark never overtakes one that was rewound.
+	// A buffered mark must not overwrite a later RewindMark.
 	j.SetMark(shard(1), Mark{End: 500})
 	if err := errors.Join(j.RewindMark(shard(1), Mark{End: 20}), j.WriteMarks()); err != nil {
 		t.Fatal(err)
@@ -215,7 +214,7 @@ func TestMarksUnknown(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{MarksUnknown: true})
 	if j.Get(shard(1)).MarkKnown {
-		t.Error("the mark of a shard that a lost journal knew is known")
+		t.Error("MarkKnown is true despite MarksUnknown")
 	}
 	j.SetMark(shard(2), Mark{})
 	if err := errors.Join(j.SetStart(shard(3), 5), j.Close()); err != nil {
@@ -226,18 +225,18 @@ func TestMarksUnknown(t *testing.T) {
 		if j.Get(shard(1)).MarkKnown || j.Get(shard(3)).MarkKnown || !j.Get(shard(2)).MarkKnown {
 			t.Errorf("%+v %+v %+v", j.Get(shard(1)), j.Get(shard(3)), j.Get(shard(2)))
 		}
-		j.busy = true
+		j.writing = true
 		if err := j.checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		j.busy = false
+		j.writing = false
 		if err := j.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// TestGroupCommit: changes that come at the same time share syncs.
+// TestGroupCommit checks that concurrent updates share syncs.
 func TestGroupCommit(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
@@ -257,11 +256,11 @@ func TestGroupCommit(t *testing.T) {
 			}
 		})
 	}
-	for queued := 0; queued < n-1; { // the first is at its sync, all others wait
+	for queued := 0; queued < n-1; { // wait until the others are queued after the blocked sync
 		j.mu.Lock()
 		queued = 0
-		if j.next != nil {
-			queued = len(j.next.records)
+		if j.pending != nil {
+			queued = len(j.pending.records)
 		}
 		j.mu.Unlock()
 	}
@@ -277,7 +276,7 @@ func TestGroupCommit(t *testing.T) {
 	}
 }
 
-// TestCheckpoint: the file is rewritten when it has grown, and old ones go.
+// TestCheckpoint checks that a growing journal is rewritten and that old files are deleted.
 func TestCheckpoint(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{CheckpointBytes: 2000})
@@ -305,11 +304,11 @@ func TestCheckpoint(t *testing.T) {
 	}
 }
 
-// life makes some changes, and reports each one that a call has promised.
-func life(fs vfs.FS, promised func(n int, floor ids.Offset)) error {
+// runWorkload performs a series of journal updates and calls onCommit after each successful SetFloor.
+func runWorkload(fs vfs.FS, onCommit func(n int, floor ids.Offset)) error {
 	j, _ := Open(fs, dir, Options{CheckpointBytes: 700})
 	if j == nil {
-		return nil // nothing was promised
+		return nil // an injected fault prevented startup
 	}
 	for i := range 25 {
 		j.SetMark(shard(i%4), Mark{End: ids.Offset(i), Bytes: 48})
@@ -323,11 +322,11 @@ func life(fs vfs.FS, promised func(n int, floor ids.Offset)) error {
 			if got := j.Get(shard(i % 4)).Floor; got != floor {
 				return fmt.Errorf("floor is %d after %d was set", got, floor)
 			}
-			promised(i%4, floor)
+			onCommit(i%4, floor)
 		case k != errcode.Overloaded && k != errcode.StorageFailed:
 			return fmt.Errorf("kind %v: %w", k, err)
 		case k == errcode.Overloaded && j.Get(shard(i%4)).Floor == floor:
-			return errors.New("a refused change shows")
+			return errors.New("a rejected update is visible")
 		}
 	}
 	_ = j.SetClean()
@@ -335,7 +334,8 @@ func life(fs vfs.FS, promised func(n int, floor ids.Offset)) error {
 	return nil
 }
 
-// checkFloors opens a journal and compares with what was promised; each floor may be one further.
+// checkFloors reopens the journal and checks that each shard has its last committed Floor value, or the one that was
+// in flight.
 func checkFloors(fs vfs.FS, floors *[4]ids.Offset) error {
 	j, err := Open(fs, dir, Options{})
 	if err != nil {
@@ -352,9 +352,9 @@ func checkFloors(fs vfs.FS, floors *[4]ids.Offset) error {
 	return j.Close()
 }
 
-func TestFaults(t *testing.T) {
+func TestCommittedUpdatesSurviveIOErrors(t *testing.T) {
 	probe := vfs.NewFault(newDisk(t))
-	if err := life(probe, func(int, ids.Offset) {}); err != nil {
+	if err := runWorkload(probe, func(int, ids.Offset) {}); err != nil {
 		t.Fatal(err)
 	}
 	for n := int64(1); n <= probe.Calls(); n++ {
@@ -362,7 +362,7 @@ func TestFaults(t *testing.T) {
 			disk := newDisk(t)
 			faulty := vfs.NewFault(disk, rule)
 			var floors [4]ids.Offset
-			err := life(faulty, func(n int, floor ids.Offset) { floors[n] = floor })
+			err := runWorkload(faulty, func(n int, floor ids.Offset) { floors[n] = floor })
 			if err == nil {
 				err = checkFloors(disk.ProcessKillImage(), &floors)
 			}
@@ -376,32 +376,32 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-func TestCrashes(t *testing.T) {
+func TestCommittedUpdatesSurviveCrashes(t *testing.T) {
 	disk := newDisk(t)
-	type moment struct {
+	type crashPoint struct {
 		disk   *vfs.Mem
 		floors [4]ids.Offset
 	}
-	var moments []moment
+	var points []crashPoint
 	var floors [4]ids.Offset
 	n := uint64(0)
 	disk.SetHook(func(vfs.Op) {
-		moments = append(moments, moment{disk.ProcessKillImage(), floors})
+		points = append(points, crashPoint{disk.ProcessKillImage(), floors})
 		for range 5 {
 			n++
-			moments = append(moments, moment{disk.CrashImage(rand.New(rand.NewPCG(2, n))), floors})
+			points = append(points, crashPoint{disk.CrashImage(rand.New(rand.NewPCG(2, n))), floors})
 		}
 	})
-	if err := life(disk, func(n int, floor ids.Offset) { floors[n] = floor }); err != nil {
+	if err := runWorkload(disk, func(n int, floor ids.Offset) { floors[n] = floor }); err != nil {
 		t.Fatal(err)
 	}
 	disk.SetHook(nil)
-	for i, m := range moments {
+	for i, m := range points {
 		again := m.disk.ProcessKillImage()
 		if err := checkFloors(m.disk, &m.floors); err != nil {
-			t.Fatalf("moment %d: %v", i, err)
+			t.Fatalf("crash point %d: %v", i, err)
 		}
-		if i%5 == 0 { // and crashes while it is repaired
+		if i%5 == 0 { // also crash during recovery
 			var inner []*vfs.Mem
 			again.SetHook(func(vfs.Op) { n++; inner = append(inner, again.CrashImage(rand.New(rand.NewPCG(3, n)))) })
 			if _, err := Open(again, dir, Options{}); err != nil {
@@ -410,15 +410,15 @@ func TestCrashes(t *testing.T) {
 			again.SetHook(nil)
 			for _, d := range inner {
 				if err := checkFloors(d, &m.floors); err != nil {
-					t.Fatalf("moment %d, repair interrupted: %v", i, err)
+					t.Fatalf("crash point %d, recovery interrupted: %v", i, err)
 				}
 			}
 		}
 	}
 }
 
-// TestDamage flips every byte of a journal, and cuts it everywhere. What was synced is either there or refused.
-func TestDamage(t *testing.T) {
+// After any bit flip or torn write, Open must either recover all synced records or fail.
+func TestCorruptionIsNeverSilent(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	for i := range 6 {
@@ -426,24 +426,24 @@ func TestDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	name := newest(t, disk)
+	name := newestFile(t, disk)
 	good, err := readFile(disk, name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	note := len(good) - recordHeader // of the last sync: nobody was told of it
+	marker := len(good) - recordHeaderBytes // the final sync marker is not itself synced
 	check := func(what string, bad []byte) {
 		t.Helper()
-		spoiled := disk.ProcessKillImage()
-		write(t, spoiled, name, bad)
-		j, err := Open(spoiled, dir, Options{})
-		var d *DamageError
+		corrupted := disk.ProcessKillImage()
+		overwriteFile(t, corrupted, name, bad)
+		j, err := Open(corrupted, dir, Options{})
+		var d *CorruptionError
 		if errors.As(err, &d) {
 			if d.File != name || errcode.Of(err) != errcode.StorageFailed || d.Position >= int64(len(good)) {
 				t.Fatalf("%s: %v", what, err)
 			}
-			if left, rerr := readFile(spoiled, name); rerr != nil || !bytes.Equal(left, bad) {
-				t.Fatalf("%s: a refused file was changed", what)
+			if left, rerr := readFile(corrupted, name); rerr != nil || !bytes.Equal(left, bad) {
+				t.Fatalf("%s: Open modified a corrupt file", what)
 			}
 			return
 		}
@@ -459,27 +459,27 @@ func TestDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for at := range note {
+	for at := range marker {
 		bad := bytes.Clone(good)
 		bad[at] ^= 1 << (at % 8)
 		check(fmt.Sprint("flip at byte ", at), bad)
 	}
-	for cut := note; cut < len(good); cut++ {
-		check(fmt.Sprint("cut to ", cut), good[:cut])
+	for cut := marker; cut < len(good); cut++ {
+		check(fmt.Sprint("truncated to ", cut), good[:cut])
 	}
 	for _, tail := range [][]byte{{0}, make([]byte, 700), bytes.Repeat([]byte{7}, 99)} {
-		check("bytes behind the end", append(bytes.Clone(good), tail...))
+		check("trailing bytes", append(bytes.Clone(good), tail...))
 	}
 	newer := bytes.Clone(good)
 	newer[9] = 2
-	spoiled := disk.ProcessKillImage()
-	write(t, spoiled, name, newer)
-	if _, err := Open(spoiled, dir, Options{}); !errors.Is(err, errVersion) {
+	corrupted := disk.ProcessKillImage()
+	overwriteFile(t, corrupted, name, newer)
+	if _, err := Open(corrupted, dir, Options{}); !errors.Is(err, errVersion) {
 		t.Errorf("a newer version: %v", err)
 	}
 }
 
-func TestFailedSyncLatches(t *testing.T) {
+func TestFailedSyncIsPermanent(t *testing.T) {
 	disk := vfs.NewFault(newDisk(t))
 	j := open(t, disk, Options{})
 	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpDatasync }, Nth: 1, Err: syscall.EIO})
@@ -487,7 +487,7 @@ func TestFailedSyncLatches(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	if e := j.Get(shard(1)); e.Floor != 0 {
-		t.Errorf("a change that failed shows: %+v", e)
+		t.Errorf("a failed update is visible: %+v", e)
 	}
 	if err := j.SetFloor(shard(1), 5); !errors.Is(err, ErrFailed) {
 		t.Errorf("a later change: %v", err)
@@ -507,7 +507,7 @@ func FuzzJournalFile(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	good, err := readFile(disk, newest(f, disk))
+	good, err := readFile(disk, newestFile(f, disk))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -515,14 +515,14 @@ func FuzzJournalFile(f *testing.F) {
 	f.Add(good[:len(good)-3])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b = bytes.Clone(b); len(b)%3 != 0 {
-			rechecksum(b) // or the checksums would stop nearly every input
+			rechecksum(b) // so that inputs reach the parser
 		}
 		st := newState(true)
 		n, err := replay("f", b, j.seq, st)
 		if err != nil {
 			return
 		}
-		// The good part gives the same state by itself, and the state survives a rewrite.
+		// The valid prefix must replay on its own, and a checkpoint must preserve the state.
 		again := newState(true)
 		if m, err := replay("f", b[:n], j.seq, again); err != nil || m != n {
 			t.Fatalf("%d, %v", m, err)
@@ -534,12 +534,12 @@ func FuzzJournalFile(f *testing.F) {
 		if _, err := replay("g", file, 1, rewritten); err != nil {
 			t.Fatal(err)
 		}
-		for id, sl := range st.slots {
+		for id, sl := range st.shards {
 			var got Entry
-			if r := rewritten.slots[id]; r != nil {
+			if r := rewritten.shards[id]; r != nil {
 				got = r.Entry
 			} else {
-				got = emptyEntry(rewritten.known)
+				got = emptyEntry(rewritten.marksKnown)
 			}
 			if got != sl.Entry {
 				t.Fatalf("%v: %+v, was %+v", id, got, sl.Entry)
@@ -548,14 +548,14 @@ func FuzzJournalFile(f *testing.F) {
 	})
 }
 
-// rechecksum makes the checksums of a file right, as far as its lengths lead.
+// rechecksum recomputes the header and record checksums of a journal file, stopping at an invalid length.
 func rechecksum(b []byte) {
 	if len(b) < headerBytes {
 		return
 	}
 	binary.BigEndian.PutUint32(b[headerBytes-4:], crc32.Checksum(b[:headerBytes-4], castagnoli))
-	for b = b[headerBytes:]; len(b) >= recordHeader; {
-		n := recordHeader + int(binary.BigEndian.Uint16(b[4:]))
+	for b = b[headerBytes:]; len(b) >= recordHeaderBytes; {
+		n := recordHeaderBytes + int(binary.BigEndian.Uint16(b[4:]))
 		if n > len(b) {
 			return
 		}

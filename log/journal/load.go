@@ -17,7 +17,7 @@ const (
 	fileSuffix = ".journal"
 	tempSuffix = ".journal.tmp"
 	nameDigits = 20
-	// maxFileBytes bounds what is read into memory. A journal is rewritten long before; a larger file is not one of ours.
+	// maxFileBytes limits the size of a journal file that is read into memory.
 	maxFileBytes = 1 << 30
 )
 
@@ -26,47 +26,47 @@ func fileName(dir string, seq uint64) string {
 	return path.Join(dir, strings.Repeat("0", nameDigits-len(s))+s+fileSuffix)
 }
 
-// loaded is what a journal directory holds.
-type loaded struct {
-	state *state
-	found bool   // there is a file
-	seq   uint64 // of the newest file
-	size  int64  // of its good part
-	file  int64  // its whole size; above size, the rest is to be cut
-	old   []string
-	temps []string
+// loadResult describes the files in a journal directory and the state replayed from the newest one.
+type loadResult struct {
+	state      *state
+	found      bool   // a journal file exists
+	seq        uint64 // number of the newest file
+	validBytes int64  // length of its valid records
+	fileBytes  int64  // its total size, including any torn tail
+	old        []string
+	temps      []string
 }
 
-// View is a journal as it was read by Load: for offline tools, which change nothing.
+// View is a read-only snapshot of a journal, for offline tools.
 type View struct {
 	st *state
-	// Found says that there is a journal.
+	// Found reports whether a journal file exists.
 	Found bool
-	// Cut is the number of bytes that opening the journal would cut from its end.
-	Cut int64
-	// Clean says that the last stop was a clean one.
+	// TornBytes is the number of bytes that Open would truncate.
+	TornBytes int64
+	// Clean reports whether the last shutdown was clean.
 	Clean bool
 }
 
-// Load reads the journal of dir without changing anything. It refuses what Open refuses.
+// Load reads the journal in dir without modifying it. It reports the same corruption errors as Open.
 func Load(fsys vfs.FS, dir string) (*View, error) {
 	l, err := load(fsys, dir)
 	if err != nil {
 		return nil, err
 	}
-	return &View{st: l.state, Found: l.found, Cut: l.file - l.size, Clean: l.state.clean}, nil
+	return &View{st: l.state, Found: l.found, TornBytes: l.fileBytes - l.validBytes, Clean: l.state.clean}, nil
 }
 
-// Get returns what the journal knows of a shard.
+// Get returns a shard's entry.
 func (v *View) Get(shard ids.ShardID) Entry {
-	if sl := v.st.slots[shard]; sl != nil {
+	if sl := v.st.shards[shard]; sl != nil {
 		return sl.Entry
 	}
-	return emptyEntry(v.st.known)
+	return emptyEntry(v.st.marksKnown)
 }
 
-func load(fsys vfs.FS, dir string) (*loaded, error) {
-	l := &loaded{state: newState(false)}
+func load(fsys vfs.FS, dir string) (*loadResult, error) {
+	l := &loadResult{state: newState(false)}
 	entries, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return l, nil
@@ -98,9 +98,9 @@ func load(fsys vfs.FS, dir string) (*loaded, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.file = int64(len(b))
+	l.fileBytes = int64(len(b))
 	l.state = newState(true)
-	l.size, err = replay(name, b, l.seq, l.state)
+	l.validBytes, err = replay(name, b, l.seq, l.state)
 	return l, err
 }
 
@@ -115,7 +115,7 @@ func readFile(fsys vfs.FS, name string) ([]byte, error) {
 		return nil, err
 	}
 	if size > maxFileBytes {
-		return nil, &DamageError{File: name, Position: maxFileBytes, Reason: errors.New("file is larger than any journal")}
+		return nil, &CorruptionError{File: name, Position: maxFileBytes, Reason: errors.New("file exceeds the maximum journal size")}
 	}
 	b := make([]byte, size)
 	if n, err := f.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && n == len(b)) {
@@ -124,29 +124,29 @@ func readFile(fsys vfs.FS, name string) ([]byte, error) {
 	return b, nil
 }
 
-// replay applies the records of a file to st and returns the length of its good part. Damage that a crash cannot explain is an
-// error.
+// replay applies the records in b to st and returns the length of the valid prefix. It returns an error if data that
+// had been synced is corrupt.
 func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 	h, err := parseHeader(b)
 	if err == nil && h.seq != seq {
 		err = errHeader
 	}
 	if err != nil {
-		return 0, &DamageError{File: name, Reason: err}
+		return 0, &CorruptionError{File: name, Reason: err}
 	}
-	synced := h.checkpoint // everything below was synced, so damage there is no crash's doing
+	synced := h.checkpoint // a crash cannot corrupt data below this position
 	pos := int64(headerBytes)
 	for pos < int64(len(b)) {
 		r, n, err := parseRecord(b[pos:])
 		if err == nil && r.synced > pos {
-			err = errDamaged // a record cannot know more than the file held
+			err = errCorrupt // the synced length cannot exceed the record's position
 		}
 		if errors.Is(err, errUnknown) {
-			return 0, &DamageError{File: name, Position: pos, Reason: err}
+			return 0, &CorruptionError{File: name, Position: pos, Reason: err}
 		}
 		if err != nil {
-			if synced = max(synced, laterSynced(b, pos)); pos < synced {
-				return 0, &DamageError{File: name, Position: pos, Reason: err}
+			if synced = max(synced, maxSyncedAfter(b, pos)); pos < synced {
+				return 0, &CorruptionError{File: name, Position: pos, Reason: err}
 			}
 			return pos, nil
 		}
@@ -155,16 +155,16 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 		pos += int64(n)
 	}
 	if pos < synced {
-		return 0, &DamageError{File: name, Position: pos, Reason: errors.New("file ends before what was synced")}
+		return 0, &CorruptionError{File: name, Position: pos, Reason: errors.New("file is shorter than its synced length")}
 	}
 	return pos, nil
 }
 
-// laterSynced tells damage of something that was synced from the end that a crash has torn: what was written after a sync knows of
-// it. It looks past damage at pos for records that are whole, and returns the largest synced length that one of them knows.
-func laterSynced(b []byte, pos int64) int64 {
+// maxSyncedAfter searches for valid records after the corruption at pos and returns the largest synced length they
+// store. A result above pos proves that the corruption is not a torn write.
+func maxSyncedAfter(b []byte, pos int64) int64 {
 	var synced int64
-	for at := pos + 1; at+recordHeader <= int64(len(b)); at++ {
+	for at := pos + 1; at+recordHeaderBytes <= int64(len(b)); at++ {
 		if b[at+7] != 0 || b[at+4] > maxPayload>>8 {
 			continue
 		}

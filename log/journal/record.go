@@ -9,13 +9,13 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// The layout of headers and records is drawn in FORMAT.md of package log.
+// See log/FORMAT.md for the layout of the header and records.
 const (
-	magic         = "FELIXJNL"
-	formatVersion = 1
-	headerBytes   = 40
-	recordHeader  = 16
-	// maxPayload bounds a record: 16 + 4 for the shard, 4 for the epoch, 1 + 255 for the node id, and room.
+	magic             = "FELIXJNL"
+	formatVersion     = 1
+	headerBytes       = 40
+	recordHeaderBytes = 16
+	// maxPayload limits a record's payload. The largest current payload, a promise, is 280 bytes.
 	maxPayload = 512
 )
 
@@ -27,14 +27,14 @@ const (
 	kindFloor        kind = 3
 	kindPromise      kind = 4
 	kindForget       kind = 5
-	kindClean        kind = 6  // the node stopped cleanly; counts only as the last record but notes
-	kindOpened       kind = 7  // a clean stop has been taken note of
-	kindSynced       kind = 8  // a note: says nothing but what its header says
-	kindUnknownMarks kind = 9  // the journal is younger than shards it may meet: absent marks are unknown
-	kindSyncFailed   kind = 10 // a sync of the shard failed: what is above its mark may be in the page cache alone, for ever
+	kindClean        kind = 6  // clean shutdown; applies only if nothing but sync markers follows
+	kindOpened       kind = 7  // clears the clean shutdown flag
+	kindSynced       kind = 8  // sync marker; has no payload
+	kindUnknownMarks kind = 9  // logs may predate the journal, so missing marks are unknown
+	kindSyncFailed   kind = 10 // see Entry.SyncFailed
 )
 
-// record is one change, decoded. Which fields count depends on kind.
+// record is a decoded journal record. Its kind determines which fields are used.
 type record struct {
 	kind   kind
 	shard  ids.ShardID
@@ -47,17 +47,17 @@ type record struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Errors of the decoder. A short record may be a torn one; the caller decides what each means where it stands.
+// Record decoding errors. The caller uses the position to distinguish a torn write from corruption.
 var (
-	errShort   = errors.New("record is cut short")
-	errDamaged = errors.New("checksum of a record does not match")
-	errUnknown = errors.New("record of an unknown kind")
+	errShort   = errors.New("record is truncated")
+	errCorrupt = errors.New("record checksum mismatch")
+	errUnknown = errors.New("unknown record kind")
 )
 
 // appendRecord appends r to dst.
 func appendRecord(dst []byte, r record) []byte {
 	at := len(dst)
-	dst = append(dst, make([]byte, recordHeader)...)
+	dst = append(dst, make([]byte, recordHeaderBytes)...)
 	switch r.kind {
 	case kindMark:
 		dst = appendShard(dst, r.shard)
@@ -80,7 +80,7 @@ func appendRecord(dst []byte, r record) []byte {
 	case kindClean, kindOpened, kindSynced, kindUnknownMarks:
 	}
 	b := dst[at:]
-	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-recordHeader))
+	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-recordHeaderBytes))
 	b[6] = byte(r.kind)
 	binary.BigEndian.PutUint64(b[8:], uint64(r.synced))
 	binary.BigEndian.PutUint32(b, crc32.Checksum(b[4:], castagnoli))
@@ -94,32 +94,32 @@ func appendShard(dst []byte, s ids.ShardID) []byte {
 
 // parseRecord reads the record at the start of b and returns its length.
 func parseRecord(b []byte) (r record, n int, err error) {
-	if len(b) < recordHeader {
+	if len(b) < recordHeaderBytes {
 		return r, 0, errShort
 	}
 	payload := int(binary.BigEndian.Uint16(b[4:]))
 	if payload > maxPayload {
-		return r, 0, errDamaged
+		return r, 0, errCorrupt
 	}
-	n = recordHeader + payload
+	n = recordHeaderBytes + payload
 	if len(b) < n {
 		return r, 0, errShort
 	}
 	if crc32.Checksum(b[4:n], castagnoli) != binary.BigEndian.Uint32(b) {
-		return r, 0, errDamaged
+		return r, 0, errCorrupt
 	}
 	r.kind = kind(b[6])
 	if b[7] != 0 {
 		return r, 0, errUnknown
 	}
 	r.synced = int64(binary.BigEndian.Uint64(b[8:]))
-	if err := r.parsePayload(b[recordHeader:n]); err != nil {
+	if err := r.parsePayload(b[recordHeaderBytes:n]); err != nil {
 		return r, 0, err
 	}
 	return r, n, nil
 }
 
-// payloadBytes is the length of a payload by kind; of a promise it is the length before the node id.
+// payloadBytes is the payload size for each record kind. For kindPromise it excludes the variable-length node ID.
 var payloadBytes = map[kind]int{
 	kindMark: 48, kindStart: 28, kindFloor: 28, kindPromise: 25, kindForget: 16,
 	kindClean: 0, kindOpened: 0, kindSynced: 0, kindUnknownMarks: 0, kindSyncFailed: 20,
@@ -134,7 +134,7 @@ func (r *record) parsePayload(p []byte) error {
 		want += int(p[24])
 	}
 	if len(p) != want || r.synced < 0 {
-		return errDamaged
+		return errCorrupt
 	}
 	if len(p) >= 16 {
 		copy(r.shard.Topic[:], p)
@@ -162,8 +162,8 @@ func (r *record) parsePayload(p []byte) error {
 
 // fileHeader is the start of a journal file.
 type fileHeader struct {
-	seq        uint64 // number of the file; the highest is the state
-	checkpoint int64  // bytes from the start of the file that were synced before it got its name
+	seq        uint64 // file number; the highest is current
+	checkpoint int64  // length of the initial checkpoint, which is always synced
 }
 
 func appendHeader(dst []byte, h fileHeader) []byte {
@@ -187,7 +187,7 @@ func parseHeader(b []byte) (h fileHeader, err error) {
 	if len(b) < headerBytes || string(b[:8]) != magic {
 		return h, errHeader
 	}
-	// The version is looked at before the checksum: a newer version may have another header.
+	// Check the version before the checksum, because a newer version may have a different header layout.
 	if v := binary.BigEndian.Uint16(b[8:]); v != formatVersion {
 		return h, fmt.Errorf("%w: %d", errVersion, v)
 	}

@@ -13,8 +13,8 @@ import (
 
 var allowRecord = cmp.AllowUnexported(record{})
 
-// samples are a record of each kind.
-func samples() []record {
+// sampleRecords returns at least one record of each kind.
+func sampleRecords() []record {
 	s := ids.ShardID{Topic: ids.TopicID{1, 2, 3, 15: 9}, Partition: 70_000}
 	return []record{
 		{kind: kindMark, shard: s, mark: Mark{End: 1 << 40, Segment: 1 << 39, Bytes: 1 << 30, Headers: 0xdeadbeef}, synced: 77},
@@ -34,7 +34,7 @@ func samples() []record {
 
 func TestRecordRoundTrip(t *testing.T) {
 	var all []byte
-	for _, want := range samples() {
+	for _, want := range sampleRecords() {
 		b := appendRecord([]byte("prefix"), want)[6:]
 		got, n, err := parseRecord(append(bytes.Clone(b), "more"...))
 		if err != nil || n != len(b) {
@@ -45,19 +45,19 @@ func TestRecordRoundTrip(t *testing.T) {
 		}
 		for cut := range b {
 			if _, _, err := parseRecord(b[:cut]); !errors.Is(err, errShort) {
-				t.Fatalf("kind %d cut to %d bytes: %v", want.kind, cut, err)
+				t.Fatalf("kind %d truncated to %d bytes: %v", want.kind, cut, err)
 			}
 		}
 		for at := range b {
 			bad := bytes.Clone(b)
 			bad[at] ^= 1 << (at % 8)
 			if _, _, err := parseRecord(bad); err == nil {
-				t.Fatalf("kind %d: flip at byte %d passes", want.kind, at)
+				t.Fatalf("kind %d: flip at byte %d was not detected", want.kind, at)
 			}
 		}
 		all = append(all, b...)
 	}
-	for _, want := range samples() { // back to back
+	for _, want := range sampleRecords() { // back to back
 		got, n, err := parseRecord(all)
 		if err != nil || got != want {
 			t.Fatalf("%+v, %v; want %+v", got, err, want)
@@ -66,23 +66,23 @@ func TestRecordRoundTrip(t *testing.T) {
 	}
 }
 
-// TestRecordsThatLie have a right checksum and wrong content.
-func TestRecordsThatLie(t *testing.T) {
+// These records have valid checksums but invalid fields.
+func TestParseRejectsMalformedRecords(t *testing.T) {
 	tests := []struct {
-		name string
-		lie  func(b []byte) []byte
-		want error
+		name   string
+		mutate func(b []byte) []byte
+		want   error
 	}{
 		{"unknown_kind", func(b []byte) []byte { b[6] = 99; return b }, errUnknown},
 		{"reserved_byte", func(b []byte) []byte { b[7] = 1; return b }, errUnknown},
-		{"too_long", func(b []byte) []byte { b[4], b[5] = 0xff, 0xff; return append(b, make([]byte, 1<<16)...) }, errDamaged},
-		{"short_payload", func(b []byte) []byte { b[5]--; return b[:len(b)-1] }, errDamaged},
-		{"long_payload", func(b []byte) []byte { b[5]++; return append(b, 0) }, errDamaged},
-		{"negative_synced", func(b []byte) []byte { b[8] = 0x80; return b }, errDamaged},
+		{"too_long", func(b []byte) []byte { b[4], b[5] = 0xff, 0xff; return append(b, make([]byte, 1<<16)...) }, errCorrupt},
+		{"short_payload", func(b []byte) []byte { b[5]--; return b[:len(b)-1] }, errCorrupt},
+		{"long_payload", func(b []byte) []byte { b[5]++; return append(b, 0) }, errCorrupt},
+		{"negative_synced", func(b []byte) []byte { b[8] = 0x80; return b }, errCorrupt},
 	}
 	for _, tc := range tests {
-		for _, r := range samples()[:4] {
-			b := tc.lie(appendRecord(nil, r))
+		for _, r := range sampleRecords()[:4] {
+			b := tc.mutate(appendRecord(nil, r))
 			head := bytes.Clone(b)
 			rechecksumRecord(head)
 			if _, _, err := parseRecord(head); !errors.Is(err, tc.want) {
@@ -91,14 +91,14 @@ func TestRecordsThatLie(t *testing.T) {
 		}
 	}
 	long := appendRecord(nil, record{kind: kindPromise, leader: "node"})
-	long[recordHeader+24] = 200 // a node id longer than the payload
+	long[recordHeaderBytes+24] = 200 // a node id longer than the payload
 	rechecksumRecord(long)
-	if _, _, err := parseRecord(long); !errors.Is(err, errDamaged) {
+	if _, _, err := parseRecord(long); !errors.Is(err, errCorrupt) {
 		t.Errorf("a node id longer than its record: %v", err)
 	}
 }
 
-// rechecksumRecord makes the checksum of one record right.
+// rechecksumRecord recomputes the checksum of one encoded record.
 func rechecksumRecord(b []byte) {
 	file := append(make([]byte, headerBytes), b...)
 	rechecksum(file)
@@ -118,7 +118,7 @@ func TestHeaderRoundTrip(t *testing.T) {
 		bad := bytes.Clone(b)
 		bad[at] ^= 2
 		if _, err := parseHeader(bad); err == nil {
-			t.Errorf("flip at byte %d passes", at)
+			t.Errorf("flip at byte %d was not detected", at)
 		}
 	}
 	for n := range b {
@@ -138,8 +138,7 @@ func TestHeaderRoundTrip(t *testing.T) {
 	}
 }
 
-// TestReplayTells: which damage is a torn end and which is not.
-func TestReplayTells(t *testing.T) {
+func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 	record := func(synced int64, floor ids.Offset) []byte {
 		return appendRecord(nil, record{kind: kindFloor, shard: shard(1), offset: floor, synced: synced})
 	}
@@ -150,22 +149,22 @@ func TestReplayTells(t *testing.T) {
 	tests := []struct {
 		name  string
 		file  []byte
-		good  int64 // -1 for a refusal
+		good  int64 // length of the valid prefix, or -1 for an error
 		floor ids.Offset
 	}{
 		{"nothing", head, headerBytes, 0},
 		{"two", join(head, record(0, 1), record(0, 2)), headerBytes + 2*one, 2},
 		{"torn_last", join(head, record(0, 1), record(0, 2)[:30]), headerBytes + one, 1},
 		{"broken_last", join(head, record(0, 1), broken(record(0, 2))), headerBytes + one, 1},
-		{"broken_then_good_that_knows_nothing", join(head, broken(record(0, 1)), record(0, 2)), headerBytes, 0},
-		{"broken_then_good_that_knows_better", join(head, broken(record(0, 1)), record(headerBytes+one, 2)), -1, 0},
-		{"good_that_knows_more_than_there_is", join(head, record(headerBytes+9*one, 1)), headerBytes, 0},
-		{"cut_below_what_was_synced", join(head, record(0, 1), record(headerBytes+one, 2))[:headerBytes+one-3], headerBytes, 0},
-		{"zeros_behind", join(head, record(0, 1), make([]byte, 900)), headerBytes + one, 1},
+		{"corrupt_unsynced_record", join(head, broken(record(0, 1)), record(0, 2)), headerBytes, 0},
+		{"corrupt_synced_record", join(head, broken(record(0, 1)), record(headerBytes+one, 2)), -1, 0},
+		{"synced_length_beyond_record", join(head, record(headerBytes+9*one, 1)), headerBytes, 0},
+		{"truncated_first_record", join(head, record(0, 1), record(headerBytes+one, 2))[:headerBytes+one-3], headerBytes, 0},
+		{"trailing_zeros", join(head, record(0, 1), make([]byte, 900)), headerBytes + one, 1},
 		{"wrong_number", join(appendHeader(nil, fileHeader{seq: 4, checkpoint: headerBytes}), record(0, 1)), -1, 0},
-		{"checkpoint_is_cut", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}), record(0, 1)), -1, 0},
+		{"truncated_checkpoint", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}), record(0, 1)), -1, 0},
 		{"checkpoint_is_broken", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}), record(0, 1), broken(record(0, 2))), -1, 0},
-		{"unknown_kind_is_no_torn_end", join(head, func() []byte {
+		{"unknown_kind", join(head, func() []byte {
 			b := record(0, 1)
 			b[6] = 77
 			rechecksumRecord(b)
@@ -176,17 +175,17 @@ func TestReplayTells(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			st := newState(true)
 			good, err := replay("file", tc.file, 3, st)
-			var d *DamageError
+			var d *CorruptionError
 			if tc.good < 0 {
 				if !errors.As(err, &d) || d.File != "file" {
-					t.Fatalf("%d, %v; want a refusal", good, err)
+					t.Fatalf("replay = %d, %v; want a CorruptionError", good, err)
 				}
 				return
 			}
 			if err != nil || good != tc.good {
 				t.Fatalf("%d, %v; want %d", good, err, tc.good)
 			}
-			if floor := st.slot(shard(1)).Floor; floor != tc.floor {
+			if floor := st.shard(shard(1)).Floor; floor != tc.floor {
 				t.Errorf("floor %d, want %d", floor, tc.floor)
 			}
 		})

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Batches of about the size that a producer with linger fills.
+// benchShapes are typical batch sizes for a producer with linger.ms set.
 var benchShapes = []struct {
 	name        string
 	count, size int
@@ -15,7 +15,7 @@ var benchShapes = []struct {
 }
 
 func BenchmarkCRC(b *testing.B) {
-	batch := build(b, BuilderOptions{}, sized(60, 1024))
+	batch := mustBuild(b, BuilderOptions{}, jsonRecords(60, 1024))
 	b.ReportAllocs()
 	b.SetBytes(int64(len(batch)))
 	for b.Loop() {
@@ -26,7 +26,7 @@ func BenchmarkCRC(b *testing.B) {
 }
 
 func BenchmarkParseHeader(b *testing.B) {
-	batch := build(b, BuilderOptions{}, sized(1, 100))
+	batch := mustBuild(b, BuilderOptions{}, jsonRecords(1, 100))
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := ParseHeader(batch); err != nil {
@@ -38,7 +38,7 @@ func BenchmarkParseHeader(b *testing.B) {
 func BenchmarkValidateUncompressed(b *testing.B) {
 	for _, shape := range benchShapes {
 		b.Run(shape.name, func(b *testing.B) {
-			batch := build(b, BuilderOptions{}, sized(shape.count, shape.size))
+			batch := mustBuild(b, BuilderOptions{}, jsonRecords(shape.count, shape.size))
 			o := ValidateOptions{MaxBatchBytes: 1 << 20, BoundTimestamps: true, Now: 1_700_000_001_000, TimestampBeforeMax: 1 << 60, TimestampAfterMax: 3600_000}
 			b.ReportAllocs()
 			b.SetBytes(int64(len(batch)))
@@ -51,11 +51,11 @@ func BenchmarkValidateUncompressed(b *testing.B) {
 	}
 }
 
-// BenchmarkWalk is the framing check alone, without the checksum.
-func BenchmarkWalk(b *testing.B) {
+// BenchmarkCheckRecords measures record validation without the checksum.
+func BenchmarkCheckRecords(b *testing.B) {
 	for _, shape := range benchShapes {
 		b.Run(shape.name, func(b *testing.B) {
-			batch := build(b, BuilderOptions{}, sized(shape.count, shape.size))
+			batch := mustBuild(b, BuilderOptions{}, jsonRecords(shape.count, shape.size))
 			h, err := ParseHeader(batch)
 			if err != nil {
 				b.Fatal(err)
@@ -64,8 +64,8 @@ func BenchmarkWalk(b *testing.B) {
 			b.SetBytes(int64(len(batch)))
 			n := 0
 			for b.Loop() {
-				w := walk{h: &h, low: 0, high: 1 << 62}
-				if err := w.run(batch[HeaderSize:]); err != nil {
+				w := recordValidator{h: &h, low: 0, high: 1 << 62}
+				if err := w.checkRecords(batch[HeaderSize:]); err != nil {
 					b.Fatal(err)
 				}
 				n += shape.count
@@ -78,7 +78,7 @@ func BenchmarkWalk(b *testing.B) {
 func BenchmarkIterate(b *testing.B) {
 	for _, shape := range benchShapes {
 		b.Run(shape.name, func(b *testing.B) {
-			batch := build(b, BuilderOptions{}, sized(shape.count, shape.size))
+			batch := mustBuild(b, BuilderOptions{}, jsonRecords(shape.count, shape.size))
 			h, err := ParseHeader(batch)
 			if err != nil {
 				b.Fatal(err)
@@ -101,7 +101,7 @@ func BenchmarkIterate(b *testing.B) {
 }
 
 func BenchmarkDecompress(b *testing.B) {
-	batch := build(b, BuilderOptions{}, sized(600, 100))
+	batch := mustBuild(b, BuilderOptions{}, jsonRecords(600, 100))
 	for _, codec := range allCodecs[1:] {
 		b.Run(codec.String(), func(b *testing.B) {
 			src, err := Compress(nil, codec, batch)
@@ -121,7 +121,7 @@ func BenchmarkDecompress(b *testing.B) {
 }
 
 func BenchmarkCompress(b *testing.B) {
-	batch := build(b, BuilderOptions{}, sized(600, 100))
+	batch := mustBuild(b, BuilderOptions{}, jsonRecords(600, 100))
 	for _, codec := range allCodecs[1:] {
 		b.Run(codec.String(), func(b *testing.B) {
 			dst := make([]byte, 0, 1<<20)
@@ -139,7 +139,7 @@ func BenchmarkCompress(b *testing.B) {
 func BenchmarkRecordReader(b *testing.B) {
 	for _, codec := range allCodecs {
 		b.Run(fmt.Sprint(codec), func(b *testing.B) {
-			batch := build(b, BuilderOptions{Codec: codec}, sized(10_000, 100))
+			batch := mustBuild(b, BuilderOptions{Codec: codec}, jsonRecords(10_000, 100))
 			b.ReportAllocs()
 			b.SetBytes(1_000_000)
 			for b.Loop() {

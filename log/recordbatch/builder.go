@@ -5,7 +5,7 @@ import (
 	"math"
 )
 
-// Producer identifies an idempotent producer and the place of a batch in its sequence.
+// Producer holds the idempotence fields of a batch header.
 type Producer struct {
 	// ID is not negative.
 	ID int64
@@ -15,11 +15,11 @@ type Producer struct {
 	BaseSequence int32
 }
 
-// BuilderOptions says what a batch is, apart from its records.
+// BuilderOptions sets the header fields and compression of a new batch.
 type BuilderOptions struct {
 	// BaseOffset is the offset of the record with offset delta 0.
 	BaseOffset int64
-	// LeaderEpoch goes into the header as it is.
+	// LeaderEpoch is copied to the header.
 	LeaderEpoch int32
 	// Codec compresses the records, at Level.
 	Codec Codec
@@ -35,15 +35,15 @@ type BuilderOptions struct {
 	LogAppendTime bool
 	// AppendTime is in milliseconds.
 	AppendTime int64
-	// Unsummed leaves the checksum out: whoever stamps the batch afterwards makes it anyway (Recrc).
+	// SkipChecksum leaves the CRC unset, for callers that patch the header later and then call UpdateCRC.
 	Unsummed bool
 }
 
-// Builder makes one batch. The zero value is not usable: see NewBuilder and Reset.
+// Builder encodes records into one batch. Initialize it with NewBuilder or Reset.
 type Builder struct {
 	o       BuilderOptions
 	dst     []byte
-	start   int      // of the batch in dst
+	start   int      // position of the batch in dst
 	scratch *scratch // the records, if they are to be compressed
 	header  Header
 	err     error
@@ -56,7 +56,7 @@ func NewBuilder(dst []byte, o BuilderOptions) *Builder {
 	return b
 }
 
-// Reset makes b, new or used up, a builder that appends its batch to dst.
+// Reset starts a new batch that will be appended to dst.
 func (b *Builder) Reset(dst []byte, o BuilderOptions) {
 	*b = Builder{o: o, dst: dst, start: len(dst)}
 	b.header = Header{
@@ -86,10 +86,10 @@ func (b *Builder) Reset(dst []byte, o BuilderOptions) {
 	}
 }
 
-// Count is the number of records so far.
+// Count returns the number of records appended.
 func (b *Builder) Count() int { return int(b.header.RecordCount) }
 
-// Size is the number of bytes so far, header included, before compression.
+// Size returns the current uncompressed size of the batch, including its header.
 func (b *Builder) Size() int {
 	if b.scratch != nil {
 		return HeaderSize + len(b.scratch.b)
@@ -97,8 +97,8 @@ func (b *Builder) Size() int {
 	return len(b.dst) - b.start
 }
 
-// Append adds a record at the next offset. Nil means null for key, value and header values. Nothing is kept of the arguments. An
-// error (too large, timestamps too far apart) is kept and comes out of Build.
+// Append copies a record into the batch at the next offset. A nil key, value or header value is encoded as null. If
+// the size or timestamp delta overflows, Build returns the error.
 func (b *Builder) Append(timestamp int64, key, value []byte, headers ...RecordHeader) {
 	if b.err != nil {
 		return
@@ -130,8 +130,8 @@ func (b *Builder) Append(timestamp int64, key, value []byte, headers ...RecordHe
 	}
 }
 
-// Build completes the batch and returns dst with it. The builder is used up. A batch without records is refused, since no
-// broker takes one. On an error dst is returned as NewBuilder got it.
+// Build finishes the batch and returns dst with the batch appended. An empty batch is an error. On error, dst has its
+// original length. Call Reset before reusing b.
 func (b *Builder) Build() ([]byte, error) {
 	if b.scratch != nil {
 		if b.err == nil {
@@ -144,7 +144,7 @@ func (b *Builder) Build() ([]byte, error) {
 		b.err = errEmpty
 	}
 	if b.err == nil {
-		b.err = b.seal()
+		b.err = b.finishHeader()
 	}
 	if b.err != nil {
 		return b.dst[:b.start], b.err
@@ -152,10 +152,10 @@ func (b *Builder) Build() ([]byte, error) {
 	return b.dst, nil
 }
 
-func (b *Builder) seal() error {
+func (b *Builder) finishHeader() error {
 	batch := b.dst[b.start:]
 	if !b.o.Unsummed {
-		return seal(batch, &b.header)
+		return finishHeader(batch, &b.header)
 	}
 	if len(batch) > math.MaxInt32-LengthEnd {
 		return ErrTooLarge
@@ -165,8 +165,8 @@ func (b *Builder) seal() error {
 	return nil
 }
 
-// seal fills in the length and checksum of h and writes it over the head of batch.
-func seal(batch []byte, h *Header) error {
+// finishHeader computes h's length and checksum and writes h to the start of batch.
+func finishHeader(batch []byte, h *Header) error {
 	if len(batch) > math.MaxInt32-LengthEnd {
 		return ErrTooLarge
 	}

@@ -14,22 +14,22 @@ import (
 func TestBuildAndRead(t *testing.T) {
 	for _, codec := range allCodecs {
 		t.Run(codec.String(), func(t *testing.T) {
-			want := samples()
-			batch := build(t, BuilderOptions{
+			want := sampleRecords()
+			batch := mustBuild(t, BuilderOptions{
 				BaseOffset: 42, LeaderEpoch: 7, Codec: codec, Producer: &Producer{ID: 9, Epoch: 3, BaseSequence: 100},
 			}, want)
-			got, offsets := read(t, batch)
-			if diff := cmp.Diff(want, got, exact); diff != "" {
+			got, offsets := mustRead(t, batch)
+			if diff := cmp.Diff(want, got, equalBytes); diff != "" {
 				t.Error(diff)
 			}
 			if diff := cmp.Diff([]int64{42, 43, 44, 45, 46}, offsets); diff != "" {
 				t.Error(diff)
 			}
-			streamed, err := stream(batch, DefaultMaxDecodedBytes)
+			streamed, err := readStreaming(batch, DefaultMaxDecodedBytes)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(want, streamed, exact); diff != "" {
+			if diff := cmp.Diff(want, streamed, equalBytes); diff != "" {
 				t.Error(diff)
 			}
 			h, err := ParseHeader(batch)
@@ -50,9 +50,9 @@ func TestBuildAndRead(t *testing.T) {
 
 func TestBuilderAppendsToDst(t *testing.T) {
 	for _, codec := range allCodecs {
-		alone := build(t, BuilderOptions{Codec: codec}, samples())
+		alone := mustBuild(t, BuilderOptions{Codec: codec}, sampleRecords())
 		b := NewBuilder([]byte("before"), BuilderOptions{Codec: codec})
-		for _, r := range samples() {
+		for _, r := range sampleRecords() {
 			b.Append(r.Timestamp, r.Key, r.Value, r.Headers...)
 		}
 		got, err := b.Build()
@@ -60,14 +60,14 @@ func TestBuilderAppendsToDst(t *testing.T) {
 			t.Fatal(err)
 		}
 		if string(got[:6]) != "before" || string(got[6:]) != string(alone) {
-			t.Errorf("%v: the batch behind other bytes differs", codec)
+			t.Errorf("%v: batch differs when dst is not empty", codec)
 		}
 	}
 }
 
 func TestBuilderLogAppendTime(t *testing.T) {
-	batch := build(t, BuilderOptions{LogAppendTime: true, AppendTime: 5555}, samples())
-	got, _ := read(t, batch)
+	batch := mustBuild(t, BuilderOptions{LogAppendTime: true, AppendTime: 5555}, sampleRecords())
+	got, _ := mustRead(t, batch)
 	for i, r := range got {
 		if r.Timestamp != 5555 {
 			t.Errorf("record %d has timestamp %d", i, r.Timestamp)
@@ -76,8 +76,8 @@ func TestBuilderLogAppendTime(t *testing.T) {
 }
 
 func TestBuilderControl(t *testing.T) {
-	batch := build(t, BuilderOptions{Control: true, Transactional: true, Producer: &Producer{ID: 1, Epoch: 2, BaseSequence: NoSequence}},
-		[]plain{{Timestamp: 1, Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)}})
+	batch := mustBuild(t, BuilderOptions{Control: true, Transactional: true, Producer: &Producer{ID: 1, Epoch: 2, BaseSequence: NoSequence}},
+		[]testRecord{{Timestamp: 1, Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)}})
 	h, err := ParseHeader(batch)
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func TestBuilderControl(t *testing.T) {
 	}
 }
 
-func TestBuilderRefuses(t *testing.T) {
+func TestBuilderRejectsInvalidBatches(t *testing.T) {
 	empty := NewBuilder([]byte("x"), BuilderOptions{Codec: CodecLZ4})
 	if got, err := empty.Build(); errcode.Of(err) != errcode.InvalidRecord || string(got) != "x" {
 		t.Errorf("no records: %q, %v", got, err)
@@ -119,7 +119,7 @@ func TestBuilderSize(t *testing.T) {
 	}
 }
 
-func TestBuilderThatLeavesTheChecksumOutAndIsUsedAgain(t *testing.T) {
+func TestBuilderResetAndSkipChecksum(t *testing.T) {
 	record := func(b *Builder) []byte {
 		b.Append(7, []byte("k"), []byte("value"))
 		b.Append(9, nil, nil)
@@ -136,7 +136,7 @@ func TestBuilderThatLeavesTheChecksumOutAndIsUsedAgain(t *testing.T) {
 	b.Reset(nil, BuilderOptions{LeaderEpoch: 3, Unsummed: true})
 	got := record(&b)
 	if _, err := Validate(got, ValidateOptions{}); err == nil {
-		t.Error("a batch without a checksum is valid")
+		t.Error("Validate accepted a batch without a checksum")
 	}
 	Recrc(got)
 	if !bytes.Equal(got, want) {

@@ -7,10 +7,10 @@ import (
 	"sync"
 )
 
-// Codec is how the records of a batch are compressed: bits 0 to 2 of the attributes.
+// Codec is a batch's compression type, stored in bits 0 to 2 of its attributes.
 type Codec int8
 
-// The codecs of Kafka.
+// Kafka's compression codecs.
 const (
 	CodecNone Codec = iota
 	CodecGzip
@@ -22,7 +22,7 @@ const (
 
 var codecNames = [codecCount]string{"none", "gzip", "snappy", "lz4", "zstd"}
 
-// Known says whether c is one of the five codecs.
+// Known reports whether c is a valid codec.
 func (c Codec) Known() bool { return c >= 0 && c < codecCount }
 
 // String returns the name that Kafka's configuration uses.
@@ -33,7 +33,7 @@ func (c Codec) String() string {
 	return codecNames[c]
 }
 
-// ParseCodec returns the codec of a name as in Kafka's compression.type, where "none" is also called "uncompressed".
+// ParseCodec returns the codec for a compression.type value. "uncompressed" is an alias for "none".
 func ParseCodec(name string) (c Codec, ok bool) {
 	if name == "uncompressed" {
 		return CodecNone, true
@@ -43,38 +43,37 @@ func ParseCodec(name string) (c Codec, ok bool) {
 }
 
 const (
-	// maxMembers limits the gzip members, lz4 frames and xerial streams in one batch: empty ones cost time and decode to nothing.
-	// Producers write one.
+	// maxMembers limits the gzip members, LZ4 or zstd frames, and xerial streams in a batch. Producers write one;
+	// many empty ones would use CPU time without reaching the size limit.
 	maxMembers = 1024
-	// maxZstdWindow is the largest window that a zstd frame may declare, the largest that the reference encoder makes.
+	// maxZstdWindow is the largest window that a zstd frame may declare. It matches the reference encoder's maximum.
 	maxZstdWindow = 128 << 20
-	// scratchKept is the largest scratch buffer that goes back to the pool.
-	scratchKept = 1 << 20
+	// maxPooledScratchBytes is the capacity above which a scratch buffer is not returned to the pool.
+	maxPooledScratchBytes = 1 << 20
 )
 
 // scratch is a pooled buffer for decoded or encoded records.
 type scratch struct{ b []byte }
 
-// The pools of this package hold buffers and codec state, whose only content that outlives a use is capacity.
-var scratches = sync.Pool{New: func() any { return new(scratch) }}
+var scratchPool = sync.Pool{New: func() any { return new(scratch) }}
 
 func getScratch() *scratch {
-	s := scratches.Get().(*scratch)
+	s := scratchPool.Get().(*scratch)
 	s.b = s.b[:0]
 	return s
 }
 
 func putScratch(s *scratch) {
-	if cap(s.b) <= scratchKept {
-		scratches.Put(s)
+	if cap(s.b) <= maxPooledScratchBytes {
+		scratchPool.Put(s)
 	}
 }
 
-// Decompress appends the decoded form of src to dst, at most maxBytes of it; with CodecNone it appends src itself. It allocates no
-// more than a small multiple of what it decodes, whatever sizes src claims.
+// Decompress appends the decompressed form of src to dst. With CodecNone it copies src. It allocates at most a small
+// multiple of the actual output, regardless of the sizes declared in src.
 //
-// Errors: ErrDecodedTooLarge over maxBytes, ErrDecompress if src is not valid for the codec, ErrCodec if there is no such codec. dst is
-// not returned with an error.
+// It returns nil and ErrDecodedTooLarge if the output exceeds maxBytes, ErrDecompress if src is malformed, or
+// ErrCodec if the codec is unknown.
 func Decompress(dst []byte, codec Codec, src []byte, maxBytes int) ([]byte, error) {
 	switch codec {
 	case CodecNone:
@@ -101,16 +100,16 @@ func Compress(dst []byte, codec Codec, src []byte) ([]byte, error) {
 	return CompressLevel(dst, codec, src, DefaultLevel)
 }
 
-// readInto appends what r yields to dst until its end or more than maxBytes.
+// readInto appends the contents of r to dst. It returns ErrDecodedTooLarge if they exceed maxBytes.
 func readInto(dst []byte, r io.Reader, sizeHint, maxBytes int) ([]byte, error) {
 	start := len(dst)
-	dst = slices.Grow(dst, min(sizeHint, maxBytes)+1) // one byte more than allowed tells too much from just enough
+	dst = slices.Grow(dst, min(sizeHint, maxBytes)+1) // the extra byte detects oversized output
 	for {
 		if len(dst) == cap(dst) {
 			dst = slices.Grow(dst, min(cap(dst)-start, maxBytes)+1)
 		}
-		room := min(cap(dst), start+maxBytes+1)
-		n, err := r.Read(dst[len(dst):room])
+		capacity := min(cap(dst), start+maxBytes+1)
+		n, err := r.Read(dst[len(dst):capacity])
 		dst = dst[:len(dst)+n]
 		if len(dst)-start > maxBytes {
 			return nil, ErrDecodedTooLarge

@@ -2,25 +2,27 @@ package recordbatch
 
 import (
 	"bytes"
+	"encoding/binary"
+	"errors"
+	"testing"
+
 	stdgzip "compress/gzip"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
-
-	"github.com/felixlog/felix/internal/errcode"
 )
 
-// contents are what each codec is tried with: nothing, a byte, runs, text of several blocks, and what does not compress.
-func contents() map[string][]byte {
-	text := build(nil2t(), BuilderOptions{}, sized(800, 150))
+// testPayloads returns compression inputs by name: empty, tiny, repetitive, multi-block and incompressible data.
+func testPayloads(t testing.TB) map[string][]byte {
+	text := mustBuild(t, BuilderOptions{}, jsonRecords(800, 150))
 	noise := make([]byte, 80_000)
 	x := uint32(1)
 	for i := range noise {
@@ -33,16 +35,8 @@ func contents() map[string][]byte {
 	}
 }
 
-// nil2t lets build be used outside a test: it fails only on programming errors.
-func nil2t() testing.TB { return panicking{} }
-
-type panicking struct{ testing.TB }
-
-func (panicking) Helper()           {}
-func (panicking) Fatal(args ...any) { panic(fmt.Sprint(args...)) }
-
 func TestCodecRoundTrip(t *testing.T) {
-	for name, want := range contents() {
+	for name, want := range testPayloads(t) {
 		for _, codec := range allCodecs {
 			for _, level := range []int{DefaultLevel, -1, 1, 5, 9, 17, 100} {
 				compressed, err := CompressLevel([]byte("before"), codec, want, level)
@@ -72,8 +66,8 @@ func TestCodecRoundTrip(t *testing.T) {
 	}
 }
 
-// others encodes with other encoders than ours, in the forms that clients send.
-func others(t *testing.T, want []byte) map[string]struct {
+// thirdPartyEncodings compresses want in the format variants that other Kafka clients send.
+func thirdPartyEncodings(t *testing.T, want []byte) map[string]struct {
 	codec Codec
 	b     []byte
 } {
@@ -149,7 +143,7 @@ func others(t *testing.T, want []byte) map[string]struct {
 		}
 		if len(p) > 0 {
 			_, err = w.Write(p[:1])
-			err = errors.Join(err, w.Flush()) // now the frame cannot know its size
+			err = errors.Join(err, w.Flush()) // forces a frame without a content size
 			p = p[1:]
 		}
 		_, err2 := w.Write(p)
@@ -168,11 +162,11 @@ func others(t *testing.T, want []byte) map[string]struct {
 }
 
 func TestCodecReadsOtherEncoders(t *testing.T) {
-	for name, want := range contents() {
+	for name, want := range testPayloads(t) {
 		if len(want) == 0 {
-			continue // some forms cannot hold nothing
+			continue // some variants cannot encode empty input
 		}
-		for form, c := range others(t, want) {
+		for form, c := range thirdPartyEncodings(t, want) {
 			t.Run(form+"/"+name, func(t *testing.T) {
 				for _, prefix := range []string{"", "prefix"} {
 					got, err := Decompress([]byte(prefix), c.codec, c.b, DefaultMaxDecodedBytes)
@@ -190,7 +184,7 @@ func TestCodecReadsOtherEncoders(t *testing.T) {
 					t.Errorf("over the limit: %v", err)
 				}
 				if _, err := Decompress(nil, c.codec, c.b[:len(c.b)-1], DefaultMaxDecodedBytes); err == nil {
-					t.Error("the last byte is missing and nobody noticed")
+					t.Error("truncated input was accepted")
 				}
 				if _, err := Decompress(nil, c.codec, append(bytes.Clone(c.b), "garbage"...), DefaultMaxDecodedBytes); !errors.Is(err, ErrDecompress) {
 					t.Errorf("trailing garbage: %v", err)
@@ -200,7 +194,7 @@ func TestCodecReadsOtherEncoders(t *testing.T) {
 	}
 }
 
-// TestLZ4Linked decodes a frame whose second block copies from the first: the form that lz4's own command line writes.
+// TestLZ4Linked decodes a frame whose second block refers to the first, as the lz4 command can produce.
 func TestLZ4Linked(t *testing.T) {
 	frame := func(independent byte, blocks ...[]byte) []byte {
 		b := binary.LittleEndian.AppendUint32(nil, lz4Magic)
@@ -215,7 +209,7 @@ func TestLZ4Linked(t *testing.T) {
 	// No literal, 12 bytes from 16 back, then 5 literals as the format demands.
 	copying := append(binary.LittleEndian.AppendUint32(nil, 9), 0x08, 16, 0, 0x50, 'v', 'w', 'x', 'y', 'z')
 	want := "0123456789abcdef0123456789abvwxyz"
-	batch := func(b []byte) []byte { return wrap(Header{Attributes: int16(CodecLZ4)}, b) }
+	batch := func(b []byte) []byte { return rawBatch(Header{Attributes: int16(CodecLZ4)}, b) }
 
 	got, err := Decompress(nil, CodecLZ4, frame(0, stored, copying), 100)
 	if err != nil || string(got) != want {
@@ -223,24 +217,24 @@ func TestLZ4Linked(t *testing.T) {
 	}
 	got, err = Decompress([]byte("before"), CodecLZ4, frame(0, stored, copying), 100)
 	if err != nil || string(got) != "before"+want {
-		t.Errorf("linked, behind other bytes: %q, %v", got, err)
+		t.Errorf("linked, with a non-empty dst: %q, %v", got, err)
 	}
 	r, err := NewRecordReader(batch(frame(0, stored, copying)), 100)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if piece, err := io.ReadAll(r.src); err != nil || string(piece) != want {
-		t.Errorf("linked, in pieces: %q, %v", piece, err)
+		t.Errorf("linked, streaming: %q, %v", piece, err)
 	}
 	r.Close()
 
-	// What a block must not reach: bytes before its frame, an earlier batch's above all.
+	// A block must not be able to read data from before its frame, such as an earlier batch.
 	for name, b := range map[string][]byte{
 		"independent":   frame(lz4FlagIndependent, stored, copying),
 		"first_block":   frame(0, copying),
 		"earlier_frame": append(frame(0, stored), frame(0, copying)...),
 	} {
-		if got, err := Decompress([]byte("secret of another"), CodecLZ4, b, 1<<20); !errors.Is(err, ErrDecompress) {
+		if got, err := Decompress([]byte("another tenant's data"), CodecLZ4, b, 1<<20); !errors.Is(err, ErrDecompress) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 		r, err := NewRecordReader(batch(b), 1<<20)
@@ -248,7 +242,7 @@ func TestLZ4Linked(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(r.src); !errors.Is(err, ErrDecompress) {
-			t.Errorf("%s in pieces: %q, %v", name, got, err)
+			t.Errorf("%s, streaming: %q, %v", name, got, err)
 		}
 		r.Close()
 	}
@@ -263,7 +257,7 @@ func TestXXH32(t *testing.T) {
 			t.Errorf("%q: %#x, want %#x", in, got, want)
 		}
 	}
-	whole := contents()["noise"][:1000]
+	whole := testPayloads(t)["noise"][:1000]
 	for _, step := range []int{1, 3, 16, 17, 333} {
 		var x xxh32
 		x.reset()
@@ -276,8 +270,8 @@ func TestXXH32(t *testing.T) {
 	}
 }
 
-// bombs are small inputs that decode to 256 MiB or claim to decode to 1 GiB.
-func bombs(t testing.TB) map[string]struct {
+// decompressionBombs returns small inputs whose actual or declared decompressed size is huge.
+func decompressionBombs(t testing.TB) map[string]struct {
 	codec Codec
 	b     []byte
 } {
@@ -311,7 +305,7 @@ func bombs(t testing.TB) map[string]struct {
 	add("gzip", CodecGzip, bytes.Repeat(gz.Bytes(), 32))
 	add("zstd", CodecZstd, bytes.Repeat(zs.Bytes(), 32))
 
-	// One zstd frame that claims 1 GiB and holds one run of 1 MiB after the other.
+	// A zstd frame of RLE blocks that declares a content size of 1 GiB.
 	claim := append(binary.LittleEndian.AppendUint32(nil, 0xFD2FB528), 0xA0) // single segment, content size of 4 bytes
 	claim = binary.LittleEndian.AppendUint32(claim, 1<<30)
 	for range 64 {
@@ -319,7 +313,7 @@ func bombs(t testing.TB) map[string]struct {
 		claim = append(claim, byte(size), byte(size>>8), byte(size>>16), 0)
 	}
 	add("zstd_claim", CodecZstd, claim)
-	// The same with a window of 64 MiB instead of a content size: more than the limit, and no claim to refuse it by.
+	// A similar frame with a 64 MiB window and no content size, so it cannot be rejected from its header.
 	window := append(binary.LittleEndian.AppendUint32(nil, 0xFD2FB528), 0x00, 16<<3)
 	add("zstd_window", CodecZstd, append(window, bytes.Repeat(claim[9:13], 8192)...))
 
@@ -344,12 +338,12 @@ func bombs(t testing.TB) map[string]struct {
 
 func TestDecompressionBombs(t *testing.T) {
 	const limit = 16 << 20
-	for name, bomb := range bombs(t) {
+	for name, bomb := range decompressionBombs(t) {
 		t.Run(name, func(t *testing.T) {
 			if len(bomb.b) > 4<<20 {
-				t.Fatalf("a bomb of %d bytes is none", len(bomb.b))
+				t.Fatalf("test input is too large: %d bytes", len(bomb.b))
 			}
-			// Once, so that pooled decoders exist: they are not the bomb's.
+			// Warm up the decoder pools so that they are not measured.
 			_, _ = Decompress(nil, bomb.codec, bomb.b, limit)
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
@@ -358,7 +352,7 @@ func TestDecompressionBombs(t *testing.T) {
 			if kind := errcode.Of(err); kind != errcode.BatchTooLarge && kind != errcode.CorruptBatch {
 				t.Errorf("got %v", err)
 			}
-			budget := uint64(10 * limit) // in all: growing costs several times what is held at once
+			budget := uint64(10 * limit) // cumulative, including buffer growth
 			if strings.Contains(name, "claim") && name != "zstd_claim" {
 				budget = 1 << 16
 			}
@@ -366,21 +360,21 @@ func TestDecompressionBombs(t *testing.T) {
 				t.Errorf("%d bytes allocated, budget %d", used, budget)
 			}
 
-			batch := wrap(Header{Attributes: int16(bomb.codec), RecordCount: 1}, bomb.b)
+			batch := rawBatch(Header{Attributes: int16(bomb.codec), RecordCount: 1}, bomb.b)
 			runtime.ReadMemStats(&before)
-			_, err = stream(batch, limit)
+			_, err = readStreaming(batch, limit)
 			runtime.ReadMemStats(&after)
 			if errcode.Of(err) == errcode.OK || errcode.Of(err) == errcode.Internal {
-				t.Errorf("in pieces: %v", err)
+				t.Errorf("streaming: %v", err)
 			}
 			if used := after.TotalAlloc - before.TotalAlloc; used > 8*limit {
-				t.Errorf("in pieces: %d bytes allocated", used)
+				t.Errorf("streaming: %d bytes allocated", used)
 			}
 		})
 	}
 }
 
-func TestManyEmptyMembers(t *testing.T) {
+func TestDecompressLimitsEmptyFrames(t *testing.T) {
 	var gz bytes.Buffer
 	if err := stdgzip.NewWriter(&gz).Close(); err != nil {
 		t.Fatal(err)
@@ -425,7 +419,24 @@ func TestUnknownCodec(t *testing.T) {
 			t.Errorf("compress %d: %v", codec, err)
 		}
 	}
-	if _, err := NewRecordReader(wrap(Header{Attributes: 6}, nil), 10); !errors.Is(err, ErrCodec) {
+	if _, err := NewRecordReader(rawBatch(Header{Attributes: 6}, nil), 10); !errors.Is(err, ErrCodec) {
 		t.Errorf("reader: %v", err)
+	}
+}
+
+func TestCodecNames(t *testing.T) {
+	for _, c := range allCodecs {
+		if got, ok := ParseCodec(c.String()); !ok || got != c {
+			t.Errorf("%v: parsed as %v, %t", c, got, ok)
+		}
+	}
+	if c, ok := ParseCodec("uncompressed"); !ok || c != CodecNone {
+		t.Errorf("uncompressed: %v, %t", c, ok)
+	}
+	if _, ok := ParseCodec("producer"); ok {
+		t.Error("ParseCodec accepted producer")
+	}
+	if Codec(5).String() != "unknown" || Codec(-1).Known() {
+		t.Error("codec 5 is known")
 	}
 }

@@ -11,14 +11,14 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// DefaultLevel asks for the codec's own default level.
+// DefaultLevel selects the codec's default compression level.
 const DefaultLevel = 0
 
-// lz4DefaultLevel is Kafka's name for the fast compressor (compression.lz4.level).
+// lz4DefaultLevel is the compression.lz4.level at which Kafka uses the fast compressor.
 const lz4DefaultLevel = 9
 
-// CompressLevel is Compress at a level, in the numbers of Kafka's compression.<codec>.level: gzip 1 to 9 or -1, lz4 1 to 17, zstd its
-// own. Levels outside are taken as the nearest one that exists; snappy has none.
+// CompressLevel is like Compress with an explicit level, numbered as in Kafka's compression.<codec>.level: 1 to 9 or
+// -1 for gzip, 1 to 17 for LZ4, and the standard zstd levels. Other values are clamped. Snappy ignores the level.
 func CompressLevel(dst []byte, codec Codec, src []byte, level int) ([]byte, error) {
 	switch codec {
 	case CodecNone:
@@ -36,21 +36,21 @@ func CompressLevel(dst []byte, codec Codec, src []byte, level int) ([]byte, erro
 	}
 }
 
-// sink is an io.Writer that appends.
-type sink struct{ b []byte }
+// appendWriter is an io.Writer that appends to a byte slice.
+type appendWriter struct{ b []byte }
 
-func (s *sink) Write(p []byte) (int, error) {
+func (s *appendWriter) Write(p []byte) (int, error) {
 	s.b = append(s.b, p...)
 	return len(p), nil
 }
 
-// gzipWriter is a writer with the sink it writes to.
+// gzipWriter is a pooled gzip.Writer and its output buffer.
 type gzipWriter struct {
-	sink sink
+	sink appendWriter
 	gz   *gzip.Writer
 }
 
-// gzipWriters has a pool a level; 0 is the default one.
+// gzipWriters has one pool per compression level. Index 0 is the default level.
 var gzipWriters [gzip.BestCompression + 1]sync.Pool
 
 func gzipTo(dst, src []byte, level int) []byte {
@@ -66,27 +66,27 @@ func gzipTo(dst, src []byte, level int) []byte {
 	}
 	w.sink.b = dst
 	w.gz.Reset(&w.sink)
-	_, _ = w.gz.Write(src) // a sink does not fail
+	_, _ = w.gz.Write(src) // appendWriter never fails
 	_ = w.gz.Close()
 	dst, w.sink.b = w.sink.b, nil
 	gzipWriters[level].Put(w)
 	return dst
 }
 
-// snappyTo writes one raw block, as librdkafka and franz-go do; every client reads both forms.
+// snappyTo appends src to dst as one raw Snappy block, as librdkafka and franz-go do. All clients can read it.
 func snappyTo(dst, src []byte) []byte {
 	start, size := len(dst), snappy.MaxEncodedLen(len(src))
 	dst = slices.Grow(dst, size)
 	return dst[:start+len(snappy.Encode(dst[start:start+size], src))]
 }
 
-// lz4Head begins our frames: version 1, independent blocks of at most 64 KiB, no checksums, no content size, as Kafka's own
-// client writes them. The third byte is the checksum of the two before it.
+// lz4Head is the LZ4 frame descriptor that Kafka's Java client writes: version 1, independent 64 KiB blocks, no
+// checksums and no content size. The third byte is the descriptor's checksum.
 var lz4Head = [...]byte{0x60, 0x40, 0x82}
 
 const lz4BlockBytes = 64 << 10
 
-// lz4Compressor holds the library's two compressors, which are tables of several hundred KiB.
+// lz4Compressor holds the fast and high-compression encoders. It is pooled because they use several hundred KiB.
 type lz4Compressor struct {
 	fast lz4.Compressor
 	high lz4.CompressorHC
@@ -94,11 +94,11 @@ type lz4Compressor struct {
 
 var lz4Compressors = sync.Pool{New: func() any { return new(lz4Compressor) }}
 
-// compress compresses one block into dst, which is no longer than src; 0 means that it did not get smaller.
+// compress compresses one block into dst and returns its size, or 0 if it does not fit.
 func (c *lz4Compressor) compress(dst, src []byte, level int) int {
 	var n int
 	if level == DefaultLevel || level == lz4DefaultLevel {
-		n, _ = c.fast.CompressBlock(src, dst) // its only error is that it did not fit
+		n, _ = c.fast.CompressBlock(src, dst) // fails only if dst is too small
 	} else {
 		c.high.Level = lz4.CompressionLevel(1 << (8 + min(max(level, 1), 9)))
 		n, _ = c.high.CompressBlock(src, dst)
@@ -127,7 +127,7 @@ func lz4To(dst, src []byte, level int) []byte {
 	return binary.LittleEndian.AppendUint32(dst, 0)
 }
 
-// zstdEncoders has a pool a speed of the library.
+// zstdEncoders has one pool per encoder level.
 var zstdEncoders [zstd.SpeedBestCompression + 1]sync.Pool
 
 func zstdTo(dst, src []byte, level int) []byte {
@@ -137,7 +137,7 @@ func zstdTo(dst, src []byte, level int) []byte {
 	}
 	e, _ := zstdEncoders[speed].Get().(*zstd.Encoder)
 	if e == nil {
-		// Encoders that only EncodeAll have no goroutines. The options are valid.
+		// An encoder used only for EncodeAll starts no goroutines. The options are valid, so NewWriter cannot fail.
 		e, _ = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(speed), zstd.WithZeroFrames(true),
 			zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
 	}

@@ -5,10 +5,10 @@ import (
 	"hash/crc32"
 )
 
-// castagnoli is the table of CRC-32C; with it the standard library uses the processor's instruction.
+// castagnoli is the CRC-32C table, which hash/crc32 accelerates in hardware.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Checksum computes the CRC-32C of a whole batch: of everything from the attributes to its end. b is exactly the batch.
+// Checksum returns the CRC-32C of the batch b, from its attributes field to its end.
 func Checksum(b []byte) uint32 {
 	return crc32.Checksum(b[offsetOfAttributes:], castagnoli)
 }
@@ -25,19 +25,19 @@ func CheckCRC(b []byte) error {
 	return nil
 }
 
-// Recrc computes the checksum of b, which is exactly one batch of at least a header, and writes it into b.
+// UpdateCRC recomputes the checksum in the header of b, which must be exactly one batch.
 func Recrc(b []byte) {
 	binary.BigEndian.PutUint32(b[offsetOfCRC:], Checksum(b))
 }
 
-// Summer computes the checksum of a batch while its bytes arrive, piece by piece, so that each piece is read while it is in the
-// processor's cache. The zero value has seen nothing.
+// Checksummer computes a batch's CRC incrementally, so that data can be checksummed as it arrives, while it is in the
+// CPU cache. The zero value is ready to use.
 type Summer struct {
 	seen int // bytes of the batch so far
 	crc  uint32
 }
 
-// Add takes the next bytes of the batch.
+// Add adds the next bytes of the batch to the checksum.
 func (s *Summer) Add(piece []byte) {
 	if s.seen < offsetOfAttributes {
 		skip := min(len(piece), offsetOfAttributes-s.seen)
@@ -48,5 +48,5 @@ func (s *Summer) Add(piece []byte) {
 	s.crc = crc32.Update(s.crc, castagnoli, piece)
 }
 
-// Sum is what Checksum gives for the bytes so far, if they are one whole batch.
+// Sum returns the checksum of the bytes added so far. For a complete batch it equals Checksum.
 func (s *Summer) Sum() uint32 { return s.crc }

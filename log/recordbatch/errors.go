@@ -7,36 +7,35 @@ import (
 )
 
 var (
-	// ErrShort says that the bytes end before the batch does: a torn tail, or not yet all of it.
-	ErrShort = errcode.New(errcode.CorruptBatch, "record batch: cut short")
-	// ErrCRC says that the checksum does not match the bytes.
+	// ErrShort means that the input ends before the end of the batch.
+	ErrShort = errcode.New(errcode.CorruptBatch, "record batch: truncated")
+	// ErrCRC means that the batch's checksum does not match its contents.
 	ErrCRC = errcode.New(errcode.CorruptBatch, "record batch: checksum does not match")
-	// ErrLength says that the header's length field is not possible.
-	ErrLength = errcode.New(errcode.CorruptBatch, "record batch: impossible length")
-	// ErrMagic says that the magic byte is none that Kafka ever had.
+	// ErrLength means that the header's length field is invalid.
+	ErrLength = errcode.New(errcode.CorruptBatch, "record batch: invalid length")
+	// ErrMagic means that the magic byte is not a known format version.
 	ErrMagic = errcode.New(errcode.CorruptBatch, "record batch: unknown magic")
-	// ErrOldFormat says that the bytes are a message set of format 0 or 1, which is neither stored nor converted.
+	// ErrOldFormat means that the input is a v0 or v1 message set. These formats are not supported.
 	ErrOldFormat = errcode.New(errcode.UnsupportedFormat, "record batch: message format older than v2")
-	// ErrCodec says that the attributes name a codec that does not exist.
+	// ErrCodec means that the compression codec is unknown.
 	ErrCodec = errcode.New(errcode.CorruptBatch, "record batch: unknown compression codec")
-	// ErrDecompress says that the compressed bytes are not valid for their codec.
-	ErrDecompress = errcode.New(errcode.CorruptBatch, "record batch: compressed records do not decode")
-	// ErrDecodedTooLarge says that the records decode to more than the given limit.
-	ErrDecodedTooLarge = errcode.New(errcode.BatchTooLarge, "record batch: records decode to more than the limit")
-	// ErrTooLarge says that a batch being built does not fit the format's 31-bit length.
-	// It also stands for timestamps that are too far apart for the format's deltas.
+	// ErrDecompress means that the compressed data is malformed.
+	ErrDecompress = errcode.New(errcode.CorruptBatch, "record batch: malformed compressed data")
+	// ErrDecodedTooLarge means that the decompressed records exceed the size limit.
+	ErrDecodedTooLarge = errcode.New(errcode.BatchTooLarge, "record batch: decompressed size exceeds the limit")
+	// ErrTooLarge means that a batch being built overflows the 31-bit length field or a timestamp delta.
 	ErrTooLarge = errcode.New(errcode.BatchTooLarge, "record batch: larger than the format allows")
 
-	// errEmpty says that a builder was given no record.
+	// errEmpty is returned by Build if no record was appended.
 	errEmpty = errcode.New(errcode.InvalidRecord, "record batch: no records")
 )
 
-// reject makes the error of a batch that is refused as a whole.
+// reject returns a validation error that applies to the entire batch.
 func reject(kind errcode.Kind, format string, args ...any) error {
 	return &errcode.RecordError{Code: kind, Index: -1, Text: "record batch: " + fmt.Sprintf(format, args...)}
 }
 
-// rejectRecord makes the error of a batch that is refused for one of its records.
+// rejectRecord returns a validation error for the record at index.
 func rejectRecord(kind errcode.Kind, index int, format string, args ...any) error {
 	return &errcode.RecordError{Code: kind, Index: int32(index), Text: fmt.Sprintf(format, args...)}
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// fuzzLimit keeps what one input may decode to small, so that the fuzzer stays fast.
+// fuzzLimit is a small decompression limit that keeps fuzzing fast.
 const fuzzLimit = 1 << 20
 
-// seedBatches are good batches in each codec, and odd ones.
+// seedBatches returns fuzz seeds: valid batches for each codec, and some edge cases.
 func seedBatches(f *testing.F) [][]byte {
 	var seeds [][]byte
 	for _, codec := range allCodecs {
-		seeds = append(seeds, build(f, BuilderOptions{Codec: codec}, samples()[:4]))
-		seeds = append(seeds, build(f, BuilderOptions{Codec: codec, LogAppendTime: true, AppendTime: 9, Producer: &Producer{ID: 1}}, samples()[:1]))
+		seeds = append(seeds, mustBuild(f, BuilderOptions{Codec: codec}, sampleRecords()[:4]))
+		seeds = append(seeds, mustBuild(f, BuilderOptions{Codec: codec, LogAppendTime: true, AppendTime: 9, Producer: &Producer{ID: 1}}, sampleRecords()[:1]))
 	}
 	empty, _, err := Rebuild(nil, seeds[0], RebuildOptions{Keep: func(*Record) bool { return false }, KeepEmpty: true})
 	if err != nil {
@@ -63,7 +63,7 @@ func FuzzParseHeader(f *testing.F) {
 	})
 }
 
-// FuzzValidate feeds a produce request's records, their checksum put right, to all that a broker does with them.
+// FuzzValidate fixes the input's checksum and runs it through validation, decoding and compaction.
 func FuzzValidate(f *testing.F) {
 	for _, b := range seedBatches(f) {
 		f.Add(b, true, false)
@@ -99,7 +99,7 @@ func FuzzValidate(f *testing.F) {
 		if !r.Opened {
 			return
 		}
-		// What was accepted must be readable for good, however it is read.
+		// Every decoder must be able to read an accepted batch.
 		if r.FixOffsets {
 			if batch, err = Recompress(nil, batch, RecompressOptions{Codec: r.Header.Codec(), Renumber: true, MaxDecodedBytes: fuzzLimit}); err != nil {
 				t.Fatal(err)
@@ -124,28 +124,28 @@ func FuzzValidate(f *testing.F) {
 		if len(iterated) != int(r.Header.RecordCount) {
 			t.Fatalf("%d records of %d", len(iterated), r.Header.RecordCount)
 		}
-		streamed, err := stream(batch, fuzzLimit)
+		streamed, err := readStreaming(batch, fuzzLimit)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(iterated, streamed, exact); diff != "" {
+		if diff := cmp.Diff(iterated, streamed, equalBytes); diff != "" {
 			t.Fatal(diff)
 		}
 		kept, _, err := Rebuild(nil, batch, RebuildOptions{DeleteHorizon: 1 << 40, MaxDecodedBytes: fuzzLimit})
 		if err != nil {
 			t.Fatal(err)
 		}
-		rebuilt, err := stream(kept, fuzzLimit)
+		rebuilt, err := readStreaming(kept, fuzzLimit)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(iterated, rebuilt, exact); diff != "" {
+		if diff := cmp.Diff(iterated, rebuilt, equalBytes); diff != "" {
 			t.Fatal(diff)
 		}
 	})
 }
 
-// FuzzRecords reads arbitrary bytes as opened records: what is readable must encode to the same bytes.
+// FuzzRecords checks that any records that decode also re-encode to the same bytes.
 func FuzzRecords(f *testing.F) {
 	for _, b := range seedBatches(f) {
 		if h, err := ParseHeader(b); err == nil && h.Codec() == CodecNone {
@@ -188,7 +188,7 @@ func FuzzRecords(f *testing.F) {
 			if !bytes.Equal(again[at:], raw) {
 				t.Fatalf("read %x, wrote %x", raw, again[at:])
 			}
-			if moved := r.appendMoved(nil, r.timestampDelta, r.OffsetDelta); !bytes.Equal(moved, raw) {
+			if moved := r.appendWithDeltas(nil, r.timestampDelta, r.OffsetDelta); !bytes.Equal(moved, raw) {
 				t.Fatalf("read %x, moved %x", raw, moved)
 			}
 		}
@@ -200,12 +200,12 @@ func FuzzRecords(f *testing.F) {
 			t.Fatal(err)
 		}
 		if it.Next() {
-			t.Fatal("a record behind the end")
+			t.Fatal("Next returned true after the end")
 		}
 	})
 }
 
-// fuzzDecompress is the common part of the decompressors' targets.
+// fuzzDecompress checks that a codec respects the size limit and that its one-shot and streaming decoders agree.
 func fuzzDecompress(f *testing.F, codec Codec) {
 	for _, content := range [][]byte{nil, []byte("a"), bytes.Repeat([]byte("0123456789"), 300)} {
 		b, err := Compress(nil, codec, content)
@@ -215,7 +215,7 @@ func fuzzDecompress(f *testing.F, codec Codec) {
 		f.Add(b)
 		f.Add(append(bytes.Clone(b), b...))
 	}
-	for _, bomb := range bombs(f) {
+	for _, bomb := range decompressionBombs(f) {
 		if bomb.codec == codec && len(bomb.b) < 1<<16 {
 			f.Add(bomb.b)
 		}
@@ -225,7 +225,7 @@ func fuzzDecompress(f *testing.F, codec Codec) {
 		runtime.ReadMemStats(&before)
 		got, err := Decompress(nil, codec, src, fuzzLimit)
 		runtime.ReadMemStats(&after)
-		// Pooled decoders may be made anew at any time, hence the constant.
+		// The limit allows for recreating a pooled decoder.
 		if used := after.TotalAlloc - before.TotalAlloc; used > 16<<20 {
 			t.Fatalf("%d bytes allocated for %d", used, len(src))
 		}
@@ -236,11 +236,11 @@ func fuzzDecompress(f *testing.F, codec Codec) {
 			t.Fatalf("%d bytes", len(got))
 		}
 
-		batch := wrap(Header{Attributes: int16(codec)}, src)
+		batch := rawBatch(Header{Attributes: int16(codec)}, src)
 		r, openErr := NewRecordReader(batch, fuzzLimit)
 		if openErr != nil {
 			if err == nil {
-				t.Fatalf("at once: %d bytes, in pieces: %v", len(got), openErr)
+				t.Fatalf("one-shot: %d bytes, streaming: %v", len(got), openErr)
 			}
 			return
 		}
@@ -255,7 +255,7 @@ func fuzzDecompress(f *testing.F, codec Codec) {
 			}
 		}
 		if err == nil && !bytes.Equal(pieces, got) {
-			t.Fatalf("at once %d bytes, in pieces %d", len(got), len(pieces))
+			t.Fatalf("one-shot: %d bytes, streaming: %d", len(got), len(pieces))
 		}
 		if size, sizeErr := DecodedSize(codec, src, fuzzLimit, func() {}); err == nil && (sizeErr != nil || size != len(got)) {
 			t.Fatalf("decodes to %d bytes, measured %d: %v", len(got), size, sizeErr)
@@ -282,7 +282,7 @@ func FuzzBuild(f *testing.F) {
 	f.Add(int64(1), int64(2), []byte("key"), []byte("value"), []byte("header"), uint8(0), uint8(0))
 	f.Add(int64(-1), int64(1<<62), []byte{}, bytes.Repeat([]byte("v"), 200), []byte{}, uint8(4), uint8(0x1f))
 	f.Fuzz(func(t *testing.T, first, second int64, key, value, header []byte, codec, nulls uint8) {
-		want := []plain{
+		want := []testRecord{
 			{Timestamp: first, Key: key, Value: value, Headers: []RecordHeader{{Key: header, Value: value}, {Key: key}}},
 			{Timestamp: second, Key: value, Value: key},
 		}
@@ -313,11 +313,11 @@ func FuzzBuild(f *testing.F) {
 		if err != nil || r.FixMaxTimestamp && max(first, second) >= NoTimestamp || r.FixOffsets {
 			t.Fatalf("%+v, %v", r, err)
 		}
-		got, err := stream(batch, DefaultMaxDecodedBytes)
+		got, err := readStreaming(batch, DefaultMaxDecodedBytes)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(want, got, exact); diff != "" {
+		if diff := cmp.Diff(want, got, equalBytes); diff != "" {
 			t.Fatal(diff)
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// gzipReader decodes members one after the other and counts them.
+// gzipReader decompresses up to maxMembers concatenated gzip members.
 type gzipReader struct {
 	src     bytes.Reader
 	gz      gzip.Reader
@@ -18,7 +18,7 @@ type gzipReader struct {
 
 var gzipReaders = sync.Pool{New: func() any { return new(gzipReader) }}
 
-// reset begins with the first member of src.
+// reset prepares r to read src.
 func (r *gzipReader) reset(src []byte) error {
 	r.src.Reset(src)
 	r.members = 0
@@ -36,7 +36,7 @@ func (r *gzipReader) nextMember() error {
 	return nil
 }
 
-// Read implements io.Reader over all members; io.EOF only comes where the source ends too.
+// Read implements io.Reader. It returns io.EOF only after the last member.
 func (r *gzipReader) Read(p []byte) (int, error) {
 	for {
 		n, err := r.gz.Read(p)
@@ -55,7 +55,7 @@ func (r *gzipReader) Read(p []byte) (int, error) {
 	}
 }
 
-// release gives the reader back to its pool without holding on to the source.
+// release drops the reference to the input and returns r to its pool.
 func (r *gzipReader) release() {
 	r.src.Reset(nil)
 	gzipReaders.Put(r)

@@ -8,7 +8,7 @@ import (
 const (
 	// HeaderSize is the number of bytes before the records.
 	HeaderSize = 61
-	// LengthEnd is where the bytes begin that the length field counts: a batch is Length + LengthEnd bytes long.
+	// LengthEnd is the position after the length field. A batch's total size is Length + LengthEnd.
 	LengthEnd = 12
 	// Magic is the magic byte of format v2.
 	Magic = 2
@@ -20,7 +20,7 @@ const (
 	NoSequence int32 = -1
 	// NoProducerEpoch is the producer epoch of a batch whose producer is not idempotent.
 	NoProducerEpoch int16 = -1
-	// NoLeaderEpoch is the leader epoch of a batch that no leader has stamped.
+	// NoLeaderEpoch is the leader epoch of a batch that has not been appended yet.
 	NoLeaderEpoch int32 = -1
 
 	// minLength is the smallest legal value of the length field: a header without records.
@@ -50,23 +50,24 @@ const (
 	offsetOfRecordCount           = 57
 )
 
-// Header is the head of a batch, field by field as on the wire.
+// Header is a decoded batch header, with its fields in wire order.
 type Header struct {
 	// BaseOffset is the offset of the first record; 0 from producers, patched by the broker.
 	BaseOffset int64
-	// Length is the number of bytes after the length field: the whole batch less LengthEnd.
+	// Length is the number of bytes after the length field.
 	Length int32
-	// LeaderEpoch is the leader epoch that appended the batch; anything from producers, patched by the broker.
+	// LeaderEpoch is the epoch of the leader that appended the batch. The broker overwrites the producer's value.
 	LeaderEpoch int32
 	// Magic is always 2 in a Header that ParseHeader returned.
 	Magic int8
 	// CRC is the CRC-32C of everything from the attributes on.
 	CRC uint32
-	// Attributes are bits; the methods read them.
+	// Attributes is a bit field. Use methods such as Codec and IsControl to read it.
 	Attributes int16
-	// LastOffsetDelta is the last offset of the batch less BaseOffset. It survives compaction, so it may exceed the last record's.
+	// LastOffsetDelta is the batch's last offset minus BaseOffset. Compaction preserves it even if it removes that
+	// record.
 	LastOffsetDelta int32
-	// BaseTimestamp is what record timestamps are relative to, in milliseconds; with bit 6 set also the delete horizon.
+	// BaseTimestamp is the base for record timestamp deltas, in milliseconds. See also DeleteHorizon.
 	BaseTimestamp int64
 	// MaxTimestamp is the largest record timestamp, or under LogAppendTime the timestamp of every record, in milliseconds.
 	MaxTimestamp int64
@@ -80,11 +81,11 @@ type Header struct {
 	RecordCount int32
 }
 
-// ParseHeader reads the header at the start of b. It looks at no byte behind the header, so the batch itself may be longer
-// or shorter than b: see Header.Size. The checksum is not verified: see CheckCRC.
+// ParseHeader decodes the header at the start of b. It does not check that b contains the entire batch, or verify the
+// checksum.
 //
-// Errors: ErrShort if b holds fewer than HeaderSize bytes, ErrOldFormat or ErrMagic if the magic byte is not 2, ErrLength if the
-// length field is below the minimum or the size does not fit 31 bits.
+// It returns ErrShort if b is shorter than HeaderSize, ErrOldFormat or ErrMagic if the magic byte is not 2, and
+// ErrLength if the length field is out of range.
 func ParseHeader(b []byte) (Header, error) {
 	if len(b) <= offsetOfMagic {
 		return Header{}, ErrShort
@@ -120,7 +121,7 @@ func ParseHeader(b []byte) (Header, error) {
 	return h, nil
 }
 
-// AppendHeader appends the 61 bytes of h. It writes every field as it stands, Magic and CRC too.
+// AppendHeader appends the encoding of h to dst. It does not recompute Length or CRC.
 func AppendHeader(dst []byte, h Header) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.BaseOffset))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(h.Length))
@@ -137,22 +138,22 @@ func AppendHeader(dst []byte, h Header) []byte {
 	return binary.BigEndian.AppendUint32(dst, uint32(h.RecordCount))
 }
 
-// Size is the number of bytes of the whole batch.
+// Size returns the total size of the batch in bytes.
 func (h *Header) Size() int { return int(h.Length) + LengthEnd }
 
-// Codec is the codec of the records. It may be one that does not exist: see Codec.Known.
+// Codec returns the compression codec. It may be invalid; see Codec.Known.
 func (h *Header) Codec() Codec { return Codec(h.Attributes & codecMask) }
 
-// LogAppendTime says that every record has MaxTimestamp as its timestamp, which the broker set at append.
+// LogAppendTime reports whether the timestamp type is LogAppendTime, in which case every record has MaxTimestamp.
 func (h *Header) LogAppendTime() bool { return h.Attributes&attributeLogAppendTime != 0 }
 
-// IsTransactional says that the batch is part of a transaction.
+// IsTransactional reports whether the batch is part of a transaction.
 func (h *Header) IsTransactional() bool { return h.Attributes&attributeTransactional != 0 }
 
-// IsControl says that the batch holds a control record, which clients never show.
+// IsControl reports whether this is a control batch.
 func (h *Header) IsControl() bool { return h.Attributes&attributeControl != 0 }
 
-// HasProducer says that the producer is idempotent: id, epoch and sequence are meant.
+// HasProducer reports whether the batch comes from an idempotent producer.
 func (h *Header) HasProducer() bool { return h.ProducerID >= 0 }
 
 // DeleteHorizon returns the time in milliseconds after which compaction may drop the batch's tombstones, if one has been set
@@ -161,14 +162,13 @@ func (h *Header) DeleteHorizon() (ms int64, ok bool) {
 	return h.BaseTimestamp, h.Attributes&attributeDeleteHorizon != 0
 }
 
-// LastOffset is the offset of the last record that the batch was made with.
+// LastOffset returns the offset of the batch's last record, even if compaction has removed it.
 func (h *Header) LastOffset() int64 { return h.BaseOffset + int64(h.LastOffsetDelta) }
 
-// NextOffset is the offset behind the batch.
+// NextOffset returns the offset after the batch.
 func (h *Header) NextOffset() int64 { return h.LastOffset() + 1 }
 
-// LastSequence is the sequence number of the last record that the batch was made with, wrapped past 2^31-1 to 0; -1 if the batch
-// has none.
+// LastSequence returns the sequence number at LastOffset, or -1 if the batch has no sequence numbers.
 func (h *Header) LastSequence() int32 {
 	if h.BaseSequence < 0 {
 		return NoSequence
@@ -176,25 +176,23 @@ func (h *Header) LastSequence() int32 {
 	return NextSequence(h.BaseSequence, h.LastOffsetDelta)
 }
 
-// NextSequence returns the sequence number n records after seq, both not negative: past 2^31-1 comes 0.
+// NextSequence returns seq + n, wrapping from 2^31-1 to 0. Both arguments must be non-negative.
 func NextSequence(seq, n int32) int32 {
 	return int32((int64(seq) + int64(n)) & math.MaxInt32)
 }
 
-// SetBaseOffset patches the base offset of the batch at the start of b, which holds at least its header. The checksum does not
-// cover it.
+// SetBaseOffset sets the base offset in the batch header at the start of b. The checksum stays valid.
 func SetBaseOffset(b []byte, offset int64) {
 	binary.BigEndian.PutUint64(b, uint64(offset))
 }
 
-// SetLeaderEpoch patches the leader epoch of the batch at the start of b, which holds at least its header. The checksum does not
-// cover it.
+// SetLeaderEpoch sets the leader epoch in the batch header at the start of b. The checksum stays valid.
 func SetLeaderEpoch(b []byte, epoch int32) {
 	binary.BigEndian.PutUint32(b[offsetOfLeaderEpoch:], uint32(epoch))
 }
 
-// SetMaxTimestamp patches the largest timestamp and the timestamp type of the batch at the start of b, which holds at least its
-// header. The checksum covers both: call Recrc after the last such patch.
+// SetMaxTimestamp sets the max timestamp and timestamp type in the batch header at the start of b. Call UpdateCRC
+// afterwards.
 func SetMaxTimestamp(b []byte, ms int64, logAppendTime bool) {
 	attributes := int16(binary.BigEndian.Uint16(b[offsetOfAttributes:])) &^ attributeLogAppendTime
 	if logAppendTime {
@@ -204,25 +202,22 @@ func SetMaxTimestamp(b []byte, ms int64, logAppendTime bool) {
 	binary.BigEndian.PutUint64(b[offsetOfMaxTimestamp:], uint64(ms))
 }
 
-// SetTimestamps patches base and largest timestamp of the batch at the start of b to ms, and the timestamp type: of records whose
-// timestamp deltas are 0. The checksum covers all three: call Recrc after the last such patch.
+// SetTimestamps is like SetMaxTimestamp but also sets the base timestamp. All timestamp deltas in the batch must be
+// 0.
 func SetTimestamps(b []byte, ms int64, logAppendTime bool) {
 	binary.BigEndian.PutUint64(b[offsetOfBaseTimestamp:], uint64(ms))
 	SetMaxTimestamp(b, ms, logAppendTime)
 }
 
-// SetProducer patches the producer fields of the batch at the start of b, which holds at least its header. The checksum covers them:
-// call Recrc after the last such patch.
+// SetProducer sets the producer fields in the batch header at the start of b. Call UpdateCRC afterwards.
 func SetProducer(b []byte, p Producer) {
 	binary.BigEndian.PutUint64(b[offsetOfProducerID:], uint64(p.ID))
 	binary.BigEndian.PutUint16(b[offsetOfProducerEpoch:], uint16(p.Epoch))
 	binary.BigEndian.PutUint32(b[offsetOfBaseSequence:], uint32(p.BaseSequence))
 }
 
-// Next cuts the first batch off b, which holds batches back to back: batch is the whole of it and rest is what follows. The
-// checksum is not verified.
-//
-// Errors: those of ParseHeader, and ErrShort if b ends before the batch does. An empty b is ErrShort too.
+// Next splits b into its first batch and the remaining bytes, without verifying the checksum. It returns the errors
+// of ParseHeader, or ErrShort if b is empty or the batch is incomplete.
 func Next(b []byte) (h Header, batch, rest []byte, err error) {
 	if h, err = ParseHeader(b); err != nil {
 		return Header{}, nil, nil, err

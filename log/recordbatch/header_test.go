@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// fromKafkaClient encodes a batch with the client library's own types: a second opinion on every field's place.
-func fromKafkaClient(h Header, records []byte) []byte {
+// encodeWithKmsg encodes a batch with franz-go's kmsg package, as an independent reference.
+func encodeWithKmsg(h Header, records []byte) []byte {
 	b := kmsg.NewRecordBatch()
 	b.FirstOffset, b.PartitionLeaderEpoch, b.Magic = h.BaseOffset, h.LeaderEpoch, 2
 	b.Attributes, b.LastOffsetDelta = h.Attributes, h.LastOffsetDelta
@@ -29,14 +29,14 @@ func TestHeaderAgainstClientLibrary(t *testing.T) {
 		BaseOffset: 1<<40 + 1, LeaderEpoch: -7, Magic: 2, Attributes: 0x7fff, LastOffsetDelta: 1 << 30, BaseTimestamp: -5,
 		MaxTimestamp: 1<<50 + 3, ProducerID: 1<<45 + 9, ProducerEpoch: 0x7ffe, BaseSequence: 1<<30 + 7, RecordCount: 1<<29 + 5,
 	}
-	b := fromKafkaClient(want, []byte("records"))
+	b := encodeWithKmsg(want, []byte("records"))
 	want.Length = int32(len(b) - LengthEnd)
 	want.CRC = binary.BigEndian.Uint32(b[17:])
 	got, err := ParseHeader(b)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want, got, exact); diff != "" {
+	if diff := cmp.Diff(want, got, equalBytes); diff != "" {
 		t.Error(diff)
 	}
 	if err := CheckCRC(b); err != nil {
@@ -49,7 +49,7 @@ func TestHeaderAgainstClientLibrary(t *testing.T) {
 
 func TestRecordsAgainstClientLibrary(t *testing.T) {
 	var records []byte
-	want := samples()
+	want := sampleRecords()
 	for i, p := range want {
 		r := kmsg.NewRecord()
 		r.TimestampDelta64, r.OffsetDelta = p.Timestamp-1000, int32(i)
@@ -61,18 +61,18 @@ func TestRecordsAgainstClientLibrary(t *testing.T) {
 		records = r.AppendTo(records)
 	}
 	h := Header{LastOffsetDelta: 4, BaseTimestamp: 1000, MaxTimestamp: 1 << 40, ProducerID: -1, ProducerEpoch: -1, BaseSequence: -1, RecordCount: 5}
-	batch := fromKafkaClient(h, records)
-	if got := build(t, BuilderOptions{}, want); !bytes.Equal(batch, got) {
+	batch := encodeWithKmsg(h, records)
+	if got := mustBuild(t, BuilderOptions{}, want); !bytes.Equal(batch, got) {
 		t.Error("our batch differs from the library's")
 	}
-	got, _ := read(t, batch)
-	if diff := cmp.Diff(want, got, exact); diff != "" {
+	got, _ := mustRead(t, batch)
+	if diff := cmp.Diff(want, got, equalBytes); diff != "" {
 		t.Error(diff)
 	}
 }
 
 func TestParseHeaderErrors(t *testing.T) {
-	good := build(t, BuilderOptions{}, samples()[:1])
+	good := mustBuild(t, BuilderOptions{}, sampleRecords()[:1])
 	patched := func(pos int, with ...byte) []byte {
 		b := append([]byte{}, good...)
 		copy(b[pos:], with)
@@ -105,8 +105,8 @@ func TestParseHeaderErrors(t *testing.T) {
 	}
 }
 
-func TestPatches(t *testing.T) {
-	b := build(t, BuilderOptions{}, samples())
+func TestHeaderSetters(t *testing.T) {
+	b := mustBuild(t, BuilderOptions{}, sampleRecords())
 	SetBaseOffset(b, 1<<50)
 	SetLeaderEpoch(b, 12345)
 	if err := CheckCRC(b); err != nil {
@@ -136,22 +136,6 @@ func TestPatches(t *testing.T) {
 	}
 }
 
-func TestCheckCRCFindsEveryFlippedBit(t *testing.T) {
-	b := build(t, BuilderOptions{}, samples()[:2])
-	for i := offsetOfCRC; i < len(b); i++ {
-		for bit := range 8 {
-			b[i] ^= 1 << bit
-			if err := CheckCRC(b); !errors.Is(err, ErrCRC) {
-				t.Fatalf("byte %d bit %d: %v", i, bit, err)
-			}
-			b[i] ^= 1 << bit
-		}
-	}
-	if err := CheckCRC(b[:60]); !errors.Is(err, ErrShort) {
-		t.Errorf("cut short: %v", err)
-	}
-}
-
 func TestSequenceWraps(t *testing.T) {
 	for _, c := range []struct{ base, delta, want int32 }{
 		{0, 0, 0},
@@ -168,12 +152,12 @@ func TestSequenceWraps(t *testing.T) {
 		}
 	}
 	if got := NextSequence(math.MaxInt32, 1); got != 0 {
-		t.Errorf("after the largest comes %d", got)
+		t.Errorf("NextSequence(MaxInt32, 1) = %d, want 0", got)
 	}
 }
 
 func TestNext(t *testing.T) {
-	one, two := build(t, BuilderOptions{}, samples()), build(t, BuilderOptions{BaseOffset: 5}, samples()[:1])
+	one, two := mustBuild(t, BuilderOptions{}, sampleRecords()), mustBuild(t, BuilderOptions{BaseOffset: 5}, sampleRecords()[:1])
 	both := append(append([]byte{}, one...), two...)
 	h, batch, rest, err := Next(both)
 	if err != nil || h.BaseOffset != 0 || len(batch) != len(one) || len(rest) != len(two) {
@@ -184,26 +168,9 @@ func TestNext(t *testing.T) {
 		t.Fatalf("second: %+v, %d, %d, %v", h, len(batch), len(rest), err)
 	}
 	if _, _, _, err = Next(rest); !errors.Is(err, ErrShort) {
-		t.Errorf("behind the last: %v", err)
+		t.Errorf("after the last batch: %v", err)
 	}
 	if _, _, _, err = Next(one[:len(one)-1]); !errors.Is(err, ErrShort) {
-		t.Errorf("cut short: %v", err)
-	}
-}
-
-func TestCodecNames(t *testing.T) {
-	for _, c := range allCodecs {
-		if got, ok := ParseCodec(c.String()); !ok || got != c {
-			t.Errorf("%v: parsed as %v, %t", c, got, ok)
-		}
-	}
-	if c, ok := ParseCodec("uncompressed"); !ok || c != CodecNone {
-		t.Errorf("uncompressed: %v, %t", c, ok)
-	}
-	if _, ok := ParseCodec("producer"); ok {
-		t.Error("producer is no codec")
-	}
-	if Codec(5).String() != "unknown" || Codec(-1).Known() {
-		t.Error("codec 5 is known")
+		t.Errorf("truncated: %v", err)
 	}
 }

@@ -2,7 +2,7 @@ package recordbatch
 
 import "github.com/felixlog/felix/internal/errcode"
 
-// Iterator yields the records of an opened batch without allocating. It is a value: copy it to remember a place.
+// Iterator iterates over decompressed records without allocating. Copy it to save its position.
 //
 //	it := recordbatch.Records(h, records)
 //	for it.Next() {
@@ -10,7 +10,7 @@ import "github.com/felixlog/felix/internal/errcode"
 //	}
 //	if err := it.Err(); err != nil { ... }
 type Iterator struct {
-	// Record is the current record, valid after Next returned true and until the next call of it. Its slices stay valid.
+	// Record is the current record. Next overwrites it, but the slices in it stay valid.
 	Record Record
 
 	records []byte
@@ -19,12 +19,12 @@ type Iterator struct {
 	err     error
 }
 
-// Records returns an iterator over the decompressed records of the batch whose header is h, as Open returns them.
+// Records returns an iterator over the decompressed records of a batch with header h. See DecompressRecords.
 func Records(h Header, records []byte) Iterator {
 	return Iterator{h: h, records: records, Record: Record{Index: -1}}
 }
 
-// Next moves to the next record. It returns false behind the last one and at the first fault: see Err.
+// Next advances to the next record. It returns false at the end or on error; see Err.
 func (it *Iterator) Next() bool {
 	if it.err != nil {
 		return false
@@ -32,49 +32,47 @@ func (it *Iterator) Next() bool {
 	index := it.Record.Index + 1
 	if index >= int(it.h.RecordCount) {
 		if it.pos != len(it.records) {
-			it.err = rejectRecord(errcode.InvalidRecord, index, "%d bytes behind the last record", len(it.records)-it.pos)
+			it.err = rejectRecord(errcode.InvalidRecord, index, "%d trailing bytes after the last record", len(it.records)-it.pos)
 		}
 		return false
 	}
-	var s span
-	if f := s.parse(it.records, it.pos); f != faultNone {
-		it.err = rejectRecord(errcode.InvalidRecord, index, "%s", faultTexts[f])
+	var s recordLayout
+	if f := s.parse(it.records, it.pos); f != parseOK {
+		it.err = rejectRecord(errcode.InvalidRecord, index, "%s", parseMessages[f])
 		return false
 	}
-	if f := it.h.place(&it.Record, &s, index); f != faultNone {
-		it.err = rejectRecord(errcode.InvalidRecord, index, "%s", faultTexts[f])
+	if f := it.h.resolveRecord(&it.Record, &s, index); f != parseOK {
+		it.err = rejectRecord(errcode.InvalidRecord, index, "%s", parseMessages[f])
 		return false
 	}
-	s.record(&it.Record, it.records)
+	s.fillRecord(&it.Record, it.records)
 	it.pos = s.end
 	return true
 }
 
-// Err returns what ended the iteration early: an error of kind invalid_record that names the record, or nil.
+// Err returns the InvalidRecord error that stopped the iteration, or nil.
 func (it *Iterator) Err() error { return it.err }
 
-// place fills what a record gets from its batch.
-func (h *Header) place(r *Record, s *span, index int) fault {
+// resolveRecord sets r's index and computes its absolute offset and timestamp from the deltas in s.
+func (h *Header) resolveRecord(r *Record, s *recordLayout, index int) parseStatus {
 	if s.offsetDelta > h.LastOffsetDelta {
-		return faultOffset
+		return badOffset
 	}
 	r.Index = index
 	r.Offset = h.BaseOffset + int64(s.offsetDelta)
 	ms, ok := addTimestamp(h.BaseTimestamp, s.timestampDelta)
 	if !ok {
-		return faultTimestamp
+		return badTimestamp
 	}
 	if h.LogAppendTime() {
 		ms = h.MaxTimestamp
 	}
 	r.Timestamp = ms
-	return faultNone
+	return parseOK
 }
 
-// Open returns the decompressed records of batch, which is exactly one batch with header h and was checked. Uncompressed ones
-// are returned in place; compressed ones are appended to dst[:0], which the result then owns. At most maxBytes are decoded.
-//
-// Errors: those of Decompress.
+// DecompressRecords returns the records section of a validated batch with header h. Uncompressed records alias batch.
+// Compressed records are decompressed into dst[:0], with the limit and errors of Decompress.
 func Open(dst []byte, h Header, batch []byte, maxBytes int) ([]byte, error) {
 	records := batch[HeaderSize:]
 	if h.Codec() == CodecNone {

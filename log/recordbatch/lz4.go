@@ -7,13 +7,13 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// The LZ4 frame format. Frames are decoded here rather than by the library's Reader, straight into the destination and with
-// nothing kept from one batch to the next: see doc.go. The blocks are the library's work.
+// LZ4 frame format constants. This package parses frames itself and uses the lz4 library only for blocks; see the
+// package comment.
 const (
 	lz4Magic        uint32 = 0x184D2204
-	lz4SkipMagic    uint32 = 0x184D2A50 // to 0x184D2A5F: a frame to be skipped
+	lz4SkipMagic    uint32 = 0x184D2A50 // skippable frames use 0x184D2A50 to 0x184D2A5F
 	lz4DictBytes           = 64 << 10   // how far back a linked block may refer
-	lz4Uncompressed uint32 = 1 << 31    // in a block's length: the block is stored
+	lz4Uncompressed uint32 = 1 << 31    // flag in a block's length field
 )
 
 // Bits of the FLG byte of the frame descriptor.
@@ -28,17 +28,17 @@ const (
 	lz4Version             = 0x40
 )
 
-// lz4Frames yields the blocks of the frames in src.
+// lz4Frames iterates over the blocks of concatenated LZ4 frames.
 type lz4Frames struct {
 	src       []byte
 	frames    int
 	inFrame   bool
 	flags     byte
 	blockMax  int
-	size      uint64 // claimed content size
-	got       uint64 // content so far
+	size      uint64 // declared content size
+	got       uint64 // bytes decoded from this frame
 	hash      xxh32
-	frameBase int // where the frame's content begins in what the caller decodes into
+	frameBase int // start of this frame's content in the caller's output
 }
 
 // lz4Block is one block of a frame.
@@ -47,8 +47,8 @@ type lz4Block struct {
 	stored bool
 }
 
-// take cuts n bytes off the source.
-func (f *lz4Frames) take(n int) ([]byte, error) {
+// read consumes and returns the next n bytes of input.
+func (f *lz4Frames) read(n int) ([]byte, error) {
 	if n > len(f.src) {
 		return nil, ErrDecompress
 	}
@@ -57,8 +57,8 @@ func (f *lz4Frames) take(n int) ([]byte, error) {
 	return b, nil
 }
 
-func (f *lz4Frames) takeUint32() (uint32, error) {
-	b, err := f.take(4)
+func (f *lz4Frames) readUint32() (uint32, error) {
+	b, err := f.read(4)
 	if err != nil {
 		return 0, err
 	}
@@ -75,9 +75,9 @@ func (f *lz4Frames) next(decoded int) (b lz4Block, ok bool, err error) {
 			if err := f.begin(decoded); err != nil {
 				return lz4Block{}, false, err
 			}
-			continue // it may have been a frame to skip
+			continue // the frame may have been skippable
 		}
-		length, err := f.takeUint32()
+		length, err := f.readUint32()
 		if err != nil {
 			return lz4Block{}, false, err
 		}
@@ -92,11 +92,11 @@ func (f *lz4Frames) next(decoded int) (b lz4Block, ok bool, err error) {
 		if n == 0 || n > f.blockMax {
 			return lz4Block{}, false, ErrDecompress
 		}
-		if b.data, err = f.take(n); err != nil {
+		if b.data, err = f.read(n); err != nil {
 			return lz4Block{}, false, err
 		}
 		if f.flags&lz4FlagBlockChecksum != 0 {
-			sum, err := f.takeUint32()
+			sum, err := f.readUint32()
 			if err != nil || sum != xxh32Of(b.data) {
 				return lz4Block{}, false, ErrDecompress
 			}
@@ -105,17 +105,17 @@ func (f *lz4Frames) next(decoded int) (b lz4Block, ok bool, err error) {
 	}
 }
 
-// begin reads the start of a frame, or skips one that is to be skipped.
+// begin parses a frame header or skips a skippable frame.
 func (f *lz4Frames) begin(decoded int) error {
 	if f.frames++; f.frames > maxMembers {
 		return ErrDecompress
 	}
-	magic, err := f.takeUint32()
+	magic, err := f.readUint32()
 	if err != nil {
 		return err
 	}
 	if magic&^0xf == lz4SkipMagic {
-		n, err := f.takeUint32()
+		n, err := f.readUint32()
 		if err != nil || uint64(n) > uint64(len(f.src)) {
 			return ErrDecompress
 		}
@@ -133,11 +133,11 @@ func (f *lz4Frames) begin(decoded int) error {
 	if flags&lz4VersionMask != lz4Version || flags&(lz4FlagReserved|lz4FlagDictID) != 0 || block&0x8f != 0 || block>>4 < 4 {
 		return ErrDecompress
 	}
-	descriptor, err := f.take(size)
+	descriptor, err := f.read(size)
 	if err != nil {
 		return err
 	}
-	check, err := f.take(1)
+	check, err := f.read(1)
 	if err != nil || check[0] != byte(xxh32Of(descriptor)>>8) {
 		return ErrDecompress
 	}
@@ -151,14 +151,14 @@ func (f *lz4Frames) begin(decoded int) error {
 	return nil
 }
 
-// end reads what follows the last block of a frame and checks it.
+// end verifies the content size and checksum at the end of a frame.
 func (f *lz4Frames) end() error {
 	f.inFrame = false
 	if f.flags&lz4FlagContentSize != 0 && f.got != f.size {
 		return ErrDecompress
 	}
 	if f.flags&lz4FlagContentChecksum != 0 {
-		sum, err := f.takeUint32()
+		sum, err := f.readUint32()
 		if err != nil || sum != f.hash.sum() {
 			return ErrDecompress
 		}
@@ -166,7 +166,8 @@ func (f *lz4Frames) end() error {
 	return nil
 }
 
-// decode appends the content of block b to dst. dst[base:] is what of the same frame is at hand: at least its last 64 KiB.
+// decode appends the decompressed block b to dst. dst[base:] must be the frame's earlier output, or at least its last
+// 64 KiB.
 func (f *lz4Frames) decode(dst []byte, base int, b lz4Block, maxBytes int) ([]byte, error) {
 	start := len(dst)
 	if b.stored {
@@ -175,9 +176,10 @@ func (f *lz4Frames) decode(dst []byte, base int, b lz4Block, maxBytes int) ([]by
 		}
 		dst = append(dst, b.data...)
 	} else {
-		// A byte of a block decodes to 255 at most, so a small block costs little memory whatever the frame's block size.
-		room := min(f.blockMax, 255*len(b.data))
-		size := min(room, maxBytes)
+		// LZ4 expands by at most 255 times, so a small block needs little memory regardless of the declared block
+		// size.
+		capacity := min(f.blockMax, 255*len(b.data))
+		size := min(capacity, maxBytes)
 		dst = slices.Grow(dst, size)
 		var dict []byte
 		if f.flags&lz4FlagIndependent == 0 {
@@ -185,7 +187,7 @@ func (f *lz4Frames) decode(dst []byte, base int, b lz4Block, maxBytes int) ([]by
 		}
 		n, err := lz4.UncompressBlockWithDict(b.data, dst[start:start+size:start+size], dict)
 		if err != nil {
-			if size < room { // most likely it did not fit
+			if size < capacity { // the size limit is the likely cause
 				return nil, ErrDecodedTooLarge
 			}
 			return nil, ErrDecompress

@@ -9,35 +9,34 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// pieceBytes is how much a RecordReader decodes at once, unless one record needs more.
-const pieceBytes = 64 << 10
+// decodeChunkBytes is how much a RecordReader decompresses at a time, unless one record is larger.
+const decodeChunkBytes = 64 << 10
 
-// RecordReader yields the records of one batch, decompressing in pieces, so that a large batch needs no large buffer. It holds pooled
-// state: Close gives it back.
+// RecordReader iterates over a batch's records with streaming decompression, so it needs little memory. Call Close to
+// release its pooled buffers.
 type RecordReader struct {
 	// Record is the current record, valid with its slices until the next call of Next or Close.
 	Record Record
 
-	h       Header
-	src     io.Reader // nil: buf is all there is
-	release func()    // gives the decoder of src back
-	buf     []byte
-	pooled  *scratch // holds buf, unless the records are uncompressed
-	pos     int      // of the next record in buf
-	left    int      // bytes that may still be decoded
-	eof     bool
-	err     error
+	h              Header
+	src            io.Reader // nil if the batch is uncompressed
+	release        func()    // returns src to its pool
+	buf            []byte
+	pooled         *scratch // holds buf, unless the records are uncompressed
+	pos            int      // position of the next record in buf
+	remainingBytes int      // remainder of the decompression limit
+	eof            bool
+	err            error
 }
 
-// NewRecordReader returns a reader of the records of batch, exactly one batch whose checksum is good. At most maxBytes are decoded.
-//
-// Errors: those of ParseHeader, ErrShort if batch is not whole, ErrCodec, and ErrDecompress if the codec's header is bad.
+// NewRecordReader returns a reader that decompresses at most maxBytes of batch. The caller must have verified the
+// checksum. It returns an error if the batch is incomplete or its header or compression header is invalid.
 func NewRecordReader(batch []byte, maxBytes int) (*RecordReader, error) {
 	h, batch, _, err := Next(batch)
 	if err != nil {
 		return nil, err
 	}
-	r := &RecordReader{h: h, left: maxBytes, Record: Record{Index: -1}}
+	r := &RecordReader{h: h, remainingBytes: maxBytes, Record: Record{Index: -1}}
 	records := batch[HeaderSize:]
 	if h.Codec() == CodecNone {
 		if len(records) > maxBytes {
@@ -54,7 +53,7 @@ func NewRecordReader(batch []byte, maxBytes int) (*RecordReader, error) {
 	return r, nil
 }
 
-// newDecoder returns a reader of the content of src, and what gives its pooled state back. Errors: ErrCodec, ErrDecompress.
+// newDecoder returns a streaming decompressor for src and a function that returns it to its pool.
 func newDecoder(codec Codec, src []byte, maxBytes int) (r io.Reader, release func(), err error) {
 	switch codec {
 	case CodecGzip:
@@ -81,10 +80,8 @@ func newDecoder(codec Codec, src []byte, maxBytes int) (r io.Reader, release fun
 	}
 }
 
-// DecodedSize returns how many bytes src decodes to, at most maxBytes. It decodes in pieces of at most 64 KiB (where the codec's blocks
-// allow) and keeps none, so that neither memory nor time without a pause grows with what src decodes to; pause is called after each piece.
-//
-// Errors: as for Decompress.
+// DecodedSize returns the decompressed size of src, with the limit and errors of Decompress. It discards the output
+// in chunks of 64 KiB, where the codec allows, and calls pause after each chunk so that the caller can yield the CPU.
 func DecodedSize(codec Codec, src []byte, maxBytes int, pause func()) (int, error) {
 	if codec == CodecNone {
 		if len(src) > maxBytes {
@@ -99,9 +96,9 @@ func DecodedSize(codec Codec, src []byte, maxBytes int, pause func()) (int, erro
 	defer release()
 	piece := getScratch()
 	defer putScratch(piece)
-	piece.b = slices.Grow(piece.b, pieceBytes)
+	piece.b = slices.Grow(piece.b, decodeChunkBytes)
 	for total := 0; ; {
-		n, err := r.Read(piece.b[:pieceBytes])
+		n, err := r.Read(piece.b[:decodeChunkBytes])
 		pause()
 		if total += n; total > maxBytes {
 			return 0, ErrDecodedTooLarge
@@ -120,37 +117,37 @@ func DecodedSize(codec Codec, src []byte, maxBytes int, pause func()) (int, erro
 // Header returns the batch's header.
 func (r *RecordReader) Header() Header { return r.h }
 
-// Next moves to the next record. It returns false behind the last one and at the first fault: see Err.
+// Next advances to the next record. It returns false at the end or on error; see Err.
 func (r *RecordReader) Next() bool {
 	if r.err != nil {
 		return false
 	}
 	index := r.Record.Index + 1
 	if index >= int(r.h.RecordCount) {
-		r.err = r.finish(index)
+		r.err = r.checkTrailing(index)
 		return false
 	}
-	if r.err = r.whole(); r.err != nil {
+	if r.err = r.bufferRecord(); r.err != nil {
 		return false
 	}
-	var s span
+	var s recordLayout
 	f := s.parse(r.buf, r.pos)
-	if f == faultNone {
-		f = r.h.place(&r.Record, &s, index)
+	if f == parseOK {
+		f = r.h.resolveRecord(&r.Record, &s, index)
 	}
-	if f != faultNone {
-		r.err = rejectRecord(errcode.InvalidRecord, index, "%s", faultTexts[f])
+	if f != parseOK {
+		r.err = rejectRecord(errcode.InvalidRecord, index, "%s", parseMessages[f])
 		return false
 	}
-	s.record(&r.Record, r.buf)
+	s.fillRecord(&r.Record, r.buf)
 	r.pos = s.end
 	return true
 }
 
-// Err returns what ended the records early, or nil: an error of kind invalid_record, or those of Decompress.
+// Err returns the InvalidRecord or decompression error that stopped the iteration, or nil.
 func (r *RecordReader) Err() error { return r.err }
 
-// Close gives the reader's state back. The current record is not valid afterwards. Close twice is fine.
+// Close releases pooled buffers and invalidates the current record. It is idempotent.
 func (r *RecordReader) Close() {
 	if r.release != nil {
 		r.release()
@@ -164,13 +161,13 @@ func (r *RecordReader) Close() {
 	r.buf, r.src, r.pos, r.eof = nil, nil, 0, true
 }
 
-// whole decodes until the record at pos is in buf, or all that there is.
-func (r *RecordReader) whole() error {
+// bufferRecord decompresses until buf contains the entire record at pos, or the input ends.
+func (r *RecordReader) bufferRecord() error {
 	for !r.eof {
 		u, next := uvarint32(r.buf, r.pos)
 		if next < 0 {
 			if len(r.buf)-r.pos >= 5 {
-				return nil // five bytes are enough for a length: parse says what is wrong
+				return nil // the length is malformed; parse will report it
 			}
 			if err := r.fill(1); err != nil {
 				return err
@@ -181,15 +178,15 @@ func (r *RecordReader) whole() error {
 		if missing <= 0 {
 			return nil
 		}
-		// A length beyond the limit may be a lie: decoding up to the limit tells.
-		if err := r.fill(min(missing, r.left+1)); err != nil {
+		// The declared length is untrusted, so decompress only up to the limit.
+		if err := r.fill(min(missing, r.remainingBytes+1)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// fill decodes at least need bytes more, or to the end. Room grows with what was decoded, not with what a length claims.
+// fill decompresses at least need more bytes, or until EOF. The buffer grows with the actual output, not with need.
 func (r *RecordReader) fill(need int) error {
 	if r.pos > 0 {
 		r.buf = r.buf[:copy(r.buf, r.buf[r.pos:])]
@@ -197,12 +194,12 @@ func (r *RecordReader) fill(need int) error {
 	}
 	for need > 0 && !r.eof {
 		if len(r.buf) == cap(r.buf) {
-			r.buf = slices.Grow(r.buf, max(pieceBytes, len(r.buf)))
+			r.buf = slices.Grow(r.buf, max(decodeChunkBytes, len(r.buf)))
 		}
 		n, err := r.src.Read(r.buf[len(r.buf):cap(r.buf)])
 		r.buf = r.buf[:len(r.buf)+n]
 		need -= n
-		if r.left -= n; r.left < 0 {
+		if r.remainingBytes -= n; r.remainingBytes < 0 {
 			return ErrDecodedTooLarge
 		}
 		switch {
@@ -217,30 +214,30 @@ func (r *RecordReader) fill(need int) error {
 	return nil
 }
 
-// finish checks that nothing follows the last record.
-func (r *RecordReader) finish(index int) error {
+// checkTrailing returns an error if data follows the last record.
+func (r *RecordReader) checkTrailing(index int) error {
 	if r.pos == len(r.buf) {
 		if err := r.fill(1); err != nil {
 			return err
 		}
 	}
 	if r.pos != len(r.buf) {
-		return rejectRecord(errcode.InvalidRecord, index, "bytes behind the last record")
+		return rejectRecord(errcode.InvalidRecord, index, "trailing bytes after the last record")
 	}
 	return nil
 }
 
-// blockReader turns a codec that yields blocks into a reader that holds one of them, and as much of the decoded past as blocks may
-// refer to.
+// blockReader adapts a block decompressor to io.Reader. It buffers one block plus the history needed for
+// back-references.
 type blockReader struct {
 	next    nextBlock
 	decoded []byte
 	pos     int
-	pooled  *scratch // gets decoded back
+	pooled  *scratch // owns the decoded buffer
 }
 
-// nextBlock decodes the next block into past, behind the bytes that the block may refer to or over them; at is where its content
-// begins in the result. The error is io.EOF behind the last block.
+// nextBlock decompresses the next block, either appending to the history in past or overwriting it. The new data is
+// decoded[at:]. It returns io.EOF after the last block.
 type nextBlock func(past []byte) (decoded []byte, at int, err error)
 
 func newBlockReader(next nextBlock) *blockReader {
@@ -248,7 +245,7 @@ func newBlockReader(next nextBlock) *blockReader {
 	return &blockReader{next: next, decoded: s.b, pooled: s}
 }
 
-// release gives the buffer back.
+// release returns the buffer to its pool.
 func (b *blockReader) release() {
 	b.pooled.b = b.decoded
 	putScratch(b.pooled)
@@ -272,7 +269,7 @@ func (b *blockReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// lz4Blocks yields the blocks of an lz4 stream; they may refer to 64 KiB before them in their own frame.
+// lz4Blocks returns a block decompressor for LZ4 frames. A block may refer to the previous 64 KiB of its frame.
 func lz4Blocks(src []byte, maxBytes int) nextBlock {
 	f := lz4Frames{src: src}
 	total := 0
@@ -295,9 +292,9 @@ func lz4Blocks(src []byte, maxBytes int) nextBlock {
 	}
 }
 
-// snappyBlocks yields the blocks of a snappy stream: one if it is raw.
+// snappyBlocks returns a block decompressor for raw or xerial-framed Snappy data.
 func snappyBlocks(src []byte, maxBytes int) nextBlock {
-	x := xerial{src: src}
+	x := xerialReader{src: src}
 	raw := !bytes.HasPrefix(src, xerialMagic)
 	total, done := 0, false
 	return func(past []byte) ([]byte, int, error) {

@@ -13,27 +13,27 @@ import (
 )
 
 func TestRecordReaderLargeBatches(t *testing.T) {
-	// Records around the size of a piece, and one far beyond it.
-	var want []plain
+	// Use records of about decodeChunkBytes, and one that is much larger.
+	var want []testRecord
 	for i := range 30 {
-		want = append(want, plain{Timestamp: int64(i), Key: bytes.Repeat([]byte{byte(i)}, 3), Value: bytes.Repeat([]byte{'a', byte(i)}, pieceBytes/2-20+i)})
+		want = append(want, testRecord{Timestamp: int64(i), Key: bytes.Repeat([]byte{byte(i)}, 3), Value: bytes.Repeat([]byte{'a', byte(i)}, decodeChunkBytes/2-20+i)})
 	}
-	want = append(want, plain{Timestamp: 5, Value: bytes.Repeat([]byte("large"), 500_000)})
-	want = append(want, sized(5000, 100)...)
+	want = append(want, testRecord{Timestamp: 5, Value: bytes.Repeat([]byte("large"), 500_000)})
+	want = append(want, jsonRecords(5000, 100)...)
 	for _, codec := range allCodecs {
-		batch := build(t, BuilderOptions{Codec: codec}, want)
-		got, err := stream(batch, DefaultMaxDecodedBytes)
+		batch := mustBuild(t, BuilderOptions{Codec: codec}, want)
+		got, err := readStreaming(batch, DefaultMaxDecodedBytes)
 		if err != nil {
 			t.Fatalf("%v: %v", codec, err)
 		}
-		if !cmp.Equal(want, got, exact) {
+		if !cmp.Equal(want, got, equalBytes) {
 			t.Errorf("%v: records differ", codec)
 		}
 	}
 }
 
 func TestRecordReaderReadsOtherEncoders(t *testing.T) {
-	want := sized(1000, 200)
+	want := jsonRecords(1000, 200)
 	var records []byte
 	h := Header{RecordCount: 1000, LastOffsetDelta: 999, BaseTimestamp: want[0].Timestamp, MaxTimestamp: want[999].Timestamp}
 	for i, p := range want {
@@ -42,35 +42,35 @@ func TestRecordReaderReadsOtherEncoders(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for form, c := range others(t, records) {
+	for form, c := range thirdPartyEncodings(t, records) {
 		h.Attributes = int16(c.codec)
-		got, err := stream(wrap(h, c.b), DefaultMaxDecodedBytes)
+		got, err := readStreaming(rawBatch(h, c.b), DefaultMaxDecodedBytes)
 		if err != nil {
 			t.Errorf("%s: %v", form, err)
-		} else if !cmp.Equal(want, got, exact) {
+		} else if !cmp.Equal(want, got, equalBytes) {
 			t.Errorf("%s: records differ", form)
 		}
-		if _, err := stream(wrap(h, c.b), len(records)); err != nil {
+		if _, err := readStreaming(rawBatch(h, c.b), len(records)); err != nil {
 			t.Errorf("%s, exactly at the limit: %v", form, err)
 		}
-		if _, err := stream(wrap(h, c.b), len(records)-1); !errors.Is(err, ErrDecodedTooLarge) {
+		if _, err := readStreaming(rawBatch(h, c.b), len(records)-1); !errors.Is(err, ErrDecodedTooLarge) {
 			t.Errorf("%s, over the limit: %v", form, err)
 		}
-		if _, err := stream(wrap(h, c.b[:len(c.b)-1]), DefaultMaxDecodedBytes); err == nil {
-			t.Errorf("%s: the last byte is missing and nobody noticed", form)
+		if _, err := readStreaming(rawBatch(h, c.b[:len(c.b)-1]), DefaultMaxDecodedBytes); err == nil {
+			t.Errorf("%s: truncated input was accepted", form)
 		}
 	}
 }
 
 func TestDecodedSize(t *testing.T) {
 	content := bytes.Repeat([]byte("0123456789abcdef"), 100_000)
-	for form, c := range others(t, content) {
+	for form, c := range thirdPartyEncodings(t, content) {
 		pauses := 0
 		size, err := DecodedSize(c.codec, c.b, len(content), func() { pauses++ })
 		if err != nil || size != len(content) {
 			t.Errorf("%s: %d, %v, want %d", form, size, err, len(content))
 		}
-		if want := len(content) / pieceBytes; c.codec != CodecNone && pauses < want {
+		if want := len(content) / decodeChunkBytes; c.codec != CodecNone && pauses < want {
 			t.Errorf("%s: %d pauses, want at least %d", form, pauses, want)
 		}
 		if _, err := DecodedSize(c.codec, c.b, len(content)-1, func() {}); !errors.Is(err, ErrDecodedTooLarge) {
@@ -82,8 +82,7 @@ func TestDecodedSize(t *testing.T) {
 	}
 }
 
-// TestDecodedSizeOfBombs: what a bomb decodes to is neither kept nor paid for in memory.
-func TestDecodedSizeOfBombs(t *testing.T) {
+func TestDecodedSizeUsesBoundedMemory(t *testing.T) {
 	const limit = 64 << 20
 	for _, codec := range []Codec{CodecGzip, CodecLZ4, CodecZstd} {
 		bomb, err := Compress(nil, codec, make([]byte, limit+1))
@@ -97,13 +96,13 @@ func TestDecodedSizeOfBombs(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		if used := after.TotalAlloc - before.TotalAlloc; used > limit/3 {
-			t.Errorf("%v: %d bytes allocated to find out that more than %d come", codec, used, limit)
+			t.Errorf("%v: allocated %d bytes with a limit of %d", codec, used, limit)
 		}
 	}
 }
 
-// TestRecordReaderWideFrame goes on at once where a later frame has a window too large for pieces.
-func TestRecordReaderWideFrame(t *testing.T) {
+// The reader falls back to in-memory decompression when a later frame's window is too large to stream.
+func TestRecordReaderLargeZstdWindow(t *testing.T) {
 	encode := func(p []byte, window int) []byte {
 		w, err := zstd.NewWriter(nil, zstd.WithWindowSize(window), zstd.WithEncoderConcurrency(1))
 		if err != nil {
@@ -120,8 +119,8 @@ func TestRecordReaderWideFrame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	frames := append(encode(first, 1<<20), encode(second, 32<<20)...) // a single segment: the window is the content
-	got, err := stream(wrap(Header{Attributes: int16(CodecZstd), RecordCount: 2, LastOffsetDelta: 1}, frames), DefaultMaxDecodedBytes)
+	frames := append(encode(first, 1<<20), encode(second, 32<<20)...) // single-segment frame: window size = content size
+	got, err := readStreaming(rawBatch(Header{Attributes: int16(CodecZstd), RecordCount: 2, LastOffsetDelta: 1}, frames), DefaultMaxDecodedBytes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,19 +155,19 @@ func TestRecordReaderErrors(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				_, err = stream(wrap(Header{Attributes: int16(codec), RecordCount: c.count}, compressed), 1000)
+				_, err = readStreaming(rawBatch(Header{Attributes: int16(codec), RecordCount: c.count}, compressed), 1000)
 				wantKind(t, err, c.want, c.index)
 			})
 		}
 	}
 	if _, err := NewRecordReader(nil, 10); !errors.Is(err, ErrShort) {
-		t.Errorf("nothing: %v", err)
+		t.Errorf("empty input: %v", err)
 	}
-	if _, err := NewRecordReader(wrap(Header{RecordCount: 1}, good), 3); !errors.Is(err, ErrDecodedTooLarge) {
+	if _, err := NewRecordReader(rawBatch(Header{RecordCount: 1}, good), 3); !errors.Is(err, ErrDecodedTooLarge) {
 		t.Errorf("uncompressed over the limit: %v", err)
 	}
 	for _, codec := range allCodecs[1:] {
-		_, err := stream(wrap(Header{Attributes: int16(codec), RecordCount: 1}, []byte("this is not compressed")), 1000)
+		_, err := readStreaming(rawBatch(Header{Attributes: int16(codec), RecordCount: 1}, []byte("this is not compressed")), 1000)
 		if !errors.Is(err, ErrDecompress) {
 			t.Errorf("%v of text: %v", codec, err)
 		}
@@ -177,7 +176,7 @@ func TestRecordReaderErrors(t *testing.T) {
 
 func TestRecordReaderClose(t *testing.T) {
 	for _, codec := range allCodecs {
-		r, err := NewRecordReader(build(t, BuilderOptions{Codec: codec, BaseOffset: 3}, samples()), DefaultMaxDecodedBytes)
+		r, err := NewRecordReader(mustBuild(t, BuilderOptions{Codec: codec, BaseOffset: 3}, sampleRecords()), DefaultMaxDecodedBytes)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -2,13 +2,13 @@ package recordbatch
 
 import "math"
 
-// Record is one record of an opened batch. Its slices point into the opened records.
+// Record is a decoded record. Its slices alias the batch's decompressed data.
 type Record struct {
 	// Index is the position in the batch, from 0. After compaction it differs from OffsetDelta.
 	Index int
 	// Offset is the record's offset.
 	Offset int64
-	// OffsetDelta is Offset less the batch's base offset.
+	// OffsetDelta is Offset minus the batch's base offset.
 	OffsetDelta int32
 	// Timestamp is in milliseconds, NoTimestamp if the record has none. Under LogAppendTime it is the batch's.
 	Timestamp int64
@@ -21,10 +21,10 @@ type Record struct {
 
 	// headers are the encoded headers without their count.
 	headers []byte
-	// raw is the whole record with its length; body is where the key length begins in it.
+	// raw is the encoded record, including its length prefix. body is the position of the key length in raw.
 	raw  []byte
 	body int
-	// timestampDelta is as stored.
+	// timestampDelta is relative to the batch's base timestamp.
 	timestampDelta int64
 }
 
@@ -33,10 +33,10 @@ func (r *Record) Headers() HeaderIterator {
 	return HeaderIterator{rest: r.headers, left: r.HeaderCount}
 }
 
-// RawHeaders are the encoded headers without their count, in the wire form of a record.
+// RawHeaders returns the record's headers in wire format, without the leading count.
 func (r *Record) RawHeaders() []byte { return r.headers }
 
-// Size is the number of bytes of the record in the opened batch, its length field included.
+// Size returns the uncompressed size of the record, including its length prefix.
 func (r *Record) Size() int { return len(r.raw) }
 
 // RecordHeader is a header of a record.
@@ -65,7 +65,7 @@ func (it *HeaderIterator) Next() (h RecordHeader, ok bool) {
 	return RecordHeader{Key: key, Value: value}, true
 }
 
-// parseBytes reads a length and as many bytes, which are known to be there.
+// parseBytes decodes an already validated, length-prefixed byte string at p[pos:].
 func parseBytes(p []byte, pos int) (b []byte, next int) {
 	u, pos := uvarint32(p, pos)
 	n := int(unzigzag32(u))
@@ -75,40 +75,40 @@ func parseBytes(p []byte, pos int) (b []byte, next int) {
 	return p[pos : pos+n : pos+n], pos + n
 }
 
-// fault is what is wrong with a record.
-type fault uint8
+// parseStatus is the result of parsing a record: parseOK or the field that is malformed.
+type parseStatus uint8
 
 const (
-	faultNone fault = iota
-	faultLength
-	faultTimestamp
-	faultOffset
-	faultKey
-	faultValue
-	faultHeaderCount
-	faultHeader
-	faultTrailing
+	parseOK parseStatus = iota
+	badLength
+	badTimestamp
+	badOffset
+	badKey
+	badValue
+	badHeaderCount
+	badHeader
+	badTrailingBytes
 )
 
-var faultTexts = [...]string{
-	faultNone:        "nothing",
-	faultLength:      "bad length",
-	faultTimestamp:   "bad timestamp delta",
-	faultOffset:      "bad offset delta",
-	faultKey:         "bad key length",
-	faultValue:       "bad value length",
-	faultHeaderCount: "bad header count",
-	faultHeader:      "bad header",
-	faultTrailing:    "bytes left over in the record",
+var parseMessages = [...]string{
+	parseOK:          "nothing",
+	badLength:        "bad length",
+	badTimestamp:     "bad timestamp delta",
+	badOffset:        "bad offset delta",
+	badKey:           "bad key length",
+	badValue:         "bad value length",
+	badHeaderCount:   "bad header count",
+	badHeader:        "bad header",
+	badTrailingBytes: "trailing bytes in the record",
 }
 
-// span is where the parts of one record are, as positions in what was parsed. Positions fit 31 bits since a batch does.
-type span struct {
-	start          int // of the record, its length field first
-	body           int // of the key length
-	key, value     int // of the bytes
-	headers        int // of the first header
-	end            int // behind the record
+// recordLayout holds the positions and lengths of an encoded record's fields.
+type recordLayout struct {
+	start          int // position of the length prefix
+	body           int // position of the key length
+	key, value     int // positions of the key and value data
+	headers        int // position of the first header
+	end            int // position after the record
 	timestampDelta int64
 	offsetDelta    int32
 	keyLen         int32 // -1: null
@@ -116,32 +116,32 @@ type span struct {
 	headerCount    int32
 }
 
-// parse finds the record at p[pos:] and checks all of it, headers included. It allocates nothing; the fields of s are only
-// meaningful if it returns faultNone. Each field tries the inlined short form first: this is what validating an uncompressed batch
-// costs, a record at a time.
-func (s *span) parse(p []byte, pos int) fault {
+// parse validates the record at p[pos:], including its headers, and fills in s. s is valid only if the result is
+// parseOK. This is the hot loop of batch validation, so it does not allocate and tries the inlined shortVarint first
+// for each field.
+func (s *recordLayout) parse(p []byte, pos int) parseStatus {
 	s.start = pos
 	u, next := shortVarint(p, pos)
 	if next == 0 {
 		if u, next = uvarint32(p, pos); next < 0 {
-			return faultLength
+			return badLength
 		}
 	}
 	size := int(unzigzag32(u))
 	if size < minRecordSize-1 || size > len(p)-next {
-		return faultLength
+		return badLength
 	}
 	end := next + size
 	s.end = end
 	p = p[:end]
-	pos = next + 1 // past the attributes: unused, ignored as Kafka does
+	pos = next + 1 // skip the attributes, which Kafka also ignores
 
 	if u, next = shortVarint(p, pos); next != 0 {
 		s.timestampDelta = unzigzag64(uint64(u))
 	} else {
 		var wide uint64
 		if wide, next = uvarint64(p, pos); next < 0 {
-			return faultTimestamp
+			return badTimestamp
 		}
 		s.timestampDelta = unzigzag64(wide)
 	}
@@ -149,83 +149,83 @@ func (s *span) parse(p []byte, pos int) fault {
 	pos = next
 	if u, next = shortVarint(p, pos); next == 0 {
 		if u, next = uvarint32(p, pos); next < 0 {
-			return faultOffset
+			return badOffset
 		}
 	}
 	s.offsetDelta = unzigzag32(u)
 	if s.offsetDelta < 0 {
-		return faultOffset
+		return badOffset
 	}
 
 	pos = next
 	s.body = pos
 	if u, next = shortVarint(p, pos); next == 0 {
 		if u, next = uvarint32(p, pos); next < 0 {
-			return faultKey
+			return badKey
 		}
 	}
 	n := unzigzag32(u)
 	s.key, s.keyLen = next, n
 	if n < -1 || int(n) > len(p)-next {
-		return faultKey
+		return badKey
 	}
 
 	pos = next + int(max(n, 0))
 	if u, next = shortVarint(p, pos); next == 0 {
 		if u, next = uvarint32(p, pos); next < 0 {
-			return faultValue
+			return badValue
 		}
 	}
 	n = unzigzag32(u)
 	s.value, s.valueLen = next, n
 	if n < -1 || int(n) > len(p)-next {
-		return faultValue
+		return badValue
 	}
 
 	pos = next + int(max(n, 0))
-	// One zero byte and then the end: a record without headers.
+	// Fast path for a record without headers.
 	if pos == end-1 && p[pos] == 0 {
 		s.headers, s.headerCount = end, 0
-		return faultNone
+		return parseOK
 	}
 	return s.parseHeaders(p, pos)
 }
 
-// parseHeaders checks the headers at p[pos:], their count first; p ends with the record.
-func (s *span) parseHeaders(p []byte, pos int) fault {
+// parseHeaders validates the header count and headers at p[pos:]. p must end where the record ends.
+func (s *recordLayout) parseHeaders(p []byte, pos int) parseStatus {
 	u, pos := uvarint32(p, pos)
 	if pos < 0 {
-		return faultHeaderCount
+		return badHeaderCount
 	}
 	count := unzigzag32(u)
-	if count < 0 || int(count) > (len(p)-pos)/2 { // a header is two lengths at least
-		return faultHeaderCount
+	if count < 0 || int(count) > (len(p)-pos)/2 { // a header is at least two bytes
+		return badHeaderCount
 	}
 	s.headers, s.headerCount = pos, count
 	for range count {
 		if u, pos = uvarint32(p, pos); pos < 0 {
-			return faultHeader
+			return badHeader
 		}
 		n := int(unzigzag32(u))
 		if n < 0 || n > len(p)-pos {
-			return faultHeader
+			return badHeader
 		}
 		if u, pos = uvarint32(p, pos+n); pos < 0 {
-			return faultHeader
+			return badHeader
 		}
 		if n = int(unzigzag32(u)); n < -1 || n > len(p)-pos {
-			return faultHeader
+			return badHeader
 		}
 		pos += max(n, 0)
 	}
 	if pos != len(p) {
-		return faultTrailing
+		return badTrailingBytes
 	}
-	return faultNone
+	return parseOK
 }
 
-// record fills r from s, which was parsed from p, except for what depends on the batch.
-func (s *span) record(r *Record, p []byte) {
+// fillRecord sets the fields of r that do not depend on the batch header. p is the buffer that s was parsed from.
+func (s *recordLayout) fillRecord(r *Record, p []byte) {
 	r.OffsetDelta = s.offsetDelta
 	r.timestampDelta = s.timestampDelta
 	r.Key, r.Value = nil, nil
@@ -275,8 +275,8 @@ func AppendRecord(dst []byte, timestampDelta int64, offsetDelta int32, key, valu
 	return dst, nil
 }
 
-// appendMoved appends r with other deltas; everything from the key on is copied.
-func (r *Record) appendMoved(dst []byte, timestampDelta int64, offsetDelta int32) []byte {
+// appendWithDeltas appends the encoding of r with new timestamp and offset deltas.
+func (r *Record) appendWithDeltas(dst []byte, timestampDelta int64, offsetDelta int32) []byte {
 	body := r.raw[r.body:]
 	size := 1 + varintSize(timestampDelta) + varintSize(int64(offsetDelta)) + len(body)
 	dst = appendVarint(dst, int64(size))
@@ -286,7 +286,7 @@ func (r *Record) appendMoved(dst []byte, timestampDelta int64, offsetDelta int32
 	return append(dst, body...)
 }
 
-// bytesSize is the size of b with its length in front; a nil b is null.
+// bytesSize returns the encoded size of b, including its length prefix.
 func bytesSize(b []byte) int {
 	if b == nil {
 		return 1

@@ -2,41 +2,37 @@ package recordbatch
 
 import "math"
 
-// RebuildOptions says what compaction keeps of a batch.
+// RebuildOptions configures how Rebuild compacts a batch.
 type RebuildOptions struct {
-	// Keep decides of each record; nil keeps all. The record is valid during the call.
+	// Keep reports whether to keep a record, and must not retain r. Nil keeps all records.
 	Keep func(r *Record) bool
-	// DeleteHorizon, if not negative, is the time in milliseconds after which tombstones may go. It is set if a kept record is a
-	// tombstone (or the batch a control batch) and the batch has no horizon yet (KIP-534).
+	// DeleteHorizon, if non-negative, is the time in milliseconds after which tombstones may be removed (KIP-534). It
+	// is set on a batch that retains a tombstone or control record and has no horizon yet.
 	DeleteHorizon int64
-	// KeepEmpty keeps the header of a batch none of whose records are kept: for the last batch of a producer, whose sequence
-	// must stay known.
+	// KeepEmpty keeps the header even if all records are removed. This preserves a producer's last sequence number.
 	KeepEmpty bool
 	// MaxDecodedBytes limits the decompressed records. 0 means DefaultMaxDecodedBytes.
 	MaxDecodedBytes int
 }
 
-// RebuildResult is what Rebuild did.
+// RebuildResult describes the batch that Rebuild produced.
 type RebuildResult struct {
 	// Kept is the number of records kept.
 	Kept int
 	// Tombstones is the number of kept records with a null value.
 	Tombstones int
-	// Changed says that the bytes appended differ from the batch given.
+	// Changed reports whether the output differs from the input.
 	Changed bool
-	// Header is that of the batch appended; the zero Header if none was.
+	// Header is the new batch's header, or zero if the batch was dropped.
 	Header Header
 }
 
-// Rebuild appends to dst what compaction leaves of batch, exactly one stored batch whose checksum is good. Offsets stay: base offset,
-// last offset delta, producer fields and the deltas of the kept records are unchanged; the record count, under CreateTime the largest
-// timestamp, the length and the checksum follow the records. If everything is kept and no horizon is to be set the bytes are
-// copied as they are; if nothing is kept nothing is appended, or with KeepEmpty a header alone.
+// Rebuild appends a compacted copy of batch to dst. The caller must have verified the checksum. Offsets, record
+// timestamps and producer fields are preserved. The record count, length, checksum and, for CreateTime, the max
+// timestamp are recomputed.
 //
-// With a new delete horizon base_timestamp becomes the horizon and every timestamp delta moves, so that record timestamps stay
-// (KIP-534).
-//
-// Errors: those of Open and of Iterator.Err; dst is returned as given.
+// An unchanged batch is copied verbatim. If no record is kept, Rebuild appends nothing, or only a header with
+// KeepEmpty. If the batch cannot be decoded, it returns dst unchanged and an error.
 func Rebuild(dst, batch []byte, o RebuildOptions) ([]byte, RebuildResult, error) {
 	h, err := ParseHeader(batch)
 	if err != nil {
@@ -56,7 +52,7 @@ func Rebuild(dst, batch []byte, o RebuildOptions) ([]byte, RebuildResult, error)
 		decoded.b = records
 	}
 
-	// The first pass copies the kept records as they are; most batches need no other.
+	// Copy the kept records verbatim. A second pass is needed only to set a delete horizon.
 	var r RebuildResult
 	largest := NoTimestamp
 	it := Records(h, records)
@@ -127,8 +123,9 @@ func appendEmpty(dst []byte, h Header, r RebuildResult) ([]byte, RebuildResult, 
 	return out, r, nil
 }
 
-// shiftTimestamps appends records of a batch with header h, relative to base instead of its base timestamp. It fails if a delta
-// overflows, as it can with the timestamps of a hostile producer: the batch then goes without a horizon, and its tombstones stay.
+// shiftTimestamps appends records to dst with their timestamp deltas made relative to base. It returns false if a
+// delta overflows, which a malicious producer can cause. The batch then gets no delete horizon and keeps its
+// tombstones.
 func shiftTimestamps(dst []byte, h Header, records []byte, base int64) ([]byte, bool) {
 	shift, ok := addTimestamp(h.BaseTimestamp, -base)
 	if !ok {
@@ -139,14 +136,14 @@ func shiftTimestamps(dst []byte, h Header, records []byte, base int64) ([]byte, 
 		if !ok {
 			return nil, false
 		}
-		dst = it.Record.appendMoved(dst, delta, it.Record.OffsetDelta)
+		dst = it.Record.appendWithDeltas(dst, delta, it.Record.OffsetDelta)
 	}
 	return dst, true
 }
 
-// RecompressOptions says what Recompress changes.
+// RecompressOptions configures Recompress.
 type RecompressOptions struct {
-	// Codec is that of the new batch, at Level as for CompressLevel.
+	// Codec is the codec of the new batch.
 	Codec Codec
 	// Level is as for CompressLevel; the zero value is the codec's default.
 	Level int
@@ -156,11 +153,9 @@ type RecompressOptions struct {
 	MaxDecodedBytes int
 }
 
-// Recompress appends to dst the records of batch, exactly one batch, under another codec (compression.type) or with other offset
-// deltas. Header fields but codec, length, checksum and, with Renumber, last offset delta stay. The checksum of batch is
-// not looked at, so its header may have been patched before.
-//
-// Errors: those of Open, with Renumber those of Iterator.Err; dst is returned as given.
+// Recompress appends a copy of batch to dst with a new codec and, optionally, renumbered offset deltas. It updates
+// the header to match and preserves the other fields. It does not verify the input's checksum, so the caller may
+// patch the header first. On error it returns dst unchanged.
 func Recompress(dst, batch []byte, o RecompressOptions) ([]byte, error) {
 	h, err := ParseHeader(batch)
 	if err != nil {
@@ -185,10 +180,10 @@ func Recompress(dst, batch []byte, o RecompressOptions) ([]byte, error) {
 		renumbered := getScratch()
 		defer putScratch(renumbered)
 		lenient := h
-		lenient.LastOffsetDelta = math.MaxInt32 // what is wrong with the deltas is why we are here
+		lenient.LastOffsetDelta = math.MaxInt32 // accept the invalid deltas that are being replaced
 		it := Records(lenient, records)
 		for it.Next() {
-			renumbered.b = it.Record.appendMoved(renumbered.b, it.Record.timestampDelta, int32(it.Record.Index))
+			renumbered.b = it.Record.appendWithDeltas(renumbered.b, it.Record.timestampDelta, int32(it.Record.Index))
 		}
 		if err := it.Err(); err != nil {
 			return dst, err
@@ -204,7 +199,8 @@ func Recompress(dst, batch []byte, o RecompressOptions) ([]byte, error) {
 	return out, nil
 }
 
-// appendBatch appends a batch of h and the encoded records, compressed as h says, and fills in the length and checksum of h.
+// appendBatch appends a batch with header h and the encoded records, compressed with h's codec. It updates h's length
+// and checksum.
 func appendBatch(dst []byte, h *Header, records []byte, level int) ([]byte, error) {
 	start := len(dst)
 	dst = AppendHeader(dst, *h)
@@ -212,7 +208,7 @@ func appendBatch(dst []byte, h *Header, records []byte, level int) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := seal(dst[start:], h); err != nil {
+	if err := finishHeader(dst[start:], h); err != nil {
 		return nil, err
 	}
 	return dst, nil

@@ -8,19 +8,20 @@ import (
 	"github.com/klauspost/compress/snappy"
 )
 
-// xerialMagic begins the framing of the Java library; two version fields of four bytes follow, in either byte order.
+// xerialMagic starts a Snappy stream in snappy-java's framing. Two 4-byte version fields follow, in either byte
+// order.
 var xerialMagic = []byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0}
 
 // xerialHeaderSize is the magic and the two version fields.
 const xerialHeaderSize = 16
 
-// unsnappy decodes one raw block or xerial's framing of several.
+// unsnappy decompresses raw or xerial-framed Snappy data.
 func unsnappy(dst, src []byte, maxBytes int) ([]byte, error) {
 	if !bytes.HasPrefix(src, xerialMagic) {
 		return unsnappyBlock(dst, src, maxBytes)
 	}
 	limit := len(dst) + maxBytes
-	x := xerial{src: src}
+	x := xerialReader{src: src}
 	for {
 		block, err := x.next()
 		if err != nil {
@@ -44,7 +45,7 @@ func unsnappyBlock(dst, src []byte, maxBytes int) ([]byte, error) {
 	if size > maxBytes {
 		return nil, ErrDecodedTooLarge
 	}
-	// The densest element turns 3 bytes into 64, so a larger claim is a lie that must not cost memory.
+	// Snappy expands 3 bytes to at most 64. Reject a larger declared size before allocating.
 	if size > 22*len(src) {
 		return nil, ErrDecompress
 	}
@@ -57,15 +58,15 @@ func unsnappyBlock(dst, src []byte, maxBytes int) ([]byte, error) {
 	return dst[:start+size], nil
 }
 
-// xerial yields the blocks of xerial's framing: a header, then blocks, each behind its length. Concatenated streams are
-// allowed; they begin with a header again.
-type xerial struct {
+// xerialReader iterates over xerial-framed Snappy data: a header followed by length-prefixed blocks. Streams may be
+// concatenated.
+type xerialReader struct {
 	src     []byte
 	streams int
 }
 
-// next returns the next block, nil behind the last.
-func (x *xerial) next() ([]byte, error) {
+// next returns the next block, or nil after the last.
+func (x *xerialReader) next() ([]byte, error) {
 	for bytes.HasPrefix(x.src, xerialMagic) {
 		if x.streams++; x.streams > maxMembers || len(x.src) < xerialHeaderSize {
 			return nil, ErrDecompress

@@ -7,24 +7,25 @@ import (
 )
 
 const (
-	// minOldLength is the smallest length field that Kafka's own reader takes for a batch at all, in any format.
+	// minOldLength is the smallest length field that Kafka accepts in any message format.
 	minOldLength = 14
 )
 
-// SplitProduce finds the one batch in the records field of a produce request, magic 2 or older, and answers what is wrong
-// otherwise as Kafka 4.3 does. It looks at lengths and magic bytes only: Validate does the rest.
+// SplitProduce extracts the single batch from the records field of a Produce request, with the same errors as Kafka
+// 4.3. It checks only lengths and magic bytes; Validate checks the rest.
 //
-// Exactly one batch is allowed. A tail that is too short to be a batch is trimmed, as Kafka does; a tail that begins like one
-// but is cut off is refused, where Kafka drops it silently.
+// Like Kafka, it ignores trailing bytes that are too short to be a batch. Unlike Kafka, it rejects a truncated second
+// batch instead of dropping it.
 //
-// Errors: invalid_record if there is no whole batch or more than one, corrupt_batch if a length or a magic byte is impossible.
+// The error kind is InvalidRecord unless there is exactly one complete batch, or CorruptBatch for an invalid length
+// or magic byte.
 func SplitProduce(records []byte) (batch []byte, err error) {
 	size, err := batchSize(records)
 	if err != nil {
 		return nil, err
 	}
 	if size == 0 || size > len(records) {
-		return nil, reject(errcode.InvalidRecord, "no whole batch in the %d bytes sent", len(records))
+		return nil, reject(errcode.InvalidRecord, "no complete batch in the %d bytes sent", len(records))
 	}
 	tail := records[size:]
 	tailSize, err := batchSize(tail)
@@ -37,7 +38,8 @@ func SplitProduce(records []byte) (batch []byte, err error) {
 	return records[:size:size], nil
 }
 
-// batchSize reads the size of the batch at the start of b, which may be longer than b; 0 means that b is too short to be one.
+// batchSize returns the declared size of the batch at the start of b, or 0 if b is too short to contain the length
+// and magic byte.
 func batchSize(b []byte) (int, error) {
 	if len(b) < LengthEnd {
 		return 0, nil

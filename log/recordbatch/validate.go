@@ -9,35 +9,35 @@ import (
 // DefaultMaxDecodedBytes is the limit on the decompressed records of one batch if none is given.
 const DefaultMaxDecodedBytes = 16 << 20
 
-// ValidateOptions says what a topic and an API version demand of a batch.
+// ValidateOptions holds the topic settings and API version restrictions that Validate enforces.
 type ValidateOptions struct {
 	// MaxBatchBytes is the largest size of the batch as sent, its header included (max.message.bytes). 0 means no limit.
 	MaxBatchBytes int
-	// MaxDecodedBytes limits the decompressed records, and with them the number of records that a batch can claim. 0 means
-	// DefaultMaxDecodedBytes.
+	// MaxDecodedBytes limits the decompressed size, and therefore the record count. 0 means DefaultMaxDecodedBytes.
 	MaxDecodedBytes int
-	// DecodeBytes stops a decompression earlier than MaxDecodedBytes, with the same error; the other checks go by MaxDecodedBytes.
-	// 0 means MaxDecodedBytes.
+	// DecodeBytes, if positive, is a lower limit for the decompression step only. Other checks still use
+	// MaxDecodedBytes.
 	DecodeBytes int
-	// ZstdAllowed says that the API version knows zstd (Produce 7 and later).
+	// ZstdAllowed accepts zstd batches (Produce v7 and later).
 	ZstdAllowed bool
 	// AllowControl accepts control batches: for coordinators, never for clients.
 	AllowControl bool
-	// RequireKeys refuses records with a null key (compacted topics). It implies Open.
+	// RequireKeys rejects records with a null key, for compacted topics. It implies Decompress.
 	RequireKeys bool
-	// Open decompresses the records and checks each of them. Uncompressed records are always checked.
+	// Decompress also validates the individual records of a compressed batch. Uncompressed records are always
+	// validated.
 	Open bool
-	// LogAppendTime says that the topic's timestamps are the broker's: the producer's are not bounded, since the caller
-	// overwrites them.
+	// LogAppendTime is true if the broker will overwrite the timestamps. The producer's timestamps are then not
+	// range-checked.
 	LogAppendTime bool
-	// BoundTimestamps refuses timestamps outside [Now-TimestampBeforeMax, Now+TimestampAfterMax]. It has no meaning with
-	// LogAppendTime. Records without a timestamp are not bounded. The records of a compressed batch that is not opened are not
-	// known one by one: its max_timestamp stands for them.
+	// BoundTimestamps rejects timestamps outside [Now-TimestampBeforeMax, Now+TimestampAfterMax], except NoTimestamp.
+	// If the batch is not decompressed, only its max timestamp is checked.
 	BoundTimestamps bool
-	// Summed says that Sum is the checksum of the batch, taken by a Summer while its bytes arrived. Otherwise it is computed.
+	// If HasChecksum is true, Checksum is the batch's CRC as computed by a Checksummer, and Validate does not
+	// recompute it.
 	Summed bool
 	Sum    uint32
-	// Now is the present in milliseconds.
+	// Now is the current time in Unix milliseconds.
 	Now int64
 	// TimestampBeforeMax is how far before Now a timestamp may lie, in milliseconds (message.timestamp.before.max.ms, by default
 	// math.MaxInt64: unlimited). Not negative.
@@ -47,44 +47,44 @@ type ValidateOptions struct {
 	TimestampAfterMax int64
 }
 
-// Result is what Validate found out about a batch that is good.
+// Result describes a valid batch and the corrections it needs before it is appended.
 type Result struct {
 	// Header is the batch's header as sent.
 	Header Header
-	// Opened says that every record was looked at.
+	// RecordsChecked reports whether the individual records were validated.
 	Opened bool
-	// MaxTimestamp is the largest timestamp of the records if they were looked at, else what the header says.
+	// MaxTimestamp is computed from the records if they were validated, and taken from the header otherwise.
 	MaxTimestamp int64
-	// FixMaxTimestamp says that the header differs from MaxTimestamp, or claims LogAppendTime in a topic with CreateTime: the
-	// caller patches with SetMaxTimestamp and Recrc before it appends.
+	// FixMaxTimestamp is true if the header's max timestamp or timestamp type is wrong. The caller must call
+	// SetMaxTimestamp and UpdateCRC.
 	FixMaxTimestamp bool
-	// FixOffsets says that the offset deltas are not 0, 1, 2, …: the caller rewrites the batch with Recompress and Renumber.
+	// FixOffsets is true if the offset deltas are not consecutive from 0. The caller must call Recompress with
+	// Renumber.
 	FixOffsets bool
 }
 
-// Validate checks b, exactly one batch as a client sent it, by the rules of a broker (spec/kafka.md 3.4, checks 1 to 13; what
-// depends on the producer's state or on other replicas is not its business). It changes nothing. It allocates nothing unless it fails or
-// opens compressed records.
+// Validate performs a Kafka broker's stateless checks on b, which must be exactly one batch from a client. It does
+// not modify b, and allocates only to decompress or to return an error.
 //
-// Errors are of the kinds unsupported_format, unsupported_codec, invalid_record, batch_too_large, corrupt_batch and
-// invalid_timestamp. An *errcode.RecordError names a record if a record is at fault.
+// The error kinds are UnsupportedFormat, UnsupportedCodec, InvalidRecord, BatchTooLarge, CorruptBatch and
+// InvalidTimestamp. If one record is the cause, an *errcode.RecordError has its index.
 func Validate(b []byte, o ValidateOptions) (Result, error) {
 	h, err := validateHeader(b, &o)
 	if err != nil {
 		return Result{}, err
 	}
 	r := Result{Header: h, MaxTimestamp: h.MaxTimestamp}
-	w := walk{h: &h, requireKeys: o.RequireKeys, low: math.MinInt64, high: math.MaxInt64, max: NoTimestamp}
+	w := recordValidator{h: &h, requireKeys: o.RequireKeys, low: math.MinInt64, high: math.MaxInt64, max: NoTimestamp}
 	if o.BoundTimestamps && !o.LogAppendTime {
 		w.setBounds(&o)
 	}
 	switch {
 	case h.Codec() == CodecNone:
-		err = w.run(b[HeaderSize:])
+		err = w.checkRecords(b[HeaderSize:])
 	case o.Open || o.RequireKeys:
-		err = w.open(b, o.decodeBytes())
+		err = w.checkCompressed(b, o.decodeBytes())
 	default:
-		return r, w.closed(&r, &o)
+		return r, w.checkHeaderTimestamp(&r, &o)
 	}
 	if err != nil {
 		return Result{}, err
@@ -110,7 +110,7 @@ func (o *ValidateOptions) decodeBytes() int {
 	return o.maxDecodedBytes()
 }
 
-// validateHeader makes the checks that need no record, in the order in which Kafka makes them.
+// validateHeader performs the batch-level checks, in the same order as Kafka.
 func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 	h, err := ParseHeader(b)
 	if err != nil {
@@ -140,7 +140,7 @@ func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 		return Header{}, err
 	}
 	if h.RecordCount <= 0 || int64(h.RecordCount) != int64(h.LastOffsetDelta)+1 {
-		return Header{}, reject(errcode.InvalidRecord, "record count %d does not fit last offset delta %d", h.RecordCount, h.LastOffsetDelta)
+		return Header{}, reject(errcode.InvalidRecord, "record count %d does not match last offset delta %d", h.RecordCount, h.LastOffsetDelta)
 	}
 	if h.IsControl() && !o.AllowControl {
 		return Header{}, reject(errcode.InvalidRecord, "clients may not write control batches")
@@ -154,13 +154,13 @@ func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 	if !codec.Known() {
 		return Header{}, ErrCodec
 	}
-	// A count that cannot be true would let one small batch take millions of offsets.
-	room := o.maxDecodedBytes()
+	// An inflated count would let one small batch consume millions of offsets.
+	capacity := o.maxDecodedBytes()
 	if codec == CodecNone {
-		room = len(b) - HeaderSize
+		capacity = len(b) - HeaderSize
 	}
-	if int64(h.RecordCount)*minRecordSize > int64(room) {
-		return Header{}, reject(errcode.InvalidRecord, "record count %d is more than fits", h.RecordCount)
+	if int64(h.RecordCount)*minRecordSize > int64(capacity) {
+		return Header{}, reject(errcode.InvalidRecord, "record count %d is too large for the batch", h.RecordCount)
 	}
 	if h.LogAppendTime() && (o.LogAppendTime || h.MaxTimestamp == NoTimestamp) {
 		return Header{}, rejectRecord(errcode.InvalidTimestamp, 0, "the producer must not set the timestamp type to LogAppendTime")
@@ -168,18 +168,18 @@ func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 	return h, nil
 }
 
-// walk goes through the records of a batch and checks each of them.
-type walk struct {
+// recordValidator validates the individual records of a batch.
+type recordValidator struct {
 	h           *Header
 	requireKeys bool
-	low, high   int64 // bounds of timestamps, inclusive
+	low, high   int64 // allowed timestamp range, inclusive
 
 	max  int64 // largest timestamp so far
 	gaps bool  // offset deltas are not 0, 1, 2, …
 }
 
-// setBounds turns the two distances into bounds. The largest distance, and what overflows, is unlimited.
-func (w *walk) setBounds(o *ValidateOptions) {
+// setBounds computes the allowed timestamp range. A limit that is math.MaxInt64 or overflows leaves that side open.
+func (w *recordValidator) setBounds(o *ValidateOptions) {
 	if low, ok := addTimestamp(o.Now, -o.TimestampBeforeMax); ok && o.TimestampBeforeMax != math.MaxInt64 {
 		w.low = low
 	}
@@ -188,8 +188,8 @@ func (w *walk) setBounds(o *ValidateOptions) {
 	}
 }
 
-// closed checks the one timestamp that can be checked without opening the records.
-func (w *walk) closed(r *Result, o *ValidateOptions) error {
+// checkHeaderTimestamp range-checks the max timestamp of a batch that is not decompressed.
+func (w *recordValidator) checkHeaderTimestamp(r *Result, o *ValidateOptions) error {
 	ms := r.Header.MaxTimestamp
 	if ms != NoTimestamp && (ms < w.low || ms > w.high) {
 		return reject(errcode.InvalidTimestamp, "max timestamp %d is outside [%d, %d]", ms, w.low, w.high)
@@ -198,8 +198,8 @@ func (w *walk) closed(r *Result, o *ValidateOptions) error {
 	return nil
 }
 
-// open decompresses the records into a pooled buffer and goes through them.
-func (w *walk) open(b []byte, maxBytes int) error {
+// checkCompressed decompresses the records into a pooled buffer and validates them.
+func (w *recordValidator) checkCompressed(b []byte, maxBytes int) error {
 	scratch := getScratch()
 	defer putScratch(scratch)
 	records, err := Open(scratch.b, *w.h, b, maxBytes)
@@ -207,17 +207,17 @@ func (w *walk) open(b []byte, maxBytes int) error {
 		return err
 	}
 	scratch.b = records
-	return w.run(records)
+	return w.checkRecords(records)
 }
 
-// run goes through the decompressed records.
-func (w *walk) run(records []byte) error {
-	var s span
+// checkRecords validates decompressed records.
+func (w *recordValidator) checkRecords(records []byte) error {
+	var s recordLayout
 	pos, base, claimed := 0, w.h.BaseTimestamp, w.h.LogAppendTime()
 	low, high, largest := w.low, w.high, w.max
 	for i := range int(w.h.RecordCount) {
-		if f := s.parse(records, pos); f != faultNone {
-			return rejectRecord(errcode.InvalidRecord, i, "%s", faultTexts[f])
+		if f := s.parse(records, pos); f != parseOK {
+			return rejectRecord(errcode.InvalidRecord, i, "%s", parseMessages[f])
 		}
 		pos = s.end
 		if int(s.offsetDelta) != i {
@@ -228,7 +228,7 @@ func (w *walk) run(records []byte) error {
 		}
 		ms, ok := addTimestamp(base, s.timestampDelta)
 		if !ok {
-			return rejectRecord(errcode.InvalidRecord, i, "%s", faultTexts[faultTimestamp])
+			return rejectRecord(errcode.InvalidRecord, i, "%s", parseMessages[badTimestamp])
 		}
 		largest = max(largest, ms)
 		if claimed {
@@ -240,7 +240,7 @@ func (w *walk) run(records []byte) error {
 	}
 	w.max = largest
 	if pos != len(records) {
-		return rejectRecord(errcode.InvalidRecord, int(w.h.RecordCount)-1, "%d bytes behind the last record", len(records)-pos)
+		return rejectRecord(errcode.InvalidRecord, int(w.h.RecordCount)-1, "%d trailing bytes after the last record", len(records)-pos)
 	}
 	return nil
 }

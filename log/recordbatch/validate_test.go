@@ -11,8 +11,8 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// altered returns a copy of b, changed, with a good checksum.
-func altered(b []byte, change func(b []byte)) []byte {
+// mutateBatch returns a copy of b with change applied and the checksum recomputed.
+func mutateBatch(b []byte, change func(b []byte)) []byte {
 	b = append([]byte{}, b...)
 	change(b)
 	Recrc(b)
@@ -31,8 +31,8 @@ func put64(pos int, v uint64) func([]byte) {
 	return func(b []byte) { binary.BigEndian.PutUint64(b[pos:], v) }
 }
 
-// wrap makes a batch of given record bytes.
-func wrap(h Header, records []byte) []byte {
+// rawBatch builds a batch with a valid length and checksum from h and already encoded records.
+func rawBatch(h Header, records []byte) []byte {
 	if h.ProducerID == 0 {
 		h.ProducerID, h.ProducerEpoch, h.BaseSequence = -1, -1, -1
 	}
@@ -52,12 +52,12 @@ func wantKind(t *testing.T, err error, want errcode.Kind, index int32) {
 	}
 	var record *errcode.RecordError
 	if !errors.As(err, &record) || record.Index != index {
-		t.Errorf("got %v, want record %d to be named", err, index)
+		t.Errorf("got %v, want a RecordError with index %d", err, index)
 	}
 }
 
 func TestValidateHeader(t *testing.T) {
-	good := build(t, BuilderOptions{Producer: &Producer{ID: 5, Epoch: 0, BaseSequence: 0}}, samples()[:3])
+	good := mustBuild(t, BuilderOptions{Producer: &Producer{ID: 5, Epoch: 0, BaseSequence: 0}}, sampleRecords()[:3])
 	size := len(good)
 	for _, c := range []struct {
 		name string
@@ -73,28 +73,28 @@ func TestValidateHeader(t *testing.T) {
 		{"cut", good[:size-1], ValidateOptions{}, errcode.CorruptBatch},
 		{"trailing", append(append([]byte{}, good...), 0), ValidateOptions{}, errcode.CorruptBatch},
 		{"flipped", append(append([]byte{}, good[:size-1]...), good[size-1]^1), ValidateOptions{}, errcode.CorruptBatch},
-		{"magic_1", altered(good, func(b []byte) { b[16] = 1 }), ValidateOptions{}, errcode.UnsupportedFormat},
-		{"magic_0", altered(good, func(b []byte) { b[16] = 0 }), ValidateOptions{}, errcode.UnsupportedFormat},
-		{"magic_9", altered(good, func(b []byte) { b[16] = 9 }), ValidateOptions{}, errcode.CorruptBatch},
-		{"base_offset", altered(good, put64(0, 5)), ValidateOptions{}, errcode.InvalidRecord},
-		{"any_leader_epoch", altered(good, put32(12, 99)), ValidateOptions{}, errcode.OK},
-		{"count_2", altered(good, put32(57, 2)), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_0", altered(good, func(b []byte) { put32(57, 0)(b); put32(23, math.MaxUint32)(b) }), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_negative", altered(good, put32(57, math.MaxUint32)), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_overflow", altered(good, func(b []byte) { put32(57, 1<<31)(b); put32(23, math.MaxInt32)(b) }), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_4", altered(good, func(b []byte) { put32(57, 4)(b); put32(23, 3)(b) }), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_beyond_bytes", altered(good, func(b []byte) { put32(57, 1e9)(b); put32(23, 1e9-1)(b) }), ValidateOptions{}, errcode.InvalidRecord},
-		{"control", altered(good, put16(21, 0x20)), ValidateOptions{}, errcode.InvalidRecord},
-		{"control_allowed", altered(good, put16(21, 0x20)), ValidateOptions{AllowControl: true}, errcode.OK},
-		{"no_sequence", altered(good, put32(53, math.MaxUint32)), ValidateOptions{}, errcode.InvalidRecord},
-		{"no_epoch", altered(good, put16(51, math.MaxUint16)), ValidateOptions{}, errcode.InvalidRecord},
-		{"transactional", altered(good, put16(21, 0x10)), ValidateOptions{}, errcode.OK},
-		{"transactional_without_producer", altered(good, func(b []byte) { put16(21, 0x10)(b); put64(43, math.MaxUint64)(b) }), ValidateOptions{}, errcode.InvalidRecord},
-		{"codec_5", altered(good, put16(21, 5)), ValidateOptions{}, errcode.CorruptBatch},
-		{"codec_7", altered(good, put16(21, 7)), ValidateOptions{}, errcode.CorruptBatch},
-		{"unused_bits", altered(good, put16(21, 0xff80)), ValidateOptions{}, errcode.OK},
-		{"zstd_refused", build(t, BuilderOptions{Codec: CodecZstd}, samples()), ValidateOptions{}, errcode.UnsupportedCodec},
-		{"zstd_allowed", build(t, BuilderOptions{Codec: CodecZstd}, samples()), ValidateOptions{ZstdAllowed: true}, errcode.OK},
+		{"magic_1", mutateBatch(good, func(b []byte) { b[16] = 1 }), ValidateOptions{}, errcode.UnsupportedFormat},
+		{"magic_0", mutateBatch(good, func(b []byte) { b[16] = 0 }), ValidateOptions{}, errcode.UnsupportedFormat},
+		{"magic_9", mutateBatch(good, func(b []byte) { b[16] = 9 }), ValidateOptions{}, errcode.CorruptBatch},
+		{"base_offset", mutateBatch(good, put64(0, 5)), ValidateOptions{}, errcode.InvalidRecord},
+		{"any_leader_epoch", mutateBatch(good, put32(12, 99)), ValidateOptions{}, errcode.OK},
+		{"count_2", mutateBatch(good, put32(57, 2)), ValidateOptions{}, errcode.InvalidRecord},
+		{"count_0", mutateBatch(good, func(b []byte) { put32(57, 0)(b); put32(23, math.MaxUint32)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{"count_negative", mutateBatch(good, put32(57, math.MaxUint32)), ValidateOptions{}, errcode.InvalidRecord},
+		{"count_overflow", mutateBatch(good, func(b []byte) { put32(57, 1<<31)(b); put32(23, math.MaxInt32)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{"count_4", mutateBatch(good, func(b []byte) { put32(57, 4)(b); put32(23, 3)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{"count_beyond_bytes", mutateBatch(good, func(b []byte) { put32(57, 1e9)(b); put32(23, 1e9-1)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{"control", mutateBatch(good, put16(21, 0x20)), ValidateOptions{}, errcode.InvalidRecord},
+		{"control_allowed", mutateBatch(good, put16(21, 0x20)), ValidateOptions{AllowControl: true}, errcode.OK},
+		{"no_sequence", mutateBatch(good, put32(53, math.MaxUint32)), ValidateOptions{}, errcode.InvalidRecord},
+		{"no_epoch", mutateBatch(good, put16(51, math.MaxUint16)), ValidateOptions{}, errcode.InvalidRecord},
+		{"transactional", mutateBatch(good, put16(21, 0x10)), ValidateOptions{}, errcode.OK},
+		{"transactional_without_producer", mutateBatch(good, func(b []byte) { put16(21, 0x10)(b); put64(43, math.MaxUint64)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{"codec_5", mutateBatch(good, put16(21, 5)), ValidateOptions{}, errcode.CorruptBatch},
+		{"codec_7", mutateBatch(good, put16(21, 7)), ValidateOptions{}, errcode.CorruptBatch},
+		{"unused_bits", mutateBatch(good, put16(21, 0xff80)), ValidateOptions{}, errcode.OK},
+		{"zstd_rejected", mustBuild(t, BuilderOptions{Codec: CodecZstd}, sampleRecords()), ValidateOptions{}, errcode.UnsupportedCodec},
+		{"zstd_allowed", mustBuild(t, BuilderOptions{Codec: CodecZstd}, sampleRecords()), ValidateOptions{ZstdAllowed: true}, errcode.OK},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Validate(c.b, c.o)
@@ -150,7 +150,7 @@ func TestValidateRecords(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h := Header{RecordCount: 1, BaseTimestamp: 1000, MaxTimestamp: 1000}
-			_, err := Validate(wrap(h, c.records), ValidateOptions{})
+			_, err := Validate(rawBatch(h, c.records), ValidateOptions{})
 			index := int32(0)
 			if c.want == errcode.OK {
 				index = -1
@@ -162,7 +162,7 @@ func TestValidateRecords(t *testing.T) {
 					t.Fatal(err)
 				}
 				h := Header{RecordCount: 1, BaseTimestamp: 1000, MaxTimestamp: 1000, Attributes: int16(codec)}
-				_, err = Validate(wrap(h, compressed), ValidateOptions{Open: true, ZstdAllowed: true})
+				_, err = Validate(rawBatch(h, compressed), ValidateOptions{Open: true, ZstdAllowed: true})
 				wantKind(t, err, c.want, index)
 			}
 		})
@@ -182,7 +182,7 @@ func TestValidateTimestamps(t *testing.T) {
 		return batch
 	}
 	claimed := func(b []byte, ms int64) []byte {
-		return altered(b, func(b []byte) { SetMaxTimestamp(b, ms, true) })
+		return mutateBatch(b, func(b []byte) { SetMaxTimestamp(b, ms, true) })
 	}
 	bounded := ValidateOptions{BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: 1000, TimestampAfterMax: 500}
 	unlimited := ValidateOptions{BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: math.MaxInt64}
@@ -223,8 +223,8 @@ func TestValidateTimestamps(t *testing.T) {
 }
 
 func TestValidateResult(t *testing.T) {
-	good := build(t, BuilderOptions{}, samples())
-	compressed := build(t, BuilderOptions{Codec: CodecGzip}, samples())
+	good := mustBuild(t, BuilderOptions{}, sampleRecords())
+	compressed := mustBuild(t, BuilderOptions{Codec: CodecGzip}, sampleRecords())
 	maxTimestamp := func(ms int64) func([]byte) { return put64(35, uint64(ms)) }
 	gaps, err := AppendRecord(nil, 0, 0, nil, nil, nil)
 	if err != nil {
@@ -240,14 +240,14 @@ func TestValidateResult(t *testing.T) {
 		want Result // without the header
 	}{
 		{"good", good, ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40}},
-		{"max_too_low", altered(good, maxTimestamp(5)), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
-		{"max_unset", altered(good, maxTimestamp(-1)), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
-		{"append_time_topic", altered(good, maxTimestamp(5)), ValidateOptions{LogAppendTime: true}, Result{Opened: true, MaxTimestamp: 1 << 40}},
-		{"append_time_claimed", altered(good, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
+		{"max_too_low", mutateBatch(good, maxTimestamp(5)), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
+		{"max_unset", mutateBatch(good, maxTimestamp(-1)), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
+		{"append_time_topic", mutateBatch(good, maxTimestamp(5)), ValidateOptions{LogAppendTime: true}, Result{Opened: true, MaxTimestamp: 1 << 40}},
+		{"append_time_claimed", mutateBatch(good, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
 		{"closed", compressed, ValidateOptions{}, Result{MaxTimestamp: 1 << 40}},
-		{"closed_append_time_claimed", altered(compressed, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{MaxTimestamp: 5, FixMaxTimestamp: true}},
-		{"opened", altered(compressed, maxTimestamp(5)), ValidateOptions{Open: true}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
-		{"gaps", wrap(Header{RecordCount: 2, LastOffsetDelta: 1}, gaps), ValidateOptions{}, Result{Opened: true, FixOffsets: true}},
+		{"compressed_append_time_claimed", mutateBatch(compressed, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{MaxTimestamp: 5, FixMaxTimestamp: true}},
+		{"opened", mutateBatch(compressed, maxTimestamp(5)), ValidateOptions{Open: true}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
+		{"gaps", rawBatch(Header{RecordCount: 2, LastOffsetDelta: 1}, gaps), ValidateOptions{}, Result{Opened: true, FixOffsets: true}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := Validate(c.b, c.o)
@@ -266,20 +266,20 @@ func TestValidateResult(t *testing.T) {
 }
 
 func TestValidateKeys(t *testing.T) {
-	records := []plain{{Key: []byte("a")}, {Key: []byte{}}, {Key: nil, Value: []byte("v")}}
+	records := []testRecord{{Key: []byte("a")}, {Key: []byte{}}, {Key: nil, Value: []byte("v")}}
 	for _, codec := range allCodecs {
 		o := ValidateOptions{RequireKeys: true, ZstdAllowed: true}
-		_, err := Validate(build(t, BuilderOptions{Codec: codec}, records), o)
+		_, err := Validate(mustBuild(t, BuilderOptions{Codec: codec}, records), o)
 		wantKind(t, err, errcode.InvalidRecord, 2)
-		_, err = Validate(build(t, BuilderOptions{Codec: codec}, records[:2]), o)
+		_, err = Validate(mustBuild(t, BuilderOptions{Codec: codec}, records[:2]), o)
 		wantKind(t, err, errcode.OK, -1)
 	}
 }
 
-func TestValidateOpensUnderTheLimit(t *testing.T) {
-	records := []plain{{Value: make([]byte, 1<<20)}}
+func TestValidateEnforcesDecompressionLimit(t *testing.T) {
+	records := []testRecord{{Value: make([]byte, 1<<20)}}
 	for _, codec := range allCodecs[1:] {
-		batch := build(t, BuilderOptions{Codec: codec}, records)
+		batch := mustBuild(t, BuilderOptions{Codec: codec}, records)
 		o := ValidateOptions{Open: true, ZstdAllowed: true, MaxDecodedBytes: 1 << 19}
 		_, err := Validate(batch, o)
 		wantKind(t, err, errcode.BatchTooLarge, -1)
@@ -287,102 +287,20 @@ func TestValidateOpensUnderTheLimit(t *testing.T) {
 		_, err = Validate(batch, o)
 		wantKind(t, err, errcode.OK, -1)
 	}
-	// A compressed batch that is not opened still cannot claim more records than could ever be decoded.
-	batch := altered(build(t, BuilderOptions{Codec: CodecGzip}, records), func(b []byte) { put32(57, 1e7)(b); put32(23, 1e7-1)(b) })
+	// The record count is checked against the size limit even without decompression.
+	batch := mutateBatch(mustBuild(t, BuilderOptions{Codec: CodecGzip}, records), func(b []byte) { put32(57, 1e7)(b); put32(23, 1e7-1)(b) })
 	_, err := Validate(batch, ValidateOptions{})
 	wantKind(t, err, errcode.InvalidRecord, -1)
 }
 
-func TestValidateDoesNotAllocate(t *testing.T) {
-	batch := build(t, BuilderOptions{}, sized(100, 100))
-	o := ValidateOptions{MaxBatchBytes: 1 << 20, RequireKeys: false, BoundTimestamps: true, Now: 1_700_000_000_000, TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: 3_600_000}
-	if n := testing.AllocsPerRun(100, func() {
-		if _, err := Validate(batch, o); err != nil {
-			t.Fatal(err)
-		}
-	}); n != 0 {
-		t.Errorf("uncompressed: %v allocations", n)
-	}
-	closed := build(t, BuilderOptions{Codec: CodecLZ4}, sized(100, 100))
-	if n := testing.AllocsPerRun(100, func() {
-		if _, err := Validate(closed, o); err != nil {
-			t.Fatal(err)
-		}
-	}); n != 0 {
-		t.Errorf("compressed: %v allocations", n)
-	}
-	h, _ := ParseHeader(batch)
-	if n := testing.AllocsPerRun(100, func() {
-		it := Records(h, batch[HeaderSize:])
-		for it.Next() {
-		}
-		if it.Err() != nil {
-			t.Fatal(it.Err())
-		}
-	}); n != 0 {
-		t.Errorf("iterating: %v allocations", n)
-	}
-}
-
-func TestSplitProduce(t *testing.T) {
-	good := build(t, BuilderOptions{}, samples()[:3])
-	with := func(tail ...byte) []byte { return append(append([]byte{}, good...), tail...) }
-	second := func(n int) []byte { return with(good[:n]...) }
-	length := func(v uint32) []byte {
-		b := append([]byte{}, good...)
-		put32(8, v)(b)
-		return b
-	}
-	magic := func(v byte) []byte {
-		b := append([]byte{}, good...)
-		b[16] = v
-		return b
-	}
-	for _, c := range []struct {
-		name string
-		b    []byte
-		want errcode.Kind
-	}{
-		{"one", good, errcode.OK},
-		{"empty", nil, errcode.InvalidRecord},
-		{"eleven_bytes", good[:11], errcode.InvalidRecord},
-		{"sixteen_bytes", good[:16], errcode.InvalidRecord},
-		{"header_alone", good[:61], errcode.InvalidRecord},
-		{"truncated", good[:len(good)-1], errcode.InvalidRecord},
-		{"length_too_long", length(uint32(len(good))), errcode.InvalidRecord},
-		{"length_13", length(13), errcode.CorruptBatch},
-		{"length_negative", length(math.MaxUint32), errcode.CorruptBatch},
-		{"magic_0", magic(0), errcode.OK},
-		{"magic_1", magic(1), errcode.OK},
-		{"magic_3", magic(3), errcode.CorruptBatch},
-		{"tail_of_1", with('x'), errcode.OK},
-		{"tail_of_11", with(make([]byte, 11)...), errcode.OK},
-		{"tail_of_16", second(16), errcode.OK},
-		{"tail_of_60", second(60), errcode.OK},
-		{"tail_cut_behind_its_header", second(len(good) - 1), errcode.InvalidRecord},
-		{"zeros", with(make([]byte, 20)...), errcode.CorruptBatch},
-		{"text", with([]byte("trailing garbage that is text")...), errcode.CorruptBatch},
-		{"two", with(good...), errcode.InvalidRecord},
-		{"two_and_a_tail", append(with(good...), 'x'), errcode.InvalidRecord},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			batch, err := SplitProduce(c.b)
-			wantKind(t, err, c.want, -1)
-			if err == nil && len(batch) != len(good) {
-				t.Errorf("%d bytes, want %d", len(batch), len(good))
-			}
-		})
-	}
-}
-
 func TestErrorTexts(t *testing.T) {
-	_, err := Validate(wrap(Header{RecordCount: 1}, []byte{12, 0, 0, 1, 1, 1, 0}), ValidateOptions{})
+	_, err := Validate(rawBatch(Header{RecordCount: 1}, []byte{12, 0, 0, 1, 1, 1, 0}), ValidateOptions{})
 	if got, want := err.Error(), "record 0: bad offset delta"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	for f := faultLength; f <= faultTrailing; f++ {
-		if faultTexts[f] == "" {
-			t.Errorf("fault %d has no text", f)
+	for f := badLength; f <= badTrailingBytes; f++ {
+		if parseMessages[f] == "" {
+			t.Errorf("parseStatus %d has no message", f)
 		}
 	}
 }

@@ -1,10 +1,10 @@
 package recordbatch
 
-// Varints here are zigzag base-128, least significant group first. An encoding that is longer than it need be, or than its type
-// allows, is refused: what parses re-encodes to the same bytes.
+// Varints are zigzag-encoded base-128, least significant group first. Overlong and overflowing encodings are
+// rejected, so every accepted value re-encodes to the same bytes.
 
-// shortVarint reads the unsigned form at p[pos:] if it is one or two bytes long, as nearly all are; next is 0 if it is not, or not
-// canonical, or too near the end of p to tell. It is small enough to be inlined.
+// shortVarint is an inlinable fast path for one- and two-byte unsigned varints at p[pos:]. It returns next == 0 if
+// the caller must use the general decoder.
 func shortVarint(p []byte, pos int) (u uint32, next int) {
 	if uint(pos+1) < uint(len(p)) {
 		u, next = uint32(p[pos]), pos+1
@@ -20,7 +20,8 @@ func shortVarint(p []byte, pos int) (u uint32, next int) {
 	return u, next
 }
 
-// uvarint32 reads the unsigned form at p[pos:] and returns the position behind it, or -1 if it is cut short or not canonical.
+// uvarint32 decodes an unsigned varint at p[pos:]. next is the position after it, or -1 if it is truncated or not
+// canonical.
 func uvarint32(p []byte, pos int) (u uint32, next int) {
 	for shift := 0; shift < 35; shift += 7 {
 		if uint(pos) >= uint(len(p)) {
@@ -61,7 +62,7 @@ func uvarint64(p []byte, pos int) (u uint64, next int) {
 func unzigzag32(u uint32) int32 { return int32(u>>1) ^ -int32(u&1) }
 func unzigzag64(u uint64) int64 { return int64(u>>1) ^ -int64(u&1) }
 
-// appendVarint appends the zigzag form of v. The 32-bit fields of the format use the same bytes for the values they can hold.
+// appendVarint appends v as a zigzag varint. The encoding is the same for 32- and 64-bit fields.
 func appendVarint(dst []byte, v int64) []byte {
 	u := uint64(v)<<1 ^ uint64(v>>63)
 	for u >= 0x80 {

@@ -5,8 +5,7 @@ import (
 	"math/bits"
 )
 
-// The xxHash32 of the LZ4 frame format: of the frame descriptor, and optionally of blocks and content. The lz4 library has it too but
-// does not export it.
+// Constants of xxHash32, the checksum of the LZ4 frame format. The lz4 library does not export its implementation.
 const (
 	xxPrime1 uint32 = 2654435761
 	xxPrime2 uint32 = 2246822519
@@ -15,7 +14,7 @@ const (
 	xxPrime5 uint32 = 374761393
 )
 
-// xxh32 is a running hash with seed 0.
+// xxh32 is a streaming xxHash32 with seed 0.
 type xxh32 struct {
 	v     [4]uint32
 	tail  [16]byte
@@ -47,7 +46,7 @@ func (x *xxh32) write(b []byte) {
 	x.tailN = copy(x.tail[:], b[whole:])
 }
 
-// stripes takes a multiple of 16 bytes.
+// stripes hashes b, whose length must be a multiple of 16.
 func (x *xxh32) stripes(b []byte) {
 	v0, v1, v2, v3 := x.v[0], x.v[1], x.v[2], x.v[3]
 	for ; len(b) >= 16; b = b[16:] {
@@ -77,7 +76,7 @@ func (x *xxh32) sum() uint32 {
 	return h ^ h>>16
 }
 
-// xxh32Of is the hash of b at once.
+// xxh32Of returns the xxHash32 of b.
 func xxh32Of(b []byte) uint32 {
 	var x xxh32
 	x.reset()

@@ -9,18 +9,18 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// zstdStreamWindow is the largest window that is decoded in pieces, since decoding so allocates it whole; frames with a larger one
-// are decoded at once under the limit. Encoders at their usual levels stay at or below it.
+// zstdStreamWindow is the largest window for streaming decompression, which allocates the entire window. Frames with
+// larger windows are rare and are decompressed in one call.
 const zstdStreamWindow = 8 << 20
 
-// zstdBlockBytes is the most that a block of a frame decodes to.
+// zstdBlockBytes is the maximum decompressed size of a zstd block.
 const zstdBlockBytes = 128 << 10
 
-// zstdBlockRLE is the block type whose content is one byte, whatever its size says.
+// zstdBlockRLE is the run-length block type. Its encoded content is always one byte.
 const zstdBlockRLE = 1
 
-// zstdDecoder is a decoder with the limit that it was last given. Decoders with concurrency 1 have no goroutines, so one that the
-// pool drops needs no Close.
+// zstdDecoder is a pooled decoder and its current size limit. With concurrency 1 it has no goroutines, so the pool
+// can drop it without Close.
 type zstdDecoder struct {
 	d        *zstd.Decoder
 	maxBytes int
@@ -28,7 +28,7 @@ type zstdDecoder struct {
 
 var zstdDecoders sync.Pool // of *zstdDecoder
 
-// getZstd returns a decoder that decodes at most maxBytes at once.
+// getZstd returns a pooled decoder limited to maxBytes of output.
 func getZstd(maxBytes int) (*zstdDecoder, error) {
 	limit := zstd.WithDecoderMaxMemory(uint64(max(maxBytes, zstd.MinWindowSize)))
 	z, _ := zstdDecoders.Get().(*zstdDecoder)
@@ -51,7 +51,7 @@ func getZstd(maxBytes int) (*zstdDecoder, error) {
 // decodeAll appends the content of all frames in src to dst.
 func (z *zstdDecoder) decodeAll(dst, src []byte, maxBytes int) ([]byte, error) {
 	start := len(dst)
-	// The library counts what dst holds already against its limit, so it gets the free part only.
+	// The library counts the existing contents of dst against its limit, so pass only the spare capacity.
 	out, err := z.d.DecodeAll(src, dst[start:start:cap(dst)])
 	switch {
 	case err != nil:
@@ -59,7 +59,7 @@ func (z *zstdDecoder) decodeAll(dst, src []byte, maxBytes int) ([]byte, error) {
 	case len(out) > maxBytes:
 		return nil, zstd.ErrDecoderSizeExceeded
 	case len(out) <= cap(dst)-start:
-		// Either it is there already, or it was decoded elsewhere although it fits.
+		// out usually aliases dst, but the library may have reallocated it.
 		dst = dst[:start+len(out)]
 		copy(dst[start:], out)
 		return dst, nil
@@ -70,8 +70,8 @@ func (z *zstdDecoder) decodeAll(dst, src []byte, maxBytes int) ([]byte, error) {
 	}
 }
 
-// checkZstdFrames counts the frames in src by the lengths of their blocks and refuses too many: each costs a reset of the decoder,
-// which for empty frames adds up to a large part of a second in a MiB. What is wrong within frames is the decoder's to find.
+// checkZstdFrames rejects input with more than maxMembers frames. Each frame resets the decoder, so 1 MiB of empty
+// frames would take most of a second. It does not validate block contents.
 func checkZstdFrames(src []byte) error {
 	for frames := 1; len(src) > 0; frames++ {
 		var head zstd.Header
@@ -125,7 +125,7 @@ func unzstd(dst, src []byte, maxBytes int) ([]byte, error) {
 	zstdDecoders.Put(z)
 	switch {
 	case errors.Is(err, zstd.ErrWindowSizeExceeded):
-		return unzstdWide(dst, src, maxBytes)
+		return unzstdLargeWindow(dst, src, maxBytes)
 	case errors.Is(err, zstd.ErrDecoderSizeExceeded):
 		return nil, ErrDecodedTooLarge
 	case err != nil:
@@ -134,9 +134,9 @@ func unzstd(dst, src []byte, maxBytes int) ([]byte, error) {
 	return out, nil
 }
 
-// unzstdWide decodes frames that declare a window beyond maxBytes although their content may well be smaller. Decoding at once needs
-// no window of its own, so only the content is limited: by the capacity it is decoded into, which grows only when it must.
-func unzstdWide(dst, src []byte, maxBytes int) ([]byte, error) {
+// unzstdLargeWindow decompresses frames that declare a window larger than maxBytes. DecodeAll allocates no separate
+// window, so this limits only the output, retrying with larger buffers as needed.
+func unzstdLargeWindow(dst, src []byte, maxBytes int) ([]byte, error) {
 	var head zstd.Header
 	if err := head.Decode(src); err != nil {
 		return nil, ErrDecompress
@@ -159,22 +159,23 @@ func unzstdWide(dst, src []byte, maxBytes int) ([]byte, error) {
 		case size == maxBytes:
 			return nil, ErrDecodedTooLarge
 		}
-		// Too small: the library says so in several ways when a block does not fit, so any error within a block of the end counts.
+		// Retry with a larger buffer. The library reports a full buffer in several ways, so any error within one
+		// block of the end is treated as one.
 	}
 }
 
-// zstdStreams holds decoders for zstdReader; like those of zstdDecoders they need no Close.
+// zstdStreams pools streaming decoders for zstdReader. They need no Close.
 var zstdStreams sync.Pool // of *zstd.Decoder
 
-// zstdReader decodes frames in pieces, until it meets one with a large window: then it decodes all of the source at once and goes on
-// from where it was.
+// zstdReader is a streaming zstd decompressor. If a frame's window exceeds zstdStreamWindow, it decompresses the
+// entire input into memory and continues from there.
 type zstdReader struct {
 	src      []byte
 	maxBytes int
 	d        *zstd.Decoder
 	n        int           // bytes read so far
-	whole    *bytes.Reader // not nil: all of the content
-	pooled   *scratch      // what whole reads
+	decoded  *bytes.Reader // set after falling back to in-memory decompression
+	pooled   *scratch      // backs decoded
 }
 
 func (z *zstdReader) reset(src []byte, maxBytes int) error {
@@ -199,26 +200,26 @@ func (z *zstdReader) reset(src []byte, maxBytes int) error {
 
 // Read implements io.Reader.
 func (z *zstdReader) Read(p []byte) (int, error) {
-	if z.whole != nil {
-		return z.whole.Read(p)
+	if z.decoded != nil {
+		return z.decoded.Read(p)
 	}
 	n, err := z.d.Read(p)
 	z.n += n
 	if n > 0 {
-		return n, nil // an error comes again with nothing before it
+		return n, nil // the next Read returns any error again
 	}
 	if err != nil && (errors.Is(err, zstd.ErrWindowSizeExceeded) || errors.Is(err, zstd.ErrDecoderSizeExceeded)) {
 		z.pooled = getScratch()
 		if z.pooled.b, err = unzstd(z.pooled.b, z.src, z.maxBytes); err != nil {
 			return 0, err
 		}
-		z.whole = bytes.NewReader(z.pooled.b[min(z.n, len(z.pooled.b)):])
-		return z.whole.Read(p)
+		z.decoded = bytes.NewReader(z.pooled.b[min(z.n, len(z.pooled.b)):])
+		return z.decoded.Read(p)
 	}
 	return 0, err
 }
 
-// release gives the decoder back to its pool without holding on to the source.
+// release drops the reference to the input and returns the decoder to its pool.
 func (z *zstdReader) release() {
 	if z.d.Reset(nil) == nil {
 		zstdStreams.Put(z.d)

@@ -4,9 +4,9 @@ import (
 	"math"
 	"sort"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -14,7 +14,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// The sizes of a ring and of all rings of a node, where Options and NewBudget leave them open.
+// Default limits for one ring and for all rings of a node.
 const (
 	DefaultBatches = 1024
 	DefaultBytes   = 4 << 20
@@ -22,45 +22,30 @@ const (
 )
 
 const (
-	// entryOverhead is what a batch costs beside its buffer.
+	// entryOverhead is the approximate memory used per batch in addition to its buffer.
 	entryOverhead = 64
-	// tightBuffer is how many times its size a batch's buffer may have to be kept as it is; from a larger one the batch is copied.
-	tightBuffer = 2
-	// expireEvery is how often appends look for producers that have been idle for too long.
-	expireEvery = time.Minute
+	// maxBufferRatio is the largest ratio of buffer capacity to batch size at which the buffer is retained instead of
+	// copied.
+	maxBufferRatio = 2
+	// expiryCheckInterval is how often Append checks for idle producers to expire.
+	expiryCheckInterval = time.Minute
 )
 
-// ErrClosed is what appends get once the ring is closed.
+// ErrClosed is returned by Append after Close.
 var ErrClosed = errcode.New(errcode.NotLeader, "ring: closed")
 
-// Budget is the memory of all rings of a node. Safe for concurrent use.
-type Budget struct {
-	limit int64
-	used  atomic.Int64
-}
-
-// NewBudget returns a budget of limit bytes; 0 chooses the default.
-func NewBudget(limit int64) *Budget {
-	if limit <= 0 {
-		limit = DefaultBudget
-	}
-	return &Budget{limit: limit}
-}
-
-// Used is what all rings hold, in bytes.
-func (b *Budget) Used() int64 { return b.used.Load() }
-
-// Options of a ring.
+// Options configures a Ring.
 type Options struct {
-	// Batches and Bytes bound what is kept beside the newest batch. Bytes are of buffers, not of payloads. Defaults DefaultBatches
-	// and DefaultBytes.
+	// Batches and Bytes limit the ring's size, except that the newest batch is always kept. Bytes counts buffer
+	// capacity. The defaults are DefaultBatches and DefaultBytes.
 	Batches int
 	Bytes   int64
 	// Budget is shared by all rings of the node. Required.
-	Budget *Budget
-	// Pool gives buffers to batches that are copied. Required.
+	Budget *budget.Budget
+	// Pool provides buffers for copied batches. Required.
 	Pool *buf.Pool
-	// Producers, ProducerBatches and ProducerExpiry are as in log.Shared; 0 chooses its defaults, and no expiry.
+	// Producers, ProducerBatches and ProducerExpiry are as in log.Shared, except that a zero ProducerExpiry disables
+	// expiry.
 	Producers       int
 	ProducerBatches int
 	ProducerExpiry  time.Duration
@@ -81,7 +66,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// entry is one batch.
+// entry is a batch stored in a Ring.
 type entry struct {
 	base, next ids.Offset
 	timestamp  int64 // largest, in milliseconds
@@ -89,24 +74,24 @@ type entry struct {
 	ref        *buf.Ref
 }
 
-func (e *entry) charge() int64 { return int64(e.ref.Cap()) + entryOverhead }
+func (e *entry) memoryBytes() int64 { return int64(e.ref.Cap()) + entryOverhead }
 
-// Ring is the tail of one shard in memory. Append, AdvanceStart and Reset are for one caller at a time; everything else may be called
-// at any time from anywhere.
+// Ring is an in-memory circular buffer of a shard's most recent batches. Calls to Append, AdvanceStart and Reset must
+// not overlap. All other methods are safe for concurrent use.
 type Ring struct {
 	opts Options
 
-	mu        sync.Mutex // guards what follows
-	entries   []entry    // a ring: count of them from head on; its length is 0 or a power of two
-	head      int
-	count     int
-	start     ids.Offset
-	end       ids.Offset
-	bytes     int64 // charged
-	epoch     ids.LeaderEpoch
-	producers *log.ProducerTable // nil until used
-	expired   time.Time          // when idle producers were looked for
-	closed    bool
+	mu              sync.Mutex // guards the fields below
+	entries         []entry    // circular buffer; its length is 0 or a power of two
+	head            int
+	count           int
+	start           ids.Offset
+	end             ids.Offset
+	bytes           int64 // memory charged to the budget
+	epoch           ids.LeaderEpoch
+	producers       *log.ProducerTable // nil until used
+	lastExpiryCheck time.Time
+	closed          bool
 }
 
 // New returns an empty ring.
@@ -114,10 +99,12 @@ func New(opts Options) *Ring {
 	return &Ring{opts: opts.withDefaults(), epoch: ids.NoEpoch}
 }
 
-// Append takes one batch as the next records. It stamps offset and leader epoch in place and keeps the bytes: of Owner, if that holds
-// not much more than the batch, else a copy. Readers see the batch at once. On an error nothing was appended.
+// Append appends one batch and makes it visible to readers. It sets the offset and leader epoch in place, then
+// retains in.Owner, or copies the batch if that buffer is much larger. Only native producers write to rings, so only
+// their sequence numbers are checked.
 //
-// Errors: FencedEpoch, *errcode.SequenceError, ErrClosed. Only native producers are judged: nobody else writes to memory.
+// It returns log.ErrFencedEpoch, an *errcode.SequenceError, an *errcode.OffsetMismatchError or ErrClosed. On error
+// nothing is appended.
 func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -151,14 +138,14 @@ func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 	return log.AppendResult{Base: base, Next: next, MaxTimestamp: h.MaxTimestamp}, nil
 }
 
-// producersLocked makes the table at its first use, and lets go of idle producers from time to time.
+// producersLocked returns the producer table, creating it on first use and periodically expiring idle producers.
 func (r *Ring) producersLocked() *log.ProducerTable {
 	if r.producers == nil {
 		r.producers = log.NewProducerTable(r.opts.Producers, r.opts.ProducerBatches)
 	}
 	if r.opts.ProducerExpiry > 0 {
-		if now := r.opts.Now(); now.Sub(r.expired) >= expireEvery {
-			r.expired = now
+		if now := r.opts.Now(); now.Sub(r.lastExpiryCheck) >= expiryCheckInterval {
+			r.lastExpiryCheck = now
 			r.producers.Expire(now.Add(-r.opts.ProducerExpiry).UnixMilli())
 		}
 	}
@@ -167,7 +154,7 @@ func (r *Ring) producersLocked() *log.ProducerTable {
 
 // pushLocked adds a batch and removes the oldest ones that no longer fit.
 func (r *Ring) pushLocked(e entry, data []byte, owner *buf.Ref) {
-	if owner != nil && owner.Cap() <= tightBuffer*len(data)+entryOverhead {
+	if owner != nil && owner.Cap() <= maxBufferRatio*len(data)+entryOverhead {
 		e.data, e.ref = data, owner.Retain()
 	} else {
 		e.ref = r.opts.Pool.Get(len(data))
@@ -175,7 +162,7 @@ func (r *Ring) pushLocked(e entry, data []byte, owner *buf.Ref) {
 		copy(e.data, data)
 	}
 	for r.count >= r.opts.Batches {
-		r.dropLocked()
+		r.evictOldestLocked()
 	}
 	if r.count == len(r.entries) {
 		grown := make([]entry, max(4, 2*len(r.entries))) // a power of two, for the mask in at
@@ -186,20 +173,20 @@ func (r *Ring) pushLocked(e entry, data []byte, owner *buf.Ref) {
 	}
 	r.count++
 	*r.at(r.count - 1) = e
-	r.bytes += e.charge()
-	r.opts.Budget.used.Add(e.charge())
-	for r.count > 1 && (r.bytes > r.opts.Bytes || r.opts.Budget.used.Load() > r.opts.Budget.limit) {
-		r.dropLocked()
+	r.bytes += e.memoryBytes()
+	r.opts.Budget.Charge(e.memoryBytes())
+	for r.count > 1 && (r.bytes > r.opts.Bytes || r.opts.Budget.Available() < 0) {
+		r.evictOldestLocked()
 	}
 }
 
-// dropLocked removes the oldest batch.
-func (r *Ring) dropLocked() {
+// evictOldestLocked removes the oldest batch and releases its memory.
+func (r *Ring) evictOldestLocked() {
 	e := r.at(0)
 	r.start = e.next
-	r.bytes -= e.charge()
-	r.opts.Budget.used.Add(-e.charge())
-	e.ref.Release() // a leaf lock
+	r.bytes -= e.memoryBytes()
+	r.opts.Budget.Release(e.memoryBytes())
+	e.ref.Release() // acquires only a leaf lock
 	*e = entry{}
 	r.head = (r.head + 1) & (len(r.entries) - 1)
 	r.count--
@@ -207,16 +194,14 @@ func (r *Ring) dropLocked() {
 
 func (r *Ring) at(i int) *entry { return &r.entries[(r.head+i)&(len(r.entries)-1)] }
 
-// findLocked returns the number of the entry that holds off, or of the first behind it.
+// findLocked returns the index of the first entry that ends after off.
 func (r *Ring) findLocked(off ids.Offset) int {
 	return sort.Search(r.count, func(i int) bool { return r.at(i).next > off })
 }
 
-// Read adds whole batches to dst, from the one that contains from up to the last one that ends at or below limit; at most maxBytes,
-// but with firstWhole at least one batch if there is one. It returns dst and the bytes added. The reader releases the chunks.
-//
-// Errors: *errcode.RangeError if from is outside [start, end]: a reader that fell behind goes on at its Start.
-func (r *Ring) Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
+// Read appends batches to dst like log.Log.Read. The caller must release the chunks. If from is out of range, it
+// returns an *errcode.RangeError, and a lagging reader can resume at that error's Start.
+func (r *Ring) Read(from, limit ids.Offset, maxBytes int, minOneBatch bool, dst []log.Chunk) ([]log.Chunk, int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if from < r.start || from > r.end {
@@ -225,7 +210,7 @@ func (r *Ring) Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst [
 	total := 0
 	for i := r.findLocked(from); i < r.count; i++ {
 		e := r.at(i)
-		if e.next > limit || total+len(e.data) > maxBytes && (!firstWhole || total > 0) {
+		if e.next > limit || total+len(e.data) > maxBytes && (!minOneBatch || total > 0) {
 			break
 		}
 		total += len(e.data)
@@ -234,18 +219,18 @@ func (r *Ring) Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst [
 	return dst, total, nil
 }
 
-// Available is how many bytes lie between from and limit, at most about most.
-func (r *Ring) Available(from, limit ids.Offset, most int) int {
+// Available returns the number of bytes between the offsets from and limit, up to maxBytes.
+func (r *Ring) Available(from, limit ids.Offset, maxBytes int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := 0
-	for i := r.findLocked(from); i < r.count && n < most && r.at(i).next <= limit; i++ {
+	for i := r.findLocked(from); i < r.count && n < maxBytes && r.at(i).next <= limit; i++ {
 		n += len(r.at(i).data)
 	}
-	return min(n, most)
+	return min(n, maxBytes)
 }
 
-// Bounds returns the ends of the ring. Memory is as durable as this store gets, so the durable end is the end.
+// Bounds returns the ring's offsets and size. A ring is never synced, so DurableEnd equals End.
 func (r *Ring) Bounds() log.Bounds {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -264,7 +249,7 @@ func (r *Ring) OffsetForTime(ts int64, limit ids.Offset) (found log.TimeOffset, 
 		if e.timestamp < ts {
 			continue
 		}
-		if found, ok, err = firstAt(e, ts); ok || err != nil {
+		if found, ok, err = findTimestamp(e, ts); ok || err != nil {
 			return found, ok, err
 		}
 	}
@@ -287,8 +272,8 @@ func (r *Ring) MaxTimestamp(limit ids.Offset) (found log.TimeOffset, ok bool, er
 	return r.OffsetForTime(largest, limit)
 }
 
-// firstAt looks for the first record of a batch whose timestamp is at least ts.
-func firstAt(e *entry, ts int64) (log.TimeOffset, bool, error) {
+// findTimestamp returns the first record in e with a timestamp >= ts.
+func findTimestamp(e *entry, ts int64) (log.TimeOffset, bool, error) {
 	h, err := recordbatch.ParseHeader(e.data)
 	if err != nil {
 		return log.TimeOffset{}, false, err
@@ -308,7 +293,7 @@ func firstAt(e *entry, ts int64) (log.TimeOffset, bool, error) {
 	return log.TimeOffset{}, false, it.Err()
 }
 
-// Producers calls yield for each idempotent producer that is remembered, until it returns false. The states are copies.
+// Producers iterates over a snapshot of the idempotent producer state.
 func (r *Ring) Producers(yield func(log.ProducerState) bool) {
 	r.mu.Lock()
 	var list []log.ProducerState
@@ -323,7 +308,7 @@ func (r *Ring) Producers(yield func(log.ProducerState) bool) {
 	}
 }
 
-// AdvanceStart removes the batches that end at or below to. A batch that reaches past it stays, but Bounds begin at to.
+// AdvanceStart raises the start offset and evicts the batches that are entirely below it.
 func (r *Ring) AdvanceStart(to ids.Offset) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -331,13 +316,13 @@ func (r *Ring) AdvanceStart(to ids.Offset) error {
 		return &errcode.RangeError{Requested: int64(to), Start: int64(r.start), End: int64(r.end)}
 	}
 	for r.count > 0 && r.at(0).next <= to {
-		r.dropLocked()
+		r.evictOldestLocked()
 	}
 	r.start = max(r.start, to)
 	return nil
 }
 
-// Reset forgets all batches and producers: leadership went elsewhere, and what follows is another sequence of records. Offsets go on.
+// Reset discards all batches and producer state after a leadership change. The end offset is unchanged.
 func (r *Ring) Reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -346,12 +331,12 @@ func (r *Ring) Reset() {
 
 func (r *Ring) resetLocked() {
 	for r.count > 0 {
-		r.dropLocked()
+		r.evictOldestLocked()
 	}
 	r.start, r.entries, r.head, r.producers = r.end, nil, 0, nil
 }
 
-// Close forgets everything and refuses further appends. Whatever clean says, nothing is left.
+// Close discards all data and rejects further appends. Its argument is ignored.
 func (r *Ring) Close(bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -360,13 +345,13 @@ func (r *Ring) Close(bool) error {
 	return nil
 }
 
-// Delete is Close.
+// Delete is equivalent to Close.
 func (r *Ring) Delete() error { return r.Close(false) }
 
-// SetFloor does nothing: a ring keeps what fits, whoever still waits for it.
+// SetFloor does nothing, because a ring evicts by size regardless of the high watermark.
 func (r *Ring) SetFloor(ids.Offset) {}
 
-// RequestSync does nothing: there is no device.
+// RequestSync does nothing, because a ring has no files.
 func (r *Ring) RequestSync() {}
 
 // SyncNow does nothing and returns the end.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -14,8 +15,8 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// batch builds a batch of n records of size bytes in a buffer of its own.
-func batch(t testing.TB, pool *buf.Pool, n, size int, timestamp int64, p *recordbatch.Producer) (log.AppendInput, *buf.Ref) {
+// newBatch builds a batch of n records of size bytes each in a pooled buffer.
+func newBatch(t testing.TB, pool *buf.Pool, n, size int, timestamp int64, p *recordbatch.Producer) (log.AppendInput, *buf.Ref) {
 	t.Helper()
 	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{LeaderEpoch: -1, Producer: p})
 	for i := range n {
@@ -48,13 +49,13 @@ func newTestRing(o Options) (*Ring, *buf.Pool) {
 	pool := buf.NewPool(1 << 20)
 	o.Pool = pool
 	if o.Budget == nil {
-		o.Budget = NewBudget(0)
+		o.Budget = budget.New(DefaultBudget)
 	}
 	return New(o), pool
 }
 
-// offsets reads everything and returns the base offset of each batch.
-func offsets(t testing.TB, r *Ring, from ids.Offset) []ids.Offset {
+// readBaseOffsets returns the base offsets of the batches in r, starting with the one that contains from.
+func readBaseOffsets(t testing.TB, r *Ring, from ids.Offset) []ids.Offset {
 	t.Helper()
 	chunks, _, err := r.Read(from, r.Bounds().End, 1<<30, true, nil)
 	if err != nil {
@@ -64,7 +65,7 @@ func offsets(t testing.TB, r *Ring, from ids.Offset) []ids.Offset {
 	for _, c := range chunks {
 		h, one, rest, err := recordbatch.Next(c.Data)
 		if err != nil || len(rest) != 0 {
-			t.Fatalf("chunk of %d bytes, %d behind it: %v", len(one), len(rest), err)
+			t.Fatalf("batch of %d bytes with %d trailing bytes: %v", len(one), len(rest), err)
 		}
 		out = append(out, ids.Offset(h.BaseOffset))
 		c.Ref.Release()
@@ -78,7 +79,7 @@ func TestAppendAndRead(t *testing.T) {
 		t.Errorf("empty: %+v", b)
 	}
 	for i := range 5 {
-		in, ref := batch(t, pool, 3, 100, 1000, nil)
+		in, ref := newBatch(t, pool, 3, 100, 1000, nil)
 		in.Epoch = 4
 		if res := mustAppend(t, r, in, ref); res.Base != ids.Offset(3*i) || res.Next != ids.Offset(3*i+3) {
 			t.Fatalf("append %d: %+v", i, res)
@@ -87,7 +88,7 @@ func TestAppendAndRead(t *testing.T) {
 	if b := r.Bounds(); b.Start != 0 || b.End != 15 || b.DurableEnd != 15 || b.Epoch != 4 || b.NeverWritten {
 		t.Errorf("bounds %+v", b)
 	}
-	if got := fmt.Sprint(offsets(t, r, 4)); got != "[3 6 9 12]" {
+	if got := fmt.Sprint(readBaseOffsets(t, r, 4)); got != "[3 6 9 12]" {
 		t.Errorf("from inside a batch: %s", got)
 	}
 	chunks, n, err := r.Read(0, 7, 1<<20, true, nil)
@@ -109,7 +110,7 @@ func TestAppendAndRead(t *testing.T) {
 	if a := r.Available(3, 15, 1<<20); a < 4*100 || a != r.Available(5, 15, 1<<20) {
 		t.Errorf("available %d", a)
 	}
-	in, ref := batch(t, pool, 1, 1, 0, nil)
+	in, ref := newBatch(t, pool, 1, 1, 0, nil)
 	in.Epoch = 3
 	if _, err := r.Append(in); errcode.Of(err) != errcode.FencedEpoch {
 		t.Errorf("an older epoch: %v", err)
@@ -117,7 +118,7 @@ func TestAppendAndRead(t *testing.T) {
 	ref.Release()
 }
 
-func TestBounds(t *testing.T) {
+func TestEvictionLimits(t *testing.T) {
 	tests := []struct {
 		name       string
 		o          Options
@@ -128,26 +129,26 @@ func TestBounds(t *testing.T) {
 		{"one_batch", Options{Batches: 1}, 100, 10, 9},
 		{"by_bytes", Options{Bytes: 3 * (1024 + entryOverhead)}, 900, 10, 7},
 		{"newest_stays_however_large", Options{Bytes: 10}, 900, 10, 9},
-		{"by_the_budget_of_all", Options{Budget: NewBudget(2 * (1024 + entryOverhead))}, 900, 10, 8},
-		{"newest_stays_whatever_the_budget", Options{Budget: NewBudget(1)}, 900, 10, 9},
+		{"by_shared_budget", Options{Budget: budget.New(2 * (1024 + entryOverhead))}, 900, 10, 8},
+		{"newest_stays_whatever_the_budget", Options{Budget: budget.New(1)}, 900, 10, 9},
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
 			r, pool := newTestRing(tc.o)
 			for range tc.n {
-				in, ref := batch(t, pool, 1, tc.size, 1000, nil)
+				in, ref := newBatch(t, pool, 1, tc.size, 1000, nil)
 				mustAppend(t, r, in, ref)
 			}
 			if b := r.Bounds(); b.Start != tc.wantOldest || b.End != ids.Offset(tc.n) {
 				t.Fatalf("bounds %+v, want to begin at %d", b, tc.wantOldest)
 			}
-			// A reader that fell behind is told where to go on.
+			// The error gives a lagging reader the offset to resume at.
 			_, _, err := r.Read(tc.wantOldest-1, r.Bounds().End, 1, true, nil)
-			var behind *errcode.RangeError
-			if !errors.As(err, &behind) || !behind.TooOld() || behind.Start != int64(tc.wantOldest) {
+			var rangeErr *errcode.RangeError
+			if !errors.As(err, &rangeErr) || !rangeErr.TooOld() || rangeErr.Start != int64(tc.wantOldest) {
 				t.Errorf("below the oldest: %v", err)
 			}
-			if got := offsets(t, r, tc.wantOldest); len(got) != tc.n-int(tc.wantOldest) || got[0] != tc.wantOldest {
+			if got := readBaseOffsets(t, r, tc.wantOldest); len(got) != tc.n-int(tc.wantOldest) || got[0] != tc.wantOldest {
 				t.Errorf("read %v", got)
 			}
 			if err := r.Close(true); err != nil || r.opts.Budget.Used() != 0 {
@@ -157,17 +158,16 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestReaderKeepsWhatItHolds: chunks stay valid when the ring has gone over them.
-func TestReaderKeepsWhatItHolds(t *testing.T) {
+func TestChunkStaysValidAfterEviction(t *testing.T) {
 	r, pool := newTestRing(Options{Batches: 2})
-	in, ref := batch(t, pool, 1, 700, 1000, nil)
+	in, ref := newBatch(t, pool, 1, 700, 1000, nil)
 	mustAppend(t, r, in, ref)
 	chunks, _, err := r.Read(0, 1, 1, true, nil)
 	if err != nil || len(chunks) != 1 {
 		t.Fatal(err)
 	}
 	for range 5 {
-		in, ref := batch(t, pool, 1, 700, 1000, nil)
+		in, ref := newBatch(t, pool, 1, 700, 1000, nil)
 		mustAppend(t, r, in, ref)
 	}
 	if h, _, _, err := recordbatch.Next(chunks[0].Data); err != nil || h.BaseOffset != 0 || h.RecordCount != 1 {
@@ -176,14 +176,13 @@ func TestReaderKeepsWhatItHolds(t *testing.T) {
 	kept := pool.Kept()
 	chunks[0].Ref.Release()
 	if pool.Kept() <= kept {
-		t.Error("the buffer did not go back")
+		t.Error("buffer was not returned to the pool")
 	}
 }
 
-// TestLooseBuffersAreCopied: a small batch does not keep a large buffer.
-func TestLooseBuffersAreCopied(t *testing.T) {
+func TestSmallBatchDoesNotRetainLargeBuffer(t *testing.T) {
 	r, pool := newTestRing(Options{})
-	in, small := batch(t, pool, 1, 100, 1000, nil)
+	in, small := newBatch(t, pool, 1, 100, 1000, nil)
 	large := pool.Get(1 << 20)
 	n := copy(large.Bytes(), in.Batch)
 	small.Release()
@@ -192,15 +191,15 @@ func TestLooseBuffersAreCopied(t *testing.T) {
 	if held := r.opts.Budget.Used(); held > 4096 {
 		t.Errorf("%d bytes are held for a batch of %d", held, n)
 	}
-	if got := offsets(t, r, 0); len(got) != 1 {
+	if got := readBaseOffsets(t, r, 0); len(got) != 1 {
 		t.Errorf("read %v", got)
 	}
 }
 
-func TestTimes(t *testing.T) {
+func TestTimestampLookup(t *testing.T) {
 	r, pool := newTestRing(Options{})
 	for i := range 3 {
-		in, ref := batch(t, pool, 3, 10, int64(1000*(i+1)), nil) // 1000 1001 1002, 2000 …
+		in, ref := newBatch(t, pool, 3, 10, int64(1000*(i+1)), nil) // 1000 1001 1002, 2000 …
 		mustAppend(t, r, in, ref)
 	}
 	for _, c := range []struct {
@@ -219,18 +218,17 @@ func TestTimes(t *testing.T) {
 	if found, ok, err := r.MaxTimestamp(9); err != nil || !ok || found.Offset != 8 || found.Timestamp != 3002 {
 		t.Errorf("largest: %+v %v %v", found, ok, err)
 	}
-	if _, ok, err := New(Options{Budget: NewBudget(0), Pool: pool}).MaxTimestamp(9); ok || err != nil {
-		t.Errorf("of an empty ring: %v %v", ok, err)
+	if _, ok, err := New(Options{Budget: budget.New(DefaultBudget), Pool: pool}).MaxTimestamp(9); ok || err != nil {
+		t.Errorf("empty ring: %v %v", ok, err)
 	}
 }
 
-// TestProducersDieWithTheRing: row S-73. What is known of a producer is memory, gone when leadership goes.
-func TestProducersDieWithTheRing(t *testing.T) {
+func TestResetAndExpiryClearProducerState(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
 	r, pool := newTestRing(Options{Batches: 2, ProducerExpiry: time.Hour, Now: func() time.Time { return now }})
 	const id = log.NativeProducer | 9
 	send := func(seq uint64) (log.AppendResult, error) {
-		in, ref := batch(t, pool, 2, 10, 1000, &recordbatch.Producer{ID: id, BaseSequence: log.NativeSequence(seq)})
+		in, ref := newBatch(t, pool, 2, 10, 1000, &recordbatch.Producer{ID: id, BaseSequence: log.NativeSequence(seq)})
 		in.Sequence = seq
 		defer ref.Release()
 		return r.Append(in)
@@ -241,7 +239,7 @@ func TestProducersDieWithTheRing(t *testing.T) {
 		}
 	}
 	if res, err := send(1); err != nil || !res.Duplicate || res.Base != 2 || res.Next != 4 {
-		t.Errorf("a re-send of a batch that the ring has gone over: %+v, %v", res, err)
+		t.Errorf("retry of an evicted batch: %+v, %v", res, err)
 	}
 	known := 0
 	r.Producers(func(p log.ProducerState) bool { known++; return p.ID == id })
@@ -270,20 +268,20 @@ func TestProducersDieWithTheRing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := send(0); !errors.Is(err, ErrClosed) {
-		t.Errorf("after the end: %v", err)
+		t.Errorf("after Delete: %v", err)
 	}
 }
 
 func TestAdvanceStart(t *testing.T) {
 	r, pool := newTestRing(Options{})
 	for range 3 {
-		in, ref := batch(t, pool, 4, 10, 1000, nil)
+		in, ref := newBatch(t, pool, 4, 10, 1000, nil)
 		mustAppend(t, r, in, ref)
 	}
 	if err := r.AdvanceStart(6); err != nil || r.Bounds().Start != 6 {
 		t.Errorf("%+v, %v", r.Bounds(), err)
 	}
-	if got := fmt.Sprint(offsets(t, r, 6)); got != "[4 8]" {
+	if got := fmt.Sprint(readBaseOffsets(t, r, 6)); got != "[4 8]" {
 		t.Errorf("read %s", got)
 	}
 	if err := r.AdvanceStart(13); errcode.Of(err) != errcode.OffsetOutOfRange {
@@ -294,8 +292,8 @@ func TestAdvanceStart(t *testing.T) {
 	}
 }
 
-// TestReadersBesideAppends lets readers follow a ring that is small: what they read is contiguous, or they are told to skip.
-func TestReadersBesideAppends(t *testing.T) {
+// Readers that follow a small ring get either contiguous batches or an out-of-range error.
+func TestConcurrentReadsAndAppends(t *testing.T) {
 	r, pool := newTestRing(Options{Batches: 8})
 	const n = 2000
 	var wg sync.WaitGroup
@@ -303,9 +301,9 @@ func TestReadersBesideAppends(t *testing.T) {
 		wg.Go(func() {
 			for at := ids.Offset(0); at < n; {
 				chunks, _, err := r.Read(at, n, 4096, true, nil)
-				var behind *errcode.RangeError
-				if errors.As(err, &behind) {
-					at = ids.Offset(behind.Start)
+				var rangeErr *errcode.RangeError
+				if errors.As(err, &rangeErr) {
+					at = ids.Offset(rangeErr.Start)
 					continue
 				}
 				if err != nil {
@@ -324,7 +322,7 @@ func TestReadersBesideAppends(t *testing.T) {
 		})
 	}
 	for range n {
-		in, ref := batch(t, pool, 1, 100, 1000, nil)
+		in, ref := newBatch(t, pool, 1, 100, 1000, nil)
 		mustAppend(t, r, in, ref)
 	}
 	wg.Wait()
@@ -332,7 +330,7 @@ func TestReadersBesideAppends(t *testing.T) {
 
 func BenchmarkAppend(b *testing.B) {
 	r, pool := newTestRing(Options{})
-	in, first := batch(b, pool, 1, 100, 1000, nil)
+	in, first := newBatch(b, pool, 1, 100, 1000, nil)
 	raw := append([]byte(nil), in.Batch...)
 	first.Release()
 	b.ReportAllocs()

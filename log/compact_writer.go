@@ -1,0 +1,129 @@
+package log
+
+import (
+	"encoding/binary"
+	"errors"
+	"os"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// cleanedWriter writes a compacted segment.
+type cleanedWriter struct {
+	c       *cleaner
+	name    string
+	file    vfs.File
+	segment *segment
+	buffer  []byte // data not yet flushed
+	pos     int64  // file position of buffer
+}
+
+// newWriter creates the temporary .cleaned file for a compacted segment, overwriting any left by an earlier pass.
+func (c *cleaner) newWriter(base, end ids.Offset) (*cleanedWriter, error) {
+	w := &cleanedWriter{c: c, name: offsetName(c.l.dir, base, cleanedSuffix), segment: newSegment(base)}
+	f, err := c.l.shared.FS.OpenFile(w.name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	w.file = f
+	clean := min(c.mapEnd, end)
+	w.buffer = appendSegmentHeader(nil, segmentHeader{base: base, created: c.now, compacted: true, end: end, cleanEnd: clean})
+	s := w.segment
+	s.created, s.compacted, s.cleanEnd, s.sealed = c.now, true, clean, true
+	s.identity = binary.BigEndian.Uint32(w.buffer[segmentHeaderBytes-4:])
+	s.idx.Store(newIndex())
+	s.rolled.Store(true)
+	s.setEnd(end)
+	return w, nil
+}
+
+// addBatch appends the records of batch that survive compaction. Control batches are always kept, because
+// transactions are not implemented.
+func (w *cleanedWriter) addBatch(_ int64, h *recordbatch.Header, batch []byte) error {
+	c := w.c
+	at := len(w.buffer)
+	if h.IsControl() {
+		w.buffer = append(w.buffer, batch...)
+		return w.indexBatch(at)
+	}
+	horizon, has := h.DeleteHorizon()
+	var err error
+	w.buffer, _, err = recordbatch.Rebuild(w.buffer, batch, recordbatch.RebuildOptions{
+		Keep:            func(r *recordbatch.Record) bool { return c.shouldRetain(r, has, horizon) },
+		DeleteHorizon:   c.now + c.cfg.DeleteRetention.Milliseconds(),
+		KeepEmpty:       c.l.isLastOfProducer(h),
+		MaxDecodedBytes: c.l.shared.MaxDecodedBytes,
+	})
+	if err != nil {
+		return err
+	}
+	return w.indexBatch(at)
+}
+
+// indexBatch indexes the batch at w.buffer[at:], if any, and flushes the buffer when it is full.
+func (w *cleanedWriter) indexBatch(at int) error {
+	if batch := w.buffer[at:]; len(batch) > 0 {
+		h, err := recordbatch.ParseHeader(batch)
+		if err != nil {
+			return err
+		}
+		end := w.segment.endOffset()
+		w.segment.addBatch(w.pos+int64(at), &h, batch, int64(w.c.cfg.IndexIntervalBytes))
+		w.segment.setEnd(end) // a compacted segment's end offset does not depend on its last batch
+	}
+	if len(w.buffer) < writeChunk {
+		return nil
+	}
+	return w.flush()
+}
+
+func (w *cleanedWriter) flush() error {
+	for at := 0; at < len(w.buffer); at += writeChunk {
+		chunk := w.buffer[at:min(at+writeChunk, len(w.buffer))]
+		if _, err := w.file.WriteAt(chunk, w.pos+int64(at)); err != nil {
+			return err
+		}
+	}
+	w.pos += int64(len(w.buffer))
+	w.buffer = w.buffer[:0]
+	return nil
+}
+
+// finish flushes, syncs and closes the file. A sync error fails the log.
+func (w *cleanedWriter) finish() error {
+	if err := w.flush(); err != nil {
+		return err
+	}
+	w.segment.size.Store(w.pos)
+	w.segment.synced = w.pos
+	if err := w.file.Sync(); err != nil {
+		w.c.l.fail(err)
+		return err
+	}
+	f := w.file
+	w.file = nil
+	return f.Close()
+}
+
+// abort closes and deletes the temporary file.
+func (w *cleanedWriter) abort() error {
+	var err error
+	if w.file != nil {
+		err = w.file.Close()
+	}
+	return errors.Join(err, w.c.l.remove(w.name))
+}
+
+// isLastOfProducer reports whether h is its producer's latest batch. Compaction keeps the header of that batch even
+// if it is empty, so that recovery can restore the sequence number.
+func (l *Log) isLastOfProducer(h *recordbatch.Header) bool {
+	if !h.HasProducer() {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := l.producers.byID[h.ProducerID]
+	return p != nil && len(p.recent) > 0 && p.recent[len(p.recent)-1].base == ids.Offset(h.BaseOffset)
+}

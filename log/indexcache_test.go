@@ -1,0 +1,61 @@
+package log
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+func TestIndexCacheEvictsOldest(t *testing.T) {
+	var c indexCache
+	var all []*segment
+	for i := range 5 {
+		s := newSegment(ids.Offset(i))
+		x := newIndex()
+		prefix := make([]byte, batchPrefixBytes)
+		for n := range int64(maxIndexMemory / entryMemory / 4) {
+			h := recordbatch.Header{BaseOffset: n}
+			x.add(n, segmentHeaderBytes+n*100, prefix, &h, 1)
+		}
+		c.add(s, x)
+		c.add(s, newIndex()) // ignored, because s already has an index
+		all = append(all, s)
+	}
+	loaded := 0
+	for _, s := range all {
+		if s.idx.Load() != nil {
+			loaded++
+		}
+	}
+	if loaded == 0 || loaded > 4 || all[4].idx.Load() == nil || all[0].idx.Load() != nil || c.used > maxIndexMemory {
+		t.Errorf("%d are loaded, %d bytes", loaded, c.used)
+	}
+	empty := newSegment(9)
+	c.track(empty) // a segment without an index is ignored
+}
+
+// A sealed segment's index is loaded on the first read, and rebuilt if its file is missing.
+func TestIndexIsLoadedOnUse(t *testing.T) {
+	disk, want := multiSegmentLog(t, false)
+	l := newEnv(t, disk).open()
+	first := l.view.Load().segments[0]
+	if first.idx.Load() != nil {
+		t.Error("index was loaded before the first read")
+	}
+	wantBatches(t, mustReadAll(t, l, 0), want)
+	if first.idx.Load() == nil {
+		t.Error("index was not cached after the read")
+	}
+	first.idx.Store(nil)
+	name := offsetName(testDir, first.base, indexSuffix)
+	old := readFile(t, disk, name)
+	if err := disk.Remove(name); err != nil {
+		t.Fatal(err)
+	}
+	wantBatches(t, mustReadAll(t, l, 0), want)
+	if now := readFile(t, disk, name); !bytes.Equal(now, old) {
+		t.Error("the rebuilt file differs")
+	}
+}

@@ -1,0 +1,151 @@
+package log
+
+import (
+	"errors"
+	"os"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// handleBadHeader handles segment i, whose header is invalid. done reports that the log ends before it. The segment
+// is removed in the following cases, and anything else is corruption:
+//
+//   - It starts at or after the durable mark. All later segments are removed too.
+//   - It is empty, and its neighbors' offsets are contiguous without it.
+//   - It is the last segment, contains only zeros, and no offsets are missing without it.
+func (r *recovery) handleBadHeader(i int) (done bool, err error) {
+	f := &r.files[i]
+	name := r.path(f.base, segmentSuffix)
+	last := i == len(r.files)-1
+	meets := i > 0 && r.order.next == f.base
+	switch {
+	case r.entry.MarkKnown && f.base >= r.entry.Mark && r.order.next >= r.entry.Mark:
+		r.removeSegmentsFrom(i, "segment header was never synced")
+		return true, nil
+	case !errors.Is(f.headerErr, errBlankHeader):
+	case f.size <= segmentHeaderBytes && !last && i > 0 && r.order.next == r.files[i+1].base:
+		r.removeSegment(f.base, "empty segment of an interrupted roll", 0)
+		return false, nil
+	case last && (meets || i == 0 && (!r.entry.MarkKnown || r.entry.Mark == 0)):
+		zero, err := r.zeroFrom(name, 0, f.size)
+		if err != nil {
+			return false, err
+		}
+		if zero {
+			r.removeSegment(f.base, "blank segment of an interrupted roll", 0)
+			return true, nil
+		}
+	}
+	return false, r.corruptionAt(name, 0, "%v", f.headerErr)
+}
+
+// removeSegmentsFrom plans the removal of segment i and all later ones. It removes the newest first, so that a crash
+// leaves no gap.
+func (r *recovery) removeSegmentsFrom(i int, reason string) {
+	for j := len(r.files) - 1; j >= i; j-- {
+		r.removeSegment(r.files[j].base, reason, max(0, r.files[j].size-segmentHeaderBytes))
+	}
+}
+
+// repairable reports whether segment i may be truncated at the invalid batch, and why.
+//
+// Data at or after the durable mark may be truncated. A crash cannot corrupt data below the mark, so corruption there
+// is reported to the operator, unless RepairChecksumTail applies.
+//
+// Without a mark, only the two patterns that a crash leaves may be truncated: an incomplete last batch, or zeros from
+// a batch or sector boundary to the end of the file. Anything else may have been acknowledged.
+func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
+	f := &r.files[i]
+	last := i == len(r.files)-1
+	switch {
+	case !r.mayBeDurable(r.order.next):
+		return "past the durable mark", true
+	case last && r.repairTail && bad.complete && bad.end == f.size:
+		return "bad checksum in the last batch, and checksum tail repair is enabled", true
+	case !last || r.entry.MarkKnown:
+		return "", false
+	}
+	// The mark is unknown, so accept only recognizable torn writes.
+	name := r.path(f.base, segmentSuffix)
+	end := f.size
+	if bad.complete {
+		end = bad.end
+	}
+	if zero, err := r.zeroTail(name, bad.pos, end, f.size); err == nil && zero {
+		return "zeros to the end of the file", true
+	}
+	if !bad.complete && errors.Is(bad.reason, recordbatch.ErrShort) {
+		if follows, err := r.batchFollows(name, bad.pos+1, f.size); err == nil && !follows {
+			return "the last batch is incomplete", true
+		}
+	}
+	return "", false
+}
+
+// zeroTail reports whether the file contains only zeros from pos, or from a sector boundary in [pos, end), to its
+// end. Disks write entire sectors, so zeros that start elsewhere do not indicate a lost write.
+func (r *recovery) zeroTail(name string, pos, end, size int64) (bool, error) {
+	const sector = 512
+	for at := pos; at < end; at = (at/sector + 1) * sector {
+		zero, err := r.zeroFrom(name, at, size)
+		if err != nil || zero {
+			return zero, err
+		}
+	}
+	return false, nil
+}
+
+// zeroFrom reports whether the file contains only zeros in [pos, size). For an empty range it returns true only if
+// pos is 0.
+func (r *recovery) zeroFrom(name string, pos, size int64) (bool, error) {
+	f, err := r.fs.OpenFile(name, os.O_RDONLY, 0)
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	b := make([]byte, min(max(size-pos, 0), 64<<10))
+	for at := pos; at < size; {
+		n, err := f.ReadAt(b[:min(int64(len(b)), size-at)], at)
+		if err != nil && !isEOF(err) {
+			return false, err
+		}
+		if n == 0 {
+			return false, nil
+		}
+		if !allZero(b[:n]) {
+			return false, nil
+		}
+		at += int64(n)
+	}
+	return pos < size || pos == 0, nil
+}
+
+// maxFollowSearch limits the bytes that batchFollows searches.
+const maxFollowSearch = 64 << 20
+
+// batchFollows reports whether a valid batch exists in [from, size). This distinguishes a corrupt length field from
+// an incomplete last batch.
+func (r *recovery) batchFollows(name string, from, size int64) (bool, error) {
+	if size-from > maxFollowSearch {
+		return true, nil // too much for a torn batch
+	}
+	f, err := r.fs.OpenFile(name, os.O_RDONLY, 0)
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	b := make([]byte, max(0, size-from))
+	n, err := f.ReadAt(b, from)
+	if err != nil && !isEOF(err) {
+		return false, err
+	}
+	b = b[:n]
+	for at := range b {
+		h, batch, _, err := recordbatch.Next(b[at:])
+		if err == nil && ids.Offset(h.BaseOffset) >= r.order.next && recordbatch.CheckCRC(batch) == nil {
+			return true, nil
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,110 @@
+package log
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+	"testing"
+
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+func TestSealRetriesAfterDiskFull(t *testing.T) {
+	mem := vfs.NewMem()
+	disk := vfs.NewFault(mem)
+	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 700 }))
+	l := e.open()
+	want := appendMany(t, l, 4)
+	if err := l.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	for _, suffix := range []string{producersSuffix, indexSuffix} {
+		disk.Add(vfs.Rule{Match: func(op vfs.Op) bool {
+			return op.Kind == vfs.OpWrite && len(op.Path) > len(suffix) && op.Path[len(op.Path)-len(suffix):] == suffix
+		}, Err: syscall.ENOSPC})
+		if err := l.sealPending(); !errors.Is(err, syscall.ENOSPC) {
+			t.Fatalf("%s: %v", suffix, err)
+		}
+		disk.Clear()
+	}
+	want = append(want, appendMany(t, l, 2)...)
+	wantBatches(t, mustReadAll(t, l, 0), want)
+	if n := len(l.seals); n == 0 {
+		t.Fatal("no pending seals after sealing failed")
+	}
+	if err := errors.Join(l.Sync(), l.sealPending()); err != nil {
+		t.Fatal(err)
+	}
+	if n := len(l.seals); n != 0 {
+		t.Errorf("%d segments are not sealed", n)
+	}
+	if err := errors.Join(l.Close(true), e.journal.Close()); err != nil {
+		t.Fatal(err)
+	}
+	after := newEnv(t, mem).open()
+	for _, s := range after.view.Load().segments[:len(after.view.Load().segments)-1] {
+		if !s.sealed {
+			t.Errorf("segment %d is not sealed", s.base)
+		}
+	}
+}
+
+func TestSyncErrorDuringSealFailsLog(t *testing.T) {
+	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpSyncDir} {
+		disk := vfs.NewFault(vfs.NewMem())
+		e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 700 }))
+		l := e.open()
+		appendMany(t, l, 4)
+		if err := l.Sync(); err != nil {
+			t.Fatal(err)
+		}
+		disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == kind }, Nth: 1, Err: syscall.EIO})
+		if err := l.sealPending(); !errors.Is(err, syscall.EIO) {
+			t.Errorf("%v: %v", kind, err)
+		}
+		if _, err := l.Append(batchSpec{}.input(t)); !errors.Is(err, ErrFailed) {
+			t.Errorf("%v: Append = %v, want ErrFailed", kind, err)
+		}
+		if last := e.durable[len(e.durable)-1]; !errors.Is(last.err, ErrFailed) {
+			t.Errorf("%v: reported %+v", kind, last)
+		}
+	}
+}
+
+func TestBackgroundSyncDoesNotWaitForMaintenance(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
+	l := e.open()
+	appendMany(t, l, 4)
+	l.maintenanceMu.Lock()
+	l.syncInBackground()
+	if len(l.seals) == 0 {
+		t.Error("segment was sealed while maintenanceMu was held")
+	}
+	l.maintenanceMu.Unlock()
+	if _, err := l.Maintain(t.Context()); err != nil || len(l.seals) != 0 {
+		t.Errorf("%v, %d left", err, len(l.seals))
+	}
+}
+
+func TestLatestTwoProducerSnapshotsAreKept(t *testing.T) {
+	disk := vfs.NewMem()
+	l := newEnv(t, disk).open()
+	for i := range 6 {
+		mustAppend(t, l, batchSpec{producer: &recordbatch.Producer{ID: 1, BaseSequence: int32(i)}})
+		rollAndSeal(t, l)
+	}
+	var kept []string
+	entries, err := disk.ReadDir(testDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range entries {
+		if _, ok := parseOffsetName(f.Name, producersSuffix); ok {
+			kept = append(kept, f.Name)
+		}
+	}
+	if want := fmt.Sprint([]string{"00000000000000000005.producers", "00000000000000000006.producers"}); fmt.Sprint(kept) != want {
+		t.Errorf("kept %v", kept)
+	}
+}

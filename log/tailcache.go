@@ -1,0 +1,241 @@
+package log
+
+import (
+	"cmp"
+	"sort"
+	"sync"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const (
+	// DefaultTailBytes is the default memory limit of a TailCache.
+	DefaultTailBytes = 16 << 20
+	// tailCopyBytes is the size up to which a batch is copied into an arena instead of keeping its request's buffer alive.
+	tailCopyBytes = 16 << 10
+	// tailArenaBytes is the size of the shared buffers that small batches are copied into.
+	tailArenaBytes = 64 << 10
+	// maxStaleOrderEntries is the slack allowed in the eviction queue before compactOrderLocked rebuilds it.
+	maxStaleOrderEntries = 1024
+	// tailEntryOverhead is the approximate memory used per cached batch in addition to its data.
+	tailEntryOverhead = 96
+)
+
+// TailCache caches the most recently appended batches of all logs on a node, so that caught-up readers do no file
+// I/O. It evicts in FIFO order across logs and is safe for concurrent use.
+type TailCache struct {
+	budget  *budget.Budget
+	pool    *buf.Pool
+	metrics *Metrics
+
+	mu    sync.Mutex
+	order deque[*tailLog] // eviction queue with one element per entry; may contain stale elements
+	live  int             // number of entries
+	arena *buf.Ref        // current buffer for copies of small batches
+	last  *buf.Ref        // most recently retained buffer, which is already charged
+}
+
+// tailLog holds one log's cached batches. It is guarded by TailCache.mu.
+type tailLog struct {
+	entries deque[tailEntry] // contiguous offsets, up to the log end
+	closed  bool
+}
+
+// tailEntry is a cached batch.
+type tailEntry struct {
+	base, next ids.Offset
+	data       []byte
+	ref        *buf.Ref
+	charge     int64
+	pos        int64 // position in the segment file
+}
+
+// NewTailCache returns a cache of at most maxBytes, charged to the parent budget memory. Zero selects DefaultTailBytes,
+// and a negative value disables caching. memory and metrics may be nil.
+func NewTailCache(memory *budget.Budget, maxBytes int64, pool *buf.Pool, metrics *Metrics) *TailCache {
+	if metrics == nil {
+		metrics = NewMetrics(nil)
+	}
+	return &TailCache{budget: memory.Child(cmp.Or(maxBytes, DefaultTailBytes)), pool: pool, metrics: metrics}
+}
+
+// insert caches a newly appended batch and evicts old ones as needed. It retains owner, or copies the data if owner
+// is nil or the batch is small. Every append on the node calls it, so the critical section must stay short.
+func (c *TailCache) insert(t *tailLog, base, next ids.Offset, pos int64, data []byte, owner *buf.Ref) {
+	if int64(len(data)) > c.budget.Limit()/2 {
+		c.drop(t, -1) // cached offsets must be contiguous
+		return
+	}
+	var freed [8]*buf.Ref
+	n := 0
+	c.mu.Lock()
+	if t.closed {
+		c.mu.Unlock()
+		return
+	}
+	e := tailEntry{base: base, next: next, pos: pos, charge: tailEntryOverhead}
+	switch {
+	case len(data) <= tailCopyBytes && (owner == nil || 2*len(data) < owner.Cap()):
+		e.data, e.ref = c.copyLocked(data)
+		e.charge += int64(len(data))
+	case owner == nil:
+		e.ref = c.pool.Get(len(data))
+		copy(e.ref.Bytes(), data)
+		e.data = e.ref.Bytes()
+		e.charge += int64(e.ref.Cap())
+	default:
+		e.data, e.ref = data, owner.Retain()
+		if owner != c.last {
+			e.charge += int64(owner.Cap()) // charge a shared buffer to its first entry
+			c.last = owner
+		}
+	}
+	t.entries.push(e)
+	c.order.push(t)
+	c.live++
+	c.budget.Charge(e.charge)
+	for c.budget.Available() < 0 && c.order.len() > 0 {
+		victim := c.order.pop()
+		if victim.entries.len() == 0 {
+			continue
+		}
+		old := victim.entries.pop()
+		c.live--
+		c.budget.Release(old.charge)
+		if n == len(freed) {
+			old.ref.Release() // rare, and acquires only a leaf lock
+			continue
+		}
+		freed[n] = old.ref
+		n++
+	}
+	c.metrics.TailBytes.Set(float64(c.budget.Used()))
+	c.mu.Unlock()
+	for i := range n {
+		freed[i].Release()
+	}
+}
+
+// copyLocked copies a small batch into the arena.
+func (c *TailCache) copyLocked(data []byte) ([]byte, *buf.Ref) {
+	if c.arena == nil || c.arena.Cap()-len(c.arena.Bytes()) < len(data) {
+		c.arena.Release()
+		c.arena = c.pool.Get(tailArenaBytes)
+		c.arena.Shrink(0)
+	}
+	used := len(c.arena.Bytes())
+	c.arena.Shrink(used + len(data)) // Shrink can also extend, up to the capacity
+	copied := c.arena.Bytes()[used:]
+	copy(copied, data)
+	return copied, c.arena.Retain()
+}
+
+// read implements Log.Read from the cache. ok is false if from is not cached.
+func (c *TailCache) read(t *tailLog, from, limit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk) (_ []Chunk, total int, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i, ok := t.find(from)
+	if !ok {
+		return dst, 0, false
+	}
+	first := len(dst)
+	for ; i < t.entries.len(); i++ {
+		e := t.entries.at(i)
+		if e.next > limit || total+len(e.data) > maxBytes && (!minOneBatch || total > 0) {
+			break
+		}
+		total += len(e.data)
+		if n := len(dst); n > first && adjacent(dst[n-1].Data, e.data) && dst[n-1].Ref == e.ref {
+			dst[n-1].Data = dst[n-1].Data[:len(dst[n-1].Data)+len(e.data)]
+			continue
+		}
+		dst = append(dst, Chunk{Data: e.data, Ref: e.ref.Retain()})
+	}
+	return dst, total, true
+}
+
+// adjacent reports whether b immediately follows a in the same backing array.
+func adjacent(a, b []byte) bool {
+	return cap(a)-len(a) >= len(b) && &a[:len(a)+1][len(a)] == &b[0]
+}
+
+// bytesBetween implements Log.Available from the cache. ok is false if from is not cached.
+func (c *TailCache) bytesBetween(t *tailLog, from, limit ids.Offset, maxBytes int) (n int, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	i, ok := t.find(from)
+	if !ok {
+		return 0, false
+	}
+	for ; i < t.entries.len() && n < maxBytes; i++ {
+		e := t.entries.at(i)
+		if e.next > limit {
+			break
+		}
+		n += len(e.data)
+	}
+	return n, true
+}
+
+// find returns the index of the entry that contains off.
+func (t *tailLog) find(off ids.Offset) (int, bool) {
+	n := t.entries.len()
+	if n == 0 || off < t.entries.at(0).base || off >= t.entries.at(n-1).next {
+		return 0, false
+	}
+	return sort.Search(n, func(i int) bool { return t.entries.at(i).next > off }), true
+}
+
+// drop removes t's entries that extend past end. A negative end removes all of them.
+func (c *TailCache) drop(t *tailLog, end ids.Offset) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for n := t.entries.len(); n > 0 && t.entries.at(n-1).next > end; n-- {
+		e := t.entries.popBack()
+		c.live--
+		c.budget.Release(e.charge)
+		if e.ref == c.last {
+			c.last = nil // its charge may have been released
+		}
+		e.ref.Release()
+	}
+	c.compactOrderLocked()
+}
+
+// compactOrderLocked removes stale elements from the eviction queue once they are the majority. Otherwise deleted
+// logs would accumulate there while the cache is below its limit.
+func (c *TailCache) compactOrderLocked() {
+	if c.order.len() <= 2*c.live+maxStaleOrderEntries {
+		return
+	}
+	left := map[*tailLog]int{} // entries per log not yet matched to a queue element
+	kept := make([]*tailLog, 0, c.live)
+	for i := c.order.len() - 1; i >= 0; i-- {
+		t := *c.order.at(i)
+		n, seen := left[t]
+		if !seen {
+			n = t.entries.len()
+		}
+		left[t] = n - 1
+		if n > 0 {
+			kept = append(kept, t)
+		}
+	}
+	c.order = deque[*tailLog]{}
+	for i := len(kept) - 1; i >= 0; i-- {
+		c.order.push(kept[i])
+	}
+}
+
+// removeLog drops a closed log's entries and ignores later inserts for it.
+func (c *TailCache) removeLog(t *tailLog) {
+	c.drop(t, -1)
+	c.mu.Lock()
+	t.closed = true
+	c.mu.Unlock()
+}
+
+// Bytes returns the memory in use.
+func (c *TailCache) Bytes() int64 { return c.budget.Used() }

@@ -1,0 +1,102 @@
+package log
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+)
+
+func TestAdvanceStart(t *testing.T) {
+	disk := vfs.NewMem()
+	e := newEnv(t, disk)
+	l := fiveSegmentLog(t, e)
+	var out *errcode.RangeError
+	if err := l.AdvanceStart(21); !errors.As(err, &out) {
+		t.Errorf("above the end: %v", err)
+	}
+	if err := l.AdvanceStart(10); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.AdvanceStart(5); err != nil || l.Bounds().Start != 10 {
+		t.Errorf("lowering the start offset: %v, start %d", err, l.Bounds().Start)
+	}
+	// Read returns the entire batch that contains the start offset.
+	if got := mustReadAll(t, l, 10); len(got) != 3 {
+		t.Errorf("%d batches", len(got))
+	}
+	crashed := newEnv(t, disk.ProcessKillImage()).open()
+	if b := crashed.Bounds(); b.Start != 10 {
+		t.Errorf("after a kill: %+v", b)
+	}
+	if err := l.AdvanceStart(20); err != nil {
+		t.Fatal(err)
+	}
+	if _, n, err := l.Read(20, 20, 100, true, nil); err != nil || n != 0 {
+		t.Errorf("reading at the end: %d, %v", n, err)
+	}
+	if r := mustAppend(t, l, batchSpec{}); r.Base != 20 {
+		t.Errorf("%+v", r)
+	}
+	// AdvanceStart syncs the records below the new start offset.
+	if err := l.AdvanceStart(21); err != nil || l.Bounds().DurableEnd != 21 {
+		t.Errorf("%v, %+v", err, l.Bounds())
+	}
+}
+
+func TestTruncate(t *testing.T) {
+	tests := []struct {
+		name string
+		to   ids.Offset
+		want ids.Offset
+	}{
+		{"nothing", 20, 20},
+		{"beyond_the_end", 99, 20},
+		{"active", 16, 16},
+		{"inside_a_batch", 18, 16},
+		{"into_sealed", 8, 8},
+		{"inside_a_batch_of_sealed", 11, 8},
+		{"to_the_start", 0, 0},
+	}
+	for _, tc := range tests {
+		t.Run(tc.name, func(t *testing.T) {
+			disk := vfs.NewMem()
+			e := newEnv(t, disk)
+			l := fiveSegmentLog(t, e)
+			want := mustReadAll(t, l, 0)[:tc.want/4]
+			if err := l.TruncateTo(tc.to); err != nil {
+				t.Fatal(err)
+			}
+			check := func(l *Log, end ids.Offset) {
+				t.Helper()
+				if b := l.Bounds(); b.End != end || b.DurableEnd > end {
+					t.Errorf("%+v", b)
+				}
+				got := mustReadAll(t, l, 0)
+				wantBatches(t, got[:len(want)], want)
+			}
+			check(l, tc.want)
+			check(newEnv(t, disk.ProcessKillImage()).open(), tc.want)
+			if r := mustAppend(t, l, batchSpec{records: 2, epoch: 3}); r.Base != tc.want {
+				t.Errorf("appends at %d", r.Base)
+			}
+			if err := l.Sync(); err != nil {
+				t.Fatal(err)
+			}
+			check(l, tc.want+2)
+			_, l = e.restart(l, false)
+			check(l, tc.want+2)
+		})
+	}
+	e := newEnv(t, vfs.NewMem())
+	l := fiveSegmentLog(t, e)
+	if err := l.AdvanceStart(9); err != nil {
+		t.Fatal(err)
+	}
+	var out *errcode.RangeError
+	if err := l.TruncateTo(8); !errors.As(err, &out) {
+		t.Errorf("below the start: %v", err)
+	}
+}
