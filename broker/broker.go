@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -31,7 +33,7 @@ type Broker struct {
 	quotas   *quotas
 
 	admission *admission
-	rings     *ring.Budget
+	rings     *budget.Budget
 
 	clientQuotas *clientQuotas
 
@@ -60,7 +62,7 @@ func New(opts Options) (*Broker, error) {
 	closing, m := make(chan struct{}), newMetrics(opts.Registerer)
 	return &Broker{
 		admission: newAdmission(&opts),
-		rings:     ring.NewBudget(opts.RingBudget),
+		rings:     budget.New(cmp.Or(opts.RingBudget, ring.DefaultBudget)),
 
 		opts:     opts,
 		openings: newOpenings(closing, opts.Now, m),

@@ -200,7 +200,8 @@ func (l *Log) maybeRollLocked(h *recordbatch.Header, n int, end ids.Offset) erro
 	}
 	full := size+int64(n) > l.cfg.SegmentBytes
 	offsetOverflow := int64(end-s.base)+int64(h.LastOffsetDelta) > math.MaxInt32
-	old := s.firstTimestamp >= 0 && h.MaxTimestamp >= 0 && h.MaxTimestamp-s.firstTimestamp > l.cfg.SegmentAge.Milliseconds()
+	old := s.firstTimestamp >= 0 && h.MaxTimestamp >= 0 &&
+		h.MaxTimestamp-s.firstTimestamp > l.cfg.SegmentAge.Milliseconds()
 	if !full && !offsetOverflow && !old {
 		return nil
 	}

@@ -42,7 +42,9 @@ func TestAppendSetsOnlyOffsetAndEpoch(t *testing.T) {
 func TestAppendFromReplica(t *testing.T) {
 	leader, follower := newEnv(t, vfs.NewMem()).open(), newEnv(t, vfs.NewMem()).open()
 	for i, seq := range []int32{0, 1, 2} {
-		mustAppend(t, leader, batchSpec{epoch: ids.LeaderEpoch(i), producer: &recordbatch.Producer{ID: 5, BaseSequence: seq}})
+		mustAppend(t, leader, batchSpec{
+			epoch: ids.LeaderEpoch(i), producer: &recordbatch.Producer{ID: 5, BaseSequence: seq},
+		})
 	}
 	batches := mustReadAll(t, leader, 0)
 	replicate := func(b []byte) error {
@@ -50,7 +52,9 @@ func TestAppendFromReplica(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = follower.Append(AppendInput{Batch: bytes.Clone(b), Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica})
+		_, err = follower.Append(AppendInput{
+			Batch: bytes.Clone(b), Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica,
+		})
 		return err
 	}
 	if err := replicate(batches[1]); !errors.Is(err, ErrNonContiguous) {
@@ -121,7 +125,8 @@ func TestPreallocation(t *testing.T) {
 		}
 		return false
 	}})
-	e := newEnv(t, disk, withMode(SyncNone), withConfig(func(c *Config) { c.SegmentBytes = 5 << 20 }), withShared(func(s *Shared) { s.Preallocate = true }))
+	e := newEnv(t, disk, withMode(SyncNone), withConfig(func(c *Config) { c.SegmentBytes = 5 << 20 }),
+		withShared(func(s *Shared) { s.Preallocate = true }))
 	l := e.open()
 	for range 9 {
 		mustAppend(t, l, batchSpec{size: 100 << 10})
@@ -141,7 +146,9 @@ func TestPreallocation(t *testing.T) {
 		}
 	}
 	// A preallocation error does not fail the append.
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpPreallocate }, Err: errors.New("no fallocate here")})
+	disk.Add(vfs.Rule{
+		Match: func(op vfs.Op) bool { return op.Kind == vfs.OpPreallocate }, Err: errors.New("no fallocate here"),
+	})
 	l.active.preallocated = 0
 	mustAppend(t, l, batchSpec{size: 100 << 10})
 	if n := len(mustReadAll(t, l, 0)); n != 50 {
@@ -157,7 +164,10 @@ func TestFailedWriteIsRolledBack(t *testing.T) {
 		l := e.open()
 		want := appendMany(t, l, 2)
 		for _, kind := range []vfs.OpKind{vfs.OpWrite, vfs.OpOpen} {
-			disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == kind && path.Ext(op.Path) == segmentSuffix }, Err: cause, ShortWrite: true})
+			disk.Add(vfs.Rule{
+				Match: func(op vfs.Op) bool { return op.Kind == kind && path.Ext(op.Path) == segmentSuffix },
+				Err:   cause, ShortWrite: true,
+			})
 			for range 3 { // the second append rolls, so segment creation fails too
 				_, err := l.Append(batchSpec{records: 2, size: 200}.input(t))
 				if kind == vfs.OpOpen && err == nil {
@@ -185,7 +195,10 @@ func TestFailedRollbackFailsLog(t *testing.T) {
 	disk := vfs.NewFault(mem)
 	l := newEnv(t, disk).open()
 	want := appendMany(t, l, 2)
-	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite || op.Kind == vfs.OpTruncate }, Err: syscall.EIO, ShortWrite: true})
+	disk.Add(vfs.Rule{
+		Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite || op.Kind == vfs.OpTruncate }, Err: syscall.EIO,
+		ShortWrite: true,
+	})
 	if _, err := l.Append(batchSpec{size: 200}.input(t)); errcode.Of(err) != errcode.StorageFailed {
 		t.Fatalf("%v", err)
 	}
@@ -207,7 +220,9 @@ func TestWriteRollbackIsSynced(t *testing.T) {
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Nth: 1, Err: syscall.ENOSPC, ShortWrite: true})
+		disk.Add(vfs.Rule{
+			Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Nth: 1, Err: syscall.ENOSPC, ShortWrite: true,
+		})
 		if _, err := l.Append(batchSpec{size: 4000}.input(t)); errcode.Of(err) != errcode.Overloaded {
 			t.Fatal(err)
 		}

@@ -27,7 +27,9 @@ func newDiskEnvAt(b testing.TB, dir string, mode SyncMode) *env {
 	}
 	e := &env{t: b, fs: vfs.OS{}, journal: j, now: time.UnixMilli(1_700_000_000_000)}
 	e.config = Config{RetentionBytes: -1, RetentionAge: -1, Delete: true}
-	e.shared = &Shared{FS: vfs.OS{}, Pool: buf.NewPool(64 << 20), Journal: j, Syncer: NewSyncer(mode, 0, 0), Preallocate: true}
+	e.shared = &Shared{
+		FS: vfs.OS{}, Pool: buf.NewPool(64 << 20), Journal: j, Syncer: NewSyncer(mode, 0, 0), Preallocate: true,
+	}
 	e.shared.Syncer.Start()
 	b.Cleanup(func() {
 		e.shared.Syncer.Close()
@@ -41,7 +43,8 @@ func newDiskEnvAt(b testing.TB, dir string, mode SyncMode) *env {
 func (e *env) openAt(dir string, partition int32) *Log {
 	e.t.Helper()
 	l, err := Open(Options{
-		Shared: e.shared, Dir: dir, Shard: ids.ShardID{Topic: testShard.Topic, Partition: partition}, Name: fmt.Sprint("t/n/s/", partition), Config: e.config,
+		Shared: e.shared, Dir: dir, Shard: ids.ShardID{Topic: testShard.Topic, Partition: partition},
+		Name: fmt.Sprint("t/n/s/", partition), Config: e.config,
 	})
 	if err != nil {
 		e.t.Fatal(err)

@@ -30,7 +30,9 @@ func (b *blockRange) empty() bool { return b.ref == nil }
 
 // newOrderChecker returns an orderChecker that expects the first batch of b.
 func (b *blockRange) newOrderChecker(s *segment) orderChecker {
-	return orderChecker{next: s.base + ids.Offset(b.entries[b.firstBlock].rel), epoch: ids.NoEpoch, allowGaps: s.compacted}
+	return orderChecker{
+		next: s.base + ids.Offset(b.entries[b.firstBlock].rel), epoch: ids.NoEpoch, allowGaps: s.compacted,
+	}
 }
 
 // blockFits reports whether the index block that contains offset from is at most the given size.
@@ -108,7 +110,8 @@ func (b *blockRange) chooseEnd(size int64, limit ids.Offset, want int) int64 {
 	stop := size
 	b.end = b.s.endOffset()
 	// Exclude blocks that start at or after limit.
-	if k := floorOffset(b.entries, int64(limit-b.s.base)-1) + 1; k < len(b.entries) && k > b.firstBlock && int64(b.entries[k].pos) < size {
+	if k := floorOffset(b.entries, int64(limit-b.s.base)-1) + 1; k < len(b.entries) && k > b.firstBlock &&
+		int64(b.entries[k].pos) < size {
 		stop = int64(b.entries[k].pos)
 		b.end = b.s.base + ids.Offset(b.entries[k].rel)
 	}
@@ -130,7 +133,9 @@ func (b *blockRange) chooseEnd(size int64, limit ids.Offset, want int) int64 {
 func (s *segment) isRolled() bool { return s.rolled.Load() }
 
 func (l *Log) corruptionAt(s *segment, pos int64, format string, args ...any) error {
-	return &CorruptionError{Log: l.name, File: offsetName(l.dir, s.base, segmentSuffix), Position: pos, Reason: fmt.Sprintf(format, args...)}
+	return &CorruptionError{
+		Log: l.name, File: offsetName(l.dir, s.base, segmentSuffix), Position: pos, Reason: fmt.Sprintf(format, args...),
+	}
 }
 
 // batchIterator iterates over the batches in a blockRange. It verifies framing, offset order and leader epochs, and

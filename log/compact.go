@@ -111,7 +111,8 @@ func (c *cleaner) needsCompaction(segments []*segment) bool {
 			continue
 		}
 		dirty += size
-		late = late || c.cfg.MaxCompactionLag > 0 && s.firstTimestamp >= 0 && c.now-s.firstTimestamp > c.cfg.MaxCompactionLag.Milliseconds()
+		late = late || c.cfg.MaxCompactionLag > 0 && s.firstTimestamp >= 0 &&
+			c.now-s.firstTimestamp > c.cfg.MaxCompactionLag.Milliseconds()
 	}
 	return dirty > 0 && (late || float64(dirty) >= c.cfg.MinCleanableRatio*float64(total))
 }

@@ -223,9 +223,15 @@ func TestCompactionRespectsLagRatioAndHighWatermark(t *testing.T) {
 		{name: "plain", floor: 1 << 40, want: 2},
 		{name: "floor_inside_second", floor: 3, want: 1},
 		{name: "floor_zero", floor: 0, want: 0},
-		{name: "min_lag_holds_second", floor: 1 << 40, want: 1, config: func(c *Config) { c.MinCompactionLag = 90 * time.Second }},
+		{
+			name: "min_lag_holds_second", floor: 1 << 40, want: 1,
+			config: func(c *Config) { c.MinCompactionLag = 90 * time.Second },
+		},
 		{name: "ratio_not_reached", floor: 1 << 40, want: 0, config: func(c *Config) { c.MinCleanableRatio = 1.1 }},
-		{name: "max_lag_beats_ratio", floor: 1 << 40, want: 2, config: func(c *Config) { c.MinCleanableRatio, c.MaxCompactionLag = 1.1, time.Minute }},
+		{
+			name: "max_lag_beats_ratio", floor: 1 << 40, want: 2,
+			config: func(c *Config) { c.MinCleanableRatio, c.MaxCompactionLag = 1.1, time.Minute },
+		},
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
@@ -237,7 +243,8 @@ func TestCompactionRespectsLagRatioAndHighWatermark(t *testing.T) {
 			l := e.open()
 			now := e.now.UnixMilli()
 			for i, age := range []int64{120_000, 60_000} {
-				in := keyedBatch(t, recordbatch.BuilderOptions{}, now-age, "a", fmt.Sprint(i), "a", fmt.Sprint(i), "a", strings.Repeat("x", 500))
+				in := keyedBatch(t, recordbatch.BuilderOptions{}, now-age, "a", fmt.Sprint(i), "a", fmt.Sprint(i), "a",
+					strings.Repeat("x", 500))
 				if _, err := l.Append(in); err != nil {
 					t.Fatal(err)
 				}
@@ -438,7 +445,8 @@ func TestCompactCrash(t *testing.T) {
 	n := uint64(0)
 	disk.SetHook(func(op vfs.Op) {
 		n++
-		images = append(images, image{disk.CrashImage(rand.New(rand.NewPCG(4, n))), op}, image{disk.ProcessKillImage(), op})
+		images = append(images, image{disk.CrashImage(rand.New(rand.NewPCG(4, n))), op},
+			image{disk.ProcessKillImage(), op})
 	})
 	if err := runCompactionWorkload(t, disk, h, rand.New(rand.NewPCG(2, 2)), 7); err != nil {
 		t.Fatal(err)
@@ -611,7 +619,9 @@ func TestCompactDropsNullKeysAndKeepsControlBatches(t *testing.T) {
 	if _, err := l.Append(batchWithTimestamps(t, recordbatch.BuilderOptions{}, 0, 1000, 1001)); err != nil {
 		t.Fatal(err)
 	}
-	control := keyedBatch(t, recordbatch.BuilderOptions{Control: true, Transactional: true, Producer: &recordbatch.Producer{ID: 3, BaseSequence: -1}}, 1000, "\x00\x00\x00\x01", "marker")
+	control := keyedBatch(t, recordbatch.BuilderOptions{
+		Control: true, Transactional: true, Producer: &recordbatch.Producer{ID: 3, BaseSequence: -1},
+	}, 1000, "\x00\x00\x00\x01", "marker")
 	control.Origin = OriginCoordinator
 	if _, err := l.Append(control); err != nil {
 		t.Fatal(err)

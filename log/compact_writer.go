@@ -29,7 +29,9 @@ func (c *cleaner) newWriter(base, end ids.Offset) (*cleanedWriter, error) {
 	}
 	w.file = f
 	clean := min(c.mapEnd, end)
-	w.buffer = appendSegmentHeader(nil, segmentHeader{base: base, created: c.now, compacted: true, end: end, cleanEnd: clean})
+	w.buffer = appendSegmentHeader(nil, segmentHeader{
+		base: base, created: c.now, compacted: true, end: end, cleanEnd: clean,
+	})
 	s := w.segment
 	s.created, s.compacted, s.cleanEnd, s.sealed = c.now, true, clean, true
 	s.identity = binary.BigEndian.Uint32(w.buffer[segmentHeaderBytes-4:])

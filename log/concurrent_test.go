@@ -45,7 +45,9 @@ func TestConcurrentReadsAndMaintenance(t *testing.T) {
 			}
 		})
 		for i := range 3000 {
-			in := keyedBatch(t, recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: int64(i % 5), BaseSequence: int32(i / 5)}}, int64(1000+i),
+			in := keyedBatch(t, recordbatch.BuilderOptions{
+				Producer: &recordbatch.Producer{ID: int64(i % 5), BaseSequence: int32(i / 5)},
+			}, int64(1000+i),
 				fmt.Sprint("key", i%17), fmt.Sprint("value", i))
 			in.Epoch = ids.LeaderEpoch(i / 500)
 			if _, err := l.Append(in); err != nil {
@@ -98,7 +100,8 @@ func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 		c.Ref.Release()
 	}
 	l.Available(from, b.End, 10_000)
-	if _, _, err := l.OffsetForTime(1000+rnd.Int64N(3000), b.End); err != nil && errcode.Of(err) != errcode.OffsetOutOfRange {
+	if _, _, err := l.OffsetForTime(1000+rnd.Int64N(3000), b.End); err != nil &&
+		errcode.Of(err) != errcode.OffsetOutOfRange {
 		t.Errorf("OffsetForTime: %v", err)
 	}
 	l.EndOfEpoch(ids.LeaderEpoch(rnd.IntN(6)))

@@ -40,7 +40,8 @@ func ParseSyncMode(s string) (SyncMode, error) {
 
 // Config holds the per-topic settings of a log. Use Log.SetConfig to change them while the log is open.
 type Config struct {
-	// SegmentBytes is the size at which a segment is full, headers included (segment.bytes). Default 256 MiB, at most 2 GiB.
+	// SegmentBytes is the size at which a segment is full, headers included (segment.bytes). Default 256 MiB, at most 2
+	// GiB.
 	SegmentBytes int64
 	// SegmentAge limits both a segment's timestamp range and how long it stays active (segment.ms). Default 7 days.
 	SegmentAge time.Duration

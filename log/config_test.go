@@ -14,7 +14,8 @@ func TestConfigDefaults(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	if got := (Config{SegmentBytes: 1 << 40, RetentionBytes: 5}).withDefaults(); got.SegmentBytes != math.MaxInt32 || got.RetentionBytes != 5 {
+	if got := (Config{SegmentBytes: 1 << 40, RetentionBytes: 5}).withDefaults(); got.SegmentBytes != math.MaxInt32 ||
+		got.RetentionBytes != 5 {
 		t.Errorf("%+v", got)
 	}
 }

@@ -37,7 +37,8 @@ func checkCorruptionDetected(t *testing.T, disk *vfs.Mem, name string, at int64,
 	}
 	var d *CorruptionError
 	if !errors.As(err, &d) {
-		t.Fatalf("%s: flip at byte %d: got %v after %d of %d batches, want a CorruptionError", name, at, err, len(got), len(want))
+		t.Fatalf("%s: flip at byte %d: got %v after %d of %d batches, want a CorruptionError",
+			name, at, err, len(got), len(want))
 	}
 	if d.File != name {
 		t.Fatalf("%s: flip at byte %d is reported in %s", name, at, d.File)

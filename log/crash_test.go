@@ -31,7 +31,9 @@ func TestCrashAfterEveryCall(t *testing.T) {
 				points = append(points, crashPoint{op, disk.ProcessKillImage(), at, at.end})
 				for range 4 {
 					seed++
-					points = append(points, crashPoint{op, disk.CrashImage(rand.New(rand.NewPCG(1, seed))), at, at.synced})
+					points = append(points, crashPoint{
+						op, disk.CrashImage(rand.New(rand.NewPCG(1, seed))), at, at.synced,
+					})
 				}
 			})
 			if err := runWorkload(t, disk, m, mode); err != nil {
@@ -43,7 +45,8 @@ func TestCrashAfterEveryCall(t *testing.T) {
 			}
 			for i := range points {
 				if err := recoverFrom(t, &points[i], mode, i%7 == 0); err != nil {
-					t.Fatalf("crash point %d, after %v %s at %d, minimum end %d: %v", i, points[i].op.Kind, points[i].op.Path, points[i].op.Off, points[i].minEnd, err)
+					t.Fatalf("crash point %d, after %v %s at %d, minimum end %d: %v",
+						i, points[i].op.Kind, points[i].op.Path, points[i].op.Off, points[i].minEnd, err)
 				}
 			}
 		})

@@ -11,12 +11,13 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
-	"go.uber.org/goleak"
 )
 
 // env is a test fixture with the journal, shared resources, configuration and fake clock needed to open logs.
@@ -218,7 +219,7 @@ func mustReadAll(t testing.TB, l *Log, from ids.Offset) [][]byte {
 	return out
 }
 
-// wantBatches fails unless what was read is what was appended, byte for byte.
+// wantBatches fails the test unless got and want are identical.
 func wantBatches(t testing.TB, got, want [][]byte) {
 	t.Helper()
 	if len(got) != len(want) {
@@ -301,7 +302,8 @@ func multiSegmentLog(t testing.TB, compact bool) (*vfs.Mem, [][]byte) {
 	var want [][]byte
 	for i := range 14 {
 		in := batchSpec{
-			records: 1 + i%2, size: 30, timestamp: int64(1000 + i), epoch: ids.LeaderEpoch(i / 4), key: string(rune('a' + i%3)),
+			records: 1 + i%2, size: 30, timestamp: int64(1000 + i), epoch: ids.LeaderEpoch(i / 4),
+			key:      string(rune('a' + i%3)),
 			producer: &recordbatch.Producer{ID: 7, BaseSequence: int32(i + i/2)},
 		}.input(t)
 		if _, err := l.Append(in); err != nil {

@@ -112,7 +112,9 @@ func TestEveryIOFaultOnce(t *testing.T) {
 			}
 			rules := []vfs.Rule{{Err: syscall.EIO}}
 			if mode == SyncPeriodic { // these faults behave the same in every mode
-				rules = append(rules, vfs.Rule{Err: syscall.ENOSPC, ShortWrite: true, Match: needsDiskSpace}, vfs.Rule{Err: syscall.EIO, Sticky: true})
+				rules = append(rules, vfs.Rule{
+					Err: syscall.ENOSPC, ShortWrite: true, Match: needsDiskSpace,
+				}, vfs.Rule{Err: syscall.EIO, Sticky: true})
 			}
 			for _, rule := range rules {
 				for n := int64(1); n <= calls; n++ {

@@ -23,7 +23,9 @@ func writeGoldenData(t testing.TB, fs vfs.FS) {
 	e := newEnv(t, fs, withConfig(func(c *Config) { c.SegmentBytes, c.Compact, c.IndexIntervalBytes = 700, true, 200 }))
 	l := e.open()
 	for i := range 9 {
-		in := keyedBatch(t, recordbatch.BuilderOptions{Producer: &recordbatch.Producer{ID: 11, BaseSequence: int32(i * 2)}}, int64(5000+i),
+		in := keyedBatch(t, recordbatch.BuilderOptions{
+			Producer: &recordbatch.Producer{ID: 11, BaseSequence: int32(i * 2)},
+		}, int64(5000+i),
 			string(rune('a'+i%4)), strings.Repeat("v", 60+i), string(rune('x'+i%2)), "w")
 		in.Epoch = ids.LeaderEpoch(i / 3)
 		if _, err := l.Append(in); err != nil {
@@ -105,7 +107,8 @@ func TestFormatVersion1(t *testing.T) {
 		t.Error("clean shutdown was not detected")
 	}
 	entry := e.journal.Get(testShard)
-	if entry.Start != 1 || entry.Floor != 6 || entry.PromiseEpoch != 2 || entry.PromiseLeader != "node-a" || entry.Mark != 18 {
+	if entry.Start != 1 || entry.Floor != 6 || entry.PromiseEpoch != 2 || entry.PromiseLeader != "node-a" ||
+		entry.Mark != 18 {
 		t.Errorf("%+v", entry)
 	}
 	l := e.open()
@@ -154,7 +157,8 @@ func TestNewerFormatVersions(t *testing.T) {
 				t.Errorf("%s: nothing can be read", name)
 			}
 		default:
-			if _, err := journal.Open(corrupted, testData+"/journal", journal.Options{}); err == nil || !strings.Contains(err.Error(), "version") {
+			if _, err := journal.Open(corrupted, testData+"/journal", journal.Options{}); err == nil ||
+				!strings.Contains(err.Error(), "version") {
 				t.Errorf("%s: %v", name, err)
 			}
 		}

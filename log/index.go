@@ -49,7 +49,9 @@ func newIndex() *index { return &index{lastEntryPos: -1, maxTimestamp: noTimesta
 // bytes past the previous one.
 func (x *index) add(rel, pos int64, batch []byte, h *recordbatch.Header, interval int64) {
 	if x.lastEntryPos < 0 || pos-x.lastEntryPos >= interval {
-		x.push(indexEntry{rel: uint32(rel), pos: uint32(pos), prevBlockCRC: x.blockCRC, maxTimestampBefore: x.maxTimestamp})
+		x.push(indexEntry{
+			rel: uint32(rel), pos: uint32(pos), prevBlockCRC: x.blockCRC, maxTimestampBefore: x.maxTimestamp,
+		})
 		x.lastEntryPos = pos
 		x.blockCRC = 0
 	}

@@ -152,7 +152,8 @@ func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
 	for i := range list {
 		p := b[need+i*indexEntryBytes:]
 		list[i] = indexEntry{
-			rel: binary.BigEndian.Uint32(p), pos: binary.BigEndian.Uint32(p[4:]), prevBlockCRC: binary.BigEndian.Uint32(p[8:]),
+			rel: binary.BigEndian.Uint32(p), pos: binary.BigEndian.Uint32(p[4:]),
+			prevBlockCRC:       binary.BigEndian.Uint32(p[8:]),
 			maxTimestampBefore: int64(binary.BigEndian.Uint64(p[12:])),
 		}
 		low := int64(segmentHeaderBytes)

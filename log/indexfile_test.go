@@ -22,7 +22,8 @@ func sampleIndex(n int) (*index, indexHeader) {
 		x.add(i*2, segmentHeaderBytes+i*100, prefix, &h, 400)
 	}
 	head := indexHeader{
-		identity: 7, base: 50, end: 50 + ids.Offset(n)*2, fileBytes: segmentHeaderBytes + int64(n)*100, maxTimestamp: x.maxTimestamp, firstTimestamp: 1000,
+		identity: 7, base: 50, end: 50 + ids.Offset(n)*2, fileBytes: segmentHeaderBytes + int64(n)*100,
+		maxTimestamp: x.maxTimestamp, firstTimestamp: 1000,
 		blockCRC: x.blockCRC, prefixCRC: x.prefixCRC,
 	}
 	if n > 0 {
@@ -48,7 +49,8 @@ func TestIndexFileRoundTrip(t *testing.T) {
 		if diff := cmp.Diff(x.view(), y.view(), cmp.AllowUnexported(indexEntry{})); diff != "" {
 			t.Errorf("%d batches (-want +got):\n%s", n, diff)
 		}
-		if y.prefixCRC != x.prefixCRC || y.blockCRC != x.blockCRC || y.lastEntryPos != x.lastEntryPos || y.maxTimestamp != x.maxTimestamp {
+		if y.prefixCRC != x.prefixCRC || y.blockCRC != x.blockCRC || y.lastEntryPos != x.lastEntryPos ||
+			y.maxTimestamp != x.maxTimestamp {
 			t.Errorf("%d batches: running state differs", n)
 		}
 		for cut := range b {

@@ -108,20 +108,27 @@ func (r *Report) Verdict() Verdict {
 // Inspect performs a read-only dry run of recovery on the logs in dataDir. Corruption is described in the report; an
 // error means that the files could not be read. If progress is not nil, it is called after each log, never
 // concurrently.
-func Inspect(fsys vfs.FS, dataDir string, opts InspectOptions, progress func(done, total int, shard *ShardReport)) (*Report, error) {
+func Inspect(
+	fsys vfs.FS, dataDir string, opts InspectOptions, progress func(done, total int, shard *ShardReport),
+) (*Report, error) {
 	report := &Report{}
 	view, err := journal.Load(fsys, path.Join(dataDir, "journal"))
 	var damaged *journal.CorruptionError
 	switch {
 	case errors.As(err, &damaged):
 		report.JournalVerdict = WouldRefuse
-		report.Journal = []Finding{{Verdict: WouldRefuse, File: damaged.File, Position: damaged.Position, Reason: damaged.Reason.Error()}}
+		report.Journal = []Finding{{
+			Verdict: WouldRefuse, File: damaged.File, Position: damaged.Position, Reason: damaged.Reason.Error(),
+		}}
 		view = nil
 	case err != nil:
 		return nil, fmt.Errorf("journal: %w", err)
 	case view.TornBytes > 0:
 		report.JournalVerdict = WouldRepair
-		report.Journal = []Finding{{Verdict: WouldRepair, File: path.Join(dataDir, "journal"), Reason: "torn write at the end of the journal", Bytes: view.TornBytes}}
+		report.Journal = []Finding{{
+			Verdict: WouldRepair, File: path.Join(dataDir, "journal"), Reason: "torn write at the end of the journal",
+			Bytes: view.TornBytes,
+		}}
 	}
 	shards, err := listShards(fsys, path.Join(dataDir, "shards"), opts.Shards)
 	if err != nil {

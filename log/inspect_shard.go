@@ -146,7 +146,8 @@ func (in *inspection) inspectShard(i int) error {
 	x.scrubbed = make([]*scrubResult, len(r.Segments))
 	for j := range unread {
 		last := j == len(r.Segments)-1
-		if !in.opts.VerifyAll && !(damaged != nil && (last || damaged.File == x.path(r.Segments[j].Base, segmentSuffix))) {
+		if !in.opts.VerifyAll && !(damaged != nil &&
+			(last || damaged.File == x.path(r.Segments[j].Base, segmentSuffix))) {
 			continue
 		}
 		next := r.Segments[j].End
@@ -185,11 +186,14 @@ func (in *inspection) scrubSegment(i int, x *shardInspection, j int, next ids.Of
 func (x *shardInspection) reportRecoverable(got *recoveredState) {
 	r := &x.report
 	for _, a := range got.actions {
-		r.Findings = append(r.Findings, Finding{Verdict: WouldRepair, File: a.file, Position: a.size, Reason: a.reason, Bytes: a.lost})
+		r.Findings = append(r.Findings, Finding{
+			Verdict: WouldRepair, File: a.file, Position: a.size, Reason: a.reason, Bytes: a.lost,
+		})
 	}
 	for _, seg := range got.rebuilt {
 		r.Findings = append(r.Findings, Finding{
-			Verdict: WouldRepair, File: x.path(seg.base, indexSuffix), Reason: "index is missing or invalid and would be rebuilt",
+			Verdict: WouldRepair, File: x.path(seg.base, indexSuffix),
+			Reason: "index is missing or invalid and would be rebuilt",
 		})
 	}
 	if len(r.Findings) > 0 {
@@ -212,7 +216,10 @@ func (x *shardInspection) reportUnrecoverable(d *CorruptionError) {
 	r.Findings = []Finding{{Verdict: WouldRefuse, File: d.File, Position: d.Position, Reason: d.Reason}}
 	r.Scanned = x.scanned
 	for i, f := range x.files {
-		seg := SegmentReport{Base: f.base, End: f.base, Bytes: f.size, MaxTimestamp: -1, Compacted: f.header.compacted, Sealed: i < len(x.files)-1}
+		seg := SegmentReport{
+			Base: f.base, End: f.base, Bytes: f.size, MaxTimestamp: -1, Compacted: f.header.compacted,
+			Sealed: i < len(x.files)-1,
+		}
 		if seg.Sealed {
 			seg.End = x.files[i+1].base
 			if head, err := x.usableIndex(&x.files[i], seg.End); err == nil {
@@ -252,7 +259,8 @@ func (x *shardInspection) merge(all bool) {
 		}
 		r.Verdict = max(r.Verdict, Damaged)
 		r.Findings = append(r.Findings, Finding{
-			Verdict: Damaged, File: file, Position: got.position, Reason: got.reason.Error(), Bytes: got.corruptBytes, Places: got.regions,
+			Verdict: Damaged, File: file, Position: got.position, Reason: got.reason.Error(), Bytes: got.corruptBytes,
+			Places: got.regions,
 		})
 	}
 }

@@ -16,7 +16,9 @@ func TestInspect(t *testing.T) {
 	topic := ids.TopicID{9, 9}
 	dir := func(n int32) string { return "data/shards/" + ids.ShardID{Topic: topic, Partition: n}.String() }
 	for n := range int32(3) {
-		l, err := Open(Options{Shared: e.shared, Dir: dir(n), Shard: ids.ShardID{Topic: topic, Partition: n}, Name: "x", Config: e.config})
+		l, err := Open(Options{
+			Shared: e.shared, Dir: dir(n), Shard: ids.ShardID{Topic: topic, Partition: n}, Name: "x", Config: e.config,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -66,11 +68,13 @@ func TestInspect(t *testing.T) {
 		return out
 	}
 	// The corruption is in a sealed segment, which only VerifyAll reads.
-	if v := verdicts(report); len(v) != 3 || v[0] != Clean || v[1] != WouldRepair || v[2] != Clean || report.Verdict() != WouldRepair {
+	if v := verdicts(report); len(v) != 3 || v[0] != Clean || v[1] != WouldRepair || v[2] != Clean ||
+		report.Verdict() != WouldRepair {
 		t.Errorf("verdicts %v, overall %v", v, report.Verdict())
 	}
 	good := report.Shards[0]
-	if good.End == 0 || good.Start != 0 || good.Mark != good.End || len(good.Segments) < 2 || good.Bytes == 0 || good.Segments[0].End != good.Segments[1].Base ||
+	if good.End == 0 || good.Start != 0 || good.Mark != good.End || len(good.Segments) < 2 || good.Bytes == 0 ||
+		good.Segments[0].End != good.Segments[1].Base ||
 		!good.Segments[0].Sealed || good.Segments[0].MaxTimestamp < 1000 {
 		t.Errorf("%+v", good)
 	}
@@ -84,10 +88,12 @@ func TestInspect(t *testing.T) {
 	if v := verdicts(report); v[0] != Clean || v[2] != Damaged || report.Verdict() != Damaged {
 		t.Errorf("verdicts %v, overall %v", v, report.Verdict())
 	}
-	if f := report.Shards[2].Findings; len(f) != 1 || f[0].File != bad || f[0].Position > 100 || f[0].Places != 1 || f[0].Bytes == 0 || f[0].Verdict != Damaged {
+	if f := report.Shards[2].Findings; len(f) != 1 || f[0].File != bad || f[0].Position > 100 || f[0].Places != 1 ||
+		f[0].Bytes == 0 || f[0].Verdict != Damaged {
 		t.Errorf("findings %+v", f)
 	}
-	if s := report.Shards[2]; s.End != good.End || len(s.Segments) != len(good.Segments) || s.Bytes != good.Bytes || s.Scanned != s.Bytes {
+	if s := report.Shards[2]; s.End != good.End || len(s.Segments) != len(good.Segments) || s.Bytes != good.Bytes ||
+		s.Scanned != s.Bytes {
 		t.Errorf("corrupt log: got %+v, want the offsets and size of %+v", s, good)
 	}
 	if s := report.Shards[0]; s.Scanned != s.Bytes {
@@ -115,16 +121,19 @@ func TestInspectJournal(t *testing.T) {
 	name := "data/journal/" + entries[0].Name
 	good := readFile(t, disk, name)
 	overwriteFile(t, disk, name, append(append([]byte(nil), good...), 1, 2, 3))
-	if r, err := Inspect(disk, "data", InspectOptions{}, nil); err != nil || r.Verdict() != WouldRepair || r.Journal[0].Bytes != 3 {
+	if r, err := Inspect(disk, "data", InspectOptions{}, nil); err != nil || r.Verdict() != WouldRepair ||
+		r.Journal[0].Bytes != 3 {
 		t.Errorf("a torn journal: %+v, %v", r, err)
 	}
 	bad := append([]byte(nil), good...)
 	bad[50] ^= 1
 	overwriteFile(t, disk, name, bad)
-	if r, err := Inspect(disk, "data", InspectOptions{}, nil); err != nil || r.Verdict() != WouldRefuse || r.Journal[0].File != name {
+	if r, err := Inspect(disk, "data", InspectOptions{}, nil); err != nil || r.Verdict() != WouldRefuse ||
+		r.Journal[0].File != name {
 		t.Errorf("a damaged journal: %+v, %v", r, err)
 	}
-	if r, err := Inspect(vfs.NewMem(), "nowhere", InspectOptions{}, nil); err != nil || r.Verdict() != Clean || len(r.Shards) != 0 {
+	if r, err := Inspect(vfs.NewMem(), "nowhere", InspectOptions{}, nil); err != nil || r.Verdict() != Clean ||
+		len(r.Shards) != 0 {
 		t.Errorf("missing directory: %+v, %v", r, err)
 	}
 	if Clean.String() != "clean" || Verdict(7).String() != "unknown" {
@@ -170,7 +179,10 @@ func TestInspectCountsCorruptRegions(t *testing.T) {
 		first   func(at []int) int
 	}{
 		{"checksum", func(b []byte, at []int) { flipLast(b, at, 2) }, 1, func(at []int) int { return at[2] }},
-		{"three_apart", func(b []byte, at []int) { flipLast(b, at, 1); flipLast(b, at, 3); flipLast(b, at, 5) }, 3, func(at []int) int { return at[1] }},
+		{
+			"three_apart", func(b []byte, at []int) { flipLast(b, at, 1); flipLast(b, at, 3); flipLast(b, at, 5) }, 3,
+			func(at []int) int { return at[1] },
+		},
 		{"length", func(b []byte, at []int) { b[at[1]+8] = 0x7f }, 1, func(at []int) int { return at[1] }},
 		{"short_length", func(b []byte, at []int) { b[at[1]+11]-- }, 1, func(at []int) int { return at[1] }},
 		{"magic", func(b []byte, at []int) { b[at[1]+16] = 9 }, 1, func(at []int) int { return at[1] }},
@@ -193,7 +205,8 @@ func TestInspectCountsCorruptRegions(t *testing.T) {
 			if tt.name == "header" { // recovery reads every segment header
 				want = WouldRefuse
 			}
-			if got.Verdict != want || got.Start != whole.Start || got.End != whole.End || len(got.Segments) != len(whole.Segments) || got.Bytes != whole.Bytes || got.Scanned != got.Bytes {
+			if got.Verdict != want || got.Start != whole.Start || got.End != whole.End ||
+				len(got.Segments) != len(whole.Segments) || got.Bytes != whole.Bytes || got.Scanned != got.Bytes {
 				t.Errorf("got %+v, want %v of %+v", got, want, whole)
 			}
 			if len(got.Findings) != 2 {
@@ -220,10 +233,12 @@ func TestInspectCountsCorruptRegions(t *testing.T) {
 		overwriteFile(t, disk, newest, b)
 		for _, all := range []bool{false, true} {
 			got := inspect(t, disk, InspectOptions{VerifyAll: all}).Shards[0]
-			if got.Verdict != WouldRefuse || got.Start != whole.Start || got.End != whole.End || len(got.Segments) != len(whole.Segments) || got.Bytes != whole.Bytes {
+			if got.Verdict != WouldRefuse || got.Start != whole.Start || got.End != whole.End ||
+				len(got.Segments) != len(whole.Segments) || got.Bytes != whole.Bytes {
 				t.Errorf("VerifyAll=%v: got %+v, want WouldRefuse with the offsets and size of %+v", all, got, whole)
 			}
-			if f := got.Findings; len(f) != 1 || f[0].File != newest || f[0].Places != 1 || f[0].Bytes != int64(at[1]-at[0]) {
+			if f := got.Findings; len(f) != 1 || f[0].File != newest || f[0].Places != 1 ||
+				f[0].Bytes != int64(at[1]-at[0]) {
 				t.Errorf("all %v: got findings %+v", all, f)
 			}
 		}

@@ -6,9 +6,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 // gather returns the total value of each metric family in reg. For histograms it is the sample count.
@@ -64,7 +65,8 @@ func TestMetrics(t *testing.T) {
 	}
 	got := gather(t, reg)
 	want := map[string]float64{
-		"felix_storage_full_total": 1, "felix_storage_sync_failures_total": 1, "felix_log_write_failures_total": 1, "felix_log_producers_evicted_total": 2,
+		"felix_storage_full_total": 1, "felix_storage_sync_failures_total": 1, "felix_log_write_failures_total": 1,
+		"felix_log_producers_evicted_total": 2,
 	}
 	for name, n := range want {
 		if got[name] != n {
@@ -73,14 +75,16 @@ func TestMetrics(t *testing.T) {
 	}
 	for _, name := range []string{
 		"felix_storage_sync_duration_seconds", "felix_storage_sync_batch_appends", "felix_storage_unsynced_bytes",
-		"felix_log_segments_rolled_total", "felix_log_segments_deleted_total", "felix_log_tail_hits_total", "felix_log_open_files",
+		"felix_log_segments_rolled_total", "felix_log_segments_deleted_total", "felix_log_tail_hits_total",
+		"felix_log_open_files",
 	} {
 		if got[name] == 0 {
 			t.Errorf("%s = 0, want > 0", name)
 		}
 	}
 	for _, name := range []string{
-		"append_duration_seconds", "recovery_truncated_bytes", "producer_state_rebuilt_total", "segment_reserve_failed_total",
+		"append_duration_seconds", "recovery_truncated_bytes", "producer_state_rebuilt_total",
+		"segment_reserve_failed_total",
 	} {
 		if _, ok := got["felix_storage_"+name]; !ok {
 			t.Errorf("felix_storage_%s is missing", name)
@@ -115,7 +119,8 @@ func TestRecoveryMetrics(t *testing.T) {
 	m := NewMetrics(reg)
 	l = newEnv(t, disk, withShared(func(s *Shared) { s.Metrics = m })).open()
 	got := gather(t, reg)
-	if got["felix_storage_recovery_truncated_bytes"] != 5 || got["felix_storage_producer_state_rebuilt_total"] != 1 || got["felix_log_index_rebuilt_total"] == 0 {
+	if got["felix_storage_recovery_truncated_bytes"] != 5 || got["felix_storage_producer_state_rebuilt_total"] != 1 ||
+		got["felix_log_index_rebuilt_total"] == 0 {
 		t.Errorf("%v", got)
 	}
 	bad := segmentFiles(t, disk)[0]

@@ -126,7 +126,8 @@ func (m *model) check(l *Log, minEnd ids.Offset) error {
 			return err
 		}
 		if h.BaseOffset == int64(m.end) {
-			batches = append(batches[:len(batches):len(batches)], modelBatch{m.end, ids.Offset(h.NextOffset()), m.pending})
+			batches = append(batches[:len(batches):len(batches)],
+				modelBatch{m.end, ids.Offset(h.NextOffset()), m.pending})
 			most = ids.Offset(h.NextOffset())
 		}
 	}

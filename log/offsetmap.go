@@ -28,7 +28,9 @@ type offsetSlot struct {
 }
 
 func newOffsetMap(limit int) *offsetMap {
-	return &offsetMap{seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}, slots: freeSlots(minOffsetSlots), limit: limit}
+	return &offsetMap{
+		seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}, slots: freeSlots(minOffsetSlots), limit: limit,
+	}
 }
 
 func freeSlots(n int) []offsetSlot {

@@ -19,7 +19,8 @@ func TestSharedRequiredFieldsAndDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.Files == nil || s.Tail == nil || s.Metrics == nil || s.Now == nil || s.MaxProducers != DefaultMaxProducers ||
-		s.ProducerBatches != DefaultProducerBatches || s.ProducerExpiry != 24*time.Hour || s.MaxDecodedBytes != 16<<20 || s.Syncer.Mode() != SyncNone {
+		s.ProducerBatches != DefaultProducerBatches || s.ProducerExpiry != 24*time.Hour ||
+		s.MaxDecodedBytes != 16<<20 || s.Syncer.Mode() != SyncNone {
 		t.Errorf("%+v", s)
 	}
 }

@@ -188,7 +188,9 @@ func (t *producerTable) append(h *recordbatch.Header, base ids.Offset, now int64
 	}
 	if IsNativeProducer(h.ProducerID) {
 		p.lastSeq, p.nextSeq = h.BaseSequence, 0
-		p.addBatch(batchMetadata{first: h.BaseSequence, last: h.LastOffsetDelta, base: base, timestamp: h.MaxTimestamp}, t.window)
+		p.addBatch(batchMetadata{
+			first: h.BaseSequence, last: h.LastOffsetDelta, base: base, timestamp: h.MaxTimestamp,
+		}, t.window)
 		return
 	}
 	p.lastSeq = h.LastSequence()

@@ -13,7 +13,10 @@ import (
 
 // producerHeader returns the header of an idempotent batch of n records.
 func producerHeader(id int64, epoch int16, seq, n int32) *recordbatch.Header {
-	return &recordbatch.Header{ProducerID: id, ProducerEpoch: epoch, BaseSequence: seq, LastOffsetDelta: n - 1, MaxTimestamp: 1000 + int64(seq), RecordCount: n}
+	return &recordbatch.Header{
+		ProducerID: id, ProducerEpoch: epoch, BaseSequence: seq, LastOffsetDelta: n - 1,
+		MaxTimestamp: 1000 + int64(seq), RecordCount: n,
+	}
 }
 
 // TestIdempotence checks Kafka's sequence number and producer epoch rules (KIP-98, KIP-360).
@@ -29,22 +32,75 @@ func TestIdempotence(t *testing.T) {
 		steps []step
 	}{
 		{"first_batch_of_empty_log_starts_at_zero", []step{{h: producerHeader(1, 0, 0, 3), never: true}}},
-		{"first_batch_of_empty_log_out_of_order", []step{{h: producerHeader(1, 0, 3, 1), never: true, err: ErrOutOfOrderSequence}}},
-		{"unknown_producer_of_used_log_takes_any_sequence", []step{{h: producerHeader(1, 0, 77, 1)}, {h: producerHeader(1, 0, 78, 1)}}},
+		{
+			"first_batch_of_empty_log_out_of_order", []step{{
+				h: producerHeader(1, 0, 3, 1), never: true, err: ErrOutOfOrderSequence,
+			}},
+		},
+		{
+			"unknown_producer_of_used_log_takes_any_sequence",
+			[]step{{h: producerHeader(1, 0, 77, 1)}, {h: producerHeader(1, 0, 78, 1)}},
+		},
 		{"next_sequence", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 3, 1)}}},
 		{"gap", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 4, 1), err: ErrOutOfOrderSequence}}},
-		{"overlap_is_no_duplicate", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 1, 2), err: ErrOutOfOrderSequence}}},
+		{
+			"overlap_is_no_duplicate", []step{{h: producerHeader(1, 0, 0, 3)}, {
+				h: producerHeader(1, 0, 1, 2), err: ErrOutOfOrderSequence,
+			}},
+		},
 		{"duplicate_of_last", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 0, 3), dup: true}}},
-		{"duplicate_of_earlier", []step{{h: producerHeader(1, 0, 0, 1)}, {h: producerHeader(1, 0, 1, 1)}, {h: producerHeader(1, 0, 2, 1)}, {h: producerHeader(1, 0, 0, 1), dup: true}}},
-		{"same_first_other_last", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 0, 2), err: ErrOutOfOrderSequence}}},
-		{"older_epoch", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 4, 1, 1), err: ErrInvalidProducerEpoch}}},
-		{"newer_epoch_from_zero", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 0, 1)}, {h: producerHeader(1, 6, 1, 1)}}},
-		{"newer_epoch_not_from_zero", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 1, 1), err: ErrOutOfOrderSequence}}},
-		{"newer_epoch_forgets_batches", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 0, 2)}, {h: producerHeader(1, 6, 0, 1), err: ErrOutOfOrderSequence}}},
+		{
+			"duplicate_of_earlier", []step{
+				{h: producerHeader(1, 0, 0, 1)},
+				{h: producerHeader(1, 0, 1, 1)},
+				{h: producerHeader(1, 0, 2, 1)},
+				{h: producerHeader(1, 0, 0, 1), dup: true},
+			},
+		},
+		{
+			"same_first_other_last", []step{{h: producerHeader(1, 0, 0, 3)}, {
+				h: producerHeader(1, 0, 0, 2), err: ErrOutOfOrderSequence,
+			}},
+		},
+		{
+			"older_epoch", []step{{h: producerHeader(1, 5, 0, 1)}, {
+				h: producerHeader(1, 4, 1, 1), err: ErrInvalidProducerEpoch,
+			}},
+		},
+		{
+			"newer_epoch_from_zero",
+			[]step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 0, 1)}, {h: producerHeader(1, 6, 1, 1)}},
+		},
+		{
+			"newer_epoch_not_from_zero", []step{{h: producerHeader(1, 5, 0, 1)}, {
+				h: producerHeader(1, 6, 1, 1), err: ErrOutOfOrderSequence,
+			}},
+		},
+		{
+			"newer_epoch_forgets_batches", []step{{h: producerHeader(1, 5, 0, 1)}, {h: producerHeader(1, 6, 0, 2)}, {
+				h: producerHeader(1, 6, 0, 1), err: ErrOutOfOrderSequence,
+			}},
+		},
 		{"wraps_to_zero", []step{{h: producerHeader(1, 0, math.MaxInt32, 1)}, {h: producerHeader(1, 0, 0, 1)}}},
-		{"straddles_the_wrap", []step{{h: producerHeader(1, 0, math.MaxInt32-1, 4)}, {h: producerHeader(1, 0, math.MaxInt32-1, 4), dup: true}, {h: producerHeader(1, 0, 2, 1)}}},
-		{"independent_producers", []step{{h: producerHeader(1, 0, 0, 1)}, {h: producerHeader(2, 0, 0, 1)}, {h: producerHeader(1, 0, 1, 1)}, {h: producerHeader(2, 0, 1, 1)}}},
-		{"marker_leaves_epoch_without_batches", []step{{h: producerHeader(1, 3, -1, 1)}, {h: producerHeader(1, 3, 1, 1), err: ErrOutOfOrderSequence}, {h: producerHeader(1, 3, 0, 1)}}},
+		{
+			"straddles_the_wrap", []step{{h: producerHeader(1, 0, math.MaxInt32-1, 4)}, {
+				h: producerHeader(1, 0, math.MaxInt32-1, 4), dup: true,
+			}, {h: producerHeader(1, 0, 2, 1)}},
+		},
+		{
+			"independent_producers",
+			[]step{
+				{h: producerHeader(1, 0, 0, 1)},
+				{h: producerHeader(2, 0, 0, 1)},
+				{h: producerHeader(1, 0, 1, 1)},
+				{h: producerHeader(2, 0, 1, 1)},
+			},
+		},
+		{
+			"marker_leaves_epoch_without_batches", []step{{h: producerHeader(1, 3, -1, 1)}, {
+				h: producerHeader(1, 3, 1, 1), err: ErrOutOfOrderSequence,
+			}, {h: producerHeader(1, 3, 0, 1)}},
+		},
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
@@ -120,7 +176,9 @@ func TestProducerStateSurvivesRestarts(t *testing.T) {
 	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes = 700 }))
 	l := e.open()
 	batch := func(seq int32) batchSpec {
-		return batchSpec{records: 2, size: 60, producer: &recordbatch.Producer{ID: 4, BaseSequence: seq}, timestamp: int64(5000 + seq)}
+		return batchSpec{
+			records: 2, size: 60, producer: &recordbatch.Producer{ID: 4, BaseSequence: seq}, timestamp: int64(5000 + seq),
+		}
 	}
 	seq := int32(0)
 	for run := range 6 {
@@ -137,7 +195,9 @@ func TestProducerStateSurvivesRestarts(t *testing.T) {
 			if err != nil {
 				t.Fatalf("run %d, seq %d: retry of %d: %v", run, seq, at, err)
 			}
-			want := AppendResult{Base: ids.Offset(at), Next: ids.Offset(at + 2), Duplicate: true, MaxTimestamp: int64(5001 + at)}
+			want := AppendResult{
+				Base: ids.Offset(at), Next: ids.Offset(at + 2), Duplicate: true, MaxTimestamp: int64(5001 + at),
+			}
 			if r != want {
 				t.Fatalf("run %d: retry of %d: %+v, want %+v", run, at, r, want)
 			}
@@ -156,7 +216,8 @@ func TestProducerStateSurvivesRestarts(t *testing.T) {
 	}
 	var states []ProducerState
 	l.Producers(func(p ProducerState) bool { states = append(states, p); return true })
-	if len(states) != 1 || states[0].LastSequence != seq-1 || states[0].ID != 4 || states[0].LastTimestamp != int64(5000+seq-1) {
+	if len(states) != 1 || states[0].LastSequence != seq-1 || states[0].ID != 4 ||
+		states[0].LastTimestamp != int64(5000+seq-1) {
 		t.Errorf("%+v", states)
 	}
 	e.now = e.now.Add(25 * 60 * 60 * 1e9)
@@ -199,14 +260,37 @@ func TestNativeIdempotence(t *testing.T) {
 		{"unknown_producer", 0, []step{{seq: 1, err: unknown}, {seq: 0}}},
 		{"gap_reports_expected", 0, []step{{seq: 0}, {seq: 1}, {seq: 3, err: gap(2)}, {seq: 2}}},
 		{"remembered", 0, []step{{seq: 0}, {seq: 1}, {seq: 0, dup: true}, {seq: 1, dup: true}, {seq: 2}}},
-		{"older_than_window", 0, []step{{seq: 0}, {seq: 1}, {seq: 2}, {seq: 3}, {seq: 0, err: expired}, {seq: 1, dup: true}}},
-		{"over_31_bits", 1 << 31, []step{{seq: 1 << 31}, {seq: 1<<31 + 1}, {seq: 1 << 31, dup: true}, {seq: 1<<31 + 3, err: gap(1<<31 + 2)}}},
-		{"same_low_31_bits", 1<<31 + 5, []step{{seq: 1<<31 + 5}, {seq: 5, err: expired}, {seq: 1<<32 + 5, err: gap(1<<31 + 6)}}},
+		{
+			"older_than_window", 0, []step{
+				{seq: 0},
+				{seq: 1},
+				{seq: 2},
+				{seq: 3},
+				{seq: 0, err: expired},
+				{seq: 1, dup: true},
+			},
+		},
+		{
+			"over_31_bits", 1 << 31,
+			[]step{{seq: 1 << 31}, {seq: 1<<31 + 1}, {seq: 1 << 31, dup: true}, {seq: 1<<31 + 3, err: gap(1<<31 + 2)}},
+		},
+		{
+			"same_low_31_bits", 1<<31 + 5,
+			[]step{{seq: 1<<31 + 5}, {seq: 5, err: expired}, {seq: 1<<32 + 5, err: gap(1<<31 + 6)}},
+		},
 		{"after_reload", 7, []step{{seq: 7, reload: true}, {seq: 8}, {seq: 7, dup: true}}},
 		{"gap_after_reload", 7, []step{{seq: 9, reload: true, err: gap(7)}, {seq: 7}}},
 		{"retry_after_reload", 7, []step{{seq: 6, reload: true, dup: true}, {seq: 7}}},
 		{"expired_after_reload", 7, []step{{seq: 2, reload: true, err: expired}, {seq: 7}}},
-		{"over_31_bits_after_reload", 1 << 31, []step{{seq: 1<<31 - 1, reload: true, dup: true}, {seq: 1<<31 + 2, err: gap(1 << 31)}, {seq: 1 << 31}, {seq: 1<<31 + 1}}},
+		{
+			"over_31_bits_after_reload", 1 << 31,
+			[]step{
+				{seq: 1<<31 - 1, reload: true, dup: true},
+				{seq: 1<<31 + 2, err: gap(1 << 31)},
+				{seq: 1 << 31},
+				{seq: 1<<31 + 1},
+			},
+		},
 		{"distant_sequence_after_reload", 1<<31 + 9, []step{{seq: 3, reload: true, err: expired}, {seq: 1<<31 + 9}}},
 	}
 	for _, tc := range tests {
@@ -232,7 +316,8 @@ func TestNativeIdempotence(t *testing.T) {
 				dup, err := table.checkNative(nativeID, s.seq)
 				got := sequenceError(err)
 				if (dup != nil) != s.dup || (got == nil) != (s.err == nil) || got != nil && *got != *s.err {
-					t.Fatalf("step %d, sequence %d: duplicate %v, %v; want %v, %v", i, s.seq, dup != nil, err, s.dup, s.err)
+					t.Fatalf("step %d, sequence %d: duplicate %v, %v; want %v, %v",
+						i, s.seq, dup != nil, err, s.dup, s.err)
 				}
 				if dup != nil && dup.next(nativeID)-dup.base != 2 {
 					t.Errorf("step %d: the original spans %d offsets", i, dup.next(nativeID)-dup.base)
@@ -250,7 +335,9 @@ func TestNativeProducerStateSurvivesRestarts(t *testing.T) {
 	l := e.open()
 	const first = math.MaxInt32 - 6 // so that the low 31 bits wrap
 	input := func(seq uint64) AppendInput {
-		in := batchSpec{records: 3, size: 60, producer: &recordbatch.Producer{ID: nativeID, BaseSequence: NativeSequence(seq)}}.input(t)
+		in := batchSpec{
+			records: 3, size: 60, producer: &recordbatch.Producer{ID: nativeID, BaseSequence: NativeSequence(seq)},
+		}.input(t)
 		in.Sequence = seq
 		return in
 	}
@@ -276,7 +363,8 @@ func TestNativeProducerStateSurvivesRestarts(t *testing.T) {
 				t.Fatalf("run %d: retry of %d: %+v, %v", run, seq, r, err)
 			}
 		}
-		if _, err := l.Append(input(next + 1)); sequenceError(err) == nil || *sequenceError(err) != (errcode.SequenceError{Expected: next}) {
+		if _, err := l.Append(input(next + 1)); sequenceError(err) == nil ||
+			*sequenceError(err) != (errcode.SequenceError{Expected: next}) {
 			t.Fatalf("run %d: sequence gap returned %v", run, err)
 		}
 		e, l = e.restart(l, run%2 == 0)

@@ -67,7 +67,8 @@ func (l *Log) readError(from ids.Offset, err error) error {
 	}
 	if d := (*CorruptionError)(nil); errors.As(err, &d) {
 		l.shared.Metrics.DamageFound.Inc()
-		l.logger().Error("found corrupt data in segment", zap.String("file", d.File), zap.Int64("position", d.Position), zap.String("reason", d.Reason))
+		l.logger().Error("found corrupt data in segment",
+			zap.String("file", d.File), zap.Int64("position", d.Position), zap.String("reason", d.Reason))
 		return err
 	}
 	if k := errcode.Of(err); k != errcode.Internal {

@@ -17,7 +17,8 @@ import (
 // TestReadLimits checks Read against the model for every combination of offset range and size limit.
 func TestReadLimits(t *testing.T) {
 	for _, interval := range []int{1, 300, 100_000} {
-		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 3000, interval }))
+		e := newEnv(t, vfs.NewMem(),
+			withConfig(func(c *Config) { c.SegmentBytes, c.IndexIntervalBytes = 3000, interval }))
 		l := e.open()
 		m := newModel()
 		for i := range 24 {
@@ -63,7 +64,8 @@ func compareRead(t *testing.T, l *Log, m *model, from, limit ids.Offset, maxByte
 		want = append(want, b.bytes...)
 	}
 	if n != len(got) || !bytes.HasPrefix(want, got) || len(got) == 0 && len(want) > 0 {
-		t.Fatalf("Read(%d, %d, %d, %v): got %d bytes (n = %d), want %d", from, limit, maxBytes, whole, len(got), n, len(want))
+		t.Fatalf("Read(%d, %d, %d, %v): got %d bytes (n = %d), want %d",
+			from, limit, maxBytes, whole, len(got), n, len(want))
 	}
 }
 

@@ -231,7 +231,8 @@ func (r *recovery) removeSegment(base ids.Offset, reason string, lost int64) {
 // finishEmpty completes recovery of a log without segment files.
 func (r *recovery) finishEmpty() (*recoveredState, error) {
 	if r.entry.MarkKnown && r.entry.Mark > 0 {
-		return nil, r.corruptionAt(r.dir, 0, "no segments found, although records below offset %d were synced", r.entry.Mark)
+		return nil, r.corruptionAt(r.dir, 0, "no segments found, although records below offset %d were synced",
+			r.entry.Mark)
 	}
 	return r.finish()
 }

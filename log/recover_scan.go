@@ -14,7 +14,8 @@ import (
 func (r *recovery) loadSealed(i int) error {
 	f := &r.files[i]
 	name := r.path(f.base, segmentSuffix)
-	if blank := errors.Is(f.headerErr, errBlankHeader); blank && f.size <= segmentHeaderBytes && r.order.next == r.files[i+1].base && i > 0 {
+	if blank := errors.Is(f.headerErr, errBlankHeader); blank && f.size <= segmentHeaderBytes &&
+		r.order.next == r.files[i+1].base && i > 0 {
 		r.removeSegment(f.base, "empty segment of an interrupted roll", 0)
 		return nil
 	}
@@ -22,7 +23,8 @@ func (r *recovery) loadSealed(i int) error {
 		return r.corruptionAt(name, 0, "%v", f.headerErr)
 	}
 	if f.base != r.order.next {
-		return r.corruptionAt(name, 12, "segment starts at offset %d, but the previous segment ends at %d", f.base, r.order.next)
+		return r.corruptionAt(name, 12, "segment starts at offset %d, but the previous segment ends at %d",
+			f.base, r.order.next)
 	}
 	s := segmentFromFile(f)
 	head, err := r.usableIndex(f, r.files[i+1].base)
@@ -81,7 +83,8 @@ func (r *recovery) rebuildIndex(i int, s *segment) error {
 		return r.corruptionAt(name, bad.suspect, "%v", bad.reason)
 	}
 	if next := r.files[i+1].base; s.endOffset() != next {
-		return r.corruptionAt(name, s.size.Load(), "segment ends at offset %d, but the next segment starts at %d", s.endOffset(), next)
+		return r.corruptionAt(name, s.size.Load(), "segment ends at offset %d, but the next segment starts at %d",
+			s.endOffset(), next)
 	}
 	s.synced = s.size.Load()
 	r.rebuilt = append(r.rebuilt, s)
@@ -146,7 +149,8 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 			r.removeSegmentsFrom(i, "follows a gap in the unsynced records")
 			return true, nil
 		}
-		return false, r.corruptionAt(name, 12, "segment starts at offset %d, but the previous segment ends at %d", f.base, r.order.next)
+		return false, r.corruptionAt(name, 12, "segment starts at offset %d, but the previous segment ends at %d",
+			f.base, r.order.next)
 	}
 	s := segmentFromFile(f)
 	bad, err := r.scan(f, s, func(pos int64, h *recordbatch.Header, batch []byte) error {
@@ -164,7 +168,9 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 			return false, r.corruptionAt(name, bad.suspect, "%v", bad.reason)
 		}
 		r.removeSegmentsFrom(i+1, "an earlier segment was truncated")
-		r.actions = append(r.actions, repairAction{kind: repairTruncate, file: name, size: bad.pos, reason: reason, lost: f.size - bad.pos})
+		r.actions = append(r.actions, repairAction{
+			kind: repairTruncate, file: name, size: bad.pos, reason: reason, lost: f.size - bad.pos,
+		})
 		// The truncated segment becomes the active one.
 		if s.compacted { // should not happen, because only synced segments are compacted
 			return false, r.corruptionAt(name, bad.suspect, "%v", bad.reason)
@@ -265,7 +271,8 @@ func (r *recovery) verifyMark(f *segmentFile, s *segment, pos, size int64) error
 	if e.MarkBytes == pos+size {
 		at = r.lastEpochStart(s, pos)
 	}
-	return r.corruptionAt(r.path(f.base, segmentSuffix), at, "batch headers changed after they were synced: %v", errPrefixCRC)
+	return r.corruptionAt(r.path(f.base, segmentSuffix), at, "batch headers changed after they were synced: %v",
+		errPrefixCRC)
 }
 
 // lastEpochStart returns the position of the index block where the latest leader epoch starts, or pos if it started

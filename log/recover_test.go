@@ -27,13 +27,34 @@ type tailCase struct {
 func TestRecoveryOfCorruptTail(t *testing.T) {
 	tests := []tailCase{
 		{name: "untouched", corrupt: func(b []byte, _ int) []byte { return b }, synced: 10, lagging: 10, unknown: 10},
-		{name: "cut_in_last_records", corrupt: func(b []byte, _ int) []byte { return b[:len(b)-3] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "cut_in_last_header", corrupt: func(b []byte, last int) []byte { return b[:last+20] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "cut_in_last_length", corrupt: func(b []byte, last int) []byte { return b[:last+5] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "cut_between_batches", corrupt: func(b []byte, last int) []byte { return b[:last] }, synced: -1, lagging: 9, unknown: 9},
-		{name: "trailing_zeros", corrupt: func(b []byte, _ int) []byte { return append(b, make([]byte, 5000)...) }, synced: 10, lagging: 10, unknown: 10},
-		{name: "short_trailing_zeros", corrupt: func(b []byte, _ int) []byte { return append(b, 0, 0, 0) }, synced: 10, lagging: 10, unknown: 10},
-		{name: "last_is_zero", corrupt: func(b []byte, last int) []byte { clear(b[last:]); return b }, synced: -1, lagging: 9, unknown: 9},
+		{
+			name: "cut_in_last_records", corrupt: func(b []byte, _ int) []byte { return b[:len(b)-3] }, synced: -1,
+			lagging: 9, unknown: 9,
+		},
+		{
+			name: "cut_in_last_header", corrupt: func(b []byte, last int) []byte { return b[:last+20] }, synced: -1,
+			lagging: 9, unknown: 9,
+		},
+		{
+			name: "cut_in_last_length", corrupt: func(b []byte, last int) []byte { return b[:last+5] }, synced: -1,
+			lagging: 9, unknown: 9,
+		},
+		{
+			name: "cut_between_batches", corrupt: func(b []byte, last int) []byte { return b[:last] }, synced: -1,
+			lagging: 9, unknown: 9,
+		},
+		{
+			name: "trailing_zeros", corrupt: func(b []byte, _ int) []byte { return append(b, make([]byte, 5000)...) },
+			synced: 10, lagging: 10, unknown: 10,
+		},
+		{
+			name: "short_trailing_zeros", corrupt: func(b []byte, _ int) []byte { return append(b, 0, 0, 0) },
+			synced: 10, lagging: 10, unknown: 10,
+		},
+		{
+			name: "last_is_zero", corrupt: func(b []byte, last int) []byte { clear(b[last:]); return b }, synced: -1,
+			lagging: 9, unknown: 9,
+		},
 		{name: "sector_aligned_zeros", corrupt: func(b []byte, last int) []byte {
 			from := (last/512 + 1) * 512
 			clear(b[from:])
@@ -49,11 +70,29 @@ func TestRecoveryOfCorruptTail(t *testing.T) {
 		{name: "zeros_then_more", corrupt: func(b []byte, _ int) []byte {
 			return append(append(b, make([]byte, 1000)...), 1, 2, 3)
 		}, synced: 10, lagging: 10, unknown: -1},
-		{name: "trailing_garbage", corrupt: func(b []byte, _ int) []byte { return append(b, bytes.Repeat([]byte{0xa5}, 300)...) }, synced: 10, lagging: 10, unknown: -1},
-		{name: "checksum_of_last", corrupt: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b }, synced: -1, lagging: 9, unknown: -1},
-		{name: "checksum_of_last_repaired", corrupt: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b }, synced: -1, lagging: 9, unknown: 9, repairTail: true},
-		{name: "checksum_of_first", corrupt: func(b []byte, _ int) []byte { b[segmentHeaderBytes+80] ^= 1; return b }, synced: -1, lagging: -1, unknown: -1, repairTail: true},
-		{name: "length_of_first_beyond_the_end", corrupt: func(b []byte, _ int) []byte { b[segmentHeaderBytes+9] = 0x7f; return b }, synced: -1, lagging: -1, unknown: -1},
+		{
+			name:    "trailing_garbage",
+			corrupt: func(b []byte, _ int) []byte { return append(b, bytes.Repeat([]byte{0xa5}, 300)...) }, synced: 10,
+			lagging: 10, unknown: -1,
+		},
+		{
+			name: "checksum_of_last", corrupt: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b }, synced: -1,
+			lagging: 9, unknown: -1,
+		},
+		{
+			name: "checksum_of_last_repaired", corrupt: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b },
+			synced: -1, lagging: 9, unknown: 9, repairTail: true,
+		},
+		{
+			name:    "checksum_of_first",
+			corrupt: func(b []byte, _ int) []byte { b[segmentHeaderBytes+80] ^= 1; return b }, synced: -1, lagging: -1,
+			unknown: -1, repairTail: true,
+		},
+		{
+			name:    "length_of_first_beyond_the_end",
+			corrupt: func(b []byte, _ int) []byte { b[segmentHeaderBytes+9] = 0x7f; return b }, synced: -1, lagging: -1,
+			unknown: -1,
+		},
 		{name: "first_batch_twice", corrupt: func(b []byte, last int) []byte {
 			return append(b, b[segmentHeaderBytes:segmentHeaderBytes+(len(b)-last)]...)
 		}, synced: 10, lagging: 10, unknown: -1},
@@ -199,7 +238,10 @@ func TestRecoveryOfMissingOrCorruptSegments(t *testing.T) {
 		{"newest_header_only", seg(-1), func(b []byte) []byte { return b[:segmentHeaderBytes] }, -1, -2, -2},
 		{"newest_blank_header", seg(-1), func(b []byte) []byte { return make([]byte, segmentHeaderBytes) }, -1, -2, -2},
 		{"newest_all_zero", seg(-1), func(b []byte) []byte { clear(b); return b }, -1, -2, -2},
-		{"newest_blank_header_with_batches", seg(-1), func(b []byte) []byte { clear(b[:segmentHeaderBytes]); return b }, -1, -2, -1},
+		{
+			"newest_blank_header_with_batches", seg(-1),
+			func(b []byte) []byte { clear(b[:segmentHeaderBytes]); return b }, -1, -2, -1,
+		},
 	}
 	for _, tc := range tests {
 		for markState, want := range map[string]int{"synced": tc.synced, "nothing": tc.nothing, "unknown": tc.unknown} {
@@ -406,7 +448,8 @@ func FuzzSegmentRecovery(f *testing.F) {
 		// A recovered log must be readable and must recover again with the same offsets.
 		got, err := readRecords(l, l.Bounds().Start, 1<<20)
 		_ = got
-		if err != nil && errcode.Of(err) != errcode.CorruptBatch && errcode.Of(err) != errcode.InvalidRecord && errcode.Of(err) != errcode.BatchTooLarge {
+		if err != nil && errcode.Of(err) != errcode.CorruptBatch && errcode.Of(err) != errcode.InvalidRecord &&
+			errcode.Of(err) != errcode.BatchTooLarge {
 			t.Fatalf("read: %v", err)
 		}
 		before := l.Bounds()

@@ -4,9 +4,10 @@ import (
 	"errors"
 	"os"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/internal/invariant"
 	"github.com/felixlog/felix/internal/vfs"
-	"go.uber.org/zap"
 )
 
 func (l *Log) recoveryInput() recoveryInput {
@@ -149,7 +150,8 @@ func (l *Log) writeRebuiltIndexes(r *recoveredState) {
 // a crash.
 func (l *Log) repair(r *recoveredState) error {
 	for _, a := range r.actions {
-		l.logger().Warn("repairing log", zap.String("file", a.file), zap.String("reason", a.reason), zap.Int64("size", a.size), zap.Int64("bytes_cut", a.lost))
+		l.logger().Warn("repairing log", zap.String("file", a.file), zap.String("reason", a.reason),
+			zap.Int64("size", a.size), zap.Int64("bytes_cut", a.lost))
 		l.shared.Metrics.RecoveryTruncated.Add(float64(a.lost))
 		if err := l.applyRepair(a); err != nil {
 			return err

@@ -141,7 +141,8 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 		res.DeletedSegments++
 		res.DeletedBytes += s.size.Load()
 		l.shared.Metrics.SegmentsDeleted.Inc()
-		l.logger().Debug("segment deleted", zap.Int64("segment", int64(s.base)), zap.Int64("log_start_offset", int64(start)))
+		l.logger().Debug("segment deleted",
+			zap.Int64("segment", int64(s.base)), zap.Int64("log_start_offset", int64(start)))
 		l.mu.Lock()
 		l.obsolete = append(l.obsolete, s.base)
 		l.mu.Unlock()

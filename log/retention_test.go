@@ -49,12 +49,28 @@ func TestRetention(t *testing.T) {
 		{name: "bytes_keeps_active", config: func(c *Config) { c.RetentionBytes = 1 }, floor: 20, want: 16},
 		{name: "bytes_not_past_floor", config: func(c *Config) { c.RetentionBytes = 1 }, floor: 9, want: 8},
 		{name: "floor_zero", config: func(c *Config) { c.RetentionBytes = 1 }, floor: 0, want: 0},
-		{name: "age_of_some", config: func(c *Config) { c.RetentionAge = time.Hour }, after: time.Hour + 90*time.Second, floor: 20, want: 8},
-		{name: "age_of_all_rolls", config: func(c *Config) { c.RetentionAge = time.Hour }, after: 2 * time.Hour, floor: 20, want: 20, rolled: true},
-		{name: "age_of_all_not_past_floor", config: func(c *Config) { c.RetentionAge = time.Hour }, after: 2 * time.Hour, floor: 18, want: 16},
-		{name: "delete_policy_off", config: func(c *Config) { c.RetentionAge, c.RetentionBytes, c.Delete = 1, 1, false }, after: time.Hour, floor: 20, want: 0},
+		{
+			name: "age_of_some", config: func(c *Config) { c.RetentionAge = time.Hour },
+			after: time.Hour + 90*time.Second, floor: 20, want: 8,
+		},
+		{
+			name: "age_of_all_rolls", config: func(c *Config) { c.RetentionAge = time.Hour }, after: 2 * time.Hour,
+			floor: 20, want: 20, rolled: true,
+		},
+		{
+			name: "age_of_all_not_past_floor", config: func(c *Config) { c.RetentionAge = time.Hour },
+			after: 2 * time.Hour, floor: 18, want: 16,
+		},
+		{
+			name:   "delete_policy_off",
+			config: func(c *Config) { c.RetentionAge, c.RetentionBytes, c.Delete = 1, 1, false }, after: time.Hour,
+			floor: 20, want: 0,
+		},
 		{name: "explicit_start", config: func(c *Config) { c.Delete = false }, start: 9, floor: 20, want: 9},
-		{name: "segment_age_rolls", config: func(c *Config) { c.SegmentAge = time.Minute * 10 }, after: time.Hour, floor: 20, want: 0, rolled: true},
+		{
+			name: "segment_age_rolls", config: func(c *Config) { c.SegmentAge = time.Minute * 10 }, after: time.Hour,
+			floor: 20, want: 0, rolled: true,
+		},
 	}
 	for _, tc := range tests {
 		t.Run(tc.name, func(t *testing.T) {
@@ -82,7 +98,8 @@ func TestRetention(t *testing.T) {
 				t.Errorf("reading below the start: %v", err)
 			}
 			var out *errcode.RangeError
-			if _, _, err := l.Read(tc.want-1, 20, 100, true, nil); tc.want > 0 && (!errors.As(err, &out) || !out.TooOld() || out.Start != int64(tc.want)) {
+			if _, _, err := l.Read(tc.want-1, 20, 100, true, nil); tc.want > 0 &&
+				(!errors.As(err, &out) || !out.TooOld() || out.Start != int64(tc.want)) {
 				t.Errorf("reading below the start: %v", err)
 			}
 			first := l.view.Load().segments[0].base

@@ -119,7 +119,9 @@ func refill(f vfs.File, buffer *[]byte, rest []byte, pos, limit int64) ([]byte, 
 
 // scanWindow verifies and visits the complete batches in window, which starts at file position pos. If window ends
 // inside a batch, need is the number of bytes required to continue.
-func scanWindow(window []byte, pos, limit int64, c *orderChecker, h *recordbatch.Header, visit visitor) (used, need int, bad *badBatch, err error) {
+func scanWindow(
+	window []byte, pos, limit int64, c *orderChecker, h *recordbatch.Header, visit visitor,
+) (used, need int, bad *badBatch, err error) {
 	for used < len(window) {
 		b := window[used:]
 		at := pos + int64(used)

@@ -73,7 +73,8 @@ func TestScanErrors(t *testing.T) {
 	}
 	broken := errors.New("broken")
 	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpRead }, Err: broken})
-	if _, bad, err := scan(func(int64, *recordbatch.Header, []byte) error { return nil }); !errors.Is(err, broken) || bad != nil {
+	if _, bad, err := scan(func(int64, *recordbatch.Header, []byte) error { return nil }); !errors.Is(err, broken) ||
+		bad != nil {
 		t.Errorf("%v, %v", bad, err)
 	}
 }

@@ -101,7 +101,8 @@ func (s *scriptRunner) step(verb string, args map[string]string) {
 		s.l.SetFloor(ids.Offset(intArg(args, "floor", int64(s.l.Bounds().End))))
 		res, err := s.l.Maintain(s.t.Context())
 		if !s.printError(err) {
-			s.out.Printf("deleted %d, rolled %v, compacted %d, producers expired %d", res.DeletedSegments, res.Rolled, res.Compacted, res.ExpiredProducers)
+			s.out.Printf("deleted %d, rolled %v, compacted %d, producers expired %d",
+				res.DeletedSegments, res.Rolled, res.Compacted, res.ExpiredProducers)
 		}
 		s.printState()
 	case "advance": // to=
@@ -127,7 +128,8 @@ func (s *scriptRunner) step(verb string, args map[string]string) {
 		s.out.Printf("epoch %d ends at %d", e, off)
 	case "producers":
 		s.l.Producers(func(p ProducerState) bool {
-			s.out.Printf("producer %d: epoch %d, last sequence %d, timestamp %d", p.ID, p.Epoch, p.LastSequence, p.LastTimestamp)
+			s.out.Printf("producer %d: epoch %d, last sequence %d, timestamp %d",
+				p.ID, p.Epoch, p.LastSequence, p.LastTimestamp)
 			return true
 		})
 	default:
@@ -166,7 +168,8 @@ func (s *scriptRunner) environmentStep(verb string, args map[string]string) {
 			s.out.Printf("%s %d", strings.TrimLeft(f.Name[:nameDigits-1], "0")+f.Name[nameDigits-1:], info.Size)
 		}
 	case "flip", "cut", "zero": // file= at=
-		name := testDir + "/" + strings.Repeat("0", nameDigits-len(strings.SplitN(args["file"], ".", 2)[0])) + args["file"]
+		name := testDir + "/" + strings.Repeat("0",
+			nameDigits-len(strings.SplitN(args["file"], ".", 2)[0])) + args["file"]
 		b := readFile(s.t, s.mem, name)
 		at := intArg(args, "at", 0)
 		if at < 0 {
@@ -275,17 +278,22 @@ func (s *scriptRunner) open() {
 
 func (s *scriptRunner) printState() {
 	b := s.l.Bounds()
-	s.out.Printf("[%d, %d), durable %d, epoch %d, %d segments", b.Start, b.End, b.DurableEnd, b.Epoch, len(s.l.view.Load().segments))
+	s.out.Printf("[%d, %d), durable %d, epoch %d, %d segments",
+		b.Start, b.End, b.DurableEnd, b.Epoch, len(s.l.view.Load().segments))
 }
 
 func (s *scriptRunner) append(args map[string]string) {
 	for i := range intArg(args, "n", 1) {
 		sp := batchSpec{
-			records: int(intArg(args, "records", 1)), size: int(intArg(args, "size", 100)), epoch: ids.LeaderEpoch(intArg(args, "epoch", 0)),
+			records: int(intArg(args, "records", 1)), size: int(intArg(args, "size", 100)),
+			epoch:     ids.LeaderEpoch(intArg(args, "epoch", 0)),
 			timestamp: intArg(args, "ts", 1000), key: args["key"], value: args["value"],
 		}
 		if id := intArg(args, "pid", -1); id >= 0 {
-			sp.producer = &recordbatch.Producer{ID: id, Epoch: int16(intArg(args, "pepoch", 0)), BaseSequence: int32(intArg(args, "seq", 0)) + int32(i)*int32(sp.records)}
+			sp.producer = &recordbatch.Producer{
+				ID: id, Epoch: int16(intArg(args, "pepoch", 0)),
+				BaseSequence: int32(intArg(args, "seq", 0)) + int32(i)*int32(sp.records),
+			}
 		}
 		r, err := s.l.Append(sp.input(s.t))
 		if s.printError(err) {
@@ -301,7 +309,8 @@ func (s *scriptRunner) append(args map[string]string) {
 func (s *scriptRunner) read(args map[string]string) {
 	_, whole := args["whole"]
 	end := s.l.Bounds().End
-	chunks, n, err := s.l.Read(ids.Offset(intArg(args, "from", 0)), ids.Offset(intArg(args, "limit", int64(end))), int(intArg(args, "bytes", 1<<20)), whole, nil)
+	chunks, n, err := s.l.Read(ids.Offset(intArg(args, "from", 0)), ids.Offset(intArg(args, "limit", int64(end))),
+		int(intArg(args, "bytes", 1<<20)), whole, nil)
 	if s.printError(err) {
 		return
 	}

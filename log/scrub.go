@@ -70,7 +70,8 @@ func (r *recovery) scrub(base, next ids.Offset) (*scrubResult, error) {
 		return out, nil
 	}
 	if out.end != next {
-		out.addCorruption(f.size, fmt.Errorf("segment ends at offset %d, but the next segment starts at %d", out.end, next))
+		out.addCorruption(f.size, fmt.Errorf("segment ends at offset %d, but the next segment starts at %d",
+			out.end, next))
 	} else if head, err := r.readMatchingIndex(&f, next); err == nil && head.prefixCRC != s.idx.Load().prefixCRC {
 		out.addCorruption(r.firstMismatchedBlock(&f, s.idx.Load()), errPrefixCRC)
 	}
@@ -79,7 +80,9 @@ func (r *recovery) scrub(base, next ids.Offset) (*scrubResult, error) {
 
 // scrubBatches scans a segment's batches, resuming after each corrupt region. torn reports that it stopped at a torn
 // write that recovery would truncate.
-func (r *recovery) scrubBatches(file vfs.File, f *segmentFile, next ids.Offset, c *orderChecker, s *segment, out *scrubResult) (torn bool, err error) {
+func (r *recovery) scrubBatches(
+	file vfs.File, f *segmentFile, next ids.Offset, c *orderChecker, s *segment, out *scrubResult,
+) (torn bool, err error) {
 	for pos := int64(segmentHeaderBytes); pos < f.size; {
 		good, bad, err := scanFrom(file, pos, f.size, c, func(pos int64, h *recordbatch.Header, batch []byte) error {
 			s.addBatch(pos, h, batch, r.interval)

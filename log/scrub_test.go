@@ -18,7 +18,9 @@ func TestInspectUnreadableBlocks(t *testing.T) {
 	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
 	for n := range int32(2) {
 		id := ids.ShardID{Topic: topic, Partition: n}
-		l, err := Open(Options{Shared: e.shared, Dir: "data/shards/" + id.String(), Shard: id, Name: "x", Config: e.config})
+		l, err := Open(Options{
+			Shared: e.shared, Dir: "data/shards/" + id.String(), Shard: id, Name: "x", Config: e.config,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +54,8 @@ func TestInspectUnreadableBlocks(t *testing.T) {
 			if s.Verdict != tt.verdict || r.Shards[1].Verdict != Clean || len(s.Segments) != len(segments) {
 				t.Errorf("got %+v", r)
 			}
-			if f := s.Findings; len(f) != 1 || f[0].File != bad || f[0].Places != 1 || f[0].Bytes == 0 || !strings.Contains(f[0].Reason, "input/output error") {
+			if f := s.Findings; len(f) != 1 || f[0].File != bad || f[0].Places != 1 || f[0].Bytes == 0 ||
+				!strings.Contains(f[0].Reason, "input/output error") {
 				t.Errorf("got findings %+v", f)
 			}
 		})
@@ -92,12 +95,15 @@ func FuzzScrub(f *testing.F) {
 		}
 		name := offsetName(testDir, 0, segmentSuffix)
 		overwriteFile(t, disk, name, b)
-		r := newRecovery(recoveryInput{fs: disk, dir: testDir, name: "x", interval: defaultIndexIntervalBytes, producers: 10, batches: 5})
+		r := newRecovery(recoveryInput{
+			fs: disk, dir: testDir, name: "x", interval: defaultIndexIntervalBytes, producers: 10, batches: 5,
+		})
 		out, err := r.scrub(0, ids.Offset(max(next, -1)))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if out.regions < 0 || out.corruptBytes < 0 || out.corruptBytes > int64(len(b)) || (out.regions > 0) != (out.reason != nil) || out.position > int64(len(b)) && out.position > segmentHeaderBytes {
+		if out.regions < 0 || out.corruptBytes < 0 || out.corruptBytes > int64(len(b)) ||
+			(out.regions > 0) != (out.reason != nil) || out.position > int64(len(b)) && out.position > segmentHeaderBytes {
 			t.Fatalf("got %+v of %d bytes", out, len(b))
 		}
 		head, _, headErr := parseSegmentHeader(b)

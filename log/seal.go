@@ -103,8 +103,10 @@ func (l *Log) writeIndex(s *segment, epochs epochTable) error {
 		return nil
 	}
 	head := indexHeader{
-		identity: s.identity, base: s.base, end: s.endOffset(), fileBytes: s.size.Load(), maxTimestamp: s.maxTimestamp.Load(),
-		firstTimestamp: s.firstTimestamp, blockCRC: x.blockCRC, prefixCRC: x.prefixCRC, epochs: epochs.between(s.base, s.endOffset()),
+		identity: s.identity, base: s.base, end: s.endOffset(), fileBytes: s.size.Load(),
+		maxTimestamp:   s.maxTimestamp.Load(),
+		firstTimestamp: s.firstTimestamp, blockCRC: x.blockCRC, prefixCRC: x.prefixCRC,
+		epochs: epochs.between(s.base, s.endOffset()),
 	}
 	return l.writeDerivedFile(offsetName(l.dir, s.base, indexSuffix), appendIndexFile(nil, head, x.view()))
 }

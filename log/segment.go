@@ -94,7 +94,8 @@ func parseSegmentHeader(b []byte) (h segmentHeader, identity uint32, err error) 
 		end:       ids.Offset(binary.BigEndian.Uint64(b[28:])),
 		cleanEnd:  ids.Offset(binary.BigEndian.Uint64(b[36:])),
 	}
-	if h.base < 0 || h.compacted && (h.end < h.base || h.cleanEnd > h.end) || !h.compacted && (h.end != 0 || h.cleanEnd != 0) {
+	if h.base < 0 || h.compacted && (h.end < h.base || h.cleanEnd > h.end) ||
+		!h.compacted && (h.end != 0 || h.cleanEnd != 0) {
 		return h, 0, errSegmentHeader
 	}
 	return h, identity, nil

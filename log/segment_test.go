@@ -7,7 +7,9 @@ import (
 
 func TestSegmentHeader(t *testing.T) {
 	for _, h := range []segmentHeader{
-		{base: 0, created: 5}, {base: 1 << 40, created: 1 << 50}, {base: 10, created: 1, compacted: true, end: 30, cleanEnd: 20},
+		{base: 0, created: 5}, {base: 1 << 40, created: 1 << 50}, {
+			base: 10, created: 1, compacted: true, end: 30, cleanEnd: 20,
+		},
 	} {
 		b := appendSegmentHeader(nil, h)
 		if len(b) != segmentHeaderBytes {

@@ -32,7 +32,9 @@ func TestSimCompacted(t *testing.T) {
 	seed := uint64(envInt("FELIX_SIM_SEED", 1))
 	steps := envInt("FELIX_SIM_STEPS", 1500)
 	for run := range uint64(4) {
-		s := &compactionSim{t: t, rnd: rand.New(rand.NewPCG(seed, 100+run)), disk: vfs.NewMem(), now: time.UnixMilli(1_700_000_000_000)}
+		s := &compactionSim{
+			t: t, rnd: rand.New(rand.NewPCG(seed, 100+run)), disk: vfs.NewMem(), now: time.UnixMilli(1_700_000_000_000),
+		}
 		s.open()
 		for i := range steps / 4 {
 			if err := s.step(); err != nil {
@@ -46,7 +48,8 @@ func TestSimCompacted(t *testing.T) {
 }
 
 func (s *compactionSim) open() {
-	s.e = newEnv(s.t, s.disk, withConfig(enableCompaction), withConfig(func(c *Config) { c.MinCleanableRatio = s.rnd.Float64() / 2 }),
+	s.e = newEnv(s.t, s.disk, withConfig(enableCompaction),
+		withConfig(func(c *Config) { c.MinCleanableRatio = s.rnd.Float64() / 2 }),
 		func(e *env) { e.now = s.now })
 	s.l = s.e.open()
 }

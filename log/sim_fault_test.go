@@ -48,20 +48,23 @@ func TestSimWithFaults(t *testing.T) {
 // start opens the log with no faults injected.
 func (s *faultSim) start() {
 	s.disk = vfs.NewFault(s.mem)
-	s.e = newEnv(s.t, s.disk, withMode(s.mode), withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 1500, 6000 }))
+	s.e = newEnv(s.t, s.disk, withMode(s.mode),
+		withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 1500, 6000 }))
 	s.l = s.e.open()
 }
 
 // injectFault makes a random upcoming file system call fail.
 func (s *faultSim) injectFault() {
 	kinds := []vfs.OpKind{
-		vfs.OpWrite, vfs.OpWrite, vfs.OpOpen, vfs.OpDatasync, vfs.OpSync, vfs.OpSyncDir, vfs.OpRemove, vfs.OpTruncate, vfs.OpRead, vfs.OpReadDir,
+		vfs.OpWrite, vfs.OpWrite, vfs.OpOpen, vfs.OpDatasync, vfs.OpSync, vfs.OpSyncDir, vfs.OpRemove, vfs.OpTruncate,
+		vfs.OpRead, vfs.OpReadDir,
 	}
 	kind := kinds[s.rnd.IntN(len(kinds))]
 	err := []error{syscall.EIO, syscall.ENOSPC}[s.rnd.IntN(2)]
 	s.disk.Clear()
 	s.disk.Add(vfs.Rule{
-		Match: func(op vfs.Op) bool { return op.Kind == kind }, Nth: 1 + s.rnd.Int64N(4), Err: err, ShortWrite: s.rnd.IntN(2) == 0,
+		Match: func(op vfs.Op) bool { return op.Kind == kind }, Nth: 1 + s.rnd.Int64N(4), Err: err,
+		ShortWrite: s.rnd.IntN(2) == 0,
 	})
 }
 
@@ -71,7 +74,9 @@ func (s *faultSim) step() error {
 		s.injectFault()
 	case n < 70:
 		end := s.m.end
-		err := s.m.append(s.l, batchSpec{records: 1 + s.rnd.IntN(3), size: 8 + s.rnd.IntN(300), epoch: max(0, s.l.Bounds().Epoch)}.input(s.t))
+		err := s.m.append(s.l, batchSpec{
+			records: 1 + s.rnd.IntN(3), size: 8 + s.rnd.IntN(300), epoch: max(0, s.l.Bounds().Epoch),
+		}.input(s.t))
 		if err != nil {
 			return err
 		}

@@ -31,7 +31,8 @@ func TestSimAgainstModel(t *testing.T) {
 		s.start()
 		for i := range steps / 6 {
 			if err := s.step(); err != nil {
-				t.Fatalf("seed %d, run %d, step %d (%s): %v\nlast steps: %v", seed, run, i, s.last[len(s.last)-1], err, s.last)
+				t.Fatalf("seed %d, run %d, step %d (%s): %v\nlast steps: %v",
+					seed, run, i, s.last[len(s.last)-1], err, s.last)
 			}
 		}
 		if err := s.l.Close(true); err != nil {

@@ -59,7 +59,8 @@ func snapshotCRC(b []byte) uint32 {
 // loadSnapshot decodes a snapshot into an empty table and returns the snapshot's offset. The table is unusable after
 // an error.
 func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
-	if len(b) < snapshotHeaderBytes || string(b[:8]) != snapshotMagic || binary.BigEndian.Uint16(b[8:]) != snapshotVersion ||
+	if len(b) < snapshotHeaderBytes || string(b[:8]) != snapshotMagic ||
+		binary.BigEndian.Uint16(b[8:]) != snapshotVersion ||
 		binary.BigEndian.Uint16(b[10:]) != 0 || snapshotCRC(b) != binary.BigEndian.Uint32(b[24:]) {
 		return 0, errSnapshot
 	}

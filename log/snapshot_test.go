@@ -6,9 +6,10 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestSnapshotRoundTrip(t *testing.T) {
@@ -59,7 +60,8 @@ func FuzzSnapshot(f *testing.F) {
 			return
 		}
 		again := newProducerTable(1<<20, 64)
-		if o, err := again.loadSnapshot(table.appendSnapshot(nil, off)); err != nil || o != off || again.len() != table.len() {
+		if o, err := again.loadSnapshot(table.appendSnapshot(nil, off)); err != nil || o != off ||
+			again.len() != table.len() {
 			t.Fatalf("%d, %v", o, err)
 		}
 	})

@@ -57,7 +57,8 @@ func TestFailedSyncStopsTheLog(t *testing.T) {
 	}
 	mustAppend(t, l, batchSpec{})
 	disk.Add(vfs.Rule{Match: isSegmentSync, Nth: 1, Err: syscall.EIO})
-	if _, err := l.SyncNow(); errcode.Of(err) != errcode.StorageFailed || !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
+	if _, err := l.SyncNow(); errcode.Of(err) != errcode.StorageFailed || !errors.Is(err, ErrFailed) ||
+		!errors.Is(err, syscall.EIO) {
 		t.Fatalf("the failing sync: %v", err)
 	}
 	last := e.durable[len(e.durable)-1]

@@ -13,7 +13,8 @@ import (
 const (
 	// DefaultTailBytes is the default memory limit of a TailCache.
 	DefaultTailBytes = 16 << 20
-	// tailCopyBytes is the size up to which a batch is copied into an arena instead of keeping its request's buffer alive.
+	// tailCopyBytes is the size up to which a batch is copied into an arena instead of keeping its request's buffer
+	// alive.
 	tailCopyBytes = 16 << 10
 	// tailArenaBytes is the size of the shared buffers that small batches are copied into.
 	tailArenaBytes = 64 << 10
@@ -133,7 +134,9 @@ func (c *TailCache) copyLocked(data []byte) ([]byte, *buf.Ref) {
 }
 
 // read implements Log.Read from the cache. ok is false if from is not cached.
-func (c *TailCache) read(t *tailLog, from, limit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk) (_ []Chunk, total int, ok bool) {
+func (c *TailCache) read(
+	t *tailLog, from, limit ids.Offset, maxBytes int, minOneBatch bool, dst []Chunk,
+) (_ []Chunk, total int, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i, ok := t.find(from)

@@ -5,12 +5,13 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/google/go-cmp/cmp"
 )
 
 func TestTailCacheRead(t *testing.T) {
@@ -58,7 +59,8 @@ func TestTailCacheRead(t *testing.T) {
 			if tc.n > 1 && len(chunks) != 1 {
 				t.Errorf("got %d chunks for adjacent batches, want 1", len(chunks))
 			}
-			if span, ok := c.bytesBetween(&log, tc.from, tc.limit, 1<<20); ok == tc.miss || ok && tc.maxBytes == 1<<20 && span != n {
+			if span, ok := c.bytesBetween(&log, tc.from, tc.limit, 1<<20); ok == tc.miss ||
+				ok && tc.maxBytes == 1<<20 && span != n {
 				t.Errorf("bytesBetween = %d, %v", span, ok)
 			}
 		})
@@ -190,7 +192,8 @@ func TestTailCacheEvictsToFitParentBudget(t *testing.T) {
 }
 
 func TestCompactionInvalidatesTailCache(t *testing.T) {
-	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction), func(e *env) { e.shared.Tail = NewTailCache(nil, 0, e.shared.Pool, testMetrics) })
+	e := newEnv(t, vfs.NewMem(), withConfig(enableCompaction),
+		func(e *env) { e.shared.Tail = NewTailCache(nil, 0, e.shared.Pool, testMetrics) })
 	l := e.open()
 	for _, value := range []string{"1", "2", "3"} {
 		if _, err := l.Append(keyedBatch(t, recordbatch.BuilderOptions{}, 100, "a", value)); err != nil {
@@ -245,6 +248,7 @@ func TestTailCacheDoesNotLeakRemovedLogs(t *testing.T) {
 		c.insert(&last, i, i+1, 0, make([]byte, 100), nil)
 	}
 	if kept.entries.len() != 0 || c.Bytes() > 1<<20 || c.live != last.entries.len() {
-		t.Errorf("%d old entries, %d bytes, %d entries counted of %d", kept.entries.len(), c.Bytes(), c.live, last.entries.len())
+		t.Errorf("%d old entries, %d bytes, %d entries counted of %d",
+			kept.entries.len(), c.Bytes(), c.live, last.entries.len())
 	}
 }

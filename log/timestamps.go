@@ -26,8 +26,8 @@ func (l *Log) OffsetForTime(ts int64, limit ids.Offset) (found TimeOffset, ok bo
 	return found, ok, err
 }
 
-// MaxTimestamp returns the record below limit with the largest timestamp, the earliest of several; ok is false if there is none
-// or no record has a timestamp.
+// MaxTimestamp returns the record below limit with the largest timestamp, the earliest of several; ok is false if there
+// is none or no record has a timestamp.
 func (l *Log) MaxTimestamp(limit ids.Offset) (found TimeOffset, ok bool, err error) {
 	err = l.retryOnViewChange(func(v *view, start ids.Offset) error {
 		limit := min(limit, ids.Offset(l.end.Load()))
@@ -127,14 +127,18 @@ func (l *Log) blockForTime(s *segment, ts int64, start ids.Offset) (ids.Offset, 
 }
 
 // walkBatches visits the verified batches of a segment that lie in [from, limit), until visit returns false.
-func (l *Log) walkBatches(v *view, s *segment, from, limit ids.Offset, visit func(*recordbatch.Header, []byte) (bool, error)) error {
+func (l *Log) walkBatches(
+	v *view, s *segment, from, limit ids.Offset, visit func(*recordbatch.Header, []byte) (bool, error),
+) error {
 	limit = min(limit, s.endOffset())
 	for from < limit {
 		b, err := l.readBlocks(s, from, limit, maxReadBytes)
 		if err != nil || b.empty() {
 			return err
 		}
-		next, more, err := l.walkBlocks(&batchIterator{blockRange: b, epochs: v.epochs, order: b.newOrderChecker(s)}, from, limit, visit)
+		next, more, err := l.walkBlocks(&batchIterator{
+			blockRange: b, epochs: v.epochs, order: b.newOrderChecker(s),
+		}, from, limit, visit)
 		b.ref.Release()
 		if err != nil || !more {
 			return err
@@ -147,7 +151,9 @@ func (l *Log) walkBatches(v *view, s *segment, from, limit ids.Offset, visit fun
 	return nil
 }
 
-func (l *Log) walkBlocks(w *batchIterator, from, limit ids.Offset, visit func(*recordbatch.Header, []byte) (bool, error)) (next ids.Offset, more bool, err error) {
+func (l *Log) walkBlocks(
+	w *batchIterator, from, limit ids.Offset, visit func(*recordbatch.Header, []byte) (bool, error),
+) (next ids.Offset, more bool, err error) {
 	for w.next() {
 		if ids.Offset(w.h.NextOffset()) <= from {
 			continue
@@ -167,7 +173,9 @@ func (l *Log) walkBlocks(w *batchIterator, from, limit ids.Offset, visit func(*r
 
 // eachTimestamp calls visit with the offset and timestamp of each record in batch at or after start, until visit
 // returns false.
-func (l *Log) eachTimestamp(h *recordbatch.Header, batch []byte, start ids.Offset, visit func(off, stamp int64) bool) error {
+func (l *Log) eachTimestamp(
+	h *recordbatch.Header, batch []byte, start ids.Offset, visit func(off, stamp int64) bool,
+) error {
 	var scratch *buf.Ref
 	defer func() { scratch.Release() }()
 	records := batch[recordbatch.HeaderSize:]

@@ -11,7 +11,9 @@ import (
 )
 
 // batchWithTimestamps builds a batch with one record per timestamp.
-func batchWithTimestamps(t testing.TB, o recordbatch.BuilderOptions, epoch ids.LeaderEpoch, timestamps ...int64) AppendInput {
+func batchWithTimestamps(
+	t testing.TB, o recordbatch.BuilderOptions, epoch ids.LeaderEpoch, timestamps ...int64,
+) AppendInput {
 	t.Helper()
 	b := recordbatch.NewBuilder(nil, o)
 	for _, ts := range timestamps {

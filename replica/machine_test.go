@@ -57,5 +57,6 @@ func step(t *testing.T, m *machine, words []string) string {
 		t.Fatalf("unknown step %v", words)
 	}
 	role := [...]string{"idle", "leader", "stopped"}[m.role]
-	return fmt.Sprintf("%s%s epoch=%d lead=%d end=%d durable=%d hw=%d read<%d", note, role, m.epoch, m.leader, m.logEnd, m.durableEnd, m.highWatermark, m.readLimit())
+	return fmt.Sprintf("%s%s epoch=%d lead=%d end=%d durable=%d hw=%d read<%d",
+		note, role, m.epoch, m.leader, m.logEnd, m.durableEnd, m.highWatermark, m.readLimit())
 }

@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 func TestWaitList(t *testing.T) {

@@ -200,7 +200,7 @@ func (n *Node) newShared(now func() time.Time) *log.Shared {
 		CompactionBytesPerSecond: s.CompactionBytesPerSec,
 		Metrics:                  metrics,
 		Files:                    log.NewFileCache(s.MaxOpenFiles, metrics),
-		Tail:                     log.NewTailCache(orOff(s.HotTailBytes), n.pool, metrics),
+		Tail:                     log.NewTailCache(nil, orOff(s.HotTailBytes), n.pool, metrics),
 		Syncer:                   log.NewSyncer(mode, s.SyncInterval, s.SyncWorkers),
 	}
 }

@@ -100,7 +100,9 @@ func TestFaultRules(t *testing.T) {
 		t.Errorf("after Clear: %v", err)
 	}
 	want := []vfs.Op{
-		{Kind: vfs.OpWrite, Path: "a", Len: 1}, {Kind: vfs.OpWrite, Path: "b", Len: 1}, {Kind: vfs.OpWrite, Path: "a", Len: 1},
+		{Kind: vfs.OpWrite, Path: "a", Len: 1},
+		{Kind: vfs.OpWrite, Path: "b", Len: 1},
+		{Kind: vfs.OpWrite, Path: "a", Len: 1},
 	}
 	if diff := cmp.Diff(want, fsys.Fired()); diff != "" {
 		t.Error(diff)

@@ -131,7 +131,8 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// Close implements io.Closer. EINTR is not retried: on Linux the descriptor is gone, and its number may be in use again.
+// Close implements io.Closer. EINTR is not retried: on Linux the descriptor is gone, and its number may be in use
+// again.
 func (f *osFile) Close() error {
 	fd := f.fd.Swap(-1)
 	if fd < 0 {

@@ -29,7 +29,8 @@ func preadCached(fd int, b []byte, off int64) int {
 		v := unix.Iovec{Base: &piece[0]}
 		v.SetLen(len(piece))
 		at := uint64(off) + uint64(n)
-		m, _, errno := unix.RawSyscall6(unix.SYS_PREADV2, uintptr(fd), uintptr(unsafe.Pointer(&v)), 1, uintptr(at), uintptr(at>>32), unix.RWF_NOWAIT)
+		m, _, errno := unix.RawSyscall6(unix.SYS_PREADV2, uintptr(fd), uintptr(unsafe.Pointer(&v)), 1, uintptr(at),
+			uintptr(at>>32), unix.RWF_NOWAIT)
 		if errno != 0 || m == 0 {
 			return n
 		}

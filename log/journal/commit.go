@@ -222,7 +222,9 @@ func (j *Journal) stateRecordsLocked() []byte {
 			b = appendRecord(b, record{kind: kindFloor, shard: sl.shard, offset: sl.Floor})
 		}
 		if sl.PromiseEpoch != ids.NoEpoch {
-			b = appendRecord(b, record{kind: kindPromise, shard: sl.shard, epoch: sl.PromiseEpoch, leader: sl.PromiseLeader})
+			b = appendRecord(b, record{
+				kind: kindPromise, shard: sl.shard, epoch: sl.PromiseEpoch, leader: sl.PromiseLeader,
+			})
 		}
 	}
 	return b

@@ -83,7 +83,9 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &Journal{fs: fsys, dir: dir, opts: opts, logger: opts.Logger.Named("journal"), st: l.state, seq: l.seq, fresh: !l.found}
+	j := &Journal{
+		fs: fsys, dir: dir, opts: opts, logger: opts.Logger.Named("journal"), st: l.state, seq: l.seq, fresh: !l.found,
+	}
 	j.idle.L = &j.mu
 	j.clean = l.state.clean
 	for _, name := range append(l.temps, l.old...) {
@@ -105,7 +107,8 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	}
 	j.size = l.validBytes
 	if l.fileBytes > l.validBytes {
-		j.logger.Warn("truncating torn write at the end of the journal", zap.Int64("position", l.validBytes), zap.Int64("bytes", l.fileBytes-l.validBytes))
+		j.logger.Warn("truncating torn write at the end of the journal",
+			zap.Int64("position", l.validBytes), zap.Int64("bytes", l.fileBytes-l.validBytes))
 		if err := j.truncateTornTail(); err != nil {
 			return nil, errors.Join(err, j.file.Close())
 		}

@@ -80,8 +80,10 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	j.SetMark(shard(1), Mark{End: 100, Segment: 50, Bytes: 4000, Headers: 7})
 	j.RaiseStart(shard(1), 10)
 	err := errors.Join(
-		j.SetStart(shard(2), 33), j.SetFloor(shard(2), 44), j.SetPromise(shard(3), 5, "node-a"), j.SetPromise(shard(3), 6, "node-b"),
-		j.RewindMark(shard(4), Mark{End: 9, Segment: 0, Bytes: 99, Headers: 1}), j.SetStart(shard(6), 1), j.Forget(shard(6).Topic),
+		j.SetStart(shard(2), 33), j.SetFloor(shard(2), 44), j.SetPromise(shard(3), 5, "node-a"),
+		j.SetPromise(shard(3), 6, "node-b"),
+		j.RewindMark(shard(4), Mark{End: 9, Segment: 0, Bytes: 99, Headers: 1}), j.SetStart(shard(6), 1),
+		j.Forget(shard(6).Topic),
 	)
 	if err != nil {
 		t.Fatal(err)
@@ -503,7 +505,8 @@ func TestFailedSyncIsPermanent(t *testing.T) {
 func FuzzJournalFile(f *testing.F) {
 	disk := newDisk(f)
 	j := open(f, disk, Options{})
-	err := errors.Join(j.SetFloor(shard(1), 2), j.SetPromise(shard(1), 3, "n"), j.SetStart(shard(2), 9), j.RewindMark(shard(1), Mark{1, 2, 3, 4}), j.Forget(shard(2).Topic), j.SetClean())
+	err := errors.Join(j.SetFloor(shard(1), 2), j.SetPromise(shard(1), 3, "n"), j.SetStart(shard(2), 9),
+		j.RewindMark(shard(1), Mark{1, 2, 3, 4}), j.Forget(shard(2).Topic), j.SetClean())
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -115,7 +115,9 @@ func readFile(fsys vfs.FS, name string) ([]byte, error) {
 		return nil, err
 	}
 	if size > maxFileBytes {
-		return nil, &CorruptionError{File: name, Position: maxFileBytes, Reason: errors.New("file exceeds the maximum journal size")}
+		return nil, &CorruptionError{
+			File: name, Position: maxFileBytes, Reason: errors.New("file exceeds the maximum journal size"),
+		}
 	}
 	b := make([]byte, size)
 	if n, err := f.ReadAt(b, 0); err != nil && !(errors.Is(err, io.EOF) && n == len(b)) {
@@ -155,7 +157,9 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 		pos += int64(n)
 	}
 	if pos < synced {
-		return 0, &CorruptionError{File: name, Position: pos, Reason: errors.New("file is shorter than its synced length")}
+		return 0, &CorruptionError{
+			File: name, Position: pos, Reason: errors.New("file is shorter than its synced length"),
+		}
 	}
 	return pos, nil
 }

@@ -17,7 +17,11 @@ var allowRecord = cmp.AllowUnexported(record{})
 func sampleRecords() []record {
 	s := ids.ShardID{Topic: ids.TopicID{1, 2, 3, 15: 9}, Partition: 70_000}
 	return []record{
-		{kind: kindMark, shard: s, mark: Mark{End: 1 << 40, Segment: 1 << 39, Bytes: 1 << 30, Headers: 0xdeadbeef}, synced: 77},
+		{
+			kind: kindMark, shard: s, mark: Mark{
+				End: 1 << 40, Segment: 1 << 39, Bytes: 1 << 30, Headers: 0xdeadbeef,
+			}, synced: 77,
+		},
 		{kind: kindStart, shard: s, offset: 1 << 50},
 		{kind: kindFloor, shard: s, offset: 5, synced: 1 << 40},
 		{kind: kindPromise, shard: s, epoch: 12, leader: "node-1"},
@@ -75,7 +79,10 @@ func TestParseRejectsMalformedRecords(t *testing.T) {
 	}{
 		{"unknown_kind", func(b []byte) []byte { b[6] = 99; return b }, errUnknown},
 		{"reserved_byte", func(b []byte) []byte { b[7] = 1; return b }, errUnknown},
-		{"too_long", func(b []byte) []byte { b[4], b[5] = 0xff, 0xff; return append(b, make([]byte, 1<<16)...) }, errCorrupt},
+		{
+			"too_long", func(b []byte) []byte { b[4], b[5] = 0xff, 0xff; return append(b, make([]byte, 1<<16)...) },
+			errCorrupt,
+		},
 		{"short_payload", func(b []byte) []byte { b[5]--; return b[:len(b)-1] }, errCorrupt},
 		{"long_payload", func(b []byte) []byte { b[5]++; return append(b, 0) }, errCorrupt},
 		{"negative_synced", func(b []byte) []byte { b[8] = 0x80; return b }, errCorrupt},
@@ -159,11 +166,20 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 		{"corrupt_unsynced_record", join(head, broken(record(0, 1)), record(0, 2)), headerBytes, 0},
 		{"corrupt_synced_record", join(head, broken(record(0, 1)), record(headerBytes+one, 2)), -1, 0},
 		{"synced_length_beyond_record", join(head, record(headerBytes+9*one, 1)), headerBytes, 0},
-		{"truncated_first_record", join(head, record(0, 1), record(headerBytes+one, 2))[:headerBytes+one-3], headerBytes, 0},
+		{
+			"truncated_first_record", join(head, record(0, 1), record(headerBytes+one, 2))[:headerBytes+one-3],
+			headerBytes, 0,
+		},
 		{"trailing_zeros", join(head, record(0, 1), make([]byte, 900)), headerBytes + one, 1},
 		{"wrong_number", join(appendHeader(nil, fileHeader{seq: 4, checkpoint: headerBytes}), record(0, 1)), -1, 0},
-		{"truncated_checkpoint", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}), record(0, 1)), -1, 0},
-		{"checkpoint_is_broken", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}), record(0, 1), broken(record(0, 2))), -1, 0},
+		{
+			"truncated_checkpoint", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}),
+				record(0, 1)), -1, 0,
+		},
+		{
+			"checkpoint_is_broken", join(appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes + 2*one}),
+				record(0, 1), broken(record(0, 2))), -1, 0,
+		},
 		{"unknown_kind", join(head, func() []byte {
 			b := record(0, 1)
 			b[6] = 77

@@ -9,7 +9,10 @@ import (
 
 func TestValidateDoesNotAllocate(t *testing.T) {
 	batch := mustBuild(t, BuilderOptions{}, jsonRecords(100, 100))
-	o := ValidateOptions{MaxBatchBytes: 1 << 20, RequireKeys: false, BoundTimestamps: true, Now: 1_700_000_000_000, TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: 3_600_000}
+	o := ValidateOptions{
+		MaxBatchBytes: 1 << 20, RequireKeys: false, BoundTimestamps: true, Now: 1_700_000_000_000,
+		TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: 3_600_000,
+	}
 	if n := testing.AllocsPerRun(100, func() {
 		if _, err := Validate(batch, o); err != nil {
 			t.Fatal(err)

@@ -39,7 +39,10 @@ func BenchmarkValidateUncompressed(b *testing.B) {
 	for _, shape := range benchShapes {
 		b.Run(shape.name, func(b *testing.B) {
 			batch := mustBuild(b, BuilderOptions{}, jsonRecords(shape.count, shape.size))
-			o := ValidateOptions{MaxBatchBytes: 1 << 20, BoundTimestamps: true, Now: 1_700_000_001_000, TimestampBeforeMax: 1 << 60, TimestampAfterMax: 3600_000}
+			o := ValidateOptions{
+				MaxBatchBytes: 1 << 20, BoundTimestamps: true, Now: 1_700_000_001_000, TimestampBeforeMax: 1 << 60,
+				TimestampAfterMax: 3600_000,
+			}
 			b.ReportAllocs()
 			b.SetBytes(int64(len(batch)))
 			for b.Loop() {

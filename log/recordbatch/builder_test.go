@@ -38,8 +38,9 @@ func TestBuildAndRead(t *testing.T) {
 			}
 			h.CRC, h.Length = 0, 0
 			wantHeader := Header{
-				BaseOffset: 42, LeaderEpoch: 7, Magic: 2, Attributes: int16(codec), LastOffsetDelta: 4, BaseTimestamp: 1000,
-				MaxTimestamp: 1 << 40, ProducerID: 9, ProducerEpoch: 3, BaseSequence: 100, RecordCount: 5,
+				BaseOffset: 42, LeaderEpoch: 7, Magic: 2, Attributes: int16(codec), LastOffsetDelta: 4,
+				BaseTimestamp: 1000,
+				MaxTimestamp:  1 << 40, ProducerID: 9, ProducerEpoch: 3, BaseSequence: 100, RecordCount: 5,
 			}
 			if diff := cmp.Diff(wantHeader, h); diff != "" {
 				t.Error(diff)
@@ -76,7 +77,9 @@ func TestBuilderLogAppendTime(t *testing.T) {
 }
 
 func TestBuilderControl(t *testing.T) {
-	batch := mustBuild(t, BuilderOptions{Control: true, Transactional: true, Producer: &Producer{ID: 1, Epoch: 2, BaseSequence: NoSequence}},
+	batch := mustBuild(t, BuilderOptions{
+		Control: true, Transactional: true, Producer: &Producer{ID: 1, Epoch: 2, BaseSequence: NoSequence},
+	},
 		[]testRecord{{Timestamp: 1, Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)}})
 	h, err := ParseHeader(batch)
 	if err != nil {

@@ -94,8 +94,8 @@ func Decompress(dst []byte, codec Codec, src []byte, maxBytes int) ([]byte, erro
 	}
 }
 
-// Compress appends the compressed form of src to dst, at the codec's default level; with CodecNone it appends src itself. The only
-// error is ErrCodec.
+// Compress appends the compressed form of src to dst, at the codec's default level; with CodecNone it appends src
+// itself. The only error is ErrCodec.
 func Compress(dst []byte, codec Codec, src []byte) ([]byte, error) {
 	return CompressLevel(dst, codec, src, DefaultLevel)
 }

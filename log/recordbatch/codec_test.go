@@ -2,10 +2,6 @@ package recordbatch
 
 import (
 	"bytes"
-	"encoding/binary"
-	"errors"
-	"testing"
-
 	stdgzip "compress/gzip"
 	"encoding/binary"
 	"errors"
@@ -14,10 +10,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // testPayloads returns compression inputs by name: empty, tiny, repetitive, multi-block and incompressible data.
@@ -400,7 +397,8 @@ func TestDecompressLimitsEmptyFrames(t *testing.T) {
 		{"zstd_skipped", CodecZstd, zstdSkip},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got, err := Decompress(nil, c.codec, bytes.Repeat(c.member, maxMembers), 1000); err != nil || len(got) != 0 {
+			if got, err := Decompress(nil, c.codec, bytes.Repeat(c.member, maxMembers), 1000); err != nil ||
+				len(got) != 0 {
 				t.Errorf("at the limit: %d bytes, %v", len(got), err)
 			}
 			if _, err := Decompress(nil, c.codec, bytes.Repeat(c.member, maxMembers+1), 1000); !errors.Is(err, ErrDecompress) {

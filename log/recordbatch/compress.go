@@ -138,7 +138,8 @@ func zstdTo(dst, src []byte, level int) []byte {
 	e, _ := zstdEncoders[speed].Get().(*zstd.Encoder)
 	if e == nil {
 		// An encoder used only for EncodeAll starts no goroutines. The options are valid, so NewWriter cannot fail.
-		e, _ = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(speed), zstd.WithZeroFrames(true),
+		e, _ = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(speed),
+			zstd.WithZeroFrames(true),
 			zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
 	}
 	dst = e.EncodeAll(src, dst)

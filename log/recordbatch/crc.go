@@ -13,8 +13,8 @@ func Checksum(b []byte) uint32 {
 	return crc32.Checksum(b[offsetOfAttributes:], castagnoli)
 }
 
-// CheckCRC verifies the checksum of b, which is exactly one batch. It returns ErrShort if b is shorter than a header and ErrCRC if
-// the checksum does not match.
+// CheckCRC verifies the checksum of b, which is exactly one batch. It returns ErrShort if b is shorter than a header
+// and ErrCRC if the checksum does not match.
 func CheckCRC(b []byte) error {
 	if len(b) < HeaderSize {
 		return ErrShort

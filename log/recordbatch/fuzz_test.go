@@ -18,7 +18,9 @@ func seedBatches(f *testing.F) [][]byte {
 	var seeds [][]byte
 	for _, codec := range allCodecs {
 		seeds = append(seeds, mustBuild(f, BuilderOptions{Codec: codec}, sampleRecords()[:4]))
-		seeds = append(seeds, mustBuild(f, BuilderOptions{Codec: codec, LogAppendTime: true, AppendTime: 9, Producer: &Producer{ID: 1}}, sampleRecords()[:1]))
+		seeds = append(seeds, mustBuild(f, BuilderOptions{
+			Codec: codec, LogAppendTime: true, AppendTime: 9, Producer: &Producer{ID: 1},
+		}, sampleRecords()[:1]))
 	}
 	empty, _, err := Rebuild(nil, seeds[0], RebuildOptions{Keep: func(*Record) bool { return false }, KeepEmpty: true})
 	if err != nil {
@@ -257,7 +259,8 @@ func fuzzDecompress(f *testing.F, codec Codec) {
 		if err == nil && !bytes.Equal(pieces, got) {
 			t.Fatalf("one-shot: %d bytes, streaming: %d", len(got), len(pieces))
 		}
-		if size, sizeErr := DecodedSize(codec, src, fuzzLimit, func() {}); err == nil && (sizeErr != nil || size != len(got)) {
+		if size, sizeErr := DecodedSize(codec, src, fuzzLimit, func() {}); err == nil &&
+			(sizeErr != nil || size != len(got)) {
 			t.Fatalf("decodes to %d bytes, measured %d: %v", len(got), size, sizeErr)
 		}
 		if err == nil {

@@ -69,13 +69,15 @@ type Header struct {
 	LastOffsetDelta int32
 	// BaseTimestamp is the base for record timestamp deltas, in milliseconds. See also DeleteHorizon.
 	BaseTimestamp int64
-	// MaxTimestamp is the largest record timestamp, or under LogAppendTime the timestamp of every record, in milliseconds.
+	// MaxTimestamp is the largest record timestamp, or under LogAppendTime the timestamp of every record, in
+	// milliseconds.
 	MaxTimestamp int64
 	// ProducerID is -1 if the producer is not idempotent.
 	ProducerID int64
 	// ProducerEpoch is -1 if the producer is not idempotent.
 	ProducerEpoch int16
-	// BaseSequence is the sequence number of the first record, -1 if the producer is not idempotent and in control batches.
+	// BaseSequence is the sequence number of the first record, -1 if the producer is not idempotent and in control
+	// batches.
 	BaseSequence int32
 	// RecordCount is the number of records present; 0 is legal in stored batches.
 	RecordCount int32
@@ -156,8 +158,8 @@ func (h *Header) IsControl() bool { return h.Attributes&attributeControl != 0 }
 // HasProducer reports whether the batch comes from an idempotent producer.
 func (h *Header) HasProducer() bool { return h.ProducerID >= 0 }
 
-// DeleteHorizon returns the time in milliseconds after which compaction may drop the batch's tombstones, if one has been set
-// (KIP-534).
+// DeleteHorizon returns the time in milliseconds after which compaction may drop the batch's tombstones, if one has
+// been set (KIP-534).
 func (h *Header) DeleteHorizon() (ms int64, ok bool) {
 	return h.BaseTimestamp, h.Attributes&attributeDeleteHorizon != 0
 }

@@ -27,7 +27,8 @@ func encodeWithKmsg(h Header, records []byte) []byte {
 func TestHeaderAgainstClientLibrary(t *testing.T) {
 	want := Header{
 		BaseOffset: 1<<40 + 1, LeaderEpoch: -7, Magic: 2, Attributes: 0x7fff, LastOffsetDelta: 1 << 30, BaseTimestamp: -5,
-		MaxTimestamp: 1<<50 + 3, ProducerID: 1<<45 + 9, ProducerEpoch: 0x7ffe, BaseSequence: 1<<30 + 7, RecordCount: 1<<29 + 5,
+		MaxTimestamp: 1<<50 + 3, ProducerID: 1<<45 + 9, ProducerEpoch: 0x7ffe, BaseSequence: 1<<30 + 7,
+		RecordCount: 1<<29 + 5,
 	}
 	b := encodeWithKmsg(want, []byte("records"))
 	want.Length = int32(len(b) - LengthEnd)
@@ -60,7 +61,10 @@ func TestRecordsAgainstClientLibrary(t *testing.T) {
 		r.Length = int32(len(r.AppendTo(nil)) - 1) // without the length itself, which is one byte while it is 0
 		records = r.AppendTo(records)
 	}
-	h := Header{LastOffsetDelta: 4, BaseTimestamp: 1000, MaxTimestamp: 1 << 40, ProducerID: -1, ProducerEpoch: -1, BaseSequence: -1, RecordCount: 5}
+	h := Header{
+		LastOffsetDelta: 4, BaseTimestamp: 1000, MaxTimestamp: 1 << 40, ProducerID: -1, ProducerEpoch: -1,
+		BaseSequence: -1, RecordCount: 5,
+	}
 	batch := encodeWithKmsg(h, records)
 	if got := mustBuild(t, BuilderOptions{}, want); !bytes.Equal(batch, got) {
 		t.Error("our batch differs from the library's")
@@ -157,7 +161,8 @@ func TestSequenceWraps(t *testing.T) {
 }
 
 func TestNext(t *testing.T) {
-	one, two := mustBuild(t, BuilderOptions{}, sampleRecords()), mustBuild(t, BuilderOptions{BaseOffset: 5}, sampleRecords()[:1])
+	one, two := mustBuild(t, BuilderOptions{}, sampleRecords()), mustBuild(t, BuilderOptions{BaseOffset: 5},
+		sampleRecords()[:1])
 	both := append(append([]byte{}, one...), two...)
 	h, batch, rest, err := Next(both)
 	if err != nil || h.BaseOffset != 0 || len(batch) != len(one) || len(rest) != len(two) {

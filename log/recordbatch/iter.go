@@ -32,7 +32,8 @@ func (it *Iterator) Next() bool {
 	index := it.Record.Index + 1
 	if index >= int(it.h.RecordCount) {
 		if it.pos != len(it.records) {
-			it.err = rejectRecord(errcode.InvalidRecord, index, "%d trailing bytes after the last record", len(it.records)-it.pos)
+			it.err = rejectRecord(errcode.InvalidRecord, index, "%d trailing bytes after the last record",
+				len(it.records)-it.pos)
 		}
 		return false
 	}

@@ -65,7 +65,8 @@ func (f *lz4Frames) readUint32() (uint32, error) {
 	return binary.LittleEndian.Uint32(b), nil
 }
 
-// next returns the next block; ok is false at the end of the last frame. decoded is how many bytes the caller has decoded.
+// next returns the next block; ok is false at the end of the last frame. decoded is how many bytes the caller has
+// decoded.
 func (f *lz4Frames) next(decoded int) (b lz4Block, ok bool, err error) {
 	for {
 		if !f.inFrame {
@@ -130,7 +131,8 @@ func (f *lz4Frames) begin(decoded int) error {
 	if flags&lz4FlagContentSize != 0 {
 		size += 8
 	}
-	if flags&lz4VersionMask != lz4Version || flags&(lz4FlagReserved|lz4FlagDictID) != 0 || block&0x8f != 0 || block>>4 < 4 {
+	if flags&lz4VersionMask != lz4Version || flags&(lz4FlagReserved|lz4FlagDictID) != 0 || block&0x8f != 0 ||
+		block>>4 < 4 {
 		return ErrDecompress
 	}
 	descriptor, err := f.read(size)

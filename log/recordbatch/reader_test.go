@@ -16,7 +16,10 @@ func TestRecordReaderLargeBatches(t *testing.T) {
 	// Use records of about decodeChunkBytes, and one that is much larger.
 	var want []testRecord
 	for i := range 30 {
-		want = append(want, testRecord{Timestamp: int64(i), Key: bytes.Repeat([]byte{byte(i)}, 3), Value: bytes.Repeat([]byte{'a', byte(i)}, decodeChunkBytes/2-20+i)})
+		want = append(want, testRecord{
+			Timestamp: int64(i), Key: bytes.Repeat([]byte{byte(i)}, 3),
+			Value: bytes.Repeat([]byte{'a', byte(i)}, decodeChunkBytes/2-20+i),
+		})
 	}
 	want = append(want, testRecord{Timestamp: 5, Value: bytes.Repeat([]byte("large"), 500_000)})
 	want = append(want, jsonRecords(5000, 100)...)
@@ -35,7 +38,9 @@ func TestRecordReaderLargeBatches(t *testing.T) {
 func TestRecordReaderReadsOtherEncoders(t *testing.T) {
 	want := jsonRecords(1000, 200)
 	var records []byte
-	h := Header{RecordCount: 1000, LastOffsetDelta: 999, BaseTimestamp: want[0].Timestamp, MaxTimestamp: want[999].Timestamp}
+	h := Header{
+		RecordCount: 1000, LastOffsetDelta: 999, BaseTimestamp: want[0].Timestamp, MaxTimestamp: want[999].Timestamp,
+	}
 	for i, p := range want {
 		var err error
 		if records, err = AppendRecord(records, int64(i), int32(i), p.Key, p.Value, nil); err != nil {
@@ -120,7 +125,9 @@ func TestRecordReaderLargeZstdWindow(t *testing.T) {
 		t.Fatal(err)
 	}
 	frames := append(encode(first, 1<<20), encode(second, 32<<20)...) // single-segment frame: window size = content size
-	got, err := readStreaming(rawBatch(Header{Attributes: int16(CodecZstd), RecordCount: 2, LastOffsetDelta: 1}, frames), DefaultMaxDecodedBytes)
+	got, err := readStreaming(rawBatch(Header{
+		Attributes: int16(CodecZstd), RecordCount: 2, LastOffsetDelta: 1,
+	}, frames), DefaultMaxDecodedBytes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +174,8 @@ func TestRecordReaderErrors(t *testing.T) {
 		t.Errorf("uncompressed over the limit: %v", err)
 	}
 	for _, codec := range allCodecs[1:] {
-		_, err := readStreaming(rawBatch(Header{Attributes: int16(codec), RecordCount: 1}, []byte("this is not compressed")), 1000)
+		_, err := readStreaming(rawBatch(Header{Attributes: int16(codec), RecordCount: 1},
+			[]byte("this is not compressed")), 1000)
 		if !errors.Is(err, ErrDecompress) {
 			t.Errorf("%v of text: %v", codec, err)
 		}
@@ -176,7 +184,8 @@ func TestRecordReaderErrors(t *testing.T) {
 
 func TestRecordReaderClose(t *testing.T) {
 	for _, codec := range allCodecs {
-		r, err := NewRecordReader(mustBuild(t, BuilderOptions{Codec: codec, BaseOffset: 3}, sampleRecords()), DefaultMaxDecodedBytes)
+		r, err := NewRecordReader(mustBuild(t, BuilderOptions{Codec: codec, BaseOffset: 3}, sampleRecords()),
+			DefaultMaxDecodedBytes)
 		if err != nil {
 			t.Fatal(err)
 		}

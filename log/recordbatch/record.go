@@ -249,9 +249,11 @@ func addTimestamp(base, delta int64) (ms int64, ok bool) {
 	return ms, (ms < base) == (delta < 0)
 }
 
-// AppendRecord appends a record in its wire form. timestampDelta and offsetDelta are relative to the batch; a nil key, value or
-// header value is null. It returns ErrTooLarge, and dst unchanged, if the record does not fit 31 bits.
-func AppendRecord(dst []byte, timestampDelta int64, offsetDelta int32, key, value []byte, headers []RecordHeader) ([]byte, error) {
+// AppendRecord appends a record in its wire form. timestampDelta and offsetDelta are relative to the batch; a nil key,
+// value or header value is null. It returns ErrTooLarge, and dst unchanged, if the record does not fit 31 bits.
+func AppendRecord(
+	dst []byte, timestampDelta int64, offsetDelta int32, key, value []byte, headers []RecordHeader,
+) ([]byte, error) {
 	body := bytesSize(key) + bytesSize(value) + varintSize(int64(len(headers)))
 	for i := range headers {
 		body += varintSize(int64(len(headers[i].Key))) + len(headers[i].Key) + bytesSize(headers[i].Value)

@@ -69,7 +69,9 @@ func TestRebuild(t *testing.T) {
 			}
 
 			// A second pass reads what the first one wrote.
-			out, r = mustRebuild(t, out, RebuildOptions{Keep: func(r *Record) bool { return r.Offset == 101 }, DeleteHorizon: -1})
+			out, r = mustRebuild(t, out, RebuildOptions{
+				Keep: func(r *Record) bool { return r.Offset == 101 }, DeleteHorizon: -1,
+			})
 			if r.Header.MaxTimestamp != 1007 || r.Header.LastOffset() != 104 {
 				t.Errorf("header %+v", r.Header)
 			}
@@ -84,7 +86,8 @@ func TestRebuild(t *testing.T) {
 				t.Errorf("none kept: %+v, %d bytes", r, len(out))
 			}
 			out, r = mustRebuild(t, original, RebuildOptions{Keep: none, DeleteHorizon: 5, KeepEmpty: true})
-			if !r.Changed || len(out) != HeaderSize || r.Header.LastOffset() != 104 || r.Header.LastSequence() != 54 || r.Header.Codec() != CodecNone {
+			if !r.Changed || len(out) != HeaderSize || r.Header.LastOffset() != 104 || r.Header.LastSequence() != 54 ||
+				r.Header.Codec() != CodecNone {
 				t.Errorf("kept empty: %+v, %d bytes", r, len(out))
 			}
 			if got, _ := mustRead(t, out); len(got) != 0 {
@@ -123,12 +126,16 @@ func TestRebuildDeleteHorizon(t *testing.T) {
 		if r.Changed || !bytes.Equal(again, out) {
 			t.Errorf("%v: set again: %+v", codec, r)
 		}
-		_, r = mustRebuild(t, out, RebuildOptions{DeleteHorizon: 1 << 42, Keep: func(r *Record) bool { return r.Index < 2 }})
+		_, r = mustRebuild(t, out, RebuildOptions{
+			DeleteHorizon: 1 << 42, Keep: func(r *Record) bool { return r.Index < 2 },
+		})
 		if ms, ok := r.Header.DeleteHorizon(); !ok || ms != 1<<41 {
 			t.Errorf("%v: after a further filter: %+v", codec, r)
 		}
 		// A batch without tombstones gets no horizon.
-		_, r = mustRebuild(t, original, RebuildOptions{DeleteHorizon: 1 << 41, Keep: func(r *Record) bool { return r.Value != nil }})
+		_, r = mustRebuild(t, original, RebuildOptions{
+			DeleteHorizon: 1 << 41, Keep: func(r *Record) bool { return r.Value != nil },
+		})
 		if _, ok := r.Header.DeleteHorizon(); ok || r.Tombstones != 0 {
 			t.Errorf("%v: without tombstones: %+v", codec, r)
 		}
@@ -136,7 +143,9 @@ func TestRebuildDeleteHorizon(t *testing.T) {
 }
 
 func TestRebuildControlBatchGetsHorizon(t *testing.T) {
-	batch := mustBuild(t, BuilderOptions{Control: true, Transactional: true, Producer: &Producer{ID: 1, Epoch: 2, BaseSequence: NoSequence}},
+	batch := mustBuild(t, BuilderOptions{
+		Control: true, Transactional: true, Producer: &Producer{ID: 1, Epoch: 2, BaseSequence: NoSequence},
+	},
 		[]testRecord{{Timestamp: 1, Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)}})
 	_, r := mustRebuild(t, batch, RebuildOptions{DeleteHorizon: 99})
 	if ms, ok := r.Header.DeleteHorizon(); !ok || ms != 99 {
@@ -146,7 +155,9 @@ func TestRebuildControlBatchGetsHorizon(t *testing.T) {
 
 func TestRebuildLogAppendTime(t *testing.T) {
 	batch := mustBuild(t, BuilderOptions{LogAppendTime: true, AppendTime: 5000}, sampleRecords())
-	out, r := mustRebuild(t, batch, RebuildOptions{DeleteHorizon: 9000, Keep: func(r *Record) bool { return r.Index > 0 }})
+	out, r := mustRebuild(t, batch, RebuildOptions{
+		DeleteHorizon: 9000, Keep: func(r *Record) bool { return r.Index > 0 },
+	})
 	if r.Header.MaxTimestamp != 5000 {
 		t.Errorf("header %+v", r.Header)
 	}
@@ -185,11 +196,16 @@ func TestRebuildErrors(t *testing.T) {
 		batch []byte
 		want  errcode.Kind
 	}{
-		"short":      {[]byte("short"), errcode.CorruptBatch},
-		"codec":      {rawBatch(Header{Attributes: 6}, nil), errcode.CorruptBatch},
-		"compressed": {rawBatch(Header{Attributes: int16(CodecZstd), RecordCount: 1}, []byte("no")), errcode.CorruptBatch},
-		"records":    {rawBatch(Header{RecordCount: 1}, []byte("no")), errcode.InvalidRecord},
-		"limit":      {mustBuild(t, BuilderOptions{Codec: CodecGzip}, []testRecord{{Value: make([]byte, DefaultMaxDecodedBytes)}}), errcode.BatchTooLarge},
+		"short": {[]byte("short"), errcode.CorruptBatch},
+		"codec": {rawBatch(Header{Attributes: 6}, nil), errcode.CorruptBatch},
+		"compressed": {
+			rawBatch(Header{Attributes: int16(CodecZstd), RecordCount: 1}, []byte("no")), errcode.CorruptBatch,
+		},
+		"records": {rawBatch(Header{RecordCount: 1}, []byte("no")), errcode.InvalidRecord},
+		"limit": {
+			mustBuild(t, BuilderOptions{Codec: CodecGzip}, []testRecord{{Value: make([]byte, DefaultMaxDecodedBytes)}}),
+			errcode.BatchTooLarge,
+		},
 	} {
 		out, _, err := Rebuild([]byte("dst"), c.batch, RebuildOptions{})
 		if errcode.Of(err) != c.want || string(out) != "dst" {
@@ -253,7 +269,8 @@ func TestRecompressRenumbers(t *testing.T) {
 	if !cmp.Equal([]int64{0, 1, 2}, offsets) || got[2].Timestamp != 1<<30 {
 		t.Errorf("%v at %v", got, offsets)
 	}
-	if r, err = Validate(mutateBatch(out, withMaxTimestamp(r.MaxTimestamp)), ValidateOptions{}); err != nil || r.FixOffsets || r.FixMaxTimestamp {
+	if r, err = Validate(mutateBatch(out, withMaxTimestamp(r.MaxTimestamp)), ValidateOptions{}); err != nil ||
+		r.FixOffsets || r.FixMaxTimestamp {
 		t.Errorf("%+v, %v", r, err)
 	}
 }

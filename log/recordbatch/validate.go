@@ -11,7 +11,8 @@ const DefaultMaxDecodedBytes = 16 << 20
 
 // ValidateOptions holds the topic settings and API version restrictions that Validate enforces.
 type ValidateOptions struct {
-	// MaxBatchBytes is the largest size of the batch as sent, its header included (max.message.bytes). 0 means no limit.
+	// MaxBatchBytes is the largest size of the batch as sent, its header included (max.message.bytes). 0 means no
+	// limit.
 	MaxBatchBytes int
 	// MaxDecodedBytes limits the decompressed size, and therefore the record count. 0 means DefaultMaxDecodedBytes.
 	MaxDecodedBytes int
@@ -39,11 +40,11 @@ type ValidateOptions struct {
 	Sum    uint32
 	// Now is the current time in Unix milliseconds.
 	Now int64
-	// TimestampBeforeMax is how far before Now a timestamp may lie, in milliseconds (message.timestamp.before.max.ms, by default
-	// math.MaxInt64: unlimited). Not negative.
+	// TimestampBeforeMax is how far before Now a timestamp may lie, in milliseconds (message.timestamp.before.max.ms,
+	// by default math.MaxInt64: unlimited). Not negative.
 	TimestampBeforeMax int64
-	// TimestampAfterMax is how far after Now a timestamp may lie, in milliseconds (message.timestamp.after.max.ms, by default an
-	// hour). Not negative.
+	// TimestampAfterMax is how far after Now a timestamp may lie, in milliseconds (message.timestamp.after.max.ms, by
+	// default an hour). Not negative.
 	TimestampAfterMax int64
 }
 
@@ -140,13 +141,15 @@ func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 		return Header{}, err
 	}
 	if h.RecordCount <= 0 || int64(h.RecordCount) != int64(h.LastOffsetDelta)+1 {
-		return Header{}, reject(errcode.InvalidRecord, "record count %d does not match last offset delta %d", h.RecordCount, h.LastOffsetDelta)
+		return Header{}, reject(errcode.InvalidRecord, "record count %d does not match last offset delta %d",
+			h.RecordCount, h.LastOffsetDelta)
 	}
 	if h.IsControl() && !o.AllowControl {
 		return Header{}, reject(errcode.InvalidRecord, "clients may not write control batches")
 	}
 	if h.HasProducer() && (h.ProducerEpoch < 0 || h.BaseSequence < 0 && !h.IsControl()) {
-		return Header{}, reject(errcode.InvalidRecord, "producer %d has epoch %d and base sequence %d", h.ProducerID, h.ProducerEpoch, h.BaseSequence)
+		return Header{}, reject(errcode.InvalidRecord, "producer %d has epoch %d and base sequence %d",
+			h.ProducerID, h.ProducerEpoch, h.BaseSequence)
 	}
 	if h.IsTransactional() && !h.HasProducer() {
 		return Header{}, reject(errcode.InvalidRecord, "transactional batch without a producer id")
@@ -163,7 +166,8 @@ func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 		return Header{}, reject(errcode.InvalidRecord, "record count %d is too large for the batch", h.RecordCount)
 	}
 	if h.LogAppendTime() && (o.LogAppendTime || h.MaxTimestamp == NoTimestamp) {
-		return Header{}, rejectRecord(errcode.InvalidTimestamp, 0, "the producer must not set the timestamp type to LogAppendTime")
+		return Header{}, rejectRecord(errcode.InvalidTimestamp, 0,
+			"the producer must not set the timestamp type to LogAppendTime")
 	}
 	return h, nil
 }
@@ -240,7 +244,8 @@ func (w *recordValidator) checkRecords(records []byte) error {
 	}
 	w.max = largest
 	if pos != len(records) {
-		return rejectRecord(errcode.InvalidRecord, int(w.h.RecordCount)-1, "%d trailing bytes after the last record", len(records)-pos)
+		return rejectRecord(errcode.InvalidRecord, int(w.h.RecordCount)-1, "%d trailing bytes after the last record",
+			len(records)-pos)
 	}
 	return nil
 }

@@ -79,22 +79,51 @@ func TestValidateHeader(t *testing.T) {
 		{"base_offset", mutateBatch(good, put64(0, 5)), ValidateOptions{}, errcode.InvalidRecord},
 		{"any_leader_epoch", mutateBatch(good, put32(12, 99)), ValidateOptions{}, errcode.OK},
 		{"count_2", mutateBatch(good, put32(57, 2)), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_0", mutateBatch(good, func(b []byte) { put32(57, 0)(b); put32(23, math.MaxUint32)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{
+			"count_0", mutateBatch(good, func(b []byte) { put32(57, 0)(b); put32(23, math.MaxUint32)(b) }),
+			ValidateOptions{},
+			errcode.InvalidRecord,
+		},
 		{"count_negative", mutateBatch(good, put32(57, math.MaxUint32)), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_overflow", mutateBatch(good, func(b []byte) { put32(57, 1<<31)(b); put32(23, math.MaxInt32)(b) }), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_4", mutateBatch(good, func(b []byte) { put32(57, 4)(b); put32(23, 3)(b) }), ValidateOptions{}, errcode.InvalidRecord},
-		{"count_beyond_bytes", mutateBatch(good, func(b []byte) { put32(57, 1e9)(b); put32(23, 1e9-1)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{
+			"count_overflow", mutateBatch(good, func(b []byte) { put32(57, 1<<31)(b); put32(23, math.MaxInt32)(b) }),
+			ValidateOptions{},
+			errcode.InvalidRecord,
+		},
+		{
+			"count_4", mutateBatch(good, func(b []byte) { put32(57, 4)(b); put32(23, 3)(b) }),
+			ValidateOptions{},
+			errcode.InvalidRecord,
+		},
+		{
+			"count_beyond_bytes", mutateBatch(good, func(b []byte) { put32(57, 1e9)(b); put32(23, 1e9-1)(b) }),
+			ValidateOptions{},
+			errcode.InvalidRecord,
+		},
 		{"control", mutateBatch(good, put16(21, 0x20)), ValidateOptions{}, errcode.InvalidRecord},
 		{"control_allowed", mutateBatch(good, put16(21, 0x20)), ValidateOptions{AllowControl: true}, errcode.OK},
 		{"no_sequence", mutateBatch(good, put32(53, math.MaxUint32)), ValidateOptions{}, errcode.InvalidRecord},
 		{"no_epoch", mutateBatch(good, put16(51, math.MaxUint16)), ValidateOptions{}, errcode.InvalidRecord},
 		{"transactional", mutateBatch(good, put16(21, 0x10)), ValidateOptions{}, errcode.OK},
-		{"transactional_without_producer", mutateBatch(good, func(b []byte) { put16(21, 0x10)(b); put64(43, math.MaxUint64)(b) }), ValidateOptions{}, errcode.InvalidRecord},
+		{
+			"transactional_without_producer",
+			mutateBatch(good, func(b []byte) { put16(21, 0x10)(b); put64(43, math.MaxUint64)(b) }),
+			ValidateOptions{},
+			errcode.InvalidRecord,
+		},
 		{"codec_5", mutateBatch(good, put16(21, 5)), ValidateOptions{}, errcode.CorruptBatch},
 		{"codec_7", mutateBatch(good, put16(21, 7)), ValidateOptions{}, errcode.CorruptBatch},
 		{"unused_bits", mutateBatch(good, put16(21, 0xff80)), ValidateOptions{}, errcode.OK},
-		{"zstd_rejected", mustBuild(t, BuilderOptions{Codec: CodecZstd}, sampleRecords()), ValidateOptions{}, errcode.UnsupportedCodec},
-		{"zstd_allowed", mustBuild(t, BuilderOptions{Codec: CodecZstd}, sampleRecords()), ValidateOptions{ZstdAllowed: true}, errcode.OK},
+		{
+			"zstd_rejected", mustBuild(t, BuilderOptions{Codec: CodecZstd}, sampleRecords()),
+			ValidateOptions{},
+			errcode.UnsupportedCodec,
+		},
+		{
+			"zstd_allowed", mustBuild(t, BuilderOptions{Codec: CodecZstd}, sampleRecords()),
+			ValidateOptions{ZstdAllowed: true},
+			errcode.OK,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Validate(c.b, c.o)
@@ -108,7 +137,8 @@ func TestValidateRecords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// ok is: length 10·2, attributes, timestamp, offset, key length 2, k, value length 2, v, headers 2, h length 2, h, null.
+	// ok is: length 10·2, attributes, timestamp, offset, key length 2, k, value length 2, v, headers 2, h length 2, h,
+	// null.
 	at := func(pos int, c byte) []byte {
 		b := append([]byte{}, ok...)
 		b[pos] = c
@@ -138,15 +168,27 @@ func TestValidateRecords(t *testing.T) {
 		{"headers_negative", at(8, 1), errcode.InvalidRecord},
 		{"headers_missing", at(8, 0), errcode.InvalidRecord},
 		{"headers_over", at(8, 6), errcode.InvalidRecord},
-		{"headers_claimed", append(append([]byte{26}, ok[1:8]...), 0xfe, 0xff, 0xff, 0xff, 0x0f, 0), errcode.InvalidRecord},
+		{
+			"headers_claimed", append(append([]byte{26}, ok[1:8]...), 0xfe, 0xff, 0xff, 0xff, 0x0f, 0),
+			errcode.InvalidRecord,
+		},
 		{"header_key_null", at(9, 1), errcode.InvalidRecord},
 		{"header_key_over", at(9, 40), errcode.InvalidRecord},
 		{"header_value_over", at(11, 2), errcode.InvalidRecord},
 		{"header_value_below_null", at(11, 3), errcode.InvalidRecord},
 		{"bytes_left_over", append(append([]byte{}, ok...), 0), errcode.InvalidRecord},
-		{"timestamp_11_bytes", append([]byte{32, 0}, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0, 0, 1, 1, 0), errcode.InvalidRecord},
-		{"timestamp_65_bits", append([]byte{30, 0}, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 2, 0, 1, 1, 0), errcode.InvalidRecord},
-		{"timestamp_overflows", append([]byte{30, 0}, 0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 1, 1, 0), errcode.InvalidRecord},
+		{
+			"timestamp_11_bytes", append([]byte{32, 0}, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0,
+				0, 1, 1, 0), errcode.InvalidRecord,
+		},
+		{
+			"timestamp_65_bits", append([]byte{30, 0}, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 2, 0, 1, 1,
+				0), errcode.InvalidRecord,
+		},
+		{
+			"timestamp_overflows", append([]byte{30, 0}, 0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 1,
+				1, 0), errcode.InvalidRecord,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			h := Header{RecordCount: 1, BaseTimestamp: 1000, MaxTimestamp: 1000}
@@ -185,7 +227,9 @@ func TestValidateTimestamps(t *testing.T) {
 		return mutateBatch(b, func(b []byte) { SetMaxTimestamp(b, ms, true) })
 	}
 	bounded := ValidateOptions{BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: 1000, TimestampAfterMax: 500}
-	unlimited := ValidateOptions{BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: math.MaxInt64}
+	unlimited := ValidateOptions{
+		BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: math.MaxInt64, TimestampAfterMax: math.MaxInt64,
+	}
 	appended := bounded
 	appended.LogAppendTime = true
 	for _, c := range []struct {
@@ -207,13 +251,20 @@ func TestValidateTimestamps(t *testing.T) {
 		{"compressed_after", at(CodecLZ4, 9000, 10_501), bounded, errcode.InvalidTimestamp, -1},
 		{"compressed_before", at(CodecLZ4, 8000), bounded, errcode.InvalidTimestamp, -1},
 		{"compressed_none", at(CodecLZ4, NoTimestamp), bounded, errcode.OK, -1},
-		{"compressed_opened", at(CodecLZ4, 9000, 8000), ValidateOptions{BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: 1000, TimestampAfterMax: 1, Open: true}, errcode.InvalidTimestamp, 1},
+		{
+			"compressed_opened", at(CodecLZ4, 9000, 8000), ValidateOptions{
+				BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: 1000, TimestampAfterMax: 1, Open: true,
+			}, errcode.InvalidTimestamp, 1,
+		},
 		{"append_time_topic", at(CodecNone, 1), appended, errcode.OK, -1},
 		{"append_time_topic_compressed", at(CodecGzip, 1), appended, errcode.OK, -1},
 		{"append_time_claimed_there", claimed(at(CodecNone, 9500), 9500), appended, errcode.InvalidTimestamp, 0},
 		{"append_time_claimed", claimed(at(CodecNone, 1), 9500), bounded, errcode.OK, -1},
 		{"append_time_claimed_outside", claimed(at(CodecNone, 9500), 1), bounded, errcode.InvalidTimestamp, 0},
-		{"append_time_claimed_without_time", claimed(at(CodecNone, 9500), NoTimestamp), bounded, errcode.InvalidTimestamp, 0},
+		{
+			"append_time_claimed_without_time", claimed(at(CodecNone, 9500), NoTimestamp), bounded,
+			errcode.InvalidTimestamp, 0,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Validate(c.b, c.o)
@@ -240,14 +291,42 @@ func TestValidateResult(t *testing.T) {
 		want Result // without the header
 	}{
 		{"good", good, ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40}},
-		{"max_too_low", mutateBatch(good, maxTimestamp(5)), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
-		{"max_unset", mutateBatch(good, maxTimestamp(-1)), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
-		{"append_time_topic", mutateBatch(good, maxTimestamp(5)), ValidateOptions{LogAppendTime: true}, Result{Opened: true, MaxTimestamp: 1 << 40}},
-		{"append_time_claimed", mutateBatch(good, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
+		{
+			"max_too_low", mutateBatch(good, maxTimestamp(5)), ValidateOptions{}, Result{
+				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+			},
+		},
+		{
+			"max_unset", mutateBatch(good, maxTimestamp(-1)), ValidateOptions{}, Result{
+				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+			},
+		},
+		{
+			"append_time_topic", mutateBatch(good, maxTimestamp(5)),
+			ValidateOptions{LogAppendTime: true},
+			Result{Opened: true, MaxTimestamp: 1 << 40},
+		},
+		{
+			"append_time_claimed", mutateBatch(good, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{
+				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+			},
+		},
 		{"closed", compressed, ValidateOptions{}, Result{MaxTimestamp: 1 << 40}},
-		{"compressed_append_time_claimed", mutateBatch(compressed, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{MaxTimestamp: 5, FixMaxTimestamp: true}},
-		{"opened", mutateBatch(compressed, maxTimestamp(5)), ValidateOptions{Open: true}, Result{Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true}},
-		{"gaps", rawBatch(Header{RecordCount: 2, LastOffsetDelta: 1}, gaps), ValidateOptions{}, Result{Opened: true, FixOffsets: true}},
+		{
+			"compressed_append_time_claimed", mutateBatch(compressed, func(b []byte) { SetMaxTimestamp(b, 5, true) }),
+			ValidateOptions{},
+			Result{MaxTimestamp: 5, FixMaxTimestamp: true},
+		},
+		{
+			"opened", mutateBatch(compressed, maxTimestamp(5)), ValidateOptions{Open: true}, Result{
+				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+			},
+		},
+		{
+			"gaps", rawBatch(Header{RecordCount: 2, LastOffsetDelta: 1}, gaps),
+			ValidateOptions{},
+			Result{Opened: true, FixOffsets: true},
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := Validate(c.b, c.o)
@@ -288,7 +367,8 @@ func TestValidateEnforcesDecompressionLimit(t *testing.T) {
 		wantKind(t, err, errcode.OK, -1)
 	}
 	// The record count is checked against the size limit even without decompression.
-	batch := mutateBatch(mustBuild(t, BuilderOptions{Codec: CodecGzip}, records), func(b []byte) { put32(57, 1e7)(b); put32(23, 1e7-1)(b) })
+	batch := mutateBatch(mustBuild(t, BuilderOptions{Codec: CodecGzip}, records),
+		func(b []byte) { put32(57, 1e7)(b); put32(23, 1e7-1)(b) })
 	_, err := Validate(batch, ValidateOptions{})
 	wantKind(t, err, errcode.InvalidRecord, -1)
 }

@@ -61,7 +61,8 @@ func (x *xxh32) stripes(b []byte) {
 func (x *xxh32) sum() uint32 {
 	h := xxPrime5
 	if x.total >= 16 {
-		h = bits.RotateLeft32(x.v[0], 1) + bits.RotateLeft32(x.v[1], 7) + bits.RotateLeft32(x.v[2], 12) + bits.RotateLeft32(x.v[3], 18)
+		h = bits.RotateLeft32(x.v[0], 1) + bits.RotateLeft32(x.v[1], 7) + bits.RotateLeft32(x.v[2],
+			12) + bits.RotateLeft32(x.v[3], 18)
 	}
 	h += uint32(x.total)
 	b := x.tail[:x.tailN]

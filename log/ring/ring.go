@@ -234,10 +234,13 @@ func (r *Ring) Available(from, limit ids.Offset, maxBytes int) int {
 func (r *Ring) Bounds() log.Bounds {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return log.Bounds{Start: r.start, End: r.end, DurableEnd: r.end, Epoch: r.epoch, NeverWritten: r.end == 0, SizeBytes: r.bytes}
+	return log.Bounds{
+		Start: r.start, End: r.end, DurableEnd: r.end, Epoch: r.epoch, NeverWritten: r.end == 0, SizeBytes: r.bytes,
+	}
 }
 
-// OffsetForTime returns the first record below limit whose timestamp is at least ts (milliseconds); ok is false if there is none.
+// OffsetForTime returns the first record below limit whose timestamp is at least ts (milliseconds); ok is false if
+// there is none.
 func (r *Ring) OffsetForTime(ts int64, limit ids.Offset) (found log.TimeOffset, ok bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -256,7 +259,8 @@ func (r *Ring) OffsetForTime(ts int64, limit ids.Offset) (found log.TimeOffset, 
 	return log.TimeOffset{}, false, nil
 }
 
-// MaxTimestamp returns the record below limit with the largest timestamp, the earliest of several; ok is false if there is none.
+// MaxTimestamp returns the record below limit with the largest timestamp, the earliest of several; ok is false if there
+// is none.
 func (r *Ring) MaxTimestamp(limit ids.Offset) (found log.TimeOffset, ok bool, err error) {
 	r.mu.Lock()
 	largest := int64(math.MinInt64)
@@ -286,7 +290,8 @@ func findTimestamp(e *entry, ts int64) (log.TimeOffset, bool, error) {
 	for it.Next() {
 		if it.Record.Timestamp >= ts {
 			return log.TimeOffset{
-				Offset: ids.Offset(it.Record.Offset), Timestamp: it.Record.Timestamp, Epoch: ids.LeaderEpoch(h.LeaderEpoch),
+				Offset: ids.Offset(it.Record.Offset), Timestamp: it.Record.Timestamp,
+				Epoch: ids.LeaderEpoch(h.LeaderEpoch),
 			}, true, nil
 		}
 	}

@@ -16,7 +16,9 @@ import (
 )
 
 // newBatch builds a batch of n records of size bytes each in a pooled buffer.
-func newBatch(t testing.TB, pool *buf.Pool, n, size int, timestamp int64, p *recordbatch.Producer) (log.AppendInput, *buf.Ref) {
+func newBatch(
+	t testing.TB, pool *buf.Pool, n, size int, timestamp int64, p *recordbatch.Producer,
+) (log.AppendInput, *buf.Ref) {
 	t.Helper()
 	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{LeaderEpoch: -1, Producer: p})
 	for i := range n {
@@ -148,7 +150,8 @@ func TestEvictionLimits(t *testing.T) {
 			if !errors.As(err, &rangeErr) || !rangeErr.TooOld() || rangeErr.Start != int64(tc.wantOldest) {
 				t.Errorf("below the oldest: %v", err)
 			}
-			if got := readBaseOffsets(t, r, tc.wantOldest); len(got) != tc.n-int(tc.wantOldest) || got[0] != tc.wantOldest {
+			if got := readBaseOffsets(t, r, tc.wantOldest); len(got) != tc.n-int(tc.wantOldest) ||
+				got[0] != tc.wantOldest {
 				t.Errorf("read %v", got)
 			}
 			if err := r.Close(true); err != nil || r.opts.Budget.Used() != 0 {
