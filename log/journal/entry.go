@@ -10,7 +10,7 @@ type Mark struct {
 	Segment ids.Offset
 	// Bytes is the length of that segment's file up to End.
 	Bytes int64
-	// Headers is the running checksum over the batch headers of that segment up to Bytes; see FORMAT.md of package log.
+	// Headers is the checksum of that segment's batch prefixes up to Bytes; see log/FORMAT.md.
 	Headers uint32
 }
 
