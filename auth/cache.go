@@ -1,35 +1,35 @@
 package auth
 
 import (
+	"crypto/ed25519"
 	"crypto/sha256"
 	"sync"
 	"time"
 )
 
-// tokenCache remembers verifications under a bound of memory. It has two generations: when the young one holds half of the bound it
-// becomes the old one, and what was asked for since moves on to the next. So a get and a put cost the same whatever it holds, and
-// what nobody asks for goes.
+// tokenCache caches verified tokens within a memory limit. It approximates LRU with two generations: when the young
+// generation reaches half the limit it replaces the old one, and a hit in the old generation promotes the entry.
 type tokenCache struct {
-	halfBytes int // 0: off
+	halfBytes int // 0 disables the cache
 
 	mu         sync.Mutex
-	young, old map[[sha256.Size]byte]cached
-	bytes      int // of the young ones
+	young, old map[[sha256.Size]byte]cacheEntry
+	bytes      int // size of the young generation
 }
 
 func newTokenCache(maxBytes int) *tokenCache {
-	return &tokenCache{halfBytes: max(maxBytes, 0) / 2, young: map[[sha256.Size]byte]cached{}}
+	return &tokenCache{halfBytes: max(maxBytes, 0) / 2, young: map[[sha256.Size]byte]cacheEntry{}}
 }
 
-// costOf estimates the memory of one verification: the token, and its permissions taken apart and compiled.
-func costOf(c cached) int {
-	const fixed, aPermission = 1 << 10, 384
-	return fixed + len(c.identity.Token) + aPermission*len(c.identity.Grants.Permissions())
+// entrySize estimates the bytes used by a cache entry, including its compiled permissions.
+func entrySize(c cacheEntry) int {
+	const fixed, perPermission = 1 << 10, 384
+	return fixed + len(c.identity.Token) + perPermission*len(c.identity.Grants.Permissions())
 }
 
-// get returns what is remembered under an id and has not expired. Leeway is for clocks, not for the cache: a token past its end is
-// looked at anew.
-func (t *tokenCache) get(id [sha256.Size]byte, now time.Time) (cached, bool) {
+// get returns the entry for id unless its token has expired. It does not apply Leeway, so a token within the leeway
+// is verified again.
+func (t *tokenCache) get(id [sha256.Size]byte, now time.Time) (cacheEntry, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c, ok := t.young[id]
@@ -40,38 +40,54 @@ func (t *tokenCache) get(id [sha256.Size]byte, now time.Time) (cached, bool) {
 		}
 	}
 	if !ok || !now.Before(c.identity.Expires) {
-		return cached{}, false
+		return cacheEntry{}, false
 	}
 	return c, true
 }
 
-func (t *tokenCache) put(id [sha256.Size]byte, c cached) {
+func (t *tokenCache) put(id [sha256.Size]byte, c cacheEntry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.putLocked(id, c)
 }
 
-func (t *tokenCache) putLocked(id [sha256.Size]byte, c cached) {
-	cost := costOf(c)
+func (t *tokenCache) putLocked(id [sha256.Size]byte, c cacheEntry) {
+	cost := entrySize(c)
 	if cost > t.halfBytes {
 		return
 	}
 	if t.bytes+cost > t.halfBytes {
-		t.old, t.young, t.bytes = t.young, map[[sha256.Size]byte]cached{}, 0
+		t.old, t.young, t.bytes = t.young, map[[sha256.Size]byte]cacheEntry{}, 0
 	}
 	if before, twice := t.young[id]; twice {
-		t.bytes -= costOf(before)
+		t.bytes -= entrySize(before)
 	}
 	t.young[id] = c
 	t.bytes += cost
 }
 
-func (t *tokenCache) drop(id [sha256.Size]byte) {
+func (t *tokenCache) remove(id [sha256.Size]byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if c, ok := t.young[id]; ok {
-		t.bytes -= costOf(c)
+		t.bytes -= entrySize(c)
 		delete(t.young, id)
 	}
 	delete(t.old, id)
+}
+
+// cacheKey hashes the tenant and token, so that cache keys contain no secrets.
+func cacheKey(tenant, token string) (id [sha256.Size]byte) {
+	h := sha256.New()
+	_, _ = h.Write([]byte(tenant)) // never fails
+	_, _ = h.Write([]byte{0})      // separator; not valid in a tenant name
+	_, _ = h.Write([]byte(token))
+	h.Sum(id[:0])
+	return id
+}
+
+// cacheEntry is a cached result of Verify.
+type cacheEntry struct {
+	identity *Identity
+	key      ed25519.PublicKey // the key that verified the token
 }

@@ -1,28 +1,24 @@
-// Package auth is what a credential proves and what it allows: Felix tokens (verification, minting), the key sets that they are checked
-// with, permission strings, and the matching of grants.
+// Package auth mints and verifies Felix tokens, parses permissions and makes authorization decisions.
 //
-// A token is a compact JWS signed with Ed25519 by a key of its tenant. A Verifier checks one in a fixed order and says nothing of where
-// it stopped: every refusal is one public sentence of kind errcode.AuthenticationFailed, and the reason is for logs and metrics alone
-// (ReasonOf). What a token allows is compiled once into Grants, which are immutable and shared by everyone who shows that token.
+// A token is a JWT signed with one of its tenant's Ed25519 keys (RFC 7515, RFC 7519, RFC 8037). A [Verifier] returns
+// the same error message for every invalid token; the specific [Reason] is only for logs and metrics. A token's
+// permissions are compiled once into immutable [Grants].
 //
-// Invariants:
-//   - No algorithm but EdDSA is ever tried, whatever header or key set say; an unknown one is refused before any key is looked at.
-//   - A permission is matched segment by segment: equal, or "*" where the grammar allows one. Nothing is joined to a path again, so a
-//     name with a slash, a colon or a star in it matches itself only.
-//   - What parses is canonical: Permission.String writes the very text that ParsePermission read.
-//   - One unknown action or malformed object refuses the whole token; a grant is never skipped.
-//   - Grants on objects of another tenant than the token's confer nothing.
-//   - No error, String method or JSON form holds a token, a signature or a seed.
+// # Invariants
 //
-// It owns the caches of verified tokens and of key sets, each bounded. It does no IO besides the fetch function that a KeySets is given.
-// Locks: one in Verifier's cache, one in KeySets; neither is held while the other is taken, or across a fetch.
+//   - Only EdDSA is accepted. Any other algorithm is rejected before keys are fetched.
+//   - Base64 decoding is strict. Line breaks and nonzero trailing bits are rejected, so any change to a signature
+//     invalidates it.
+//   - Every cache hit checks that the signing key is still published, so removing a leaked key takes effect
+//     immediately.
+//   - Permissions are matched one segment at a time, never as a joined path. A slash, colon or asterisk in a
+//     requested name has no special meaning.
+//   - Permission syntax is canonical: Permission.String returns exactly the text that was parsed.
+//   - One unknown action or malformed object invalidates the whole token.
+//   - Permissions on another tenant's objects have no effect.
+//   - A grant on specific groups of a stream overrides the access to all its groups that a stream grant implies.
+//   - No error, String method or JSON encoding contains a token, signature or private key.
 //
-// Sources: spec security.md sections 2 to 6.2; RFC 7515 and 7519 (tokens), RFC 8037 (Ed25519 in key sets).
-//
-// Non-obvious:
-//   - A cached token is still refused at once when the key that verified it leaves the tenant's key set: each hit looks at the set again.
-//     Otherwise retiring a leaked key would take the longest token's life instead of the key sets' lifetime.
-//   - The base64 decoder of the standard library skips line breaks and, unless strict, ignores the unused bits of the last character:
-//     both are refused, or a flipped bit of a signature would not be noticed.
-//   - A group grant narrows: who holds one for some group of a stream no longer reaches that stream's other groups by a stream grant.
+// The package does no I/O except through a [KeySource]. Its only lock guards the token cache and is not held while
+// fetching keys.
 package auth

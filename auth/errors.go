@@ -8,28 +8,28 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// ErrUnknownTenant is what a KeySource answers for a tenant that does not exist, or whose id cannot be one.
+// ErrUnknownTenant is returned by a KeySource for a tenant name that is unknown or invalid.
 var ErrUnknownTenant = errcode.New(errcode.AuthenticationFailed, "auth: unknown tenant")
 
-// Reason is why a credential was refused. It is for logs and metrics (a closed set): the caller is never told.
+// Reason is the cause of a credential's rejection. It is used in logs and metrics, and is never sent to the client.
 type Reason uint8
 
-// The reasons, in the order of the checks.
+// The reasons, in the order in which they are checked.
 const (
 	ReasonNone            Reason = iota
-	ReasonMalformed              // not a token: parts, encoding, JSON, sizes, a claim that is missing or of another type
-	ReasonAlgorithm              // signed with something other than Ed25519, or not at all
-	ReasonUnknownTenant          // the tenant does not exist, or its id cannot be one
-	ReasonKeysUnavailable        // the tenant's keys could not be had
-	ReasonSignature              // no published key of the tenant verifies it
-	ReasonIssuer                 // issued by somebody else
-	ReasonAudience               // meant for another part of the system
-	ReasonExpired                // its time is over
-	ReasonNotYetValid            // its time has not come
-	ReasonTenant                 // the token is of another tenant than the one named
-	ReasonPermissions            // a permission is not in the grammar, or has an action that is not known
+	ReasonMalformed              // invalid structure, encoding, size or claim type
+	ReasonAlgorithm              // not signed with EdDSA
+	ReasonUnknownTenant          // the tenant name is unknown or invalid
+	ReasonKeysUnavailable        // the tenant's keys could not be fetched
+	ReasonSignature              // none of the tenant's keys verifies the signature
+	ReasonIssuer                 // wrong iss claim
+	ReasonAudience               // wrong aud claim
+	ReasonExpired                // exp is in the past
+	ReasonNotYetValid            // nbf or iat is in the future
+	ReasonTenant                 // the token is for a different tenant
+	ReasonPermissions            // a permission is malformed or has an unknown action
 	ReasonRevoked                // the principal or its actor was revoked
-	ReasonCertificate            // the client certificate belongs to somebody else
+	ReasonCertificate            // the client certificate is for a different principal
 	reasonEnd
 )
 
@@ -38,7 +38,7 @@ var reasonNames = [reasonEnd]string{
 	"not_yet_valid", "tenant_mismatch", "permissions", "revoked", "certificate",
 }
 
-// String is the reason as a word for logs and metric labels.
+// String returns the reason's name for logs and metric labels.
 func (r Reason) String() string {
 	if r >= reasonEnd {
 		return "unknown"
@@ -46,58 +46,58 @@ func (r Reason) String() string {
 	return reasonNames[r]
 }
 
-// RefusedError is the refusal of a credential. Its sentence is public and the same for every reason but ReasonCertificate; Reason and
-// Err are for the log. Neither holds any part of the credential.
-type RefusedError struct {
+// CredentialError reports a rejected token or certificate. Its message is safe to send to clients and is the same for
+// every reason except ReasonCertificate. Reason and Err are for logs, and contain no secrets.
+type CredentialError struct {
 	Reason Reason
-	Err    error // what exactly was wrong; may be nil
+	Err    error // underlying cause; may be nil
 }
 
-func refused(r Reason, err error) *RefusedError { return &RefusedError{Reason: r, Err: err} }
+func reject(r Reason, err error) *CredentialError { return &CredentialError{Reason: r, Err: err} }
 
-// Error is the public sentence.
-func (e *RefusedError) Error() string {
+// Error returns the client-facing message.
+func (e *CredentialError) Error() string {
 	if e.Reason == ReasonCertificate {
 		return "the client certificate was not issued to the principal of the token"
 	}
-	return "the token was refused"
+	return "the token was rejected"
 }
 
-// Format writes the public sentence; %+v, which loggers use for errors, the detail too.
-func (e *RefusedError) Format(f fmt.State, verb rune) {
+// Format prints the client-facing message. The %+v verb, which loggers use, adds Detail.
+func (e *CredentialError) Format(f fmt.State, verb rune) {
 	text := e.Error()
 	if verb == 'v' && f.Flag('+') {
 		text += " (" + e.Detail() + ")"
 	}
-	_, _ = io.WriteString(f, text) // the formatter keeps what could go wrong
+	_, _ = io.WriteString(f, text) // Format cannot report errors
 }
 
-// Kind is AuthenticationFailed.
-func (e *RefusedError) Kind() errcode.Kind { return errcode.AuthenticationFailed }
+// Kind returns errcode.AuthenticationFailed.
+func (e *CredentialError) Kind() errcode.Kind { return errcode.AuthenticationFailed }
 
-// Unwrap is the detail.
-func (e *RefusedError) Unwrap() error { return e.Err }
+// Unwrap returns the underlying cause.
+func (e *CredentialError) Unwrap() error { return e.Err }
 
-// Detail is the reason with what was exactly wrong, for a log line.
-func (e *RefusedError) Detail() string {
+// Detail returns the reason and the underlying cause, for logging.
+func (e *CredentialError) Detail() string {
 	if e.Err == nil {
 		return e.Reason.String()
 	}
 	return e.Reason.String() + ": " + e.Err.Error()
 }
 
-// ReasonOf returns why a credential was refused: ReasonNone for nil and for errors that are no refusal.
+// ReasonOf returns the Reason of a CredentialError, or ReasonNone for nil and other errors.
 func ReasonOf(err error) Reason {
-	var r *RefusedError
+	var r *CredentialError
 	if errors.As(err, &r) {
 		return r.Reason
 	}
 	return ReasonNone
 }
 
-// DetailOf is the sentence about a refusal that a log may hold; for other errors it is their own.
+// DetailOf returns the text to log for err: the Detail of a CredentialError, or the message of any other error.
 func DetailOf(err error) string {
-	var r *RefusedError
+	var r *CredentialError
 	if errors.As(err, &r) {
 		return r.Detail()
 	}

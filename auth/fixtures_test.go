@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// start is the time of the tests' clocks.
+// start is the initial time of the fake clocks in tests.
 var start = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-// newSigner makes the n-th of the tests' keys.
+// newSigner returns a signer whose key is derived deterministically from n.
 func newSigner(t testing.TB, id string, n byte) *Signer {
 	t.Helper()
 	s, err := NewSigner(id, bytes.Repeat([]byte{n}, ed25519.SeedSize))
@@ -25,15 +25,15 @@ func newSigner(t testing.TB, id string, n byte) *Signer {
 	return s
 }
 
-// fixedKeys is a KeySource that knows some tenants; what it was asked for is counted.
+// fixedKeys is a map-backed KeySource that counts its calls.
 type fixedKeys struct {
 	keys  map[string][]Key
 	err   error
-	asked int
+	calls int
 }
 
 func (k *fixedKeys) Keys(_ context.Context, tenant string) ([]Key, error) {
-	k.asked++
+	k.calls++
 	if k.err != nil {
 		return nil, k.err
 	}
@@ -44,7 +44,7 @@ func (k *fixedKeys) Keys(_ context.Context, tenant string) ([]Key, error) {
 	return keys, nil
 }
 
-// newVerifier makes a verifier with the clock at *now.
+// newVerifier returns a verifier that reads the time from *now.
 func newVerifier(t testing.TB, audience string, keys KeySource, now *time.Time) *Verifier {
 	t.Helper()
 	v, err := NewVerifier(VerifierOptions{Audience: audience, Keys: keys, Now: func() time.Time { return *now }})
@@ -54,7 +54,7 @@ func newVerifier(t testing.TB, audience string, keys KeySource, now *time.Time) 
 	return v
 }
 
-// permissions parses a list that must parse.
+// permissions parses list or fails the test.
 func permissions(t testing.TB, list ...string) []Permission {
 	t.Helper()
 	out, err := ParsePermissions(list)
@@ -64,8 +64,8 @@ func permissions(t testing.TB, list ...string) []Permission {
 	return out
 }
 
-// goodClaims are those of a token that a broker of tenant t1 takes.
-func goodClaims(t testing.TB) Claims {
+// validClaims returns valid claims for a broker token in tenant t1.
+func validClaims(t testing.TB) Claims {
 	return Claims{
 		Tenant: "t1", Principal: "p:alice", Audience: AudienceBroker,
 		Permissions: permissions(t, "stream.publish:stream:t1/payments/orders"),
@@ -73,17 +73,17 @@ func goodClaims(t testing.TB) Claims {
 	}
 }
 
-func mint(t testing.TB, c Claims, by *Signer) string {
+func mint(t testing.TB, c Claims, signer *Signer) string {
 	t.Helper()
-	token, err := Mint(c, by)
+	token, err := Mint(c, signer)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return token
 }
 
-// part encodes one part of a token.
-func part(t testing.TB, v any) string {
+// encodeSegment encodes v as a JWT segment. A string is used verbatim, and other values are marshalled as JSON.
+func encodeSegment(t testing.TB, v any) string {
 	t.Helper()
 	text, ok := v.(string)
 	if !ok {
@@ -96,32 +96,34 @@ func part(t testing.TB, v any) string {
 	return base64.RawURLEncoding.EncodeToString([]byte(text))
 }
 
-// handmade signs any header and claims (a text is taken as it is) with the signer's key, whatever they say.
-func handmade(t testing.TB, header, claims any, by *Signer) string {
+// signRaw signs an arbitrary header and claims without validating them.
+func signRaw(t testing.TB, header, claims any, signer *Signer) string {
 	t.Helper()
-	signed := part(t, header) + "." + part(t, claims)
-	return signed + "." + base64.RawURLEncoding.EncodeToString(ed25519.Sign(by.key, []byte(signed)))
+	signed := encodeSegment(t, header) + "." + encodeSegment(t, claims)
+	return signed + "." + base64.RawURLEncoding.EncodeToString(ed25519.Sign(signer.key, []byte(signed)))
 }
 
-// rawClaims are goodClaims as a map, for tests that spoil one of them.
-func rawClaims(spoil func(map[string]any)) map[string]any {
+// rawClaims returns the equivalent of validClaims as a map, after applying modify if it is not nil.
+func rawClaims(modify func(map[string]any)) map[string]any {
 	c := map[string]any{
-		"iss": Issuer, "aud": AudienceBroker, "sub": "p:alice", "tid": "t1", "iat": start.Unix(), "exp": start.Add(15 * time.Minute).Unix(),
+		"iss": Issuer, "aud": AudienceBroker, "sub": "p:alice", "tid": "t1", "iat": start.Unix(),
+		"exp":   start.Add(15 * time.Minute).Unix(),
 		"perms": []string{"stream.publish:stream:t1/payments/orders"},
 	}
-	if spoil != nil {
-		spoil(c)
+	if modify != nil {
+		modify(c)
 	}
 	return c
 }
 
-var goodHeader = map[string]any{"alg": "EdDSA", "typ": "JWT", "kid": "k1"}
+var validHeader = map[string]any{"alg": "EdDSA", "typ": "JWT", "kid": "k1"}
 
-// hs256 signs with the public key as the secret of an HMAC, as a verifier that lets the token choose the algorithm would take.
-func hs256(t testing.TB, by *Signer) string {
+// hs256 forges a token for the algorithm confusion attack, using the public key as the HMAC secret.
+func hs256(t testing.TB, signer *Signer) string {
 	t.Helper()
-	signed := part(t, map[string]any{"alg": "HS256", "typ": "JWT", "kid": "k1"}) + "." + part(t, rawClaims(nil))
-	mac := hmac.New(sha256.New, by.Key().Public)
+	signed := encodeSegment(t, map[string]any{"alg": "HS256", "typ": "JWT", "kid": "k1"}) + "." +
+		encodeSegment(t, rawClaims(nil))
+	mac := hmac.New(sha256.New, signer.Key().Public)
 	_, _ = mac.Write([]byte(signed))
 	return signed + "." + base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }

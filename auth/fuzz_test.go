@@ -9,21 +9,22 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// FuzzToken: whatever comes as a token, nothing panics; what verifies was signed by us over these very bytes, and reads the same twice.
+// FuzzToken checks that no input panics, that only the genuine token verifies, and that parsing is deterministic.
 func FuzzToken(f *testing.F) {
 	signer := newSigner(f, "k1", 1)
-	good := mint(f, goodClaims(f), signer)
+	good := mint(f, validClaims(f), signer)
 	for _, seed := range []string{
 		"", ".", "..", "a.b.c", good, good[:len(good)-1], good + "A", strings.ToUpper(good), hs256(f, signer),
-		handmade(f, goodHeader, rawClaims(func(c map[string]any) { c["perms"] = 7 }), signer),
-		handmade(f, goodHeader, `{"iss":"felix-auth","iss":1}`, signer),
-		handmade(f, map[string]any{"alg": "none"}, rawClaims(nil), signer),
-		handmade(f, `{"alg":"EdDSA","crit":["x"]}`, `{"a":{"a":{"a":[[[]]]}}}`, signer),
+		signRaw(f, validHeader, rawClaims(func(c map[string]any) { c["perms"] = 7 }), signer),
+		signRaw(f, validHeader, `{"iss":"felix-auth","iss":1}`, signer),
+		signRaw(f, map[string]any{"alg": "none"}, rawClaims(nil), signer),
+		signRaw(f, `{"alg":"EdDSA","crit":["x"]}`, `{"a":{"a":{"a":[[[]]]}}}`, signer),
 	} {
 		f.Add(seed)
 	}
 	v, err := NewVerifier(VerifierOptions{
-		Audience: AudienceBroker, Keys: &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}}, Now: func() time.Time { return start }, CacheBytes: -1,
+		Audience: AudienceBroker, Keys: &fixedKeys{keys: map[string][]Key{"t1": {signer.Key()}}},
+		Now: func() time.Time { return start }, CacheBytes: -1,
 	})
 	if err != nil {
 		f.Fatal(err)
@@ -35,26 +36,29 @@ func FuzzToken(f *testing.F) {
 			t.Fatalf("got %v and %v", id, err)
 		}
 		if err != nil && token != "" && len(token) > 20 && strings.Contains(DetailOf(err), token) {
-			t.Errorf("the refusal repeats the token")
+			t.Errorf("the error contains the token")
 		}
 		if err == nil && !known[token] {
-			// Only what the seeds hold was signed: everything else that verifies is a forgery.
+			// Any other token that verifies is a forgery.
 			t.Errorf("%q verifies", token)
 		}
 		u, err := Look(token)
 		if err == nil {
 			if again, err := Look(token); err != nil || cmp.Diff(u, again) != "" {
-				t.Errorf("reads differently the second time: %v", err)
+				t.Errorf("second parse differs: %v", err)
 			}
 		}
 	})
 }
 
-// FuzzPermission: what parses is written as it was read, is allowed where it says, and nowhere in another tenant.
+// FuzzPermission checks that a parsed permission round-trips, allows its own object, and allows nothing in another
+// tenant.
 func FuzzPermission(f *testing.F) {
 	for _, seed := range []string{
-		"", ":", "stream.publish:stream:t1/ns/orders", "tenant.manage:tenant:t1", "tenant.manage:cluster:*", "node.manage:node:n1",
-		"cache.read:cache:t1/ns/c/room1/*", "group.consume:group:t1/ns/*/*", "stream.fly:stream:t1/a/b", "ns.manage:namespace:t1/*",
+		"", ":", "stream.publish:stream:t1/ns/orders", "tenant.manage:tenant:t1", "tenant.manage:cluster:*",
+		"node.manage:node:n1",
+		"cache.read:cache:t1/ns/c/room1/*", "group.consume:group:t1/ns/*/*", "stream.fly:stream:t1/a/b",
+		"ns.manage:namespace:t1/*",
 	} {
 		f.Add(seed)
 	}
@@ -67,7 +71,7 @@ func FuzzPermission(f *testing.F) {
 			return
 		}
 		if p.String() != in {
-			t.Errorf("%q is written as %q", in, p)
+			t.Errorf("%q formats as %q", in, p)
 		}
 		o := p.Object
 		g := NewGrants(o.Tenant, []Permission{p})
@@ -81,16 +85,17 @@ func FuzzPermission(f *testing.F) {
 		}
 		for _, e := range Expand([]Permission{p}) {
 			if back, err := ParsePermission(e.String()); err != nil || back != e {
-				t.Errorf("%q expands to %q, which reads as %v, %v", in, e, back, err)
+				t.Errorf("%q expands to %q, which parses as %v, %v", in, e, back, err)
 			}
 		}
 	})
 }
 
-// FuzzObject: what parses is written as it was read, and a wildcard stands only where the grammar has one.
+// FuzzObject checks that a parsed object round-trips and has wildcards only in valid positions.
 func FuzzObject(f *testing.F) {
 	for _, seed := range []string{
-		"", "tenant:t1", "namespace:t1/*", "stream:t1/ns/orders", "stream:t1/*/*", "cache:t1/ns/c/k", "cache:t1/ns/c/k*", "group:t1/ns/s/g", "cluster:*",
+		"", "tenant:t1", "namespace:t1/*", "stream:t1/ns/orders", "stream:t1/*/*", "cache:t1/ns/c/k",
+		"cache:t1/ns/c/k*", "group:t1/ns/s/g", "cluster:*",
 		"node:n1", "stream:t1/*/orders", "tenant:*",
 	} {
 		f.Add(seed)
@@ -101,18 +106,19 @@ func FuzzObject(f *testing.F) {
 			return
 		}
 		if o.String() != in {
-			t.Errorf("%q is written as %q", in, o)
+			t.Errorf("%q formats as %q", in, o)
 		}
 		if o.Kind == ClusterObject {
 			return
 		}
-		if strings.Contains(o.Tenant, Any) || o.Namespace == Any && o.Name != Any && o.Kind != NamespaceObject || o.Kind == NodeObject && strings.Contains(o.Name, Any) {
-			t.Errorf("%q has a wildcard where none may be: %+v", in, o)
+		if strings.Contains(o.Tenant, Any) || o.Namespace == Any && o.Name != Any && o.Kind != NamespaceObject ||
+			o.Kind == NodeObject && strings.Contains(o.Name, Any) {
+			t.Errorf("%q has a misplaced wildcard: %+v", in, o)
 		}
 	})
 }
 
-// FuzzKeySet: what parses is written and read back equal.
+// FuzzKeySet checks that a parsed key set round-trips.
 func FuzzKeySet(f *testing.F) {
 	f.Add([]byte(`{"keys":[]}`))
 	f.Add([]byte(`{"keys":[{"kty":"oct","k":"AQAB"}]}`))
@@ -125,10 +131,10 @@ func FuzzKeySet(f *testing.F) {
 		text := AppendKeySet(nil, keys)
 		again, err := ParseKeySet(text)
 		if len(text) > MaxKeySetBytes {
-			return // ids that grow when they are escaped
+			return // escaping made the key IDs longer
 		}
 		if err != nil || !bytes.Equal(text, AppendKeySet(nil, again)) {
-			t.Errorf("%s reads as another set: %v", text, err)
+			t.Errorf("%s does not round-trip: %v", text, err)
 		}
 	})
 }

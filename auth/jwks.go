@@ -9,14 +9,14 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// Limits of a key set that is read.
+// Limits enforced by ParseKeySet.
 const (
 	MaxKeySetBytes = 256 << 10
 	maxKeysInSet   = 256
 )
 
-// webKey is one key as RFC 8037 writes it.
-type webKey struct {
+// jwk is an Ed25519 JSON Web Key (RFC 8037).
+type jwk struct {
 	Type      string `json:"kty"`
 	Curve     string `json:"crv"`
 	Algorithm string `json:"alg"`
@@ -25,44 +25,46 @@ type webKey struct {
 	X         string `json:"x"`
 }
 
-// AppendKeySet appends the published form of a tenant's keys (JWKS), in their order.
+// AppendKeySet appends keys to dst as a JSON Web Key Set, preserving their order.
 func AppendKeySet(dst []byte, keys []Key) []byte {
 	set := struct {
-		Keys []webKey `json:"keys"`
-	}{Keys: []webKey{}}
+		Keys []jwk `json:"keys"`
+	}{Keys: []jwk{}}
 	for _, k := range keys {
-		set.Keys = append(set.Keys, webKey{
-			Type: "OKP", Curve: "Ed25519", Algorithm: "EdDSA", Use: "sig", ID: k.ID, X: base64.RawURLEncoding.EncodeToString(k.Public),
+		set.Keys = append(set.Keys, jwk{
+			Type: "OKP", Curve: "Ed25519", Algorithm: "EdDSA", Use: "sig", ID: k.ID,
+			X: base64.RawURLEncoding.EncodeToString(k.Public),
 		})
 	}
 	text, err := json.Marshal(set)
 	if err != nil {
-		return dst // texts marshal
+		return dst // unreachable: the value contains only strings
 	}
 	return append(dst, text...)
 }
 
-// ParseKeySet reads what AppendKeySet writes. Keys of another kind or algorithm are left out: nothing here could use them. Error:
-// errcode.InvalidRequest for what is no key set, or has a key of our kind that is none.
+// ParseKeySet parses a JSON Web Key Set, skipping keys that are not Ed25519 signing keys. It returns an
+// InvalidRequest error if the set or an Ed25519 key is malformed.
 func ParseKeySet(text []byte) ([]Key, error) {
 	bad := func(format string, args ...any) ([]Key, error) {
 		return nil, errcode.Newf(errcode.InvalidRequest, "key set: "+format, args...)
 	}
 	if len(text) > MaxKeySetBytes {
-		return bad("%d bytes, at most %d are read", len(text), MaxKeySetBytes)
+		return bad("%d bytes exceeds the limit of %d", len(text), MaxKeySetBytes)
 	}
 	var set struct {
-		Keys []webKey `json:"keys"`
+		Keys []jwk `json:"keys"`
 	}
 	if err := json.Unmarshal(text, &set); err != nil {
 		return bad("not a JSON object with keys")
 	}
 	if len(set.Keys) > maxKeysInSet {
-		return bad("%d keys, at most %d are read", len(set.Keys), maxKeysInSet)
+		return bad("%d keys exceeds the limit of %d", len(set.Keys), maxKeysInSet)
 	}
 	var out []Key
 	for i, k := range set.Keys {
-		if k.Type != "OKP" || k.Curve != "Ed25519" || k.Algorithm != "" && k.Algorithm != "EdDSA" || k.Use != "" && k.Use != "sig" {
+		if k.Type != "OKP" || k.Curve != "Ed25519" || k.Algorithm != "" && k.Algorithm != "EdDSA" ||
+			k.Use != "" && k.Use != "sig" {
 			continue
 		}
 		x, err := base64.RawURLEncoding.Strict().DecodeString(k.X)

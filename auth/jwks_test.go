@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-func TestKeySetText(t *testing.T) {
+func TestKeySetRoundTrip(t *testing.T) {
 	keys := []Key{newSigner(t, "k1", 1).Key(), newSigner(t, `k"2`, 2).Key()}
 	text := AppendKeySet([]byte("x"), keys)[1:]
 	const want = `{"keys":[{"kty":"OKP","crv":"Ed25519","alg":"EdDSA","use":"sig","kid":"k1","x":"iojj3XQJ8ZX9UtstPLpdcspnCb8dlBIb83SIAbQPb1w"}`
@@ -32,7 +32,7 @@ func TestParseKeySet(t *testing.T) {
 	const x = `"x":"iojj3XQJ8ZX9UtstPLpdcspnCb8dlBIb83SIAbQPb1w"`
 	tests := []struct {
 		name, in string
-		want     int // keys; -1: refused
+		want     int // number of keys, or -1 for an error
 	}{
 		{"empty", `{"keys":[]}`, 0},
 		{"nothing", `{}`, 0},
@@ -53,7 +53,7 @@ func TestParseKeySet(t *testing.T) {
 			keys, err := ParseKeySet([]byte(tt.in))
 			if tt.want < 0 {
 				if errcode.Of(err) != errcode.InvalidRequest {
-					t.Errorf("got %v, %v, want a refusal", keys, err)
+					t.Errorf("got %v, %v, want InvalidRequest", keys, err)
 				}
 				return
 			}

@@ -9,19 +9,18 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Limits of what a token may hold. Larger is malformed.
+// Limits on the permissions in a token.
 const (
 	MaxPermissions      = 4096
-	MaxPermissionLength = 1024 // bytes of one permission string
+	MaxPermissionLength = 1024 // in bytes
 	maxStreamName       = 249
 	maxGroupName        = 255
 )
 
-// Action is a right. The zero Action is none and is never allowed.
+// Action is an operation that can be granted. The zero Action is invalid and is never allowed.
 type Action uint8
 
-// The actions (security rules, section 4.2). This package knows all of them on either side: an action that it does not know refuses
-// the token.
+// The actions of both brokers and the control plane. A token that contains any other action is rejected.
 const (
 	_ Action = iota
 	StreamPublish
@@ -43,10 +42,11 @@ const (
 	actionEnd
 )
 
-// tenantSide are the objects that can be given to others; a key is not among them (its grants are for reading and writing alone).
-const tenantSide = kindSet(1<<TenantObject | 1<<NamespaceObject | 1<<StreamObject | 1<<CacheObject | 1<<GroupObject)
+// rbacKinds is the set of object kinds on which the rbac.* actions can be granted. It excludes cache keys, which
+// support only reads and writes.
+const rbacKinds = kindSet(1<<TenantObject | 1<<NamespaceObject | 1<<StreamObject | 1<<CacheObject | 1<<GroupObject)
 
-// actions says how each action is written, and what it can be granted on.
+// actions lists each action's name and the object kinds on which it can be granted.
 var actions = [actionEnd]struct {
 	name string
 	on   kindSet
@@ -61,15 +61,15 @@ var actions = [actionEnd]struct {
 	GroupManage:          {"group.manage", 1<<StreamObject | 1<<GroupObject},
 	NamespaceManage:      {"ns.manage", 1 << NamespaceObject},
 	TenantManage:         {"tenant.manage", 1<<TenantObject | 1<<ClusterObject},
-	RBACView:             {"rbac.view", tenantSide},
-	RBACPolicyManage:     {"rbac.policy.manage", tenantSide},
-	RBACAssignmentManage: {"rbac.assignment.manage", tenantSide},
+	RBACView:             {"rbac.view", rbacKinds},
+	RBACPolicyManage:     {"rbac.policy.manage", rbacKinds},
+	RBACAssignmentManage: {"rbac.assignment.manage", rbacKinds},
 	NodeView:             {"node.view", 1 << ClusterObject},
 	NodeManage:           {"node.manage", 1<<ClusterObject | 1<<NodeObject},
 	TokenDelegate:        {"token.delegate", 1 << TenantObject},
 }
 
-// String is the action as it is written in policies and tokens; "" for none.
+// String returns the action's name as used in policies and tokens, or "" for an invalid action.
 func (a Action) String() string {
 	if a >= actionEnd {
 		return ""
@@ -77,17 +77,17 @@ func (a Action) String() string {
 	return actions[a].name
 }
 
-// ParseAction reads an action. Error: errcode.InvalidRequest.
+// ParseAction parses an action name. It returns an InvalidRequest error if the name is unknown.
 func ParseAction(s string) (Action, error) {
 	for a := StreamPublish; a < actionEnd; a++ {
 		if actions[a].name == s {
 			return a, nil
 		}
 	}
-	return 0, errcode.Newf(errcode.InvalidRequest, "unknown action %q", clip(s))
+	return 0, errcode.Newf(errcode.InvalidRequest, "unknown action %q", truncate(s))
 }
 
-// ObjectKind is what an object names.
+// ObjectKind is the type of resource that an Object refers to.
 type ObjectKind uint8
 
 // The kinds of objects.
@@ -96,36 +96,39 @@ const (
 	NamespaceObject
 	StreamObject
 	CacheObject
-	KeyObject // one key of a cache, or the keys with a prefix
+	KeyObject // a cache key or key prefix
 	GroupObject
 	ClusterObject
 	NodeObject
 )
 
+// kindSet is a bit set of object kinds.
 type kindSet uint16
 
 func (s kindSet) has(k ObjectKind) bool { return s&(1<<k) != 0 }
 
-// kindWords are the words before the first colon of an object; a key is written as a cache.
-var kindWords = map[string]ObjectKind{
-	"tenant": TenantObject, "namespace": NamespaceObject, "stream": StreamObject, "cache": CacheObject, "group": GroupObject,
+// kindByPrefix maps the text before an object's first colon to its kind. Cache keys also use "cache".
+var kindByPrefix = map[string]ObjectKind{
+	"tenant": TenantObject, "namespace": NamespaceObject, "stream": StreamObject, "cache": CacheObject,
+	"group":   GroupObject,
 	"cluster": ClusterObject, "node": NodeObject,
 }
 
-// Any stands for every name of its segment. It is no legal name, so a field that holds it is the wildcard.
+// Any is the wildcard that matches every name in one segment of an object. It is not a valid name itself.
 const Any = "*"
 
-// Object is what a permission is about. Fields that its kind does not have are empty. Objects are comparable.
+// Object is the resource that a permission applies to. Fields that its Kind does not use are empty. Objects are
+// comparable.
 type Object struct {
 	Kind      ObjectKind
 	Tenant    string // never Any
 	Namespace string // Any in namespace:t/*, stream:t/*/* and cache:t/*/* only
-	Name      string // stream, cache or node; Any where it is the wildcard
+	Name      string // stream, cache or node name, or Any
 	Leaf      string // group (Any for all groups) or cache key
-	Prefix    bool   // of a key: Leaf is what the keys begin with
+	Prefix    bool   // Leaf is a cache key prefix
 }
 
-// String is the object as it is written in policies and tokens.
+// String returns the object in the syntax of policies and tokens.
 func (o Object) String() string {
 	switch o.Kind {
 	case TenantObject:
@@ -153,44 +156,45 @@ func (o Object) String() string {
 	}
 }
 
-// ParseObject reads an object. What it takes is canonical: String gives the same text back. Error: errcode.InvalidRequest with a
-// sentence that says what is wrong.
+// ParseObject parses an object such as "stream:t1/payments/*". The result's String method returns s exactly. Errors
+// have kind InvalidRequest and describe the problem.
 func ParseObject(s string) (Object, error) {
 	if len(s) > MaxPermissionLength {
-		return Object{}, errcode.Newf(errcode.InvalidRequest, "object of %d bytes, at most %d are allowed", len(s), MaxPermissionLength)
+		return Object{}, errcode.Newf(errcode.InvalidRequest, "object of %d bytes, at most %d are allowed", len(s),
+			MaxPermissionLength)
 	}
-	bad := func(why string) (Object, error) {
-		return Object{}, errcode.Newf(errcode.InvalidRequest, "object %q: %s", clip(s), why)
+	bad := func(problem string) (Object, error) {
+		return Object{}, errcode.Newf(errcode.InvalidRequest, "object %q: %s", truncate(s), problem)
 	}
 	word, rest, ok := strings.Cut(s, ":")
-	kind, known := kindWords[word]
+	kind, known := kindByPrefix[word]
 	if !ok || !known {
-		return bad("it does not begin with tenant:, namespace:, stream:, cache:, group:, cluster: or node:")
+		return bad("must start with tenant:, namespace:, stream:, cache:, group:, cluster: or node:")
 	}
-	o, why := Object{Kind: kind}, ""
+	o, problem := Object{Kind: kind}, ""
 	switch kind {
 	case TenantObject:
 		o.Tenant = rest
-		why = checkNames(rest)
+		problem = checkNames(rest)
 	case NamespaceObject:
-		why = o.parseNamespace(rest)
+		problem = o.parseNamespace(rest)
 	case StreamObject:
-		why = o.parseLeaf(rest)
+		problem = o.parseStreamOrCache(rest)
 	case CacheObject:
-		why = o.parseCache(rest)
+		problem = o.parseCache(rest)
 	case GroupObject:
-		why = o.parseGroup(rest)
+		problem = o.parseGroup(rest)
 	case ClusterObject:
 		if rest != Any {
-			why = "cluster:* is the only spelling"
+			problem = "expected cluster:*"
 		}
 	case NodeObject:
 		o.Name = rest
-		why = checkNames(rest)
-	case KeyObject: // no word names it: parseCache makes one of a cache
+		problem = checkNames(rest)
+	case KeyObject: // has no prefix of its own; see parseCache
 	}
-	if why != "" {
-		return bad(why)
+	if problem != "" {
+		return bad(problem)
 	}
 	return o, nil
 }
@@ -198,7 +202,7 @@ func ParseObject(s string) (Object, error) {
 func (o *Object) parseNamespace(rest string) string {
 	parts := strings.Split(rest, "/")
 	if len(parts) != 2 {
-		return "namespace:TENANT/NAMESPACE has two parts"
+		return "expected namespace:TENANT/NAMESPACE"
 	}
 	o.Tenant, o.Namespace = parts[0], parts[1]
 	if o.Namespace == Any {
@@ -207,17 +211,18 @@ func (o *Object) parseNamespace(rest string) string {
 	return checkNames(o.Tenant, o.Namespace)
 }
 
-// parseLeaf reads tenant/namespace/name, with * for the name or for the last two.
-func (o *Object) parseLeaf(rest string) string {
+// parseStreamOrCache parses tenant/namespace/name, where the name or both namespace and name may be "*". It returns a
+// description of the problem, or "" on success.
+func (o *Object) parseStreamOrCache(rest string) string {
 	parts := strings.Split(rest, "/")
 	if len(parts) != 3 {
-		return "TENANT/NAMESPACE/NAME has three parts"
+		return "expected TENANT/NAMESPACE/NAME"
 	}
 	o.Tenant, o.Namespace, o.Name = parts[0], parts[1], parts[2]
 	if o.Namespace == Any {
 		if o.Name != Any {
-			// It would be a grant across namespaces that looks like one on a single name.
-			return "a wildcard stands above a name"
+			// This would look like a grant on one object but apply across namespaces.
+			return "a wildcard cannot be followed by a specific name"
 		}
 		return checkNames(o.Tenant)
 	}
@@ -227,49 +232,51 @@ func (o *Object) parseLeaf(rest string) string {
 	return checkNames(o.Tenant, o.Namespace, o.Name)
 }
 
-// parseCache reads a cache, or one key of it: everything after the third slash, with a star at its end for a prefix.
+// parseCache parses a cache or cache key. The key is everything after the third slash, and a trailing "*" makes it a
+// prefix. It returns a description of the problem, or "" on success.
 func (o *Object) parseCache(rest string) string {
 	parts := strings.SplitN(rest, "/", 4)
 	if len(parts) < 4 {
-		return o.parseLeaf(rest)
+		return o.parseStreamOrCache(rest)
 	}
 	o.Kind = KeyObject
 	o.Tenant, o.Namespace, o.Name, o.Leaf = parts[0], parts[1], parts[2], parts[3]
-	if why := checkNames(o.Tenant, o.Namespace, o.Name); why != "" {
-		return "above a key: " + why
+	if problem := checkNames(o.Tenant, o.Namespace, o.Name); problem != "" {
+		return "in the path before the key: " + problem
 	}
 	if key, ok := strings.CutSuffix(o.Leaf, Any); ok {
 		o.Leaf, o.Prefix = key, true
 	}
 	switch {
 	case o.Leaf == "":
-		return "the key is empty; all keys are the cache itself"
+		return "the key is empty; name the cache itself to match all keys"
 	case strings.Contains(o.Leaf, Any):
-		return "a star stands inside a key"
+		return "'*' is allowed only at the end of a key"
 	case !utf8.ValidString(o.Leaf):
 		return "the key is not UTF-8"
 	}
 	return ""
 }
 
-// parseGroup reads tenant/namespace/stream/group, with * for the group or for stream and group.
+// parseGroup parses tenant/namespace/stream/group, where the group or both stream and group may be "*". It returns a
+// description of the problem, or "" on success.
 func (o *Object) parseGroup(rest string) string {
 	parts := strings.Split(rest, "/")
 	if len(parts) != 4 {
-		return "group:TENANT/NAMESPACE/STREAM/GROUP has four parts"
+		return "expected group:TENANT/NAMESPACE/STREAM/GROUP"
 	}
 	o.Tenant, o.Namespace, o.Name, o.Leaf = parts[0], parts[1], parts[2], parts[3]
-	if why := checkNames(o.Tenant, o.Namespace); why != "" {
-		return why
+	if problem := checkNames(o.Tenant, o.Namespace); problem != "" {
+		return problem
 	}
 	if o.Name == Any {
 		if o.Leaf != Any {
-			return "a wildcard stands above a name"
+			return "a wildcard cannot be followed by a specific name"
 		}
 		return ""
 	}
-	if why := checkNames(o.Name); why != "" {
-		return why
+	if problem := checkNames(o.Name); problem != "" {
+		return problem
 	}
 	if o.Leaf == Any {
 		return ""
@@ -277,7 +284,7 @@ func (o *Object) parseGroup(rest string) string {
 	return checkGroup(o.Leaf)
 }
 
-// checkNames says what is wrong with the first name that could not be one; "" when nothing is.
+// checkNames describes the problem with the first invalid name, or returns "" if all are valid.
 func checkNames(names ...string) string {
 	for _, n := range names {
 		switch {
@@ -286,7 +293,7 @@ func checkNames(names ...string) string {
 		case len(n) > maxStreamName:
 			return "a name is too long"
 		case n == "." || n == "..":
-			return "a name is a dot or two"
+			return "a name cannot be '.' or '..'"
 		case !ids.ValidNameChars(n):
 			return "a name has a character other than letters, digits, '.', '_' and '-'"
 		}
@@ -294,39 +301,41 @@ func checkNames(names ...string) string {
 	return ""
 }
 
-// checkGroup says what is wrong with the name of a group in an object. Groups whose names hold /, * or : exist and cannot be named here.
+// checkGroup describes the problem with a group name, or returns "" if it is valid. Groups whose names contain '/',
+// '*' or ':' can exist but cannot be named in a permission.
 func checkGroup(n string) string {
 	switch {
 	case n == "":
-		return "the group is empty"
+		return "the group name is empty"
 	case len(n) > maxGroupName:
 		return "the group's name is too long"
 	case strings.ContainsAny(n, "/*:"):
-		return "a group whose name has a slash, a star or a colon cannot be named: grant it through the stream"
+		return "the group name cannot contain '/', '*' or ':'; grant the permission on the stream instead"
 	case !utf8.ValidString(n) || strings.ContainsFunc(n, unicode.IsControl):
 		return "the group's name has a control character or is not UTF-8"
 	}
 	return ""
 }
 
-// Permission is one right on one object. Permissions are comparable.
+// Permission allows one action on one object. Permissions are comparable.
 type Permission struct {
 	Action Action
 	Object Object
 }
 
-// String is action:object, as tokens hold it.
+// String returns the permission as "action:object", the form used in tokens.
 func (p Permission) String() string { return p.Action.String() + ":" + p.Object.String() }
 
-// ParsePermission reads action:object, split at the first colon. An action that the object's kind cannot have is an error, like
-// an unknown one. Error: errcode.InvalidRequest with a sentence that says what is wrong.
+// ParsePermission parses "action:object". It returns an InvalidRequest error if either part is invalid or the action
+// does not apply to that kind of object.
 func ParsePermission(s string) (Permission, error) {
 	if len(s) > MaxPermissionLength {
-		return Permission{}, errcode.Newf(errcode.InvalidRequest, "permission of %d bytes, at most %d are allowed", len(s), MaxPermissionLength)
+		return Permission{}, errcode.Newf(errcode.InvalidRequest, "permission of %d bytes, at most %d are allowed",
+			len(s), MaxPermissionLength)
 	}
 	word, rest, ok := strings.Cut(s, ":")
 	if !ok {
-		return Permission{}, errcode.Newf(errcode.InvalidRequest, "permission %q is not action:object", clip(s))
+		return Permission{}, errcode.Newf(errcode.InvalidRequest, "permission %q is not action:object", truncate(s))
 	}
 	a, err := ParseAction(word)
 	if err != nil {
@@ -337,21 +346,22 @@ func ParsePermission(s string) (Permission, error) {
 		return Permission{}, err
 	}
 	p := Permission{a, o}
-	return p, p.check()
+	return p, p.validate()
 }
 
-// check refuses an action on a kind of object that it is not for.
-func (p Permission) check() error {
+// validate checks that the action can be granted on the object's kind.
+func (p Permission) validate() error {
 	if p.Action == 0 || p.Action >= actionEnd || !actions[p.Action].on.has(p.Object.Kind) {
-		return errcode.Newf(errcode.InvalidRequest, "%s cannot be granted on %q", p.Action, clip(p.Object.String()))
+		return errcode.Newf(errcode.InvalidRequest, "%s cannot be granted on %q", p.Action, truncate(p.Object.String()))
 	}
 	return nil
 }
 
-// ParsePermissions reads a list. The first that does not parse is the error, which names its place.
+// ParsePermissions parses a list of permissions. An error includes the index of the first invalid one.
 func ParsePermissions(list []string) ([]Permission, error) {
 	if len(list) > MaxPermissions {
-		return nil, errcode.Newf(errcode.InvalidRequest, "%d permissions, at most %d are allowed", len(list), MaxPermissions)
+		return nil, errcode.Newf(errcode.InvalidRequest, "%d permissions, at most %d are allowed", len(list),
+			MaxPermissions)
 	}
 	out := make([]Permission, len(list))
 	for i, s := range list {
@@ -364,10 +374,12 @@ func ParsePermissions(list []string) ([]Permission, error) {
 	return out, nil
 }
 
-// Expand adds what a right carries with it when a token is minted: tenant.manage of a tenant the management of its namespaces,
-// streams and caches, and their use; ns.manage the same inside its namespaces. The rights given come first, in their order; none
-// appears twice. What a stream right allows on groups is not expanded: that is decided at use, so that it holds for tokens already
-// out. Source: security rules, section 4.3.
+// Expand returns list followed by the permissions that it implies, without duplicates. tenant.manage implies full
+// access to the tenant's namespaces, streams and caches. ns.manage implies full access to the namespace's streams and
+// caches.
+//
+// Group permissions implied by stream permissions are not added. Grants derives them during each check, so they also
+// apply to tokens already issued.
 func Expand(list []Permission) []Permission {
 	out := make([]Permission, 0, len(list))
 	seen := make(map[Permission]bool, len(list))
@@ -385,16 +397,16 @@ func Expand(list []Permission) []Permission {
 		switch {
 		case p.Action == TenantManage && o.Kind == TenantObject:
 			add(Permission{NamespaceManage, Object{Kind: NamespaceObject, Tenant: o.Tenant, Namespace: Any}})
-			expandInto(o.Tenant, Any, add)
+			expandNamespace(o.Tenant, Any, add)
 		case p.Action == NamespaceManage:
-			expandInto(o.Tenant, o.Namespace, add)
+			expandNamespace(o.Tenant, o.Namespace, add)
 		}
 	}
 	return out
 }
 
-// expandInto adds everything on the streams and caches of a namespace, or of all.
-func expandInto(tenant, namespace string, add func(Permission)) {
+// expandNamespace adds every stream and cache permission in namespace, which may be Any.
+func expandNamespace(tenant, namespace string, add func(Permission)) {
 	for _, a := range []Action{StreamManage, StreamPublish, StreamSubscribe} {
 		add(Permission{a, Object{Kind: StreamObject, Tenant: tenant, Namespace: namespace, Name: Any}})
 	}
@@ -403,11 +415,11 @@ func expandInto(tenant, namespace string, add func(Permission)) {
 	}
 }
 
-// clip bounds what an error repeats of a text that may be anything.
-func clip(s string) string {
-	const most = 64
-	if len(s) <= most {
+// truncate shortens untrusted input for use in an error message.
+func truncate(s string) string {
+	const limit = 64
+	if len(s) <= limit {
 		return s
 	}
-	return strings.ToValidUTF8(s[:most], "") + "…"
+	return strings.ToValidUTF8(s[:limit], "") + "…"
 }

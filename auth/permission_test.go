@@ -10,11 +10,13 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// TestActionTable holds the table against the spec's words: a name that is not there refuses every token that carries it.
-func TestActionTable(t *testing.T) {
+// Removing or renaming an action would invalidate every token that contains it.
+func TestActionNames(t *testing.T) {
 	want := []string{
-		"stream.publish", "stream.subscribe", "stream.manage", "cache.read", "cache.write", "cache.manage", "group.consume", "group.manage",
-		"ns.manage", "tenant.manage", "rbac.view", "rbac.policy.manage", "rbac.assignment.manage", "node.view", "node.manage", "token.delegate",
+		"stream.publish", "stream.subscribe", "stream.manage", "cache.read", "cache.write", "cache.manage",
+		"group.consume", "group.manage",
+		"ns.manage", "tenant.manage", "rbac.view", "rbac.policy.manage", "rbac.assignment.manage", "node.view",
+		"node.manage", "token.delegate",
 	}
 	var got []string
 	for a := StreamPublish; a < actionEnd; a++ {
@@ -31,7 +33,7 @@ func TestActionTable(t *testing.T) {
 		t.Error("an empty action parses")
 	}
 	if actionEnd.String() != "" || Action(0).String() != "" {
-		t.Error("what is no action has a name")
+		t.Error("an invalid action has a name")
 	}
 }
 
@@ -43,21 +45,53 @@ func TestParseObject(t *testing.T) {
 		{"tenant", "tenant:t1", Object{Kind: TenantObject, Tenant: "t1"}},
 		{"namespace", "namespace:t1/payments", Object{Kind: NamespaceObject, Tenant: "t1", Namespace: "payments"}},
 		{"all_namespaces", "namespace:t1/*", Object{Kind: NamespaceObject, Tenant: "t1", Namespace: Any}},
-		{"stream", "stream:t1/payments/orders.v1", Object{Kind: StreamObject, Tenant: "t1", Namespace: "payments", Name: "orders.v1"}},
-		{"stream_leading_underscore", "stream:t1/payments/_orders", Object{Kind: StreamObject, Tenant: "t1", Namespace: "payments", Name: "_orders"}},
+		{
+			"stream", "stream:t1/payments/orders.v1",
+			Object{Kind: StreamObject, Tenant: "t1", Namespace: "payments", Name: "orders.v1"},
+		},
+		{
+			"stream_leading_underscore", "stream:t1/payments/_orders",
+			Object{Kind: StreamObject, Tenant: "t1", Namespace: "payments", Name: "_orders"},
+		},
 		{"streams", "stream:t1/payments/*", Object{Kind: StreamObject, Tenant: "t1", Namespace: "payments", Name: Any}},
 		{"all_streams", "stream:t1/*/*", Object{Kind: StreamObject, Tenant: "t1", Namespace: Any, Name: Any}},
 		{"cache", "cache:t1/ns/c", Object{Kind: CacheObject, Tenant: "t1", Namespace: "ns", Name: "c"}},
 		{"caches", "cache:t1/ns/*", Object{Kind: CacheObject, Tenant: "t1", Namespace: "ns", Name: Any}},
 		{"all_caches", "cache:t1/*/*", Object{Kind: CacheObject, Tenant: "t1", Namespace: Any, Name: Any}},
-		{"key", "cache:t1/ns/c/user:1", Object{Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "user:1"}},
-		{"key_with_slashes", "cache:t1/ns/c/a/b//c", Object{Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "a/b//c"}},
-		{"key_of_a_slash", "cache:t1/ns/c//", Object{Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "/"}},
-		{"key_prefix", "cache:t1/ns/c/room1/*", Object{Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "room1/", Prefix: true}},
-		{"group", "group:t1/ns/orders/billing", Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: "orders", Leaf: "billing"}},
-		{"group_with_a_space", "group:t1/ns/orders/über uns", Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: "orders", Leaf: "über uns"}},
-		{"groups", "group:t1/ns/orders/*", Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: "orders", Leaf: Any}},
-		{"groups_of_all_streams", "group:t1/ns/*/*", Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: Any, Leaf: Any}},
+		{
+			"key", "cache:t1/ns/c/user:1", Object{
+				Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "user:1",
+			},
+		},
+		{
+			"key_with_slashes", "cache:t1/ns/c/a/b//c",
+			Object{Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "a/b//c"},
+		},
+		{
+			"key_of_a_slash", "cache:t1/ns/c//",
+			Object{Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "/"},
+		},
+		{
+			"key_prefix", "cache:t1/ns/c/room1/*",
+			Object{Kind: KeyObject, Tenant: "t1", Namespace: "ns", Name: "c", Leaf: "room1/", Prefix: true},
+		},
+		{
+			"group", "group:t1/ns/orders/billing",
+			Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: "orders", Leaf: "billing"},
+		},
+		{
+			"group_with_a_space", "group:t1/ns/orders/über uns",
+			Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: "orders", Leaf: "über uns"},
+		},
+		{
+			"groups", "group:t1/ns/orders/*", Object{
+				Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: "orders", Leaf: Any,
+			},
+		},
+		{
+			"groups_of_all_streams", "group:t1/ns/*/*",
+			Object{Kind: GroupObject, Tenant: "t1", Namespace: "ns", Name: Any, Leaf: Any},
+		},
 		{"cluster", "cluster:*", Object{Kind: ClusterObject}},
 		{"node", "node:broker-1", Object{Kind: NodeObject, Name: "broker-1"}},
 	}
@@ -77,29 +111,36 @@ func TestParseObject(t *testing.T) {
 	}
 }
 
-func TestParseObjectRefuses(t *testing.T) {
+func TestParseObjectRejectsMalformedInput(t *testing.T) {
 	for _, in := range []string{
-		"", "*", "tenant", "tenant:", "tenant:*", "tenant:t1/x", "tenant:t 1", "tenant:t*", "tenant:.", "tenant:..", "Tenant:t1", " tenant:t1", "tenant:t1 ",
-		"namespace:", "namespace:t1", "namespace:t1/", "namespace:/ns", "namespace:*/ns", "namespace:*/*", "namespace:t1/ns/x", "namespace:t1/n*", "namespace:t1/**",
-		"stream:t1/ns", "stream:t1/ns/", "stream:t1//s", "stream:*/*/*", "stream:t1/*/orders", "stream:t1/n*/*", "stream:t1/ns/a*", "stream:t1/ns/a/b", "stream:t1/ns/a:b",
-		"stream::t1/ns/a", "stream:t1/ns/%2e", "stream:t1/ns/..", "stream:t1/../a", "stream:t1/ns/a\x00", "stream:t1/ns/" + strings.Repeat("a", maxStreamName+1),
-		"cache:t1/*/c", "cache:t1/ns/c/", "cache:t1/ns/c/*", "cache:t1/ns/c/a*b", "cache:t1/ns/c/a**", "cache:t1/*/c/k", "cache:t1/ns/*/k", "cache:t1/*/*/*", "cache:t1/ns/c/\xff",
-		"group:t1/ns/s", "group:t1/ns/s/", "group:t1/ns/*/g", "group:t1/*/*/*", "group:t1/*/s/*", "group:t1/ns/s/g*", "group:t1/ns/s/a:b", "group:t1/ns/s/a/b", "group:t1/ns/s/a\n",
-		"group:t1/ns/s/\xff", "group:t1/ns/s/" + strings.Repeat("g", maxGroupName+1), "group:t1/ns/s*/*", "group:*/ns/s/g",
+		"", "*", "tenant", "tenant:", "tenant:*", "tenant:t1/x", "tenant:t 1", "tenant:t*", "tenant:.", "tenant:..",
+		"Tenant:t1", " tenant:t1", "tenant:t1 ",
+		"namespace:", "namespace:t1", "namespace:t1/", "namespace:/ns", "namespace:*/ns", "namespace:*/*",
+		"namespace:t1/ns/x", "namespace:t1/n*", "namespace:t1/**",
+		"stream:t1/ns", "stream:t1/ns/", "stream:t1//s", "stream:*/*/*", "stream:t1/*/orders", "stream:t1/n*/*",
+		"stream:t1/ns/a*", "stream:t1/ns/a/b", "stream:t1/ns/a:b",
+		"stream::t1/ns/a", "stream:t1/ns/%2e", "stream:t1/ns/..", "stream:t1/../a", "stream:t1/ns/a\x00",
+		"stream:t1/ns/" + strings.Repeat("a", maxStreamName+1),
+		"cache:t1/*/c", "cache:t1/ns/c/", "cache:t1/ns/c/*", "cache:t1/ns/c/a*b", "cache:t1/ns/c/a**", "cache:t1/*/c/k",
+		"cache:t1/ns/*/k", "cache:t1/*/*/*", "cache:t1/ns/c/\xff",
+		"group:t1/ns/s", "group:t1/ns/s/", "group:t1/ns/*/g", "group:t1/*/*/*", "group:t1/*/s/*", "group:t1/ns/s/g*",
+		"group:t1/ns/s/a:b", "group:t1/ns/s/a/b", "group:t1/ns/s/a\n",
+		"group:t1/ns/s/\xff", "group:t1/ns/s/" + strings.Repeat("g", maxGroupName+1), "group:t1/ns/s*/*",
+		"group:*/ns/s/g",
 		"cluster:", "cluster:nodes", "cluster:**", "cluster", "node:*", "node:", "node:a/b", "topic:t1/ns/s",
 		"cache:t1/ns/c/" + strings.Repeat("k", MaxPermissionLength),
 	} {
 		if o, err := ParseObject(in); errcode.Of(err) != errcode.InvalidRequest {
-			t.Errorf("%q: got %+v, %v, want a refusal of kind InvalidRequest", in, o, err)
+			t.Errorf("%q: got %+v, %v, want InvalidRequest", in, o, err)
 		}
 	}
 }
 
-// TestActionsOnObjects holds what each action can be granted on.
-func TestActionsOnObjects(t *testing.T) {
+func TestValidActionObjectCombinations(t *testing.T) {
 	objects := map[ObjectKind]string{
-		TenantObject: "tenant:t1", NamespaceObject: "namespace:t1/ns", StreamObject: "stream:t1/ns/s", CacheObject: "cache:t1/ns/c",
-		KeyObject: "cache:t1/ns/c/k", GroupObject: "group:t1/ns/s/g", ClusterObject: "cluster:*", NodeObject: "node:n1",
+		TenantObject: "tenant:t1", NamespaceObject: "namespace:t1/ns", StreamObject: "stream:t1/ns/s",
+		CacheObject: "cache:t1/ns/c",
+		KeyObject:   "cache:t1/ns/c/k", GroupObject: "group:t1/ns/s/g", ClusterObject: "cluster:*", NodeObject: "node:n1",
 	}
 	rbac := []ObjectKind{TenantObject, NamespaceObject, StreamObject, CacheObject, GroupObject}
 	want := map[Action][]ObjectKind{
@@ -122,7 +163,10 @@ func TestActionsOnObjects(t *testing.T) {
 			}
 		}
 	}
-	for _, in := range []string{"", "stream.publish", "stream.publish:", ":stream:t1/ns/s", "stream.publish :stream:t1/ns/s", "node.view:*", "*:cluster:*"} {
+	for _, in := range []string{
+		"", "stream.publish", "stream.publish:", ":stream:t1/ns/s", "stream.publish :stream:t1/ns/s", "node.view:*",
+		"*:cluster:*",
+	} {
 		if _, err := ParsePermission(in); err == nil {
 			t.Errorf("%q parses", in)
 		}
@@ -135,7 +179,7 @@ func TestParsePermissions(t *testing.T) {
 	}
 	_, err := ParsePermissions([]string{"node.view:cluster:*", "node.view:cluster"})
 	if err == nil || !strings.Contains(err.Error(), "permission 1") {
-		t.Errorf("got %v, want an error that names the place", err)
+		t.Errorf("got %v, want an error with the index", err)
 	}
 }
 
@@ -170,7 +214,7 @@ func TestExpand(t *testing.T) {
 				t.Error(diff)
 			}
 			if diff := cmp.Diff(expanded, Expand(expanded)); diff != "" {
-				t.Errorf("expanding again changes it: %s", diff)
+				t.Errorf("Expand is not idempotent: %s", diff)
 			}
 		})
 	}

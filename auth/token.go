@@ -1,11 +1,6 @@
 package auth
 
 import (
-	"bytes"
-	"crypto/ed25519"
-	"crypto/sha256"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -13,99 +8,51 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Issuer is who issues Felix tokens.
+// Issuer is the iss claim of Felix tokens.
 const Issuer = "felix-auth"
 
-// The audiences. Each side refuses the other's: a node keeps its clients' tokens to forward requests, and none of them may act on the
-// control plane.
+// The values of the aud claim. Brokers and the control plane reject each other's tokens, so a client token that a
+// broker holds for forwarding cannot be used on the control plane.
 const (
 	AudienceBroker       = "felix-broker"
 	AudienceControlPlane = "felix-controlplane"
 )
 
 const (
-	// MaxTokenBytes is the largest token; a larger one is malformed.
+	// MaxTokenBytes is the maximum size of an encoded token.
 	MaxTokenBytes = 16 << 10
-	// Leeway is how far clocks may differ.
+	// Leeway is the clock skew tolerated when checking a token's validity period.
 	Leeway = time.Minute
-	// maxPrincipal bounds sub and act.sub, in bytes.
-	maxPrincipal = 512
-	// maxTime is the last second of the year 9999: times beyond it are no times.
+	// maxPrincipalBytes limits the length of the sub and act.sub claims.
+	maxPrincipalBytes = 512
+	// maxTime is the largest valid timestamp, the last second of the year 9999.
 	maxTime = 253402300799
 )
 
-// Key is one published key of a tenant.
-type Key struct {
-	ID     string // kid: a hint for the order of trying, never a filter
-	Public ed25519.PublicKey
-	// Incarnation is that of the tenant as it has the key: an id that a deleted tenant had may be another one's now.
-	Incarnation uint64
-}
-
-// KeyID is the id under which a key is published when nobody chooses another: the head of the digest of its public half.
-func KeyID(public ed25519.PublicKey) string {
-	sum := sha256.Sum256(public)
-	return base64.RawURLEncoding.EncodeToString(sum[:12])
-}
-
-// DevelopmentKeyPrefix begins the ids of keys of the development profile, so that the metadata itself says which keys end with it.
-const DevelopmentKeyPrefix = "dev-"
-
-// DevelopmentKeyID is the id under which a node in the development profile publishes its key.
-func DevelopmentKeyID(public ed25519.PublicKey) string { return DevelopmentKeyPrefix + KeyID(public) }
-
-// Signer signs tokens with one key of a tenant. It prints as its id.
-type Signer struct {
-	id  string
-	key ed25519.PrivateKey
-}
-
-// NewSigner makes a signer of the 32-byte seed of an Ed25519 key; an empty id is KeyID. Error: errcode.InvalidRequest for a seed of
-// another length.
-func NewSigner(id string, seed []byte) (*Signer, error) {
-	if len(seed) != ed25519.SeedSize {
-		return nil, errcode.Newf(errcode.InvalidRequest, "a signing seed has %d bytes, not %d", ed25519.SeedSize, len(seed))
-	}
-	s := &Signer{id: id, key: ed25519.NewKeyFromSeed(seed)}
-	if id == "" {
-		s.id = KeyID(s.Key().Public)
-	}
-	return s, nil
-}
-
-// Key is the half that verifiers need.
-func (s *Signer) Key() Key {
-	return Key{ID: s.id, Public: s.key.Public().(ed25519.PublicKey)}
-}
-
-// String names the key and keeps it to itself.
-func (s Signer) String() string { return "signing key " + s.id }
-
-// GoString is String.
-func (s Signer) GoString() string { return s.String() }
-
-// Claims are what a token to be minted says.
+// Claims holds the contents of a token to mint.
 type Claims struct {
 	Tenant      string
 	Principal   string // sub
-	Actor       string // act.sub: who acts for the principal; empty for nobody
+	Actor       string // act.sub: the party acting on behalf of the principal, if any
 	Audience    string
-	Permissions []Permission // as granted; Mint expands them
-	Exact       bool         // Permissions were expanded and narrowed since: Mint leaves them as they are
+	Permissions []Permission // Mint adds implied permissions, unless Exact is set
+	Exact       bool         // use Permissions without expanding them
 	Issued      time.Time
-	NotBefore   time.Time // zero: from Issued on
+	NotBefore   time.Time // optional
 	Expires     time.Time
 }
 
-// Mint makes a token of claims. Times are cut to whole seconds. Errors: errcode.InvalidRequest for claims that a verifier would refuse,
-// or that make a token of more than MaxTokenBytes.
-func Mint(c Claims, by *Signer) (string, error) {
+// Mint returns a signed token for c, with times truncated to seconds. It returns an InvalidRequest error if the
+// claims are invalid or the token would exceed MaxTokenBytes.
+func Mint(c Claims, signer *Signer) (string, error) {
 	t := wireClaims{
 		Issuer: Issuer, Audience: c.Audience, Principal: c.Principal, Tenant: c.Tenant,
 		Issued: c.Issued.Unix(), Expires: c.Expires.Unix(), Permissions: []string{},
@@ -122,28 +69,28 @@ func Mint(c Claims, by *Signer) (string, error) {
 		permissions = Expand(permissions)
 	}
 	for _, p := range permissions {
-		if err := p.check(); err != nil {
+		if err := p.validate(); err != nil {
 			return "", err
 		}
 		t.Permissions = append(t.Permissions, p.String())
 	}
-	if err := t.mintable(); err != nil {
-		return "", errcode.Newf(errcode.InvalidRequest, "mint a token: %w", err)
+	if err := t.validateForMint(); err != nil {
+		return "", errcode.Newf(errcode.InvalidRequest, "mint token: %w", err)
 	}
 	unsigned := jwt.NewWithClaims(jwt.SigningMethodEdDSA, &t)
-	unsigned.Header["kid"] = by.id
-	token, err := unsigned.SignedString(by.key)
+	unsigned.Header["kid"] = signer.id
+	token, err := unsigned.SignedString(signer.key)
 	if err != nil {
-		return "", errcode.Newf(errcode.Internal, "mint a token: %w", err)
+		return "", errcode.Newf(errcode.Internal, "mint token: %w", err)
 	}
 	if len(token) > MaxTokenBytes {
-		return "", errcode.Newf(errcode.InvalidRequest, "mint a token: it would have %d bytes, at most %d are allowed", len(token), MaxTokenBytes)
+		return "", errcode.Newf(errcode.InvalidRequest, "mint token: %d bytes exceeds the limit of %d", len(token),
+			MaxTokenBytes)
 	}
 	return token, nil
 }
 
-// wireClaims are the claims as they are written. RegisteredClaims is embedded for the methods that the library asks for; its values
-// are not used.
+// wireClaims is the JSON form of a token's claims. It embeds RegisteredClaims only to implement jwt.Claims.
 type wireClaims struct {
 	jwt.RegisteredClaims `json:"-"`
 
@@ -158,70 +105,50 @@ type wireClaims struct {
 	Act         *actor   `json:"act,omitempty"`
 }
 
+// actor is the act claim (RFC 8693): the party acting on behalf of the principal.
 type actor struct {
 	Principal string `json:"sub"`
 }
 
-func (c *wireClaims) mintable() error {
+func (c *wireClaims) validateForMint() error {
 	switch {
 	case !ids.ValidName(c.Tenant):
-		return errors.New("the tenant is no name")
+		return errors.New("invalid tenant name")
 	case c.Audience != AudienceBroker && c.Audience != AudienceControlPlane:
 		return fmt.Errorf("the audience is neither %s nor %s", AudienceBroker, AudienceControlPlane)
 	case c.Expires <= c.Issued:
-		return errors.New("it would end before it begins")
+		return errors.New("the expiry time must be after the issue time")
 	case len(c.Permissions) > MaxPermissions:
-		return fmt.Errorf("it would hold %d permissions, at most %d are allowed", len(c.Permissions), MaxPermissions)
+		return fmt.Errorf("%d permissions exceeds the limit of %d", len(c.Permissions), MaxPermissions)
 	}
-	return c.check()
+	return c.validate()
 }
 
-// UnmarshalJSON reads the claims strictly: exact names, none twice, UTF-8, whole numbers of seconds, and every claim that must be there.
-// Claims that are not known are ignored.
+// UnmarshalJSON decodes claims strictly. Names are case-sensitive and must be unique, text must be valid UTF-8, times
+// must be integers, and no known claim may be null. Unknown claims are ignored.
 func (c *wireClaims) UnmarshalJSON(b []byte) error {
-	if !utf8.Valid(b) {
-		return errors.New("claims are not UTF-8")
+	var raw map[string]jsontext.Value
+	if json.Unmarshal(b, &raw) != nil {
+		return errors.New("claims must be a UTF-8 JSON object without duplicate names")
 	}
-	fields, err := objectFields(b)
-	if err != nil {
+	for _, name := range [...]string{"iss", "aud", "sub", "tid", "iat", "exp", "perms", "nbf", "act"} {
+		optional := name == "nbf" || name == "act"
+		if value, ok := raw[name]; !ok && !optional || string(value) == "null" {
+			return fmt.Errorf("%s is missing", name)
+		}
+	}
+	type plain wireClaims // has no UnmarshalJSON method, which avoids recursion
+	err := json.Unmarshal(b, (*plain)(c))
+	if typeErr, ok := errors.AsType[*json.SemanticError](err); ok {
+		return fmt.Errorf("claim %s has the wrong type", typeErr.JSONPointer) // typeErr itself may quote the value
+	} else if err != nil {
 		return err
 	}
-	must := func(name string, into any) {
-		if err == nil {
-			err = claim(fields, name, into)
-		}
-	}
-	may := func(name string, into any) {
-		if _, ok := fields[name]; ok {
-			must(name, into)
-		}
-	}
-	must("iss", &c.Issuer)
-	must("aud", &c.Audience)
-	must("sub", &c.Principal)
-	must("tid", &c.Tenant)
-	must("iat", &c.Issued)
-	must("exp", &c.Expires)
-	must("perms", &c.Permissions)
-	var notBefore int64
-	if may("nbf", &notBefore); fields["nbf"] != nil {
-		c.NotBefore = &notBefore
-	}
-	var act map[string]json.RawMessage
-	if may("act", &act); fields["act"] != nil {
-		c.Act = &actor{}
-		if err == nil {
-			err = claim(act, "sub", &c.Act.Principal)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	return c.check()
+	return c.validate()
 }
 
-// check refuses values that no verifier needs to compare with anything to know that they are wrong.
-func (c *wireClaims) check() error {
+// validate checks that the principals are well formed and the timestamps are in range.
+func (c *wireClaims) validate() error {
 	if err := checkPrincipal(c.Principal); err != nil {
 		return fmt.Errorf("sub: %w", err)
 	}
@@ -246,7 +173,7 @@ func checkPrincipal(s string) error {
 	switch {
 	case s == "":
 		return errors.New("the principal is empty")
-	case len(s) > maxPrincipal:
+	case len(s) > maxPrincipalBytes:
 		return errors.New("the principal is too long")
 	case !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl):
 		return errors.New("the principal has a control character or is not UTF-8")
@@ -254,87 +181,51 @@ func checkPrincipal(s string) error {
 	return nil
 }
 
-// claim decodes one claim that must be there and not be null.
-func claim(fields map[string]json.RawMessage, name string, into any) error {
-	raw, ok := fields[name]
-	if !ok || string(raw) == "null" {
-		return fmt.Errorf("%s is missing", name)
-	}
-	if err := json.Unmarshal(raw, into); err != nil {
-		return fmt.Errorf("%s is of another type", name)
-	}
-	return nil
-}
-
-// objectFields reads a JSON object whose names are all different.
-func objectFields(b []byte) (map[string]json.RawMessage, error) {
-	d := json.NewDecoder(bytes.NewReader(b))
-	if t, err := d.Token(); err != nil || t != json.Delim('{') {
-		return nil, errors.New("not a JSON object")
-	}
-	fields := map[string]json.RawMessage{}
-	for d.More() {
-		t, err := d.Token()
-		if err != nil {
-			return nil, errors.New("not a JSON object")
-		}
-		name, _ := t.(string) // a name is always a string here
-		if _, twice := fields[name]; twice {
-			return nil, errors.New("a name appears twice")
-		}
-		var raw json.RawMessage
-		if err := d.Decode(&raw); err != nil {
-			return nil, errors.New("not a JSON object")
-		}
-		fields[name] = raw
-	}
-	return fields, nil
-}
-
-// parsed is a token that was taken apart and is not verified yet.
-type parsed struct {
+// parsedToken is a decoded token whose signature has not been verified.
+type parsedToken struct {
 	claims    wireClaims
 	kid       string
-	signed    string // what the signature is over
+	signed    string // the header and payload, which the signature covers
 	signature []byte
 }
 
 var parser = jwt.NewParser(jwt.WithStrictDecoding(), jwt.WithoutClaimsValidation())
 
-// parseToken takes a token apart: step 1 of the order of checks (security rules, section 2.2). Nothing that it returns may be believed
-// before verifies said yes.
-func parseToken(token string) (*parsed, *RefusedError) {
+// parseToken decodes a token and checks its structure and algorithm. The result must not be trusted until
+// findSigningKey succeeds.
+func parseToken(token string) (*parsedToken, *CredentialError) {
 	if len(token) > MaxTokenBytes {
-		return nil, refused(ReasonMalformed, fmt.Errorf("it has %d bytes", len(token)))
+		return nil, reject(ReasonMalformed, fmt.Errorf("token is too large (%d bytes)", len(token)))
 	}
 	if !isCompact(token) {
-		return nil, refused(ReasonMalformed, errors.New("it is not three parts of base64url"))
+		return nil, reject(ReasonMalformed, errors.New("token is not three base64url segments"))
 	}
-	p := &parsed{}
+	p := &parsedToken{}
 	t, parts, err := parser.ParseUnverified(token, &p.claims)
-	// The algorithm comes first: a token of another kind may well hold other claims.
+	// Report a wrong algorithm first, since a token from another system is likely to have different claims too.
 	if t != nil && t.Header != nil {
 		if alg, ok := t.Header["alg"].(string); ok && alg != jwt.SigningMethodEdDSA.Alg() {
-			return nil, refused(ReasonAlgorithm, fmt.Errorf("alg is %q", clip(alg)))
+			return nil, reject(ReasonAlgorithm, fmt.Errorf("alg is %q", truncate(alg)))
 		}
 	}
 	if err != nil {
-		return nil, refused(ReasonMalformed, err)
+		return nil, reject(ReasonMalformed, err)
 	}
 	if t.Method != jwt.SigningMethodEdDSA {
-		return nil, refused(ReasonAlgorithm, errors.New("alg is not EdDSA"))
+		return nil, reject(ReasonAlgorithm, errors.New("alg is not EdDSA"))
 	}
 	if p.kid, err = checkHeader(t.Header); err != nil {
-		return nil, refused(ReasonMalformed, err)
+		return nil, reject(ReasonMalformed, err)
 	}
 	if p.signature, err = parser.DecodeSegment(parts[2]); err != nil {
-		return nil, refused(ReasonMalformed, err)
+		return nil, reject(ReasonMalformed, err)
 	}
 	p.signed = token[:len(parts[0])+1+len(parts[1])]
 	return p, nil
 }
 
-// isCompact says that a text is three parts of base64url characters. The decoder alone would let line breaks through.
+// isCompact reports whether token is three dot-separated base64url segments. The base64 decoder alone would accept
+// line breaks.
 func isCompact(token string) bool {
 	dots := 0
 	for i := range len(token) {
@@ -349,22 +240,23 @@ func isCompact(token string) bool {
 	return dots == 2
 }
 
-// checkHeader refuses headers that would mean something which is not done here, and returns the key id.
+// checkHeader rejects JWT headers with unsupported features and returns the key ID.
 func checkHeader(h map[string]any) (kid string, err error) {
 	if _, ok := h["crit"]; ok {
-		return "", errors.New("the header has extensions that must be understood")
+		return "", errors.New("critical header extensions are not supported")
 	}
 	if typ, ok := h["typ"]; ok {
 		if s, isText := typ.(string); !isText || !strings.EqualFold(s, "JWT") {
 			return "", errors.New("typ is not JWT")
 		}
 	}
-	kid, _ = h["kid"].(string) // a hint; one that is no text is none
+	kid, _ = h["kid"].(string) // only a hint, so ignore other types
 	return kid, nil
 }
 
-// verifies looks for the key that signed the token: the one that it names first, then all others.
-func (p *parsed) verifies(keys []Key) (Key, bool) {
+// findSigningKey returns the key that verifies the token's signature. It tries the key named by kid first, then the
+// others.
+func (p *parsedToken) findSigningKey(keys []Key) (Key, bool) {
 	try := func(k Key) bool { return jwt.SigningMethodEdDSA.Verify(p.signed, p.signature, k.Public) == nil }
 	for _, k := range keys {
 		if k.ID == p.kid && try(k) {
@@ -379,7 +271,8 @@ func (p *parsed) verifies(keys []Key) (Key, bool) {
 	return Key{}, false
 }
 
-// Unverified is what a token says of itself, believed by nobody: for choosing whose keys to ask, and for showing a person what they hold.
+// Unverified holds a token's claims without any proof that they are authentic. Use it only for display or to choose
+// the tenant to verify against.
 type Unverified struct {
 	Tenant, Principal, Actor, Audience string
 	Permissions                        []string
@@ -387,11 +280,12 @@ type Unverified struct {
 	Issued, NotBefore, Expires         time.Time // NotBefore is zero when the token has none
 }
 
-// Look takes a token apart without verifying it. Error: as Verify's for what is malformed.
+// ParseUnverified decodes a token without checking its signature. It returns a *CredentialError if the token is
+// malformed.
 func Look(token string) (Unverified, error) {
-	p, bad := parseToken(token)
-	if bad != nil {
-		return Unverified{}, bad
+	p, credErr := parseToken(token)
+	if credErr != nil {
+		return Unverified{}, credErr
 	}
 	c := &p.claims
 	u := Unverified{

@@ -2,8 +2,6 @@ package auth
 
 import (
 	"context"
-	"crypto/ed25519"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,28 +10,29 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// KeySource gives the published keys of tenants. Implementations are safe for concurrent use.
+// KeySource provides tenants' public keys. Implementations are safe for concurrent use.
 type KeySource interface {
-	// Keys returns the keys of a tenant, the one that signs first. The slice is not written to by either side. ErrUnknownTenant
-	// (or an error that wraps it) says that there is no such tenant; other errors say that the keys cannot be had now.
+	// Keys returns a tenant's keys, with the current signing key first. The slice must not be modified. The error
+	// matches ErrUnknownTenant if the tenant does not exist. Any other error means that the keys are temporarily
+	// unavailable.
 	Keys(ctx context.Context, tenant string) ([]Key, error)
 }
 
-// Identity is what a token proves. It is immutable, shared, and prints without the token.
+// Identity is the result of verifying a token. It is shared and immutable. Formatting it does not reveal the token.
 type Identity struct {
 	Tenant      string
-	Incarnation uint64 // of the tenant whose key verified the token: what was opened with it ends with that tenant
+	Incarnation uint64 // distinguishes the tenant from a later one with the same name
 	Principal   string // sub
-	Actor       string // act.sub, who acts for the principal; empty for nobody
+	Actor       string // act.sub: the party acting on behalf of the principal, if any
 	Audience    string
 	Grants      *Grants
 	Issued      time.Time
-	Expires     time.Time // whoever opened something in time may go on after it
-	// Token is the token itself, for requests that are forwarded with it. A secret: never in a log, an answer or a file.
+	Expires     time.Time // connections authenticated earlier may outlive it
+	// Token is the original token, kept for forwarding requests. It must never appear in a log, response or file.
 	Token string `json:"-"`
 }
 
-// String is who it is, without the token.
+// String returns the tenant, principal and actor.
 func (i Identity) String() string {
 	s := i.Tenant + "/" + i.Principal
 	if i.Actor != "" {
@@ -42,21 +41,21 @@ func (i Identity) String() string {
 	return s
 }
 
-// GoString is String.
+// GoString keeps the token out of %#v output.
 func (i Identity) GoString() string { return i.String() }
 
-// VerifierOptions say what a verifier accepts.
+// VerifierOptions configures a Verifier.
 type VerifierOptions struct {
-	// Audience is the verifier's own; a token for another is refused. Required.
+	// Audience is the aud claim that tokens must have. Required.
 	Audience string
-	// Keys are the tenants' key sets. Required.
+	// Keys provides the tenants' public keys. Required.
 	Keys KeySource
-	// Revoked reports whether tokens of a principal that were issued at a time are revoked. Asked about the actor too, at every
-	// Verify. nil: nobody is.
+	// Revoked reports whether a principal's token issued at the given time is revoked. Every Verify calls it for the
+	// principal and the actor. If it is nil, no tokens are revoked.
 	Revoked func(tenant, principal string, issued time.Time) bool
-	// CacheBytes bounds the memory of remembered verifications; 0 is 16 MiB, negative is off.
+	// CacheBytes limits the cache of verified tokens. The default is 16 MiB, and a negative value disables the cache.
 	CacheBytes int
-	// Now is the clock; nil is time.Now.
+	// Now defaults to time.Now.
 	Now func() time.Time
 }
 
@@ -74,21 +73,21 @@ func (o VerifierOptions) withDefaults() VerifierOptions {
 
 func (o VerifierOptions) validate() error {
 	if o.Audience != AudienceBroker && o.Audience != AudienceControlPlane {
-		return fmt.Errorf("auth: audience %q", o.Audience)
+		return fmt.Errorf("auth: invalid audience %q", o.Audience)
 	}
 	if o.Keys == nil {
-		return errors.New("auth: a verifier needs keys")
+		return errors.New("auth: VerifierOptions.Keys is required")
 	}
 	return nil
 }
 
-// Verifier checks tokens for one audience. All methods may run concurrently.
+// Verifier verifies tokens for one audience. It is safe for concurrent use.
 type Verifier struct {
 	opts  VerifierOptions
 	cache *tokenCache
 }
 
-// NewVerifier makes a verifier. It starts nothing.
+// NewVerifier returns a Verifier, or an error if opts is invalid.
 func NewVerifier(opts VerifierOptions) (*Verifier, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
@@ -97,100 +96,104 @@ func NewVerifier(opts VerifierOptions) (*Verifier, error) {
 	return &Verifier{opts: opts, cache: newTokenCache(opts.CacheBytes)}, nil
 }
 
-// Verify checks a token against a tenant: the one that the client named next to it, or the one in the path that it asked for. The
-// order is that of the security rules, section 2.2, and ends at the first failure. ctx bounds the wait for keys.
+// Verify checks that token is valid for tenant and returns its identity. Checks run in the order of the Reason
+// constants and stop at the first failure. ctx applies to fetching keys.
 //
-// Every error is a *RefusedError of kind errcode.AuthenticationFailed, whose sentence is the same whatever was wrong; ReasonOf and
-// DetailOf are for the log.
+// Every error is a *CredentialError with the same message. Use ReasonOf or DetailOf to log the cause.
 //
-// A token that was verified is remembered until it expires and while the key that verified it is among its tenant's, and the tenant the
-// same.
+// A verified token is cached until it expires, its signing key is removed, or its tenant is deleted.
 func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity, error) {
 	if len(token) > MaxTokenBytes || len(tenant) > ids.MaxNameLength {
-		_, bad := parseToken(token)
-		if bad == nil {
-			bad = refused(ReasonUnknownTenant, errors.New("no id of a tenant"))
+		_, credErr := parseToken(token)
+		if credErr == nil {
+			credErr = reject(ReasonUnknownTenant, errors.New("invalid tenant name"))
 		}
-		return nil, bad
+		return nil, credErr
 	}
-	now, id := v.opts.Now(), cacheID(tenant, token)
+	now, id := v.opts.Now(), cacheKey(tenant, token)
 	if e, ok := v.cache.get(id, now); ok {
-		keys, bad := v.keys(ctx, tenant)
-		if bad != nil {
-			return nil, bad
+		keys, credErr := v.tenantKeys(ctx, tenant)
+		if credErr != nil {
+			return nil, credErr
 		}
-		if slices.ContainsFunc(keys, func(k Key) bool { return k.Incarnation == e.identity.Incarnation && e.key.Equal(k.Public) }) {
-			return e.identity, v.notRevoked(e.identity)
+		if slices.ContainsFunc(keys, func(k Key) bool {
+			return k.Incarnation == e.identity.Incarnation && e.key.Equal(k.Public)
+		}) {
+			if err := v.checkRevoked(e.identity); err != nil {
+				return nil, err
+			}
+			return e.identity, nil
 		}
-		v.cache.drop(id)
+		v.cache.remove(id)
 	}
-	p, bad := parseToken(token)
-	if bad != nil {
-		return nil, bad
+	p, credErr := parseToken(token)
+	if credErr != nil {
+		return nil, credErr
 	}
-	keys, bad := v.keys(ctx, tenant)
-	if bad != nil {
-		return nil, bad
+	keys, credErr := v.tenantKeys(ctx, tenant)
+	if credErr != nil {
+		return nil, credErr
 	}
-	key, ok := p.verifies(keys)
+	key, ok := p.findSigningKey(keys)
 	if !ok {
-		return nil, refused(ReasonSignature, nil)
+		return nil, reject(ReasonSignature, nil)
 	}
-	identity, bad := v.accept(p, tenant, token, now)
-	if bad != nil {
-		return nil, bad
+	identity, credErr := v.validateClaims(p, tenant, token, now)
+	if credErr != nil {
+		return nil, credErr
 	}
 	identity.Incarnation = key.Incarnation
-	if err := v.notRevoked(identity); err != nil {
+	if err := v.checkRevoked(identity); err != nil {
 		return nil, err
 	}
-	v.cache.put(id, cached{identity: identity, key: key.Public})
+	v.cache.put(id, cacheEntry{identity: identity, key: key.Public})
 	return identity, nil
 }
 
-// keys are step 2 and 3: the tenant named, and its published keys.
-func (v *Verifier) keys(ctx context.Context, tenant string) ([]Key, *RefusedError) {
+// tenantKeys validates the tenant name and fetches the tenant's public keys.
+func (v *Verifier) tenantKeys(ctx context.Context, tenant string) ([]Key, *CredentialError) {
 	if !ids.ValidName(tenant) {
-		return nil, refused(ReasonUnknownTenant, errors.New("no id of a tenant"))
+		return nil, reject(ReasonUnknownTenant, errors.New("invalid tenant name"))
 	}
 	keys, err := v.opts.Keys.Keys(ctx, tenant)
 	switch {
 	case errors.Is(err, ErrUnknownTenant):
-		return nil, refused(ReasonUnknownTenant, err)
+		return nil, reject(ReasonUnknownTenant, err)
 	case err != nil:
-		return nil, refused(ReasonKeysUnavailable, err)
+		return nil, reject(ReasonKeysUnavailable, err)
 	case len(keys) == 0:
-		return nil, refused(ReasonSignature, errors.New("the tenant has no keys"))
+		return nil, reject(ReasonSignature, errors.New("the tenant has no keys"))
 	}
 	return keys, nil
 }
 
-// accept is what follows the signature: who issued it for what and when, for which tenant, and with which rights.
-func (v *Verifier) accept(p *parsed, tenant, token string, now time.Time) (*Identity, *RefusedError) {
+// validateClaims checks the issuer, audience, validity period, tenant and permissions of a correctly signed token,
+// and returns its identity.
+func (v *Verifier) validateClaims(p *parsedToken, tenant, token string, now time.Time) (*Identity, *CredentialError) {
 	c := &p.claims
 	if c.Issuer != Issuer {
-		return nil, refused(ReasonIssuer, nil)
+		return nil, reject(ReasonIssuer, nil)
 	}
 	if c.Audience != v.opts.Audience {
-		return nil, refused(ReasonAudience, nil)
+		return nil, reject(ReasonAudience, nil)
 	}
 	expires, issued := time.Unix(c.Expires, 0), time.Unix(c.Issued, 0)
 	if !now.Before(expires.Add(Leeway)) {
-		return nil, refused(ReasonExpired, fmt.Errorf("at %s", expires.UTC().Format(time.RFC3339)))
+		return nil, reject(ReasonExpired, fmt.Errorf("at %s", expires.UTC().Format(time.RFC3339)))
 	}
 	latest := now.Add(Leeway)
 	if c.NotBefore != nil && time.Unix(*c.NotBefore, 0).After(latest) {
-		return nil, refused(ReasonNotYetValid, errors.New("nbf"))
+		return nil, reject(ReasonNotYetValid, errors.New("nbf"))
 	}
 	if issued.After(latest) {
-		return nil, refused(ReasonNotYetValid, errors.New("iat"))
+		return nil, reject(ReasonNotYetValid, errors.New("iat"))
 	}
 	if c.Tenant != tenant {
-		return nil, refused(ReasonTenant, nil)
+		return nil, reject(ReasonTenant, nil)
 	}
 	permissions, err := ParsePermissions(c.Permissions)
 	if err != nil {
-		return nil, refused(ReasonPermissions, err)
+		return nil, reject(ReasonPermissions, err)
 	}
 	id := &Identity{
 		Tenant: c.Tenant, Principal: c.Principal, Audience: c.Audience, Grants: NewGrants(c.Tenant, permissions),
@@ -202,26 +205,11 @@ func (v *Verifier) accept(p *parsed, tenant, token string, now time.Time) (*Iden
 	return id, nil
 }
 
-func (v *Verifier) notRevoked(id *Identity) error {
+func (v *Verifier) checkRevoked(id *Identity) error {
 	revoked := v.opts.Revoked
-	if revoked == nil || !revoked(id.Tenant, id.Principal, id.Issued) && (id.Actor == "" || !revoked(id.Tenant, id.Actor, id.Issued)) {
+	if revoked == nil || !revoked(id.Tenant, id.Principal, id.Issued) &&
+		(id.Actor == "" || !revoked(id.Tenant, id.Actor, id.Issued)) {
 		return nil
 	}
-	return refused(ReasonRevoked, nil)
-}
-
-// cacheID is what a verification is remembered by: a digest, so that the cache's keys are no secrets.
-func cacheID(tenant, token string) (id [sha256.Size]byte) {
-	h := sha256.New()
-	_, _ = h.Write([]byte(tenant)) // a hash does not fail
-	_, _ = h.Write([]byte{0})      // no id of a tenant holds one
-	_, _ = h.Write([]byte(token))
-	h.Sum(id[:0])
-	return id
-}
-
-// cached is a verification that is remembered.
-type cached struct {
-	identity *Identity
-	key      ed25519.PublicKey // that verified it
+	return reject(ReasonRevoked, nil)
 }

@@ -12,45 +12,47 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// AppendInput is one partition's entry of a produce request, or one native publish.
+// AppendInput is the data for one partition of a Kafka produce request.
 type AppendInput struct {
-	// Records hold one record batch v2 as the producer sent it. The bytes are given up: offset, leader epoch and where the
-	// topic asks for it timestamps are stamped in place.
+	// Records is one v2 record batch as the producer sent it. Append modifies it in place to set the offset, the
+	// leader epoch and, if the topic requires it, the timestamps.
 	Records []byte
-	// Owner holds Records; the log retains it when it keeps the batch in the hot tail. Nil: the bytes are copied if kept.
+	// Owner is the buffer that backs Records. The log retains it if it caches the batch, or copies the bytes if Owner
+	// is nil.
 	Owner *buf.Ref
-	// ZstdAllowed: the request's version may carry zstd (Produce 7 and later).
+	// ZstdAllowed is set if the request version supports zstd (Produce v7 and later).
 	ZstdAllowed bool
-	// Summed: Sum is the checksum of Records taken as one batch, computed while they arrived; see recordbatch.Summer.
+	// HasCRC is set if CRC holds the checksum of Records, computed as a single batch while it was being received.
 	Summed bool
 	Sum    uint32
-	// RequireAll: the producer waits for all in-sync replicas, so there must be min.insync.replicas of them.
+	// RequireAll is set for acks=all, which requires at least min.insync.replicas replicas.
 	RequireAll bool
-	// DeferCommit: the caller calls Commit once it has made all its appends. Otherwise Append does, in the background.
+	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
+	// the background.
 	DeferCommit bool
 }
 
-// AppendResult says where a batch landed.
+// AppendResult describes an appended batch.
 type AppendResult struct {
 	Base, Next ids.Offset
-	// AppendTime is the broker's time in milliseconds when the topic stamps it, else -1.
+	// AppendTime is the broker's timestamp in milliseconds if the topic uses LogAppendTime, and -1 otherwise.
 	AppendTime int64
 	Start      ids.Offset // log start offset
 	Records    int32
-	Duplicate  bool // the batch was written by an earlier send; offsets are that one's
-	// Hold is how long the tenant is over its publish budget with this batch, at most MaxPublishHold. The batch is written;
-	// the front end makes the publisher wait before the next.
+	Duplicate  bool // the batch is a retry; the offsets are those of the original
+	// ThrottleTime is how long the front end should delay the producer's next request because the tenant is over its
+	// publish quota. It is at most quota.MaxThrottleTime. This batch was written regardless.
 	Hold time.Duration
 
-	size int // of the batch as it is stored
+	size int // stored size of the batch in bytes
 }
 
-// Append validates a batch and writes it as the shard's next records. It returns once the bytes are written, not committed:
-// an acks=all producer is answered after Wait until Next; so is acks=1 under on_commit. It waits for its turn and for room like a
-// native publish that is answered on commit, at most about Options.PublishQueueWait for the room, and is then refused as Overloaded.
+// Append validates a Kafka producer's batch and writes it to the shard. It returns once the batch is written, which
+// may be before it is committed. For acks=all, and for acks=1 in the on_commit sync mode, the caller must Wait for
+// the result's Next offset before responding.
 //
-// Checks and rewrites follow the Kafka record rules 3.4 with design decision 2. Errors carry their kind; those about records
-// are *errcode.RecordError or have a kind of recordbatch.
+// Append shares the publish queue with native publishes. If the queue stays full for Options.PublishQueueWait, it
+// returns an *OverloadError. Invalid records yield an *errcode.RecordError or an error from package recordbatch.
 func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 	res, err := s.append(in)
 	if err != nil {
@@ -68,15 +70,15 @@ func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 		s.b.metrics.publishBytes.Add(size)
 		s.tenant.messages.Add(float64(res.Records))
 		s.tenant.bytes.Add(size)
-		if s.budget != nil {
-			res.Hold = s.budget.draw(res.size, int(res.Records))
+		if s.quota != nil {
+			res.Hold = s.quota.Charge(res.size, int(res.Records))
 		}
 	}
 	return res, nil
 }
 
-// Commit has what was appended made durable where that is what commits it; with now on the caller's goroutine, before it returns.
-// See replica.Replica.Commit.
+// Commit starts a sync of the appended records if the sync mode requires one to commit them. If now is set, the sync
+// runs on the calling goroutine. See replica.Replica.Commit.
 func (s *Shard) Commit(now bool) { s.replica.Commit(now) }
 
 func (s *Shard) append(in AppendInput) (AppendResult, error) {
@@ -96,7 +98,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	if err != nil {
 		return AppendResult{}, err
 	}
-	options := s.validation(cfg, in, now)
+	options := s.validateOptions(cfg, in, now)
 	options.Summed = in.Summed && len(batch) == len(in.Records)
 	checked, err := s.validate(batch, options)
 	if err != nil {
@@ -114,7 +116,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	if err != nil {
 		return AppendResult{}, err
 	}
-	res, err := s.b.admission.append(s, log.AppendInput{Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h})
+	res, err := s.appendScheduled(log.AppendInput{Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h})
 	if owner != in.Owner {
 		owner.Release()
 	}
@@ -134,9 +136,11 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	return out, nil
 }
 
-// rewrite applies what the topic asks for beyond offset and epoch. It returns the batch to write, its header and who holds
-// its bytes: a new holder, to be released by the caller, when the batch had to be built anew.
-func (s *Shard) rewrite(cfg *cluster.TopicConfig, batch []byte, checked recordbatch.Result, owner *buf.Ref, now int64) ([]byte, recordbatch.Header, *buf.Ref, error) {
+// rewrite recompresses batch and fixes its timestamps as the topic's config requires. It returns the batch to write,
+// its header and its backing buffer. If that buffer is not owner, the caller must release it.
+func (s *Shard) rewrite(
+	cfg *cluster.TopicConfig, batch []byte, checked recordbatch.Result, owner *buf.Ref, now int64,
+) ([]byte, recordbatch.Header, *buf.Ref, error) {
 	h := checked.Header
 	codec := h.Codec()
 	if want, keep := cfg.Codec(); !keep {
@@ -144,7 +148,7 @@ func (s *Shard) rewrite(cfg *cluster.TopicConfig, batch []byte, checked recordba
 	}
 	if codec != h.Codec() || checked.FixOffsets {
 		var rebuilt []byte
-		err := s.b.openings.run(s.id, batch, s.b.opts.MaxDecodedBytes, func(maxDecoded int) (err error) {
+		err := s.b.decompress.run(h.Codec(), batch, s.b.opts.MaxDecodedBytes, func(maxDecoded int) (err error) {
 			rebuilt, err = recordbatch.Recompress(nil, batch, recordbatch.RecompressOptions{
 				Codec: codec, Level: cfg.CodecLevel(), MaxDecodedBytes: maxDecoded, Renumber: checked.FixOffsets,
 			})
@@ -153,7 +157,8 @@ func (s *Shard) rewrite(cfg *cluster.TopicConfig, batch []byte, checked recordba
 		if err != nil {
 			return nil, h, nil, err
 		}
-		// Recompression may grow a batch past the topic's bound; Kafka judges the producer's bytes, so that is let be.
+		// Recompression may exceed max.message.bytes. That is allowed, because the limit applies to the bytes the
+		// producer sent.
 		batch, owner = rebuilt, buf.Wrap(rebuilt)
 		h, err = recordbatch.ParseHeader(batch)
 		if err != nil {
@@ -173,13 +178,13 @@ func (s *Shard) rewrite(cfg *cluster.TopicConfig, batch []byte, checked recordba
 	return batch, h, owner, err
 }
 
-// validate checks a batch, opening it under the bounds of openings if it must be.
+// validate checks a batch, going through the decompression limiter if the records have to be decompressed.
 func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res recordbatch.Result, err error) {
 	h, err := recordbatch.ParseHeader(batch)
 	if !options.RequireKeys || err != nil || h.Codec() == recordbatch.CodecNone {
 		return recordbatch.Validate(batch, options)
 	}
-	err = s.b.openings.run(s.id, batch, options.MaxDecodedBytes, func(maxDecoded int) (err error) {
+	err = s.b.decompress.run(h.Codec(), batch, options.MaxDecodedBytes, func(maxDecoded int) (err error) {
 		options.DecodeBytes = maxDecoded
 		res, err = recordbatch.Validate(batch, options)
 		return err
@@ -187,7 +192,7 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	return res, err
 }
 
-func (s *Shard) validation(cfg *cluster.TopicConfig, in AppendInput, now int64) recordbatch.ValidateOptions {
+func (s *Shard) validateOptions(cfg *cluster.TopicConfig, in AppendInput, now int64) recordbatch.ValidateOptions {
 	return recordbatch.ValidateOptions{
 		MaxBatchBytes:      int(cfg.MaxMessageBytes),
 		MaxDecodedBytes:    s.b.opts.MaxDecodedBytes,
@@ -198,7 +203,7 @@ func (s *Shard) validation(cfg *cluster.TopicConfig, in AppendInput, now int64) 
 		Now:                now,
 		TimestampBeforeMax: cfg.TimestampBeforeMaxMs,
 		TimestampAfterMax:  cfg.TimestampAfterMaxMs,
-		// Payloads are opened only where something has to be known of their records (design decision 2).
+		// Only compacted topics need the records decompressed, to check that each has a key.
 		RequireKeys: cfg.CleanupCompact,
 	}
 }

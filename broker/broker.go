@@ -14,6 +14,8 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/felixlog/felix/broker/internal/admission"
+	"github.com/felixlog/felix/broker/internal/quota"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
@@ -23,25 +25,27 @@ import (
 	"github.com/felixlog/felix/replica"
 )
 
-// Broker is this node's data plane. New starts nothing; Start opens the shards found on disk and starts the loops; Close
-// ends them and closes every log.
+// Broker manages the shards on this node and serves reads and writes to them.
 type Broker struct {
 	opts     Options
 	logger   *zap.Logger
 	metrics  *metrics
 	registry *registry
-	quotas   *quotas
+	quotas   *quota.Tenants
 
-	admission *admission
-	rings     *budget.Budget
+	leaderTimeouts, quorumTimeouts commitTimeouts // by stream consistency level
 
-	clientQuotas *clientQuotas
+	scheduler   *admission.Scheduler
+	produceJobs sync.Pool // of *produceJob
+	rings       *budget.Budget
 
-	producerIDs producerIDs
-	openings    *openings
-	failures    failures
-	closing     chan struct{} // closed when Close begins
-	closeOnce   sync.Once
+	clientQuotas *quota.Clients
+
+	producerIDs  producerIDAllocator
+	decompress   *decompressLimiter
+	openFailures openFailureCache
+	closing      chan struct{} // closed when Close begins
+	closeOnce    sync.Once
 
 	applyMu sync.Mutex
 	applied *cluster.Image // guarded by applyMu
@@ -50,67 +54,84 @@ type Broker struct {
 	wg     sync.WaitGroup
 }
 
-// New makes a broker. It reads nothing and starts nothing.
+// New returns a Broker. It does no I/O and starts no goroutines.
 func New(opts Options) (*Broker, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
-	if err := opts.Shared.Init(); err != nil { // shards in memory read it too
+	if err := opts.Shared.Init(); err != nil { // in-memory shards also need its defaults
 		return nil, err
 	}
 	closing, m := make(chan struct{}), newMetrics(opts.Registerer)
 	return &Broker{
-		admission: newAdmission(&opts),
-		rings:     budget.New(cmp.Or(opts.RingBudget, ring.DefaultBudget)),
+		scheduler: admission.New(admission.Options{
+			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
+			Memory: opts.Memory.Child(opts.PublishBytes), MaxUncommitted: opts.CommitConcurrency,
+			BlockTimeout: opts.PublishQueueWait, Now: opts.Now,
+		}),
+		produceJobs:    sync.Pool{New: func() any { return &produceJob{done: make(chan error, 1)} }},
+		quorumTimeouts: commitTimeouts{timeout: opts.QuorumTimeout, err: ErrQuorumTimeout, now: opts.Now},
+		leaderTimeouts: commitTimeouts{
+			timeout: max(opts.AckWait, opts.QuorumTimeout+500*time.Millisecond), err: ErrUnacknowledged, now: opts.Now,
+		},
+		rings: opts.Memory.Child(cmp.Or(opts.RingBudget, ring.DefaultBudget)),
 
-		opts:     opts,
-		openings: newOpenings(closing, opts.Now, m),
-		closing:  closing,
-		logger:   opts.Logger.Named("broker"),
-		metrics:  m,
-		registry: newRegistry(),
-		quotas:   newQuotas(opts.Quotas, opts.Now),
+		opts:       opts,
+		decompress: newDecompressLimiter(closing, m),
+		closing:    closing,
+		logger:     opts.Logger.Named("broker"),
+		metrics:    m,
+		registry:   newRegistry(),
+		quotas:     quota.NewTenants(opts.Quotas, opts.Now),
 
-		clientQuotas: newClientQuotas(opts.Now, m),
+		clientQuotas: quota.NewClients(opts.Now, m.clientsThrottled),
 
 		applied: opts.Metadata.Image(),
 		cancel:  func() {},
 	}, nil
 }
 
-// Self is this node's number.
+// Self returns this node's broker ID.
 func (b *Broker) Self() ids.BrokerID { return b.opts.Self }
 
-// Image is the newest metadata image of this node.
+// Image returns this node's latest snapshot of the cluster metadata.
 func (b *Broker) Image() *cluster.Image { return b.opts.Metadata.Image() }
 
-// Published notes how long a publish took, from its arrival to its acknowledgement, for felix_storage_append_duration_seconds.
+// ObservePublishLatency records the time from a publish's arrival to its acknowledgement in
+// felix_storage_append_duration_seconds.
 func (b *Broker) Published(took time.Duration) {
 	if m := b.opts.Shared.Metrics; m != nil {
 		m.AppendSeconds.Observe(took.Seconds())
 	}
 }
 
-// Start opens the shards that have files here and starts the background loops. It returns when all are open or failed: a
-// shard that cannot be opened is reported and refused, the others serve. ctx bounds the opening only.
+// Start starts the background goroutines and opens the shards found on disk. A shard that fails to open is logged and
+// rejects requests, but does not affect the others. ctx applies only to opening the shards.
 func (b *Broker) Start(ctx context.Context) error {
 	loops, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	b.cancel = cancel
-	b.wg.Go(func() { b.follow(loops) })
-	b.wg.Go(func() { b.maintain(loops) })
-	return b.openFound(ctx)
+	b.wg.Go(func() { b.watchMetadata(loops) })
+	b.wg.Go(func() { b.maintenanceLoop(loops) })
+	return b.openExisting(ctx)
 }
 
-// Close ends the loops and closes every log cleanly, so that nothing is left to recover. Waiters are told ErrClosed.
+// Close stops the background goroutines, drains the publish queue and closes every log cleanly, so the next start
+// needs no recovery. Pending waiters are notified with an error.
 func (b *Broker) Close(ctx context.Context) error {
 	b.closeOnce.Do(func() { close(b.closing) })
 	b.cancel()
 	b.wg.Wait()
 	shards := b.registry.close()
-	b.admission.close(ctx, shards)
+	queues := make([]*admission.Queue, len(shards))
+	for i, s := range shards {
+		queues[i] = &s.queue
+	}
+	b.scheduler.Close(ctx, queues)
+	b.quorumTimeouts.stop()
+	b.leaderTimeouts.stop()
 	var g errgroup.Group
-	g.SetLimit(8) // closing syncs: a few at a time keep the device busy without a burst of threads
+	g.SetLimit(8) // each close syncs; keep the disk busy without blocking many threads
 	for _, s := range shards {
 		g.Go(func() error {
 			if err := s.replica.Close(ctx.Err() == nil); err != nil {
@@ -122,8 +143,8 @@ func (b *Broker) Close(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Stream returns a stream of the caller's tenant by name. Whether the caller may know of it is the front end's to decide, before.
-// Errors: ErrUnknownTenant (the tenant was deleted), ErrUnknownNamespace, ErrUnknownStream.
+// Stream looks up a stream in the caller's tenant. It returns ErrUnknownTenant, ErrUnknownNamespace or
+// ErrUnknownStream if there is none. The front end must authorize the caller first.
 func (b *Broker) Stream(caller *Caller, namespace, stream string) (*cluster.Topic, error) {
 	img := b.Image()
 	if t := img.Topic(caller.Tenant, namespace, stream); t != nil && !t.Internal {
@@ -139,8 +160,9 @@ func (b *Broker) Stream(caller *Caller, namespace, stream string) (*cluster.Topi
 	}
 }
 
-// Shard returns the open shard of a topic taken from this broker's image, opening it if need be. Errors: ErrUnknownShard,
-// ErrNoLeader, *errcode.NotLeaderError, ErrClosed, or why the log cannot be opened (StorageFailed).
+// Shard returns a shard of t, opening it if necessary. t must come from this broker's Image. The possible errors are
+// ErrUnknownShard, ErrNoLeader, *errcode.NotLeaderError, ErrClosed, and a StorageFailed error if the log cannot be
+// opened.
 func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return nil, ErrUnknownShard
@@ -156,94 +178,79 @@ func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
 	if s := b.registry.get(id); s != nil {
 		return s, nil
 	}
-	if err := b.failures.get(id, b.opts.Now()); err != nil {
+	if err := b.openFailures.get(id, b.opts.Now()); err != nil {
 		return nil, err
 	}
-	// The image that t came from is applied before anything of it is open: a deletion is found by comparing with what was
-	// applied, so one that came and went between two passes would leave its shards behind.
-	b.apply()
+	// Apply the image that t came from before opening the shard. Deletions are detected by diffing against the
+	// applied image, so a topic created and deleted between two applies would otherwise leak its shards.
+	b.applyLatestImage()
 	s, err := b.registry.open(id, len(t.Partitions), func() (*Shard, error) { return b.open(t, id) })
 	if err != nil {
 		return nil, err
 	}
-	return s, b.catchUp(t)
+	return s, b.reconcileOpened(t)
 }
 
-// catchUp closes the gap between a look-up in an image and the end of an opening: the topic may have changed or gone
-// meanwhile, and the image that said so may have been applied before the shard stood in the registry.
-func (b *Broker) catchUp(opened *cluster.Topic) error {
-	now := b.Image().TopicByID(opened.ID)
-	if now == opened {
-		return nil
-	}
-	b.applyMu.Lock()
-	defer b.applyMu.Unlock()
-	if now = b.Image().TopicByID(opened.ID); now == nil {
-		b.deleteTopic(opened)
-		return ErrUnknownShard
-	}
-	b.applyTopic(now)
-	return nil
-}
-
-// OpenShard returns the shard if it is open already, without opening it.
+// ShardIfOpen returns the shard if it is already open, and nil otherwise.
 func (b *Broker) OpenShard(t *cluster.Topic, partition int32) *Shard {
 	return b.registry.get(ids.ShardID{Topic: t.ID, Partition: partition})
 }
 
+// open opens a shard's log or ring buffer and makes this node its leader.
 func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 	s := &Shard{id: id, b: b}
-	if !t.Internal { // what the server writes for itself is nobody's budget
+	if !t.Internal { // internal topics do not count against any tenant
 		s.tenant = b.metrics.tenant(t.Tenant)
-		s.budget = b.quotas.of(t.Tenant, s.tenant.delayed)
+		s.quota = b.quotas.Limiter(t.Tenant, s.tenant.quota.delayed)
 	}
-	b.admission.join(s, t.Tenant, t.Durable)
+	b.scheduler.InitQueue(&s.queue, t.Tenant, t.Durable)
 	s.topic.Store(t)
 	if !t.Durable {
 		b.openRing(t, s)
 		return s, nil
 	}
-	// The log reports to the replica, and the replica needs the log: reports come only after appends, and those only
-	// after this function returned.
+	// OnDurable uses s.replica, which is set below. That is safe because the log calls it only after an append.
 	l, err := log.Open(log.Options{
 		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: logConfig(t.Config),
 		OnDurable: func(end ids.Offset, err error) { s.replica.Durable(end, err) },
 	})
 	if err != nil {
 		b.metrics.openFailures.Inc()
-		refusal := errcode.Newf(errcode.StorageFailed, "open: %w", err)
-		if b.failures.add(id, refusal, b.opts.Now()) {
+		openErr := errcode.Newf(errcode.StorageFailed, "open: %w", err)
+		if b.openFailures.add(id, openErr, b.opts.Now()) {
 			b.metrics.shardsFailed.Inc()
-			b.logger.Error("shard cannot be opened", zap.String("stream", s.name()), zap.Int32("shard", id.Partition),
-				zap.Duration("tried_again_after", openRetry), zap.Error(err))
+			b.logger.Error("failed to open shard", zap.String("stream", s.streamName()), zap.Int32("shard", id.Partition),
+				zap.Duration("retry_after", openRetryInterval), zap.Error(err))
 		}
-		return nil, refusal
+		return nil, openErr
 	}
-	if b.failures.forget(id) {
+	if b.openFailures.remove(id) {
 		b.metrics.shardsFailed.Dec()
-		b.logger.Info("shard opened after failures", zap.String("stream", s.name()), zap.Int32("shard", id.Partition))
+		b.logger.Info("shard opened after failures", zap.String("stream", s.streamName()),
+			zap.Int32("shard", id.Partition))
 	}
 	s.log, s.store = l, l
 	s.replica = replica.New(replica.Options{Store: l, Self: b.opts.Self, CommitOnSync: b.opts.CommitOnSync})
-	s.lead(t)
+	s.becomeLeader(t)
 	b.metrics.shardsOpen.Inc()
 	return s, nil
 }
 
-// openRing completes the shard of an ephemeral stream: nothing of it is on disk, so nothing can fail.
+// openRing initializes an ephemeral stream's shard with an in-memory ring buffer.
 func (b *Broker) openRing(t *cluster.Topic, s *Shard) {
 	s.ring = ring.New(ring.Options{
 		Batches: b.opts.RingBatches, Bytes: b.opts.RingBytes, Budget: b.rings, Pool: b.opts.Shared.Pool, Now: b.opts.Now,
-		Producers: b.opts.Shared.MaxProducers, ProducerBatches: b.opts.Shared.ProducerBatches, ProducerExpiry: b.opts.Shared.ProducerExpiry,
+		Producers: b.opts.Shared.MaxProducers, ProducerBatches: b.opts.Shared.ProducerBatches,
+		ProducerExpiry: b.opts.Shared.ProducerExpiry,
 	})
 	s.store = s.ring
 	s.replica = replica.New(replica.Options{Store: s.ring, Self: b.opts.Self})
-	s.lead(t)
+	s.becomeLeader(t)
 	b.metrics.shardsOpen.Inc()
 }
 
-// lead gives the shard the leader epoch and replica set that t names.
-func (s *Shard) lead(t *cluster.Topic) {
+// becomeLeader makes this node the shard's leader, with the leader epoch and replica set from t.
+func (s *Shard) becomeLeader(t *cluster.Topic) {
 	p := &t.Partitions[s.id.Partition]
 	need := 1
 	if t.Consistency == cluster.ConsistencyQuorum && t.Durable {
@@ -252,12 +259,13 @@ func (s *Shard) lead(t *cluster.Topic) {
 	s.replica.Lead(p.Epoch, p.Replicas, need)
 }
 
-func (s *Shard) name() string {
+func (s *Shard) streamName() string {
 	t := s.topic.Load()
 	return t.Tenant + "/" + t.Namespace + "/" + t.Name
 }
 
-func (s *Shard) label() string { return s.name() + "/" + strconv.Itoa(int(s.id.Partition)) }
+// label returns "tenant/namespace/stream/partition", for logs and errors.
+func (s *Shard) label() string { return s.streamName() + "/" + strconv.Itoa(int(s.id.Partition)) }
 
 func (b *Broker) topicDir(id ids.TopicID) string { return path.Join(b.opts.Dir, id.String()) }
 
@@ -265,87 +273,8 @@ func (b *Broker) shardDir(id ids.ShardID) string {
 	return path.Join(b.topicDir(id.Topic), strconv.Itoa(int(id.Partition)))
 }
 
-// follow applies each newer image until ctx ends.
-func (b *Broker) follow(ctx context.Context) {
-	for {
-		changed := b.opts.Metadata.Changed()
-		b.apply()
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		}
-	}
-}
-
-// apply brings the open shards to the newest image. Callers that changed the metadata run it before they answer, so that a
-// deletion or a new configuration holds from the answer on.
-func (b *Broker) apply() {
-	b.applyMu.Lock()
-	defer b.applyMu.Unlock()
-	img := b.opts.Metadata.Image()
-	if img == b.applied {
-		return
-	}
-	cluster.Diff(b.applied, img, func(_, now *cluster.Topic) {
-		if now != nil {
-			b.applyTopic(now)
-		}
-	})
-	cluster.Diff(b.applied, img, func(old, now *cluster.Topic) {
-		if now == nil {
-			b.deleteTopic(old)
-		}
-	})
-	b.applied = img
-}
-
-func (b *Broker) applyTopic(t *cluster.Topic) {
-	for _, s := range b.registry.ofTopic(t.ID) {
-		s.topic.Store(t)
-		if s.log != nil {
-			s.log.SetConfig(logConfig(t.Config))
-		}
-		p := &t.Partitions[s.id.Partition]
-		if p.Leader == b.opts.Self {
-			s.lead(t)
-			continue
-		}
-		s.replica.Resign(p.Epoch, p.Leader)
-		if s.ring != nil {
-			s.ring.Reset() // what another leader writes is another sequence of records
-		}
-	}
-}
-
-func (b *Broker) deleteTopic(t *cluster.Topic) {
-	for _, s := range b.registry.removeTopic(t.ID) {
-		b.metrics.shardsOpen.Dec()
-		if err := s.replica.Delete(); err != nil {
-			b.logger.Error("deleted shard leaves files behind", zap.String("stream", s.name()), zap.Int32("shard", s.id.Partition), zap.Error(err))
-		}
-	}
-	b.metrics.shardsFailed.Sub(float64(b.failures.forgetTopic(t.ID)))
-	if t.Durable {
-		b.removeFiles(t.ID)
-	}
-}
-
-// removeFiles removes what is left of a deleted topic. A failure is logged: the next start tries again, since the metadata
-// remembers the deletion.
-func (b *Broker) removeFiles(id ids.TopicID) {
-	fs := b.opts.Shared.FS
-	if err := log.RemoveDir(fs, b.topicDir(id)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		b.logger.Error("deleted topic leaves files behind", zap.Stringer("topic_id", id), zap.Error(err))
-		return
-	}
-	if err := b.opts.Shared.Journal.Forget(id); err != nil {
-		b.logger.Error("journal keeps a deleted topic", zap.Stringer("topic_id", id), zap.Error(err))
-	}
-}
-
-// openFound opens every shard that has files here, a few at a time.
-func (b *Broker) openFound(ctx context.Context) error {
+// openExisting opens every shard that has a directory on disk, Options.OpenWorkers at a time.
+func (b *Broker) openExisting(ctx context.Context) error {
 	fs := b.opts.Shared.FS
 	topics, err := fs.ReadDir(b.opts.Dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -354,7 +283,7 @@ func (b *Broker) openFound(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list %s: %w", b.opts.Dir, err)
 	}
-	began := b.opts.Now()
+	start := b.opts.Now()
 	img := b.Image()
 	var g errgroup.Group
 	g.SetLimit(b.opts.OpenWorkers)
@@ -363,16 +292,16 @@ func (b *Broker) openFound(ctx context.Context) error {
 		id, err := ids.ParseTopicID(entry.Name)
 		if err != nil {
 			b.finishRemoval(entry.Name)
-			continue // not ours: kept
+			continue // not a topic directory
 		}
 		t := img.TopicByID(id)
 		if t == nil {
-			b.orphan(img, id)
+			b.handleOrphan(img, id)
 			continue
 		}
 		parts, err := fs.ReadDir(b.topicDir(id))
 		if errors.Is(err, os.ErrNotExist) {
-			continue // the metadata catches up meanwhile, and has just deleted it
+			continue // the topic was deleted concurrently
 		}
 		if err != nil {
 			return fmt.Errorf("list %s: %w", b.topicDir(id), err)
@@ -384,7 +313,7 @@ func (b *Broker) openFound(ctx context.Context) error {
 			}
 			opened++
 			g.Go(func() error {
-				// A shard that fails to open is reported by open and answered with its error; it holds up no other.
+				// A failure is logged by open and returned to the shard's clients. It must not fail startup.
 				_, _ = b.Shard(t, int32(n))
 				return nil
 			})
@@ -392,57 +321,30 @@ func (b *Broker) openFound(ctx context.Context) error {
 	}
 	err = g.Wait()
 	if opened > 0 {
-		b.logger.Info("shards opened", zap.Int("shards", opened), zap.Duration("took", b.opts.Now().Sub(began).Round(time.Millisecond)))
+		b.logger.Info("shards opened", zap.Int("shards", opened),
+			zap.Duration("took", b.opts.Now().Sub(start).Round(time.Millisecond)))
 	}
 	return errors.Join(err, ctx.Err())
 }
 
-// finishRemoval removes a directory of deleted records whose removal was interrupted. A failure is tried again at the next start.
+// finishRemoval deletes the directory name if it is left over from an interrupted topic deletion. A failure is
+// retried at the next start.
 func (b *Broker) finishRemoval(name string) {
 	if !log.IsRemoved(name) {
 		return
 	}
 	if err := b.opts.Shared.FS.RemoveAll(path.Join(b.opts.Dir, name)); err != nil {
-		b.logger.Error("files of a deleted topic are left", zap.String("directory", name), zap.Error(err))
+		b.logger.Error("failed to remove files of deleted topic", zap.String("directory", name), zap.Error(err))
 	}
 }
 
-func (b *Broker) orphan(img *cluster.Image, id ids.TopicID) {
+// handleOrphan handles a topic directory that is not in the metadata. It removes the directory if the topic is known
+// to be deleted, and otherwise keeps it and logs a warning.
+func (b *Broker) handleOrphan(img *cluster.Image, id ids.TopicID) {
 	if img.WasDeleted(id) {
 		b.removeFiles(id)
 		return
 	}
 	b.metrics.orphans.Inc()
-	b.logger.Warn("files of an unknown topic are kept", zap.Stringer("topic_id", id))
-}
-
-// logConfig is what the log needs of a topic's configuration.
-func logConfig(c *cluster.TopicConfig) log.Config {
-	return log.Config{
-		SegmentBytes:       c.SegmentBytes,
-		SegmentAge:         milliseconds(c.SegmentMs),
-		RetentionBytes:     retentionBytes(c.RetentionBytes),
-		RetentionAge:       milliseconds(c.RetentionMs),
-		Delete:             c.CleanupDelete,
-		Compact:            c.CleanupCompact,
-		DeleteRetention:    milliseconds(c.DeleteRetentionMs),
-		MinCompactionLag:   milliseconds(c.MinCompactionLagMs),
-		MaxCompactionLag:   milliseconds(c.MaxCompactionLagMs),
-		MinCleanableRatio:  c.MinCleanableDirtyRatio,
-		IndexIntervalBytes: int(c.IndexIntervalBytes),
-	}
-}
-
-// milliseconds turns a configured number into a duration without overflow; a negative number stays negative: no bound.
-func milliseconds(ms int64) time.Duration {
-	const most = int64(1<<63-1) / int64(time.Millisecond)
-	return time.Duration(min(ms, most)) * time.Millisecond
-}
-
-// retentionBytes gives a bound of 0 the meaning it has at Kafka, nothing but the active segment: to the log 0 is no bound.
-func retentionBytes(n int64) int64 {
-	if n == 0 {
-		return 1
-	}
-	return n
+	b.logger.Warn("keeping files of unknown topic", zap.Stringer("topic_id", id))
 }

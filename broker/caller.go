@@ -2,58 +2,60 @@ package broker
 
 import "github.com/felixlog/felix/internal/cluster"
 
-// Action is a right on a stream or namespace (security rules, section 4.2).
+// Action is an operation that requires a permission.
 type Action uint8
 
-// The actions that this package's verbs ask for.
+// The actions that the broker and its front ends authorize.
 const (
 	StreamPublish Action = iota
 	StreamSubscribe
 	StreamManage
 	NamespaceManage
-	TenantManage // client quotas
-	GroupConsume // be a member of a group, read and commit its offsets, see it in lists
-	GroupManage  // delete a group, or offsets of it
+	TenantManage // describe and alter client quotas
+	GroupConsume // list and join a group, and fetch and commit its offsets
+	GroupManage  // delete a group or its offsets
 )
 
 var actionNames = [...]string{
 	"stream.publish", "stream.subscribe", "stream.manage", "ns.manage", "tenant.manage", "group.consume", "group.manage",
 }
 
-// String is the action as it is written in policies.
+// String returns the action's name as used in policies.
 func (a Action) String() string { return actionNames[a] }
 
-// Rights decides what a caller may do inside its tenant. Implementations are immutable and safe for concurrent use.
+// Permissions decides what a caller may do within its tenant. Implementations are immutable and safe for concurrent
+// use.
 type Rights interface {
-	// Allowed reports whether action may be done to the stream; stream is empty for actions on the namespace itself, both are for
-	// actions on the tenant. For actions on groups of Kafka clients, which belong to no stream, namespace is empty and stream is the
-	// group id.
+	// Allowed reports whether action is permitted on the stream. For a namespace action, stream is empty. For a
+	// tenant action, both names are empty. For a Kafka consumer group, namespace is empty and stream is the group ID.
 	Allowed(action Action, namespace, stream string) bool
 }
 
 // Caller is an authenticated connection's identity. The zero Caller has no tenant and may do nothing.
 type Caller struct {
-	Tenant    string // whose namespaces and streams the caller sees
-	Principal string // who it is, for logs; never a secret
-	// Incarnation is the tenant's, as of the login: see cluster.Tenant. Who logged in to a tenant that was deleted since is no caller of the
-	// one that has its name now.
+	Tenant    string // the caller sees only this tenant's namespaces and streams
+	Principal string // user name; safe to log
+	// Incarnation is the tenant's incarnation number when the caller authenticated. It keeps callers of a deleted
+	// tenant out of a new tenant with the same name. See cluster.Tenant.
 	Incarnation uint64
-	// Rights inside the tenant; nil means all of them, as the anonymous tenant of a single node has.
+	// Permissions restricts the caller within the tenant. Nil allows everything, as for anonymous clients of a single
+	// node.
 	Rights Rights
 }
 
-// Known reports whether the caller has a tenant at all.
+// Authenticated reports whether the caller belongs to a tenant.
 func (c *Caller) Known() bool { return c != nil && c.Tenant != "" }
 
-// Allowed reports whether the caller may do action to a stream of its tenant.
+// Allowed reports whether the caller may perform action on a stream in its tenant.
 func (c *Caller) Allowed(action Action, namespace, stream string) bool {
 	return c.Known() && (c.Rights == nil || c.Rights.Allowed(action, namespace, stream))
 }
 
-// AllowedGroup reports whether the caller may do action to a group of its tenant that Kafka clients made.
+// AllowedGroup reports whether the caller may perform action on a Kafka consumer group in its tenant.
 func (c *Caller) AllowedGroup(action Action, group string) bool { return c.Allowed(action, "", group) }
 
-// guarded is a command that is refused once the caller's tenant is another one than at the login.
-func (c *Caller) guarded(cmd cluster.Command) cluster.Command {
+// guard wraps cmd so that the controller rejects it if the caller's tenant has been deleted or recreated since the
+// caller authenticated.
+func (c *Caller) guard(cmd cluster.Command) cluster.Command {
 	return cluster.Guarded{Tenant: c.Tenant, Incarnation: c.Incarnation, Command: cmd}
 }

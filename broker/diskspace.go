@@ -2,8 +2,8 @@ package broker
 
 import "golang.org/x/sys/unix"
 
-// DiskSpace is the size of the volume that holds the shards and what can still be written to it, in bytes; -1 and -1 if that cannot be
-// found out, as before the first shard has made the directory.
+// DiskSpace returns the total and usable bytes of the volume that holds the shards. It returns -1, -1 if they are
+// unknown, for example before the first shard has created the directory.
 func (b *Broker) DiskSpace() (total, usable int64) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(b.opts.Dir, &st); err != nil {

@@ -1,43 +1,27 @@
-// Package broker is this node's shards and the verbs that both front ends use on them.
+// Package broker manages the shards on this node and provides the operations that the Kafka and native front ends
+// share.
 //
-// It owns the registry of open shards, applies metadata images to it (opens, closes, deletes, new leader epochs, new
-// configurations), checks what a caller may do, and turns a produce or a publish into an append: validation, timestamps,
-// recompression, the in-sync check. Its types are our own: no Kafka or QUIC type comes up or goes down through it.
+// It opens, reconfigures and deletes shards as the cluster metadata changes, authorizes admin requests, and turns a
+// produce or publish request into an append: validation, timestamps, recompression, quotas and admission control. Its
+// API has no Kafka or QUIC types.
 //
-//	broker.go       Broker: construction, start, close, applying images
-//	registry.go     shard id -> open shard; opening on demand, once
-//	shard.go        Shard: reads, waits, bounds, look-ups
-//	append.go       Shard.Append: what happens to a batch before the replica takes it
-//	internal.go     what coordinators do with internal shards: append, scan
-//	publish.go      Publish: native publishes, and the way of a key to its shard
-//	admission.go    which of them, and of Kafka's batches, are written, when and by whom; lanes.go: turns; room.go: budgets, and who waits
-//	                for them; lists.go, deadlines.go: what all that is made of
-//	quota.go        publish budgets of tenants
-//	admin.go        creating, deleting and configuring topics; producer ids
-//	caller.go       who asks, and what they may do
-//	maintenance.go  the one loop of retention, roll by age, compaction
+// # Invariants
 //
-// Invariants:
-//   - a shard has at most one open log in the process, whoever asks first.
-//   - a shard is looked up through the image, so a deleted topic is unknown the moment its image is published, whatever is
-//     still open; the files of one topic id are never met by another.
-//   - an idle shard has no goroutine and no timer.
-//   - native publishes to one shard are written in the order in which they came. What was refused was not written, and what was not
-//     acknowledged on commit may have been.
-//   - authorization is decided before existence.
+//   - A shard has at most one open log in the process.
+//   - Shards are looked up through the metadata image, so a deleted topic is unreachable as soon as that image is
+//     published. A recreated topic has a new ID and never sees the old files.
+//   - An idle shard has no goroutine or timer.
+//   - Native publishes to a shard are written in arrival order. A rejected publish was not written. A publish that
+//     failed while waiting for its commit may have been.
+//   - Authorization is checked before existence.
+//   - A Publication may be reused as soon as its Done callback runs, so the broker reads any fields it needs before
+//     completing it.
+//   - Files of a topic that is missing from the metadata are reported and kept, so losing the metadata directory does
+//     not destroy data. Startup removes them only if the metadata records the deletion.
 //
-// Locks: applyMu (one image applied at a time) before registry.mu before a shard's opening. No lock is held across a disk
-// read, a sync or a notification. Lock order with replica: registry.mu is never held while a replica's lock is taken. admission.mu and
-// commitWaits.mu are leaves.
+// # Locking
 //
-// Sources: design sections 5 and 10; Kafka request rules 4.2, 4.3, 4.5 to 4.7, 4.11; security rules 9.
-//
-// Non-obvious:
-//   - a publication may be in use again as soon as it was told (Publication.finish): what is needed of it afterwards is read before.
-//   - the Notify of an ephemeral shard's waiters is part of the publish that woke them, so that they can read what it wrote before the next
-//     publish to the shard may push it out of the ring.
-//   - a lane whose commits do not come is left alone, with what it has queued, until one comes: it holds no worker's place.
-//   - a tenant whose only lanes are being written keeps its turn: otherwise one with a single shard would get one batch a round.
-//   - files of a topic that no image knows are kept and reported, not removed: a lost metadata directory must not cost the
-//     data. Only a topic that the metadata remembers as deleted is removed at start.
+// Broker.applyMu is acquired before registry.mu. registry.mu is never held while opening a shard or acquiring a
+// replica's lock. The admission scheduler's lock and commitTimeouts.mu are leaf locks. None of the last three is held
+// across I/O or a completion callback.
 package broker

@@ -3,34 +3,35 @@ package broker
 import "github.com/felixlog/felix/internal/errcode"
 
 var (
-	// ErrUnknownShard is for a partition index that the topic does not have.
+	// ErrUnknownShard is returned for a partition that the topic does not have.
 	ErrUnknownShard = errcode.New(errcode.UnknownShard, "broker: no such partition")
-	// ErrNoLeader is for a shard that nobody leads now.
+	// ErrNoLeader is returned for a shard that currently has no leader.
 	ErrNoLeader = errcode.New(errcode.NoLeader, "broker: the shard has no leader")
-	// ErrClosed is for verbs on a broker that is closing.
+	// ErrClosed is returned once the broker has started closing.
 	ErrClosed = errcode.New(errcode.NotLeader, "broker: closing")
-	// ErrDraining is for publishes that a closing broker does not write.
+	// ErrDraining is returned for a publish that was not written because the broker is closing.
 	ErrDraining = errcode.New(errcode.Draining, "broker: closing, nothing was written")
-	// ErrNotEnoughReplicas is for acks=all when fewer replicas are in sync than min.insync.replicas asks for.
-	ErrNotEnoughReplicas = errcode.New(errcode.NotEnoughReplicas, "broker: fewer replicas in sync than min.insync.replicas")
-	// ErrInternal is for publishing to a topic that the server keeps for itself.
+	// ErrNotEnoughReplicas is returned for acks=all when fewer than min.insync.replicas replicas are in sync.
+	ErrNotEnoughReplicas = errcode.New(errcode.NotEnoughReplicas,
+		"broker: fewer replicas in sync than min.insync.replicas")
+	// ErrInternal is returned when a client writes to an internal topic.
 	ErrInternal = errcode.New(errcode.InvalidTopic, "broker: the topic is internal to the server")
-	// ErrTransactional is for transactional batches, which are not served yet.
-	ErrTransactional = errcode.New(errcode.UnauthorizedTransactionalID, "broker: transactions are not served")
-	// ErrNativeProducer is for a Kafka batch with a producer id of those that native clients get.
-	ErrNativeProducer = errcode.New(errcode.UnknownProducerID, "broker: the producer id is not one of Kafka's")
-	// ErrEphemeral is for what needs a log on a stream that has none.
-	ErrEphemeral = errcode.New(errcode.InvalidRequest, "broker: the stream is ephemeral, it has no log")
-	// ErrEmptyBatch is for a publish without records.
+	// ErrTransactional is returned for transactional batches, which are not supported yet.
+	ErrTransactional = errcode.New(errcode.UnauthorizedTransactionalID, "broker: transactions are not supported")
+	// ErrNativeProducer is returned for a Kafka batch whose producer ID is in the range reserved for native clients.
+	ErrNativeProducer = errcode.New(errcode.UnknownProducerID, "broker: the producer id is reserved for native clients")
+	// ErrEphemeral is returned when an operation that requires an on-disk log is used on an in-memory stream.
+	ErrEphemeral = errcode.New(errcode.InvalidRequest, "broker: the stream is ephemeral and has no log")
+	// ErrEmptyBatch is returned for a publish with no records.
 	ErrEmptyBatch = errcode.New(errcode.InvalidRequest, "broker: the batch is empty")
-	// ErrUnknownTenant is for a tenant that this node's image does not have.
+	// ErrUnknownTenant is returned for a tenant that is not in this node's metadata.
 	ErrUnknownTenant = errcode.New(errcode.UnknownShard, "broker: no such tenant")
-	// ErrUnknownNamespace is for a namespace that the tenant does not have.
+	// ErrUnknownNamespace is returned for a namespace that does not exist in the tenant.
 	ErrUnknownNamespace = errcode.New(errcode.UnknownShard, "broker: no such namespace")
-	// ErrUnknownStream is for a stream that the namespace does not have.
+	// ErrUnknownStream is returned for a stream that does not exist in the namespace.
 	ErrUnknownStream = errcode.New(errcode.UnknownShard, "broker: no such stream")
-	// ErrUnacknowledged is for a publish that was written and whose commit nobody waits for any more.
+	// ErrUnacknowledged is returned when a publish was written but timed out waiting for its commit.
 	ErrUnacknowledged = errcode.New(errcode.Unacknowledged, "broker: written, but not committed in time")
-	// ErrQuorumTimeout is for a publish that was written and that no majority confirmed in time.
+	// ErrQuorumTimeout is returned when a publish was written but timed out waiting for a majority of replicas.
 	ErrQuorumTimeout = errcode.New(errcode.QuorumTimeout, "broker: written, but no majority confirmed it in time")
 )

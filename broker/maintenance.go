@@ -7,9 +7,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// maintain runs passes of retention, roll by age and compaction over the open shards, one shard after the other, until ctx
-// ends. One loop for all shards: an idle shard costs a look, not a timer.
-func (b *Broker) maintain(ctx context.Context) {
+// maintenanceLoop calls MaintainOnce periodically until ctx is done. One loop serves all shards, so an idle shard
+// needs no timer.
+func (b *Broker) maintenanceLoop(ctx context.Context) {
 	t := time.NewTicker(b.opts.MaintenanceInterval)
 	defer t.Stop()
 	for {
@@ -22,7 +22,8 @@ func (b *Broker) maintain(ctx context.Context) {
 	}
 }
 
-// MaintainOnce runs one pass now. A shard whose pass fails is counted and logged; the others go on.
+// MaintainOnce runs retention, time-based segment rolling and compaction on each open shard in turn. A failure is
+// logged and counted, and does not stop the pass.
 func (b *Broker) MaintainOnce(ctx context.Context) {
 	for _, s := range b.registry.all() {
 		if ctx.Err() != nil {
@@ -33,7 +34,8 @@ func (b *Broker) MaintainOnce(ctx context.Context) {
 		}
 		if _, err := s.log.Maintain(ctx); err != nil && ctx.Err() == nil {
 			b.metrics.maintenanceFailures.Inc()
-			b.logger.Warn("maintenance failed", zap.String("stream", s.name()), zap.Int32("shard", s.id.Partition), zap.Error(err))
+			b.logger.Warn("maintenance failed", zap.String("stream", s.streamName()),
+				zap.Int32("shard", s.id.Partition), zap.Error(err))
 		}
 	}
 }

@@ -7,23 +7,23 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
-// maxTenantLabels is how many tenants get a label of their own; the rest share overflowTenant (FELIX_TENANT_METRICS_MAX).
+// The first maxTenantLabels tenants get their own metric label value. The rest share overflowTenant.
 const (
 	maxTenantLabels = 100
 	overflowTenant  = "_overflow"
 )
 
 type metrics struct {
-	publishOK, publishError, publishNotOwner prometheus.Counter
-	publishAccepted, publishDropped          prometheus.Counter
-	publishBytes                             prometheus.Counter
-	ingressDropped                           prometheus.Counter
-	ackedDropped                             *prometheus.CounterVec
-	shardsOpen, shardsFailed                 prometheus.Gauge
-	openFailures                             prometheus.Counter
-	orphans                                  prometheus.Gauge
-	maintenanceFailures                      prometheus.Counter
-	opened, openedDoubtful, openingsBusy     prometheus.Counter
+	publishOK, publishError, publishNotOwner              prometheus.Counter
+	publishAccepted, publishDropped                       prometheus.Counter
+	publishBytes                                          prometheus.Counter
+	ingressDropped                                        prometheus.Counter
+	ackedDropped                                          *prometheus.CounterVec
+	shardsOpen, shardsFailed                              prometheus.Gauge
+	openFailures                                          prometheus.Counter
+	orphans                                               prometheus.Gauge
+	maintenanceFailures                                   prometheus.Counter
+	decompressNormal, decompressHighRatio, decompressBusy prometheus.Counter
 
 	messages, bytes  *prometheus.CounterVec
 	throttled        *prometheus.CounterVec
@@ -35,16 +35,17 @@ type metrics struct {
 }
 
 type tenantMetrics struct {
-	messages, bytes, delayed prometheus.Counter
-	full, quota              overloadMetrics
+	messages, bytes  prometheus.Counter
+	queueFull, quota overloadMetrics
 }
 
-// overloadMetrics count what became of publishes for which there was no room, or no quota.
-type overloadMetrics struct{ refused, delayed, shed prometheus.Counter }
+// overloadMetrics counts publishes that hit a full queue or an exhausted quota, by the action taken.
+type overloadMetrics struct{ rejected, delayed, shed prometheus.Counter }
 
 func newOverloadMetrics(v *prometheus.CounterVec, tenant string) overloadMetrics {
 	return overloadMetrics{
-		refused: v.WithLabelValues(tenant, "refused"), delayed: v.WithLabelValues(tenant, "delayed"), shed: v.WithLabelValues(tenant, "shed"),
+		rejected: v.WithLabelValues(tenant, "refused"), delayed: v.WithLabelValues(tenant, "delayed"),
+		shed: v.WithLabelValues(tenant, "shed"),
 	}
 }
 
@@ -52,80 +53,80 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	f := promauto.With(reg)
 	requests := f.NewCounterVec(prometheus.CounterOpts{
 		Name: "felix_publish_requests_total",
-		Help: "Publishes by outcome; a batch is one.",
+		Help: "Published batches, by result.",
 	}, []string{"result"})
 	phase := f.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "felix_broker_shard_phase",
 		Help: "Shards on this node by phase.",
 	}, []string{"phase"})
-	openings := f.NewCounterVec(prometheus.CounterOpts{
-		Name: "felix_broker_batches_opened_total",
-		Help: "Compressed batches opened at produce: plain, doubtful for expanding to many times their size, or refused as busy.",
+	decompressed := f.NewCounterVec(prometheus.CounterOpts{
+		Name: "felix_broker_batches_decompressed_total",
+		Help: "Batches decompressed during produce: normal, high_ratio (unusually high compression ratio) or busy (rejected).",
 	}, []string{"kind"})
 	return &metrics{
-		opened:          openings.WithLabelValues("plain"),
-		openedDoubtful:  openings.WithLabelValues("doubtful"),
-		openingsBusy:    openings.WithLabelValues("busy"),
-		publishOK:       requests.WithLabelValues("ok"),
-		publishError:    requests.WithLabelValues("error"),
-		publishNotOwner: requests.WithLabelValues("not_owner"),
-		publishAccepted: requests.WithLabelValues("accepted"),
-		publishDropped:  requests.WithLabelValues("dropped"),
+		decompressNormal:    decompressed.WithLabelValues("normal"),
+		decompressHighRatio: decompressed.WithLabelValues("high_ratio"),
+		decompressBusy:      decompressed.WithLabelValues("busy"),
+		publishOK:           requests.WithLabelValues("ok"),
+		publishError:        requests.WithLabelValues("error"),
+		publishNotOwner:     requests.WithLabelValues("not_owner"),
+		publishAccepted:     requests.WithLabelValues("accepted"),
+		publishDropped:      requests.WithLabelValues("dropped"),
 		publishBytes: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_publish_bytes_total",
-			Help: "Bytes of batches accepted, as they are stored.",
+			Help: "Stored size of accepted batches, in bytes.",
 		}),
 		shardsOpen:   phase.WithLabelValues("active"),
 		shardsFailed: phase.WithLabelValues("failed"),
 		openFailures: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_broker_shard_open_failures_total",
-			Help: "Shards placed here whose log could not be opened.",
+			Help: "Failed attempts to open a shard's log.",
 		}),
 		orphans: f.NewGauge(prometheus.GaugeOpts{
 			Name: "felix_broker_orphan_topics",
-			Help: "Topic directories found at start that no metadata knows; kept, not served.",
+			Help: "Topic directories found at startup that are not in the metadata. They are kept but not served.",
 		}),
 		maintenanceFailures: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_broker_maintenance_failures_total",
-			Help: "Retention or compaction passes over a shard that ended in an error.",
+			Help: "Failed retention or compaction passes.",
 		}),
 		messages: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_tenant_published_messages_total",
-			Help: "Records admitted, by tenant, over all protocols.",
+			Help: "Records accepted over all protocols, by tenant.",
 		}, []string{"tenant"}),
 		bytes: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_tenant_published_bytes_total",
-			Help: "Bytes of batches admitted, by tenant, over all protocols.",
+			Help: "Batch bytes accepted over all protocols, by tenant.",
 		}, []string{"tenant"}),
 		throttled: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_tenant_publish_throttled_total",
-			Help: "Publishes over the tenant's budget, by what became of them; a batch is one.",
+			Help: "Batches that exceeded the tenant's publish quota, by action taken.",
 		}, []string{"tenant", "action"}),
 		queueFull: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_tenant_publish_queue_full_total",
-			Help: "Publishes for which the tenant had no room in the queue, by what became of them; a batch is one.",
+			Help: "Batches that arrived while the tenant's publish queue was full, by action taken.",
 		}, []string{"tenant", "action"}),
 		ingressDropped: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_broker_ingress_dropped_total",
-			Help: "Publishes without acknowledgement that were shed.",
+			Help: "Fire-and-forget publishes dropped because of overload.",
 		}),
 		ackedDropped: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_broker_acked_publishes_dropped_total",
-			Help: "Publishes that were acknowledged when they were queued and then not written, by the kind of failure.",
+			Help: "Publishes that were acknowledged when queued but then failed to be written, by reason.",
 		}, []string{"reason"}),
 		clientsThrottled: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_broker_client_quota_throttled_total",
-			Help: "Requests that left their client over its quota, by the quota; a client that is held asks again only later.",
+			Help: "Requests throttled by a client quota, by quota type.",
 		}, []string{"quota"}),
 		overflow: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_tenant_metrics_overflow_total",
-			Help: "Recordings made under the shared label because too many tenants have one of their own.",
+			Help: "Times a tenant was given the shared overflow label because the tenant label limit was reached.",
 		}),
 		tenants: map[string]*tenantMetrics{},
 	}
 }
 
-// tenant returns the counters of one tenant, made at its first use.
+// tenant returns a tenant's counters, creating them on first use.
 func (m *metrics) tenant(name string) *tenantMetrics {
 	m.mu.RLock()
 	t := m.tenants[name]
@@ -145,8 +146,7 @@ func (m *metrics) tenant(name string) *tenantMetrics {
 	}
 	t = &tenantMetrics{
 		messages: m.messages.WithLabelValues(label), bytes: m.bytes.WithLabelValues(label),
-		delayed: m.throttled.WithLabelValues(label, "delayed"),
-		full:    newOverloadMetrics(m.queueFull, label), quota: newOverloadMetrics(m.throttled, label),
+		queueFull: newOverloadMetrics(m.queueFull, label), quota: newOverloadMetrics(m.throttled, label),
 	}
 	if label == name {
 		m.tenants[name] = t

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -8,112 +9,94 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 )
 
-// Metadata is the control plane as a broker sees it.
+// Metadata is the broker's interface to the controller.
 type Metadata interface {
-	// Image is the newest image that this node has; never nil.
+	// Image returns this node's latest metadata snapshot. It is never nil.
 	Image() *cluster.Image
-	// Changed returns a channel that is closed once an image newer than the present one is published.
+	// Changed returns a channel that is closed when the next image is published.
 	Changed() <-chan struct{}
-	// Propose has cmd applied and returns once this node's Image shows it. The result carries per-item outcomes; the
-	// error says that it is not known whether the command was applied, or that it was refused as a whole.
+	// Propose submits cmd and waits until this node's Image reflects it. The result holds per-item outcomes. An error
+	// means that the whole command was rejected or that its outcome is unknown.
 	Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error)
 }
 
-// Options say what a broker is made of.
+// Options configures a Broker. Zero numeric fields take their defaults.
 type Options struct {
 	Metadata Metadata
 	Self     ids.BrokerID
-	Shared   *log.Shared // what all logs of the node share
-	Dir      string      // the shards folder of the data directory
-	// CommitOnSync: the sync mode is on_commit.
+	Shared   *log.Shared // resources shared by all logs on the node
+	Dir      string      // directory that holds the shards
+	// CommitOnSync is set in the on_commit sync mode, where records commit only after they are synced.
 	CommitOnSync bool
-	// MaxDecodedBytes caps what one compressed batch may expand to where it is opened, in bytes. Default 16 MiB.
+	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.
 	MaxDecodedBytes int
-	// MaintenanceInterval is the pause between passes of retention, roll and compaction. Default 60 s.
+	// MaintenanceInterval is the time between retention and compaction passes. Default 1 minute.
 	MaintenanceInterval time.Duration
-	// OpenWorkers open the shards found on disk at start, side by side. Default 2.
+	// OpenWorkers is the number of shards opened concurrently at startup. Default 2.
 	OpenWorkers int
-	// AutoCreateNamespaces lets a topic's namespace be made with it by anyone who may make the topic (single-node mode);
-	// otherwise that takes ns.manage.
+	// AutoCreateNamespaces lets any caller that may create a topic also create its namespace, as in single-node mode.
+	// Otherwise that requires the ns.manage permission.
 	AutoCreateNamespaces bool
-	// DefaultPartitions is what -1 stands for when a topic is created. Default 1.
+	// DefaultPartitions is used when a topic is created with -1 partitions. Default 1.
 	DefaultPartitions int32
-	// Quotas limit what tenants publish on this node.
+	// Quotas limits each tenant's publish rate on this node.
 	Quotas PublishQuotas
 
-	// PublishQueueDepth is how many publishes of each tenant may be queued whatever the others do; beyond it a tenant borrows.
-	// Default 512 (FELIX_BROKER_PUB_QUEUE_DEPTH).
+	// PublishQueueDepth is the number of queued publishes guaranteed to each tenant. A tenant can borrow unused
+	// capacity beyond that. Default 512 (FELIX_BROKER_PUB_QUEUE_DEPTH).
 	PublishQueueDepth int
-	// PublishWorkers is how many publishes are written side by side, to logs and to memory each, and times PublishQueueDepth how many
-	// may be queued in all when tenants borrow. Default 4 (FELIX_BROKER_PUB_WORKERS_PER_CONN, which is of the process, despite the
-	// name).
+	// PublishWorkers limits concurrent writes, separately for durable and ephemeral shards. The shared queue capacity
+	// is PublishWorkers times PublishQueueDepth. Default 4 (FELIX_BROKER_PUB_WORKERS_PER_CONN, which is per process
+	// despite its name).
 	PublishWorkers int
-	// PublishBytes bounds the batches that are queued in all when tenants borrow, TenantPublishBytes is what each tenant has
-	// whatever the others do. Bytes; defaults 64 MiB (FELIX_BROKER_PUBLISH_INFLIGHT_BYTES) and 16 MiB.
+	// PublishBytes is the total of queued bytes up to which tenants can borrow. Default 64 MiB
+	// (FELIX_BROKER_PUBLISH_INFLIGHT_BYTES). TenantPublishBytes is guaranteed to each tenant. Default 16 MiB.
 	PublishBytes       int64
 	TenantPublishBytes int64
-	// PublishQueueWait is how long a publish that is answered on commit waits for room. Default 2 s (FELIX_PUBLISH_QUEUE_WAIT_MS).
+	// PublishQueueWait is how long an OnCommit publish or Kafka batch waits when the queue is full. Default 2 s
+	// (FELIX_PUBLISH_QUEUE_WAIT_MS).
 	PublishQueueWait time.Duration
-	// AckWait and QuorumTimeout bound the wait for a commit: a Quorum stream's ends at QuorumTimeout, any other's at the longer of
-	// AckWait and QuorumTimeout + 500 ms. Defaults 2 s (FELIX_ACK_WAIT_TIMEOUT_MS) and 5 s (FELIX_PUBLISH_QUORUM_TIMEOUT_MS).
+	// AckWait and QuorumTimeout limit how long a publish waits for its commit. Quorum streams use QuorumTimeout.
+	// Other streams use the larger of AckWait and QuorumTimeout + 500 ms. Defaults 2 s (FELIX_ACK_WAIT_TIMEOUT_MS)
+	// and 5 s (FELIX_PUBLISH_QUORUM_TIMEOUT_MS).
 	AckWait       time.Duration
 	QuorumTimeout time.Duration
-	// CommitConcurrency is how many publishes of one shard may be written and not committed. Those that wait when a sync begins share it, so
-	// a small number costs more syncs. Default 1024 (FELIX_BROKER_PUB_FLUSH_CONCURRENCY).
+	// CommitConcurrency limits the publishes per shard that are written but not yet committed. These share a sync
+	// (group commit), so a low limit causes more syncs. Default 1024 (FELIX_BROKER_PUB_FLUSH_CONCURRENCY).
 	CommitConcurrency int
-	// RingBatches and RingBytes bound what is kept of each shard of an ephemeral stream, RingBudget bounds them all together, in
-	// bytes. Defaults 1024, 4 MiB and 256 MiB; see package ring.
+	// RingBatches and RingBytes limit the in-memory buffer of each ephemeral shard. RingBudget limits the bytes in
+	// all of them. Defaults 1024, 4 MiB and 256 MiB.
 	RingBatches int
 	RingBytes   int64
 	RingBudget  int64
 
+	// Memory is the node's memory budget, to which queued publishes and ring buffers are charged. It may be nil.
+	Memory *budget.Budget
+
 	Logger     *zap.Logger
-	Registerer prometheus.Registerer // nil: no metrics
-	Now        func() time.Time      // nil: time.Now
+	Registerer prometheus.Registerer // nil disables metrics
+	Now        func() time.Time      // defaults to time.Now
 }
 
 func (o Options) withDefaults() Options {
-	if o.MaxDecodedBytes == 0 {
-		o.MaxDecodedBytes = 16 << 20
-	}
-	if o.MaintenanceInterval == 0 {
-		o.MaintenanceInterval = time.Minute
-	}
-	if o.OpenWorkers == 0 {
-		o.OpenWorkers = 2
-	}
-	if o.DefaultPartitions == 0 {
-		o.DefaultPartitions = 1
-	}
-	if o.PublishQueueDepth == 0 {
-		o.PublishQueueDepth = 512
-	}
-	if o.PublishWorkers == 0 {
-		o.PublishWorkers = 4
-	}
-	if o.PublishBytes == 0 {
-		o.PublishBytes = 64 << 20
-	}
-	if o.TenantPublishBytes == 0 {
-		o.TenantPublishBytes = 16 << 20
-	}
-	if o.PublishQueueWait == 0 {
-		o.PublishQueueWait = 2 * time.Second
-	}
-	if o.AckWait == 0 {
-		o.AckWait = 2 * time.Second
-	}
-	if o.QuorumTimeout == 0 {
-		o.QuorumTimeout = 5 * time.Second
-	}
-	if o.CommitConcurrency == 0 {
-		o.CommitConcurrency = 1024
-	}
+	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, 16<<20)
+	o.MaintenanceInterval = cmp.Or(o.MaintenanceInterval, time.Minute)
+	o.OpenWorkers = cmp.Or(o.OpenWorkers, 2)
+	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
+	o.PublishQueueDepth = cmp.Or(o.PublishQueueDepth, 512)
+	o.PublishWorkers = cmp.Or(o.PublishWorkers, 4)
+	o.PublishBytes = cmp.Or(o.PublishBytes, 64<<20)
+	o.TenantPublishBytes = cmp.Or(o.TenantPublishBytes, 16<<20)
+	o.PublishQueueWait = cmp.Or(o.PublishQueueWait, 2*time.Second)
+	o.AckWait = cmp.Or(o.AckWait, 2*time.Second)
+	o.QuorumTimeout = cmp.Or(o.QuorumTimeout, 5*time.Second)
+	o.CommitConcurrency = cmp.Or(o.CommitConcurrency, 1024)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -126,16 +109,18 @@ func (o Options) withDefaults() Options {
 func (o Options) validate() error {
 	switch {
 	case o.Metadata == nil:
-		return errors.New("broker: no metadata")
+		return errors.New("broker: Options.Metadata is required")
 	case o.Shared == nil:
-		return errors.New("broker: no shared log parts")
+		return errors.New("broker: Options.Shared is required")
 	case o.Dir == "":
-		return errors.New("broker: no directory")
+		return errors.New("broker: Options.Dir is required")
 	case o.MaxDecodedBytes < 0 || o.MaintenanceInterval < 0 || o.OpenWorkers < 0 || o.DefaultPartitions < 0:
-		return errors.New("broker: negative option")
-	case o.PublishQueueDepth < 0 || o.PublishWorkers < 0 || o.PublishBytes < 0 || o.TenantPublishBytes < 0 || o.CommitConcurrency < 0 ||
-		o.PublishQueueWait < 0 || o.AckWait < 0 || o.QuorumTimeout < 0 || o.RingBatches < 0 || o.RingBytes < 0 || o.RingBudget < 0:
-		return errors.New("broker: negative option of publishing")
+		return errors.New("broker: options must not be negative")
+	case o.PublishQueueDepth < 0 || o.PublishWorkers < 0 || o.PublishBytes < 0 || o.TenantPublishBytes < 0 ||
+		o.CommitConcurrency < 0 ||
+		o.PublishQueueWait < 0 || o.AckWait < 0 || o.QuorumTimeout < 0 || o.RingBatches < 0 || o.RingBytes < 0 ||
+		o.RingBudget < 0:
+		return errors.New("broker: publish options must not be negative")
 	}
-	return o.Quotas.validate()
+	return o.Quotas.Validate()
 }

@@ -11,27 +11,28 @@ import (
 	"github.com/felixlog/felix/log"
 )
 
-// A native producer's id has bit 62 set, above a mark of whom it was given to, above a number that nobody else gets. The mark needs no
-// memory, so it holds after restarts and on every node; that two principals have the same one has a chance of one in four million.
+// A native producer ID consists of, from high to low bits: a flag (bit 62), a hash of the owning principal, and a
+// unique serial number. The hash lets any node check ownership without storing state. Two principals collide with a
+// probability of one in four million.
 const (
-	nativeNumberBits = 40
-	nativeMarkBits   = 62 - nativeNumberBits
+	serialBits    = 40
+	ownerHashBits = 62 - serialBits
 )
 
-// producerIDBlock is how many producer ids are taken from the controller at a time.
-const producerIDBlock = 1000
+// producerIDBlockSize is the number of producer IDs reserved from the controller at a time.
+const producerIDBlockSize = 1000
 
-// producerIDs hands out ids of a block that the controller gave to this node. What is left of a block at a stop is never used: ids are
-// plenty, and none may be given out twice.
-type producerIDs struct {
-	mu      sync.Mutex
-	next    int64         // guarded by mu; the next id to hand out
-	end     int64         // guarded by mu; exclusive
-	filling chan struct{} // guarded by mu; not nil while somebody fetches a block; closed when done
+// producerIDAllocator allocates IDs from a block reserved for this node. IDs still unused at shutdown are discarded,
+// so none is issued twice.
+type producerIDAllocator struct {
+	mu         sync.Mutex
+	next       int64         // guarded by mu
+	end        int64         // guarded by mu; exclusive
+	refillDone chan struct{} // guarded by mu; non-nil during a refill, closed when it finishes
 }
 
-// AllocateProducerID returns a producer id that nobody else ever gets. It waits for the controller once in a thousand calls. Errors: as
-// of Metadata.Propose, or the context's.
+// AllocateProducerID returns a producer ID that is unique in the cluster. It contacts the controller only when the
+// local block is used up, and then returns any error from Metadata.Propose or ctx.
 func (b *Broker) AllocateProducerID(ctx context.Context) (int64, error) {
 	p := &b.producerIDs
 	for {
@@ -42,66 +43,66 @@ func (b *Broker) AllocateProducerID(ctx context.Context) (int64, error) {
 			p.mu.Unlock()
 			return id, nil
 		}
-		wait := p.filling
+		wait := p.refillDone
 		if wait == nil {
-			p.filling = make(chan struct{})
+			p.refillDone = make(chan struct{})
 		}
 		p.mu.Unlock()
 		if wait == nil {
-			if err := b.fillProducerIDs(ctx); err != nil {
+			if err := b.refillProducerIDs(ctx); err != nil {
 				return 0, err
 			}
 			continue
 		}
 		select {
-		case <-wait: // whether it went well or not: look again
+		case <-wait: // retry, whether or not the refill succeeded
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
 		}
 	}
 }
 
-// AllocateNativeProducer returns a producer id for the caller: no other principal may use it. It waits and fails as AllocateProducerID
-// does.
+// AllocateNativeProducer is like AllocateProducerID, but returns a native producer ID that only the caller's
+// principal may use.
 func (b *Broker) AllocateNativeProducer(ctx context.Context, caller *Caller) (uint64, error) {
 	n, err := b.AllocateProducerID(ctx)
 	switch {
 	case err != nil:
 		return 0, err
-	case n >= 1<<nativeNumberBits:
-		return 0, errcode.Newf(errcode.Internal, "broker: no producer ids are left")
+	case n >= 1<<serialBits:
+		return 0, errcode.Newf(errcode.Internal, "broker: producer ids are exhausted")
 	}
-	return uint64(log.NativeProducer) | nativeMark(caller)<<nativeNumberBits | uint64(n), nil
+	return uint64(log.NativeProducer) | ownerHash(caller)<<serialBits | uint64(n), nil
 }
 
-// ownsProducer tells whether a native producer id was given to the caller.
+// ownsProducer reports whether a native producer ID was issued to the caller's principal.
 func ownsProducer(caller *Caller, id uint64) bool {
-	return caller.Known() && id>>62 == 1 && id>>nativeNumberBits&(1<<nativeMarkBits-1) == nativeMark(caller)
+	return caller.Known() && id>>62 == 1 && id>>serialBits&(1<<ownerHashBits-1) == ownerHash(caller)
 }
 
-// nativeMark stands for a principal in its producer ids.
-func nativeMark(caller *Caller) uint64 {
+// ownerHash returns the hash of tenant and principal that is embedded in the caller's native producer IDs.
+func ownerHash(caller *Caller) uint64 {
 	b := make([]byte, 0, 128)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(caller.Tenant)))
 	b = append(b, caller.Tenant...)
 	b = append(b, caller.Principal...)
 	sum := sha256.Sum256(b)
-	return binary.BigEndian.Uint64(sum[:]) >> (64 - nativeMarkBits)
+	return binary.BigEndian.Uint64(sum[:]) >> (64 - ownerHashBits)
 }
 
-// fillProducerIDs fetches a block. The caller has set filling.
-func (b *Broker) fillProducerIDs(ctx context.Context) error {
+// refillProducerIDs reserves a new block of IDs from the controller. The caller must have set refillDone.
+func (b *Broker) refillProducerIDs(ctx context.Context) error {
 	p := &b.producerIDs
-	res, err := b.opts.Metadata.Propose(ctx, cluster.AllocateProducerIDs{Count: producerIDBlock})
+	res, err := b.opts.Metadata.Propose(ctx, cluster.AllocateProducerIDs{Count: producerIDBlockSize})
 	if err == nil {
 		err = res.Err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
-		p.next, p.end = res.First, res.First+producerIDBlock
+		p.next, p.end = res.First, res.First+producerIDBlockSize
 	}
-	close(p.filling)
-	p.filling = nil
+	close(p.refillDone)
+	p.refillDone = nil
 	return err
 }

@@ -14,19 +14,20 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// simulation publishes at random from many publishers of several tenants to shards of both kinds, while syncs stand still and go on,
-// lanes are held and writes fail. Then it looks at what was written:
-//   - of what was acknowledged everything, once; but for what was acknowledged when it was queued;
-//   - of what was refused nothing;
-//   - of each publisher and shard in the order of its publishes;
-//   - and everybody was told, once.
+// simulation runs random publishers from several tenants against durable and ephemeral shards while it stalls syncs,
+// stalls writes and injects write errors. It then checks that:
+//   - every acknowledged publish was written exactly once, except that OnAccept publishes may be lost;
+//   - no rejected publish was written;
+//   - each publisher's records are in order within a shard;
+//   - every publish completed exactly once.
 type simulation struct {
-	st     *site
+	tb     *testBroker
 	rnd    *rand.Rand
 	disk   *vfs.Fault
 	gate   *gateFS
@@ -36,24 +37,21 @@ type simulation struct {
 	sent []*sentPublish
 }
 
+// sentPublish records one publish made by the simulation and its result.
 type sentPublish struct {
 	shard, publisher, number int
 	mode                     PublishMode
-	seq                      uint64 // of an idempotent producer, from 1; 0: of none
-	told                     int
+	seq                      uint64 // sequence number plus 1, or 0 if not idempotent
+	completions              int
 	result                   PublishResult
 }
 
 func (s *sentPublish) value() string { return fmt.Sprintf("%d.%d", s.publisher, s.number) }
 
-func TestPublishSimulation(t *testing.T) {
-	seeds := 40
-	if testing.Short() {
-		seeds = 8
-	}
-	for seed := range seeds {
-		t.Run(strconv.Itoa(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { simulate(t, uint64(seed)) })
+func TestSimPublish(t *testing.T) {
+	for _, seed := range testutil.SimSeeds(t, 40, 8) {
+		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
 		})
 	}
 }
@@ -64,7 +62,7 @@ func simulate(t *testing.T, seed uint64) {
 	s := &simulation{rnd: rnd, disk: vfs.NewFault(mem)}
 	s.gate = &gateFS{FS: s.disk}
 	mode := []log.SyncMode{log.SyncPeriodic, log.SyncOnCommit}[seed%2]
-	s.st = newSite(t, newStubMetadata(), s.gate, mode, func(o *Options) {
+	s.tb = newTestBroker(t, newStubMetadata(), s.gate, mode, func(o *Options) {
 		o.PublishQueueDepth, o.PublishWorkers = 2+rnd.IntN(8), 1+rnd.IntN(4)
 		o.CommitConcurrency = 1 + rnd.IntN(6)
 		o.TenantPublishBytes, o.PublishBytes = int64(500+rnd.IntN(5000)), int64(2000+rnd.IntN(10_000))
@@ -74,30 +72,30 @@ func simulate(t *testing.T, seed uint64) {
 	})
 	for tenant := range 3 {
 		for _, durable := range []bool{true, false} {
-			topic := s.st.meta.native(t, string(rune('t'+tenant)), fmt.Sprint("d-", durable), durable, 2)
+			topic := s.tb.meta.addStream(t, string(rune('t'+tenant)), fmt.Sprint("d-", durable), durable, 2)
 			for p := range int32(2) {
-				s.shards = append(s.shards, s.st.shard(t, topic, p))
+				s.shards = append(s.shards, s.tb.shard(t, topic, p))
 			}
 		}
 	}
 	stop := make(chan struct{})
-	var trouble, publishers sync.WaitGroup
-	trouble.Go(func() { s.trouble(t, rand.New(rand.NewPCG(seed, 1)), stop) })
-	for p := range 8 {
-		publishers.Go(func() { s.publisher(t, p, rand.New(rand.NewPCG(seed, uint64(100+p)))) })
+	var faults, publishers sync.WaitGroup
+	faults.Go(func() { s.injectFaults(t, rand.New(rand.NewPCG(seed, 1)), stop) })
+	for p := range simPublishers {
+		publishers.Go(func() { s.runPublisher(t, p, rand.New(rand.NewPCG(seed, uint64(100+p)))) })
 	}
-	publishers.Go(func() { s.producer(t, 8, rand.New(rand.NewPCG(seed, 200))) })
+	publishers.Go(func() { s.runKafkaProducer(t, simPublishers, rand.New(rand.NewPCG(seed, 200))) })
 	publishers.Wait()
 	close(stop)
-	trouble.Wait()
+	faults.Wait()
 	time.Sleep(30 * time.Second)
 	synctest.Wait()
 	s.check(t)
-	s.st.end()
+	s.tb.close()
 }
 
-// trouble holds lanes and syncs for a while, and fails writes.
-func (s *simulation) trouble(t *testing.T, rnd *rand.Rand, stop chan struct{}) {
+// injectFaults randomly blocks syncs, stalls shards and fails writes until stop is closed.
+func (s *simulation) injectFaults(t *testing.T, rnd *rand.Rand, stop chan struct{}) {
 	for {
 		select {
 		case <-stop:
@@ -106,9 +104,9 @@ func (s *simulation) trouble(t *testing.T, rnd *rand.Rand, stop chan struct{}) {
 		}
 		switch rnd.IntN(4) {
 		case 0:
-			open := s.gate.shut()
+			unblock := s.gate.blockSyncs()
 			time.Sleep(time.Duration(rnd.IntN(3000)) * time.Millisecond)
-			open()
+			unblock()
 		case 1:
 			sh := s.shards[rnd.IntN(len(s.shards))]
 			gate := make(chan struct{})
@@ -128,17 +126,17 @@ func (s *simulation) trouble(t *testing.T, rnd *rand.Rand, stop chan struct{}) {
 	}
 }
 
-// publisher sends to a few shards, waiting for answers now and then.
-func (s *simulation) publisher(t *testing.T, number int, rnd *rand.Rand) {
-	next := map[int]uint64{} // of the idempotent ones among the shards
+// runPublisher sends native publishes to random shards, sometimes waiting for the result.
+func (s *simulation) runPublisher(t *testing.T, number int, rnd *rand.Rand) {
+	next := map[int]uint64{} // next sequence number by shard
 	idempotent := number%4 == 0
-	for i := range 60 {
+	for i := range publishesEach(t) {
 		p := &sentPublish{shard: rnd.IntN(len(s.shards)), publisher: number, number: i, mode: PublishMode(rnd.IntN(3))}
 		sh := s.shards[p.shard]
 		a := make(chan struct{}, 2)
-		pub := s.st.publication(t, sh, p.mode, func(r PublishResult) {
+		pub := s.tb.newPublication(t, sh, p.mode, func(r PublishResult) {
 			s.mu.Lock()
-			p.told++
+			p.completions++
 			p.result = r
 			s.mu.Unlock()
 			a <- struct{}{}
@@ -146,19 +144,19 @@ func (s *simulation) publisher(t *testing.T, number int, rnd *rand.Rand) {
 		caller := &Caller{Tenant: sh.Topic().Tenant, Principal: "p"}
 		pub.Caller, pub.Wait = caller, rnd.IntN(2) == 0
 		if idempotent {
-			pub.Producer, pub.Sequence = producerOf(caller, uint64(number)), next[p.shard]
+			pub.Producer, pub.Sequence = producerID(caller, uint64(number)), next[p.shard]
 			p.seq = next[p.shard] + 1
 		}
 		s.mu.Lock()
 		s.sent = append(s.sent, p)
 		s.mu.Unlock()
-		s.st.b.Publish(pub)
+		s.tb.b.Publish(pub)
 		if idempotent {
-			<-a // one at a time, and on only when it is known to be written
+			<-a // advance the sequence only once the batch is known to be written
 			a <- struct{}{}
 			if p.result.Err == nil {
 				next[p.shard]++
-			} else if s.resent(t, sh, p, caller, rnd) {
+			} else if s.retry(t, sh, p, caller, rnd) {
 				next[p.shard]++
 			}
 		}
@@ -171,15 +169,15 @@ func (s *simulation) publisher(t *testing.T, number int, rnd *rand.Rand) {
 	}
 }
 
-// producer sends to durable shards as a Kafka client does.
-func (s *simulation) producer(t *testing.T, number int, rnd *rand.Rand) {
-	for i := range 60 {
-		p := &sentPublish{shard: rnd.IntN(len(s.shards)), publisher: number, number: i, mode: OnCommit, told: 1}
+// runKafkaProducer appends Kafka batches to random durable shards.
+func (s *simulation) runKafkaProducer(t *testing.T, number int, rnd *rand.Rand) {
+	for i := range publishesEach(t) {
+		p := &sentPublish{shard: rnd.IntN(len(s.shards)), publisher: number, number: i, mode: OnCommit, completions: 1}
 		sh := s.shards[p.shard]
 		if !sh.Durable() {
 			continue
 		}
-		batch := nativeBatch(t, s.st.pool, p.value())
+		batch := nativeBatch(t, s.tb.pool, p.value())
 		recordbatch.SetTimestamps(batch.Bytes(), time.Now().UnixMilli(), false)
 		recordbatch.Recrc(batch.Bytes())
 		res, err := sh.Append(AppendInput{Records: batch.Bytes(), Owner: batch})
@@ -194,35 +192,36 @@ func (s *simulation) producer(t *testing.T, number int, rnd *rand.Rand) {
 	}
 }
 
-// resent sends a batch again until it is known to be written or gives up. What was refused is refused under the same number or written once.
-func (s *simulation) resent(t *testing.T, sh *Shard, p *sentPublish, caller *Caller, rnd *rand.Rand) bool {
+// retry resends a failed idempotent publish up to five times and reports whether it is known to be written.
+func (s *simulation) retry(t *testing.T, sh *Shard, p *sentPublish, caller *Caller, rnd *rand.Rand) bool {
 	for range 5 {
 		time.Sleep(time.Duration(rnd.IntN(1000)) * time.Millisecond)
-		a := newAnswer()
-		pub := s.st.publication(t, sh, OnCommit, a.told, p.value())
-		pub.Caller, pub.Producer, pub.Sequence = caller, producerOf(caller, uint64(p.publisher)), p.seq-1
-		s.st.b.Publish(pub)
+		a := newResultChan()
+		pub := s.tb.newPublication(t, sh, OnCommit, a.complete, p.value())
+		pub.Caller, pub.Producer, pub.Sequence = caller, producerID(caller, uint64(p.publisher)), p.seq-1
+		s.tb.b.Publish(pub)
 		r := <-a
-		if r.Err == nil || refusedSequence(r.Err) == "sequence_reused" { // the first send had more records
+		if r.Err == nil || sequenceErrorText(r.Err) == "sequence_reused" { // the original had more records
 			s.mu.Lock()
 			p.result = PublishResult{Offset: r.Offset}
 			s.mu.Unlock()
 			return true
 		}
 	}
-	// Nothing more is sent under this number: the later ones find a gap.
+	// The outcome remains unknown.
 	s.mu.Lock()
-	p.result.Err = errcode.New(errcode.Unacknowledged, "given up")
+	p.result.Err = errcode.New(errcode.Unacknowledged, "retries exhausted")
 	s.mu.Unlock()
 	return false
 }
 
+// check compares each shard's records with the results that the publishers received.
 func (s *simulation) check(t *testing.T) {
 	for i, sh := range s.shards {
 		written := map[string]ids.Offset{}
 		last := map[int]int{}
 		start := sh.Bounds().Start
-		for k, v := range values(t, sh, start) {
+		for k, v := range readValues(t, sh, start) {
 			if v == "z" {
 				continue
 			}
@@ -234,7 +233,7 @@ func (s *simulation) check(t *testing.T) {
 			p, _ := strconv.Atoi(publisher)
 			n, _ := strconv.Atoi(number)
 			if before, ok := last[p]; ok && before >= n {
-				t.Errorf("shard %d: %s comes behind number %d of its publisher", i, v, before)
+				t.Errorf("shard %d: %s was written after its publisher's record %d", i, v, before)
 			}
 			last[p] = n
 		}
@@ -246,37 +245,40 @@ func (s *simulation) check(t *testing.T) {
 	}
 }
 
+// checkOne verifies that p's result agrees with whether and where it was written.
 func (s *simulation) checkOne(t *testing.T, p *sentPublish, sh *Shard, written map[string]ids.Offset, start ids.Offset) {
 	at, there := written[p.value()]
-	if p.told != 1 {
-		t.Errorf("%s was told %d times", p.value(), p.told)
+	if p.completions != 1 {
+		t.Errorf("%s completed %d times", p.value(), p.completions)
 	}
 	r := p.result
 	onAccept := p.seq == 0 && p.mode == OnAccept
 	switch kind := errcode.Of(r.Err); {
 	case r.Err == nil && !there && !onAccept && start == 0:
-		t.Errorf("%s was acknowledged and is lost", p.value())
+		t.Errorf("%s was acknowledged but lost", p.value())
 	case r.Err == nil && r.Offset != ids.NoOffset && there && r.Offset != at:
-		t.Errorf("%s is at %d, and was told %d", p.value(), at, r.Offset)
+		t.Errorf("%s is at offset %d but was acknowledged at %d", p.value(), at, r.Offset)
 	case r.Err == nil && r.Offset == ids.NoOffset && sh.Durable() && (p.mode == OnCommit || p.seq > 0):
-		t.Errorf("%s was told no offset", p.value())
+		t.Errorf("%s was acknowledged without an offset", p.value())
 	case r.Err != nil && there && kind != errcode.Unacknowledged && kind != errcode.QuorumTimeout:
-		t.Errorf("%s was refused with %v and is written", p.value(), r.Err)
+		t.Errorf("%s was rejected with %v but written", p.value(), r.Err)
 	}
 	var o *OverloadError
 	if errors.As(r.Err, &o) && o.RetryAfter <= 0 {
-		t.Errorf("%s was told no time to wait: %v", p.value(), r.Err)
+		t.Errorf("%s was rejected without a retry delay: %v", p.value(), r.Err)
 	}
 }
 
-// TestPublishSimulationInRealTime is the same load without virtual time: for the race detector.
-func TestPublishSimulationInRealTime(t *testing.T) {
-	st := newSite(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic, small(4, 2), func(o *Options) { o.PublishQueueWait = time.Millisecond })
-	s := &simulation{st: st}
+// This runs the simulation's checks on the real clock, to give the race detector more interleavings.
+func TestConcurrentPublishersInRealTime(t *testing.T) {
+	tb := newTestBroker(t, newStubMetadata(), vfs.NewMem(), log.SyncPeriodic, withQueue(4, 2), func(o *Options) {
+		o.PublishQueueWait = time.Millisecond
+	})
+	s := &simulation{tb: tb}
 	for tenant := range 2 {
-		topic := st.meta.native(t, string(rune('t'+tenant)), "s", tenant == 0, 2)
+		topic := tb.meta.addStream(t, string(rune('t'+tenant)), "s", tenant == 0, 2)
 		for p := range int32(2) {
-			s.shards = append(s.shards, st.shard(t, topic, p))
+			s.shards = append(s.shards, tb.shard(t, topic, p))
 		}
 	}
 	var wg sync.WaitGroup
@@ -289,31 +291,24 @@ func TestPublishSimulationInRealTime(t *testing.T) {
 				s.sent = append(s.sent, p)
 				s.mu.Unlock()
 				wg.Add(1)
-				pub := st.publication(t, s.shards[p.shard], p.mode, func(r PublishResult) {
+				pub := tb.newPublication(t, s.shards[p.shard], p.mode, func(r PublishResult) {
 					s.mu.Lock()
-					p.told++
+					p.completions++
 					p.result = r
 					s.mu.Unlock()
 					wg.Done()
 				}, p.value())
 				pub.Wait = i%2 == 0
-				st.b.Publish(pub)
+				tb.b.Publish(pub)
 			}
 		})
 	}
 	wg.Wait()
-	waitWritten(st)
+	tb.b.scheduler.Close(t.Context(), nil) // wait for queued OnAccept publishes
 	s.check(t)
 }
 
-// waitWritten returns when nothing is queued and nobody writes.
-func waitWritten(st *site) {
-	a := st.b.admission
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.closed = true // so that the last one tells
-	for a.disk.running > 0 || a.memory.running > 0 || a.queued > 0 {
-		a.idle.Wait()
-	}
-	a.closed = false
-}
+const simPublishers = 8
+
+// publishesEach returns the number of publishes per publisher. One simulation step is one native publish.
+func publishesEach(t *testing.T) int { return testutil.SimSteps(t, 480) / simPublishers }

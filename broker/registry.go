@@ -7,26 +7,26 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// registry holds the shards that are open on this node, by topic and partition. Look-ups take a read lock and no
-// allocation; a topic's row is made at the first open and costs a pointer a partition.
+// registry holds this node's open shards by topic and partition. Lookups take a read lock and do not allocate.
 type registry struct {
 	mu      sync.RWMutex
-	topics  map[ids.TopicID]*topicRow
-	opening map[ids.ShardID]*opening
+	topics  map[ids.TopicID]*topicShards
+	opening map[ids.ShardID]*pendingOpen
 	closed  bool
 }
 
-type topicRow struct{ shards []atomic.Pointer[Shard] }
+// topicShards holds a topic's shards by partition. Shards that are not open are nil.
+type topicShards struct{ shards []atomic.Pointer[Shard] }
 
-// opening is one open in progress; whoever asks for the same shard meanwhile waits for it.
-type opening struct {
+// pendingOpen is a shard that is being opened. Concurrent requests for the shard wait for its result.
+type pendingOpen struct {
 	done  chan struct{}
 	shard *Shard
 	err   error
 }
 
 func newRegistry() *registry {
-	return &registry{topics: map[ids.TopicID]*topicRow{}, opening: map[ids.ShardID]*opening{}}
+	return &registry{topics: map[ids.TopicID]*topicShards{}, opening: map[ids.ShardID]*pendingOpen{}}
 }
 
 func (r *registry) get(id ids.ShardID) *Shard {
@@ -39,7 +39,7 @@ func (r *registry) get(id ids.ShardID) *Shard {
 	return row.shards[id.Partition].Load()
 }
 
-// open returns the shard, running create for it unless it is open or being opened by somebody else.
+// open returns the shard, calling create if it is not open yet. Concurrent calls share one call to create.
 func (r *registry) open(id ids.ShardID, partitions int, create func() (*Shard, error)) (*Shard, error) {
 	r.mu.Lock()
 	if r.closed {
@@ -57,7 +57,7 @@ func (r *registry) open(id ids.ShardID, partitions int, create func() (*Shard, e
 		<-o.done
 		return o.shard, o.err
 	}
-	o := &opening{done: make(chan struct{})}
+	o := &pendingOpen{done: make(chan struct{})}
 	r.opening[id] = o
 	r.mu.Unlock()
 
@@ -65,7 +65,7 @@ func (r *registry) open(id ids.ShardID, partitions int, create func() (*Shard, e
 
 	r.mu.Lock()
 	if o.err == nil {
-		r.rowLocked(id, partitions).shards[id.Partition].Store(o.shard)
+		r.growLocked(id, partitions).shards[id.Partition].Store(o.shard)
 	}
 	delete(r.opening, id)
 	r.mu.Unlock()
@@ -73,13 +73,14 @@ func (r *registry) open(id ids.ShardID, partitions int, create func() (*Shard, e
 	return o.shard, o.err
 }
 
-func (r *registry) rowLocked(id ids.ShardID, partitions int) *topicRow {
+// growLocked returns the topic's shard table, creating or enlarging it to fit the partition count.
+func (r *registry) growLocked(id ids.ShardID, partitions int) *topicShards {
 	need := max(partitions, int(id.Partition)+1)
 	row := r.topics[id.Topic]
 	if row != nil && len(row.shards) >= need {
 		return row
 	}
-	grown := &topicRow{shards: make([]atomic.Pointer[Shard], need)}
+	grown := &topicShards{shards: make([]atomic.Pointer[Shard], need)}
 	if row != nil {
 		for i := range row.shards {
 			grown.shards[i].Store(row.shards[i].Load())
@@ -89,7 +90,7 @@ func (r *registry) rowLocked(id ids.ShardID, partitions int) *topicRow {
 	return grown
 }
 
-// removeTopic forgets the topic's shards and returns those that were open.
+// removeTopic unregisters and returns a topic's open shards.
 func (r *registry) removeTopic(id ids.TopicID) []*Shard {
 	r.mu.Lock()
 	row := r.topics[id]
@@ -98,18 +99,18 @@ func (r *registry) removeTopic(id ids.TopicID) []*Shard {
 	if row == nil {
 		return nil
 	}
-	return row.open(nil)
+	return row.appendOpen(nil)
 }
 
-// ofTopic returns the open shards of a topic.
-func (r *registry) ofTopic(id ids.TopicID) []*Shard {
+// shardsOf returns the open shards of a topic.
+func (r *registry) shardsOf(id ids.TopicID) []*Shard {
 	r.mu.RLock()
 	row := r.topics[id]
 	r.mu.RUnlock()
 	if row == nil {
 		return nil
 	}
-	return row.open(nil)
+	return row.appendOpen(nil)
 }
 
 // all returns the open shards.
@@ -118,16 +119,16 @@ func (r *registry) all() []*Shard {
 	defer r.mu.RUnlock()
 	var out []*Shard
 	for _, row := range r.topics {
-		out = row.open(out)
+		out = row.appendOpen(out)
 	}
 	return out
 }
 
-// close makes every later open fail and returns the shards that are open.
+// close rejects further opens, waits for those in progress, and returns the open shards.
 func (r *registry) close() []*Shard {
 	r.mu.Lock()
 	r.closed = true
-	waits := make([]*opening, 0, len(r.opening))
+	waits := make([]*pendingOpen, 0, len(r.opening))
 	for _, o := range r.opening {
 		waits = append(waits, o)
 	}
@@ -138,7 +139,8 @@ func (r *registry) close() []*Shard {
 	return r.all()
 }
 
-func (t *topicRow) open(dst []*Shard) []*Shard {
+// appendOpen appends the topic's open shards to dst.
+func (t *topicShards) appendOpen(dst []*Shard) []*Shard {
 	for i := range t.shards {
 		if s := t.shards[i].Load(); s != nil {
 			dst = append(dst, s)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/felixlog/felix/broker/internal/admission"
+	"github.com/felixlog/felix/broker/internal/quota"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -15,20 +17,20 @@ import (
 // Waiter waits for a shard's high watermark; see replica.Waiter.
 type Waiter = replica.Waiter
 
-// Chunk is a run of whole batches as they are stored; see log.Chunk. Its reader releases it.
+// Chunk is a sequence of whole batches in their stored form. The reader must release it. See log.Chunk.
 type Chunk = log.Chunk
 
-// TimeOffset is the answer to a look-up by time; see log.TimeOffset.
+// TimeOffset is the result of an offset lookup by timestamp. See log.TimeOffset.
 type TimeOffset = log.TimeOffset
 
-// ProducerState is what a log remembers of one idempotent producer; see log.ProducerState.
+// ProducerState is a shard's state for one idempotent producer. See log.ProducerState.
 type ProducerState = log.ProducerState
 
-// store is what readers need of a shard's records, on disk or in memory.
+// store is the read interface common to on-disk logs and in-memory rings.
 type store interface {
 	Bounds() log.Bounds
 	Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error)
-	Available(from, limit ids.Offset, most int) int
+	Available(from, limit ids.Offset, maxBytes int) int
 	OffsetForTime(ts int64, limit ids.Offset) (TimeOffset, bool, error)
 	MaxTimestamp(limit ids.Offset) (TimeOffset, bool, error)
 	Producers(yield func(ProducerState) bool)
@@ -43,27 +45,28 @@ var (
 type Shard struct {
 	id      ids.ShardID
 	b       *Broker
-	topic   atomic.Pointer[cluster.Topic] // as of the newest applied image
+	topic   atomic.Pointer[cluster.Topic] // from the latest applied metadata
 	replica *replica.Replica
-	store   store          // what replica drives
-	log     *log.Log       // the store of a durable stream's shard; nil
-	ring    *ring.Ring     // the store of an ephemeral stream's shard; nil
-	tenant  *tenantMetrics // nil: internal, so Append refuses
-	budget  *publishBudget // nil: nothing limits the tenant
-	lane    publishLane
+	store   store          // either log or ring
+	log     *log.Log       // nil for an ephemeral stream
+	ring    *ring.Ring     // nil for a durable stream
+	tenant  *tenantMetrics // nil for an internal topic
+	quota   *quota.Limiter // nil if the tenant is unlimited
+	queue   admission.Queue
 }
 
-// ID is the shard's name.
+// ID returns the shard's topic ID and partition.
 func (s *Shard) ID() ids.ShardID { return s.id }
 
-// Topic is the stream that the shard belongs to, as of the newest applied image.
+// Topic returns the shard's topic from the latest applied metadata.
 func (s *Shard) Topic() *cluster.Topic { return s.topic.Load() }
 
-// Durable says that the shard has a log. Of an ephemeral stream's shard no client is told an offset: they number what happens to be
-// in memory.
+// Durable reports whether the shard is stored on disk. The offsets of an ephemeral shard are internal and are never
+// sent to clients.
 func (s *Shard) Durable() bool { return s.log != nil }
 
-// NeedLog refuses an ephemeral stream with ErrEphemeral. Commits, conditional publishes, reads by offset or time, groups and Kafka ask it.
+// RequireDurable returns ErrEphemeral if the shard is not stored on disk. Kafka requests, conditional publishes,
+// commits, groups, and reads by offset or time all require a durable shard.
 func (s *Shard) NeedLog() error {
 	if s.log == nil {
 		return ErrEphemeral
@@ -71,32 +74,32 @@ func (s *Shard) NeedLog() error {
 	return nil
 }
 
-// Bounds are the offsets of a shard at one moment: Start <= LastStable <= HighWatermark <= End.
+// Bounds is a snapshot of a shard's offsets: Start <= LastStable <= HighWatermark <= End.
 type Bounds struct {
 	Start         ids.Offset // log start offset
-	LastStable    ids.Offset // bound for read_committed; the high watermark while there are no transactions
+	LastStable    ids.Offset // last stable offset; equals the high watermark without transactions
 	HighWatermark ids.Offset
 	End           ids.Offset // log end offset
 	Epoch         ids.LeaderEpoch
 }
 
-// CheckEpoch compares the leader epoch that a client knows, NoEpoch for none, with the current one: FencedEpoch when the
-// client's is older, UnknownEpoch when it is newer (KIP-320).
+// CheckEpoch validates a client's leader epoch (KIP-320). It fails with FencedEpoch if known is older than the
+// current epoch and with UnknownEpoch if it is newer. NoEpoch always passes.
 func (s *Shard) CheckEpoch(known ids.LeaderEpoch) error { return s.replica.CheckEpoch(known) }
 
-// Wait registers w for the high watermark. It reports whether w waits: false with nil means reached already. See
-// replica.Replica.Wait.
+// Wait registers w to be notified when the high watermark reaches w.Until. It returns false, nil if that has already
+// happened. See replica.Replica.Wait.
 //
-// Notify runs outside all locks on whoever moved the high watermark. Publish appends to one shard at a time, and Notify is part of
-// that: the next publish to an ephemeral shard appends when the Notify of everybody who waited for this one has returned, so a reader
-// that reads from inside Notify misses nothing, however small the ring. It may call Read, Bounds, Wait and CancelWait of the shard.
+// w.Notify runs without locks on the goroutine that advanced the high watermark, and may call Read, Bounds, Wait and
+// CancelWait. On an ephemeral shard, the next publish is not appended until all Notify calls have returned. A reader
+// that reads inside Notify therefore misses no records, however small the ring is.
 func (s *Shard) Wait(w *Waiter) (waiting bool, err error) { return s.replica.Wait(w) }
 
-// CancelWait takes w back; false means that its Notify ran or will.
+// CancelWait unregisters w. It returns false if w.Notify has run or is about to.
 func (s *Shard) CancelWait(w *Waiter) bool { return s.replica.CancelWait(w) }
 
-// Bounds are the shard's offsets now. It takes no lock: the high watermark is read first, so it may be slightly old but is
-// never past the end.
+// Bounds returns the shard's current offsets without locking. The high watermark is read first, so it may be slightly
+// stale but never exceeds the log end offset.
 func (s *Shard) Bounds() Bounds {
 	limit := s.replica.ReadLimit()
 	b := s.store.Bounds()
@@ -104,10 +107,12 @@ func (s *Shard) Bounds() Bounds {
 	return Bounds{Start: b.Start, LastStable: limit, HighWatermark: limit, End: b.End, Epoch: s.replica.Epoch()}
 }
 
-// Read appends to dst whole batches from the one that contains or follows from, up to the high watermark and maxBytes; with
-// firstWhole at least one batch, however large. It returns the bytes added. At the high watermark or between it and the
-// log end it gives nothing. Errors: *errcode.RangeError below the log start or past the log end; CorruptBatch, StorageFailed.
-// The caller releases every chunk, also after an error.
+// Read appends whole batches to dst, starting with the batch that contains or follows offset from and stopping at the
+// high watermark or maxBytes. If firstWhole is set, the first batch may exceed maxBytes. Read also returns the number
+// of bytes added, which is 0 at or above the high watermark.
+//
+// It returns an *errcode.RangeError if from is outside the log, and may fail with CorruptBatch or StorageFailed. The
+// caller must release every chunk, even after an error.
 func (s *Shard) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
 	b := s.Bounds()
 	if from < b.Start || from > b.End {
@@ -119,7 +124,7 @@ func (s *Shard) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk
 	return s.store.Read(from, b.HighWatermark, maxBytes, firstWhole, dst)
 }
 
-// Available is about how many bytes Read would give, at most limit. It reads no disk.
+// Available estimates how many bytes Read would return, up to limit, without reading from disk.
 func (s *Shard) Available(from ids.Offset, limit int) int {
 	hw := s.replica.ReadLimit()
 	if from >= hw {
@@ -138,7 +143,7 @@ func (s *Shard) MaxTimestamp(_ context.Context) (TimeOffset, bool, error) {
 	return s.store.MaxTimestamp(s.replica.ReadLimit())
 }
 
-// EpochAt is the leader epoch that wrote the record at off, NoEpoch if unknown.
+// EpochAt returns the leader epoch of the record at off, or NoEpoch if it is unknown.
 func (s *Shard) EpochAt(off ids.Offset) ids.LeaderEpoch {
 	if s.log == nil {
 		return ids.NoEpoch
@@ -146,8 +151,8 @@ func (s *Shard) EpochAt(off ids.Offset) ids.LeaderEpoch {
 	return s.log.EpochAt(off)
 }
 
-// EndOfEpoch answers OffsetForLeaderEpoch (Kafka request rules, 4.6): for the current epoch the log end, for an older one the
-// largest known epoch at or below it and where the next begins, for a newer one (NoEpoch, NoOffset).
+// EndOfEpoch implements OffsetForLeaderEpoch. It returns the largest known epoch that is at most e, and that epoch's
+// end offset. The current epoch ends at the log end offset. For a future epoch it returns NoEpoch, NoOffset.
 func (s *Shard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	if current := s.replica.Epoch(); e == current {
 		return current, s.store.Bounds().End
@@ -158,8 +163,9 @@ func (s *Shard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	return s.log.EndOfEpoch(e)
 }
 
-// DeleteRecords moves the log start offset to to, NoOffset meaning the high watermark, and returns the new start. It is
-// durable on return. A bound past the high watermark is a *errcode.RangeError; one below the start changes nothing.
+// DeleteRecords durably advances the log start offset to the given offset and returns the new start. NoOffset means
+// the high watermark. An offset above the high watermark yields an *errcode.RangeError, and one below the start has
+// no effect.
 func (s *Shard) DeleteRecords(_ context.Context, to ids.Offset) (ids.Offset, error) {
 	b := s.Bounds()
 	if to == ids.NoOffset {
@@ -176,8 +182,8 @@ func (s *Shard) DeleteRecords(_ context.Context, to ids.Offset) (ids.Offset, err
 	return s.store.Bounds().Start, nil
 }
 
-// Producers calls yield for each idempotent producer that the shard remembers, until it returns false.
+// Producers calls yield for each idempotent producer known to the shard, until yield returns false.
 func (s *Shard) Producers(yield func(ProducerState) bool) { s.store.Producers(yield) }
 
-// SizeBytes is what the shard's segments hold on disk, or its ring in memory.
+// SizeBytes returns the size of the shard's data on disk, or in memory for an ephemeral shard.
 func (s *Shard) SizeBytes() int64 { return s.store.Bounds().SizeBytes }

@@ -8,26 +8,29 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// consumerType is the protocol type of consumers, the only one whose subscriptions are looked into.
+// consumerType is the protocol type of Kafka consumers. Subscriptions are parsed only for this type.
 const consumerType = "consumer"
 
-// List calls yield for the groups of an incarnation of a tenant that are coordinated here, sorted by id, until it returns false. The error ErrLoading or
-// ErrNotAvailable, after all that can be listed, says that a shard led here cannot say what it has.
+// List calls yield for each of the tenant's groups that this node coordinates, sorted by ID, until yield returns
+// false. If a shard is loading or has failed, List yields the other shards' groups and then returns ErrLoading or
+// ErrNotAvailable.
 func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Overview) bool) error {
 	var all []Overview
 	var incomplete error
 	for _, s := range c.shards {
 		s.mu.Lock()
-		switch s.phase {
-		case loading, failed:
-			incomplete = refusals[s.phase]
-		case ready:
+		switch s.state {
+		case shardLoading, shardFailed:
+			incomplete = stateErrors[s.state]
+		case shardReady:
 			for _, e := range s.groups {
 				if e.key.Tenant == tenant && e.key.Incarnation == incarnation {
-					all = append(all, Overview{Group: e.key.Group, ProtocolType: e.g.protocolType, State: e.g.state(), Type: "classic"})
+					all = append(all, Overview{
+						Group: e.key.Group, ProtocolType: e.g.protocolType, State: e.g.stateName(), Type: "classic",
+					})
 				}
 			}
-		case notLed, draining, ended:
+		case shardNotLeader, shardDraining, shardClosed:
 		}
 		s.mu.Unlock()
 	}
@@ -40,12 +43,12 @@ func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Overvie
 	return incomplete
 }
 
-// Describe returns a group in full. Error: ErrGroupNotFound.
+// Describe returns a group's state and members, or ErrGroupNotFound.
 func (c *Coordinator) Describe(k Key) (Description, error) {
 	s := c.shardFor(k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.usableLocked(); err != nil {
+	if err := s.checkReadyLocked(); err != nil {
 		return Description{}, err
 	}
 	e := s.findLocked(k)
@@ -55,91 +58,93 @@ func (c *Coordinator) Describe(k Key) (Description, error) {
 	return e.g.describe(), nil
 }
 
-// Delete removes an empty group and all that it has committed; done is called once that is durable. Errors: ErrGroupNotFound,
-// ErrNonEmptyGroup, those of writing.
+// Delete deletes an empty group and its committed offsets, and calls done once the deletion is committed. It fails
+// with ErrGroupNotFound, ErrNonEmptyGroup or a write error.
 func (c *Coordinator) Delete(k Key, done func(error)) {
 	var out outbox
 	s := c.shardFor(k)
 	s.mu.Lock()
-	waits, err := s.deleteLocked(k, done, &out)
+	queued, err := s.deleteLocked(k, done, &out)
 	s.mu.Unlock()
 	out.send()
-	if !waits {
+	if !queued {
 		done(err)
 		return
 	}
-	s.pump()
+	s.flush()
 }
 
-func (s *shard) deleteLocked(k Key, done func(error), out *outbox) (waits bool, err error) {
-	if err := s.usableLocked(); err != nil {
+func (s *shard) deleteLocked(k Key, done func(error), out *outbox) (queued bool, err error) {
+	if err := s.checkReadyLocked(); err != nil {
 		return false, err
 	}
 	e := s.findLocked(k)
 	if e == nil {
 		return false, ErrGroupNotFound
 	}
-	if e.g.stage != stageEmpty {
+	if e.g.state != stateEmpty {
 		return false, ErrNonEmptyGroup
 	}
-	if !e.recorded && e.pending == 0 && len(e.offsets) == 0 {
-		e.g.abandon(ErrNotCoordinator, &out.fx) // member ids that were given out and have not come back
+	if !e.hasRecord && e.pendingChanges == 0 && len(e.offsets) == 0 {
+		e.g.abort(ErrNotCoordinator, &out.fx) // discard pending member IDs
 		s.removeLocked(e)
 		return false, nil
 	}
-	b := s.buryLocked(e, s.c.now(), out)
-	b.answers = append(b.answers, answer{plain: done})
+	b := s.tombstoneGroupLocked(e, s.c.now(), out)
+	b.waiters = append(b.waiters, batchWaiter{done: done})
 	return true, nil
 }
 
-// buryLocked forgets a group and queues the tombstones of everything of it, in one batch.
-func (s *shard) buryLocked(e *entry, now time.Time, out *outbox) *batch {
-	n := len(e.offsets) + e.pending + 1
-	b := s.batchLocked(n * (offsetRecordBytes + len(e.id)))
+// tombstoneGroupLocked removes a group from memory and queues tombstones for its metadata and all its offsets in one
+// batch.
+func (s *shard) tombstoneGroupLocked(e *groupEntry, now time.Time, out *outbox) *batch {
+	n := len(e.offsets) + e.pendingChanges + 1
+	b := s.batchWithCapacityLocked(n * (offsetRecordBytes + len(e.id)))
 	for at := range e.offsets {
-		s.queueChangeLocked(b, now, change{e: e, at: at, gone: true})
+		s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
 	}
-	for at := range s.pendingOf(e) {
+	for at := range s.pendingOffsetsLocked(e) {
 		if _, ok := e.offsets[at]; !ok {
-			s.queueChangeLocked(b, now, change{e: e, at: at, gone: true})
+			s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
 		}
 	}
-	if e.recorded {
+	if e.hasRecord {
 		s.key = appendGroupKey(s.key[:0], e.key)
-		s.putLocked(b, now, s.key, nil)
+		s.addRecordLocked(b, now, s.key, nil)
 	}
-	b.loses = true
-	e.g.abandon(ErrNotCoordinator, &out.fx)
+	b.deletesGroup = true
+	e.g.abort(ErrNotCoordinator, &out.fx)
 	out.fx.persist = false
 	s.removeLocked(e)
 	return b
 }
 
-// pendingOf is the offsets of a group that are on their way to the log.
-func (s *shard) pendingOf(e *entry) map[offsetKey]bool {
-	if e.pending == 0 {
+// pendingOffsetsLocked returns the partitions for which e has an offset commit queued or in flight.
+func (s *shard) pendingOffsetsLocked(e *groupEntry) map[offsetKey]bool {
+	if e.pendingChanges == 0 {
 		return nil
 	}
 	found := map[offsetKey]bool{}
 	all := s.queue
-	if s.flying != nil {
-		all = append([]*batch{s.flying}, all...)
+	if s.inFlight != nil {
+		all = append([]*batch{s.inFlight}, all...)
 	}
 	for _, b := range all {
 		for i := range b.changes {
-			if ch := &b.changes[i]; ch.e == e && !ch.gone {
-				found[ch.at] = true
+			if ch := &b.changes[i]; ch.e == e && !ch.deleted {
+				found[ch.key] = true
 			}
 		}
 	}
 	return found
 }
 
-// subscribedLocked returns what says whether a member of e is subscribed to a topic. Where a subscription cannot be read, all topics count
-// as subscribed to. Error: ErrNonEmptyGroup for members that are no consumers.
-func (s *shard) subscribedLocked(e *entry) (func(ids.TopicID) bool, error) {
+// subscriptionFilterLocked returns a function that reports whether any member of e subscribes to a topic. If a
+// subscription cannot be parsed, the function is true for all topics. It returns ErrNonEmptyGroup if the members are
+// not consumers.
+func (s *shard) subscriptionFilterLocked(e *groupEntry) (func(ids.TopicID) bool, error) {
 	none := func(ids.TopicID) bool { return false }
-	if e.g.stage == stageEmpty {
+	if e.g.state == stateEmpty {
 		return none, nil
 	}
 	if e.g.protocolType != consumerType {

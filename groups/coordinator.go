@@ -1,9 +1,10 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/hex"
+	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -12,16 +13,19 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Coordinator keeps the groups of the internal shards that this node leads. New starts nothing; Start loads the shards; Close ends it
-// and waits. All methods may be called from any goroutine.
+// Coordinator manages the consumer groups stored in the internal shards that this node leads. It is safe for
+// concurrent use.
 //
-// Calls that may have to wait take a function, done, which is called exactly once: outside all locks, on any goroutine, possibly before
-// the call returns. It must not block for long. Every call can be refused with ErrLoading while the group's shard is being loaded,
-// ErrNotCoordinator where this node does not lead it or is closing, and ErrNotAvailable where the shard cannot be read or written now.
+// Methods that may wait take a done callback. It is called exactly once, without locks held, on any goroutine and
+// possibly before the method returns. It must not block for long.
+//
+// Any request can fail with ErrLoading while the group's shard is loading, ErrNotCoordinator if this node does not
+// lead the shard or is closing, or ErrNotAvailable if the shard cannot be read or written.
 type Coordinator struct {
 	opts    Options
 	limits  limits
@@ -29,21 +33,21 @@ type Coordinator struct {
 	metrics *metrics
 	shards  [cluster.GroupsPartitions]*shard
 
-	loads  chan struct{} // a slot for each load at a time
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup // goroutines; added to under a shard's lock or before Close
-	groups atomic.Int64   // over all shards
-	held   atomic.Int64   // bytes that groups hold for their members, over all shards
+	loadSlots chan struct{} // semaphore that limits concurrent shard loads
+	ctx       context.Context
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup // incremented only under a shard's lock or before Close
+	groups    atomic.Int64   // number of groups in all shards
+	memory    *budget.Budget // bytes of member state in all shards
 
-	applyMu sync.Mutex     // one image at a time
+	applyMu sync.Mutex     // serializes Apply
 	applied *cluster.Image // guarded by applyMu; nil before Start
 
 	closeOnce sync.Once
-	closed    chan struct{} // Close has ended
+	closed    chan struct{} // closed when Close finishes
 }
 
-// New makes a coordinator. It reads nothing and starts nothing.
+// New returns a Coordinator. It does no I/O and starts no goroutines.
 func New(opts Options) (*Coordinator, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
@@ -51,7 +55,8 @@ func New(opts Options) (*Coordinator, error) {
 	}
 	c := &Coordinator{
 		opts: opts, limits: opts.limits(), logger: opts.Logger.Named("groups"),
-		loads: make(chan struct{}, runtime.GOMAXPROCS(0)), cancel: func() {}, closed: make(chan struct{}),
+		memory:    opts.Memory.Child(int64(opts.MaxTotalMemberBytes)),
+		loadSlots: make(chan struct{}, runtime.GOMAXPROCS(0)), cancel: func() {}, closed: make(chan struct{}),
 	}
 	for i := range c.shards {
 		c.shards[i] = &shard{c: c, index: int32(i), term: 1}
@@ -60,8 +65,8 @@ func New(opts Options) (*Coordinator, error) {
 	return c, nil
 }
 
-// Start loads the shards that this node leads, in the background, and starts the loop of expiry. Until a shard is loaded its calls get
-// ErrLoading. ctx gives values only; Close ends what Start began.
+// Start begins loading the shards that this node leads and starts periodic offset expiry, both in the background.
+// Cancelling ctx has no effect; call Close to stop.
 func (c *Coordinator) Start(ctx context.Context) error {
 	c.ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.applyMu.Lock()
@@ -69,8 +74,8 @@ func (c *Coordinator) Start(ctx context.Context) error {
 	c.applied = c.opts.Image()
 	for _, s := range c.shards {
 		s.mu.Lock()
-		s.led = leadershipOf(c.applied, s.index)
-		s.phase = loading
+		s.leadership = leadershipOf(c.applied, s.index)
+		s.state = shardLoading
 		s.startLoadLocked()
 		s.mu.Unlock()
 	}
@@ -78,8 +83,8 @@ func (c *Coordinator) Start(ctx context.Context) error {
 	return nil
 }
 
-// Close ends the coordinator: calls are refused from now on, whoever waits to join or for an assignment is told ErrNotCoordinator, and
-// what was appended is waited for until ctx ends. The shards must stay usable until it returns. Further calls wait for the first.
+// Close rejects new requests, fails pending joins and syncs with ErrNotCoordinator, and waits for pending writes
+// until ctx is done. The underlying shards must stay open until it returns. Later calls wait for the first.
 func (c *Coordinator) Close(ctx context.Context) error {
 	c.closeOnce.Do(func() {
 		for _, s := range c.shards {
@@ -99,9 +104,9 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	return nil
 }
 
-// Apply tells the coordinator of an image: leadership that changed hands is taken up or given up, and offsets of topics that are gone
-// are forgotten, as are the groups of tenants that are gone, with everything of them. What is gone is looked up in Options.Image, which
-// may be newer: calls are taken by it. Images older than one that was applied are ignored.
+// Apply handles a metadata change. It loads or unloads shards whose leadership changed, and purges the offsets of
+// deleted topics and the groups of deleted tenants. Purging consults Options.Image, which may be newer than img.
+// Apply ignores an image older than the last one applied.
 func (c *Coordinator) Apply(img *cluster.Image) {
 	c.applyMu.Lock()
 	defer c.applyMu.Unlock()
@@ -113,33 +118,35 @@ func (c *Coordinator) Apply(img *cluster.Image) {
 	for _, s := range c.shards {
 		s.leadershipChanged(leadershipOf(img, s.index))
 	}
-	if tenantWent(before, img) {
+	if anyTenantDeleted(before, img) {
 		for _, s := range c.shards {
-			s.forgetTenants()
+			s.purgeDeletedTenants()
 		}
 	}
 	gone := false
 	cluster.Diff(before, img, func(_, now *cluster.Topic) { gone = gone || now == nil })
 	if gone {
 		for _, s := range c.shards {
-			s.forgetTopics()
+			s.purgeDeletedTopics()
 		}
 	}
 }
 
-// tenantWent says that a tenant of an image is not in a newer one, or another one is under its name.
-func tenantWent(before, img *cluster.Image) bool {
+// anyTenantDeleted reports whether any tenant in before has been deleted or recreated in img.
+func anyTenantDeleted(before, img *cluster.Image) bool {
 	if before.TenantsDeleted() == img.TenantsDeleted() {
 		return false
 	}
-	return slices.ContainsFunc(before.Tenants(), func(t *cluster.Tenant) bool { return !img.HasTenant(t.Name, t.Incarnation) })
+	return slices.ContainsFunc(before.Tenants(), func(t *cluster.Tenant) bool {
+		return !img.HasTenant(t.Name, t.Incarnation)
+	})
 }
 
-// ShardOf is the internal shard that a group lives in; its leader is the group's coordinator. The mapping never changes: it says where
-// what is stored is looked for.
+// ShardOf returns the internal shard that stores a group. That shard's leader is the group's coordinator. The mapping
+// is part of the storage format and must never change.
 func (c *Coordinator) ShardOf(k Key) int32 { return shardOf(k) }
 
-// shardOf hashes tenant and group with FNV-1a, a zero byte between them, and folds the result.
+// shardOf maps a group to its shard by the FNV-1a hash of the tenant, a zero byte and the group ID.
 func shardOf(k Key) int32 {
 	const offset, prime = 14695981039346656037, 1099511628211
 	h := uint64(offset)
@@ -159,7 +166,7 @@ func (c *Coordinator) shardFor(k Key) *shard { return c.shards[shardOf(k)] }
 
 func (c *Coordinator) now() time.Time { return c.opts.Now() }
 
-// leadership is who leads an internal shard, as an image says.
+// leadership is the leader and leader epoch of an internal shard.
 type leadership struct {
 	leader ids.BrokerID
 	epoch  ids.LeaderEpoch
@@ -173,22 +180,10 @@ func leadershipOf(img *cluster.Image, p int32) leadership {
 	return leadership{leader: t.Partitions[p].Leader, epoch: t.Partitions[p].Epoch}
 }
 
-// newMemberID is the id of a new member: what the client calls itself, for people, and a random UUID. Dynamic members are told apart by
-// it, static ones by their instance id.
+// newMemberID returns a unique member ID: the instance ID or client ID, for readability, followed by a random UUID.
 func newMemberID(r *JoinRequest) string {
 	var u [16]byte
 	_, _ = rand.Read(u[:]) // never fails
 	u[6], u[8] = u[6]&0x0f|0x40, u[8]&0x3f|0x80
-	name := r.ClientID
-	if r.InstanceID != "" {
-		name = r.InstanceID
-	}
-	var text [36]byte
-	hex.Encode(text[0:8], u[0:4])
-	hex.Encode(text[9:13], u[4:6])
-	hex.Encode(text[14:18], u[6:8])
-	hex.Encode(text[19:23], u[8:10])
-	hex.Encode(text[24:36], u[10:16])
-	text[8], text[13], text[18], text[23] = '-', '-', '-', '-'
-	return name + "-" + string(text[:])
+	return fmt.Sprintf("%s-%x-%x-%x-%x-%x", cmp.Or(r.InstanceID, r.ClientID), u[:4], u[4:6], u[6:8], u[8:10], u[10:])
 }

@@ -1,32 +1,40 @@
-// Package groups is the coordinator of Kafka's classic consumer groups: who is a member, which generation a group is in, who was
-// assigned what, and which offsets were committed.
+// Package groups implements the coordinator for Kafka's classic consumer group protocol: membership, rebalances,
+// assignments and committed offsets.
 //
-// group.go is the machine of one group: pure, without clock, lock, goroutine or IO. Time comes in as an argument; deadlines, replies
-// and the wish to have the group's record written go out as values. The coordinator drives the machines of all groups that live in
-// the shards led here, one lock a shard.
+// Each group is a pure state machine with no clock, lock, goroutine or I/O. A step takes the current time and
+// produces responses, deadlines and write requests as values. The [Coordinator] drives the state machines and stores
+// their records in a compacted internal topic (see FORMAT.md).
 //
-// Invariants of the machine:
-//   - A generation has one leader, who is one of its members, until the next rebalance begins.
-//   - The generation only rises: by one when a rebalance completes, and when the group becomes empty.
-//   - Each reply function that was handed in is handed back exactly once, with one result.
-//   - A member that has an answer outstanding is never expired by its session: only the rebalance timeout bounds its wait,
-//     and five minutes the first wait of a new member, which cannot come back for its place if its connection broke.
-//   - An assignment is given out only after the record that holds it is committed.
-//   - Subscriptions and assignments are opaque bytes.
+// # Invariants
 //
-// Non-obvious:
-//   - A rebalance waits for everybody that is known, also for member ids that were given out and have not come back (pending). Each
-//     leave, expiry and rejoin asks again whether all have joined; forgetting one of these places leaves a group stuck.
-//   - The subscription of a static member that comes back is not compared with what it said before: clients put their generation into
-//     it, so that it always differs, and then each restart would move partitions. Only a change of the protocol chosen is a rebalance.
-//   - A static member that comes back has a new member id but stands in the place of the old one, with its assignment. If that cannot
-//     be written the old member id is put back, or two processes would both believe that they are the member.
-//   - The tenant's incarnation is part of a group's key, so the groups of a deleted tenant are never those of the next one of its name, however
-//     late the coordinator hears of the deletion. Burying them is a matter of tidiness, and is tried again at each load and each look.
-//   - What is gone is asked of the newest image, under the lock of the shard. An older one lacks what clients have come in by since, and
-//     would bury what was acknowledged to them; so would any that does not know yet of a tenant whose groups another leader wrote.
-//   - A group that was loaded knows its members and their assignments but no sessions: each gets a full session from the load on.
+//   - A generation has one leader, which is a member until the next rebalance starts.
+//   - The generation never decreases. It increases by one when a join phase completes, including when the group
+//     becomes empty.
+//   - Every callback is called exactly once.
+//   - A member's session does not expire while it waits for a response. The rebalance timeout limits that wait, and a
+//     new member's first join is also limited to five minutes.
+//   - An assignment is returned only after its record is committed.
+//   - The state machine treats subscriptions and assignments as opaque bytes.
 //
-// Sources: KIP-62 (rebalance timeout), KIP-134 (initial rebalance delay), KIP-345 (static members), KIP-394 (member ids required),
-// KIP-559 (protocol type in answers), KIP-814 (static leader skips the assignment).
+// # Design notes
+//
+//   - A rebalance also waits for pending members, which have been issued an ID but have not yet joined with it. Every
+//     leave, expiry and rejoin must recheck whether all members have joined, or the group gets stuck.
+//   - A restarted static member gets a new member ID and keeps its assignment. If the new ID cannot be written, the
+//     old one is restored, so that two processes never both act as the member.
+//   - Such a restart triggers a rebalance only if the selected protocol changes. Subscriptions are not compared,
+//     because clients embed their generation in them.
+//   - A group's key includes the tenant's incarnation number, so a recreated tenant never sees its predecessor's
+//     groups. Purging those only frees space, and is retried at each load and expiry pass.
+//   - Purging reads the latest metadata while holding the shard's lock. Older metadata could lack a new topic or
+//     tenant, whose acknowledged offsets would then be deleted.
+//   - Sessions are not stored. After a load, every member gets a full session timeout.
+//
+// # Locking
+//
+// Each shard has one lock, which is acquired after Coordinator.applyMu. Callbacks and log I/O run without the shard's
+// lock.
+//
+// See KIP-62 (rebalance timeout), KIP-134 (initial rebalance delay), KIP-345 (static members), KIP-394 (required
+// member IDs), KIP-559 (protocol type in responses) and KIP-814 (a static leader skips assignment).
 package groups

@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// expireLoop looks for offsets whose time has come until the coordinator is closed. One loop for all shards: an idle one costs a look.
+// expireLoop calls ExpireOnce periodically until the coordinator closes.
 func (c *Coordinator) expireLoop() {
 	t := time.NewTicker(c.opts.ExpiryInterval)
 	defer t.Stop()
@@ -23,30 +23,31 @@ func (c *Coordinator) expireLoop() {
 	}
 }
 
-// ExpireOnce looks once at all groups: offsets past their retention are forgotten, and so are those of topics that are gone, groups of
-// which nothing is left, and groups of tenants that are gone.
+// ExpireOnce deletes expired offsets, offsets of deleted topics, groups of deleted tenants, and groups with no
+// members or offsets.
 func (c *Coordinator) ExpireOnce() {
 	for _, s := range c.shards {
-		s.forgetTenants()
-		s.forgetTopics()
+		s.purgeDeletedTenants()
+		s.purgeDeletedTopics()
 		s.expireOffsets()
 	}
 }
 
-// expireOffsets goes over the groups of a shard a part at a time, so that calls get their turn.
+// expireOffsets deletes the shard's expired offsets. It releases the lock between chunks of groups so that requests
+// can proceed.
 func (s *shard) expireOffsets() {
 	s.mu.Lock()
-	all := make([]*entry, 0, len(s.groups))
+	all := make([]*groupEntry, 0, len(s.groups))
 	for _, e := range s.groups {
 		all = append(all, e)
 	}
 	s.mu.Unlock()
-	const part = 256
+	const chunkSize = 256
 	for len(all) > 0 {
-		n := min(part, len(all))
+		n := min(chunkSize, len(all))
 		var out outbox
 		s.mu.Lock()
-		if s.phase == ready {
+		if s.state == shardReady {
 			now := s.c.now()
 			for _, e := range all[:n] {
 				s.expireGroupLocked(e, now, &out)
@@ -54,57 +55,58 @@ func (s *shard) expireOffsets() {
 		}
 		s.mu.Unlock()
 		out.send()
-		s.pump()
+		s.flush()
 		all = all[n:]
 	}
 }
 
-// expireGroupLocked forgets what is over its time in one group. A group whose offsets are changing is left for the next look.
-func (s *shard) expireGroupLocked(e *entry, now time.Time, out *outbox) {
-	if e.gone || e.pending > 0 {
+// expireGroupLocked deletes a group's expired offsets, and the group itself if nothing remains. It skips a group with
+// pending offset writes.
+func (s *shard) expireGroupLocked(e *groupEntry, now time.Time, out *outbox) {
+	if e.removed || e.pendingChanges > 0 {
 		return
 	}
-	over := s.overLocked(e, now)
-	if len(over) == len(e.offsets) && e.idle() {
-		if len(over) == 0 && !e.recorded {
-			s.removeLocked(e) // nothing of it is in the log
+	expired := s.expiredOffsetsLocked(e, now)
+	if len(expired) == len(e.offsets) && e.idle() {
+		if len(expired) == 0 && !e.hasRecord {
+			s.removeLocked(e) // never stored, so no tombstone is needed
 			return
 		}
-		s.c.metrics.offsetsExpired.Add(float64(len(over)))
-		s.buryLocked(e, now, out)
+		s.c.metrics.offsetsExpired.Add(float64(len(expired)))
+		s.tombstoneGroupLocked(e, now, out)
 		return
 	}
-	if len(over) == 0 {
+	if len(expired) == 0 {
 		return
 	}
-	s.c.metrics.offsetsExpired.Add(float64(len(over)))
-	b := s.batchLocked(len(over) * (offsetRecordBytes + len(e.id)))
-	for _, at := range over {
-		s.queueChangeLocked(b, now, change{e: e, at: at, gone: true})
+	s.c.metrics.offsetsExpired.Add(float64(len(expired)))
+	b := s.batchWithCapacityLocked(len(expired) * (offsetRecordBytes + len(e.id)))
+	for _, at := range expired {
+		s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
 	}
 }
 
-// overLocked returns the offsets of a group that are past their time: for a group that once had members, counted from the moment that the
-// last one left; for one that never had any, from the commit. While there are members only offsets of topics that nobody is subscribed
-// to can be over, and only in a settled group whose subscriptions can be read. Sources: KIP-211, KIP-496.
-func (s *shard) overLocked(e *entry, now time.Time) []offsetKey {
-	var since int64 // ms, -1: the commit of each
+// expiredOffsetsLocked returns the offsets of e whose retention has passed (KIP-211, KIP-496). Retention counts from
+// when the group became empty, or from the commit if the group never had members. In a group with members, offsets
+// expire only if the group is stable and known not to subscribe to their topic.
+func (s *shard) expiredOffsetsLocked(e *groupEntry, now time.Time) []offsetKey {
+	var since int64 // Unix ms; -1 means each offset's commit time
 	subscribed := func(ids.TopicID) bool { return false }
 	switch {
-	case e.g.stage == stageEmpty && e.g.protocolType != "":
+	case e.g.state == stateEmpty && e.g.protocolType != "":
 		since = e.g.changedAt
-	case e.g.stage == stageEmpty:
+	case e.g.state == stateEmpty:
 		since = -1
-	case e.g.stage == stageStable && e.g.protocolType == consumerType:
+	case e.g.state == stateStable && e.g.protocolType == consumerType:
 		since = -1
 		var err error
-		if subscribed, err = s.subscribedLocked(e); err != nil {
+		if subscribed, err = s.subscriptionFilterLocked(e); err != nil {
 			return nil
 		}
 	default:
 		return nil
 	}
-	var over []offsetKey
+	var expired []offsetKey
 	ms, retention := now.UnixMilli(), s.c.opts.OffsetRetention.Milliseconds()
 	for at, o := range e.offsets {
 		until := o.expiresAt()
@@ -116,92 +118,95 @@ func (s *shard) overLocked(e *entry, now time.Time) []offsetKey {
 			until = from + retention
 		}
 		if ms >= until && !subscribed(s.topics.id(at)) {
-			over = append(over, at)
+			expired = append(expired, at)
 		}
 	}
-	return over
+	return expired
 }
 
-// forgetTenants removes the groups of tenants that are gone, members or not.
-func (s *shard) forgetTenants() {
+// purgeDeletedTenants deletes all groups of deleted tenants, even those with members.
+func (s *shard) purgeDeletedTenants() {
 	var out outbox
 	s.mu.Lock()
-	if s.phase == ready {
-		s.forgetTenantsLocked(&out)
+	if s.state == shardReady {
+		s.purgeDeletedTenantsLocked(&out)
 	}
 	s.mu.Unlock()
 	out.send()
-	s.pump()
+	s.flush()
 }
 
-// forgetTenantsLocked asks the newest image, and only now that the lock is held: one taken before may not know what a group here is of.
-func (s *shard) forgetTenantsLocked(out *outbox) {
+// purgeDeletedTenantsLocked implements purgeDeletedTenants. It reads the metadata under the lock, because an earlier
+// image might lack the tenant of a new group.
+func (s *shard) purgeDeletedTenantsLocked(out *outbox) {
 	img := s.c.opts.Image()
-	var over []*entry
+	var expired []*groupEntry
 	for _, e := range s.groups {
-		if tenantGone(img, e.key) {
-			over = append(over, e)
+		if tenantDeleted(img, e.key) {
+			expired = append(expired, e)
 		}
 	}
 	now := s.c.now()
-	for _, e := range over {
-		if !e.recorded && e.pending == 0 && len(e.offsets) == 0 {
-			e.g.abandon(ErrNotCoordinator, &out.fx)
+	for _, e := range expired {
+		if !e.hasRecord && e.pendingChanges == 0 && len(e.offsets) == 0 {
+			e.g.abort(ErrNotCoordinator, &out.fx)
 			s.removeLocked(e)
 			continue
 		}
-		s.buryLocked(e, now, out)
+		s.tombstoneGroupLocked(e, now, out)
 	}
-	if len(over) > 0 {
-		s.armLocked()
-		s.c.logger.Info("groups of deleted tenants removed", zap.Int32("shard", s.index), zap.Int("groups", len(over)))
+	if len(expired) > 0 {
+		s.resetTimerLocked()
+		s.c.logger.Info("removed groups of deleted tenants", zap.Int32("shard", s.index), zap.Int("groups", len(expired)))
 	}
 }
 
-// tenantGone says that the tenant of a group was deleted. One that is missing from an image that knows of no deletion since the tenant's
-// creation is not gone but yet to be heard of: the log may hold groups that a leader with a newer image took.
-func tenantGone(img *cluster.Image, k Key) bool {
+// tenantDeleted reports whether k's tenant has been deleted. Being absent from img is not enough, because a previous
+// leader with newer metadata may have written the group. img must also include a tenant deletion made after the
+// tenant was created.
+func tenantDeleted(img *cluster.Image, k Key) bool {
 	return !img.HasTenant(k.Tenant, k.Incarnation) && k.Incarnation < img.TenantsDeleted()
 }
 
-// forgetTopics removes the offsets of topics that are gone.
-func (s *shard) forgetTopics() {
+// purgeDeletedTopics deletes the committed offsets of deleted topics.
+func (s *shard) purgeDeletedTopics() {
 	s.mu.Lock()
-	if s.phase == ready {
-		s.forgetTopicsLocked()
+	if s.state == shardReady {
+		s.purgeDeletedTopicsLocked()
 	}
 	s.mu.Unlock()
-	s.pump()
+	s.flush()
 }
 
-// forgetTopicsLocked asks the newest image, and only now that the lock is held: an offset may be of a topic that one taken before lacks.
-func (s *shard) forgetTopicsLocked() {
+// purgeDeletedTopicsLocked implements purgeDeletedTopics. It reads the metadata under the lock, because an earlier
+// image might lack the topic of a new offset.
+func (s *shard) purgeDeletedTopicsLocked() {
 	img := s.c.opts.Image()
-	is := make([]bool, len(s.topics.list))
+	deleted := make([]bool, len(s.topics.list))
 	found := false
 	for i, id := range s.topics.list {
 		if s.topics.counts[i] > 0 && img.TopicByID(id) == nil {
-			is[i], found = true, true
+			deleted[i], found = true, true
 		}
 	}
 	if !found {
 		return
 	}
 	now := s.c.now()
-	var over []offsetKey
+	var expired []offsetKey
 	for _, e := range s.groups {
-		over = over[:0]
+		expired = expired[:0]
 		for at := range e.offsets {
-			if is[at.topic()] {
-				over = append(over, at)
+			if deleted[at.topic()] {
+				expired = append(expired, at)
 			}
 		}
-		if len(over) == 0 {
+		if len(expired) == 0 {
 			continue
 		}
-		b := s.batchLocked(len(over) * (offsetRecordBytes + len(e.id)))
-		for _, at := range over {
-			s.queueChangeLocked(b, now, change{e: e, at: at, gone: true})
+		b := s.batchWithCapacityLocked(len(expired) * (offsetRecordBytes + len(e.id)))
+		for _, at := range expired {
+			s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
 		}
 	}
 }

@@ -2,105 +2,108 @@ package groups
 
 import (
 	"time"
+
+	"github.com/felixlog/felix/internal/deadline"
 )
 
-// stage is the state of a group, named as Kafka's tools show it.
-type stage uint8
+// groupState is a group's state in Kafka's rebalance protocol.
+type groupState uint8
 
 const (
-	stageEmpty      stage = iota // no members; committed offsets may remain
-	stagePreparing               // waits for the members to join
-	stageCompleting              // a generation began; waits for the leader's sync and for its record
-	stageStable                  // everybody's assignment is settled and stored
-	stageDead                    // dropped by this node
+	stateEmpty      groupState = iota // no members; committed offsets may remain
+	statePreparing                    // waiting for members to join
+	stateCompleting                   // waiting for the leader's assignments to arrive and be stored
+	stateStable                       // assignments are stored
+	stateDead                         // deleted or unloaded
 )
 
-var stageNames = [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"}
+var stateNames = [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"}
 
-// newMemberJoinTimeout bounds how long a new member waits for its first generation. It does not know its id yet, so that it can
-// neither send heartbeats nor take its place again when its connection breaks; each try would leave one more member behind.
+// newMemberJoinTimeout limits how long a new member waits for its first generation. Such a member may not know its
+// ID, so it cannot heartbeat, and each reconnect would otherwise leak a member.
 const newMemberJoinTimeout = 5 * time.Minute
 
-// limits are the bounds that every group of a coordinator keeps.
+// limits holds the settings that apply to every group.
 type limits struct {
 	minSession, maxSession time.Duration
-	initialRebalanceDelay  time.Duration // 0 and below: none
-	maxSize                int           // members of one group; 0: no limit
-	maxBytes               int           // what one group may hold for its members; 0: no limit
+	initialRebalanceDelay  time.Duration // disabled if not positive
+	maxSize                int           // members per group; 0 means unlimited
+	maxBytes               int           // bytes of member state per group; 0 means unlimited
 }
 
-// reply is an answer that is due: either the join or the sync pair is set. The coordinator calls it outside its locks.
-type reply struct {
+// response is a join or sync result together with its callback. The coordinator delivers it after unlocking.
+type response struct {
 	join     *JoinResult
 	joinDone func(*JoinResult)
 	sync     *SyncResult
 	syncDone func(*SyncResult)
 }
 
-// effects is what a step of a group asks of the coordinator.
+// effects is the output of a state machine step, for the coordinator to carry out.
 type effects struct {
-	replies []reply
-	// persist asks for record(), as it is after the step, to be written; the outcome goes to persisted with that record's generation.
+	responses []response
+	// persist requests a write of the group's current record. The coordinator reports the result to group.onWritten.
 	persist bool
 }
 
-// group is the machine of one group. It is pure: a step reads and changes its fields only, and says what is to be done in effects.
-// Steps of one group are never concurrent.
+// group is the state machine of one consumer group. Its methods only update its fields and record their output in an
+// effects value. It is not safe for concurrent use.
 type group struct {
 	key    Key
 	limits *limits
 
-	stage        stage
-	changedAt    int64 // ms since 1970, of the last change of stage
+	state        groupState
+	changedAt    int64 // Unix ms of the last state transition
 	generation   int32
-	protocolType string // of the members, kept when the last one is gone
-	protocol     string // of the generation; "" when empty
-	leader       string // member id; "" from the removal of the leader until the next generation
+	protocolType string // kept after the last member leaves
+	protocol     string // selected for this generation; "" if the group is empty
+	leader       string // member ID; "" from the leader's removal until the next generation
 
 	byID       map[string]*member
-	byInstance map[string]*member  // the static ones among byID
-	pending    map[string]*session // member ids that were given out and have not come back
-	supported  map[string]int      // by protocol name: how many members speak it
-	joined     uint64              // how many members were ever added; gives member.order
-	bytes      int                 // cost of all members and pending ids
+	byInstance map[string]*member  // static members, by instance ID
+	pending    map[string]*session // member IDs issued but not yet used to join
+	supported  map[string]int      // number of members that support each protocol
+	joinCount  uint64              // members ever added; the source of member.joinOrder
+	bytes      int                 // estimated memory of members and pending IDs
 
-	waiting  int       // members whose join is unanswered
-	joinBy   time.Time // when the join phase ends at the latest; zero outside stagePreparing
-	initial  bool      // this join phase began with an empty group: it lasts the initial rebalance delay
-	initEnd  time.Time // how far the initial delay may be extended
-	extended bool      // a member came since the initial delay was last set
+	awaitingJoin      int       // members waiting for a join response
+	joinDeadline      time.Time // end of the join phase; zero outside statePreparing
+	inInitialDelay    bool      // waiting out the initial rebalance delay
+	initialDelayLimit time.Time // latest time to which that delay can be extended
+	newMemberAdded    bool      // a member joined since the delay was last extended
 
-	unsynced  int       // members that were told of the generation and have not sent a sync
-	syncBy    time.Time // when those are removed; zero when there are none
-	assigning bool      // the leader's assignments are in the members and in a record whose outcome is unknown
+	unsynced     int       // members that have not synced in this generation
+	syncDeadline time.Time // when unsynced members are removed; zero if there are none
+	assigning    bool      // the leader's assignments are set but not yet committed
 
-	writes   []write // records asked for whose outcome is unknown, oldest first; generations do not fall
-	sessions sessionHeap
+	writes   []pendingWrite // oldest first
+	sessions deadline.Queue[session]
 }
 
-// newGroup makes a group that nobody has heard of yet.
+// newGroup returns an empty group.
 func newGroup(k Key, l *limits) *group {
 	return &group{
 		key: k, limits: l,
-		byID: map[string]*member{}, byInstance: map[string]*member{}, pending: map[string]*session{}, supported: map[string]int{},
+		byID: map[string]*member{}, byInstance: map[string]*member{}, pending: map[string]*session{},
+		supported: map[string]int{},
 	}
 }
 
-// loadGroup makes a group from its newest record. Sessions are no part of it: every member has a full one from now.
+// loadGroup restores a group from its latest record. Every member starts a new session.
 func loadGroup(k Key, rec *groupRecord, l *limits, now time.Time) *group {
 	g := newGroup(k, l)
 	g.generation, g.protocolType, g.changedAt = rec.Generation, rec.ProtocolType, rec.ChangedAt
 	if len(rec.Members) == 0 {
 		return g
 	}
-	g.stage, g.protocol = stageStable, rec.Protocol
+	g.state, g.protocol = stateStable, rec.Protocol
 	for i := range rec.Members {
 		m := loadMember(&rec.Members[i], rec.Protocol)
 		if g.byID[m.id] != nil || m.instance != "" && g.byInstance[m.instance] != nil {
-			continue // no record of ours has a member twice; of a damaged one the first stands
+			continue // only a corrupt record has duplicates; keep the first
 		}
 		g.add(m)
-		g.keepAlive(m, now)
+		g.renewSession(m, now)
 	}
 	if g.byID[rec.Leader] != nil {
 		g.leader = rec.Leader
@@ -110,22 +113,23 @@ func loadGroup(k Key, rec *groupRecord, l *limits, now time.Time) *group {
 	return g
 }
 
-// record is the group as it is to be stored.
+// record returns the group's persistent state.
 func (g *group) record() *groupRecord {
 	rec := &groupRecord{
-		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Leader: g.leader, ChangedAt: g.changedAt,
+		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Leader: g.leader,
+		ChangedAt: g.changedAt,
 	}
-	for _, m := range g.sorted() {
+	for _, m := range g.sortedMembers() {
 		rec.Members = append(rec.Members, memberRecord{
 			ID: m.id, InstanceID: m.instance, ClientID: m.clientID, ClientHost: m.clientHost,
-			SessionTimeoutMs: millis(m.session), RebalanceTimeoutMs: millis(m.rebalance),
+			SessionTimeoutMs: millis(m.sessionTimeout), RebalanceTimeoutMs: millis(m.rebalanceTimeout),
 			Subscription: m.metadata(g.protocol), Assignment: m.assignment,
 		})
 	}
 	return rec
 }
 
-// heartbeat keeps a member's session alive and tells it whether to join again.
+// heartbeat renews a member's session. It returns ErrRebalanceInProgress if the member must rejoin.
 func (g *group) heartbeat(now time.Time, id, instance string, generation int32) error {
 	m, err := g.member(id, instance)
 	if err != nil {
@@ -134,21 +138,21 @@ func (g *group) heartbeat(now time.Time, id, instance string, generation int32) 
 	if generation != g.generation {
 		return ErrIllegalGeneration
 	}
-	g.keepAlive(m, now)
-	if g.stage == stagePreparing {
+	g.renewSession(m, now)
+	if g.state == statePreparing {
 		return ErrRebalanceInProgress
 	}
 	return nil
 }
 
-// checkCommit tells whether offsets may be committed, and counts as a sign of life of the member that does. Without a member id and
-// with generation -1 they may while nobody is a member. A member may still commit while others join: that is what makes it give up
-// its partitions cleanly. Not so once the next generation began, because it may not have that one's assignment.
+// checkCommit validates an offset commit and renews the member's session. Commits with generation -1 are allowed only
+// while the group is empty. Members may commit during the join phase, so that they can hand over their partitions
+// cleanly, but not while they wait for their new assignment.
 func (g *group) checkCommit(now time.Time, id, instance string, generation int32) error {
 	switch {
-	case g.stage == stageDead:
+	case g.state == stateDead:
 		return ErrNotAvailable
-	case generation < 0 && g.stage == stageEmpty:
+	case generation < 0 && g.state == stateEmpty:
 		return nil
 	case generation < 0 && id == "" && instance == "":
 		return ErrUnknownMember
@@ -160,16 +164,17 @@ func (g *group) checkCommit(now time.Time, id, instance string, generation int32
 	if generation != g.generation {
 		return ErrIllegalGeneration
 	}
-	if g.stage == stageCompleting {
+	if g.state == stateCompleting {
 		return ErrRebalanceInProgress
 	}
-	g.keepAlive(m, now)
+	g.renewSession(m, now)
 	return nil
 }
 
-// member finds the member that a call speaks for. An instance id that another member id holds fences the caller.
+// member looks up the member that sent a request. It returns ErrFencedInstance if the instance ID belongs to a
+// different member ID.
 func (g *group) member(id, instance string) (*member, error) {
-	if g.stage == stageDead {
+	if g.state == stateDead {
 		return nil, ErrNotAvailable
 	}
 	if instance != "" {
@@ -187,15 +192,15 @@ func (g *group) member(id, instance string) (*member, error) {
 	return m, nil
 }
 
-// leave removes members and gives one result for each. A static member may be named by its instance id alone, which is how
-// administrators remove one.
+// leave removes members and returns one result for each. Admin clients can identify a static member by its instance
+// ID alone.
 func (g *group) leave(now time.Time, members []Leaving, fx *effects) []error {
-	each := make([]error, len(members))
-	gone, pendingGone := false, false
+	itemErrs := make([]error, len(members))
+	removed, removedPending := false, false
 	for i, l := range members {
-		if g.stage != stageDead && l.InstanceID == "" && g.pending[l.MemberID] != nil {
+		if g.state != stateDead && l.InstanceID == "" && g.pending[l.MemberID] != nil {
 			g.dropPending(l.MemberID)
-			pendingGone = true
+			removedPending = true
 			continue
 		}
 		id := l.MemberID
@@ -204,45 +209,45 @@ func (g *group) leave(now time.Time, members []Leaving, fx *effects) []error {
 		}
 		m, err := g.member(id, l.InstanceID)
 		if err != nil {
-			each[i] = err
+			itemErrs[i] = err
 			continue
 		}
 		g.remove(m, fx)
-		gone = true
+		removed = true
 	}
 	switch {
-	case gone:
+	case removed:
 		g.rebalance(now, fx)
-	case pendingGone:
+	case removedPending:
 		g.maybeCompleteJoin(now, fx)
 	}
-	return each
+	return itemErrs
 }
 
-// abandon answers everybody who waits with err and drops what the group held: this node no longer coordinates it.
-func (g *group) abandon(err error, fx *effects) {
-	for _, m := range g.sorted() {
-		g.refuseJoin(m, m.id, err, fx)
-		refuseSync(m, err, fx)
+// abort fails all pending joins and syncs with err, discards the members and marks the group dead.
+func (g *group) abort(err error, fx *effects) {
+	for _, m := range g.sortedMembers() {
+		g.failJoin(m, m.id, err, fx)
+		failSync(m, err, fx)
 	}
 	*g = *newGroup(g.key, g.limits)
-	g.stage = stageDead
+	g.state = stateDead
 }
 
-// state is the name of the group's state.
-func (g *group) state() string { return stageNames[g.stage] }
+// stateName returns Kafka's name for the group's state.
+func (g *group) stateName() string { return stateNames[g.state] }
 
-// members is how many members there are.
-func (g *group) members() int { return len(g.byID) }
+// size returns the number of members.
+func (g *group) size() int { return len(g.byID) }
 
-// describe is the group for people. The protocol and what members said in it are there only when settled, and an assignment is not
-// shown before it is stored.
+// describe returns the group's description. It includes the protocol and member metadata only for a stable group, and
+// omits assignments that are not yet committed.
 func (g *group) describe() Description {
-	d := Description{State: g.state(), ProtocolType: g.protocolType}
-	if g.stage == stageStable {
+	d := Description{State: g.stateName(), ProtocolType: g.protocolType}
+	if g.state == stateStable {
 		d.Protocol = g.protocol
 	}
-	for _, m := range g.sorted() {
+	for _, m := range g.sortedMembers() {
 		md := MemberDescription{MemberID: m.id, InstanceID: m.instance, ClientID: m.clientID, ClientHost: m.clientHost}
 		if d.Protocol != "" {
 			md.Metadata = m.metadata(d.Protocol)
@@ -255,6 +260,6 @@ func (g *group) describe() Description {
 	return d
 }
 
-func (g *group) enter(s stage, now time.Time) {
-	g.stage, g.changedAt = s, now.UnixMilli()
+func (g *group) transitionTo(s groupState, now time.Time) {
+	g.state, g.changedAt = s, now.UnixMilli()
 }

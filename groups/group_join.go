@@ -5,31 +5,31 @@ import (
 	"time"
 )
 
-// join asks for a place in the next generation, or for news of the present one where nothing would change. newMemberID is the id that
-// a member without one gets. done is called with the answer by way of fx, now or later.
+// join handles a JoinGroup request. newMemberID is used if the request has no member ID. The response for done is
+// added to the effects of this step or a later one.
 func (g *group) join(now time.Time, newMemberID string, r *JoinRequest, done func(*JoinResult), fx *effects) {
-	replaced := g.replacedBy(r)
-	present := g.byID[r.MemberID]
-	if present == nil {
-		present = replaced
+	replaced := g.staticMemberToReplace(r)
+	existing := g.byID[r.MemberID]
+	if existing == nil {
+		existing = replaced
 	}
 	switch {
 	case g.key.Group == "":
-		fx.joinFailed(done, r.MemberID, ErrInvalidGroupID)
+		fx.addJoinError(done, r.MemberID, ErrInvalidGroupID)
 	case r.SessionTimeout < g.limits.minSession || r.SessionTimeout > g.limits.maxSession:
-		fx.joinFailed(done, r.MemberID, ErrInvalidSessionTimeout)
-	case g.stage == stageDead:
-		fx.joinFailed(done, r.MemberID, ErrNotAvailable)
-	case !g.hasPlaceFor(present, len(newMemberID), r):
-		g.turnAway(now, r.MemberID, present, fx)
-		fx.joinFailed(done, "", ErrGroupFull)
-	case !g.canSpeak(r):
-		fx.joinFailed(done, r.MemberID, ErrInconsistentProtocol)
+		fx.addJoinError(done, r.MemberID, ErrInvalidSessionTimeout)
+	case g.state == stateDead:
+		fx.addJoinError(done, r.MemberID, ErrNotAvailable)
+	case !g.hasCapacityFor(existing, len(newMemberID), r):
+		g.rejectMember(now, r.MemberID, existing, fx)
+		fx.addJoinError(done, "", ErrGroupFull)
+	case !g.supportsProtocols(r):
+		fx.addJoinError(done, r.MemberID, ErrInconsistentProtocol)
 	case replaced != nil:
 		g.replaceStatic(now, replaced, newMemberID, r, done, fx)
 	case r.MemberID == "" && r.InstanceID == "" && r.RequireMemberID:
 		g.addPending(strings.Clone(newMemberID), now, r.SessionTimeout)
-		fx.joinFailed(done, newMemberID, ErrMemberIDRequired)
+		fx.addJoinError(done, newMemberID, ErrMemberIDRequired)
 	case r.MemberID == "":
 		g.joinNew(now, newMemberID, r, done, fx)
 	case r.InstanceID == "" && g.pending[r.MemberID] != nil:
@@ -38,60 +38,62 @@ func (g *group) join(now time.Time, newMemberID string, r *JoinRequest, done fun
 	default:
 		m, err := g.member(r.MemberID, r.InstanceID)
 		if err != nil {
-			fx.joinFailed(done, r.MemberID, err)
+			fx.addJoinError(done, r.MemberID, err)
 			return
 		}
 		g.rejoin(now, m, r, done, fx)
 	}
 }
 
-// replacedBy is the static member whose place r takes: it says its instance id and knows no member id, as a process does that has
-// just started.
-func (g *group) replacedBy(r *JoinRequest) *member {
+// staticMemberToReplace returns the static member that r replaces, or nil. A restarted static member joins with its
+// instance ID and no member ID.
+func (g *group) staticMemberToReplace(r *JoinRequest) *member {
 	if r.MemberID != "" || r.InstanceID == "" {
 		return nil
 	}
 	return g.byInstance[r.InstanceID]
 }
 
-// hasPlaceFor applies the bounds of the group. present is who asks, nil if it is not a member; its id may become one of idBytes.
-func (g *group) hasPlaceFor(present *member, idBytes int, r *JoinRequest) bool {
+// hasCapacityFor reports whether r fits within the group's size and memory limits. existing is the requesting member,
+// or nil if it is new. idBytes is the length of the ID it may be assigned.
+func (g *group) hasCapacityFor(existing *member, idBytes int, r *JoinRequest) bool {
 	more := protocolsCost(r.Protocols) + max(idBytes, len(r.MemberID))
-	if present != nil {
-		more -= protocolsCost(present.protocols) + len(present.id)
+	if existing != nil {
+		more -= protocolsCost(existing.protocols) + len(existing.id)
 	} else {
 		more += memberCost + len(r.InstanceID) + len(r.ClientID) + len(r.ClientHost)
 	}
 	if !g.fits(more) {
 		return false
 	}
-	most := g.limits.maxSize
-	if most <= 0 {
+	limit := g.limits.maxSize
+	if limit <= 0 {
 		return true
 	}
-	// Ids that were given out take up places, but only against others that ask for one: who comes back with such an id, or with an
-	// older one, is not kept out by ids that may never be used.
+	// Pending IDs count only against requests for a new ID. IDs that may never be used must not lock out a client
+	// that already has one.
 	taken := len(g.byID)
-	if g.stage == stagePreparing {
-		// Old members take up a place once they have joined again, so that the last ones are turned away when the bound was lowered.
-		taken = g.waiting
-		if present != nil && present.joinDone != nil {
+	if g.state == statePreparing {
+		// Count only members that have rejoined. If the limit was lowered, the last to rejoin are rejected.
+		taken = g.awaitingJoin
+		if existing != nil && existing.joinDone != nil {
 			return true
 		}
-	} else if present != nil {
+	} else if existing != nil {
 		return true
 	}
-	if r.MemberID == "" && present == nil {
+	if r.MemberID == "" && existing == nil {
 		taken += len(g.pending)
 	}
-	return taken < most
+	return taken < limit
 }
 
-// turnAway takes somebody who was refused a place out of the group, so that nobody waits for it.
-func (g *group) turnAway(now time.Time, id string, present *member, fx *effects) {
+// rejectMember removes a member or pending ID that did not fit in the group, so that the rebalance does not wait for
+// it.
+func (g *group) rejectMember(now time.Time, id string, existing *member, fx *effects) {
 	switch {
-	case present != nil && g.stage == stagePreparing:
-		g.remove(present, fx)
+	case existing != nil && g.state == statePreparing:
+		g.remove(existing, fx)
 		g.maybeCompleteJoin(now, fx)
 	case g.pending[id] != nil:
 		g.dropPending(id)
@@ -99,9 +101,10 @@ func (g *group) turnAway(now time.Time, id string, present *member, fx *effects)
 	}
 }
 
-// canSpeak tells whether the group would still have a protocol that all of it speaks. It always has one, because it had one before.
-func (g *group) canSpeak(r *JoinRequest) bool {
-	if g.stage == stageEmpty {
+// supportsProtocols reports whether r has the group's protocol type and at least one protocol that all members
+// support.
+func (g *group) supportsProtocols(r *JoinRequest) bool {
+	if g.state == stateEmpty {
 		return r.ProtocolType != "" && len(r.Protocols) > 0
 	}
 	if g.protocolType != r.ProtocolType {
@@ -115,33 +118,35 @@ func (g *group) canSpeak(r *JoinRequest) bool {
 	return false
 }
 
-// joinNew adds a member. Strings of the request are copied: it may alias a buffer.
+// joinNew adds a member and starts a rebalance. It copies r's strings, which may alias a request buffer.
 func (g *group) joinNew(now time.Time, id string, r *JoinRequest, done func(*JoinResult), fx *effects) {
 	if len(g.byID) == 0 {
 		g.protocolType = strings.Clone(r.ProtocolType)
 	}
-	if g.stage == stagePreparing && g.initial {
-		g.extended = true
+	if g.state == statePreparing && g.inInitialDelay {
+		g.newMemberAdded = true
 	}
 	id = strings.Clone(id)
 	m := &member{
-		id: id, instance: strings.Clone(r.InstanceID), clientID: strings.Clone(r.ClientID), clientHost: strings.Clone(r.ClientHost),
-		session: r.SessionTimeout, rebalance: max(r.RebalanceTimeout, 0), protocols: copyProtocols(r.Protocols),
-		fresh: true, life: newSession(id),
+		id: id, instance: strings.Clone(r.InstanceID), clientID: strings.Clone(r.ClientID),
+		clientHost:     strings.Clone(r.ClientHost),
+		sessionTimeout: r.SessionTimeout, rebalanceTimeout: max(r.RebalanceTimeout, 0),
+		protocols: copyProtocols(r.Protocols),
+		isNew:     true, session: &session{memberID: id},
 	}
 	g.add(m)
 	g.awaitJoin(m, done, fx)
-	g.sessions.set(m.life, now.Add(newMemberJoinTimeout))
+	g.sessions.Set(m.session, &m.session.timeout, now.Add(newMemberJoinTimeout))
 	g.rebalance(now, fx)
 }
 
-// rejoin is a join of a member under its present id. It begins a rebalance when it brings news, or when the leader asks for one;
-// otherwise the answer to it was lost, or it wants its assignment again.
+// rejoin handles a join from an existing member. It starts a rebalance if the member's protocols changed or it leads
+// a stable group. Otherwise, outside the join phase, it repeats the current generation's response.
 func (g *group) rejoin(now time.Time, m *member, r *JoinRequest, done func(*JoinResult), fx *effects) {
-	same := m.matches(r.Protocols)
-	if same && (g.stage == stageCompleting || g.stage == stageStable && g.leader != m.id) {
-		g.keepAlive(m, now)
-		fx.joinReplies(done, g.joinResult(m))
+	same := m.sameProtocols(r.Protocols)
+	if same && (g.state == stateCompleting || g.state == stateStable && g.leader != m.id) {
+		g.renewSession(m, now)
+		fx.addJoinResponse(done, g.joinResult(m))
 		return
 	}
 	g.update(m, r)
@@ -149,65 +154,66 @@ func (g *group) rejoin(now time.Time, m *member, r *JoinRequest, done func(*Join
 	g.rebalance(now, fx)
 }
 
-// update takes over what a known member says anew.
+// update copies the protocols and timeouts from r to m.
 func (g *group) update(m *member, r *JoinRequest) {
 	g.setProtocols(m, r.Protocols)
-	m.session, m.rebalance = r.SessionTimeout, max(r.RebalanceTimeout, 0)
+	m.sessionTimeout, m.rebalanceTimeout = r.SessionTimeout, max(r.RebalanceTimeout, 0)
 }
 
-// replaceStatic lets a new process stand in the place of a static member: old's id is fenced, its assignment stays. While the group is
-// stable and would choose the same protocol, only the new id is stored and the present generation is told. The subscription is not
-// compared: many clients put their generation in it, and a restart is exactly what must not move partitions.
+// replaceStatic gives a restarted static member a new ID and fences the old one. If the group is stable and its
+// selected protocol stays the same, the member keeps its assignment without a rebalance. Subscriptions are not
+// compared, because many clients embed their generation in them.
 func (g *group) replaceStatic(now time.Time, m *member, id string, r *JoinRequest, done func(*JoinResult), fx *effects) {
 	leader := g.leader
-	g.refuseJoin(m, m.id, ErrFencedInstance, fx)
-	refuseSync(m, ErrFencedInstance, fx)
+	g.failJoin(m, m.id, ErrFencedInstance, fx)
+	failSync(m, ErrFencedInstance, fx)
 	g.rename(m, strings.Clone(id))
-	m.fresh = false
-	sameVote := m.votesLike(r.Protocols)
+	m.isNew = false
+	sameVote := m.sameProtocolNames(r.Protocols)
 	g.update(m, r)
 	g.awaitJoin(m, done, fx)
-	if g.stage == stageStable && (sameVote || g.vote() == g.protocol) {
-		g.persist(write{kind: writeMember, member: m.id, oldLeader: leader, canSkip: r.CanSkipAssignment}, fx)
+	if g.state == stateStable && (sameVote || g.selectProtocol() == g.protocol) {
+		g.persist(pendingWrite{kind: writeMember, member: m.id, oldLeader: leader, canSkip: r.CanSkipAssignment}, fx)
 		return
 	}
-	// Also while assignments are awaited: the leader was told of the old id and would give the new one nothing.
+	// This includes stateCompleting, where the leader knows only the old ID and would assign nothing to the new one.
 	g.rebalance(now, fx)
 }
 
-// memberWritten ends what replaceStatic began in a stable group. In any other state the join is answered by the rebalance.
-func (g *group) memberWritten(now time.Time, w *write, err error, fx *effects) {
+// onMemberWritten responds to a restarted static member once the write of its new ID has finished. If a rebalance has
+// started since, the rebalance responds instead.
+func (g *group) onMemberWritten(now time.Time, w *pendingWrite, err error, fx *effects) {
 	m := g.byID[w.member]
 	if m == nil {
 		return
 	}
 	if err == nil {
-		m.stored = m.id
+		m.storedID = m.id
 	}
-	if g.stage != stageStable || w.generation != g.generation || m.joinDone == nil {
+	if g.state != stateStable || w.generation != g.generation || m.joinDone == nil {
 		return
 	}
 	if err != nil {
-		// The old process may still live and believe that it is the member, and so would a coordinator that loads the records.
-		g.refuseJoin(m, "", err, fx)
-		if m.stored != "" && m.stored != m.id && g.byID[m.stored] == nil {
-			g.rename(m, m.stored)
+		// Restore the stored ID. The old process may still be using it, and a new coordinator would load it.
+		g.failJoin(m, "", err, fx)
+		if m.storedID != "" && m.storedID != m.id && g.byID[m.storedID] == nil {
+			g.rename(m, m.storedID)
 		}
-		g.keepAlive(m, now)
+		g.renewSession(m, now)
 		return
 	}
 	res := g.joinResult(m)
 	if w.canSkip {
 		res.SkipAssignment = g.leader == m.id
 	} else {
-		// A version that cannot be told to skip must not take itself for the leader, or it would assign anew.
+		// Older clients cannot skip assignment, so they must not learn that they are the leader.
 		res.Leader, res.Members = w.oldLeader, nil
 	}
-	g.answerJoin(m, res, fx)
-	g.keepAlive(m, now)
+	g.respondToJoin(m, res, fx)
+	g.renewSession(m, now)
 }
 
-// joinResult is the present generation as m is told of it.
+// joinResult builds m's join response for the current generation.
 func (g *group) joinResult(m *member) *JoinResult {
 	res := &JoinResult{
 		Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Leader: g.leader, MemberID: m.id,
@@ -215,37 +221,39 @@ func (g *group) joinResult(m *member) *JoinResult {
 	if g.leader != m.id {
 		return res
 	}
-	for _, other := range g.sorted() {
-		res.Members = append(res.Members, JoinedMember{MemberID: other.id, InstanceID: other.instance, Metadata: other.metadata(g.protocol)})
+	for _, other := range g.sortedMembers() {
+		res.Members = append(res.Members, JoinedMember{
+			MemberID: other.id, InstanceID: other.instance, Metadata: other.metadata(g.protocol),
+		})
 	}
 	return res
 }
 
-// awaitJoin lets m wait for its join to be answered. An older join of it, whose answer nobody waits for any more, is told so.
+// awaitJoin registers done for m's join response. Any earlier pending join fails with ErrRebalanceInProgress.
 func (g *group) awaitJoin(m *member, done func(*JoinResult), fx *effects) {
-	g.refuseJoin(m, m.id, ErrRebalanceInProgress, fx)
+	g.failJoin(m, m.id, ErrRebalanceInProgress, fx)
 	m.joinDone = done
-	g.waiting++
+	g.awaitingJoin++
 }
 
-// refuseJoin answers m's join with an error, if it has one outstanding.
-func (g *group) refuseJoin(m *member, id string, err error, fx *effects) {
+// failJoin fails m's pending join, if there is one.
+func (g *group) failJoin(m *member, id string, err error, fx *effects) {
 	if m.joinDone != nil {
-		g.answerJoin(m, &JoinResult{Err: err, Generation: -1, MemberID: id}, fx)
+		g.respondToJoin(m, &JoinResult{Err: err, Generation: -1, MemberID: id}, fx)
 	}
 }
 
-// answerJoin answers m's join, which must be outstanding.
-func (g *group) answerJoin(m *member, res *JoinResult, fx *effects) {
-	fx.joinReplies(m.joinDone, res)
+// respondToJoin completes m's pending join, which must exist.
+func (g *group) respondToJoin(m *member, res *JoinResult, fx *effects) {
+	fx.addJoinResponse(m.joinDone, res)
 	m.joinDone = nil
-	g.waiting--
+	g.awaitingJoin--
 }
 
-func (fx *effects) joinReplies(done func(*JoinResult), res *JoinResult) {
-	fx.replies = append(fx.replies, reply{join: res, joinDone: done})
+func (fx *effects) addJoinResponse(done func(*JoinResult), res *JoinResult) {
+	fx.responses = append(fx.responses, response{join: res, joinDone: done})
 }
 
-func (fx *effects) joinFailed(done func(*JoinResult), id string, err error) {
-	fx.joinReplies(done, &JoinResult{Err: err, Generation: -1, MemberID: strings.Clone(id)})
+func (fx *effects) addJoinError(done func(*JoinResult), id string, err error) {
+	fx.addJoinResponse(done, &JoinResult{Err: err, Generation: -1, MemberID: strings.Clone(id)})
 }

@@ -8,46 +8,47 @@ import (
 	"time"
 )
 
-// What a member, a pending member id and a protocol cost besides their bytes: a generous estimate of structs and map entries.
+// Generous estimates, in bytes, of the fixed memory overhead of a member, a pending member ID and a protocol.
 const (
 	memberCost   = 512
 	pendingCost  = 256
 	protocolCost = 64
 )
 
-// member is somebody who joined.
+// member is a member of a consumer group.
 type member struct {
-	id, instance         string // instance "" for a dynamic member
-	clientID, clientHost string
-	session, rebalance   time.Duration // timeouts
-	protocols            []Protocol    // own copies, never changed in place
-	assignment           []byte        // of the last generation that was settled; immutable
-	order                uint64        // lower joined earlier
-	stored               string        // the member id in the newest record known to be committed; "" in none
-	fresh                bool          // its first join is unanswered
-	owesSync             bool          // was told of the generation and has not sent a sync
-	joinDone             func(*JoinResult)
-	syncDone             func(*SyncResult)
-	life                 *session
+	id, instance                     string // instance is "" for a dynamic member
+	clientID, clientHost             string
+	sessionTimeout, rebalanceTimeout time.Duration
+	protocols                        []Protocol // copied from the request; immutable
+	assignment                       []byte     // latest assignment; immutable
+	joinOrder                        uint64     // lower values joined earlier
+	storedID                         string     // ID in the latest committed record, or ""
+	isNew                            bool       // waiting for its first join response
+	mustSync                         bool       // has not yet synced in this generation
+	joinDone                         func(*JoinResult)
+	syncDone                         func(*SyncResult)
+	session                          *session
 }
 
-// loadMember makes a member from its record. Only the protocol that was chosen is stored, so that is all it is known to speak.
+// loadMember restores a member from its record, which stores only the group's selected protocol.
 func loadMember(rec *memberRecord, protocol string) *member {
 	m := &member{
-		id: strings.Clone(rec.ID), instance: strings.Clone(rec.InstanceID), stored: strings.Clone(rec.ID),
+		id: strings.Clone(rec.ID), instance: strings.Clone(rec.InstanceID), storedID: strings.Clone(rec.ID),
 		clientID: strings.Clone(rec.ClientID), clientHost: strings.Clone(rec.ClientHost),
-		session:   time.Duration(rec.SessionTimeoutMs) * time.Millisecond,
-		rebalance: time.Duration(rec.RebalanceTimeoutMs) * time.Millisecond,
-		protocols: []Protocol{{Name: protocol, Metadata: bytes.Clone(rec.Subscription)}}, assignment: bytes.Clone(rec.Assignment),
+		sessionTimeout:   time.Duration(rec.SessionTimeoutMs) * time.Millisecond,
+		rebalanceTimeout: time.Duration(rec.RebalanceTimeoutMs) * time.Millisecond,
+		protocols:        []Protocol{{Name: protocol, Metadata: bytes.Clone(rec.Subscription)}},
+		assignment:       bytes.Clone(rec.Assignment),
 	}
-	m.life = newSession(m.id)
+	m.session = &session{memberID: m.id}
 	return m
 }
 
-// isWaiting says that an answer is outstanding, so that silence is no sign of death.
+// isWaiting reports whether m is waiting for a join or sync response, during which it need not heartbeat.
 func (m *member) isWaiting() bool { return m.joinDone != nil || m.syncDone != nil }
 
-// metadata is what the member says in a protocol.
+// metadata returns m's metadata for a protocol, or nil if m does not support it.
 func (m *member) metadata(protocol string) []byte {
 	for i := range m.protocols {
 		if m.protocols[i].Name == protocol {
@@ -57,21 +58,22 @@ func (m *member) metadata(protocol string) []byte {
 	return nil
 }
 
-// matches says that the member would be told nothing new by these protocols.
-func (m *member) matches(protocols []Protocol) bool {
+// sameProtocols reports whether protocols equals m's list, including the metadata.
+func (m *member) sameProtocols(protocols []Protocol) bool {
 	return slices.EqualFunc(m.protocols, protocols, func(a, b Protocol) bool {
 		return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata)
 	})
 }
 
-// votesLike says that the member would vote the same with these protocols.
-func (m *member) votesLike(protocols []Protocol) bool {
+// sameProtocolNames reports whether protocols has the same names as m's list, in the same order.
+func (m *member) sameProtocolNames(protocols []Protocol) bool {
 	return slices.EqualFunc(m.protocols, protocols, func(a, b Protocol) bool { return a.Name == b.Name })
 }
 
-// cost is what the member counts for in the group's bytes.
+// cost estimates m's memory use in bytes.
 func (m *member) cost() int {
-	return memberCost + len(m.id) + len(m.instance) + len(m.clientID) + len(m.clientHost) + protocolsCost(m.protocols) + len(m.assignment)
+	return memberCost + len(m.id) + len(m.instance) + len(m.clientID) + len(m.clientHost) + protocolsCost(m.protocols) +
+		len(m.assignment)
 }
 
 func protocolsCost(protocols []Protocol) int {
@@ -82,7 +84,8 @@ func protocolsCost(protocols []Protocol) int {
 	return n
 }
 
-// copyProtocols keeps what a request says. A name that stands there twice would vote and be counted twice: the first one stands.
+// copyProtocols returns a deep copy of protocols. It keeps only the first entry for each name, so that none is
+// counted twice.
 func copyProtocols(protocols []Protocol) []Protocol {
 	seen := make(map[string]bool, len(protocols))
 	out := make([]Protocol, 0, len(protocols))
@@ -97,30 +100,30 @@ func copyProtocols(protocols []Protocol) []Protocol {
 	return out
 }
 
-// millis is a timeout as records and the wire have it.
+// millis converts d to milliseconds, clamped to a non-negative int32.
 func millis(d time.Duration) int32 {
 	return int32(min(max(d.Milliseconds(), 0), math.MaxInt32))
 }
 
-// fits tells whether the group may hold this many bytes more.
+// fits reports whether the group can grow by more bytes within its memory limit.
 func (g *group) fits(more int) bool {
 	return g.limits.maxBytes <= 0 || more <= 0 || g.bytes+more <= g.limits.maxBytes
 }
 
-// add makes m part of the group. Its session is not running yet.
+// add inserts m into the group without starting its session.
 func (g *group) add(m *member) {
-	g.joined++
-	m.order = g.joined
+	g.joinCount++
+	m.joinOrder = g.joinCount
 	g.byID[m.id] = m
 	if m.instance != "" {
 		g.byInstance[m.instance] = m
 	}
-	g.count(m.protocols, 1)
+	g.countProtocols(m.protocols, 1)
 	g.bytes += m.cost()
 }
 
-// count adds n to the number of members that speak each of the protocols.
-func (g *group) count(protocols []Protocol, n int) {
+// countProtocols adds n to the count of members that support each protocol.
+func (g *group) countProtocols(protocols []Protocol, n int) {
 	for i := range protocols {
 		name := protocols[i].Name
 		if g.supported[name] += n; g.supported[name] <= 0 {
@@ -129,61 +132,62 @@ func (g *group) count(protocols []Protocol, n int) {
 	}
 }
 
-// setProtocols replaces what m speaks, unless it is the same.
+// setProtocols replaces m's protocols and updates the group's counts.
 func (g *group) setProtocols(m *member, protocols []Protocol) {
-	if m.matches(protocols) {
+	if m.sameProtocols(protocols) {
 		return
 	}
-	g.count(m.protocols, -1)
+	g.countProtocols(m.protocols, -1)
 	g.bytes -= protocolsCost(m.protocols)
 	m.protocols = copyProtocols(protocols)
-	g.count(m.protocols, 1)
+	g.countProtocols(m.protocols, 1)
 	g.bytes += protocolsCost(m.protocols)
 }
 
-// setAssignment replaces m's part. The caller gives b up.
+// setAssignment replaces m's assignment. It takes ownership of b.
 func (g *group) setAssignment(m *member, b []byte) {
 	g.bytes += len(b) - len(m.assignment)
 	m.assignment = b
 }
 
-// remove takes m out of the group; whatever it waits for it does not get. The caller sees to what follows for the rebalance.
+// remove deletes m from the group and fails its pending requests. The caller must then start or advance the
+// rebalance.
 func (g *group) remove(m *member, fx *effects) {
-	g.refuseJoin(m, "", ErrUnknownMember, fx)
-	refuseSync(m, ErrUnknownMember, fx)
+	g.failJoin(m, "", ErrUnknownMember, fx)
+	failSync(m, ErrUnknownMember, fx)
 	delete(g.byID, m.id)
 	if m.instance != "" {
 		delete(g.byInstance, m.instance)
 	}
-	g.count(m.protocols, -1)
+	g.countProtocols(m.protocols, -1)
 	g.bytes -= m.cost()
-	g.hasSynced(m)
+	g.markSynced(m)
 	if g.leader == m.id {
 		g.leader = ""
 	}
-	g.sessions.drop(m.life)
+	g.sessions.Remove(&m.session.timeout)
 }
 
-// rename gives a member another id in place; everything else stays, also its part in the vote.
+// rename changes m's member ID and keeps the rest of its state.
 func (g *group) rename(m *member, id string) {
 	delete(g.byID, m.id)
 	if g.leader == m.id {
 		g.leader = id
 	}
 	g.bytes += len(id) - len(m.id)
-	m.id, m.life.owner = id, id
+	m.id, m.session.memberID = id, id
 	g.byID[id] = m
 }
 
-// addPending remembers a member id that was given out.
+// addPending records a member ID that was issued to a client, which must join with it within timeout (KIP-394).
 func (g *group) addPending(id string, now time.Time, timeout time.Duration) {
-	s := newSession(id)
+	s := &session{memberID: id}
 	g.pending[id] = s
 	g.bytes += pendingCost + len(id)
-	g.sessions.set(s, now.Add(timeout))
+	g.sessions.Set(s, &s.timeout, now.Add(timeout))
 }
 
-// dropPending forgets one, because it came back or never will.
+// dropPending removes a pending member ID, if it exists.
 func (g *group) dropPending(id string) {
 	s := g.pending[id]
 	if s == nil {
@@ -191,11 +195,11 @@ func (g *group) dropPending(id string) {
 	}
 	delete(g.pending, id)
 	g.bytes -= pendingCost + len(id)
-	g.sessions.drop(s)
+	g.sessions.Remove(&s.timeout)
 }
 
-// sorted is all members in the order of their ids, which is the order of everything that is told or stored of them.
-func (g *group) sorted() []*member {
+// sortedMembers returns the members sorted by ID, the order used in responses and records.
+func (g *group) sortedMembers() []*member {
 	out := make([]*member, 0, len(g.byID))
 	for _, m := range g.byID {
 		out = append(out, m)
@@ -204,11 +208,11 @@ func (g *group) sorted() []*member {
 	return out
 }
 
-// oldest is the member that joined first among those that is accepts, or nil.
-func (g *group) oldest(is func(*member) bool) *member {
+// oldest returns the earliest-joined member that satisfies match, or nil.
+func (g *group) oldest(match func(*member) bool) *member {
 	var first *member
 	for _, m := range g.byID {
-		if is(m) && (first == nil || m.order < first.order) {
+		if match(m) && (first == nil || m.joinOrder < first.joinOrder) {
 			first = m
 		}
 	}

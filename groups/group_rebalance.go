@@ -4,68 +4,67 @@ import (
 	"time"
 )
 
-// leastRebalance is what members get that ask for a rebalance timeout of nothing: enough to answer once, and to come to an end.
-const leastRebalance = time.Second
+// minRebalanceTimeout is the lower limit on the rebalance timeout, so that members always have time to respond.
+const minRebalanceTimeout = time.Second
 
-// rebalance is what follows when somebody joins, leaves, or is removed: the next generation is prepared, or, where that is under way,
-// one reason to wait may be gone.
+// rebalance reacts to a membership change. It starts a join phase, or checks whether the current one can complete.
 func (g *group) rebalance(now time.Time, fx *effects) {
-	if g.stage == stagePreparing {
+	if g.state == statePreparing {
 		g.maybeCompleteJoin(now, fx)
 		return
 	}
-	g.prepare(now, fx)
+	g.prepareRebalance(now, fx)
 }
 
-// prepare begins a join phase. Who waits for an assignment of the present generation will not get it and must join again.
-func (g *group) prepare(now time.Time, fx *effects) {
-	if g.stage == stageCompleting {
+// prepareRebalance starts a join phase. Pending syncs fail, so that those members rejoin.
+func (g *group) prepareRebalance(now time.Time, fx *effects) {
+	if g.state == stateCompleting {
 		g.failSyncs(now, ErrRebalanceInProgress, fx)
 	}
 	if g.unsynced > 0 {
 		for _, m := range g.byID {
-			m.owesSync = false
+			m.mustSync = false
 		}
 	}
-	g.unsynced, g.syncBy = 0, time.Time{}
-	g.initial, g.extended = g.stage == stageEmpty, false
-	g.enter(stagePreparing, now)
+	g.unsynced, g.syncDeadline = 0, time.Time{}
+	g.inInitialDelay, g.newMemberAdded = g.state == stateEmpty, false
+	g.transitionTo(statePreparing, now)
 	timeout := g.rebalanceTimeout()
-	if delay := g.limits.initialRebalanceDelay; g.initial && delay > 0 {
-		// The first members of a group come one after another: waiting for more saves one rebalance for each.
-		g.joinBy, g.initEnd = now.Add(delay), now.Add(max(timeout, delay))
+	if delay := g.limits.initialRebalanceDelay; g.inInitialDelay && delay > 0 {
+		// A new group's members tend to start one after another. Waiting avoids a rebalance for each.
+		g.joinDeadline, g.initialDelayLimit = now.Add(delay), now.Add(max(timeout, delay))
 		return
 	}
-	g.initial = false
-	g.joinBy = now.Add(timeout)
+	g.inInitialDelay = false
+	g.joinDeadline = now.Add(timeout)
 	g.maybeCompleteJoin(now, fx)
 }
 
-// maybeCompleteJoin ends the join phase if nobody is left to wait for. The first phase of a group lasts its delay in any case.
+// maybeCompleteJoin ends the join phase if all members have joined and the initial delay is not running.
 func (g *group) maybeCompleteJoin(now time.Time, fx *effects) {
-	if g.stage == stagePreparing && !g.initial && g.waiting == len(g.byID) && len(g.pending) == 0 {
+	if g.state == statePreparing && !g.inInitialDelay && g.awaitingJoin == len(g.byID) && len(g.pending) == 0 {
 		g.completeJoin(now, fx)
 	}
 }
 
-// endJoin is the end of the time for joining.
-func (g *group) endJoin(now time.Time, fx *effects) {
-	if g.initial && g.extended && now.Before(g.initEnd) {
-		g.extended = false
-		g.joinBy = now.Add(g.limits.initialRebalanceDelay)
-		if g.joinBy.After(g.initEnd) {
-			g.joinBy = g.initEnd
+// onJoinDeadline ends the join phase, or extends the initial delay if new members are still arriving.
+func (g *group) onJoinDeadline(now time.Time, fx *effects) {
+	if g.inInitialDelay && g.newMemberAdded && now.Before(g.initialDelayLimit) {
+		g.newMemberAdded = false
+		g.joinDeadline = now.Add(g.limits.initialRebalanceDelay)
+		if g.joinDeadline.After(g.initialDelayLimit) {
+			g.joinDeadline = g.initialDelayLimit
 		}
 		return
 	}
 	g.completeJoin(now, fx)
 }
 
-// completeJoin begins the next generation with those that joined. Dynamic members that did not are removed. Static ones stay with what
-// they said last, because they are known to come back: their session, or their failing to sync, removes them.
+// completeJoin starts the next generation. It removes dynamic members that did not rejoin. Static members stay, with
+// their previous metadata, until their session or the sync deadline expires.
 func (g *group) completeJoin(now time.Time, fx *effects) {
-	if g.waiting < len(g.byID) {
-		for _, m := range g.sorted() {
+	if g.awaitingJoin < len(g.byID) {
+		for _, m := range g.sortedMembers() {
 			if m.joinDone == nil && m.instance == "" {
 				g.remove(m, fx)
 			}
@@ -76,34 +75,35 @@ func (g *group) completeJoin(now time.Time, fx *effects) {
 		return
 	}
 	if !g.electLeader() {
-		g.joinBy = now.Add(g.rebalanceTimeout())
+		g.joinDeadline = now.Add(g.rebalanceTimeout())
 		return
 	}
 	g.generation++
-	g.protocol = g.vote()
-	g.joinBy, g.initial, g.extended = time.Time{}, false, false
-	g.enter(stageCompleting, now)
-	g.syncBy = now.Add(g.rebalanceTimeout())
-	for _, m := range g.sorted() {
+	g.protocol = g.selectProtocol()
+	g.joinDeadline, g.inInitialDelay, g.newMemberAdded = time.Time{}, false, false
+	g.transitionTo(stateCompleting, now)
+	g.syncDeadline = now.Add(g.rebalanceTimeout())
+	for _, m := range g.sortedMembers() {
 		if m.joinDone != nil {
-			g.answerJoin(m, g.joinResult(m), fx)
+			g.respondToJoin(m, g.joinResult(m), fx)
 		}
-		m.fresh, m.owesSync = false, true
-		g.keepAlive(m, now)
+		m.isNew, m.mustSync = false, true
+		g.renewSession(m, now)
 	}
 	g.unsynced = len(g.byID)
 }
 
-// becomeEmpty ends the last generation that had members.
+// becomeEmpty starts a generation with no members and requests a write of it.
 func (g *group) becomeEmpty(now time.Time, fx *effects) {
 	g.generation++
 	g.protocol, g.leader = "", ""
-	g.joinBy, g.initial, g.extended = time.Time{}, false, false
-	g.enter(stageEmpty, now)
-	g.persist(write{kind: writeEmpty}, fx)
+	g.joinDeadline, g.inInitialDelay, g.newMemberAdded = time.Time{}, false, false
+	g.transitionTo(stateEmpty, now)
+	g.persist(pendingWrite{kind: writeEmpty}, fx)
 }
 
-// electLeader keeps the leader if it joined, or takes the oldest member that did. It reports false if nobody did.
+// electLeader keeps the leader if it has rejoined, and otherwise picks the oldest member that has. It returns false
+// if no member has rejoined.
 func (g *group) electLeader() bool {
 	if m := g.byID[g.leader]; m != nil && m.joinDone != nil {
 		return true
@@ -116,9 +116,9 @@ func (g *group) electLeader() bool {
 	return true
 }
 
-// vote chooses the protocol: each member votes for the first of its own that all members speak. Of those with equal votes the one
-// that the leader likes better is chosen, so that the same members choose the same.
-func (g *group) vote() string {
+// selectProtocol returns the protocol with the most votes. Each member votes for its first choice among the protocols
+// that all members support. The leader's preference breaks ties.
+func (g *group) selectProtocol() string {
 	votes := map[string]int{}
 	for _, m := range g.byID {
 		for i := range m.protocols {
@@ -141,11 +141,11 @@ func (g *group) vote() string {
 	return chosen
 }
 
-// rebalanceTimeout is the longest that any member asks for.
+// rebalanceTimeout returns the largest rebalance timeout of any member.
 func (g *group) rebalanceTimeout() time.Duration {
-	longest := leastRebalance
+	longest := minRebalanceTimeout
 	for _, m := range g.byID {
-		longest = max(longest, m.rebalance)
+		longest = max(longest, m.rebalanceTimeout)
 	}
 	return longest
 }

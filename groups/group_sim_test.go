@@ -4,53 +4,42 @@ import (
 	"bytes"
 	"container/heap"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-var (
-	simSeed  = flag.Uint64("sim.seed", 0, "the one seed that TestGroupSimulation runs; 0: many")
-	simSeeds = flag.Int("sim.seeds", 100, "how many seeds it runs")
-)
-
-// TestGroupSimulation lets clients that behave well, on a network and machines that do not, work on one group: answers are late or lost,
-// clients crash, are slow, leave, start again and change their minds, records are lost, and the coordinator moves with what was stored.
-// What must hold is checked after every step. When the world has become quiet the group must come to rest, in bounded time, with exactly
-// those that are alive.
-func TestGroupSimulation(t *testing.T) {
-	if *simSeed != 0 {
-		newSim(t, *simSeed).run()
-		return
-	}
-	seeds := *simSeeds
-	if testing.Short() {
-		seeds = 30
-	}
-	for seed := range uint64(seeds) {
-		if newSim(t, seed+1).run(); t.Failed() {
+// TestSimGroup runs simulated clients against one group while injecting faults: delayed and lost messages, client
+// crashes, pauses, leaves and subscription changes, failed writes and coordinator failovers. It checks the invariants
+// after every step. Once the faults stop, the group must converge to exactly the live clients.
+func TestSimGroup(t *testing.T) {
+	for _, seed := range testutil.SimSeeds(t, 100, 30) {
+		if newSim(t, seed).run(); t.Failed() {
 			return
 		}
 	}
 }
 
 const (
-	simChaos = 15 * time.Minute // how long the world is unkind
-	// simRest bounds coming to rest: new members that nobody owns any more go after five minutes, and what they made others wait for ends
-	// with the sessions and rebalance timeouts, all below a minute.
-	simRest = newMemberJoinTimeout + 5*time.Minute
+	// simFaultSeconds is how long faults are injected, in simulated seconds. FELIX_SIM_STEPS overrides it.
+	simFaultSeconds = 15 * 60
+	// simConvergeDuration is the time allowed for convergence. Abandoned new members expire after
+	// newMemberJoinTimeout, and all other timeouts are under a minute.
+	simConvergeDuration = newMemberJoinTimeout + 5*time.Minute
 )
 
-// event is something that happens at a time of the simulation.
+// event is an action scheduled at a simulated time.
 type event struct {
 	at  time.Time
 	seq int
 	do  func()
 }
 
+// events is a min-heap of events, ordered by time and then by insertion order.
 type events []event
 
 func (e events) Len() int { return len(e) }
@@ -65,26 +54,27 @@ func (e *events) Pop() any {
 	return last
 }
 
+// sim is a discrete-event simulation of one group and its clients.
 type sim struct {
-	t       *testing.T
-	seed    uint64
-	rnd     *rand.Rand
-	now     time.Time
-	seq     int
-	todo    events
-	trace   []string
-	quiet   bool
-	limits  limits
-	g       *group
-	term    int // which coordinator g is of
-	clients []*client
-	ids     int
-	calls   int
-	open    map[int]string // calls without an answer of the coordinator
-	writes  []*simWrite    // in the order in which they will be decided
-	stored  *groupRecord   // the newest record that is committed
-	last    int32          // generation seen of this coordinator
-	leaders map[int32]string
+	t              *testing.T
+	seed           uint64
+	rnd            *rand.Rand
+	now            time.Time
+	seq            int
+	events         events
+	trace          []string
+	faultsStopped  bool
+	limits         limits
+	g              *group
+	term           int // incremented on each coordinator failover
+	clients        []*simClient
+	ids            int
+	calls          int
+	pendingCalls   map[int]string // requests without a response
+	writes         []*simWrite    // pending writes, oldest first
+	stored         *groupRecord   // latest committed record
+	lastGeneration int32          // highest generation seen in this term
+	leaders        map[int32]string
 }
 
 type simWrite struct {
@@ -93,7 +83,10 @@ type simWrite struct {
 }
 
 func newSim(t *testing.T, seed uint64) *sim {
-	s := &sim{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1)), now: scriptStart, open: map[int]string{}, leaders: map[int32]string{}}
+	s := &sim{
+		t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 1)), now: scriptStart, pendingCalls: map[int]string{},
+		leaders: map[int32]string{},
+	}
 	s.limits = limits{minSession: 6 * time.Second, maxSession: 30 * time.Minute, maxBytes: 1 << 20}
 	s.limits.initialRebalanceDelay = time.Duration(s.rnd.IntN(5)-1) * time.Second
 	count := 1 + s.rnd.IntN(9)
@@ -102,33 +95,35 @@ func newSim(t *testing.T, seed uint64) *sim {
 	}
 	s.g = newGroup(Key{Tenant: "t", Group: "g"}, &s.limits)
 	for i := range count {
-		c := &client{
+		c := &simClient{
 			s: s, name: string(rune('a' + i)), version: []int{3, 4, 9}[s.rnd.IntN(3)],
-			session: time.Duration(6+s.rnd.IntN(25)) * time.Second, rebalance: time.Duration(5+s.rnd.IntN(40)) * time.Second,
+			session:   time.Duration(6+s.rnd.IntN(25)) * time.Second,
+			rebalance: time.Duration(5+s.rnd.IntN(40)) * time.Second,
 		}
 		if s.rnd.IntN(3) == 0 {
 			c.instance = "i-" + c.name
 		}
-		c.change()
+		c.randomizeProtocols()
 		s.clients = append(s.clients, c)
-		s.after(s.some(20*time.Second), c.start)
+		s.after(s.randDuration(20*time.Second), c.start)
 	}
-	s.after(s.some(time.Minute), s.unkind)
+	s.after(s.randDuration(time.Minute), s.injectFault)
 	return s
 }
 
-// some is a duration below most, mostly far below it.
-func (s *sim) some(most time.Duration) time.Duration {
+// randDuration returns a random duration below limit, skewed towards zero.
+func (s *sim) randDuration(limit time.Duration) time.Duration {
 	f := s.rnd.Float64()
-	return time.Duration(float64(most) * f * f * f)
+	return time.Duration(float64(limit) * f * f * f)
 }
 
+// after schedules do to run after d of simulated time.
 func (s *sim) after(d time.Duration, do func()) {
 	s.seq++
-	heap.Push(&s.todo, event{at: s.now.Add(d), seq: s.seq, do: do})
+	heap.Push(&s.events, event{at: s.now.Add(d), seq: s.seq, do: do})
 }
 
-func (s *sim) note(format string, args ...any) {
+func (s *sim) tracef(format string, args ...any) {
 	s.trace = append(s.trace, fmt.Sprintf("%9.3f ", s.now.Sub(scriptStart).Seconds())+fmt.Sprintf(format, args...))
 	if len(s.trace) > 150 {
 		s.trace = s.trace[50:]
@@ -142,19 +137,19 @@ func (s *sim) fail(format string, args ...any) {
 	}
 }
 
-// until lets the world go on to a time.
-func (s *sim) until(end time.Time) {
+// runUntil processes events and group deadlines up to the simulated time end.
+func (s *sim) runUntil(end time.Time) {
 	for !s.t.Failed() {
 		at, due := s.g.deadline()
 		if due && at.Before(s.now) {
 			s.fail("deadline %v ago after a step", s.now.Sub(at))
 			return
 		}
-		if len(s.todo) > 0 && (!due || !at.Before(s.todo[0].at)) {
-			if s.todo[0].at.After(end) {
+		if len(s.events) > 0 && (!due || !at.Before(s.events[0].at)) {
+			if s.events[0].at.After(end) {
 				break
 			}
-			e := heap.Pop(&s.todo).(event)
+			e := heap.Pop(&s.events).(event)
 			s.now = e.at
 			e.do()
 			continue
@@ -165,68 +160,70 @@ func (s *sim) until(end time.Time) {
 		s.now = at
 		s.step("expire", func(fx *effects) { s.g.expire(s.now, fx) })
 		if again, ok := s.g.deadline(); ok && !again.After(s.now) {
-			s.fail("expire left something due")
+			s.fail("a deadline is still in the past after expire")
 		}
 	}
 	s.now = end
 }
 
-// step does one step of the machine, what it asks for, and the checks.
-func (s *sim) step(what string, do func(fx *effects)) {
+// step runs one state machine step, checks the invariants and carries out the effects.
+func (s *sim) step(desc string, do func(fx *effects)) {
 	s.t.Helper()
 	var fx effects
 	do(&fx)
-	s.note("%s: %s generation %d, %d members, %d joined, %d pending",
-		what, s.g.state(), s.g.generation, len(s.g.byID), s.g.waiting, len(s.g.pending))
+	s.tracef("%s: %s generation %d, %d members, %d joined, %d pending",
+		desc, s.g.stateName(), s.g.generation, len(s.g.byID), s.g.awaitingJoin, len(s.g.pending))
 	if fx.persist {
 		s.writes = append(s.writes, &simWrite{term: s.term, rec: s.g.record()})
-		s.after(s.some(3*time.Second), s.decide)
+		s.after(s.randDuration(3*time.Second), s.completeWrite)
 	}
-	if broken := brokenRule(s.g, s.now); broken != "" {
+	if broken := checkInvariants(s.g, s.now); broken != "" {
 		s.fail("%s", broken)
 	}
-	if s.g.stage != stageDead {
-		if s.g.generation < s.last {
-			s.fail("generation fell from %d to %d", s.last, s.g.generation)
+	if s.g.state != stateDead {
+		if s.g.generation < s.lastGeneration {
+			s.fail("generation decreased from %d to %d", s.lastGeneration, s.g.generation)
 		}
-		s.last = s.g.generation
+		s.lastGeneration = s.g.generation
 	}
 	deliver(&fx)
 }
 
-// decide gives the outcome of the oldest write.
-func (s *sim) decide() {
+// completeWrite commits or randomly fails the oldest pending write.
+func (s *sim) completeWrite() {
 	w := s.writes[0]
 	s.writes = s.writes[1:]
 	var err error
-	if !s.quiet && s.rnd.IntN(12) == 0 {
+	if !s.faultsStopped && s.rnd.IntN(12) == 0 {
 		err = ErrNotAvailable
 	}
 	if w.term != s.term {
-		return // neither written nor asked for any more
+		return // lost in a failover
 	}
 	if err == nil {
 		s.stored = w.rec
 	}
-	s.step(fmt.Sprintf("written %d: %v", w.rec.Generation, err), func(fx *effects) { s.g.persisted(s.now, w.rec.Generation, err, fx) })
+	s.step(fmt.Sprintf("written %d: %v", w.rec.Generation, err), func(fx *effects) {
+		s.g.onWritten(s.now, w.rec.Generation, err, fx)
+	})
 }
 
-// unkind is what happens to people: to a client, or to the coordinator.
-func (s *sim) unkind() {
-	if s.quiet {
+// injectFault applies a random fault to a client or the coordinator, and schedules the next fault.
+func (s *sim) injectFault() {
+	if s.faultsStopped {
 		return
 	}
-	s.after(s.some(time.Minute), s.unkind)
+	s.after(s.randDuration(time.Minute), s.injectFault)
 	c := s.clients[s.rnd.IntN(len(s.clients))]
 	switch s.rnd.IntN(12) {
 	case 0:
-		s.note("the coordinator moves")
+		s.tracef("coordinator failover")
 		if len(s.writes) > 0 && s.rnd.IntN(2) == 0 && s.writes[0].term == s.term {
-			s.stored = s.writes[0].rec // it was stored, but nobody was told
+			s.stored = s.writes[0].rec // committed but not acknowledged
 		}
-		s.step("abandon", func(fx *effects) { s.g.abandon(ErrNotCoordinator, fx) })
+		s.step("abort", func(fx *effects) { s.g.abort(ErrNotCoordinator, fx) })
 		s.term++
-		s.last = 0
+		s.lastGeneration = 0
 		s.leaders = map[int32]string{}
 		if s.stored == nil {
 			s.g = newGroup(s.g.key, &s.limits)
@@ -234,37 +231,37 @@ func (s *sim) unkind() {
 		}
 		s.g = loadGroup(s.g.key, s.stored, &s.limits, s.now)
 	case 1, 2, 3, 4:
-		s.note("%s crashes", c.name)
+		s.tracef("%s crashes", c.name)
 		c.stop()
-		s.after(s.some(time.Minute), c.start)
+		s.after(s.randDuration(time.Minute), c.start)
 	case 5, 6:
 		c.leave()
-		s.after(s.some(time.Minute), c.start)
+		s.after(s.randDuration(time.Minute), c.start)
 	case 7, 8, 9:
-		s.note("%s changes its mind", c.name)
-		c.change()
-		if c.isIn {
+		s.tracef("%s changes its protocols", c.name)
+		c.randomizeProtocols()
+		if c.assigned {
 			c.join()
 		}
 	default:
-		s.note("%s is slow", c.name)
-		c.pausedTill = s.now.Add(s.some(time.Minute))
+		s.tracef("%s pauses", c.name)
+		c.pausedTill = s.now.Add(s.randDuration(time.Minute))
 	}
 }
 
 func (s *sim) run() {
 	s.t.Helper()
-	s.until(s.now.Add(simChaos))
-	s.quiet = true
+	s.runUntil(s.now.Add(time.Duration(testutil.SimSteps(s.t, simFaultSeconds)) * time.Second))
+	s.faultsStopped = true
 	for _, c := range s.clients {
 		if s.rnd.IntN(4) == 0 {
 			c.stop()
-			c.gone = true
+			c.terminated = true
 		}
 	}
-	s.until(s.now.Add(simRest))
+	s.runUntil(s.now.Add(simConvergeDuration))
 	resting := s.g.generation
-	s.until(s.now.Add(5 * time.Minute))
+	s.runUntil(s.now.Add(5 * time.Minute))
 	alive := map[string]bool{}
 	for _, c := range s.clients {
 		if c.running {
@@ -278,46 +275,47 @@ func (s *sim) run() {
 	switch {
 	case s.t.Failed():
 	case s.g.generation != resting:
-		s.fail("generation %d became %d while nothing happened", resting, s.g.generation)
-	case s.g.members() != want || want > 0 && s.g.stage != stageStable || want == 0 && s.g.stage != stageEmpty:
-		s.fail("%s with %d members, of %v alive", s.g.state(), s.g.members(), alive)
-	case len(s.open) > 0:
-		s.fail("calls without an answer: %v", s.open)
+		s.fail("generation changed from %d to %d after convergence", resting, s.g.generation)
+	case s.g.size() != want || want > 0 && s.g.state != stateStable || want == 0 && s.g.state != stateEmpty:
+		s.fail("%s with %d members; live clients are %v", s.g.stateName(), s.g.size(), alive)
+	case len(s.pendingCalls) > 0:
+		s.fail("requests without a response: %v", s.pendingCalls)
 	}
 	for _, m := range s.g.byID {
 		if !alive[m.clientID] {
-			s.fail("%s of %s is dead", m.id, m.clientID)
+			s.fail("member %s belongs to stopped client %s", m.id, m.clientID)
 		}
 	}
 }
 
-// client is one that behaves as Kafka's do: it joins, syncs, sends heartbeats, and starts over when told.
-type client struct {
+// simClient simulates a Kafka consumer. It joins, syncs, heartbeats and rejoins on errors.
+type simClient struct {
 	s                  *sim
 	name, instance     string
 	version            int
 	session, rebalance time.Duration
 	protocols          []Protocol
 
-	life       int // counts what makes older answers of no interest: each call and each start
+	epoch      int // incremented to invalidate earlier responses and timers
 	running    bool
-	gone       bool // for good
-	isIn       bool // has an assignment
+	terminated bool // never restarts
+	assigned   bool
 	pausedTill time.Time
 	id         string
 	generation int32
 }
 
-// slot is what an assignment is for, whatever member id it has.
-func slot(instance, id string) string {
+// stableID returns an ID that survives a static member's restart: the instance ID if there is one, otherwise the
+// member ID.
+func stableID(instance, id string) string {
 	if instance != "" {
 		return instance
 	}
 	return id
 }
 
-// change makes the client say something else from its next join on; range is what all speak.
-func (c *client) change() {
+// randomizeProtocols picks the protocols and metadata for the client's next join. All clients support "range".
+func (c *simClient) randomizeProtocols() {
 	word := func() []byte { return fmt.Appendf(nil, "%s%d", c.name, c.s.rnd.IntN(1000)) }
 	c.protocols = []Protocol{{"range", word()}}
 	for _, other := range []string{"sticky", "roundrobin"} {
@@ -330,118 +328,123 @@ func (c *client) change() {
 	}
 }
 
-func (c *client) start() {
-	if c.running || c.gone {
+func (c *simClient) start() {
+	if c.running || c.terminated {
 		return
 	}
 	c.running, c.id, c.generation = true, "", 0
 	c.join()
 }
 
-func (c *client) stop() {
-	c.running, c.isIn = false, false
-	c.life++
+func (c *simClient) stop() {
+	c.running, c.assigned = false, false
+	c.epoch++
 }
 
-func (c *client) leave() {
+func (c *simClient) leave() {
 	if !c.running || c.id == "" {
 		return
 	}
 	l := []Leaving{{MemberID: c.id, InstanceID: c.instance}}
 	c.stop()
-	c.s.after(c.s.some(5*time.Second), func() {
+	c.s.after(c.s.randDuration(5*time.Second), func() {
 		c.s.step(c.name+" leaves as "+l[0].MemberID, func(fx *effects) { c.s.g.leave(c.s.now, l, fx) })
 	})
 }
 
-// call sends a request and hands its answer back, either of which may be late; the answer may be lost, or nobody may want it any more.
-// Without one the client does something else after patience.
-func (c *client) call(what string, patience time.Duration, do func(fx *effects, answer func(then func())), otherwise func()) {
+// call simulates a request and its response, either of which may be delayed or lost. It runs onTimeout if no response
+// arrives in time.
+func (c *simClient) call(
+	desc string, timeout time.Duration, do func(fx *effects, respond func(then func())), onTimeout func(),
+) {
 	s := c.s
-	c.life++
-	life := c.life
-	wanted := func() bool { return c.life == life && c.running }
-	if !s.quiet && s.rnd.IntN(30) == 0 {
-		s.after(patience, func() { c.whenAwake(wanted, otherwise) })
+	c.epoch++
+	epoch := c.epoch
+	wanted := func() bool { return c.epoch == epoch && c.running }
+	if !s.faultsStopped && s.rnd.IntN(30) == 0 {
+		s.after(timeout, func() { c.runUnpaused(wanted, onTimeout) })
 		return
 	}
 	s.after(c.delay(), func() {
 		s.calls++
 		call := s.calls
-		s.open[call] = c.name + " " + what
-		s.after(patience, func() { c.whenAwake(wanted, otherwise) })
-		s.step(c.name+" "+what, func(fx *effects) {
+		s.pendingCalls[call] = c.name + " " + desc
+		s.after(timeout, func() { c.runUnpaused(wanted, onTimeout) })
+		s.step(c.name+" "+desc, func(fx *effects) {
 			do(fx, func(then func()) {
-				if _, isOpen := s.open[call]; !isOpen {
-					s.fail("%s %s is answered twice", c.name, what)
+				if _, isOpen := s.pendingCalls[call]; !isOpen {
+					s.fail("%s %s got two responses", c.name, desc)
 				}
-				delete(s.open, call)
-				if s.quiet || s.rnd.IntN(20) > 0 {
-					s.after(c.delay(), func() { c.whenAwake(wanted, then) })
+				delete(s.pendingCalls, call)
+				if s.faultsStopped || s.rnd.IntN(20) > 0 {
+					s.after(c.delay(), func() { c.runUnpaused(wanted, then) })
 				}
 			})
 		})
 	})
 }
 
-func (c *client) delay() time.Duration {
-	if c.s.quiet {
-		return c.s.some(100 * time.Millisecond)
+func (c *simClient) delay() time.Duration {
+	if c.s.faultsStopped {
+		return c.s.randDuration(100 * time.Millisecond)
 	}
-	return c.s.some(8 * time.Second)
+	return c.s.randDuration(8 * time.Second)
 }
 
-// whenAwake does something now, or when the client is no longer slow, if it is still wanted then.
-func (c *client) whenAwake(wanted func() bool, do func()) {
+// runUnpaused calls do as soon as the client is not paused, provided that wanted still returns true.
+func (c *simClient) runUnpaused(wanted func() bool, do func()) {
 	switch {
 	case !wanted():
 	case c.s.now.Before(c.pausedTill):
-		c.s.after(c.pausedTill.Sub(c.s.now), func() { c.whenAwake(wanted, do) })
+		c.s.after(c.pausedTill.Sub(c.s.now), func() { c.runUnpaused(wanted, do) })
 	default:
 		do()
 	}
 }
 
-func (c *client) joinIn(d time.Duration) {
-	c.life++
-	life := c.life
-	c.s.after(d, func() { c.whenAwake(func() bool { return c.running && c.life == life }, c.join) })
+func (c *simClient) joinAfter(d time.Duration) {
+	c.epoch++
+	epoch := c.epoch
+	c.s.after(d, func() { c.runUnpaused(func() bool { return c.running && c.epoch == epoch }, c.join) })
 }
 
-func (c *client) join() {
+func (c *simClient) join() {
 	s := c.s
-	c.isIn = false
+	c.assigned = false
 	r := &JoinRequest{
-		Key: s.g.key, MemberID: c.id, InstanceID: c.instance, ClientID: c.name, SessionTimeout: c.session, RebalanceTimeout: c.rebalance,
-		ProtocolType: "consumer", Protocols: c.protocols, RequireMemberID: c.version >= 4, CanSkipAssignment: c.version >= 9,
+		Key: s.g.key, MemberID: c.id, InstanceID: c.instance, ClientID: c.name, SessionTimeout: c.session,
+		RebalanceTimeout: c.rebalance,
+		ProtocolType:     "consumer", Protocols: c.protocols, RequireMemberID: c.version >= 4,
+		CanSkipAssignment: c.version >= 9,
 	}
 	s.ids++
-	id := fmt.Sprintf("%s-%d", slot(c.instance, c.name), s.ids)
-	c.call(fmt.Sprintf("joins as %q", c.id), c.rebalance+5*time.Second, func(fx *effects, answer func(func())) {
+	id := fmt.Sprintf("%s-%d", stableID(c.instance, c.name), s.ids)
+	c.call(fmt.Sprintf("joins as %q", c.id), c.rebalance+5*time.Second, func(fx *effects, respond func(func())) {
 		s.g.join(s.now, id, r, func(res *JoinResult) {
 			s.checkJoin(c, res)
-			answer(func() { c.joined(res) })
+			respond(func() { c.onJoinResult(res) })
 		}, fx)
 	}, c.join)
 }
 
-// checkJoin is that a generation has one leader, and that nobody else is told who is in it.
-func (s *sim) checkJoin(c *client, res *JoinResult) {
-	s.note("  %s: joined as %q: %v generation %d leader %s of %d", c.name, res.MemberID, res.Err, res.Generation, res.Leader, len(res.Members))
+// checkJoin verifies that each generation has one leader and that only the leader receives the member list.
+func (s *sim) checkJoin(c *simClient, res *JoinResult) {
+	s.tracef("  %s: joined as %q: %v generation %d leader %s of %d", c.name, res.MemberID, res.Err, res.Generation,
+		res.Leader, len(res.Members))
 	if res.Err != nil || len(res.Members) == 0 {
 		return
 	}
 	if res.Leader != res.MemberID {
-		s.fail("%s is told of the members but does not lead", res.MemberID)
+		s.fail("%s received the member list but is not the leader", res.MemberID)
 	}
-	who := slot(c.instance, res.MemberID)
-	if other, ok := s.leaders[res.Generation]; ok && other != who {
-		s.fail("generation %d has the leaders %s and %s", res.Generation, other, who)
+	leader := stableID(c.instance, res.MemberID)
+	if other, ok := s.leaders[res.Generation]; ok && other != leader {
+		s.fail("generation %d has the leaders %s and %s", res.Generation, other, leader)
 	}
-	s.leaders[res.Generation] = who
+	s.leaders[res.Generation] = leader
 }
 
-func (c *client) joined(res *JoinResult) {
+func (c *simClient) onJoinResult(res *JoinResult) {
 	switch {
 	case res.Err == nil:
 		c.id, c.generation = res.MemberID, res.Generation
@@ -450,18 +453,18 @@ func (c *client) joined(res *JoinResult) {
 		c.id = res.MemberID
 		c.join()
 	case errors.Is(res.Err, ErrFencedInstance):
-		// Another process of this instance id would be to blame. Here it is this one's own earlier request that came late.
+		// In the simulation, only this client's own delayed request can have fenced it.
 		c.id = ""
-		c.joinIn(time.Second)
+		c.joinAfter(time.Second)
 	case errors.Is(res.Err, ErrUnknownMember), errors.Is(res.Err, ErrGroupFull):
 		c.id = ""
-		c.joinIn(time.Second)
+		c.joinAfter(time.Second)
 	default:
-		c.joinIn(100 * time.Millisecond)
+		c.joinAfter(100 * time.Millisecond)
 	}
 }
 
-func (c *client) sync(j *JoinResult) {
+func (c *simClient) sync(j *JoinResult) {
 	s := c.s
 	r := &SyncRequest{
 		Key: s.g.key, MemberID: c.id, InstanceID: c.instance, Generation: c.generation,
@@ -469,36 +472,40 @@ func (c *client) sync(j *JoinResult) {
 	}
 	if !j.SkipAssignment {
 		for _, m := range j.Members {
-			r.Assignments = append(r.Assignments, Assignment{m.MemberID, fmt.Appendf(nil, "%d:%s", j.Generation, slot(m.InstanceID, m.MemberID))})
+			r.Assignments = append(r.Assignments, Assignment{
+				m.MemberID, fmt.Appendf(nil, "%d:%s", j.Generation, stableID(m.InstanceID, m.MemberID)),
+			})
 		}
 	}
-	c.call(fmt.Sprintf("syncs as %s generation %d", c.id, c.generation), c.rebalance+5*time.Second, func(fx *effects, answer func(func())) {
-		s.g.sync(s.now, r, func(res *SyncResult) {
-			s.checkSync(r, res)
-			answer(func() {
-				switch {
-				case res.Err == nil:
-					c.isIn = true
-					c.life++
-					c.beatIn()
-				case errors.Is(res.Err, ErrUnknownMember), errors.Is(res.Err, ErrFencedInstance):
-					c.id = ""
-					c.joinIn(time.Second)
-				default:
-					c.joinIn(100 * time.Millisecond)
-				}
-			})
-		}, fx)
-	}, c.join)
+	c.call(fmt.Sprintf("syncs as %s generation %d", c.id, c.generation), c.rebalance+5*time.Second,
+		func(fx *effects, respond func(func())) {
+			s.g.sync(s.now, r, func(res *SyncResult) {
+				s.checkSync(r, res)
+				respond(func() {
+					switch {
+					case res.Err == nil:
+						c.assigned = true
+						c.epoch++
+						c.scheduleHeartbeat()
+					case errors.Is(res.Err, ErrUnknownMember), errors.Is(res.Err, ErrFencedInstance):
+						c.id = ""
+						c.joinAfter(time.Second)
+					default:
+						c.joinAfter(100 * time.Millisecond)
+					}
+				})
+			}, fx)
+		}, c.join)
 }
 
-// checkSync is that an assignment is the one that the leader of that generation made for this member, and that it is stored.
+// checkSync verifies that the member received the leader's assignment for this generation, and that it was committed
+// first.
 func (s *sim) checkSync(r *SyncRequest, res *SyncResult) {
-	s.note("  %s: assigned %q %v", r.MemberID, res.Assignment, res.Err)
+	s.tracef("  %s: assigned %q %v", r.MemberID, res.Assignment, res.Err)
 	if res.Err != nil {
 		return
 	}
-	want := fmt.Appendf(nil, "%d:%s", r.Generation, slot(r.InstanceID, r.MemberID))
+	want := fmt.Appendf(nil, "%d:%s", r.Generation, stableID(r.InstanceID, r.MemberID))
 	if !bytes.Equal(res.Assignment, want) {
 		s.fail("%s got %q in generation %d", r.MemberID, res.Assignment, r.Generation)
 	}
@@ -507,50 +514,52 @@ func (s *sim) checkSync(r *SyncRequest, res *SyncResult) {
 	}
 }
 
-func (c *client) beatIn() {
-	life := c.life
-	c.s.after(c.session/3, func() { c.whenAwake(func() bool { return c.running && c.life == life }, c.beat) })
+func (c *simClient) scheduleHeartbeat() {
+	epoch := c.epoch
+	c.s.after(c.session/3, func() { c.runUnpaused(func() bool { return c.running && c.epoch == epoch }, c.heartbeat) })
 }
 
-func (c *client) beat() {
+func (c *simClient) heartbeat() {
 	s := c.s
-	c.call(fmt.Sprintf("beats as %s generation %d", c.id, c.generation), c.session/3, func(_ *effects, answer func(func())) {
-		err := s.g.heartbeat(s.now, c.id, c.instance, c.generation)
-		s.note("  %s: beat: %v", c.name, err)
-		answer(func() {
-			switch {
-			case err == nil && s.rnd.IntN(3) == 0:
-				c.commit()
-			case err == nil:
-				c.life++
-				c.beatIn()
-			case errors.Is(err, ErrUnknownMember), errors.Is(err, ErrFencedInstance):
-				c.id = ""
-				c.join()
-			default:
-				c.join()
-			}
-		})
-	}, c.beat)
+	c.call(fmt.Sprintf("heartbeats as %s generation %d", c.id, c.generation), c.session/3,
+		func(_ *effects, respond func(func())) {
+			err := s.g.heartbeat(s.now, c.id, c.instance, c.generation)
+			s.tracef("  %s: heartbeat: %v", c.name, err)
+			respond(func() {
+				switch {
+				case err == nil && s.rnd.IntN(3) == 0:
+					c.commit()
+				case err == nil:
+					c.epoch++
+					c.scheduleHeartbeat()
+				case errors.Is(err, ErrUnknownMember), errors.Is(err, ErrFencedInstance):
+					c.id = ""
+					c.join()
+				default:
+					c.join()
+				}
+			})
+		}, c.heartbeat)
 }
 
-// commit goes through exactly for a member of the present generation that may have an assignment.
-func (c *client) commit() {
+// commit sends an offset commit. It must succeed exactly when the client is a member of the current generation and
+// the group is not waiting for assignments.
+func (c *simClient) commit() {
 	s := c.s
 	id, generation := c.id, c.generation
-	c.call("commits", c.session/3, func(_ *effects, answer func(func())) {
+	c.call("commits", c.session/3, func(_ *effects, respond func(func())) {
 		err := s.g.checkCommit(s.now, id, c.instance, generation)
 		m := s.g.byID[id]
-		if may := m != nil && generation == s.g.generation && s.g.stage != stageCompleting; may != (err == nil) {
-			s.fail("%s commits in %s generation %d: %v", id, s.g.state(), s.g.generation, err)
+		if may := m != nil && generation == s.g.generation && s.g.state != stateCompleting; may != (err == nil) {
+			s.fail("%s commits in %s generation %d: %v", id, s.g.stateName(), s.g.generation, err)
 		}
-		answer(func() {
+		respond(func() {
 			if err != nil {
-				c.beat()
+				c.heartbeat()
 				return
 			}
-			c.life++
-			c.beatIn()
+			c.epoch++
+			c.scheduleHeartbeat()
 		})
-	}, c.beat)
+	}, c.heartbeat)
 }

@@ -4,13 +4,16 @@ import (
 	"bytes"
 	"slices"
 	"time"
+
+	"github.com/felixlog/felix/internal/invariant"
 )
 
-// write is a record that was asked for and whose outcome is not known.
-type write struct {
+// pendingWrite is a requested write of the group's record that has not finished yet.
+type pendingWrite struct {
 	generation int32
 	kind       writeKind
-	// Of a static member that was replaced in a stable group: its new id, who led when it asked, and whether it may be told to skip.
+	// For writeMember: the static member's new ID, the leader's ID before the join, and whether the client supports
+	// SkipAssignment.
 	member, oldLeader string
 	canSkip           bool
 }
@@ -18,22 +21,22 @@ type write struct {
 type writeKind uint8
 
 const (
-	writeEmpty       writeKind = iota // the group became empty: nobody waits
-	writeAssignments                  // what the leader assigned: all syncs wait
-	writeMember                       // a static member has a new id: its join waits
+	writeEmpty       writeKind = iota // the group became empty; no request is waiting
+	writeAssignments                  // the leader sent assignments; all syncs are waiting
+	writeMember                       // a static member has a new ID; its join is waiting
 )
 
-// persist asks for the group to be written as it is after this step.
-func (g *group) persist(w write, fx *effects) {
+// persist requests a write of the group's state at the end of this step.
+func (g *group) persist(w pendingWrite, fx *effects) {
 	w.generation = g.generation
 	g.writes = append(g.writes, w)
 	fx.persist = true
 }
 
-// persisted takes the outcome of the oldest write of a generation; an error is what those who wait for it are told. Outcomes of one
-// generation come in the order in which the writes were asked for, or as if: the later record says all that the earlier one does.
-func (g *group) persisted(now time.Time, generation int32, err error, fx *effects) {
-	at := slices.IndexFunc(g.writes, func(w write) bool { return w.generation == generation })
+// onWritten handles the result of the oldest pending write for a generation, passing any error to the waiting
+// members. Results can be matched in order, because a later record includes all earlier changes.
+func (g *group) onWritten(now time.Time, generation int32, err error, fx *effects) {
+	at := slices.IndexFunc(g.writes, func(w pendingWrite) bool { return w.generation == generation })
 	if at < 0 {
 		return
 	}
@@ -41,15 +44,16 @@ func (g *group) persisted(now time.Time, generation int32, err error, fx *effect
 	g.writes = slices.Delete(g.writes, at, at+1)
 	switch w.kind {
 	case writeMember:
-		g.memberWritten(now, &w, err, fx)
+		g.onMemberWritten(now, &w, err, fx)
 	case writeAssignments:
-		g.assignmentsWritten(now, &w, err, fx)
+		g.onAssignmentsWritten(now, &w, err, fx)
 	case writeEmpty:
-		// Nobody was in the generation that the last record names, so that loading that one does no harm: they expire.
+		// A failure is harmless: if the previous record is loaded, its members expire.
 	}
 }
 
-// sync asks for an assignment. The leader's brings those of all, which everybody gets once they are stored.
+// sync handles a SyncGroup request. The leader's request carries the assignments, which the members receive once they
+// are committed.
 func (g *group) sync(now time.Time, r *SyncRequest, done func(*SyncResult), fx *effects) {
 	m, err := g.member(r.MemberID, r.InstanceID)
 	switch {
@@ -58,34 +62,37 @@ func (g *group) sync(now time.Time, r *SyncRequest, done func(*SyncResult), fx *
 		err = ErrIllegalGeneration
 	case r.ProtocolType != "" && r.ProtocolType != g.protocolType, r.Protocol != "" && r.Protocol != g.protocol:
 		err = ErrInconsistentProtocol
-	case g.stage == stagePreparing:
+	case g.state == statePreparing:
 		err = ErrRebalanceInProgress
-	case g.stage == stageCompleting && g.leader == m.id && !g.assigning:
+	case g.state == stateCompleting && g.leader == m.id && !g.assigning:
 		err = g.assign(r, fx)
 	}
 	if err != nil {
-		fx.syncReplies(done, &SyncResult{Err: err})
+		fx.addSyncResponse(done, &SyncResult{Err: err})
 		return
 	}
-	g.hasSynced(m)
-	if g.stage == stageStable {
-		g.keepAlive(m, now)
-		fx.syncReplies(done, g.syncResult(m))
+	g.markSynced(m)
+	if g.state == stateStable {
+		g.renewSession(m, now)
+		fx.addSyncResponse(done, g.syncResult(m))
 		return
 	}
-	refuseSync(m, ErrRebalanceInProgress, fx) // an older sync of it, whose answer nobody waits for any more
+	failSync(m, ErrRebalanceInProgress, fx) // supersede any earlier pending sync
 	m.syncDone = done
 }
 
-// assign takes the leader's assignments and asks for them to be written. A member that the leader did not name gets nothing, and a
-// name that is no member's is ignored.
+// assign applies the leader's assignments and requests a write. Omitted members get an empty assignment, and unknown
+// member IDs are ignored.
 func (g *group) assign(r *SyncRequest, fx *effects) error {
-	parts := make(map[*member][]byte, len(g.byID))
+	if err := invariant.Check(g.awaitingJoin == 0, "no join is pending when the leader assigns"); err != nil {
+		return err
+	}
+	assignments := make(map[*member][]byte, len(g.byID))
 	more := 0
 	for _, a := range r.Assignments {
 		if m := g.byID[a.MemberID]; m != nil {
-			more += len(a.Bytes) - len(parts[m])
-			parts[m] = a.Bytes
+			more += len(a.Bytes) - len(assignments[m])
+			assignments[m] = a.Bytes
 		}
 	}
 	for _, m := range g.byID {
@@ -95,75 +102,76 @@ func (g *group) assign(r *SyncRequest, fx *effects) error {
 		return ErrGroupFull
 	}
 	for _, m := range g.byID {
-		g.setAssignment(m, bytes.Clone(parts[m]))
+		g.setAssignment(m, bytes.Clone(assignments[m]))
 	}
 	g.assigning = true
-	g.persist(write{kind: writeAssignments}, fx)
+	g.persist(pendingWrite{kind: writeAssignments}, fx)
 	return nil
 }
 
-// assignmentsWritten ends what the leader's sync began, unless another rebalance has begun meanwhile.
-func (g *group) assignmentsWritten(now time.Time, w *write, err error, fx *effects) {
-	if g.stage != stageCompleting || !g.assigning || w.generation != g.generation {
+// onAssignmentsWritten makes the group stable and responds to pending syncs, or starts a rebalance if the write
+// failed. It does nothing if another rebalance has already started.
+func (g *group) onAssignmentsWritten(now time.Time, w *pendingWrite, err error, fx *effects) {
+	if g.state != stateCompleting || !g.assigning || w.generation != g.generation {
 		return
 	}
 	if err != nil {
 		g.failSyncs(now, err, fx)
-		g.prepare(now, fx)
+		g.prepareRebalance(now, fx)
 		return
 	}
 	g.assigning = false
-	g.enter(stageStable, now)
-	for _, m := range g.sorted() {
-		m.stored = m.id
+	g.transitionTo(stateStable, now)
+	for _, m := range g.sortedMembers() {
+		m.storedID = m.id
 		if m.syncDone != nil {
-			fx.syncReplies(m.syncDone, g.syncResult(m))
+			fx.addSyncResponse(m.syncDone, g.syncResult(m))
 			m.syncDone = nil
-			g.keepAlive(m, now)
+			g.renewSession(m, now)
 		}
 	}
 }
 
-// failSyncs answers all syncs with err and forgets the assignments, which nobody may have seen.
+// failSyncs fails all pending syncs with err and clears the assignments.
 func (g *group) failSyncs(now time.Time, err error, fx *effects) {
 	g.assigning = false
-	for _, m := range g.sorted() {
+	for _, m := range g.sortedMembers() {
 		g.setAssignment(m, nil)
 		if m.syncDone != nil {
-			refuseSync(m, err, fx)
-			g.keepAlive(m, now)
+			failSync(m, err, fx)
+			g.renewSession(m, now)
 		}
 	}
 }
 
-// hasSynced notes that m need not be removed for not asking.
-func (g *group) hasSynced(m *member) {
-	if !m.owesSync {
+// markSynced exempts m from the sync deadline.
+func (g *group) markSynced(m *member) {
+	if !m.mustSync {
 		return
 	}
-	m.owesSync = false
+	m.mustSync = false
 	if g.unsynced--; g.unsynced == 0 {
-		g.syncBy = time.Time{}
+		g.syncDeadline = time.Time{}
 	}
 }
 
-// syncResult is m's part in a stable group.
+// syncResult builds m's sync response in a stable group.
 func (g *group) syncResult(m *member) *SyncResult {
-	part := m.assignment
-	if part == nil {
-		part = []byte{}
+	assignment := m.assignment
+	if assignment == nil {
+		assignment = []byte{}
 	}
-	return &SyncResult{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: part}
+	return &SyncResult{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: assignment}
 }
 
-// refuseSync answers m's sync with an error, if it has one outstanding.
-func refuseSync(m *member, err error, fx *effects) {
+// failSync fails m's pending sync, if there is one.
+func failSync(m *member, err error, fx *effects) {
 	if m.syncDone != nil {
-		fx.syncReplies(m.syncDone, &SyncResult{Err: err})
+		fx.addSyncResponse(m.syncDone, &SyncResult{Err: err})
 		m.syncDone = nil
 	}
 }
 
-func (fx *effects) syncReplies(done func(*SyncResult), res *SyncResult) {
-	fx.replies = append(fx.replies, reply{sync: res, syncDone: done})
+func (fx *effects) addSyncResponse(done func(*SyncResult), res *SyncResult) {
+	fx.responses = append(fx.responses, response{sync: res, syncDone: done})
 }

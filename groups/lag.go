@@ -9,7 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// collector shows what is counted at each scrape: groups by state, and how far groups are behind.
+// collector computes the group count, offset count and consumer lag metrics at scrape time.
 type collector struct {
 	c *Coordinator
 
@@ -18,13 +18,16 @@ type collector struct {
 
 func newCollector(c *Coordinator) *collector {
 	return &collector{
-		c:       c,
-		groups:  prometheus.NewDesc("felix_kafka_groups", "Kafka groups that this node coordinates, by state.", []string{"state"}, nil),
-		offsets: prometheus.NewDesc("felix_kafka_group_offsets", "Offsets that Kafka groups coordinated by this node have committed.", nil, nil),
+		c: c,
+		groups: prometheus.NewDesc("felix_kafka_groups", "Kafka groups that this node coordinates, by state.",
+			[]string{"state"}, nil),
+		offsets: prometheus.NewDesc("felix_kafka_group_offsets",
+			"Committed offsets stored for the Kafka groups that this node coordinates.", nil, nil),
 		lag: prometheus.NewDesc("felix_kafka_group_lag",
-			"Records between a Kafka group's committed offsets and the high watermarks, over the stream's shards that are open on this node.",
+			"Consumer lag of a Kafka group in records, summed over the stream's shards that are open on this node.",
 			[]string{"tenant", "group", "namespace", "stream"}, nil),
-		hidden: prometheus.NewDesc("felix_kafka_group_lag_hidden_groups", "Kafka groups whose lag is not shown because there are too many series.", nil, nil),
+		hidden: prometheus.NewDesc("felix_kafka_group_lag_hidden_groups",
+			"Kafka groups whose lag is omitted, fully or partly, because of the series limit.", nil, nil),
 	}
 }
 
@@ -38,13 +41,13 @@ func (m *collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *collector) Collect(ch chan<- prometheus.Metric) {
-	var states [len(stageNames)]int
+	var states [len(stateNames)]int
 	offsets := 0
-	var all []*entry // those with offsets
+	var all []*groupEntry // groups with committed offsets
 	for _, s := range m.c.shards {
 		s.mu.Lock()
 		for _, e := range s.groups {
-			states[e.g.stage]++
+			states[e.g.state]++
 			offsets += len(e.offsets)
 			if len(e.offsets) > 0 {
 				all = append(all, e)
@@ -53,8 +56,8 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 		s.mu.Unlock()
 	}
 	for i, n := range states {
-		if stage(i) != stageDead {
-			ch <- prometheus.MustNewConstMetric(m.groups, prometheus.GaugeValue, float64(n), stageNames[i])
+		if groupState(i) != stateDead {
+			ch <- prometheus.MustNewConstMetric(m.groups, prometheus.GaugeValue, float64(n), stateNames[i])
 		}
 	}
 	ch <- prometheus.MustNewConstMetric(m.offsets, prometheus.GaugeValue, float64(offsets))
@@ -63,17 +66,17 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectLag shows the lag of groups in the order of their names, and of their topics, so that the same series are shown each time, until
-// there are enough. A group of which a part is shown counts as hidden too.
-func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*entry) {
-	slices.SortFunc(all, func(a, b *entry) int {
+// collectLag emits up to Options.MaxLagSeries lag series. It sorts by tenant, group and topic, so every scrape
+// reports the same ones. A partly reported group counts as hidden.
+func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry) {
+	slices.SortFunc(all, func(a, b *groupEntry) int {
 		return cmp.Or(cmp.Compare(a.key.Tenant, b.key.Tenant), cmp.Compare(a.key.Group, b.key.Group))
 	})
 	img := m.c.opts.Image()
 	left, hidden := max(m.c.opts.MaxLagSeries, 0), 0
 	for _, e := range all {
 		if !img.HasTenant(e.key.Tenant, e.key.Incarnation) {
-			continue // on its way out; one of its name may be shown
+			continue // its labels could collide with those of a recreated tenant
 		}
 		if left == 0 {
 			hidden++
@@ -86,24 +89,25 @@ func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*entry) {
 		}
 		left -= len(lags)
 		for _, l := range lags {
-			ch <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, float64(l.records), e.key.Tenant, e.key.Group, l.topic.Namespace, l.topic.Name)
+			ch <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, float64(l.records), e.key.Tenant,
+				e.key.Group, l.topic.Namespace, l.topic.Name)
 		}
 	}
 	ch <- prometheus.MustNewConstMetric(m.hidden, prometheus.GaugeValue, float64(hidden))
 }
 
-// topicLag is how far a group is behind in one topic.
+// topicLag is a group's consumer lag on one topic.
 type topicLag struct {
 	topic   *cluster.Topic
 	records int64
 }
 
-// lags sums up how far one group is behind, by topic, in the order of their names.
-func (m *collector) lags(img *cluster.Image, e *entry) []topicLag {
+// lags returns a group's lag per topic, sorted by topic name.
+func (m *collector) lags(img *cluster.Image, e *groupEntry) []topicLag {
 	s := m.c.shardFor(e.key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e.gone {
+	if e.removed {
 		return nil
 	}
 	sums := map[*cluster.Topic]int64{}
@@ -112,9 +116,9 @@ func (m *collector) lags(img *cluster.Image, e *entry) []topicLag {
 		if t == nil {
 			continue
 		}
-		// The high watermark is published without a lock, so that asking for it here waits for nothing.
+		// HighWatermark is lock-free, so it is safe to call under the shard's lock.
 		if hw, ok := m.c.opts.HighWatermark(t, at.partition()); ok {
-			sums[t] += max(int64(hw)-o.at, 0)
+			sums[t] += max(int64(hw)-o.offset, 0)
 		}
 	}
 	lags := make([]topicLag, 0, len(sums))

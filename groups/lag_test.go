@@ -11,10 +11,11 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-// lagHarness is a harness whose shards have these high watermarks, by topic name and partition as in "a/0"; those that are not named are not
-// open on this node.
+// lagHarness returns a harness with the given high watermarks, keyed by "topic/partition". Other partitions count as
+// not open on this node.
 func lagHarness(t *testing.T, marks map[string]int64, change ...func(*Options)) (*harness, *prometheus.Registry) {
 	t.Helper()
 	reg := prometheus.NewRegistry()
@@ -28,7 +29,7 @@ func lagHarness(t *testing.T, marks map[string]int64, change ...func(*Options)) 
 	return h, reg
 }
 
-// series are the values of one metric, by its labels' values joined with spaces.
+// series returns a gauge's values, keyed by their space-separated label values.
 func series(t *testing.T, reg *prometheus.Registry, name string) map[string]float64 {
 	t.Helper()
 	families, err := reg.Gather()
@@ -51,15 +52,17 @@ func series(t *testing.T, reg *prometheus.Registry, name string) map[string]floa
 	return out
 }
 
-// committedAt commits offsets given as topic and partition, for nobody in particular.
-func (h *harness) committedAt(k Key, offsets map[TopicPartition]int64) {
+// mustCommitOffsets is like mustCommit for arbitrary topics and partitions.
+func (h *harness) mustCommitOffsets(k Key, offsets map[TopicPartition]int64) {
 	h.t.Helper()
 	r := &CommitRequest{Key: k, Generation: -1, RetentionMs: -1}
 	for at, offset := range offsets {
-		r.Offsets = append(r.Offsets, OffsetCommit{Topic: at.Topic, Partition: at.Partition, Offset: offset, LeaderEpoch: -1})
+		r.Offsets = append(r.Offsets, OffsetCommit{
+			Topic: at.Topic, Partition: at.Partition, Offset: offset, LeaderEpoch: -1,
+		})
 	}
-	ch := make(chan outcome, 1)
-	h.c.Commit(r, func(err error, each []error) { ch <- outcome{err, each} })
+	ch := make(chan itemResults, 1)
+	h.c.Commit(r, func(err error, itemErrs []error) { ch <- itemResults{err, itemErrs} })
 	wantErr(h.t, receive(h.t, ch).err, nil)
 }
 
@@ -75,17 +78,20 @@ func wantSeries(t *testing.T, reg *prometheus.Registry, name string, want map[st
 	}
 }
 
-// TestLag: the sum over the partitions that are open here, never below zero, by group and topic; of committed offsets alone.
+// Lag is reported per group and topic. It is summed over open partitions that have a committed offset, and is never
+// negative.
 func TestLag(t *testing.T) {
 	h, reg := lagHarness(t, map[string]int64{"a/0": 10, "a/1": 20, "b/0": 5})
 	wantSeries(t, reg, lagMetric, map[string]float64{})
 	other := Key{Tenant: "t", Group: "other"}
-	h.committedAt(testKey, map[TopicPartition]int64{{topicA, 0}: 4, {topicA, 1}: 20, {topicA, 2}: 7, {topicB, 0}: 9})
-	h.committedAt(other, map[TopicPartition]int64{{topicA, 1}: 0, {topicB, 3}: 1})
-	h.settled(Key{Tenant: "t", Group: "no-offsets"})
+	h.mustCommitOffsets(testKey, map[TopicPartition]int64{
+		{topicA, 0}: 4, {topicA, 1}: 20, {topicA, 2}: 7, {topicB, 0}: 9,
+	})
+	h.mustCommitOffsets(other, map[TopicPartition]int64{{topicA, 1}: 0, {topicB, 3}: 1})
+	h.newStableGroup(Key{Tenant: "t", Group: "no-offsets"})
 	wantSeries(t, reg, lagMetric, map[string]float64{
-		"g default a t":     6, // a/1 is at its end, and a/2 is not open here
-		"g default b t":     0, // ahead of the log, as after a reset by hand
+		"g default a t":     6, // a/1 has no lag, and a/2 is not open
+		"g default b t":     0, // committed past the high watermark, as after a manual reset
 		"other default a t": 20,
 	})
 	wantSeries(t, reg, hiddenMetric, map[string]float64{"": 0})
@@ -94,19 +100,20 @@ func TestLag(t *testing.T) {
 		"Empty": 2, "PreparingRebalance": 0, "CompletingRebalance": 0, "Stable": 1,
 	})
 
-	// What is gone shows no more: a group, and a topic.
-	wantErr(t, h.deleted(other), nil)
-	h.setImage(h.image(1, topicB)) // at the same leader epoch, so that nothing is loaded anew
-	h.until("the deleted topic's offsets are gone", func() bool { return h.offsetOf(testKey, 0) == -1 })
+	// Deleted groups and topics are no longer reported.
+	wantErr(t, h.deleteGroup(other), nil)
+	h.setImage(h.buildImage(1, topicB)) // same leader epoch, so no reload
+	testutil.Eventually(t, "the deleted topic's offsets are gone", func() bool { return h.offsetOf(testKey, 0) == -1 })
 	wantSeries(t, reg, lagMetric, map[string]float64{"g default b t": 0})
 }
 
-// TestLagCap: the first series by name are shown, the same ones at each scrape, and every group that is not shown in full is counted.
-func TestLagCap(t *testing.T) {
+// Every scrape reports the same series, the first ones by name, and counts the groups that are not fully reported.
+func TestLagSeriesLimit(t *testing.T) {
 	marks := map[string]int64{"a/0": 10, "b/0": 10}
 	both := map[TopicPartition]int64{{topicA, 0}: 1, {topicB, 0}: 2}
 	all := []string{
-		"g1 default a t", "g1 default b t", "g2 default a t", "g2 default b t", "g3 default a t", "g3 default b t", "g1 default a u",
+		"g1 default a t", "g1 default b t", "g2 default a t", "g2 default b t", "g3 default a t", "g3 default b t",
+		"g1 default a u",
 		"g1 default b u",
 	}
 	tests := []struct {
@@ -118,12 +125,12 @@ func TestLagCap(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(fmt.Sprintf("limit_%d", tt.limit), func(t *testing.T) {
 			h, reg := lagHarness(t, marks, func(o *Options) { o.MaxLagSeries = tt.limit })
-			for _, k := range []Key{{Tenant: "u", Group: "g1"}, {Tenant: "t", Group: "g3"}, {Tenant: "t", Group: "g1"}, {Tenant: "t", Group: "g2"}} { // not in their order
-				h.committedAt(k, both)
+			for _, k := range []Key{{Tenant: "u", Group: "g1"}, {Tenant: "t", Group: "g3"}, {Tenant: "t", Group: "g1"}, {Tenant: "t", Group: "g2"}} { // unsorted
+				h.mustCommitOffsets(k, both)
 			}
 			want := slices.Clone(all[:tt.shown])
 			slices.Sort(want)
-			for range 5 { // maps have no order
+			for range 5 { // repeat to catch a dependence on map order
 				var got []string
 				for labels := range series(t, reg, lagMetric) {
 					got = append(got, labels)
@@ -138,17 +145,15 @@ func TestLagCap(t *testing.T) {
 	}
 }
 
-// TestLagIsOff: without high watermarks to ask for there is no lag, and the rest is shown.
-func TestLagIsOff(t *testing.T) {
+func TestLagIsOmittedWithoutHighWatermarks(t *testing.T) {
 	h, reg := lagHarness(t, nil, func(o *Options) { o.HighWatermark = nil })
-	h.committed(testKey, 1)
+	h.mustCommit(testKey, 1)
 	wantSeries(t, reg, lagMetric, map[string]float64{})
 	wantSeries(t, reg, hiddenMetric, map[string]float64{})
 	wantSeries(t, reg, "felix_kafka_group_offsets", map[string]float64{"": 1})
 }
 
-// TestLagBesideWork: scrapes run beside commits, deletions and leadership that changes hands.
-func TestLagBesideWork(t *testing.T) {
+func TestScrapeDuringCommitsAndDeletes(t *testing.T) {
 	h, reg := lagHarness(t, map[string]int64{"a/0": 10})
 	stop := make(chan struct{})
 	done := make(chan struct{})
@@ -168,9 +173,9 @@ func TestLagBesideWork(t *testing.T) {
 	}()
 	for i := range 200 {
 		k := Key{Tenant: "t", Group: fmt.Sprintf("g%d", i%10)}
-		h.committed(k, int64(i))
+		h.mustCommit(k, int64(i))
 		if i%7 == 0 {
-			wantErr(t, h.deleted(k), nil)
+			wantErr(t, h.deleteGroup(k), nil)
 		}
 	}
 	close(stop)

@@ -21,11 +21,11 @@ func newMetrics(reg prometheus.Registerer, c *Coordinator) *metrics {
 	m := &metrics{
 		rebalances: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_group_rebalances_total",
-			Help: "Generations of Kafka groups whose assignment was settled.",
+			Help: "Completed rebalances of Kafka groups.",
 		}),
 		commits: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_kafka_offset_commits_total",
-			Help: "Requests to commit offsets of Kafka groups by outcome.",
+			Help: "Kafka offset commit requests, by result.",
 		}, []string{"error"}),
 		offsetsExpired: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_offsets_expired_total",
@@ -33,15 +33,15 @@ func newMetrics(reg prometheus.Registerer, c *Coordinator) *metrics {
 		}),
 		writeFailures: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_group_write_failures_total",
-			Help: "Batches of group records that the log refused or lost.",
+			Help: "Failed writes to the internal groups topic.",
 		}),
 		loadFailures: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_group_load_failures_total",
-			Help: "Loads of an internal shard of groups that ended in an error.",
+			Help: "Failed loads of a shard of the internal groups topic.",
 		}),
 		loadSeconds: f.NewHistogram(prometheus.HistogramOpts{
 			Name:    "felix_kafka_group_load_seconds",
-			Help:    "Time to load one internal shard of groups.",
+			Help:    "Time to load a shard of the internal groups topic.",
 			Buckets: []float64{0.001, 0.01, 0.1, 0.5, 1, 5, 30},
 		}),
 	}
@@ -52,7 +52,7 @@ func newMetrics(reg prometheus.Registerer, c *Coordinator) *metrics {
 	return m
 }
 
-// commitDone counts a commit that was answered with err, nil when it is durable or had nothing to store.
+// commitDone counts an offset commit request by its result.
 func (m *metrics) commitDone(err error) {
 	if err == nil {
 		m.committed.Inc()

@@ -8,18 +8,18 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// offset is a committed offset. What most have none of is apart: a shard may hold a million of these.
+// offset is a committed offset. Rarely used fields are in extra, because a shard may hold millions of offsets.
 type offset struct {
-	at          int64
-	committedAt int64 // ms
+	offset      int64
+	committedAt int64 // Unix ms
 	extra       *offsetExtra
-	leaderEpoch int32 // -1 unknown
+	leaderEpoch int32 // -1 if unknown
 }
 
-// offsetExtra is immutable.
+// offsetExtra holds the rarely used fields of a committed offset. It is immutable.
 type offsetExtra struct {
 	metadata  string
-	expiresAt int64 // ms, -1: by the coordinator's retention
+	expiresAt int64 // Unix ms; -1 means Options.OffsetRetention applies
 }
 
 func (o *offset) metadata() string {
@@ -42,37 +42,38 @@ func (o *offset) setExtra(metadata []byte, expiresAt int64) {
 	}
 }
 
-// offsetKey is a partition in a shard's offsets: the topic's number in topicTable, and the partition. One integer is hashed and compared
-// faster than an id.
+// offsetKey packs a topic's index in the topicTable and a partition into one integer, which is a faster map key than
+// a topic ID.
 type offsetKey uint64
 
-func keyOf(topic uint32, partition int32) offsetKey {
+func newOffsetKey(topic uint32, partition int32) offsetKey {
 	return offsetKey(topic)<<32 | offsetKey(uint32(partition))
 }
 
 func (k offsetKey) topic() uint32    { return uint32(k >> 32) }
 func (k offsetKey) partition() int32 { return int32(uint32(k)) }
 
-// topicTable numbers the topics that a shard has offsets of, and counts the offsets. Numbers are not used again: a topic that is gone
-// costs 40 bytes until the next load.
+// topicTable assigns small indexes to topic IDs and counts the committed offsets of each topic. Indexes are not
+// reused, so a deleted topic costs 40 bytes until the next load.
 type topicTable struct {
 	list   []ids.TopicID
-	counts []int // offsets, over all groups
+	counts []int // committed offsets per topic, over all groups
 	index  map[ids.TopicID]uint32
 }
 
 func (t *topicTable) id(k offsetKey) ids.TopicID { return t.list[k.topic()] }
 
-func (t *topicTable) used(k offsetKey, n int) { t.counts[k.topic()] += n }
+func (t *topicTable) addCount(k offsetKey, n int) { t.counts[k.topic()] += n }
 
-func (t *topicTable) drop(offsets map[offsetKey]offset) {
+// subtract removes a deleted group's offsets from the per-topic counts.
+func (t *topicTable) subtract(offsets map[offsetKey]offset) {
 	for k := range offsets {
 		t.counts[k.topic()]--
 	}
 }
 
-// number returns a topic's number, a new one for a new topic.
-func (t *topicTable) number(id ids.TopicID) uint32 {
+// intern returns the topic's index, assigning one if necessary.
+func (t *topicTable) intern(id ids.TopicID) uint32 {
 	if n, ok := t.index[id]; ok {
 		return n
 	}
@@ -85,9 +86,10 @@ func (t *topicTable) number(id ids.TopicID) uint32 {
 	return n
 }
 
-// noErrors is what most answers for items are cut from. Nobody writes to it.
+// noErrors is a shared, read-only array of nil errors. It avoids allocating per-item results when all items succeed.
 var noErrors [64]error
 
+// noErrorsOf returns a read-only slice of n nil errors.
 func noErrorsOf(n int) []error {
 	if n <= len(noErrors) {
 		return noErrors[:n:n]
@@ -95,70 +97,74 @@ func noErrorsOf(n int) []error {
 	return make([]error, n)
 }
 
-// Commit commits offsets for a member of the group's present generation, or for nobody in particular (no member id, generation -1) while
-// the group is empty. done gets an error for all, or one for each offset, nil where it is committed and kept: then it is durable as the
-// shard's sync mode has it. The offsets may be read from the moment that done is called.
+// Commit handles an OffsetCommit request. It must come from a member of the current generation or, if the group is
+// empty, from a standalone consumer (no member ID, generation -1). When done reports success, the offsets are
+// readable and as durable as the sync mode guarantees.
 //
-// Errors for all: ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalanceInProgress, ErrInvalidGroupID, ErrTooManyGroups,
-// ErrTooLarge; ErrNotAvailable also when it is not known whether the offsets were committed. For one: ErrOffsetMetadataTooLarge.
-func (c *Coordinator) Commit(r *CommitRequest, done func(err error, each []error)) {
+// done receives either a request-level error or one result per offset, which is nil or ErrOffsetMetadataTooLarge. The
+// request-level errors are ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalanceInProgress,
+// ErrInvalidGroupID, ErrTooManyGroups and ErrTooLarge. After ErrNotAvailable, the offsets may or may not have been
+// committed.
+func (c *Coordinator) Commit(r *CommitRequest, done func(err error, itemErrs []error)) {
 	s := c.shardFor(r.Key)
 	s.mu.Lock()
-	waits, err, each := s.commitLocked(r, done)
+	queued, itemErrs, err := s.commitLocked(r, done)
 	s.mu.Unlock()
-	if !waits {
+	if !queued {
 		c.metrics.commitDone(err)
-		done(err, each)
+		done(err, itemErrs)
 		return
 	}
-	s.pump()
+	s.flush()
 }
 
-// commitLocked queues a commit. Unless it waits, the answer is given at once.
-func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) (waits bool, err error, each []error) { //nolint:revive,staticcheck // the error is one of two results of the same call
-	if err := s.usableLocked(); err != nil {
-		return false, err, nil
+// commitLocked validates and queues an offset commit. If it queues nothing, the caller must pass the returned errors
+// to done.
+func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) (queued bool, itemErrs []error, err error) {
+	if err := s.checkReadyLocked(); err != nil {
+		return false, nil, err
 	}
-	if s.queued > maxQueuedBytes {
-		return false, ErrNotAvailable, nil
+	if s.queuedBytes > maxQueuedBytes {
+		return false, nil, ErrNotAvailable
 	}
-	e, err := s.committerLocked(r)
+	e, err := s.groupForCommitLocked(r)
 	if err != nil {
-		return false, err, nil
+		return false, nil, err
 	}
 	now := s.c.now()
-	each = noErrorsOf(len(r.Offsets))
+	itemErrs = noErrorsOf(len(r.Offsets))
 	size, own := 0, false
 	for i := range r.Offsets {
 		o := &r.Offsets[i]
 		if len(o.Metadata) > s.c.opts.OffsetMetadataMax {
 			if !own {
-				each, own = make([]error, len(r.Offsets)), true
+				itemErrs, own = make([]error, len(r.Offsets)), true
 			}
-			each[i] = ErrOffsetMetadataTooLarge
+			itemErrs[i] = ErrOffsetMetadataTooLarge
 			continue
 		}
 		size += offsetRecordBytes + len(r.Tenant) + len(r.Group) + len(o.Metadata)
 	}
 	if size == 0 {
-		s.settleLocked(e, &effects{}) // a group that was made for this
-		return false, nil, each
+		s.applyEffectsLocked(e, &effects{}) // remove the group if it was just created
+		return false, itemErrs, nil
 	}
-	b := s.batchLocked(size)
+	b := s.batchWithCapacityLocked(size)
 	for i := range r.Offsets {
-		if each[i] == nil {
+		if itemErrs[i] == nil {
 			s.queueCommitLocked(b, now, e, r, &r.Offsets[i])
 		}
 	}
-	b.answers = append(b.answers, answer{items: done, each: each, commit: true})
-	return true, nil, each
+	b.waiters = append(b.waiters, batchWaiter{doneItems: done, itemErrs: itemErrs, isCommit: true})
+	return true, itemErrs, nil
 }
 
-// offsetRecordBytes is about what a record of an offset takes beside names and metadata.
+// offsetRecordBytes is the approximate size of an offset record, excluding names and metadata.
 const offsetRecordBytes = 64
 
-// committerLocked returns the group to commit for, after asking its machine whether the commit may be.
-func (s *shard) committerLocked(r *CommitRequest) (*entry, error) {
+// groupForCommitLocked returns r's group and checks that the commit is allowed. It creates the group for a standalone
+// consumer.
+func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
 	if r.Generation >= 0 || r.MemberID != "" {
 		e := s.findLocked(r.Key)
 		if e == nil {
@@ -166,34 +172,34 @@ func (s *shard) committerLocked(r *CommitRequest) (*entry, error) {
 		}
 		return e, e.g.checkCommit(s.c.now(), r.MemberID, r.InstanceID, r.Generation)
 	}
-	e, err := s.makeLocked(r.Key)
+	e, err := s.getOrCreateLocked(r.Key)
 	if err != nil {
 		return nil, err
 	}
 	return e, e.g.checkCommit(s.c.now(), r.MemberID, r.InstanceID, r.Generation)
 }
 
-func (s *shard) queueCommitLocked(b *batch, now time.Time, e *entry, r *CommitRequest, o *OffsetCommit) {
+func (s *shard) queueCommitLocked(b *batch, now time.Time, e *groupEntry, r *CommitRequest, o *OffsetCommit) {
 	ms := now.UnixMilli()
-	to := offset{at: o.Offset, committedAt: ms, leaderEpoch: o.LeaderEpoch}
+	to := offset{offset: o.Offset, committedAt: ms, leaderEpoch: o.LeaderEpoch}
 	switch {
 	case r.RetentionMs >= 0:
 		to.extra = &offsetExtra{metadata: o.Metadata, expiresAt: ms + min(r.RetentionMs, maxRetentionMs)}
 	case o.Metadata != "":
 		to.extra = &offsetExtra{metadata: o.Metadata, expiresAt: -1}
 	}
-	s.queueChangeLocked(b, now, change{e: e, at: keyOf(s.topics.number(o.Topic), o.Partition), to: to})
+	s.queueChangeLocked(b, now, offsetChange{e: e, key: newOffsetKey(s.topics.intern(o.Topic), o.Partition), value: to})
 }
 
-// maxRetentionMs bounds what a commit may ask for: a century.
+// maxRetentionMs caps the retention that a commit can request at 100 years.
 const maxRetentionMs = 36525 * 24 * 60 * 60 * 1000
 
-// Offset returns what is committed of one partition; false if nothing is, or the group is not known.
+// Offset returns a group's committed offset for a partition, or false if the group or offset does not exist.
 func (c *Coordinator) Offset(k Key, topic ids.TopicID, partition int32) (CommittedOffset, bool, error) {
 	s := c.shardFor(k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.usableLocked(); err != nil {
+	if err := s.checkReadyLocked(); err != nil {
 		return CommittedOffset{}, false, err
 	}
 	e := s.findLocked(k)
@@ -204,24 +210,25 @@ func (c *Coordinator) Offset(k Key, topic ids.TopicID, partition int32) (Committ
 	if !ok {
 		return CommittedOffset{}, false, nil
 	}
-	o, ok := e.offsets[keyOf(n, partition)]
+	o, ok := e.offsets[newOffsetKey(n, partition)]
 	if !ok {
 		return CommittedOffset{}, false, nil
 	}
-	return o.public(topic, partition), true, nil
+	return o.toCommitted(topic, partition), true, nil
 }
 
-func (o *offset) public(topic ids.TopicID, partition int32) CommittedOffset {
+func (o *offset) toCommitted(topic ids.TopicID, partition int32) CommittedOffset {
 	return CommittedOffset{
-		Topic: topic, Partition: partition, Offset: o.at, LeaderEpoch: o.leaderEpoch, Metadata: o.metadata(), CommittedAt: o.committedAt,
+		Topic: topic, Partition: partition, Offset: o.offset, LeaderEpoch: o.leaderEpoch, Metadata: o.metadata(),
+		CommittedAt: o.committedAt,
 	}
 }
 
-// AllOffsets returns everything that a group has committed, sorted by topic id and partition; nothing if the group is not known.
+// AllOffsets returns a group's committed offsets, sorted by topic ID and partition. An unknown group has none.
 func (c *Coordinator) AllOffsets(k Key) ([]CommittedOffset, error) {
 	s := c.shardFor(k)
 	s.mu.Lock()
-	if err := s.usableLocked(); err != nil {
+	if err := s.checkReadyLocked(); err != nil {
 		s.mu.Unlock()
 		return nil, err
 	}
@@ -229,7 +236,7 @@ func (c *Coordinator) AllOffsets(k Key) ([]CommittedOffset, error) {
 	if e := s.findLocked(k); e != nil {
 		out = make([]CommittedOffset, 0, len(e.offsets))
 		for at, o := range e.offsets {
-			out = append(out, o.public(s.topics.id(at), at.partition()))
+			out = append(out, o.toCommitted(s.topics.id(at), at.partition()))
 		}
 	}
 	s.mu.Unlock()
@@ -242,62 +249,65 @@ func (c *Coordinator) AllOffsets(k Key) ([]CommittedOffset, error) {
 	return out, nil
 }
 
-// DeleteOffsets forgets committed offsets; one that is not there is success. done gets an error for all, or one for each.
+// DeleteOffsets deletes committed offsets. Deleting a missing offset succeeds.
 //
-// Errors for all: ErrGroupNotFound; ErrNonEmptyGroup while the group has members of another kind than consumers; those of writing. For
-// one: ErrSubscribedToTopic while a member is subscribed to its topic, or while it cannot be told what members are subscribed to.
-func (c *Coordinator) DeleteOffsets(k Key, list []TopicPartition, done func(err error, each []error)) {
+// done receives either a request-level error (ErrGroupNotFound, ErrNonEmptyGroup if the members are not consumers, or
+// a write error) or one result per partition. That result is ErrSubscribedToTopic if a member subscribes to the topic
+// or the subscriptions cannot be parsed.
+func (c *Coordinator) DeleteOffsets(k Key, list []TopicPartition, done func(err error, itemErrs []error)) {
 	s := c.shardFor(k)
 	s.mu.Lock()
-	waits, err, each := s.deleteOffsetsLocked(k, list, done)
+	queued, itemErrs, err := s.deleteOffsetsLocked(k, list, done)
 	s.mu.Unlock()
-	if !waits {
-		done(err, each)
+	if !queued {
+		done(err, itemErrs)
 		return
 	}
-	s.pump()
+	s.flush()
 }
 
-func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(error, []error)) (waits bool, err error, each []error) { //nolint:revive,staticcheck // as commitLocked
-	if err := s.usableLocked(); err != nil {
-		return false, err, nil
+func (s *shard) deleteOffsetsLocked(
+	k Key, list []TopicPartition, done func(error, []error),
+) (queued bool, itemErrs []error, err error) {
+	if err := s.checkReadyLocked(); err != nil {
+		return false, nil, err
 	}
 	e := s.findLocked(k)
 	if e == nil {
-		return false, ErrGroupNotFound, nil
+		return false, nil, ErrGroupNotFound
 	}
-	subscribed, err := s.subscribedLocked(e)
+	subscribed, err := s.subscriptionFilterLocked(e)
 	if err != nil {
-		return false, err, nil
+		return false, nil, err
 	}
-	each = make([]error, len(list))
-	// Offsets that are still on their way go as well, so every one asked for is removed, known or not.
+	itemErrs = make([]error, len(list))
+	// If the group has pending writes, write tombstones even for offsets that are not visible yet.
 	now := s.c.now()
-	b := s.batchLocked(len(list) * (offsetRecordBytes + len(k.Tenant) + len(k.Group)))
+	b := s.batchWithCapacityLocked(len(list) * (offsetRecordBytes + len(k.Tenant) + len(k.Group)))
 	changes := len(b.changes)
 	for i, tp := range list {
 		if subscribed(tp.Topic) {
-			each[i] = ErrSubscribedToTopic
+			itemErrs[i] = ErrSubscribedToTopic
 			continue
 		}
 		n, ok := s.topics.index[tp.Topic]
 		if !ok {
 			continue
 		}
-		at := keyOf(n, tp.Partition)
-		if _, ok := e.offsets[at]; ok || e.pending > 0 {
-			s.queueChangeLocked(b, now, change{e: e, at: at, gone: true})
+		at := newOffsetKey(n, tp.Partition)
+		if _, ok := e.offsets[at]; ok || e.pendingChanges > 0 {
+			s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
 		}
 	}
 	if len(b.changes) == changes {
 		s.discardEmptyLocked(b)
-		return false, nil, each
+		return false, itemErrs, nil
 	}
-	b.answers = append(b.answers, answer{items: done, each: each})
-	return true, nil, each
+	b.waiters = append(b.waiters, batchWaiter{doneItems: done, itemErrs: itemErrs})
+	return true, itemErrs, nil
 }
 
-// discardEmptyLocked takes back a batch that was made for nothing.
+// discardEmptyLocked removes b from the end of the write queue if it has no records.
 func (s *shard) discardEmptyLocked(b *batch) {
 	if n := len(s.queue); n > 0 && s.queue[n-1] == b && b.builder.Count() == 0 {
 		s.queue = s.queue[:n-1]

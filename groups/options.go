@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -8,72 +9,81 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Shard is one internal shard that is led here: the log that a part of the groups is kept in. Its methods may be called from any
-// goroutine; Append by one at a time.
+// Shard is a locally led partition of the internal groups topic. Its methods may be called from any goroutine, but
+// calls to Append do not overlap.
 type Shard interface {
-	// Append writes one batch, which was built by this package, as the next records and returns its base offset and the one behind
-	// it. It is committed when the high watermark reaches next. The bytes are given up until Append returns. After an error nothing
-	// was written; one of kind Overloaded or RecordListTooLarge leaves the log as it was, after any other it takes no more.
+	// Append writes a batch, which it may modify, and returns its base offset and the offset after its last record.
+	// The batch is committed when the high watermark reaches next. On error nothing was written, and the log remains
+	// usable only if the error kind is Overloaded or RecordListTooLarge.
 	Append(batch []byte) (base, next ids.Offset, err error)
-	// Commit has what was appended made durable where that is what commits it; with now on the caller's goroutine.
+	// Commit starts a sync if the sync mode requires one to commit. If now is set, the sync runs on the calling
+	// goroutine.
 	Commit(now bool)
-	// Wait calls notify once: with nil when the high watermark reaches until, or with the reason why it never will here. That may
-	// happen on any goroutine and before Wait returns; notify must not block.
+	// Wait calls notify once: with nil when the high watermark reaches until, or with an error if it cannot. notify
+	// may run on any goroutine, even before Wait returns, and must not block.
 	Wait(until ids.Offset, notify func(error))
-	// Scan yields every batch from the log start to the log end as of the call, one after the other; the bytes are valid during the
-	// call of yield. It ends with the first error, of yield or its own.
+	// Scan calls yield, in order, for every batch that is in the log at the time of the call. The batch is valid only
+	// until yield returns. Scan stops at the first error.
 	Scan(ctx context.Context, yield func(batch []byte) error) error
 }
 
-// Options say what a coordinator is made of. The zero value of a number is its default.
+// Options configures a Coordinator. Zero numeric fields take their defaults.
 type Options struct {
-	// Shard returns internal shard p if this node leads it. Errors: NotLeader, NoLeader; others are tried again later.
+	// Shard returns partition p of the groups topic. It fails with NotLeader or NoLeader if this node is not the
+	// leader. Other errors are retried.
 	Shard func(p int32) (Shard, error)
-	// Image is the newest metadata of this node; never nil.
+	// Image returns this node's latest metadata. It never returns nil.
 	Image func() *cluster.Image
-	// HighWatermark is that of a shard that is open on this node, for the lag of groups; nil: lag is not shown.
+	// HighWatermark returns the high watermark of a shard that is open on this node. If it is nil, lag is not
+	// reported.
 	HighWatermark func(t *cluster.Topic, partition int32) (hw ids.Offset, ok bool)
-	// DefaultNamespace is the namespace whose topics clients name without a prefix, for matching subscriptions. Default: cluster.DefaultNamespace.
+	// DefaultNamespace is the namespace whose topics have no prefix in subscriptions. Default
+	// cluster.DefaultNamespace.
 	DefaultNamespace string
 
-	MinSessionTimeout time.Duration // group.min.session.timeout.ms, 6 s
-	MaxSessionTimeout time.Duration // group.max.session.timeout.ms, 30 min
-	// InitialRebalanceDelay is how long the first join of an empty group waits for others (group.initial.rebalance.delay.ms). Default
-	// 3 s; negative: none.
+	MinSessionTimeout time.Duration // group.min.session.timeout.ms; default 6 s
+	MaxSessionTimeout time.Duration // group.max.session.timeout.ms; default 30 min
+	// InitialRebalanceDelay is how long an empty group waits for more members after the first joins
+	// (group.initial.rebalance.delay.ms). Default 3 s. A negative value disables the delay.
 	InitialRebalanceDelay time.Duration
-	MaxGroupSize          int // members of one group (group.max.size); 0: no limit but that of bytes
-	MaxGroups             int // groups on this node, 100,000; one more is refused
-	MaxMemberBytes        int // what one group may hold for its members, 256 MiB
-	MaxHeldBytes          int // what all groups of this node may hold for their members before new members are refused, 1 GiB
-	// OffsetRetention is how long offsets are kept once their group is empty (offsets.retention.minutes), 7 days.
+	MaxGroupSize          int // members per group (group.max.size); default unlimited
+	MaxGroups             int // groups on this node; default 100,000
+	MaxMemberBytes        int // member state per group; default 256 MiB
+	MaxTotalMemberBytes   int // member state on this node above which new members are rejected; default 1 GiB
+	// OffsetRetention is how long offsets are kept after their group becomes empty (offsets.retention.minutes).
+	// Default 7 days.
 	OffsetRetention   time.Duration
-	OffsetMetadataMax int           // bytes of metadata with one offset (offset.metadata.max.bytes), 4096
-	CommitTimeout     time.Duration // longest wait for a write to be committed (offsets.commit.timeout.ms), 5 s
-	ExpiryInterval    time.Duration // between looks for expired offsets (offsets.retention.check.interval.ms), 10 min
-	MaxLagSeries      int           // series of the lag metric, 1000; negative: none
+	OffsetMetadataMax int           // offset.metadata.max.bytes; default 4096
+	CommitTimeout     time.Duration // offsets.commit.timeout.ms; default 5 s
+	ExpiryInterval    time.Duration // offsets.retention.check.interval.ms; default 10 min
+	MaxLagSeries      int           // series in the lag metric; default 1000, negative for none
+
+	// Memory is the node's memory budget, to which member state is charged. It may be nil.
+	Memory *budget.Budget
 
 	Logger     *zap.Logger
-	Registerer prometheus.Registerer // nil: no metrics
-	Now        func() time.Time      // nil: time.Now
+	Registerer prometheus.Registerer // nil disables metrics
+	Now        func() time.Time      // defaults to time.Now
 }
 
 func (o Options) withDefaults() Options {
-	setDefault(&o.DefaultNamespace, cluster.DefaultNamespace)
-	setDefault(&o.MinSessionTimeout, 6*time.Second)
-	setDefault(&o.MaxSessionTimeout, 30*time.Minute)
-	setDefault(&o.InitialRebalanceDelay, 3*time.Second)
-	setDefault(&o.MaxGroups, 100_000)
-	setDefault(&o.MaxMemberBytes, 256<<20)
-	setDefault(&o.MaxHeldBytes, 1<<30)
-	setDefault(&o.OffsetRetention, 7*24*time.Hour)
-	setDefault(&o.OffsetMetadataMax, 4096)
-	setDefault(&o.CommitTimeout, 5*time.Second)
-	setDefault(&o.ExpiryInterval, 10*time.Minute)
-	setDefault(&o.MaxLagSeries, 1000)
+	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, cluster.DefaultNamespace)
+	o.MinSessionTimeout = cmp.Or(o.MinSessionTimeout, 6*time.Second)
+	o.MaxSessionTimeout = cmp.Or(o.MaxSessionTimeout, 30*time.Minute)
+	o.InitialRebalanceDelay = cmp.Or(o.InitialRebalanceDelay, 3*time.Second)
+	o.MaxGroups = cmp.Or(o.MaxGroups, 100_000)
+	o.MaxMemberBytes = cmp.Or(o.MaxMemberBytes, 256<<20)
+	o.MaxTotalMemberBytes = cmp.Or(o.MaxTotalMemberBytes, 1<<30)
+	o.OffsetRetention = cmp.Or(o.OffsetRetention, 7*24*time.Hour)
+	o.OffsetMetadataMax = cmp.Or(o.OffsetMetadataMax, 4096)
+	o.CommitTimeout = cmp.Or(o.CommitTimeout, 5*time.Second)
+	o.ExpiryInterval = cmp.Or(o.ExpiryInterval, 10*time.Minute)
+	o.MaxLagSeries = cmp.Or(o.MaxLagSeries, 1000)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -83,25 +93,19 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-func setDefault[T comparable](v *T, to T) {
-	var zero T
-	if *v == zero {
-		*v = to
-	}
-}
-
 func (o Options) validate() error {
 	switch {
 	case o.Shard == nil:
-		return errors.New("groups: no shards")
+		return errors.New("groups: Options.Shard is required")
 	case o.Image == nil:
-		return errors.New("groups: no metadata")
+		return errors.New("groups: Options.Image is required")
 	case o.MinSessionTimeout < 0 || o.MaxSessionTimeout < o.MinSessionTimeout:
-		return errors.New("groups: the largest session timeout is below the smallest")
-	case o.MaxGroupSize < 0 || o.MaxGroups < 0 || o.MaxMemberBytes < 0 || o.MaxHeldBytes < 0 || o.OffsetMetadataMax < 0:
-		return errors.New("groups: negative limit")
+		return errors.New("groups: the minimum session timeout must be between 0 and the maximum")
+	case o.MaxGroupSize < 0 || o.MaxGroups < 0 || o.MaxMemberBytes < 0 || o.MaxTotalMemberBytes < 0 ||
+		o.OffsetMetadataMax < 0:
+		return errors.New("groups: limits must not be negative")
 	case o.OffsetRetention < 0 || o.CommitTimeout < 0 || o.ExpiryInterval < 0:
-		return errors.New("groups: negative time")
+		return errors.New("groups: durations must not be negative")
 	}
 	return nil
 }

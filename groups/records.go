@@ -9,50 +9,50 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// groupRecord is a group as it is stored: what the leader of a generation settled, or that the group is empty.
+// groupRecord is the stored state of a group: a generation with its members and their assignments.
 type groupRecord struct {
 	Generation                     int32
 	ProtocolType, Protocol, Leader string
-	ChangedAt                      int64 // ms since 1970, of the last change of state
+	ChangedAt                      int64 // Unix ms of the last state transition
 	Members                        []memberRecord
 }
 
-// memberRecord is one member of a groupRecord. The subscription is the member's metadata in the protocol chosen.
+// memberRecord is the stored state of a member. Subscription is its metadata for the group's selected protocol.
 type memberRecord struct {
 	ID, InstanceID, ClientID, ClientHost string
 	SessionTimeoutMs, RebalanceTimeoutMs int32
 	Subscription, Assignment             []byte
 }
 
-// Versions and kinds of what is stored. See FORMAT.md.
+// Record versions and kinds. See FORMAT.md.
 const (
 	keyVersion   = 1
 	valueVersion = 1
-	// incarnationKeyVersion is the version of keys of tenants that have an incarnation; those of the first of a name are written as before.
+	// incarnationKeyVersion is the key version used when the tenant's incarnation is not zero.
 	incarnationKeyVersion = 2
 
 	kindGroup  = 1
 	kindOffset = 2
 )
 
-// Bounds of what a record may claim. They are far above what the coordinator lets in.
+// Limits on the lengths in a decoded record. They are far above anything that the coordinator accepts.
 const (
 	maxStoredName    = 1 << 16
 	maxStoredMembers = 1 << 20
 )
 
 var (
-	// errNewerRecord is for a version or kind that this release does not know.
-	errNewerRecord = errors.New("groups: record of an unknown version or kind")
-	// errBadRecord is for bytes that are no record of the version that they claim.
+	// errUnknownRecord is returned for a record version or kind that this release does not support.
+	errUnknownRecord = errors.New("groups: record of an unknown version or kind")
+	// errBadRecord is returned for a malformed record of a supported version.
 	errBadRecord = errors.New("groups: malformed record")
 )
 
-// appendGroupID appends what names a group inside a key: tenant and group id, each behind its length, and the tenant's incarnation if it
-// has one. Equal names give equal bytes, so it is also what groups are looked up by.
+// appendGroupID appends the part of a record key that identifies a group: the length-prefixed tenant and group ID,
+// then the tenant's incarnation unless it is zero. The encoding is canonical, so it also serves as a map key.
 func appendGroupID(dst []byte, k Key) []byte {
-	dst = appendText(dst, k.Tenant)
-	dst = appendText(dst, k.Group)
+	dst = appendBytes(dst, k.Tenant)
+	dst = appendBytes(dst, k.Group)
 	if k.Incarnation != 0 {
 		dst = binary.AppendUvarint(dst, k.Incarnation)
 	}
@@ -79,18 +79,18 @@ func appendOffsetKey(dst []byte, k Key, topic ids.TopicID, partition int32) []by
 // recordKey is a parsed key. groupID aliases the key's bytes.
 type recordKey struct {
 	kind      byte
-	groupID   []byte // as appendGroupID writes it
+	groupID   []byte // encoded by appendGroupID
 	topic     ids.TopicID
 	partition int32
 }
 
-// parseKey reads a key. Errors: errNewerRecord, errBadRecord.
+// parseKey decodes a record key. It returns errUnknownRecord or errBadRecord on failure.
 func parseKey(b []byte) (k recordKey, err error) {
 	if len(b) < 2 {
 		return k, errBadRecord
 	}
 	if b[0] != keyVersion && b[0] != incarnationKeyVersion || b[1] != kindGroup && b[1] != kindOffset {
-		return k, errNewerRecord
+		return k, errUnknownRecord
 	}
 	k.kind = b[1]
 	r := decoder{b: b[2:]}
@@ -112,7 +112,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 	return k, r.end()
 }
 
-// parseGroupID splits what appendGroupID wrote.
+// parseGroupID is the inverse of appendGroupID.
 func parseGroupID(b []byte) (Key, error) {
 	r := decoder{b: b}
 	k := Key{Tenant: string(r.bytes(maxStoredName)), Group: string(r.bytes(maxStoredName))}
@@ -122,7 +122,8 @@ func parseGroupID(b []byte) (Key, error) {
 	return k, r.end()
 }
 
-// incarnation reads one, which is never 0 and written in as few bytes as it takes: there is one spelling of each key.
+// incarnation decodes a tenant incarnation number. It must be nonzero and minimally encoded, so that keys are
+// canonical.
 func (r *decoder) incarnation() uint64 {
 	before := len(r.b)
 	v := r.uvarint()
@@ -134,20 +135,21 @@ func (r *decoder) incarnation() uint64 {
 
 func appendOffsetValue(dst []byte, o *offset) []byte {
 	dst = append(dst, valueVersion)
-	dst = binary.AppendVarint(dst, o.at)
+	dst = binary.AppendVarint(dst, o.offset)
 	dst = binary.AppendVarint(dst, int64(o.leaderEpoch))
 	dst = binary.AppendVarint(dst, o.committedAt)
 	dst = binary.AppendVarint(dst, o.expiresAt())
-	return appendText(dst, o.metadata())
+	return appendBytes(dst, o.metadata())
 }
 
-// parseOffsetValue reads the value of an offset. It allocates only for metadata. Errors: errNewerRecord, errBadRecord.
+// parseOffsetValue decodes the value of an offset record. It allocates only for metadata or an explicit expiry time.
+// It returns errUnknownRecord or errBadRecord on failure.
 func parseOffsetValue(b []byte) (o offset, err error) {
 	r := decoder{b: b}
 	if err := r.version(); err != nil {
 		return o, err
 	}
-	o.at = r.varint()
+	o.offset = r.varint()
 	o.leaderEpoch = r.int32()
 	o.committedAt = r.varint()
 	expiresAt := r.varint()
@@ -159,35 +161,38 @@ func parseOffsetValue(b []byte) (o offset, err error) {
 func appendGroupValue(dst []byte, g *groupRecord) []byte {
 	dst = append(dst, valueVersion)
 	dst = binary.AppendVarint(dst, int64(g.Generation))
-	dst = appendText(dst, g.ProtocolType)
-	dst = appendText(dst, g.Protocol)
-	dst = appendText(dst, g.Leader)
+	dst = appendBytes(dst, g.ProtocolType)
+	dst = appendBytes(dst, g.Protocol)
+	dst = appendBytes(dst, g.Leader)
 	dst = binary.AppendVarint(dst, g.ChangedAt)
 	dst = binary.AppendUvarint(dst, uint64(len(g.Members)))
 	for i := range g.Members {
 		m := &g.Members[i]
-		dst = appendText(dst, m.ID)
-		dst = appendText(dst, m.InstanceID)
-		dst = appendText(dst, m.ClientID)
-		dst = appendText(dst, m.ClientHost)
+		dst = appendBytes(dst, m.ID)
+		dst = appendBytes(dst, m.InstanceID)
+		dst = appendBytes(dst, m.ClientID)
+		dst = appendBytes(dst, m.ClientHost)
 		dst = binary.AppendVarint(dst, int64(m.SessionTimeoutMs))
 		dst = binary.AppendVarint(dst, int64(m.RebalanceTimeoutMs))
-		dst = appendText(dst, m.Subscription)
-		dst = appendText(dst, m.Assignment)
+		dst = appendBytes(dst, m.Subscription)
+		dst = appendBytes(dst, m.Assignment)
 	}
 	return dst
 }
 
-// minMemberBytes is the size of the smallest member: it bounds what a count can have allocated.
+// minMemberBytes is the smallest encoded size of a member. It is used to validate the member count before allocating.
 const minMemberBytes = 8
 
-// parseGroupValue reads the value of a group. Nothing of the result aliases b. Errors: errNewerRecord, errBadRecord.
+// parseGroupValue decodes the value of a group record. The result does not alias b. It returns errUnknownRecord or
+// errBadRecord on failure.
 func parseGroupValue(b []byte) (*groupRecord, error) {
 	r := decoder{b: b}
 	if err := r.version(); err != nil {
 		return nil, err
 	}
-	g := &groupRecord{Generation: r.int32(), ProtocolType: r.text(), Protocol: r.text(), Leader: r.text(), ChangedAt: r.varint()}
+	g := &groupRecord{
+		Generation: r.int32(), ProtocolType: r.string(), Protocol: r.string(), Leader: r.string(), ChangedAt: r.varint(),
+	}
 	n := r.uvarint()
 	if n > maxStoredMembers || n > uint64(len(r.b)/minMemberBytes) {
 		r.bad, n = true, 0
@@ -197,7 +202,7 @@ func parseGroupValue(b []byte) (*groupRecord, error) {
 	}
 	for i := range g.Members {
 		g.Members[i] = memberRecord{
-			ID: r.text(), InstanceID: r.text(), ClientID: r.text(), ClientHost: r.text(),
+			ID: r.string(), InstanceID: r.string(), ClientID: r.string(), ClientHost: r.string(),
 			SessionTimeoutMs: r.int32(), RebalanceTimeoutMs: r.int32(),
 			Subscription: bytes.Clone(r.bytes(math.MaxInt32)), Assignment: bytes.Clone(r.bytes(math.MaxInt32)),
 		}
@@ -208,31 +213,31 @@ func parseGroupValue(b []byte) (*groupRecord, error) {
 	return g, nil
 }
 
-// appendText appends bytes behind their length.
-func appendText[T string | []byte](dst []byte, s T) []byte {
+// appendBytes appends s with a uvarint length prefix.
+func appendBytes[T string | []byte](dst []byte, s T) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(s)))
 	return append(dst, s...)
 }
 
-// decoder reads from the front of b. After something that is not there bad is set and zero values come out.
+// decoder reads fields from b. After the first error, bad is set and all reads return zero values.
 type decoder struct {
 	b   []byte
 	bad bool
 }
 
-// version reads the first byte of a value.
+// version reads and checks a value's version byte.
 func (r *decoder) version() error {
 	if len(r.b) == 0 {
 		return errBadRecord
 	}
 	if r.b[0] != valueVersion {
-		return errNewerRecord
+		return errUnknownRecord
 	}
 	r.b = r.b[1:]
 	return nil
 }
 
-// end says that everything was there, and nothing more.
+// end returns errBadRecord if any read failed or input remains.
 func (r *decoder) end() error {
 	if r.bad || len(r.b) != 0 {
 		return errBadRecord
@@ -279,7 +284,7 @@ func (r *decoder) int32() int32 {
 	return int32(v)
 }
 
-// bytes reads bytes behind their length, at most limit. They alias the input.
+// bytes reads a length-prefixed field of at most limit bytes. The result aliases the input.
 func (r *decoder) bytes(limit int) []byte {
 	n := r.uvarint()
 	if n > uint64(limit) || n > uint64(len(r.b)) {
@@ -289,4 +294,4 @@ func (r *decoder) bytes(limit int) []byte {
 	return r.take(int(n))
 }
 
-func (r *decoder) text() string { return string(r.bytes(maxStoredName)) }
+func (r *decoder) string() string { return string(r.bytes(maxStoredName)) }

@@ -15,38 +15,39 @@ import (
 )
 
 const (
-	// maxDecodedBatch bounds what a batch may decode to. This package writes uncompressed ones.
+	// maxDecodedBatch limits the decompressed size of a batch during a load. This package itself does not compress.
 	maxDecodedBatch = 1 << 30
-	// firstRetry and lastRetry are the pauses between tries to load a shard, doubled each time.
-	firstRetry = time.Second
-	lastRetry  = 30 * time.Second
+	// Failed loads are retried with exponential backoff between these limits.
+	minLoadBackoff = time.Second
+	maxLoadBackoff = 30 * time.Second
 )
 
-func retryPause(failures int) time.Duration {
-	return min(firstRetry<<min(failures-1, 10), lastRetry)
+func loadBackoff(failures int) time.Duration {
+	return min(minLoadBackoff<<min(failures-1, 10), maxLoadBackoff)
 }
 
-// startLoadLocked begins a load of the shard for its present term.
+// startLoadLocked starts loading the shard in the background.
 func (s *shard) startLoadLocked() {
 	term := s.term
 	s.c.wg.Go(func() { s.load(term) })
 }
 
-// load reads the shard's log and serves what it says, unless the term ends meanwhile.
+// load rebuilds the shard's state from its log and starts serving it. It discards the result if the shard's term has
+// changed in the meantime.
 func (s *shard) load(term uint64) {
 	ctx := s.c.ctx
 	select {
-	case s.c.loads <- struct{}{}:
-		defer func() { <-s.c.loads }()
+	case s.c.loadSlots <- struct{}{}:
+		defer func() { <-s.c.loadSlots }()
 	case <-ctx.Done():
 		return
 	}
-	began := s.c.now()
+	start := s.c.now()
 	log, r, err := s.replay(ctx)
-	took := s.c.now().Sub(began)
+	took := s.c.now().Sub(start)
 
 	s.mu.Lock()
-	if s.term != term || s.phase != loading {
+	if s.term != term || s.state != shardLoading {
 		s.mu.Unlock()
 		return
 	}
@@ -60,65 +61,69 @@ func (s *shard) load(term uint64) {
 	s.mu.Unlock()
 	out.send()
 	s.c.metrics.loadSeconds.Observe(took.Seconds())
-	s.c.logger.Debug("groups loaded", zap.Int32("shard", s.index), zap.Int("groups", len(r.groups)), zap.Int("records", r.records),
+	s.c.logger.Debug("groups loaded", zap.Int32("shard", s.index), zap.Int("groups", len(r.groups)),
+		zap.Int("records", r.records),
 		zap.Duration("took", took))
-	if r.newer > 0 {
-		s.c.logger.Warn("records of groups that a later release wrote are left alone", zap.Int32("shard", s.index), zap.Int("records", r.newer))
+	if r.unknown > 0 {
+		s.c.logger.Warn("skipped group records written by a newer release", zap.Int32("shard", s.index),
+			zap.Int("records", r.unknown))
 	}
-	s.pump()
+	s.flush()
 }
 
-// loadFailedLocked has the load tried again later, or never when others lead the shard.
+// loadFailedLocked schedules a retry of a failed load, unless this node does not lead the shard.
 func (s *shard) loadFailedLocked(err error) {
 	if k := errcode.Of(err); k == errcode.NotLeader || k == errcode.NoLeader {
-		s.phase = notLed
+		s.state = shardNotLeader
 		return
 	}
 	if s.c.ctx.Err() != nil {
 		return
 	}
 	s.failures++
-	pause := retryPause(s.failures)
-	s.phase, s.retryAt = failed, s.c.now().Add(pause)
-	s.armLocked()
+	pause := loadBackoff(s.failures)
+	s.state, s.retryAt = shardFailed, s.c.now().Add(pause)
+	s.resetTimerLocked()
 	s.c.metrics.loadFailures.Inc()
-	s.c.logger.Error("groups cannot be loaded", zap.Int32("shard", s.index), zap.Duration("tried_again_after", pause), zap.Error(err))
+	s.c.logger.Error("failed to load groups", zap.Int32("shard", s.index), zap.Duration("retry_after", pause),
+		zap.Error(err))
 }
 
-// installLocked takes over what was read.
-func (s *shard) installLocked(log Shard, r *replay, out *outbox) {
+// installLocked makes the replayed groups and offsets the shard's state, and marks it ready.
+func (s *shard) installLocked(log Shard, r *replayer, out *outbox) {
 	now := s.c.now()
-	s.log, s.phase, s.topics = log, ready, r.topics
-	s.groups = make(map[string]*entry, len(r.groups))
+	s.log, s.state, s.topics = log, shardReady, r.topics
+	s.groups = make(map[string]*groupEntry, len(r.groups))
 	for id, l := range r.groups {
 		if l.record == nil && len(l.offsets) == 0 {
-			continue // was deleted
+			continue // the group was deleted
 		}
-		e := &entry{key: l.key, id: id, offsets: l.offsets, recorded: l.record != nil, at: -1}
+		e := &groupEntry{key: l.key, id: id, offsets: l.offsets, hasRecord: l.record != nil}
 		if l.record != nil {
 			e.g = loadGroup(l.key, l.record, &s.c.limits, now)
 		} else {
 			e.g = newGroup(l.key, &s.c.limits)
 		}
 		s.addLocked(e)
-		s.settleLocked(e, &effects{})
+		s.applyEffectsLocked(e, &effects{})
 	}
-	s.forgetTenantsLocked(out)
-	s.forgetTopicsLocked()
-	s.armLocked()
+	s.purgeDeletedTenantsLocked(out)
+	s.purgeDeletedTopicsLocked()
+	s.resetTimerLocked()
 }
 
-// replay reads the log of the shard to its end, and waits until that is committed: what is shown must not be lost again.
-func (s *shard) replay(ctx context.Context) (Shard, *replay, error) {
+// replay reads the shard's whole log and waits for it to be committed, so that the coordinator never serves state
+// that could be lost.
+func (s *shard) replay(ctx context.Context) (Shard, *replayer, error) {
 	log, err := s.c.opts.Shard(s.index)
 	if err != nil {
 		return nil, nil, err
 	}
-	r := newReplay()
-	if err := log.Scan(ctx, r.batch); err != nil {
+	r := newReplayer()
+	if err := log.Scan(ctx, r.applyBatch); err != nil {
 		return nil, nil, fmt.Errorf("scan: %w", err)
 	}
-	if err := r.end(); err != nil {
+	if err := r.finish(); err != nil {
 		return nil, nil, err
 	}
 	committed := make(chan error, 1)
@@ -130,37 +135,38 @@ func (s *shard) replay(ctx context.Context) (Shard, *replay, error) {
 		err = ctx.Err()
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("wait for what was written to be committed: %w", err)
+		return nil, nil, fmt.Errorf("wait for replayed records to commit: %w", err)
 	}
 	return log, r, nil
 }
 
-// replay is what the records of a shard add up to.
-type replay struct {
-	groups  map[string]*replayed // by encoded group id
+// replayer rebuilds groups and offsets from a shard's records.
+type replayer struct {
+	groups  map[string]*replayedGroup // by encoded group id
 	topics  topicTable
-	next    int64 // offset behind the last batch
+	next    int64 // offset after the last batch
 	records int
-	newer   int // records that this release does not know
+	unknown int // records skipped because of an unknown version or kind
 
-	last      *replayed // of the last record: offsets of one group often stand together
+	last      *replayedGroup // caches the last lookup, since a group's records are often adjacent
 	lastID    []byte
 	lastTopic ids.TopicID
 	lastNum   uint32
 	scratch   []byte
 }
 
-type replayed struct {
+// replayedGroup is the state of one group accumulated while reading the log.
+type replayedGroup struct {
 	key     Key
-	value   []byte // newest group record, nil if there is none
+	value   []byte // latest encoded group record, or nil
 	record  *groupRecord
 	offsets map[offsetKey]offset
 }
 
-func newReplay() *replay { return &replay{groups: map[string]*replayed{}} }
+func newReplayer() *replayer { return &replayer{groups: map[string]*replayedGroup{}} }
 
-// batch takes in the next batch of the log.
-func (r *replay) batch(b []byte) error {
+// applyBatch applies the records in the next batch of the log.
+func (r *replayer) applyBatch(b []byte) error {
 	h, err := recordbatch.ParseHeader(b)
 	if err != nil {
 		return err
@@ -178,9 +184,9 @@ func (r *replay) batch(b []byte) error {
 	}
 	it := recordbatch.Records(h, records)
 	for it.Next() {
-		switch err := r.record(it.Record.Key, it.Record.Value); {
-		case errors.Is(err, errNewerRecord):
-			r.newer++
+		switch err := r.applyRecord(it.Record.Key, it.Record.Value); {
+		case errors.Is(err, errUnknownRecord):
+			r.unknown++
 		case err != nil:
 			return errcode.Newf(errcode.CorruptBatch, "record at offset %d: %w", it.Record.Offset, err)
 		}
@@ -189,8 +195,8 @@ func (r *replay) batch(b []byte) error {
 	return it.Err()
 }
 
-// record takes in one record; a nil value removes what the key names.
-func (r *replay) record(key, value []byte) error {
+// applyRecord applies one record. A nil value is a tombstone.
+func (r *replayer) applyRecord(key, value []byte) error {
 	k, err := parseKey(key)
 	if err != nil {
 		return err
@@ -206,11 +212,11 @@ func (r *replay) record(key, value []byte) error {
 		}
 		return nil
 	}
-	at := keyOf(r.number(k.topic), k.partition)
+	at := newOffsetKey(r.internTopic(k.topic), k.partition)
 	if value == nil {
 		if _, ok := l.offsets[at]; ok {
 			delete(l.offsets, at)
-			r.topics.used(at, -1)
+			r.topics.addCount(at, -1)
 		}
 		return nil
 	}
@@ -224,13 +230,13 @@ func (r *replay) record(key, value []byte) error {
 	}
 	l.offsets[at] = o
 	if len(l.offsets) > n {
-		r.topics.used(at, 1)
+		r.topics.addCount(at, 1)
 	}
 	return nil
 }
 
-// group returns what was read of a group so far.
-func (r *replay) group(id []byte) (*replayed, error) {
+// group returns the replayed state for an encoded group ID, creating it if necessary.
+func (r *replayer) group(id []byte) (*replayedGroup, error) {
 	if r.last != nil && bytes.Equal(id, r.lastID) {
 		return r.last, nil
 	}
@@ -240,30 +246,30 @@ func (r *replay) group(id []byte) (*replayed, error) {
 		if err != nil {
 			return nil, err
 		}
-		l = &replayed{key: key}
+		l = &replayedGroup{key: key}
 		r.groups[string(id)] = l
 	}
 	r.last, r.lastID = l, append(r.lastID[:0], id...)
 	return l, nil
 }
 
-func (r *replay) number(topic ids.TopicID) uint32 {
+func (r *replayer) internTopic(topic ids.TopicID) uint32 {
 	if topic != r.lastTopic || r.topics.list == nil {
-		r.lastTopic, r.lastNum = topic, r.topics.number(topic)
+		r.lastTopic, r.lastNum = topic, r.topics.intern(topic)
 	}
 	return r.lastNum
 }
 
-// end reads the records that are left of groups.
-func (r *replay) end() error {
+// finish decodes the latest record of each group after the whole log has been read.
+func (r *replayer) finish() error {
 	for _, l := range r.groups {
 		if l.value == nil {
 			continue
 		}
 		rec, err := parseGroupValue(l.value)
 		switch {
-		case errors.Is(err, errNewerRecord):
-			r.newer++ // the group is not known, and its record is left alone
+		case errors.Is(err, errUnknownRecord):
+			r.unknown++ // skip the record but leave it in the log
 		case err != nil:
 			return errcode.Newf(errcode.CorruptBatch, "group %q of tenant %q: %w", l.key.Group, l.key.Tenant, err)
 		}

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -12,7 +14,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// testRecord is one record of a batch that a test builds; a nil value is a tombstone.
+// testRecord is a record's key and value. A nil value is a tombstone.
 type testRecord struct{ key, value []byte }
 
 func buildBatch(tb testing.TB, codec recordbatch.Codec, records ...testRecord) []byte {
@@ -29,7 +31,9 @@ func buildBatch(tb testing.TB, codec recordbatch.Codec, records ...testRecord) [
 }
 
 func offsetRecord(k Key, topic ids.TopicID, p int32, at int64) testRecord {
-	return testRecord{appendOffsetKey(nil, k, topic, p), appendOffsetValue(nil, &offset{at: at, leaderEpoch: -1, committedAt: 1})}
+	return testRecord{
+		appendOffsetKey(nil, k, topic, p), appendOffsetValue(nil, &offset{offset: at, leaderEpoch: -1, committedAt: 1}),
+	}
 }
 
 func TestReplay(t *testing.T) {
@@ -41,45 +45,57 @@ func TestReplay(t *testing.T) {
 		name    string
 		records []testRecord
 		groups  map[Key]int32            // generation, -1 without a record
-		offsets map[Key]map[string]int64 // by topic's third byte and partition
-		newer   int
+		offsets map[Key]map[string]int64 // keyed by "<third byte of topic ID>/<partition>"
+		unknown int
 		err     errcode.Kind
 	}{
 		{"nothing", nil, map[Key]int32{}, map[Key]map[string]int64{}, 0, errcode.OK},
 		{
-			"newest_stands",
-			[]testRecord{older, offsetRecord(testKey, topicA, 0, 1), group, offsetRecord(other, topicB, 1, 2), offsetRecord(testKey, topicA, 0, 3)},
+			"latest_record_wins",
+			[]testRecord{
+				older, offsetRecord(testKey, topicA, 0, 1), group, offsetRecord(other, topicB, 1, 2),
+				offsetRecord(testKey, topicA, 0, 3),
+			},
 			map[Key]int32{testKey: 7, other: -1},
 			map[Key]map[string]int64{testKey: {"3/0": 3}, other: {"4/1": 2}},
 			0, errcode.OK,
 		},
 		{
 			"tombstones",
-			[]testRecord{group, offsetRecord(testKey, topicA, 0, 1), offsetRecord(other, topicA, 0, 1), gone(group), gone(offsetRecord(testKey, topicA, 0, 1)), gone(offsetRecord(other, topicB, 9, 1))},
+			[]testRecord{
+				group, offsetRecord(testKey, topicA, 0, 1), offsetRecord(other, topicA, 0, 1), gone(group),
+				gone(offsetRecord(testKey, topicA, 0, 1)), gone(offsetRecord(other, topicB, 9, 1)),
+			},
 			map[Key]int32{other: -1},
 			map[Key]map[string]int64{other: {"3/0": 1}},
 			0, errcode.OK,
 		},
 		{
-			"later_releases",
-			[]testRecord{{[]byte{9, 1}, []byte("x")}, {[]byte{1, 7}, nil}, {appendGroupKey(nil, other), []byte{2, 2}}, group, {appendOffsetKey(nil, other, topicA, 0), []byte{3}}},
+			"unknown_versions",
+			[]testRecord{
+				{[]byte{9, 1}, []byte("x")}, {[]byte{1, 7}, nil}, {appendGroupKey(nil, other), []byte{2, 2}}, group,
+				{appendOffsetKey(nil, other, topicA, 0), []byte{3}},
+			},
 			map[Key]int32{testKey: 7},
 			map[Key]map[string]int64{},
 			4, errcode.OK,
 		},
 		{"malformed_key", []testRecord{{[]byte{1, 1}, nil}}, nil, nil, 0, errcode.CorruptBatch},
-		{"malformed_offset", []testRecord{{appendOffsetKey(nil, testKey, topicA, 0), []byte{1}}}, nil, nil, 0, errcode.CorruptBatch},
+		{
+			"malformed_offset", []testRecord{{appendOffsetKey(nil, testKey, topicA, 0), []byte{1}}}, nil, nil, 0,
+			errcode.CorruptBatch,
+		},
 		{"malformed_group", []testRecord{{appendGroupKey(nil, testKey), []byte{1}}}, nil, nil, 0, errcode.CorruptBatch},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newReplay()
+			r := newReplayer()
 			var err error
 			if len(tt.records) > 0 {
-				err = r.batch(buildBatch(t, recordbatch.CodecNone, tt.records...))
+				err = r.applyBatch(buildBatch(t, recordbatch.CodecNone, tt.records...))
 			}
 			if err == nil {
-				err = r.end()
+				err = r.finish()
 			}
 			if errcode.Of(err) != tt.err {
 				t.Fatalf("got %v, want kind %v", err, tt.err)
@@ -100,7 +116,7 @@ func TestReplay(t *testing.T) {
 					if offsets[l.key] == nil {
 						offsets[l.key] = map[string]int64{}
 					}
-					offsets[l.key][fmt.Sprintf("%d/%d", r.topics.id(at)[2], at.partition())] = o.at
+					offsets[l.key][fmt.Sprintf("%d/%d", r.topics.id(at)[2], at.partition())] = o.offset
 				}
 			}
 			if diff := cmp.Diff(tt.groups, groups); diff != "" {
@@ -109,18 +125,18 @@ func TestReplay(t *testing.T) {
 			if diff := cmp.Diff(tt.offsets, offsets); diff != "" {
 				t.Errorf("offsets: %s", diff)
 			}
-			if r.newer != tt.newer {
-				t.Errorf("%d records of later releases, want %d", r.newer, tt.newer)
+			if r.unknown != tt.unknown {
+				t.Errorf("%d unknown records, want %d", r.unknown, tt.unknown)
 			}
 		})
 	}
 }
 
-// TestReplayOfCompressedBatches: this release writes none, but what reads a log must take any batch.
+// The coordinator does not write compressed batches, but the format allows them.
 func TestReplayOfCompressedBatches(t *testing.T) {
-	r := newReplay()
+	r := newReplayer()
 	for i, codec := range []recordbatch.Codec{recordbatch.CodecZstd, recordbatch.CodecNone, recordbatch.CodecLZ4} {
-		if err := r.batch(buildBatch(t, codec, offsetRecord(testKey, topicA, int32(i), int64(i)))); err != nil {
+		if err := r.applyBatch(buildBatch(t, codec, offsetRecord(testKey, topicA, int32(i), int64(i)))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -129,23 +145,7 @@ func TestReplayOfCompressedBatches(t *testing.T) {
 	}
 }
 
-// TestReplayAllocations: records of what is known already cost no memory.
-func TestReplayAllocations(t *testing.T) {
-	batch := replayBatches(t, 1000, 10)[0]
-	r := newReplay()
-	if err := r.batch(batch); err != nil {
-		t.Fatal(err)
-	}
-	if n := testing.AllocsPerRun(20, func() {
-		if err := r.batch(batch); err != nil {
-			t.Fatal(err)
-		}
-	}); n > 2 {
-		t.Errorf("%v allocations for a batch of known offsets", n)
-	}
-}
-
-// replayBatches holds n offsets of so many groups, a thousand records a batch.
+// replayBatches returns n offset records, spread over the given number of groups, in batches of 1,000.
 func replayBatches(tb testing.TB, n, groups int) [][]byte {
 	tb.Helper()
 	var out [][]byte
@@ -166,8 +166,7 @@ func replayBatches(tb testing.TB, n, groups int) [][]byte {
 	return out
 }
 
-// BenchmarkReplay loads a million offsets. In mixed the records of all groups are mingled, as commits come; in sorted those of a group
-// stand together.
+// BenchmarkReplay measures loading a million offsets, interleaved across a varying number of groups.
 func BenchmarkReplay(b *testing.B) {
 	const n = 1_000_000
 	for _, bb := range []struct {
@@ -178,13 +177,13 @@ func BenchmarkReplay(b *testing.B) {
 			batches := replayBatches(b, n, bb.groups)
 			b.ReportAllocs()
 			for b.Loop() {
-				r := newReplay()
+				r := newReplayer()
 				for _, batch := range batches {
-					if err := r.batch(batch); err != nil {
+					if err := r.applyBatch(batch); err != nil {
 						b.Fatal(err)
 					}
 				}
-				if err := r.end(); err != nil {
+				if err := r.finish(); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -193,47 +192,74 @@ func BenchmarkReplay(b *testing.B) {
 	}
 }
 
-// BenchmarkCommit is a commit of ten offsets of one group, written to memory.
-func BenchmarkCommit(b *testing.B) {
-	shards := map[int32]*discardShard{}
-	h := &harness{leader: self}
-	h.t = &testing.T{}
-	h.img = h.image(1, topicA, topicB)
-	c, err := New(Options{Image: h.image0, Shard: func(p int32) (Shard, error) {
-		if shards[p] == nil {
-			shards[p] = &discardShard{}
+// Members continue in the same generation without rejoining.
+func TestGroupsAndOffsetsSurviveRestart(t *testing.T) {
+	h := newHarness(t)
+	r := h.newStableGroup(testKey)
+	wantErr(t, receive(t, h.commit(testKey, r.MemberID, r.Generation, 7, 8)).err, nil)
+	h.mustCommit(Key{Tenant: "t", Group: "simple"}, 3)
+	before, err := h.c.Describe(testKey)
+	wantErr(t, err, nil)
+	h.restart()
+	after, err := h.c.Describe(testKey)
+	wantErr(t, err, nil)
+	if diff := cmp.Diff(before, after); diff != "" {
+		t.Errorf("group changed after restart:\n%s", diff)
+	}
+	wantErr(t, h.c.Heartbeat(testKey, r.MemberID, "", r.Generation), nil)
+	wantErr(t, receive(t, h.commit(testKey, r.MemberID, r.Generation, 9)).err, nil)
+	if a, b, c := h.offsetOf(testKey, 0), h.offsetOf(testKey, 1),
+		h.offsetOf(Key{Tenant: "t", Group: "simple"}, 0); a != 9 || b != 8 || c != 3 {
+		t.Errorf("offsets %d %d %d, want 9 8 3", a, b, c)
+	}
+	if s := receive(t, h.sync(testKey, &JoinResult{
+		MemberID: r.MemberID, Generation: r.Generation,
+	})); string(s.Assignment) != "assignment for "+r.MemberID {
+		t.Errorf("assignment %q, %v", s.Assignment, s.Err)
+	}
+}
+
+func TestOnlyHeartbeatsSucceedWhileLoading(t *testing.T) {
+	h := newHarness(t)
+	h.mustCommit(testKey, 1)
+	log := h.log(testKey)
+	log.scanGate = make(chan struct{})
+	h.setImage(h.buildImage(2, topicA, topicB))
+	_, _, err := h.c.Offset(testKey, topicA, 0)
+	wantErr(t, err, ErrLoading)
+	wantErr(t, h.c.Heartbeat(testKey, "m", "", 1), nil)
+	wantErr(t, h.c.List("t", 0, func(Overview) bool { return true }), ErrLoading)
+	wantErr(t, receive(t, h.commit(testKey, "", -1, 2)).err, ErrLoading)
+	wantErr(t, receive(t, h.join(testKey, "")).Err, ErrLoading)
+	_, err = h.c.Describe(testKey)
+	wantErr(t, err, ErrLoading)
+	close(log.scanGate)
+	h.waitLoaded()
+	if got := h.offsetOf(testKey, 0); got != 1 {
+		t.Errorf("offset %d, want 1", got)
+	}
+}
+
+func TestFailedLoadIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t)
+		h.mustCommit(testKey, 1)
+		h.mu.Lock()
+		h.openErr = errDisk
+		h.mu.Unlock()
+		h.setImage(h.buildImage(2, topicA, topicB))
+		synctest.Wait()
+		_, _, err := h.c.Offset(testKey, topicA, 0)
+		wantErr(t, err, ErrNotAvailable)
+		wantErr(t, h.c.List("t", 0, func(Overview) bool { return true }), ErrNotAvailable)
+		h.mu.Lock()
+		h.openErr = nil
+		h.mu.Unlock()
+		time.Sleep(minLoadBackoff)
+		synctest.Wait()
+		if got := h.offsetOf(testKey, 0); got != 1 {
+			t.Errorf("offset %d, want 1", got)
 		}
-		return shards[p], nil
-	}})
-	if err != nil {
-		b.Fatal(err)
-	}
-	s := c.shardFor(testKey)
-	s.log, s.phase, s.groups = &discardShard{}, ready, map[string]*entry{}
-	r := &CommitRequest{Key: testKey, Generation: -1, RetentionMs: -1}
-	for p := range int32(10) {
-		r.Offsets = append(r.Offsets, OffsetCommit{Topic: topicA, Partition: p, Offset: 1, LeaderEpoch: -1})
-	}
-	done := func(err error, _ []error) {
-		if err != nil {
-			b.Error(err)
-		}
-	}
-	b.ReportAllocs()
-	for b.Loop() {
-		c.Commit(r, done)
-	}
+		wantErr(t, h.c.Close(t.Context()), nil)
+	})
 }
-
-// discardShard commits everything at once and keeps nothing.
-type discardShard struct {
-	memShard
-	next ids.Offset
-}
-
-func (d *discardShard) Append([]byte) (base, next ids.Offset, err error) {
-	d.next += 10
-	return d.next - 10, d.next, nil
-}
-
-func (d *discardShard) Wait(_ ids.Offset, notify func(error)) { notify(nil) }

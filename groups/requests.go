@@ -6,75 +6,75 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Key names a group. Group ids live inside a tenant: two tenants' groups of one name have nothing in common, be it that one of the tenants
-// was deleted and the other made under its name.
+// Key identifies a group. Group IDs are scoped to a tenant.
 type Key struct {
 	Tenant      string
-	Incarnation uint64 // of the tenant
+	Incarnation uint64 // distinguishes a recreated tenant from a deleted one with the same name
 	Group       string
 }
 
-// Protocol is one way of assigning work that a member can speak, with what the member says in it (opaque).
+// Protocol is an assignment strategy that a member supports, with the member's opaque metadata for it.
 type Protocol struct {
 	Name     string
 	Metadata []byte
 }
 
-// JoinRequest asks for a place in the next generation of a group. Byte slices are valid during the call only.
+// JoinRequest is a Kafka JoinGroup request. Its byte slices need only be valid during the call.
 type JoinRequest struct {
 	Key
 	MemberID             string // "" for a new member
 	InstanceID           string // "" for a dynamic member
-	ClientID, ClientHost string // for people
+	ClientID, ClientHost string // informational
 	SessionTimeout       time.Duration
-	RebalanceTimeout     time.Duration // how long a rebalance waits for this member; the front end puts the session timeout for v0
+	RebalanceTimeout     time.Duration // for v0, the front end passes the session timeout
 	ProtocolType         string
-	Protocols            []Protocol // in the order of preference, each name once
-	RequireMemberID      bool       // v4+: a dynamic member without an id is told one and comes again with it
-	CanSkipAssignment    bool       // v9+: a static leader that came back need not assign again
-	Reason               string     // for people
+	Protocols            []Protocol // in order of preference
+	RequireMemberID      bool       // v4+: a new dynamic member must rejoin with an assigned ID
+	CanSkipAssignment    bool       // v9+: a restarted static leader can skip assignment
+	Reason               string     // informational
 }
 
-// JoinedMember is a member as the leader of a generation is told of it: the metadata is that of the protocol chosen.
+// JoinedMember describes a member in the leader's join response. Metadata is for the selected protocol.
 type JoinedMember struct {
 	MemberID, InstanceID string
 	Metadata             []byte
 }
 
-// JoinResult answers a join. With Err only MemberID is of meaning: the id to come again with (member id required), or the one asked with.
+// JoinResult is the response to a JoinRequest. If Err is set, only MemberID is meaningful: it is the newly assigned
+// ID for ErrMemberIDRequired, and otherwise the requested ID or empty.
 type JoinResult struct {
 	Err                    error
-	Generation             int32 // -1 with an error
+	Generation             int32 // -1 on error
 	ProtocolType, Protocol string
 	Leader, MemberID       string
 	SkipAssignment         bool
-	Members                []JoinedMember // for the leader alone, in the order of member ids
+	Members                []JoinedMember // set only for the leader; sorted by member ID
 }
 
-// Assignment is the part of one member (opaque).
+// Assignment is one member's opaque partition assignment.
 type Assignment struct {
 	MemberID string
 	Bytes    []byte
 }
 
-// SyncRequest asks for the assignment of a generation; the leader's brings the assignments of all. Byte slices are valid during the
-// call only.
+// SyncRequest is a Kafka SyncGroup request. Only the leader sets Assignments. Its byte slices need only be valid
+// during the call.
 type SyncRequest struct {
 	Key
 	MemberID, InstanceID   string
 	Generation             int32
-	ProtocolType, Protocol string // "" where the version does not say; checked otherwise
+	ProtocolType, Protocol string // must match the group's, unless empty
 	Assignments            []Assignment
 }
 
-// SyncResult answers a sync.
+// SyncResult is the response to a SyncRequest.
 type SyncResult struct {
 	Err                    error
 	ProtocolType, Protocol string
 	Assignment             []byte
 }
 
-// Leaving names a member that leaves: by its member id, or by its instance id with or without the member id.
+// LeavingMember identifies a member to remove, by member ID, instance ID or both.
 type Leaving struct{ MemberID, InstanceID, Reason string }
 
 // OffsetCommit is one offset to commit.
@@ -82,45 +82,45 @@ type OffsetCommit struct {
 	Topic       ids.TopicID
 	Partition   int32
 	Offset      int64
-	LeaderEpoch int32 // -1 unknown
+	LeaderEpoch int32 // -1 if unknown
 	Metadata    string
 }
 
-// CommitRequest commits offsets for a member of a generation, or from outside any (member id "" and generation -1).
+// CommitRequest is a Kafka OffsetCommit request. A standalone consumer uses an empty MemberID and generation -1.
 type CommitRequest struct {
 	Key
 	MemberID, InstanceID string
 	Generation           int32
 	Offsets              []OffsetCommit
-	RetentionMs          int64 // -1: the coordinator's
+	RetentionMs          int64 // -1 means Options.OffsetRetention
 }
 
-// CommittedOffset is an offset as it was committed.
+// CommittedOffset is a group's committed offset for one partition.
 type CommittedOffset struct {
 	Topic       ids.TopicID
 	Partition   int32
 	Offset      int64
-	LeaderEpoch int32 // -1 unknown
+	LeaderEpoch int32 // -1 if unknown
 	Metadata    string
-	CommittedAt int64 // ms since 1970
+	CommittedAt int64 // Unix ms
 }
 
-// TopicPartition names a partition of one incarnation of a topic.
+// TopicPartition identifies a partition by topic ID.
 type TopicPartition struct {
 	Topic     ids.TopicID
 	Partition int32
 }
 
-// Overview is a group as a list shows it.
+// Listing is the summary of a group returned by List.
 type Overview struct {
 	Group, ProtocolType, State string
 	Type                       string // "classic"
 }
 
-// Description is a group in full. Protocol, and the metadata and assignments of its members, are there in the state Stable only.
+// Description is the result of Describe. Protocol and the members' metadata are set only if the group is stable.
 type Description struct {
 	State, ProtocolType, Protocol string
-	Members                       []MemberDescription // in the order of member ids
+	Members                       []MemberDescription // sorted by member ID
 }
 
 // MemberDescription is one member of a Description.

@@ -1,88 +1,93 @@
 package groups
 
 import (
-	"container/heap"
 	"context"
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// phase is what a shard can do.
-type phase uint8
+// shardState is the lifecycle state of a coordinator shard.
+type shardState uint8
 
 const (
-	notLed   phase = iota // by this node
-	loading               // its log is being read
-	ready                 // serves
-	failed                // its log could not be read; tried again after retryAt
-	draining              // closing: writes that were accepted are waited for, nothing else is
-	ended                 // closed
+	shardNotLeader shardState = iota // this node is not the leader
+	shardLoading                     // replaying the log
+	shardReady                       // serving requests
+	shardFailed                      // waiting until retryAt to load again
+	shardDraining                    // closing; waiting for pending writes
+	shardClosed
 )
 
-// refusals are what calls get in each phase; nil: they are served.
-var refusals = [...]error{notLed: ErrNotCoordinator, loading: ErrLoading, ready: nil, failed: ErrNotAvailable, draining: ErrNotCoordinator, ended: ErrNotCoordinator}
+// stateErrors maps each shard state to the error that requests get in that state.
+var stateErrors = [...]error{
+	shardNotLeader: ErrNotCoordinator,
+	shardLoading:   ErrLoading,
+	shardReady:     nil,
+	shardFailed:    ErrNotAvailable,
+	shardDraining:  ErrNotCoordinator,
+	shardClosed:    ErrNotCoordinator,
+}
 
-// shard coordinates the groups of one internal shard. What the log holds below the high watermark is in the offsets of its entries;
-// the machines of its groups run ahead of the log, and drop throws them away when the log does not follow.
+// shard coordinates the groups stored in one partition of the groups topic. Its offsets reflect only committed
+// records. Its group state machines run ahead of the log, so the shard is reloaded if a write may have been lost.
 type shard struct {
 	c     *Coordinator
 	index int32
 
-	mu    sync.Mutex
-	phase phase
-	term  uint64     // rises each time that all of the following is thrown away
-	led   leadership // as of the newest image
-	log   Shard      // while ready and draining
+	mu         sync.Mutex
+	state      shardState
+	term       uint64     // incremented on each unload, to invalidate loads and writes in progress
+	leadership leadership // from the latest applied metadata
+	log        Shard      // set while ready or draining
 
-	groups map[string]*entry // by encoded key
-	topics topicTable
-	due    deadlines   // entries with a deadline
-	timer  *time.Timer // one for all that waits for time; nil before the first
-	armed  time.Time   // when timer fires; zero: it does not
+	groups    map[string]*groupEntry // by encoded key
+	topics    topicTable
+	deadlines deadline.Queue[groupEntry] // groups with a pending timeout
+	timer     *time.Timer                // shared by all timeouts; nil until first used
+	timerAt   time.Time                  // when timer fires; zero if it is stopped
 
-	writer                  // what is on its way to the log
-	loadLater bool          // a load is to begin once the append that is under way returns
-	retryAt   time.Time     // of a failed load
-	failures  int           // loads that failed, one after the other
-	idle      chan struct{} // closed when nothing is on its way; made by awaitIdle
+	writer
+	loadAfterAppend bool          // start loading when the append in progress returns
+	retryAt         time.Time     // when to retry a failed load
+	failures        int           // load and write failures since the last successful write
+	idle            chan struct{} // created by awaitIdle; closed when no writes are pending
 
-	key, value []byte // scratch
+	key, value []byte // scratch buffers for encoding
 }
 
-// entry is one group of a shard.
-type entry struct {
-	key      Key
-	id       string // the encoded key
-	g        *group
-	offsets  map[offsetKey]offset // committed, by topicTable key
-	recorded bool                 // its record is in the log, or on the way there
-	pending  int                  // changes of its offsets that are on the way to the log
-	gone     bool                 // no longer in shard.groups
-	held     int                  // what the machine holds for members, as counted in Coordinator.held
+// groupEntry holds a group's state machine, its committed offsets and the shard's bookkeeping for it.
+type groupEntry struct {
+	key            Key
+	id             string // the encoded key
+	g              *group
+	offsets        map[offsetKey]offset // committed offsets
+	hasRecord      bool                 // a group record has been written or queued
+	pendingChanges int                  // offset changes queued or in flight
+	removed        bool                 // no longer in shard.groups
+	chargedBytes   int                  // bytes charged to Coordinator.memory
 
-	at  int       // place in shard.due, -1: none
-	due time.Time // while in shard.due: when to look at it, at or before the machine's deadline
+	timeout deadline.Entry[groupEntry] // in shard.deadlines
 }
 
-// idle says that the machine holds nothing which the newest record does not: nobody is a member or about to become one, and no record is
-// on its way.
-func (e *entry) idle() bool {
+// idle reports whether the group has no members, pending member IDs or pending writes of its record.
+func (e *groupEntry) idle() bool {
 	g := e.g
-	return g.stage == stageEmpty && len(g.byID) == 0 && len(g.pending) == 0 && len(g.writes) == 0
+	return g.state == stateEmpty && len(g.byID) == 0 && len(g.pending) == 0 && len(g.writes) == 0
 }
 
-// outbox gathers what is to be said once the lock is given up.
+// outbox collects the callbacks to run after the shard's lock is released.
 type outbox struct {
 	fx    effects
 	calls []func()
 }
 
-// send says it. Called without locks.
+// send runs the collected callbacks. The caller must not hold the shard's lock.
 func (o *outbox) send() {
-	for i := range o.fx.replies {
-		r := &o.fx.replies[i]
+	for i := range o.fx.responses {
+		r := &o.fx.responses[i]
 		if r.joinDone != nil {
 			r.joinDone(r.join)
 		}
@@ -95,100 +100,81 @@ func (o *outbox) send() {
 	}
 }
 
-// usableLocked says why calls are refused, nil if they are served.
-func (s *shard) usableLocked() error { return refusals[s.phase] }
+// checkReadyLocked returns an error unless the shard can serve requests.
+func (s *shard) checkReadyLocked() error { return stateErrors[s.state] }
 
-// findLocked returns a group that is known, or nil. It does not allocate.
-func (s *shard) findLocked(k Key) *entry {
+// findLocked returns the group for k, or nil. It does not allocate.
+func (s *shard) findLocked(k Key) *groupEntry {
 	s.key = appendGroupID(s.key[:0], k)
 	return s.groups[string(s.key)]
 }
 
-// makeLocked returns a group, a new one if it is not known. Error: ErrTooManyGroups.
-func (s *shard) makeLocked(k Key) (*entry, error) {
+// getOrCreateLocked returns the group for k, creating it if necessary. It returns ErrTooManyGroups at the group
+// limit.
+func (s *shard) getOrCreateLocked(k Key) (*groupEntry, error) {
 	if e := s.findLocked(k); e != nil {
 		return e, nil
 	}
 	if s.c.groups.Load() >= int64(s.c.opts.MaxGroups) {
 		return nil, ErrTooManyGroups
 	}
-	e := &entry{key: k, id: string(s.key), g: newGroup(k, &s.c.limits), at: -1}
+	e := &groupEntry{key: k, id: string(s.key), g: newGroup(k, &s.c.limits)}
 	s.addLocked(e)
 	return e, nil
 }
 
-func (s *shard) addLocked(e *entry) {
+func (s *shard) addLocked(e *groupEntry) {
 	s.groups[e.id] = e
 	s.c.groups.Add(1)
 }
 
-// removeLocked forgets a group. What is on its way to the log for it still goes there.
-func (s *shard) removeLocked(e *entry) {
-	if e.gone {
+// removeLocked removes a group from memory. Its queued writes still proceed.
+func (s *shard) removeLocked(e *groupEntry) {
+	if e.removed {
 		return
 	}
-	e.gone = true
+	e.removed = true
 	delete(s.groups, e.id)
 	s.c.groups.Add(-1)
-	s.topics.drop(e.offsets)
-	s.unscheduleLocked(e)
-	s.holdLocked(e, 0)
+	s.topics.subtract(e.offsets)
+	s.deadlines.Remove(&e.timeout)
+	s.setMemoryUsageLocked(e, 0)
 }
 
-// holdLocked keeps the sum of what all groups hold for their members.
-func (s *shard) holdLocked(e *entry, bytes int) {
-	if bytes != e.held {
-		s.c.held.Add(int64(bytes - e.held))
-		e.held = bytes
+// setMemoryUsageLocked updates the bytes that e has charged to the coordinator's memory budget.
+func (s *shard) setMemoryUsageLocked(e *groupEntry, bytes int) {
+	if bytes != e.chargedBytes {
+		s.c.memory.Charge(int64(bytes - e.chargedBytes))
+		e.chargedBytes = bytes
 	}
 }
 
-// settleLocked does what a step of a group's machine asked for, and forgets a group that nothing is left of.
-func (s *shard) settleLocked(e *entry, fx *effects) {
-	if e.gone {
+// applyEffectsLocked follows a step of e's state machine. It queues any requested write, updates the group's memory
+// usage and deadline, and removes the group if it has no state left.
+func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
+	if e.removed {
 		return
 	}
 	if fx.persist {
 		fx.persist = false
 		s.queueGroupLocked(e)
 	}
-	at, waits := e.g.deadline()
-	s.holdLocked(e, e.g.bytes)
-	if !e.recorded && e.pending == 0 && len(e.offsets) == 0 && e.idle() {
+	s.setMemoryUsageLocked(e, e.g.bytes)
+	if !e.hasRecord && e.pendingChanges == 0 && len(e.offsets) == 0 && e.idle() {
 		s.removeLocked(e)
 		return
 	}
-	s.scheduleLocked(e, at, waits)
-}
-
-// scheduleLocked has the machine looked at by its deadline. One that moved back is left in its place and found out when its time comes:
-// heartbeats move it back all the time.
-func (s *shard) scheduleLocked(e *entry, at time.Time, waits bool) {
-	switch {
-	case !waits:
-		s.unscheduleLocked(e)
-	case e.at < 0:
-		e.due = at
-		heap.Push(&s.due, e)
-	case at.Before(e.due):
-		e.due = at
-		heap.Fix(&s.due, e.at)
+	if at, ok := e.g.deadline(); ok {
+		s.deadlines.Set(e, &e.timeout, at)
+	} else {
+		s.deadlines.Remove(&e.timeout)
 	}
 }
 
-func (s *shard) unscheduleLocked(e *entry) {
-	if e.at >= 0 {
-		heap.Remove(&s.due, e.at)
-	}
-}
-
-// armLocked sets the timer to the next thing that waits for time, and stops it if nothing does.
-func (s *shard) armLocked() {
-	next := s.writer.timeout()
-	if len(s.due) > 0 {
-		next = earlier(next, s.due[0].due)
-	}
-	if s.phase == failed {
+// resetTimerLocked sets the timer to the shard's earliest deadline, or stops it if there is none.
+func (s *shard) resetTimerLocked() {
+	next := earlier(s.nextDeadline(), s.deadlines.Next())
+	if s.state == shardFailed {
 		next = earlier(next, s.retryAt)
 	}
 	switch {
@@ -196,24 +182,24 @@ func (s *shard) armLocked() {
 		if s.timer != nil {
 			s.timer.Stop()
 		}
-		s.armed = time.Time{}
+		s.timerAt = time.Time{}
 		return
-	case !s.armed.IsZero() && !next.Before(s.armed):
-		return // it will look again then
+	case !s.timerAt.IsZero() && !next.Before(s.timerAt):
+		return // the timer already fires early enough
 	}
-	s.armed = next
-	// Not sooner than minTick: time that does not pass must not become a busy loop.
-	d := max(next.Sub(s.c.now()), minTick)
+	s.timerAt = next
+	// The minimum delay prevents a busy loop if the clock does not advance.
+	d := max(next.Sub(s.c.now()), minTimerDelay)
 	if s.timer == nil {
-		s.timer = time.AfterFunc(d, s.tick)
+		s.timer = time.AfterFunc(d, s.onTimer)
 		return
 	}
 	s.timer.Reset(d)
 }
 
-const minTick = time.Millisecond
+const minTimerDelay = time.Millisecond
 
-// earlier returns the earlier of two times, of which zero is none.
+// earlier returns the earlier of a and b, ignoring a zero time.
 func earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -221,107 +207,107 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// tick is the timer.
-func (s *shard) tick() {
+// onTimer handles load retries, group timeouts and write timeouts.
+func (s *shard) onTimer() {
 	var out outbox
 	s.mu.Lock()
-	if s.phase == ended {
+	if s.state == shardClosed {
 		s.mu.Unlock()
 		return
 	}
 	s.c.wg.Add(1)
 	defer s.c.wg.Done()
 	now := s.c.now()
-	s.armed = time.Time{}
-	if s.phase == failed && !now.Before(s.retryAt) {
-		s.phase = loading
+	s.timerAt = time.Time{}
+	if s.state == shardFailed && !now.Before(s.retryAt) {
+		s.state = shardLoading
 		if s.appending {
-			s.loadLater = true
+			s.loadAfterAppend = true
 		} else {
 			s.startLoadLocked()
 		}
 	}
-	var over []*entry // each once, whatever its machine says of its next deadline
-	for len(s.due) > 0 && !now.Before(s.due[0].due) {
-		over = append(over, heap.Pop(&s.due).(*entry)) //nolint:forcetypeassert // the heap holds nothing else
+	var expired []*groupEntry // collect first, so that each group is handled only once
+	for e := s.deadlines.PopExpired(now); e != nil; e = s.deadlines.PopExpired(now) {
+		expired = append(expired, e)
 	}
-	for _, e := range over {
+	for _, e := range expired {
 		e.g.expire(now, &out.fx)
-		s.settleLocked(e, &out.fx)
+		s.applyEffectsLocked(e, &out.fx)
 	}
-	s.timeOutLocked(now, &out)
-	s.armLocked()
+	s.expireWaitersLocked(now, &out)
+	s.resetTimerLocked()
 	s.mu.Unlock()
 	out.send()
-	s.pump()
+	s.flush()
 }
 
-// leadershipChanged takes up or gives up the shard if who leads it, or at which epoch, is not as before.
+// leadershipChanged reloads or unloads the shard if its leader or leader epoch has changed.
 func (s *shard) leadershipChanged(to leadership) {
 	var out outbox
 	s.mu.Lock()
-	if s.led != to && s.phase != ended && s.phase != draining {
-		s.led, s.failures = to, 0
-		s.dropLocked(ErrNotCoordinator, &out)
+	if s.leadership != to && s.state != shardClosed && s.state != shardDraining {
+		s.leadership, s.failures = to, 0
+		s.reloadLocked(ErrNotCoordinator, &out)
 	}
 	s.mu.Unlock()
 	out.send()
 }
 
-// dropLocked throws away everything that is held of the shard and loads it again. Whoever waits is told why.
-func (s *shard) dropLocked(why error, out *outbox) {
-	s.forgetLocked(why, out)
-	s.phase = loading
+// reloadLocked discards the shard's state, fails pending requests with cause, and schedules a new load.
+func (s *shard) reloadLocked(cause error, out *outbox) {
+	s.unloadLocked(cause, out)
+	s.state = shardLoading
 	if s.failures > 1 {
-		// The log refuses again and again: loading at once would only find out the same.
-		s.phase, s.retryAt = failed, s.c.now().Add(retryPause(s.failures))
-		s.armLocked()
+		// Back off after repeated failures.
+		s.state, s.retryAt = shardFailed, s.c.now().Add(loadBackoff(s.failures))
+		s.resetTimerLocked()
 		return
 	}
 	if s.appending {
-		s.loadLater = true // the scan must see what is being written
+		s.loadAfterAppend = true // the load must see the batch being appended
 		return
 	}
 	s.startLoadLocked()
 }
 
-// forgetLocked ends the term.
-func (s *shard) forgetLocked(why error, out *outbox) {
+// unloadLocked discards the shard's state, fails pending requests with cause, and starts a new term.
+func (s *shard) unloadLocked(cause error, out *outbox) {
 	s.term++
-	s.writer.abandon(why, out)
+	s.writer.abort(cause, out)
 	for _, e := range s.groups {
-		e.gone, e.at = true, -1
-		s.holdLocked(e, 0)
-		e.g.abandon(why, &out.fx)
+		e.removed = true
+		s.setMemoryUsageLocked(e, 0)
+		e.g.abort(cause, &out.fx)
 	}
 	out.fx.persist = false
 	s.c.groups.Add(int64(-len(s.groups)))
-	s.groups, s.due, s.topics, s.log = nil, nil, topicTable{}, nil
-	s.armLocked()
+	s.groups, s.deadlines, s.topics, s.log = nil, deadline.Queue[groupEntry]{}, topicTable{}, nil
+	s.resetTimerLocked()
 }
 
-// drain refuses calls and answers everybody who waits for others.
+// drain stops accepting requests and fails pending joins and syncs. Pending writes continue.
 func (s *shard) drain() {
 	var out outbox
 	s.mu.Lock()
-	if s.phase == ready {
-		s.phase = draining
+	if s.state == shardReady {
+		s.state = shardDraining
 		for _, e := range s.groups {
-			e.g.abandon(ErrNotCoordinator, &out.fx)
-			s.unscheduleLocked(e)
+			e.g.abort(ErrNotCoordinator, &out.fx)
+			s.deadlines.Remove(&e.timeout)
 		}
 	} else {
-		s.forgetLocked(ErrNotCoordinator, &out)
-		s.phase = ended
+		s.unloadLocked(ErrNotCoordinator, &out)
+		s.state = shardClosed
 	}
 	s.mu.Unlock()
 	out.send()
 }
 
-// awaitIdle waits until nothing is on its way to the log, or ctx ends.
+// awaitIdle waits until no writes are pending or ctx is done.
 func (s *shard) awaitIdle(ctx context.Context) {
 	s.mu.Lock()
-	if !s.writing && len(s.queue) == 0 || s.phase == ended {
+	if !s.writing && len(s.queue) == 0 || s.state == shardClosed {
 		s.mu.Unlock()
 		return
 	}
@@ -336,20 +322,20 @@ func (s *shard) awaitIdle(ctx context.Context) {
 	}
 }
 
-func (s *shard) idleLocked() {
+func (s *shard) signalIdleLocked() {
 	if s.idle != nil {
 		close(s.idle)
 		s.idle = nil
 	}
 }
 
-// close ends the shard: no goroutine starts after it.
+// close unloads the shard and stops its timer. The shard starts no goroutines afterwards.
 func (s *shard) close() {
 	var out outbox
 	s.mu.Lock()
-	if s.phase != ended {
-		s.forgetLocked(ErrNotCoordinator, &out)
-		s.phase = ended
+	if s.state != shardClosed {
+		s.unloadLocked(ErrNotCoordinator, &out)
+		s.state = shardClosed
 	}
 	if s.timer != nil {
 		s.timer.Stop()
@@ -358,35 +344,8 @@ func (s *shard) close() {
 	out.send()
 }
 
-// deadlines is a heap of entries by due.
-type deadlines []*entry
-
-func (d deadlines) Len() int           { return len(d) }
-func (d deadlines) Less(i, j int) bool { return d[i].due.Before(d[j].due) }
-func (d deadlines) Swap(i, j int) {
-	d[i], d[j] = d[j], d[i]
-	d[i].at, d[j].at = i, j
-}
-
-// Push implements heap.Interface.
-func (d *deadlines) Push(x any) {
-	e := x.(*entry) //nolint:forcetypeassert // container/heap hands back what was put in
-	e.at = len(*d)
-	*d = append(*d, e)
-}
-
-// Pop implements heap.Interface.
-func (d *deadlines) Pop() any {
-	n := len(*d) - 1
-	e := (*d)[n]
-	(*d)[n] = nil
-	*d = (*d)[:n]
-	e.at = -1
-	return e
-}
-
-// answerFor is what a client is told when the log refused or lost a write.
-func answerFor(err error) error {
+// clientError maps a log write error to the coordinator error that the client receives.
+func clientError(err error) error {
 	switch errcode.Of(err) {
 	case errcode.OK:
 		return nil

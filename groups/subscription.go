@@ -6,7 +6,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// topicName is what Kafka clients call a topic.
+// topicName returns the name that Kafka clients use for t.
 func (c *Coordinator) topicName(t *cluster.Topic) string {
 	if t.Namespace == c.opts.DefaultNamespace {
 		return t.Name
@@ -14,9 +14,9 @@ func (c *Coordinator) topicName(t *cluster.Topic) string {
 	return t.Namespace + "." + t.Name
 }
 
-// subscriptions are the topics that the members of a group of consumers are subscribed to, by name. False: at least one member's
-// subscription is not known or cannot be read.
-func (e *entry) subscriptions() (map[string]bool, bool) {
+// subscriptions returns the names of the topics that the group's members subscribe to. It returns false if any
+// subscription is missing or malformed.
+func (e *groupEntry) subscriptions() (map[string]bool, bool) {
 	names := map[string]bool{}
 	for _, m := range e.g.byID {
 		if !parseSubscription(m.metadata(e.g.protocol), func(name []byte) { names[string(name)] = true }) {
@@ -26,8 +26,8 @@ func (e *entry) subscriptions() (map[string]bool, bool) {
 	return names, true
 }
 
-// parseSubscription calls yield for the topics in the metadata that a consumer joins with: a version and a list of names; what follows
-// differs by version and does not matter here. It reports whether the bytes have that form. Source: Kafka's ConsumerProtocolSubscription.
+// parseSubscription calls yield for each topic in a Kafka ConsumerProtocolSubscription, and reports whether b is well
+// formed. It ignores the version-specific fields after the topic list.
 func parseSubscription(b []byte, yield func(name []byte)) bool {
 	if len(b) < 6 || int16(binary.BigEndian.Uint16(b)) < 0 {
 		return false

@@ -8,87 +8,89 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/invariant"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
 const (
-	// maxBatchBytes is the size from which on what is queued goes into another batch. The records of one call are never split, so that
-	// they are in the log together or not at all.
+	// maxBatchBytes is the size at which a new batch is started. One request's records are never split, so they are
+	// written atomically.
 	maxBatchBytes = 1 << 20
-	// maxQueuedBytes bounds what waits behind a write; commits beyond it are refused. Calls wait for their commits, so there are never
-	// more than requests in flight.
+	// maxQueuedBytes is the size of the write queue above which offset commits are rejected.
 	maxQueuedBytes = 64 << 20
-	// recordOverhead is about what a record costs beside key and value.
+	// recordOverhead is the approximate size of a record, excluding its key and value.
 	recordOverhead = 24
 )
 
 var (
-	// ErrTooLarge refuses what does not fit one batch of the log.
+	// ErrTooLarge is returned when a request's records do not fit in one log batch.
 	ErrTooLarge = errcode.New(errcode.InvalidCommitOffsetSize, "groups: too large to be stored")
-	// ErrTooManyGroups refuses a group beyond Options.MaxGroups.
+	// ErrTooManyGroups is returned when a new group would exceed Options.MaxGroups.
 	ErrTooManyGroups = errcode.New(errcode.GroupMaxSizeReached, "groups: too many groups on this node")
 
-	errCommitTimeout = errors.New("groups: not committed in time")
+	errCommitTimeout = errors.New("groups: timed out waiting for the write to commit")
 )
 
-// writer is what a shard has on its way to the log. One batch at a time is being written: what is asked for meanwhile goes into the
-// next, so the busier the log, the more calls share an append and a sync. Everything is guarded by the shard's lock.
+// writer is a shard's write queue. It is guarded by the shard's lock. One batch is in flight at a time, and requests
+// that arrive meanwhile share the next batch (group commit).
 //
-// Whoever finds nobody writing writes (pump), on its own goroutine, until the log makes it wait for a commit; then the log's notification
-// goes on, on a goroutine of its own.
+// There is no permanent writer goroutine. The first caller of flush writes until it would have to wait for a commit,
+// and the commit callback continues on a new goroutine.
 type writer struct {
-	queue     []*batch // not appended yet, oldest first
-	queued    int      // bytes in queue
-	flying    *batch   // being appended, or appended and not committed yet
-	writing   bool     // somebody writes, or a notification will; belongs to the term
-	appending bool     // an Append of the log is under way, of this term or an older one
-	spare     []byte   // for the next batch
+	queue       []*batch // not appended yet, oldest first
+	queuedBytes int      // bytes in queue
+	inFlight    *batch   // being appended or awaiting its commit
+	writing     bool     // the write loop is running or awaiting a commit in this term
+	appending   bool     // Shard.Append is running, possibly for an earlier term
+	spare       []byte   // buffer to reuse for the next batch
 }
 
-// batch is what one append writes, and what is to be done when it is committed.
+// batch is a record batch to write, with the changes to apply and the waiters to notify when it commits.
 type batch struct {
 	term     uint64
 	builder  *recordbatch.Builder
-	bytes    []byte    // the batch, once it is built
-	deadline time.Time // of the answers
+	bytes    []byte    // the encoded batch, once built
+	deadline time.Time // when the waiters time out
 
-	changes []change
-	answers []answer
-	// loses says that something was forgotten ahead of the log (a deleted group): if it is not written, the shard is loaded again.
-	loses bool
+	changes []offsetChange
+	waiters []batchWaiter
+	// deletesGroup is set if a group was already removed from memory, so a failed write requires a reload.
+	deletesGroup bool
 
-	notified, left bool  // the log has told the outcome; the writer did not wait for it
-	err            error // the outcome
+	// notified is set once the log has reported the commit result. handedOff is set if the write loop returned before
+	// that.
+	notified, handedOff bool
+	err                 error // the commit result
 }
 
-// change is one offset to be put or removed once the batch is committed.
-type change struct {
-	e    *entry
-	at   offsetKey
-	to   offset
-	gone bool
+// offsetChange is an update or deletion of an offset, applied when its batch commits.
+type offsetChange struct {
+	e       *groupEntry
+	key     offsetKey
+	value   offset
+	deleted bool
 }
 
-// answer is one caller's, or a group's machine, waiting for a batch.
-type answer struct {
-	each []error // for items
+// batchWaiter is a request or group waiting for a batch to commit. Exactly one of doneItems, done and group is set.
+type batchWaiter struct {
+	itemErrs []error // passed to doneItems
 
-	items  func(err error, each []error)
-	plain  func(err error)
-	commit bool // items answers a commit, which is counted
+	doneItems func(err error, itemErrs []error)
+	done      func(err error)
+	isCommit  bool // count the result in the offset commit metric
 
-	persisted  *entry // the machine that asked for its record
+	group      *groupEntry // the group whose record is in the batch
 	generation int32
 }
 
-// timeout is when the oldest answers are due, zero if none are.
-func (w *writer) timeout() time.Time {
+// nextDeadline returns when the oldest waiter times out, or the zero time if no commit is being awaited.
+func (w *writer) nextDeadline() time.Time {
 	switch {
-	case w.flying != nil && len(w.flying.answers) > 0 && w.flying.left:
-		return w.flying.deadline
-	case w.flying != nil && w.flying.left:
+	case w.inFlight != nil && len(w.inFlight.waiters) > 0 && w.inFlight.handedOff:
+		return w.inFlight.deadline
+	case w.inFlight != nil && w.inFlight.handedOff:
 		for _, b := range w.queue {
-			if len(b.answers) > 0 {
+			if len(b.waiters) > 0 {
 				return b.deadline
 			}
 		}
@@ -96,8 +98,9 @@ func (w *writer) timeout() time.Time {
 	return time.Time{}
 }
 
-// batchLocked returns a batch with room for size bytes of records that belong together.
-func (s *shard) batchLocked(size int) *batch {
+// batchWithCapacityLocked returns the last queued batch if size more bytes fit in it, and otherwise queues a new
+// batch.
+func (s *shard) batchWithCapacityLocked(size int) *batch {
 	if n := len(s.queue); n > 0 {
 		if b := s.queue[n-1]; b.builder.Size()+size <= maxBatchBytes {
 			return b
@@ -113,84 +116,85 @@ func (s *shard) batchLocked(size int) *batch {
 	return b
 }
 
-// putLocked adds a record to b, which batchLocked returned; nil as value is a tombstone.
-func (s *shard) putLocked(b *batch, now time.Time, key, value []byte) {
+// addRecordLocked adds a record to the queued batch b. A nil value is a tombstone.
+func (s *shard) addRecordLocked(b *batch, now time.Time, key, value []byte) {
 	before := b.builder.Size()
 	b.builder.Append(now.UnixMilli(), key, value)
-	s.queued += b.builder.Size() - before
+	s.queuedBytes += b.builder.Size() - before
 }
 
-// queueGroupLocked queues the record of a group as it is now.
-func (s *shard) queueGroupLocked(e *entry) {
+// queueGroupLocked queues a record with the group's current state.
+func (s *shard) queueGroupLocked(e *groupEntry) {
 	rec := e.g.record()
 	s.key = appendGroupKey(s.key[:0], e.key)
 	s.value = appendGroupValue(s.value[:0], rec)
-	b := s.batchLocked(len(s.key) + len(s.value) + recordOverhead)
-	s.putLocked(b, s.c.now(), s.key, s.value)
+	b := s.batchWithCapacityLocked(len(s.key) + len(s.value) + recordOverhead)
+	s.addRecordLocked(b, s.c.now(), s.key, s.value)
 	if cap(s.value) > maxBatchBytes {
-		s.value = nil // a group of megabytes is rare
+		s.value = nil // do not retain an unusually large buffer
 	}
-	b.answers = append(b.answers, answer{persisted: e, generation: rec.Generation})
-	e.recorded = true
+	b.waiters = append(b.waiters, batchWaiter{group: e, generation: rec.Generation})
+	e.hasRecord = true
 	if len(rec.Members) > 0 {
 		s.c.metrics.rebalances.Inc()
 	}
 }
 
-// queueChangeLocked queues one offset of e: a new value, or with gone its removal.
-func (s *shard) queueChangeLocked(b *batch, now time.Time, ch change) {
-	s.key = appendOffsetKey(s.key[:0], ch.e.key, s.topics.id(ch.at), ch.at.partition())
+// queueChangeLocked adds an offset record or tombstone for ch to b.
+func (s *shard) queueChangeLocked(b *batch, now time.Time, ch offsetChange) {
+	s.key = appendOffsetKey(s.key[:0], ch.e.key, s.topics.id(ch.key), ch.key.partition())
 	var value []byte
-	if !ch.gone {
-		s.value = appendOffsetValue(s.value[:0], &ch.to)
+	if !ch.deleted {
+		s.value = appendOffsetValue(s.value[:0], &ch.value)
 		value = s.value
 	}
-	s.putLocked(b, now, s.key, value)
+	s.addRecordLocked(b, now, s.key, value)
 	b.changes = append(b.changes, ch)
-	ch.e.pending++
+	ch.e.pendingChanges++
 }
 
-// pump writes what is queued, unless somebody does. Called without locks.
-func (s *shard) pump() {
+// flush writes the queued batches, unless a write is already in progress. The caller must not hold the shard's lock.
+func (s *shard) flush() {
 	s.mu.Lock()
-	if s.writing || s.appending || len(s.queue) == 0 || s.phase != ready && s.phase != draining {
+	if s.writing || s.appending || len(s.queue) == 0 || s.state != shardReady && s.state != shardDraining {
 		s.mu.Unlock()
 		return
 	}
 	s.writing = true
 	term := s.term
 	s.mu.Unlock()
-	s.write(term)
+	s.writeLoop(term)
 }
 
-// write writes batch after batch until there are none, the term ends, or the log has it wait; in the last case the notification
-// comes back here.
-func (s *shard) write(term uint64) {
+// writeLoop writes batches until the queue is empty, the term changes, or a batch does not commit immediately. In the
+// last case onCommit resumes the loop.
+func (s *shard) writeLoop(term uint64) {
 	for {
-		b, to := s.takeBatch(term)
+		b, to := s.nextBatch(term)
 		if b == nil {
 			return
 		}
 		next, err := b.append(to)
-		if s.appended(b) {
+		if s.finishAppend(b) {
 			return
 		}
 		if err == nil {
-			to.Wait(next, func(err error) { s.notified(b, err) })
+			to.Wait(next, func(err error) { s.onCommit(b, err) })
 			to.Commit(false)
-			if s.leave(b) {
+			if s.handOff(b) {
 				return
 			}
 			err = b.err
 		}
-		if !s.finish(b, err) {
+		if !s.finishBatch(b, err) {
 			return
 		}
 	}
 }
 
-// takeBatch takes the oldest batch for writing. Nil: there is none, or the term is over.
-func (s *shard) takeBatch(term uint64) (*batch, Shard) {
+// nextBatch dequeues the oldest batch and marks it in flight. It returns nil if the queue is empty or the term has
+// changed.
+func (s *shard) nextBatch(term uint64) (*batch, Shard) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.term != term {
@@ -198,15 +202,15 @@ func (s *shard) takeBatch(term uint64) (*batch, Shard) {
 	}
 	if len(s.queue) == 0 {
 		s.writing = false
-		s.idleLocked()
-		s.armLocked()
+		s.signalIdleLocked()
+		s.resetTimerLocked()
 		return nil, nil
 	}
 	b := s.queue[0]
 	s.queue[0] = nil
 	s.queue = s.queue[1:]
-	s.queued -= b.builder.Size() - recordbatch.HeaderSize
-	s.flying = b
+	s.queuedBytes -= b.builder.Size() - recordbatch.HeaderSize
+	s.inFlight = b
 	s.appending = true
 	return b, s.log
 }
@@ -219,113 +223,129 @@ func (b *batch) append(to Shard) (next ids.Offset, err error) {
 	return next, err
 }
 
-// appended ends the append of b. It reports that the term ended meanwhile: then what is written is the next load's to find, and that may
-// begin.
-func (s *shard) appended(b *batch) (over bool) {
+// finishAppend records that the append of b has returned. It reports whether the shard was unloaded in the meantime,
+// and if so starts any load that was waiting for the append.
+func (s *shard) finishAppend(b *batch) (stale bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.appending = false
 	if b.term == s.term {
 		return false
 	}
-	if s.loadLater {
-		s.loadLater = false
+	if s.loadAfterAppend {
+		s.loadAfterAppend = false
 		s.startLoadLocked()
 	}
 	return true
 }
 
-// notified takes the log's word on b. It may run on any goroutine, so the rest is done on one of ours unless the writer is still here.
-func (s *shard) notified(b *batch, err error) {
+// onCommit receives b's commit result from the log. It must not block, so if the write loop has already returned, it
+// resumes the loop on a new goroutine.
+func (s *shard) onCommit(b *batch, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b.notified, b.err = true, err
-	if !b.left || b.term != s.term || s.phase == ended {
+	if !b.handedOff || b.term != s.term || s.state == shardClosed {
 		return
 	}
 	s.c.wg.Go(func() {
-		if s.finish(b, b.err) {
-			s.write(b.term)
+		if s.finishBatch(b, b.err) {
+			s.writeLoop(b.term)
 		}
 	})
 }
 
-// leave reports that the outcome of b is still open, so that the notification goes on with the work.
-func (s *shard) leave(b *batch) bool {
+// handOff leaves the rest of the write loop to onCommit and returns true, unless b's commit result has already
+// arrived.
+func (s *shard) handOff(b *batch) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if b.notified {
 		return false
 	}
-	b.left = true
+	b.handedOff = true
 	if b.term == s.term {
-		s.armLocked()
+		s.resetTimerLocked()
 	}
 	return true
 }
 
-// finish does what b was waiting for. It reports whether the term goes on.
-func (s *shard) finish(b *batch, err error) bool {
+// finishBatch applies the result of writing b and notifies its waiters. It reports whether the write loop should
+// continue.
+func (s *shard) finishBatch(b *batch, err error) bool {
 	var out outbox
 	s.mu.Lock()
 	if b.term != s.term {
 		s.mu.Unlock()
-		return false // everything of it was answered
+		return false // unloading already failed the waiters
 	}
-	s.flying = nil
-	on := true
+	if err == nil {
+		err = s.checkCommittedLocked(b)
+	}
+	s.inFlight = nil
+	loaded := true
 	switch {
 	case err == nil:
 		s.failures = 0
 		s.applyLocked(b)
-		s.answerLocked(b, nil, &out)
-	case !b.loses && refused(err):
-		// Nothing was written, and nothing held here is ahead of the log but machines, which are told.
-		s.unapplyLocked(b)
-		s.answerLocked(b, err, &out)
+		s.notifyWaitersLocked(b, nil, &out)
+	case !b.deletesGroup && isCleanRejection(err):
+		// Nothing was written, and the state machines handle the error, so no reload is needed.
+		s.discardChangesLocked(b)
+		s.notifyWaitersLocked(b, err, &out)
 		s.c.metrics.writeFailures.Inc()
 	default:
 		s.failures++
 		s.c.metrics.writeFailures.Inc()
-		s.c.logger.Warn("write of groups failed; the shard is loaded again", zap.Int32("shard", s.index), zap.Error(err))
-		s.flying = b // its answers are still due
-		if s.phase == draining {
-			s.forgetLocked(answerFor(err), &out)
-			s.phase = ended
-			s.idleLocked()
+		s.c.logger.Warn("failed to write group records; reloading shard", zap.Int32("shard", s.index), zap.Error(err))
+		s.inFlight = b // so that unloading fails its waiters
+		if s.state == shardDraining {
+			s.unloadLocked(clientError(err), &out)
+			s.state = shardClosed
+			s.signalIdleLocked()
 		} else {
-			s.dropLocked(answerFor(err), &out)
+			s.reloadLocked(clientError(err), &out)
 		}
-		on = false
+		loaded = false
 	}
-	if on && cap(b.bytes) <= 2*maxBatchBytes {
+	if loaded && cap(b.bytes) <= 2*maxBatchBytes {
 		s.spare = b.bytes
 	}
-	s.armLocked()
+	s.resetTimerLocked()
 	s.mu.Unlock()
 	out.send()
-	return on
+	return loaded
 }
 
-// refused says that a write failed and left the log as it was.
-func refused(err error) bool {
+// checkCommittedLocked checks the write queue's invariants before the committed batch b is applied. A violation is
+// handled like a failed write, which reloads the shard from its log.
+func (s *shard) checkCommittedLocked(b *batch) error {
+	return errors.Join(
+		invariant.Check(s.inFlight == b, "only the in-flight batch commits"),
+		invariant.Check(s.state == shardReady || s.state == shardDraining, "batches are applied only to a loaded shard"),
+		invariant.Check(len(s.queue) > 0 || s.queuedBytes == 0, "an empty write queue holds no bytes"),
+	)
+}
+
+// isCleanRejection reports whether a write error left the log unchanged and usable.
+func isCleanRejection(err error) bool {
 	k := errcode.Of(err)
 	return k == errcode.Overloaded || k == errcode.RecordListTooLarge
 }
 
-// applyLocked makes the changes of a committed batch.
+// applyLocked applies a committed batch's offset changes in memory.
 func (s *shard) applyLocked(b *batch) {
 	for i := range b.changes {
 		ch := &b.changes[i]
 		e := ch.e
-		e.pending--
-		if e.gone {
+		e.pendingChanges--
+		if e.removed {
 			continue
 		}
-		if ch.gone {
-			if _, ok := e.offsets[ch.at]; ok {
-				delete(e.offsets, ch.at)
-				s.topics.used(ch.at, -1)
+		if ch.deleted {
+			if _, ok := e.offsets[ch.key]; ok {
+				delete(e.offsets, ch.key)
+				s.topics.addCount(ch.key, -1)
 			}
 			continue
 		}
@@ -333,71 +353,72 @@ func (s *shard) applyLocked(b *batch) {
 			e.offsets = map[offsetKey]offset{}
 		}
 		n := len(e.offsets)
-		e.offsets[ch.at] = ch.to
+		e.offsets[ch.key] = ch.value
 		if len(e.offsets) > n {
-			s.topics.used(ch.at, 1)
+			s.topics.addCount(ch.key, 1)
 		}
 	}
 }
 
-func (s *shard) unapplyLocked(b *batch) {
+// discardChangesLocked stops counting the offset changes of a rejected batch as pending.
+func (s *shard) discardChangesLocked(b *batch) {
 	for i := range b.changes {
-		b.changes[i].e.pending--
+		b.changes[i].e.pendingChanges--
 	}
 }
 
-// answerLocked gathers the answers of b.
-func (s *shard) answerLocked(b *batch, err error, out *outbox) {
-	told := answerFor(err)
+// notifyWaitersLocked passes the result of b's write to its waiters. Their callbacks are added to out.
+func (s *shard) notifyWaitersLocked(b *batch, err error, out *outbox) {
+	clientErr := clientError(err)
 	now := s.c.now()
-	for i := range b.answers {
-		a := &b.answers[i]
+	for i := range b.waiters {
+		a := &b.waiters[i]
 		switch {
-		case a.persisted != nil:
-			if e := a.persisted; !e.gone && s.phase == ready {
-				e.g.persisted(now, a.generation, told, &out.fx)
-				s.settleLocked(e, &out.fx)
+		case a.group != nil:
+			if e := a.group; !e.removed && s.state == shardReady {
+				e.g.onWritten(now, a.generation, clientErr, &out.fx)
+				s.applyEffectsLocked(e, &out.fx)
 			}
-		case a.items != nil:
-			if a.commit {
-				s.c.metrics.commitDone(told)
+		case a.doneItems != nil:
+			if a.isCommit {
+				s.c.metrics.commitDone(clientErr)
 			}
-			out.calls = append(out.calls, func() { a.items(told, a.each) })
+			out.calls = append(out.calls, func() { a.doneItems(clientErr, a.itemErrs) })
 		default:
-			out.calls = append(out.calls, func() { a.plain(told) })
+			out.calls = append(out.calls, func() { a.done(clientErr) })
 		}
 	}
-	b.answers = nil
+	b.waiters = nil
 }
 
-// timeOutLocked answers those who have waited for a commit too long: what becomes of their writes is not known.
-func (s *shard) timeOutLocked(now time.Time, out *outbox) {
-	if b := s.flying; b != nil && b.left && !now.Before(b.deadline) {
-		s.answerLocked(b, errCommitTimeout, out)
+// expireWaitersLocked fails the waiters whose commit timeout has passed. Their writes may still commit later.
+func (s *shard) expireWaitersLocked(now time.Time, out *outbox) {
+	if b := s.inFlight; b != nil && b.handedOff && !now.Before(b.deadline) {
+		s.notifyWaitersLocked(b, errCommitTimeout, out)
 	}
 	for _, b := range s.queue {
-		if s.flying != nil && s.flying.left && !now.Before(b.deadline) {
-			s.answerLocked(b, errCommitTimeout, out)
+		if s.inFlight != nil && s.inFlight.handedOff && !now.Before(b.deadline) {
+			s.notifyWaitersLocked(b, errCommitTimeout, out)
 		}
 	}
 }
 
-// abandon answers everybody who waits for a write, and forgets it. The machines are told by their own abandon.
-func (w *writer) abandon(why error, out *outbox) {
+// abort discards all pending batches and fails the waiting requests with cause. Groups are aborted separately.
+func (w *writer) abort(cause error, out *outbox) {
 	all := w.queue
-	if w.flying != nil {
-		all = append([]*batch{w.flying}, all...)
+	if w.inFlight != nil {
+		all = append([]*batch{w.inFlight}, all...)
 	}
 	for _, b := range all {
-		for i := range b.answers {
-			switch a := &b.answers[i]; {
-			case a.items != nil:
-				out.calls = append(out.calls, func() { a.items(why, a.each) })
-			case a.plain != nil:
-				out.calls = append(out.calls, func() { a.plain(why) })
+		for i := range b.waiters {
+			switch a := &b.waiters[i]; {
+			case a.doneItems != nil:
+				out.calls = append(out.calls, func() { a.doneItems(cause, a.itemErrs) })
+			case a.done != nil:
+				out.calls = append(out.calls, func() { a.done(cause) })
 			}
 		}
-		b.answers, b.changes = nil, nil
+		b.waiters, b.changes = nil, nil
 	}
-	w.queue, w.queued, w.flying, w.writing = nil, 0, nil, false
+	w.queue, w.queuedBytes, w.inFlight, w.writing = nil, 0, nil, false
 }

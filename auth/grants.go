@@ -1,0 +1,239 @@
+package auth
+
+import "strings"
+
+// Grants is an identity's permissions, indexed for fast authorization checks. It is immutable and safe for concurrent
+// use. A nil *Grants allows nothing.
+//
+// The names passed to its methods may be arbitrary strings. A name matches if it equals the corresponding segment of
+// a permission or that segment is the wildcard.
+type Grants struct {
+	tenant     string
+	list       []Permission
+	onTenant   actionSet
+	onCluster  actionSet
+	namespaces [actionEnd]*scope // scope.names is unused
+	streams    [actionEnd]*scope
+	caches     [actionEnd]*scope
+	groups     [actionEnd][]Object
+	keys       [actionEnd][]Object
+	nodes      map[string]actionSet
+}
+
+// actionSet is a bit set of actions.
+type actionSet uint32
+
+func (s actionSet) has(a Action) bool { return a < actionEnd && s&(1<<a) != 0 }
+
+// scope is the set of objects in a tenant on which an action is allowed: all of them, whole namespaces, or individual
+// names.
+type scope struct {
+	all        bool
+	namespaces map[string]bool
+	names      map[scopeName]bool
+}
+
+type scopeName struct{ namespace, name string }
+
+func (s *scope) covers(namespace, name string) bool {
+	return s != nil && (s.all || s.namespaces[namespace] || s.names[scopeName{namespace, name}])
+}
+
+func (s *scope) nonEmpty() bool { return s != nil }
+
+// coversTenant reports whether the scope includes every object in the tenant.
+func (s *scope) coversTenant() bool { return s != nil && s.all }
+
+func (s *scope) add(namespace, name string) {
+	switch {
+	case namespace == Any:
+		s.all = true
+	case name == Any:
+		if s.namespaces == nil {
+			s.namespaces = map[string]bool{}
+		}
+		s.namespaces[namespace] = true
+	default:
+		if s.names == nil {
+			s.names = map[scopeName]bool{}
+		}
+		s.names[scopeName{namespace, name}] = true
+	}
+}
+
+// NewGrants compiles the permissions of a principal in tenant. It does not add implied permissions (see Expand), and
+// ignores permissions on other tenants' objects. It retains list, which must not be modified afterwards.
+func NewGrants(tenant string, list []Permission) *Grants {
+	g := &Grants{tenant: tenant, list: list}
+	for _, p := range list {
+		o := p.Object
+		if p.validate() != nil || o.Tenant != tenant && o.Kind != ClusterObject && o.Kind != NodeObject {
+			continue
+		}
+		switch o.Kind {
+		case TenantObject:
+			g.onTenant |= 1 << p.Action
+		case NamespaceObject:
+			ensureScope(&g.namespaces[p.Action]).add(o.Namespace, Any)
+		case StreamObject:
+			ensureScope(&g.streams[p.Action]).add(o.Namespace, o.Name)
+		case CacheObject:
+			ensureScope(&g.caches[p.Action]).add(o.Namespace, o.Name)
+		case KeyObject:
+			g.keys[p.Action] = append(g.keys[p.Action], o)
+		case GroupObject:
+			g.groups[p.Action] = append(g.groups[p.Action], o)
+		case ClusterObject:
+			g.onCluster |= 1 << p.Action
+		case NodeObject:
+			if g.nodes == nil {
+				g.nodes = map[string]actionSet{}
+			}
+			g.nodes[o.Name] |= 1 << p.Action
+		}
+	}
+	return g
+}
+
+// ensureScope returns *s, allocating it first if it is nil.
+func ensureScope(s **scope) *scope {
+	if *s == nil {
+		*s = &scope{}
+	}
+	return *s
+}
+
+// Permissions returns the list passed to NewGrants. The caller must not modify it.
+func (g *Grants) Permissions() []Permission {
+	if g == nil {
+		return nil
+	}
+	return g.list
+}
+
+// appliesTo reports whether a is a valid action and g belongs to tenant.
+func (g *Grants) appliesTo(tenant string, a Action) bool {
+	return g != nil && a < actionEnd && tenant != "" && tenant == g.tenant
+}
+
+// Allowed reports whether a is allowed on a stream. If stream is empty it checks the namespace itself, and if
+// namespace is also empty it checks the tenant. Stream actions are never allowed on those.
+func (g *Grants) Allowed(a Action, tenant, namespace, stream string) bool {
+	switch {
+	case stream != "":
+		return g.appliesTo(tenant, a) && g.streams[a].covers(namespace, stream)
+	case namespace != "":
+		return g.AllowedNamespace(a, tenant, namespace)
+	default:
+		return g.AllowedTenant(a, tenant)
+	}
+}
+
+// AllowedTenant reports whether a is allowed on the tenant itself.
+func (g *Grants) AllowedTenant(a Action, tenant string) bool {
+	return g.appliesTo(tenant, a) && g.onTenant.has(a)
+}
+
+// AllowedNamespace reports whether a is allowed on the namespace itself.
+func (g *Grants) AllowedNamespace(a Action, tenant, namespace string) bool {
+	return g.appliesTo(tenant, a) && g.namespaces[a].covers(namespace, "")
+}
+
+// AllowedCache reports whether a is allowed on a whole cache.
+func (g *Grants) AllowedCache(a Action, tenant, namespace, cache string) bool {
+	return g.appliesTo(tenant, a) && g.caches[a].covers(namespace, cache)
+}
+
+// AllowedCacheKey reports whether a is allowed on a cache key, through a grant on the cache, the key or a prefix of
+// the key.
+func (g *Grants) AllowedCacheKey(a Action, tenant, namespace, cache, key string) bool {
+	return g.AllowedCache(a, tenant, namespace, cache) || g.anyKey(a, tenant, namespace, cache, func(o Object) bool {
+		return o.Leaf == key || o.Prefix && strings.HasPrefix(key, o.Leaf)
+	})
+}
+
+// AllowedCachePrefix reports whether a is allowed on all keys with a prefix, as a prefix watch requires. That needs a
+// grant on the cache or on an enclosing prefix. A grant on a single key is never enough.
+func (g *Grants) AllowedCachePrefix(a Action, tenant, namespace, cache, prefix string) bool {
+	return g.AllowedCache(a, tenant, namespace, cache) || g.anyKey(a, tenant, namespace, cache, func(o Object) bool {
+		return o.Prefix && strings.HasPrefix(prefix, o.Leaf)
+	})
+}
+
+// anyKey reports whether any key-level grant of a in the cache satisfies match.
+func (g *Grants) anyKey(a Action, tenant, namespace, cache string, match func(Object) bool) bool {
+	if !g.appliesTo(tenant, a) {
+		return false
+	}
+	for _, o := range g.keys[a] {
+		if o.Namespace == namespace && o.Name == cache && match(o) {
+			return true
+		}
+	}
+	return false
+}
+
+// impliedBy returns the stream action that implies the group action a, or 0 if there is none.
+func impliedBy(a Action) Action {
+	switch a {
+	case GroupConsume:
+		return StreamSubscribe
+	case GroupManage:
+		return StreamManage
+	default:
+		return 0
+	}
+}
+
+// AllowedGroup reports whether a (GroupConsume or GroupManage) is allowed on a group of a stream. If a is granted on
+// any group of that stream, one of those grants must match. Otherwise it is enough to have a, or the action that
+// implies it, on the stream.
+func (g *Grants) AllowedGroup(a Action, tenant, namespace, stream, group string) bool {
+	if !g.appliesTo(tenant, a) || stream == "" {
+		return false
+	}
+	narrowed := false
+	for _, o := range g.groups[a] {
+		if o.Namespace != namespace || o.Name != stream && o.Name != Any {
+			continue
+		}
+		if o.Leaf == group || o.Leaf == Any {
+			return true
+		}
+		narrowed = true
+	}
+	return !narrowed && (g.streams[a].covers(namespace, stream) || g.streams[impliedBy(a)].covers(namespace, stream))
+}
+
+// AllowedKafkaGroup reports whether a is allowed on a Kafka consumer group, which is not tied to one stream. If a is
+// granted on any group, one of those grants must match the group's name. Otherwise a grant on any stream is enough.
+// Fetches and offset commits are also authorized per stream.
+//
+// GroupManage is stricter, because a group can hold offsets of any stream. It requires a grant that names the group,
+// covers all groups in a namespace, or covers all streams in the tenant.
+func (g *Grants) AllowedKafkaGroup(a Action, tenant, group string) bool {
+	if !g.appliesTo(tenant, a) {
+		return false
+	}
+	manage := a == GroupManage
+	for _, o := range g.groups[a] {
+		if o.Leaf == group || o.Leaf == Any && (!manage || o.Name == Any) {
+			return true
+		}
+	}
+	if len(g.groups[a]) > 0 {
+		return false
+	}
+	if manage {
+		return g.streams[a].coversTenant() || g.streams[impliedBy(a)].coversTenant()
+	}
+	return g.streams[a].nonEmpty() || g.streams[impliedBy(a)].nonEmpty()
+}
+
+// AllowedCluster reports whether a is granted on cluster:*.
+func (g *Grants) AllowedCluster(a Action) bool { return g != nil && g.onCluster.has(a) }
+
+// AllowedNode reports whether a is granted on the node or on the whole cluster.
+func (g *Grants) AllowedNode(a Action, node string) bool {
+	return g != nil && (g.onCluster.has(a) || g.nodes[node].has(a))
+}

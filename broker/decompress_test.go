@@ -1,0 +1,121 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// gzipZeros returns a gzip batch with one record of n zero bytes.
+func gzipZeros(t *testing.T, n int) []byte {
+	t.Helper()
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: recordbatch.CodecGzip})
+	b.Append(0, []byte("k"), make([]byte, n))
+	batch, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return batch
+}
+
+// The valid batch has more records than could fit in the size limit of the first decompression attempt.
+func TestAppendAcceptsHighRatioBatchAndRejectsBomb(t *testing.T) {
+	f := newFixture(t, log.SyncPeriodic)
+	s := f.shard(t, f.meta.addTopic(t, "compacted", 1, map[string]string{"cleanup.policy": "compact"}), 0)
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: recordbatch.CodecGzip})
+	const n = 60_000
+	for range n {
+		b.Append(f.now.UnixMilli(), []byte("k"), []byte(strings.Repeat("v", 20)))
+	}
+	batch, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	res, err := s.Append(AppendInput{Records: batch})
+	if err != nil || res.Records != n {
+		t.Errorf("batch of %d bytes: %v, %d records", len(batch), err, res.Records)
+	}
+	big := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: recordbatch.CodecZstd})
+	big.Append(f.now.UnixMilli(), []byte("k"), make([]byte, 17<<20))
+	bomb, err := big.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Append(AppendInput{Records: bomb, ZstdAllowed: true}); errcode.Of(err) != errcode.BatchTooLarge {
+		t.Errorf("bomb of %d bytes: %v, want batch too large", len(bomb), fmt.Sprint(err))
+	}
+}
+
+const testMaxDecoded = 16 << 20
+
+// validateThrough validates a gzip batch through l and returns the output limit of each decompression attempt.
+func validateThrough(l *decompressLimiter, batch []byte) (limits []int, err error) {
+	err = l.run(recordbatch.CodecGzip, batch, testMaxDecoded, func(limit int) error {
+		limits = append(limits, limit)
+		_, err := recordbatch.Validate(batch, recordbatch.ValidateOptions{
+			RequireKeys: true, MaxDecodedBytes: testMaxDecoded, DecodeBytes: limit,
+		})
+		return err
+	})
+	return limits, err
+}
+
+func TestDecompressOutputLimits(t *testing.T) {
+	l := newDecompressLimiter(nil, newMetrics(nil))
+	bomb := gzipZeros(t, testMaxDecoded+1)
+	for _, tc := range []struct {
+		name   string
+		batch  []byte
+		limits []int
+		err    error
+	}{
+		{"normal", gzipZeros(t, 1000), []int{minNormalBytes}, nil},
+		{"high ratio", gzipZeros(t, 1<<20), []int{minNormalBytes, testMaxDecoded}, nil},
+		{"bomb", bomb, []int{max(minNormalBytes, maxNormalRatio*len(bomb))}, recordbatch.ErrDecodedTooLarge},
+	} {
+		if limits, err := validateThrough(l, tc.batch); !errors.Is(err, tc.err) || !slices.Equal(limits, tc.limits) {
+			t.Errorf("%s: got limits %d, %v; want %d, %v", tc.name, limits, err, tc.limits, tc.err)
+		}
+	}
+	if limits, _ := validateThrough(l, make([]byte, 1<<20)); limits[0] != maxNormalBytes {
+		t.Errorf("large batch: first limit = %d, want %d", limits[0], maxNormalBytes)
+	}
+}
+
+func TestHighRatioBatchesDoNotDelayNormalBatches(t *testing.T) {
+	normal, highRatio := gzipZeros(t, 1000), gzipZeros(t, 1<<20)
+	synctest.Test(t, func(t *testing.T) {
+		closing := make(chan struct{})
+		l := newDecompressLimiter(closing, newMetrics(nil))
+		l.highRatio <- struct{}{} // a bomb is being decompressed
+		start := time.Now()
+		var wg sync.WaitGroup
+		for range cap(l.normal) + 1 {
+			wg.Go(func() {
+				_, err := validateThrough(l, highRatio)
+				if !errors.Is(err, ErrDecompressBusy) || errcode.Of(err) != errcode.Overloaded ||
+					time.Since(start) != highRatioTimeout {
+					t.Errorf("high-ratio batch: %v after %v", err, time.Since(start))
+				}
+			})
+		}
+		synctest.Wait()
+		if _, err := validateThrough(l, normal); err != nil || time.Since(start) != 0 {
+			t.Errorf("normal batch: %v after %v", err, time.Since(start))
+		}
+		wg.Wait()
+		close(closing)
+		if _, err := validateThrough(l, highRatio); !errors.Is(err, ErrClosed) {
+			t.Errorf("after close: %v, want ErrClosed", err)
+		}
+	})
+}

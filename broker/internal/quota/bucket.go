@@ -1,0 +1,78 @@
+package quota
+
+import (
+	"math"
+	"sync/atomic"
+	"time"
+)
+
+// MaxThrottleTime caps the debt of a quota, and so the time that a client is throttled. It is well below typical
+// client request timeouts.
+const MaxThrottleTime = 5 * time.Second
+
+// bucket is a token bucket implemented with the generic cell rate algorithm (GCRA), so it needs no refill step. A
+// theoretical arrival time in the past is credit, capped at burst. One in the future is debt, capped at
+// MaxThrottleTime.
+type bucket struct {
+	rate  int64 // tokens per second; 0 means unlimited
+	burst time.Duration
+	tat   atomic.Int64 // theoretical arrival time, in nanoseconds since the owner's start
+}
+
+func (b *bucket) init(rate int64, burst time.Duration) {
+	b.rate, b.burst = rate, burst
+	b.tat.Store(math.MinInt64) // start full
+}
+
+// charge consumes n tokens and returns the time until the bucket is out of debt.
+func (b *bucket) charge(now time.Duration, n int) time.Duration {
+	if b.rate == 0 {
+		return 0
+	}
+	cost := b.cost(n)
+	for {
+		old := b.tat.Load()
+		tat := min(max(time.Duration(old), now-b.burst)+cost, now+MaxThrottleTime)
+		if b.tat.CompareAndSwap(old, int64(tat)) {
+			return max(tat-now, 0)
+		}
+	}
+}
+
+// tryCharge consumes n tokens and returns 0. If the bucket is already in debt, it instead returns the time until the
+// debt is paid.
+func (b *bucket) tryCharge(now time.Duration, n int) time.Duration {
+	if b.rate == 0 {
+		return 0
+	}
+	cost := b.cost(n)
+	for {
+		old := b.tat.Load()
+		if over := time.Duration(old) - now; old > 0 && over > 0 {
+			return over
+		}
+		tat := min(max(time.Duration(old), now-b.burst)+cost, now+MaxThrottleTime)
+		if b.tat.CompareAndSwap(old, int64(tat)) {
+			return 0
+		}
+	}
+}
+
+// refund returns n tokens. If the charge was capped at MaxThrottleTime this returns too many, but the next charge
+// caps the credit at burst.
+func (b *bucket) refund(n int) {
+	if b.rate != 0 {
+		b.tat.Add(-int64(b.cost(n)))
+	}
+}
+
+// cost returns the time needed to earn n tokens. It rounds up so that no charge is free at very high rates.
+func (b *bucket) cost(n int) time.Duration {
+	tokens := min(int64(n), math.MaxInt64/int64(time.Second)) // about 9 GB, larger than any batch
+	cost := tokens * int64(time.Second) / b.rate
+	if cost*b.rate != tokens*int64(time.Second) {
+		cost++
+	}
+	// Cap the cost to avoid overflow. A larger value would give the same throttle time.
+	return min(time.Duration(cost), 2*MaxThrottleTime+b.burst)
+}

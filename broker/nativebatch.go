@@ -1,0 +1,152 @@
+package broker
+
+import (
+	"bytes"
+	"errors"
+
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// appendNative validates p's batch, fills in its header, compresses it if the topic requires that, and appends it.
+func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
+	topic := s.topic.Load()
+	batch, owner := p.Batch.Bytes(), p.Batch
+	if err := s.validateNative(topic, p, batch); err != nil {
+		return log.AppendResult{}, err
+	}
+	recordbatch.SetTimestamps(batch, s.b.opts.Now().UnixMilli(), topic.Config.LogAppendTime)
+	if p.Producer != 0 {
+		recordbatch.SetProducer(batch, recordbatch.Producer{
+			ID: int64(p.Producer), BaseSequence: log.NativeSequence(p.Sequence),
+		})
+	} else {
+		recordbatch.SetProducer(batch, recordbatch.Producer{
+			ID: recordbatch.NoProducerID, Epoch: recordbatch.NoProducerEpoch, BaseSequence: recordbatch.NoSequence,
+		})
+	}
+	codec, keep := topic.Config.Codec()
+	if compress := s.Durable() && !keep && recordbatch.Codec(codec) != recordbatch.CodecNone; compress {
+		compressed, err := recordbatch.Recompress(nil, batch, recordbatch.RecompressOptions{
+			Codec: recordbatch.Codec(codec), Level: topic.Config.CodecLevel(), MaxDecodedBytes: len(batch),
+		})
+		if err != nil {
+			return log.AppendResult{}, err
+		}
+		batch, owner = compressed, buf.Wrap(compressed)
+		defer owner.Release()
+	} else {
+		recordbatch.Recrc(batch)
+	}
+	h, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		return log.AppendResult{}, err
+	}
+	in := log.AppendInput{Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, Sequence: p.Sequence}
+	if p.Expected != ids.NoOffset {
+		in.Conditional, in.Expected = true, p.Expected
+	}
+	res, err := s.replica.Append(in)
+	if err != nil {
+		return res, err
+	}
+	p.offset, p.dup = res.Base, res.Duplicate
+	if res.Duplicate {
+		same, err := s.sameRecords(res, p.Batch.Bytes())
+		if err != nil {
+			return res, err
+		}
+		p.reused = !same
+	}
+	return res, nil
+}
+
+// MaxPublishBatch is the maximum size in bytes of a native publish's batch: a full publish frame plus encoding
+// overhead. A front end that copies a key into every record must check it before allocating the batch.
+const MaxPublishBatch = 32 << 20
+
+const maxMessageBytes = "max.message.bytes"
+
+// validateNative checks a batch built by the native front end against the size limits and the topic's key
+// requirement. A malformed batch is a server bug and yields an Internal error.
+func (s *Shard) validateNative(topic *cluster.Topic, p *Publication, batch []byte) error {
+	h, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		return errcode.Newf(errcode.Internal, "broker: malformed native batch: %w", err)
+	}
+	n := int(h.RecordCount)
+	if h.Size() != len(batch) || h.Codec() != recordbatch.CodecNone || n != p.Records || int(h.LastOffsetDelta) != n-1 {
+		return errcode.Newf(errcode.Internal, "broker: malformed native batch: %d records in %d bytes", h.RecordCount,
+			len(batch))
+	}
+	if len(batch) > MaxPublishBatch {
+		return errcode.Newf(errcode.BatchTooLarge, "broker: a batch of %d bytes is over the limit of %d", len(batch),
+			MaxPublishBatch)
+	}
+	if _, set := topic.Overrides[maxMessageBytes]; set {
+		if err := checkRecordSizes(h, batch, int(topic.Config.MaxMessageBytes)); err != nil {
+			return err
+		}
+	}
+	if !topic.Config.CleanupCompact {
+		return nil
+	}
+	recordbatch.Recrc(batch)
+	_, err = recordbatch.Validate(batch, recordbatch.ValidateOptions{RequireKeys: true, LogAppendTime: true})
+	return err
+}
+
+// checkRecordSizes rejects a native batch if any one record, as a batch of its own, would exceed max.message.bytes.
+// The limit is per record because native clients batch automatically without knowing it. It applies only if set
+// explicitly on the topic, since the default is below the native frame limit.
+func checkRecordSizes(h recordbatch.Header, batch []byte, limit int) error {
+	if len(batch) <= limit {
+		return nil
+	}
+	records := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
+	for records.Next() {
+		if n := recordbatch.HeaderSize + records.Record.Size(); n > limit {
+			return errcode.Newf(errcode.BatchTooLarge,
+				"broker: record %d of the batch is %d bytes, but the topic's max.message.bytes is %d",
+				records.Record.Index, n, limit)
+		}
+	}
+	return records.Err()
+}
+
+// sameRecords reports whether a retried batch has the same records as the original, which it reads back from the
+// shard. It returns true if retention or compaction has removed the original.
+func (s *Shard) sameRecords(original log.AppendResult, batch []byte) (bool, error) {
+	chunks, _, err := s.store.Read(original.Base, original.Next, 1, true, nil)
+	if gone := (*errcode.RangeError)(nil); errors.As(err, &gone) {
+		return true, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer func() {
+		for i := range chunks {
+			chunks[i].Ref.Release()
+		}
+	}()
+	if len(chunks) == 0 {
+		return true, nil
+	}
+	h, stored, _, err := recordbatch.Next(chunks[0].Data)
+	if err != nil {
+		return false, err
+	}
+	if h.BaseOffset != int64(original.Base) || h.NextOffset() != int64(original.Next) ||
+		h.RecordCount != h.LastOffsetDelta+1 {
+		return true, nil
+	}
+	records, err := recordbatch.Open(nil, h, stored, MaxPublishBatch)
+	if err != nil {
+		return false, err
+	}
+	return bytes.Equal(records, batch[recordbatch.HeaderSize:]), nil
+}

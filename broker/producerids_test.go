@@ -1,0 +1,111 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// producerIDMetadata is a stubMetadata that can allocate blocks of producer IDs.
+type producerIDMetadata struct {
+	*stubMetadata
+	next int64
+}
+
+func (m *producerIDMetadata) Propose(_ context.Context, cmd cluster.Command) (cluster.Result, error) {
+	ask, ok := cmd.(cluster.AllocateProducerIDs)
+	if !ok {
+		return cluster.Result{}, errors.New("not implemented")
+	}
+	first := m.next
+	m.next += int64(ask.Count)
+	return cluster.Result{First: first}, nil
+}
+
+// producerID builds a native producer ID with serial number n that is owned by caller.
+func producerID(caller *Caller, n uint64) uint64 {
+	return uint64(log.NativeProducer) | ownerHash(caller)<<serialBits | n
+}
+
+func TestProducerBelongsToItsPrincipal(t *testing.T) {
+	meta := newStubMetadata()
+	tb := newTestBroker(t, meta, vfs.NewMem(), log.SyncPeriodic, func(o *Options) {
+		o.Metadata = &producerIDMetadata{stubMetadata: meta}
+	})
+	s := tb.shard(t, meta.addStream(t, "t", "s", true, 1), 0)
+	callers := []*Caller{testCaller, {Tenant: "t", Principal: "other"}, {Tenant: "tt", Principal: "ester"}}
+	seen := map[uint64]bool{}
+	for i, c := range callers {
+		for range 2 {
+			id, err := tb.b.AllocateNativeProducer(t.Context(), c)
+			if err != nil || id>>62 != 1 || seen[id] {
+				t.Fatalf("%x, %v", id, err)
+			}
+			seen[id] = true
+			for k, other := range callers {
+				if ownsProducer(other, id) != (i == k) {
+					t.Errorf("id %x of caller %d: wrong ownership result for caller %d", id, i, k)
+				}
+			}
+		}
+	}
+	if ownsProducer(nil, producerID(testCaller, 1)) || ownsProducer(testCaller, producerID(testCaller, 1)|1<<63) {
+		t.Error("ownsProducer accepted a nil caller or a malformed id")
+	}
+	foreign := producerID(callers[1], 3)
+	if r := tb.publishIdempotent(t, s, foreign, 0, "x"); sequenceErrorText(r.Err) != "unknown_producer" ||
+		s.Bounds().End != 0 {
+		t.Errorf("publish with another principal's id: %+v", r)
+	}
+	// Kafka clients cannot use native producer IDs.
+	raw := nativeBatch(t, tb.pool, "x")
+	b := raw.Bytes()
+	recordbatch.SetProducer(b, recordbatch.Producer{ID: int64(producerID(testCaller, 1))})
+	recordbatch.SetTimestamps(b, time.Now().UnixMilli(), false)
+	recordbatch.Recrc(b)
+	if _, err := s.Append(AppendInput{Records: b, Owner: raw}); !errors.Is(err, ErrNativeProducer) {
+		t.Errorf("through Kafka: %v", err)
+	}
+	raw.Release()
+}
+
+func TestProducerIDsAreNeverRepeated(t *testing.T) {
+	f := newAdminFixture(t, nil)
+	const workers, each = 8, 700 // several blocks
+	var mu sync.Mutex
+	seen := map[int64]bool{}
+	var wg sync.WaitGroup
+	for range workers {
+		wg.Go(func() {
+			for range each {
+				id, err := f.b.AllocateProducerID(t.Context())
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				mu.Lock()
+				if seen[id] {
+					t.Errorf("id %d was allocated twice", id)
+				}
+				seen[id] = true
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	if next := f.b.Image().NextProducerID(); next != 6000 {
+		t.Errorf("reserved %d ids for %d allocations, want 6000", next, workers*each)
+	}
+	other := newAdminFixture(t, nil)
+	other.b.opts.Metadata = f.b.opts.Metadata // a second node of the cluster
+	if id, err := other.b.AllocateProducerID(t.Context()); err != nil || seen[id] {
+		t.Errorf("second node allocated id %d, %v; want an unused id", id, err)
+	}
+}

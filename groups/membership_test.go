@@ -1,0 +1,74 @@
+package groups
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A member that stops heartbeating is removed, and the empty group leaves no timer running.
+func TestSessionExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t)
+		h.session = 10 * time.Second
+		r := h.newStableGroup(testKey)
+		for range 5 {
+			time.Sleep(8 * time.Second)
+			wantErr(t, h.c.Heartbeat(testKey, r.MemberID, "", r.Generation), nil)
+		}
+		time.Sleep(10*time.Second + minTimerDelay)
+		synctest.Wait()
+		wantErr(t, h.c.Heartbeat(testKey, r.MemberID, "", r.Generation), ErrUnknownMember)
+		d, err := h.c.Describe(testKey)
+		if err != nil || d.State != "Empty" {
+			t.Errorf("group: %+v, %v", d, err)
+		}
+		s := h.c.shardFor(testKey)
+		s.mu.Lock()
+		if !s.timerAt.IsZero() {
+			t.Errorf("timer is still set for %v", s.timerAt)
+		}
+		s.mu.Unlock()
+		h.restart()
+		if d, err = h.c.Describe(testKey); err != nil || d.State != "Empty" {
+			t.Errorf("group after a restart: %+v, %v", d, err)
+		}
+		wantErr(t, h.c.Close(t.Context()), nil)
+	})
+}
+
+func TestLeaveOfUnknownGroup(t *testing.T) {
+	h := newHarness(t)
+	ch := make(chan itemResults, 1)
+	h.c.Leave(testKey, []Leaving{{MemberID: "m"}, {InstanceID: "i"}}, func(err error, itemErrs []error) {
+		ch <- itemResults{err, itemErrs}
+	})
+	o := receive(t, ch)
+	wantErr(t, o.err, nil)
+	for _, err := range o.itemErrs {
+		wantErr(t, err, ErrUnknownMember)
+	}
+	wantErr(t, receive(t, h.join(testKey, "made-up")).Err, ErrUnknownMember)
+	wantErr(t, receive(t, h.join(Key{Tenant: "t"}, "")).Err, ErrInvalidGroupID)
+	if got := h.c.groups.Load(); got != 0 {
+		t.Errorf("failed requests created %d groups", got)
+	}
+}
+
+func TestMemoryLimitRejectsNewMembers(t *testing.T) {
+	h := newHarness(t, func(o *Options) { o.MaxTotalMemberBytes = 100 })
+	r := h.newStableGroup(testKey)
+	if h.c.memory.Used() <= 100 {
+		t.Fatalf("%d bytes charged, want more than 100", h.c.memory.Used())
+	}
+	wantErr(t, receive(t, h.join(Key{Tenant: "t", Group: "other"}, "")).Err, ErrGroupFull)
+	ch := make(chan itemResults, 1)
+	h.c.Leave(testKey, []Leaving{{MemberID: r.MemberID}}, func(err error, itemErrs []error) {
+		ch <- itemResults{err, itemErrs}
+	})
+	receive(t, ch)
+	if got := h.c.memory.Used(); got != 0 {
+		t.Errorf("%d bytes still charged after the last member left", got)
+	}
+	wantErr(t, receive(t, h.join(Key{Tenant: "t", Group: "other"}, "")).Err, nil)
+}
