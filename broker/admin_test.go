@@ -31,7 +31,8 @@ func newAdminFixture(t *testing.T, change func(*Options)) *adminFixture {
 	t.Helper()
 	f := &adminFixture{admin: &Caller{Tenant: "default"}}
 	meta, err := controller.Open(t.Context(), controller.Options{Store: func(ctx context.Context, m controller.Machine,
-		first [][]byte) (controller.Store, error) {
+		first [][]byte,
+	) (controller.Store, error) {
 		st, err := storetest.OpenMemory(ctx, m, first)
 		f.store = st.(*storetest.Memory)
 		return st, err
@@ -243,7 +244,8 @@ func TestDuplicateConfigListItemsAreRejected(t *testing.T) {
 	name := func(stream string) TopicName { return TopicName{Namespace: "default", Stream: stream} }
 	for _, dry := range []bool{true, false} {
 		wantKinds(t, "change", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
-			{Topic: name("t"), Changes: changes}, {Topic: name("t"), Changes: changes[:1]},
+			{Topic: name("t"), Changes: changes},
+			{Topic: name("t"), Changes: changes[:1]},
 			{Topic: name("none"), Changes: changes},
 		}, dry), errcode.InvalidConfig, errcode.OK, errcode.UnknownShard)
 	}
@@ -315,7 +317,7 @@ func TestCreateTopicErrorMessages(t *testing.T) {
 	f := newAdminFixture(t, nil)
 	for want, n := range map[string]NewTopic{
 		"number of live brokers is 1": {Namespace: "default", Stream: "a", Partitions: 1, ReplicationFactor: 3},
-		"must be above 0":             {Namespace: "default", Stream: "a", Partitions: 0, ReplicationFactor: 1},
+		"must be positive":            {Namespace: "default", Stream: "a", Partitions: 0, ReplicationFactor: 1},
 		"unknown topic config name: foo": {
 			Namespace: "default", Stream: "a", Partitions: 1, ReplicationFactor: 1,
 			Configs: map[string]string{"foo": "1"},
