@@ -73,10 +73,10 @@ func TestStreamLifecycle(t *testing.T) {
 	expectRun(t, cli.ExitUsage, "", []string{"stream", "rm", "orders", c},
 		"to permanently delete stream orders and its records (3 shards), pass --yes")
 	expectRun(t, cli.ExitNotFound, "", []string{"stream", "rm", "orders", "none", "--yes", c}, "nothing was deleted",
-		"no stream none", "felixctl stream ls")
+		"stream none does not exist", "felixctl stream ls")
 	expectRun(t, cli.ExitOK, "", []string{"stream", "rm", "orders", "positions", "--yes", c}, "orders     deleted",
 		"positions  deleted")
-	expectRun(t, cli.ExitNotFound, "", []string{"stream", "info", "orders", c}, "no stream orders in namespace default")
+	expectRun(t, cli.ExitNotFound, "", []string{"stream", "info", "orders", c}, "stream orders does not exist in namespace default")
 }
 
 func TestTenantsAndNamespaces(t *testing.T) {
