@@ -106,9 +106,6 @@ func (c *ControlClient) NamespacePath(segments ...string) string {
 	return c.TenantPath(append([]string{"namespaces", c.App.Namespace}, segments...)...)
 }
 
-// NoRouteMessage is the server's 404 message for an unknown endpoint, as opposed to a nonexistent resource.
-const NoRouteMessage = apitypes.NoRouteMessage
-
 // APIError is an error response from the control API.
 type APIError struct {
 	Status  int
@@ -220,7 +217,7 @@ func (c *ControlClient) responseError(resp *http.Response, text []byte) error {
 			TokenHint(c.Token, auth.AudienceControlPlane, c.Tenant)
 	case http.StatusNotFound:
 		status = ExitNotFound
-		if serverErr.Message == NoRouteMessage {
+		if serverErr.Message == apitypes.NoRouteMessage {
 			status, hint = ExitRejected,
 				"the server does not support this operation, or --controlplane-url includes an extra path"
 		}

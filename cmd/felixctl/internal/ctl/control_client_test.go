@@ -165,7 +165,7 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 		}, cli.ExitFailure, "same cursor twice"},
 		{"no_route", func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusNotFound)
-			_, _ = io.WriteString(w, `{"code":"not_found","message":"`+cli.NoRouteMessage+`"}`)
+			_, _ = io.WriteString(w, `{"code":"not_found","message":"`+apitypes.NoRouteMessage+`"}`)
 		}, cli.ExitRejected, "does not support this operation"},
 		{"unavailable", func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -191,7 +191,6 @@ func TestUnexpectedHTTPResponses(t *testing.T) {
 	}
 }
 
-// TestUnknownEndpointHint checks that cli.NoRouteMessage matches the message that the server sends.
 func TestUnknownEndpointHint(t *testing.T) {
 	s := newServer(t)
 	args := []string{"stream", "ls", s.configFlag(), "--controlplane-url=http://" + s.Addrs().API + "/extra"}
