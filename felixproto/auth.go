@@ -26,26 +26,26 @@ const (
 func (st *stream) authenticate(ctx context.Context) error {
 	if t := st.c.s.opts.AuthTimeout; t > 0 {
 		// One stream that stalls must not outlive the time that its connection had.
-		if err := st.in.SetReadDeadline(st.began.Add(t)); err != nil {
+		if err := st.in.SetReadDeadline(st.startTime.Add(t)); err != nil {
 			return err
 		}
 	}
 	if st.isStopping() {
 		return errStop // stop's own deadline may have been overwritten just now
 	}
-	h, payload, err := st.inbox.next(st.reading, st.c.s.opts.PreAuthFrame)
+	h, payload, err := st.frames.next(st.readCtx, st.c.s.opts.PreAuthFrame)
 	if err != nil {
 		if errors.Is(err, io.EOF) || st.out == nil {
 			return err
 		}
-		return st.beforeAuth(err)
+		return st.preAuthError(err)
 	}
 	if layout, _ := h.Flags.Layout(); layout != wire.LayoutJSON {
 		return errNotAuthenticated
 	}
 	m, err := wire.ParseRequest(payload)
 	if err != nil {
-		return st.beforeAuth(err)
+		return st.preAuthError(err)
 	}
 	a, ok := m.(*wire.Auth)
 	if !ok {
@@ -57,13 +57,13 @@ func (st *stream) authenticate(ctx context.Context) error {
 	if st.isStopping() {
 		return errStop
 	}
-	return st.login(ctx, a)
+	return st.handleAuth(ctx, a)
 }
 
-var errNotAuthenticated = &refusal{code: wire.CodeUnauthenticated, message: "the first frame of a stream must be auth"}
+var errNotAuthenticated = &requestError{code: wire.CodeUnauthenticated, message: "the first frame of a stream must be auth"}
 
 // beforeAuth turns what is wrong with a first frame into what ends the stream: with an answer where the frame was whole.
-func (st *stream) beforeAuth(err error) error {
+func (st *stream) preAuthError(err error) error {
 	var (
 		bad     *wire.DecodeError
 		unknown *wire.UnknownTypeError
@@ -72,11 +72,11 @@ func (st *stream) beforeAuth(err error) error {
 	case errors.As(err, &unknown):
 		return errNotAuthenticated
 	case errors.As(err, &bad) && bad.Verdict == wire.Continue:
-		st.c.s.metrics.malformed(bad.Fault.String())
+		st.c.s.metrics.countMalformed(bad.Fault.String())
 		if bad.Type != "auth" {
 			return errNotAuthenticated
 		}
-		return invalid(bad.Error())
+		return invalidRequest(bad.Error())
 	case errors.As(err, &bad) && bad.Fault == wire.FaultTooLarge:
 		// Decided on the header alone, before anything was read.
 		return &wire.DecodeError{Fault: wire.FaultTooLarge, Verdict: wire.AbortStream}
@@ -85,7 +85,7 @@ func (st *stream) beforeAuth(err error) error {
 }
 
 // login verifies an auth.
-func (st *stream) login(ctx context.Context, a *wire.Auth) error {
+func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	features := a.Features()
 	st.features = features // codes in a refusal of this very frame
 	s := st.c.s
@@ -102,9 +102,9 @@ func (st *stream) login(ctx context.Context, a *wire.Auth) error {
 	if err != nil {
 		s.metrics.authFailed.Inc()
 		s.peerLog.Info("authentication failed", zap.Stringer("peer", st.c.q.RemoteAddr()), zap.String("reason", auth.DetailOf(err)))
-		return &refusal{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
+		return &requestError{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
 	}
-	st.sess = st.c.login(id, s.opts.Caller(id))
+	st.sess = st.c.openSession(id, s.opts.Caller(id))
 	if st.out == nil {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (st *stream) login(ctx context.Context, a *wire.Auth) error {
 		return nil
 	}
 	st.flags = a.ClientFlags.Value & serverFlags
-	st.commit = features.Has(wire.FeatureAckOnCommit)
+	st.ackOnCommit = features.Has(wire.FeatureAckOnCommit)
 	ok := &wire.AuthOK{ServerFlags: serverFlags}
 	// A shard that a client names counts if and only if the client has offered to name shards. It is told that it may under the same
 	// condition: where the field is ignored, a record lies elsewhere than its publisher believes.

@@ -113,16 +113,16 @@ func (f *largeFrame) grow(ctx context.Context, n int64) (waited time.Duration, e
 	if !waits {
 		return 0, nil
 	}
-	began := time.Now()
+	startTime := time.Now()
 	select {
 	case <-granted:
-		return time.Since(began), nil
+		return time.Since(startTime), nil
 	case <-ctx.Done():
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f.wants = 0 // if it was granted meanwhile, end gives it back
-	return time.Since(began), context.Cause(ctx)
+	return time.Since(startTime), context.Cause(ctx)
 }
 
 // hold makes the frame hold n bytes: what its buffer has come to, which may be more or less than what was asked for.

@@ -86,23 +86,23 @@ func TestStandingFrameIsGivenUp(t *testing.T) {
 
 // TestStandingFrames: connections that stop in the middle of the largest frames hold what they have sent, and others' large frames are
 // taken beside them.
-func TestStandingFrames(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) {
+func TestIncompleteFramesReserveOnlyReceivedBytes(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) {
 		o.MemoryBudget, o.MaxFrame, o.MaxStreamWindow = 64<<20, 4<<20, 4<<20
 	}})
-	r.stream("demo", 1, true)
+	r.createStream("demo", 1, true)
 	for range 4 {
 		s := r.connect().open("admin")
 		s.write(wire.AppendHeader(nil, wire.Header{Flags: wire.FlagPublishBatch, Length: 4 << 20}))
 		s.write(make([]byte, 200<<10))
 	}
-	eventually(t, func() bool { return r.server.reading.inUse() >= 4*200<<10 })
-	if held := r.server.reading.inUse(); held > 4*512<<10 {
+	eventually(t, func() bool { return r.server.frameMemory.inUse() >= 4*200<<10 })
+	if held := r.server.frameMemory.inUse(); held > 4*512<<10 {
 		t.Errorf("%d bytes are held for frames of which 200 KiB came each", held)
 	}
 	healthy := r.connect().open("admin")
 	for i := range 8 {
-		healthy.publish(uint64(i), "demo", record(i, 3<<20))
+		healthy.publish(uint64(i), "demo", paddedPayload(i, 3<<20))
 		if a := healthy.ack(); a.Failed || a.RequestID != uint64(i) {
 			t.Fatalf("answer %d: %+v", i, a)
 		}

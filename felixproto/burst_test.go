@@ -8,13 +8,13 @@ import (
 
 // TestBurst: a reader that keeps up loses nothing of a burst of small publishes, of which a page of the log has many times more than a
 // queue has places.
-func TestBurst(t *testing.T) {
-	const n, flying = 20_000, 64
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestFastSubscriberSurvivesBurst(t *testing.T) {
+	const n, pipelineDepth = 20_000, 64
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	_, events := r.connect().subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	s := r.connect().open("admin")
-	acked, done := make(chan struct{}, flying), make(chan struct{})
+	acked, done := make(chan struct{}, pipelineDepth), make(chan struct{})
 	go func() {
 		defer close(done)
 		for range n {
@@ -25,16 +25,16 @@ func TestBurst(t *testing.T) {
 	go func() {
 		for i := range n {
 			acked <- struct{}{}
-			s.publish(uint64(i), "demo", record(i, 8))
+			s.publish(uint64(i), "demo", paddedPayload(i, 8))
 		}
 	}()
 	for i := range n {
-		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != record(i, 8) {
+		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, 8) {
 			t.Fatalf("event %d %q, want %d", ev.Offset, ev.Payload, i)
 		}
 	}
 	<-done
-	if got := counter(t, r, "felix_sub_queue_dropped_total"); got != 0 {
+	if got := metricValue(t, r, "felix_sub_queue_dropped_total"); got != 0 {
 		t.Errorf("%v records were dropped", got)
 	}
 }
@@ -42,8 +42,8 @@ func TestBurst(t *testing.T) {
 // TestPouredPages: a hub that comes late brings many times more at once than a queue has places, and the reader loses nothing of it.
 func TestPouredPages(t *testing.T) {
 	const n = 5000
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	_, events := r.connect().subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	var h *hub
 	eventually(t, func() bool {
@@ -59,14 +59,14 @@ func TestPouredPages(t *testing.T) {
 		}
 		return false
 	})
-	fill(r.connect(), "demo", 0, n, 8)
+	publishRecords(r.connect(), "demo", 0, n, 8)
 	h.s.tasks.start(h.run)
 	for i := range n {
-		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != record(i, 8) {
+		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, 8) {
 			t.Fatalf("event %d %q, want %d", ev.Offset, ev.Payload, i)
 		}
 	}
-	if got := counter(t, r, "felix_sub_queue_dropped_total"); got != 0 {
+	if got := metricValue(t, r, "felix_sub_queue_dropped_total"); got != 0 {
 		t.Errorf("%v records were dropped", got)
 	}
 }

@@ -24,8 +24,8 @@ import (
 const churnTime = 3 * time.Second
 
 // churn are clients that come and go, stall and break off while others publish.
-type churn struct {
-	*rig
+type churnWorkload struct {
+	*testServer
 	ctx  context.Context //nolint:containedctx // of one test
 	read atomic.Int64    // events that were checked
 }
@@ -39,26 +39,26 @@ func TestChurn(t *testing.T) {
 		took, err = time.ParseDuration(s)
 		must(t, err)
 	}
-	r := newRig(t, rigOptions{server: func(o *Options) {
+	r := newTestServer(t, testOptions{server: func(o *Options) {
 		o.MemoryBudget, o.MaxFrame, o.QueueCapacity, o.RoomWait = 16<<20, 2<<20, 32, 10*time.Second
 		o.MaxConnectionsPerAddress = -1
 	}})
-	r.server.reading.interval = 20 * time.Millisecond
-	r.stream("durable", 1, true)
-	r.stream("memory", 1, false)
+	r.server.frameMemory.interval = 20 * time.Millisecond
+	r.createStream("durable", 1, true)
+	r.createStream("memory", 1, false)
 	ctx, cancel := context.WithTimeout(t.Context(), took)
 	defer cancel()
-	c := &churn{rig: r, ctx: ctx}
+	c := &churnWorkload{testServer: r, ctx: ctx}
 	var all sync.WaitGroup
 	for i := range 3 {
 		all.Go(func() { c.publish("durable", i) })
 		all.Go(func() { c.publish("memory", i) })
-		all.Go(func() { c.come("durable", true) })
-		all.Go(func() { c.come("durable", false) })
-		all.Go(func() { c.come("memory", false) })
-		all.Go(c.abandon)
+		all.Go(func() { c.subscribeLoop("durable", true) })
+		all.Go(func() { c.subscribeLoop("durable", false) })
+		all.Go(func() { c.subscribeLoop("memory", false) })
+		all.Go(c.abandonStreams)
 	}
-	all.Go(c.replace)
+	all.Go(c.recreateStreamLoop)
 	all.Wait()
 	if c.read.Load() == 0 {
 		t.Error("nothing was read")
@@ -74,7 +74,7 @@ func TestChurn(t *testing.T) {
 	for _, name := range []string{
 		"felix_quic_connections", "felix_sub_connection_subscribers", "felix_sub_queue_bytes", "felix_quic_window_bytes", "felix_quic_reading_bytes",
 	} {
-		eventually(t, func() bool { return counter(t, r, name) == 0 })
+		eventually(t, func() bool { return metricValue(t, r, name) == 0 })
 	}
 	for name, of := range s.delivery.tenants {
 		if n := of.used.Load(); n != 0 {
@@ -85,8 +85,8 @@ func TestChurn(t *testing.T) {
 }
 
 // publish sends records that say who sent them and where they come in the order, a few at a time, and wants every answer in order.
-func (c *churn) publish(stream string, who int) {
-	const flying = 16
+func (c *churnWorkload) publish(stream string, publisher int) {
+	const pipelineDepth = 16
 	conn, err := c.dial()
 	if err != nil {
 		c.t.Error(err)
@@ -98,14 +98,14 @@ func (c *churn) publish(stream string, who int) {
 	if stream == "memory" {
 		largest = 2000 // a larger one may be gone when its reader goes on in the middle of it
 	}
-	for n := 0; c.ctx.Err() == nil; n += flying {
-		for i := range flying {
-			s.publish(uint64(n+i), stream, record(0, 0)+fmt.Sprintf(" %d %d ", who, n+i)+strings.Repeat("x", rand.IntN(1+rand.IntN(largest))))
+	for n := 0; c.ctx.Err() == nil; n += pipelineDepth {
+		for i := range pipelineDepth {
+			s.publish(uint64(n+i), stream, paddedPayload(0, 0)+fmt.Sprintf(" %d %d ", publisher, n+i)+strings.Repeat("x", rand.IntN(1+rand.IntN(largest))))
 		}
-		for i := range flying {
+		for i := range pipelineDepth {
 			a := s.ack()
 			if a.Failed || a.RequestID != uint64(n+i) || a.Offset.Set && int64(a.Offset.Value) <= last {
-				c.t.Errorf("answer to %d of %d: %+v behind %d", n+i, who, a, last)
+				c.t.Errorf("answer to %d of %d: %+v behind %d", n+i, publisher, a, last)
 				return
 			}
 			if a.Offset.Set {
@@ -116,7 +116,7 @@ func (c *churn) publish(stream string, who int) {
 }
 
 // come subscribes again and again, for a while each, on connections that break off in different ways.
-func (c *churn) come(stream string, told bool) {
+func (c *churnWorkload) subscribeLoop(stream string, notifyLag bool) {
 	for c.ctx.Err() == nil {
 		conn, err := c.dial()
 		if err != nil {
@@ -128,8 +128,8 @@ func (c *churn) come(stream string, told bool) {
 			readers []func()
 		)
 		for range 1 + rand.IntN(4) {
-			answer, e := c.subscribe(conn, stream, told)
-			readers = append(readers, func() { c.follow(conn, answer, e, told) })
+			resp, e := c.subscribe(conn, stream, notifyLag)
+			readers = append(readers, func() { c.verifyEvents(conn, resp, e, notifyLag) })
 		}
 		for _, read := range readers { // not before all are open: one may break the connection off
 			subs.Go(read)
@@ -139,27 +139,27 @@ func (c *churn) come(stream string, told bool) {
 	}
 }
 
-func (c *churn) subscribe(conn *rigConn, stream string, told bool) (*wire.Subscribed, *rigEvents) {
-	features := plainFeatures
-	if !told {
+func (c *churnWorkload) subscribe(conn *testConn, stream string, notifyLag bool) (*wire.Subscribed, *eventReader) {
+	features := defaultFeatures
+	if !notifyLag {
 		features &^= wire.FeatureSubscriptionLagged
 	}
-	s := conn.openAs("t1", "admin", plainFlags, features)
+	s := conn.openAs("t1", "admin", defaultFlags, features)
 	m := &wire.Subscribe{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: stream}}
 	if rand.IntN(2) == 0 {
 		m.Start.Kind = wire.StartEarliest
 	}
 	s.send(m)
 	_ = s.q.Close()
-	answer := expect[*wire.Subscribed](s)
-	return answer, conn.eventStream(answer.SubscriptionID)
+	resp := expect[*wire.Subscribed](s)
+	return resp, conn.eventStream(resp.SubscriptionID)
 }
 
 // follow reads events for a while, and leaves in one way or another.
-func (c *churn) follow(conn *rigConn, answer *wire.Subscribed, e *rigEvents, told bool) {
+func (c *churnWorkload) verifyEvents(conn *testConn, resp *wire.Subscribed, e *eventReader, notifyLag bool) {
 	next := int64(-1)
-	if answer.StartOffset.Set {
-		next = int64(answer.StartOffset.Value)
+	if resp.StartOffset.Set {
+		next = int64(resp.StartOffset.Value)
 	}
 	seen := map[string]int{}
 	for range rand.IntN(300) {
@@ -174,7 +174,7 @@ func (c *churn) follow(conn *rigConn, answer *wire.Subscribed, e *rigEvents, tol
 			return
 		}
 		if lag, ok := last.(*wire.SubscriptionLagged); ok {
-			if !told || int64(lag.ResumeFrom) != next {
+			if !notifyLag || int64(lag.ResumeFrom) != next {
 				c.t.Errorf("%+v behind %d", lag, next)
 			}
 			if _, _, err := e.batch(); !errors.Is(err, io.EOF) {
@@ -183,24 +183,24 @@ func (c *churn) follow(conn *rigConn, answer *wire.Subscribed, e *rigEvents, tol
 			return
 		}
 		for ev := range b.All() {
-			if answer.StartOffset.Set {
-				if o := int64(ev.Offset); o < next || told && o != next {
+			if resp.StartOffset.Set {
+				if o := int64(ev.Offset); o < next || notifyLag && o != next {
 					c.t.Errorf("event %d, want %d", o, next)
 					return
 				}
 				next = int64(ev.Offset) + 1
 			}
-			who := strings.Fields(string(ev.Payload))
-			n, err := strconv.Atoi(who[2])
-			if before, ok := seen[who[1]]; err != nil || ok && (n <= before || told && n != before+1) {
-				c.t.Errorf("record %d of %s behind %d: %v", n, who[1], before, err)
+			publisher := strings.Fields(string(ev.Payload))
+			n, err := strconv.Atoi(publisher[2])
+			if before, ok := seen[publisher[1]]; err != nil || ok && (n <= before || notifyLag && n != before+1) {
+				c.t.Errorf("record %d of %s behind %d: %v", n, publisher[1], before, err)
 				return
 			}
-			seen[who[1]] = n
+			seen[publisher[1]] = n
 			c.read.Add(1)
 		}
 		if rand.IntN(100) == 0 {
-			wait(c.ctx, time.Duration(rand.IntN(400))*time.Millisecond)
+			sleepContext(c.ctx, time.Duration(rand.IntN(400))*time.Millisecond)
 		}
 	}
 	switch rand.IntN(3) {
@@ -211,14 +211,14 @@ func (c *churn) follow(conn *rigConn, answer *wire.Subscribed, e *rigEvents, tol
 	}
 }
 
-func wait(ctx context.Context, d time.Duration) {
+func sleepContext(ctx context.Context, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	<-ctx.Done()
 }
 
 // abandon leaves streams behind in every state.
-func (c *churn) abandon() {
+func (c *churnWorkload) abandonStreams() {
 	for c.ctx.Err() == nil {
 		conn, err := c.dial()
 		if err != nil {
@@ -253,13 +253,13 @@ func (c *churn) abandon() {
 				_ = s.q.Close()
 			}
 		}
-		wait(c.ctx, time.Duration(rand.IntN(100))*time.Millisecond)
+		sleepContext(c.ctx, time.Duration(rand.IntN(100))*time.Millisecond)
 		_ = conn.q.CloseWithError(0, "")
 	}
 }
 
 // replace deletes a stream that others use, and makes it anew.
-func (c *churn) replace() {
+func (c *churnWorkload) recreateStreamLoop() {
 	conn, err := c.dial()
 	if err != nil {
 		c.t.Error(err)
@@ -267,13 +267,13 @@ func (c *churn) replace() {
 	}
 	defer func() { _ = conn.q.CloseWithError(0, "") }()
 	for c.ctx.Err() == nil {
-		topic := c.stream("other", 1, rand.IntN(2) == 0, func(*cluster.Topic) {})
+		topic := c.createStream("other", 1, rand.IntN(2) == 0, func(*cluster.Topic) {})
 		_, e := conn.subscribe("admin", &wire.Subscribe{StreamScope: scope("other")})
 		s := conn.open("admin")
 		for i := range 20 {
 			s.publish(uint64(i), "other", "y")
 		}
-		c.delete(topic)
+		c.deleteStream(topic)
 		for range 20 {
 			s.ack()
 		}

@@ -14,10 +14,10 @@ import (
 )
 
 // TestAnswersBeforeClose: an answer that was written just before the server is closed arrives, although its stream has ended by then.
-func TestAnswersBeforeClose(t *testing.T) {
+func TestCloseDeliversRecentResponses(t *testing.T) {
 	const n = 32
-	r := newRig(t, rigOptions{})
-	var all []*rigStream
+	r := newTestServer(t, testOptions{})
+	var all []*testStream
 	for range n {
 		s := r.connect().open("admin")
 		s.send(&wire.Topology{})
@@ -25,9 +25,9 @@ func TestAnswersBeforeClose(t *testing.T) {
 		all = append(all, s)
 	}
 	eventually(t, func() bool {
-		for _, c := range r.server.all() {
+		for _, c := range r.server.connList() {
 			c.mu.Lock()
-			open := len(c.open)
+			open := len(c.openStreams)
 			c.mu.Unlock()
 			if open > 0 {
 				return false
@@ -35,7 +35,7 @@ func TestAnswersBeforeClose(t *testing.T) {
 		}
 		return true
 	})
-	r.server.goodbye = time.Minute // answers may take their time
+	r.server.closeLinger = time.Minute // answers may take their time
 	closed := make(chan error, 1)
 	go func() { closed <- r.server.Close(t.Context()) }()
 	for _, s := range all {
@@ -47,8 +47,8 @@ func TestAnswersBeforeClose(t *testing.T) {
 
 // TestWakeAfterClose: the mark of a shard may move after the server has ended, and nothing of the server begins again.
 func TestWakeAfterClose(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	r.connect().subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	r.server.hubs.mu.Lock()
 	var h *hub
@@ -63,10 +63,10 @@ func TestWakeAfterClose(t *testing.T) {
 }
 
 // TestAcksAsMessages: a client that does not know binary acks gets messages, whichever form its publish had.
-func TestAcksAsMessages(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
-	s := r.connect().openAs("t1", "admin", plainFlags&^wire.FlagPublishAck, plainFeatures)
+func TestJSONAckWithoutBinaryAckFlag(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	s := r.connect().openAs("t1", "admin", defaultFlags&^wire.FlagPublishAck, defaultFeatures)
 	s.publish(7, "demo", "x")
 	if ok := expect[*wire.PublishOK](s); ok.RequestID != 7 || ok.Offset != wire.Some(uint64(0)) {
 		t.Errorf("answer %+v", ok)
@@ -78,19 +78,19 @@ func TestAcksAsMessages(t *testing.T) {
 }
 
 // TestSubscriptionIDs: two requests at once for one id of a connection, one gets it; and an id that the server chooses is free.
-func TestSubscriptionIDs(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestSubscriptionIDsAreUnique(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	c.open("admin")
-	conn := r.server.all()[0]
+	conn := r.server.connList()[0]
 	const n = 50
 	for id := range uint64(n) {
 		a := &account{}
 		got := make(chan error, 2)
 		for range 2 {
 			go func() {
-				_, err := conn.reserve(a, wire.Some(1000+id))
+				_, err := conn.reserveSubscription(a, wire.Some(1000+id))
 				got <- err
 			}()
 		}
@@ -99,33 +99,33 @@ func TestSubscriptionIDs(t *testing.T) {
 		}
 	}
 	next := r.server.subscriptionIDs.Load() + 1
-	_, err := conn.reserve(&account{}, wire.Some(next))
+	_, err := conn.reserveSubscription(&account{}, wire.Some(next))
 	must(t, err)
-	if id, err := conn.reserve(&account{}, wire.Opt[uint64]{}); err != nil || id == next {
+	if id, err := conn.reserveSubscription(&account{}, wire.Opt[uint64]{}); err != nil || id == next {
 		t.Errorf("the server chose %d, which is in use: %v", id, err)
 	}
 }
 
 // TestGoodbye: a connection whose last stream has just ended is not closed at once, since its answer may be on its way.
-func TestGoodbye(t *testing.T) {
-	r := newRig(t, rigOptions{})
+func TestShutdownLingersAfterRecentStream(t *testing.T) {
+	r := newTestServer(t, testOptions{})
 	s := r.connect().open("admin")
-	c := r.server.all()[0]
+	c := r.server.connList()[0]
 	must(t, s.q.Close())
-	s.ended()
+	s.expectEnd()
 	eventually(t, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return !c.left.IsZero()
+		return !c.lastStreamEnd.IsZero()
 	})
 	c.mu.Lock()
-	c.left = time.Now().Add(time.Hour) // however long the machine takes from here
+	c.lastStreamEnd = time.Now().Add(time.Hour) // however long the machine takes from here
 	c.mu.Unlock()
-	began := time.Now()
-	if !c.finish(t.Context()) {
+	startTime := time.Now()
+	if !c.shutdown(t.Context()) {
 		t.Error("something was left unanswered")
 	}
-	if took := time.Since(began); took < defaultGoodbye {
+	if took := time.Since(startTime); took < defaultCloseLinger {
 		t.Errorf("closed after %v", took)
 	}
 }
@@ -133,7 +133,7 @@ func TestGoodbye(t *testing.T) {
 // TestCloseWhileConnecting: connections that begin while the server is closed do not keep it from ending.
 func TestCloseWhileConnecting(t *testing.T) {
 	for range 10 {
-		r := newRig(t, rigOptions{})
+		r := newTestServer(t, testOptions{})
 		stop := make(chan struct{})
 		var dialling sync.WaitGroup
 		for range 8 {

@@ -12,16 +12,16 @@ import (
 
 // commitRecord appends one event and what it changes as one record: every reader sees both or neither. Readers of the stream see the
 // event alone; the changes travel in a header.
-func (st *stream) commitRecord(m *wire.Commit) error {
+func (st *stream) handleCommit(m *wire.Commit) error {
 	r := publishRequest{
-		id: m.RequestID, answer: answerCommit, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace), stream: []byte(m.Stream),
+		id: m.RequestID, format: ackCommit, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace), stream: []byte(m.Stream),
 		key: m.EntityKey, shard: m.Shard, payloads: wire.MakePayloads(m.Event), expected: ids.NoOffset,
 	}
 	if r.key == nil {
 		r.key = []byte{}
 	}
 	if m.ExpectedOffset.Set {
-		r.expected = expectedOffset(m.ExpectedOffset.Value)
+		r.expected = clampOffset(m.ExpectedOffset.Value)
 	}
 	changes := make([]cache.Change, len(m.Changes))
 	for i, c := range m.Changes {
@@ -29,29 +29,29 @@ func (st *stream) commitRecord(m *wire.Commit) error {
 	}
 	value := cache.AppendCommit(nil, changes)
 	if len(value)+len(m.Event) > st.c.s.opts.MaxRecord {
-		return st.declined(&r, invalid("event and changes are larger than a record may be"))
+		return st.rejectPublish(&r, invalidRequest("event and changes are larger than a record may be"))
 	}
 	r.header = recordbatch.RecordHeader{Key: []byte(cache.CommitHeader), Value: value}
 	return st.publish(&r)
 }
 
 // stateGet answers one key of an entity's state.
-func (st *stream) stateGet(ctx context.Context, m *wire.StateGet) (*wire.StateValue, error) {
+func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.StateValue, error) {
 	key := m.EntityKey
 	if key == nil {
 		key = []byte{}
 	}
-	if err := st.sameTenant([]byte(m.TenantID)); err != nil {
+	if err := st.checkSameTenant([]byte(m.TenantID)); err != nil {
 		return nil, err
 	}
-	topic, err := st.find(broker.StreamSubscribe, []byte(m.Namespace), []byte(m.Stream))
+	topic, err := st.resolveTopic(broker.StreamSubscribe, []byte(m.Namespace), []byte(m.Stream))
 	if err != nil {
 		return nil, err
 	}
 	if !topic.Durable {
-		return nil, invalid("the stream is in memory only: it has no state")
+		return nil, invalidRequest("the stream is in memory only: it has no state")
 	}
-	partition, err := placed(topic, m.Shard, key)
+	partition, err := choosePartition(topic, m.Shard, key)
 	if err != nil {
 		return nil, err
 	}

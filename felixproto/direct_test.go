@@ -11,16 +11,16 @@ import (
 // is given without waiting stays bounded.
 func TestSmallFramesAtOnce(t *testing.T) {
 	for _, durable := range []bool{false, true} {
-		r := newRig(t, rigOptions{})
-		r.stream("s", 1, durable)
+		r := newTestServer(t, testOptions{})
+		r.createStream("s", 1, durable)
 		c := r.connect()
 		_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: wire.StreamScope{Stream: "s"}})
-		sub := r.server.all()[0].subscriptionList()[0]
+		sub := r.server.connList()[0].subscriptionList()[0]
 		eventually(t, sub.live)
 		pub := r.connect().open("admin")
 		var want []string
 		for i := range 60 {
-			want = append(want, named(i)+strings.Repeat("x", []int{10, 300, 2 * directFrame}[i%3]))
+			want = append(want, numberedPayload(i)+strings.Repeat("x", []int{10, 300, 2 * directFrame}[i%3]))
 			pub.publish(uint64(i), "s", want[i])
 			pub.ack()
 			sub.mu.Lock()

@@ -13,8 +13,8 @@ import (
 
 // topology lists the servers that clients may go to. One node is a cluster of one (native decision N15). Clients drop an address that is
 // no IP:port, so none is given that they would.
-func (st *stream) topology() (wire.Message, error) {
-	if err := st.present(st.c.s.opts.Broker.Image()); err != nil {
+func (st *stream) handleTopology() (wire.Message, error) {
+	if err := st.checkTenantExists(st.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
 	view := &wire.TopologyView{}
@@ -49,12 +49,12 @@ func (s *Server) owner(number int32) wire.Owner {
 
 // named finds a stream of the caller's own tenant without asking for a right; nil when there is none. Discovery answers about one's own
 // tenant only, and needs no more than that one is known.
-func (st *stream) named(tenant, namespace, name string) (*cluster.Topic, error) {
-	if err := st.sameTenant([]byte(tenant)); err != nil {
+func (st *stream) discoverTopic(tenant, namespace, name string) (*cluster.Topic, error) {
+	if err := st.checkSameTenant([]byte(tenant)); err != nil {
 		return nil, err
 	}
 	image := st.c.s.opts.Broker.Image()
-	if err := st.present(image); err != nil {
+	if err := st.checkTenantExists(image); err != nil {
 		return nil, err
 	}
 	topic := image.Topic(tenant, namespace, name)
@@ -64,8 +64,8 @@ func (st *stream) named(tenant, namespace, name string) (*cluster.Topic, error) 
 	return topic, nil
 }
 
-func (st *stream) streamShards(m *wire.StreamShards) (wire.Message, error) {
-	topic, err := st.named(m.TenantID, m.Namespace, m.Stream)
+func (st *stream) handleStreamShards(m *wire.StreamShards) (wire.Message, error) {
+	topic, err := st.discoverTopic(m.TenantID, m.Namespace, m.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -80,15 +80,15 @@ func (st *stream) streamShards(m *wire.StreamShards) (wire.Message, error) {
 }
 
 // cacheShards: no caches are registered, so none is known.
-func (st *stream) cacheShards(m *wire.CacheShards) (wire.Message, error) {
-	if _, err := st.named(m.TenantID, m.Namespace, ""); err != nil {
+func (st *stream) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
+	if _, err := st.discoverTopic(m.TenantID, m.Namespace, ""); err != nil {
 		return nil, err
 	}
 	return &wire.CacheShardsView{RequestID: m.RequestID}, nil
 }
 
-func (st *stream) shardOwners(m *wire.ShardOwners) (wire.Message, error) {
-	topic, err := st.named(m.TenantID, m.Namespace, m.Name)
+func (st *stream) handleShardOwners(m *wire.ShardOwners) (wire.Message, error) {
+	topic, err := st.discoverTopic(m.TenantID, m.Namespace, m.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -110,12 +110,12 @@ func (st *stream) shardOwners(m *wire.ShardOwners) (wire.Message, error) {
 }
 
 // producerInit hands out the id of an idempotent producer.
-func (st *stream) producerInit(ctx context.Context, m *wire.ProducerInit) (wire.Message, error) {
+func (st *stream) handleProducerInit(ctx context.Context, m *wire.ProducerInit) (wire.Message, error) {
 	// As for a publish: right comes before existence.
-	if err := st.sameTenant([]byte(m.TenantID)); err != nil {
+	if err := st.checkSameTenant([]byte(m.TenantID)); err != nil {
 		return nil, err
 	}
-	if _, err := st.lookup(st.c.s.opts.Broker.Image(), broker.StreamPublish, m.Namespace, m.Stream); err != nil {
+	if _, err := st.authorizeAndLookup(st.c.s.opts.Broker.Image(), broker.StreamPublish, m.Namespace, m.Stream); err != nil {
 		return nil, err
 	}
 	id, err := st.c.s.opts.Broker.AllocateNativeProducer(ctx, st.sess.caller)
@@ -126,11 +126,11 @@ func (st *stream) producerInit(ctx context.Context, m *wire.ProducerInit) (wire.
 }
 
 // shardOf opens a shard that a request names by number.
-func (st *stream) shardOf(action broker.Action, scope *wire.StreamScope, shard uint32) (*cluster.Topic, *broker.Shard, error) {
-	if err := st.sameTenant([]byte(scope.TenantID)); err != nil {
+func (st *stream) openShard(action broker.Action, scope *wire.StreamScope, shard uint32) (*cluster.Topic, *broker.Shard, error) {
+	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
 		return nil, nil, err
 	}
-	topic, err := st.find(action, []byte(scope.Namespace), []byte(scope.Stream))
+	topic, err := st.resolveTopic(action, []byte(scope.Namespace), []byte(scope.Stream))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -141,7 +141,7 @@ func (st *stream) shardOf(action broker.Action, scope *wire.StreamScope, shard u
 	return topic, open, err
 }
 
-var errNoShard = invalid("the stream has no such shard")
+var errNoShard = invalidRequest("the stream has no such shard")
 
 // cursorError refuses an offset.
 type cursorError struct {
@@ -158,8 +158,8 @@ func (e *cursorError) Error() string { return "offset " + string(e.reason) }
 func (e *cursorError) Kind() errcode.Kind { return errcode.OffsetOutOfRange }
 
 // cursor checks an offset that a reader asks for: from the oldest record that is held to the tail.
-func cursor(requested uint64, b broker.Bounds) (ids.Offset, error) {
-	from := expectedOffset(requested)
+func validateOffset(requested uint64, b broker.Bounds) (ids.Offset, error) {
+	from := clampOffset(requested)
 	switch {
 	case from < b.Start:
 		return 0, &cursorError{reason: wire.CursorTooOld, requested: requested, available: b.Start}
@@ -170,7 +170,7 @@ func cursor(requested uint64, b broker.Bounds) (ids.Offset, error) {
 }
 
 // trimmed turns a read that retention has overtaken into what a reader is told.
-func trimmed(err error, requested uint64) error {
+func toCursorError(err error, requested uint64) error {
 	var out *errcode.RangeError
 	if errors.As(err, &out) && out.TooOld() {
 		return &cursorError{reason: wire.CursorTooOld, requested: requested, available: ids.Offset(out.Start)}

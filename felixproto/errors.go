@@ -21,18 +21,18 @@ var (
 
 // Application error codes of QUIC (felix-wire, 1.7; security rules, 13.1).
 const (
-	closeShutdown      = 0
-	closeUnauthorised  = 1
-	streamNoError      = 0
-	streamProtocol     = 2
-	closeUnauthoriseds = "authentication timeout"
+	closeShutdown     = 0
+	closeAuthTimeout  = 1
+	streamNoError     = 0
+	streamProtocol    = 2
+	authTimeoutReason = "authentication timeout"
 )
 
 // asRange reports whether err says that an offset is out of range.
 func asRange(err error, out **errcode.RangeError) bool { return errors.As(err, out) }
 
 // refusal is an answer that names a code of the protocol rather than a kind of ours.
-type refusal struct {
+type requestError struct {
 	code             wire.Code
 	retry            wire.Retry // 0: the code's usual one
 	message          string
@@ -41,12 +41,14 @@ type refusal struct {
 }
 
 // Error is the sentence.
-func (r *refusal) Error() string { return r.message }
+func (r *requestError) Error() string { return r.message }
 
-func invalid(message string) error { return &refusal{code: wire.CodeInvalidRequest, message: message} }
+func invalidRequest(message string) error {
+	return &requestError{code: wire.CodeInvalidRequest, message: message}
+}
 
-func notFound(message string) error { return &refusal{code: wire.CodeNotFound, message: message} }
+func notFound(message string) error { return &requestError{code: wire.CodeNotFound, message: message} }
 
 func limitExceeded(message string) error {
-	return &refusal{code: wire.CodeLimitExceeded, message: message}
+	return &requestError{code: wire.CodeLimitExceeded, message: message}
 }

@@ -9,15 +9,15 @@ import (
 )
 
 // isRefusal reports whether err is an answer that was decided on here.
-func isRefusal(err error) bool {
-	var r *refusal
+func isRequestError(err error) bool {
+	var r *requestError
 	return errors.As(err, &r)
 }
 
 // failureOf is what an error is on the wire, before it is known what the client understands.
 func failureOf(err error) wire.Failure {
 	var (
-		r    *refusal
+		r    *requestError
 		over *errcode.OverloadError
 	)
 	switch {
@@ -49,16 +49,16 @@ func kindFailure(err error) wire.Failure {
 }
 
 // readFailure is failureOf for a request that only reads: nothing was applied, whatever went wrong.
-func readFailure(err error) error {
-	if isRefusal(err) {
+func markReadRetryable(err error) error {
+	if isRequestError(err) {
 		return err
 	}
 	kind := errcode.Of(err)
 	if kind == errcode.Internal {
-		return &refusal{code: wire.CodeInternal, retry: wire.RetryNow, message: err.Error()}
+		return &requestError{code: wire.CodeInternal, retry: wire.RetryNow, message: err.Error()}
 	}
 	if kind == errcode.StorageFailed || kind == errcode.CorruptBatch {
-		return &refusal{code: wire.CodeStorage, retry: wire.RetryNow, message: err.Error()}
+		return &requestError{code: wire.CodeStorage, retry: wire.RetryNow, message: err.Error()}
 	}
 	return err
 }

@@ -15,7 +15,7 @@ import (
 
 // FuzzInbox: what the inbox gives out is what a plain reader of frames does, however the bytes arrive, and it holds no more than has
 // arrived.
-func FuzzInbox(f *testing.F) {
+func FuzzFrameReader(f *testing.F) {
 	auth := wire.AppendMessage(nil, &wire.Auth{TenantID: "t1", Token: "x"})
 	publish, err := wire.AppendBinaryPublish(nil, &wire.BinaryPublish{TenantID: []byte("t1"), Namespace: []byte("n"), Stream: []byte("s"), Payloads: wire.MakePayloads(make([]byte, 5000))})
 	if err != nil {
@@ -24,7 +24,7 @@ func FuzzInbox(f *testing.F) {
 	f.Add(append(bytes.Clone(auth), publish...), true)
 	f.Add(append(bytes.Clone(publish), auth[:20]...), false)
 	f.Add(wire.AppendHeader(nil, wire.Header{Length: 1 << 31}), false)
-	const most = 1 << 20
+	const maxPayload = 1 << 20
 	f.Fuzz(func(t *testing.T, input []byte, slowly bool) {
 		pool := buf.NewPool(1 << 20)
 		var from io.Reader = bytes.NewReader(input)
@@ -32,15 +32,15 @@ func FuzzInbox(f *testing.F) {
 			from = iotest.OneByteReader(from)
 		}
 		budget := newFrameBudget(1 << 30)
-		in := inbox{from: from, pool: pool, begin: func() *largeFrame { return budget.begin("t1", 1, func() {}) }}
+		in := frameReader{src: from, pool: pool, newReservation: func() *largeFrame { return budget.begin("t1", 1, func() {}) }}
 		plain := bytes.NewReader(input)
 		for {
-			h, payload, err := in.next(t.Context(), most)
-			wantHeader, want, wantErr := wire.ReadFrame(plain, nil, most)
+			h, payload, err := in.next(t.Context(), maxPayload)
+			wantHeader, want, wantErr := wire.ReadFrame(plain, nil, maxPayload)
 			if (err == nil) != (wantErr == nil) || errors.Is(err, io.EOF) != errors.Is(wantErr, io.EOF) {
 				t.Fatalf("got %v, want %v", err, wantErr)
 			}
-			if in.ref != nil && in.ref.Cap() > max(4*len(input), 2*inboxStart) {
+			if in.ref != nil && in.ref.Cap() > max(4*len(input), 2*initialBufferBytes) {
 				t.Fatalf("%d bytes are held for %d that arrived", in.ref.Cap(), len(input))
 			}
 			if err != nil {
@@ -50,7 +50,7 @@ func FuzzInbox(f *testing.F) {
 				t.Fatalf("got %v %x, want %v %x", h, payload, wantHeader, want)
 			}
 		}
-		if held := budget.inUse(); in.ref != nil && held > max(int64(in.ref.Cap()), freeFrame) {
+		if held := budget.inUse(); in.ref != nil && held > max(int64(in.ref.Cap()), smallFrameBytes) {
 			t.Fatalf("%d bytes are charged for %d", held, in.ref.Cap())
 		}
 		in.close()

@@ -12,12 +12,12 @@ import (
 
 // TestStalledHistories: readers of history that stop hold no more than the part of the memory that is history's, and one that reads gets
 // everything beside them, on a connection of its own and on theirs; when they go on so do they.
-func TestStalledHistories(t *testing.T) {
+func TestStalledReplaysStayWithinBudget(t *testing.T) {
 	const n, size, connections, each = 4, 1 << 20, 4, 4 // their windows are within those of their connections
-	r := newRig(t, rigOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }})
-	r.stream("demo", 1, true)
-	fill(r.connect(), "demo", 0, n, size)
-	var stalled []*rigEvents
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }})
+	r.createStream("demo", 1, true)
+	publishRecords(r.connect(), "demo", 0, n, size)
+	var stalled []*eventReader
 	for range connections {
 		c := r.connect()
 		for range each {
@@ -26,13 +26,13 @@ func TestStalledHistories(t *testing.T) {
 		}
 	}
 	h := &r.server.history
-	var most atomic.Int64
+	var peak atomic.Int64
 	stop := make(chan struct{})
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
 		for {
-			most.Store(max(most.Load(), h.inUse()))
+			peak.Store(max(peak.Load(), h.inUse()))
 			select {
 			case <-stop:
 				return
@@ -40,11 +40,11 @@ func TestStalledHistories(t *testing.T) {
 			}
 		}
 	}()
-	eventually(t, func() bool { return most.Load() > 0 })
-	all := func(e *rigEvents) {
+	eventually(t, func() bool { return peak.Load() > 0 })
+	all := func(e *eventReader) {
 		t.Helper()
 		for i := range n {
-			if ev := e.next(); ev.Offset != uint64(i) || string(ev.Payload) != record(i, size) {
+			if ev := e.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, size) {
 				t.Fatalf("event %d of %d bytes, want %d", ev.Offset, len(ev.Payload), i)
 			}
 		}
@@ -57,7 +57,7 @@ func TestStalledHistories(t *testing.T) {
 	close(stop)
 	<-watched
 	// What a page comes to is known when it is cut: a buffer may be twice its event.
-	if got := most.Load(); got > 2*h.limit {
+	if got := peak.Load(); got > 2*h.limit {
 		t.Errorf("up to %d bytes were held, want at most %d", got, 2*h.limit)
 	}
 	eventually(t, func() bool { return h.inUse() == 0 })

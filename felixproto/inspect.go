@@ -11,16 +11,16 @@ import (
 )
 
 // What operators ask (felix-wire, 4.14). The grant must be spelled exactly: nothing else implies it.
-func (st *stream) mayInspect() error {
+func (st *stream) authorizeInspect() error {
 	if !st.sess.identity.Grants.AllowedCluster(auth.NodeView) {
-		return &refusal{code: wire.CodeForbidden, message: "forbidden: needs node.view on cluster:*"}
+		return &requestError{code: wire.CodeForbidden, message: "forbidden: needs node.view on cluster:*"}
 	}
-	return st.present(st.c.s.opts.Broker.Image())
+	return st.checkTenantExists(st.c.s.opts.Broker.Image())
 }
 
 // shardInspect answers with this node's view of one shard of any tenant.
-func (st *stream) shardInspect(m *wire.ShardInspect) (wire.Message, error) {
-	if err := st.mayInspect(); err != nil {
+func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error) {
+	if err := st.authorizeInspect(); err != nil {
 		return nil, err
 	}
 	s := st.c.s
@@ -32,7 +32,7 @@ func (st *stream) shardInspect(m *wire.ShardInspect) (wire.Message, error) {
 	}
 	view.Shards = uint32(len(topic.Partitions))
 	if m.Shard >= view.Shards {
-		return nil, invalid("the stream has no such shard")
+		return nil, invalidRequest("the stream has no such shard")
 	}
 	p := topic.Partitions[m.Shard]
 	assignment := wire.ViewAssignment{Generation: uint64(max(p.Epoch, 0))}
@@ -64,32 +64,32 @@ func (st *stream) shardInspect(m *wire.ShardInspect) (wire.Message, error) {
 
 // Bounds of a page of subscriptions.
 const (
-	defaultPage = 100
-	largestPage = 1000
+	defaultListLimit = 100
+	maxListLimit     = 1000
 )
 
 // subscriptionsList answers one page of the subscriptions of this node, in the order of stream, shard and subscriber.
-func (st *stream) subscriptionsList(m *wire.SubscriptionsList) (wire.Message, error) {
-	if err := st.mayInspect(); err != nil {
+func (st *stream) handleSubscriptionsList(m *wire.SubscriptionsList) (wire.Message, error) {
+	if err := st.authorizeInspect(); err != nil {
 		return nil, err
 	}
 	s := st.c.s
-	limit := defaultPage
+	limit := defaultListLimit
 	if m.Limit > 0 {
-		limit = int(min(m.Limit, largestPage))
+		limit = int(min(m.Limit, maxListLimit))
 	}
 	var all []wire.SubscriptionView
 	now := s.opts.Now()
-	for _, c := range s.all() {
+	for _, c := range s.connList() {
 		for _, sub := range c.subscriptionList() {
 			v := sub.view()
-			v.AgeMillis = uint64(max(now.Sub(sub.began).Milliseconds(), 0))
-			if matches(&m.Filter, &v) && (!m.Cursor.Set || compareViews(cursorOf(&v), m.Cursor.Value) > 0) {
+			v.AgeMillis = uint64(max(now.Sub(sub.startTime).Milliseconds(), 0))
+			if matchesFilter(&m.Filter, &v) && (!m.Cursor.Set || compareCursors(cursorOf(&v), m.Cursor.Value) > 0) {
 				all = append(all, v)
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b wire.SubscriptionView) int { return compareViews(cursorOf(&a), cursorOf(&b)) })
+	slices.SortFunc(all, func(a, b wire.SubscriptionView) int { return compareCursors(cursorOf(&a), cursorOf(&b)) })
 	info := &wire.SubscriptionsListInfo{RequestID: m.RequestID, NodeID: s.opts.NodeID, Subscriptions: all}
 	if len(all) > limit {
 		info.Subscriptions = all[:limit]
@@ -102,18 +102,18 @@ func cursorOf(v *wire.SubscriptionView) wire.SubscriptionCursor {
 	return wire.SubscriptionCursor{StreamScope: v.StreamScope, Shard: v.Shard, SubscriberID: v.SubscriberID}
 }
 
-func compareViews(a, b wire.SubscriptionCursor) int {
+func compareCursors(a, b wire.SubscriptionCursor) int {
 	return cmp.Or(strings.Compare(a.TenantID, b.TenantID), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Stream, b.Stream),
 		cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.SubscriberID, b.SubscriberID))
 }
 
-func matches(filter *wire.Opt[wire.SubscriptionFilter], v *wire.SubscriptionView) bool {
+func matchesFilter(filter *wire.Opt[wire.SubscriptionFilter], v *wire.SubscriptionView) bool {
 	f := &filter.Value
-	return equals(f.TenantID, v.TenantID) && equals(f.Namespace, v.Namespace) && equals(f.Stream, v.Stream) && equals(f.Shard, v.Shard) &&
-		equals(f.Principal, v.Principal) && equals(f.Dropping, v.Dropped > 0)
+	return unsetOrEqual(f.TenantID, v.TenantID) && unsetOrEqual(f.Namespace, v.Namespace) && unsetOrEqual(f.Stream, v.Stream) && unsetOrEqual(f.Shard, v.Shard) &&
+		unsetOrEqual(f.Principal, v.Principal) && unsetOrEqual(f.Dropping, v.Dropped > 0)
 }
 
-func equals[T comparable](want wire.Opt[T], got T) bool { return !want.Set || want.Value == got }
+func unsetOrEqual[T comparable](want wire.Opt[T], got T) bool { return !want.Set || want.Value == got }
 
 // view is the subscription as operators see it.
 func (sub *subscription) view() wire.SubscriptionView {

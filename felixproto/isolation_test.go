@@ -15,9 +15,9 @@ import (
 
 // TestIsolation: with one of 50 subscribers stalled the others get everything. The stalled one is told where to resume if the stream is
 // durable, and nothing otherwise; the counters say what it was given and what it missed.
-func TestIsolation(t *testing.T) {
+func TestStalledSubscriberDoesNotAffectOthers(t *testing.T) {
 	for _, durable := range []bool{true, false} {
-		t.Run(crowdName(durable), func(t *testing.T) { newCrowd(t, durable).besideStalled(durable, 0) })
+		t.Run(durabilityName(durable), func(t *testing.T) { newFanoutFixture(t, durable).p99WithStalledSubscriber(durable, 0) })
 	}
 }
 
@@ -28,12 +28,12 @@ func TestIsolation(t *testing.T) {
 func BenchmarkIsolation(b *testing.B) {
 	const interval = 5 * time.Millisecond
 	for _, durable := range []bool{true, false} {
-		b.Run(crowdName(durable), func(b *testing.B) {
-			c := newCrowd(b, durable)
+		b.Run(durabilityName(durable), func(b *testing.B) {
+			c := newFanoutFixture(b, durable)
 			var alone, beside []time.Duration
 			for b.Loop() {
 				alone = append(alone, c.p99(interval))
-				beside = append(beside, c.besideStalled(durable, interval))
+				beside = append(beside, c.p99WithStalledSubscriber(durable, interval))
 			}
 			slices.Sort(alone)
 			slices.Sort(beside)
@@ -46,7 +46,7 @@ func BenchmarkIsolation(b *testing.B) {
 	}
 }
 
-func crowdName(durable bool) string {
+func durabilityName(durable bool) string {
 	if durable {
 		return "durable"
 	}
@@ -54,32 +54,32 @@ func crowdName(durable bool) string {
 }
 
 const (
-	crowdSize = 49 // and one that stalls
-	crowdConn = 7  // subscribers of a connection
+	healthySubscribers = 49 // and one that stalls
+	subscribersPerConn = 7  // subscribers of a connection
 	// stalledQueue is the queue's capacity of the one that stalls, and of no other.
-	stalledQueue = 8
+	stalledQueueCapacity = 8
 )
 
 // crowd is a stream, its publisher and subscribers that read.
-type crowd struct {
-	*rig
-	publisher *rigStream
-	began     time.Time
+type fanoutFixture struct {
+	*testServer
+	publisher *testStream
+	startTime time.Time
 	published int
-	took      chan time.Duration // of each event to each reader, from when it was to be sent
+	latencies chan time.Duration // of each event to each reader, from when it was to be sent
 }
 
-func newCrowd(t testing.TB, durable bool) *crowd {
+func newFanoutFixture(t testing.TB, durable bool) *fanoutFixture {
 	t.Helper()
-	c := &crowd{rig: newRig(t, rigOptions{}), began: time.Now(), took: make(chan time.Duration, 1<<10)}
-	c.stream("demo", 1, durable)
+	c := &fanoutFixture{testServer: newTestServer(t, testOptions{}), startTime: time.Now(), latencies: make(chan time.Duration, 1<<10)}
+	c.createStream("demo", 1, durable)
 	c.publisher = c.connect().open("admin")
 	var readers sync.WaitGroup
 	t.Cleanup(readers.Wait)
-	for range crowdSize / crowdConn {
+	for range healthySubscribers / subscribersPerConn {
 		conn := c.connect()
 		t.Cleanup(func() { _ = conn.q.CloseWithError(0, "") })
-		for range crowdConn {
+		for range subscribersPerConn {
 			_, events := conn.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 			readers.Go(func() {
 				for {
@@ -89,7 +89,7 @@ func newCrowd(t testing.TB, durable bool) *crowd {
 					}
 					for ev := range b.All() {
 						select {
-						case c.took <- time.Since(c.began) - time.Duration(binary.BigEndian.Uint64(ev.Payload)):
+						case c.latencies <- time.Since(c.startTime) - time.Duration(binary.BigEndian.Uint64(ev.Payload)):
 						case <-conn.q.Context().Done():
 							return
 						}
@@ -102,28 +102,28 @@ func newCrowd(t testing.TB, durable bool) *crowd {
 }
 
 // publish sends n records at a distance, and returns how long each took to each reader.
-func (c *crowd) publish(n int, interval time.Duration) []time.Duration {
+func (c *fanoutFixture) publish(n int, interval time.Duration) []time.Duration {
 	c.t.Helper()
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
 		payload := make([]byte, 1<<10)
-		start := time.Since(c.began)
+		start := time.Since(c.startTime)
 		for i := range n {
 			due := start + time.Duration(i)*interval
-			time.Sleep(due - time.Since(c.began))
+			time.Sleep(due - time.Since(c.startTime))
 			binary.BigEndian.PutUint64(payload, uint64(due))
 			c.publisher.publish(uint64(i), "demo", string(payload))
 		}
 	}()
-	took := make([]time.Duration, 0, n*crowdSize)
+	took := make([]time.Duration, 0, n*healthySubscribers)
 	timeout := time.After(time.Minute)
-	for range n * crowdSize {
+	for range n * healthySubscribers {
 		select {
-		case d := <-c.took:
+		case d := <-c.latencies:
 			took = append(took, d)
 		case <-timeout:
-			c.t.Fatalf("%d events of %d to %d readers came", len(took), n, crowdSize)
+			c.t.Fatalf("%d events of %d to %d readers came", len(took), n, healthySubscribers)
 		}
 	}
 	<-sent
@@ -136,7 +136,7 @@ func (c *crowd) publish(n int, interval time.Duration) []time.Duration {
 	return took
 }
 
-func (c *crowd) p99(interval time.Duration) time.Duration {
+func (c *fanoutFixture) p99(interval time.Duration) time.Duration {
 	c.t.Helper()
 	took := c.publish(400, interval)
 	slices.Sort(took)
@@ -144,14 +144,14 @@ func (c *crowd) p99(interval time.Duration) time.Duration {
 }
 
 // besideStalled is p99 with one more subscriber, which reads nothing meanwhile, and holds what that one gets against the counters.
-func (c *crowd) besideStalled(durable bool, interval time.Duration) time.Duration {
+func (c *fanoutFixture) p99WithStalledSubscriber(durable bool, interval time.Duration) time.Duration {
 	t := c.t
 	t.Helper()
 	enqueued, dropped := c.counts()
-	began := c.published
-	conn := c.narrow()
-	_, events := conn.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), QueueCapacity: wire.Some(uint32(stalledQueue))})
-	for !c.full() {
+	startTime := c.published
+	conn := c.connectWithSmallWindows()
+	_, events := conn.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), QueueCapacity: wire.Some(uint32(stalledQueueCapacity))})
+	for !c.stalledQueueOverflowed() {
 		c.publish(8, 0)
 	}
 	p99 := c.p99(interval)
@@ -160,8 +160,8 @@ func (c *crowd) besideStalled(durable bool, interval time.Duration) time.Duratio
 	var given, missed int
 	eventually(t, func() bool {
 		e, d := c.counts()
-		given, missed = e-enqueued-(c.published-began)*crowdSize, d-dropped
-		return missed > 0 && (durable || given+missed == c.published-began)
+		given, missed = e-enqueued-(c.published-startTime)*healthySubscribers, d-dropped
+		return missed > 0 && (durable || given+missed == c.published-startTime)
 	})
 	got := 0
 	for durable || got < given {
@@ -169,33 +169,33 @@ func (c *crowd) besideStalled(durable bool, interval time.Duration) time.Duratio
 		must(t, err)
 		if m != nil {
 			lag, ok := m.(*wire.SubscriptionLagged)
-			if !durable || !ok || lag.ResumeFrom != uint64(began+got) {
-				t.Errorf("after %d events from %d on came %T %+v", got, began, m, m)
+			if !durable || !ok || lag.ResumeFrom != uint64(startTime+got) {
+				t.Errorf("after %d events from %d on came %T %+v", got, startTime, m, m)
 			}
 			break
 		}
 		got += b.Count()
 	}
-	if got != given || got+missed > c.published-began {
-		t.Errorf("of %d records the stalled one got %d; the counters say %d given and %d missed", c.published-began, got, given, missed)
+	if got != given || got+missed > c.published-startTime {
+		t.Errorf("of %d records the stalled one got %d; the counters say %d given and %d missed", c.published-startTime, got, given, missed)
 	}
 	must(t, conn.q.CloseWithError(0, ""))
-	eventually(t, func() bool { return !c.full() })
+	eventually(t, func() bool { return !c.stalledQueueOverflowed() })
 	return p99
 }
 
 // counts are the records that were put into queues, and those that were dropped.
-func (c *crowd) counts() (enqueued, dropped int) {
+func (c *fanoutFixture) counts() (enqueued, dropped int) {
 	c.t.Helper()
-	return int(counter(c.t, c.rig, "felix_sub_queue_enqueued_total")), int(counter(c.t, c.rig, "felix_sub_queue_dropped_total"))
+	return int(metricValue(c.t, c.testServer, "felix_sub_queue_enqueued_total")), int(metricValue(c.t, c.testServer, "felix_sub_queue_dropped_total"))
 }
 
 // full reports whether the queue of the one that stalls has no room.
-func (c *crowd) full() bool {
-	for _, conn := range c.server.all() {
+func (c *fanoutFixture) stalledQueueOverflowed() bool {
+	for _, conn := range c.server.connList() {
 		for _, sub := range conn.subscriptionList() {
 			sub.mu.Lock()
-			full := sub.capacity == stalledQueue && (sub.behind || sub.lagged)
+			full := sub.capacity == stalledQueueCapacity && (sub.behind || sub.lagged)
 			sub.mu.Unlock()
 			if full {
 				return true
@@ -206,7 +206,7 @@ func (c *crowd) full() bool {
 }
 
 // narrow is a connection that takes little before its subscriber must read.
-func (r *rig) narrow() *rigConn {
+func (r *testServer) connectWithSmallWindows() *testConn {
 	r.t.Helper()
 	conf := &tls.Config{RootCAs: r.roots, ServerName: "localhost", NextProtos: []string{Protocol}}
 	q, err := quic.DialAddr(r.t.Context(), r.addr.String(), conf, &quic.Config{
@@ -215,5 +215,5 @@ func (r *rig) narrow() *rigConn {
 		InitialConnectionReceiveWindow: 64 << 10, MaxConnectionReceiveWindow: 64 << 10,
 	})
 	must(r.t, err)
-	return &rigConn{t: r.t, q: q, events: map[uint64]*rigEvents{}}
+	return &testConn{t: r.t, q: q, events: map[uint64]*eventReader{}}
 }

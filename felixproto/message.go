@@ -10,87 +10,87 @@ import (
 )
 
 // message serves a JSON request. An error ends the stream.
-func (st *stream) message(ctx context.Context, payload []byte) error {
+func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	m, err := wire.ParseRequestWithout(payload, wire.FeatureExplicitShard&^st.features)
 	if err != nil {
-		return st.notUnderstood(err)
+		return st.handleParseError(err)
 	}
 	if st.out == nil {
-		return st.oneWay(m)
+		return st.handleUniMessage(m)
 	}
 	switch m := m.(type) {
 	case *wire.Publish:
-		return st.jsonPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.handleJSONPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishBatch:
-		return st.jsonPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.handleJSONPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishIdempotent:
-		return st.idempotentPublish(m)
+		return st.handleIdempotentPublish(m)
 	case *wire.PublishIf:
-		return st.conditionalPublish(m)
+		return st.handleConditionalPublish(m)
 	case *wire.ProducerInit:
-		st.answerWith(st.producerInit(ctx, m))
+		st.respond(st.handleProducerInit(ctx, m))
 	case *wire.Subscribe:
-		st.answerWith(nil, st.subscribe(m))
+		st.respond(nil, st.handleSubscribe(m))
 	case *wire.Topology:
-		st.answerWith(st.topology())
+		st.respond(st.handleTopology())
 	case *wire.StreamShards:
-		st.answerWith(st.streamShards(m))
+		st.respond(st.handleStreamShards(m))
 	case *wire.ShardOwners:
-		st.answerWith(st.shardOwners(m))
+		st.respond(st.handleShardOwners(m))
 	case *wire.CacheShards:
-		st.answerWith(st.cacheShards(m))
+		st.respond(st.handleCacheShards(m))
 	case *wire.Commit:
-		return st.commitRecord(m)
+		return st.handleCommit(m)
 	case *wire.StateGet:
-		value, err := st.stateGet(ctx, m)
-		if err != nil || len(value.Value) <= smallAnswer {
-			st.answerWith(value, err)
+		value, err := st.handleStateGet(ctx, m)
+		if err != nil || len(value.Value) <= smallResponseBytes {
+			st.respond(value, err)
 			break
 		}
-		st.answerLarge(func(memory *largeFrame) (wire.Message, error) {
-			return value, st.takeMemory(memory, answerCost*int64(len(value.Value)))
+		st.respondLarge(func(memory *largeFrame) (wire.Message, error) {
+			return value, st.reserveResponseMemory(memory, memoryPerPayloadByte*int64(len(value.Value)))
 		})
 	case *wire.StreamRead:
-		st.answerLarge(func(memory *largeFrame) (wire.Message, error) { return st.streamRead(m, memory) })
+		st.respondLarge(func(memory *largeFrame) (wire.Message, error) { return st.handleStreamRead(m, memory) })
 	case *wire.OffsetForTime:
-		st.answerWith(st.offsetForTime(ctx, m))
+		st.respond(st.handleOffsetForTime(ctx, m))
 	case *wire.ShardInspect:
-		st.answerWith(st.shardInspect(m))
+		st.respond(st.handleShardInspect(m))
 	case *wire.SubscriptionsList:
-		st.answerWith(st.subscriptionsList(m))
+		st.respond(st.handleSubscriptionsList(m))
 	case *wire.Auth:
-		st.refuse(invalid("the stream has authenticated already"))
+		st.replyError(invalidRequest("the stream has authenticated already"))
 	case *wire.Extension:
-		return st.unsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), Extension: m.Name, RequestID: m.RequestID})
+		return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), Extension: m.Name, RequestID: m.RequestID})
 	default:
 		// Caches and queue groups are known to the codec and not served: none of their features is advertised.
-		return st.unsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
+		return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
 	}
 	return nil
 }
 
 // oneWay serves what may come on a client's unidirectional stream: publishes, and nothing is answered.
-func (st *stream) oneWay(m wire.Message) error {
+func (st *stream) handleUniMessage(m wire.Message) error {
 	switch m := m.(type) {
 	case *wire.Publish:
-		return st.jsonPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.handleJSONPublish(&m.StreamScope, wire.MakePayloads(m.Payload), m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishBatch:
-		return st.jsonPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
+		return st.handleJSONPublish(&m.StreamScope, m.Payloads, m.Key, m.Shard, m.RequestID, m.Ack)
 	case *wire.PublishIdempotent:
-		return st.idempotentPublish(m)
+		return st.handleIdempotentPublish(m)
 	}
 	return errStop
 }
 
 // notUnderstood answers a message that is malformed or of an unknown type.
-func (st *stream) notUnderstood(err error) error {
+func (st *stream) handleParseError(err error) error {
 	var (
 		unknown *wire.UnknownTypeError
 		bad     *wire.DecodeError
 	)
 	switch {
 	case errors.As(err, &unknown):
-		return st.unsupported(&wire.Unsupported{RequestType: unknown.Type, RequestID: unknown.RequestID})
+		return st.rejectUnsupported(&wire.Unsupported{RequestType: unknown.Type, RequestID: unknown.RequestID})
 	case !errors.As(err, &bad) || bad.Verdict != wire.Continue || st.out == nil:
 		return err
 	}
@@ -98,23 +98,23 @@ func (st *stream) notUnderstood(err error) error {
 	if publish && !bad.Acked {
 		return err // no answer was asked for: as in the binary form, the stream ends with an error
 	}
-	st.c.s.metrics.malformed(bad.Fault.String())
+	st.c.s.metrics.countMalformed(bad.Fault.String())
 	r := publishRequest{id: bad.RequestID.Value, expected: ids.NoOffset}
 	switch {
 	case publish:
-		r.answer = answerJSON
+		r.format = ackJSON
 	case bad.Type == "publish_idempotent":
-		r.answer = answerIdempotent
+		r.format = ackIdempotent
 	}
-	if r.answer != answerNone && bad.RequestID.Set {
-		return st.declined(&r, err)
+	if r.format != ackNone && bad.RequestID.Set {
+		return st.rejectPublish(&r, err)
 	}
-	st.refuse(err)
+	st.replyError(err)
 	return nil
 }
 
 // unsupported answers a request that is not served, to a client that knows of such answers; to any other the stream's end is the answer.
-func (st *stream) unsupported(m *wire.Unsupported) error {
+func (st *stream) rejectUnsupported(m *wire.Unsupported) error {
 	st.c.s.metrics.unsupported.Inc()
 	if st.out == nil || !st.features.Has(wire.FeatureUnsupported) {
 		return errStop
@@ -124,9 +124,9 @@ func (st *stream) unsupported(m *wire.Unsupported) error {
 }
 
 // answerWith writes a request's answer, or why there is none. The stream goes on either way.
-func (st *stream) answerWith(m wire.Message, err error) {
+func (st *stream) respond(m wire.Message, err error) {
 	if err != nil {
-		m = st.refusalMessage(readFailure(err))
+		m = st.errorResponse(markReadRetryable(err))
 	}
 	if m != nil {
 		st.reply(m)
@@ -134,7 +134,7 @@ func (st *stream) answerWith(m wire.Message, err error) {
 }
 
 // refusalMessage is how a request that only the shard's owner serves is refused.
-func (st *stream) refusalMessage(err error) wire.Message {
+func (st *stream) errorResponse(err error) wire.Message {
 	var (
 		leader *errcode.NotLeaderError
 		cursor *cursorError

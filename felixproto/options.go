@@ -95,7 +95,7 @@ type Options struct {
 }
 
 // readBytes bounds the payload of one bounded read, but for its first record (streams, 14.1).
-const readBytes = 4 << 20
+const maxReadBytes = 4 << 20
 
 func (o Options) withDefaults() Options {
 	def := func(p *int, v int) {

@@ -17,11 +17,11 @@ import (
 // What one server shows of the rules about several: the others stand in its image and are not there, or have led a log before it.
 
 // TestSubscribeElsewhere is S-55: a shard that another server leads is never subscribed to here, and the client is told who leads it.
-func TestSubscribeElsewhere(t *testing.T) {
+func TestSubscribeRedirectsToLeader(t *testing.T) {
 	const other ids.BrokerID = 2
-	r := newRig(t, rigOptions{})
+	r := newTestServer(t, testOptions{})
 	r.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: other, Live: true}) })
-	r.stream("demo", 1, true, func(topic *cluster.Topic) {
+	r.createStream("demo", 1, true, func(topic *cluster.Topic) {
 		topic.Partitions[0] = cluster.Partition{Leader: other, Epoch: 7, Replicas: []ids.BrokerID{other}}
 	})
 	c := r.connect()
@@ -31,23 +31,23 @@ func TestSubscribeElsewhere(t *testing.T) {
 	if to := expect[*wire.NotLeader](s); to.NodeID != "n2" || to.Generation != 7 {
 		t.Errorf("with redirects: %+v", to)
 	}
-	s = c.openAs("t1", "admin", plainFlags, plainFeatures&^wire.FeatureRedirect)
+	s = c.openAs("t1", "admin", defaultFlags, defaultFeatures&^wire.FeatureRedirect)
 	s.send(m)
 	if e := expect[*wire.Error](s); e.Code != "not_leader" || e.Retry != "redirect" || !strings.Contains(e.Message, "broker 2") {
 		t.Errorf("without: %+v", e)
 	}
-	if n := len(r.server.all()[0].subscriptionList()); n != 0 {
+	if n := len(r.server.connList()[0].subscriptionList()); n != 0 {
 		t.Errorf("%d subscriptions were opened", n)
 	}
 }
 
 // TestCommittedMark is S-69: what a majority does not hold is seen by nobody, and once it does by everybody, in order.
-func TestCommittedMark(t *testing.T) {
+func TestReadersStopAtHighWatermark(t *testing.T) {
 	const n = 3
-	r := newRig(t, rigOptions{broker: func(o *broker.Options) { o.QuorumTimeout = time.Minute }})
-	topic := r.stream("demo", 1, true, func(topic *cluster.Topic) {
+	r := newTestServer(t, testOptions{broker: func(o *broker.Options) { o.QuorumTimeout = time.Minute }})
+	topic := r.createStream("demo", 1, true, func(topic *cluster.Topic) {
 		topic.Consistency = cluster.ConsistencyQuorum
-		topic.Partitions[0].Replicas = []ids.BrokerID{rigBroker, 2, 3}
+		topic.Partitions[0].Replicas = []ids.BrokerID{testBrokerID, 2, 3}
 	})
 	shard, err := r.broker.Shard(topic, 0)
 	must(t, err)
@@ -55,7 +55,7 @@ func TestCommittedMark(t *testing.T) {
 	_, live := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	p := c.open("admin")
 	for i := range n {
-		p.publish(uint64(i), "demo", record(i, 10))
+		p.publish(uint64(i), "demo", paddedPayload(i, 10))
 	}
 	eventually(t, func() bool { return shard.Bounds().End == n })
 
@@ -77,21 +77,21 @@ func TestCommittedMark(t *testing.T) {
 	if sub.StartOffset != wire.Some(uint64(0)) || sub.LiveOffset != sub.StartOffset {
 		t.Errorf("latest is %+v", sub)
 	}
-	for _, sub := range r.server.all()[0].subscriptionList() {
+	for _, sub := range r.server.connList()[0].subscriptionList() {
 		if got := sub.reached.Load(); got != 0 {
 			t.Errorf("a subscription has come to %d", got)
 		}
 	}
 
 	alone := *topic
-	alone.Partitions = []cluster.Partition{{Leader: rigBroker, Replicas: []ids.BrokerID{rigBroker}}}
+	alone.Partitions = []cluster.Partition{{Leader: testBrokerID, Replicas: []ids.BrokerID{testBrokerID}}}
 	r.meta.change(func(b *cluster.Builder) { must(t, b.PutTopic(&alone)) })
 	for i := range n {
 		if a := p.ack(); a.Failed || a.Offset != wire.Some(uint64(i)) {
 			t.Errorf("answer %d: %+v", i, a)
 		}
-		for _, e := range []*rigEvents{live, late} {
-			if ev := e.next(); ev.Offset != uint64(i) || string(ev.Payload) != record(i, 10) {
+		for _, e := range []*eventReader{live, late} {
+			if ev := e.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, 10) {
 				t.Errorf("event %d %q, want %d", ev.Offset, ev.Payload, i)
 			}
 		}
@@ -102,10 +102,10 @@ func TestCommittedMark(t *testing.T) {
 // TestGenerationStart is S-51, S-52 and S-79 for a log that another leader has begun its leadership on: the record that says so takes an
 // offset and is no event. A reader that has the event before it is caught up, the next event says that one offset was left out, and who
 // expects that offset to be free is told the tail behind it.
-func TestGenerationStart(t *testing.T) {
+func TestControlRecordIsSkipped(t *testing.T) {
 	const n = 10
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 1, true)
 	// Written before the server opens the shard.
 	l, err := log.Open(log.Options{
 		Shared: r.shared, Dir: path.Join("data/shards", topic.ID.String(), "0"), Shard: topic.Shard(0),
@@ -114,7 +114,7 @@ func TestGenerationStart(t *testing.T) {
 	must(t, err)
 	for i := range n + 1 {
 		b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Control: i == n})
-		b.Append(time.Now().UnixMilli(), nil, []byte(record(i, 10)))
+		b.Append(time.Now().UnixMilli(), nil, []byte(paddedPayload(i, 10)))
 		batch, err := b.Build()
 		must(t, err)
 		h, _, _, err := recordbatch.Next(batch)
@@ -134,7 +134,7 @@ func TestGenerationStart(t *testing.T) {
 	}
 	events := c.eventStream(sub.SubscriptionID)
 	for i, got := range events.payloads(n) {
-		if got != record(i, 10) {
+		if got != paddedPayload(i, 10) {
 			t.Fatalf("event %d is %q", i, got)
 		}
 	}

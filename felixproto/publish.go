@@ -18,7 +18,7 @@ import (
 // publishRequest is a publish of any form.
 type publishRequest struct {
 	id                        uint64
-	answer                    answerForm
+	format                    ackFormat
 	tenant, namespace, stream []byte           // of the frame
 	key                       []byte           // nil: none
 	shard                     wire.Opt[uint32] // that the publish names, instead of having it chosen by the key
@@ -30,44 +30,44 @@ type publishRequest struct {
 }
 
 // answerForm is how a publish is answered.
-type answerForm uint8
+type ackFormat uint8
 
 const (
-	answerNone       answerForm = iota
-	answerBinary                // publish ack frame; to a client that does not know those, as answerJSON
-	answerJSON                  // publish_ok or publish_error
-	answerIdempotent            // the same, or publish_refused
-	answerIf                    // publish_ok, publish_refused, not_leader or error; outside the order of answers
-	answerCommit                // commit_ok, publish_refused, not_leader or error; likewise
+	ackNone        ackFormat = iota
+	ackBinary                // publish ack frame; to a client that does not know those, as answerJSON
+	ackJSON                  // publish_ok or publish_error
+	ackIdempotent            // the same, or publish_refused
+	ackConditional           // publish_ok, publish_refused, not_leader or error; outside the order of answers
+	ackCommit                // commit_ok, publish_refused, not_leader or error; likewise
 )
 
 // publication is a publish that was taken on, from the broker's acceptance to its answer. Pooled.
-type publication struct {
+type pendingPublish struct {
 	broker.Publication
-	st      *stream
-	account *account
-	id      uint64
-	form    answerForm
-	bytes   int
-	at      time.Time
+	st         *stream
+	account    *account
+	id         uint64
+	format     ackFormat
+	bytes      int
+	admittedAt time.Time
 
 	// of the order of answers, guarded by stream.mu
 	done   bool
 	result broker.PublishResult
 }
 
-var publications = sync.Pool{New: func() any { return new(publication) }}
+var pendingPublishPool = sync.Pool{New: func() any { return new(pendingPublish) }}
 
-func newPublication() *publication {
-	p, _ := publications.Get().(*publication)
+func newPendingPublish() *pendingPublish {
+	p, _ := pendingPublishPool.Get().(*pendingPublish)
 	if p.Done == nil {
-		p.Done = p.finished
+		p.Done = p.complete
 	}
 	return p
 }
 
 // route is where the last publish of a stream went. The next one mostly goes there too.
-type route struct {
+type cachedLookup struct {
 	image             *cluster.Image
 	namespace, stream string
 	topic             *cluster.Topic
@@ -75,25 +75,25 @@ type route struct {
 }
 
 // find authorizes a publish and finds its stream. Right comes before existence: who may not write does not learn what there is.
-func (st *stream) find(action broker.Action, namespace, name []byte) (*cluster.Topic, error) {
+func (st *stream) resolveTopic(action broker.Action, namespace, name []byte) (*cluster.Topic, error) {
 	image := st.c.s.opts.Broker.Image()
-	r := &st.route
+	r := &st.lastLookup
 	if r.image == image && action == broker.StreamPublish && string(namespace) == r.namespace && string(name) == r.stream {
 		return r.topic, r.err
 	}
-	topic, err := st.lookup(image, action, string(namespace), string(name))
+	topic, err := st.authorizeAndLookup(image, action, string(namespace), string(name))
 	if action == broker.StreamPublish {
-		*r = route{image: image, namespace: string(namespace), stream: string(name), topic: topic, err: err}
+		*r = cachedLookup{image: image, namespace: string(namespace), stream: string(name), topic: topic, err: err}
 	}
 	return topic, err
 }
 
-func (st *stream) lookup(image *cluster.Image, action broker.Action, namespace, name string) (*cluster.Topic, error) {
+func (st *stream) authorizeAndLookup(image *cluster.Image, action broker.Action, namespace, name string) (*cluster.Topic, error) {
 	tenant := st.sess.identity.Tenant
 	if !st.sess.caller.Allowed(action, namespace, name) {
 		return nil, errForbidden
 	}
-	if err := st.present(image); err != nil {
+	if err := st.checkTenantExists(image); err != nil {
 		return nil, err
 	}
 	topic := image.Topic(tenant, namespace, name)
@@ -108,7 +108,7 @@ func (st *stream) lookup(image *cluster.Image, action broker.Action, namespace, 
 
 // present refuses what is asked for a tenant that was deleted since the stream authenticated (native decision N14): one that was made under
 // its name is another one, which the token is not good for.
-func (st *stream) present(image *cluster.Image) error {
+func (st *stream) checkTenantExists(image *cluster.Image) error {
 	if id := st.sess.identity; !image.HasTenant(id.Tenant, id.Incarnation) {
 		return notFound("tenant not found")
 	}
@@ -116,7 +116,7 @@ func (st *stream) present(image *cluster.Image) error {
 }
 
 // sameTenant refuses a request that names another tenant than the stream's own.
-func (st *stream) sameTenant(tenant []byte) error {
+func (st *stream) checkSameTenant(tenant []byte) error {
 	if string(tenant) != st.sess.identity.Tenant {
 		return errOtherTenant
 	}
@@ -125,57 +125,57 @@ func (st *stream) sameTenant(tenant []byte) error {
 
 // publish takes a publish on, or answers why not. An error ends the stream.
 func (st *stream) publish(r *publishRequest) error {
-	shard, topic, err := st.target(r)
+	shard, topic, err := st.targetShard(r)
 	if err != nil {
-		return st.declined(r, err)
+		return st.rejectPublish(r, err)
 	}
 	if r.payloads.Count() == 0 {
-		if r.answer == answerIf {
-			return st.declined(r, invalid("an empty batch"))
+		if r.format == ackConditional {
+			return st.rejectPublish(r, invalidRequest("an empty batch"))
 		}
 		// Nothing to write: a success that never was anywhere, in its place among the answers.
-		return st.settled(r, broker.PublishResult{Offset: ids.NoOffset})
+		return st.completeLocally(r, broker.PublishResult{Offset: ids.NoOffset})
 	}
 	if r.idempotent && r.producer == 0 {
-		return st.declined(r, &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}) // an id that nobody was given
+		return st.rejectPublish(r, &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}) // an id that nobody was given
 	}
-	mode := st.mode(r, topic)
-	began := st.c.s.opts.Now()
-	p, err := st.open(r, mode)
+	mode := st.publishMode(r, topic)
+	startTime := st.c.s.opts.Now()
+	p, err := st.admitPublish(r, mode)
 	if err != nil {
 		shard.CountRefused(mode)
-		return st.declined(r, err)
+		return st.rejectPublish(r, err)
 	}
 	p.Caller, p.Shard, p.Mode = st.sess.caller, shard, mode
 	p.Wait = mode == broker.FireAndForget && st.c.s.opts.IngressWait
 	p.Records, p.Bytes = r.payloads.Count(), r.payloads.Bytes()+r.payloads.Count()*len(r.key)+len(r.header.Value)
-	p.Arrived = began
+	p.Arrived = startTime
 	p.Expected = r.expected
 	p.Producer, p.Sequence = r.producer, r.sequence
-	if p.Batch, err = st.batch(r); err != nil {
-		st.cancel(p)
-		return st.declined(r, err)
+	if p.Batch, err = st.buildBatch(r); err != nil {
+		st.cancelPublish(p)
+		return st.rejectPublish(r, err)
 	}
 	st.c.s.opts.Broker.Publish(&p.Publication)
 	return nil
 }
 
 // target finds the shard of a publish.
-func (st *stream) target(r *publishRequest) (*broker.Shard, *cluster.Topic, error) {
-	if err := st.sameTenant(r.tenant); err != nil {
+func (st *stream) targetShard(r *publishRequest) (*broker.Shard, *cluster.Topic, error) {
+	if err := st.checkSameTenant(r.tenant); err != nil {
 		return nil, nil, err
 	}
-	topic, err := st.find(broker.StreamPublish, r.namespace, r.stream)
+	topic, err := st.resolveTopic(broker.StreamPublish, r.namespace, r.stream)
 	if err != nil {
 		return nil, nil, err
 	}
-	if (r.answer == answerIf || r.answer == answerCommit) && !topic.Durable {
-		return nil, nil, invalid("the stream is in memory only: it has no log")
+	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
+		return nil, nil, invalidRequest("the stream is in memory only: it has no log")
 	}
-	if n := largest(r.payloads); n > st.c.s.opts.MaxRecord {
-		return nil, nil, invalid("a record is larger than what a stream takes")
+	if n := maxPayloadSize(r.payloads); n > st.c.s.opts.MaxRecord {
+		return nil, nil, invalidRequest("a record is larger than what a stream takes")
 	}
-	partition, err := placed(topic, r.shard, r.key)
+	partition, err := choosePartition(topic, r.shard, r.key)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -184,30 +184,30 @@ func (st *stream) target(r *publishRequest) (*broker.Shard, *cluster.Topic, erro
 }
 
 // placed is the partition of a request about a key (nil: none): the one that it names, or else the key's.
-func placed(topic *cluster.Topic, named wire.Opt[uint32], key []byte) (int32, error) {
+func choosePartition(topic *cluster.Topic, requested wire.Opt[uint32], key []byte) (int32, error) {
 	switch {
-	case !named.Set:
+	case !requested.Set:
 		return broker.Route(topic, key, key != nil), nil
-	case int64(named.Value) >= int64(len(topic.Partitions)):
+	case int64(requested.Value) >= int64(len(topic.Partitions)):
 		return 0, errNoShard
 	}
-	return int32(named.Value), nil
+	return int32(requested.Value), nil
 }
 
-func largest(p wire.Payloads) int {
-	most := 0
+func maxPayloadSize(p wire.Payloads) int {
+	maxValue := 0
 	for payload := range p.All() {
-		most = max(most, len(payload))
+		maxValue = max(maxValue, len(payload))
 	}
-	return most
+	return maxValue
 }
 
 // mode is when the publish is answered.
-func (st *stream) mode(r *publishRequest, topic *cluster.Topic) broker.PublishMode {
+func (st *stream) publishMode(r *publishRequest, topic *cluster.Topic) broker.PublishMode {
 	switch {
-	case r.answer == answerNone:
+	case r.format == ackNone:
 		return broker.FireAndForget
-	case r.answer != answerBinary && r.answer != answerJSON, topic.Durable && (st.commit || st.c.s.opts.AckOnCommit),
+	case r.format != ackBinary && r.format != ackJSON, topic.Durable && (st.ackOnCommit || st.c.s.opts.AckOnCommit),
 		topic.Durable && topic.Consistency == cluster.ConsistencyQuorum:
 		return broker.OnCommit
 	}
@@ -215,10 +215,10 @@ func (st *stream) mode(r *publishRequest, topic *cluster.Topic) broker.PublishMo
 }
 
 // batch builds the record batch of a publish. The broker stamps offset, epoch, times and producer, and makes the checksum.
-func (st *stream) batch(r *publishRequest) (*buf.Ref, error) {
-	size := r.size()
+func (st *stream) buildBatch(r *publishRequest) (*buf.Ref, error) {
+	size := r.maxBatchBytes()
 	if size > broker.MaxPublishBatch { // a key of 64 KiB in each of four million records that are empty
-		return nil, invalid("the key, repeated in every record, makes a batch that is too large")
+		return nil, invalidRequest("the key, repeated in every record, makes a batch that is too large")
 	}
 	ref := st.c.s.opts.Pool.Get(size)
 	var b recordbatch.Builder
@@ -245,182 +245,182 @@ func (st *stream) batch(r *publishRequest) (*buf.Ref, error) {
 }
 
 // size is what the batch of a publish takes, at most: the key is repeated in every record.
-func (r *publishRequest) size() int {
+func (r *publishRequest) maxBatchBytes() int {
 	const perRecord = 20 // lengths, deltas and counts, at most
 	return recordbatch.HeaderSize + r.payloads.Bytes() + r.payloads.Count()*(perRecord+len(r.key)) + len(r.header.Key) + len(r.header.Value)
 }
 
 // open takes a publish on: its bytes, its place among the answers. The publisher is held up where it may be, and refused where it must
 // not be.
-func (st *stream) open(r *publishRequest, mode broker.PublishMode) (*publication, error) {
-	n := r.size()
-	acked := r.answer != answerNone
-	if acked && st.tooManyOwed() {
-		return nil, &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: shortWait}
+func (st *stream) admitPublish(r *publishRequest, mode broker.PublishMode) (*pendingPublish, error) {
+	n := r.maxBatchBytes()
+	acked := r.format != ackNone
+	if acked && st.tooManyUnacked() {
+		return nil, &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: defaultRetryAfter}
 	}
-	if err := st.charge(n, mode); err != nil {
+	if err := st.acquirePublishBytes(n, mode); err != nil {
 		return nil, err
 	}
-	p := newPublication()
-	p.st, p.account, p.id, p.form, p.bytes = st, st.sess.account, r.id, r.answer, n
-	p.at = st.c.s.opts.Now()
+	p := newPendingPublish()
+	p.st, p.account, p.id, p.format, p.bytes = st, st.sess.account, r.id, r.format, n
+	p.admittedAt = st.c.s.opts.Now()
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.pubs++
-	st.bytes += n
+	st.inFlight++
+	st.inFlightBytes += n
 	if acked {
-		st.owed++
+		st.unacked++
 	}
-	if st.ordered(r.answer) {
-		st.pushLocked(p)
+	if st.isOrdered(r.format) {
+		st.enqueueAckLocked(p)
 	}
 	return p, nil
 }
 
 // shortWait is what a publisher is told to wait when nothing better is known.
-const shortWait = 20 * time.Millisecond
+const defaultRetryAfter = 20 * time.Millisecond
 
 // ordered says that an answer keeps its place among the others.
-func (st *stream) ordered(form answerForm) bool {
-	return st.window > 0 && form != answerNone && form != answerIf && form != answerCommit
+func (st *stream) isOrdered(form ackFormat) bool {
+	return st.window > 0 && form != ackNone && form != ackConditional && form != ackCommit
 }
 
-func (st *stream) tooManyOwed() bool {
+func (st *stream) tooManyUnacked() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return st.owed >= maxOwed
+	return st.unacked >= maxUnacked
 }
 
 // charge takes the bytes of a publish out of what the identity and the connection may have under way. Whoever is answered after the
 // write waits for others to be done; reading the stream waits with it.
-func (st *stream) charge(n int, mode broker.PublishMode) error {
-	var most time.Duration
+func (st *stream) acquirePublishBytes(n int, mode broker.PublishMode) error {
+	var maxValue time.Duration
 	if mode == broker.OnCommit || mode == broker.FireAndForget && st.c.s.opts.IngressWait {
-		most = st.c.s.opts.RoomWait
+		maxValue = st.c.s.opts.RoomWait
 	}
-	if !st.c.charge(st.sess.account, n, most) {
-		return &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: shortWait}
+	if !st.c.acquirePublishBytes(st.sess.account, n, maxValue) {
+		return &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: defaultRetryAfter}
 	}
 	return nil
 }
 
 // cancel undoes open for a publish that never reached the broker.
-func (st *stream) cancel(p *publication) {
+func (st *stream) cancelPublish(p *pendingPublish) {
 	st.mu.Lock()
-	if st.ordered(p.form) {
+	if st.isOrdered(p.format) {
 		st.tail--
-		st.ring[st.tail&uint64(len(st.ring)-1)] = nil
+		st.ackRing[st.tail&uint64(len(st.ackRing)-1)] = nil
 	}
-	st.leaveLocked(p)
-	if p.form != answerNone {
-		st.owed--
+	st.removeInFlightLocked(p)
+	if p.format != ackNone {
+		st.unacked--
 	}
 	st.mu.Unlock()
-	st.c.refund(p.account, p.bytes)
+	st.c.releasePublishBytes(p.account, p.bytes)
 	p.recycle()
 }
 
-func (st *stream) leaveLocked(p *publication) {
-	st.pubs--
-	st.bytes -= p.bytes
+func (st *stream) removeInFlightLocked(p *pendingPublish) {
+	st.inFlight--
+	st.inFlightBytes -= p.bytes
 }
 
-func (p *publication) recycle() {
+func (p *pendingPublish) recycle() {
 	done := p.Done
-	*p = publication{}
+	*p = pendingPublish{}
 	p.Done = done
-	publications.Put(p)
+	pendingPublishPool.Put(p)
 }
 
 // finished is the broker's report. It runs on any goroutine and never waits.
-func (p *publication) finished(_ *broker.Publication, res broker.PublishResult) {
+func (p *pendingPublish) complete(_ *broker.Publication, res broker.PublishResult) {
 	st := p.st
-	st.c.refund(p.account, p.bytes)
+	st.c.releasePublishBytes(p.account, p.bytes)
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.leaveLocked(p)
+	st.removeInFlightLocked(p)
 	switch {
-	case p.form == answerNone:
+	case p.format == ackNone:
 		p.recycle()
-	case st.ordered(p.form):
+	case st.isOrdered(p.format):
 		p.done, p.result = true, res
-		st.popLocked()
+		st.flushAcksLocked()
 	default:
-		st.answerLocked(p, res)
-		st.owed--
+		st.sendAckLocked(p, res)
+		st.unacked--
 		p.recycle()
 	}
-	st.wake.Broadcast()
+	st.changed.Broadcast()
 }
 
 // settled answers a publish that the broker need not see, in its place.
-func (st *stream) settled(r *publishRequest, res broker.PublishResult) error {
-	if r.answer == answerNone {
+func (st *stream) completeLocally(r *publishRequest, res broker.PublishResult) error {
+	if r.format == ackNone {
 		return nil
 	}
-	p := newPublication()
-	p.st, p.id, p.form, p.at = st, r.id, r.answer, st.c.s.opts.Now()
+	p := newPendingPublish()
+	p.st, p.id, p.format, p.admittedAt = st, r.id, r.format, st.c.s.opts.Now()
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if !st.ordered(r.answer) {
-		st.answerLocked(p, res)
+	if !st.isOrdered(r.format) {
+		st.sendAckLocked(p, res)
 		p.recycle()
 		return nil
 	}
-	st.owed++
-	st.pushLocked(p)
+	st.unacked++
+	st.enqueueAckLocked(p)
 	p.done, p.result = true, res
-	st.popLocked()
+	st.flushAcksLocked()
 	return nil
 }
 
 // declined answers a publish that is not taken on. Without an answer it is dropped and counted.
-func (st *stream) declined(r *publishRequest, err error) error {
-	if r.answer == answerNone {
-		st.c.s.dropped(st, err)
+func (st *stream) rejectPublish(r *publishRequest, err error) error {
+	if r.format == ackNone {
+		st.c.s.recordDroppedPublish(st, err)
 		return nil
 	}
-	return st.settled(r, broker.PublishResult{Offset: ids.NoOffset, Err: err})
+	return st.completeLocally(r, broker.PublishResult{Offset: ids.NoOffset, Err: err})
 }
 
 // pushLocked puts a publish at the end of the order.
-func (st *stream) pushLocked(p *publication) {
-	if n := uint64(len(st.ring)); st.tail-st.head == n {
-		larger := make([]*publication, max(2*n, 4))
+func (st *stream) enqueueAckLocked(p *pendingPublish) {
+	if n := uint64(len(st.ackRing)); st.tail-st.head == n {
+		larger := make([]*pendingPublish, max(2*n, 4))
 		for i := st.head; i < st.tail; i++ {
-			larger[i&uint64(len(larger)-1)] = st.ring[i&(n-1)]
+			larger[i&uint64(len(larger)-1)] = st.ackRing[i&(n-1)]
 		}
-		st.ring = larger
+		st.ackRing = larger
 	}
-	st.ring[st.tail&uint64(len(st.ring)-1)] = p
+	st.ackRing[st.tail&uint64(len(st.ackRing)-1)] = p
 	st.tail++
 }
 
 // popLocked writes the answers that are ready and wait for none before them.
-func (st *stream) popLocked() {
-	mask := uint64(len(st.ring) - 1)
+func (st *stream) flushAcksLocked() {
+	mask := uint64(len(st.ackRing) - 1)
 	var b []byte
-	for st.head < st.tail && st.ring[st.head&mask].done {
-		p := st.ring[st.head&mask]
-		st.ring[st.head&mask] = nil
+	for st.head < st.tail && st.ackRing[st.head&mask].done {
+		p := st.ackRing[st.head&mask]
+		st.ackRing[st.head&mask] = nil
 		st.head++
-		st.owed--
+		st.unacked--
 		if b == nil {
 			b = st.scratch[:0]
 		}
-		b = st.appendAnswer(b, p, p.result)
+		b = st.appendAck(b, p, p.result)
 		p.recycle()
 	}
 	st.sendLocked(b)
 }
 
-func (st *stream) answerLocked(p *publication, res broker.PublishResult) {
-	st.sendLocked(st.appendAnswer(st.scratch[:0], p, res))
+func (st *stream) sendAckLocked(p *pendingPublish, res broker.PublishResult) {
+	st.sendLocked(st.appendAck(st.scratch[:0], p, res))
 }
 
 // appendAnswer appends the frame that answers a publish.
-func (st *stream) appendAnswer(b []byte, p *publication, res broker.PublishResult) []byte {
-	if p.form == answerBinary && st.flags.Has(wire.FlagPublishAck) {
+func (st *stream) appendAck(b []byte, p *pendingPublish, res broker.PublishResult) []byte {
+	if p.format == ackBinary && st.flags.Has(wire.FlagPublishAck) {
 		ack := wire.PublishAck{RequestID: p.id}
 		if res.Err != nil {
 			f := failureOf(res.Err)
@@ -432,15 +432,15 @@ func (st *stream) appendAnswer(b []byte, p *publication, res broker.PublishResul
 		}
 		return wire.AppendPublishAck(b, &ack, st.flags)
 	}
-	return wire.AppendMessage(b, st.answer(p, res))
+	return wire.AppendMessage(b, st.ackMessage(p, res))
 }
 
 // answer is the message that answers a publish.
-func (st *stream) answer(p *publication, res broker.PublishResult) wire.Message {
+func (st *stream) ackMessage(p *pendingPublish, res broker.PublishResult) wire.Message {
 	if res.Err != nil {
-		return st.refusalOf(p, res.Err)
+		return st.publishErrorResponse(p, res.Err)
 	}
-	if p.form == answerCommit {
+	if p.format == ackCommit {
 		return &wire.CommitOK{RequestID: p.id, Offset: uint64(res.Offset)}
 	}
 	ok := &wire.PublishOK{RequestID: p.id}
@@ -451,30 +451,30 @@ func (st *stream) answer(p *publication, res broker.PublishResult) wire.Message 
 }
 
 // refusalOf is the message that refuses a publish: a typed one where there is one.
-func (st *stream) refusalOf(p *publication, err error) wire.Message {
+func (st *stream) publishErrorResponse(p *pendingPublish, err error) wire.Message {
 	var (
 		seq      *errcode.SequenceError
 		mismatch *errcode.OffsetMismatchError
 		leader   *errcode.NotLeaderError
 	)
-	typed := p.form == answerIdempotent || p.form == answerIf || p.form == answerCommit
+	typed := p.format == ackIdempotent || p.format == ackConditional || p.format == ackCommit
 	switch {
 	case typed && errors.As(err, &mismatch):
 		return &wire.PublishRefused{RequestID: p.id, Reason: wire.RefusedOffsetMismatch, Tail: uint64(mismatch.Tail), Message: err.Error()}
 	case typed && errors.As(err, &seq):
-		return st.sequenceRefused(p.id, seq)
-	case p.form == answerIdempotent && errors.As(err, &leader):
+		return st.sequenceErrorResponse(p.id, seq)
+	case p.format == ackIdempotent && errors.As(err, &leader):
 		owner := st.c.s.owner(leader.Leader)
 		return &wire.PublishRefused{RequestID: p.id, Reason: wire.RefusedNotLeader, NodeID: owner.NodeID, Addr: owner.Addr, Message: err.Error()}
-	case p.form == answerIf || p.form == answerCommit:
-		return st.refusalMessage(err)
+	case p.format == ackConditional || p.format == ackCommit:
+		return st.errorResponse(err)
 	}
 	return &wire.PublishError{RequestID: p.id, Failure: st.failure(err)}
 }
 
 // sequenceRefused is the answer to a batch out of its producer's sequence. A client that does not know of reused sequences takes the
 // batch for a duplicate, as it was before there were digests; nothing was written either way.
-func (st *stream) sequenceRefused(id uint64, err *errcode.SequenceError) wire.Message {
+func (st *stream) sequenceErrorResponse(id uint64, err *errcode.SequenceError) wire.Message {
 	refused := &wire.PublishRefused{RequestID: id, Message: err.Error()}
 	switch err.Reason {
 	case errcode.SequenceGap:
@@ -493,19 +493,19 @@ func (st *stream) sequenceRefused(id uint64, err *errcode.SequenceError) wire.Me
 }
 
 // binaryPublish takes the publish of a binary frame.
-func (st *stream) binaryPublish(flags wire.Flags, payload []byte) error {
+func (st *stream) handleBinaryPublish(flags wire.Flags, payload []byte) error {
 	p, err := wire.ParseBinaryPublish(flags, payload)
 	if err != nil {
 		var bad *wire.DecodeError
 		if !errors.As(err, &bad) || bad.Verdict != wire.Continue || st.out == nil {
 			return err
 		}
-		st.c.s.metrics.malformed(bad.Fault.String())
-		r := publishRequest{id: bad.RequestID.Value, answer: answerBinary}
+		st.c.s.metrics.countMalformed(bad.Fault.String())
+		r := publishRequest{id: bad.RequestID.Value, format: ackBinary}
 		if flags.Has(wire.FlagIdempotent) {
-			r.answer = answerIdempotent
+			r.format = ackIdempotent
 		}
-		return st.declined(&r, err)
+		return st.rejectPublish(&r, err)
 	}
 	r := publishRequest{
 		id: p.RequestID, tenant: p.TenantID, namespace: p.Namespace, stream: p.Stream, key: p.Key, payloads: p.Payloads,
@@ -513,23 +513,23 @@ func (st *stream) binaryPublish(flags wire.Flags, payload []byte) error {
 	}
 	switch {
 	case p.Idempotent:
-		r.answer = answerIdempotent
+		r.format = ackIdempotent
 	case p.Ack != wire.AckNone:
-		r.answer = answerBinary
+		r.format = ackBinary
 	}
-	return st.publish(st.unanswered(&r))
+	return st.publish(st.disableAckIfUnidirectional(&r))
 }
 
 // unanswered takes the answer off a publish on a stream that has no way back.
-func (st *stream) unanswered(r *publishRequest) *publishRequest {
+func (st *stream) disableAckIfUnidirectional(r *publishRequest) *publishRequest {
 	if st.out == nil {
-		r.answer = answerNone
+		r.format = ackNone
 	}
 	return r
 }
 
 // jsonPublish takes a publish that came as a message.
-func (st *stream) jsonPublish(
+func (st *stream) handleJSONPublish(
 	scope *wire.StreamScope, payloads wire.Payloads, key []byte, shard wire.Opt[uint32], id wire.Opt[uint64], ack wire.AckMode,
 ) error {
 	r := publishRequest{
@@ -537,26 +537,26 @@ func (st *stream) jsonPublish(
 		payloads: payloads, expected: ids.NoOffset,
 	}
 	if ack != wire.AckNone {
-		r.answer = answerJSON
+		r.format = ackJSON
 	}
-	return st.publish(st.unanswered(&r))
+	return st.publish(st.disableAckIfUnidirectional(&r))
 }
 
-func (st *stream) idempotentPublish(m *wire.PublishIdempotent) error {
+func (st *stream) handleIdempotentPublish(m *wire.PublishIdempotent) error {
 	r := publishRequest{
-		id: m.RequestID, answer: answerIdempotent, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace), stream: []byte(m.Stream), key: m.Key,
+		id: m.RequestID, format: ackIdempotent, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace), stream: []byte(m.Stream), key: m.Key,
 		shard: m.Shard, payloads: m.Payloads, idempotent: true, producer: m.ProducerID, sequence: m.Sequence, expected: ids.NoOffset,
 	}
-	return st.publish(st.unanswered(&r))
+	return st.publish(st.disableAckIfUnidirectional(&r))
 }
 
-func (st *stream) conditionalPublish(m *wire.PublishIf) error {
+func (st *stream) handleConditionalPublish(m *wire.PublishIf) error {
 	r := publishRequest{
-		id: m.RequestID, answer: answerIf, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace), stream: []byte(m.Stream), key: m.Key,
-		shard: m.Shard, payloads: m.Payloads, expected: expectedOffset(m.ExpectedOffset),
+		id: m.RequestID, format: ackConditional, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace), stream: []byte(m.Stream), key: m.Key,
+		shard: m.Shard, payloads: m.Payloads, expected: clampOffset(m.ExpectedOffset),
 	}
 	return st.publish(&r)
 }
 
 // expectedOffset is an offset that a client names: one that no log reaches is as good as any other that is not the next.
-func expectedOffset(n uint64) ids.Offset { return ids.Offset(min(n, math.MaxInt64)) }
+func clampOffset(n uint64) ids.Offset { return ids.Offset(min(n, math.MaxInt64)) }

@@ -175,13 +175,13 @@ func (r *replayer) same(frames []*frame) bool {
 func (r *replayer) read() ([]*frame, error) {
 	s := r.sub.s
 	select {
-	case s.pages <- struct{}{}:
+	case s.readSlots <- struct{}{}:
 	case <-r.sub.out.Context().Done():
 		return nil, errClosed
 	}
 	r.cut.short = 0
 	frames, err := s.page(r.sub.shard, &r.cut, pageBytes)
-	<-s.pages
+	<-s.readSlots
 	held := 0
 	for _, f := range frames {
 		held += f.bytes()

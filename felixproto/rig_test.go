@@ -32,20 +32,20 @@ import (
 	"github.com/felixlog/felix/log/journal"
 )
 
-const rigBroker ids.BrokerID = 1
+const testBrokerID ids.BrokerID = 1
 
 // rigMetadata is an image that a test changes by hand.
-type rigMetadata struct {
+type fakeMetadata struct {
 	mu      sync.Mutex
 	img     *cluster.Image
 	changed chan struct{}
 }
 
-func newRigMetadata() *rigMetadata {
-	m := &rigMetadata{changed: make(chan struct{})}
+func newFakeMetadata() *fakeMetadata {
+	m := &fakeMetadata{changed: make(chan struct{})}
 	b := cluster.NewBuilder(cluster.NewImage(nil))
 	b.SetClusterID("test")
-	b.PutNode(cluster.Node{ID: "n1", Broker: rigBroker, Live: true})
+	b.PutNode(cluster.Node{ID: "n1", Broker: testBrokerID, Live: true})
 	for _, tenant := range []string{"t1", "t2"} {
 		b.PutTenant(cluster.Tenant{Name: tenant})
 		b.PutNamespace(cluster.Namespace{Tenant: tenant, Name: "default"})
@@ -54,20 +54,20 @@ func newRigMetadata() *rigMetadata {
 	return m
 }
 
-func (m *rigMetadata) Image() *cluster.Image {
+func (m *fakeMetadata) Image() *cluster.Image {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.img
 }
 
-func (m *rigMetadata) Changed() <-chan struct{} {
+func (m *fakeMetadata) Changed() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.changed
 }
 
 // Propose hands out producer ids; nothing else is asked of it.
-func (m *rigMetadata) Propose(_ context.Context, cmd cluster.Command) (cluster.Result, error) {
+func (m *fakeMetadata) Propose(_ context.Context, cmd cluster.Command) (cluster.Result, error) {
 	c, ok := cmd.(cluster.AllocateProducerIDs)
 	if !ok {
 		return cluster.Result{}, errors.New("not in this test")
@@ -80,7 +80,7 @@ func (m *rigMetadata) Propose(_ context.Context, cmd cluster.Command) (cluster.R
 	return cluster.Result{First: first}, nil
 }
 
-func (m *rigMetadata) change(f func(*cluster.Builder)) {
+func (m *fakeMetadata) change(f func(*cluster.Builder)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	b := cluster.NewBuilder(m.img)
@@ -91,12 +91,12 @@ func (m *rigMetadata) change(f func(*cluster.Builder)) {
 }
 
 // rigVerifier takes tokens that are the names of their principals, with what they may do.
-type rigVerifier struct {
+type fakeVerifier struct {
 	grants map[string][]string
 	actor  string // of every token; "": none was delegated
 }
 
-func (v *rigVerifier) Verify(_ context.Context, tenant, token string) (*auth.Identity, error) {
+func (v *fakeVerifier) Verify(_ context.Context, tenant, token string) (*auth.Identity, error) {
 	perms, ok := v.grants[tenant+"/"+token]
 	if !ok {
 		return nil, errcode.Newf(errcode.AuthenticationFailed, "no such token")
@@ -108,21 +108,21 @@ func (v *rigVerifier) Verify(_ context.Context, tenant, token string) (*auth.Ide
 	return &auth.Identity{Tenant: tenant, Principal: token, Actor: v.actor, Grants: auth.NewGrants(tenant, auth.Expand(list)), Token: token}, nil
 }
 
-type rigRights struct {
+type grantAuthorizer struct {
 	tenant string
 	grants *auth.Grants
 }
 
-func (r rigRights) Allowed(a broker.Action, namespace, stream string) bool {
+func (r grantAuthorizer) Allowed(a broker.Action, namespace, stream string) bool {
 	action := map[broker.Action]auth.Action{broker.StreamPublish: auth.StreamPublish, broker.StreamSubscribe: auth.StreamSubscribe}[a]
 	return r.grants.Allowed(action, r.tenant, namespace, stream)
 }
 
 // rig is a server over a real broker in memory.
-type rig struct {
+type testServer struct {
 	t        testing.TB
-	meta     *rigMetadata
-	verifier *rigVerifier
+	meta     *fakeMetadata
+	verifier *fakeVerifier
 	fs       *vfs.Mem
 	shared   *log.Shared
 	syncer   *log.Syncer
@@ -135,17 +135,17 @@ type rig struct {
 	served   chan error
 }
 
-type rigOptions struct {
-	sync   log.SyncMode
-	idle   bool // syncs are not made until the test starts rig.syncer
-	broker func(*broker.Options)
-	server func(*Options)
+type testOptions struct {
+	sync      log.SyncMode
+	pauseSync bool // syncs are not made until the test starts rig.syncer
+	broker    func(*broker.Options)
+	server    func(*Options)
 }
 
-func newRig(t testing.TB, o rigOptions) *rig {
+func newTestServer(t testing.TB, o testOptions) *testServer {
 	t.Helper()
-	r := &rig{t: t, meta: newRigMetadata(), fs: vfs.NewMem(), registry: prometheus.NewRegistry(), served: make(chan error, 1)}
-	r.verifier = &rigVerifier{grants: map[string][]string{
+	r := &testServer{t: t, meta: newFakeMetadata(), fs: vfs.NewMem(), registry: prometheus.NewRegistry(), served: make(chan error, 1)}
+	r.verifier = &fakeVerifier{grants: map[string][]string{
 		"t1/admin":  {"tenant.manage:tenant:t1", "node.view:cluster:*"},
 		"t1/reader": {"stream.subscribe:stream:t1/default/*"},
 		"t1/writer": {"stream.publish:stream:t1/default/*"},
@@ -154,13 +154,13 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	j, err := journal.Open(r.fs, "data/journal", journal.Options{})
 	must(t, err)
 	r.syncer = log.NewSyncer(o.sync, time.Millisecond, 1)
-	if !o.idle {
+	if !o.pauseSync {
 		r.syncer.Start()
 	}
 	t.Cleanup(r.syncer.Close)
 	r.shared = &log.Shared{FS: r.fs, Journal: j, Syncer: r.syncer, Pool: buf.NewPool(16 << 20), Now: time.Now}
 	bo := broker.Options{
-		Metadata: r.meta, Self: rigBroker, Shared: r.shared, Dir: "data/shards", CommitOnSync: o.sync == log.SyncOnCommit, Registerer: r.registry,
+		Metadata: r.meta, Self: testBrokerID, Shared: r.shared, Dir: "data/shards", CommitOnSync: o.sync == log.SyncOnCommit, Registerer: r.registry,
 	}
 	if o.broker != nil {
 		o.broker(&bo)
@@ -175,7 +175,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		Broker: r.broker, Verifier: r.verifier, Pool: r.shared.Pool, NodeID: "n1", AckOnCommit: true, Registerer: r.registry,
 		IdleTimeout: time.Minute, // the machine may have other things to do
 		Caller: func(id *auth.Identity) *broker.Caller {
-			return &broker.Caller{Tenant: id.Tenant, Principal: id.Principal, Rights: rigRights{id.Tenant, id.Grants}}
+			return &broker.Caller{Tenant: id.Tenant, Principal: id.Principal, Rights: grantAuthorizer{id.Tenant, id.Grants}}
 		},
 		TLS: &tls.Config{Certificates: []tls.Certificate{cert}},
 	}
@@ -193,7 +193,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	return r
 }
 
-func (r *rig) close() {
+func (r *testServer) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := r.server.Close(ctx); err != nil {
@@ -205,7 +205,7 @@ func (r *rig) close() {
 }
 
 // certificate is a server certificate of an authority of its own: some clients refuse a certificate that is its own authority.
-func (r *rig) certificate() tls.Certificate {
+func (r *testServer) certificate() tls.Certificate {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(r.t, err)
 	ca := &x509.Certificate{
@@ -228,13 +228,13 @@ func (r *rig) certificate() tls.Certificate {
 }
 
 // stream makes a stream of tenant t1.
-func (r *rig) stream(name string, shards int, durable bool, change ...func(*cluster.Topic)) *cluster.Topic {
+func (r *testServer) createStream(name string, shards int, durable bool, change ...func(*cluster.Topic)) *cluster.Topic {
 	r.t.Helper()
 	topic := &cluster.Topic{Tenant: "t1", Namespace: "default", Name: name, Durable: durable, Consistency: cluster.ConsistencyLeader}
 	_, err := rand.Read(topic.ID[:])
 	must(r.t, err)
 	for range shards {
-		topic.Partitions = append(topic.Partitions, cluster.Partition{Leader: rigBroker, Replicas: []ids.BrokerID{rigBroker}})
+		topic.Partitions = append(topic.Partitions, cluster.Partition{Leader: testBrokerID, Replicas: []ids.BrokerID{testBrokerID}})
 	}
 	for _, f := range change {
 		f(topic)
@@ -244,7 +244,7 @@ func (r *rig) stream(name string, shards int, durable bool, change ...func(*clus
 }
 
 // delete removes a stream.
-func (r *rig) delete(topic *cluster.Topic) {
+func (r *testServer) deleteStream(topic *cluster.Topic) {
 	r.meta.change(func(b *cluster.Builder) { b.DeleteTopic(topic) })
 }
 
@@ -256,15 +256,15 @@ func must(t testing.TB, err error) {
 }
 
 // rigConn is a client's connection, by hand.
-type rigConn struct {
+type testConn struct {
 	t  testing.TB
 	q  *quic.Conn
 	mu sync.Mutex
 	// events are the event streams that came before anybody asked for them.
-	events map[uint64]*rigEvents
+	events map[uint64]*eventReader
 }
 
-func (r *rig) dial(change ...func(*tls.Config)) (*rigConn, error) {
+func (r *testServer) dial(change ...func(*tls.Config)) (*testConn, error) {
 	conf := &tls.Config{RootCAs: r.roots, ServerName: "localhost"}
 	conf.NextProtos = []string{Protocol}
 	for _, f := range change {
@@ -281,12 +281,12 @@ func (r *rig) dial(change ...func(*tls.Config)) (*rigConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &rigConn{t: r.t, q: q, events: map[uint64]*rigEvents{}}
+	c := &testConn{t: r.t, q: q, events: map[uint64]*eventReader{}}
 	r.t.Cleanup(func() { _ = q.CloseWithError(0, "") })
 	return c, nil
 }
 
-func (r *rig) connect() *rigConn {
+func (r *testServer) connect() *testConn {
 	r.t.Helper()
 	c, err := r.dial()
 	must(r.t, err)
@@ -295,36 +295,36 @@ func (r *rig) connect() *rigConn {
 
 // What an ordinary client offers (felix-wire 3.2 and 3.3), and all there is.
 const (
-	plainFlags    = wire.Flags(0x1FFF)
-	plainFeatures = wire.Features(0x7B77FFFF)
-	allFeatures   = plainFeatures | wire.FeatureAckOnCommit | wire.FeatureRecordTimestamps | wire.FeatureInspect | wire.FeatureExtended
+	defaultFlags    = wire.Flags(0x1FFF)
+	defaultFeatures = wire.Features(0x7B77FFFF)
+	allFeatures     = defaultFeatures | wire.FeatureAckOnCommit | wire.FeatureRecordTimestamps | wire.FeatureInspect | wire.FeatureExtended
 )
 
 // rigStream is a bidirectional stream.
-type rigStream struct {
+type testStream struct {
 	t  testing.TB
-	c  *rigConn
+	c  *testConn
 	q  *quic.Stream
 	ok *wire.AuthOK
 }
 
-func (c *rigConn) raw() *rigStream {
+func (c *testConn) openUnauthenticated() *testStream {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
 	q, err := c.q.OpenStreamSync(ctx)
 	must(c.t, err)
-	return &rigStream{t: c.t, c: c, q: q}
+	return &testStream{t: c.t, c: c, q: q}
 }
 
 // open opens a stream and authenticates it as an ordinary client.
-func (c *rigConn) open(token string) *rigStream {
-	return c.openAs("t1", token, plainFlags, plainFeatures)
+func (c *testConn) open(token string) *testStream {
+	return c.openAs("t1", token, defaultFlags, defaultFeatures)
 }
 
-func (c *rigConn) openAs(tenant, token string, flags wire.Flags, features wire.Features) *rigStream {
+func (c *testConn) openAs(tenant, token string, flags wire.Flags, features wire.Features) *testStream {
 	c.t.Helper()
-	s := c.raw()
+	s := c.openUnauthenticated()
 	a := &wire.Auth{TenantID: tenant, Token: token, ClientFlags: wire.Some(flags)}
 	a.SetFeatures(features)
 	s.send(a)
@@ -332,25 +332,25 @@ func (c *rigConn) openAs(tenant, token string, flags wire.Flags, features wire.F
 	return s
 }
 
-func (s *rigStream) send(m wire.Message) {
+func (s *testStream) send(m wire.Message) {
 	s.t.Helper()
 	s.write(wire.AppendMessage(nil, m))
 }
 
-func (s *rigStream) write(b []byte) {
+func (s *testStream) write(b []byte) {
 	s.t.Helper()
 	_, err := s.q.Write(b)
 	must(s.t, err)
 }
 
 // frame reads the next frame.
-func (s *rigStream) frame() (wire.Header, []byte, error) {
+func (s *testStream) frame() (wire.Header, []byte, error) {
 	_ = s.q.SetReadDeadline(time.Now().Add(time.Minute))
 	return wire.ReadFrame(s.q, nil, wire.DefaultMaxFrameBytes)
 }
 
 // message reads a JSON frame.
-func (s *rigStream) message() wire.Message {
+func (s *testStream) message() wire.Message {
 	s.t.Helper()
 	h, payload, err := s.frame()
 	must(s.t, err)
@@ -362,7 +362,7 @@ func (s *rigStream) message() wire.Message {
 	return m
 }
 
-func expect[M wire.Message](s *rigStream) M {
+func expect[M wire.Message](s *testStream) M {
 	s.t.Helper()
 	m := s.message()
 	want, ok := m.(M)
@@ -373,7 +373,7 @@ func expect[M wire.Message](s *rigStream) M {
 }
 
 // ack reads a binary publish ack.
-func (s *rigStream) ack() wire.PublishAck {
+func (s *testStream) ack() wire.PublishAck {
 	s.t.Helper()
 	h, payload, err := s.frame()
 	must(s.t, err)
@@ -383,7 +383,7 @@ func (s *rigStream) ack() wire.PublishAck {
 }
 
 // ended expects the stream to end without a further frame.
-func (s *rigStream) ended() {
+func (s *testStream) expectEnd() {
 	s.t.Helper()
 	h, payload, err := s.frame()
 	var reset *quic.StreamError
@@ -392,12 +392,12 @@ func (s *rigStream) ended() {
 	}
 }
 
-func (s *rigStream) publish(id uint64, stream string, payloads ...string) {
+func (s *testStream) publish(id uint64, stream string, payloads ...string) {
 	s.t.Helper()
 	s.publishAs(&wire.BinaryPublish{RequestID: id, Ack: wire.AckPerBatch, Stream: []byte(stream)}, payloads...)
 }
 
-func (s *rigStream) publishAs(p *wire.BinaryPublish, payloads ...string) {
+func (s *testStream) publishAs(p *wire.BinaryPublish, payloads ...string) {
 	s.t.Helper()
 	list := make([][]byte, len(payloads))
 	for i, v := range payloads {
@@ -413,15 +413,15 @@ func (s *rigStream) publishAs(p *wire.BinaryPublish, payloads ...string) {
 }
 
 // rigEvents is an event stream.
-type rigEvents struct {
-	t   testing.TB
-	q   *quic.ReceiveStream
-	id  uint64
-	got []wire.Event // of the last batch, not given out
+type eventReader struct {
+	t        testing.TB
+	q        *quic.ReceiveStream
+	id       uint64
+	buffered []wire.Event // of the last batch, not given out
 }
 
 // eventStream waits for the event stream of a subscription.
-func (c *rigConn) eventStream(id uint64) *rigEvents {
+func (c *testConn) eventStream(id uint64) *eventReader {
 	c.t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -439,13 +439,13 @@ func (c *rigConn) eventStream(id uint64) *rigEvents {
 		if !ok {
 			c.t.Fatalf("first frame of an event stream is %T", m)
 		}
-		c.events[hello.SubscriptionID] = &rigEvents{t: c.t, q: q, id: hello.SubscriptionID}
+		c.events[hello.SubscriptionID] = &eventReader{t: c.t, q: q, id: hello.SubscriptionID}
 	}
 	return c.events[id]
 }
 
 // batch reads the next event batch, or the last message of the stream.
-func (e *rigEvents) batch() (*wire.EventBatch, wire.Message, error) {
+func (e *eventReader) batch() (*wire.EventBatch, wire.Message, error) {
 	_ = e.q.SetReadDeadline(time.Now().Add(time.Minute))
 	h, payload, err := wire.ReadFrame(e.q, nil, wire.DefaultMaxFrameBytes)
 	if err != nil {
@@ -460,25 +460,25 @@ func (e *rigEvents) batch() (*wire.EventBatch, wire.Message, error) {
 }
 
 // next reads the next event.
-func (e *rigEvents) next() wire.Event {
+func (e *eventReader) next() wire.Event {
 	e.t.Helper()
-	for len(e.got) == 0 {
+	for len(e.buffered) == 0 {
 		b, m, err := e.batch()
 		must(e.t, err)
 		if m != nil {
 			e.t.Fatalf("got %T %+v, want events", m, m)
 		}
 		for ev := range b.All() {
-			e.got = append(e.got, ev)
+			e.buffered = append(e.buffered, ev)
 		}
 	}
-	ev := e.got[0]
-	e.got = e.got[1:]
+	ev := e.buffered[0]
+	e.buffered = e.buffered[1:]
 	return ev
 }
 
 // payloads reads n events.
-func (e *rigEvents) payloads(n int) []string {
+func (e *eventReader) payloads(n int) []string {
 	e.t.Helper()
 	out := make([]string, n)
 	for i := range out {
@@ -488,14 +488,14 @@ func (e *rigEvents) payloads(n int) []string {
 }
 
 // subscribe subscribes on a stream of its own, as the upstream client does: it ends its sending side at once.
-func (c *rigConn) subscribe(token string, m *wire.Subscribe) (*wire.Subscribed, *rigEvents) {
+func (c *testConn) subscribe(token string, m *wire.Subscribe) (*wire.Subscribed, *eventReader) {
 	c.t.Helper()
 	s := c.open(token)
 	m.TenantID, m.Namespace = "t1", "default"
 	s.send(m)
 	must(c.t, s.q.Close())
-	answer := expect[*wire.Subscribed](s)
-	return answer, c.eventStream(answer.SubscriptionID)
+	resp := expect[*wire.Subscribed](s)
+	return resp, c.eventStream(resp.SubscriptionID)
 }
 
-func named(n int) string { return fmt.Sprintf("record %d", n) }
+func numberedPayload(n int) string { return fmt.Sprintf("record %d", n) }

@@ -28,9 +28,9 @@ import (
 // The numbers of these tests are the rows of the security rules, section 13.1 and 13.2. Rows about tokens themselves are in package auth.
 
 // TestHandshakes is rows 1 to 3.
-func TestHandshakes(t *testing.T) {
+func TestALPNNegotiation(t *testing.T) {
 	for _, c := range []struct {
-		row     string
+		name    string
 		require bool
 		change  func(*tls.Config)
 		ok      bool
@@ -43,8 +43,8 @@ func TestHandshakes(t *testing.T) {
 		{"3 none where it is required", true, func(c *tls.Config) { c.NextProtos = nil }, false, ""},
 		{"3 ours where it is required", true, nil, true, Protocol},
 	} {
-		t.Run(c.row, func(t *testing.T) {
-			r := newRig(t, rigOptions{server: func(o *Options) { o.RequireALPN = c.require }})
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{server: func(o *Options) { o.RequireALPN = c.require }})
 			if c.change == nil {
 				c.change = func(*tls.Config) {}
 			}
@@ -53,7 +53,7 @@ func TestHandshakes(t *testing.T) {
 				t.Fatalf("handshake: %v", err)
 			}
 			if err != nil {
-				if got := counter(t, r, "felix_quic_handshake_failures_total"); got == 0 {
+				if got := metricValue(t, r, "felix_quic_handshake_failures_total"); got == 0 {
 					t.Error("it is not counted")
 				}
 				return
@@ -65,7 +65,7 @@ func TestHandshakes(t *testing.T) {
 		})
 	}
 	t.Run("1 garbage datagrams", func(t *testing.T) {
-		r := newRig(t, rigOptions{})
+		r := newTestServer(t, testOptions{})
 		udp, err := net.DialUDP("udp4", nil, r.addr)
 		must(t, err)
 		for i := range 200 {
@@ -113,23 +113,23 @@ func TestClientCertificates(t *testing.T) {
 		return []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}
 	}
 	for _, c := range []struct {
-		row   string
+		name  string
 		certs []tls.Certificate
 		bound bool
 		actor string
 		in    bool // the handshake succeeds
 		ok    bool // and the token is taken
 	}{
-		{row: "4 none"},
-		{row: "5 of another authority", certs: issue(theirs, "admin", time.Hour)},
-		{row: "5 expired", certs: issue(ours, "admin", -time.Minute)},
-		{row: "5 good", certs: issue(ours, "somebody", time.Hour), in: true, ok: true},
-		{row: "36 of another principal", certs: issue(ours, "somebody", time.Hour), bound: true, in: true},
-		{row: "36 of the principal", certs: issue(ours, "admin", time.Hour), bound: true, in: true, ok: true},
-		{row: "37 of the actor", certs: issue(ours, "gateway", time.Hour), bound: true, actor: "gateway", in: true, ok: true},
+		{name: "4 none"},
+		{name: "5 of another authority", certs: issue(theirs, "admin", time.Hour)},
+		{name: "5 expired", certs: issue(ours, "admin", -time.Minute)},
+		{name: "5 good", certs: issue(ours, "somebody", time.Hour), in: true, ok: true},
+		{name: "36 of another principal", certs: issue(ours, "somebody", time.Hour), bound: true, in: true},
+		{name: "36 of the principal", certs: issue(ours, "admin", time.Hour), bound: true, in: true, ok: true},
+		{name: "37 of the actor", certs: issue(ours, "gateway", time.Hour), bound: true, actor: "gateway", in: true, ok: true},
 	} {
-		t.Run(c.row, func(t *testing.T) {
-			r := newRig(t, rigOptions{server: func(o *Options) {
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{server: func(o *Options) {
 				o.TLS.ClientCAs, o.TLS.ClientAuth, o.BindCertificates = x509.NewCertPool(), tls.RequireAndVerifyClientCert, c.bound
 				o.TLS.ClientCAs.AddCert(ours.cert)
 			}})
@@ -153,11 +153,11 @@ func TestClientCertificates(t *testing.T) {
 				return
 			}
 			must(t, err)
-			s := conn.raw()
-			a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(plainFlags)}
-			a.SetFeatures(plainFeatures)
+			s := conn.openUnauthenticated()
+			a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+			a.SetFeatures(defaultFeatures)
 			s.send(a)
-			if got, _ := code(s.message()); c.ok != (got == "*wire.AuthOK") || !c.ok && got != "unauthenticated" {
+			if got, _ := responseCode(s.message()); c.ok != (got == "*wire.AuthOK") || !c.ok && got != "unauthenticated" {
 				t.Errorf("auth is answered %s", got)
 			}
 		})
@@ -165,16 +165,16 @@ func TestClientCertificates(t *testing.T) {
 }
 
 // TestConnectionCaps is rows 6 and 7.
-func TestConnectionCaps(t *testing.T) {
+func TestConnectionLimits(t *testing.T) {
 	for _, c := range []struct {
-		row, reason string
-		conf        func(*Options)
+		name, reason string
+		conf         func(*Options)
 	}{
 		{"6 in all", "limit", func(o *Options) { o.MaxConnections = 2 }},
 		{"7 of an address", "per_ip_limit", func(o *Options) { o.MaxConnectionsPerAddress = 2 }},
 	} {
-		t.Run(c.row, func(t *testing.T) {
-			r := newRig(t, rigOptions{server: c.conf})
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{server: c.conf})
 			first := r.connect()
 			second := r.connect()
 			_, err := r.dial()
@@ -182,7 +182,7 @@ func TestConnectionCaps(t *testing.T) {
 			if !errors.As(err, &refused) || refused.ErrorCode != quic.ConnectionRefused {
 				t.Fatalf("third connection: %v", err)
 			}
-			if counter(t, r, "felix_quic_connections_refused_total", c.reason) == 0 {
+			if metricValue(t, r, "felix_quic_connections_refused_total", c.reason) == 0 {
 				t.Errorf("it is not counted as %s", c.reason)
 			}
 			second.open("admin")
@@ -210,7 +210,7 @@ func eventually(t testing.TB, ok func() bool) {
 // TestAuthDeadline is rows 8, 9 and 16.
 func TestAuthDeadline(t *testing.T) {
 	short := func(o *Options) { o.AuthTimeout = time.Second }
-	closed := func(t *testing.T, c *rigConn) {
+	closed := func(t *testing.T, c *testConn) {
 		t.Helper()
 		select {
 		case <-c.q.Context().Done():
@@ -223,21 +223,21 @@ func TestAuthDeadline(t *testing.T) {
 		}
 	}
 	t.Run("8 no stream", func(t *testing.T) {
-		closed(t, newRig(t, rigOptions{server: short}).connect())
+		closed(t, newTestServer(t, testOptions{server: short}).connect())
 	})
 	t.Run("9 streams that never authenticate", func(t *testing.T) {
-		c := newRig(t, rigOptions{server: short}).connect()
+		c := newTestServer(t, testOptions{server: short}).connect()
 		for range 3 {
-			c.raw().write([]byte("FLX1"))
+			c.openUnauthenticated().write([]byte("FLX1"))
 		}
 		closed(t, c)
 	})
 	t.Run("16 one that stalls beside one that did", func(t *testing.T) {
-		c := newRig(t, rigOptions{server: func(o *Options) { o.AuthTimeout = 5 * time.Second }}).connect()
-		stalled := c.raw()
+		c := newTestServer(t, testOptions{server: func(o *Options) { o.AuthTimeout = 5 * time.Second }}).connect()
+		stalled := c.openUnauthenticated()
 		stalled.write(wire.AppendHeader(nil, wire.Header{Length: 60000}))
 		good := c.open("admin")
-		stalled.ended()
+		stalled.expectEnd()
 		good.send(&wire.Topology{})
 		expect[*wire.TopologyView](good)
 	})
@@ -245,16 +245,16 @@ func TestAuthDeadline(t *testing.T) {
 
 // TestUnauthenticatedStreamsWait is row 10.
 func TestUnauthenticatedStreamsWait(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.PreAuthStreams = 2 }})
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.PreAuthStreams = 2 }})
 	c := r.connect()
-	var held []*rigStream
+	var held []*testStream
 	for range 2 {
-		s := c.raw()
+		s := c.openUnauthenticated()
 		s.write([]byte("FLX"))
 		held = append(held, s)
 	}
-	third := c.raw()
-	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(plainFlags)}
+	third := c.openUnauthenticated()
+	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
 	third.send(a)
 	_ = third.q.SetReadDeadline(time.Now().Add(150 * time.Millisecond))
 	if _, err := third.q.Read(make([]byte, 1)); err == nil {
@@ -265,7 +265,7 @@ func TestUnauthenticatedStreamsWait(t *testing.T) {
 }
 
 // TestBeforeAuth is rows 11 to 15 and 17 to 22.
-func TestBeforeAuth(t *testing.T) {
+func TestInvalidFirstFrameEndsStream(t *testing.T) {
 	authText := func(text string) []byte {
 		b := wire.BeginFrame(nil, 0)
 		b = append(b, text...)
@@ -280,37 +280,37 @@ func TestBeforeAuth(t *testing.T) {
 		return b
 	}
 	login := func(tenant string) []byte {
-		a := &wire.Auth{TenantID: tenant, Token: "admin", ClientFlags: wire.Some(plainFlags)}
-		a.SetFeatures(plainFeatures)
+		a := &wire.Auth{TenantID: tenant, Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+		a.SetFeatures(defaultFeatures)
 		return wire.AppendMessage(nil, a)
 	}
 	for _, c := range []struct {
-		row  string
+		name string
 		send []byte
 		fin  bool
 		want string // code of an error, "" for an end without an answer
 		bare bool   // codes were not offered: the message alone is sent
 	}{
-		{row: "11 magic", send: header(func(b []byte) { b[0] = 'X' })},
-		{row: "12 version", send: header(func(b []byte) { b[5] = 2 })},
-		{row: "13 length 65537", send: header(func(b []byte) { binary.BigEndian.PutUint32(b[8:], 65537) })},
-		{row: "14 length 2^32-1", send: header(func(b []byte) { binary.BigEndian.PutUint32(b[8:], 1<<32-1) })},
-		{row: "15 truncated header", send: []byte("FLX1\x00"), fin: true},
-		{row: "17 publish", send: wire.AppendMessage(nil, &wire.Publish{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}}), want: "unauthenticated", bare: true},
-		{row: "18 binary publish", send: publish, want: "unauthenticated", bare: true},
-		{row: "19 invalid JSON", send: authText(`{"type":"auth",`), want: "invalid_request", bare: true},
-		{row: "19 invalid UTF-8", send: authText("{\"type\":\"auth\",\"tenant_id\":\"\xff\",\"token\":\"x\"}"), want: "invalid_request", bare: true},
-		{row: "20 no tenant", send: authText(`{"type":"auth","token":"x"}`), want: "invalid_request", bare: true},
-		{row: "20 no token", send: authText(`{"type":"auth","tenant_id":"t1"}`), want: "invalid_request", bare: true},
-		{row: "21 tenant with a slash", send: login("t1/../t2"), want: "unauthenticated"},
-		{row: "21 tenant of 10 KiB", send: login(strings.Repeat("x", 10<<10)), want: "unauthenticated"},
-		{row: "22 unknown tenant", send: login("t9"), want: "unauthenticated"},
+		{name: "11 magic", send: header(func(b []byte) { b[0] = 'X' })},
+		{name: "12 version", send: header(func(b []byte) { b[5] = 2 })},
+		{name: "13 length 65537", send: header(func(b []byte) { binary.BigEndian.PutUint32(b[8:], 65537) })},
+		{name: "14 length 2^32-1", send: header(func(b []byte) { binary.BigEndian.PutUint32(b[8:], 1<<32-1) })},
+		{name: "15 truncated header", send: []byte("FLX1\x00"), fin: true},
+		{name: "17 publish", send: wire.AppendMessage(nil, &wire.Publish{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}}), want: "unauthenticated", bare: true},
+		{name: "18 binary publish", send: publish, want: "unauthenticated", bare: true},
+		{name: "19 invalid JSON", send: authText(`{"type":"auth",`), want: "invalid_request", bare: true},
+		{name: "19 invalid UTF-8", send: authText("{\"type\":\"auth\",\"tenant_id\":\"\xff\",\"token\":\"x\"}"), want: "invalid_request", bare: true},
+		{name: "20 no tenant", send: authText(`{"type":"auth","token":"x"}`), want: "invalid_request", bare: true},
+		{name: "20 no token", send: authText(`{"type":"auth","tenant_id":"t1"}`), want: "invalid_request", bare: true},
+		{name: "21 tenant with a slash", send: login("t1/../t2"), want: "unauthenticated"},
+		{name: "21 tenant of 10 KiB", send: login(strings.Repeat("x", 10<<10)), want: "unauthenticated"},
+		{name: "22 unknown tenant", send: login("t9"), want: "unauthenticated"},
 	} {
-		t.Run(c.row, func(t *testing.T) {
-			r := newRig(t, rigOptions{})
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{})
 			conn := r.connect()
 			other := conn.open("admin")
-			s := conn.raw()
+			s := conn.openUnauthenticated()
 			s.write(c.send)
 			if c.fin {
 				must(t, s.q.Close())
@@ -321,7 +321,7 @@ func TestBeforeAuth(t *testing.T) {
 					t.Errorf("got %+v, want %s", e, c.want)
 				}
 			}
-			s.ended()
+			s.expectEnd()
 			other.send(&wire.Topology{})
 			expect[*wire.TopologyView](other)
 		})
@@ -329,27 +329,27 @@ func TestBeforeAuth(t *testing.T) {
 }
 
 // TestDraining is row 38.
-func TestDraining(t *testing.T) {
-	r := newRig(t, rigOptions{})
+func TestAuthRejectedWhileDraining(t *testing.T) {
+	r := newTestServer(t, testOptions{})
 	c := r.connect()
 	c.open("admin")
 	r.server.draining.Store(true)
-	s := c.raw()
-	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(plainFlags)}
-	a.SetFeatures(plainFeatures)
+	s := c.openUnauthenticated()
+	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+	a.SetFeatures(defaultFeatures)
 	s.send(a)
 	if e := expect[*wire.Error](s); e.Code != "draining" || e.Retry != "retry" {
 		t.Errorf("typed client: %+v", e)
 	}
-	s.ended()
-	old := c.raw()
+	s.expectEnd()
+	old := c.openUnauthenticated()
 	old.send(&wire.Auth{TenantID: "t1", Token: "admin"})
-	old.ended()
+	old.expectEnd()
 	r.server.draining.Store(false)
 }
 
 // TestAfterAuth is rows 39 to 53, 61, 62 and 75, as far as they are about requests of streams.
-func TestAfterAuth(t *testing.T) {
+func TestInvalidRequestsAreRejected(t *testing.T) {
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
 	text := func(s string) []byte {
 		b := wire.BeginFrame(nil, 0)
@@ -371,37 +371,37 @@ func TestAfterAuth(t *testing.T) {
 	}
 	one := "\x00\x00\x00\x01\x00\x00\x00\x01x"
 	for _, c := range []struct {
-		row   string
+		name  string
 		token string
 		send  []byte
 		code  string // of an Error
 		ack   bool   // the answer is a failed publish ack with request id 99
 		alive bool
 	}{
-		{row: "39 second auth", send: wire.AppendMessage(nil, &wire.Auth{TenantID: "t1", Token: "admin"}), code: "invalid_request", alive: true},
-		{row: "41 unknown flag", send: raw(0x8000, []byte("{}")), code: "invalid_request"},
-		{row: "41 event batch from a client", send: raw(wire.FlagSharedEventBatch, []byte("\x00\x00\x00\x00")), code: "invalid_request"},
-		{row: "42 idempotent without acked", send: raw(0x0101, []byte("x")), code: "invalid_request"},
-		{row: "42 keyed alone", send: raw(0x0040, []byte("x")), code: "invalid_request"},
-		{row: "43 above the maximum", send: wire.AppendHeader(nil, wire.Header{Flags: 1, Length: 17 << 20}), code: "invalid_request"},
-		{row: "44 count", send: raw(wire.FlagPublishBatch|wire.FlagAcked, acked("\xff\xff\xff\xff\x00\x00\x00\x01x")), code: "invalid_request", ack: true, alive: true},
-		{row: "45 trailing bytes", send: raw(wire.FlagPublishBatch|wire.FlagAcked, acked(one+"y")), code: "invalid_request", ack: true, alive: true},
-		{row: "46 invalid UTF-8", send: raw(wire.FlagPublishBatch|wire.FlagAcked, []byte(strings.Replace(string(acked(one)), "demo", "d\xffmo", 1))), code: "invalid_request", ack: true, alive: true},
-		{row: "47 base64", send: text(`{"type":"publish","tenant_id":"t1","namespace":"default","stream":"demo","payload":"*","request_id":99,"ack":"per_message"}`), code: "invalid_request", alive: true},
-		{row: "47 a publish nobody waits for", send: text(`{"type":"publish","tenant_id":"t1","namespace":"default","stream":"demo","payload":"*","request_id":99}`), code: "invalid_request"},
-		{row: "47 likewise in words", send: text(`{"type":"publish_batch","tenant_id":"t1","namespace":"default","stream":"demo","payloads":["*"],"request_id":99,"ack":"none"}`), code: "invalid_request"},
-		{row: "50 a publish without one", send: text(`{"type":"publish","tenant_id":"t1","namespace":"default","stream":"demo","payload":"eA==","ack":"per_batch"}`), code: "invalid_request", alive: true},
-		{row: "50 no request id", send: text(`{"type":"stream_read","tenant_id":"t1","namespace":"default","stream":"demo","shard":0,"from":0}`), code: "invalid_request", alive: true},
-		{row: "51 another tenant", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t2", Namespace: "default", Stream: "demo"}, RequestID: 1}), code: "forbidden", alive: true},
-		{row: "52 no right", token: "writer", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: at, RequestID: 1}), code: "forbidden", alive: true},
-		{row: "52 no right, nothing there", token: "writer", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "none"}, RequestID: 1}), code: "forbidden", alive: true},
-		{row: "53 not there", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "none"}, RequestID: 1}), code: "not_found", alive: true},
-		{row: "61 shard", send: wire.AppendMessage(nil, &wire.Subscribe{StreamScope: at, Shard: 1}), code: "invalid_request", alive: true},
-		{row: "75 inspect without the grant", token: "reader", send: wire.AppendMessage(nil, &wire.SubscriptionsList{RequestID: 1}), code: "forbidden", alive: true},
+		{name: "39 second auth", send: wire.AppendMessage(nil, &wire.Auth{TenantID: "t1", Token: "admin"}), code: "invalid_request", alive: true},
+		{name: "41 unknown flag", send: raw(0x8000, []byte("{}")), code: "invalid_request"},
+		{name: "41 event batch from a client", send: raw(wire.FlagSharedEventBatch, []byte("\x00\x00\x00\x00")), code: "invalid_request"},
+		{name: "42 idempotent without acked", send: raw(0x0101, []byte("x")), code: "invalid_request"},
+		{name: "42 keyed alone", send: raw(0x0040, []byte("x")), code: "invalid_request"},
+		{name: "43 above the maximum", send: wire.AppendHeader(nil, wire.Header{Flags: 1, Length: 17 << 20}), code: "invalid_request"},
+		{name: "44 count", send: raw(wire.FlagPublishBatch|wire.FlagAcked, acked("\xff\xff\xff\xff\x00\x00\x00\x01x")), code: "invalid_request", ack: true, alive: true},
+		{name: "45 trailing bytes", send: raw(wire.FlagPublishBatch|wire.FlagAcked, acked(one+"y")), code: "invalid_request", ack: true, alive: true},
+		{name: "46 invalid UTF-8", send: raw(wire.FlagPublishBatch|wire.FlagAcked, []byte(strings.Replace(string(acked(one)), "demo", "d\xffmo", 1))), code: "invalid_request", ack: true, alive: true},
+		{name: "47 base64", send: text(`{"type":"publish","tenant_id":"t1","namespace":"default","stream":"demo","payload":"*","request_id":99,"ack":"per_message"}`), code: "invalid_request", alive: true},
+		{name: "47 a publish nobody waits for", send: text(`{"type":"publish","tenant_id":"t1","namespace":"default","stream":"demo","payload":"*","request_id":99}`), code: "invalid_request"},
+		{name: "47 likewise in words", send: text(`{"type":"publish_batch","tenant_id":"t1","namespace":"default","stream":"demo","payloads":["*"],"request_id":99,"ack":"none"}`), code: "invalid_request"},
+		{name: "50 a publish without one", send: text(`{"type":"publish","tenant_id":"t1","namespace":"default","stream":"demo","payload":"eA==","ack":"per_batch"}`), code: "invalid_request", alive: true},
+		{name: "50 no request id", send: text(`{"type":"stream_read","tenant_id":"t1","namespace":"default","stream":"demo","shard":0,"from":0}`), code: "invalid_request", alive: true},
+		{name: "51 another tenant", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t2", Namespace: "default", Stream: "demo"}, RequestID: 1}), code: "forbidden", alive: true},
+		{name: "52 no right", token: "writer", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: at, RequestID: 1}), code: "forbidden", alive: true},
+		{name: "52 no right, nothing there", token: "writer", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "none"}, RequestID: 1}), code: "forbidden", alive: true},
+		{name: "53 not there", send: wire.AppendMessage(nil, &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "none"}, RequestID: 1}), code: "not_found", alive: true},
+		{name: "61 shard", send: wire.AppendMessage(nil, &wire.Subscribe{StreamScope: at, Shard: 1}), code: "invalid_request", alive: true},
+		{name: "75 inspect without the grant", token: "reader", send: wire.AppendMessage(nil, &wire.SubscriptionsList{RequestID: 1}), code: "forbidden", alive: true},
 	} {
-		t.Run(c.row, func(t *testing.T) {
-			r := newRig(t, rigOptions{})
-			r.stream("demo", 1, true)
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{})
+			r.createStream("demo", 1, true)
 			conn := r.connect()
 			token := c.token
 			if token == "" {
@@ -427,7 +427,7 @@ func TestAfterAuth(t *testing.T) {
 				}
 			}
 			if !c.alive {
-				s.ended()
+				s.expectEnd()
 				return
 			}
 			s.send(&wire.Topology{})
@@ -437,8 +437,8 @@ func TestAfterAuth(t *testing.T) {
 }
 
 // TestUnknownRequests is rows 48 and 49, and N10: caches and queue groups are not served.
-func TestUnknownRequests(t *testing.T) {
-	r := newRig(t, rigOptions{})
+func TestUnsupportedRequests(t *testing.T) {
+	r := newTestServer(t, testOptions{})
 	c := r.connect()
 	s := c.open("admin")
 	b := wire.BeginFrame(nil, 0)
@@ -456,15 +456,15 @@ func TestUnknownRequests(t *testing.T) {
 	if u := expect[*wire.Unsupported](s); u.RequestType != "extension" || u.Extension != "x" {
 		t.Errorf("got %+v", u)
 	}
-	old := c.openAs("t1", "admin", plainFlags, plainFeatures&^wire.FeatureUnsupported)
+	old := c.openAs("t1", "admin", defaultFlags, defaultFeatures&^wire.FeatureUnsupported)
 	old.write(b)
-	old.ended()
+	old.expectEnd()
 }
 
 // TestOneWayStreams is row 40, and what such a stream is for.
-func TestOneWayStreams(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestUnidirectionalStreamAcceptsOnlyPublishes(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	out, err := c.q.OpenUniStream()
@@ -472,12 +472,12 @@ func TestOneWayStreams(t *testing.T) {
 	_, err = out.Write(wire.AppendMessage(nil, &wire.Auth{TenantID: "t1", Token: "admin"}))
 	must(t, err)
 	for i := range 3 {
-		b, err := wire.AppendBinaryPublish(nil, &wire.BinaryPublish{TenantID: []byte("t1"), Namespace: []byte("default"), Stream: []byte("demo"), Payloads: wire.MakePayloads([]byte(named(i)))})
+		b, err := wire.AppendBinaryPublish(nil, &wire.BinaryPublish{TenantID: []byte("t1"), Namespace: []byte("default"), Stream: []byte("demo"), Payloads: wire.MakePayloads([]byte(numberedPayload(i)))})
 		must(t, err)
 		_, err = out.Write(b)
 		must(t, err)
 	}
-	if got := events.payloads(3); got[0] != named(0) || got[2] != named(2) {
+	if got := events.payloads(3); got[0] != numberedPayload(0) || got[2] != numberedPayload(2) {
 		t.Errorf("events %q", got)
 	}
 	_, err = out.Write(wire.AppendMessage(nil, &wire.Subscribe{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}}))
@@ -490,10 +490,10 @@ func TestOneWayStreams(t *testing.T) {
 }
 
 // TestOldClient speaks as one from before negotiation: plain ok, plain errors.
-func TestOldClient(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
-	s := r.connect().raw()
+func TestLegacyClientWithoutNegotiation(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	s := r.connect().openUnauthenticated()
 	s.send(&wire.Auth{TenantID: "t1", Token: "admin"})
 	expect[*wire.OK](s)
 	s.publish(1, "demo", "x")
@@ -507,23 +507,23 @@ func TestOldClient(t *testing.T) {
 }
 
 // TestUnackedPublishToNowhere is row 55 as native decision N13 has it: dropped and counted, and the stream goes on.
-func TestUnackedPublishToNowhere(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestRejectedFireAndForgetPublishIsCounted(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	s := r.connect().open("reader")
 	s.publishAs(&wire.BinaryPublish{Stream: []byte("demo")}, "forbidden")
 	s.publishAs(&wire.BinaryPublish{Stream: []byte("none")}, "nowhere")
 	s.send(&wire.Topology{})
 	expect[*wire.TopologyView](s)
-	if got := counter(t, r, "felix_quic_publishes_dropped_total"); got != 2 {
+	if got := metricValue(t, r, "felix_quic_publishes_dropped_total"); got != 2 {
 		t.Errorf("%v publishes counted as dropped", got)
 	}
 }
 
 // TestSubscriptionCaps is rows 59 and 60.
-func TestSubscriptionCaps(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.Subscriptions, o.SubscriptionsIn = 2, 3 }})
-	r.stream("demo", 1, true)
+func TestSubscriptionLimits(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.Subscriptions, o.SubscriptionsIn = 2, 3 }})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	try := func(token string) error {
 		s := c.open(token)
@@ -553,7 +553,7 @@ func TestSubscriptionCaps(t *testing.T) {
 
 // TestTruncatedPayloadEndsQuietly is an end of the stream in the middle of a frame.
 func TestTruncatedPayloadEndsQuietly(t *testing.T) {
-	r := newRig(t, rigOptions{})
+	r := newTestServer(t, testOptions{})
 	s := r.connect().open("admin")
 	s.write(wire.AppendHeader(nil, wire.Header{Length: 100}))
 	must(t, s.q.Close())
@@ -563,7 +563,7 @@ func TestTruncatedPayloadEndsQuietly(t *testing.T) {
 }
 
 // counter sums the children of a counter that have the values among their labels.
-func counter(t testing.TB, r *rig, name string, values ...string) float64 {
+func metricValue(t testing.TB, r *testServer, name string, values ...string) float64 {
 	t.Helper()
 	families, err := r.registry.Gather()
 	must(t, err)

@@ -35,18 +35,18 @@ type Server struct {
 	hubs    hubs
 	states  *cache.States
 
-	delivery deliveryBudget // frames that wait in queues
-	history  history        // pages of logs that are being written to subscribers
-	pages    chan struct{}  // has a token for each page of history that is being read
-	windows  byteBudget     // what connections' flow control windows have grown by
-	reading  *frameBudget   // frames that are being read, beyond what every stream may hold, and large answers
+	delivery     deliveryBudget // frames that wait in queues
+	history      history        // pages of logs that are being written to subscribers
+	readSlots    chan struct{}  // has a token for each page of history that is being read
+	windowMemory byteBudget     // what connections' flow control windows have grown by
+	frameMemory  *frameBudget   // frames that are being read, beyond what every stream may hold, and large answers
 
 	subscriptionIDs atomic.Uint64
 	connectionIDs   atomic.Uint64
 
-	goodbye  time.Duration // see conn.finish
-	draining atomic.Bool   // no new connections, streams or subscriptions
-	tasks    tasks
+	closeLinger time.Duration // see conn.finish
+	draining    atomic.Bool   // no new connections, streams or subscriptions
+	tasks       taskGroup
 
 	mu         sync.Mutex
 	listeners  map[*listener]struct{} // guarded by mu
@@ -76,19 +76,19 @@ func New(opts Options) (*Server, error) {
 		peerLog: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 			return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
 		})),
-		hubs:       hubs{byShard: map[ids.ShardID]*hub{}},
-		states:     cache.NewStates(cache.Options{MaxBytes: opts.MemoryBudget, MaxDecodedBytes: opts.MaxDecodedBytes}),
-		delivery:   deliveryBudget{limit: opts.MemoryBudget / 4, tenants: map[string]*tenantDelivery{}},
-		history:    newHistory(opts.MemoryBudget / 4),
-		windows:    byteBudget{limit: opts.MemoryBudget / 4},
-		reading:    newFrameBudget(opts.MemoryBudget / 4),
-		listeners:  map[*listener]struct{}{},
-		conns:      map[*conn]struct{}{},
-		byAddress:  map[netip.Addr]int{},
-		stopSweeps: make(chan struct{}),
-		closed:     make(chan struct{}),
-		pages:      make(chan struct{}, pagesRead),
-		goodbye:    defaultGoodbye,
+		hubs:         hubs{byShard: map[ids.ShardID]*hub{}},
+		states:       cache.NewStates(cache.Options{MaxBytes: opts.MemoryBudget, MaxDecodedBytes: opts.MaxDecodedBytes}),
+		delivery:     deliveryBudget{limit: opts.MemoryBudget / 4, tenants: map[string]*tenantDelivery{}},
+		history:      newHistory(opts.MemoryBudget / 4),
+		windowMemory: byteBudget{limit: opts.MemoryBudget / 4},
+		frameMemory:  newFrameBudget(opts.MemoryBudget / 4),
+		listeners:    map[*listener]struct{}{},
+		conns:        map[*conn]struct{}{},
+		byAddress:    map[netip.Addr]int{},
+		stopSweeps:   make(chan struct{}),
+		closed:       make(chan struct{}),
+		readSlots:    make(chan struct{}, pagesRead),
+		closeLinger:  defaultCloseLinger,
 	}
 	s.metrics = newMetrics(opts.Registerer, s)
 	// Subscription ids are unique in the life of a process; clients tell them from those of another by the connection.
@@ -135,10 +135,10 @@ func (s *Server) Serve(ctx context.Context, socket *net.UDPConn) error {
 		return errors.Join(err, socket.Close())
 	}
 	defer func() { _ = errors.Join(l.transport.Close(), socket.Close()) }()
-	if !s.track(l) {
+	if !s.addListener(l) {
 		return ErrServerClosed
 	}
-	defer s.untrack(l)
+	defer s.removeListener(l)
 	for {
 		q, err := l.quic.Accept(ctx)
 		if err != nil {
@@ -149,7 +149,7 @@ func (s *Server) Serve(ctx context.Context, socket *net.UDPConn) error {
 			}
 			return fmt.Errorf("accept: %w", err)
 		}
-		s.serve(q)
+		s.startConn(q)
 	}
 }
 
@@ -159,19 +159,19 @@ func (s *Server) tlsConfig() *tls.Config {
 	base := s.opts.TLS.Clone()
 	base.MinVersion = tls.VersionTLS13
 	base.NextProtos = []string{Protocol}
-	silent := base.Clone()
-	silent.NextProtos = nil
+	noALPN := base.Clone()
+	noALPN.NextProtos = nil
 	conf := base.Clone()
-	given := s.opts.TLS.GetConfigForClient
+	getConfig := s.opts.TLS.GetConfigForClient
 	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		with, without := base, silent
-		if given != nil {
-			newer, err := given(hello)
+		with, without := base, noALPN
+		if getConfig != nil {
+			custom, err := getConfig(hello)
 			if err != nil {
 				return nil, err
 			}
-			if newer != nil {
-				with, without = newer.Clone(), newer.Clone()
+			if custom != nil {
+				with, without = custom.Clone(), custom.Clone()
 				with.MinVersion, without.MinVersion = tls.VersionTLS13, tls.VersionTLS13
 				with.NextProtos, without.NextProtos = []string{Protocol}, nil
 			}
@@ -180,7 +180,7 @@ func (s *Server) tlsConfig() *tls.Config {
 			return without, nil
 		}
 		if !slices.Contains(hello.SupportedProtos, Protocol) {
-			s.metrics.handshakeRefused.Inc()
+			s.metrics.handshakeFailed.Inc()
 		}
 		return with, nil
 	}
@@ -197,14 +197,14 @@ func (s *Server) quicConfig() *quic.Config {
 		MaxStreamReceiveWindow:         uint64(o.MaxStreamWindow),
 		InitialConnectionReceiveWindow: uint64(o.ConnectionWindow),
 		MaxConnectionReceiveWindow:     uint64(o.MaxConnWindow),
-		AllowConnectionWindowIncrease:  s.allowWindow,
+		AllowConnectionWindowIncrease:  s.allowWindowIncrease,
 		MaxIncomingStreams:             int64(o.MaxStreams),
 		MaxIncomingUniStreams:          int64(o.MaxStreams),
 	}
 }
 
 // connKey finds a connection's admission in its context.
-type connKey struct{}
+type admissionKey struct{}
 
 // admission counts a connection from its first packet on. It is given back when the connection's context ends.
 type admission struct {
@@ -212,7 +212,7 @@ type admission struct {
 	// conn is set once the handshake is over.
 	conn atomic.Pointer[conn]
 	// grown is by how much the flow control window was allowed to grow.
-	grown atomic.Int64
+	windowGrowth atomic.Int64
 }
 
 // admit decides about a connection before its handshake. An error is answered with CONNECTION_REFUSED.
@@ -224,15 +224,15 @@ func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Cont
 	case s.draining.Load():
 		return nil, errRefused
 	case s.opts.MaxConnectionsPerAddress > 0 && s.byAddress[a.addr] >= s.opts.MaxConnectionsPerAddress:
-		s.metrics.refused.WithLabelValues("per_ip_limit").Inc()
+		s.metrics.rejected.WithLabelValues("per_ip_limit").Inc()
 		return nil, errRefused
 	case s.admitted >= s.opts.MaxConnections:
-		s.metrics.refused.WithLabelValues("limit").Inc()
+		s.metrics.rejected.WithLabelValues("limit").Inc()
 		return nil, errRefused
 	}
 	s.admitted++
 	s.byAddress[a.addr]++
-	ctx = context.WithValue(ctx, connKey{}, a)
+	ctx = context.WithValue(ctx, admissionKey{}, a)
 	context.AfterFunc(ctx, func() { s.dismiss(a) })
 	return ctx, nil
 }
@@ -241,7 +241,7 @@ var errRefused = errors.New("felixproto: connection refused")
 
 // dismiss ends the accounting of a connection.
 func (s *Server) dismiss(a *admission) {
-	s.windows.give(a.grown.Swap(0))
+	s.windowMemory.give(a.windowGrowth.Swap(0))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.admitted--
@@ -259,23 +259,23 @@ func addressOf(addr net.Addr) netip.Addr {
 }
 
 // allowWindow lets a connection's window grow once somebody has authenticated on it, and while there is memory for it.
-func (s *Server) allowWindow(q *quic.Conn, delta uint64) bool {
-	a, ok := q.Context().Value(connKey{}).(*admission)
+func (s *Server) allowWindowIncrease(q *quic.Conn, delta uint64) bool {
+	a, ok := q.Context().Value(admissionKey{}).(*admission)
 	if !ok {
 		return false
 	}
 	c := a.conn.Load()
-	if c == nil || !c.authenticated.Load() || !s.windows.take(int64(delta)) {
+	if c == nil || !c.authenticated.Load() || !s.windowMemory.take(int64(delta)) {
 		return false
 	}
-	a.grown.Add(int64(delta))
+	a.windowGrowth.Add(int64(delta))
 	if q.Context().Err() != nil {
-		s.windows.give(a.grown.Swap(0)) // dismissed meanwhile
+		s.windowMemory.give(a.windowGrowth.Swap(0)) // dismissed meanwhile
 	}
 	return true
 }
 
-func (s *Server) track(l *listener) bool {
+func (s *Server) addListener(l *listener) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.draining.Load() {
@@ -289,20 +289,20 @@ func (s *Server) track(l *listener) bool {
 	return true
 }
 
-func (s *Server) sockets() []*listener {
+func (s *Server) listenerList() []*listener {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Keys(s.listeners))
 }
 
-func (s *Server) untrack(l *listener) {
+func (s *Server) removeListener(l *listener) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.listeners, l)
 }
 
 // serve begins to serve a connection whose handshake is over.
-func (s *Server) serve(q *quic.Conn) {
+func (s *Server) startConn(q *quic.Conn) {
 	c := newConn(s, q)
 	s.mu.Lock()
 	refused := s.draining.Load()
@@ -316,13 +316,13 @@ func (s *Server) serve(q *quic.Conn) {
 	}
 }
 
-func (s *Server) forget(c *conn) {
+func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c)
 }
 
-func (s *Server) all() []*conn {
+func (s *Server) connList() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := make([]*conn, 0, len(s.conns))
@@ -346,8 +346,8 @@ func (s *Server) sweep() {
 			return
 		case <-t.C:
 			now := s.opts.Now()
-			for _, c := range s.all() {
-				c.sweep(now)
+			for _, c := range s.connList() {
+				c.abortOverdueStreams(now)
 			}
 			image := s.opts.Broker.Image()
 			s.states.Retain(func(id ids.ShardID) bool { return image.TopicByID(id.Topic) != nil })
@@ -366,26 +366,26 @@ func (s *Server) Close(ctx context.Context) error {
 		return nil
 	}
 	var (
-		ends sync.WaitGroup
-		cut  atomic.Int64
+		wg      sync.WaitGroup
+		aborted atomic.Int64
 	)
-	for _, c := range s.all() {
-		ends.Go(func() {
-			if !c.finish(ctx) {
-				cut.Add(1)
+	for _, c := range s.connList() {
+		wg.Go(func() {
+			if !c.shutdown(ctx) {
+				aborted.Add(1)
 			}
 		})
 	}
-	ends.Wait()
+	wg.Wait()
 	close(s.stopSweeps)
 	// Not with the lock: this waits for connections that are being admitted, and those for the lock.
-	for _, l := range s.sockets() {
+	for _, l := range s.listenerList() {
 		_ = l.quic.Close()
 	}
 	s.states.Close()
-	s.tasks.end()
+	s.tasks.closeAndWait()
 	close(s.closed)
-	if n := cut.Load(); n > 0 {
+	if n := aborted.Load(); n > 0 {
 		return fmt.Errorf("felixproto: %d connections cut off with requests unanswered: %w", n, context.Cause(ctx))
 	}
 	return nil

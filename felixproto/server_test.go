@@ -14,8 +14,8 @@ func scope(stream string) wire.StreamScope { return wire.StreamScope{Stream: str
 func TestPublishAndSubscribe(t *testing.T) {
 	for _, durable := range []bool{true, false} {
 		t.Run(map[bool]string{true: "durable", false: "ephemeral"}[durable], func(t *testing.T) {
-			r := newRig(t, rigOptions{})
-			r.stream("demo", 1, durable)
+			r := newTestServer(t, testOptions{})
+			r.createStream("demo", 1, durable)
 			c := r.connect()
 			sub, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 			if sub.StartOffset.Set != durable || sub.LiveOffset.Set != durable {
@@ -46,13 +46,13 @@ func TestPublishAndSubscribe(t *testing.T) {
 // TestReplayJoinsLive is S-48: a reader that begins in the past meets a publisher that goes on, without a gap or a repeat.
 func TestReplayJoinsLive(t *testing.T) {
 	// The queue holds all that is published meanwhile: a reader that is held up must not be taken for a slow one here.
-	r := newRig(t, rigOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	p := c.open("admin")
 	const before, during = 100, 3000
 	for i := range before {
-		p.publish(uint64(i), "demo", named(i))
+		p.publish(uint64(i), "demo", numberedPayload(i))
 	}
 	for range before {
 		p.ack()
@@ -62,7 +62,7 @@ func TestReplayJoinsLive(t *testing.T) {
 		defer close(stop)
 		q := c.open("admin")
 		for i := before; i < before+during; i++ {
-			q.publish(uint64(i), "demo", named(i))
+			q.publish(uint64(i), "demo", numberedPayload(i))
 		}
 		for range during {
 			q.ack()
@@ -74,7 +74,7 @@ func TestReplayJoinsLive(t *testing.T) {
 	}
 	for want := 40; want < before+during; want++ {
 		ev := events.next()
-		if ev.Offset != uint64(want) || string(ev.Payload) != named(want) {
+		if ev.Offset != uint64(want) || string(ev.Payload) != numberedPayload(want) {
 			t.Fatalf("event %d %q, want %d", ev.Offset, ev.Payload, want)
 		}
 	}
@@ -82,19 +82,19 @@ func TestReplayJoinsLive(t *testing.T) {
 }
 
 // TestReadsAndTimes reads pages and looks times up.
-func TestReadsAndTimes(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestStreamReadAndOffsetForTime(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	p := c.open("admin")
 	for i := range 10 {
-		p.publish(uint64(i), "demo", named(i))
+		p.publish(uint64(i), "demo", numberedPayload(i))
 		p.ack()
 	}
 	s := c.open("admin")
 	s.send(&wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, From: 3, MaxRecords: 4, RequestID: 1})
 	page := expect[*wire.StreamRecords](s)
-	if len(page.Records) != 4 || page.Records[0].Offset != 3 || string(page.Records[3].Payload) != named(6) || page.NextOffset != 7 {
+	if len(page.Records) != 4 || page.Records[0].Offset != 3 || string(page.Records[3].Payload) != numberedPayload(6) || page.NextOffset != 7 {
 		t.Errorf("page %+v", page)
 	}
 	s.send(&wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, From: 10, RequestID: 2})
@@ -113,8 +113,8 @@ func TestReadsAndTimes(t *testing.T) {
 
 // TestCommitAndState writes an event with state and reads both: S-82.
 func TestCommitAndState(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 2, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 2, true)
 	c := r.connect()
 	s := c.open("admin")
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
@@ -140,8 +140,8 @@ func TestCommitAndState(t *testing.T) {
 
 // TestIdempotentProducer numbers batches: S-71, S-74, S-75.
 func TestIdempotentProducer(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
 	s.send(&wire.ProducerInit{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, RequestID: 1})
@@ -173,9 +173,9 @@ func TestIdempotentProducer(t *testing.T) {
 }
 
 // TestStateOfADeletedStream is forgotten.
-func TestStateOfADeletedStream(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 1, true)
+func TestDeletingStreamReleasesState(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 1, true)
 	s := r.connect().open("admin")
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
 	s.send(&wire.Commit{StreamScope: at, EntityKey: []byte("e"), Event: []byte("x"), RequestID: 1, Changes: []wire.Change{
@@ -186,6 +186,6 @@ func TestStateOfADeletedStream(t *testing.T) {
 	if v := expect[*wire.StateValue](s); string(v.Value) != "v" || r.server.states.Held() == 0 {
 		t.Errorf("state %+v, %d bytes are held", v, r.server.states.Held())
 	}
-	r.delete(topic)
+	r.deleteStream(topic)
 	eventually(t, func() bool { return r.server.states.Held() == 0 })
 }

@@ -13,22 +13,22 @@ import (
 )
 
 // explicit is what a client offers that names shards.
-const explicit = plainFeatures | wire.FeatureExplicitShard
+const explicitShardFeatures = defaultFeatures | wire.FeatureExplicitShard
 
 // stored is a record as it lies in a shard.
-type stored struct {
+type storedRecord struct {
 	key   []byte // nil: none
 	value string
 }
 
 // records reads a shard to its end.
-func (r *rig) records(topic *cluster.Topic, shard uint32) []stored {
+func (r *testServer) records(topic *cluster.Topic, shard uint32) []storedRecord {
 	r.t.Helper()
 	open, err := r.broker.Shard(topic, int32(shard))
 	must(r.t, err)
-	var out []stored
+	var out []storedRecord
 	must(r.t, readAll(open, func(rec *recordbatch.Record) {
-		s := stored{value: string(rec.Value)}
+		s := storedRecord{value: string(rec.Value)}
 		if rec.Key != nil {
 			s.key = append([]byte{}, rec.Key...)
 		}
@@ -65,7 +65,7 @@ func readAll(shard *broker.Shard, yield func(*recordbatch.Record)) error {
 }
 
 // producer gets a producer id.
-func (s *rigStream) producer(stream string) uint64 {
+func (s *testStream) initProducer(stream string) uint64 {
 	s.t.Helper()
 	s.send(&wire.ProducerInit{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: stream}, RequestID: 1})
 	return expect[*wire.ProducerInitOK](s).ProducerID
@@ -75,7 +75,7 @@ func (s *rigStream) producer(stream string) uint64 {
 type shardRequest struct {
 	name string
 	// of makes the request: with an id, a key (nil: none, where there may be none) and a shard.
-	of func(id uint64, key []byte, shard wire.Opt[uint32]) wire.Message
+	build func(id uint64, key []byte, shard wire.Opt[uint32]) wire.Message
 	// writes says that it stores one record.
 	writes bool
 }
@@ -106,7 +106,7 @@ func shardRequests(stream string, producer uint64) []shardRequest {
 }
 
 // code is the error code of an answer, empty for a success, and the id that it names.
-func code(m wire.Message) (code string, id uint64) {
+func responseCode(m wire.Message) (code string, id uint64) {
 	switch m := m.(type) {
 	case *wire.PublishOK:
 		return "", m.RequestID
@@ -136,18 +136,18 @@ func TestExplicitShard(t *testing.T) {
 			k = []byte(key)
 		}
 		t.Run("key_"+key, func(t *testing.T) {
-			r := newRig(t, rigOptions{})
+			r := newTestServer(t, testOptions{})
 			c := r.connect()
 			for i, req := range shardRequests("demo", 0) {
 				if !req.writes {
 					continue
 				}
-				topic := r.stream("demo", shards, true)
-				s := c.openAs("t1", "admin", plainFlags, explicit)
-				req = shardRequests("demo", s.producer("demo"))[i]
+				topic := r.createStream("demo", shards, true)
+				s := c.openAs("t1", "admin", defaultFlags, explicitShardFeatures)
+				req = shardRequests("demo", s.initProducer("demo"))[i]
 				for shard := range uint32(shards) {
-					s.send(req.of(uint64(shard)+1, k, wire.Some(shard)))
-					if code, id := code(s.message()); code != "" || id != uint64(shard)+1 {
+					s.send(req.build(uint64(shard)+1, k, wire.Some(shard)))
+					if code, id := responseCode(s.message()); code != "" || id != uint64(shard)+1 {
 						t.Fatalf("%s to shard %d: %q for %d", req.name, shard, code, id)
 					}
 					got := r.records(topic, shard)
@@ -163,33 +163,33 @@ func TestExplicitShard(t *testing.T) {
 					}
 				}
 				must(t, s.q.Close())
-				s.ended()
-				r.delete(topic)
+				s.expectEnd()
+				r.deleteStream(topic)
 			}
 		})
 	}
 }
 
 // TestExplicitShardRefused names shards that are not there, and such as are no shards. Nothing is written, and the stream goes on.
-func TestExplicitShardRefused(t *testing.T) {
+func TestInvalidExplicitShardIsRejected(t *testing.T) {
 	const shards = 2
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", shards, true)
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", shards, true)
 	c := r.connect()
-	for _, req := range shardRequests("demo", c.open("admin").producer("demo")) {
-		s := c.openAs("t1", "admin", plainFlags, explicit)
+	for _, req := range shardRequests("demo", c.open("admin").initProducer("demo")) {
+		s := c.openAs("t1", "admin", defaultFlags, explicitShardFeatures)
 		for i, shard := range []string{"2", "2147483648", "4294967295", "4294967296", "-1", "1.0", `"1"`, "[1]", "true"} {
 			id := uint64(i) + 10
-			plain := wire.AppendMessage(nil, req.of(id, []byte("k"), wire.Opt[uint32]{}))[wire.HeaderSize:]
+			plain := wire.AppendMessage(nil, req.build(id, []byte("k"), wire.Opt[uint32]{}))[wire.HeaderSize:]
 			s.write(jsonFrame(strings.TrimSuffix(string(plain), "}") + `,"shard":` + shard + "}"))
 			m := s.message()
-			got, named := code(m)
+			got, named := responseCode(m)
 			if _, plain := m.(*wire.Error); got != "invalid_request" || !plain && named != id {
 				t.Errorf("%s to shard %s: %T %+v", req.name, shard, m, m)
 			}
 		}
-		s.send(req.of(100, []byte("k"), wire.Some[uint32](shards-1)))
-		if got, _ := code(s.message()); got != "" && got != string(wire.RefusedOffsetMismatch) {
+		s.send(req.build(100, []byte("k"), wire.Some[uint32](shards-1)))
+		if got, _ := responseCode(s.message()); got != "" && got != string(wire.RefusedOffsetMismatch) {
 			t.Errorf("%s afterwards: %q", req.name, got)
 		}
 	}
@@ -211,11 +211,11 @@ func jsonFrame(payload string) []byte {
 
 // TestExplicitShardUnanswered: a publish without an answer to a shard that is not there is dropped, one with a shard that is none ends its
 // stream as any malformed one does, and one to a shard that is there lies in it.
-func TestExplicitShardUnanswered(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 2, true)
+func TestExplicitShardFireAndForget(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 2, true)
 	c := r.connect()
-	s := c.openAs("t1", "admin", plainFlags, explicit)
+	s := c.openAs("t1", "admin", defaultFlags, explicitShardFeatures)
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
 	s.send(&wire.Publish{StreamScope: at, Payload: []byte("lost"), Shard: wire.Some[uint32](2)})
 	s.send(&wire.Publish{StreamScope: at, Payload: []byte("kept"), Shard: wire.Some[uint32](1)})
@@ -224,7 +224,7 @@ func TestExplicitShardUnanswered(t *testing.T) {
 	if e := expect[*wire.Error](s); e.Code != "invalid_request" {
 		t.Errorf("%+v", e)
 	}
-	s.ended()
+	s.expectEnd()
 	if got := r.records(topic, 0); len(got) != 0 {
 		t.Errorf("shard 0 holds %+v", got)
 	}
@@ -235,53 +235,53 @@ func TestExplicitShardUnanswered(t *testing.T) {
 func TestExplicitShardNotNegotiated(t *testing.T) {
 	const shards = 8
 	key := []byte("k7")
-	home := wire.ShardOf(key, shards, wire.MappingModulo)
-	other := (home + 1) % shards
+	keyShard := wire.ShardOf(key, shards, wire.MappingModulo)
+	other := (keyShard + 1) % shards
 	for _, tc := range []struct {
-		name     string
-		features wire.Features
-		told     bool
+		name       string
+		features   wire.Features
+		advertised bool
 	}{
-		{"one_word", plainFeatures, false},
-		{"both_words", plainFeatures | wire.FeatureInspect, false},
-		{"marker_without_a_word", plainFeatures | wire.FeatureExtended, false},
-		{"offered", explicit, true},
-		{"offered_with_others", plainFeatures | 0xF_0000_0000, true},
+		{"one_word", defaultFeatures, false},
+		{"both_words", defaultFeatures | wire.FeatureInspect, false},
+		{"marker_without_a_word", defaultFeatures | wire.FeatureExtended, false},
+		{"offered", explicitShardFeatures, true},
+		{"offered_with_others", defaultFeatures | 0xF_0000_0000, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			r := newRig(t, rigOptions{})
-			topic := r.stream("demo", shards, true)
+			r := newTestServer(t, testOptions{})
+			topic := r.createStream("demo", shards, true)
 			c := r.connect()
-			s := c.raw()
+			s := c.openUnauthenticated()
 			// By hand: the marker is there also where the second word is zero.
-			a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(plainFlags)}
+			a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
 			a.SetFeatures(tc.features)
 			a.ClientFeatures.Value |= uint32(tc.features)
 			s.send(a)
 			ok := expect[*wire.AuthOK](s)
-			if ok.Features().Has(wire.FeatureExplicitShard) != tc.told {
+			if ok.Features().Has(wire.FeatureExplicitShard) != tc.advertised {
 				t.Errorf("advertised %x", uint64(ok.Features()))
 			}
 			if words := tc.features.Has(wire.FeatureExtended) || tc.features>>32 != 0; ok.Features().Has(wire.FeatureInspect) != words {
 				t.Errorf("advertised %x to a client that reads both words: %v", uint64(ok.Features()), words)
 			}
-			want := []uint32{home, other}
-			if tc.told {
-				want = []uint32{other, home}
+			want := []uint32{keyShard, other}
+			if tc.advertised {
+				want = []uint32{other, keyShard}
 			}
-			s.send(shardRequests("demo", 1)[0].of(1, key, wire.Some(other)))
+			s.send(shardRequests("demo", 1)[0].build(1, key, wire.Some(other)))
 			expect[*wire.PublishOK](s)
 			if a, b := len(r.records(topic, want[0])), len(r.records(topic, want[1])); a != 1 || b != 0 {
 				t.Errorf("shard %d holds %d, shard %d %d", want[0], a, want[1], b)
 			}
-			if tc.told {
+			if tc.advertised {
 				return
 			}
 			for i, shard := range []string{"8", "-1", `"1"`, "{}"} {
-				plain := wire.AppendMessage(nil, shardRequests("demo", 1)[1].of(uint64(i)+2, key, wire.Opt[uint32]{}))[wire.HeaderSize:]
+				plain := wire.AppendMessage(nil, shardRequests("demo", 1)[1].build(uint64(i)+2, key, wire.Opt[uint32]{}))[wire.HeaderSize:]
 				s.write(jsonFrame(strings.TrimSuffix(string(plain), "}") + `,"shard":` + shard + "}"))
 				expect[*wire.PublishOK](s)
-				if got := len(r.records(topic, home)); got != i+2 {
+				if got := len(r.records(topic, keyShard)); got != i+2 {
 					t.Errorf("shard %s: %d records at home", shard, got)
 				}
 			}
@@ -290,15 +290,15 @@ func TestExplicitShardNotNegotiated(t *testing.T) {
 }
 
 // TestExplicitShardOldClient: a client that says nothing of what it knows has agreed to nothing.
-func TestExplicitShardOldClient(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 2, true)
-	s := r.connect().raw()
+func TestExplicitShardIgnoredForLegacyClient(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 2, true)
+	s := r.connect().openUnauthenticated()
 	s.send(&wire.Auth{
 		TenantID: "t1", Token: "admin", ClientFeatures: wire.Some[uint32](0x8000_0000), ClientFeaturesHigh: wire.Some[uint32](8),
 	})
 	expect[*wire.OK](s)
-	s.send(shardRequests("demo", 1)[0].of(1, nil, wire.Some[uint32](1)))
+	s.send(shardRequests("demo", 1)[0].build(1, nil, wire.Some[uint32](1)))
 	expect[*wire.PublishOK](s)
 	if a, b := len(r.records(topic, 0)), len(r.records(topic, 1)); a != 1 || b != 0 {
 		t.Errorf("%d and %d records", a, b)
@@ -308,13 +308,13 @@ func TestExplicitShardOldClient(t *testing.T) {
 // TestExplicitShardSequences numbers batches by producer and shard, whether the shard is named or follows from the key.
 func TestExplicitShardSequences(t *testing.T) {
 	const shards = 3
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", shards, true)
-	s := r.connect().openAs("t1", "admin", plainFlags, explicit)
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", shards, true)
+	s := r.connect().openAs("t1", "admin", defaultFlags, explicitShardFeatures)
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
-	producer := s.producer("demo")
+	producer := s.initProducer("demo")
 	key := []byte("k7")
-	home := wire.ShardOf(key, shards, wire.MappingModulo)
+	keyShard := wire.ShardOf(key, shards, wire.MappingModulo)
 	send := func(sequence uint64, value string, shard wire.Opt[uint32]) wire.Message {
 		t.Helper()
 		s.send(&wire.PublishIdempotent{
@@ -349,12 +349,12 @@ func TestExplicitShardSequences(t *testing.T) {
 	if got := offset(send(3, "by key", wire.Opt[uint32]{})); got != 3 {
 		t.Errorf("by key at offset %d", got)
 	}
-	if got := offset(send(3, "by key", wire.Some(home))); got != 3 {
+	if got := offset(send(3, "by key", wire.Some(keyShard))); got != 3 {
 		t.Errorf("the same by name at offset %d", got)
 	}
 	for shard := range uint32(shards) {
 		want := 3
-		if shard == home {
+		if shard == keyShard {
 			want++
 		}
 		if got := r.records(topic, shard); len(got) != want {
@@ -366,14 +366,14 @@ func TestExplicitShardSequences(t *testing.T) {
 // TestExplicitShardState keeps an entity's state by the shard that its commits name.
 func TestExplicitShardState(t *testing.T) {
 	const shards = 3
-	r := newRig(t, rigOptions{})
-	r.stream("demo", shards, true)
-	s := r.connect().openAs("t1", "admin", plainFlags, explicit)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", shards, true)
+	s := r.connect().openAs("t1", "admin", defaultFlags, explicitShardFeatures)
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
 	key := []byte("order-42")
-	home := wire.ShardOf(key, shards, wire.MappingModulo)
+	keyShard := wire.ShardOf(key, shards, wire.MappingModulo)
 	for shard := range uint32(shards) {
-		if shard == home {
+		if shard == keyShard {
 			continue
 		}
 		s.send(&wire.Commit{
@@ -386,7 +386,7 @@ func TestExplicitShardState(t *testing.T) {
 	}
 	for shard := range uint32(shards) {
 		want := fmt.Sprint(shard)
-		if shard == home {
+		if shard == keyShard {
 			want = ""
 		}
 		s.send(&wire.StateGet{StreamScope: at, EntityKey: key, Key: "k", RequestID: 2, Shard: wire.Some(shard)})
@@ -401,16 +401,16 @@ func TestExplicitShardState(t *testing.T) {
 }
 
 // TestExplicitShardElsewhere names a shard that another server leads, and one that nobody leads, beside one of ours.
-func TestExplicitShardElsewhere(t *testing.T) {
-	r := newRig(t, rigOptions{})
+func TestExplicitShardNotLeader(t *testing.T) {
+	r := newTestServer(t, testOptions{})
 	const other ids.BrokerID = 2
 	r.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: other, Live: true}) })
-	r.stream("demo", 3, true, func(topic *cluster.Topic) {
+	r.createStream("demo", 3, true, func(topic *cluster.Topic) {
 		topic.Partitions[1] = cluster.Partition{Leader: other, Replicas: []ids.BrokerID{other}}
 		topic.Partitions[2].Leader = ids.NoBroker
 	})
-	s := r.connect().openAs("t1", "admin", plainFlags, explicit)
-	producer := s.producer("demo")
+	s := r.connect().openAs("t1", "admin", defaultFlags, explicitShardFeatures)
+	producer := s.initProducer("demo")
 	for _, tc := range []struct {
 		shard uint32
 		want  map[string]string // by request, where it is another than that of the rest
@@ -422,13 +422,13 @@ func TestExplicitShardElsewhere(t *testing.T) {
 	} {
 		for _, req := range shardRequests("demo", producer) {
 			// The key would go to shard 0.
-			s.send(req.of(1, nil, wire.Some(tc.shard)))
+			s.send(req.build(1, nil, wire.Some(tc.shard)))
 			m := s.message()
 			want, some := tc.want[req.name]
 			if !some {
 				want = tc.rest
 			}
-			got, _ := code(m)
+			got, _ := responseCode(m)
 			if got != want {
 				t.Errorf("%s to shard %d: %T %+v", req.name, tc.shard, m, m)
 			}

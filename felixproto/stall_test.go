@@ -16,10 +16,10 @@ import (
 )
 
 // subscription is the only one there is.
-func (r *rig) subscription() *subscription {
+func (r *testServer) onlySubscription() *subscription {
 	r.t.Helper()
 	var all []*subscription
-	for _, c := range r.server.all() {
+	for _, c := range r.server.connList() {
 		all = append(all, c.subscriptionList()...)
 	}
 	if len(all) != 1 {
@@ -32,13 +32,13 @@ func (r *rig) subscription() *subscription {
 // before it has taken the page that it stalled at. What was dropped stays dropped, and what follows comes once.
 func TestFallingBehindTwice(t *testing.T) {
 	const size = 2 << 20 // twice the client's window
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	s := c.openAs("t1", "admin", plainFlags, plainFeatures&^wire.FeatureSubscriptionLagged)
+	s := c.openAs("t1", "admin", defaultFlags, defaultFeatures&^wire.FeatureSubscriptionLagged)
 	s.send(&wire.Subscribe{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, QueueCapacity: wire.Some(uint32(1))})
 	events := c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
-	sub := r.subscription()
+	sub := r.onlySubscription()
 	is := func(ok func() bool) {
 		t.Helper()
 		eventually(t, func() bool {
@@ -48,7 +48,7 @@ func TestFallingBehindTwice(t *testing.T) {
 		})
 	}
 	publisher := r.connect()
-	fill(publisher, "demo", 0, 4, size) // one is being written, one is queued
+	publishRecords(publisher, "demo", 0, 4, size) // one is being written, one is queued
 	is(func() bool { return sub.behind && sub.passed == 4 })
 	missed := sub.missed
 	for i := range missed {
@@ -61,14 +61,14 @@ func TestFallingBehindTwice(t *testing.T) {
 		sub.looks = stallLooks // so long nothing was taken
 		return !sub.behind
 	})
-	fill(publisher, "demo", 4, 1, size)
+	publishRecords(publisher, "demo", 4, 1, size)
 	is(func() bool { return len(sub.queue) == 1 })
 	_ = events.q.SetReadDeadline(time.Now().Add(time.Minute))
 	part := make([]byte, size*3/16) // more than a quarter of the window, which moves it, and too little to end the write
 	_, err := io.ReadFull(events.q, part)
 	must(t, err)
 	is(func() bool { return sub.moved.Load() != sub.seen })
-	fill(publisher, "demo", 5, 1, size)
+	publishRecords(publisher, "demo", 5, 1, size)
 	is(func() bool { return sub.behind && sub.passed == 6 })
 
 	h, payload, err := wire.ReadFrame(io.MultiReader(bytes.NewReader(part), events.q), nil, wire.DefaultMaxFrameBytes)
@@ -82,18 +82,18 @@ func TestFallingBehindTwice(t *testing.T) {
 	if got[0] != missed || got[1] != 4 || got[2] != 5 {
 		t.Errorf("got %d, want %d, 4 and 5", got, missed)
 	}
-	if dropped := counter(t, r, "felix_sub_queue_dropped_total"); dropped != float64(3-missed) {
+	if dropped := metricValue(t, r, "felix_sub_queue_dropped_total"); dropped != float64(3-missed) {
 		t.Errorf("%v records were dropped", dropped)
 	}
 }
 
 // TestCompactedToNothing: where compaction has left nothing of a log up to its end, readers go on behind that instead of looking for ever.
-func TestCompactedToNothing(t *testing.T) {
+func TestReadersSkipFullyCompactedLog(t *testing.T) {
 	const n = 10
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 1, true)
 	c := r.connect()
-	fill(c, "demo", 0, n, 10) // without keys: such records do not survive compaction
+	publishRecords(c, "demo", 0, n, 10) // without keys: such records do not survive compaction
 	compacting := *topic
 	compacting.Overrides = map[string]string{"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0"}
 	r.meta.change(func(b *cluster.Builder) { must(t, b.PutTopic(&compacting)) })
@@ -109,11 +109,11 @@ func TestCompactedToNothing(t *testing.T) {
 	if page := expect[*wire.StreamRecords](s); page.NextOffset != n || len(page.Records) != 0 {
 		t.Errorf("%d records, and the next is %d", len(page.Records), page.NextOffset)
 	}
-	answer, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest}})
-	if answer.LiveOffset != wire.Some(uint64(0)) {
-		t.Errorf("live from %+v, although there is no event", answer.LiveOffset)
+	resp, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest}})
+	if resp.LiveOffset != wire.Some(uint64(0)) {
+		t.Errorf("live from %+v, although there is no event", resp.LiveOffset)
 	}
-	sub := r.subscription()
+	sub := r.onlySubscription()
 	eventually(t, func() bool {
 		sub.mu.Lock()
 		defer sub.mu.Unlock()
@@ -126,19 +126,19 @@ func TestCompactedToNothing(t *testing.T) {
 	if ev := events.next(); ev.Offset != n || string(ev.Payload) != "x" {
 		t.Errorf("event %d %q", ev.Offset, ev.Payload)
 	}
-	if live := r.server.lastEvent(shard, empty); live != 0 {
+	if live := r.server.liveOffset(shard, empty); live != 0 {
 		t.Errorf("with a record behind what is gone: live from %d", live)
 	}
 }
 
 // TestClosedBeforeItsHub: a subscription that was closed while it read the log leaves no hub behind.
 func TestClosedBeforeItsHub(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	fill(c, "demo", 0, 1, 10)
+	publishRecords(c, "demo", 0, 1, 10)
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
-	live := r.subscription()
+	live := r.onlySubscription()
 	events.q.CancelRead(0)
 	eventually(t, func() bool { return len(live.conn.subscriptionList()) == 0 })
 	late := &subscription{
@@ -154,12 +154,12 @@ func TestClosedBeforeItsHub(t *testing.T) {
 }
 
 // held is what answers hold that the clients of a server have not taken.
-func (r *rig) held() (n int) {
-	for _, c := range r.server.all() {
+func (r *testServer) pendingResponseBytes() (n int) {
+	for _, c := range r.server.connList() {
 		c.mu.Lock()
-		for st := range c.open {
+		for st := range c.openStreams {
 			st.mu.Lock()
-			n += len(st.pending) + st.sending
+			n += len(st.pending) + st.writingBytes
 			st.mu.Unlock()
 		}
 		c.mu.Unlock()
@@ -169,18 +169,18 @@ func (r *rig) held() (n int) {
 
 // TestAnswersNobodyTakes: answers that stand hold no more than the memory that there is for large frames, and one who takes his gets them
 // beside them.
-func TestAnswersNobodyTakes(t *testing.T) {
+func TestUnreadResponsesStayWithinBudget(t *testing.T) {
 	const streams, size = 20, 1 << 20
-	r := newRig(t, rigOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }}) // 8 MiB for frames
-	r.server.reading.interval = 10 * time.Millisecond
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }}) // 8 MiB for frames
+	r.server.frameMemory.interval = 10 * time.Millisecond
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	fill(c, "demo", 0, 4, size)
+	publishRecords(c, "demo", 0, 4, size)
 	read := &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, RequestID: 1}
-	most := 0
+	peak := 0
 	for range streams {
 		c.open("admin").send(read)
-		most = max(most, r.held())
+		peak = max(peak, r.pendingResponseBytes())
 	}
 	healthy := r.connect().open("admin")
 	for range 3 {
@@ -188,19 +188,19 @@ func TestAnswersNobodyTakes(t *testing.T) {
 		if page := expect[*wire.StreamRecords](healthy); len(page.Records) == 0 || page.NextOffset != uint64(len(page.Records)) {
 			t.Errorf("%d records, the next is %d", len(page.Records), page.NextOffset)
 		}
-		most = max(most, r.held())
+		peak = max(peak, r.pendingResponseBytes())
 	}
-	if limit := int(r.server.reading.limit) + 6*size; most > limit { // one may always go on
-		t.Errorf("%d bytes of answers were held, want at most %d", most, limit)
+	if limit := int(r.server.frameMemory.limit) + 6*size; peak > limit { // one may always go on
+		t.Errorf("%d bytes of answers were held, want at most %d", peak, limit)
 	}
 	must(t, c.q.CloseWithError(0, ""))
-	eventually(t, func() bool { return r.server.reading.inUse() == 0 })
+	eventually(t, func() bool { return r.server.frameMemory.inUse() == 0 })
 }
 
 // oneWay puts something between new clients and the server that loses what the server sends from the moment on that lose is set.
-func (r *rig) oneWay() (lose *atomic.Bool) {
+func (r *testServer) startLossyProxy() (dropResponses *atomic.Bool) {
 	r.t.Helper()
-	lose = new(atomic.Bool)
+	dropResponses = new(atomic.Bool)
 	front, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(r.t, err)
 	back, err := net.DialUDP("udp4", nil, r.addr)
@@ -223,7 +223,7 @@ func (r *rig) oneWay() (lose *atomic.Bool) {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			if err == nil && !lose.Load() {
+			if err == nil && !dropResponses.Load() {
 				_, _ = front.WriteToUDP(b[:n], client.Load())
 			}
 		}
@@ -233,16 +233,16 @@ func (r *rig) oneWay() (lose *atomic.Bool) {
 		both.Wait()
 	})
 	r.addr, _ = front.LocalAddr().(*net.UDPAddr)
-	return lose
+	return dropResponses
 }
 
 // TestAnswersNobodyConfirms: small answers are bounded too where the client's windows would take them and nothing of them arrives.
-func TestAnswersNobodyConfirms(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 30, true) // of which the answer is many times longer than the question
-	lose := r.oneWay()
+func TestResponseBufferIsLimitedUnderPacketLoss(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 30, true) // of which the answer is many times longer than the question
+	dropResponses := r.startLossyProxy()
 	s := r.connect().open("admin")
-	lose.Store(true)
+	dropResponses.Store(true)
 	go func() {
 		ask := wire.AppendMessage(nil, &wire.ShardOwners{Kind: wire.KindStream, TenantID: "t1", Namespace: "default", Name: "demo", RequestID: 1})
 		for { // until the connection is closed: it may stand still before
@@ -251,22 +251,22 @@ func TestAnswersNobodyConfirms(t *testing.T) {
 			}
 		}
 	}()
-	eventually(t, func() bool { return r.held() >= maxPending })
-	if n := r.held(); n > maxPending+smallAnswer {
+	eventually(t, func() bool { return r.pendingResponseBytes() >= maxPendingBytes })
+	if n := r.pendingResponseBytes(); n > maxPendingBytes+smallResponseBytes {
 		t.Errorf("%d bytes are held", n)
 	}
 	must(t, s.c.q.CloseWithError(0, ""))
-	eventually(t, func() bool { return r.held() == 0 })
+	eventually(t, func() bool { return r.pendingResponseBytes() == 0 })
 }
 
 // TestAnswerBehindItsRequest: the memory of a large request is given back before that of its answer is taken, which has to wait for older
 // frames of its connection otherwise: for its own request, for ever.
-func TestAnswerBehindItsRequest(t *testing.T) {
+func TestLargeRequestWithLargeResponseDoesNotDeadlock(t *testing.T) {
 	const size = 1 << 20
-	r := newRig(t, rigOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }}) // 2 MiB of a connection's large frames
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }}) // 2 MiB of a connection's large frames
+	r.createStream("demo", 1, true)
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
-	entity := bytes.Repeat([]byte("e"), freeFrame-100) // which base64 makes a large frame
+	entity := bytes.Repeat([]byte("e"), smallFrameBytes-100) // which base64 makes a large frame
 	s := r.connect().open("admin")
 	s.send(&wire.Commit{StreamScope: at, EntityKey: entity, Event: []byte("x"), Changes: []wire.Change{{Op: wire.ChangePut, Key: "k", Value: make([]byte, size)}}})
 	expect[*wire.CommitOK](s)
@@ -277,17 +277,17 @@ func TestAnswerBehindItsRequest(t *testing.T) {
 }
 
 // TestSmallAnswersWaitForNothing: with all memory for large frames in use, small values are answered, and so is who has read everything.
-func TestSmallAnswersWaitForNothing(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestSmallResponsesBypassMemoryPool(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
 	s := r.connect().open("admin")
 	s.send(&wire.Commit{StreamScope: at, EntityKey: []byte("e"), Event: []byte("x"), Changes: []wire.Change{{Op: wire.ChangePut, Key: "k", Value: []byte("v")}}})
 	expect[*wire.CommitOK](s)
-	all := r.server.reading.begin("t2", 0, func() {})
+	all := r.server.frameMemory.begin("t2", 0, func() {})
 	defer all.end()
 	all.whole.Store(true)
-	all.hold(r.server.reading.limit)
+	all.hold(r.server.frameMemory.limit)
 	s.send(&wire.StateGet{StreamScope: at, EntityKey: []byte("e"), Key: "k"})
 	if v := expect[*wire.StateValue](s); string(v.Value) != "v" {
 		t.Errorf("the value is %q", v.Value)
@@ -300,17 +300,17 @@ func TestSmallAnswersWaitForNothing(t *testing.T) {
 
 // TestCloseBesideAnswers: when the server is closed, a page that its client is taking is written to its end, and a request that waits for
 // memory is refused.
-func TestCloseBesideAnswers(t *testing.T) {
+func TestCloseDuringLargeResponses(t *testing.T) {
 	const n, size = 4, 1 << 20
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	fill(c, "demo", 0, n, size)
+	publishRecords(c, "demo", 0, n, size)
 	read := &wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, RequestID: 1}
 	taking, waiting := c.open("admin"), c.open("admin")
 	taking.send(read)
-	eventually(t, func() bool { return r.held() > 0 })
-	memory := r.server.reading
+	eventually(t, func() bool { return r.pendingResponseBytes() > 0 })
+	memory := r.server.frameMemory
 	all := memory.begin("t2", 0, func() {})
 	defer all.end()
 	all.whole.Store(true)

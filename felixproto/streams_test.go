@@ -19,11 +19,11 @@ import (
 // The numbers of these tests are the rows of the streams rules, section 19.
 
 // fill publishes n records of size bytes to a stream of t1 and waits for every answer.
-func fill(c *rigConn, stream string, from, n, size int) {
+func publishRecords(c *testConn, stream string, from, n, size int) {
 	c.t.Helper()
 	s := c.open("admin")
 	for i := from; i < from+n; i++ {
-		s.publish(uint64(i), stream, record(i, size))
+		s.publish(uint64(i), stream, paddedPayload(i, size))
 	}
 	for i := from; i < from+n; i++ {
 		if a := s.ack(); a.Failed || a.RequestID != uint64(i) {
@@ -32,15 +32,15 @@ func fill(c *rigConn, stream string, from, n, size int) {
 	}
 }
 
-func record(i, size int) string {
+func paddedPayload(i, size int) string {
 	text := fmt.Sprintf("%08d", i)
 	return text + strings.Repeat("x", max(size-len(text), 0))
 }
 
 // TestStalledSubscriber is S-57 to S-59: a reader that stops is told where to resume, and nobody else notices.
-func TestStalledSubscriber(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
-	r.stream("demo", 1, true)
+func TestStalledSubscriberGetsResumeOffset(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
+	r.createStream("demo", 1, true)
 	slow, fast := r.connect(), r.connect()
 	sub, stalled := slow.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), QueueCapacity: wire.Some(uint32(8))})
 	if sub.QueueCapacity != wire.Some(uint32(8)) {
@@ -51,16 +51,16 @@ func TestStalledSubscriber(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		fill(r.connect(), "demo", 0, n, size)
+		publishRecords(r.connect(), "demo", 0, n, size)
 	}()
 	for i := range n {
-		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != record(i, size) {
+		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, size) {
 			t.Fatalf("the fast one got %d, want %d", ev.Offset, i)
 		}
 	}
 	<-done
 	// Nothing is published any more; the notice comes all the same, behind what was queued.
-	eventually(t, func() bool { return counter(t, r, "felix_sub_queue_dropped_total") > 0 })
+	eventually(t, func() bool { return metricValue(t, r, "felix_sub_queue_dropped_total") > 0 })
 	next := uint64(0)
 	for {
 		b, m, err := stalled.batch()
@@ -91,100 +91,100 @@ func TestStalledSubscriber(t *testing.T) {
 			t.Fatalf("resumed at %d, want %d", ev.Offset, i)
 		}
 	}
-	if got := counter(t, r, "felix_sub_queue_dropped_total"); got == 0 {
+	if got := metricValue(t, r, "felix_sub_queue_dropped_total"); got == 0 {
 		t.Error("no drop was counted")
 	}
 }
 
 // TestQueueBytes is S-61: a queue of large batches is full by their bytes, long before it has no places.
-func TestQueueBytes(t *testing.T) {
-	const n, size, most = 300, 32 << 10, 1 << 20
-	r := newRig(t, rigOptions{server: func(o *Options) { o.QueueBytes = most }})
-	r.stream("eph", 1, false) // drops at once
+func TestQueueByteLimit(t *testing.T) {
+	const n, size, maxBytes = 300, 32 << 10, 1 << 20
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueBytes = maxBytes }})
+	r.createStream("eph", 1, false) // drops at once
 	_, events := r.connect().subscribe("admin", &wire.Subscribe{StreamScope: scope("eph")})
-	sub := r.server.all()[0].subscriptionList()[0]
-	fill(r.connect(), "eph", 0, n, size)
-	dropped := settled(t, r, n)
+	sub := r.server.connList()[0].subscriptionList()[0]
+	publishRecords(r.connect(), "eph", 0, n, size)
+	dropped := waitForFanout(t, r, n)
 	if dropped == 0 {
 		t.Errorf("all %d batches were queued, %d bytes of them", n, n*size)
 	}
 	sub.mu.Lock()
-	if sub.bytes > most || sub.capacity < n {
+	if sub.bytes > maxBytes || sub.capacity < n {
 		t.Errorf("%d bytes are queued in a queue of %d places", sub.bytes, sub.capacity)
 	}
 	sub.mu.Unlock()
-	if got := events.payloads(n - dropped); got[0] != record(0, size) {
+	if got := events.payloads(n - dropped); got[0] != paddedPayload(0, size) {
 		t.Errorf("the first event is %.20q", got[0])
 	}
 }
 
 // TestEncodedOnce: what is published is made into frames once, however many subscribers there are.
-func TestEncodedOnce(t *testing.T) {
+func TestFramesAreEncodedOnce(t *testing.T) {
 	const n, subscribers = 50, 20
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	all := make([]*rigEvents, subscribers)
+	all := make([]*eventReader, subscribers)
 	for i := range all {
 		_, all[i] = c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	}
-	fill(r.connect(), "demo", 0, n, 100)
+	publishRecords(r.connect(), "demo", 0, n, 100)
 	for _, e := range all {
 		for i, got := range e.payloads(n) {
-			if got != record(i, 100) {
+			if got != paddedPayload(i, 100) {
 				t.Fatalf("event %d is %.20q", i, got)
 			}
 		}
 	}
-	if got := counter(t, r, "felix_sub_frames_encoded_total"); got == 0 || got > n {
+	if got := metricValue(t, r, "felix_sub_frames_encoded_total"); got == 0 || got > n {
 		t.Errorf("%v frames were made of %d batches", got, n)
 	}
 }
 
 // settled waits until the hub has queued or dropped each of n records for the one subscriber there is, since that goes on after the
 // acknowledgements, and says how many it dropped.
-func settled(t *testing.T, r *rig, n int) (dropped int) {
+func waitForFanout(t *testing.T, r *testServer, n int) (dropped int) {
 	t.Helper()
 	eventually(t, func() bool {
-		queued := int(counter(t, r, "felix_sub_queue_enqueued_total"))
-		dropped = int(counter(t, r, "felix_sub_queue_dropped_total"))
+		queued := int(metricValue(t, r, "felix_sub_queue_enqueued_total"))
+		dropped = int(metricValue(t, r, "felix_sub_queue_dropped_total"))
 		return queued+dropped == n
 	})
 	return dropped
 }
 
 // TestStalledSubscriberInMemory is S-60: drops are silent, and the reader goes on with what comes.
-func TestStalledSubscriberInMemory(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("eph", 1, false)
+func TestEphemeralStreamDropsSilently(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("eph", 1, false)
 	c := r.connect()
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("eph"), QueueCapacity: wire.Some(uint32(4))})
 	const n, size = 1000, 4 << 10
-	fill(r.connect(), "eph", 0, n, size)
-	dropped := settled(t, r, n)
+	publishRecords(r.connect(), "eph", 0, n, size)
+	dropped := waitForFanout(t, r, n)
 	if dropped == 0 {
 		t.Fatal("nothing was dropped")
 	}
 	for range n - dropped {
 		events.next()
 	}
-	fill(r.connect(), "eph", n, 1, 8)
-	if ev := events.next(); string(ev.Payload) != record(n, 8) {
+	publishRecords(r.connect(), "eph", n, 1, 8)
+	if ev := events.next(); string(ev.Payload) != paddedPayload(n, 8) {
 		t.Errorf("after the drops came %q", ev.Payload[:8])
 	}
 }
 
 // TestStalledOldClient is S-64: without the feature the subscription lives, and the jump in offsets is what was dropped.
-func TestStalledOldClient(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestStalledSubscriberWithoutLagNotice(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	s := c.openAs("t1", "admin", plainFlags, plainFeatures&^wire.FeatureSubscriptionLagged)
+	s := c.openAs("t1", "admin", defaultFlags, defaultFeatures&^wire.FeatureSubscriptionLagged)
 	s.send(&wire.Subscribe{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, QueueCapacity: wire.Some(uint32(4))})
 	events := c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
 	const n, size = 1000, 4 << 10
-	fill(r.connect(), "demo", 0, n, size)
-	dropped := settled(t, r, n)
+	publishRecords(r.connect(), "demo", 0, n, size)
+	dropped := waitForFanout(t, r, n)
 	if dropped == 0 {
 		t.Fatal("nothing was dropped")
 	}
@@ -194,7 +194,7 @@ func TestStalledOldClient(t *testing.T) {
 		jumps += int(ev.Offset - next)
 		next = ev.Offset + 1
 	}
-	fill(r.connect(), "demo", n, 1, 8)
+	publishRecords(r.connect(), "demo", n, 1, 8)
 	b, m, err := events.batch()
 	must(t, err)
 	if m != nil {
@@ -211,29 +211,29 @@ func TestStalledOldClient(t *testing.T) {
 // TestManySubscriptions has each subscription on a stream of its own, as the upstream client has; see TestFullConnection.
 func TestManySubscriptions(t *testing.T) {
 	const n = 300
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	all := make([]*rigEvents, n)
+	all := make([]*eventReader, n)
 	for i := range all {
 		_, all[i] = c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	}
-	fill(r.connect(), "demo", 0, 1, 100)
+	publishRecords(r.connect(), "demo", 0, 1, 100)
 	for _, e := range all {
-		if ev := e.next(); ev.Offset != 0 || string(ev.Payload) != record(0, 100) {
+		if ev := e.next(); ev.Offset != 0 || string(ev.Payload) != paddedPayload(0, 100) {
 			t.Fatalf("got %d %q", ev.Offset, ev.Payload)
 		}
 	}
 }
 
 // TestStarts is S-49, S-50, S-54 and S-66.
-func TestStarts(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 1, true)
-	r.stream("eph", 1, false)
+func TestSubscribeStartPositions(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 1, true)
+	r.createStream("eph", 1, false)
 	c := r.connect()
-	fill(c, "demo", 0, 100, 10)
-	fill(c, "eph", 0, 5, 10)
+	publishRecords(c, "demo", 0, 100, 10)
+	publishRecords(c, "eph", 0, 5, 10)
 	shard, err := r.broker.Shard(topic, 0)
 	must(t, err)
 	_, err = shard.DeleteRecords(t.Context(), 50)
@@ -243,7 +243,7 @@ func TestStarts(t *testing.T) {
 	if sub.StartOffset != wire.Some(uint64(100)) || sub.LiveOffset != sub.StartOffset {
 		t.Errorf("S-49: %+v", sub)
 	}
-	fill(c, "demo", 100, 1, 10)
+	publishRecords(c, "demo", 100, 1, 10)
 	if ev := events.next(); ev.Offset != 100 {
 		t.Errorf("S-49: first event %d", ev.Offset)
 	}
@@ -269,27 +269,27 @@ func TestStarts(t *testing.T) {
 		t.Errorf("S-54: flags %v", b.Flags)
 	}
 	for ev := range b.All() {
-		events.got = append(events.got, ev)
+		events.buffered = append(events.buffered, ev)
 	}
 	for i, got := range events.payloads(5) {
-		if got != record(i, 10) {
+		if got != paddedPayload(i, 10) {
 			t.Errorf("S-54: event %d is %q", i, got)
 		}
 	}
-	for asked, granted := range map[uint32]uint32{100000: 4096, 0: 1, 7: 7} {
-		sub, _ := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), QueueCapacity: wire.Some(asked)})
+	for requested, granted := range map[uint32]uint32{100000: 4096, 0: 1, 7: 7} {
+		sub, _ := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), QueueCapacity: wire.Some(requested)})
 		if sub.QueueCapacity != wire.Some(granted) {
-			t.Errorf("S-66: asked for %d, got %+v", asked, sub.QueueCapacity)
+			t.Errorf("S-66: asked for %d, got %+v", requested, sub.QueueCapacity)
 		}
 	}
 }
 
 // TestEventFacts is S-92 and a join in the middle of a batch: times are the same live and replayed, and go to who asked.
-func TestEventFacts(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestEventTimestamps(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	s := c.openAs("t1", "admin", plainFlags|wire.FlagTimestamps, allFeatures)
+	s := c.openAs("t1", "admin", defaultFlags|wire.FlagTimestamps, allFeatures)
 	s.send(&wire.Subscribe{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}})
 	live := c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
 	p := c.open("admin")
@@ -310,12 +310,12 @@ func TestEventFacts(t *testing.T) {
 }
 
 // TestRacingPublishers is S-45: everybody sees one order, which is that of offsets.
-func TestRacingPublishers(t *testing.T) {
+func TestConcurrentPublishersHaveOneOrder(t *testing.T) {
 	const publishers, each, subscribers = 8, 200, 4
-	r := newRig(t, rigOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	var live []*rigEvents
+	var live []*eventReader
 	for range subscribers {
 		_, e := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 		live = append(live, e)
@@ -357,9 +357,9 @@ func TestRacingPublishers(t *testing.T) {
 }
 
 // TestWindow is S-41: with a granted window the rest waits in flow control and nothing is refused.
-func TestWindow(t *testing.T) {
-	r := newRig(t, rigOptions{sync: log.SyncOnCommit, idle: true})
-	r.stream("demo", 1, true)
+func TestPublishWindowAppliesBackpressure(t *testing.T) {
+	r := newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
 	if s.ok.PublishWindow != wire.Some(uint32(256)) {
@@ -371,16 +371,16 @@ func TestWindow(t *testing.T) {
 	}
 	var st *stream
 	eventually(t, func() bool {
-		for _, conn := range r.server.all() {
+		for _, conn := range r.server.connList() {
 			conn.mu.Lock()
-			for open := range conn.open {
+			for open := range conn.openStreams {
 				st = open
 			}
 			conn.mu.Unlock()
 		}
 		st.mu.Lock()
 		defer st.mu.Unlock()
-		return st.owed == 256
+		return st.unacked == 256
 	})
 	r.syncer.Start()
 	for i := range n {
@@ -391,11 +391,11 @@ func TestWindow(t *testing.T) {
 }
 
 // TestAnswersAsTheyCome is S-33: without a window a publish that waits for its shard holds up no answer of another one on its transport stream.
-func TestAnswersAsTheyCome(t *testing.T) {
-	r := newRig(t, rigOptions{sync: log.SyncOnCommit, idle: true})
-	r.stream("slow", 1, true)
-	r.stream("fast", 1, false)
-	s := r.connect().openAs("t1", "admin", plainFlags, plainFeatures&^wire.FeaturePublishPipeline)
+func TestAcksAreUnorderedWithoutPipelining(t *testing.T) {
+	r := newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true})
+	r.createStream("slow", 1, true)
+	r.createStream("fast", 1, false)
+	s := r.connect().openAs("t1", "admin", defaultFlags, defaultFeatures&^wire.FeaturePublishPipeline)
 	s.publish(1, "slow", "x")
 	for id := range uint64(3) {
 		s.publish(2+id, "fast", "x")
@@ -410,31 +410,31 @@ func TestAnswersAsTheyCome(t *testing.T) {
 }
 
 // TestAnswersInOrder is S-42: what is ready early waits for what was asked before it, and other answers do not.
-func TestAnswersInOrder(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestPipelinedAcksAreOrdered(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
 	s.publish(1, "demo", "x")
 	s.ack()
-	conn := r.server.all()[0]
+	conn := r.server.connList()[0]
 	conn.mu.Lock()
 	var st *stream
-	for open := range conn.open {
+	for open := range conn.openStreams {
 		st = open
 	}
 	conn.mu.Unlock()
-	var pubs []*publication
+	var pubs []*pendingPublish
 	for id := range 3 {
-		p, err := st.open(&publishRequest{id: uint64(10 + id), answer: answerBinary}, broker.OnCommit)
+		p, err := st.admitPublish(&publishRequest{id: uint64(10 + id), format: ackBinary}, broker.OnCommit)
 		must(t, err)
 		pubs = append(pubs, p)
 	}
-	pubs[2].finished(nil, broker.PublishResult{Offset: 7})
-	pubs[1].finished(nil, broker.PublishResult{Offset: ids.NoOffset})
+	pubs[2].complete(nil, broker.PublishResult{Offset: 7})
+	pubs[1].complete(nil, broker.PublishResult{Offset: ids.NoOffset})
 	s.send(&wire.Topology{})
 	expect[*wire.TopologyView](s)
-	pubs[0].finished(nil, broker.PublishResult{Offset: 5})
+	pubs[0].complete(nil, broker.PublishResult{Offset: 5})
 	for i, want := range []wire.Opt[uint64]{wire.Some(uint64(5)), {}, wire.Some(uint64(7))} {
 		if a := s.ack(); a.RequestID != uint64(10+i) || a.Offset != want {
 			t.Errorf("answer %d: %+v", i, a)
@@ -443,21 +443,21 @@ func TestAnswersInOrder(t *testing.T) {
 }
 
 // TestRepeatedKeyIsBounded: a frame that would become far more than itself is refused before room is made for it.
-func TestRepeatedKeyIsBounded(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestOversizedBatchFromRepeatedKeyIsRejected(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
 	s.publish(1, "demo", "x")
 	s.ack()
-	conn := r.server.all()[0]
+	conn := r.server.connList()[0]
 	conn.mu.Lock()
 	var st *stream
-	for open := range conn.open {
+	for open := range conn.openStreams {
 		st = open
 	}
 	conn.mu.Unlock()
-	ref, err := st.batch(&publishRequest{key: make([]byte, 1<<16-1), payloads: wire.MakePayloads(make([][]byte, 1000)...)})
+	ref, err := st.buildBatch(&publishRequest{key: make([]byte, 1<<16-1), payloads: wire.MakePayloads(make([][]byte, 1000)...)})
 	if err == nil {
 		t.Errorf("a batch of %d bytes", len(ref.Bytes()))
 	}
@@ -465,17 +465,17 @@ func TestRepeatedKeyIsBounded(t *testing.T) {
 
 // TestAckModes is S-04 and S-05: a server that answers when a publish is queued, and a client of it that asks for more.
 func TestAckModes(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.AckOnCommit = false }})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.AckOnCommit = false }})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	plain := c.open("admin")
-	sure := c.openAs("t1", "admin", plainFlags, plainFeatures|wire.FeatureAckOnCommit)
+	onCommit := c.openAs("t1", "admin", defaultFlags, defaultFeatures|wire.FeatureAckOnCommit)
 	plain.publish(1, "demo", "x")
 	if a := plain.ack(); a.Failed || a.Offset.Set {
 		t.Errorf("queued: %+v", a)
 	}
-	sure.publish(1, "demo", "x")
-	if a := sure.ack(); a.Failed || !a.Offset.Set {
+	onCommit.publish(1, "demo", "x")
+	if a := onCommit.ack(); a.Failed || !a.Offset.Set {
 		t.Errorf("committed: %+v", a)
 	}
 	plain.publish(2, "demo", "x")
@@ -485,9 +485,9 @@ func TestAckModes(t *testing.T) {
 }
 
 // TestKeys is S-15 to S-17: binary and JSON forms go to the same shard, an empty key is hashed, no key is shard 0.
-func TestKeys(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 8, true)
+func TestKeyRouting(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 8, true)
 	c := r.connect()
 	s := c.open("admin")
 	end := func(shard uint32) int64 {
@@ -509,7 +509,7 @@ func TestKeys(t *testing.T) {
 }
 
 // TestSameShards is S-18: a client and the broker compute the same shard of every key, whichever mapping the stream has.
-func TestSameShards(t *testing.T) {
+func TestClientAndBrokerRoutingAgree(t *testing.T) {
 	for mapping, routing := range map[wire.Mapping]cluster.Routing{
 		wire.MappingModulo: cluster.RoutingModulo, wire.MappingJumpHash: cluster.RoutingJumpHash,
 	} {
@@ -526,10 +526,10 @@ func TestSameShards(t *testing.T) {
 }
 
 // TestRefusedOnMemoryStreams is S-78, S-80 and S-84.
-func TestRefusedOnMemoryStreams(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("eph", 1, false)
-	r.stream("demo", 1, true)
+func TestEphemeralStreamRejectsLogRequests(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("eph", 1, false)
+	r.createStream("demo", 1, true)
 	s := r.connect().open("admin")
 	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "eph"}
 	durable := at
@@ -558,18 +558,18 @@ func TestRefusedOnMemoryStreams(t *testing.T) {
 }
 
 // TestPages is S-85.
-func TestPages(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestStreamReadPagination(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	fill(c, "demo", 0, 600, 10)
+	publishRecords(c, "demo", 0, 600, 10)
 	s := c.open("admin")
 	next, got := uint64(0), 0
 	for {
 		s.send(&wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, From: next, End: wire.Some(uint64(1000)), MaxRecords: 97, RequestID: 1})
 		page := expect[*wire.StreamRecords](s)
 		for _, rec := range page.Records {
-			if rec.Offset != uint64(got) || string(rec.Payload) != record(got, 10) {
+			if rec.Offset != uint64(got) || string(rec.Payload) != paddedPayload(got, 10) {
 				t.Fatalf("record %d %q, want %d", rec.Offset, rec.Payload, got)
 			}
 			got++
@@ -592,13 +592,13 @@ func TestPages(t *testing.T) {
 }
 
 // TestReadCaps: a page holds no more records and bytes than the server gives out, whatever is asked for, and at least one record.
-func TestReadCaps(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.RecordsPerRead = 7 }})
-	r.stream("small", 1, true)
-	r.stream("large", 1, true)
+func TestStreamReadLimits(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.RecordsPerRead = 7 }})
+	r.createStream("small", 1, true)
+	r.createStream("large", 1, true)
 	c := r.connect()
-	fill(c, "small", 0, 10, 10)
-	fill(c, "large", 0, 6, 1<<20)
+	publishRecords(c, "small", 0, 10, 10)
+	publishRecords(c, "large", 0, 6, 1<<20)
 	s := c.open("admin")
 	for _, tc := range []struct {
 		stream  string
@@ -611,7 +611,7 @@ func TestReadCaps(t *testing.T) {
 		{"small", 0, 35, 3},
 		{"small", 3, 1<<64 - 1, 3},
 		{"small", 0, 1, 1},
-		{"large", 0, 1<<64 - 1, readBytes / (1 << 20)},
+		{"large", 0, 1<<64 - 1, maxReadBytes / (1 << 20)},
 		{"large", 0, 1, 1},
 	} {
 		s.send(&wire.StreamRead{
@@ -624,14 +624,14 @@ func TestReadCaps(t *testing.T) {
 }
 
 // TestDeletedStreamEndsItsReaders drops a stream under its subscribers, and then its namespace (row 54 of the security rules).
-func TestDeletedStreamEndsItsReaders(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	topic := r.stream("demo", 1, true)
+func TestDeletingStreamEndsSubscriptions(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	topic := r.createStream("demo", 1, true)
 	c := r.connect()
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
-	fill(c, "demo", 0, 1, 10)
+	publishRecords(c, "demo", 0, 1, 10)
 	events.next()
-	r.delete(topic)
+	r.deleteStream(topic)
 	if _, m, err := events.batch(); err == nil {
 		t.Errorf("got %T", m)
 	}
@@ -648,9 +648,9 @@ func TestDeletedStreamEndsItsReaders(t *testing.T) {
 }
 
 // TestCloseAnswers is a stop under load: what was taken on is answered.
-func TestCloseAnswers(t *testing.T) {
-	r := newRig(t, rigOptions{sync: log.SyncOnCommit})
-	r.stream("demo", 1, true)
+func TestCloseAcksAcceptedPublishes(t *testing.T) {
+	r := newTestServer(t, testOptions{sync: log.SyncOnCommit})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
 	const n = 200
@@ -658,7 +658,7 @@ func TestCloseAnswers(t *testing.T) {
 		s.publish(uint64(i), "demo", "x")
 	}
 	s.ack()
-	r.server.goodbye = time.Minute // answers may take their time
+	r.server.closeLinger = time.Minute // answers may take their time
 	closed := make(chan error, 1)
 	go func() { closed <- r.server.Close(t.Context()) }()
 	acked := 1
@@ -682,9 +682,9 @@ func TestCloseAnswers(t *testing.T) {
 }
 
 // TestUnknownNames is S-23.
-func TestUnknownNames(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestUnknownStreamOrOtherTenant(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
 	for _, at := range []wire.StreamScope{
@@ -699,7 +699,7 @@ func TestUnknownNames(t *testing.T) {
 			t.Errorf("subscribe to %+v: %+v", at, e)
 		}
 	}
-	other := c.openAs("t2", "admin", plainFlags, plainFeatures)
+	other := c.openAs("t2", "admin", defaultFlags, defaultFeatures)
 	other.publishAs(&wire.BinaryPublish{RequestID: 5, Ack: wire.AckPerBatch, Stream: []byte("demo")}, "x")
 	if a := other.ack(); a.Code != wire.CodeForbidden {
 		t.Errorf("another tenant's token: %+v", a)
@@ -711,26 +711,26 @@ func TestUnknownNames(t *testing.T) {
 }
 
 // TestSendOrder is S-43 and S-44: one publisher's records stay in order, a batch of 64 is one answer and one run of offsets.
-func TestSendOrder(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.QueueCapacity = 1 << 20 }})
-	r.stream("demo", 1, true)
+func TestPublishOrderIsPreserved(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 1 << 20 }})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	const n = 10000
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		fill(r.connect(), "demo", 0, n, 20)
+		publishRecords(r.connect(), "demo", 0, n, 20)
 	}()
 	for i := range n {
-		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != record(i, 20) {
+		if ev := events.next(); ev.Offset != uint64(i) || string(ev.Payload) != paddedPayload(i, 20) {
 			t.Fatalf("event %d %q, want %d", ev.Offset, ev.Payload, i)
 		}
 	}
 	<-done
 	batch := make([]string, 64)
 	for i := range batch {
-		batch[i] = named(i)
+		batch[i] = numberedPayload(i)
 	}
 	s := c.open("admin")
 	s.publish(1, "demo", batch...)
@@ -738,16 +738,16 @@ func TestSendOrder(t *testing.T) {
 		t.Errorf("batch: %+v", a)
 	}
 	for i := range batch {
-		if ev := events.next(); ev.Offset != uint64(n+i) || string(ev.Payload) != named(i) {
+		if ev := events.next(); ev.Offset != uint64(n+i) || string(ev.Payload) != numberedPayload(i) {
 			t.Fatalf("event %d %q", ev.Offset, ev.Payload)
 		}
 	}
 }
 
 // TestNeighbourOfABlockedSubscription is S-62: a blocked subscription drops for itself, and another on the same connection loses nothing.
-func TestNeighbourOfABlockedSubscription(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
-	r.stream("demo", 1, true)
+func TestBlockedSubscriptionDoesNotBlockConnection(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	_, blocked := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), QueueCapacity: wire.Some(uint32(4))})
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
@@ -755,7 +755,7 @@ func TestNeighbourOfABlockedSubscription(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		fill(r.connect(), "demo", 0, n, size)
+		publishRecords(r.connect(), "demo", 0, n, size)
 	}()
 	for i := range n {
 		if ev := events.next(); ev.Offset != uint64(i) {
@@ -763,7 +763,7 @@ func TestNeighbourOfABlockedSubscription(t *testing.T) {
 		}
 	}
 	<-done
-	eventually(t, func() bool { return counter(t, r, "felix_sub_queue_dropped_total") > 0 })
+	eventually(t, func() bool { return metricValue(t, r, "felix_sub_queue_dropped_total") > 0 })
 	lagged := false
 	for !lagged {
 		_, m, err := blocked.batch()
@@ -773,17 +773,17 @@ func TestNeighbourOfABlockedSubscription(t *testing.T) {
 }
 
 // TestTwoStreams is S-91 and S-83: each stream is in order for itself, and a conditional commit leaves nothing when another write came.
-func TestTwoStreams(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("a", 1, true)
-	r.stream("b", 1, true)
+func TestInterleavedStreamsAndRejectedCommit(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("a", 1, true)
+	r.createStream("b", 1, true)
 	c := r.connect()
 	_, ea := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("a")})
 	_, eb := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("b")})
 	s := c.open("admin")
 	for i := range 100 {
-		s.publish(uint64(2*i), "a", named(i))
-		s.publish(uint64(2*i+1), "b", named(i))
+		s.publish(uint64(2*i), "a", numberedPayload(i))
+		s.publish(uint64(2*i+1), "b", numberedPayload(i))
 	}
 	for i := range 200 {
 		if a := s.ack(); a.RequestID != uint64(i) || a.Failed {
@@ -791,7 +791,7 @@ func TestTwoStreams(t *testing.T) {
 		}
 	}
 	for i := range 100 {
-		if x, y := ea.next(), eb.next(); string(x.Payload) != named(i) || string(y.Payload) != named(i) {
+		if x, y := ea.next(), eb.next(); string(x.Payload) != numberedPayload(i) || string(y.Payload) != numberedPayload(i) {
 			t.Fatalf("event %d: %q and %q", i, x.Payload, y.Payload)
 		}
 	}
@@ -811,11 +811,11 @@ func TestTwoStreams(t *testing.T) {
 }
 
 // TestQuota is S-38 and row 72 of the security rules: over the tenant's rate a publish is refused with a wait, and written after it.
-func TestQuota(t *testing.T) {
-	r := newRig(t, rigOptions{broker: func(o *broker.Options) {
+func TestPublishOverQuotaIsRejected(t *testing.T) {
+	r := newTestServer(t, testOptions{broker: func(o *broker.Options) {
 		o.Quotas = broker.PublishQuotas{Default: broker.PublishRate{Messages: 1}, Burst: 10 * time.Second}
 	}})
-	r.stream("demo", 1, true)
+	r.createStream("demo", 1, true)
 	s := r.connect().open("admin")
 	const n = 50
 	for i := range n {
@@ -840,24 +840,24 @@ func TestQuota(t *testing.T) {
 }
 
 // TestTimesAreAskedForLate has readers that want times join while frames without them are on their way.
-func TestTimesAreAskedForLate(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.QueueCapacity = 1 << 20 }})
-	r.stream("demo", 1, true)
+func TestTimestampSubscriberJoinsBusyHub(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 1 << 20 }})
+	r.createStream("demo", 1, true)
 	c := r.connect()
 	_, plain := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	const n = 2000
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		fill(r.connect(), "demo", 0, n, 20)
+		publishRecords(r.connect(), "demo", 0, n, 20)
 	}()
-	var late []*rigEvents
+	var late []*eventReader
 	for i := range n {
 		if ev := plain.next(); ev.Offset != uint64(i) {
 			t.Fatalf("event %d, want %d", ev.Offset, i)
 		}
 		if i%200 == 0 {
-			s := c.openAs("t1", "admin", plainFlags|wire.FlagTimestamps, allFeatures)
+			s := c.openAs("t1", "admin", defaultFlags|wire.FlagTimestamps, allFeatures)
 			s.send(&wire.Subscribe{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, Start: wire.Start{Kind: wire.StartOffset, Offset: uint64(i)}})
 			late = append(late, c.eventStream(expect[*wire.Subscribed](s).SubscriptionID))
 		}
@@ -874,14 +874,14 @@ func TestTimesAreAskedForLate(t *testing.T) {
 
 // TestHandOver: a lone reader comes from a history that is longer than its queue into the present. What was published meanwhile is history
 // too, for the reader's own pace.
-func TestHandOver(t *testing.T) {
+func TestReplayLongerThanQueueLosesNothing(t *testing.T) {
 	const before, during, size = 2000, 2000, 2000
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	fill(c, "demo", 0, before, size)
+	publishRecords(c, "demo", 0, before, size)
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest}})
-	fill(r.connect(), "demo", before, during, size)
+	publishRecords(r.connect(), "demo", before, during, size)
 	for i := range before + during {
 		if ev := events.next(); ev.Offset != uint64(i) {
 			t.Fatalf("event %d, want %d", ev.Offset, i)
@@ -890,44 +890,44 @@ func TestHandOver(t *testing.T) {
 }
 
 // TestReplayThatEndsLeavesNothing stops a reader in the middle of its history.
-func TestReplayThatEndsLeavesNothing(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestCancelledReplayIsCleanedUp(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	c := r.connect()
-	fill(c, "demo", 0, 2000, 2000)
+	publishRecords(c, "demo", 0, 2000, 2000)
 	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartEarliest}})
 	events.next()
 	events.q.CancelRead(0)
 	eventually(t, func() bool {
 		r.server.hubs.mu.Lock()
 		defer r.server.hubs.mu.Unlock()
-		return len(r.server.all()[0].subscriptionList()) == 0 && len(r.server.hubs.byShard) == 0
+		return len(r.server.connList()[0].subscriptionList()) == 0 && len(r.server.hubs.byShard) == 0
 	})
 }
 
 // TestLargeFramesTogether: frames that together are larger than the memory for reading are read in turn.
-func TestLargeFramesTogether(t *testing.T) {
-	r := newRig(t, rigOptions{server: func(o *Options) { o.MemoryBudget, o.MaxStreamWindow = 16<<20, 256<<10 }})
-	r.stream("demo", 1, true)
+func TestConcurrentLargeFramesExceedingBudget(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget, o.MaxStreamWindow = 16<<20, 256<<10 }})
+	r.createStream("demo", 1, true)
 	const n = 16
-	var all []*rigStream
+	var all []*testStream
 	for i := range n {
 		s := r.connect().open("admin")
 		all = append(all, s)
-		go s.publish(uint64(i), "demo", record(i, 1<<20))
+		go s.publish(uint64(i), "demo", paddedPayload(i, 1<<20))
 	}
 	for i, s := range all {
 		if a := s.ack(); a.Failed || a.RequestID != uint64(i) {
 			t.Errorf("answer %d: %+v", i, a)
 		}
 	}
-	eventually(t, func() bool { return r.server.reading.inUse() == 0 })
+	eventually(t, func() bool { return r.server.frameMemory.inUse() == 0 })
 }
 
 // TestProducerNobodyHas publishes with an id that is never given out.
-func TestProducerNobodyHas(t *testing.T) {
-	r := newRig(t, rigOptions{})
-	r.stream("demo", 1, true)
+func TestUnknownProducerIsRejected(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
 	s := r.connect().open("admin")
 	s.send(&wire.PublishIdempotent{
 		StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, RequestID: 1, Sequence: 7, Payloads: wire.MakePayloads([]byte("x")),
@@ -938,9 +938,9 @@ func TestProducerNobodyHas(t *testing.T) {
 }
 
 // TestKeysCount: a key that is repeated in every record counts for what the publisher may have under way.
-func TestKeysCount(t *testing.T) {
+func TestBatchSizeIncludesRepeatedKey(t *testing.T) {
 	r := publishRequest{key: make([]byte, 32<<10), payloads: wire.MakePayloads(make([][]byte, 120)...)}
-	if n := r.size(); n < 120*32<<10 {
+	if n := r.maxBatchBytes(); n < 120*32<<10 {
 		t.Errorf("120 records with a key of 32 KiB count as %d bytes", n)
 	}
 }

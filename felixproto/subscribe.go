@@ -15,13 +15,13 @@ import (
 
 // subscribe opens an event stream. The answer goes out before the first event, so history that is larger than a receive window cannot
 // stand in its own way.
-func (st *stream) subscribe(m *wire.Subscribe) error {
-	topic, shard, err := st.shardOf(broker.StreamSubscribe, &m.StreamScope, m.Shard)
+func (st *stream) handleSubscribe(m *wire.Subscribe) error {
+	topic, shard, err := st.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
 	if err != nil {
 		return err
 	}
 	bounds := shard.Bounds()
-	start, err := startOf(m, bounds)
+	start, err := startOffset(m, bounds)
 	if err != nil {
 		var outside *cursorError
 		if errors.As(err, &outside) {
@@ -30,17 +30,17 @@ func (st *stream) subscribe(m *wire.Subscribe) error {
 		return err
 	}
 	account := st.sess.account
-	id, err := st.c.reserve(account, m.SubscriptionID)
+	id, err := st.c.reserveSubscription(account, m.SubscriptionID)
 	if err != nil {
 		return err
 	}
 	sub, err := st.openEvents(m, id, topic, shard, start)
 	if err != nil {
-		st.c.unreserve(account, id)
+		st.c.releaseSubscription(account, id)
 		return err
 	}
-	if !st.c.remember(sub) {
-		st.c.unreserve(account, id)
+	if !st.c.addSubscription(sub) {
+		st.c.releaseSubscription(account, id)
 		sub.out.CancelWrite(streamNoError)
 		return errClosed
 	}
@@ -51,7 +51,7 @@ func (st *stream) subscribe(m *wire.Subscribe) error {
 	_, _ = sub.s.join(sub)
 	answer := &wire.Subscribed{SubscriptionID: sub.id, StreamID: topic.ID.String()}
 	if sub.offsets {
-		live := max(start, sub.s.lastEvent(shard, bounds))
+		live := max(start, sub.s.liveOffset(shard, bounds))
 		answer.StartOffset, answer.LiveOffset = wire.Some(uint64(start)), wire.Some(uint64(live))
 	}
 	if m.QueueCapacity.Set {
@@ -64,12 +64,12 @@ func (st *stream) subscribe(m *wire.Subscribe) error {
 }
 
 // startOf is the first offset that a subscription delivers.
-func startOf(m *wire.Subscribe, b broker.Bounds) (ids.Offset, error) {
+func startOffset(m *wire.Subscribe, b broker.Bounds) (ids.Offset, error) {
 	switch m.Start.Kind {
 	case wire.StartEarliest:
 		return b.Start, nil
 	case wire.StartOffset:
-		return cursor(m.Start.Offset, b)
+		return validateOffset(m.Start.Offset, b)
 	default:
 		return b.HighWatermark, nil
 	}
@@ -88,7 +88,7 @@ func (st *stream) openEvents(m *wire.Subscribe, id uint64, topic *cluster.Topic,
 	}
 	sub := &subscription{
 		s: s, conn: st.c, owner: st.sess.account, topic: topic, shard: shard, shardID: topic.Shard(int32(m.Shard)),
-		id: id, serial: s.subscriptionIDs.Add(1), out: out, next: start, position: start, began: s.opts.Now(),
+		id: id, serial: s.subscriptionIDs.Add(1), out: out, next: start, position: start, startTime: s.opts.Now(),
 		capacity: s.opts.QueueCapacity, tenant: s.metrics.tenant(topic.Tenant),
 	}
 	sub.reached.Store(int64(start))
@@ -111,17 +111,17 @@ func (st *stream) openEvents(m *wire.Subscribe, id uint64, topic *cluster.Topic,
 }
 
 // maxTrailing bounds how far lastEvent looks back.
-const maxTrailing = 64
+const maxLookback = 64
 
 // lastEvent is one past the last committed record that is an event: a client that has seen the one before it is caught up, so what is
 // behind it and never delivered must not count.
-func (s *Server) lastEvent(shard *broker.Shard, b broker.Bounds) ids.Offset {
+func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
 	tail := b.HighWatermark
-	for range maxTrailing {
+	for range maxLookback {
 		if tail <= b.Start {
 			return tail
 		}
-		from, last, err := s.eventsAt(shard, tail-1, tail)
+		from, last, err := s.lastEventAt(shard, tail-1, tail)
 		switch {
 		case err != nil:
 			return tail // unreadable, which the reader itself will find
@@ -131,7 +131,7 @@ func (s *Server) lastEvent(shard *broker.Shard, b broker.Bounds) ids.Offset {
 			tail = from
 		default: // compaction has left a gap there
 			tail = b.Start + ids.Offset(sort.Search(int(tail-b.Start), func(i int) bool {
-				from, _, err := s.eventsAt(shard, b.Start+ids.Offset(i), tail)
+				from, _, err := s.lastEventAt(shard, b.Start+ids.Offset(i), tail)
 				return err == nil && from >= tail
 			}))
 		}
@@ -140,7 +140,7 @@ func (s *Server) lastEvent(shard *broker.Shard, b broker.Bounds) ids.Offset {
 }
 
 // eventsAt is eventsOf for the batch that contains or follows an offset. There may be none below tail: from is tail then.
-func (s *Server) eventsAt(shard *broker.Shard, offset, tail ids.Offset) (from, last ids.Offset, err error) {
+func (s *Server) lastEventAt(shard *broker.Shard, offset, tail ids.Offset) (from, last ids.Offset, err error) {
 	from, last = tail, -1
 	chunks, _, err := shard.Read(offset, 1, true, nil)
 	for _, c := range chunks {
@@ -152,7 +152,7 @@ func (s *Server) eventsAt(shard *broker.Shard, offset, tail ids.Offset) (from, l
 			h, batch, _, err = recordbatch.Next(c.Data)
 		}
 		if err == nil && ids.Offset(h.BaseOffset) < tail {
-			from, last = s.eventsOf(h, batch, tail)
+			from, last = s.lastEventInBatch(h, batch, tail)
 		}
 		c.Ref.Release()
 	}
@@ -160,7 +160,7 @@ func (s *Server) eventsAt(shard *broker.Shard, offset, tail ids.Offset) (from, l
 }
 
 // eventsOf is where a batch begins, and the last offset below tail that holds an event, -1 if none does.
-func (s *Server) eventsOf(h recordbatch.Header, batch []byte, tail ids.Offset) (from, last ids.Offset) {
+func (s *Server) lastEventInBatch(h recordbatch.Header, batch []byte, tail ids.Offset) (from, last ids.Offset) {
 	from, last = ids.Offset(h.BaseOffset), -1
 	if h.IsControl() {
 		return from, last

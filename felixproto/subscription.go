@@ -26,22 +26,22 @@ import (
 // flow control announces. On a durable stream that is the end, told to the client behind what was queued. An ephemeral stream has no log,
 // and drops at once.
 type subscription struct {
-	s        *Server
-	conn     *conn
-	owner    *account
-	topic    *cluster.Topic
-	shard    *broker.Shard
-	shardID  ids.ShardID
-	id       uint64 // on its connection
-	serial   uint64 // on this server
-	began    time.Time
-	out      *quic.SendStream
-	offsets  bool // events carry offsets: a durable stream, and the client knows them
-	skips    bool // and what lies between them
-	stamped  bool // and times
-	lagFrame bool // the client is told when it fell behind
-	capacity int  // of the queue, in published batches
-	tenant   *tenantMetrics
+	s         *Server
+	conn      *conn
+	owner     *account
+	topic     *cluster.Topic
+	shard     *broker.Shard
+	shardID   ids.ShardID
+	id        uint64 // on its connection
+	serial    uint64 // on this server
+	startTime time.Time
+	out       *quic.SendStream
+	offsets   bool // events carry offsets: a durable stream, and the client knows them
+	skips     bool // and what lies between them
+	stamped   bool // and times
+	lagFrame  bool // the client is told when it fell behind
+	capacity  int  // of the queue, in published batches
+	tenant    *tenantMetrics
 
 	// moved counts the writes that went through; blocked says that one is under way.
 	moved   atomic.Uint64
@@ -349,7 +349,7 @@ func (sub *subscription) close() {
 	} else {
 		sub.s.sweepHub(sub.shardID)
 	}
-	sub.conn.forget(sub)
+	sub.conn.removeSubscription(sub)
 	sub.s.metrics.disconnected.Inc()
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 // replaceTenant deletes tenant t1 with its streams, and with again makes one of its name that has a stream of each name too.
-func (r *rig) replaceTenant(again bool) {
+func (r *testServer) deleteTenant(recreate bool) {
 	r.t.Helper()
 	var names []string
 	r.meta.change(func(b *cluster.Builder) {
@@ -20,35 +20,35 @@ func (r *rig) replaceTenant(again bool) {
 		}
 		b.DeleteTenant("t1")
 		b.SetTenantsDeleted(b.Current().Version() + 1)
-		if again {
+		if recreate {
 			b.PutTenant(cluster.Tenant{Name: "t1", Incarnation: b.Current().TenantsDeleted()})
 			b.PutNamespace(cluster.Namespace{Tenant: "t1", Name: "default"})
 		}
 	})
-	if again {
+	if recreate {
 		for _, name := range names {
-			r.stream(name, 1, true)
+			r.createStream(name, 1, true)
 		}
 	}
 }
 
 // TestStreamsOfADeletedTenant is native decision N14: what a stream asks for once its tenant was deleted is not found, also when another
 // tenant has the name by then, and its subscriptions end. A new stream is let in by what the new tenant's keys say.
-func TestStreamsOfADeletedTenant(t *testing.T) {
+func TestRequestsFailAfterTenantIsDeleted(t *testing.T) {
 	scope := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "s"}
-	for name, again := range map[string]bool{"deleted": false, "made_again": true} {
+	for name, recreate := range map[string]bool{"deleted": false, "made_again": true} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, rigOptions{})
-			r.stream("s", 1, true)
+			r := newTestServer(t, testOptions{})
+			r.createStream("s", 1, true)
 			c := r.connect()
-			s := c.openAs("t1", "admin", plainFlags, allFeatures)
+			s := c.openAs("t1", "admin", defaultFlags, allFeatures)
 			s.publish(1, "s", "old")
 			if a := s.ack(); a.Failed {
 				t.Fatalf("got %+v", a)
 			}
 			_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope})
 
-			r.replaceTenant(again)
+			r.deleteTenant(recreate)
 			s.publish(2, "s", "late")
 			if a := s.ack(); !a.Failed || a.Code != wire.CodeNotFound {
 				t.Errorf("a publish to it is answered %+v", a)
@@ -71,8 +71,8 @@ func TestStreamsOfADeletedTenant(t *testing.T) {
 					break // told, or at its end
 				}
 			}
-			if again {
-				if b := r.shardBounds("s"); b != 0 {
+			if recreate {
+				if b := r.highWatermark("s"); b != 0 {
 					t.Errorf("the new tenant's stream has %d records", b)
 				}
 			}
@@ -81,7 +81,7 @@ func TestStreamsOfADeletedTenant(t *testing.T) {
 }
 
 // shardBounds is the high watermark of a stream's only shard.
-func (r *rig) shardBounds(name string) int64 {
+func (r *testServer) highWatermark(name string) int64 {
 	r.t.Helper()
 	shard, err := r.broker.Shard(r.meta.Image().Topic("t1", "default", name), 0)
 	must(r.t, err)
