@@ -6,25 +6,26 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// CommitHeader is the record header that carries what a commit changes. Kafka clients see it as any other header.
+// CommitHeader is the key of the record header that holds a commit's state changes. Kafka clients see it as an
+// ordinary header.
 const CommitHeader = "felix.commit"
 
-// Change is one change of an entity's state. Its key lives in a space of the entity's own.
+// Change sets or deletes one key in an entity's state. Each entity has its own key space.
 type Change struct {
 	Key    string
-	Value  []byte // of a put; not nil
+	Value  []byte // non-nil unless Delete is set
 	Delete bool
 }
 
-// The encoding: a version byte, then for each change in order an operation byte, a uvarint length and the key, and for a put a uvarint
-// length and the value.
+// A commit is encoded as a version byte followed by its changes. Each change is an operation byte, the key and, for a
+// put, the value. Keys and values have a uvarint length prefix.
 const (
 	commitVersion = 1
 	opPut         = 1
 	opDelete      = 2
 )
 
-var errCommit = errcode.New(errcode.InvalidRecord, "cache: a commit's changes are not what was written")
+var errMalformedCommit = errcode.New(errcode.InvalidRecord, "cache: malformed commit header")
 
 // AppendCommit appends the encoding of changes.
 func AppendCommit(dst []byte, changes []Change) []byte {
@@ -45,26 +46,26 @@ func AppendCommit(dst []byte, changes []Change) []byte {
 	return dst
 }
 
-// ParseCommit reads what AppendCommit wrote. Values point into b. Errors: of kind InvalidRecord.
+// ParseCommit decodes the output of AppendCommit. The values alias b. Errors have the kind InvalidRecord.
 func ParseCommit(b []byte) ([]Change, error) {
 	if len(b) == 0 || b[0] != commitVersion {
-		return nil, errCommit
+		return nil, errMalformedCommit
 	}
 	b = b[1:]
 	var out []Change
 	for len(b) > 0 {
 		op := b[0]
 		if op != opPut && op != opDelete {
-			return nil, errCommit
+			return nil, errMalformedCommit
 		}
-		key, rest, ok := field(b[1:])
+		key, rest, ok := cutLengthPrefixed(b[1:])
 		if !ok {
-			return nil, errCommit
+			return nil, errMalformedCommit
 		}
 		c := Change{Key: string(key), Delete: op == opDelete}
 		if !c.Delete {
-			if c.Value, rest, ok = field(rest); !ok {
-				return nil, errCommit
+			if c.Value, rest, ok = cutLengthPrefixed(rest); !ok {
+				return nil, errMalformedCommit
 			}
 		}
 		out = append(out, c)
@@ -73,8 +74,8 @@ func ParseCommit(b []byte) ([]Change, error) {
 	return out, nil
 }
 
-// field cuts a length and that many bytes off b.
-func field(b []byte) (value, rest []byte, ok bool) {
+// cutLengthPrefixed splits a byte string with a uvarint length prefix off the front of b.
+func cutLengthPrefixed(b []byte) (value, rest []byte, ok bool) {
 	n, size := binary.Uvarint(b)
 	if size <= 0 || n > uint64(len(b)-size) {
 		return nil, nil, false

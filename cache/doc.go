@@ -1,17 +1,17 @@
-// Package cache holds what is read by key: projections of shards, rebuilt from their records.
+// Package cache serves key lookups from in-memory materialized views of shard logs.
 //
-//	commit.go  what a commit changes, as it is stored in its record
-//	state.go   the keyed state of a stream's entities: the view of its commits
+// A commit is a record that carries an event and changes to the key-value state of one entity, which the record's key
+// identifies. A view is the result of applying a shard's commits in order.
 //
 // # Invariants
 //
-//   - A projection is a function of the committed records below an offset; it is dropped and rebuilt, never repaired.
-//   - An answer reflects every commit at or below its offset and none above.
-//   - What a projection holds counts against a bound, and against its tenant's share of that; a shard whose state does not fit is refused,
-//     not answered in part.
-//   - A shard is read by one goroutine for all who ask about it, not for one of them: whoever leaves takes nothing from the others.
+//   - A view depends only on the committed records below some offset. It is rebuilt from the log, never repaired.
+//   - A lookup reflects every commit up to its AsOf offset and none after it.
+//   - Views are charged to a total and a per-tenant memory budget. If a shard's state does not fit, lookups fail
+//     instead of returning partial results.
+//   - One background goroutine reads a shard for all concurrent callers, so cancelling one does not affect the others.
 //
-// # Locks
+// # Lock order
 //
-// view.mu, then States.mu. A view's lock is held for one batch at a time, never while a log is read.
+// view.mu, then States.mu. A view's lock is held for one batch at a time and never during a log read.
 package cache

@@ -1,114 +1,116 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// Shard is one shard as a projection reads it.
+// Shard is the log from which a view is built. Implementations must be comparable.
 type Shard interface {
-	// Committed is the log start offset and the high watermark.
+	// Committed returns the log start offset and the high watermark.
 	Committed() (start, highWatermark ids.Offset)
-	// Batches calls yield for committed batches from the one that holds from on, until it returns an error or a page is full. The
-	// bytes are valid during the call. It gives nothing at the high watermark.
+	// Batches calls yield for one page of committed batches, starting with the batch that contains from. It stops at
+	// the first error. A batch is valid only during the call to yield.
 	Batches(from ids.Offset, yield func(batch []byte) error) error
 }
 
-// State is one key of an entity.
+// State is the result of looking up one key of an entity.
 type State struct {
-	Value []byte // nil: never written, or deleted
-	// Version is the offset of the commit that wrote Value, AsOf that of the last commit that is reflected; NoOffset for none.
+	Value []byte // nil if the key does not exist
+	// Version is the offset of the commit that wrote Value. AsOf is the offset of the last commit applied. Each is
+	// NoOffset if there is no such commit.
 	Version, AsOf ids.Offset
 }
 
-// Options of States.
+// Options configures States.
 type Options struct {
-	// MaxBytes bounds what the views of all shards hold together; default 256 MiB.
+	// Memory is the parent of the cache's memory budget. It may be nil.
+	Memory *budget.Budget
+	// MaxBytes limits the total size of all views. The default is 256 MiB.
 	MaxBytes int64
-	// TenantBytes bounds what those of one tenant hold; default half of MaxBytes.
+	// TenantBytes limits the total size of one tenant's views. The default is half of MaxBytes.
 	TenantBytes int64
-	// MaxDecodedBytes bounds a compressed batch; default 16 MiB.
+	// MaxDecodedBytes limits the size of a decompressed batch. The default is 16 MiB.
 	MaxDecodedBytes int
 }
 
-// States are the views of the shards that somebody has asked about. A view is built when it is first asked for and follows its shard when
-// it is asked again, so that a shard without readers of its state costs nothing. New starts nothing; Close ends and waits.
+// States is an LRU cache of per-shard views of entity state. Views are built and refreshed on demand, so a shard that
+// is never queried costs nothing. It is safe for concurrent use.
 type States struct {
 	opts    Options
-	closing chan struct{} // closed by Close
+	memory  *budget.Budget // charged for all views
+	closing chan struct{}  // closed by Close
 	wg      sync.WaitGroup
 
-	mu      sync.Mutex
-	closed  bool                  // guarded by mu
-	views   map[ids.ShardID]*view // guarded by mu
-	bytes   int64                 // guarded by mu: of all views
-	tenants map[string]int64      // guarded by mu: of those of each tenant
-	asked   uint64                // guarded by mu: counts calls, to tell which view was asked last
+	mu       sync.Mutex // guards the fields below
+	closed   bool
+	views    map[ids.ShardID]*view
+	tenants  map[string]*budget.Budget // children of memory, for tenants with a non-empty view
+	lruClock uint64                    // incremented on every lookup
 }
 
-// view is the state of one shard's entities.
+// view is the materialized state of all entities in one shard.
 type view struct {
 	tenant string
 
-	mu     sync.Mutex
-	shard  Shard      // guarded by mu: the open shard that next belongs to
-	start  ids.Offset // guarded by mu: log start when it was built
-	next   ids.Offset // guarded by mu: one past what was read
-	asOf   ids.Offset // guarded by mu: of the last commit, NoOffset before the first
-	keys   map[stateKey]entry
-	bytes  int64   // guarded by mu
-	follow *follow // guarded by mu: what reads the shard now, nil if nobody does
-	gone   bool    // guarded by mu: forgotten
+	mu      sync.Mutex // guards the fields below
+	shard   Shard      // the shard instance from which the view was built
+	start   ids.Offset // log start offset when the view was built
+	next    ids.Offset // next offset to apply
+	asOf    ids.Offset // offset of the last commit applied, or NoOffset
+	keys    map[stateKey]entry
+	refresh *refresh // the refresh in progress, or nil
+	removed bool     // Retain has removed the view
 
-	tooLarge Shard     // guarded by mu: the open shard whose state did not fit, nil if it did
-	refused  time.Time // guarded by mu: when
+	tooLarge   Shard     // the shard instance whose state exceeded the budget, or nil
+	tooLargeAt time.Time // when tooLarge was set
 
-	held int64  // guarded by States.mu: bytes, for others to see
-	last uint64 // guarded by States.mu: of States.asked
+	bytes    int64  // written under both mu and States.mu
+	lastUsed uint64 // value of States.lruClock at the last lookup; guarded by States.mu
 }
 
-// follow is one reading of a shard, for all who wait for it.
-type follow struct {
+// refresh is one background update of a view, shared by all callers that wait for it.
+type refresh struct {
 	done    chan struct{}
 	err     error // written before done is closed
-	waiters int   // guarded by view.mu: without any the reading stops where it is
+	waiters int   // guarded by view.mu; the refresh stops early if this reaches 0
 }
 
 type stateKey struct{ entity, key string }
 
+// entry is a stored value and the offset of the commit that wrote it.
 type entry struct {
 	value   []byte
 	version ids.Offset
 }
 
-// refusedFor is how long a shard whose state did not fit is not read again.
-const refusedFor = 10 * time.Second
+// tooLargeBackoff is how long ErrTooLarge is cached before the shard is read again.
+const tooLargeBackoff = 10 * time.Second
 
-// entryOverhead is what an entry costs beside its bytes.
+// entryOverhead estimates a map entry's memory in bytes, excluding its key and value.
 const entryOverhead = 96
 
 // NewStates returns an empty set of views.
 func NewStates(opts Options) *States {
-	if opts.MaxBytes == 0 {
-		opts.MaxBytes = 256 << 20
+	opts.MaxBytes = cmp.Or(opts.MaxBytes, 256<<20)
+	opts.TenantBytes = cmp.Or(opts.TenantBytes, opts.MaxBytes/2)
+	opts.MaxDecodedBytes = cmp.Or(opts.MaxDecodedBytes, 16<<20)
+	return &States{
+		opts: opts, memory: opts.Memory.Child(opts.MaxBytes), closing: make(chan struct{}),
+		views: map[ids.ShardID]*view{}, tenants: map[string]*budget.Budget{},
 	}
-	if opts.TenantBytes == 0 {
-		opts.TenantBytes = opts.MaxBytes / 2
-	}
-	if opts.MaxDecodedBytes == 0 {
-		opts.MaxDecodedBytes = 16 << 20
-	}
-	return &States{opts: opts, closing: make(chan struct{}), views: map[ids.ShardID]*view{}, tenants: map[string]int64{}}
 }
 
-// Close ends all reading of shards and waits for it. Get fails from then on.
+// Close stops all refreshes, waits for them and releases the views. Later calls to Get fail.
 func (s *States) Close() {
 	s.mu.Lock()
 	if !s.closed {
@@ -117,24 +119,27 @@ func (s *States) Close() {
 	}
 	s.mu.Unlock()
 	s.wg.Wait()
+	s.Retain(func(ids.ShardID) bool { return false })
 }
 
-// ErrTooLarge is for a shard whose state does not fit what views may hold, or those of its tenant.
-var ErrTooLarge = errcode.New(errcode.Overloaded, "cache: the state of this shard does not fit the memory of states")
+// ErrTooLarge is returned when a shard's state exceeds the total or per-tenant memory limit.
+var ErrTooLarge = errcode.New(errcode.Overloaded, "cache: the shard's state exceeds the memory limit")
 
 var errClosed = errcode.New(errcode.NotLeader, "cache: closed")
 
-// Get returns one key of an entity, with every commit below the high watermark as of the call. tenant is the shard's.
+// Get returns the value of an entity's key. The result reflects every commit below the high watermark at the time of
+// the call. The view's memory is charged to tenant.
 //
-// The shard is read once for all who ask meanwhile: a caller whose ctx ends leaves, and takes nothing from the others. Views that were not
-// asked for longest, of the tenant that holds most, make room for others. Errors: of reading the shard; ErrTooLarge, for some seconds
-// without another look; the context's.
-func (s *States) Get(ctx context.Context, tenant string, id ids.ShardID, shard Shard, entity []byte, key string) (State, error) {
+// Concurrent callers share one read of the shard, and cancelling ctx affects only this caller. Get may evict other
+// views. If the state still does not fit, it returns ErrTooLarge and caches that error for ten seconds.
+func (s *States) Get(
+	ctx context.Context, tenant string, id ids.ShardID, shard Shard, entity []byte, key string,
+) (State, error) {
 	start, end := shard.Committed()
 	for {
-		v := s.view(tenant, id)
+		v := s.getOrCreateView(tenant, id)
 		v.mu.Lock()
-		if v.shard == shard && v.start >= start && v.next >= end && !v.gone {
+		if v.shard == shard && v.start >= start && v.next >= end && !v.removed {
 			out := State{Version: ids.NoOffset, AsOf: v.asOf}
 			if e, ok := v.keys[stateKey{string(entity), key}]; ok {
 				out.Value, out.Version = e.value, e.version
@@ -142,18 +147,18 @@ func (s *States) Get(ctx context.Context, tenant string, id ids.ShardID, shard S
 			v.mu.Unlock()
 			return out, nil
 		}
-		f := v.follow
-		if f == nil && v.tooLarge == shard && time.Since(v.refused) < refusedFor {
+		f := v.refresh
+		if f == nil && v.tooLarge == shard && time.Since(v.tooLargeAt) < tooLargeBackoff {
 			v.mu.Unlock()
 			return State{}, ErrTooLarge
 		}
 		if f == nil {
-			f = &follow{done: make(chan struct{})}
-			if !s.begin(func() { s.run(v, f, shard) }) {
+			f = &refresh{done: make(chan struct{})}
+			if !s.startTask(func() { s.runRefresh(v, f, shard) }) {
 				v.mu.Unlock()
 				return State{}, errClosed
 			}
-			v.follow = f
+			v.refresh = f
 		}
 		f.waiters++
 		v.mu.Unlock()
@@ -171,8 +176,8 @@ func (s *States) Get(ctx context.Context, tenant string, id ids.ShardID, shard S
 	}
 }
 
-// begin runs f in a goroutine of its own, unless s is closed.
-func (s *States) begin(f func()) bool {
+// startTask runs f in a new goroutine. It returns false if s is closed.
+func (s *States) startTask(f func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -182,7 +187,7 @@ func (s *States) begin(f func()) bool {
 	return true
 }
 
-func (s *States) view(tenant string, id ids.ShardID) *view {
+func (s *States) getOrCreateView(tenant string, id ids.ShardID) *view {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v := s.views[id]
@@ -190,12 +195,12 @@ func (s *States) view(tenant string, id ids.ShardID) *view {
 		v = &view{tenant: tenant, asOf: ids.NoOffset, keys: map[stateKey]entry{}}
 		s.views[id] = v
 	}
-	s.asked++
-	v.last = s.asked
+	s.lruClock++
+	v.lastUsed = s.lruClock
 	return v
 }
 
-// Retain drops the views of all shards but those that keep names: the others are not served here any more.
+// Retain removes the view of every shard for which keep returns false.
 func (s *States) Retain(keep func(ids.ShardID) bool) {
 	s.mu.Lock()
 	var gone []*view
@@ -208,125 +213,124 @@ func (s *States) Retain(keep func(ids.ShardID) bool) {
 	s.mu.Unlock()
 	for _, v := range gone {
 		v.mu.Lock()
-		v.gone = true // whoever reads it stops
-		s.dropLocked(v)
+		v.removed = true // stops a running refresh
+		s.resetLocked(v)
 		v.mu.Unlock()
 	}
 }
 
-// Held is the memory of all views, in bytes.
-func (s *States) Held() int64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.bytes
-}
+// UsedBytes returns the total memory used by all views.
+func (s *States) UsedBytes() int64 { return s.memory.Used() }
 
-// dropLocked empties a view; it is built anew when it is asked again.
-func (s *States) dropLocked(v *view) {
-	s.growLocked(v, -v.bytes)
+// resetLocked empties a view and releases its memory. The next lookup rebuilds it.
+func (s *States) resetLocked(v *view) {
+	s.chargeLocked(v, -v.bytes)
 	v.shard, v.next, v.asOf, v.keys = nil, 0, ids.NoOffset, map[stateKey]entry{}
 }
 
-// growLocked counts what a view holds more. It reports whether that fits.
-func (s *States) growLocked(v *view, n int64) (fits bool) {
-	v.bytes += n
+// chargeLocked changes a view's size by n bytes. It returns false if growth has exceeded a memory limit.
+func (s *States) chargeLocked(v *view, n int64) (fits bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v.held += n
-	s.bytes += n
-	s.tenants[v.tenant] += n
-	fits = s.bytes <= s.opts.MaxBytes && s.tenants[v.tenant] <= s.opts.TenantBytes
-	if s.tenants[v.tenant] == 0 {
+	v.bytes += n
+	tenant := s.tenants[v.tenant]
+	if tenant == nil {
+		tenant = s.memory.Child(s.opts.TenantBytes)
+		s.tenants[v.tenant] = tenant
+	}
+	if tenant.Charge(n); tenant.Used() == 0 {
 		delete(s.tenants, v.tenant)
 	}
-	return fits || n <= 0
+	return n <= 0 || tenant.Available() >= 0
 }
 
-// makeRoomLocked drops views that nobody reads now until v fits: of its own tenant if that has more than its share, else of the tenant that
-// holds most. v.mu is held; the locks of others are only tried, so that two who make room never wait for each other.
-func (s *States) makeRoomLocked(v *view) (fits bool) {
+// evictLocked resets other idle views until v fits, and reports whether it does. Because the caller holds v.mu, it
+// uses TryLock on the other views to avoid a deadlock.
+func (s *States) evictLocked(v *view) (fits bool) {
 	tried := map[*view]bool{v: true}
 	for {
-		w, fits := s.leastUsed(v.tenant, tried)
+		w, fits := s.pickVictim(v.tenant, tried)
 		if fits || w == nil {
 			return fits
 		}
 		tried[w] = true
 		if w.mu.TryLock() {
-			if w.follow == nil {
-				s.dropLocked(w)
+			if w.refresh == nil {
+				s.resetLocked(w)
 			}
 			w.mu.Unlock()
 		}
 	}
 }
 
-// leastUsed is the view to drop next for one of tenant's, nil if there is none; fits says that none need be.
-func (s *States) leastUsed(tenant string, tried map[*view]bool) (w *view, fits bool) {
+// pickVictim returns the next view to evict, or nil if there is none. It picks the least recently used view of tenant
+// if that tenant is over its limit, and otherwise of the tenant with the most evictable memory. fits is true if no
+// eviction is needed.
+func (s *States) pickVictim(tenant string, tried map[*view]bool) (w *view, fits bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := tenant
 	switch {
-	case s.tenants[tenant] > s.opts.TenantBytes:
-	case s.bytes > s.opts.MaxBytes:
-		most := map[string]int64{}
-		for u := range s.eachUntried(tried) {
-			most[u.tenant] += u.held
+	case s.tenants[tenant].Used() > s.opts.TenantBytes:
+	case s.memory.Available() < 0:
+		evictable := map[string]int64{}
+		for u := range s.evictionCandidates(tried) {
+			evictable[u.tenant] += u.bytes
 		}
-		for t, n := range most {
-			if n > most[from] || n == most[from] && t < from {
+		for t, n := range evictable {
+			if n > evictable[from] || n == evictable[from] && t < from {
 				from = t
 			}
 		}
 	default:
 		return nil, true
 	}
-	for u := range s.eachUntried(tried) {
-		if u.tenant == from && (w == nil || u.last < w.last) {
+	for u := range s.evictionCandidates(tried) {
+		if u.tenant == from && (w == nil || u.lastUsed < w.lastUsed) {
 			w = u
 		}
 	}
 	return w, false
 }
 
-// eachUntried yields the views that hold something.
-func (s *States) eachUntried(tried map[*view]bool) iter.Seq[*view] {
+// evictionCandidates iterates over the non-empty views that are not in tried. The caller holds s.mu.
+func (s *States) evictionCandidates(tried map[*view]bool) iter.Seq[*view] {
 	return func(yield func(*view) bool) {
 		for _, u := range s.views {
-			if u.held > 0 && !tried[u] && !yield(u) {
+			if u.bytes > 0 && !tried[u] && !yield(u) {
 				return
 			}
 		}
 	}
 }
 
-// run reads for f what was committed since the last time. The view's lock is held for a batch at a time, never while the log is read.
-func (s *States) run(v *view, f *follow, shard Shard) {
-	err := s.read(v, f, shard)
+// runRefresh updates v and publishes the result to f's waiters. On an error it resets the view.
+func (s *States) runRefresh(v *view, f *refresh, shard Shard) {
+	err := s.catchUp(v, f, shard)
 	v.mu.Lock()
 	v.tooLarge = nil
 	if err != nil {
-		s.dropLocked(v)
+		s.resetLocked(v)
 	}
 	if errors.Is(err, ErrTooLarge) {
-		v.tooLarge, v.refused = shard, time.Now()
+		v.tooLarge, v.tooLargeAt = shard, time.Now()
 	}
 	f.err = err
-	v.follow = nil
+	v.refresh = nil
 	v.mu.Unlock()
 	close(f.done)
 }
 
-// read brings a view up to the high watermark. Retention that has removed commits makes it be built anew: state that only they wrote is
-// lost, for every reader alike and after a restart too.
-func (s *States) read(v *view, f *follow, shard Shard) error {
+// catchUp applies committed records to v up to the high watermark. If the log start offset has changed, it rebuilds
+// the view, so that the state always equals what a restart would produce.
+func (s *States) catchUp(v *view, f *refresh, shard Shard) error {
 	start, end := shard.Committed()
 	v.mu.Lock()
 	if v.shard != shard || v.start != start {
-		s.dropLocked(v)
+		s.resetLocked(v)
 		v.shard, v.start, v.next = shard, start, start
 	}
-	next, stop := v.next, v.gone
+	next, stop := v.next, v.removed
 	v.mu.Unlock()
 	for next < end && !stop {
 		select {
@@ -338,10 +342,10 @@ func (s *States) read(v *view, f *follow, shard Shard) error {
 		err := shard.Batches(from, func(batch []byte) error {
 			v.mu.Lock()
 			defer v.mu.Unlock()
-			if stop = v.gone || f.waiters == 0; stop {
+			if stop = v.removed || f.waiters == 0; stop {
 				return errStopped
 			}
-			err := s.applyLocked(v, batch, end)
+			err := s.applyBatchLocked(v, batch, end)
 			next = v.next
 			return err
 		})
@@ -350,7 +354,7 @@ func (s *States) read(v *view, f *follow, shard Shard) error {
 			return nil
 		case err != nil:
 			return err
-		case next == from: // there is nothing more below end
+		case next == from: // no batches remain before end
 			v.mu.Lock()
 			v.next = max(v.next, end)
 			v.mu.Unlock()
@@ -360,11 +364,11 @@ func (s *States) read(v *view, f *follow, shard Shard) error {
 	return nil
 }
 
-// errStopped ends a reading that nobody waits for.
-var errStopped = errcode.New(errcode.NotLeader, "cache: nobody waits for the state")
+// errStopped interrupts a refresh that is no longer needed.
+var errStopped = errcode.New(errcode.NotLeader, "cache: refresh cancelled")
 
-// applyLocked takes the commits of one batch.
-func (s *States) applyLocked(v *view, batch []byte, end ids.Offset) error {
+// applyBatchLocked applies the commits in batch whose offsets are in [v.next, end).
+func (s *States) applyBatchLocked(v *view, batch []byte, end ids.Offset) error {
 	h, batch, _, err := recordbatch.Next(batch)
 	if err != nil {
 		return err
@@ -383,7 +387,7 @@ func (s *States) applyLocked(v *view, batch []byte, end ids.Offset) error {
 		if offset < v.next || offset >= end {
 			continue
 		}
-		if err := s.recordLocked(v, &r.Record); err != nil {
+		if err := s.applyRecordLocked(v, &r.Record); err != nil {
 			return err
 		}
 	}
@@ -394,7 +398,7 @@ func (s *States) applyLocked(v *view, batch []byte, end ids.Offset) error {
 	return nil
 }
 
-func (s *States) recordLocked(v *view, r *recordbatch.Record) error {
+func (s *States) applyRecordLocked(v *view, r *recordbatch.Record) error {
 	for it := r.Headers(); ; {
 		h, ok := it.Next()
 		if !ok {
@@ -405,13 +409,13 @@ func (s *States) recordLocked(v *view, r *recordbatch.Record) error {
 		}
 		changes, err := ParseCommit(h.Value)
 		if err != nil {
-			return nil //nolint:nilerr // a Kafka client may write any header: one that is no commit of ours changes nothing
+			return nil //nolint:nilerr // Kafka clients can write arbitrary headers, so ignore malformed ones
 		}
-		return s.commitLocked(v, string(r.Key), ids.Offset(r.Offset), changes)
+		return s.applyChangesLocked(v, string(r.Key), ids.Offset(r.Offset), changes)
 	}
 }
 
-func (s *States) commitLocked(v *view, entity string, offset ids.Offset, changes []Change) error {
+func (s *States) applyChangesLocked(v *view, entity string, offset ids.Offset, changes []Change) error {
 	v.asOf = offset
 	var grown int64
 	for _, c := range changes {
@@ -425,7 +429,7 @@ func (s *States) commitLocked(v *view, entity string, offset ids.Offset, changes
 			grown += int64(len(k.entity)+len(k.key)+len(c.Value)) + entryOverhead
 		}
 	}
-	if !s.growLocked(v, grown) && !s.makeRoomLocked(v) {
+	if !s.chargeLocked(v, grown) && !s.evictLocked(v) {
 		return ErrTooLarge
 	}
 	return nil

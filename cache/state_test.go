@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// memoryShard is a shard of batches in memory.
+// memoryShard is an in-memory Shard.
 type memoryShard struct {
 	start, next ids.Offset
 	batches     [][]byte
@@ -35,7 +35,7 @@ func (m *memoryShard) Batches(from ids.Offset, yield func([]byte) error) error {
 		if end <= from || m.bases[i] < m.start {
 			continue
 		}
-		return yield(b) // a page of one
+		return yield(b) // one batch per page
 	}
 	return nil
 }
@@ -75,14 +75,13 @@ func get(t *testing.T, s *States, m *memoryShard, entity, key string) State {
 	return v
 }
 
-// TestState is rows S-81 and S-82 of the streams rules, seen by a reader of state.
-func TestState(t *testing.T) {
+func TestGetReflectsCommits(t *testing.T) {
 	s, m := newStates(t, Options{}), &memoryShard{}
 	if v := get(t, s, m, "e", "k"); v.Value != nil || v.Version != ids.NoOffset || v.AsOf != ids.NoOffset {
 		t.Errorf("nothing was written: %+v", v)
 	}
 	first := m.commit(t, "e", Change{Key: "k", Value: []byte("1")}, Change{Key: "k", Value: []byte("2")})
-	m.append(t, "other") // no commit
+	m.append(t, "other") // not a commit
 	second := m.commit(t, "f", Change{Key: "k", Value: []byte("3")})
 	if v := get(t, s, m, "e", "k"); string(v.Value) != "2" || v.Version != first || v.AsOf != second {
 		t.Errorf("%+v, want value 2 of commit %d as of %d", v, first, second)
@@ -94,12 +93,12 @@ func TestState(t *testing.T) {
 	if v := get(t, s, m, "e", "empty"); v.Value == nil || len(v.Value) != 0 {
 		t.Errorf("an empty value: %+v", v)
 	}
-	// A foreign header of that name is no commit.
+	// A malformed commit header is ignored.
 	m.append(t, "e", recordbatch.RecordHeader{Key: []byte(CommitHeader), Value: []byte("nonsense")})
 	if v := get(t, s, m, "f", "k"); string(v.Value) != "3" || v.AsOf != third {
-		t.Errorf("after a foreign header: %+v", v)
+		t.Errorf("after a malformed header: %+v", v)
 	}
-	// What retention removed is gone, as it is after a restart.
+	// State whose commit was removed by retention disappears.
 	m.start = second
 	if v := get(t, s, m, "e", "k"); v.Value != nil {
 		t.Errorf("trimmed: %+v", v)
@@ -109,14 +108,14 @@ func TestState(t *testing.T) {
 	}
 }
 
-func TestStateBounds(t *testing.T) {
+func TestMemoryLimitAndRetain(t *testing.T) {
 	s, m := newStates(t, Options{MaxBytes: 4000}), &memoryShard{}
 	m.commit(t, "e", Change{Key: "k", Value: make([]byte, 2000)})
 	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, ErrTooLarge) {
 		t.Fatalf("got %v", err)
 	}
-	if s.bytes != 0 {
-		t.Errorf("%d bytes are held by a view that was given up", s.bytes)
+	if s.UsedBytes() != 0 {
+		t.Errorf("a rejected view still uses %d bytes", s.UsedBytes())
 	}
 	small := &memoryShard{}
 	small.commit(t, "e", Change{Key: "k", Value: []byte("v")})
@@ -124,12 +123,12 @@ func TestStateBounds(t *testing.T) {
 		t.Errorf("another shard: %+v", v)
 	}
 	s.Retain(func(ids.ShardID) bool { return true })
-	if s.bytes == 0 || len(s.views) != 1 {
-		t.Errorf("%d bytes in %d views that were to be kept", s.bytes, len(s.views))
+	if s.UsedBytes() == 0 || len(s.views) != 1 {
+		t.Errorf("after retaining all views: %d bytes in %d views", s.UsedBytes(), len(s.views))
 	}
 	s.Retain(func(ids.ShardID) bool { return false })
-	if s.bytes != 0 || len(s.views) != 0 || len(s.tenants) != 0 {
-		t.Errorf("%d bytes in %d views of a shard that is gone", s.bytes, len(s.views))
+	if s.UsedBytes() != 0 || len(s.views) != 0 || len(s.tenants) != 0 {
+		t.Errorf("after removing all views: %d bytes in %d views", s.UsedBytes(), len(s.views))
 	}
 }
 
@@ -146,9 +145,8 @@ func TestStateReadError(t *testing.T) {
 	}
 }
 
-// TestTenantShare: a view takes the place of what was not asked for longest: of its own tenant's when that has its share, else of the
-// tenant's that holds most.
-func TestTenantShare(t *testing.T) {
+// A tenant over its limit evicts its own least recently used view. Otherwise the largest tenant's is evicted.
+func TestEvictionOrder(t *testing.T) {
 	s := newStates(t, Options{MaxBytes: 4000})
 	for i, c := range []struct {
 		tenant string
@@ -157,10 +155,10 @@ func TestTenantShare(t *testing.T) {
 		held   string
 	}{
 		{"a", 1500, nil, "a"},
-		{"a", 1600, nil, "a"}, // instead of the first
+		{"a", 1600, nil, "a"}, // evicts a's first view
 		{"b", 800, nil, "ab"},
 		{"b", 900, nil, "ab"},
-		{"c", 500, nil, "abc"}, // instead of the first of b
+		{"c", 500, nil, "abc"}, // evicts b's first view
 		{"c", 2100, ErrTooLarge, "ab"},
 	} {
 		m := &memoryShard{}
@@ -170,10 +168,10 @@ func TestTenantShare(t *testing.T) {
 			t.Errorf("shard %d, of %s: %v, want %v", i, c.tenant, err, c.err)
 		}
 		if got := strings.Join(slices.Sorted(maps.Keys(s.tenants)), ""); got != c.held {
-			t.Errorf("after shard %d, of %s: %s hold something, want %s", i, c.tenant, got, c.held)
+			t.Errorf("after shard %d of tenant %s: tenants with views are %s, want %s", i, c.tenant, got, c.held)
 		}
-		if s.bytes > s.opts.MaxBytes {
-			t.Errorf("after shard %d: %d bytes", i, s.bytes)
+		if s.UsedBytes() > s.opts.MaxBytes {
+			t.Errorf("after shard %d: %d bytes", i, s.UsedBytes())
 		}
 	}
 }
@@ -189,8 +187,7 @@ func (m *countedShard) Batches(from ids.Offset, yield func([]byte) error) error 
 	return m.memoryShard.Batches(from, yield)
 }
 
-// TestTooLargeIsRemembered: a shard whose state does not fit is not read again for each who asks.
-func TestTooLargeIsRemembered(t *testing.T) {
+func TestErrTooLargeIsCached(t *testing.T) {
 	s, m := newStates(t, Options{MaxBytes: 1000}), &countedShard{}
 	m.commit(t, "e", Change{Key: "k", Value: make([]byte, 900)})
 	for range 3 {
@@ -203,26 +200,25 @@ func TestTooLargeIsRemembered(t *testing.T) {
 	}
 }
 
-// slowShard is a shard whose reading waits to be let go on.
-type slowShard struct {
+// blockingShard signals each read on reading and then blocks until it receives from resume.
+type blockingShard struct {
 	memoryShard
 	reading chan struct{}
-	goOn    chan struct{}
+	resume  chan struct{}
 }
 
-func (m *slowShard) Batches(from ids.Offset, yield func([]byte) error) error {
+func (m *blockingShard) Batches(from ids.Offset, yield func([]byte) error) error {
 	m.reading <- struct{}{}
-	<-m.goOn
+	<-m.resume
 	return m.memoryShard.Batches(from, yield)
 }
 
-// TestCallerLeaves: one who asked first and left neither holds up nor undoes the reading for others.
-func TestCallerLeaves(t *testing.T) {
+func TestCancellationDoesNotAffectOtherCallers(t *testing.T) {
 	s := newStates(t, Options{})
-	m := &slowShard{reading: make(chan struct{}), goOn: make(chan struct{})}
+	m := &blockingShard{reading: make(chan struct{}), resume: make(chan struct{})}
 	m.commit(t, "e", Change{Key: "k", Value: []byte("1")})
 	at := m.commit(t, "e", Change{Key: "k", Value: []byte("2")})
-	ctx, leave := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
 	first, second := make(chan error, 1), make(chan State, 1)
 	go func() {
 		_, err := s.Get(ctx, "t1", ids.ShardID{}, m, []byte("e"), "k")
@@ -236,30 +232,27 @@ func TestCallerLeaves(t *testing.T) {
 		}
 		second <- v
 	}()
-	for v := s.view("t1", ids.ShardID{}); ; time.Sleep(time.Millisecond) {
+	v := s.getOrCreateView("t1", ids.ShardID{})
+	testutil.Eventually(t, "both callers are waiting", func() bool {
 		v.mu.Lock()
-		waiting := v.follow != nil && v.follow.waiters == 2
-		v.mu.Unlock()
-		if waiting {
-			break
-		}
-	}
-	leave()
+		defer v.mu.Unlock()
+		return v.refresh != nil && v.refresh.waiters == 2
+	})
+	cancel()
 	if err := <-first; !errors.Is(err, context.Canceled) {
-		t.Errorf("the first got %v", err)
+		t.Errorf("cancelled caller got %v", err)
 	}
-	m.goOn <- struct{}{}
-	<-m.reading // the second batch, and not the first once more
-	m.goOn <- struct{}{}
+	m.resume <- struct{}{}
+	<-m.reading // the refresh continues with the second batch instead of restarting
+	m.resume <- struct{}{}
 	if v := <-second; string(v.Value) != "2" || v.AsOf != at {
-		t.Errorf("the second got %+v", v)
+		t.Errorf("remaining caller got %+v", v)
 	}
 }
 
-// TestCloseEndsReading: nobody waits for ever for a shard that is being read when everything ends.
-func TestCloseEndsReading(t *testing.T) {
+func TestCloseStopsRefresh(t *testing.T) {
 	s := NewStates(Options{})
-	m := &slowShard{reading: make(chan struct{}), goOn: make(chan struct{})}
+	m := &blockingShard{reading: make(chan struct{}), resume: make(chan struct{})}
 	m.commit(t, "e", Change{Key: "k", Value: []byte("1")})
 	m.commit(t, "e", Change{Key: "k", Value: []byte("2")})
 	got := make(chan error, 1)
@@ -274,12 +267,12 @@ func TestCloseEndsReading(t *testing.T) {
 		close(closed)
 	}()
 	<-s.closing
-	m.goOn <- struct{}{}
+	m.resume <- struct{}{}
 	<-closed
 	if err := <-got; !errors.Is(err, errClosed) {
 		t.Errorf("got %v", err)
 	}
 	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, errClosed) {
-		t.Errorf("afterwards %v", err)
+		t.Errorf("Get after Close: %v", err)
 	}
 }

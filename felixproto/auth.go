@@ -12,26 +12,28 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// What this server understands and serves (native decision N10): all frame flags, and every feature but those of caches and groups.
+// The frame flags and features that this server supports. Caches and queue groups are not implemented.
 const (
 	serverFlags    = wire.KnownFlags
-	serverFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards | wire.FeatureIdempotentProducer |
-		wire.FeatureErrorCodes | wire.FeatureShardMoved | wire.FeatureUnsupported | wire.FeatureSequenceReused | wire.FeaturePublishPipeline |
-		wire.FeatureAtomicCommit | wire.FeatureStreamPublishWindow | wire.FeatureShardOwners | wire.FeatureAckOnCommit |
-		wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps | wire.FeaturePublishConditional | wire.FeatureStreamRead |
-		wire.FeatureSubscribeQueue | wire.FeatureInspect | wire.FeatureExplicitShard
+	serverFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards |
+		wire.FeatureIdempotentProducer | wire.FeatureErrorCodes | wire.FeatureShardMoved |
+		wire.FeatureUnsupported | wire.FeatureSequenceReused | wire.FeaturePublishPipeline |
+		wire.FeatureAtomicCommit | wire.FeatureStreamPublishWindow | wire.FeatureShardOwners |
+		wire.FeatureAckOnCommit | wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps |
+		wire.FeaturePublishConditional | wire.FeatureStreamRead | wire.FeatureSubscribeQueue |
+		wire.FeatureInspect | wire.FeatureExplicitShard
 )
 
-// authenticate reads the first frame and settles who speaks and what both sides understand. An error ends the stream.
+// authenticate reads and handles the stream's first frame, which must be an auth request. An error ends the stream.
 func (st *stream) authenticate(ctx context.Context) error {
 	if t := st.c.s.opts.AuthTimeout; t > 0 {
-		// One stream that stalls must not outlive the time that its connection had.
+		// Each stream has its own deadline, because another stream may already have authenticated the connection.
 		if err := st.in.SetReadDeadline(st.startTime.Add(t)); err != nil {
 			return err
 		}
 	}
 	if st.isStopping() {
-		return errStop // stop's own deadline may have been overwritten just now
+		return errStop // the deadline set by stop may just have been overwritten
 	}
 	h, payload, err := st.frames.next(st.readCtx, st.c.s.opts.PreAuthFrame)
 	if err != nil {
@@ -60,9 +62,12 @@ func (st *stream) authenticate(ctx context.Context) error {
 	return st.handleAuth(ctx, a)
 }
 
-var errNotAuthenticated = &requestError{code: wire.CodeUnauthenticated, message: "the first frame of a stream must be auth"}
+var errNotAuthenticated = &requestError{
+	code: wire.CodeUnauthenticated, message: "the first frame of a stream must be auth",
+}
 
-// beforeAuth turns what is wrong with a first frame into what ends the stream: with an answer where the frame was whole.
+// preAuthError maps a decoding error in the first frame to the error that ends the stream. The client gets a response
+// only if the frame was complete.
 func (st *stream) preAuthError(err error) error {
 	var (
 		bad     *wire.DecodeError
@@ -71,23 +76,23 @@ func (st *stream) preAuthError(err error) error {
 	switch {
 	case errors.As(err, &unknown):
 		return errNotAuthenticated
-	case errors.As(err, &bad) && bad.Verdict == wire.Continue:
+	case errors.As(err, &bad) && bad.Action == wire.Continue:
 		st.c.s.metrics.countMalformed(bad.Fault.String())
 		if bad.Type != "auth" {
 			return errNotAuthenticated
 		}
 		return invalidRequest(bad.Error())
 	case errors.As(err, &bad) && bad.Fault == wire.FaultTooLarge:
-		// Decided on the header alone, before anything was read.
-		return &wire.DecodeError{Fault: wire.FaultTooLarge, Verdict: wire.AbortStream}
+		// Reset the stream without reading the payload.
+		return &wire.DecodeError{Fault: wire.FaultTooLarge, Action: wire.AbortStream}
 	}
 	return err
 }
 
-// login verifies an auth.
+// handleAuth verifies the client's token and negotiates flags and features.
 func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	features := a.Features()
-	st.features = features // codes in a refusal of this very frame
+	st.features = features // set early so that an authentication error can carry an error code
 	s := st.c.s
 	if s.draining.Load() {
 		if !features.Has(wire.FeatureErrorCodes) {
@@ -101,7 +106,8 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	}
 	if err != nil {
 		s.metrics.authFailed.Inc()
-		s.peerLog.Info("authentication failed", zap.Stringer("peer", st.c.q.RemoteAddr()), zap.String("reason", auth.DetailOf(err)))
+		s.peerLog.Info("authentication failed", zap.Stringer("peer", st.c.q.RemoteAddr()),
+			zap.String("reason", auth.DetailOf(err)))
 		return &requestError{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
 	}
 	st.sess = st.c.openSession(id, s.opts.Caller(id))
@@ -116,8 +122,8 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	st.flags = a.ClientFlags.Value & serverFlags
 	st.ackOnCommit = features.Has(wire.FeatureAckOnCommit)
 	ok := &wire.AuthOK{ServerFlags: serverFlags}
-	// A shard that a client names counts if and only if the client has offered to name shards. It is told that it may under the same
-	// condition: where the field is ignored, a record lies elsewhere than its publisher believes.
+	// Advertise explicit shards only to a client that offered them. For other clients the shard field is ignored, and
+	// records would silently go to a different shard.
 	served := serverFeatures &^ (wire.FeatureExplicitShard &^ features)
 	if s.opts.Window <= 0 {
 		served &^= wire.FeaturePublishPipeline | wire.FeatureStreamPublishWindow

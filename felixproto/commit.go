@@ -5,17 +5,19 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// commitRecord appends one event and what it changes as one record: every reader sees both or neither. Readers of the stream see the
-// event alone; the changes travel in a header.
+// handleCommit appends an event and its state changes as one record, so readers see both or neither. The changes are
+// stored in a record header, which native subscribers do not receive.
 func (st *stream) handleCommit(m *wire.Commit) error {
 	r := publishRequest{
-		id: m.RequestID, format: ackCommit, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace), stream: []byte(m.Stream),
-		key: m.EntityKey, shard: m.Shard, payloads: wire.MakePayloads(m.Event), expected: ids.NoOffset,
+		id: m.RequestID, format: ackCommit, tenant: []byte(m.TenantID), namespace: []byte(m.Namespace),
+		stream: []byte(m.Stream),
+		key:    m.EntityKey, shard: m.Shard, payloads: wire.MakePayloads(m.Event), expected: ids.NoOffset,
 	}
 	if r.key == nil {
 		r.key = []byte{}
@@ -29,13 +31,13 @@ func (st *stream) handleCommit(m *wire.Commit) error {
 	}
 	value := cache.AppendCommit(nil, changes)
 	if len(value)+len(m.Event) > st.c.s.opts.MaxRecord {
-		return st.rejectPublish(&r, invalidRequest("event and changes are larger than a record may be"))
+		return st.rejectPublish(&r, invalidRequest("the event and its changes exceed the maximum record size"))
 	}
 	r.header = recordbatch.RecordHeader{Key: []byte(cache.CommitHeader), Value: value}
 	return st.publish(&r)
 }
 
-// stateGet answers one key of an entity's state.
+// handleStateGet returns the value of one key in an entity's state.
 func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.StateValue, error) {
 	key := m.EntityKey
 	if key == nil {
@@ -49,7 +51,7 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 		return nil, err
 	}
 	if !topic.Durable {
-		return nil, invalidRequest("the stream is in memory only: it has no state")
+		return nil, invalidRequest("the stream is in memory only; state requires a durable stream")
 	}
 	partition, err := choosePartition(topic, m.Shard, key)
 	if err != nil {
@@ -73,7 +75,8 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 	return value, nil
 }
 
-// stateShard is a shard as the states read it. It is comparable: a shard that was opened anew is another one.
+// stateShard adapts a broker shard to cache.Shard. A reopened shard compares unequal to the old one, which makes the
+// cache rebuild its state.
 type stateShard struct{ *broker.Shard }
 
 // Committed implements cache.Shard.
@@ -84,7 +87,7 @@ func (s stateShard) Committed() (start, highWatermark ids.Offset) {
 
 // Batches implements cache.Shard.
 func (s stateShard) Batches(from ids.Offset, yield func(batch []byte) error) error {
-	chunks, _, err := s.Read(from, pageBytes, true, nil)
+	chunks, _, err := s.Read(from, delivery.PageBytes, true, nil)
 	for _, c := range chunks {
 		for data := c.Data; err == nil && len(data) > 0; {
 			var batch []byte

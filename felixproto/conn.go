@@ -2,6 +2,8 @@ package felixproto
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,48 +13,49 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// conn is one client's connection.
+// conn is the server side of one QUIC connection.
 type conn struct {
 	s  *Server
 	q  *quic.Conn
 	id uint64
 
 	authenticated atomic.Bool
-	authTimer     *time.Timer // closes a connection that does not authenticate; nil when that may take for ever
-	// unknown has a token for each stream that may be read before it has authenticated.
+	authTimer     *time.Timer // closes the connection unless it authenticates in time; nil without a timeout
+	// preAuthSlots is a semaphore that limits how many unauthenticated streams are read at once.
 	preAuthSlots chan struct{}
 
-	// streams are the goroutines that read streams, but for those that came while the connection was being finished: they are told to
-	// go elsewhere.
+	// streamReaders counts the stream goroutines that shutdown waits for. Streams opened during shutdown are not
+	// counted.
 	streamReaders sync.WaitGroup
 
-	mu              sync.Mutex
-	bytesReleased   *sync.Cond                 // under mu: bytes were given back
-	draining        bool                       // guarded by mu
-	closed          bool                       // guarded by mu: no new streams or subscriptions
-	openStreams     map[*stream]struct{}       // guarded by mu
-	lastStreamEnd   time.Time                  // guarded by mu: when the last stream ended that has
-	subs            map[*subscription]struct{} // guarded by mu
-	accounts        map[accountKey]*account    // guarded by mu
-	publishBytes    int                        // guarded by mu: unanswered publish bytes of all accounts
-	subscriptionIDs map[uint64]struct{}        // guarded by mu: ids of subscriptions, those being opened included
+	mu              sync.Mutex // guards the fields below
+	bytesReleased   *sync.Cond // signalled when publishBytes decreases
+	draining        bool       // shutdown has started
+	closed          bool       // no new streams or subscriptions are accepted
+	openStreams     map[*stream]struct{}
+	lastStreamEnd   time.Time // when a stream last ended
+	subs            map[*subscription]struct{}
+	accounts        map[accountKey]*account
+	publishBytes    int                 // in-flight publish bytes of all accounts
+	subscriptionIDs map[uint64]struct{} // IDs in use, including subscriptions being opened
 }
 
-// accountKey is an identity on a connection: a gateway may have many.
+// accountKey identifies a principal on a connection. A gateway may multiplex many principals.
 type accountKey struct{ tenant, principal string }
 
-// account is what one identity uses of a connection. Fields are guarded by conn.mu.
+// account tracks one principal's resource usage on a connection. Its fields are guarded by conn.mu.
 type account struct {
 	key           accountKey
-	sessions      int // streams that it authenticated
+	sessions      int // number of authenticated streams
 	subscriptions int
-	publishBytes  int // of publishes that are not answered
+	publishBytes  int // size of in-flight publishes
 }
 
-// session is what a stream has authenticated as. Immutable.
+// session is the authenticated identity of a stream. It is immutable.
 type session struct {
 	account  *account
 	identity *auth.Identity
@@ -72,7 +75,7 @@ func newConn(s *Server, q *quic.Conn) *conn {
 	return c
 }
 
-// start begins to serve. Server.mu is held, so that Close either sees the connection or refuses it.
+// start launches the connection's accept loops. The caller holds Server.mu, so Close cannot miss the connection.
 func (c *conn) start() {
 	if a, ok := c.q.Context().Value(admissionKey{}).(*admission); ok {
 		a.conn.Store(c)
@@ -86,7 +89,7 @@ func (c *conn) start() {
 	c.s.tasks.start(c.acceptUniStreams)
 }
 
-// expire closes a connection that has not authenticated in time.
+// closeIfUnauthenticated is called when the authentication timeout expires.
 func (c *conn) closeIfUnauthenticated() {
 	if c.authenticated.Load() {
 		return
@@ -95,7 +98,7 @@ func (c *conn) closeIfUnauthenticated() {
 	_ = c.q.CloseWithError(closeAuthTimeout, authTimeoutReason)
 }
 
-// known notes that a stream has authenticated.
+// markAuthenticated records that a stream has authenticated and cancels the authentication timeout.
 func (c *conn) markAuthenticated() {
 	if c.authenticated.Swap(true) {
 		return
@@ -105,7 +108,7 @@ func (c *conn) markAuthenticated() {
 	}
 }
 
-// acceptStreams takes the client's bidirectional streams until the connection ends, and cleans up behind it.
+// acceptStreams accepts bidirectional streams until the connection closes, then cleans up.
 func (c *conn) acceptStreams() {
 	defer c.cleanup()
 	for {
@@ -127,8 +130,8 @@ func (c *conn) acceptUniStreams() {
 	}
 }
 
-// run reads a stream in a goroutine of its own. The client's stream credit bounds how many there are. While too many have not
-// authenticated no further stream is taken, so they are served in the order in which they came.
+// startStream starts the goroutine that reads st. It blocks while too many streams are unauthenticated, so streams
+// are served in arrival order. The QUIC stream limit caps the number of goroutines.
 func (c *conn) startStream(st *stream) {
 	select {
 	case c.preAuthSlots <- struct{}{}:
@@ -152,14 +155,14 @@ func (c *conn) startStream(st *stream) {
 		st.run()
 		c.removeStream(st, counted)
 	})
-	if !started { // the server is closed, and so is the connection
+	if !started { // the server is closed
 		<-c.preAuthSlots
 		st.abort()
 		c.removeStream(st, counted)
 	}
 }
 
-// leave forgets a stream that is over.
+// removeStream unregisters a stream that has ended. counted tells whether it was added to streamReaders.
 func (c *conn) removeStream(st *stream, counted bool) {
 	c.mu.Lock()
 	delete(c.openStreams, st)
@@ -170,31 +173,29 @@ func (c *conn) removeStream(st *stream, counted bool) {
 	}
 }
 
-// end runs once the connection is over.
+// cleanup closes the subscriptions of a closed connection and unregisters it from the server.
 func (c *conn) cleanup() {
 	if c.authTimer != nil {
 		c.authTimer.Stop()
 	}
 	c.mu.Lock()
 	c.closed = true
-	subs := make([]*subscription, 0, len(c.subs))
-	for sub := range c.subs {
-		subs = append(subs, sub)
-	}
 	c.mu.Unlock()
-	for _, sub := range subs {
-		sub.close()
+	for _, sub := range c.subscriptionList() {
+		sub.Close()
 	}
 	c.s.removeConn(c)
 	c.s.metrics.connections.Dec()
-	c.s.peerLog.Debug("connection ended", zap.Uint64("connection", c.id), zap.Stringer("peer", c.q.RemoteAddr()), zap.Error(context.Cause(c.q.Context())))
+	c.s.peerLog.Debug("connection ended", zap.Uint64("connection", c.id), zap.Stringer("peer", c.q.RemoteAddr()),
+		zap.Error(context.Cause(c.q.Context())))
 }
 
-// defaultGoodbye is how long a finished connection waits for its client to close it, and how long ago its last stream must have ended for it not
-// to wait: an answer that is followed at once by the close may be lost.
+// defaultCloseLinger is how long shutdown waits for the client to disconnect if a stream ended recently. Closing a
+// QUIC connection discards responses that are still in flight.
 const defaultCloseLinger = 250 * time.Millisecond
 
-// finish answers what was taken on and closes the connection. It reports false when ctx ended first.
+// shutdown stops reading requests, waits for pending responses and closes the connection. It returns false if ctx
+// ended before all responses were written.
 func (c *conn) shutdown(ctx context.Context) bool {
 	c.mu.Lock()
 	c.draining = true
@@ -228,14 +229,14 @@ func (c *conn) shutdown(ctx context.Context) bool {
 	return drained
 }
 
-// justLeft reports whether a stream has ended so shortly ago that its answer may still be on its way.
+// streamEndedRecently reports whether the last stream's final response may still be in flight.
 func (c *conn) streamEndedRecently() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.lastStreamEnd.IsZero() && time.Since(c.lastStreamEnd) < c.s.closeLinger
 }
 
-// sweep resets the streams that owe an answer for too long.
+// abortOverdueStreams resets each stream whose oldest pending publish ack has timed out.
 func (c *conn) abortOverdueStreams(now time.Time) {
 	c.mu.Lock()
 	var late []*stream
@@ -247,12 +248,13 @@ func (c *conn) abortOverdueStreams(now time.Time) {
 	c.mu.Unlock()
 	for _, st := range late {
 		c.s.metrics.overdue.Inc()
-		c.s.logger.Error("answer overdue, stream closed", zap.Uint64("connection", c.id), zap.String("tenant", st.tenantName()))
+		c.s.logger.Error("publish ack overdue, stream reset", zap.Uint64("connection", c.id),
+			zap.String("tenant", st.tenantName()))
 		st.abort()
 	}
 }
 
-// login makes the session of a stream that has authenticated.
+// openSession creates the session for a stream that has authenticated.
 func (c *conn) openSession(id *auth.Identity, caller *broker.Caller) *session {
 	key := accountKey{id.Tenant, id.Principal}
 	c.mu.Lock()
@@ -267,7 +269,7 @@ func (c *conn) openSession(id *auth.Identity, caller *broker.Caller) *session {
 	return &session{account: a, identity: id, caller: caller}
 }
 
-// logout ends a session.
+// closeSession releases a session's reference to its account.
 func (c *conn) closeSession(a *account) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -275,21 +277,22 @@ func (c *conn) closeSession(a *account) {
 	c.pruneAccountLocked(a)
 }
 
-// pruneLocked forgets an account that uses nothing any more.
+// pruneAccountLocked deletes the account if it no longer holds any resources.
 func (c *conn) pruneAccountLocked(a *account) {
 	if a.sessions == 0 && a.subscriptions == 0 && a.publishBytes == 0 && c.accounts[a.key] == a {
 		delete(c.accounts, a.key)
 	}
 }
 
-// reserve counts a subscription that is about to be opened and takes its id: the one that the client asks for, or one that is free.
+// reserveSubscription checks the subscription limits and reserves the requested ID, or an unused one if none was
+// requested.
 func (c *conn) reserveSubscription(a *account, requested wire.Opt[uint64]) (id uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, taken := c.subscriptionIDs[requested.Value]
 	switch {
 	case c.closed:
-		return 0, errClosed
+		return 0, delivery.ErrClosed
 	case a.subscriptions >= c.s.opts.Subscriptions:
 		return 0, limitExceeded("too many subscriptions on this connection")
 	case len(c.subscriptionIDs) >= c.s.opts.SubscriptionsIn:
@@ -306,7 +309,7 @@ func (c *conn) reserveSubscription(a *account, requested wire.Opt[uint64]) (id u
 	return id, nil
 }
 
-// unreserve gives back what reserve took.
+// releaseSubscription undoes reserveSubscription.
 func (c *conn) releaseSubscription(a *account, id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -315,7 +318,8 @@ func (c *conn) releaseSubscription(a *account, id uint64) {
 	c.pruneAccountLocked(a)
 }
 
-// remember makes an opened subscription end with the connection. False: the connection has ended already.
+// addSubscription registers sub so that it closes with the connection. It returns false if the connection is already
+// closed.
 func (c *conn) addSubscription(sub *subscription) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -326,17 +330,17 @@ func (c *conn) addSubscription(sub *subscription) bool {
 	return true
 }
 
-// forget ends the accounting of a subscription.
+// removeSubscription unregisters a closed subscription and releases its ID.
 func (c *conn) removeSubscription(sub *subscription) {
 	c.mu.Lock()
 	delete(c.subs, sub)
 	c.mu.Unlock()
-	c.releaseSubscription(sub.owner, sub.id)
+	c.releaseSubscription(sub.owner, sub.ID)
 	c.s.metrics.subscriptions.Dec()
 }
 
-// charge takes the bytes of a publish. Where an account or the connection has too many unanswered it waits for so long at most until some
-// are given back. One publish may always be on its way, however large.
+// acquirePublishBytes charges n bytes against the in-flight limits of the account and the connection, waiting up to
+// timeout for capacity. One publish of any size is always allowed.
 func (c *conn) acquirePublishBytes(a *account, n int, timeout time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -349,10 +353,11 @@ func (c *conn) acquirePublishBytes(a *account, n int, timeout time.Duration) boo
 }
 
 func (c *conn) exceedsPublishLimitLocked(a *account, n int) bool {
-	return a.publishBytes > 0 && a.publishBytes+n > c.s.opts.ConnBytes || c.publishBytes > 0 && c.publishBytes+n > c.s.opts.ConnTotalBytes
+	return a.publishBytes > 0 && a.publishBytes+n > c.s.opts.ConnBytes ||
+		c.publishBytes > 0 && c.publishBytes+n > c.s.opts.ConnTotalBytes
 }
 
-// refund gives them back.
+// releasePublishBytes undoes acquirePublishBytes and wakes waiting publishers.
 func (c *conn) releasePublishBytes(a *account, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -365,21 +370,18 @@ func (c *conn) releasePublishBytes(a *account, n int) {
 func (c *conn) subscriptionList() []*subscription {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	out := make([]*subscription, 0, len(c.subs))
-	for sub := range c.subs {
-		out = append(out, sub)
-	}
-	return out
+	return slices.Collect(maps.Keys(c.subs))
 }
 
-// waitForRoomLocked waits until there is room for a publish of n bytes. False: it took too long, or the connection is over.
+// waitForCapacityLocked waits until a publish of n bytes fits the in-flight limits. It returns false on timeout or if
+// the connection closes.
 func (c *conn) waitForCapacityLocked(a *account, n int, timeout time.Duration) bool {
 	if timeout <= 0 {
 		return false
 	}
-	startTime := time.Now() // before the timer is set: when it wakes us, the time is over
+	startTime := time.Now() // read before the timer starts, so the timeout has elapsed when it fires
 	wake := func() {
-		c.mu.Lock() // or it might come between a look and the wait that follows, and be missed
+		c.mu.Lock() // prevents a lost wakeup between the check and Wait
 		defer c.mu.Unlock()
 		c.bytesReleased.Broadcast()
 	}
@@ -396,7 +398,7 @@ func (c *conn) waitForCapacityLocked(a *account, n int, timeout time.Duration) b
 	return true
 }
 
-// checkCertificate asks that the client's certificate is the principal's, if it has presented one.
+// checkCertificate verifies that the client presented a TLS certificate that matches id.
 func (c *conn) checkCertificate(id *auth.Identity) error {
 	certs := c.q.ConnectionState().TLS.PeerCertificates
 	if len(certs) == 0 {

@@ -2,6 +2,7 @@ package felixproto
 
 import (
 	"errors"
+	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/errcode"
@@ -10,16 +11,14 @@ import (
 // ErrServerClosed is returned by Serve after Close.
 var ErrServerClosed = errors.New("felixproto: server closed")
 
-// Failures that are made here.
+// Errors that originate in this package.
 var (
-	errClosed        = errcode.New(errcode.NotLeader, "felixproto: the subscription is closed")
-	errEventTooLarge = errcode.New(errcode.BatchTooLarge, "felixproto: record above the largest that is delivered")
-	errNoCertificate = errcode.New(errcode.AuthenticationFailed, "felixproto: the client has presented no certificate")
+	errNoCertificate = errcode.New(errcode.AuthenticationFailed, "felixproto: the client presented no certificate")
 	errForbidden     = errcode.New(errcode.UnauthorizedTopic, "forbidden")
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
 )
 
-// Application error codes of QUIC (felix-wire, 1.7; security rules, 13.1).
+// QUIC application error codes and reasons for closing connections and resetting streams.
 const (
 	closeShutdown     = 0
 	closeAuthTimeout  = 1
@@ -28,19 +27,16 @@ const (
 	authTimeoutReason = "authentication timeout"
 )
 
-// asRange reports whether err says that an offset is out of range.
-func asRange(err error, out **errcode.RangeError) bool { return errors.As(err, out) }
-
-// refusal is an answer that names a code of the protocol rather than a kind of ours.
+// requestError is an error response with an explicit protocol code, instead of a code derived from an errcode.Kind.
 type requestError struct {
 	code             wire.Code
-	retry            wire.Retry // 0: the code's usual one
+	retry            wire.Retry // 0 selects the code's default retry class
 	message          string
 	reason           string
 	retryAfterMillis uint64
 }
 
-// Error is the sentence.
+// Error implements the error interface.
 func (r *requestError) Error() string { return r.message }
 
 func invalidRequest(message string) error {
@@ -51,4 +47,72 @@ func notFound(message string) error { return &requestError{code: wire.CodeNotFou
 
 func limitExceeded(message string) error {
 	return &requestError{code: wire.CodeLimitExceeded, message: message}
+}
+
+// isRequestError reports whether err wraps a requestError.
+func isRequestError(err error) bool {
+	var r *requestError
+	return errors.As(err, &r)
+}
+
+// failureOf converts err to its wire form, including the error code and retry class.
+func failureOf(err error) wire.Failure {
+	var (
+		r    *requestError
+		over *errcode.OverloadError
+	)
+	switch {
+	case errors.As(err, &r):
+		retry := r.retry
+		if retry == 0 {
+			retry = r.code.Retry()
+		}
+		f := wire.Failure{Message: r.message, Code: r.code.String(), Retry: retry.String(), Reason: r.reason}
+		if r.retryAfterMillis > 0 {
+			f.RetryAfterMillis = wire.Some(r.retryAfterMillis)
+		}
+		return f
+	case errors.As(err, &over):
+		f := kindFailure(err)
+		f.Reason = over.Reason
+		if over.RetryAfter > 0 {
+			f.RetryAfterMillis = wire.Some(uint64(max(over.RetryAfter/time.Millisecond, 1)))
+		}
+		return f
+	}
+	return kindFailure(err)
+}
+
+// kindFailure converts err to its wire form using the mapping in package errcode.
+func kindFailure(err error) wire.Failure {
+	row := errcode.Of(err).Felix()
+	return wire.Failure{
+		Message: err.Error(), Code: wire.Code(row.Code).String(), Retry: wire.Retry(row.Retry).String(),
+		Reason: row.Reason,
+	}
+}
+
+// markReadRetryable marks internal and storage errors as safe to retry, because a failed read has no side effects.
+func markReadRetryable(err error) error {
+	if isRequestError(err) {
+		return err
+	}
+	kind := errcode.Of(err)
+	if kind == errcode.Internal {
+		return &requestError{code: wire.CodeInternal, retry: wire.RetryNow, message: err.Error()}
+	}
+	if kind == errcode.StorageFailed || kind == errcode.CorruptBatch {
+		return &requestError{code: wire.CodeStorage, retry: wire.RetryNow, message: err.Error()}
+	}
+	return err
+}
+
+// failure converts err to its wire form for this stream. A client that did not negotiate error codes gets only the
+// message.
+func (st *stream) failure(err error) wire.Failure {
+	f := failureOf(err)
+	if !st.features.Has(wire.FeatureErrorCodes) {
+		return wire.Failure{Message: f.Message}
+	}
+	return f
 }

@@ -7,10 +7,10 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/ids"
 )
 
-// What operators ask (felix-wire, 4.14). The grant must be spelled exactly: nothing else implies it.
+// authorizeInspect checks that the caller has the node.view permission on the cluster. No other permission implies
+// it.
 func (st *stream) authorizeInspect() error {
 	if !st.sess.identity.Grants.AllowedCluster(auth.NodeView) {
 		return &requestError{code: wire.CodeForbidden, message: "forbidden: needs node.view on cluster:*"}
@@ -18,7 +18,7 @@ func (st *stream) authorizeInspect() error {
 	return st.checkTenantExists(st.c.s.opts.Broker.Image())
 }
 
-// shardInspect answers with this node's view of one shard of any tenant.
+// handleShardInspect returns this node's view of a shard, which may belong to any tenant.
 func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error) {
 	if err := st.authorizeInspect(); err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error)
 	shard, failed := s.opts.Broker.Shard(topic, int32(m.Shard))
 	if failed != nil {
 		view.Phase, view.Reason, view.Detail = "failed", "failed", failed.Error()
-		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil //nolint:nilerr // the failure is what was asked for
+		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil //nolint:nilerr // the view reports the error
 	}
 	b := shard.Bounds()
 	view.Phase, view.Serving, view.Reason = "active", true, ""
@@ -62,13 +62,13 @@ func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error)
 	return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil
 }
 
-// Bounds of a page of subscriptions.
+// Default and maximum page size for listing subscriptions.
 const (
 	defaultListLimit = 100
 	maxListLimit     = 1000
 )
 
-// subscriptionsList answers one page of the subscriptions of this node, in the order of stream, shard and subscriber.
+// handleSubscriptionsList returns one page of this node's subscriptions, sorted by stream, shard and subscriber ID.
 func (st *stream) handleSubscriptionsList(m *wire.SubscriptionsList) (wire.Message, error) {
 	if err := st.authorizeInspect(); err != nil {
 		return nil, err
@@ -98,36 +98,38 @@ func (st *stream) handleSubscriptionsList(m *wire.SubscriptionsList) (wire.Messa
 	return info, nil
 }
 
+// cursorOf returns the pagination cursor that identifies v.
 func cursorOf(v *wire.SubscriptionView) wire.SubscriptionCursor {
 	return wire.SubscriptionCursor{StreamScope: v.StreamScope, Shard: v.Shard, SubscriberID: v.SubscriberID}
 }
 
 func compareCursors(a, b wire.SubscriptionCursor) int {
-	return cmp.Or(strings.Compare(a.TenantID, b.TenantID), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Stream, b.Stream),
+	return cmp.Or(strings.Compare(a.TenantID, b.TenantID), strings.Compare(a.Namespace, b.Namespace),
+		strings.Compare(a.Stream, b.Stream),
 		cmp.Compare(a.Shard, b.Shard), cmp.Compare(a.SubscriberID, b.SubscriberID))
 }
 
 func matchesFilter(filter *wire.Opt[wire.SubscriptionFilter], v *wire.SubscriptionView) bool {
 	f := &filter.Value
-	return unsetOrEqual(f.TenantID, v.TenantID) && unsetOrEqual(f.Namespace, v.Namespace) && unsetOrEqual(f.Stream, v.Stream) && unsetOrEqual(f.Shard, v.Shard) &&
+	return unsetOrEqual(f.TenantID, v.TenantID) && unsetOrEqual(f.Namespace, v.Namespace) &&
+		unsetOrEqual(f.Stream, v.Stream) && unsetOrEqual(f.Shard, v.Shard) &&
 		unsetOrEqual(f.Principal, v.Principal) && unsetOrEqual(f.Dropping, v.Dropped > 0)
 }
 
 func unsetOrEqual[T comparable](want wire.Opt[T], got T) bool { return !want.Set || want.Value == got }
 
-// view is the subscription as operators see it.
+// view describes the subscription for a subscriptions_list response.
 func (sub *subscription) view() wire.SubscriptionView {
-	b := sub.shard.Bounds()
-	sub.mu.Lock()
-	defer sub.mu.Unlock()
+	status := sub.Status()
 	v := wire.SubscriptionView{
-		StreamScope: wire.StreamScope{TenantID: sub.topic.Tenant, Namespace: sub.topic.Namespace, Stream: sub.topic.Name},
-		Shard:       uint32(sub.shardID.Partition), SubscriberID: sub.serial, SubscriptionID: sub.id, Connection: wire.Some(sub.conn.id),
-		Peer: sub.conn.q.RemoteAddr().String(), Principal: sub.owner.key.principal, Policy: "drop_new",
-		Depth: uint64(sub.slots), Capacity: uint64(sub.capacity), Dropped: sub.dropped, Tail: uint64(b.HighWatermark),
+		StreamScope: wire.StreamScope{TenantID: sub.Topic.Tenant, Namespace: sub.Topic.Namespace, Stream: sub.Topic.Name},
+		Shard:       uint32(sub.ShardID.Partition), SubscriberID: sub.subscriberID, SubscriptionID: sub.ID,
+		Connection: wire.Some(sub.ConnID), Peer: sub.Conn.RemoteAddr().String(), Principal: sub.owner.key.principal,
+		Policy: "drop_new", Depth: uint64(status.QueuedBatches), Capacity: uint64(sub.Capacity),
+		Dropped: status.Dropped, Tail: uint64(sub.Shard.Bounds().HighWatermark),
 	}
-	if sub.topic.Durable {
-		v.Position = wire.Some(uint64(ids.Offset(sub.reached.Load())))
+	if sub.Topic.Durable {
+		v.Position = wire.Some(uint64(status.Position))
 	}
 	return v
 }

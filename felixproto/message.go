@@ -5,11 +5,11 @@ import (
 	"errors"
 
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// message serves a JSON request. An error ends the stream.
+// handleMessage parses and dispatches a JSON request. An error ends the stream.
 func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	m, err := wire.ParseRequestWithout(payload, wire.FeatureExplicitShard&^st.features)
 	if err != nil {
@@ -47,11 +47,11 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 			st.respond(value, err)
 			break
 		}
-		st.respondLarge(func(memory *largeFrame) (wire.Message, error) {
+		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
 			return value, st.reserveResponseMemory(memory, memoryPerPayloadByte*int64(len(value.Value)))
 		})
 	case *wire.StreamRead:
-		st.respondLarge(func(memory *largeFrame) (wire.Message, error) { return st.handleStreamRead(m, memory) })
+		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) { return st.handleStreamRead(m, memory) })
 	case *wire.OffsetForTime:
 		st.respond(st.handleOffsetForTime(ctx, m))
 	case *wire.ShardInspect:
@@ -59,17 +59,19 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	case *wire.SubscriptionsList:
 		st.respond(st.handleSubscriptionsList(m))
 	case *wire.Auth:
-		st.replyError(invalidRequest("the stream has authenticated already"))
+		st.replyError(invalidRequest("the stream is already authenticated"))
 	case *wire.Extension:
-		return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), Extension: m.Name, RequestID: m.RequestID})
+		return st.rejectUnsupported(&wire.Unsupported{
+			RequestType: wire.TypeOf(m), Extension: m.Name, RequestID: m.RequestID,
+		})
 	default:
-		// Caches and queue groups are known to the codec and not served: none of their features is advertised.
+		// The codec parses cache and queue group requests, but the server does not implement them.
 		return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
 	}
 	return nil
 }
 
-// oneWay serves what may come on a client's unidirectional stream: publishes, and nothing is answered.
+// handleUniMessage handles a request on a unidirectional stream, where only publishes are allowed.
 func (st *stream) handleUniMessage(m wire.Message) error {
 	switch m := m.(type) {
 	case *wire.Publish:
@@ -82,7 +84,7 @@ func (st *stream) handleUniMessage(m wire.Message) error {
 	return errStop
 }
 
-// notUnderstood answers a message that is malformed or of an unknown type.
+// handleParseError responds to a malformed or unknown request. It returns an error if the stream must end.
 func (st *stream) handleParseError(err error) error {
 	var (
 		unknown *wire.UnknownTypeError
@@ -91,12 +93,12 @@ func (st *stream) handleParseError(err error) error {
 	switch {
 	case errors.As(err, &unknown):
 		return st.rejectUnsupported(&wire.Unsupported{RequestType: unknown.Type, RequestID: unknown.RequestID})
-	case !errors.As(err, &bad) || bad.Verdict != wire.Continue || st.out == nil:
+	case !errors.As(err, &bad) || bad.Action != wire.Continue || st.out == nil:
 		return err
 	}
 	publish := bad.Type == "publish" || bad.Type == "publish_batch"
 	if publish && !bad.Acked {
-		return err // no answer was asked for: as in the binary form, the stream ends with an error
+		return err // the client expects no ack, so end the stream with an error, as for a binary publish
 	}
 	st.c.s.metrics.countMalformed(bad.Fault.String())
 	r := publishRequest{id: bad.RequestID.Value, expected: ids.NoOffset}
@@ -113,7 +115,7 @@ func (st *stream) handleParseError(err error) error {
 	return nil
 }
 
-// unsupported answers a request that is not served, to a client that knows of such answers; to any other the stream's end is the answer.
+// rejectUnsupported sends m if the client negotiated FeatureUnsupported, and ends the stream otherwise.
 func (st *stream) rejectUnsupported(m *wire.Unsupported) error {
 	st.c.s.metrics.unsupported.Inc()
 	if st.out == nil || !st.features.Has(wire.FeatureUnsupported) {
@@ -121,33 +123,4 @@ func (st *stream) rejectUnsupported(m *wire.Unsupported) error {
 	}
 	st.reply(m)
 	return nil
-}
-
-// answerWith writes a request's answer, or why there is none. The stream goes on either way.
-func (st *stream) respond(m wire.Message, err error) {
-	if err != nil {
-		m = st.errorResponse(markReadRetryable(err))
-	}
-	if m != nil {
-		st.reply(m)
-	}
-}
-
-// refusalMessage is how a request that only the shard's owner serves is refused.
-func (st *stream) errorResponse(err error) wire.Message {
-	var (
-		leader *errcode.NotLeaderError
-		cursor *cursorError
-	)
-	switch {
-	case errors.As(err, &cursor):
-		return &wire.SubscribeCursorError{
-			Reason: cursor.reason, Requested: cursor.requested, Available: uint64(cursor.available), StreamID: cursor.stream,
-		}
-	case errors.As(err, &leader) && leader.Leader != int32(ids.NoBroker) && st.features.Has(wire.FeatureRedirect):
-		owner := st.c.s.owner(leader.Leader)
-		owner.Generation = uint64(max(leader.Epoch, 0))
-		return &wire.NotLeader{Owner: owner}
-	}
-	return &wire.Error{Failure: st.failure(err)}
 }

@@ -19,84 +19,99 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/internal/delivery"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/connlimit"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/stall"
 	"github.com/felixlog/felix/internal/udp"
 )
 
-// Protocol is the id that clients offer in the handshake (ALPN).
+// Protocol is the ALPN identifier of the native protocol.
 const Protocol = "felix/1"
 
-// Server speaks the native protocol on any number of sockets.
-type Server struct {
-	opts    Options
-	logger  *zap.Logger
-	peerLog *zap.Logger // sampled: for what a client can cause at will
-	metrics *metrics
-	hubs    hubs
-	states  *cache.States
+// maxConcurrentReads limits concurrent log reads for replays and stream_read requests. Each read holds a stored batch
+// that is not charged to a memory budget.
+const maxConcurrentReads = 8
 
-	delivery     deliveryBudget // frames that wait in queues
-	history      history        // pages of logs that are being written to subscribers
-	readSlots    chan struct{}  // has a token for each page of history that is being read
-	windowMemory byteBudget     // what connections' flow control windows have grown by
-	frameMemory  *frameBudget   // frames that are being read, beyond what every stream may hold, and large answers
+// Server serves the native protocol on one or more UDP sockets.
+type Server struct {
+	opts        Options
+	logger      *zap.Logger
+	peerLog     *zap.Logger // rate-limited, for messages that a client can trigger
+	metrics     *metrics
+	connLimiter *connlimit.Limiter
+	delivery    *delivery.Manager
+	states      *cache.States
+
+	readSlots    chan struct{}  // semaphore that limits concurrent log reads
+	windowMemory *budget.Budget // growth of the connections' receive windows
+	frameMemory  *budget.Pool   // large request frames and large responses
 
 	subscriptionIDs atomic.Uint64
 	connectionIDs   atomic.Uint64
 
-	closeLinger time.Duration // see conn.finish
-	draining    atomic.Bool   // no new connections, streams or subscriptions
+	closeLinger time.Duration // see defaultCloseLinger
+	draining    atomic.Bool   // set by Close; new connections and streams are rejected
 	tasks       taskGroup
 
-	mu         sync.Mutex
-	listeners  map[*listener]struct{} // guarded by mu
-	conns      map[*conn]struct{}     // guarded by mu
-	admitted   int                    // guarded by mu: connections, those still in the handshake included
-	byAddress  map[netip.Addr]int     // guarded by mu
-	sweeping   bool                   // guarded by mu
-	stopSweeps chan struct{}          // closed by Close
-	closed     chan struct{}          // closed when nothing runs any more
+	mu         sync.Mutex // guards the fields below
+	listeners  map[*listener]struct{}
+	conns      map[*conn]struct{}
+	sweeping   bool          // the sweep goroutine has been started
+	stopSweeps chan struct{} // closed by Close
+	closed     chan struct{} // closed when all goroutines have exited
 }
 
-// listener is one socket.
+// listener is the QUIC listener for one UDP socket.
 type listener struct {
 	transport *quic.Transport
 	quic      *quic.Listener
 }
 
-// New makes a server. It starts nothing: see Serve.
+// New returns a server. Call Serve to accept connections.
 func New(opts Options) (*Server, error) {
 	opts = opts.withDefaults()
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
 	logger := opts.Logger.Named("felixproto")
+	share := opts.MemoryBudget / 4
 	s := &Server{
 		opts: opts, logger: logger,
 		peerLog: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
 			return zapcore.NewSamplerWithOptions(core, time.Second, 5, 1000)
 		})),
-		hubs:         hubs{byShard: map[ids.ShardID]*hub{}},
-		states:       cache.NewStates(cache.Options{MaxBytes: opts.MemoryBudget, MaxDecodedBytes: opts.MaxDecodedBytes}),
-		delivery:     deliveryBudget{limit: opts.MemoryBudget / 4, tenants: map[string]*tenantDelivery{}},
-		history:      newHistory(opts.MemoryBudget / 4),
-		windowMemory: byteBudget{limit: opts.MemoryBudget / 4},
-		frameMemory:  newFrameBudget(opts.MemoryBudget / 4),
-		listeners:    map[*listener]struct{}{},
-		conns:        map[*conn]struct{}{},
-		byAddress:    map[netip.Addr]int{},
-		stopSweeps:   make(chan struct{}),
-		closed:       make(chan struct{}),
-		readSlots:    make(chan struct{}, pagesRead),
-		closeLinger:  defaultCloseLinger,
+		connLimiter: connlimit.New(connlimit.Options{Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress}),
+		states: cache.NewStates(cache.Options{
+			Memory: opts.Memory, MaxBytes: opts.MemoryBudget, MaxDecodedBytes: opts.MaxDecodedBytes,
+		}),
+		windowMemory: opts.Memory.Child(share),
+		frameMemory: budget.NewPool(opts.Memory.Child(share), budget.PoolOptions{
+			TenantBytes: share / 2, ConnBytes: share / 4,
+			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},
+		}),
+		listeners:   map[*listener]struct{}{},
+		conns:       map[*conn]struct{}{},
+		stopSweeps:  make(chan struct{}),
+		closed:      make(chan struct{}),
+		readSlots:   make(chan struct{}, maxConcurrentReads),
+		closeLinger: defaultCloseLinger,
 	}
+	s.delivery = delivery.NewManager(delivery.Options{
+		Pool: opts.Pool, QueueMemory: opts.Memory.Child(share), ReplayMemory: opts.Memory.Child(share),
+		ReadSlots: s.readSlots, Go: s.tasks.start,
+		QueueBytes: opts.QueueBytes, WriteBytes: opts.WriteBytes,
+		EventsPerFrame: opts.EventsPerFrame, BytesPerFrame: opts.BytesPerFrame,
+		MaxRecordBytes: opts.MaxRecord, MaxDecodedBytes: opts.MaxDecodedBytes,
+		Logger: logger, PeerLogger: s.peerLog, Registerer: opts.Registerer,
+	})
 	s.metrics = newMetrics(opts.Registerer, s)
-	// Subscription ids are unique in the life of a process; clients tell them from those of another by the connection.
 	s.subscriptionIDs.Store(1)
 	return s, nil
 }
 
-// Listen binds a UDP address.
+// Listen opens a UDP socket and requests the given kernel buffer sizes in bytes.
 func Listen(ctx context.Context, addr string, receiveBuffer, sendBuffer int) (*net.UDPConn, error) {
 	network := "udp"
 	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().Is4() {
@@ -109,17 +124,17 @@ func Listen(ctx context.Context, addr string, receiveBuffer, sendBuffer int) (*n
 	}
 	socket, ok := pc.(*net.UDPConn)
 	if !ok {
-		return nil, errors.Join(fmt.Errorf("felixproto: %s is no UDP address", addr), pc.Close())
+		return nil, errors.Join(fmt.Errorf("felixproto: %s is not a UDP address", addr), pc.Close())
 	}
-	// The system grants what it may; less only means more lost datagrams under load.
+	// Best effort: smaller buffers only increase packet loss under load.
 	_, _ = socket.SetReadBuffer(receiveBuffer), socket.SetWriteBuffer(sendBuffer)
 	return socket, nil
 }
 
-// Serve takes connections on a socket until Close, and then returns ErrServerClosed; any other error is the socket's, or ctx's. It closes
-// the socket.
+// Serve accepts connections on socket until Close is called, ctx ends or the socket fails. After Close it returns
+// ErrServerClosed. It always closes the socket.
 func (s *Server) Serve(ctx context.Context, socket *net.UDPConn) error {
-	// The library's advice about buffer sizes goes to the standard logger otherwise.
+	// Stop quic-go from printing buffer size warnings to the standard logger.
 	if err := os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true"); err != nil {
 		return errors.Join(err, socket.Close())
 	}
@@ -143,7 +158,7 @@ func (s *Server) Serve(ctx context.Context, socket *net.UDPConn) error {
 		q, err := l.quic.Accept(ctx)
 		if err != nil {
 			if s.draining.Load() {
-				// The sockets stay until the connections are told.
+				// Keep the socket open until all connections have been closed.
 				<-s.stopSweeps
 				return ErrServerClosed
 			}
@@ -153,8 +168,9 @@ func (s *Server) Serve(ctx context.Context, socket *net.UDPConn) error {
 	}
 }
 
-// tlsConfig chooses the protocol for each client: one that offers none is answered with none, since a TLS stack of QUIC refuses a
-// server that insists (RFC 9001, 8.1).
+// tlsConfig returns a TLS configuration that chooses the ALPN list per client. A QUIC handshake fails if the server
+// lists a protocol and the client offers none (RFC 9001, section 8.1), so such clients get an empty list unless
+// RequireALPN is set.
 func (s *Server) tlsConfig() *tls.Config {
 	base := s.opts.TLS.Clone()
 	base.MinVersion = tls.VersionTLS13
@@ -203,74 +219,54 @@ func (s *Server) quicConfig() *quic.Config {
 	}
 }
 
-// connKey finds a connection's admission in its context.
+// admissionKey is the context key for a connection's admission.
 type admissionKey struct{}
 
-// admission counts a connection from its first packet on. It is given back when the connection's context ends.
+// admission tracks a connection's resources from its first packet until its context ends.
 type admission struct {
-	addr netip.Addr
-	// conn is set once the handshake is over.
+	// conn is set when the handshake completes.
 	conn atomic.Pointer[conn]
-	// grown is by how much the flow control window was allowed to grow.
+	// windowGrowth is the number of bytes charged to Server.windowMemory.
 	windowGrowth atomic.Int64
 }
 
-// admit decides about a connection before its handshake. An error is answered with CONNECTION_REFUSED.
+// admit applies the connection limits before the handshake. If it returns an error, the client receives
+// CONNECTION_REFUSED.
 func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	a := &admission{addr: addressOf(info.RemoteAddr)}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.draining.Load():
-		return nil, errRefused
-	case s.opts.MaxConnectionsPerAddress > 0 && s.byAddress[a.addr] >= s.opts.MaxConnectionsPerAddress:
-		s.metrics.rejected.WithLabelValues("per_ip_limit").Inc()
-		return nil, errRefused
-	case s.admitted >= s.opts.MaxConnections:
-		s.metrics.rejected.WithLabelValues("limit").Inc()
-		return nil, errRefused
+	if s.draining.Load() {
+		return nil, ErrServerClosed
 	}
-	s.admitted++
-	s.byAddress[a.addr]++
-	ctx = context.WithValue(ctx, admissionKey{}, a)
-	context.AfterFunc(ctx, func() { s.dismiss(a) })
-	return ctx, nil
+	ip := connlimit.IP(info.RemoteAddr)
+	if err := s.connLimiter.Acquire(ip); err != nil {
+		reason := "limit"
+		if errors.Is(err, connlimit.ErrPerIPLimit) {
+			reason = "per_ip_limit"
+		}
+		s.metrics.rejected.WithLabelValues(reason).Inc()
+		return nil, err
+	}
+	a := &admission{}
+	context.AfterFunc(ctx, func() {
+		s.windowMemory.Release(a.windowGrowth.Swap(0))
+		s.connLimiter.Release(ip)
+	})
+	return context.WithValue(ctx, admissionKey{}, a), nil
 }
 
-var errRefused = errors.New("felixproto: connection refused")
-
-// dismiss ends the accounting of a connection.
-func (s *Server) dismiss(a *admission) {
-	s.windowMemory.give(a.windowGrowth.Swap(0))
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.admitted--
-	if s.byAddress[a.addr]--; s.byAddress[a.addr] <= 0 {
-		delete(s.byAddress, a.addr)
-	}
-}
-
-// addressOf is a peer's address without port; an IPv4 address in IPv6 form counts as IPv4.
-func addressOf(addr net.Addr) netip.Addr {
-	if a, ok := addr.(*net.UDPAddr); ok {
-		return a.AddrPort().Addr().Unmap().WithZone("")
-	}
-	return netip.Addr{}
-}
-
-// allowWindow lets a connection's window grow once somebody has authenticated on it, and while there is memory for it.
+// allowWindowIncrease lets an authenticated connection's receive window grow by delta bytes if the memory budget
+// allows it.
 func (s *Server) allowWindowIncrease(q *quic.Conn, delta uint64) bool {
 	a, ok := q.Context().Value(admissionKey{}).(*admission)
 	if !ok {
 		return false
 	}
 	c := a.conn.Load()
-	if c == nil || !c.authenticated.Load() || !s.windowMemory.take(int64(delta)) {
+	if c == nil || !c.authenticated.Load() || !s.windowMemory.TryAcquire(int64(delta)) {
 		return false
 	}
 	a.windowGrowth.Add(int64(delta))
 	if q.Context().Err() != nil {
-		s.windowMemory.give(a.windowGrowth.Swap(0)) // dismissed meanwhile
+		s.windowMemory.Release(a.windowGrowth.Swap(0)) // the connection closed concurrently
 	}
 	return true
 }
@@ -301,17 +297,17 @@ func (s *Server) removeListener(l *listener) {
 	delete(s.listeners, l)
 }
 
-// serve begins to serve a connection whose handshake is over.
+// startConn starts serving a connection after its handshake, or closes it if the server is shutting down.
 func (s *Server) startConn(q *quic.Conn) {
 	c := newConn(s, q)
 	s.mu.Lock()
-	refused := s.draining.Load()
-	if !refused {
+	draining := s.draining.Load()
+	if !draining {
 		s.conns[c] = struct{}{}
 		c.start()
 	}
 	s.mu.Unlock()
-	if refused {
+	if draining {
 		_ = q.CloseWithError(closeShutdown, "shutting down")
 	}
 }
@@ -325,18 +321,14 @@ func (s *Server) removeConn(c *conn) {
 func (s *Server) connList() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := make([]*conn, 0, len(s.conns))
-	for c := range s.conns {
-		out = append(out, c)
-	}
-	return out
+	return slices.Collect(maps.Keys(s.conns))
 }
 
-// sweepInterval is how often the connections are looked over for answers that never came.
+// sweepInterval is how often the server checks for overdue acks and deleted streams.
 const sweepInterval = time.Second
 
-// sweep closes streams that owe an answer for too long: behind it everything on such a stream would wait for ever. And it forgets the state
-// of streams that were deleted.
+// sweep periodically resets streams with an overdue ack, which would block all later ordered acks. It also discards
+// the cached state of deleted topics.
 func (s *Server) sweep() {
 	t := time.NewTicker(sweepInterval)
 	defer t.Stop()
@@ -355,8 +347,9 @@ func (s *Server) sweep() {
 	}
 }
 
-// Close takes no new connections or requests, answers what was taken on, ends the connections and returns when nothing of the server
-// runs any more. When ctx ends first, the rest is cut off and the error says so.
+// Close shuts the server down gracefully. It stops accepting connections and requests, sends pending responses,
+// closes all connections and waits for its goroutines. If ctx ends first, it aborts the remaining connections and
+// returns an error.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.draining.Swap(true)
@@ -378,7 +371,7 @@ func (s *Server) Close(ctx context.Context) error {
 	}
 	wg.Wait()
 	close(s.stopSweeps)
-	// Not with the lock: this waits for connections that are being admitted, and those for the lock.
+	// Do not hold s.mu here: closing a listener blocks until pending handshakes end.
 	for _, l := range s.listenerList() {
 		_ = l.quic.Close()
 	}
@@ -386,19 +379,7 @@ func (s *Server) Close(ctx context.Context) error {
 	s.tasks.closeAndWait()
 	close(s.closed)
 	if n := aborted.Load(); n > 0 {
-		return fmt.Errorf("felixproto: %d connections cut off with requests unanswered: %w", n, context.Cause(ctx))
+		return fmt.Errorf("felixproto: aborted %d connections with pending requests: %w", n, context.Cause(ctx))
 	}
 	return nil
-}
-
-func (s *Server) cutter(budget *tenantDelivery, shard ids.ShardID) cutter {
-	o := &s.opts
-	return cutter{
-		pool: o.Pool, budget: budget, maxEvents: o.EventsPerFrame, maxBytes: o.BytesPerFrame, maxEvent: o.MaxRecord, maxDecoded: o.MaxDecodedBytes,
-		encoded: s.metrics.encoded,
-		lost: func(offset ids.Offset, err error) {
-			s.metrics.undeliverable.Inc()
-			s.logger.Error("record cannot be delivered to native readers", zap.Stringer("shard", shard), zap.Int64("offset", int64(offset)), zap.Error(err))
-		},
-	}
 }

@@ -1,191 +1,236 @@
 package felixproto
 
 import (
-	"slices"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/log"
+	"github.com/quic-go/quic-go"
 )
 
-func scope(stream string) wire.StreamScope { return wire.StreamScope{Stream: stream} }
+func TestALPNNegotiation(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		require bool
+		change  func(*tls.Config)
+		ok      bool
+		chosen  string
+	}{
+		{"other protocol", false, func(c *tls.Config) { c.NextProtos = []string{"h3"} }, false, ""},
+		{
+			"felix among other protocols", false, func(c *tls.Config) { c.NextProtos = []string{"h3", Protocol} }, true,
+			Protocol,
+		},
+		{"inter-broker protocol", false, func(c *tls.Config) { c.NextProtos = []string{"felix-internal/1"} }, false, ""},
+		{"none", false, func(c *tls.Config) { c.NextProtos = nil }, true, ""},
+		{"required but not offered", true, func(c *tls.Config) { c.NextProtos = nil }, false, ""},
+		{"required and offered", true, nil, true, Protocol},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{server: func(o *Options) { o.RequireALPN = c.require }})
+			if c.change == nil {
+				c.change = func(*tls.Config) {}
+			}
+			conn, err := r.dial(c.change)
+			if (err == nil) != c.ok {
+				t.Fatalf("handshake: %v", err)
+			}
+			if err != nil {
+				if got := metricValue(t, r, "felix_quic_handshake_failures_total"); got == 0 {
+					t.Error("handshake failure was not counted")
+				}
+				return
+			}
+			if got := conn.q.ConnectionState().TLS.NegotiatedProtocol; got != c.chosen {
+				t.Errorf("protocol %q, want %q", got, c.chosen)
+			}
+			conn.open("admin")
+		})
+	}
+	t.Run("garbage datagrams", func(t *testing.T) {
+		r := newTestServer(t, testOptions{})
+		udp, err := net.DialUDP("udp4", nil, r.addr)
+		must(t, err)
+		for i := range 200 {
+			_, err := udp.Write([]byte(strings.Repeat("\xff\x00garbage", 1+i)))
+			must(t, err)
+		}
+		must(t, udp.Close())
+		r.connect().open("admin")
+	})
+}
 
-// TestPublishAndSubscribe is the main job, durable and ephemeral: S-01 to S-03.
-func TestPublishAndSubscribe(t *testing.T) {
-	for _, durable := range []bool{true, false} {
-		t.Run(map[bool]string{true: "durable", false: "ephemeral"}[durable], func(t *testing.T) {
-			r := newTestServer(t, testOptions{})
-			r.createStream("demo", 1, durable)
-			c := r.connect()
-			sub, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
-			if sub.StartOffset.Set != durable || sub.LiveOffset.Set != durable {
-				t.Errorf("offsets in %+v of a stream that is durable: %v", sub, durable)
+func TestConnectionLimits(t *testing.T) {
+	for _, c := range []struct {
+		name, reason string
+		conf         func(*Options)
+	}{
+		{"total", "limit", func(o *Options) { o.MaxConnections = 2 }},
+		{"per IP", "per_ip_limit", func(o *Options) { o.MaxConnectionsPerAddress = 2 }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{server: c.conf})
+			first := r.connect()
+			second := r.connect()
+			_, err := r.dial()
+			var refused *quic.TransportError
+			if !errors.As(err, &refused) || refused.ErrorCode != quic.ConnectionRefused {
+				t.Fatalf("third connection: %v", err)
 			}
-			p := c.open("admin")
-			p.publish(7, "demo", "a", "bc")
-			ack := p.ack()
-			if ack.RequestID != 7 || ack.Failed || ack.Offset.Set != durable || ack.Offset.Value != 0 {
-				t.Errorf("ack %+v", ack)
+			if metricValue(t, r, "felix_quic_connections_refused_total", c.reason) == 0 {
+				t.Errorf("rejection was not counted with reason %s", c.reason)
 			}
-			p.publishAs(&wire.BinaryPublish{Stream: []byte("demo")}, "unacked")
-			if got := events.payloads(3); !slices.Equal(got, []string{"a", "bc", "unacked"}) {
-				t.Errorf("events %q", got)
-			}
-			p.publish(8, "demo", "last")
-			if ack := p.ack(); ack.RequestID != 8 || durable && ack.Offset.Value != 3 {
-				t.Errorf("ack %+v", ack)
-			}
-			ev := events.next()
-			if string(ev.Payload) != "last" || durable && ev.Offset != 3 {
-				t.Errorf("event %+v", ev)
-			}
+			second.open("admin")
+			must(t, first.q.CloseWithError(0, ""))
+			testutil.Eventually(t, "a new connection is accepted", func() bool {
+				_, err := r.dial()
+				return err == nil
+			})
 		})
 	}
 }
 
-// TestReplayJoinsLive is S-48: a reader that begins in the past meets a publisher that goes on, without a gap or a repeat.
-func TestReplayJoinsLive(t *testing.T) {
-	// The queue holds all that is published meanwhile: a reader that is held up must not be taken for a slow one here.
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.QueueCapacity = 4096 }})
-	r.createStream("demo", 1, true)
-	c := r.connect()
-	p := c.open("admin")
-	const before, during = 100, 3000
-	for i := range before {
-		p.publish(uint64(i), "demo", numberedPayload(i))
-	}
-	for range before {
-		p.ack()
-	}
-	stop := make(chan struct{})
-	go func() {
-		defer close(stop)
-		q := c.open("admin")
-		for i := before; i < before+during; i++ {
-			q.publish(uint64(i), "demo", numberedPayload(i))
-		}
-		for range during {
-			q.ack()
-		}
-	}()
-	sub, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo"), Start: wire.Start{Kind: wire.StartOffset, Offset: 40}})
-	if sub.StartOffset.Value != 40 || sub.LiveOffset.Value < before {
-		t.Errorf("subscribed %+v", sub)
-	}
-	for want := 40; want < before+during; want++ {
-		ev := events.next()
-		if ev.Offset != uint64(want) || string(ev.Payload) != numberedPayload(want) {
-			t.Fatalf("event %d %q, want %d", ev.Offset, ev.Payload, want)
-		}
-	}
-	<-stop
-}
-
-// TestReadsAndTimes reads pages and looks times up.
-func TestStreamReadAndOffsetForTime(t *testing.T) {
+// Close finishes a response that is being written and rejects a request that is waiting for memory.
+func TestCloseDuringLargeResponses(t *testing.T) {
+	const n, size = 4, 1 << 20
 	r := newTestServer(t, testOptions{})
 	r.createStream("demo", 1, true)
 	c := r.connect()
-	p := c.open("admin")
-	for i := range 10 {
-		p.publish(uint64(i), "demo", numberedPayload(i))
-		p.ack()
+	publishRecords(c, "demo", 0, n, size)
+	read := &wire.StreamRead{StreamScope: scope("demo"), RequestID: 1}
+	taking, waiting := c.open("admin"), c.open("admin")
+	taking.send(read)
+	testutil.Eventually(t, "a response is pending", func() bool { return r.pendingResponseBytes() > 0 })
+	r.exhaustFrameMemory()
+	waiting.send(read)
+	testutil.Eventually(t, "a request waits for memory", func() bool {
+		return r.server.frameMemory.Waiting() > 0
+	})
+	closed := make(chan error, 1)
+	go func() { closed <- r.server.Close(t.Context()) }()
+	if e := expect[*wire.Error](waiting); e.Code != "draining" {
+		t.Errorf("waiting request got %+v, want draining", e)
 	}
-	s := c.open("admin")
-	s.send(&wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, From: 3, MaxRecords: 4, RequestID: 1})
-	page := expect[*wire.StreamRecords](s)
-	if len(page.Records) != 4 || page.Records[0].Offset != 3 || string(page.Records[3].Payload) != numberedPayload(6) || page.NextOffset != 7 {
-		t.Errorf("page %+v", page)
+	if page := expect[*wire.StreamRecords](taking); page.NextOffset == 0 || uint64(len(page.Records)) != page.NextOffset {
+		t.Errorf("got %d records and next offset %d", len(page.Records), page.NextOffset)
 	}
-	s.send(&wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, From: 10, RequestID: 2})
-	if page := expect[*wire.StreamRecords](s); len(page.Records) != 0 || page.NextOffset != 10 {
-		t.Errorf("page at the tail %+v", page)
-	}
-	s.send(&wire.StreamRead{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, From: 11, RequestID: 3})
-	if bad := expect[*wire.SubscribeCursorError](s); bad.Reason != wire.CursorInFuture || bad.Available != 10 {
-		t.Errorf("past the tail: %+v", bad)
-	}
-	s.send(&wire.OffsetForTime{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, AtMicros: 1, RequestID: 4})
-	if v := expect[*wire.OffsetValue](s); !v.Offset.Set || v.Offset.Value != 0 {
-		t.Errorf("offset for time %+v", v)
-	}
+	must(t, <-closed)
 }
 
-// TestCommitAndState writes an event with state and reads both: S-82.
-func TestCommitAndState(t *testing.T) {
-	r := newTestServer(t, testOptions{})
-	r.createStream("demo", 2, true)
-	c := r.connect()
-	s := c.open("admin")
-	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
-	s.send(&wire.Commit{StreamScope: at, EntityKey: []byte("order-1"), Event: []byte("paid"), RequestID: 5, Changes: []wire.Change{
-		{Op: wire.ChangePut, Key: "status", Value: []byte("paid")}, {Op: wire.ChangePut, Key: "gone", Value: []byte("x")}, {Op: wire.ChangeDelete, Key: "gone"},
-	}})
-	ok := expect[*wire.CommitOK](s)
-	if ok.RequestID != 5 || ok.Offset != 0 {
-		t.Errorf("commit %+v", ok)
-	}
-	for key, want := range map[string]string{"status": "paid", "gone": "", "never": ""} {
-		s.send(&wire.StateGet{StreamScope: at, EntityKey: []byte("order-1"), Key: key, RequestID: 6})
-		v := expect[*wire.StateValue](s)
-		if string(v.Value) != want || v.AsOf != wire.Some(uint64(0)) || v.Version.Set != (want != "") {
-			t.Errorf("state of %q: %+v", key, v)
-		}
-	}
-	s.send(&wire.Commit{StreamScope: at, EntityKey: []byte("order-1"), Event: []byte("again"), RequestID: 7, ExpectedOffset: wire.Some(uint64(0))})
-	if refused := expect[*wire.PublishRefused](s); refused.Reason != wire.RefusedOffsetMismatch || refused.Tail != 1 {
-		t.Errorf("conditional commit %+v", refused)
-	}
-}
-
-// TestIdempotentProducer numbers batches: S-71, S-74, S-75.
-func TestIdempotentProducer(t *testing.T) {
-	r := newTestServer(t, testOptions{})
+func TestCloseAcksAcceptedPublishes(t *testing.T) {
+	r := newTestServer(t, testOptions{sync: log.SyncOnCommit})
 	r.createStream("demo", 1, true)
 	c := r.connect()
 	s := c.open("admin")
-	s.send(&wire.ProducerInit{StreamScope: wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}, RequestID: 1})
-	id := expect[*wire.ProducerInitOK](s).ProducerID
-	send := func(request, sequence uint64, payload string) {
-		s.publishAs(&wire.BinaryPublish{RequestID: request, Idempotent: true, ProducerID: id, Sequence: sequence, Stream: []byte("demo")}, payload)
+	const n = 200
+	for i := range n {
+		s.publish(uint64(i), "demo", "x")
 	}
-	send(2, 0, "first")
-	if ok := expect[*wire.PublishOK](s); ok.Offset != wire.Some(uint64(0)) {
-		t.Errorf("first %+v", ok)
+	s.ack()
+	r.server.closeLinger = time.Minute // allow for a slow machine
+	closed := make(chan error, 1)
+	go func() { closed <- r.server.Close(t.Context()) }()
+	acked := 1
+	for {
+		_, payload, err := s.frame()
+		if err != nil {
+			break
+		}
+		if payload[0] == 0 {
+			acked++
+		}
 	}
-	send(3, 0, "first")
-	if ok := expect[*wire.PublishOK](s); ok.Offset != wire.Some(uint64(0)) {
-		t.Errorf("sent again %+v", ok)
-	}
-	send(4, 0, "other")
-	if no := expect[*wire.PublishRefused](s); no.Reason != wire.RefusedSequenceReused {
-		t.Errorf("reused %+v", no)
-	}
-	send(5, 2, "gap")
-	if no := expect[*wire.PublishRefused](s); no.Reason != wire.RefusedSequenceGap || no.Expected != 1 {
-		t.Errorf("gap %+v", no)
-	}
-	b, err := r.broker.Shard(r.meta.Image().Topic("t1", "default", "demo"), 0)
+	must(t, c.q.CloseWithError(0, ""))
+	must(t, <-closed)
+	topic := r.meta.Image().Topic("t1", "default", "demo")
+	shard, err := r.broker.Shard(topic, 0)
 	must(t, err)
-	if end := b.Bounds().End; end != ids.Offset(1) {
-		t.Errorf("log end %d after one batch", end)
+	if written := int(shard.Bounds().End); written != acked {
+		t.Errorf("%d records written, %d acknowledged", written, acked)
 	}
 }
 
-// TestStateOfADeletedStream is forgotten.
-func TestDeletingStreamReleasesState(t *testing.T) {
+// A response written just before Close must arrive even though its stream has already ended.
+func TestCloseDeliversRecentResponses(t *testing.T) {
+	const n = 32
 	r := newTestServer(t, testOptions{})
-	topic := r.createStream("demo", 1, true)
-	s := r.connect().open("admin")
-	at := wire.StreamScope{TenantID: "t1", Namespace: "default", Stream: "demo"}
-	s.send(&wire.Commit{StreamScope: at, EntityKey: []byte("e"), Event: []byte("x"), RequestID: 1, Changes: []wire.Change{
-		{Op: wire.ChangePut, Key: "k", Value: []byte("v")},
-	}})
-	expect[*wire.CommitOK](s)
-	s.send(&wire.StateGet{StreamScope: at, EntityKey: []byte("e"), Key: "k", RequestID: 2})
-	if v := expect[*wire.StateValue](s); string(v.Value) != "v" || r.server.states.Held() == 0 {
-		t.Errorf("state %+v, %d bytes are held", v, r.server.states.Held())
+	var all []*testStream
+	for range n {
+		s := r.connect().open("admin")
+		s.send(&wire.Topology{})
+		must(t, s.q.Close())
+		all = append(all, s)
 	}
-	r.deleteStream(topic)
-	eventually(t, func() bool { return r.server.states.Held() == 0 })
+	testutil.Eventually(t, "all streams end", func() bool {
+		for _, c := range r.server.connList() {
+			c.mu.Lock()
+			open := len(c.openStreams)
+			c.mu.Unlock()
+			if open > 0 {
+				return false
+			}
+		}
+		return true
+	})
+	r.server.closeLinger = time.Minute // allow for a slow machine
+	closed := make(chan error, 1)
+	go func() { closed <- r.server.Close(t.Context()) }()
+	for _, s := range all {
+		expect[*wire.TopologyView](s)
+		must(t, s.c.q.CloseWithError(0, ""))
+	}
+	must(t, <-closed)
+}
+
+func TestNoGoroutineStartsAfterClose(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	r.connect().subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
+	must(t, r.server.Close(t.Context()))
+	if r.server.tasks.start(func() { t.Error("a goroutine ran after Close") }) {
+		t.Error("a goroutine was accepted after Close")
+	}
+}
+
+// Concurrent handshakes must not deadlock Close.
+func TestCloseWhileConnecting(t *testing.T) {
+	for range 10 {
+		r := newTestServer(t, testOptions{})
+		stop := make(chan struct{})
+		var dialling sync.WaitGroup
+		for range 8 {
+			udp, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+			must(t, err)
+			dialling.Go(func() {
+				defer func() { _ = udp.Close() }()
+				tr := &quic.Transport{Conn: udp}
+				defer func() { _ = tr.Close() }()
+				for {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					ctx, cancel := context.WithTimeout(context.Background(), 5*time.Millisecond)
+					_, _ = tr.Dial(ctx, r.addr,
+						&tls.Config{RootCAs: r.roots, ServerName: "localhost", NextProtos: []string{Protocol}}, nil)
+					cancel()
+				}
+			})
+		}
+		testutil.Eventually(t, "a connection is admitted", func() bool {
+			return r.server.connLimiter.Open() > 0
+		})
+		must(t, r.server.Close(t.Context()))
+		close(stop)
+		dialling.Wait()
+	}
 }

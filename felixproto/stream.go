@@ -10,70 +10,71 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
 )
 
-// receiver is the reading side of a stream of either kind.
+// receiver is the read side of a bidirectional or unidirectional QUIC stream.
 type receiver interface {
 	io.Reader
 	CancelRead(quic.StreamErrorCode)
 	SetReadDeadline(time.Time) error
 }
 
-// stream is one stream that a client opened. Its goroutine reads requests and answers most of them on the spot; publishes are answered by
-// whoever completes them, in order where the client asked for that.
+// stream is a client-initiated QUIC stream that carries requests. One goroutine reads the requests and handles most
+// of them synchronously. Publish acks are sent by the goroutine that completes the publish.
 type stream struct {
 	c         *conn
 	in        receiver
-	out       *quic.Stream // nil: the client's unidirectional stream, which is never answered
+	out       *quic.Stream // nil for a unidirectional stream, which gets no responses
 	startTime time.Time
 
 	frames frameReader
-	// reading ends when no more requests are to be read: a frame that waits for memory waits no longer.
-	readCtx    context.Context //nolint:containedctx // the life of one goroutine, ended from outside
+	// readCtx is cancelled when the stream stops reading requests. It interrupts waits for memory.
+	readCtx    context.Context //nolint:containedctx // scoped to the reading goroutine
 	cancelRead context.CancelFunc
-	// What the first frame settles. Written by the reading goroutine before anything is answered.
+	// These fields are set during authentication, before any response is sent.
 	sess        *session
-	flags       wire.Flags    // that the client understands
-	features    wire.Features // that it offered
-	window      int           // of publishes that it may have unanswered, in order; 0: no order
-	ackOnCommit bool          // it asked for answers after the write
+	flags       wire.Flags    // frame flags that the client supports
+	features    wire.Features // features that the client offered
+	window      int           // maximum unacknowledged publishes; 0 if acks are unordered
+	ackOnCommit bool          // the client requested acks only after the write
 
-	lastLookup cachedLookup // of the last publish, of the reading goroutine
+	lastLookup cachedLookup // used only by the reading goroutine
 
-	mu            sync.Mutex
-	changed       *sync.Cond            // under mu: something below changed
-	inFlight      int                   // guarded by mu: publishes that are not done
-	inFlightBytes int                   // guarded by mu: of those
-	unacked       int                   // guarded by mu: answers to publishes that are not written
-	ackRing       []*pendingPublish     // guarded by mu: those answers in order, from head on; nil without order
-	head          uint64                // guarded by mu: the number of ring's first
-	tail          uint64                // guarded by mu: the number that the next one gets
-	pending       []byte                // guarded by mu: answers that the client's flow control holds up
-	writingBytes  int                   // guarded by mu: bytes of them that are being written
-	writing       bool                  // guarded by mu: a goroutine writes pending
-	directBytes   int                   // guarded by mu: bytes given to the library without waiting, since a write that waited
-	reservation   *largeFrame           // guarded by mu: the memory of an answer in pending; nil: it is small
-	broken        bool                  // guarded by mu: nothing can be written any more
-	stopping      bool                  // guarded by mu: no more requests are read
-	scratch       [ackScratchBytes]byte // guarded by mu
+	mu            sync.Mutex            // guards the fields below
+	changed       *sync.Cond            // signalled when a field below changes
+	inFlight      int                   // publishes that have not completed
+	inFlightBytes int                   // total size of those publishes
+	unacked       int                   // publishes whose ack has not been sent
+	ackRing       []*pendingPublish     // ring buffer of ordered acks; the length is a power of two
+	head          uint64                // sequence number of the oldest entry in ackRing
+	tail          uint64                // sequence number of the next entry in ackRing
+	pending       []byte                // response bytes waiting for the writer goroutine
+	writingBytes  int                   // response bytes that the writer goroutine is writing
+	writing       bool                  // the writer goroutine is running
+	directBytes   int                   // bytes written without blocking since the last blocking write
+	reservation   *budget.Reservation   // memory of a large response in pending, or nil
+	broken        bool                  // responses can no longer be written
+	stopping      bool                  // no more requests are read
+	scratch       [ackScratchBytes]byte // reusable buffer for encoding acks
 }
 
-// scratchAck holds most answers to publishes.
+// ackScratchBytes is a buffer size that fits most publish acks.
 const ackScratchBytes = 128
 
 const (
-	// maxWaiting is how many publishes of a stream may be under way before it is read no further (streams, 5.6).
+	// maxInFlight is the number of in-flight publishes at which a stream without a publish window pauses reading.
 	maxInFlight = 1024
-	// maxOwed is how many answers to publishes may be unwritten; one more publish is refused.
+	// maxUnacked is the number of unsent acks at which further publishes are rejected.
 	maxUnacked = 1024
-	// maxWaitingBytes is what the publishes of a stream that are under way may hold before it is read no further.
+	// maxInFlightBytes is the total size of in-flight publishes at which a stream pauses reading.
 	maxInFlightBytes = 16 << 20
-	// smallAnswer is the most that is given to the library without waiting for the client.
+	// smallResponseBytes is the size of the largest response that is written without the writer goroutine.
 	smallResponseBytes = 4 << 10
-	// directAnswers is the most that the library is given so before it must have sent all of it: it takes as much as the client's windows
-	// claim, whether or not the client confirms any.
+	// maxDirectBytes limits non-blocking writes between two blocking ones. Without it, quic-go would buffer a whole
+	// flow-control window for a client that acknowledges no packets.
 	maxDirectBytes = 64 << 10
-	// maxPending is how many bytes of answers may wait for the client before its requests are read no further.
+	// maxPendingBytes is the size of unsent responses at which a stream pauses reading.
 	maxPendingBytes = 64 << 10
 )
 
@@ -82,18 +83,23 @@ func newStream(c *conn, in receiver, out *quic.Stream) *stream {
 	st.changed = sync.NewCond(&st.mu)
 	st.readCtx, st.cancelRead = context.WithCancel(c.q.Context())
 	st.frames = frameReader{
-		src: in, pool: c.s.opts.Pool, setDeadline: st.setFrameDeadline,
-		newReservation: func() *largeFrame {
-			return c.s.frameMemory.begin(st.tenantName(), c.id, func() { _ = in.SetReadDeadline(time.Unix(1, 0)) })
+		src: in, pool: c.s.opts.Pool, memory: c.s.frameMemory, setDeadline: st.setFrameDeadline,
+		newReservation: func() *budget.Reservation {
+			return st.newReservation(func() { _ = in.SetReadDeadline(time.Unix(1, 0)) })
 		},
 	}
 	return st
 }
 
-// errStop ends a stream without an answer.
-var errStop = errors.New("felixproto: stream ends")
+// newReservation returns an empty frame memory reservation for this stream. onStall must not acquire st.mu.
+func (st *stream) newReservation(onStall func()) *budget.Reservation {
+	return &budget.Reservation{Tenant: st.tenantName(), Conn: st.c.id, OnStall: onStall}
+}
 
-// run reads the stream to its end.
+// errStop ends a stream without sending an error response.
+var errStop = errors.New("felixproto: stream stopped")
+
+// run serves the stream until it ends, then releases its resources.
 func (st *stream) run() {
 	st.startTime = st.c.s.opts.Now()
 	ctx := st.c.q.Context()
@@ -108,7 +114,8 @@ func (st *stream) run() {
 	st.finish(err)
 }
 
-// read takes requests until there are no more. It gives back the place that conn.run has taken for an unknown stream.
+// readLoop authenticates the stream, releases its slot in conn.preAuthSlots and handles requests until an error
+// occurs.
 func (st *stream) readLoop(ctx context.Context) error {
 	err := st.authenticate(ctx)
 	<-st.c.preAuthSlots
@@ -118,9 +125,9 @@ func (st *stream) readLoop(ctx context.Context) error {
 	return err
 }
 
-// request reads and serves one frame.
+// handleNextFrame reads and dispatches one request.
 func (st *stream) handleNextFrame(ctx context.Context) error {
-	st.frames.shrink() // what it holds is others' while this waits
+	st.frames.shrink() // do not hold a large buffer while paused
 	if !st.waitForCapacity() {
 		return errStop
 	}
@@ -134,25 +141,26 @@ func (st *stream) handleNextFrame(ctx context.Context) error {
 	case wire.LayoutPublish:
 		return st.handleBinaryPublish(h.Flags, payload)
 	default:
-		return invalidRequest("a frame that clients do not send")
+		return invalidRequest("this frame type is not valid in a request")
 	}
 }
 
-// largeFrameTime is how long a frame that takes memory from others may be on its way.
+// largeFrameTimeout is how long a client may take to send a frame that holds a memory reservation.
 const largeFrameTimeout = 20 * time.Second
 
-// limitReading bounds the time of a large frame; zero: no bound.
+// setFrameDeadline sets the read deadline for a large frame. The zero time clears it.
 func (st *stream) setFrameDeadline(until time.Time) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if st.stopping || st.sess == nil { // the time until it has authenticated is bounded by that
+	if st.stopping || st.sess == nil { // keep the shutdown or authentication deadline
 		return
 	}
-	// An error says that the stream is gone, which reading it will say too.
+	// The next read reports a broken stream.
 	_ = st.in.SetReadDeadline(until)
 }
 
-// mayRead waits until the stream has room for another request. False: it is to be read no further.
+// waitForCapacity applies backpressure by blocking until the stream can accept another request. It returns false if
+// the stream is broken or stopping.
 func (st *stream) waitForCapacity() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -162,12 +170,13 @@ func (st *stream) waitForCapacity() bool {
 	return !st.broken && !st.stopping
 }
 
+// fullLocked reports whether the stream has too many pending publishes or responses to read another request.
 func (st *stream) fullLocked() bool {
 	limit := maxInFlight
 	if st.window > 0 {
 		limit = st.window
 	}
-	// An answer in order that waits for those before it counts until it is written.
+	// With ordered acks, a completed publish counts until its ack is sent.
 	waiting := st.inFlight
 	if st.window > 0 {
 		waiting = max(waiting, st.unacked)
@@ -175,14 +184,14 @@ func (st *stream) fullLocked() bool {
 	return waiting >= limit || st.inFlightBytes >= maxInFlightBytes || len(st.pending)+st.writingBytes >= maxPendingBytes
 }
 
-// stop has no more requests read: the server is being closed.
+// stop makes the stream stop reading requests during server shutdown.
 func (st *stream) stop() {
 	st.mu.Lock()
 	st.stopping = true
 	st.changed.Broadcast()
 	st.mu.Unlock()
 	st.cancelRead()
-	// A read that waits ends at once, with an error that end takes for the end of the stream.
+	// Interrupt a blocked read.
 	_ = st.in.SetReadDeadline(time.Unix(1, 0))
 }
 
@@ -192,16 +201,14 @@ func (st *stream) isStopping() bool {
 	return st.stopping
 }
 
-// lost notes that the connection is over.
+// markBroken discards unsent responses and wakes all waiters after the stream or connection has failed.
 func (st *stream) markBroken() {
 	st.mu.Lock()
-	st.broken = true
-	st.pending = nil
-	st.changed.Broadcast()
-	st.mu.Unlock()
+	defer st.mu.Unlock()
+	st.markBrokenLocked()
 }
 
-// abort resets both directions. Answers that are owed are lost, and the client sees that they are.
+// abort resets both directions of the stream. Pending responses are lost.
 func (st *stream) abort() {
 	st.in.CancelRead(streamProtocol)
 	if st.out != nil {
@@ -210,12 +217,12 @@ func (st *stream) abort() {
 	st.markBroken()
 }
 
-// end answers what led to the end, where there is an answer, waits for what is owed, and ends the sending side. Reading is cancelled
-// unless the client has ended it: a stream that nobody reads would hold its credit for ever.
+// finish ends the stream after err has stopped the read loop. It sends pending responses and, if appropriate, an
+// error response. It also cancels reading, because an unread stream counts against the client's stream limit forever.
 func (st *stream) finish(err error) {
 	var bad *wire.DecodeError
 	switch {
-	case errors.As(err, &bad) && bad.Verdict == wire.AbortStream:
+	case errors.As(err, &bad) && bad.Action == wire.AbortStream:
 		st.c.s.metrics.countMalformed(bad.Fault.String())
 		if bad.Fault != wire.FaultShortHeader && bad.Fault != wire.FaultTruncated {
 			st.abort()
@@ -223,7 +230,7 @@ func (st *stream) finish(err error) {
 		}
 	case errors.As(err, &bad):
 		st.c.s.metrics.countMalformed(bad.Fault.String())
-		st.drain() // what is owed comes first
+		st.drain() // send pending acks before the error
 		st.replyError(err)
 	case isRequestError(err):
 		st.drain()
@@ -237,12 +244,13 @@ func (st *stream) finish(err error) {
 		return
 	}
 	if st.drain() {
-		// An error says that the stream is gone, and so is who would like to know.
+		// Close fails only if the stream is already broken.
 		_ = st.out.Close()
 	}
 }
 
-// drain waits until nothing is under way and every answer is written. False: answers cannot be written any more.
+// drain waits until all publishes have completed and all responses are written. It returns false if the stream is
+// broken.
 func (st *stream) drain() bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -252,147 +260,19 @@ func (st *stream) drain() bool {
 	return !st.broken
 }
 
-// send writes one answer, behind those before it. It never waits for the client. The frame is given away.
-func (st *stream) send(frame []byte) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	st.sendLocked(frame)
-}
-
-func (st *stream) sendLocked(frame []byte) {
-	if st.out == nil || st.broken || len(frame) == 0 {
-		return
-	}
-	// The library copies what it takes: only small answers go that way, larger ones are counted until they are sent.
-	if !st.writing && len(frame) <= smallResponseBytes && st.directBytes+len(frame) <= maxDirectBytes {
-		err := st.out.TryWriteAll(frame)
-		if err == nil {
-			st.directBytes += len(frame)
-			return
-		}
-		if !errors.Is(err, quic.ErrWouldBlock) {
-			st.markBrokenLocked()
-			return
-		}
-	}
-	if !st.writing {
-		st.writing = st.c.s.tasks.start(st.writePending)
-		if !st.writing {
-			st.markBrokenLocked()
-			return
-		}
-	}
-	if st.pending == nil && len(frame) > ackScratchBytes { // not in scratch: it need not be copied, and may be large
-		st.pending = frame
-		return
-	}
-	st.pending = append(st.pending, frame...)
-}
-
-// brokenLocked notes that the client takes no answers.
+// markBrokenLocked is markBroken for callers that hold st.mu.
 func (st *stream) markBrokenLocked() {
 	st.broken = true
 	st.pending = nil
 	st.changed.Broadcast()
 }
 
-// writePending writes what was not given to the library at once.
-func (st *stream) writePending() {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	for len(st.pending) > 0 && !st.broken {
-		b, large := st.pending, st.reservation
-		st.pending = nil
-		st.writingBytes = len(b)
-		st.mu.Unlock()
-		err := st.writeChunks(b, large)
-		st.mu.Lock()
-		st.writingBytes = 0
-		if err != nil {
-			st.markBrokenLocked()
-		}
-		st.changed.Broadcast()
-	}
-	st.writing, st.directBytes = false, 0
-	st.changed.Broadcast()
-}
-
-// put writes b in pieces, so that it can be seen that the client takes them.
-func (st *stream) writeChunks(b []byte, large *largeFrame) error {
-	for len(b) > 0 {
-		n, err := st.out.Write(b[:min(len(b), st.c.s.opts.WriteBytes)])
-		if err != nil {
-			return err
-		}
-		if b = b[n:]; large != nil {
-			large.arrived.Add(int64(n))
-		}
-	}
-	return nil
-}
-
-// answerLarge serves a request whose answer may be large. Its memory is that of large frames, of which serve takes what it needs, and the
-// stream is read no further until the client has taken the answer.
-func (st *stream) respondLarge(serve func(memory *largeFrame) (wire.Message, error)) {
-	st.frames.shrink() // whoever holds memory for the request and waits for more would wait for himself
-	// Called with a lock held that is taken under that of the stream.
-	giveUp := func() { st.out.CancelWrite(streamNoError) }
-	memory := st.c.s.frameMemory.begin(st.tenantName(), st.c.id, giveUp)
-	defer memory.end()
-	memory.whole.Store(true)
-	m, err := serve(memory)
-	memory.whole.Store(false)
-	st.mu.Lock()
-	st.reservation = memory
-	st.mu.Unlock()
-	st.respond(m, err)
-	st.mu.Lock()
-	left := len(st.pending) + st.writingBytes
-	st.mu.Unlock()
-	memory.hold(int64(left))
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	for !st.broken && st.writing {
-		st.changed.Wait()
-	}
-	st.reservation = nil
-}
-
-// takeMemory takes n bytes more for an answer, and may wait for them.
-func (st *stream) reserveResponseMemory(memory *largeFrame, n int64) error {
-	if _, err := memory.grow(st.readCtx, n); err != nil {
-		return errStopping
-	}
-	return nil
-}
-
-// errStopping refuses what still waits for memory when the server is closed.
+// errStopping rejects a request because the server is shutting down.
 var errStopping = &requestError{code: wire.CodeDraining, message: "the server is shutting down"}
-
-// overdue reports whether the answer that others wait for should have been written long ago (native decision N25).
-func (st *stream) hasOverdueAck(now time.Time) bool {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	if st.head == st.tail {
-		return false
-	}
-	oldest := st.ackRing[st.head&uint64(len(st.ackRing)-1)]
-	return now.Sub(oldest.admittedAt) > st.c.s.opts.AnswerTimeout+2*st.c.s.opts.RoomWait
-}
 
 func (st *stream) tenantName() string {
 	if st.sess == nil {
 		return ""
 	}
 	return st.sess.identity.Tenant
-}
-
-// refuse answers a request that failed, by the error message of the protocol.
-func (st *stream) replyError(err error) {
-	st.reply(&wire.Error{Failure: st.failure(err)})
-}
-
-// reply writes a message.
-func (st *stream) reply(m wire.Message) {
-	st.send(wire.AppendMessage(nil, m))
 }

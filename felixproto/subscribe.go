@@ -2,19 +2,26 @@ package felixproto
 
 import (
 	"errors"
-	"sort"
+	"time"
 
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// subscribe opens an event stream. The answer goes out before the first event, so history that is larger than a receive window cannot
-// stand in its own way.
+// subscription is a delivery subscription plus the data needed for connection limits and inspection.
+type subscription struct {
+	*delivery.Subscription
+	owner        *account
+	subscriberID uint64 // unique within the server
+	startTime    time.Time
+}
+
+// handleSubscribe opens an event stream and starts delivery. The response is sent before any event, so a long replay
+// cannot use up the connection's flow-control window and block it.
 func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 	topic, shard, err := st.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
 	if err != nil {
@@ -34,149 +41,68 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 	if err != nil {
 		return err
 	}
-	sub, err := st.openEvents(m, id, topic, shard, start)
+	out, err := st.c.openEventStream(id)
 	if err != nil {
 		st.c.releaseSubscription(account, id)
 		return err
 	}
+	sub := &subscription{owner: account, subscriberID: st.c.s.subscriptionIDs.Add(1), startTime: st.c.s.opts.Now()}
+	sub.Subscription = st.c.s.delivery.NewSubscription(out, start, st.deliveryParams(sub, m, id, topic, shard))
 	if !st.c.addSubscription(sub) {
 		st.c.releaseSubscription(account, id)
-		sub.out.CancelWrite(streamNoError)
-		return errClosed
+		out.CancelWrite(streamNoError)
+		return delivery.ErrClosed
 	}
 	st.c.s.metrics.subscriptions.Inc()
-	// One that begins in the present is live before it is answered: what is published from now on it gets from its hub. Nothing is written
-	// before run is started; an error shows there too.
-	sub.writing = true
-	_, _ = sub.s.join(sub)
-	answer := &wire.Subscribed{SubscriptionID: sub.id, StreamID: topic.ID.String()}
-	if sub.offsets {
-		live := max(start, sub.s.liveOffset(shard, bounds))
-		answer.StartOffset, answer.LiveOffset = wire.Some(uint64(start)), wire.Some(uint64(live))
+	sub.TryJoin() // join before responding, so that the hub delivers everything published after the response
+	resp := &wire.Subscribed{SubscriptionID: id, StreamID: topic.ID.String()}
+	if sub.Flags.Has(wire.FlagOffsets) {
+		live := max(start, st.c.s.liveOffset(shard, bounds))
+		resp.StartOffset, resp.LiveOffset = wire.Some(uint64(start)), wire.Some(uint64(live))
 	}
 	if m.QueueCapacity.Set {
-		answer.QueueCapacity = wire.Some(uint32(sub.capacity))
+		resp.QueueCapacity = wire.Some(uint32(sub.Capacity))
 	}
-	st.reply(answer)
-	sub.watch()
-	sub.start()
+	st.reply(resp)
+	sub.Start()
 	return nil
 }
 
-// startOf is the first offset that a subscription delivers.
-func startOffset(m *wire.Subscribe, b broker.Bounds) (ids.Offset, error) {
-	switch m.Start.Kind {
-	case wire.StartEarliest:
-		return b.Start, nil
-	case wire.StartOffset:
-		return validateOffset(m.Start.Offset, b)
-	default:
-		return b.HighWatermark, nil
+// deliveryParams derives a subscription's settings from the request and the stream's negotiated features.
+func (st *stream) deliveryParams(
+	sub *subscription, m *wire.Subscribe, id uint64, topic *cluster.Topic, shard *broker.Shard,
+) delivery.Params {
+	c := st.c // OnClose must not keep the request stream alive
+	p := delivery.Params{
+		ID: id, Conn: c.q, ConnID: c.id, Topic: topic, Shard: shard, ShardID: topic.Shard(int32(m.Shard)),
+		Capacity: c.s.opts.QueueCapacity, OnClose: func() { c.removeSubscription(sub) },
 	}
+	if topic.Durable {
+		p.Flags = st.flags & (wire.FlagOffsets | wire.FlagSkipped | wire.FlagTimestamps)
+		p.NotifyLag = p.Flags.Has(wire.FlagOffsets) && st.features.Has(wire.FeatureSubscriptionLagged)
+	}
+	if m.QueueCapacity.Set {
+		p.Capacity = min(max(int(m.QueueCapacity.Value), 1), c.s.opts.QueueLargest)
+	}
+	return p
 }
 
-// openEvents opens the stream and writes its first frame: a client waits for that of one before it looks at the next.
-func (st *stream) openEvents(m *wire.Subscribe, id uint64, topic *cluster.Topic, shard *broker.Shard, start ids.Offset) (*subscription, error) {
-	s := st.c.s
-	out, err := st.c.q.OpenUniStream()
+// openEventStream opens a subscription's unidirectional stream and writes the hello frame immediately, because clients
+// do not accept the next event stream until they have read it.
+func (c *conn) openEventStream(id uint64) (*quic.SendStream, error) {
+	out, err := c.q.OpenUniStream()
 	if err != nil {
-		var limit quic.StreamLimitReachedError
-		if errors.As(err, &limit) {
+		if _, ok := errors.AsType[*quic.StreamLimitReachedError](err); ok {
 			return nil, limitExceeded("the client allows no more event streams")
 		}
-		return nil, errors.Join(errClosed, err)
+		return nil, errors.Join(delivery.ErrClosed, err)
 	}
-	sub := &subscription{
-		s: s, conn: st.c, owner: st.sess.account, topic: topic, shard: shard, shardID: topic.Shard(int32(m.Shard)),
-		id: id, serial: s.subscriptionIDs.Add(1), out: out, next: start, position: start, startTime: s.opts.Now(),
-		capacity: s.opts.QueueCapacity, tenant: s.metrics.tenant(topic.Tenant),
-	}
-	sub.reached.Store(int64(start))
-	sub.offsets = topic.Durable && st.flags.Has(wire.FlagOffsets)
-	sub.skips = sub.offsets && st.flags.Has(wire.FlagSkipped)
-	sub.stamped = topic.Durable && st.flags.Has(wire.FlagTimestamps)
-	sub.lagFrame = sub.offsets && st.features.Has(wire.FeatureSubscriptionLagged)
-	if m.QueueCapacity.Set {
-		sub.capacity = min(max(int(m.QueueCapacity.Value), 1), s.opts.QueueLargest)
-	}
-	hello := wire.AppendMessage(nil, &wire.EventStreamHello{SubscriptionID: sub.id})
-	if err := out.TryWriteAll(hello); err != nil {
+	if err := out.TryWriteAll(wire.AppendMessage(nil, &wire.EventStreamHello{SubscriptionID: id})); err != nil {
 		out.CancelWrite(streamNoError)
 		if errors.Is(err, quic.ErrWouldBlock) {
-			return nil, limitExceeded("the client's flow control has no room for an event stream")
+			return nil, limitExceeded("cannot open an event stream: the client's flow-control window is full")
 		}
-		return nil, errors.Join(errClosed, err)
+		return nil, errors.Join(delivery.ErrClosed, err)
 	}
-	return sub, nil
-}
-
-// maxTrailing bounds how far lastEvent looks back.
-const maxLookback = 64
-
-// lastEvent is one past the last committed record that is an event: a client that has seen the one before it is caught up, so what is
-// behind it and never delivered must not count.
-func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
-	tail := b.HighWatermark
-	for range maxLookback {
-		if tail <= b.Start {
-			return tail
-		}
-		from, last, err := s.lastEventAt(shard, tail-1, tail)
-		switch {
-		case err != nil:
-			return tail // unreadable, which the reader itself will find
-		case last >= 0:
-			return last + 1
-		case from < tail:
-			tail = from
-		default: // compaction has left a gap there
-			tail = b.Start + ids.Offset(sort.Search(int(tail-b.Start), func(i int) bool {
-				from, _, err := s.lastEventAt(shard, b.Start+ids.Offset(i), tail)
-				return err == nil && from >= tail
-			}))
-		}
-	}
-	return tail
-}
-
-// eventsAt is eventsOf for the batch that contains or follows an offset. There may be none below tail: from is tail then.
-func (s *Server) lastEventAt(shard *broker.Shard, offset, tail ids.Offset) (from, last ids.Offset, err error) {
-	from, last = tail, -1
-	chunks, _, err := shard.Read(offset, 1, true, nil)
-	for _, c := range chunks {
-		var (
-			h     recordbatch.Header
-			batch []byte
-		)
-		if err == nil {
-			h, batch, _, err = recordbatch.Next(c.Data)
-		}
-		if err == nil && ids.Offset(h.BaseOffset) < tail {
-			from, last = s.lastEventInBatch(h, batch, tail)
-		}
-		c.Ref.Release()
-	}
-	return from, last, err
-}
-
-// eventsOf is where a batch begins, and the last offset below tail that holds an event, -1 if none does.
-func (s *Server) lastEventInBatch(h recordbatch.Header, batch []byte, tail ids.Offset) (from, last ids.Offset) {
-	from, last = ids.Offset(h.BaseOffset), -1
-	if h.IsControl() {
-		return from, last
-	}
-	if int(h.LastOffsetDelta)+1 == int(h.RecordCount) {
-		return from, min(ids.Offset(h.LastOffset()), tail-1) // dense: nothing was compacted away
-	}
-	r, err := recordbatch.NewRecordReader(batch, s.opts.MaxDecodedBytes)
-	if err != nil {
-		return from, tail - 1
-	}
-	defer r.Close()
-	for r.Next() {
-		if o := ids.Offset(r.Record.Offset); o < tail {
-			last = o
-		}
-	}
-	return from, last
+	return out, nil
 }

@@ -2,15 +2,15 @@ package felixproto
 
 import "sync"
 
-// tasks are the goroutines of a server. Some are started by what other parts of the process do, and may come when the server is being
-// closed, or long after: they are refused then, instead of being started behind the back of whoever waits for all of them.
+// taskGroup is a wait group that rejects new goroutines once it is closed. Broker callbacks can try to start work
+// during or after shutdown.
 type taskGroup struct {
 	mu     sync.Mutex
 	closed bool // guarded by mu
 	wg     sync.WaitGroup
 }
 
-// start runs f in a goroutine of its own, unless end was called.
+// start runs f in a new goroutine. It returns false if the group is closed.
 func (t *taskGroup) start(f func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -21,7 +21,7 @@ func (t *taskGroup) start(f func()) bool {
 	return true
 }
 
-// end lets nothing begin any more and waits for what runs.
+// closeAndWait closes the group and waits for its goroutines.
 func (t *taskGroup) closeAndWait() {
 	t.mu.Lock()
 	t.closed = true

@@ -11,38 +11,42 @@ const (
 	statusError = 1
 )
 
-// PublishAck answers a binary publish. On the wire, after the frame header: u8 status, u64 request id, u16 length and message; u16 code
-// and u8 retry class with FlagAckCode; u16 length and reason, u64 suggested wait with FlagAckDetail; u16 length and node id, u16 length
-// and address, u64 generation with FlagAckOwner; u64 offset with FlagAckOffset. Source: spec/felix-wire.md 4.4.4.
+// PublishAck is the binary response to a publish. Its payload has these fields, in order:
+//
+//   - u8 status, u64 request ID, u16 length and message
+//   - with FlagAckCode: u16 code, u8 retry class
+//   - with FlagAckDetail: u16 length and reason, u64 retry delay
+//   - with FlagAckOwner: u16 length and node ID, u16 length and address, u64 generation
+//   - with FlagAckOffset: u64 offset
 type PublishAck struct {
 	RequestID uint64
-	// Failed says that the publish was refused. The fields below belong to one outcome each, or to both.
+	// Failed is true if the publish failed.
 	Failed bool
-	// Message is the sentence of a failure, UTF-8.
+	// Message is the human-readable error message, in UTF-8.
 	Message string
-	// Code is the code of a failure, 0 for none. A number that is not known here is kept.
+	// Code is the error code, or 0. Unknown codes are preserved.
 	Code Code
-	// Retry is the retry class of a failure with a code.
+	// Retry is the retry class. It is set only if Code is.
 	Retry Retry
-	// Reason is the machine-readable reason of a failure with a code, empty for none.
+	// Reason is an optional machine-readable detail for Code.
 	Reason string
-	// RetryAfterMillis is the suggested wait before another attempt of a failure with a code, 0 for none.
+	// RetryAfterMillis is the suggested delay before a retry, or 0. It requires Code.
 	RetryAfterMillis uint64
-	// Owner is the server that the batch was forwarded to: a hint for the next one.
+	// Owner is the leader that the batch was forwarded to. The client should send later batches there.
 	Owner Opt[Owner]
-	// Offset is the offset of the batch's first record, of a success that was answered after the write.
+	// Offset is the offset of the batch's first record. It is set if the publish was acknowledged after the write.
 	Offset Opt[uint64]
 }
 
 // Owner is the server that leads a shard.
 type Owner struct {
 	NodeID string
-	// Addr is its address for clients, empty if it has not told one.
+	// Addr is the server's client address, or empty if it advertises none.
 	Addr       string
 	Generation uint64
 }
 
-// flags is the frame's flags: the parts that there is something to say in, as far as offered allows.
+// flags returns the frame flags for the fields that are set in a and allowed by offered.
 func (a *PublishAck) flags(offered Flags) Flags {
 	f := FlagPublishAck
 	if a.Failed && a.Code != 0 {
@@ -60,9 +64,9 @@ func (a *PublishAck) flags(offered Flags) Flags {
 	return f
 }
 
-// AppendPublishAck appends a as a whole frame. Parts are written only as far as offered, the flags that the client named, allows, and
-// only those of a's outcome. CodeRevoked, a number that clients need not know, is written as CodeForbidden. Text that is longer than
-// 65,535 bytes is cut between two characters.
+// AppendPublishAck appends a as a complete frame. It omits optional fields that the client's offered flags do not
+// allow or that do not apply to the outcome. CodeRevoked is written as CodeForbidden, because clients may not know
+// its number. Strings are truncated to 65,535 bytes.
 func AppendPublishAck(dst []byte, a *PublishAck, offered Flags) []byte {
 	flags := a.flags(offered)
 	start := len(dst)
@@ -95,11 +99,11 @@ func AppendPublishAck(dst []byte, a *PublishAck, offered Flags) []byte {
 	return dst
 }
 
-// appendText16 appends text behind its length: valid UTF-8, cut at 65,535 bytes.
+// appendText16 appends s as valid UTF-8 with a u16 length prefix, truncating it at a character boundary if necessary.
 func appendText16(dst []byte, s string) []byte {
 	s = validText(s)
-	if len(s) > maxShort {
-		n := maxShort
+	if len(s) > maxLen16 {
+		n := maxLen16
 		for n > 0 && !utf8.RuneStart(s[n]) {
 			n--
 		}
@@ -108,15 +112,15 @@ func appendText16(dst []byte, s string) []byte {
 	return appendBytes16(dst, s)
 }
 
-// ParsePublishAck reads the payload of a frame whose flags have LayoutPublishAck. The result owns its memory. A success allocates
-// nothing unless it names an owner. An unknown retry class reads as RetryFatal.
+// ParsePublishAck parses a payload with LayoutPublishAck. The result does not alias b. A successful ack without an
+// owner does not allocate. An unknown retry class is read as RetryFatal.
 //
-// Errors are DecodeErrors with EndStream; a status byte other than 0 and 1, a message on a success, a code of 0 and a part that belongs to
-// the other outcome are FaultValue.
+// Errors are DecodeErrors with the action EndStream. An unknown status, a zero code or a field that contradicts the
+// status is a FaultValue.
 func ParsePublishAck(flags Flags, b []byte) (PublishAck, error) {
 	a, fault := parsePublishAck(flags, b)
 	if fault != FaultNone {
-		return PublishAck{}, &DecodeError{Fault: fault, Verdict: EndStream}
+		return PublishAck{}, &DecodeError{Fault: fault, Action: EndStream}
 	}
 	return a, nil
 }
@@ -131,7 +135,8 @@ func parsePublishAck(flags Flags, b []byte) (PublishAck, Fault) {
 	a.Failed = status == statusError
 	a.RequestID = r.u64()
 	a.Message = string(r.text16())
-	if status > statusError || a.Failed && flags.Has(FlagAckOffset) || !a.Failed && (a.Message != "" || flags.Has(FlagAckCode)) {
+	if status > statusError || a.Failed && flags.Has(FlagAckOffset) ||
+		!a.Failed && (a.Message != "" || flags.Has(FlagAckCode)) {
 		r.fail(FaultValue)
 	}
 	if flags.Has(FlagAckCode) {

@@ -3,14 +3,15 @@ package wire
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"testing"
 )
 
+// benchShapes lists the payload counts and sizes to benchmark.
 var benchShapes = []struct {
 	count, size int
 }{{1, 100}, {100, 100}, {64, 1024}, {1, 64 << 10}}
 
+// benchPublish returns a binary publish frame with count payloads of size bytes.
 func benchPublish(tb testing.TB, count, size int) []byte {
 	payloads := make([][]byte, count)
 	for i := range payloads {
@@ -26,6 +27,7 @@ func benchPublish(tb testing.TB, count, size int) []byte {
 	return frame
 }
 
+// benchEach runs a sub-benchmark for each entry of benchShapes.
 func benchEach(b *testing.B, run func(b *testing.B, count, size int)) {
 	for _, s := range benchShapes {
 		b.Run(fmt.Sprintf("%dx%d", s.count, s.size), func(b *testing.B) {
@@ -36,7 +38,7 @@ func benchEach(b *testing.B, run func(b *testing.B, count, size int)) {
 	}
 }
 
-// BenchmarkParsePublish is what a server does with a publish before it has a shard: header, body, routing.
+// BenchmarkParsePublish measures parsing a publish frame and routing its key.
 func BenchmarkParsePublish(b *testing.B) {
 	benchEach(b, func(b *testing.B, count, size int) {
 		frame := benchPublish(b, count, size)
@@ -87,8 +89,8 @@ func BenchmarkPayloads(b *testing.B) {
 	})
 }
 
-// BenchmarkRehead makes an event frame of a publish: the head only, since the payloads stay where they are.
-func BenchmarkRehead(b *testing.B) {
+// BenchmarkAppendEventHead measures building an event frame header for existing payloads.
+func BenchmarkAppendEventHead(b *testing.B) {
 	benchEach(b, func(b *testing.B, count, size int) {
 		p, err := ParseBinaryPublish(0x0049, benchPublish(b, count, size)[HeaderSize:])
 		if err != nil {
@@ -104,7 +106,9 @@ func BenchmarkRehead(b *testing.B) {
 }
 
 func BenchmarkParseEvents(b *testing.B) {
-	for _, flags := range []Flags{FlagSharedEventBatch | FlagOffsets, FlagSharedEventBatch | FlagOffsets | FlagTimestamps} {
+	for _, flags := range []Flags{
+		FlagSharedEventBatch | FlagOffsets, FlagSharedEventBatch | FlagOffsets | FlagTimestamps,
+	} {
 		b.Run(flags.String(), func(b *testing.B) {
 			benchEach(b, func(b *testing.B, count, size int) {
 				payloads := make([][]byte, count)
@@ -157,12 +161,14 @@ func BenchmarkReadFrame(b *testing.B) {
 	})
 }
 
-// benchMessages are the JSON messages that come once an operation and not once a stream.
+// benchMessages are the JSON requests on the hot path, which are sent once per operation.
 var benchMessages = []Message{
 	&CacheGet{CacheScope: cacheScope, Key: "user:42", RequestID: Some[uint64](1)},
 	&CachePut{CacheScope: cacheScope, Key: "user:42", Value: make([]byte, 1024), RequestID: Some[uint64](1)},
 	&CounterAdd{CacheScope: cacheScope, Key: "user:42", Delta: -1, RequestID: 1},
-	&GroupPoll{GroupScope: GroupScope{StreamScope: scope, Group: "workers", RequestID: 1}, MaxRecords: 32, WaitMillis: 5000},
+	&GroupPoll{
+		GroupScope: GroupScope{StreamScope: scope, Group: "workers", RequestID: 1}, MaxRecords: 32, WaitMillis: 5000,
+	},
 }
 
 func BenchmarkParseRequest(b *testing.B) {
@@ -194,67 +200,4 @@ func BenchmarkAppendMessage(b *testing.B) {
 			}
 		})
 	}
-}
-
-// TestHotPathAllocations is the budget of what happens for every publish, event frame and ack: nothing.
-func TestHotPathAllocations(t *testing.T) {
-	frame := benchPublish(t, 64, 100)
-	dst := make([]byte, 0, 2*len(frame))
-	times := EventHead{Flags: eventParts, SkippedBefore: 1, BaseOffset: 2, Publisher: []byte("p")}
-	timed := AppendEventBatch(nil, &times, 1, mustPublish(t, frame).Payloads)
-	r := bytes.NewReader(nil)
-	for name, f := range map[string]func(){
-		"read_frame": func() {
-			r.Reset(frame)
-			if _, _, err := ReadFrame(io.Reader(r), dst, DefaultMaxFrameBytes); err != nil {
-				t.Fatal(err)
-			}
-		},
-		"publish": func() {
-			p := mustPublish(t, frame)
-			n := 0
-			for payload := range p.Payloads.All() {
-				n += len(payload)
-			}
-			if n != p.Payloads.Bytes() || ShardOf(p.Key, 8, MappingJumpHash) > 7 {
-				t.Fatal(n)
-			}
-			head, _ := p.Payloads.Cut(1000)
-			dst = AppendEventHead(dst[:0], &EventHead{Flags: FlagOffsets, BaseOffset: 1}, head)
-			dst = AppendEventBatch(dst[:0], &times, 1, p.Payloads)
-			var err error
-			if dst, err = AppendBinaryPublish(dst[:0], &p); err != nil {
-				t.Fatal(err)
-			}
-		},
-		"events": func() {
-			e, err := ParseEventBatch(times.WireFlags(), timed[HeaderSize:])
-			if err != nil {
-				t.Fatal(err)
-			}
-			dst = BeginEventFrame(dst[:0], &e.EventHead)
-			for ev := range e.All() {
-				dst = AppendEvent(dst, e.Flags, ev.TimestampMicros, ev.Payload)
-			}
-			EndEventFrame(dst, &e.EventHead, e.Count())
-		},
-		"ack": func() {
-			dst = AppendPublishAck(dst[:0], &PublishAck{RequestID: 1, Offset: Some[uint64](1)}, KnownFlags)
-			if _, err := ParsePublishAck(0x1010, dst[HeaderSize:]); err != nil {
-				t.Fatal(err)
-			}
-		},
-	} {
-		if got := testing.AllocsPerRun(50, f); got != 0 {
-			t.Errorf("%s: %v allocations", name, got)
-		}
-	}
-}
-
-func mustPublish(tb testing.TB, frame []byte) BinaryPublish {
-	p, err := ParseBinaryPublish(0x0049, frame[HeaderSize:])
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return p
 }

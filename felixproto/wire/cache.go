@@ -1,19 +1,19 @@
 package wire
 
-// CachePut sets a key. Client to server; answered by CacheOK, or by OK if it had no request id.
+// CachePut is a request to set a key. The response is CacheOK, or OK if there is no request ID.
 type CachePut struct {
 	CacheScope
 	Key       string
 	Value     []byte
 	RequestID Opt[uint64]
-	// TTLMillis is how long the value lives. Absent (written as null) is for ever.
+	// TTLMillis is the value's time to live. If unset, it is encoded as null and the value never expires.
 	TTLMillis Opt[uint64]
 }
 
-func (*CachePut) kind() string { return "cache_put" }
+func (*CachePut) wireType() string { return "cache_put" }
 
-func (m *CachePut) code(c *coder) {
-	m.scope(c)
+func (m *CachePut) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
 	c.bytes("value", &m.Value)
 	numOpt(c, "request_id", &m.RequestID)
@@ -24,44 +24,44 @@ func (m *CachePut) code(c *coder) {
 	numOpt(c, "ttl_ms", &m.TTLMillis)
 }
 
-// CacheGet asks for a key. Client to server; answered by CacheValue.
+// CacheGet is a request to read a key. The response is CacheValue.
 type CacheGet struct {
 	CacheScope
 	Key       string
 	RequestID Opt[uint64]
 }
 
-func (*CacheGet) kind() string { return "cache_get" }
+func (*CacheGet) wireType() string { return "cache_get" }
 
-func (m *CacheGet) code(c *coder) {
-	m.scope(c)
+func (m *CacheGet) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
 	numOpt(c, "request_id", &m.RequestID)
 }
 
-// CacheDelete removes a key. Client to server; answered by CacheValue with what was removed.
+// CacheDelete is a request to delete a key. The response is a CacheValue with the deleted value.
 type CacheDelete struct {
 	CacheScope
 	Key       string
 	RequestID Opt[uint64]
 }
 
-func (*CacheDelete) kind() string { return "cache_delete" }
+func (*CacheDelete) wireType() string { return "cache_delete" }
 
-func (m *CacheDelete) code(c *coder) {
-	m.scope(c)
+func (m *CacheDelete) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
 	numOpt(c, "request_id", &m.RequestID)
 }
 
-// Condition is what a CachePutIf wants to find: no live entry, or one of a version.
+// Condition is the precondition of a CachePutIf: the key is absent, or it has a given version.
 type Condition struct {
-	// Absent says that there must be no live entry; Version is then not meant.
+	// Absent requires that the key has no unexpired entry. Version is then ignored.
 	Absent  bool
 	Version uint64
 }
 
-// CachePutIf sets a key on a condition. Client to server; answered by CacheConditionResult.
+// CachePutIf is a compare-and-set request. The response is CacheConditionResult.
 type CachePutIf struct {
 	CacheScope
 	Key       string
@@ -71,10 +71,10 @@ type CachePutIf struct {
 	RequestID uint64
 }
 
-func (*CachePutIf) kind() string { return "cache_put_if" }
+func (*CachePutIf) wireType() string { return "cache_put_if" }
 
-func (m *CachePutIf) code(c *coder) {
-	m.scope(c)
+func (m *CachePutIf) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
 	c.bytes("value", &m.Value)
 	numOpt(c, "ttl_ms", &m.TTLMillis)
@@ -83,16 +83,16 @@ func (m *CachePutIf) code(c *coder) {
 		absent := "absent"
 		c.str("condition", &absent)
 	case c.encoding:
-		c.tagged("condition", "version", m.Condition.Version)
+		c.encodeTaggedNumber("condition", "version", m.Condition.Version)
 	default:
-		tag, n := c.unionNumber("condition", "version", "absent")
+		tag, n := c.decodeNumberUnion("condition", "version", "absent")
 		c.require(tag != "", "condition", FaultMissing)
 		m.Condition = Condition{Absent: tag == "absent", Version: n}
 	}
 	num(c, "request_id", &m.RequestID)
 }
 
-// CacheDeleteIf removes a key if its entry has a version. Client to server; answered by CacheConditionResult.
+// CacheDeleteIf is a request to delete a key if it has the given version. The response is CacheConditionResult.
 type CacheDeleteIf struct {
 	CacheScope
 	Key       string
@@ -100,142 +100,142 @@ type CacheDeleteIf struct {
 	RequestID uint64
 }
 
-func (*CacheDeleteIf) kind() string { return "cache_delete_if" }
+func (*CacheDeleteIf) wireType() string { return "cache_delete_if" }
 
-func (m *CacheDeleteIf) code(c *coder) {
-	m.scope(c)
+func (m *CacheDeleteIf) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
 	num(c, "version", &m.Version)
 	num(c, "request_id", &m.RequestID)
 }
 
-// CacheOK answers a CachePut and what settles a record of a group. Server to client.
+// CacheOK is the success response to CachePut and to queue group requests that return no data.
 type CacheOK struct {
 	RequestID uint64
 }
 
-func (*CacheOK) kind() string { return "cache_ok" }
+func (*CacheOK) wireType() string { return "cache_ok" }
 
-func (m *CacheOK) code(c *coder) { num(c, "request_id", &m.RequestID) }
+func (m *CacheOK) codeFields(c *coder) { num(c, "request_id", &m.RequestID) }
 
-// CacheValue answers a CacheGet or CacheDelete. Server to client.
+// CacheValue is the response to CacheGet and CacheDelete.
 type CacheValue struct {
 	CacheScope
 	Key string
-	// Value is nil if there is none, which is written as null.
+	// Value is nil, encoded as null, if the key does not exist.
 	Value     []byte
 	RequestID Opt[uint64]
-	// Version is the entry's, on a get that found one, to a client that offered FeatureCacheConditional.
+	// Version is the version of the entry that a get found. It requires FeatureCacheConditional.
 	Version Opt[uint64]
 }
 
-func (*CacheValue) kind() string { return "cache_value" }
+func (*CacheValue) wireType() string { return "cache_value" }
 
-func (m *CacheValue) code(c *coder) {
-	m.scope(c)
+func (m *CacheValue) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
-	c.bytesNull("value", &m.Value)
+	c.bytesNullable("value", &m.Value)
 	numOpt(c, "request_id", &m.RequestID)
 	numOpt(c, "version", &m.Version)
 }
 
-// CacheConditionResult answers a CachePutIf or CacheDeleteIf, also when the condition was not met. Server to client.
+// CacheConditionResult is the response to CachePutIf and CacheDeleteIf, whether or not the condition held.
 type CacheConditionResult struct {
 	Applied bool
-	// Version is the new one after a put that was applied, else the current one; absent if there is no live entry.
+	// Version is the entry's version after the request. It is unset if the key does not exist.
 	Version   Opt[uint64]
 	RequestID uint64
 }
 
-func (*CacheConditionResult) kind() string { return "cache_condition_result" }
+func (*CacheConditionResult) wireType() string { return "cache_condition_result" }
 
-func (m *CacheConditionResult) code(c *coder) {
+func (m *CacheConditionResult) codeFields(c *coder) {
 	c.boolean("applied", &m.Applied)
 	numOpt(c, "version", &m.Version)
 	num(c, "request_id", &m.RequestID)
 }
 
-// CacheWatch asks for the changes of a key, or of the keys with a prefix on one shard. Client to server; answered by CacheWatchStarted,
-// SubscribeCursorError, NotLeader or Error.
+// CacheWatch is a request to stream the changes to a key, or to a key prefix within one shard. The response is
+// CacheWatchStarted, SubscribeCursorError, NotLeader or Error.
 type CacheWatch struct {
 	CacheScope
-	// Exactly one of Key and Prefix is there. An empty prefix is the whole shard.
+	// Exactly one of Key and Prefix must be set. An empty prefix matches the whole shard.
 	Key    Opt[string]
 	Prefix Opt[string]
-	// Shard is for Prefix only.
+	// Shard is used only with Prefix.
 	Shard Opt[uint32]
-	// FromOffset is the first change not yet seen; absent is from now on.
+	// FromOffset is the offset of the first change to send. If unset, only new changes are sent.
 	FromOffset Opt[uint64]
-	// Retained asks for the current values first; not together with FromOffset.
+	// Retained requests the current values before any changes. It cannot be combined with FromOffset.
 	Retained bool
-	// SubscriptionID is the client's choice; absent, the server picks one.
+	// SubscriptionID is assigned by the server if unset.
 	SubscriptionID Opt[uint64]
 }
 
-func (*CacheWatch) kind() string { return "cache_watch" }
+func (*CacheWatch) wireType() string { return "cache_watch" }
 
-func (m *CacheWatch) code(c *coder) {
-	m.scope(c)
+func (m *CacheWatch) codeFields(c *coder) {
+	m.codeScope(c)
 	c.strOpt("key", &m.Key)
 	c.strOpt("prefix", &m.Prefix)
 	c.require(m.Key.Set != m.Prefix.Set, "key", FaultExclusive)
 	numOpt(c, "shard", &m.Shard)
 	numOpt(c, "from_offset", &m.FromOffset)
-	c.booleanIf("retained", &m.Retained)
+	c.booleanOmitZero("retained", &m.Retained)
 	c.require(!m.Retained || !m.FromOffset.Set, "retained", FaultExclusive)
 	numOpt(c, "subscription_id", &m.SubscriptionID)
 }
 
-// CacheWatchStarted accepts a CacheWatch. Server to client.
+// CacheWatchStarted is the success response to CacheWatch.
 type CacheWatchStarted struct {
 	SubscriptionID uint64
 	// ResumeOffset is where live delivery starts.
 	ResumeOffset uint64
-	// Resnapshot says that the offset asked for is compacted away and current values are sent instead.
+	// Resnapshot is true if the requested offset was compacted away, so the current values are sent instead.
 	Resnapshot bool
-	// RetainedCount is there exactly when retained values were asked for.
+	// RetainedCount is the number of current values that will be sent. It is set only if they were requested.
 	RetainedCount Opt[uint64]
 }
 
-func (*CacheWatchStarted) kind() string { return "cache_watch_started" }
+func (*CacheWatchStarted) wireType() string { return "cache_watch_started" }
 
-func (m *CacheWatchStarted) code(c *coder) {
+func (m *CacheWatchStarted) codeFields(c *coder) {
 	num(c, "subscription_id", &m.SubscriptionID)
 	num(c, "resume_offset", &m.ResumeOffset)
-	c.booleanOr("resnapshot", &m.Resnapshot)
+	c.booleanOrZero("resnapshot", &m.Resnapshot)
 	numOpt(c, "retained_count", &m.RetainedCount)
 }
 
-// CacheEvent is one change, on the event stream of a watch. Server to client.
+// CacheEvent reports one change on a watch's event stream.
 type CacheEvent struct {
 	Key string
-	// Value is nil, and left out, when the key was deleted.
+	// Value is nil if the key was deleted.
 	Value  []byte
 	Offset uint64
-	// ExpiresAtMillis is when the value expires, in milliseconds since 1970; 0, and left out, is never.
+	// ExpiresAtMillis is the expiry time in Unix milliseconds, or 0 if the value never expires.
 	ExpiresAtMillis uint64
 }
 
-func (*CacheEvent) kind() string { return "cache_event" }
+func (*CacheEvent) wireType() string { return "cache_event" }
 
-func (m *CacheEvent) code(c *coder) {
+func (m *CacheEvent) codeFields(c *coder) {
 	c.str("key", &m.Key)
 	c.bytesOpt("value", &m.Value)
 	num(c, "offset", &m.Offset)
-	numIf(c, "expires_at_millis", &m.ExpiresAtMillis)
+	numOmitZero(c, "expires_at_millis", &m.ExpiresAtMillis)
 }
 
-// CacheWatchLagged is the last frame of a watch whose queue dropped changes. Server to client.
+// CacheWatchLagged is the final message of a watch whose queue overflowed.
 type CacheWatchLagged struct {
-	// ResumeFrom is the first change that was missed.
+	// ResumeFrom is the offset of the first dropped change.
 	ResumeFrom uint64
 }
 
-func (*CacheWatchLagged) kind() string { return "cache_watch_lagged" }
+func (*CacheWatchLagged) wireType() string { return "cache_watch_lagged" }
 
-func (m *CacheWatchLagged) code(c *coder) { num(c, "resume_from", &m.ResumeFrom) }
+func (m *CacheWatchLagged) codeFields(c *coder) { num(c, "resume_from", &m.ResumeFrom) }
 
-// CounterAdd adds to a counter. Client to server; answered by CounterValue with the sum.
+// CounterAdd is a request to add Delta to a counter. The response is a CounterValue with the new total.
 type CounterAdd struct {
 	CacheScope
 	Key       string
@@ -243,40 +243,40 @@ type CounterAdd struct {
 	RequestID uint64
 }
 
-func (*CounterAdd) kind() string { return "counter_add" }
+func (*CounterAdd) wireType() string { return "counter_add" }
 
-func (m *CounterAdd) code(c *coder) {
-	m.scope(c)
+func (m *CounterAdd) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
 	c.signed("delta", &m.Delta)
 	num(c, "request_id", &m.RequestID)
 }
 
-// CounterGet asks for a counter. Client to server; answered by CounterValue.
+// CounterGet is a request to read a counter. The response is CounterValue.
 type CounterGet struct {
 	CacheScope
 	Key       string
 	RequestID uint64
 }
 
-func (*CounterGet) kind() string { return "counter_get" }
+func (*CounterGet) wireType() string { return "counter_get" }
 
-func (m *CounterGet) code(c *coder) {
-	m.scope(c)
+func (m *CounterGet) codeFields(c *coder) {
+	m.codeScope(c)
 	c.str("key", &m.Key)
 	num(c, "request_id", &m.RequestID)
 }
 
-// CounterValue answers a CounterAdd or CounterGet. Server to client.
+// CounterValue is the response to CounterAdd and CounterGet.
 type CounterValue struct {
 	// Value is absent for a counter that was never written.
 	Value     Opt[int64]
 	RequestID uint64
 }
 
-func (*CounterValue) kind() string { return "counter_value" }
+func (*CounterValue) wireType() string { return "counter_value" }
 
-func (m *CounterValue) code(c *coder) {
+func (m *CounterValue) codeFields(c *coder) {
 	c.signedOpt("value", &m.Value)
 	num(c, "request_id", &m.RequestID)
 }

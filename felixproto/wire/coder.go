@@ -11,69 +11,74 @@ import (
 	"unicode/utf8"
 )
 
-// coder is one JSON object on its way in or out. A message describes its fields once, in the order in which they are written, and the
-// coder either writes them or fills them in: so the two directions cannot drift apart.
+// coder encodes or decodes one JSON object. Each message lists its fields once, in wire order, and that code runs in
+// both directions, so encoding and decoding cannot diverge.
 //
-// The names of its methods end in what absence means: nothing (the field must be there and must not be null), Opt (it may be absent,
-// which differs from every value), If (absent and null are the zero value, which is left out), Or (the same, but always written).
+// The suffix of a field function tells how it treats a missing or null field:
+//
+//   - no suffix: the field is required.
+//   - Opt: the field is optional, and absence is distinct from every value.
+//   - OmitZero: absence decodes as the zero value, and the zero value is not encoded.
+//   - OrZero: absence decodes as the zero value, but the field is always encoded.
 type coder struct {
-	encoding bool
-	dst      []byte
-	comma    bool // dst holds a member of this object already
+	encoding  bool
+	dst       []byte
+	needComma bool // the next member must be preceded by a comma
 
-	fields []field
-	fault  Fault
-	name   string // the field that fault is about
-	// without are features that the two sides have not agreed on: what is read of their fields is nothing.
-	without Features
+	fields     []field
+	fault      Fault
+	faultField string // the field that caused fault
+	// disabled lists features that were not negotiated. Their fields are ignored when decoding.
+	disabled Features
 }
 
-// coders are kept because a message makes its coder escape, and the members of one are worth more than the message.
-var coders = sync.Pool{New: func() any { return &coder{fields: make([]field, 0, 16)} }}
+// coderPool avoids allocating a coder and its field slice for every message.
+var coderPool = sync.Pool{New: func() any { return &coder{fields: make([]field, 0, 16)} }}
 
-// getCoder returns a coder with nothing in it but room for members.
-func getCoder() *coder { return coders.Get().(*coder) }
+// getCoder returns an empty coder from the pool.
+func getCoder() *coder { return coderPool.Get().(*coder) }
 
-// putCoder gives a coder back. It must not keep what it has read or written alive.
+// putCoder clears the coder's references to message data and returns it to the pool.
 func putCoder(c *coder) {
 	clear(c.fields[:cap(c.fields)])
 	*c = coder{fields: c.fields[:0]}
 	if cap(c.fields) <= maxKeys {
-		coders.Put(c)
+		coderPool.Put(c)
 	}
 }
 
-// open makes the coder ready to read the members of a checked object. It is false if value is no object.
+// open prepares the coder to decode the JSON object in value. It returns false if value is not an object.
 func (c *coder) open(value []byte) bool {
 	var fault Fault
 	c.fields, fault = scanObject(value, c.fields)
 	return fault == FaultNone
 }
 
+// fail records a fault for the named field. Only the first fault is kept.
 func (c *coder) fail(name string, f Fault) {
 	if c.fault == FaultNone {
-		c.fault, c.name = f, name
+		c.fault, c.faultField = f, name
 	}
 }
 
-// require makes a fault of a message that breaks a rule between its fields. What is written is not checked.
+// require records fault f for the named field unless ok is true. It does nothing when encoding.
 func (c *coder) require(ok bool, name string, f Fault) {
 	if !ok && !c.encoding {
 		c.fail(name, f)
 	}
 }
 
-// find returns the value of a member, nil if it is absent or null.
+// find returns a member's raw value, or nil if it is absent or null.
 func (c *coder) find(name string) []byte {
-	v := c.any(name)
+	v := c.findIncludingNull(name)
 	if len(v) > 0 && v[0] == 'n' {
 		return nil
 	}
 	return v
 }
 
-// any returns the value of a member, null too, nil if it is absent.
-func (c *coder) any(name string) []byte {
+// findIncludingNull returns a member's raw value, or nil if it is absent.
+func (c *coder) findIncludingNull(name string) []byte {
 	for i := range c.fields {
 		if string(c.fields[i].key) == name {
 			return c.fields[i].value
@@ -82,8 +87,8 @@ func (c *coder) any(name string) []byte {
 	return nil
 }
 
-// need is find for a member that must be there.
-func (c *coder) need(name string) []byte {
+// findRequired is like find, but records FaultMissing if there is no value.
+func (c *coder) findRequired(name string) []byte {
 	v := c.find(name)
 	if v == nil {
 		c.fail(name, FaultMissing)
@@ -93,29 +98,32 @@ func (c *coder) need(name string) []byte {
 
 // key writes the name of a member.
 func (c *coder) key(name string) {
-	if c.comma {
+	if c.needComma {
 		c.dst = append(c.dst, ',')
 	}
-	c.comma = true
+	c.needComma = true
 	c.dst = append(append(append(c.dst, '"'), name...), '"', ':')
 }
 
+// str encodes or decodes a required string.
 func (c *coder) str(name string, p *string) {
 	if c.encoding {
 		c.key(name)
 		c.dst = appendQuoted(c.dst, *p)
-	} else if v := c.need(name); v != nil {
+	} else if v := c.findRequired(name); v != nil {
 		c.readString(name, v, p)
 	}
 }
 
-func (c *coder) strIf(name string, p *string) {
+// strOmitZero encodes or decodes a string that is omitted when empty.
+func (c *coder) strOmitZero(name string, p *string) {
 	if c.encoding && *p == "" || !c.encoding && c.find(name) == nil {
 		return
 	}
 	c.str(name, p)
 }
 
+// strOpt encodes or decodes an optional string.
 func (c *coder) strOpt(name string, p *Opt[string]) {
 	if c.present(name, &p.Set) {
 		c.str(name, &p.Value)
@@ -130,7 +138,7 @@ func (c *coder) readString(name string, v []byte, p *string) {
 	*p = string(unquoteBytes(v))
 }
 
-// present says whether an optional member is to be read or written, and notes its presence when reading.
+// present reports whether an optional member is present. When decoding, it also stores the result in *set.
 func (c *coder) present(name string, set *bool) bool {
 	if !c.encoding {
 		*set = c.find(name) != nil
@@ -142,13 +150,14 @@ type unsigned interface {
 	~uint8 | ~uint16 | ~uint32 | ~uint64
 }
 
+// num encodes or decodes a required unsigned integer.
 func num[T unsigned](c *coder, name string, p *T) {
 	if c.encoding {
 		c.key(name)
 		c.dst = strconv.AppendUint(c.dst, uint64(*p), 10)
 		return
 	}
-	v := c.need(name)
+	v := c.findRequired(name)
 	if v == nil {
 		return
 	}
@@ -160,32 +169,36 @@ func num[T unsigned](c *coder, name string, p *T) {
 	*p = T(n)
 }
 
+// numOpt encodes or decodes an optional unsigned integer.
 func numOpt[T unsigned](c *coder, name string, p *Opt[T]) {
 	if c.present(name, &p.Set) {
 		num(c, name, &p.Value)
 	}
 }
 
-func numIf[T unsigned](c *coder, name string, p *T) {
+// numOmitZero encodes or decodes an unsigned integer that is omitted when 0.
+func numOmitZero[T unsigned](c *coder, name string, p *T) {
 	if c.encoding && *p == 0 {
 		return
 	}
-	numOr(c, name, p)
+	numOrZero(c, name, p)
 }
 
-func numOr[T unsigned](c *coder, name string, p *T) {
+// numOrZero encodes or decodes an unsigned integer that defaults to 0 but is always written.
+func numOrZero[T unsigned](c *coder, name string, p *T) {
 	if c.encoding || c.find(name) != nil {
 		num(c, name, p)
 	}
 }
 
+// signed encodes or decodes a required int64.
 func (c *coder) signed(name string, p *int64) {
 	if c.encoding {
 		c.key(name)
 		c.dst = strconv.AppendInt(c.dst, *p, 10)
 		return
 	}
-	v := c.need(name)
+	v := c.findRequired(name)
 	if v == nil {
 		return
 	}
@@ -204,19 +217,21 @@ func (c *coder) signed(name string, p *int64) {
 	}
 }
 
+// signedOpt encodes or decodes an optional int64.
 func (c *coder) signedOpt(name string, p *Opt[int64]) {
 	if c.present(name, &p.Set) {
 		c.signed(name, &p.Value)
 	}
 }
 
+// boolean encodes or decodes a required bool.
 func (c *coder) boolean(name string, p *bool) {
 	if c.encoding {
 		c.key(name)
 		c.dst = strconv.AppendBool(c.dst, *p)
 		return
 	}
-	switch v := c.need(name); string(v) {
+	switch v := c.findRequired(name); string(v) {
 	case "true":
 		*p = true
 	case "false":
@@ -226,26 +241,29 @@ func (c *coder) boolean(name string, p *bool) {
 	}
 }
 
-func (c *coder) booleanOr(name string, p *bool) {
+// booleanOrZero encodes or decodes a bool that defaults to false but is always written.
+func (c *coder) booleanOrZero(name string, p *bool) {
 	if c.encoding || c.find(name) != nil {
 		c.boolean(name, p)
 	}
 }
 
-func (c *coder) booleanIf(name string, p *bool) {
+// booleanOmitZero encodes or decodes a bool that is omitted when false.
+func (c *coder) booleanOmitZero(name string, p *bool) {
 	if !c.encoding || *p {
-		c.booleanOr(name, p)
+		c.booleanOrZero(name, p)
 	}
 }
 
+// booleanOpt encodes or decodes an optional bool.
 func (c *coder) booleanOpt(name string, p *Opt[bool]) {
 	if c.present(name, &p.Set) {
 		c.boolean(name, &p.Value)
 	}
 }
 
-// word is a string out of a closed set.
-func word[T ~string](c *coder, name string, p *T, set ...T) {
+// enum encodes or decodes a required string that must be one of set.
+func enum[T ~string](c *coder, name string, p *T, set ...T) {
 	s := string(*p)
 	c.str(name, &s)
 	if *p = T(s); !c.encoding && c.fault == FaultNone && !slices.Contains(set, *p) {
@@ -253,24 +271,25 @@ func word[T ~string](c *coder, name string, p *T, set ...T) {
 	}
 }
 
-func wordIf[T ~string](c *coder, name string, p *T, set ...T) {
+// enumOmitZero encodes or decodes an enum that is omitted when empty.
+func enumOmitZero[T ~string](c *coder, name string, p *T, set ...T) {
 	if c.encoding && *p == "" || !c.encoding && c.find(name) == nil {
 		return
 	}
-	word(c, name, p, set...)
+	enum(c, name, p, set...)
 }
 
-// bytes is a base64 field; what is read is never nil.
+// bytes encodes or decodes a required base64 field. A decoded value is never nil.
 func (c *coder) bytes(name string, p *[]byte) {
 	if c.encoding {
 		c.key(name)
 		c.dst = appendBase64(c.dst, *p)
-	} else if v := c.need(name); v != nil {
+	} else if v := c.findRequired(name); v != nil {
 		c.readBytes(name, v, p)
 	}
 }
 
-// bytesOpt is a base64 field where nil is absent.
+// bytesOpt encodes or decodes an optional base64 field. Nil means absent.
 func (c *coder) bytesOpt(name string, p *[]byte) {
 	if c.encoding && *p == nil || !c.encoding && c.find(name) == nil {
 		return
@@ -278,10 +297,10 @@ func (c *coder) bytesOpt(name string, p *[]byte) {
 	c.bytes(name, p)
 }
 
-// bytesNull is a base64 field that must be there, where nil is null.
-func (c *coder) bytesNull(name string, p *[]byte) {
+// bytesNullable encodes or decodes a required base64 field that may be null. Nil means null.
+func (c *coder) bytesNullable(name string, p *[]byte) {
 	switch {
-	case !c.encoding && c.any(name) == nil:
+	case !c.encoding && c.findIncludingNull(name) == nil:
 		c.fail(name, FaultMissing)
 	case c.encoding && *p == nil:
 		c.key(name)
@@ -300,7 +319,7 @@ func (c *coder) readBytes(name string, v []byte, p *[]byte) {
 	*p = out
 }
 
-// payloads is the field of that name: an array of base64 strings.
+// payloads encodes or decodes the "payloads" field, an array of base64 strings.
 func (c *coder) payloads(p *Payloads) {
 	const name = "payloads"
 	if c.encoding {
@@ -317,11 +336,11 @@ func (c *coder) payloads(p *Payloads) {
 		c.dst = append(c.dst, ']')
 		return
 	}
-	v := c.need(name)
+	v := c.findRequired(name)
 	if v == nil {
 		return
 	}
-	// A payload takes less room than it did in base64 with its quotes and comma, unless it is shorter than four bytes.
+	// The decoded form is no larger than the JSON text, except for payloads under four bytes.
 	out := Payloads{encoded: make([]byte, 0, len(v))}
 	whole := eachItem(v, func(item []byte) bool {
 		if out.count == MaxPayloads {
@@ -344,38 +363,39 @@ func (c *coder) payloads(p *Payloads) {
 	*p = out
 }
 
-// object is a member that is an object of its own.
+// object encodes or decodes a required nested object whose fields are listed by describe.
 func (c *coder) object(name string, describe func(*coder)) {
 	if c.encoding {
 		c.key(name)
-		c.nested(describe)
-	} else if v := c.need(name); v != nil {
-		c.read(name, v, &coder{}, describe)
+		c.encodeObject(describe)
+	} else if v := c.findRequired(name); v != nil {
+		c.decodeObject(name, v, &coder{}, describe)
 	}
 }
 
-// nested writes an object.
-func (c *coder) nested(describe func(*coder)) {
+// encodeObject writes the fields listed by describe, enclosed in braces.
+func (c *coder) encodeObject(describe func(*coder)) {
 	c.dst = append(c.dst, '{')
-	c.comma = false
+	c.needComma = false
 	describe(c)
 	c.dst = append(c.dst, '}')
-	c.comma = true
+	c.needComma = true
 }
 
-// read has describe read value with sub, and takes over its fault as that of a field of ours.
-func (c *coder) read(name string, value []byte, sub *coder, describe func(*coder)) bool {
+// decodeObject decodes the nested object in value using sub. It reports a fault under the path "name.field".
+func (c *coder) decodeObject(name string, value []byte, sub *coder, describe func(*coder)) bool {
 	if value[0] != '{' || !sub.open(value) {
 		c.fail(name, FaultField)
 		return false
 	}
 	if describe(sub); sub.fault != FaultNone {
-		c.fail(name+"."+sub.name, sub.fault)
+		c.fail(name+"."+sub.faultField, sub.fault)
 	}
 	return sub.fault == FaultNone
 }
 
-// list is an array of objects. It grows as its items are read, since each of them is at least as long as its required fields.
+// list encodes or decodes a required array of objects. The slice grows only for valid items, so memory use is
+// proportional to the input.
 func list[T any](c *coder, name string, p *[]T, describe func(*coder, *T)) {
 	if c.encoding {
 		c.key(name)
@@ -384,15 +404,15 @@ func list[T any](c *coder, name string, p *[]T, describe func(*coder, *T)) {
 			if i > 0 {
 				c.dst = append(c.dst, ',')
 			}
-			c.nested(func(c *coder) { describe(c, &(*p)[i]) })
+			c.encodeObject(func(c *coder) { describe(c, &(*p)[i]) })
 		}
 		c.dst = append(c.dst, ']')
 		return
 	}
 	var sub coder
-	c.items(name, func(v []byte) bool {
+	c.decodeArray(name, func(v []byte) bool {
 		var item T
-		if !c.read(name, v, &sub, func(sub *coder) { describe(sub, &item) }) {
+		if !c.decodeObject(name, v, &sub, func(sub *coder) { describe(sub, &item) }) {
 			return false
 		}
 		*p = append(*p, item)
@@ -400,21 +420,22 @@ func list[T any](c *coder, name string, p *[]T, describe func(*coder, *T)) {
 	})
 }
 
-func listIf[T any](c *coder, name string, p *[]T, describe func(*coder, *T)) {
+// listOmitZero encodes or decodes an array of objects that is omitted when empty.
+func listOmitZero[T any](c *coder, name string, p *[]T, describe func(*coder, *T)) {
 	if c.encoding && len(*p) == 0 || !c.encoding && c.find(name) == nil {
 		return
 	}
 	list(c, name, p, describe)
 }
 
-// items reads an array that must be there.
-func (c *coder) items(name string, yield func(v []byte) bool) {
-	if v := c.need(name); v != nil && !eachItem(v, yield) {
+// decodeArray calls yield for each element of a required array.
+func (c *coder) decodeArray(name string, yield func(v []byte) bool) {
+	if v := c.findRequired(name); v != nil && !eachItem(v, yield) {
 		c.fail(name, FaultField)
 	}
 }
 
-// numbers is an array of integers.
+// numbers encodes or decodes a required array of unsigned integers.
 func numbers[T unsigned](c *coder, name string, p *[]T) {
 	if c.encoding {
 		c.key(name)
@@ -428,7 +449,7 @@ func numbers[T unsigned](c *coder, name string, p *[]T) {
 		c.dst = append(c.dst, ']')
 		return
 	}
-	c.items(name, func(v []byte) bool {
+	c.decodeArray(name, func(v []byte) bool {
 		n, ok := parseUint(v)
 		if ok = ok && n <= uint64(^T(0)); ok {
 			*p = append(*p, T(n))
@@ -437,7 +458,7 @@ func numbers[T unsigned](c *coder, name string, p *[]T) {
 	})
 }
 
-// strings is an array of strings.
+// strings encodes or decodes a required array of strings.
 func (c *coder) strings(name string, p *[]string) {
 	if c.encoding {
 		c.key(name)
@@ -451,7 +472,7 @@ func (c *coder) strings(name string, p *[]string) {
 		c.dst = append(c.dst, ']')
 		return
 	}
-	c.items(name, func(v []byte) bool {
+	c.decodeArray(name, func(v []byte) bool {
 		if v[0] != '"' {
 			return false
 		}
@@ -460,9 +481,9 @@ func (c *coder) strings(name string, p *[]string) {
 	})
 }
 
-// union is a member that is either a plain word, or an object with one key and something behind it. Reading gives the word, or the key
-// and its value; ok is false, with a fault, if the member is there and neither.
-func (c *coder) union(name string) (tag string, value []byte, ok bool) {
+// decodeUnion decodes a tagged union written as "tag" or {"tag": value}. ok is false if the member is absent or
+// malformed; the latter also records a fault.
+func (c *coder) decodeUnion(name string) (tag string, value []byte, ok bool) {
 	v := c.find(name)
 	if v == nil {
 		return "", nil, false
@@ -478,9 +499,9 @@ func (c *coder) union(name string) (tag string, value []byte, ok bool) {
 	return string(sub.fields[0].key), sub.fields[0].value, true
 }
 
-// unionNumber is union for words and one key that has an integer behind it.
-func (c *coder) unionNumber(name, key string, words ...string) (tag string, n uint64) {
-	tag, value, ok := c.union(name)
+// decodeNumberUnion decodes a tagged union that is either one of words or {key: integer}.
+func (c *coder) decodeNumberUnion(name, key string, words ...string) (tag string, n uint64) {
+	tag, value, ok := c.decodeUnion(name)
 	if !ok {
 		return "", 0
 	}
@@ -495,13 +516,13 @@ func (c *coder) unionNumber(name, key string, words ...string) (tag string, n ui
 	return "", 0
 }
 
-// tagged writes a one-key object with an integer behind its key.
-func (c *coder) tagged(name, key string, n uint64) {
+// encodeTaggedNumber writes the member "name": {"key": n}.
+func (c *coder) encodeTaggedNumber(name, key string, n uint64) {
 	c.key(name)
-	c.nested(func(c *coder) { num(c, key, &n) })
+	c.encodeObject(func(c *coder) { num(c, key, &n) })
 }
 
-// decodeBase64 appends what a checked value says: standard alphabet, padded, without line breaks, no stray bits at the end.
+// decodeBase64 decodes a JSON string of canonical, padded standard base64 and appends the result to dst.
 func decodeBase64(dst, value []byte) ([]byte, bool) {
 	if value[0] != '"' {
 		return dst, false
@@ -520,7 +541,7 @@ func appendBase64(dst, b []byte) []byte {
 	return append(base64.StdEncoding.AppendEncode(append(dst, '"'), b), '"')
 }
 
-// validText replaces what is not UTF-8: what is written must be, whatever a caller passes.
+// validText replaces invalid UTF-8 in s with U+FFFD.
 func validText(s string) string {
 	if utf8.ValidString(s) {
 		return s
@@ -528,7 +549,7 @@ func validText(s string) string {
 	return strings.ToValidUTF8(s, "\uFFFD")
 }
 
-// appendQuoted appends s as a JSON string. Only what JSON wants escaped is: quote, backslash and control characters.
+// appendQuoted appends s as a JSON string, escaping only quotes, backslashes and control characters.
 func appendQuoted(dst []byte, s string) []byte {
 	const digits = "0123456789abcdef"
 	s = validText(s)
@@ -561,7 +582,7 @@ func appendQuoted(dst []byte, s string) []byte {
 	return append(append(dst, s[start:]...), '"')
 }
 
-// requestID is the message's request id, if it has one that can be read.
+// requestID returns the request_id field if it is a valid unsigned integer.
 func (c *coder) requestID() (id Opt[uint64]) {
 	id.Value, id.Set = parseUint(c.find("request_id"))
 	return id

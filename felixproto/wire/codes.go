@@ -2,21 +2,22 @@ package wire
 
 import "github.com/felixlog/felix/internal/errcode"
 
-// Retry says what may be done after a failure. The numbers are those of binary acks; 0 is no class.
+// Retry is a retry class, which tells a client whether and how to retry a failed request. The values are those used
+// in binary acks; 0 means unspecified.
 type Retry uint8
 
-// The classes.
+// Retry classes.
 const (
-	RetryNow            Retry = 1 // "retry": nothing applied, repeat
-	RetryAfter          Retry = 2 // "retry_after": nothing applied, wait first
-	RetryRedirect       Retry = 3 // "redirect": nothing applied, ask the owner
-	RetryOutcomeUnknown Retry = 4 // "outcome_unknown": may have been applied, repeat only what is idempotent
-	RetryFatal          Retry = 5 // "fatal": will fail again
+	RetryNow            Retry = 1 // "retry": not applied; retry
+	RetryAfter          Retry = 2 // "retry_after": not applied; retry after a delay
+	RetryRedirect       Retry = 3 // "redirect": not applied; retry at the leader
+	RetryOutcomeUnknown Retry = 4 // "outcome_unknown": possibly applied; retry only if idempotent
+	RetryFatal          Retry = 5 // "fatal": a retry will fail too
 )
 
 var retryNames = [...]string{"", "retry", "retry_after", "redirect", "outcome_unknown", "fatal"}
 
-// String is the name on the wire, empty for no class.
+// String returns the wire name, or "" for 0.
 func (r Retry) String() string {
 	if int(r) < len(retryNames) {
 		return retryNames[r]
@@ -24,7 +25,7 @@ func (r Retry) String() string {
 	return retryNames[RetryFatal]
 }
 
-// orFatal reads an unknown class, or none where there must be one, as RetryFatal.
+// orFatal returns r if it is a known class, and RetryFatal otherwise.
 func (r Retry) orFatal() Retry {
 	if r < RetryNow || r > RetryFatal {
 		return RetryFatal
@@ -32,7 +33,7 @@ func (r Retry) orFatal() Retry {
 	return r
 }
 
-// ParseRetry reads a class by its name: 0 for the empty one, RetryFatal for one that is not known.
+// ParseRetry converts a wire name to a retry class. It returns 0 for "" and RetryFatal for an unknown name.
 func ParseRetry(name string) Retry {
 	for r, known := range retryNames {
 		if name == known {
@@ -42,10 +43,10 @@ func ParseRetry(name string) Retry {
 	return RetryFatal
 }
 
-// Code is why a request was refused. The numbers are those of binary acks; 0 is no code and is never sent.
+// Code is a protocol error code. The values are those used in binary acks; 0 means no code and is never sent.
 type Code uint16
 
-// The codes.
+// Error codes.
 const (
 	CodeUnauthenticated  Code = 1
 	CodeForbidden        Code = 2
@@ -62,20 +63,48 @@ const (
 	CodeInternal         Code = 13
 	CodeStorage          Code = 14
 	CodeStaleClaim       Code = 15
-	CodeRevoked          Code = 16 // by name only: see AppendPublishAck
+	CodeRevoked          Code = 16 // sent only in JSON; see AppendPublishAck
 )
 
 var codeNames = [...]string{
-	"", "unauthenticated", "forbidden", "not_found", "invalid_request", "shard_unavailable", "not_leader", "quorum_timeout",
-	"leadership_lost", "unacknowledged", "overloaded", "limit_exceeded", "draining", "internal", "storage", "stale_claim", "revoked",
+	CodeUnauthenticated:  "unauthenticated",
+	CodeForbidden:        "forbidden",
+	CodeNotFound:         "not_found",
+	CodeInvalidRequest:   "invalid_request",
+	CodeShardUnavailable: "shard_unavailable",
+	CodeNotLeader:        "not_leader",
+	CodeQuorumTimeout:    "quorum_timeout",
+	CodeLeadershipLost:   "leadership_lost",
+	CodeUnacknowledged:   "unacknowledged",
+	CodeOverloaded:       "overloaded",
+	CodeLimitExceeded:    "limit_exceeded",
+	CodeDraining:         "draining",
+	CodeInternal:         "internal",
+	CodeStorage:          "storage",
+	CodeStaleClaim:       "stale_claim",
+	CodeRevoked:          "revoked",
 }
 
 var codeRetries = [...]Retry{
-	0, RetryFatal, RetryFatal, RetryAfter, RetryFatal, RetryNow, RetryRedirect, RetryOutcomeUnknown,
-	RetryOutcomeUnknown, RetryOutcomeUnknown, RetryAfter, RetryFatal, RetryNow, RetryOutcomeUnknown, RetryOutcomeUnknown, RetryNow, RetryFatal,
+	CodeUnauthenticated:  RetryFatal,
+	CodeForbidden:        RetryFatal,
+	CodeNotFound:         RetryAfter,
+	CodeInvalidRequest:   RetryFatal,
+	CodeShardUnavailable: RetryNow,
+	CodeNotLeader:        RetryRedirect,
+	CodeQuorumTimeout:    RetryOutcomeUnknown,
+	CodeLeadershipLost:   RetryOutcomeUnknown,
+	CodeUnacknowledged:   RetryOutcomeUnknown,
+	CodeOverloaded:       RetryAfter,
+	CodeLimitExceeded:    RetryFatal,
+	CodeDraining:         RetryNow,
+	CodeInternal:         RetryOutcomeUnknown,
+	CodeStorage:          RetryOutcomeUnknown,
+	CodeStaleClaim:       RetryNow,
+	CodeRevoked:          RetryFatal,
 }
 
-// String is the name on the wire, empty for no code and for one that is not known.
+// String returns the wire name, or "" if the code is 0 or unknown.
 func (c Code) String() string {
 	if int(c) < len(codeNames) {
 		return codeNames[c]
@@ -83,7 +112,8 @@ func (c Code) String() string {
 	return ""
 }
 
-// Retry is the class that the code usually comes with; a sender may know better. It is 0 for no code and RetryFatal for an unknown one.
+// Retry returns the code's default retry class, which a response may override. It returns 0 for code 0 and RetryFatal
+// for an unknown code.
 func (c Code) Retry() Retry {
 	if int(c) < len(codeRetries) {
 		return codeRetries[c]
@@ -91,7 +121,7 @@ func (c Code) Retry() Retry {
 	return RetryFatal
 }
 
-// ParseCode reads a code by its name, false if it is not known.
+// ParseCode converts a wire name to a code. It returns false if the name is unknown.
 func ParseCode(name string) (Code, bool) {
 	for c, known := range codeNames {
 		if c > 0 && name == known {
@@ -101,38 +131,38 @@ func ParseCode(name string) (Code, bool) {
 	return 0, false
 }
 
-// Reasons in the detail of a failure. The set is open.
+// Values of Failure.Reason. They accompany CodeShardUnavailable unless noted. Servers may add more.
 const (
-	ReasonNotAssigned       = "not_assigned"        // with CodeShardUnavailable, as the next ones
-	ReasonOwnerUnavailable  = "owner_unavailable"   // the owner is known and does not answer
-	ReasonNotReady          = "not_ready"           // the owner is opening the shard
+	ReasonNotAssigned       = "not_assigned"        // the shard has no leader
+	ReasonOwnerUnavailable  = "owner_unavailable"   // the leader is not responding
+	ReasonNotReady          = "not_ready"           // the leader is still opening the shard
 	ReasonStale             = "stale"               // the request named an older generation
 	ReasonFenced            = "fenced"              // a newer generation has taken over
-	ReasonMoving            = "moving"              // the shard changes hands, with a wait
-	ReasonRegionNotRoutable = "region_not_routable" // the shard lies in a region that is not reached from here
+	ReasonMoving            = "moving"              // the shard is moving; includes a retry delay
+	ReasonRegionNotRoutable = "region_not_routable" // the shard's region is unreachable from this server
 	ReasonPublishQueueFull  = "publish_queue_full"  // with CodeOverloaded
-	ReasonTenantQuota       = "tenant_quota"        // with CodeOverloaded, with a wait
+	ReasonTenantQuota       = "tenant_quota"        // with CodeOverloaded; includes a retry delay
 )
 
-// Failure is what a refusal says, in the messages Error and PublishError.
+// Failure holds the error details shared by Error and PublishError.
 type Failure struct {
-	// Message is a sentence for people.
+	// Message is human-readable.
 	Message string
-	// Code is the name of a Code, Retry of a Retry; the sets are open. Both are empty towards a client that did not offer
-	// FeatureErrorCodes, and so is what follows.
+	// Code and Retry are the wire names of a Code and a Retry, and may be unknown to the receiver. They and the
+	// fields below are sent only to clients that offered FeatureErrorCodes.
 	Code  string
 	Retry string
-	// Reason is the machine-readable reason, empty for none.
+	// Reason is an optional machine-readable detail.
 	Reason string
-	// RetryAfterMillis is the suggested wait before another attempt.
+	// RetryAfterMillis is the suggested delay before a retry.
 	RetryAfterMillis Opt[uint64]
 }
 
-// Class is the class to act on: RetryFatal if it is one that is not known, 0 if none was sent.
+// Class returns the retry class: 0 if none was sent, and RetryFatal if it is unknown.
 func (f *Failure) Class() Retry { return ParseRetry(f.Retry) }
 
-// NewFailure is what a failure of kind k says to a client that offered FeatureErrorCodes: code, class and reason of k's row in
-// internal/errcode, and a sentence, which must be fit for clients.
+// NewFailure returns a Failure with the code, retry class and reason for error kind k. The message is sent to the
+// client, so it must not contain server internals.
 func NewFailure(k errcode.Kind, message string) Failure {
 	row := k.Felix()
 	return Failure{Message: message, Code: Code(row.Code).String(), Retry: Retry(row.Retry).String(), Reason: row.Reason}

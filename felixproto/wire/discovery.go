@@ -1,107 +1,107 @@
 package wire
 
-// Topology asks for the servers of the cluster. Client to server; answered by TopologyView.
+// Topology is a request to list the cluster's brokers. The response is TopologyView.
 type Topology struct{}
 
-func (*Topology) kind() string { return "topology" }
+func (*Topology) wireType() string { return "topology" }
 
-func (*Topology) code(*coder) {}
+func (*Topology) codeFields(*coder) {}
 
-// TopologyView lists servers with an address for clients. Server to client.
+// TopologyView is the response to Topology. It lists the brokers that advertise a client address.
 type TopologyView struct {
 	Brokers []Broker
 }
 
-// Broker is one server.
+// Broker is a server's node ID and client address.
 type Broker struct {
 	NodeID string
-	// Addr is host:port; clients ignore one whose host is no IP address.
+	// Addr is IP:port. Clients ignore addresses with a host name.
 	Addr string
 }
 
-func (*TopologyView) kind() string { return "topology_view" }
+func (*TopologyView) wireType() string { return "topology_view" }
 
-func (m *TopologyView) code(c *coder) {
+func (m *TopologyView) codeFields(c *coder) {
 	list(c, "brokers", &m.Brokers, func(c *coder, b *Broker) {
 		c.str("node_id", &b.NodeID)
 		c.str("addr", &b.Addr)
 	})
 }
 
-// StreamShards asks how many shards a stream has. Client to server; answered by StreamShardsView.
+// StreamShards is a request for a stream's shard count. The response is StreamShardsView.
 type StreamShards struct {
 	StreamScope
 	RequestID uint64
 }
 
-func (*StreamShards) kind() string { return "stream_shards" }
+func (*StreamShards) wireType() string { return "stream_shards" }
 
-func (m *StreamShards) code(c *coder) {
-	m.scope(c)
+func (m *StreamShards) codeFields(c *coder) {
+	m.codeScope(c)
 	num(c, "request_id", &m.RequestID)
 }
 
-// StreamShardsView answers StreamShards. Server to client.
+// StreamShardsView is the response to StreamShards.
 type StreamShardsView struct {
-	// Shards is 0 for a stream that is not known.
+	// Shards is 0 if the stream does not exist.
 	Shards    uint32
 	RequestID uint64
 	// Routing is written only if it is not MappingModulo.
 	Routing Mapping
 }
 
-func (*StreamShardsView) kind() string { return "stream_shards_view" }
+func (*StreamShardsView) wireType() string { return "stream_shards_view" }
 
-func (m *StreamShardsView) code(c *coder) {
+func (m *StreamShardsView) codeFields(c *coder) {
 	num(c, "shards", &m.Shards)
 	num(c, "request_id", &m.RequestID)
 	var name string
 	if c.encoding && m.Routing != MappingModulo {
 		name = m.Routing.String()
 	}
-	wordIf(c, "routing", &name, mappingNames[:]...)
+	enumOmitZero(c, "routing", &name, mappingNames[:]...)
 	if !c.encoding && name == mappingNames[MappingJumpHash] {
 		m.Routing = MappingJumpHash
 	}
 }
 
-// CacheShards asks how many shards a cache has. Client to server; answered by CacheShardsView.
+// CacheShards is a request for a cache's shard count. The response is CacheShardsView.
 type CacheShards struct {
 	CacheScope
 	RequestID uint64
 }
 
-func (*CacheShards) kind() string { return "cache_shards" }
+func (*CacheShards) wireType() string { return "cache_shards" }
 
-func (m *CacheShards) code(c *coder) {
-	m.scope(c)
+func (m *CacheShards) codeFields(c *coder) {
+	m.codeScope(c)
 	num(c, "request_id", &m.RequestID)
 }
 
-// CacheShardsView answers CacheShards. Server to client.
+// CacheShardsView is the response to CacheShards.
 type CacheShardsView struct {
-	// Shards is 0 for a cache that is not known.
+	// Shards is 0 if the cache does not exist.
 	Shards    uint32
 	RequestID uint64
 }
 
-func (*CacheShardsView) kind() string { return "cache_shards_view" }
+func (*CacheShardsView) wireType() string { return "cache_shards_view" }
 
-func (m *CacheShardsView) code(c *coder) {
+func (m *CacheShardsView) codeFields(c *coder) {
 	num(c, "shards", &m.Shards)
 	num(c, "request_id", &m.RequestID)
 }
 
-// ObjectKind says what a name names.
+// ObjectKind distinguishes streams from caches in requests that apply to both.
 type ObjectKind string
 
-// The kinds.
+// Object kinds.
 const (
 	KindStream ObjectKind = "stream"
 	KindCache  ObjectKind = "cache"
 )
 
-// ShardOwners asks who leads each shard of a stream or cache. Client to server; answered by ShardOwnersView.
+// ShardOwners is a request for the leader of each shard of a stream or cache. The response is ShardOwnersView.
 type ShardOwners struct {
 	TenantID  string
 	Namespace string
@@ -110,59 +110,59 @@ type ShardOwners struct {
 	RequestID uint64
 }
 
-func (*ShardOwners) kind() string { return "shard_owners" }
+func (*ShardOwners) wireType() string { return "shard_owners" }
 
-func (m *ShardOwners) code(c *coder) {
+func (m *ShardOwners) codeFields(c *coder) {
 	c.str("tenant_id", &m.TenantID)
 	c.str("namespace", &m.Namespace)
 	c.str("name", &m.Name)
-	word(c, "kind", &m.Kind, KindStream, KindCache)
+	enum(c, "kind", &m.Kind, KindStream, KindCache)
 	num(c, "request_id", &m.RequestID)
 }
 
-// ShardOwnersView answers ShardOwners. Server to client.
+// ShardOwnersView is the response to ShardOwners.
 type ShardOwnersView struct {
-	// Owners has one entry a shard, in their order. None means that the name is not known.
+	// Owners has one entry per shard, in shard order. It is empty if the stream or cache does not exist.
 	Owners    []ShardOwner
 	RequestID uint64
 }
 
-// ShardOwner is one shard and who leads it.
+// ShardOwner identifies the leader of one shard.
 type ShardOwner struct {
 	Shard uint32
-	// NodeID is empty when nobody can serve the shard, or outside a cluster.
+	// NodeID is empty if the shard has no leader or the server is standalone.
 	NodeID string
-	// Addr is the owner's host:port for clients, empty if it has told none.
+	// Addr is the leader's client address, or empty if it advertises none.
 	Addr string
-	// Generation is 0 outside a cluster.
+	// Generation is the leader epoch. It is 0 on a standalone server.
 	Generation uint64
-	// Unavailable is a reason of CodeShardUnavailable, when nobody can serve the shard.
+	// Unavailable is a Reason constant that explains why the shard is not served, or empty.
 	Unavailable string
 }
 
-func (*ShardOwnersView) kind() string { return "shard_owners_view" }
+func (*ShardOwnersView) wireType() string { return "shard_owners_view" }
 
-func (m *ShardOwnersView) code(c *coder) {
+func (m *ShardOwnersView) codeFields(c *coder) {
 	list(c, "owners", &m.Owners, func(c *coder, o *ShardOwner) {
 		num(c, "shard", &o.Shard)
-		c.strIf("node_id", &o.NodeID)
-		c.strIf("addr", &o.Addr)
+		c.strOmitZero("node_id", &o.NodeID)
+		c.strOmitZero("addr", &o.Addr)
 		num(c, "generation", &o.Generation)
-		c.strIf("unavailable", &o.Unavailable)
+		c.strOmitZero("unavailable", &o.Unavailable)
 	})
 	num(c, "request_id", &m.RequestID)
 }
 
-// NotLeader sends a client that offered FeatureRedirect to the shard's owner. It names no request. Server to client. An owner without an
-// address is one that the cluster has not been told of. Source: spec/felix-wire.md 4.3.
+// NotLeader is a response that redirects the client to the shard's leader. It requires FeatureRedirect and carries no
+// request ID. Addr is empty if the leader's address is unknown.
 type NotLeader struct {
 	Owner
 }
 
-func (*NotLeader) kind() string { return "not_leader" }
+func (*NotLeader) wireType() string { return "not_leader" }
 
-func (m *NotLeader) code(c *coder) {
+func (m *NotLeader) codeFields(c *coder) {
 	c.str("node_id", &m.NodeID)
-	c.strIf("addr", &m.Addr)
+	c.strOmitZero("addr", &m.Addr)
 	num(c, "generation", &m.Generation)
 }

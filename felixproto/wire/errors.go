@@ -6,48 +6,78 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// ErrTooLong says that a value cannot be written because its length field cannot hold its size: a name, key or batch of one's own.
+// ErrTooLong is returned when a name, key or batch is too large for its length prefix.
 var ErrTooLong = errcode.New(errcode.InvalidRequest, "wire: too long for its length field")
 
-// Fault is what was wrong with an input. The set is closed, so its names serve as metric labels.
+// Fault classifies a decoding error. The set is fixed, so the names can be used as metric labels.
 type Fault uint8
 
-// The faults.
+// Decoding faults.
 const (
 	FaultNone         Fault = iota
-	FaultMagic              // a frame does not begin with the magic
-	FaultVersion            // a frame of another version
-	FaultTooLarge           // a frame above the limit
-	FaultFlags              // an unknown flag, or flags that make no layout
+	FaultMagic              // wrong magic number
+	FaultVersion            // unsupported frame version
+	FaultTooLarge           // the frame exceeds the size limit
+	FaultFlags              // unknown flag or invalid flag combination
 	FaultShortHeader        // the stream ended inside a header
-	FaultTruncated          // a length or count says more than there is, or the stream ended inside a payload
-	FaultTrailing           // bytes behind the end of a binary payload
+	FaultTruncated          // a length or count exceeds the input, or the stream ended inside a payload
+	FaultTrailing           // extra bytes after a binary payload
 	FaultTooMany            // a count above its limit
 	FaultUTF8               // text that is not UTF-8
-	FaultValue              // a binary field with a value that means nothing
+	FaultValue              // invalid value in a binary field
 	FaultJSON               // not a JSON object
 	FaultTooDeep            // JSON nested too deep, or too many keys in one object
-	FaultDuplicateKey       // a key stands twice in a JSON object
-	FaultType               // a JSON object without a string type
+	FaultDuplicateKey       // duplicate key in a JSON object
+	FaultType               // the "type" field is missing or invalid
 	FaultMissing            // a required field is missing or null
-	FaultField              // a field of the wrong type, out of range, not base64, or against a rule of its message
-	FaultExclusive          // two fields that exclude each other, or none of two of which one is needed
+	FaultField              // a JSON field has the wrong type or an invalid value
+	FaultExclusive          // mutually exclusive fields are both set, or both missing when one is required
 	faultCount
 )
 
 var faultNames = [faultCount]string{
-	"none", "magic", "version", "too_large", "flags", "short_header", "truncated", "trailing", "too_many", "utf8", "value", "json",
-	"too_deep", "duplicate_key", "type", "missing", "field", "exclusive",
+	FaultNone:         "none",
+	FaultMagic:        "magic",
+	FaultVersion:      "version",
+	FaultTooLarge:     "too_large",
+	FaultFlags:        "flags",
+	FaultShortHeader:  "short_header",
+	FaultTruncated:    "truncated",
+	FaultTrailing:     "trailing",
+	FaultTooMany:      "too_many",
+	FaultUTF8:         "utf8",
+	FaultValue:        "value",
+	FaultJSON:         "json",
+	FaultTooDeep:      "too_deep",
+	FaultDuplicateKey: "duplicate_key",
+	FaultType:         "type",
+	FaultMissing:      "missing",
+	FaultField:        "field",
+	FaultExclusive:    "exclusive",
 }
 
 var faultTexts = [faultCount]string{
-	"no fault", "not a Felix frame", "unknown frame version", "frame too large", "unknown or contradictory frame flags",
-	"stream ended inside a frame header", "truncated", "bytes behind the end", "count above the limit", "invalid UTF-8", "invalid value",
-	"not a JSON object", "JSON too deep or too wide", "duplicate key", "no message type", "missing field", "invalid field",
-	"fields exclude each other or one is missing",
+	FaultNone:         "no fault",
+	FaultMagic:        "not a Felix frame",
+	FaultVersion:      "unknown frame version",
+	FaultTooLarge:     "frame too large",
+	FaultFlags:        "unknown or contradictory frame flags",
+	FaultShortHeader:  "stream ended inside a frame header",
+	FaultTruncated:    "truncated",
+	FaultTrailing:     "trailing bytes",
+	FaultTooMany:      "count above the limit",
+	FaultUTF8:         "invalid UTF-8",
+	FaultValue:        "invalid value",
+	FaultJSON:         "not a JSON object",
+	FaultTooDeep:      "JSON too deep or too wide",
+	FaultDuplicateKey: "duplicate key",
+	FaultType:         "no message type",
+	FaultMissing:      "missing field",
+	FaultField:        "invalid field",
+	FaultExclusive:    "conflicting or missing fields",
 }
 
-// String is the fault's name: lower-case words with underscores.
+// String returns the fault's name in snake case.
 func (f Fault) String() string {
 	if f >= faultCount {
 		return "unknown"
@@ -55,37 +85,35 @@ func (f Fault) String() string {
 	return faultNames[f]
 }
 
-// Verdict is what may become of the stream that an input came on.
-type Verdict uint8
+// Action tells a receiver what to do with a stream after a decoding error.
+type Action uint8
 
-// The verdicts.
+// Actions, in order of increasing severity.
 const (
-	// Continue: the stream is at a frame boundary and the failure can be told apart from others: answer invalid_request and read on.
-	Continue Verdict = iota
-	// EndStream: answer invalid_request where an answer is possible, then end the stream.
+	// Continue means that only this request is affected. Respond with invalid_request and keep reading.
+	Continue Action = iota
+	// EndStream means to respond with invalid_request if possible and then close the stream.
 	EndStream
-	// AbortStream: nothing sensible can be answered: reset the stream.
+	// AbortStream means to reset the stream without a response.
 	AbortStream
 )
 
-// DecodeError says why an input was refused. Its kind is always errcode.InvalidRequest. It holds nothing of the input but names of
-// our own and the request id, so its text may be logged and sent.
+// DecodeError describes malformed input. Its message never includes text from the input, so it is safe to log and to
+// send to the peer.
 type DecodeError struct {
-	// Fault is what was wrong.
-	Fault Fault
-	// Verdict is what may become of the stream.
-	Verdict Verdict
-	// Type is the type of the JSON message, if it is one that we know.
+	Fault  Fault
+	Action Action
+	// Type is the JSON message type, if it was recognized.
 	Type string
-	// Field is the JSON field that is meant, if it is one.
+	// Field is the path of the invalid JSON field, if any.
 	Field string
-	// RequestID is what an answer can name, if it could be read: from the prefix of an acked publish or from a JSON message.
+	// RequestID is set if the request's ID could be decoded.
 	RequestID Opt[uint64]
-	// Acked says that a JSON publish asks for an answer, whether or not in a way that is understood.
+	// Acked is true if a JSON publish has an ack mode other than "none", even an invalid one.
 	Acked bool
 }
 
-// Error is the sentence.
+// Error implements the error interface.
 func (e *DecodeError) Error() string {
 	var b strings.Builder
 	b.WriteString("wire: ")
@@ -101,39 +129,20 @@ func (e *DecodeError) Error() string {
 	return b.String()
 }
 
-// Kind is InvalidRequest.
+// Kind returns errcode.InvalidRequest.
 func (e *DecodeError) Kind() errcode.Kind { return errcode.InvalidRequest }
 
-// UnknownTypeError says that a JSON message has a type that its receiver does not take. A server answers Unsupported if the client
-// offered FeatureUnsupported, else it ends the stream; the frame itself was sound.
+// UnknownTypeError reports a well-formed JSON message of an unknown type. A server responds with Unsupported if the
+// client offered FeatureUnsupported, and closes the stream otherwise.
 type UnknownTypeError struct {
 	// Type is the type as received, at most 255 bytes.
 	Type string
-	// RequestID is the message's request_id, if it has one that is an unsigned integer.
+	// RequestID is set if the message has a valid request_id.
 	RequestID Opt[uint64]
 }
 
-// Error is the sentence.
+// Error implements the error interface.
 func (e *UnknownTypeError) Error() string { return "wire: unknown message type" }
 
-// Kind is UnsupportedVersion.
+// Kind returns errcode.UnsupportedVersion.
 func (e *UnknownTypeError) Kind() errcode.Kind { return errcode.UnsupportedVersion }
-
-// Opt is a value that may be absent.
-type Opt[T any] struct {
-	// Value is the zero value when Set is false.
-	Value T
-	// Set says that the field is there.
-	Set bool
-}
-
-// Some is a value that is there.
-func Some[T any](v T) Opt[T] { return Opt[T]{Value: v, Set: true} }
-
-// Or is the value, or otherwise if it is absent.
-func (o Opt[T]) Or(otherwise T) T {
-	if o.Set {
-		return o.Value
-	}
-	return otherwise
-}

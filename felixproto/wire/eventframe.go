@@ -6,16 +6,21 @@ import (
 	"math"
 )
 
-// timestampSize is the size of the append time before each event with FlagTimestamps.
+// timestampSize is the size in bytes of the timestamp that precedes each event when FlagTimestamps is set.
 const timestampSize = 8
 
-// EventHead is what an event batch says before its events. On the wire, after the frame header: u64 subscription id with
-// FlagEventBatch; u64 base offset with FlagOffsets; u64 skipped with FlagSkipped; u8 length and publisher with FlagPublisher; u32 count.
-// Then each event: u64 append time with FlagTimestamps, u32 length, payload. Source: spec/felix-wire.md 4.6.1.
+// EventHead is the header of a binary event batch. The frame's payload has these fields, in order:
+//
+//   - with FlagEventBatch: u64 subscription ID
+//   - with FlagOffsets: u64 base offset
+//   - with FlagSkipped: u64 number of skipped offsets
+//   - with FlagPublisher: u8 length and publisher
+//   - u32 event count
+//   - for each event: u64 timestamp (with FlagTimestamps), u32 length and payload
 type EventHead struct {
-	// Flags are the parts to write, as far as there is something to say; see WireFlags.
+	// Flags selects the optional fields. Empty fields are omitted anyway; see WireFlags.
 	Flags Flags
-	// SubscriptionID is meant with FlagEventBatch.
+	// SubscriptionID is used only with FlagEventBatch.
 	SubscriptionID uint64
 	// BaseOffset is the offset of the first event, with FlagOffsets; event i has offset BaseOffset + i.
 	BaseOffset uint64
@@ -25,10 +30,10 @@ type EventHead struct {
 	Publisher []byte
 }
 
-// WireFlags is the flags of the frame: h.Flags without the parts that have nothing to say (no skipped offsets or no base offset, a
-// publisher that is empty or too long for its length) and without bits of other layouts. Without FlagEventBatch the form is shared.
+// WireFlags returns the flags to encode. It clears bits of other layouts and bits for fields that are empty or too
+// long. It sets FlagSharedEventBatch unless FlagEventBatch is set.
 func (h *EventHead) WireFlags() Flags {
-	f := h.Flags & (FlagEventBatch | eventParts)
+	f := h.Flags & (FlagEventBatch | optionalEventFlags)
 	if !f.Has(FlagEventBatch) {
 		f |= FlagSharedEventBatch
 	}
@@ -41,7 +46,7 @@ func (h *EventHead) WireFlags() Flags {
 	return f
 }
 
-// Size is the number of bytes from the start of the frame to the first event: frame header, head and count.
+// Size returns the number of bytes from the start of the frame to the first event.
 func (h *EventHead) Size() int {
 	f := h.WireFlags()
 	n := HeaderSize + 4
@@ -56,7 +61,7 @@ func (h *EventHead) Size() int {
 	return n
 }
 
-// BeginEventFrame appends the start of a frame: header, head and a count of zero, h.Size bytes. AppendEvent follows once an event, then
+// BeginEventFrame appends the first h.Size() bytes of an event frame. Follow it with AppendEvent for each event, then
 // EndEventFrame.
 func BeginEventFrame(dst []byte, h *EventHead) []byte {
 	f := h.WireFlags()
@@ -76,7 +81,7 @@ func BeginEventFrame(dst []byte, h *EventHead) []byte {
 	return binary.BigEndian.AppendUint32(dst, 0)
 }
 
-// AppendEvent appends one event, with its append time in microseconds since 1970 if flags has FlagTimestamps.
+// AppendEvent appends one event. The timestamp, in Unix microseconds, is included if flags has FlagTimestamps.
 func AppendEvent(dst []byte, flags Flags, micros uint64, payload []byte) []byte {
 	if flags.Has(FlagTimestamps) {
 		dst = binary.BigEndian.AppendUint64(dst, micros)
@@ -84,7 +89,7 @@ func AppendEvent(dst []byte, flags Flags, micros uint64, payload []byte) []byte 
 	return AppendPayload(dst, payload)
 }
 
-// EventSize is how many bytes AppendEvent appends for a payload of n bytes.
+// EventSize returns the encoded size of an event with an n-byte payload.
 func EventSize(flags Flags, n int) int {
 	if flags.Has(FlagTimestamps) {
 		return timestampSize + payloadPrefix + n
@@ -92,14 +97,15 @@ func EventSize(flags Flags, n int) int {
 	return payloadPrefix + n
 }
 
-// EndEventFrame writes length and count of a frame that BeginEventFrame began with the same h; frame is all of it, from its first byte.
+// EndEventFrame fills in the length and event count of a frame started by BeginEventFrame with the same h. frame must
+// hold exactly that frame.
 func EndEventFrame(frame []byte, h *EventHead, count int) {
 	binary.BigEndian.PutUint32(frame[h.Size()-4:], uint32(count))
 	EndFrame(frame)
 }
 
-// AppendEventHead appends all of a frame but its events: what must follow is p.Encoded, which so need not be copied. h must be without
-// FlagTimestamps, as events with times have another form: that bit is left out.
+// AppendEventHead appends an event frame without its events, so that the caller can write p.Encoded() next without
+// copying it. FlagTimestamps is ignored.
 func AppendEventHead(dst []byte, h *EventHead, p Payloads) []byte {
 	plain := *h
 	plain.Flags &^= FlagTimestamps
@@ -110,7 +116,7 @@ func AppendEventHead(dst []byte, h *EventHead, p Payloads) []byte {
 	return dst
 }
 
-// AppendEventBatch appends a whole frame of p. With FlagTimestamps every event is given micros, as all records of a batch are.
+// AppendEventBatch appends a complete event frame for p. With FlagTimestamps, every event gets the timestamp micros.
 func AppendEventBatch(dst []byte, h *EventHead, micros uint64, p Payloads) []byte {
 	f := h.WireFlags()
 	if !f.Has(FlagTimestamps) {
@@ -134,23 +140,22 @@ type EventBatch struct {
 
 // Event is one event of a batch.
 type Event struct {
-	// Offset is meant with FlagOffsets.
+	// Offset is valid only with FlagOffsets.
 	Offset uint64
-	// TimestampMicros is the append time in microseconds since 1970, with FlagTimestamps.
+	// TimestampMicros is the append time in Unix microseconds. It is valid only with FlagTimestamps.
 	TimestampMicros uint64
-	// Payload is the batch's own memory.
+	// Payload aliases the parsed frame.
 	Payload []byte
 }
 
-// ParseEventBatch reads the payload of a frame whose flags have LayoutEvents. Every event has been walked and nothing follows the last
-// one. The result points into b. It does not allocate.
+// ParseEventBatch parses and fully validates a payload with LayoutEvents. The result aliases b. It does not allocate.
 //
-// Errors are DecodeErrors with EndStream. A part that says nothing although its flag is set (no skipped offset, an empty publisher) is
-// FaultValue, and so are offsets past 2^64.
+// Errors are DecodeErrors with the action EndStream. An offset overflow or an empty field whose flag is set is a
+// FaultValue.
 func ParseEventBatch(flags Flags, b []byte) (EventBatch, error) {
 	e, fault := parseEventBatch(flags, b)
 	if fault != FaultNone {
-		return EventBatch{}, &DecodeError{Fault: fault, Verdict: EndStream}
+		return EventBatch{}, &DecodeError{Fault: fault, Action: EndStream}
 	}
 	return e, nil
 }
@@ -173,7 +178,7 @@ func parseEventBatch(flags Flags, b []byte) (EventBatch, Fault) {
 		}
 	}
 	if flags.Has(FlagPublisher) {
-		if e.Publisher = r.text(r.take(int(r.u8()))); len(e.Publisher) == 0 {
+		if e.Publisher = r.checkUTF8(r.next(int(r.u8()))); len(e.Publisher) == 0 {
 			r.fail(FaultValue)
 		}
 	}
@@ -189,13 +194,14 @@ func parseEventBatch(flags Flags, b []byte) (EventBatch, Fault) {
 		return EventBatch{}, FaultValue
 	}
 	e.count, e.encoded = int(count), r.b
-	return e, walkPayloads(e.encoded, e.count, EventSize(flags, 0)-payloadPrefix)
+	return e, validatePayloads(e.encoded, e.count, EventSize(flags, 0)-payloadPrefix)
 }
 
-// Count is the number of events.
+// Count returns the number of events.
 func (e *EventBatch) Count() int { return e.count }
 
-// Payloads is the events as a list, if they carry no times; it points into the batch.
+// Payloads returns the events as a payload list that aliases the batch. It returns false if the events have
+// timestamps.
 func (e *EventBatch) Payloads() (Payloads, bool) {
 	if e.Flags.Has(FlagTimestamps) {
 		return Payloads{}, false
@@ -203,7 +209,7 @@ func (e *EventBatch) Payloads() (Payloads, bool) {
 	return Payloads{count: e.count, encoded: e.encoded}, true
 }
 
-// All yields each event in order, without an allocation.
+// All iterates over the events in order without allocating.
 func (e *EventBatch) All() iter.Seq[Event] {
 	return func(yield func(Event) bool) {
 		ev := Event{Offset: e.BaseOffset}

@@ -1,9 +1,9 @@
 package wire
 
-// Features is a set of capabilities: the low 32 bits are the first word of the wire, the high 32 bits the second.
+// Features is a bit set of protocol capabilities. It is sent as two 32-bit words, low and high.
 type Features uint64
 
-// The features. Who has to have one for it to count is a matter of each: see spec/felix-wire.md 3.3.
+// Feature bits, exchanged in Auth and AuthOK.
 const (
 	FeatureTopology            Features = 0x0000_0001
 	FeatureRedirect            Features = 0x0000_0002
@@ -36,18 +36,18 @@ const (
 	FeaturePublishConditional  Features = 0x1000_0000
 	FeatureStreamRead          Features = 0x2000_0000
 	FeatureSubscribeQueue      Features = 0x4000_0000
-	// FeatureExtended is no capability: it marks that the second word is there and is read.
+	// FeatureExtended indicates that the sender supports the high word. It is not a capability itself.
 	FeatureExtended Features = 0x8000_0000
-	// FeatureInspect is bit 0 of the second word.
+	// FeatureInspect enables the ShardInspect and SubscriptionsList requests.
 	FeatureInspect Features = 0x1_0000_0000
-	// FeatureExplicitShard is bit 3 of the second word: writes and reads of an entity's state may name their shard.
+	// FeatureExplicitShard lets JSON publishes, Commit and StateGet specify a shard instead of routing by key.
 	FeatureExplicitShard Features = 0x8_0000_0000
 )
 
-// Has says that all bits of other are set.
+// Has reports whether f includes all bits of other.
 func (f Features) Has(other Features) bool { return f&other == other }
 
-// Words splits f for the wire. The marker follows from the second word alone: it is set if and only if that is not zero.
+// Words splits f into its two wire words. It sets FeatureExtended exactly when the high word is not zero.
 func (f Features) Words() (low, high uint32) {
 	low, high = uint32(f&^FeatureExtended), uint32(f>>32)
 	if high != 0 {
@@ -56,8 +56,8 @@ func (f Features) Words() (low, high uint32) {
 	return low, high
 }
 
-// JoinFeatures puts the words together. The second counts only under the marker, which is kept: its presence says that the peer reads
-// a second word, even when it sent zero.
+// JoinFeatures combines the two wire words. It ignores high unless low has FeatureExtended. That bit is preserved,
+// because it shows that the peer can read a high word.
 func JoinFeatures(low, high uint32) Features {
 	f := Features(low)
 	if f.Has(FeatureExtended) {

@@ -8,24 +8,24 @@ import (
 )
 
 const (
-	// HeaderSize is the number of bytes before every payload.
+	// HeaderSize is the size of a frame header in bytes.
 	HeaderSize = 12
 	// Magic is the first four bytes of every frame, "FLX1".
 	Magic uint32 = 0x464C5831
-	// Version is the only version of frames.
+	// Version is the frame format version.
 	Version uint16 = 1
-	// DefaultMaxFrameBytes is the payload limit of both sides unless configured otherwise.
+	// DefaultMaxFrameBytes is the default payload size limit for clients and servers.
 	DefaultMaxFrameBytes = 16 << 20
 	// PreAuthMaxFrameBytes is the payload limit of a stream that has not authenticated.
 	PreAuthMaxFrameBytes = 64 << 10
 
-	// firstRead is how much is made room for before any byte of a payload has arrived.
-	firstRead = 4 << 10
+	// initialReadBytes is the buffer size that ReadFrame allocates before any payload has arrived.
+	initialReadBytes = 4 << 10
 )
 
-// Header is the head of a frame. On the wire: u32 magic, u16 version, u16 flags, u32 length.
+// Header is a frame header, encoded as u32 magic, u16 version, u16 flags and u32 length, all big-endian.
 type Header struct {
-	// Flags says what the payload is.
+	// Flags selects the payload's layout.
 	Flags Flags
 	// Length is the size of the payload in bytes.
 	Length uint32
@@ -39,54 +39,54 @@ func AppendHeader(dst []byte, h Header) []byte {
 	return binary.BigEndian.AppendUint32(dst, h.Length)
 }
 
-// ParseHeader reads the header at the start of b and looks at no byte behind it.
+// ParseHeader parses the first HeaderSize bytes of b.
 //
-// Errors are DecodeErrors: FaultShortHeader, FaultMagic and FaultVersion (AbortStream); FaultTooLarge if the length is above maxBytes and
-// FaultFlags if the flags make no layout (EndStream). With the last two the header is returned too.
+// Errors are DecodeErrors. FaultShortHeader, FaultMagic and FaultVersion have the action AbortStream. FaultTooLarge
+// (the length exceeds maxBytes) and FaultFlags have the action EndStream, and the header is returned with them.
 func ParseHeader(b []byte, maxBytes int) (Header, error) {
 	if len(b) < HeaderSize {
-		return Header{}, &DecodeError{Fault: FaultShortHeader, Verdict: AbortStream}
+		return Header{}, &DecodeError{Fault: FaultShortHeader, Action: AbortStream}
 	}
 	if binary.BigEndian.Uint32(b) != Magic {
-		return Header{}, &DecodeError{Fault: FaultMagic, Verdict: AbortStream}
+		return Header{}, &DecodeError{Fault: FaultMagic, Action: AbortStream}
 	}
 	if binary.BigEndian.Uint16(b[4:]) != Version {
-		return Header{}, &DecodeError{Fault: FaultVersion, Verdict: AbortStream}
+		return Header{}, &DecodeError{Fault: FaultVersion, Action: AbortStream}
 	}
 	h := Header{Flags: Flags(binary.BigEndian.Uint16(b[6:])), Length: binary.BigEndian.Uint32(b[8:])}
 	if int64(h.Length) > int64(maxBytes) {
-		return h, &DecodeError{Fault: FaultTooLarge, Verdict: EndStream}
+		return h, &DecodeError{Fault: FaultTooLarge, Action: EndStream}
 	}
 	if _, legal := h.Flags.Layout(); !legal {
-		return h, &DecodeError{Fault: FaultFlags, Verdict: EndStream}
+		return h, &DecodeError{Fault: FaultFlags, Action: EndStream}
 	}
 	return h, nil
 }
 
-// BeginFrame appends a header whose length is not known yet. The payload is appended behind it, then EndFrame is called.
+// BeginFrame appends a header with a placeholder length. Append the payload, then call EndFrame.
 func BeginFrame(dst []byte, flags Flags) []byte { return AppendHeader(dst, Header{Flags: flags}) }
 
-// EndFrame writes the length of a frame that BeginFrame began; frame is all of it, from its first byte on. A payload that does not fit
-// 32 bits is the caller's mistake: no limit in use comes near.
+// EndFrame fills in the length of a frame started by BeginFrame. frame must hold exactly that frame, and the payload
+// must be smaller than 4 GiB.
 func EndFrame(frame []byte) {
 	if n := len(frame) - HeaderSize; n >= 0 && int64(n) <= math.MaxUint32 {
 		binary.BigEndian.PutUint32(frame[8:], uint32(n))
 	}
 }
 
-// ReadFrame reads one frame. The payload is put into buf's capacity, or into a new buffer that grows as bytes arrive, never by what the
-// header claims; give the payload back as the next call's buf to reuse it. The caller owns it. Nothing is read behind the frame.
+// ReadFrame reads exactly one frame from r. It reuses buf if it is large enough, and otherwise grows a new buffer as
+// data arrives. The caller owns the payload and may pass it as buf in the next call.
 //
-// Errors: io.EOF if the stream ended between frames; those of ParseHeader, before a byte of the payload is read; a DecodeError with
-// FaultTruncated (AbortStream) if the stream ended inside the payload; whatever else r fails with, as it is.
+// It returns io.EOF if the stream ends between frames, and a DecodeError if the header is invalid or the frame is
+// truncated. Other errors from r are returned unchanged.
 func ReadFrame(r io.Reader, buf []byte, maxBytes int) (h Header, payload []byte, err error) {
 	if cap(buf) < HeaderSize {
-		buf = make([]byte, 0, firstRead)
+		buf = make([]byte, 0, initialReadBytes)
 	}
 	head := buf[:HeaderSize]
 	if _, err := io.ReadFull(r, head); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			err = &DecodeError{Fault: FaultShortHeader, Verdict: AbortStream}
+			err = &DecodeError{Fault: FaultShortHeader, Action: AbortStream}
 		}
 		return Header{}, nil, err
 	}
@@ -96,13 +96,13 @@ func ReadFrame(r io.Reader, buf []byte, maxBytes int) (h Header, payload []byte,
 	payload = buf[:0]
 	for n := int(h.Length); len(payload) < n; {
 		if len(payload) == cap(payload) {
-			payload = append(make([]byte, 0, min(n, max(2*cap(payload), firstRead))), payload...)
+			payload = append(make([]byte, 0, min(n, max(2*cap(payload), initialReadBytes))), payload...)
 		}
 		got, err := io.ReadFull(r, payload[len(payload):min(n, cap(payload))])
 		payload = payload[:len(payload)+got]
 		if err != nil {
 			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-				err = &DecodeError{Fault: FaultTruncated, Verdict: AbortStream}
+				err = &DecodeError{Fault: FaultTruncated, Action: AbortStream}
 			}
 			return h, nil, err
 		}

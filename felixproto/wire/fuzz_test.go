@@ -11,14 +11,15 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// checkError holds every failure to what receivers rely on: a kind, a verdict that is one, and a text.
+// checkError verifies that a parse error has a valid kind, fault, action and message.
 func checkError(t *testing.T, err error) {
 	t.Helper()
 	if k := errcode.Of(err); k != errcode.InvalidRequest && k != errcode.UnsupportedVersion {
 		t.Fatalf("kind %v: %v", k, err)
 	}
 	var de *DecodeError
-	if errors.As(err, &de) && (de.Fault == FaultNone || de.Fault >= faultCount || de.Verdict > AbortStream || err.Error() == "") {
+	if errors.As(err, &de) && (de.Fault == FaultNone || de.Fault >= faultCount || de.Action > AbortStream ||
+		err.Error() == "") {
 		t.Fatalf("%+v", de)
 	}
 }
@@ -42,11 +43,12 @@ func FuzzReadFrame(f *testing.F) {
 				}
 				return
 			}
-			if len(payload) > maxBytes || cap(payload) > max(2*len(b), cap(buf), firstRead) {
+			if len(payload) > maxBytes || cap(payload) > max(2*len(b), cap(buf), initialReadBytes) {
 				t.Fatalf("payload of %d bytes in %d, limit %d, input %d", len(payload), cap(payload), maxBytes, len(b))
 			}
 			end := start + HeaderSize + len(payload)
-			if again := append(AppendHeader(nil, h), payload...); !bytes.Equal(again, b[start:end]) || rest.Len() != len(b)-end {
+			if again := append(AppendHeader(nil, h), payload...); !bytes.Equal(again, b[start:end]) ||
+				rest.Len() != len(b)-end {
 				t.Fatalf("read %x, encodes as %x", b[start:end], again)
 			}
 			if _, legal := h.Flags.Layout(); !legal {
@@ -64,7 +66,7 @@ func FuzzBinaryPublish(f *testing.F) {
 		}
 	}
 	for seed := range uint64(6) {
-		r := newFiller(seed)
+		r := newGenerator(seed)
 		p := BinaryPublish{Idempotent: seed%2 == 0, Key: r.data(), TenantID: []byte("t1"), Payloads: r.payloads()}
 		frame, err := AppendBinaryPublish(nil, &p)
 		if err != nil {
@@ -77,8 +79,8 @@ func FuzzBinaryPublish(f *testing.F) {
 		p, err := ParseBinaryPublish(flags, b)
 		if err != nil {
 			checkError(t, err)
-			de := faultOf(t, err)
-			if (de.Verdict == Continue) != de.RequestID.Set || de.RequestID.Set && !flags.Has(FlagAcked) {
+			de := mustDecodeError(t, err)
+			if (de.Action == Continue) != de.RequestID.Set || de.RequestID.Set && !flags.Has(FlagAcked) {
 				t.Fatalf("%+v", de)
 			}
 			return
@@ -89,12 +91,12 @@ func FuzzBinaryPublish(f *testing.F) {
 		}
 		checkPayloads(t, p.Payloads)
 		if _, err := ParseBinaryPublish(flags, append(bytes.Clone(b), 0)); err == nil {
-			t.Fatal("parses with a byte more")
+			t.Fatal("a trailing byte was accepted")
 		}
 	})
 }
 
-// checkPayloads walks a list and puts it together again from its parts.
+// checkPayloads verifies that iterating over p and splitting it both preserve its encoding.
 func checkPayloads(t *testing.T, p Payloads) {
 	t.Helper()
 	var again []byte
@@ -160,7 +162,9 @@ func FuzzPublishAck(f *testing.F) {
 			f.Add(uint16(v.Flags), unhex(f, v.PayloadHex))
 		}
 	}
-	full := PublishAck{RequestID: 1, Failed: true, Message: "m", Code: CodeOverloaded, Retry: RetryAfter, Reason: ReasonTenantQuota}
+	full := PublishAck{
+		RequestID: 1, Failed: true, Message: "m", Code: CodeOverloaded, Retry: RetryAfter, Reason: ReasonTenantQuota,
+	}
 	for _, owner := range []Opt[Owner]{{}, Some(Owner{NodeID: "b2", Addr: "10.0.0.5:5000", Generation: 9})} {
 		full.Owner = owner
 		frame := AppendPublishAck(nil, &full, KnownFlags)
@@ -183,33 +187,34 @@ func FuzzPublishAck(f *testing.F) {
 		if err != nil || again != a {
 			t.Fatalf("parses as %+v, then as %+v, %v", a, again, err)
 		}
-		// A detail that says nothing, an unknown class and a number that is written as another are read, but not written so.
-		odd := a.Retry == RetryFatal || a.Code == CodeRevoked || flags.Has(FlagAckDetail) && a.Reason == "" && a.RetryAfterMillis == 0
+		// An empty detail, an unknown retry class and CodeRevoked are normalized, so their bytes may differ.
+		odd := a.Retry == RetryFatal || a.Code == CodeRevoked ||
+			flags.Has(FlagAckDetail) && a.Reason == "" && a.RetryAfterMillis == 0
 		if !odd && !bytes.Equal(frame[HeaderSize:], b) {
 			t.Fatalf("encodes as %x, want %x", frame[HeaderSize:], b)
 		}
 	})
 }
 
-// addMessages adds the vectors, and random messages of each type.
-func addMessages(f *testing.F, kinds []string, fresh func([]byte) Message) {
+// addSeedMessages adds the JSON test vectors and random messages of each type to the fuzz corpus.
+func addSeedMessages(f *testing.F, kinds []string, newMessage func([]byte) Message) {
 	for _, v := range readVectors(f) {
 		if v.Kind == "" {
 			f.Add([]byte(v.PayloadJSON))
 		}
 	}
-	for i, kind := range kinds {
+	for i, wireType := range kinds {
 		for seed := range uint64(3) {
-			m := fresh([]byte(kind))
-			newFiller(seed + 100*uint64(i)).message(m)
+			m := newMessage([]byte(wireType))
+			newGenerator(seed + 100*uint64(i)).message(m)
 			f.Add(AppendMessage(nil, m)[HeaderSize:])
 		}
 	}
 	f.Add([]byte(` {"type" : "topology", "x":[1.5e-3,true,false,null,{"a":"\ud83d\udf42\n"}]} `))
 }
 
-// namesShard says that a request names a shard.
-func namesShard(m Message) bool {
+// hasExplicitShard reports whether a request's optional shard field is set.
+func hasExplicitShard(m Message) bool {
 	switch m := m.(type) {
 	case *Publish:
 		return m.Shard.Set
@@ -227,7 +232,7 @@ func namesShard(m Message) bool {
 	return false
 }
 
-func checkParsed(t *testing.T, b []byte, parse func([]byte) (Message, error)) {
+func checkParseRoundTrip(t *testing.T, b []byte, parse func([]byte) (Message, error)) {
 	before := bytes.Clone(b)
 	m, err := parse(b)
 	if !bytes.Equal(before, b) {
@@ -251,7 +256,7 @@ func checkParsed(t *testing.T, b []byte, parse func([]byte) (Message, error)) {
 }
 
 func FuzzRequest(f *testing.F) {
-	addMessages(f, requestTypes, newRequest)
+	addSeedMessages(f, requestTypes, newRequest)
 	for _, v := range shardVectors {
 		f.Add([]byte(v.payload))
 		plain, _, _ := strings.Cut(v.payload, `,"shard":`)
@@ -260,15 +265,15 @@ func FuzzRequest(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		checkParsed(t, b, ParseRequest)
-		checkParsed(t, b, func(b []byte) (Message, error) {
+		checkParseRoundTrip(t, b, ParseRequest)
+		checkParseRoundTrip(t, b, func(b []byte) (Message, error) {
 			m, err := ParseRequestWithout(b, FeatureExplicitShard)
-			if err == nil && namesShard(m) {
+			if err == nil && hasExplicitShard(m) {
 				t.Fatalf("%s names a shard", b)
 			}
 			return m, err
 		})
-		// Whatever can be read with the feature can be read without it.
+		// Disabling the feature must not make a valid request invalid.
 		if _, err := ParseRequest(b); err == nil {
 			if _, err := ParseRequestWithout(b, FeatureExplicitShard); err != nil {
 				t.Fatalf("%s: %v", b, err)
@@ -278,14 +283,17 @@ func FuzzRequest(f *testing.F) {
 }
 
 func FuzzReply(f *testing.F) {
-	addMessages(f, replyTypes, newReply)
-	f.Fuzz(func(t *testing.T, b []byte) { checkParsed(t, b, ParseReply) })
+	addSeedMessages(f, replyTypes, newReply)
+	f.Fuzz(func(t *testing.T, b []byte) { checkParseRoundTrip(t, b, ParseReply) })
 }
 
-// FuzzScan holds the scanner against encoding/json, which is laxer in three points only.
+// FuzzScan compares the scanner with encoding/json. The scanner may be stricter only about duplicate keys, size
+// limits and unpaired surrogates.
 func FuzzScan(f *testing.F) {
-	addMessages(f, requestTypes[:8], newRequest)
-	for _, s := range []string{`{"a":"\ud800"}`, `{"a":1,"a":2}`, `{"":[[[]]]}`, `{"a":-0.0E+1}`, `[]`, `{} x`, "{\"a\":\"\xff\"}"} {
+	addSeedMessages(f, requestTypes[:8], newRequest)
+	for _, s := range []string{
+		`{"a":"\ud800"}`, `{"a":1,"a":2}`, `{"":[[[]]]}`, `{"a":-0.0E+1}`, `[]`, `{} x`, "{\"a\":\"\xff\"}",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -296,7 +304,7 @@ func FuzzScan(f *testing.F) {
 		valid := json.Valid(b) && bytes.HasPrefix(bytes.TrimLeft(b, " \t\r\n"), []byte{'{'})
 		if fault == FaultNone {
 			if !valid {
-				t.Fatalf("%q passes", b)
+				t.Fatalf("invalid JSON %q was accepted", b)
 			}
 			var want map[string]json.RawMessage
 			if err := json.Unmarshal(b, &want); err != nil || len(want) != len(fields) {
@@ -315,7 +323,7 @@ func FuzzScan(f *testing.F) {
 		}
 		surrogates := bytes.Contains(bytes.ToLower(b), []byte(`\ud`))
 		if valid && fault == FaultJSON && !surrogates {
-			t.Fatalf("%q is refused", b)
+			t.Fatalf("valid JSON %q was rejected", b)
 		}
 	})
 }

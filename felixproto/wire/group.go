@@ -1,7 +1,8 @@
 package wire
 
-// GroupScope is what every request of a queue group begins with: stream, shard, group and request id. Each is one request on a fresh
-// stream, served by the shard's leader only; elsewhere the answer is NotLeader. Source: spec/felix-wire.md 4.10.
+// GroupScope holds the fields common to all queue group requests. A queue group distributes a shard's records among
+// competing consumers. Each request is sent to the shard's leader on a new QUIC stream; other servers respond with
+// NotLeader.
 type GroupScope struct {
 	StreamScope
 	Shard     uint32
@@ -9,172 +10,173 @@ type GroupScope struct {
 	RequestID uint64
 }
 
-func (s *GroupScope) group(c *coder) {
-	s.scope(c)
+func (s *GroupScope) codeGroupScope(c *coder) {
+	s.codeScope(c)
 	num(c, "shard", &s.Shard)
 	c.str("group", &s.Group)
 	num(c, "request_id", &s.RequestID)
 }
 
-// GroupPoll claims records. Client to server; answered by GroupRecords.
+// GroupPoll is a request to claim records for processing. The response is GroupRecords.
 type GroupPoll struct {
 	GroupScope
 	MaxRecords uint32
-	// WaitMillis is how long the server may look for a record; it is always written.
+	// WaitMillis is how long the server may wait for a record to become available.
 	WaitMillis uint64
-	// Consumer names the member, with FeatureGroupConsumer.
+	// Consumer is the group member's name. It requires FeatureGroupConsumer.
 	Consumer Opt[string]
-	// Reclaim asks for the claims that the member holds from older connections.
+	// Reclaim requests the records that this member claimed on earlier connections.
 	Reclaim bool
-	// VisibilityMillis is how long the claims stand, with FeatureGroupClaimControl; 0, and left out, is the server's default.
+	// VisibilityMillis is the time until the claims expire, or 0 for the server's default. It requires
+	// FeatureGroupClaimControl.
 	VisibilityMillis uint64
 }
 
-func (*GroupPoll) kind() string { return "group_poll" }
+func (*GroupPoll) wireType() string { return "group_poll" }
 
-func (m *GroupPoll) code(c *coder) {
-	m.group(c)
+func (m *GroupPoll) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	num(c, "max_records", &m.MaxRecords)
-	numOr(c, "wait_ms", &m.WaitMillis)
+	numOrZero(c, "wait_ms", &m.WaitMillis)
 	c.strOpt("consumer", &m.Consumer)
-	c.booleanIf("reclaim", &m.Reclaim)
-	numIf(c, "visibility_ms", &m.VisibilityMillis)
+	c.booleanOmitZero("reclaim", &m.Reclaim)
+	numOmitZero(c, "visibility_ms", &m.VisibilityMillis)
 }
 
-// GroupAck settles a record as done. Client to server; answered by CacheOK.
+// GroupAck is a request to mark a claimed record as processed. The response is CacheOK.
 type GroupAck struct {
 	GroupScope
 	Offset uint64
 }
 
-func (*GroupAck) kind() string { return "group_ack" }
+func (*GroupAck) wireType() string { return "group_ack" }
 
-func (m *GroupAck) code(c *coder) {
-	m.group(c)
+func (m *GroupAck) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
 }
 
-// GroupNack gives a record back. Client to server; answered by CacheOK.
+// GroupNack is a request to release a claimed record for redelivery. The response is CacheOK.
 type GroupNack struct {
 	GroupScope
 	Offset uint64
-	// DelayMillis is how long it stays back; 0, and left out, is not at all. With FeatureGroupClaimControl, as the next one.
+	// DelayMillis postpones the redelivery. It and Attempts require FeatureGroupClaimControl.
 	DelayMillis uint64
-	// Attempts is the delivery that is meant; 0, and left out, is whichever holds the claim.
+	// Attempts identifies the delivery attempt to release. 0 means the current one.
 	Attempts uint32
 }
 
-func (*GroupNack) kind() string { return "group_nack" }
+func (*GroupNack) wireType() string { return "group_nack" }
 
-func (m *GroupNack) code(c *coder) {
-	m.group(c)
+func (m *GroupNack) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
-	numIf(c, "delay_ms", &m.DelayMillis)
-	numIf(c, "attempts", &m.Attempts)
+	numOmitZero(c, "delay_ms", &m.DelayMillis)
+	numOmitZero(c, "attempts", &m.Attempts)
 }
 
-// GroupExtend makes a claim stand longer. Client to server; answered by GroupExtended.
+// GroupExtend is a request to extend a claim's visibility timeout. The response is GroupExtended.
 type GroupExtend struct {
 	GroupScope
 	Offset uint64
-	// Attempts is the delivery that is meant.
+	// Attempts identifies the delivery attempt to extend.
 	Attempts     uint32
 	ExtendMillis uint64
 }
 
-func (*GroupExtend) kind() string { return "group_extend" }
+func (*GroupExtend) wireType() string { return "group_extend" }
 
-func (m *GroupExtend) code(c *coder) {
-	m.group(c)
+func (m *GroupExtend) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
 	num(c, "attempts", &m.Attempts)
 	num(c, "extend_ms", &m.ExtendMillis)
 }
 
-// GroupDeadLetter makes a record a dead letter. Client to server; answered by CacheOK.
+// GroupDeadLetter is a request to move a record to the group's dead-letter list. The response is CacheOK.
 type GroupDeadLetter struct {
 	GroupScope
 	Offset uint64
 }
 
-func (*GroupDeadLetter) kind() string { return "group_dead_letter" }
+func (*GroupDeadLetter) wireType() string { return "group_dead_letter" }
 
-func (m *GroupDeadLetter) code(c *coder) {
-	m.group(c)
+func (m *GroupDeadLetter) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
 }
 
-// GroupDeadLetters asks for the dead letters. Client to server; answered by GroupDeadLetterList.
+// GroupDeadLetters is a request to list the group's dead letters. The response is GroupDeadLetterList.
 type GroupDeadLetters struct {
 	GroupScope
 }
 
-func (*GroupDeadLetters) kind() string { return "group_dead_letters" }
+func (*GroupDeadLetters) wireType() string { return "group_dead_letters" }
 
-func (m *GroupDeadLetters) code(c *coder) { m.group(c) }
+func (m *GroupDeadLetters) codeFields(c *coder) { m.codeGroupScope(c) }
 
-// GroupDiscard forgets a dead letter. Client to server; answered by CacheOK.
+// GroupDiscard is a request to delete a dead letter. The response is CacheOK.
 type GroupDiscard struct {
 	GroupScope
 	Offset uint64
 }
 
-func (*GroupDiscard) kind() string { return "group_discard" }
+func (*GroupDiscard) wireType() string { return "group_discard" }
 
-func (m *GroupDiscard) code(c *coder) {
-	m.group(c)
+func (m *GroupDiscard) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
 }
 
-// GroupRedrive delivers a dead letter again. Client to server; answered by CacheOK.
+// GroupRedrive is a request to redeliver a dead letter. The response is CacheOK.
 type GroupRedrive struct {
 	GroupScope
 	Offset uint64
 }
 
-func (*GroupRedrive) kind() string { return "group_redrive" }
+func (*GroupRedrive) wireType() string { return "group_redrive" }
 
-func (m *GroupRedrive) code(c *coder) {
-	m.group(c)
+func (m *GroupRedrive) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
 }
 
-// GroupSeek moves the group's cursor. Client to server; answered by GroupPosition.
+// GroupSeek is a request to set the group's position. The response is GroupPosition.
 type GroupSeek struct {
 	GroupScope
-	// Start must be there.
+	// Start is required.
 	Start Start
-	// IfNew moves only a group that has no cursor and has handed nothing out.
+	// IfNew applies the seek only if the group has no position and has delivered no records.
 	IfNew bool
 }
 
-func (*GroupSeek) kind() string { return "group_seek" }
+func (*GroupSeek) wireType() string { return "group_seek" }
 
-func (m *GroupSeek) code(c *coder) {
-	m.group(c)
+func (m *GroupSeek) codeFields(c *coder) {
+	m.codeGroupScope(c)
 	c.start("start", &m.Start, true)
-	c.booleanIf("if_new", &m.IfNew)
+	c.booleanOmitZero("if_new", &m.IfNew)
 }
 
-// GroupDescribe asks for the group's state. Client to server; answered by GroupInfo.
+// GroupDescribe is a request for the group's position and counters. The response is GroupInfo.
 type GroupDescribe struct {
 	GroupScope
 }
 
-func (*GroupDescribe) kind() string { return "group_describe" }
+func (*GroupDescribe) wireType() string { return "group_describe" }
 
-func (m *GroupDescribe) code(c *coder) { m.group(c) }
+func (m *GroupDescribe) codeFields(c *coder) { m.codeGroupScope(c) }
 
-// GroupDelete forgets the group. Client to server; answered by GroupDeleted.
+// GroupDelete is a request to delete the group. The response is GroupDeleted.
 type GroupDelete struct {
 	GroupScope
 }
 
-func (*GroupDelete) kind() string { return "group_delete" }
+func (*GroupDelete) wireType() string { return "group_delete" }
 
-func (m *GroupDelete) code(c *coder) { m.group(c) }
+func (m *GroupDelete) codeFields(c *coder) { m.codeGroupScope(c) }
 
-// GroupRecords answers a GroupPoll. Server to client.
+// GroupRecords is the response to GroupPoll.
 type GroupRecords struct {
 	Records   []GroupRecord
 	RequestID uint64
@@ -184,78 +186,78 @@ type GroupRecords struct {
 type GroupRecord struct {
 	Offset  uint64
 	Payload []byte
-	// Attempts counts deliveries, this one included; 0, and left out, is not reported.
+	// Attempts is the number of deliveries including this one, or 0 if not reported.
 	Attempts uint32
-	// SkippedBefore counts offsets directly below that were settled without a delivery; only with FeatureGroupSkipped offered, left out
-	// at 0.
+	// SkippedBefore is the number of directly preceding offsets that were completed without delivery. It requires
+	// FeatureGroupSkipped.
 	SkippedBefore uint64
-	// Publisher is only for a client that offered FeatureGroupPublisher; empty is left out.
+	// Publisher is the principal that published the record. It requires FeatureGroupPublisher.
 	Publisher string
-	// TimestampMicros is only for a client that offered FeatureRecordTimestamps.
+	// TimestampMicros requires FeatureRecordTimestamps.
 	TimestampMicros Opt[uint64]
 }
 
-func (*GroupRecords) kind() string { return "group_records" }
+func (*GroupRecords) wireType() string { return "group_records" }
 
-func (m *GroupRecords) code(c *coder) {
+func (m *GroupRecords) codeFields(c *coder) {
 	list(c, "records", &m.Records, func(c *coder, r *GroupRecord) {
 		num(c, "offset", &r.Offset)
 		c.bytes("payload", &r.Payload)
-		numIf(c, "attempts", &r.Attempts)
-		numIf(c, "skipped_before", &r.SkippedBefore)
-		c.strIf("publisher", &r.Publisher)
+		numOmitZero(c, "attempts", &r.Attempts)
+		numOmitZero(c, "skipped_before", &r.SkippedBefore)
+		c.strOmitZero("publisher", &r.Publisher)
 		numOpt(c, "timestamp_micros", &r.TimestampMicros)
 	})
 	num(c, "request_id", &m.RequestID)
 }
 
-// GroupExtended answers a GroupExtend. Server to client.
+// GroupExtended is the response to GroupExtend.
 type GroupExtended struct {
-	// VisibleMillis is how long the claim stands from now.
+	// VisibleMillis is the time remaining until the claim expires.
 	VisibleMillis uint64
 	RequestID     uint64
 }
 
-func (*GroupExtended) kind() string { return "group_extended" }
+func (*GroupExtended) wireType() string { return "group_extended" }
 
-func (m *GroupExtended) code(c *coder) {
+func (m *GroupExtended) codeFields(c *coder) {
 	num(c, "visible_ms", &m.VisibleMillis)
 	num(c, "request_id", &m.RequestID)
 }
 
-// GroupDeadLetterList answers a GroupDeadLetters. Server to client.
+// GroupDeadLetterList is the response to GroupDeadLetters.
 type GroupDeadLetterList struct {
 	// Offsets are ascending.
 	Offsets   []uint64
 	RequestID uint64
 }
 
-func (*GroupDeadLetterList) kind() string { return "group_dead_letter_list" }
+func (*GroupDeadLetterList) wireType() string { return "group_dead_letter_list" }
 
-func (m *GroupDeadLetterList) code(c *coder) {
+func (m *GroupDeadLetterList) codeFields(c *coder) {
 	numbers(c, "offsets", &m.Offsets)
 	num(c, "request_id", &m.RequestID)
 }
 
-// GroupPosition answers a GroupSeek. Server to client.
+// GroupPosition is the response to GroupSeek.
 type GroupPosition struct {
 	Offset uint64
-	// Moved is false if IfNew kept the cursor where it was.
+	// Moved is false if IfNew prevented the seek.
 	Moved     bool
 	RequestID uint64
 }
 
-func (*GroupPosition) kind() string { return "group_position" }
+func (*GroupPosition) wireType() string { return "group_position" }
 
-func (m *GroupPosition) code(c *coder) {
+func (m *GroupPosition) codeFields(c *coder) {
 	num(c, "offset", &m.Offset)
 	c.boolean("moved", &m.Moved)
 	num(c, "request_id", &m.RequestID)
 }
 
-// GroupInfo answers a GroupDescribe. Server to client.
+// GroupInfo is the response to GroupDescribe.
 type GroupInfo struct {
-	// Committed is the cursor; absent for a group without one.
+	// Committed is the group's position, if it has one.
 	Committed   Opt[uint64]
 	Tail        uint64
 	InFlight    uint64
@@ -264,9 +266,9 @@ type GroupInfo struct {
 	RequestID   uint64
 }
 
-func (*GroupInfo) kind() string { return "group_info" }
+func (*GroupInfo) wireType() string { return "group_info" }
 
-func (m *GroupInfo) code(c *coder) {
+func (m *GroupInfo) codeFields(c *coder) {
 	numOpt(c, "committed", &m.Committed)
 	num(c, "tail", &m.Tail)
 	num(c, "in_flight", &m.InFlight)
@@ -275,15 +277,15 @@ func (m *GroupInfo) code(c *coder) {
 	num(c, "request_id", &m.RequestID)
 }
 
-// GroupDeleted answers a GroupDelete. Server to client.
+// GroupDeleted is the response to GroupDelete.
 type GroupDeleted struct {
 	Existed   bool
 	RequestID uint64
 }
 
-func (*GroupDeleted) kind() string { return "group_deleted" }
+func (*GroupDeleted) wireType() string { return "group_deleted" }
 
-func (m *GroupDeleted) code(c *coder) {
+func (m *GroupDeleted) codeFields(c *coder) {
 	c.boolean("existed", &m.Existed)
 	num(c, "request_id", &m.RequestID)
 }

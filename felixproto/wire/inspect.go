@@ -1,7 +1,7 @@
 package wire
 
-// ShardInspect asks one server for its own view of one shard; it is never forwarded. Client to server; answered by ShardInspectInfo.
-// Source: spec/felix-wire.md 4.14.
+// ShardInspect is a request for a server's local view of one shard. It is never forwarded. The response is
+// ShardInspectInfo.
 type ShardInspect struct {
 	TenantID  string
 	Namespace string
@@ -11,18 +11,18 @@ type ShardInspect struct {
 	RequestID uint64
 }
 
-func (*ShardInspect) kind() string { return "shard_inspect" }
+func (*ShardInspect) wireType() string { return "shard_inspect" }
 
-func (m *ShardInspect) code(c *coder) {
+func (m *ShardInspect) codeFields(c *coder) {
 	c.str("tenant_id", &m.TenantID)
 	c.str("namespace", &m.Namespace)
 	c.str("name", &m.Name)
-	word(c, "kind", &m.Kind, KindStream, KindCache)
+	enum(c, "kind", &m.Kind, KindStream, KindCache)
 	num(c, "shard", &m.Shard)
 	num(c, "request_id", &m.RequestID)
 }
 
-// ShardInspectInfo answers a ShardInspect. Server to client. The words in a view are open sets, so that a server may add one.
+// ShardInspectInfo is the response to ShardInspect. Clients must accept unknown roles, phases, states and reasons.
 type ShardInspectInfo struct {
 	RequestID uint64
 	View      ShardView
@@ -30,44 +30,45 @@ type ShardInspectInfo struct {
 
 // ShardView is one server's view of one shard.
 type ShardView struct {
-	// NodeID is empty outside a cluster.
+	// NodeID is empty on a standalone server.
 	NodeID string
-	// Shards is how many the stream or cache has, 0 if it is not known here.
+	// Shards is the shard count of the stream or cache, or 0 if this server does not know it.
 	Shards uint32
 	// Role is leader, follower or none.
 	Role string
 	// Phase is unassigned, opening, fencing, active, draining, closed or failed.
 	Phase string
-	// Serving says that this server takes writes for the shard now; Reason is why not, Detail the same as a sentence.
+	// Serving is true if this server accepts writes for the shard. Otherwise Reason is a machine-readable cause and
+	// Detail a human-readable one.
 	Serving bool
 	Reason  string
 	Detail  string
-	// Generation is the one that this server holds the shard at.
+	// Generation is the leader epoch of this server's replica.
 	Generation Opt[uint64]
 	Assignment Opt[ViewAssignment]
-	// Fence is there while a promoted leader waits for its replicas.
+	// Fence is set while a new leader waits for its replicas to accept its generation.
 	Fence Opt[ViewFence]
 	Lease Opt[ViewLease]
-	// Tail is one past the last record of this copy, Committed the high watermark; each is absent where there is none.
+	// Tail is the replica's log end offset, and Committed is its high watermark.
 	Tail               Opt[uint64]
 	Committed          Opt[uint64]
 	AcceptedGeneration Opt[uint64]
-	// Replicas are the others as the leader sees them.
+	// Replicas is the leader's view of the other replicas.
 	Replicas []ViewReplica
 }
 
-// ViewAssignment is who leads and holds a shard.
+// ViewAssignment is a shard's assigned leader and replica set.
 type ViewAssignment struct {
 	Generation uint64
 	Leader     string
-	// Replicas are those other than the leader.
+	// Replicas excludes the leader.
 	Replicas []string
 	Draining bool
-	// Successor is whom a move hands the shard to, empty for none.
+	// Successor is the target node of a shard move in progress, or empty.
 	Successor string
 }
 
-// ViewFence is a promoted leader's fence: who has taken its generation.
+// ViewFence lists the replicas that have accepted a new leader's generation (Took) and those that have not (Pending).
 type ViewFence struct {
 	Took          []string
 	Pending       []string
@@ -75,7 +76,7 @@ type ViewFence struct {
 	RetryInMillis Opt[uint64]
 }
 
-// ViewLease is the server's lease.
+// ViewLease is the state of the server's leadership lease.
 type ViewLease struct {
 	Held            bool
 	RemainingMillis uint64
@@ -91,112 +92,112 @@ type ViewReplica struct {
 	Lag   Opt[uint64]
 	Fence Opt[bool]
 	State string
-	// Halted is why replication to it stopped, empty if it goes on.
+	// Halted is the reason that replication to this replica stopped, or empty.
 	Halted string
 }
 
-func (*ShardInspectInfo) kind() string { return "shard_inspect_info" }
+func (*ShardInspectInfo) wireType() string { return "shard_inspect_info" }
 
-func (m *ShardInspectInfo) code(c *coder) {
+func (m *ShardInspectInfo) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
-	c.object("view", m.View.fields)
+	c.object("view", m.View.codeFields)
 }
 
-func (v *ShardView) fields(c *coder) {
+func (v *ShardView) codeFields(c *coder) {
 	c.str("node_id", &v.NodeID)
 	num(c, "shards", &v.Shards)
 	c.str("role", &v.Role)
 	c.str("phase", &v.Phase)
 	c.boolean("serving", &v.Serving)
-	c.strIf("reason", &v.Reason)
-	c.strIf("detail", &v.Detail)
+	c.strOmitZero("reason", &v.Reason)
+	c.strOmitZero("detail", &v.Detail)
 	numOpt(c, "generation", &v.Generation)
 	if c.present("assignment", &v.Assignment.Set) {
-		c.object("assignment", v.Assignment.Value.fields)
+		c.object("assignment", v.Assignment.Value.codeFields)
 	}
 	if c.present("fence", &v.Fence.Set) {
-		c.object("fence", v.Fence.Value.fields)
+		c.object("fence", v.Fence.Value.codeFields)
 	}
 	if c.present("lease", &v.Lease.Set) {
-		c.object("lease", v.Lease.Value.fields)
+		c.object("lease", v.Lease.Value.codeFields)
 	}
 	numOpt(c, "tail", &v.Tail)
 	numOpt(c, "committed", &v.Committed)
 	numOpt(c, "accepted_generation", &v.AcceptedGeneration)
-	listIf(c, "replicas", &v.Replicas, func(c *coder, r *ViewReplica) { r.fields(c) })
+	listOmitZero(c, "replicas", &v.Replicas, func(c *coder, r *ViewReplica) { r.codeFields(c) })
 }
 
-func (a *ViewAssignment) fields(c *coder) {
+func (a *ViewAssignment) codeFields(c *coder) {
 	num(c, "generation", &a.Generation)
 	c.str("leader", &a.Leader)
 	c.strings("replicas", &a.Replicas)
-	c.booleanIf("draining", &a.Draining)
-	c.strIf("successor", &a.Successor)
+	c.booleanOmitZero("draining", &a.Draining)
+	c.strOmitZero("successor", &a.Successor)
 }
 
-func (f *ViewFence) fields(c *coder) {
+func (f *ViewFence) codeFields(c *coder) {
 	c.strings("took", &f.Took)
 	c.strings("pending", &f.Pending)
 	num(c, "attempts", &f.Attempts)
 	numOpt(c, "retry_in_ms", &f.RetryInMillis)
 }
 
-func (l *ViewLease) fields(c *coder) {
+func (l *ViewLease) codeFields(c *coder) {
 	c.boolean("held", &l.Held)
 	num(c, "remaining_ms", &l.RemainingMillis)
 }
 
-func (r *ViewReplica) fields(c *coder) {
+func (r *ViewReplica) codeFields(c *coder) {
 	c.str("node_id", &r.NodeID)
 	c.str("role", &r.Role)
 	numOpt(c, "next_offset", &r.NextOffset)
 	numOpt(c, "lag", &r.Lag)
 	c.booleanOpt("fence", &r.Fence)
 	c.str("state", &r.State)
-	c.strIf("halted", &r.Halted)
+	c.strOmitZero("halted", &r.Halted)
 }
 
-// SubscriptionsList asks for a page of the server's subscriptions. Client to server; answered by SubscriptionsListInfo.
+// SubscriptionsList is a request for one page of the server's subscriptions. The response is SubscriptionsListInfo.
 type SubscriptionsList struct {
 	RequestID uint64
 	Filter    Opt[SubscriptionFilter]
-	// Limit is the size of the page; 0, and left out, is the server's default.
+	// Limit is the page size, or 0 for the server's default.
 	Limit  uint32
 	Cursor Opt[SubscriptionCursor]
 }
 
-// SubscriptionFilter keeps what is equal in every field that is there.
+// SubscriptionFilter selects the subscriptions that match every field that is set.
 type SubscriptionFilter struct {
 	TenantID  Opt[string]
 	Namespace Opt[string]
 	Stream    Opt[string]
 	Shard     Opt[uint32]
 	Principal Opt[string]
-	// Dropping, if it is true, keeps only those that have dropped events.
+	// Dropping selects subscriptions by whether they have dropped events.
 	Dropping Opt[bool]
 }
 
-// SubscriptionCursor is where a page ended.
+// SubscriptionCursor is a pagination cursor that identifies the last subscription of a page.
 type SubscriptionCursor struct {
 	StreamScope
 	Shard        uint32
 	SubscriberID uint64
 }
 
-func (*SubscriptionsList) kind() string { return "subscriptions_list" }
+func (*SubscriptionsList) wireType() string { return "subscriptions_list" }
 
-func (m *SubscriptionsList) code(c *coder) {
+func (m *SubscriptionsList) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	if c.present("filter", &m.Filter.Set) {
-		c.object("filter", m.Filter.Value.fields)
+		c.object("filter", m.Filter.Value.codeFields)
 	}
-	numIf(c, "limit", &m.Limit)
+	numOmitZero(c, "limit", &m.Limit)
 	if c.present("cursor", &m.Cursor.Set) {
-		c.object("cursor", m.Cursor.Value.fields)
+		c.object("cursor", m.Cursor.Value.codeFields)
 	}
 }
 
-func (f *SubscriptionFilter) fields(c *coder) {
+func (f *SubscriptionFilter) codeFields(c *coder) {
 	c.strOpt("tenant_id", &f.TenantID)
 	c.strOpt("namespace", &f.Namespace)
 	c.strOpt("stream", &f.Stream)
@@ -205,22 +206,22 @@ func (f *SubscriptionFilter) fields(c *coder) {
 	c.booleanOpt("dropping", &f.Dropping)
 }
 
-func (s *SubscriptionCursor) fields(c *coder) {
-	s.scope(c)
+func (s *SubscriptionCursor) codeFields(c *coder) {
+	s.codeScope(c)
 	num(c, "shard", &s.Shard)
 	num(c, "subscriber_id", &s.SubscriberID)
 }
 
-// SubscriptionsListInfo answers a SubscriptionsList. Server to client.
+// SubscriptionsListInfo is the response to SubscriptionsList.
 type SubscriptionsListInfo struct {
 	RequestID     uint64
 	NodeID        string
 	Subscriptions []SubscriptionView
-	// NextCursor is there if there is more.
+	// NextCursor is set if there are more pages.
 	NextCursor Opt[SubscriptionCursor]
 }
 
-// SubscriptionView is one subscription.
+// SubscriptionView describes a subscription's owner, queue and position.
 type SubscriptionView struct {
 	StreamScope
 	Shard          uint32
@@ -241,25 +242,25 @@ type SubscriptionView struct {
 	AgeMillis uint64
 }
 
-func (*SubscriptionsListInfo) kind() string { return "subscriptions_list_info" }
+func (*SubscriptionsListInfo) wireType() string { return "subscriptions_list_info" }
 
-func (m *SubscriptionsListInfo) code(c *coder) {
+func (m *SubscriptionsListInfo) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	c.str("node_id", &m.NodeID)
-	list(c, "subscriptions", &m.Subscriptions, func(c *coder, s *SubscriptionView) { s.fields(c) })
+	list(c, "subscriptions", &m.Subscriptions, func(c *coder, s *SubscriptionView) { s.codeFields(c) })
 	if c.present("next_cursor", &m.NextCursor.Set) {
-		c.object("next_cursor", m.NextCursor.Value.fields)
+		c.object("next_cursor", m.NextCursor.Value.codeFields)
 	}
 }
 
-func (s *SubscriptionView) fields(c *coder) {
-	s.scope(c)
+func (s *SubscriptionView) codeFields(c *coder) {
+	s.codeScope(c)
 	num(c, "shard", &s.Shard)
 	num(c, "subscriber_id", &s.SubscriberID)
 	num(c, "subscription_id", &s.SubscriptionID)
 	numOpt(c, "connection", &s.Connection)
-	c.strIf("peer", &s.Peer)
-	c.strIf("principal", &s.Principal)
+	c.strOmitZero("peer", &s.Peer)
+	c.strOmitZero("principal", &s.Principal)
 	c.str("policy", &s.Policy)
 	num(c, "depth", &s.Depth)
 	num(c, "capacity", &s.Capacity)

@@ -2,84 +2,87 @@ package wire
 
 import "unicode/utf8"
 
-// maxType is the longest type of a message that is looked at, in bytes: an answer repeats it.
-const maxType = 255
+// maxTypeBytes limits the length of a message's type, which may be echoed in a response.
+const maxTypeBytes = 255
 
-// Message is one of this package's JSON messages, as a pointer. The set is closed.
+// Message is a pointer to one of this package's JSON message types.
 type Message interface {
-	// kind is the type on the wire.
-	kind() string
-	// code describes the fields.
-	code(c *coder)
+	// wireType returns the value of the "type" field.
+	wireType() string
+	// codeFields encodes or decodes the other fields.
+	codeFields(c *coder)
 }
 
-// TypeOf is the type of m on the wire.
-func TypeOf(m Message) string { return m.kind() }
+// TypeOf returns the value of m's "type" field, such as "publish".
+func TypeOf(m Message) string { return m.wireType() }
 
-// AppendMessage appends m as a whole frame with flags 0. Text that is not UTF-8 has the offending bytes replaced.
+// AppendMessage appends m as a complete JSON frame. Invalid UTF-8 is replaced with U+FFFD.
 func AppendMessage(dst []byte, m Message) []byte {
 	start := len(dst)
-	dst = append(append(append(BeginFrame(dst, 0), `{"type":"`...), m.kind()...), '"')
+	dst = append(append(append(BeginFrame(dst, 0), `{"type":"`...), m.wireType()...), '"')
 	c := getCoder()
 	defer putCoder(c)
-	c.encoding, c.dst, c.comma = true, dst, true
-	m.code(c)
+	c.encoding, c.dst, c.needComma = true, dst, true
+	m.codeFields(c)
 	dst = append(c.dst, '}')
 	EndFrame(dst[start:])
 	return dst
 }
 
-// ParseRequest reads the payload of a JSON frame that a client sent: a pointer to one of the messages that say so. The message owns its
-// memory, except Extension.Body.
+// ParseRequest parses the payload of a JSON frame sent by a client. The result does not alias payload, except for
+// Extension.Body.
 //
-// Errors: *UnknownTypeError for a type that no client sends; else a DecodeError. If the payload is no JSON object with a type, nothing
-// can be told of the request, and its verdict is EndStream. If fields are missing or wrong it is Continue, with the request id if there
-// is one: publishes are answered by PublishError under it, everything else by Error.
+// It returns *UnknownTypeError if the type is not a request type, and *DecodeError for malformed input. The error's
+// action is EndStream if the payload is not a JSON object with a type. For a missing or invalid field it is Continue,
+// and the error includes the request ID if there is one.
 func ParseRequest(payload []byte) (Message, error) { return parseMessage(payload, 0, newRequest) }
 
-// ParseRequestWithout is ParseRequest for a client with which the features in without were not agreed on. A field that belongs to one of
-// them is an unknown field then, and ignored as such whatever it holds. FeatureExplicitShard is the only one with such fields.
-func ParseRequestWithout(payload []byte, without Features) (Message, error) {
-	return parseMessage(payload, without, newRequest)
+// ParseRequestWithout is like ParseRequest, but ignores fields that belong to the disabled features, even if their
+// values are invalid. Only FeatureExplicitShard has such fields.
+func ParseRequestWithout(payload []byte, disabled Features) (Message, error) {
+	return parseMessage(payload, disabled, newRequest)
 }
 
-// ParseReply reads the payload of a JSON frame that a server sent, on whatever stream. See ParseRequest; a client ends the stream after
-// any error, as it no longer knows what was answered.
+// ParseReply is like ParseRequest for a frame sent by a server. A client should close the stream after any error,
+// because it can no longer match responses to requests.
 func ParseReply(payload []byte) (Message, error) { return parseMessage(payload, 0, newReply) }
 
-func parseMessage(payload []byte, without Features, fresh func(kind []byte) Message) (Message, error) {
+func parseMessage(payload []byte, disabled Features, newMessage func(wireType []byte) Message) (Message, error) {
 	if !utf8.Valid(payload) {
-		return nil, &DecodeError{Fault: FaultUTF8, Verdict: EndStream}
+		return nil, &DecodeError{Fault: FaultUTF8, Action: EndStream}
 	}
 	c := getCoder()
 	defer putCoder(c)
 	var fault Fault
 	if c.fields, fault = scanObject(payload, c.fields); fault != FaultNone {
-		return nil, &DecodeError{Fault: fault, Verdict: EndStream}
+		return nil, &DecodeError{Fault: fault, Action: EndStream}
 	}
 	v := c.find("type")
 	if v == nil || v[0] != '"' {
-		return nil, &DecodeError{Fault: FaultType, Verdict: EndStream}
+		return nil, &DecodeError{Fault: FaultType, Action: EndStream}
 	}
-	kind := unquoteBytes(v)
-	if len(kind) > maxType {
-		return nil, &DecodeError{Fault: FaultType, Verdict: EndStream}
+	wireType := unquoteBytes(v)
+	if len(wireType) > maxTypeBytes {
+		return nil, &DecodeError{Fault: FaultType, Action: EndStream}
 	}
 	id := c.requestID()
-	m := fresh(kind)
+	m := newMessage(wireType)
 	if m == nil {
-		return nil, &UnknownTypeError{Type: string(kind), RequestID: id}
+		return nil, &UnknownTypeError{Type: string(wireType), RequestID: id}
 	}
-	c.without = without
-	if m.code(c); c.fault != FaultNone {
-		return nil, &DecodeError{Fault: c.fault, Verdict: Continue, Type: m.kind(), Field: c.name, RequestID: id, Acked: c.acked()}
+	c.disabled = disabled
+	if m.codeFields(c); c.fault != FaultNone {
+		return nil, &DecodeError{
+			Fault: c.fault, Action: Continue, Type: m.wireType(), Field: c.faultField, RequestID: id,
+			Acked: c.requestsAck(),
+		}
 	}
 	return m, nil
 }
 
-// newRequest makes the message of a type that clients send, nil if there is none.
-func newRequest(kind []byte) Message {
-	switch string(kind) {
+// newRequest returns an empty client message of the given type, or nil if the type is unknown.
+func newRequest(wireType []byte) Message {
+	switch string(wireType) {
 	case "auth":
 		return new(Auth)
 	case "extension":
@@ -133,11 +136,11 @@ func newRequest(kind []byte) Message {
 	case "subscriptions_list":
 		return new(SubscriptionsList)
 	}
-	return newGroupRequest(kind)
+	return newGroupRequest(wireType)
 }
 
-func newGroupRequest(kind []byte) Message {
-	switch string(kind) {
+func newGroupRequest(wireType []byte) Message {
+	switch string(wireType) {
 	case "group_poll":
 		return new(GroupPoll)
 	case "group_ack":
@@ -164,9 +167,9 @@ func newGroupRequest(kind []byte) Message {
 	return nil
 }
 
-// newReply makes the message of a type that servers send, nil if there is none.
-func newReply(kind []byte) Message {
-	switch string(kind) {
+// newReply returns an empty server message of the given type, or nil if the type is unknown.
+func newReply(wireType []byte) Message {
+	switch string(wireType) {
 	case "auth_ok":
 		return new(AuthOK)
 	case "ok":
@@ -222,12 +225,12 @@ func newReply(kind []byte) Message {
 	case "group_deleted":
 		return new(GroupDeleted)
 	}
-	return newEventReply(kind)
+	return newEventReply(wireType)
 }
 
-// newEventReply makes the messages of event streams and of caches.
-func newEventReply(kind []byte) Message {
-	switch string(kind) {
+// newEventReply is the part of newReply that handles event stream and cache messages.
+func newEventReply(wireType []byte) Message {
+	switch string(wireType) {
 	case "event_stream_hello":
 		return new(EventStreamHello)
 	case "event":
@@ -256,28 +259,39 @@ func newEventReply(kind []byte) Message {
 	return nil
 }
 
-// StreamScope names a stream.
+// StreamScope is the fully qualified name of a stream.
 type StreamScope struct {
 	TenantID  string
 	Namespace string
 	Stream    string
 }
 
-func (s *StreamScope) scope(c *coder) {
+func (s *StreamScope) codeScope(c *coder) {
 	c.str("tenant_id", &s.TenantID)
 	c.str("namespace", &s.Namespace)
 	c.str("stream", &s.Stream)
 }
 
-// CacheScope names a cache.
+// CacheScope is the fully qualified name of a cache.
 type CacheScope struct {
 	TenantID  string
 	Namespace string
 	Cache     string
 }
 
-func (s *CacheScope) scope(c *coder) {
+func (s *CacheScope) codeScope(c *coder) {
 	c.str("tenant_id", &s.TenantID)
 	c.str("namespace", &s.Namespace)
 	c.str("cache", &s.Cache)
+}
+
+// RequestID extracts request_id from a JSON message of any type. The result is unset if the field is missing or
+// invalid.
+func RequestID(payload []byte) Opt[uint64] {
+	c := getCoder()
+	defer putCoder(c)
+	if !c.open(payload) {
+		return Opt[uint64]{}
+	}
+	return c.requestID()
 }

@@ -5,26 +5,27 @@ import (
 	"iter"
 )
 
-// MaxPayloads is how many payloads one batch may hold: as many empty ones as fit a frame of the default limit.
+// MaxPayloads is the maximum number of payloads in a batch. That many empty payloads fill a frame of the default
+// maximum size.
 const MaxPayloads = DefaultMaxFrameBytes / payloadPrefix
 
-// payloadPrefix is the size of the length before each payload.
+// payloadPrefix is the size in bytes of a payload's length prefix.
 const payloadPrefix = 4
 
-// Payloads is a list of payloads in the form that publish batches and event batches without timestamps share: each is a u32 length and
-// that many bytes, back to back. The zero value is the empty list. A Payloads is always whole: whoever made it has walked it.
+// Payloads is a validated list of payloads in wire format: each is a u32 length followed by its bytes. Publish
+// batches and event batches without timestamps share this format. It costs 4 bytes per payload, where a [][]byte
+// costs 24. The zero value is an empty list.
 type Payloads struct {
 	count   int
 	encoded []byte
 }
 
-// ParsePayloads reads a u32 count and that many payloads, which must fill b to its end. The result points into b.
-//
-// Errors are DecodeErrors with EndStream: FaultTruncated, FaultTooMany above MaxPayloads, FaultTrailing.
+// ParsePayloads parses a u32 count followed by exactly that many payloads. The result aliases b. Errors are
+// DecodeErrors with the action EndStream.
 func ParsePayloads(b []byte) (Payloads, error) {
 	p, fault := parsePayloads(b)
 	if fault != FaultNone {
-		return Payloads{}, &DecodeError{Fault: fault, Verdict: EndStream}
+		return Payloads{}, &DecodeError{Fault: fault, Action: EndStream}
 	}
 	return p, nil
 }
@@ -41,14 +42,14 @@ func parsePayloads(b []byte) (Payloads, Fault) {
 	if count > MaxPayloads {
 		return Payloads{}, FaultTooMany
 	}
-	if fault := walkPayloads(b, int(count), 0); fault != FaultNone {
+	if fault := validatePayloads(b, int(count), 0); fault != FaultNone {
 		return Payloads{}, fault
 	}
 	return Payloads{count: int(count), encoded: b[:len(b):len(b)]}, FaultNone
 }
 
-// walkPayloads checks that b is count payloads and nothing else, each with extra bytes before its length.
-func walkPayloads(b []byte, count, extra int) Fault {
+// validatePayloads checks that b holds exactly count payloads, each with extra bytes before its length prefix.
+func validatePayloads(b []byte, count, extra int) Fault {
 	prefix := extra + payloadPrefix
 	for ; count > 0; count-- {
 		if len(b) < prefix {
@@ -66,22 +67,23 @@ func walkPayloads(b []byte, count, extra int) Fault {
 	return FaultNone
 }
 
-// NewPayloads takes count payloads that AppendPayload wrote back to back; it keeps encoded. Errors are those of ParsePayloads.
+// NewPayloads validates and wraps count payloads written by AppendPayload. The result aliases encoded. Errors are as
+// for ParsePayloads.
 func NewPayloads(count int, encoded []byte) (Payloads, error) {
 	fault := FaultTruncated
 	switch {
 	case count > MaxPayloads:
 		fault = FaultTooMany
 	case count >= 0:
-		fault = walkPayloads(encoded, count, 0)
+		fault = validatePayloads(encoded, count, 0)
 	}
 	if fault != FaultNone {
-		return Payloads{}, &DecodeError{Fault: fault, Verdict: EndStream}
+		return Payloads{}, &DecodeError{Fault: fault, Action: EndStream}
 	}
 	return Payloads{count: count, encoded: encoded}, nil
 }
 
-// MakePayloads copies payloads into a list of their own.
+// MakePayloads copies payloads into a new list.
 func MakePayloads(payloads ...[]byte) Payloads {
 	size := 0
 	for _, p := range payloads {
@@ -94,7 +96,7 @@ func MakePayloads(payloads ...[]byte) Payloads {
 	return Payloads{count: len(payloads), encoded: encoded}
 }
 
-// AppendPayload appends one payload behind its length. A payload of 4 GiB and more is the caller's mistake: no frame holds one.
+// AppendPayload appends a length-prefixed payload, which must be smaller than 4 GiB.
 func AppendPayload(dst, payload []byte) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(payload)))
 	return append(dst, payload...)
@@ -106,16 +108,16 @@ func AppendPayloads(dst []byte, p Payloads) []byte {
 	return append(dst, p.encoded...)
 }
 
-// Count is the number of payloads.
+// Count returns the number of payloads.
 func (p Payloads) Count() int { return p.count }
 
-// Encoded is the list as on the wire, without its count. It is the list's own memory.
+// Encoded returns the list in wire format, without the count. It does not copy.
 func (p Payloads) Encoded() []byte { return p.encoded }
 
-// Bytes is the size of all payloads together, without their lengths.
+// Bytes returns the total size of the payloads, excluding length prefixes.
 func (p Payloads) Bytes() int { return len(p.encoded) - payloadPrefix*p.count }
 
-// All yields each payload in order, without an allocation. The slices are the list's own memory and have no spare capacity.
+// All iterates over the payloads without allocating. The slices alias the list and have no spare capacity.
 func (p Payloads) All() iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for b := p.encoded; len(b) >= payloadPrefix; {
@@ -128,8 +130,8 @@ func (p Payloads) All() iter.Seq[[]byte] {
 	}
 }
 
-// Cut splits p into as many leading payloads as take at most maxBytes on the wire, lengths included but not the count, and the rest. The
-// head holds at least one payload, whatever its size, unless p is empty. Both share p's memory.
+// Cut splits p so that head's encoded size is at most maxBytes. Unless p is empty, head has at least one payload,
+// even an oversized one. Both results alias p.
 func (p Payloads) Cut(maxBytes int) (head, rest Payloads) {
 	at, count := 0, 0
 	for count < p.count {

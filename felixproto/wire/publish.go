@@ -1,9 +1,9 @@
 package wire
 
-// ackNames are the ack modes in JSON.
+// ackNames maps ack modes to their JSON names.
 var ackNames = [...]string{AckNone: "none", AckPerMessage: "per_message", AckPerBatch: "per_batch"}
 
-// String is the name on the wire.
+// String returns the JSON name of the ack mode.
 func (a AckMode) String() string {
 	if int(a) < len(ackNames) {
 		return ackNames[a]
@@ -11,14 +11,14 @@ func (a AckMode) String() string {
 	return "unknown"
 }
 
-// ackFields are the optional id and ack mode of a publish: an answer needs something to name.
+// ackFields encodes or decodes a publish's request ID and ack mode. The ID is required if an ack is requested.
 func ackFields(c *coder, id *Opt[uint64], mode *AckMode) {
 	numOpt(c, "request_id", id)
 	var name string
 	if c.encoding && *mode != AckNone {
 		name = mode.String()
 	}
-	wordIf(c, "ack", &name, ackNames[:]...)
+	enumOmitZero(c, "ack", &name, ackNames[:]...)
 	if !c.encoding {
 		for a, known := range ackNames {
 			if name == known {
@@ -29,77 +29,78 @@ func ackFields(c *coder, id *Opt[uint64], mode *AckMode) {
 	}
 }
 
-// shardOpt is the shard that a request names. To whoever has not negotiated FeatureExplicitShard it is an unknown field, whatever its value.
+// shardOpt encodes or decodes the optional "shard" field. It ignores the field if FeatureExplicitShard is disabled.
 func shardOpt(c *coder, shard *Opt[uint32]) {
-	if !c.without.Has(FeatureExplicitShard) {
+	if !c.disabled.Has(FeatureExplicitShard) {
 		numOpt(c, "shard", shard)
 	}
 }
 
-// Publish is a publish of one record. Client to server; with an Ack answered by PublishOK or PublishError, else by nothing.
+// Publish is a request to append one record. Unless Ack is AckNone, the response is PublishOK or PublishError.
 type Publish struct {
 	StreamScope
 	Payload []byte
-	// Key is nil for none; an empty key is a key.
+	// Key is the routing key. Nil means no key, which differs from an empty key.
 	Key []byte
-	// RequestID must be there if Ack is not AckNone.
+	// RequestID is required unless Ack is AckNone.
 	RequestID Opt[uint64]
 	Ack       AckMode
-	// Shard is where the records go, whatever the key says, with FeatureExplicitShard.
+	// Shard overrides routing by key. It requires FeatureExplicitShard.
 	Shard Opt[uint32]
 }
 
-func (*Publish) kind() string { return "publish" }
+func (*Publish) wireType() string { return "publish" }
 
-func (m *Publish) code(c *coder) {
-	m.scope(c)
+func (m *Publish) codeFields(c *coder) {
+	m.codeScope(c)
 	c.bytes("payload", &m.Payload)
 	c.bytesOpt("key", &m.Key)
 	ackFields(c, &m.RequestID, &m.Ack)
 	shardOpt(c, &m.Shard)
 }
 
-// PublishBatch is a publish of several records under one key. Client to server; answered like Publish, once.
+// PublishBatch is like Publish for several records that share one key and one response.
 type PublishBatch struct {
 	StreamScope
 	Payloads Payloads
-	// Key is nil for none; an empty key is a key.
+	// Key is the routing key. Nil means no key, which differs from an empty key.
 	Key []byte
-	// RequestID must be there if Ack is not AckNone.
+	// RequestID is required unless Ack is AckNone.
 	RequestID Opt[uint64]
 	Ack       AckMode
-	// Shard is where the records go, whatever the key says, with FeatureExplicitShard.
+	// Shard overrides routing by key. It requires FeatureExplicitShard.
 	Shard Opt[uint32]
 }
 
-func (*PublishBatch) kind() string { return "publish_batch" }
+func (*PublishBatch) wireType() string { return "publish_batch" }
 
-func (m *PublishBatch) code(c *coder) {
-	m.scope(c)
+func (m *PublishBatch) codeFields(c *coder) {
+	m.codeScope(c)
 	c.payloads(&m.Payloads)
 	c.bytesOpt("key", &m.Key)
 	ackFields(c, &m.RequestID, &m.Ack)
 	shardOpt(c, &m.Shard)
 }
 
-// PublishIdempotent is a batch of a producer. Client to server; answered by PublishOK, PublishError or PublishRefused.
+// PublishIdempotent is a request to append a batch that is deduplicated by producer ID and sequence number. The
+// response is PublishOK, PublishError or PublishRefused.
 type PublishIdempotent struct {
 	StreamScope
 	Payloads Payloads
-	// Key is nil for none; an empty key is a key.
+	// Key is the routing key. Nil means no key, which differs from an empty key.
 	Key        []byte
 	RequestID  uint64
 	ProducerID uint64
-	// Sequence counts batches of the producer and shard, from 0.
+	// Sequence numbers the batches of one producer and shard, starting at 0.
 	Sequence uint64
-	// Shard is where the records go, whatever the key says, with FeatureExplicitShard.
+	// Shard overrides routing by key. It requires FeatureExplicitShard.
 	Shard Opt[uint32]
 }
 
-func (*PublishIdempotent) kind() string { return "publish_idempotent" }
+func (*PublishIdempotent) wireType() string { return "publish_idempotent" }
 
-func (m *PublishIdempotent) code(c *coder) {
-	m.scope(c)
+func (m *PublishIdempotent) codeFields(c *coder) {
+	m.codeScope(c)
 	c.payloads(&m.Payloads)
 	c.bytesOpt("key", &m.Key)
 	num(c, "request_id", &m.RequestID)
@@ -108,23 +109,23 @@ func (m *PublishIdempotent) code(c *coder) {
 	shardOpt(c, &m.Shard)
 }
 
-// PublishIf is a batch that is appended only if the shard's next offset is ExpectedOffset. Client to server; answered by PublishOK,
-// PublishRefused, NotLeader or Error.
+// PublishIf is a request to append a batch only if the shard's next offset is ExpectedOffset. The response is
+// PublishOK, PublishRefused, NotLeader or Error.
 type PublishIf struct {
 	StreamScope
 	Payloads Payloads
-	// Key is nil for none; an empty key is a key.
+	// Key is the routing key. Nil means no key, which differs from an empty key.
 	Key            []byte
 	ExpectedOffset uint64
 	RequestID      uint64
-	// Shard is where the records go, whatever the key says, with FeatureExplicitShard.
+	// Shard overrides routing by key. It requires FeatureExplicitShard.
 	Shard Opt[uint32]
 }
 
-func (*PublishIf) kind() string { return "publish_if" }
+func (*PublishIf) wireType() string { return "publish_if" }
 
-func (m *PublishIf) code(c *coder) {
-	m.scope(c)
+func (m *PublishIf) codeFields(c *coder) {
+	m.codeScope(c)
 	c.payloads(&m.Payloads)
 	c.bytesOpt("key", &m.Key)
 	num(c, "expected_offset", &m.ExpectedOffset)
@@ -132,73 +133,74 @@ func (m *PublishIf) code(c *coder) {
 	shardOpt(c, &m.Shard)
 }
 
-// ProducerInit asks for a producer id. Client to server; answered by ProducerInitOK.
+// ProducerInit is a request for an idempotent producer ID. The response is ProducerInitOK.
 type ProducerInit struct {
 	StreamScope
 	RequestID uint64
 }
 
-func (*ProducerInit) kind() string { return "producer_init" }
+func (*ProducerInit) wireType() string { return "producer_init" }
 
-func (m *ProducerInit) code(c *coder) {
-	m.scope(c)
+func (m *ProducerInit) codeFields(c *coder) {
+	m.codeScope(c)
 	num(c, "request_id", &m.RequestID)
 }
 
-// ProducerInitOK gives a producer id. Server to client.
+// ProducerInitOK is the response to ProducerInit.
 type ProducerInitOK struct {
 	RequestID  uint64
 	ProducerID uint64
 }
 
-func (*ProducerInitOK) kind() string { return "producer_init_ok" }
+func (*ProducerInitOK) wireType() string { return "producer_init_ok" }
 
-func (m *ProducerInitOK) code(c *coder) {
+func (m *ProducerInitOK) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	num(c, "producer_id", &m.ProducerID)
 }
 
-// PublishOK says that a publish is accepted. Server to client.
+// PublishOK is the JSON response to a successful publish.
 type PublishOK struct {
 	RequestID uint64
-	// Offset is that of the first record, only for a client that offered FlagAckOffset.
+	// Offset is the offset of the first record. It requires FlagAckOffset.
 	Offset Opt[uint64]
 }
 
-func (*PublishOK) kind() string { return "publish_ok" }
+func (*PublishOK) wireType() string { return "publish_ok" }
 
-func (m *PublishOK) code(c *coder) {
+func (m *PublishOK) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	numOpt(c, "offset", &m.Offset)
 }
 
-// PublishError says that a publish failed. Server to client.
+// PublishError is the JSON response to a failed publish.
 type PublishError struct {
 	RequestID uint64
 	Failure
 }
 
-func (*PublishError) kind() string { return "publish_error" }
+func (*PublishError) wireType() string { return "publish_error" }
 
-func (m *PublishError) code(c *coder) {
+func (m *PublishError) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
-	m.fields(c)
+	m.codeFailure(c)
 }
 
-// RefusedReason is why an idempotent or conditional publish was refused.
+// RefusedReason is the reason that an idempotent or conditional publish was rejected.
 type RefusedReason string
 
-// The reasons.
+// Values of PublishRefused.Reason.
 const (
-	RefusedSequenceGap     RefusedReason = "sequence_gap"     // with Expected: the sequence is beyond the next one
-	RefusedUnknownProducer RefusedReason = "unknown_producer" // nothing is known of the producer, and the sequence is not 0
-	RefusedSequenceExpired RefusedReason = "sequence_expired" // older than what is remembered
-	RefusedSequenceReused  RefusedReason = "sequence_reused"  // a remembered sequence with other payloads
-	RefusedNotLeader       RefusedReason = "not_leader"       // with NodeID and perhaps Addr
-	RefusedOffsetMismatch  RefusedReason = "offset_mismatch"  // with Tail: the shard's next offset is another one
+	RefusedSequenceGap     RefusedReason = "sequence_gap"     // the sequence is greater than Expected
+	RefusedUnknownProducer RefusedReason = "unknown_producer" // the producer is unknown and the sequence is not 0
+	RefusedSequenceExpired RefusedReason = "sequence_expired" // the sequence is older than the deduplication window
+	RefusedSequenceReused  RefusedReason = "sequence_reused"  // the sequence was already used for different payloads
+	RefusedNotLeader       RefusedReason = "not_leader"       // NodeID and Addr identify the leader
+	RefusedOffsetMismatch  RefusedReason = "offset_mismatch"  // the expected offset differs from Tail
 )
 
-// PublishRefused refuses an idempotent or conditional publish or a conditional commit; nothing was written. Server to client.
+// PublishRefused is the response when the precondition of an idempotent or conditional write fails. Nothing was
+// written.
 type PublishRefused struct {
 	RequestID uint64
 	Reason    RefusedReason
@@ -206,15 +208,15 @@ type PublishRefused struct {
 	Expected uint64
 	// Tail is the shard's next offset, with RefusedOffsetMismatch.
 	Tail uint64
-	// NodeID and Addr are where to go, with RefusedNotLeader; Addr may be empty.
+	// NodeID and Addr identify the leader, with RefusedNotLeader. Addr may be empty.
 	NodeID  string
 	Addr    string
 	Message string
 }
 
-func (*PublishRefused) kind() string { return "publish_refused" }
+func (*PublishRefused) wireType() string { return "publish_refused" }
 
-func (m *PublishRefused) code(c *coder) {
+func (m *PublishRefused) codeFields(c *coder) {
 	num(c, "request_id", &m.RequestID)
 	if c.encoding {
 		m.writeReason(c)
@@ -227,24 +229,24 @@ func (m *PublishRefused) code(c *coder) {
 func (m *PublishRefused) writeReason(c *coder) {
 	switch m.Reason {
 	case RefusedSequenceGap:
-		c.object("reason", func(c *coder) { c.tagged("sequence_gap", "expected", m.Expected) })
+		c.object("reason", func(c *coder) { c.encodeTaggedNumber("sequence_gap", "expected", m.Expected) })
 	case RefusedOffsetMismatch:
-		c.object("reason", func(c *coder) { c.tagged("offset_mismatch", "tail", m.Tail) })
+		c.object("reason", func(c *coder) { c.encodeTaggedNumber("offset_mismatch", "tail", m.Tail) })
 	case RefusedNotLeader:
-		c.object("reason", func(c *coder) { c.object("not_leader", m.target) })
+		c.object("reason", func(c *coder) { c.object("not_leader", m.codeLeader) })
 	default:
 		reason := string(m.Reason)
 		c.str("reason", &reason)
 	}
 }
 
-func (m *PublishRefused) target(c *coder) {
+func (m *PublishRefused) codeLeader(c *coder) {
 	c.str("node_id", &m.NodeID)
-	c.strIf("addr", &m.Addr)
+	c.strOmitZero("addr", &m.Addr)
 }
 
 func (m *PublishRefused) readReason(c *coder) {
-	tag, value, ok := c.union("reason")
+	tag, value, ok := c.decodeUnion("reason")
 	if !ok {
 		c.fail("reason", FaultMissing)
 		return
@@ -257,7 +259,7 @@ func (m *PublishRefused) readReason(c *coder) {
 	case RefusedOffsetMismatch:
 		describe = func(c *coder) { num(c, "tail", &m.Tail) }
 	case RefusedNotLeader:
-		describe = m.target
+		describe = m.codeLeader
 	case RefusedUnknownProducer, RefusedSequenceExpired, RefusedSequenceReused:
 	default:
 		c.fail("reason", FaultField)
@@ -265,6 +267,12 @@ func (m *PublishRefused) readReason(c *coder) {
 	if (describe != nil) != (value != nil) {
 		c.fail("reason", FaultField)
 	} else if describe != nil {
-		c.read("reason", value, &coder{}, describe)
+		c.decodeObject("reason", value, &coder{}, describe)
 	}
+}
+
+// requestsAck reports whether the message has an "ack" field other than "none".
+func (c *coder) requestsAck() bool {
+	v := c.find("ack")
+	return v != nil && (v[0] != '"' || string(unquoteBytes(v)) != ackNames[AckNone])
 }

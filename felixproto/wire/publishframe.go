@@ -5,35 +5,40 @@ import (
 	"math"
 )
 
-// AckMode is which answer a publish asks for.
+// AckMode is the kind of acknowledgement that a publish requests.
 type AckMode uint8
 
-// The ack modes, with their numbers in binary frames. AckNone has no number there: a frame without FlagAcked asks for no answer.
+// Ack modes and their binary values. AckNone is encoded by omitting FlagAcked.
 const (
 	AckNone       AckMode = 0
 	AckPerMessage AckMode = 1
 	AckPerBatch   AckMode = 2
 )
 
-// correlationSize is the size of what an answer needs: u64 request id, u8 ack mode.
+// correlationSize is the size of an acked publish's prefix: a u64 request ID and a u8 ack mode.
 const correlationSize = 9
 
-// maxShort is the largest value of a u16 length.
-const maxShort = math.MaxUint16
+// maxLen16 is the largest length that fits a u16 prefix.
+const maxLen16 = math.MaxUint16
 
-// BinaryPublish is a publish batch. On the wire, after the frame header: u64 request id and u8 ack mode with FlagAcked; u64 producer id
-// and u64 sequence with FlagIdempotent; u16 length and key with FlagKeyed; tenant, namespace and stream, each behind a u16 length; u32
-// count, and each payload behind a u32 length. Source: spec/felix-wire.md 4.4.1.
+// BinaryPublish is a publish request in binary form. Its payload has these fields, in order:
+//
+//   - with FlagAcked: u64 request ID, u8 ack mode
+//   - with FlagIdempotent: u64 producer ID, u64 sequence
+//   - with FlagKeyed: u16 length and key
+//   - tenant, namespace and stream, each with a u16 length prefix
+//   - u32 count, then each payload with a u32 length prefix
 type BinaryPublish struct {
-	// RequestID is meant when Ack is not AckNone.
+	// RequestID is ignored if no ack is requested.
 	RequestID uint64
 	// Ack is AckPerBatch when Idempotent is set.
 	Ack AckMode
-	// Idempotent says that ProducerID and Sequence are meant. Sequences count batches of one producer and shard, from 0.
+	// Idempotent enables ProducerID and Sequence. Sequence numbers the batches of one producer and shard, starting at
+	// 0.
 	Idempotent bool
 	ProducerID uint64
 	Sequence   uint64
-	// Key routes the whole batch. Nil is no key; an empty key is a key. At most 65,535 bytes.
+	// Key routes the whole batch and is at most 65,535 bytes. Nil means no key, which differs from an empty key.
 	Key []byte
 	// TenantID, Namespace and Stream are UTF-8, at most 65,535 bytes each.
 	TenantID  []byte
@@ -43,7 +48,7 @@ type BinaryPublish struct {
 	Payloads Payloads
 }
 
-// Flags is the frame's flags, which follow from the fields.
+// Flags returns the frame flags implied by p's fields.
 func (p *BinaryPublish) Flags() Flags {
 	f := FlagPublishBatch
 	if p.Ack != AckNone || p.Idempotent {
@@ -58,12 +63,11 @@ func (p *BinaryPublish) Flags() Flags {
 	return f
 }
 
-// AppendBinaryPublish appends p as a whole frame. An idempotent publish is written with AckPerBatch, whatever p.Ack is.
-//
-// Errors: ErrTooLong if the key, a name or the frame does not fit its length field; dst is then returned as it was.
+// AppendBinaryPublish appends p as a complete frame. An idempotent publish always uses AckPerBatch. If the key, a
+// name or the frame is too large, it returns dst unchanged and ErrTooLong.
 func AppendBinaryPublish(dst []byte, p *BinaryPublish) ([]byte, error) {
 	names := len(p.TenantID) + len(p.Namespace) + len(p.Stream)
-	if max(len(p.Key), len(p.TenantID), len(p.Namespace), len(p.Stream)) > maxShort ||
+	if max(len(p.Key), len(p.TenantID), len(p.Namespace), len(p.Stream)) > maxLen16 ||
 		int64(len(p.Payloads.encoded)) > math.MaxUint32-int64(names+len(p.Key)+64) {
 		return dst, ErrTooLong
 	}
@@ -92,20 +96,20 @@ func AppendBinaryPublish(dst []byte, p *BinaryPublish) ([]byte, error) {
 	return dst, nil
 }
 
-// appendBytes16 appends b, at most 65,535 bytes, behind its length.
+// appendBytes16 appends b with a u16 length prefix. b must be at most 65,535 bytes.
 func appendBytes16[B string | []byte](dst []byte, b B) []byte {
 	return append(binary.BigEndian.AppendUint16(dst, uint16(len(b))), b...)
 }
 
-// ParseBinaryPublish reads the payload of a frame whose flags have LayoutPublish. Every payload has been walked and nothing follows the
-// last one. The result points into b. It does not allocate.
+// ParseBinaryPublish parses and fully validates a payload with LayoutPublish. The result aliases b. It does not
+// allocate.
 //
-// Errors are DecodeErrors. If FlagAcked is set and the request id could be read, it is in the error and the verdict is Continue: the
-// failure is answered under that id (with FlagIdempotent by a PublishError, else by a PublishAck). Otherwise the verdict is EndStream.
+// Errors are DecodeErrors. If the request ID of an acked publish could be read, the error includes it and has the
+// action Continue. Otherwise the action is EndStream.
 func ParseBinaryPublish(flags Flags, b []byte) (BinaryPublish, error) {
 	var p BinaryPublish
 	if layout, legal := flags.Layout(); !legal || layout != LayoutPublish {
-		return p, &DecodeError{Fault: FaultFlags, Verdict: EndStream}
+		return p, &DecodeError{Fault: FaultFlags, Action: EndStream}
 	}
 	r := reader{b: b}
 	if flags.Has(FlagAcked) {
@@ -132,9 +136,9 @@ func ParseBinaryPublish(flags Flags, b []byte) (BinaryPublish, error) {
 	if r.fault == FaultNone {
 		return p, nil
 	}
-	err := &DecodeError{Fault: r.fault, Verdict: EndStream}
+	err := &DecodeError{Fault: r.fault, Action: EndStream}
 	if flags.Has(FlagAcked) && len(b) >= correlationSize {
-		err.Verdict, err.RequestID = Continue, Some(binary.BigEndian.Uint64(b))
+		err.Action, err.RequestID = Continue, Some(binary.BigEndian.Uint64(b))
 	}
 	return BinaryPublish{}, err
 }

@@ -1,32 +1,32 @@
 package wire
 
-// StreamRead asks for a page of committed records of one shard; it never waits. Client to server; answered by StreamRecords,
-// SubscribeCursorError, NotLeader or Error.
+// StreamRead is a request for one page of a shard's committed records. It does not wait for new records. The response
+// is StreamRecords, SubscribeCursorError, NotLeader or Error.
 type StreamRead struct {
 	StreamScope
 	Shard uint32
 	From  uint64
-	// End is exclusive; absent is the end of what is committed.
+	// End is exclusive and defaults to the high watermark.
 	End Opt[uint64]
-	// MaxRecords and MaxBytes bound the page; 0, and left out, is the server's own bound.
+	// MaxRecords and MaxBytes limit the page. 0 selects the server's limit.
 	MaxRecords uint32
 	MaxBytes   uint64
 	RequestID  uint64
 }
 
-func (*StreamRead) kind() string { return "stream_read" }
+func (*StreamRead) wireType() string { return "stream_read" }
 
-func (m *StreamRead) code(c *coder) {
-	m.scope(c)
+func (m *StreamRead) codeFields(c *coder) {
+	m.codeScope(c)
 	num(c, "shard", &m.Shard)
 	num(c, "from", &m.From)
 	numOpt(c, "end", &m.End)
-	numIf(c, "max_records", &m.MaxRecords)
-	numIf(c, "max_bytes", &m.MaxBytes)
+	numOmitZero(c, "max_records", &m.MaxRecords)
+	numOmitZero(c, "max_bytes", &m.MaxBytes)
 	num(c, "request_id", &m.RequestID)
 }
 
-// StreamRecords answers a StreamRead. Server to client.
+// StreamRecords is the response to StreamRead.
 type StreamRecords struct {
 	// Records are in offset order.
 	Records []StreamRecord
@@ -39,52 +39,53 @@ type StreamRecords struct {
 type StreamRecord struct {
 	Offset  uint64
 	Payload []byte
-	// Publisher is empty, and left out, if it is not known.
+	// Publisher is the principal that published the record, or empty if unknown.
 	Publisher       string
 	TimestampMicros uint64
 }
 
-func (*StreamRecords) kind() string { return "stream_records" }
+func (*StreamRecords) wireType() string { return "stream_records" }
 
-func (m *StreamRecords) code(c *coder) {
+func (m *StreamRecords) codeFields(c *coder) {
 	list(c, "records", &m.Records, func(c *coder, r *StreamRecord) {
 		num(c, "offset", &r.Offset)
 		c.bytes("payload", &r.Payload)
-		c.strIf("publisher", &r.Publisher)
+		c.strOmitZero("publisher", &r.Publisher)
 		num(c, "timestamp_micros", &r.TimestampMicros)
 	})
 	num(c, "next_offset", &m.NextOffset)
 	num(c, "request_id", &m.RequestID)
 }
 
-// OffsetForTime asks for the first record that is not older than a time. Client to server; answered by OffsetValue, NotLeader or Error.
+// OffsetForTime is a request for the offset of the first record at or after a time. The response is OffsetValue,
+// NotLeader or Error.
 type OffsetForTime struct {
 	StreamScope
 	Shard uint32
-	// AtMicros is in microseconds since 1970.
+	// AtMicros is in Unix microseconds.
 	AtMicros  uint64
 	RequestID uint64
 }
 
-func (*OffsetForTime) kind() string { return "offset_for_time" }
+func (*OffsetForTime) wireType() string { return "offset_for_time" }
 
-func (m *OffsetForTime) code(c *coder) {
-	m.scope(c)
+func (m *OffsetForTime) codeFields(c *coder) {
+	m.codeScope(c)
 	num(c, "shard", &m.Shard)
 	num(c, "at_micros", &m.AtMicros)
 	num(c, "request_id", &m.RequestID)
 }
 
-// OffsetValue answers an OffsetForTime. Server to client.
+// OffsetValue is the response to OffsetForTime.
 type OffsetValue struct {
-	// Offset is absent if no record is that young.
+	// Offset is unset if all records are older than the requested time.
 	Offset    Opt[uint64]
 	RequestID uint64
 }
 
-func (*OffsetValue) kind() string { return "offset_value" }
+func (*OffsetValue) wireType() string { return "offset_value" }
 
-func (m *OffsetValue) code(c *coder) {
+func (m *OffsetValue) codeFields(c *coder) {
 	numOpt(c, "offset", &m.Offset)
 	num(c, "request_id", &m.RequestID)
 }

@@ -5,7 +5,8 @@ import (
 	"unicode/utf8"
 )
 
-// reader takes fields off the front of a binary payload. The first that is not there makes a fault, and all later ones are zero.
+// reader decodes big-endian fields from a binary payload. The first fault is sticky: all later reads return zero
+// values.
 type reader struct {
 	b     []byte
 	fault Fault
@@ -18,8 +19,8 @@ func (r *reader) fail(f Fault) {
 	r.b = nil
 }
 
-// take returns the next n bytes without spare capacity, never nil.
-func (r *reader) take(n int) []byte {
+// next consumes n bytes and returns them without spare capacity. It returns nil if the input is too short.
+func (r *reader) next(n int) []byte {
 	if n > len(r.b) {
 		r.fail(FaultTruncated)
 		return nil
@@ -30,40 +31,40 @@ func (r *reader) take(n int) []byte {
 }
 
 func (r *reader) u8() uint8 {
-	if b := r.take(1); b != nil {
+	if b := r.next(1); b != nil {
 		return b[0]
 	}
 	return 0
 }
 
 func (r *reader) u16() uint16 {
-	if b := r.take(2); b != nil {
+	if b := r.next(2); b != nil {
 		return binary.BigEndian.Uint16(b)
 	}
 	return 0
 }
 
 func (r *reader) u32() uint32 {
-	if b := r.take(4); b != nil {
+	if b := r.next(4); b != nil {
 		return binary.BigEndian.Uint32(b)
 	}
 	return 0
 }
 
 func (r *reader) u64() uint64 {
-	if b := r.take(8); b != nil {
+	if b := r.next(8); b != nil {
 		return binary.BigEndian.Uint64(b)
 	}
 	return 0
 }
 
-// bytes16 is a u16 length and that many bytes.
-func (r *reader) bytes16() []byte { return r.take(int(r.u16())) }
+// bytes16 reads a byte string with a u16 length prefix.
+func (r *reader) bytes16() []byte { return r.next(int(r.u16())) }
 
-// text16 is the same as text.
-func (r *reader) text16() []byte { return r.text(r.bytes16()) }
+// text16 is like bytes16, but requires valid UTF-8.
+func (r *reader) text16() []byte { return r.checkUTF8(r.bytes16()) }
 
-func (r *reader) text(b []byte) []byte {
+func (r *reader) checkUTF8(b []byte) []byte {
 	if !utf8.Valid(b) {
 		r.fail(FaultUTF8)
 	}

@@ -2,10 +2,10 @@ package wire
 
 import "github.com/felixlog/felix/internal/routing"
 
-// Mapping is how the hash of a key becomes a shard number.
+// Mapping is the algorithm that maps a key's hash to a shard number.
 type Mapping uint8
 
-// The mappings. A stream keeps the one it was made with; caches and counters always have MappingModulo.
+// Shard mappings. A stream's mapping is fixed at creation. Caches and counters always use MappingModulo.
 const (
 	MappingModulo   Mapping = 0 // "modulo"
 	MappingJumpHash Mapping = 1 // "jump_hash"
@@ -13,7 +13,7 @@ const (
 
 var mappingNames = [...]string{"modulo", "jump_hash"}
 
-// String is the name on the wire.
+// String returns the mapping's wire name.
 func (m Mapping) String() string {
 	if int(m) < len(mappingNames) {
 		return mappingNames[m]
@@ -21,8 +21,8 @@ func (m Mapping) String() string {
 	return "unknown"
 }
 
-// ShardOf is the shard of a key among n shards: shard 0 if there is no key (nil; an empty one is hashed) or at most one shard. Client
-// and server must agree on it for ever. Source: spec/felix-wire.md 6.
+// ShardOf returns the shard for key among n shards. A nil key selects shard 0, but an empty key is hashed. The result
+// is part of the protocol and must never change.
 func ShardOf(key []byte, n uint32, m Mapping) uint32 {
 	if key == nil || n <= 1 {
 		return 0
@@ -33,5 +33,5 @@ func ShardOf(key []byte, n uint32, m Mapping) uint32 {
 	return routing.Modulo(key, n)
 }
 
-// KeyHash is the hash that keys are routed by: 64-bit FNV-1a and a finalizer.
+// KeyHash returns the routing hash of key: 64-bit FNV-1a followed by a mixing step.
 func KeyHash(key []byte) uint64 { return routing.Hash(key) }

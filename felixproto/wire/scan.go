@@ -7,61 +7,62 @@ import (
 )
 
 const (
-	// maxDepth is how deep JSON may be nested. The deepest message of the protocol has four levels.
+	// maxDepth limits JSON nesting. Protocol messages use at most four levels.
 	maxDepth = 32
-	// maxKeys is how many keys one JSON object may have. The widest object of the protocol has sixteen. It keeps the search for
-	// duplicates, which compares each key with all before it, linear in the size of the input.
+	// maxKeys limits the keys in one JSON object, which caps the cost of the quadratic duplicate check. Protocol
+	// objects have at most sixteen.
 	maxKeys = 32
 )
 
 // field is one member of a JSON object.
 type field struct {
 	key   []byte // without quotes and escapes
-	value []byte // as it stands, checked
+	value []byte // raw, validated JSON
 }
 
-// scanner checks JSON and finds its way in it. It expects valid UTF-8. After a fault it must not be used again.
+// scanner validates JSON and locates object members without copying. Its input must be valid UTF-8. It cannot be used
+// after a fault. docs/dependencies.md explains why it is not a library.
 type scanner struct {
 	b      []byte
 	i      int
-	fields []field // members of the objects that are open; those of the outermost one stay
+	fields []field // stack of the open objects' members; top-level members remain at the end
 	fault  Fault
 }
 
-// scanObject checks that b is one JSON object with nothing but white space around it, and returns its members in their order. They point
-// into b and take the place of what is in fields.
+// scanObject validates that b is a single JSON object and returns its members in order. The result reuses fields and
+// aliases b.
 func scanObject(b []byte, fields []field) ([]field, Fault) {
 	s := scanner{b: b, fields: fields[:0]}
-	s.space()
+	s.skipSpace()
 	if s.peek() != '{' {
 		return s.fields, FaultJSON
 	}
-	if s.object(0); s.fault == FaultNone {
-		if s.space(); s.i != len(b) {
+	if s.scanObject(0); s.fault == FaultNone {
+		if s.skipSpace(); s.i != len(b) {
 			s.fault = FaultJSON
 		}
 	}
 	return s.fields, s.fault
 }
 
-// eachItem calls yield for every item of a JSON array that has been checked before, until it says false. It is false if b is no array or
-// yield said so.
+// eachItem calls yield for each element of the validated JSON array b. It returns false if b is not an array or yield
+// returns false.
 func eachItem(b []byte, yield func(item []byte) bool) bool {
 	s := scanner{b: b}
 	if s.peek() != '[' {
 		return false
 	}
 	s.i++
-	if s.space(); s.peek() == ']' {
+	if s.skipSpace(); s.peek() == ']' {
 		return true
 	}
 	for {
-		s.space()
+		s.skipSpace()
 		start := s.i
-		if !s.value(1) || !yield(b[start:s.i]) {
+		if !s.scanValue(1) || !yield(b[start:s.i]) {
 			return false
 		}
-		if s.space(); s.peek() != ',' {
+		if s.skipSpace(); s.peek() != ',' {
 			return s.peek() == ']'
 		}
 		s.i++
@@ -73,7 +74,7 @@ func (s *scanner) fail(f Fault) bool {
 	return false
 }
 
-// peek is the next byte, 0 at the end: no JSON has a bare 0.
+// peek returns the next byte, or 0 at the end of the input.
 func (s *scanner) peek() byte {
 	if s.i < len(s.b) {
 		return s.b[s.i]
@@ -81,7 +82,7 @@ func (s *scanner) peek() byte {
 	return 0
 }
 
-func (s *scanner) space() {
+func (s *scanner) skipSpace() {
 	for s.i < len(s.b) {
 		switch s.b[s.i] {
 		case ' ', '\t', '\r', '\n':
@@ -92,40 +93,40 @@ func (s *scanner) space() {
 	}
 }
 
-// value steps over one value. depth is how many arrays and objects it lies in.
-func (s *scanner) value(depth int) bool {
+// scanValue consumes one value. depth is the number of enclosing arrays and objects.
+func (s *scanner) scanValue(depth int) bool {
 	switch c := s.peek(); c {
 	case '{':
-		return s.object(depth)
+		return s.scanObject(depth)
 	case '[':
-		return s.array(depth)
+		return s.scanArray(depth)
 	case '"':
-		return s.text()
+		return s.scanString()
 	case 't':
-		return s.word("true")
+		return s.scanLiteral("true")
 	case 'f':
-		return s.word("false")
+		return s.scanLiteral("false")
 	case 'n':
-		return s.word("null")
+		return s.scanLiteral("null")
 	default:
-		return s.number()
+		return s.scanNumber()
 	}
 }
 
-// object steps over an object. That of depth 0 leaves its members in s.fields.
-func (s *scanner) object(depth int) bool {
+// scanObject consumes an object. At depth 0 it leaves the members in s.fields.
+func (s *scanner) scanObject(depth int) bool {
 	if depth >= maxDepth {
 		return s.fail(FaultTooDeep)
 	}
 	base := len(s.fields)
 	s.i++
-	s.space()
+	s.skipSpace()
 	for more := s.peek() != '}'; more; {
-		if s.space(); s.peek() != '"' {
+		if s.skipSpace(); s.peek() != '"' {
 			return s.fail(FaultJSON)
 		}
 		start := s.i
-		if !s.text() {
+		if !s.scanString() {
 			return false
 		}
 		key := unquoteBytes(s.b[start:s.i])
@@ -137,19 +138,19 @@ func (s *scanner) object(depth int) bool {
 				return s.fail(FaultDuplicateKey)
 			}
 		}
-		if s.space(); s.peek() != ':' {
+		if s.skipSpace(); s.peek() != ':' {
 			return s.fail(FaultJSON)
 		}
 		s.i++
-		s.space()
+		s.skipSpace()
 		at := len(s.fields)
 		s.fields = append(s.fields, field{key: key})
 		start = s.i
-		if !s.value(depth + 1) {
+		if !s.scanValue(depth + 1) {
 			return false
 		}
 		s.fields[at].value = s.b[start:s.i]
-		s.space()
+		s.skipSpace()
 		switch s.peek() {
 		case ',':
 			s.i++
@@ -166,20 +167,20 @@ func (s *scanner) object(depth int) bool {
 	return true
 }
 
-func (s *scanner) array(depth int) bool {
+func (s *scanner) scanArray(depth int) bool {
 	if depth >= maxDepth {
 		return s.fail(FaultTooDeep)
 	}
 	s.i++
-	if s.space(); s.peek() == ']' {
+	if s.skipSpace(); s.peek() == ']' {
 		s.i++
 		return true
 	}
 	for {
-		if s.space(); !s.value(depth + 1) {
+		if s.skipSpace(); !s.scanValue(depth + 1) {
 			return false
 		}
-		s.space()
+		s.skipSpace()
 		switch s.peek() {
 		case ',':
 			s.i++
@@ -192,7 +193,7 @@ func (s *scanner) array(depth int) bool {
 	}
 }
 
-func (s *scanner) word(w string) bool {
+func (s *scanner) scanLiteral(w string) bool {
 	if !bytes.HasPrefix(s.b[s.i:], []byte(w)) {
 		return s.fail(FaultJSON)
 	}
@@ -200,7 +201,7 @@ func (s *scanner) word(w string) bool {
 	return true
 }
 
-func (s *scanner) digits() bool {
+func (s *scanner) scanDigits() bool {
 	start := s.i
 	for c := s.peek(); c >= '0' && c <= '9'; c = s.peek() {
 		s.i++
@@ -208,18 +209,18 @@ func (s *scanner) digits() bool {
 	return s.i > start
 }
 
-func (s *scanner) number() bool {
+func (s *scanner) scanNumber() bool {
 	if s.peek() == '-' {
 		s.i++
 	}
 	if s.peek() == '0' {
 		s.i++
-	} else if !s.digits() {
+	} else if !s.scanDigits() {
 		return s.fail(FaultJSON)
 	}
 	if s.peek() == '.' {
 		s.i++
-		if !s.digits() {
+		if !s.scanDigits() {
 			return s.fail(FaultJSON)
 		}
 	}
@@ -228,15 +229,15 @@ func (s *scanner) number() bool {
 		if c := s.peek(); c == '+' || c == '-' {
 			s.i++
 		}
-		if !s.digits() {
+		if !s.scanDigits() {
 			return s.fail(FaultJSON)
 		}
 	}
 	return true
 }
 
-// text steps over a string and checks its escapes.
-func (s *scanner) text() bool {
+// scanString consumes a string and validates its escape sequences.
+func (s *scanner) scanString() bool {
 	i := s.i + 1
 	for i < len(s.b) {
 		switch c := s.b[i]; {
@@ -258,8 +259,8 @@ func (s *scanner) text() bool {
 	return s.fail(FaultJSON)
 }
 
-// unescape reads the escape at the start of b: its character and its length, 0 if it is none. Half of a surrogate pair is none: it has no
-// UTF-8.
+// unescape decodes the escape sequence at the start of b and returns its rune and length. The length is 0 for an
+// invalid sequence or an unpaired surrogate.
 func unescape(b []byte) (rune, int) {
 	if len(b) < 2 {
 		return 0, 0
@@ -298,6 +299,7 @@ func unescape(b []byte) (rune, int) {
 	return r, 12
 }
 
+// hex4 decodes the four hexadecimal digits at the start of b.
 func hex4(b []byte) (r rune, ok bool) {
 	if len(b) < 4 {
 		return 0, false
@@ -318,7 +320,7 @@ func hex4(b []byte) (r rune, ok bool) {
 	return r, true
 }
 
-// unquoteBytes returns what a checked string says: a part of quoted if it has no escape, else a copy.
+// unquoteBytes decodes a validated JSON string. The result aliases quoted unless it contains escapes.
 func unquoteBytes(quoted []byte) []byte {
 	in := quoted[1 : len(quoted)-1]
 	if bytes.IndexByte(in, '\\') < 0 {
@@ -340,7 +342,7 @@ func unquoteBytes(quoted []byte) []byte {
 	return out
 }
 
-// parseUint reads a checked value as a plain unsigned integer: no sign, fraction or exponent.
+// parseUint parses a JSON value as a uint64. It rejects signs, fractions and exponents.
 func parseUint(value []byte) (n uint64, ok bool) {
 	if len(value) == 0 || len(value) > 20 {
 		return 0, false

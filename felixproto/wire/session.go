@@ -1,21 +1,21 @@
 package wire
 
-// Auth is the first frame of every stream that a client opens. Client to server; answered by AuthOK if ClientFlags is set, else by OK, or
-// by Error. Source: spec/felix-wire.md 3.1.
+// Auth is the first request on every client stream. The response is AuthOK if ClientFlags is set, OK if it is not, or
+// Error.
 type Auth struct {
 	TenantID string
 	// Token is a secret: never log it.
 	Token string
-	// ClientFlags are the frame flags that the client can receive. Absent: a client older than negotiation.
+	// ClientFlags is the set of frame flags that the client can receive. Legacy clients omit it.
 	ClientFlags Opt[Flags]
-	// ClientFeatures is the first word of features; ClientFeaturesHigh, the second, counts only under the marker. See Features.
+	// ClientFeatures and ClientFeaturesHigh are the two feature words. Use Features and SetFeatures to access them.
 	ClientFeatures     Opt[uint32]
 	ClientFeaturesHigh Opt[uint32]
 }
 
-func (*Auth) kind() string { return "auth" }
+func (*Auth) wireType() string { return "auth" }
 
-func (m *Auth) code(c *coder) {
+func (m *Auth) codeFields(c *coder) {
 	c.str("tenant_id", &m.TenantID)
 	c.str("token", &m.Token)
 	numOpt(c, "client_flags", &m.ClientFlags)
@@ -23,40 +23,39 @@ func (m *Auth) code(c *coder) {
 	numOpt(c, "client_features_hi", &m.ClientFeaturesHigh)
 }
 
-// Features is what the client offers.
+// Features returns the features that the client offers.
 func (m *Auth) Features() Features {
 	return JoinFeatures(m.ClientFeatures.Value, m.ClientFeaturesHigh.Value)
 }
 
-// SetFeatures offers f: both words as Features.Words splits them, the second only if it is not zero.
+// SetFeatures sets the features that the client offers. It omits the high word if it is zero.
 func (m *Auth) SetFeatures(f Features) {
 	low, high := f.Words()
 	m.ClientFeatures, m.ClientFeaturesHigh = Some(low), Opt[uint32]{Value: high, Set: high != 0}
 }
 
-// String leaves the token out, also where an Auth is printed as a part of something.
+// String describes the request without its token. The value receiver also protects copies and nested values.
 func (m Auth) String() string { return "auth of tenant " + m.TenantID }
 
-// GoString leaves the token out.
+// GoString hides the token from the %#v format.
 func (m Auth) GoString() string { return m.String() }
 
-// AuthOK accepts an Auth that had ClientFlags. Server to client.
+// AuthOK is the success response to an Auth that has ClientFlags. It lists the server's capabilities.
 type AuthOK struct {
 	// ServerFlags are the frame flags that the server reads and writes.
 	ServerFlags Flags
-	// ServerFeatures is the first word of features; ServerFeaturesHigh, the second, is sent only to a client that set the marker, only
-	// with the marker, and only when it is not zero.
+	// ServerFeatures and ServerFeaturesHigh are the two feature words. Use Features and SetFeatures to access them.
 	ServerFeatures     Opt[uint32]
 	ServerFeaturesHigh Opt[uint32]
 	// ListenerPorts are all ports of the server's client listeners, if there is more than one.
 	ListenerPorts []uint16
-	// PublishWindow is how many publishes may be unanswered, meant with FeaturePublishPipeline.
+	// PublishWindow is the maximum number of unacknowledged publishes. It requires FeaturePublishPipeline.
 	PublishWindow Opt[uint32]
 }
 
-func (*AuthOK) kind() string { return "auth_ok" }
+func (*AuthOK) wireType() string { return "auth_ok" }
 
-func (m *AuthOK) code(c *coder) {
+func (m *AuthOK) codeFields(c *coder) {
 	num(c, "server_flags", &m.ServerFlags)
 	numOpt(c, "server_features", &m.ServerFeatures)
 	numOpt(c, "server_features_hi", &m.ServerFeaturesHigh)
@@ -66,13 +65,13 @@ func (m *AuthOK) code(c *coder) {
 	numOpt(c, "publish_window", &m.PublishWindow)
 }
 
-// Features is what the server serves.
+// Features returns the features that the server supports.
 func (m *AuthOK) Features() Features {
 	return JoinFeatures(m.ServerFeatures.Value, m.ServerFeaturesHigh.Value)
 }
 
-// SetFeatures advertises f to a client that offered the features in offered: the second word and the marker are left out for one that
-// does not read them.
+// SetFeatures sets the advertised features to f. It omits the high word if it is zero or the client's offered
+// features lack FeatureExtended.
 func (m *AuthOK) SetFeatures(f, offered Features) {
 	if !offered.Has(FeatureExtended) {
 		f = Features(uint32(f))
@@ -81,35 +80,35 @@ func (m *AuthOK) SetFeatures(f, offered Features) {
 	m.ServerFeatures, m.ServerFeaturesHigh = Some(low), Opt[uint32]{Value: high, Set: high != 0}
 }
 
-// OK answers an Auth without ClientFlags, and a CachePut without a request id. Server to client.
+// OK is the success response to an Auth without ClientFlags and to a CachePut without a request ID.
 type OK struct{}
 
-func (*OK) kind() string { return "ok" }
+func (*OK) wireType() string { return "ok" }
 
-func (*OK) code(*coder) {}
+func (*OK) codeFields(*coder) {}
 
-// Error refuses a request that has no refusal of its own. It names no request: it answers the one that is due. Server to client.
+// Error is the generic error response. It has no request ID, so the client matches it to a request by order.
 type Error struct {
 	Failure
 }
 
-func (*Error) kind() string { return "error" }
+func (*Error) wireType() string { return "error" }
 
-func (m *Error) code(c *coder) { m.fields(c) }
+func (m *Error) codeFields(c *coder) { m.codeFailure(c) }
 
-func (f *Failure) fields(c *coder) {
+func (f *Failure) codeFailure(c *coder) {
 	c.str("message", &f.Message)
-	c.strIf("code", &f.Code)
-	c.strIf("retry", &f.Retry)
+	c.strOmitZero("code", &f.Code)
+	c.strOmitZero("retry", &f.Retry)
 	if c.encoding && (f.Reason != "" || f.RetryAfterMillis.Set) || !c.encoding && c.find("detail") != nil {
 		c.object("detail", func(c *coder) {
-			c.strIf("reason", &f.Reason)
+			c.strOmitZero("reason", &f.Reason)
 			numOpt(c, "retry_after_ms", &f.RetryAfterMillis)
 		})
 	}
 }
 
-// Unsupported answers a request whose type the server does not know, to a client that offered FeatureUnsupported. Server to client.
+// Unsupported is the response to a request type that the server does not implement. It requires FeatureUnsupported.
 type Unsupported struct {
 	// RequestType is the type as it was received.
 	RequestType string
@@ -118,26 +117,25 @@ type Unsupported struct {
 	RequestID Opt[uint64]
 }
 
-func (*Unsupported) kind() string { return "unsupported" }
+func (*Unsupported) wireType() string { return "unsupported" }
 
-func (m *Unsupported) code(c *coder) {
+func (m *Unsupported) codeFields(c *coder) {
 	c.str("request_type", &m.RequestType)
-	c.strIf("extension", &m.Extension)
+	c.strOmitZero("extension", &m.Extension)
 	numOpt(c, "request_id", &m.RequestID)
 }
 
-// Extension is a request of a kind that this protocol does not define; none is defined today, so the answer is Unsupported. Client to
-// server.
+// Extension is a request for a named protocol extension. None is defined yet, so the response is always Unsupported.
 type Extension struct {
 	Name      string
 	RequestID Opt[uint64]
-	// Body is any JSON as it was received, nil for none. It points into the parsed payload. It must be valid JSON to be written.
+	// Body is raw, valid JSON, or nil. After parsing it aliases the payload.
 	Body []byte
 }
 
-func (*Extension) kind() string { return "extension" }
+func (*Extension) wireType() string { return "extension" }
 
-func (m *Extension) code(c *coder) {
+func (m *Extension) codeFields(c *coder) {
 	c.str("name", &m.Name)
 	numOpt(c, "request_id", &m.RequestID)
 	if !c.encoding {

@@ -1,27 +1,28 @@
 package wire
 
-// StartKind is what kind of place a Start is.
+// StartKind selects the type of a start position.
 type StartKind uint8
 
-// The kinds.
+// Start position types.
 const (
-	StartDefault  StartKind = iota // left out: the default of the message
+	StartDefault  StartKind = iota // the field is omitted
 	StartLatest                    // "latest": the next record
-	StartEarliest                  // "earliest": the oldest record that is held
-	StartOffset                    // {"offset":n}: n is the first record not yet seen
+	StartEarliest                  // "earliest": the oldest retained record
+	StartOffset                    // {"offset":n}: the record at offset n
 )
 
-// Start is where to begin.
+// Start is the position at which a subscription or queue group starts reading.
 type Start struct {
 	Kind StartKind
-	// Offset is meant with StartOffset.
+	// Offset is used only with StartOffset.
 	Offset uint64
 }
 
-// start is a Start; StartDefault is absence, which a message may not allow.
+// start encodes or decodes a start position. StartDefault corresponds to an absent field, which is a fault if
+// required is set.
 func (c *coder) start(name string, p *Start, required bool) {
 	if !c.encoding {
-		switch tag, n := c.unionNumber(name, "offset", "latest", "earliest"); tag {
+		switch tag, n := c.decodeNumberUnion(name, "offset", "latest", "earliest"); tag {
 		case "latest":
 			*p = Start{Kind: StartLatest}
 		case "earliest":
@@ -38,7 +39,7 @@ func (c *coder) start(name string, p *Start, required bool) {
 	word := "latest"
 	switch {
 	case p.Kind == StartOffset:
-		c.tagged(name, "offset", p.Offset)
+		c.encodeTaggedNumber(name, "offset", p.Offset)
 		return
 	case p.Kind == StartEarliest:
 		word = "earliest"
@@ -48,144 +49,146 @@ func (c *coder) start(name string, p *Start, required bool) {
 	c.str(name, &word)
 }
 
-// Subscribe asks for the events of one shard. Client to server; answered by Subscribed, SubscribeCursorError, NotLeader or Error.
+// Subscribe is a request to stream the events of one shard. The response is Subscribed, SubscribeCursorError,
+// NotLeader or Error.
 type Subscribe struct {
 	StreamScope
-	// SubscriptionID is the client's choice; absent, the server picks one.
+	// SubscriptionID is assigned by the server if unset.
 	SubscriptionID Opt[uint64]
 	// Start is StartLatest by default.
 	Start Start
-	// Shard is 0 by default, and left out then.
+	// Shard defaults to 0.
 	Shard uint32
-	// QueueCapacity is how many published batches the server should queue, with FeatureSubscribeQueue.
+	// QueueCapacity is the number of batches that the server should buffer. It requires FeatureSubscribeQueue.
 	QueueCapacity Opt[uint32]
 }
 
-func (*Subscribe) kind() string { return "subscribe" }
+func (*Subscribe) wireType() string { return "subscribe" }
 
-func (m *Subscribe) code(c *coder) {
-	m.scope(c)
+func (m *Subscribe) codeFields(c *coder) {
+	m.codeScope(c)
 	numOpt(c, "subscription_id", &m.SubscriptionID)
 	c.start("start", &m.Start, false)
-	numIf(c, "shard", &m.Shard)
+	numOmitZero(c, "shard", &m.Shard)
 	numOpt(c, "queue_capacity", &m.QueueCapacity)
 }
 
-// Subscribed accepts a Subscribe. Server to client.
+// Subscribed is the success response to Subscribe.
 type Subscribed struct {
 	// SubscriptionID is unique among the subscriptions and watches of the connection.
 	SubscriptionID uint64
-	// StartOffset is the first offset that is delivered and LiveOffset the tail when the subscriber was registered, both only to a client
-	// that offered FlagOffsets.
+	// StartOffset is the first offset to be delivered. LiveOffset is the offset after the last event that existed at
+	// subscription time. Both require FlagOffsets.
 	StartOffset Opt[uint64]
 	LiveOffset  Opt[uint64]
-	// QueueCapacity is what was granted, if it was asked for.
+	// QueueCapacity is the granted capacity. It is set only if one was requested.
 	QueueCapacity Opt[uint32]
-	// StreamID tells the stream from others that had its name before, or will have it. It is empty if the server does not say it. The upstream
-	// protocol has no such field; its client ignores it.
+	// StreamID distinguishes streams that were created under the same name. It is an extension that upstream servers
+	// omit and the upstream client ignores.
 	StreamID string
 }
 
-func (*Subscribed) kind() string { return "subscribed" }
+func (*Subscribed) wireType() string { return "subscribed" }
 
-func (m *Subscribed) code(c *coder) {
+func (m *Subscribed) codeFields(c *coder) {
 	num(c, "subscription_id", &m.SubscriptionID)
 	numOpt(c, "start_offset", &m.StartOffset)
 	numOpt(c, "live_offset", &m.LiveOffset)
 	numOpt(c, "queue_capacity", &m.QueueCapacity)
-	c.strIf("stream_id", &m.StreamID)
+	c.strOmitZero("stream_id", &m.StreamID)
 }
 
-// CursorReason is why an offset cannot be served.
+// CursorReason is the reason that a requested offset is out of range.
 type CursorReason string
 
-// The reasons.
+// Values of SubscribeCursorError.Reason.
 const (
-	CursorTooOld   CursorReason = "too_old"   // below the oldest record that is held
-	CursorInFuture CursorReason = "in_future" // past the tail
+	CursorTooOld   CursorReason = "too_old"   // below the log start offset
+	CursorInFuture CursorReason = "in_future" // above the high watermark
 )
 
-// SubscribeCursorError refuses an offset. Server to client.
+// SubscribeCursorError is the response to a request for an offset that is out of range.
 type SubscribeCursorError struct {
 	Reason    CursorReason
 	Requested uint64
-	// Available is the nearest offset that can be served: the oldest one held, or the tail.
+	// Available is the nearest valid offset: the log start offset or the high watermark.
 	Available uint64
-	// StreamID is as in Subscribed, in answer to a Subscribe only.
+	// StreamID is as in Subscribed. It is set only in response to Subscribe.
 	StreamID string
 }
 
-func (*SubscribeCursorError) kind() string { return "subscribe_cursor_error" }
+func (*SubscribeCursorError) wireType() string { return "subscribe_cursor_error" }
 
-func (m *SubscribeCursorError) code(c *coder) {
-	word(c, "reason", &m.Reason, CursorTooOld, CursorInFuture)
+func (m *SubscribeCursorError) codeFields(c *coder) {
+	enum(c, "reason", &m.Reason, CursorTooOld, CursorInFuture)
 	num(c, "requested", &m.Requested)
 	num(c, "available", &m.Available)
-	c.strIf("stream_id", &m.StreamID)
+	c.strOmitZero("stream_id", &m.StreamID)
 }
 
-// EventStreamHello is the first frame of every event stream. Server to client.
+// EventStreamHello is the first message on an event stream. It identifies the subscription.
 type EventStreamHello struct {
 	SubscriptionID uint64
 }
 
-func (*EventStreamHello) kind() string { return "event_stream_hello" }
+func (*EventStreamHello) wireType() string { return "event_stream_hello" }
 
-func (m *EventStreamHello) code(c *coder) { num(c, "subscription_id", &m.SubscriptionID) }
+func (m *EventStreamHello) codeFields(c *coder) { num(c, "subscription_id", &m.SubscriptionID) }
 
-// EventMessage is one event in JSON, on an event stream. Server to client; servers of today send binary batches.
+// EventMessage is the legacy JSON form of one event. Current servers send binary batches instead.
 type EventMessage struct {
 	StreamScope
 	Payload []byte
 	Offset  Opt[uint64]
 }
 
-func (*EventMessage) kind() string { return "event" }
+func (*EventMessage) wireType() string { return "event" }
 
-func (m *EventMessage) code(c *coder) {
-	m.scope(c)
+func (m *EventMessage) codeFields(c *coder) {
+	m.codeScope(c)
 	c.bytes("payload", &m.Payload)
 	numOpt(c, "offset", &m.Offset)
 }
 
-// EventBatchMessage is several events in JSON, on an event stream. Server to client; servers of today send binary batches.
+// EventBatchMessage is the legacy JSON form of an event batch. Current servers send binary batches instead.
 type EventBatchMessage struct {
 	StreamScope
 	Payloads   Payloads
 	BaseOffset Opt[uint64]
 }
 
-func (*EventBatchMessage) kind() string { return "event_batch" }
+func (*EventBatchMessage) wireType() string { return "event_batch" }
 
-func (m *EventBatchMessage) code(c *coder) {
-	m.scope(c)
+func (m *EventBatchMessage) codeFields(c *coder) {
+	m.codeScope(c)
 	c.payloads(&m.Payloads)
 	numOpt(c, "base_offset", &m.BaseOffset)
 }
 
-// ShardMoved is the last frame of an event stream whose shard is served elsewhere, to a client that offered FeatureShardMoved.
+// ShardMoved is the final message on an event stream whose shard has moved to another server. It requires
+// FeatureShardMoved.
 type ShardMoved struct {
 	SubscriptionID uint64
-	// ResumeFrom is the first offset that was not offered to this reader; absent for a stream without offsets, and for a watch whose shard
-	// still took writes.
+	// ResumeFrom is the offset at which to resubscribe. It is unset for a stream without offsets, and for a watch
+	// whose shard was still accepting writes.
 	ResumeFrom Opt[uint64]
-	// NodeID and Addr are the next owner, as a hint; both may be empty.
+	// NodeID and Addr are an optional hint about the new leader.
 	NodeID     string
 	Addr       string
 	Generation uint64
 }
 
-func (*ShardMoved) kind() string { return "shard_moved" }
+func (*ShardMoved) wireType() string { return "shard_moved" }
 
-func (m *ShardMoved) code(c *coder) {
+func (m *ShardMoved) codeFields(c *coder) {
 	num(c, "subscription_id", &m.SubscriptionID)
 	numOpt(c, "resume_from", &m.ResumeFrom)
-	c.strIf("node_id", &m.NodeID)
-	c.strIf("addr", &m.Addr)
+	c.strOmitZero("node_id", &m.NodeID)
+	c.strOmitZero("addr", &m.Addr)
 	num(c, "generation", &m.Generation)
 }
 
-// SubscriptionLagged is the last frame of an event stream whose queue dropped events, to a client that offered
+// SubscriptionLagged is the final message on an event stream whose queue dropped events. It requires
 // FeatureSubscriptionLagged and FlagOffsets.
 type SubscriptionLagged struct {
 	SubscriptionID uint64
@@ -193,9 +196,9 @@ type SubscriptionLagged struct {
 	ResumeFrom uint64
 }
 
-func (*SubscriptionLagged) kind() string { return "subscription_lagged" }
+func (*SubscriptionLagged) wireType() string { return "subscription_lagged" }
 
-func (m *SubscriptionLagged) code(c *coder) {
+func (m *SubscriptionLagged) codeFields(c *coder) {
 	num(c, "subscription_id", &m.SubscriptionID)
 	num(c, "resume_from", &m.ResumeFrom)
 }

@@ -2,16 +2,19 @@ package wire
 
 import (
 	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-// vector is a .json file of testdata/vectors; see testdata/NOTICE.
+// vector is a test case from testdata/vectors. See testdata/NOTICE for its origin.
 type vector struct {
 	Name        string   `json:"name"`
 	Kind        string   `json:"kind"`
@@ -30,7 +33,7 @@ type vector struct {
 	Payloads    []string `json:"payloads_utf8"`
 }
 
-// readVectors reads the cases, and holds each against its .hex file if it has one.
+// readVectors loads the test vectors and checks each against its .hex file, if there is one.
 func readVectors(tb testing.TB) []vector {
 	tb.Helper()
 	paths, err := filepath.Glob("testdata/vectors/*.json")
@@ -49,7 +52,7 @@ func readVectors(tb testing.TB) []vector {
 		}
 		if frame, err := os.ReadFile(strings.TrimSuffix(path, ".json") + ".hex"); err == nil {
 			if got := strings.TrimSpace(string(frame)); got != v.FrameHex {
-				tb.Fatalf("%s: its .hex file has another frame: %s", path, got)
+				tb.Fatalf("%s: the .hex file differs: %s", path, got)
 			}
 		}
 		out = append(out, v)
@@ -62,7 +65,7 @@ var (
 	cacheScope = CacheScope{TenantID: "t1", Namespace: "default", Cache: "primary"}
 )
 
-// vectorMessages says what the JSON vectors mean.
+// vectorMessages maps each JSON test vector to its expected message.
 var vectorMessages = map[string]Message{
 	"auth_with_capabilities": &Auth{TenantID: "t1", Token: "demo-token", ClientFlags: Some[Flags](25)},
 	"auth_extended_features": &Auth{
@@ -73,12 +76,14 @@ var vectorMessages = map[string]Message{
 	"auth_ok_extended_features": &AuthOK{
 		ServerFlags: 25, ServerFeatures: Some[uint32](0x8000_0001), ServerFeaturesHigh: Some[uint32](1),
 	},
-	"ok":          &OK{},
-	"error":       &Error{Failure{Message: "oops"}},
-	"publish":     &Publish{StreamScope: scope, Payload: []byte("hello")},
-	"subscribe":   &Subscribe{StreamScope: scope},
-	"event":       &EventMessage{StreamScope: scope, Payload: []byte("world")},
-	"cache_put":   &CachePut{CacheScope: cacheScope, Key: "demo-key", Value: []byte("cached"), TTLMillis: Some[uint64](1000)},
+	"ok":        &OK{},
+	"error":     &Error{Failure{Message: "oops"}},
+	"publish":   &Publish{StreamScope: scope, Payload: []byte("hello")},
+	"subscribe": &Subscribe{StreamScope: scope},
+	"event":     &EventMessage{StreamScope: scope, Payload: []byte("world")},
+	"cache_put": &CachePut{
+		CacheScope: cacheScope, Key: "demo-key", Value: []byte("cached"), TTLMillis: Some[uint64](1000),
+	},
 	"cache_get":   &CacheGet{CacheScope: cacheScope, Key: "demo-key"},
 	"cache_value": &CacheValue{CacheScope: cacheScope, Key: "demo-key", Value: []byte("cached")},
 }
@@ -88,7 +93,7 @@ func TestVectors(t *testing.T) {
 	for _, v := range readVectors(t) {
 		t.Run(v.Name, func(t *testing.T) {
 			frame := unhex(t, v.FrameHex)
-			flags, payload := split(t, frame)
+			flags, payload := splitFrame(t, frame)
 			if flags != v.Flags || !bytes.Equal(payload, unhex(t, v.PayloadHex)) {
 				t.Fatalf("flags %v, payload %x", flags, payload)
 			}
@@ -102,7 +107,8 @@ func TestVectors(t *testing.T) {
 				checkMessage(t, frame, want)
 			case "binary_publish_batch", "binary_acked_publish_batch":
 				want := BinaryPublish{
-					RequestID: v.RequestID, TenantID: []byte(v.TenantID), Namespace: []byte(v.Namespace), Stream: []byte(v.Stream),
+					RequestID: v.RequestID, TenantID: []byte(v.TenantID), Namespace: []byte(v.Namespace),
+					Stream: []byte(v.Stream),
 				}
 				for _, p := range v.Payloads {
 					want.Payloads = MakePayloads([]byte(p))
@@ -122,22 +128,22 @@ func TestVectors(t *testing.T) {
 		})
 	}
 	if seen != len(vectorMessages) {
-		t.Errorf("%d JSON vectors, meanings for %d", seen, len(vectorMessages))
+		t.Errorf("found %d JSON vectors, want %d", seen, len(vectorMessages))
 	}
 }
 
-// checkMessage holds a JSON frame against what it means, both ways.
+// checkMessage verifies that frame decodes to want and that want encodes to frame.
 func checkMessage(t *testing.T, frame []byte, want Message) {
 	t.Helper()
-	_, payload := split(t, frame)
+	_, payload := splitFrame(t, frame)
 	got, err := ParseRequest(payload)
-	if newRequest([]byte(want.kind())) == nil {
+	if newRequest([]byte(want.wireType())) == nil {
 		got, err = ParseReply(payload)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(got, want, exact); diff != "" {
+	if diff := cmp.Diff(got, want, strictCompare); diff != "" {
 		t.Errorf("parsed (-got +want):\n%s", diff)
 	}
 	if again := AppendMessage([]byte{1}, want); !bytes.Equal(again[1:], frame) {
@@ -147,12 +153,12 @@ func checkMessage(t *testing.T, frame []byte, want Message) {
 
 func checkPublish(t *testing.T, frame []byte, want BinaryPublish) {
 	t.Helper()
-	flags, payload := split(t, frame)
+	flags, payload := splitFrame(t, frame)
 	got, err := ParseBinaryPublish(flags, payload)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(got, want, exact); diff != "" {
+	if diff := cmp.Diff(got, want, strictCompare); diff != "" {
 		t.Errorf("parsed (-got +want):\n%s", diff)
 	}
 	if again, err := AppendBinaryPublish([]byte{1}, &want); err != nil || !bytes.Equal(again[1:], frame) {
@@ -162,12 +168,12 @@ func checkPublish(t *testing.T, frame []byte, want BinaryPublish) {
 
 func checkAck(t *testing.T, frame []byte, want PublishAck) {
 	t.Helper()
-	flags, payload := split(t, frame)
+	flags, payload := splitFrame(t, frame)
 	got, err := ParsePublishAck(flags, payload)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(got, want, exact); diff != "" {
+	if diff := cmp.Diff(got, want, strictCompare); diff != "" {
 		t.Errorf("parsed (-got +want):\n%s", diff)
 	}
 	if again := AppendPublishAck([]byte{1}, &want, KnownFlags); !bytes.Equal(again[1:], frame) {
@@ -175,10 +181,11 @@ func checkAck(t *testing.T, frame []byte, want PublishAck) {
 	}
 }
 
-// TestWorkedFrameVectors holds the frames that spec/felix-wire.md works out for what the other vectors leave out.
-func TestWorkedFrameVectors(t *testing.T) {
+// TestBinaryFrameVectors covers binary layouts that have no vector in testdata.
+func TestBinaryFrameVectors(t *testing.T) {
 	publish := BinaryPublish{
-		TenantID: []byte("t1"), Namespace: []byte("default"), Stream: []byte("demo"), Payloads: MakePayloads([]byte("hello")),
+		TenantID: []byte("t1"), Namespace: []byte("default"), Stream: []byte("demo"),
+		Payloads: MakePayloads([]byte("hello")),
 	}
 	idempotent := publish
 	idempotent.RequestID, idempotent.Ack, idempotent.Idempotent = 7, AckPerBatch, true
@@ -207,7 +214,10 @@ func TestWorkedFrameVectors(t *testing.T) {
 		want        PublishAck
 	}{
 		{"ok", "464c5831000100100000000b0000000000000000070000", PublishAck{RequestID: 7}},
-		{"offset", "464c583100011010000000130000000000000000070000000000000000002a", PublishAck{RequestID: 7, Offset: Some[uint64](42)}},
+		{
+			"offset", "464c583100011010000000130000000000000000070000000000000000002a",
+			PublishAck{RequestID: 7, Offset: Some[uint64](42)},
+		},
 		{
 			"owner", "464c5831000110900000002e000000000000000007000000026232000d31302e302e302e353a353030300000000000000009000000000000002a",
 			PublishAck{RequestID: 7, Owner: owner, Offset: Some[uint64](42)},
@@ -227,7 +237,7 @@ func TestWorkedFrameVectors(t *testing.T) {
 	}
 }
 
-// shardVectors are the requests that may name a shard, as they are written.
+// shardVectors holds the JSON encoding of each request type that supports an explicit shard.
 var shardVectors = []struct {
 	payload string
 	want    Message
@@ -236,21 +246,24 @@ var shardVectors = []struct {
 		`{"type":"publish","tenant_id":"t1","namespace":"default","stream":"demo","payload":"aGVsbG8=","key":"azc=","request_id":7,` +
 			`"ack":"per_message","shard":3}`,
 		&Publish{
-			StreamScope: scope, Payload: []byte("hello"), Key: []byte("k7"), RequestID: Some[uint64](7), Ack: AckPerMessage, Shard: Some[uint32](3),
+			StreamScope: scope, Payload: []byte("hello"), Key: []byte("k7"), RequestID: Some[uint64](7),
+			Ack: AckPerMessage, Shard: Some[uint32](3),
 		},
 	},
 	{
 		`{"type":"publish_batch","tenant_id":"t1","namespace":"default","stream":"demo","payloads":["aGVsbG8=",""],"request_id":7,` +
 			`"ack":"per_batch","shard":0}`,
 		&PublishBatch{
-			StreamScope: scope, Payloads: MakePayloads([]byte("hello"), nil), RequestID: Some[uint64](7), Ack: AckPerBatch, Shard: Some[uint32](0),
+			StreamScope: scope, Payloads: MakePayloads([]byte("hello"), nil), RequestID: Some[uint64](7),
+			Ack: AckPerBatch, Shard: Some[uint32](0),
 		},
 	},
 	{
 		`{"type":"publish_idempotent","tenant_id":"t1","namespace":"default","stream":"demo","payloads":["aGVsbG8="],"key":"",` +
 			`"request_id":7,"producer_id":1234605616436508552,"sequence":3,"shard":5}`,
 		&PublishIdempotent{
-			StreamScope: scope, Payloads: MakePayloads([]byte("hello")), Key: []byte{}, RequestID: 7, ProducerID: 0x1122334455667788, Sequence: 3,
+			StreamScope: scope, Payloads: MakePayloads([]byte("hello")), Key: []byte{}, RequestID: 7,
+			ProducerID: 0x1122334455667788, Sequence: 3,
 			Shard: Some[uint32](5),
 		},
 	},
@@ -258,14 +271,16 @@ var shardVectors = []struct {
 		`{"type":"publish_if","tenant_id":"t1","namespace":"default","stream":"demo","payloads":["aGVsbG8="],"expected_offset":42,` +
 			`"request_id":7,"shard":4294967295}`,
 		&PublishIf{
-			StreamScope: scope, Payloads: MakePayloads([]byte("hello")), ExpectedOffset: 42, RequestID: 7, Shard: Some[uint32](0xFFFF_FFFF),
+			StreamScope: scope, Payloads: MakePayloads([]byte("hello")), ExpectedOffset: 42, RequestID: 7,
+			Shard: Some[uint32](0xFFFF_FFFF),
 		},
 	},
 	{
 		`{"type":"commit","tenant_id":"t1","namespace":"default","stream":"demo","entity_key":"azc=","event":"aGVsbG8=",` +
 			`"changes":[{"op":"delete","key":"a"}],"request_id":7,"expected_offset":42,"shard":2}`,
 		&Commit{
-			StreamScope: scope, EntityKey: []byte("k7"), Event: []byte("hello"), Changes: []Change{{Op: ChangeDelete, Key: "a"}}, RequestID: 7,
+			StreamScope: scope, EntityKey: []byte("k7"), Event: []byte("hello"),
+			Changes: []Change{{Op: ChangeDelete, Key: "a"}}, RequestID: 7,
 			ExpectedOffset: Some[uint64](42), Shard: Some[uint32](2),
 		},
 	},
@@ -275,10 +290,10 @@ var shardVectors = []struct {
 	},
 }
 
-// TestShardVectors reads and writes requests that name a shard. Where that was not agreed on the field is nothing, whatever it holds.
+// TestShardVectors checks the encoding of the shard field, and that it is ignored when the feature is disabled.
 func TestShardVectors(t *testing.T) {
 	for _, v := range shardVectors {
-		t.Run(v.want.kind(), func(t *testing.T) {
+		t.Run(v.want.wireType(), func(t *testing.T) {
 			frame := BeginFrame(nil, 0)
 			frame = append(frame, v.payload...)
 			EndFrame(frame)
@@ -297,7 +312,7 @@ func TestShardVectors(t *testing.T) {
 	}
 }
 
-// eventVector is a frame of events, and what it says.
+// eventVector is a hex-encoded event frame and its expected contents.
 type eventVector struct {
 	name, frame string
 	head        EventHead
@@ -308,28 +323,28 @@ var eventVectors = []eventVector{
 	{
 		"plain", "464c5831000100040000000f000000020000000161000000026263",
 		EventHead{Flags: FlagSharedEventBatch},
-		events(0, 0),
+		sampleEvents(0, 0),
 	},
 	{
 		"offsets", "464c583100010024000000170000000000000029000000020000000161000000026263",
 		EventHead{Flags: 0x24, BaseOffset: 41},
-		events(41, 0),
+		sampleEvents(41, 0),
 	},
 	{
 		"skipped", "464c5831000108240000001f00000000000000290000000000000001000000020000000161000000026263",
 		EventHead{Flags: 0x824, BaseOffset: 41, SkippedBefore: 1},
-		events(41, 0),
+		sampleEvents(41, 0),
 	},
 	{
 		"publisher", "464c5831000120240000001d000000000000002905616c696365000000020000000161000000026263",
 		EventHead{Flags: 0x2024, BaseOffset: 41, Publisher: []byte("alice")},
-		events(41, 0),
+		sampleEvents(41, 0),
 	},
 	{
 		"timestamps", "464c583100016824000000350000000000000029000000000000000105616c6963650000000200060a24181e4001000000016100060a24181e" +
 			"4002000000026263",
 		EventHead{Flags: 0x6824, BaseOffset: 41, SkippedBefore: 1, Publisher: []byte("alice")},
-		events(41, 1700000000000001),
+		sampleEvents(41, 1700000000000001),
 	},
 	{
 		"named", "464c5831000100220000001a0000000000000003000000000000000500000001000000026869",
@@ -338,8 +353,8 @@ var eventVectors = []eventVector{
 	},
 }
 
-// events are "a" and "bc" from an offset on, with times from micros on.
-func events(base, micros uint64) []Event {
+// sampleEvents returns the events "a" and "bc" with offsets starting at base and timestamps starting at micros.
+func sampleEvents(base, micros uint64) []Event {
 	out := []Event{{Offset: base, Payload: []byte("a")}, {Offset: base + 1, Payload: []byte("bc")}}
 	if micros != 0 {
 		out[0].TimestampMicros, out[1].TimestampMicros = micros, micros+1
@@ -349,19 +364,19 @@ func events(base, micros uint64) []Event {
 
 func (v *eventVector) check(t *testing.T) {
 	frame := unhex(t, v.frame)
-	flags, payload := split(t, frame)
+	flags, payload := splitFrame(t, frame)
 	got, err := ParseEventBatch(flags, payload)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(got.EventHead, v.head, exact); diff != "" {
+	if diff := cmp.Diff(got.EventHead, v.head, strictCompare); diff != "" {
 		t.Errorf("head (-got +want):\n%s", diff)
 	}
 	var all []Event
 	for e := range got.All() {
 		all = append(all, e)
 	}
-	if diff := cmp.Diff(all, v.events, exact); diff != "" {
+	if diff := cmp.Diff(all, v.events, strictCompare); diff != "" {
 		t.Errorf("events (-got +want):\n%s", diff)
 	}
 	again := BeginEventFrame([]byte{1}, &v.head)
@@ -388,67 +403,22 @@ func (v *eventVector) check(t *testing.T) {
 	}
 }
 
-func TestRoutingVectors(t *testing.T) {
-	for _, tc := range []struct {
-		key              string
-		hash             uint64
-		mod2, mod3, mod4 uint32
-		mod8, mod12      uint32
-		mod16            uint32
-		jump4, jump8     uint32
-		jump12, jump16   uint32
-	}{
-		{"", 0xf52a15e9a9b5e89b, 1, 0, 3, 3, 3, 11, 0, 5, 11, 11},
-		{"a", 0x02c0bdbf481420f8, 0, 1, 0, 0, 4, 8, 1, 1, 9, 9},
-		{"k0", 0x43db55d3ac266e8e, 0, 0, 2, 6, 6, 14, 3, 3, 3, 3},
-		{"k1", 0x1f015d6af2b2eec6, 0, 1, 2, 6, 10, 6, 2, 4, 4, 4},
-		{"k7", 0x83a57e6fcb6b0c94, 0, 1, 0, 4, 4, 4, 2, 4, 11, 11},
-		{"customer-0", 0xe0ef692b167733d8, 0, 2, 0, 0, 8, 8, 3, 3, 3, 3},
-		{"customer-1", 0x2cb00644b7ae349b, 1, 0, 3, 3, 3, 11, 0, 0, 10, 10},
-		{"customer-2", 0xff5f031331ea7506, 0, 1, 2, 6, 10, 6, 3, 5, 5, 5},
-		{"customer-42", 0xe02a92178bccfd76, 0, 0, 2, 6, 6, 6, 0, 4, 4, 4},
-		{"user:42", 0xd68cb863fc5e0c34, 0, 0, 0, 4, 0, 4, 2, 6, 6, 6},
-		{"demo-key", 0x757d465428f93c7d, 1, 0, 1, 5, 9, 13, 3, 7, 7, 7},
-		{"order-42", 0x586d07f28908894f, 1, 0, 3, 7, 3, 15, 1, 1, 8, 8},
-		{"\xd0\xba\xd0\xbb\xd1\x8e\xd1\x87", 0x95f04555fa3bf374, 0, 2, 0, 4, 8, 4, 2, 7, 9, 9},
-		{"\x00\xff", 0xa70bee94c6c8447b, 1, 1, 3, 3, 7, 11, 0, 0, 10, 14},
-	} {
-		key := []byte(tc.key)
-		if got := KeyHash(key); got != tc.hash {
-			t.Errorf("%q: hash %x, want %x", tc.key, got, tc.hash)
-		}
-		for n, want := range map[uint32]uint32{2: tc.mod2, 3: tc.mod3, 4: tc.mod4, 8: tc.mod8, 12: tc.mod12, 16: tc.mod16} {
-			if got := ShardOf(key, n, MappingModulo); got != want {
-				t.Errorf("%q: shard %d of %d, want %d", tc.key, got, n, want)
-			}
-		}
-		for n, want := range map[uint32]uint32{4: tc.jump4, 8: tc.jump8, 12: tc.jump12, 16: tc.jump16} {
-			if got := ShardOf(key, n, MappingJumpHash); got != want {
-				t.Errorf("%q: jump shard %d of %d, want %d", tc.key, got, n, want)
-			}
-		}
-	}
-	for key, want := range map[string]uint32{"customer-0": 0, "customer-4": 2, "customer-1": 3, "customer-6": 4, "customer-2": 6} {
-		if got := ShardOf([]byte(key), 8, MappingModulo); got != want {
-			t.Errorf("%s: shard %d of 8, want %d", key, got, want)
-		}
-	}
-	for key, want := range map[string]uint32{"customer-0": 3, "customer-1": 0, "customer-2": 5, "customer-4": 2, "customer-6": 7} {
-		if got := ShardOf([]byte(key), 8, MappingJumpHash); got != want {
-			t.Errorf("%s: jump shard %d of 8, want %d", key, got, want)
-		}
-	}
-	for _, m := range []Mapping{MappingModulo, MappingJumpHash} {
-		for _, n := range []uint32{0, 1, 7} {
-			if got := ShardOf(nil, n, m); got != 0 {
-				t.Errorf("no key: shard %d of %d", got, n)
-			}
-			if got := ShardOf([]byte("k7"), n, m); got != 0 && got >= n {
-				t.Errorf("shard %d of %d", got, n)
-			}
-		}
-		if got := ShardOf([]byte("k7"), 1<<32-1, m); got == 1<<32-1 {
-			t.Errorf("shard %d of as many", got)
-		}
-	}
+// strictCompare distinguishes nil from empty slices, except inside Payloads.
+var strictCompare = cmp.Options{
+	cmp.Comparer(func(a, b Payloads) bool { return a.count == b.count && bytes.Equal(a.encoded, b.encoded) }),
+	cmp.Comparer(func(a, b Auth) bool { return reflect.DeepEqual(a, b) }), // Auth.String hides the token
+	cmpopts.EquateErrors(),
 }
+
+func unhex(tb testing.TB, s string) []byte {
+	tb.Helper()
+	b, err := hex.DecodeString(strings.TrimSpace(s))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return b
+}
+
+func hexOf(b []byte) string { return hex.EncodeToString(b) }
+
+func diffOf(got, want any) string { return cmp.Diff(got, want, strictCompare) }

@@ -1,0 +1,221 @@
+package felixproto
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/binary"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testcert"
+	"github.com/quic-go/quic-go"
+)
+
+// TestClientCertificates checks mutual TLS. With BindCertificates, the certificate must also name the token's
+// principal or actor.
+func TestClientCertificates(t *testing.T) {
+	ours, theirs := testcert.NewCA(), testcert.NewCA()
+	issue := func(ca *testcert.Cert, name string, validFor time.Duration) []tls.Certificate {
+		return []tls.Certificate{ca.Issue(x509.Certificate{
+			Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
+			NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(validFor),
+		}).TLS}
+	}
+	for _, c := range []struct {
+		name  string
+		certs []tls.Certificate
+		bound bool
+		actor string
+		in    bool // the handshake succeeds
+		ok    bool // the token is accepted
+	}{
+		{name: "none"},
+		{name: "untrusted CA", certs: issue(theirs, "admin", time.Hour)},
+		{name: "expired", certs: issue(ours, "admin", -time.Minute)},
+		{name: "good", certs: issue(ours, "other", time.Hour), in: true, ok: true},
+		{name: "names another principal", certs: issue(ours, "other", time.Hour), bound: true, in: true},
+		{name: "names the principal", certs: issue(ours, "admin", time.Hour), bound: true, in: true, ok: true},
+		{
+			name: "names the actor", certs: issue(ours, "gateway", time.Hour), bound: true, actor: "gateway", in: true,
+			ok: true,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{server: func(o *Options) {
+				o.TLS.ClientCAs, o.TLS.ClientAuth, o.BindCertificates = ours.Pool(), tls.RequireAndVerifyClientCert,
+					c.bound
+			}})
+			r.verifier.actor = c.actor
+			conn, err := r.dial(func(conf *tls.Config) {
+				// Present the certificate even if the server does not list its CA.
+				conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+					return &append(c.certs, tls.Certificate{})[0], nil
+				}
+			})
+			if !c.in {
+				// In TLS 1.3 the client can finish its handshake before the server checks the certificate.
+				if err == nil {
+					<-conn.q.Context().Done()
+					err = context.Cause(conn.q.Context())
+				}
+				var refused *quic.TransportError
+				if !errors.As(err, &refused) || !refused.ErrorCode.IsCryptoError() {
+					t.Errorf("got %v, want a TLS error", err)
+				}
+				return
+			}
+			must(t, err)
+			s := conn.openUnauthenticated()
+			a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+			a.SetFeatures(defaultFeatures)
+			s.send(a)
+			if got, _ := responseCode(s.message()); c.ok != (got == "*wire.AuthOK") || !c.ok && got != "unauthenticated" {
+				t.Errorf("auth response: %s", got)
+			}
+		})
+	}
+}
+
+func TestAuthDeadline(t *testing.T) {
+	short := func(o *Options) { o.AuthTimeout = time.Second }
+	closed := func(t *testing.T, c *testConn) {
+		t.Helper()
+		select {
+		case <-c.q.Context().Done():
+		case <-time.After(time.Minute):
+			t.Fatal("the connection was not closed")
+		}
+		var app *quic.ApplicationError
+		if err := context.Cause(c.q.Context()); !errors.As(err, &app) || app.ErrorCode != 1 ||
+			app.ErrorMessage != "authentication timeout" {
+			t.Errorf("closed with %v", err)
+		}
+	}
+	t.Run("no stream", func(t *testing.T) {
+		closed(t, newTestServer(t, testOptions{server: short}).connect())
+	})
+	t.Run("streams that never authenticate", func(t *testing.T) {
+		c := newTestServer(t, testOptions{server: short}).connect()
+		for range 3 {
+			c.openUnauthenticated().write([]byte("FLX1"))
+		}
+		closed(t, c)
+	})
+	t.Run("stalled stream on an authenticated connection", func(t *testing.T) {
+		c := newTestServer(t, testOptions{server: func(o *Options) { o.AuthTimeout = 5 * time.Second }}).connect()
+		stalled := c.openUnauthenticated()
+		stalled.write(wire.AppendHeader(nil, wire.Header{Length: 60000}))
+		good := c.open("admin")
+		stalled.expectEnd()
+		good.send(&wire.Topology{})
+		expect[*wire.TopologyView](good)
+	})
+}
+
+func TestInvalidFirstFrameEndsStream(t *testing.T) {
+	publish, err := wire.AppendBinaryPublish(nil,
+		&wire.BinaryPublish{
+			TenantID: []byte("t1"), Namespace: []byte("default"), Stream: []byte("demo"),
+			Payloads: wire.MakePayloads([]byte("x")),
+		})
+	must(t, err)
+	header := func(change func([]byte)) []byte {
+		b := wire.AppendHeader(nil, wire.Header{Length: 20})
+		change(b)
+		return b
+	}
+	login := func(tenant string) []byte {
+		a := &wire.Auth{TenantID: tenant, Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+		a.SetFeatures(defaultFeatures)
+		return wire.AppendMessage(nil, a)
+	}
+	for _, c := range []struct {
+		name string
+		send []byte
+		fin  bool
+		want string // expected error code, or empty if the stream ends without a response
+		bare bool   // error codes were not negotiated, so only the message is sent
+	}{
+		{name: "magic", send: header(func(b []byte) { b[0] = 'X' })},
+		{name: "version", send: header(func(b []byte) { b[5] = 2 })},
+		{name: "length 65537", send: header(func(b []byte) { binary.BigEndian.PutUint32(b[8:], 65537) })},
+		{name: "length 2^32-1", send: header(func(b []byte) { binary.BigEndian.PutUint32(b[8:], 1<<32-1) })},
+		{name: "truncated header", send: []byte("FLX1\x00"), fin: true},
+		{
+			name: "publish", send: wire.AppendMessage(nil, &wire.Publish{StreamScope: scope("demo")}),
+			want: "unauthenticated", bare: true,
+		},
+		{name: "binary publish", send: publish, want: "unauthenticated", bare: true},
+		{name: "invalid JSON", send: jsonFrame(`{"type":"auth",`), want: "invalid_request", bare: true},
+		{
+			name: "invalid UTF-8", send: jsonFrame("{\"type\":\"auth\",\"tenant_id\":\"\xff\",\"token\":\"x\"}"),
+			want: "invalid_request", bare: true,
+		},
+		{name: "no tenant", send: jsonFrame(`{"type":"auth","token":"x"}`), want: "invalid_request", bare: true},
+		{name: "no token", send: jsonFrame(`{"type":"auth","tenant_id":"t1"}`), want: "invalid_request", bare: true},
+		{name: "tenant with a slash", send: login("t1/../t2"), want: "unauthenticated"},
+		{name: "tenant of 10 KiB", send: login(strings.Repeat("x", 10<<10)), want: "unauthenticated"},
+		{name: "unknown tenant", send: login("t9"), want: "unauthenticated"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newTestServer(t, testOptions{})
+			conn := r.connect()
+			other := conn.open("admin")
+			s := conn.openUnauthenticated()
+			s.write(c.send)
+			if c.fin {
+				must(t, s.q.Close())
+			}
+			if c.want != "" {
+				e := expect[*wire.Error](s)
+				if c.bare && (e.Code != "" || e.Message == "") || !c.bare && e.Code != c.want {
+					t.Errorf("got %+v, want %s", e, c.want)
+				}
+			}
+			s.expectEnd()
+			other.send(&wire.Topology{})
+			expect[*wire.TopologyView](other)
+		})
+	}
+}
+
+func TestAuthRejectedWhileDraining(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	c := r.connect()
+	c.open("admin")
+	r.server.draining.Store(true)
+	s := c.openUnauthenticated()
+	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+	a.SetFeatures(defaultFeatures)
+	s.send(a)
+	if e := expect[*wire.Error](s); e.Code != "draining" || e.Retry != "retry" {
+		t.Errorf("client with error codes: %+v", e)
+	}
+	s.expectEnd()
+	old := c.openUnauthenticated()
+	old.send(&wire.Auth{TenantID: "t1", Token: "admin"})
+	old.expectEnd()
+	r.server.draining.Store(false)
+}
+
+// A client that offers no flags gets a plain ok response and errors without codes.
+func TestLegacyClientWithoutNegotiation(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	s := r.connect().openUnauthenticated()
+	s.send(&wire.Auth{TenantID: "t1", Token: "admin"})
+	expect[*wire.OK](s)
+	s.publish(1, "demo", "x")
+	if ok := expect[*wire.PublishOK](s); ok.RequestID != 1 || ok.Offset.Set {
+		t.Errorf("unexpected response %+v", ok)
+	}
+	s.publish(2, "none", "x")
+	if e := expect[*wire.PublishError](s); e.RequestID != 2 || e.Message == "" || e.Code != "" {
+		t.Errorf("unexpected response %+v", e)
+	}
+}

@@ -1,0 +1,228 @@
+package felixproto
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/log"
+	"github.com/quic-go/quic-go"
+)
+
+// Exactly one of two concurrent requests for an ID succeeds, and the server never assigns an ID that is in use.
+func TestSubscriptionIDsAreUnique(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	c := r.connect()
+	c.open("admin")
+	conn := r.server.connList()[0]
+	const n = 50
+	for id := range uint64(n) {
+		a := &account{}
+		got := make(chan error, 2)
+		for range 2 {
+			go func() {
+				_, err := conn.reserveSubscription(a, wire.Some(1000+id))
+				got <- err
+			}()
+		}
+		if one, two := <-got, <-got; (one == nil) == (two == nil) {
+			t.Fatalf("id %d: %v and %v", id, one, two)
+		}
+	}
+	next := r.server.subscriptionIDs.Load() + 1
+	_, err := conn.reserveSubscription(&account{}, wire.Some(next))
+	must(t, err)
+	if id, err := conn.reserveSubscription(&account{}, wire.Opt[uint64]{}); err != nil || id == next {
+		t.Errorf("the server chose %d, which is in use: %v", id, err)
+	}
+}
+
+func TestShutdownLingersAfterRecentStream(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	s := r.connect().open("admin")
+	c := r.server.connList()[0]
+	must(t, s.q.Close())
+	s.expectEnd()
+	testutil.Eventually(t, "the stream ends", func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return !c.lastStreamEnd.IsZero()
+	})
+	c.mu.Lock()
+	c.lastStreamEnd = time.Now().Add(time.Hour) // stays recent however slow the machine is
+	c.mu.Unlock()
+	startTime := time.Now()
+	if !c.shutdown(t.Context()) {
+		t.Error("shutdown reported pending responses")
+	}
+	if took := time.Since(startTime); took < defaultCloseLinger {
+		t.Errorf("closed after %v", took)
+	}
+}
+
+// At an identity's byte limit, an ack-on-accept publish is rejected, an ack-on-commit publish waits and a
+// fire-and-forget publish is dropped.
+func TestInFlightByteLimit(t *testing.T) {
+	const size = 10_000
+	setup := func(t *testing.T, wait time.Duration) (r *testServer, onCommit, plain *testStream) {
+		r = newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) {
+			o.AckOnCommit, o.ConnBytes, o.RoomWait = false, 3*size, wait
+		}})
+		r.createStream("demo", 1, true)
+		c := r.connect()
+		onCommit, plain = c.openAs("t1", "admin", defaultFlags, defaultFeatures|wire.FeatureAckOnCommit), c.open("admin")
+		for i := range 2 {
+			onCommit.publish(uint64(i), "demo", paddedPayload(i, size))
+		}
+		testutil.Eventually(t, "both publishes are in flight",
+			func() bool { st := r.publishingStream(); return st != nil && st.inFlightCount() == 2 })
+		return r, onCommit, plain
+	}
+	full := func(t *testing.T, a wire.PublishAck) {
+		t.Helper()
+		if a.Code != wire.CodeOverloaded || a.Retry != wire.RetryAfter || a.Reason != wire.ReasonPublishQueueFull ||
+			a.RetryAfterMillis == 0 {
+			t.Errorf("got %+v, want publish_queue_full", a)
+		}
+	}
+	t.Run("rejected", func(t *testing.T) {
+		r, onCommit, plain := setup(t, 50*time.Millisecond)
+		plain.publish(10, "demo", paddedPayload(10, size))
+		full(t, plain.ack())
+		plain.publishAs(&wire.BinaryPublish{Stream: []byte("demo")}, paddedPayload(11, size))
+		plain.send(&wire.Topology{})
+		expect[*wire.TopologyView](plain)
+		onCommit.publish(2, "demo", paddedPayload(2, size)) // times out waiting for capacity
+		testutil.Eventually(t, "both rejections are counted",
+			func() bool { return metricValue(t, r, "felix_tenant_publish_queue_full_total", "t1", "refused") == 2 })
+		if shed := metricValue(t, r, "felix_tenant_publish_queue_full_total", "t1", "shed"); shed != 1 {
+			t.Errorf("%v publishes were shed", shed)
+		}
+		if dropped := metricValue(t, r, "felix_broker_ingress_dropped_total"); dropped != 1 {
+			t.Errorf("counted %v dropped fire-and-forget publishes, want 1", dropped)
+		}
+		r.syncer.Start()
+		for range 2 {
+			if a := onCommit.ack(); a.Failed {
+				t.Errorf("got %+v", a)
+			}
+		}
+		full(t, onCommit.ack())
+		onCommit.publish(3, "demo", paddedPayload(2, size))
+		if a := onCommit.ack(); a.Failed || a.Offset != wire.Some(uint64(2)) {
+			t.Errorf("retry: %+v", a)
+		}
+	})
+	t.Run("waits", func(t *testing.T) {
+		r, onCommit, _ := setup(t, time.Minute)
+		onCommit.publish(2, "demo", paddedPayload(2, size))
+		r.syncer.Start()
+		for i := range 3 {
+			if a := onCommit.ack(); a.Failed || a.Offset != wire.Some(uint64(i)) {
+				t.Errorf("ack %d: %+v", i, a)
+			}
+		}
+	})
+}
+
+// Very short timeouts must not cause a lost wakeup.
+func TestAcquirePublishBytesTimesOut(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.ConnBytes = 10 }})
+	r.connect().open("admin")
+	c, a := r.server.connList()[0], &account{publishBytes: 10}
+	for i := range 3000 {
+		if c.acquirePublishBytes(a, 1, time.Duration(i%50)*time.Microsecond) {
+			t.Fatal("acquired bytes beyond the limit")
+		}
+	}
+}
+
+// All subscriptions up to the default limit receive events. One more is rejected without affecting them.
+func TestMaxSubscriptionsOnOneConnection(t *testing.T) {
+	const n = 4096
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	conf := &tls.Config{RootCAs: r.roots, ServerName: "localhost", NextProtos: []string{Protocol}}
+	q, err := quic.DialAddr(t.Context(), r.addr.String(), conf, &quic.Config{
+		MaxIncomingUniStreams: n + 10, KeepAlivePeriod: time.Second, HandshakeIdleTimeout: time.Minute,
+		MaxIdleTimeout: time.Minute,
+		// The test reads the subscriptions one by one, so the connection window must hold the events of all of them.
+		InitialConnectionReceiveWindow: 8 << 20, MaxConnectionReceiveWindow: 8 << 20,
+	})
+	must(t, err)
+	defer func() { _ = q.CloseWithError(0, "") }()
+	c := &testConn{t: t, q: q, events: map[uint64]*eventReader{}}
+	s := c.open("admin")
+	all := make([]*eventReader, n)
+	for i := range all {
+		m := &wire.Subscribe{StreamScope: scope("demo")}
+		s.send(m)
+		all[i] = c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
+	}
+	s.send(&wire.Subscribe{StreamScope: scope("demo")})
+	if e := expect[*wire.Error](s); e.Code != "limit_exceeded" || e.Retry != "fatal" {
+		t.Errorf("subscription over the limit: %+v", e)
+	}
+	publishRecords(r.connect(), "demo", 0, 2, 100)
+	for i, e := range all {
+		if got := e.payloads(2); got[0] != paddedPayload(0, 100) || got[1] != paddedPayload(1, 100) {
+			t.Fatalf("subscription %d got %q", i, got)
+		}
+	}
+}
+
+func TestUnauthenticatedStreamsWait(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.PreAuthStreams = 2 }})
+	c := r.connect()
+	var held []*testStream
+	for range 2 {
+		s := c.openUnauthenticated()
+		s.write([]byte("FLX"))
+		held = append(held, s)
+	}
+	third := c.openUnauthenticated()
+	a := &wire.Auth{TenantID: "t1", Token: "admin", ClientFlags: wire.Some(defaultFlags)}
+	third.send(a)
+	_ = third.q.SetReadDeadline(time.Now().Add(150 * time.Millisecond))
+	if _, err := third.q.Read(make([]byte, 1)); err == nil {
+		t.Fatal("a third unauthenticated stream was read")
+	}
+	held[0].q.CancelWrite(0)
+	expect[*wire.AuthOK](third)
+}
+
+func TestSubscriptionLimits(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.Subscriptions, o.SubscriptionsIn = 2, 3 }})
+	r.createStream("demo", 1, true)
+	c := r.connect()
+	try := func(token string) error {
+		s := c.open(token)
+		s.send(&wire.Subscribe{StreamScope: scope("demo")})
+		switch m := s.message().(type) {
+		case *wire.Subscribed:
+			return nil
+		case *wire.Error:
+			if m.Code != "limit_exceeded" || m.Retry != "fatal" {
+				t.Errorf("got %+v", m)
+			}
+			return errors.New(m.Message)
+		default:
+			return fmt.Errorf("%T", m)
+		}
+	}
+	must(t, try("admin"))
+	must(t, try("admin"))
+	if err := try("admin"); err == nil {
+		t.Error("subscription over the per-identity limit was accepted")
+	}
+	must(t, try("reader"))
+	if err := try("reader"); err == nil || !strings.Contains(err.Error(), "across identities") {
+		t.Errorf("subscription over the per-connection limit: %v", err)
+	}
+}

@@ -1,0 +1,194 @@
+package delivery
+
+import (
+	"cmp"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+var errEventTooLarge = errcode.New(errcode.BatchTooLarge, "felixproto: record exceeds the maximum event size")
+
+// frameEncoder converts stored record batches to event frames. It keeps its position in the log between calls. It is
+// not safe for concurrent use.
+type frameEncoder struct {
+	opts       *Options
+	memory     *budget.Budget // charged for each finished frame; may be nil
+	timestamps bool           // also encode the form with timestamps
+	maxBytes   int            // maximum size of a frame that holds more than one event
+	encoded    prometheus.Counter
+	// onUndeliverable is called for corrupt and oversized records, which are skipped.
+	onUndeliverable func(ids.Offset, error)
+	// reserve, if not nil, reserves memory for each event. If it returns false, encoding stops before that event and
+	// neededBytes is set to the event's size.
+	reserve     func(n int) bool
+	neededBytes int
+
+	next       ids.Offset // next offset to examine
+	prevEnd    ids.Offset // offset after the last encoded event, or the start offset if there is none
+	stopOffset ids.Offset // if not 0, encoding stops before this offset
+	// firstFrameEvents, if not 0, limits the events in the next frame, so that a partly written frame can be reproduced.
+	firstFrameEvents int
+
+	current            *frame       // the frame being built, or nil
+	plain, timestamped pooledBuffer // the events of current
+	out                []*frame     // frames finished by the running encode call
+}
+
+// seek positions the encoder at offset from.
+func (e *frameEncoder) seek(from ids.Offset) {
+	e.prevEnd, e.next, e.neededBytes, e.firstFrameEvents = from, from, 0, 0
+}
+
+// stopped reports whether the encoder has run out of memory or reached stopOffset.
+func (e *frameEncoder) stopped() bool {
+	return e.neededBytes > 0 || e.stopOffset > 0 && e.next >= e.stopOffset
+}
+
+// readPage reads and encodes up to PageBytes of shard, but at least one batch. It returns no frames at the high
+// watermark.
+func (e *frameEncoder) readPage(shard Shard) ([]*frame, error) {
+	for highWatermark := e.next; ; {
+		from := e.next
+		chunks, _, err := shard.Read(from, PageBytes, true, nil)
+		var frames []*frame
+		for _, chunk := range chunks {
+			if err == nil {
+				frames = e.encode(frames, chunk.Data)
+			}
+			chunk.Ref.Release()
+		}
+		switch {
+		case err != nil || len(frames) > 0 || e.stopped():
+			return frames, err
+		case e.next > from: // the batches held no events; keep reading
+		case len(chunks) > 0:
+			return nil, nil
+		case from < highWatermark: // compaction removed the rest of the log
+			e.next = highWatermark
+		default:
+			if highWatermark = shard.Bounds().HighWatermark; highWatermark <= from {
+				return nil, nil
+			}
+		}
+	}
+}
+
+// encode appends to dst the frames for the batches in chunk, skipping records before the encoder's position. A frame
+// may span batches but not chunks.
+func (e *frameEncoder) encode(dst []*frame, chunk []byte) []*frame {
+	e.out = dst
+	for len(chunk) > 0 && !e.stopped() {
+		h, batch, rest, err := recordbatch.Next(chunk)
+		if err != nil { // unexpected, because the log validates the batches it returns
+			e.onUndeliverable(e.next, err)
+			break
+		}
+		chunk = rest
+		e.addBatch(h, batch)
+	}
+	e.finishFrame()
+	dst, e.out = e.out, nil
+	return dst
+}
+
+// addBatch encodes one batch and advances the encoder's position. Control batches produce no events.
+func (e *frameEncoder) addBatch(h recordbatch.Header, batch []byte) {
+	end := ids.Offset(h.NextOffset())
+	if end <= e.next {
+		return
+	}
+	if !h.IsControl() {
+		if err := e.addRecords(h, batch); err != nil {
+			e.onUndeliverable(e.prevEnd, err)
+		}
+	}
+	if e.neededBytes == 0 {
+		e.next = max(e.next, min(end, cmp.Or(e.stopOffset, end)))
+	}
+}
+
+// addRecords encodes the records of a data batch, decompressing it if necessary.
+func (e *frameEncoder) addRecords(h recordbatch.Header, batch []byte) error {
+	added := false
+	if h.Codec() == recordbatch.CodecNone {
+		it := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
+		for !e.stopped() && it.Next() {
+			added = e.addRecord(&it.Record, !added) || added
+		}
+		return it.Err()
+	}
+	r, err := recordbatch.NewRecordReader(batch, e.opts.MaxDecodedBytes)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for !e.stopped() && r.Next() {
+		added = e.addRecord(&r.Record, !added) || added
+	}
+	return r.Err()
+}
+
+// addRecord appends r to the current frame or a new one. It returns false if it skipped r or stopped before it.
+func (e *frameEncoder) addRecord(r *recordbatch.Record, firstInBatch bool) bool {
+	offset, size := ids.Offset(r.Offset), lengthBytes+len(r.Value)
+	needed := size
+	if e.timestamps {
+		needed += timestampBytes + size
+	}
+	switch {
+	case offset < e.next || offset < e.prevEnd: // already encoded, or out of order in a malformed batch
+		return false
+	case len(r.Value) > e.opts.MaxRecordBytes:
+		e.onUndeliverable(offset, errEventTooLarge)
+		return false
+	case e.stopOffset > 0 && offset >= e.stopOffset:
+		e.next = e.stopOffset
+		return false
+	case e.reserve != nil && !e.reserve(needed):
+		e.neededBytes, e.next = needed, offset
+		return false
+	}
+	f := e.current
+	if f == nil || f.end() != offset || f.count >= e.opts.EventsPerFrame || f.count == e.firstFrameEvents ||
+		e.plain.len+size > e.maxBytes {
+		e.finishFrame()
+		f = &frame{base: offset, skipped: int64(offset - e.prevEnd), memory: e.memory}
+		f.refs.Store(1)
+		e.current = f
+	}
+	if firstInBatch {
+		f.batches++
+	}
+	f.count++
+	f.reservedBytes += needed
+	f.payloadBytes += len(r.Value)
+	e.plain.appendEvent(e.opts.Pool, 0, 0, r.Value)
+	if e.timestamps {
+		e.timestamped.appendEvent(e.opts.Pool, wire.FlagTimestamps, TimestampMicros(r.Timestamp), r.Value)
+	}
+	e.prevEnd = offset + 1
+	return true
+}
+
+// finishFrame completes the current frame, if any, charges its memory and adds it to the output.
+func (e *frameEncoder) finishFrame() {
+	f := e.current
+	if f == nil {
+		return
+	}
+	e.current, e.firstFrameEvents = nil, 0
+	f.batches = max(f.batches, 1)
+	f.plain, f.timestamped = e.plain.detach(), e.timestamped.detach()
+	f.memory.Charge(f.memoryBytes())
+	e.out = append(e.out, f)
+	e.encoded.Inc()
+}
+
+// TimestampMicros converts a record timestamp from milliseconds to microseconds. A missing timestamp becomes 0.
+func TimestampMicros(millis int64) uint64 { return uint64(max(millis, 0)) * 1000 }

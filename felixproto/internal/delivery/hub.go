@@ -1,0 +1,239 @@
+package delivery
+
+import (
+	"slices"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// hub fans out one shard's newly committed records to its live subscriptions. It buffers no records: when the high
+// watermark advances it reads the log from its own position, so a delayed hub loses nothing.
+type hub struct {
+	m     *Manager
+	shard Shard
+	id    ids.ShardID
+	topic *cluster.Topic
+
+	waiter  broker.Waiter // registered only by run
+	encoder frameEncoder  // owned by run while running is true, otherwise guarded by mu
+
+	mu      sync.Mutex // guards the fields below
+	subs    []*Subscription
+	next    ids.Offset // all earlier events have been offered to subs
+	running bool       // run is active or about to start
+	woken   bool       // wake was called while running, so run must read again
+	waiting bool       // waiter is registered with the shard
+	retired bool       // the hub was removed from the manager and cannot be joined
+	// wantTimestamps is set once a subscriber requests timestamps, and hasTimestamps once all future frames have them.
+	wantTimestamps, hasTimestamps bool
+}
+
+// join adds s to its shard's hub. It returns false if s must first replay more of the log, and ErrClosed if s is
+// closed. A subscription that is ahead of the hub may join; it skips the events that it has already sent.
+func (m *Manager) join(s *Subscription) (joined bool, err error) {
+	h := m.lockHub(s)
+	defer h.mu.Unlock()
+	h.skipToEndIfUnusedLocked()
+	if h.next > s.replayEnd || s.w.timestamps() && !h.requestTimestampsLocked() {
+		return false, nil
+	}
+	if !s.becomeLive(h) {
+		return false, ErrClosed
+	}
+	h.subs = append(h.subs, s)
+	if !h.running && !h.waiting {
+		h.running = true
+		m.opts.Go(h.run) // registers the waiter
+	}
+	return true, nil
+}
+
+// lockHub returns the hub for s's shard with its lock held, retrying if the hub is retired concurrently.
+func (m *Manager) lockHub(s *Subscription) *hub {
+	for {
+		h := m.getOrCreateHub(s)
+		h.mu.Lock()
+		if !h.retired {
+			return h
+		}
+		h.mu.Unlock()
+	}
+}
+
+func (m *Manager) getOrCreateHub(s *Subscription) *hub {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if h := m.hubs[s.ShardID]; h != nil {
+		return h
+	}
+	if m.tenantMemory[s.Topic.Tenant] == nil {
+		m.tenantMemory[s.Topic.Tenant] = m.opts.QueueMemory.Child(m.opts.QueueMemory.Limit())
+	}
+	h := &hub{m: m, shard: s.Shard, id: s.ShardID, topic: s.Topic, next: s.Shard.Bounds().HighWatermark}
+	h.encoder = m.newEncoder(h.id, h.next)
+	h.encoder.memory = m.tenantMemory[s.Topic.Tenant]
+	h.waiter.Notify = h.wake
+	m.hubs[h.id] = h
+	return h
+}
+
+// retireUnusedHub removes a shard's hub if it is idle and has no subscriptions. Such a hub remains when a subscription
+// closes during replay.
+func (m *Manager) retireUnusedHub(id ids.ShardID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if h := m.hubs[id]; h != nil {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if !h.running {
+			h.retireIfEmptyLocked()
+		}
+	}
+}
+
+// skipToEndIfUnusedLocked moves an idle hub without subscriptions to the high watermark. A joining subscription then
+// replays the earlier records at its own pace instead of overflowing its queue.
+func (h *hub) skipToEndIfUnusedLocked() {
+	if len(h.subs) > 0 || h.running {
+		return
+	}
+	if end := h.shard.Bounds().HighWatermark; end > h.next {
+		h.next = end
+		h.encoder.seek(end)
+	}
+}
+
+// requestTimestampsLocked makes the hub encode timestamps. It returns false while a page without them may still be in
+// progress.
+func (h *hub) requestTimestampsLocked() bool {
+	h.wantTimestamps = true
+	h.hasTimestamps = h.hasTimestamps || !h.running
+	return h.hasTimestamps
+}
+
+// remove detaches s from the hub and retires the hub if no subscriptions remain.
+func (h *hub) remove(s *Subscription) {
+	h.m.mu.Lock()
+	defer h.m.mu.Unlock()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if i := slices.Index(h.subs, s); i >= 0 {
+		h.subs = slices.Delete(h.subs, i, i+1)
+	}
+	h.retireIfEmptyLocked()
+}
+
+// tryRetire retires the hub unless it has subscriptions, and reports whether run must exit.
+func (h *hub) tryRetire() bool {
+	h.m.mu.Lock()
+	defer h.m.mu.Unlock()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.retireIfEmptyLocked()
+	h.running = !h.retired
+	return h.retired
+}
+
+// retireIfEmptyLocked removes the hub from the manager if it has no subscriptions. The caller also holds Manager.mu.
+func (h *hub) retireIfEmptyLocked() {
+	if len(h.subs) > 0 || h.retired {
+		return
+	}
+	h.retired = true
+	delete(h.m.hubs, h.id)
+	h.waiting = h.waiting && !h.shard.CancelWait(&h.waiter)
+}
+
+// wake is the shard's callback. It is called when the high watermark advances, or with an error when this node stops
+// serving the shard.
+func (h *hub) wake(err error) {
+	h.mu.Lock()
+	wasRunning := h.running
+	h.waiting, h.running, h.woken = false, true, wasRunning
+	h.mu.Unlock()
+	switch {
+	case err != nil:
+		h.fail(err)
+	case wasRunning:
+	case h.topic.Durable:
+		h.m.opts.Go(h.run) // do not delay the publish ack that this goroutine is about to send
+	default:
+		h.run() // read now, before the ephemeral stream's ring buffer overwrites the records
+	}
+}
+
+// run delivers committed records until it reaches the high watermark, then registers the waiter and returns.
+func (h *hub) run() {
+	for more := true; more; {
+		frames, err := h.readPage()
+		if err == nil {
+			more, err = h.deliver(frames)
+		}
+		if err != nil {
+			h.fail(err)
+			return
+		}
+	}
+}
+
+// readPage encodes the next page of the log. If an ephemeral stream has overwritten the hub's position, it skips to
+// the oldest record. On a durable stream that case is an error, which ends the subscriptions.
+func (h *hub) readPage() ([]*frame, error) {
+	h.mu.Lock()
+	h.hasTimestamps, h.encoder.timestamps = h.wantTimestamps, h.wantTimestamps
+	h.mu.Unlock()
+	frames, err := h.encoder.readPage(h.shard)
+	if start, ok := logStartOf(err); ok && !h.topic.Durable {
+		h.m.metrics.overrun.Inc()
+		h.encoder.next = start
+		return nil, nil
+	}
+	return frames, err
+}
+
+// deliver offers frames to every subscription and releases them. It reports whether run should read another page.
+func (h *hub) deliver(frames []*frame) (more bool, err error) {
+	h.mu.Lock()
+	for _, f := range frames {
+		h.subs = slices.DeleteFunc(h.subs, func(s *Subscription) bool { return !s.offer(f) })
+		f.release()
+	}
+	h.next = h.encoder.next
+	if len(h.subs) == 0 {
+		h.mu.Unlock()
+		return !h.tryRetire(), nil
+	}
+	defer h.mu.Unlock()
+	if len(frames) > 0 || h.woken || h.shard.Bounds().HighWatermark > h.next {
+		h.woken = false
+		return true, nil
+	}
+	// Wait checks the high watermark again, so a concurrent commit is not missed.
+	h.waiter.Until = h.next + 1
+	h.waiting, err = h.shard.Wait(&h.waiter)
+	h.running = !h.waiting && err == nil
+	return h.running, err
+}
+
+// fail retires the hub and ends all its subscriptions because the shard can no longer be read.
+func (h *hub) fail(err error) {
+	h.m.mu.Lock()
+	h.mu.Lock()
+	subs := h.subs
+	h.subs, h.running = nil, false
+	h.retireIfEmptyLocked()
+	h.mu.Unlock()
+	h.m.mu.Unlock()
+	for _, s := range subs {
+		s.abortAfterDrain(err)
+	}
+	if len(subs) > 0 {
+		h.m.opts.Logger.Info("subscriptions ended", zap.String("tenant", h.topic.Tenant),
+			zap.Stringer("shard", h.id), zap.Int("subscriptions", len(subs)), zap.Error(err))
+	}
+}

@@ -1,0 +1,101 @@
+package felixproto
+
+import (
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// cachedLookup caches the topic lookup of a stream's last publish, because the next publish usually has the same
+// target.
+type cachedLookup struct {
+	image             *cluster.Image
+	namespace, stream string
+	topic             *cluster.Topic
+	err               error
+}
+
+// resolveTopic authorizes action and returns the topic. It caches the result for publishes.
+func (st *stream) resolveTopic(action broker.Action, namespace, name []byte) (*cluster.Topic, error) {
+	image := st.c.s.opts.Broker.Image()
+	r := &st.lastLookup
+	if r.image == image && action == broker.StreamPublish && string(namespace) == r.namespace &&
+		string(name) == r.stream {
+		return r.topic, r.err
+	}
+	topic, err := st.authorizeAndLookup(image, action, string(namespace), string(name))
+	if action == broker.StreamPublish {
+		*r = cachedLookup{image: image, namespace: string(namespace), stream: string(name), topic: topic, err: err}
+	}
+	return topic, err
+}
+
+// authorizeAndLookup checks permission before existence, so that an unauthorized client cannot discover topics.
+func (st *stream) authorizeAndLookup(
+	image *cluster.Image, action broker.Action, namespace, name string,
+) (*cluster.Topic, error) {
+	tenant := st.sess.identity.Tenant
+	if !st.sess.caller.Allowed(action, namespace, name) {
+		return nil, errForbidden
+	}
+	if err := st.checkTenantExists(image); err != nil {
+		return nil, err
+	}
+	topic := image.Topic(tenant, namespace, name)
+	switch {
+	case topic != nil && !topic.Internal:
+		return topic, nil
+	case image.Namespace(tenant, namespace) == nil:
+		return nil, notFound("namespace not found")
+	}
+	return nil, notFound("stream not found")
+}
+
+// checkTenantExists returns an error if the tenant was deleted after the stream authenticated, even if its name has
+// been reused.
+func (st *stream) checkTenantExists(image *cluster.Image) error {
+	if id := st.sess.identity; !image.HasTenant(id.Tenant, id.Incarnation) {
+		return notFound("tenant not found")
+	}
+	return nil
+}
+
+// checkSameTenant rejects a request for a tenant other than the authenticated one.
+func (st *stream) checkSameTenant(tenant []byte) error {
+	if string(tenant) != st.sess.identity.Tenant {
+		return errOtherTenant
+	}
+	return nil
+}
+
+// choosePartition returns the requested partition if there is one, and otherwise routes by key. A nil key means no
+// key.
+func choosePartition(topic *cluster.Topic, requested wire.Opt[uint32], key []byte) (int32, error) {
+	switch {
+	case !requested.Set:
+		return broker.Route(topic, key, key != nil), nil
+	case int64(requested.Value) >= int64(len(topic.Partitions)):
+		return 0, errNoShard
+	}
+	return int32(requested.Value), nil
+}
+
+// openShard authorizes action on a stream and returns the shard with the given number.
+func (st *stream) openShard(
+	action broker.Action, scope *wire.StreamScope, shard uint32,
+) (*cluster.Topic, *broker.Shard, error) {
+	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
+		return nil, nil, err
+	}
+	topic, err := st.resolveTopic(action, []byte(scope.Namespace), []byte(scope.Stream))
+	if err != nil {
+		return nil, nil, err
+	}
+	if int64(shard) >= int64(len(topic.Partitions)) {
+		return nil, nil, errNoShard
+	}
+	open, err := st.c.s.opts.Broker.Shard(topic, int32(shard))
+	return topic, open, err
+}
+
+var errNoShard = invalidRequest("the stream has no such shard")

@@ -1,0 +1,191 @@
+package felixproto
+
+import (
+	"context"
+	"math"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/internal/delivery"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+const (
+	// memoryPerPayloadByte estimates a response's memory per payload byte: the byte itself plus its base64 encoding.
+	memoryPerPayloadByte = 3
+	// memoryPerRecord estimates a response's fixed memory overhead per record, in bytes.
+	memoryPerRecord = 128
+)
+
+// handleStreamRead returns one page of committed records. It may wait for memory, but never for new records.
+func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservation) (wire.Message, error) {
+	topic, shard, err := st.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
+	if err != nil {
+		return nil, err
+	}
+	if !topic.Durable {
+		return nil, invalidRequest("the stream is in memory only; reading a range requires a durable stream")
+	}
+	b := shard.Bounds()
+	from, err := validateOffset(m.From, b)
+	if err != nil {
+		return nil, err
+	}
+	p := page{
+		s: st.c.s, next: from, end: b.HighWatermark,
+		recordsLeft: st.c.s.opts.RecordsPerRead, bytesLeft: maxReadBytes,
+	}
+	if m.End.Set {
+		p.end = min(p.end, clampOffset(m.End.Value))
+	}
+	if m.MaxRecords > 0 {
+		p.recordsLeft = min(p.recordsLeft, int(min(m.MaxRecords, math.MaxInt32)))
+	}
+	if m.MaxBytes > 0 {
+		p.bytesLeft = int(min(uint64(p.bytesLeft), m.MaxBytes))
+	}
+	// Estimate from the stored size. If batches decompress to more than that, the page ends early.
+	p.bytesLeft = min(p.bytesLeft, max(shard.Available(from, p.bytesLeft), delivery.PageBytes))
+	cost := memoryPerPayloadByte*int64(p.bytesLeft) + memoryPerRecord*min(int64(p.recordsLeft), int64(p.end-from))
+	for p.reservedBytes = p.bytesLeft; p.next < p.end && cost > 0; cost = memoryPerPayloadByte * int64(p.neededBytes) {
+		if err := st.reserveResponseMemory(memory, cost); err != nil {
+			return nil, err
+		}
+		p.reservedBytes, p.neededBytes, p.full = max(p.reservedBytes, p.neededBytes), 0, false
+		if err := st.readPage(&p, shard); err != nil {
+			return nil, toCursorError(err, m.From)
+		}
+	}
+	return &wire.StreamRecords{RequestID: m.RequestID, NextOffset: uint64(p.next), Records: p.out}, nil
+}
+
+// page accumulates the records of a stream_read response.
+type page struct {
+	s           *Server
+	next        ids.Offset // next offset to read
+	end         ids.Offset // exclusive
+	recordsLeft int
+	bytesLeft   int // the first record may exceed this
+	// If the first record is larger than reservedBytes, reading stops and neededBytes is set to its size.
+	reservedBytes int
+	neededBytes   int
+	out           []wire.StreamRecord
+	full          bool
+}
+
+// readPage fills p while holding one of the server's read slots.
+func (st *stream) readPage(p *page, shard *broker.Shard) error {
+	select {
+	case p.s.readSlots <- struct{}{}:
+		defer func() { <-p.s.readSlots }()
+		return p.read(shard)
+	case <-st.c.q.Context().Done():
+		return delivery.ErrClosed
+	}
+}
+
+// read adds records from shard until the page is full or reaches its end offset.
+func (p *page) read(shard *broker.Shard) error {
+	for p.next < p.end && !p.full {
+		from := p.next
+		chunks, _, err := shard.Read(p.next, min(p.bytesLeft+pageOverhead, delivery.PageBytes), true, nil)
+		for _, c := range chunks {
+			if err == nil {
+				err = p.addChunk(c.Data)
+			}
+			c.Ref.Release()
+		}
+		if err == nil && len(chunks) == 0 {
+			p.next = p.end // compaction removed the rest of the range
+		}
+		if err != nil || p.next == from {
+			return err
+		}
+	}
+	return nil
+}
+
+// pageOverhead is the number of extra bytes read to allow for batch headers.
+const pageOverhead = 4 << 10
+
+func (p *page) addChunk(data []byte) error {
+	for len(data) > 0 && !p.full && p.next < p.end {
+		h, batch, rest, err := recordbatch.Next(data)
+		if err != nil {
+			return err
+		}
+		data = rest
+		if h.IsControl() {
+			p.next = min(ids.Offset(h.NextOffset()), p.end)
+			continue
+		}
+		if err := p.addBatch(batch); err != nil {
+			return err
+		}
+		if !p.full {
+			p.next = min(max(p.next, ids.Offset(h.NextOffset())), p.end)
+		}
+	}
+	return nil
+}
+
+// addBatch adds a batch's records until the page is full. It copies the payloads, because the response outlives the
+// read buffer.
+func (p *page) addBatch(batch []byte) error {
+	r, err := recordbatch.NewRecordReader(batch, p.s.opts.MaxDecodedBytes)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for r.Next() {
+		offset := ids.Offset(r.Record.Offset)
+		if offset < p.next {
+			continue
+		}
+		if offset >= p.end || p.recordsLeft == 0 || len(p.out) > 0 && len(r.Record.Value) > p.bytesLeft {
+			p.full = true
+			p.next = min(offset, p.end)
+			return nil
+		}
+		if len(p.out) == 0 && len(r.Record.Value) > p.reservedBytes {
+			p.full, p.neededBytes = true, len(r.Record.Value)
+			p.next = offset
+			return nil
+		}
+		p.out = append(p.out, wire.StreamRecord{
+			Offset: uint64(offset), Payload: append([]byte(nil), r.Record.Value...),
+			TimestampMicros: delivery.TimestampMicros(r.Record.Timestamp),
+		})
+		p.recordsLeft--
+		p.bytesLeft = max(p.bytesLeft-len(r.Record.Value), 0)
+		p.next = offset + 1
+	}
+	return r.Err()
+}
+
+// handleOffsetForTime returns the offset of the first record at or after the requested time.
+func (st *stream) handleOffsetForTime(ctx context.Context, m *wire.OffsetForTime) (wire.Message, error) {
+	topic, shard, err := st.openShard(broker.StreamSubscribe, &m.StreamScope, m.Shard)
+	if err != nil {
+		return nil, err
+	}
+	if !topic.Durable {
+		return nil, invalidRequest("the stream is in memory only; lookup by time requires a durable stream")
+	}
+	// Round up to the log's millisecond resolution.
+	ms := m.AtMicros / 1000
+	if m.AtMicros%1000 != 0 {
+		ms++
+	}
+	found, ok, err := shard.OffsetForTime(ctx, int64(min(ms, math.MaxInt64)))
+	if err != nil {
+		return nil, err
+	}
+	value := &wire.OffsetValue{RequestID: m.RequestID}
+	if ok {
+		value.Offset = wire.Some(uint64(found.Offset))
+	}
+	return value, nil
+}

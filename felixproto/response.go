@@ -1,0 +1,157 @@
+package felixproto
+
+import (
+	"errors"
+
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/quic-go/quic-go"
+)
+
+// send writes or queues a response frame without blocking. It takes ownership of frame.
+func (st *stream) send(frame []byte) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.sendLocked(frame)
+}
+
+func (st *stream) sendLocked(frame []byte) {
+	if st.out == nil || st.broken || len(frame) == 0 {
+		return
+	}
+	// quic-go copies non-blocking writes, so use them only for small responses. Larger ones stay accounted for until
+	// sent.
+	if !st.writing && len(frame) <= smallResponseBytes && st.directBytes+len(frame) <= maxDirectBytes {
+		err := st.out.TryWriteAll(frame)
+		if err == nil {
+			st.directBytes += len(frame)
+			return
+		}
+		if !errors.Is(err, quic.ErrWouldBlock) {
+			st.markBrokenLocked()
+			return
+		}
+	}
+	if !st.writing {
+		st.writing = st.c.s.tasks.start(st.writePending)
+		if !st.writing {
+			st.markBrokenLocked()
+			return
+		}
+	}
+	if st.pending == nil && len(frame) > ackScratchBytes { // frame cannot alias scratch, so avoid the copy
+		st.pending = frame
+		return
+	}
+	st.pending = append(st.pending, frame...)
+}
+
+// writePending is the writer goroutine. It writes queued responses and exits when none remain.
+func (st *stream) writePending() {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	for len(st.pending) > 0 && !st.broken {
+		b, large := st.pending, st.reservation
+		st.pending = nil
+		st.writingBytes = len(b)
+		st.mu.Unlock()
+		err := st.writeChunks(b, large)
+		st.mu.Lock()
+		st.writingBytes = 0
+		if err != nil {
+			st.markBrokenLocked()
+		}
+		st.changed.Broadcast()
+	}
+	st.writing, st.directBytes = false, 0
+	st.changed.Broadcast()
+}
+
+// writeChunks writes b in chunks and records progress in the reservation, if any, for stall detection.
+func (st *stream) writeChunks(b []byte, large *budget.Reservation) error {
+	for len(b) > 0 {
+		n, err := st.out.Write(b[:min(len(b), st.c.s.opts.WriteBytes)])
+		if err != nil {
+			return err
+		}
+		if b = b[n:]; large != nil {
+			large.Progress.Add(int64(n))
+		}
+	}
+	return nil
+}
+
+// respondLarge handles a request whose response may be large. serve reserves the memory that it needs and builds the
+// response. respondLarge blocks until the response is written, so the stream reads no other request meanwhile.
+func (st *stream) respondLarge(serve func(memory *budget.Reservation) (wire.Message, error)) {
+	st.frames.shrink() // release the request's memory first to avoid a deadlock
+	memory := st.newReservation(func() { st.out.CancelWrite(streamNoError) })
+	defer st.c.s.frameMemory.Release(memory)
+	m, err := serve(memory)
+	memory.Transferring.Store(true)
+	st.mu.Lock()
+	st.reservation = memory
+	st.mu.Unlock()
+	st.respond(m, err)
+	st.mu.Lock()
+	left := len(st.pending) + st.writingBytes
+	st.mu.Unlock()
+	st.c.s.frameMemory.Resize(memory, int64(left))
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	for !st.broken && st.writing {
+		st.changed.Wait()
+	}
+	st.reservation = nil
+}
+
+// reserveResponseMemory grows a response's reservation by n bytes, waiting if necessary.
+func (st *stream) reserveResponseMemory(memory *budget.Reservation, n int64) error {
+	if err := st.c.s.frameMemory.Acquire(st.readCtx, memory, n); err != nil {
+		return errStopping
+	}
+	return nil
+}
+
+// replyError sends a generic error response.
+func (st *stream) replyError(err error) {
+	st.reply(&wire.Error{Failure: st.failure(err)})
+}
+
+// reply sends a JSON response.
+func (st *stream) reply(m wire.Message) {
+	st.send(wire.AppendMessage(nil, m))
+}
+
+// respond sends m, or an error response if err is not nil. The stream stays open.
+func (st *stream) respond(m wire.Message, err error) {
+	if err != nil {
+		m = st.errorResponse(markReadRetryable(err))
+	}
+	if m != nil {
+		st.reply(m)
+	}
+}
+
+// errorResponse returns the response for a failed request: an offset error, a redirect to the leader or a generic
+// error.
+func (st *stream) errorResponse(err error) wire.Message {
+	var (
+		leader *errcode.NotLeaderError
+		cursor *cursorError
+	)
+	switch {
+	case errors.As(err, &cursor):
+		return &wire.SubscribeCursorError{
+			Reason: cursor.reason, Requested: cursor.requested, Available: uint64(cursor.available),
+			StreamID: cursor.stream,
+		}
+	case errors.As(err, &leader) && leader.Leader != int32(ids.NoBroker) && st.features.Has(wire.FeatureRedirect):
+		owner := st.c.s.owner(leader.Leader)
+		owner.Generation = uint64(max(leader.Epoch, 0))
+		return &wire.NotLeader{Owner: owner}
+	}
+	return &wire.Error{Failure: st.failure(err)}
+}

@@ -1,0 +1,154 @@
+package felixproto
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+// A client that does not read its large responses must not exhaust memory or starve other clients.
+func TestUnreadResponsesStayWithinBudget(t *testing.T) {
+	const streams, size = 20, 1 << 20
+	r := newTestServer(t, testOptions{server: func(o *Options) {
+		o.MemoryBudget = 32 << 20 // 8 MiB for frames
+		o.frameStallWindow = 50 * time.Millisecond
+	}})
+	r.createStream("demo", 1, true)
+	c := r.connect()
+	publishRecords(c, "demo", 0, 4, size)
+	read := &wire.StreamRead{StreamScope: scope("demo"), RequestID: 1}
+	peak := 0
+	for range streams {
+		c.open("admin").send(read)
+		peak = max(peak, r.pendingResponseBytes())
+	}
+	healthy := r.connect().open("admin")
+	for range 3 {
+		healthy.send(read)
+		if page := expect[*wire.StreamRecords](healthy); len(page.Records) == 0 ||
+			page.NextOffset != uint64(len(page.Records)) {
+			t.Errorf("got %d records and next offset %d", len(page.Records), page.NextOffset)
+		}
+		peak = max(peak, r.pendingResponseBytes())
+	}
+	if limit := int(r.server.opts.MemoryBudget/4) + 6*size; peak > limit { // the oldest reservation may exceed the limit
+		t.Errorf("%d response bytes were pending, want at most %d", peak, limit)
+	}
+	must(t, c.q.CloseWithError(0, ""))
+	testutil.Eventually(t, "frame memory is released", func() bool { return r.server.frameMemory.Used() == 0 })
+}
+
+// startLossyProxy routes new connections through a UDP proxy. Setting the returned flag drops all packets from the
+// server.
+func (r *testServer) startLossyProxy() (dropResponses *atomic.Bool) {
+	r.t.Helper()
+	dropResponses = new(atomic.Bool)
+	front, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	must(r.t, err)
+	back, err := net.DialUDP("udp4", nil, r.addr)
+	must(r.t, err)
+	var client atomic.Pointer[net.UDPAddr]
+	var both sync.WaitGroup
+	both.Go(func() {
+		for b := make([]byte, 1<<16); ; {
+			n, from, err := front.ReadFromUDP(b)
+			if err != nil {
+				return
+			}
+			client.Store(from)
+			_, _ = back.Write(b[:n])
+		}
+	})
+	both.Go(func() {
+		for b := make([]byte, 1<<16); ; {
+			n, err := back.Read(b)
+			if errors.Is(err, net.ErrClosed) {
+				return
+			}
+			if err == nil && !dropResponses.Load() {
+				_, _ = front.WriteToUDP(b[:n], client.Load())
+			}
+		}
+	})
+	r.t.Cleanup(func() {
+		_, _ = front.Close(), back.Close()
+		both.Wait()
+	})
+	r.addr, _ = front.LocalAddr().(*net.UDPAddr)
+	return dropResponses
+}
+
+// Small responses must not accumulate without limit when flow control allows them but the client acknowledges no
+// packets.
+func TestResponseBufferIsLimitedUnderPacketLoss(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 30, true) // many shards make the response much larger than the request
+	dropResponses := r.startLossyProxy()
+	s := r.connect().open("admin")
+	dropResponses.Store(true)
+	go func() {
+		ask := wire.AppendMessage(nil, &wire.ShardOwners{
+			Kind: wire.KindStream, TenantID: "t1", Namespace: "default", Name: "demo", RequestID: 1,
+		})
+		for { // until the connection closes
+			if _, err := s.q.Write(ask); err != nil {
+				return
+			}
+		}
+	}()
+	testutil.Eventually(t, "the response buffer fills",
+		func() bool { return r.pendingResponseBytes() >= maxPendingBytes })
+	if n := r.pendingResponseBytes(); n > maxPendingBytes+smallResponseBytes {
+		t.Errorf("%d bytes are held", n)
+	}
+	must(t, s.c.q.CloseWithError(0, ""))
+	testutil.Eventually(t, "pending responses are discarded", func() bool { return r.pendingResponseBytes() == 0 })
+}
+
+// The request's memory must be released before the response's is reserved, or the response waits for its own request.
+func TestLargeRequestWithLargeResponseDoesNotDeadlock(t *testing.T) {
+	const size = 1 << 20
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.MemoryBudget = 32 << 20 }}) // 2 MiB of frame memory per connection
+	r.createStream("demo", 1, true)
+	at := scope("demo")
+	entity := bytes.Repeat([]byte("e"), smallFrameBytes-100) // exceeds smallFrameBytes in base64
+	s := r.connect().open("admin")
+	s.send(&wire.Commit{
+		StreamScope: at, EntityKey: entity, Event: []byte("x"),
+		Changes: []wire.Change{{Op: wire.ChangePut, Key: "k", Value: make([]byte, size)}},
+	})
+	expect[*wire.CommitOK](s)
+	s.send(&wire.StateGet{StreamScope: at, EntityKey: entity, Key: "k"})
+	if v := expect[*wire.StateValue](s); len(v.Value) != size {
+		t.Errorf("a value of %d bytes, want %d", len(v.Value), size)
+	}
+}
+
+// Small state values and empty pages are served even when the frame memory is exhausted.
+func TestSmallResponsesBypassMemoryPool(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	at := scope("demo")
+	s := r.connect().open("admin")
+	s.send(&wire.Commit{
+		StreamScope: at, EntityKey: []byte("e"), Event: []byte("x"),
+		Changes: []wire.Change{{Op: wire.ChangePut, Key: "k", Value: []byte("v")}},
+	})
+	expect[*wire.CommitOK](s)
+	r.exhaustFrameMemory()
+	s.send(&wire.StateGet{StreamScope: at, EntityKey: []byte("e"), Key: "k"})
+	if v := expect[*wire.StateValue](s); string(v.Value) != "v" {
+		t.Errorf("the value is %q", v.Value)
+	}
+	s.send(&wire.StreamRead{StreamScope: at, From: 1})
+	if page := expect[*wire.StreamRecords](s); len(page.Records) != 0 || page.NextOffset != 1 {
+		t.Errorf("at the end: %+v", page)
+	}
+}

@@ -1,0 +1,322 @@
+package felixproto
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/prometheus/client_golang/prometheus"
+
+	dto "github.com/prometheus/client_model/go"
+)
+
+const testBrokerID ids.BrokerID = 1
+
+// fakeMetadata is in-memory cluster metadata that tests modify directly.
+type fakeMetadata struct {
+	mu      sync.Mutex
+	img     *cluster.Image
+	changed chan struct{}
+}
+
+func newFakeMetadata() *fakeMetadata {
+	m := &fakeMetadata{changed: make(chan struct{})}
+	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b.SetClusterID("test")
+	b.PutNode(cluster.Node{ID: "n1", Broker: testBrokerID, Live: true})
+	for _, tenant := range []string{"t1", "t2"} {
+		b.PutTenant(cluster.Tenant{Name: tenant})
+		b.PutNamespace(cluster.Namespace{Tenant: tenant, Name: "default"})
+	}
+	m.img = b.Build(1)
+	return m
+}
+
+func (m *fakeMetadata) Image() *cluster.Image {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.img
+}
+
+func (m *fakeMetadata) Changed() <-chan struct{} {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.changed
+}
+
+// Propose supports only producer ID allocation.
+func (m *fakeMetadata) Propose(_ context.Context, cmd cluster.Command) (cluster.Result, error) {
+	c, ok := cmd.(cluster.AllocateProducerIDs)
+	if !ok {
+		return cluster.Result{}, errors.New("command not supported by fakeMetadata")
+	}
+	var first int64
+	m.change(func(b *cluster.Builder) {
+		first = b.Current().NextProducerID()
+		b.SetNextProducerID(first + int64(c.Count))
+	})
+	return cluster.Result{First: first}, nil
+}
+
+// change applies f to the metadata and notifies watchers.
+func (m *fakeMetadata) change(f func(*cluster.Builder)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	b := cluster.NewBuilder(m.img)
+	f(b)
+	m.img = b.Build(m.img.Version() + 1)
+	close(m.changed)
+	m.changed = make(chan struct{})
+}
+
+// fakeVerifier treats a token as a principal name and looks up its permissions under "tenant/principal".
+type fakeVerifier struct {
+	grants map[string][]string
+	actor  string // the delegated actor of every token, or empty
+}
+
+func (v *fakeVerifier) Verify(_ context.Context, tenant, token string) (*auth.Identity, error) {
+	perms, ok := v.grants[tenant+"/"+token]
+	if !ok {
+		return nil, errcode.Newf(errcode.AuthenticationFailed, "no such token")
+	}
+	list, err := auth.ParsePermissions(perms)
+	if err != nil {
+		return nil, err
+	}
+	return &auth.Identity{
+		Tenant: tenant, Principal: token, Actor: v.actor, Grants: auth.NewGrants(tenant, auth.Expand(list)), Token: token,
+	}, nil
+}
+
+// grantAuthorizer evaluates the broker's permission checks from a token's grants.
+type grantAuthorizer struct {
+	tenant string
+	grants *auth.Grants
+}
+
+func (r grantAuthorizer) Allowed(a broker.Action, namespace, stream string) bool {
+	action := map[broker.Action]auth.Action{
+		broker.StreamPublish: auth.StreamPublish, broker.StreamSubscribe: auth.StreamSubscribe,
+	}[a]
+	return r.grants.Allowed(action, r.tenant, namespace, stream)
+}
+
+// testServer is a Server backed by a real broker on an in-memory file system.
+type testServer struct {
+	t        testing.TB
+	meta     *fakeMetadata
+	verifier *fakeVerifier
+	fs       *vfs.Mem
+	shared   *log.Shared
+	syncer   *log.Syncer
+	broker   *broker.Broker
+	server   *Server
+	registry *prometheus.Registry
+	addr     *net.UDPAddr
+	roots    *x509.CertPool
+	served   chan error
+}
+
+type testOptions struct {
+	sync      log.SyncMode
+	pauseSync bool // no fsync completes until the test starts testServer.syncer
+	broker    func(*broker.Options)
+	server    func(*Options)
+}
+
+func newTestServer(t testing.TB, o testOptions) *testServer {
+	t.Helper()
+	r := &testServer{
+		t: t, meta: newFakeMetadata(), fs: vfs.NewMem(), registry: prometheus.NewRegistry(), served: make(chan error, 1),
+	}
+	r.verifier = &fakeVerifier{grants: map[string][]string{
+		"t1/admin":  {"tenant.manage:tenant:t1", "node.view:cluster:*"},
+		"t1/reader": {"stream.subscribe:stream:t1/default/*"},
+		"t1/writer": {"stream.publish:stream:t1/default/*"},
+		"t2/admin":  {"tenant.manage:tenant:t2"},
+	}}
+	j, err := journal.Open(r.fs, "data/journal", journal.Options{})
+	must(t, err)
+	r.syncer = log.NewSyncer(o.sync, time.Millisecond, 1)
+	if !o.pauseSync {
+		r.syncer.Start()
+	}
+	t.Cleanup(r.syncer.Close)
+	r.shared = &log.Shared{FS: r.fs, Journal: j, Syncer: r.syncer, Pool: buf.NewPool(16 << 20), Now: time.Now}
+	bo := broker.Options{
+		Metadata: r.meta, Self: testBrokerID, Shared: r.shared, Dir: "data/shards",
+		CommitOnSync: o.sync == log.SyncOnCommit, Registerer: r.registry,
+	}
+	if o.broker != nil {
+		o.broker(&bo)
+	}
+	r.broker, err = broker.New(bo)
+	must(t, err)
+	must(t, r.broker.Start(t.Context()))
+	t.Cleanup(func() { must(t, r.broker.Close(context.Background())) })
+
+	ca := testcert.NewCA()
+	r.roots = ca.Pool()
+	so := Options{
+		Broker: r.broker, Verifier: r.verifier, Pool: r.shared.Pool, NodeID: "n1", AckOnCommit: true,
+		Registerer:  r.registry,
+		IdleTimeout: time.Minute, // allow for a slow machine
+		Caller: func(id *auth.Identity) *broker.Caller {
+			return &broker.Caller{
+				Tenant: id.Tenant, Principal: id.Principal, Rights: grantAuthorizer{id.Tenant, id.Grants},
+			}
+		},
+		TLS: &tls.Config{Certificates: []tls.Certificate{ca.Server().TLS}},
+	}
+	if o.server != nil {
+		o.server(&so)
+	}
+	r.server, err = New(so)
+	must(t, err)
+	udp, err := Listen(t.Context(), "127.0.0.1:0", 1<<20, 1<<20)
+	must(t, err)
+	r.addr, _ = udp.LocalAddr().(*net.UDPAddr)
+	ctx := context.WithoutCancel(t.Context())
+	go func() { r.served <- r.server.Serve(ctx, udp) }()
+	t.Cleanup(r.close)
+	return r
+}
+
+func (r *testServer) close() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	if err := r.server.Close(ctx); err != nil {
+		r.t.Error(err)
+	}
+	if err := <-r.served; !errors.Is(err, ErrServerClosed) {
+		r.t.Error(err)
+	}
+}
+
+// createStream creates a stream in tenant t1.
+func (r *testServer) createStream(name string, shards int, durable bool, change ...func(*cluster.Topic)) *cluster.Topic {
+	r.t.Helper()
+	topic := &cluster.Topic{
+		Tenant: "t1", Namespace: "default", Name: name, Durable: durable, Consistency: cluster.ConsistencyLeader,
+	}
+	_, err := rand.Read(topic.ID[:])
+	must(r.t, err)
+	for range shards {
+		topic.Partitions = append(topic.Partitions,
+			cluster.Partition{Leader: testBrokerID, Replicas: []ids.BrokerID{testBrokerID}})
+	}
+	for _, f := range change {
+		f(topic)
+	}
+	r.meta.change(func(b *cluster.Builder) { must(r.t, b.PutTopic(topic)) })
+	return r.meta.Image().TopicByID(topic.ID)
+}
+
+func (r *testServer) deleteStream(topic *cluster.Topic) {
+	r.meta.change(func(b *cluster.Builder) { b.DeleteTopic(topic) })
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// metricValue sums the series of a counter or gauge that have all the given label values.
+func metricValue(t testing.TB, r *testServer, name string, values ...string) float64 {
+	t.Helper()
+	families, err := r.registry.Gather()
+	must(t, err)
+	sum := 0.0
+	for _, f := range families {
+		if f.GetName() == name {
+			for _, m := range f.GetMetric() {
+				has := func(value string) bool {
+					return slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return l.GetValue() == value })
+				}
+				if !slices.ContainsFunc(values, func(value string) bool { return !has(value) }) {
+					sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+				}
+			}
+		}
+	}
+	return sum
+}
+
+// publishingStream returns a server-side stream that has in-flight publishes, or nil.
+func (r *testServer) publishingStream() *stream {
+	for _, conn := range r.server.connList() {
+		conn.mu.Lock()
+		defer conn.mu.Unlock()
+		for st := range conn.openStreams {
+			st.mu.Lock()
+			found := st.inFlight > 0
+			st.mu.Unlock()
+			if found {
+				return st
+			}
+		}
+	}
+	return nil
+}
+
+// inFlightCount returns the number of the stream's publishes that have not completed.
+func (st *stream) inFlightCount() int {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.inFlight
+}
+
+// onlySubscription returns the server's subscription, and fails the test unless there is exactly one.
+func (r *testServer) onlySubscription() *subscription {
+	r.t.Helper()
+	var all []*subscription
+	for _, c := range r.server.connList() {
+		all = append(all, c.subscriptionList()...)
+	}
+	if len(all) != 1 {
+		r.t.Fatalf("%d subscriptions, want 1", len(all))
+	}
+	return all[0]
+}
+
+// pendingResponseBytes returns the total size of the server's unsent responses.
+func (r *testServer) pendingResponseBytes() (n int) {
+	for _, c := range r.server.connList() {
+		c.mu.Lock()
+		for st := range c.openStreams {
+			st.mu.Lock()
+			n += len(st.pending) + st.writingBytes
+			st.mu.Unlock()
+		}
+		c.mu.Unlock()
+	}
+	return n
+}
+
+// exhaustFrameMemory reserves all memory for large frames until the test ends.
+func (r *testServer) exhaustFrameMemory() {
+	res := &budget.Reservation{Tenant: "t2"}
+	r.server.frameMemory.Resize(res, r.server.opts.MemoryBudget/4)
+	r.t.Cleanup(func() { r.server.frameMemory.Release(res) })
+}
