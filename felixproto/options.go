@@ -72,7 +72,7 @@ type Options struct {
 	MaxStreamWindow  int // default 16 MiB
 	MaxConnWindow    int // default 16 MiB
 	// MemoryBudget is divided equally among receive windows, large frames, subscriber queues and replay. Entity state
-	// has a separate limit of the same size. The default is 256 MiB.
+	// has a separate limit equal to MemoryBudget. The default is 256 MiB.
 	MemoryBudget int64
 	// Memory is the parent of all the server's memory budgets. It may be nil.
 	Memory *budget.Budget
