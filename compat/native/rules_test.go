@@ -13,8 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
-// The numbers here are rows of the streams rules (docs/native-rows.md).
-
 // api calls the REST API of streams as the development profile's owner; path goes behind "streams".
 func (s *server) api(t *testing.T, method, path string, body map[string]any) (int, map[string]any) {
 	t.Helper()
