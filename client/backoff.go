@@ -7,37 +7,37 @@ import (
 	"time"
 )
 
-// backoff counts failed attempts and waits between them.
+// backoff implements exponential backoff with full jitter.
 type backoff struct {
-	lowest, highest time.Duration
-	failed          int
+	minDelay, maxDelay time.Duration
+	failures           int
 }
 
-func (c *Client) backoff() backoff {
-	return backoff{lowest: c.cfg.BackoffMin, highest: c.cfg.BackoffMax}
+func (c *Client) newBackoff() backoff {
+	return backoff{minDelay: c.cfg.BackoffMin, maxDelay: c.cfg.BackoffMax}
 }
 
-// next is how long to wait before the next attempt after err. A server that names a time is waited for at least that long.
+// next records a failed attempt and returns the delay before the next one. The delay is at least err's RetryAfter.
 func (b *backoff) next(err error) time.Duration {
-	ceiling := b.highest
-	if b.lowest <= b.highest>>b.failed {
-		ceiling = b.lowest << b.failed
+	ceiling := b.maxDelay
+	if b.minDelay <= b.maxDelay>>b.failures {
+		ceiling = b.minDelay << b.failures
 	}
-	b.failed++
+	b.failures++
 	wait := time.Duration(rand.Int64N(max(int64(ceiling), 1)))
-	var refused *Error
-	if errors.As(err, &refused) {
-		wait = max(wait, refused.RetryAfter)
+	var rejection *Error
+	if errors.As(err, &rejection) {
+		wait = max(wait, rejection.RetryAfter)
 	}
 	return wait
 }
 
-// wait waits before the next attempt. It returns ctx's cause when that ends first.
+// wait sleeps until the next attempt is due or ctx is done.
 func (b *backoff) wait(ctx context.Context, err error) error {
-	return pause(ctx, b.next(err))
+	return sleep(ctx, b.next(err))
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// TestBackoff stays within its bounds however often an attempt fails, and however long they are.
+// The delay stays within its limits and does not overflow after many failures.
 func TestBackoff(t *testing.T) {
 	for _, b := range []backoff{
-		{lowest: 50 * time.Millisecond, highest: 2 * time.Second},
-		{lowest: 1, highest: 1},
-		{lowest: 50 * time.Hour, highest: 1000 * time.Hour},
-		{lowest: 1, highest: math.MaxInt64},
+		{minDelay: 50 * time.Millisecond, maxDelay: 2 * time.Second},
+		{minDelay: 1, maxDelay: 1},
+		{minDelay: 50 * time.Hour, maxDelay: 1000 * time.Hour},
+		{minDelay: 1, maxDelay: math.MaxInt64},
 	} {
 		for range 100 {
-			if wait := b.next(nil); wait < 0 || wait > b.highest {
-				t.Fatalf("%v after %d failures, of at most %v", wait, b.failed, b.highest)
+			if wait := b.next(nil); wait < 0 || wait > b.maxDelay {
+				t.Fatalf("delay %v after %d failures, want at most %v", wait, b.failures, b.maxDelay)
 			}
 		}
 	}

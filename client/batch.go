@@ -5,48 +5,52 @@ import (
 	"time"
 )
 
-// batch is what one frame carries.
+// batch is a group of records with the same key that are sent in one publish frame.
 type batch struct {
-	key      []byte
-	keyed    bool // there is a key, perhaps empty
-	named    bool // it names its shard, which is the lane's
-	sealed   bool // nothing is added any more
-	count    int
-	encoded  []byte    // payloads, each behind its length
-	promises []promise // one a record; a single one for a batch that was published as such
-	cost     int       // of budget
-	since    time.Time // when its first record was taken on
+	key           []byte
+	hasKey        bool // distinguishes an empty key from no key
+	explicitShard bool // the request specifies the shard instead of letting the server hash the key
+	sealed        bool // no more records may be added
+	count         int
+	encoded       []byte    // length-prefixed payloads
+	promises      []promise // one per record, or a single one for PublishBatch
+	cost          int       // bytes charged to the publisher's budget
+	enqueuedAt    time.Time // when the first record was enqueued
 
-	request   uint64    // of the present stream
-	at        time.Time // when it was sent
-	numbered  bool      // sequence is set
-	sequence  uint64
-	uncertain bool    // it may have been applied
-	absent    absence // of the stream, as the server has it
-	state     state
-	ack       Ack
-	err       error // why it failed, or why it is repeated
+	requestID    uint64 // unique within the current QUIC stream
+	sentAt       time.Time
+	hasSequence  bool
+	sequence     uint64
+	maybeWritten bool // an earlier attempt may have been written
+	notFound     notFoundTimer
+	state        batchState
+	ack          Ack
+	err          error // the final error, or the reason for the retry
 }
 
-// state is where a batch is.
-type state uint8
+// batchState is the delivery state of a batch.
+type batchState uint8
 
 const (
-	waiting  state = iota // not answered
-	repeated              // refused, and to be sent again
-	settled               // ack or err is the outcome
-	dropped               // settled, failed, and its number was not used up
+	batchPending batchState = iota // not yet sent, or awaiting a response
+	batchRetry                     // failed and will be resent
+	batchDone                      // ack or err holds the final result
+	batchDropped                   // failed for good without consuming its sequence number
 )
 
-// joinable is the part of DeliveryTimeout for which further records may join a batch: they have its deadline, which is that of its first.
-const joinable = 16
+// appendWindowDivisor limits appending to the first 1/16 of a batch's DeliveryTimeout, because later records inherit
+// the deadline of the first.
+const appendWindowDivisor = 16
 
-// takes reports whether a record may travel with the batch: the key is the batch's, so it must be the same.
-func (b *batch) takes(key []byte, named bool, size int, p *Publisher) bool {
-	return !b.sealed && !b.numbered && b.state == waiting && b.keyed == (key != nil) && b.named == named && bytes.Equal(b.key, key) &&
+// canAppend reports whether a record can join the batch. The batch must be unsent, have the same key and stay within
+// its limits.
+func (b *batch) canAppend(key []byte, explicitShard bool, size int, p *Publisher) bool {
+	return !b.sealed && !b.hasSequence && b.state == batchPending && b.hasKey == (key != nil) &&
+		b.explicitShard == explicitShard && bytes.Equal(b.key, key) &&
 		b.count < p.opts.MaxBatchRecords && len(b.encoded)+size <= p.opts.MaxBatchBytes &&
-		p.fits(key, len(b.encoded)+size, b.count+1, named) && time.Since(b.since) <= p.opts.DeliveryTimeout/joinable
+		p.fits(key, len(b.encoded)+size, b.count+1, explicitShard) &&
+		time.Since(b.enqueuedAt) <= p.opts.DeliveryTimeout/appendWindowDivisor
 }
 
-// held is roughly what an empty batch takes in memory.
-func (b *batch) held() int64 { return int64(cap(b.encoded) + cap(b.key) + 16*cap(b.promises)) }
+// retainedBytes estimates the memory that the batch holds while it is in the free list.
+func (b *batch) retainedBytes() int64 { return int64(cap(b.encoded) + cap(b.key) + 16*cap(b.promises)) }

@@ -7,9 +7,9 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// BenchmarkEnqueue takes records on, frames them and settles them, without a connection. It must not allocate.
+// BenchmarkEnqueue enqueues, encodes and acknowledges records without a connection. It must not allocate.
 func BenchmarkEnqueue(b *testing.B) {
-	l := testLane(PublisherOptions{})
+	sw := newTestWriter(PublisherOptions{})
 	value := make([]byte, 100)
 	done := func(Ack, error) {}
 	var first uint64
@@ -17,17 +17,17 @@ func BenchmarkEnqueue(b *testing.B) {
 	b.SetBytes(int64(len(value)))
 	i := 0
 	for b.Loop() {
-		l.mustAdd(value, done)
+		sw.mustAdd(value, done)
 		if i++; i%100 == 0 {
-			l.fill(&first)
-			if err := l.answered(first, int64(i), nil); err != nil {
+			sw.encodeReady(&first)
+			if err := sw.handleAck(first, int64(i), nil); err != nil {
 				b.Fatal(err)
 			}
 		}
 	}
 }
 
-// BenchmarkEvents decodes frames of 64 events of 100 bytes; a round is a frame.
+// BenchmarkEvents decodes one frame of 64 events of 100 bytes per iteration.
 func BenchmarkEvents(b *testing.B) {
 	for _, reuse := range []bool{false, true} {
 		name := "owned"
@@ -35,9 +35,10 @@ func BenchmarkEvents(b *testing.B) {
 			name = "reused"
 		}
 		b.Run(name, func(b *testing.B) {
-			s := &Subscription{c: &Client{cfg: Config{}.withDefaults()}, opts: SubscribeOptions{ReuseBuffers: reuse}, out: make(chan *delivery, 1), life: b.Context()}
-			r := newReader(s, 0)
-			r.accept(&wire.Subscribed{StartOffset: wire.Some[uint64](0), LiveOffset: wire.Some[uint64](0)})
+			s := &Subscription{c: &Client{cfg: Config{}.withDefaults()}, opts: SubscribeOptions{ReuseBuffers: reuse},
+				out: make(chan *delivery, 1), ctx: b.Context()}
+			r := newShardReader(s, 0)
+			r.handleSubscribed(&wire.Subscribed{StartOffset: wire.Some[uint64](0), LiveOffset: wire.Some[uint64](0)})
 			values := make([][]byte, 64)
 			for i := range values {
 				values[i] = make([]byte, 100)
@@ -52,7 +53,7 @@ func BenchmarkEvents(b *testing.B) {
 				frame = wire.AppendEventBatch(frame[:0], &head, 0, list)
 				head.BaseOffset += 64
 				in.Reset(frame)
-				if err := r.frame(in); err != nil {
+				if err := r.readFrame(in); err != nil {
 					b.Fatal(err)
 				}
 				for range 64 {

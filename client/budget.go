@@ -2,119 +2,50 @@ package client
 
 import (
 	"context"
-	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
-// budget bounds the bytes of records that are not answered. Whoever finds no room waits in line: a large record is not overtaken for
-// ever by small ones.
+// budget limits the bytes of a publisher's unacknowledged records. Waiters are served in FIFO order, so small
+// records cannot starve a large one.
 type budget struct {
 	limit int
-
-	mu      sync.Mutex
-	used    int             // guarded by mu: bytes
-	records int             // guarded by mu: records whose outcome is not told
-	line    []*claim        // guarded by mu: those who wait, first come first
-	empty   []chan struct{} // guarded by mu: those who wait until there is no record
+	sem   *semaphore.Weighted
 }
 
-// claim is somebody's wait for room.
-type claim struct {
-	bytes int
-	ready chan struct{}
+func newBudget(limit int) budget {
+	return budget{limit: limit, sem: semaphore.NewWeighted(int64(limit))}
 }
 
-// acquire takes bytes for one call's records. Without room it waits for that as long as ctx lasts or closed is open, or with try returns
-// ErrBufferFull. A claim larger than the whole budget gets it all to itself.
-func (b *budget) acquire(ctx context.Context, closed <-chan struct{}, bytes int, try bool) error {
-	b.mu.Lock()
-	if len(b.line) == 0 && b.fitsLocked(bytes) {
-		b.used += bytes
-		b.records++
-		b.mu.Unlock()
+// cost returns the bytes to acquire for one publish call. A call that exceeds the limit takes the whole budget.
+func (b *budget) cost(key []byte, size int) int { return min(size+len(key)+callOverhead, b.limit) }
+
+// acquire reserves bytes, waiting until ctx or publisherCtx is done. If try is set, it returns ErrBufferFull instead
+// of waiting.
+func (b *budget) acquire(ctx, publisherCtx context.Context, bytes int, try bool) error {
+	if b.sem.TryAcquire(int64(bytes)) {
 		return nil
 	}
 	if try {
-		b.mu.Unlock()
 		return ErrBufferFull
 	}
-	cl := &claim{bytes: bytes, ready: make(chan struct{})}
-	b.line = append(b.line, cl)
-	b.mu.Unlock()
-	var err error
-	select {
-	case <-cl.ready:
-		b.mu.Lock()
-		b.records++
-		b.mu.Unlock()
-		return nil
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-	case <-closed:
-		err = ErrClosed
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for i, waiting := range b.line {
-		if waiting == cl {
-			b.line = append(b.line[:i], b.line[i+1:]...)
-			b.admitLocked()
-			return err
-		}
-	}
-	// Room came at the same moment.
-	b.used -= bytes
-	b.admitLocked()
-	return err
-}
-
-func (b *budget) fitsLocked(bytes int) bool { return b.used == 0 || b.used+bytes <= b.limit }
-
-// release gives back what answered records took. Their outcomes are told after that, so that whoever is told finds room for more.
-func (b *budget) release(bytes int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.used -= bytes
-	b.admitLocked()
-}
-
-// answered says that the outcomes of so many records are told.
-func (b *budget) answered(records int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.records -= records
-	if b.records == 0 {
-		for _, ch := range b.empty {
-			close(ch)
-		}
-		b.empty = nil
-	}
-}
-
-func (b *budget) admitLocked() {
-	n := 0
-	for ; n < len(b.line) && b.fitsLocked(b.line[n].bytes); n++ {
-		b.used += b.line[n].bytes
-		close(b.line[n].ready)
-	}
-	if n > 0 {
-		b.line = append(b.line[:0], b.line[n:]...)
-	}
-}
-
-// wait waits until the outcome of every record is told.
-func (b *budget) wait(ctx context.Context) error {
-	b.mu.Lock()
-	if b.records == 0 {
-		b.mu.Unlock()
-		return nil
-	}
-	ch := make(chan struct{})
-	b.empty = append(b.empty, ch)
-	b.mu.Unlock()
-	select {
-	case <-ch:
-		return nil
-	case <-ctx.Done():
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(publisherCtx, func() { cancel(ErrClosed) })()
+	if b.sem.Acquire(ctx, int64(bytes)) != nil {
 		return context.Cause(ctx)
 	}
+	return nil
+}
+
+// release frees bytes. Writers call it before running callbacks, so that a callback can reuse the space.
+func (b *budget) release(bytes int) { b.sem.Release(int64(bytes)) }
+
+// waitEmpty blocks until all current holders and waiters have released their bytes, or ctx is done.
+func (b *budget) waitEmpty(ctx context.Context) error {
+	err := b.acquire(ctx, context.Background(), b.limit, false)
+	if err == nil {
+		b.release(b.limit)
+	}
+	return err
 }

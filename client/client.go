@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,17 +19,18 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// NoOffset stands for an offset that there is none of: on an ephemeral stream, and in an answer that was given before the write.
+// NoOffset means that no offset is available, because the stream is ephemeral or the server acknowledged before
+// writing.
 const NoOffset int64 = -1
 
-// Stream names a stream of the client's tenant.
+// Stream identifies a stream in the client's tenant.
 type Stream struct {
-	// Namespace is "default" if it is empty.
+	// Namespace defaults to "default".
 	Namespace string
 	Name      string
 }
 
-// String is namespace and name with a dot between them, as Kafka clients know the stream; the default namespace is left out.
+// String returns the stream's Kafka topic name: "namespace.name", or just the name in the default namespace.
 func (s Stream) String() string {
 	if s.Namespace == "" || s.Namespace == "default" {
 		return s.Name
@@ -36,81 +38,83 @@ func (s Stream) String() string {
 	return s.Namespace + "." + s.Name
 }
 
-func (s Stream) normal() Stream {
-	setDefault(&s.Namespace, "default")
+func (s Stream) withDefaults() Stream {
+	s.Namespace = cmp.Or(s.Namespace, "default")
 	return s
 }
 
-// offsetOf is an offset that a server names. One that no log reaches is cut to the largest.
-func offsetOf(n uint64) int64 { return int64(min(n, math.MaxInt64)) }
+// clampInt64 converts an unsigned wire value to int64, saturating at math.MaxInt64.
+func clampInt64(n uint64) int64 { return int64(min(n, math.MaxInt64)) }
 
-// Client holds the connections to a cluster, which may be one server. All methods may be called concurrently.
+// Client manages the connections to a Felix server or cluster. It is safe for concurrent use.
 type Client struct {
 	cfg  Config
 	tls  *tls.Config
 	quic *quic.Config
 
-	life context.Context //nolint:containedctx // of all goroutines, ended by Close
-	end  context.CancelCauseFunc
+	ctx    context.Context //nolint:containedctx // lifetime of all goroutines; canceled by Close
+	cancel context.CancelCauseFunc
 
-	mu      sync.Mutex
-	closed  bool                // guarded by mu
-	slots   map[slotKey]*slot   // guarded by mu
-	servers []string            // guarded by mu: addresses to enter the cluster by; the configured ones first
-	entry   int                 // guarded by mu: the one of servers that worked last
-	routes  map[Stream]*route   // guarded by mu: what is known of streams, at most maxRoutes
-	users   map[closer]struct{} // guarded by mu: publishers and subscriptions
-	newest  map[string]*conn    // guarded by mu: by address, the connection that was made last, unless it has ended
-	lastID  uint64              // guarded by mu: of requests
+	mu        sync.Mutex
+	closed    bool                  // guarded by mu
+	slots     map[slotKey]*connSlot // guarded by mu
+	servers   []string              // guarded by mu: known server addresses, starting with Config.Addrs
+	preferred int                   // guarded by mu: index in servers of the address to try first
+	routes    map[Stream]*route     // guarded by mu: routing cache with at most maxRoutes entries
+	children  map[aborter]struct{}  // guarded by mu: publishers and subscriptions
+	newest    map[string]*conn      // guarded by mu: the most recent live connection to each address
+	lastID    uint64                // guarded by mu: last request ID
 }
 
-// closer is a publisher or a subscription.
-type closer interface{ abort() }
+// aborter is a Publisher or Subscription, which Client.Close must stop.
+type aborter interface{ abort() }
 
-// role separates connections by what they carry, so that a flood of events does not stand in the way of acknowledgements.
-type role uint8
+// connRole separates request connections from event connections, so that events cannot delay acknowledgements.
+type connRole uint8
 
 const (
-	requests role = iota
-	events
+	roleRequests connRole = iota
+	roleEvents
 )
 
-// slotKey names a place for a connection.
+// slotKey identifies a slot in the connection pool.
 type slotKey struct {
 	addr  string
-	role  role
+	role  connRole
 	index int
 }
 
-// slot is a place for one connection. Whoever holds lock may dial.
-type slot struct {
-	lock   chan struct{} // holds one value while it is free
-	cn     *conn         // guarded by lock
-	failed atomic.Uint64 // attempts to dial that have failed by themselves
-	err    error         // guarded by lock: of the last such attempt
+// connSlot holds one pooled connection. Only the goroutine that holds lock may dial.
+type connSlot struct {
+	lock     chan struct{} // cancelable mutex; contains a value when unlocked
+	cn       *conn         // guarded by lock
+	failures atomic.Uint64 // number of failed dials, excluding canceled ones
+	err      error         // guarded by lock: error of the last failed dial
 }
 
-// maxRoutes bounds the streams of which shards and owners are remembered; beyond it the memory is begun anew.
+// maxRoutes limits the routing cache. The cache is cleared when it is full.
 const maxRoutes = 10_000
 
-// Connect connects to the first of cfg.Addrs that answers, authenticates, and learns the other servers of the cluster. It tries each
-// address once; ctx ends that earlier.
+// Connect connects to the first reachable address in cfg.Addrs, authenticates and discovers the cluster's other
+// servers. It tries each address once.
 //
-// Errors: those of cfg; *ConnectionError with the last address if none answers; ErrUnauthenticated if the token is refused.
+// It returns a *ConnectionError for the last address if none is reachable, and ErrUnauthenticated if the token is
+// rejected.
 func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	secure, err := cfg.tls()
+	tlsConfig, err := cfg.tlsConfig()
 	if err != nil {
 		return nil, err
 	}
 	c := &Client{
-		cfg: cfg, tls: secure, quic: cfg.quic(), slots: map[slotKey]*slot{}, servers: slices.Clone(cfg.Addrs), routes: map[Stream]*route{},
-		users: map[closer]struct{}{}, newest: map[string]*conn{},
+		cfg: cfg, tls: tlsConfig, quic: cfg.quicConfig(), slots: map[slotKey]*connSlot{},
+		servers: slices.Clone(cfg.Addrs), routes: map[Stream]*route{},
+		children: map[aborter]struct{}{}, newest: map[string]*conn{},
 	}
-	c.life, c.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	if err := c.discover(ctx); err != nil {
 		_ = c.Close()
 		return nil, err
@@ -118,22 +122,19 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close ends all publishers, subscriptions and connections and waits until their goroutines have ended. Records that are not answered
-// fail: close publishers first to wait for them. It may be called more than once.
+// Close stops all publishers and subscriptions, closes all connections and waits for their goroutines. Unacknowledged
+// records fail, so close publishers first to deliver them. Close may be called more than once.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.closed = true
-	users := make([]closer, 0, len(c.users))
-	for u := range c.users {
-		users = append(users, u)
-	}
+	children := slices.Collect(maps.Keys(c.children))
 	c.mu.Unlock()
-	c.end(ErrClosed)
-	for _, u := range users {
+	c.cancel(ErrClosed)
+	for _, u := range children {
 		u.abort()
 	}
 	c.mu.Lock()
-	slots := slices.Collect(maps.Values(c.slots)) // there will be no others
+	slots := slices.Collect(maps.Values(c.slots)) // no slots are added once closed is set
 	c.mu.Unlock()
 	for _, s := range slots {
 		<-s.lock
@@ -145,24 +146,24 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// join makes u end with the client.
-func (c *Client) join(u closer) error {
+// register arranges for Close to abort u. It returns ErrClosed if the client is already closed.
+func (c *Client) register(u aborter) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
 		return ErrClosed
 	}
-	c.users[u] = struct{}{}
+	c.children[u] = struct{}{}
 	return nil
 }
 
-func (c *Client) leave(u closer) {
+func (c *Client) unregister(u aborter) {
 	c.mu.Lock()
-	delete(c.users, u)
+	delete(c.children, u)
 	c.mu.Unlock()
 }
 
-// requestID is a new one; ids are unique to the client.
+// requestID returns a new request ID, unique within the client.
 func (c *Client) requestID() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,11 +171,11 @@ func (c *Client) requestID() uint64 {
 	return c.lastID
 }
 
-// bounded gives a call the configured time, and ends it when the client is closed.
-func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+// requestContext returns a context that ends after RequestTimeout or when the client is closed.
+func (c *Client) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
 	ctx, end := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(c.life, func() { end(ErrClosed) })
+	stop := context.AfterFunc(c.ctx, func() { end(ErrClosed) })
 	return ctx, func() {
 		stop()
 		end(nil)
@@ -182,8 +183,8 @@ func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFu
 	}
 }
 
-// slot finds a place for a connection.
-func (c *Client) slot(k slotKey) (*slot, error) {
+// slot returns the pool slot for k, creating it if necessary.
+func (c *Client) slot(k slotKey) (*connSlot, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -191,20 +192,20 @@ func (c *Client) slot(k slotKey) (*slot, error) {
 	}
 	s := c.slots[k]
 	if s == nil {
-		s = &slot{lock: make(chan struct{}, 1)}
+		s = &connSlot{lock: make(chan struct{}, 1)}
 		s.lock <- struct{}{}
 		c.slots[k] = s
 	}
 	return s, nil
 }
 
-// connection gives the connection of a place, a new one if there is none that lives.
+// connection returns the slot's connection, dialing if it has no live one.
 func (c *Client) connection(ctx context.Context, k slotKey) (*conn, error) {
 	s, err := c.slot(k)
 	if err != nil {
 		return nil, err
 	}
-	failed := s.failed.Load()
+	failed := s.failures.Load()
 	select {
 	case <-s.lock:
 	case <-ctx.Done():
@@ -218,23 +219,24 @@ func (c *Client) connection(ctx context.Context, k slotKey) (*conn, error) {
 		s.cn.close()
 		s.cn = nil
 	}
-	if c.life.Err() != nil {
+	if c.ctx.Err() != nil {
 		return nil, ErrClosed
 	}
-	if s.failed.Load() != failed {
-		return nil, s.err // those who waited for the same attempt share its failure; each with one of its own would take too long
+	if s.failures.Load() != failed {
+		// A dial failed while we waited for the lock. Share its error so that waiters do not time out one by one.
+		return nil, s.err
 	}
 	s.cn, err = c.dial(ctx, k.addr)
 	if err != nil && ctx.Err() == nil {
 		s.err = err
-		s.failed.Add(1)
+		s.failures.Add(1)
 	}
 	return s.cn, err
 }
 
-// enter gives a connection to addr, or to any server of the cluster if addr is empty or cannot be reached: an owner's address may be one
-// that this client cannot use, and whoever is asked instead forwards or says so.
-func (c *Client) enter(ctx context.Context, addr string, r role, index int) (*conn, error) {
+// connectAny returns a connection to addr, or to any known server if addr is empty or unreachable. The other server
+// can then forward or redirect the request.
+func (c *Client) connectAny(ctx context.Context, addr string, r connRole, index int) (*conn, error) {
 	if addr != "" {
 		cn, err := c.connection(ctx, slotKey{addr, r, index})
 		if err == nil || ctx.Err() != nil || errors.Is(err, ErrClosed) {
@@ -242,21 +244,22 @@ func (c *Client) enter(ctx context.Context, addr string, r role, index int) (*co
 		}
 	}
 	c.mu.Lock()
-	servers, first := slices.Clone(c.servers), c.entry
+	servers, first := slices.Clone(c.servers), c.preferred
 	c.mu.Unlock()
 	var last error
 	for i := range servers {
-		at := (first + i) % len(servers)
-		cn, err := c.connection(ctx, slotKey{servers[at], r, index})
+		serverIndex := (first + i) % len(servers)
+		cn, err := c.connection(ctx, slotKey{servers[serverIndex], r, index})
 		if err == nil {
 			c.mu.Lock()
-			c.entry = at
+			c.preferred = serverIndex
 			c.mu.Unlock()
 			return cn, nil
 		}
 		if !errors.Is(context.Cause(ctx), context.Canceled) {
-			// The next call begins behind it, else one whose time is over here would never get to those that live.
-			c.leaveEntry(at)
+			// Start with the next server next time. Otherwise callers with short deadlines would never get past a
+			// dead one.
+			c.skipServer(serverIndex)
 		}
 		if ctx.Err() != nil || errors.Is(err, ErrClosed) {
 			return nil, err
@@ -266,53 +269,52 @@ func (c *Client) enter(ctx context.Context, addr string, r role, index int) (*co
 	return nil, last
 }
 
-// leaveEntry has the cluster entered by the next server, if it is entered by that one now.
-func (c *Client) leaveEntry(at int) {
+// skipServer advances the preferred server if it is currently servers[serverIndex].
+func (c *Client) skipServer(serverIndex int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.entry == at {
-		c.entry = (at + 1) % len(c.servers)
+	if c.preferred == serverIndex {
+		c.preferred = (serverIndex + 1) % len(c.servers)
 	}
 }
 
-// avoid has the cluster entered by another server after err, if that says that the present one is stopping, is lost, or does not answer.
-func (c *Client) avoid(err error) {
+// maybeFailOver advances the preferred server if err shows that it is draining, unreachable or unresponsive.
+func (c *Client) maybeFailOver(err error) {
 	draining := errors.Is(err, ErrDraining)
-	var lost *ConnectionError
-	if !draining && !errors.As(err, &lost) {
+	var connErr *ConnectionError
+	if !draining && !errors.As(err, &connErr) {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if draining || c.servers[c.entry] == lost.Addr {
-		c.entry = (c.entry + 1) % len(c.servers)
+	if draining || c.servers[c.preferred] == connErr.Addr {
+		c.preferred = (c.preferred + 1) % len(c.servers)
 	}
 }
 
-// discover learns the servers of the cluster. A server that does not tell them is no error. Each attempt has its own bound.
+// discover fetches the cluster's server addresses. Servers that do not support discovery are not an error.
 func (c *Client) discover(ctx context.Context) error {
 	var (
 		servers []Server
 		err     error
 	)
 	for range c.cfg.Addrs {
-		if servers, err = c.topology(ctx); !errors.Is(err, errSilent) || ctx.Err() != nil {
+		if servers, err = c.topology(ctx); !errors.Is(err, errUnresponsive) || ctx.Err() != nil {
 			break
 		}
-		c.avoid(err)
+		c.maybeFailOver(err)
 	}
 	if errors.Is(err, ErrUnsupported) {
 		return nil
 	}
 	for _, s := range servers {
-		c.remember(s.Addr)
+		c.addServer(s.Addr)
 	}
 	return err
 }
 
-// remember adds an address to enter the cluster by. Those that are no IP address and port are left out: names mean something else
-// elsewhere.
-func (c *Client) remember(addr string) {
+// addServer adds a discovered address. It ignores host names, which may resolve differently on the client.
+func (c *Client) addServer(addr string) {
 	if _, err := netip.ParseAddrPort(addr); err != nil {
 		return
 	}
@@ -323,20 +325,19 @@ func (c *Client) remember(addr string) {
 	}
 }
 
-// maxServers bounds what a server can make a client remember.
+// maxServers limits the number of discovered addresses.
 const maxServers = 1000
 
-// Server is a server of the cluster.
+// Server describes one server in the cluster.
 type Server struct {
 	NodeID string
-	// Addr is its address for clients, host:port.
+	// Addr is the host:port that the server advertises to clients.
 	Addr string
 }
 
-// Servers lists the servers of the cluster that clients may go to: those that have told an address and are not being drained. A server
-// that was not told how clients reach it lists none.
+// Servers lists the servers that advertise a client address and are not draining. The list may be empty.
 func (c *Client) Servers(ctx context.Context) ([]Server, error) {
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	var out []Server
 	err := c.retry(ctx, true, func() (err error) {
@@ -347,11 +348,11 @@ func (c *Client) Servers(ctx context.Context) ([]Server, error) {
 }
 
 func (c *Client) topology(ctx context.Context) ([]Server, error) {
-	cn, err := c.enter(ctx, "", requests, 0)
+	cn, err := c.connectAny(ctx, "", roleRequests, 0)
 	if err != nil {
 		return nil, err
 	}
-	view, err := ask[*wire.TopologyView](ctx, cn, &wire.Topology{})
+	view, err := query[*wire.TopologyView](ctx, cn, &wire.Topology{})
 	if err != nil {
 		return nil, err
 	}
@@ -362,14 +363,14 @@ func (c *Client) topology(ctx context.Context) ([]Server, error) {
 	return out, nil
 }
 
-// unknownFor is how long a stream that is not known may become known: servers learn of new streams with a delay.
-const unknownFor = 5 * time.Second
+// notFoundGrace is how long not_found errors are retried, because a new stream takes time to reach all servers.
+const notFoundGrace = 5 * time.Second
 
-// absence is since when every attempt has failed with not_found.
-type absence struct{ since time.Time }
+// notFoundTimer tracks how long consecutive attempts have failed with not_found.
+type notFoundTimer struct{ since time.Time }
 
-// lasts takes the failure of the next attempt, and reports whether the stream has been unknown for longer than unknownFor.
-func (a *absence) lasts(err error) bool {
+// expired records the error of an attempt and reports whether not_found has persisted for longer than notFoundGrace.
+func (a *notFoundTimer) expired(err error) bool {
 	if !errors.Is(err, ErrNotFound) {
 		a.since = time.Time{}
 		return false
@@ -377,28 +378,28 @@ func (a *absence) lasts(err error) bool {
 	if a.since.IsZero() {
 		a.since = time.Now()
 	}
-	return time.Since(a.since) > unknownFor
+	return time.Since(a.since) > notFoundGrace
 }
 
-// retry calls f until it succeeds, fails for good, or ctx ends; then the error is ctx's and the last one of f. again says that applying f twice does
-// no harm.
-func (c *Client) retry(ctx context.Context, again bool, f func() error) error {
+// retry calls f with backoff until it succeeds, fails permanently or ctx is done. A context error also wraps f's last
+// error. idempotent allows retries when the outcome is unknown.
+func (c *Client) retry(ctx context.Context, idempotent bool, f func() error) error {
 	var (
-		b      = c.backoff()
-		absent absence
-		last   error
+		b        = c.newBackoff()
+		notFound notFoundTimer
+		last     error
 	)
 	for {
 		err := f()
 		if ctx.Err() != nil && last != nil && err != nil {
 			return fmt.Errorf("%w, after %w", err, last)
 		}
-		if err == nil || ctx.Err() != nil || !retryable(err, again) {
+		if err == nil || ctx.Err() != nil || !shouldRetry(err, idempotent) {
 			return err
 		}
 		last = err
-		c.avoid(err)
-		if absent.lasts(err) {
+		c.maybeFailOver(err)
+		if notFound.expired(err) {
 			return err
 		}
 		if wait := b.wait(ctx, err); wait != nil {

@@ -8,44 +8,45 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// PublishIf stores values under one key (nil for none) as one batch, if the shard's next offset is expected; of several writers that expect
-// the same one exactly one succeeds. It is answered after the write.
+// PublishIf appends values as one batch if the shard's next offset equals expected. Among concurrent writers that
+// expect the same offset, exactly one succeeds. key may be nil. The server responds after the write.
 //
-// Nothing is sent again by itself once it may have been applied. After ErrOutcomeUnknown read the shard at the expected offset to see what
-// became of it.
+// PublishIf never retries a request that may have been applied. After ErrOutcomeUnknown, read the expected offset to
+// learn the result.
 //
-// Errors: *OffsetMismatchError with the actual next offset; ErrTooLarge; ErrInvalidRequest for an ephemeral stream or no values; others of
-// the server.
+// Errors include *OffsetMismatchError with the actual next offset, ErrTooLarge, and ErrInvalidRequest if the stream
+// is ephemeral or values is empty.
 func (c *Client) PublishIf(ctx context.Context, s Stream, expected int64, key []byte, values ...[]byte) (Ack, error) {
 	return c.publishIf(ctx, s, nil, expected, key, values)
 }
 
-// PublishIfTo is PublishIf to a shard that the caller names, whatever the key says, as with Record.Shard.
+// PublishIfTo is like PublishIf but writes to the given shard regardless of the key.
 func (c *Client) PublishIfTo(ctx context.Context, s Stream, shard uint32, expected int64, key []byte, values ...[]byte) (Ack, error) {
 	return c.publishIf(ctx, s, &shard, expected, key, values)
 }
 
-func (c *Client) publishIf(ctx context.Context, s Stream, named *uint32, expected int64, key []byte, values [][]byte) (Ack, error) {
+func (c *Client) publishIf(ctx context.Context, s Stream, explicitShard *uint32, expected int64, key []byte, values [][]byte) (Ack, error) {
 	if expected < 0 {
-		return Ack{}, errors.New("felix: a negative offset is expected")
+		return Ack{}, errors.New("felix: expected offset must not be negative")
 	}
-	s = s.normal()
+	s = s.withDefaults()
 	size := 0
 	for _, v := range values {
-		size += payloadPrefix + len(v)
+		size += lengthPrefixBytes + len(v)
 	}
 	if len(values) > wire.MaxPayloads || !c.fitsMessage(s, key, jsonBytes(size, len(values))) {
-		return Ack{}, fmt.Errorf("%w: a batch of %d bytes under a key of %d", ErrTooLarge, size, len(key))
+		return Ack{}, fmt.Errorf("%w: batch of %d bytes with a %d-byte key", ErrTooLarge, size, len(key))
 	}
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
-	shard, err := c.shardFor(ctx, s, key, named)
+	shard, err := c.shardFor(ctx, s, key, explicitShard)
 	if err != nil {
 		return Ack{}, err
 	}
 	m := &wire.PublishIf{
-		StreamScope: c.scope(s), Payloads: wire.MakePayloads(values...), Key: key, ExpectedOffset: uint64(expected), RequestID: c.requestID(),
-		Shard: asNamed(named),
+		StreamScope: c.scope(s), Payloads: wire.MakePayloads(values...), Key: key, ExpectedOffset: uint64(expected),
+		RequestID: c.requestID(),
+		Shard:     optionalShard(explicitShard),
 	}
 	a, err := expect[*wire.PublishOK](c.request(ctx, s, shard, false, m))
 	if err != nil {
@@ -54,15 +55,15 @@ func (c *Client) publishIf(ctx context.Context, s Stream, named *uint32, expecte
 	return Ack{Shard: shard, Offset: optionalOffset(a.Offset)}, nil
 }
 
-// fitsMessage says that a write to a stream under a key, with so much JSON besides, fits a frame.
-func (c *Client) fitsMessage(s Stream, key []byte, rest int) bool {
-	return len(key) <= maxName && rest <= c.messageRoom(s, key)
+// fitsMessage reports whether a JSON request with the given key and bodyBytes of other content fits in a frame.
+func (c *Client) fitsMessage(s Stream, key []byte, bodyBytes int) bool {
+	return len(key) <= maxNameBytes && bodyBytes <= c.maxJSONBodyBytes(s, key)
 }
 
-// shardFor is the shard of a request: the one that it names, or else the key's.
-func (c *Client) shardFor(ctx context.Context, s Stream, key []byte, named *uint32) (uint32, error) {
-	if named != nil {
-		return *named, nil // the server knows whether there is one
+// shardFor returns *explicitShard if it is set, and otherwise the shard that key hashes to.
+func (c *Client) shardFor(ctx context.Context, s Stream, key []byte, explicitShard *uint32) (uint32, error) {
+	if explicitShard != nil {
+		return *explicitShard, nil // the server validates it
 	}
 	r, err := c.route(ctx, s)
 	if err != nil {
@@ -71,57 +72,57 @@ func (c *Client) shardFor(ctx context.Context, s Stream, key []byte, named *uint
 	return r.shardOf(key), nil
 }
 
-func asNamed(shard *uint32) wire.Opt[uint32] {
+func optionalShard(shard *uint32) wire.Opt[uint32] {
 	if shard == nil {
 		return wire.Opt[uint32]{}
 	}
 	return wire.Some(*shard)
 }
 
-// changeOverhead bounds what the JSON of a change has beside its key and value.
+// changeOverhead is an upper bound on the JSON size of a Change, excluding its key and value.
 const changeOverhead = 64
 
-// Change is one change of an entity's state.
+// Change sets or deletes one key of an entity's state.
 type Change struct {
 	Key string
-	// Value is what the key gets.
+	// Value is the key's new value.
 	Value []byte
 	// Delete removes the key instead.
 	Delete bool
 }
 
-// Commit is an event together with changes of the state of the entity that it is about.
+// Commit is an event about an entity, together with the changes it makes to that entity's key-value state.
 type Commit struct {
-	// EntityKey names the entity, and decides on the shard as a record's key does.
+	// EntityKey identifies the entity and selects the shard, like Record.Key.
 	EntityKey []byte
-	// Event is the value of the record that subscribers get.
+	// Event is the record value delivered to subscribers.
 	Event []byte
 	// Changes are applied in order.
 	Changes []Change
-	// Expected, if it is set, is the offset that the record must get; see PublishIf.
+	// Expected, if set, makes the commit conditional on the shard's next offset. See Client.PublishIf.
 	Expected *int64
-	// Shard, if it is set, is where the event goes, whatever EntityKey says, as with Record.Shard. State is kept by shard: read what the
-	// commit changed with StateIn.
+	// Shard, if set, overrides the shard selected by EntityKey. State is stored per shard, so read it back with
+	// Client.StateIn.
 	Shard *uint32
 }
 
-// Commit stores an event and changes of state in one record of a durable stream: every reader sees both or neither. The offset of the answer
-// is the version of each changed key.
+// Commit atomically writes an event and its state changes as one record of a durable stream. The returned offset
+// becomes the version of each changed key.
 //
-// Nothing is sent again by itself once it may have been applied. Errors are those of PublishIf.
+// Commit never retries a request that may have been applied. It returns the same errors as PublishIf.
 func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, error) {
 	if commit.Expected != nil && *commit.Expected < 0 {
-		return Ack{}, errors.New("felix: a negative offset is expected")
+		return Ack{}, errors.New("felix: expected offset must not be negative")
 	}
-	s = s.normal()
-	rest := jsonBytes(len(commit.Event), 1)
+	s = s.withDefaults()
+	bodyBytes := jsonBytes(len(commit.Event), 1)
 	for _, ch := range commit.Changes {
-		rest += changeOverhead + 6*len(ch.Key) + jsonBytes(len(ch.Value), 1)
+		bodyBytes += changeOverhead + 6*len(ch.Key) + jsonBytes(len(ch.Value), 1)
 	}
-	if !c.fitsMessage(s, commit.EntityKey, rest) {
-		return Ack{}, fmt.Errorf("%w: a commit of %d bytes as JSON", ErrTooLarge, rest)
+	if !c.fitsMessage(s, commit.EntityKey, bodyBytes) {
+		return Ack{}, fmt.Errorf("%w: a commit of %d bytes as JSON", ErrTooLarge, bodyBytes)
 	}
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	key := commit.EntityKey
 	if key == nil {
@@ -132,7 +133,8 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 		return Ack{}, err
 	}
 	m := &wire.Commit{
-		StreamScope: c.scope(s), EntityKey: key, Event: commit.Event, RequestID: c.requestID(), Shard: asNamed(commit.Shard),
+		StreamScope: c.scope(s), EntityKey: key, Event: commit.Event, RequestID: c.requestID(),
+		Shard: optionalShard(commit.Shard),
 	}
 	for _, ch := range commit.Changes {
 		op := wire.ChangePut
@@ -148,43 +150,44 @@ func (c *Client) Commit(ctx context.Context, s Stream, commit Commit) (Ack, erro
 	if err != nil {
 		return Ack{}, err
 	}
-	return Ack{Shard: shard, Offset: offsetOf(a.Offset)}, nil
+	return Ack{Shard: shard, Offset: clampInt64(a.Offset)}, nil
 }
 
-// State is one key of an entity's state.
+// State is the value and version of one key of an entity's state.
 type State struct {
 	// Value is nil if the key was never written, or was deleted.
 	Value []byte
-	// Version is the offset of the commit that wrote it, NoOffset if there is none.
+	// Version is the offset of the commit that wrote the value, or NoOffset.
 	Version int64
-	// AsOf is the offset of the last commit that the answer reflects: all up to it, and none behind. NoOffset if there is none.
+	// AsOf is the offset of the last commit that the result reflects, or NoOffset if there is none.
 	AsOf int64
 }
 
-// State reads one key of an entity's state as commits have left it.
+// State returns one key of an entity's state, as written by Commit.
 //
-// Errors: ErrInvalidRequest for an ephemeral stream; ErrNotFound; ErrForbidden; others of the server.
+// Errors include ErrNotFound, ErrForbidden, and ErrInvalidRequest for an ephemeral stream.
 func (c *Client) State(ctx context.Context, s Stream, entityKey []byte, key string) (State, error) {
 	return c.state(ctx, s, nil, entityKey, key)
 }
 
-// StateIn is State as commits to one shard have left it, for those that name theirs.
+// StateIn is like State but reads from the given shard. Use it for state written with Commit.Shard.
 func (c *Client) StateIn(ctx context.Context, s Stream, shard uint32, entityKey []byte, key string) (State, error) {
 	return c.state(ctx, s, &shard, entityKey, key)
 }
 
-func (c *Client) state(ctx context.Context, s Stream, named *uint32, entityKey []byte, key string) (State, error) {
-	s = s.normal()
-	ctx, cancel := c.bounded(ctx)
+func (c *Client) state(ctx context.Context, s Stream, explicitShard *uint32, entityKey []byte, key string) (State, error) {
+	s = s.withDefaults()
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	if entityKey == nil {
 		entityKey = []byte{}
 	}
-	shard, err := c.shardFor(ctx, s, entityKey, named)
+	shard, err := c.shardFor(ctx, s, entityKey, explicitShard)
 	if err != nil {
 		return State{}, err
 	}
-	m := &wire.StateGet{StreamScope: c.scope(s), EntityKey: entityKey, Key: key, RequestID: c.requestID(), Shard: asNamed(named)}
+	m := &wire.StateGet{StreamScope: c.scope(s), EntityKey: entityKey, Key: key, RequestID: c.requestID(),
+		Shard: optionalShard(explicitShard)}
 	a, err := expect[*wire.StateValue](c.request(ctx, s, shard, true, m))
 	if err != nil {
 		return State{}, err

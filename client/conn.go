@@ -1,7 +1,6 @@
 package client
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -17,28 +16,28 @@ import (
 	"github.com/felixlog/felix/internal/udp"
 )
 
-// What streams offer beside what they need: every frame and message that this package understands.
+// The frame flags and protocol features that every QUIC stream offers during authentication.
 const (
-	plainFlags    = wire.KnownFlags &^ (wire.FlagPublisher | wire.FlagTimestamps)
-	plainFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards | wire.FeatureIdempotentProducer |
+	defaultFlags    = wire.KnownFlags &^ (wire.FlagPublisher | wire.FlagTimestamps)
+	defaultFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards | wire.FeatureIdempotentProducer |
 		wire.FeatureErrorCodes | wire.FeatureShardMoved | wire.FeatureUnsupported | wire.FeatureSequenceReused | wire.FeatureAtomicCommit |
 		wire.FeatureStreamPublishWindow | wire.FeatureShardOwners | wire.FeatureSubscriptionLagged | wire.FeatureRecordTimestamps |
 		wire.FeaturePublishConditional | wire.FeatureStreamRead | wire.FeatureSubscribeQueue | wire.FeatureInspect |
 		wire.FeatureExplicitShard
 )
 
-// Codes that streams are given up with. They have no meaning to the server.
+// noError is the QUIC error code for canceling streams and closing connections. The server ignores it.
 const noError = 0
 
-// helloTimeout bounds how long an event stream may stay without its first frame.
+// helloTimeout limits the wait for the first frame of an event stream.
 const helloTimeout = 10 * time.Second
 
-// conn is one connection. It ends by itself when the server is silent for too long; whoever uses it then gets a ConnectionError.
+// conn is a QUIC connection to one server. After an idle timeout it closes, and its users get a ConnectionError.
 type conn struct {
 	c    *Client
 	addr string
 	q    *quic.Conn
-	wg   sync.WaitGroup // event streams that say hello, and their acceptor
+	wg   sync.WaitGroup // acceptEventStreams and the goroutines it starts
 
 	transport *quic.Transport
 	socket    net.PacketConn
@@ -46,11 +45,11 @@ type conn struct {
 	subscriptions atomic.Int32 // event streams that are open or being opened
 
 	mu      sync.Mutex
-	waiting map[uint64]chan *quic.ReceiveStream // guarded by mu: subscriptions whose event stream has not come
-	lastID  uint64                              // guarded by mu: of subscriptions
+	waiting map[uint64]chan *quic.ReceiveStream // guarded by mu: subscriptions awaiting their event stream
+	lastID  uint64                              // guarded by mu: last subscription ID
 }
 
-// dial connects. Nothing is authenticated yet: that is a matter of each stream.
+// dial opens a connection. Authentication happens later, on each QUIC stream.
 func (c *Client) dial(ctx context.Context, addr string) (*conn, error) {
 	caller := ctx
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.DialTimeout, errDialTimeout)
@@ -60,29 +59,30 @@ func (c *Client) dial(ctx context.Context, addr string) (*conn, error) {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
-		if caller.Err() == nil { // or else it is given up, and may have been about to succeed
-			c.tell(addr, err)
+		if caller.Err() == nil { // a canceled dial says nothing about the server
+			c.notifyConnection(addr, err)
 		}
 		return nil, &ConnectionError{Addr: addr, Err: err}
 	}
 	c.mu.Lock()
 	c.newest[addr] = cn
 	c.mu.Unlock()
-	c.tell(addr, nil)
-	cn.wg.Go(cn.acceptEvents)
+	c.notifyConnection(addr, nil)
+	cn.wg.Go(cn.acceptEventStreams)
 	return cn, nil
 }
 
-func (c *Client) tell(addr string, err error) {
+func (c *Client) notifyConnection(addr string, err error) {
 	if c.cfg.OnConnection != nil {
 		c.cfg.OnConnection(addr, err)
 	}
 }
 
-// ended tells of a connection that was lost. Of an older one nothing is told: one that was made after it says more about the server.
-func (cn *conn) ended() {
-	<-cn.q.Context().Done() // streams end a little before, and only this says why
-	c, why := cn.c, context.Cause(cn.q.Context())
+// reportClosed passes a lost connection to OnConnection, unless the client closed it or a newer connection to the
+// same address exists.
+func (cn *conn) reportClosed() {
+	<-cn.q.Context().Done() // streams fail slightly before the cause is available
+	c, cause := cn.c, context.Cause(cn.q.Context())
 	c.mu.Lock()
 	newest := c.newest[cn.addr] == cn
 	if newest {
@@ -90,15 +90,15 @@ func (cn *conn) ended() {
 	}
 	c.mu.Unlock()
 	var closed *quic.ApplicationError
-	if ours := errors.As(why, &closed) && !closed.Remote; newest && !ours {
-		c.tell(cn.addr, why)
+	if closedLocally := errors.As(cause, &closed) && !closed.Remote; newest && !closedLocally {
+		c.notifyConnection(cn.addr, cause)
 	}
 }
 
-// open opens a socket of the connection's own, so that connections are received in parallel, and connects to the first address of the name
-// that answers. Each has an equal part of the time.
+// open resolves the address and tries each IP with an equal share of the remaining time. Each connection has its own
+// UDP socket, so that connections receive in parallel.
 func (cn *conn) open(ctx context.Context) error {
-	remotes, err := resolve(ctx, cn.addr)
+	remotes, err := resolveUDPAddrs(ctx, cn.addr)
 	if err != nil {
 		return err
 	}
@@ -126,12 +126,12 @@ func (cn *conn) open(ctx context.Context) error {
 			return nil
 		}
 	}
-	cn.release()
+	cn.closeSocket()
 	return err
 }
 
-// resolve looks an address up as long as ctx lasts.
-func resolve(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
+// resolveUDPAddrs returns all UDP addresses for a host:port.
+func resolveUDPAddrs(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
@@ -151,24 +151,24 @@ func resolve(ctx context.Context, addr string) ([]*net.UDPAddr, error) {
 	return out, nil
 }
 
-// release gives the socket back.
-func (cn *conn) release() {
+// closeSocket closes the QUIC transport and its socket.
+func (cn *conn) closeSocket() {
 	_ = cn.transport.Close()
 	_ = cn.socket.Close()
 }
 
 var (
-	errDialTimeout = errors.New("no answer")
-	errSilent      = errors.New("the server keeps the connection and does not answer")
+	errDialTimeout  = errors.New("no response")
+	errUnresponsive = errors.New("server is connected but not responding")
 )
 
-// answering bounds how long a server may take to authenticate a stream, or to answer what it knows by itself. The transport alone would not
-// notice a server that hangs: its keep-alives go on.
-func (cn *conn) answering(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, cn.c.cfg.DialTimeout, &ConnectionError{Addr: cn.addr, Err: errSilent})
+// responseContext applies DialTimeout to authentication and metadata requests. QUIC's idle timeout cannot detect a
+// hung server, which still sends keep-alives.
+func (cn *conn) responseContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, cn.c.cfg.DialTimeout, &ConnectionError{Addr: cn.addr, Err: errUnresponsive})
 }
 
-// close ends the connection and waits for its goroutines.
+// close closes the connection and waits for its goroutines.
 func (cn *conn) close() {
 	_ = cn.q.CloseWithError(noError, "")
 	cn.wg.Wait()
@@ -176,29 +176,30 @@ func (cn *conn) close() {
 
 func (cn *conn) alive() bool { return cn.q.Context().Err() == nil }
 
-// acceptEvents takes the server's event streams until the connection ends, and cleans up behind it.
-func (cn *conn) acceptEvents() {
-	defer cn.release()
-	defer cn.ended()
+// acceptEventStreams accepts server-initiated streams until the connection closes, and then releases the socket.
+func (cn *conn) acceptEventStreams() {
+	defer cn.closeSocket()
+	defer cn.reportClosed()
 	ctx := cn.q.Context()
 	for {
 		q, err := cn.q.AcceptUniStream(ctx)
 		if err != nil {
 			return
 		}
-		cn.wg.Go(func() { cn.welcome(q) })
+		cn.wg.Go(func() { cn.routeEventStream(q) })
 	}
 }
 
-// welcome reads the first frame of an event stream, which says whose it is. A stream that nobody waits for is given up.
-func (cn *conn) welcome(q *quic.ReceiveStream) {
+// routeEventStream reads the subscription ID from the first frame and passes the stream to that subscription. It
+// cancels the stream if no subscription is waiting.
+func (cn *conn) routeEventStream(q *quic.ReceiveStream) {
 	_ = q.SetReadDeadline(time.Now().Add(helloTimeout))
 	_, payload, err := wire.ReadFrame(q, nil, wire.PreAuthMaxFrameBytes)
 	if err == nil {
 		var m wire.Message
 		if m, err = wire.ParseReply(payload); err == nil {
 			if hello, ok := m.(*wire.EventStreamHello); ok {
-				if ch := cn.claim(hello.SubscriptionID); ch != nil {
+				if ch := cn.claimWaiter(hello.SubscriptionID); ch != nil {
 					_ = q.SetReadDeadline(time.Time{})
 					ch <- q
 					return
@@ -209,8 +210,8 @@ func (cn *conn) welcome(q *quic.ReceiveStream) {
 	q.CancelRead(noError)
 }
 
-// claim takes the channel that waits for an event stream; it has room for one.
-func (cn *conn) claim(id uint64) chan *quic.ReceiveStream {
+// claimWaiter removes and returns the buffered channel on which subscription id awaits its event stream, or nil.
+func (cn *conn) claimWaiter(id uint64) chan *quic.ReceiveStream {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	ch := cn.waiting[id]
@@ -218,8 +219,8 @@ func (cn *conn) claim(id uint64) chan *quic.ReceiveStream {
 	return ch
 }
 
-// await makes a subscription id of this connection and the channel on which its event stream will come.
-func (cn *conn) await() (uint64, chan *quic.ReceiveStream) {
+// awaitEventStream allocates a subscription ID and a channel that will receive its event stream.
+func (cn *conn) awaitEventStream() (uint64, chan *quic.ReceiveStream) {
 	ch := make(chan *quic.ReceiveStream, 1)
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
@@ -228,8 +229,8 @@ func (cn *conn) await() (uint64, chan *quic.ReceiveStream) {
 	return cn.lastID, ch
 }
 
-// forsake undoes await. A stream that has come meanwhile is given up.
-func (cn *conn) forsake(id uint64, ch chan *quic.ReceiveStream) {
+// cancelAwait undoes awaitEventStream, and cancels the event stream if it has already arrived.
+func (cn *conn) cancelAwait(id uint64, ch chan *quic.ReceiveStream) {
 	cn.mu.Lock()
 	_, unclaimed := cn.waiting[id]
 	delete(cn.waiting, id)
@@ -240,134 +241,12 @@ func (cn *conn) forsake(id uint64, ch chan *quic.ReceiveStream) {
 	select {
 	case q := <-ch:
 		q.CancelRead(noError)
-	case <-cn.q.Context().Done(): // whoever claimed it sends at once
+	case <-cn.q.Context().Done():
 	}
 }
 
-// exchange is a bidirectional stream of ours. Its first frame authenticates it.
-type exchange struct {
-	cn  *conn
-	q   *quic.Stream
-	in  *bufio.Reader
-	buf []byte // of the last frame
-	ok  *wire.AuthOK
-}
-
-// offer is what a stream is opened with.
-type offer struct {
-	flags    wire.Flags
-	features wire.Features
-	// first goes out behind the authentication without waiting for its answer; only says that nothing follows it.
-	first wire.Message
-	only  bool
-}
-
-// stream opens a stream and authenticates it. A token that is refused is tried again once if the source has got another.
-func (cn *conn) stream(ctx context.Context, o offer) (*exchange, error) {
-	token, err := cn.c.cfg.Token.Token(ctx)
-	if err != nil {
-		return nil, &ConnectionError{Addr: cn.addr, Err: err} // it may come back, as a file that is being replaced does
-	}
-	x, err := cn.streamAs(ctx, token, o)
-	if !errors.Is(err, ErrUnauthenticated) {
-		return x, err
-	}
-	fresh, again := cn.c.cfg.Token.Token(ctx)
-	if again != nil || fresh == token {
-		return nil, err
-	}
-	return cn.streamAs(ctx, fresh, o)
-}
-
-func (cn *conn) streamAs(ctx context.Context, token string, o offer) (*exchange, error) {
-	q, err := cn.q.OpenStreamSync(ctx)
-	if err != nil {
-		return nil, cn.lost(ctx, err)
-	}
-	ctx, cancel := cn.answering(ctx)
-	defer cancel()
-	x := &exchange{cn: cn, q: q, in: bufio.NewReaderSize(q, 4<<10)}
-	stop := x.bind(ctx)
-	defer stop()
-	auth := &wire.Auth{TenantID: cn.c.cfg.Tenant, Token: token, ClientFlags: wire.Some(o.flags)}
-	auth.SetFeatures(o.features)
-	frame := wire.AppendMessage(nil, auth)
-	if o.first != nil {
-		frame = wire.AppendMessage(frame, o.first)
-	}
-	// A server that refuses reads no further. Then writing fails, and the answer says why.
-	if x.write(ctx, frame) == nil && o.only {
-		_ = q.Close()
-	}
-	m, err := x.message(ctx)
-	if err == nil {
-		switch m := m.(type) {
-		case *wire.AuthOK:
-			x.ok = m
-			return x, nil
-		default:
-			err = refusal(m)
-		}
-	}
-	x.abandon()
-	return nil, err
-}
-
-// bind makes the stream end with ctx. The returned function undoes that.
-func (x *exchange) bind(ctx context.Context) (stop func() bool) {
-	return context.AfterFunc(ctx, func() {
-		x.q.CancelRead(noError)
-		x.q.CancelWrite(noError)
-	})
-}
-
-// abandon gives the stream up. A stream that is not read to its end would hold its credit, so this is called also for those that are.
-func (x *exchange) abandon() {
-	x.q.CancelRead(noError)
-	x.q.CancelWrite(noError)
-}
-
-// finish ends a stream after its last answer.
-func (x *exchange) finish() {
-	_ = x.q.Close()
-	x.q.CancelRead(noError)
-}
-
-func (x *exchange) write(ctx context.Context, b []byte) error {
-	if _, err := x.q.Write(b); err != nil {
-		return x.cn.lost(ctx, err)
-	}
-	return nil
-}
-
-// frame reads the next frame. The payload is good until the next call.
-func (x *exchange) frame(ctx context.Context) (wire.Flags, []byte, error) {
-	h, payload, err := wire.ReadFrame(x.in, x.buf, x.cn.c.cfg.MaxFrameBytes)
-	if err != nil {
-		return 0, nil, x.cn.lost(ctx, err)
-	}
-	x.buf = payload
-	return h.Flags, payload, nil
-}
-
-// message reads a JSON frame.
-func (x *exchange) message(ctx context.Context) (wire.Message, error) {
-	flags, payload, err := x.frame(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if flags != 0 {
-		return nil, fmt.Errorf("%w: flags %v where a message belongs", ErrProtocol, flags)
-	}
-	m, err := wire.ParseReply(payload)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrProtocol, err)
-	}
-	return m, nil
-}
-
-// lost says why reading or writing failed: because the call's time is over, because of what the server sent, or because of the connection.
-func (cn *conn) lost(ctx context.Context, err error) error {
+// wrapIOError classifies a read or write error as a context error, ErrProtocol or a ConnectionError.
+func (cn *conn) wrapIOError(ctx context.Context, err error) error {
 	var bad *wire.DecodeError
 	switch {
 	case ctx.Err() != nil:
@@ -383,89 +262,4 @@ func (cn *conn) lost(ctx context.Context, err error) error {
 	return &ConnectionError{Addr: cn.addr, Err: err}
 }
 
-var errStreamEnded = errors.New("the server has ended the stream")
-
-// refusal is the error that an answer is. An answer that is none is a violation of the protocol.
-func refusal(m wire.Message) error {
-	switch m := m.(type) {
-	case *wire.Error:
-		return failure(&m.Failure)
-	case *wire.PublishError:
-		return failure(&m.Failure)
-	case *wire.Unsupported:
-		return &Error{Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not serve " + m.RequestType}
-	case *wire.NotLeader:
-		return &notLeader{node: m.NodeID, addr: m.Addr}
-	case *wire.SubscribeCursorError:
-		return &CursorError{Reason: string(m.Reason), Requested: offsetOf(m.Requested), Available: offsetOf(m.Available)}
-	case *wire.PublishRefused:
-		switch m.Reason {
-		case wire.RefusedNotLeader:
-			return &notLeader{node: m.NodeID, addr: m.Addr}
-		case wire.RefusedOffsetMismatch:
-			return &OffsetMismatchError{Tail: offsetOf(m.Tail)}
-		default:
-			return &SequenceError{Reason: string(m.Reason)}
-		}
-	}
-	return fmt.Errorf("%w: %s is no answer to this", ErrProtocol, wire.TypeOf(m))
-}
-
-// call sends one request on a stream of its own and reads its answer.
-func (cn *conn) call(ctx context.Context, m wire.Message) (wire.Message, error) {
-	o := offer{flags: plainFlags, features: plainFeatures, first: m, only: true}
-	named := namesShard(m)
-	if named {
-		o.first, o.only = nil, false // to be sent only if the server does not ignore the shard
-	}
-	x, err := cn.stream(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	defer x.finish()
-	stop := x.bind(ctx)
-	defer stop()
-	if named {
-		if !x.ok.Features().Has(wire.FeatureExplicitShard) {
-			return nil, errShardNotTaken
-		}
-		if err := x.write(ctx, wire.AppendMessage(nil, m)); err != nil {
-			return nil, err
-		}
-		_ = x.q.Close()
-	}
-	answer, err := x.message(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return answer, nil
-}
-
-// namesShard says that a request names its shard where it need not.
-func namesShard(m wire.Message) bool {
-	switch m := m.(type) {
-	case *wire.PublishIf:
-		return m.Shard.Set
-	case *wire.Commit:
-		return m.Shard.Set
-	case *wire.StateGet:
-		return m.Shard.Set
-	}
-	return false
-}
-
-// ask is call for requests with one kind of answer, which comes soon.
-func ask[A wire.Message](ctx context.Context, cn *conn, m wire.Message) (A, error) {
-	ctx, cancel := cn.answering(ctx)
-	defer cancel()
-	answer, err := cn.call(ctx, m)
-	if err != nil {
-		var none A
-		return none, err
-	}
-	a, ok := answer.(A)
-	if !ok {
-		return a, refusal(answer)
-	}
-	return a, nil
-}
+var errStreamEnded = errors.New("server closed the stream")

@@ -9,61 +9,62 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// Code is why the server refused a request, as it is named on the wire. The set is open: a newer server may send others.
+// Code is the server's error code for a rejected request. Newer servers may send codes not listed here.
 type Code string
 
-// The codes.
+// Error codes.
 const (
-	CodeUnauthenticated  Code = "unauthenticated"   // no token, or one that is not valid for the tenant
-	CodeForbidden        Code = "forbidden"         // the right is missing, or another tenant is meant
-	CodeNotFound         Code = "not_found"         // no such tenant, namespace or stream, or not yet
-	CodeInvalidRequest   Code = "invalid_request"   // malformed, or not possible for this stream
-	CodeShardUnavailable Code = "shard_unavailable" // nobody serves the shard now; Error.Reason says why
-	CodeNotLeader        Code = "not_leader"        // another server leads the shard, and its address is not known
-	CodeQuorumTimeout    Code = "quorum_timeout"    // too few replicas have confirmed the write in time
-	CodeLeadershipLost   Code = "leadership_lost"   // the shard has got another leader meanwhile
-	CodeUnacknowledged   Code = "unacknowledged"    // the server has stopped waiting for the outcome
-	CodeOverloaded       Code = "overloaded"        // no room, full disk, or above the tenant's rate; Error.Reason says which
-	CodeLimitExceeded    Code = "limit_exceeded"    // a configured bound
-	CodeDraining         Code = "draining"          // the server is stopping
-	CodeInternal         Code = "internal"          // a defect of the server
-	CodeStorage          Code = "storage"           // the disk has failed
-	CodeStaleClaim       Code = "stale_claim"       // a queue group's claim is gone
-	CodeRevoked          Code = "revoked"           // the principal's rights were withdrawn
-	CodeUnsupported      Code = "unsupported"       // the server does not know the request
+	CodeUnauthenticated  Code = "unauthenticated"   // the token is missing or not valid for the tenant
+	CodeForbidden        Code = "forbidden"         // missing permission, or wrong tenant
+	CodeNotFound         Code = "not_found"         // unknown tenant, namespace or stream
+	CodeInvalidRequest   Code = "invalid_request"   // malformed, or not supported by this stream
+	CodeShardUnavailable Code = "shard_unavailable" // no server is serving the shard; see Error.Reason
+	CodeNotLeader        Code = "not_leader"        // the shard's leader is another server with no known address
+	CodeQuorumTimeout    Code = "quorum_timeout"    // too few replicas confirmed the write in time
+	CodeLeadershipLost   Code = "leadership_lost"   // the leader changed during the request
+	CodeUnacknowledged   Code = "unacknowledged"    // the server timed out waiting for the write
+	CodeOverloaded       Code = "overloaded"        // full queue, full disk or exceeded quota; see Error.Reason
+	CodeLimitExceeded    Code = "limit_exceeded"    // a configured limit was reached
+	CodeDraining         Code = "draining"          // the server is shutting down
+	CodeInternal         Code = "internal"          // a server bug
+	CodeStorage          Code = "storage"           // a disk failure
+	CodeStaleClaim       Code = "stale_claim"       // a queue group claim is no longer valid
+	CodeRevoked          Code = "revoked"           // the principal's permissions were revoked
+	CodeUnsupported      Code = "unsupported"       // the server does not support the request
 )
 
-// Class says what may be done after a refusal. Only the class decides; codes may come with other classes than their usual ones.
+// Class indicates whether and how a rejected request can be retried. Base retries on the class, because one code can
+// appear with different classes.
 type Class uint8
 
-// The classes. ClassNone is that of an error without one, which old servers send.
+// Retry classes. ClassNone means that the server, an older version, sent no class.
 const (
 	ClassNone           Class = iota
-	ClassRetry                // nothing was applied: do it again
-	ClassRetryAfter           // nothing was applied: do it again after Error.RetryAfter, or a little
-	ClassRedirect             // nothing was applied: the shard's leader is elsewhere
-	ClassOutcomeUnknown       // it may have been applied: again only if twice does no harm
-	ClassFatal                // nothing was applied, and the same request will fail again
+	ClassRetry                // not applied; retry
+	ClassRetryAfter           // not applied; retry after Error.RetryAfter or a short delay
+	ClassRedirect             // not applied; retry on the shard's leader
+	ClassOutcomeUnknown       // possibly applied; retry only if the request is idempotent
+	ClassFatal                // not applied; a retry would fail again
 )
 
-// String is the class's name on the wire, empty for ClassNone.
+// String returns the wire name of the class, or "" for ClassNone.
 func (c Class) String() string { return wire.Retry(c).String() }
 
-// Error is a refusal by the server. Match it by code: errors.Is(err, client.ErrNotFound), or errors.As for its fields.
+// Error is an error response from the server. Match its code with errors.Is and a sentinel such as ErrNotFound.
 type Error struct {
-	// Code is why, empty when the server sent none.
+	// Code is the error code, or empty if the server sent none.
 	Code Code
-	// Class is what may be done about it.
+	// Class indicates whether the request can be retried.
 	Class Class
-	// Message is a sentence for people.
+	// Message is a human-readable description.
 	Message string
-	// Reason is a word for programs that goes with some codes, empty for none: "moving", "publish_queue_full", "tenant_quota", ...
+	// Reason is an optional machine-readable detail, such as "moving" or "tenant_quota".
 	Reason string
-	// RetryAfter is how long the server suggests to wait, 0 for nothing.
+	// RetryAfter is the server's suggested delay before a retry, or 0.
 	RetryAfter time.Duration
 }
 
-// Error is the message behind the code and the reason.
+// Error formats the code, reason and message.
 func (e *Error) Error() string {
 	var b strings.Builder
 	b.WriteString("felix: ")
@@ -78,7 +79,7 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Is reports whether target is the sentinel of e's code, or ErrOutcomeUnknown and e's class is that.
+// Is matches the sentinel for e's code. It also matches ErrOutcomeUnknown if e has ClassOutcomeUnknown.
 func (e *Error) Is(target error) bool {
 	if target == ErrOutcomeUnknown {
 		return e.Class == ClassOutcomeUnknown
@@ -87,7 +88,7 @@ func (e *Error) Is(target error) bool {
 	return ok && t.Code == e.Code && *t == Error{Code: t.Code}
 }
 
-// Sentinels for errors.Is, a code each.
+// Sentinel errors that match an *Error by code with errors.Is.
 var (
 	ErrUnauthenticated  error = &Error{Code: CodeUnauthenticated}
 	ErrForbidden        error = &Error{Code: CodeForbidden}
@@ -100,178 +101,181 @@ var (
 	ErrUnsupported      error = &Error{Code: CodeUnsupported}
 )
 
-// ErrReplaced ends a subscription whose stream was deleted while another stream has got its name: offsets of the one mean nothing in the
-// other. It matches ErrNotFound too. To read the new stream, subscribe anew with Earliest.
+// ErrReplaced ends a subscription whose stream was deleted and recreated with the same name, which makes the old
+// offsets meaningless. It also matches ErrNotFound. To read the new stream, subscribe again with Earliest.
 var ErrReplaced error = &Error{
-	Code: CodeNotFound, Class: ClassFatal, Reason: "replaced", Message: "the stream was deleted, and another one has its name",
+	Code: CodeNotFound, Class: ClassFatal, Reason: "replaced", Message: "the stream was deleted and recreated",
 }
 
-// Failures that arise here and need no data.
+// Errors generated by the client.
 var (
-	// ErrClosed says that the Client, Publisher or Subscription is closed.
+	// ErrClosed means that the Client, Publisher or Subscription is closed.
 	ErrClosed = errors.New("felix: closed")
-	// ErrOutcomeUnknown matches every error after which a write may or may not have happened: a lost answer, or a refusal of
-	// ClassOutcomeUnknown.
-	ErrOutcomeUnknown = errors.New("felix: it may or may not have been written")
-	// ErrDeliveryTimeout says that a record was given up after PublisherOptions.DeliveryTimeout. What stood in its way last is wrapped too, and
-	// ErrOutcomeUnknown matches if it had been sent.
-	ErrDeliveryTimeout = errors.New("felix: not delivered in time")
-	// ErrBufferFull says that Publisher.TryPublish found no room. Nothing was done.
-	ErrBufferFull = errors.New("felix: no room for another record")
-	// ErrTooLarge says that a record does not fit a frame.
+	// ErrOutcomeUnknown matches any error after which a write may or may not have been applied, such as a lost
+	// response.
+	ErrOutcomeUnknown = errors.New("felix: write outcome unknown")
+	// ErrDeliveryTimeout means that a record was not acknowledged within PublisherOptions.DeliveryTimeout. The error
+	// wraps the last failure, and matches ErrOutcomeUnknown if the record may have been written.
+	ErrDeliveryTimeout = errors.New("felix: delivery timed out")
+	// ErrBufferFull means that Publisher.TryPublish did not enqueue the record because the buffer is full.
+	ErrBufferFull = errors.New("felix: publish buffer is full")
+	// ErrTooLarge means that a record or batch exceeds the frame size limit.
 	ErrTooLarge = errors.New("felix: record too large")
-	// ErrProtocol says that the server sent something that the protocol does not allow there.
+	// ErrProtocol means that the server violated the protocol.
 	ErrProtocol = errors.New("felix: protocol violation by the server")
 )
 
-// ConnectionError says that a server could not be reached, or that the connection to it was lost. Repeating helps when it is back.
+// ConnectionError reports an unreachable server or a lost connection. A retry can succeed once the server is back.
 type ConnectionError struct {
 	// Addr is the server's address.
 	Addr string
-	// Err is what the network said.
+	// Err is the underlying error.
 	Err error
 }
 
-// Error names the address.
+// Error formats the address and the cause.
 func (e *ConnectionError) Error() string {
 	return "felix: connection to " + e.Addr + ": " + e.Err.Error()
 }
 
-// Unwrap is the cause.
+// Unwrap returns the underlying error.
 func (e *ConnectionError) Unwrap() error { return e.Err }
 
-// Reasons of a CursorError.
+// Values of CursorError.Reason.
 const (
 	TooOld   = "too_old"   // retention has removed the offset
 	InFuture = "in_future" // the offset is past the end of the shard
 )
 
-// CursorError says that an offset cannot be read.
+// CursorError reports that a requested offset is out of range.
 type CursorError struct {
 	Shard uint32
 	// Reason is TooOld or InFuture.
 	Reason string
-	// Requested is the offset that was asked for.
+	// Requested is the offset that is out of range.
 	Requested int64
-	// Available is the nearest one that can be read: the oldest that is kept, or the next one to be written.
+	// Available is the nearest valid offset: the log start offset or the end of the shard.
 	Available int64
 }
 
-// Error is a sentence.
+// Error implements the error interface.
 func (e *CursorError) Error() string {
-	return fmt.Sprintf("felix: shard %d: offset %d is %s, %d is available", e.Shard, e.Requested, strings.ReplaceAll(e.Reason, "_", " "), e.Available)
+	return fmt.Sprintf("felix: shard %d: offset %d is %s, %d is available", e.Shard, e.Requested,
+		strings.ReplaceAll(e.Reason, "_", " "), e.Available)
 }
 
-// LaggedError says that a subscription of a durable stream fell so far behind that the server stopped queueing for it. Nothing is lost:
-// the subscription goes on from ResumeFrom with the next call, reading from the server's log.
+// LaggedError reports that a subscriber to a durable stream overflowed its queue on the server. No events are lost:
+// the next call resumes from ResumeFrom by reading the log.
 type LaggedError struct {
 	Shard uint32
 	// ResumeFrom is the offset of the next event that will be delivered.
 	ResumeFrom int64
 }
 
-// Error is a sentence.
+// Error implements the error interface.
 func (e *LaggedError) Error() string {
 	return fmt.Sprintf("felix: shard %d: the subscription fell behind, and resumes from offset %d", e.Shard, e.ResumeFrom)
 }
 
-// GapError says that a subscription of an ephemeral stream was interrupted: what was published meanwhile is lost to it. It goes on with
-// the next call. Err is what interrupted it.
+// GapError reports that a subscription to an ephemeral stream was interrupted by Err and may have missed events. The
+// next call continues with new events.
 type GapError struct {
 	Shard uint32
 	Err   error
 }
 
-// Error is a sentence.
+// Error implements the error interface.
 func (e *GapError) Error() string {
-	return fmt.Sprintf("felix: shard %d: events may be missing, as an ephemeral stream has no history: %v", e.Shard, e.Err)
+	return fmt.Sprintf("felix: shard %d: events may be missing because an ephemeral stream cannot be replayed: %v",
+		e.Shard, e.Err)
 }
 
-// Unwrap is the cause.
+// Unwrap returns the cause of the interruption.
 func (e *GapError) Unwrap() error { return e.Err }
 
-// OffsetMismatchError refuses a conditional write: the shard's next offset is another one. Nothing was written.
+// OffsetMismatchError reports that a conditional write expected the wrong offset. Nothing was written.
 type OffsetMismatchError struct {
 	// Tail is the shard's next offset.
 	Tail int64
 }
 
-// Error is a sentence.
+// Error implements the error interface.
 func (e *OffsetMismatchError) Error() string {
 	return fmt.Sprintf("felix: not written: the shard's next offset is %d", e.Tail)
 }
 
-// SequenceError says that the server cannot place a batch of an idempotent publisher, because it has forgotten the publisher or
-// remembers something else under the batch's number. The publisher goes on under a new identity; this batch is given up, and when it had
-// been sent before over a connection that was lost, it may have been written then.
+// SequenceError reports that the server rejected the producer ID or sequence number of an idempotent batch. The batch
+// fails, and the publisher continues with a new producer ID.
 type SequenceError struct {
-	// Reason is the server's word: unknown_producer, sequence_expired, sequence_reused or sequence_gap.
+	// Reason is unknown_producer, sequence_expired, sequence_reused or sequence_gap.
 	Reason string
-	// Uncertain says that the batch had been sent before.
+	// Uncertain reports that an earlier attempt may have written the batch.
 	Uncertain bool
 }
 
-// Error is a sentence.
+// Error implements the error interface.
 func (e *SequenceError) Error() string {
-	return "felix: the server cannot place the batch: " + e.Reason
+	return "felix: batch sequence rejected: " + e.Reason
 }
 
-// Is reports whether target is ErrOutcomeUnknown and that is so.
+// Is matches ErrOutcomeUnknown if e.Uncertain is set.
 func (e *SequenceError) Is(target error) bool { return target == ErrOutcomeUnknown && e.Uncertain }
 
-// outcomeUnknown is a cause after which a write may have happened.
-type outcomeUnknown struct{ err error }
+// outcomeUnknownError wraps an error so that it also matches ErrOutcomeUnknown.
+type outcomeUnknownError struct{ err error }
 
-func (e *outcomeUnknown) Error() string        { return ErrOutcomeUnknown.Error() + ": " + e.err.Error() }
-func (e *outcomeUnknown) Unwrap() error        { return e.err }
-func (e *outcomeUnknown) Is(target error) bool { return target == ErrOutcomeUnknown }
+func (e *outcomeUnknownError) Error() string        { return ErrOutcomeUnknown.Error() + ": " + e.err.Error() }
+func (e *outcomeUnknownError) Unwrap() error        { return e.err }
+func (e *outcomeUnknownError) Is(target error) bool { return target == ErrOutcomeUnknown }
 
-// notLeader sends a request elsewhere. It reaches callers only when there is no address to go to.
-type notLeader struct {
+// notLeaderError is a redirect to the shard's leader. Callers see it only if the leader's address is unknown.
+type notLeaderError struct {
 	node, addr string
 }
 
-func (e *notLeader) Error() string {
+func (e *notLeaderError) Error() string {
 	return "felix: not_leader: the shard is led by " + e.node + ", whose address is not known"
 }
 
-func failure(f *wire.Failure) error {
+func errorFromWire(f *wire.Failure) error {
 	return &Error{
 		Code: Code(f.Code), Class: Class(f.Class()), Message: f.Message, Reason: f.Reason,
-		RetryAfter: time.Duration(min(f.RetryAfterMillis.Or(0), maxRetryAfter)) * time.Millisecond,
+		RetryAfter: time.Duration(min(f.RetryAfterMillis.Or(0), maxRetryAfterMillis)) * time.Millisecond,
 	}
 }
 
-// maxRetryAfter bounds what a server can make a client wait, in milliseconds.
-const maxRetryAfter = 60_000
+// maxRetryAfterMillis caps the retry delay that a server can request.
+const maxRetryAfterMillis = 60_000
 
-// Retryable reports whether the same call may succeed later and repeating it cannot apply it twice.
+// Retryable reports whether the failed call may succeed later and can be retried without risking a duplicate write.
 func Retryable(err error) bool {
 	if errors.Is(err, ErrOutcomeUnknown) {
-		return false // whatever refused the last attempt
+		return false // an earlier attempt may have been applied
 	}
 	if errors.Is(err, ErrDeliveryTimeout) || errors.Is(err, ErrBufferFull) {
 		return true
 	}
-	var refused *Error
-	if errors.As(err, &refused) {
-		return refused.Class == ClassRetry || refused.Class == ClassRetryAfter || refused.Class == ClassRedirect
+	var rejection *Error
+	if errors.As(err, &rejection) {
+		return rejection.Class == ClassRetry || rejection.Class == ClassRetryAfter || rejection.Class == ClassRedirect
 	}
-	var lost *ConnectionError
-	return errors.As(err, &lost)
+	var connErr *ConnectionError
+	return errors.As(err, &connErr)
 }
 
-// retryable reports whether a request may be sent again: again says that applying it twice does no harm.
-func retryable(err error, again bool) bool {
+// shouldRetry reports whether the client should resend a request after err. If the outcome is unknown, only
+// idempotent requests are resent.
+func shouldRetry(err error, idempotent bool) bool {
 	var (
-		refused *Error
-		lost    *ConnectionError
+		rejection *Error
+		connErr   *ConnectionError
 	)
 	switch {
-	case errors.As(err, &refused):
-		return refused.Class >= ClassRetry && refused.Class <= ClassRedirect || again && refused.Class == ClassOutcomeUnknown
-	case errors.As(err, &lost):
-		return again || !errors.Is(err, ErrOutcomeUnknown)
+	case errors.As(err, &rejection):
+		return rejection.Class >= ClassRetry && rejection.Class <= ClassRedirect || idempotent &&
+			rejection.Class == ClassOutcomeUnknown
+	case errors.As(err, &connErr):
+		return idempotent || !errors.Is(err, ErrOutcomeUnknown)
 	}
 	return false
 }

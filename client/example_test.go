@@ -44,7 +44,7 @@ func Example() {
 	fmt.Printf("%s\n", page.Records[0].Value)
 }
 
-// Records are taken on at once and sent together; done is called with each outcome.
+// Records are enqueued immediately and sent in batches. The callback receives each result.
 func ExamplePublisher_PublishAsync() {
 	ctx := context.Background()
 	var c *client.Client // from Connect
@@ -64,19 +64,21 @@ func ExamplePublisher_PublishAsync() {
 			panic(err)
 		}
 	}
-	if err := p.Close(ctx); err != nil { // waits for the answers
+	if err := p.Close(ctx); err != nil { // waits for all acknowledgements
 		panic(err)
 	}
 }
 
-// A subscription reads on over lost connections and restarts. To read on after a restart of one's own, keep the positions.
+// A subscription survives lost connections and server restarts. Save its positions to resume after your own program
+// restarts.
 func ExampleClient_Subscribe() {
 	ctx := context.Background()
 	var c *client.Client            // from Connect
 	var checkpoint map[uint32]int64 // from a database, nil the first time
-	var save func(map[uint32]int64) // to it
+	var save func(map[uint32]int64) // writes to the database
 
-	sub, err := c.Subscribe(ctx, client.Stream{Name: "orders"}, client.SubscribeOptions{Start: client.Earliest(), Offsets: checkpoint})
+	sub, err := c.Subscribe(ctx, client.Stream{Name: "orders"},
+		client.SubscribeOptions{Start: client.Earliest(), Offsets: checkpoint})
 	if err != nil {
 		panic(err)
 	}
@@ -95,7 +97,7 @@ func ExampleClient_Subscribe() {
 	}
 }
 
-// What was written in the last hour, and from then on.
+// Read the last hour of records, and then follow new ones.
 func ExampleSince() {
 	ctx := context.Background()
 	var c *client.Client // from Connect
@@ -119,7 +121,7 @@ func ExampleSince() {
 	}
 }
 
-// Of several writers that expect the same offset, one succeeds: a lock, or a log with one author at a time.
+// PublishIf provides optimistic concurrency: among writers that expect the same offset, only one succeeds.
 func ExampleClient_PublishIf() {
 	ctx := context.Background()
 	var c *client.Client // from Connect
@@ -133,7 +135,7 @@ func ExampleClient_PublishIf() {
 	var mismatch *client.OffsetMismatchError
 	switch {
 	case errors.As(err, &mismatch):
-		fmt.Println("somebody else was faster; the next offset is", mismatch.Tail)
+		fmt.Println("another writer won; the next offset is", mismatch.Tail)
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		fmt.Println("read offset", bounds.End, "to see whether it was written")
 	case err != nil:
@@ -162,7 +164,7 @@ func ExampleClient_Commit() {
 	fmt.Println(string(state.Value), state.Version >= ack.Offset)
 }
 
-// A publisher that would rather lose a record than store it twice.
+// AtMostOnce avoids duplicates by never retrying, and leaves failures to the caller.
 func ExampleGuarantee() {
 	ctx := context.Background()
 	var c *client.Client // from Connect
@@ -174,9 +176,9 @@ func ExampleGuarantee() {
 	switch _, err := p.Publish(ctx, client.Record{Value: []byte("42")}); {
 	case err == nil:
 	case errors.Is(err, client.ErrOutcomeUnknown):
-		fmt.Println("perhaps stored")
+		fmt.Println("may have been stored")
 	case client.Retryable(err):
-		fmt.Println("not stored, and worth another try")
+		fmt.Println("not stored; safe to retry")
 	default:
 		panic(err)
 	}

@@ -2,23 +2,19 @@ package client
 
 import "time"
 
-// SetRouteAge sets after what time a publisher looks again how many shards there are.
-func (p *Publisher) SetRouteAge(d time.Duration) { p.routeAge = d }
+// SetRouteTTL sets how often the publisher refreshes its route.
+func (p *Publisher) SetRouteTTL(d time.Duration) { p.routeTTL = d }
 
-// AgeRoutes has what is remembered of streams be old.
-func (c *Client) AgeRoutes() {
+// ExpireRoutes marks all cached routes as stale.
+func (c *Client) ExpireRoutes() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for s, r := range c.routes {
 		old := *r
-		old.at = time.Time{}
+		old.fetchedAt = time.Time{}
 		c.routes[s] = &old
 	}
 }
 
-// Waiting is how many calls wait for room.
-func (p *Publisher) Waiting() int {
-	p.budget.mu.Lock()
-	defer p.budget.mu.Unlock()
-	return len(p.budget.line)
-}
+// HasWaiters reports whether any call is blocked waiting for buffer space.
+func (p *Publisher) HasWaiters() bool { return !p.budget.sem.TryAcquire(0) }

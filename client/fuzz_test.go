@@ -10,44 +10,48 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// FuzzAnswer gives a lane whatever a server may say on its stream: nothing panics, every record is told one outcome, and outcomes come in
-// order.
-func FuzzAnswer(f *testing.F) {
+// FuzzPublishResponses feeds arbitrary responses to a shardWriter. Every record must complete exactly once, in order.
+func FuzzPublishResponses(f *testing.F) {
 	ok := wire.AppendMessage(nil, &wire.PublishOK{RequestID: 1, Offset: wire.Some[uint64](7)})
 	f.Add(uint8(0), ok)
-	f.Add(uint8(0), append(ok, wire.AppendMessage(nil, &wire.PublishError{RequestID: 2, Failure: wire.Failure{Code: "overloaded", Retry: "retry_after"}})...))
+	f.Add(uint8(0), append(ok, wire.AppendMessage(nil,
+		&wire.PublishError{RequestID: 2, Failure: wire.Failure{Code: "overloaded", Retry: "retry_after"}})...))
 	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 1, Reason: wire.RefusedUnknownProducer}))
-	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 2, Reason: wire.RefusedSequenceGap, Expected: 0}))
-	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 1, Reason: wire.RefusedNotLeader, NodeID: "n", Addr: "127.0.0.1:1"}))
-	f.Add(uint8(1), wire.AppendPublishAck(nil, &wire.PublishAck{RequestID: 1, Offset: wire.Some[uint64](1)}, wire.KnownFlags))
+	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 2, Reason: wire.RefusedSequenceGap,
+		Expected: 0}))
+	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 1, Reason: wire.RefusedNotLeader,
+		NodeID: "n", Addr: "127.0.0.1:1"}))
+	f.Add(uint8(1), wire.AppendPublishAck(nil, &wire.PublishAck{RequestID: 1, Offset: wire.Some[uint64](1)},
+		wire.KnownFlags))
 	f.Add(uint8(2), wire.AppendPublishAck(nil, &wire.PublishAck{
-		RequestID: 3, Failed: true, Code: wire.CodeInternal, Retry: wire.RetryOutcomeUnknown, Reason: "r", RetryAfterMillis: 1 << 60,
+		RequestID: 3, Failed: true, Code: wire.CodeInternal, Retry: wire.RetryOutcomeUnknown, Reason: "r",
+		RetryAfterMillis: 1 << 60,
 	}, wire.KnownFlags))
 	for guarantee := range uint8(180) {
 		f.Add(guarantee, ok)
 	}
 	f.Fuzz(func(t *testing.T, guarantee uint8, stream []byte) {
 		const records = 6
-		l := testLane(PublisherOptions{Guarantee: Guarantee(guarantee % 3), MaxBatchRecords: 2})
-		// Half of the numbers have shards named; for a third of those the server takes none.
-		l.mixed, l.explicit = guarantee/3%2 == 1, guarantee/6%3 != 0
-		age := time.Duration(guarantee/18) * 20 * time.Second // passes before each answer
-		var told []int
+		sw := newTestWriter(PublisherOptions{Guarantee: Guarantee(guarantee % 3), MaxBatchRecords: 2})
+		// Half of the inputs use explicit shards, and in a third the server does not support them.
+		sw.mixed, sw.supportsExplicitShard = guarantee/3%2 == 1, guarantee/6%3 != 0
+		age := time.Duration(guarantee/18) * 20 * time.Second // simulated time before each response
+		var notified []int
 		for i := range records {
-			l.mustAdd([]byte{byte(i)}, func(Ack, error) { told = append(told, i) })
+			sw.mustAdd([]byte{byte(i)}, func(Ack, error) { notified = append(notified, i) })
 		}
 		var first uint64
 		fill := func() bool {
-			_, err := l.fill(&first)
-			if errors.Is(err, errRewound) {
+			_, err := sw.encodeReady(&first)
+			if errors.Is(err, errReopen) {
 				return false
 			}
 			if err != nil {
-				if l.explicit || l.sent > 0 {
-					t.Fatalf("%d batches are on the way: %v", l.sent, err)
+				if sw.supportsExplicitShard || sw.sent > 0 {
+					t.Fatalf("%d batches are in flight: %v", sw.sent, err)
 				}
-				l.lost(err)
-				l.failed(err)
+				sw.handleStreamLoss(err)
+				sw.handleStreamError(err)
 			}
 			return true
 		}
@@ -58,59 +62,62 @@ func FuzzAnswer(f *testing.F) {
 			if err != nil {
 				break
 			}
-			for _, b := range l.queue {
-				b.since = b.since.Add(-age)
+			for _, b := range sw.queue {
+				b.enqueuedAt = b.enqueuedAt.Add(-age)
 			}
-			request, offset, refused, err := parseAnswer(h.Flags, payload)
-			if err != nil || l.answered(request, offset, refused) != nil {
+			request, offset, rejection, err := parseAck(h.Flags, payload)
+			if err != nil || sw.handleAck(request, offset, rejection) != nil {
 				break
 			}
-			l.hold = l.hold.Add(-maxHold)
+			sw.retryAt = sw.retryAt.Add(-maxRetryDelay)
 			if !fill() {
 				break
 			}
 		}
-		l.lost(&ConnectionError{Addr: "a", Err: errStreamEnded})
-		l.shut()
-		for i, n := range told {
+		sw.handleStreamLoss(&ConnectionError{Addr: "a", Err: errStreamEnded})
+		sw.shutdown()
+		for i, n := range notified {
 			if i != n {
-				t.Fatalf("told %v", told)
+				t.Fatalf("completion order %v", notified)
 			}
 		}
-		if len(told) != records || l.p.budget.used != 0 || l.p.budget.records != 0 {
-			t.Fatalf("told %v, %d bytes of %d records left", told, l.p.budget.used, l.p.budget.records)
+		released := sw.p.budget.sem.TryAcquire(int64(sw.p.budget.limit))
+		if len(notified) != records || !released || sw.completed != sw.enqueued {
+			t.Fatalf("completed %v (%d of %d), budget released: %v", notified, sw.completed, sw.enqueued, released)
 		}
 	})
 }
 
-const maxHold = maxRetryAfter * 1_000_000
+const maxRetryDelay = maxRetryAfterMillis * 1_000_000
 
-// testLane is a lane without a connection.
-func testLane(o PublisherOptions) *testedLane {
+// newTestWriter returns a shardWriter without a connection.
+func newTestWriter(o PublisherOptions) *testWriter {
 	cfg := Config{}.withDefaults()
 	c := &Client{cfg: cfg, routes: map[Stream]*route{}}
 	o = o.withDefaults()
-	p := &Publisher{c: c, stream: Stream{Name: "s"}, opts: o, names: [3][]byte{[]byte("default"), []byte("default"), []byte("s")}}
-	p.budget.limit = o.MaxBufferedBytes
-	l := newLane(p, 0)
-	l.producer = 1
-	return &testedLane{lane: l}
+	p := &Publisher{c: c, stream: Stream{Name: "s"}, opts: o,
+		names: [3][]byte{[]byte("default"), []byte("default"), []byte("s")}}
+	p.budget = newBudget(o.MaxBufferedBytes)
+	sw := newShardWriter(p, 0)
+	sw.producerID = 1
+	return &testWriter{shardWriter: sw}
 }
 
-type testedLane struct {
-	*lane
-	mixed bool // records with odd values name their shard
+type testWriter struct {
+	*shardWriter
+	mixed bool // records with odd values use an explicit shard
 }
 
-func (l *testedLane) mustAdd(value []byte, done func(Ack, error)) {
-	size := len(value) + payloadPrefix
-	if err := l.p.budget.acquire(context.Background(), nil, costOf(nil, size), false); err != nil {
+func (sw *testWriter) mustAdd(value []byte, done func(Ack, error)) {
+	size := len(value) + lengthPrefixBytes
+	if err := sw.p.budget.acquire(context.Background(), context.Background(), sw.p.budget.cost(nil, size),
+		false); err != nil {
 		panic(err)
 	}
-	l.add(nil, value, l.mixed && value[0]%2 == 1, size, promise{done: done})
+	sw.add(nil, value, sw.mixed && value[0]%2 == 1, size, promise{done: done})
 }
 
-// FuzzEventStream gives a reader whatever a server may send on an event stream: nothing panics, and offsets only rise.
+// FuzzEventStream feeds arbitrary frames to a shardReader. Delivered offsets must be strictly increasing.
 func FuzzEventStream(f *testing.F) {
 	batch := func(base, skipped uint64, flags wire.Flags) []byte {
 		head := wire.EventHead{Flags: flags, BaseOffset: base, SkippedBefore: skipped}
@@ -123,35 +130,39 @@ func FuzzEventStream(f *testing.F) {
 	f.Add(true, batch(1<<64-3, 0, offsets))
 	f.Add(false, batch(0, 0, 0))
 	f.Add(true, wire.AppendMessage(nil, &wire.SubscriptionLagged{SubscriptionID: 1, ResumeFrom: 1 << 63}))
-	f.Add(true, wire.AppendMessage(nil, &wire.ShardMoved{SubscriptionID: 1, ResumeFrom: wire.Some[uint64](9), Addr: "127.0.0.1:1"}))
+	f.Add(true, wire.AppendMessage(nil, &wire.ShardMoved{SubscriptionID: 1, ResumeFrom: wire.Some[uint64](9),
+		Addr: "127.0.0.1:1"}))
 	f.Add(true, wire.AppendMessage(nil, &wire.EventMessage{Payload: []byte("p"), Offset: wire.Some[uint64](0)}))
-	f.Add(true, wire.AppendMessage(nil, &wire.EventBatchMessage{Payloads: wire.MakePayloads([]byte("p")), BaseOffset: wire.Some[uint64](0)}))
+	f.Add(true, wire.AppendMessage(nil, &wire.EventBatchMessage{Payloads: wire.MakePayloads([]byte("p")),
+		BaseOffset: wire.Some[uint64](0)}))
 	f.Fuzz(func(t *testing.T, durable bool, stream []byte) {
 		for _, reuse := range []bool{false, true} {
 			ctx, cancel := context.WithCancel(t.Context())
 			s := &Subscription{
-				c: &Client{cfg: Config{}.withDefaults(), routes: map[Stream]*route{}}, opts: SubscribeOptions{ReuseBuffers: reuse},
-				out: make(chan *delivery, 1), life: ctx,
+				c:    &Client{cfg: Config{}.withDefaults(), routes: map[Stream]*route{}},
+				opts: SubscribeOptions{ReuseBuffers: reuse},
+				out:  make(chan *delivery, 1), ctx: ctx,
 			}
-			r := newReader(s, 0)
-			answer := &wire.Subscribed{}
+			r := newShardReader(s, 0)
+			resp := &wire.Subscribed{}
 			if durable {
-				answer.StartOffset, answer.LiveOffset = wire.Some[uint64](0), wire.Some[uint64](0)
+				resp.StartOffset, resp.LiveOffset = wire.Some[uint64](0), wire.Some[uint64](0)
 			}
-			r.accept(answer)
+			r.handleSubscribed(resp)
 			in := bytes.NewReader(stream)
 			next := int64(0)
-			for r.frame(in) == nil {
+			for r.readFrame(in) == nil {
 				select {
 				case d := <-s.out:
 					for _, e := range d.events {
-						if durable && (e.Offset < next || e.SkippedBefore != e.Offset-next) || !durable && e.Offset != NoOffset {
-							t.Fatalf("%+v where %d is next", e, next)
+						if durable && (e.Offset < next || e.SkippedBefore != e.Offset-next) || !durable &&
+							e.Offset != NoOffset {
+							t.Fatalf("got %+v, expected offset %d", e, next)
 						}
 						next = e.Offset + 1
 					}
-					r.reuse(d)
-				default: // it had no events
+					r.recycle(d)
+				default: // the frame had no new events
 				}
 			}
 			cancel()

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -10,39 +11,40 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// ShardView is one server's own view of one shard. Words are open sets: a newer server may use others. Offsets that a server does not have
-// are NoOffset.
+// ShardView is the state of a shard as seen by one server. Unknown offsets are NoOffset. Newer servers may report
+// string values not listed here.
 type ShardView struct {
 	NodeID string
-	// Shards is how many shards the stream has, 0 if the server does not know it.
+	// Shards is the stream's shard count, or 0 if the server does not know the stream.
 	Shards int
 	// Role is leader, follower or none.
 	Role string
 	// Phase is unassigned, opening, fencing, active, draining, closed or failed.
 	Phase string
-	// Serving says that the server takes writes for the shard now; Reason is why not, Detail the same as a sentence.
+	// Serving reports whether the server accepts writes for the shard. If not, Reason is a code and Detail explains
+	// it.
 	Serving        bool
 	Reason, Detail string
-	// Generation is the leader epoch that the server holds the shard at, -1 for none.
+	// Generation is the shard's leader epoch on this server, or -1.
 	Generation int64
-	// Assignment is who leads and holds the shard, nil if nobody does.
+	// Assignment is nil if the shard is unassigned.
 	Assignment *Assignment
-	// Lease is the server's lease, nil if it has none.
+	// Lease is the server's leadership lease, or nil.
 	Lease *Lease
-	// Tail is one past the last record of this copy, Committed one past the last that readers may see.
+	// Tail is this replica's log end offset, and Committed is its high watermark.
 	Tail, Committed int64
-	// Replicas are the others as the leader sees them.
+	// Replicas is the leader's view of the other replicas.
 	Replicas []ReplicaView
 }
 
-// Assignment is who leads and holds a shard.
+// Assignment lists a shard's leader and replicas.
 type Assignment struct {
 	Generation uint64
 	Leader     string
 	// Replicas are the nodes other than the leader.
 	Replicas []string
 	Draining bool
-	// Successor is whom a move hands the shard to, empty for none.
+	// Successor is the node that the shard is moving to, if any.
 	Successor string
 }
 
@@ -57,21 +59,22 @@ type ReplicaView struct {
 	NodeID string
 	// Role is follower or learner.
 	Role string
-	// NextOffset is the next one that it is sent, Lag how many records it is behind; -1 where that is not known.
+	// NextOffset is the next offset to send to the replica, and Lag is its lag in records. Both are -1 if unknown.
 	NextOffset, Lag int64
 	State           string
-	// Halted is why replication to it has stopped, empty if it goes on.
+	// Halted is the reason that replication has stopped, or empty if it is running.
 	Halted string
 }
 
-// InspectShard asks the server at addr for its own view of a shard; it is not asked of anyone else. An empty addr means whichever server
-// the client is connected to. The token needs the right node.view on the cluster.
+// InspectShard returns the state of a shard on the server at addr, without following redirects. An empty addr selects
+// any server. It requires the node.view permission on the cluster.
 //
-// Errors: ErrForbidden; ErrUnsupported by a server that cannot be inspected; *ConnectionError.
+// Errors include ErrForbidden, ErrUnsupported and *ConnectionError.
 func (c *Client) InspectShard(ctx context.Context, addr string, s Stream, shard uint32) (ShardView, error) {
-	s = s.normal()
+	s = s.withDefaults()
 	m := &wire.ShardInspect{
-		TenantID: c.cfg.Tenant, Namespace: s.Namespace, Name: s.Name, Kind: wire.KindStream, Shard: shard, RequestID: c.requestID(),
+		TenantID: c.cfg.Tenant, Namespace: s.Namespace, Name: s.Name, Kind: wire.KindStream, Shard: shard,
+		RequestID: c.requestID(),
 	}
 	a, err := inspect[*wire.ShardInspectInfo](ctx, c, addr, m)
 	if err != nil {
@@ -81,7 +84,7 @@ func (c *Client) InspectShard(ctx context.Context, addr string, s Stream, shard 
 }
 
 func inspect[A wire.Message](ctx context.Context, c *Client, addr string, m wire.Message) (A, error) {
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	var a A
 	err := c.retry(ctx, true, func() error {
@@ -90,14 +93,14 @@ func inspect[A wire.Message](ctx context.Context, c *Client, addr string, m wire
 			err error
 		)
 		if addr == "" {
-			cn, err = c.enter(ctx, "", requests, 0)
+			cn, err = c.connectAny(ctx, "", roleRequests, 0)
 		} else {
-			cn, err = c.connection(ctx, slotKey{addr, requests, 0})
+			cn, err = c.connection(ctx, slotKey{addr, roleRequests, 0})
 		}
 		if err != nil {
 			return err
 		}
-		a, err = ask[A](ctx, cn, m)
+		a, err = query[A](ctx, cn, m)
 		return err
 	})
 	return a, err
@@ -105,8 +108,10 @@ func inspect[A wire.Message](ctx context.Context, c *Client, addr string, m wire
 
 func shardView(v *wire.ShardView) ShardView {
 	out := ShardView{
-		NodeID: v.NodeID, Shards: int(min(v.Shards, math.MaxInt32)), Role: v.Role, Phase: v.Phase, Serving: v.Serving, Reason: v.Reason,
-		Detail: v.Detail, Generation: optionalOffset(v.Generation), Tail: optionalOffset(v.Tail), Committed: optionalOffset(v.Committed),
+		NodeID: v.NodeID, Shards: int(min(v.Shards, math.MaxInt32)), Role: v.Role, Phase: v.Phase, Serving: v.Serving,
+		Reason: v.Reason,
+		Detail: v.Detail, Generation: optionalOffset(v.Generation), Tail: optionalOffset(v.Tail),
+		Committed: optionalOffset(v.Committed),
 	}
 	if v.Assignment.Set {
 		a := v.Assignment.Value
@@ -119,7 +124,8 @@ func shardView(v *wire.ShardView) ShardView {
 	}
 	for _, r := range v.Replicas {
 		out.Replicas = append(out.Replicas, ReplicaView{
-			NodeID: r.NodeID, Role: r.Role, NextOffset: optionalOffset(r.NextOffset), Lag: optionalOffset(r.Lag), State: r.State, Halted: r.Halted,
+			NodeID: r.NodeID, Role: r.Role, NextOffset: optionalOffset(r.NextOffset), Lag: optionalOffset(r.Lag),
+			State: r.State, Halted: r.Halted,
 		})
 	}
 	return out
@@ -129,37 +135,37 @@ func millis(n uint64) time.Duration {
 	return time.Duration(min(n, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond
 }
 
-// SubscriptionView is one subscription as its server sees it.
+// SubscriptionView is the server-side state of a subscription.
 type SubscriptionView struct {
 	Tenant string
 	Stream Stream
 	Shard  uint32
-	// SubscriberID is the server's own number, SubscriptionID the one on the connection.
+	// SubscriberID is assigned by the server. SubscriptionID identifies the subscription within its connection.
 	SubscriberID, SubscriptionID uint64
-	// Peer is the client's address and Principal who it is, empty if not known.
+	// Peer is the client's address and Principal is its identity. Either is empty if unknown.
 	Peer, Principal string
-	// Policy is what happens when the queue is full: drop_new or drop_old.
+	// Policy is the queue overflow policy: drop_new or drop_old.
 	Policy string
-	// Depth and Capacity are of its queue, in published batches; Dropped is how many events it was not given.
+	// Depth and Capacity describe the subscriber's queue, in batches. Dropped counts dropped events.
 	Depth, Capacity, Dropped int64
-	// Position is the offset that it is given next, NoOffset if there are none; Tail is the shard's end.
+	// Position is the next offset to deliver, or NoOffset on an ephemeral stream. Tail is the shard's end offset.
 	Position, Tail int64
 	Age            time.Duration
 }
 
-// SubscriptionFilter keeps what is equal in every field that is set.
+// SubscriptionFilter selects the subscriptions that match all of its non-zero fields.
 type SubscriptionFilter struct {
 	Namespace, Stream, Principal string
-	// Tenant, without a value, is the client's own; AllTenants keeps those of every tenant.
+	// Tenant defaults to the client's tenant. AllTenants disables the tenant filter.
 	Tenant     string
 	AllTenants bool
 	Shard      *uint32
-	// Dropping keeps only those that were not given some event.
+	// Dropping selects only subscriptions that have dropped events.
 	Dropping bool
 }
 
-// Subscriptions lists the subscriptions of the server at addr, page by page, for a range loop; an empty addr is as with InspectShard, and so
-// are right and errors. An error ends the loop.
+// Subscriptions iterates over the subscriptions on the server at addr, and stops after an error. The address,
+// permission and errors are as for InspectShard.
 func (c *Client) Subscriptions(ctx context.Context, addr string, f SubscriptionFilter) iter.Seq2[SubscriptionView, error] {
 	return func(yield func(SubscriptionView, error) bool) {
 		m := &wire.SubscriptionsList{Filter: wire.Some(c.filter(f)), Limit: 1000}
@@ -179,7 +185,7 @@ func (c *Client) Subscriptions(ctx context.Context, addr string, f SubscriptionF
 				return
 			}
 			if len(a.Subscriptions) == 0 {
-				yield(SubscriptionView{}, errors.Join(ErrProtocol, errors.New("an empty page that is not the last")))
+				yield(SubscriptionView{}, errors.Join(ErrProtocol, errors.New("empty page with a continuation cursor")))
 				return
 			}
 			m.Cursor = a.NextCursor
@@ -189,7 +195,7 @@ func (c *Client) Subscriptions(ctx context.Context, addr string, f SubscriptionF
 
 func (c *Client) filter(f SubscriptionFilter) wire.SubscriptionFilter {
 	var out wire.SubscriptionFilter
-	setDefault(&f.Tenant, c.cfg.Tenant)
+	f.Tenant = cmp.Or(f.Tenant, c.cfg.Tenant)
 	if !f.AllTenants {
 		out.TenantID = wire.Some(f.Tenant)
 	}
@@ -212,9 +218,12 @@ func (c *Client) filter(f SubscriptionFilter) wire.SubscriptionFilter {
 
 func subscriptionView(v *wire.SubscriptionView) SubscriptionView {
 	return SubscriptionView{
-		Tenant: v.TenantID, Stream: Stream{Namespace: v.Namespace, Name: v.Stream}, Shard: v.Shard, SubscriberID: v.SubscriberID,
-		SubscriptionID: v.SubscriptionID, Peer: v.Peer, Principal: v.Principal, Policy: v.Policy, Depth: offsetOf(v.Depth),
-		Capacity: offsetOf(v.Capacity), Dropped: offsetOf(v.Dropped), Position: optionalOffset(v.Position), Tail: offsetOf(v.Tail),
-		Age: millis(v.AgeMillis),
+		Tenant: v.TenantID, Stream: Stream{Namespace: v.Namespace, Name: v.Stream}, Shard: v.Shard,
+		SubscriberID:   v.SubscriberID,
+		SubscriptionID: v.SubscriptionID, Peer: v.Peer, Principal: v.Principal, Policy: v.Policy,
+		Depth:    clampInt64(v.Depth),
+		Capacity: clampInt64(v.Capacity), Dropped: clampInt64(v.Dropped), Position: optionalOffset(v.Position),
+		Tail: clampInt64(v.Tail),
+		Age:  millis(v.AgeMillis),
 	}
 }

@@ -2,8 +2,8 @@ package client
 
 import "testing"
 
-// TestMurmur checks the hash against values that Kafka's clients share.
-func TestMurmur(t *testing.T) {
+// TestMurmur2Hash checks the hash against Kafka's test vectors.
+func TestMurmur2Hash(t *testing.T) {
 	for _, tc := range []struct {
 		key  string
 		hash int32

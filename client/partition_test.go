@@ -10,13 +10,14 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-// TestMurmur2 publishes keys by Kafka's hash, under each guarantee and kind of answer.
-func TestMurmur2(t *testing.T) {
+// Murmur2 routes keys like Kafka under every guarantee and ack mode.
+func TestMurmur2Partitioner(t *testing.T) {
 	s := startServer(t)
 	c := s.connect()
-	ctx := limited(t)
+	ctx := testContext(t)
 	const shards, n = 6, 60
 	for _, o := range []client.PublisherOptions{
 		{},
@@ -28,7 +29,7 @@ func TestMurmur2(t *testing.T) {
 	} {
 		name := fmt.Sprintf("murmur2-%d-%d", o.Guarantee, o.Ack)
 		t.Run(name, func(t *testing.T) {
-			stream := s.create(name, shards, true)
+			stream := s.createStream(name, shards, true)
 			o.Partitioner = client.Murmur2
 			p, err := c.NewPublisher(stream, o)
 			must(t, err)
@@ -41,17 +42,18 @@ func TestMurmur2(t *testing.T) {
 				}
 				shard := client.KafkaShardOf(key, shards)
 				mu.Lock()
-				place := int64(len(want[shard]))
-				want[shard] = append(want[shard], named(i))
+				wantOffset := int64(len(want[shard]))
+				want[shard] = append(want[shard], recordValue(i))
 				mu.Unlock()
-				must(t, p.PublishAsync(ctx, client.Record{Key: key, Value: []byte(named(i))}, func(a client.Ack, err error) {
-					if o.Ack == client.AckNone {
-						place = client.NoOffset
-					}
-					if err != nil || a != (client.Ack{Shard: shard, Offset: place}) {
-						t.Errorf("record %d: %+v, %v, want %d of shard %d", i, a, err, place, shard)
-					}
-				}))
+				must(t, p.PublishAsync(ctx, client.Record{Key: key, Value: []byte(recordValue(i))},
+					func(a client.Ack, err error) {
+						if o.Ack == client.AckNone {
+							wantOffset = client.NoOffset
+						}
+						if err != nil || a != (client.Ack{Shard: shard, Offset: wantOffset}) {
+							t.Errorf("record %d: %+v, %v, want %d of shard %d", i, a, err, wantOffset, shard)
+						}
+					}))
 			}
 			must(t, p.Close(ctx))
 			for shard := range uint32(shards) {
@@ -68,21 +70,21 @@ func TestMurmur2(t *testing.T) {
 	}
 }
 
-// TestStickyShards publishes records without a key by Kafka's rule: a batch's worth to one shard, the next to another or the same.
+// Keyless records stay on one shard for a full batch and eventually use all shards.
 func TestStickyShards(t *testing.T) {
 	s := startServer(t)
 	c := s.connect()
-	ctx := limited(t)
+	ctx := testContext(t)
 	const shards, batches = 2, 40
-	stream := s.create("sticky", shards, true)
+	stream := s.createStream("sticky", shards, true)
 	for _, tc := range []struct {
 		name  string
 		o     client.PublisherOptions
 		value int // bytes
-		run   int // records that stay together
+		run   int // consecutive records expected on one shard
 	}{
 		{"records", client.PublisherOptions{MaxBatchRecords: 5}, 10, 5},
-		{"bytes", client.PublisherOptions{MaxBatchBytes: 100}, 21, 4}, // with their lengths
+		{"bytes", client.PublisherOptions{MaxBatchBytes: 100}, 21, 4}, // including length prefixes
 		{"each", client.PublisherOptions{Ack: client.AckMessage}, 10, 1},
 		{"larger_than_a_batch", client.PublisherOptions{MaxBatchBytes: 100}, 200, 1},
 	} {
@@ -95,14 +97,14 @@ func TestStickyShards(t *testing.T) {
 				ack, err := p.Publish(ctx, client.Record{Value: make([]byte, tc.value)})
 				must(t, err)
 				if len(seen) > 0 && i%tc.run != 0 && seen[len(seen)-1] != ack.Shard {
-					t.Fatalf("record %d is on shard %d, those before it of the same batch on %d", i, ack.Shard, seen[len(seen)-1])
+					t.Fatalf("record %d is on shard %d, but its batch started on shard %d", i, ack.Shard, seen[len(seen)-1])
 				}
 				seen = append(seen, ack.Shard)
 			}
 			must(t, p.Close(ctx))
 			slices.Sort(seen)
 			if got := slices.Compact(seen); !slices.Equal(got, []uint32{0, 1}) {
-				t.Errorf("%d batches lie on the shards %v", batches, got)
+				t.Errorf("%d batches used shards %v", batches, got)
 			}
 		})
 	}
@@ -119,7 +121,7 @@ func TestStickyShards(t *testing.T) {
 		on[ack.Shard] = true
 	}
 	if len(on) != shards {
-		t.Errorf("%d batches lie on the shards %v", batches, on)
+		t.Errorf("%d batches used shards %v", batches, on)
 	}
 	if ack, err := p.PublishBatch(ctx, nil); err != nil || ack.Offset != client.NoOffset {
 		t.Errorf("an empty batch: %+v, %v", ack, err)
@@ -127,22 +129,22 @@ func TestStickyShards(t *testing.T) {
 	must(t, p.Close(ctx))
 }
 
-// TestNamedShards has records name their shards, among others that do not.
-func TestNamedShards(t *testing.T) {
+// Records with and without an explicit shard can be mixed and stay in order.
+func TestExplicitShards(t *testing.T) {
 	s := startServer(t)
 	c := s.connect()
-	ctx := limited(t)
+	ctx := testContext(t)
 	const shards, n = 3, 90
-	stream := s.create("named", shards, true)
+	stream := s.createStream("named", shards, true)
 	p, err := c.NewPublisher(stream, client.PublisherOptions{})
 	must(t, err)
 	key := []byte("customer-7")
-	home, err := c.ShardOf(ctx, stream, key)
+	keyShard, err := c.ShardOf(ctx, stream, key)
 	must(t, err)
 	want := map[uint32][]string{}
 	for i := range n {
-		r := client.Record{Key: key, Value: []byte(named(i))}
-		shard := home
+		r := client.Record{Key: key, Value: []byte(recordValue(i))}
+		shard := keyShard
 		if i%4 != 0 {
 			shard = uint32(i) % shards
 			r.Shard = &shard
@@ -153,15 +155,15 @@ func TestNamedShards(t *testing.T) {
 				shard = 0
 			}
 		}
-		place := int64(len(want[shard]))
-		want[shard] = append(want[shard], named(i))
+		wantOffset := int64(len(want[shard]))
+		want[shard] = append(want[shard], recordValue(i))
 		to := shard
 		must(t, p.PublishAsync(ctx, r, func(a client.Ack, err error) {
-			if err != nil || a != (client.Ack{Shard: to, Offset: place}) {
-				t.Errorf("record %d: %+v, %v, want %d of shard %d", i, a, err, place, to)
+			if err != nil || a != (client.Ack{Shard: to, Offset: wantOffset}) {
+				t.Errorf("record %d: %+v, %v, want %d of shard %d", i, a, err, wantOffset, to)
 			}
 		}))
-		shard = 99 // the call has read it
+		shard = 99 // the publisher must not retain the pointer
 	}
 	must(t, p.Wait(ctx))
 	for shard := range uint32(shards) {
@@ -189,18 +191,20 @@ func TestNamedShards(t *testing.T) {
 	must(t, p.Close(ctx))
 }
 
-// TestNamedShardSizes refuses what does not fit the longer form.
-func TestNamedShardSizes(t *testing.T) {
-	f := newFake(t, "n1")
-	f.explicit = true
-	ctx := limited(t)
-	p, err := f.connect().NewPublisher(fakeName, client.PublisherOptions{Partitioner: client.Murmur2})
+// The frame limit accounts for the larger JSON encoding of explicit shard publishes.
+func TestExplicitShardSizeLimit(t *testing.T) {
+	f := newFakeServer(t, "n1")
+	f.supportsExplicitShard = true
+	ctx := testContext(t)
+	p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{Partitioner: client.Murmur2})
 	must(t, err)
 	key := make([]byte, 60_000)
-	if _, err := p.Publish(ctx, client.Record{Key: key, Value: make([]byte, 12_600_000)}); !errors.Is(err, client.ErrTooLarge) {
+	if _, err := p.Publish(ctx, client.Record{Key: key, Value: make([]byte, 12_600_000)}); !errors.Is(err,
+		client.ErrTooLarge) {
 		t.Errorf("got %v", err)
 	}
-	if _, err := p.PublishBatch(ctx, key, make([]byte, 7_000_000), make([]byte, 7_000_000)); !errors.Is(err, client.ErrTooLarge) {
+	if _, err := p.PublishBatch(ctx, key, make([]byte, 7_000_000), make([]byte, 7_000_000)); !errors.Is(err,
+		client.ErrTooLarge) {
 		t.Errorf("got %v", err)
 	}
 	if _, err := p.PublishBatch(ctx, key, make([]byte, 1_000_000), nil, []byte("a")); err != nil {
@@ -209,17 +213,17 @@ func TestNamedShardSizes(t *testing.T) {
 	must(t, p.Close(ctx))
 }
 
-// TestShardsNotTaken publishes to a server that would ignore the shards: those that name one fail, the others go on.
-func TestShardsNotTaken(t *testing.T) {
+// If the server does not support explicit shards, only the records that use one fail.
+func TestExplicitShardPublishUnsupported(t *testing.T) {
 	for _, g := range []client.Guarantee{client.Idempotent, client.AtLeastOnce, client.AtMostOnce} {
 		t.Run(fmt.Sprint(g), func(t *testing.T) {
-			f := newFake(t, "n1")
+			f := newFakeServer(t, "n1")
 			c := f.connect()
-			ctx := limited(t)
-			p, err := c.NewPublisher(fakeName, client.PublisherOptions{Guarantee: g, MaxBatchRecords: 2})
+			ctx := testContext(t)
+			p, err := c.NewPublisher(testStream, client.PublisherOptions{Guarantee: g, MaxBatchRecords: 2})
 			must(t, err)
 			const n = 30
-			out := newOutcomes()
+			out := newPublishResults()
 			var want []string
 			for i := range n {
 				r := client.Record{Value: fmt.Append(nil, i)}
@@ -228,21 +232,22 @@ func TestShardsNotTaken(t *testing.T) {
 				} else {
 					want = append(want, fmt.Sprint(i))
 				}
-				must(t, p.PublishAsync(ctx, r, out.of(i)))
+				must(t, p.PublishAsync(ctx, r, out.callback(i)))
 			}
 			must(t, p.Close(ctx))
 			if got := f.stored(); !slices.Equal(got, want) {
 				t.Errorf("stored %q, want %q", got, want)
 			}
 			for i := range n {
-				if _, failed := out.errs[i]; failed != (i%5 == 2) || failed && !errors.Is(out.errs[i], client.ErrUnsupported) {
+				if _, failed := out.errs[i]; failed != (i%5 == 2) || failed &&
+					!errors.Is(out.errs[i], client.ErrUnsupported) {
 					t.Errorf("record %d: %v", i, out.errs[i])
 				}
 			}
-			if !slices.IsSorted(out.told) {
-				t.Errorf("told %v", out.told)
+			if !slices.IsSorted(out.order) {
+				t.Errorf("completion order %v", out.order)
 			}
-			p, err = c.NewPublisher(fakeName, client.PublisherOptions{Guarantee: g, Partitioner: client.Murmur2})
+			p, err = c.NewPublisher(testStream, client.PublisherOptions{Guarantee: g, Partitioner: client.Murmur2})
 			must(t, err)
 			_, err = p.Publish(ctx, client.Record{Key: []byte("k")})
 			if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
@@ -253,77 +258,8 @@ func TestShardsNotTaken(t *testing.T) {
 	}
 }
 
-// TestNamedShardRequests has conditional publishes, commits and reads of state name their shard.
-func TestNamedShardRequests(t *testing.T) {
-	s := startServer(t)
-	c := s.connect()
-	ctx := limited(t)
-	const shards = 3
-	stream := s.create("named-requests", shards, true)
-	key := []byte("order-42")
-	for shard := range uint32(shards) {
-		ack, err := c.PublishIfTo(ctx, stream, shard, 0, key, []byte("a"), []byte("b"))
-		if err != nil || ack != (client.Ack{Shard: shard}) {
-			t.Fatalf("shard %d: %+v, %v", shard, ack, err)
-		}
-		var mismatch *client.OffsetMismatchError
-		if _, err := c.PublishIfTo(ctx, stream, shard, 0, key, []byte("a")); !errors.As(err, &mismatch) || mismatch.Tail != 2 {
-			t.Errorf("shard %d: %v", shard, err)
-		}
-		ack, err = c.Commit(ctx, stream, client.Commit{
-			EntityKey: key, Event: []byte("e"), Shard: &shard, Changes: []client.Change{{Key: "at", Value: fmt.Append(nil, shard)}},
-		})
-		if err != nil || ack != (client.Ack{Shard: shard, Offset: 2}) {
-			t.Errorf("shard %d: %+v, %v", shard, ack, err)
-		}
-	}
-	for shard := range uint32(shards) {
-		state, err := c.StateIn(ctx, stream, shard, key, "at")
-		if err != nil || string(state.Value) != fmt.Sprint(shard) || state.Version != 2 {
-			t.Errorf("shard %d: %+v, %v", shard, state, err)
-		}
-	}
-	home, err := c.ShardOf(ctx, stream, key)
-	must(t, err)
-	if state, err := c.State(ctx, stream, key, "at"); err != nil || string(state.Value) != fmt.Sprint(home) {
-		t.Errorf("by key: %+v, %v", state, err)
-	}
-	missing := uint32(shards)
-	_, err1 := c.PublishIfTo(ctx, stream, missing, 0, key, []byte("a"))
-	_, err2 := c.Commit(ctx, stream, client.Commit{EntityKey: key, Shard: &missing})
-	_, err3 := c.StateIn(ctx, stream, missing, key, "at")
-	for i, err := range []error{err1, err2, err3} {
-		if !errors.Is(err, client.ErrInvalidRequest) {
-			t.Errorf("request %d to a shard that is not there: %v", i, err)
-		}
-	}
-}
-
-// TestRequestShardsNotTaken: nothing is sent to a server that would ignore the shard.
-func TestRequestShardsNotTaken(t *testing.T) {
-	f := newFake(t, "n1")
-	f.request = func(_ *fakeStream, m wire.Message) bool {
-		switch m.(type) {
-		case *wire.PublishIf, *wire.Commit, *wire.StateGet:
-			t.Errorf("got %+v", m)
-		}
-		return false
-	}
-	c := f.connect()
-	ctx := limited(t)
-	shard := uint32(0)
-	_, err1 := c.PublishIfTo(ctx, fakeName, shard, 0, nil, []byte("a"))
-	_, err2 := c.Commit(ctx, fakeName, client.Commit{Shard: &shard})
-	_, err3 := c.StateIn(ctx, fakeName, shard, nil, "k")
-	for i, err := range []error{err1, err2, err3} {
-		if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
-			t.Errorf("request %d: %v", i, err)
-		}
-	}
-}
-
-// TestGrownStream: a publisher that nothing else tells of it learns in time that there are more shards, as Kafka's clients do.
-func TestGrownStream(t *testing.T) {
+// A publisher discovers added shards through its periodic route refresh.
+func TestPublisherDiscoversAddedShards(t *testing.T) {
 	const shards = 10
 	key := []byte("foobar")
 	for name, tc := range map[string]struct {
@@ -334,12 +270,12 @@ func TestGrownStream(t *testing.T) {
 		"native":  {client.PublisherOptions{Guarantee: client.AtLeastOnce}, wire.ShardOf(key, shards, wire.MappingModulo)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFake(t, "n1")
-			f.explicit = true
-			ctx := limited(t)
-			p, err := f.connect().NewPublisher(fakeName, tc.o)
+			f := newFakeServer(t, "n1")
+			f.supportsExplicitShard = true
+			ctx := testContext(t)
+			p, err := f.connect().NewPublisher(testStream, tc.o)
 			must(t, err)
-			p.SetRouteAge(0)
+			p.SetRouteTTL(0)
 			publish := func() uint32 {
 				t.Helper()
 				ack, err := p.Publish(ctx, client.Record{Key: key})
@@ -347,12 +283,12 @@ func TestGrownStream(t *testing.T) {
 				return ack.Shard
 			}
 			if got := publish(); got != 0 {
-				t.Errorf("of one shard: %d", got)
+				t.Errorf("got shard %d, want 0", got)
 			}
-			f.set(func() { f.shards = shards })
-			waitUntil(t, func() bool { return publish() == tc.want })
-			// A server that does not answer holds nothing up, and nothing back.
-			f.set(func() { f.shards = 0 })
+			f.withLock(func() { f.shards = shards })
+			testutil.Eventually(t, "the route is refreshed", func() bool { return publish() == tc.want })
+			// A failing refresh does not block publishing or change the route.
+			f.withLock(func() { f.shards = 0 })
 			for range 10 {
 				if got := publish(); got != tc.want {
 					t.Errorf("shard %d", got)
@@ -363,37 +299,22 @@ func TestGrownStream(t *testing.T) {
 	}
 }
 
-// TestGrownBetween has a stream grow while an idempotent publisher knows it as it was: the record goes where the server chooses, and its
-// answer says so.
-func TestGrownBetween(t *testing.T) {
+// If shards are added while an idempotent publisher has a stale route, the Ack reports the shard that the server
+// chose.
+func TestAckShardAfterShardsAdded(t *testing.T) {
 	const shards = 10
-	key, ctx := []byte("foobar"), limited(t)
-	f := newFake(t, "n1")
+	key, ctx := []byte("foobar"), testContext(t)
+	f := newFakeServer(t, "n1")
 	c := f.connect()
-	p, err := c.NewPublisher(fakeName, client.PublisherOptions{})
+	p, err := c.NewPublisher(testStream, client.PublisherOptions{})
 	must(t, err)
 	_, err = p.Publish(ctx, client.Record{Key: key})
 	must(t, err)
-	f.set(func() { f.shards = shards })
-	f.forget() // the publisher is not known in the key's new shard
+	f.withLock(func() { f.shards = shards })
+	f.forgetProducers() // the key's new shard has no producer state
 	want := wire.ShardOf(key, shards, wire.MappingModulo)
 	if ack, err := p.Publish(ctx, client.Record{Key: key}); err != nil || ack.Shard != want {
 		t.Errorf("got %+v, %v, want shard %d", ack, err, want)
 	}
 	must(t, p.Close(ctx))
-}
-
-// TestOldRoute has requests learn in time that there are more shards.
-func TestOldRoute(t *testing.T) {
-	const shards = 10
-	key, ctx := []byte("foobar"), limited(t)
-	f := newFake(t, "n1")
-	c := f.connect()
-	for _, n := range []uint32{1, shards} {
-		f.set(func() { f.shards = n })
-		c.AgeRoutes()
-		if got, err := c.ShardOf(ctx, fakeName, key); err != nil || got != wire.ShardOf(key, n, wire.MappingModulo) {
-			t.Errorf("of %d shards: %d, %v", n, got, err)
-		}
-	}
 }

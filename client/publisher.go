@@ -13,126 +13,39 @@ import (
 
 // Record is one record to publish.
 type Record struct {
-	// Key decides on the shard, by PublisherOptions.Partitioner, and is stored with the record, where Kafka clients see it; native
-	// subscribers do not. Nil is no key. An empty key is a key. At most 65,535 bytes.
+	// Key selects the shard through PublisherOptions.Partitioner. Kafka consumers see it; native subscribers do not.
+	// Nil means no key, which differs from an empty key. The maximum is 65,535 bytes.
 	Key []byte
-	// Value is what subscribers get. It is copied: it may be used again as soon as the call returns.
+	// Value is the payload. It is copied, so the caller may reuse it when the call returns.
 	Value []byte
-	// Shard, if it is set, is where the record goes, whatever Key says. The server must support publishes that name their shard. Such
-	// publishes travel as JSON, a third larger than others. It is read before the call returns.
+	// Shard, if set, overrides the partitioner. It is not retained after the call. Explicit shards require server
+	// support and are sent as JSON frames, which are a third larger.
 	Shard *uint32
 }
 
-// Ack says where a record was stored.
+// Ack reports where a record was stored.
 type Ack struct {
-	// Shard is where the record is. In the first 5 min after a stream was given more shards, a publisher that is not Idempotent may name the
-	// one where the record would have been before.
+	// Shard is the record's shard. For up to 5 minutes after shards are added to a stream, a non-idempotent publisher
+	// may report the shard for the old count.
 	Shard uint32
-	// Offset is the record's offset in its shard, of a batch the first one's; the others follow without a gap. It is NoOffset on an
-	// ephemeral stream, with AckNone, and where the server answers before it writes (FELIX_ACK_ON_COMMIT=0).
+	// Offset is the offset of the record, or of the first record of a batch. It is NoOffset on an ephemeral stream,
+	// with AckNone, and if the server acknowledges before writing (FELIX_ACK_ON_COMMIT=0).
 	Offset int64
 }
 
-// Guarantee says what becomes of records whose answer got lost.
-type Guarantee uint8
-
 const (
-	// Idempotent sends records again until they are answered, under numbers by which the server stores each once. They stay in order. It
-	// is the default.
-	Idempotent Guarantee = iota
-	// AtLeastOnce sends records again until they are answered; they may be stored more than once. Only one batch a shard is on the way at
-	// a time, so that none overtakes one that is sent again.
-	AtLeastOnce
-	// AtMostOnce sends records once: one whose answer gets lost fails with ErrOutcomeUnknown, one that the server refuses with its error.
-	AtMostOnce
-)
-
-// AckMode says which answers a publisher asks for.
-type AckMode uint8
-
-const (
-	// AckBatch has records of the same key that wait together travel together, and answered together. It is the default.
-	AckBatch AckMode = iota
-	// AckMessage has each record travel by itself, and answered by itself.
-	AckMessage
-	// AckNone has no answers. A record counts as published when it was handed to the transport; whether it was stored is not known, and
-	// one that is refused is only counted at the server. That a shard has moved is noticed within half a minute: records that its old leader
-	// gets until then are lost. Goes with AtMostOnce alone.
-	AckNone
-)
-
-// PublisherOptions are a publisher's settings. The zero value of a field is its default.
-type PublisherOptions struct {
-	Guarantee Guarantee
-	Ack       AckMode
-	// Partitioner chooses the shards of records that name none. Default: NativeHash.
-	Partitioner Partitioner
-	// MaxBufferedBytes bounds the records that are not answered, keys and 64 bytes for each call included; beyond it Publish and PublishAsync
-	// wait, and TryPublish fails. Default: 8 MiB.
-	MaxBufferedBytes int
-	// MaxBatchBytes and MaxBatchRecords bound what travels together, never beyond what a frame takes. Defaults: 256 KiB, 10,000.
-	MaxBatchBytes, MaxBatchRecords int
-	// MaxInFlight bounds the batches of a shard that are sent and not answered, below what the server grants (256) and what it remembers of
-	// an idempotent publisher (64). Default: those bounds.
-	MaxInFlight int
-	// DeliveryTimeout bounds how long a record is kept and sent again, from when it was taken on. Then it fails with ErrDeliveryTimeout, which
-	// matches ErrOutcomeUnknown too if it was sent before; then what an idempotent publisher has on the way to the same shard fails with it.
-	// While a connection is being tried it may take up to a second longer. Default: 2 min.
-	DeliveryTimeout time.Duration
-	// AnswerTimeout is how long an answer may take before the stream counts as lost, and what was sent on it is sent again. Default: 30 s.
-	AnswerTimeout time.Duration
-	// AckOnCommit asks the server to answer after the write even if it is configured to answer before (FELIX_ACK_ON_COMMIT=0).
-	AckOnCommit bool
-}
-
-const (
-	// grantedWindow is what a server without a window of its own may be sent without answers.
-	grantedWindow = 256
-	// rememberedBatches is how many batches of an idempotent publisher a server remembers of each shard.
-	rememberedBatches = 64
-	// frameOverhead bounds what a publish frame has beside names, key and payloads.
+	// defaultWindow is the number of batches allowed in flight if the server does not announce a window.
+	defaultWindow = 256
+	// dedupWindow is how many recent batches the server can deduplicate per producer and shard.
+	dedupWindow = 64
+	// frameOverhead is an upper bound on the size of a binary publish, excluding names, key and payloads.
 	frameOverhead = 64
-	// maxName is the longest key and name.
-	maxName = 65_535
+	// maxNameBytes is the maximum length of a record key, stream name or namespace.
+	maxNameBytes = 65_535
 )
 
-func (o PublisherOptions) withDefaults() PublisherOptions {
-	setDefault(&o.MaxBufferedBytes, 8<<20)
-	setDefault(&o.MaxBatchBytes, 256<<10)
-	setDefault(&o.MaxBatchRecords, 10_000)
-	setDefault(&o.MaxInFlight, grantedWindow)
-	setDefault(&o.DeliveryTimeout, 2*time.Minute)
-	setDefault(&o.AnswerTimeout, 30*time.Second)
-	if o.Ack == AckMessage {
-		o.MaxBatchRecords = 1
-	}
-	if o.Guarantee == Idempotent {
-		o.MaxInFlight = min(o.MaxInFlight, rememberedBatches)
-	}
-	if o.Guarantee == AtLeastOnce {
-		o.MaxInFlight = 1
-	}
-	return o
-}
-
-func (o *PublisherOptions) validate() error {
-	switch {
-	case o.Guarantee > AtMostOnce || o.Ack > AckNone:
-		return errors.New("felix: PublisherOptions: unknown guarantee or ack mode")
-	case o.Partitioner > Murmur2:
-		return errors.New("felix: PublisherOptions: unknown partitioner")
-	case o.Ack == AckNone && o.Guarantee != AtMostOnce:
-		return errors.New("felix: PublisherOptions: without answers only AtMostOnce is possible")
-	case o.MaxBufferedBytes < 1 || o.MaxBatchBytes < 1 || o.MaxBatchRecords < 1 || o.MaxInFlight < 1:
-		return errors.New("felix: PublisherOptions: a bound is negative")
-	case o.DeliveryTimeout < 0 || o.AnswerTimeout < 0:
-		return errors.New("felix: PublisherOptions: a duration is negative")
-	}
-	return nil
-}
-
-// Publisher writes to one stream. All methods may be called concurrently. Records of one goroutine's calls to one shard are stored in the
-// order of the calls.
+// Publisher writes to one stream. It is safe for concurrent use. Records that one goroutine publishes to one shard
+// are stored in call order.
 type Publisher struct {
 	c      *Client
 	stream Stream
@@ -140,63 +53,61 @@ type Publisher struct {
 	opts   PublisherOptions
 	budget budget
 
-	life context.Context //nolint:containedctx // of the lanes, ended by Close
-	end  context.CancelCauseFunc
-	wg   sync.WaitGroup
+	ctx    context.Context //nolint:containedctx // lifetime of the shard writers
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup
 
-	closing  atomic.Bool   // no more records are taken on
-	draining chan struct{} // closed when all are answered and no more come; nil unless there are no answers
+	closing  atomic.Bool   // new records are rejected
+	draining chan struct{} // AckNone only: closed by Close once all records are sent
 	drain    sync.Once     // closes draining
 
-	route      atomic.Pointer[route]
-	looks      bool           // when a route gets old it is looked up anew: no refusal need tell that it is wrong
-	routeAge   time.Duration  // after what time it is old
-	refreshing atomic.Bool    // the route is being looked up anew
-	lookups    sync.WaitGroup // that refresh; not part of wg, since nothing waits for their success
-	sticky     sticky
-	spared     atomic.Int64 // bytes that lanes keep for reuse
+	route       atomic.Pointer[route]
+	autoRefresh bool // refresh the route periodically, because no error would reveal that it is stale
+	routeTTL    time.Duration
+	refreshing  atomic.Bool    // a route refresh is running
+	lookups     sync.WaitGroup // route refreshes; separate from wg so that they cannot delay a graceful Close
+	sticky      stickyPartitioner
+	freeBytes   atomic.Int64 // total size of the writers' free lists
 
-	mu     sync.Mutex
-	closed bool             // guarded by mu: no new lanes
-	lanes  map[uint32]*lane // guarded by mu; by shard
-	fast   atomic.Pointer[[]*lane]
+	mu          sync.Mutex
+	closed      bool                    // guarded by mu: no new writers
+	writers     map[uint32]*shardWriter // guarded by mu; by shard
+	writerTable atomic.Pointer[[]*shardWriter]
 }
 
-// NewPublisher makes a publisher of a stream. It connects when the first record is published.
-//
-// Errors: options that contradict each other; ErrClosed.
+// NewPublisher returns a publisher for a stream. It contacts the server only when the first record is published. It
+// fails if the options are invalid or the client is closed.
 func (c *Client) NewPublisher(s Stream, o PublisherOptions) (*Publisher, error) {
 	o = o.withDefaults()
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	if s.Name == "" || len(s.Name) > maxName || len(s.Namespace) > maxName {
+	if s.Name == "" || len(s.Name) > maxNameBytes || len(s.Namespace) > maxNameBytes {
 		return nil, errors.New("felix: a stream needs a name of at most 65,535 bytes")
 	}
 	p := &Publisher{
-		c: c, stream: s.normal(), opts: o, looks: o.Guarantee != Idempotent || o.Partitioner == Murmur2, routeAge: routeAge, lanes: map[uint32]*lane{},
+		c: c, stream: s.withDefaults(), opts: o, autoRefresh: o.Guarantee != Idempotent || o.Partitioner == Murmur2,
+		routeTTL: routeTTL, writers: map[uint32]*shardWriter{},
 	}
 	if o.Ack == AckNone {
-		p.routeAge = unansweredAge
-	}
-	p.names = [3][]byte{[]byte(c.cfg.Tenant), []byte(p.stream.Namespace), []byte(s.Name)}
-	if o.Ack == AckNone {
+		p.routeTTL = ackNoneRouteTTL
 		p.draining = make(chan struct{})
 	}
-	p.budget.limit = o.MaxBufferedBytes
-	p.life, p.end = context.WithCancelCause(c.life)
-	if err := c.join(p); err != nil {
-		p.end(err)
+	p.names = [3][]byte{[]byte(c.cfg.Tenant), []byte(p.stream.Namespace), []byte(s.Name)}
+	p.budget = newBudget(o.MaxBufferedBytes)
+	p.ctx, p.cancel = context.WithCancelCause(c.ctx)
+	if err := c.register(p); err != nil {
+		p.cancel(err)
 		return nil, err
 	}
 	return p, nil
 }
 
-// Publish stores one record and waits for the answer.
+// Publish writes one record and waits for its acknowledgement.
 //
-// Errors: those of the server (*Error); ErrInvalidRequest for a shard that is not there, and ErrUnsupported if the server takes no shards
-// from publishers; ErrOutcomeUnknown, see Guarantee; ErrDeliveryTimeout; ErrTooLarge; ErrClosed; ctx's, which matches ErrOutcomeUnknown too
-// when the record had been taken on: it may still be sent then.
+// Errors include *Error, ErrOutcomeUnknown, ErrDeliveryTimeout, ErrTooLarge and ErrClosed. An explicit shard can
+// cause ErrInvalidRequest or ErrUnsupported. If ctx ends after the record was enqueued, the record may still be sent,
+// and the error also matches ErrOutcomeUnknown.
 func (p *Publisher) Publish(ctx context.Context, r Record) (Ack, error) {
 	w := newWaiter()
 	if err := p.enqueue(ctx, &r, false, promise{w: w}); err != nil {
@@ -206,14 +117,14 @@ func (p *Publisher) Publish(ctx context.Context, r Record) (Ack, error) {
 	return w.wait(ctx)
 }
 
-// PublishBatch stores values under one key (nil for none) as one batch, and waits for its one answer, whose Offset is the first record's.
-// It is one request, not a transaction: after a failover a shard may hold only its beginning. An empty batch is a success that stores
-// nothing. Errors are those of Publish.
+// PublishBatch writes values with one key, which may be nil, at consecutive offsets. It waits for the acknowledgement
+// and returns the first offset. A batch is not a transaction: after a failover only a prefix may remain. An empty
+// batch succeeds and stores nothing. Errors are as for Publish.
 func (p *Publisher) PublishBatch(ctx context.Context, key []byte, values ...[]byte) (Ack, error) {
 	return p.publishBatch(ctx, nil, key, values)
 }
 
-// PublishBatchTo is PublishBatch to a shard that the caller names, whatever the key says, as with Record.Shard.
+// PublishBatchTo is like PublishBatch but writes to the given shard regardless of the key.
 func (p *Publisher) PublishBatchTo(ctx context.Context, shard uint32, key []byte, values ...[]byte) (Ack, error) {
 	return p.publishBatch(ctx, &shard, key, values)
 }
@@ -227,35 +138,30 @@ func (p *Publisher) publishBatch(ctx context.Context, shard *uint32, key []byte,
 	return w.wait(ctx)
 }
 
-// PublishAsync takes a record on and returns. It waits only while MaxBufferedBytes are not answered, as long as ctx lasts. done, which may
-// be nil, is called once with the outcome, for the records of one shard in the order in which they were taken on. It is not called when
-// PublishAsync returns an error.
+// PublishAsync enqueues a record. It blocks while the buffer is full, until ctx is done. Unless it returns an error,
+// it later calls done, if not nil, exactly once with the result. Callbacks for one shard run in enqueue order.
 //
-// done is called by a goroutine of the publisher that has answers to read: it must return soon, and must not call what waits for answers,
-// which are PublishAsync, Publish and its kin, Wait and Close. It may call TryPublish.
+// done runs on a publisher goroutine and must not block. It may call TryPublish; any other Publisher method can
+// deadlock.
 //
-// Errors: ErrTooLarge, ErrClosed, ctx's, ErrInvalidRequest for a shard that is not there, and those of looking the stream up, such as
-// ErrNotFound.
+// Errors include ErrTooLarge, ErrClosed, ErrNotFound, and ErrInvalidRequest for an unknown shard.
 func (p *Publisher) PublishAsync(ctx context.Context, r Record, done func(Ack, error)) error {
 	return p.enqueue(ctx, &r, false, promise{done: done})
 }
 
-// TryPublish is PublishAsync that does not wait for room: while MaxBufferedBytes are not answered, or others wait for that, it returns
-// ErrBufferFull and has done nothing. It is for functions that are told outcomes, and for those who would rather lose a record than time.
-// As long as ctx lasts it may wait for the cluster to say which shards the stream has, as the first call of a publisher does.
-//
-// Errors: ErrBufferFull, and those of PublishAsync.
+// TryPublish is like PublishAsync but returns ErrBufferFull if the buffer is full or other calls are waiting for
+// space. It can still block to look up the stream's shards, as a publisher's first call does.
 func (p *Publisher) TryPublish(ctx context.Context, r Record, done func(Ack, error)) error {
 	return p.enqueue(ctx, &r, true, promise{done: done})
 }
 
-// Wait waits until all records that were taken on before have been answered and their calls told what became of them, or ctx ends. Records
-// that come later are not waited for. A function that was given to PublishAsync must not call it.
+// Flush waits until all records enqueued before the call have completed and their callbacks have returned, or until
+// ctx is done. It must not be called from a callback.
 func (p *Publisher) Wait(ctx context.Context) error {
 	p.mu.Lock()
 	var pending []chan struct{}
-	for _, l := range p.lanes {
-		if ch := l.pending(); ch != nil {
+	for _, sw := range p.writers {
+		if ch := sw.flushed(); ch != nil {
 			pending = append(pending, ch)
 		}
 	}
@@ -270,11 +176,15 @@ func (p *Publisher) Wait(ctx context.Context) error {
 	return nil
 }
 
-// Close takes no more records on, waits until the others are answered or ctx ends, and ends the publisher's goroutines. What is not
-// answered then fails with ErrClosed, and with ErrOutcomeUnknown if it had been sent. Closing twice is fine: each call waits as long.
+// Close stops accepting records, waits for pending ones until ctx is done, and stops the publisher's goroutines.
+// Records still pending then fail with ErrClosed, which also matches ErrOutcomeUnknown if they were sent. Close may
+// be called more than once, and every call waits.
 func (p *Publisher) Close(ctx context.Context) error {
 	p.closing.Store(true)
-	err := p.budget.wait(ctx)
+	err := p.budget.waitEmpty(ctx)
+	if err == nil {
+		err = p.Wait(ctx) // wait for the callbacks too
+	}
 	if err == nil && p.draining != nil {
 		p.drain.Do(func() {
 			p.mu.Lock()
@@ -282,8 +192,8 @@ func (p *Publisher) Close(ctx context.Context) error {
 			p.mu.Unlock()
 			close(p.draining)
 		})
-		// The lanes end when the servers have read everything. To end them before would cut that off.
-		stop := context.AfterFunc(ctx, func() { p.end(ErrClosed) })
+		// The writers exit once the servers have read everything. Aborting earlier would discard unsent data.
+		stop := context.AfterFunc(ctx, func() { p.cancel(ErrClosed) })
 		p.wg.Wait()
 		if !stop() {
 			err = context.Cause(ctx)
@@ -293,65 +203,61 @@ func (p *Publisher) Close(ctx context.Context) error {
 	return err
 }
 
-// abort ends the lanes at once and waits for them.
+// abort stops the shard writers without flushing and waits for them to exit.
 func (p *Publisher) abort() {
 	p.closing.Store(true)
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
-	p.end(ErrClosed)
+	p.cancel(ErrClosed)
 	p.wg.Wait()
 	p.lookups.Wait()
-	p.c.leave(p)
+	p.c.unregister(p)
 }
 
-// frameRoom is how many bytes of payloads, lengths included, fit one frame under a key.
-func (p *Publisher) frameRoom(key []byte) int {
+// maxPayloadBytes returns the space for length-prefixed payloads in a binary frame with the given key.
+func (p *Publisher) maxPayloadBytes(key []byte) int {
 	return wire.DefaultMaxFrameBytes - frameOverhead - len(key) - len(p.c.cfg.Tenant) - len(p.stream.Namespace) - len(p.stream.Name)
 }
 
-// payloadPrefix is the length before each payload.
-const payloadPrefix = 4
+// lengthPrefixBytes is the size of the length that precedes each payload.
+const lengthPrefixBytes = 4
 
-// callOverhead is roughly what a call's records take in memory beside their bytes.
+// callOverhead estimates the bookkeeping memory of one publish call, in bytes.
 const callOverhead = 64
 
-// costOf is what a call takes of the budget.
-func costOf(key []byte, size int) int { return size + len(key) + callOverhead }
-
-// fits says that payloads which take size bytes with their lengths fit one frame.
-func (p *Publisher) fits(key []byte, size, count int, named bool) bool {
-	if named && jsonBytes(size, count) > p.shardFrameRoom(key) {
+// fits reports whether count payloads with a total length-prefixed size of size fit in one frame.
+func (p *Publisher) fits(key []byte, size, count int, explicitShard bool) bool {
+	if explicitShard && jsonBytes(size, count) > p.maxJSONPayloadBytes(key) {
 		return false
 	}
-	return len(key) <= maxName && size <= p.frameRoom(key) && count <= wire.MaxPayloads
+	return len(key) <= maxNameBytes && size <= p.maxPayloadBytes(key) && count <= wire.MaxPayloads
 }
 
-// explicit says that the records of a call travel with their shard.
-func (p *Publisher) explicit(shard *uint32) bool {
+// usesExplicitShard reports whether the request must specify the shard because the server's hash does not apply.
+func (p *Publisher) usesExplicitShard(shard *uint32) bool {
 	return shard != nil || p.opts.Partitioner == Murmur2
 }
 
-// enqueue takes one record on. With try it does not wait for room.
+// enqueue adds a record to its shard's queue. If try is set, it fails instead of waiting for buffer space.
 func (p *Publisher) enqueue(ctx context.Context, r *Record, try bool, done promise) error {
 	if ctx.Err() != nil {
-		return context.Cause(ctx) // else it would be sent, as nothing below need wait
+		return context.Cause(ctx) // the fast path below does not check ctx
 	}
-	size, named := len(r.Value)+payloadPrefix, p.explicit(r.Shard)
-	if !p.fits(r.Key, size, 1, named) {
-		return fmt.Errorf("%w: %d bytes under a key of %d", ErrTooLarge, len(r.Value), len(r.Key))
+	size, explicitShard := len(r.Value)+lengthPrefixBytes, p.usesExplicitShard(r.Shard)
+	if !p.fits(r.Key, size, 1, explicitShard) {
+		return fmt.Errorf("%w: value of %d bytes with a %d-byte key", ErrTooLarge, len(r.Value), len(r.Key))
 	}
-	l, err := p.laneOf(ctx, r.Key, r.Shard, size, 1)
+	sw, err := p.writerFor(ctx, r.Key, r.Shard, size, 1)
 	if err != nil {
 		return err
 	}
-	cost := costOf(r.Key, size)
-	if err := p.budget.acquire(ctx, p.life.Done(), cost, try); err != nil {
+	cost := p.budget.cost(r.Key, size)
+	if err := p.budget.acquire(ctx, p.ctx, cost, try); err != nil {
 		return err
 	}
-	if !l.add(r.Key, r.Value, named, size, done) {
+	if !sw.add(r.Key, r.Value, explicitShard, size, done) {
 		p.budget.release(cost)
-		p.budget.answered(1)
 		return ErrClosed
 	}
 	return nil
@@ -361,85 +267,85 @@ func (p *Publisher) enqueueBatch(ctx context.Context, shard *uint32, key []byte,
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	size, named := 0, p.explicit(shard)
+	size, explicitShard := 0, p.usesExplicitShard(shard)
 	for _, v := range values {
-		size += payloadPrefix + len(v)
+		size += lengthPrefixBytes + len(v)
 	}
-	if !p.fits(key, size, len(values), named) {
-		return fmt.Errorf("%w: a batch of %d bytes under a key of %d", ErrTooLarge, size, len(key))
+	if !p.fits(key, size, len(values), explicitShard) {
+		return fmt.Errorf("%w: batch of %d bytes with a %d-byte key", ErrTooLarge, size, len(key))
 	}
-	l, err := p.laneOf(ctx, key, shard, size, len(values))
+	sw, err := p.writerFor(ctx, key, shard, size, len(values))
 	if err != nil {
 		return err
 	}
-	cost := costOf(key, size)
-	if err := p.budget.acquire(ctx, p.life.Done(), cost, false); err != nil {
+	cost := p.budget.cost(key, size)
+	if err := p.budget.acquire(ctx, p.ctx, cost, false); err != nil {
 		return err
 	}
-	if !l.addBatch(key, values, named, size, done) {
+	if !sw.addBatch(key, values, explicitShard, size, done) {
 		p.budget.release(cost)
-		p.budget.answered(1)
 		return ErrClosed
 	}
 	return nil
 }
 
-// laneOf is the lane of the shard that a call names, or else of the one that is chosen for its records.
-func (p *Publisher) laneOf(ctx context.Context, key []byte, named *uint32, size, records int) (*lane, error) {
+// writerFor chooses the shard for a publish call and returns its writer.
+func (p *Publisher) writerFor(ctx context.Context, key []byte, explicitShard *uint32, size, records int) (*shardWriter, error) {
 	if p.closing.Load() {
 		return nil, ErrClosed
 	}
 	r := p.route.Load()
 	if r == nil {
 		var err error
-		if r, err = p.lookup(ctx); err != nil {
+		if r, err = p.loadRoute(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if p.looks {
+	if p.autoRefresh {
 		p.maybeRefresh(r)
 	}
-	shard, err := p.choose(ctx, r, key, named, size, records)
+	shard, err := p.chooseShard(ctx, r, key, explicitShard, size, records)
 	if err != nil {
 		return nil, err
 	}
-	if fast := p.fast.Load(); fast != nil && int(shard) < len(*fast) && (*fast)[shard] != nil {
+	if fast := p.writerTable.Load(); fast != nil && int(shard) < len(*fast) && (*fast)[shard] != nil {
 		return (*fast)[shard], nil
 	}
-	return p.lane(shard)
+	return p.writer(shard)
 }
 
-// choose is the shard of records.
-func (p *Publisher) choose(ctx context.Context, r *route, key []byte, named *uint32, size, records int) (uint32, error) {
+// chooseShard validates an explicit shard, or applies the partitioner if there is none.
+func (p *Publisher) chooseShard(ctx context.Context, r *route, key []byte, explicitShard *uint32, size, records int) (uint32, error) {
 	switch {
-	case named != nil:
-		if *named >= r.shards {
-			p.c.forget(p.stream) // perhaps it has more shards now
+	case explicitShard != nil:
+		if *explicitShard >= r.shards {
+			p.c.invalidateRoute(p.stream) // shards may have been added
 			var err error
-			if r, err = p.lookup(ctx); err != nil {
+			if r, err = p.loadRoute(ctx); err != nil {
 				return 0, err
 			}
-			if *named >= r.shards {
+			if *explicitShard >= r.shards {
 				return 0, errNoShard(p.stream)
 			}
 		}
-		return *named, nil
+		return *explicitShard, nil
 	case p.opts.Partitioner == NativeHash:
 		return r.shardOf(key), nil
 	case key != nil:
 		return KafkaShardOf(key, int(r.shards)), nil
 	}
-	return p.sticky.take(r.shards, size, records, &p.opts), nil
+	return p.sticky.choose(r.shards, size, records, &p.opts), nil
 }
 
-// maybeRefresh looks the stream up anew if it was not for long.
+// maybeRefresh refreshes the route if it is older than its TTL.
 func (p *Publisher) maybeRefresh(r *route) {
-	if time.Since(r.at) > p.routeAge {
+	if time.Since(r.fetchedAt) > p.routeTTL {
 		p.refresh(r)
 	}
 }
 
-// refresh looks the stream up anew in the background. Until that is done the old route goes on, and for as long again if it fails.
+// refresh fetches the route in the background. The old route stays in use meanwhile, and for another TTL if the fetch
+// fails.
 func (p *Publisher) refresh(old *route) {
 	if p.refreshing.Swap(true) {
 		return
@@ -451,20 +357,20 @@ func (p *Publisher) refresh(old *route) {
 	}
 	p.lookups.Go(func() {
 		defer p.refreshing.Store(false)
-		ctx, cancel := p.c.bounded(p.life)
+		ctx, cancel := p.c.requestContext(p.ctx)
 		defer cancel()
-		fresh, err := p.c.resolve(ctx, p.stream)
+		fresh, err := p.c.refreshRoute(ctx, p.stream)
 		if err != nil {
-			again := *old
-			again.at = time.Now()
-			fresh = &again
+			extended := *old
+			extended.fetchedAt = time.Now()
+			fresh = &extended
 		}
 		p.route.CompareAndSwap(old, fresh)
 	})
 }
 
-func (p *Publisher) lookup(ctx context.Context) (*route, error) {
-	ctx, cancel := p.c.bounded(ctx)
+func (p *Publisher) loadRoute(ctx context.Context) (*route, error) {
+	ctx, cancel := p.c.requestContext(ctx)
 	defer cancel()
 	r, err := p.c.route(ctx, p.stream)
 	if err != nil {
@@ -474,65 +380,65 @@ func (p *Publisher) lookup(ctx context.Context) (*route, error) {
 	return r, nil
 }
 
-// maxFast bounds the table of lanes that is looked into without a lock.
-const maxFast = 4096
+// maxWriterTable limits the size of the lock-free, copy-on-write table of shard writers.
+const maxWriterTable = 4096
 
-// lane gives the lane of a shard, and starts it if it is new.
-func (p *Publisher) lane(shard uint32) (*lane, error) {
+// writer returns the writer for a shard, starting it if necessary.
+func (p *Publisher) writer(shard uint32) (*shardWriter, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return nil, ErrClosed
 	}
-	l := p.lanes[shard]
-	if l == nil {
-		l = newLane(p, shard)
-		p.lanes[shard] = l
-		p.wg.Go(l.run)
-		if shard < maxFast {
-			table := make([]*lane, shard+1)
-			if old := p.fast.Load(); old != nil {
-				table = make([]*lane, max(int(shard)+1, len(*old)))
+	sw := p.writers[shard]
+	if sw == nil {
+		sw = newShardWriter(p, shard)
+		p.writers[shard] = sw
+		p.wg.Go(sw.run)
+		if shard < maxWriterTable {
+			table := make([]*shardWriter, shard+1)
+			if old := p.writerTable.Load(); old != nil {
+				table = make([]*shardWriter, max(int(shard)+1, len(*old)))
 				copy(table, *old)
 			}
-			table[shard] = l
-			p.fast.Store(&table)
+			table[shard] = sw
+			p.writerTable.Store(&table)
 		}
 	}
-	return l, nil
+	return sw, nil
 }
 
-// promise is where a record's outcome goes: to a waiter, to a function, or nowhere.
+// promise delivers a publish result to a blocked caller or a callback. The zero value discards the result.
 type promise struct {
 	w    *waiter
 	done func(Ack, error)
 }
 
-func (p *promise) keep(a Ack, err error) {
+func (p *promise) complete(a Ack, err error) {
 	switch {
 	case p.w != nil:
-		p.w.ch <- outcome{a, err}
+		p.w.ch <- publishResult{a, err}
 	case p.done != nil:
 		p.done(a, err)
 	}
 }
 
-type outcome struct {
+type publishResult struct {
 	ack Ack
 	err error
 }
 
-// waiter is a call that waits for an outcome. Pooled.
-type waiter struct{ ch chan outcome }
+// waiter is a pooled channel on which a synchronous publish receives its result.
+type waiter struct{ ch chan publishResult }
 
-var waiters = sync.Pool{New: func() any { return &waiter{ch: make(chan outcome, 1)} }}
+var waiterPool = sync.Pool{New: func() any { return &waiter{ch: make(chan publishResult, 1)} }}
 
 func newWaiter() *waiter {
-	w, _ := waiters.Get().(*waiter)
+	w, _ := waiterPool.Get().(*waiter)
 	return w
 }
 
-func (w *waiter) recycle() { waiters.Put(w) }
+func (w *waiter) recycle() { waiterPool.Put(w) }
 
 func (w *waiter) wait(ctx context.Context) (Ack, error) {
 	select {
@@ -540,7 +446,7 @@ func (w *waiter) wait(ctx context.Context) (Ack, error) {
 		w.recycle()
 		return o.ack, o.err
 	case <-ctx.Done():
-		// The waiter is not used again: its outcome may still come.
-		return Ack{}, &outcomeUnknown{context.Cause(ctx)}
+		// Do not recycle the waiter, because its result may still arrive.
+		return Ack{}, &outcomeUnknownError{context.Cause(ctx)}
 	}
 }

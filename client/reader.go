@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -15,37 +16,91 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// source is an open event stream.
-type source struct {
+// subscribeResult is an immutable summary of a successful subscribe response.
+type subscribeResult struct {
+	durable     bool
+	start, live int64
+	capacity    int
+}
+
+// shardReader reads one shard for a Subscription. It delivers each offset once and in order, or reports an error. Its
+// goroutine owns all fields except the atomics and the channel.
+type shardReader struct {
+	s     *Subscription
+	shard uint32
+	start Start // used until the first subscribe succeeds
+
+	streamID       string // from the first subscribe response; empty if the server sent none
+	next           int64  // next expected offset; NoOffset if unknown or the stream is ephemeral
+	justSubscribed bool   // no batch has arrived since subscribing, so an offset gap is not a loss
+	leaderHint     string // leader address from a shard_moved message
+	buf            []byte // read buffer; holds the last frame
+
+	delivered  atomic.Int64 // offset after the last event returned to the subscriber
+	subscribed atomic.Pointer[subscribeResult]
+	free       chan *delivery // for reuse
+}
+
+func newShardReader(s *Subscription, shard uint32) *shardReader {
+	r := &shardReader{s: s, shard: shard, next: NoOffset, free: make(chan *delivery, 2)}
+	r.delivered.Store(NoOffset)
+	return r
+}
+
+// recycle returns a consumed delivery to the reader. It runs on the subscriber's goroutine.
+func (r *shardReader) recycle(d *delivery) {
+	if !r.s.opts.ReuseBuffers {
+		d.buf = nil
+	}
+	clear(d.events)
+	d.events = d.events[:0]
+	select {
+	case r.free <- d:
+	default:
+	}
+}
+
+// deliver passes d to the subscriber. It returns false if the subscription is closed.
+func (r *shardReader) deliver(d *delivery) bool {
+	select {
+	case r.s.out <- d:
+		return true
+	case <-r.s.ctx.Done():
+		return false
+	}
+}
+
+// eventStream is the server-initiated QUIC stream that carries one shard's events.
+type eventStream struct {
 	cn   *conn
 	q    *quic.ReceiveStream
 	in   *bufio.Reader
 	stop func() bool
 }
 
-// run is the reader's goroutine: it subscribes, reads until the stream ends, and subscribes again where it was. The first outcome of
-// subscribing goes to opened.
-func (r *reader) run(opened chan<- error) {
-	ctx := r.s.life
-	start, err := r.s.startOf(ctx, r.shard)
+// run subscribes and reads events, resubscribing at the current position after each interruption. It sends the result
+// of the first subscribe to opened.
+func (r *shardReader) run(opened chan<- error) {
+	ctx := r.s.ctx
+	start, err := r.s.resolveStart(ctx, r.shard)
 	r.start = start
-	var src *source
+	var src *eventStream
 	if err == nil {
 		src, err = r.subscribe(ctx)
 	}
 	opened <- err
-	wait := r.s.c.backoff()
+	wait := r.s.c.newBackoff()
 	for err == nil {
 		before := r.next
 		err = r.read(ctx, src)
 		src.close()
 		if r.next != before {
-			wait.failed = 0
+			wait.failures = 0
 		}
-		if err = r.after(err); err != nil {
+		if err = r.handleStreamEnd(err); err != nil {
 			break
 		}
-		if pause(ctx, wait.next(nil)) != nil {
+		if sleep(ctx, wait.next(nil)) != nil {
 			return
 		}
 		src, err = r.subscribe(ctx)
@@ -55,11 +110,12 @@ func (r *reader) run(opened chan<- error) {
 	}
 }
 
-// after decides what the end of an event stream means. Nil: subscribe again.
-func (r *reader) after(err error) error {
+// handleStreamEnd reports an interruption to the subscriber if necessary. It returns nil if the reader should
+// resubscribe.
+func (r *shardReader) handleStreamEnd(err error) error {
 	var (
-		lagged *LaggedError
-		lost   *ConnectionError
+		lagged  *LaggedError
+		connErr *ConnectionError
 	)
 	switch {
 	case errors.As(err, &lagged):
@@ -67,53 +123,50 @@ func (r *reader) after(err error) error {
 			return nil
 		}
 		return ErrClosed
-	case errors.Is(err, errMoved):
+	case errors.Is(err, errShardMoved), errors.As(err, &connErr):
 		if r.next == NoOffset {
-			return r.gap(err)
-		}
-		return nil
-	case errors.As(err, &lost):
-		if r.next == NoOffset {
-			return r.gap(err)
+			return r.reportGap(err)
 		}
 		return nil
 	}
 	return err
 }
 
-// gap tells that an ephemeral stream was interrupted.
-func (r *reader) gap(err error) error {
+// reportGap delivers a GapError for an interrupted ephemeral stream.
+func (r *shardReader) reportGap(err error) error {
 	if !r.deliver(&delivery{r: r, err: &GapError{Shard: r.shard, Err: err}}) {
 		return ErrClosed
 	}
 	return nil
 }
 
-// helloWait is how long an accepted subscription waits for its event stream, which was opened before.
-const helloWait = 5 * time.Second
+// eventStreamTimeout is how long an accepted subscription waits for its event stream. A stream that is reset before
+// its first frame is read never arrives.
+const eventStreamTimeout = 5 * time.Second
 
 var (
-	errMoved = errors.New("the shard has moved")
-	errHello = errors.New("no event stream has come")
+	errShardMoved    = errors.New("the shard has moved")
+	errNoEventStream = errors.New("event stream did not arrive")
 )
 
-// subscribe opens an event stream, however long that takes, and fails only for good.
-func (r *reader) subscribe(ctx context.Context) (src *source, err error) {
+// subscribe opens an event stream, retrying until it succeeds, fails permanently or ctx is done.
+func (r *shardReader) subscribe(ctx context.Context) (src *eventStream, err error) {
 	err = r.s.c.retry(ctx, true, func() (err error) {
-		attempt, cancel := context.WithTimeoutCause(ctx, openTimeout, &ConnectionError{Addr: r.s.stream.String(), Err: errDialTimeout})
+		attempt, cancel := context.WithTimeoutCause(ctx, openTimeout,
+			&ConnectionError{Addr: r.s.stream.String(), Err: errDialTimeout})
 		defer cancel()
-		if src, err = r.attempt(attempt); err != nil {
-			r.s.c.forget(r.s.stream)
-			r.addr = ""
+		if src, err = r.trySubscribe(attempt); err != nil {
+			r.s.c.invalidateRoute(r.s.stream)
+			r.leaderHint = ""
 		}
 		return err
 	})
 	return src, err
 }
 
-// attempt subscribes once, over redirects.
-func (r *reader) attempt(ctx context.Context) (*source, error) {
-	c, addr := r.s.c, r.addr
+// trySubscribe makes one attempt to subscribe, following redirects.
+func (r *shardReader) trySubscribe(ctx context.Context) (*eventStream, error) {
+	c, addr := r.s.c, r.leaderHint
 	if addr == "" {
 		known, err := c.routeOnce(ctx, r.s.stream)
 		if err != nil {
@@ -124,8 +177,8 @@ func (r *reader) attempt(ctx context.Context) (*source, error) {
 		}
 	}
 	seen := map[string]bool{}
-	for range maxHops + 1 {
-		cn, err := c.reserve(ctx, addr)
+	for range maxRedirects + 1 {
+		cn, err := c.reserveEventConn(ctx, addr)
 		if err != nil {
 			return nil, err
 		}
@@ -134,21 +187,21 @@ func (r *reader) attempt(ctx context.Context) (*source, error) {
 			return src, nil
 		}
 		cn.subscriptions.Add(-1)
-		var elsewhere *notLeader
-		if !errors.As(err, &elsewhere) {
+		var redirect *notLeaderError
+		if !errors.As(err, &redirect) {
 			return nil, err
 		}
-		if addr, err = c.hop(seen, elsewhere.node, elsewhere.addr); err != nil {
+		if addr, err = c.redirectAddr(seen, redirect.node, redirect.addr); err != nil {
 			return nil, err
 		}
 	}
 	return nil, &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "too many redirects"}
 }
 
-// reserve gives a connection that has room for another event stream, and counts it there.
-func (c *Client) reserve(ctx context.Context, addr string) (*conn, error) {
+// reserveEventConn returns a connection with capacity for another subscription and increments its count.
+func (c *Client) reserveEventConn(ctx context.Context, addr string) (*conn, error) {
 	for index := 0; ; index++ {
-		cn, err := c.enter(ctx, addr, events, index)
+		cn, err := c.connectAny(ctx, addr, roleEvents, index)
 		if err != nil {
 			return nil, err
 		}
@@ -159,14 +212,14 @@ func (c *Client) reserve(ctx context.Context, addr string) (*conn, error) {
 	}
 }
 
-// request is the subscribe that goes on where the reader is.
-func (r *reader) request(id uint64) *wire.Subscribe {
+// subscribeRequest builds a request that resumes from the reader's position.
+func (r *shardReader) subscribeRequest(id uint64) *wire.Subscribe {
 	m := &wire.Subscribe{StreamScope: r.s.c.scope(r.s.stream), SubscriptionID: wire.Some(id), Shard: r.shard}
 	switch {
 	case r.next != NoOffset:
 		m.Start = wire.Start{Kind: wire.StartOffset, Offset: uint64(r.next)}
-	case r.accepted.Load() != nil:
-		m.Start = wire.Start{Kind: wire.StartLatest} // an ephemeral stream has nothing to go back to
+	case r.subscribed.Load() != nil:
+		m.Start = wire.Start{Kind: wire.StartLatest} // an ephemeral stream cannot be replayed
 	default:
 		m.Start = wire.Start{Kind: r.start.kind, Offset: uint64(r.start.offset)}
 		if m.Start.Kind == wire.StartDefault {
@@ -179,138 +232,142 @@ func (r *reader) request(id uint64) *wire.Subscribe {
 	return m
 }
 
-func (r *reader) subscribeOn(ctx context.Context, cn *conn) (src *source, err error) {
-	id, ch := cn.await()
+func (r *shardReader) subscribeOn(ctx context.Context, cn *conn) (src *eventStream, err error) {
+	id, ch := cn.awaitEventStream()
 	defer func() {
 		if err != nil {
-			cn.forsake(id, ch)
+			cn.cancelAwait(id, ch)
 		}
 	}()
-	request := r.request(id)
-	o := offer{flags: plainFlags, features: plainFeatures, first: request, only: true}
+	request := r.subscribeRequest(id)
+	o := streamOptions{flags: defaultFlags, features: defaultFeatures, request: request, closeAfter: true}
 	if r.s.opts.Timestamps {
 		o.flags |= wire.FlagTimestamps
 	}
-	x, err := cn.stream(ctx, o)
+	rs, err := cn.openStream(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	defer x.finish()
-	stop := x.bind(ctx)
+	defer rs.finish()
+	stop := rs.abortOnDone(ctx)
 	defer stop()
-	answer, err := x.message(ctx)
+	resp, err := rs.readMessage(ctx)
 	if err != nil {
 		return nil, err
 	}
-	ok, accept := answer.(*wire.Subscribed)
+	ok, accept := resp.(*wire.Subscribed)
 	switch {
 	case !accept:
-		return nil, r.refused(answer)
+		return nil, r.subscribeError(resp)
 	case ok.SubscriptionID != id:
 		return nil, ErrProtocol
-	case r.another(ok.StreamID):
+	case r.isReplaced(ok.StreamID):
 		return nil, ErrReplaced
 	case request.Start.Kind == wire.StartOffset && ok.StartOffset.Value > request.Start.Offset:
-		// Servers should refuse that themselves.
+		// The server skipped offsets instead of rejecting the request. Do not lose events silently.
 		return nil, &CursorError{
-			Shard: r.shard, Reason: TooOld, Requested: int64(request.Start.Offset), Available: offsetOf(ok.StartOffset.Value),
+			Shard: r.shard, Reason: TooOld, Requested: int64(request.Start.Offset),
+			Available: clampInt64(ok.StartOffset.Value),
 		}
 	}
 	var q *quic.ReceiveStream
-	late := time.NewTimer(helloWait)
+	late := time.NewTimer(eventStreamTimeout)
 	defer late.Stop()
 	select {
 	case q = <-ch:
 	case <-late.C:
-		return nil, cn.lost(ctx, errHello)
+		return nil, cn.wrapIOError(ctx, errNoEventStream)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	case <-cn.q.Context().Done():
-		return nil, cn.lost(ctx, errHello)
+		return nil, cn.wrapIOError(ctx, errNoEventStream)
 	}
-	r.accept(ok)
-	return &source{
-		cn: cn, q: q, in: bufio.NewReaderSize(q, 32<<10), stop: context.AfterFunc(r.s.life, func() { q.CancelRead(noError) }),
+	r.handleSubscribed(ok)
+	return &eventStream{
+		cn: cn, q: q, in: bufio.NewReaderSize(q, 32<<10), stop: context.AfterFunc(r.s.ctx, func() { q.CancelRead(noError) }),
 	}, nil
 }
 
-// refused is the error that a refusal is. That an offset is not kept says nothing if it is another stream's.
-func (r *reader) refused(answer wire.Message) error {
-	if m, ok := answer.(*wire.SubscribeCursorError); ok && r.another(m.StreamID) {
+// subscribeError converts a rejected subscribe to an error. An out-of-range offset in a recreated stream becomes
+// ErrReplaced.
+func (r *shardReader) subscribeError(resp wire.Message) error {
+	if m, ok := resp.(*wire.SubscribeCursorError); ok && r.isReplaced(m.StreamID) {
 		return ErrReplaced
 	}
-	return inShard(refusal(answer), r.shard)
+	return withShard(responseError(resp), r.shard)
 }
 
-// another reports whether the stream is known not to be the one that was subscribed to first.
-func (r *reader) another(stream string) bool {
-	return r.stream != "" && stream != "" && stream != r.stream
+// isReplaced reports whether the stream ID differs from the one in the first subscribe response. Offsets alone cannot
+// reveal a recreated stream.
+func (r *shardReader) isReplaced(stream string) bool {
+	return r.streamID != "" && stream != "" && stream != r.streamID
 }
 
-// accept notes what the server said.
-func (r *reader) accept(ok *wire.Subscribed) {
-	r.stream = cmp.Or(r.stream, ok.StreamID)
-	a := &accepted{start: NoOffset, live: NoOffset, capacity: int(ok.QueueCapacity.Value)}
+// handleSubscribed records the stream ID and offsets from a successful subscribe response.
+func (r *shardReader) handleSubscribed(ok *wire.Subscribed) {
+	r.streamID = cmp.Or(r.streamID, ok.StreamID)
+	a := &subscribeResult{start: NoOffset, live: NoOffset, capacity: int(ok.QueueCapacity.Value)}
 	if ok.StartOffset.Set {
-		a.durable, a.start, a.live = true, offsetOf(ok.StartOffset.Value), optionalOffset(ok.LiveOffset)
+		a.durable, a.start, a.live = true, clampInt64(ok.StartOffset.Value), optionalOffset(ok.LiveOffset)
 		if r.next == NoOffset {
 			r.next = a.start
 			r.delivered.Store(a.start)
 		}
-		if first := r.accepted.Load(); first != nil {
+		if first := r.subscribed.Load(); first != nil {
 			a.start = first.start
 		}
 	}
-	r.fresh = true
-	r.accepted.Store(a)
+	r.justSubscribed = true
+	r.subscribed.Store(a)
 }
 
-func (src *source) close() {
+func (src *eventStream) close() {
 	src.stop()
 	src.q.CancelRead(noError)
 	src.cn.subscriptions.Add(-1)
 }
 
-// read delivers events until the stream ends. It returns why, never nil.
-func (r *reader) read(ctx context.Context, src *source) error {
+// read delivers events until the stream ends. It always returns a non-nil error.
+func (r *shardReader) read(ctx context.Context, src *eventStream) error {
 	for {
-		err := r.frame(src.in)
+		err := r.readFrame(src.in)
 		switch {
 		case err == nil:
 		case errors.Is(err, io.EOF) && ctx.Err() == nil:
 			return io.EOF
-		case isOurs(err):
+		case isApplicationError(err):
 			return err
 		default:
-			return src.cn.lost(ctx, err)
+			return src.cn.wrapIOError(ctx, err)
 		}
 	}
 }
 
-// isOurs reports whether an error says what a frame said, and not that there was none.
-func isOurs(err error) bool {
+// isApplicationError reports whether err came from handling a frame, as opposed to a transport failure.
+func isApplicationError(err error) bool {
 	var (
-		lagged  *LaggedError
-		refused *Error
+		lagged    *LaggedError
+		rejection *Error
 	)
-	return errors.As(err, &lagged) || errors.As(err, &refused) || errors.Is(err, ErrProtocol) || errors.Is(err, ErrClosed) || errors.Is(err, errMoved)
+	return errors.As(err, &lagged) || errors.As(err, &rejection) || errors.Is(err, ErrProtocol) ||
+		errors.Is(err, ErrClosed) || errors.Is(err, errShardMoved)
 }
 
-// frame takes the next frame. Errors of reading it are as they are.
-func (r *reader) frame(in io.Reader) error {
+// readFrame reads and handles one frame. It returns read errors unwrapped.
+func (r *shardReader) readFrame(in io.Reader) error {
 	h, payload, err := wire.ReadFrame(in, r.buf, r.s.c.cfg.MaxFrameBytes)
 	if err != nil {
 		return err
 	}
 	r.buf = payload
 	if h.Flags == 0 {
-		return r.message(payload)
+		return r.handleMessage(payload)
 	}
-	return r.events(h.Flags, payload)
+	return r.handleEvents(h.Flags, payload)
 }
 
-// message takes a message of the event stream. Nil: it carried events.
-func (r *reader) message(payload []byte) error {
+// handleMessage handles a JSON frame. It returns nil for events, and an error for messages that end the stream.
+func (r *shardReader) handleMessage(payload []byte) error {
 	m, err := wire.ParseReply(payload)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
@@ -318,43 +375,43 @@ func (r *reader) message(payload []byte) error {
 	switch m := m.(type) {
 	case *wire.SubscriptionLagged:
 		if r.next == NoOffset {
-			r.next = offsetOf(m.ResumeFrom)
+			r.next = clampInt64(m.ResumeFrom)
 		}
 		return &LaggedError{Shard: r.shard, ResumeFrom: r.next}
 	case *wire.ShardMoved:
-		// It names an offset to resume from too. What has come is known better here.
-		r.s.c.forget(r.s.stream)
+		// Ignore the message's resume offset, because only the reader knows which events actually arrived.
+		r.s.c.invalidateRoute(r.s.stream)
 		if _, err := netip.ParseAddrPort(m.Addr); err == nil {
-			r.addr = m.Addr
+			r.leaderHint = m.Addr
 		}
-		return errMoved
+		return errShardMoved
 	case *wire.EventMessage:
 		head := wire.EventHead{BaseOffset: m.Offset.Value}
 		if m.Offset.Set {
 			head.Flags |= wire.FlagOffsets
 		}
-		return r.legacy(&head, wire.MakePayloads(m.Payload))
+		return r.handleJSONEvents(&head, wire.MakePayloads(m.Payload))
 	case *wire.EventBatchMessage:
 		head := wire.EventHead{BaseOffset: m.BaseOffset.Value}
 		if m.BaseOffset.Set {
 			head.Flags |= wire.FlagOffsets
 		}
-		return r.legacy(&head, m.Payloads)
+		return r.handleJSONEvents(&head, m.Payloads)
 	}
-	return refusal(m)
+	return responseError(m)
 }
 
-// legacy takes events that came as a message, in the form that others have.
-func (r *reader) legacy(head *wire.EventHead, p wire.Payloads) error {
+// handleJSONEvents converts JSON events to the binary format and delivers them.
+func (r *shardReader) handleJSONEvents(head *wire.EventHead, p wire.Payloads) error {
 	frame := wire.AppendEventBatch(nil, head, 0, p)
-	return r.events(head.WireFlags(), frame[wire.HeaderSize:])
+	return r.handleEvents(head.WireFlags(), frame[wire.HeaderSize:])
 }
 
-// events delivers a batch of events.
-func (r *reader) events(flags wire.Flags, payload []byte) error {
-	d := r.blank()
+// handleEvents decodes a binary event batch and delivers it.
+func (r *shardReader) handleEvents(flags wire.Flags, payload []byte) error {
+	d := r.newDelivery()
 	if r.s.opts.ReuseBuffers {
-		// The frame becomes the delivery's; what the delivery had takes the next one.
+		// Swap buffers with the delivery to avoid copying the frame.
 		r.buf, d.buf = d.buf, payload
 	} else {
 		d.buf = append(make([]byte, 0, len(payload)), payload...)
@@ -363,7 +420,7 @@ func (r *reader) events(flags wire.Flags, payload []byte) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
-	if err := r.place(&b); err != nil {
+	if err := r.checkContinuity(&b); err != nil {
 		return err
 	}
 	if err := r.decode(&b, d); err != nil {
@@ -378,52 +435,52 @@ func (r *reader) events(flags wire.Flags, payload []byte) error {
 	return nil
 }
 
-// blank gives a delivery without events.
-func (r *reader) blank() *delivery {
+// newDelivery returns an empty delivery, reusing one if possible.
+func (r *shardReader) newDelivery() *delivery {
 	select {
-	case d := <-r.spare:
+	case d := <-r.free:
 		return d
 	default:
 		return &delivery{r: r}
 	}
 }
 
-// place checks that a batch follows what came before. A gap that nothing explains is a loss, as servers have it that do not tell it; it is
-// made good by reading again from where it begins.
-func (r *reader) place(b *wire.EventBatch) error {
+// checkContinuity verifies that a batch follows the previous one. Some servers drop events without notice, so an
+// unexplained gap becomes a LaggedError and the reader resubscribes at the gap.
+func (r *shardReader) checkContinuity(b *wire.EventBatch) error {
 	durable := r.next != NoOffset
 	switch {
 	case durable != b.Flags.Has(wire.FlagOffsets):
-		return fmt.Errorf("%w: offsets come and go", ErrProtocol)
+		return fmt.Errorf("%w: presence of offsets does not match the stream type", ErrProtocol)
 	case !durable:
 		return nil
-	case offsetOf(b.BaseOffset)-int64(min(b.SkippedBefore, b.BaseOffset)) > r.next && !r.fresh:
+	case clampInt64(b.BaseOffset)-int64(min(b.SkippedBefore, b.BaseOffset)) > r.next && !r.justSubscribed:
 		return &LaggedError{Shard: r.shard, ResumeFrom: r.next}
 	}
 	return nil
 }
 
-// decode puts a batch's events into d.
-func (r *reader) decode(b *wire.EventBatch, d *delivery) error {
+// decode appends the batch's events to d, skipping duplicates, and advances the reader's position.
+func (r *shardReader) decode(b *wire.EventBatch, d *delivery) error {
 	durable := r.next != NoOffset
-	if durable && b.BaseOffset+uint64(b.Count()) > uint64(offsetOf(b.BaseOffset+uint64(b.Count()))) {
-		return fmt.Errorf("%w: an offset past the end", ErrProtocol)
+	if durable && b.BaseOffset+uint64(b.Count()) > uint64(clampInt64(b.BaseOffset+uint64(b.Count()))) {
+		return fmt.Errorf("%w: offset overflow", ErrProtocol)
 	}
 	for ev := range b.All() {
 		e := Event{Shard: r.shard, Offset: NoOffset, Value: ev.Payload}
 		if b.Flags.Has(wire.FlagTimestamps) {
-			e.Time = time.UnixMicro(offsetOf(ev.TimestampMicros))
+			e.Time = time.UnixMicro(clampInt64(ev.TimestampMicros))
 		}
 		if durable {
 			e.Offset = int64(ev.Offset)
 			if e.Offset < r.next {
-				continue // it has come before
+				continue // already delivered
 			}
 			e.SkippedBefore = e.Offset - r.next
 			r.next = e.Offset + 1
 		}
 		d.events = append(d.events, e)
 	}
-	r.fresh = false
+	r.justSubscribed = false
 	return nil
 }

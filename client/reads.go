@@ -11,19 +11,19 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// Bounds is what can be read of a shard: Start <= offset < End.
+// Bounds is the readable offset range of a shard: Start <= offset < End.
 type Bounds struct {
-	// Start is the oldest offset that is kept.
+	// Start is the log start offset.
 	Start int64
-	// End is the next offset that will be readable: one past the last committed record.
+	// End is the high watermark, one past the last committed record.
 	End int64
 }
 
-// Bounds tells what can be read of a shard of a durable stream.
+// Bounds returns the readable offset range of a shard of a durable stream.
 //
-// Errors: ErrInvalidRequest for an ephemeral stream or a shard that is not there; ErrNotFound; ErrForbidden.
+// Errors include ErrNotFound, ErrForbidden, and ErrInvalidRequest for an ephemeral stream or an unknown shard.
 func (c *Client) Bounds(ctx context.Context, s Stream, shard uint32) (Bounds, error) {
-	// No request asks for the bounds as such. An offset past every log is refused with the end, and one below the oldest with that.
+	// The protocol has no bounds request, but an out-of-range read reports the nearest valid offset.
 	var (
 		b      Bounds
 		cursor *CursorError
@@ -36,8 +36,8 @@ func (c *Client) Bounds(ctx context.Context, s Stream, shard uint32) (Bounds, er
 		return b, err
 	}
 	b.End = cursor.Available
-	// An empty range is asked for, so that no record is sent.
-	_, err = c.Read(ctx, s, shard, ReadOptions{From: 0, To: 0, limited: true})
+	// Request an empty range so that no records are transferred.
+	_, err = c.Read(ctx, s, shard, ReadOptions{From: 0, To: 0, hasTo: true})
 	switch {
 	case errors.As(err, &cursor):
 		b.Start = cursor.Available
@@ -47,17 +47,17 @@ func (c *Client) Bounds(ctx context.Context, s Stream, shard uint32) (Bounds, er
 	return b, nil
 }
 
-// ReadOptions say what to read of a shard.
+// ReadOptions selects the records that Read returns.
 type ReadOptions struct {
 	// From is the first offset.
 	From int64
-	// To is the offset before which to stop. Default: the end of what is committed.
+	// To is the exclusive end offset. Default: the high watermark.
 	To int64
-	// MaxRecords and MaxBytes bound one page. Default and upper bound: the server's (10,000 records, 4 MiB). A record that is larger than
-	// MaxBytes comes alone.
+	// MaxRecords and MaxBytes limit one page. The server's limits (10,000 records, 4 MiB) are the default and the
+	// maximum. A record larger than MaxBytes gets its own page.
 	MaxRecords, MaxBytes int
 
-	limited bool // To counts even if it is 0
+	hasTo bool // apply To even if it is 0
 }
 
 // StoredRecord is one record of a Page.
@@ -68,54 +68,56 @@ type StoredRecord struct {
 	Time time.Time
 }
 
-// Page is what Read returns.
+// Page is the result of one Read.
 type Page struct {
 	// Records are in offset order.
 	Records []StoredRecord
-	// Next is where the next page begins. It may lie behind the last record, as some offsets hold none. A page without records whose Next
-	// is its From says that nothing is committed there yet.
+	// Next is the offset at which to continue. It can skip offsets that hold no record. If the page is empty and Next
+	// equals From, nothing is committed there yet.
 	Next int64
 }
 
-// Read returns one page of committed records of a shard of a durable stream. It never waits for records.
+// Read returns one page of committed records from a shard of a durable stream. It does not wait for new records.
 //
-// Errors: *CursorError if From is not kept or past the end; ErrInvalidRequest for an ephemeral stream; ErrNotFound; ErrForbidden.
+// Errors include *CursorError if From is out of range, ErrNotFound, ErrForbidden, and ErrInvalidRequest for an
+// ephemeral stream.
 func (c *Client) Read(ctx context.Context, s Stream, shard uint32, o ReadOptions) (Page, error) {
 	if o.From < 0 || o.To < 0 || o.MaxRecords < 0 || o.MaxBytes < 0 {
-		return Page{}, errors.New("felix: ReadOptions: a negative number")
+		return Page{}, errors.New("felix: ReadOptions: values must not be negative")
 	}
-	s = s.normal()
+	s = s.withDefaults()
 	m := &wire.StreamRead{
 		StreamScope: c.scope(s), Shard: shard, From: uint64(o.From), MaxRecords: uint32(min(o.MaxRecords, math.MaxInt32)),
 		MaxBytes: uint64(o.MaxBytes), RequestID: c.requestID(),
 	}
-	if o.To > 0 || o.limited {
+	if o.To > 0 || o.hasTo {
 		m.End = wire.Some(uint64(o.To))
 	}
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	a, err := expect[*wire.StreamRecords](c.request(ctx, s, shard, true, m))
 	if err != nil {
-		return Page{}, inShard(err, shard)
+		return Page{}, withShard(err, shard)
 	}
-	page := Page{Records: make([]StoredRecord, len(a.Records)), Next: offsetOf(a.NextOffset)}
+	page := Page{Records: make([]StoredRecord, len(a.Records)), Next: clampInt64(a.NextOffset)}
 	next := o.From
 	for i, r := range a.Records {
-		offset := offsetOf(r.Offset)
+		offset := clampInt64(r.Offset)
 		if offset < next {
-			return Page{}, fmt.Errorf("%w: offset %d where %d is next", ErrProtocol, offset, next)
+			return Page{}, fmt.Errorf("%w: got offset %d, want at least %d", ErrProtocol, offset, next)
 		}
-		page.Records[i] = StoredRecord{Offset: offset, Value: r.Payload, Time: time.UnixMicro(offsetOf(r.TimestampMicros))}
+		page.Records[i] = StoredRecord{Offset: offset, Value: r.Payload,
+			Time: time.UnixMicro(clampInt64(r.TimestampMicros))}
 		next = offset + 1
 	}
 	if page.Next < next {
-		return Page{}, fmt.Errorf("%w: a page that goes on at %d where %d is next", ErrProtocol, page.Next, next)
+		return Page{}, fmt.Errorf("%w: next page starts at %d, want at least %d", ErrProtocol, page.Next, next)
 	}
 	return page, nil
 }
 
-// Records reads a range of a shard page by page, for a range loop. It ends at o.To or at the end of what is committed, or after an error,
-// which is one of Read's.
+// Records iterates over a range of a shard by calling Read repeatedly. It stops at o.To, at the high watermark or
+// after an error.
 func (c *Client) Records(ctx context.Context, s Stream, shard uint32, o ReadOptions) iter.Seq2[StoredRecord, error] {
 	return func(yield func(StoredRecord, error) bool) {
 		for {
@@ -129,7 +131,7 @@ func (c *Client) Records(ctx context.Context, s Stream, shard uint32, o ReadOpti
 					return
 				}
 			}
-			if page.Next <= o.From || (o.To > 0 || o.limited) && page.Next >= o.To {
+			if page.Next <= o.From || (o.To > 0 || o.hasTo) && page.Next >= o.To {
 				return
 			}
 			o.From = page.Next
@@ -137,13 +139,13 @@ func (c *Client) Records(ctx context.Context, s Stream, shard uint32, o ReadOpti
 	}
 }
 
-// OffsetForTime is the offset of the first record of a shard that was written at t or later, by the server's clock and to the millisecond;
-// the oldest that is kept if all are younger; NoOffset if none is that young.
+// OffsetForTime returns the offset of the shard's first retained record written at or after t, or NoOffset if there
+// is none. It uses the server's clock, with millisecond precision.
 //
-// Errors: ErrInvalidRequest for an ephemeral stream; ErrNotFound; ErrForbidden.
+// Errors include ErrNotFound, ErrForbidden, and ErrInvalidRequest for an ephemeral stream.
 func (c *Client) OffsetForTime(ctx context.Context, s Stream, shard uint32, t time.Time) (int64, error) {
-	s = s.normal()
-	ctx, cancel := c.bounded(ctx)
+	s = s.withDefaults()
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	m := &wire.OffsetForTime{StreamScope: c.scope(s), Shard: shard, AtMicros: timeMicros(t), RequestID: c.requestID()}
 	a, err := expect[*wire.OffsetValue](c.request(ctx, s, shard, true, m))
@@ -153,7 +155,7 @@ func (c *Client) OffsetForTime(ctx context.Context, s Stream, shard uint32, t ti
 	return optionalOffset(a.Offset), nil
 }
 
-// expect turns an answer into the one kind that is meant.
+// expect returns the response as type A, or converts any other response to an error.
 func expect[A wire.Message](m wire.Message, err error) (A, error) {
 	var none A
 	if err != nil {
@@ -161,13 +163,13 @@ func expect[A wire.Message](m wire.Message, err error) (A, error) {
 	}
 	a, ok := m.(A)
 	if !ok {
-		return none, refusal(m)
+		return none, responseError(m)
 	}
 	return a, nil
 }
 
-// inShard completes a CursorError.
-func inShard(err error, shard uint32) error {
+// withShard sets the Shard field if err is a CursorError, and returns err.
+func withShard(err error, shard uint32) error {
 	var cursor *CursorError
 	if errors.As(err, &cursor) {
 		cursor.Shard = shard

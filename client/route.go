@@ -9,64 +9,62 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// route is what is known of a stream. Immutable.
+// route is an immutable snapshot of a stream's shard count, key mapping and leaders.
 type route struct {
-	shards  uint32
-	mapping wire.Mapping
-	owners  []string // address by shard; empty where it is not known
-	at      time.Time
+	shards    uint32
+	mapping   wire.Mapping
+	owners    []string // leader address by shard; empty if unknown
+	fetchedAt time.Time
 }
 
-// shardOf is the shard of a key.
+// shardOf returns the shard that key hashes to.
 func (r *route) shardOf(key []byte) uint32 { return wire.ShardOf(key, r.shards, r.mapping) }
 
-// maxShards bounds the shards of a stream that a server may speak of.
+// maxShards is the largest shard count accepted from a server.
 const maxShards = 1 << 20
 
-// Shards is how many shards a stream has.
-//
-// Errors: ErrNotFound if the stream is not known 5 s after it was first asked for.
+// Shards returns the number of shards in a stream. It returns ErrNotFound if the stream is still unknown after 5
+// seconds of retries.
 func (c *Client) Shards(ctx context.Context, s Stream) (int, error) {
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
-	r, err := c.resolve(ctx, s.normal())
+	r, err := c.refreshRoute(ctx, s.withDefaults())
 	if err != nil {
 		return 0, err
 	}
 	return int(r.shards), nil
 }
 
-// ShardOf is the shard that the native protocol maps key to, nil for no key. An empty key is a key.
+// ShardOf returns the shard that the native hash assigns to key. A nil key means no key, and differs from an empty
+// key.
 func (c *Client) ShardOf(ctx context.Context, s Stream, key []byte) (uint32, error) {
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
-	r, err := c.route(ctx, s.normal())
+	r, err := c.route(ctx, s.withDefaults())
 	if err != nil {
 		return 0, err
 	}
 	return r.shardOf(key), nil
 }
 
-// Owner is who leads a shard.
+// Owner describes the leader of a shard.
 type Owner struct {
 	Shard uint32
-	// NodeID is empty when nobody leads it.
+	// NodeID is empty if the shard has no leader.
 	NodeID string
-	// Addr is the owner's address for clients, empty if it has told none.
+	// Addr is the leader's advertised address, if it has one.
 	Addr string
 	// Generation is the shard's leader epoch.
 	Generation uint64
-	// Unavailable is why nobody can serve the shard, empty if somebody can.
+	// Unavailable is the reason that the shard is offline, or empty if it is available.
 	Unavailable string
 }
 
-// Owners lists who leads each shard of a stream, in shard order.
-//
-// Errors: ErrNotFound, as Shards.
+// Owners returns the leader of each shard of a stream, in shard order. It returns ErrNotFound like Shards.
 func (c *Client) Owners(ctx context.Context, s Stream) ([]Owner, error) {
-	ctx, cancel := c.bounded(ctx)
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
-	s = s.normal()
+	s = s.withDefaults()
 	var out []Owner
 	err := c.retry(ctx, true, func() (err error) {
 		out, err = c.owners(ctx, s)
@@ -76,11 +74,11 @@ func (c *Client) Owners(ctx context.Context, s Stream) ([]Owner, error) {
 }
 
 func (c *Client) owners(ctx context.Context, s Stream) ([]Owner, error) {
-	cn, err := c.enter(ctx, "", requests, 0)
+	cn, err := c.connectAny(ctx, "", roleRequests, 0)
 	if err != nil {
 		return nil, err
 	}
-	view, err := ask[*wire.ShardOwnersView](ctx, cn, &wire.ShardOwners{
+	view, err := query[*wire.ShardOwnersView](ctx, cn, &wire.ShardOwners{
 		TenantID: c.cfg.Tenant, Namespace: s.Namespace, Name: s.Name, Kind: wire.KindStream, RequestID: c.requestID(),
 	})
 	if err != nil {
@@ -100,7 +98,7 @@ func errNoStream(s Stream) error {
 	return &Error{Code: CodeNotFound, Class: ClassRetryAfter, Message: "there is no stream " + s.String()}
 }
 
-// route is what is remembered of a stream, or else what the cluster says.
+// route returns the stream's cached route, or fetches it with retries.
 func (c *Client) route(ctx context.Context, s Stream) (r *route, err error) {
 	err = c.retry(ctx, true, func() (err error) {
 		r, err = c.routeOnce(ctx, s)
@@ -109,33 +107,34 @@ func (c *Client) route(ctx context.Context, s Stream) (r *route, err error) {
 	return r, err
 }
 
-// routeOnce is route for those who try again by themselves.
+// routeOnce is like route but does not retry.
 func (c *Client) routeOnce(ctx context.Context, s Stream) (*route, error) {
 	c.mu.Lock()
 	r := c.routes[s]
 	c.mu.Unlock()
-	if r != nil && time.Since(r.at) < routeAge {
+	if r != nil && time.Since(r.fetchedAt) < routeTTL {
 		return r, nil
 	}
-	return c.look(ctx, s)
+	return c.fetchRoute(ctx, s)
 }
 
-// resolve is route without what is remembered.
-func (c *Client) resolve(ctx context.Context, s Stream) (r *route, err error) {
+// refreshRoute is like route but bypasses the cache.
+func (c *Client) refreshRoute(ctx context.Context, s Stream) (r *route, err error) {
 	err = c.retry(ctx, true, func() (err error) {
-		r, err = c.look(ctx, s)
+		r, err = c.fetchRoute(ctx, s)
 		return err
 	})
 	return r, err
 }
 
-// look asks the cluster for a stream's shards and owners, and remembers them.
-func (c *Client) look(ctx context.Context, s Stream) (*route, error) {
-	cn, err := c.enter(ctx, "", requests, 0)
+// fetchRoute requests a stream's shard count and leaders, and caches the result.
+func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
+	cn, err := c.connectAny(ctx, "", roleRequests, 0)
 	if err != nil {
 		return nil, err
 	}
-	view, err := ask[*wire.StreamShardsView](ctx, cn, &wire.StreamShards{StreamScope: c.scope(s), RequestID: c.requestID()})
+	view, err := query[*wire.StreamShardsView](ctx, cn,
+		&wire.StreamShards{StreamScope: c.scope(s), RequestID: c.requestID()})
 	switch {
 	case err != nil:
 		return nil, err
@@ -144,7 +143,7 @@ func (c *Client) look(ctx context.Context, s Stream) (*route, error) {
 	case view.Shards > maxShards:
 		return nil, ErrProtocol
 	}
-	r := &route{shards: view.Shards, mapping: view.Routing, owners: make([]string, view.Shards), at: time.Now()}
+	r := &route{shards: view.Shards, mapping: view.Routing, owners: make([]string, view.Shards), fetchedAt: time.Now()}
 	owners, err := c.owners(ctx, s)
 	if err != nil && !errors.Is(err, ErrUnsupported) {
 		return nil, err
@@ -163,8 +162,8 @@ func (c *Client) look(ctx context.Context, s Stream) (*route, error) {
 	return r, nil
 }
 
-// forget has a stream looked up anew the next time: what is remembered has turned out to be wrong.
-func (c *Client) forget(s Stream) {
+// invalidateRoute removes a stream from the routing cache.
+func (c *Client) invalidateRoute(s Stream) {
 	c.mu.Lock()
 	delete(c.routes, s)
 	c.mu.Unlock()
@@ -174,25 +173,25 @@ func (c *Client) scope(s Stream) wire.StreamScope {
 	return wire.StreamScope{TenantID: c.cfg.Tenant, Namespace: s.Namespace, Stream: s.Name}
 }
 
-// maxHops is how many redirects one request follows.
-const maxHops = 3
+// maxRedirects is the number of redirects that one attempt follows.
+const maxRedirects = 3
 
-// request sends a request to the leader of a shard and follows redirects. make makes the request anew for each attempt; again says that
-// applying it twice does no harm.
-func (c *Client) request(ctx context.Context, s Stream, shard uint32, again bool, m wire.Message) (wire.Message, error) {
-	var answer wire.Message
-	err := c.retry(ctx, again, func() (err error) {
-		answer, err = c.redirected(ctx, s, shard, again, m)
+// request sends m to a shard's leader, with redirects and retries. idempotent allows retries when the outcome is
+// unknown.
+func (c *Client) request(ctx context.Context, s Stream, shard uint32, idempotent bool, m wire.Message) (wire.Message, error) {
+	var resp wire.Message
+	err := c.retry(ctx, idempotent, func() (err error) {
+		resp, err = c.requestOnce(ctx, s, shard, idempotent, m)
 		if err != nil {
-			c.forget(s)
+			c.invalidateRoute(s)
 		}
 		return err
 	})
-	return answer, err
+	return resp, err
 }
 
-// redirected makes one attempt, which may go over several servers, none of them twice.
-func (c *Client) redirected(ctx context.Context, s Stream, shard uint32, again bool, m wire.Message) (wire.Message, error) {
+// requestOnce makes one attempt to send m, following redirects.
+func (c *Client) requestOnce(ctx context.Context, s Stream, shard uint32, idempotent bool, m wire.Message) (wire.Message, error) {
 	r, err := c.routeOnce(ctx, s)
 	if err != nil {
 		return nil, err
@@ -202,46 +201,47 @@ func (c *Client) redirected(ctx context.Context, s Stream, shard uint32, again b
 		addr = r.owners[shard]
 	}
 	seen := map[string]bool{}
-	for range maxHops + 1 {
-		cn, err := c.enter(ctx, addr, requests, 0)
+	for range maxRedirects + 1 {
+		cn, err := c.connectAny(ctx, addr, roleRequests, 0)
 		if err != nil {
 			return nil, err
 		}
-		answer, err := cn.call(ctx, m)
+		resp, err := cn.roundTrip(ctx, m)
 		if err != nil {
-			return nil, uncertain(err, again)
+			return nil, markOutcomeUnknown(err, idempotent)
 		}
-		elsewhere, ok := answer.(*wire.NotLeader)
+		redirect, ok := resp.(*wire.NotLeader)
 		if !ok {
-			return answer, nil
+			return resp, nil
 		}
-		if addr, err = c.hop(seen, elsewhere.NodeID, elsewhere.Addr); err != nil {
+		if addr, err = c.redirectAddr(seen, redirect.NodeID, redirect.Addr); err != nil {
 			return nil, err
 		}
 	}
 	return nil, &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "too many redirects"}
 }
 
-// uncertain marks the failure of a write that had perhaps arrived.
-func uncertain(err error, again bool) error {
-	var refused *Error
-	if again || errors.As(err, &refused) {
+// markOutcomeUnknown makes the transport error of a non-idempotent request match ErrOutcomeUnknown.
+func markOutcomeUnknown(err error, idempotent bool) error {
+	var rejection *Error
+	if idempotent || errors.As(err, &rejection) {
 		return err
 	}
-	return &outcomeUnknown{err}
+	return &outcomeUnknownError{err}
 }
 
-// hop is the address that a redirect leads to.
-func (c *Client) hop(seen map[string]bool, node, addr string) (string, error) {
+// redirectAddr validates a redirect's address and returns it. It uses seen to detect loops.
+func (c *Client) redirectAddr(seen map[string]bool, node, addr string) (string, error) {
 	if _, err := netip.ParseAddrPort(addr); err != nil {
-		return "", &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "the shard is led by " + node + ", whose address is not known"}
+		return "", &Error{Code: CodeNotLeader, Class: ClassRetry,
+			Message: "the shard is led by " + node + ", whose address is not known"}
 	}
 	if seen[node] {
-		return "", &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "redirected in a circle"}
+		return "", &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "redirect loop"}
 	}
 	seen[node] = true
 	return addr, nil
 }
 
-// timeMicros is a time as the protocol has it; before 1970 is 0.
+// timeMicros converts t to Unix microseconds, clamping times before 1970 to 0.
 func timeMicros(t time.Time) uint64 { return uint64(max(t.UnixMicro(), 0)) }

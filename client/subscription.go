@@ -7,48 +7,49 @@ import (
 	"io"
 	"iter"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// Start is where a subscription begins. The zero value is Latest.
+// Start is the starting position of a subscription. The zero value is Latest.
 type Start struct {
 	kind   wire.StartKind
 	offset int64
 	time   time.Time
 }
 
-// Latest begins with the next record that is published.
+// Latest starts with the next published record.
 func Latest() Start { return Start{kind: wire.StartLatest} }
 
-// Earliest begins with the oldest record that is kept, of an ephemeral stream with the oldest in the server's memory.
+// Earliest starts with the oldest retained record. For an ephemeral stream, that is the oldest one in the server's
+// memory.
 func Earliest() Start { return Start{kind: wire.StartEarliest} }
 
-// FromOffset begins with the record at an offset, of a durable stream. To go on after the last record that was handled, give its offset
-// plus one. An offset that is not kept is refused with a CursorError, never replaced by another.
+// FromOffset starts at an offset of a durable stream. To resume, pass the last processed offset plus one. An
+// out-of-range offset causes a CursorError; there is no automatic reset.
 func FromOffset(offset int64) Start { return Start{kind: wire.StartOffset, offset: offset} }
 
-// Since begins with the first record of a durable stream that was written at t or later, by the server's clock, to the millisecond.
+// Since starts with the first record of a durable stream written at or after t. It uses the server's clock, with
+// millisecond precision.
 func Since(t time.Time) Start { return Start{time: t} }
 
-// SubscribeOptions are a subscription's settings. The zero value of a field is its default.
+// SubscribeOptions configures a Subscription. Zero fields use their defaults.
 type SubscribeOptions struct {
-	// Start is where to begin, on every shard that Offsets does not name. Default: Latest.
+	// Start is the starting position for shards not listed in Offsets. Default: Latest.
 	Start Start
-	// Offsets are where to begin by shard: the offset of the first record to deliver. Subscription.Positions gives them.
+	// Offsets maps shards to the first offset to deliver, as returned by Subscription.Positions.
 	Offsets map[uint32]int64
-	// Shards are which to read. Default: all.
+	// Shards lists the shards to read. Default: all.
 	Shards []uint32
 	// QueueCapacity is how many published batches the server queues for each shard, 1 to 4,096. Default: the server's, 512.
 	QueueCapacity int
-	// FollowLag has a subscription that fell behind go on without a LaggedError.
+	// FollowLag suppresses LaggedError, so that a slow subscriber catches up silently.
 	FollowLag bool
-	// Timestamps asks for Event.Time.
+	// Timestamps enables Event.Time.
 	Timestamps bool
-	// ReuseBuffers lets the memory of values be used again: Event.Value is then good only until the next call of Next or NextBatch. It
-	// saves an allocation and a copy a frame.
+	// ReuseBuffers saves an allocation and a copy per frame. Event.Value is then valid only until the next call to
+	// Next or NextBatch.
 	ReuseBuffers bool
 }
 
@@ -57,90 +58,90 @@ func (o *SubscribeOptions) validate() error {
 	case o.QueueCapacity < 0 || o.QueueCapacity > 1<<20:
 		return errors.New("felix: SubscribeOptions.QueueCapacity out of bounds")
 	case o.Start.kind == wire.StartOffset && o.Start.offset < 0:
-		return errors.New("felix: a negative offset to start at")
+		return errors.New("felix: start offset must not be negative")
 	}
 	for _, offset := range o.Offsets {
 		if offset < 0 {
-			return errors.New("felix: a negative offset to start at")
+			return errors.New("felix: start offset must not be negative")
 		}
 	}
 	return nil
 }
 
-// Event is one record as a subscriber gets it.
+// Event is a record delivered to a subscriber.
 type Event struct {
 	Shard uint32
 	// Offset is the record's offset in its shard, NoOffset on an ephemeral stream.
 	Offset int64
-	// SkippedBefore is how many offsets directly below hold no event: marks of new leaders, and what compaction has removed. The event
-	// before this one in the shard has offset Offset - 1 - SkippedBefore.
+	// SkippedBefore counts the offsets immediately before this one that hold no event, because of leader change
+	// markers or compaction. The previous event has offset Offset - 1 - SkippedBefore.
 	SkippedBefore int64
-	// Time is when the shard's leader wrote the record, with SubscribeOptions.Timestamps and on durable streams only.
+	// Time is when the leader wrote the record. It is set only for durable streams with SubscribeOptions.Timestamps.
 	Time time.Time
-	// Value is the record's value. It is the caller's own, unless SubscribeOptions.ReuseBuffers is set.
+	// Value is the payload. The caller may retain it unless SubscribeOptions.ReuseBuffers is set.
 	Value []byte
 }
 
-// Subscription reads shards of one stream. Next, NextBatch and Events may be used by one goroutine at a time, everything else by any.
+// Subscription reads events from the shards of one stream. Next, NextBatch and Events must not be called concurrently
+// with each other. The other methods are safe for concurrent use.
 type Subscription struct {
 	c       *Client
 	stream  Stream
 	opts    SubscribeOptions
-	readers []*reader
+	readers []*shardReader
 
-	life context.Context //nolint:containedctx // of the readers, ended by Close
-	end  context.CancelCauseFunc
-	wg   sync.WaitGroup
-	out  chan *delivery
+	ctx    context.Context //nolint:containedctx // lifetime of the shard readers
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup
+	out    chan *delivery
 
-	// of whoever calls Next
-	now   *delivery
-	at    int
-	ended int   // shards that have ended in good order
-	err   error // why nothing more comes
+	// Owned by the goroutine that calls Next.
+	current *delivery
+	pos     int
+	ended   int   // number of shards that ended with io.EOF
+	err     error // terminal error
 }
 
-// delivery is what a reader hands over: events, or an error between them.
+// delivery is a batch of events or an error, passed from a shardReader to the subscriber.
 type delivery struct {
-	r      *reader
+	r      *shardReader
 	events []Event
-	buf    []byte // holds the values
+	buf    []byte // backs the event values
 	err    error
-	final  bool // nothing comes after err; an io.EOF ends one shard
+	final  bool // err is terminal; io.EOF ends only this shard
 }
 
-// ShardState is how far a subscription is in one shard.
+// ShardState is a subscription's progress on one shard.
 type ShardState struct {
 	Shard uint32
-	// Durable says that the stream has offsets; without them the offsets below are NoOffset.
+	// Durable reports whether the stream has offsets. If false, the offset fields are NoOffset.
 	Durable bool
-	// Start is the first offset that was to be delivered, Live the shard's end when the subscription was accepted last: records below it
-	// are history, from it on they are new.
+	// Start is the offset at which the subscription started. Live is the shard's end offset at the latest subscribe
+	// or resubscribe; earlier records are replayed history.
 	Start, Live int64
-	// Next is the offset after the last event that Next has returned, or Start before the first: where to begin another time.
+	// Next is the offset to resume from: one past the last event returned, or Start if there was none.
 	Next int64
-	// QueueCapacity is what the server has granted, if SubscribeOptions.QueueCapacity was set.
+	// QueueCapacity is the capacity granted by the server, if SubscribeOptions.QueueCapacity was set.
 	QueueCapacity int
 }
 
-// Subscribe begins to read shards of a stream. It returns when all of them are open, and fails when one cannot be opened.
+// Subscribe starts reading a stream. It returns once all requested shards are subscribed, and fails if any of them
+// cannot be. The caller must close the subscription.
 //
-// A subscription reads ahead by two frames a shard and one stream window. It ends with Close.
+// The subscription prefetches up to two frames and one flow control window per shard. If the stream is deleted, the
+// subscription ends with ErrNotFound, or with ErrReplaced if it was recreated.
 //
-// A subscription is one of the stream that has the name now. When that is deleted it ends with ErrNotFound, or with ErrReplaced if another
-// stream has got the name.
-//
-// Errors: *CursorError for an offset that is not kept; ErrNotFound; ErrForbidden; others of the server; ctx's.
+// Errors include *CursorError for an out-of-range offset, ErrNotFound and ErrForbidden.
 func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOptions) (*Subscription, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	stream = stream.normal()
-	ctx, cancel := c.bounded(ctx)
+	stream = stream.withDefaults()
+	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	shards := o.Shards
 	if len(shards) == 0 {
-		r, err := c.resolve(ctx, stream)
+		r, err := c.refreshRoute(ctx, stream)
 		if err != nil {
 			return nil, err
 		}
@@ -149,9 +150,9 @@ func (c *Client) Subscribe(ctx context.Context, stream Stream, o SubscribeOption
 		}
 	}
 	s := &Subscription{c: c, stream: stream, opts: o, out: make(chan *delivery)}
-	s.life, s.end = context.WithCancelCause(c.life)
-	if err := c.join(s); err != nil {
-		s.end(err)
+	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
+	if err := c.register(s); err != nil {
+		s.cancel(err)
 		return nil, err
 	}
 	if err := s.open(ctx, shards); err != nil {
@@ -167,15 +168,16 @@ func (s *Subscription) open(ctx context.Context, shards []uint32) error {
 	seen := map[uint32]bool{}
 	for _, shard := range shards {
 		if seen[shard] {
-			return fmt.Errorf("felix: shard %d is named twice", shard)
+			return fmt.Errorf("felix: duplicate shard %d", shard)
 		}
 		seen[shard] = true
-		s.readers = append(s.readers, newReader(s, shard))
+		s.readers = append(s.readers, newShardReader(s, shard))
 	}
 	for _, r := range s.readers {
 		s.wg.Go(func() { r.run(opened) })
 	}
-	stop := context.AfterFunc(ctx, func() { s.end(context.Cause(ctx)) }) // the readers say what stood in their way
+	// On timeout, cancel the readers and wait for their errors, which include the underlying cause.
+	stop := context.AfterFunc(ctx, func() { s.cancel(context.Cause(ctx)) })
 	for range shards {
 		if err := <-opened; err != nil {
 			stop()
@@ -188,8 +190,8 @@ func (s *Subscription) open(ctx context.Context, shards []uint32) error {
 	return nil
 }
 
-// startOf is where a shard begins.
-func (s *Subscription) startOf(ctx context.Context, shard uint32) (Start, error) {
+// resolveStart returns a shard's starting position, converting a time to an offset.
+func (s *Subscription) resolveStart(ctx context.Context, shard uint32) (Start, error) {
 	if offset, ok := s.opts.Offsets[shard]; ok {
 		return FromOffset(offset), nil
 	}
@@ -197,7 +199,7 @@ func (s *Subscription) startOf(ctx context.Context, shard uint32) (Start, error)
 	if start.time.IsZero() {
 		return start, nil
 	}
-	// The end comes first: if nothing is that young, what is written from here on is.
+	// Fetch the end offset first, so that a record written between the two requests is not skipped.
 	bounds, err := s.c.Bounds(ctx, s.stream, shard)
 	if err != nil {
 		return start, err
@@ -212,59 +214,62 @@ func (s *Subscription) startOf(ctx context.Context, shard uint32) (Start, error)
 	return FromOffset(offset), nil
 }
 
-// Close ends the subscription and waits for its goroutines. A call of Next that waits returns ErrClosed. Closing twice is fine.
+// Close stops the subscription and waits for its goroutines. A blocked Next returns ErrClosed. Close may be called
+// more than once.
 func (s *Subscription) Close() error {
 	s.abort()
 	return nil
 }
 
 func (s *Subscription) abort() {
-	s.end(ErrClosed)
+	s.cancel(ErrClosed)
 	s.wg.Wait()
-	s.c.leave(s)
+	s.c.unregister(s)
 }
 
-// Next returns the next event. Events of one shard come in order; those of several are mixed as they arrive.
+// Next returns the next event. Events of one shard are in order; different shards are interleaved.
 //
-// Errors after which Next may be called again: *LaggedError (durable streams; nothing is lost), *GapError (ephemeral streams), and ctx's
-// when that ends. After others it returns the same error again: io.EOF if the server has ended the subscription of every shard in good
-// order; *CursorError if retention has removed what comes next; ErrNotFound and ErrReplaced if the stream was deleted; ErrClosed; refusals by
-// the server that repeating does not help.
+// After a *LaggedError, a *GapError or a context error, the caller may continue. All other errors are terminal and
+// are returned by every later call:
+//   - io.EOF if the server gracefully ended the subscription on every shard
+//   - *CursorError if retention deleted the next event
+//   - ErrNotFound or ErrReplaced if the stream was deleted
+//   - ErrClosed, or a non-retriable server error
 func (s *Subscription) Next(ctx context.Context) (Event, error) {
-	for s.now == nil || s.at >= len(s.now.events) {
+	for s.current == nil || s.pos >= len(s.current.events) {
 		if err := s.receive(ctx); err != nil {
 			return Event{}, err
 		}
 	}
-	e := s.now.events[s.at]
-	s.at++
+	e := s.current.events[s.pos]
+	s.pos++
 	if e.Offset != NoOffset {
-		s.now.r.delivered.Store(e.Offset + 1)
+		s.current.r.delivered.Store(e.Offset + 1)
 	}
 	return e, nil
 }
 
-// NextBatch returns the events that have arrived together, at least one, all of one shard and in order. The slice is good until the next
-// call of Next or NextBatch. Errors are those of Next.
+// NextBatch returns one or more consecutive events from a single shard. The slice is valid until the next call to
+// Next or NextBatch. Errors are as for Next.
 func (s *Subscription) NextBatch(ctx context.Context) ([]Event, error) {
-	for s.now == nil || s.at >= len(s.now.events) {
+	for s.current == nil || s.pos >= len(s.current.events) {
 		if err := s.receive(ctx); err != nil {
 			return nil, err
 		}
 	}
-	events := s.now.events[s.at:]
-	s.at = len(s.now.events)
+	events := s.current.events[s.pos:]
+	s.pos = len(s.current.events)
 	if last := events[len(events)-1]; last.Offset != NoOffset {
-		s.now.r.delivered.Store(last.Offset + 1)
+		s.current.r.delivered.Store(last.Offset + 1)
 	}
 	return events, nil
 }
 
 // receive waits for the next delivery.
 func (s *Subscription) receive(ctx context.Context) error {
-	if s.now != nil {
-		s.now.r.reuse(s.now)
-		s.now = nil
+	if s.current != nil {
+		s.current.r.recycle(s.current)
+		s.current = nil
 	}
 	if s.err != nil {
 		return s.err
@@ -273,7 +278,7 @@ func (s *Subscription) receive(ctx context.Context) error {
 	case d := <-s.out:
 		switch {
 		case d.err == nil:
-			s.now, s.at = d, 0
+			s.current, s.pos = d, 0
 			return nil
 		case !d.final:
 			return d.err
@@ -285,14 +290,14 @@ func (s *Subscription) receive(ctx context.Context) error {
 		s.err = d.err
 	case <-ctx.Done():
 		return context.Cause(ctx)
-	case <-s.life.Done():
-		s.err = context.Cause(s.life)
+	case <-s.ctx.Done():
+		s.err = context.Cause(s.ctx)
 	}
 	return s.err
 }
 
-// Events is the events as a sequence for a range loop, which ends after an error that Next would repeat, and when ctx ends. LaggedErrors
-// and GapErrors come between events; the loop may go on after them. A subscription that ends in good order ends the loop without an error.
+// Events iterates over the results of Next. It continues after a LaggedError or GapError, and stops after a terminal
+// error or when ctx is done. io.EOF ends the iteration without being yielded.
 func (s *Subscription) Events(ctx context.Context) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		for {
@@ -313,8 +318,8 @@ func (s *Subscription) Events(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
-// Positions is where to begin another time, by shard: the offset after the last event that Next has returned. Shards of an ephemeral
-// stream are left out.
+// Positions returns the offset to resume from for each shard, for use as SubscribeOptions.Offsets. It is empty for an
+// ephemeral stream.
 func (s *Subscription) Positions() map[uint32]int64 {
 	out := make(map[uint32]int64, len(s.readers))
 	for _, r := range s.readers {
@@ -325,67 +330,14 @@ func (s *Subscription) Positions() map[uint32]int64 {
 	return out
 }
 
-// Shards tells how far the subscription is, in the order of SubscribeOptions.Shards.
+// Shards returns the progress on each shard, in the order of SubscribeOptions.Shards.
 func (s *Subscription) Shards() []ShardState {
 	out := make([]ShardState, len(s.readers))
 	for i, r := range s.readers {
 		out[i] = ShardState{Shard: r.shard, Start: NoOffset, Live: NoOffset, Next: r.delivered.Load()}
-		if a := r.accepted.Load(); a != nil {
+		if a := r.subscribed.Load(); a != nil {
 			out[i].Durable, out[i].Start, out[i].Live, out[i].QueueCapacity = a.durable, a.start, a.live, a.capacity
 		}
 	}
 	return out
-}
-
-// accepted is what the server said to a subscribe. Immutable.
-type accepted struct {
-	durable     bool
-	start, live int64
-	capacity    int
-}
-
-// reader reads one shard. Its fields belong to its goroutine unless they say otherwise.
-type reader struct {
-	s     *Subscription
-	shard uint32
-	start Start // until the first subscribe succeeds
-
-	stream string // the server's id of the stream that was subscribed to first; empty if it tells none
-	next   int64  // offset of the next event to come; NoOffset before it is known and without offsets
-	fresh  bool   // the stream was just opened at next: what lies between is no loss
-	addr   string // where the shard is led now, if it was said
-	buf    []byte // of the last frame
-
-	delivered atomic.Int64 // offset after the last event that the subscriber has got
-	accepted  atomic.Pointer[accepted]
-	spare     chan *delivery // for reuse
-}
-
-func newReader(s *Subscription, shard uint32) *reader {
-	r := &reader{s: s, shard: shard, next: NoOffset, spare: make(chan *delivery, 2)}
-	r.delivered.Store(NoOffset)
-	return r
-}
-
-// reuse gives a delivery back. The subscriber calls it.
-func (r *reader) reuse(d *delivery) {
-	if !r.s.opts.ReuseBuffers {
-		d.buf = nil
-	}
-	clear(d.events)
-	d.events = d.events[:0]
-	select {
-	case r.spare <- d:
-	default:
-	}
-}
-
-// deliver hands over. False: the subscription ends.
-func (r *reader) deliver(d *delivery) bool {
-	select {
-	case r.s.out <- d:
-		return true
-	case <-r.s.life.Done():
-		return false
-	}
 }

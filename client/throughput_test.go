@@ -7,14 +7,14 @@ import (
 	"github.com/felixlog/felix/client"
 )
 
-// BenchmarkPublish publishes through a node in this process: what waits for each answer, and what does not.
+// BenchmarkPublish measures synchronous and asynchronous publishing to an in-process node.
 func BenchmarkPublish(b *testing.B) {
 	s := startServer(b)
 	c := s.connect()
 	for i, o := range []client.PublisherOptions{{}, {Guarantee: client.AtMostOnce}} {
 		for _, size := range []int{100, 1000} {
 			name := fmt.Sprintf("%s_%d", []string{"idempotent", "plain"}[i], size)
-			stream := s.create(name, 1, true)
+			stream := s.createStream(name, 1, true)
 			p, err := c.NewPublisher(stream, o)
 			must(b, err)
 			r := client.Record{Value: make([]byte, size)}
@@ -33,23 +33,23 @@ func BenchmarkPublish(b *testing.B) {
 					must(b, err)
 				}
 			})
-			must(b, p.Close(limited(b)))
+			must(b, p.Close(testContext(b)))
 		}
 	}
 }
 
-// BenchmarkSubscribe reads what lies in a node in this process.
+// BenchmarkSubscribe measures replaying a stream from an in-process node.
 func BenchmarkSubscribe(b *testing.B) {
 	s := startServer(b)
 	c := s.connect()
-	stream := s.create("read", 1, true)
+	stream := s.createStream("read", 1, true)
 	p, err := c.NewPublisher(stream, client.PublisherOptions{})
 	must(b, err)
 	const n, size = 200_000, 100
 	for range n {
 		must(b, p.PublishAsync(b.Context(), client.Record{Value: make([]byte, size)}, nil))
 	}
-	must(b, p.Close(limited(b)))
+	must(b, p.Close(testContext(b)))
 	for _, reuse := range []bool{false, true} {
 		b.Run(fmt.Sprintf("reuse_%v", reuse), func(b *testing.B) {
 			b.ReportAllocs()
@@ -61,7 +61,8 @@ func BenchmarkSubscribe(b *testing.B) {
 					if sub != nil {
 						must(b, sub.Close())
 					}
-					sub, err = c.Subscribe(b.Context(), stream, client.SubscribeOptions{Start: client.Earliest(), ReuseBuffers: reuse})
+					sub, err = c.Subscribe(b.Context(), stream,
+						client.SubscribeOptions{Start: client.Earliest(), ReuseBuffers: reuse})
 					must(b, err)
 					at = 0
 				}

@@ -15,22 +15,22 @@ import (
 	"go.uber.org/zap"
 )
 
-// readiness is what /ready answers.
+// readiness is the node state that the /ready probe reports.
 type readiness int32
 
-// The states of a node, in the order it goes through them.
+// A node passes through these states in order.
 const (
 	starting readiness = iota
 	serving
 	draining
 )
 
-// String is the body of the answer.
+// String returns the response body of the /ready probe.
 func (r readiness) String() string { return [...]string{"starting", "ready", "draining"}[r] }
 
-// admin is the HTTP server of metrics and probes. It is up before the node serves and is the last to go, and it looks at nothing but
-// the node's own state: a liveness probe that asks a dependency restarts a healthy process.
-type admin struct {
+// adminServer serves metrics and health probes over HTTP. It starts first and stops last. Probes report only the
+// node's own state, so that a failing dependency cannot get a healthy process restarted.
+type adminServer struct {
 	state   atomic.Int32 // readiness
 	metrics *metrics
 	server  *http.Server
@@ -39,32 +39,32 @@ type admin struct {
 }
 
 const (
-	// adminHeaderTimeout and adminIdleTimeout bound what a client that sends nothing can hold.
+	// adminHeaderTimeout and adminIdleTimeout limit how long a silent client can keep a connection open.
 	adminHeaderTimeout = 5 * time.Second
 	adminIdleTimeout   = time.Minute
 	// adminMaxHeaderBytes is far more than a scrape or a probe sends.
 	adminMaxHeaderBytes = 16 << 10
-	// adminConcurrentScrapes bounds scrapes that run at once; more are answered 503.
+	// adminConcurrentScrapes limits concurrent scrapes. Excess scrapes get status 503.
 	adminConcurrentScrapes = 4
 )
 
-func newAdmin(reg *prometheus.Registry, m *metrics, logger *zap.Logger, profiles bool) *admin {
-	a := &admin{metrics: m}
+func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, profiles bool) *adminServer {
+	a := &adminServer{metrics: m}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(reg, promhttp.HandlerOpts{
 		Registry: reg, MaxRequestsInFlight: adminConcurrentScrapes, ErrorLog: scrapeLog{logger},
 	}))
-	mux.HandleFunc("GET /live", func(w http.ResponseWriter, _ *http.Request) { answer(w, http.StatusOK, "live") })
+	mux.HandleFunc("GET /live", func(w http.ResponseWriter, _ *http.Request) { writeText(w, http.StatusOK, "live") })
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
 		state := readiness(a.state.Load())
 		status := http.StatusServiceUnavailable
 		if state == serving {
 			status = http.StatusOK
 		}
-		answer(w, status, state.String())
+		writeText(w, status, state.String())
 	})
 	if profiles {
-		// On loopback alone: a profile shows addresses and names, and taking one costs time.
+		// Enabled only on loopback, because profiles expose internals and cost CPU time.
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 		mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
 		mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
@@ -73,27 +73,28 @@ func newAdmin(reg *prometheus.Registry, m *metrics, logger *zap.Logger, profiles
 		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
 	}
 	a.server = &http.Server{
-		Handler: mux, ReadHeaderTimeout: adminHeaderTimeout, IdleTimeout: adminIdleTimeout, MaxHeaderBytes: adminMaxHeaderBytes,
-		ErrorLog: zap.NewStdLog(logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
+		Handler: mux, ReadHeaderTimeout: adminHeaderTimeout, IdleTimeout: adminIdleTimeout,
+		MaxHeaderBytes: adminMaxHeaderBytes,
+		ErrorLog:       zap.NewStdLog(logger.WithOptions(zap.IncreaseLevel(zap.ErrorLevel))),
 	}
 	return a
 }
 
-// scrapeLog gives promhttp's errors to the node's log.
+// scrapeLog adapts the node's logger to promhttp.Logger.
 type scrapeLog struct{ logger *zap.Logger }
 
 // Println logs one failed scrape.
 func (l scrapeLog) Println(v ...any) { l.logger.Warn("metrics scrape failed", zap.Any("reason", v)) }
 
-func answer(w http.ResponseWriter, status int, body string) {
+func writeText(w http.ResponseWriter, status int, body string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write([]byte(body + "\n")) // the prober left; nobody is told
+	_, _ = w.Write([]byte(body + "\n")) // fails only if the client has disconnected
 }
 
-// set moves the node to a state; the metric follows.
-func (a *admin) set(state readiness) {
+// setState updates the readiness state and its metric.
+func (a *adminServer) setState(state readiness) {
 	a.state.Store(int32(state))
 	if state == serving {
 		a.metrics.ready.Set(1)
@@ -102,8 +103,8 @@ func (a *admin) set(state readiness) {
 	}
 }
 
-// serve answers on ln until close. Contexts of requests derive from ctx.
-func (a *admin) serve(ctx context.Context, ln net.Listener, logger *zap.Logger) {
+// serve serves ln in the background until close. Request contexts derive from ctx.
+func (a *adminServer) serve(ctx context.Context, ln net.Listener, logger *zap.Logger) {
 	a.addr = ln.Addr().String()
 	a.server.BaseContext = func(net.Listener) context.Context { return ctx }
 	a.wg.Go(func() {
@@ -113,8 +114,8 @@ func (a *admin) serve(ctx context.Context, ln net.Listener, logger *zap.Logger) 
 	})
 }
 
-// close ends the listener and its connections at once: a scrape that is cut off comes again.
-func (a *admin) close() error {
+// close closes the listener and all connections without waiting for scrapes in progress.
+func (a *adminServer) close() error {
 	err := a.server.Close()
 	a.wg.Wait()
 	return err

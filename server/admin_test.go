@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// get asks the admin port for a path.
-func get(ctx context.Context, addr, path string) (status int, body string, err error) {
+// httpGet fetches a path from the HTTP server at addr.
+func httpGet(ctx context.Context, addr, path string) (status int, body string, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
 	if err != nil {
 		return 0, "", err
@@ -27,7 +27,7 @@ func get(ctx context.Context, addr, path string) (status int, body string, err e
 
 func TestAdminProbes(t *testing.T) {
 	reg := newRegistry()
-	a := newAdmin(reg, newMetrics(reg), zap.NewNop(), false)
+	a := newAdminServer(reg, newMetrics(reg), zap.NewNop(), false)
 	ln, err := listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -40,17 +40,17 @@ func TestAdminProbes(t *testing.T) {
 	}()
 	check := func(path string, status int, body string) {
 		t.Helper()
-		gotStatus, gotBody, err := get(t.Context(), a.addr, path)
+		gotStatus, gotBody, err := httpGet(t.Context(), a.addr, path)
 		if err != nil || gotStatus != status || !strings.Contains(gotBody, body) {
 			t.Errorf("%s: got %d %q %v, want %d %q", path, gotStatus, gotBody, err, status, body)
 		}
 	}
 	check("/live", 200, "live")
 	check("/ready", 503, "starting")
-	a.set(serving)
+	a.setState(serving)
 	check("/ready", 200, "ready")
 	check("/metrics", 200, "felix_ready_state 1\n")
-	a.set(draining)
+	a.setState(draining)
 	check("/ready", 503, "draining")
 	check("/live", 200, "live")
 	check("/metrics", 200, "felix_ready_state 0\n")
@@ -61,7 +61,7 @@ func TestAdminProbes(t *testing.T) {
 	check("/healthz", 404, "")
 	check("/debug/pprof/", 404, "")
 
-	b := newAdmin(reg, a.metrics, zap.NewNop(), true)
+	b := newAdminServer(reg, a.metrics, zap.NewNop(), true)
 	ln, err = listen(t.Context(), "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestAdminProbes(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	if status, _, err := get(t.Context(), b.addr, "/debug/pprof/goroutine?debug=1"); err != nil || status != 200 {
+	if status, _, err := httpGet(t.Context(), b.addr, "/debug/pprof/goroutine?debug=1"); err != nil || status != 200 {
 		t.Errorf("profiles on loopback: got %d, %v", status, err)
 	}
 }

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -13,19 +12,22 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/devmode"
 )
 
 var _ api.Controller = (*controller.Controller)(nil)
 
-// apiListeners are what the control-plane API is bound to; nil where it is off.
+// apiListeners holds the control-plane API and bootstrap listeners. A disabled listener is nil.
 type apiListeners struct{ api, bootstrap net.Listener }
 
-// close gives the ports back when nobody serves them.
+// close releases the ports after a failed startup.
 func (l apiListeners) close() error {
 	return errors.Join(closeListener(l.api), closeListener(l.bootstrap))
 }
 
-// bindAPI binds the API's listener and, if it is on, that of bootstrap.
+// bindAPI binds the API and bootstrap listeners, if enabled.
 func (n *Node) bindAPI(ctx context.Context) (l apiListeners, err error) {
 	if n.config.APIListen != "" {
 		if l.api, err = listen(ctx, n.config.APIListen); err != nil {
@@ -42,7 +44,7 @@ func (n *Node) bindAPI(ctx context.Context) (l apiListeners, err error) {
 	return l, nil
 }
 
-// serveAPI lets the API answer on what was bound.
+// serveAPI starts serving the control-plane API on the listeners from bindAPI.
 func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 	if l.api == nil && l.bootstrap == nil {
 		return nil
@@ -52,13 +54,13 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		return err
 	}
 	c := &n.config.API
-	bootstrapTLS, err := c.bootstrapTLS()
+	bootstrapTLS, err := certs.BootstrapConfig(c)
 	if err != nil {
 		return err
 	}
-	permissions := developmentPermissions
+	permissions := devmode.Permissions
 	if n.config.Development {
-		permissions = tenantPermissions
+		permissions = devmode.TenantPermissions
 	}
 	server, err := api.New(api.Options{
 		Controller: n.controller, Verifier: n.verifiers.api, TLS: conf, Region: c.Region,
@@ -71,22 +73,23 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		Ready:        func(context.Context) error { return n.controller.Ready() },
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Bootstrap: api.BootstrapOptions{
-			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS, APIURL: n.apiURL(),
+			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,
+			APIURL:      n.apiURL(),
 			Permissions: permissions, TokenTTL: c.TokenTTL,
 		},
-		Logger: n.parts, Registerer: n.registry, Now: now,
+		Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {
-		return fmt.Errorf("make the API: %w", err)
+		return fmt.Errorf("create API server: %w", err)
 	}
 	n.api = server
-	serve := func(what string, ln net.Listener, run func(net.Listener) error) {
+	serve := func(name string, ln net.Listener, run func(net.Listener) error) {
 		if ln == nil {
 			return
 		}
 		n.wg.Go(func() {
 			if err := run(ln); !errors.Is(err, api.ErrServerClosed) {
-				n.failed <- fmt.Errorf("listen for %s: %w", what, err)
+				n.failed <- fmt.Errorf("listen for %s: %w", name, err)
 			}
 		})
 	}
@@ -95,42 +98,30 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 	return nil
 }
 
-// apiURL is where the API is found, as this machine dials it where nothing better is known; empty when it is off.
+// apiURL returns the API's base URL, with a wildcard host replaced by loopback, or "" if the API is disabled.
 func (n *Node) apiURL() string {
 	switch {
 	case n.addrs.API == "":
 		return ""
 	case n.config.TLS.APICertFile != "":
-		return "https://" + dialable(n.addrs.API)
+		return "https://" + config.Dialable(n.addrs.API)
 	default:
-		return "http://" + dialable(n.addrs.API)
+		return "http://" + config.Dialable(n.addrs.API)
 	}
 }
 
-// bootstrapTLS is the TLS configuration of the bootstrap listener; nil is plain HTTP. Encrypting without authenticating is not offered.
-func (c *APIConfig) bootstrapTLS() (*tls.Config, error) {
-	if c.BootstrapCertFile == "" {
-		return nil, nil // none: plain HTTP
-	}
-	conf, err := readTLS(c.BootstrapCertFile, c.BootstrapKeyFile, c.BootstrapClientCAFile)
-	if err != nil {
-		return nil, fmt.Errorf("FELIX_BOOTSTRAP_TLS_CERT, _KEY and _CLIENT_CA: %w", err)
-	}
-	return conf, nil
-}
-
-// drainAPI stops the API and answers the calls that run, within the budget.
-func (n *Node) drainAPI(ctx context.Context, budget time.Duration) error {
+// drainAPI stops the API server, waiting up to timeout for requests in flight.
+func (n *Node) drainAPI(ctx context.Context, timeout time.Duration) error {
 	if n.api == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, budget, errDrainDeadline)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errDrainDeadline)
 	defer cancel()
 	err := n.api.Close(ctx)
 	if err == nil {
 		return nil
 	}
 	n.metrics.drainForced.WithLabelValues(subsystemAPI).Inc()
-	n.logger.Warn("API calls cut off", zap.Error(err))
+	n.logger.Warn("API requests aborted", zap.Error(err))
 	return errors.Join(ErrForced, err)
 }

@@ -2,43 +2,45 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
-	"fmt"
+	"crypto/sha256"
+	"crypto/subtle"
 	"strings"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
-// verifiers check tokens: one for each part of the system that a token can be meant for.
+// verifiers holds one token verifier per audience.
 type verifiers struct {
 	broker *auth.Verifier // Kafka and native listeners
 	api    *auth.Verifier
 }
 
-// newVerifiers makes the verifiers over the tenants of the node's own image. Nothing is fetched for a tenant that a client names.
+// newVerifiers returns verifiers that read tenant keys from the local metadata image. A tenant name supplied by a
+// client therefore never triggers a network request.
 func newVerifiers(image func() *cluster.Image, now func() time.Time) (verifiers, error) {
 	var v verifiers
 	var err error
 	keys := imageKeys{image}
-	if v.broker, err = auth.NewVerifier(auth.VerifierOptions{Audience: auth.AudienceBroker, Keys: keys, Now: now}); err != nil {
+	if v.broker, err = auth.NewVerifier(auth.VerifierOptions{Audience: auth.AudienceBroker, Keys: keys,
+		Now: now}); err != nil {
 		return v, err
 	}
 	v.api, err = auth.NewVerifier(auth.VerifierOptions{Audience: auth.AudienceControlPlane, Keys: keys, Now: now})
 	return v, err
 }
 
-// imageKeys are the tenants' published keys as this node's image of the metadata has them.
+// imageKeys is an auth.KeySource backed by the node's metadata image.
 type imageKeys struct{ image func() *cluster.Image }
 
 var _ auth.KeySource = imageKeys{}
 
-// Keys returns the keys of a tenant, the one that signs first.
+// Keys returns the tenant's public keys, starting with the current signing key.
 func (k imageKeys) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
 	t := k.image().Tenant(tenant)
 	if t == nil {
@@ -51,30 +53,32 @@ func (k imageKeys) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
 	return keys, nil
 }
 
-// callerOf is what an identity may do, in the broker's terms.
+// callerOf converts a verified identity to a broker.Caller.
 func callerOf(id *auth.Identity) *broker.Caller {
 	return &broker.Caller{
-		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal, Rights: rights{tenant: id.Tenant, grants: id.Grants},
+		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
+		Rights: tokenPermissions{tenant: id.Tenant, grants: id.Grants},
 	}
 }
 
-// rights are the grants of a token as the broker asks for them.
-type rights struct {
+// tokenPermissions adapts a token's grants to the broker's authorization interface.
+type tokenPermissions struct {
 	tenant string
 	grants *auth.Grants
 }
 
-var _ broker.Rights = rights{}
+var _ broker.Rights = tokenPermissions{}
 
-// tokenActions are the broker's actions as tokens name them.
+// tokenActions maps each broker action to the corresponding token action.
 var tokenActions = [...]auth.Action{
-	broker.StreamPublish: auth.StreamPublish, broker.StreamSubscribe: auth.StreamSubscribe, broker.StreamManage: auth.StreamManage,
+	broker.StreamPublish: auth.StreamPublish, broker.StreamSubscribe: auth.StreamSubscribe,
+	broker.StreamManage:    auth.StreamManage,
 	broker.NamespaceManage: auth.NamespaceManage, broker.TenantManage: auth.TenantManage,
 	broker.GroupConsume: auth.GroupConsume, broker.GroupManage: auth.GroupManage,
 }
 
-// Allowed decides for the token's own tenant.
-func (r rights) Allowed(action broker.Action, namespace, stream string) bool {
+// Allowed reports whether the token permits action on a resource in its own tenant.
+func (r tokenPermissions) Allowed(action broker.Action, namespace, stream string) bool {
 	if int(action) >= len(tokenActions) {
 		return false
 	}
@@ -85,32 +89,34 @@ func (r rights) Allowed(action broker.Action, namespace, stream string) bool {
 	return r.grants.Allowed(a, r.tenant, namespace, stream)
 }
 
-// kafkaVerifier checks SASL PLAIN: the user name is the tenant, the password one that was configured for it, or else a token.
+// kafkaVerifier verifies SASL PLAIN credentials. The user name is the tenant. The password is either the tenant's
+// configured password or a token.
 type kafkaVerifier struct {
-	image  func() *cluster.Image
-	static *staticVerifier
-	tokens *auth.Verifier
-	bind   bool // a client's certificate must be the principal's
+	image            func() *cluster.Image
+	static           *staticVerifier
+	tokens           *auth.Verifier
+	bindCertificates bool // require the client certificate to match the principal
 }
 
 var _ kafkaproto.Verifier = (*kafkaVerifier)(nil)
 
-// VerifyPlain returns the caller. A token's end is not the connection's: it is looked at once, as on the native listener, and whoever
-// connected in time goes on.
+// VerifyPlain returns the authenticated identity. As on the native listener, a token is verified only during
+// authentication, and the connection stays open after it expires.
 func (v *kafkaVerifier) VerifyPlain(ctx context.Context, user, password string) (kafkaproto.Identity, error) {
 	id, err := v.static.VerifyPlain(ctx, user, password)
 	if err == nil {
 		t := v.image().Tenant(user)
 		if t == nil {
-			return kafkaproto.Identity{}, errWrongLogin // it was deleted; the next start makes it again
+			// The tenant was deleted. The next startup recreates it.
+			return kafkaproto.Identity{}, errBadCredentials
 		}
 		id.Caller.Incarnation = t.Incarnation
-		if v.bind {
+		if v.bindCertificates {
 			id.CheckCertificate = (&auth.Identity{Principal: user}).CheckCertificate
 		}
 		return id, nil
 	}
-	if strings.Count(password, ".") != 2 { // no token at all: a password, as far as anybody can tell
+	if strings.Count(password, ".") != 2 { // not a JWT, so report a wrong password
 		return kafkaproto.Identity{}, err
 	}
 	token, err := v.tokens.Verify(ctx, user, password)
@@ -118,45 +124,39 @@ func (v *kafkaVerifier) VerifyPlain(ctx context.Context, user, password string) 
 		return kafkaproto.Identity{}, err
 	}
 	out := kafkaproto.Identity{Caller: *callerOf(token)}
-	if v.bind {
+	if v.bindCertificates {
 		out.CheckCertificate = token.CheckCertificate
 	}
 	return out, nil
 }
 
-// clientTLS is the TLS configuration of the client listeners, with the certificate that they all show. It is made at first use.
-func (n *Node) clientTLS(now func() time.Time) (*tls.Config, error) {
-	if n.tls == nil {
-		kafka := n.config.Kafka.Advertise
-		if kafka == "" {
-			kafka = n.addrs.Kafka
-		}
-		conf, err := serverTLS(&n.config, certificateHosts(kafka, n.addrs.Native), now())
-		if err != nil {
-			return nil, err
-		}
-		files := &certificateFiles{logger: n.logger, now: now, metrics: n.metrics.certificate}
-		files.certFile, files.keyFile = certificatePaths(&n.config)
-		files.watch(conf)
-		n.tls = conf
-	}
-	return n.tls.Clone(), nil
+// staticVerifier verifies SASL PLAIN credentials against the configured users. It stores only digests and compares
+// them in constant time, also for unknown users. It is safe for concurrent use.
+type staticVerifier struct {
+	digests map[string][sha256.Size]byte
 }
 
-// apiTLS is the TLS configuration of the API; nil without a certificate of its own, which makes it plain HTTP.
-func (n *Node) apiTLS(now func() time.Time) (*tls.Config, error) {
-	c := &n.config.TLS
-	if c.APICertFile == "" {
-		return nil, nil // none: plain HTTP
+var _ kafkaproto.Verifier = (*staticVerifier)(nil)
+
+// errBadCredentials covers both an unknown user and a wrong password, so that responses do not reveal which tenants
+// exist.
+var errBadCredentials = errcode.New(errcode.AuthenticationFailed, "user name or password is wrong")
+
+func newStaticVerifier(users []config.Credential) *staticVerifier {
+	v := &staticVerifier{digests: make(map[string][sha256.Size]byte, len(users))}
+	for _, u := range users {
+		v.digests[u.Tenant] = sha256.Sum256([]byte(u.Password))
 	}
-	pair, err := tls.LoadX509KeyPair(c.APICertFile, c.APIKeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("api_tls_cert and api_tls_key: %w", err)
+	return v
+}
+
+// VerifyPlain checks the password and returns an identity with full access to the tenant named by user.
+func (v *staticVerifier) VerifyPlain(_ context.Context, user, password string) (kafkaproto.Identity, error) {
+	want, known := v.digests[user]
+	got := sha256.Sum256([]byte(password))
+	same := subtle.ConstantTimeCompare(got[:], want[:]) == 1
+	if !known || !same {
+		return kafkaproto.Identity{}, errBadCredentials
 	}
-	conf := &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
-	metrics := *n.metrics.certificate
-	metrics.expires = prometheus.NewGauge(prometheus.GaugeOpts{Name: "unregistered"}) // the registered one is the client listeners'
-	files := &certificateFiles{certFile: c.APICertFile, keyFile: c.APIKeyFile, logger: n.logger, now: now, metrics: &metrics}
-	files.watch(conf)
-	return conf, nil
+	return kafkaproto.Identity{Caller: kafkaproto.Caller{Tenant: user, Principal: user}}, nil
 }

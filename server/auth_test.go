@@ -5,30 +5,28 @@ import (
 	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"errors"
 	"fmt"
-	"math/big"
 	"net/url"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
-	"go.uber.org/zap"
-
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/server/internal/config"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
-// withTenant adds a tenant with a signing key to a node, and returns what mints its tokens.
-func withTenant(t *testing.T, n *Node, tenant string, seed byte) *auth.Signer {
+// createTenant creates a tenant with a signing key and returns a signer for its tokens.
+func createTenant(t *testing.T, n *Node, tenant string, seed byte) *auth.Signer {
 	t.Helper()
 	key := cluster.KeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize))
 	for _, cmd := range []cluster.Command{
@@ -45,7 +43,7 @@ func withTenant(t *testing.T, n *Node, tenant string, seed byte) *auth.Signer {
 	return signer
 }
 
-func mintTest(t *testing.T, by *auth.Signer, c auth.Claims, permissions ...string) string {
+func mintToken(t *testing.T, by *auth.Signer, c auth.Claims, permissions ...string) string {
 	t.Helper()
 	list, err := auth.ParsePermissions(permissions)
 	if err != nil {
@@ -71,11 +69,11 @@ func mintTest(t *testing.T, by *auth.Signer, c auth.Claims, permissions ...strin
 	return token
 }
 
-// TestTokenRights holds the adapter: every action of the broker's has one of the tokens'.
-func TestTokenRights(t *testing.T) {
+// Every broker action maps to the token action of the same name, and grants are applied to it.
+func TestTokenPermissions(t *testing.T) {
 	for a := range broker.Action(len(tokenActions)) {
 		if a.String() != tokenActions[a].String() {
-			t.Errorf("%s is asked for as %s", a, tokenActions[a])
+			t.Errorf("broker action %s maps to token action %s", a, tokenActions[a])
 		}
 	}
 	list, err := auth.ParsePermissions([]string{
@@ -117,160 +115,152 @@ func TestTokenRights(t *testing.T) {
 	}
 }
 
-// TestKafkaTokenLogin is rows 83 to 85 against a running node, with what a token allows afterwards.
-func TestKafkaTokenLogin(t *testing.T) {
-	n := openTest(t, t.TempDir(), "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_SASL_PLAIN_USERS=static:secret")
-	acme, other := withTenant(t, n, "acme", 1), withTenant(t, n, "other", 2)
+// A token works as the SASL PLAIN password, and its permissions are enforced.
+func TestKafkaTokenAuthentication(t *testing.T) {
+	n := startTestNode(t, t.TempDir(), "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_SASL_PLAIN_USERS=static:secret")
+	acme, other := createTenant(t, n, "acme", 1), createTenant(t, n, "other", 2)
 	all := []string{"ns.manage:namespace:acme/default"}
 	connect := func(tenant, password string) *kgo.Client {
-		return newClient(t, n.Addrs().Kafka, kgo.SASL(plain.Auth{User: tenant, Pass: password}.AsMechanism()), kgo.RetryTimeout(testTimeout))
+		return newKafkaClient(t, n.Addrs().Kafka, kgo.SASL(plain.Auth{User: tenant, Pass: password}.AsMechanism()),
+			kgo.RetryTimeout(testTimeout))
 	}
-	writer := mintTest(t, acme, auth.Claims{Tenant: "acme"}, all...)
+	writer := mintToken(t, acme, auth.Claims{Tenant: "acme"}, all...)
 	produce(t, connect("acme", writer), "orders", 3)
 
-	reader := connect("acme", mintTest(t, acme, auth.Claims{Tenant: "acme"}, "stream.subscribe:stream:acme/default/orders"))
+	reader := connect("acme", mintToken(t, acme, auth.Claims{Tenant: "acme"},
+		"stream.subscribe:stream:acme/default/orders"))
 	topics, err := kadm.NewClient(reader).ListTopics(t.Context())
 	if err != nil || len(topics) != 1 {
-		t.Errorf("a reader sees %v, %v, want its stream", topics.Names(), err)
+		t.Errorf("ListTopics with a read-only token = %v, %v, want one topic", topics.Names(), err)
 	}
-	if err := reader.ProduceSync(t.Context(), &kgo.Record{Topic: "orders", Value: []byte("x")}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
-		t.Errorf("a reader writes: got %v", err)
+	if err := reader.ProduceSync(t.Context(), &kgo.Record{Topic: "orders",
+		Value: []byte("x")}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+		t.Errorf("produce with a read-only token: got %v", err)
 	}
-	nobody := connect("acme", mintTest(t, acme, auth.Claims{Tenant: "acme"}))
-	if topics, err := kadm.NewClient(nobody).ListTopics(t.Context()); err != nil || len(topics) != 0 {
-		t.Errorf("who may do nothing sees %v, %v", topics.Names(), err)
+	unprivileged := connect("acme", mintToken(t, acme, auth.Claims{Tenant: "acme"}))
+	if topics, err := kadm.NewClient(unprivileged).ListTopics(t.Context()); err != nil || len(topics) != 0 {
+		t.Errorf("ListTopics without permissions = %v, %v", topics.Names(), err)
 	}
 
 	now := time.Now()
-	refused := []struct{ name, tenant, password, reason string }{
-		{"row_84_another_tenant", "other", writer, "signature"},
-		{"row_84_no_tenant", "nobody", writer, "unknown_tenant"},
-		{"row_85_audience", "acme", mintTest(t, acme, auth.Claims{Tenant: "acme", Audience: auth.AudienceControlPlane}, all...), "audience"},
-		{"row_85_expired", "acme", mintTest(t, acme, auth.Claims{Tenant: "acme", Issued: now.Add(-time.Hour), Expires: now.Add(-2 * time.Minute)}), "expired"},
-		{"row_85_foreign", "acme", mintTest(t, other, auth.Claims{Tenant: "acme"}, all...), "signature"},
-		{"row_85_other_tid", "acme", mintTest(t, acme, auth.Claims{Tenant: "other"}, "ns.manage:namespace:other/default"), "tenant_mismatch"},
+	rejected := []struct{ name, tenant, password, reason string }{
+		{"another_tenant", "other", writer, "signature"},
+		{"no_tenant", "nobody", writer, "unknown_tenant"},
+		{"audience", "acme", mintToken(t, acme, auth.Claims{Tenant: "acme", Audience: auth.AudienceControlPlane},
+			all...), "audience"},
+		{"expired", "acme", mintToken(t, acme, auth.Claims{Tenant: "acme", Issued: now.Add(-time.Hour),
+			Expires: now.Add(-2 * time.Minute)}), "expired"},
+		{"foreign", "acme", mintToken(t, other, auth.Claims{Tenant: "acme"}, all...), "signature"},
+		{"other_tid", "acme", mintToken(t, acme, auth.Claims{Tenant: "other"}, "ns.manage:namespace:other/default"),
+			"tenant_mismatch"},
 		{"no_token", "acme", "secret", "none"},
 		{"wrong_static_password", "static", "secret2", "none"},
 		{"token_for_a_static_user", "static", writer, "signature"},
 	}
-	v := &kafkaVerifier{image: n.controller.Image, static: newStaticVerifier(n.config.Kafka.PlainUsers), tokens: n.verifiers.broker}
-	for _, tt := range refused {
+	v := &kafkaVerifier{image: n.controller.Image, static: newStaticVerifier(n.config.Kafka.PlainUsers),
+		tokens: n.verifiers.broker}
+	for _, tt := range rejected {
 		t.Run(tt.name, func(t *testing.T) {
 			if err := connect(tt.tenant, tt.password).Ping(t.Context()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 				t.Errorf("got %v, want %v", err, kerr.SaslAuthenticationFailed)
 			}
-			// What the client reads does not say what was wrong; what is logged does, and neither holds the token.
+			// Only the server can see the reason for the failure. The error must not contain the token.
 			_, err := v.VerifyPlain(t.Context(), tt.tenant, tt.password)
 			if errcode.Of(err) != errcode.AuthenticationFailed || auth.ReasonOf(err).String() != tt.reason {
 				t.Errorf("got %v because of %v, want %s", err, auth.ReasonOf(err), tt.reason)
 			}
-			if logged := fmt.Sprintf("%v %+v", err, err); strings.Contains(logged, tt.password) || !strings.Contains(logged, "refused") && tt.reason != "none" {
-				t.Errorf("the log says %q", logged)
+			if logged := fmt.Sprintf("%v %+v", err, err); strings.Contains(logged, tt.password) ||
+				!strings.Contains(logged, "refused") && tt.reason != "none" {
+				t.Errorf("logged error = %q", logged)
 			}
 		})
 	}
-	produce(t, connect("static", "secret"), "orders", 1) // logins that were configured stay
+	produce(t, connect("static", "secret"), "orders", 1) // static users still work
 }
 
-// TestKafkaTokenWithCertificate is row 86.
+// With subject binding, the client certificate must name the token's principal or actor.
 func TestKafkaTokenWithCertificate(t *testing.T) {
 	dir := t.TempDir()
-	ca, err := newAuthority(time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	caFile := filepath.Join(dir, "clients.pem")
-	if err := writeSynced(caFile, pemBlock("CERTIFICATE", ca.cert.Raw)); err != nil {
-		t.Fatal(err)
-	}
-	cert, key, err := ca.issue([]string{"localhost", "127.0.0.1"}, time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
-	certFile, keyFile := filepath.Join(dir, "server.pem"), filepath.Join(dir, "server.key")
-	if err := errors.Join(writeSynced(certFile, cert), writeSynced(keyFile, key)); err != nil {
-		t.Fatal(err)
-	}
-	n := openTest(t, filepath.Join(dir, "data"), "FELIX_TLS_CLIENT_CA="+caFile, "FELIX_TLS_CLIENT_CERT_BIND_SUBJECT=true",
+	ca := testcert.NewCA()
+	caFile, _ := writeCertificate(t, ca)
+	certFile, keyFile := writeCertificate(t, ca.Server())
+	n := startTestNode(t, filepath.Join(dir, "data"), "FELIX_TLS_CLIENT_CA="+caFile,
+		"FELIX_TLS_CLIENT_CERT_BIND_SUBJECT=true",
 		"FELIX_TLS_CERT="+certFile, "FELIX_TLS_KEY="+keyFile)
-	acme := withTenant(t, n, "acme", 1)
-	roots := x509.NewCertPool()
+	acme := createTenant(t, n, "acme", 1)
+	roots := ca.Pool()
 	conf, err := n.clientTLS(time.Now)
 	if err != nil || conf.ClientAuth != tls.RequireAndVerifyClientCert {
-		t.Fatal("client certificates are not asked for", err)
+		t.Fatal("client certificates are not required", err)
 	}
-	roots.AddCert(ca.cert)
 	ping := func(principal, actor string) error {
-		token := mintTest(t, acme, auth.Claims{Tenant: "acme", Principal: principal, Actor: actor})
-		return newClient(t, n.Addrs().Kafka, kgo.RetryTimeout(testTimeout), kgo.SASL(plain.Auth{User: "acme", Pass: token}.AsMechanism()),
-			kgo.DialTLSConfig(&tls.Config{RootCAs: roots, Certificates: []tls.Certificate{clientCertificate(t, ca, "p:alice")}})).Ping(t.Context())
+		token := mintToken(t, acme, auth.Claims{Tenant: "acme", Principal: principal, Actor: actor})
+		return newKafkaClient(t, n.Addrs().Kafka, kgo.RetryTimeout(testTimeout),
+			kgo.SASL(plain.Auth{User: "acme", Pass: token}.AsMechanism()),
+			kgo.DialTLSConfig(&tls.Config{RootCAs: roots,
+				Certificates: []tls.Certificate{clientCertificate(ca)}})).Ping(t.Context())
 	}
 	if err := ping("p:alice", ""); err != nil {
-		t.Errorf("with a certificate of one's own: %v", err)
+		t.Errorf("with the principal's certificate: %v", err)
 	}
 	if err := ping("p:bob", "p:alice"); err != nil {
 		t.Errorf("with the actor's certificate: %v", err)
 	}
 	if err := ping("p:bob", ""); !errors.Is(err, kerr.SaslAuthenticationFailed) {
-		t.Errorf("with a certificate of somebody else: got %v", err)
+		t.Errorf("with another principal's certificate: got %v", err)
 	}
 }
 
-// clientCertificate is one that names a principal in a URI.
-func clientCertificate(t *testing.T, ca *authority, principal string) tls.Certificate {
-	t.Helper()
-	public, private, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	uri, err := url.Parse("felix:principal:" + principal)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: "client"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, URIs: []*url.URL{uri},
-	}
-	der, err := x509.CreateCertificate(nil, template, ca.cert, public, ca.key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}
+// clientCertificate issues a client certificate whose URI names the principal p:alice.
+func clientCertificate(ca *testcert.Cert) tls.Certificate {
+	return ca.Issue(x509.Certificate{URIs: []*url.URL{{Scheme: "felix", Opaque: "principal:p:alice"}}}).TLS
 }
 
-func TestStaticLoginIsBoundToo(t *testing.T) {
+func TestStaticUserMustMatchClientCertificate(t *testing.T) {
 	b := cluster.NewBuilder(cluster.NewImage(nil))
 	b.PutTenant(cluster.Tenant{Name: "acme"})
 	image := b.Build(1)
-	v := &kafkaVerifier{image: func() *cluster.Image { return image }, static: newStaticVerifier([]Credential{{"acme", "secret"}}), bind: true}
+	v := &kafkaVerifier{image: func() *cluster.Image { return image }, static: newStaticVerifier([]config.Credential{{Tenant: "acme", Password: "secret"}}), bindCertificates: true}
 	id, err := v.VerifyPlain(t.Context(), "acme", "secret")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := id.CheckCertificate(&x509.Certificate{DNSNames: []string{"other"}}); errcode.Of(err) != errcode.AuthenticationFailed {
-		t.Errorf("got %v, want the certificate of somebody else refused", err)
+		t.Errorf("got %v, want an error for another principal's certificate", err)
 	}
 	if err := id.CheckCertificate(&x509.Certificate{DNSNames: []string{"acme"}}); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestAPITLS(t *testing.T) {
-	n := &Node{logger: zap.NewNop(), metrics: newMetrics(newRegistry())}
-	if conf, err := n.apiTLS(time.Now); conf != nil || err != nil {
-		t.Errorf("got %v, %v without a certificate, want plain HTTP", conf, err)
+func TestStaticVerifier(t *testing.T) {
+	v := newStaticVerifier([]config.Credential{{Tenant: "acme", Password: "secret"}, {Tenant: "other", Password: "word"}})
+	tests := []struct {
+		name, user, password string
+		want                 bool
+	}{
+		{"right", "acme", "secret", true},
+		{"second", "other", "word", true},
+		{"wrong", "acme", "word", false},
+		{"empty", "acme", "", false},
+		{"unknown", "nobody", "secret", false},
+		{"unknown_empty", "", "", false},
 	}
-	dir := t.TempDir()
-	dev := developmentCert{dir}
-	if err := dev.issue(certificateHosts(), time.Now()); err != nil {
-		t.Fatal(err)
-	}
-	n.config.TLS.APICertFile, n.config.TLS.APIKeyFile = dev.cert(), dev.key()
-	conf, err := n.apiTLS(time.Now)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if pair, err := conf.GetCertificate(nil); err != nil || pair == nil {
-		t.Errorf("got %v, %v", pair, err)
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			id, err := v.VerifyPlain(t.Context(), tt.user, tt.password)
+			if (err == nil) != tt.want {
+				t.Fatalf("got %v, want success %v", err, tt.want)
+			}
+			if !tt.want {
+				if errcode.Of(err) != errcode.AuthenticationFailed {
+					t.Errorf("got kind %v, want AuthenticationFailed", errcode.Of(err))
+				}
+				return
+			}
+			if id.Caller.Tenant != tt.user || !id.Expires.IsZero() {
+				t.Errorf("got %+v, want tenant %s and no expiry", id, tt.user)
+			}
+		})
 	}
 }

@@ -6,22 +6,22 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"time"
 
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 )
 
-// Process is what a process has: its arguments without the program's name, its environment, its streams and its signals.
+// Process holds the operating system inputs and outputs of Main. Args excludes the program name. StartTime is used
+// for the startup duration metric.
 type Process struct {
-	Args    []string
-	Environ []string
-	Out     io.Writer
-	Err     io.Writer
-	Signals <-chan os.Signal
-	Began   time.Time
+	Args      []string
+	Environ   []string
+	Out       io.Writer
+	Err       io.Writer
+	Signals   <-chan os.Signal
+	StartTime time.Time
 }
 
 // Exit statuses of the felix binary.
@@ -29,31 +29,31 @@ const (
 	exitOK      = 0
 	exitFailure = 1
 	exitUsage   = 2
-	exitRepair  = 6 // offline tools: a start would repair
-	exitRefuse  = 7 // offline tools: a start would refuse, or records are damaged
+	exitRepair  = 6 // felix log: startup would repair a log
+	exitCorrupt = 7 // felix log: startup would reject a log, or records are damaged
 )
 
-// statusError is an error that has an exit status of its own. quiet says that the command has already told the person.
+// statusError is an error with an exit status. If quiet is set, the command has already reported the error.
 type statusError struct {
 	status int
 	err    error
 	quiet  bool
 }
 
-// Error is the cause's sentence.
+// Error returns the message of the underlying error.
 func (e *statusError) Error() string { return e.err.Error() }
 
-// Unwrap is the cause.
+// Unwrap returns the underlying error.
 func (e *statusError) Unwrap() error { return e.err }
 
 func usageError(err error) error { return &statusError{status: exitUsage, err: err} }
 
 // Main runs the felix command line and returns the exit status of the process.
 func Main(ctx context.Context, p Process) int {
-	// What the process makes is its user's alone, also where a library makes it: signing keys, records and passwords lie in the data
-	// directory. Files for others (the ready file, an exported certificate) get their mode by themselves.
+	// The data directory holds keys, records and passwords, so make all files private, including those created by
+	// libraries. The ready file and the exported CA certificate set their modes explicitly.
 	unix.Umask(0o077)
-	root := newRoot(p)
+	root := newRootCommand(p)
 	root.SetArgs(p.Args)
 	root.SetOut(p.Out)
 	root.SetErr(p.Err)
@@ -66,12 +66,12 @@ func Main(ctx context.Context, p Process) int {
 		s = &statusError{status: exitFailure, err: err}
 	}
 	if !s.quiet {
-		_, _ = fmt.Fprintln(p.Err, "felix:", err) // nowhere is left to report it
+		_, _ = fmt.Fprintln(p.Err, "felix:", err)
 	}
 	return s.status
 }
 
-func newRoot(p Process) *cobra.Command {
+func newRootCommand(p Process) *cobra.Command {
 	root := &cobra.Command{
 		Use: "felix", Short: "Felix is a log server that speaks the Kafka protocol", Version: Version,
 		SilenceUsage: true, SilenceErrors: true,
@@ -81,11 +81,11 @@ func newRoot(p Process) *cobra.Command {
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return usageError(fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath()))
 	})
-	root.AddCommand(newServe(p), newLog(p), newVersion(p))
+	root.AddCommand(newServeCommand(p), newLogCommand(p), newVersionCommand(p))
 	return root
 }
 
-func newVersion(p Process) *cobra.Command {
+func newVersionCommand(p Process) *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -95,25 +95,33 @@ func newVersion(p Process) *cobra.Command {
 	}
 }
 
-func newServe(p Process) *cobra.Command {
+func newServeCommand(p Process) *cobra.Command {
 	var configFile string
 	var printConfig bool
 	serve := &cobra.Command{
 		Use: "serve", Short: "Run the server",
-		Long: `Run the server. Without any setting this is one development node: Kafka on 127.0.0.1:9092 without a login, the native
-protocol on 127.0.0.1:5000 and the API on 127.0.0.1:8443 with tokens that it keeps under ./data/dev, metrics on
-127.0.0.1:8080, records under ./data. Settings come from flags, then the environment, then the file of --config, then
-defaults; docs/reference/configuration.md lists them all. SIGINT and SIGTERM stop the node and lose nothing.`,
+		Long: `Run the server.
+
+With no settings, Felix runs in development mode and stores its data in ./data:
+
+  127.0.0.1:9092  Kafka, without TLS or authentication
+  127.0.0.1:5000  native protocol, with the token in ./data/dev/token
+  127.0.0.1:8443  control-plane API, with the token in ./data/dev/api-token
+  127.0.0.1:8080  metrics and health probes
+
+Flags override environment variables, which override the --config file. See
+docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a graceful shutdown.`,
 		Args: noArgs,
 	}
-	serve.Flags().StringVar(&configFile, "config", "", "file of settings (YAML); also "+configEnv)
+	serve.Flags().StringVar(&configFile, "config", "", "YAML configuration file; overrides "+config.FileEnv)
 	serve.Flags().BoolVar(&printConfig, "print-config", false, "print every setting with its origin and exit")
-	addSettingFlags(serve.Flags())
+	config.AddFlags(serve.Flags())
 	serve.RunE = func(cmd *cobra.Command, _ []string) error {
-		l, err := Load(Sources{Flags: givenFlags(cmd.Flags()), ConfigFile: configFile, Environ: p.Environ})
-		if printConfig && l != nil { // with settings that contradict each other too: then above all
+		l, err := config.Load(config.Sources{Flags: config.FlagValues(cmd.Flags()), ConfigFile: configFile,
+			Environ: p.Environ})
+		if printConfig && l != nil { // print even if validation failed, to help find the conflict
 			for _, w := range l.Warnings {
-				_, _ = fmt.Fprintln(p.Err, "felix: warning:", w) // nowhere is left to report it
+				_, _ = fmt.Fprintln(p.Err, "felix: warning:", w)
 			}
 			if err := l.Print(p.Out); err != nil {
 				return err
@@ -125,60 +133,19 @@ defaults; docs/reference/configuration.md lists them all. SIGINT and SIGTERM sto
 		if printConfig {
 			return nil
 		}
-		err = Run(cmd.Context(), l, RunOptions{Out: p.Out, Signals: p.Signals, Began: p.Began})
+		err = runNode(cmd.Context(), l, p)
 		if errors.Is(err, ErrForced) {
-			return &statusError{status: exitFailure, err: err, quiet: true} // the log has said what was cut off
+			return &statusError{status: exitFailure, err: err, quiet: true} // already logged
 		}
 		return err
 	}
 	return serve
 }
 
-// noArgs refuses arguments with the exit status of a mistake on the command line.
+// noArgs is cobra.NoArgs with the exit status for usage errors.
 func noArgs(cmd *cobra.Command, args []string) error {
 	if err := cobra.NoArgs(cmd, args); err != nil {
 		return usageError(err)
 	}
 	return nil
-}
-
-// addSettingFlags makes a flag of each setting that has one. Flags take text, which Load parses: one parser for all sources. Truth
-// values may stand alone (--allow-insecure).
-func addSettingFlags(flags *pflag.FlagSet) {
-	for _, s := range settings() {
-		if s.Flag == "" {
-			continue
-		}
-		usage := strings.ReplaceAll(s.Doc, "`", "") // in a flag's usage a backquoted word would name its value
-		if s.Default != "" {
-			usage += " Default " + s.Default + "."
-		}
-		flags.Var(&settingFlag{kind: s.Kind}, s.Flag, usage+" ("+s.Env+")")
-		if s.Kind == "bool" {
-			flags.Lookup(s.Flag).NoOptDefVal = "true"
-		}
-	}
-}
-
-// settingFlag keeps the text of a flag.
-type settingFlag struct{ text, kind string }
-
-// String is the text that was given.
-func (f *settingFlag) String() string { return f.text }
-
-// Set keeps the text.
-func (f *settingFlag) Set(s string) error { f.text = s; return nil }
-
-// Type is the kind of the setting, as help shows it.
-func (f *settingFlag) Type() string { return f.kind }
-
-// givenFlags are the settings that the command line gave.
-func givenFlags(flags *pflag.FlagSet) map[string]string {
-	out := map[string]string{}
-	flags.Visit(func(f *pflag.Flag) {
-		if v, ok := f.Value.(*settingFlag); ok {
-			out[f.Name] = v.text
-		}
-	})
-	return out
 }

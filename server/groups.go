@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -15,13 +16,12 @@ import (
 	"github.com/felixlog/felix/kafkaproto"
 )
 
-// What the packages ask of each other, proved where they are wired.
 var (
 	_ groups.Shard      = groupShard{}
 	_ kafkaproto.Groups = (*groups.Coordinator)(nil)
 )
 
-// groupShard is an internal shard as the coordinator of groups sees it.
+// groupShard adapts a shard of the internal groups topic to groups.Shard.
 type groupShard struct{ *broker.Shard }
 
 // Append implements groups.Shard.
@@ -37,7 +37,7 @@ func (s groupShard) Wait(until ids.Offset, notify func(error)) {
 	}
 }
 
-// ensureGroupsTopic makes the topic that groups are kept in, if there is none.
+// ensureGroupsTopic creates the internal topic for consumer group state if it does not exist.
 func (n *Node) ensureGroupsTopic(ctx context.Context) error {
 	if n.controller.Image().TopicByID(cluster.GroupsTopicID) != nil {
 		return nil
@@ -47,64 +47,40 @@ func (n *Node) ensureGroupsTopic(ctx context.Context) error {
 		err = res.Items[0].Err
 	}
 	if err != nil && errcode.Of(err) != errcode.TopicExists {
-		return fmt.Errorf("create the topic of groups: %w", err)
+		return fmt.Errorf("create groups topic: %w", err)
 	}
 	return nil
 }
 
-// openGroups starts the coordinator of groups. It opens the shards that it needs, and answers calls about the others' groups meanwhile.
+// openGroups starts the group coordinator, which loads its shards in the background.
 func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	g := &n.config.Groups
 	c, err := groups.New(groups.Options{
 		Shard: n.groupShard, Image: n.broker.Image, HighWatermark: n.highWatermark,
 		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
-		InitialRebalanceDelay: orNone(g.InitialRebalanceDelay),
+		InitialRebalanceDelay: cmp.Or(g.InitialRebalanceDelay, -1),
 		MaxGroupSize:          g.MaxSize, MaxGroups: g.MaxGroups,
 		OffsetRetention: g.OffsetsRetention, OffsetMetadataMax: g.OffsetMetadataMax,
 		CommitTimeout: g.OffsetsCommitTimeout, ExpiryInterval: g.OffsetsRetentionCheck,
-		MaxLagSeries: orUnlimited(g.MaxLagSeries, -1),
-		Logger:       n.parts, Registerer: n.registry, Now: now,
+		MaxLagSeries: cmp.Or(g.MaxLagSeries, -1),
+		Logger:       n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {
-		return fmt.Errorf("make coordinator of groups: %w", err)
+		return fmt.Errorf("create group coordinator: %w", err)
 	}
 	if err := c.Start(ctx); err != nil {
-		return fmt.Errorf("start coordinator of groups: %w", err)
+		return fmt.Errorf("start group coordinator: %w", err)
 	}
 	n.groups = c
 	return nil
 }
 
-// follow tells those who act on a change of the metadata by themselves of each newer image, until stopFollowing: the coordinator of groups
-// first, so that whoever waits for a group of a tenant that went is answered before the connection is closed.
-func (n *Node) follow(ctx context.Context) {
-	follow, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	n.stopFollowing = cancel
-	n.wg.Go(func() {
-		for {
-			changed := n.controller.Changed()
-			img := n.controller.Image()
-			if n.groups != nil {
-				n.groups.Apply(img)
-			}
-			if n.kafka != nil {
-				n.kafka.Apply(img)
-			}
-			select {
-			case <-follow.Done():
-				return
-			case <-changed:
-			}
-		}
-	})
-}
-
-// closeGroups ends the coordinator while the broker can still write: it comes before the clients are let go, because members that wait for
-// others would otherwise be waited for.
+// closeGroups stops the group coordinator while the broker can still write. It must run before the Kafka drain, which
+// would otherwise wait for members blocked in a rebalance.
 func (n *Node) closeGroups(ctx context.Context) {
-	if n.stopFollowing != nil {
-		defer n.stopFollowing()
+	if n.stopMetadataWatch != nil {
+		defer n.stopMetadataWatch()
 	}
 	if n.groups == nil {
 		return
@@ -112,11 +88,11 @@ func (n *Node) closeGroups(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, n.config.Groups.OffsetsCommitTimeout)
 	defer cancel()
 	if err := n.groups.Close(ctx); err != nil {
-		n.logger.Warn("coordinator of groups closed with an error", zap.Error(err))
+		n.logger.Warn("cannot close group coordinator", zap.Error(err))
 	}
 }
 
-// groupShard opens a shard of the groups' topic.
+// groupShard opens partition p of the internal groups topic.
 func (n *Node) groupShard(p int32) (groups.Shard, error) {
 	t := n.broker.Image().TopicByID(cluster.GroupsTopicID)
 	if t == nil {
@@ -129,19 +105,11 @@ func (n *Node) groupShard(p int32) (groups.Shard, error) {
 	return groupShard{s}, nil
 }
 
-// highWatermark is that of a shard that is open here.
+// highWatermark returns a shard's high watermark, or false if the shard is not open on this node.
 func (n *Node) highWatermark(t *cluster.Topic, partition int32) (ids.Offset, bool) {
 	s := n.broker.OpenShard(t, partition)
 	if s == nil {
 		return 0, false
 	}
 	return s.Bounds().HighWatermark, true
-}
-
-// orNone turns a setting's 0, which is "none", into what an option says for that.
-func orNone(d time.Duration) time.Duration {
-	if d == 0 {
-		return -1
-	}
-	return d
 }

@@ -7,6 +7,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// The HTTP client of the tests keeps idle connections for a while.
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("net/http.(*persistConn).readLoop"), goleak.IgnoreAnyFunction("net/http.(*persistConn).writeLoop"))
+	// http.DefaultClient keeps idle connections open.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("net/http.(*persistConn).readLoop"),
+		goleak.IgnoreAnyFunction("net/http.(*persistConn).writeLoop"))
 }

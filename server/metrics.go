@@ -3,24 +3,27 @@ package server
 import (
 	"runtime/debug"
 
+	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
-// Version is the release, set by the linker in a build of the Makefile.
+//go:generate go test -count=1 -run ^TestMetricsDocument$ . -rewrite
+
+// Version is the release version. The Makefile sets it at link time.
 var Version = "unknown"
 
-// metrics are the process's own: life cycle and build. Names are those of spec operations.md 8.7.
+// metrics holds the node's lifecycle and certificate metrics.
 type metrics struct {
 	ready        prometheus.Gauge
 	drainMillis  prometheus.Gauge
 	drainForced  *prometheus.CounterVec
 	startSeconds prometheus.Gauge
-	certificate  *certificateMetrics
+	certificate  *certs.Metrics
 }
 
-// Subsystems that a drain can have to cut off; the closed set of felix_drain_forced_total's label.
+// Values of the subsystem label of felix_drain_forced_total.
 const (
 	subsystemKafka      = "kafka"
 	subsystemBroker     = "broker"
@@ -31,25 +34,26 @@ const (
 func newMetrics(r prometheus.Registerer) *metrics {
 	f := promauto.With(r)
 	m := &metrics{
-		certificate: newCertificateMetrics(r),
+		certificate: certs.NewMetrics(r),
 		ready: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_ready_state", Help: "1 while the node is in rotation, 0 before it serves and once it drains.",
+			Name: "felix_ready_state", Help: "1 while the node is ready for clients, 0 during startup and shutdown.",
 		}),
 		drainMillis: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_drain_duration_ms", Help: "How long the drain took, or has taken so far.",
+			Name: "felix_drain_duration_ms", Help: "Duration of the graceful shutdown in milliseconds.",
 		}),
 		drainForced: f.NewCounterVec(prometheus.CounterOpts{
-			Name: "felix_drain_forced_total", Help: "Parts that a drain had to cut off; more than 0 means that work was dropped.",
+			Name: "felix_drain_forced_total", Help: "Subsystems that were aborted during shutdown. A nonzero value " +
+				"means requests were dropped.",
 		}, []string{"subsystem"}),
 		startSeconds: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_node_start_seconds", Help: "Time from the start of the process's main to a serving node.",
+			Name: "felix_node_start_seconds", Help: "Time from process start until the node was ready.",
 		}),
 	}
 	for _, s := range []string{subsystemKafka, subsystemBroker, subsystemController, subsystemAPI} {
 		m.drainForced.WithLabelValues(s)
 	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "felix_build_info", Help: "Always 1; the labels say which build runs.",
+		Name: "felix_build_info", Help: "Always 1. The labels identify the build.",
 		ConstLabels: prometheus.Labels{"version": Version, "go_version": goVersion()},
 	}, func() float64 { return 1 })
 	return m
@@ -62,7 +66,7 @@ func goVersion() string {
 	return "unknown"
 }
 
-// newRegistry is the process's registry with the collectors of the Go runtime and of the process.
+// newRegistry returns a registry with the Go runtime and process collectors.
 func newRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -16,13 +17,13 @@ import (
 	"github.com/felixlog/felix/felixproto"
 )
 
-// bindNative binds the socket of native clients; nil when the listener is off.
+// bindNative binds the native listener's UDP socket. It returns nil if the listener is disabled.
 func (n *Node) bindNative(ctx context.Context) (*net.UDPConn, error) {
 	if n.config.NativeListen == "" {
-		return nil, nil // a listener that is off is no error
+		return nil, nil
 	}
 	c := &n.config.Native
-	udp, err := felixproto.Listen(ctx, n.config.NativeListen, int(c.UDPReceive), int(c.UDPSendBuffer))
+	udp, err := felixproto.Listen(ctx, n.config.NativeListen, int(c.UDPReceiveBuffer), int(c.UDPSendBuffer))
 	if err != nil {
 		return nil, listenError("native clients", "native-listen", err)
 	}
@@ -30,7 +31,7 @@ func (n *Node) bindNative(ctx context.Context) (*net.UDPConn, error) {
 	return udp, nil
 }
 
-// nativeAddress is what native clients are told: they take IP:port alone, and a wildcard is nowhere to go.
+// nativeAddress returns the IP:port advertised to native clients, or "" if only a wildcard address is known.
 func (n *Node) nativeAddress() string {
 	if a := n.config.Native.Advertise; a != "" {
 		return a
@@ -42,37 +43,40 @@ func (n *Node) nativeAddress() string {
 	return n.addrs.Native
 }
 
-// serveNative lets the native listener answer on udp, which is the listener's from then on.
+// serveNative starts the native protocol server, which takes ownership of udp.
 func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felixproto.Verifier, now func() time.Time) error {
 	c := &n.config.Native
 	conf, err := n.clientTLS(now)
 	if err != nil {
 		return err
 	}
-	resetKey, err := readOrMakeSecret(n.path("native-reset.key"))
+	resetKey, err := loadOrCreateSecret(n.path("native-reset.key"))
 	if err != nil {
-		return fmt.Errorf("key of connection resets: %w", err)
+		return fmt.Errorf("QUIC stateless reset key: %w", err)
 	}
 	server, err := felixproto.New(felixproto.Options{
 		ResetKey: resetKey,
 		Broker:   n.broker, Verifier: verifier, Caller: callerOf, Pool: n.pool, TLS: conf,
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
 		NodeID: n.config.NodeID, Advertise: n.nativeAddress(),
-		MaxConnections: orUnlimited(c.MaxConnections, math.MaxInt32), MaxConnectionsPerAddress: orUnlimited(c.MaxConnectionsPerIP, -1),
-		AuthTimeout: orNever(c.AuthTimeout), PreAuthFrame: int(c.PreAuthFrame), PreAuthStreams: c.PreAuthStreams, MaxFrame: int(c.MaxFrame),
-		IdleTimeout: c.IdleTimeout, KeepAlive: c.KeepAlive, MaxStreamWindow: int(c.StreamWindow), MaxConnWindow: int(c.ConnWindow),
-		MemoryBudget: n.config.MemoryBudgetBytes,
-		Window:       orUnlimited(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
-		ConnBytes: int(c.ConnInflightBytes), ConnTotalBytes: int(c.ConnInTotal),
+		MaxConnections:           cmp.Or(c.MaxConnections, math.MaxInt32),
+		MaxConnectionsPerAddress: cmp.Or(c.MaxConnectionsPerIP, -1),
+		AuthTimeout:              cmp.Or(c.AuthTimeout, -1), PreAuthFrame: int(c.PreAuthFrame), PreAuthStreams: c.PreAuthStreams,
+		MaxFrame:    int(c.MaxFrame),
+		IdleTimeout: c.IdleTimeout, KeepAlive: c.KeepAlive, MaxStreamWindow: int(c.StreamWindow),
+		MaxConnWindow: int(c.ConnWindow),
+		MemoryBudget:  n.config.MemoryBudgetBytes,
+		Window:        cmp.Or(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
+		ConnBytes: int(c.ConnInflightBytes), ConnTotalBytes: int(c.ConnTotalInflightBytes),
 		AnswerTimeout: max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond), RoomWait: c.QueueWait,
-		QueueCapacity: c.SubQueueCapacity, QueueLargest: c.SubQueueLargest, QueueBytes: int(c.SubQueueBytes),
+		QueueCapacity: c.SubQueueCapacity, QueueLargest: c.SubQueueMaxCapacity, QueueBytes: int(c.SubQueueBytes),
 		WriteBytes: int(c.WriteBytes), EventsPerFrame: c.EventsPerFrame, BytesPerFrame: int(c.BytesPerFrame),
 		MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes), RecordsPerRead: c.RecordsPerRead,
-		Subscriptions: c.Subscriptions, SubscriptionsIn: c.SubscriptionsIn,
-		Logger: n.parts, Registerer: n.registry, Now: now,
+		Subscriptions: c.SubscriptionsPerIdentity, SubscriptionsIn: c.SubscriptionsPerConn,
+		Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {
-		return fmt.Errorf("make native listener: %w", err)
+		return fmt.Errorf("create native listener: %w", err)
 	}
 	n.native = server
 	serving := context.WithoutCancel(ctx)
@@ -84,27 +88,20 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 	return nil
 }
 
-// orNever turns a setting's 0, which is "never", into what an option says for that.
-func orNever(d time.Duration) time.Duration {
-	if d == 0 {
-		return -1
-	}
-	return d
-}
-
-// drainNative lets the native clients go within the budget.
-func (n *Node) drainNative(ctx context.Context, budget time.Duration) error {
+// drainNative closes the native listener, waiting up to timeout for requests in flight.
+func (n *Node) drainNative(ctx context.Context, timeout time.Duration) error {
 	if n.native == nil {
 		return nil
 	}
-	n.logger.Info("waiting for native requests to be answered", zap.Duration("at_most", budget))
-	ctx, cancel := context.WithTimeoutCause(ctx, budget, errDrainDeadline)
+	n.logger.Info("draining native requests", zap.Duration("timeout", timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errDrainDeadline)
 	defer cancel()
 	return n.native.Close(ctx)
 }
 
-// readOrMakeSecret reads a secret of 32 bytes from a file, or makes one. A file of another size is one that a crash cut short.
-func readOrMakeSecret(name string) (secret [32]byte, err error) {
+// loadOrCreateSecret reads a 32-byte secret from a file. It generates a new one if the file is missing or has the
+// wrong size, as after a crash.
+func loadOrCreateSecret(name string) (secret [32]byte, err error) {
 	b, err := os.ReadFile(name)
 	if err == nil && len(b) == len(secret) {
 		return [32]byte(b), nil

@@ -26,36 +26,40 @@ import (
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/datadir"
+	"github.com/felixlog/felix/server/internal/devmode"
 )
 
-// Node is a running server. Open makes it and Close ends it; everything between belongs to the parts.
+// Node is a running Felix server. Its methods are safe for concurrent use.
 type Node struct {
-	config   Config
-	logger   *zap.Logger // the node's own
-	parts    *zap.Logger // what the parts name their own after
-	registry *prometheus.Registry
-	metrics  *metrics
-	admin    *admin // nil when the port is off
+	config     config.Config
+	logger     *zap.Logger // named "node"
+	rootLogger *zap.Logger // parent of the components' loggers
+	registry   *prometheus.Registry
+	metrics    *metrics
+	admin      *adminServer // nil if the metrics listener is disabled
 
-	lock       *dirLock
+	lock       *datadir.Lock
 	journal    *journal.Journal
 	controller *controller.Controller
 	shared     *log.Shared
 	pool       *buf.Pool
 	broker     *broker.Broker
-	kafka      *kafkaproto.Server  // nil when the listener is off
-	native     *felixproto.Server  // nil when the listener is off
-	groups     *groups.Coordinator // nil when the listener is off
-	api        *api.Server         // nil when neither the API nor bootstrap is on
+	kafka      *kafkaproto.Server  // nil if disabled
+	native     *felixproto.Server  // nil if disabled
+	groups     *groups.Coordinator // nil if the Kafka listener is disabled
+	api        *api.Server         // nil if the API and bootstrap listeners are disabled
 	verifiers  verifiers
-	// stopFollowing ends what tells the parts of newer images; nil before it began.
-	stopFollowing context.CancelFunc
-	tls           *tls.Config        // of the client listeners; nil until one needs it
-	stopDev       context.CancelFunc // ends what keeps the development tokens fresh; nil outside that profile
+	// stopMetadataWatch stops watchMetadata. It is nil until the watch starts.
+	stopMetadataWatch context.CancelFunc
+	tls               *tls.Config        // cached by clientTLS
+	stopTokenRenewal  context.CancelFunc // nil outside development mode
 
-	clean bool // the previous stop was clean
+	clean bool // the previous shutdown was clean
 	addrs Addresses
-	// failed gets the first error that a listener's loop ended with; it has room for one from each.
+	// failed receives the error of each listener that stops unexpectedly. It has one slot per listener.
 	failed chan error
 	wg     sync.WaitGroup
 
@@ -63,48 +67,49 @@ type Node struct {
 	closeErr  error
 }
 
-// Options say what a node runs with besides its configuration.
+// nodeOptions holds the dependencies of a node.
 type nodeOptions struct {
 	Logger *zap.Logger
-	// Began is when the process began, for the start time metric; zero leaves the metric at 0.
-	Began time.Time
-	// Now is the clock; nil is time.Now.
+	// StartTime is when the process started. If zero, the startup duration metric is not set.
+	StartTime time.Time
+	// Now is the clock. The default is time.Now.
 	Now func() time.Time
 }
 
-// Open starts a node and returns once it serves: the listeners answer, every shard found on disk was opened or refused, and the ready
-// file is written. ctx bounds the start; cancelling it gives up and closes what was opened. The configuration must come from Load.
+// openNode starts a node and returns when the listeners are serving, every shard on disk has been opened or rejected,
+// and the ready file is written. Canceling ctx aborts the startup.
 //
-// The order is: certificates looked at, lock, listeners bound (not yet answering), journal, controller, registration, broker, coordinator of groups, listeners answering. Binding
-// first costs nothing and lets a client's first connection wait in the backlog instead of being refused.
-func openNode(ctx context.Context, c Config, opts nodeOptions) (*Node, error) {
+// Listeners are bound before any data is opened, so that early clients wait in the accept backlog instead of getting
+// a connection error.
+func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, error) {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
 	if c.Development && c.APIListen != "" {
-		c.API.bootstrapForDevelopment()
+		devmode.EnableBootstrap(&c.API)
 	}
-	n := &Node{config: c, logger: opts.Logger.Named("node"), parts: opts.Logger, registry: newRegistry(), failed: make(chan error, 4)}
+	n := &Node{config: c, logger: opts.Logger.Named("node"), rootLogger: opts.Logger, registry: newRegistry(),
+		failed: make(chan error, 4)}
 	n.metrics = newMetrics(n.registry)
 	if err := n.open(ctx, opts); err != nil {
-		return nil, errors.Join(err, n.abandon(ctx))
+		return nil, errors.Join(err, n.abortStartup(ctx))
 	}
-	if !opts.Began.IsZero() {
-		n.metrics.startSeconds.Set(opts.Now().Sub(opts.Began).Seconds())
+	if !opts.StartTime.IsZero() {
+		n.metrics.startSeconds.Set(opts.Now().Sub(opts.StartTime).Seconds())
 	}
 	return n, nil
 }
 
 func (n *Node) open(ctx context.Context, opts nodeOptions) error {
-	// Before anything is made or bound: most first starts that fail do so for a wrong path or a key that does not fit.
-	if err := checkCertificates(&n.config); err != nil {
+	// A wrong certificate path or key is a common mistake. Report it before creating files or binding ports.
+	if err := certs.Check(&n.config); err != nil {
 		return err
 	}
 	var err error
-	if n.lock, err = lockDir(n.config.DataDir); err != nil {
+	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
 		return err
 	}
-	fresh, err := checkIdentity(n.config.DataDir, n.config.NodeID)
+	fresh, err := datadir.CheckOwner(n.config.DataDir, n.config.NodeID)
 	if err != nil {
 		return err
 	}
@@ -127,50 +132,54 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 		return errors.Join(err, closeListener(kafkaListener), closeSocket(nativeSocket), apis.close())
 	}
 	if fresh {
-		if err := claimDir(n.config.DataDir, n.config.NodeID); err != nil {
+		if err := datadir.Claim(n.config.DataDir, n.config.NodeID); err != nil {
 			return errors.Join(err, apis.close())
 		}
 	}
 	if n.config.Development {
-		if err := n.openDevelopment(ctx, opts.Now); err != nil {
+		if err := n.startDevMode(ctx, opts.Now); err != nil {
 			return errors.Join(err, apis.close())
 		}
 	}
-	// After the development tokens, so that whoever finds one finds its key as well.
+	// Serve the API only after the development key is published, so that it never rejects a development token.
 	if err := n.serveAPI(apis, opts.Now); err != nil {
 		return errors.Join(err, apis.close())
 	}
-	n.explainKeys()
+	n.warnIfNoSigningKeys()
 	if n.admin != nil {
-		n.admin.set(serving)
+		n.admin.setState(serving)
 	}
 	if n.config.ReadyFile != "" {
 		if err := writeReady(n.config.ReadyFile, n.addrs); err != nil {
 			return err
 		}
 	}
-	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", n.addrs.Kafka), zap.String("native", n.addrs.Native),
-		zap.String("api", n.addrs.API), zap.String("metrics", n.addrs.Metrics), zap.String("data_dir", n.config.DataDir), zap.String("start", n.startKind(fresh)))
+	n.logger.Info("serving", zap.String("node_id", n.config.NodeID), zap.String("kafka", n.addrs.Kafka),
+		zap.String("native", n.addrs.Native),
+		zap.String("api", n.addrs.API), zap.String("metrics", n.addrs.Metrics),
+		zap.String("data_dir", n.config.DataDir), zap.String("start", n.startKind(fresh)))
 	return nil
 }
 
-// explainKeys says what is missing where clients need tokens and no tenant has a key that could sign one: somebody who set everything up
-// would otherwise only ever see logins refused.
-func (n *Node) explainKeys() {
+// warnIfNoSigningKeys logs how to create the first signing key if clients need tokens but no tenant can issue one.
+// Otherwise the operator would see only authentication failures.
+func (n *Node) warnIfNoSigningKeys() {
 	k := &n.config.Kafka
 	byToken := n.native != nil || n.api != nil || n.kafka != nil && k.AnonymousTenant == "" && len(k.PlainUsers) == 0
 	if !byToken || slices.ContainsFunc(n.controller.Image().Tenants(), func(t *cluster.Tenant) bool { return len(t.Keys) > 0 }) {
 		return
 	}
 	if n.config.API.Bootstrap {
-		n.logger.Info("no tenant has a signing key yet: initialize one for the first tokens", zap.String("method", "POST"),
-			zap.String("path", "/internal/bootstrap/tenants/{tenant}/initialize"), zap.String("bootstrap", n.addrs.Bootstrap))
+		n.logger.Info("no tenant has a signing key yet; initialize a tenant to issue tokens", zap.String("method", "POST"),
+			zap.String("path", "/internal/bootstrap/tenants/{tenant}/initialize"),
+			zap.String("bootstrap", n.addrs.Bootstrap))
 		return
 	}
-	n.logger.Warn("no tenant has a signing key, so nobody can log in with a token: set FELIX_BOOTSTRAP_ENABLED and FELIX_BOOTSTRAP_TOKEN, and initialize a tenant")
+	n.logger.Warn("no tenant has a signing key, so token authentication will fail: " +
+		"set FELIX_BOOTSTRAP_ENABLED and FELIX_BOOTSTRAP_TOKEN, and initialize a tenant")
 }
 
-// startKind is what this start followed, for the log.
+// startKind describes how the previous run ended, for the startup log entry.
 func (n *Node) startKind(fresh bool) string {
 	switch {
 	case fresh:
@@ -192,42 +201,30 @@ func closeListener(ln net.Listener) error {
 	return nil
 }
 
-// openAdmin binds and serves the metrics port, so that probes see a node that is starting.
+// openAdmin starts the metrics listener. It runs early so that probes work during startup.
 func (n *Node) openAdmin(ctx context.Context) error {
-	if n.config.AdminAPI == "" {
+	if n.config.MetricsListen == "" {
 		return nil
 	}
-	ln, err := listen(ctx, n.config.AdminAPI)
+	ln, err := listen(ctx, n.config.MetricsListen)
 	if err != nil {
 		return listenError("metrics", "metrics-listen", err)
 	}
-	n.admin = newAdmin(n.registry, n.metrics, n.logger, isLoopback(ln.Addr().String()))
+	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
 	n.admin.serve(context.WithoutCancel(ctx), ln, n.logger)
 	n.addrs.Metrics = ln.Addr().String()
 	return nil
 }
 
-func (n *Node) bindKafka(ctx context.Context) (net.Listener, error) {
-	if n.config.Kafka.Listen == "" {
-		return nil, nil // a listener that is off is no error
-	}
-	ln, err := listen(ctx, n.config.Kafka.Listen)
-	if err != nil {
-		return nil, listenError("Kafka clients", "kafka-listen", err)
-	}
-	n.addrs.Kafka = ln.Addr().String()
-	return ln, nil
-}
-
-// listenError says what to do when a port is taken.
-func listenError(what, flag string, err error) error {
+// listenError wraps a bind error. If the port is in use, it names the flag that changes it.
+func listenError(name, flag string, err error) error {
 	if errors.Is(err, unix.EADDRINUSE) {
-		return fmt.Errorf("listen for %s: %w: is another node running? Choose another port with --%s", what, err, flag)
+		return fmt.Errorf("listen for %s: %w: is another node running? Choose another port with --%s", name, err, flag)
 	}
-	return fmt.Errorf("listen for %s: %w", what, err)
+	return fmt.Errorf("listen for %s: %w", name, err)
 }
 
-// listen binds a TCP address. Go takes 0.0.0.0 for every address, those of IPv6 too; here it is what was written.
+// listen binds a TCP address. Unlike net.Listen, it treats 0.0.0.0 as IPv4 only.
 func listen(ctx context.Context, addr string) (net.Listener, error) {
 	network := "tcp"
 	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().Is4() {
@@ -237,7 +234,8 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 	return lc.Listen(ctx, network, addr)
 }
 
-// openData opens everything that holds data and lets the Kafka listener answer on ln (nil when it is off).
+// openData opens the journal, controller and broker, and starts serving Kafka on ln and the native protocol on udp.
+// Either may be nil.
 func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, udp *net.UDPConn) error {
 	if err := n.openJournal(); err != nil {
 		return err
@@ -250,7 +248,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 		return err
 	}
 	if !n.config.Development {
-		if err := n.endDevelopment(ctx); err != nil {
+		if err := n.devKeyring().Revoke(ctx, devmode.Files{Dir: n.config.DevDir()}); err != nil {
 			return err
 		}
 	}
@@ -273,8 +271,8 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 			return err
 		}
 	}
-	n.follow(ctx)
-	// Shards are opened while the listener answers: one that a client asks for first is opened for it at once.
+	n.watchMetadata(ctx)
+	// Shards open while the listeners are already serving. A shard that a client requests is opened on demand.
 	if err := n.broker.Start(ctx); err != nil {
 		return fmt.Errorf("open shards: %w", err)
 	}
@@ -288,5 +286,6 @@ func (n *Node) path(parts ...string) string {
 // Addrs returns the bound addresses.
 func (n *Node) Addrs() Addresses { return n.addrs }
 
-// Failed gets an error when a listener ended by itself; the node should then be closed.
+// Failed returns a channel that receives an error if a listener stops unexpectedly. The caller should then close the
+// node.
 func (n *Node) Failed() <-chan error { return n.failed }

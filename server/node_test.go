@@ -1,13 +1,12 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -22,16 +22,17 @@ import (
 	"go.uber.org/zap"
 )
 
-// testTimeout bounds whatever a test waits for; it passes only when something hangs.
+// testTimeout limits every wait in a test. It expires only if something hangs.
 const testTimeout = time.Minute
 
-// loadTest loads a configuration for a test: free ports, data under dir.
-func loadTest(t *testing.T, dir string, environ ...string) *Loaded {
+// loadTestConfig returns a configuration with free ports and its data in dir.
+func loadTestConfig(t *testing.T, dir string, environ ...string) *config.Loaded {
 	t.Helper()
-	l, err := Load(Sources{
+	l, err := config.Load(config.Sources{
 		ReadFile: noFile, Environ: environ,
 		Flags: map[string]string{
-			"data-dir": dir, "kafka-listen": "127.0.0.1:0", "native-listen": "127.0.0.1:0", "api-listen": "127.0.0.1:0", "metrics-listen": "127.0.0.1:0",
+			"data-dir": dir, "kafka-listen": "127.0.0.1:0", "native-listen": "127.0.0.1:0", "api-listen": "127.0.0.1:0",
+			"metrics-listen": "127.0.0.1:0",
 		},
 	})
 	if err != nil {
@@ -40,10 +41,11 @@ func loadTest(t *testing.T, dir string, environ ...string) *Loaded {
 	return l
 }
 
-// openTest starts a node that the test closes, or that is closed at its end.
-func openTest(t *testing.T, dir string, environ ...string) *Node {
+// startTestNode starts a node with the given NAME=value settings and closes it when the test ends.
+func startTestNode(t *testing.T, dir string, environ ...string) *Node {
 	t.Helper()
-	n, err := openNode(t.Context(), loadTest(t, dir, environ...).Config, nodeOptions{Logger: zap.NewNop(), Began: time.Now()})
+	n, err := openNode(t.Context(), loadTestConfig(t, dir, environ...).Config,
+		nodeOptions{Logger: zap.NewNop(), StartTime: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,9 +57,10 @@ func openTest(t *testing.T, dir string, environ ...string) *Node {
 	return n
 }
 
-func newClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
+func newKafkaClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.AllowAutoTopicCreation(), kgo.ProducerLinger(0)}, opts...)...)
+	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.AllowAutoTopicCreation(),
+		kgo.ProducerLinger(0)}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +85,7 @@ func consume(t *testing.T, addr, topic string, n int, opts ...kgo.Opt) []string 
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	c := newClient(t, addr, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))...)
+	c := newKafkaClient(t, addr, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))...)
 	var got []string
 	for len(got) < n {
 		fetches := c.PollFetches(ctx)
@@ -98,8 +101,8 @@ func TestRecordsSurviveRestarts(t *testing.T) {
 	dir := t.TempDir()
 	const each = 20
 	for round := range 3 {
-		n := openTest(t, dir)
-		produce(t, newClient(t, n.Addrs().Kafka), "survives", each)
+		n := startTestNode(t, dir)
+		produce(t, newKafkaClient(t, n.Addrs().Kafka), "survives", each)
 		got := consume(t, n.Addrs().Kafka, "survives", each*(round+1))
 		for i, v := range got {
 			if v != fmt.Sprint(i%each) {
@@ -117,27 +120,28 @@ func TestRecordsSurviveRestarts(t *testing.T) {
 
 func TestDirectoryInUse(t *testing.T) {
 	dir := t.TempDir()
-	openTest(t, dir)
-	_, err := openNode(t.Context(), loadTest(t, dir).Config, nodeOptions{Logger: zap.NewNop()})
+	startTestNode(t, dir)
+	_, err := openNode(t.Context(), loadTestConfig(t, dir).Config, nodeOptions{Logger: zap.NewNop()})
 	if err == nil || !strings.Contains(err.Error(), "in use by another process") {
-		t.Errorf("got %v, want a refusal", err)
+		t.Errorf("got %v, want a lock error", err)
 	}
 }
 
 func TestPortInUse(t *testing.T) {
-	n := openTest(t, t.TempDir())
+	n := startTestNode(t, t.TempDir())
 	for _, flag := range []string{"kafka-listen", "metrics-listen"} {
-		l := loadTest(t, t.TempDir())
+		l := loadTestConfig(t, t.TempDir())
 		if flag == "kafka-listen" {
 			l.Config.Kafka.Listen = n.Addrs().Kafka
 		} else {
-			l.Config.AdminAPI = n.Addrs().Metrics
+			l.Config.MetricsListen = n.Addrs().Metrics
 		}
-		if _, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()}); err == nil || !strings.Contains(err.Error(), "address already in use") {
-			t.Errorf("%s: got %v, want a refusal that says why", flag, err)
+		if _, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()}); err == nil ||
+			!strings.Contains(err.Error(), "address already in use") {
+			t.Errorf("%s: got %v, want an address-in-use error", flag, err)
 		}
-		// What the failed start had opened is free again.
-		l.Config.Kafka.Listen, l.Config.AdminAPI = "127.0.0.1:0", "127.0.0.1:0"
+		// The failed startup must have released its resources.
+		l.Config.Kafka.Listen, l.Config.MetricsListen = "127.0.0.1:0", "127.0.0.1:0"
 		again, err := openNode(t.Context(), l.Config, nodeOptions{Logger: zap.NewNop()})
 		if err != nil {
 			t.Fatalf("%s: start after a failed start: %v", flag, err)
@@ -151,17 +155,17 @@ func TestPortInUse(t *testing.T) {
 func TestCancelledStart(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("stopped"))
-	if n, err := openNode(ctx, loadTest(t, t.TempDir()).Config, nodeOptions{Logger: zap.NewNop()}); err == nil {
-		t.Error("a cancelled start served")
+	if n, err := openNode(ctx, loadTestConfig(t, t.TempDir()).Config, nodeOptions{Logger: zap.NewNop()}); err == nil {
+		t.Error("startup succeeded with a canceled context")
 		if err := n.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-func TestLoginOverTLS(t *testing.T) {
+func TestSASLOverTLS(t *testing.T) {
 	dir := t.TempDir()
-	n := openTest(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret,other:word")
+	n := startTestNode(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret,other:word")
 	ca, err := os.ReadFile(filepath.Join(dir, "dev", "ca.pem"))
 	if err != nil {
 		t.Fatal(err)
@@ -170,246 +174,87 @@ func TestLoginOverTLS(t *testing.T) {
 	roots.AppendCertsFromPEM(ca)
 	as := func(user, password string) []kgo.Opt {
 		return []kgo.Opt{
-			kgo.DialTLSConfig(&tls.Config{RootCAs: roots}), kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()), kgo.RetryTimeout(testTimeout),
+			kgo.DialTLSConfig(&tls.Config{RootCAs: roots}),
+			kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()), kgo.RetryTimeout(testTimeout),
 		}
 	}
-	produce(t, newClient(t, n.Addrs().Kafka, as("acme", "secret")...), "private", 3)
+	produce(t, newKafkaClient(t, n.Addrs().Kafka, as("acme", "secret")...), "private", 3)
 	if got := consume(t, n.Addrs().Kafka, "private", 3, as("acme", "secret")...); len(got) != 3 {
 		t.Errorf("got %q", got)
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	topics, err := kadm.NewClient(newClient(t, n.Addrs().Kafka, as("other", "word")...)).ListTopics(ctx)
+	topics, err := kadm.NewClient(newKafkaClient(t, n.Addrs().Kafka, as("other", "word")...)).ListTopics(ctx)
 	if err != nil || len(topics) != 0 {
 		t.Errorf("another tenant sees %v, %v", topics.Names(), err)
 	}
-	if err := newClient(t, n.Addrs().Kafka, as("acme", "word")...).Ping(ctx); !errors.Is(err, kerr.SaslAuthenticationFailed) {
+	if err := newKafkaClient(t, n.Addrs().Kafka, as("acme", "word")...).Ping(ctx); !errors.Is(err,
+		kerr.SaslAuthenticationFailed) {
 		t.Errorf("got %v for a wrong password, want %v", err, kerr.SaslAuthenticationFailed)
 	}
-	anonymous := newClient(t, n.Addrs().Kafka, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}), kgo.RetryTimeout(testTimeout/10))
+	anonymous := newKafkaClient(t, n.Addrs().Kafka, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}),
+		kgo.RetryTimeout(testTimeout/10))
 	if topics, err := kadm.NewClient(anonymous).ListTopics(ctx); err == nil {
-		t.Errorf("a connection without a login sees %v", topics.Names())
+		t.Errorf("an unauthenticated connection sees %v", topics.Names())
 	}
 }
 
-func TestMetricsOfARunningNode(t *testing.T) {
-	n := openTest(t, t.TempDir())
-	produce(t, newClient(t, n.Addrs().Kafka), "counted", 5)
-	status, body, err := get(t.Context(), n.Addrs().Metrics, "/metrics")
-	if err != nil || status != 200 {
-		t.Fatal(status, err)
+// A wrong certificate path fails startup before the data directory is created.
+func TestBadCertificateLeavesNothing(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	c := loadTestConfig(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret", "FELIX_TLS_CERT=/none.pem",
+		"FELIX_TLS_KEY=/none.key").Config
+	if _, err := openNode(t.Context(), c, nodeOptions{Logger: zap.NewNop()}); err == nil ||
+		!strings.Contains(err.Error(), "tls.cert") {
+		t.Errorf("got %v, want a tls.cert error", err)
 	}
-	for _, want := range []string{
-		"felix_kafka_produce_records_total 5\n", "felix_kafka_connections ", "felix_storage_unsynced_bytes ", "felix_ready_state 1\n",
-		"felix_publish_requests_total{", "felix_node_start_seconds ",
-	} {
-		if !strings.Contains(body, want) {
-			t.Errorf("no %q", want)
-		}
+	if _, err := os.Stat(dir); !os.IsNotExist(err) {
+		t.Errorf("the data directory was created: %v", err)
 	}
 }
 
-// process is one run of Main in the test's own process.
-type process struct {
-	signals chan os.Signal
-	status  chan int
-	lines   chan string
-	ready   string
-}
-
-func runMain(t *testing.T, args ...string) *process {
-	t.Helper()
+// Only the node's user can read records and metadata, regardless of the parent directory's mode.
+func TestDataFilesArePrivate(t *testing.T) {
 	dir := t.TempDir()
-	p := &process{signals: make(chan os.Signal), status: make(chan int, 1), lines: make(chan string, 100), ready: filepath.Join(dir, "ready.json")}
-	out, in := io.Pipe()
-	args = append([]string{
-		"serve", "--data-dir", filepath.Join(dir, "data"), "--kafka-listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0",
-		"--native-listen", "127.0.0.1:0", "--api-listen", "127.0.0.1:0", "--ready-file", p.ready, "--log-format", "json",
-	}, args...)
-	go func() {
-		p.status <- Main(t.Context(), Process{Args: args, Out: in, Err: in, Signals: p.signals, Began: time.Now()})
-		_ = in.Close()
-	}()
-	go func() {
-		defer close(p.lines)
-		buf := make([]byte, 0, 64<<10)
-		chunk := make([]byte, 4<<10)
-		for {
-			k, err := out.Read(chunk)
-			buf = append(buf, chunk[:k]...)
-			for {
-				line, rest, ok := strings.Cut(string(buf), "\n")
-				if !ok {
-					break
-				}
-				p.lines <- line
-				buf = []byte(rest)
-			}
-			if err != nil {
-				return
-			}
-		}
-	}()
-	return p
-}
-
-// waitLine reads log lines up to the one that holds text.
-func (p *process) waitLine(t *testing.T, text string) {
-	t.Helper()
-	deadline := time.NewTimer(testTimeout)
-	defer deadline.Stop()
-	for {
-		select {
-		case line, ok := <-p.lines:
-			if !ok {
-				t.Fatalf("the process ended without a line with %q", text)
-			}
-			if strings.Contains(line, text) {
-				return
-			}
-		case <-deadline.C:
-			t.Fatalf("no line with %q", text)
-		}
+	n := startTestNode(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret") // with a generated certificate
+	if _, err := os.Stat(filepath.Join(dir, "dev", "server.key")); err != nil {
+		t.Error(err)
 	}
-}
-
-func (p *process) signal(t *testing.T) {
-	t.Helper()
-	select {
-	case p.signals <- os.Interrupt:
-	case <-time.NewTimer(testTimeout).C:
-		t.Fatal("nobody takes the signal")
-	}
-}
-
-func (p *process) wait(t *testing.T) int {
-	t.Helper()
-	for range p.lines { // drained, so that the writer is not blocked
-	}
-	return <-p.status
-}
-
-func TestMainServesUntilASignal(t *testing.T) {
-	p := runMain(t)
-	p.waitLine(t, `"msg":"serving"`)
-	p.signal(t)
-	p.waitLine(t, `"msg":"drain complete"`)
-	if status := p.wait(t); status != exitOK {
-		t.Errorf("got exit status %d, want 0", status)
-	}
-	if _, err := os.Stat(p.ready); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the ready file stays behind: %v", err)
-	}
-}
-
-func TestSecondSignalEndsThePredrain(t *testing.T) {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "node.yaml")
-	if err := os.WriteFile(file, []byte("shutdown_predrain_ms: 3600000\n"), 0o600); err != nil {
+	if err := n.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	p := runMain(t, "--config", file, "--kafka-tls=false", "--kafka-anonymous-tenant", "default")
-	p.waitLine(t, `"msg":"serving"`)
-	p.signal(t)
-	p.waitLine(t, "waiting before the drain")
-	p.signal(t)
-	p.waitLine(t, "predrain cut short")
-	if status := p.wait(t); status != exitOK {
-		t.Errorf("got exit status %d, want 0: nothing was cut off", status)
+	stopped, segment := stoppedDataDir(t)
+	if _, err := os.Stat(segment); err != nil {
+		t.Error(err)
 	}
-}
-
-func TestSecondSignalForcesTheDrain(t *testing.T) {
-	p := runMain(t)
-	p.waitLine(t, `"msg":"serving"`)
-	text, err := os.ReadFile(p.ready)
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := func(of string) string {
-		_, rest, _ := strings.Cut(string(text), `"`+of+`":"`)
-		a, _, _ := strings.Cut(rest, `"`)
-		return a
-	}
-	var d net.Dialer
-	conn, err := d.DialContext(t.Context(), "tcp", addr("kafka"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	// A client that asks and never reads its answers: the server cannot finish sending, so the drain has to wait for it.
-	stuffAnswers(t, conn, addr("metrics"))
-	p.signal(t)
-	p.waitLine(t, "waiting for Kafka requests to be answered")
-	p.waitLine(t, `still waiting for Kafka requests to be answered","connections":1`)
-	p.signal(t)
-	p.waitLine(t, "stopped by force")
-	if status := p.wait(t); status != exitFailure {
-		t.Errorf("got exit status %d, want %d", status, exitFailure)
-	}
-}
-
-// stuffAnswers sends ApiVersions requests without reading until the server takes none for a while and has answers that it cannot send.
-func stuffAnswers(t *testing.T, conn net.Conn, metrics string) {
-	t.Helper()
-	handled := ""
-	requests := bytes.Repeat([]byte{0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff}, 1000)
-	for left := requests; ; {
-		if err := conn.SetWriteDeadline(time.Now().Add(2 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
-		n, err := conn.Write(left)
-		switch {
-		case errors.Is(err, os.ErrDeadlineExceeded) && n == 0:
-			_, body, err := get(t.Context(), metrics, "/metrics")
-			if err != nil {
-				t.Fatal(err)
+	for _, root := range []string{dir, stopped} {
+		err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
+			if err != nil || path == root {
+				return err
 			}
-			was := handled
-			if _, handled, _ = strings.Cut(body, `felix_kafka_requests_total{api="ApiVersions"`); handled == "" {
-				t.Fatal("no requests are counted")
+			info, err := d.Info()
+			if err == nil && info.Mode().Perm()&0o077 != 0 {
+				t.Errorf("%s has mode %v", path, info.Mode())
 			}
-			handled, _, _ = strings.Cut(handled, "\n")
-			if handled == was && !strings.Contains(body, "felix_inflight_requests 0\n") {
-				return
-			}
-		case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
-			t.Fatal(err)
-		}
-		if left = left[n:]; len(left) == 0 {
-			left = requests
-		}
-	}
-}
-
-func TestMainExitStatus(t *testing.T) {
-	tests := []struct {
-		name string
-		args []string
-		want int
-		text string
-	}{
-		{"version", []string{"--version"}, exitOK, "felix "},
-		{"version_command", []string{"version"}, exitOK, "felix " + Version},
-		{"help", []string{"serve", "--help"}, exitOK, "--kafka-listen"},
-		{"print_config", []string{"serve", "--print-config"}, exitOK, "single-node profile"},
-		{"unknown_flag", []string{"serve", "--nope"}, exitUsage, "unknown flag"},
-		{"argument", []string{"serve", "here"}, exitUsage, "unknown command"},
-		{"command", []string{"sreve"}, exitUsage, "unknown command"},
-		{"contradiction_printed", []string{"serve", "--print-config", "--tls-cert", "a.pem"}, exitUsage, "go together"},
-		{"contradiction_with_origins", []string{"serve", "--print-config", "--tls-cert", "a.pem"}, exitUsage, "cert: a.pem  # flag --tls-cert"},
-		{"bad_value", []string{"serve", "--fsync", "always"}, exitUsage, "periodic"},
-		{"missing_config", []string{"serve", "--config", "/none.yml"}, exitUsage, "no such file"},
-		{"cannot_start", []string{"serve", "--data-dir", "/dev/null"}, exitFailure, "data directory"},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			var out strings.Builder
-			status := Main(t.Context(), Process{Args: tt.args, Out: &out, Err: &out})
-			if status != tt.want || !strings.Contains(out.String(), tt.text) {
-				t.Errorf("got status %d and %q, want %d and %q", status, out.String(), tt.want, tt.text)
-			}
+			return err
 		})
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 }
+
+func TestListenOnIPv4WildcardExcludesIPv6(t *testing.T) {
+	ln, err := listen(t.Context(), "0.0.0.0:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	if host, _, err := net.SplitHostPort(ln.Addr().String()); err != nil || host != "0.0.0.0" {
+		t.Errorf("got %s, %v, want 0.0.0.0", ln.Addr(), err)
+	}
+}
+
+// noFile is a config.Sources.ReadFile for which no file exists.
+func noFile(string) ([]byte, error) { return nil, fs.ErrNotExist }

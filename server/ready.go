@@ -3,11 +3,11 @@ package server
 import (
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
+
+	"github.com/felixlog/felix/server/internal/datadir"
 )
 
-// Addresses are the bound addresses of a node's listeners, as host:port; a listener that is off is empty and left out of the file.
+// Addresses holds the bound host:port of each listener, or "" if it is disabled. Its JSON form is the ready file.
 type Addresses struct {
 	Kafka     string `json:"kafka,omitempty"`
 	Native    string `json:"native,omitempty"` // UDP
@@ -16,28 +16,13 @@ type Addresses struct {
 	Metrics   string `json:"metrics,omitempty"`
 }
 
-// writeReady writes the ready file whole: under another name first, then renamed, so that a reader never sees half of it.
+// writeReady atomically writes the ready file, readable by all users.
 func writeReady(path string, a Addresses) error {
 	text, err := json.Marshal(a)
 	if err != nil {
 		return err
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
-		return fmt.Errorf("ready file: %w", err)
-	}
-	_, err = tmp.Write(append(text, '\n'))
-	if closeErr := tmp.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = os.Chmod(tmp.Name(), 0o644)
-	}
-	if err == nil {
-		err = os.Rename(tmp.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(tmp.Name()) // the first error is the one to report
+	if err := datadir.WriteFileNoSync(path, append(text, '\n'), 0o644); err != nil {
 		return fmt.Errorf("ready file: %w", err)
 	}
 	return nil

@@ -3,22 +3,25 @@ package server
 import (
 	"os"
 	"runtime/debug"
+
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 const (
-	// memoryFloor is what the process may hold besides the budget before the collector works harder: code, shards, connections.
-	memoryFloor = 256 * mib
-	// gcPercent lets the heap grow by its own size between collections. The hot paths reuse their buffers, so collections are rare
-	// whatever the number; a larger one would only raise the resident size of an idle node.
+	// memoryOverhead is added to the memory budget to get the Go memory limit. It covers code, shards and
+	// connections.
+	memoryOverhead = 256 << 20
+	// gcPercent is the default GOGC. Hot paths reuse their buffers, so a higher value would only make an idle node
+	// larger.
 	gcPercent = 100
 )
 
-// tuneRuntime sets the collector's limits, unless the person who started the process set them (GOGC, GOMEMLIMIT).
-func tuneRuntime(c *Config) {
+// tuneRuntime configures the garbage collector, unless GOGC or GOMEMLIMIT is set in the environment.
+func tuneRuntime(c *config.Config) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(c.MemoryBudgetBytes + c.Storage.HotTailBytes + memoryFloor)
+		debug.SetMemoryLimit(c.MemoryBudgetBytes + c.Storage.HotTailBytes + memoryOverhead)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"io/fs"
 
+	"github.com/felixlog/felix/server/internal/config"
 	"go.uber.org/zap"
 )
 
@@ -27,7 +28,7 @@ type Options struct {
 // Unlike the felix command, Start ignores the environment and configuration files, and leaves signal handling,
 // the umask and the garbage collector to the caller.
 func Start(ctx context.Context, opts Options) (*Node, error) {
-	loaded, err := Load(Sources{
+	loaded, err := config.Load(config.Sources{
 		Overrides: opts.Settings,
 		Flags:     map[string]string{"data-dir": cmp.Or(opts.DataDir, "data")},
 		ReadFile:  func(string) ([]byte, error) { return nil, fs.ErrNotExist },

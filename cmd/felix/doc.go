@@ -1,14 +1,12 @@
-// Command felix is the server and its offline tools:
+// Command felix runs the Felix server and its offline tools:
+//   - felix serve runs a node, by default in development mode on loopback.
+//   - felix log inspect reports what startup recovery would do to a data directory, without writing.
+//   - felix log verify also verifies every checksum.
+//   - felix version prints the version.
 //
-//	felix serve          one node (see `felix serve --help`; without any setting a development node on loopback)
-//	felix log inspect    what a start would say of a data directory, without writing
-//	felix log verify     the same with every checksum of every segment
-//	felix version        what was built
+// The exit status is 0 for success, 1 for a failure or forced shutdown, and 2 for invalid arguments or settings. The
+// log commands exit with 6 if startup would repair a log, and with 7 if it would reject one or records are damaged.
 //
-// It turns arguments and signals into calls of server, and errors into an exit status: 0 success, 1 failure or a forced stop,
-// 2 arguments or settings that cannot be; the offline tools add 6 (a start would repair) and 7 (a start would refuse, or records are
-// damaged).
-//
-// Non-obvious: the first SIGINT or SIGTERM begins the stop and each further one ends a wait of it; none kills the process, because
-// the logs are closed in every case.
+// The first SIGINT or SIGTERM starts a graceful shutdown. Further signals skip the current wait but do not kill the
+// process, so the logs are always closed.
 package main

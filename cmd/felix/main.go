@@ -7,14 +7,14 @@ import (
 	"syscall"
 	"time"
 
-	node "github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server"
 )
 
 func main() {
-	began := time.Now()
+	start := time.Now()
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	os.Exit(node.Main(context.Background(), node.Process{
-		Args: os.Args[1:], Environ: os.Environ(), Out: os.Stdout, Err: os.Stderr, Signals: signals, Began: began,
+	os.Exit(server.Main(context.Background(), server.Process{
+		Args: os.Args[1:], Environ: os.Environ(), Out: os.Stdout, Err: os.Stderr, Signals: signals, StartTime: start,
 	}))
 }

@@ -20,6 +20,8 @@ import (
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/devmode"
 )
 
 // An Option configures the node that Start creates.
@@ -96,20 +98,20 @@ func (s *Server) Addrs() server.Addresses { return s.addrs }
 func (s *Server) DataDir() string { return s.opts.DataDir }
 
 // CAFile returns the path of the CA certificate that signed the node's generated TLS certificate.
-func (s *Server) CAFile() string { return s.devFile("ca.pem") }
+func (s *Server) CAFile() string { return certs.CAFile(s.files().Dir) }
 
 // FelixctlConfig returns the path of a file for felixctl --config that holds the node's addresses and credentials.
-func (s *Server) FelixctlConfig() string { return s.devFile("felixctl.toml") }
+func (s *Server) FelixctlConfig() string { return s.files().FelixctlConfig() }
 
 // Token returns a token for the native protocol with full access to the tenant "default".
-func (s *Server) Token() string { return s.readToken(s.devFile("token")) }
+func (s *Server) Token() string { return s.readToken(s.files().Token()) }
 
 // APIToken returns a bearer token for the control-plane API.
-func (s *Server) APIToken() string { return s.readToken(s.devFile("api-token")) }
+func (s *Server) APIToken() string { return s.readToken(s.files().APIToken()) }
 
 // ClientConfig returns a configuration for [client.Connect].
 func (s *Server) ClientConfig() client.Config {
-	return client.Config{Addrs: []string{s.addrs.Native}, CAFile: s.CAFile(), Token: client.TokenFile(s.devFile("token"))}
+	return client.Config{Addrs: []string{s.addrs.Native}, CAFile: s.CAFile(), Token: client.TokenFile(s.files().Token())}
 }
 
 // CreateStream creates a durable stream in the default namespace. Kafka clients see it as a topic of the same name.
@@ -143,7 +145,7 @@ func (s *Server) CallAPI(method, path string, body any) []byte {
 	return data
 }
 
-func (s *Server) devFile(name string) string { return filepath.Join(s.DataDir(), "dev", name) }
+func (s *Server) files() devmode.Files { return devmode.Files{Dir: filepath.Join(s.DataDir(), "dev")} }
 
 func (s *Server) readToken(path string) string {
 	data, err := os.ReadFile(path)

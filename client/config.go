@@ -1,0 +1,170 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+// alpnProtocol is the ALPN ID of the native protocol.
+const alpnProtocol = "felix/1"
+
+// Config configures a Client. Addrs and Token are required. Other fields use their default if zero.
+type Config struct {
+	// Addrs lists bootstrap servers as host:port. One reachable server is enough to discover the cluster. All IP
+	// addresses of a host name are tried.
+	Addrs []string
+	// Tenant is the tenant of the token. Default: "default".
+	Tenant string
+	// Token is called for every new QUIC stream, so tokens can be renewed while the client runs.
+	Token TokenSource
+
+	// CAFile (a PEM file) or RootCAs specifies the CAs that verify servers. Default: the system roots. A node in
+	// development mode writes its CA to <data-dir>/dev/ca.pem.
+	CAFile  string
+	RootCAs *x509.CertPool
+	// ServerName is the DNS name that every server's certificate must have. Default: "localhost".
+	ServerName string
+	// Certificates are the client certificates for mutual TLS.
+	Certificates []tls.Certificate
+
+	// Connections is the number of connections per server for publishes and requests. Shards are spread across them.
+	// Default: 1.
+	Connections int
+	// SubscriptionsPerConnection is the number of shard subscriptions that share a connection. Default: 64. Maximum:
+	// 512.
+	SubscriptionsPerConnection int
+	// StreamWindowBytes is the flow control window for each subscribed shard. The connection window covers all of
+	// them, so an unread shard never blocks another. Default: 1 MiB.
+	StreamWindowBytes int
+	// MaxFrameBytes is the largest frame accepted from a server. Default and maximum: 16 MiB.
+	MaxFrameBytes int
+
+	// IdleTimeout is the time without any packets after which a connection is considered lost. Default: 6 s.
+	IdleTimeout time.Duration
+	// DialTimeout limits each connection attempt, authentication and metadata request. After a timeout the client
+	// tries the next server. Default: 5 s.
+	DialTimeout time.Duration
+	// RequestTimeout limits each request made by a Client method, including retries. Default: 30 s.
+	RequestTimeout time.Duration
+	// BackoffMin and BackoffMax control the delay between retries. The delay is random, up to a ceiling that doubles
+	// from BackoffMin to BackoffMax. Defaults: 50 ms and 2 s.
+	BackoffMin, BackoffMax time.Duration
+
+	// OnConnection, if set, is called with a nil error when a connection to addr is established, and with the cause
+	// when a dial fails or the latest connection is lost. Connections that the client closes or cancels are not
+	// reported. It may be called concurrently, must not block and must not call the client.
+	OnConnection func(addr string, err error)
+}
+
+func (c Config) withDefaults() Config {
+	c.Tenant = cmp.Or(c.Tenant, "default")
+	c.ServerName = cmp.Or(c.ServerName, "localhost")
+	c.Connections = cmp.Or(c.Connections, 1)
+	c.SubscriptionsPerConnection = cmp.Or(c.SubscriptionsPerConnection, 64)
+	c.StreamWindowBytes = cmp.Or(c.StreamWindowBytes, 1<<20)
+	c.MaxFrameBytes = cmp.Or(c.MaxFrameBytes, wire.DefaultMaxFrameBytes)
+	c.IdleTimeout = cmp.Or(c.IdleTimeout, 6*time.Second)
+	c.DialTimeout = cmp.Or(c.DialTimeout, 5*time.Second)
+	c.RequestTimeout = cmp.Or(c.RequestTimeout, 30*time.Second)
+	c.BackoffMin = cmp.Or(c.BackoffMin, 50*time.Millisecond)
+	c.BackoffMax = cmp.Or(c.BackoffMax, 2*time.Second)
+	return c
+}
+
+// maxSubscriptionsPerConn is the upper limit for Config.SubscriptionsPerConnection.
+const maxSubscriptionsPerConn = 512
+
+func (c *Config) validate() error {
+	switch {
+	case len(c.Addrs) == 0:
+		return errors.New("felix: Config.Addrs is empty")
+	case c.Token == nil:
+		return errors.New("felix: Config.Token is not set")
+	case c.CAFile != "" && c.RootCAs != nil:
+		return errors.New("felix: Config.CAFile and Config.RootCAs are mutually exclusive")
+	case c.Connections < 1 || c.StreamWindowBytes < 1<<12 || c.MaxFrameBytes < 1<<12 ||
+		c.MaxFrameBytes > wire.DefaultMaxFrameBytes:
+		return errors.New("felix: Config: Connections, StreamWindowBytes or MaxFrameBytes out of bounds")
+	case c.SubscriptionsPerConnection < 1 || c.SubscriptionsPerConnection > maxSubscriptionsPerConn:
+		return fmt.Errorf("felix: Config.SubscriptionsPerConnection must be 1 to %d", maxSubscriptionsPerConn)
+	case c.IdleTimeout < 0 || c.DialTimeout < 0 || c.RequestTimeout < 0 || c.BackoffMin < 0 || c.BackoffMax < c.BackoffMin:
+		return errors.New("felix: Config: a duration is negative, or BackoffMax is below BackoffMin")
+	}
+	return nil
+}
+
+// tlsConfig builds the TLS configuration, reading CAFile if it is set.
+func (c *Config) tlsConfig() (*tls.Config, error) {
+	roots := c.RootCAs
+	if c.CAFile != "" {
+		text, err := os.ReadFile(c.CAFile)
+		if err != nil {
+			return nil, fmt.Errorf("felix: read CA file: %w", err)
+		}
+		roots = x509.NewCertPool()
+		if !roots.AppendCertsFromPEM(text) {
+			return nil, fmt.Errorf("felix: no certificate in CA file %s", c.CAFile)
+		}
+	}
+	return &tls.Config{
+		RootCAs: roots, ServerName: c.ServerName, Certificates: c.Certificates, NextProtos: []string{alpnProtocol},
+		MinVersion: tls.VersionTLS13,
+	}, nil
+}
+
+// quicConfig builds the QUIC configuration. The connection window starts at its full size, because unread event
+// streams could exhaust a smaller window before it grew.
+func (c *Config) quicConfig() *quic.Config {
+	window := uint64(c.StreamWindowBytes)
+	all := window*uint64(c.SubscriptionsPerConnection) + responseWindowBytes
+	return &quic.Config{
+		HandshakeIdleTimeout: c.DialTimeout, MaxIdleTimeout: c.IdleTimeout, KeepAlivePeriod: c.IdleTimeout / 3,
+		InitialStreamReceiveWindow: window, MaxStreamReceiveWindow: window,
+		InitialConnectionReceiveWindow: all, MaxConnectionReceiveWindow: all,
+		MaxIncomingStreams: -1, MaxIncomingUniStreams: int64(2 * c.SubscriptionsPerConnection),
+	}
+}
+
+// responseWindowBytes is the part of the connection's flow control window that is reserved for responses.
+const responseWindowBytes = 16 << 20
+
+// TokenSource provides access tokens. Token is called for every new QUIC stream, so it must be fast and safe for
+// concurrent use.
+type TokenSource interface {
+	Token(ctx context.Context) (string, error)
+}
+
+// StaticToken is a token that never changes.
+type StaticToken string
+
+// Token returns t.
+func (t StaticToken) Token(context.Context) (string, error) { return string(t), nil }
+
+// TokenFile is the path of a token file. The file is read on every use, so it can be replaced while the client runs.
+type TokenFile string
+
+// Token returns the file's contents without surrounding white space.
+func (t TokenFile) Token(context.Context) (string, error) {
+	text, err := os.ReadFile(string(t))
+	if err != nil {
+		return "", fmt.Errorf("felix: token: %w", err)
+	}
+	return strings.TrimSpace(string(text)), nil
+}
+
+// TokenFunc adapts a function to TokenSource.
+type TokenFunc func(ctx context.Context) (string, error)
+
+// Token calls the function.
+func (f TokenFunc) Token(ctx context.Context) (string, error) { return f(ctx) }

@@ -1,0 +1,94 @@
+package client_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// testTimeout limits every wait in a test. It expires only if something hangs.
+const testTimeout = 90 * time.Second
+
+func TestMain(m *testing.M) {
+	goleak.VerifyTestMain(m)
+}
+
+// testServer is a real in-process node.
+type testServer struct {
+	*servertest.Server
+	t testing.TB
+}
+
+func startServer(t testing.TB) *testServer {
+	t.Helper()
+	return &testServer{Server: servertest.Start(t), t: t}
+}
+
+const streamsPath = "/v1/tenants/default/namespaces/default/streams"
+
+// connect returns a client that is closed when the test ends.
+func (s *testServer) connect(change ...func(*client.Config)) *client.Client {
+	s.t.Helper()
+	cfg := s.ClientConfig()
+	for _, f := range change {
+		f(&cfg)
+	}
+	ctx, cancel := context.WithTimeout(s.t.Context(), testTimeout)
+	defer cancel()
+	c, err := client.Connect(ctx, cfg)
+	must(s.t, err)
+	s.t.Cleanup(func() { must(s.t, c.Close()) })
+	return c
+}
+
+// createStream creates a durable or ephemeral stream.
+func (s *testServer) createStream(name string, shards int, durable bool) client.Stream {
+	s.t.Helper()
+	s.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": name, "shards": shards, "durable": durable,
+		"kind": "Stream"})
+	return client.Stream{Name: name}
+}
+
+func (s *testServer) deleteStream(name string) {
+	s.t.Helper()
+	s.CallAPI(http.MethodDelete, streamsPath+"/"+name, nil)
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// testContext returns the test's context with testTimeout applied.
+func testContext(t testing.TB) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func recordValue(i int) string { return fmt.Sprintf("record %d", i) }
+
+// readValues reads n events and returns their values.
+func readValues(t testing.TB, s *client.Subscription, n int) []string {
+	t.Helper()
+	ctx := testContext(t)
+	var out []string
+	for len(out) < n {
+		e, err := s.Next(ctx)
+		if err != nil {
+			t.Fatalf("after %d of %d events: %v", len(out), n, err)
+		}
+		out = append(out, string(e.Value))
+	}
+	return out
+}

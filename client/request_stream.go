@@ -1,0 +1,206 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/quic-go/quic-go"
+)
+
+// requestStream is an authenticated bidirectional QUIC stream opened by the client.
+type requestStream struct {
+	cn   *conn
+	q    *quic.Stream
+	in   *bufio.Reader
+	buf  []byte // read buffer; holds the last frame
+	auth *wire.AuthOK
+}
+
+// streamOptions configures a new requestStream.
+type streamOptions struct {
+	flags    wire.Flags
+	features wire.Features
+	// request, if set, is pipelined after the auth message. closeAfter closes the send side after it.
+	request    wire.Message
+	closeAfter bool
+}
+
+// openStream opens and authenticates a QUIC stream. If the token is rejected and the token source now returns a
+// different one, it retries once.
+func (cn *conn) openStream(ctx context.Context, o streamOptions) (*requestStream, error) {
+	token, err := cn.c.cfg.Token.Token(ctx)
+	if err != nil {
+		// Report a retriable error, because the token file may be in the middle of a replacement.
+		return nil, &ConnectionError{Addr: cn.addr, Err: err}
+	}
+	rs, err := cn.openStreamWithToken(ctx, token, o)
+	if !errors.Is(err, ErrUnauthenticated) {
+		return rs, err
+	}
+	fresh, tokenErr := cn.c.cfg.Token.Token(ctx)
+	if tokenErr != nil || fresh == token {
+		return nil, err
+	}
+	return cn.openStreamWithToken(ctx, fresh, o)
+}
+
+func (cn *conn) openStreamWithToken(ctx context.Context, token string, o streamOptions) (*requestStream, error) {
+	q, err := cn.q.OpenStreamSync(ctx)
+	if err != nil {
+		return nil, cn.wrapIOError(ctx, err)
+	}
+	ctx, cancel := cn.responseContext(ctx)
+	defer cancel()
+	rs := &requestStream{cn: cn, q: q, in: bufio.NewReaderSize(q, 4<<10)}
+	stop := rs.abortOnDone(ctx)
+	defer stop()
+	auth := &wire.Auth{TenantID: cn.c.cfg.Tenant, Token: token, ClientFlags: wire.Some(o.flags)}
+	auth.SetFeatures(o.features)
+	frame := wire.AppendMessage(nil, auth)
+	if o.request != nil {
+		frame = wire.AppendMessage(frame, o.request)
+	}
+	// If authentication fails, the server stops reading and the write may fail. The response has the real error.
+	if rs.write(ctx, frame) == nil && o.closeAfter {
+		_ = q.Close()
+	}
+	m, err := rs.readMessage(ctx)
+	if err == nil {
+		switch m := m.(type) {
+		case *wire.AuthOK:
+			rs.auth = m
+			return rs, nil
+		default:
+			err = responseError(m)
+		}
+	}
+	rs.abort()
+	return nil, err
+}
+
+// abortOnDone aborts the stream when ctx is done, unless stop is called first.
+func (rs *requestStream) abortOnDone(ctx context.Context) (stop func() bool) {
+	return context.AfterFunc(ctx, rs.abort)
+}
+
+// abort cancels both directions and releases the stream's flow control credit. It is safe on a finished stream.
+func (rs *requestStream) abort() {
+	rs.q.CancelRead(noError)
+	rs.q.CancelWrite(noError)
+}
+
+// finish closes the stream after the last response has been read.
+func (rs *requestStream) finish() {
+	_ = rs.q.Close()
+	rs.q.CancelRead(noError)
+}
+
+func (rs *requestStream) write(ctx context.Context, b []byte) error {
+	if _, err := rs.q.Write(b); err != nil {
+		return rs.cn.wrapIOError(ctx, err)
+	}
+	return nil
+}
+
+// readFrame returns the next frame. The payload is valid until the next call.
+func (rs *requestStream) readFrame(ctx context.Context) (wire.Flags, []byte, error) {
+	h, payload, err := wire.ReadFrame(rs.in, rs.buf, rs.cn.c.cfg.MaxFrameBytes)
+	if err != nil {
+		return 0, nil, rs.cn.wrapIOError(ctx, err)
+	}
+	rs.buf = payload
+	return h.Flags, payload, nil
+}
+
+// readMessage reads and parses a JSON frame.
+func (rs *requestStream) readMessage(ctx context.Context) (wire.Message, error) {
+	flags, payload, err := rs.readFrame(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if flags != 0 {
+		return nil, fmt.Errorf("%w: expected a JSON message, got flags %v", ErrProtocol, flags)
+	}
+	m, err := wire.ParseReply(payload)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrProtocol, err)
+	}
+	return m, nil
+}
+
+// responseError converts an error response to a Go error. Any other message yields ErrProtocol.
+func responseError(m wire.Message) error {
+	switch m := m.(type) {
+	case *wire.Error:
+		return errorFromWire(&m.Failure)
+	case *wire.PublishError:
+		return errorFromWire(&m.Failure)
+	case *wire.Unsupported:
+		return &Error{Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not support " + m.RequestType}
+	case *wire.NotLeader:
+		return &notLeaderError{node: m.NodeID, addr: m.Addr}
+	case *wire.SubscribeCursorError:
+		return &CursorError{Reason: string(m.Reason), Requested: clampInt64(m.Requested),
+			Available: clampInt64(m.Available)}
+	case *wire.PublishRefused:
+		switch m.Reason {
+		case wire.RefusedNotLeader:
+			return &notLeaderError{node: m.NodeID, addr: m.Addr}
+		case wire.RefusedOffsetMismatch:
+			return &OffsetMismatchError{Tail: clampInt64(m.Tail)}
+		default:
+			return &SequenceError{Reason: string(m.Reason)}
+		}
+	}
+	return fmt.Errorf("%w: unexpected response %s", ErrProtocol, wire.TypeOf(m))
+}
+
+// roundTrip sends one request on a new QUIC stream and returns the response.
+func (cn *conn) roundTrip(ctx context.Context, m wire.Message) (wire.Message, error) {
+	o := streamOptions{flags: defaultFlags, features: defaultFeatures, request: m, closeAfter: true}
+	explicitShard := hasExplicitShard(m)
+	if explicitShard {
+		// Do not pipeline the request: a server without the feature would silently ignore the shard.
+		o.request, o.closeAfter = nil, false
+	}
+	rs, err := cn.openStream(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	defer rs.finish()
+	stop := rs.abortOnDone(ctx)
+	defer stop()
+	if explicitShard {
+		if !rs.auth.Features().Has(wire.FeatureExplicitShard) {
+			return nil, errExplicitShardUnsupported
+		}
+		if err := rs.write(ctx, wire.AppendMessage(nil, m)); err != nil {
+			return nil, err
+		}
+		_ = rs.q.Close()
+	}
+	return rs.readMessage(ctx)
+}
+
+// hasExplicitShard reports whether a key-routed request overrides its shard.
+func hasExplicitShard(m wire.Message) bool {
+	switch m := m.(type) {
+	case *wire.PublishIf:
+		return m.Shard.Set
+	case *wire.Commit:
+		return m.Shard.Set
+	case *wire.StateGet:
+		return m.Shard.Set
+	}
+	return false
+}
+
+// query sends a metadata request, limited to DialTimeout, and expects a response of type A.
+func query[A wire.Message](ctx context.Context, cn *conn, m wire.Message) (A, error) {
+	ctx, cancel := cn.responseContext(ctx)
+	defer cancel()
+	return expect[A](cn.roundTrip(ctx, m))
+}

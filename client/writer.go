@@ -1,0 +1,494 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+// shardWriter delivers one publisher's records to one shard. It preserves order by using one queue, one writing
+// goroutine and one QUIC stream at a time.
+//
+// queue[:sent] has been sent on the current stream. Batches leave only from the head, once they are done, so
+// completions are delivered in order too. Retries use go-back-N: after a rejection the writer waits for all responses
+// in flight (or for the stream to fail), and then resends from the first batch that needs a retry.
+//
+// An idempotent writer has its own producer ID and gives each batch a sequence number. A batch that may have been
+// written keeps its number forever. Batches known to be unwritten are renumbered when an earlier batch fails.
+type shardWriter struct {
+	p     *Publisher
+	shard uint32
+	wake  chan struct{} // signals the run goroutine to check the queue
+
+	mu                    sync.Mutex // guards the fields in this group
+	closed                bool
+	backing               []*batch // backing array of queue
+	head                  int      // number of vacated slots at the front of backing
+	queue                 []*batch // backing[head:]
+	sent                  int      // number of queued batches sent on the current stream
+	rewind                bool     // stop sending; rewind when all responses have arrived
+	resetProducer         bool     // get a new producer ID at the next rewind
+	leaderMoved           bool     // look up the leader again at the next rewind
+	probe                 bool     // the last response was a rejection, so send one batch at a time
+	reopen                bool     // the current stream must be replaced
+	supportsExplicitShard bool     // the server supports publishes to an explicit shard
+	producerID            uint64   // 0 if not yet assigned
+	nextSequence          uint64
+	retryAt               time.Time     // nothing is sent before this time
+	window                int           // maximum batches in flight
+	backoff               backoff       // for consecutive rejections
+	leaderHint            string        // leader address from the last redirect
+	free                  []*batch      // batches for reuse
+	enqueued              uint64        // total promises enqueued
+	completed             uint64        // total promises completed
+	flushWaiters          []flushWaiter // ordered by target
+	completions           *[]completion // to be delivered after mu is released; nil if none
+	notifying             bool          // a goroutine is delivering completions
+
+	// The remaining fields are owned by the run goroutine. leaderAddr is the leader that was known when the stream
+	// opened.
+	leaderAddr      string
+	switchingLeader bool // the stream is being closed because the leader changed
+
+	buf *[]byte // encoded frames to write; nil if none
+}
+
+// Write buffers and completion lists are pooled so that idle writers hold no memory.
+var (
+	bufferPool     = sync.Pool{New: func() any { return new([]byte) }}
+	completionPool = sync.Pool{New: func() any { return new([]completion) }}
+)
+
+// completion is a publish result waiting to be delivered to its promise.
+type completion struct {
+	p   promise
+	ack Ack
+	err error
+}
+
+func newShardWriter(p *Publisher, shard uint32) *shardWriter {
+	return &shardWriter{p: p, shard: shard, wake: make(chan struct{}, 1), backoff: p.c.newBackoff(),
+		window: p.opts.MaxInFlight}
+}
+
+// add enqueues one record, appending it to the last batch if possible. It returns false if the writer is closed.
+func (sw *shardWriter) add(key, value []byte, explicitShard bool, size int, done promise) bool {
+	sw.mu.Lock()
+	if sw.closed {
+		sw.mu.Unlock()
+		return false
+	}
+	var b *batch
+	if n := len(sw.queue); n > sw.sent {
+		if last := sw.queue[n-1]; last.canAppend(key, explicitShard, size, sw.p) {
+			b = last
+		}
+	}
+	if b == nil {
+		b = sw.newBatchLocked(key, explicitShard)
+	}
+	b.encoded = wire.AppendPayload(b.encoded, value)
+	b.count++
+	b.cost += sw.p.budget.cost(key, size)
+	b.promises = append(b.promises, done)
+	sw.enqueued++
+	sw.mu.Unlock()
+	sw.signal()
+	return true
+}
+
+// addBatch enqueues values as one sealed batch. It returns false if the writer is closed.
+func (sw *shardWriter) addBatch(key []byte, values [][]byte, explicitShard bool, size int, done promise) bool {
+	sw.mu.Lock()
+	if sw.closed {
+		sw.mu.Unlock()
+		return false
+	}
+	b := sw.newBatchLocked(key, explicitShard)
+	for _, v := range values {
+		b.encoded = wire.AppendPayload(b.encoded, v)
+	}
+	b.count, b.cost, b.sealed = len(values), sw.p.budget.cost(key, size), true
+	b.promises = append(b.promises, done)
+	sw.enqueued++
+	sw.mu.Unlock()
+	sw.signal()
+	return true
+}
+
+func (sw *shardWriter) newBatchLocked(key []byte, explicitShard bool) *batch {
+	b := new(batch)
+	if n := len(sw.free); n > 0 {
+		b = sw.free[n-1]
+		sw.free = sw.free[:n-1]
+		sw.p.freeBytes.Add(-b.retainedBytes())
+	}
+	b.key, b.hasKey, b.explicitShard, b.enqueuedAt = append(b.key[:0], key...), key != nil, explicitShard, time.Now()
+	if b.hasKey && b.key == nil {
+		b.key = []byte{} // an empty key and a nil key route differently
+	}
+	sw.backing = append(sw.backing, b)
+	sw.queue = sw.backing[sw.head:]
+	return b
+}
+
+// maxFreeBytes limits the total memory in the batch free lists of one publisher.
+const maxFreeBytes = 2 << 20
+
+// recycleLocked adds a finished batch to the free list if the limits allow.
+func (sw *shardWriter) recycleLocked(b *batch) {
+	if len(sw.free) >= dedupWindow {
+		return
+	}
+	if retained := b.retainedBytes(); sw.p.freeBytes.Add(retained) > maxFreeBytes {
+		sw.p.freeBytes.Add(-retained)
+		return
+	}
+	clear(b.promises)
+	*b = batch{key: b.key[:0], encoded: b.encoded[:0], promises: b.promises[:0]}
+	sw.free = append(sw.free, b)
+}
+
+func (sw *shardWriter) signal() {
+	select {
+	case sw.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run opens streams and sends batches on them, reconnecting with backoff, until the publisher closes.
+func (sw *shardWriter) run() {
+	ctx := sw.p.ctx
+	defer sw.shutdown()
+	wait := sw.p.c.newBackoff()
+	for sw.waitForBatches(ctx) {
+		rs, err := sw.open(ctx)
+		if err == nil {
+			wait.failures = 0
+			err = sw.runStream(ctx, rs)
+		}
+		if err == nil || ctx.Err() != nil {
+			continue
+		}
+		if sw.isDraining() {
+			return
+		}
+		sw.handleStreamError(err)
+		if sw.sleepAndExpire(ctx, wait.next(err)) != nil {
+			return
+		}
+	}
+}
+
+// sleepAndExpire sleeps for d, failing any batches that reach their delivery deadline meanwhile.
+func (sw *shardWriter) sleepAndExpire(ctx context.Context, d time.Duration) error {
+	for end := time.Now().Add(d); d > 0; d = time.Until(end) {
+		sw.mu.Lock()
+		sw.expireLocked()
+		left := sw.timeLeftLocked()
+		sw.unlockAndNotify()
+		if err := sleep(ctx, min(d, left)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// waitForBatches blocks until the queue is not empty. It returns false if the publisher is closing.
+func (sw *shardWriter) waitForBatches(ctx context.Context) bool {
+	for {
+		sw.mu.Lock()
+		hasBatches := len(sw.queue) > 0
+		sw.mu.Unlock()
+		if ctx.Err() != nil {
+			return false
+		}
+		if hasBatches {
+			return true
+		}
+		select {
+		case <-sw.wake:
+		case <-sw.p.draining:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// isDraining reports whether an AckNone publisher has sent everything and is closing gracefully.
+func (sw *shardWriter) isDraining() bool {
+	select {
+	case <-sw.p.draining:
+		return true
+	default:
+		return false
+	}
+}
+
+// writersPerConnection limits how many of a publisher's shards share one connection.
+const writersPerConnection = 256
+
+// openTimeout limits one attempt to open a QUIC stream to the shard's leader.
+const openTimeout = 15 * time.Second
+
+// minAttemptTimeout is the time an attempt gets even if the oldest batch is about to expire.
+const minAttemptTimeout = time.Second
+
+// attemptTimeout returns limit, shortened to the delivery deadline of the oldest batch.
+func (sw *shardWriter) attemptTimeout(limit time.Duration) time.Duration {
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	return min(limit, max(sw.timeLeftLocked(), minAttemptTimeout))
+}
+
+// open opens a QUIC stream to the shard's leader and obtains a producer ID if necessary.
+func (sw *shardWriter) open(ctx context.Context) (*requestStream, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, sw.attemptTimeout(openTimeout),
+		&ConnectionError{Addr: sw.p.stream.String(), Err: errDialTimeout})
+	defer cancel()
+	c := sw.p.c
+	sw.mu.Lock()
+	addr, producer := sw.leaderHint, sw.producerID
+	sw.leaderHint = ""
+	sw.mu.Unlock()
+	if addr == "" {
+		r, err := c.routeOnce(ctx, sw.p.stream)
+		if err != nil {
+			return nil, err
+		}
+		sw.p.route.Store(r)
+		if sw.shard < r.shards {
+			addr = r.owners[sw.shard]
+		}
+	}
+	sw.leaderAddr = addr
+	// Assign shards to connections round-robin. Very many shards need extra connections because of the QUIC stream
+	// limit.
+	n := c.cfg.Connections
+	cn, err := c.connectAny(ctx, addr, roleRequests, int(sw.shard)%n+n*(int(sw.shard)/(n*writersPerConnection)))
+	if err != nil {
+		return nil, err
+	}
+	o := streamOptions{flags: defaultFlags, features: defaultFeatures | wire.FeaturePublishPipeline}
+	if sw.p.opts.AckOnCommit {
+		o.features |= wire.FeatureAckOnCommit
+	}
+	rs, err := cn.openStream(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := sw.initStream(ctx, rs, producer); err != nil {
+		rs.abort()
+		return nil, err
+	}
+	return rs, nil
+}
+
+// initStream checks the server's features, obtains a producer ID if necessary and sets the send window.
+func (sw *shardWriter) initStream(ctx context.Context, rs *requestStream, producer uint64) error {
+	if sw.p.opts.Guarantee == Idempotent {
+		if !rs.auth.ServerFlags.Has(wire.FlagIdempotent) || !rs.auth.Features().Has(wire.FeatureIdempotentProducer) {
+			return &Error{Code: CodeUnsupported, Class: ClassFatal,
+				Message: "the server does not support idempotent publishing"}
+		}
+		if producer == 0 {
+			id, err := query[*wire.ProducerInitOK](ctx, rs.cn,
+				&wire.ProducerInit{StreamScope: sw.p.c.scope(sw.p.stream), RequestID: sw.p.c.requestID()})
+			if err != nil {
+				return err
+			}
+			producer = id.ProducerID
+		}
+	}
+	if !rs.auth.ServerFlags.Has(wire.FlagAcked | wire.FlagPublishAck | wire.FlagKeyed) {
+		return &Error{Code: CodeUnsupported, Class: ClassFatal, Message: "the server does not support binary publishes"}
+	}
+	window := defaultWindow
+	if rs.auth.Features().Has(wire.FeaturePublishPipeline) && rs.auth.PublishWindow.Value > 0 {
+		window = int(min(rs.auth.PublishWindow.Value, 1<<16))
+	}
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	sw.producerID, sw.reopen = producer, false
+	sw.supportsExplicitShard = rs.auth.Features().Has(wire.FeatureExplicitShard)
+	sw.window = min(window, sw.p.opts.MaxInFlight)
+	return nil
+}
+
+// runStream sends batches and reads acknowledgements until the stream fails or the publisher closes. It returns nil
+// if the writer itself chose to reopen the stream.
+func (sw *shardWriter) runStream(ctx context.Context, rs *requestStream) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var ackReader sync.WaitGroup
+	ackReader.Go(func() { cancel(sw.readAcks(ctx, rs)) })
+	stop := rs.abortOnDone(ctx)
+	if err := sw.sendLoop(ctx, rs); err != nil {
+		cancel(err)
+	}
+	<-ctx.Done()
+	err := context.Cause(ctx)
+	stop()
+	rs.abort()
+	ackReader.Wait()
+	if sw.switchingLeader {
+		sw.switchingLeader, err = false, errReopen
+	}
+	sw.handleStreamLoss(err)
+	if errors.Is(err, errReopen) {
+		return nil
+	}
+	return err
+}
+
+var (
+	// errReopen closes a stream so that it can be reopened on another server or with a new producer ID.
+	errReopen     = errors.New("stream must be reopened")
+	errAckTimeout = errors.New("timed out waiting for a publish acknowledgement")
+)
+
+// closeSendTimeout is how long an AckNone stream waits for the server to read the remaining data.
+const closeSendTimeout = 5 * time.Second
+
+// closeSend half-closes an AckNone stream. Unlike abort, it does not discard unsent data. The server closes its side
+// once it has read everything.
+func (rs *requestStream) closeSend() {
+	_ = rs.q.Close()
+	_ = rs.q.SetReadDeadline(time.Now().Add(closeSendTimeout))
+}
+
+// leaderChanged reports whether the shard's known leader has changed since the stream was opened.
+func (sw *shardWriter) leaderChanged() bool {
+	r := sw.p.route.Load()
+	if r == nil || sw.shard >= r.shards {
+		return false
+	}
+	now := r.owners[sw.shard]
+	return now != "" && now != sw.leaderAddr
+}
+
+// sendLoop writes batches as the send window allows, until ctx is done or an error occurs.
+func (sw *shardWriter) sendLoop(ctx context.Context, rs *requestStream) error {
+	tick := time.NewTimer(time.Hour)
+	defer tick.Stop()
+	draining := sw.p.draining
+	var lastRequestID uint64
+	for ctx.Err() == nil {
+		if sw.p.opts.Ack == AckNone && sw.leaderChanged() {
+			sw.switchingLeader = true
+			rs.closeSend()
+			<-ctx.Done()
+			return nil
+		}
+		checkAfter, err := sw.encodeReady(&lastRequestID)
+		if err != nil {
+			return err
+		}
+		if sw.buf != nil {
+			// A server that stops reading would block this write, and the ack timeout is not checked while it blocks.
+			_ = rs.q.SetWriteDeadline(time.Now().Add(sw.attemptTimeout(sw.p.opts.AckTimeout)))
+			if err := rs.write(ctx, *sw.buf); err != nil {
+				return err
+			}
+			if sw.p.opts.Ack == AckNone {
+				sw.completeSent()
+			}
+			continue
+		}
+		tick.Stop()
+		if checkAfter > 0 {
+			tick.Reset(checkAfter)
+		}
+		select {
+		case <-sw.wake:
+		case <-tick.C:
+			if sw.overdue() {
+				return &ConnectionError{Addr: rs.cn.addr, Err: errAckTimeout}
+			}
+		case <-draining:
+			// The queue is empty and the publisher is closing.
+			draining = nil
+			rs.closeSend()
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+// maxWriteBytes is the size at which the writer stops coalescing frames into one write.
+const maxWriteBytes = 256 << 10
+
+// encodeReady expires overdue batches and encodes those that can be sent into buf. checkAfter is the time until the
+// next deadline, or 0 if there is none. An error means that the current stream cannot send the next batch; nothing is
+// in flight in that case.
+func (sw *shardWriter) encodeReady(lastRequestID *uint64) (checkAfter time.Duration, err error) {
+	if sw.buf != nil && cap(*sw.buf) <= 4*maxWriteBytes {
+		bufferPool.Put(sw.buf)
+	}
+	sw.buf = nil
+	sw.mu.Lock()
+	defer sw.unlockAndNotify()
+	sw.expireLocked()
+	if len(sw.queue) == 0 {
+		return 0, nil
+	}
+	if sw.reopen {
+		return 0, errReopen
+	}
+	now := time.Now()
+	checkAfter = sw.timeLeftLocked()
+	if wait := sw.retryAt.Sub(now); wait > 0 && !sw.rewind {
+		return max(min(checkAfter, wait), time.Millisecond), nil
+	}
+	window := sw.window
+	if sw.probe {
+		// Pipelined batches would be rejected as out of sequence, and periodic rejections could then block all
+		// progress.
+		window = 1
+	}
+	for !sw.rewind && sw.sent < min(len(sw.queue), window) && (sw.buf == nil || len(*sw.buf) < maxWriteBytes) {
+		b := sw.queue[sw.sent]
+		if b.explicitShard && !sw.supportsExplicitShard && b.state != batchDone {
+			if sw.sent == 0 {
+				return 0, errExplicitShardUnsupported
+			}
+			break // wait for the earlier batches first
+		}
+		sw.sent++
+		if b.state == batchDone {
+			continue // it stays queued only to keep completions in order
+		}
+		b.sentAt = now
+		*lastRequestID++
+		b.requestID = *lastRequestID
+		if sw.buf == nil {
+			sw.buf, _ = bufferPool.Get().(*[]byte)
+			*sw.buf = (*sw.buf)[:0]
+		}
+		*sw.buf = sw.appendFrameLocked(*sw.buf, b)
+	}
+	if sw.sent > 0 {
+		checkAfter = min(checkAfter, sw.queue[0].sentAt.Add(sw.p.opts.AckTimeout).Sub(now))
+	}
+	return max(checkAfter, time.Millisecond), nil
+}
+
+// readAcks processes publish responses until the stream fails, and returns the error.
+func (sw *shardWriter) readAcks(ctx context.Context, rs *requestStream) error {
+	for {
+		flags, payload, err := rs.readFrame(ctx)
+		if err != nil {
+			return err
+		}
+		request, offset, rejection, err := parseAck(flags, payload)
+		if err != nil {
+			return err
+		}
+		if err := sw.handleAck(request, offset, rejection); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,103 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+)
+
+var _ broker.Metadata = (*controller.Controller)(nil)
+
+// openJournal opens the journal and consumes the clean-shutdown marker, so that a later crash is detected.
+func (n *Node) openJournal() error {
+	found, err := hasEntries(n.path("shards"))
+	if err != nil {
+		return err
+	}
+	n.journal, err = journal.Open(vfs.OS{}, n.path("journal"),
+		journal.Options{MarksUnknown: found, Logger: n.rootLogger.Named("journal")})
+	if err != nil {
+		return fmt.Errorf("open journal: %w", err)
+	}
+	n.clean = n.journal.TakeClean()
+	return nil
+}
+
+// hasEntries reports whether dir exists and is not empty.
+func hasEntries(dir string) (bool, error) {
+	d, err := os.Open(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	names, err := d.Readdirnames(1)
+	if errors.Is(err, io.EOF) {
+		err = nil // the directory is empty
+	}
+	return len(names) > 0, errors.Join(err, d.Close())
+}
+
+// openBroker creates the broker and its shared storage resources. It does not open any shards.
+func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
+	n.pool = buf.NewPool(n.config.MemoryBudgetBytes / idleBufferDivisor)
+	n.shared = n.newLogResources(now)
+	n.shared.Syncer.Start()
+	var err error
+	n.broker, err = broker.New(broker.Options{
+		Metadata: n.controller, Self: self, Shared: n.shared, Dir: n.path("shards"),
+		CommitOnSync:         n.config.Storage.SyncMode == "on_commit",
+		MaxDecodedBytes:      int(n.config.MaxBatchDecodedBytes),
+		MaintenanceInterval:  n.config.Storage.RetentionInterval,
+		OpenWorkers:          n.config.Storage.OpenParallel,
+		AutoCreateNamespaces: true, // safe on a single node
+		DefaultPartitions:    int32(n.config.Kafka.DefaultPartitions),
+		Quotas:               n.config.Quotas,
+		PublishQueueDepth:    n.config.Native.QueueDepth,
+		PublishWorkers:       n.config.Native.Workers,
+		PublishBytes:         n.config.Native.InflightBytes,
+		PublishQueueWait:     n.config.Native.QueueWait,
+		AckWait:              n.config.Native.AckWait,
+		QuorumTimeout:        n.config.QuorumTimeout,
+		CommitConcurrency:    n.config.Native.CommitConcurrency,
+		Logger:               n.rootLogger, Registerer: n.registry, Now: now,
+	})
+	if err != nil {
+		return fmt.Errorf("create broker: %w", err)
+	}
+	return nil
+}
+
+// idleBufferDivisor limits idle pooled buffers to one quarter of the memory budget.
+const idleBufferDivisor = 4
+
+func (n *Node) newLogResources(now func() time.Time) *log.Shared {
+	s := &n.config.Storage
+	mode := map[string]log.SyncMode{"none": log.SyncNone, "periodic": log.SyncPeriodic,
+		"on_commit": log.SyncOnCommit}[s.SyncMode]
+	metrics := log.NewMetrics(n.registry)
+	return &log.Shared{
+		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Logger: n.rootLogger, Now: now,
+		VerifyAllOnOpen: s.VerifyAllOnOpen, RepairChecksumTail: s.RepairChecksumTail, Preallocate: s.Preallocate,
+		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
+		MaxProducers:             s.ProducersPerShard,
+		ProducerExpiry:           s.ProducerExpiry,
+		CompactionBytesPerSecond: s.CompactionBytesPerSec,
+		Metrics:                  metrics,
+		Files:                    log.NewFileCache(s.MaxOpenFiles, metrics),
+		Tail:                     log.NewTailCache(nil, cmp.Or(s.HotTailBytes, -1), n.pool, metrics),
+		Syncer:                   log.NewSyncer(mode, s.SyncInterval, s.SyncWorkers),
+	}
+}

@@ -1,0 +1,208 @@
+package server
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// process is a call of Main running in the background of a test.
+type process struct {
+	signals chan os.Signal
+	status  chan int
+	lines   chan string
+	ready   string
+}
+
+func startMain(t *testing.T, args ...string) *process {
+	t.Helper()
+	dir := t.TempDir()
+	p := &process{signals: make(chan os.Signal), status: make(chan int, 1), lines: make(chan string, 100),
+		ready: filepath.Join(dir, "ready.json")}
+	out, in := io.Pipe()
+	args = append([]string{
+		"serve", "--data-dir", filepath.Join(dir, "data"), "--kafka-listen", "127.0.0.1:0", "--metrics-listen",
+		"127.0.0.1:0",
+		"--native-listen", "127.0.0.1:0", "--api-listen", "127.0.0.1:0", "--ready-file", p.ready, "--log-format", "json",
+	}, args...)
+	go func() {
+		p.status <- Main(t.Context(), Process{Args: args, Out: in, Err: in, Signals: p.signals, StartTime: time.Now()})
+		_ = in.Close()
+	}()
+	go func() {
+		defer close(p.lines)
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			p.lines <- lines.Text()
+		}
+	}()
+	return p
+}
+
+// waitLine reads log lines until one contains text.
+func (p *process) waitLine(t *testing.T, text string) {
+	t.Helper()
+	deadline := time.NewTimer(testTimeout)
+	defer deadline.Stop()
+	for {
+		select {
+		case line, ok := <-p.lines:
+			if !ok {
+				t.Fatalf("the process ended without a line with %q", text)
+			}
+			if strings.Contains(line, text) {
+				return
+			}
+		case <-deadline.C:
+			t.Fatalf("no line with %q", text)
+		}
+	}
+}
+
+func (p *process) signal(t *testing.T) {
+	t.Helper()
+	select {
+	case p.signals <- os.Interrupt:
+	case <-time.NewTimer(testTimeout).C:
+		t.Fatal("timed out sending the signal")
+	}
+}
+
+func (p *process) wait(t *testing.T) int {
+	t.Helper()
+	for range p.lines { // drain the output so that Main can exit
+	}
+	return <-p.status
+}
+
+func TestMainServesUntilASignal(t *testing.T) {
+	p := startMain(t)
+	p.waitLine(t, `"msg":"serving"`)
+	p.signal(t)
+	p.waitLine(t, `"msg":"drain complete"`)
+	if status := p.wait(t); status != exitOK {
+		t.Errorf("got exit status %d, want 0", status)
+	}
+	if _, err := os.Stat(p.ready); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the ready file was not removed: %v", err)
+	}
+}
+
+func TestSecondSignalEndsThePredrain(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "node.yaml")
+	if err := os.WriteFile(file, []byte("shutdown_predrain_ms: 3600000\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := startMain(t, "--config", file, "--kafka-tls=false", "--kafka-anonymous-tenant", "default")
+	p.waitLine(t, `"msg":"serving"`)
+	p.signal(t)
+	p.waitLine(t, "delaying drain")
+	p.signal(t)
+	p.waitLine(t, "predrain interrupted")
+	if status := p.wait(t); status != exitOK {
+		t.Errorf("got exit status %d, want 0", status)
+	}
+}
+
+func TestSecondSignalForcesTheDrain(t *testing.T) {
+	p := startMain(t)
+	p.waitLine(t, `"msg":"serving"`)
+	text, err := os.ReadFile(p.ready)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := func(of string) string {
+		_, rest, _ := strings.Cut(string(text), `"`+of+`":"`)
+		a, _, _ := strings.Cut(rest, `"`)
+		return a
+	}
+	var d net.Dialer
+	conn, err := d.DialContext(t.Context(), "tcp", addr("kafka"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	// This client never reads its responses, so the drain cannot finish.
+	fillSendBuffer(t, conn, addr("metrics"))
+	p.signal(t)
+	p.waitLine(t, "draining Kafka requests")
+	p.waitLine(t, `still draining Kafka requests","connections":1`)
+	p.signal(t)
+	p.waitLine(t, "shutdown forced")
+	if status := p.wait(t); status != exitFailure {
+		t.Errorf("got exit status %d, want %d", status, exitFailure)
+	}
+}
+
+// fillSendBuffer sends ApiVersions requests without reading, until the server is blocked writing responses.
+func fillSendBuffer(t *testing.T, conn net.Conn, metrics string) {
+	t.Helper()
+	handled := ""
+	requests := bytes.Repeat([]byte{0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff}, 1000)
+	for left := requests; ; {
+		if err := conn.SetWriteDeadline(time.Now().Add(2 * time.Second)); err != nil {
+			t.Fatal(err)
+		}
+		n, err := conn.Write(left)
+		switch {
+		case errors.Is(err, os.ErrDeadlineExceeded) && n == 0:
+			_, body, err := httpGet(t.Context(), metrics, "/metrics")
+			if err != nil {
+				t.Fatal(err)
+			}
+			previous := handled
+			if _, handled, _ = strings.Cut(body, `felix_kafka_requests_total{api="ApiVersions"`); handled == "" {
+				t.Fatal("no requests are counted")
+			}
+			handled, _, _ = strings.Cut(handled, "\n")
+			if handled == previous && !strings.Contains(body, "felix_inflight_requests 0\n") {
+				return
+			}
+		case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
+			t.Fatal(err)
+		}
+		if left = left[n:]; len(left) == 0 {
+			left = requests
+		}
+	}
+}
+
+func TestMainExitStatus(t *testing.T) {
+	tests := []struct {
+		name string
+		args []string
+		want int
+		text string
+	}{
+		{"version", []string{"--version"}, exitOK, "felix "},
+		{"version_command", []string{"version"}, exitOK, "felix " + Version},
+		{"help", []string{"serve", "--help"}, exitOK, "--kafka-listen"},
+		{"print_config", []string{"serve", "--print-config"}, exitOK, "single-node profile"},
+		{"unknown_flag", []string{"serve", "--nope"}, exitUsage, "unknown flag"},
+		{"argument", []string{"serve", "here"}, exitUsage, "unknown command"},
+		{"command", []string{"sreve"}, exitUsage, "unknown command"},
+		{"contradiction_printed", []string{"serve", "--print-config", "--tls-cert", "a.pem"}, exitUsage,
+			"must be set together"},
+		{"contradiction_with_origins", []string{"serve", "--print-config", "--tls-cert", "a.pem"}, exitUsage,
+			"cert: a.pem  # flag --tls-cert"},
+		{"bad_value", []string{"serve", "--fsync", "always"}, exitUsage, "periodic"},
+		{"missing_config", []string{"serve", "--config", "/none.yml"}, exitUsage, "no such file"},
+		{"cannot_start", []string{"serve", "--data-dir", "/dev/null"}, exitFailure, "data directory"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			var out strings.Builder
+			status := Main(t.Context(), Process{Args: tt.args, Out: &out, Err: &out})
+			if status != tt.want || !strings.Contains(out.String(), tt.text) {
+				t.Errorf("got status %d and %q, want %d and %q", status, out.String(), tt.want, tt.text)
+			}
+		})
+	}
+}

@@ -1,0 +1,117 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// register creates the configured tenants, registers this node and creates the internal topics. It returns the node's
+// broker ID.
+func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
+	if err := n.ensureTenants(ctx); err != nil {
+		return ids.NoBroker, err
+	}
+	host, port, err := n.advertisedKafkaAddr()
+	if err != nil {
+		return ids.NoBroker, err
+	}
+	res, err := n.propose(ctx, cluster.RegisterNode{ID: ids.NodeID(n.config.NodeID), KafkaHost: host, KafkaPort: port,
+		Clean: n.clean})
+	if err != nil {
+		return ids.NoBroker, fmt.Errorf("register the node: %w", err)
+	}
+	return res.Node.Broker, n.ensureGroupsTopic(ctx)
+}
+
+// propose applies a metadata command. It returns an error if the proposal fails or the command is rejected.
+func (n *Node) propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+	res, err := n.controller.Propose(ctx, cmd)
+	if err == nil {
+		err = res.Err
+	}
+	return res, err
+}
+
+// ensureTenants creates the anonymous tenant and the tenants of static SASL users, each with the default namespace.
+func (n *Node) ensureTenants(ctx context.Context) error {
+	names := make([]string, 0, len(n.config.Kafka.PlainUsers)+1)
+	if t := n.config.Kafka.AnonymousTenant; t != "" {
+		names = append(names, t)
+	}
+	for _, u := range n.config.Kafka.PlainUsers {
+		names = append(names, u.Tenant)
+	}
+	for _, name := range names {
+		if n.controller.Image().Tenant(name) == nil {
+			if _, err := n.propose(ctx, cluster.CreateTenant{Name: name}); err != nil {
+				return fmt.Errorf("create tenant %s: %w", name, err)
+			}
+		}
+		if n.controller.Image().Namespace(name, n.config.Kafka.DefaultNamespace) == nil {
+			cmd := cluster.CreateNamespace{Tenant: name, Name: n.config.Kafka.DefaultNamespace}
+			if _, err := n.propose(ctx, cmd); err != nil {
+				return fmt.Errorf("create namespace %s of tenant %s: %w", cmd.Name, name, err)
+			}
+		}
+	}
+	return nil
+}
+
+// openController starts the controller on the embedded Raft store. A single member elects itself immediately.
+func (n *Node) openController(ctx context.Context) error {
+	c, err := controller.Open(ctx, controller.Options{
+		Store: raftstore.Opener(raftstore.Options{Dir: n.path("raft"), Node: ids.NodeID(n.config.NodeID),
+			Logger: n.rootLogger, Registerer: n.registry}),
+		// A new cluster starts with the anonymous tenant.
+		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
+		Defaults: n.topicDefaults(),
+		Logger:   n.rootLogger, Registerer: n.registry,
+	})
+	if err != nil {
+		return fmt.Errorf("open controller: %w", err)
+	}
+	n.controller = c
+	return nil
+}
+
+// topicDefaults returns Kafka's default topic config with the node's storage settings applied.
+func (n *Node) topicDefaults() *cluster.TopicConfig {
+	s := &n.config.Storage
+	c := cluster.DefaultTopicConfig()
+	c.SegmentBytes = s.SegmentBytes
+	c.RetentionBytes = s.RetentionBytes
+	c.RetentionMs = max(s.Retention.Milliseconds(), -1)
+	c.IndexIntervalBytes = int32(s.IndexSpacingBytes)
+	c.Preallocate = s.Preallocate
+	return c
+}
+
+// watchMetadata passes each new metadata image to the group coordinator and then to the Kafka server, until
+// stopMetadataWatch is called. This order lets pending group requests of a deleted tenant get a response before their
+// connections close.
+func (n *Node) watchMetadata(ctx context.Context) {
+	follow, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	n.stopMetadataWatch = cancel
+	n.wg.Go(func() {
+		for {
+			changed := n.controller.Changed()
+			img := n.controller.Image()
+			if n.groups != nil {
+				n.groups.Apply(img)
+			}
+			if n.kafka != nil {
+				n.kafka.Apply(img)
+			}
+			select {
+			case <-follow.Done():
+				return
+			case <-changed:
+			}
+		}
+	})
+}

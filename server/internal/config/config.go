@@ -1,0 +1,99 @@
+package config
+
+import (
+	"path/filepath"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+)
+
+// Config is a node's validated configuration, as returned by Load. The settings table defines the name, default,
+// range and meaning of each field.
+type Config struct {
+	NodeID        string
+	Roles         []string
+	DataDir       string
+	MetricsListen string // address for metrics, probes and profiles; "" disables them
+
+	ReadyFile     string
+	AllowInsecure bool
+
+	LogLevels string // "info" or "component=level,..."
+	LogFormat string // "text" or "json"
+
+	MemoryBudgetBytes    int64
+	MaxBatchDecodedBytes int64
+	QuorumTimeout        time.Duration
+	ShutdownPredrain     time.Duration
+	ShutdownDrain        time.Duration
+
+	Kafka   KafkaConfig
+	Groups  GroupsConfig
+	Native  NativeConfig
+	TLS     TLSConfig
+	API     APIConfig
+	Quotas  broker.PublishQuotas
+	Storage StorageConfig
+
+	NativeListen, APIListen string // "" disables the listener
+	PeerListen              string // reserved: validated but not served
+
+	// Development enables development mode, in which the node issues its own tokens. Load sets it when no access or
+	// cluster setting is configured.
+	Development bool
+}
+
+// KafkaConfig configures the Kafka listener.
+type KafkaConfig struct {
+	Listen              string // "" disables the listener
+	Advertise           string // "" means the bound listen address
+	TLS                 bool
+	AnonymousTenant     string
+	DefaultNamespace    string
+	AutoCreateTopics    bool
+	DefaultPartitions   int
+	MaxConnections      int // 0 is unlimited
+	MaxConnectionsPerIP int // 0 is unlimited
+	AuthTimeout         time.Duration
+	MaxRequestBytes     int64
+	PlainUsers          []Credential
+}
+
+// Credential is a statically configured SASL PLAIN user. The user name is the tenant.
+type Credential struct {
+	Tenant   string
+	Password string
+}
+
+// TLSConfig holds the server certificates and the TLS requirements for clients.
+type TLSConfig struct {
+	CertFile, KeyFile, ClientCAFile string
+	RequireCert                     bool
+	BindSubject                     bool   // require the client certificate to match the principal
+	RequireALPN                     bool   // require native clients to offer the ALPN protocol felix/1
+	ExportFile                      string // destination for a copy of the generated CA certificate
+	APICertFile, APIKeyFile         string // if empty, the API uses plain HTTP
+}
+
+// StorageConfig configures the logs. Topic configs override the fields that have a Kafka equivalent.
+type StorageConfig struct {
+	SyncMode                  string // none, periodic, on_commit
+	SyncInterval              time.Duration
+	SegmentBytes              int64
+	RetentionBytes            int64         // -1 unlimited
+	Retention                 time.Duration // negative unlimited
+	RetentionInterval         time.Duration
+	IndexSpacingBytes         int64
+	Preallocate               bool
+	VerifyAllOnOpen           bool
+	RepairChecksumTail        bool
+	CompactionBytesPerSec     int64 // 0 unlimited
+	ProducersPerShard         int
+	ProducerExpiry            time.Duration
+	HotTailBytes              int64
+	MaxOpenFiles              int // 0 derives it from the process limit
+	SyncWorkers, OpenParallel int
+}
+
+// DevDir returns the directory of the development credentials and the generated certificate.
+func (c *Config) DevDir() string { return filepath.Join(c.DataDir, "dev") }

@@ -1,0 +1,105 @@
+package config
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+)
+
+// logLevels is the parsed log setting: a default level and overrides by logger name.
+type logLevels struct {
+	base       zapcore.Level
+	components map[string]zapcore.Level
+}
+
+// parseLevels parses a comma-separated list of "level" and "component=level" entries.
+func parseLevels(s string) (logLevels, error) {
+	out := logLevels{base: zapcore.InfoLevel, components: map[string]zapcore.Level{}}
+	for part := range strings.SplitSeq(s, ",") {
+		part = strings.TrimSpace(part)
+		component, text, named := strings.Cut(part, "=")
+		if !named {
+			component, text = "", part
+		}
+		level, err := zapcore.ParseLevel(text)
+		if err != nil || level > zapcore.ErrorLevel {
+			return logLevels{}, fmt.Errorf("%q is not one of debug, info, warn, error", text)
+		}
+		if named {
+			out.components[component] = level
+		} else {
+			out.base = level
+		}
+	}
+	return out, nil
+}
+
+// levelFor returns the level of the longest component that is a dotted prefix of logger, or the default level.
+func (l logLevels) levelFor(logger string) zapcore.Level {
+	for name := logger; name != ""; {
+		if level, ok := l.components[name]; ok {
+			return level
+		}
+		dot := strings.LastIndexByte(name, '.')
+		if dot < 0 {
+			break
+		}
+		name = name[:dot]
+	}
+	return l.base
+}
+
+// lowest returns the most verbose configured level.
+func (l logLevels) lowest() zapcore.Level {
+	low := l.base
+	for _, level := range l.components {
+		low = min(low, level)
+	}
+	return low
+}
+
+// componentCore is a zapcore.Core that filters entries by the level configured for their logger name.
+type componentCore struct {
+	zapcore.Core
+	levels logLevels
+}
+
+// Check drops entries below their component's level.
+func (c componentCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+	if e.Level < c.levels.levelFor(e.LoggerName) {
+		return ce
+	}
+	return c.Core.Check(e, ce)
+}
+
+// With returns a child core with the same filter.
+func (c componentCore) With(fields []zapcore.Field) zapcore.Core {
+	return componentCore{Core: c.Core.With(fields), levels: c.levels}
+}
+
+// NewLogger returns a logger that writes one line per entry to out, in the configured format and levels.
+func NewLogger(c *Config, out io.Writer) (*zap.Logger, error) {
+	l, err := parseLevels(c.LogLevels)
+	if err != nil {
+		return nil, err
+	}
+	enc := zap.NewProductionEncoderConfig()
+	enc.EncodeTime = zapcore.TimeEncoderOfLayout(time.RFC3339Nano)
+	enc.EncodeDuration = zapcore.StringDurationEncoder
+	var encoder zapcore.Encoder
+	if c.LogFormat == "json" {
+		encoder = zapcore.NewJSONEncoder(enc)
+	} else {
+		enc.EncodeTime = zapcore.TimeEncoderOfLayout("2006-01-02T15:04:05.000Z07:00")
+		enc.EncodeLevel = zapcore.CapitalLevelEncoder
+		enc.ConsoleSeparator = "  "
+		encoder = zapcore.NewConsoleEncoder(enc)
+	}
+	core := zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(out)), l.lowest())
+	return zap.New(componentCore{Core: core, levels: l}, zap.ErrorOutput(zapcore.Lock(os.Stderr))), nil
+}

@@ -1,0 +1,165 @@
+package config
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+//go:generate go test -count=1 -run ^TestConfigurationDocument$ . -rewrite
+
+// setting describes one configuration setting. Doc is written for operators, because help and
+// docs/reference/configuration.md are generated from it.
+type setting struct {
+	Key        string // dotted key in the configuration file; "" if not allowed there
+	Env        string // environment variable
+	Flag       string // "" if there is no flag
+	Kind       string // addr, path, text, enum, bool, n, bytes, ms, s, min, list
+	Default    string // in the syntax that binding.set parses
+	DevDefault string // default in development mode, if different
+	Doc        string
+
+	Insecure        bool // weakens security: not allowed in a file, and logs a warning when enabled
+	Secret          bool // never printed
+	DisablesDevMode bool // configures access or cluster membership, so setting it turns development mode off
+
+	bind func(*Config) binding
+}
+
+// name returns the name used in messages: the file key, or the environment variable if there is no key.
+func (s setting) name() string {
+	if s.Key != "" {
+		return s.Key
+	}
+	return s.Env
+}
+
+const (
+	kib      = 1 << 10
+	mib      = 1 << 20
+	gib      = 1 << 30
+	maxBytes = math.MaxInt64
+	day      = 24 * time.Hour
+	century  = 36525 * day // upper limit for duration settings
+)
+
+// settings returns all settings in the order used by the documentation and --print-config.
+func settings() []setting {
+	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), apiSettings(),
+		tlsSettings(), quotaSettings(), storageSettings())
+}
+
+func processSettings() []setting {
+	return []setting{
+		{
+			Key: "node_id", Env: "FELIX_NODE_ID", Flag: "node-id", Kind: "text", Default: "node-1", DisablesDevMode: true,
+			Doc: "Stable name of this node. It is stored in the data directory, and startup fails if the " +
+				"directory belongs to another node.",
+			bind: func(c *Config) binding { return bindString(&c.NodeID) },
+		},
+		{
+			Key: "roles", Env: "FELIX_ROLES", Flag: "roles", Kind: "list", Default: "broker,controller",
+			DisablesDevMode: true,
+			Doc:             "Roles of this process. This release supports only `broker,controller`.",
+			bind:            func(c *Config) binding { return bindList(&c.Roles) },
+		},
+		{
+			Key: "data_dir", Env: "FELIX_DURABLE_STORAGE_DIR", Flag: "data-dir", Kind: "path", Default: "data",
+			Doc: "Directory for all of the node's data: records, metadata and generated keys. Only one process " +
+				"can use it at a time.",
+			bind: func(c *Config) binding { return bindString(&c.DataDir) },
+		},
+		{
+			Key: "metrics_bind", Env: "FELIX_BROKER_METRICS_BIND", Flag: "metrics-listen", Kind: "addr",
+			Default: "127.0.0.1:8080",
+			Doc: "Address of the unauthenticated HTTP listener for metrics and health probes. On loopback it also " +
+				"serves pprof. Empty disables it; port 0 picks a free port.",
+			bind: func(c *Config) binding { return bindAddr(&c.MetricsListen) },
+		},
+		{
+			Key: "ready_file", Env: "FELIX_READY_FILE", Flag: "ready-file", Kind: "path", Default: "",
+			Doc:  "Path of a JSON file that the node writes when it is ready, listing its bound addresses.",
+			bind: func(c *Config) binding { return bindString(&c.ReadyFile) },
+		},
+		{
+			Env: "FELIX_ALLOW_INSECURE", Flag: "allow-insecure", Kind: "bool", Default: "false", Insecure: true,
+			DisablesDevMode: true,
+			Doc:             "Allow anonymous or plaintext listeners on non-loopback addresses.",
+			bind:            func(c *Config) binding { return bindBool(&c.AllowInsecure) },
+		},
+		{
+			Key: "log", Env: "FELIX_LOG", Flag: "log", Kind: "text", Default: "info",
+			Doc: "Log level (`debug`, `info`, `warn` or `error`), optionally per component: " +
+				"`info,kafkaproto=debug,log=warn`.",
+			bind: func(c *Config) binding { return bindString(&c.LogLevels) },
+		},
+		{
+			Key: "log_format", Env: "FELIX_LOG_FORMAT", Flag: "log-format", Kind: "enum", Default: "text",
+			Doc:  "Log format, `text` or `json`. The log goes to standard output, one entry per line.",
+			bind: func(c *Config) binding { return bindEnum(&c.LogFormat, "text", "json") },
+		},
+		{
+			Key: "memory_budget_bytes", Env: "FELIX_MEMORY_BUDGET_BYTES", Kind: "bytes", Default: "256MiB",
+			Doc: "Maximum memory for requests and responses in flight. At the limit, connections wait. Must be at " +
+				"least `kafka.max_request_bytes` and `max_batch_decoded_bytes`.",
+			bind: func(c *Config) binding { return bindBytes(&c.MemoryBudgetBytes, 16*mib, maxBytes) },
+		},
+		{
+			Key: "max_batch_decoded_bytes", Env: "FELIX_MAX_BATCH_DECODED_BYTES", Kind: "bytes", Default: "16MiB",
+			Doc:  "Maximum decompressed size of one record batch.",
+			bind: func(c *Config) binding { return bindBytes(&c.MaxBatchDecodedBytes, mib, gib) },
+		},
+		{
+			Key: "publish_quorum_timeout_ms", Env: "FELIX_PUBLISH_QUORUM_TIMEOUT_MS", Kind: "ms", Default: "5000",
+			Doc: "Maximum time an acks=all produce request waits for replication. The request's own timeout " +
+				"applies if it is shorter.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.QuorumTimeout, time.Millisecond, time.Millisecond, time.Hour)
+			},
+		},
+		{
+			Key: "shutdown_predrain_ms", Env: "FELIX_SHUTDOWN_PREDRAIN_MS", Kind: "ms", Default: "0",
+			Doc: "How long the node keeps serving at shutdown after `/ready` starts failing, so that load " +
+				"balancers can remove it first.",
+			bind: func(c *Config) binding { return bindDuration(&c.ShutdownPredrain, time.Millisecond, 0, time.Hour) },
+		},
+		{
+			Key: "shutdown_drain_timeout_ms", Env: "FELIX_SHUTDOWN_DRAIN_TIMEOUT_MS", Kind: "ms", Default: "25000",
+			Doc: "Time limit for a graceful shutdown. When it expires, remaining requests are aborted and the exit " +
+				"status is 1.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.ShutdownDrain, time.Millisecond, time.Millisecond, time.Hour)
+			},
+		},
+		{
+			Key: "quic_bind", Env: "FELIX_QUIC_BIND", Flag: "native-listen", Kind: "addr", Default: "",
+			DevDefault: "127.0.0.1:5000",
+			Doc: "Address of the native protocol listener (QUIC over UDP), which always requires TLS 1.3 and a " +
+				"token. Empty disables it; port 0 picks a free port.",
+			bind: func(c *Config) binding { return bindAddr(&c.NativeListen) },
+		},
+		{
+			Key: "api_bind", Env: "FELIX_CONTROLPLANE_BIND", Flag: "api-listen", Kind: "addr", Default: "",
+			DevDefault: "127.0.0.1:8443",
+			Doc: "Address of the control-plane API. Without `api_tls_cert` it uses plain HTTP, which is meant for " +
+				"loopback. Empty disables it; port 0 picks a free port.",
+			bind: func(c *Config) binding { return bindAddr(&c.APIListen) },
+		},
+		{
+			Key: "api_tls_cert", Env: "FELIX_CONTROLPLANE_TLS_CERT", Kind: "path", Default: "", DisablesDevMode: true,
+			Doc:  "Certificate chain (PEM) that enables HTTPS on the control-plane API. Requires `api_tls_key`.",
+			bind: func(c *Config) binding { return bindString(&c.TLS.APICertFile) },
+		},
+		{
+			Key: "api_tls_key", Env: "FELIX_CONTROLPLANE_TLS_KEY", Kind: "path", Default: "", DisablesDevMode: true,
+			Doc:  "Private key (PEM) for `api_tls_cert`.",
+			bind: func(c *Config) binding { return bindString(&c.TLS.APIKeyFile) },
+		},
+		{
+			Key: "peer_bind", Env: "FELIX_INTERNAL_BIND", Flag: "peer-listen", Kind: "addr", Default: "",
+			DisablesDevMode: true,
+			Doc:             "Address for traffic between nodes. Reserved: this release runs a single node and does not listen on it.",
+			bind:            func(c *Config) binding { return bindAddr(&c.PeerListen) },
+		},
+	}
+}

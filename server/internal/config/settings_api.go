@@ -1,0 +1,133 @@
+package config
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// APIConfig configures the control-plane API and the bootstrap listener. The API's address and certificate are in
+// Config and TLSConfig.
+type APIConfig struct {
+	Region                   string
+	ReadyTimeout, ReadyCache time.Duration
+
+	Bootstrap                         bool
+	BootstrapListen                   string
+	BootstrapToken, BootstrapPrevious string
+	DevTokens                         bool
+	// Setting these three files enables mutual TLS. Either all or none must be set.
+	BootstrapCertFile, BootstrapKeyFile, BootstrapClientCAFile string
+	TokenTTL                                                   time.Duration
+}
+
+func apiSettings() []setting {
+	return []setting{
+		{
+			Key: "region_id", Env: "FELIX_REGION_ID", Kind: "text", Default: "local", DisablesDevMode: true,
+			Doc:  "Region of this node. Streams that require another region cannot be placed on it.",
+			bind: func(c *Config) binding { return bindString(&c.API.Region) },
+		},
+		{
+			Key: "readiness_timeout_ms", Env: "FELIX_READINESS_TIMEOUT_MS", Kind: "ms", Default: "2000",
+			Doc: "Time limit for the control-plane API's readiness check.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.API.ReadyTimeout, time.Millisecond, 10*time.Millisecond, time.Minute)
+			},
+		},
+		{
+			Key: "readiness_cache_ttl_ms", Env: "FELIX_READINESS_CACHE_TTL_MS", Kind: "ms", Default: "1000",
+			Doc: "How long the control-plane API caches the result of its readiness check.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.API.ReadyCache, time.Millisecond, time.Millisecond, time.Minute)
+			},
+		},
+		{
+			Key: "exchange_token_ttl_seconds", Env: "FELIX_EXCHANGE_TOKEN_TTL_SECONDS", Kind: "s", Default: "900",
+			DevDefault: "3600",
+			Doc:        "Lifetime of access tokens issued by the control-plane API.",
+			bind:       func(c *Config) binding { return bindDuration(&c.API.TokenTTL, time.Second, time.Second, day) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_ENABLED", Kind: "bool", Default: "false", DisablesDevMode: true,
+			Doc: "Enable the bootstrap listener, which creates a tenant's first signing key and administrators. " +
+				"Requires `FELIX_BOOTSTRAP_TOKEN`.",
+			bind: func(c *Config) binding { return bindBool(&c.API.Bootstrap) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_BIND_ADDR", Kind: "addr", Default: "127.0.0.1:9095", DisablesDevMode: true,
+			Doc: "Address of the bootstrap listener. It uses plain HTTP, meant for loopback, unless " +
+				"`FELIX_BOOTSTRAP_TLS_CERT` is set. Port 0 picks a free port.",
+			bind: func(c *Config) binding { return bindAddr(&c.API.BootstrapListen) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_TOKEN", Kind: "text", Default: "", Secret: true, DisablesDevMode: true,
+			Doc:  "Shared secret that bootstrap requests must send in the `X-Felix-Bootstrap-Token` header.",
+			bind: func(c *Config) binding { return bindString(&c.API.BootstrapToken) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_TOKEN_PREVIOUS", Kind: "text", Default: "", Secret: true, DisablesDevMode: true,
+			Doc:  "Previous value of `FELIX_BOOTSTRAP_TOKEN`, still accepted while the secret is being rotated.",
+			bind: func(c *Config) binding { return bindString(&c.API.BootstrapPrevious) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_DEV_TOKENS", Kind: "bool", Default: "false", Insecure: true, DisablesDevMode: true,
+			Doc: "Let holders of the bootstrap token issue full-access tokens for any principal, for development. " +
+				"Requires a loopback bootstrap address.",
+			bind: func(c *Config) binding { return bindBool(&c.API.DevTokens) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_TLS_CERT", Kind: "path", Default: "", DisablesDevMode: true,
+			Doc: "Certificate chain (PEM) for the bootstrap listener. Requires `FELIX_BOOTSTRAP_TLS_KEY` and " +
+				"`FELIX_BOOTSTRAP_TLS_CLIENT_CA`.",
+			bind: func(c *Config) binding { return bindString(&c.API.BootstrapCertFile) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_TLS_KEY", Kind: "path", Default: "", DisablesDevMode: true,
+			Doc:  "Private key (PEM) for `FELIX_BOOTSTRAP_TLS_CERT`.",
+			bind: func(c *Config) binding { return bindString(&c.API.BootstrapKeyFile) },
+		},
+		{
+			Env: "FELIX_BOOTSTRAP_TLS_CLIENT_CA", Kind: "path", Default: "", DisablesDevMode: true,
+			Doc:  "CA certificate (PEM) that must have signed the certificate of every bootstrap client.",
+			bind: func(c *Config) binding { return bindString(&c.API.BootstrapClientCAFile) },
+		},
+	}
+}
+
+// validate rejects incomplete or insecure bootstrap settings and an empty region.
+func (c *APIConfig) validate(allowInsecure bool) []error {
+	var errs errorList
+	if c.BootstrapToken == "" && c.BootstrapPrevious != "" {
+		errs.addf("FELIX_BOOTSTRAP_TOKEN_PREVIOUS requires FELIX_BOOTSTRAP_TOKEN")
+	}
+	if c.Bootstrap && c.BootstrapToken == "" {
+		errs.addf("FELIX_BOOTSTRAP_ENABLED requires FELIX_BOOTSTRAP_TOKEN")
+	}
+	if tls := []string{c.BootstrapCertFile, c.BootstrapKeyFile, c.BootstrapClientCAFile}; slices.Contains(tls, "") &&
+		strings.Join(tls, "") != "" {
+		errs.addf("set all three or none of FELIX_BOOTSTRAP_TLS_CERT, FELIX_BOOTSTRAP_TLS_KEY and " +
+			"FELIX_BOOTSTRAP_TLS_CLIENT_CA")
+	}
+	if c.Bootstrap && !allowInsecure && !IsLoopback(c.BootstrapListen) && c.BootstrapCertFile == "" {
+		errs.addf("FELIX_BOOTSTRAP_BIND_ADDR %s is reachable from other machines and sends the bootstrap token in "+
+			"clear text: "+
+			"bind 127.0.0.1, set FELIX_BOOTSTRAP_TLS_CERT, or pass --allow-insecure", c.BootstrapListen)
+	}
+	if c.DevTokens && (!c.Bootstrap || !IsLoopback(c.BootstrapListen)) {
+		errs.addf("FELIX_BOOTSTRAP_DEV_TOKENS requires FELIX_BOOTSTRAP_ENABLED=true and a loopback " +
+			"FELIX_BOOTSTRAP_BIND_ADDR")
+	}
+	if c.Region == "" {
+		errs.addf("region_id is empty")
+	}
+	return errs
+}
+
+// warnings returns a warning for each insecure API setting that is enabled.
+func (c *APIConfig) warnings() []string {
+	if c.DevTokens {
+		return []string{"FELIX_BOOTSTRAP_DEV_TOKENS is on: anyone with the bootstrap token can act as any principal"}
+	}
+	return nil
+}

@@ -1,0 +1,110 @@
+package config
+
+import (
+	"math"
+	"time"
+)
+
+func storageSettings() []setting {
+	return []setting{
+		{
+			Key: "storage.fsync_mode", Env: "FELIX_DURABLE_FSYNC_MODE", Flag: "fsync", Kind: "enum", Default: "periodic",
+			Doc: "When records are fsynced: `none` leaves it to the operating system, `periodic` syncs every " +
+				"`storage.fsync_interval_ms`, and `on_commit` syncs before acknowledging.",
+			bind: func(c *Config) binding { return bindEnum(&c.Storage.SyncMode, "none", "periodic", "on_commit") },
+		},
+		{
+			Key: "storage.fsync_interval_ms", Env: "FELIX_DURABLE_FSYNC_INTERVAL_MS", Kind: "ms", Default: "250",
+			Doc: "Interval between fsyncs in `periodic` mode. A machine crash can lose the records written since " +
+				"the last fsync. Must be positive.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.Storage.SyncInterval, time.Millisecond, time.Millisecond, time.Hour)
+			},
+		},
+		{
+			Key: "storage.segment_bytes", Env: "FELIX_DURABLE_SEGMENT_BYTES", Kind: "bytes", Default: "256MiB",
+			Doc:  "Size at which a log rolls to a new segment. The topic config `segment.bytes` overrides it.",
+			bind: func(c *Config) binding { return bindBytes(&c.Storage.SegmentBytes, mib, math.MaxInt32) },
+		},
+		{
+			Key: "storage.retention_bytes", Env: "FELIX_DURABLE_RETENTION_BYTES", Kind: "bytes", Default: "-1",
+			Doc: "Bytes retained per partition, or -1 for unlimited. This limit never deletes the active segment. " +
+				"The topic config `retention.bytes` overrides it.",
+			bind: func(c *Config) binding { return bindBytes(&c.Storage.RetentionBytes, -1, maxBytes) },
+		},
+		{
+			Key: "storage.retention_seconds", Env: "FELIX_DURABLE_RETENTION_SECONDS", Kind: "s", Default: "604800",
+			Doc: "Age, by record timestamp, at which a segment is deleted, or -1 for never. An expired active " +
+				"segment is rolled and deleted too. The topic config `retention.ms` overrides it.",
+			bind: func(c *Config) binding { return bindDuration(&c.Storage.Retention, time.Second, -time.Second, century) },
+		},
+		{
+			Key: "storage.retention_interval_seconds", Env: "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS", Kind: "s",
+			Default: "60",
+			Doc:     "Interval between retention and compaction checks.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.Storage.RetentionInterval, time.Second, time.Second, day)
+			},
+		},
+		{
+			Key: "storage.index_spacing_bytes", Env: "FELIX_DURABLE_INDEX_SPACING_BYTES", Kind: "bytes", Default: "4096",
+			Doc:  "Bytes of log data between entries in the offset and time indexes.",
+			bind: func(c *Config) binding { return bindBytes(&c.Storage.IndexSpacingBytes, 512, 16*mib) },
+		},
+		{
+			Key: "storage.preallocate", Env: "FELIX_DURABLE_PREALLOCATE", Kind: "bool", Default: "true",
+			Doc:  "Preallocate disk space as a segment grows.",
+			bind: func(c *Config) binding { return bindBool(&c.Storage.Preallocate) },
+		},
+		{
+			Key: "storage.verify_all_on_open", Env: "FELIX_DURABLE_VERIFY_ALL_ON_OPEN", Kind: "bool", Default: "false",
+			Doc:  "Verify every checksum of every segment at startup, instead of only the data that recovery must scan.",
+			bind: func(c *Config) binding { return bindBool(&c.Storage.VerifyAllOnOpen) },
+		},
+		{
+			Key: "storage.repair_checksum_tail", Env: "FELIX_DURABLE_REPAIR_CHECKSUM_TAIL", Kind: "bool", Default: "false",
+			Doc: "At startup, truncate a log's last batch if it is complete but has a bad checksum. If `false`, " +
+				"such a log fails to open.",
+			bind: func(c *Config) binding { return bindBool(&c.Storage.RepairChecksumTail) },
+		},
+		{
+			Key: "storage.compaction_bytes_per_sec", Env: "FELIX_STORAGE_COMPACTION_BYTES_PER_SEC", Kind: "bytes",
+			Default: "64MiB",
+			Doc:     "I/O rate limit for compaction, counting reads and writes together. 0 means unlimited.",
+			bind:    func(c *Config) binding { return bindBytes(&c.Storage.CompactionBytesPerSec, 0, maxBytes) },
+		},
+		{
+			Key: "storage.producers_per_shard", Env: "FELIX_PRODUCERS_PER_SHARD", Kind: "n", Default: "100000",
+			Doc: "Maximum number of idempotent producers tracked per partition. At the limit, the least recently " +
+				"active one is evicted.",
+			bind: func(c *Config) binding { return bindInt(&c.Storage.ProducersPerShard, 1, math.MaxInt32) },
+		},
+		{
+			Key: "storage.producer_expiry_seconds", Env: "FELIX_PRODUCER_EXPIRY_SECONDS", Kind: "s", Default: "86400",
+			Doc: "How long the state of an idle idempotent producer is kept.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.Storage.ProducerExpiry, time.Second, time.Second, century)
+			},
+		},
+		{
+			Key: "storage.hot_tail_bytes", Env: "FELIX_HOT_TAIL_BYTES", Kind: "bytes", Default: "16MiB",
+			Doc:  "Size of the in-memory cache of recently written batches, shared by all logs. 0 disables it.",
+			bind: func(c *Config) binding { return bindBytes(&c.Storage.HotTailBytes, 0, 64*gib) },
+		},
+		{
+			Key: "storage.max_open_files", Env: "FELIX_MAX_OPEN_FILES", Kind: "n", Default: "0",
+			Doc:  "Maximum number of open segment files. 0 uses a third of the process's file limit, up to 4,096.",
+			bind: func(c *Config) binding { return bindInt(&c.Storage.MaxOpenFiles, 0, 1<<20) },
+		},
+		{
+			Key: "storage.sync_workers", Env: "FELIX_SYNC_WORKERS", Kind: "n", Default: "4",
+			Doc:  "Maximum number of concurrent fsyncs.",
+			bind: func(c *Config) binding { return bindInt(&c.Storage.SyncWorkers, 1, 256) },
+		},
+		{
+			Key: "storage.open_parallel", Env: "FELIX_OPEN_PARALLEL", Kind: "n", Default: "4",
+			Doc:  "Number of logs recovered in parallel at startup.",
+			bind: func(c *Config) binding { return bindInt(&c.Storage.OpenParallel, 1, 256) },
+		},
+	}
+}

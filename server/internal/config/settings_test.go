@@ -1,0 +1,114 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/google/go-cmp/cmp"
+)
+
+const (
+	configurationDocument = "../../../docs/reference/configuration.md"
+	generatedBegin        = "<!-- generated from server/internal/config by make generate: begin -->\n"
+	generatedEnd          = "<!-- generated: end -->\n"
+)
+
+// settingsMarkdown renders the settings tables of docs/reference/configuration.md.
+func settingsMarkdown() string {
+	sections := []struct {
+		title string
+		table []setting
+	}{
+		{"Process", processSettings()},
+		{"Kafka listener", kafkaSettings()},
+		{"Kafka groups", groupSettings()},
+		{"Native listener", nativeSettings()},
+		{"Control-plane API", apiSettings()},
+		{"TLS", tlsSettings()},
+		{"Publish quotas", quotaSettings()},
+		{"Storage", storageSettings()},
+	}
+	cell := func(s string) string {
+		if s == "" {
+			return "-"
+		}
+		return "`" + s + "`"
+	}
+	var b strings.Builder
+	for _, section := range sections {
+		fmt.Fprintf(&b, "\n### %s\n\n| File key | Environment | Flag | Type | Default | Description "+
+			"|\n|---|---|---|---|---|---|\n", section.title)
+		for _, s := range section.table {
+			key, flagName, def := cell(s.Key), "-", cell(s.Default)
+			if s.Flag != "" {
+				flagName = "`--" + s.Flag + "`"
+			}
+			if s.Default == "" {
+				def = "unset"
+			}
+			if s.DevDefault != "" {
+				def += "; development mode: `" + s.DevDefault + "`"
+			}
+			doc := s.Doc
+			if s.Insecure {
+				doc += " **Weakens security.**"
+			}
+			fmt.Fprintf(&b, "| %s | `%s` | %s | %s | %s | %s |\n", key, s.Env, flagName, s.Kind, def, doc)
+		}
+	}
+	return b.String()
+}
+
+// TestConfigurationDocument checks that docs/reference/configuration.md matches the settings table.
+func TestConfigurationDocument(t *testing.T) {
+	text := settingsMarkdown()
+	for _, s := range settings() {
+		if !strings.Contains(text, "`"+s.name()+"`") {
+			t.Errorf("%s is in no section", s.name())
+		}
+	}
+	testutil.GoldenSection(t, configurationDocument, generatedBegin, generatedEnd, text+"\n")
+}
+
+// Settings have unique names, descriptions, and defaults that round-trip.
+func TestSettingsTable(t *testing.T) {
+	seen := map[string]bool{}
+	for _, s := range settings() {
+		for _, name := range []string{"key " + s.Key, "env " + s.Env, "flag " + s.Flag} {
+			if strings.HasSuffix(name, " ") {
+				continue
+			}
+			if seen[name] {
+				t.Errorf("%s appears twice", name)
+			}
+			seen[name] = true
+		}
+		if s.Env == "" || !strings.HasPrefix(s.Env, envPrefix) {
+			t.Errorf("%s has no FELIX_ variable", s.name())
+		}
+		if s.Insecure && s.Key != "" {
+			t.Errorf("%s is insecure but has a file key", s.name())
+		}
+		if s.Doc == "" || !strings.HasSuffix(s.Doc, ".") {
+			t.Errorf("%s: the description must end with a period", s.name())
+		}
+		for _, text := range []string{s.Default, s.DevDefault} {
+			if text == "" {
+				continue
+			}
+			var c, again Config
+			if err := s.bind(&c).set(text); err != nil {
+				t.Errorf("%s: %q does not parse: %v", s.name(), text, err)
+				continue
+			}
+			if err := s.bind(&again).set(s.bind(&c).get()); err != nil {
+				t.Errorf("%s: %q does not read back: %v", s.name(), text, err)
+			}
+			if diff := cmp.Diff(c, again); diff != "" {
+				t.Errorf("%s: %s", s.name(), diff)
+			}
+		}
+	}
+}

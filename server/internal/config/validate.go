@@ -1,0 +1,254 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// validate checks for invalid combinations of settings and reports all of them in one error.
+func (l *Loaded) validate() error {
+	c := &l.Config
+	var errs errorList
+	if c.NodeID == "" || strings.ContainsAny(c.NodeID, " /\\\x00") {
+		errs.addf("node_id %q must be a name without spaces and slashes", c.NodeID)
+	}
+	roles := slices.Sorted(slices.Values(c.Roles))
+	if !slices.Equal(roles, []string{"broker", "controller"}) {
+		errs.addf("roles %q: this release runs a single node, so roles must be broker,controller",
+			strings.Join(c.Roles, ","))
+	}
+	if c.DataDir == "" {
+		errs.addf("data_dir must not be empty: set --data-dir")
+	}
+	errs = append(errs, c.Native.validate())
+	if _, err := parseLevels(c.LogLevels); err != nil {
+		errs.addf("log: %w", err)
+	}
+	if c.Kafka.MaxRequestBytes > c.MemoryBudgetBytes {
+		errs.addf("kafka.max_request_bytes (%d) is larger than memory_budget_bytes (%d): such a request could "+
+			"never be admitted",
+			c.Kafka.MaxRequestBytes, c.MemoryBudgetBytes)
+	}
+	if c.MaxBatchDecodedBytes > c.MemoryBudgetBytes {
+		errs.addf("max_batch_decoded_bytes (%d) is larger than memory_budget_bytes (%d)", c.MaxBatchDecodedBytes,
+			c.MemoryBudgetBytes)
+	}
+	if c.Storage.IndexSpacingBytes > c.Storage.SegmentBytes {
+		errs.addf("storage.index_spacing_bytes is larger than storage.segment_bytes: the index would never have an entry")
+	}
+	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
+		errs.addf("tls.cert and tls.key must be set together")
+	}
+	errs = append(errs, l.validateTLS()...)
+	errs = append(errs, c.API.validate(c.AllowInsecure)...)
+	errs = append(errs, l.validateNames()...)
+	errs = append(errs, l.validatePorts()...)
+	if c.Kafka.Listen != "" {
+		errs = append(errs, l.validateKafka()...)
+	}
+	return errors.Join(errs...)
+}
+
+// validateTLS checks the certificate settings and rejects a plain HTTP API on a non-loopback address.
+func (l *Loaded) validateTLS() []error {
+	c := &l.Config
+	var errs errorList
+	if c.TLS.ClientCAFile != "" && !c.Kafka.TLS && c.NativeListen == "" {
+		errs.addf("tls.client_ca has no effect without TLS on the Kafka listener (FELIX_KAFKA_TLS=true) or a " +
+			"native listener")
+	}
+	if c.TLS.ClientCAFile != "" && c.TLS.CertFile == "" {
+		errs.addf("tls.client_ca requires tls.cert")
+	}
+	if c.TLS.BindSubject && c.TLS.ClientCAFile == "" {
+		errs.addf("tls.client_cert_bind_subject needs tls.client_ca")
+	}
+	if c.TLS.ExportFile != "" && c.TLS.CertFile != "" {
+		errs.addf("tls.cert_export applies only to a generated certificate and cannot be combined with tls.cert")
+	}
+	if c.NativeListen != "" && c.TLS.RequireCert && c.TLS.CertFile == "" {
+		errs.addf("tls.require_cert is set and there is no tls.cert for the native listener")
+	}
+	if (c.TLS.APICertFile == "") != (c.TLS.APIKeyFile == "") {
+		errs.addf("api_tls_cert and api_tls_key must be set together")
+	}
+	if c.APIListen != "" && c.TLS.APICertFile == "" && !c.AllowInsecure && !IsLoopback(c.APIListen) {
+		errs.addf("api_bind %s is reachable from other machines and sends tokens in clear text without api_tls_cert: "+
+			"set it, bind 127.0.0.1, or pass --allow-insecure", c.APIListen)
+	}
+	return errs
+}
+
+func (l *Loaded) validateKafka() []error {
+	k := &l.Config.Kafka
+	var errs errorList
+	if k.TLS && l.Config.TLS.RequireCert && l.Config.TLS.CertFile == "" {
+		errs.addf("tls.require_cert is set and there is no tls.cert for the Kafka listener")
+	}
+	// With the API or the bootstrap listener, clients can authenticate with tokens. Startup warns if no tenant can
+	// issue one yet.
+	if k.AnonymousTenant == "" && len(k.PlainUsers) == 0 && l.Config.APIListen == "" && !l.Config.API.Bootstrap {
+		errs.addf("the Kafka listener has no authentication method: set FELIX_KAFKA_SASL_PLAIN_USERS "+
+			"(tenant:password), or FELIX_BOOTSTRAP_ENABLED for tokens, or for development "+
+			"FELIX_KAFKA_ANONYMOUS_TENANT=default and FELIX_KAFKA_TLS=false on a loopback address%s", l.devModeHint())
+	}
+	if !l.Config.AllowInsecure && !IsLoopback(k.Listen) {
+		if k.AnonymousTenant != "" {
+			errs.addf("kafka.listen %s is reachable from other machines and FELIX_KAFKA_ANONYMOUS_TENANT allows "+
+				"anonymous access: "+
+				"bind 127.0.0.1, or pass --allow-insecure", k.Listen)
+		}
+		if !k.TLS {
+			errs.addf("kafka.listen %s is reachable from other machines and FELIX_KAFKA_TLS=false sends passwords "+
+				"and records in clear text: "+
+				"bind 127.0.0.1, or pass --allow-insecure", k.Listen)
+		}
+	}
+	errs = append(errs, validateAdvertise(k))
+	if g := &l.Config.Groups; g.MaxSessionTimeout < g.MinSessionTimeout {
+		errs.addf("kafka.group_max_session_timeout_ms (%d) is below kafka.group_min_session_timeout_ms (%d): no "+
+			"member could join",
+			g.MaxSessionTimeout.Milliseconds(), g.MinSessionTimeout.Milliseconds())
+	}
+	both := l.isExplicit("kafka.max_connections") && l.isExplicit("kafka.max_connections_per_ip")
+	if both && k.MaxConnections > 0 && k.MaxConnectionsPerIP > k.MaxConnections {
+		errs.addf("kafka.max_connections_per_ip (%d) is larger than kafka.max_connections (%d): it would never apply",
+			k.MaxConnectionsPerIP, k.MaxConnections)
+	}
+	return errs
+}
+
+// devModeHint returns a message suffix that explains why development mode is off, or "" if it is on.
+func (l *Loaded) devModeHint() string {
+	if l.Config.Development {
+		return ""
+	}
+	return fmt.Sprintf(" (development mode was turned off by %s)", l.DevModeDisabledBy)
+}
+
+// validateNames checks tenant and namespace names early. The controller would reject them only after startup has
+// created directories and bound ports.
+func (l *Loaded) validateNames() []error {
+	k := &l.Config.Kafka
+	errs := []error{cluster.ValidateName("namespace", k.DefaultNamespace)}
+	if k.AnonymousTenant != "" {
+		errs = append(errs, cluster.ValidateName("tenant", k.AnonymousTenant))
+	}
+	for _, u := range k.PlainUsers {
+		errs = append(errs, cluster.ValidateName("tenant", u.Tenant))
+	}
+	return errs
+}
+
+func validateAdvertise(k *KafkaConfig) error {
+	addr, name := k.Advertise, "kafka.advertise_addr"
+	if addr == "" {
+		addr, name = k.Listen, "kafka.listen"
+	}
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
+		return fmt.Errorf("%s %q is a wildcard address: set FELIX_KAFKA_ADVERTISE_ADDR to an address that clients "+
+			"can reach", name, addr)
+	}
+	if k.Advertise != "" && port == "0" {
+		return fmt.Errorf("kafka.advertise_addr %q: clients cannot connect to port 0", addr)
+	}
+	return nil
+}
+
+// isExplicit reports whether the user gave the setting a non-default value. Restating the default does not count, so
+// that loading the output of Print causes no new errors or warnings.
+func (l *Loaded) isExplicit(name string) bool {
+	if o := l.Origins[name]; o == "default" || strings.HasPrefix(o, "profile ") {
+		return false
+	}
+	for _, s := range settings() {
+		if s.name() == name {
+			var unset Config
+			return s.bind(&unset).set(s.Default) != nil || s.bind(&unset).get() != s.bind(&l.Config).get()
+		}
+	}
+	return false
+}
+
+// warnings returns a warning for each insecure or ineffective setting.
+func (l *Loaded) warnings() []string {
+	c := &l.Config
+	var out []string
+	warn := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
+
+	if c.AllowInsecure {
+		warn("FELIX_ALLOW_INSECURE is on: anonymous and plaintext listeners may bind any address")
+	}
+	if c.Kafka.Listen == "" {
+		warn("kafka.listen is not set: no client can connect; pass --kafka-listen 127.0.0.1:9092%s", l.devModeHint())
+	}
+	if c.Kafka.Listen != "" && !l.Config.Development {
+		if c.Kafka.AnonymousTenant != "" {
+			warn("FELIX_KAFKA_ANONYMOUS_TENANT is set: anyone who can reach %s can read and write every stream of "+
+				"tenant %s", c.Kafka.Listen, c.Kafka.AnonymousTenant)
+		}
+		if !c.Kafka.TLS {
+			warn("FELIX_KAFKA_TLS is false: passwords and records are sent to %s in clear text", c.Kafka.Listen)
+		}
+	}
+	if c.TLS.CertFile == "" && !l.Config.Development {
+		if c.Kafka.Listen != "" && c.Kafka.TLS {
+			warn("tls.cert is not set: the Kafka listener uses a generated certificate")
+		}
+		if c.NativeListen != "" {
+			warn("tls.cert is not set: the native listener uses a generated certificate")
+		}
+	}
+	if c.APIListen != "" && c.TLS.APICertFile == "" && !l.Config.Development {
+		warn("api_tls_cert is not set: the API at %s uses plain HTTP, so tokens are sent in clear text", c.APIListen)
+	}
+	if l.isExplicit("storage.fsync_interval_ms") && c.Storage.SyncMode != "periodic" {
+		warn("storage.fsync_interval_ms has no effect: storage.fsync_mode is %s", c.Storage.SyncMode)
+	}
+	out = append(out, c.API.warnings()...)
+	if c.PeerListen != "" {
+		warn("peer_bind is reserved: this release does not serve that listener")
+	}
+	return out
+}
+
+// validatePorts rejects a client listener that uses the same port as the peer listener.
+func (l *Loaded) validatePorts() []error {
+	c := &l.Config
+	peer := portOf(c.PeerListen)
+	if peer == "" {
+		return nil
+	}
+	var errs []error
+	for _, client := range []struct{ name, addr string }{{"kafka.listen", c.Kafka.Listen},
+		{"native.listen", c.NativeListen}, {"api_bind", c.APIListen}} {
+		if portOf(client.addr) == peer {
+			errs = append(errs, fmt.Errorf("peer_bind and %s are both on port %s: use different ports", client.name, peer))
+		}
+	}
+	return errs
+}
+
+// portOf returns the port of a listen address, or "" if it is missing or 0.
+func portOf(addr string) string {
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil || port == "0" {
+		return ""
+	}
+	return port
+}
+
+// errorList collects validation errors for errors.Join, which ignores nil entries.
+type errorList []error
+
+func (e *errorList) addf(format string, args ...any) { *e = append(*e, fmt.Errorf(format, args...)) }

@@ -1,0 +1,230 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// binding connects a setting to its Config field. set parses and validates text into the field. get formats the field
+// in a form that set accepts.
+type binding struct {
+	set func(text string) error
+	get func() string
+}
+
+func bindString(p *string) binding {
+	return binding{
+		set: func(s string) error { *p = s; return nil },
+		get: func() string { return *p },
+	}
+}
+
+func bindBool(p *bool) binding {
+	return binding{
+		set: func(s string) error {
+			switch strings.ToLower(s) {
+			case "1", "true", "yes":
+				*p = true
+			case "0", "false", "no":
+				*p = false
+			default:
+				return fmt.Errorf("%q is not a boolean: use true or false (also 1, 0, yes, no)", s)
+			}
+			return nil
+		},
+		get: func() string { return strconv.FormatBool(*p) },
+	}
+}
+
+func bindEnum(p *string, words ...string) binding {
+	return binding{
+		set: func(s string) error {
+			if !slices.Contains(words, s) {
+				return fmt.Errorf("%q is not one of %s", s, strings.Join(words, ", "))
+			}
+			*p = s
+			return nil
+		},
+		get: func() string { return *p },
+	}
+}
+
+// bindAddr binds a host:port address or the empty string. The host may be a name, or empty for all interfaces.
+func bindAddr(p *string) binding {
+	return binding{
+		set: func(s string) error {
+			if s != "" {
+				if err := checkAddr(s); err != nil {
+					return err
+				}
+			}
+			*p = s
+			return nil
+		},
+		get: func() string { return *p },
+	}
+}
+
+func checkAddr(s string) error {
+	_, port, err := net.SplitHostPort(s)
+	if err != nil {
+		return fmt.Errorf("%q is not host:port", s)
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 && port != "0" {
+		return fmt.Errorf("%q: port %q is not a number from 0 to 65535", s, port)
+	}
+	return nil
+}
+
+func bindInt(p *int, low, high int) binding {
+	return binding{
+		set: func(s string) error {
+			n, err := strconv.Atoi(s)
+			if err != nil {
+				return fmt.Errorf("%q is not a whole number", s)
+			}
+			if n < low || n > high {
+				return fmt.Errorf("%d is outside the range %d to %d", n, low, high)
+			}
+			*p = n
+			return nil
+		},
+		get: func() string { return strconv.Itoa(*p) },
+	}
+}
+
+// zeroMeansDefault wraps a size binding so that 0 selects def, even if 0 is out of range.
+func zeroMeansDefault(b binding, def string) binding {
+	return binding{
+		set: func(s string) error {
+			if n, err := parseBytes(s); err == nil && n == 0 {
+				s = def
+			}
+			return b.set(s)
+		},
+		get: b.get,
+	}
+}
+
+// bindBytes binds a size from low to high bytes, with an optional KiB, MiB or GiB suffix.
+func bindBytes(p *int64, low, high int64) binding {
+	return binding{
+		set: func(s string) error {
+			n, err := parseBytes(s)
+			if err != nil {
+				return err
+			}
+			if n < low || n > high {
+				return fmt.Errorf("%d bytes is outside the range %d to %d", n, low, high)
+			}
+			*p = n
+			return nil
+		},
+		get: func() string { return formatBytes(*p) },
+	}
+}
+
+var byteUnits = []struct {
+	name  string
+	bytes int64
+}{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
+
+func parseBytes(s string) (int64, error) {
+	unit := int64(1)
+	number := s
+	for _, u := range byteUnits {
+		if rest, ok := strings.CutSuffix(s, u.name); ok {
+			number, unit = strings.TrimSpace(rest), u.bytes
+			break
+		}
+	}
+	n, err := strconv.ParseInt(number, 10, 64)
+	if err != nil || n > math.MaxInt64/unit || n < math.MinInt64/unit {
+		return 0, fmt.Errorf("%q is not a number of bytes (a whole number, or one with KiB, MiB or GiB)", s)
+	}
+	return n * unit, nil
+}
+
+func formatBytes(n int64) string {
+	for _, u := range byteUnits {
+		if n >= u.bytes && n%u.bytes == 0 {
+			return strconv.FormatInt(n/u.bytes, 10) + u.name
+		}
+	}
+	return strconv.FormatInt(n, 10)
+}
+
+// bindDuration binds a duration from low to high, written as an integer number of unit.
+func bindDuration(p *time.Duration, unit, low, high time.Duration) binding {
+	return binding{
+		set: func(s string) error {
+			n, err := strconv.ParseInt(s, 10, 64)
+			if err != nil {
+				return fmt.Errorf("%q is not a whole number (omit the unit, which is part of the setting's name)", s)
+			}
+			lowUnits, highUnits := int64(low/unit), int64(high/unit)
+			if n < lowUnits || n > highUnits {
+				return fmt.Errorf("%d is outside the range %d to %d", n, lowUnits, highUnits)
+			}
+			*p = time.Duration(n) * unit
+			return nil
+		},
+		get: func() string { return strconv.FormatInt(int64(*p/unit), 10) },
+	}
+}
+
+func bindList(p *[]string) binding {
+	return binding{
+		set: func(s string) error {
+			var out []string
+			for part := range strings.SplitSeq(s, ",") {
+				if part = strings.TrimSpace(part); part == "" {
+					return fmt.Errorf("%q has an empty entry", s)
+				}
+				out = append(out, part)
+			}
+			*p = out
+			return nil
+		},
+		get: func() string { return strings.Join(*p, ",") },
+	}
+}
+
+// bindCredentials binds a comma-separated list of tenant:password entries. Passwords may contain colons but not
+// commas.
+func bindCredentials(p *[]Credential) binding {
+	return binding{
+		set: func(s string) error {
+			if s == "" {
+				*p = nil
+				return nil
+			}
+			var out []Credential
+			for part := range strings.SplitSeq(s, ",") {
+				tenant, password, ok := strings.Cut(part, ":")
+				switch {
+				case !ok || tenant == "" || password == "":
+					return errors.New("each comma-separated entry must be tenant:password")
+				case slices.ContainsFunc(out, func(c Credential) bool { return c.Tenant == tenant }):
+					return fmt.Errorf("tenant %q appears twice", tenant)
+				}
+				out = append(out, Credential{Tenant: tenant, Password: password})
+			}
+			*p = out
+			return nil
+		},
+		get: func() string {
+			parts := make([]string, len(*p))
+			for i, c := range *p {
+				parts[i] = c.Tenant + ":" + c.Password
+			}
+			return strings.Join(parts, ",")
+		},
+	}
+}

@@ -1,0 +1,60 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// identityVersion is the only supported format version of meta/node.json.
+const identityVersion = 1
+
+// identity is the content of meta/node.json, which names the node that owns the data directory.
+type identity struct {
+	Version int    `json:"version"`
+	NodeID  string `json:"node_id"`
+}
+
+func identityPath(dataDir string) string { return filepath.Join(dataDir, "meta", "node.json") }
+
+// CheckOwner returns an error if the data directory belongs to another node. fresh reports that it has no owner yet.
+// The caller then calls Claim once it is serving, which keeps that fsync from delaying the first clients.
+func CheckOwner(dataDir, nodeID string) (fresh bool, err error) {
+	path := identityPath(dataDir)
+	text, err := os.ReadFile(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return true, nil
+	case err != nil:
+		return false, fmt.Errorf("data directory: %w", err)
+	}
+	var id identity
+	if err := json.Unmarshal(text, &id); err != nil {
+		return false, fmt.Errorf("%s: %w", path, err)
+	}
+	if id.Version != identityVersion {
+		return false, fmt.Errorf("%s has format version %d, but this release supports only version %d", path,
+			id.Version, identityVersion)
+	}
+	if id.NodeID != nodeID {
+		return false, fmt.Errorf("data directory %s belongs to node %q, not %q: set --node-id or --data-dir", dataDir,
+			id.NodeID, nodeID)
+	}
+	return false, nil
+}
+
+// Claim durably records nodeID as the owner of the data directory.
+func Claim(dataDir, nodeID string) error {
+	text, err := json.Marshal(identity{Version: identityVersion, NodeID: nodeID})
+	if err != nil {
+		return err
+	}
+	path := identityPath(dataDir)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	return WriteFile(path, append(text, '\n'), 0o600)
+}

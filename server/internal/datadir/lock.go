@@ -1,0 +1,106 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// lockName is the name of the advisory lock file in the data directory.
+const lockName = "LOCK"
+
+// Lock is an advisory lock on a data directory. The kernel releases it when the process exits, so a leftover lock
+// file is harmless. The process ID in the file is only for error messages.
+type Lock struct{ file *os.File }
+
+// Acquire creates dir if necessary and locks it exclusively. It fails immediately if dir is already locked.
+func Acquire(dir string) (*Lock, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	path := filepath.Join(dir, lockName)
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		holder := describeHolder(f)
+		err = errors.Join(err, f.Close())
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			return nil, fmt.Errorf("data directory %s is in use by another process%s: stop it, or choose another "+
+				"--data-dir", dir, holder)
+		}
+		return nil, fmt.Errorf("lock %s: %w", path, err)
+	}
+	pid := strconv.Itoa(os.Getpid()) + "\n"
+	if err := errors.Join(f.Truncate(0), writeAt(f, pid)); err != nil {
+		return nil, errors.Join(fmt.Errorf("write %s: %w", path, err), f.Close())
+	}
+	return &Lock{file: f}, nil
+}
+
+func writeAt(f *os.File, text string) error {
+	_, err := f.WriteAt([]byte(text), 0)
+	return err
+}
+
+// describeHolder returns " (process N)" for the process ID in the lock file, or "" if there is none.
+func describeHolder(f *os.File) string {
+	b := make([]byte, 32)
+	n, err := f.ReadAt(b, 0)
+	if n == 0 && err != nil {
+		return ""
+	}
+	return " (process " + strings.TrimSpace(string(b[:n])) + ")"
+}
+
+// Release unlocks the directory. It keeps the file, because deleting it could let two processes lock different files
+// with the same name.
+func (l *Lock) Release() error { return l.file.Close() }
+
+// AcquireShared takes a shared lock on an existing data directory. It fails if a node is running, and keeps one from
+// starting. It writes nothing, so a directory without a lock file stays unlocked.
+func AcquireShared(dir string) (release func(), err error) {
+	info, err := os.Stat(dir)
+	if err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	if !info.IsDir() {
+		return nil, fmt.Errorf("data directory: %s is a file", dir)
+	}
+	if !isDataDir(dir) {
+		return nil, fmt.Errorf("%s is not a Felix data directory: it has no %s, meta/node.json or shards/", dir, lockName)
+	}
+	f, err := os.Open(filepath.Join(dir, lockName))
+	if errors.Is(err, os.ErrNotExist) {
+		return func() {}, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); err != nil {
+		holder := describeHolder(f)
+		err = errors.Join(err, f.Close())
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			return nil, fmt.Errorf("data directory %s is in use%s: stop the node first", dir, holder)
+		}
+		return nil, fmt.Errorf("lock %s: %w", filepath.Join(dir, lockName), err)
+	}
+	return func() { _ = f.Close() }, nil
+}
+
+// isDataDir reports whether dir contains Felix data, so that a wrong path is not reported as clean. The lock file
+// alone counts, because a node killed during its first startup may leave nothing else.
+func isDataDir(dir string) bool {
+	for _, name := range []string{lockName, filepath.Join("meta", "node.json"), "shards"} {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			return true
+		}
+	}
+	return false
+}

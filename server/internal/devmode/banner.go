@@ -1,0 +1,50 @@
+package devmode
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+// PrintBanner prints the node's addresses and example commands.
+func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config) {
+	files := Files{c.DevDir()}
+	metrics := "off"
+	if a.Metrics != "" {
+		metrics = "http://" + config.Dialable(a.Metrics) + "/metrics, /live and /ready"
+	}
+	var b strings.Builder
+	line := func(format string, args ...any) { _, _ = fmt.Fprintf(&b, format+"\n", args...) }
+	line("\n  Felix %s is running in development mode with its data in %s.\n", version, c.DataDir)
+	if a.Kafka != "" {
+		line("    Kafka     %s   (plaintext, no authentication, tenant %s)", a.Kafka, c.Kafka.AnonymousTenant)
+	}
+	if a.Native != "" {
+		line("    native    %s   (QUIC; CA certificate %s, token %s)", a.Native, certs.CAFile(files.Dir), files.Token())
+	}
+	if a.API != "" {
+		line("    API       http://%s   (token %s)", config.Dialable(a.API), files.APIToken())
+	}
+	line("    metrics   %s\n\n  Try it in another terminal:", metrics)
+	if a.Kafka != "" {
+		line("    echo hello | kcat -b %[1]s -P -t greetings\n    kcat -b %[1]s -C -t greetings -e\n    "+
+			"bin/felixctl topic list%[2]s", a.Kafka, brokersFlag(a.Kafka))
+	}
+	if a.Native != "" && a.API != "" { // the native protocol does not auto-create streams
+		line("    export FELIX_CLI_CONFIG=%s\n    bin/felixctl stream create payments", files.FelixctlConfig())
+		line("    bin/felixctl pub payments hello\n    bin/felixctl sub payments --exit")
+	}
+	line("\n  Press Ctrl-C to shut down gracefully.\n")
+	_, _ = io.WriteString(w, b.String()) // the banner is best effort
+}
+
+// brokersFlag returns the felixctl flag for a Kafka address, or "" for the default address.
+func brokersFlag(addr string) string {
+	if addr == "127.0.0.1:9092" {
+		return ""
+	}
+	return " --brokers " + addr
+}

@@ -1,0 +1,78 @@
+package devmode
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+func TestPrintBanner(t *testing.T) {
+	tests := []struct {
+		name  string
+		addrs Addresses
+		want  []string
+		not   string
+	}{
+		{
+			"usual",
+			Addresses{Kafka: "127.0.0.1:9092", Metrics: "127.0.0.1:8080"},
+			[]string{"metrics   http://127.0.0.1:8080/metrics", "kcat -b 127.0.0.1:9092", "tenant default"},
+			"--brokers",
+		},
+		{
+			"native_and_api",
+			Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000", API: "127.0.0.1:8443"},
+			[]string{
+				"native    127.0.0.1:5000   (QUIC; CA certificate data/dev/ca.pem, token data/dev/token)\n",
+				"API       http://127.0.0.1:8443   (token data/dev/api-token)\n",
+				"export FELIX_CLI_CONFIG=data/dev/felixctl.toml\n", "bin/felixctl stream create ",
+			},
+			"https://",
+		},
+		{"no_api", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000"}, []string{"kcat"}, "stream create"},
+		{"no_kafka", Addresses{Native: "127.0.0.1:5000"}, []string{"native    127.0.0.1:5000"}, "kcat"},
+		{"metrics_off", Addresses{Kafka: "127.0.0.1:9092"}, []string{"metrics   off\n"}, "http://"},
+		{"metrics_on_every_address", Addresses{Kafka: "127.0.0.1:1", Metrics: "0.0.0.0:8080"},
+			[]string{"http://127.0.0.1:8080/metrics", "--brokers 127.0.0.1:1"}, "0.0.0.0"},
+		{"metrics_on_every_address_of_ipv6", Addresses{Kafka: "127.0.0.1:1", Metrics: "[::]:8080"},
+			[]string{"http://[::1]:8080/metrics"}, "[::]"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			var out strings.Builder
+			PrintBanner(&out, "1.0", tt.addrs, &config.Config{DataDir: "data",
+				Kafka: config.KafkaConfig{AnonymousTenant: "default", DefaultNamespace: "default"}})
+			for _, want := range tt.want {
+				if !strings.Contains(out.String(), want) {
+					t.Errorf("got %s, want %q in it", out.String(), want)
+				}
+			}
+			if strings.Contains(out.String(), tt.not) {
+				t.Errorf("got %s, want no %q in it", out.String(), tt.not)
+			}
+		})
+	}
+}
+
+// The banner's example commands must not create a stream that the README also creates.
+func TestBannerDoesNotConflictWithReadme(t *testing.T) {
+	var out strings.Builder
+	PrintBanner(&out, "1.0", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000", API: "127.0.0.1:8443"},
+		&config.Config{DataDir: "data"})
+	readme, err := os.ReadFile("../../../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	made := regexp.MustCompile(`(?:stream create |"stream": ")([a-z]+)`).FindAllStringSubmatch(out.String(), -1)
+	if len(made) == 0 {
+		t.Errorf("got %s, want a command that creates a stream", out.String())
+	}
+	for _, m := range made {
+		if strings.Contains(string(readme), " create "+m[1]) {
+			t.Errorf("the banner and the README both create %s", m[1])
+		}
+	}
+}

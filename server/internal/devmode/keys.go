@@ -1,0 +1,157 @@
+package devmode
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
+	"go.uber.org/zap"
+)
+
+// Keyring publishes and retires development keys in the cluster metadata.
+type Keyring struct {
+	// Image returns the current metadata.
+	Image func() *cluster.Image
+	// Propose applies a metadata command, and returns an error if it is rejected.
+	Propose func(context.Context, cluster.Command) (cluster.Result, error)
+	Logger  *zap.Logger
+}
+
+// developmentKey returns the key for seed, with the development prefix on its ID.
+func developmentKey(seed []byte) cluster.NewSigningKey {
+	k := cluster.KeyFromSeed(seed)
+	k.ID = auth.DevelopmentKeyPrefix + k.ID
+	return k
+}
+
+// hasKey reports whether the tenant has a key with the given seed, under any ID.
+func (r Keyring) hasKey(tenant string, seed []byte) bool {
+	t := r.Image().Tenant(tenant)
+	return t != nil && slices.ContainsFunc(t.Keys, func(k cluster.SigningKey) bool { return bytes.Equal(k.Seed, seed) })
+}
+
+// publish adds key to the tenant and retires all earlier development keys, which invalidates their tokens. The key
+// becomes the tenant's signing key unless a regular key already is.
+func (r Keyring) publish(ctx context.Context, tenant string, key cluster.NewSigningKey) error {
+	t := r.Image().Tenant(tenant)
+	if t == nil {
+		return fmt.Errorf("tenant %s does not exist", tenant)
+	}
+	if _, ok := t.Key(key.ID); !ok {
+		if len(t.Keys) >= cluster.MaxSigningKeys {
+			if err := r.retireAll(ctx, key.Seed, key.ID); err != nil {
+				return err
+			}
+			if t = r.Image().Tenant(tenant); t == nil {
+				return fmt.Errorf("tenant %s does not exist", tenant)
+			}
+		}
+		if _, err := r.Propose(ctx, cluster.PutSigningKey{Tenant: tenant, Key: key}); err != nil {
+			return err
+		}
+	}
+	if k, ok := t.CurrentKey(); !ok || isDevelopmentKey(k, key.Seed) && k.ID != key.ID {
+		if _, err := r.Propose(ctx, cluster.ActivateSigningKey{Tenant: tenant, ID: key.ID}); err != nil {
+			return err
+		}
+	}
+	return r.retireAll(ctx, key.Seed, key.ID)
+}
+
+// isDevelopmentKey reports whether k has the development ID prefix or the development seed. Earlier versions
+// published the key without the prefix.
+func isDevelopmentKey(k cluster.SigningKey, seed []byte) bool {
+	return strings.HasPrefix(k.ID, auth.DevelopmentKeyPrefix) || len(seed) > 0 && bytes.Equal(k.Seed, seed)
+}
+
+// retireAll retires every development key except the one with ID keepID, which may be empty. If a retired key is a
+// tenant's signing key, a regular key replaces it.
+func (r Keyring) retireAll(ctx context.Context, seed []byte, keepID string) error {
+	for _, t := range r.Image().Tenants() {
+		// Retire the signing key last, so that there is a free slot for its replacement.
+		for _, k := range slices.Backward(t.Keys) {
+			if k.ID == keepID || !isDevelopmentKey(k, seed) {
+				continue
+			}
+			if k.State == cluster.KeyCurrent {
+				if err := r.replaceSigningKey(ctx, t.Name, seed); err != nil {
+					return err
+				}
+			}
+			if _, err := r.Propose(ctx, cluster.RetireSigningKey{Tenant: t.Name, ID: k.ID}); err != nil {
+				return err
+			}
+			r.Logger.Info("development key retired", zap.String("tenant", t.Name), zap.String("kid", k.ID))
+		}
+	}
+	return nil
+}
+
+// replaceSigningKey activates a regular key for the tenant. It prefers a staged key and otherwise creates one. A
+// tenant at its key limit reuses a previous key.
+func (r Keyring) replaceSigningKey(ctx context.Context, tenant string, seed []byte) error {
+	t := r.Image().Tenant(tenant)
+	if t == nil {
+		return fmt.Errorf("tenant %s does not exist", tenant)
+	}
+	findKey := func(state cluster.KeyState) string {
+		for _, k := range t.Keys {
+			if k.State == state && !isDevelopmentKey(k, seed) {
+				return k.ID
+			}
+		}
+		return ""
+	}
+	id := findKey(cluster.KeyStaged)
+	if id == "" && len(t.Keys) >= cluster.MaxSigningKeys {
+		id = findKey(cluster.KeyPrevious)
+	}
+	if id == "" {
+		next := cluster.KeyFromSeed(NewSeed())
+		if _, err := r.Propose(ctx, cluster.PutSigningKey{Tenant: tenant, Key: next}); err != nil {
+			return err
+		}
+		id = next.ID
+	}
+	_, err := r.Propose(ctx, cluster.ActivateSigningKey{Tenant: tenant, ID: id})
+	return err
+}
+
+// Revoke retires all development keys and deletes the credential files. A node calls it when starting outside
+// development mode, because development tokens carry cluster-wide permissions.
+func (r Keyring) Revoke(ctx context.Context, files Files) error {
+	seed, err := files.ReadSeed()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		// The key can still be found by its ID prefix.
+		r.Logger.Warn("cannot read development key", zap.Error(err))
+	}
+	if err := r.retireAll(ctx, seed, ""); err != nil {
+		return fmt.Errorf("retire the development key: %w", err)
+	}
+	if seed == nil {
+		return nil // without a development key, the files may not be ours
+	}
+	for _, path := range []string{files.Token(), files.APIToken(), files.FelixctlConfig(), files.Bootstrap(),
+		files.SigningKey()} {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("remove development credentials: %w", err)
+		}
+	}
+	return nil
+}
+
+// NewSeed returns a random Ed25519 seed.
+func NewSeed() []byte {
+	seed := make([]byte, ed25519.SeedSize)
+	_, _ = rand.Read(seed) // never fails
+	return seed
+}

@@ -1,0 +1,40 @@
+package server
+
+import (
+	"cmp"
+	"crypto/tls"
+	"fmt"
+	"time"
+
+	"github.com/felixlog/felix/server/internal/certs"
+)
+
+// clientTLS returns a copy of the TLS configuration shared by the Kafka and native listeners, creating it on first
+// use.
+func (n *Node) clientTLS(now func() time.Time) (*tls.Config, error) {
+	if n.tls == nil {
+		kafka := cmp.Or(n.config.Kafka.Advertise, n.addrs.Kafka)
+		conf, err := certs.ServerConfig(&n.config, certs.Hosts(kafka, n.addrs.Native), now())
+		if err != nil {
+			return nil, err
+		}
+		certFile, keyFile := certs.Paths(&n.config)
+		certs.Watch(conf, certFile, keyFile, n.metrics.certificate, n.logger, now)
+		n.tls = conf
+	}
+	return n.tls.Clone(), nil
+}
+
+// apiTLS returns the API's TLS configuration, or nil for plain HTTP if no API certificate is configured.
+func (n *Node) apiTLS(now func() time.Time) (*tls.Config, error) {
+	c := &n.config.TLS
+	if c.APICertFile == "" {
+		return nil, nil
+	}
+	conf, err := certs.Load(c.APICertFile, c.APIKeyFile, "")
+	if err != nil {
+		return nil, fmt.Errorf("api_tls_cert and api_tls_key: %w", err)
+	}
+	certs.Watch(conf, c.APICertFile, c.APIKeyFile, n.metrics.certificate.WithoutExpiry(), n.logger, now)
+	return conf, nil
+}
