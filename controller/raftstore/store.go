@@ -66,10 +66,11 @@ type Store struct {
 	self      raft.Server
 	dir       string
 
-	wg      sync.WaitGroup // transport.forward and in-flight proposals
-	mu      sync.Mutex
-	closed  bool                  // guarded by mu
-	failure atomic.Pointer[error] // the first fatal error
+	wg        sync.WaitGroup // the transport goroutine
+	proposals sync.WaitGroup // goroutines waiting for a raft future
+	mu        sync.Mutex
+	closed    bool                  // guarded by mu
+	failure   atomic.Pointer[error] // the first fatal error
 }
 
 // Opener returns a function that opens the store for controller.Open.
@@ -239,7 +240,7 @@ func (s *Store) Propose(ctx context.Context, command []byte) (any, error) {
 	}
 	done := make(chan raft.ApplyFuture, 1)
 	// Raft futures do not support cancellation, so wait in a goroutine. Proposals are infrequent.
-	s.wg.Go(func() {
+	s.proposals.Go(func() {
 		f := s.raft.Apply(command, 0)
 		_ = f.Error() // blocks until done; outcome checks the error
 		done <- f
@@ -313,6 +314,8 @@ func (s *Store) Close() error {
 	}
 	s.closed = true
 	s.mu.Unlock()
+	// Raft never completes a future that is still queued at Shutdown, so let pending proposals finish first.
+	s.proposals.Wait()
 	if s.fatalError() == nil && s.entriesSinceSnapshot() >= closeSnapshotEntries {
 		if err := s.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 			s.logger.Warn("metadata snapshot at shutdown failed; the next start will replay the log", zap.Error(err))
