@@ -100,6 +100,7 @@ func TestResume(t *testing.T) {
 }
 
 func TestResumeAfterRepeatedDisconnects(t *testing.T) {
+	t.Parallel()
 	f := newFakeServer(t, "n1")
 	f.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
 		start := m.Start.Offset
@@ -112,7 +113,10 @@ func TestResumeAfterRepeatedDisconnects(t *testing.T) {
 	c := f.connect()
 	s, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Start: client.FromOffset(5)})
 	must(t, err)
-	const n = 20
+	n := 20
+	if testing.Short() {
+		n = 5
+	}
 	events, errs := collect(t, s, n)
 	for i, e := range events {
 		if e.Offset != int64(5+i) || string(e.Value) != fmt.Sprint(5+i) {

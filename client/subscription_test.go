@@ -284,6 +284,7 @@ func TestStartPositions(t *testing.T) {
 
 // A slow subscriber gets a LaggedError, unless FollowLag is set, and still receives every record once.
 func TestSlowSubscriber(t *testing.T) {
+	t.Parallel()
 	for _, follow := range []bool{false, true} {
 		t.Run(fmt.Sprint(follow), func(t *testing.T) {
 			s := startServer(t)

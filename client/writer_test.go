@@ -64,7 +64,11 @@ func publishAll(t *testing.T, c *client.Client, n int, o client.PublisherOptions
 
 // Each delivery guarantee holds under lost requests, lost responses, rejections and malformed responses.
 func TestPublishFaults(t *testing.T) {
-	const n = 120
+	t.Parallel()
+	n := 120
+	if testing.Short() {
+		n = 24
+	}
 	for _, fault := range []struct {
 		name     string
 		do       func(n int, p *wire.BinaryPublish) publishFault
@@ -115,6 +119,7 @@ func TestPublishFaults(t *testing.T) {
 			for name, partitioner := range map[string]client.Partitioner{"native": client.NativeHash,
 				"murmur2": client.Murmur2} {
 				t.Run(fmt.Sprintf("%s_%d_%s", fault.name, g, name), func(t *testing.T) {
+					t.Parallel()
 					f := newFakeServer(t, "n1")
 					f.onPublish, f.supportsExplicitShard = fault.do, true
 					out := publishAll(t, f.connect(), n,

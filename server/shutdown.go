@@ -67,14 +67,7 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	default:
 		n.logger.Info("drain complete", zap.Duration("took", elapsed))
 	}
-	if n.admin != nil {
-		failed = errors.Join(failed, n.admin.close())
-	}
-	if n.lock != nil {
-		failed = errors.Join(failed, n.lock.Release())
-	}
-	n.wg.Wait()
-	return errors.Join(forced, failed)
+	return errors.Join(forced, failed, n.finishClose())
 }
 
 // removeReadyFile deletes the ready file, which must exist only while the node is serving.
@@ -126,12 +119,8 @@ wait:
 			break wait
 		case <-t.C:
 			cancel(errDrainDeadline)
-			err = <-done
-			break wait
 		case <-interrupt:
 			cancel(errInterrupted)
-			err = <-done
-			break wait
 		case <-progress.C:
 			n.logger.Info("still draining Kafka requests", zap.Float64("connections", n.gauge("felix_kafka_connections")),
 				zap.Duration("waited", time.Since(start).Round(time.Second)))
@@ -212,12 +201,17 @@ func (n *Node) abortStartup(ctx context.Context) error {
 		failed = errors.Join(failed, n.native.Close(ctx))
 	}
 	failed = errors.Join(failed, n.closeData(ctx))
+	return errors.Join(failed, n.finishClose())
+}
+
+// finishClose closes the metrics listener, unlocks the data directory and waits for the node's goroutines.
+func (n *Node) finishClose() (err error) {
 	if n.admin != nil {
-		failed = errors.Join(failed, n.admin.close())
+		err = n.admin.close()
 	}
 	if n.lock != nil {
-		failed = errors.Join(failed, n.lock.Release())
+		err = errors.Join(err, n.lock.Release())
 	}
 	n.wg.Wait()
-	return failed
+	return err
 }
