@@ -13,16 +13,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/server/internal/config"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
 // createTenant creates a tenant with a signing key and returns a signer for its tokens.
@@ -133,8 +134,10 @@ func TestKafkaTokenAuthentication(t *testing.T) {
 	if err != nil || len(topics) != 1 {
 		t.Errorf("ListTopics with a read-only token = %v, %v, want one topic", topics.Names(), err)
 	}
-	if err := reader.ProduceSync(t.Context(), &kgo.Record{Topic: "orders",
-		Value: []byte("x")}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+	if err := reader.ProduceSync(t.Context(), &kgo.Record{
+		Topic: "orders",
+		Value: []byte("x"),
+	}).FirstErr(); !errors.Is(err, kerr.TopicAuthorizationFailed) {
 		t.Errorf("produce with a read-only token: got %v", err)
 	}
 	unprivileged := connect("acme", mintToken(t, acme, auth.Claims{Tenant: "acme"}))
@@ -148,17 +151,23 @@ func TestKafkaTokenAuthentication(t *testing.T) {
 		{"no_tenant", "nobody", writer, "unknown_tenant"},
 		{"audience", "acme", mintToken(t, acme, auth.Claims{Tenant: "acme", Audience: auth.AudienceControlPlane},
 			all...), "audience"},
-		{"expired", "acme", mintToken(t, acme, auth.Claims{Tenant: "acme", Issued: now.Add(-time.Hour),
-			Expires: now.Add(-2 * time.Minute)}), "expired"},
+		{"expired", "acme", mintToken(t, acme, auth.Claims{
+			Tenant: "acme", Issued: now.Add(-time.Hour),
+			Expires: now.Add(-2 * time.Minute),
+		}), "expired"},
 		{"foreign", "acme", mintToken(t, other, auth.Claims{Tenant: "acme"}, all...), "signature"},
-		{"other_tid", "acme", mintToken(t, acme, auth.Claims{Tenant: "other"}, "ns.manage:namespace:other/default"),
-			"tenant_mismatch"},
+		{
+			"other_tid", "acme", mintToken(t, acme, auth.Claims{Tenant: "other"}, "ns.manage:namespace:other/default"),
+			"tenant_mismatch",
+		},
 		{"no_token", "acme", "secret", "none"},
 		{"wrong_static_password", "static", "secret2", "none"},
 		{"token_for_a_static_user", "static", writer, "signature"},
 	}
-	v := &kafkaVerifier{image: n.controller.Image, static: newStaticVerifier(n.config.Kafka.PlainUsers),
-		tokens: n.verifiers.broker}
+	v := &kafkaVerifier{
+		image: n.controller.Image, static: newStaticVerifier(n.config.Kafka.PlainUsers),
+		tokens: n.verifiers.broker,
+	}
 	for _, tt := range rejected {
 		t.Run(tt.name, func(t *testing.T) {
 			if err := connect(tt.tenant, tt.password).Ping(t.Context()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
@@ -170,7 +179,7 @@ func TestKafkaTokenAuthentication(t *testing.T) {
 				t.Errorf("got %v because of %v, want %s", err, auth.ReasonOf(err), tt.reason)
 			}
 			if logged := fmt.Sprintf("%v %+v", err, err); strings.Contains(logged, tt.password) ||
-				!strings.Contains(logged, "refused") && tt.reason != "none" {
+				!strings.Contains(logged, "rejected") && tt.reason != "none" {
 				t.Errorf("logged error = %q", logged)
 			}
 		})
@@ -197,8 +206,10 @@ func TestKafkaTokenWithCertificate(t *testing.T) {
 		token := mintToken(t, acme, auth.Claims{Tenant: "acme", Principal: principal, Actor: actor})
 		return newKafkaClient(t, n.Addrs().Kafka, kgo.RetryTimeout(testTimeout),
 			kgo.SASL(plain.Auth{User: "acme", Pass: token}.AsMechanism()),
-			kgo.DialTLSConfig(&tls.Config{RootCAs: roots,
-				Certificates: []tls.Certificate{clientCertificate(ca)}})).Ping(t.Context())
+			kgo.DialTLSConfig(&tls.Config{
+				RootCAs:      roots,
+				Certificates: []tls.Certificate{clientCertificate(ca)},
+			})).Ping(t.Context())
 	}
 	if err := ping("p:alice", ""); err != nil {
 		t.Errorf("with the principal's certificate: %v", err)
