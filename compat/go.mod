@@ -12,6 +12,8 @@ require (
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
 )
 
+require golang.org/x/sync v0.25.0 // indirect
+
 require (
 	github.com/felixlog/felix v0.0.0
 	github.com/prometheus/procfs v0.22.0
