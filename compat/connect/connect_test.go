@@ -14,8 +14,8 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// waitLimit bounds one wait; two JVMs on a busy machine may take their time.
-const waitLimit = 3 * time.Minute
+// waitTimeout limits each wait. It allows for two JVMs on a busy machine.
+const waitTimeout = 3 * time.Minute
 
 // startServer starts the server under test, with its files in the test's directory.
 func startServer(t *testing.T, dir string) harness.Server {
@@ -35,10 +35,10 @@ func startServer(t *testing.T, dir string) harness.Server {
 	return server
 }
 
-// unique makes names that a remote server has not seen yet.
+// unique adds a timestamp to name to avoid collisions on a reused remote server.
 func unique(name string) string { return fmt.Sprintf("%s-%d", name, time.Now().UnixNano()) }
 
-// TestStandalone sends a file through a topic, and goes on where it was after the worker was stopped: the files are equal byte for byte.
+// TestStandalone checks that a standalone worker copies a file exactly, and resumes correctly after a clean restart.
 func TestStandalone(t *testing.T) {
 	dir := t.TempDir()
 	server := startServer(t, dir)
@@ -48,7 +48,7 @@ func TestStandalone(t *testing.T) {
 	}
 	defer p.Close()
 	for run := range 2 {
-		// Some lines are there before the worker, some come while it runs.
+		// Write some lines before the worker starts and more while it runs.
 		if err := p.Write(3000); err != nil {
 			t.Fatal(err)
 		}
@@ -56,14 +56,14 @@ func TestStandalone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		err = p.Feed(ctx, 1000, 1000)
-		for err == nil && p.arrived() != nil {
-			err = errors.Join(worker.CheckAlive(), pause(ctx, pollInterval))
+		for err == nil && p.checkDelivered() != nil {
+			err = errors.Join(worker.CheckAlive(), harness.Sleep(ctx, pollInterval))
 		}
 		cancel()
 		if err != nil {
-			t.Errorf("run %d: %v, %v\n%s", run, err, p.arrived(), worker.LogTail())
+			t.Errorf("run %d: %v, %v\n%s", run, err, p.checkDelivered(), worker.LogTail())
 		}
 		if _, err := worker.Stop(); err != nil {
 			t.Fatal(err)
@@ -74,12 +74,14 @@ func TestStandalone(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(in, out) {
-			t.Fatalf("run %d: the sink has %d bytes, the source %d; problems %q", run, len(out), len(in), p.tally.judge(p.written, true))
+			t.Fatalf("run %d: the sink has %d bytes, the source %d; problems %q", run, len(out), len(in),
+				p.checker.check(p.written, true))
 		}
 	}
 }
 
-// TestDistributed runs two workers with a pipe, kills the one that has the source's task, and then the server.
+// TestDistributed checks that a two-worker cluster loses no lines when the source task's worker and then the server
+// are killed.
 func TestDistributed(t *testing.T) {
 	dir := t.TempDir()
 	server := startServer(t, dir)
@@ -89,97 +91,101 @@ func TestDistributed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	workers := []*Worker{NewWorker(cluster, filepath.Join(dir, "worker-1")), NewWorker(cluster, filepath.Join(dir, "worker-2"))}
-	crew, err := NewCrew(cluster, workers, []*Pipe{p})
+	workers := []*Worker{
+		NewWorker(cluster, filepath.Join(dir, "worker-1")), NewWorker(cluster, filepath.Join(dir, "worker-2")),
+	}
+	deployment, err := NewDeployment(cluster, workers, []*Pipe{p})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := crew.Stop(); err != nil {
+		if err := deployment.Stop(); err != nil {
 			t.Error(err)
 		}
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 3*waitLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
 	defer cancel()
-	if err := crew.Start(ctx); err != nil {
+	if err := deployment.Start(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if err := crew.Connect(ctx); err != nil {
+	if err := deployment.CreateConnectors(ctx); err != nil {
 		t.Fatal(err)
 	}
-	// feed writes while disturb does what it does, and checks the sink's file once all is settled.
-	feed := func(name string, exact bool, disturb func() error) {
+	// feed writes lines while injecting a fault, then verifies the sink file.
+	feed := func(name string, exact bool, injectFault func() error) {
 		t.Helper()
 		began := time.Now()
 		var wg sync.WaitGroup
-		var disturbed error
+		var faultErr error
 		wg.Go(func() {
-			if disturbed = pause(ctx, 500*time.Millisecond); disturbed == nil {
-				disturbed = disturb()
+			if faultErr = harness.Sleep(ctx, 500*time.Millisecond); faultErr == nil {
+				faultErr = injectFault()
 			}
 		})
 		err := p.Feed(ctx, 1500, 1000)
 		wg.Wait()
-		if err := errors.Join(err, disturbed); err != nil {
+		if err := errors.Join(err, faultErr); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		settleCtx, cancel := context.WithTimeout(ctx, waitLimit)
+		verifyCtx, cancel := context.WithTimeout(ctx, waitTimeout)
 		defer cancel()
-		problems, err := crew.Settle(settleCtx, exact)
+		problems, err := deployment.Verify(verifyCtx, exact)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		for _, problem := range problems {
 			t.Errorf("%s: %s", name, problem)
 		}
-		written, again := crew.Totals()
-		t.Logf("%s: %d lines, %d came again, %v", name, written, again, time.Since(began).Round(time.Millisecond))
+		written, duplicates := deployment.Totals()
+		t.Logf("%s: %d lines, %d duplicates, %v", name, written, duplicates, time.Since(began).Round(time.Millisecond))
 	}
 	feed("start", true, func() error { return nil })
-	if err := crew.CheckTopics(ctx); err != nil {
+	if err := deployment.CheckTopics(ctx); err != nil {
 		t.Error(err)
 	}
 	feed("kill a worker and start it", false, func() error {
-		w, err := crew.Owner(ctx, p)
+		w, err := deployment.Owner(ctx, p)
 		if err != nil {
 			return err
 		}
-		return errors.Join(w.Kill9(), w.Start())
+		return errors.Join(w.Kill(), w.Start())
 	})
 	if server.PID() != 0 {
 		feed("kill the server", false, func() error { return errors.Join(server.Kill(), server.Restart(ctx)) })
 	}
 	feed("stop a worker and start it", true, func() error { return errors.Join(workers[0].Stop(), workers[0].Start()) })
-	again(ctx, t, crew, p)
+	checkOffsetReset(ctx, t, deployment, p)
 }
 
-// again makes the sink forget what it has read: all of the topic must come once more.
-func again(ctx context.Context, t *testing.T, crew *Crew, p *Pipe) {
+// checkOffsetReset resets the sink's offsets and checks that the whole topic is redelivered.
+func checkOffsetReset(ctx context.Context, t *testing.T, deployment *Deployment, p *Pipe) {
 	t.Helper()
-	_, before := crew.Totals()
-	for _, do := range []func(Rest) error{
-		func(r Rest) error { return r.Stop(ctx, p.sink()) },
-		// The offsets of a connector can be reset once its tasks have ended; until then the answer is 400.
-		func(r Rest) error { return crew.until(ctx, func() error { return r.ResetOffsets(ctx, p.sink()) }) },
-		func(r Rest) error { return r.Resume(ctx, p.sink()) },
+	_, before := deployment.Totals()
+	for _, do := range []func(RESTClient) error{
+		func(r RESTClient) error { return r.Stop(ctx, p.sink()) },
+		// Resetting offsets fails with 400 until the connector's tasks have stopped.
+		func(r RESTClient) error {
+			return deployment.retry(ctx, func() error { return r.ResetOffsets(ctx, p.sink()) })
+		},
+		func(r RESTClient) error { return r.Resume(ctx, p.sink()) },
 	} {
-		if err := crew.Ask(ctx, do); err != nil {
+		if err := deployment.Call(ctx, do); err != nil {
 			t.Fatal(err)
 		}
 	}
-	ends, err := crew.adm.ListEndOffsets(ctx, p.name)
+	ends, err := deployment.adm.ListEndOffsets(ctx, p.name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	end, _ := ends.Lookup(p.name, 0)
-	settleCtx, cancel := context.WithTimeout(ctx, waitLimit)
+	verifyCtx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	problems, err := crew.Settle(settleCtx, false)
+	problems, err := deployment.Verify(verifyCtx, false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, after := crew.Totals()
+	_, after := deployment.Totals()
 	if len(problems) > 0 || after-before != end.Offset {
-		t.Errorf("after the sink's offsets were reset %d lines came again, want %d; problems %q", after-before, end.Offset, problems)
+		t.Errorf("%d lines redelivered after the offset reset, want %d; problems %q", after-before, end.Offset, problems)
 	}
 }

@@ -8,23 +8,28 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/felixlog/felix/compat/harness"
 )
 
-// Pipe is a file source and a file sink on a topic of their own, which Connect makes with one partition. Its methods must be called from
-// one goroutine at a time.
+// Pipe is a file source connector and a file sink connector linked by a single-partition topic. It is not safe for
+// concurrent use.
 type Pipe struct {
-	name    string // also of the topic; the connectors are name-source and name-sink
-	in, out string // the files
-	file    *os.File
-	written int64 // lines
-	bytes   int64 // of them
-	taken   int64 // bytes of the sink's file that were judged
-	tally   tally
+	name     string // topic name and prefix of the connector names
+	in, out  string // paths of the source and sink files
+	file     *os.File
+	written  int64 // lines written to the source file
+	bytes    int64 // bytes written to the source file
+	consumed int64 // bytes of the sink file passed to checker
+	checker  lineChecker
 }
 
-// NewPipe makes a pipe with its files in dir. The name is that of the topic too.
+// NewPipe returns a pipe that uses the topic name and keeps its files in dir.
 func NewPipe(dir, name string) (*Pipe, error) {
-	p := &Pipe{name: name, in: filepath.Join(dir, name+"-in.txt"), out: filepath.Join(dir, name+"-out.txt"), tally: tally{pipe: name}}
+	p := &Pipe{
+		name: name, in: filepath.Join(dir, name+"-in.txt"), out: filepath.Join(dir, name+"-out.txt"),
+		checker: lineChecker{pipe: name},
+	}
 	err := os.MkdirAll(dir, 0o755)
 	if err == nil {
 		p.file, err = os.OpenFile(p.in, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
@@ -32,22 +37,24 @@ func NewPipe(dir, name string) (*Pipe, error) {
 	return p, err
 }
 
-// Close closes the file that lines are written to.
+// Close closes the source file.
 func (p *Pipe) Close() error { return p.file.Close() }
 
 func (p *Pipe) source() string { return p.name + "-source" }
 func (p *Pipe) sink() string   { return p.name + "-sink" }
 
-// connectors are the configurations of both connectors, by name.
+// connectors returns the source and sink configurations, keyed by connector name.
 func (p *Pipe) connectors() map[string]map[string]string {
 	return map[string]map[string]string{
 		p.source(): {
-			"connector.class": "org.apache.kafka.connect.file.FileStreamSourceConnector", "tasks.max": "1", "file": p.in, "topic": p.name,
+			"connector.class": "org.apache.kafka.connect.file.FileStreamSourceConnector", "tasks.max": "1",
+			"file": p.in, "topic": p.name,
 			"topic.creation.default.partitions": "1", "topic.creation.default.replication.factor": "1",
 			"topic.creation.default.retention.ms": "-1",
 		},
 		p.sink(): {
-			"connector.class": "org.apache.kafka.connect.file.FileStreamSinkConnector", "tasks.max": "1", "file": p.out, "topics": p.name,
+			"connector.class": "org.apache.kafka.connect.file.FileStreamSinkConnector", "tasks.max": "1",
+			"file": p.out, "topics": p.name,
 		},
 	}
 }
@@ -64,59 +71,47 @@ func (p *Pipe) Write(n int) error {
 	return err
 }
 
-// Feed appends n lines at about a rate a second, some at a time.
+// Feed appends n lines in small batches at about rate lines per second.
 func (p *Pipe) Feed(ctx context.Context, n, rate int) error {
-	const beat = 50 * time.Millisecond
+	const interval = 50 * time.Millisecond
 	for n > 0 {
-		now := min(n, max(1, rate/int(time.Second/beat)))
+		now := min(n, max(1, rate/int(time.Second/interval)))
 		if err := p.Write(now); err != nil {
 			return err
 		}
 		n -= now
-		if err := pause(ctx, beat); err != nil {
+		if err := harness.Sleep(ctx, interval); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// look judges what is new in the sink's file.
-func (p *Pipe) look() error {
+// readSink passes the unread part of the sink file to the checker.
+func (p *Pipe) readSink() error {
 	f, err := os.Open(p.out)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // the sink has not begun
+		return nil // the sink has not started yet
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // it was only read
-	b, err := io.ReadAll(io.NewSectionReader(f, p.taken, 1<<40))
+	defer func() { _ = f.Close() }() // read-only
+	b, err := io.ReadAll(io.NewSectionReader(f, p.consumed, 1<<40))
 	if err != nil {
 		return fmt.Errorf("%s: %w", p.out, err)
 	}
-	p.taken += int64(p.tally.addAll(b))
+	p.consumed += int64(p.checker.addAll(b))
 	return nil
 }
 
-// arrived is nil when every line is in the sink's file.
-func (p *Pipe) arrived() error {
-	if err := p.look(); err != nil {
+// checkDelivered returns an error unless every written line is in the sink file.
+func (p *Pipe) checkDelivered() error {
+	if err := p.readSink(); err != nil {
 		return err
 	}
-	if p.tally.next < p.written {
-		return fmt.Errorf("%s: %d lines of %d are there", p.out, p.tally.next, p.written)
+	if p.checker.next < p.written {
+		return fmt.Errorf("%s: %d of %d lines delivered", p.out, p.checker.next, p.written)
 	}
 	return nil
-}
-
-// pause waits, or returns early with the context's cause.
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

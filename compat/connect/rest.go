@@ -11,18 +11,19 @@ import (
 	"time"
 )
 
-// Rest speaks to the REST interface of a worker.
-type Rest struct {
+// RESTClient is a client for a Connect worker's REST API.
+type RESTClient struct {
 	URL string
 }
 
-// requestLimit bounds one request: a worker may forward it to the leader, and answers 409 or 500 after 90 s at the latest.
-const requestLimit = 20 * time.Second
+// requestTimeout limits one REST request. A worker that forwards a request to the leader can otherwise take 90 s to
+// fail with 409 or 500.
+const requestTimeout = 20 * time.Second
 
-// bodyLimit bounds what is read of an answer.
-const bodyLimit = 1 << 20
+// maxBodyBytes limits how much of a response body is read.
+const maxBodyBytes = 1 << 20
 
-// StatusError is an answer that is not a success.
+// StatusError reports a non-2xx HTTP response.
 type StatusError struct {
 	Code int
 	Body string
@@ -30,9 +31,9 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return fmt.Sprintf("HTTP status %d: %s", e.Code, e.Body) }
 
-// call sends a request with a JSON body, or none, and decodes the answer into out unless it is nil.
-func (r Rest) call(ctx context.Context, method, path string, body, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, requestLimit)
+// call sends body as JSON and decodes the response into out. Either may be nil.
+func (r RESTClient) call(ctx context.Context, method, path string, body, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var sent io.Reader
 	if body != nil {
@@ -52,7 +53,7 @@ func (r Rest) call(ctx context.Context, method, path string, body, out any) erro
 		return err
 	}
 	defer res.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(res.Body, bodyLimit))
+	b, err := io.ReadAll(io.LimitReader(res.Body, maxBodyBytes))
 	if err != nil {
 		return err
 	}
@@ -65,67 +66,67 @@ func (r Rest) call(ctx context.Context, method, path string, body, out any) erro
 	return json.Unmarshal(b, out)
 }
 
-func connector(name string) string { return "/connectors/" + url.PathEscape(name) }
+func connectorPath(name string) string { return "/connectors/" + url.PathEscape(name) }
 
 // Put creates a connector, or changes its configuration.
-func (r Rest) Put(ctx context.Context, name string, config map[string]string) error {
-	return r.call(ctx, http.MethodPut, connector(name)+"/config", config, nil)
+func (r RESTClient) Put(ctx context.Context, name string, config map[string]string) error {
+	return r.call(ctx, http.MethodPut, connectorPath(name)+"/config", config, nil)
 }
 
-// Delete removes a connector; what the cluster knows of its offsets stays.
-func (r Rest) Delete(ctx context.Context, name string) error {
-	return r.call(ctx, http.MethodDelete, connector(name), nil, nil)
+// Delete deletes a connector but keeps its committed offsets.
+func (r RESTClient) Delete(ctx context.Context, name string) error {
+	return r.call(ctx, http.MethodDelete, connectorPath(name), nil, nil)
 }
 
-// Pause and Resume stop and continue a connector's tasks, which stay where they are; Stop ends the tasks.
-func (r Rest) Pause(ctx context.Context, name string) error {
-	return r.call(ctx, http.MethodPut, connector(name)+"/pause", nil, nil)
+// Pause suspends a connector's tasks, which stay assigned to their workers.
+func (r RESTClient) Pause(ctx context.Context, name string) error {
+	return r.call(ctx, http.MethodPut, connectorPath(name)+"/pause", nil, nil)
 }
 
 // Resume continues a paused or stopped connector.
-func (r Rest) Resume(ctx context.Context, name string) error {
-	return r.call(ctx, http.MethodPut, connector(name)+"/resume", nil, nil)
+func (r RESTClient) Resume(ctx context.Context, name string) error {
+	return r.call(ctx, http.MethodPut, connectorPath(name)+"/resume", nil, nil)
 }
 
-// Stop ends a connector's tasks and keeps the connector.
-func (r Rest) Stop(ctx context.Context, name string) error {
-	return r.call(ctx, http.MethodPut, connector(name)+"/stop", nil, nil)
+// Stop shuts down a connector's tasks without deleting the connector.
+func (r RESTClient) Stop(ctx context.Context, name string) error {
+	return r.call(ctx, http.MethodPut, connectorPath(name)+"/stop", nil, nil)
 }
 
 // Restart restarts a connector with its tasks.
-func (r Rest) Restart(ctx context.Context, name string) error {
-	return r.call(ctx, http.MethodPost, connector(name)+"/restart?includeTasks=true&onlyFailed=false", nil, nil)
+func (r RESTClient) Restart(ctx context.Context, name string) error {
+	return r.call(ctx, http.MethodPost, connectorPath(name)+"/restart?includeTasks=true&onlyFailed=false", nil, nil)
 }
 
-// ResetOffsets forgets what a stopped connector has read.
-func (r Rest) ResetOffsets(ctx context.Context, name string) error {
-	return r.call(ctx, http.MethodDelete, connector(name)+"/offsets", nil, nil)
+// ResetOffsets deletes the committed offsets of a stopped connector.
+func (r RESTClient) ResetOffsets(ctx context.Context, name string) error {
+	return r.call(ctx, http.MethodDelete, connectorPath(name)+"/offsets", nil, nil)
 }
 
-// state is a connector's or a task's.
+// state is the status of one connector or task.
 type state struct {
 	State  string `json:"state"`
 	Worker string `json:"worker_id"`
 	Trace  string `json:"trace"`
 }
 
-// Status is a connector and its tasks.
+// Status is the status of a connector and its tasks.
 type Status struct {
 	Connector state   `json:"connector"`
 	Tasks     []state `json:"tasks"`
 }
 
-// Status asks for a connector's status.
-func (r Rest) Status(ctx context.Context, name string) (Status, error) {
+// Status returns a connector's status.
+func (r RESTClient) Status(ctx context.Context, name string) (Status, error) {
 	var s Status
-	err := r.call(ctx, http.MethodGet, connector(name)+"/status", nil, &s)
+	err := r.call(ctx, http.MethodGet, connectorPath(name)+"/status", nil, &s)
 	return s, err
 }
 
-// Offsets are how far a file source has read, in bytes of its file, and a sink in records of its topic; 0 if nothing is committed. Both
-// have one partition.
-func (r Rest) Offsets(ctx context.Context, name string) (int64, error) {
-	var answer struct {
+// Offsets returns a single-partition connector's committed position: a byte offset for a file source, a topic offset
+// for a sink, or 0 if nothing is committed.
+func (r RESTClient) Offsets(ctx context.Context, name string) (int64, error) {
+	var resp struct {
 		Offsets []struct {
 			Offset struct {
 				Position int64 `json:"position"`
@@ -133,15 +134,15 @@ func (r Rest) Offsets(ctx context.Context, name string) (int64, error) {
 			} `json:"offset"`
 		} `json:"offsets"`
 	}
-	if err := r.call(ctx, http.MethodGet, connector(name)+"/offsets", nil, &answer); err != nil {
+	if err := r.call(ctx, http.MethodGet, connectorPath(name)+"/offsets", nil, &resp); err != nil {
 		return 0, err
 	}
-	switch len(answer.Offsets) {
+	switch len(resp.Offsets) {
 	case 0:
 		return 0, nil
 	case 1:
-		return max(answer.Offsets[0].Offset.Position, answer.Offsets[0].Offset.Kafka), nil
+		return max(resp.Offsets[0].Offset.Position, resp.Offsets[0].Offset.Kafka), nil
 	default:
-		return 0, fmt.Errorf("%s has offsets of %d partitions, want 1", name, len(answer.Offsets))
+		return 0, fmt.Errorf("%s has offsets of %d partitions, want 1", name, len(resp.Offsets))
 	}
 }

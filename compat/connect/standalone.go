@@ -11,14 +11,14 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// StartStandalone starts a standalone worker with the connectors of a pipe; it keeps its offsets in a file of dir. The worker's output is
-// dir/standalone.log.
+// StartStandalone starts a standalone worker that runs p's connectors. The worker stores its offsets in dir and logs
+// to dir/standalone.log.
 func StartStandalone(dir, addr string, p *Pipe) (*harness.Process, error) {
 	port, err := harness.FreePort()
 	if err != nil {
 		return nil, err
 	}
-	settings := common(addr)
+	settings := commonSettings(addr)
 	settings["offset.storage.file.filename"] = filepath.Join(dir, "offsets")
 	settings["listeners"] = fmt.Sprintf("http://127.0.0.1:%d", port)
 	files := []string{filepath.Join(dir, "worker.properties")}
@@ -34,5 +34,6 @@ func StartStandalone(dir, addr string, p *Pipe) (*harness.Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return harness.StartProcess(filepath.Join(dir, "standalone.log"), jvm("org.apache.kafka.connect.cli.ConnectStandalone", files...)...)
+	return harness.StartProcess(filepath.Join(dir, "standalone.log"),
+		javaCommand("org.apache.kafka.connect.cli.ConnectStandalone", files...)...)
 }

@@ -15,32 +15,33 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// Cluster is what the workers of one Connect cluster have in common. The internal topics are Group-configs, Group-offsets and
-// Group-status.
+// Cluster holds the settings shared by the workers of a Connect cluster. Group is also the prefix of the internal
+// topic names.
 type Cluster struct {
 	Addr  string // bootstrap address
 	Group string
 }
 
-// internal is the names of the internal topics and the number of partitions that workers ask for by default.
-func (c Cluster) internal() map[string]int {
+// internalTopics maps the names of Connect's internal topics to their default partition counts.
+func (c Cluster) internalTopics() map[string]int {
 	return map[string]int{c.Group + "-configs": 1, c.Group + "-offsets": 25, c.Group + "-status": 5}
 }
 
-// Worker is one distributed worker, started and ended any number of times. Its methods must be called from one goroutine at a time.
+// Worker manages a restartable Connect worker process in distributed mode. It is not safe for concurrent use.
 type Worker struct {
 	cluster Cluster
 	dir     string
 	runs    int
-	port    int // of the present run
+	port    int // REST port of the current process
 	child   *harness.Process
 }
 
-// NewWorker makes a worker of a cluster that keeps its configuration and logs in dir. It starts nothing.
+// NewWorker returns an unstarted worker that keeps its configuration and logs in dir.
 func NewWorker(c Cluster, dir string) *Worker { return &Worker{cluster: c, dir: dir} }
 
-// common are the settings of workers of both modes: lines are strings, offsets and heartbeats are quick.
-func common(addr string) map[string]string {
+// commonSettings returns the settings shared by standalone and distributed workers: string converters and short
+// commit and heartbeat intervals.
+func commonSettings(addr string) map[string]string {
 	return map[string]string{
 		"bootstrap.servers":              addr,
 		"key.converter":                  "org.apache.kafka.connect.storage.StringConverter",
@@ -53,9 +54,10 @@ func common(addr string) map[string]string {
 	}
 }
 
-// distributed are the settings of a worker of a cluster. A worker that is gone is replaced after a second instead of five minutes.
-func (w *Worker) distributed() map[string]string {
-	settings := common(w.cluster.Addr)
+// distributedSettings returns the worker's configuration. A lost worker's tasks are reassigned after one second
+// instead of the default five minutes.
+func (w *Worker) distributedSettings() map[string]string {
+	settings := commonSettings(w.cluster.Addr)
 	maps.Copy(settings, map[string]string{
 		"group.id":                          w.cluster.Group,
 		"config.storage.topic":              w.cluster.Group + "-configs",
@@ -73,7 +75,7 @@ func (w *Worker) distributed() map[string]string {
 	return settings
 }
 
-// properties is a Java properties file; no value here needs quoting.
+// properties formats settings as a Java properties file. It does not escape values.
 func properties(settings map[string]string) []byte {
 	var out strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -82,17 +84,18 @@ func properties(settings map[string]string) []byte {
 	return []byte(out.String())
 }
 
-// jvm is a command line that starts a class of Kafka Connect.
-func jvm(class string, args ...string) []string {
+// javaCommand returns the command line that runs a Kafka Connect main class.
+func javaCommand(class string, args ...string) []string {
 	argv := append([]string{"java"}, driver.JVMFlags()...)
-	// Rebalances with their times are what is asked first of a worker that was slow.
-	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
+	// Log rebalances with timestamps to help diagnose slow workers.
+	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true",
+		"-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
 		"-Dorg.slf4j.simpleLogger.log.org.apache.kafka.connect.runtime.distributed=info")
 	argv = append(argv, "-Xmx256m", "-cp", filepath.Join(harness.KafkaJars(), "*"), class)
 	return append(argv, args...)
 }
 
-// Start starts the worker on a new port, and does not wait for it.
+// Start starts the worker on a new port without waiting for it to be ready.
 func (w *Worker) Start() error {
 	port, err := harness.FreePort()
 	if err != nil {
@@ -100,22 +103,22 @@ func (w *Worker) Start() error {
 	}
 	w.runs, w.port = w.runs+1, port
 	file := filepath.Join(w.dir, "worker.properties")
-	err = errors.Join(os.MkdirAll(w.dir, 0o755), os.WriteFile(file, properties(w.distributed()), 0o600))
+	err = errors.Join(os.MkdirAll(w.dir, 0o755), os.WriteFile(file, properties(w.distributedSettings()), 0o600))
 	if err != nil {
 		return err
 	}
 	log := filepath.Join(w.dir, fmt.Sprintf("run-%d.log", w.runs))
-	w.child, err = harness.StartProcess(log, jvm("org.apache.kafka.connect.cli.ConnectDistributed", file)...)
+	w.child, err = harness.StartProcess(log, javaCommand("org.apache.kafka.connect.cli.ConnectDistributed", file)...)
 	return err
 }
 
-// ID is what the status of a connector or task calls the present run.
+// ID returns the worker_id that identifies the current process in connector and task statuses.
 func (w *Worker) ID() string { return fmt.Sprintf("127.0.0.1:%d", w.port) }
 
-// URL is where the present run answers requests.
+// URL returns the base URL of the worker's REST API.
 func (w *Worker) URL() string { return "http://" + w.ID() }
 
-// AwaitReady waits until the worker answers on its REST interface.
+// AwaitReady waits until the worker's REST API responds.
 func (w *Worker) AwaitReady(ctx context.Context) error {
 	return w.child.WaitReady(ctx, func() bool {
 		res, err := http.Get(w.URL())
@@ -126,15 +129,16 @@ func (w *Worker) AwaitReady(ctx context.Context) error {
 	})
 }
 
-// Alive is nil unless the worker was started and has ended by itself.
-func (w *Worker) Alive() error {
+// CheckAlive returns an error if the worker exited unexpectedly.
+func (w *Worker) CheckAlive() error {
 	if w.child == nil {
 		return nil
 	}
 	return w.child.CheckAlive()
 }
 
-// Stop stops the worker cleanly: it commits and leaves the group. It is fine if it does not run.
+// Stop shuts the worker down cleanly, so that it commits and leaves the group. It does nothing if the worker is not
+// running.
 func (w *Worker) Stop() error {
 	if w.child == nil {
 		return nil
@@ -145,10 +149,10 @@ func (w *Worker) Stop() error {
 	return err
 }
 
-// Kill9 ends the worker with SIGKILL.
-func (w *Worker) Kill9() error {
+// Kill terminates the worker with SIGKILL.
+func (w *Worker) Kill() error {
 	if w.child == nil {
-		return errors.New("the worker does not run")
+		return errors.New("worker is not running")
 	}
 	child := w.child
 	w.child = nil

@@ -17,36 +17,36 @@ type Header struct {
 	Value []byte
 }
 
-// Record is one record of a batch. A nil Key or Value is null, an empty one empty.
+// Record is one record of a batch. A nil Key or Value is encoded as null, which is distinct from empty.
 type Record struct {
 	Key, Value     []byte
 	Headers        []Header
 	TimestampDelta int64
-	// Offset is set by Stored.Records: the record's offset in the log.
+	// Offset is the record's offset in the log. It is set by FetchedBatch.Records.
 	Offset int64
-	// Timestamp is set by Stored.Records, milliseconds.
+	// Timestamp is in Unix milliseconds. It is set by FetchedBatch.Records.
 	Timestamp int64
 }
 
-// Batch is a record batch v2 to be. Make one with NewBatch: the zero value is an idempotent batch of producer 0.
+// Batch builds a v2 record batch. Use NewBatch, because the zero value has producer ID 0 rather than no producer.
 type Batch struct {
 	BaseOffset    int64
 	LeaderEpoch   int32
 	Magic         int8
-	Attributes    int16 // without the codec
+	Attributes    int16 // excluding the codec bits
 	Codec         Codec
 	BaseTimestamp int64
 	ProducerID    int64
 	ProducerEpoch int16
 	BaseSequence  int32
 	Records       []Record
-	// The fields below replace what Encode would compute.
+	// If set, these fields override the values that Encode computes, which lets tests build invalid batches.
 	MaxTimestamp    *int64
 	LastOffsetDelta *int32
 	Count           *int32
 }
 
-// NewBatch makes a batch of no producer, not compressed, with the given base timestamp in milliseconds.
+// NewBatch returns an uncompressed, non-idempotent batch with the given base timestamp in milliseconds.
 func NewBatch(timestamp int64, records ...Record) *Batch {
 	return &Batch{
 		LeaderEpoch: -1, Magic: 2, BaseTimestamp: timestamp,
@@ -54,7 +54,7 @@ func NewBatch(timestamp int64, records ...Record) *Batch {
 	}
 }
 
-// Values makes records with values only.
+// Values returns one record per value, without keys or headers.
 func Values(values ...string) []Record {
 	records := make([]Record, len(values))
 	for i, v := range values {
@@ -63,13 +63,13 @@ func Values(values ...string) []Record {
 	return records
 }
 
-// Idempotent makes the batch one of a producer.
+// Idempotent sets the batch's producer ID, producer epoch and base sequence, and returns b.
 func (b *Batch) Idempotent(id int64, epoch int16, sequence int32) *Batch {
 	b.ProducerID, b.ProducerEpoch, b.BaseSequence = id, epoch, sequence
 	return b
 }
 
-// Encode returns the batch's bytes with the right length and CRC.
+// Encode returns the batch in wire format with a valid length and CRC.
 func (b *Batch) Encode() []byte {
 	var records []byte
 	maxTimestamp := b.BaseTimestamp
@@ -80,7 +80,7 @@ func (b *Batch) Encode() []byte {
 	return b.EncodeRecords(Compress(b.Codec, records), maxTimestamp)
 }
 
-// EncodeRecords is Encode with the records section given as it goes to the wire.
+// EncodeRecords is like Encode but takes the records section already encoded and compressed.
 func (b *Batch) EncodeRecords(records []byte, maxTimestamp int64) []byte {
 	count := int32(len(b.Records))
 	lastDelta := count - 1
@@ -98,7 +98,7 @@ func (b *Batch) EncodeRecords(records []byte, maxTimestamp int64) []byte {
 	out = be.AppendUint32(out, uint32(headerBytes-12+len(records)))
 	out = be.AppendUint32(out, uint32(b.LeaderEpoch))
 	out = append(out, byte(b.Magic))
-	out = be.AppendUint32(out, 0) // CRC, below
+	out = be.AppendUint32(out, 0) // CRC, set by Seal
 	out = be.AppendUint16(out, uint16(b.Attributes|int16(b.Codec)))
 	out = be.AppendUint32(out, uint32(lastDelta))
 	out = be.AppendUint64(out, uint64(b.BaseTimestamp))
@@ -110,7 +110,7 @@ func (b *Batch) EncodeRecords(records []byte, maxTimestamp int64) []byte {
 	return Seal(append(out, records...))
 }
 
-// Seal writes the CRC of the batch into it and returns it.
+// Seal updates the CRC of an encoded batch in place and returns the batch.
 func Seal(batch []byte) []byte {
 	binary.BigEndian.PutUint32(batch[17:], crc32.Checksum(batch[21:], castagnoli))
 	return batch
@@ -138,7 +138,7 @@ func appendBytes(dst, b []byte) []byte {
 	return append(binary.AppendVarint(dst, int64(len(b))), b...)
 }
 
-// MessageSet returns a message set of one message of magic 0 or 1.
+// MessageSet returns a legacy (magic 0 or 1) message set containing one message.
 func MessageSet(magic int8, timestamp int64, value []byte) []byte {
 	be := binary.BigEndian
 	message := []byte{byte(magic), 0}
@@ -154,8 +154,8 @@ func MessageSet(magic int8, timestamp int64, value []byte) []byte {
 	return append(out, message...)
 }
 
-// Stored is a batch as a fetch returned it.
-type Stored struct {
+// FetchedBatch is a record batch parsed from a Fetch response.
+type FetchedBatch struct {
 	Raw             []byte
 	BaseOffset      int64
 	LeaderEpoch     int32
@@ -171,9 +171,10 @@ type Stored struct {
 	CRCValid        bool
 }
 
-// ParseBatches parses the batches of a fetch. A partial batch at the end is an error: both peers send whole ones.
-func ParseBatches(b []byte) ([]Stored, error) {
-	var out []Stored
+// ParseBatches parses the record batches of a Fetch response. If b ends in a partial batch, it returns the complete
+// batches and an error.
+func ParseBatches(b []byte) ([]FetchedBatch, error) {
+	var out []FetchedBatch
 	be := binary.BigEndian
 	for len(b) > 0 {
 		if len(b) < headerBytes {
@@ -181,10 +182,10 @@ func ParseBatches(b []byte) ([]Stored, error) {
 		}
 		size := 12 + int(int32(be.Uint32(b[8:])))
 		if size < headerBytes || size > len(b) {
-			return out, fmt.Errorf("batch of %d bytes in %d", size, len(b))
+			return out, fmt.Errorf("invalid batch size %d with %d bytes remaining", size, len(b))
 		}
 		raw := b[:size]
-		out = append(out, Stored{
+		out = append(out, FetchedBatch{
 			Raw:             raw,
 			BaseOffset:      int64(be.Uint64(raw)),
 			LeaderEpoch:     int32(be.Uint32(raw[12:])),
@@ -204,14 +205,14 @@ func ParseBatches(b []byte) ([]Stored, error) {
 	return out, nil
 }
 
-// Codec is the compression codec of the batch.
-func (s Stored) Codec() Codec { return Codec(s.Attributes & 7) }
+// Codec returns the batch's compression codec.
+func (s FetchedBatch) Codec() Codec { return Codec(s.Attributes & 7) }
 
-// LogAppendTime tells whether bit 3 is set.
-func (s Stored) LogAppendTime() bool { return s.Attributes&8 != 0 }
+// LogAppendTime reports whether the batch's timestamp type (attribute bit 3) is LogAppendTime.
+func (s FetchedBatch) LogAppendTime() bool { return s.Attributes&8 != 0 }
 
 // Records decodes the batch's records with their offsets and timestamps.
-func (s Stored) Records() ([]Record, error) {
+func (s FetchedBatch) Records() ([]Record, error) {
 	b, err := Decompress(s.Codec(), s.Raw[headerBytes:])
 	if err != nil {
 		return nil, err
@@ -243,7 +244,7 @@ func (s Stored) Records() ([]Record, error) {
 	return out, nil
 }
 
-// decoder reads varints; bad latches.
+// decoder reads the varint-encoded fields of a record. After the first error, bad stays true.
 type decoder struct {
 	b   []byte
 	bad bool
@@ -267,7 +268,7 @@ func (d *decoder) varint() int64 {
 	return v
 }
 
-// bytes returns nil for null and a non-nil slice otherwise.
+// bytes reads a length-prefixed byte string. It returns nil for null.
 func (d *decoder) bytes() []byte {
 	n := d.varint()
 	if n < 0 {

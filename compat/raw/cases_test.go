@@ -1,10 +1,7 @@
 package raw_test
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -12,116 +9,82 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// Case is one row: what is done, what Felix must answer, and what Apache Kafka answers where that differs by decision.
+// Case describes one compatibility check: the scenario, the result expected from Felix, and Kafka's result if the two
+// intentionally differ.
 type Case struct {
-	// ID is the case's number in spec/kafka.md section 6, a dot and a name: "26.flipped". Traps of section 5 are
-	// "T07.name", hostile inputs of spec/security.md "S77.name".
+	// ID has the form "area.name", such as "corrupt-batch.truncated".
 	ID string
-	// What is done, for the table in docs/reference/kafka-cases.md.
+	// What describes the scenario in docs/reference/kafka-cases.md.
 	What string
-	// Want is the expected observation; WantKafka is Kafka's where it differs, and then Why gives the reason.
+	// Want is the expected result. If Kafka's result differs, WantKafka holds it and Why explains the difference.
 	Want, WantKafka, Why string
-	// OnlyFelix is the reason why the row is not run against Kafka.
+	// OnlyFelix, if set, explains why the case cannot run against Kafka.
 	OnlyFelix string
 }
 
-// Number is the part of the ID that the specification has: "26", "T07", "S77".
-func (c Case) Number() string {
-	number, _, _ := strings.Cut(c.ID, ".")
-	return number
-}
-
 var (
-	rows     = map[string]Case{}
-	observed sync.Map // ID -> struct{}
+	registry = map[string]Case{}
+	checked  sync.Map // ID -> struct{}
 )
 
-// register adds rows; it is called from package variables beside the tests.
+// register adds cases to the registry. It returns a value so that test files can call it in a var declaration.
 func register(cases ...Case) struct{} {
 	for _, c := range cases {
-		_, twice := rows[c.ID]
+		_, twice := registry[c.ID]
 		switch {
 		case twice:
-			panic("row twice: " + c.ID)
+			panic("duplicate case: " + c.ID)
 		case !strings.Contains(c.ID, ".") || c.What == "" || c.Want == "":
-			panic("row without a name, a text or an expectation: " + c.ID)
+			panic("case needs an area.name ID, What and Want: " + c.ID)
 		case (c.WantKafka != "" || c.OnlyFelix != "") != (c.Why != "" || c.OnlyFelix != ""):
-			panic("a difference needs a reason, a reason a difference: " + c.ID)
+			panic("WantKafka and Why must be set together: " + c.ID)
 		}
-		rows[c.ID] = c
+		registry[c.ID] = c
 	}
 	return struct{}{}
 }
 
-// expect compares an observation with the row's expectation for the peer under test.
+// expect fails the test unless got is the result that case id expects from the server under test.
 func expect(t *testing.T, id, got string) {
 	t.Helper()
-	c, ok := rows[id]
+	c, ok := registry[id]
 	if !ok {
-		t.Fatalf("no row %q", id)
+		t.Fatalf("unknown case %q", id)
 	}
-	observed.Store(id, struct{}{})
+	checked.Store(id, struct{}{})
 	want := c.Want
 	if server.Kind() == harness.Kafka && c.WantKafka != "" {
 		want = c.WantKafka
 	}
 	if got != want {
-		t.Errorf("case %s (%s), peer %s:\n got: %s\nwant: %s", id, c.What, server.Kind(), got, want)
+		t.Errorf("case %s (%s), server %s:\n got: %s\nwant: %s", id, c.What, server.Kind(), got, want)
 	}
 }
 
-// onlyFelix tells whether the row must not be run because the peer is not Felix, and why.
-func onlyFelix(t *testing.T, id string) bool {
+// skipUnlessFelix reports whether the caller must skip a Felix-only case because another server is under test. If so,
+// it logs the reason and marks the case as checked.
+func skipUnlessFelix(t *testing.T, id string) bool {
 	t.Helper()
-	c, ok := rows[id]
+	c, ok := registry[id]
 	if !ok || c.OnlyFelix == "" {
-		t.Fatalf("row %q is not one for Felix only", id)
+		t.Fatalf("case %q does not set OnlyFelix", id)
 	}
 	if server.Kind() == harness.Felix {
 		return false
 	}
-	observed.Store(id, struct{}{})
+	checked.Store(id, struct{}{})
 	t.Logf("case %s is for Felix only: %s", id, c.OnlyFelix)
 	return true
 }
 
-// unobserved lists the rows that no test reported on.
-func unobserved() []string {
+// uncheckedCases returns the IDs of registered cases that no test has checked.
+func uncheckedCases() []string {
 	var missing []string
-	for id := range rows {
-		if _, ok := observed.Load(id); !ok {
+	for id := range registry {
+		if _, ok := checked.Load(id); !ok {
 			missing = append(missing, id)
 		}
 	}
 	slices.Sort(missing)
 	return missing
-}
-
-// sortedRows are the rows in the order of the specification: cases, traps, hostile inputs, each by number.
-func sortedRows() []Case {
-	out := make([]Case, 0, len(rows))
-	for _, c := range rows {
-		out = append(out, c)
-	}
-	slices.SortFunc(out, func(a, b Case) int {
-		ka, na := splitNumber(a.Number())
-		kb, nb := splitNumber(b.Number())
-		return cmp.Or(cmp.Compare(ka, kb), cmp.Compare(na, nb), cmp.Compare(a.ID, b.ID))
-	})
-	return out
-}
-
-// splitNumber orders "26" before "T07" before "S77".
-func splitNumber(number string) (kind, n int) {
-	switch number[0] {
-	case 'T':
-		kind, number = 1, number[1:]
-	case 'S':
-		kind, number = 2, number[1:]
-	}
-	n, err := strconv.Atoi(number)
-	if err != nil {
-		panic(fmt.Sprintf("row number %q: %v", number, err))
-	}
-	return kind, n
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
-// Codec is a compression codec by its number in a batch's attributes.
+// Codec identifies a compression codec, as numbered in the batch attributes.
 type Codec int16
 
-// The codecs.
+// Compression codecs supported by Kafka.
 const (
 	None Codec = iota
 	Gzip
@@ -24,7 +24,7 @@ const (
 	Zstd
 )
 
-// String is the codec's name in configurations.
+// String returns the codec's name as used in compression.type.
 func (c Codec) String() string {
 	names := [...]string{"none", "gzip", "snappy", "lz4", "zstd"}
 	if c < 0 || int(c) >= len(names) {
@@ -33,13 +33,13 @@ func (c Codec) String() string {
 	return names[c]
 }
 
-// maxPlain bounds what Decompress returns.
-const maxPlain = 64 << 20
+// maxDecompressedBytes limits the output of Decompress.
+const maxDecompressedBytes = 64 << 20
 
-// xerialMagic starts a snappy stream in the framing of Java's library.
+// xerialMagic is the prefix of a snappy stream in snappy-java's (xerial) framing.
 var xerialMagic = []byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0}
 
-// Compress compresses b; an unknown codec leaves it as it is. Writing to memory cannot fail.
+// Compress compresses b with c. It returns b unchanged for None or an unknown codec.
 func Compress(c Codec, b []byte) []byte {
 	var out bytes.Buffer
 	var w io.WriteCloser
@@ -60,7 +60,7 @@ func Compress(c Codec, b []byte) []byte {
 	return out.Bytes()
 }
 
-// Xerial compresses b with snappy in xerial framing, blocks of at most blockBytes, version fields big-endian.
+// Xerial compresses b with snappy in xerial framing, splitting it into blocks of at most blockBytes.
 func Xerial(b []byte, blockBytes int) []byte {
 	out := append([]byte{}, xerialMagic...)
 	out = binary.BigEndian.AppendUint32(out, 1)
@@ -89,7 +89,7 @@ func Decompress(c Codec, b []byte) ([]byte, error) {
 		r = g
 	case Snappy:
 		if bytes.HasPrefix(b, xerialMagic) {
-			return unXerial(b)
+			return decodeXerial(b)
 		}
 		return snappy.Decode(nil, b)
 	case Lz4:
@@ -104,10 +104,10 @@ func Decompress(c Codec, b []byte) ([]byte, error) {
 	default:
 		return nil, fmt.Errorf("unknown %v", c)
 	}
-	return io.ReadAll(io.LimitReader(r, maxPlain))
+	return io.ReadAll(io.LimitReader(r, maxDecompressedBytes))
 }
 
-func unXerial(b []byte) ([]byte, error) {
+func decodeXerial(b []byte) ([]byte, error) {
 	var out []byte
 	for b = b[16:]; len(b) > 0; {
 		if len(b) < 4 {

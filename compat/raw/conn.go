@@ -13,23 +13,23 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Timeout bounds every wait for bytes of the server.
+// Timeout is the deadline for each dial, read and write.
 const Timeout = 20 * time.Second
 
-// maxResponse is the largest response that a test is willing to read.
+// maxResponse is the largest response, in bytes, that ReadFrame accepts.
 const maxResponse = 200 << 20
 
-// ErrNotCanonical is returned for a response that decodes but does not encode to the bytes that were received.
-var ErrNotCanonical = errors.New("raw: response is not what its own values encode to")
+// ErrNotCanonical is returned if re-encoding a decoded response does not reproduce the received bytes.
+var ErrNotCanonical = errors.New("raw: re-encoded response differs from the received bytes")
 
-// Conn is one connection to a Kafka listener. It is used by one goroutine.
+// Conn is a connection to a Kafka listener. It is not safe for concurrent use.
 type Conn struct {
 	net.Conn
 	clientID    string
 	correlation int32
 }
 
-// Dial opens a connection.
+// Dial opens a plaintext connection to addr.
 func Dial(addr string) (*Conn, error) {
 	c, err := net.DialTimeout("tcp", addr, Timeout)
 	if err != nil {
@@ -38,10 +38,10 @@ func Dial(addr string) (*Conn, error) {
 	return NewConn(c), nil
 }
 
-// NewConn uses a connection that is already open, a TLS one for instance.
+// NewConn wraps an established connection, such as a TLS connection.
 func NewConn(c net.Conn) *Conn { return &Conn{Conn: c, clientID: "raw"} }
 
-// SetClientID sets the client id of the following requests.
+// SetClientID sets the client ID for subsequent requests.
 func (c *Conn) SetClientID(id string) { c.clientID = id }
 
 // AppendHeader appends a request header: key, version, correlation id and client id, and in header version 2 an empty tag
@@ -62,12 +62,12 @@ func AppendHeader(dst []byte, key, version int16, correlation int32, clientID *s
 	return dst
 }
 
-// Frame puts the length in front of a request.
+// Frame returns payload with a 4-byte length prefix.
 func Frame(payload []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(payload))), payload...)
 }
 
-// Encode returns the frame of req in its version, with the next correlation id, and that id.
+// Encode assigns req the next correlation ID and returns the encoded frame and that ID.
 func (c *Conn) Encode(req kmsg.Request) ([]byte, int32) {
 	c.correlation++
 	payload := AppendHeader(nil, req.Key(), req.GetVersion(), c.correlation, &c.clientID, req.IsFlexible())
@@ -80,7 +80,7 @@ func (c *Conn) Send(req kmsg.Request) (int32, error) {
 	return id, c.SendBytes(frame)
 }
 
-// SendBytes writes bytes as they are.
+// SendBytes writes b without adding any framing.
 func (c *Conn) SendBytes(b []byte) error {
 	if err := c.SetWriteDeadline(time.Now().Add(Timeout)); err != nil {
 		return err
@@ -89,7 +89,7 @@ func (c *Conn) SendBytes(b []byte) error {
 	return err
 }
 
-// ReadFrame reads one frame and returns what follows the length.
+// ReadFrame reads one frame and returns it without the length prefix.
 func (c *Conn) ReadFrame() ([]byte, error) {
 	if err := c.SetReadDeadline(time.Now().Add(Timeout)); err != nil {
 		return nil, err
@@ -100,7 +100,7 @@ func (c *Conn) ReadFrame() ([]byte, error) {
 	}
 	n := int32(binary.BigEndian.Uint32(size[:]))
 	if n < 4 || n > maxResponse {
-		return nil, fmt.Errorf("response of %d bytes", n)
+		return nil, fmt.Errorf("invalid response size %d", n)
 	}
 	b := make([]byte, n)
 	_, err := io.ReadFull(c, b)
@@ -116,7 +116,7 @@ func (c *Conn) Receive(req kmsg.Request, correlation int32) (kmsg.Response, erro
 	return Decode(req, correlation, b)
 }
 
-// Decode decodes the response frame b, without its length, to req.
+// Decode decodes b, a frame without its length prefix, as the response to req.
 func Decode(req kmsg.Request, correlation int32, b []byte) (kmsg.Response, error) {
 	name := fmt.Sprintf("%s v%d", kmsg.NameForKey(req.Key()), req.GetVersion())
 	if got := int32(binary.BigEndian.Uint32(b)); got != correlation {
@@ -135,12 +135,13 @@ func Decode(req kmsg.Request, correlation int32, b []byte) (kmsg.Response, error
 		return nil, fmt.Errorf("%s: decode: %w", name, err)
 	}
 	if again := resp.AppendTo(nil); !bytes.Equal(again, b) {
-		return resp, fmt.Errorf("%s: %w:\nreceived % x\nencoded  % x", name, ErrNotCanonical, head(b), head(again))
+		return resp, fmt.Errorf("%s: %w:\nreceived % x\nencoded  % x", name, ErrNotCanonical, truncateForError(b),
+			truncateForError(again))
 	}
 	return resp, nil
 }
 
-func head(b []byte) []byte { return b[:min(len(b), 400)] }
+func truncateForError(b []byte) []byte { return b[:min(len(b), 400)] }
 
 // Do sends req and reads its response.
 func (c *Conn) Do(req kmsg.Request) (kmsg.Response, error) {
@@ -151,8 +152,8 @@ func (c *Conn) Do(req kmsg.Request) (kmsg.Response, error) {
 	return c.Receive(req, id)
 }
 
-// Outcome waits up to d for the connection to be closed and says what happened: "closed, no bytes" (also for a reset),
-// "closed, N bytes", "open, no bytes" or "open, N bytes".
+// Outcome waits up to d for the server to close the connection and describes its state and the bytes received:
+// "closed, no bytes" (which includes a reset), "closed, N bytes", "open, no bytes" or "open, N bytes".
 func (c *Conn) Outcome(d time.Duration) string {
 	_ = c.SetReadDeadline(time.Now().Add(d))
 	b, err := io.ReadAll(io.LimitReader(c, 1<<20))

@@ -1,6 +1,7 @@
 package raw_test
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"slices"
@@ -9,46 +10,96 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/compat/raw"
 )
 
 var _ = register(
-	Case{ID: "55.v0", What: "Metadata v0, empty list", Want: "all"},
-	Case{ID: "55.v1-null", What: "Metadata v1, null list", Want: "all"},
-	Case{ID: "55.v1-empty", What: "Metadata v1, empty list", Want: "none, brokers listed"},
-	Case{ID: "55.id", What: "Metadata v12 by id", Want: "0, the topic"},
-	Case{ID: "55.unknown-id", What: "Metadata v12, unknown id", Want: "UNKNOWN_TOPIC_ID (100), null name"},
-	Case{ID: "55.id-v10", What: "Metadata v10 with an id; v11 with a null name", Want: "INVALID_REQUEST (42); INVALID_REQUEST (42)"},
-	Case{ID: "55.name", What: "Metadata for an invalid name, creation allowed", Want: "INVALID_TOPIC_EXCEPTION (17)"},
-	Case{ID: "55.dots", What: "Metadata for `.`, `..` and a name of 250 characters", Want: "INVALID_TOPIC_EXCEPTION (17); INVALID_TOPIC_EXCEPTION (17); INVALID_TOPIC_EXCEPTION (17)"},
 	Case{
-		ID: "55.prefixed", What: "Metadata for a topic of the default namespace by its prefixed name (default.x)", Want: "INVALID_TOPIC_EXCEPTION (17)",
-		WantKafka: "UNKNOWN_TOPIC_OR_PARTITION (3)", Why: "design.md section 6: streams of the default namespace have one name, without prefix; Kafka has no namespaces",
+		ID:   "metadata.franz-go",
+		What: "franz-go with default settings lists topics (the other clients: compat/clients)",
+		Want: "listed",
 	},
-	Case{ID: "55.operations", What: "authorized operations when not asked for (v8, v12)", Want: "-2147483648 -2147483648"},
-	Case{ID: "56.off", What: "missing topic, creation not allowed by the request", Want: "UNKNOWN_TOPIC_OR_PARTITION (3), not created"},
-	Case{ID: "56.on", What: "missing topic, creation allowed, 50 requests in parallel", Want: "created once, every answer 0, 3 or 5"},
-	Case{ID: "56.v0", What: "missing topic with Metadata v1, which has no flag", Want: "created"},
-	Case{ID: "57.same", What: "Metadata and DescribeCluster on several connections and versions", Want: "same cluster id, controller, broker ids, addresses and topic ids"},
-	Case{ID: "T10.controller", What: "controller id", Want: "a broker of the list"},
-	Case{ID: "T11.address", What: "leaders and replicas are in the broker list, by the address that the client used", Want: "yes"},
 	Case{
-		ID: "T21.at-once", What: "produce right after CreateTopics was answered", Want: "0",
-		WantKafka: "0, or a retriable error", Why: "spec/kafka.md 4.7: a create that was answered is visible at once on the answering broker; Kafka's log may come a moment later",
+		ID:   "admin.describe-cluster",
+		What: "DescribeCluster, endpoint type brokers; endpoint type controllers",
+		Want: "0, brokers; MISMATCHED_ENDPOINT_TYPE (114)",
 	},
-	Case{ID: "T21.partitions", What: "auto-created topic: answers with code 0 and no partitions", Want: "none"},
-	Case{ID: "T24.new-id", What: "delete and create under one name: topic id, log end, leader epoch", Want: "new id, empty, epoch 0"},
 	Case{
-		ID: "60.tenants", What: "two tenants with the same topic name", Want: "separate data, listings and ids",
-		OnlyFelix: "Kafka has no tenants",
+		ID:   "admin.describe-topic-partitions",
+		What: "DescribeTopicPartitions of three topics, limit 2, then by cursor",
+		Want: "sorted pages, all partitions once",
+	},
+	Case{ID: "metadata.v0", What: "Metadata v0, empty list", Want: "all"},
+	Case{ID: "metadata.v1-null", What: "Metadata v1, null list", Want: "all"},
+	Case{ID: "metadata.v1-empty", What: "Metadata v1, empty list", Want: "none, brokers listed"},
+	Case{ID: "metadata.id", What: "Metadata v12 by id", Want: "0, the topic"},
+	Case{ID: "metadata.unknown-id", What: "Metadata v12, unknown id", Want: "UNKNOWN_TOPIC_ID (100), null name"},
+	Case{
+		ID:   "metadata.id-v10",
+		What: "Metadata v10 with an id; v11 with a null name",
+		Want: "INVALID_REQUEST (42); INVALID_REQUEST (42)",
+	},
+	Case{
+		ID:   "metadata.name",
+		What: "Metadata for an invalid name, creation allowed",
+		Want: "INVALID_TOPIC_EXCEPTION (17)",
+	},
+	Case{
+		ID:   "metadata.dots",
+		What: "Metadata for `.`, `..` and a name of 250 characters",
+		Want: "INVALID_TOPIC_EXCEPTION (17); INVALID_TOPIC_EXCEPTION (17); INVALID_TOPIC_EXCEPTION (17)",
+	},
+	Case{
+		ID:        "metadata.prefixed",
+		What:      "Metadata for a topic of the default namespace by its prefixed name (default.x)",
+		Want:      "INVALID_TOPIC_EXCEPTION (17)",
+		WantKafka: "UNKNOWN_TOPIC_OR_PARTITION (3)",
+		Why:       "topics in Felix's default namespace are addressed only without the prefix; Kafka has no namespaces",
+	},
+	Case{
+		ID:   "metadata.operations",
+		What: "authorized operations when not asked for (v8, v12)",
+		Want: "-2147483648 -2147483648",
+	},
+	Case{
+		ID:   "auto-create.off",
+		What: "missing topic, creation not allowed by the request",
+		Want: "UNKNOWN_TOPIC_OR_PARTITION (3), not created",
+	},
+	Case{
+		ID:   "auto-create.on",
+		What: "missing topic, creation allowed, 50 requests in parallel",
+		Want: "created once, every error code is 0, 3 or 5",
+	},
+	Case{
+		ID:   "auto-create.v1",
+		What: "Metadata v1, which has no allow_auto_topic_creation field, for a missing topic",
+		Want: "created",
+	},
+	Case{
+		ID:   "metadata.same",
+		What: "Metadata and DescribeCluster on several connections and versions",
+		Want: "same cluster id, controller, broker ids, addresses and topic ids",
+	},
+	Case{ID: "metadata.controller", What: "controller id", Want: "one of the listed brokers"},
+	Case{
+		ID:   "metadata.address",
+		What: "leaders and replicas appear in the broker list at the address that the client dialed",
+		Want: "yes",
+	},
+	Case{
+		ID:   "auto-create.partitions",
+		What: "successful Metadata responses with no partitions during auto-creation",
+		Want: "none",
 	},
 )
 
-func TestCase55Metadata(t *testing.T) {
+func TestMetadata(t *testing.T) {
 	c := dial(t)
-	topic, other := c.topic(2), c.topic(1)
+	topic, other := c.newTopic(2), c.newTopic(1)
 	id := c.topicID(topic)
 	has := func(resp *kmsg.MetadataResponse) string {
 		var found int
@@ -64,8 +115,8 @@ func TestCase55Metadata(t *testing.T) {
 	}
 	v0 := metadataRequest(0)
 	v0.Topics = []kmsg.MetadataRequestTopic{}
-	expect(t, "55.v0", has(do[*kmsg.MetadataResponse](c, v0)))
-	expect(t, "55.v1-null", has(c.metadata(1)))
+	expect(t, "metadata.v0", has(do[*kmsg.MetadataResponse](c, v0)))
+	expect(t, "metadata.v1-null", has(c.metadata(1)))
 	v1 := metadataRequest(1)
 	v1.Topics = []kmsg.MetadataRequestTopic{}
 	resp := do[*kmsg.MetadataResponse](c, v1)
@@ -73,7 +124,7 @@ func TestCase55Metadata(t *testing.T) {
 	if len(resp.Topics) == 0 && len(resp.Brokers) > 0 {
 		none = "none, brokers listed"
 	}
-	expect(t, "55.v1-empty", none)
+	expect(t, "metadata.v1-empty", none)
 
 	byID := func(version int16, id [16]byte) kmsg.MetadataResponseTopic {
 		req := metadataRequest(version)
@@ -86,33 +137,34 @@ func TestCase55Metadata(t *testing.T) {
 		return do[*kmsg.MetadataResponse](c, req).Topics[0]
 	}
 	found := byID(12, id)
-	got := name(found.ErrorCode)
+	got := codeName(found.ErrorCode)
 	if found.Topic != nil && *found.Topic == topic && len(found.Partitions) == 2 && found.TopicID == id {
 		got += ", the topic"
 	}
-	expect(t, "55.id", got)
+	expect(t, "metadata.id", got)
 	unknown := byID(12, [16]byte{9, 9, 9})
-	got = name(unknown.ErrorCode)
+	got = codeName(unknown.ErrorCode)
 	if unknown.Topic == nil {
 		got += ", null name"
 	}
-	expect(t, "55.unknown-id", got)
+	expect(t, "metadata.unknown-id", got)
 	allowed := metadataRequest(12, "raw.not legal")
 	allowed.AllowAutoTopicCreation = true
-	expect(t, "55.name", name(do[*kmsg.MetadataResponse](c, allowed).Topics[0].ErrorCode))
+	expect(t, "metadata.name", codeName(do[*kmsg.MetadataResponse](c, allowed).Topics[0].ErrorCode))
 	allowed = metadataRequest(12, ".", "..", strings.Repeat("n", 250))
 	allowed.AllowAutoTopicCreation = true
 	var codes []int16
 	for _, m := range do[*kmsg.MetadataResponse](c, allowed).Topics {
 		codes = append(codes, m.ErrorCode)
 	}
-	expect(t, "55.dots", names(codes...))
-	expect(t, "55.prefixed", name(c.metadata(12, "default."+strings.TrimPrefix(newName(t), "raw.")).Topics[0].ErrorCode))
+	expect(t, "metadata.dots", codeNames(codes...))
+	expect(t, "metadata.prefixed", codeName(c.metadata(12, "default."+
+		strings.TrimPrefix(uniqueName(t), "raw.")).Topics[0].ErrorCode))
 	operations := func(version int16) int32 { return c.metadata(version, topic).Topics[0].AuthorizedOperations }
-	expect(t, "55.operations", fmt.Sprint(operations(8), operations(12)))
+	expect(t, "metadata.operations", fmt.Sprint(operations(8), operations(12)))
 }
 
-func TestCase55OldVersionsWithIDs(t *testing.T) {
+func TestMetadataRejectsTopicIDsBeforeV12(t *testing.T) {
 	code := func(version int16, topic *string, id [16]byte) string {
 		c := dial(t)
 		req := metadataRequest(version)
@@ -121,7 +173,7 @@ func TestCase55OldVersionsWithIDs(t *testing.T) {
 		req.Topics = append(req.Topics, rt)
 		frame, correlation := c.Encode(req)
 		if topic == nil {
-			// kmsg writes an empty name where v10 and v11 cannot have null: take the length byte of the name back to null.
+			// kmsg encodes a nil name as empty in v10 and v11, so patch the length byte to mean null.
 			i := strings.LastIndex(string(frame), string(append(id[:], 1)))
 			frame[i+16] = 0
 		}
@@ -132,24 +184,24 @@ func TestCase55OldVersionsWithIDs(t *testing.T) {
 		if err != nil {
 			return err.Error()
 		}
-		return name(resp.(*kmsg.MetadataResponse).Topics[0].ErrorCode)
+		return codeName(resp.(*kmsg.MetadataResponse).Topics[0].ErrorCode)
 	}
 	id := [16]byte{7, 7, 7}
-	expect(t, "55.id-v10", code(10, kmsg.StringPtr(newName(t)), id)+"; "+code(11, nil, id))
+	expect(t, "metadata.id-v10", code(10, kmsg.StringPtr(uniqueName(t)), id)+"; "+code(11, nil, id))
 }
 
-func TestCase56AutoCreation(t *testing.T) {
+func TestAutoCreation(t *testing.T) {
 	c := dial(t)
-	missing := newName(t)
-	first := name(c.metadata(12, missing).Topics[0].ErrorCode)
+	missing := uniqueName(t)
+	first := codeName(c.metadata(12, missing).Topics[0].ErrorCode)
 	if c.metadata(12, missing).Topics[0].ErrorCode == 3 {
 		first += ", not created"
 	}
-	expect(t, "56.off", first)
+	expect(t, "auto-create.off", first)
 
-	topic := newName(t)
+	topic := uniqueName(t)
 	const parallel = 50
-	answers := make([]string, parallel)
+	results := make([]string, parallel)
 	var empty sync.Map
 	var wait sync.WaitGroup
 	for i := range parallel {
@@ -159,12 +211,12 @@ func TestCase56AutoCreation(t *testing.T) {
 			req.AllowAutoTopicCreation = true
 			resp, err := d.Do(req)
 			if err != nil {
-				answers[i] = err.Error()
+				results[i] = err.Error()
 				return
 			}
 			m := resp.(*kmsg.MetadataResponse).Topics[0]
 			if code := m.ErrorCode; code != 0 && code != 3 && code != 5 {
-				answers[i] = name(code)
+				results[i] = codeName(code)
 			}
 			if m.ErrorCode == 0 && len(m.Partitions) == 0 {
 				empty.Store(i, true)
@@ -172,8 +224,8 @@ func TestCase56AutoCreation(t *testing.T) {
 		})
 	}
 	wait.Wait()
-	got := "created once, every answer 0, 3 or 5"
-	for _, a := range answers {
+	got := "created once, every error code is 0, 3 or 5"
+	for _, a := range results {
 		if a != "" {
 			got = a
 		}
@@ -184,46 +236,48 @@ func TestCase56AutoCreation(t *testing.T) {
 	if c.topicID(topic) != id {
 		got = "created twice"
 	}
-	expect(t, "56.on", got)
+	expect(t, "auto-create.on", got)
 	none := "none"
 	empty.Range(func(any, any) bool {
 		none = "some"
 		return false
 	})
-	expect(t, "T21.partitions", none)
+	expect(t, "auto-create.partitions", none)
 
-	old := newName(t)
+	old := uniqueName(t)
 	c.metadata(1, old)
 	await(t, "creation by Metadata v1", func() bool { return c.metadata(9, old).Topics[0].ErrorCode == 0 })
-	expect(t, "56.v0", "created")
+	expect(t, "auto-create.v1", "created")
 }
 
-func TestCase57OneView(t *testing.T) {
+func TestMetadataIsConsistentAcrossConnections(t *testing.T) {
 	c := dial(t)
-	topic := c.topic(1)
+	topic := c.newTopic(1)
 	views := map[string]bool{}
 	for range 3 {
 		d := dial(t)
 		for version := int16(10); version <= 12; version++ {
 			m := d.metadata(version, topic)
 			b := m.Brokers[0]
-			views[fmt.Sprintf("%s %d %d %s:%d %x", *m.ClusterID, m.ControllerID, b.NodeID, b.Host, b.Port, m.Topics[0].TopicID)] = true
+			views[fmt.Sprintf("%s %d %d %s:%d %x", *m.ClusterID, m.ControllerID, b.NodeID, b.Host, b.Port,
+				m.Topics[0].TopicID)] = true
 		}
 		req := kmsg.NewPtrDescribeClusterRequest()
 		cluster := do[*kmsg.DescribeClusterResponse](d, req)
 		b := cluster.Brokers[0]
-		views[fmt.Sprintf("%s %d %d %s:%d %x", cluster.ClusterID, cluster.ControllerID, b.NodeID, b.Host, b.Port, d.topicID(topic))] = true
+		views[fmt.Sprintf("%s %d %d %s:%d %x", cluster.ClusterID, cluster.ControllerID, b.NodeID, b.Host, b.Port,
+			d.topicID(topic))] = true
 	}
 	got := "same cluster id, controller, broker ids, addresses and topic ids"
 	if len(views) != 1 {
 		got = fmt.Sprint(views)
 	}
-	expect(t, "57.same", got)
+	expect(t, "metadata.same", got)
 }
 
-func TestTrap10And11Brokers(t *testing.T) {
+func TestMetadataReferencesListedBrokers(t *testing.T) {
 	c := dial(t)
-	topic := c.topic(3)
+	topic := c.newTopic(3)
 	m := c.metadata(12, topic)
 	var ids []int32
 	addresses := "yes"
@@ -241,92 +295,83 @@ func TestTrap10And11Brokers(t *testing.T) {
 			addresses = fmt.Sprintf("%s:%d", b.Host, b.Port)
 		}
 	}
-	got := "a broker of the list"
+	got := "one of the listed brokers"
 	if !slices.Contains(ids, m.ControllerID) {
 		got = fmt.Sprintf("%d, brokers %v", m.ControllerID, ids)
 	}
-	expect(t, "T10.controller", got)
+	expect(t, "metadata.controller", got)
 	for _, p := range m.Topics[0].Partitions {
-		if !slices.Contains(ids, p.Leader) || len(p.Replicas) == 0 || !slices.Contains(ids, p.Replicas[0]) || len(p.ISR) == 0 {
+		if !slices.Contains(ids, p.Leader) || len(p.Replicas) == 0 || !slices.Contains(ids, p.Replicas[0]) ||
+			len(p.ISR) == 0 {
 			addresses = fmt.Sprintf("leader %d replicas %v in-sync %v", p.Leader, p.Replicas, p.ISR)
 		}
 	}
-	expect(t, "T11.address", addresses)
+	expect(t, "metadata.address", addresses)
 }
 
-func TestTrap21ProduceAtOnce(t *testing.T) {
+func TestDescribeCluster(t *testing.T) {
 	c := dial(t)
-	got := "0"
-	for range 20 {
-		topic := newName(t)
-		resp := do[*kmsg.CreateTopicsResponse](c, createRequest(topic, 1, 1))
-		if code := resp.Topics[0].ErrorCode; code != 0 {
-			t.Fatal(name(code))
+	req := kmsg.NewPtrDescribeClusterRequest()
+	req.Version, req.EndpointType = 1, 1
+	resp := do[*kmsg.DescribeClusterResponse](c, req)
+	got := codeName(resp.ErrorCode)
+	if len(resp.Brokers) == 1 && resp.ClusterID != "" && resp.ControllerID == resp.Brokers[0].NodeID {
+		got += ", brokers"
+	}
+	req.EndpointType = 2
+	expect(t, "admin.describe-cluster", got+"; "+codeName(do[*kmsg.DescribeClusterResponse](c, req).ErrorCode))
+}
+
+func TestDescribeTopicPartitions(t *testing.T) {
+	c := dial(t)
+	topics := []string{c.newTopic(1), c.newTopic(3), c.newTopic(1)}
+	slices.Sort(topics)
+	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
+	req.ResponsePartitionLimit = 2
+	for _, topic := range []string{topics[2], topics[0], topics[1]} {
+		rt := kmsg.NewDescribeTopicPartitionsRequestTopic()
+		rt.Topic = topic
+		req.Topics = append(req.Topics, rt)
+	}
+	var seen, want []string
+	for _, topic := range topics {
+		for p := range len(c.metadata(9, topic).Topics[0].Partitions) {
+			want = append(want, fmt.Sprintf("%s/%d", topic, p))
 		}
-		if code := c.produce(topic, 0, values("x")).ErrorCode; code != 0 {
-			got = name(code)
-			if code == 3 || code == 5 || code == 6 {
-				got = "a retriable error"
+	}
+	pages := 0
+	for ; pages < 10; pages++ {
+		resp := do[*kmsg.DescribeTopicPartitionsResponse](c, req)
+		for _, topic := range resp.Topics {
+			for _, p := range topic.Partitions {
+				seen = append(seen, fmt.Sprintf("%s/%d", stringOrNull(topic.Topic), p.Partition))
 			}
 		}
-	}
-	if server.Kind() == harness.Kafka && (got == "0" || got == "a retriable error") {
-		got = "0, or a retriable error"
-	}
-	expect(t, "T21.at-once", got)
-}
-
-func TestTrap24Recreation(t *testing.T) {
-	c := dial(t)
-	topic := c.topic(1)
-	id := c.topicID(topic)
-	c.mustProduce(topic, 0, values("a", "b"))
-	if code := c.deleteTopic(topic).ErrorCode; code != 0 {
-		t.Fatal(name(code))
-	}
-	await(t, "the topic to be gone", func() bool { return c.metadata(9, topic).Topics[0].ErrorCode != 0 })
-	c.createTopic(topic, 1)
-	got := "old id"
-	if c.topicID(topic) != id {
-		got = "new id"
-	}
-	if c.offset(topic, 0, -1) == 0 && c.stored(topic, 0) == "" {
-		got += ", empty"
-	}
-	got += fmt.Sprintf(", epoch %d", c.metadata(9, topic).Topics[0].Partitions[0].LeaderEpoch)
-	expect(t, "T24.new-id", got)
-}
-
-func TestCase60Tenants(t *testing.T) {
-	if onlyFelix(t, "60.tenants") {
-		return
-	}
-	a, b := dialSASL(t, "acme", "acme-secret"), dialSASL(t, "beta", "beta-secret")
-	topic := newName(t)
-	a.createTopic(topic, 1)
-	got := "separate data, listings and ids"
-	if code := b.metadata(12, topic).Topics[0].ErrorCode; code != 3 && code != 29 {
-		got = "beta sees acme's topic: " + name(code)
-	}
-	for _, m := range b.metadata(12).Topics {
-		if *m.Topic == topic {
-			got = "beta lists acme's topic"
+		if resp.NextCursor == nil {
+			break
 		}
+		cursor := kmsg.NewDescribeTopicPartitionsRequestCursor()
+		cursor.Topic, cursor.Partition = resp.NextCursor.Topic, resp.NextCursor.Partition
+		req.Cursor = &cursor
 	}
-	b.createTopic(topic, 1)
-	a.mustProduce(topic, 0, values("of acme"))
-	b.mustProduce(topic, 0, values("of beta"))
-	if sa, sb := a.stored(topic, 0), b.stored(topic, 0); sa != "of acme" || sb != "of beta" {
-		got = sa + "|" + sb
+	got := fmt.Sprint(seen)
+	if slices.Equal(seen, want) && pages > 0 {
+		got = "sorted pages, all partitions once"
 	}
-	id := a.topicID(topic)
-	if b.topicID(topic) == id {
-		got = "one id for both"
+	expect(t, "admin.describe-topic-partitions", got)
+}
+
+func TestFranzGoListsTopics(t *testing.T) {
+	topic := dial(t).newTopic(2)
+	ctx, cancel := context.WithTimeout(context.Background(), raw.Timeout)
+	defer cancel()
+	topics, err := kadm.NewClient(newFranzClient(t)).ListTopics(ctx)
+	if err != nil {
+		t.Fatal(err)
 	}
-	req := fetchRequest("", 0, 0)
-	req.Version, req.Topics[0].TopicID = 13, id
-	if p := b.fetchOne(req); p.ErrorCode == 0 {
-		got = "beta reads acme's topic by its id"
+	got := "not listed"
+	if d, ok := topics[topic]; ok && d.Err == nil && len(d.Partitions) == 2 {
+		got = "listed"
 	}
-	expect(t, "60.tenants", got)
+	expect(t, "metadata.franz-go", got)
 }

@@ -16,25 +16,33 @@ import (
 	"github.com/felixlog/felix/compat/raw"
 )
 
-// ownMetrics is why the rows of this file are not run against Kafka.
-const ownMetrics = "looks at Felix's own metrics and log"
-
 var _ = register(
 	Case{
-		ID: "9.quiet", What: "a wrong password: metrics and log of the server", Want: "counted; the password is in neither",
-		OnlyFelix: ownMetrics,
+		ID:        "metrics.auth-failure",
+		What:      "a wrong password: metrics and log of the server",
+		Want:      "counted; the password is in neither",
+		OnlyFelix: felixMetricsReason,
 	},
 	Case{
-		ID: "S78.reasons", What: "felix_kafka_refused_total after one of each: unauthenticated_frame_size, auth_timeout, unknown_api, unsupported_api, frame_size, malformed, connection_limit",
-		Want: "each counted", OnlyFelix: ownMetrics,
+		ID: "metrics.rejections",
+		What: "felix_kafka_refused_total after one of each: unauthenticated_frame_size, auth_timeout, " +
+			"unknown_api, unsupported_api, frame_size, malformed, connection_limit",
+		Want:      "each counted",
+		OnlyFelix: felixMetricsReason,
 	},
 	Case{
-		ID: "16.metrics", What: "felix_kafka_* after one produce and one fetch of three records", Want: "requests, records and bytes counted",
-		OnlyFelix: ownMetrics,
+		ID:        "metrics.traffic",
+		What:      "felix_kafka_* after one produce and one fetch of three records",
+		Want:      "requests, records and bytes counted",
+		OnlyFelix: felixMetricsReason,
 	},
 )
 
-// metric reads the value of a metric, its labels as they are printed, from a Felix; -1 when there is none.
+// felixMetricsReason explains why the metrics cases do not run against Kafka.
+const felixMetricsReason = "checks Felix-specific metrics and logs"
+
+// metric returns the value of a Felix metric, or -1 if it is absent. metricName includes any labels, in Prometheus
+// text format.
 func metric(t *testing.T, p harness.Server, metricName string) float64 {
 	t.Helper()
 	for line := range strings.Lines(metricsText(t, p)) {
@@ -69,14 +77,14 @@ func metricsText(t *testing.T, p harness.Server) string {
 	return string(b)
 }
 
-func TestCase09NothingLeaks(t *testing.T) {
-	if onlyFelix(t, "9.quiet") {
+func TestPasswordIsNotInLogsOrMetrics(t *testing.T) {
+	if skipUnlessFelix(t, "metrics.auth-failure") {
 		return
 	}
 	p := startFelix(t, harness.Options{Security: harness.SASL, FelixEnv: []string{"FELIX_LOG=debug"}})
 	c := dialAddr(t, p.Addr())
 	c.handshake(1, "PLAIN")
-	do[*kmsg.SASLAuthenticateResponse](c, tokenRequest("\x00acme\x00a-very-wrong-word"))
+	do[*kmsg.SASLAuthenticateResponse](c, authenticateRequest("\x00acme\x00a-very-wrong-word"))
 	c.Outcome(closeWait)
 	log, err := os.ReadFile(p.LogPath())
 	if err != nil {
@@ -89,11 +97,11 @@ func TestCase09NothingLeaks(t *testing.T) {
 	if !strings.Contains(string(log)+metricsText(t, p), "a-very-wrong-word") {
 		got += "; the password is in neither"
 	}
-	expect(t, "9.quiet", got)
+	expect(t, "metrics.auth-failure", got)
 }
 
-func TestHostile78Reasons(t *testing.T) {
-	if onlyFelix(t, "S78.reasons") {
+func TestRejectionsAreCountedByReason(t *testing.T) {
+	if skipUnlessFelix(t, "metrics.rejections") {
 		return
 	}
 	sasl := startFelix(t, harness.Options{Security: harness.SASL, FelixEnv: []string{"FELIX_KAFKA_AUTH_TIMEOUT_MS=300"}})
@@ -130,18 +138,18 @@ func TestHostile78Reasons(t *testing.T) {
 	if len(missing) > 0 {
 		got = "not counted: " + strings.Join(missing, ", ")
 	}
-	expect(t, "S78.reasons", got)
+	expect(t, "metrics.rejections", got)
 }
 
-func TestCase16Metrics(t *testing.T) {
-	if onlyFelix(t, "16.metrics") {
+func TestProduceAndFetchMetrics(t *testing.T) {
+	if skipUnlessFelix(t, "metrics.traffic") {
 		return
 	}
 	p := startFelix(t, harness.Options{})
 	c := dialAddr(t, p.Addr())
-	topic := c.topic(1)
-	c.mustProduce(topic, 0, values("a", "b", "c"))
-	c.batches(topic, 0, 0)
+	topic := c.newTopic(1)
+	c.mustProduce(topic, 0, valueBatch("a", "b", "c"))
+	c.fetchBatches(topic, 0, 0)
 	got := "requests, records and bytes counted"
 	for _, m := range []struct {
 		name string
@@ -150,7 +158,7 @@ func TestCase16Metrics(t *testing.T) {
 		{`felix_kafka_produce_records_total`, 3},
 		{`felix_kafka_fetch_records_total`, 3},
 		{`felix_kafka_connections`, 1},
-		{`felix_kafka_connections_total`, 2}, // the other one is the start's own probe, if any
+		{`felix_kafka_connections_total`, 2}, // may include the harness's readiness probe
 		{`felix_kafka_produce_bytes_total`, 0},
 		{`felix_kafka_fetch_bytes_total`, 0},
 		{`felix_kafka_requests_total{api="Produce",error="none"}`, 1},
@@ -168,5 +176,5 @@ func TestCase16Metrics(t *testing.T) {
 			got = fmt.Sprintf("%s is %v", m.name, v)
 		}
 	}
-	expect(t, "16.metrics", got)
+	expect(t, "metrics.traffic", got)
 }

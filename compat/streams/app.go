@@ -13,24 +13,24 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// AppOptions describe one instance of the word count.
+// AppOptions configures an App.
 type AppOptions struct {
 	Dir      string   // holds state/ and the logs of all runs
-	Settings []string // name=value, over those of WordCount.java
+	Settings []string // name=value overrides of the defaults in WordCount.java
 }
 
-// App is one instance of the word count, started and ended any number of times. Its methods must be called from one goroutine at a time.
+// App manages a restartable instance of the word count application. It is not safe for concurrent use.
 type App struct {
 	o     AppOptions
 	job   *Job
 	runs  int
-	child *harness.Process // nil while it does not run
+	child *harness.Process // nil when not running
 }
 
-// NewApp makes an instance for a job. It starts nothing.
+// NewApp returns an unstarted instance that processes job's topics.
 func NewApp(job *Job, o AppOptions) *App { return &App{o: o, job: job} }
 
-// Start starts the instance, and does not wait for it.
+// Start starts the instance without waiting for it to be ready.
 func (a *App) Start() error {
 	if err := os.MkdirAll(a.o.Dir, 0o755); err != nil {
 		return err
@@ -38,8 +38,10 @@ func (a *App) Start() error {
 	a.runs++
 	classpath := filepath.Join(harness.ModuleDir(), "bin", "streams") + ":" + filepath.Join(harness.KafkaJars(), "*")
 	argv := append([]string{"java"}, driver.JVMFlags()...)
-	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
-		"-Xmx192m", "-cp", classpath, "io.felixlog.compat.streams.WordCount", a.job.addr, a.job.lines(), a.job.counts(),
+	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true",
+		"-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
+		"-Xmx192m", "-cp", classpath, "io.felixlog.compat.streams.WordCount", a.job.addr, a.job.inputTopic(),
+		a.job.outputTopic(),
 		"application.id="+a.job.ID, "state.dir="+a.stateDir())
 	var err error
 	a.child, err = harness.StartProcess(a.logPath(a.runs), append(argv, a.o.Settings...)...)
@@ -50,7 +52,7 @@ func (a *App) stateDir() string { return filepath.Join(a.o.Dir, "state") }
 
 func (a *App) logPath(run int) string { return filepath.Join(a.o.Dir, fmt.Sprintf("run-%d.log", run)) }
 
-// AwaitRunning waits until the present run says that all of its tasks run.
+// AwaitRunning waits until the current process logs that it has reached the RUNNING state.
 func (a *App) AwaitRunning(ctx context.Context) error {
 	return a.child.WaitReady(ctx, func() bool {
 		b, err := os.ReadFile(a.logPath(a.runs))
@@ -58,15 +60,16 @@ func (a *App) AwaitRunning(ctx context.Context) error {
 	})
 }
 
-// Alive is nil unless the instance was started and has ended by itself.
-func (a *App) Alive() error {
+// CheckAlive returns an error if the instance exited unexpectedly.
+func (a *App) CheckAlive() error {
 	if a.child == nil {
 		return nil
 	}
 	return a.child.CheckAlive()
 }
 
-// Close lets the application close itself; one that does not commit and end in time is an error. It is fine if it does not run.
+// Close shuts the application down cleanly if it is running. It returns an error if the application does not commit
+// and exit in time.
 func (a *App) Close() error {
 	if a.child == nil {
 		return nil
@@ -80,33 +83,35 @@ func (a *App) Close() error {
 	return err
 }
 
-// End ends the application at once if it runs, for when nobody looks at its counts any more.
-func (a *App) End() error {
+// KillIfRunning is like Kill but does nothing if the application is not running. It is used for cleanup.
+func (a *App) KillIfRunning() error {
 	if a.child == nil {
 		return nil
 	}
-	return a.Kill9()
+	return a.Kill()
 }
 
-// Kill9 ends the application with SIGKILL.
-func (a *App) Kill9() error {
+// Kill terminates the application with SIGKILL.
+func (a *App) Kill() error {
 	if a.child == nil {
-		return errors.New("the application does not run")
+		return errors.New("application is not running")
 	}
 	child := a.child
 	a.child = nil
 	return child.Kill()
 }
 
-// setbackTexts are what Kafka Streams logs when it gives up tasks without committing them: the group went on without it, or a write or a
-// commit failed. What it had processed since its last commit is then processed again, which at-least-once allows.
-var setbackTexts = [][]byte{
+// dirtyCloseMessages are logged by Kafka Streams when it closes tasks without committing, because it was removed from
+// the group or a write or commit failed. Records since the last commit are then reprocessed, which at-least-once
+// allows.
+var dirtyCloseMessages = [][]byte{
 	[]byte("the thread is being fenced"), []byte("lost due to missed rebalance"), []byte("close the task as dirty"),
 	[]byte("will be cleaned and revived"), []byte("will be closed and revived"),
 }
 
-// Setbacks is how often the application has said, in all of its runs, that it gave up tasks without committing them.
-func (a *App) Setbacks() (int, error) {
+// DirtyCloses returns how many times, across all runs, the application logged that it closed tasks without
+// committing.
+func (a *App) DirtyCloses() (int, error) {
 	n := 0
 	for run := 1; run <= a.runs; run++ {
 		b, err := os.ReadFile(a.logPath(run))
@@ -114,7 +119,7 @@ func (a *App) Setbacks() (int, error) {
 			return 0, err
 		}
 		for line := range bytes.Lines(b) {
-			if slices.ContainsFunc(setbackTexts, func(text []byte) bool { return bytes.Contains(line, text) }) {
+			if slices.ContainsFunc(dirtyCloseMessages, func(text []byte) bool { return bytes.Contains(line, text) }) {
 				n++
 			}
 		}
@@ -122,5 +127,5 @@ func (a *App) Setbacks() (int, error) {
 	return n, nil
 }
 
-// Wipe removes the state of the stopped instance: the next run restores all of it from the changelog topic.
+// Wipe deletes a stopped instance's local state, forcing the next run to restore it from the changelog topic.
 func (a *App) Wipe() error { return os.RemoveAll(a.stateDir()) }

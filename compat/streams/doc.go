@@ -1,21 +1,20 @@
-// Package streams runs a Kafka Streams application, the word count of java/, against a server and checks its counts.
+// Package streams runs a Kafka Streams word count (see java/) against a server and verifies the counts.
 //
-// It owns the application's processes (App), the topics of one application with what was written to them (Job), and the judgement of
-// the counts (tally). The test runs one application through a clean close, a kill, a lost state directory and a killed server; `make
-// campaign KIND=streams` does so at random. PEER chooses the server (package harness).
+// The test takes the application through a clean restart, a kill with loss of local state, and a server kill. `make
+// campaign KIND=streams` injects the same faults at random. PEER selects the server (see package harness).
 //
-// What must hold, processing being at-least-once:
-//   - No count is less than what was written, ever.
-//   - While the application was only closed and started again, with its state or without, each count is exactly what was written.
-//   - After a kill, of it or of the server, only words written since the last settled moment may be counted again. What was settled is
-//     committed, so every other count stands still.
-//   - The changelog topic is compacted and its last record of a word is the word's count; the repartition topic keeps records for ever
-//     (retention -1), but for those that the application has deleted when they were processed (KIP-204).
+// Processing is at-least-once. The tests check that:
+//   - A word's count is never lower than the number of times it was written.
+//   - Counts stay exact across clean restarts, with or without local state.
+//   - After the application or the server is killed, only words written since the previous Job.Verify may be
+//     overcounted. Earlier words were already committed.
+//   - The changelog topic is compacted, and its last record for each word holds that word's count.
+//   - The repartition topic has unlimited retention, and the application deletes records it has processed (KIP-204).
 //
-// Non-obvious
-//   - An application may lose its place in the group although nothing was killed, for want of time on a busy machine, and as a late
-//     consequence of a server's restart: it says so in its log (App.Setbacks), and exactness is not asked of it then.
-//   - Settled means: the group has committed the ends of the lines first and then of the repartition topic. The application waits for
-//     its own writes before it commits, so nothing is on its way to the counts any more.
-//   - An instance that does not leave the group is waited for until its session ends, 6 s, when the next one joins: Kafka's rule.
+// Notes:
+//   - An instance can be removed from its group without being killed, on an overloaded machine or some time after a
+//     server restart. App.DirtyCloses detects this, and exact counts are then not required.
+//   - Job.Verify waits for the group to commit the end offsets of the input topic and then of the repartition topic.
+//     Streams flushes its writes before committing, so no count update is in flight after that.
+//   - As in Kafka, if an instance exits without leaving the group, its replacement waits for the 6 s session timeout.
 package streams

@@ -12,43 +12,51 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const (
 	wordsPerLine = 5
-	// vocabulary is how many words may be written at a time, and wordStep by how many the choice moves with every feed: most words
-	// change in several feeds, and all of those before them must stand still.
+	// Each Feed draws from a window of vocabulary words and then slides the window by wordStep. Most counts therefore
+	// change during several feeds and must stay constant afterwards.
 	vocabulary = 100
 	wordStep   = 20
-	// pollInterval is how often something is looked for that comes in its own time.
+	// pollInterval is the delay between checks of a condition.
 	pollInterval = 100 * time.Millisecond
 )
 
-// Job is the topics of one application, what was written to them and what was counted. Its methods must be called from one goroutine at
-// a time.
+// Job owns the topics of one word count application. It produces the input and verifies the output. It is not safe
+// for concurrent use.
 type Job struct {
-	ID string // of the application; all of its topics begin with it
+	ID string // application.id, and the prefix of all topic names
 
-	addr       string
-	partitions int32
-	cl         *kgo.Client
-	adm        *kadm.Client
-	tally      *tally
-	at         map[int32]int64 // next offset to read of the counts
-	feeds      int
-	setbacks   int // of all instances, when last settled
+	addr        string
+	partitions  int32
+	cl          *kgo.Client
+	adm         *kadm.Client
+	checker     *countChecker
+	next        map[int32]int64 // next offset to read in each output partition
+	feeds       int
+	dirtyCloses int // total across all instances at the previous Verify
 }
 
-// NewJob makes the topics of an application.
+// NewJob creates the input and output topics for the application id.
 func NewJob(ctx context.Context, addr, id string, partitions int32) (*Job, error) {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(2*time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }), kgo.MetadataMinAge(50*time.Millisecond))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerLinger(2*time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration {
+			return 50 * time.Millisecond
+		}), kgo.MetadataMinAge(50*time.Millisecond))
 	if err != nil {
 		return nil, err
 	}
-	j := &Job{ID: id, addr: addr, partitions: partitions, cl: cl, adm: kadm.NewClient(cl), tally: newTally(), at: map[int32]int64{}}
+	j := &Job{
+		ID: id, addr: addr, partitions: partitions, cl: cl, adm: kadm.NewClient(cl), checker: newCountChecker(),
+		next: map[int32]int64{},
+	}
 	keep := map[string]*string{"retention.ms": kadm.StringPtr("-1"), "retention.bytes": kadm.StringPtr("-1")}
-	res, err := j.adm.CreateTopics(ctx, partitions, 1, keep, j.lines(), j.counts())
+	res, err := j.adm.CreateTopics(ctx, partitions, 1, keep, j.inputTopic(), j.outputTopic())
 	if err == nil {
 		err = res.Error()
 	}
@@ -59,16 +67,16 @@ func NewJob(ctx context.Context, addr, id string, partitions int32) (*Job, error
 	return j, nil
 }
 
-// Close ends the job's own client, and leaves the topics.
+// Close closes the job's Kafka client. It does not delete the topics.
 func (j *Job) Close() { j.cl.Close() }
 
-func (j *Job) lines() string       { return j.ID + "-lines" }
-func (j *Job) counts() string      { return j.ID + "-output" }
-func (j *Job) repartition() string { return j.ID + "-words-repartition" }
-func (j *Job) changelog() string   { return j.ID + "-counts-changelog" }
+func (j *Job) inputTopic() string       { return j.ID + "-lines" }
+func (j *Job) outputTopic() string      { return j.ID + "-output" }
+func (j *Job) repartitionTopic() string { return j.ID + "-words-repartition" }
+func (j *Job) changelogTopic() string   { return j.ID + "-counts-changelog" }
 
-// Feed writes n lines at a rate a second, and returns when all of them are acknowledged. Nothing is written twice: the producer is
-// idempotent and never gives up.
+// Feed produces n lines at rate lines per second and waits until all are acknowledged. The producer is idempotent and
+// retries indefinitely, so each line is written exactly once.
 func (j *Job) Feed(ctx context.Context, random *rand.Rand, n, rate int) error {
 	first := j.feeds * wordStep
 	j.feeds++
@@ -81,7 +89,9 @@ func (j *Job) Feed(ctx context.Context, random *rand.Rand, n, rate int) error {
 			words[k] = "word-" + strconv.Itoa(first+random.IntN(vocabulary))
 		}
 		all = append(all, words...)
-		record := &kgo.Record{Topic: j.lines(), Partition: int32(i) % j.partitions, Value: []byte(strings.Join(words, " "))}
+		record := &kgo.Record{
+			Topic: j.inputTopic(), Partition: int32(i) % j.partitions, Value: []byte(strings.Join(words, " ")),
+		}
 		j.cl.Produce(ctx, record, func(_ *kgo.Record, err error) {
 			if err != nil {
 				select {
@@ -91,70 +101,76 @@ func (j *Job) Feed(ctx context.Context, random *rand.Rand, n, rate int) error {
 			}
 		})
 		if ahead := time.Duration(i+1)*time.Second/time.Duration(rate) - time.Since(began); ahead > 0 {
-			if err := pause(ctx, ahead); err != nil {
+			if err := harness.Sleep(ctx, ahead); err != nil {
 				return err
 			}
 		}
 	}
 	if err := j.cl.Flush(ctx); err != nil {
-		return fmt.Errorf("lines without an answer: %w", err)
+		return fmt.Errorf("flush lines: %w", err)
 	}
 	select {
 	case err := <-failed:
 		return fmt.Errorf("write lines: %w", err)
 	default:
-		j.tally.wrote(all)
+		j.checker.addWritten(all)
 		return nil
 	}
 }
 
-// Settle waits until the application has processed and committed everything, reads the new counts, and returns what is wrong with them.
-// exact says that nothing was killed since the last time; it counts only if no instance had a setback since then, which the result says.
-// alive tells whether the application still runs, and may be asked again and again.
-func (j *Job) Settle(ctx context.Context, exact bool, apps []*App, alive func() error) (problems []string, setbacks int, err error) {
-	// The order matters: while lines are being processed the repartition topic grows.
-	for _, topic := range []string{j.lines(), j.repartition()} {
-		err := j.until(ctx, alive, func() error { return j.committed(ctx, topic) })
+// Verify waits until the application has committed all input and checks the new counts. It returns the problems found
+// and the number of dirty task closes since the previous call.
+//
+// Set exact if no process was killed since the previous call. Overcounting is then a problem, unless there was a
+// dirty close. Verify polls alive while waiting and stops if it returns an error.
+func (j *Job) Verify(
+	ctx context.Context, exact bool, apps []*App, alive func() error,
+) (problems []string, dirtyCloses int, err error) {
+	// Wait for the input topic first, because processing it appends to the repartition topic.
+	for _, topic := range []string{j.inputTopic(), j.repartitionTopic()} {
+		err := j.retry(ctx, alive, func() error { return j.checkCommitted(ctx, topic) })
 		if err != nil {
 			return nil, 0, err
 		}
 	}
-	if err := j.until(ctx, alive, func() error {
-		return j.read(ctx, j.counts(), j.at, func(r *kgo.Record) { j.tally.count(string(r.Key), number(r.Value)) })
+	if err := j.retry(ctx, alive, func() error {
+		return j.read(ctx, j.outputTopic(), j.next, func(r *kgo.Record) {
+			j.checker.setCount(string(r.Key), decodeCount(r.Value))
+		})
 	}); err != nil {
 		return nil, 0, err
 	}
-	before := j.setbacks
-	j.setbacks = 0
+	before := j.dirtyCloses
+	j.dirtyCloses = 0
 	for _, app := range apps {
-		n, err := app.Setbacks()
+		n, err := app.DirtyCloses()
 		if err != nil {
 			return nil, 0, err
 		}
-		j.setbacks += n
+		j.dirtyCloses += n
 	}
-	setbacks = j.setbacks - before
-	return j.tally.judge(exact && setbacks == 0), setbacks, nil
+	dirtyCloses = j.dirtyCloses - before
+	return j.checker.check(exact && dirtyCloses == 0), dirtyCloses, nil
 }
 
-// until repeats a look at the server until it finds what it looks for.
-func (j *Job) until(ctx context.Context, alive, look func() error) error {
+// retry calls check until it succeeds, alive fails, or ctx is done.
+func (j *Job) retry(ctx context.Context, alive, check func() error) error {
 	for {
-		err := look()
+		err := check()
 		if err == nil {
 			return nil
 		}
 		if err := alive(); err != nil {
 			return err
 		}
-		if pauseErr := pause(ctx, pollInterval); pauseErr != nil {
-			return fmt.Errorf("%w: %w", pauseErr, err)
+		if sleepErr := harness.Sleep(ctx, pollInterval); sleepErr != nil {
+			return fmt.Errorf("%w: %w", sleepErr, err)
 		}
 	}
 }
 
-// committed is nil when the application's group has committed the ends of all partitions of a topic.
-func (j *Job) committed(ctx context.Context, topic string) error {
+// checkCommitted returns an error unless the group has committed the end offset of every partition of topic.
+func (j *Job) checkCommitted(ctx context.Context, topic string) error {
 	ends, err := j.adm.ListEndOffsets(ctx, topic)
 	if err == nil {
 		err = ends.Error()
@@ -170,16 +186,17 @@ func (j *Job) committed(ctx context.Context, topic string) error {
 		return err
 	}
 	for _, end := range ends[topic] {
-		// A partition that never held anything needs no commit.
-		if at, _ := offsets.Lookup(topic, end.Partition); at.At != end.Offset {
-			return fmt.Errorf("partition %d of %s ends at %d, committed is %d", end.Partition, topic, end.Offset, at.At)
+		// An empty partition has no commit; the zero value matches its end offset.
+		if commit, _ := offsets.Lookup(topic, end.Partition); commit.At != end.Offset {
+			return fmt.Errorf("partition %d of %s: end offset %d, committed offset %d", end.Partition, topic,
+				end.Offset, commit.At)
 		}
 	}
 	return nil
 }
 
-// read hands every record from the offsets in at to the present ends to visit, and moves at.
-func (j *Job) read(ctx context.Context, topic string, at map[int32]int64, visit func(*kgo.Record)) error {
+// read calls visit for each record from the offsets in next to the current end offsets, and advances next.
+func (j *Job) read(ctx context.Context, topic string, next map[int32]int64, visit func(*kgo.Record)) error {
 	ends, err := j.adm.ListEndOffsets(ctx, topic)
 	if err == nil {
 		err = ends.Error()
@@ -189,14 +206,15 @@ func (j *Job) read(ctx context.Context, topic string, at map[int32]int64, visit 
 	}
 	open, assign := map[int32]int64{}, map[int32]kgo.Offset{}
 	for _, end := range ends[topic] {
-		if from := at[end.Partition]; from < end.Offset {
+		if from := next[end.Partition]; from < end.Offset {
 			open[end.Partition], assign[end.Partition] = end.Offset, kgo.NewOffset().At(from)
 		}
 	}
 	if len(open) == 0 {
 		return nil
 	}
-	reader, err := kgo.NewClient(kgo.SeedBrokers(j.addr), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: assign}),
+	reader, err := kgo.NewClient(kgo.SeedBrokers(j.addr),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: assign}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.FetchMaxWait(100*time.Millisecond))
 	if err != nil {
 		return err
@@ -205,7 +223,7 @@ func (j *Job) read(ctx context.Context, topic string, at map[int32]int64, visit 
 	for len(open) > 0 {
 		fetches := reader.PollFetches(ctx)
 		if ctx.Err() != nil {
-			return fmt.Errorf("%s is not read to its end: %w", topic, context.Cause(ctx))
+			return fmt.Errorf("read %s to the end: %w", topic, context.Cause(ctx))
 		}
 		for _, e := range fetches.Errors() {
 			return fmt.Errorf("fetch of %s %d: %w", e.Topic, e.Partition, e.Err)
@@ -216,8 +234,8 @@ func (j *Job) read(ctx context.Context, topic string, at map[int32]int64, visit 
 				return
 			}
 			visit(r)
-			at[r.Partition] = r.Offset + 1
-			// The last record of a compacted topic stays: there is no later one of its key.
+			next[r.Partition] = r.Offset + 1
+			// Compaction never removes the last record, so this offset is always reached.
 			if r.Offset+1 == end {
 				delete(open, r.Partition)
 			}
@@ -226,21 +244,24 @@ func (j *Job) read(ctx context.Context, topic string, at map[int32]int64, visit 
 	return nil
 }
 
-// number decodes a count: 8 bytes, the highest first.
-func number(b []byte) int64 {
+// decodeCount decodes a big-endian int64. It returns -1 if b has the wrong length.
+func decodeCount(b []byte) int64 {
 	if len(b) != 8 {
 		return -1
 	}
 	return int64(binary.BigEndian.Uint64(b))
 }
 
-// CheckTopics compares the configurations of the internal topics that the application made with what it must have asked for.
+// CheckTopics checks the configuration and partition counts of the application's changelog and repartition topics.
 func (j *Job) CheckTopics(ctx context.Context) error {
 	want := map[string]map[string]string{
-		j.changelog():   {"cleanup.policy": "compact", "message.timestamp.type": "CreateTime"},
-		j.repartition(): {"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": "52428800", "message.timestamp.type": "CreateTime"},
+		j.changelogTopic(): {"cleanup.policy": "compact", "message.timestamp.type": "CreateTime"},
+		j.repartitionTopic(): {
+			"cleanup.policy": "delete", "retention.ms": "-1", "segment.bytes": "52428800",
+			"message.timestamp.type": "CreateTime",
+		},
 	}
-	configs, err := j.adm.DescribeTopicConfigs(ctx, j.changelog(), j.repartition())
+	configs, err := j.adm.DescribeTopicConfigs(ctx, j.changelogTopic(), j.repartitionTopic())
 	if err != nil {
 		return err
 	}
@@ -262,7 +283,7 @@ func (j *Job) CheckTopics(ctx context.Context) error {
 			return fmt.Errorf("%s has no configuration %v", topic, wanted)
 		}
 	}
-	topics, err := j.adm.ListTopics(ctx, j.changelog(), j.repartition())
+	topics, err := j.adm.ListTopics(ctx, j.changelogTopic(), j.repartitionTopic())
 	if err == nil {
 		err = topics.Error()
 	}
@@ -277,10 +298,10 @@ func (j *Job) CheckTopics(ctx context.Context) error {
 	return nil
 }
 
-// AwaitPurged waits until the running application has deleted all that it has processed of the repartition topic.
+// AwaitPurged waits until the application has deleted all records from the repartition topic.
 func (j *Job) AwaitPurged(ctx context.Context, alive func() error) error {
-	topic := j.repartition()
-	return j.until(ctx, alive, func() error {
+	topic := j.repartitionTopic()
+	return j.retry(ctx, alive, func() error {
 		starts, err := j.adm.ListStartOffsets(ctx, topic)
 		if err == nil {
 			err = starts.Error()
@@ -299,45 +320,47 @@ func (j *Job) AwaitPurged(ctx context.Context, alive func() error) error {
 		for _, end := range ends[topic] {
 			start, _ := starts.Lookup(topic, end.Partition)
 			if start.Offset != end.Offset {
-				return fmt.Errorf("partition %d of %s still begins at %d and ends at %d", end.Partition, topic, start.Offset, end.Offset)
+				return fmt.Errorf("partition %d of %s still begins at %d and ends at %d", end.Partition, topic,
+					start.Offset, end.Offset)
 			}
 			purged += start.Offset
 		}
 		if purged == 0 {
-			return errors.New("nothing ever was in " + topic)
+			return errors.New("no records were written to " + topic)
 		}
 		return nil
 	})
 }
 
-// CheckChangelog reads the changelog topic whole: its last record of each word must be the word's count, as judged last. It returns how
-// many records are left of how many updates.
+// CheckChangelog checks that the last changelog record for each word matches the count seen by the latest Verify. It
+// also returns the number of records left after compaction and the total number of count updates.
 func (j *Job) CheckChangelog(ctx context.Context) (left, updates int64, problems []string, err error) {
 	last := map[string]int64{}
-	err = j.read(ctx, j.changelog(), map[int32]int64{}, func(r *kgo.Record) {
-		last[string(r.Key)] = number(r.Value)
+	err = j.read(ctx, j.changelogTopic(), map[int32]int64{}, func(r *kgo.Record) {
+		last[string(r.Key)] = decodeCount(r.Value)
 		left++
 	})
 	if err != nil {
 		return 0, 0, nil, err
 	}
-	for word, n := range j.tally.counted {
+	for word, n := range j.checker.counted {
 		if last[word] != n {
-			problems = append(problems, fmt.Sprintf("%s: counted %d, the changelog says %d", word, n, last[word]))
+			problems = append(problems, fmt.Sprintf("%s: counted %d, changelog has %d", word, n, last[word]))
 		}
 	}
-	if len(last) != len(j.tally.counted) {
-		problems = append(problems, fmt.Sprintf("%d words were counted, the changelog has %d", len(j.tally.counted), len(last)))
+	if len(last) != len(j.checker.counted) {
+		problems = append(problems, fmt.Sprintf("%d words were counted, the changelog has %d", len(j.checker.counted),
+			len(last)))
 	}
-	return left, j.tally.updates, problems, nil
+	return left, j.checker.updates, problems, nil
 }
 
-// Totals are the words written, and how many of them were counted again, when last judged.
-func (j *Job) Totals() (written, again int64) { return j.tally.totals() }
+// Totals returns the number of words written and, as of the latest Verify, the number counted more than once.
+func (j *Job) Totals() (written, duplicates int64) { return j.checker.totals() }
 
-// Delete removes the application's topics and its group; no instance may run.
+// Delete deletes the application's topics. All instances must be stopped.
 func (j *Job) Delete(ctx context.Context) error {
-	topics, err := j.adm.DeleteTopics(ctx, j.lines(), j.counts(), j.repartition(), j.changelog())
+	topics, err := j.adm.DeleteTopics(ctx, j.inputTopic(), j.outputTopic(), j.repartitionTopic(), j.changelogTopic())
 	if err == nil {
 		err = topics.Error()
 	}
@@ -345,16 +368,4 @@ func (j *Job) Delete(ctx context.Context) error {
 		return fmt.Errorf("delete the topics of %s: %w", j.ID, err)
 	}
 	return nil
-}
-
-// pause waits, or returns early with the context's cause.
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -16,12 +16,11 @@ import (
 const (
 	testLines = 1500
 	testRate  = 1000
-	// settleLimit bounds one wait; after a kill the group waits 6 s for the dead member, and a JVM may take its time.
-	settleLimit = 3 * time.Minute
+	// verifyTimeout limits each wait. It allows for the 6 s session timeout after a kill and for a slow JVM.
+	verifyTimeout = 3 * time.Minute
 )
 
-// TestWordCount takes one application through its life: a clean start, a clean stop in the middle, a kill with its state lost, and a
-// kill of the server.
+// TestWordCount verifies the counts after a clean restart, a kill with loss of local state, and a server kill.
 func TestWordCount(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Minute)
 	defer cancel()
@@ -38,7 +37,7 @@ func TestWordCount(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	// A remote server keeps its topics, so their names are new each time.
+	// Use a unique ID because a remote server keeps topics from earlier runs.
 	job, err := NewJob(ctx, server.Addr(), fmt.Sprintf("words-%d", time.Now().UnixNano()), 2)
 	if err != nil {
 		t.Fatal(err)
@@ -54,34 +53,34 @@ func TestWordCount(t *testing.T) {
 		}
 	})
 	random := rand.New(rand.NewPCG(1, 1))
-	// feed writes while disturb does what it does, and checks the counts once they are settled.
-	feed := func(name string, exact bool, disturb func() error) {
+	// feed writes lines while injecting a fault, then verifies the counts.
+	feed := func(name string, exact bool, injectFault func() error) {
 		t.Helper()
 		began := time.Now()
 		var wg sync.WaitGroup
-		var disturbed error
-		wg.Go(func() { // half of the lines come before, half after
-			if disturbed = pause(ctx, testLines*time.Second/testRate/2); disturbed == nil {
-				disturbed = disturb()
+		var faultErr error
+		wg.Go(func() { // inject the fault halfway through
+			if faultErr = harness.Sleep(ctx, testLines*time.Second/testRate/2); faultErr == nil {
+				faultErr = injectFault()
 			}
 		})
 		err := job.Feed(ctx, random, testLines, testRate)
 		wg.Wait()
-		if err := errors.Join(err, disturbed); err != nil {
+		if err := errors.Join(err, faultErr); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		settleCtx, cancel := context.WithTimeout(ctx, settleLimit)
+		verifyCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
 		defer cancel()
-		problems, setbacks, err := job.Settle(settleCtx, exact, []*App{app}, app.Alive)
+		problems, dirtyCloses, err := job.Verify(verifyCtx, exact, []*App{app}, app.CheckAlive)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		for _, problem := range problems {
 			t.Errorf("%s: %s", name, problem)
 		}
-		written, again := job.Totals()
+		written, duplicates := job.Totals()
 		took := time.Since(began).Round(time.Millisecond)
-		t.Logf("%s: %d words written, %d counted again, %d setbacks, %v", name, written, again, setbacks, took)
+		t.Logf("%s: %d words written, %d duplicates, %d dirty closes, %v", name, written, duplicates, dirtyCloses, took)
 	}
 
 	if err := app.Start(); err != nil {
@@ -92,15 +91,17 @@ func TestWordCount(t *testing.T) {
 		t.Error(err)
 	}
 	feed("close and start", true, func() error { return errors.Join(app.Close(), app.Start()) })
-	feed("kill, lose the state and start", false, func() error { return errors.Join(app.Kill9(), app.Wipe(), app.Start()) })
+	feed("kill, lose the state and start", false, func() error {
+		return errors.Join(app.Kill(), app.Wipe(), app.Start())
+	})
 	if server.PID() != 0 {
 		feed("kill the server", false, func() error { return errors.Join(server.Kill(), server.Restart(ctx)) })
 	}
-	feed("quiet again", true, func() error { return nil })
+	feed("no fault", true, func() error { return nil })
 
-	purgeCtx, cancel := context.WithTimeout(ctx, settleLimit)
+	purgeCtx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	if err := job.AwaitPurged(purgeCtx, app.Alive); err != nil {
+	if err := job.AwaitPurged(purgeCtx, app.CheckAlive); err != nil {
 		t.Error(err)
 	}
 	left, updates, problems, err := job.CheckChangelog(ctx)

@@ -42,7 +42,7 @@ type runner struct {
 	o          campaign.Options
 	dir        string
 	server     harness.Server
-	deployment *connect.Crew
+	deployment *connect.Deployment
 	totals     totals
 }
 
@@ -87,13 +87,13 @@ func (c *runner) start(ctx context.Context) error {
 		connect.NewWorker(cluster, filepath.Join(c.dir, "worker-1")),
 		connect.NewWorker(cluster, filepath.Join(c.dir, "worker-2")),
 	}
-	if c.deployment, err = connect.NewCrew(cluster, workers, pipes); err != nil {
+	if c.deployment, err = connect.NewDeployment(cluster, workers, pipes); err != nil {
 		return err
 	}
 	if err := c.deployment.Start(ctx); err != nil {
 		return err
 	}
-	return c.deployment.Connect(ctx)
+	return c.deployment.CreateConnectors(ctx)
 }
 
 func (c *runner) faults() []campaign.Fault {
@@ -113,14 +113,14 @@ func (c *runner) faults() []campaign.Fault {
 		{Name: "kill and start a worker", Inject: func(ctx context.Context, random *rand.Rand) error {
 			c.totals.kills++
 			w := worker(random)
-			return errors.Join(w.Kill9(), harness.Sleep(ctx, time.Duration(random.IntN(3000))*time.Millisecond),
+			return errors.Join(w.Kill(), harness.Sleep(ctx, time.Duration(random.IntN(3000))*time.Millisecond),
 				w.Start())
 		}},
 		{Name: "kill and start both workers", Inject: func(context.Context, *rand.Rand) error {
 			var err error
 			for _, w := range c.deployment.Workers {
 				c.totals.kills++
-				err = errors.Join(err, w.Kill9(), w.Start())
+				err = errors.Join(err, w.Kill(), w.Start())
 			}
 			return err
 		}},
@@ -136,7 +136,7 @@ func (c *runner) faults() []campaign.Fault {
 			c.totals.kills++
 			c.totals.serverKills++
 			w := worker(random)
-			return errors.Join(w.Kill9(), campaign.KillAndRestart(ctx, c.server), w.Start())
+			return errors.Join(w.Kill(), campaign.KillAndRestart(ctx, c.server), w.Start())
 		}},
 		{Name: "restart connectors", Graceful: true, Inject: func(ctx context.Context, random *rand.Rand) error {
 			c.totals.restarts++
@@ -176,7 +176,7 @@ func (c *runner) round(ctx context.Context, number int) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", where, err)
 	}
-	problems, err := c.deployment.Settle(roundCtx, chosen.Graceful)
+	problems, err := c.deployment.Verify(roundCtx, chosen.Graceful)
 	if err == nil {
 		if dead := syscall.Kill(c.server.PID(), 0); dead != nil {
 			err = fmt.Errorf("server exited unexpectedly: %w", dead)

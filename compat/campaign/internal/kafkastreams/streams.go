@@ -128,7 +128,7 @@ func (s *runner) faults() []campaign.Fault {
 		}},
 		{Name: "kill and start the application", Inject: func(_ context.Context, random *rand.Rand) error {
 			s.totals.kills++
-			return errors.Join(app().Kill9(), wipe(random), app().Start())
+			return errors.Join(app().Kill(), wipe(random), app().Start())
 		}},
 		{Name: "kill the server", Inject: func(ctx context.Context, _ *rand.Rand) error {
 			s.totals.serverKills++
@@ -141,7 +141,7 @@ func (s *runner) faults() []campaign.Fault {
 		{Name: "kill the application, then the server", Inject: func(ctx context.Context, random *rand.Rand) error {
 			s.totals.kills++
 			s.totals.serverKills++
-			return errors.Join(app().Kill9(), wipe(random), campaign.KillAndRestart(ctx, s.server), app().Start())
+			return errors.Join(app().Kill(), wipe(random), campaign.KillAndRestart(ctx, s.server), app().Start())
 		}},
 		{Name: "start and stop a second instance", Inject: func(ctx context.Context, random *rand.Rand) error {
 			s.totals.secondInstances++
@@ -154,7 +154,7 @@ func (s *runner) faults() []campaign.Fault {
 			}
 			if random.IntN(2) == 0 {
 				s.totals.kills++
-				return second.Kill9()
+				return second.Kill()
 			}
 			s.totals.closes++
 			return second.Close()
@@ -190,7 +190,7 @@ func (s *runner) round(ctx context.Context, number int) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", where, err)
 	}
-	problems, recoveries, err := s.job.Settle(roundCtx, chosen.Graceful, s.apps[:], s.checkAlive)
+	problems, recoveries, err := s.job.Verify(roundCtx, chosen.Graceful, s.apps[:], s.checkAlive)
 	if err != nil {
 		return fmt.Errorf("%s: %w", where, err)
 	}
@@ -222,7 +222,7 @@ func (s *runner) recordViolations(where string, problems []string) error {
 // checkAlive returns an error if the server or an application instance has exited unexpectedly.
 func (s *runner) checkAlive() error {
 	for _, app := range s.apps {
-		if err := app.Alive(); err != nil {
+		if err := app.CheckAlive(); err != nil {
 			return err
 		}
 	}
@@ -269,7 +269,7 @@ func (s *runner) finish() error {
 	if s.job != nil {
 		// The run failed or was interrupted, so skip the graceful close.
 		for _, app := range s.apps {
-			err = errors.Join(err, app.End())
+			err = errors.Join(err, app.KillIfRunning())
 		}
 		s.job.Close()
 	}

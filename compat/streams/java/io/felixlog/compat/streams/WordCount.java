@@ -22,17 +22,19 @@ import org.apache.kafka.streams.kstream.Produced;
 import org.apache.kafka.streams.state.KeyValueStore;
 
 /**
- * Counts the words of a topic of lines and writes each new count to another topic: the word is the key, the count a long of 8 bytes.
- * Words are grouped through the repartition topic APPLICATION-words-repartition; counts are kept in RocksDB and in the changelog topic
- * APPLICATION-counts-changelog.
+ * Counts the words in an input topic and writes each updated count to an output topic, as an 8-byte long keyed by word.
+ * Words are grouped through the topic APPLICATION-words-repartition. Counts are stored in RocksDB and backed by the
+ * topic APPLICATION-counts-changelog.
  *
- * <p>Arguments are the bootstrap address, the lines' topic, the counts' topic, and name=value settings of Kafka Streams, or of the
- * changelog topic when they begin with "changelog.". SIGTERM closes the application; it then ends with exit code 0, or 1 when closing
- * took too long. An exception that a stream thread cannot live with ends it with 2.
+ * <p>The arguments are the bootstrap address, the input topic, the output topic, and any number of name=value Kafka
+ * Streams settings. Settings prefixed with "changelog." configure the changelog topic instead.
+ *
+ * <p>SIGTERM closes the application. The exit code is 0 after a clean close, 1 if closing timed out, and 2 if a stream
+ * thread failed.
  */
 public final class WordCount {
     private static final String CHANGELOG = "changelog.";
-    private static final Duration CLOSE_LIMIT = Duration.ofSeconds(20);
+    private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(20);
 
     private WordCount() {}
 
@@ -42,7 +44,7 @@ public final class WordCount {
         config.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, args[0]);
         config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.AT_LEAST_ONCE);
         config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, "200");
-        // Every update is written, so that the output shows each step, and the purge of repartition topics can be waited for.
+        // Disable caching so that every update is emitted, and purge often so that tests can wait for it.
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, "0");
         config.put(StreamsConfig.REPARTITION_PURGE_INTERVAL_MS_CONFIG, "1000");
         config.put(StreamsConfig.consumerPrefix(ConsumerConfig.AUTO_OFFSET_RESET_CONFIG), "earliest");
@@ -72,8 +74,8 @@ public final class WordCount {
             }
         });
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-            boolean closed = streams.close(CLOSE_LIMIT);
-            // The exit code of a signal would say nothing of how the closing went.
+            boolean closed = streams.close(CLOSE_TIMEOUT);
+            // Replace the default SIGTERM exit code with one that reports whether the close succeeded.
             Runtime.getRuntime().halt(failed.get() ? 2 : closed ? 0 : 1);
         }));
         streams.start();

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Error codes of group answers that helpers act on.
+// Error codes that the group helpers handle.
 const (
 	coordinatorLoading      int16 = 14
 	coordinatorNotAvailable int16 = 15
@@ -18,44 +18,45 @@ const (
 	memberIDRequired        int16 = 79
 )
 
-// quietTime is how long an answer is waited for that must not come. It is only ever a lower bound: a server that answers too
-// early is caught by what its answer says as well.
-const quietTime = 100 * time.Millisecond
+// blockedWait is how long staysBlocked waits to confirm that no response arrives. It can be short because tests also
+// detect a premature response by its contents.
+const blockedWait = 100 * time.Millisecond
 
-// member is one member of a classic group. Its connection is its own, since a join or a sync occupies it until it is answered.
+// member simulates a member of a classic consumer group. Each member has its own connection because JoinGroup and
+// SyncGroup block it.
 type member struct {
 	*client
 	group, id  string
 	instance   *string
-	generation int32 // of the last join
-	leader     bool  // by the last join
-	version    int16 // of JoinGroup
-	// Session and rebalance timeouts: far above what tests take, except where they are what is tested.
+	generation int32 // from the last JoinGroup response
+	leader     bool  // from the last JoinGroup response
+	version    int16 // JoinGroup version to send
+	// Session and rebalance timeouts. The defaults are long enough not to expire during a test.
 	session, rebalance time.Duration
 	protocolType       string
 	protocols          []kmsg.JoinGroupRequestProtocol
 
-	waiting chan answer // of what was begun and has not ended
+	inFlight chan asyncResult // result of the request in flight; nil if none
 }
 
-// answer is what came back for a request.
-type answer struct {
+// asyncResult is the response or error for a request sent by sendAsync.
+type asyncResult struct {
 	resp kmsg.Response
 	err  error
 }
 
-// newGroup is the id of a group that nobody has used, once its coordinator answers for it.
+// newGroup returns an unused group ID after waiting for its coordinator to be ready.
 func newGroup(t *testing.T) string { return newGroupAt(t, dial(t)) }
 
 func newGroupAt(t *testing.T, c *client) string {
 	t.Helper()
-	group := strings.Replace(newName(t), "raw.", "g-", 1)
+	group := strings.Replace(uniqueName(t), "raw.", "g-", 1)
 	c.awaitCoordinator(group)
 	return group
 }
 
-// awaitCoordinator looks for a group's coordinator as clients do, until it serves the group. It returns the errors that were
-// seen on the way.
+// awaitCoordinator polls until the group's coordinator is ready. It returns the distinct error codes seen while
+// waiting.
 func (c *client) awaitCoordinator(group string) []int16 {
 	c.t.Helper()
 	var seen []int16
@@ -68,17 +69,18 @@ func (c *client) awaitCoordinator(group string) []int16 {
 	await(c.t, "a coordinator of "+group, func() bool {
 		found := c.findCoordinator(group)
 		if found.ErrorCode != 0 && note(found.ErrorCode) {
-			c.t.Fatalf("coordinator of %s: %s %s", group, name(found.ErrorCode), str(found.ErrorMessage))
+			c.t.Fatalf("coordinator of %s: %s %s", group, codeName(found.ErrorCode), stringOrNull(found.ErrorMessage))
 		}
 		if found.ErrorCode != 0 {
 			return false
 		}
-		return note(c.describe(group).ErrorCode) // not Heartbeat, which Kafka answers with 0 while it loads
+		// Use DescribeGroups because Kafka's Heartbeat succeeds while the coordinator is still loading.
+		return note(c.describeGroup(group).ErrorCode)
 	})
 	return seen
 }
 
-// findCoordinator is FindCoordinator v4 for a group.
+// findCoordinator sends FindCoordinator v4 for a group.
 func (c *client) findCoordinator(group string) kmsg.FindCoordinatorResponseCoordinator {
 	c.t.Helper()
 	req := kmsg.NewPtrFindCoordinatorRequest()
@@ -86,7 +88,7 @@ func (c *client) findCoordinator(group string) kmsg.FindCoordinatorResponseCoord
 	return do[*kmsg.FindCoordinatorResponse](c, req).Coordinators[0]
 }
 
-// newMember is a dynamic consumer with one protocol, "range", that has not joined.
+// newMember returns a dynamic member that supports the "range" protocol and has not joined yet.
 func newMember(t *testing.T, group string) *member { return newMemberOn(dial(t), group) }
 
 func newMemberOn(c *client, group string) *member {
@@ -94,12 +96,12 @@ func newMemberOn(c *client, group string) *member {
 		client: c, group: group, generation: -1, version: 9, session: 30 * time.Second, rebalance: 30 * time.Second,
 		protocolType: "consumer",
 	}
-	m.offer("range", string(subscription()))
+	m.setProtocols("range", string(subscription()))
 	return m
 }
 
-// offer sets the member's protocols: name, metadata, name, metadata.
-func (m *member) offer(namesAndMetadata ...string) {
+// setProtocols sets the protocols that the member sends in JoinGroup, from alternating names and metadata.
+func (m *member) setProtocols(namesAndMetadata ...string) {
 	m.protocols = nil
 	for pair := range slices.Chunk(namesAndMetadata, 2) {
 		p := kmsg.NewJoinGroupRequestProtocol()
@@ -108,15 +110,15 @@ func (m *member) offer(namesAndMetadata ...string) {
 	}
 }
 
-// subscription is what a consumer of these topics sends as its metadata.
+// subscription returns encoded consumer protocol metadata that subscribes to topics.
 func subscription(topics ...string) []byte {
 	s := kmsg.NewConsumerMemberMetadata()
 	s.Version, s.Topics, s.Generation = 1, topics, -1
 	return s.AppendTo(nil)
 }
 
-// static makes the member a static one.
-func (m *member) static(instance string) *member {
+// withInstanceID makes m a static member (KIP-345) and returns it.
+func (m *member) withInstanceID(instance string) *member {
 	m.instance = &instance
 	return m
 }
@@ -124,62 +126,64 @@ func (m *member) static(instance string) *member {
 func (m *member) joinRequest() *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version, req.Group, req.MemberID, req.InstanceID = m.version, m.group, m.id, m.instance
-	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = int32(m.session.Milliseconds()), int32(m.rebalance.Milliseconds())
+	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = int32(m.session.Milliseconds()),
+		int32(m.rebalance.Milliseconds())
 	req.ProtocolType, req.Protocols = m.protocolType, m.protocols
 	return req
 }
 
-// begin sends a request whose answer may take its time. Until end, the connection belongs to the goroutine that reads it.
-func (m *member) begin(req kmsg.Request) {
+// sendAsync sends req and reads the response in the background. The connection must not be used until awaitResponse
+// returns.
+func (m *member) sendAsync(req kmsg.Request) {
 	m.t.Helper()
-	if m.waiting != nil {
-		m.t.Fatalf("%s while another request waits", kmsg.NameForKey(req.Key()))
+	if m.inFlight != nil {
+		m.t.Fatalf("%s sent while another request is in flight", kmsg.NameForKey(req.Key()))
 	}
 	correlation, err := m.Send(req)
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	waiting := make(chan answer, 1)
-	m.waiting = waiting
-	go func() { // ends with the answer, or with the connection
+	inFlight := make(chan asyncResult, 1)
+	m.inFlight = inFlight
+	go func() { // exits on a response or a connection error
 		resp, err := m.Receive(req, correlation)
-		waiting <- answer{resp, err}
+		inFlight <- asyncResult{resp, err}
 	}()
 }
 
-// end waits for the answer to what was begun.
-func (m *member) end() kmsg.Response {
+// awaitResponse returns the response to the request sent by sendAsync.
+func (m *member) awaitResponse() kmsg.Response {
 	m.t.Helper()
-	a := <-m.waiting
-	m.waiting = nil
+	a := <-m.inFlight
+	m.inFlight = nil
 	if a.err != nil {
 		m.t.Fatal(a.err)
 	}
 	return a.resp
 }
 
-// answered tells whether the answer to what was begun is there.
-func (m *member) answered() bool { return len(m.waiting) == 1 }
+// hasResponse reports whether the response to the request sent by sendAsync has arrived.
+func (m *member) hasResponse() bool { return len(m.inFlight) == 1 }
 
-// silent tells whether it is not, and does not come at once either.
-func (m *member) silent() bool {
-	quiet := time.NewTimer(quietTime)
+// staysBlocked reports whether the request in flight still has no response after blockedWait.
+func (m *member) staysBlocked() bool {
+	quiet := time.NewTimer(blockedWait)
 	defer quiet.Stop()
 	select {
-	case a := <-m.waiting:
-		m.waiting <- a // for end
+	case a := <-m.inFlight:
+		m.inFlight <- a // put it back for awaitResponse
 		return false
 	case <-quiet.C:
 		return true
 	}
 }
 
-// admit gets a dynamic member the id that it has to come back with (JoinGroup v4 and later).
-func (m *member) admit() *member {
+// requestMemberID sends a dynamic member's first JoinGroup (v4+) and stores the ID returned with MEMBER_ID_REQUIRED.
+func (m *member) requestMemberID() *member {
 	m.t.Helper()
 	resp := do[*kmsg.JoinGroupResponse](m.client, m.joinRequest())
 	if resp.ErrorCode != memberIDRequired || resp.MemberID == "" {
-		m.t.Fatalf("join v%d without a member id: %s, member id %q", m.version, name(resp.ErrorCode), resp.MemberID)
+		m.t.Fatalf("join v%d without a member id: %s, member id %q", m.version, codeName(resp.ErrorCode), resp.MemberID)
 	}
 	m.id = resp.MemberID
 	return m
@@ -188,14 +192,14 @@ func (m *member) admit() *member {
 func (m *member) beginJoin() {
 	m.t.Helper()
 	if m.id == "" && m.instance == nil && m.version >= 4 {
-		m.admit()
+		m.requestMemberID()
 	}
-	m.begin(m.joinRequest())
+	m.sendAsync(m.joinRequest())
 }
 
 func (m *member) endJoin() *kmsg.JoinGroupResponse {
 	m.t.Helper()
-	resp := m.end().(*kmsg.JoinGroupResponse)
+	resp := m.awaitResponse().(*kmsg.JoinGroupResponse)
 	if resp.ErrorCode == 0 {
 		m.id, m.generation, m.leader = resp.MemberID, resp.Generation, resp.LeaderID == resp.MemberID
 	}
@@ -208,7 +212,7 @@ func (m *member) join() *kmsg.JoinGroupResponse {
 	return m.endJoin()
 }
 
-// mustJoin is join that has to succeed.
+// mustJoin joins the group and fails the test on error.
 func (m *member) mustJoin() *kmsg.JoinGroupResponse {
 	m.t.Helper()
 	resp := m.join()
@@ -219,16 +223,16 @@ func (m *member) mustJoin() *kmsg.JoinGroupResponse {
 func (m *member) noError(what string, code int16) {
 	m.t.Helper()
 	if code != 0 {
-		m.t.Fatalf("%s by %s: %s", what, m.id, name(code))
+		m.t.Fatalf("%s by %s: %s", what, m.id, codeName(code))
 	}
 }
 
-// syncRequest is SyncGroup v5; parts is the assignment by member id, which only leaders give.
-func (m *member) syncRequest(parts map[string]string) *kmsg.SyncGroupRequest {
+// syncRequest builds a SyncGroup v5 request. assignments is keyed by member ID and is nil for followers.
+func (m *member) syncRequest(assignments map[string]string) *kmsg.SyncGroupRequest {
 	req := kmsg.NewPtrSyncGroupRequest()
 	req.Version, req.Group, req.Generation, req.MemberID, req.InstanceID = 5, m.group, m.generation, m.id, m.instance
 	req.ProtocolType, req.Protocol = &m.protocolType, &m.protocols[0].Name
-	for id, part := range parts {
+	for id, part := range assignments {
 		a := kmsg.NewSyncGroupRequestGroupAssignment()
 		a.MemberID, a.MemberAssignment = id, []byte(part)
 		req.GroupAssignment = append(req.GroupAssignment, a)
@@ -236,29 +240,29 @@ func (m *member) syncRequest(parts map[string]string) *kmsg.SyncGroupRequest {
 	return req
 }
 
-func (m *member) beginSync(parts map[string]string) {
+func (m *member) beginSync(assignments map[string]string) {
 	m.t.Helper()
-	m.begin(m.syncRequest(parts))
+	m.sendAsync(m.syncRequest(assignments))
 }
 
 func (m *member) endSync() *kmsg.SyncGroupResponse {
 	m.t.Helper()
-	return m.end().(*kmsg.SyncGroupResponse)
+	return m.awaitResponse().(*kmsg.SyncGroupResponse)
 }
 
-func (m *member) sync(parts map[string]string) *kmsg.SyncGroupResponse {
+func (m *member) sync(assignments map[string]string) *kmsg.SyncGroupResponse {
 	m.t.Helper()
-	m.beginSync(parts)
+	m.beginSync(assignments)
 	return m.endSync()
 }
 
-// beat is a heartbeat by the member, on a connection that need not be its own.
-func (m *member) beat(c *client) int16 {
+// heartbeatOn sends m's heartbeat on connection c and returns the error code.
+func (m *member) heartbeatOn(c *client) int16 {
 	c.t.Helper()
 	return c.heartbeat(m.group, m.id, m.instance, m.generation)
 }
 
-// heartbeat is Heartbeat v4.
+// heartbeat sends Heartbeat v4 and returns the error code.
 func (c *client) heartbeat(group, id string, instance *string, generation int32) int16 {
 	c.t.Helper()
 	req := kmsg.NewPtrHeartbeatRequest()
@@ -266,7 +270,7 @@ func (c *client) heartbeat(group, id string, instance *string, generation int32)
 	return do[*kmsg.HeartbeatResponse](c, req).ErrorCode
 }
 
-// leave is LeaveGroup v5 for members; an id "instance:x" names a static one by its instance id alone.
+// leave sends LeaveGroup v5 for the given member IDs. "instance:x" selects the static member with instance ID x.
 func (c *client) leave(group string, ids ...string) *kmsg.LeaveGroupResponse {
 	c.t.Helper()
 	req := kmsg.NewPtrLeaveGroupRequest()
@@ -282,48 +286,48 @@ func (c *client) leave(group string, ids ...string) *kmsg.LeaveGroupResponse {
 	return do[*kmsg.LeaveGroupResponse](c, req)
 }
 
-// left is the answer to a leave: the group's error, and each member's.
-func left(resp *kmsg.LeaveGroupResponse) string {
+// formatLeave formats the top-level and per-member error codes of a LeaveGroup response.
+func formatLeave(resp *kmsg.LeaveGroupResponse) string {
 	codes := make([]int16, len(resp.Members))
 	for i, m := range resp.Members {
 		codes[i] = m.ErrorCode
 	}
-	return fmt.Sprintf("%s [%s]", name(resp.ErrorCode), names(codes...))
+	return fmt.Sprintf("%s [%s]", codeName(resp.ErrorCode), codeNames(codes...))
 }
 
-// describe is DescribeGroups v5 for one group.
-func (c *client) describe(group string) kmsg.DescribeGroupsResponseGroup {
+// describeGroup sends DescribeGroups v5 for one group.
+func (c *client) describeGroup(group string) kmsg.DescribeGroupsResponseGroup {
 	c.t.Helper()
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Version, req.Groups = 5, []string{group}
 	return do[*kmsg.DescribeGroupsResponse](c, req).Groups[0]
 }
 
-// awaitState waits until a group is in a state with so many members.
+// awaitState waits until the group has the given state and member count.
 func (c *client) awaitState(group, state string, members int) {
 	c.t.Helper()
 	await(c.t, fmt.Sprintf("%s to be %s with %d members", group, state, members), func() bool {
-		d := c.describe(group)
+		d := c.describeGroup(group)
 		return d.State == state && len(d.Members) == members
 	})
 }
 
-// form makes a group of n members that is Stable; the first member is its leader. Member i is assigned "part i".
-func form(t *testing.T, n int, configure func(i int, m *member)) []*member {
+// newStableGroup creates a Stable group of n members. The first is the leader, and member i is assigned "part i".
+func newStableGroup(t *testing.T, n int, configure func(i int, m *member)) []*member {
 	t.Helper()
-	return formGroup(t, newGroup(t), n, configure)
+	return joinAndSyncMembers(t, newGroup(t), n, configure)
 }
 
-func formGroup(t *testing.T, group string, n int, configure func(i int, m *member)) []*member {
+func joinAndSyncMembers(t *testing.T, group string, n int, configure func(i int, m *member)) []*member {
 	t.Helper()
-	members := gather(t, group, n, configure)
-	settle(members)
+	members := joinMembers(t, group, n, configure)
+	syncAll(members)
 	return members
 }
 
-// gather is form up to CompletingRebalance. Those who come later get their ids first, and the leader comes back last, so that
-// all of them are in one generation however fast they are.
-func gather(t *testing.T, group string, n int, configure func(i int, m *member)) []*member {
+// joinMembers joins n new members to group and leaves it in CompletingRebalance. Followers obtain their IDs first and
+// the leader rejoins last, so all end up in the same generation regardless of timing.
+func joinMembers(t *testing.T, group string, n int, configure func(i int, m *member)) []*member {
 	t.Helper()
 	members := make([]*member, n)
 	for i := range members {
@@ -338,22 +342,23 @@ func gather(t *testing.T, group string, n int, configure func(i int, m *member))
 	}
 	for _, m := range members[1:] {
 		if m.instance == nil && m.version >= 4 {
-			m.admit()
+			m.requestMemberID()
 		}
 	}
 	for _, m := range members[1:] {
 		m.beginJoin()
 	}
 	dial(t).awaitState(group, "PreparingRebalance", n)
-	regather(members)
+	rejoinAll(members)
 	return members
 }
 
-// regather has every member join, those who are not waiting already, and checks that all are in one generation under one leader.
-func regather(members []*member) {
+// rejoinAll completes a JoinGroup for every member, reusing any already in flight. It checks that all share one
+// generation and one leader.
+func rejoinAll(members []*member) {
 	members[0].t.Helper()
 	for _, m := range members {
-		if m.waiting == nil {
+		if m.inFlight == nil {
 			m.beginJoin()
 		}
 	}
@@ -372,16 +377,16 @@ func regather(members []*member) {
 	}
 }
 
-// settle has every member sync; the leader assigns "part i" to member i.
-func settle(members []*member) {
+// syncAll completes a SyncGroup for every member. The leader assigns "part i" to member i.
+func syncAll(members []*member) {
 	members[0].t.Helper()
-	parts := map[string]string{}
+	assignments := map[string]string{}
 	for i, m := range members {
-		parts[m.id] = fmt.Sprintf("part %d", i)
+		assignments[m.id] = fmt.Sprintf("part %d", i)
 	}
 	for _, m := range members {
 		if m.leader {
-			m.beginSync(parts)
+			m.beginSync(assignments)
 		} else {
 			m.beginSync(nil)
 		}
@@ -395,23 +400,23 @@ func settle(members []*member) {
 	}
 }
 
-// ticking calls f twice a second, first at once, until done returns true, and returns how long that took. It fails the test
-// after 20 s. It is for sessions, which somebody has to keep alive while the test waits.
-func ticking(t *testing.T, what string, done func() bool, f func()) time.Duration {
+// awaitWithKeepalive waits up to 20 s for done to return true and returns the elapsed time. It calls f immediately
+// and then every 500 ms, so that the caller can keep group sessions alive.
+func awaitWithKeepalive(t *testing.T, what string, done func() bool, f func()) time.Duration {
 	t.Helper()
 	const limit = 20 * time.Second
 	begin := time.Now()
-	beats, looks := time.NewTicker(500*time.Millisecond), time.NewTicker(10*time.Millisecond)
-	defer beats.Stop()
-	defer looks.Stop()
+	keepalive, poll := time.NewTicker(500*time.Millisecond), time.NewTicker(10*time.Millisecond)
+	defer keepalive.Stop()
+	defer poll.Stop()
 	for f(); !done(); {
 		if time.Since(begin) > limit {
-			t.Fatalf("not within %v: %s", limit, what)
+			t.Fatalf("timed out after %v waiting for %s", limit, what)
 		}
 		select {
-		case <-beats.C:
+		case <-keepalive.C:
 			f()
-		case <-looks.C:
+		case <-poll.C:
 		}
 	}
 	return time.Since(begin)

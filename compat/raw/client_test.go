@@ -19,17 +19,17 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-// client is a connection whose failures end the test.
+// client is a Kafka connection that fails the test on I/O and decoding errors.
 type client struct {
 	t *testing.T
 	*raw.Conn
 }
 
-// dial opens a plaintext connection to the peer, closed with the test.
+// dial opens a plaintext connection to the shared server. It is closed when the test ends.
 func dial(t *testing.T) *client { return dialAddr(t, server.Addr()) }
 
 func dialAddr(t *testing.T, addr string) *client {
@@ -42,7 +42,7 @@ func dialAddr(t *testing.T, addr string) *client {
 	return &client{t: t, Conn: c}
 }
 
-// dialTLS opens a TLS connection that trusts the peer's own certificate.
+// dialTLS opens a TLS connection that trusts the shared server's root certificate.
 func dialTLS(t *testing.T, addr string) *client {
 	t.Helper()
 	roots := x509.NewCertPool()
@@ -57,93 +57,10 @@ func dialTLS(t *testing.T, addr string) *client {
 	return &client{t: t, Conn: raw.NewConn(c)}
 }
 
-// secureAddr is the address of the peer's listener with that security.
-func secureAddr(t *testing.T, s harness.Security) string {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), setupTimeout)
-	defer cancel()
-	addr, err := server.SecureAddr(ctx, s)
-	if err != nil {
-		t.Fatalf("secure listener: %v", err)
-	}
-	return addr
-}
-
-// startFelix starts a further Felix with settings of its own, stopped with the test.
-func startFelix(t *testing.T, o harness.Options) harness.Server {
-	t.Helper()
-	p, err := harness.NewFelix(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), setupTimeout)
-	defer cancel()
-	t.Cleanup(func() {
-		if err := p.Stop(); err != nil {
-			t.Errorf("stop: %v", err)
-		}
-	})
-	if err := p.Start(ctx); err != nil {
-		t.Fatal(err)
-	}
-	return p
-}
-
-// restart restarts the peer, cleanly or after SIGKILL, on the same data and addresses.
-func restart(t *testing.T, kill bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), setupTimeout)
-	defer cancel()
-	if kill {
-		if err := server.Kill(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := server.Restart(ctx); err != nil {
-		t.Fatal(err)
-	}
-	awaitLeaders(t, dial(t))
-}
-
-// awaitLeaders waits until every partition of every topic is served again.
-func awaitLeaders(t *testing.T, c *client) {
-	t.Helper()
-	await(t, "leaders for all partitions", func() bool {
-		req := listOffsetsRequest(7, "", 0, -1)
-		req.Topics = nil
-		for _, topic := range c.metadata(4).Topics {
-			rt := kmsg.NewListOffsetsRequestTopic()
-			rt.Topic = *topic.Topic
-			for _, p := range topic.Partitions {
-				rp := kmsg.NewListOffsetsRequestTopicPartition()
-				rp.Partition, rp.Timestamp, rp.CurrentLeaderEpoch = p.Partition, -1, -1
-				rt.Partitions = append(rt.Partitions, rp)
-			}
-			req.Topics = append(req.Topics, rt)
-		}
-		for _, topic := range do[*kmsg.ListOffsetsResponse](c, req).Topics {
-			for _, p := range topic.Partitions {
-				if p.ErrorCode != 0 {
-					return false
-				}
-			}
-		}
-		return true
-	})
-}
-
-// await polls until done returns true; 30 s without it fail the test. It is for states that the protocol cannot wait for.
+// await polls until done returns true and fails the test after 30 s.
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !done() {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited 30 s for %s", what)
-		}
-		<-tick.C
-	}
+	testutil.EventuallyWithin(t, 30*time.Second, what, done)
 }
 
 // do sends a request and returns its response.
@@ -156,7 +73,7 @@ func do[R kmsg.Response](c *client, req kmsg.Request) R {
 	return resp.(R)
 }
 
-// try is do for requests that may be answered by closing the connection: the second result is "closed, no bytes" then.
+// try is like do, but returns nil and "closed, no bytes" if the server closes the connection.
 func (c *client) try(req kmsg.Request) (kmsg.Response, string) {
 	c.t.Helper()
 	resp, err := c.Do(req)
@@ -172,8 +89,8 @@ func (c *client) try(req kmsg.Request) (kmsg.Response, string) {
 	}
 }
 
-// name is an error code as rows write it: "0" or "CORRUPT_MESSAGE (2)".
-func name(code int16) string {
+// codeName formats an error code as "0" or, for example, "CORRUPT_MESSAGE (2)".
+func codeName(code int16) string {
 	if code == 0 {
 		return "0"
 	}
@@ -184,30 +101,30 @@ func name(code int16) string {
 	return fmt.Sprintf("%s (%d)", e.Message, code)
 }
 
-// names joins error codes.
-func names(codes ...int16) string {
+// codeNames formats error codes with codeName, separated by semicolons.
+func codeNames(codes ...int16) string {
 	out := make([]string, len(codes))
 	for i, c := range codes {
-		out[i] = name(c)
+		out[i] = codeName(c)
 	}
 	return strings.Join(out, "; ")
 }
 
 var (
-	topicCount  atomic.Int64
-	topicPrefix = fmt.Sprintf("x%d", time.Now().UnixNano()%1e9)
-	notLegal    = regexp.MustCompile(`[^A-Za-z0-9]+`)
+	topicCount      atomic.Int64
+	topicPrefix     = fmt.Sprintf("x%d", time.Now().UnixNano()%1e9)
+	nonAlphanumeric = regexp.MustCompile(`[^A-Za-z0-9]+`)
 )
 
-// newName is a topic name that nobody uses yet, in the namespace raw.
-func newName(t *testing.T) string {
-	return fmt.Sprintf("raw.%s-%s-%d", notLegal.ReplaceAllString(t.Name(), "-"), topicPrefix, topicCount.Add(1))
+// uniqueName returns an unused topic name in the namespace "raw".
+func uniqueName(t *testing.T) string {
+	return fmt.Sprintf("raw.%s-%s-%d", nonAlphanumeric.ReplaceAllString(t.Name(), "-"), topicPrefix, topicCount.Add(1))
 }
 
-// topic creates a topic; configs are name=value.
-func (c *client) topic(partitions int32, configs ...string) string {
+// newTopic creates a uniquely named topic and returns its name. Each config has the form name=value.
+func (c *client) newTopic(partitions int32, configs ...string) string {
 	c.t.Helper()
-	topic := newName(c.t)
+	topic := uniqueName(c.t)
 	c.createTopic(topic, partitions, configs...)
 	return topic
 }
@@ -223,14 +140,17 @@ func (c *client) createTopic(topic string, partitions int32, configs ...string) 
 	}
 	resp := do[*kmsg.CreateTopicsResponse](c, req)
 	if got := resp.Topics[0]; got.ErrorCode != 0 {
-		c.t.Fatalf("create %s: %s %s", topic, name(got.ErrorCode), str(got.ErrorMessage))
+		c.t.Fatalf("create %s: %s %s", topic, codeName(got.ErrorCode), stringOrNull(got.ErrorMessage))
 	}
 	await(c.t, "a leader of every partition of "+topic, func() bool {
 		m := c.metadata(9, topic).Topics[0]
 		return m.ErrorCode == 0 && len(m.Partitions) == int(partitions) &&
-			!slices.ContainsFunc(m.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.ErrorCode != 0 })
+			!slices.ContainsFunc(m.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool {
+				return p.ErrorCode != 0
+			})
 	})
-	await(c.t, "every leader of "+topic+" to serve", func() bool { // Kafka's Metadata may run ahead of its logs
+	// Kafka can list a leader in Metadata before it has created the log.
+	await(c.t, "every leader of "+topic+" to serve", func() bool {
 		for partition := range partitions {
 			if c.listOffsets(7, topic, partition, -1).ErrorCode != 0 {
 				return false
@@ -241,7 +161,7 @@ func (c *client) createTopic(topic string, partitions int32, configs ...string) 
 	return resp.Topics[0]
 }
 
-// createRequest is CreateTopics v7 for one topic.
+// createRequest builds a CreateTopics v7 request for one topic.
 func createRequest(topic string, partitions int32, factor int16) *kmsg.CreateTopicsRequest {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version, req.TimeoutMillis = 7, 10000
@@ -251,14 +171,14 @@ func createRequest(topic string, partitions int32, factor int16) *kmsg.CreateTop
 	return req
 }
 
-func str(s *string) string {
+func stringOrNull(s *string) string {
 	if s == nil {
 		return "<null>"
 	}
 	return *s
 }
 
-// metadata asks for the named topics without creating any; no names means all.
+// metadata requests metadata for the given topics, or all topics if none are given, without requesting auto-creation.
 func (c *client) metadata(version int16, topics ...string) *kmsg.MetadataResponse {
 	c.t.Helper()
 	return do[*kmsg.MetadataResponse](c, metadataRequest(version, topics...))
@@ -275,24 +195,24 @@ func metadataRequest(version int16, topics ...string) *kmsg.MetadataRequest {
 	return req
 }
 
-// topicID is the topic's id.
+// topicID looks up a topic's ID with Metadata.
 func (c *client) topicID(topic string) [16]byte {
 	c.t.Helper()
 	m := c.metadata(12, topic).Topics[0]
 	if m.ErrorCode != 0 || m.TopicID == [16]byte{} {
-		c.t.Fatalf("metadata of %s: %s, id %x", topic, name(m.ErrorCode), m.TopicID)
+		c.t.Fatalf("metadata of %s: %s, id %x", topic, codeName(m.ErrorCode), m.TopicID)
 	}
 	return m.TopicID
 }
 
-// part is the records of one partition in a produce request.
-type part struct {
+// partitionData holds the encoded records for one partition of a Produce request.
+type partitionData struct {
 	partition int32
 	records   []byte
 }
 
-// produceRequest is a Produce request for one topic.
-func produceRequest(version, acks int16, topic string, parts ...part) *kmsg.ProduceRequest {
+// produceRequest builds a Produce request for one topic.
+func produceRequest(version, acks int16, topic string, parts ...partitionData) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Version, req.Acks, req.TimeoutMillis = version, acks, 5000
 	rt := kmsg.NewProduceRequestTopic()
@@ -309,35 +229,37 @@ func produceRequest(version, acks int16, topic string, parts ...part) *kmsg.Prod
 // produce sends records to one partition with acks=-1, Produce v9.
 func (c *client) produce(topic string, partition int32, records []byte) kmsg.ProduceResponseTopicPartition {
 	c.t.Helper()
-	return c.produceAs(9, -1, topic, partition, records)
+	return c.produceWith(9, -1, topic, partition, records)
 }
 
-func (c *client) produceAs(version, acks int16, topic string, partition int32, records []byte) kmsg.ProduceResponseTopicPartition {
+func (c *client) produceWith(
+	version, acks int16, topic string, partition int32, records []byte,
+) kmsg.ProduceResponseTopicPartition {
 	c.t.Helper()
-	resp := do[*kmsg.ProduceResponse](c, produceRequest(version, acks, topic, part{partition, records}))
+	resp := do[*kmsg.ProduceResponse](c, produceRequest(version, acks, topic, partitionData{partition, records}))
 	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		c.t.Fatalf("produce to one partition: answer %+v", resp.Topics)
+		c.t.Fatalf("produce to one partition: unexpected response %+v", resp.Topics)
 	}
 	return resp.Topics[0].Partitions[0]
 }
 
-// mustProduce is produce that has to succeed; it returns the base offset.
+// mustProduce produces records and returns their base offset. It fails the test on error.
 func (c *client) mustProduce(topic string, partition int32, records []byte) int64 {
 	c.t.Helper()
 	p := c.produce(topic, partition, records)
 	if p.ErrorCode != 0 {
-		c.t.Fatalf("produce to %s/%d: %s %s", topic, partition, name(p.ErrorCode), str(p.ErrorMessage))
+		c.t.Fatalf("produce to %s/%d: %s %s", topic, partition, codeName(p.ErrorCode), stringOrNull(p.ErrorMessage))
 	}
 	return p.BaseOffset
 }
 
-// now is the time as record timestamps have it.
+// now returns the current time in Unix milliseconds.
 func now() int64 { return time.Now().UnixMilli() }
 
-// values is an encoded batch of records with these values and the present time.
-func values(v ...string) []byte { return raw.NewBatch(now(), raw.Values(v...)...).Encode() }
+// valueBatch returns an encoded batch with one record per value, timestamped now.
+func valueBatch(v ...string) []byte { return raw.NewBatch(now(), raw.Values(v...)...).Encode() }
 
-// fetchRequest asks one partition from an offset on, Fetch v12, without a session and without waiting.
+// fetchRequest builds a sessionless Fetch v12 request for one partition, with a max wait of 0.
 func fetchRequest(topic string, partition int32, offset int64) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
 	req.Version, req.MaxWaitMillis, req.MinBytes, req.MaxBytes = 12, 0, 1, 50<<20
@@ -356,28 +278,28 @@ func fetchPartition(partition int32, offset int64) kmsg.FetchRequestTopicPartiti
 	return rp
 }
 
-// fetch reads one partition from an offset on.
+// fetch fetches one partition starting at offset.
 func (c *client) fetch(topic string, partition int32, offset int64) kmsg.FetchResponseTopicPartition {
 	c.t.Helper()
 	return c.fetchOne(fetchRequest(topic, partition, offset))
 }
 
-// fetchOne sends a fetch whose answer has one partition.
+// fetchOne sends a single-partition Fetch request and returns that partition's result.
 func (c *client) fetchOne(req *kmsg.FetchRequest) kmsg.FetchResponseTopicPartition {
 	c.t.Helper()
 	resp := do[*kmsg.FetchResponse](c, req)
 	if resp.ErrorCode != 0 || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-		c.t.Fatalf("fetch of one partition: %s, %+v", name(resp.ErrorCode), resp.Topics)
+		c.t.Fatalf("fetch of one partition: %s, %+v", codeName(resp.ErrorCode), resp.Topics)
 	}
 	return resp.Topics[0].Partitions[0]
 }
 
-// batches reads and parses what is stored from an offset on; every CRC must be valid.
-func (c *client) batches(topic string, partition int32, offset int64) []raw.Stored {
+// fetchBatches fetches once from offset, parses the batches and checks their CRCs.
+func (c *client) fetchBatches(topic string, partition int32, offset int64) []raw.FetchedBatch {
 	c.t.Helper()
 	p := c.fetch(topic, partition, offset)
 	if p.ErrorCode != 0 {
-		c.t.Fatalf("fetch %s/%d from %d: %s", topic, partition, offset, name(p.ErrorCode))
+		c.t.Fatalf("fetch %s/%d from %d: %s", topic, partition, offset, codeName(p.ErrorCode))
 	}
 	stored, err := raw.ParseBatches(p.RecordBatches)
 	if err != nil {
@@ -385,18 +307,18 @@ func (c *client) batches(topic string, partition int32, offset int64) []raw.Stor
 	}
 	for _, s := range stored {
 		if !s.CRCValid {
-			c.t.Errorf("batch %d of %s/%d: CRC", s.BaseOffset, topic, partition)
+			c.t.Errorf("batch %d of %s/%d has an invalid CRC", s.BaseOffset, topic, partition)
 		}
 	}
 	return stored
 }
 
-// records reads all records of a partition from an offset on, in as many fetches as it takes.
-func (c *client) records(topic string, partition int32, offset int64) []raw.Record {
+// fetchRecords returns all records from offset to the end of the partition.
+func (c *client) fetchRecords(topic string, partition int32, offset int64) []raw.Record {
 	c.t.Helper()
 	var out []raw.Record
 	for {
-		stored := c.batches(topic, partition, offset)
+		stored := c.fetchBatches(topic, partition, offset)
 		if len(stored) == 0 {
 			return out
 		}
@@ -415,18 +337,20 @@ func (c *client) records(topic string, partition int32, offset int64) []raw.Reco
 	}
 }
 
-// stored is the values of a partition, in order, joined by commas.
-func (c *client) stored(topic string, partition int32) string {
+// storedValues returns all record values in a partition, in order and separated by commas.
+func (c *client) storedValues(topic string, partition int32) string {
 	c.t.Helper()
 	var out []string
-	for _, r := range c.records(topic, partition, c.offset(topic, partition, -2)) {
+	for _, r := range c.fetchRecords(topic, partition, c.mustListOffset(topic, partition, -2)) {
 		out = append(out, string(r.Value))
 	}
 	return strings.Join(out, ",")
 }
 
-// listOffsets asks one partition for one timestamp.
-func (c *client) listOffsets(version int16, topic string, partition int32, timestamp int64) kmsg.ListOffsetsResponseTopicPartition {
+// listOffsets sends ListOffsets for one partition and timestamp.
+func (c *client) listOffsets(
+	version int16, topic string, partition int32, timestamp int64,
+) kmsg.ListOffsetsResponseTopicPartition {
 	c.t.Helper()
 	resp := do[*kmsg.ListOffsetsResponse](c, listOffsetsRequest(version, topic, partition, timestamp))
 	return resp.Topics[0].Partitions[0]
@@ -444,34 +368,35 @@ func listOffsetsRequest(version int16, topic string, partition int32, timestamp 
 	return req
 }
 
-// offset is ListOffsets v7 for a timestamp, without an error.
-func (c *client) offset(topic string, partition int32, timestamp int64) int64 {
+// mustListOffset returns the offset for a timestamp (-1 for latest, -2 for earliest). It fails the test on error.
+func (c *client) mustListOffset(topic string, partition int32, timestamp int64) int64 {
 	c.t.Helper()
 	p := c.listOffsets(7, topic, partition, timestamp)
 	if p.ErrorCode != 0 {
-		c.t.Fatalf("list offsets of %s/%d: %s", topic, partition, name(p.ErrorCode))
+		c.t.Fatalf("list offsets of %s/%d: %s", topic, partition, codeName(p.ErrorCode))
 	}
 	return p.Offset
 }
 
-// producerID asks for a fresh producer id.
+// producerID allocates a producer ID with InitProducerId.
 func (c *client) producerID() int64 {
 	c.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.Version, req.TransactionTimeoutMillis = 4, 60000
 	var resp *kmsg.InitProducerIDResponse
-	await(c.t, "a producer id", func() bool { // Kafka answers 14 for a moment after its start
+	// Kafka briefly returns COORDINATOR_LOAD_IN_PROGRESS after startup.
+	await(c.t, "a producer id", func() bool {
 		resp = do[*kmsg.InitProducerIDResponse](c, req)
 		return resp.ErrorCode != kerr.CoordinatorLoadInProgress.Code
 	})
 	if resp.ErrorCode != 0 || resp.ProducerEpoch != 0 || resp.ProducerID < 0 {
-		c.t.Fatalf("producer id: %s, id %d epoch %d", name(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
+		c.t.Fatalf("producer id: %s, id %d epoch %d", codeName(resp.ErrorCode), resp.ProducerID, resp.ProducerEpoch)
 	}
 	return resp.ProducerID
 }
 
-// franz makes a franz-go client of the peer.
-func franz(t *testing.T, opts ...kgo.Opt) *kgo.Client {
+// newFranzClient returns a franz-go client for the shared server. It is closed when the test ends.
+func newFranzClient(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(server.Addr())}, opts...)...)
 	if err != nil {
@@ -484,7 +409,9 @@ func franz(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 // consume reads n records of a partition with franz-go.
 func consume(t *testing.T, topic string, partition int32, from int64, n int) []*kgo.Record {
 	t.Helper()
-	cl := franz(t, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().At(from)}}))
+	cl := newFranzClient(t, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {partition: kgo.NewOffset().At(from)},
+	}))
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	var out []*kgo.Record

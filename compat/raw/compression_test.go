@@ -1,0 +1,138 @@
+package raw_test
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/compat/raw"
+)
+
+var _ = register(
+	Case{
+		ID:        "compression-bomb.gzip",
+		What:      "gzip batch that expands from 1 MiB to 1 GiB, sent to a compacted topic (which decompresses batches)",
+		Want:      "MESSAGE_TOO_LARGE (10) quickly",
+		OnlyFelix: "Kafka does not limit the decompressed size",
+	},
+	Case{
+		ID:        "compression-bomb.zstd",
+		What:      "zstd batch that expands to 1 GiB, sent to a compacted topic (which decompresses batches)",
+		Want:      "MESSAGE_TOO_LARGE (10) quickly",
+		OnlyFelix: "Kafka does not limit the decompressed size",
+	},
+	Case{
+		ID:   "compression.xerial",
+		What: "snappy: xerial framing, raw block; each read back by franz-go",
+		Want: "same records, bytes untouched",
+	},
+	Case{ID: "compression.zstd-6", What: "zstd with Produce v6, then v7", Want: "UNSUPPORTED_COMPRESSION_TYPE (76); 0"},
+	Case{
+		ID:   "compression.codecs",
+		What: "all five codecs, Produce v9: stored codec bits",
+		Want: "none gzip snappy lz4 zstd",
+	},
+	Case{
+		ID:   "compression.codec-topic",
+		What: "compression.type=lz4 and a gzip batch",
+		Want: "stored as lz4, same records",
+	},
+)
+
+func TestProduceRejectsCompressionBombs(t *testing.T) {
+	gzipExcluded, zstdExcluded := skipUnlessFelix(t, "compression-bomb.gzip"), skipUnlessFelix(t, "compression-bomb.zstd")
+	if gzipExcluded || zstdExcluded {
+		return
+	}
+	c := dial(t)
+	topic := c.newTopic(1, "cleanup.policy=compact", "max.message.bytes=4000000")
+	// Concatenate 64 gzip members or zstd frames that each expand to 16 MiB.
+	zeros := make([]byte, 16<<20)
+	for id, codec := range map[string]raw.Codec{"compression-bomb.gzip": raw.Gzip, "compression-bomb.zstd": raw.Zstd} {
+		b := raw.NewBatch(now(), raw.Values("x")...)
+		b.Codec = codec
+		records := bytes.Repeat(raw.Compress(codec, zeros), 64)
+		begin := time.Now()
+		got := codeName(c.produce(topic, 0, b.EncodeRecords(records, now())).ErrorCode)
+		if d := time.Since(begin); d < 2*time.Second {
+			got += " quickly"
+		} else {
+			got += fmt.Sprintf(" after %v", d)
+		}
+		expect(t, id, got)
+	}
+}
+
+func TestSnappyFramings(t *testing.T) {
+	c := dial(t)
+	topic := c.newTopic(1)
+	b := raw.NewBatch(now(), raw.Values("one", strings.Repeat("two", 1000), "three")...)
+	plain := b.Encode()[61:]
+	b.Codec = raw.Snappy
+	sent := [][]byte{
+		b.EncodeRecords(raw.Xerial(plain, 1024), b.BaseTimestamp),
+		b.EncodeRecords(raw.Compress(raw.Snappy, plain), b.BaseTimestamp),
+	}
+	got := "same records, bytes untouched"
+	for _, batch := range sent {
+		c.mustProduce(topic, 0, batch)
+	}
+	for i, s := range c.fetchBatches(topic, 0, 0) {
+		if !bytes.Equal(s.Raw[61:], sent[i][61:]) {
+			got = fmt.Sprintf("batch %d rewritten", i)
+		}
+	}
+	for i, r := range consume(t, topic, 0, 0, 6) {
+		if string(r.Value) != string(b.Records[i%3].Value) {
+			got = fmt.Sprintf("record %d differs", i)
+		}
+	}
+	expect(t, "compression.xerial", got)
+}
+
+func TestZstdRequiresProduceV7(t *testing.T) {
+	c := dial(t)
+	topic := c.newTopic(1)
+	b := raw.NewBatch(now(), raw.Values("x")...)
+	b.Codec = raw.Zstd
+	expect(t, "compression.zstd-6", codeNames(c.produceWith(6, -1, topic, 0, b.Encode()).ErrorCode,
+		c.produceWith(7, -1, topic, 0, b.Encode()).ErrorCode))
+}
+
+func TestProducePreservesCodec(t *testing.T) {
+	c := dial(t)
+	topic := c.newTopic(1)
+	for codec := raw.None; codec <= raw.Zstd; codec++ {
+		b := raw.NewBatch(now(), raw.Values(codec.String(), strings.Repeat("x", 500))...)
+		b.Codec = codec
+		c.mustProduce(topic, 0, b.Encode())
+	}
+	var bits []string
+	for _, s := range c.fetchBatches(topic, 0, 0) {
+		bits = append(bits, s.Codec().String())
+		if records, err := s.Records(); err != nil || string(records[0].Value) != s.Codec().String() {
+			t.Errorf("%v: %v", s.Codec(), err)
+		}
+	}
+	expect(t, "compression.codecs", strings.Join(bits, " "))
+	for i, r := range consume(t, topic, 0, 0, 10) {
+		if i%2 == 0 && string(r.Value) != raw.Codec(i/2).String() {
+			t.Errorf("record %d: %q", i, r.Value)
+		}
+	}
+}
+
+func TestTopicCompressionType(t *testing.T) {
+	c := dial(t)
+	topic := c.newTopic(1, "compression.type=lz4")
+	b := raw.NewBatch(now(), raw.Values("one", "two")...)
+	b.Codec = raw.Gzip
+	c.mustProduce(topic, 0, b.Encode())
+	got := "stored as " + c.fetchBatches(topic, 0, 0)[0].Codec().String()
+	if c.storedValues(topic, 0) == "one,two" {
+		got += ", same records"
+	}
+	expect(t, "compression.codec-topic", got)
+}
