@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs what the compat suites need besides Go: clients of other languages and the jars of Apache Kafka 4.3.1.
-# Idempotent: every step looks first whether its result is there. Caches live in compat/.cache.
+# Installs the clients and the Apache Kafka 4.3.1 jars that the compatibility tests need.
+# Steps that are up to date are skipped. Downloads go to compat/.cache and built programs to compat/bin.
 set -euo pipefail
 cd "$(dirname "$0")"
 mkdir -p .cache
@@ -23,19 +23,18 @@ if ! (cd "$jars" && ls "${needed[@]/%/-4.3.1.jar}") >/dev/null 2>&1; then
   mvn -q -B -f harness/pom.xml dependency:copy-dependencies -DoutputDirectory="$PWD/$jars"
 fi
 
-# --- clients: the programs that drive librdkafka 1.9 and 2.x through confluent-kafka-go, sarama and kafka-go, and the Java agent, into
-# compat/bin; the Python clients into one venv, kafkajs beside its program ---
+# --- clients: the Go, Java, Python and Node test agents ---
 apt gcc gcc
 [ -e /usr/include/stdio.h ] || apt libc6-dev /usr/include/stdio.h
 apt default-jdk-headless javac
-build_rdkafka() { # build_rdkafka NAME: a cgo program in a module of its own; the Go build cache makes the second time cheap
+build_rdkafka() { # build_rdkafka NAME: builds a Go agent with cgo
   CGO_ENABLED=1 go -C "clients/$1" build -o "$PWD/bin/$1" .
 }
-build_go() { # build_go NAME: a program in a module of its own, without cgo
+build_go() { # build_go NAME: builds a Go agent without cgo
   CGO_ENABLED=0 go -C "clients/$1" build -o "$PWD/bin/$1" .
 }
-# stamped STAMP FILE...: whether the stamp is newer than all files, and so what it stands for is there.
-stamped() {
+# up_to_date STAMP FILE...: succeeds if STAMP is newer than every FILE.
+up_to_date() {
   local stamp=$1 file
   shift
   [ -e "$stamp" ] || return 1
@@ -43,23 +42,23 @@ stamped() {
 }
 install_venv() { # install_venv DIRECTORY REQUIREMENTS
   local venv=$1 requirements=$2
-  if stamped "$venv/.installed" "$requirements"; then return; fi
+  if up_to_date "$venv/.installed" "$requirements"; then return; fi
   command -v python3 >/dev/null && python3 -c 'import ensurepip' 2>/dev/null || apt python3-venv /usr/lib/python3/dist-packages/ensurepip
   rm -rf "$venv"
   python3 -m venv "$venv"
   "$venv/bin/pip" install -q --disable-pip-version-check --require-hashes --only-binary :all: -r "$requirements"
   touch "$venv/.installed"
 }
-# The lockfile names every package by its hash; none runs a script of its own when it is installed.
+# The lockfile pins every package by hash, and install scripts are disabled.
 install_node() {
   local stamp=clients/node/node_modules/.installed
-  if stamped "$stamp" clients/node/package-lock.json; then return; fi
+  if up_to_date "$stamp" clients/node/package-lock.json; then return; fi
   apt nodejs node
   apt npm npm
   npm ci --prefix clients/node --ignore-scripts --no-audit --no-fund --silent
   touch "$stamp"
 }
-build_java() { # build_java CLASSES SOURCES: every Java file below SOURCES
+build_java() { # build_java CLASSES SOURCES: compiles every Java file under SOURCES
   local classes=$1 sources=$2 stamp=$1/.built
   if [ -e "$stamp" ] && [ -z "$(find "$sources" -name '*.java' -newer "$stamp")" ]; then return; fi
   rm -rf "$classes" && mkdir -p "$classes"
@@ -76,5 +75,5 @@ install_venv .cache/native native/python/requirements.txt # the upstream client 
 install_node
 build_java bin/java clients/java
 
-# --- streams: the word count of Kafka Streams ---
+# --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java

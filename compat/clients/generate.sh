@@ -1,6 +1,6 @@
 #!/bin/sh
-# Writes what is generated here, run by `go generate` in rdkafka1: rdkafka2's sources from rdkafka1's (the same program over the other
-# librdkafka), and the documents of the clients from results/.
+# Generates the rdkafka2 sources from rdkafka1, and the client documentation from results/.
+# Run by `go generate` in rdkafka1.
 set -eu
 cd "$(dirname "$0")"
 for file in client.go consumer.go member.go; do

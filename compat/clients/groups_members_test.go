@@ -3,7 +3,6 @@ package clients
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,18 +10,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/compat/clients/agent"
+	"github.com/felixlog/felix/compat/clients/driver"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/felixlog/felix/compat/clients/agent"
-	"github.com/felixlog/felix/compat/clients/driver"
 )
 
-// sessionMS is the session timeout of members that crash: the shortest that a server takes by its defaults.
+// sessionMS is the shortest session timeout that servers accept by default, so crashes are detected quickly.
 const sessionMS = 6000
 
-// member is one client process in a group; what it tells is kept.
+// member is a running consumer group member and the events it has reported.
 type member struct {
 	name   string
 	client *driver.Client
@@ -31,38 +30,38 @@ type member struct {
 	mu     sync.Mutex
 	events []agent.Event
 	owned  map[int32]bool
-	joined bool // an assignment came, be it empty
+	joined bool // has received an assignment, possibly empty
 	got    map[string]int
 }
 
-// join makes a client a member of a group. Leave or crash ends it; the end of the test does otherwise.
+// join starts a group member on c. The member runs until leave, crash or the end of the test.
 func join(t *testing.T, c *driver.Client, topic string, g agent.Group) *member {
 	t.Helper()
 	m := &member{name: c.Name, client: c, owned: map[int32]bool{}, got: map[string]int{}}
-	m.stop = stream(t, c, agent.Request{Op: agent.OpMember, Topic: topic, Group: &g}, m.event)
+	m.stop = startStream(t, c, agent.Request{Op: agent.OpMember, Topic: topic, Group: &g}, m.handleEvent)
 	t.Cleanup(func() {
-		_, err := m.stop() // a test that wants to know has asked before
+		_, err := m.stop() // leave checks this error
 		if t.Failed() {
-			t.Logf("%s ended with %v and logged: %s", m.name, err, m.client.Log())
+			t.Logf("%s stopped with error %v; log: %s", m.name, err, m.client.Log())
 		}
 	})
 	return m
 }
 
-// joinAnother starts a further process of a client and makes it a member.
-func joinAnother(t *testing.T, name, topic string, g agent.Group) *member {
+// joinInNewProcess starts a new process for the named client and joins the group with it.
+func joinInNewProcess(t *testing.T, name, topic string, g agent.Group) *member {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), startLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 	defer cancel()
 	c, err := driver.Another(ctx, name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = c.Close() }) // a killed one has said how it ended
+	t.Cleanup(func() { _ = c.Close() })
 	return join(t, c, topic, g)
 }
 
-func (m *member) event(e agent.Event) {
+func (m *member) handleEvent(e agent.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.events = append(m.events, e)
@@ -80,21 +79,21 @@ func (m *member) event(e agent.Event) {
 	}
 }
 
-// leave ends the member cleanly.
+// leave makes the member leave its group gracefully.
 func (m *member) leave(t *testing.T) {
 	t.Helper()
 	if _, err := m.stop(); err != nil {
-		t.Errorf("%s leaves: %v", m.name, err)
+		t.Errorf("%s: leave group: %v", m.name, err)
 	}
 }
 
-// crash kills the member's process. What it owned counts as given up.
+// crash kills the member's process and records its partitions as revoked.
 func (m *member) crash(t *testing.T) {
 	t.Helper()
 	if err := m.client.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	_, _ = m.stop() // it is gone
+	_, _ = m.stop() // fails because the process is dead
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	gone := agent.Event{At: time.Now().UnixMicro(), Owned: &agent.Owned{}}
@@ -105,14 +104,13 @@ func (m *member) crash(t *testing.T) {
 	clear(m.owned)
 }
 
-// owns is how many partitions the member owns.
-func (m *member) owns() int {
+func (m *member) partitionCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return len(m.owned)
 }
 
-// received is how often each record came to the member.
+// received returns how many times the member has received each record value.
 func (m *member) received() map[string]int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -123,8 +121,8 @@ func (m *member) received() map[string]int {
 	return out
 }
 
-// settled waits until all members are in and own all partitions together.
-func settled(t *testing.T, partitions int, members ...*member) {
+// waitForAssignment waits until all partitions are assigned and, if there are enough, every member has one.
+func waitForAssignment(t *testing.T, partitions int, members ...*member) {
 	t.Helper()
 	var seen string
 	t.Cleanup(func() {
@@ -132,11 +130,11 @@ func settled(t *testing.T, partitions int, members ...*member) {
 			t.Logf("owned: %s", seen)
 		}
 	})
-	eventually(t, 60*time.Second, fmt.Sprintf("%d members own %d partitions", len(members), partitions), func() bool {
+	testutil.EventuallyWithin(t, 60*time.Second, fmt.Sprintf("%d members own %d partitions", len(members), partitions), func() bool {
 		total, each := 0, true
 		var parts []string
 		for _, m := range members {
-			n := m.owns()
+			n := m.partitionCount()
 			total += n
 			each = each && (n > 0 || len(members) > partitions)
 			parts = append(parts, fmt.Sprintf("%s %d", m.name, n))
@@ -146,18 +144,19 @@ func settled(t *testing.T, partitions int, members ...*member) {
 	})
 }
 
-// oneOwner checks by the members' own times that no partition had two owners at once, and that each record came to its owner.
-func oneOwner(t *testing.T, members ...*member) {
+// checkExclusiveOwnership merges the members' events by timestamp. It checks that no partition had two owners at once
+// and that each record was delivered to its partition's owner.
+func checkExclusiveOwnership(t *testing.T, members ...*member) {
 	t.Helper()
 	type step struct {
 		agent.Event
-		who int
+		memberIndex int
 	}
 	var steps []step
-	for who, m := range members {
+	for memberIndex, m := range members {
 		m.mu.Lock()
 		for _, e := range m.events {
-			steps = append(steps, step{e, who})
+			steps = append(steps, step{e, memberIndex})
 		}
 		m.mu.Unlock()
 	}
@@ -170,24 +169,24 @@ func oneOwner(t *testing.T, members ...*member) {
 				delete(owner, p)
 			}
 			for _, p := range s.Owned.Assigned {
-				if who, taken := owner[p]; taken && who != s.who {
-					t.Errorf("partition %d went to member %d (%s) while member %d (%s) owned it", p, s.who, members[s.who].name, who, members[who].name)
+				if memberIndex, taken := owner[p]; taken && memberIndex != s.memberIndex {
+					t.Errorf("partition %d was assigned to member %d (%s) while member %d (%s) owned it", p, s.memberIndex, members[s.memberIndex].name, memberIndex, members[memberIndex].name)
 				}
-				owner[p] = s.who
+				owner[p] = s.memberIndex
 			}
 		case s.Record != nil:
-			if who, taken := owner[s.Record.Partition]; !taken || who != s.who {
-				t.Errorf("partition %d, offset %d came to member %d (%s), which did not own it", s.Record.Partition, s.Record.Offset, s.who, members[s.who].name)
+			if memberIndex, taken := owner[s.Record.Partition]; !taken || memberIndex != s.memberIndex {
+				t.Errorf("partition %d, offset %d was delivered to member %d (%s), which did not own it", s.Record.Partition, s.Record.Offset, s.memberIndex, members[s.memberIndex].name)
 			}
 		}
 	}
 }
 
-// all waits until every value has come to some member, and checks that it came once where once is set.
-func all(t *testing.T, values []string, once bool, members ...*member) {
+// waitForValues waits until each value has been received by some member. If once is set, duplicates fail the test.
+func waitForValues(t *testing.T, values []string, once bool, members ...*member) {
 	t.Helper()
 	var missing []string
-	eventually(t, 60*time.Second, "every record comes to a member", func() bool {
+	testutil.EventuallyWithin(t, 60*time.Second, "every record is received", func() bool {
 		total := map[string]int{}
 		for _, m := range members {
 			for value, n := range m.received() {
@@ -200,7 +199,7 @@ func all(t *testing.T, values []string, once bool, members ...*member) {
 				missing = append(missing, value)
 			}
 			if once && total[value] > 1 {
-				t.Fatalf("%s came %d times", value, total[value])
+				t.Fatalf("%s was received %d times", value, total[value])
 			}
 		}
 		return len(missing) == 0
@@ -224,7 +223,7 @@ func produceRound(t *testing.T, topic, round string, partitions int) []string {
 	return values
 }
 
-// committedOffsets asks the server itself.
+// committedOffsets fetches the group's committed offset for each partition, or -1 if there is none.
 func committedOffsets(t *testing.T, group, topic string, partitions int) []int64 {
 	t.Helper()
 	found, err := kadm.NewClient(dial(t)).FetchOffsets(t.Context(), group)
@@ -241,48 +240,23 @@ func committedOffsets(t *testing.T, group, topic string, partitions int) []int64
 	return out
 }
 
-// needsGroups fails at a server without groups.
-func needsGroups(t *testing.T) {
+// requireGroups fails the test if the server does not support consumer groups.
+func requireGroups(t *testing.T) {
 	t.Helper()
-	if !served(t, kmsg.JoinGroup) {
-		t.Fatal("the server has no groups")
+	if !supportsAPI(t, kmsg.JoinGroup) {
+		t.Fatal("the server does not support consumer groups")
 	}
 }
 
-// able are the clients whose library has what a case asks for; lacks says why one has not.
-func able(number string, lacks func(driver.Features) string) []*driver.Client {
-	var clients []*driver.Client
-	for _, c := range suite.clients {
-		if why := lacks(c.Features); why != "" {
-			suite.results.Without(number, c.Name, why)
-			continue
+// assignmentChanges returns the number of non-empty assignments and revocations that m has reported.
+func (m *member) assignmentChanges() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n := 0
+	for _, e := range m.events {
+		if e.Owned != nil && len(e.Owned.Assigned)+len(e.Owned.Revoked) > 0 {
+			n++
 		}
-		clients = append(clients, c)
 	}
-	return clients
-}
-
-// sideBySide runs a case for several clients, a few at a time: most of it is waiting for timeouts.
-func sideBySide(t *testing.T, number string, clients []*driver.Client, f func(t *testing.T, c *driver.Client)) {
-	t.Helper()
-	slots := make(chan struct{}, 6)
-	t.Run("side-by-side", func(t *testing.T) {
-		for _, c := range clients {
-			forClient(t, number, c, func(t *testing.T, c *driver.Client) {
-				t.Parallel()
-				slots <- struct{}{}
-				defer func() { <-slots }()
-				f(t, c)
-			})
-		}
-	})
-}
-
-// refusedWith is the error number of a client's failed call, and whether the library lacks the call.
-func refusedWith(err error) (code int, unsupported bool) {
-	var refused *driver.CallError
-	if errors.As(err, &refused) {
-		return refused.Code, refused.Unsupported
-	}
-	return -1, false
+	return n
 }

@@ -18,11 +18,11 @@ import (
 	"github.com/felixlog/felix/compat/clients/report"
 )
 
-// groupsTool runs kafka-consumer-groups.sh and returns all that it printed: it reports refusals in its output, and not every one of
-// them in its exit code.
-func groupsTool(t *testing.T, args ...string) string {
+// runGroupsTool runs kafka-consumer-groups and returns its combined output. It ignores the exit status, which does
+// not reflect every error.
+func runGroupsTool(t *testing.T, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), toolLimit)
+	ctx, cancel := context.WithTimeout(t.Context(), toolTimeout)
 	defer cancel()
 	argv := append(driver.JVMFlags(), "-Xmx256m", "-cp", driver.JavaClasspath(),
 		"org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", "--bootstrap-server", suite.addr)
@@ -30,13 +30,13 @@ func groupsTool(t *testing.T, args ...string) string {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Run(); err != nil {
-		t.Logf("%s: %v", strings.Join(args, " "), err) // what it printed decides
+		t.Logf("%s: %v", strings.Join(args, " "), err)
 	}
 	return out.String()
 }
 
-// row checks that a line of a tool's table has these columns, in this order, whatever is between them.
-func row(t *testing.T, output string, columns ...string) {
+// wantRow checks that a line of output has the given columns in order, possibly with others in between.
+func wantRow(t *testing.T, output string, columns ...string) {
 	t.Helper()
 	quoted := make([]string, len(columns))
 	for i, c := range columns {
@@ -47,8 +47,8 @@ func row(t *testing.T, output string, columns ...string) {
 	}
 }
 
-// TestCase71GroupTools uses kafka-consumer-groups.sh as a user does, on a group with a member, which then leaves.
-func TestCase71GroupTools(t *testing.T) {
+// TestConsumerGroupsTool runs kafka-consumer-groups on a group, first with an active member and then empty.
+func TestConsumerGroupsTool(t *testing.T) {
 	topic := newTopic(t, 1, nil)
 	group := topic + "-group"
 	records := make([]agent.Record, 10)
@@ -75,42 +75,42 @@ func TestCase71GroupTools(t *testing.T) {
 	}
 	step := func(name string, f func(t *testing.T)) {
 		t.Run(name, func(t *testing.T) {
-			t.Cleanup(func() { suite.results.Note("71", report.Tools, !t.Failed()) })
+			t.Cleanup(func() { suite.results.Record("group-tool", report.Tools, !t.Failed()) })
 			f(t)
 		})
 	}
 	step("list", func(t *testing.T) {
-		row(t, groupsTool(t, "--list", "--state"), group, "Stable")
+		wantRow(t, runGroupsTool(t, "--list", "--state"), group, "Stable")
 	})
 	step("describe", func(t *testing.T) {
-		row(t, groupsTool(t, "--describe", "--group", group), group, topic, "0", "7", "10", "3", "/127.0.0.1", "reader")
-		row(t, groupsTool(t, "--describe", "--group", group, "--state"), group, "cooperative-sticky", "Stable", "1")
-		row(t, groupsTool(t, "--describe", "--group", group, "--members"), group, "/127.0.0.1", "reader", "1")
+		wantRow(t, runGroupsTool(t, "--describe", "--group", group), group, topic, "0", "7", "10", "3", "/127.0.0.1", "reader")
+		wantRow(t, runGroupsTool(t, "--describe", "--group", group, "--state"), group, "cooperative-sticky", "Stable", "1")
+		wantRow(t, runGroupsTool(t, "--describe", "--group", group, "--members"), group, "/127.0.0.1", "reader", "1")
 	})
-	step("refused", func(t *testing.T) {
-		wants(t, groupsTool(t, "--delete", "--group", group), "GroupNotEmptyException")
-		wants(t, groupsTool(t, "--delete-offsets", "--group", group, "--topic", topic), "GroupSubscribedToTopicException")
-		wants(t, groupsTool(t, "--reset-offsets", "--to-earliest", "--execute", "--group", group, "--topic", topic), "current state is Stable")
+	step("rejected", func(t *testing.T) {
+		wantOutput(t, runGroupsTool(t, "--delete", "--group", group), "GroupNotEmptyException")
+		wantOutput(t, runGroupsTool(t, "--delete-offsets", "--group", group, "--topic", topic), "GroupSubscribedToTopicException")
+		wantOutput(t, runGroupsTool(t, "--reset-offsets", "--to-earliest", "--execute", "--group", group, "--topic", topic), "current state is Stable")
 	})
 	step("missing", func(t *testing.T) {
-		wants(t, groupsTool(t, "--describe", "--group", group+"-missing"), "GroupIdNotFoundException")
-		wants(t, groupsTool(t, "--delete", "--group", group+"-missing"), "GroupIdNotFoundException")
+		wantOutput(t, runGroupsTool(t, "--describe", "--group", group+"-missing"), "GroupIdNotFoundException")
+		wantOutput(t, runGroupsTool(t, "--delete", "--group", group+"-missing"), "GroupIdNotFoundException")
 	})
 	consumer.Close()
 	step("reset-offsets", func(t *testing.T) {
-		row(t, groupsTool(t, "--reset-offsets", "--to-earliest", "--execute", "--group", group, "--topic", topic), group, topic, "0", "0")
-		row(t, groupsTool(t, "--describe", "--group", group), group, topic, "0", "0", "10", "10")
+		wantRow(t, runGroupsTool(t, "--reset-offsets", "--to-earliest", "--execute", "--group", group, "--topic", topic), group, topic, "0", "0")
+		wantRow(t, runGroupsTool(t, "--describe", "--group", group), group, topic, "0", "0", "10", "10")
 	})
 	step("delete-offsets", func(t *testing.T) {
-		wants(t, groupsTool(t, "--delete-offsets", "--group", group, "--topic", topic), "Successful")
+		wantOutput(t, runGroupsTool(t, "--delete-offsets", "--group", group, "--topic", topic), "Successful")
 	})
 	step("delete", func(t *testing.T) {
-		out := groupsTool(t, "--delete", "--group", group)
-		// Whether the group outlives its last offset is a matter of time.
+		out := runGroupsTool(t, "--delete", "--group", group)
+		// The server may already have removed the group, since it has no offsets left.
 		if !strings.Contains(out, "was successful") && !strings.Contains(out, "GroupIdNotFoundException") {
 			t.Errorf("delete: %s", out)
 		}
-		if strings.Contains("\n"+groupsTool(t, "--list"), "\n"+group+"\n") {
+		if strings.Contains("\n"+runGroupsTool(t, "--list"), "\n"+group+"\n") {
 			t.Error("the deleted group is listed")
 		}
 	})

@@ -5,31 +5,32 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/clients/report"
 	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// suite is what all tests share: one server and one of each client. Set by TestMain, read-only afterwards.
+// suite holds the server and clients that all tests share. It is read-only after TestMain sets it.
 var suite struct {
-	peer    harness.Server
+	server  harness.Server
 	addr    string
-	clients []*driver.Client // in the order of the tables: writers and readers
+	clients []*driver.Client // in the order of driver.All
 	results *report.Results
 }
 
-const startLimit = 4 * time.Minute
+const startTimeout = 4 * time.Minute
 
 func TestMain(m *testing.M) {
 	driver.MaybeServe()
@@ -41,11 +42,11 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// runSuite starts server and clients, runs the tests, and stops all of it.
+// runSuite starts the server and clients, runs the tests and shuts everything down.
 func runSuite(m *testing.M) (code int, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	// Compaction is looked for every second, so that case 59 need not wait for a minute. (The Kafka peer has its own settings.)
+	// Run compaction every second to speed up TestConsumeCompactedTopic.
 	p, err := harness.FromEnv(harness.Options{FelixEnv: []string{"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1"}})
 	if err != nil {
 		return 1, err
@@ -54,7 +55,7 @@ func runSuite(m *testing.M) (code int, err error) {
 		return 1, err
 	}
 	defer func() { err = errors.Join(err, p.Stop()) }()
-	suite.peer, suite.addr = p, p.Addr()
+	suite.server, suite.addr = p, p.Addr()
 	suite.results = report.New(p.Kind())
 	for _, o := range driver.All {
 		c, err := o.Open(ctx)
@@ -72,7 +73,7 @@ func runSuite(m *testing.M) (code int, err error) {
 	return code, err
 }
 
-// client returns the client with a name.
+// client returns the shared client with the given name.
 func client(t *testing.T, name string) *driver.Client {
 	t.Helper()
 	for _, c := range suite.clients {
@@ -84,34 +85,34 @@ func client(t *testing.T, name string) *driver.Client {
 	return nil
 }
 
-var topics atomic.Int64
+var nameCounter atomic.Int64
 
-// newTopic creates a topic of its own for a test, through franz-go, and returns its name once every partition has its leader: a
-// producer without idempotence may reorder records over an early refusal, and Kafka 4.3.1 may strand an idempotent one (trap 46).
+// newTopic creates a uniquely named topic and waits until every partition has a leader. Producing earlier causes
+// retries, which can reorder a non-idempotent producer's records or, with Kafka 4.3.1, stall an idempotent producer.
 func newTopic(t *testing.T, partitions int32, configs map[string]string) string {
 	t.Helper()
-	name := fmt.Sprintf("clients.t%d-%s", topics.Add(1), strings.ToLower(strings.NewReplacer("/", "-", "_", "-").Replace(t.Name())))
+	name := fmt.Sprintf("clients.t%d-%s", nameCounter.Add(1), strings.ToLower(strings.NewReplacer("/", "-", "_", "-").Replace(t.Name())))
 	call(t, client(t, "franz-go"), agent.Request{Op: agent.OpCreate, Topic: name, Partitions: partitions, Config: configs})
 	adm := kadm.NewClient(dial(t))
-	eventually(t, 10*time.Second, "all partitions of "+name+" have a leader", func() bool {
+	testutil.EventuallyWithin(t, 10*time.Second, "all partitions of "+name+" have a leader", func() bool {
 		offsets, err := adm.ListEndOffsets(t.Context(), name)
 		return err == nil && offsets.Error() == nil && len(offsets[name]) == int(partitions)
 	})
 	return name
 }
 
-// call runs an operation against the suite's server; a failure ends the test.
+// call runs an operation against the shared server and fails the test on error.
 func call(t *testing.T, c *driver.Client, req agent.Request) agent.Response {
 	t.Helper()
-	res, err := try(t, c, req)
+	res, err := tryCall(t, c, req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return res
 }
 
-// try runs an operation against the suite's server.
-func try(t *testing.T, c *driver.Client, req agent.Request) (agent.Response, error) {
+// tryCall is like call but returns the error.
+func tryCall(t *testing.T, c *driver.Client, req agent.Request) (agent.Response, error) {
 	t.Helper()
 	req.Bootstrap = suite.addr
 	ctx, cancel := context.WithTimeout(t.Context(), 2*agent.DefaultTimeout)
@@ -119,45 +120,45 @@ func try(t *testing.T, c *driver.Client, req agent.Request) (agent.Response, err
 	return c.Call(ctx, req)
 }
 
-// forEach runs a case as a subtest for each client and notes the outcome.
-func forEach(t *testing.T, number string, f func(t *testing.T, c *driver.Client)) {
+// forEachClient calls forClient for every client.
+func forEachClient(t *testing.T, caseName string, f func(t *testing.T, c *driver.Client)) {
 	t.Helper()
 	for _, c := range suite.clients {
-		forClient(t, number, c, f)
+		forClient(t, caseName, c, f)
 	}
 }
 
-// forClient runs a case as a subtest of one client and notes the outcome.
-func forClient(t *testing.T, number string, c *driver.Client, f func(t *testing.T, c *driver.Client)) {
+// forClient runs f as a subtest for c and records the outcome under caseName.
+func forClient(t *testing.T, caseName string, c *driver.Client, f func(t *testing.T, c *driver.Client)) {
 	t.Helper()
 	t.Run(strings.ReplaceAll(c.Name, " ", "-"), func(t *testing.T) {
 		t.Cleanup(func() {
 			if !t.Skipped() {
-				suite.results.Note(number, c.Name, !t.Failed())
+				suite.results.Record(caseName, c.Name, !t.Failed())
 			}
 		})
 		f(t, c)
 	})
 }
 
-// without says that a case is not for a client, since its library cannot do it, and ends the test.
-func without(t *testing.T, number string, c *driver.Client, why string) {
+// skipUnsupported records why c cannot run a case and skips the test.
+func skipUnsupported(t *testing.T, caseName string, c *driver.Client, reason string) {
 	t.Helper()
-	suite.results.Without(number, c.Name, why)
-	t.Skip(why)
+	suite.results.RecordLimitation(caseName, c.Name, reason)
+	t.Skip(reason)
 }
 
-// needsRead fails a test with a client that only reads as a member of a group, at a server without groups.
-func needsRead(t *testing.T, c *driver.Client) {
+// requireCanConsume fails the test if c needs a consumer group to consume and the server does not support groups.
+func requireCanConsume(t *testing.T, c *driver.Client) {
 	t.Helper()
-	if c.Features.GroupsOnly && !served(t, kmsg.JoinGroup) {
-		t.Fatal("reads as a member of a group only, and the server has no groups")
+	if c.Features.GroupsOnly && !supportsAPI(t, kmsg.JoinGroup) {
+		t.Fatal("the client needs consumer groups, which the server does not support")
 	}
 }
 
-// stream starts a tail or a member. It outlives the test's context until the test's cleanups, so that a client of the suite is in step
-// again whatever the test came to; one that does not stop within stopLimit is given up.
-func stream(t *testing.T, c *driver.Client, req agent.Request, emit func(agent.Event)) (stop func() (agent.Response, error)) {
+// startStream starts a tail or member operation. The operation outlives t.Context so that a cleanup can stop it and
+// leave the shared client usable. stop is idempotent and gives up after stopTimeout.
+func startStream(t *testing.T, c *driver.Client, req agent.Request, emit func(agent.Event)) (stop func() (agent.Response, error)) {
 	t.Helper()
 	req.Bootstrap = suite.addr
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
@@ -167,16 +168,16 @@ func stream(t *testing.T, c *driver.Client, req agent.Request, emit func(agent.E
 		t.Fatal(err)
 	}
 	return sync.OnceValues(func() (agent.Response, error) {
-		timer := time.AfterFunc(stopLimit, cancel)
+		timer := time.AfterFunc(stopTimeout, cancel)
 		defer timer.Stop()
 		return end()
 	})
 }
 
-// stopLimit bounds how long a tail or a member may take to end.
-const stopLimit = 30 * time.Second
+// stopTimeout is how long a tail or member operation may take to stop.
+const stopTimeout = 30 * time.Second
 
-// dial is a franz-go client for what a test itself needs from the server.
+// dial returns a franz-go client for test setup and verification.
 func dial(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	cl, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(suite.addr)}, opts...)...)
@@ -187,18 +188,60 @@ func dial(t *testing.T, opts ...kgo.Opt) *kgo.Client {
 	return cl
 }
 
-// eventually polls a condition that the server or a client brings about in its own time.
-func eventually(t *testing.T, limit time.Duration, what string, condition func() bool) {
-	t.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			t.Fatalf("not within %v: %s", limit, what)
+// capableClients returns the clients for which limitation returns "", and records the limitations of the others.
+func capableClients(caseName string, limitation func(driver.Features) string) []*driver.Client {
+	var clients []*driver.Client
+	for _, c := range suite.clients {
+		if reason := limitation(c.Features); reason != "" {
+			suite.results.RecordLimitation(caseName, c.Name, reason)
+			continue
 		}
+		clients = append(clients, c)
 	}
+	return clients
+}
+
+// forClientsInParallel runs a case for up to six clients at a time. It suits cases that mostly wait for timeouts.
+func forClientsInParallel(t *testing.T, caseName string, clients []*driver.Client, f func(t *testing.T, c *driver.Client)) {
+	t.Helper()
+	slots := make(chan struct{}, 6)
+	t.Run("parallel", func(t *testing.T) {
+		for _, c := range clients {
+			forClient(t, caseName, c, func(t *testing.T, c *driver.Client) {
+				t.Parallel()
+				slots <- struct{}{}
+				defer func() { <-slots }()
+				f(t, c)
+			})
+		}
+	})
+}
+
+// errorCode returns the Kafka error code of a failed call and whether the library lacks the operation.
+func errorCode(err error) (code int, unsupported bool) {
+	var callErr *driver.CallError
+	if errors.As(err, &callErr) {
+		return callErr.Code, callErr.Unsupported
+	}
+	return -1, false
+}
+
+// supportsTransactions reports whether the server advertises EndTxn.
+func supportsTransactions(t *testing.T) bool {
+	t.Helper()
+	return supportsAPI(t, kmsg.EndTxn)
+}
+
+// supportsAPI reports whether the server advertises api.
+func supportsAPI(t *testing.T, api kmsg.Key) bool {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	raw, err := dial(t).Request(ctx, &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: "clients", ClientSoftwareVersion: "1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.ContainsFunc(raw.(*kmsg.ApiVersionsResponse).ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+		return k.ApiKey == int16(api)
+	})
 }

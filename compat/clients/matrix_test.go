@@ -12,13 +12,13 @@ import (
 	"github.com/felixlog/felix/compat/clients/driver"
 )
 
-// codecNames in the order of their numbers in a batch's attributes; the matrix writes codec n to partition n.
+// codecNames is indexed by the codec ID in batch attributes. TestCodecMatrix writes codec n to partition n.
 var codecNames = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 
-// xerialMagic starts a snappy stream in the framing of the Java library.
+// xerialMagic is the prefix of xerial (snappy-java) framing.
 var xerialMagic = []byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0}
 
-// fixture is what a client writes to one partition: odd records first, then enough repetition that every codec pays off.
+// fixture returns records to produce: edge cases first, then repetitive records that every codec can compress.
 func fixture(partition int32, f driver.Features) []agent.Record {
 	binary := make([]byte, 256)
 	for i := range binary {
@@ -57,26 +57,26 @@ func fixture(partition int32, f driver.Features) []agent.Record {
 	for i := range records {
 		records[i].Partition = partition
 		if !f.NoTimestamps {
-			// Every third one is older than the one before: deltas may be negative.
+			// Make timestamps non-monotonic to cover negative deltas.
 			records[i].Timestamp = base + int64(i)*1000 - int64(i%3)*5000
 		}
 	}
 	return records
 }
 
-// written is one partition of the matrix after it was written.
-type written struct {
+// producedPartition holds the records that TestCodecMatrix produced to one partition.
+type producedPartition struct {
 	records  []agent.Record
-	from, to time.Time // when it was written, for clients that choose timestamps
+	from, to time.Time // brackets the produce call, to check client-assigned timestamps
 }
 
-// TestCase17CodecMatrix: every client writes in every codec (cases 17 to 19; traps 1, 17, 18, 35, 36), the stored batches carry
-// that codec's bits, and every client reads what every other wrote.
-func TestCase17CodecMatrix(t *testing.T) {
+// TestCodecMatrix produces with every client and codec, checks the codec of the stored batches, and reads the records
+// back with every client.
+func TestCodecMatrix(t *testing.T) {
 	for _, w := range suite.clients {
 		topic := newTopic(t, int32(len(codecNames)), nil)
-		var parts []written
-		forClient(t, "17", w, func(t *testing.T, w *driver.Client) {
+		var parts []producedPartition
+		forClient(t, "codecs", w, func(t *testing.T, w *driver.Client) {
 			parts = writeCodecs(t, w, topic)
 			checkStored(t, w, topic, parts)
 		})
@@ -85,23 +85,23 @@ func TestCase17CodecMatrix(t *testing.T) {
 		}
 		for _, reader := range suite.clients {
 			t.Run(strings.ReplaceAll(w.Name+" read by "+reader.Name, " ", "-"), func(t *testing.T) {
-				needsRead(t, reader)
-				t.Cleanup(func() { suite.results.Note("19", reader.Name, !t.Failed()) })
-				whole := readBack(t, w, reader, topic, parts)
-				for range whole {
-					suite.results.Read(w.Name, reader.Name)
+				requireCanConsume(t, reader)
+				t.Cleanup(func() { suite.results.Record("record-fields", reader.Name, !t.Failed()) })
+				intact := readBack(t, w, reader, topic, parts)
+				for range intact {
+					suite.results.RecordCodecRead(w.Name, reader.Name)
 				}
-				suite.results.Note("18", reader.Name, slices.Contains(whole, "snappy"))
+				suite.results.Record("snappy-framing", reader.Name, slices.Contains(intact, "snappy"))
 			})
 		}
 	}
 }
 
-// writeCodecs lets a client write the fixture in each codec to a partition of its own.
-func writeCodecs(t *testing.T, w *driver.Client, topic string) []written {
-	var parts []written
+// writeCodecs produces the fixture once per codec, each to a separate partition.
+func writeCodecs(t *testing.T, w *driver.Client, topic string) []producedPartition {
+	var parts []producedPartition
 	for codec, name := range codecNames {
-		part := written{records: fixture(int32(codec), w.Features), from: time.Now().Truncate(time.Millisecond)}
+		part := producedPartition{records: fixture(int32(codec), w.Features), from: time.Now().Truncate(time.Millisecond)}
 		res := call(t, w, agent.Request{Op: agent.OpProduce, Topic: topic, Codec: name, Records: part.records})
 		part.to = time.Now()
 		if !w.Features.NoOffsets {
@@ -116,13 +116,13 @@ func writeCodecs(t *testing.T, w *driver.Client, topic string) []written {
 	return parts
 }
 
-// checkStored fetches what was written and looks at each batch's codec; case 18: at its snappy framing too.
-func checkStored(t *testing.T, w *driver.Client, topic string, parts []written) {
+// checkStored checks the codec, snappy framing and record count of the stored batches.
+func checkStored(t *testing.T, w *driver.Client, topic string, parts []producedPartition) {
 	for codec, name := range codecNames {
 		records := 0
-		for _, b := range stored(t, topic, int32(codec), 0) {
+		for _, b := range fetchBatches(t, topic, int32(codec), 0) {
 			records += int(b.count)
-			// kcat sends each odd record alone; a record of a few bytes does not shrink, and is then stored as it is.
+			// kcat sends each edge-case record separately, and leaves such tiny batches uncompressed.
 			if b.codec != codec && (b.count > 5 || b.codec != 0) {
 				t.Errorf("%s: batch at offset %d with %d records is stored with codec %d", name, b.base, b.count, b.codec)
 			}
@@ -138,9 +138,9 @@ func checkStored(t *testing.T, w *driver.Client, topic string, parts []written) 
 	}
 }
 
-// readBack reads all partitions with one client and compares every record. It returns the codecs whose records are all whole.
-func readBack(t *testing.T, w, reader *driver.Client, topic string, parts []written) (whole []string) {
-	res, err := try(t, reader, agent.Request{Op: agent.OpConsume, Topic: topic, Assign: []int32{0, 1, 2, 3, 4}, From: agent.FromBeginning})
+// readBack consumes all partitions with reader and returns the codecs whose records all match.
+func readBack(t *testing.T, w, reader *driver.Client, topic string, parts []producedPartition) (intact []string) {
+	res, err := tryCall(t, reader, agent.Request{Op: agent.OpConsume, Topic: topic, Assign: []int32{0, 1, 2, 3, 4}, From: agent.FromBeginning})
 	if err != nil {
 		t.Error(err)
 		return nil
@@ -150,17 +150,17 @@ func readBack(t *testing.T, w, reader *driver.Client, topic string, parts []writ
 		byPartition[r.Partition] = append(byPartition[r.Partition], r)
 	}
 	for codec, name := range codecNames {
-		if problem := compareAll(w, reader, byPartition[codec], parts[codec]); problem != "" {
+		if problem := diffPartition(w, reader, byPartition[codec], parts[codec]); problem != "" {
 			t.Errorf("%s: %s", name, problem)
 			continue
 		}
-		whole = append(whole, name)
+		intact = append(intact, name)
 	}
-	return whole
+	return intact
 }
 
-// compareAll says how what was read of a partition differs from what was written to it; "" if it does not.
-func compareAll(w, reader *driver.Client, got []agent.Record, part written) string {
+// diffPartition describes the first difference between the consumed and produced records, or returns "".
+func diffPartition(w, reader *driver.Client, got []agent.Record, part producedPartition) string {
 	if len(got) != len(part.records) {
 		return fmt.Sprintf("%d records, want %d", len(got), len(part.records))
 	}
@@ -178,20 +178,20 @@ func compareAll(w, reader *driver.Client, got []agent.Record, part written) stri
 			hideBinaryHeaders(r.Headers, want.Headers)
 		}
 		if reader.Features.EmptyIsNull {
-			r, want = emptyIsNull(r), emptyIsNull(want)
+			r, want = emptyToNull(r), emptyToNull(want)
 		}
 		if w.Features.HeaderMap || reader.Features.HeaderMap {
-			want.Headers = grouped(want.Headers)
+			want.Headers = groupHeadersByKey(want.Headers)
 		}
-		if diff := compare(r, want); diff != "" {
+		if diff := diffRecord(r, want); diff != "" {
 			return fmt.Sprintf("record %d: %s", i, diff)
 		}
 	}
 	return ""
 }
 
-// emptyIsNull is a record with null for all that is empty.
-func emptyIsNull(r agent.Record) agent.Record {
+// emptyToNull returns a copy of r with empty keys, values and header values replaced by nil.
+func emptyToNull(r agent.Record) agent.Record {
 	null := func(b []byte) []byte {
 		if len(b) == 0 {
 			return nil
@@ -205,8 +205,8 @@ func emptyIsNull(r agent.Record) agent.Record {
 	return r
 }
 
-// grouped is what a client that keeps headers in a map by name makes of them.
-func grouped(headers []agent.Header) []agent.Header {
+// groupHeadersByKey makes headers with the same key adjacent, as a client that stores them in a map does.
+func groupHeadersByKey(headers []agent.Header) []agent.Header {
 	var out []agent.Header
 	for i, h := range headers {
 		if slices.ContainsFunc(headers[:i], func(before agent.Header) bool { return before.Key == h.Key }) {
@@ -221,7 +221,7 @@ func grouped(headers []agent.Header) []agent.Header {
 	return out
 }
 
-// hideBinaryHeaders blanks header values that a tool which prints them as C strings cannot show, on both sides.
+// hideBinaryHeaders clears header values that contain a NUL byte, which kcat cannot print, in both got and want.
 func hideBinaryHeaders(got, want []agent.Header) {
 	for i, h := range want {
 		if i < len(got) && bytes.IndexByte(h.Value, 0) >= 0 {
@@ -230,8 +230,8 @@ func hideBinaryHeaders(got, want []agent.Header) {
 	}
 }
 
-// compare says how a record that was read differs from the one that was written; "" if it does not. Null is not empty.
-func compare(got, want agent.Record) string {
+// diffRecord describes the first difference between two records, or returns "". It distinguishes null from empty.
+func diffRecord(got, want agent.Record) string {
 	same := func(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 	switch {
 	case got.Partition != want.Partition || got.Offset != want.Offset:
@@ -239,21 +239,21 @@ func compare(got, want agent.Record) string {
 	case got.Timestamp != want.Timestamp:
 		return fmt.Sprintf("timestamp %d, want %d", got.Timestamp, want.Timestamp)
 	case !same(got.Key, want.Key):
-		return fmt.Sprintf("key %s, want %s", show(got.Key), show(want.Key))
+		return fmt.Sprintf("key %s, want %s", formatBytes(got.Key), formatBytes(want.Key))
 	case !same(got.Value, want.Value):
-		return fmt.Sprintf("value %s, want %s", show(got.Value), show(want.Value))
+		return fmt.Sprintf("value %s, want %s", formatBytes(got.Value), formatBytes(want.Value))
 	case len(got.Headers) != len(want.Headers):
 		return fmt.Sprintf("%d headers, want %d", len(got.Headers), len(want.Headers))
 	}
 	for i, h := range got.Headers {
 		if h.Key != want.Headers[i].Key || !same(h.Value, want.Headers[i].Value) {
-			return fmt.Sprintf("header %d is %q=%s, want %q=%s", i, h.Key, show(h.Value), want.Headers[i].Key, show(want.Headers[i].Value))
+			return fmt.Sprintf("header %d is %q=%s, want %q=%s", i, h.Key, formatBytes(h.Value), want.Headers[i].Key, formatBytes(want.Headers[i].Value))
 		}
 	}
 	return ""
 }
 
-func show(b []byte) string {
+func formatBytes(b []byte) string {
 	if b == nil {
 		return "null"
 	}

@@ -12,89 +12,89 @@ import (
 	"github.com/felixlog/felix/compat/clients/report"
 )
 
-// throttles counts the answers that told a client to wait.
-type throttles struct{ atomic.Int64 }
+// throttleCounter is a franz-go hook that counts throttled responses.
+type throttleCounter struct{ atomic.Int64 }
 
-// OnBrokerThrottle is called by the client for every such answer.
-func (n *throttles) OnBrokerThrottle(kgo.BrokerMetadata, time.Duration, bool) { n.Add(1) }
+func (n *throttleCounter) OnBrokerThrottle(kgo.BrokerMetadata, time.Duration, bool) { n.Add(1) }
 
-// throttled writes two megabytes as a client id, or less once it is told to wait, and returns how many answers did so. (Kafka counts the
-// average of ten seconds: what follows on a pause may be ten times the rate.)
-func throttled(t *testing.T, topic, clientID string) int64 {
+// countThrottles produces 2 MB as clientID, stopping early if throttled, and returns the number of throttled
+// responses. The volume must be this large because Kafka averages the rate over ten seconds.
+func countThrottles(t *testing.T, topic, clientID string) int64 {
 	t.Helper()
-	var told throttles
-	cl := dial(t, kgo.ClientID(clientID), kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0), kgo.WithHooks(&told),
+	var throttles throttleCounter
+	cl := dial(t, kgo.ClientID(clientID), kgo.DefaultProduceTopic(topic), kgo.ProducerLinger(0), kgo.WithHooks(&throttles),
 		kgo.ProducerBatchCompression(kgo.NoCompression()))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for sent := 0; sent < 20 && told.Load() == 0; sent++ {
+	for sent := 0; sent < 20 && throttles.Load() == 0; sent++ {
 		if err := cl.ProduceSync(ctx, &kgo.Record{Value: make([]byte, 100_000)}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return told.Load()
+	return throttles.Load()
 }
 
-// TestQuotaTools sets, reads, outlives a restart with, and removes client quotas with kafka-configs.sh, as an operator does.
+// TestQuotaTools sets, describes and deletes client quotas with kafka-configs, and checks that they survive a
+// restart.
 func TestQuotaTools(t *testing.T) {
 	const configCommand = "kafka.admin.ConfigCommand"
 	topic := newTopic(t, 1, nil)
 	slow, free := topic+"-slow", topic+"-free"
 	step := func(name string, f func(t *testing.T)) {
 		t.Run(name, func(t *testing.T) {
-			t.Cleanup(func() { suite.results.Note("quotas", report.Tools, !t.Failed()) })
+			t.Cleanup(func() { suite.results.Record("quotas", report.Tools, !t.Failed()) })
 			f(t)
 		})
 	}
 	describe := func(t *testing.T, args ...string) string {
 		t.Helper()
-		return tool(t, "", configCommand, append([]string{"--describe"}, args...)...)
+		return runTool(t, "", configCommand, append([]string{"--describe"}, args...)...)
 	}
 	shown := func(t *testing.T) {
 		t.Helper()
-		wants(t, describe(t, "--entity-type", "clients", "--entity-name", slow), slow, "producer_byte_rate=100000.0")
-		wants(t, describe(t, "--entity-type", "users", "--entity-name", slow, "--entity-type", "clients", "--entity-default"),
+		wantOutput(t, describe(t, "--entity-type", "clients", "--entity-name", slow), slow, "producer_byte_rate=100000.0")
+		wantOutput(t, describe(t, "--entity-type", "users", "--entity-name", slow, "--entity-type", "clients", "--entity-default"),
 			slow, "the default client-id", "consumer_byte_rate=2.0E7", "producer_byte_rate=1.0E7")
 	}
 	step("alter", func(t *testing.T) {
-		wants(t, tool(t, "", configCommand, "--alter", "--entity-type", "clients", "--entity-name", slow, "--add-config", "producer_byte_rate=100000"),
+		wantOutput(t, runTool(t, "", configCommand, "--alter", "--entity-type", "clients", "--entity-name", slow, "--add-config", "producer_byte_rate=100000"),
 			"Completed updating config for client "+slow)
-		wants(t, tool(t, "", configCommand, "--alter", "--entity-type", "users", "--entity-name", slow, "--entity-type", "clients", "--entity-default",
+		wantOutput(t, runTool(t, "", configCommand, "--alter", "--entity-type", "users", "--entity-name", slow, "--entity-type", "clients", "--entity-default",
 			"--add-config", "consumer_byte_rate=20000000,producer_byte_rate=10000000"), "Completed updating config")
 	})
 	step("describe", shown)
 	step("enforced", func(t *testing.T) {
-		if throttled(t, topic, slow) == 0 {
-			t.Error("2 MB at once, over 100 kB a second, and no answer told to wait")
+		if countThrottles(t, topic, slow) == 0 {
+			t.Error("producing 2 MB with a quota of 100 kB/s was not throttled")
 		}
-		if n := throttled(t, topic, free); n != 0 {
-			t.Errorf("a client without a quota was told to wait %d times", n)
+		if n := countThrottles(t, topic, free); n != 0 {
+			t.Errorf("a client without a quota was throttled %d times", n)
 		}
 	})
 	step("restart", func(t *testing.T) {
-		if suite.peer.PID() == 0 {
-			t.Log("a server that the test did not start cannot be restarted")
+		if suite.server.PID() == 0 {
+			t.Log("cannot restart an external server")
 			return
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), startLimit)
+		ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 		defer cancel()
-		if err := suite.peer.Restart(ctx); err != nil {
+		if err := suite.server.Restart(ctx); err != nil {
 			t.Fatal(err)
 		}
 		shown(t)
-		if throttled(t, topic, slow) == 0 {
-			t.Error("after the restart no answer told to wait")
+		if countThrottles(t, topic, slow) == 0 {
+			t.Error("the client was not throttled after the restart")
 		}
 	})
 	step("delete", func(t *testing.T) {
-		tool(t, "", configCommand, "--alter", "--entity-type", "clients", "--entity-name", slow, "--delete-config", "producer_byte_rate")
-		tool(t, "", configCommand, "--alter", "--entity-type", "users", "--entity-name", slow, "--entity-type", "clients", "--entity-default",
+		runTool(t, "", configCommand, "--alter", "--entity-type", "clients", "--entity-name", slow, "--delete-config", "producer_byte_rate")
+		runTool(t, "", configCommand, "--alter", "--entity-type", "users", "--entity-name", slow, "--entity-type", "clients", "--entity-default",
 			"--delete-config", "consumer_byte_rate,producer_byte_rate")
 		if out := describe(t, "--entity-type", "clients"); strings.Contains(out, slow) {
 			t.Errorf("the removed quota is shown: %s", out)
 		}
-		if n := throttled(t, topic, slow); n != 0 {
-			t.Errorf("without its quota the client was told to wait %d times", n)
+		if n := countThrottles(t, topic, slow); n != 0 {
+			t.Errorf("the client was throttled %d times after its quota was deleted", n)
 		}
 	})
 }

@@ -3,20 +3,21 @@ package clients
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// tail is a client that waits at the ends of some partitions; what arrives is kept by partition.
+// tail collects, by partition, the values that a consumer receives from the end of a topic.
 type tail struct {
 	stop func() (agent.Response, error)
 
@@ -25,17 +26,17 @@ type tail struct {
 	got   map[int32][]string
 }
 
-// startTail lets a client wait at the ends of the partitions and returns once it does.
+// startTail starts a consumer and waits until it is positioned at the end of the partitions.
 func startTail(t *testing.T, c *driver.Client, topic string, config map[string]string, partitions ...int32) *tail {
 	t.Helper()
 	tl := &tail{got: map[int32][]string{}}
-	tl.stop = stream(t, c, agent.Request{Op: agent.OpTail, Topic: topic, Assign: partitions, Config: config}, tl.event)
+	tl.stop = startStream(t, c, agent.Request{Op: agent.OpTail, Topic: topic, Assign: partitions, Config: config}, tl.handleEvent)
 	t.Cleanup(func() {
 		if _, err := tl.stop(); err != nil {
 			t.Error(err)
 		}
 	})
-	eventually(t, 30*time.Second, c.Name+" waits at the ends", func() bool {
+	testutil.EventuallyWithin(t, 30*time.Second, c.Name+" reaches the end of its partitions", func() bool {
 		tl.mu.Lock()
 		defer tl.mu.Unlock()
 		return tl.ready
@@ -43,7 +44,7 @@ func startTail(t *testing.T, c *driver.Client, topic string, config map[string]s
 	return tl
 }
 
-func (tl *tail) event(e agent.Event) {
+func (tl *tail) handleEvent(e agent.Event) {
 	tl.mu.Lock()
 	defer tl.mu.Unlock()
 	tl.ready = tl.ready || e.Ready
@@ -52,7 +53,7 @@ func (tl *tail) event(e agent.Event) {
 	}
 }
 
-// count is how many records have arrived.
+// count returns the number of records received.
 func (tl *tail) count() int {
 	tl.mu.Lock()
 	defer tl.mu.Unlock()
@@ -63,14 +64,14 @@ func (tl *tail) count() int {
 	return n
 }
 
-// inOrder checks that each partition brought 0, 1, 2, … and nothing else.
-func (tl *tail) inOrder(t *testing.T, each int, partitions ...int32) {
+// checkSequence checks that every partition delivered exactly the values 0 to n-1, in order.
+func (tl *tail) checkSequence(t *testing.T, n int, partitions ...int32) {
 	t.Helper()
 	tl.mu.Lock()
 	defer tl.mu.Unlock()
 	for _, p := range partitions {
-		if len(tl.got[p]) != each {
-			t.Errorf("partition %d brought %d records, want %d", p, len(tl.got[p]), each)
+		if len(tl.got[p]) != n {
+			t.Errorf("partition %d delivered %d records, want %d", p, len(tl.got[p]), n)
 		}
 		for i, value := range tl.got[p] {
 			if value != fmt.Sprint(i) {
@@ -80,7 +81,7 @@ func (tl *tail) inOrder(t *testing.T, each int, partitions ...int32) {
 	}
 }
 
-// produceNumbers writes the numbers from..limit-1, one request each, to each partition.
+// produceNumbers produces the numbers in [from, limit) to each partition, one per request.
 func produceNumbers(t *testing.T, topic string, from, limit int, partitions ...int32) {
 	t.Helper()
 	cl := dial(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
@@ -93,34 +94,33 @@ func produceNumbers(t *testing.T, topic string, from, limit int, partitions ...i
 	}
 }
 
-// TestCase48Sessions: consumers of several partitions, whose incremental fetch sessions see changes in one partition at a time over
-// many fetches. Every record arrives, and Java logs no refused session. (librdkafka has no sessions.)
-func TestCase48Sessions(t *testing.T) {
+// TestFetchSessions exercises incremental fetch sessions by appending to one partition at a time. Every record must
+// arrive, and Java must log no session error. librdkafka does not use fetch sessions.
+func TestFetchSessions(t *testing.T) {
 	const each = 300
 	partitions := []int32{0, 1, 2}
 	for _, name := range []string{"franz-go", "java"} {
 		topic := newTopic(t, int32(len(partitions)), nil)
-		forClient(t, "48", client(t, name), func(t *testing.T, c *driver.Client) {
+		forClient(t, "fetch-sessions", client(t, name), func(t *testing.T, c *driver.Client) {
 			tl := startTail(t, c, topic, nil, partitions...)
 			produceNumbers(t, topic, 0, each, partitions...)
-			eventually(t, 30*time.Second, "all records arrive", func() bool { return tl.count() >= each*len(partitions) })
+			testutil.EventuallyWithin(t, 30*time.Second, "all records arrive", func() bool { return tl.count() >= each*len(partitions) })
 			if _, err := tl.stop(); err != nil {
 				t.Fatal(err)
 			}
-			tl.inOrder(t, each, partitions...)
+			tl.checkSequence(t, each, partitions...)
 			if log := c.Log(); strings.Contains(log, "unable to process the fetch request") || strings.Contains(log, "SESSION") {
-				t.Errorf("the client's log speaks of a refused session:\n%s", log)
+				t.Errorf("the client logged a fetch session error:\n%s", log)
 			}
 		})
 	}
 }
 
-// TestCase53Restart: all clients wait at the end of a partition while the server is restarted, cleanly and (Felix, whose restart is
-// quick) by a kill. Each gets every record once, in order (traps 15, 32). The case's leader moves need more brokers; kcat ends
-// when its only broker is away.
-func TestCase53Restart(t *testing.T) {
-	if suite.peer.PID() == 0 {
-		t.Log("a server that the test did not start cannot be restarted")
+// Consumers must receive each record once and in order across a graceful restart. Felix, which restarts quickly, is
+// also killed.
+func TestConsumeAcrossRestart(t *testing.T) {
+	if suite.server.PID() == 0 {
+		t.Log("cannot restart an external server")
 		return
 	}
 	const step = 50
@@ -130,10 +130,10 @@ func TestCase53Restart(t *testing.T) {
 	for _, c := range suite.clients {
 		switch {
 		case c.Features.NoTail:
-			suite.results.Without("53", c.Name, driver.GroupsOnly)
+			suite.results.RecordLimitation("restart", c.Name, driver.GroupsOnly)
 			continue
 		case c.Features.EndsAlone:
-			suite.results.Without("53", c.Name, "ends when its only broker is away")
+			suite.results.RecordLimitation("restart", c.Name, "exits when its only broker is unreachable")
 			continue
 		}
 		waiting = append(waiting, c)
@@ -141,14 +141,14 @@ func TestCase53Restart(t *testing.T) {
 	}
 	restart := func(kill bool) {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), startLimit)
+		ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 		defer cancel()
 		if kill {
-			if err := suite.peer.Kill(); err != nil {
+			if err := suite.server.Kill(); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := suite.peer.Restart(ctx); err != nil {
+		if err := suite.server.Restart(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -157,21 +157,75 @@ func TestCase53Restart(t *testing.T) {
 	restart(false)
 	produceNumbers(t, topic, total, total+step, 0)
 	total += step
-	if suite.peer.Kind() == harness.Felix {
+	if suite.server.Kind() == harness.Felix {
 		restart(true)
 		produceNumbers(t, topic, total, total+step, 0)
 		total += step
 	}
 	for i, c := range waiting {
-		forClient(t, "53", c, func(t *testing.T, _ *driver.Client) {
-			eventually(t, 30*time.Second, "all records arrive", func() bool { return tails[i].count() >= total })
+		forClient(t, "restart", c, func(t *testing.T, _ *driver.Client) {
+			testutil.EventuallyWithin(t, 30*time.Second, "all records arrive", func() bool { return tails[i].count() >= total })
 			if _, err := tails[i].stop(); err != nil {
 				t.Fatal(err)
 			}
-			tails[i].inOrder(t, total, 0)
+			tails[i].checkSequence(t, total, 0)
 		})
 	}
-	if err := syscall.Kill(suite.peer.PID(), 0); err != nil {
-		t.Errorf("the server is gone: %v", err)
+	if err := syscall.Kill(suite.server.PID(), 0); err != nil {
+		t.Errorf("the server is not running: %v", err)
 	}
+}
+
+// A waiting consumer must receive a record as soon as it is committed. The latency limit is far below the maximum
+// fetch wait but allows for a busy machine.
+func TestLongPollReturnsOnNewRecord(t *testing.T) {
+	const rounds, maxLatency = 20, 100 * time.Millisecond
+	topic := newTopic(t, 1, nil)
+	wait := map[string]string{"fetch.wait.max.ms": "2000"}
+	forEachClient(t, "long-poll", func(t *testing.T, c *driver.Client) {
+		if c.Features.NoTail {
+			skipUnsupported(t, "long-poll", c, driver.GroupsOnly)
+		}
+		config := wait
+		if c.Name == "java" {
+			config = map[string]string{"fetch.max.wait.ms": "2000"}
+		}
+		events := make(chan agent.Event, rounds+2)
+		stop := startStream(t, c, agent.Request{Op: agent.OpTail, Topic: topic, Assign: []int32{0}, Config: config}, func(e agent.Event) { events <- e })
+		defer func() {
+			if _, err := stop(); err != nil {
+				t.Error(err)
+			}
+		}()
+		next := func() agent.Event {
+			select {
+			case e := <-events:
+				return e
+			case <-time.After(30 * time.Second):
+				t.Fatal("nothing arrived within 30 s")
+			}
+			return agent.Event{}
+		}
+		if e := next(); !e.Ready {
+			t.Fatalf("first event %+v, want ready", e)
+		}
+		cl := dial(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
+		var took []time.Duration
+		for i := range rounds {
+			value := fmt.Sprintf("%s %d", c.Name, i)
+			if err := cl.ProduceSync(t.Context(), &kgo.Record{Value: []byte(value)}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+			acknowledged := time.Now()
+			if e := next(); e.Record == nil || string(e.Record.Value) != value {
+				t.Fatalf("event %+v, want record %q", e, value)
+			}
+			took = append(took, time.Since(acknowledged))
+		}
+		slices.Sort(took)
+		t.Logf("after the acknowledgement: median %v, worst %v", took[rounds/2], took[rounds-1])
+		if took[rounds/2] > maxLatency {
+			t.Errorf("median %v after the acknowledgement, want at most %v", took[rounds/2], maxLatency)
+		}
+	})
 }

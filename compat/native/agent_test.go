@@ -18,25 +18,25 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// agent is a process that drives the upstream client.
+// agent is a python/agent.py process, which drives the upstream client.
 type agent struct {
-	surface string // sync or async
-	cmd     *exec.Cmd
+	api string // "sync" or "async"
+	cmd *exec.Cmd
 
-	mu  sync.Mutex // one request at a time
+	mu  sync.Mutex // serializes requests
 	in  io.WriteCloser
 	out *bufio.Reader
 }
 
-// request is one operation of python/agent.py.
+// request is a JSON command for the agent.
 type request map[string]any
 
-// answer is what an operation gave.
-type answer struct {
+// response is the result of an agent operation.
+type response struct {
 	Version   string           `json:"version"`
 	Endpoints []string         `json:"endpoints"`
-	Offsets   []*int64         `json:"offsets"` // nil: the client was told none
-	Events    []*event         `json:"events"`  // nil: none came in time
+	Offsets   []*int64         `json:"offsets"` // an element is nil if the ack had no offset
+	Events    []*event         `json:"events"`  // an element is nil on timeout
 	Notices   []string         `json:"notices"`
 	Positions map[string]int64 `json:"positions"`
 	Shards    int              `json:"shards"`
@@ -44,28 +44,28 @@ type answer struct {
 	At        *int64           `json:"version_offset"`
 	AsOf      *int64           `json:"as_of"`
 	TookMS    int              `json:"took_ms"`
-	Error     *failure         `json:"error"`
+	Error     *clientError     `json:"error"`
 }
 
-// event is one event as the client gave it.
+// event is an event delivered by the client.
 type event struct {
 	Offset  *int64 `json:"offset"`
 	Payload []byte `json:"payload"`
 	Skipped int64  `json:"skipped"`
-	Shard   int    `json:"shard"` // of a sharded subscription
+	Shard   int    `json:"shard"` // set only for sharded subscriptions
 }
 
-// failure is what the client raised.
-type failure struct {
+// clientError describes a Python exception raised by the client.
+type clientError struct {
 	Type    string         `json:"type"`
-	Felix   bool           `json:"felix"` // a class of the library
+	Felix   bool           `json:"felix"` // the class derives from FelixError
 	Message string         `json:"message"`
 	Code    *string        `json:"code"`
 	Retry   *string        `json:"retry"`
 	Detail  map[string]any `json:"detail"`
 }
 
-func (f *failure) Error() string {
+func (f *clientError) Error() string {
 	text := func(s *string) string {
 		if s == nil {
 			return "-"
@@ -75,7 +75,7 @@ func (f *failure) Error() string {
 	return fmt.Sprintf("%s (%s, %s, %v): %s", f.Type, text(f.Code), text(f.Retry), f.Detail, f.Message)
 }
 
-// python is the interpreter that has the client.
+// python returns the path of the interpreter that has the client installed.
 func python() string {
 	if p := os.Getenv("NATIVE_PYTHON"); p != "" {
 		return p
@@ -83,9 +83,9 @@ func python() string {
 	return filepath.Join(harness.ModuleDir(), ".cache", "native", "bin", "python")
 }
 
-// startAgent starts an agent of a surface with further settings of the client.
-func startAgent(surface string, env ...string) (*agent, error) {
-	cmd := exec.Command(python(), filepath.Join(harness.ModuleDir(), "native", "python", "agent.py"), surface)
+// startAgent starts an agent for the client's "sync" or "async" API, with extra environment variables.
+func startAgent(api string, env ...string) (*agent, error) {
+	cmd := exec.Command(python(), filepath.Join(harness.ModuleDir(), "native", "python", "agent.py"), api)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -98,51 +98,51 @@ func startAgent(surface string, env ...string) (*agent, error) {
 		return nil, err
 	}
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("the upstream client (compat/install.sh installs it): %w", err)
+		return nil, fmt.Errorf("start the upstream client (install it with compat/install.sh): %w", err)
 	}
-	return &agent{surface: surface, cmd: cmd, in: in, out: bufio.NewReader(out)}, nil
+	return &agent{api: api, cmd: cmd, in: in, out: bufio.NewReader(out)}, nil
 }
 
-// newAgent is an agent for one test.
-func newAgent(t *testing.T, surface string, env ...string) *agent {
+// newAgent starts an agent that is closed when the test ends.
+func newAgent(t *testing.T, api string, env ...string) *agent {
 	t.Helper()
-	a, err := startAgent(surface, env...)
+	a, err := startAgent(api, env...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if err := a.close(); err != nil {
-			t.Errorf("end of the client's process: %v", err)
+			t.Errorf("close agent: %v", err)
 		}
 	})
 	return a
 }
 
-// exitLimit is how long a client may take to end, and callLimit how long an operation, its own time-outs included.
+// Time limits for an agent to exit and to complete one operation.
 const (
-	exitLimit = 10 * time.Second
-	callLimit = 60 * time.Second
+	exitTimeout = 10 * time.Second
+	callTimeout = 60 * time.Second
 )
 
-// close ends the process. A client with open connections ends at once: nothing is owed.
+// close closes the agent's input and waits for it to exit. Open connections do not delay the exit.
 func (a *agent) close() error {
 	err := a.in.Close()
-	kill := time.AfterFunc(exitLimit, func() { _ = a.cmd.Process.Kill() })
+	kill := time.AfterFunc(exitTimeout, func() { _ = a.cmd.Process.Kill() })
 	defer kill.Stop()
 	return errors.Join(err, a.cmd.Wait())
 }
 
-// try runs an operation. The error is a *failure if the client raised it.
-func (a *agent) try(ctx context.Context, req request) (answer, error) {
+// tryCall runs an operation. An exception raised by the client is returned as a *clientError.
+func (a *agent) tryCall(ctx context.Context, req request) (response, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	var res answer
+	var res response
 	line, err := json.Marshal(req)
 	if err != nil {
 		return res, err
 	}
-	// A process that hangs is of no more use: killing it ends the read.
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	// On timeout, kill the agent to unblock the read.
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = a.cmd.Process.Kill() })
 	defer stop()
@@ -151,7 +151,7 @@ func (a *agent) try(ctx context.Context, req request) (answer, error) {
 	}
 	line, err = a.out.ReadBytes('\n')
 	if err != nil {
-		return res, fmt.Errorf("%s: no answer: %w", req["op"], errors.Join(err, ctx.Err()))
+		return res, fmt.Errorf("%s: no response: %w", req["op"], errors.Join(err, ctx.Err()))
 	}
 	if err := json.Unmarshal(line, &res); err != nil {
 		return res, fmt.Errorf("%s: %w", line, err)
@@ -163,29 +163,29 @@ func (a *agent) try(ctx context.Context, req request) (answer, error) {
 }
 
 // call runs an operation that must succeed.
-func (a *agent) call(t *testing.T, op string, req request) answer {
+func (a *agent) call(t *testing.T, op string, req request) response {
 	t.Helper()
 	req["op"] = op
-	res, err := a.try(t.Context(), req)
+	res, err := a.tryCall(t.Context(), req)
 	if err != nil {
-		t.Fatalf("%s %s: %v", a.surface, op, err)
+		t.Fatalf("%s %s: %v", a.api, op, err)
 	}
 	return res
 }
 
-// refused runs an operation that the client must raise an error for.
-func (a *agent) refused(t *testing.T, op string, req request) *failure {
+// callExpectingError runs an operation that must raise an exception, and returns the exception.
+func (a *agent) callExpectingError(t *testing.T, op string, req request) *clientError {
 	t.Helper()
 	req["op"] = op
-	res, err := a.try(t.Context(), req)
-	var f *failure
+	res, err := a.tryCall(t.Context(), req)
+	var f *clientError
 	if !errors.As(err, &f) {
-		t.Fatalf("%s %s: %+v, %v, want an error of the client", a.surface, op, res, err)
+		t.Fatalf("%s %s = %+v, %v; want a client exception", a.api, op, res, err)
 	}
 	return f
 }
 
-// signal sends the process a signal: SIGSTOP and SIGCONT make a client that does not read.
+// signal sends s to the agent. Tests use SIGSTOP to simulate a stalled client.
 func (a *agent) signal(t *testing.T, s syscall.Signal) {
 	t.Helper()
 	if err := a.cmd.Process.Signal(s); err != nil {

@@ -12,21 +12,23 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/testutil"
+
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// example is a piece of Python of a document.
+// example is a Python code block from a documentation page.
 type example struct {
 	line int
 	code string
 }
 
-// examples are the pieces of a document: what all of them begin with, and each.
-func examples(page string) (setup string, found []example, err error) {
+// parseExamples extracts the "python setup" block and the "python example" blocks from a Markdown page.
+func parseExamples(page string) (setup string, found []example, err error) {
 	var (
-		open string // what kind of piece the line belongs to
+		open string // opening fence of the current block, if any
 		at   int
 		text strings.Builder
 	)
@@ -41,7 +43,7 @@ func examples(page string) (setup string, found []example, err error) {
 			switch open {
 			case "```python setup":
 				if setup != "" {
-					return "", nil, fmt.Errorf("line %d: a second setup", at)
+					return "", nil, fmt.Errorf("line %d: duplicate setup block", at)
 				}
 				setup = text.String()
 			case "```python example":
@@ -55,21 +57,21 @@ func examples(page string) (setup string, found []example, err error) {
 		}
 	}
 	if open != "" {
-		return "", nil, fmt.Errorf("line %d: a piece without an end", at)
+		return "", nil, fmt.Errorf("line %d: unterminated code block", at)
 	}
 	return setup, found, nil
 }
 
-// TestDocuments runs the examples of the documents with the upstream client, each in a process of its own after the document's setup.
-func TestDocuments(t *testing.T) {
+// TestDocumentationExamples runs each Python example in a new process, preceded by its page's setup block.
+func TestDocumentationExamples(t *testing.T) {
 	s := newServer(t)
-	adm := kadm.NewClient(s.kafka(t))
+	adm := kadm.NewClient(s.kafkaClient(t))
 	const limit = time.Minute
 	streams := []string{"payments", "orders"}
 	if _, err := adm.CreateTopics(t.Context(), 1, 1, nil, streams...); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 10*time.Second, "the examples' streams have their leaders", func() bool {
+	testutil.EventuallyWithin(t, 10*time.Second, "the examples' streams have their leaders", func() bool {
 		offsets, err := adm.ListEndOffsets(t.Context(), streams...)
 		return err == nil && offsets.Error() == nil && len(offsets) == len(streams)
 	})
@@ -78,7 +80,7 @@ func TestDocuments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		setup, found, err := examples(string(page))
+		setup, found, err := parseExamples(string(page))
 		if err != nil || setup == "" || len(found) == 0 {
 			t.Fatalf("%s: %d examples: %v", name, len(found), err)
 		}

@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// direction says who sent something.
+// direction identifies the sender of a frame.
 type direction string
 
 const (
@@ -17,21 +17,21 @@ const (
 	fromServer direction = "server"
 )
 
-// sighting is one frame, or the end of one direction of a stream, as it passed the relay.
-type sighting struct {
-	conn   int // in the order of connecting
-	stream int // in the order of opening on its connection, both kinds and both openers together
+// capturedFrame is a frame, or the closing of one direction of a stream, seen by the relay or stub server.
+type capturedFrame struct {
+	conn   int // connections are numbered in the order accepted
+	stream int // all streams of a connection are numbered in the order opened
 	uni    bool
 	from   direction
 	flags  uint16
-	size   int            // of the payload
-	kind   string         // a message's type; "publish", "ack" and "events" for the binary layouts; "fin", "reset 0" and "stop 0"
-	fields map[string]any // of a message; tokens are left out
-	keys   []string       // of a message, in their order
+	size   int            // payload bytes
+	kind   string         // JSON message type, "publish", "ack", "events", "fin", "reset N" or "stop N"
+	fields map[string]any // JSON fields, with tokens redacted
+	keys   []string       // top-level JSON keys in wire order
 	head   []byte         // the first bytes of a binary payload
 }
 
-func (s sighting) String() string {
+func (s capturedFrame) String() string {
 	text := fmt.Sprintf("%d.%d %s", s.conn, s.stream, s.from)
 	if s.uni {
 		text += " uni"
@@ -50,42 +50,42 @@ func (s sighting) String() string {
 	return text
 }
 
-// notebook keeps what was seen, in the order in which it was.
-type notebook struct {
+// frameLog stores captured frames in order. It is safe for concurrent use.
+type frameLog struct {
 	mu   sync.Mutex
-	seen []sighting
+	seen []capturedFrame
 }
 
-func (n *notebook) note(s sighting) {
+func (n *frameLog) add(s capturedFrame) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.seen = append(n.seen, s)
 }
 
-// since is what was seen from a place on, and the next place.
-func (n *notebook) since(place int) ([]sighting, int) {
+// since returns the frames from position pos onward, and the position of the next frame.
+func (n *frameLog) since(pos int) ([]capturedFrame, int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.Clone(n.seen[place:]), len(n.seen)
+	return slices.Clone(n.seen[pos:]), len(n.seen)
 }
 
-// tap cuts one direction of a stream into frames. It is given what passes and holds nothing up; a frame is kept whole only while it is
-// small, so it is no burden for large ones.
-type tap struct {
-	book *notebook
-	like sighting // what all sightings of this direction have
-	buf  []byte
-	skip int // of the current payload, not kept
-	bad  bool
+// frameTap splits one direction of a stream into frames and adds them to a frameLog. It buffers at most
+// maxCapturedBytes of each payload.
+type frameTap struct {
+	log      *frameLog
+	template capturedFrame // fields common to all frames in this direction
+	buf      []byte
+	skip     int // bytes of the current payload left to discard
+	bad      bool
 }
 
 const (
-	frameHeader = 12
-	frameMagic  = "FLX1"
-	tapKeeps    = 64 << 10 // of a payload
+	frameHeaderSize  = 12
+	frameMagic       = "FLX1"
+	maxCapturedBytes = 64 << 10 // per payload
 )
 
-func (t *tap) pass(b []byte) {
+func (t *frameTap) feed(b []byte) {
 	for len(b) > 0 && !t.bad {
 		if t.skip > 0 {
 			n := min(t.skip, len(b))
@@ -93,39 +93,39 @@ func (t *tap) pass(b []byte) {
 			b = b[n:]
 			continue
 		}
-		want := frameHeader
-		if len(t.buf) >= frameHeader {
-			want += min(int(binary.BigEndian.Uint32(t.buf[8:])), tapKeeps)
+		want := frameHeaderSize
+		if len(t.buf) >= frameHeaderSize {
+			want += min(int(binary.BigEndian.Uint32(t.buf[8:])), maxCapturedBytes)
 		}
 		n := min(want-len(t.buf), len(b))
 		t.buf = append(t.buf, b[:n]...)
 		b = b[n:]
-		if len(t.buf) == frameHeader && string(t.buf[:4]) != frameMagic {
+		if len(t.buf) == frameHeaderSize && string(t.buf[:4]) != frameMagic {
 			t.bad = true
-			t.end("not a frame")
+			t.captureEnd("not a frame")
 			return
 		}
-		t.whole()
+		t.captureIfComplete()
 	}
 }
 
-// whole notes a frame once it is there.
-func (t *tap) whole() {
-	if len(t.buf) < frameHeader {
+// captureIfComplete logs the buffered frame once enough of it has arrived.
+func (t *frameTap) captureIfComplete() {
+	if len(t.buf) < frameHeaderSize {
 		return
 	}
 	size := int(binary.BigEndian.Uint32(t.buf[8:]))
-	kept := min(size, tapKeeps)
-	if len(t.buf) < frameHeader+kept {
+	kept := min(size, maxCapturedBytes)
+	if len(t.buf) < frameHeaderSize+kept {
 		return
 	}
 	t.skip = size - kept
-	payload := t.buf[frameHeader:]
-	s := t.like
+	payload := t.buf[frameHeaderSize:]
+	s := t.template
 	s.flags, s.size = binary.BigEndian.Uint16(t.buf[6:]), size
 	switch {
 	case s.flags == 0:
-		s.kind, s.fields, s.keys = message(payload)
+		s.kind, s.fields, s.keys = parseMessage(payload)
 	case s.flags&0x0001 != 0:
 		s.kind = "publish"
 	case s.flags&0x0010 != 0:
@@ -136,18 +136,18 @@ func (t *tap) whole() {
 	if s.flags != 0 {
 		s.head = slices.Clone(payload[:min(len(payload), 64)])
 	}
-	t.book.note(s)
+	t.log.add(s)
 	t.buf = t.buf[:0]
 }
 
-func (t *tap) end(how string) {
-	s := t.like
+func (t *frameTap) captureEnd(how string) {
+	s := t.template
 	s.kind = how
-	t.book.note(s)
+	t.log.add(s)
 }
 
-// message reads a JSON message.
-func message(payload []byte) (kind string, fields map[string]any, keys []string) {
+// parseMessage returns a JSON message's type, its other fields, and its top-level keys in order.
+func parseMessage(payload []byte) (kind string, fields map[string]any, keys []string) {
 	d := json.NewDecoder(strings.NewReader(string(payload)))
 	d.UseNumber()
 	if err := d.Decode(&fields); err != nil {
@@ -156,9 +156,9 @@ func message(payload []byte) (kind string, fields map[string]any, keys []string)
 	kind, _ = fields["type"].(string)
 	delete(fields, "type")
 	if _, ok := fields["token"]; ok {
-		fields["token"] = "left out"
+		fields["token"] = "redacted"
 	}
-	// The order of the keys of the outermost object.
+	// Decode again to get the key order.
 	d = json.NewDecoder(strings.NewReader(string(payload)))
 	for depth, key := 0, true; ; {
 		tok, err := d.Token()

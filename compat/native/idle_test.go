@@ -12,24 +12,24 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The idle time-out of the idle server: a minute has as many of them as an hour has of the default of 6 s to within a factor of 20, and
-// the client, which keeps its connections alive every 5 s, does nothing in time: the server's keep-alive alone carries the connection.
+// Settings for TestIdleSubscription. The short idle timeout elapses 30 times a minute. It is below the client's 5 s
+// keep-alive interval, so only the server's keep-alives hold the connection open.
 const (
 	idleTimeout   = "FELIX_MAX_IDLE_TIMEOUT_MS=2000"
 	idleKeepAlive = "FELIX_KEEPALIVE_MS=500"
 	idleStream    = "idle"
 )
 
-// idleWatch is a subscription that is left alone.
-type idleWatch struct {
+// idleSubscription is a subscription without traffic. TestMain opens it so that it idles while other tests run.
+type idleSubscription struct {
 	server *server
 	agent  *agent
 	since  time.Time
 }
 
-// startIdle opens a subscription on a server and in a process of its own.
-func startIdle(ctx context.Context) (w *idleWatch, err error) {
-	w = &idleWatch{}
+// startIdleSubscription opens a subscription with a dedicated server and agent.
+func startIdleSubscription(ctx context.Context) (w *idleSubscription, err error) {
+	w = &idleSubscription{}
 	if w.server, err = startServer(ctx, idleTimeout, idleKeepAlive); err != nil {
 		return nil, err
 	}
@@ -49,11 +49,11 @@ func startIdle(ctx context.Context) (w *idleWatch, err error) {
 	if w.agent, err = startAgent("sync"); err != nil {
 		return nil, err
 	}
-	connect := w.server.connection("c")
+	connect := w.server.connectRequest("c")
 	connect["op"] = "connect"
 	subscribe := request{"op": "subscribe", "client": "c", "subscription": "s", "stream": idleStream}
 	for _, req := range []request{connect, subscribe} {
-		if _, err := w.agent.try(ctx, req); err != nil {
+		if _, err := w.agent.tryCall(ctx, req); err != nil {
 			return nil, fmt.Errorf("idle: %w", err)
 		}
 	}
@@ -61,7 +61,7 @@ func startIdle(ctx context.Context) (w *idleWatch, err error) {
 	return w, nil
 }
 
-func (w *idleWatch) close() error {
+func (w *idleSubscription) close() error {
 	var err error
 	if w.agent != nil {
 		err = w.agent.close()
@@ -69,8 +69,8 @@ func (w *idleWatch) close() error {
 	return errors.Join(err, w.server.Stop())
 }
 
-// TestIdleSubscription leaves a subscription alone for a minute, which is an hour on a clock that runs faster: it still delivers, on the
-// connection that it was opened on. It runs beside nothing: parallel tests wait until the others are through.
+// A subscription must still deliver on its original connection after many idle timeouts. t.Parallel defers this test
+// until the others have finished.
 func TestIdleSubscription(t *testing.T) {
 	t.Parallel()
 	idle := time.Minute
@@ -90,15 +90,15 @@ func TestIdleSubscription(t *testing.T) {
 	select {
 	case <-timer.C:
 	case <-t.Context().Done():
-		t.Fatal("no time left")
+		t.Fatal("cancelled during the idle period")
 	}
 	if n := w.server.metric(t, "felix_quic_connections_total"); n != 1 {
-		t.Errorf("%v connections, want the first one alone", n)
+		t.Errorf("%v connections, want 1", n)
 	}
 	w.server.produce(t, idleStream, 0, []byte("still there"))
 	got := w.agent.call(t, "next", request{"subscription": "s", "count": 1, "timeout": 5}).Events
 	wantEvents(t, got, 0, []byte("still there"))
 	if n := w.server.metric(t, "felix_quic_connections_total"); n != 1 {
-		t.Errorf("%v connections after the event, want the first one alone", n)
+		t.Errorf("%v connections after the event, want 1", n)
 	}
 }

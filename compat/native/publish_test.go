@@ -6,19 +6,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// TestConnect connects without ALPN, which is the client's default, and with it.
+// TestConnect connects with and without ALPN. The client omits it by default.
 func TestConnect(t *testing.T) {
-	each(t, func(t *testing.T, a *agent) {
+	forEachAPI(t, func(t *testing.T, a *agent) {
 		for name, alpn := range map[string]bool{"without-alpn": false, "with-alpn": true} {
 			t.Run(name, func(t *testing.T) {
-				c := suite.server.connection(name)
+				c := suite.server.connectRequest(name)
 				c["offer_alpn"] = alpn
 				a.call(t, "connect", c)
 				got := a.call(t, "endpoints", request{"client": name}).Endpoints
 				if len(got) != 1 || got[0] != suite.server.ListenerAddr("native") {
-					t.Errorf("endpoints %q, want the listener's alone", got)
+					t.Errorf("endpoints = %q, want only the listener's address", got)
 				}
-				stream := suite.server.durable(t, 1)
+				stream := suite.server.createDurable(t, 1)
 				res := a.call(t, "publish", request{"client": name, "stream": stream, "payloads": payloads("x", 1)})
 				wantOffsets(t, res.Offsets, 0, 1)
 			})
@@ -26,13 +26,13 @@ func TestConnect(t *testing.T) {
 	})
 }
 
-// TestPublish publishes in each ack mode, with and without a key, one by one and together, and reads it all back in order.
+// TestPublish publishes in each ack mode, with and without a key, and reads the events back in order.
 func TestPublish(t *testing.T) {
 	cases := []struct {
 		name    string
 		request request
 		durable bool
-		offsets bool // the client is told them
+		offsets bool // whether publish returns offsets
 	}{
 		{"per_message", request{}, true, true},
 		{"per_batch", request{"ack": "per_batch"}, true, true},
@@ -45,12 +45,12 @@ func TestPublish(t *testing.T) {
 		{"ephemeral", request{}, false, false},
 		{"ephemeral-none", request{"ack": "none"}, false, false},
 	}
-	each(t, func(t *testing.T, a *agent) {
+	forEachAPI(t, func(t *testing.T, a *agent) {
 		for _, c := range cases {
 			t.Run(c.name, func(t *testing.T) {
-				create, first := suite.server.ephemeral, int64(-1)
+				create, first := suite.server.createEphemeral, int64(-1)
 				if c.durable {
-					create, first = func(t *testing.T) string { t.Helper(); return suite.server.durable(t, 1) }, 0
+					create, first = func(t *testing.T) string { t.Helper(); return suite.server.createDurable(t, 1) }, 0
 				}
 				stream := create(t)
 				a.call(t, "subscribe", request{"client": "dev", "subscription": stream, "stream": stream})
@@ -77,28 +77,26 @@ func TestPublish(t *testing.T) {
 	})
 }
 
-// TestPublishTogether has a hundred publishes on their way at once: each is answered with an offset of its own, and what the subscriber
-// gets is in the order of the offsets.
-func TestPublishTogether(t *testing.T) {
-	stream := suite.server.durable(t, 1)
+// Concurrent publishes must get distinct offsets, and a subscriber must receive them in offset order.
+func TestConcurrentPublishes(t *testing.T) {
+	stream := suite.server.createDurable(t, 1)
 	const n = 100
 	sent := payloads("p", n)
-	res := suite.async.call(t, "publish_together", request{"client": "dev", "stream": stream, "payloads": sent})
+	res := suite.async.call(t, "publish_concurrently", request{"client": "dev", "stream": stream, "payloads": sent})
 	suite.async.call(t, "subscribe", request{"client": "dev", "subscription": stream, "stream": stream, "start": "earliest"})
 	got := suite.async.call(t, "next", request{"subscription": stream, "count": n, "timeout": 20}).Events
 	inOrder := make([][]byte, n)
 	for i, o := range res.Offsets {
 		if o == nil || *o < 0 || *o >= n || inOrder[*o] != nil {
-			t.Fatalf("publish %d at offset %s: missing, out of range or given twice", i, offsetText(o))
+			t.Fatalf("publish %d: offset %s is missing, out of range or duplicated", i, offsetText(o))
 		}
 		inOrder[*o] = sent[i]
 	}
 	wantEvents(t, got, 0, inOrder...)
 }
 
-// TestLargePayload takes a payload of 8 MB there and back.
-func TestLargePayload(t *testing.T) {
-	stream := suite.server.durable(t, 1)
+func TestLargePayloadRoundTrip(t *testing.T) {
+	stream := suite.server.createDurable(t, 1)
 	want := make([]byte, 8_000_000)
 	for i := range want {
 		want[i] = byte(i * 7)
@@ -109,11 +107,10 @@ func TestLargePayload(t *testing.T) {
 	wantEvents(t, suite.sync.call(t, "next", request{"subscription": stream, "count": 1, "timeout": 20}).Events, 0, want)
 }
 
-// TestKafkaAndNative writes alternately as a Kafka producer and as a native publisher, and reads as both: the same records at the same
-// offsets.
-func TestKafkaAndNative(t *testing.T) {
-	each(t, func(t *testing.T, a *agent) {
-		stream := suite.server.durable(t, 1)
+// Records written alternately over both protocols must have the same offsets for Kafka and native readers.
+func TestKafkaAndNativeShareOffsets(t *testing.T) {
+	forEachAPI(t, func(t *testing.T, a *agent) {
+		stream := suite.server.createDurable(t, 1)
 		a.call(t, "subscribe", request{"client": "dev", "subscription": stream, "stream": stream})
 		var want [][]byte
 		for i, p := range payloads("r", 10) {
@@ -129,7 +126,7 @@ func TestKafkaAndNative(t *testing.T) {
 		}
 		wantEvents(t, a.call(t, "next", request{"subscription": stream, "count": len(want), "timeout": 10}).Events, 0, want...)
 
-		cl := suite.server.kafka(t, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{stream: {0: kgo.NewOffset().AtStart()}}))
+		cl := suite.server.kafkaClient(t, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{stream: {0: kgo.NewOffset().AtStart()}}))
 		var read []*kgo.Record
 		for len(read) < len(want) {
 			fetches := cl.PollFetches(t.Context())
@@ -149,14 +146,13 @@ func TestKafkaAndNative(t *testing.T) {
 	})
 }
 
-// TestCompressedForNative has a Kafka producer compress its batches: the native subscriber gets the records.
-func TestCompressedForNative(t *testing.T) {
+func TestSubscriberReadsCompressedKafkaBatches(t *testing.T) {
 	for name, codec := range map[string]kgo.CompressionCodec{
 		"gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
 	} {
 		t.Run(name, func(t *testing.T) {
-			stream := suite.server.durable(t, 1)
-			cl := suite.server.kafka(t, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(0))
+			stream := suite.server.createDurable(t, 1)
+			cl := suite.server.kafkaClient(t, kgo.ProducerBatchCompression(codec), kgo.ProducerLinger(0))
 			want := payloads("the same again, the same again, the same again", 50)
 			records := make([]*kgo.Record, len(want))
 			for i, v := range want {

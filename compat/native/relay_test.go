@@ -20,10 +20,9 @@ import (
 	"github.com/quic-go/quic-go/qlogwriter"
 )
 
-// relay stands between a client and a server: each connection of the client has one of its own to the server, and each stream likewise.
-// What passes is noted.
+// relay is a QUIC proxy that records frames. It mirrors each client connection and stream to the server.
 type relay struct {
-	notebook
+	frameLog
 	addr   string
 	caFile string
 
@@ -33,12 +32,12 @@ type relay struct {
 	conns  atomic.Int64
 
 	helloMu    sync.Mutex
-	hellos     []hello            // guarded by helloMu
-	parameters qlog.ParametersSet // guarded by helloMu: the client's
+	hellos     []clientHello      // guarded by helloMu
+	parameters qlog.ParametersSet // the last client's transport parameters; guarded by helloMu
 }
 
-// hello is what a client offers in its first message.
-type hello struct {
+// clientHello holds the fields of a TLS ClientHello.
+type clientHello struct {
 	name      string
 	protocols []string
 	groups    []tls.CurveID
@@ -46,14 +45,14 @@ type hello struct {
 	versions  []uint16
 }
 
-// initialMTU is the client's setting for its first datagrams.
+// initialMTU is the client setting that limits its first datagrams to 1,200 bytes.
 const initialMTU = "FELIX_INITIAL_MTU=1200"
 
-// relayStreams is the stream credit of both sides, that of the server.
-const relayStreams = 1024
+// relayMaxStreams is the relay's stream limit in both directions. It matches the server's.
+const relayMaxStreams = 1024
 
-// newRelay starts a server with further settings and a relay before it, for one test. The server names the relay as its address, so that
-// clients stay on it. They must start with datagrams of 1,200 bytes (initialMTU): the relay's QUIC library takes no larger ones.
+// newRelay starts a server with extra settings and a relay in front of it. The server advertises the relay's address
+// so that clients do not bypass it. Clients must set initialMTU, because quic-go rejects their default datagram size.
 func newRelay(t *testing.T, env ...string) (*relay, *server) {
 	t.Helper()
 	udp, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -63,12 +62,12 @@ func newRelay(t *testing.T, env ...string) (*relay, *server) {
 	s := newServer(t, append(env, "FELIX_CLIENT_ADVERTISE_ADDR="+udp.LocalAddr().String())...)
 	r := &relay{addr: udp.LocalAddr().String(), target: s.ListenerAddr("native"), roots: x509.NewCertPool()}
 	r.caFile = filepath.Join(t.TempDir(), "ca.pem")
-	ca, err := os.ReadFile(s.dev("ca.pem"))
+	ca, err := os.ReadFile(s.devFile("ca.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !r.roots.AppendCertsFromPEM(ca) {
-		t.Fatal("the server's authority is no certificate")
+		t.Fatal("ca.pem contains no certificate")
 	}
 	pair, err := newCertificate(r.caFile)
 	if err != nil {
@@ -78,8 +77,8 @@ func newRelay(t *testing.T, env ...string) (*relay, *server) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		r.helloMu.Lock()
 		defer r.helloMu.Unlock()
-		r.hellos = append(r.hellos, hello{h.ServerName, h.SupportedProtos, h.SupportedCurves, h.CipherSuites, h.SupportedVersions})
-		return configFor(h, pair), nil
+		r.hellos = append(r.hellos, clientHello{h.ServerName, h.SupportedProtos, h.SupportedCurves, h.CipherSuites, h.SupportedVersions})
+		return serverTLSConfig(h, pair), nil
 	}}
 	q := relayConfig()
 	q.Tracer = func(context.Context, bool, quic.ConnectionID) qlogwriter.Trace { return parameterTrace{r} }
@@ -87,7 +86,7 @@ func newRelay(t *testing.T, env ...string) (*relay, *server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx := t.Context() // over before the cleanup
+	ctx := t.Context() // cancelled before cleanups run
 	r.wg.Go(func() { r.accept(ctx, ln) })
 	t.Cleanup(func() {
 		if err := errors.Join(ln.Close(), transport.Close(), udp.Close()); err != nil && !errors.Is(err, net.ErrClosed) {
@@ -100,27 +99,27 @@ func newRelay(t *testing.T, env ...string) (*relay, *server) {
 
 func relayConfig() *quic.Config {
 	return &quic.Config{
-		MaxIncomingStreams: relayStreams, MaxIncomingUniStreams: relayStreams, MaxIdleTimeout: 30 * time.Second, KeepAlivePeriod: 5 * time.Second,
+		MaxIncomingStreams: relayMaxStreams, MaxIncomingUniStreams: relayMaxStreams, MaxIdleTimeout: 30 * time.Second, KeepAlivePeriod: 5 * time.Second,
 	}
 }
 
-// hello is the last client's first message.
-func (r *relay) hello() hello {
+// lastHello returns the most recent ClientHello.
+func (r *relay) lastHello() clientHello {
 	r.helloMu.Lock()
 	defer r.helloMu.Unlock()
 	return r.hellos[len(r.hellos)-1]
 }
 
-// clientParameters are the last client's transport parameters.
+// clientParameters returns the most recent client's QUIC transport parameters.
 func (r *relay) clientParameters() qlog.ParametersSet {
 	r.helloMu.Lock()
 	defer r.helloMu.Unlock()
 	return r.parameters
 }
 
-// connection is a server's connection request that goes through the relay.
-func (r *relay) connection(s *server, name string) request {
-	c := s.connection(name)
+// connectRequest returns a request that connects a client to s through the relay.
+func (r *relay) connectRequest(s *server, name string) request {
+	c := s.connectRequest(name)
 	c["addrs"], c["ca_file"] = r.addr, r.caFile
 	return c
 }
@@ -135,18 +134,18 @@ func (r *relay) accept(ctx context.Context, ln *quic.Listener) {
 	}
 }
 
-// serve relays one connection until either side's is over; the other is closed with the same code.
+// serve relays a connection until one side closes, then closes the other with the same code.
 func (r *relay) serve(ctx context.Context, client *quic.Conn) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: r.roots, ServerName: "localhost", NextProtos: []string{protocolID}}
 	server, err := quic.DialAddr(ctx, r.target, conf, relayConfig())
 	if err != nil {
-		_ = client.CloseWithError(0, "the server is away")
+		_ = client.CloseWithError(0, "server unreachable")
 		return
 	}
 	n := int(r.conns.Add(1))
 	var streams atomic.Int64
-	like := func(uni bool, from direction, stream int) tap {
-		return tap{book: &r.notebook, like: sighting{conn: n, stream: stream, uni: uni, from: from}}
+	newTap := func(uni bool, from direction, stream int) frameTap {
+		return frameTap{log: &r.frameLog, template: capturedFrame{conn: n, stream: stream, uni: uni, from: from}}
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -160,8 +159,8 @@ func (r *relay) serve(ctx context.Context, client *quic.Conn) {
 				return
 			}
 			stream := int(streams.Add(1))
-			wg.Go(func() { carry(in, out, like(false, fromClient, stream)) })
-			wg.Go(func() { carry(out, in, like(false, fromServer, stream)) })
+			wg.Go(func() { copyStream(in, out, newTap(false, fromClient, stream)) })
+			wg.Go(func() { copyStream(out, in, newTap(false, fromServer, stream)) })
 		}
 	})
 	oneWay := func(a, b *quic.Conn, from direction) {
@@ -175,7 +174,7 @@ func (r *relay) serve(ctx context.Context, client *quic.Conn) {
 				return
 			}
 			stream := int(streams.Add(1))
-			wg.Go(func() { carry(in, out, like(true, from, stream)) })
+			wg.Go(func() { copyStream(in, out, newTap(true, from, stream)) })
 		}
 	}
 	wg.Go(func() { oneWay(client, server, fromClient) })
@@ -185,13 +184,13 @@ func (r *relay) serve(ctx context.Context, client *quic.Conn) {
 	case <-server.Context().Done():
 	case <-ctx.Done():
 	}
-	closeLike(server, client)
-	closeLike(client, server)
+	propagateClose(server, client)
+	propagateClose(client, server)
 	wg.Wait()
 }
 
-// closeLike closes a connection as the other one ended.
-func closeLike(c, other *quic.Conn) {
+// propagateClose closes c with the application error that closed other, if any.
+func propagateClose(c, other *quic.Conn) {
 	var app *quic.ApplicationError
 	if errors.As(context.Cause(other.Context()), &app) {
 		_ = c.CloseWithError(app.ErrorCode, app.ErrorMessage)
@@ -200,7 +199,7 @@ func closeLike(c, other *quic.Conn) {
 	_ = c.CloseWithError(0, "")
 }
 
-// sender and receiver are what carry needs of streams of either kind.
+// receiver and sender are the read and write sides of a unidirectional or bidirectional QUIC stream.
 type (
 	receiver interface {
 		io.Reader
@@ -213,14 +212,14 @@ type (
 	}
 )
 
-// carry copies one direction of a stream with everything that ends it.
-func carry(in receiver, out sender, t tap) {
+// copyStream copies in to out through t, and propagates FIN, RESET_STREAM and STOP_SENDING.
+func copyStream(in receiver, out sender, t frameTap) {
 	stop := context.AfterFunc(out.Context(), func() {
 		var e *quic.StreamError
 		if errors.As(context.Cause(out.Context()), &e) && e.Remote {
-			s := t.like
+			s := t.template
 			s.kind = fmt.Sprintf("stop %d", e.ErrorCode)
-			t.book.note(s)
+			t.log.add(s)
 			in.CancelRead(e.ErrorCode)
 		}
 	})
@@ -228,21 +227,21 @@ func carry(in receiver, out sender, t tap) {
 	b := make([]byte, 32<<10)
 	for {
 		n, err := in.Read(b)
-		t.pass(b[:n])
+		t.feed(b[:n])
 		if n > 0 {
 			if _, err := out.Write(b[:n]); err != nil {
-				return // stopped or lost
+				return // the stream was stopped or the connection lost
 			}
 		}
 		var reset *quic.StreamError
 		switch {
 		case err == nil:
 		case errors.Is(err, io.EOF):
-			t.end("fin")
+			t.captureEnd("fin")
 			_ = out.Close()
 			return
 		case errors.As(err, &reset) && reset.Remote:
-			t.end(fmt.Sprintf("reset %d", reset.ErrorCode))
+			t.captureEnd(fmt.Sprintf("reset %d", reset.ErrorCode))
 			out.CancelWrite(reset.ErrorCode)
 			return
 		default:
@@ -251,7 +250,7 @@ func carry(in receiver, out sender, t tap) {
 	}
 }
 
-// parameterTrace keeps the client's transport parameters of all that the QUIC library tells.
+// parameterTrace is a qlog trace that saves the client's transport parameters and ignores other events.
 type parameterTrace struct{ r *relay }
 
 func (p parameterTrace) AddProducer() qlogwriter.Recorder { return p }

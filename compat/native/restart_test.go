@@ -5,22 +5,24 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-// TestRestart ends the server under a client that subscribes and publishes, by a kill and cleanly. The subscription goes on after the last
-// event that was given out, without a gap and without a repetition; publishing works again with the same client.
-func TestRestart(t *testing.T) {
-	// A client notices a killed server by its silence alone: the shorter idle time-out shortens the test.
+// After a crash or a graceful restart, subscriptions must resume without gaps or duplicates, and the same client must
+// be able to publish again.
+func TestClientSurvivesRestart(t *testing.T) {
+	// The client detects a killed server only by the idle timeout, so keep it short.
 	s := newServer(t, "FELIX_MAX_IDLE_TIMEOUT_MS=3000", "FELIX_KEEPALIVE_MS=1000")
 	for _, c := range []struct {
 		name string
 		end  func() error
 	}{{"kill", s.Kill}, {"clean", func() error { return nil }}} {
-		for _, surface := range []string{"sync", "async"} {
-			t.Run(c.name+"/"+surface, func(t *testing.T) {
-				a := newAgent(t, surface)
+		for _, api := range []string{"sync", "async"} {
+			t.Run(c.name+"/"+api, func(t *testing.T) {
+				a := newAgent(t, api)
 				s.connect(t, a, "c")
-				stream := s.durable(t, 1)
+				stream := s.createDurable(t, 1)
 				all := payloads("e", 12)
 				for _, sub := range []string{"read", "unread"} {
 					a.call(t, "subscribe", request{"client": "c", "subscription": sub, "stream": stream, "start": "earliest"})
@@ -46,11 +48,11 @@ func TestRestart(t *testing.T) {
 				sharded := a.call(t, "next_sharded", request{"subscription": "sharded", "count": 4, "timeout": 30})
 				wantEvents(t, sharded.Events, 4, all[4:8]...)
 				if !slices.Equal(sharded.Notices, []string{"ShardLost", "ShardRecovered"}) {
-					t.Errorf("notices of the sharded subscription %q, want that its shard was lost and recovered", sharded.Notices)
+					t.Errorf("notices = %q, want ShardLost and ShardRecovered", sharded.Notices)
 				}
 
-				// The first publishes may meet the lost connection, and then are refused or of unknown outcome.
-				offset := publishAgain(t, a, request{"client": "c", "stream": stream, "payloads": all[8:9]})
+				// The first attempts may use the dead connection and fail, possibly with an unknown outcome.
+				offset := publishWithRetry(t, a, request{"client": "c", "stream": stream, "payloads": all[8:9]})
 				if offset < 8 {
 					t.Fatalf("published at %d", offset)
 				}
@@ -70,14 +72,14 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// publishAgain repeats a publish that meets a lost connection.
-func publishAgain(t *testing.T, a *agent, req request) int64 {
+// publishWithRetry retries a publish until it succeeds and returns its offset.
+func publishWithRetry(t *testing.T, a *agent, req request) int64 {
 	t.Helper()
 	var offset int64
-	eventually(t, 30*time.Second, "a publish succeeds again", func() bool {
+	testutil.EventuallyWithin(t, 30*time.Second, "a publish succeeds again", func() bool {
 		req["op"] = "publish"
-		res, err := a.try(t.Context(), req)
-		var f *failure
+		res, err := a.tryCall(t.Context(), req)
+		var f *clientError
 		switch {
 		case errors.As(err, &f):
 			t.Logf("a publish after the restart: %v", f)
@@ -94,4 +96,25 @@ func publishAgain(t *testing.T, a *agent, req request) int64 {
 		return true
 	})
 	return offset
+}
+
+// After a server restart, a new client process can resume after the last offset that another one processed.
+func TestResumeFromCheckpoint(t *testing.T) {
+	s := newServer(t)
+	stream, all := s.createDurable(t, 1), payloads("e", 12)
+	first := newAgent(t, "sync")
+	s.connect(t, first, "c")
+	first.call(t, "subscribe", request{"client": "c", "subscription": "s", "stream": stream, "start": "earliest"})
+	first.call(t, "publish", request{"client": "c", "stream": stream, "payloads": all[:10]})
+	got := first.call(t, "next", request{"subscription": "s", "count": 5, "timeout": 10}).Events
+	wantEvents(t, got, 0, all[:5]...)
+	last := *got[4].Offset
+	if err := s.Restart(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	second := newAgent(t, "async")
+	s.connect(t, second, "c")
+	second.call(t, "subscribe", request{"client": "c", "subscription": "s", "stream": stream, "start": last + 1})
+	wantOffsets(t, second.call(t, "publish", request{"client": "c", "stream": stream, "payloads": all[10:]}).Offsets, 10, 2)
+	wantEvents(t, second.call(t, "next", request{"subscription": "s", "count": 7, "timeout": 10}).Events, last+1, all[5:]...)
 }

@@ -15,27 +15,27 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// stub is a server that says what a test wants it to, to see what the client makes of it. It authenticates everybody, answers discovery
-// for streams of one shard, and notes what the client sends.
-type stub struct {
-	notebook
+// stubServer is a fake server with scripted responses. It accepts any token, reports one shard for every stream, and
+// records the client's frames.
+type stubServer struct {
+	frameLog
 	addr, caFile string
-	accepts      map[string]any // fields of auth_ok
+	authOK       map[string]any // the auth_ok message
 
-	mu   sync.Mutex
-	code uint16         // guarded by mu: of failed acks; 0: publishes succeed
-	last map[string]any // guarded by mu: the last frame of event streams; nil: they stay open
-	ends bool           // guarded by mu: publishes without an ack are answered with an error and the stream's end
-	wg   sync.WaitGroup
+	mu            sync.Mutex
+	code          uint16         // guarded by mu: error code for acks, or 0 for success
+	last          map[string]any // guarded by mu: final message of event streams, or nil to keep them open
+	rejectUnacked bool           // guarded by mu: see rejectUnackedPublishes
+	wg            sync.WaitGroup
 }
 
-// newStub starts a stub that advertises features, both words, beside all flags that the client offers.
-func newStub(t *testing.T, features, high uint32) *stub {
+// newStubServer starts a stubServer that advertises all frame flags and the given low and high feature bits.
+func newStubServer(t *testing.T, features, high uint32) *stubServer {
 	t.Helper()
-	p := &stub{caFile: filepath.Join(t.TempDir(), "ca.pem")}
-	p.accepts = map[string]any{"type": "auth_ok", "server_flags": 0x7FFF, "server_features": features}
+	p := &stubServer{caFile: filepath.Join(t.TempDir(), "ca.pem")}
+	p.authOK = map[string]any{"type": "auth_ok", "server_flags": 0x7FFF, "server_features": features}
 	if high != 0 {
-		p.accepts["server_features_hi"] = high
+		p.authOK["server_features_hi"] = high
 	}
 	pair, err := newCertificate(p.caFile)
 	if err != nil {
@@ -48,13 +48,13 @@ func newStub(t *testing.T, features, high uint32) *stub {
 	p.addr = udp.LocalAddr().String()
 	transport := &quic.Transport{Conn: udp}
 	conf := &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		return configFor(h, pair), nil
+		return serverTLSConfig(h, pair), nil
 	}}
 	ln, err := transport.Listen(conf, relayConfig())
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx := t.Context() // over before the cleanup
+	ctx := t.Context() // cancelled before cleanups run
 	p.wg.Go(func() {
 		for {
 			c, err := ln.Accept(ctx)
@@ -73,58 +73,60 @@ func newStub(t *testing.T, features, high uint32) *stub {
 	return p
 }
 
-// connection is what a client needs to connect. Its token means nothing here.
-func (p *stub) connection(name string) request {
+// connectRequest returns a request that connects a client to the stub.
+func (p *stubServer) connectRequest(name string) request {
 	return request{"client": name, "addrs": p.addr, "token": "any", "ca_file": p.caFile}
 }
 
-// fail has publishes fail with a code from now on.
-func (p *stub) fail(code uint16) {
+// failPublishes makes subsequent publishes fail with code.
+func (p *stubServer) failPublishes(code uint16) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.code = code
 }
 
-// end has the next event streams end with a frame.
-func (p *stub) end(last map[string]any) {
+// endSubscriptionsWith makes subsequent event streams send last and then close.
+func (p *stubServer) endSubscriptionsWith(last map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.last = last
 }
 
-// endStreams has publishes without an ack end their stream from now on.
-func (p *stub) endStreams() {
+// rejectUnackedPublishes makes the stub respond to a fire-and-forget publish with an error and close the stream.
+func (p *stubServer) rejectUnackedPublishes() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.ends = true
+	p.rejectUnacked = true
 }
 
-func (p *stub) serve(ctx context.Context, c *quic.Conn) {
+func (p *stubServer) serve(ctx context.Context, c *quic.Conn) {
 	defer func() { _ = c.CloseWithError(0, "") }()
 	for n := 1; ; n++ {
 		s, err := c.AcceptStream(ctx)
 		if err != nil {
 			return
 		}
-		p.wg.Go(func() { p.stream(c, s, tap{book: &p.notebook, like: sighting{conn: 1, stream: n, from: fromClient}}) })
+		p.wg.Go(func() {
+			p.serveStream(c, s, frameTap{log: &p.frameLog, template: capturedFrame{conn: 1, stream: n, from: fromClient}})
+		})
 	}
 }
 
-// stream answers the frames of one stream.
-func (p *stub) stream(c *quic.Conn, s *quic.Stream, t tap) {
+// serveStream responds to the frames on one stream.
+func (p *stubServer) serveStream(c *quic.Conn, s *quic.Stream, t frameTap) {
 	defer func() { _ = s.Close() }()
 	for {
-		head := make([]byte, frameHeader)
+		head := make([]byte, frameHeaderSize)
 		if _, err := io.ReadFull(s, head); err != nil {
 			return
 		}
-		payload := make([]byte, min(int(binary.BigEndian.Uint32(head[8:])), tapKeeps))
+		payload := make([]byte, min(int(binary.BigEndian.Uint32(head[8:])), maxCapturedBytes))
 		if _, err := io.ReadFull(s, payload); err != nil {
 			return
 		}
-		t.pass(head)
-		t.pass(payload)
-		reply, more := p.answer(c, binary.BigEndian.Uint16(head[6:]), payload)
+		t.feed(head)
+		t.feed(payload)
+		reply, more := p.respond(c, binary.BigEndian.Uint16(head[6:]), payload)
 		if _, err := s.Write(reply); err != nil || !more {
 			s.CancelRead(0)
 			return
@@ -132,32 +134,32 @@ func (p *stub) stream(c *quic.Conn, s *quic.Stream, t tap) {
 	}
 }
 
-// answer is the frame that answers another, nil for none, and whether the stream goes on.
-func (p *stub) answer(c *quic.Conn, flags uint16, payload []byte) (reply []byte, more bool) {
+// respond returns the response to a frame, if any, and whether the stream stays open.
+func (p *stubServer) respond(c *quic.Conn, flags uint16, payload []byte) (reply []byte, more bool) {
 	p.mu.Lock()
-	code, last, ends := p.code, p.last, p.ends
+	code, last, rejectUnacked := p.code, p.last, p.rejectUnacked
 	p.mu.Unlock()
 	switch {
 	case flags&0x0008 != 0:
 		return ackFrame(payload[:8], code), true
-	case flags != 0 && ends:
-		return jsonFrame(map[string]any{"type": "error", "message": "as told", "code": "invalid_request", "retry": "fatal"}), false
+	case flags != 0 && rejectUnacked:
+		return jsonFrame(map[string]any{"type": "error", "message": "injected error", "code": "invalid_request", "retry": "fatal"}), false
 	case flags != 0:
 		return nil, true
 	}
-	return jsonFrame(replyTo(c, p.accepts, last, payload)), true
+	return jsonFrame(replyTo(c, p.authOK, last, payload)), true
 }
 
-// replyTo is the answer to a message, nil for none.
-func replyTo(c *quic.Conn, accepts, last map[string]any, payload []byte) map[string]any {
-	kind, fields, _ := message(payload)
+// replyTo returns the response to a JSON message, or nil if there is none.
+func replyTo(c *quic.Conn, authOK, last map[string]any, payload []byte) map[string]any {
+	kind, fields, _ := parseMessage(payload)
 	if kind == "publish_width" {
 		return nil
 	}
 	reply := map[string]any{"request_id": fields["request_id"]}
 	switch kind {
 	case "auth":
-		return accepts
+		return authOK
 	case "topology":
 		reply["type"], reply["brokers"] = "topology_view", []any{}
 		delete(reply, "request_id")
@@ -166,7 +168,7 @@ func replyTo(c *quic.Conn, accepts, last map[string]any, payload []byte) map[str
 	case "shard_owners":
 		reply["type"], reply["owners"] = "shard_owners_view", []any{map[string]any{"shard": 0, "generation": 0}}
 	case "subscribe":
-		if err := events(c, last); err != nil {
+		if err := openEventStream(c, last); err != nil {
 			return map[string]any{"type": "error", "message": err.Error()}
 		}
 		return map[string]any{"type": "subscribed", "subscription_id": 1, "start_offset": 0, "live_offset": 0}
@@ -176,13 +178,13 @@ func replyTo(c *quic.Conn, accepts, last map[string]any, payload []byte) map[str
 	case "group_nack":
 		reply["type"] = "cache_ok"
 	default:
-		return map[string]any{"type": "error", "message": "the stub knows no " + kind, "code": "internal", "retry": "fatal"}
+		return map[string]any{"type": "error", "message": "stub does not implement " + kind, "code": "internal", "retry": "fatal"}
 	}
 	return reply
 }
 
-// events opens an event stream, with its last frame if there is one.
-func events(c *quic.Conn, last map[string]any) error {
+// openEventStream opens an event stream. If last is not nil, it sends that message and closes the stream.
+func openEventStream(c *quic.Conn, last map[string]any) error {
 	out, err := c.OpenUniStream()
 	if err != nil {
 		return err
@@ -196,17 +198,17 @@ func events(c *quic.Conn, last map[string]any) error {
 	return errors.Join(err, out.Close())
 }
 
-// ackFrame answers an acknowledged publish.
+// ackFrame encodes the ack for a publish request. A code of 0 means success.
 func ackFrame(id []byte, code uint16) []byte {
-	const reason = "as told"
+	const reason = "injected error"
 	if code == 0 {
-		return frame(0x0010, append(append([]byte{0}, id...), 0, 0))
+		return encodeFrame(0x0010, append(append([]byte{0}, id...), 0, 0))
 	}
 	b := append([]byte{1}, id...)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(reason)))
 	b = append(b, reason...)
 	b = binary.BigEndian.AppendUint16(b, code)
-	return frame(0x0210, append(b, 5)) // fatal
+	return encodeFrame(0x0210, append(b, 5)) // retry class "fatal"
 }
 
 func jsonFrame(fields map[string]any) []byte {
@@ -217,10 +219,10 @@ func jsonFrame(fields map[string]any) []byte {
 	if err != nil {
 		return nil
 	}
-	return frame(0, b)
+	return encodeFrame(0, b)
 }
 
-func frame(flags uint16, payload []byte) []byte {
+func encodeFrame(flags uint16, payload []byte) []byte {
 	b := append([]byte(frameMagic), 0, 1)
 	b = binary.BigEndian.AppendUint16(b, flags)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(payload)))

@@ -7,35 +7,36 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-// TestSubscribe begins at the latest and the earliest event and at an offset, in the middle and at the end, and then gets what comes.
-func TestSubscribe(t *testing.T) {
-	const held = 6
-	each(t, func(t *testing.T, a *agent) {
+func TestSubscribeStartPositions(t *testing.T) {
+	const existing = 6
+	forEachAPI(t, func(t *testing.T, a *agent) {
 		for _, c := range []struct {
 			name  string
 			start any
 			first int64
 		}{
-			{"default", nil, held},
-			{"latest", "latest", held},
+			{"default", nil, existing},
+			{"latest", "latest", existing},
 			{"earliest", "earliest", 0},
 			{"first-offset", 0, 0},
 			{"offset", 4, 4},
-			{"end", held, held},
+			{"end", existing, existing},
 		} {
 			t.Run(c.name, func(t *testing.T) {
-				stream := suite.server.durable(t, 1)
-				all := payloads("e", held+3)
-				a.call(t, "publish", request{"client": "dev", "stream": stream, "payloads": all[:held]})
+				stream := suite.server.createDurable(t, 1)
+				all := payloads("e", existing+3)
+				a.call(t, "publish", request{"client": "dev", "stream": stream, "payloads": all[:existing]})
 				a.call(t, "subscribe", request{"client": "dev", "subscription": stream, "stream": stream, "start": c.start})
-				a.call(t, "publish", request{"client": "dev", "stream": stream, "payloads": all[held:]})
+				a.call(t, "publish", request{"client": "dev", "stream": stream, "payloads": all[existing:]})
 				want := all[c.first:]
 				got := a.call(t, "next", request{"subscription": stream, "count": len(want), "timeout": 10}).Events
 				wantEvents(t, got, c.first, want...)
 				if more := a.call(t, "next", request{"subscription": stream, "count": 1, "timeout": 0.1}).Events; len(more) != 0 {
-					t.Errorf("one more event, %q", more[0].Payload)
+					t.Errorf("unexpected extra event %q", more[0].Payload)
 				}
 				a.call(t, "close", request{"subscription": stream})
 			})
@@ -43,9 +44,9 @@ func TestSubscribe(t *testing.T) {
 	})
 }
 
-// TestEphemeralReplay begins an ephemeral stream's subscription at what its ring still holds.
+// Subscribing to an ephemeral stream from "earliest" replays the events in its ring buffer.
 func TestEphemeralReplay(t *testing.T) {
-	stream := suite.server.ephemeral(t)
+	stream := suite.server.createEphemeral(t)
 	want := payloads("e", 5)
 	suite.sync.call(t, "publish", request{"client": "dev", "stream": stream, "payloads": want})
 	suite.sync.call(t, "subscribe", request{"client": "dev", "subscription": stream, "stream": stream, "start": "earliest"})
@@ -53,11 +54,11 @@ func TestEphemeralReplay(t *testing.T) {
 	wantEvents(t, got, -1, want...)
 }
 
-// TestManySubscriptions has 64 subscriptions on one connection; each gets every event.
+// Each of 64 subscriptions on one connection must receive every event.
 func TestManySubscriptions(t *testing.T) {
 	const n = 64
-	each(t, func(t *testing.T, a *agent) {
-		stream := suite.server.durable(t, 1)
+	forEachAPI(t, func(t *testing.T, a *agent) {
+		stream := suite.server.createDurable(t, 1)
 		before := suite.server.metric(t, "felix_sub_connection_subscribers")
 		a.call(t, "subscribe_many", request{"client": "dev", "subscription": stream, "stream": stream, "count": n})
 		want := payloads("e", 4)
@@ -65,7 +66,7 @@ func TestManySubscriptions(t *testing.T) {
 		for i, w := range want {
 			got := a.call(t, "next_of_each", request{"subscription": stream, "count": n, "timeout": 20}).Events
 			if len(got) != n {
-				t.Fatalf("%d answers", len(got))
+				t.Fatalf("got %d events", len(got))
 			}
 			for s, e := range got {
 				if e == nil || string(e.Payload) != string(w) || e.Offset == nil || *e.Offset != int64(i) {
@@ -76,21 +77,21 @@ func TestManySubscriptions(t *testing.T) {
 		for i := range n {
 			a.call(t, "close", request{"subscription": stream + strconv.Itoa(i)})
 		}
-		// The client stops reading a closed subscription's stream only when more has come on it.
-		eventually(t, 10*time.Second, "the server lets closed subscriptions go", func() bool {
+		// The client cancels a closed subscription's stream only when more data arrives on it.
+		testutil.EventuallyWithin(t, 10*time.Second, "the server releases closed subscriptions", func() bool {
 			a.call(t, "publish", request{"client": "dev", "stream": stream, "payloads": payloads("after", 1)})
 			return suite.server.metric(t, "felix_sub_connection_subscribers") <= before
 		})
 	})
 }
 
-// TestShards asks for a stream's shards, publishes by key, and subscribes to all of them: a shard is a Kafka partition of that number.
-func TestShards(t *testing.T) {
+// TestShardedSubscription publishes by key and subscribes to all shards. Shard n must be Kafka partition n.
+func TestShardedSubscription(t *testing.T) {
 	const shards = 4
-	// The shard of each key by the protocol's published hash, modulo 4.
+	// The expected shard of each key: the protocol's routing hash modulo 4.
 	keys := map[string]int{"k0": 2, "k1": 2, "k7": 0, "customer-1": 3, "demo-key": 1, "order-42": 3, "a": 0}
-	each(t, func(t *testing.T, a *agent) {
-		stream := suite.server.durable(t, shards)
+	forEachAPI(t, func(t *testing.T, a *agent) {
+		stream := suite.server.createDurable(t, shards)
 		if got := a.call(t, "stream_shards", request{"client": "dev", "stream": stream}).Shards; got != shards {
 			t.Errorf("%d shards, want %d", got, shards)
 		}
@@ -123,7 +124,7 @@ func TestShards(t *testing.T) {
 		}
 		a.call(t, "close", request{"subscription": stream})
 
-		// Resumed at the positions, which are the last offsets delivered, nothing comes twice.
+		// Positions are the last delivered offsets. Resuming from them must not redeliver anything.
 		for p := range int32(shards) {
 			suite.server.produce(t, stream, p, []byte("more"))
 		}
@@ -131,21 +132,21 @@ func TestShards(t *testing.T) {
 		rest := a.call(t, "next_sharded", request{"subscription": stream, "count": shards, "timeout": 20})
 		for _, e := range rest.Events {
 			if string(e.Payload) != "more" || *e.Offset != last[e.Shard] {
-				t.Errorf("after the resumption shard %d gave %q at %d, want offset %d", e.Shard, e.Payload, *e.Offset, last[e.Shard])
+				t.Errorf("after resuming, shard %d delivered %q at %d, want offset %d", e.Shard, e.Payload, *e.Offset, last[e.Shard])
 			}
 		}
 		if len(rest.Events) != shards {
-			t.Errorf("%d events after the resumption, want %d", len(rest.Events), shards)
+			t.Errorf("%d events after resuming, want %d", len(rest.Events), shards)
 		}
 		a.call(t, "close", request{"subscription": stream})
 	})
 }
 
-// TestSlowReader leaves events unread until the client's own queue is full: it drops, resumes from the log by itself, and the reader sees
-// every event once and in order.
-func TestSlowReader(t *testing.T) {
-	each(t, func(t *testing.T, a *agent) {
-		stream := suite.server.durable(t, 1)
+// When the client's own queue overflows, it drops events and resumes from the log. The application must still see
+// each event once and in order.
+func TestResumeAfterClientQueueOverflow(t *testing.T) {
+	forEachAPI(t, func(t *testing.T, a *agent) {
+		stream := suite.server.createDurable(t, 1)
 		a.call(t, "subscribe", request{"client": "dev", "subscription": stream, "stream": stream})
 		want := payloads("e", 900)
 		wantOffsets(t, a.call(t, "publish", request{"client": "dev", "stream": stream, "payloads": want}).Offsets, 0, len(want))
@@ -155,31 +156,31 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
-// TestLag stops a client's process until the server's queue for it overflows. On a durable stream the server ends the subscription with
-// the offset to resume from; the client connects anew, subscribes after the last event that it was given, and nothing is lost.
-func TestLag(t *testing.T) {
+// The client is suspended until its server-side queue overflows and the server ends the subscription with a resume
+// offset. The client must reconnect and resubscribe there without losing events.
+func TestResumeAfterServerQueueOverflow(t *testing.T) {
 	r, s := newRelay(t, "FELIX_SUBSCRIBER_QUEUE_CAPACITY=16")
-	for _, surface := range []string{"sync", "async"} {
-		t.Run(surface, func(t *testing.T) {
-			a := newAgent(t, surface, initialMTU, "FELIX_MAX_IDLE_TIMEOUT_MS=30000")
-			a.call(t, "connect", r.connection(s, "c"))
-			stream := s.durable(t, 1)
+	for _, api := range []string{"sync", "async"} {
+		t.Run(api, func(t *testing.T) {
+			a := newAgent(t, api, initialMTU, "FELIX_MAX_IDLE_TIMEOUT_MS=30000")
+			a.call(t, "connect", r.connectRequest(s, "c"))
+			stream := s.createDurable(t, 1)
 			a.call(t, "subscribe", request{"client": "c", "subscription": "s", "stream": stream})
 			first := []byte("first")
 			a.call(t, "publish", request{"client": "c", "stream": stream, "payloads": [][]byte{first}})
 			wantEvents(t, a.call(t, "next", request{"subscription": "s", "count": 1, "timeout": 10}).Events, 0, first)
 
-			_, place := r.since(0)
+			_, pos := r.since(0)
 			dropped := s.metric(t, "felix_sub_queue_dropped_total")
 			a.signal(t, syscall.SIGSTOP)
 			var want [][]byte
-			// More than what the network, the connections' windows and the queue hold.
+			// Fill the socket buffers, the flow control windows and the queue.
 			for i := 0; i < 400 && s.metric(t, "felix_sub_queue_dropped_total") == dropped; i++ {
 				values := payloads(strconv.Itoa(i)+string(slices.Repeat([]byte("."), 64<<10)), 4)
 				s.produce(t, stream, 0, values...)
 				want = append(want, values...)
 			}
-			// The server drops for a client once that has taken nothing for about three seconds.
+			// The server starts dropping after the client has stalled for about three seconds.
 			lagged := false
 			for until := time.Now().Add(30 * time.Second); !lagged && time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
 				lagged = s.metric(t, "felix_sub_queue_dropped_total") > dropped
@@ -191,17 +192,17 @@ func TestLag(t *testing.T) {
 			got := a.call(t, "next", request{"subscription": "s", "count": len(want), "timeout": 40}).Events
 			wantEvents(t, got, 1, want...)
 
-			seen, _ := r.since(place)
-			told := slices.IndexFunc(seen, func(x sighting) bool { return x.kind == "subscription_lagged" })
-			again := slices.IndexFunc(seen, func(x sighting) bool { return x.kind == "subscribe" })
-			if told < 0 || again < told {
+			seen, _ := r.since(pos)
+			lagNotice := slices.IndexFunc(seen, func(x capturedFrame) bool { return x.kind == "subscription_lagged" })
+			resubscribe := slices.IndexFunc(seen, func(x capturedFrame) bool { return x.kind == "subscribe" })
+			if lagNotice < 0 || resubscribe < lagNotice {
 				t.Fatalf("saw %v, want subscription_lagged and then subscribe", seen)
 			}
-			if seen[again].conn == seen[told].conn {
-				t.Error("the client subscribed again on the connection that it had")
+			if seen[resubscribe].conn == seen[lagNotice].conn {
+				t.Error("the client resubscribed without reconnecting")
 			}
-			start, _ := seen[again].fields["start"].(map[string]any)
-			if got, want := fmt.Sprint(start["offset"]), fmt.Sprint(seen[told].fields["resume_from"]); got != want {
+			start, _ := seen[resubscribe].fields["start"].(map[string]any)
+			if got, want := fmt.Sprint(start["offset"]), fmt.Sprint(seen[lagNotice].fields["resume_from"]); got != want {
 				t.Errorf("resumed at %s, want %s", got, want)
 			}
 		})

@@ -7,38 +7,40 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
-// TestFirstDatagrams looks at how large the client's datagrams are on loopback: without a setting its first flight fills one that is
-// larger than any server expects, and with FELIX_INITIAL_MTU it does not. Later ones keep to what the server takes.
-func TestFirstDatagrams(t *testing.T) {
-	const usual, pinned = 1200, 1452
-	pins := true // the client raises its datagrams only with socket buffers that are large enough
+// On loopback the client's first datagram is oversized unless FELIX_INITIAL_MTU is set. Later datagrams must respect
+// the server's limit.
+func TestDatagramSizes(t *testing.T) {
+	const minSize, maxSize = 1200, 1452
+	largeBuffers := true // the client sends oversized datagrams only if socket buffers can be large
 	for _, name := range []string{"rmem_max", "wmem_max"} {
 		text, err := os.ReadFile("/proc/sys/net/core/" + name)
 		if err != nil {
 			t.Skip("not on Linux: ", err)
 		}
 		n, err := strconv.Atoi(strings.TrimSpace(string(text)))
-		pins = pins && err == nil && n >= 1_045_504/2
+		largeBuffers = largeBuffers && err == nil && n >= 1_045_504/2
 	}
 	for _, c := range []struct {
 		name, env string
 		large     bool
-	}{{"default", "FELIX_INITIAL_MTU=", pins}, {"set", initialMTU, false}} {
+	}{{"default", "FELIX_INITIAL_MTU=", largeBuffers}, {"set", initialMTU, false}} {
 		t.Run(c.name, func(t *testing.T) {
-			f := newForwarder(t, suite.server.ListenerAddr("native"))
+			f := newUDPProxy(t, suite.server.ListenerAddr("native"))
 			a := newAgent(t, "sync", c.env)
-			connect := suite.server.connection("c")
+			connect := suite.server.connectRequest("c")
 			connect["addrs"] = f.addr
 			a.call(t, "connect", connect)
-			stream := suite.server.durable(t, 1)
+			stream := suite.server.createDurable(t, 1)
 			a.call(t, "publish", request{"client": "c", "stream": stream, "payloads": [][]byte{make([]byte, 100_000)}})
-			sizes := f.sent()
-			if first := sizes[0]; c.large != (first > pinned) || !c.large && first != usual {
+			sizes := f.sentSizes()
+			if first := sizes[0]; c.large != (first > maxSize) || !c.large && first != minSize {
 				t.Errorf("first datagram of %d bytes", first)
 			}
-			if later := slices.Max(sizes[1:]); later > pinned {
+			if later := slices.Max(sizes[1:]); later > maxSize {
 				t.Errorf("a later datagram of %d bytes", later)
 			}
 			t.Logf("first datagrams: %v", sizes[:6])
@@ -46,35 +48,35 @@ func TestFirstDatagrams(t *testing.T) {
 	}
 }
 
-// Numbers of the protocol that the client is held to (docs/reference/native-protocol.md).
+// Handshake values documented in docs/reference/native-protocol.md.
 const (
-	clientFlags        = "8191"       // 0x1FFF
-	clientFeatures     = "4218945535" // 0xFB77FFFF
-	clientFeaturesHigh = "15"
-	sessions           = 8 + 32 + 1 // publish streams, cache streams, and one for what follows
+	clientFlags          = "8191"       // 0x1FFF
+	clientFeatures       = "4218945535" // 0xFB77FFFF
+	clientFeaturesHigh   = "15"
+	authenticatedStreams = 8 + 32 + 1 // publish streams, cache streams and one for other requests
 
-	// What our server answers that with: the flags 0x7FFF, the features 0xF42FFA23, and of the second word 0x9.
+	// serverOffer is the server's response: flags 0x7FFF, features 0xF42FFA23 and high features 0x9.
 	serverOffer = "32767 4096784931 9"
 
-	allFeatures = 0x7FFF_FFFF // the first word, without the marker of a second one
+	allFeatures = 0x7FFF_FFFF // all low feature bits except the one that signals high bits
 )
 
-// TestSession looks at what the client says when it connects: names and numbers of its first messages.
-func TestSession(t *testing.T) {
+// TestHandshake checks the ClientHello, flags, features and initial requests of a new connection.
+func TestHandshake(t *testing.T) {
 	r, s := newRelay(t)
 	a := newAgent(t, "sync", initialMTU)
 	for name, alpn := range map[string]bool{"plain": false, "alpn": true} {
 		t.Run(name, func(t *testing.T) {
-			_, place := r.since(0)
-			c := r.connection(s, name)
+			_, pos := r.since(0)
+			c := r.connectRequest(s, name)
 			c["offer_alpn"] = alpn
 			a.call(t, "connect", c)
-			seen, _ := r.since(place)
+			seen, _ := r.since(pos)
 			auths := 0
 			for _, x := range seen {
 				if x.kind == "auth_ok" {
 					if got := fmt.Sprint(x.fields["server_flags"], " ", x.fields["server_features"], " ", x.fields["server_features_hi"]); got != serverOffer {
-						t.Errorf("answered with flags and features %s, want %s", got, serverOffer)
+						t.Errorf("server flags and features = %s, want %s", got, serverOffer)
 					}
 				}
 				if x.from != fromClient || x.kind != "auth" {
@@ -83,18 +85,18 @@ func TestSession(t *testing.T) {
 				auths++
 				got := fmt.Sprint(x.fields["client_flags"], " ", x.fields["client_features"], " ", x.fields["client_features_hi"])
 				if want := clientFlags + " " + clientFeatures + " " + clientFeaturesHigh; got != want {
-					t.Errorf("an auth with flags and features %s, want %s", got, want)
+					t.Errorf("client flags and features = %s, want %s", got, want)
 				}
 			}
-			if auths != sessions {
-				t.Errorf("%d streams authenticated, want %d", auths, sessions)
+			if auths != authenticatedStreams {
+				t.Errorf("%d streams authenticated, want %d", auths, authenticatedStreams)
 			}
-			if got := requests(seen); !slices.Equal(got, []string{"topology"}) {
-				t.Errorf("asked %q after that, want the topology alone", got)
+			if got := requestKinds(seen); !slices.Equal(got, []string{"topology"}) {
+				t.Errorf("requests after auth = %q, want only topology", got)
 			}
-			h := r.hello()
+			h := r.lastHello()
 			if h.name != "localhost" || slices.Contains(h.protocols, protocolID) != alpn || len(h.protocols) > 1 {
-				t.Errorf("greets %q with the protocols %q", h.name, h.protocols)
+				t.Errorf("ClientHello has server name %q and protocols %q", h.name, h.protocols)
 			}
 			t.Logf("handshake: %+v", h)
 			t.Logf("parameters: %+v", r.clientParameters())
@@ -102,8 +104,8 @@ func TestSession(t *testing.T) {
 	}
 }
 
-// requests are the client's requests in seen, without what every stream begins and ends with.
-func requests(seen []sighting) []string {
+// requestKinds returns the kind and flags of each client frame, omitting authentication and stream closure.
+func requestKinds(seen []capturedFrame) []string {
 	out := []string{}
 	for _, s := range seen {
 		if s.from != fromClient || s.kind == "auth" || s.kind == "fin" || strings.HasPrefix(s.kind, "stop ") {
@@ -118,18 +120,18 @@ func requests(seen []sighting) []string {
 	return out
 }
 
-// TestRequests holds what the client sends for each call against what the server was made for, and the keys of some messages in order.
-func TestRequests(t *testing.T) {
+// TestClientRequests checks the frames that each client call sends and, for some, the order of the JSON keys.
+func TestClientRequests(t *testing.T) {
 	r, s := newRelay(t)
 	a := newAgent(t, "sync", initialMTU)
-	a.call(t, "connect", r.connection(s, "c"))
-	_, place := r.since(0)
-	stream, one := s.durable(t, 4), payloads("x", 1)
+	a.call(t, "connect", r.connectRequest(s, "c"))
+	_, pos := r.since(0)
+	stream, one := s.createDurable(t, 4), payloads("x", 1)
 	for _, step := range []struct {
 		name, op string
 		request  request
 		want     []string
-		keys     []string // of the last request
+		keys     []string // JSON keys of the last request
 	}{
 		{"first-publish", "publish", request{"payloads": one}, []string{"shard_owners", "stream_shards", "publish 0x0009"}, nil},
 		{"second-publish", "publish", request{"payloads": one}, []string{"publish 0x0009"}, nil},
@@ -167,49 +169,49 @@ func TestRequests(t *testing.T) {
 		t.Run(step.name, func(t *testing.T) {
 			step.request["client"], step.request["stream"] = "c", stream
 			a.call(t, step.op, step.request)
-			var seen []sighting
-			eventually(t, callLimit, "the last request passes", func() bool {
-				seen, _ = r.since(place)
-				return len(requests(seen)) >= len(step.want)
+			var seen []capturedFrame
+			testutil.EventuallyWithin(t, callTimeout, "the relay sees the last request", func() bool {
+				seen, _ = r.since(pos)
+				return len(requestKinds(seen)) >= len(step.want)
 			})
-			_, place = r.since(0)
-			if got := requests(seen); !slices.Equal(got, step.want) {
+			_, pos = r.since(0)
+			if got := requestKinds(seen); !slices.Equal(got, step.want) {
 				t.Errorf("sent %q, want %q", got, step.want)
 			}
-			last := seen[slices.IndexFunc(seen, func(x sighting) bool {
+			last := seen[slices.IndexFunc(seen, func(x capturedFrame) bool {
 				return x.from == fromClient && x.kind == strings.Fields(step.want[len(step.want)-1])[0]
 			})]
 			if step.keys != nil && !slices.Equal(last.keys, step.keys) {
 				t.Errorf("keys %q, want %q", last.keys, step.keys)
 			}
 			if opened := step.op == "subscribe"; opened {
-				after := seen[slices.IndexFunc(seen, func(x sighting) bool { return x.kind == "subscribe" })+1]
+				after := seen[slices.IndexFunc(seen, func(x capturedFrame) bool { return x.kind == "subscribe" })+1]
 				if after.kind != "fin" || after.stream != last.stream {
-					t.Errorf("a subscribe is followed by %v, want the end of its stream's sending side", after)
+					t.Errorf("subscribe was followed by %v, want FIN on the same stream", after)
 				}
 			}
 		})
 	}
-	// Putting into a cache is asked for without any feature. Times to live are whole milliseconds, cut off: below one they are zero.
+	// The client sends cache_put regardless of features. It truncates TTLs to whole milliseconds.
 	for _, c := range []struct {
 		ttl  any
 		want string
 	}{{nil, "<nil>"}, {0.0, "0"}, {0.0009, "0"}, {0.0019, "1"}, {0.5, "500"}} {
-		_, place := r.since(0)
-		a.refused(t, "unserved", request{"client": "c", "stream": stream, "name": "cache_put", "ttl": c.ttl})
-		seen, _ := r.since(place)
-		i := slices.IndexFunc(seen, func(x sighting) bool { return x.kind == "cache_put" })
+		_, pos := r.since(0)
+		a.callExpectingError(t, "optional_call", request{"client": "c", "stream": stream, "name": "cache_put", "ttl": c.ttl})
+		seen, _ := r.since(pos)
+		i := slices.IndexFunc(seen, func(x capturedFrame) bool { return x.kind == "cache_put" })
 		if i < 0 || fmt.Sprint(seen[i].fields["ttl_ms"]) != c.want {
 			t.Errorf("ttl %v: %v, want a cache_put with ttl_ms %s", c.ttl, seen, c.want)
 		}
 	}
 }
 
-// TestGroupKeys looks at the requests of queue groups, which the client sends to servers that advertise them.
-func TestGroupKeys(t *testing.T) {
-	p := newStub(t, allFeatures, 0)
+// The client sends queue group requests only if the server advertises them, so this test uses the stub.
+func TestQueueGroupRequestFields(t *testing.T) {
+	p := newStubServer(t, allFeatures, 0)
 	a := newAgent(t, "sync", initialMTU)
-	a.call(t, "connect", p.connection("c"))
+	a.call(t, "connect", p.connectRequest("c"))
 	a.call(t, "nack", request{"client": "c", "stream": "s"})
 	seen, _ := p.since(0)
 	for kind, want := range map[string][]string{
@@ -218,67 +220,66 @@ func TestGroupKeys(t *testing.T) {
 		},
 		"group_nack": {"type", "tenant_id", "namespace", "stream", "shard", "group", "offset", "request_id", "attempts"},
 	} {
-		i := slices.IndexFunc(seen, func(x sighting) bool { return x.kind == kind })
+		i := slices.IndexFunc(seen, func(x capturedFrame) bool { return x.kind == kind })
 		if i < 0 || !slices.Equal(seen[i].keys, want) {
 			t.Errorf("%s: %v with the keys %q, want %q", kind, seen[i], seen[i].keys, want)
 		}
 	}
 }
 
-// TestEndAfterUnacknowledged answers a publish that asks for no answer with an error and the end of the stream: the client's next publish
-// goes through.
-func TestEndAfterUnacknowledged(t *testing.T) {
-	p := newStub(t, allFeatures, 0)
+// The server rejects a fire-and-forget publish and closes the stream. The client must be able to publish again.
+func TestPublishAfterStreamClosed(t *testing.T) {
+	p := newStubServer(t, allFeatures, 0)
 	a := newAgent(t, "sync", initialMTU)
-	a.call(t, "connect", p.connection("c"))
-	p.endStreams()
+	a.call(t, "connect", p.connectRequest("c"))
+	p.rejectUnackedPublishes()
 	a.call(t, "publish", request{"client": "c", "stream": "s", "payloads": payloads("x", 1), "ack": "none"})
-	eventually(t, callLimit, "a publish goes through", func() bool {
-		_, err := a.try(t.Context(), request{"op": "publish", "client": "c", "stream": "s", "payloads": payloads("y", 1)})
+	testutil.EventuallyWithin(t, callTimeout, "a publish succeeds", func() bool {
+		_, err := a.tryCall(t.Context(), request{"op": "publish", "client": "c", "stream": "s", "payloads": payloads("y", 1)})
 		if err != nil {
-			t.Logf("after the end of its stream: %v", err)
+			t.Logf("publish after the stream was closed: %v", err)
 		}
 		return err == nil
 	})
 }
 
-// TestErrorNumbers has publishes fail with each number that an answer can carry, one more than the client knows: the code that the client
-// gives to its caller, and its class.
-func TestErrorNumbers(t *testing.T) {
-	p := newStub(t, allFeatures, 0)
+// TestAckErrorCodes checks the name and exception class that the client gives each ack error code, plus one unknown
+// code.
+func TestAckErrorCodes(t *testing.T) {
+	p := newStubServer(t, allFeatures, 0)
 	a := newAgent(t, "sync", initialMTU)
-	a.call(t, "connect", p.connection("c"))
+	a.call(t, "connect", p.connectRequest("c"))
 	for i, want := range []string{
 		"unauthenticated AuthError", "forbidden AuthError", "not_found NotFoundError", "invalid_request FelixError",
 		"shard_unavailable ShardUnavailableError", "not_leader ShardUnavailableError", "quorum_timeout FelixError", "leadership_lost FelixError",
 		"unacknowledged FelixError", "overloaded OverloadedError", "limit_exceeded FelixError", "draining ConnectionError", "internal FelixError",
 		"storage FelixError", "stale_claim FelixError", "revoked AuthError", "stale_width FelixError", "code_18 FelixError",
 	} {
-		p.fail(uint16(i + 1))
-		f := a.refused(t, "publish", request{"client": "c", "stream": "s", "payloads": payloads("x", 1)})
+		p.failPublishes(uint16(i + 1))
+		f := a.callExpectingError(t, "publish", request{"client": "c", "stream": "s", "payloads": payloads("x", 1)})
 		if f.Code == nil || *f.Code+" "+f.Type != want {
-			t.Errorf("number %d: %v, want %s", i+1, f, want)
+			t.Errorf("code %d: %v, want %s", i+1, f, want)
 		}
 	}
 }
 
-// TestSecondWord advertises each bit of the second word of features alone, to see what the client does for it.
-func TestSecondWord(t *testing.T) {
+// TestHighFeatureBits advertises each bit of server_features_hi separately and checks the client's requests.
+func TestHighFeatureBits(t *testing.T) {
 	const extended = 0x8000_0000
 	a := newAgent(t, "sync", initialMTU)
 	for _, bit := range []uint32{0x1, 0x2, 0x4, 0x8, 0x10} {
 		t.Run(fmt.Sprintf("%#x", bit), func(t *testing.T) {
-			p := newStub(t, allFeatures|extended, bit)
+			p := newStubServer(t, allFeatures|extended, bit)
 			name := t.Name()
-			a.call(t, "connect", p.connection(name))
+			a.call(t, "connect", p.connectRequest(name))
 			a.call(t, "publish", request{"client": name, "stream": "s", "payloads": payloads("x", 1)})
-			_, place := p.since(0)
-			_, err := a.try(t.Context(), request{"op": "publish", "client": name, "stream": "s", "payloads": payloads("x", 1), "key": []byte("k")})
-			seen, _ := p.since(place)
-			got := requests(seen)
-			want := []string{"stream_shards", "publish 0x0049"} // what it sends without the bit
+			_, pos := p.since(0)
+			_, err := a.tryCall(t.Context(), request{"op": "publish", "client": name, "stream": "s", "payloads": payloads("x", 1), "key": []byte("k")})
+			seen, _ := p.since(pos)
+			got := requestKinds(seen)
+			want := []string{"stream_shards", "publish 0x0049"}
 			if bit == 0x4 {
-				// It says how many shards it takes the stream to have, and goes on without an answer.
+				// The client declares the shard count that it assumes, and expects no response.
 				want = []string{"publish_width", "publish 0x0049"}
 			}
 			if err != nil || !slices.Equal(got, want) {
@@ -288,15 +289,15 @@ func TestSecondWord(t *testing.T) {
 	}
 }
 
-// TestStreamDeleted ends event streams with the message that the client takes for the deletion of the stream, whatever was advertised.
+// The client must end a subscription on stream_deleted even if the server did not advertise that feature.
 func TestStreamDeleted(t *testing.T) {
-	p := newStub(t, allFeatures, 0)
-	p.end(map[string]any{"type": "stream_deleted", "subscription_id": 1})
+	p := newStubServer(t, allFeatures, 0)
+	p.endSubscriptionsWith(map[string]any{"type": "stream_deleted", "subscription_id": 1})
 	a := newAgent(t, "sync", initialMTU)
-	a.call(t, "connect", p.connection("c"))
+	a.call(t, "connect", p.connectRequest("c"))
 	a.call(t, "subscribe", request{"client": "c", "subscription": "s", "stream": "s"})
 	if got := a.call(t, "drain", request{"subscription": "s"}); len(got.Events) != 0 {
-		t.Errorf("%d events of a deleted stream", len(got.Events))
+		t.Errorf("received %d events from a deleted stream", len(got.Events))
 	}
 	a.call(t, "subscribe_sharded", request{"client": "c", "subscription": "w", "stream": "s"})
 	got := a.call(t, "next_sharded", request{"subscription": "w", "count": 1, "timeout": 5})

@@ -10,7 +10,7 @@ type Pacer struct {
 	timer    *time.Timer
 }
 
-// NewPacer returns a pacer of rate sends a second, starting now; rate 0 does not pace.
+// NewPacer returns a Pacer that allows rate sends per second, starting now. A rate of 0 means unlimited.
 func NewPacer(rate int) *Pacer {
 	p := &Pacer{start: time.Now(), timer: time.NewTimer(0)}
 	if rate > 0 {
@@ -19,12 +19,12 @@ func NewPacer(rate int) *Pacer {
 	return p
 }
 
-// Due says whether the next send's time has come.
+// Due reports whether it is time for the next send.
 func (p *Pacer) Due() bool {
 	return time.Since(p.start) >= time.Duration(p.sent)*p.interval
 }
 
-// Count records a send. Sends that were held up (a full window) are not made up for: the schedule moves on with them.
+// Count records a send. If the sender lags by more than 100 ms, the schedule shifts to avoid a catch-up burst.
 func (p *Pacer) Count() {
 	p.sent++
 	if late := time.Since(p.start) - time.Duration(p.sent)*p.interval; late > 100*time.Millisecond {
@@ -32,12 +32,12 @@ func (p *Pacer) Count() {
 	}
 }
 
-// Sent is the number of counted sends.
+// Sent returns the number of calls to Count.
 func (p *Pacer) Sent() int64 { return p.sent }
 
-// Wait returns a channel that fires when the next send is due, or nil, which never fires, unless there is room to send.
-func (p *Pacer) Wait(room bool) <-chan time.Time {
-	if !room {
+// Wait returns a channel that fires when the next send is due. If canSend is false it returns a nil channel.
+func (p *Pacer) Wait(canSend bool) <-chan time.Time {
+	if !canSend {
 		return nil
 	}
 	p.timer.Reset(time.Until(p.start.Add(time.Duration(p.sent) * p.interval)))

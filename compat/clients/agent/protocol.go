@@ -1,59 +1,59 @@
 package agent
 
-// Operations of a Request.
+// Values of Request.Op.
 const (
-	OpVersion    = "version"    // what the library calls itself
-	OpMetadata   = "metadata"   // brokers and topics, of Topic alone if it is set
-	OpCreate     = "create"     // create Topic with Partitions partitions and Configs, replication factor 1
-	OpProduce    = "produce"    // write Records, each to its own partition, and wait for all answers
-	OpConsume    = "consume"    // read Assign from From to the end that the client itself detects
-	OpOffsets    = "offsets"    // the offset of each time in Times, in partition Partition
-	OpWatermarks = "watermarks" // first and next offset of Partition
-	OpTail       = "tail"       // wait at the end of Assign and send an Event for every record that arrives, until OpStop
-	OpLoad       = "load"       // produce until OpStop, and send an Event with every acknowledged record
-	OpMember     = "member"     // be a member of Group until OpStop, which leaves it: Events for records and changes of ownership
-	OpStop       = "stop"       // end the running tail, load or member; its Response follows
+	OpVersion    = "version"    // return the library's name and version
+	OpMetadata   = "metadata"   // list brokers and topics (only Topic, if set)
+	OpCreate     = "create"     // create Topic with Partitions, Config and replication factor 1
+	OpProduce    = "produce"    // produce Records to their given partitions and wait for the acks
+	OpConsume    = "consume"    // consume the partitions in Assign from offset From to the end
+	OpOffsets    = "offsets"    // look up the offset in Partition for each timestamp in Times
+	OpWatermarks = "watermarks" // return the start and end offsets of Partition
+	OpTail       = "tail"       // emit each new record of the partitions in Assign until OpStop
+	OpLoad       = "load"       // produce continuously and emit the acks until OpStop
+	OpMember     = "member"     // join Group and emit records and assignment changes; OpStop leaves it
+	OpStop       = "stop"       // stop the running tail, load or member, which then responds
 )
 
-// Operations of a client's admin side. A library that lacks one answers with Unsupported.
+// Admin values of Request.Op. If the library lacks an operation, the agent sets Response.Unsupported.
 const (
 	OpDelete      = "delete"       // delete Topic
 	OpAlter       = "alter"        // set Topic's Config
-	OpConfigs     = "configs"      // Topic's configs, in Values
-	OpGroups      = "groups"       // all groups, in Groups
-	OpDescribe    = "describe"     // Group.ID alone, in Groups, with its members
+	OpConfigs     = "configs"      // return Topic's configs in Values
+	OpGroups      = "groups"       // list all groups in Groups
+	OpDescribe    = "describe"     // return Group.ID and its members in Groups
 	OpDeleteGroup = "delete-group" // delete Group.ID
-	OpReset       = "reset"        // set the committed offset of the empty Group.ID to From in each partition of Assign
-	OpCommitted   = "committed"    // the committed offset of Group.ID in each partition of Assign, -1 for none, in Offsets
+	OpReset       = "reset"        // commit offset From for each partition in Assign; the group must be empty
+	OpCommitted   = "committed"    // return the committed offset of each partition in Assign, or -1
 )
 
-// Assignors by the names that all clients share.
+// Values of Group.Assignor.
 const (
 	Range             = "range"
 	CooperativeSticky = "cooperative-sticky"
 )
 
-// FromBeginning is a Request.From that means the first offset a partition holds.
+// FromBeginning is the value of Request.From that selects the log start offset.
 const FromBeginning = -2
 
-// Header is one record header. Value nil is Kafka's null, different from empty.
+// Header is a record header. A nil Value is Kafka's null, which differs from empty.
 type Header struct {
 	Key   string `json:"key"`
 	Value []byte `json:"value"`
 }
 
-// Record is one record, to be written or as it was read. Key and Value nil are Kafka's null, different from empty.
+// Record is a produced or consumed record. A nil Key or Value is Kafka's null, which differs from empty.
 type Record struct {
 	Partition int32    `json:"partition"`
 	Offset    int64    `json:"offset"`
-	Timestamp int64    `json:"timestamp"` // milliseconds since 1970; when written, 0 lets the client choose
+	Timestamp int64    `json:"timestamp"` // Unix milliseconds; 0 lets the producer choose
 	Key       []byte   `json:"key"`
 	Value     []byte   `json:"value"`
 	Headers   []Header `json:"headers,omitempty"`
 }
 
-// Request is one command. Which fields count depends on Op; Config is for the client the operation makes, in the names of the
-// library (librdkafka's or Java's), over what the operation sets itself; in a create it is the topic's.
+// Request is a command for an agent. Op determines which fields are used. Config overrides the client's settings,
+// using librdkafka or Java property names. For OpCreate and OpAlter it holds topic configs instead.
 type Request struct {
 	Op         string            `json:"op"`
 	Bootstrap  string            `json:"bootstrap,omitempty"`
@@ -68,60 +68,60 @@ type Request struct {
 	Config     map[string]string `json:"config,omitempty"`
 	Load       *Load             `json:"load,omitempty"`
 	Group      *Group            `json:"group,omitempty"`
-	TimeoutMS  int64             `json:"timeout_ms,omitempty"` // of the whole operation; 0 is 60 s
+	TimeoutMS  int64             `json:"timeout_ms,omitempty"` // for the whole operation; 0 means 60 s
 }
 
-// Load describes a stream of records whose values name their producer, partition and sequence ("name/partition/sequence/" and
-// padding), so that a reader can tell loss, repeat and disorder.
+// Load describes a continuous produce workload. Each value is "name/partition/sequence/" plus padding, so that a
+// consumer can detect lost, duplicated and reordered records.
 type Load struct {
 	Name        string  `json:"name"`
-	Rate        int     `json:"rate"`         // records a second over all partitions; 0 is as fast as answers come
-	Size        int     `json:"size"`         // bytes a value
-	MaxInFlight int     `json:"max_inflight"` // records that may wait for their answer
-	First       []int64 `json:"first"`        // next sequence of each partition; its length is the number of partitions
+	Rate        int     `json:"rate"`         // records per second across all partitions; 0 means unlimited
+	Size        int     `json:"size"`         // bytes per value
+	MaxInFlight int     `json:"max_inflight"` // maximum number of unacknowledged records
+	First       []int64 `json:"first"`        // first sequence number, one entry per partition
 }
 
-// Group says which group an operation is about, and how a member behaves in it. A member starts at the committed offset, or at the
-// beginning of a partition that has none.
+// Group identifies a consumer group and configures a member. A member starts at the committed offset, or at the
+// beginning of the partition if there is none.
 type Group struct {
 	ID       string `json:"id"`
-	Instance string `json:"instance,omitempty"` // makes a static member
-	Assignor string `json:"assignor,omitempty"` // empty leaves the library its default
-	// Commit makes the member commit what it has sent as Events, after each poll and before it gives partitions up. Without it the
-	// library's own settings hold: most commit every few seconds and when they leave.
+	Instance string `json:"instance,omitempty"` // group.instance.id, for static membership
+	Assignor string `json:"assignor,omitempty"` // empty selects the library's default
+	// Commit makes the member commit emitted records after each poll and before a revocation. Otherwise the library's
+	// auto-commit applies, which usually runs every few seconds and on close.
 	Commit bool `json:"commit,omitempty"`
-	// SessionMS is the session timeout; a heartbeat is sent ten times in it. 0 leaves the library its defaults.
+	// SessionMS is the session timeout. The heartbeat interval is a tenth of it. 0 selects the library's defaults.
 	SessionMS int `json:"session_ms,omitempty"`
 }
 
-// GroupInfo is a group as a client's admin side shows it.
+// GroupInfo describes a consumer group as reported by an admin client.
 type GroupInfo struct {
 	ID      string   `json:"id"`
-	State   string   `json:"state,omitempty"`   // as the library spells it
+	State   string   `json:"state,omitempty"`   // spelling depends on the library
 	Members []string `json:"members,omitempty"` // client ids
 }
 
-// Metadata is what a client learned about the cluster.
+// Metadata is the cluster metadata reported by a client.
 type Metadata struct {
 	Brokers []Broker `json:"brokers"`
 	Topics  []Topic  `json:"topics"`
 }
 
-// Broker is one broker as advertised.
+// Broker is a broker's ID and advertised address.
 type Broker struct {
 	ID   int32  `json:"id"`
 	Host string `json:"host"`
 	Port int    `json:"port"`
 }
 
-// Topic is one topic with its partitions. Error is empty when the topic is usable.
+// Topic is a topic's metadata. Error is empty if the topic is available.
 type Topic struct {
 	Name       string      `json:"name"`
 	Error      string      `json:"error,omitempty"`
 	Partitions []Partition `json:"partitions"`
 }
 
-// Partition is one partition's placement.
+// Partition lists a partition's leader and replicas.
 type Partition struct {
 	ID       int32   `json:"id"`
 	Leader   int32   `json:"leader"`
@@ -129,9 +129,9 @@ type Partition struct {
 	ISR      []int32 `json:"isr"`
 }
 
-// Response ends an operation. Error is empty on success; Code is Kafka's error number where the library gave one.
+// Response is the result of an operation. Error is empty on success. Code is the Kafka error code, if known.
 type Response struct {
-	Done     bool               `json:"done"` // always true: tells a Response from an Event
+	Done     bool               `json:"done"` // always true; distinguishes a Response from an Event
 	Error    string             `json:"error,omitempty"`
 	Code     int                `json:"code,omitempty"`
 	Version  string             `json:"version,omitempty"`
@@ -139,32 +139,31 @@ type Response struct {
 	Records  []Record           `json:"records,omitempty"`
 	Offsets  []int64            `json:"offsets,omitempty"`
 	Next     []int64            `json:"next,omitempty"`    // load: the next sequence of each partition
-	Metrics  map[string]float64 `json:"metrics,omitempty"` // Java: client metrics that a case asks for
-	Values   map[string]string  `json:"values,omitempty"`  // configs, or, of Java, named results of an admin case
+	Metrics  map[string]float64 `json:"metrics,omitempty"` // Java: selected client metrics
+	Values   map[string]string  `json:"values,omitempty"`  // topic configs, or the results of "java.admin"
 	Groups   []GroupInfo        `json:"groups,omitempty"`
-	// Unsupported says that the library cannot do what was asked; Error is set too.
+	// Unsupported reports that the library lacks the operation. Error is also set.
 	Unsupported bool `json:"unsupported,omitempty"`
 }
 
-// Event is what a running tail, load or member tells meanwhile. Exactly one field is set, besides At.
+// Event is a notification from a running tail, load or member. Apart from At and Code, exactly one field is set.
 type Event struct {
-	At     int64   `json:"at,omitempty"`     // member: when it happened, microseconds since 1970: events of several members in one order
-	Owned  *Owned  `json:"owned,omitempty"`  // member: what it owns has changed
+	At     int64   `json:"at,omitempty"`     // member: Unix microseconds, for ordering events across members
+	Owned  *Owned  `json:"owned,omitempty"`  // member: the assignment changed
 	Ready  bool    `json:"ready,omitempty"`  // tail: positioned at the end
 	Record *Record `json:"record,omitempty"` // tail, member: a record arrived
-	Acks   []Ack   `json:"acks,omitempty"`   // load: records that were acknowledged, in the order of their answers
-	Failed string  `json:"failed,omitempty"` // load: a record was given up by the client, with the error; or a client error
-	Code   int     `json:"code,omitempty"`   // with Failed: Kafka's error number where the library gave one
+	Acks   []Ack   `json:"acks,omitempty"`   // load: acknowledged records, in completion order
+	Failed string  `json:"failed,omitempty"` // load: a delivery failure or client error
+	Code   int     `json:"code,omitempty"`   // the Kafka error code for Failed, if known
 }
 
-// Owned is a change of what a group member owns: partitions that it got, or gave up. Both are empty when an assignment left it as it
-// was, or without any.
+// Owned is a change to a group member's assignment. Both lists are empty if a rebalance changed nothing.
 type Owned struct {
 	Assigned []int32 `json:"assigned,omitempty"`
 	Revoked  []int32 `json:"revoked,omitempty"`
 }
 
-// Ack says that a record was acknowledged, and where the broker put it. Offset is -1 when the answer had none.
+// Ack identifies an acknowledged record. Offset is -1 if the broker returned none.
 type Ack struct {
 	Partition int32 `json:"p"`
 	Sequence  int64 `json:"s"`

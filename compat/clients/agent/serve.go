@@ -12,73 +12,74 @@ import (
 	"time"
 )
 
-// DefaultTimeout bounds an operation whose Request names no limit.
+// DefaultTimeout applies when Request.TimeoutMS is 0.
 const DefaultTimeout = 60 * time.Second
 
-// DrainLimit bounds how long a stopped load waits for the answers to what it has sent.
-const DrainLimit = 60 * time.Second
+// DrainTimeout is how long a stopped load waits for in-flight records to be acknowledged.
+const DrainTimeout = 60 * time.Second
 
-// Library is one client library under the protocol. Each call makes the client it needs and closes it again, so that cases do not
-// share connections or producer ids. A method returns when its context ends.
+// Library adapts a Kafka client library to the agent protocol. Each call creates and closes its own client, so tests
+// share no connections or producer IDs. Methods return when their context is done.
 type Library interface {
-	// Version names library and version, as "librdkafka 1.9.2".
+	// Version returns the library's name and version, such as "librdkafka 1.9.2".
 	Version() string
-	// Metadata lists brokers and topics, of one topic if req.Topic is set.
+	// Metadata lists the brokers and either all topics or only req.Topic.
 	Metadata(ctx context.Context, req Request) (*Metadata, error)
-	// Create makes one topic.
+	// Create creates req.Topic.
 	Create(ctx context.Context, req Request) error
 	// Produce writes req.Records in order and returns the offset of each.
 	Produce(ctx context.Context, req Request) ([]int64, error)
-	// Consume reads the partitions of req.Assign from req.From to their ends, in order within each.
+	// Consume reads each partition in req.Assign from req.From to its end, in offset order.
 	Consume(ctx context.Context, req Request) ([]Record, error)
-	// Offsets returns for each time of req.Times the first offset with that time or later.
+	// Offsets returns the first offset at or after each timestamp in req.Times.
 	Offsets(ctx context.Context, req Request) ([]int64, error)
-	// Watermarks returns the first and the next offset of a partition.
+	// Watermarks returns the start and end offsets of req.Partition.
 	Watermarks(ctx context.Context, req Request) (first, next int64, err error)
-	// Tail waits at the ends of the partitions of req.Assign until ctx ends; it emits Ready once, then each record as it comes.
+	// Tail seeks to the end of each partition in req.Assign, emits Ready, and then emits new records until ctx is
+	// done.
 	Tail(ctx context.Context, req Request, emit func(Event)) error
-	// Load produces until ctx ends, then waits for all answers and returns the next sequence of each partition.
+	// Load produces until ctx is done, waits for pending acks and returns the next sequence number of each partition.
 	Load(ctx context.Context, req Request, emit func(Event)) ([]int64, error)
 }
 
-// GroupLibrary is a Library with consumer groups and an admin side.
+// GroupLibrary is implemented by a Library that supports consumer groups and admin operations.
 type GroupLibrary interface {
-	// Member joins req.Group for req.Topic and emits, by way of an Owner, changes of ownership and records, until ctx ends; it then
-	// leaves the group.
+	// Member joins req.Group, subscribes to req.Topic and emits records and assignment changes through an
+	// AssignmentTracker. It leaves the group when ctx is done.
 	Member(ctx context.Context, req Request, emit func(Event)) error
-	// Admin does one of the admin operations, or returns ErrUnsupported.
+	// Admin runs an admin operation or returns ErrUnsupported.
 	Admin(ctx context.Context, req Request) (Response, error)
 }
 
-// ErrUnsupported is the answer of a library that has no such call.
-var ErrUnsupported = errors.New("the library has no such call")
+// ErrUnsupported is returned for an operation that the library does not provide.
+var ErrUnsupported = errors.New("operation not supported by the library")
 
-// CodedError is an error with the number of a Kafka error code.
+// CodedError attaches a Kafka error code to an error.
 type CodedError struct {
 	Code int
 	Err  error
 }
 
-// Error is the wrapped error's own text.
+// Error returns the message of the wrapped error.
 func (e *CodedError) Error() string { return e.Err.Error() }
 
-// Unwrap returns the library's own error.
+// Unwrap returns the wrapped error.
 func (e *CodedError) Unwrap() error { return e.Err }
 
-// Serve answers requests from r on w until r ends. A stop is only meaningful while a tail, load or member runs; elsewhere it is
-// answered with an error.
+// Serve reads requests from r and writes responses to w until EOF. OpStop fails unless a streaming operation is
+// running.
 func Serve(r io.Reader, w io.Writer, lib Library) error {
 	var (
 		mu       sync.Mutex // guards enc: events come from the running operation, responses from this loop
 		enc      = json.NewEncoder(w)
 		requests = json.NewDecoder(r)
-		running  func() // ends the running tail, load or member
+		running  func() // cancels the running tail, load or member
 		wg       sync.WaitGroup
 	)
 	write := func(v any) {
 		mu.Lock()
 		defer mu.Unlock()
-		// A driver that is gone cannot be told; the next read ends the loop.
+		// A write fails only if the driver has exited, and then the next read ends the loop.
 		_ = enc.Encode(v)
 	}
 	for {
@@ -107,12 +108,12 @@ func Serve(r io.Reader, w io.Writer, lib Library) error {
 			wg.Wait()
 			running = nil
 		default:
-			write(answer(lib, req))
+			write(handle(lib, req))
 		}
 	}
 }
 
-// stream runs one tail, load or member to its end.
+// stream runs a tail, load or member operation until ctx is done.
 func stream(ctx context.Context, lib Library, req Request, emit func(Event)) Response {
 	switch req.Op {
 	case OpTail:
@@ -128,8 +129,8 @@ func stream(ctx context.Context, lib Library, req Request, emit func(Event)) Res
 	return respond(Response{Next: next}, err)
 }
 
-// answer runs one operation under its time limit.
-func answer(lib Library, req Request) Response {
+// handle runs a non-streaming operation with the request's timeout.
+func handle(lib Library, req Request) Response {
 	limit := DefaultTimeout
 	if req.TimeoutMS > 0 {
 		limit = time.Duration(req.TimeoutMS) * time.Millisecond
@@ -186,7 +187,7 @@ func respond(res Response, err error) Response {
 	return res
 }
 
-// LoadValue is the value of one load record: its identity, then padding up to size.
+// LoadValue returns the record value "name/partition/sequence/", padded to size bytes.
 func LoadValue(name string, partition int32, sequence int64, size int) []byte {
 	b := make([]byte, 0, size)
 	b = append(b, name...)
@@ -201,7 +202,7 @@ func LoadValue(name string, partition int32, sequence int64, size int) []byte {
 	return b
 }
 
-// ParseLoadValue undoes LoadValue. ok is false for a value that no load wrote.
+// ParseLoadValue parses a value created by LoadValue. ok is false for any other value.
 func ParseLoadValue(value []byte) (name string, partition int32, sequence int64, ok bool) {
 	parts := strings.SplitN(string(value), "/", 4)
 	if len(parts) != 4 {

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// fake answers everything from memory; a load emits one acknowledgement and then waits for its end.
+// fake is a Library with canned responses. Its Load emits one ack and blocks until stopped.
 type fake struct{ Library }
 
 func (fake) Version() string { return "fake 1" }
@@ -29,15 +29,15 @@ func (fake) Load(ctx context.Context, req Request, emit func(Event)) ([]int64, e
 	return []int64{0, req.Load.First[1] + 1}, nil
 }
 
-// talk serves the fake and returns functions to send a request and to read a line.
-func talk(t *testing.T) (send func(Request), read func() map[string]any) {
+// serveFake runs Serve with fake and returns functions that send a request and read an output line.
+func serveFake(t *testing.T) (send func(Request), read func() map[string]any) {
 	t.Helper()
 	requests, in := io.Pipe()
-	out, answers := io.Pipe()
+	out, responses := io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		err := Serve(requests, answers, fake{})
-		answers.CloseWithError(io.EOF)
+		err := Serve(requests, responses, fake{})
+		responses.CloseWithError(io.EOF)
 		done <- err
 	}()
 	t.Cleanup(func() {
@@ -68,8 +68,8 @@ func talk(t *testing.T) (send func(Request), read func() map[string]any) {
 	return send, read
 }
 
-func TestServeAnswers(t *testing.T) {
-	send, read := talk(t)
+func TestServeResponses(t *testing.T) {
+	send, read := serveFake(t)
 	send(Request{Op: OpVersion})
 	if got := read(); got["version"] != "fake 1" || got["done"] != true {
 		t.Errorf("version: %v", got)
@@ -89,7 +89,7 @@ func TestServeAnswers(t *testing.T) {
 }
 
 func TestServeLoad(t *testing.T) {
-	send, read := talk(t)
+	send, read := serveFake(t)
 	send(Request{Op: OpLoad, Load: &Load{First: []int64{0, 41}}})
 	if got := read(); got["acks"] == nil || got["done"] != nil {
 		t.Errorf("event: %v", got)
@@ -97,7 +97,7 @@ func TestServeLoad(t *testing.T) {
 	send(Request{Op: OpStop})
 	got := read()
 	if next, ok := got["next"].([]any); !ok || len(next) != 2 || next[1] != 42.0 || got["done"] != true {
-		t.Errorf("end of the load: %v", got)
+		t.Errorf("load response: %v", got)
 	}
 	send(Request{Op: OpProduce})
 	if got := read(); got["error"] != nil {
@@ -115,7 +115,7 @@ func TestNullIsNotEmpty(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got.Key == nil || got.Value != nil || got.Headers[0].Value != nil || got.Headers[1].Value == nil {
-		t.Errorf("%s came back as %#v", b, got)
+		t.Errorf("%s decoded to %#v", b, got)
 	}
 }
 
@@ -130,7 +130,7 @@ func TestLoadValue(t *testing.T) {
 	}
 	for _, foreign := range []string{"", "a/b", "p/x/1/", "p/1/x/", strings.Repeat("/", 3)} {
 		if _, _, _, ok := ParseLoadValue([]byte(foreign)); ok {
-			t.Errorf("%q was taken for a load's", foreign)
+			t.Errorf("ParseLoadValue(%q) succeeded, want failure", foreign)
 		}
 	}
 }

@@ -13,58 +13,58 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// Reasons why a case is not for a client.
+// Reasons why a client cannot run a test case.
 const (
-	GroupsOnly = "reads as a member of a group only"
+	GroupsOnly = "can consume only as a group member"
 	NoAdmin    = "no admin client"
 )
 
-// Features says what a client cannot do, so that a case can expect less of it.
+// Features lists a client's limitations and quirks, so that tests can adjust their expectations.
 type Features struct {
-	NoTimestamps bool // the client chooses the timestamps of what it writes
-	NoOffsets    bool // the client does not report where its records went
-	TextOnly     bool // keys and values of one line each, without tabs
+	NoTimestamps bool // cannot set the timestamps of produced records
+	NoOffsets    bool // does not report the offsets of produced records
+	TextOnly     bool // keys and values cannot contain newlines or tabs
 	NoCreate     bool // no admin client
-	NoTail       bool // cannot wait at the end of a partition that is assigned by hand
-	GroupsOnly   bool // reads as a member of a group only
-	HeaderMap    bool // headers of one name stand together, where the first of them is
-	EmptyIsNull  bool // what it reads as empty it gives out as null
-	NoNullHeader bool // refuses to write a header without a value
-	NoEmptyPair  bool // refuses to write a record with neither key nor value
-	FutureIsEnd  bool // a lookup of a time after the last record gives the end offset, not "none"
-	Xerial       bool // snappy in the framing of the Java library
-	EndsAlone    bool // ends when its only broker is away
-	ShowsControl bool // gives out the control records of transactions
-	NoAppendTime bool // shows the producer's timestamps of a topic with LogAppendTime
+	NoTail       bool // cannot tail a manually assigned partition
+	GroupsOnly   bool // can consume only as a group member
+	HeaderMap    bool // stores headers in a map, which groups repeated keys together
+	EmptyIsNull  bool // returns empty byte strings as null
+	NoNullHeader bool // cannot produce a null header value
+	NoEmptyPair  bool // cannot produce a record whose key and value are both null
+	FutureIsEnd  bool // a timestamp lookup past the last record returns the end offset instead of -1
+	Xerial       bool // uses xerial (snappy-java) framing for snappy
+	EndsAlone    bool // exits when its only broker is unreachable
+	ShowsControl bool // delivers transaction control records to the application
+	NoAppendTime bool // reports the producer's timestamps on a LogAppendTime topic
 
-	// OldSubscriptions: the subscriptions of its members lack the owned partitions of the version that they name, as a leader it decodes
-	// none but such, and its DescribeGroups none newer than version 1 of the consumer protocol.
+	// OldSubscriptions means that the client sends version 1 subscriptions without their owned-partitions field. As
+	// group leader it decodes only that form, and its DescribeGroups cannot decode versions above 1.
 	OldSubscriptions bool
 
-	NoIdempotence string // why it has no idempotent producer; empty if it has
-	NoStatic      string // why it cannot be a static member
-	NoCooperative string // why it has no cooperative-sticky assignor
+	NoIdempotence string // if set, the reason idempotent produce is unsupported
+	NoStatic      string // if set, the reason static membership is unsupported
+	NoCooperative string // if set, the reason cooperative-sticky is unsupported
 }
 
-// Client is one client under test. Its methods must be called from one goroutine at a time.
+// Client is a connection to the agent of one client library. It is not safe for concurrent use.
 type Client struct {
 	Name     string
 	Version  string
 	Features Features
 
 	in     io.WriteCloser
-	lines  chan []byte   // closed at the end of the client's output
-	closed chan struct{} // closed by Close: nobody reads lines any more
+	lines  chan []byte   // the agent's output; closed at EOF
+	closed chan struct{} // closed by Close to stop the reading goroutine
 	wg     sync.WaitGroup
-	kill   func() error // ends the client's process at once; nil for a client in this process
-	end    func() error // waits for the client to be gone; says how it ended
-	stderr string       // file with what the client logged, empty for one in this process
-	broken error        // an answer was given up: what comes next could belong to either operation
+	kill   func() error // kills the agent; nil for an in-process agent
+	wait   func() error // waits for the agent to exit and returns its error
+	stderr string       // path of the agent's log; empty for an in-process agent
+	broken error        // set after an abandoned call, whose late response could be mistaken for the next
 }
 
-// open puts a client behind its two pipes and asks for its version.
-func open(ctx context.Context, name string, in io.WriteCloser, out io.Reader, end func() error, stderr string) (*Client, error) {
-	c := &Client{Name: name, in: in, lines: make(chan []byte, 256), closed: make(chan struct{}), end: end, stderr: stderr}
+// open returns a Client that talks to an agent over in and out, and queries the library's version.
+func open(ctx context.Context, name string, in io.WriteCloser, out io.Reader, wait func() error, stderr string) (*Client, error) {
+	c := &Client{Name: name, in: in, lines: make(chan []byte, 256), closed: make(chan struct{}), wait: wait, stderr: stderr}
 	c.wg.Go(func() {
 		defer close(c.lines)
 		r := bufio.NewReaderSize(out, 1<<20)
@@ -88,23 +88,23 @@ func open(ctx context.Context, name string, in io.WriteCloser, out io.Reader, en
 	return c, nil
 }
 
-// Local serves a library of this process.
+// InProcess runs an agent for lib inside the current process.
 func Local(ctx context.Context, name string, lib agent.Library, f Features) (*Client, error) {
 	requests, in := io.Pipe()
-	out, answers := io.Pipe()
+	out, responses := io.Pipe()
 	done := make(chan error, 1)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		err := agent.Serve(requests, answers, lib)
-		_ = answers.Close() // never fails
+		err := agent.Serve(requests, responses, lib)
+		_ = responses.Close() // never fails
 		done <- err
 	})
-	end := func() error {
-		_ = out.Close() // a library that still writes must not wait for a reader
+	wait := func() error {
+		_ = out.Close() // unblock any pending write
 		wg.Wait()
 		return <-done
 	}
-	c, err := open(ctx, name, in, out, end, "")
+	c, err := open(ctx, name, in, out, wait, "")
 	if err != nil {
 		return nil, err
 	}
@@ -112,32 +112,32 @@ func Local(ctx context.Context, name string, lib agent.Library, f Features) (*Cl
 	return c, nil
 }
 
-// CallError is a failed operation: the client's own words and, if there is one, Kafka's error number.
+// CallError is an error reported by a client library, with its Kafka error code if known.
 type CallError struct {
 	Client, Op, Text string
 	Code             int
-	Unsupported      bool // the library has no such call
+	Unsupported      bool // the library lacks the operation
 }
 
-// Error names client and operation before the client's words.
+// Error returns the library's message, prefixed with the client and operation.
 func (e *CallError) Error() string { return fmt.Sprintf("%s: %s: %s", e.Client, e.Op, e.Text) }
 
-// Call runs one operation and returns its answer, or a *CallError if the client failed.
+// Call runs an operation and returns its response. An error from the library is returned as a *CallError.
 func (c *Client) Call(ctx context.Context, req agent.Request) (agent.Response, error) {
 	if c.broken != nil {
-		return agent.Response{}, fmt.Errorf("out of step since: %w", c.broken)
+		return agent.Response{}, fmt.Errorf("agent is unusable after an abandoned call: %w", c.broken)
 	}
 	if err := json.NewEncoder(c.in).Encode(req); err != nil {
-		return agent.Response{}, c.gone(err)
+		return agent.Response{}, c.exitError(err)
 	}
 	return c.await(ctx, req.Op, nil)
 }
 
-// Stream starts a tail or load. Events go to emit, from one goroutine, until stop has returned; stop asks the client to end,
-// waits and returns the answer. It must be called exactly once.
+// Stream starts a tail, load or member operation and calls emit from a single goroutine for each event. The caller
+// must call stop exactly once; it ends the operation and returns the response. emit is not called after stop returns.
 func (c *Client) Stream(ctx context.Context, req agent.Request, emit func(agent.Event)) (stop func() (agent.Response, error), err error) {
 	if err := json.NewEncoder(c.in).Encode(req); err != nil {
-		return nil, c.gone(err)
+		return nil, c.exitError(err)
 	}
 	var (
 		wg     sync.WaitGroup
@@ -147,14 +147,14 @@ func (c *Client) Stream(ctx context.Context, req agent.Request, emit func(agent.
 	wg.Go(func() { res, resErr = c.await(ctx, req.Op, emit) })
 	return func() (agent.Response, error) {
 		if err := json.NewEncoder(c.in).Encode(agent.Request{Op: agent.OpStop}); err != nil {
-			return agent.Response{}, c.gone(err)
+			return agent.Response{}, c.exitError(err)
 		}
 		wg.Wait()
 		return res, resErr
 	}, nil
 }
 
-// await reads events until the operation's response.
+// await passes events to emit until the operation's response arrives.
 func (c *Client) await(ctx context.Context, op string, emit func(agent.Event)) (agent.Response, error) {
 	for {
 		var line []byte
@@ -166,7 +166,7 @@ func (c *Client) await(ctx context.Context, op string, emit func(agent.Event)) (
 			return agent.Response{}, c.broken
 		}
 		if !ok {
-			return agent.Response{}, c.gone(io.ErrUnexpectedEOF)
+			return agent.Response{}, c.exitError(io.ErrUnexpectedEOF)
 		}
 		var res agent.Response
 		if err := json.Unmarshal(line, &res); err != nil {
@@ -188,12 +188,12 @@ func (c *Client) await(ctx context.Context, op string, emit func(agent.Event)) (
 	}
 }
 
-// gone explains a broken pipe by what the client logged last.
-func (c *Client) gone(err error) error {
-	return fmt.Errorf("%s ended: %w\n%s", c.Name, err, c.Log())
+// exitError annotates a pipe error with the agent's recent log output.
+func (c *Client) exitError(err error) error {
+	return fmt.Errorf("%s exited: %w\n%s", c.Name, err, c.Log())
 }
 
-// Log is the end of what the client has logged.
+// Log returns the last 4 KiB of the agent's standard error.
 func (c *Client) Log() string {
 	if c.stderr == "" {
 		return ""
@@ -205,26 +205,26 @@ func (c *Client) Log() string {
 	return string(b[max(0, len(b)-4096):])
 }
 
-// Kill ends the client's process at once, as a crash does: nothing is committed, left or said. Close must still be called, and
-// returns nil.
+// Kill kills the agent to simulate a crash, so it neither commits nor leaves its group. The caller must still call
+// Close, which ignores the exit status.
 func (c *Client) Kill() error {
 	if c.kill == nil {
-		return fmt.Errorf("%s runs in this process", c.Name)
+		return fmt.Errorf("cannot kill in-process agent %s", c.Name)
 	}
 	err := c.kill()
-	end := c.end
-	c.end = func() error {
-		_ = end() // says that it was killed
+	end := c.wait
+	c.wait = func() error {
+		_ = end() // always "signal: killed"
 		return nil
 	}
 	return err
 }
 
-// Close ends the client and waits until it is gone.
+// Close stops the agent and waits for it to exit.
 func (c *Client) Close() error {
 	c.in.Close()
 	close(c.closed)
-	err := c.end()
+	err := c.wait()
 	c.wg.Wait()
 	if c.stderr != "" {
 		err = errors.Join(err, os.Remove(c.stderr))

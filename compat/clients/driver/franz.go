@@ -24,15 +24,14 @@ type franz struct{}
 
 var _ agent.Library = franz{}
 
-// Franz serves franz-go.
+// Franz starts an in-process agent for franz-go.
 func Franz(ctx context.Context) (*Client, error) {
 	return Local(ctx, "franz-go", franz{}, Features{FutureIsEnd: true})
 }
 
-// goModRequirement finds franz-go's version in the module file; a test binary carries no build information.
+// goModRequirement matches the franz-go version in go.mod. Test binaries have no build information to read it from.
 var goModRequirement = regexp.MustCompile(`(?m)^\s*github\.com/twmb/franz-go v(\S+)`)
 
-// Version is the module's version.
 func (franz) Version() string {
 	b, err := os.ReadFile(filepath.Join(harness.ModuleDir(), "go.mod"))
 	if m := goModRequirement.FindSubmatch(b); err == nil && m != nil {
@@ -41,8 +40,8 @@ func (franz) Version() string {
 	return "franz-go"
 }
 
-// coded keeps Kafka's number of an error.
-func coded(err error) error {
+// withCode wraps err in an agent.CodedError if it has a Kafka error code.
+func withCode(err error) error {
 	var ke *kerr.Error
 	if errors.As(err, &ke) {
 		return &agent.CodedError{Code: int(ke.Code), Err: err}
@@ -50,7 +49,7 @@ func coded(err error) error {
 	return err
 }
 
-// codecs by the names that all clients share.
+// codecs maps Request.Codec to the library's codecs.
 var codecs = map[string]kgo.CompressionCodec{
 	"none": kgo.NoCompression(), "gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(),
 	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
@@ -60,7 +59,7 @@ func dial(req agent.Request, opts ...kgo.Opt) (*kgo.Client, error) {
 	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(req.Bootstrap)}, opts...)...)
 }
 
-// producerOpts are the options of a producing client; of req.Config only acks is known.
+// producerOpts returns the producer options for req. It ignores all of req.Config except "acks".
 func producerOpts(req agent.Request) ([]kgo.Opt, error) {
 	opts := []kgo.Opt{
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(100 * time.Millisecond), kgo.DefaultProduceTopic(req.Topic),
@@ -84,7 +83,6 @@ func producerOpts(req agent.Request) ([]kgo.Opt, error) {
 	return opts, nil
 }
 
-// Metadata lists with kadm.
 func (franz) Metadata(ctx context.Context, req agent.Request) (*agent.Metadata, error) {
 	cl, err := dial(req)
 	if err != nil {
@@ -97,7 +95,7 @@ func (franz) Metadata(ctx context.Context, req agent.Request) (*agent.Metadata, 
 	}
 	m, err := kadm.NewClient(cl).Metadata(ctx, topics...)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	out := &agent.Metadata{}
 	for _, b := range m.Brokers {
@@ -116,7 +114,6 @@ func (franz) Metadata(ctx context.Context, req agent.Request) (*agent.Metadata, 
 	return out, nil
 }
 
-// Create makes one topic with kadm.
 func (franz) Create(ctx context.Context, req agent.Request) error {
 	cl, err := dial(req)
 	if err != nil {
@@ -131,10 +128,9 @@ func (franz) Create(ctx context.Context, req agent.Request) error {
 	if err == nil {
 		err = res.Err
 	}
-	return coded(err)
+	return withCode(err)
 }
 
-// Produce sends all records and waits for all answers.
 func (franz) Produce(ctx context.Context, req agent.Request) ([]int64, error) {
 	opts, err := producerOpts(req)
 	if err != nil {
@@ -160,11 +156,11 @@ func (franz) Produce(ctx context.Context, req agent.Request) ([]int64, error) {
 	if err := cl.Flush(ctx); err != nil {
 		return nil, err
 	}
-	return offsets, coded(errors.Join(errs...))
+	return offsets, withCode(errors.Join(errs...))
 }
 
-// Consume reads to the high watermark that the broker names at the start. Control records are kept until here, since one may be the
-// last of its partition; they are not returned.
+// Consume reads up to the high watermark as of the start of the call. It fetches control records, because one may
+// occupy the last offset, but does not return them.
 func (franz) Consume(ctx context.Context, req agent.Request) ([]agent.Record, error) {
 	from := kgo.NewOffset().At(req.From)
 	if req.From == agent.FromBeginning {
@@ -180,7 +176,7 @@ func (franz) Consume(ctx context.Context, req agent.Request) ([]agent.Record, er
 		return nil, err
 	}
 	defer cl.Close()
-	open, err := unread(ctx, cl, req)
+	open, err := unreadEndOffsets(ctx, cl, req)
 	if err != nil {
 		return nil, err
 	}
@@ -191,11 +187,11 @@ func (franz) Consume(ctx context.Context, req agent.Request) ([]agent.Record, er
 			return nil, fmt.Errorf("partitions %v not at the end, %d records: %w", slices.Collect(maps.Keys(open)), len(records), context.Cause(ctx))
 		}
 		for _, e := range fetches.Errors() {
-			return nil, coded(e.Err)
+			return nil, withCode(e.Err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			if !r.Attrs.IsControl() {
-				records = append(records, record(r))
+				records = append(records, toRecord(r))
 			}
 			if r.Offset+1 >= open[r.Partition] {
 				delete(open, r.Partition)
@@ -206,29 +202,29 @@ func (franz) Consume(ctx context.Context, req agent.Request) ([]agent.Record, er
 	return records, nil
 }
 
-// unread is the end offset of each assigned partition that has something from req.From on.
-func unread(ctx context.Context, cl *kgo.Client, req agent.Request) (map[int32]int64, error) {
+// unreadEndOffsets returns the end offset of each assigned partition that has data at or after req.From.
+func unreadEndOffsets(ctx context.Context, cl *kgo.Client, req agent.Request) (map[int32]int64, error) {
 	adm := kadm.NewClient(cl)
 	starts, err := adm.ListStartOffsets(ctx, req.Topic)
 	if err == nil {
 		err = starts.Error()
 	}
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	ends, err := adm.ListEndOffsets(ctx, req.Topic)
 	if err == nil {
 		err = ends.Error()
 	}
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	open := map[int32]int64{}
 	for _, p := range req.Assign {
 		start, _ := starts.Lookup(req.Topic, p)
 		end, ok := ends.Lookup(req.Topic, p)
 		if !ok {
-			return nil, fmt.Errorf("no end offset of partition %d", p)
+			return nil, fmt.Errorf("no end offset for partition %d", p)
 		}
 		if end.Offset > max(start.Offset, req.From) {
 			open[p] = end.Offset
@@ -237,7 +233,7 @@ func unread(ctx context.Context, cl *kgo.Client, req agent.Request) (map[int32]i
 	return open, nil
 }
 
-func record(r *kgo.Record) agent.Record {
+func toRecord(r *kgo.Record) agent.Record {
 	out := agent.Record{Partition: r.Partition, Offset: r.Offset, Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value}
 	for _, h := range r.Headers {
 		out.Headers = append(out.Headers, agent.Header{Key: h.Key, Value: h.Value})
@@ -245,7 +241,6 @@ func record(r *kgo.Record) agent.Record {
 	return out
 }
 
-// Offsets looks each time up.
 func (franz) Offsets(ctx context.Context, req agent.Request) ([]int64, error) {
 	cl, err := dial(req)
 	if err != nil {
@@ -259,18 +254,17 @@ func (franz) Offsets(ctx context.Context, req agent.Request) ([]int64, error) {
 			err = listed.Error()
 		}
 		if err != nil {
-			return nil, coded(err)
+			return nil, withCode(err)
 		}
 		o, ok := listed.Lookup(req.Topic, req.Partition)
 		if !ok {
-			return nil, fmt.Errorf("no offset of partition %d", req.Partition)
+			return nil, fmt.Errorf("no offset for partition %d", req.Partition)
 		}
 		out = append(out, o.Offset)
 	}
 	return out, nil
 }
 
-// Watermarks asks for both ends.
 func (franz) Watermarks(ctx context.Context, req agent.Request) (first, next int64, err error) {
 	cl, err := dial(req)
 	if err != nil {
@@ -280,21 +274,20 @@ func (franz) Watermarks(ctx context.Context, req agent.Request) (first, next int
 	adm := kadm.NewClient(cl)
 	starts, err := adm.ListStartOffsets(ctx, req.Topic)
 	if err != nil {
-		return 0, 0, coded(err)
+		return 0, 0, withCode(err)
 	}
 	ends, err := adm.ListEndOffsets(ctx, req.Topic)
 	if err != nil {
-		return 0, 0, coded(err)
+		return 0, 0, withCode(err)
 	}
 	s, _ := starts.Lookup(req.Topic, req.Partition)
 	e, ok := ends.Lookup(req.Topic, req.Partition)
 	if !ok {
-		return 0, 0, fmt.Errorf("no offsets of partition %d", req.Partition)
+		return 0, 0, fmt.Errorf("no offsets for partition %d", req.Partition)
 	}
-	return s.Offset, e.Offset, coded(errors.Join(s.Err, e.Err))
+	return s.Offset, e.Offset, withCode(errors.Join(s.Err, e.Err))
 }
 
-// Tail reads from the ends of the partitions until ctx ends.
 func (f franz) Tail(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	assign := map[int32]kgo.Offset{}
 	for _, p := range req.Assign {
@@ -325,10 +318,10 @@ func (f franz) Tail(ctx context.Context, req agent.Request, emit func(agent.Even
 			return nil
 		}
 		for _, e := range fetches.Errors() {
-			return coded(e.Err)
+			return withCode(e.Err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			rec := record(r)
+			rec := toRecord(r)
 			emit(agent.Event{Record: &rec})
 		})
 	}

@@ -15,28 +15,28 @@ import (
 
 var _ agent.GroupLibrary = franz{}
 
-// Member polls and commits in one goroutine. Rebalances wait for the end of each poll's records, so that none is handed out after
-// its partition is given up.
+// Member polls and commits in one goroutine. It blocks rebalances while processing a poll, so no record is emitted
+// after its partition is revoked.
 func (franz) Member(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	g := req.Group
-	owner := agent.NewOwner(emit)
-	revoked := func(_ context.Context, cl *kgo.Client, gone map[string][]int32) {
-		// With a callback of one's own, committing before partitions go is one's own affair too, also when commits are automatic.
+	tracker := agent.NewAssignmentTracker(emit)
+	revoked := func(_ context.Context, cl *kgo.Client, byTopic map[string][]int32) {
+		// A custom callback replaces the default commit on revocation, even with auto-commit.
 		_ = cl.CommitUncommittedOffsets(context.WithoutCancel(ctx))
-		if partitions := gone[req.Topic]; len(partitions) > 0 && ctx.Err() == nil {
-			owner.Revoked(slices.Clone(partitions)...)
+		if partitions := byTopic[req.Topic]; len(partitions) > 0 && ctx.Err() == nil {
+			tracker.Revoked(slices.Clone(partitions)...)
 		}
 	}
-	lost := func(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
-		if partitions := gone[req.Topic]; len(partitions) > 0 && ctx.Err() == nil {
-			owner.Revoked(slices.Clone(partitions)...)
+	lost := func(_ context.Context, _ *kgo.Client, byTopic map[string][]int32) {
+		if partitions := byTopic[req.Topic]; len(partitions) > 0 && ctx.Err() == nil {
+			tracker.Revoked(slices.Clone(partitions)...)
 		}
 	}
 	opts := []kgo.Opt{
 		kgo.ClientID("franz-go-compat"), kgo.ConsumerGroup(g.ID), kgo.ConsumeTopics(req.Topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.BlockRebalanceOnPoll(), kgo.OnPartitionsRevoked(revoked), kgo.OnPartitionsLost(lost),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
-			owner.Assigned(slices.Clone(got[req.Topic])...)
+			tracker.Assigned(slices.Clone(got[req.Topic])...)
 		}),
 	}
 	if g.Commit {
@@ -64,20 +64,19 @@ func (franz) Member(ctx context.Context, req agent.Request, emit func(agent.Even
 	}
 	for ctx.Err() == nil {
 		fetches := cl.PollFetches(ctx)
-		// Errors of a broker that is away are retried by the library.
-		fetches.EachRecord(func(r *kgo.Record) { owner.Record(record(r)) })
+		// The library retries connection errors.
+		fetches.EachRecord(func(r *kgo.Record) { tracker.Record(toRecord(r)) })
 		if g.Commit && fetches.NumRecords() > 0 {
-			// A commit that a rebalance overtook is the next owner's to make again.
+			// If a rebalance fails the commit, the next owner consumes the records again.
 			_ = cl.CommitUncommittedOffsets(ctx)
 		}
 		cl.AllowRebalance()
 	}
-	owner.RevokedAll()
+	tracker.RevokedAll()
 	cl.CloseAllowingRebalance()
 	return nil
 }
 
-// Admin does one operation with kadm.
 func (franz) Admin(ctx context.Context, req agent.Request) (res agent.Response, err error) {
 	cl, err := dial(req)
 	if err != nil {
@@ -153,5 +152,5 @@ func (franz) Admin(ctx context.Context, req agent.Request) (res agent.Response, 
 	default:
 		err = agent.ErrUnsupported
 	}
-	return res, coded(err)
+	return res, withCode(err)
 }

@@ -13,18 +13,18 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// answered is one record's answer on its way from kgo's callback to the load loop.
-type answered struct {
+// produceResult passes the outcome of one record from the produce callback to the load loop.
+type produceResult struct {
 	ack agent.Ack
 	err error
 }
 
-// Load sends at a steady rate, round the partitions, with kgo's default idempotent producer, which retries without end. The batch
-// size may be set by Config["batch.size"], to give two such clients different batching.
+// Load produces round-robin across partitions with the default idempotent producer, which retries forever.
+// Config["batch.size"] sets the maximum batch size.
 func (franz) Load(ctx context.Context, req agent.Request, emit func(agent.Event)) ([]int64, error) {
 	load := req.Load
 	if load == nil || len(load.First) == 0 || load.MaxInFlight <= 0 {
-		return nil, errors.New("load: no load described")
+		return nil, errors.New("load: missing or invalid parameters")
 	}
 	opts := []kgo.Opt{
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DefaultProduceTopic(req.Topic),
@@ -48,7 +48,7 @@ func (franz) Load(ctx context.Context, req agent.Request, emit func(agent.Event)
 	defer cl.Close()
 	var (
 		next     = append([]int64(nil), load.First...)
-		answers  = make(chan answered, load.MaxInFlight) // never blocks a callback: no more records are in flight
+		results  = make(chan produceResult, load.MaxInFlight) // large enough that callbacks never block
 		inFlight int
 	)
 	pace := agent.NewPacer(load.Rate)
@@ -57,37 +57,37 @@ func (franz) Load(ctx context.Context, req agent.Request, emit func(agent.Event)
 			p := int32(pace.Sent() % int64(len(next)))
 			ack := agent.Ack{Partition: p, Sequence: next[p]}
 			r := &kgo.Record{Partition: p, Value: agent.LoadValue(load.Name, p, next[p], load.Size)}
-			// The record's own context has no end: a cancelled load still waits for what it sent.
+			// Stopping the load must not cancel records in flight.
 			cl.Produce(context.WithoutCancel(ctx), r, func(done *kgo.Record, err error) {
 				ack.Offset = done.Offset
-				answers <- answered{ack, err}
+				results <- produceResult{ack, err}
 			})
 			next[p]++
 			inFlight++
 			pace.Count()
 		}
 		select {
-		case a := <-answers:
-			inFlight -= settle(a, answers, emit)
+		case a := <-results:
+			inFlight -= emitResults(a, results, emit)
 		case <-pace.Wait(inFlight < load.MaxInFlight):
 		case <-ctx.Done():
 		}
 	}
-	limit := time.NewTimer(agent.DrainLimit)
+	limit := time.NewTimer(agent.DrainTimeout)
 	defer limit.Stop()
 	for inFlight > 0 {
 		select {
-		case a := <-answers:
-			inFlight -= settle(a, answers, emit)
+		case a := <-results:
+			inFlight -= emitResults(a, results, emit)
 		case <-limit.C:
-			return next, fmt.Errorf("load: %d records without an answer after %v", inFlight, agent.DrainLimit)
+			return next, fmt.Errorf("load: %d records unacknowledged after %v", inFlight, agent.DrainTimeout)
 		}
 	}
 	return next, nil
 }
 
-// settle emits an answer and those already waiting behind it, and returns how many there were.
-func settle(a answered, answers <-chan answered, emit func(agent.Event)) int {
+// emitResults emits a and any results already queued, and returns their number.
+func emitResults(a produceResult, results <-chan produceResult, emit func(agent.Event)) int {
 	var acks []agent.Ack
 	for n := 1; ; n++ {
 		if a.err != nil {
@@ -101,7 +101,7 @@ func settle(a answered, answers <-chan answered, emit func(agent.Event)) int {
 			acks = append(acks, a.ack)
 		}
 		select {
-		case a = <-answers:
+		case a = <-results:
 			continue
 		default:
 		}

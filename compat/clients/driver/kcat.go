@@ -19,27 +19,24 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// kcat implements agent.Library with the command-line tool. Its librdkafka is Debian's, another than the two agents have.
+// kcat implements agent.Library by running the kcat command, which links the system's librdkafka.
 type kcat struct{}
 
 var _ agent.Library = kcat{}
 
-// Kcat serves kcat.
+// Kcat starts an in-process agent for kcat.
 func Kcat(ctx context.Context) (*Client, error) {
-	return Local(ctx, "kcat", kcat{}, Features{NoTimestamps: true, NoOffsets: true, TextOnly: true, NoCreate: true, EndsAlone: true, NoCooperative: "assigns partitions as a whole only"})
+	return Local(ctx, "kcat", kcat{}, Features{NoTimestamps: true, NoOffsets: true, TextOnly: true, NoCreate: true, EndsAlone: true, NoCooperative: "supports only eager rebalancing"})
 }
 
-// errUnsupported is the answer to what kcat cannot do.
-var errUnsupported = errors.New("kcat has no such operation")
-
-// kcatFormat prints one record: a line with offset, timestamp, key length, value length (-1 is null) and headers, then key and
-// value as they are and a line end.
+// kcatFormat is the output format for a record. The first line has the offset, timestamp, key length, value length
+// (-1 for null) and headers. The raw key and value follow, then a newline.
 const kcatFormat = `%o %T %K %S %h\n%k%s\n`
 
-// endWait shortens the empty fetch after which librdkafka reports the end of a partition.
-const endWait = "fetch.wait.max.ms=20"
+// shortFetchWait speeds up the empty fetch that librdkafka needs to detect the end of a partition.
+const shortFetchWait = "fetch.wait.max.ms=20"
 
-func command(ctx context.Context, req agent.Request, args ...string) *exec.Cmd {
+func kcatCommand(ctx context.Context, req agent.Request, args ...string) *exec.Cmd {
 	full := append([]string{"-b", req.Bootstrap}, args...)
 	for name, value := range req.Config {
 		full = append(full, "-X", name+"="+value)
@@ -49,14 +46,14 @@ func command(ctx context.Context, req agent.Request, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// run returns what kcat printed, or an error with what it said.
+// run runs a kcat command and returns its standard output. Errors include its standard error.
 func run(cmd *exec.Cmd) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("%s: %w: %s", strings.Join(cmd.Args, " "), err, strings.TrimSpace(stderr.String()))
 	}
-	// kcat reports a failed delivery or broker on standard error and may still exit with 0.
+	// kcat may exit with status 0 after reporting a delivery or broker error.
 	if text := stderr.String(); strings.Contains(text, "Delivery failed") || strings.Contains(text, "% ERROR") {
 		return nil, fmt.Errorf("%s: %s", strings.Join(cmd.Args, " "), strings.TrimSpace(text))
 	}
@@ -65,7 +62,7 @@ func run(cmd *exec.Cmd) ([]byte, error) {
 
 var kcatVersion = regexp.MustCompile(`Version ([0-9.]+) .*(librdkafka [0-9.]+)`)
 
-// Version is kcat's and its librdkafka's.
+// Version returns the versions of kcat and its librdkafka.
 func (kcat) Version() string {
 	out, _ := exec.Command("kcat", "-V").CombinedOutput()
 	if m := kcatVersion.FindSubmatch(out); m != nil {
@@ -74,13 +71,12 @@ func (kcat) Version() string {
 	return "kcat"
 }
 
-// Metadata is `kcat -L -J`.
 func (kcat) Metadata(ctx context.Context, req agent.Request) (*agent.Metadata, error) {
 	args := []string{"-L", "-J"}
 	if req.Topic != "" {
 		args = append(args, "-t", req.Topic)
 	}
-	out, err := run(command(ctx, req, args...))
+	out, err := run(kcatCommand(ctx, req, args...))
 	if err != nil {
 		return nil, err
 	}
@@ -127,17 +123,16 @@ func (kcat) Metadata(ctx context.Context, req agent.Request) (*agent.Metadata, e
 	return m, nil
 }
 
-// Create is not in kcat.
-func (kcat) Create(context.Context, agent.Request) error { return errUnsupported }
+func (kcat) Create(context.Context, agent.Request) error { return agent.ErrUnsupported }
 
-// Produce runs kcat once for each run of records that one command line can describe.
+// Produce runs kcat once for each sequence of records that need the same flags.
 func (kcat) Produce(ctx context.Context, req agent.Request) ([]int64, error) {
 	for rest := req.Records; len(rest) > 0; {
 		n := 1
-		for n < len(rest) && sameShape(rest[0], rest[n]) {
+		for n < len(rest) && sameFlags(rest[0], rest[n]) {
 			n++
 		}
-		if err := produceRun(ctx, req, rest[:n]); err != nil {
+		if err := produceLines(ctx, req, rest[:n]); err != nil {
 			return nil, err
 		}
 		rest = rest[n:]
@@ -145,14 +140,15 @@ func (kcat) Produce(ctx context.Context, req agent.Request) ([]int64, error) {
 	return nil, nil
 }
 
-// sameShape says whether two records can go through one kcat: same partition, headers, and kinds of null.
-func sameShape(a, b agent.Record) bool {
+// sameFlags reports whether one kcat invocation can produce both records. The partition, headers and null handling
+// are flags. In particular, -Z (null values) also turns empty keys into null.
+func sameFlags(a, b agent.Record) bool {
 	return a.Partition == b.Partition && (a.Key == nil) == (b.Key == nil) && (a.Value == nil) == (b.Value == nil) &&
 		reflect.DeepEqual(a.Headers, b.Headers)
 }
 
-// produceRun sends records of one shape as lines.
-func produceRun(ctx context.Context, req agent.Request, records []agent.Record) error {
+// produceLines produces records, one per input line, with a single kcat invocation.
+func produceLines(ctx context.Context, req agent.Request, records []agent.Record) error {
 	args := []string{"-P", "-t", req.Topic, "-p", strconv.Itoa(int(records[0].Partition)), "-X", "linger.ms=50"}
 	if req.Codec != "" {
 		args = append(args, "-z", req.Codec)
@@ -182,13 +178,13 @@ func produceRun(ctx context.Context, req agent.Request, records []agent.Record) 
 		lines.Write(r.Value)
 		lines.WriteByte('\n')
 	}
-	cmd := command(ctx, req, args...)
+	cmd := kcatCommand(ctx, req, args...)
 	cmd.Stdin = &lines
 	_, err := run(cmd)
 	return err
 }
 
-// Consume runs kcat to the end of each partition.
+// Consume runs kcat once per partition.
 func (kcat) Consume(ctx context.Context, req agent.Request) ([]agent.Record, error) {
 	from := "beginning"
 	if req.From != agent.FromBeginning {
@@ -196,8 +192,8 @@ func (kcat) Consume(ctx context.Context, req agent.Request) ([]agent.Record, err
 	}
 	var records []agent.Record
 	for _, p := range req.Assign {
-		out, err := run(command(ctx, req, "-C", "-t", req.Topic, "-p", strconv.Itoa(int(p)), "-o", from, "-e", "-q",
-			"-X", endWait, "-f", kcatFormat))
+		out, err := run(kcatCommand(ctx, req, "-C", "-t", req.Topic, "-p", strconv.Itoa(int(p)), "-o", from, "-e", "-q",
+			"-X", shortFetchWait, "-f", kcatFormat))
 		if err != nil {
 			return nil, err
 		}
@@ -217,7 +213,7 @@ func (kcat) Consume(ctx context.Context, req agent.Request) ([]agent.Record, err
 	return records, nil
 }
 
-// parseKcat reads one record in kcatFormat. A header value NULL is null: the suite writes no such text.
+// parseKcat reads one record in kcatFormat. It treats the header value "NULL" as null; no test produces that text.
 func parseKcat(r *bufio.Reader) (*agent.Record, error) {
 	line, err := r.ReadString('\n')
 	if err != nil {
@@ -243,7 +239,7 @@ func parseKcat(r *bufio.Reader) (*agent.Record, error) {
 		}
 	}
 	if end, err := r.ReadByte(); err != nil || end != '\n' {
-		return nil, fmt.Errorf("kcat record at offset %d is not ended by a line end", n[0])
+		return nil, fmt.Errorf("kcat record at offset %d lacks a trailing newline", n[0])
 	}
 	if fields[4] == "" {
 		return rec, nil
@@ -261,11 +257,10 @@ func parseKcat(r *bufio.Reader) (*agent.Record, error) {
 
 var kcatOffset = regexp.MustCompile(`\[\d+\] offset (-?\d+)`)
 
-// Offsets is `kcat -Q`.
 func (kcat) Offsets(ctx context.Context, req agent.Request) ([]int64, error) {
 	var offsets []int64
 	for _, at := range req.Times {
-		out, err := run(command(ctx, req, "-Q", "-t", fmt.Sprintf("%s:%d:%d", req.Topic, req.Partition, at)))
+		out, err := run(kcatCommand(ctx, req, "-Q", "-t", fmt.Sprintf("%s:%d:%d", req.Topic, req.Partition, at)))
 		if err != nil {
 			return nil, err
 		}
@@ -282,7 +277,7 @@ func (kcat) Offsets(ctx context.Context, req agent.Request) ([]int64, error) {
 	return offsets, nil
 }
 
-// Watermarks is `kcat -Q` with its two special times.
+// Watermarks looks up the special timestamps -2 (earliest) and -1 (latest).
 func (k kcat) Watermarks(ctx context.Context, req agent.Request) (first, next int64, err error) {
 	req.Times = []int64{-2, -1}
 	offsets, err := k.Offsets(ctx, req)
@@ -292,13 +287,13 @@ func (k kcat) Watermarks(ctx context.Context, req agent.Request) (first, next in
 	return offsets[0], offsets[1], nil
 }
 
-// Tail is `kcat -C -o end -u` on one partition; kcat says on standard error when it stands at the end.
+// Tail supports a single partition. It emits Ready when kcat logs that it has reached the end.
 func (kcat) Tail(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	if len(req.Assign) != 1 {
-		return errUnsupported
+		return agent.ErrUnsupported
 	}
 	req.Partition = req.Assign[0]
-	cmd := command(ctx, req, "-C", "-t", req.Topic, "-p", strconv.Itoa(int(req.Partition)), "-o", "end", "-u", "-f", kcatFormat)
+	cmd := kcatCommand(ctx, req, "-C", "-t", req.Topic, "-p", strconv.Itoa(int(req.Partition)), "-o", "end", "-u", "-f", kcatFormat)
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
@@ -324,7 +319,7 @@ func (kcat) Tail(ctx context.Context, req agent.Request, emit func(agent.Event))
 	for {
 		rec, err := parseKcat(r)
 		if err != nil {
-			break // the pipe ends with the process; how it ended is checked below
+			break // kcat exited; its status is checked below
 		}
 		rec.Partition = req.Partition
 		emit(agent.Event{Record: rec})
@@ -336,7 +331,6 @@ func (kcat) Tail(ctx context.Context, req agent.Request, emit func(agent.Event))
 	return nil
 }
 
-// Load is not in kcat.
 func (kcat) Load(context.Context, agent.Request, func(agent.Event)) ([]int64, error) {
-	return nil, errUnsupported
+	return nil, agent.ErrUnsupported
 }

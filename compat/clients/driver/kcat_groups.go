@@ -16,18 +16,18 @@ import (
 
 var _ agent.GroupLibrary = kcat{}
 
-// groupFormat is kcatFormat after the partition.
+// groupFormat is kcatFormat prefixed with the partition number.
 const groupFormat = "%p " + kcatFormat
 
-// kcatRebalance is the line in which kcat tells of a change, before it makes it.
+// Patterns for the line that kcat logs before it applies an assignment change.
 var (
 	kcatRebalance = regexp.MustCompile(`^% Group .* rebalanced \(memberid [^)]*\): (assigned|revoked):(.*)$`)
 	kcatPartition = regexp.MustCompile(`\[(\d+)\]`)
 )
 
-// Member is `kcat -G`. It commits by librdkafka's timer, which is set short when the request asks for commits, and when it gives
-// partitions up; SIGTERM makes it leave. Both outputs go into one pipe, in the order in which kcat's one thread writes them, so that a
-// record is never seen before the assignment that brought it.
+// Member runs `kcat -G`, which auto-commits periodically and on revocation, and leaves the group on SIGTERM.
+// Group.Commit only shortens the commit interval. Standard output and standard error share a pipe, so a record is
+// never seen before its partition's assignment.
 func (kcat) Member(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	g := req.Group
 	settings := map[string]string{"auto.offset.reset": "earliest", "log_level": "0"}
@@ -44,41 +44,41 @@ func (kcat) Member(ctx context.Context, req agent.Request, emit func(agent.Event
 		settings["session.timeout.ms"], settings["heartbeat.interval.ms"] = strconv.Itoa(g.SessionMS), strconv.Itoa(g.SessionMS/10)
 	}
 	req.Config = settings
-	cmd := command(ctx, req, "-G", g.ID, "-u", "-f", groupFormat, req.Topic)
-	owner := agent.NewOwner(emit)
+	cmd := kcatCommand(ctx, req, "-G", g.ID, "-u", "-f", groupFormat, req.Topic)
+	tracker := agent.NewAssignmentTracker(emit)
 	stopping := make(chan struct{})
 	cmd.Cancel = func() error {
 		close(stopping)
-		owner.RevokedAll()
+		tracker.RevokedAll()
 		return cmd.Process.Signal(syscall.SIGTERM)
 	}
 	cmd.WaitDelay = exitGrace
-	out, told := io.Pipe()
-	cmd.Stdout, cmd.Stderr = told, told
+	out, pipeWriter := io.Pipe()
+	cmd.Stdout, cmd.Stderr = pipeWriter, pipeWriter
 	if err := cmd.Start(); err != nil {
 		return err
 	}
 	ended := make(chan error, 1)
 	go func() {
 		err := cmd.Wait()
-		_ = told.CloseWithError(io.EOF) // never fails
+		_ = pipeWriter.CloseWithError(io.EOF) // never fails
 		ended <- err
 	}()
 	r := bufio.NewReader(out)
 	var failed error
 	for failed == nil {
-		failed = groupStep(r, owner, stopping)
+		failed = readGroupOutput(r, tracker, stopping)
 	}
 	_ = out.CloseWithError(failed) // never fails
 	err := <-ended
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // how it ended is not what was asked: it was told to
+		return nil //nolint:nilerr // the exit status is irrelevant after a requested stop
 	}
-	return errors.Join(fmt.Errorf("kcat ended by itself: %w", failed), err)
+	return errors.Join(fmt.Errorf("kcat exited unexpectedly: %w", failed), err)
 }
 
-// groupStep reads one line of either output: a record, a change of what the member owns, or something else that kcat says.
-func groupStep(r *bufio.Reader, owner *agent.Owner, stopping <-chan struct{}) error {
+// readGroupOutput reads one record or log line of `kcat -G` and reports records and assignment changes to tracker.
+func readGroupOutput(r *bufio.Reader, tracker *agent.AssignmentTracker, stopping <-chan struct{}) error {
 	first, err := r.Peek(1)
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func groupStep(r *bufio.Reader, owner *agent.Owner, stopping <-chan struct{}) er
 			return err
 		}
 		rec.Partition = int32(p)
-		owner.Record(*rec)
+		tracker.Record(*rec)
 		return nil
 	}
 	line, err := r.ReadString('\n')
@@ -117,19 +117,18 @@ func groupStep(r *bufio.Reader, owner *agent.Owner, stopping <-chan struct{}) er
 		partitions = append(partitions, int32(p))
 	}
 	select {
-	case <-stopping: // all of it was given up already
+	case <-stopping: // all partitions were already reported as revoked
 		return nil
 	default:
 	}
 	if m[1] == "assigned" {
-		owner.Assigned(partitions...)
+		tracker.Assigned(partitions...)
 	} else {
-		owner.Revoked(partitions...)
+		tracker.Revoked(partitions...)
 	}
 	return nil
 }
 
-// Admin is not in kcat.
 func (kcat) Admin(context.Context, agent.Request) (agent.Response, error) {
 	return agent.Response{}, agent.ErrUnsupported
 }

@@ -18,7 +18,7 @@ func TestParseKcat(t *testing.T) {
 	}{
 		{"plain", "0 100 1 2 \nkvv\n", []agent.Record{{Timestamp: 100, Key: []byte("k"), Value: []byte("vv")}}},
 		{"null and empty", "3 -1 -1 0 \n\n", []agent.Record{{Offset: 3, Timestamp: -1, Value: []byte{}}}},
-		{"lines within", "4 5 2 3 \na\nb\nc\n", []agent.Record{{Offset: 4, Timestamp: 5, Key: []byte("a\n"), Value: []byte("b\nc")}}},
+		{"embedded newlines", "4 5 2 3 \na\nb\nc\n", []agent.Record{{Offset: 4, Timestamp: 5, Key: []byte("a\n"), Value: []byte("b\nc")}}},
 		{"headers", "6 7 -1 -1 h=1,h=,n=NULL\n\n", []agent.Record{{Offset: 6, Timestamp: 7, Headers: []agent.Header{
 			{Key: "h", Value: []byte("1")}, {Key: "h", Value: []byte{}}, {Key: "n"},
 		}}}},
@@ -49,9 +49,9 @@ func TestParseKcat(t *testing.T) {
 	}
 }
 
-func TestGroupStep(t *testing.T) {
+func TestReadGroupOutput(t *testing.T) {
 	var events []agent.Event
-	owner := agent.NewOwner(func(e agent.Event) {
+	tracker := agent.NewAssignmentTracker(func(e agent.Event) {
 		e.At = 0
 		events = append(events, e)
 	})
@@ -65,7 +65,7 @@ func TestGroupStep(t *testing.T) {
 	stopping := make(chan struct{})
 	var err error
 	for err == nil {
-		err = groupStep(r, owner, stopping)
+		err = readGroupOutput(r, tracker, stopping)
 	}
 	if !errors.Is(err, io.EOF) {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func TestGroupStep(t *testing.T) {
 		t.Errorf("events %+v, want %+v", events, want)
 	}
 	close(stopping)
-	if err := groupStep(bufio.NewReader(strings.NewReader("% Group g rebalanced (memberid m): revoked: t [0]\n")), owner, stopping); err != nil || len(events) != len(want) {
-		t.Errorf("a revocation after the stop: %v, %d events, want none more", err, len(events)-len(want))
+	if err := readGroupOutput(bufio.NewReader(strings.NewReader("% Group g rebalanced (memberid m): revoked: t [0]\n")), tracker, stopping); err != nil || len(events) != len(want) {
+		t.Errorf("revocation after stop: error %v and %d new events, want neither", err, len(events)-len(want))
 	}
 }

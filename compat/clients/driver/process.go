@@ -12,20 +12,22 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// Rdkafka1 starts the agent over the old librdkafka. compat/install.sh builds it.
+// Rdkafka1 starts the agent for librdkafka 1.9.
 func Rdkafka1(ctx context.Context) (*Client, error) {
 	return start(ctx, "librdkafka 1", filepath.Join(harness.ModuleDir(), "bin", "rdkafka1"))
 }
 
-// Rdkafka2 starts the agent over the current librdkafka.
+// Rdkafka2 starts the agent for librdkafka 2.x.
 func Rdkafka2(ctx context.Context) (*Client, error) {
 	return start(ctx, "librdkafka 2", filepath.Join(harness.ModuleDir(), "bin", "rdkafka2"))
 }
 
-// Java starts the agent over Apache Kafka's Java clients.
+// Java starts the agent for the Apache Kafka Java clients.
 func Java(ctx context.Context) (*Client, error) {
-	// Refused fetch sessions are only logged, at info: case 48 looks for them.
-	c, err := start(ctx, "java", "java", append(JVMFlags(), "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.FetchSessionHandler=info", "-Xmx512m", "-cp", JavaClasspath(), "io.felixlog.compat.Agent")...)
+	// TestFetchSessions looks for fetch session errors, which the client only logs, at info level.
+	c, err := start(ctx, "java", "java", append(JVMFlags(),
+		"-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.FetchSessionHandler=info",
+		"-Xmx512m", "-cp", JavaClasspath(), "io.felixlog.compat.Agent")...)
 	if err != nil {
 		return nil, err
 	}
@@ -33,20 +35,20 @@ func Java(ctx context.Context) (*Client, error) {
 	return c, nil
 }
 
-// JVMFlags keep a short-lived JVM small and quick to start.
+// JVMFlags returns flags that reduce the memory use and startup time of a short-lived JVM.
 func JVMFlags() []string {
 	return []string{"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"}
 }
 
-// JavaClasspath is the Java agent and the jars of Apache Kafka.
+// JavaClasspath returns a class path with the Java agent and the Apache Kafka jars.
 func JavaClasspath() string {
 	return filepath.Join(harness.ModuleDir(), "bin", "java") + ":" + filepath.Join(harness.KafkaJars(), "*")
 }
 
-// exitGrace is how long a client may take to end once its input is closed.
+// exitGrace is how long an agent may take to exit before it is killed.
 const exitGrace = 10 * time.Second
 
-// start runs a program that speaks the line protocol on its standard input and output.
+// start runs an agent as a child process.
 func start(ctx context.Context, name, program string, args ...string) (*Client, error) {
 	logFile, err := os.CreateTemp("", "client-*.log")
 	if err != nil {
@@ -67,12 +69,12 @@ func start(ctx context.Context, name, program string, args ...string) (*Client, 
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%s (compat/install.sh builds the clients): %w", name, err)
 	}
-	end := func() error {
+	wait := func() error {
 		timer := time.AfterFunc(exitGrace, func() { _ = cmd.Process.Kill() })
 		defer timer.Stop()
 		return cmd.Wait()
 	}
-	c, err := open(ctx, name, in, out, end, logFile.Name())
+	c, err := open(ctx, name, in, out, wait, logFile.Name())
 	if err != nil {
 		return nil, err
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// Member uses the library's ConsumerGroup, on which its group Reader is built: that one does not tell what it owns. It commits what
-// it has read even when the request leaves that to the library, since a ConsumerGroup commits nothing by itself.
+// Member uses ConsumerGroup directly, because the higher-level Reader does not expose its assignment. It always
+// commits explicitly, because ConsumerGroup has no auto-commit.
 func (library) Member(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	g := req.Group
 	if g.Instance != "" {
@@ -21,7 +21,7 @@ func (library) Member(ctx context.Context, req agent.Request, emit func(agent.Ev
 	}
 	c := kafka.ConsumerGroupConfig{
 		ID: g.ID, Brokers: []string{req.Bootstrap}, Topics: []string{req.Topic}, StartOffset: kafka.FirstOffset, Dialer: dialer(),
-		Timeout: 20 * time.Second, ErrorLogger: kafka.LoggerFunc(complain),
+		Timeout: 20 * time.Second, ErrorLogger: kafka.LoggerFunc(logError),
 	}
 	switch g.Assignor {
 	case "":
@@ -39,59 +39,59 @@ func (library) Member(ctx context.Context, req agent.Request, emit func(agent.Ev
 	if err != nil {
 		return err
 	}
-	owner := agent.NewOwner(emit)
+	tracker := agent.NewAssignmentTracker(emit)
 	for ctx.Err() == nil {
 		gen, err := group.Next(ctx)
 		if err != nil {
 			if errors.Is(err, kafka.ErrGroupClosed) {
 				break
 			}
-			// A coordinator that is away is asked again by the library.
+			// The library retries while the coordinator is unavailable.
 			if ctx.Err() == nil {
-				complain("next generation: %v", err)
+				logError("next generation: %v", err)
 			}
 			continue
 		}
-		generation(gen, req, owner)
+		startGeneration(gen, req, tracker)
 	}
 	return group.Close()
 }
 
-// generation starts the reading of a generation's partitions; the library waits for all of it before it joins again or leaves.
-func generation(gen *kafka.Generation, req agent.Request, owner *agent.Owner) {
+// startGeneration starts consuming the partitions assigned in gen. The library waits for these consumers to stop
+// before it rejoins or leaves the group.
+func startGeneration(gen *kafka.Generation, req agent.Request, tracker *agent.AssignmentTracker) {
 	var partitions []int32
 	for _, a := range gen.Assignments[req.Topic] {
 		partitions = append(partitions, int32(a.ID))
 	}
-	owner.Assigned(partitions...)
+	tracker.Assigned(partitions...)
 	gen.Start(func(ctx context.Context) {
 		var wg sync.WaitGroup
 		for _, a := range gen.Assignments[req.Topic] {
-			wg.Go(func() { consume(ctx, gen, req, int32(a.ID), a.Offset, owner) })
+			wg.Go(func() { consume(ctx, gen, req, int32(a.ID), a.Offset, tracker) })
 		}
 		<-ctx.Done()
 		wg.Wait()
-		owner.RevokedAll()
+		tracker.RevokedAll()
 	})
 }
 
 // consume reads one partition until its generation ends.
-func consume(ctx context.Context, gen *kafka.Generation, req agent.Request, partition int32, from int64, owner *agent.Owner) {
-	r, err := reader(req, partition, from, 200*time.Millisecond)
+func consume(ctx context.Context, gen *kafka.Generation, req agent.Request, partition int32, from int64, tracker *agent.AssignmentTracker) {
+	r, err := newReader(req, partition, from, 200*time.Millisecond)
 	if err != nil {
-		return // SetOffset of a new reader fails only once it is closed
+		return // unreachable: SetOffset fails only on a closed reader
 	}
-	defer func() { _ = r.Close() }() // what was read is committed
+	defer func() { _ = r.Close() }()
 	read(ctx, r, func(m kafka.Message) {
-		owner.Record(record(m))
-		// A commit that a rebalance overtook is the next owner's to make again.
+		tracker.Record(toRecord(m))
+		// If a rebalance fails the commit, the next owner consumes the record again.
 		_ = gen.CommitOffsets(map[string]map[int]int64{req.Topic: {m.Partition: m.Offset + 1}})
 	})
 }
 
-// Admin does one operation with the request client.
 func (library) Admin(ctx context.Context, req agent.Request) (res agent.Response, err error) {
-	cl, end := client(req)
+	cl, end := newClient(req)
 	defer end()
 	switch req.Op {
 	case agent.OpDelete:
@@ -118,17 +118,16 @@ func (library) Admin(ctx context.Context, req agent.Request) (res agent.Response
 			err = deleted.Errors[req.Group.ID]
 		}
 	case agent.OpReset:
-		err = reset(ctx, cl, req)
+		err = resetOffsets(ctx, cl, req)
 	case agent.OpCommitted:
-		res.Offsets, err = committed(ctx, cl, req)
+		res.Offsets, err = committedOffsets(ctx, cl, req)
 	default:
 		err = agent.ErrUnsupported
 	}
-	return res, coded(err)
+	return res, withCode(err)
 }
 
-// describe asks for one group. The library decodes its members' subscriptions and fails at those newer than version 1, such as
-// franz-go's.
+// describe describes a group. It fails if a member's subscription is newer than version 1, as franz-go's is.
 func describe(ctx context.Context, cl *kafka.Client, id string) ([]agent.GroupInfo, error) {
 	described, err := cl.DescribeGroups(ctx, &kafka.DescribeGroupsRequest{GroupIDs: []string{id}})
 	if err != nil {
@@ -177,35 +176,35 @@ func configs(ctx context.Context, cl *kafka.Client, req agent.Request) (map[stri
 	return values, err
 }
 
-func reset(ctx context.Context, cl *kafka.Client, req agent.Request) error {
+func resetOffsets(ctx context.Context, cl *kafka.Client, req agent.Request) error {
 	var commits []kafka.OffsetCommit
 	for _, p := range req.Assign {
 		commits = append(commits, kafka.OffsetCommit{Partition: int(p), Offset: req.From})
 	}
-	answer, err := cl.OffsetCommit(ctx, &kafka.OffsetCommitRequest{
+	resp, err := cl.OffsetCommit(ctx, &kafka.OffsetCommitRequest{
 		GroupID: req.Group.ID, GenerationID: -1, Topics: map[string][]kafka.OffsetCommit{req.Topic: commits},
 	})
 	if err != nil {
 		return err
 	}
-	for _, p := range answer.Topics[req.Topic] {
+	for _, p := range resp.Topics[req.Topic] {
 		err = errors.Join(err, p.Error)
 	}
 	return err
 }
 
-func committed(ctx context.Context, cl *kafka.Client, req agent.Request) ([]int64, error) {
+func committedOffsets(ctx context.Context, cl *kafka.Client, req agent.Request) ([]int64, error) {
 	var partitions []int
 	for _, p := range req.Assign {
 		partitions = append(partitions, int(p))
 	}
-	answer, err := cl.OffsetFetch(ctx, &kafka.OffsetFetchRequest{GroupID: req.Group.ID, Topics: map[string][]int{req.Topic: partitions}})
+	resp, err := cl.OffsetFetch(ctx, &kafka.OffsetFetchRequest{GroupID: req.Group.ID, Topics: map[string][]int{req.Topic: partitions}})
 	if err != nil {
 		return nil, err
 	}
-	err = answer.Error
+	err = resp.Error
 	byPartition := map[int]int64{}
-	for _, p := range answer.Topics[req.Topic] {
+	for _, p := range resp.Topics[req.Topic] {
 		byPartition[p.Partition] = p.CommittedOffset
 		err = errors.Join(err, p.Error)
 	}
@@ -213,7 +212,7 @@ func committed(ctx context.Context, cl *kafka.Client, req agent.Request) ([]int6
 	for _, p := range partitions {
 		offset, ok := byPartition[p]
 		if !ok {
-			return nil, errors.Join(err, fmt.Errorf("no answer for partition %d", p))
+			return nil, errors.Join(err, fmt.Errorf("response is missing partition %d", p))
 		}
 		out = append(out, offset)
 	}

@@ -1,4 +1,4 @@
-// Command kafkago drives segmentio/kafka-go by the line protocol of package agent.
+// Command kafkago is the test agent for segmentio/kafka-go. See package agent for the protocol.
 package main
 
 import (
@@ -22,7 +22,7 @@ func main() {
 	}
 }
 
-// library implements agent.Library. It holds nothing: each call makes its own client.
+// library implements agent.Library with kafka-go.
 type library struct{}
 
 var (
@@ -30,7 +30,6 @@ var (
 	_ agent.GroupLibrary = library{}
 )
 
-// Version is the module's version.
 func (library) Version() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range info.Deps {
@@ -42,50 +41,49 @@ func (library) Version() string {
 	return "kafka-go"
 }
 
-// codecs by the names that all clients share.
+// codecs maps Request.Codec to the library's codecs.
 var codecs = map[string]kafka.Compression{
 	"none": 0, "gzip": kafka.Gzip, "snappy": kafka.Snappy, "lz4": kafka.Lz4, "zstd": kafka.Zstd,
 }
 
-// client is the library's request client. Its transport must be closed: until then it keeps a connection and asks for metadata on it.
-func client(req agent.Request) (cl *kafka.Client, end func()) {
+// newClient returns a client and a function that closes it. Until then, it stays connected and refreshes metadata.
+func newClient(req agent.Request) (cl *kafka.Client, end func()) {
 	transport := &kafka.Transport{MetadataTTL: time.Second, ClientID: "kafka-go-compat"}
 	return &kafka.Client{Addr: kafka.TCP(req.Bootstrap), Timeout: 10 * time.Second, Transport: transport}, transport.CloseIdleConnections
 }
 
-// dialer makes the connections of readers and group members.
+// dialer returns the dialer for readers and group members.
 func dialer() *kafka.Dialer {
 	return &kafka.Dialer{ClientID: "kafka-go-compat", Timeout: 10 * time.Second, DualStack: true}
 }
 
-// coded keeps Kafka's number of an error.
-func coded(err error) error {
-	var number kafka.Error
-	if errors.As(err, &number) {
-		return &agent.CodedError{Code: int(number), Err: err}
+// withCode wraps err in an agent.CodedError if it has a Kafka error code.
+func withCode(err error) error {
+	var code kafka.Error
+	if errors.As(err, &code) {
+		return &agent.CodedError{Code: int(code), Err: err}
 	}
 	var written kafka.WriteErrors
 	if errors.As(err, &written) {
 		for _, e := range written {
 			if e != nil {
-				return coded(e)
+				return withCode(e)
 			}
 		}
 	}
 	return err
 }
 
-// Metadata asks with the request client.
 func (library) Metadata(ctx context.Context, req agent.Request) (*agent.Metadata, error) {
-	ask := &kafka.MetadataRequest{}
+	metadataReq := &kafka.MetadataRequest{}
 	if req.Topic != "" {
-		ask.Topics = []string{req.Topic}
+		metadataReq.Topics = []string{req.Topic}
 	}
-	cl, end := client(req)
+	cl, end := newClient(req)
 	defer end()
-	m, err := cl.Metadata(ctx, ask)
+	m, err := cl.Metadata(ctx, metadataReq)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	out := &agent.Metadata{}
 	for _, b := range m.Brokers {
@@ -111,44 +109,43 @@ func (library) Metadata(ctx context.Context, req agent.Request) (*agent.Metadata
 	return out, nil
 }
 
-// Create makes one topic.
 func (library) Create(ctx context.Context, req agent.Request) error {
 	topic := kafka.TopicConfig{Topic: req.Topic, NumPartitions: int(req.Partitions), ReplicationFactor: 1}
 	for name, value := range req.Config {
 		topic.ConfigEntries = append(topic.ConfigEntries, kafka.ConfigEntry{ConfigName: name, ConfigValue: value})
 	}
-	cl, end := client(req)
+	cl, end := newClient(req)
 	defer end()
 	res, err := cl.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{topic}})
 	if err != nil {
-		return coded(err)
+		return withCode(err)
 	}
-	return coded(res.Errors[req.Topic])
+	return withCode(res.Errors[req.Topic])
 }
 
-// Offsets looks each time up; -1 is none.
+// Offsets returns -1 for a timestamp after the last record.
 func (library) Offsets(ctx context.Context, req agent.Request) ([]int64, error) {
 	var out []int64
 	for _, at := range req.Times {
-		conn, err := leader(ctx, req, req.Partition)
+		conn, err := dialLeader(ctx, req, req.Partition)
 		if err != nil {
 			return nil, err
 		}
 		offset, err := conn.ReadOffset(time.UnixMilli(at))
-		_ = conn.Close() // the answer is there
+		_ = conn.Close()
 		if err != nil {
-			return nil, coded(err)
+			return nil, withCode(err)
 		}
 		out = append(out, offset)
 	}
 	return out, nil
 }
 
-// leader connects to a partition's leader.
-func leader(ctx context.Context, req agent.Request, partition int32) (*kafka.Conn, error) {
+// dialLeader connects to a partition's leader.
+func dialLeader(ctx context.Context, req agent.Request, partition int32) (*kafka.Conn, error) {
 	conn, err := dialer().DialLeader(ctx, "tcp", req.Bootstrap, req.Topic, int(partition))
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(deadline); err != nil {
@@ -158,23 +155,21 @@ func leader(ctx context.Context, req agent.Request, partition int32) (*kafka.Con
 	return conn, nil
 }
 
-// Watermarks asks for both ends.
 func (library) Watermarks(ctx context.Context, req agent.Request) (first, next int64, err error) {
-	conn, err := leader(ctx, req, req.Partition)
+	conn, err := dialLeader(ctx, req, req.Partition)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer func() { _ = conn.Close() }() // the answer is there
+	defer func() { _ = conn.Close() }()
 	first, next, err = conn.ReadOffsets()
-	return first, next, coded(err)
+	return first, next, withCode(err)
 }
 
-// Load is not offered: the campaigns use other clients.
+// Load is not implemented because the campaigns generate load with other clients.
 func (library) Load(context.Context, agent.Request, func(agent.Event)) ([]int64, error) {
 	return nil, agent.ErrUnsupported
 }
 
-// Produce sends all records with one writer and waits for their answers.
 func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) {
 	codec, ok := codecs[req.Codec]
 	if req.Codec != "" && !ok {
@@ -190,7 +185,7 @@ func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) 
 	}
 	offsets := make([]int64, len(req.Records))
 	transport := &kafka.Transport{ClientID: "kafka-go-compat"}
-	defer transport.CloseIdleConnections() // the writer closes none that it was given
+	defer transport.CloseIdleConnections() // the writer does not close a caller's transport
 	w := &kafka.Writer{
 		Addr: kafka.TCP(req.Bootstrap), Topic: req.Topic, Compression: codec, RequiredAcks: acks, BatchTimeout: 100 * time.Millisecond,
 		Balancer: kafka.BalancerFunc(func(m kafka.Message, _ ...int) int { return m.Partition }),
@@ -216,10 +211,10 @@ func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) 
 	}
 	err := w.WriteMessages(ctx, messages...)
 	// Close waits for the completions.
-	return offsets, coded(errors.Join(err, w.Close()))
+	return offsets, withCode(errors.Join(err, w.Close()))
 }
 
-func record(m kafka.Message) agent.Record {
+func toRecord(m kafka.Message) agent.Record {
 	r := agent.Record{Partition: int32(m.Partition), Offset: m.Offset, Timestamp: m.Time.UnixMilli(), Key: m.Key, Value: m.Value}
 	for _, h := range m.Headers {
 		r.Headers = append(r.Headers, agent.Header{Key: h.Key, Value: h.Value})
@@ -227,21 +222,21 @@ func record(m kafka.Message) agent.Record {
 	return r
 }
 
-// roundTrip is what the library takes off a reader's MaxWait before it asks the broker to wait for so long. The whole of MaxWait is its
-// deadline for the answer: one that comes later ends the connection, and the reader begins anew. Of a MaxWait under a second it takes
-// off only a quarter, and a reader on a busy machine may then never get an answer at all.
+// roundTrip is the margin that kafka-go subtracts from MaxWait to get the broker's fetch wait. MaxWait itself is the
+// response deadline, after which the reader reconnects. Below one second the margin is only a quarter of MaxWait, so
+// on a busy machine every fetch may time out.
 const roundTrip = time.Second
 
-// complain logs what the library retries by itself.
-func complain(format string, args ...any) {
+// logError logs errors that the library retries internally.
+func logError(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, format+"\n", args...)
 }
 
-// reader reads one partition from an offset; the broker may wait for records for so long.
-func reader(req agent.Request, partition int32, from int64, wait time.Duration) (*kafka.Reader, error) {
+// newReader returns a reader of one partition that starts at offset from. wait is the broker's maximum fetch wait.
+func newReader(req agent.Request, partition int32, from int64, wait time.Duration) (*kafka.Reader, error) {
 	r := kafka.NewReader(kafka.ReaderConfig{
 		Brokers: []string{req.Bootstrap}, Topic: req.Topic, Partition: int(partition), MinBytes: 1, MaxBytes: 10 << 20, MaxWait: wait + roundTrip,
-		Dialer: dialer(), ReadBackoffMax: 200 * time.Millisecond, ErrorLogger: kafka.LoggerFunc(complain),
+		Dialer: dialer(), ReadBackoffMax: 200 * time.Millisecond, ErrorLogger: kafka.LoggerFunc(logError),
 	})
 	if err := r.SetOffset(from); err != nil {
 		return nil, errors.Join(err, r.Close())
@@ -249,11 +244,11 @@ func reader(req agent.Request, partition int32, from int64, wait time.Duration) 
 	return r, nil
 }
 
-// quietLimit is how long a partition must bring nothing before its last offsets count as without records: the reader does not tell
-// of control records and empty batches that it passes. The callers compare what they got with what they know to be there.
-const quietLimit = 5 * time.Second
+// idleTimeout is how long Consume waits for a record before assuming that the remaining offsets hold only control
+// records or empty batches, which the reader skips silently. The tests detect any missing records.
+const idleTimeout = 5 * time.Second
 
-// Consume reads each partition to the end that it has at the start.
+// Consume reads each partition up to its current end offset.
 func (l library) Consume(ctx context.Context, req agent.Request) ([]agent.Record, error) {
 	var records []agent.Record
 	for _, p := range req.Assign {
@@ -265,14 +260,14 @@ func (l library) Consume(ctx context.Context, req agent.Request) ([]agent.Record
 		if max(first, req.From) >= end {
 			continue
 		}
-		r, err := reader(req, p, max(first, req.From), 50*time.Millisecond)
+		r, err := newReader(req, p, max(first, req.From), 50*time.Millisecond)
 		if err != nil {
 			return nil, err
 		}
 		for next := int64(0); next < end; {
-			quiet, cancel := context.WithTimeout(ctx, quietLimit)
+			idle, cancel := context.WithTimeout(ctx, idleTimeout)
 			var m kafka.Message
-			m, err = r.ReadMessage(quiet)
+			m, err = r.ReadMessage(idle)
 			cancel()
 			if err != nil {
 				if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
@@ -280,17 +275,16 @@ func (l library) Consume(ctx context.Context, req agent.Request) ([]agent.Record
 				}
 				break
 			}
-			records = append(records, record(m))
+			records = append(records, toRecord(m))
 			next = m.Offset + 1
 		}
 		if err := errors.Join(err, r.Close()); err != nil {
-			return nil, coded(err)
+			return nil, withCode(err)
 		}
 	}
 	return records, nil
 }
 
-// Tail reads from the ends of the partitions until ctx ends.
 func (l library) Tail(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	wait := 500 * time.Millisecond
 	if value := req.Config["fetch.wait.max.ms"]; value != "" {
@@ -307,11 +301,11 @@ func (l library) Tail(ctx context.Context, req agent.Request, emit func(agent.Ev
 		if err != nil {
 			return err
 		}
-		r, err := reader(req, p, end, wait)
+		r, err := newReader(req, p, end, wait)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = r.Close() }() // nothing was committed
+		defer func() { _ = r.Close() }()
 		go read(ctx, r, func(m kafka.Message) {
 			select {
 			case messages <- m:
@@ -323,7 +317,7 @@ func (l library) Tail(ctx context.Context, req agent.Request, emit func(agent.Ev
 	for {
 		select {
 		case m := <-messages:
-			r := record(m)
+			r := toRecord(m)
 			emit(agent.Event{Record: &r})
 		case <-ctx.Done():
 			return nil
@@ -331,7 +325,7 @@ func (l library) Tail(ctx context.Context, req agent.Request, emit func(agent.Ev
 	}
 }
 
-// read hands a reader's messages on until ctx ends; while the broker is away the reader is asked again.
+// read calls each for every message until ctx is done, retrying after errors.
 func read(ctx context.Context, r *kafka.Reader, each func(kafka.Message)) {
 	for ctx.Err() == nil {
 		m, err := r.ReadMessage(ctx)

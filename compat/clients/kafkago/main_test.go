@@ -12,11 +12,11 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// silentBroker takes connections and answers nothing.
+// silentBroker accepts connections and never responds.
 type silentBroker struct {
 	net.Listener
-	open, taken atomic.Int64
-	wg          sync.WaitGroup
+	open, accepted atomic.Int64
+	wg             sync.WaitGroup
 }
 
 func listenSilent(t *testing.T) *silentBroker {
@@ -32,7 +32,7 @@ func listenSilent(t *testing.T) *silentBroker {
 			if err != nil {
 				return
 			}
-			b.taken.Add(1)
+			b.accepted.Add(1)
 			b.open.Add(1)
 			b.wg.Go(func() {
 				_, _ = io.Copy(io.Discard, conn) // ends when the client closes
@@ -44,8 +44,8 @@ func listenSilent(t *testing.T) *silentBroker {
 	return b
 }
 
-// TestCallsCloseTheirConnections: whatever a call opened is closed when it is over, and nothing dials any more. The library's transports
-// go on asking for metadata until they are closed, each on a connection of its own, which in hours of calls no server would bear.
+// A kafka-go transport keeps a connection and refreshes metadata until it is closed. Leaking one per call would
+// exhaust the server's connections during a soak test.
 func TestCallsCloseTheirConnections(t *testing.T) {
 	for name, call := range map[string]func(context.Context, agent.Request) error{
 		"metadata": func(ctx context.Context, req agent.Request) error { _, err := library{}.Metadata(ctx, req); return err },
@@ -54,7 +54,7 @@ func TestCallsCloseTheirConnections(t *testing.T) {
 		"admin":    func(ctx context.Context, req agent.Request) error { _, err := library{}.Admin(ctx, req); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel() // they mostly wait
+			t.Parallel()
 			b := listenSilent(t)
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
@@ -63,21 +63,21 @@ func TestCallsCloseTheirConnections(t *testing.T) {
 				Records: []agent.Record{{Value: []byte("v")}}, Group: &agent.Group{ID: "g"},
 			})
 			if err == nil {
-				t.Error("a broker that answers nothing was enough")
+				t.Error("call succeeded although the broker never responded")
 			}
 			for deadline := time.Now().Add(time.Minute); b.open.Load() > 0; time.Sleep(10 * time.Millisecond) {
 				if time.Now().After(deadline) {
 					t.Fatalf("%d connections are still open", b.open.Load())
 				}
 			}
-			taken := b.taken.Load()
-			if taken == 0 {
-				t.Error("nothing was dialled")
+			accepted := b.accepted.Load()
+			if accepted == 0 {
+				t.Error("the call never connected")
 			}
-			// The time of a few of the library's metadata requests. A busy machine can only make this miss something.
+			// Wait for several metadata refresh intervals. A slow machine can hide a leak but cannot fail the test.
 			time.Sleep(4 * time.Second)
-			if now := b.taken.Load(); now != taken {
-				t.Errorf("%d connections after the call was over", now-taken)
+			if now := b.accepted.Load(); now != accepted {
+				t.Errorf("%d connections were opened after the call returned", now-accepted)
 			}
 			b.Close()
 			b.wg.Wait()

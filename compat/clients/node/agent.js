@@ -1,5 +1,4 @@
-// Drives kafkajs by the line protocol of package agent: one JSON request a line on standard input, one JSON answer a line on
-// standard output, in order; a tail or member also writes events until it is stopped.
+// Test agent for kafkajs. The Go package compat/clients/agent documents the protocol.
 'use strict'
 
 const readline = require('readline')
@@ -25,9 +24,9 @@ class Unsupported extends Error {}
 const decode = text => (text === null || text === undefined ? null : Buffer.from(text, 'base64'))
 const encode = data => (data === null || data === undefined ? null : Buffer.from(data).toString('base64'))
 const write = message => process.stdout.write(JSON.stringify(message) + '\n')
-const pause = ms => new Promise(resolve => setTimeout(resolve, ms))
+const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
 
-// kafkajs keeps headers in an object: repeats of a name become a list.
+// kafkajs stores headers in an object, so repeated keys become an array.
 function headers(record) {
   const out = {}
   for (const h of record.headers || []) {
@@ -38,7 +37,7 @@ function headers(record) {
   return out
 }
 
-function node(partition, message) {
+function toRecord(partition, message) {
   const out = {
     partition, offset: Number(message.offset), timestamp: Number(message.timestamp), key: encode(message.key), value: encode(message.value),
   }
@@ -67,8 +66,7 @@ async function withAdmin(req, work) {
   }
 }
 
-// The range assignor of the consumer protocol, which kafkajs does not bring: neighbouring partitions for each member, in the order
-// of their ids.
+// kafkajs has no range assignor. This one gives each member a contiguous range of partitions, in member ID order.
 const range = ({ cluster }) => ({
   name: 'range',
   version: 0,
@@ -76,14 +74,14 @@ const range = ({ cluster }) => ({
     const ids = members.map(m => m.memberId).sort()
     const assignment = Object.fromEntries(ids.map(id => [id, {}]))
     for (const topic of topics) {
-      const interested = ids.filter(id => {
+      const subscribers = ids.filter(id => {
         const member = members.find(m => m.memberId === id)
         return AssignerProtocol.MemberMetadata.decode(member.memberMetadata).topics.includes(topic)
       })
       const partitions = cluster.findTopicPartitionMetadata(topic).map(p => p.partitionId).sort((a, b) => a - b)
-      const each = Math.floor(partitions.length / interested.length)
-      const extra = partitions.length % interested.length
-      interested.forEach((id, i) => {
+      const each = Math.floor(partitions.length / subscribers.length)
+      const extra = partitions.length % subscribers.length
+      subscribers.forEach((id, i) => {
         const from = i * each + Math.min(i, extra)
         assignment[id][topic] = partitions.slice(from, from + each + (i < extra ? 1 : 0))
       })
@@ -106,7 +104,7 @@ const operations = {
     try {
       topics = (await admin.fetchTopicMetadata(req.topic ? { topics: [req.topic] } : undefined)).topics
     } catch (e) {
-      // A topic without leaders, just created, is an error of the whole call.
+      // The whole call fails if a new topic has no leaders yet.
       if (!req.topic || !Number.isInteger(e.code)) throw e
       return { metadata: { brokers: [], topics: [{ name: req.topic, error: e.message, partitions: [] }] } }
     }
@@ -125,8 +123,8 @@ const operations = {
     const created = await admin.createTopics({
       waitForLeaders: false, topics: [{ topic: req.topic, numPartitions: req.partitions, replicationFactor: 1, configEntries }],
     })
-    // It says false, and not more, of a topic that is there already.
-    if (!created) throw Object.assign(new Error('the topic is there already'), { code: 36 })
+    // kafkajs returns false instead of TOPIC_ALREADY_EXISTS.
+    if (!created) throw Object.assign(new Error('topic already exists'), { code: 36 })
   }),
 
   async produce(req) {
@@ -140,20 +138,20 @@ const operations = {
         timestamp: r.timestamp ? String(r.timestamp) : undefined,
       }))
       const acks = config.acks === undefined || config.acks === 'all' ? -1 : Number(config.acks)
-      const answers = await producer.send({ topic: req.topic, acks, compression: codecs[req.codec || 'none'], messages })
-      // One answer a partition, with its first offset: the records went in order.
+      const results = await producer.send({ topic: req.topic, acks, compression: codecs[req.codec || 'none'], messages })
+      // Each result has the base offset of one partition, whose records are consecutive.
       const next = {}
-      for (const a of answers) next[a.partition] = Number(a.baseOffset)
+      for (const a of results) next[a.partition] = Number(a.baseOffset)
       return { offsets: messages.map(m => (m.partition in next ? next[m.partition]++ : -1)) }
     } finally {
       await producer.disconnect()
     }
   },
 
-  // kafkajs consumes in groups only: a group of its own, in which every partition is sought to where it shall start.
+  // kafkajs can consume only in a group, so create a unique group and seek each partition.
   async consume(req) {
     const ends = new Map()
-    const starts = new Map() // where the reading begins: at the end of a partition that nobody wants
+    const starts = new Map() // start offsets; partitions that were not requested start at their end
     await withAdmin(req, async admin => {
       for (const p of await admin.fetchTopicOffsets(req.topic)) {
         const first = Number(p.low)
@@ -181,14 +179,14 @@ const operations = {
         eachBatch: async ({ batch }) => {
           if (!req.assign.includes(batch.partition)) return
           for (const m of batch.messages) {
-            if (Number(m.offset) >= starts.get(batch.partition)) records.push(node(batch.partition, m))
+            if (Number(m.offset) >= starts.get(batch.partition)) records.push(toRecord(batch.partition, m))
           }
         },
       })
-      // The library has joined and asked for the first records, and throws away what comes of a partition that was sought meanwhile.
+      // The consumer is already fetching, but it discards in-flight records of a partition after a seek.
       for (const [partition, offset] of starts) consumer.seek({ topic: req.topic, partition, offset: String(offset) })
-      const late = pause(req.timeout_ms || 60000).then(() => { throw new Error(`${records.length} records; not at the end of ${[...ends.keys()]}`) })
-      await Promise.race([ended, crashed, late])
+      const timedOut = sleep(req.timeout_ms || 60000).then(() => { throw new Error(`${records.length} records; not at the end of ${[...ends.keys()]}`) })
+      await Promise.race([ended, crashed, timedOut])
     } finally {
       await consumer.disconnect()
     }
@@ -247,7 +245,7 @@ const operations = {
   }),
 }
 
-// A stream runs until stopped resolves.
+// Streaming operations, which run until the promise `stopped` resolves.
 const streams = {
   async member(req, stopped) {
     const g = req.group
@@ -281,14 +279,14 @@ const streams = {
       await consumer.run({
         autoCommit: !g.commit,
         eachMessage: async ({ partition, message }) => {
-          if (leaving) throw new Error('came while the member was leaving: the next owner gets it')
-          event({ record: node(partition, message) })
+          if (leaving) throw new Error('member is leaving; the next owner will consume this record')
+          event({ record: toRecord(partition, message) })
           if (g.commit) await consumer.commitOffsets([{ topic: req.topic, partition, offset: String(Number(message.offset) + 1) }])
         },
       })
       await stopped
     } finally {
-      // stop leaves the group: what comes from here on is not this member's any more.
+      // Report the revocation first, because stop leaves the group.
       leaving = true
       revoke()
       await consumer.stop()
@@ -297,7 +295,7 @@ const streams = {
   },
 }
 
-const ended = async work => {
+const respond = async work => {
   let res
   try {
     res = (await work()) || {}
@@ -321,13 +319,13 @@ async function main() {
     if (req.op in streams) {
       let resolve
       const stopped = new Promise(r => { resolve = r })
-      running = { stop: resolve, end: ended(() => streams[req.op](req, stopped)) }
+      running = { stop: resolve, end: respond(() => streams[req.op](req, stopped)) }
     } else if (req.op === 'stop') {
       await stop()
     } else if (req.op in operations) {
-      await ended(() => operations[req.op](req))
+      await respond(() => operations[req.op](req))
     } else {
-      write({ error: 'the library has no such call', unsupported: true, done: true })
+      write({ error: 'operation not supported by the library', unsupported: true, done: true })
     }
   }
   await stop()

@@ -1,7 +1,7 @@
-"""Drives one Kafka client library of Python by the line protocol of package agent: agent.py confluent|kafkapython|aiokafka.
+"""Test agent for the Python Kafka clients. Usage: agent.py confluent|kafkapython|aiokafka.
 
-One JSON request a line on standard input, one JSON answer a line on standard output, in order; a tail or member also writes events
-until it is stopped. Each library's module has a class Library with a method for each operation.
+The Go package compat/clients/agent documents the protocol. Each <name>_library module defines a Library class with one
+method per operation.
 """
 
 import base64
@@ -14,7 +14,7 @@ import time
 
 
 class Unsupported(Exception):
-    """The library has no such call."""
+    """The library does not support the operation."""
 
 
 def decode(text):
@@ -40,8 +40,8 @@ def timeout(req):
     return (req.get("timeout_ms") or 60_000) / 1000
 
 
-class Owner:
-    """Keeps what a group member owns and emits changes of it and records, with their time."""
+class AssignmentTracker:
+    """Tracks a group member's partitions and emits timestamped assignment changes and records."""
 
     def __init__(self, emit):
         self.emit = emit
@@ -61,7 +61,7 @@ class Owner:
         self.emit({"at": time.time_ns() // 1000, "owned": {"revoked": sorted(partitions)}})
 
     def end(self):
-        """The member is about to leave: what it owned is given up, and what the library says of a rebalance meanwhile counts no more."""
+        """Reports all partitions as revoked and ignores later rebalance callbacks. Call it before leaving."""
         if self.owned:
             self.revoked(list(self.owned))
         self.ended = True
@@ -84,7 +84,7 @@ class Server:
             self.out.write(json.dumps(message) + "\n")
             self.out.flush()
 
-    def answer(self, req, stop=None):
+    def handle(self, req, stop=None):
         res = {}
         try:
             op = req["op"]
@@ -100,8 +100,8 @@ class Server:
             else:
                 raise Unsupported("unknown operation " + op)
         except Unsupported as e:
-            res = {"error": str(e) or "the library has no such call", "unsupported": True}
-        except Exception as e:  # whatever a library throws is the answer
+            res = {"error": str(e) or "operation not supported by the library", "unsupported": True}
+        except Exception as e:  # report every exception to the driver
             res = {"error": f"{type(e).__name__}: {e}", "code": self.library.code(e)}
         res["done"] = True
         self.write(res)
@@ -111,12 +111,12 @@ class Server:
             req = json.loads(line)
             if req["op"] in ("tail", "member"):
                 self.stop = threading.Event()
-                self.thread = threading.Thread(target=self.answer, args=(req, self.stop))
+                self.thread = threading.Thread(target=self.handle, args=(req, self.stop))
                 self.thread.start()
             elif req["op"] == "stop":
                 self.end()
             else:
-                self.answer(req)
+                self.handle(req)
         self.end()
 
     def end(self):
@@ -128,12 +128,12 @@ class Server:
 
 def main():
     out = os.fdopen(os.dup(1), "w")
-    os.dup2(2, 1)  # whatever a library prints must not get between the answers
+    os.dup2(2, 1)  # keep library output out of the response stream
     library = importlib.import_module(sys.argv[1] + "_library").Library()
     Server(library, out).serve(sys.stdin)
 
 
 if __name__ == "__main__":
-    # The libraries import this module by its name; let them have this one.
+    # Make "import agent" in the library modules return this instance.
     sys.modules["agent"] = sys.modules["__main__"]
     main()

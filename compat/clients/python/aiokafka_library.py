@@ -1,4 +1,4 @@
-"""aiokafka. Each operation runs an event loop of its own."""
+"""Agent operations for aiokafka. Each runs in a new event loop."""
 
 import asyncio
 
@@ -9,7 +9,7 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.errors import CommitFailedError, KafkaError, for_code
 
-from agent import Owner, Unsupported, decode, headers, record, timeout
+from agent import AssignmentTracker, Unsupported, decode, headers, record, timeout
 
 SETTINGS = {
     "acks": ("acks", lambda v: v if v == "all" else int(v)),
@@ -21,12 +21,12 @@ SETTINGS = {
 def config(req, **defaults):
     c = dict(defaults, bootstrap_servers=req["bootstrap"])
     for name, value in (req.get("config") or {}).items():
-        mine, parse = SETTINGS[name]
-        c[mine] = parse(value)
+        option, parse = SETTINGS[name]
+        c[option] = parse(value)
     return c
 
 
-def node(m):
+def to_record(m):
     return record(m.partition, m.offset, m.timestamp, m.key, m.value, m.headers)
 
 
@@ -36,16 +36,16 @@ def check(code):
 
 
 class Listener(ConsumerRebalanceListener):
-    def __init__(self, owner):
-        self.owner = owner
+    def __init__(self, tracker):
+        self.tracker = tracker
 
     async def on_partitions_revoked(self, revoked):
-        # It is called before the first assignment too, with nothing.
+        # aiokafka also calls this with no partitions before the first assignment.
         if revoked:
-            self.owner.revoked([tp.partition for tp in revoked])
+            self.tracker.revoked([tp.partition for tp in revoked])
 
     async def on_partitions_assigned(self, assigned):
-        self.owner.assigned([tp.partition for tp in assigned])
+        self.tracker.assigned([tp.partition for tp in assigned])
 
 
 class Library:
@@ -89,8 +89,8 @@ class Library:
 
     def create(self, req):
         async def work(client):
-            answer = await client.create_topics([NewTopic(req["topic"], req["partitions"], 1, topic_configs=req.get("config") or {})])
-            for topic in answer.topic_errors:
+            response = await client.create_topics([NewTopic(req["topic"], req["partitions"], 1, topic_configs=req.get("config") or {})])
+            for topic in response.topic_errors:
                 check(topic[1])
         self.run(self.with_admin(req, work), req)
 
@@ -102,7 +102,7 @@ class Library:
             try:
                 sent = [await producer.send(req["topic"], value=decode(r["value"]), key=decode(r["key"]), headers=headers(r),
                                             partition=r["partition"], timestamp_ms=r["timestamp"] or None) for r in req["records"]]
-                # Without acknowledgements there is no metadata to return.
+                # With acks=0 there is no record metadata.
                 return {"offsets": [getattr(await f, "offset", -1) for f in sent]}
             finally:
                 await producer.stop()
@@ -118,7 +118,7 @@ class Library:
             records = []
             while [tp for tp in tps if await c.position(tp) < ends[tp]]:
                 for got in (await c.getmany(timeout_ms=100)).values():
-                    records.extend(node(m) for m in got)
+                    records.extend(to_record(m) for m in got)
             return {"records": records}
         return self.run(self.with_consumer(req, work), req)
 
@@ -147,7 +147,7 @@ class Library:
             while not stop.is_set():
                 for got in (await c.getmany(timeout_ms=100)).values():
                     for m in got:
-                        emit({"record": node(m)})
+                        emit({"record": to_record(m)})
         asyncio.run(self.with_consumer(req, work))
 
     def member(self, req, stop, emit):
@@ -163,22 +163,22 @@ class Library:
             c["session_timeout_ms"], c["heartbeat_interval_ms"] = g["session_ms"], g["session_ms"] // 10
 
         async def work():
-            consumer, owner = AIOKafkaConsumer(**config(req, **c)), Owner(emit)
-            consumer.subscribe([req["topic"]], listener=Listener(owner))
+            consumer, tracker = AIOKafkaConsumer(**config(req, **c)), AssignmentTracker(emit)
+            consumer.subscribe([req["topic"]], listener=Listener(tracker))
             await consumer.start()
             try:
                 while not stop.is_set():
                     got = await consumer.getmany(timeout_ms=100)
                     for records in got.values():
                         for m in records:
-                            owner.record(node(m))
+                            tracker.record(to_record(m))
                     if got and g.get("commit"):
                         try:
                             await consumer.commit()
                         except CommitFailedError:
-                            pass  # a commit that a rebalance overtook is the next owner's to make again
+                            pass  # after a rebalance, the next owner consumes the records again
             finally:
-                owner.end()
+                tracker.end()
                 await consumer.stop()
         asyncio.run(work())
 
@@ -187,10 +187,10 @@ class Library:
             raise Unsupported
         if req["op"] == "reset":
             return self.run(self.reset(req), req)
-        return self.run(self.with_admin(req, lambda client: self.do(client, req, req["op"], req["group"]["id"])), req)
+        return self.run(self.with_admin(req, lambda client: self.run_admin(client, req, req["op"], req["group"]["id"])), req)
 
     async def reset(self, req):
-        """The admin client cannot; a consumer that is no member commits."""
+        """Sets offsets through a manually assigned consumer, because the admin client cannot."""
         tps = [TopicPartition(req["topic"], p) for p in req["assign"]]
         c = AIOKafkaConsumer(bootstrap_servers=req["bootstrap"], group_id=req["group"]["id"], enable_auto_commit=False)
         await c.start()
@@ -200,19 +200,19 @@ class Library:
         finally:
             await c.stop()
 
-    async def do(self, client, req, op, group):
+    async def run_admin(self, client, req, op, group):
         if op == "delete":
-            answer = await client.delete_topics([req["topic"]])
-            for topic in answer.topic_error_codes:
+            response = await client.delete_topics([req["topic"]])
+            for topic in response.topic_error_codes:
                 check(topic[1])
         elif op == "alter":
-            for answer in await client.alter_configs([ConfigResource(ConfigResourceType.TOPIC, req["topic"], dict(req["config"]))]):
-                for resource in answer.resources:
+            for response in await client.alter_configs([ConfigResource(ConfigResourceType.TOPIC, req["topic"], dict(req["config"]))]):
+                for resource in response.resources:
                     check(resource[0])
         elif op == "configs":
             values = {}
-            for answer in await client.describe_configs([ConfigResource(ConfigResourceType.TOPIC, req["topic"])]):
-                for resource in answer.resources:
+            for response in await client.describe_configs([ConfigResource(ConfigResourceType.TOPIC, req["topic"])]):
+                for resource in response.resources:
                     check(resource[0])
                     values.update({entry[0]: entry[1] or "" for entry in resource[4]})
             return {"values": values}
@@ -220,8 +220,8 @@ class Library:
             return {"groups": [{"id": g[0]} for g in await client.list_consumer_groups()]}
         elif op == "describe":
             groups = []
-            for answer in await client.describe_consumer_groups([group]):
-                for g in answer.groups:
+            for response in await client.describe_consumer_groups([group]):
+                for g in response.groups:
                     check(g[0])
                     groups.append({"id": g[1], "state": g[2], "members": [m[1] for m in g[5]]})
             return {"groups": groups}

@@ -1,11 +1,11 @@
-"""confluent-kafka: librdkafka for Python."""
+"""Agent operations for confluent-kafka, the Python binding of librdkafka."""
 
 import time
 
 import confluent_kafka as ck
 from confluent_kafka import admin as ca
 
-from agent import Owner, Unsupported, decode, headers, record, timeout
+from agent import AssignmentTracker, Unsupported, decode, headers, record, timeout
 
 
 def config(req, **defaults):
@@ -19,7 +19,7 @@ def raise_error(error):
     raise ck.KafkaException(error)
 
 
-def node(m):
+def to_record(m):
     return record(m.partition(), m.offset(), m.timestamp()[1], m.key(), m.value(), m.headers())
 
 
@@ -48,7 +48,7 @@ class Library:
 
     def create(self, req):
         topic = ca.NewTopic(req["topic"], num_partitions=req["partitions"], replication_factor=1, config=req.get("config") or {})
-        client = self.client(req)  # held until the answer is here: the call does not
+        client = self.client(req)  # the future does not keep the client alive
         client.create_topics([topic])[req["topic"]].result(timeout(req))
 
     def produce(self, req):
@@ -73,11 +73,11 @@ class Library:
         if failed:
             raise_error(failed[0])
         if left:
-            raise TimeoutError(f"{left} records without an answer")
+            raise TimeoutError(f"{left} records unacknowledged")
         return {"offsets": offsets}
 
     def consumer(self, req):
-        # A group id is wanted even for partitions assigned by hand; nothing is committed under it.
+        # librdkafka requires a group ID even for manual assignment. Nothing is committed.
         return ck.Consumer(config(req, group_id="felix-compat-unused", enable_auto_commit=False, enable_partition_eof=True,
                                   auto_offset_reset="error", check_crcs=True, fetch_wait_max_ms=20))
 
@@ -94,7 +94,7 @@ class Library:
                 if m is None:
                     continue
                 if not m.error():
-                    records.append(node(m))
+                    records.append(to_record(m))
                 elif m.error().code() == ck.KafkaError._PARTITION_EOF:
                     ended.add(m.partition())
                 elif m.error().code() not in (ck.KafkaError._TRANSPORT, ck.KafkaError._ALL_BROKERS_DOWN, ck.KafkaError.COORDINATOR_NOT_AVAILABLE):
@@ -108,10 +108,10 @@ class Library:
         try:
             out = []
             for at in req["times"]:
-                answer = c.offsets_for_times([ck.TopicPartition(req["topic"], req.get("partition", 0), at)], timeout=20)[0]
-                if answer.error:
-                    raise_error(answer.error)
-                out.append(answer.offset)
+                response = c.offsets_for_times([ck.TopicPartition(req["topic"], req.get("partition", 0), at)], timeout=20)[0]
+                if response.error:
+                    raise_error(response.error)
+                out.append(response.offset)
             return {"offsets": out}
         finally:
             c.close()
@@ -133,7 +133,7 @@ class Library:
                 if m is None:
                     continue
                 if not m.error():
-                    emit({"record": node(m)})
+                    emit({"record": to_record(m)})
                 elif m.error().code() == ck.KafkaError._PARTITION_EOF and len(ended) < len(req["assign"]):
                     ended.add(m.partition())
                     if len(ended) == len(req["assign"]):
@@ -155,9 +155,9 @@ class Library:
             defaults["session_timeout_ms"] = g["session_ms"]
             defaults["heartbeat_interval_ms"] = g["session_ms"] // 10
         c = ck.Consumer(config(req, **defaults))
-        owner = Owner(emit)
-        revoked = lambda _, ps: owner.revoked([p.partition for p in ps])
-        c.subscribe([req["topic"]], on_assign=lambda _, ps: owner.assigned([p.partition for p in ps]), on_revoke=revoked, on_lost=revoked)
+        tracker = AssignmentTracker(emit)
+        revoked = lambda _, ps: tracker.revoked([p.partition for p in ps])
+        c.subscribe([req["topic"]], on_assign=lambda _, ps: tracker.assigned([p.partition for p in ps]), on_revoke=revoked, on_lost=revoked)
         try:
             while not stop.is_set():
                 m = c.poll(0.1)
@@ -167,17 +167,17 @@ class Library:
                     if m.error().fatal():
                         raise_error(m.error())
                     continue
-                owner.record(node(m))
+                tracker.record(to_record(m))
                 if g.get("commit"):
                     try:
                         c.commit(m, asynchronous=False)
                     except ck.KafkaException as e:
-                        # A commit that a rebalance overtook is the next owner's to make again.
+                        # If a rebalance fails the commit, the next owner consumes the records again.
                         if e.args[0].code() not in (ck.KafkaError.ILLEGAL_GENERATION, ck.KafkaError.UNKNOWN_MEMBER_ID,
                                                     ck.KafkaError.REBALANCE_IN_PROGRESS, ck.KafkaError._STATE):
                             raise
         finally:
-            owner.end()
+            tracker.end()
             c.close()
 
     def admin(self, req):
@@ -204,14 +204,14 @@ class Library:
             client.delete_consumer_groups([group])[group].result(20)
         elif op == "reset":
             tps = [ck.TopicPartition(req["topic"], p, req.get("from", 0)) for p in req["assign"]]
-            answer = client.alter_consumer_group_offsets([ck.ConsumerGroupTopicPartitions(group, tps)])[group].result(20)
-            for tp in answer.topic_partitions:
+            response = client.alter_consumer_group_offsets([ck.ConsumerGroupTopicPartitions(group, tps)])[group].result(20)
+            for tp in response.topic_partitions:
                 if tp.error:
                     raise_error(tp.error)
         elif op == "committed":
             tps = [ck.TopicPartition(req["topic"], p) for p in req["assign"]]
-            answer = client.list_consumer_group_offsets([ck.ConsumerGroupTopicPartitions(group, tps)])[group].result(20)
-            byp = {tp.partition: tp.offset for tp in answer.topic_partitions}
-            return {"offsets": [max(-1, byp[p]) for p in req["assign"]]}
+            response = client.list_consumer_group_offsets([ck.ConsumerGroupTopicPartitions(group, tps)])[group].result(20)
+            by_partition = {tp.partition: tp.offset for tp in response.topic_partitions}
+            return {"offsets": [max(-1, by_partition[p]) for p in req["assign"]]}
         else:
             raise Unsupported

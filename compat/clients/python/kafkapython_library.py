@@ -1,4 +1,4 @@
-"""kafka-python."""
+"""Agent operations for kafka-python."""
 
 import time
 
@@ -10,9 +10,9 @@ from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.errors import CommitFailedError, KafkaError, RebalanceInProgressError
 from kafka.structs import OffsetAndMetadata
 
-from agent import Owner, Unsupported, decode, headers, record, timeout
+from agent import AssignmentTracker, Unsupported, decode, headers, record, timeout
 
-# Settings of a request, in the names that the cases use.
+# Maps a request's config names to kafka-python options and their parsers.
 SETTINGS = {
     "acks": ("acks", lambda v: v if v == "all" else int(v)),
     "enable.idempotence": ("enable_idempotence", lambda v: v == "true"),
@@ -24,26 +24,26 @@ ASSIGNORS = {"range": RangePartitionAssignor, "cooperative-sticky": CooperativeS
 def config(req, **defaults):
     c = dict(defaults, bootstrap_servers=req["bootstrap"])
     for name, value in (req.get("config") or {}).items():
-        mine, parse = SETTINGS[name]
-        c[mine] = parse(value)
+        option, parse = SETTINGS[name]
+        c[option] = parse(value)
     if c.get("acks") == 0 or c.get("acks") == 1:
         c["enable_idempotence"] = False
     return c
 
 
-def node(m):
+def to_record(m):
     return record(m.partition, m.offset, m.timestamp, m.key, m.value, m.headers)
 
 
 class Listener(ConsumerRebalanceListener):
-    def __init__(self, owner):
-        self.owner = owner
+    def __init__(self, tracker):
+        self.tracker = tracker
 
     def on_partitions_revoked(self, revoked):
-        self.owner.revoked([tp.partition for tp in revoked])
+        self.tracker.revoked([tp.partition for tp in revoked])
 
     def on_partitions_assigned(self, assigned):
-        self.owner.assigned([tp.partition for tp in assigned])
+        self.tracker.assigned([tp.partition for tp in assigned])
 
     def on_partitions_lost(self, lost):
         self.on_partitions_revoked(lost)
@@ -109,7 +109,7 @@ class Library:
                 if time.monotonic() > deadline:
                     raise TimeoutError(f"{len(records)} records, at {[c.position(tp) for tp in tps]}, ends {ends}")
                 for got in c.poll(100).values():
-                    records.extend(node(m) for m in got)
+                    records.extend(to_record(m) for m in got)
             return {"records": records}
         finally:
             c.close()
@@ -144,7 +144,7 @@ class Library:
             while not stop.is_set():
                 for got in c.poll(100).values():
                     for m in got:
-                        emit({"record": node(m)})
+                        emit({"record": to_record(m)})
         finally:
             c.close()
 
@@ -157,42 +157,42 @@ class Library:
             c["group_instance_id"] = g["instance"]
         if g.get("session_ms"):
             c["session_timeout_ms"], c["heartbeat_interval_ms"] = g["session_ms"], g["session_ms"] // 10
-        consumer, owner = KafkaConsumer(**config(req, **c)), Owner(emit)
-        consumer.subscribe([req["topic"]], listener=Listener(owner))
-        # The topic must be known before the first join: a leader that learns of it later joins anew, and if that poll ends before the
-        # answer comes, the library never looks at it (need_rejoin compares the metadata of the assignment, which the join has renewed).
-        # The member then stays without partitions and without heartbeats.
+        consumer, tracker = KafkaConsumer(**config(req, **c)), AssignmentTracker(emit)
+        consumer.subscribe([req["topic"]], listener=Listener(tracker))
+        # Load the topic's metadata before joining. Otherwise the leader rejoins when the metadata arrives. If poll
+        # returns during that join, need_rejoin is already false and the library never processes the response, which
+        # leaves the member without partitions or heartbeats.
         consumer.partitions_for_topic(req["topic"])
         try:
             while not stop.is_set():
                 got = consumer.poll(100)
                 for records in got.values():
                     for m in records:
-                        owner.record(node(m))
+                        tracker.record(to_record(m))
                 if got and g.get("commit"):
                     try:
                         consumer.commit()
                     except (CommitFailedError, RebalanceInProgressError):
-                        pass  # a commit that a rebalance overtook is the next owner's to make again
+                        pass  # after a rebalance, the next owner consumes the records again
         finally:
-            owner.end()
+            tracker.end()
             consumer.close()
 
     def admin(self, req):
         client = self.client(req)
         try:
-            return self.do(client, req, req["op"], req["group"]["id"])
+            return self.run_admin(client, req, req["op"], req["group"]["id"])
         finally:
             client.close()
 
-    def do(self, client, req, op, group):
+    def run_admin(self, client, req, op, group):
         if op == "delete":
             client.delete_topics([req["topic"]])
         elif op == "alter":
             client.alter_configs([ConfigResource(ConfigResourceType.TOPIC, req["topic"], dict(req["config"]))])
         elif op == "configs":
-            answer = client.describe_configs([ConfigResource(ConfigResourceType.TOPIC, req["topic"], None)], config_filter="all")
-            entries = answer["topic"][req["topic"]]
+            response = client.describe_configs([ConfigResource(ConfigResourceType.TOPIC, req["topic"], None)], config_filter="all")
+            entries = response["topic"][req["topic"]]
             return {"values": {n: str(e["value"] if isinstance(e, dict) else e) for n, e in entries.items()}}
         elif op == "groups":
             return {"groups": [{"id": g["group_id"], "state": g.get("group_state") or ""} for g in client.list_groups()]}

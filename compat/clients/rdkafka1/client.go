@@ -11,21 +11,20 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// library implements agent.Library. It holds nothing: each call makes its own client.
+// library implements agent.Library with confluent-kafka-go.
 type library struct{}
 
 var _ agent.Library = library{}
 
-// callTimeoutMS bounds each blocking call into librdkafka that takes a limit of its own.
+// callTimeoutMS is the timeout for blocking librdkafka calls.
 const callTimeoutMS = 20_000
 
-// Version is librdkafka's own version.
 func (library) Version() string {
 	_, version := kafka.LibraryVersion()
 	return "librdkafka " + version
 }
 
-// config is the client configuration of a request over some defaults.
+// config returns defaults overridden by req.Config.
 func config(req agent.Request, defaults kafka.ConfigMap) *kafka.ConfigMap {
 	m := kafka.ConfigMap{"bootstrap.servers": req.Bootstrap}
 	for name, value := range defaults {
@@ -37,8 +36,8 @@ func config(req agent.Request, defaults kafka.ConfigMap) *kafka.ConfigMap {
 	return &m
 }
 
-// coded keeps librdkafka's number of an error; its own (local) errors are negative.
-func coded(err error) error {
+// withCode wraps a librdkafka error in an agent.CodedError. Client-side errors have negative codes.
+func withCode(err error) error {
 	var kerr kafka.Error
 	if errors.As(err, &kerr) {
 		return &agent.CodedError{Code: int(kerr.Code()), Err: err}
@@ -46,7 +45,7 @@ func coded(err error) error {
 	return err
 }
 
-// Metadata asks with the admin client, which needs no group id.
+// Metadata uses the admin client, which needs no group ID.
 func (library) Metadata(_ context.Context, req agent.Request) (*agent.Metadata, error) {
 	admin, err := kafka.NewAdminClient(config(req, nil))
 	if err != nil {
@@ -59,7 +58,7 @@ func (library) Metadata(_ context.Context, req agent.Request) (*agent.Metadata, 
 	}
 	m, err := admin.GetMetadata(topic, topic == nil, callTimeoutMS)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	out := &agent.Metadata{}
 	for _, b := range m.Brokers {
@@ -78,9 +77,8 @@ func (library) Metadata(_ context.Context, req agent.Request) (*agent.Metadata, 
 	return out, nil
 }
 
-// Create makes one topic with the admin client.
 func (library) Create(ctx context.Context, req agent.Request) error {
-	// The request's Config is the topic's here, not the client's.
+	// Here req.Config holds topic configs, not client settings.
 	admin, err := kafka.NewAdminClient(&kafka.ConfigMap{"bootstrap.servers": req.Bootstrap})
 	if err != nil {
 		return fmt.Errorf("admin client: %w", err)
@@ -90,17 +88,16 @@ func (library) Create(ctx context.Context, req agent.Request) error {
 		Topic: req.Topic, NumPartitions: int(req.Partitions), ReplicationFactor: 1, Config: req.Config,
 	}})
 	if err != nil {
-		return coded(err)
+		return withCode(err)
 	}
 	for _, r := range results {
 		if r.Error.Code() != kafka.ErrNoError {
-			return coded(r.Error)
+			return withCode(r.Error)
 		}
 	}
 	return nil
 }
 
-// Produce sends all records with one producer and waits for their delivery reports.
 func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) {
 	defaults := kafka.ConfigMap{"acks": "all", "linger.ms": 100}
 	if req.Codec != "" {
@@ -114,7 +111,7 @@ func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) 
 	reports := make(chan kafka.Event, len(req.Records))
 	for i, r := range req.Records {
 		if err := producer.Produce(message(req.Topic, r, i), reports); err != nil {
-			return nil, coded(err)
+			return nil, withCode(err)
 		}
 	}
 	offsets := make([]int64, len(req.Records))
@@ -126,12 +123,12 @@ func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) 
 				return nil, fmt.Errorf("unexpected event %v", event)
 			}
 			if m.TopicPartition.Error != nil {
-				return nil, coded(m.TopicPartition.Error)
+				return nil, withCode(m.TopicPartition.Error)
 			}
 			offsets[m.Opaque.(int)] = int64(m.TopicPartition.Offset)
 		case event := <-producer.Events():
 			if kerr, ok := event.(kafka.Error); ok && kerr.IsFatal() {
-				return nil, coded(kerr)
+				return nil, withCode(kerr)
 			}
 		case <-ctx.Done():
 			return nil, fmt.Errorf("wait for delivery: %w", context.Cause(ctx))
@@ -140,7 +137,7 @@ func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) 
 	return offsets, nil
 }
 
-// message is one record for librdkafka; opaque comes back with its delivery report.
+// message converts r to a librdkafka message. opaque is returned in the delivery report.
 func message(topic string, r agent.Record, opaque any) *kafka.Message {
 	m := &kafka.Message{
 		TopicPartition: kafka.TopicPartition{Topic: &topic, Partition: r.Partition},
@@ -157,18 +154,18 @@ func message(topic string, r agent.Record, opaque any) *kafka.Message {
 	return m
 }
 
-// Load sends at a steady rate, round the partitions, with an idempotent producer that never gives a record up.
+// Load produces round-robin across partitions with an idempotent producer that retries forever.
 func (library) Load(ctx context.Context, req agent.Request, emit func(agent.Event)) ([]int64, error) {
 	load := req.Load
 	if load == nil || len(load.First) == 0 || load.MaxInFlight <= 0 {
-		return nil, errors.New("load: no load described")
+		return nil, errors.New("load: missing or invalid parameters")
 	}
 	producer, err := kafka.NewProducer(config(req, kafka.ConfigMap{
 		"enable.idempotence": true,
 		"acks":               "all",
 		"linger.ms":          5,
-		"message.timeout.ms": 0, // never
-		// A killed broker comes back within a second or two; do not back off past that.
+		"message.timeout.ms": 0, // no timeout
+		// A killed broker restarts within two seconds, so keep the backoff short.
 		"reconnect.backoff.max.ms":           500,
 		"topic.metadata.refresh.interval.ms": 1000,
 	}))
@@ -181,9 +178,9 @@ func (library) Load(ctx context.Context, req agent.Request, emit func(agent.Even
 		reports  = make(chan kafka.Event, load.MaxInFlight)
 		inFlight int
 	)
-	settle := func(event kafka.Event) {
+	handleReport := func(event kafka.Event) {
 		inFlight--
-		acks := settleReports(event, reports, &inFlight, emit)
+		acks := drainReports(event, reports, &inFlight, emit)
 		if len(acks) > 0 {
 			emit(agent.Event{Acks: acks})
 		}
@@ -196,7 +193,7 @@ func (library) Load(ctx context.Context, req agent.Request, emit func(agent.Even
 			record := agent.Record{Partition: p, Value: value}
 			err := producer.Produce(message(req.Topic, record, agent.Ack{Partition: p, Sequence: next[p]}), reports)
 			if err != nil {
-				return next, coded(fmt.Errorf("produce: %w", err))
+				return next, withCode(fmt.Errorf("produce: %w", err))
 			}
 			next[p]++
 			inFlight++
@@ -204,31 +201,31 @@ func (library) Load(ctx context.Context, req agent.Request, emit func(agent.Even
 		}
 		select {
 		case event := <-reports:
-			settle(event)
+			handleReport(event)
 		case event := <-producer.Events():
 			if kerr, ok := event.(kafka.Error); ok && kerr.IsFatal() {
-				return next, coded(fmt.Errorf("fatal: %w", kerr))
+				return next, withCode(fmt.Errorf("fatal: %w", kerr))
 			}
 		case <-pace.Wait(inFlight < load.MaxInFlight):
 		case <-ctx.Done():
 		}
 	}
-	limit := time.NewTimer(agent.DrainLimit)
+	limit := time.NewTimer(agent.DrainTimeout)
 	defer limit.Stop()
 	for inFlight > 0 {
 		select {
 		case event := <-reports:
-			settle(event)
+			handleReport(event)
 		case <-producer.Events():
 		case <-limit.C:
-			return next, fmt.Errorf("load: %d records without an answer after %v", inFlight, agent.DrainLimit)
+			return next, fmt.Errorf("load: %d records unacknowledged after %v", inFlight, agent.DrainTimeout)
 		}
 	}
 	return next, nil
 }
 
-// settleReports turns a delivery report, and those already waiting behind it, into acknowledgements.
-func settleReports(event kafka.Event, reports <-chan kafka.Event, inFlight *int, emit func(agent.Event)) []agent.Ack {
+// drainReports processes event and any delivery reports already queued. It emits failures and returns the acks.
+func drainReports(event kafka.Event, reports <-chan kafka.Event, inFlight *int, emit func(agent.Event)) []agent.Ack {
 	var acks []agent.Ack
 	for {
 		m, ok := event.(*kafka.Message)

@@ -8,7 +8,7 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// groupAdmin is what librdkafka 1.9 did not have yet.
+// groupAdmin returns ErrUnsupported because this version of the library has no group admin API.
 func groupAdmin(context.Context, *kafka.AdminClient, agent.Request) (agent.Response, error) {
 	return agent.Response{}, agent.ErrUnsupported
 }

@@ -1,6 +1,8 @@
-// Command rdkafka1 drives the librdkafka inside confluent-kafka-go v1.9.2 (librdkafka 1.9.2, the age of Debian's and of many
-// frozen deployments) by the line protocol of package agent. rdkafka2 is the same program over a current librdkafka; its client.go,
-// consumer.go and member.go are generated from these by `go generate`, so that both do the same.
+// Command rdkafka1 is the test agent for librdkafka 1.9.2, which is bundled with confluent-kafka-go v1.9.2 and still
+// widely deployed. See package agent for the protocol.
+//
+// Two versions of librdkafka cannot be linked into one binary, so rdkafka2 is a separate program. `go generate`
+// copies the shared source files there.
 package main
 
 import (

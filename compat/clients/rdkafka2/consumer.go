@@ -12,12 +12,12 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// pollMS is how long one poll may block; it bounds how late a cancelled context is seen.
+// pollMS is the poll timeout, which limits the delay in noticing cancellation.
 const pollMS = 100
 
-// consumer makes a consumer that is only ever assigned by hand. librdkafka's consumer wants a group id even then; nothing is
-// committed under it.
-func consumer(req agent.Request) (*kafka.Consumer, error) {
+// newConsumer returns a consumer for manual assignment. librdkafka requires a group ID even though nothing is
+// committed.
+func newConsumer(req agent.Request) (*kafka.Consumer, error) {
 	c, err := kafka.NewConsumer(config(req, kafka.ConfigMap{
 		"group.id":             "felix-compat-unused",
 		"enable.auto.commit":   false,
@@ -34,11 +34,11 @@ func consumer(req agent.Request) (*kafka.Consumer, error) {
 
 // Consume assigns the partitions and reads each until librdkafka reports its end.
 func (library) Consume(ctx context.Context, req agent.Request) ([]agent.Record, error) {
-	c, err := consumer(req)
+	c, err := newConsumer(req)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = c.Close() }() // nothing was committed
+	defer func() { _ = c.Close() }()
 	from := kafka.Offset(req.From)
 	if req.From == agent.FromBeginning {
 		from = kafka.OffsetBeginning
@@ -48,7 +48,7 @@ func (library) Consume(ctx context.Context, req agent.Request) ([]agent.Record, 
 		assignment = append(assignment, kafka.TopicPartition{Topic: &req.Topic, Partition: p, Offset: from})
 	}
 	if err := c.Assign(assignment); err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	var records []agent.Record
 	ended := map[int32]bool{}
@@ -59,23 +59,23 @@ func (library) Consume(ctx context.Context, req agent.Request) ([]agent.Record, 
 		switch e := c.Poll(pollMS).(type) {
 		case *kafka.Message:
 			if e.TopicPartition.Error != nil {
-				return nil, coded(e.TopicPartition.Error)
+				return nil, withCode(e.TopicPartition.Error)
 			}
-			records = append(records, record(e))
+			records = append(records, toRecord(e))
 		case kafka.PartitionEOF:
 			ended[e.Partition] = true
 		case kafka.Error:
-			// Errors of the client as a whole are hints (a broker went away, a coordinator was refused); only fatal ones end it.
+			// Other errors, such as a lost connection, are informational and librdkafka recovers from them.
 			if e.IsFatal() || e.Code() == kafka.ErrUnknownTopicOrPart || e.Code() == kafka.ErrAutoOffsetReset {
-				return nil, coded(e)
+				return nil, withCode(e)
 			}
 		}
 	}
 	return records, nil
 }
 
-// record is one consumed message in the protocol's form.
-func record(m *kafka.Message) agent.Record {
+// toRecord converts a consumed message to an agent.Record.
+func toRecord(m *kafka.Message) agent.Record {
 	r := agent.Record{
 		Partition: m.TopicPartition.Partition,
 		Offset:    int64(m.TopicPartition.Offset),
@@ -89,64 +89,62 @@ func record(m *kafka.Message) agent.Record {
 	return r
 }
 
-// Offsets looks the times up in one request.
 func (library) Offsets(_ context.Context, req agent.Request) ([]int64, error) {
-	c, err := consumer(req)
+	c, err := newConsumer(req)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = c.Close() }() // nothing was committed
+	defer func() { _ = c.Close() }()
 	var out []int64
 	for _, at := range req.Times {
-		// One partition may stand only once in a lookup, hence one lookup a time.
-		answers, err := c.OffsetsForTimes([]kafka.TopicPartition{{Topic: &req.Topic, Partition: req.Partition, Offset: kafka.Offset(at)}}, callTimeoutMS)
+		// A partition may appear only once per request, so look up each timestamp separately.
+		results, err := c.OffsetsForTimes([]kafka.TopicPartition{{Topic: &req.Topic, Partition: req.Partition, Offset: kafka.Offset(at)}}, callTimeoutMS)
 		if err != nil {
-			return nil, coded(err)
+			return nil, withCode(err)
 		}
-		if len(answers) != 1 {
-			return nil, fmt.Errorf("%d answers for one time", len(answers))
+		if len(results) != 1 {
+			return nil, fmt.Errorf("got %d results for one timestamp", len(results))
 		}
-		if answers[0].Error != nil {
-			return nil, coded(answers[0].Error)
+		if results[0].Error != nil {
+			return nil, withCode(results[0].Error)
 		}
-		out = append(out, int64(answers[0].Offset))
+		out = append(out, int64(results[0].Offset))
 	}
 	return out, nil
 }
 
-// Watermarks asks the broker, not the consumer's cache.
+// Watermarks queries the broker instead of using cached values.
 func (library) Watermarks(_ context.Context, req agent.Request) (first, next int64, err error) {
-	c, err := consumer(req)
+	c, err := newConsumer(req)
 	if err != nil {
 		return 0, 0, err
 	}
-	defer func() { _ = c.Close() }() // nothing was committed
+	defer func() { _ = c.Close() }()
 	first, next, err = c.QueryWatermarkOffsets(req.Topic, req.Partition, callTimeoutMS)
-	return first, next, coded(err)
+	return first, next, withCode(err)
 }
 
-// Tail reads from the ends of the partitions until ctx ends.
 func (library) Tail(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
-	c, err := consumer(req)
+	c, err := newConsumer(req)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = c.Close() }() // nothing was committed
+	defer func() { _ = c.Close() }()
 	var assignment []kafka.TopicPartition
 	for _, p := range req.Assign {
 		assignment = append(assignment, kafka.TopicPartition{Topic: &req.Topic, Partition: p, Offset: kafka.OffsetEnd})
 	}
 	if err := c.Assign(assignment); err != nil {
-		return coded(err)
+		return withCode(err)
 	}
 	ended := map[int32]bool{}
 	for ctx.Err() == nil {
 		switch e := c.Poll(pollMS).(type) {
 		case *kafka.Message:
 			if e.TopicPartition.Error != nil {
-				return coded(e.TopicPartition.Error)
+				return withCode(e.TopicPartition.Error)
 			}
-			r := record(e)
+			r := toRecord(e)
 			emit(agent.Event{Record: &r})
 		case kafka.PartitionEOF:
 			if len(ended) < len(req.Assign) {
@@ -157,12 +155,12 @@ func (library) Tail(ctx context.Context, req agent.Request, emit func(agent.Even
 			}
 		case kafka.Error:
 			if e.IsFatal() {
-				return coded(e)
+				return withCode(e)
 			}
 		}
 	}
 	if len(ended) < len(req.Assign) {
-		return errors.New("tail: never reached the ends")
+		return errors.New("tail: stopped before reaching the end of every partition")
 	}
 	return nil
 }

@@ -15,10 +15,10 @@ func groupAdmin(ctx context.Context, admin *kafka.AdminClient, req agent.Request
 	case agent.OpGroups:
 		listed, err := admin.ListConsumerGroups(ctx)
 		if err != nil {
-			return res, coded(err)
+			return res, withCode(err)
 		}
 		for _, err := range listed.Errors {
-			return res, coded(err)
+			return res, withCode(err)
 		}
 		for _, g := range listed.Valid {
 			res.Groups = append(res.Groups, agent.GroupInfo{ID: g.GroupID, State: g.State.String()})
@@ -26,11 +26,11 @@ func groupAdmin(ctx context.Context, admin *kafka.AdminClient, req agent.Request
 	case agent.OpDescribe:
 		described, err := admin.DescribeConsumerGroups(ctx, []string{req.Group.ID})
 		if err != nil {
-			return res, coded(err)
+			return res, withCode(err)
 		}
 		for _, g := range described.ConsumerGroupDescriptions {
 			if g.Error.Code() != kafka.ErrNoError {
-				return res, coded(g.Error)
+				return res, withCode(g.Error)
 			}
 			info := agent.GroupInfo{ID: g.GroupID, State: g.State.String()}
 			for _, m := range g.Members {
@@ -41,11 +41,11 @@ func groupAdmin(ctx context.Context, admin *kafka.AdminClient, req agent.Request
 	case agent.OpDeleteGroup:
 		deleted, err := admin.DeleteConsumerGroups(ctx, []string{req.Group.ID})
 		if err != nil {
-			return res, coded(err)
+			return res, withCode(err)
 		}
 		for _, g := range deleted.ConsumerGroupResults {
 			if g.Error.Code() != kafka.ErrNoError {
-				return res, coded(g.Error)
+				return res, withCode(g.Error)
 			}
 		}
 	default:

@@ -1,4 +1,4 @@
-// Command rdkafka2 drives the current librdkafka inside confluent-kafka-go v2 by the line protocol of package agent. See rdkafka1.
+// Command rdkafka2 is the test agent for librdkafka 2.x, through confluent-kafka-go v2. See rdkafka1.
 package main
 
 import (

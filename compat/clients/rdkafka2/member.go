@@ -14,7 +14,7 @@ import (
 
 var _ agent.GroupLibrary = library{}
 
-// memberConfig is the configuration of a group member.
+// memberConfig returns the consumer configuration for req.Group.
 func memberConfig(req agent.Request) *kafka.ConfigMap {
 	g := req.Group
 	m := kafka.ConfigMap{
@@ -37,8 +37,7 @@ func memberConfig(req agent.Request) *kafka.ConfigMap {
 	return config(req, m)
 }
 
-// numbers are the partition numbers of a list.
-func numbers(partitions []kafka.TopicPartition) []int32 {
+func partitionIDs(partitions []kafka.TopicPartition) []int32 {
 	out := make([]int32, 0, len(partitions))
 	for _, p := range partitions {
 		out = append(out, p.Partition)
@@ -46,53 +45,53 @@ func numbers(partitions []kafka.TopicPartition) []int32 {
 	return out
 }
 
-// Member polls and commits from one goroutine, in which the rebalance callback runs too.
+// Member polls, commits and runs the rebalance callback in one goroutine.
 func (library) Member(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	c, err := kafka.NewConsumer(memberConfig(req))
 	if err != nil {
 		return fmt.Errorf("consumer: %w", err)
 	}
-	owner := agent.NewOwner(emit)
+	tracker := agent.NewAssignmentTracker(emit)
 	closed := false
-	// What the callback does not assign or unassign, the binding does after it.
+	// The Go binding applies the assignment change after the callback returns.
 	rebalanced := func(_ *kafka.Consumer, event kafka.Event) error {
 		switch e := event.(type) {
 		case kafka.AssignedPartitions:
-			owner.Assigned(numbers(e.Partitions)...)
+			tracker.Assigned(partitionIDs(e.Partitions)...)
 		case kafka.RevokedPartitions:
 			if !closed {
-				owner.Revoked(numbers(e.Partitions)...)
+				tracker.Revoked(partitionIDs(e.Partitions)...)
 			}
 		}
 		return nil
 	}
 	if err := c.SubscribeTopics([]string{req.Topic}, rebalanced); err != nil {
-		return errors.Join(coded(err), c.Close())
+		return errors.Join(withCode(err), c.Close())
 	}
 	for ctx.Err() == nil && err == nil {
 		switch e := c.Poll(pollMS).(type) {
 		case *kafka.Message:
 			if e.TopicPartition.Error != nil {
-				err = coded(e.TopicPartition.Error)
+				err = withCode(e.TopicPartition.Error)
 				break
 			}
-			owner.Record(record(e))
+			tracker.Record(toRecord(e))
 			if req.Group.Commit {
 				err = commit(c, e)
 			}
 		case kafka.Error:
 			if e.IsFatal() {
-				err = coded(e)
+				err = withCode(e)
 			}
 		}
 	}
-	owner.RevokedAll()
+	tracker.RevokedAll()
 	closed = true
-	return errors.Join(err, coded(c.Close()))
+	return errors.Join(err, withCode(c.Close()))
 }
 
-// commit commits one record. A commit that a rebalance overtook is the next owner's to make again, and one that a restarted server
-// lost is repeated with the next record.
+// commit commits the offset after m. It ignores errors caused by a rebalance or server restart, because a later
+// commit by this member or the next owner covers the offset.
 func commit(c *kafka.Consumer, m *kafka.Message) error {
 	_, err := c.CommitMessage(m)
 	var kerr kafka.Error
@@ -102,15 +101,15 @@ func commit(c *kafka.Consumer, m *kafka.Message) error {
 			return nil
 		}
 	}
-	return coded(err)
+	return withCode(err)
 }
 
-// Admin does what both versions have: topics, configs, and committed offsets by way of a consumer that is no member. The rest is
-// groupAdmin, which each version has its own of.
+// Admin runs the topic, config and offset operations that both librdkafka versions support. It passes the others to
+// the version-specific groupAdmin.
 func (library) Admin(ctx context.Context, req agent.Request) (agent.Response, error) {
 	switch req.Op {
 	case agent.OpReset, agent.OpCommitted:
-		return offsetsOfGroup(req)
+		return groupOffsets(req)
 	}
 	admin, err := kafka.NewAdminClient(&kafka.ConfigMap{"bootstrap.servers": req.Bootstrap})
 	if err != nil {
@@ -123,21 +122,21 @@ func (library) Admin(ctx context.Context, req agent.Request) (agent.Response, er
 		if err == nil && len(results) == 1 && results[0].Error.Code() != kafka.ErrNoError {
 			err = results[0].Error
 		}
-		return agent.Response{}, coded(err)
+		return agent.Response{}, withCode(err)
 	case agent.OpAlter:
 		resource := kafka.ConfigResource{Type: kafka.ResourceTopic, Name: req.Topic, Config: kafka.StringMapToConfigEntries(req.Config, kafka.AlterOperationSet)}
 		results, err := admin.AlterConfigs(ctx, []kafka.ConfigResource{resource})
 		if err == nil && len(results) == 1 && results[0].Error.Code() != kafka.ErrNoError {
 			err = results[0].Error
 		}
-		return agent.Response{}, coded(err)
+		return agent.Response{}, withCode(err)
 	case agent.OpConfigs:
 		results, err := admin.DescribeConfigs(ctx, []kafka.ConfigResource{{Type: kafka.ResourceTopic, Name: req.Topic}})
 		if err == nil && len(results) == 1 && results[0].Error.Code() != kafka.ErrNoError {
 			err = results[0].Error
 		}
 		if err != nil {
-			return agent.Response{}, coded(err)
+			return agent.Response{}, withCode(err)
 		}
 		values := map[string]string{}
 		for name, entry := range results[0].Config {
@@ -148,29 +147,29 @@ func (library) Admin(ctx context.Context, req agent.Request) (agent.Response, er
 	return groupAdmin(ctx, admin, req)
 }
 
-// offsetsOfGroup reads or sets committed offsets, outside the group's membership.
-func offsetsOfGroup(req agent.Request) (agent.Response, error) {
+// groupOffsets fetches or sets a group's committed offsets without joining the group.
+func groupOffsets(req agent.Request) (agent.Response, error) {
 	c, err := kafka.NewConsumer(config(req, kafka.ConfigMap{"group.id": req.Group.ID, "enable.auto.commit": false}))
 	if err != nil {
 		return agent.Response{}, fmt.Errorf("consumer: %w", err)
 	}
-	defer func() { _ = c.Close() }() // it is no member
+	defer func() { _ = c.Close() }()
 	var partitions []kafka.TopicPartition
 	for _, p := range req.Assign {
 		partitions = append(partitions, kafka.TopicPartition{Topic: &req.Topic, Partition: p, Offset: kafka.Offset(req.From)})
 	}
 	if req.Op == agent.OpReset {
 		_, err := c.CommitOffsets(partitions)
-		return agent.Response{}, coded(err)
+		return agent.Response{}, withCode(err)
 	}
 	committed, err := c.Committed(partitions, callTimeoutMS)
 	if err != nil {
-		return agent.Response{}, coded(err)
+		return agent.Response{}, withCode(err)
 	}
 	res := agent.Response{}
 	for _, p := range committed {
 		if p.Error != nil {
-			return agent.Response{}, coded(p.Error)
+			return agent.Response{}, withCode(p.Error)
 		}
 		if p.Offset == kafka.OffsetInvalid {
 			p.Offset = -1

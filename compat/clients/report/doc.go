@@ -1,12 +1,9 @@
-// Package report keeps the outcomes of the client suite and writes them into the documents: results/<peer>.json holds those of the
-// last recorded run against each peer, docs/reference/kafka-clients.md is written from all of them, and docs/reference/kafka-compatibility.md holds a
-// table of one row a client between two markers.
+// Package report stores the results of the client tests and renders them as documentation.
 //
-// A run with CLIENTS_DOCS=1 saves its results; compat/clients/generate.sh, and so `make generate`, writes the documents. A test here
-// fails when they differ from what the results say, so that neither is edited by hand.
+// A test run with CLIENTS_DOCS=1 saves results/<peer>.json. From these files, `make generate` writes
+// docs/reference/kafka-clients.md and the client table in docs/reference/kafka-compatibility.md. A test fails if
+// either is out of date.
 //
-// Non-obvious:
-//   - A case that a library cannot do is not counted as passed: it is named with the reason (Results.Without), in the page and in the
-//     table. A case that fails is shown as failing.
-//   - A case without any result shows that, so that one which was renamed or not run is seen.
+// A case that a library cannot run is listed with the reason and does not count as passed. Failures and cases without
+// any result are highlighted.
 package report

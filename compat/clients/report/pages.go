@@ -4,124 +4,148 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sort"
-	"strconv"
 	"strings"
 
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// titles describe the cases of the page, which has a row for each.
-var titles = map[string]string{
-	"8":          "metadata: brokers as advertised, topics, leaders, ISR",
-	"15":         "connect and list topics with default settings; create one",
-	"16":         "three lines with acks=all, read back from the beginning",
-	"17":         "each codec written, stored with that codec's bits",
-	"18":         "snappy, raw and xerial",
-	"19":         "keys, headers in order with repeats, null and empty, timestamps",
-	"20":         "acks=0, 1000 records",
-	"25":         "a batch over max.message.bytes is split and succeeds",
-	"29":         "a million records with the producer's defaults, exactly once and in order",
-	"35":         "LogAppendTime: consumers see the server's time",
-	"39":         "a record reaches a waiting consumer at once",
-	"48":         "fetch sessions over three partitions, none refused",
-	"50":         "offsets of times: beginning, end, between, future",
-	"53":         "a restart during consumption: no loss, no repeat (leader moves need more brokers)",
-	"58":         "assign, seek, beginningOffsets, endOffsets, offsetsForTimes",
-	"59":         "empty batches and gaps of offsets are passed, the end is reached",
-	"61":         "one member of every client in one group: each record to one member, all partitions owned",
-	"62":         "a group of its own: consume, commit, restart of client and server, resume",
-	"65":         "static members: a restart within the session timeout without a rebalance",
-	"66":         "cooperative-sticky, 1 to 3 to 2 members: kept partitions never given up, no two owners",
-	"67":         "three members: a crash and a leave, every record comes, no two owners",
-	"69":         "offsets of an empty group set by the client, read back, started from",
-	"71":         "kafka-consumer-groups: list, describe, refusals, reset and delete offsets, delete",
-	"admin":      "configs, end of a topic, groups, as far as the client has them; Java: partitions, records, log directories, producers too",
-	"idempotent": "the idempotent producer: numbered batches, each record once and in order",
-	"quotas":     "kafka-configs for client quotas: set, shown, enforced, there after a restart, removed",
-	"tools":      "kafka-topics, -configs, -get-offsets, -console-producer, -console-consumer, -producer-perf-test, -verifiable-producer, -log-dirs",
+// descriptions maps the name of each test case to its description in the documentation.
+var descriptions = map[string]string{
+	"metadata":          "Metadata lists brokers, topics, leaders and ISRs",
+	"topics":            "List and create topics with default settings",
+	"kcat-pipe":         "Pipe three lines into kcat with acks=all and read them back",
+	"codecs":            "Batches are stored with the producer's compression codec",
+	"snappy-framing":    "Consume both raw and xerial-framed snappy",
+	"record-fields":     "Keys, timestamps, repeated headers, and null and empty values are preserved",
+	"acks-zero":         "1,000 records produced with acks=0 are stored in order",
+	"batch-split":       "The producer splits and resends a batch larger than max.message.bytes",
+	"bulk-produce":      "A million records produced with default settings are stored once and in order",
+	"log-append-time":   "Consumers of a LogAppendTime topic see the server's timestamps",
+	"long-poll":         "A waiting consumer receives a new record immediately",
+	"fetch-sessions":    "Incremental fetch sessions over three partitions work without errors",
+	"timestamp-lookup":  "Look up offsets by timestamps before, between and after the records",
+	"restart":           "Consumers see no lost or duplicate records across a server restart",
+	"seek":              "Assign a partition, seek, and query start, end and timestamp offsets",
+	"compaction":        "Consume to the end of a topic with empty batches and offset gaps",
+	"group-mixed":       "All clients share one group, and each record reaches exactly one member",
+	"group-resume":      "Resume from committed offsets after the client and server restart",
+	"group-static":      "A static member restarts without a rebalance",
+	"group-cooperative": "Cooperative-sticky rebalances revoke only the partitions that move",
+	"group-rebalance":   "Partitions are reassigned after one member crashes and another leaves",
+	"group-reset":       "Set the offsets of an empty group and consume from them",
+	"group-tool":        "kafka-consumer-groups lists, describes and deletes groups, and resets and deletes offsets",
+	"admin":             "Alter configs, delete topics and manage groups; Java also covers partitions, records, log directories and producers",
+	"idempotent":        "The idempotent producer writes consecutive sequence numbers and no duplicates",
+	"quotas":            "Client quotas set with kafka-configs are enforced, survive a restart and can be removed",
+	"tools":             "kafka-topics, -configs, -get-offsets, -console-producer, -console-consumer, -producer-perf-test, -verifiable-producer, -log-dirs",
 }
 
-// numbers are the cases in the order of the page: those of the acceptance table first.
-func numbers() []string {
-	all := slices.Collect(maps.Keys(titles))
-	sort.Slice(all, func(i, j int) bool {
-		a, errA := strconv.Atoi(all[i])
-		b, errB := strconv.Atoi(all[j])
-		if errA != nil || errB != nil {
-			return errA == nil || (errB != nil && all[i] < all[j])
-		}
-		return a < b
-	})
-	return all
+// caseNames returns the sorted names of all test cases.
+func caseNames() []string {
+	return slices.Sorted(maps.Keys(descriptions))
 }
 
-// title is how the page calls a peer.
-func title(kind harness.Kind) string {
+// serverName returns the display name of a server.
+func serverName(kind harness.Kind) string {
 	if kind == harness.Kafka {
 		return "Apache Kafka 4.3.1"
 	}
 	return "Felix"
 }
 
-// clients are the names of those that ran, in the order of the tables; the tools come last.
+// clients returns the sorted names of the tested clients, followed by Tools.
 func (r *Results) clients() []string {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(r.Versions)), func(name string) bool { return name == Tools })
 	return append(names, Tools)
 }
 
-// Page is docs/reference/kafka-clients.md.
+// Page renders docs/reference/kafka-clients.md.
 func Page(all []*Results) string {
 	var b strings.Builder
-	b.WriteString("# Kafka clients\n\nReal clients against Felix and, as the measure of what is expected, against Apache Kafka. Written by `make generate` from the results of\n" +
-		"`CLIENTS_DOCS=1 make compat PEER=felix` (and `PEER=kafka`); do not edit.\n\n## Clients\n\n| client | version |\n|---|---|\n")
+	b.WriteString(pageIntro)
 	last := all[len(all)-1]
 	for _, name := range last.clients() {
 		fmt.Fprintf(&b, "| %s | %s |\n", name, last.Versions[name])
 	}
-	b.WriteString("\n## Cases\n\nNumbers are those of the acceptance cases. A dash: the case does not concern that client. A number in brackets: the library lacks what the\n" +
-		"case, or a part of it, asks for; it is told below the table.\n")
+	b.WriteString(casesIntro)
 	for _, r := range all {
-		r.cases(&b)
+		r.writeCases(&b)
 	}
-	b.WriteString("\n## Who reads whom\n\nCodecs (of none, gzip, snappy, lz4, zstd) in which the reader got every record of the writer whole: offset, timestamp, key, value and\n" +
-		"headers, null and empty apart.\n")
+	b.WriteString(matrixIntro)
 	for _, r := range all {
-		r.matrix(&b)
+		r.writeMatrix(&b)
 	}
-	b.WriteString(learned)
+	b.WriteString(libraryNotes)
 	return b.String()
 }
 
-// learned is what users of these libraries may want to know; none of it is the server's doing, and all of it is so at either peer.
-const learned = `
-## Learned of the libraries
+// libraryNotes documents client library quirks, which occur with both Felix and Apache Kafka.
+const libraryNotes = `
+## Known client issues
 
-- kafka-go 0.4.51 asks for lz4 v4.1.15, which refuses valid frames with block checksums, such as aiokafka's: a partition with them is
-  never read. A program that requires a newer one (here v4.1.33) reads them.
-- kafka-go takes a reader's MaxWait as the deadline of the whole answer and lets the broker wait for that less a second. With less than a
-  second a busy machine may never get an answer.
-- Members of kafka-go send subscriptions of version 1 without the owned partitions of that version; Java and librdkafka cannot lead a group
-  with them, franz-go can. kafka-go itself leads only its like, and DescribeGroups decodes subscriptions up to version 1.
-- kafka-go takes no notice of LogAppendTime, and gives out the control records of transactions. It has neither an idempotent producer nor
-  static members.
-- kafka-python 3.0.12: a leader that learns of its topic's partitions after its first join must join again, and does not look at the answer
-  when poll ends before it comes: the member stays without partitions and is evicted. Ask for partitions_for_topic before the first poll.
-- kafkajs 2.2.4 brings gzip only: snappy, lz4 and zstd are codecs that the program adds. It has no range assignor; the program has one.
-- kcat 1.7.1 gives its partitions up and takes them as a whole, so it cannot use cooperative-sticky. It ends when its only broker is away.
+These issues occur with both Felix and Apache Kafka.
+
+- kafka-go 0.4.51 depends on lz4 v4.1.15, which rejects valid frames that have block checksums, such as those from
+  aiokafka. To consume them, require a newer lz4 in your go.mod. The tests use v4.1.33.
+- kafka-go uses a reader's MaxWait as the deadline for the whole fetch response, and asks the broker to wait one second
+  less. If MaxWait is below one second, every fetch may time out on a busy machine.
+- kafka-go sends version 1 group subscriptions without their owned-partitions field. franz-go can lead a group with such
+  members, but Java and librdkafka cannot. kafka-go can lead only other kafka-go members, and its DescribeGroups cannot
+  decode subscriptions newer than version 1.
+- kafka-go ignores LogAppendTime and delivers transaction control records to the application. It supports neither
+  idempotent produce nor static membership.
+- In kafka-python 3.0.12, a group leader rejoins if it discovers its topic's partitions after its first join. If poll
+  returns before the join response arrives, the member gets no partitions and is evicted. To avoid this, call
+  partitions_for_topic before the first poll.
+- kafkajs 2.2.4 includes only the gzip codec and has no range assignor. The tests add snappy, lz4, zstd and a range
+  assignor as plugins.
+- kcat 1.7.1 supports only eager rebalancing, so it cannot use the cooperative-sticky assignor. It exits when its only
+  broker is unreachable.
 `
 
-// cases writes the table of one peer and what its bracketed numbers mean.
-func (r *Results) cases(b *strings.Builder) {
+// Introductions to the sections of the page.
+const (
+	pageIntro = `# Kafka clients
+
+These clients are tested against Felix and, for comparison, against Apache Kafka.
+
+This page is generated. To update it, run:
+
+    CLIENTS_DOCS=1 make compat PEER=felix
+    CLIENTS_DOCS=1 make compat PEER=kafka
+    make generate
+
+## Clients
+
+| client | version |
+|---|---|
+`
+	casesIntro = `
+## Test results
+
+A dash means that the case does not apply to the client. A number in parentheses refers to a note below the table, which
+explains why the library cannot run all or part of the case.
+`
+	matrixIntro = `
+## Interoperability
+
+Each row is a producer and each column is a consumer. A cell counts the compression codecs (none, gzip, snappy, lz4 and
+zstd) for which the consumer read every record intact. The test compares offsets, timestamps, keys, values and headers,
+and distinguishes null from empty.
+`
+)
+
+// writeCases writes the table of test results for one server, with its footnotes.
+func (r *Results) writeCases(b *strings.Builder) {
 	clients := r.clients()
-	fmt.Fprintf(b, "\n### %s, %s\n\n| case | what | %s |\n|---|---|%s\n", title(r.Peer), r.Date, strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
+	fmt.Fprintf(b, "\n### %s, %s\n\n| case | description | %s |\n|---|---|%s\n", serverName(r.Peer), r.Date, strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
 	var notes []string
-	for _, n := range numbers() {
-		fmt.Fprintf(b, "| %s | %s |", n, titles[n])
+	for _, n := range caseNames() {
+		fmt.Fprintf(b, "| %s | %s |", n, descriptions[n])
 		for _, c := range clients {
 			cell := r.cell(n, c)
-			if why := r.Lacking[n][c]; why != "" {
-				notes = append(notes, fmt.Sprintf("%d. Case %s, %s: %s.", len(notes)+1, n, c, why))
+			if reason := r.Limitations[n][c]; reason != "" {
+				notes = append(notes, fmt.Sprintf("%d. Case %s, %s: %s.", len(notes)+1, n, c, reason))
 				cell = strings.TrimPrefix(fmt.Sprintf("%s (%d)", cell, len(notes)), "- ")
 			}
 			fmt.Fprintf(b, " %s |", cell)
@@ -133,11 +157,11 @@ func (r *Results) cases(b *strings.Builder) {
 	}
 }
 
-// cell is one outcome.
-func (r *Results) cell(number, client string) string {
-	passed, ran := r.Cases[number][client]
+// cell returns the table cell for a case and client.
+func (r *Results) cell(caseName, client string) string {
+	passed, ran := r.Cases[caseName][client]
 	switch {
-	case r.Cases[number] == nil:
+	case r.Cases[caseName] == nil:
 		return "**no result**"
 	case !ran:
 		return "-"
@@ -147,10 +171,10 @@ func (r *Results) cell(number, client string) string {
 	return "**fails**"
 }
 
-// matrix writes who read whom at one peer.
-func (r *Results) matrix(b *strings.Builder) {
+// writeMatrix writes the producer-by-consumer table for one server.
+func (r *Results) writeMatrix(b *strings.Builder) {
 	clients := slices.DeleteFunc(r.clients(), func(name string) bool { return name == Tools })
-	fmt.Fprintf(b, "\n### %s\n\n| written by | %s |\n|---|%s\n", title(r.Peer), strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
+	fmt.Fprintf(b, "\n### %s\n\n| producer | %s |\n|---|%s\n", serverName(r.Peer), strings.Join(clients, " | "), strings.Repeat("---|", len(clients)))
 	for _, w := range clients {
 		fmt.Fprintf(b, "| %s |", w)
 		for _, reader := range clients {
@@ -160,42 +184,39 @@ func (r *Results) matrix(b *strings.Builder) {
 	}
 }
 
-// Table is one row a client: its version, the cases that it ran and how they ended at each peer, and what its library lacks.
+// Table renders a summary with one row per client: its version, results for each server, and limitations.
 func Table(all []*Results) string {
 	var b strings.Builder
-	b.WriteString("| client | version | cases |")
+	b.WriteString("| client | version |")
 	for _, r := range all {
-		fmt.Fprintf(&b, " %s |", title(r.Peer))
+		fmt.Fprintf(&b, " %s |", serverName(r.Peer))
 	}
-	fmt.Fprintf(&b, " not in the library |\n|---|---|---|%s---|\n", strings.Repeat("---|", len(all)))
+	fmt.Fprintf(&b, " library limitations |\n|---|---|%s---|\n", strings.Repeat("---|", len(all)))
 	first := all[0]
 	for _, c := range first.clients() {
-		ran, lacking := []string{}, []string{}
-		for _, n := range numbers() {
-			if _, ok := first.Cases[n][c]; ok {
-				ran = append(ran, n)
-			}
-			// What only one server asks of a client (Kafka has transactions) is lacking all the same.
+		var limitations []string
+		for _, n := range caseNames() {
+			// Some limitations show with only one server. For example, only Kafka has transactions.
 			for _, r := range all {
-				if why := r.Lacking[n][c]; why != "" {
-					lacking = append(lacking, fmt.Sprintf("%s: %s", n, why))
+				if reason := r.Limitations[n][c]; reason != "" {
+					limitations = append(limitations, fmt.Sprintf("%s: %s", n, reason))
 					break
 				}
 			}
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s |", c, first.Versions[c], strings.Join(ran, ", "))
+		fmt.Fprintf(&b, "| %s | %s |", c, first.Versions[c])
 		for _, r := range all {
 			fmt.Fprintf(&b, " %s |", r.summary(c))
 		}
-		fmt.Fprintf(&b, " %s |\n", strings.Join(lacking, "; "))
+		fmt.Fprintf(&b, " %s |\n", strings.Join(limitations, "; "))
 	}
 	return b.String()
 }
 
-// summary is how a client's cases ended: all passed, or which failed.
+// summary returns a client's pass count and the names of any failed cases.
 func (r *Results) summary(client string) string {
 	passed, failed := 0, []string{}
-	for _, n := range numbers() {
+	for _, n := range caseNames() {
 		switch ok, ran := r.Cases[n][client]; {
 		case ok:
 			passed++

@@ -1,82 +1,55 @@
 package report
 
 import (
-	"flag"
-	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/internal/testutil"
+
 	"github.com/felixlog/felix/compat/harness"
 )
-
-var rewrite = flag.Bool("rewrite", false, "rewrite generated documents instead of comparing them")
 
 const (
 	tableBegin = "<!-- generated from compat/clients/results by make generate: begin -->\n"
 	tableEnd   = "<!-- generated: end -->\n"
 )
 
-func document(name string) string { return filepath.Join(harness.ModuleDir(), "..", "docs", name) }
+func docPath(name string) string { return filepath.Join(harness.ModuleDir(), "..", "docs", name) }
 
-// TestDocuments keeps the page of the clients, and the table of the compatibility page, equal to the results.
+// TestDocuments checks that the generated documentation matches the stored results.
 func TestDocuments(t *testing.T) {
 	all, err := Load()
 	if err != nil {
 		t.Fatal(err)
 	}
-	compatibility, err := os.ReadFile(document("reference/kafka-compatibility.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, rest, ok := strings.Cut(string(compatibility), tableBegin)
-	_, after, closed := strings.Cut(rest, tableEnd)
-	if !ok || !closed {
-		t.Fatal("kafka-compatibility.md has lost its markers")
-	}
-	for name, want := range map[string]string{
-		"reference/kafka-clients.md":       Page(all),
-		"reference/kafka-compatibility.md": before + tableBegin + Table(all) + tableEnd + after,
-	} {
-		if *rewrite {
-			if err := os.WriteFile(document(name), []byte(want), 0o644); err != nil {
-				t.Fatal(err)
-			}
-			continue
-		}
-		got, err := os.ReadFile(document(name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if string(got) != want {
-			t.Errorf("docs/%s is not what the results say: make generate was not run", name)
-		}
-	}
+	testutil.Golden(t, docPath("reference/kafka-clients.md"), Page(all))
+	testutil.GoldenSection(t, docPath("reference/kafka-compatibility.md"), tableBegin, tableEnd, Table(all))
 }
 
-func TestTake(t *testing.T) {
+func TestMerge(t *testing.T) {
 	earlier, later := New(harness.Felix), New(harness.Felix)
-	earlier.Note("8", "one", true)
-	earlier.Note("15", "one", false)
-	earlier.Note("gone", "one", true)
-	earlier.Without("15", "one", "no admin client")
-	earlier.Without("65", "one", "no static members")
-	earlier.Read("one", "one")
+	earlier.Record("metadata", "one", true)
+	earlier.Record("topics", "one", false)
+	earlier.Record("gone", "one", true)
+	earlier.RecordLimitation("topics", "one", "no admin client")
+	earlier.RecordLimitation("group-static", "one", "no static members")
+	earlier.RecordCodecRead("one", "one")
 	later.Date = "2026-01-02"
-	later.Note("15", "one", true)
+	later.Record("topics", "one", true)
 	for range 2 {
-		later.Read("two", "one")
+		later.RecordCodecRead("two", "one")
 	}
-	earlier.take(later)
+	earlier.merge(later)
 	want := New(harness.Felix)
 	want.Date = "2026-01-02"
-	want.Note("8", "one", true)
-	want.Note("15", "one", true)
-	want.Without("65", "one", "no static members")
-	want.Read("one", "one")
+	want.Record("metadata", "one", true)
+	want.Record("topics", "one", true)
+	want.RecordLimitation("group-static", "one", "no static members")
+	want.RecordCodecRead("one", "one")
 	for range 2 {
-		want.Read("two", "one")
+		want.RecordCodecRead("two", "one")
 	}
 	if !reflect.DeepEqual(earlier, want) {
 		t.Errorf("merged to %+v, want %+v", earlier, want)
@@ -88,17 +61,17 @@ func TestPages(t *testing.T) {
 	for _, r := range []*Results{felix, kafka} {
 		r.Date = "2026-01-02"
 		r.Versions["one"] = "one 1.0"
-		r.Note("8", "one", true)
-		r.Note("15", "one", true)
-		r.Note("15", "one", r == kafka)
-		r.Without("15", "one", "no admin client")
-		r.Without("65", "one", "no static members")
-		r.Read("one", "one")
+		r.Record("metadata", "one", true)
+		r.Record("topics", "one", true)
+		r.Record("topics", "one", r == kafka)
+		r.RecordLimitation("topics", "one", "no admin client")
+		r.RecordLimitation("group-static", "one", "no static members")
+		r.RecordCodecRead("one", "one")
 	}
-	table := `| client | version | cases | Felix | Apache Kafka 4.3.1 | not in the library |
-|---|---|---|---|---|---|
-| one | one 1.0 | 8, 15 | 1 pass, **fail: 15** | 2 of 2 pass | 15: no admin client; 65: no static members |
-| java tools | kafka-tools 4.3.1 |  | 0 of 0 pass | 0 of 0 pass |  |
+	table := `| client | version | Felix | Apache Kafka 4.3.1 | library limitations |
+|---|---|---|---|---|
+| one | one 1.0 | 1 pass, **fail: topics** | 2 of 2 pass | group-static: no static members; topics: no admin client |
+| java tools | kafka-tools 4.3.1 | 0 of 0 pass | 0 of 0 pass |  |
 `
 	if got := Table([]*Results{felix, kafka}); got != table {
 		t.Errorf("table\n%s\nwant\n%s", got, table)
@@ -106,12 +79,12 @@ func TestPages(t *testing.T) {
 	page := Page([]*Results{felix, kafka})
 	for _, line := range []string{
 		"### Felix, 2026-01-02",
-		"| 8 | metadata: brokers as advertised, topics, leaders, ISR | ok | - |",
-		"| 15 | connect and list topics with default settings; create one | **fails** (1) | - |",
-		"| 15 | connect and list topics with default settings; create one | ok (1) | - |",
-		"| 16 | three lines with acks=all, read back from the beginning | **no result** | **no result** |",
-		"| 65 | static members: a restart within the session timeout without a rebalance | **no result** (2) | **no result** |",
-		"2. Case 65, one: no static members.",
+		"| metadata | Metadata lists brokers, topics, leaders and ISRs | ok | - |",
+		"| topics | List and create topics with default settings | **fails** (2) | - |",
+		"| topics | List and create topics with default settings | ok (2) | - |",
+		"| kcat-pipe | Pipe three lines into kcat with acks=all and read them back | **no result** | **no result** |",
+		"| group-static | A static member restarts without a rebalance | **no result** (1) | **no result** |",
+		"1. Case group-static, one: no static members.",
 		"| one | 1 of 5 |",
 	} {
 		if !strings.Contains(page, line+"\n") {

@@ -13,56 +13,56 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// Tools is the name under which the outcomes of Apache Kafka's command-line tools are kept; no client of the suite has it.
+// Tools is the client name under which results for Apache Kafka's command-line tools are recorded.
 const Tools = "java tools"
 
-// Results are the outcomes of one run against one peer. They may be noted from several tests at once.
+// Results holds the outcomes of a test run against one server. The Record methods are safe for concurrent use.
 type Results struct {
-	mu       sync.Mutex
-	Peer     harness.Kind                 `json:"peer"`
-	Date     string                       `json:"date"`
-	Versions map[string]string            `json:"versions"`
-	Cases    map[string]map[string]bool   `json:"cases"`             // number, then client: passed
-	Lacking  map[string]map[string]string `json:"lacking,omitempty"` // number, then client: why the case is not for this client
-	Matrix   map[string]map[string]int    `json:"matrix"`            // writer, then reader: codecs that came through whole
+	mu          sync.Mutex
+	Peer        harness.Kind                 `json:"peer"`
+	Date        string                       `json:"date"`
+	Versions    map[string]string            `json:"versions"`
+	Cases       map[string]map[string]bool   `json:"cases"`             // case -> client -> passed
+	Limitations map[string]map[string]string `json:"lacking,omitempty"` // case -> client -> library limitation
+	Matrix      map[string]map[string]int    `json:"matrix"`            // producer -> consumer -> number of codecs read intact
 }
 
-// New returns the results of a run that starts now.
+// New returns empty Results dated today.
 func New(kind harness.Kind) *Results {
 	return &Results{
 		Peer: kind, Date: time.Now().UTC().Format(time.DateOnly), Versions: map[string]string{Tools: "kafka-tools 4.3.1"},
-		Cases: map[string]map[string]bool{}, Lacking: map[string]map[string]string{}, Matrix: map[string]map[string]int{},
+		Cases: map[string]map[string]bool{}, Limitations: map[string]map[string]string{}, Matrix: map[string]map[string]int{},
 	}
 }
 
-// Note records an outcome; a case that runs in several tests passes if all of them do.
-func (r *Results) Note(number, client string, passed bool) {
+// Record records an outcome. A case recorded more than once passes only if every outcome is a pass.
+func (r *Results) Record(caseName, client string, passed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.Cases[number] == nil {
-		r.Cases[number] = map[string]bool{}
+	if r.Cases[caseName] == nil {
+		r.Cases[caseName] = map[string]bool{}
 	}
-	before, seen := r.Cases[number][client]
-	r.Cases[number][client] = passed && (before || !seen)
+	before, seen := r.Cases[caseName][client]
+	r.Cases[caseName][client] = passed && (before || !seen)
 }
 
-// Without records that a case, or a part of it, is not run with a client, and what its library lacks.
-func (r *Results) Without(number, client, why string) {
+// RecordLimitation records why a client cannot run all or part of a case.
+func (r *Results) RecordLimitation(caseName, client, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.Lacking[number] == nil {
-		r.Lacking[number] = map[string]string{}
+	if r.Limitations[caseName] == nil {
+		r.Limitations[caseName] = map[string]string{}
 	}
-	switch before := r.Lacking[number][client]; {
+	switch before := r.Limitations[caseName][client]; {
 	case before == "":
-		r.Lacking[number][client] = why
-	case !strings.Contains(before, why):
-		r.Lacking[number][client] = before + ", " + why
+		r.Limitations[caseName][client] = reason
+	case !strings.Contains(before, reason):
+		r.Limitations[caseName][client] = before + ", " + reason
 	}
 }
 
-// Read counts a codec that a reader got whole from a writer.
-func (r *Results) Read(writer, reader string) {
+// RecordCodecRead counts one more codec for which reader consumed all of writer's records intact.
+func (r *Results) RecordCodecRead(writer, reader string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.Matrix[writer] == nil {
@@ -71,40 +71,39 @@ func (r *Results) Read(writer, reader string) {
 	r.Matrix[writer][reader]++
 }
 
-// directory is where the results are kept between runs.
-func directory() string { return filepath.Join(harness.ModuleDir(), "clients", "results") }
+func resultsDir() string { return filepath.Join(harness.ModuleDir(), "clients", "results") }
 
-// Save keeps the results as those of the peer. A run of some tests replaces the outcomes of their cases only.
+// Save merges r into the server's results file. Cases that did not run keep their stored outcomes.
 func (r *Results) Save() error {
-	kept, err := load(r.Peer)
+	stored, err := load(r.Peer)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	if err == nil {
-		kept.take(r)
-		r = kept
+		stored.merge(r)
+		r = stored
 	}
 	b, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.MkdirAll(directory(), 0o755), os.WriteFile(filepath.Join(directory(), string(r.Peer)+".json"), append(b, '\n'), 0o644))
+	return errors.Join(os.MkdirAll(resultsDir(), 0o755), os.WriteFile(filepath.Join(resultsDir(), string(r.Peer)+".json"), append(b, '\n'), 0o644))
 }
 
-// take puts the outcomes of a later run in the place of those of an earlier one. Cases that are no more are dropped.
-func (r *Results) take(later *Results) {
+// merge overwrites r with the outcomes of a later run and drops cases that no longer exist.
+func (r *Results) merge(later *Results) {
 	r.Date, r.Versions = later.Date, later.Versions
-	for number, outcomes := range later.Cases {
-		r.Cases[number] = outcomes
-		delete(r.Lacking, number)
+	for caseName, outcomes := range later.Cases {
+		r.Cases[caseName] = outcomes
+		delete(r.Limitations, caseName)
 	}
-	maps.Copy(r.Lacking, later.Lacking)
+	maps.Copy(r.Limitations, later.Limitations)
 	maps.Copy(r.Matrix, later.Matrix)
-	maps.DeleteFunc(r.Cases, func(number string, _ map[string]bool) bool { return titles[number] == "" })
-	maps.DeleteFunc(r.Lacking, func(number string, _ map[string]string) bool { return titles[number] == "" })
+	maps.DeleteFunc(r.Cases, func(caseName string, _ map[string]bool) bool { return descriptions[caseName] == "" })
+	maps.DeleteFunc(r.Limitations, func(caseName string, _ map[string]string) bool { return descriptions[caseName] == "" })
 }
 
-// Load returns the kept results of Felix and of Apache Kafka.
+// Load returns the stored results for Felix and Apache Kafka.
 func Load() ([]*Results, error) {
 	var all []*Results
 	for _, kind := range []harness.Kind{harness.Felix, harness.Kafka} {
@@ -118,7 +117,7 @@ func Load() ([]*Results, error) {
 }
 
 func load(kind harness.Kind) (*Results, error) {
-	b, err := os.ReadFile(filepath.Join(directory(), string(kind)+".json"))
+	b, err := os.ReadFile(filepath.Join(resultsDir(), string(kind)+".json"))
 	if err != nil {
 		return nil, err
 	}

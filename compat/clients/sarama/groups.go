@@ -11,25 +11,25 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-// member is one group member; its methods are the callbacks of the library's group consumer.
+// member implements sarama.ConsumerGroupHandler.
 type member struct {
-	req   agent.Request
-	owner *agent.Owner
+	req     agent.Request
+	tracker *agent.AssignmentTracker
 }
 
-// Setup tells of the session's partitions.
+// Setup reports the session's partitions as assigned.
 func (m *member) Setup(s sarama.ConsumerGroupSession) error {
-	m.owner.Assigned(s.Claims()[m.req.Topic]...)
+	m.tracker.Assigned(s.Claims()[m.req.Topic]...)
 	return nil
 }
 
-// Cleanup runs when no claim is consumed any more and before the member joins again.
+// Cleanup reports all partitions as revoked. It runs after consumption stops and before the member rejoins.
 func (m *member) Cleanup(sarama.ConsumerGroupSession) error {
-	m.owner.RevokedAll()
+	m.tracker.RevokedAll()
 	return nil
 }
 
-// ConsumeClaim runs for each partition in a goroutine of its own.
+// ConsumeClaim consumes one partition. Sarama calls it in a separate goroutine for each.
 func (m *member) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for {
 		select {
@@ -37,7 +37,7 @@ func (m *member) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.Consum
 			if !ok {
 				return nil
 			}
-			m.owner.Record(record(message))
+			m.tracker.Record(toRecord(message))
 			s.MarkMessage(message, "")
 			if m.req.Group.Commit {
 				s.Commit()
@@ -48,7 +48,7 @@ func (m *member) ConsumeClaim(s sarama.ConsumerGroupSession, claim sarama.Consum
 	}
 }
 
-// Member consumes session after session, as the library's users do.
+// Member calls Consume in a loop, because each rebalance ends the session.
 func (library) Member(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
 	c, err := config(req)
 	if err != nil {
@@ -72,17 +72,17 @@ func (library) Member(ctx context.Context, req agent.Request, emit func(agent.Ev
 	}
 	group, err := sarama.NewConsumerGroup([]string{req.Bootstrap}, g.ID, c)
 	if err != nil {
-		return coded(err)
+		return withCode(err)
 	}
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
-		for range group.Errors() { // errors of a broker that is away; the next session comes round
+		for range group.Errors() { // discard connection errors; the loop below retries
 		}
 	}()
-	m := &member{req: req, owner: agent.NewOwner(emit)}
+	m := &member{req: req, tracker: agent.NewAssignmentTracker(emit)}
 	for ctx.Err() == nil {
-		// A failed session (the broker is away) is followed by another, not before a short pause.
+		// Back off after a failure, since the broker may be down.
 		if err := group.Consume(ctx, []string{req.Topic}, m); err != nil && ctx.Err() == nil {
 			select {
 			case <-ctx.Done():
@@ -90,29 +90,28 @@ func (library) Member(ctx context.Context, req agent.Request, emit func(agent.Ev
 			}
 		}
 	}
-	m.owner.RevokedAll()
+	m.tracker.RevokedAll()
 	err = group.Close()
 	<-drained
-	return coded(err)
+	return withCode(err)
 }
 
-// Admin does one operation with the admin client.
 func (library) Admin(_ context.Context, req agent.Request) (res agent.Response, err error) {
-	cl, err := client(req, true)
+	cl, err := newClient(req, true)
 	if err != nil {
 		return res, err
 	}
 	admin, err := sarama.NewClusterAdminFromClient(cl)
 	if err != nil {
-		return res, errors.Join(coded(err), cl.Close())
+		return res, errors.Join(withCode(err), cl.Close())
 	}
-	defer func() { _ = admin.Close() }() // nothing is pending
+	defer func() { _ = admin.Close() }()
 	switch req.Op {
 	case agent.OpDelete:
 		err = admin.DeleteTopic(req.Topic)
 	case agent.OpAlter:
 		entries := map[string]sarama.IncrementalAlterConfigsEntry{}
-		for name, value := range pointers(req.Config) {
+		for name, value := range pointerValues(req.Config) {
 			entries[name] = sarama.IncrementalAlterConfigsEntry{Operation: sarama.IncrementalAlterConfigsOperationSet, Value: value}
 		}
 		err = admin.IncrementalAlterConfig(sarama.TopicResource, req.Topic, entries, false)
@@ -144,25 +143,25 @@ func (library) Admin(_ context.Context, req agent.Request) (res agent.Response, 
 	case agent.OpDeleteGroup:
 		err = admin.DeleteConsumerGroup(req.Group.ID)
 	case agent.OpReset:
-		err = reset(admin, req)
+		err = resetOffsets(admin, req)
 	case agent.OpCommitted:
-		res.Offsets, err = committed(admin, req)
+		res.Offsets, err = committedOffsets(admin, req)
 	default:
 		err = agent.ErrUnsupported
 	}
-	return res, coded(err)
+	return res, withCode(err)
 }
 
-func reset(admin sarama.ClusterAdmin, req agent.Request) error {
+func resetOffsets(admin sarama.ClusterAdmin, req agent.Request) error {
 	offsets := map[int32]sarama.OffsetAndMetadata{}
 	for _, p := range req.Assign {
 		offsets[p] = sarama.OffsetAndMetadata{Offset: req.From, LeaderEpoch: -1}
 	}
-	answer, err := admin.AlterConsumerGroupOffsets(req.Group.ID, map[string]map[int32]sarama.OffsetAndMetadata{req.Topic: offsets}, nil)
+	resp, err := admin.AlterConsumerGroupOffsets(req.Group.ID, map[string]map[int32]sarama.OffsetAndMetadata{req.Topic: offsets}, nil)
 	if err != nil {
 		return err
 	}
-	for _, partitions := range answer.Errors {
+	for _, partitions := range resp.Errors {
 		for _, code := range partitions {
 			if code != sarama.ErrNoError {
 				return code
@@ -172,16 +171,16 @@ func reset(admin sarama.ClusterAdmin, req agent.Request) error {
 	return nil
 }
 
-func committed(admin sarama.ClusterAdmin, req agent.Request) ([]int64, error) {
-	answer, err := admin.ListConsumerGroupOffsets(req.Group.ID, map[string][]int32{req.Topic: req.Assign})
+func committedOffsets(admin sarama.ClusterAdmin, req agent.Request) ([]int64, error) {
+	resp, err := admin.ListConsumerGroupOffsets(req.Group.ID, map[string][]int32{req.Topic: req.Assign})
 	if err != nil {
 		return nil, err
 	}
 	var out []int64
 	for _, p := range req.Assign {
-		block := answer.GetBlock(req.Topic, p)
+		block := resp.GetBlock(req.Topic, p)
 		if block == nil {
-			return nil, errNoAnswer
+			return nil, errMissingPartition
 		}
 		if block.Err != sarama.ErrNoError {
 			return nil, block.Err

@@ -1,4 +1,4 @@
-// Command sarama drives IBM/sarama by the line protocol of package agent.
+// Command sarama is the test agent for IBM/sarama. See package agent for the protocol.
 package main
 
 import (
@@ -22,7 +22,7 @@ func main() {
 	}
 }
 
-// library implements agent.Library. It holds nothing: each call makes its own client.
+// library implements agent.Library with sarama.
 type library struct{}
 
 var (
@@ -30,7 +30,6 @@ var (
 	_ agent.GroupLibrary = library{}
 )
 
-// Version is the module's version.
 func (library) Version() string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range info.Deps {
@@ -42,13 +41,13 @@ func (library) Version() string {
 	return "sarama"
 }
 
-// codecs by the names that all clients share.
+// codecs maps Request.Codec to the library's codecs.
 var codecs = map[string]sarama.CompressionCodec{
 	"none": sarama.CompressionNone, "gzip": sarama.CompressionGZIP, "snappy": sarama.CompressionSnappy,
 	"lz4": sarama.CompressionLZ4, "zstd": sarama.CompressionZSTD,
 }
 
-// config is the library's default configuration at its newest protocol, with the settings of a request that it knows.
+// config translates req into a sarama configuration that uses the newest protocol version.
 func config(req agent.Request) (*sarama.Config, error) {
 	c := sarama.NewConfig()
 	c.Version = sarama.MaxVersion
@@ -88,8 +87,8 @@ func config(req agent.Request) (*sarama.Config, error) {
 	return c, nil
 }
 
-// client makes a client; the request's Config is a topic's where topicConfig is true.
-func client(req agent.Request, topicConfig bool) (sarama.Client, error) {
+// newClient creates a client. If topicConfig is true, req.Config holds topic configs and is ignored.
+func newClient(req agent.Request, topicConfig bool) (sarama.Client, error) {
 	if topicConfig {
 		req.Config = nil
 	}
@@ -98,14 +97,14 @@ func client(req agent.Request, topicConfig bool) (sarama.Client, error) {
 		return nil, err
 	}
 	cl, err := sarama.NewClient([]string{req.Bootstrap}, c)
-	return cl, coded(err)
+	return cl, withCode(err)
 }
 
-// coded keeps Kafka's number of an error.
-func coded(err error) error {
-	var number sarama.KError
-	if errors.As(err, &number) {
-		return &agent.CodedError{Code: int(number), Err: err}
+// withCode wraps err in an agent.CodedError if it has a Kafka error code.
+func withCode(err error) error {
+	var code sarama.KError
+	if errors.As(err, &code) {
+		return &agent.CodedError{Code: int(code), Err: err}
 	}
 	var topic *sarama.TopicError
 	if errors.As(err, &topic) {
@@ -114,25 +113,24 @@ func coded(err error) error {
 	return err
 }
 
-// Metadata lists with the client and the admin client.
 func (library) Metadata(_ context.Context, req agent.Request) (*agent.Metadata, error) {
-	cl, err := client(req, false)
+	cl, err := newClient(req, false)
 	if err != nil {
 		return nil, err
 	}
 	admin, err := sarama.NewClusterAdminFromClient(cl)
 	if err != nil {
-		return nil, errors.Join(coded(err), cl.Close())
+		return nil, errors.Join(withCode(err), cl.Close())
 	}
-	defer func() { _ = admin.Close() }() // nothing is pending
+	defer func() { _ = admin.Close() }()
 	out := &agent.Metadata{}
 	brokers, _, err := admin.DescribeCluster()
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	for _, b := range brokers {
 		broker := agent.Broker{ID: b.ID()}
-		if broker.Host, broker.Port, err = split(b.Addr()); err != nil {
+		if broker.Host, broker.Port, err = splitHostPort(b.Addr()); err != nil {
 			return nil, err
 		}
 		out.Brokers = append(out.Brokers, broker)
@@ -140,12 +138,12 @@ func (library) Metadata(_ context.Context, req agent.Request) (*agent.Metadata, 
 	names := []string{req.Topic}
 	if req.Topic == "" {
 		if names, err = cl.Topics(); err != nil {
-			return nil, coded(err)
+			return nil, withCode(err)
 		}
 	}
 	topics, err := admin.DescribeTopics(names)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	for _, t := range topics {
 		topic := agent.Topic{Name: t.Name}
@@ -160,23 +158,22 @@ func (library) Metadata(_ context.Context, req agent.Request) (*agent.Metadata, 
 	return out, nil
 }
 
-// Create makes one topic with the admin client.
 func (library) Create(_ context.Context, req agent.Request) error {
-	cl, err := client(req, true)
+	cl, err := newClient(req, true)
 	if err != nil {
 		return err
 	}
 	admin, err := sarama.NewClusterAdminFromClient(cl)
 	if err != nil {
-		return errors.Join(coded(err), cl.Close())
+		return errors.Join(withCode(err), cl.Close())
 	}
-	defer func() { _ = admin.Close() }() // nothing is pending
-	return coded(admin.CreateTopic(req.Topic, &sarama.TopicDetail{
-		NumPartitions: req.Partitions, ReplicationFactor: 1, ConfigEntries: pointers(req.Config),
+	defer func() { _ = admin.Close() }()
+	return withCode(admin.CreateTopic(req.Topic, &sarama.TopicDetail{
+		NumPartitions: req.Partitions, ReplicationFactor: 1, ConfigEntries: pointerValues(req.Config),
 	}, false))
 }
 
-func pointers(config map[string]string) map[string]*string {
+func pointerValues(config map[string]string) map[string]*string {
 	out := map[string]*string{}
 	for name, value := range config {
 		out[name] = &value
@@ -184,12 +181,11 @@ func pointers(config map[string]string) map[string]*string {
 	return out
 }
 
-// Offsets looks each time up; -1 is none.
+// Offsets returns -1 for a timestamp after the last record.
 func (library) Offsets(_ context.Context, req agent.Request) ([]int64, error) {
 	return offsets(req, req.Times...)
 }
 
-// Watermarks asks for both ends.
 func (library) Watermarks(_ context.Context, req agent.Request) (first, next int64, err error) {
 	got, err := offsets(req, sarama.OffsetOldest, sarama.OffsetNewest)
 	if err != nil {
@@ -199,23 +195,23 @@ func (library) Watermarks(_ context.Context, req agent.Request) (first, next int
 }
 
 func offsets(req agent.Request, times ...int64) ([]int64, error) {
-	cl, err := client(req, false)
+	cl, err := newClient(req, false)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = cl.Close() }() // nothing is pending
+	defer func() { _ = cl.Close() }()
 	var out []int64
 	for _, at := range times {
 		offset, err := cl.GetOffset(req.Topic, req.Partition, at)
 		if err != nil {
-			return nil, coded(err)
+			return nil, withCode(err)
 		}
 		out = append(out, offset)
 	}
 	return out, nil
 }
 
-// Load is not offered: the campaigns use other clients.
+// Load is not implemented because the campaigns generate load with other clients.
 func (library) Load(context.Context, agent.Request, func(agent.Event)) ([]int64, error) {
 	return nil, agent.ErrUnsupported
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 )
 
-func split(addr string) (host string, port int, err error) {
+func splitHostPort(addr string) (host string, port int, err error) {
 	host, digits, err := net.SplitHostPort(addr)
 	if err != nil {
 		return "", 0, err
@@ -22,16 +22,15 @@ func split(addr string) (host string, port int, err error) {
 	return host, port, err
 }
 
-// Produce sends all records with one producer and waits for their answers.
 func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) {
-	cl, err := client(req, false)
+	cl, err := newClient(req, false)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = cl.Close() }() // the producer is closed before it
+	defer func() { _ = cl.Close() }()
 	producer, err := sarama.NewAsyncProducerFromClient(cl)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	defer producer.AsyncClose()
 	offsets := make([]int64, len(req.Records))
@@ -49,15 +48,15 @@ func (library) Produce(ctx context.Context, req agent.Request) ([]int64, error) 
 			offsets[sent.Metadata.(int)] = sent.Offset
 			done++
 		case failed := <-producer.Errors():
-			return nil, coded(failed.Err)
+			return nil, withCode(failed.Err)
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for answers: %w", context.Cause(ctx))
+			return nil, fmt.Errorf("wait for acks: %w", context.Cause(ctx))
 		}
 	}
 	return offsets, nil
 }
 
-// message is one record for the producer. A nil encoder is Kafka's null.
+// message converts r to a producer message. A nil encoder is sent as null.
 func message(topic string, r agent.Record, index int) *sarama.ProducerMessage {
 	m := &sarama.ProducerMessage{Topic: topic, Partition: r.Partition, Metadata: index}
 	if r.Key != nil {
@@ -75,7 +74,7 @@ func message(topic string, r agent.Record, index int) *sarama.ProducerMessage {
 	return m
 }
 
-func record(m *sarama.ConsumerMessage) agent.Record {
+func toRecord(m *sarama.ConsumerMessage) agent.Record {
 	r := agent.Record{Partition: m.Partition, Offset: m.Offset, Timestamp: m.Timestamp.UnixMilli(), Key: m.Key, Value: m.Value}
 	for _, h := range m.Headers {
 		r.Headers = append(r.Headers, agent.Header{Key: string(h.Key), Value: h.Value})
@@ -83,19 +82,18 @@ func record(m *sarama.ConsumerMessage) agent.Record {
 	return r
 }
 
-// Consume reads each partition to the high watermark that the library has learned from its fetches. A partition whose last offsets
-// hold no records of the topic ends when the library says that it is at the end by that number.
+// Consume reads each partition up to its current end offset, or until it has been idle for idleTimeout.
 func (library) Consume(ctx context.Context, req agent.Request) ([]agent.Record, error) {
-	cl, err := client(req, false)
+	cl, err := newClient(req, false)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = cl.Close() }() // nothing is pending
+	defer func() { _ = cl.Close() }()
 	consumer, err := sarama.NewConsumerFromClient(cl)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
-	defer func() { _ = consumer.Close() }() // nothing is pending
+	defer func() { _ = consumer.Close() }()
 	var records []agent.Record
 	for _, p := range req.Assign {
 		got, err := consumePartition(ctx, cl, consumer, req, p)
@@ -110,11 +108,11 @@ func (library) Consume(ctx context.Context, req agent.Request) ([]agent.Record, 
 func consumePartition(ctx context.Context, cl sarama.Client, consumer sarama.Consumer, req agent.Request, p int32) ([]agent.Record, error) {
 	first, err := cl.GetOffset(req.Topic, p, sarama.OffsetOldest)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	end, err := cl.GetOffset(req.Topic, p, sarama.OffsetNewest)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
 	from := max(first, req.From)
 	if from >= end {
@@ -122,24 +120,23 @@ func consumePartition(ctx context.Context, cl sarama.Client, consumer sarama.Con
 	}
 	pc, err := consumer.ConsumePartition(req.Topic, p, from)
 	if err != nil {
-		return nil, coded(err)
+		return nil, withCode(err)
 	}
-	defer func() { _ = pc.Close() }() // its errors were read
+	defer func() { _ = pc.Close() }()
 	var records []agent.Record
-	// A control record or an empty batch at the end brings no message; the library then falls silent past the last record.
-	quiet := time.NewTimer(quietLimit)
-	defer quiet.Stop()
+	idle := time.NewTimer(idleTimeout)
+	defer idle.Stop()
 	for {
 		select {
 		case m := <-pc.Messages():
-			records = append(records, record(m))
+			records = append(records, toRecord(m))
 			if m.Offset+1 >= end {
 				return records, nil
 			}
-			quiet.Reset(quietLimit)
+			idle.Reset(idleTimeout)
 		case failed := <-pc.Errors():
-			return records, coded(failed.Err)
-		case <-quiet.C:
+			return records, withCode(failed.Err)
+		case <-idle.C:
 			return records, nil
 		case <-ctx.Done():
 			return records, context.Cause(ctx)
@@ -147,22 +144,21 @@ func consumePartition(ctx context.Context, cl sarama.Client, consumer sarama.Con
 	}
 }
 
-// quietLimit is how long a partition must bring nothing before its last offsets count as without records. The callers compare what
-// they got with what they know to be there.
-const quietLimit = 5 * time.Second
+// idleTimeout is how long Consume waits for a record before assuming that the remaining offsets hold only control
+// records or empty batches, which sarama skips silently. The tests detect any missing records.
+const idleTimeout = 5 * time.Second
 
-// Tail reads from the ends of the partitions until ctx ends.
 func (library) Tail(ctx context.Context, req agent.Request, emit func(agent.Event)) error {
-	cl, err := client(req, false)
+	cl, err := newClient(req, false)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = cl.Close() }() // nothing is pending
+	defer func() { _ = cl.Close() }()
 	consumer, err := sarama.NewConsumerFromClient(cl)
 	if err != nil {
-		return coded(err)
+		return withCode(err)
 	}
-	defer func() { _ = consumer.Close() }() // nothing is pending
+	defer func() { _ = consumer.Close() }()
 	messages := make(chan *sarama.ConsumerMessage)
 	var parts []sarama.PartitionConsumer
 	defer func() {
@@ -173,7 +169,7 @@ func (library) Tail(ctx context.Context, req agent.Request, emit func(agent.Even
 	for _, p := range req.Assign {
 		pc, err := consumer.ConsumePartition(req.Topic, p, sarama.OffsetNewest)
 		if err != nil {
-			return coded(err)
+			return withCode(err)
 		}
 		parts = append(parts, pc)
 		go forward(ctx, pc, messages)
@@ -182,7 +178,7 @@ func (library) Tail(ctx context.Context, req agent.Request, emit func(agent.Even
 	for {
 		select {
 		case m := <-messages:
-			r := record(m)
+			r := toRecord(m)
 			emit(agent.Event{Record: &r})
 		case <-ctx.Done():
 			return nil
@@ -190,7 +186,7 @@ func (library) Tail(ctx context.Context, req agent.Request, emit func(agent.Even
 	}
 }
 
-// forward passes one partition's messages on until ctx ends. Errors of a broker that is away are retried by the library.
+// forward copies a partition's messages to a channel until ctx is done.
 func forward(ctx context.Context, pc sarama.PartitionConsumer, to chan<- *sarama.ConsumerMessage) {
 	for {
 		select {
@@ -204,7 +200,7 @@ func forward(ctx context.Context, pc sarama.PartitionConsumer, to chan<- *sarama
 				return
 			}
 		case err := <-pc.Errors():
-			if err != nil { // it goes on by itself
+			if err != nil { // the library retries
 				sarama.Logger.Println(err)
 			}
 		case <-ctx.Done():
@@ -213,4 +209,4 @@ func forward(ctx context.Context, pc sarama.PartitionConsumer, to chan<- *sarama
 	}
 }
 
-var errNoAnswer = errors.New("the answer does not name the partition")
+var errMissingPartition = errors.New("response is missing a requested partition")

@@ -1,8 +1,8 @@
-"""Drives felix-client, the upstream client of the native protocol, by lines: agent.py sync|async.
+"""Test agent for felix-client, the upstream native protocol client. Usage: agent.py sync|async.
 
-One JSON request a line on standard input, one JSON answer a line on standard output, in order. A request has an operation (op), the
-name of the client or subscription that it is about, and what the operation takes; payloads are base64. An answer has the result, or the
-error with its class and the attributes that the library gives it. Nothing else is written on standard output.
+Reads one JSON request per line from standard input and writes one JSON response per line to standard output. A request
+has an operation ("op"), a client or subscription name, and arguments. Payloads are base64-encoded. A response has the
+result, or the class and attributes of the exception.
 """
 
 import asyncio
@@ -30,8 +30,8 @@ def scope(req):
     return req.get("tenant") or "default", req.get("namespace") or "default", req["stream"]
 
 
-class Direct:
-    """The blocking surface."""
+class BlockingAPI:
+    """Calls the blocking client API."""
 
     def connect(self, addrs, **options):
         return felix.Client(addrs, **options)
@@ -47,8 +47,8 @@ class Direct:
             out.append(event(e))
 
 
-class Asyncio:
-    """The asyncio surface, on one loop."""
+class AsyncioAPI:
+    """Calls the asyncio client API on a single event loop."""
 
     def __init__(self):
         self.loop = asyncio.new_event_loop()
@@ -77,8 +77,8 @@ class Asyncio:
 
 
 class Agent:
-    def __init__(self, surface):
-        self.surface = surface
+    def __init__(self, api):
+        self.api = api
         self.clients = {}
         self.subscriptions = {}
 
@@ -87,7 +87,7 @@ class Agent:
 
     def op_connect(self, req):
         options = {k: req[k] for k in ("token", "ca_file", "server_name", "offer_alpn") if req.get(k)}
-        self.clients[req["client"]] = self.surface.connect(req["addrs"], tenant_id=req.get("tenant") or "default", **options)
+        self.clients[req["client"]] = self.api.connect(req["addrs"], tenant_id=req.get("tenant") or "default", **options)
         return {}
 
     def op_disconnect(self, req):
@@ -95,7 +95,7 @@ class Agent:
         return {}
 
     def op_endpoints(self, req):
-        return {"endpoints": self.surface.call(self.clients[req["client"]].endpoints)}
+        return {"endpoints": self.api.call(self.clients[req["client"]].endpoints)}
 
     def publish(self, req, payload):
         options = {k: req[k] for k in ("ack", "at_least_once") if req.get(k) is not None}
@@ -107,78 +107,78 @@ class Agent:
         offsets = []
         for text in req["payloads"]:
             function, args, options = self.publish(req, decode(text))
-            offsets.append(self.surface.call(function, *args, **options))
+            offsets.append(self.api.call(function, *args, **options))
         return {"offsets": offsets}
 
-    def op_publish_together(self, req):
-        return {"offsets": self.surface.gather([self.publish(req, decode(text)) for text in req["payloads"]])}
+    def op_publish_concurrently(self, req):
+        return {"offsets": self.api.gather([self.publish(req, decode(text)) for text in req["payloads"]])}
 
     def op_subscribe(self, req):
         options = {"start": req["start"]} if req.get("start") is not None else {}
         client = self.clients[req["client"]]
-        self.subscriptions[req["subscription"]] = self.surface.call(client.subscribe, *scope(req), **options)
+        self.subscriptions[req["subscription"]] = self.api.call(client.subscribe, *scope(req), **options)
         return {}
 
     def op_subscribe_many(self, req):
         client = self.clients[req["client"]]
         options = {"start": req["start"]} if req.get("start") is not None else {}
         calls = [(client.subscribe, scope(req), options) for _ in range(req["count"])]
-        for i, subscription in enumerate(self.surface.gather(calls)):
+        for i, subscription in enumerate(self.api.gather(calls)):
             self.subscriptions[req["subscription"] + str(i)] = subscription
         return {}
 
     def op_next(self, req):
-        """Takes count events, or fewer if the time is over or the subscription ends."""
+        """Reads up to count events, stopping early on timeout or when the subscription ends."""
         subscription = self.subscriptions[req["subscription"]]
-        events, until = [], time.monotonic() + req["timeout"]
+        events, deadline = [], time.monotonic() + req["timeout"]
         while len(events) < req["count"]:
-            e = self.surface.call(subscription.next_event, timeout=max(0.001, until - time.monotonic()))
+            e = self.api.call(subscription.next_event, timeout=max(0.001, deadline - time.monotonic()))
             if e is None:
                 break
             events.append(event(e))
         return {"events": events}
 
     def op_next_of_each(self, req):
-        """Takes one event of each of count subscriptions."""
+        """Reads one event from each of count subscriptions."""
         handles = [self.subscriptions[req["subscription"] + str(i)] for i in range(req["count"])]
-        got = self.surface.gather([(h.next_event, (), {"timeout": req["timeout"]}) for h in handles])
+        got = self.api.gather([(h.next_event, (), {"timeout": req["timeout"]}) for h in handles])
         return {"events": [None if e is None else event(e) for e in got]}
 
     def op_drain(self, req):
         """Iterates until the subscription ends."""
         events = []
-        self.surface.drain(self.subscriptions[req["subscription"]], events)
+        self.api.drain(self.subscriptions[req["subscription"]], events)
         return {"events": events}
 
     def op_close(self, req):
         subscription = self.subscriptions.pop(req["subscription"])
-        self.surface.call(subscription.close)
+        self.api.call(subscription.close)
         return {}
 
     def op_stream_shards(self, req):
-        return {"shards": self.surface.call(self.clients[req["client"]].stream_shards, *scope(req))}
+        return {"shards": self.api.call(self.clients[req["client"]].stream_shards, *scope(req))}
 
     def op_subscribe_sharded(self, req):
         options = {"start": req["start"]} if req.get("start") is not None else {}
         if req.get("resume"):
             options["resume"] = {int(shard): offset for shard, offset in req["resume"].items()}
         client = self.clients[req["client"]]
-        handle = self.surface.call(client.subscribe_sharded, *scope(req), **options)
+        handle = self.api.call(client.subscribe_sharded, *scope(req), **options)
         self.subscriptions[req["subscription"]] = handle
         return {"shards": handle.shards}
 
     def op_next_sharded(self, req):
         handle = self.subscriptions[req["subscription"]]
-        events, notices, until = [], [], time.monotonic() + req["timeout"]
+        events, notices, deadline = [], [], time.monotonic() + req["timeout"]
         while len(events) < req["count"]:
-            e = self.surface.call(handle.next_event, timeout=max(0.001, until - time.monotonic()))
+            e = self.api.call(handle.next_event, timeout=max(0.001, deadline - time.monotonic()))
             if e is None:
                 break
             if isinstance(e, felix.ShardRecord):
                 events.append({**event(e.event), "shard": e.shard})
             else:
                 notices.append(type(e).__name__)
-        positions = self.surface.call(handle.positions)
+        positions = self.api.call(handle.positions)
         return {"events": events, "notices": notices, "positions": {str(s): p for s, p in positions.items()}}
 
     def op_commit(self, req):
@@ -187,15 +187,15 @@ class Agent:
         ops += [felix.CommitOp.put(stream, k, decode(v)) for k, v in (req.get("puts") or {}).items()]
         ops += [felix.CommitOp.delete(stream, k) for k in req.get("deletes") or []]
         tenant, namespace, _ = scope(req)
-        receipt = self.surface.call(self.clients[req["client"]].commit, tenant, namespace, decode(req["key"]), ops)
+        receipt = self.api.call(self.clients[req["client"]].commit, tenant, namespace, decode(req["key"]), ops)
         return {"offsets": [receipt.offset]}
 
     def op_state_get(self, req):
-        v = self.surface.call(self.clients[req["client"]].state_get, *scope(req), decode(req["key"]), req["name"])
+        v = self.api.call(self.clients[req["client"]].state_get, *scope(req), decode(req["key"]), req["name"])
         return {"value": encode(v.value), "version_offset": v.version, "as_of": v.as_of}
 
-    def op_unserved(self, req):
-        """Calls something that the server may not serve."""
+    def op_optional_call(self, req):
+        """Calls a cache or queue group method that the server may not support."""
         client, (tenant, namespace, name) = self.clients[req["client"]], scope(req)
         calls = {
             "cache_put": (client.cache_put, (tenant, namespace, name, "k", b"v"), {"ttl": req.get("ttl")}),
@@ -206,21 +206,21 @@ class Agent:
             "watch_cache": (client.watch_cache, (tenant, namespace, name, felix.CacheWatchFilter.key("k")), {}),
         }
         function, args, options = calls[req["name"]]
-        self.surface.call(function, *args, **options)
+        self.api.call(function, *args, **options)
         return {}
 
     def op_nack(self, req):
-        """Polls a queue group for one record and gives it back."""
+        """Polls a queue group for one record and nacks it."""
         client, where = self.clients[req["client"]], (*scope(req), 0, "group")
-        records = self.surface.call(client.group_poll, *where, max_records=1, wait=0.1, consumer="member", reclaim=True)
-        self.surface.call(client.group_nack, *where, records[0])
+        records = self.api.call(client.group_poll, *where, max_records=1, wait=0.1, consumer="member", reclaim=True)
+        self.api.call(client.group_nack, *where, records[0])
         return {}
 
-    def answer(self, req):
+    def handle_request(self, req):
         begin = time.monotonic()
         try:
             out = getattr(self, "op_" + req["op"])(req)
-        except Exception as e:  # whatever the library raises is an answer
+        except Exception as e:  # report every exception to the test
             bases = [c.__name__ for c in type(e).__mro__]
             out = {
                 "error": {
@@ -233,9 +233,9 @@ class Agent:
 
 
 def main():
-    agent = Agent(Asyncio() if sys.argv[1] == "async" else Direct())
+    agent = Agent(AsyncioAPI() if sys.argv[1] == "async" else BlockingAPI())
     for line in sys.stdin:
-        print(json.dumps(agent.answer(json.loads(line))), flush=True)
+        print(json.dumps(agent.handle_request(json.loads(line))), flush=True)
 
 
 main()

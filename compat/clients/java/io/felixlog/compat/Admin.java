@@ -30,7 +30,7 @@ import org.apache.kafka.common.TopicPartitionInfo;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.protocol.Errors;
 
-/** Java's admin client. */
+/** Metadata and topic operations that use the admin client. */
 final class Admin {
     private static final long WAIT_SECONDS = 30;
 
@@ -73,7 +73,7 @@ final class Admin {
     }
 
     static void create(JsonNode request) throws Exception {
-        // The config of a create request is the topic's, not the client's.
+        // Here "config" holds topic configs, not client settings.
         Map<String, String> configs = new HashMap<>();
         request.path("config").properties().forEach(f -> configs.put(f.getKey(), f.getValue().asText()));
         try (AdminClient admin = AdminClient.create(Map.of("bootstrap.servers", request.path("bootstrap").asText()))) {
@@ -83,17 +83,18 @@ final class Admin {
     }
 
     /**
-     * Walks through the admin calls on a topic of its own, which a producer of the caller's has filled between "phase" 1 and 2.
-     * Phase 1 creates and configures; phase 2 looks, deletes records, grows and deletes. Results go back by name.
+     * Runs one phase of the admin test, selected by "partition", and returns named results. Phase 1 creates and
+     * configures a topic, which the caller then fills. Phase 2 describes it, deletes records, adds partitions and
+     * deletes it.
      */
-    static void round(JsonNode request, ObjectNode response) throws Exception {
+    static void runPhase(JsonNode request, ObjectNode response) throws Exception {
         String topic = request.path("topic").asText();
         ObjectNode values = response.putObject("values");
         try (AdminClient admin = AdminClient.create(Map.of("bootstrap.servers", request.path("bootstrap").asText()))) {
             if (request.path("partition").asInt() == 1) {
                 createAndConfigure(admin, topic, values);
             } else {
-                look(admin, topic, values);
+                describe(admin, topic, values);
                 shrinkGrowDelete(admin, topic, values);
             }
         }
@@ -107,10 +108,10 @@ final class Admin {
         Config atCreation = get(created.config(topic));
         values.put("create.config.retention.ms", atCreation.get("retention.ms").value());
         values.put("create.config.count>20", String.valueOf(atCreation.entries().size() > 20));
-        values.put("create.again", failure(admin.createTopics(List.of(new NewTopic(topic, 2, (short) 1))).all()));
-        values.put("create.bad-config", failure(admin.createTopics(List.of(
+        values.put("create.again", errorName(admin.createTopics(List.of(new NewTopic(topic, 2, (short) 1))).all()));
+        values.put("create.bad-config", errorName(admin.createTopics(List.of(
                 new NewTopic(topic + "-bad", 1, (short) 1).configs(Map.of("no.such.config", "1")))).all()));
-        values.put("create.bad-replication", failure(admin.createTopics(List.of(new NewTopic(topic + "-rf", 1, (short) 9))).all()));
+        values.put("create.bad-replication", errorName(admin.createTopics(List.of(new NewTopic(topic + "-rf", 1, (short) 9))).all()));
 
         ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
         entry(values, "describe.retention.ms", get(admin.describeConfigs(List.of(resource)).all()).get(resource).get("retention.ms"));
@@ -118,23 +119,23 @@ final class Admin {
         get(admin.incrementalAlterConfigs(Map.of(resource, List.of(
                 new AlterConfigOp(new ConfigEntry("retention.ms", "7200000"), AlterConfigOp.OpType.SET),
                 new AlterConfigOp(new ConfigEntry("cleanup.policy", "compact"), AlterConfigOp.OpType.APPEND)))).all());
-        Config altered = await(admin, resource, "retention.ms", "7200000");
+        Config altered = awaitConfig(admin, resource, "retention.ms", "7200000");
         entry(values, "alter.retention.ms", altered.get("retention.ms"));
         entry(values, "alter.cleanup.policy", altered.get("cleanup.policy"));
         get(admin.incrementalAlterConfigs(Map.of(resource, List.of(
                 new AlterConfigOp(new ConfigEntry("retention.ms", ""), AlterConfigOp.OpType.DELETE),
                 new AlterConfigOp(new ConfigEntry("cleanup.policy", "compact"), AlterConfigOp.OpType.SUBTRACT)))).all());
-        Config reset = await(admin, resource, "retention.ms", "604800000");
+        Config reset = awaitConfig(admin, resource, "retention.ms", "604800000");
         entry(values, "reset.retention.ms", reset.get("retention.ms"));
         values.put("reset.cleanup.policy", reset.get("cleanup.policy").value());
-        values.put("alter.bad-name", failure(admin.incrementalAlterConfigs(Map.of(resource, List.of(
+        values.put("alter.bad-name", errorName(admin.incrementalAlterConfigs(Map.of(resource, List.of(
                 new AlterConfigOp(new ConfigEntry("no.such.config", "1"), AlterConfigOp.OpType.SET)))).all()));
-        values.put("alter.bad-value", failure(admin.incrementalAlterConfigs(Map.of(resource, List.of(
+        values.put("alter.bad-value", errorName(admin.incrementalAlterConfigs(Map.of(resource, List.of(
                 new AlterConfigOp(new ConfigEntry("retention.ms", "soon"), AlterConfigOp.OpType.SET)))).all()));
     }
 
-    /** Configs reach the broker's view a moment after the answer in Apache Kafka; waits for the value, and returns the last look. */
-    private static Config await(AdminClient admin, ConfigResource resource, String name, String value) throws Exception {
+    /** Polls for up to 10 s until a config has the given value, since Apache Kafka applies changes asynchronously. */
+    private static Config awaitConfig(AdminClient admin, ConfigResource resource, String name, String value) throws Exception {
         long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(10);
         while (true) {
             Config config = get(admin.describeConfigs(List.of(resource)).all()).get(resource);
@@ -145,7 +146,7 @@ final class Admin {
         }
     }
 
-    private static void look(AdminClient admin, String topic, ObjectNode values) throws Exception {
+    private static void describe(AdminClient admin, String topic, ObjectNode values) throws Exception {
         DescribeClusterResult cluster = admin.describeCluster();
         values.put("cluster.nodes", String.valueOf(get(cluster.nodes()).size()));
         values.put("cluster.controller-is-a-node", String.valueOf(get(cluster.nodes()).contains(get(cluster.controller()))));
@@ -155,7 +156,7 @@ final class Admin {
         values.put("topic.partitions", String.valueOf(description.partitions().size()));
         values.put("topic.has-id", String.valueOf(!description.topicId().equals(org.apache.kafka.common.Uuid.ZERO_UUID)));
         values.put("topic.internal", String.valueOf(description.isInternal()));
-        values.put("topic.missing", failure(admin.describeTopics(List.of(topic + "-missing")).allTopicNames()));
+        values.put("topic.missing", errorName(admin.describeTopics(List.of(topic + "-missing")).allTopicNames()));
         values.put("topics.listed", String.valueOf(get(admin.listTopics().names()).contains(topic)));
 
         Node node = get(cluster.nodes()).iterator().next();
@@ -181,12 +182,12 @@ final class Admin {
         TopicPartition first = new TopicPartition(topic, 0);
         values.put("delete-records.low-watermark", String.valueOf(
                 get(admin.deleteRecords(Map.of(first, RecordsToDelete.beforeOffset(4))).lowWatermarks().get(first)).lowWatermark()));
-        values.put("delete-records.beyond", failure(admin.deleteRecords(Map.of(first, RecordsToDelete.beforeOffset(1_000_000))).all()));
+        values.put("delete-records.beyond", errorName(admin.deleteRecords(Map.of(first, RecordsToDelete.beforeOffset(1_000_000))).all()));
         values.put("offsets.earliest", String.valueOf(get(admin.listOffsets(Map.of(first, OffsetSpec.earliest())).partitionResult(first)).offset()));
         values.put("offsets.latest", String.valueOf(get(admin.listOffsets(Map.of(first, OffsetSpec.latest())).partitionResult(first)).offset()));
         values.put("offsets.max-timestamp", String.valueOf(get(admin.listOffsets(Map.of(first, OffsetSpec.maxTimestamp())).partitionResult(first)).offset()));
 
-        values.put("grow.fewer", failure(admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(1))).all()));
+        values.put("grow.fewer", errorName(admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(1))).all()));
         get(admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(5))).all());
         int partitions = 0;
         for (long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(10); partitions != 5 && System.nanoTime() < deadline; ) {
@@ -201,15 +202,15 @@ final class Admin {
             listed = names.contains(topic);
         }
         values.put("delete.listed", String.valueOf(listed));
-        values.put("delete.again", failure(admin.deleteTopics(List.of(topic)).all()));
+        values.put("delete.again", errorName(admin.deleteTopics(List.of(topic)).all()));
     }
 
     private static void entry(ObjectNode values, String name, ConfigEntry e) {
         values.put(name, e.value() + " " + e.source());
     }
 
-    /** The name of the error that a call fails with, or "none". */
-    private static String failure(KafkaFuture<?> future) throws Exception {
+    /** Returns the name of the Kafka error that the future fails with, or "none". */
+    private static String errorName(KafkaFuture<?> future) throws Exception {
         try {
             get(future);
             return "none";

@@ -13,7 +13,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.kafka.common.protocol.Errors;
 import org.apache.kafka.common.utils.AppInfoParser;
 
-/** Reads one JSON request a line on standard input and answers each with one JSON line on standard output. */
+/** Reads JSON requests from standard input and writes JSON responses to standard output, one per line. */
 public final class Agent {
     static final ObjectMapper JSON = new ObjectMapper();
 
@@ -28,7 +28,7 @@ public final class Agent {
     /** Runs until standard input ends. */
     public static void main(String[] args) throws Exception {
         PrintStream out = new PrintStream(System.out, false, StandardCharsets.UTF_8);
-        // Whatever a library prints must not get between the answers.
+        // Keep library output out of the response stream.
         System.setOut(System.err);
         new Agent(out).serve(new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8)));
     }
@@ -85,9 +85,9 @@ public final class Agent {
             case "load" -> Load.run(request, stop, response, this::write);
             case "member" -> Members.run(request, stop, this::write);
             case "delete", "alter", "configs", "groups", "describe", "delete-group", "reset", "committed" -> Members.admin(op, request, response);
-            case "java.admin" -> Admin.round(request, response);
-            case "java.bulk" -> Cases.bulk(request, response);
-            case "java.split" -> Cases.split(request, response);
+            case "java.admin" -> Admin.runPhase(request, response);
+            case "java.bulk" -> ProducerCases.bulk(request, response);
+            case "java.split" -> ProducerCases.split(request, response);
             default -> throw new IllegalArgumentException("unknown operation " + op);
         }
     }
@@ -98,7 +98,7 @@ public final class Agent {
         out.flush();
     }
 
-    /** The client configuration of a request, over the defaults given as name, value, name, value. */
+    /** Returns the defaults (alternating names and values) overridden by the request's config. */
     static Properties config(JsonNode request, String... defaults) {
         Properties p = new Properties();
         p.put("bootstrap.servers", request.path("bootstrap").asText());
@@ -109,7 +109,7 @@ public final class Agent {
         return p;
     }
 
-    /** How long one operation may wait in all, in milliseconds. */
+    /** Returns the timeout for the whole operation, in milliseconds. */
     static long timeoutMs(JsonNode request) {
         long ms = request.path("timeout_ms").asLong();
         return ms > 0 ? ms : 60_000;

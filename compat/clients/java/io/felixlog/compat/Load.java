@@ -16,12 +16,12 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.protocol.Errors;
 
-/** A steady stream of numbered records from an idempotent producer that never gives one up. */
+/** Produces numbered records at a steady rate with an idempotent producer that retries forever. */
 final class Load {
-    private record Answer(int partition, long sequence, long offset, Exception error) {}
+    private record SendResult(int partition, long sequence, long offset, Exception error) {}
 
-    /** agent.DrainLimit. */
-    private static final long DRAIN_LIMIT_NANOS = 60_000_000_000L;
+    /** Matches DrainTimeout in the Go package agent. */
+    private static final long DRAIN_TIMEOUT_NANOS = 60_000_000_000L;
 
     private Load() {}
 
@@ -36,8 +36,8 @@ final class Load {
         for (int i = 0; i < next.length; i++) {
             next[i] = load.path("first").get(i).asLong();
         }
-        LinkedBlockingQueue<Answer> answers = new LinkedBlockingQueue<>();
-        // Defaults are idempotent with acks=all; only the giving up is put off.
+        LinkedBlockingQueue<SendResult> results = new LinkedBlockingQueue<>();
+        // Idempotence and acks=all are the defaults. Raise the timeouts so that no record expires.
         try (KafkaProducer<byte[], byte[]> producer = Records.producer(request,
                 "linger.ms", "5", "delivery.timeout.ms", String.valueOf(Integer.MAX_VALUE),
                 "max.block.ms", String.valueOf(Integer.MAX_VALUE), "reconnect.backoff.max.ms", "500",
@@ -49,10 +49,10 @@ final class Load {
             long drainUntil = 0;
             while (!stop.get() || inFlight > 0) {
                 if (stop.get()) {
-                    drainUntil = drainUntil == 0 ? System.nanoTime() + DRAIN_LIMIT_NANOS : drainUntil;
+                    drainUntil = drainUntil == 0 ? System.nanoTime() + DRAIN_TIMEOUT_NANOS : drainUntil;
                     if (System.nanoTime() > drainUntil) {
                         producer.close(Duration.ZERO);
-                        throw new IllegalStateException("load: " + inFlight + " records without an answer");
+                        throw new IllegalStateException("load: " + inFlight + " records unacknowledged");
                     }
                 }
                 while (!stop.get() && inFlight < window && System.nanoTime() - start >= sent * interval) {
@@ -60,7 +60,7 @@ final class Load {
                     long sequence = next[partition]++;
                     byte[] value = value(name, partition, sequence, size);
                     producer.send(new ProducerRecord<>(topic, partition, null, value), (metadata, error) ->
-                            answers.add(new Answer(partition, sequence, error == null ? metadata.offset() : -1, error)));
+                            results.add(new SendResult(partition, sequence, error == null ? metadata.offset() : -1, error)));
                     sent++;
                     inFlight++;
                     long late = System.nanoTime() - start - sent * interval;
@@ -68,11 +68,11 @@ final class Load {
                         start += late;
                     }
                 }
-                List<Answer> batch = new ArrayList<>();
-                Answer first = answers.poll(1, TimeUnit.MILLISECONDS);
+                List<SendResult> batch = new ArrayList<>();
+                SendResult first = results.poll(1, TimeUnit.MILLISECONDS);
                 if (first != null) {
                     batch.add(first);
-                    answers.drainTo(batch);
+                    results.drainTo(batch);
                     inFlight -= batch.size();
                     report(batch, emit);
                 } else if (interval > 0 && inFlight < window) {
@@ -86,10 +86,10 @@ final class Load {
         }
     }
 
-    private static void report(List<Answer> batch, Consumer<ObjectNode> emit) {
+    private static void report(List<SendResult> batch, Consumer<ObjectNode> emit) {
         ObjectNode event = Agent.JSON.createObjectNode();
         ArrayNode acks = event.putArray("acks");
-        for (Answer a : batch) {
+        for (SendResult a : batch) {
             if (a.error == null) {
                 acks.addObject().put("p", a.partition).put("s", a.sequence).put("o", a.offset);
             } else {
@@ -103,7 +103,7 @@ final class Load {
         }
     }
 
-    /** The same bytes as agent.LoadValue. */
+    /** Matches LoadValue in the Go package agent. */
     private static byte[] value(String name, int partition, long sequence, int size) {
         StringBuilder b = new StringBuilder(size);
         b.append(name).append('/').append(partition).append('/').append(sequence).append('/');

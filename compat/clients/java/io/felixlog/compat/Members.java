@@ -29,13 +29,13 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
-/** A member of a consumer group, and the admin client's side of groups. */
+/** Runs a consumer group member and the admin operations of the agent protocol. */
 final class Members {
     private Members() {}
 
     private static final String ASSIGNORS = "org.apache.kafka.clients.consumer.";
 
-    /** Reports changes of ownership, in the thread that polls. */
+    /** Emits assignment changes. Runs on the polling thread. */
     private static final class Listener implements ConsumerRebalanceListener {
         private final Consumer<ObjectNode> emit;
         private boolean ended;
@@ -44,22 +44,22 @@ final class Members {
             this.emit = emit;
         }
 
-        private void owned(String what, Collection<TopicPartition> partitions) {
+        private void emitChange(String change, Collection<TopicPartition> partitions) {
             ObjectNode event = Agent.JSON.createObjectNode().put("at", now());
-            ArrayNode numbers = event.putObject("owned").putArray(what);
+            ArrayNode numbers = event.putObject("owned").putArray(change);
             partitions.forEach(tp -> numbers.add(tp.partition()));
             emit.accept(event);
         }
 
         @Override
         public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
-            owned("assigned", partitions);
+            emitChange("assigned", partitions);
         }
 
         @Override
         public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
             if (!ended) {
-                owned("revoked", partitions);
+                emitChange("revoked", partitions);
             }
         }
     }
@@ -93,19 +93,19 @@ final class Members {
                 ConsumerRecords<byte[], byte[]> got = consumer.poll(Duration.ofMillis(100));
                 for (ConsumerRecord<byte[], byte[]> r : got) {
                     ObjectNode event = Agent.JSON.createObjectNode().put("at", now());
-                    event.set("record", Records.node(r));
+                    event.set("record", Records.toJson(r));
                     emit.accept(event);
                 }
                 if (commit && !got.isEmpty()) {
                     try {
                         consumer.commitSync();
                     } catch (CommitFailedException | RebalanceInProgressException e) {
-                        // A commit that a rebalance overtook is the next owner's to make again.
+                        // If a rebalance fails the commit, the next owner consumes the records again.
                     }
                 }
             }
             if (!consumer.assignment().isEmpty()) {
-                listener.owned("revoked", consumer.assignment());
+                listener.emitChange("revoked", consumer.assignment());
             }
             listener.ended = true;
         }

@@ -23,7 +23,7 @@ import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Produces and consumes records as the protocol describes them. */
+/** Produce, consume and offset lookup operations. */
 final class Records {
     private Records() {}
 
@@ -63,7 +63,7 @@ final class Records {
         return record;
     }
 
-    /** Base64 text to bytes; a JSON null, or nothing, is null. */
+    /** Decodes base64. Returns null for a null or missing node. */
     private static byte[] bytes(JsonNode node) throws IOException {
         return node.isNull() || node.isMissingNode() ? null : node.binaryValue();
     }
@@ -85,12 +85,12 @@ final class Records {
                 if (System.nanoTime() > deadline) {
                     throw new IllegalStateException("not at the end after " + records.size() + " records; ends are " + ends);
                 }
-                consumer.poll(Duration.ofMillis(100)).forEach(r -> records.add(node(r)));
+                consumer.poll(Duration.ofMillis(100)).forEach(r -> records.add(toJson(r)));
             }
         }
     }
 
-    static ObjectNode node(ConsumerRecord<byte[], byte[]> r) {
+    static ObjectNode toJson(ConsumerRecord<byte[], byte[]> r) {
         ObjectNode node = Agent.JSON.createObjectNode();
         node.put("partition", r.partition()).put("offset", r.offset()).put("timestamp", r.timestamp());
         node.put("key", r.key()).put("value", r.value());
@@ -133,7 +133,7 @@ final class Records {
             while (!stop.get()) {
                 for (ConsumerRecord<byte[], byte[]> r : consumer.poll(Duration.ofMillis(100))) {
                     ObjectNode event = Agent.JSON.createObjectNode();
-                    event.set("record", node(r));
+                    event.set("record", toJson(r));
                     emit.accept(event);
                 }
             }

@@ -1,8 +1,7 @@
 /**
- * The Java agent: Apache Kafka's own clients behind the line protocol of the Go package compat/clients/agent, which documents
- * every request and answer. Agent reads requests; Records produces and consumes; Admin, Cases and Load hold the rest.
+ * Test agent for the Apache Kafka Java clients. The Go package compat/clients/agent documents the protocol.
  *
- * <p>Operations beyond the protocol: "java.admin" (every admin call the suite covers, results by name), "java.bulk" (many
- * records with the producer's defaults), "java.split" (a batch that the broker finds too large).
+ * <p>This agent adds three operations: "java.admin" runs a series of admin calls, "java.bulk" produces many records
+ * with default settings, and "java.split" produces an oversized batch.
  */
 package io.felixlog.compat;

@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// forwarder passes datagrams between one client and a server, and notes the sizes of the client's.
-type forwarder struct {
+// udpProxy forwards datagrams between one client and a server, and records the sizes of the client's datagrams.
+type udpProxy struct {
 	addr string
 
 	mu    sync.Mutex
 	sizes []int // guarded by mu
 }
 
-func newForwarder(t *testing.T, target string) *forwarder {
+func newUDPProxy(t *testing.T, target string) *udpProxy {
 	t.Helper()
 	to, err := net.ResolveUDPAddr("udp", target)
 	if err != nil {
@@ -29,7 +29,7 @@ func newForwarder(t *testing.T, target string) *forwarder {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &forwarder{addr: front.LocalAddr().String()}
+	f := &udpProxy{addr: front.LocalAddr().String()}
 	first := make(chan *net.UDPAddr, 1)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -66,7 +66,7 @@ func newForwarder(t *testing.T, target string) *forwarder {
 				return
 			}
 			if err != nil {
-				continue // the server was away for a moment
+				continue // the server is temporarily unreachable
 			}
 			if _, err := front.WriteToUDP(b[:n], client); errors.Is(err, net.ErrClosed) {
 				return
@@ -83,8 +83,8 @@ func newForwarder(t *testing.T, target string) *forwarder {
 	return f
 }
 
-// sent is the sizes of the client's datagrams so far.
-func (f *forwarder) sent() []int {
+// sentSizes returns the sizes of the datagrams that the client has sent so far.
+func (f *udpProxy) sentSizes() []int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]int(nil), f.sizes...)

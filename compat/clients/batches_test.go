@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// storedBatch is one batch as the server stores it, told from its header.
+// storedBatch is the parsed header and raw payload of a fetched record batch.
 type storedBatch struct {
 	base       int64
 	last       int64
@@ -22,16 +22,16 @@ type storedBatch struct {
 	producer   int64 // -1: not idempotent
 	epoch      int16
 	sequence   int32
-	payload    []byte // after the header: the records, or the compressed stream
+	payload    []byte // the records, possibly compressed
 }
 
-// batchHeader is the length of a v2 batch's header.
-const batchHeader = 61
+// batchHeaderSize is the size of a v2 record batch header.
+const batchHeaderSize = 61
 
-// stored fetches a partition raw, from an offset to its end, and checks each batch's CRC.
-func stored(t *testing.T, topic string, partition int32, from int64) []storedBatch {
+// fetchBatches fetches a partition's raw batches from an offset to the end and verifies their CRCs.
+func fetchBatches(t *testing.T, topic string, partition int32, from int64) []storedBatch {
 	t.Helper()
-	// Closed here and not with the test: a case may look again and again.
+	// Callers poll this function, so close the client on return instead of in a test cleanup.
 	cl, err := kgo.NewClient(kgo.SeedBrokers(suite.addr))
 	if err != nil {
 		t.Fatal(err)
@@ -87,13 +87,13 @@ func fetchOnce(t *testing.T, cl *kgo.Client, topic string, detail kadm.TopicDeta
 	return part
 }
 
-// parseBatches reads whole batches; a partial one at the end, which the protocol allows, is left out.
+// parseBatches parses record batches. It ignores a truncated final batch, which the protocol allows.
 func parseBatches(b []byte) ([]storedBatch, error) {
 	var batches []storedBatch
 	castagnoli := crc32.MakeTable(crc32.Castagnoli)
-	for len(b) >= batchHeader {
+	for len(b) >= batchHeaderSize {
 		size := 12 + int(int32(binary.BigEndian.Uint32(b[8:])))
-		if size < batchHeader {
+		if size < batchHeaderSize {
 			return nil, fmt.Errorf("batch length %d", size)
 		}
 		if size > len(b) {
@@ -115,12 +115,12 @@ func parseBatches(b []byte) ([]storedBatch, error) {
 			producer:   int64(binary.BigEndian.Uint64(b[43:])),
 			epoch:      int16(binary.BigEndian.Uint16(b[51:])),
 			sequence:   int32(binary.BigEndian.Uint32(b[53:])),
-			payload:    b[batchHeader:size],
+			payload:    b[batchHeaderSize:size],
 		})
 		b = b[size:]
 	}
 	if len(batches) == 0 {
-		return nil, fmt.Errorf("no whole batch in %d bytes", len(b))
+		return nil, fmt.Errorf("no complete batch in %d bytes", len(b))
 	}
 	return batches, nil
 }

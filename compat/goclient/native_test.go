@@ -1,4 +1,4 @@
-package client
+package goclient
 
 import (
 	"testing"
@@ -7,50 +7,50 @@ import (
 	"github.com/felixlog/felix/client"
 )
 
-// nativeSide is the Go client.
-type nativeSide struct {
-	f *fleet
+// nativeClient implements testClient with the Felix Go client.
+type nativeClient struct {
+	f *cluster
 	c *client.Client
 }
 
-func newNative(t *testing.T, f *fleet, change ...func(*client.Config)) *nativeSide {
+func newNativeClient(t *testing.T, f *cluster, change ...func(*client.Config)) *nativeClient {
 	t.Helper()
-	cfg := client.Config{CAFile: f.dev("ca.pem"), Token: client.TokenFile(f.dev("token")), RequestTimeout: callLimit}
+	cfg := client.Config{CAFile: f.devFile("ca.pem"), Token: client.TokenFile(f.devFile("token")), RequestTimeout: callTimeout}
 	for _, n := range f.nodes {
 		cfg.Addrs = append(cfg.Addrs, n.ListenerAddr("native"))
 	}
 	for _, c := range change {
 		c(&cfg)
 	}
-	c, err := client.Connect(limited(t), cfg)
+	c, err := client.Connect(timeoutContext(t), cfg)
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close()) })
-	return &nativeSide{f: f, c: c}
+	return &nativeClient{f: f, c: c}
 }
 
-func (s *nativeSide) name() string { return "native" }
+func (s *nativeClient) name() string { return "native" }
 
 func stream(name string) client.Stream { return client.Stream{Name: name} }
 
-// publisher makes a publisher that the test closes at its end.
-func (s *nativeSide) publisher(t *testing.T, name string, o client.PublisherOptions) *client.Publisher {
+// publisher returns a publisher that is closed when the test ends.
+func (s *nativeClient) publisher(t *testing.T, name string, o client.PublisherOptions) *client.Publisher {
 	t.Helper()
 	p, err := s.c.NewPublisher(stream(name), o)
 	must(t, err)
-	t.Cleanup(func() { _ = p.Close(limited(t)) })
+	t.Cleanup(func() { _ = p.Close(timeoutContext(t)) })
 	return p
 }
 
-func (s *nativeSide) publish(t *testing.T, name string, key []byte, values ...string) placed {
+func (s *nativeClient) publish(t *testing.T, name string, key []byte, values ...string) position {
 	t.Helper()
 	p := s.publisher(t, name, client.PublisherOptions{})
 	list := make([][]byte, len(values))
 	for i, v := range values {
 		list[i] = []byte(v)
 	}
-	ack, err := p.PublishBatch(limited(t), key, list...)
+	ack, err := p.PublishBatch(timeoutContext(t), key, list...)
 	must(t, err)
-	return placed{ack.Shard, ack.Offset}
+	return position{ack.Shard, ack.Offset}
 }
 
 type nativeWriter struct {
@@ -58,18 +58,18 @@ type nativeWriter struct {
 	p *client.Publisher
 }
 
-func (s *nativeSide) writer(t *testing.T, name string) writer {
+func (s *nativeClient) writer(t *testing.T, name string) writer {
 	t.Helper()
 	return &nativeWriter{t, s.publisher(t, name, client.PublisherOptions{})}
 }
 
-func (w *nativeWriter) send(key []byte, value string, done func(placed)) {
+func (w *nativeWriter) send(key []byte, value string, done func(position)) {
 	w.t.Helper()
 	err := w.p.PublishAsync(w.t.Context(), client.Record{Key: key, Value: []byte(value)}, func(ack client.Ack, err error) {
 		if err != nil {
 			w.t.Errorf("publish %s: %v", value, err)
 		} else if done != nil {
-			done(placed{ack.Shard, ack.Offset})
+			done(position{ack.Shard, ack.Offset})
 		}
 	})
 	if err != nil {
@@ -77,9 +77,9 @@ func (w *nativeWriter) send(key []byte, value string, done func(placed)) {
 	}
 }
 
-func (w *nativeWriter) wait() {
+func (w *nativeWriter) flush() {
 	w.t.Helper()
-	must(w.t, w.p.Wait(limited(w.t)))
+	must(w.t, w.p.Wait(timeoutContext(w.t)))
 }
 
 type nativeReader struct {
@@ -87,18 +87,18 @@ type nativeReader struct {
 	sub *client.Subscription
 }
 
-func (s *nativeSide) subscribe(t *testing.T, name string, shard uint32, from int64) reader {
+func (s *nativeClient) subscribe(t *testing.T, name string, shard uint32, from int64) reader {
 	t.Helper()
 	o := client.SubscribeOptions{Shards: []uint32{shard}, Timestamps: true, FollowLag: true}
 	switch from {
-	case fromOldest:
+	case fromEarliest:
 		o.Start = client.Earliest()
-	case fromNext:
+	case fromLatest:
 		o.Start = client.Latest()
 	default:
 		o.Start = client.FromOffset(from)
 	}
-	sub, err := s.c.Subscribe(limited(t), stream(name), o)
+	sub, err := s.c.Subscribe(timeoutContext(t), stream(name), o)
 	must(t, err)
 	t.Cleanup(func() { must(t, sub.Close()) })
 	return &nativeReader{t, sub}
@@ -106,23 +106,23 @@ func (s *nativeSide) subscribe(t *testing.T, name string, shard uint32, from int
 
 func (r *nativeReader) next() record {
 	r.t.Helper()
-	e, err := r.sub.Next(limited(r.t))
+	e, err := r.sub.Next(timeoutContext(r.t))
 	must(r.t, err)
 	return record{shard: e.Shard, offset: e.Offset, value: string(e.Value), at: e.Time}
 }
 
 func (r *nativeReader) close() { must(r.t, r.sub.Close()) }
 
-func (s *nativeSide) bounds(t *testing.T, name string, shard uint32) (start, end int64) {
+func (s *nativeClient) bounds(t *testing.T, name string, shard uint32) (start, end int64) {
 	t.Helper()
-	b, err := s.c.Bounds(limited(t), stream(name), shard)
+	b, err := s.c.Bounds(timeoutContext(t), stream(name), shard)
 	must(t, err)
 	return b.Start, b.End
 }
 
-func (s *nativeSide) offsetAt(t *testing.T, name string, shard uint32, at time.Time) int64 {
+func (s *nativeClient) offsetAt(t *testing.T, name string, shard uint32, at time.Time) int64 {
 	t.Helper()
-	offset, err := s.c.OffsetForTime(limited(t), stream(name), shard, at)
+	offset, err := s.c.OffsetForTime(timeoutContext(t), stream(name), shard, at)
 	must(t, err)
 	return offset
 }

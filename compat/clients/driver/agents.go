@@ -10,13 +10,13 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// Opener starts one client.
+// Opener pairs a client's name with the function that starts its agent.
 type Opener struct {
 	Name string
 	Open func(context.Context) (*Client, error)
 }
 
-// All are the clients of the suite, in the order of its tables.
+// All lists every client under test.
 var All = []Opener{
 	{"kcat", Kcat},
 	{"franz-go", Franz},
@@ -31,20 +31,20 @@ var All = []Opener{
 	{"kafka-go", KafkaGo},
 }
 
-// What several libraries lack.
+// Limitations shared by several libraries.
 const (
 	noCooperative = "no cooperative-sticky assignor"
 	noStatic      = "no static members"
 )
 
-// Another starts a further instance of a client, in a process of its own, so that it can be killed.
+// StartProcess starts the named client's agent as a child process, so that the caller can kill it.
 func Another(ctx context.Context, name string) (*Client, error) {
-	if _, here := served[name]; here {
+	if _, builtin := builtinAgents[name]; builtin {
 		program, err := os.Executable()
 		if err != nil {
 			return nil, err
 		}
-		return start(ctx, name, program, serveArgument+name)
+		return start(ctx, name, program, serveFlag+name)
 	}
 	for _, o := range All {
 		if o.Name == name {
@@ -54,30 +54,31 @@ func Another(ctx context.Context, name string) (*Client, error) {
 	return nil, agent.ErrUnsupported
 }
 
-// served are the clients without a program of their own: the test binary is started to be their agent.
-var served = map[string]agent.Library{"franz-go": franz{}, "kcat": kcat{}}
+// builtinAgents are the agents without their own executable. StartProcess re-executes the current binary to run them.
+var builtinAgents = map[string]agent.Library{"franz-go": franz{}, "kcat": kcat{}}
 
-// serveArgument, followed by a client's name, is the only argument of a test binary that is started to be that client's agent.
-const serveArgument = "-serve="
+// serveFlag, followed by a client name, makes MaybeServe run that client's agent.
+const serveFlag = "-serve="
 
-// MaybeServe is the whole program when the binary was started by Another; it does not return then. A test binary calls it first of all.
+// MaybeServe runs an agent and exits if this process was started by StartProcess. Otherwise it does nothing. Call it
+// first in main or TestMain.
 func MaybeServe() {
 	if len(os.Args) != 2 {
 		return
 	}
-	name, asked := strings.CutPrefix(os.Args[1], serveArgument)
-	library, known := served[name]
-	if !asked || !known {
+	name, hasFlag := strings.CutPrefix(os.Args[1], serveFlag)
+	library, known := builtinAgents[name]
+	if !hasFlag || !known {
 		return
 	}
 	if err := agent.Serve(os.Stdin, os.Stdout, library); err != nil {
-		_, _ = os.Stderr.WriteString(err.Error() + "\n") // the driver reads it with the log
+		_, _ = os.Stderr.WriteString(err.Error() + "\n") // appears in Client.Log
 		os.Exit(1)
 	}
 	os.Exit(0)
 }
 
-func python(ctx context.Context, name, library string, f Features) (*Client, error) {
+func startPython(ctx context.Context, name, library string, f Features) (*Client, error) {
 	dir := harness.ModuleDir()
 	c, err := start(ctx, name, filepath.Join(dir, ".cache", "venv", "bin", "python"), filepath.Join(dir, "clients", "python", "agent.py"), library)
 	if err != nil {
@@ -87,22 +88,22 @@ func python(ctx context.Context, name, library string, f Features) (*Client, err
 	return c, nil
 }
 
-// ConfluentPython starts the agent over confluent-kafka, which is librdkafka for Python.
+// ConfluentPython starts the agent for confluent-kafka, the Python binding of librdkafka.
 func ConfluentPython(ctx context.Context) (*Client, error) {
-	return python(ctx, "confluent-kafka", "confluent", Features{})
+	return startPython(ctx, "confluent-kafka", "confluent", Features{})
 }
 
-// KafkaPython starts the agent over kafka-python.
+// KafkaPython starts the agent for kafka-python.
 func KafkaPython(ctx context.Context) (*Client, error) {
-	return python(ctx, "kafka-python", "kafkapython", Features{Xerial: true, NoNullHeader: true, NoEmptyPair: true})
+	return startPython(ctx, "kafka-python", "kafkapython", Features{Xerial: true, NoNullHeader: true, NoEmptyPair: true})
 }
 
-// Aiokafka starts the agent over aiokafka.
+// Aiokafka starts the agent for aiokafka.
 func Aiokafka(ctx context.Context) (*Client, error) {
-	return python(ctx, "aiokafka", "aiokafka", Features{Xerial: true, NoEmptyPair: true, NoCooperative: noCooperative})
+	return startPython(ctx, "aiokafka", "aiokafka", Features{Xerial: true, NoEmptyPair: true, NoCooperative: noCooperative})
 }
 
-// Kafkajs starts the agent over kafkajs.
+// Kafkajs starts the agent for kafkajs.
 func Kafkajs(ctx context.Context) (*Client, error) {
 	c, err := start(ctx, "kafkajs", "node", filepath.Join(harness.ModuleDir(), "clients", "node", "agent.js"))
 	if err != nil {
@@ -114,21 +115,21 @@ func Kafkajs(ctx context.Context) (*Client, error) {
 	return c, nil
 }
 
-// Sarama starts the agent over sarama.
+// Sarama starts the agent for sarama.
 func Sarama(ctx context.Context) (*Client, error) {
-	return program(ctx, "sarama", Features{Xerial: true, NoCooperative: noCooperative})
+	return startBinary(ctx, "sarama", Features{Xerial: true, NoCooperative: noCooperative})
 }
 
-// KafkaGo starts the agent over kafka-go.
+// KafkaGo starts the agent for kafka-go.
 func KafkaGo(ctx context.Context) (*Client, error) {
-	return program(ctx, "kafka-go", Features{
+	return startBinary(ctx, "kafka-go", Features{
 		Xerial: true, EmptyIsNull: true, ShowsControl: true, NoAppendTime: true, OldSubscriptions: true,
 		NoIdempotence: "no idempotent producer", NoStatic: noStatic, NoCooperative: noCooperative,
 	})
 }
 
-// program starts an agent that compat/install.sh builds under the client's name without the hyphen.
-func program(ctx context.Context, name string, f Features) (*Client, error) {
+// startBinary starts an agent that compat/install.sh has built into compat/bin.
+func startBinary(ctx context.Context, name string, f Features) (*Client, error) {
 	file := map[string]string{"sarama": "sarama", "kafka-go": "kafkago"}[name]
 	c, err := start(ctx, name, filepath.Join(harness.ModuleDir(), "bin", file))
 	if err != nil {

@@ -12,11 +12,11 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 
-/** Single cases that only the Java producer can show. */
-final class Cases {
-    private Cases() {}
+/** Operations specific to the Java producer. */
+final class ProducerCases {
+    private ProducerCases() {}
 
-    /** Case 29: many records with the producer's defaults; the value is the record's number within its partition. */
+    /** Produces "from" records with default settings. Each value is the record's index in its partition. */
     static void bulk(JsonNode request, ObjectNode response) throws Exception {
         String topic = request.path("topic").asText();
         int partitions = request.path("partitions").asInt();
@@ -42,11 +42,11 @@ final class Cases {
         response.putArray("offsets").add(acknowledged.get());
     }
 
-    /** Case 25: gathers more in one batch than the topic takes; the producer must split it and succeed. */
+    /** Sends a batch larger than the topic's limit, which the producer must split and resend. */
     static void split(JsonNode request, ObjectNode response) throws Exception {
         String topic = request.path("topic").asText();
         List<Future<RecordMetadata>> sent = new ArrayList<>();
-        // Incompressible-looking text is not needed: without a codec the batch is as large as its records.
+        // Compression is off, so repetitive filler still makes the batch large.
         String filler = "x".repeat(2000);
         try (KafkaProducer<byte[], byte[]> producer = Records.producer(request,
                 "batch.size", "400000", "linger.ms", "500", "max.request.size", "1000000")) {

@@ -1,4 +1,4 @@
-package client
+package goclient
 
 import (
 	"fmt"
@@ -10,38 +10,38 @@ import (
 	"github.com/felixlog/felix/client"
 )
 
-// TestCrossed writes by one side, reads by the other, and asks both what there is.
-func TestCrossed(t *testing.T) {
-	all := sides(t, shared)
+// TestProtocolsAgree writes and reads with every pair of protocols, and compares offsets, timestamps and key routing.
+func TestProtocolsAgree(t *testing.T) {
+	all := newClients(t, shared)
 	for from, w := range all {
 		for to, r := range all {
 			t.Run(from+"_to_"+to, func(t *testing.T) {
-				name := shared.create(t, streamConfig{shards: 2})
-				live := r.subscribe(t, name, 0, fromNext)
+				name := shared.createStream(t, streamConfig{shards: 2})
+				live := r.subscribe(t, name, 0, fromLatest)
 				const n = 50
 				for i := range n {
-					if got := w.publish(t, name, nil, fmt.Sprint(i)); got != (placed{0, int64(i)}) {
+					if got := w.publish(t, name, nil, fmt.Sprint(i)); got != (position{0, int64(i)}) {
 						t.Fatalf("record %d at %+v", i, got)
 					}
 				}
-				first := take(live, n)
-				inOrder(t, first, 0)
-				inOrder(t, take(r.subscribe(t, name, 0, 17), n-17), 17)
-				for who, s := range all {
+				first := readN(live, n)
+				wantSequence(t, first, 0)
+				wantSequence(t, readN(r.subscribe(t, name, 0, 17), n-17), 17)
+				for protocol, s := range all {
 					if start, end := s.bounds(t, name, 0); start != 0 || end != n {
-						t.Errorf("%s sees bounds %d, %d", who, start, end)
+						t.Errorf("%s sees bounds %d, %d", protocol, start, end)
 					}
-					// Several records may be of one millisecond: the first of them is meant.
+					// The lookup returns the first of the records that share a millisecond.
 					at := first[n/2].at
 					want := int64(n / 2)
 					for want > 0 && !first[want-1].at.Before(at.Truncate(time.Millisecond)) {
 						want--
 					}
 					if got := s.offsetAt(t, name, 0, at.Truncate(time.Millisecond)); got != want {
-						t.Errorf("%s finds offset %d at the time of record %d, want %d", who, got, n/2, want)
+						t.Errorf("%s finds offset %d at the time of record %d, want %d", protocol, got, n/2, want)
 					}
 				}
-				// A key goes where both expect it, and what lies there has one offset.
+				// Both clients must route a key to the same shard.
 				for i := range 10 {
 					key := fmt.Appendf(nil, "key %d", i)
 					a := w.publish(t, name, key, "a")
@@ -54,14 +54,13 @@ func TestCrossed(t *testing.T) {
 	}
 }
 
-// TestKafkaPartitioner has our client publish by Kafka's hash the keys that franz-go publishes by its default partitioner: each pair lies on
-// one partition, under one key, in the order of publishing.
+// With the Murmur2 partitioner, the Go client must send each key to the same partition as franz-go does by default.
 func TestKafkaPartitioner(t *testing.T) {
 	const shards, keys = 6, 60
-	ctx := limited(t)
-	name := shared.create(t, streamConfig{shards: shards})
-	cl := shared.kgo(t)
-	p, err := newNative(t, shared).c.NewPublisher(stream(name), client.PublisherOptions{Partitioner: client.Murmur2})
+	ctx := timeoutContext(t)
+	name := shared.createStream(t, streamConfig{shards: shards})
+	cl := shared.dialKafka(t)
+	p, err := newNativeClient(t, shared).c.NewPublisher(stream(name), client.PublisherOptions{Partitioner: client.Murmur2})
 	must(t, err)
 	key := func(i int) []byte {
 		if i == 0 {
@@ -75,16 +74,16 @@ func TestKafkaPartitioner(t *testing.T) {
 		r, err := cl.ProduceSync(ctx, &kgo.Record{Topic: name, Key: key(i), Value: []byte("kafka")}).First()
 		must(t, err)
 		if ack.Shard != uint32(r.Partition) || ack.Offset+1 != r.Offset {
-			t.Errorf("key %q: at %+v, and of Kafka's client at %d of %d", key(i), ack, r.Offset, r.Partition)
+			t.Errorf("key %q: native record at %+v, Kafka record at offset %d of partition %d", key(i), ack, r.Offset, r.Partition)
 		}
 	}
-	// Without a key our records lie on some shard, and still have none.
+	// Unkeyed records may go to any shard but must keep a null key.
 	for range 10 {
 		_, err := p.Publish(ctx, client.Record{Value: []byte("unkeyed")})
 		must(t, err)
 	}
 	must(t, p.Close(ctx))
-	reader := shared.kgo(t, kgo.ConsumeTopics(name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	reader := shared.dialKafka(t, kgo.ConsumeTopics(name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	seen := map[string][]string{}
 	for n := 0; n < 2*keys+10; {
 		fetches := reader.PollFetches(ctx)
@@ -105,17 +104,16 @@ func TestKafkaPartitioner(t *testing.T) {
 	}
 }
 
-// TestKafkaShards lets franz-go choose the partition of keys, and asks our client which ones they are.
-func TestKafkaShards(t *testing.T) {
+func TestKafkaShardOfMatchesFranzGo(t *testing.T) {
 	const shards = 6
-	name := shared.create(t, streamConfig{shards: shards})
-	cl := shared.kgo(t)
+	name := shared.createStream(t, streamConfig{shards: shards})
+	cl := shared.dialKafka(t)
 	for i := range 100 {
 		key := fmt.Appendf(nil, "key %d", i)
-		r, err := cl.ProduceSync(limited(t), &kgo.Record{Topic: name, Key: key, Value: []byte("v")}).First()
+		r, err := cl.ProduceSync(timeoutContext(t), &kgo.Record{Topic: name, Key: key, Value: []byte("v")}).First()
 		must(t, err)
 		if got := client.KafkaShardOf(key, shards); got != uint32(r.Partition) {
-			t.Fatalf("key %q: shard %d, and Kafka's client chose %d", key, got, r.Partition)
+			t.Fatalf("key %q: KafkaShardOf = %d, franz-go chose %d", key, got, r.Partition)
 		}
 	}
 }
