@@ -12,7 +12,10 @@ require (
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
 )
 
-require golang.org/x/sync v0.25.0 // indirect
+require (
+	github.com/google/go-cmp v0.7.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
+)
 
 require (
 	github.com/google/go-cmp v0.7.0 // indirect
