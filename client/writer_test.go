@@ -64,10 +64,10 @@ func publishAll(t *testing.T, c *client.Client, n int, o client.PublisherOptions
 
 // Each delivery guarantee holds under lost requests, lost responses, rejections and malformed responses.
 func TestPublishFaults(t *testing.T) {
-	t.Parallel()
-	n := 120
+	n, maxInFlight := 120, 0
 	if testing.Short() {
-		n = 24
+		// With the default window, every resend reaches the next injected disconnect, so progress is slow.
+		n, maxInFlight = 48, 3
 	}
 	for _, fault := range []struct {
 		name     string
@@ -119,11 +119,11 @@ func TestPublishFaults(t *testing.T) {
 			for name, partitioner := range map[string]client.Partitioner{"native": client.NativeHash,
 				"murmur2": client.Murmur2} {
 				t.Run(fmt.Sprintf("%s_%d_%s", fault.name, g, name), func(t *testing.T) {
-					t.Parallel()
 					f := newFakeServer(t, "n1")
 					f.onPublish, f.supportsExplicitShard = fault.do, true
 					out := publishAll(t, f.connect(), n,
-						client.PublisherOptions{Guarantee: g, MaxBatchRecords: 2, Partitioner: partitioner})
+						client.PublisherOptions{Guarantee: g, MaxBatchRecords: 2, MaxInFlight: maxInFlight,
+							Partitioner: partitioner})
 					checkGuarantee(t, f, out, n, g, fault.definite)
 					f.mu.Lock()
 					defer f.mu.Unlock()
