@@ -171,7 +171,7 @@ func TestAdminUsageErrors(t *testing.T) {
 			"valid actions are stream.publish, ",
 		},
 		"bad_object": {
-			[]string{"rbac", "policy", "add", "p:a", "river:t/n/s", "stream.publish"}, "does not begin with",
+			[]string{"rbac", "policy", "add", "p:a", "river:t/n/s", "stream.publish"}, "must start with",
 		},
 		"wrong_object": {
 			[]string{"rbac", "policy", "rm", "p:a", "stream:t/n/s", "tenant.manage"}, "cannot be granted",
