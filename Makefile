@@ -64,6 +64,11 @@ test-race: ## Run the full-size tests with the race detector. It needs a C compi
 test-alloc: ## Run the allocation tests without the race detector or invariant checks.
 	$(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
 
+.PHONY: test-harness
+test-harness: build ## Test the compat harness, client agents, campaigns and benchmark tools. It needs a C compiler.
+	$(GO) -C compat test ./harness/... ./campaign/...
+	for m in $(filter-out compat,$(COMPATGO)); do $(GO) -C $$m test ./...; done
+
 .PHONY: check
 check: lint test ## Lint, then test.
 
@@ -112,7 +117,7 @@ fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m
 	@GO='$(GO)' internal/tools/fuzz.sh '$(FUZZTIME)'
 
 .PHONY: compat
-compat: build ## Install the other clients, then run raw requests, clients, Streams, Connect and the native clients: make compat PEER=felix|kafka|host:port.
+compat: build ## Run real clients and applications against a server: make compat PEER=felix|kafka|host:port.
 	compat/install.sh
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./raw/... ./clients/...
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/...

@@ -42,9 +42,9 @@ func FuzzToken(f *testing.F) {
 			// Any other token that verifies is a forgery.
 			t.Errorf("%q verifies", token)
 		}
-		u, err := Look(token)
+		u, err := ParseUnverified(token)
 		if err == nil {
-			if again, err := Look(token); err != nil || cmp.Diff(u, again) != "" {
+			if again, err := ParseUnverified(token); err != nil || cmp.Diff(u, again) != "" {
 				t.Errorf("second parse differs: %v", err)
 			}
 		}

@@ -282,7 +282,7 @@ type Unverified struct {
 
 // ParseUnverified decodes a token without checking its signature. It returns a *CredentialError if the token is
 // malformed.
-func Look(token string) (Unverified, error) {
+func ParseUnverified(token string) (Unverified, error) {
 	p, credErr := parseToken(token)
 	if credErr != nil {
 		return Unverified{}, credErr

@@ -33,7 +33,7 @@ func TestMintAndVerify(t *testing.T) {
 		id.Grants.Allowed(StreamSubscribe, "t1", "payments", "orders") {
 		t.Error("grants do not match the token's permissions")
 	}
-	u, err := Look(token)
+	u, err := ParseUnverified(token)
 	if err != nil {
 		t.Fatal(err)
 	}

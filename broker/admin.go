@@ -30,7 +30,7 @@ type TopicName struct {
 }
 
 // NewPartitions is a request to grow a topic to a total of Count partitions.
-type MorePartitions struct {
+type NewPartitions struct {
 	Topic      TopicName
 	Count      int32
 	Assignment [][]ids.BrokerID // replicas of the added partitions; nil lets the controller choose
@@ -116,7 +116,7 @@ func (b *Broker) newTopic(caller *Caller, t *NewTopic) cluster.NewTopic {
 		ID: ids.NewTopicID(), Tenant: caller.Tenant, Namespace: t.Namespace, Name: t.Stream,
 		CreateNamespace: b.opts.AutoCreateNamespaces || caller.Allowed(NamespaceManage, t.Namespace, ""),
 		Partitions:      t.Partitions, ReplicationFactor: t.ReplicationFactor, Assignment: t.Assignment,
-		Durable: true, MadeByKafka: true, Overrides: t.Configs,
+		Durable: true, CreatedByKafka: true, Overrides: t.Configs,
 	}
 	if n.Partitions == -1 {
 		n.Partitions = b.opts.DefaultPartitions
@@ -158,13 +158,13 @@ func (b *Broker) DeleteTopics(ctx context.Context, caller *Caller, topics []Topi
 // InvalidReplicaAssignment, and InvalidPartitions if the count does not increase or the topic was not created through
 // the Kafka API.
 func (b *Broker) CreatePartitions(
-	ctx context.Context, caller *Caller, topics []MorePartitions, validateOnly bool,
+	ctx context.Context, caller *Caller, topics []NewPartitions, validateOnly bool,
 ) []TopicResult {
-	cmd := cluster.CreatePartitions{Topics: make([]cluster.MorePartitions, 0, len(topics)), ValidateOnly: validateOnly}
+	cmd := cluster.CreatePartitions{Topics: make([]cluster.NewPartitions, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
 		if ref, ok := b.resolve(caller, &topics[i].Topic, i, out); ok {
-			cmd.Topics = append(cmd.Topics, cluster.MorePartitions{
+			cmd.Topics = append(cmd.Topics, cluster.NewPartitions{
 				Topic: ref, Count: topics[i].Count, Assignment: topics[i].Assignment,
 			})
 		}
@@ -201,7 +201,7 @@ func (b *Broker) resolve(caller *Caller, t *TopicName, i int, out *topicResults)
 	namespace, stream := t.Namespace, t.Stream
 	if !t.ID.IsZero() {
 		have := b.Image().TopicByID(t.ID)
-		if have == nil || !caller.Known() || have.Tenant != caller.Tenant || have.Internal || !canDescribe(caller, have) {
+		if have == nil || !caller.Authenticated() || have.Tenant != caller.Tenant || have.Internal || !canDescribe(caller, have) {
 			out.results[i].Err = errcode.Newf(errcode.UnknownTopicID, "there is no topic with id %s", t.ID.Base64())
 			return cluster.TopicRef{}, false
 		}

@@ -112,7 +112,7 @@ func TestCreateTopics(t *testing.T) {
 	wantKinds(t, "create", f.b.CreateTopics(t.Context(), f.admin, list, false), want...)
 	for name, partitions := range map[string]int{"counted": 2, "placed": 3} {
 		topic := f.b.Image().Topic("default", "ns", name)
-		if topic == nil || len(topic.Partitions) != partitions || !topic.MadeByKafka || !topic.Durable {
+		if topic == nil || len(topic.Partitions) != partitions || !topic.CreatedByKafka || !topic.Durable {
 			t.Errorf("%s is %+v", name, topic)
 		} else if topic.ID[6]>>4 != 4 {
 			t.Errorf("%s has id %s, not a random UUID", name, topic.ID)
@@ -130,11 +130,11 @@ func TestAuthorizationPrecedesExistenceCheck(t *testing.T) {
 	if _, err := f.b.opts.Metadata.Propose(t.Context(), cluster.CreateTenant{Name: "elsewhere"}); err != nil {
 		t.Fatal(err)
 	}
-	limited := &Caller{Tenant: "default", Rights: permissionSet{
+	limited := &Caller{Tenant: "default", Permissions: permissionSet{
 		"stream.manage default/mine": true, "stream.manage other/mine": true, "stream.manage made/mine": true,
 		"ns.manage made/": true,
 	}}
-	reader := &Caller{Tenant: "default", Rights: permissionSet{"stream.subscribe default/have": true}}
+	reader := &Caller{Tenant: "default", Permissions: permissionSet{"stream.subscribe default/have": true}}
 	otherTenant := &Caller{Tenant: "elsewhere"}
 	anonymous := &Caller{}
 	create := func(c *Caller, namespace, stream string) []TopicResult {
@@ -189,10 +189,10 @@ func TestCreatePartitionsAndAlterConfigs(t *testing.T) {
 		t.Fatal(err)
 	}
 	name := TopicName{Namespace: "default", Stream: "t"}
-	wantKinds(t, "grow", f.b.CreatePartitions(t.Context(), f.admin, []MorePartitions{
+	wantKinds(t, "grow", f.b.CreatePartitions(t.Context(), f.admin, []NewPartitions{
 		{Topic: name, Count: 4}, {Topic: name, Count: 6}, {Topic: TopicName{Namespace: "default", Stream: "u"}, Count: 6},
 	}, false), errcode.InvalidPartitions, errcode.OK, errcode.UnknownShard)
-	wantKinds(t, "grow, validate", f.b.CreatePartitions(t.Context(), f.admin, []MorePartitions{{Topic: name, Count: 9}},
+	wantKinds(t, "grow, validate", f.b.CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}},
 		true), errcode.OK)
 	if n := len(f.b.Image().Topic("default", "default", "t").Partitions); n != 6 {
 		t.Errorf("%d partitions, want 6", n)
@@ -272,7 +272,7 @@ func TestCallerOfDeletedTenantCannotModifyRecreatedTenant(t *testing.T) {
 		wantKinds(t, "create", f.b.CreateTopics(t.Context(), f.admin, []NewTopic{
 			{Namespace: "default", Stream: "u", Partitions: 1, ReplicationFactor: 1},
 		}, dry), gone)
-		wantKinds(t, "grow", f.b.CreatePartitions(t.Context(), f.admin, []MorePartitions{{Topic: name, Count: 9}}, dry),
+		wantKinds(t, "grow", f.b.CreatePartitions(t.Context(), f.admin, []NewPartitions{{Topic: name, Count: 9}}, dry),
 			gone)
 		wantKinds(t, "configure", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
 			{Topic: name, Changes: []cluster.ConfigChange{{Name: "retention.ms", Value: "5"}}},
@@ -297,7 +297,7 @@ func TestCallerOfDeletedTenantCannotModifyRecreatedTenant(t *testing.T) {
 func TestControllerFailureReachesEveryItem(t *testing.T) {
 	f := newAdminFixture(t, nil)
 	f.store.Fail(controller.ErrUnknownOutcome)
-	some := &Caller{Tenant: "default", Rights: permissionSet{"stream.manage default/b": true}}
+	some := &Caller{Tenant: "default", Permissions: permissionSet{"stream.manage default/b": true}}
 	list := []NewTopic{{Namespace: "default", Stream: "a"}, {Namespace: "default", Stream: "b"}}
 	wantKinds(t, "create", f.b.CreateTopics(t.Context(), some, list, false), errcode.UnauthorizedTopic,
 		errcode.QuorumTimeout)

@@ -513,7 +513,7 @@ func TestKafkaAndNativeWritesShareQueue(t *testing.T) {
 			result := make(chan outcome, 1)
 			batch := nativeBatch(t, tb.pool, value)
 			recordbatch.SetTimestamps(batch.Bytes(), time.Now().UnixMilli(), false)
-			recordbatch.Recrc(batch.Bytes())
+			recordbatch.UpdateCRC(batch.Bytes())
 			go func() {
 				start := time.Now()
 				res, err := s.Append(AppendInput{Records: batch.Bytes(), Owner: batch})

@@ -23,8 +23,8 @@ type AppendInput struct {
 	// ZstdAllowed is set if the request version supports zstd (Produce v7 and later).
 	ZstdAllowed bool
 	// HasCRC is set if CRC holds the checksum of Records, computed as a single batch while it was being received.
-	Summed bool
-	Sum    uint32
+	HasCRC bool
+	CRC    uint32
 	// RequireAll is set for acks=all, which requires at least min.insync.replicas replicas.
 	RequireAll bool
 	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
@@ -42,7 +42,7 @@ type AppendResult struct {
 	Duplicate  bool // the batch is a retry; the offsets are those of the original
 	// ThrottleTime is how long the front end should delay the producer's next request because the tenant is over its
 	// publish quota. It is at most quota.MaxThrottleTime. This batch was written regardless.
-	Hold time.Duration
+	ThrottleTime time.Duration
 
 	size int // stored size of the batch in bytes
 }
@@ -71,7 +71,7 @@ func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 		s.tenant.messages.Add(float64(res.Records))
 		s.tenant.bytes.Add(size)
 		if s.quota != nil {
-			res.Hold = s.quota.Charge(res.size, int(res.Records))
+			res.ThrottleTime = s.quota.Charge(res.size, int(res.Records))
 		}
 	}
 	return res, nil
@@ -86,7 +86,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	if topic.Internal {
 		return AppendResult{}, ErrInternal
 	}
-	if err := s.NeedLog(); err != nil {
+	if err := s.RequireDurable(); err != nil {
 		return AppendResult{}, err
 	}
 	cfg := topic.Config
@@ -99,7 +99,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	options := s.validateOptions(cfg, in, now)
-	options.Summed = in.Summed && len(batch) == len(in.Records)
+	options.HasChecksum = in.HasCRC && len(batch) == len(in.Records)
 	checked, err := s.validate(batch, options)
 	if err != nil {
 		return AppendResult{}, err
@@ -173,7 +173,7 @@ func (s *Shard) rewrite(
 	default:
 		return batch, h, owner, nil
 	}
-	recordbatch.Recrc(batch)
+	recordbatch.UpdateCRC(batch)
 	h, err := recordbatch.ParseHeader(batch)
 	return batch, h, owner, err
 }
@@ -197,7 +197,7 @@ func (s *Shard) validateOptions(cfg *cluster.TopicConfig, in AppendInput, now in
 		MaxBatchBytes:      int(cfg.MaxMessageBytes),
 		MaxDecodedBytes:    s.b.opts.MaxDecodedBytes,
 		ZstdAllowed:        in.ZstdAllowed,
-		Sum:                in.Sum,
+		Checksum:           in.CRC,
 		LogAppendTime:      cfg.LogAppendTime,
 		BoundTimestamps:    !cfg.LogAppendTime,
 		Now:                now,

@@ -100,7 +100,7 @@ func (b *Broker) Image() *cluster.Image { return b.opts.Metadata.Image() }
 
 // ObservePublishLatency records the time from a publish's arrival to its acknowledgement in
 // felix_storage_append_duration_seconds.
-func (b *Broker) Published(took time.Duration) {
+func (b *Broker) ObservePublishLatency(took time.Duration) {
 	if m := b.opts.Shared.Metrics; m != nil {
 		m.AppendSeconds.Observe(took.Seconds())
 	}
@@ -192,7 +192,7 @@ func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
 }
 
 // ShardIfOpen returns the shard if it is already open, and nil otherwise.
-func (b *Broker) OpenShard(t *cluster.Topic, partition int32) *Shard {
+func (b *Broker) ShardIfOpen(t *cluster.Topic, partition int32) *Shard {
 	return b.registry.get(ids.ShardID{Topic: t.ID, Partition: partition})
 }
 
@@ -212,7 +212,7 @@ func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 	// OnDurable uses s.replica, which is set below. That is safe because the log calls it only after an append.
 	l, err := log.Open(log.Options{
 		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: logConfig(t.Config),
-		OnDurable: func(end ids.Offset, err error) { s.replica.Durable(end, err) },
+		OnDurable: func(end ids.Offset, err error) { s.replica.OnDurable(end, err) },
 	})
 	if err != nil {
 		b.metrics.openFailures.Inc()

@@ -25,7 +25,7 @@ func (a Action) String() string { return actionNames[a] }
 
 // Permissions decides what a caller may do within its tenant. Implementations are immutable and safe for concurrent
 // use.
-type Rights interface {
+type Permissions interface {
 	// Allowed reports whether action is permitted on the stream. For a namespace action, stream is empty. For a
 	// tenant action, both names are empty. For a Kafka consumer group, namespace is empty and stream is the group ID.
 	Allowed(action Action, namespace, stream string) bool
@@ -40,15 +40,15 @@ type Caller struct {
 	Incarnation uint64
 	// Permissions restricts the caller within the tenant. Nil allows everything, as for anonymous clients of a single
 	// node.
-	Rights Rights
+	Permissions Permissions
 }
 
 // Authenticated reports whether the caller belongs to a tenant.
-func (c *Caller) Known() bool { return c != nil && c.Tenant != "" }
+func (c *Caller) Authenticated() bool { return c != nil && c.Tenant != "" }
 
 // Allowed reports whether the caller may perform action on a stream in its tenant.
 func (c *Caller) Allowed(action Action, namespace, stream string) bool {
-	return c.Known() && (c.Rights == nil || c.Rights.Allowed(action, namespace, stream))
+	return c.Authenticated() && (c.Permissions == nil || c.Permissions.Allowed(action, namespace, stream))
 }
 
 // AllowedGroup reports whether the caller may perform action on a Kafka consumer group in its tenant.

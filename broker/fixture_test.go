@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
@@ -21,8 +22,6 @@ import (
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
-
-	dto "github.com/prometheus/client_model/go"
 )
 
 const self ids.BrokerID = 1
@@ -75,8 +74,8 @@ func (m *stubMetadata) addTopic(t *testing.T, name string, partitions int, overr
 	t.Helper()
 	topic := &cluster.Topic{
 		ID: ids.TopicID{1, byte(len(name)), name[0]}, Tenant: "t", Namespace: "ns", Name: name, Durable: true,
-		MadeByKafka: true,
-		Consistency: cluster.ConsistencyLeader, Overrides: overrides,
+		CreatedByKafka: true,
+		Consistency:    cluster.ConsistencyLeader, Overrides: overrides,
 	}
 	for range partitions {
 		topic.Partitions = append(topic.Partitions, cluster.Partition{
@@ -186,7 +185,7 @@ func readValues(t *testing.T, s *Shard, from ids.Offset) []string {
 			if err != nil {
 				t.Fatal(err)
 			}
-			records, err := recordbatch.Open(nil, h, one, 1<<20)
+			records, err := recordbatch.DecompressRecords(nil, h, one, 1<<20)
 			if err != nil {
 				t.Fatal(err)
 			}

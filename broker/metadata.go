@@ -107,7 +107,7 @@ func (b *Broker) removeFiles(id ids.TopicID) {
 		b.logger.Error("failed to remove files of deleted topic", zap.Stringer("topic_id", id), zap.Error(err))
 		return
 	}
-	if err := b.opts.Shared.Journal.Forget(id); err != nil {
+	if err := b.opts.Shared.Journal.DeleteTopic(id); err != nil {
 		b.logger.Error("failed to remove deleted topic from journal", zap.Stringer("topic_id", id), zap.Error(err))
 	}
 }

@@ -58,7 +58,7 @@ func TestCrashDuringTopicDeletionLeavesNoCorruption(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f.meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic); b.Remember([]ids.TopicID{topic.ID}) })
+	f.meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic); b.RecordDeletions([]ids.TopicID{topic.ID}) })
 	f.b.applyLatestImage()
 	if len(fs.images) < 8 {
 		t.Fatalf("%d images", len(fs.images))
@@ -72,7 +72,7 @@ func TestCrashDuringTopicDeletionLeavesNoCorruption(t *testing.T) {
 			t.Errorf("image %d: %v", i, v)
 		}
 		g := &fixture{meta: newStubMetadata(), now: f.now}
-		g.meta.update(func(b *cluster.Builder) { b.Remember([]ids.TopicID{topic.ID}) })
+		g.meta.update(func(b *cluster.Builder) { b.RecordDeletions([]ids.TopicID{topic.ID}) })
 		g.open(t, image, log.SyncPeriodic)
 		if left, err := image.ReadDir("data/shards"); err != nil || len(left) > 0 {
 			t.Errorf("image %d: files remain after restart: %v, %v", i, left, err)
@@ -101,7 +101,7 @@ func TestTopicDeletionFailsWaitersAndRemovesFiles(t *testing.T) {
 	if waiting, err := s.Wait(&Waiter{Until: 2, Notify: func(err error) { notified <- err }}); !waiting || err != nil {
 		t.Fatalf("wait: %v, %v", waiting, err)
 	}
-	f.meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic); b.Remember([]ids.TopicID{topic.ID}) })
+	f.meta.update(func(b *cluster.Builder) { b.DeleteTopic(topic); b.RecordDeletions([]ids.TopicID{topic.ID}) })
 	f.b.applyLatestImage()
 	if err := <-notified; errcode.Of(err) != errcode.UnknownShard {
 		t.Errorf("waiter got %v, want UnknownShard", err)

@@ -40,7 +40,7 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 		batch, owner = compressed, buf.Wrap(compressed)
 		defer owner.Release()
 	} else {
-		recordbatch.Recrc(batch)
+		recordbatch.UpdateCRC(batch)
 	}
 	h, err := recordbatch.ParseHeader(batch)
 	if err != nil {
@@ -95,7 +95,7 @@ func (s *Shard) validateNative(topic *cluster.Topic, p *Publication, batch []byt
 	if !topic.Config.CleanupCompact {
 		return nil
 	}
-	recordbatch.Recrc(batch)
+	recordbatch.UpdateCRC(batch)
 	_, err = recordbatch.Validate(batch, recordbatch.ValidateOptions{RequireKeys: true, LogAppendTime: true})
 	return err
 }
@@ -144,7 +144,7 @@ func (s *Shard) sameRecords(original log.AppendResult, batch []byte) (bool, erro
 		h.RecordCount != h.LastOffsetDelta+1 {
 		return true, nil
 	}
-	records, err := recordbatch.Open(nil, h, stored, MaxPublishBatch)
+	records, err := recordbatch.DecompressRecords(nil, h, stored, MaxPublishBatch)
 	if err != nil {
 		return false, err
 	}

@@ -77,7 +77,7 @@ func (b *Broker) AllocateNativeProducer(ctx context.Context, caller *Caller) (ui
 
 // ownsProducer reports whether a native producer ID was issued to the caller's principal.
 func ownsProducer(caller *Caller, id uint64) bool {
-	return caller.Known() && id>>62 == 1 && id>>serialBits&(1<<ownerHashBits-1) == ownerHash(caller)
+	return caller.Authenticated() && id>>62 == 1 && id>>serialBits&(1<<ownerHashBits-1) == ownerHash(caller)
 }
 
 // ownerHash returns the hash of tenant and principal that is embedded in the caller's native producer IDs.

@@ -69,7 +69,7 @@ func TestProducerBelongsToItsPrincipal(t *testing.T) {
 	b := raw.Bytes()
 	recordbatch.SetProducer(b, recordbatch.Producer{ID: int64(producerID(testCaller, 1))})
 	recordbatch.SetTimestamps(b, time.Now().UnixMilli(), false)
-	recordbatch.Recrc(b)
+	recordbatch.UpdateCRC(b)
 	if _, err := s.Append(AppendInput{Records: b, Owner: raw}); !errors.Is(err, ErrNativeProducer) {
 		t.Errorf("through Kafka: %v", err)
 	}

@@ -99,7 +99,7 @@ func (b *Broker) Publish(p *Publication) {
 }
 
 // CountRejected adds a publish that the front end rejected for lack of capacity to the queue-full metrics.
-func (s *Shard) CountRefused(mode PublishMode) { s.countOverload(&s.tenant.queueFull, mode) }
+func (s *Shard) CountRejected(mode PublishMode) { s.countOverload(&s.tenant.queueFull, mode) }
 
 // countOverload counts a publish that was dropped or rejected because of overload.
 func (s *Shard) countOverload(c *overloadMetrics, mode PublishMode) {

@@ -179,7 +179,7 @@ func (s *simulation) runKafkaProducer(t *testing.T, number int, rnd *rand.Rand) 
 		}
 		batch := nativeBatch(t, s.tb.pool, p.value())
 		recordbatch.SetTimestamps(batch.Bytes(), time.Now().UnixMilli(), false)
-		recordbatch.Recrc(batch.Bytes())
+		recordbatch.UpdateCRC(batch.Bytes())
 		res, err := sh.Append(AppendInput{Records: batch.Bytes(), Owner: batch})
 		batch.Release()
 		if p.result = (PublishResult{Offset: res.Base, Err: err}); err != nil {

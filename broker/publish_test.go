@@ -63,8 +63,8 @@ func TestPublishResultByMode(t *testing.T) {
 			}
 		})
 	}
-	if !durable.Durable() || ephemeral.Durable() || !errors.Is(ephemeral.NeedLog(), ErrEphemeral) ||
-		durable.NeedLog() != nil {
+	if !durable.Durable() || ephemeral.Durable() || !errors.Is(ephemeral.RequireDurable(), ErrEphemeral) ||
+		durable.RequireDurable() != nil {
 		t.Error("shards report the wrong durability")
 	}
 	if n := tb.counter(t, "felix_publish_requests_total", "ok"); n != 3 {

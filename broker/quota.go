@@ -22,7 +22,7 @@ const MaxPublishBurst = quota.MaxBurst
 // ChargeClientQuota charges bytes to the Kafka client quota that matches the caller and client ID. It returns how
 // long to throttle the client, from 0 to quota.MaxThrottleTime. Charging 0 bytes queries the throttle time. The
 // client string is not retained.
-func (b *Broker) DrawClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration {
+func (b *Broker) ChargeClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration {
 	return b.clientQuotas.Charge(b.Image(), caller.Tenant, caller.Principal, client, rate, bytes)
 }
 

@@ -34,8 +34,8 @@ func TestAppendChargesStoredBytes(t *testing.T) {
 	for _, c := range chunks {
 		c.Ref.Release()
 	}
-	if want := time.Duration(stored) * time.Millisecond; stored < 1000 || res.Hold != want {
-		t.Errorf("throttled for %v, want %v for %d stored bytes", res.Hold, want, stored)
+	if want := time.Duration(stored) * time.Millisecond; stored < 1000 || res.ThrottleTime != want {
+		t.Errorf("throttled for %v, want %v for %d stored bytes", res.ThrottleTime, want, stored)
 	}
 	if _, err := s.Append(AppendInput{Records: []byte("no batch")}); err == nil {
 		t.Fatal("appending a malformed batch succeeded")
@@ -45,8 +45,8 @@ func TestAppendChargesStoredBytes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := res.Hold + time.Duration(len(batch))*time.Millisecond; res2.Hold != want {
-		t.Errorf("second partition throttled for %v, want %v", res2.Hold, want)
+	if want := res.ThrottleTime + time.Duration(len(batch))*time.Millisecond; res2.ThrottleTime != want {
+		t.Errorf("second partition throttled for %v, want %v", res2.ThrottleTime, want)
 	}
 	var delayed dto.Metric
 	if err := f.b.metrics.tenant("t").quota.delayed.Write(&delayed); err != nil {
@@ -77,10 +77,10 @@ func TestDuplicateIsNotCharged(t *testing.T) {
 		}
 		return res
 	}
-	if res := send(); res.Hold != time.Second {
-		t.Errorf("throttled for %v, want 1s", res.Hold)
+	if res := send(); res.ThrottleTime != time.Second {
+		t.Errorf("throttled for %v, want 1s", res.ThrottleTime)
 	}
-	if res := send(); !res.Duplicate || res.Hold != 0 || res.Base != ids.Offset(0) {
+	if res := send(); !res.Duplicate || res.ThrottleTime != 0 || res.Base != ids.Offset(0) {
 		t.Errorf("retry returned %+v, want an unthrottled duplicate", res)
 	}
 }

@@ -67,7 +67,7 @@ func (s *Shard) Durable() bool { return s.log != nil }
 
 // RequireDurable returns ErrEphemeral if the shard is not stored on disk. Kafka requests, conditional publishes,
 // commits, groups, and reads by offset or time all require a durable shard.
-func (s *Shard) NeedLog() error {
+func (s *Shard) RequireDurable() error {
 	if s.log == nil {
 		return ErrEphemeral
 	}

@@ -29,7 +29,7 @@ func TestBackpressure(t *testing.T) {
 		context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
-	if err := p.Wait(short); !errors.Is(err, context.DeadlineExceeded) {
+	if err := p.Flush(short); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("flush: %v", err)
 	}
 	testutil.Eventually(t, "all records are stored", func() bool { return len(f.stored()) == 9 })

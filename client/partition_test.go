@@ -165,7 +165,7 @@ func TestExplicitShards(t *testing.T) {
 		}))
 		shard = 99 // the publisher must not retain the pointer
 	}
-	must(t, p.Wait(ctx))
+	must(t, p.Flush(ctx))
 	for shard := range uint32(shards) {
 		ack, err := p.PublishBatchTo(ctx, shard, key, []byte("a"), []byte("b"))
 		if wanted := (client.Ack{Shard: shard, Offset: int64(len(want[shard]))}); err != nil || ack != wanted {

@@ -157,7 +157,7 @@ func (p *Publisher) TryPublish(ctx context.Context, r Record, done func(Ack, err
 
 // Flush waits until all records enqueued before the call have completed and their callbacks have returned, or until
 // ctx is done. It must not be called from a callback.
-func (p *Publisher) Wait(ctx context.Context) error {
+func (p *Publisher) Flush(ctx context.Context) error {
 	p.mu.Lock()
 	var pending []chan struct{}
 	for _, sw := range p.writers {
@@ -183,7 +183,7 @@ func (p *Publisher) Close(ctx context.Context) error {
 	p.closing.Store(true)
 	err := p.budget.waitEmpty(ctx)
 	if err == nil {
-		err = p.Wait(ctx) // wait for the callbacks too
+		err = p.Flush(ctx) // wait for the callbacks too
 	}
 	if err == nil && p.draining != nil {
 		p.drain.Do(func() {

@@ -88,7 +88,7 @@ func TestPublishWithCanceledContextStoresNothing(t *testing.T) {
 
 func TestFlushAndCloseWaitForCallbacks(t *testing.T) {
 	for name, wait := range map[string]func(*client.Publisher, context.Context) error{
-		"flush": (*client.Publisher).Wait, "close": (*client.Publisher).Close,
+		"flush": (*client.Publisher).Flush, "close": (*client.Publisher).Close,
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, err := newFakeServer(t, "n1").connect().NewPublisher(testStream, client.PublisherOptions{})
@@ -138,7 +138,7 @@ func TestFlushIgnoresLaterRecords(t *testing.T) {
 	}
 	must(t, p.PublishAsync(ctx, client.Record{Value: []byte("x")}, next))
 	for range 3 {
-		must(t, p.Wait(ctx))
+		must(t, p.Flush(ctx))
 	}
 	stop.Store(true)
 	must(t, p.Close(ctx))
@@ -172,7 +172,7 @@ func TestTryPublish(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	must(t, <-waits)
-	must(t, p.Wait(ctx))
+	must(t, p.Flush(ctx))
 	must(t, p.TryPublish(ctx, client.Record{Value: []byte("d")}, nil))
 	must(t, p.Close(ctx))
 	if got := f.stored(); !slices.Equal(got, []string{"a", "b", "d"}) {
@@ -270,7 +270,7 @@ func TestConcurrentPublisherClose(t *testing.T) {
 	for i := range n {
 		must(t, p.PublishAsync(ctx, client.Record{Value: fmt.Append(nil, i)}, nil))
 	}
-	must(t, p.Wait(ctx)) // all records are sent, but the server has not read them
+	must(t, p.Flush(ctx)) // all records are sent, but the server has not read them
 	closeTwice(t, func() error { return p.Close(ctx) }, release)
 	testutil.Eventually(t, "all records are stored", func() bool { return len(f.stored()) == n })
 }

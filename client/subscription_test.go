@@ -97,13 +97,17 @@ func TestSubscriptionTerminalErrors(t *testing.T) {
 	}{
 		{"too_old_on_subscribe", []func(*fakeStream, *wire.Subscribe){trimmed}, true, func(err error) bool {
 			var cursor *client.CursorError
-			return errors.As(err, &cursor) && *cursor == client.CursorError{Reason: client.TooOld, Requested: 0,
-				Available: 50}
+			return errors.As(err, &cursor) && *cursor == client.CursorError{
+				Reason: client.TooOld, Requested: 0,
+				Available: 50,
+			}
 		}},
 		{"too_old_later", []func(*fakeStream, *wire.Subscribe){cut, trimmed}, false, func(err error) bool {
 			var cursor *client.CursorError
-			return errors.As(err, &cursor) && *cursor == client.CursorError{Reason: client.TooOld, Requested: 1,
-				Available: 50}
+			return errors.As(err, &cursor) && *cursor == client.CursorError{
+				Reason: client.TooOld, Requested: 1,
+				Available: 50,
+			}
 		}},
 		{"forbidden_on_subscribe", []func(*fakeStream, *wire.Subscribe){forbidden}, true, func(err error) bool { return errors.Is(err, client.ErrForbidden) }},
 		{"forbidden_later", []func(*fakeStream, *wire.Subscribe){cut, forbidden}, false, func(err error) bool { return errors.Is(err, client.ErrForbidden) }},
@@ -240,16 +244,20 @@ func TestStartPositions(t *testing.T) {
 	testutil.Eventually(t, "the clock has advanced", func() bool { return time.Now().After(middle.Add(time.Millisecond)) })
 	publish(5, 5)
 	open := map[string]*client.Subscription{}
-	first := map[string]int{"earliest": 0, "offset": 3, "end": 10, "latest": 10, "since": 5, "since_the_beginning": 0,
-		"since_tomorrow": 10}
+	first := map[string]int{
+		"earliest": 0, "offset": 3, "end": 10, "latest": 10, "since": 5, "since_the_beginning": 0,
+		"since_tomorrow": 10,
+	}
 	for name, start := range map[string]client.Start{
 		"earliest": client.Earliest(), "offset": client.FromOffset(3), "end": client.FromOffset(10),
 		"latest": client.Latest(),
 		"since":  client.Since(middle), "since_the_beginning": client.Since(time.Unix(0, 0)),
 		"since_tomorrow": client.Since(time.Now().Add(24 * time.Hour)),
 	} {
-		sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{Start: start, Timestamps: name == "since",
-			QueueCapacity: 100})
+		sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{
+			Start: start, Timestamps: name == "since",
+			QueueCapacity: 100,
+		})
 		must(t, err)
 		state := sub.Shards()[0]
 		if !state.Durable || state.Start != int64(first[name]) || state.Live != 10 || state.Next != state.Start ||
@@ -304,7 +312,7 @@ func TestSlowSubscriber(t *testing.T) {
 				for range n {
 					must(t, p.PublishAsync(ctx, client.Record{Value: value}, nil))
 				}
-				must(t, p.Wait(ctx))
+				must(t, p.Flush(ctx))
 				stalled = waitForDrops(t, c, stream.Name)
 				for next < int64(round*n) {
 					e, err := sub.Next(ctx)

@@ -24,7 +24,7 @@ func BenchmarkPublish(b *testing.B) {
 				for b.Loop() {
 					must(b, p.PublishAsync(b.Context(), r, nil))
 				}
-				must(b, p.Wait(b.Context()))
+				must(b, p.Flush(b.Context()))
 			})
 			b.Run("sync_"+name, func(b *testing.B) {
 				b.ReportAllocs()

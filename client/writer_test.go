@@ -54,7 +54,7 @@ func publishAll(t *testing.T, c *client.Client, n int, o client.PublisherOptions
 		must(t, p.PublishAsync(ctx, client.Record{Key: fmt.Appendf(nil, "k%d", i/3), Value: fmt.Append(nil, i)},
 			out.callback(i)))
 	}
-	must(t, p.Wait(ctx))
+	must(t, p.Flush(ctx))
 	must(t, p.Close(ctx))
 	if !slices.IsSorted(out.order) || len(out.order) != n {
 		t.Fatalf("%d outcomes of %d, in order: %v", len(out.order), n, slices.IsSorted(out.order))
@@ -116,8 +116,10 @@ func TestPublishFaults(t *testing.T) {
 		}, false},
 	} {
 		for _, g := range []client.Guarantee{client.Idempotent, client.AtLeastOnce, client.AtMostOnce} {
-			for name, partitioner := range map[string]client.Partitioner{"native": client.NativeHash,
-				"murmur2": client.Murmur2} {
+			for name, partitioner := range map[string]client.Partitioner{
+				"native":  client.NativeHash,
+				"murmur2": client.Murmur2,
+			} {
 				t.Run(fmt.Sprintf("%s_%d_%s", fault.name, g, name), func(t *testing.T) {
 					f := newFakeServer(t, "n1")
 					f.onPublish, f.supportsExplicitShard = fault.do, true
@@ -181,8 +183,10 @@ func TestPublishFatal(t *testing.T) {
 			f.onPublish = func(_ int, p *wire.BinaryPublish) publishFault {
 				for v := range p.Payloads.All() {
 					if strings.HasSuffix(string(v), "7") {
-						return publishFault{reject: &wire.PublishError{RequestID: p.RequestID,
-							Failure: wire.Failure{Message: "no sevens", Code: "invalid_request", Retry: "fatal"}}}
+						return publishFault{reject: &wire.PublishError{
+							RequestID: p.RequestID,
+							Failure:   wire.Failure{Message: "no sevens", Code: "invalid_request", Retry: "fatal"},
+						}}
 					}
 				}
 				return publishFault{}
@@ -252,8 +256,10 @@ func TestRedirectedPublish(t *testing.T) {
 	moved := false
 	first.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
 		if moved = moved || n == 5; moved {
-			return publishFault{reject: &wire.PublishRefused{RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
-				NodeID: "n2", Addr: second.addr}}
+			return publishFault{reject: &wire.PublishRefused{
+				RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
+				NodeID: "n2", Addr: second.addr,
+			}}
 		}
 		return publishFault{}
 	}

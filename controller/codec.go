@@ -209,9 +209,9 @@ func (r *reader) command(kind byte) cluster.Command {
 		}
 		cmd = c
 	case kindCreatePartitions:
-		c := cluster.CreatePartitions{Topics: make([]cluster.MorePartitions, r.count(minTopicRefBytes+2))}
+		c := cluster.CreatePartitions{Topics: make([]cluster.NewPartitions, r.count(minTopicRefBytes+2))}
 		for i := range c.Topics {
-			c.Topics[i] = cluster.MorePartitions{Topic: r.topicRef(), Count: r.int32(), Assignment: r.assignment()}
+			c.Topics[i] = cluster.NewPartitions{Topic: r.topicRef(), Count: r.int32(), Assignment: r.assignment()}
 		}
 		cmd = c
 	case kindSetTopicConfigs:
@@ -257,7 +257,7 @@ func (w *writer) newTopic(t *cluster.NewTopic) {
 	w.text(t.Namespace)
 	w.text(t.Name)
 	w.byte(flagIf(t.CreateNamespace, flagCreateNamespace) | flagIf(t.Durable, flagDurable) |
-		flagIf(t.MadeByKafka, flagCreatedByKafka) | flagIf(t.Internal, flagInternal))
+		flagIf(t.CreatedByKafka, flagCreatedByKafka) | flagIf(t.Internal, flagInternal))
 	w.int(int64(t.Partitions))
 	w.int(int64(t.ReplicationFactor))
 	w.assignment(t.Assignment)
@@ -268,7 +268,7 @@ func (r *reader) newTopic() cluster.NewTopic {
 	t := cluster.NewTopic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 	f := r.flags(topicFlags)
 	t.CreateNamespace, t.Durable = f&flagCreateNamespace != 0, f&flagDurable != 0
-	t.MadeByKafka, t.Internal = f&flagCreatedByKafka != 0, f&flagInternal != 0
+	t.CreatedByKafka, t.Internal = f&flagCreatedByKafka != 0, f&flagInternal != 0
 	t.Partitions, t.ReplicationFactor = r.int32(), r.int16()
 	t.Assignment, t.Overrides = r.assignment(), r.overrides()
 	return t

@@ -180,7 +180,7 @@ func TestReplayLegacyTenantDeletion(t *testing.T) {
 	}
 	if !bytes.Equal(EncodeSnapshot(m), EncodeSnapshot(s.image)) {
 		t.Fatalf("log and snapshot differ: last tenant deletion %d and %d, tenant a %+v and %+v",
-			s.image.TenantsDeleted(), m.TenantsDeleted(), s.image.Tenant("a"), m.Tenant("a"))
+			s.image.LastTenantDeletion(), m.LastTenantDeletion(), s.image.Tenant("a"), m.Tenant("a"))
 	}
 	s.applyNext(cluster.DeleteTenant{Name: "a"})
 	deleted := s.image.Version()

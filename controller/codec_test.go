@@ -20,7 +20,7 @@ func sampleCommands() []cluster.Command {
 	full := cluster.NewTopic{
 		ID: topicID(1), Tenant: "t", Namespace: "n", Name: "s",
 		CreateNamespace: true, Partitions: 3, ReplicationFactor: 2,
-		Assignment: [][]ids.BrokerID{{1, 2}, {2, 1}}, Durable: true, MadeByKafka: true, Internal: true,
+		Assignment: [][]ids.BrokerID{{1, 2}, {2, 1}}, Durable: true, CreatedByKafka: true, Internal: true,
 		Overrides: map[string]string{"retention.ms": "1", "cleanup.policy": "compact", "": ""},
 	}
 	ref := cluster.TopicRef{ID: topicID(2), Tenant: "t", Namespace: "n", Name: "s"}
@@ -34,7 +34,7 @@ func sampleCommands() []cluster.Command {
 		},
 		cluster.DeleteTopics{Topics: []cluster.TopicRef{ref, {Name: "x"}}},
 		cluster.CreatePartitions{
-			Topics: []cluster.MorePartitions{{Topic: ref, Count: 7, Assignment: [][]ids.BrokerID{{1}}}},
+			Topics: []cluster.NewPartitions{{Topic: ref, Count: 7, Assignment: [][]ids.BrokerID{{1}}}},
 		},
 		cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
 			Topic: ref, Replace: true,
@@ -214,7 +214,7 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 	case 0:
 		return cluster.DeleteTopics{Topics: []cluster.TopicRef{ref}}
 	case 1:
-		return cluster.CreatePartitions{Topics: []cluster.MorePartitions{{Topic: ref, Count: int32(rng.IntN(8))}}}
+		return cluster.CreatePartitions{Topics: []cluster.NewPartitions{{Topic: ref, Count: int32(rng.IntN(8))}}}
 	case 2:
 		return cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
 			Topic: ref, Replace: rng.IntN(2) == 0,
@@ -232,7 +232,7 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 		return cluster.CreateTopics{Topics: []cluster.NewTopic{{
 			ID: topicID(i), Tenant: "default",
 			Namespace: ns, Name: name, CreateNamespace: true, Partitions: int32(rng.IntN(4)),
-			ReplicationFactor: int16(rng.IntN(3)), MadeByKafka: true,
+			ReplicationFactor: int16(rng.IntN(3)), CreatedByKafka: true,
 			Overrides: map[string]string{"segment.ms": fmt.Sprint(1 + rng.IntN(9))},
 		}}}
 	}

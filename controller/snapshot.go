@@ -33,7 +33,7 @@ func EncodeSnapshot(m *cluster.Image) []byte {
 	w.text(m.ClusterID())
 	w.int(int64(m.NextBroker()))
 	w.int(m.NextProducerID())
-	w.uint(m.TenantsDeleted())
+	w.uint(m.LastTenantDeletion())
 	w.count(len(m.Nodes()))
 	for _, n := range m.Nodes() {
 		w.node(n)
@@ -99,7 +99,7 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 	build.SetNextBroker(ids.BrokerID(r.int32()))
 	build.SetNextProducerID(r.int())
 	if format > noIncarnationsVersion {
-		build.SetTenantsDeleted(r.uint())
+		build.SetLastTenantDeletion(r.uint())
 	}
 	for range r.count(6) {
 		build.PutNode(r.node())
@@ -111,7 +111,7 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 	for i := range deleted {
 		deleted[i] = r.id()
 	}
-	build.Remember(deleted)
+	build.RecordDeletions(deleted)
 	if format != noQuotasVersion {
 		r.quotas(build)
 	}
@@ -130,7 +130,7 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 func (r *reader) tenant(build *cluster.Builder, format byte) {
 	t := cluster.Tenant{Name: r.text(), DisplayName: r.text()}
 	if format > noIncarnationsVersion {
-		if t.Incarnation = r.uint(); t.Incarnation > build.Current().TenantsDeleted() {
+		if t.Incarnation = r.uint(); t.Incarnation > build.Current().LastTenantDeletion() {
 			r.fail("invalid tenant incarnation")
 		}
 		t.Bootstrapped = r.bool()
@@ -212,7 +212,7 @@ func (w *writer) topic(t *cluster.Topic, sets *replicaSetTable) {
 	w.text(t.Tenant)
 	w.text(t.Namespace)
 	w.text(t.Name)
-	w.byte(flagIf(t.Durable, flagDurable) | flagIf(t.MadeByKafka, flagCreatedByKafka) | flagIf(t.Internal,
+	w.byte(flagIf(t.Durable, flagDurable) | flagIf(t.CreatedByKafka, flagCreatedByKafka) | flagIf(t.Internal,
 		flagInternal))
 	w.byte(byte(t.Consistency))
 	w.byte(byte(t.Kind))
@@ -240,7 +240,7 @@ func (r *reader) topics(build *cluster.Builder, format byte) error {
 	for range r.count(16 + 3 + 4) {
 		t := &cluster.Topic{ID: r.id(), Tenant: r.text(), Namespace: r.text(), Name: r.text()}
 		f := r.flags(topicFlags &^ flagCreateNamespace)
-		t.Durable, t.MadeByKafka, t.Internal = f&flagDurable != 0, f&flagCreatedByKafka != 0, f&flagInternal != 0
+		t.Durable, t.CreatedByKafka, t.Internal = f&flagDurable != 0, f&flagCreatedByKafka != 0, f&flagInternal != 0
 		if t.Consistency = cluster.Consistency(r.byte()); t.Consistency > cluster.ConsistencyQuorum {
 			r.fail("unknown consistency")
 		}

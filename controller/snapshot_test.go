@@ -121,9 +121,9 @@ func TestUpgradeSnapshotV3AddsIncarnations(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.TenantsDeleted() != 0 || !m.HasTenant("t", 0) || len(m.Tenant("t").Keys) != 2 ||
+	if m.LastTenantDeletion() != 0 || !m.HasTenant("t", 0) || len(m.Tenant("t").Keys) != 2 ||
 		m.Topic("t", "n", "full") == nil {
-		t.Fatalf("last tenant deletion %d, tenant %+v, %d topics", m.TenantsDeleted(), m.Tenant("t"), m.TopicCount())
+		t.Fatalf("last tenant deletion %d, tenant %+v, %d topics", m.LastTenantDeletion(), m.Tenant("t"), m.TopicCount())
 	}
 	s := newState(m)
 	for _, cmd := range []cluster.Command{cluster.DeleteTenant{Name: "t"}, cluster.CreateTenant{Name: "t"}} {
@@ -135,9 +135,9 @@ func TestUpgradeSnapshotV3AddsIncarnations(t *testing.T) {
 	if err != nil || !bytes.Equal(EncodeSnapshot(again), EncodeSnapshot(s.image)) {
 		t.Fatalf("snapshot round trip changed the image: %v", err)
 	}
-	if want := s.image.TenantsDeleted(); want == 0 || again.TenantsDeleted() != want || again.HasTenant("t", 0) ||
+	if want := s.image.LastTenantDeletion(); want == 0 || again.LastTenantDeletion() != want || again.HasTenant("t", 0) ||
 		!again.HasTenant("t", want) || !again.HasTenant("default", 0) {
-		t.Errorf("last tenant deletion %d, tenant %+v", again.TenantsDeleted(), again.Tenant("t"))
+		t.Errorf("last tenant deletion %d, tenant %+v", again.LastTenantDeletion(), again.Tenant("t"))
 	}
 }
 

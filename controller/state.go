@@ -191,7 +191,7 @@ func applyCreateTenant(b *cluster.Builder, c cluster.CreateTenant) cluster.Resul
 		return errorResult(errcode.PolicyViolation,
 			"the cluster has reached its limit of %d tenants: delete one first", n)
 	}
-	t := cluster.Tenant{Name: c.Name, DisplayName: c.DisplayName, Incarnation: b.Current().TenantsDeleted()}
+	t := cluster.Tenant{Name: c.Name, DisplayName: c.DisplayName, Incarnation: b.Current().LastTenantDeletion()}
 	if !c.Key.IsZero() {
 		if err := checkNewKey(c.Key); err != nil {
 			return cluster.Result{Err: err}

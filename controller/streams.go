@@ -180,7 +180,7 @@ func (s *state) deleteTenant(b *cluster.Builder, c cluster.DeleteTenant, positio
 	// Advance the incarnation, so that a new tenant with this name does not inherit sessions or groups. Legacy
 	// commands skip this to match old snapshots, in which every incarnation is 0.
 	if !c.Legacy {
-		b.SetTenantsDeleted(position)
+		b.SetLastTenantDeletion(position)
 	}
 	return nil
 }
@@ -197,6 +197,6 @@ func (s *state) deleteMatchingTopics(b *cluster.Builder, tenant string, match fu
 		return true
 	})
 	if len(deleted) > 0 {
-		b.Remember(deleted)
+		b.RecordDeletions(deleted)
 	}
 }

@@ -142,7 +142,7 @@ func TestCreateStreams(t *testing.T) {
 		t.Fatal(res)
 	}
 	plain := s.image.Topic("default", "default", "plain")
-	if plain.Durable || plain.MadeByKafka || plain.Consistency != cluster.ConsistencyLeader ||
+	if plain.Durable || plain.CreatedByKafka || plain.Consistency != cluster.ConsistencyLeader ||
 		len(plain.Partitions) != 2 || plain.Retention() != (cluster.Retention{}) {
 		t.Errorf("plain: %+v", plain)
 	}
@@ -200,7 +200,7 @@ func TestCreateStreams(t *testing.T) {
 		t.Errorf("duplicate name: %+v", duplicate)
 	}
 	grow := s.applyNext(cluster.CreatePartitions{
-		Topics: []cluster.MorePartitions{{Topic: cluster.TopicRef{ID: topicID(1)}, Count: 9}},
+		Topics: []cluster.NewPartitions{{Topic: cluster.TopicRef{ID: topicID(1)}, Count: 9}},
 	})
 	if errcode.Of(grow.Items[0].Err) != errcode.InvalidPartitions {
 		t.Errorf("adding partitions to a native stream: %v, want InvalidPartitions", grow.Items[0].Err)

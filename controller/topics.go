@@ -31,7 +31,7 @@ func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.T
 	}
 	t := &cluster.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name,
-		Durable: n.Durable, MadeByKafka: n.MadeByKafka, Internal: n.Internal, Overrides: overrides,
+		Durable: n.Durable, CreatedByKafka: n.CreatedByKafka, Internal: n.Internal, Overrides: overrides,
 	}
 	if len(n.Assignment) > 0 {
 		t.Partitions, err = s.assignManually(b.Current(), n.Assignment, 0)
@@ -166,12 +166,12 @@ func deleteTopics(b *cluster.Builder, refs []cluster.TopicRef) []cluster.ItemRes
 		items[i].Topic = t
 	}
 	if len(deleted) > 0 {
-		b.Remember(deleted)
+		b.RecordDeletions(deleted)
 	}
 	return items
 }
 
-func (s *state) createPartitions(b *cluster.Builder, list []cluster.MorePartitions) []cluster.ItemResult {
+func (s *state) createPartitions(b *cluster.Builder, list []cluster.NewPartitions) []cluster.ItemResult {
 	items := make([]cluster.ItemResult, len(list))
 	for i := range list {
 		items[i].Topic, items[i].Err = s.growTopic(b, &list[i])
@@ -180,14 +180,14 @@ func (s *state) createPartitions(b *cluster.Builder, list []cluster.MorePartitio
 }
 
 // growTopic adds partitions to a topic that was created through the Kafka protocol.
-func (s *state) growTopic(b *cluster.Builder, c *cluster.MorePartitions) (*cluster.Topic, error) {
+func (s *state) growTopic(b *cluster.Builder, c *cluster.NewPartitions) (*cluster.Topic, error) {
 	t, err := findTopic(b.Current(), &c.Topic)
 	if err != nil {
 		return nil, err
 	}
 	existing, added := len(t.Partitions), int(c.Count)-len(t.Partitions)
 	switch {
-	case !t.MadeByKafka:
+	case !t.CreatedByKafka:
 		return nil, errcode.Newf(errcode.InvalidPartitions,
 			"cannot add partitions to native stream %s: its shard count is fixed at %d", t.FullName(), existing)
 	case added == 0:

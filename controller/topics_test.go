@@ -15,7 +15,7 @@ import (
 func newTestTopic(n int, name string) cluster.NewTopic {
 	return cluster.NewTopic{
 		ID: topicID(n), Tenant: "default", Namespace: "default", Name: name,
-		Partitions: 3, ReplicationFactor: 1, Durable: true, MadeByKafka: true,
+		Partitions: 3, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
 	}
 }
 
@@ -121,7 +121,7 @@ func TestCreateTopics(t *testing.T) {
 	}
 	one := s.image.Topic("default", "default", "one")
 	if one == nil || one.ID != topicID(1) || len(one.Partitions) != 3 || one.Consistency != cluster.ConsistencyLeader ||
-		!one.MadeByKafka {
+		!one.CreatedByKafka {
 		t.Errorf("topic one is %+v", one)
 	}
 	for i, p := range one.Partitions {
@@ -178,7 +178,7 @@ func TestDeletedTopicIDLimit(t *testing.T) {
 		for i := range 100 {
 			list = append(list, topicID(n*100+i))
 		}
-		b.Remember(list)
+		b.RecordDeletions(list)
 	}
 	m := b.Build(1)
 	last := (cluster.MaxDeletedTopicIDs/100+2)*100 - 1
@@ -191,7 +191,7 @@ func TestDeletedTopicIDLimit(t *testing.T) {
 func TestCreatePartitions(t *testing.T) {
 	s := newTestState(t)
 	native := newTestTopic(2, "native")
-	native.MadeByKafka = false
+	native.CreatedByKafka = false
 	s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t"), native}})
 	ref := func(name string) cluster.TopicRef {
 		return cluster.TopicRef{Tenant: "default", Namespace: "default", Name: name}
@@ -199,36 +199,36 @@ func TestCreatePartitions(t *testing.T) {
 	old := s.image.Topic("default", "default", "t")
 	for _, c := range []struct {
 		name string
-		more cluster.MorePartitions
+		more cluster.NewPartitions
 		kind errcode.Kind
 	}{
-		{"unknown", cluster.MorePartitions{Topic: ref("none"), Count: 4}, errcode.UnknownShard},
-		{"native", cluster.MorePartitions{Topic: ref("native"), Count: 4}, errcode.InvalidPartitions},
-		{"equal", cluster.MorePartitions{Topic: ref("t"), Count: 3}, errcode.InvalidPartitions},
-		{"less", cluster.MorePartitions{Topic: ref("t"), Count: 2}, errcode.InvalidPartitions},
-		{"negative", cluster.MorePartitions{Topic: ref("t"), Count: -1}, errcode.InvalidPartitions},
+		{"unknown", cluster.NewPartitions{Topic: ref("none"), Count: 4}, errcode.UnknownShard},
+		{"native", cluster.NewPartitions{Topic: ref("native"), Count: 4}, errcode.InvalidPartitions},
+		{"equal", cluster.NewPartitions{Topic: ref("t"), Count: 3}, errcode.InvalidPartitions},
+		{"less", cluster.NewPartitions{Topic: ref("t"), Count: 2}, errcode.InvalidPartitions},
+		{"negative", cluster.NewPartitions{Topic: ref("t"), Count: -1}, errcode.InvalidPartitions},
 		{
 			"too_many",
-			cluster.MorePartitions{Topic: ref("t"), Count: cluster.MaxPartitionsPerTopic + 1},
+			cluster.NewPartitions{Topic: ref("t"), Count: cluster.MaxPartitionsPerTopic + 1},
 			errcode.InvalidPartitions,
 		},
 		{
 			"assignments_short",
-			cluster.MorePartitions{Topic: ref("t"), Count: 5, Assignment: [][]ids.BrokerID{{1}}},
+			cluster.NewPartitions{Topic: ref("t"), Count: 5, Assignment: [][]ids.BrokerID{{1}}},
 			errcode.InvalidReplicaAssignment,
 		},
 		{
-			"assignment_factor", cluster.MorePartitions{
+			"assignment_factor", cluster.NewPartitions{
 				Topic: ref("t"), Count: 4, Assignment: [][]ids.BrokerID{{1, 2}},
 			}, errcode.InvalidReplicaAssignment,
 		},
 	} {
-		res := s.applyNext(cluster.CreatePartitions{Topics: []cluster.MorePartitions{c.more}})
+		res := s.applyNext(cluster.CreatePartitions{Topics: []cluster.NewPartitions{c.more}})
 		if got := errcode.Of(res.Items[0].Err); got != c.kind {
 			t.Errorf("%s: %v, want %v", c.name, res.Items[0].Err, c.kind)
 		}
 	}
-	res := s.applyNext(cluster.CreatePartitions{Topics: []cluster.MorePartitions{
+	res := s.applyNext(cluster.CreatePartitions{Topics: []cluster.NewPartitions{
 		{Topic: ref("t"), Count: 5, Assignment: [][]ids.BrokerID{{2}, {1}}}, {Topic: ref("t"), Count: 6},
 	}})
 	if res.Items[0].Err != nil || res.Items[1].Err != nil {

@@ -166,5 +166,5 @@ func (st *stream) hasOverdueAck(now time.Time) bool {
 		return false
 	}
 	oldest := st.ackRing[st.head&uint64(len(st.ackRing)-1)]
-	return now.Sub(oldest.admittedAt) > st.c.s.opts.AnswerTimeout+2*st.c.s.opts.RoomWait
+	return now.Sub(oldest.admittedAt) > st.c.s.opts.AckTimeout+2*st.c.s.opts.EnqueueTimeout
 }

@@ -125,10 +125,10 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	// Advertise explicit shards only to a client that offered them. For other clients the shard field is ignored, and
 	// records would silently go to a different shard.
 	served := serverFeatures &^ (wire.FeatureExplicitShard &^ features)
-	if s.opts.Window <= 0 {
+	if s.opts.PublishWindow <= 0 {
 		served &^= wire.FeaturePublishPipeline | wire.FeatureStreamPublishWindow
 	} else if features.Has(wire.FeaturePublishPipeline) {
-		st.window = s.opts.Window
+		st.window = s.opts.PublishWindow
 		ok.PublishWindow = wire.Some(uint32(st.window))
 	}
 	ok.SetFeatures(served, features)

@@ -293,9 +293,9 @@ func (c *conn) reserveSubscription(a *account, requested wire.Opt[uint64]) (id u
 	switch {
 	case c.closed:
 		return 0, delivery.ErrClosed
-	case a.subscriptions >= c.s.opts.Subscriptions:
+	case a.subscriptions >= c.s.opts.MaxIdentitySubscriptions:
 		return 0, limitExceeded("too many subscriptions on this connection")
-	case len(c.subscriptionIDs) >= c.s.opts.SubscriptionsIn:
+	case len(c.subscriptionIDs) >= c.s.opts.MaxConnSubscriptions:
 		return 0, limitExceeded("too many subscriptions on this connection across identities")
 	case requested.Set && taken:
 		return 0, invalidRequest("the subscription id is in use on this connection")

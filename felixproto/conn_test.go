@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
-	"github.com/quic-go/quic-go"
 )
 
 // Exactly one of two concurrent requests for an ID succeeds, and the server never assigns an ID that is in use.
@@ -72,7 +73,7 @@ func TestInFlightByteLimit(t *testing.T) {
 	const size = 10_000
 	setup := func(t *testing.T, wait time.Duration) (r *testServer, onCommit, plain *testStream) {
 		r = newTestServer(t, testOptions{sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) {
-			o.AckOnCommit, o.ConnBytes, o.RoomWait = false, 3*size, wait
+			o.AckOnCommit, o.ConnBytes, o.EnqueueTimeout = false, 3*size, wait
 		}})
 		r.createStream("demo", 1, true)
 		c := r.connect()
@@ -198,7 +199,7 @@ func TestUnauthenticatedStreamsWait(t *testing.T) {
 }
 
 func TestSubscriptionLimits(t *testing.T) {
-	r := newTestServer(t, testOptions{server: func(o *Options) { o.Subscriptions, o.SubscriptionsIn = 2, 3 }})
+	r := newTestServer(t, testOptions{server: func(o *Options) { o.MaxIdentitySubscriptions, o.MaxConnSubscriptions = 2, 3 }})
 	r.createStream("demo", 1, true)
 	c := r.connect()
 	try := func(token string) error {

@@ -22,9 +22,9 @@ func (r *testServer) deleteTenant(recreate bool) {
 			b.DeleteTopic(topic)
 		}
 		b.DeleteTenant("t1")
-		b.SetTenantsDeleted(b.Current().Version() + 1)
+		b.SetLastTenantDeletion(b.Current().Version() + 1)
 		if recreate {
-			b.PutTenant(cluster.Tenant{Name: "t1", Incarnation: b.Current().TenantsDeleted()})
+			b.PutTenant(cluster.Tenant{Name: "t1", Incarnation: b.Current().LastTenantDeletion()})
 			b.PutNamespace(cluster.Namespace{Tenant: "t1", Name: "default"})
 		}
 	})

@@ -79,24 +79,24 @@ type Options struct {
 
 	// PublishWindow is the maximum number of unacknowledged publishes on a stream that negotiated pipelining (ordered
 	// acks). The default is 256; a negative value disables pipelining.
-	Window          int
-	AckOnCommit     bool          // acknowledge durable publishes when written instead of when queued
-	IngressWait     bool          // fire-and-forget publishes wait for capacity instead of being dropped
-	ConnBytes       int           // in-flight publish bytes per identity and connection; default 16 MiB
-	ConnTotalBytes  int           // in-flight publish bytes per connection; default 4 × ConnBytes
-	AnswerTimeout   time.Duration // maximum wait for a publish to commit; default 5.5 s
-	RoomWait        time.Duration // maximum wait for publish capacity; default 2 s
-	QueueCapacity   int           // batches queued per subscription; default 512
-	QueueLargest    int           // largest queue capacity a client may request; default 4,096
-	QueueBytes      int           // payload bytes queued per subscription; default 128 MiB
-	WriteBytes      int           // maximum size of one write to a QUIC stream; default 64 KiB
-	EventsPerFrame  int           // default 64
-	BytesPerFrame   int           // default 256 KiB
-	MaxRecord       int           // maximum record size in bytes; default 12,000,000
-	MaxDecodedBytes int           // maximum size of a decompressed batch; default 16 MiB
-	RecordsPerRead  int           // maximum records in a stream_read response; default 10,000
-	Subscriptions   int           // limit per identity and connection; default 4,096
-	SubscriptionsIn int           // limit per connection; default 4 × the per-identity limit
+	PublishWindow            int
+	AckOnCommit              bool          // acknowledge durable publishes when written instead of when queued
+	IngressWait              bool          // fire-and-forget publishes wait for capacity instead of being dropped
+	ConnBytes                int           // in-flight publish bytes per identity and connection; default 16 MiB
+	ConnTotalBytes           int           // in-flight publish bytes per connection; default 4 × ConnBytes
+	AckTimeout               time.Duration // maximum wait for a publish to commit; default 5.5 s
+	EnqueueTimeout           time.Duration // maximum wait for publish capacity; default 2 s
+	QueueCapacity            int           // batches queued per subscription; default 512
+	MaxQueueCapacity         int           // largest queue capacity a client may request; default 4,096
+	QueueBytes               int           // payload bytes queued per subscription; default 128 MiB
+	WriteBytes               int           // maximum size of one write to a QUIC stream; default 64 KiB
+	EventsPerFrame           int           // default 64
+	BytesPerFrame            int           // default 256 KiB
+	MaxRecord                int           // maximum record size in bytes; default 12,000,000
+	MaxDecodedBytes          int           // maximum size of a decompressed batch; default 16 MiB
+	RecordsPerRead           int           // maximum records in a stream_read response; default 10,000
+	MaxIdentitySubscriptions int           // limit per identity and connection; default 4,096
+	MaxConnSubscriptions     int           // limit per connection; default 4 × the per-identity limit
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
@@ -121,11 +121,11 @@ func (o Options) withDefaults() Options {
 	o.ConnectionWindow = cmp.Or(o.ConnectionWindow, 1<<20)
 	o.MaxStreamWindow = cmp.Or(o.MaxStreamWindow, 16<<20)
 	o.MaxConnWindow = cmp.Or(o.MaxConnWindow, 16<<20)
-	o.Window = cmp.Or(o.Window, 256)
+	o.PublishWindow = cmp.Or(o.PublishWindow, 256)
 	o.ConnBytes = cmp.Or(o.ConnBytes, 16<<20)
 	o.ConnTotalBytes = cmp.Or(o.ConnTotalBytes, 4*o.ConnBytes)
 	o.QueueCapacity = cmp.Or(o.QueueCapacity, 512)
-	o.QueueLargest = cmp.Or(o.QueueLargest, 4096)
+	o.MaxQueueCapacity = cmp.Or(o.MaxQueueCapacity, 4096)
 	o.QueueBytes = cmp.Or(o.QueueBytes, 128<<20)
 	o.WriteBytes = cmp.Or(o.WriteBytes, 64<<10)
 	o.EventsPerFrame = cmp.Or(o.EventsPerFrame, 64)
@@ -133,13 +133,13 @@ func (o Options) withDefaults() Options {
 	o.MaxRecord = cmp.Or(o.MaxRecord, 12_000_000)
 	o.MaxDecodedBytes = cmp.Or(o.MaxDecodedBytes, 16<<20)
 	o.RecordsPerRead = cmp.Or(o.RecordsPerRead, 10_000)
-	o.Subscriptions = cmp.Or(o.Subscriptions, 4096)
-	o.SubscriptionsIn = cmp.Or(o.SubscriptionsIn, 4*o.Subscriptions)
+	o.MaxIdentitySubscriptions = cmp.Or(o.MaxIdentitySubscriptions, 4096)
+	o.MaxConnSubscriptions = cmp.Or(o.MaxConnSubscriptions, 4*o.MaxIdentitySubscriptions)
 	o.AuthTimeout = cmp.Or(o.AuthTimeout, 10*time.Second)
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 6*time.Second)
 	o.KeepAlive = cmp.Or(o.KeepAlive, 2*time.Second)
-	o.AnswerTimeout = cmp.Or(o.AnswerTimeout, 5500*time.Millisecond)
-	o.RoomWait = cmp.Or(o.RoomWait, 2*time.Second)
+	o.AckTimeout = cmp.Or(o.AckTimeout, 5500*time.Millisecond)
+	o.EnqueueTimeout = cmp.Or(o.EnqueueTimeout, 2*time.Second)
 	o.MemoryBudget = cmp.Or(o.MemoryBudget, 256<<20)
 	o.frameStallWindow = cmp.Or(o.frameStallWindow, 5*time.Second)
 	o.Logger = cmp.Or(o.Logger, zap.NewNop())
@@ -159,10 +159,10 @@ func (o *Options) validate() error {
 	case o.ConnTotalBytes < o.ConnBytes:
 		return fmt.Errorf("felixproto: publish byte limit per connection (%d) is below the limit per identity (%d)",
 			o.ConnTotalBytes, o.ConnBytes)
-	case o.SubscriptionsIn < o.Subscriptions:
+	case o.MaxConnSubscriptions < o.MaxIdentitySubscriptions:
 		return fmt.Errorf("felixproto: subscription limit per connection (%d) is below the limit per identity (%d)",
-			o.SubscriptionsIn, o.Subscriptions)
-	case o.QueueCapacity < 1 || o.QueueLargest < 1 || o.WriteBytes < 1 || o.EventsPerFrame < 1 || o.MaxRecord < 1:
+			o.MaxConnSubscriptions, o.MaxIdentitySubscriptions)
+	case o.QueueCapacity < 1 || o.MaxQueueCapacity < 1 || o.WriteBytes < 1 || o.EventsPerFrame < 1 || o.MaxRecord < 1:
 		return errors.New("felixproto: queue, write, frame and record limits must be positive")
 	}
 	return nil

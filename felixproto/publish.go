@@ -86,7 +86,7 @@ func (st *stream) publish(r *publishRequest) error {
 	startTime := st.c.s.opts.Now()
 	p, err := st.admitPublish(r, mode)
 	if err != nil {
-		shard.CountRefused(mode)
+		shard.CountRejected(mode)
 		return st.rejectPublish(r, err)
 	}
 	p.Caller, p.Shard, p.Mode = st.sess.caller, shard, mode
@@ -155,7 +155,7 @@ func (st *stream) buildBatch(r *publishRequest) (*buf.Ref, error) {
 	}
 	ref := st.c.s.opts.Pool.Get(size)
 	var b recordbatch.Builder
-	b.Reset(ref.Bytes()[:0], recordbatch.BuilderOptions{Unsummed: true})
+	b.Reset(ref.Bytes()[:0], recordbatch.BuilderOptions{SkipChecksum: true})
 	now := st.c.s.opts.Now().UnixMilli()
 	for payload := range r.payloads.All() {
 		if r.header.Key != nil {
@@ -225,7 +225,7 @@ func (st *stream) tooManyUnacked() bool {
 func (st *stream) acquirePublishBytes(n int, mode broker.PublishMode) error {
 	var timeout time.Duration
 	if mode == broker.OnCommit || mode == broker.FireAndForget && st.c.s.opts.IngressWait {
-		timeout = st.c.s.opts.RoomWait
+		timeout = st.c.s.opts.EnqueueTimeout
 	}
 	if !st.c.acquirePublishBytes(st.sess.account, n, timeout) {
 		return &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: defaultRetryAfter}

@@ -87,7 +87,7 @@ func TestIdempotentProducer(t *testing.T) {
 func TestPublishRejectedAtUnackedLimit(t *testing.T) {
 	const more = 6
 	r := newTestServer(t, testOptions{
-		sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) { o.Window = 2 * maxUnacked },
+		sync: log.SyncOnCommit, pauseSync: true, server: func(o *Options) { o.PublishWindow = 2 * maxUnacked },
 	})
 	r.createStream("demo", 1, true)
 	c := r.connect()

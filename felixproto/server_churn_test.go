@@ -46,7 +46,7 @@ func TestChurn(t *testing.T) {
 	}
 	root := budget.New(1 << 30)
 	r := newTestServer(t, testOptions{server: func(o *Options) {
-		o.MemoryBudget, o.MaxFrame, o.QueueCapacity, o.RoomWait = 16<<20, 2<<20, 32, 10*time.Second
+		o.MemoryBudget, o.MaxFrame, o.QueueCapacity, o.EnqueueTimeout = 16<<20, 2<<20, 32, 10*time.Second
 		o.MaxConnectionsPerAddress = -1
 		o.frameStallWindow, o.Memory = 100*time.Millisecond, root
 	}})

@@ -82,7 +82,7 @@ func (st *stream) deliveryParams(
 		p.NotifyLag = p.Flags.Has(wire.FlagOffsets) && st.features.Has(wire.FeatureSubscriptionLagged)
 	}
 	if m.QueueCapacity.Set {
-		p.Capacity = min(max(int(m.QueueCapacity.Value), 1), c.s.opts.QueueLargest)
+		p.Capacity = min(max(int(m.QueueCapacity.Value), 1), c.s.opts.MaxQueueCapacity)
 	}
 	return p
 }

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
@@ -23,9 +26,6 @@ import (
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
-	"github.com/prometheus/client_golang/prometheus"
-
-	dto "github.com/prometheus/client_model/go"
 )
 
 const testBrokerID ids.BrokerID = 1
@@ -182,7 +182,7 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 		IdleTimeout: time.Minute, // allow for a slow machine
 		Caller: func(id *auth.Identity) *broker.Caller {
 			return &broker.Caller{
-				Tenant: id.Tenant, Principal: id.Principal, Rights: grantAuthorizer{id.Tenant, id.Grants},
+				Tenant: id.Tenant, Principal: id.Principal, Permissions: grantAuthorizer{id.Tenant, id.Grants},
 			}
 		},
 		TLS: &tls.Config{Certificates: []tls.Certificate{ca.Server().TLS}},

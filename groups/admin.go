@@ -14,8 +14,8 @@ const consumerType = "consumer"
 // List calls yield for each of the tenant's groups that this node coordinates, sorted by ID, until yield returns
 // false. If a shard is loading or has failed, List yields the other shards' groups and then returns ErrLoading or
 // ErrNotAvailable.
-func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Overview) bool) error {
-	var all []Overview
+func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Listing) bool) error {
+	var all []Listing
 	var incomplete error
 	for _, s := range c.shards {
 		s.mu.Lock()
@@ -25,7 +25,7 @@ func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Overvie
 		case shardReady:
 			for _, e := range s.groups {
 				if e.key.Tenant == tenant && e.key.Incarnation == incarnation {
-					all = append(all, Overview{
+					all = append(all, Listing{
 						Group: e.key.Group, ProtocolType: e.g.protocolType, State: e.g.stateName(), Type: "classic",
 					})
 				}
@@ -34,7 +34,7 @@ func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Overvie
 		}
 		s.mu.Unlock()
 	}
-	slices.SortFunc(all, func(a, b Overview) int { return cmp.Compare(a.Group, b.Group) })
+	slices.SortFunc(all, func(a, b Listing) int { return cmp.Compare(a.Group, b.Group) })
 	for _, o := range all {
 		if !yield(o) {
 			return nil

@@ -23,7 +23,7 @@ func (h *harness) deleteOffsets(k Key, list ...TopicPartition) itemResults {
 func (h *harness) leave(k Key, member string) {
 	h.t.Helper()
 	ch := make(chan itemResults, 1)
-	h.c.Leave(k, []Leaving{{MemberID: member}}, func(err error, itemErrs []error) { ch <- itemResults{err, itemErrs} })
+	h.c.Leave(k, []LeavingMember{{MemberID: member}}, func(err error, itemErrs []error) { ch <- itemResults{err, itemErrs} })
 	if o := receive(h.t, ch); o.err != nil || o.itemErrs[0] != nil {
 		h.t.Fatalf("leave: %+v", o)
 	}

@@ -134,7 +134,7 @@ func (c *Coordinator) Apply(img *cluster.Image) {
 
 // anyTenantDeleted reports whether any tenant in before has been deleted or recreated in img.
 func anyTenantDeleted(before, img *cluster.Image) bool {
-	if before.TenantsDeleted() == img.TenantsDeleted() {
+	if before.LastTenantDeletion() == img.LastTenantDeletion() {
 		return false
 	}
 	return slices.ContainsFunc(before.Tenants(), func(t *cluster.Tenant) bool {

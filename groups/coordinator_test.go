@@ -27,7 +27,7 @@ func TestLeadershipLossFailsPendingRequests(t *testing.T) {
 	wantErr(t, receive(t, waits).Err, ErrNotCoordinator)
 	h.waitLoaded()
 	wantErr(t, h.c.Heartbeat(testKey, member.MemberID, "", member.Generation), ErrNotCoordinator)
-	wantErr(t, h.c.List("t", 0, func(Overview) bool { return true }), nil)
+	wantErr(t, h.c.List("t", 0, func(Listing) bool { return true }), nil)
 
 	h.mu.Lock()
 	h.leader = self
@@ -85,7 +85,7 @@ func TestGroupsAreIsolatedByTenant(t *testing.T) {
 	if a, b := h.offsetOf(testKey, 0), h.offsetOf(other, 0); a != 1 || b != 2 {
 		t.Errorf("offsets %d %d, want 1 2", a, b)
 	}
-	want := []Overview{{Group: "g", State: "Empty", Type: "classic"}}
+	want := []Listing{{Group: "g", State: "Empty", Type: "classic"}}
 	if diff := cmp.Diff(want, h.list("u")); diff != "" {
 		t.Errorf("list: %s", diff)
 	}

@@ -165,7 +165,7 @@ func (s *shard) purgeDeletedTenantsLocked(out *outbox) {
 // leader with newer metadata may have written the group. img must also include a tenant deletion made after the
 // tenant was created.
 func tenantDeleted(img *cluster.Image, k Key) bool {
-	return !img.HasTenant(k.Tenant, k.Incarnation) && k.Incarnation < img.TenantsDeleted()
+	return !img.HasTenant(k.Tenant, k.Incarnation) && k.Incarnation < img.LastTenantDeletion()
 }
 
 // purgeDeletedTopics deletes the committed offsets of deleted topics.

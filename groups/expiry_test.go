@@ -29,7 +29,7 @@ func TestTenantDeletionRemovesGroups(t *testing.T) {
 	if got := h.offsetOf(recreatedKey, 0); got != -1 {
 		t.Errorf("recreated tenant sees offset %d", got)
 	}
-	if err := h.c.List("t", recreatedKey.Incarnation, func(o Overview) bool {
+	if err := h.c.List("t", recreatedKey.Incarnation, func(o Listing) bool {
 		t.Errorf("recreated tenant lists %+v", o)
 		return true
 	}); err != nil {
@@ -107,7 +107,7 @@ func TestStaleImageDoesNotPurgeNewOffsets(t *testing.T) {
 	between := func(h *harness) *cluster.Image {
 		b := cluster.NewBuilder(h.currentImage())
 		b.DeleteTenant("t")
-		b.SetTenantsDeleted(7)
+		b.SetLastTenantDeletion(7)
 		return b.Build(7)
 	}
 	tests := []struct {
@@ -185,7 +185,7 @@ func TestTopicDeletionRemovesOffsets(t *testing.T) {
 		t.Errorf("offset %d of the deleted topic remains", got)
 	}
 	h.c.ExpireOnce()
-	if diff := cmp.Diff([]Overview{{Group: "both", State: "Empty", Type: "classic"}}, h.list("t")); diff != "" {
+	if diff := cmp.Diff([]Listing{{Group: "both", State: "Empty", Type: "classic"}}, h.list("t")); diff != "" {
 		t.Errorf("groups: %s", diff)
 	}
 	h.restart()

@@ -194,7 +194,7 @@ func (g *group) member(id, instance string) (*member, error) {
 
 // leave removes members and returns one result for each. Admin clients can identify a static member by its instance
 // ID alone.
-func (g *group) leave(now time.Time, members []Leaving, fx *effects) []error {
+func (g *group) leave(now time.Time, members []LeavingMember, fx *effects) []error {
 	itemErrs := make([]error, len(members))
 	removed, removedPending := false, false
 	for i, l := range members {

@@ -43,10 +43,8 @@ type scriptRunner struct {
 }
 
 func (s *scriptRunner) printf(format string, args ...any) {
-
 	s.lines++
 	s.current.Printf(format, args...)
-
 }
 
 func (s *scriptRunner) step(verb string, words []string, args map[string]string) {
@@ -74,10 +72,10 @@ func (s *scriptRunner) step(verb string, words []string, args map[string]string)
 		s.printf("%v", errcode.Of(err))
 		return
 	case "leave": // <id>[/<instance>] ...
-		var list []Leaving
+		var list []LeavingMember
 		for _, w := range words {
 			id, instance, _ := strings.Cut(w, "/")
-			list = append(list, Leaving{MemberID: id, InstanceID: instance})
+			list = append(list, LeavingMember{MemberID: id, InstanceID: instance})
 		}
 		for i, err := range s.g.leave(s.now, list, &fx) {
 			s.printf("%s: %v", words[i], errcode.Of(err))

@@ -345,7 +345,7 @@ func (c *simClient) leave() {
 	if !c.running || c.id == "" {
 		return
 	}
-	l := []Leaving{{MemberID: c.id, InstanceID: c.instance}}
+	l := []LeavingMember{{MemberID: c.id, InstanceID: c.instance}}
 	c.stop()
 	c.s.after(c.s.randDuration(5*time.Second), func() {
 		c.s.step(c.name+" leaves as "+l[0].MemberID, func(fx *effects) { c.s.g.leave(c.s.now, l, fx) })

@@ -72,8 +72,11 @@ func TestLoadGroup(t *testing.T) {
 		{"valid", []memberRecord{part("b", ""), part("a", "x")}, "a", "Stable", []string{"a", "b"}, "a"},
 		{"unknown_leader", []memberRecord{part("b", ""), part("a", "")}, "c", "Stable", []string{"a", "b"}, "b"},
 		{
-			"duplicate_member", []memberRecord{part("a", ""), part("a", "x"), part("b", "")}, "b", "Stable",
-			[]string{"a", "b"}, "b",
+			"duplicate_member",
+			[]memberRecord{part("a", ""), part("a", "x"), part("b", "")},
+			"b", "Stable",
+			[]string{"a", "b"},
+			"b",
 		},
 		{"duplicate_instance", []memberRecord{part("a", "x"), part("b", "x")}, "b", "Stable", []string{"a"}, "a"},
 	}
@@ -164,9 +167,9 @@ func TestMillis(t *testing.T) {
 func TestEmptyGroupReleasesAllMemory(t *testing.T) {
 	ends := map[string]func(g *group, fx *effects){
 		"leave": func(g *group, fx *effects) {
-			var all []Leaving
+			var all []LeavingMember
 			for id := range g.byID {
-				all = append(all, Leaving{MemberID: id})
+				all = append(all, LeavingMember{MemberID: id})
 			}
 			g.leave(scriptStart, all, fx)
 		},

@@ -217,7 +217,7 @@ func (h *harness) buildImage(version uint64, topics ...ids.TopicID) *cluster.Ima
 func (h *harness) recreateTenant(version uint64, name string) *cluster.Image {
 	b := cluster.NewBuilder(h.currentImage())
 	b.DeleteTenant(name)
-	b.SetTenantsDeleted(version)
+	b.SetLastTenantDeletion(version)
 	b.PutTenant(cluster.Tenant{Name: name, Incarnation: version})
 	return b.Build(version)
 }
@@ -378,10 +378,10 @@ func subscription(topics ...string) []byte {
 	return append(b, 0, 0, 0, 0)
 }
 
-func (h *harness) list(tenant string) []Overview {
+func (h *harness) list(tenant string) []Listing {
 	h.t.Helper()
-	var out []Overview
-	if err := h.c.List(tenant, 0, func(o Overview) bool { out = append(out, o); return true }); err != nil {
+	var out []Listing
+	if err := h.c.List(tenant, 0, func(o Listing) bool { out = append(out, o); return true }); err != nil {
 		h.t.Fatalf("list: %v", err)
 	}
 	return out

@@ -103,7 +103,7 @@ func (c *Coordinator) Heartbeat(k Key, member, instance string, generation int32
 
 // Leave removes members from a group. done receives either a request-level error, such as ErrInvalidGroupID, or one
 // result per member: nil, ErrUnknownMember or ErrFencedInstance.
-func (c *Coordinator) Leave(k Key, members []Leaving, done func(err error, itemErrs []error)) {
+func (c *Coordinator) Leave(k Key, members []LeavingMember, done func(err error, itemErrs []error)) {
 	var out outbox
 	s := c.shardFor(k)
 	s.mu.Lock()

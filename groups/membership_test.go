@@ -40,7 +40,7 @@ func TestSessionExpires(t *testing.T) {
 func TestLeaveOfUnknownGroup(t *testing.T) {
 	h := newHarness(t)
 	ch := make(chan itemResults, 1)
-	h.c.Leave(testKey, []Leaving{{MemberID: "m"}, {InstanceID: "i"}}, func(err error, itemErrs []error) {
+	h.c.Leave(testKey, []LeavingMember{{MemberID: "m"}, {InstanceID: "i"}}, func(err error, itemErrs []error) {
 		ch <- itemResults{err, itemErrs}
 	})
 	o := receive(t, ch)
@@ -63,7 +63,7 @@ func TestMemoryLimitRejectsNewMembers(t *testing.T) {
 	}
 	wantErr(t, receive(t, h.join(Key{Tenant: "t", Group: "other"}, "")).Err, ErrGroupFull)
 	ch := make(chan itemResults, 1)
-	h.c.Leave(testKey, []Leaving{{MemberID: r.MemberID}}, func(err error, itemErrs []error) {
+	h.c.Leave(testKey, []LeavingMember{{MemberID: r.MemberID}}, func(err error, itemErrs []error) {
 		ch <- itemResults{err, itemErrs}
 	})
 	receive(t, ch)

@@ -175,7 +175,7 @@ func (r *replayer) applyBatch(b []byte) error {
 	if h.IsControl() || h.RecordCount == 0 {
 		return nil
 	}
-	records, err := recordbatch.Open(r.scratch, h, b, maxDecodedBatch)
+	records, err := recordbatch.DecompressRecords(r.scratch, h, b, maxDecodedBatch)
 	if err != nil {
 		return err
 	}

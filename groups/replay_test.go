@@ -73,7 +73,10 @@ func TestReplay(t *testing.T) {
 		{
 			"unknown_versions",
 			[]testRecord{
-				{[]byte{9, 1}, []byte("x")}, {[]byte{1, 7}, nil}, {appendGroupKey(nil, other), []byte{2, 2}}, group,
+				{[]byte{9, 1}, []byte("x")},
+				{[]byte{1, 7}, nil},
+				{appendGroupKey(nil, other), []byte{2, 2}},
+				group,
 				{appendOffsetKey(nil, other, topicA, 0), []byte{3}},
 			},
 			map[Key]int32{testKey: 7},
@@ -82,7 +85,9 @@ func TestReplay(t *testing.T) {
 		},
 		{"malformed_key", []testRecord{{[]byte{1, 1}, nil}}, nil, nil, 0, errcode.CorruptBatch},
 		{
-			"malformed_offset", []testRecord{{appendOffsetKey(nil, testKey, topicA, 0), []byte{1}}}, nil, nil, 0,
+			"malformed_offset",
+			[]testRecord{{appendOffsetKey(nil, testKey, topicA, 0), []byte{1}}},
+			nil, nil, 0,
 			errcode.CorruptBatch,
 		},
 		{"malformed_group", []testRecord{{appendGroupKey(nil, testKey), []byte{1}}}, nil, nil, 0, errcode.CorruptBatch},
@@ -228,7 +233,7 @@ func TestOnlyHeartbeatsSucceedWhileLoading(t *testing.T) {
 	_, _, err := h.c.Offset(testKey, topicA, 0)
 	wantErr(t, err, ErrLoading)
 	wantErr(t, h.c.Heartbeat(testKey, "m", "", 1), nil)
-	wantErr(t, h.c.List("t", 0, func(Overview) bool { return true }), ErrLoading)
+	wantErr(t, h.c.List("t", 0, func(Listing) bool { return true }), ErrLoading)
 	wantErr(t, receive(t, h.commit(testKey, "", -1, 2)).err, ErrLoading)
 	wantErr(t, receive(t, h.join(testKey, "")).Err, ErrLoading)
 	_, err = h.c.Describe(testKey)
@@ -251,7 +256,7 @@ func TestFailedLoadIsRetried(t *testing.T) {
 		synctest.Wait()
 		_, _, err := h.c.Offset(testKey, topicA, 0)
 		wantErr(t, err, ErrNotAvailable)
-		wantErr(t, h.c.List("t", 0, func(Overview) bool { return true }), ErrNotAvailable)
+		wantErr(t, h.c.List("t", 0, func(Listing) bool { return true }), ErrNotAvailable)
 		h.mu.Lock()
 		h.openErr = nil
 		h.mu.Unlock()

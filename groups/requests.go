@@ -75,7 +75,7 @@ type SyncResult struct {
 }
 
 // LeavingMember identifies a member to remove, by member ID, instance ID or both.
-type Leaving struct{ MemberID, InstanceID, Reason string }
+type LeavingMember struct{ MemberID, InstanceID, Reason string }
 
 // OffsetCommit is one offset to commit.
 type OffsetCommit struct {
@@ -112,7 +112,7 @@ type TopicPartition struct {
 }
 
 // Listing is the summary of a group returned by List.
-type Overview struct {
+type Listing struct {
 	Group, ProtocolType, State string
 	Type                       string // "classic"
 }

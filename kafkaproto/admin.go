@@ -19,7 +19,7 @@ type adminBackend interface {
 	DefaultPartitions() int32
 	CreateTopics(ctx context.Context, caller *Caller, topics []broker.NewTopic, validateOnly bool) []broker.TopicResult
 	DeleteTopics(ctx context.Context, caller *Caller, topics []broker.TopicName) []broker.TopicResult
-	CreatePartitions(ctx context.Context, caller *Caller, topics []broker.MorePartitions,
+	CreatePartitions(ctx context.Context, caller *Caller, topics []broker.NewPartitions,
 		validateOnly bool) []broker.TopicResult
 	AlterTopicConfigs(ctx context.Context, caller *Caller, topics []broker.ConfigChanges,
 		validateOnly bool) []broker.TopicResult
@@ -55,7 +55,7 @@ func (b brokerAdapter) adminShard(t *cluster.Topic, partition int32) (adminShard
 }
 
 func (b brokerAdapter) shardSize(t *cluster.Topic, partition int32) int64 {
-	if s := b.OpenShard(t, partition); s != nil {
+	if s := b.ShardIfOpen(t, partition); s != nil {
 		return s.SizeBytes()
 	}
 	return 0

@@ -32,7 +32,7 @@ func handleAlterPartitionReassignments(c *call) {
 	resp := c.emptyResponse().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
 	resp.Topics = []kmsg.AlterPartitionAssignmentsResponseTopic{}
-	if !c.caller().Known() {
+	if !c.caller().Authenticated() {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 		c.reply(resp)
 		return

@@ -91,7 +91,7 @@ func topicOperations(caller *Caller, namespace, stream string) int32 {
 
 // clusterOperations returns the bit set of the caller's authorized operations on the cluster.
 func clusterOperations(caller *Caller) int32 {
-	if !caller.Known() {
+	if !caller.Authenticated() {
 		return 0
 	}
 	return opDescribe | opIdempotentWrite

@@ -5,12 +5,13 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestTopicAdminRequiresPermission(t *testing.T) {
@@ -65,7 +66,7 @@ func TestTopicAdminRequiresPermission(t *testing.T) {
 func TestGroupAPIsRequirePermission(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Rights: permissionSet{"stream.subscribe default/t": true, "group.consume /b": true},
+			Tenant: testTenant, Permissions: permissionSet{"stream.subscribe default/t": true, "group.consume /b": true},
 		}
 	})
 	h.backend.addTopic("default", "t", 1)
@@ -86,7 +87,7 @@ func TestGroupAPIsRequirePermission(t *testing.T) {
 	heartbeat, leave := withVersion(kmsg.NewPtrHeartbeatRequest(), 3), withVersion(kmsg.NewPtrLeaveGroupRequest(), 3)
 	join.Group, sync.Group, heartbeat.Group, leave.Group = "a", "a", "a", "a"
 	describe := withVersion(kmsg.NewPtrDescribeGroupsRequest(), 6)
-drop := withVersion(kmsg.NewPtrDeleteGroupsRequest(), 2)
+	drop := withVersion(kmsg.NewPtrDeleteGroupsRequest(), 2)
 	describe.Groups, drop.Groups = []string{"a"}, []string{"b"}
 	for desc, got := range map[string]int16{
 		"commit":    c.roundTrip(commit).(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode,
@@ -102,7 +103,7 @@ drop := withVersion(kmsg.NewPtrDeleteGroupsRequest(), 2)
 		wantCode(t, desc, got, errcode.UnauthorizedGroup)
 	}
 	if len(loadField(fake, &fake.joins))+len(loadField(fake, &fake.syncs))+
-len(loadField(fake, 		&fake.requested))+len(loadField(fake, &fake.deleted)) != 0 {
+		len(loadField(fake, &fake.requested))+len(loadField(fake, &fake.deleted)) != 0 {
 		t.Error("an unauthorized request reached the coordinator")
 	}
 }
@@ -115,7 +116,7 @@ var topicRequests = []struct {
 }{
 	{"Produce", func(c *client, topic string) int16 {
 		req := newProduceRequest(topic, 0, slices.Clone(oneRecord))
-return c.roundTrip(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode
+		return c.roundTrip(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode
 	}},
 	{"Fetch", func(c *client, topic string) int16 {
 		req := newFetchRequest(topic, 0)
@@ -222,7 +223,7 @@ func TestTopicAPIsRequirePermission(t *testing.T) {
 			"nothing": {
 				identity: Identity{
 					Caller: Caller{
-						Tenant: "default", Principal: "nothing", Rights: permissionSet{"stream.subscribe default/other": true},
+						Tenant: "default", Principal: "nothing", Permissions: permissionSet{"stream.subscribe default/other": true},
 					},
 				},
 			},

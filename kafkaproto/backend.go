@@ -44,10 +44,10 @@ type backend interface {
 	// Shard returns the open shard of a partition that this node leads.
 	Shard(t *cluster.Topic, partition int32) (shard, error)
 	// ObservePublishLatency records the latency of an acknowledged Produce request.
-	Published(took time.Duration)
+	ObservePublishLatency(took time.Duration)
 	// ChargeClientQuota charges bytes to the client's quota and returns the throttle time. Pass 0 bytes to query the
 	// throttle time only.
-	DrawClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration
+	ChargeClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration
 	// CreateTopic creates a durable topic with the broker's defaults. It succeeds if the topic already exists.
 	CreateTopic(ctx context.Context, caller *Caller, namespace, stream string) error
 }
@@ -68,7 +68,7 @@ type groupMembers interface {
 	Join(r *groups.JoinRequest, done func(*groups.JoinResult))
 	Sync(r *groups.SyncRequest, done func(*groups.SyncResult))
 	Heartbeat(k groups.Key, member, instance string, generation int32) error
-	Leave(k groups.Key, members []groups.Leaving, done func(err error, itemErrs []error))
+	Leave(k groups.Key, members []groups.LeavingMember, done func(err error, itemErrs []error))
 }
 
 // groupOffsets is the committed offsets part of Groups. The caller resolves topics and checks permissions.
@@ -81,7 +81,7 @@ type groupOffsets interface {
 
 // groupAdmin is the part of Groups used by admin tools.
 type groupAdmin interface {
-	List(tenant string, incarnation uint64, yield func(groups.Overview) bool) error
+	List(tenant string, incarnation uint64, yield func(groups.Listing) bool) error
 	Describe(k groups.Key) (groups.Description, error)
 	Delete(k groups.Key, done func(error))
 }

@@ -47,7 +47,7 @@ func (c *call) caller() *Caller { return &c.conn.caller }
 // that the closing connection cannot see a new tenant with the same name.
 func (c *call) image() *cluster.Image {
 	img := c.srv.backend.Image()
-	if caller := c.caller(); caller.Known() && !img.HasTenant(caller.Tenant, caller.Incarnation) {
+	if caller := c.caller(); caller.Authenticated() && !img.HasTenant(caller.Tenant, caller.Incarnation) {
 		return cluster.NewImage(img.Defaults())
 	}
 	return img

@@ -26,7 +26,7 @@ func handleCreatePartitions(c *call) {
 	}
 	image := c.image()
 	resp.Topics = make([]kmsg.CreatePartitionsResponseTopic, 0, len(req.Topics))
-	var wanted []broker.MorePartitions
+	var wanted []broker.NewPartitions
 	var indexes []int
 	for i := range req.Topics {
 		requested := &req.Topics[i]
@@ -43,7 +43,7 @@ func handleCreatePartitions(c *call) {
 		if err != nil {
 			out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		} else {
-			more := broker.MorePartitions{
+			more := broker.NewPartitions{
 				Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Count: requested.Count,
 			}
 			if requested.Assignment != nil {

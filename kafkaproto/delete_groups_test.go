@@ -3,17 +3,18 @@ package kafkaproto
 import (
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/google/go-cmp/cmp"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestDeleteGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Rights: permissionSet{
+			Tenant: testTenant, Permissions: permissionSet{
 				"group.manage /a": true, "group.manage /busy": true, "group.consume /b": true,
 			},
 		}

@@ -127,7 +127,7 @@ func (d *configDescriber) describeBroker(
 ) error {
 	self := strconv.Itoa(int(d.c.admin().Self()))
 	switch {
-	case !d.c.caller().Known():
+	case !d.c.caller().Authenticated():
 		return errUnauthenticated
 	case requested.ResourceName == "":
 		return nil

@@ -4,15 +4,16 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestDescribeGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Rights: permissionSet{
+			Tenant: testTenant, Permissions: permissionSet{
 				"group.consume /a": true, "group.manage /a": true, "group.consume /gone": true,
 			},
 		}

@@ -21,7 +21,7 @@ func handleDescribeLogDirs(c *call) {
 	req := c.req.(*kmsg.DescribeLogDirsRequest)
 	resp := c.emptyResponse().(*kmsg.DescribeLogDirsResponse)
 	resp.Dirs = []kmsg.DescribeLogDirsResponseDir{}
-	if !c.caller().Known() {
+	if !c.caller().Authenticated() {
 		resp.ErrorCode = c.errorCode(errUnauthenticated)
 		c.reply(resp)
 		return

@@ -25,7 +25,7 @@ func handleDescribeQuorum(c *call) {
 	resp := c.emptyResponse().(*kmsg.DescribeQuorumResponse)
 	resp.Topics = []kmsg.DescribeQuorumResponseTopic{}
 	resp.Nodes = []kmsg.DescribeQuorumResponseNode{}
-	if !c.caller().Known() {
+	if !c.caller().Authenticated() {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 		c.reply(resp)
 		return

@@ -64,7 +64,7 @@ func (d *topicPageBuilder) names(req *kmsg.DescribeTopicPartitionsRequest) []str
 	for i := range req.Topics {
 		names = append(names, req.Topics[i].Topic)
 	}
-	if caller := d.c.caller(); len(req.Topics) == 0 && caller.Known() {
+	if caller := d.c.caller(); len(req.Topics) == 0 && caller.Authenticated() {
 		d.image.TopicsOf(caller.Tenant, func(t *cluster.Topic) bool {
 			name := d.c.srv.names.join(t.Namespace, t.Name)
 			if name != "" && visible(t) && mayDescribe(caller, t.Namespace, t.Name) {

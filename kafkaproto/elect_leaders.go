@@ -39,7 +39,7 @@ func handleElectLeaders(c *call) {
 	resp := c.emptyResponse().(*kmsg.ElectLeadersResponse)
 	resp.Topics = []kmsg.ElectLeadersResponseTopic{}
 	switch {
-	case !c.caller().Known():
+	case !c.caller().Authenticated():
 		resp.ErrorCode = c.errorCode(errUnauthenticated)
 	case req.ElectionType != preferredElection && req.ElectionType != uncleanElection:
 		resp.ErrorCode = c.kindCode(errcode.InvalidRequest)

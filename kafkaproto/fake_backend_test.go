@@ -110,7 +110,7 @@ func (n *fakeBackend) shard(t *cluster.Topic, partition int32) *fakeShard {
 }
 
 // ChargeClientQuota records the call and returns the throttle time configured for rate.
-func (n *fakeBackend) DrawClientQuota(_ *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration {
+func (n *fakeBackend) ChargeClientQuota(_ *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.charges = append(n.charges, quotaCharge{client, rate, bytes})
@@ -125,7 +125,7 @@ type quotaCharge struct {
 }
 
 // ObservePublishLatency does nothing.
-func (n *fakeBackend) Published(time.Duration) {}
+func (n *fakeBackend) ObservePublishLatency(time.Duration) {}
 
 func (n *fakeBackend) CreateTopic(_ context.Context, caller *Caller, namespace, stream string) error {
 	n.mu.Lock()
@@ -201,7 +201,7 @@ func (s *fakeShard) Append(in broker.AppendInput) (broker.AppendResult, error) {
 	s.end += ids.Offset(binary.BigEndian.Uint32(b[23:])) + 1
 	s.batches = append(s.batches, fakeBatch{base, s.end, b, in.Owner.Retain()})
 	res := broker.AppendResult{
-		Base: base, Next: s.end, AppendTime: -1, Start: s.start, Records: int32(s.end - base), Hold: s.throttle,
+		Base: base, Next: s.end, AppendTime: -1, Start: s.start, Records: int32(s.end - base), ThrottleTime: s.throttle,
 	}
 	var ready []*broker.Waiter
 	if s.autoCommit {

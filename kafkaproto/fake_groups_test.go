@@ -22,7 +22,7 @@ type fakeGroups struct {
 	itemErrs []error
 	join     groups.JoinResult
 	sync     groups.SyncResult
-	lists    map[string][]groups.Overview // by tenant
+	lists    map[string][]groups.Listing // by tenant
 	listErr  error
 	describe map[groups.Key]groups.Description
 	offsets  map[groups.Key]map[groups.TopicPartition]groups.CommittedOffset
@@ -30,7 +30,7 @@ type fakeGroups struct {
 	joins      []groups.JoinRequest
 	syncs      []groups.SyncRequest
 	heartbeats []string
-	leaves     []groups.Leaving
+	leaves     []groups.LeavingMember
 	commits    []groups.CommitRequest
 	deleted    []groups.Key
 	requested  []groups.Key // groups passed to Heartbeat, Leave, Commit and DeleteOffsets
@@ -38,7 +38,7 @@ type fakeGroups struct {
 
 func newFakeGroups() *fakeGroups {
 	return &fakeGroups{
-		lists: map[string][]groups.Overview{}, describe: map[groups.Key]groups.Description{},
+		lists: map[string][]groups.Listing{}, describe: map[groups.Key]groups.Description{},
 		offsets: map[groups.Key]map[groups.TopicPartition]groups.CommittedOffset{},
 	}
 }
@@ -145,7 +145,7 @@ func (g *fakeGroups) finishBatch(k groups.Key, done func(error, []error)) {
 	g.finish(func() { done(err, itemErrs) })
 }
 
-func (g *fakeGroups) Leave(k groups.Key, members []groups.Leaving, done func(error, []error)) {
+func (g *fakeGroups) Leave(k groups.Key, members []groups.LeavingMember, done func(error, []error)) {
 	g.set(func() { g.leaves = append(g.leaves, members...) })
 	g.finishBatch(k, done)
 }
@@ -204,7 +204,7 @@ func (g *fakeGroups) DeleteOffsets(k groups.Key, list []groups.TopicPartition, d
 	g.finishBatch(k, done)
 }
 
-func (g *fakeGroups) List(tenant string, _ uint64, yield func(groups.Overview) bool) error {
+func (g *fakeGroups) List(tenant string, _ uint64, yield func(groups.Listing) bool) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, o := range g.lists[tenant] {

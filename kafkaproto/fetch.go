@@ -378,7 +378,7 @@ type fetchQuota struct {
 
 // charge adds bytes to the client's consumer quota usage and returns the throttle time.
 func (q *fetchQuota) charge(s *Server, bytes int) time.Duration {
-	return s.backend.DrawClientQuota(&q.caller, q.client, cluster.ConsumerByteRate, bytes)
+	return s.backend.ChargeClientQuota(&q.caller, q.client, cluster.ConsumerByteRate, bytes)
 }
 
 func (f *fetchOp) recordMetrics(read int) {

@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestFindCoordinator(t *testing.T) {
 	h, _ := newGroupHarness(t, func(o *Options) {
-		o.Anonymous = &Caller{Tenant: testTenant, Rights: permissionSet{
+		o.Anonymous = &Caller{Tenant: testTenant, Permissions: permissionSet{
 			"group.consume /": true, "group.consume /a1": true, "group.manage /b1": true, "group.consume /c1": true,
 			"group.consume /d1": true, "group.consume /z": true,
 		}}

@@ -8,6 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"go.uber.org/goleak"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
@@ -17,10 +21,6 @@ import (
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/prometheus/client_golang/prometheus"
-
-	dto "github.com/prometheus/client_model/go"
-	"go.uber.org/goleak"
 )
 
 // brokerHarness runs a server on a real broker and controller with an in-memory file system. It embeds a connected
@@ -160,7 +160,7 @@ func withPermissions(list ...string) func(*Options) {
 	for _, s := range list {
 		r[s] = true
 	}
-	return func(o *Options) { o.Anonymous = &Caller{Tenant: "default", Rights: r} }
+	return func(o *Options) { o.Anonymous = &Caller{Tenant: "default", Permissions: r} }
 }
 
 // harness runs a server on a fakeBackend.

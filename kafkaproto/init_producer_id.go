@@ -41,7 +41,7 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (int64, error) {
 		return 0, errcode.Newf(errcode.InvalidRequest, "the transactional id is empty")
 	case req.TransactionalID != nil:
 		return 0, errNoTransactions
-	case !c.caller().Known():
+	case !c.caller().Authenticated():
 		return 0, errUnauthenticated
 	case (req.ProducerID == -1) != (req.ProducerEpoch == -1):
 		return 0, errPartialProducerID

@@ -23,12 +23,12 @@ func handleLeaveGroup(c *call) {
 		c.reply(resp)
 		return
 	}
-	members := []groups.Leaving{{MemberID: req.MemberID}}
+	members := []groups.LeavingMember{{MemberID: req.MemberID}}
 	if c.version >= 3 {
-		members = make([]groups.Leaving, 0, len(req.Members))
+		members = make([]groups.LeavingMember, 0, len(req.Members))
 		for i := range req.Members {
 			m := &req.Members[i]
-			members = append(members, groups.Leaving{
+			members = append(members, groups.LeavingMember{
 				MemberID: m.MemberID, InstanceID: orEmpty(m.InstanceID), Reason: orEmpty(m.Reason),
 			})
 		}
@@ -39,7 +39,7 @@ func handleLeaveGroup(c *call) {
 	c.srv.opts.Groups.Leave(key, members, func(err error, itemErrs []error) { done(batchResult{err, itemErrs}) })
 }
 
-func (c *call) replyLeaveGroup(resp *kmsg.LeaveGroupResponse, members []groups.Leaving, res batchResult) {
+func (c *call) replyLeaveGroup(resp *kmsg.LeaveGroupResponse, members []groups.LeavingMember, res batchResult) {
 	switch {
 	case res.err != nil:
 		resp.ErrorCode = c.errorCode(res.err)

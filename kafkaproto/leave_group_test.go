@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestLeaveGroup(t *testing.T) {
@@ -20,9 +21,9 @@ func TestLeaveGroup(t *testing.T) {
 			req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: "m", Reason: new("why")}, {InstanceID: new("i")}}
 			fake.set(func() { fake.leaves, fake.err, fake.itemErrs = nil, nil, []error{nil, groups.ErrUnknownMember} })
 			got := c.roundTrip(req).(*kmsg.LeaveGroupResponse)
-			want := []groups.Leaving{{MemberID: "m"}}
+			want := []groups.LeavingMember{{MemberID: "m"}}
 			if v >= 3 {
-				want = append(want, groups.Leaving{InstanceID: "i"})
+				want = append(want, groups.LeavingMember{InstanceID: "i"})
 				if len(got.Members) != 2 || got.Members[0].ErrorCode != 0 || got.Members[0].MemberID != "m" ||
 					orEmpty(got.Members[1].InstanceID) != "i" ||
 					got.Members[1].ErrorCode != errcode.UnknownMember.Kafka() {

@@ -61,7 +61,7 @@ func handleListConfigResources(c *call) {
 }
 
 func (c *call) checkListConfigResources(req *kmsg.ListConfigResourcesRequest) error {
-	if !c.caller().Known() {
+	if !c.caller().Authenticated() {
 		return errUnauthenticated
 	}
 	for _, t := range req.ResourceTypes {

@@ -27,8 +27,8 @@ func handleListGroups(c *call) {
 	states, types := newNameFilter(req.StatesFilter), newNameFilter(req.TypesFilter)
 	caller := c.caller()
 	var err error
-	if caller.Known() {
-		err = c.srv.opts.Groups.List(caller.Tenant, caller.Incarnation, func(o groups.Overview) bool {
+	if caller.Authenticated() {
+		err = c.srv.opts.Groups.List(caller.Tenant, caller.Incarnation, func(o groups.Listing) bool {
 			if states.matches(o.State) && types.matches(o.Type) && caller.AllowedGroup(broker.GroupConsume, o.Group) {
 				g := kmsg.NewListGroupsResponseGroup()
 				g.Group, g.ProtocolType, g.GroupState, g.GroupType = o.Group, o.ProtocolType, o.State, o.Type

@@ -3,15 +3,16 @@ package kafkaproto
 import (
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestListGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Rights: permissionSet{
+			Tenant: testTenant, Permissions: permissionSet{
 				"group.consume /a": true, "group.consume /b": true, "group.manage /c": true,
 				"group.consume /other": true,
 			},
@@ -19,13 +20,13 @@ func TestListGroups(t *testing.T) {
 	})
 	c := h.dial()
 	fake.set(func() {
-		fake.lists[testTenant] = []groups.Overview{
+		fake.lists[testTenant] = []groups.Listing{
 			{Group: "a", ProtocolType: "consumer", State: "Stable", Type: "classic"},
 			{Group: "b", ProtocolType: "connect", State: "Empty", Type: "classic"},
 			{Group: "c", State: "Stable", Type: "classic"},
 		}
 	})
-	fake.set(func() { fake.lists["t2"] = []groups.Overview{{Group: "other"}} })
+	fake.set(func() { fake.lists["t2"] = []groups.Listing{{Group: "other"}} })
 	cases := []struct {
 		name          string
 		states, types []string

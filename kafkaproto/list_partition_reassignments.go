@@ -9,7 +9,7 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 func handleListPartitionReassignments(c *call) {
 	resp := c.emptyResponse().(*kmsg.ListPartitionReassignmentsResponse)
 	resp.Topics = []kmsg.ListPartitionReassignmentsResponseTopic{}
-	if !c.caller().Known() {
+	if !c.caller().Authenticated() {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 	}
 	c.reply(resp)

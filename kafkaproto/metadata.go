@@ -81,7 +81,7 @@ func (m *metadataBuilder) addClusterInfo() {
 func (m *metadataBuilder) addAllTopics() {
 	caller := m.c.caller()
 	m.resp.Topics = []kmsg.MetadataResponseTopic{}
-	if !caller.Known() {
+	if !caller.Authenticated() {
 		return
 	}
 	m.image.TopicsOf(caller.Tenant, func(t *cluster.Topic) bool {

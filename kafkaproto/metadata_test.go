@@ -190,7 +190,7 @@ func (prefixPermissions) Allowed(a broker.Action, _, stream string) bool {
 }
 
 func TestMetadataRespectsPermissions(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.Anonymous = &Caller{Tenant: testTenant, Rights: prefixPermissions{}} })
+	h := newHarness(t, func(o *Options) { o.Anonymous = &Caller{Tenant: testTenant, Permissions: prefixPermissions{}} })
 	for _, name := range []string{"stream.subscribe", "stream.publish", "hidden"} {
 		h.backend.addTopic("n", name, 1)
 	}

@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/google/go-cmp/cmp"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func newOffsetCommitRequest(
@@ -34,7 +35,7 @@ func offsetCommitTopic(name string, id ids.TopicID, partitions ...int32) kmsg.Of
 
 func TestOffsetCommit(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
-		o.Anonymous = &Caller{Tenant: testTenant, Rights: permissionSet{
+		o.Anonymous = &Caller{Tenant: testTenant, Permissions: permissionSet{
 			"group.consume /a": true, "stream.subscribe default/t": true, "stream.subscribe default/gone": true,
 			"stream.publish default/denied": true,
 		}}

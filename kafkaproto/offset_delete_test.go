@@ -3,16 +3,17 @@ package kafkaproto
 import (
 	"testing"
 
-	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestOffsetDelete(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Rights: permissionSet{"group.manage /a": true, "stream.subscribe default/t": true},
+			Tenant: testTenant, Permissions: permissionSet{"group.manage /a": true, "stream.subscribe default/t": true},
 		}
 	})
 	h.backend.addTopic("default", "t", 2)

@@ -4,17 +4,18 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/google/go-cmp/cmp"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestOffsetFetch(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
-		o.Anonymous = &Caller{Tenant: testTenant, Rights: permissionSet{
+		o.Anonymous = &Caller{Tenant: testTenant, Permissions: permissionSet{
 			"group.consume /a": true, "group.consume /new": true, "stream.subscribe default/t": true,
 			"stream.subscribe default/gone": true,
 		}}
@@ -136,7 +137,7 @@ func TestOffsetFetch(t *testing.T) {
 func TestOffsetFetchMultipleGroups(t *testing.T) {
 	h, fake := newGroupHarness(t, func(o *Options) {
 		o.Anonymous = &Caller{
-			Tenant: testTenant, Rights: permissionSet{"group.consume /a": true, "stream.subscribe default/t": true},
+			Tenant: testTenant, Permissions: permissionSet{"group.consume /a": true, "stream.subscribe default/t": true},
 		}
 	})
 	topic := h.backend.addTopic("default", "t", 1)

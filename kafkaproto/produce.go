@@ -221,7 +221,7 @@ func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broke
 	default:
 		p.appended += int(part.res.Records)
 		p.bytes += len(in.Records)
-		p.throttleTime = max(p.throttleTime, part.res.Hold)
+		p.throttleTime = max(p.throttleTime, part.res.ThrottleTime)
 	}
 }
 
@@ -230,7 +230,7 @@ func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broke
 func (p *produceOp) countAppended(c *call) {
 	if p.bytes > 0 && p.image.Quotas(c.caller().Tenant) != nil {
 		p.throttleTime = max(p.throttleTime,
-			p.srv.backend.DrawClientQuota(c.caller(), unsafeString(c.clientID), cluster.ProducerByteRate, p.bytes))
+			p.srv.backend.ChargeClientQuota(c.caller(), unsafeString(c.clientID), cluster.ProducerByteRate, p.bytes))
 	}
 	p.throttleMs = c.throttle(p.throttleTime)
 	m := p.srv.metrics
@@ -441,7 +441,7 @@ func (p *produceOp) countFailures() bool {
 // it.
 func (p *produceOp) respond() {
 	if !p.countFailures() {
-		p.srv.backend.Published(time.Since(p.started))
+		p.srv.backend.ObservePublishLatency(time.Since(p.started))
 	}
 	p.srv.metrics.countRequest(p.api, p.failure)
 	r := newResponse()

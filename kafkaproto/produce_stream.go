@@ -160,12 +160,12 @@ func (p *produceOp) streamTopic(s *bodyStream, caller *Caller, requestErr error,
 
 // streamPart reads and appends the n bytes of records for one partition.
 func (p *produceOp) streamPart(s *bodyStream, part *producePart, topic *cluster.Topic, n int) {
-	var sum recordbatch.Summer
+	var sum recordbatch.Checksummer
 	ref := s.readRecords(n, &sum)
 	if ref == nil {
 		return
 	}
-	p.appendPart(part, topic, broker.AppendInput{Records: ref.Bytes(), Owner: ref, Summed: true, Sum: sum.Sum()})
+	p.appendPart(part, topic, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
 	ref.Release()
 	p.srv.requestMemory.Release(&p.conn.in.memory)
 }
@@ -322,7 +322,7 @@ func (s *bodyStream) appendTo(dst []byte, n int) []byte {
 
 // readRecords reads n bytes into a new buffer and adds them to the checksum sum. The buffer grows as data arrives,
 // and the caller must release it. It returns nil on error.
-func (s *bodyStream) readRecords(n int, sum *recordbatch.Summer) *buf.Ref {
+func (s *bodyStream) readRecords(n int, sum *recordbatch.Checksummer) *buf.Ref {
 	c := s.c
 	if n > s.remaining || s.err != nil {
 		s.fail(wire.ErrMalformed)

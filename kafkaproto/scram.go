@@ -19,7 +19,7 @@ func handleDescribeSCRAM(c *call) {
 	req := c.req.(*kmsg.DescribeUserSCRAMCredentialsRequest)
 	resp := c.emptyResponse().(*kmsg.DescribeUserSCRAMCredentialsResponse)
 	resp.Results = []kmsg.DescribeUserSCRAMCredentialsResponseResult{}
-	if !c.caller().Known() {
+	if !c.caller().Authenticated() {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 		c.reply(resp)
 		return
@@ -58,7 +58,7 @@ func handleAlterSCRAM(c *call) {
 		seen.add(req.Upsertions[i].Name)
 	}
 	result := func(name string, err error) {
-		if !c.caller().Known() {
+		if !c.caller().Authenticated() {
 			err = errUnauthenticated
 		}
 		if seen.repeated(name) {

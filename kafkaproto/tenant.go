@@ -51,7 +51,7 @@ func (c *conn) tenantDeleted() bool {
 // Apply closes the connections of tenants that no longer exist in img. Call it whenever a new metadata image is
 // published. Requests that arrive before the call detect the deletion themselves.
 func (s *Server) Apply(img *cluster.Image) {
-	deleted := img.TenantsDeleted()
+	deleted := img.LastTenantDeletion()
 	if s.tenantsDeleted.Swap(deleted) == deleted {
 		return
 	}

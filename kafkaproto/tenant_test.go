@@ -7,11 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // deleteTenant deletes a tenant and its topics. If recreate is true, it then creates a new tenant and topics with the
@@ -27,7 +28,7 @@ func (n *fakeBackend) deleteTenant(name string, recreate bool) *cluster.Image {
 	})
 	b.DeleteTenant(name)
 	version := n.image.Version() + 1
-	b.SetTenantsDeleted(version)
+	b.SetLastTenantDeletion(version)
 	if recreate {
 		b.PutTenant(cluster.Tenant{Name: name, Incarnation: version})
 	}
@@ -150,7 +151,7 @@ func TestGroupKeyIncludesTenantIncarnation(t *testing.T) {
 	req := withVersion(kmsg.NewPtrHeartbeatRequest(), 4)
 	req.Group = "g"
 	c.roundTrip(req)
-	want := groups.Key{Tenant: testTenant, Incarnation: img.TenantsDeleted(), Group: "g"}
+	want := groups.Key{Tenant: testTenant, Incarnation: img.LastTenantDeletion(), Group: "g"}
 	if requested := loadField(fake, &fake.requested); len(requested) != 1 || requested[0] != want {
 		t.Errorf("coordinator received keys %+v, want %+v", requested, want)
 	}

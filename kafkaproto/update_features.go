@@ -17,7 +17,7 @@ func handleUpdateFeatures(c *call) {
 	req := c.req.(*kmsg.UpdateFeaturesRequest)
 	resp := c.emptyResponse().(*kmsg.UpdateFeaturesResponse)
 	resp.Results = []kmsg.UpdateFeaturesResponseResult{}
-	if !c.caller().Known() {
+	if !c.caller().Authenticated() {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
 		c.reply(resp)
 		return

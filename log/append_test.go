@@ -296,7 +296,7 @@ func TestSegmentRollsBeforeOffsetOverflow(t *testing.T) {
 		h.LastOffsetDelta, h.BaseOffset = span-1, int64(l.Bounds().End)
 		b := recordbatch.AppendHeader(nil, h)
 		b = append(b, in.Batch[recordbatch.HeaderSize:]...)
-		recordbatch.Recrc(b)
+		recordbatch.UpdateCRC(b)
 		return AppendInput{Batch: b, Header: h, Origin: OriginReplica}
 	}
 	for range 3 {

@@ -45,7 +45,7 @@ func readRecords(l *Log, from ids.Offset, maxBytes int) ([]testRecord, error) {
 				if err != nil {
 					return nil, err
 				}
-				opened, err := recordbatch.Open(nil, h, batch, 1<<20)
+				opened, err := recordbatch.DecompressRecords(nil, h, batch, 1<<20)
 				if err != nil {
 					return nil, err
 				}

@@ -36,7 +36,7 @@ func writeGoldenData(t testing.TB, fs vfs.FS) {
 		}
 	}
 	err := errors.Join(l.Sync(), l.sealPending(), l.AdvanceStart(1), e.journal.SetFloor(testShard, 6),
-		e.journal.SetPromise(testShard, 2, "node-a"), l.Close(true), e.journal.SetClean(), e.journal.Close())
+		e.journal.SetPromise(testShard, 2, "node-a"), l.Close(true), e.journal.MarkCleanShutdown(), e.journal.Close())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestFormatVersion1(t *testing.T) {
 		t.Errorf("testdata has %d files, but %d were written", found, len(now))
 	}
 	e := newEnv(t, kept)
-	if !e.journal.TakeClean() {
+	if !e.journal.ConsumeCleanShutdown() {
 		t.Error("clean shutdown was not detected")
 	}
 	entry := e.journal.Get(testShard)

@@ -60,7 +60,7 @@ type Finding struct {
 	// Bytes is the amount of record data that a repair would discard, or that is unreadable.
 	Bytes int64
 	// Regions is the number of corrupt byte ranges in the file, or 0 if they were not counted.
-	Places int
+	Regions int
 }
 
 // SegmentReport describes one segment.

@@ -254,13 +254,13 @@ func (x *shardInspection) merge(all bool) {
 		}
 		file := x.path(seg.Base, segmentSuffix)
 		if r.Verdict == WouldRefuse && r.Findings[0].File == file {
-			r.Findings[0].Places, r.Findings[0].Bytes = got.regions, got.corruptBytes
+			r.Findings[0].Regions, r.Findings[0].Bytes = got.regions, got.corruptBytes
 			continue
 		}
 		r.Verdict = max(r.Verdict, Damaged)
 		r.Findings = append(r.Findings, Finding{
 			Verdict: Damaged, File: file, Position: got.position, Reason: got.reason.Error(), Bytes: got.corruptBytes,
-			Places: got.regions,
+			Regions: got.regions,
 		})
 	}
 }

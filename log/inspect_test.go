@@ -88,7 +88,7 @@ func TestInspect(t *testing.T) {
 	if v := verdicts(report); v[0] != Clean || v[2] != Damaged || report.Verdict() != Damaged {
 		t.Errorf("verdicts %v, overall %v", v, report.Verdict())
 	}
-	if f := report.Shards[2].Findings; len(f) != 1 || f[0].File != bad || f[0].Position > 100 || f[0].Places != 1 ||
+	if f := report.Shards[2].Findings; len(f) != 1 || f[0].File != bad || f[0].Position > 100 || f[0].Regions != 1 ||
 		f[0].Bytes == 0 || f[0].Verdict != Damaged {
 		t.Errorf("findings %+v", f)
 	}
@@ -215,7 +215,7 @@ func TestInspectCountsCorruptRegions(t *testing.T) {
 			for i, name := range []string{names[0], names[2]} {
 				f := got.Findings[i]
 				at := starts(readFile(t, originals, name))
-				if f.File != name || f.Places != tt.places || f.Position != int64(tt.first(at)) {
+				if f.File != name || f.Regions != tt.places || f.Position != int64(tt.first(at)) {
 					t.Errorf("got %+v, want %d corrupt regions in %s", f, tt.places, name)
 				}
 			}
@@ -237,7 +237,7 @@ func TestInspectCountsCorruptRegions(t *testing.T) {
 				len(got.Segments) != len(whole.Segments) || got.Bytes != whole.Bytes {
 				t.Errorf("VerifyAll=%v: got %+v, want WouldRefuse with the offsets and size of %+v", all, got, whole)
 			}
-			if f := got.Findings; len(f) != 1 || f[0].File != newest || f[0].Places != 1 ||
+			if f := got.Findings; len(f) != 1 || f[0].File != newest || f[0].Regions != 1 ||
 				f[0].Bytes != int64(at[1]-at[0]) {
 				t.Errorf("all %v: got findings %+v", all, f)
 			}

@@ -477,7 +477,7 @@ func rechecksumAll(b []byte) {
 		if err != nil {
 			return
 		}
-		recordbatch.Recrc(batch)
+		recordbatch.UpdateCRC(batch)
 		rest = tail
 	}
 }

@@ -54,7 +54,7 @@ func TestInspectUnreadableBlocks(t *testing.T) {
 			if s.Verdict != tt.verdict || r.Shards[1].Verdict != Clean || len(s.Segments) != len(segments) {
 				t.Errorf("got %+v", r)
 			}
-			if f := s.Findings; len(f) != 1 || f[0].File != bad || f[0].Places != 1 || f[0].Bytes == 0 ||
+			if f := s.Findings; len(f) != 1 || f[0].File != bad || f[0].Regions != 1 || f[0].Bytes == 0 ||
 				!strings.Contains(f[0].Reason, "input/output error") {
 				t.Errorf("got findings %+v", f)
 			}

@@ -94,12 +94,12 @@ func TestTailCacheRetainsLargeBuffers(t *testing.T) {
 	if _, _, ok := c.read(&a, 0, 1, 1<<20, true, nil); ok {
 		t.Error("the oldest entry is still there")
 	}
-	if kept := pool.Kept(); kept == 0 {
+	if kept := pool.IdleBytes(); kept == 0 {
 		t.Error("no buffer was returned to the pool")
 	}
-	before := pool.Kept()
+	before := pool.IdleBytes()
 	chunks[0].Ref.Release()
-	if pool.Kept() == before {
+	if pool.IdleBytes() == before {
 		t.Error("the last Release did not return the buffer to the pool")
 	}
 	c.removeLog(&a)

@@ -182,7 +182,7 @@ func (l *Log) eachTimestamp(
 	if h.Codec() != recordbatch.CodecNone {
 		scratch = l.shared.Pool.Get(min(len(batch)*4, l.shared.MaxDecodedBytes))
 		var err error
-		if records, err = recordbatch.Open(scratch.Bytes()[:0], *h, batch, l.shared.MaxDecodedBytes); err != nil {
+		if records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch, l.shared.MaxDecodedBytes); err != nil {
 			return errcode.Newf(errcode.CorruptBatch, "log %s: batch at offset %d: %w", l.name, h.BaseOffset, err)
 		}
 	}

@@ -108,7 +108,7 @@ func (r *Replica) Commit(now bool) {
 }
 
 // OnDurable records that the log is synced up to end, or that a sync failed. Use it as log.Options.OnDurable.
-func (r *Replica) Durable(end ids.Offset, err error) {
+func (r *Replica) OnDurable(end ids.Offset, err error) {
 	r.mu.Lock()
 	var ready list.List[Waiter]
 	if err != nil {

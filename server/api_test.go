@@ -107,8 +107,10 @@ func TestAPICreatesAndDeletesStreams(t *testing.T) {
 		c := newKafkaClient(t, n.Addrs().Kafka, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		for p := range int32(2) {
-			if err := c.ProduceSync(ctx, &kgo.Record{Topic: topic, Partition: p,
-				Value: []byte("x")}).FirstErr(); err != nil {
+			if err := c.ProduceSync(ctx, &kgo.Record{
+				Topic: topic, Partition: p,
+				Value: []byte("x"),
+			}).FirstErr(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -209,7 +211,7 @@ func TestAPITokensSurviveRestarts(t *testing.T) {
 	n = startTestNode(t, dir)
 	status, out := apiCall(t, http.MethodGet, "http://"+n.Addrs().API+"/v1/tenants/default/signing-keys", "",
 		"Authorization", "Bearer "+token)
-	claims, err := auth.Look(token)
+	claims, err := auth.ParseUnverified(token)
 	if err != nil || status != http.StatusOK || out["current"] != claims.KeyID {
 		t.Errorf("%d %v, %v", status, out, err)
 	}
@@ -237,8 +239,10 @@ func TestBootstrapTLSRequiresClientCertificate(t *testing.T) {
 	roots := ca.Pool()
 	call := func(certs ...tls.Certificate) (*http.Response, error) {
 		client := &http.Client{Timeout: testTimeout, Transport: &http.Transport{
-			DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "localhost",
-				Certificates: certs},
+			DisableKeepAlives: true, TLSClientConfig: &tls.Config{
+				RootCAs: roots, ServerName: "localhost",
+				Certificates: certs,
+			},
 		}}
 		url := "https://" + n.Addrs().Bootstrap + "/internal/bootstrap/tenants/acme/initialize"
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url,

@@ -27,8 +27,10 @@ func newVerifiers(image func() *cluster.Image, now func() time.Time) (verifiers,
 	var v verifiers
 	var err error
 	keys := imageKeys{image}
-	if v.broker, err = auth.NewVerifier(auth.VerifierOptions{Audience: auth.AudienceBroker, Keys: keys,
-		Now: now}); err != nil {
+	if v.broker, err = auth.NewVerifier(auth.VerifierOptions{
+		Audience: auth.AudienceBroker, Keys: keys,
+		Now: now,
+	}); err != nil {
 		return v, err
 	}
 	v.api, err = auth.NewVerifier(auth.VerifierOptions{Audience: auth.AudienceControlPlane, Keys: keys, Now: now})
@@ -57,7 +59,7 @@ func (k imageKeys) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
 func callerOf(id *auth.Identity) *broker.Caller {
 	return &broker.Caller{
 		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
-		Rights: tokenPermissions{tenant: id.Tenant, grants: id.Grants},
+		Permissions: tokenPermissions{tenant: id.Tenant, grants: id.Grants},
 	}
 }
 
@@ -67,7 +69,7 @@ type tokenPermissions struct {
 	grants *auth.Grants
 }
 
-var _ broker.Rights = tokenPermissions{}
+var _ broker.Permissions = tokenPermissions{}
 
 // tokenActions maps each broker action to the corresponding token action.
 var tokenActions = [...]auth.Action{

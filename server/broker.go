@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"time"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -30,7 +32,7 @@ func (n *Node) openJournal() error {
 	if err != nil {
 		return fmt.Errorf("open journal: %w", err)
 	}
-	n.clean = n.journal.TakeClean()
+	n.clean = n.journal.ConsumeCleanShutdown()
 	return nil
 }
 
@@ -52,11 +54,13 @@ func hasEntries(dir string) (bool, error) {
 
 // openBroker creates the broker and its shared storage resources. It does not open any shards.
 func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
+	n.memory = budget.New(math.MaxInt64) // each component applies its own limit
 	n.pool = buf.NewPool(n.config.MemoryBudgetBytes / idleBufferDivisor)
 	n.shared = n.newLogResources(now)
 	n.shared.Syncer.Start()
 	var err error
 	n.broker, err = broker.New(broker.Options{
+		Memory:   n.memory,
 		Metadata: n.controller, Self: self, Shared: n.shared, Dir: n.path("shards"),
 		CommitOnSync:         n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:      int(n.config.MaxBatchDecodedBytes),
@@ -85,8 +89,10 @@ const idleBufferDivisor = 4
 
 func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	s := &n.config.Storage
-	mode := map[string]log.SyncMode{"none": log.SyncNone, "periodic": log.SyncPeriodic,
-		"on_commit": log.SyncOnCommit}[s.SyncMode]
+	mode := map[string]log.SyncMode{
+		"none": log.SyncNone, "periodic": log.SyncPeriodic,
+		"on_commit": log.SyncOnCommit,
+	}[s.SyncMode]
 	metrics := log.NewMetrics(n.registry)
 	return &log.Shared{
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Logger: n.rootLogger, Now: now,
@@ -97,7 +103,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		CompactionBytesPerSecond: s.CompactionBytesPerSec,
 		Metrics:                  metrics,
 		Files:                    log.NewFileCache(s.MaxOpenFiles, metrics),
-		Tail:                     log.NewTailCache(nil, cmp.Or(s.HotTailBytes, -1), n.pool, metrics),
+		Tail:                     log.NewTailCache(n.memory, cmp.Or(s.HotTailBytes, -1), n.pool, metrics),
 		Syncer:                   log.NewSyncer(mode, s.SyncInterval, s.SyncWorkers),
 	}
 }

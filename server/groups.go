@@ -56,7 +56,8 @@ func (n *Node) ensureGroupsTopic(ctx context.Context) error {
 func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	g := &n.config.Groups
 	c, err := groups.New(groups.Options{
-		Shard: n.groupShard, Image: n.broker.Image, HighWatermark: n.highWatermark,
+		Memory: n.memory,
+		Shard:  n.groupShard, Image: n.broker.Image, HighWatermark: n.highWatermark,
 		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
 		InitialRebalanceDelay: cmp.Or(g.InitialRebalanceDelay, -1),
@@ -107,7 +108,7 @@ func (n *Node) groupShard(p int32) (groups.Shard, error) {
 
 // highWatermark returns a shard's high watermark, or false if the shard is not open on this node.
 func (n *Node) highWatermark(t *cluster.Topic, partition int32) (ids.Offset, bool) {
-	s := n.broker.OpenShard(t, partition)
+	s := n.broker.ShardIfOpen(t, partition)
 	if s == nil {
 		return 0, false
 	}

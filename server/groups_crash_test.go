@@ -104,7 +104,7 @@ func startCoordinator(t *testing.T, disk *vfs.Mem) *groups.Coordinator {
 		_ = j.Close()
 	})
 	testutil.Eventually(t, "groups are loaded", func() bool {
-		return c.List("t", 0, func(groups.Overview) bool { return true }) == nil
+		return c.List("t", 0, func(groups.Listing) bool { return true }) == nil
 	})
 	return c
 }

@@ -46,6 +46,7 @@ func (n *Node) advertisedKafkaAddr() (host string, port int32, err error) {
 func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
+		Memory: n.memory,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.groups,
 		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics,
 		MaxConnections:           cmp.Or(k.MaxConnections, math.MaxInt32),

@@ -55,6 +55,7 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 		return fmt.Errorf("QUIC stateless reset key: %w", err)
 	}
 	server, err := felixproto.New(felixproto.Options{
+		Memory:   n.memory,
 		ResetKey: resetKey,
 		Broker:   n.broker, Verifier: verifier, Caller: callerOf, Pool: n.pool, TLS: conf,
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
@@ -66,13 +67,13 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 		IdleTimeout: c.IdleTimeout, KeepAlive: c.KeepAlive, MaxStreamWindow: int(c.StreamWindow),
 		MaxConnWindow: int(c.ConnWindow),
 		MemoryBudget:  n.config.MemoryBudgetBytes,
-		Window:        cmp.Or(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
+		PublishWindow: cmp.Or(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
 		ConnBytes: int(c.ConnInflightBytes), ConnTotalBytes: int(c.ConnTotalInflightBytes),
-		AnswerTimeout: max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond), RoomWait: c.QueueWait,
-		QueueCapacity: c.SubQueueCapacity, QueueLargest: c.SubQueueMaxCapacity, QueueBytes: int(c.SubQueueBytes),
+		AckTimeout: max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond), EnqueueTimeout: c.QueueWait,
+		QueueCapacity: c.SubQueueCapacity, MaxQueueCapacity: c.SubQueueMaxCapacity, QueueBytes: int(c.SubQueueBytes),
 		WriteBytes: int(c.WriteBytes), EventsPerFrame: c.EventsPerFrame, BytesPerFrame: int(c.BytesPerFrame),
 		MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes), RecordsPerRead: c.RecordsPerRead,
-		Subscriptions: c.SubscriptionsPerIdentity, SubscriptionsIn: c.SubscriptionsPerConn,
+		MaxIdentitySubscriptions: c.SubscriptionsPerIdentity, MaxConnSubscriptions: c.SubscriptionsPerConn,
 		Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/felixlog/felix/controller/api"
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/kafkaproto"
@@ -46,6 +47,7 @@ type Node struct {
 	controller *controller.Controller
 	shared     *log.Shared
 	pool       *buf.Pool
+	memory     *budget.Budget // parent of every component's budget
 	broker     *broker.Broker
 	kafka      *kafkaproto.Server  // nil if disabled
 	native     *felixproto.Server  // nil if disabled
@@ -88,8 +90,10 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	if c.Development && c.APIListen != "" {
 		devmode.EnableBootstrap(&c.API)
 	}
-	n := &Node{config: c, logger: opts.Logger.Named("node"), rootLogger: opts.Logger, registry: newRegistry(),
-		failed: make(chan error, 4)}
+	n := &Node{
+		config: c, logger: opts.Logger.Named("node"), rootLogger: opts.Logger, registry: newRegistry(),
+		failed: make(chan error, 4),
+	}
 	n.metrics = newMetrics(n.registry)
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.abortStartup(ctx))

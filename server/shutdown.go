@@ -176,7 +176,7 @@ func (n *Node) closeData(ctx context.Context) error {
 	if n.journal != nil {
 		// If the broker never opened, the shards may still need recovery.
 		if failed == nil && n.broker != nil {
-			failed = n.journal.SetClean()
+			failed = n.journal.MarkCleanShutdown()
 		}
 		failed = errors.Join(failed, n.journal.Close())
 	}

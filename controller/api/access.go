@@ -54,7 +54,7 @@ func (s *Server) authenticate(c *call) error {
 	}
 	tenant := c.params["tenant"]
 	if c.route.auth != authPathTenant {
-		unverified, err := auth.Look(token)
+		unverified, err := auth.ParseUnverified(token)
 		if err != nil {
 			return s.reject(rejectMalformed, "", auth.DetailOf(err))
 		}
@@ -77,7 +77,7 @@ func (s *Server) rejectToken(tenant, token string, err error) error {
 	if reason == auth.ReasonMalformed {
 		return s.reject(rejectMalformed, tenant, auth.DetailOf(err))
 	}
-	if unverified, bad := auth.Look(token); bad == nil && unverified.Tenant != tenant &&
+	if unverified, bad := auth.ParseUnverified(token); bad == nil && unverified.Tenant != tenant &&
 		s.opts.Controller.Image().Tenant(tenant) != nil {
 		return s.reject(rejectTenant, tenant, auth.DetailOf(err))
 	}

@@ -96,7 +96,7 @@ func TestDevToken(t *testing.T) {
 	r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", token, `{"stream":"s"}`)
 	r.expect(http.StatusOK, http.MethodGet, "/v1/nodes", token, "")
 	r.expect(http.StatusForbidden, http.MethodGet, "/v1/tenants", token, "")
-	unverified, err := auth.Look(token)
+	unverified, err := auth.ParseUnverified(token)
 	if err != nil || unverified.Principal != "p:alice" || unverified.Tenant != acme ||
 		!unverified.Expires.Equal(startTime.Add(10*time.Minute)) {
 		t.Errorf("%+v, %v", unverified, err)
@@ -106,7 +106,7 @@ func TestDevToken(t *testing.T) {
 	r.now = startTime
 
 	broker, _ := r.bootstrap(devTokenPath, "secret", `{"principal":"p:alice"}`).body["felix_token"].(string)
-	if unverified, err := auth.Look(broker); err != nil || unverified.Audience != auth.AudienceBroker {
+	if unverified, err := auth.ParseUnverified(broker); err != nil || unverified.Audience != auth.AudienceBroker {
 		t.Errorf("%+v, %v", unverified, err)
 	}
 	r.expect(http.StatusUnauthorized, http.MethodGet, nsPath+"/streams", broker, "")

@@ -46,7 +46,7 @@ func TestDevTokenPermissionFilter(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:a",`+c.body+`}`)
 			token, _ := res.body["felix_token"].(string)
-			unverified, err := auth.Look(token)
+			unverified, err := auth.ParseUnverified(token)
 			if err != nil {
 				t.Fatalf("%s: %v", res, err)
 			}

@@ -20,7 +20,7 @@ func TestStreamLifecycle(t *testing.T) {
 	checkJSON(t, r.expect(http.StatusCreated, http.MethodPost, nsPath+"/streams", admin, full), full)
 	checkJSON(t, r.expect(http.StatusOK, http.MethodGet, nsPath+"/streams/full", admin, ""), full)
 	topic := r.c.Image().Topic(acme, "ns", "full")
-	if !topic.Durable || topic.MadeByKafka || topic.Config.RetentionMs != 60_000 ||
+	if !topic.Durable || topic.CreatedByKafka || topic.Config.RetentionMs != 60_000 ||
 		topic.Consistency != cluster.ConsistencyQuorum || topic.ID[6]>>4 != 4 {
 		t.Errorf("%+v", topic)
 	}
@@ -75,7 +75,7 @@ func TestKafkaTopicsAreStreams(t *testing.T) {
 	r := newFixture(t)
 	r.propose(cluster.CreateTopics{Topics: []cluster.NewTopic{{
 		ID: ids.TopicID{1}, Tenant: acme, Namespace: "ns", Name: "k",
-		Partitions: 2, ReplicationFactor: 1, Durable: true, MadeByKafka: true,
+		Partitions: 2, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
 		Overrides: map[string]string{"retention.ms": "1500", "retention.bytes": "-1", "cleanup.policy": "compact"},
 	}}})
 	r.propose(cluster.CreateTopics{Topics: []cluster.NewTopic{cluster.GroupsTopic()}})

@@ -46,7 +46,7 @@ func newTopics(n int, partitions int32) cluster.CreateTopics {
 	for i := range c.Topics {
 		c.Topics[i] = cluster.NewTopic{
 			ID: randomID(), Tenant: "default", Namespace: "default", Name: fmt.Sprintf("topic-%05d", i),
-			Partitions: partitions, ReplicationFactor: 1, Durable: true, MadeByKafka: true,
+			Partitions: partitions, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
 		}
 	}
 	return c

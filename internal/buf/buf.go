@@ -102,7 +102,7 @@ func (p *Pool) Get(n int) *Ref {
 }
 
 // IdleBytes returns the total capacity of the buffers that are waiting to be reused.
-func (p *Pool) Kept() int64 { return p.idleBytes.Load() }
+func (p *Pool) IdleBytes() int64 { return p.idleBytes.Load() }
 
 func (p *Pool) put(r *Ref) {
 	size := int64(cap(r.data))

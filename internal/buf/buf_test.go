@@ -15,11 +15,11 @@ func TestGetReusesTheLastReleased(t *testing.T) {
 	}
 	a.Retain()
 	a.Release()
-	if got := p.Kept(); got != 0 {
+	if got := p.IdleBytes(); got != 0 {
 		t.Fatalf("%d idle bytes while a reference remains, want 0", got)
 	}
 	a.Release()
-	if got := p.Kept(); got != 1024 {
+	if got := p.IdleBytes(); got != 1024 {
 		t.Fatalf("%d idle bytes, want 1024", got)
 	}
 	if b := p.Get(600); b != a {
@@ -32,7 +32,7 @@ func TestLimitAndLargeBuffers(t *testing.T) {
 	a, b := p.Get(4096), p.Get(4096)
 	a.Release()
 	b.Release()
-	if got := p.Kept(); got != 4096 {
+	if got := p.IdleBytes(); got != 4096 {
 		t.Errorf("%d idle bytes, want the limit of 4096", got)
 	}
 	huge := p.Get(9 << 20)
@@ -40,7 +40,7 @@ func TestLimitAndLargeBuffers(t *testing.T) {
 		t.Errorf("huge buffer has cap %d, want the requested size", huge.Cap())
 	}
 	huge.Release()
-	if got := p.Kept(); got != 4096 {
+	if got := p.IdleBytes(); got != 4096 {
 		t.Errorf("%d idle bytes after releasing an unpooled buffer, want 4096", got)
 	}
 }
@@ -80,7 +80,7 @@ func TestConcurrentHolders(t *testing.T) {
 	}
 	wg.Wait()
 	r.Release()
-	if got := p.Kept(); got != 512 {
+	if got := p.IdleBytes(); got != 512 {
 		t.Errorf("%d idle bytes, want 512", got)
 	}
 }

@@ -64,7 +64,7 @@ func (b *Builder) PutNode(n Node) {
 }
 
 // SetLastTenantDeletion records the image version of the most recent tenant deletion.
-func (b *Builder) SetTenantsDeleted(v uint64) { b.m.lastTenantDeletion = v }
+func (b *Builder) SetLastTenantDeletion(v uint64) { b.m.lastTenantDeletion = v }
 
 // PutTenant adds a tenant or replaces the tenant with the same name.
 func (b *Builder) PutTenant(t Tenant) {
@@ -169,7 +169,7 @@ func (b *Builder) DeleteTopic(t *Topic) { b.replace(t, nil) }
 
 // RecordDeletions appends to the list of deleted topic IDs, which lets a node that was offline remove their files.
 // Only the latest MaxDeletedTopicIDs are kept.
-func (b *Builder) Remember(deleted []ids.TopicID) {
+func (b *Builder) RecordDeletions(deleted []ids.TopicID) {
 	all := slices.Concat(b.m.deleted, deleted)
 	if n := len(all) - MaxDeletedTopicIDs; n > 0 {
 		all = slices.Clone(all[n:])

@@ -75,10 +75,10 @@ type NewTopic struct {
 	ReplicationFactor int16            // > 0
 	Assignment        [][]ids.BrokerID // replicas per partition, leader first; nil for automatic placement
 
-	Durable     bool
-	MadeByKafka bool
-	Internal    bool
-	Overrides   map[string]string // topic configs as supplied; canonicalized in the result
+	Durable        bool
+	CreatedByKafka bool
+	Internal       bool
+	Overrides      map[string]string // topic configs as supplied; canonicalized in the result
 }
 
 // CreateTopics creates topics. Each succeeds or fails independently. If a name appears twice, the second fails with
@@ -102,7 +102,7 @@ type DeleteTopics struct {
 }
 
 // NewPartitions increases a topic's total partition count to Count.
-type MorePartitions struct {
+type NewPartitions struct {
 	Topic      TopicRef
 	Count      int32
 	Assignment [][]ids.BrokerID // replicas of the added partitions; nil for automatic placement
@@ -110,7 +110,7 @@ type MorePartitions struct {
 
 // CreatePartitions adds partitions to topics that were created through the Kafka protocol.
 type CreatePartitions struct {
-	Topics       []MorePartitions
+	Topics       []NewPartitions
 	ValidateOnly bool
 }
 

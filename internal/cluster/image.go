@@ -112,7 +112,7 @@ func (m *Image) Tenant(name string) *Tenant {
 func (m *Image) Tenants() []*Tenant { return m.tenants }
 
 // LastTenantDeletion returns the image version of the most recent tenant deletion, or 0 if there has been none.
-func (m *Image) TenantsDeleted() uint64 { return m.lastTenantDeletion }
+func (m *Image) LastTenantDeletion() uint64 { return m.lastTenantDeletion }
 
 // HasTenant reports whether the tenant exists with the given incarnation, meaning that it has not been deleted or
 // re-created. It does not allocate.

@@ -101,10 +101,10 @@ type Topic struct {
 	Namespace string
 	Name      string // without the namespace
 
-	Durable     bool        // false for an ephemeral, in-memory stream
-	MadeByKafka bool        // created through the Kafka protocol, so partitions can be added
-	Internal    bool        // a system topic, hidden from clients
-	Consistency Consistency // resolved, never ConsistencyDefault
+	Durable        bool        // false for an ephemeral, in-memory stream
+	CreatedByKafka bool        // created through the Kafka protocol, so partitions can be added
+	Internal       bool        // a system topic, hidden from clients
+	Consistency    Consistency // resolved, never ConsistencyDefault
 
 	Kind     StreamKind // informational
 	Delivery Delivery   // informational

@@ -18,7 +18,7 @@ var aliasKinds = map[errcode.Kind]bool{
 func TestEveryKindHasNameAndKafkaCode(t *testing.T) {
 	seen := map[string]bool{}
 	for _, k := range errcode.Kinds() {
-		info := k.Row()
+		info := k.Info()
 		if info.Name == "" {
 			t.Fatalf("kind %d has no table entry", k)
 		}

@@ -101,13 +101,13 @@ const (
 )
 
 // Info describes a Kind.
-type Row struct {
+type Info struct {
 	Name      string // snake_case name for metric labels and logs
 	Kafka     int16  // Kafka error code
 	Retriable bool   // whether the Java client retries on this code
 }
 
-var table = [kindCount]Row{
+var table = [kindCount]Info{
 	OK:                           {"ok", 0, false},
 	Internal:                     {"internal", -1, false},
 	OffsetOutOfRange:             {"offset_out_of_range", 1, false},
@@ -203,7 +203,7 @@ var table = [kindCount]Row{
 }
 
 // Info returns the description of k, or that of Internal if k is out of range.
-func (k Kind) Row() Row {
+func (k Kind) Info() Info {
 	if k >= kindCount {
 		return table[Internal]
 	}
@@ -211,10 +211,10 @@ func (k Kind) Row() Row {
 }
 
 // String returns the snake_case name of k.
-func (k Kind) String() string { return k.Row().Name }
+func (k Kind) String() string { return k.Info().Name }
 
 // Kafka returns the Kafka error code for k.
-func (k Kind) Kafka() int16 { return k.Row().Kafka }
+func (k Kind) Kafka() int16 { return k.Info().Kafka }
 
 // Kinds returns every kind, for tests and for metric label sets.
 func Kinds() []Kind {

@@ -240,7 +240,7 @@ func (j *Journal) SetPromise(shard ids.ShardID, epoch ids.LeaderEpoch, leader id
 }
 
 // DeleteTopic durably removes the entries of all shards of a topic.
-func (j *Journal) Forget(topic ids.TopicID) error {
+func (j *Journal) DeleteTopic(topic ids.TopicID) error {
 	j.mu.Lock()
 	known := false
 	for shard := range j.st.shards {
@@ -258,7 +258,7 @@ func (j *Journal) Forget(topic ids.TopicID) error {
 
 // ConsumeCleanShutdown reports whether the last shutdown was clean and durably clears the flag, so that a later crash
 // is detected. It returns false if the flag cannot be cleared.
-func (j *Journal) TakeClean() bool {
+func (j *Journal) ConsumeCleanShutdown() bool {
 	j.mu.Lock()
 	clean := j.clean
 	j.clean = false
@@ -267,7 +267,7 @@ func (j *Journal) TakeClean() bool {
 }
 
 // MarkCleanShutdown durably records a clean shutdown. It must be the last update before Close.
-func (j *Journal) SetClean() error {
+func (j *Journal) MarkCleanShutdown() error {
 	if err := j.WriteMarks(); err != nil {
 		return err
 	}

@@ -71,7 +71,7 @@ func overwriteFile(t testing.TB, fs vfs.FS, name string, b []byte) {
 func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
-	if !j.Fresh() || j.TakeClean() {
+	if !j.Fresh() || j.ConsumeCleanShutdown() {
 		t.Error("a new journal must be fresh and must not report a clean shutdown")
 	}
 	if diff := cmp.Diff(Entry{PromiseEpoch: -1, MarkKnown: true}, j.Get(shard(1))); diff != "" {
@@ -83,7 +83,7 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 		j.SetStart(shard(2), 33), j.SetFloor(shard(2), 44), j.SetPromise(shard(3), 5, "node-a"),
 		j.SetPromise(shard(3), 6, "node-b"),
 		j.RewindMark(shard(4), Mark{End: 9, Segment: 0, Bytes: 99, Headers: 1}), j.SetStart(shard(6), 1),
-		j.Forget(shard(6).Topic),
+		j.DeleteTopic(shard(6).Topic),
 	)
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +143,7 @@ func TestCleanShutdownFlag(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	j.SetMark(shard(1), Mark{End: 5})
-	if err := errors.Join(j.SetClean(), j.Close()); err != nil {
+	if err := errors.Join(j.MarkCleanShutdown(), j.Close()); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // Load does not clear the flag
@@ -152,23 +152,23 @@ func TestCleanShutdownFlag(t *testing.T) {
 		}
 	}
 	j = open(t, disk, Options{})
-	if !j.TakeClean() {
+	if !j.ConsumeCleanShutdown() {
 		t.Error("clean shutdown was not detected")
 	}
-	if j.TakeClean() {
+	if j.ConsumeCleanShutdown() {
 		t.Error("clean shutdown flag was not cleared")
 	}
 	if e := j.Get(shard(1)); e.Mark != 5 {
 		t.Errorf("%+v", e)
 	}
 	crashed := open(t, disk.CrashImage(rand.New(rand.NewPCG(1, 1))), Options{})
-	if crashed.TakeClean() {
+	if crashed.ConsumeCleanShutdown() {
 		t.Error("a crash was reported as a clean shutdown")
 	}
-	if err := errors.Join(j.SetClean(), j.SetFloor(shard(2), 3), j.Close()); err != nil {
+	if err := errors.Join(j.MarkCleanShutdown(), j.SetFloor(shard(2), 3), j.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if open(t, disk, Options{}).TakeClean() {
+	if open(t, disk, Options{}).ConsumeCleanShutdown() {
 		t.Error("a later update did not clear the clean shutdown flag")
 	}
 }
@@ -331,7 +331,7 @@ func runWorkload(fs vfs.FS, onCommit func(n int, floor ids.Offset)) error {
 			return errors.New("a rejected update is visible")
 		}
 	}
-	_ = j.SetClean()
+	_ = j.MarkCleanShutdown()
 	_ = j.Close()
 	return nil
 }
@@ -506,7 +506,7 @@ func FuzzJournalFile(f *testing.F) {
 	disk := newDisk(f)
 	j := open(f, disk, Options{})
 	err := errors.Join(j.SetFloor(shard(1), 2), j.SetPromise(shard(1), 3, "n"), j.SetStart(shard(2), 9),
-		j.RewindMark(shard(1), Mark{1, 2, 3, 4}), j.Forget(shard(2).Topic), j.SetClean())
+		j.RewindMark(shard(1), Mark{1, 2, 3, 4}), j.DeleteTopic(shard(2).Topic), j.MarkCleanShutdown())
 	if err != nil {
 		f.Fatal(err)
 	}

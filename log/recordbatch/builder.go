@@ -36,7 +36,7 @@ type BuilderOptions struct {
 	// AppendTime is in milliseconds.
 	AppendTime int64
 	// SkipChecksum leaves the CRC unset, for callers that patch the header later and then call UpdateCRC.
-	Unsummed bool
+	SkipChecksum bool
 }
 
 // Builder encodes records into one batch. Initialize it with NewBuilder or Reset.
@@ -154,7 +154,7 @@ func (b *Builder) Build() ([]byte, error) {
 
 func (b *Builder) finishHeader() error {
 	batch := b.dst[b.start:]
-	if !b.o.Unsummed {
+	if !b.o.SkipChecksum {
 		return finishHeader(batch, &b.header)
 	}
 	if len(batch) > math.MaxInt32-LengthEnd {
@@ -172,7 +172,7 @@ func finishHeader(batch []byte, h *Header) error {
 	}
 	h.Length = int32(len(batch) - LengthEnd)
 	AppendHeader(batch[:0], *h)
-	Recrc(batch)
+	UpdateCRC(batch)
 	h.CRC = binary.BigEndian.Uint32(batch[offsetOfCRC:])
 	return nil
 }

@@ -136,12 +136,12 @@ func TestBuilderResetAndSkipChecksum(t *testing.T) {
 	var b Builder
 	b.Reset(nil, BuilderOptions{Codec: CodecLZ4})
 	record(&b)
-	b.Reset(nil, BuilderOptions{LeaderEpoch: 3, Unsummed: true})
+	b.Reset(nil, BuilderOptions{LeaderEpoch: 3, SkipChecksum: true})
 	got := record(&b)
 	if _, err := Validate(got, ValidateOptions{}); err == nil {
 		t.Error("Validate accepted a batch without a checksum")
 	}
-	Recrc(got)
+	UpdateCRC(got)
 	if !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}

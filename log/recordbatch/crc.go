@@ -26,19 +26,19 @@ func CheckCRC(b []byte) error {
 }
 
 // UpdateCRC recomputes the checksum in the header of b, which must be exactly one batch.
-func Recrc(b []byte) {
+func UpdateCRC(b []byte) {
 	binary.BigEndian.PutUint32(b[offsetOfCRC:], Checksum(b))
 }
 
 // Checksummer computes a batch's CRC incrementally, so that data can be checksummed as it arrives, while it is in the
 // CPU cache. The zero value is ready to use.
-type Summer struct {
+type Checksummer struct {
 	seen int // bytes of the batch so far
 	crc  uint32
 }
 
 // Add adds the next bytes of the batch to the checksum.
-func (s *Summer) Add(piece []byte) {
+func (s *Checksummer) Add(piece []byte) {
 	if s.seen < offsetOfAttributes {
 		skip := min(len(piece), offsetOfAttributes-s.seen)
 		s.seen += skip
@@ -49,4 +49,4 @@ func (s *Summer) Add(piece []byte) {
 }
 
 // Sum returns the checksum of the bytes added so far. For a complete batch it equals Checksum.
-func (s *Summer) Sum() uint32 { return s.crc }
+func (s *Checksummer) Sum() uint32 { return s.crc }

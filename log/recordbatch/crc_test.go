@@ -17,7 +17,7 @@ func TestIncrementalChecksum(t *testing.T) {
 	}
 	random := rand.New(rand.NewPCG(3, 4))
 	for range 200 {
-		var s Summer
+		var s Checksummer
 		for rest := batch; len(rest) > 0; {
 			n := 1 + random.IntN(min(len(rest), 1+random.IntN(2000)))
 			s.Add(rest[:n])
@@ -27,10 +27,10 @@ func TestIncrementalChecksum(t *testing.T) {
 			t.Fatalf("sum %x, want %x", s.Sum(), Checksum(batch))
 		}
 	}
-	if _, err := Validate(batch, ValidateOptions{Summed: true, Sum: Checksum(batch)}); err != nil {
+	if _, err := Validate(batch, ValidateOptions{HasChecksum: true, Checksum: Checksum(batch)}); err != nil {
 		t.Errorf("right sum: %v", err)
 	}
-	if _, err := Validate(batch, ValidateOptions{Summed: true, Sum: Checksum(batch) + 1}); !errors.Is(err, ErrCRC) {
+	if _, err := Validate(batch, ValidateOptions{HasChecksum: true, Checksum: Checksum(batch) + 1}); !errors.Is(err, ErrCRC) {
 		t.Errorf("wrong sum: %v, want ErrCRC", err)
 	}
 }

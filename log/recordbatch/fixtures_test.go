@@ -94,7 +94,7 @@ func mustRead(t testing.TB, batch []byte) ([]testRecord, []int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	records, err := Open(nil, h, batch, DefaultMaxDecodedBytes)
+	records, err := DecompressRecords(nil, h, batch, DefaultMaxDecodedBytes)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -81,10 +81,10 @@ func FuzzValidate(f *testing.F) {
 		}
 		batch = bytes.Clone(batch)
 		if len(batch) >= HeaderSize {
-			Recrc(batch)
+			UpdateCRC(batch)
 		}
 		o := ValidateOptions{
-			ZstdAllowed: true, Open: open, RequireKeys: requireKeys, MaxDecodedBytes: fuzzLimit,
+			ZstdAllowed: true, Decompress: open, RequireKeys: requireKeys, MaxDecodedBytes: fuzzLimit,
 			BoundTimestamps: true, Now: 1 << 40, TimestampBeforeMax: 1 << 41, TimestampAfterMax: 1 << 41,
 		}
 		before := bytes.Clone(batch)
@@ -98,7 +98,7 @@ func FuzzValidate(f *testing.F) {
 			}
 			return
 		}
-		if !r.Opened {
+		if !r.RecordsChecked {
 			return
 		}
 		// Every decoder must be able to read an accepted batch.
@@ -109,13 +109,13 @@ func FuzzValidate(f *testing.F) {
 		}
 		if r.FixMaxTimestamp {
 			SetMaxTimestamp(batch, r.MaxTimestamp, false)
-			Recrc(batch)
+			UpdateCRC(batch)
 		}
-		r, err = Validate(batch, ValidateOptions{ZstdAllowed: true, Open: true, MaxDecodedBytes: fuzzLimit})
+		r, err = Validate(batch, ValidateOptions{ZstdAllowed: true, Decompress: true, MaxDecodedBytes: fuzzLimit})
 		if err != nil || r.FixOffsets || r.FixMaxTimestamp {
 			t.Fatalf("after the fixes: %+v, %v", r, err)
 		}
-		records, err := Open(nil, r.Header, batch, fuzzLimit)
+		records, err := DecompressRecords(nil, r.Header, batch, fuzzLimit)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -312,7 +312,7 @@ func FuzzBuild(f *testing.F) {
 			}
 			return
 		}
-		r, err := Validate(batch, ValidateOptions{Open: true, ZstdAllowed: true})
+		r, err := Validate(batch, ValidateOptions{Decompress: true, ZstdAllowed: true})
 		if err != nil || r.FixMaxTimestamp && max(first, second) >= NoTimestamp || r.FixOffsets {
 			t.Fatalf("%+v, %v", r, err)
 		}

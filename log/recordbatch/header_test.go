@@ -120,7 +120,7 @@ func TestHeaderSetters(t *testing.T) {
 	if err := CheckCRC(b); !errors.Is(err, ErrCRC) {
 		t.Errorf("after a patch inside the checksum: %v", err)
 	}
-	Recrc(b)
+	UpdateCRC(b)
 	if err := CheckCRC(b); err != nil {
 		t.Error(err)
 	}

@@ -74,7 +74,7 @@ func (h *Header) resolveRecord(r *Record, s *recordLayout, index int) parseStatu
 
 // DecompressRecords returns the records section of a validated batch with header h. Uncompressed records alias batch.
 // Compressed records are decompressed into dst[:0], with the limit and errors of Decompress.
-func Open(dst []byte, h Header, batch []byte, maxBytes int) ([]byte, error) {
+func DecompressRecords(dst []byte, h Header, batch []byte, maxBytes int) ([]byte, error) {
 	records := batch[HeaderSize:]
 	if h.Codec() == CodecNone {
 		return records, nil

@@ -44,7 +44,7 @@ func Rebuild(dst, batch []byte, o RebuildOptions) ([]byte, RebuildResult, error)
 	decoded, encoded := getScratch(), getScratch()
 	defer putScratch(decoded)
 	defer putScratch(encoded)
-	records, err := Open(decoded.b, h, batch, o.MaxDecodedBytes)
+	records, err := DecompressRecords(decoded.b, h, batch, o.MaxDecodedBytes)
 	if err != nil {
 		return dst, RebuildResult{}, err
 	}
@@ -169,7 +169,7 @@ func Recompress(dst, batch []byte, o RecompressOptions) ([]byte, error) {
 	}
 	decoded := getScratch()
 	defer putScratch(decoded)
-	records, err := Open(decoded.b, h, batch, o.MaxDecodedBytes)
+	records, err := DecompressRecords(decoded.b, h, batch, o.MaxDecodedBytes)
 	if err != nil {
 		return dst, err
 	}

@@ -27,7 +27,7 @@ type ValidateOptions struct {
 	RequireKeys bool
 	// Decompress also validates the individual records of a compressed batch. Uncompressed records are always
 	// validated.
-	Open bool
+	Decompress bool
 	// LogAppendTime is true if the broker will overwrite the timestamps. The producer's timestamps are then not
 	// range-checked.
 	LogAppendTime bool
@@ -36,8 +36,8 @@ type ValidateOptions struct {
 	BoundTimestamps bool
 	// If HasChecksum is true, Checksum is the batch's CRC as computed by a Checksummer, and Validate does not
 	// recompute it.
-	Summed bool
-	Sum    uint32
+	HasChecksum bool
+	Checksum    uint32
 	// Now is the current time in Unix milliseconds.
 	Now int64
 	// TimestampBeforeMax is how far before Now a timestamp may lie, in milliseconds (message.timestamp.before.max.ms,
@@ -53,7 +53,7 @@ type Result struct {
 	// Header is the batch's header as sent.
 	Header Header
 	// RecordsChecked reports whether the individual records were validated.
-	Opened bool
+	RecordsChecked bool
 	// MaxTimestamp is computed from the records if they were validated, and taken from the header otherwise.
 	MaxTimestamp int64
 	// FixMaxTimestamp is true if the header's max timestamp or timestamp type is wrong. The caller must call
@@ -82,7 +82,7 @@ func Validate(b []byte, o ValidateOptions) (Result, error) {
 	switch {
 	case h.Codec() == CodecNone:
 		err = w.checkRecords(b[HeaderSize:])
-	case o.Open || o.RequireKeys:
+	case o.Decompress || o.RequireKeys:
 		err = w.checkCompressed(b, o.decodeBytes())
 	default:
 		return r, w.checkHeaderTimestamp(&r, &o)
@@ -90,7 +90,7 @@ func Validate(b []byte, o ValidateOptions) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	r.Opened = true
+	r.RecordsChecked = true
 	r.MaxTimestamp = w.max
 	r.FixMaxTimestamp = !o.LogAppendTime && (w.max != h.MaxTimestamp || h.LogAppendTime())
 	r.FixOffsets = w.gaps
@@ -133,8 +133,8 @@ func validateHeader(b []byte, o *ValidateOptions) (Header, error) {
 	case h.Size() < len(b):
 		return Header{}, ErrLength
 	}
-	if o.Summed {
-		if o.Sum != h.CRC {
+	if o.HasChecksum {
+		if o.Checksum != h.CRC {
 			return Header{}, ErrCRC
 		}
 	} else if err := CheckCRC(b); err != nil {
@@ -206,7 +206,7 @@ func (w *recordValidator) checkHeaderTimestamp(r *Result, o *ValidateOptions) er
 func (w *recordValidator) checkCompressed(b []byte, maxBytes int) error {
 	scratch := getScratch()
 	defer putScratch(scratch)
-	records, err := Open(scratch.b, *w.h, b, maxBytes)
+	records, err := DecompressRecords(scratch.b, *w.h, b, maxBytes)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 func mutateBatch(b []byte, change func(b []byte)) []byte {
 	b = append([]byte{}, b...)
 	change(b)
-	Recrc(b)
+	UpdateCRC(b)
 	return b
 }
 
@@ -38,7 +38,7 @@ func rawBatch(h Header, records []byte) []byte {
 	}
 	h.Magic, h.Length = 2, int32(len(records)+HeaderSize-LengthEnd)
 	b := append(AppendHeader(nil, h), records...)
-	Recrc(b)
+	UpdateCRC(b)
 	return b
 }
 
@@ -204,7 +204,7 @@ func TestValidateRecords(t *testing.T) {
 					t.Fatal(err)
 				}
 				h := Header{RecordCount: 1, BaseTimestamp: 1000, MaxTimestamp: 1000, Attributes: int16(codec)}
-				_, err = Validate(rawBatch(h, compressed), ValidateOptions{Open: true, ZstdAllowed: true})
+				_, err = Validate(rawBatch(h, compressed), ValidateOptions{Decompress: true, ZstdAllowed: true})
 				wantKind(t, err, c.want, index)
 			}
 		})
@@ -253,7 +253,7 @@ func TestValidateTimestamps(t *testing.T) {
 		{"compressed_none", at(CodecLZ4, NoTimestamp), bounded, errcode.OK, -1},
 		{
 			"compressed_opened", at(CodecLZ4, 9000, 8000), ValidateOptions{
-				BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: 1000, TimestampAfterMax: 1, Open: true,
+				BoundTimestamps: true, Now: 10_000, TimestampBeforeMax: 1000, TimestampAfterMax: 1, Decompress: true,
 			}, errcode.InvalidTimestamp, 1,
 		},
 		{"append_time_topic", at(CodecNone, 1), appended, errcode.OK, -1},
@@ -290,25 +290,25 @@ func TestValidateResult(t *testing.T) {
 		o    ValidateOptions
 		want Result // without the header
 	}{
-		{"good", good, ValidateOptions{}, Result{Opened: true, MaxTimestamp: 1 << 40}},
+		{"good", good, ValidateOptions{}, Result{RecordsChecked: true, MaxTimestamp: 1 << 40}},
 		{
 			"max_too_low", mutateBatch(good, maxTimestamp(5)), ValidateOptions{}, Result{
-				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+				RecordsChecked: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
 			},
 		},
 		{
 			"max_unset", mutateBatch(good, maxTimestamp(-1)), ValidateOptions{}, Result{
-				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+				RecordsChecked: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
 			},
 		},
 		{
 			"append_time_topic", mutateBatch(good, maxTimestamp(5)),
 			ValidateOptions{LogAppendTime: true},
-			Result{Opened: true, MaxTimestamp: 1 << 40},
+			Result{RecordsChecked: true, MaxTimestamp: 1 << 40},
 		},
 		{
 			"append_time_claimed", mutateBatch(good, func(b []byte) { SetMaxTimestamp(b, 5, true) }), ValidateOptions{}, Result{
-				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+				RecordsChecked: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
 			},
 		},
 		{"closed", compressed, ValidateOptions{}, Result{MaxTimestamp: 1 << 40}},
@@ -318,14 +318,14 @@ func TestValidateResult(t *testing.T) {
 			Result{MaxTimestamp: 5, FixMaxTimestamp: true},
 		},
 		{
-			"opened", mutateBatch(compressed, maxTimestamp(5)), ValidateOptions{Open: true}, Result{
-				Opened: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
+			"opened", mutateBatch(compressed, maxTimestamp(5)), ValidateOptions{Decompress: true}, Result{
+				RecordsChecked: true, MaxTimestamp: 1 << 40, FixMaxTimestamp: true,
 			},
 		},
 		{
 			"gaps", rawBatch(Header{RecordCount: 2, LastOffsetDelta: 1}, gaps),
 			ValidateOptions{},
-			Result{Opened: true, FixOffsets: true},
+			Result{RecordsChecked: true, FixOffsets: true},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -359,7 +359,7 @@ func TestValidateEnforcesDecompressionLimit(t *testing.T) {
 	records := []testRecord{{Value: make([]byte, 1<<20)}}
 	for _, codec := range allCodecs[1:] {
 		batch := mustBuild(t, BuilderOptions{Codec: codec}, records)
-		o := ValidateOptions{Open: true, ZstdAllowed: true, MaxDecodedBytes: 1 << 19}
+		o := ValidateOptions{Decompress: true, ZstdAllowed: true, MaxDecodedBytes: 1 << 19}
 		_, err := Validate(batch, o)
 		wantKind(t, err, errcode.BatchTooLarge, -1)
 		o.MaxDecodedBytes = 2 << 20

@@ -282,7 +282,7 @@ func findTimestamp(e *entry, ts int64) (log.TimeOffset, bool, error) {
 	if err != nil {
 		return log.TimeOffset{}, false, err
 	}
-	records, err := recordbatch.Open(nil, h, e.data, recordbatch.DefaultMaxDecodedBytes)
+	records, err := recordbatch.DecompressRecords(nil, h, e.data, recordbatch.DefaultMaxDecodedBytes)
 	if err != nil {
 		return log.TimeOffset{}, false, err
 	}

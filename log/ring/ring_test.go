@@ -176,9 +176,9 @@ func TestChunkStaysValidAfterEviction(t *testing.T) {
 	if h, _, _, err := recordbatch.Next(chunks[0].Data); err != nil || h.BaseOffset != 0 || h.RecordCount != 1 {
 		t.Errorf("%+v, %v", h, err)
 	}
-	kept := pool.Kept()
+	kept := pool.IdleBytes()
 	chunks[0].Ref.Release()
-	if pool.Kept() <= kept {
+	if pool.IdleBytes() <= kept {
 		t.Error("buffer was not returned to the pool")
 	}
 }

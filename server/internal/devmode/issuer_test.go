@@ -10,10 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
-	"go.uber.org/zap"
 )
 
 func TestDevelopmentTokensAreRenewed(t *testing.T) {
@@ -37,7 +38,7 @@ func TestDevelopmentTokensAreRenewed(t *testing.T) {
 			t.Fatal(err)
 		}
 		ends := func() time.Time {
-			u, err := auth.Look(strings.TrimSpace(testutil.ReadFile(t, files.Token())))
+			u, err := auth.ParseUnverified(strings.TrimSpace(testutil.ReadFile(t, files.Token())))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -91,8 +91,10 @@ func reportJSON(r *log.Report, elapsed time.Duration) Report {
 func findingsJSON(list []log.Finding) []jsonFinding {
 	out := make([]jsonFinding, len(list))
 	for i, f := range list {
-		out[i] = jsonFinding{Verdict: verdictName(f.Verdict), File: f.File, Position: f.Position, Reason: f.Reason,
-			Bytes: f.Bytes, Places: f.Places}
+		out[i] = jsonFinding{
+			Verdict: verdictName(f.Verdict), File: f.File, Position: f.Position, Reason: f.Reason,
+			Bytes: f.Bytes, Places: f.Regions,
+		}
 	}
 	return out
 }

@@ -139,10 +139,10 @@ func (c *Check) printDetails(r *log.Report, summary string) error {
 	finding := func(f *log.Finding) {
 		fmt.Fprintf(&b, "%s: %s at %d: %s", f.Verdict, f.File, f.Position, f.Reason)
 		switch {
-		case f.Places == 1:
+		case f.Regions == 1:
 			fmt.Fprintf(&b, " (1 corrupt region, %d bytes)", f.Bytes)
-		case f.Places > 1:
-			fmt.Fprintf(&b, " (first of %d corrupt regions, %d bytes)", f.Places, f.Bytes)
+		case f.Regions > 1:
+			fmt.Fprintf(&b, " (first of %d corrupt regions, %d bytes)", f.Regions, f.Bytes)
 		case f.Bytes > 0:
 			fmt.Fprintf(&b, " (%d bytes)", f.Bytes)
 		}

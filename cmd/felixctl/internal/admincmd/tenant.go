@@ -85,14 +85,15 @@ func (a *app) tenantCreateCommand() *cobra.Command {
 
 // usesDevelopmentToken reports whether the client's token was signed by a development node.
 func usesDevelopmentToken(c *cli.ControlClient) bool {
-	claims, err := auth.Look(c.Token)
+	claims, err := auth.ParseUnverified(c.Token)
 	return err == nil && strings.HasPrefix(claims.KeyID, auth.DevelopmentKeyPrefix)
 }
 
 func (a *app) tenantRemoveCommand() *cobra.Command {
 	r := deleteSpec{
 		kind: "tenant", path: func(_ *cli.ControlClient,
-			name string) string {
+			name string,
+		) string {
 			return cli.JoinPath("v1", "tenants", name)
 		},
 		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {

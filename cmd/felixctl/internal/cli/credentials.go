@@ -35,7 +35,7 @@ func (a *App) ResolveTenant(token string) (string, error) {
 	if a.Tenant != "" {
 		return a.Tenant, nil
 	}
-	claims, err := auth.Look(token)
+	claims, err := auth.ParseUnverified(token)
 	if err != nil {
 		return "", UsageErrorf("--tenant is required because the token is not a Felix token (%s)", auth.DetailOf(err))
 	}
@@ -71,7 +71,7 @@ func (a *App) KafkaUsesTLS() bool {
 
 // TokenHint explains why a server may have rejected token, by checking its expiry and the expected audience and tenant.
 func TokenHint(token, audience, tenant string) string {
-	claims, err := auth.Look(token)
+	claims, err := auth.ParseUnverified(token)
 	switch {
 	case err != nil:
 		return "not a Felix token (" + auth.DetailOf(err) + ")"
@@ -95,7 +95,7 @@ func TokenHint(token, audience, tenant string) string {
 
 // ExpirySuffix returns " until <expiry time>" for a token, or "" if the token cannot be parsed.
 func ExpirySuffix(token string) string {
-	claims, err := auth.Look(token)
+	claims, err := auth.ParseUnverified(token)
 	if err != nil {
 		return ""
 	}

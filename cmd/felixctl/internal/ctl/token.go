@@ -98,7 +98,7 @@ func (a *app) tokenText(args []string) (string, error) {
 }
 
 func describeToken(token string, now time.Time) (tokenRow, error) {
-	u, err := auth.Look(token)
+	u, err := auth.ParseUnverified(token)
 	if err != nil {
 		return tokenRow{}, cli.UsageErrorf("not a Felix token (%s)", auth.DetailOf(err))
 	}

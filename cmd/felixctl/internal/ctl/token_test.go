@@ -94,7 +94,7 @@ func TestTokenMint(t *testing.T) {
 	if got.status != cli.ExitOK {
 		t.Fatalf("got %+v", got)
 	}
-	u, err := auth.Look(strings.TrimSuffix(got.out, "\n"))
+	u, err := auth.ParseUnverified(strings.TrimSuffix(got.out, "\n"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func TestTokenMint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o, err := auth.Look(strings.TrimSpace(string(own))); err != nil || o.KeyID != u.KeyID {
+	if o, err := auth.ParseUnverified(strings.TrimSpace(string(own))); err != nil || o.KeyID != u.KeyID {
 		t.Errorf("got key %s, want %s, %v", u.KeyID, o.KeyID, err)
 	}
 	got = runCtl(t, "", nil, "token", "mint", "--key", key, "--audience", "controlplane", "--tenant", "default",
@@ -188,7 +188,7 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", in("sub", "orders", "-n", "shop", "--exit"), "tea\n")
 	expectRun(t, cli.ExitRejected, "", in("tenant", "ls")) // the token has no cluster-wide permissions
 
-	u, err := auth.Look(mint("--principal", "p:reader", "--allow", "stream.subscribe:stream:acme/shop/orders"))
+	u, err := auth.ParseUnverified(mint("--principal", "p:reader", "--allow", "stream.subscribe:stream:acme/shop/orders"))
 	if err != nil || u.Principal != "p:reader" || len(u.Permissions) != 1 ||
 		u.Permissions[0] != "stream.subscribe:stream:acme/shop/orders" {
 		t.Errorf("got %+v, %v", u, err)
