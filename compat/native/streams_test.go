@@ -18,7 +18,7 @@ func TestCreateStreamIsIdempotent(t *testing.T) {
 		return out
 	}
 	for _, c := range []struct {
-		what   string
+		name   string
 		change map[string]any
 		status int
 	}{
@@ -32,7 +32,7 @@ func TestCreateStreamIsIdempotent(t *testing.T) {
 	} {
 		status, got := s.streamsAPI(t, http.MethodPost, "", form(c.change))
 		if status != c.status || status < 300 && (got["kind"] != "Queue" || got["shards"] != 2.0 || got["durable"] != true) {
-			t.Errorf("%s: status %d, %v, want %d", c.what, status, got, c.status)
+			t.Errorf("%s: status %d, %v, want %d", c.name, status, got, c.status)
 		}
 	}
 	want := payloads("q", 3)
