@@ -79,7 +79,7 @@ func (w *nativeWriter) send(key []byte, value string, done func(position)) {
 
 func (w *nativeWriter) flush() {
 	w.t.Helper()
-	must(w.t, w.p.Wait(timeoutContext(w.t)))
+	must(w.t, w.p.Flush(timeoutContext(w.t)))
 }
 
 type nativeReader struct {
