@@ -14,7 +14,7 @@ import (
 
 func TestCreateTopic(t *testing.T) {
 	forEachClient(t, "topics", func(t *testing.T, c *driver.Client) {
-		if c.Features.NoCreate {
+		if c.Features.NoAdmin {
 			skipUnsupported(t, "topics", c, driver.NoAdmin)
 		}
 		topic := fmt.Sprintf("clients.t%d-created", nameCounter.Add(1))
@@ -61,7 +61,7 @@ func TestAdmin(t *testing.T) {
 }
 
 func adminLimitation(f driver.Features) string {
-	if f.NoCreate {
+	if f.NoAdmin {
 		return driver.NoAdmin
 	}
 	return ""

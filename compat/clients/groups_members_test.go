@@ -10,12 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/clients/agent"
-	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/internal/testutil"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/compat/clients/agent"
+	"github.com/felixlog/felix/compat/clients/driver"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // sessionMS is the shortest session timeout that servers accept by default, so crashes are detected quickly.
@@ -53,7 +54,7 @@ func joinInNewProcess(t *testing.T, name, topic string, g agent.Group) *member {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 	defer cancel()
-	c, err := driver.Another(ctx, name)
+	c, err := driver.StartProcess(ctx, name)
 	if err != nil {
 		t.Fatal(err)
 	}

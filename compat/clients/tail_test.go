@@ -10,11 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // tail collects, by partition, the values that a consumer receives from the end of a topic.
@@ -132,7 +133,7 @@ func TestConsumeAcrossRestart(t *testing.T) {
 		case c.Features.NoTail:
 			suite.results.RecordLimitation("restart", c.Name, driver.GroupsOnly)
 			continue
-		case c.Features.EndsAlone:
+		case c.Features.ExitsOnDisconnect:
 			suite.results.RecordLimitation("restart", c.Name, "exits when its only broker is unreachable")
 			continue
 		}

@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/client"
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/felixlog/felix/client"
 )
 
 func TestSubscribeToQueue(t *testing.T) {
@@ -151,7 +152,7 @@ func TestStalledSubscriberGetsLaggedError(t *testing.T) {
 		for range records {
 			must(t, p.PublishAsync(t.Context(), client.Record{Value: make([]byte, 2000)}, nil))
 		}
-		must(t, p.Wait(timeoutContext(t)))
+		must(t, p.Flush(timeoutContext(t)))
 		awaitDropping(t, n.c, name, 10*time.Second)
 		for next < end {
 			e, err := sub.Next(timeoutContext(t))

@@ -38,7 +38,7 @@ const (
 )
 
 // StartProcess starts the named client's agent as a child process, so that the caller can kill it.
-func Another(ctx context.Context, name string) (*Client, error) {
+func StartProcess(ctx context.Context, name string) (*Client, error) {
 	if _, builtin := builtinAgents[name]; builtin {
 		program, err := os.Executable()
 		if err != nil {

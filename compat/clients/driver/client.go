@@ -21,21 +21,21 @@ const (
 
 // Features lists a client's limitations and quirks, so that tests can adjust their expectations.
 type Features struct {
-	NoTimestamps bool // cannot set the timestamps of produced records
-	NoOffsets    bool // does not report the offsets of produced records
-	TextOnly     bool // keys and values cannot contain newlines or tabs
-	NoCreate     bool // no admin client
-	NoTail       bool // cannot tail a manually assigned partition
-	GroupsOnly   bool // can consume only as a group member
-	HeaderMap    bool // stores headers in a map, which groups repeated keys together
-	EmptyIsNull  bool // returns empty byte strings as null
-	NoNullHeader bool // cannot produce a null header value
-	NoEmptyPair  bool // cannot produce a record whose key and value are both null
-	FutureIsEnd  bool // a timestamp lookup past the last record returns the end offset instead of -1
-	Xerial       bool // uses xerial (snappy-java) framing for snappy
-	EndsAlone    bool // exits when its only broker is unreachable
-	ShowsControl bool // delivers transaction control records to the application
-	NoAppendTime bool // reports the producer's timestamps on a LogAppendTime topic
+	NoTimestamps      bool // cannot set the timestamps of produced records
+	NoOffsets         bool // does not report the offsets of produced records
+	TextOnly          bool // keys and values cannot contain newlines or tabs
+	NoAdmin           bool // no admin client
+	NoTail            bool // cannot tail a manually assigned partition
+	GroupsOnly        bool // can consume only as a group member
+	HeaderMap         bool // stores headers in a map, which groups repeated keys together
+	EmptyIsNull       bool // returns empty byte strings as null
+	NoNullHeader      bool // cannot produce a null header value
+	NoEmptyPair       bool // cannot produce a record whose key and value are both null
+	FutureIsEnd       bool // a timestamp lookup past the last record returns the end offset instead of -1
+	Xerial            bool // uses xerial (snappy-java) framing for snappy
+	ExitsOnDisconnect bool // exits when its only broker is unreachable
+	ShowsControl      bool // delivers transaction control records to the application
+	NoAppendTime      bool // reports the producer's timestamps on a LogAppendTime topic
 
 	// OldSubscriptions means that the client sends version 1 subscriptions without their owned-partitions field. As
 	// group leader it decodes only that form, and its DescribeGroups cannot decode versions above 1.
@@ -89,7 +89,7 @@ func open(ctx context.Context, name string, in io.WriteCloser, out io.Reader, wa
 }
 
 // InProcess runs an agent for lib inside the current process.
-func Local(ctx context.Context, name string, lib agent.Library, f Features) (*Client, error) {
+func InProcess(ctx context.Context, name string, lib agent.Library, f Features) (*Client, error) {
 	requests, in := io.Pipe()
 	out, responses := io.Pipe()
 	done := make(chan error, 1)

@@ -26,7 +26,7 @@ var _ agent.Library = franz{}
 
 // Franz starts an in-process agent for franz-go.
 func Franz(ctx context.Context) (*Client, error) {
-	return Local(ctx, "franz-go", franz{}, Features{FutureIsEnd: true})
+	return InProcess(ctx, "franz-go", franz{}, Features{FutureIsEnd: true})
 }
 
 // goModRequirement matches the franz-go version in go.mod. Test binaries have no build information to read it from.

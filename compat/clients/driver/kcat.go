@@ -26,7 +26,7 @@ var _ agent.Library = kcat{}
 
 // Kcat starts an in-process agent for kcat.
 func Kcat(ctx context.Context) (*Client, error) {
-	return Local(ctx, "kcat", kcat{}, Features{NoTimestamps: true, NoOffsets: true, TextOnly: true, NoCreate: true, EndsAlone: true, NoCooperative: "supports only eager rebalancing"})
+	return InProcess(ctx, "kcat", kcat{}, Features{NoTimestamps: true, NoOffsets: true, TextOnly: true, NoAdmin: true, ExitsOnDisconnect: true, NoCooperative: "supports only eager rebalancing"})
 }
 
 // kcatFormat is the output format for a record. The first line has the offset, timestamp, key length, value length

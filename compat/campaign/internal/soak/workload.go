@@ -218,7 +218,7 @@ func (s *runner) reopenClient(ctx context.Context, c clientSpec) (*driver.Client
 	if !c.crashes {
 		return c.open(ctx)
 	}
-	return driver.Another(ctx, c.name)
+	return driver.StartProcess(ctx, c.name)
 }
 
 // session joins a group for the duration stay and returns the number of records received.

@@ -93,7 +93,7 @@ func (l *fakeLibrary) client(f driver.Features) clientSpec {
 		l.mu.Lock()
 		l.opened++
 		l.mu.Unlock()
-		return driver.Local(ctx, "library", l, f)
+		return driver.InProcess(ctx, "library", l, f)
 	}}
 }
 
