@@ -270,7 +270,7 @@ func (s *Shard) label() string { return s.streamName() + "/" + strconv.Itoa(int(
 func (b *Broker) topicDir(id ids.TopicID) string { return path.Join(b.opts.Dir, id.String()) }
 
 func (b *Broker) shardDir(id ids.ShardID) string {
-	return path.Join(b.topicDir(id.Topic), strconv.Itoa(int(id.Partition)))
+	return path.Join(b.topicDir(id.Topic), id.DirName())
 }
 
 // openExisting opens every shard that has a directory on disk, Options.OpenWorkers at a time.

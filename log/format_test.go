@@ -87,7 +87,7 @@ func TestFormatVersion1(t *testing.T) {
 			return err
 		}
 		found++
-		if !bytes.Equal(now[name], b) {
+		if path.Ext(name) != ".journal" && !bytes.Equal(now[name], b) {
 			t.Errorf("%s is written differently now: %d bytes, were %d", name, len(now[name]), len(b))
 		}
 		if err := kept.MkdirAll(path.Dir(name), 0o755); err != nil {

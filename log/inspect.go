@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"path"
 	"slices"
-	"strconv"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -165,18 +164,12 @@ func listShards(fsys vfs.FS, dir string, want func(ids.ShardID) bool) ([]shardDi
 			return nil, err
 		}
 		for _, p := range parts {
-			n, err := strconv.ParseInt(p.Name, 10, 32)
-			id := ids.ShardID{Topic: topic, Partition: int32(n)}
-			if err == nil && p.IsDir && n >= 0 && (want == nil || want(id)) {
+			id, ok := ids.ParseShardDir(topic, p.Name)
+			if ok && p.IsDir && (want == nil || want(id)) {
 				out = append(out, shardDir{id, path.Join(dir, t.Name, p.Name)})
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b shardDir) int {
-		if c := a.shard.Topic.Compare(b.shard.Topic); c != 0 {
-			return c
-		}
-		return int(a.shard.Partition) - int(b.shard.Partition)
-	})
+	slices.SortFunc(out, func(a, b shardDir) int { return a.shard.Compare(b.shard) })
 	return out, nil
 }

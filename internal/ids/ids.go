@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 )
 
 // Offset is the position of a record in a shard. Offsets start at 0 and are never reset for a given topic id. In
@@ -91,11 +92,59 @@ func ParseTopicID(s string) (TopicID, error) {
 // Compare orders topic ids by their bytes.
 func (t TopicID) Compare(u TopicID) int { return cmp.Compare(string(t[:]), string(u[:])) }
 
-// ShardID identifies a shard by topic id and partition index.
+// LogKind distinguishes the logs of one shard. The values are stored in the journal. The type is 32 bits wide so that
+// ShardID has no padding, which keeps it fast as a map key.
+type LogKind uint32
+
+const (
+	// RecordLog holds the records that clients write. Every durable shard has one.
+	RecordLog LogKind = iota
+	// QueueLog holds the state of the queue groups that consume a stream shard.
+	QueueLog
+)
+
+// Valid reports whether k is a known kind.
+func (k LogKind) Valid() bool { return k <= QueueLog }
+
+const queueDirSuffix = ".queue"
+
+// ShardID identifies one log of a shard. With the zero Kind it also identifies the shard itself.
 type ShardID struct {
 	Topic     TopicID
 	Partition int32
+	Kind      LogKind
 }
 
-// String returns "<topic id>/<partition>", which is also the shard's path under <data dir>/shards.
-func (s ShardID) String() string { return s.Topic.String() + "/" + strconv.Itoa(int(s.Partition)) }
+// WithKind returns the id of the same shard's log of kind k.
+func (s ShardID) WithKind(k LogKind) ShardID {
+	s.Kind = k
+	return s
+}
+
+// DirName returns the name of the log's directory within its topic's directory, such as "3" or "3.queue".
+func (s ShardID) DirName() string {
+	name := strconv.Itoa(int(s.Partition))
+	if s.Kind == QueueLog {
+		name += queueDirSuffix
+	}
+	return name
+}
+
+// ParseShardDir is the inverse of ShardID.DirName. It returns false if name is not the name of a log directory.
+func ParseShardDir(topic TopicID, name string) (ShardID, bool) {
+	number, queue := strings.CutSuffix(name, queueDirSuffix)
+	n, err := strconv.ParseUint(number, 10, 31)
+	s := ShardID{Topic: topic, Partition: int32(n)}
+	if queue {
+		s.Kind = QueueLog
+	}
+	return s, err == nil && s.DirName() == name
+}
+
+// Compare orders shard ids by topic, partition and kind.
+func (s ShardID) Compare(o ShardID) int {
+	return cmp.Or(s.Topic.Compare(o.Topic), cmp.Compare(s.Partition, o.Partition), cmp.Compare(s.Kind, o.Kind))
+}
+
+// String returns "<topic id>/<directory name>", which is also the log's path under <data dir>/shards.
+func (s ShardID) String() string { return s.Topic.String() + "/" + s.DirName() }

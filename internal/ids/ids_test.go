@@ -40,3 +40,17 @@ func TestNewTopicID(t *testing.T) {
 		seen[id] = true
 	}
 }
+
+func TestShardDirNames(t *testing.T) {
+	s := ids.ShardID{Topic: ids.TopicID{1}, Partition: 3}
+	for name, want := range map[string]ids.ShardID{"3": s, "3.queue": s.WithKind(ids.QueueLog)} {
+		if got, ok := ids.ParseShardDir(s.Topic, name); !ok || got != want {
+			t.Errorf("ParseShardDir(%q) = %v, %t; want %v", name, got, ok, want)
+		}
+	}
+	for _, name := range []string{"", "-1", "03", ".queue", "3.removed", "3.queue.removed", "2147483648"} {
+		if _, ok := ids.ParseShardDir(s.Topic, name); ok {
+			t.Errorf("ParseShardDir accepted %q", name)
+		}
+	}
+}

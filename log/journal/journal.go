@@ -113,9 +113,9 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 			return nil, errors.Join(err, j.file.Close())
 		}
 	}
-	if !j.clean && j.size > headerBytes {
+	if l.outdated || !j.clean && j.size > headerBytes {
 		// The previous process may have exited after a failed sync, leaving pages that are marked clean but are not
-		// on disk. Appending after them would leave a hole, so start a new file.
+		// on disk. Appending after them would leave a hole, so start a new file. This also upgrades the format.
 		if err := j.checkpoint(); err != nil {
 			return nil, errors.Join(err, j.file.Close())
 		}

@@ -473,7 +473,7 @@ func TestCorruptionIsNeverSilent(t *testing.T) {
 		check("trailing bytes", append(bytes.Clone(good), tail...))
 	}
 	newer := bytes.Clone(good)
-	newer[9] = 2
+	newer[9] = formatVersion + 1
 	corrupted := disk.ProcessKillImage()
 	overwriteFile(t, corrupted, name, newer)
 	if _, err := Open(corrupted, dir, Options{}); !errors.Is(err, errVersion) {

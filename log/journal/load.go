@@ -33,6 +33,7 @@ type loadResult struct {
 	seq        uint64 // number of the newest file
 	validBytes int64  // length of its valid records
 	fileBytes  int64  // its total size, including any torn tail
+	outdated   bool   // it has an older format version
 	old        []string
 	temps      []string
 }
@@ -101,6 +102,7 @@ func load(fsys vfs.FS, dir string) (*loadResult, error) {
 	l.fileBytes = int64(len(b))
 	l.state = newState(true)
 	l.validBytes, err = replay(name, b, l.seq, l.state)
+	l.outdated = err == nil && headerVersion(b) < formatVersion
 	return l, err
 }
 
@@ -169,7 +171,7 @@ func replay(name string, b []byte, seq uint64, st *state) (int64, error) {
 func maxSyncedAfter(b []byte, pos int64) int64 {
 	var synced int64
 	for at := pos + 1; at+recordHeaderBytes <= int64(len(b)); at++ {
-		if b[at+7] != 0 || b[at+4] > maxPayload>>8 {
+		if !ids.LogKind(b[at+7]).Valid() || b[at+4] > maxPayload>>8 {
 			continue
 		}
 		if r, _, err := parseRecord(b[at:]); err == nil && r.synced <= at {

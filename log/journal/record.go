@@ -12,7 +12,7 @@ import (
 // See log/FORMAT.md for the layout of the header and records.
 const (
 	magic             = "FELIXJNL"
-	formatVersion     = 1
+	formatVersion     = 2
 	headerBytes       = 40
 	recordHeaderBytes = 16
 	// maxPayload limits a record's payload. The largest current payload, a promise, is 280 bytes.
@@ -81,7 +81,7 @@ func appendRecord(dst []byte, r record) []byte {
 	}
 	b := dst[at:]
 	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-recordHeaderBytes))
-	b[6] = byte(r.kind)
+	b[6], b[7] = byte(r.kind), byte(r.shard.Kind)
 	binary.BigEndian.PutUint64(b[8:], uint64(r.synced))
 	binary.BigEndian.PutUint32(b, crc32.Checksum(b[4:], castagnoli))
 	return dst
@@ -108,8 +108,8 @@ func parseRecord(b []byte) (r record, n int, err error) {
 	if crc32.Checksum(b[4:n], castagnoli) != binary.BigEndian.Uint32(b) {
 		return r, 0, errCorrupt
 	}
-	r.kind = kind(b[6])
-	if b[7] != 0 {
+	r.kind, r.shard.Kind = kind(b[6]), ids.LogKind(b[7])
+	if !r.shard.Kind.Valid() {
 		return r, 0, errUnknown
 	}
 	r.synced = int64(binary.BigEndian.Uint64(b[8:]))
@@ -183,12 +183,14 @@ var (
 	errVersion = errors.New("format version is unknown")
 )
 
+func headerVersion(b []byte) uint16 { return binary.BigEndian.Uint16(b[8:]) }
+
 func parseHeader(b []byte) (h fileHeader, err error) {
 	if len(b) < headerBytes || string(b[:8]) != magic {
 		return h, errHeader
 	}
 	// Check the version before the checksum, because a newer version may have a different header layout.
-	if v := binary.BigEndian.Uint16(b[8:]); v != formatVersion {
+	if v := headerVersion(b); v < 1 || v > formatVersion {
 		return h, fmt.Errorf("%w: %d", errVersion, v)
 	}
 	if crc32.Checksum(b[:headerBytes-4], castagnoli) != binary.BigEndian.Uint32(b[headerBytes-4:]) {

@@ -29,6 +29,7 @@ func sampleRecords() []record {
 		{kind: kindPromise, shard: s, epoch: 1 << 30, leader: ids.NodeID(strings.Repeat("n", 255))},
 		{kind: kindForget, shard: ids.ShardID{Topic: s.Topic}},
 		{kind: kindSyncFailed, shard: s},
+		{kind: kindStart, shard: s.WithKind(ids.QueueLog), offset: 3},
 		{kind: kindClean},
 		{kind: kindOpened},
 		{kind: kindSynced, synced: 4711},
@@ -78,7 +79,7 @@ func TestParseRejectsMalformedRecords(t *testing.T) {
 		want   error
 	}{
 		{"unknown_kind", func(b []byte) []byte { b[6] = 99; return b }, errUnknown},
-		{"reserved_byte", func(b []byte) []byte { b[7] = 1; return b }, errUnknown},
+		{"unknown_log_kind", func(b []byte) []byte { b[7] = 99; return b }, errUnknown},
 		{
 			"too_long", func(b []byte) []byte { b[4], b[5] = 0xff, 0xff; return append(b, make([]byte, 1<<16)...) },
 			errCorrupt,

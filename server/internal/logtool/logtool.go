@@ -83,11 +83,11 @@ func ParseShards(args []string) (func(ids.ShardID) bool, error) {
 			topics[topic] = true
 			continue
 		}
-		n, err := strconv.ParseInt(number, 10, 32)
-		if err != nil || n < 0 {
+		id, ok := ids.ParseShardDir(topic, number)
+		if !ok {
 			return nil, fmt.Errorf("%q: invalid partition %q", arg, number)
 		}
-		shards[ids.ShardID{Topic: topic, Partition: int32(n)}] = true
+		shards[id] = true
 	}
 	return func(s ids.ShardID) bool { return topics[s.Topic] || shards[s] }, nil
 }
@@ -109,7 +109,7 @@ func (c *Check) print(r *log.Report, elapsed time.Duration) error {
 		s := &r.Shards[i]
 		counts[s.Verdict]++
 		total, read = total+s.Bytes, read+s.Scanned
-		line("%s/%d\t%s\t%d\t%d\t%s\t%s\t%d\t%d\t%d", s.Shard.Topic, s.Shard.Partition, s.Verdict, s.Start, s.End,
+		line("%s\t%s\t%d\t%d\t%s\t%s\t%d\t%d\t%d", s.Shard, s.Verdict, s.Start, s.End,
 			orDash(int64(s.Mark)), orDash(int64(s.Epoch)), len(s.Segments), s.Bytes, s.Scanned)
 	}
 	if err := w.Flush(); err != nil {
@@ -131,8 +131,8 @@ func (c *Check) printDetails(r *log.Report, summary string) error {
 				if s.Sealed {
 					state = "sealed"
 				}
-				fmt.Fprintf(&b, "segment %s/%d %020d to %d, %d bytes, %s\n", r.Shards[i].Shard.Topic,
-					r.Shards[i].Shard.Partition, s.Base, s.End, s.Bytes, state)
+				fmt.Fprintf(&b, "segment %s %020d to %d, %d bytes, %s\n",
+					r.Shards[i].Shard, s.Base, s.End, s.Bytes, state)
 			}
 		}
 	}
