@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"slices"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
@@ -188,11 +189,19 @@ func (b *Broker) AlterTopicConfigs(
 			out.rejectLast(i, err)
 		} else {
 			cmd.Topics = append(cmd.Topics, cluster.TopicConfigChange{
-				Topic: ref, Replace: topics[i].Replace, Changes: topics[i].Changes,
+				Topic: ref, Replace: topics[i].Replace, Changes: withoutUnknownDeletes(topics[i].Changes),
 			})
 		}
 	}
 	return out.propose(ctx, b, caller, cmd)
+}
+
+// withoutUnknownDeletes drops deletions of unknown configs, which succeed in Kafka. MirrorMaker deletes every config
+// that has its default value on the source cluster, including those that only older Kafka releases know.
+func withoutUnknownDeletes(changes []cluster.ConfigChange) []cluster.ConfigChange {
+	return slices.DeleteFunc(slices.Clone(changes), func(ch cluster.ConfigChange) bool {
+		return ch.Op == cluster.ConfigDelete && cluster.TopicConfigByName(ch.Name) == nil
+	})
 }
 
 // resolve looks up the topic of request item i, checks that the caller may manage it, and records the result in out.

@@ -62,7 +62,12 @@ func checkNewName(m *cluster.Image, n *cluster.NewTopic) error {
 	if err := cluster.ValidateName("namespace", n.Namespace); err != nil {
 		return err
 	}
-	if err := cluster.ValidateStreamName(n.Namespace, n.Name); err != nil {
+	err := cluster.ValidateStreamName(n.Namespace, n.Name)
+	if n.CreatedByKafka {
+		// The front end has checked the full length. Only it knows which namespace needs no prefix.
+		err = cluster.ValidateTopicName(n.Name)
+	}
+	if err != nil {
 		return err
 	}
 	switch {

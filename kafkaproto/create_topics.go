@@ -78,6 +78,9 @@ func (c *call) newTopic(requested *kmsg.CreateTopicsRequestTopic) (broker.NewTop
 	if !c.caller().Allowed(broker.StreamManage, namespace, stream) {
 		return t, nil // skip validation so that the broker's authorization error takes precedence
 	}
+	if reservedTopic(requested.Topic) {
+		return t, errInternalTopic
+	}
 	if len(requested.ReplicaAssignment) > 0 {
 		if requested.NumPartitions != -1 || requested.ReplicationFactor != -1 {
 			return t, errcode.Newf(errcode.InvalidRequest,

@@ -5,10 +5,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // topicSpec describes one topic of a CreateTopics request.
@@ -60,7 +61,7 @@ func TestCreateTopicsValidatesEachTopic(t *testing.T) {
 		},
 		{name: "existing", partitions: 1, factor: 1},
 		{name: "a b", partitions: 1, factor: 1},
-		{name: "default.x", partitions: 1, factor: 1},
+		{name: "__transaction_state", partitions: 1, factor: 1},
 		{name: "bad.config", partitions: 1, factor: 1, configs: map[string]string{"no.such": "1"}},
 		{name: "bad.value", partitions: 1, factor: 1, configs: map[string]string{"retention.ms": "soon"}},
 		{name: "null.config", partitions: 1, factor: 1, nullConfig: true},
@@ -85,7 +86,7 @@ func TestCreateTopicsValidatesEachTopic(t *testing.T) {
 		{"configured", errcode.OK, 1},
 		{"existing", errcode.TopicExists, -1},
 		{"a b", errcode.InvalidTopic, -1},
-		{"default.x", errcode.InvalidTopic, -1},
+		{"__transaction_state", errcode.InvalidTopic, -1},
 		{"bad.config", errcode.InvalidConfig, -1},
 		{"bad.value", errcode.InvalidConfig, -1},
 		{"null.config", errcode.InvalidConfig, -1},
@@ -165,9 +166,9 @@ func TestCreateTopicsOldVersions(t *testing.T) {
 func TestCreateTopicsErrorMessagesIncludeCause(t *testing.T) {
 	h := newBrokerHarness(t, nil)
 	for want, w := range map[string]topicSpec{
-		"no.such": {name: "x", partitions: 1, factor: 1, configs: map[string]string{"no.such": "1"}},
-		"brokers": {name: "x", partitions: 1, factor: 3},
-		"default": {name: "default.x", partitions: 1, factor: 1},
+		"no.such":  {name: "x", partitions: 1, factor: 1, configs: map[string]string{"no.such": "1"}},
+		"brokers":  {name: "x", partitions: 1, factor: 3},
+		"internal": {name: "__transaction_state", partitions: 1, factor: 1},
 	} {
 		resp := h.roundTrip(newCreateTopicsRequest(7, w)).(*kmsg.CreateTopicsResponse)
 		if m := orEmpty(resp.Topics[0].ErrorMessage); !strings.Contains(m, want) {

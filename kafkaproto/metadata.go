@@ -106,7 +106,7 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 		}
 		name := *req.Topics[i].Topic
 		namespace, stream, err := srv.names.split(name)
-		if err != nil || image.Topic(caller.Tenant, namespace, stream) != nil {
+		if err != nil || reservedTopic(name) || image.Topic(caller.Tenant, namespace, stream) != nil {
 			continue
 		}
 		if !caller.Allowed(broker.StreamManage, namespace, stream) {

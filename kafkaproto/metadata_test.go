@@ -131,9 +131,9 @@ func TestMetadataErrors(t *testing.T) {
 		{"a b", 17},
 		{strings.Repeat("x", 250), 17},
 		{strings.Repeat("x", 249), 3},
-		{"default.a", 17},
-		{"ns.", 17},
-		{".x", 17},
+		{"default.a", 3},
+		{"ns.", 3},
+		{".x", 3},
 	}
 	for _, tc := range cases {
 		got := c.roundTrip(newMetadataRequest(9, tc.topic)).(*kmsg.MetadataResponse).Topics[0]

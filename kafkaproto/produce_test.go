@@ -6,11 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/google/go-cmp/cmp"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // newProduceRequest returns a version 9 request with acks=all for one partition.
@@ -84,7 +85,7 @@ func TestProduceErrors(t *testing.T) {
 		{"internal topic", "__internal", 0, -1, makeBatch(t, 1, nil), 17},
 		{"another tenant's topic", "theirs", 0, -1, makeBatch(t, 1, nil), 3},
 		{"illegal name", "a/b", 0, -1, makeBatch(t, 1, nil), 17},
-		{"default namespace as prefix", "default.a", 0, -1, makeBatch(t, 1, nil), 17},
+		{"default namespace as prefix", "default.a", 0, -1, makeBatch(t, 1, nil), 3},
 		{"acks 2", "a", 0, 2, makeBatch(t, 1, nil), 21},
 		{"not the leader", "moved", 0, -1, makeBatch(t, 1, nil), 6},
 		{"not a batch", "a", 0, -1, []byte("x"), 87},

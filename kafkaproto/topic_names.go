@@ -5,41 +5,34 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // topicNamer maps Kafka topic names to Felix namespaces and streams and back. "a.b.c" is stream "b.c" in namespace
-// "a". A name without a dot is a stream in the default namespace. All APIs use this one mapping.
+// "a". Any name without a namespace prefix, such as "orders", "__heartbeat.db" or "default.orders", is a stream of
+// exactly that name in the default namespace. The mapping is one-to-one, covers every name that Kafka accepts and does
+// not depend on which namespaces exist. All APIs use it.
 type topicNamer struct {
 	defaultNamespace string
 }
 
-// split returns the namespace and stream for a topic name, or an InvalidTopic error. A name prefixed with the default
-// namespace is invalid, because the topic would have two names. split does not allocate for valid names.
+// split returns the namespace and stream for a topic name, or an InvalidTopic error. It does not allocate for valid
+// names.
 func (n topicNamer) split(topic string) (namespace, stream string, err error) {
-	namespace, stream, dotted := strings.Cut(topic, ".")
-	switch {
-	case !dotted:
-		namespace, stream = n.defaultNamespace, topic
-	case len(topic) > cluster.MaxTopicLength || topic == "." || topic == "..":
-		return "", "", errTopicName
-	case namespace == n.defaultNamespace:
-		return "", "", errDefaultPrefix
-	default:
-		if err := cluster.ValidateName("namespace", namespace); err != nil {
-			return "", "", err
-		}
-	}
-	if err := cluster.ValidateStreamName(namespace, stream); err != nil {
+	if err := cluster.ValidateTopicName(topic); err != nil {
 		return "", "", err
 	}
-	return namespace, stream, nil
+	if namespace, stream, ok := ids.CutNamespace(topic, n.defaultNamespace); ok {
+		return namespace, stream, nil
+	}
+	return n.defaultNamespace, topic, nil
 }
 
-// join returns the Kafka topic name of a stream. It returns "" if the stream has none: its namespace contains a dot,
-// it is in the default namespace and contains a dot, or the name would be too long.
+// join returns the Kafka topic name of a stream. It returns "" if the stream has none, because the name would be too
+// long, is reserved or belongs to another stream.
 func (n topicNamer) join(namespace, stream string) string {
 	if namespace == n.defaultNamespace {
-		if strings.IndexByte(stream, '.') >= 0 {
+		if _, _, prefixed := ids.CutNamespace(stream, n.defaultNamespace); prefixed || reservedTopic(stream) {
 			return ""
 		}
 		return stream
@@ -50,14 +43,23 @@ func (n topicNamer) join(namespace, stream string) string {
 	return namespace + "." + stream
 }
 
+// offsetsTopicName is the name of Kafka's internal topic for consumer groups.
+const offsetsTopicName = "__consumer_offsets"
+
+// reservedTopic reports whether name is one of Kafka's internal topics, which clients cannot create or write to.
+func reservedTopic(name string) bool {
+	switch name {
+	case offsetsTopicName, "__transaction_state", "__share_group_state", "__cluster_metadata":
+		return true
+	default:
+		return false
+	}
+}
+
 // visible reports whether t is exposed to Kafka clients, which see only durable, non-internal topics.
 func visible(t *cluster.Topic) bool { return t != nil && t.Durable && !t.Internal }
 
 var (
-	errTopicName = errcode.New(errcode.InvalidTopic,
-		"a topic name must have at most 249 characters and must not be '.' or '..'")
-	errDefaultPrefix = errcode.New(errcode.InvalidTopic,
-		"a topic in the default namespace must be named without the namespace prefix")
 	// errNoTopic is returned for a name that matches no visible topic.
 	errNoTopic = errcode.New(errcode.UnknownShard, "this server does not host this topic")
 	// errNoTopicID is returned for an ID that matches no visible topic.

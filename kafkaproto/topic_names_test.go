@@ -12,6 +12,13 @@ func TestTopicNameRoundTrip(t *testing.T) {
 		{"shop.orders", "shop", "orders"},
 		{"shop.orders.eu", "shop", "orders.eu"},
 		{"a-b_c.x", "a-b_c", "x"},
+		{"__debezium-heartbeat.srv", "default", "__debezium-heartbeat.srv"},
+		{"default.orders", "default", "default.orders"},
+		{".x", "default", ".x"},
+		{"x.", "default", "x."},
+		{"x...", "default", "x..."},
+		{"x..y", "x", ".y"},
+		{strings.Repeat("n", 129) + ".x", "default", strings.Repeat("n", 129) + ".x"},
 	} {
 		namespace, stream, err := n.split(tc.topic)
 		if err != nil || namespace != tc.namespace || stream != tc.stream {

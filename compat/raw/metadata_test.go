@@ -53,11 +53,9 @@ var _ = register(
 		Want: "INVALID_TOPIC_EXCEPTION (17); INVALID_TOPIC_EXCEPTION (17); INVALID_TOPIC_EXCEPTION (17)",
 	},
 	Case{
-		ID:        "metadata.prefixed",
-		What:      "Metadata for a topic of the default namespace by its prefixed name (default.x)",
-		Want:      "INVALID_TOPIC_EXCEPTION (17)",
-		WantKafka: "UNKNOWN_TOPIC_OR_PARTITION (3)",
-		Why:       "topics in Felix's default namespace are addressed only without the prefix; Kafka has no namespaces",
+		ID:   "metadata.prefixed",
+		What: "Metadata for a missing topic whose name starts with `default.`",
+		Want: "UNKNOWN_TOPIC_OR_PARTITION (3)",
 	},
 	Case{
 		ID:   "metadata.operations",

@@ -73,6 +73,9 @@ func ValidateStreamName(namespace, name string) error {
 	return nil
 }
 
+// ValidateTopicName checks a complete Kafka topic name. The error kind is errcode.InvalidTopic.
+func ValidateTopicName(name string) error { return ValidateStreamName(DefaultNamespace, name) }
+
 // truncate shortens a client-supplied name for use in an error message.
 func truncate(s string) string {
 	const maxBytes = 64

@@ -1,5 +1,7 @@
 package ids
 
+import "strings"
+
 // MaxNameLength is the maximum length of a tenant or namespace name.
 const MaxNameLength = 128
 
@@ -21,4 +23,14 @@ func ValidNameChars(name string) bool {
 func ValidName(name string) bool {
 	return name != "" && len(name) <= MaxNameLength && ValidNameChars(name) &&
 		name[0] != '.' && name[0] != '_' && name[0] != '-'
+}
+
+// CutNamespace splits a Kafka topic name at its first dot. It reports whether the name has a namespace prefix: a valid
+// namespace name other than defaultNamespace, followed by a usable stream name.
+func CutNamespace(topic, defaultNamespace string) (namespace, stream string, ok bool) {
+	namespace, stream, _ = strings.Cut(topic, ".")
+	if stream == "" || stream == "." || stream == ".." || namespace == defaultNamespace || !ValidName(namespace) {
+		return "", "", false
+	}
+	return namespace, stream, true
 }
