@@ -39,7 +39,8 @@ func (s *scope) covers(namespace, name string) bool {
 	return s != nil && (s.all || s.namespaces[namespace] || s.names[scopeName{namespace, name}])
 }
 
-func (s *scope) nonEmpty() bool { return s != nil }
+// coversNamespace reports whether the scope includes at least one whole namespace.
+func (s *scope) coversNamespace() bool { return s != nil && (s.all || len(s.namespaces) > 0) }
 
 // coversTenant reports whether the scope includes every object in the tenant.
 func (s *scope) coversTenant() bool { return s != nil && s.all }
@@ -206,28 +207,25 @@ func (g *Grants) AllowedGroup(a Action, tenant, namespace, stream, group string)
 }
 
 // AllowedKafkaGroup reports whether a is allowed on a Kafka consumer group, which is not tied to one stream. If a is
-// granted on any group, one of those grants must match the group's name. Otherwise a grant on any stream is enough.
-// Fetches and offset commits are also authorized per stream.
-//
-// GroupManage is stricter, because a group can hold offsets of any stream. It requires a grant that names the group,
-// covers all groups in a namespace, or covers all streams in the tenant.
+// granted on any group, one of those grants must name the group or cover all groups of a namespace. Otherwise
+// GroupConsume requires a grant on all streams of a namespace, and GroupManage on all streams of the tenant. Access to
+// a single stream is never enough, because a member can disrupt a group and see the topics that it subscribes to.
 func (g *Grants) AllowedKafkaGroup(a Action, tenant, group string) bool {
 	if !g.appliesTo(tenant, a) {
 		return false
 	}
-	manage := a == GroupManage
 	for _, o := range g.groups[a] {
-		if o.Leaf == group || o.Leaf == Any && (!manage || o.Name == Any) {
+		if o.Leaf == group || o.Leaf == Any && o.Name == Any {
 			return true
 		}
 	}
 	if len(g.groups[a]) > 0 {
 		return false
 	}
-	if manage {
+	if a == GroupManage {
 		return g.streams[a].coversTenant() || g.streams[impliedBy(a)].coversTenant()
 	}
-	return g.streams[a].nonEmpty() || g.streams[impliedBy(a)].nonEmpty()
+	return g.streams[a].coversNamespace() || g.streams[impliedBy(a)].coversNamespace()
 }
 
 // AllowedCluster reports whether a is granted on cluster:*.

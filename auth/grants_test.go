@@ -82,18 +82,22 @@ func TestAllowedGroup(t *testing.T) {
 		{"consume_on_the_stream", []string{"group.consume:stream:t1/ns/orders"}, GroupConsume, "orders", "billing", true},
 		{"group_grant", []string{"group.consume:group:t1/ns/orders/workers"}, GroupConsume, "orders", "workers", true},
 		{
-			"other_group", []string{"group.consume:group:t1/ns/orders/workers", sub}, GroupConsume, "orders", "billing",
+			"other_group",
+			[]string{"group.consume:group:t1/ns/orders/workers", sub},
+			GroupConsume, "orders", "billing",
 			false,
 		},
 		{"own_group", []string{"group.consume:group:t1/ns/orders/workers", sub}, GroupConsume, "orders", "workers", true},
 		{
 			"narrowed_whatever_the_stream_grant",
-			[]string{"group.consume:group:t1/ns/orders/workers", "stream.subscribe:stream:t1/*/*"}, GroupConsume,
+			[]string{"group.consume:group:t1/ns/orders/workers", "stream.subscribe:stream:t1/*/*"},
+			GroupConsume,
 			"orders", "billing", false,
 		},
 		{
 			"narrowed_own_action_on_the_stream",
-			[]string{"group.consume:group:t1/ns/orders/workers", "group.consume:stream:t1/ns/*"}, GroupConsume,
+			[]string{"group.consume:group:t1/ns/orders/workers", "group.consume:stream:t1/ns/*"},
+			GroupConsume,
 			"orders", "billing", false,
 		},
 		{
@@ -102,19 +106,27 @@ func TestAllowedGroup(t *testing.T) {
 			}, GroupConsume, "bills", "billing", true,
 		},
 		{
-			"other_action_not_narrowed", []string{"group.consume:group:t1/ns/orders/workers", manage}, GroupManage,
+			"other_action_not_narrowed",
+			[]string{"group.consume:group:t1/ns/orders/workers", manage},
+			GroupManage,
 			"orders", "billing", true,
 		},
 		{
-			"all_groups_of_the_stream", []string{"group.consume:group:t1/ns/orders/*"}, GroupConsume, "orders",
+			"all_groups_of_the_stream",
+			[]string{"group.consume:group:t1/ns/orders/*"},
+			GroupConsume, "orders",
 			"a:b/c*", true,
 		},
 		{
-			"all_groups_of_the_namespace", []string{"group.consume:group:t1/ns/*/*"}, GroupConsume, "orders", "billing",
+			"all_groups_of_the_namespace",
+			[]string{"group.consume:group:t1/ns/*/*"},
+			GroupConsume, "orders", "billing",
 			true,
 		},
 		{
-			"not_of_another_namespace", []string{"group.consume:group:t1/other/*/*"}, GroupConsume, "orders", "billing",
+			"not_of_another_namespace",
+			[]string{"group.consume:group:t1/other/*/*"},
+			GroupConsume, "orders", "billing",
 			false,
 		},
 		{
@@ -124,7 +136,8 @@ func TestAllowedGroup(t *testing.T) {
 		},
 		{
 			"group_grant_of_another_namespace_does_not_narrow",
-			[]string{"group.consume:group:t1/other/orders/workers", sub}, GroupConsume, "orders", "billing", true,
+			[]string{"group.consume:group:t1/other/orders/workers", sub},
+			GroupConsume, "orders", "billing", true,
 		},
 		{"no_stream", []string{"group.consume:group:t1/ns/*/*"}, GroupConsume, "", "billing", false},
 	}
@@ -149,7 +162,10 @@ func TestAllowedKafkaGroup(t *testing.T) {
 		want    bool
 	}{
 		{"nothing", nil, GroupConsume, false},
-		{"subscribe_on_any_stream", []string{"stream.subscribe:stream:t1/ns/orders"}, GroupConsume, true},
+		{"subscribe_on_one_stream", []string{"stream.subscribe:stream:t1/ns/orders"}, GroupConsume, false},
+		{"consume_on_one_stream", []string{"group.consume:stream:t1/ns/orders"}, GroupConsume, false},
+		{"consume_all_groups_of_one_stream", []string{"group.consume:group:t1/ns/orders/*"}, GroupConsume, false},
+		{"subscribe_on_a_namespace", []string{"stream.subscribe:stream:t1/ns/*"}, GroupConsume, true},
 		{"manage_on_one_stream", []string{"stream.manage:stream:t1/ns/scratch"}, GroupManage, false},
 		{"manage_on_a_namespace", []string{"stream.manage:stream:t1/ns/*"}, GroupManage, false},
 		{"manage_on_all_streams", []string{"stream.manage:stream:t1/*/*"}, GroupManage, true},
@@ -165,7 +181,8 @@ func TestAllowedKafkaGroup(t *testing.T) {
 		{"all_groups_of_a_namespace", []string{"group.manage:group:t1/ns/*/*"}, GroupManage, true},
 		{"manage_by_name", []string{"group.manage:group:t1/ns/orders/billing"}, GroupManage, true},
 		{
-			"other_tenant", []string{"stream.subscribe:stream:t2/*/*", "group.consume:group:t2/ns/orders/billing"},
+			"other_tenant",
+			[]string{"stream.subscribe:stream:t2/*/*", "group.consume:group:t2/ns/orders/billing"},
 			GroupConsume, false,
 		},
 	}

@@ -300,3 +300,6 @@ func ParseUnverified(token string) (Unverified, error) {
 	}
 	return u, nil
 }
+
+// DeveloperPrincipal is the built-in administrator of a node in development mode.
+const DeveloperPrincipal = "p:developer"

@@ -85,7 +85,7 @@ func (st *stream) appendAck(b []byte, p *pendingPublish, res broker.PublishResul
 	if p.format == ackBinary && st.flags.Has(wire.FlagPublishAck) {
 		ack := wire.PublishAck{RequestID: p.id}
 		if res.Err != nil {
-			f := failureOf(res.Err)
+			f := st.c.s.failureOf(res.Err)
 			code, _ := wire.ParseCode(f.Code)
 			ack.Failed, ack.Message, ack.Code, ack.Retry = true, f.Message, code, wire.ParseRetry(f.Retry)
 			ack.Reason, ack.RetryAfterMillis = f.Reason, f.RetryAfterMillis.Or(0)

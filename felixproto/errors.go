@@ -4,6 +4,8 @@ import (
 	"errors"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/errcode"
 )
@@ -32,12 +34,18 @@ type requestError struct {
 	code             wire.Code
 	retry            wire.Retry // 0 selects the code's default retry class
 	message          string
+	cause            error // if set, the message is derived from it
 	reason           string
 	retryAfterMillis uint64
 }
 
 // Error implements the error interface.
-func (r *requestError) Error() string { return r.message }
+func (r *requestError) Error() string {
+	if r.cause != nil {
+		return r.cause.Error()
+	}
+	return r.message
+}
 
 func invalidRequest(message string) error {
 	return &requestError{code: wire.CodeInvalidRequest, message: message}
@@ -56,7 +64,7 @@ func isRequestError(err error) bool {
 }
 
 // failureOf converts err to its wire form, including the error code and retry class.
-func failureOf(err error) wire.Failure {
+func (s *Server) failureOf(err error) wire.Failure {
 	var (
 		r    *requestError
 		over *errcode.OverloadError
@@ -68,28 +76,39 @@ func failureOf(err error) wire.Failure {
 			retry = r.code.Retry()
 		}
 		f := wire.Failure{Message: r.message, Code: r.code.String(), Retry: retry.String(), Reason: r.reason}
+		if r.cause != nil {
+			f.Message = s.clientMessage(r.cause)
+		}
 		if r.retryAfterMillis > 0 {
 			f.RetryAfterMillis = wire.Some(r.retryAfterMillis)
 		}
 		return f
 	case errors.As(err, &over):
-		f := kindFailure(err)
+		f := s.kindFailure(err)
 		f.Reason = over.Reason
 		if over.RetryAfter > 0 {
 			f.RetryAfterMillis = wire.Some(uint64(max(over.RetryAfter/time.Millisecond, 1)))
 		}
 		return f
 	}
-	return kindFailure(err)
+	return s.kindFailure(err)
 }
 
 // kindFailure converts err to its wire form using the mapping in package errcode.
-func kindFailure(err error) wire.Failure {
+func (s *Server) kindFailure(err error) wire.Failure {
 	row := errcode.Of(err).Felix()
 	return wire.Failure{
-		Message: err.Error(), Code: wire.Code(row.Code).String(), Retry: wire.Retry(row.Retry).String(),
+		Message: s.clientMessage(err), Code: wire.Code(row.Code).String(), Retry: wire.Retry(row.Retry).String(),
 		Reason: row.Reason,
 	}
+}
+
+// clientMessage returns the text of err for a client, and logs any details that it withholds.
+func (s *Server) clientMessage(err error) string {
+	if errcode.IsSensitive(err) {
+		s.peerLog.Warn("request failed", zap.Error(err))
+	}
+	return errcode.ClientMessage(err)
 }
 
 // markReadRetryable marks internal and storage errors as safe to retry, because a failed read has no side effects.
@@ -99,10 +118,10 @@ func markReadRetryable(err error) error {
 	}
 	kind := errcode.Of(err)
 	if kind == errcode.Internal {
-		return &requestError{code: wire.CodeInternal, retry: wire.RetryNow, message: err.Error()}
+		return &requestError{code: wire.CodeInternal, retry: wire.RetryNow, cause: err}
 	}
 	if kind == errcode.StorageFailed || kind == errcode.CorruptBatch {
-		return &requestError{code: wire.CodeStorage, retry: wire.RetryNow, message: err.Error()}
+		return &requestError{code: wire.CodeStorage, retry: wire.RetryNow, cause: err}
 	}
 	return err
 }
@@ -110,7 +129,7 @@ func markReadRetryable(err error) error {
 // failure converts err to its wire form for this stream. A client that did not negotiate error codes gets only the
 // message.
 func (st *stream) failure(err error) wire.Failure {
-	f := failureOf(err)
+	f := st.c.s.failureOf(err)
 	if !st.features.Has(wire.FeatureErrorCodes) {
 		return wire.Failure{Message: f.Message}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // authorizeInspect checks that the caller has the node.view permission on the cluster. No other permission implies
@@ -52,7 +53,7 @@ func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error)
 	view.Generation = wire.Some(assignment.Generation)
 	shard, failed := s.opts.Broker.Shard(topic, int32(m.Shard))
 	if failed != nil {
-		view.Phase, view.Reason, view.Detail = "failed", "failed", failed.Error()
+		view.Phase, view.Reason, view.Detail = "failed", "failed", errcode.ClientMessage(failed)
 		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil //nolint:nilerr // the view reports the error
 	}
 	b := shard.Bounds()

@@ -59,6 +59,9 @@ func (c *call) errorCode(err error) int16 {
 	if err == nil {
 		return 0
 	}
+	if errcode.IsSensitive(err) {
+		c.srv.peerLog.Warn("request failed", zap.Error(err))
+	}
 	return c.kindCode(errcode.Of(err))
 }
 
@@ -78,7 +81,7 @@ func (c *call) errorFields(err error) (int16, *string) {
 	if err == nil {
 		return 0, nil
 	}
-	text := err.Error()
+	text := errcode.ClientMessage(err)
 	return c.errorCode(err), &text
 }
 

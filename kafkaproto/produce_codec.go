@@ -123,5 +123,5 @@ func appendRecordErrors(dst []byte, err error, flexible bool) []byte {
 	} else {
 		dst = wire.AppendArrayLen(dst, 0, flexible)
 	}
-	return wire.AppendErrorMessage(dst, err.Error(), flexible)
+	return wire.AppendErrorMessage(dst, errcode.ClientMessage(err), flexible)
 }

@@ -42,6 +42,9 @@ func (e *CorruptionError) Error() string {
 	return fmt.Sprintf("log %s: %s is damaged at byte %d: %s", e.Log, e.File, e.Position, e.Reason)
 }
 
+// FilePath implements errcode.FileError.
+func (e *CorruptionError) FilePath() string { return e.File }
+
 // Kind implements errcode.Kinder.
 func (e *CorruptionError) Kind() errcode.Kind { return errcode.CorruptBatch }
 

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
 	"github.com/felixlog/felix/internal/ids"
@@ -58,9 +59,9 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 	if err != nil {
 		return err
 	}
-	permissions := devmode.Permissions
+	var developer string
 	if n.config.Development {
-		permissions = devmode.TenantPermissions
+		developer = auth.DeveloperPrincipal
 	}
 	server, err := api.New(api.Options{
 		Controller: n.controller, Verifier: n.verifiers.api, TLS: conf, Region: c.Region,
@@ -74,8 +75,8 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,
-			APIURL:      n.apiURL(),
-			Permissions: permissions, TokenTTL: c.TokenTTL,
+			APIURL:    n.apiURL(),
+			Developer: developer, DeveloperPermissions: devmode.TenantPermissions, TokenTTL: c.TokenTTL,
 		},
 		Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})

@@ -136,26 +136,33 @@ func TestAPICreatesAndDeletesStreams(t *testing.T) {
 func TestBootstrapIssuesFirstToken(t *testing.T) {
 	dir := t.TempDir()
 	n := startTestNode(t, dir, "FELIX_BOOTSTRAP_ENABLED=true", "FELIX_BOOTSTRAP_BIND_ADDR=127.0.0.1:0",
-		"FELIX_BOOTSTRAP_TOKEN=s3cret", "FELIX_BOOTSTRAP_DEV_TOKENS=1",
+		"FELIX_BOOTSTRAP_TOKEN=0123456789abcdef", "FELIX_BOOTSTRAP_DEV_TOKENS=1",
 		"FELIX_KAFKA_TLS=false", "FELIX_KAFKA_SASL_PLAIN_USERS=acme:password", "FELIX_EXCHANGE_TOKEN_TTL_SECONDS=60")
 	url := "http://" + n.Addrs().Bootstrap + "/internal/bootstrap/tenants/acme/dev-token"
 	if status, _ := apiCall(t, http.MethodPost, url, `{"principal":"p:a"}`); status != http.StatusUnauthorized {
 		t.Errorf("without the bootstrap token: %d", status)
 	}
 	if status, out := apiCall(t, http.MethodPost, url, `{"principal":"p:a"}`, "X-Felix-Bootstrap-Token",
-		"s3cret"); status != http.StatusNotFound {
+		"0123456789abcdef"); status != http.StatusNotFound {
 		t.Errorf("a tenant without a key: %d %v", status, out)
 	}
 	first := strings.Replace(url, "dev-token", "initialize", 1)
 	status, out := apiCall(t, http.MethodPost, first,
 		`{"display_name":"Acme","initial_admin_principals":["p:a"],"policies":[{"subject":"p:a","object":"namespace:acme/*","action":"ns.manage"}]}`,
-		"X-Felix-Bootstrap-Token", "s3cret")
+		"X-Felix-Bootstrap-Token", "0123456789abcdef")
 	if want := "http://" + n.Addrs().API + "/v1/tenants/acme/.well-known/jwks.json"; status != http.StatusOK ||
 		out["jwks_url"] != want {
 		t.Fatalf("initialize: %d %v, want key set %s", status, out, want)
 	}
+	for _, principal := range []string{"p:misspelled", "p:developer"} {
+		status, _ := apiCall(t, http.MethodPost, url, `{"principal":"`+principal+`"}`,
+			"X-Felix-Bootstrap-Token", "0123456789abcdef")
+		if status != http.StatusForbidden {
+			t.Errorf("token for %s, which has no rules: status %d, want 403", principal, status)
+		}
+	}
 	status, out = apiCall(t, http.MethodPost, url, `{"principal":"p:a","audience":"felix-controlplane"}`,
-		"X-Felix-Bootstrap-Token", "s3cret")
+		"X-Felix-Bootstrap-Token", "0123456789abcdef")
 	if status != http.StatusOK || out["expires_in"] != 60. {
 		t.Fatalf("%d %v", status, out)
 	}
@@ -226,7 +233,7 @@ func TestBootstrapTLSRequiresClientCertificate(t *testing.T) {
 	caFile, _ := writeCertificate(t, ca)
 	certFile, keyFile := writeCertificate(t, ca.Server())
 	settings := []string{
-		"FELIX_BOOTSTRAP_ENABLED=true", "FELIX_BOOTSTRAP_BIND_ADDR=127.0.0.1:0", "FELIX_BOOTSTRAP_TOKEN=s3cret",
+		"FELIX_BOOTSTRAP_ENABLED=true", "FELIX_BOOTSTRAP_BIND_ADDR=127.0.0.1:0", "FELIX_BOOTSTRAP_TOKEN=0123456789abcdef",
 		"FELIX_KAFKA_TLS=false",
 		"FELIX_BOOTSTRAP_TLS_CERT=" + certFile, "FELIX_BOOTSTRAP_TLS_KEY=" + keyFile,
 		"FELIX_BOOTSTRAP_TLS_CLIENT_CA=" + caFile,
@@ -251,7 +258,7 @@ func TestBootstrapTLSRequiresClientCertificate(t *testing.T) {
 			t.Fatal(err)
 		}
 		req.Header.Set("Content-Type", "application/json")
-		req.Header.Set("X-Felix-Bootstrap-Token", "s3cret")
+		req.Header.Set("X-Felix-Bootstrap-Token", "0123456789abcdef")
 		return client.Do(req)
 	}
 	if resp, err := call(); err == nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/felixlog/felix/auth"
@@ -99,7 +100,7 @@ func TestTokenPermissions(t *testing.T) {
 		{"namespace", broker.NamespaceManage, "default", "", true},
 		{"another_namespace", broker.NamespaceManage, "other", "", false},
 		{"tenant", broker.TenantManage, "", "", false},
-		{"group_by_the_stream", broker.GroupConsume, "", "any", true},
+		{"group_by_the_stream", broker.GroupConsume, "", "any", false},
 		{"group_by_its_grant", broker.GroupManage, "", "billing", true},
 		{"group_of_another_name", broker.GroupManage, "", "workers", false},
 		{"no_action", broker.Action(200), "default", "orders", false},
@@ -273,5 +274,19 @@ func TestStaticVerifier(t *testing.T) {
 				t.Errorf("got %+v, want tenant %s and no expiry", id, tt.user)
 			}
 		})
+	}
+}
+
+func TestReadAccessToOneTopicDoesNotAllowJoiningGroups(t *testing.T) {
+	n := startTestNode(t, t.TempDir(), "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_SASL_PLAIN_USERS=static:secret")
+	token := mintToken(t, createTenant(t, n, "acme", 1), auth.Claims{Tenant: "acme"},
+		"stream.subscribe:stream:acme/default/orders")
+	c := newKafkaClient(t, n.Addrs().Kafka, kgo.SASL(plain.Auth{User: "acme", Pass: token}.AsMechanism()))
+	req := kmsg.NewPtrJoinGroupRequest()
+	req.Group, req.ProtocolType, req.SessionTimeoutMillis = "payroll", "consumer", 10_000
+	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
+	resp, err := req.RequestWith(t.Context(), c.SeedBrokers()[0])
+	if err != nil || resp.ErrorCode != kerr.GroupAuthorizationFailed.Code {
+		t.Errorf("JoinGroup = %+v, %v, want GROUP_AUTHORIZATION_FAILED", resp, err)
 	}
 }

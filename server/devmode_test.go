@@ -275,8 +275,10 @@ func TestDevModeAtKeyLimit(t *testing.T) {
 func TestNoCredentialsCreatedOutsideDevMode(t *testing.T) {
 	dir := t.TempDir()
 	n := startTestNode(t, dir, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret")
-	for _, path := range []string{devmode.Files{Dir: filepath.Join(dir, "dev")}.Token(),
-		devmode.Files{Dir: filepath.Join(dir, "dev")}.SigningKey()} {
+	for _, path := range []string{
+		devmode.Files{Dir: filepath.Join(dir, "dev")}.Token(),
+		devmode.Files{Dir: filepath.Join(dir, "dev")}.SigningKey(),
+	} {
 		if _, err := os.Stat(path); !os.IsNotExist(err) {
 			t.Errorf("%s: got %v, want no such file", path, err)
 		}
@@ -325,7 +327,13 @@ func TestDevelopmentBootstrap(t *testing.T) {
 		at.Token+"x"); status != http.StatusUnauthorized {
 		t.Errorf("with a wrong secret: status %d", status)
 	}
-	status, out := apiCall(t, http.MethodPost, url, `{"principal":"p:a"}`, "X-Felix-Bootstrap-Token", at.Token)
+	for _, url := range []string{url, strings.Replace(url, "acme", "default", 1)} {
+		status, _ := apiCall(t, http.MethodPost, url, `{"principal":"p:misspelled"}`, "X-Felix-Bootstrap-Token", at.Token)
+		if status != http.StatusForbidden {
+			t.Errorf("%s for a principal without rules: status %d, want 403", url, status)
+		}
+	}
+	status, out := apiCall(t, http.MethodPost, url, `{"principal":"p:developer"}`, "X-Felix-Bootstrap-Token", at.Token)
 	token, ok := out["felix_token"].(string)
 	if status != http.StatusOK || !ok {
 		t.Fatalf("got %d %v", status, out)

@@ -17,10 +17,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/compat/harness"
-	"github.com/felixlog/felix/internal/testutil"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // suite holds the server and agents that tests share. Each agent has a connected client named "dev". It is read-only
@@ -146,7 +147,7 @@ func (s *server) mintToken(t *testing.T, permissions ...string) string {
 	if bin := os.Getenv("FELIX_BIN"); bin != "" {
 		felixctl = filepath.Join(filepath.Dir(bin), "felixctl")
 	}
-	args := []string{"token", "mint", "--key", s.devFile("signing-key.pem"), "--principal", "p:compat"}
+	args := []string{"token", "mint", "--key", s.devFile("signing-key.pem")}
 	for _, r := range permissions {
 		args = append(args, "--allow", r)
 	}

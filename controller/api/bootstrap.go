@@ -28,7 +28,7 @@ const (
 )
 
 // devToken issues a development token for any principal to a caller that has the bootstrap token. It is an ordinary
-// token signed with the tenant's key. See devPermissions for what it allows.
+// token signed with the tenant's key. It has only the principal's permissions.
 func devToken(c *call) (response, error) {
 	return c.bootstrap("development token minted", c.mintDevToken)
 }
@@ -186,9 +186,16 @@ func (c *call) mintDevToken() (response, error) {
 	if !initialized {
 		return response{}, notFound("tenant %s has no signing key: initialize it first", t.Name)
 	}
-	all, err := c.devPermissions(t.Name, claims.Principal)
-	if err != nil {
-		return response{}, err
+	all := permissionsOf(c.image, t.Name, claims.Principal)
+	if o := &c.server.opts.Bootstrap; claims.Principal == o.Developer {
+		if all, err = o.DeveloperPermissions(t.Name); err != nil {
+			return response{}, err
+		}
+	}
+	if len(all) == 0 {
+		return response{}, newError(http.StatusForbidden, codeForbidden,
+			"principal %s has no permissions in tenant %s: check the name, or add an access rule",
+			truncate(claims.Principal), t.Name)
 	}
 	if claims.Permissions = n.apply(auth.Expand(all)); len(claims.Permissions) == 0 {
 		return response{}, newError(http.StatusForbidden, codeForbidden,

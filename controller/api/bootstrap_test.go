@@ -31,12 +31,12 @@ const devTokenPath = "/internal/bootstrap/tenants/acme/dev-token"
 func TestDevTokenRouteAvailability(t *testing.T) {
 	off := newFixture(t, func(o *Options) { o.Bootstrap.DevTokens = false })
 	for _, secret := range []string{"", "secret", "wrong"} {
-		if res := off.bootstrap(devTokenPath, secret, `{"principal":"p:a"}`); res.status != http.StatusNotFound {
+		if res := off.bootstrap(devTokenPath, secret, `{"principal":"p:dev"}`); res.status != http.StatusNotFound {
 			t.Errorf("dev tokens disabled: got %s, want 404", res)
 		}
 	}
 	on := newFixture(t)
-	on.expect(http.StatusNotFound, http.MethodPost, devTokenPath, on.operatorToken(), `{"principal":"p:a"}`)
+	on.expect(http.StatusNotFound, http.MethodPost, devTokenPath, on.operatorToken(), `{"principal":"p:dev"}`)
 	req := newRequest(http.MethodGet, "/v1/system/live", "", "")
 	if res := on.sendTo(on.s.httpBootstrap.Handler, req); res.status != http.StatusNotFound {
 		t.Errorf("API route on the bootstrap listener: got %s, want 404", res)
@@ -63,7 +63,7 @@ func TestBootstrapAuthentication(t *testing.T) {
 			outcome = outcomeOK
 		}
 		before := r.counter("felix_bootstrap_attempts_total", outcome, c.reason)
-		res := r.bootstrap(devTokenPath, c.secret, `{"principal":"p:a"}`)
+		res := r.bootstrap(devTokenPath, c.secret, `{"principal":"p:dev"}`)
 		if res.status != c.status {
 			t.Errorf("token %q: %s, want %d", c.secret, res, c.status)
 		}
@@ -74,20 +74,20 @@ func TestBootstrapAuthentication(t *testing.T) {
 			t.Errorf("response leaks a secret: %s", res)
 		}
 	}
-	twice := newRequest(http.MethodPost, devTokenPath, "", `{"principal":"p:a"}`)
+	twice := newRequest(http.MethodPost, devTokenPath, "", `{"principal":"p:dev"}`)
 	twice.Header[bootstrapHeader] = []string{"secret", "secret"}
 	if res := r.sendTo(r.s.httpBootstrap.Handler, twice); res.status != http.StatusUnauthorized {
 		t.Errorf("two tokens: %s", res)
 	}
 	none := newFixture(t, func(o *Options) { o.Bootstrap.Token, o.Bootstrap.Previous = "", "" })
-	if res := none.bootstrap(devTokenPath, "", `{"principal":"p:a"}`); res.status != http.StatusUnauthorized {
+	if res := none.bootstrap(devTokenPath, "", `{"principal":"p:dev"}`); res.status != http.StatusUnauthorized {
 		t.Errorf("no token is configured: %s", res)
 	}
 }
 
 func TestDevToken(t *testing.T) {
 	r := newFixture(t, func(o *Options) { o.Bootstrap.TokenTTL = 10 * time.Minute })
-	res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:alice","audience":"felix-controlplane"}`)
+	res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:dev","audience":"felix-controlplane"}`)
 	if res.status != http.StatusOK || res.body["token_type"] != "Bearer" || res.body["expires_in"] != 600. ||
 		len(res.body) != 3 {
 		t.Fatalf("got %s", res)
@@ -97,7 +97,7 @@ func TestDevToken(t *testing.T) {
 	r.expect(http.StatusOK, http.MethodGet, "/v1/nodes", token, "")
 	r.expect(http.StatusForbidden, http.MethodGet, "/v1/tenants", token, "")
 	unverified, err := auth.ParseUnverified(token)
-	if err != nil || unverified.Principal != "p:alice" || unverified.Tenant != acme ||
+	if err != nil || unverified.Principal != "p:dev" || unverified.Tenant != acme ||
 		!unverified.Expires.Equal(startTime.Add(10*time.Minute)) {
 		t.Errorf("%+v, %v", unverified, err)
 	}
@@ -105,7 +105,7 @@ func TestDevToken(t *testing.T) {
 	r.expect(http.StatusUnauthorized, http.MethodGet, nsPath+"/streams", token, "")
 	r.now = startTime
 
-	broker, _ := r.bootstrap(devTokenPath, "secret", `{"principal":"p:alice"}`).body["felix_token"].(string)
+	broker, _ := r.bootstrap(devTokenPath, "secret", `{"principal":"p:dev"}`).body["felix_token"].(string)
 	if unverified, err := auth.ParseUnverified(broker); err != nil || unverified.Audience != auth.AudienceBroker {
 		t.Errorf("%+v, %v", unverified, err)
 	}
@@ -115,18 +115,18 @@ func TestDevToken(t *testing.T) {
 		path, body string
 		status     int
 	}{
-		{"/internal/bootstrap/tenants/nobody/dev-token", `{"principal":"p:a"}`, http.StatusNotFound},
-		{"/internal/bootstrap/tenants/bare/dev-token", `{"principal":"p:a"}`, http.StatusNotFound},
+		{"/internal/bootstrap/tenants/nobody/dev-token", `{"principal":"p:dev"}`, http.StatusNotFound},
+		{"/internal/bootstrap/tenants/bare/dev-token", `{"principal":"p:dev"}`, http.StatusNotFound},
 		{devTokenPath, `{}`, http.StatusBadRequest},
 		{devTokenPath, `{"principal":""}`, http.StatusBadRequest},
-		{devTokenPath, `{"principal":"p:a","audience":"other"}`, http.StatusBadRequest},
-		{devTokenPath, `{"principal":"p:a","permissions":[]}`, http.StatusBadRequest},
-		{devTokenPath, `{"principal":"p:a","permissions":["x"],"requested":["stream.publish"]}`, http.StatusBadRequest},
-		{devTokenPath, `{"principal":"p:a","permissions":["x"],"requested":[],"resources":[]}`, http.StatusBadRequest},
-		{devTokenPath, `{"principal":"p:a","requested":"stream.publish"}`, http.StatusBadRequest},
-		{devTokenPath, `{"principal":"p:a","requested":[]}`, http.StatusForbidden},
+		{devTokenPath, `{"principal":"p:dev","audience":"other"}`, http.StatusBadRequest},
+		{devTokenPath, `{"principal":"p:dev","permissions":[]}`, http.StatusBadRequest},
+		{devTokenPath, `{"principal":"p:dev","permissions":["x"],"requested":["stream.publish"]}`, http.StatusBadRequest},
+		{devTokenPath, `{"principal":"p:dev","permissions":["x"],"requested":[],"resources":[]}`, http.StatusBadRequest},
+		{devTokenPath, `{"principal":"p:dev","requested":"stream.publish"}`, http.StatusBadRequest},
+		{devTokenPath, `{"principal":"p:dev","requested":[]}`, http.StatusForbidden},
 		{
-			devTokenPath, `{"principal":"p:a","resources":["stream:other/ns/s","stream:acme/ns/s/*"]}`,
+			devTokenPath, `{"principal":"p:dev","resources":["stream:other/ns/s","stream:acme/ns/s/*"]}`,
 			http.StatusForbidden,
 		},
 	} {
@@ -313,7 +313,11 @@ func TestDevTokenFollowsRBACRules(t *testing.T) {
 	r.expect(200, "GET", "/v1/nodes", bob, "")
 	r.expect(403, "POST", "/v1/tenants/acme/namespaces", bob, `{"namespace":"n2"}`)
 	token("p:carol", 403) // her role has no policies
-	r.expect(201, "POST", "/v1/tenants/acme/namespaces", token("p:dave", 200), `{"namespace":"n2"}`)
+	token("p:dave", 403)  // no rule mentions him
+	r.propose(cluster.DeletePolicy{
+		Policy: cluster.Policy{Tenant: acme, Subject: "p:alice", Object: "stream:acme/ns/a", Action: "stream.manage"},
+	})
+	token("p:alice", 403) // her last rule was removed
 
 	// If the permissions do not fit in a token, the request must restrict them.
 	for i := range 600 {
@@ -331,8 +335,8 @@ func TestDevTokenFollowsRBACRules(t *testing.T) {
 	// Deleting a rule affects the next token issued.
 	r.propose(cluster.DeleteGrouping{Grouping: cluster.Grouping{Tenant: acme, User: "role:lead", Role: "role:see"}})
 	r.expect(403, "GET", "/v1/nodes", token("p:bob", 200), "")
-	if perms, hasRules := permissionsOf(r.c.Image(), acme, "p:new", "role:lead"); !hasRules || len(perms) != 1 ||
+	if perms := permissionsOf(r.c.Image(), acme, "p:new", "role:lead"); len(perms) != 1 ||
 		!cmp.Equal(perms[0].String(), "ns.manage:namespace:acme/ns") {
-		t.Errorf("permissions through a group: %v, %t", perms, hasRules)
+		t.Errorf("permissions through a group: %v", perms)
 	}
 }

@@ -89,7 +89,7 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 		Controller: r.c, Verifier: verifier, Registerer: r.registry, Now: func() time.Time { return r.now },
 		Bootstrap: BootstrapOptions{
 			Token: "secret", Previous: "old secret",
-			DevTokens: true, Permissions: func(tenant string) ([]auth.Permission, error) {
+			DevTokens: true, Developer: "p:dev", DeveloperPermissions: func(tenant string) ([]auth.Permission, error) {
 				return auth.ParsePermissions([]string{"tenant.manage:tenant:" + tenant, "node.view:cluster:*"})
 			},
 		},

@@ -70,9 +70,10 @@ type BootstrapOptions struct {
 	APIURL string
 	// DevTokens enables the endpoint that issues tokens for any principal.
 	DevTokens bool
-	// Permissions returns the development token permissions of a principal that has no access rules. It is required
-	// if DevTokens is set.
-	Permissions func(tenant string) ([]auth.Permission, error)
+	// Developer, if set, is a built-in principal whose development tokens carry DeveloperPermissions. All other
+	// principals get only the permissions that their access rules grant.
+	Developer            string
+	DeveloperPermissions func(tenant string) ([]auth.Permission, error)
 	// TokenTTL is the lifetime of a development token. The default is 15 minutes.
 	TokenTTL time.Duration
 }
@@ -106,8 +107,8 @@ func (o Options) validate() error {
 		return errors.New("api: Controller is required")
 	case o.Verifier == nil:
 		return errors.New("api: Verifier is required")
-	case o.Bootstrap.DevTokens && o.Bootstrap.Permissions == nil:
-		return errors.New("api: Bootstrap.DevTokens requires Bootstrap.Permissions")
+	case o.Bootstrap.Developer != "" && o.Bootstrap.DeveloperPermissions == nil:
+		return errors.New("api: Bootstrap.Developer requires Bootstrap.DeveloperPermissions")
 	case o.Bootstrap.Token == "" && o.Bootstrap.Previous != "":
 		return errors.New("api: Bootstrap.Previous requires Bootstrap.Token")
 	}

@@ -44,7 +44,7 @@ func TestDevTokenPermissionFilter(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:a",`+c.body+`}`)
+			res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:dev",`+c.body+`}`)
 			token, _ := res.body["felix_token"].(string)
 			unverified, err := auth.ParseUnverified(token)
 			if err != nil {

@@ -223,16 +223,10 @@ func deleteGrouping(c *call) (response, error) {
 }
 
 // permissionsOf returns the unexpanded permissions that policies grant to a principal, its groups and their roles.
-// hasRules reports whether any policy or grouping mentions the principal or one of the groups.
-func permissionsOf(
-	m *cluster.Image, tenant, principal string, groups ...string,
-) (perms []auth.Permission, hasRules bool) {
-	subjects := m.SubjectsOf(tenant, principal, groups...)
-	hasRules = len(subjects) > 1+len(groups)
+func permissionsOf(m *cluster.Image, tenant, principal string, groups ...string) (perms []auth.Permission) {
 	seen := map[auth.Permission]bool{}
-	for _, s := range subjects {
+	for _, s := range m.SubjectsOf(tenant, principal, groups...) {
 		for p := range m.PoliciesOf(tenant, s) {
-			hasRules = true
 			perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
 			if err == nil && !seen[perm] {
 				seen[perm] = true
@@ -240,15 +234,5 @@ func permissionsOf(
 			}
 		}
 	}
-	return perms, hasRules
-}
-
-// devPermissions returns the most that a development token for principal may allow: its RBAC permissions, or
-// BootstrapOptions.Permissions if it has no rules. The fallback is not an escalation, because the caller can choose
-// any principal.
-func (c *call) devPermissions(tenant, principal string) ([]auth.Permission, error) {
-	if perms, hasRules := permissionsOf(c.image, tenant, principal); hasRules {
-		return perms, nil
-	}
-	return c.server.opts.Bootstrap.Permissions(tenant)
+	return perms
 }

@@ -283,7 +283,7 @@ func TestOptionsValidation(t *testing.T) {
 		"no_controller":              func(o *Options) { o.Controller = nil },
 		"no_verifier":                func(o *Options) { o.Verifier = nil },
 		"previous_token_alone":       func(o *Options) { o.Bootstrap = BootstrapOptions{Previous: "x"} },
-		"tokens_without_permissions": func(o *Options) { o.Bootstrap.Permissions = nil },
+		"tokens_without_permissions": func(o *Options) { o.Bootstrap.DeveloperPermissions = nil },
 	} {
 		bad := good
 		change(&bad)

@@ -62,7 +62,8 @@ func apiSettings() []setting {
 		},
 		{
 			Env: "FELIX_BOOTSTRAP_TOKEN", Kind: "text", Default: "", Secret: true, DisablesDevMode: true,
-			Doc:  "Shared secret that bootstrap requests must send in the `X-Felix-Bootstrap-Token` header.",
+			Doc: "Shared secret that bootstrap requests must send in the `X-Felix-Bootstrap-Token` header. " +
+				"It must have at least 16 characters.",
 			bind: func(c *Config) binding { return bindString(&c.API.BootstrapToken) },
 		},
 		{
@@ -72,7 +73,7 @@ func apiSettings() []setting {
 		},
 		{
 			Env: "FELIX_BOOTSTRAP_DEV_TOKENS", Kind: "bool", Default: "false", Insecure: true, DisablesDevMode: true,
-			Doc: "Let holders of the bootstrap token issue full-access tokens for any principal, for development. " +
+			Doc: "Let holders of the bootstrap token issue tokens for any principal, for development. " +
 				"Requires a loopback bootstrap address.",
 			bind: func(c *Config) binding { return bindBool(&c.API.DevTokens) },
 		},
@@ -95,12 +96,23 @@ func apiSettings() []setting {
 	}
 }
 
+// minBootstrapTokenLength keeps the bootstrap token from being guessed.
+const minBootstrapTokenLength = 16
+
 // validate rejects incomplete or insecure bootstrap settings and an empty region.
 func (c *APIConfig) validate(allowInsecure bool) []error {
 	var errs errorList
 	if c.BootstrapToken == "" && c.BootstrapPrevious != "" {
 		errs.addf("FELIX_BOOTSTRAP_TOKEN_PREVIOUS requires FELIX_BOOTSTRAP_TOKEN")
 	}
+	checkLength := func(name, token string) {
+		if token != "" && len(token) < minBootstrapTokenLength {
+			errs.addf("%s is too short: use at least %d characters, for example from `openssl rand -hex 16`",
+				name, minBootstrapTokenLength)
+		}
+	}
+	checkLength("FELIX_BOOTSTRAP_TOKEN", c.BootstrapToken)
+	checkLength("FELIX_BOOTSTRAP_TOKEN_PREVIOUS", c.BootstrapPrevious)
 	if c.Bootstrap && c.BootstrapToken == "" {
 		errs.addf("FELIX_BOOTSTRAP_ENABLED requires FELIX_BOOTSTRAP_TOKEN")
 	}

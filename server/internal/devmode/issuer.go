@@ -21,7 +21,7 @@ const (
 	// renewCheckInterval is how often the issuer checks whether tokens need renewal. It is also the retry delay.
 	renewCheckInterval = time.Minute
 	// principal is the subject of development tokens.
-	principal = "p:developer"
+	principal = auth.DeveloperPrincipal
 )
 
 // Issuer writes the development tokens and renews them before they expire.
@@ -106,8 +106,10 @@ func (d *Issuer) Mint(ctx context.Context) error {
 		return err
 	}
 	now := d.now()
-	for audience, path := range map[string]string{auth.AudienceBroker: d.files.Token(),
-		auth.AudienceControlPlane: d.files.APIToken()} {
+	for audience, path := range map[string]string{
+		auth.AudienceBroker:       d.files.Token(),
+		auth.AudienceControlPlane: d.files.APIToken(),
+	} {
 		token, err := auth.Mint(auth.Claims{
 			Tenant: d.tenant, Principal: principal, Audience: audience, Permissions: permissions,
 			Issued: now, Expires: now.Add(TokenLifetime),

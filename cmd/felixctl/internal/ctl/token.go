@@ -142,12 +142,12 @@ func (a *app) tokenMintCommand() *cobra.Command {
 		Use: "mint", Short: "Create a token for a development node",
 		Long: `Create and print a token for a development node (the single-node profile).
 
-For the tenant "default", the token is signed locally with the key in the node's data directory. It grants
-full access to the tenant unless you list permissions with --allow, for example
-stream.publish:stream:default/shop/orders.
+The default principal, p:developer, has full access to the tenant. Any other principal gets only the
+permissions that its access rules (felixctl rbac) grant. --allow restricts the token to the listed permissions.
 
-For any other tenant, the node must be running. It issues the token and chooses the lifetime. If the
-tenant's access rules (felixctl rbac) mention the principal, the token has only those permissions.
+In the tenant "default", a token for p:developer or with --allow is signed locally with the key in the
+node's data directory, without consulting access rules. All other tokens are issued by the running node,
+which chooses their lifetime.
 
 In production, get tokens from the bootstrap listener. See docs/reference/control-api.md.`,
 		Example: "  felixctl token mint --ttl 8h\n  felixctl token mint --audience controlplane\n" +
@@ -156,11 +156,11 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 		Args: cli.NoArgs,
 	}
 	mint.Flags().StringVar(&key, "key", developmentKeyFile, "PEM `file` containing the signing key")
-	mint.Flags().StringVar(&principal, "principal", "p:developer", "principal that the token identifies")
+	mint.Flags().StringVar(&principal, "principal", auth.DeveloperPrincipal, "principal that the token identifies")
 	mint.Flags().StringVar(&audience, "audience", "broker",
 		"token `audience`: broker for the client listeners, or controlplane for the control API")
 	mint.Flags().StringArrayVar(&permissions, "allow", nil, "grant this `action:object` permission (repeatable)")
-	mint.Flags().DurationVar(&ttl, "ttl", time.Hour, "token lifetime, at most 720h; only for the tenant \"default\"")
+	mint.Flags().DurationVar(&ttl, "ttl", time.Hour, "token lifetime, at most 720h; only for locally signed tokens")
 	cli.CompleteFlag(mint, "audience", "broker", "controlplane")
 	mint.RunE = func(cmd *cobra.Command, _ []string) error {
 		claims := auth.Claims{Tenant: cmp.Or(a.Tenant, cli.DevelopmentTenant), Principal: principal, Issued: time.Now()}
@@ -172,6 +172,9 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 		default:
 			return cli.UsageErrorf("invalid --audience %q: must be broker or controlplane", audience)
 		}
+		if principal == "" {
+			return cli.UsageErrorf("--principal must not be empty")
+		}
 		if ttl < time.Second || ttl > maxTokenTTL {
 			return cli.UsageErrorf("invalid --ttl %s: must be between 1s and %s", ttl, maxTokenTTL)
 		}
@@ -182,10 +185,9 @@ In production, get tokens from the bootstrap listener. See docs/reference/contro
 				return cli.UsageErrorf("--allow: %w%s", err, cli.ActionsHint(action))
 			}
 		}
-		if claims.Tenant != cli.DevelopmentTenant {
+		if claims.Tenant != cli.DevelopmentTenant || principal != auth.DeveloperPrincipal && len(permissions) == 0 {
 			if cmd.Flags().Changed("ttl") {
-				return cli.UsageErrorf("--ttl applies only to tenant %q: "+
-					"for other tenants the node decides the lifetime", cli.DevelopmentTenant)
+				return cli.UsageErrorf("--ttl does not apply to this token: the node decides the lifetime")
 			}
 			token, err := a.requestDevToken(cmd.Context(), filepath.Dir(key), claims, permissions)
 			if err != nil {

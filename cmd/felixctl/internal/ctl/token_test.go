@@ -188,8 +188,8 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", in("sub", "orders", "-n", "shop", "--exit"), "tea\n")
 	expectRun(t, cli.ExitRejected, "", in("tenant", "ls")) // the token has no cluster-wide permissions
 
-	u, err := auth.ParseUnverified(mint("--principal", "p:reader", "--allow", "stream.subscribe:stream:acme/shop/orders"))
-	if err != nil || u.Principal != "p:reader" || len(u.Permissions) != 1 ||
+	u, err := auth.ParseUnverified(mint("--allow", "stream.subscribe:stream:acme/shop/orders"))
+	if err != nil || u.Principal != auth.DeveloperPrincipal || len(u.Permissions) != 1 ||
 		u.Permissions[0] != "stream.subscribe:stream:acme/shop/orders" {
 		t.Errorf("got %+v, %v", u, err)
 	}
@@ -206,4 +206,9 @@ func TestTokenMintForOtherTenant(t *testing.T) {
 	}
 	expectRun(t, cli.ExitUnreachable, "", []string{"token", "mint", key, "--tenant", "acme"}, "is not running",
 		"felix serve")
+}
+
+func TestTokenMintRejectsPrincipalWithoutRules(t *testing.T) {
+	key := "--key=" + filepath.Join(newServer(t).devDir(), "signing-key.pem")
+	expectRun(t, cli.ExitRejected, "", []string{"token", "mint", key, "--principal", "p:misspelled"}, "has no permissions")
 }

@@ -1,0 +1,41 @@
+package errcode
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+	"syscall"
+)
+
+// FileError is implemented by errors whose text names a file on the server.
+type FileError interface {
+	error
+	FilePath() string
+}
+
+// IsSensitive reports whether the text of err may contain server file paths. Such an error belongs in the server log,
+// and clients get only its ClientMessage.
+func IsSensitive(err error) bool {
+	if _, constant := err.(*Error); constant { //nolint:errorlint // a wrapper may add a path to the constant text
+		return false
+	}
+	kind := Of(err)
+	return kind == Internal || kind == StorageFailed ||
+		errors.As(err, new(*fs.PathError)) || errors.As(err, new(*os.LinkError)) || errors.As(err, new(FileError))
+}
+
+// ClientMessage returns the text to send to a client for err, which must not be nil. A sensitive error is reduced to
+// its cause, such as "no space left on device".
+func ClientMessage(err error) string {
+	if !IsSensitive(err) {
+		return err.Error()
+	}
+	cause := strings.ReplaceAll(Of(err).String(), "_", " ")
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		cause = errno.Error()
+	} else if sentinel, ok := errors.AsType[*Error](err); ok {
+		cause = sentinel.text
+	}
+	return "server error (" + cause + "); see the server log for details"
+}
