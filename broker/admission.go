@@ -109,12 +109,12 @@ func (j *publishJob) Write() {
 	case err != nil:
 		p.finish(err)
 	case p.mode != OnCommit || !s.Durable():
-		s.replica.Commit(false)
+		s.Term().Commit(false)
 		p.finish(p.sequenceError())
-	case s.replica.ReadLimit() >= res.Next:
+	case s.Term().ReadLimit() >= res.Next:
 		p.finish(p.sequenceError())
 	default:
-		s.replica.Commit(false)
+		s.Term().Commit(false)
 		p.awaitCommit(res.Next)
 	}
 }
@@ -149,7 +149,7 @@ type produceJob struct {
 // Write appends the batch and wakes the waiting caller.
 func (j *produceJob) Write() {
 	var err error
-	j.res, err = j.shard.replica.Append(j.in)
+	j.res, err = j.shard.Term().Append(j.in)
 	j.done <- err
 }
 
@@ -162,11 +162,11 @@ func (j *produceJob) Reject(reason admission.Status) {
 func (*produceJob) ChargeQuota() time.Duration { return 0 }
 
 // appendScheduled writes a validated Kafka batch through the scheduler and waits for the write. Besides the errors of
-// replica.Replica.Append, it can return *OverloadError or ErrDraining, which mean that nothing was written.
+// replica.Term.Append, it can return *OverloadError or ErrDraining, which mean that nothing was written.
 func (s *Shard) appendScheduled(in log.AppendInput) (log.AppendResult, error) {
 	if s.b.scheduler.TryBegin(&s.queue) {
 		defer s.b.scheduler.End(&s.queue)
-		return s.replica.Append(in)
+		return s.Term().Append(in)
 	}
 	j := s.b.produceJobs.Get().(*produceJob)
 	j.shard, j.in = s, in

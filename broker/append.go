@@ -78,8 +78,8 @@ func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 }
 
 // Commit starts a sync of the appended records if the sync mode requires one to commit them. If now is set, the sync
-// runs on the calling goroutine. See replica.Replica.Commit.
-func (s *Shard) Commit(now bool) { s.replica.Commit(now) }
+// runs on the calling goroutine. See replica.Term.Commit.
+func (s *Shard) Commit(now bool) { s.Term().Commit(now) }
 
 func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	topic := s.topic.Load()
@@ -124,7 +124,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	if !in.DeferCommit {
-		s.replica.Commit(false)
+		s.Term().Commit(false)
 	}
 	out := AppendResult{
 		Base: res.Base, Next: res.Next, AppendTime: -1, Records: h.RecordCount, Duplicate: res.Duplicate,

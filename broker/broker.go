@@ -191,6 +191,20 @@ func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
 	return s, b.reconcileOpened(t)
 }
 
+// Term returns this node's leadership of a shard, opening the shard if necessary. Its errors are those of Shard. Use
+// it for projection.Options.Term.
+func (b *Broker) Term(id ids.ShardID) (*replica.Term, error) {
+	t := b.Image().TopicByID(id.Topic)
+	if t == nil {
+		return nil, ErrUnknownShard
+	}
+	s, err := b.Shard(t, id.Partition)
+	if err != nil {
+		return nil, err
+	}
+	return s.Term(), nil
+}
+
 // ShardIfOpen returns the shard if it is already open, and nil otherwise.
 func (b *Broker) ShardIfOpen(t *cluster.Topic, partition int32) *Shard {
 	return b.registry.get(ids.ShardID{Topic: t.ID, Partition: partition})

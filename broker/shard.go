@@ -74,59 +74,38 @@ func (s *Shard) RequireDurable() error {
 	return nil
 }
 
-// Bounds is a snapshot of a shard's offsets: Start <= LastStable <= HighWatermark <= End.
-type Bounds struct {
-	Start         ids.Offset // log start offset
-	LastStable    ids.Offset // last stable offset; equals the high watermark without transactions
-	HighWatermark ids.Offset
-	End           ids.Offset // log end offset
-	Epoch         ids.LeaderEpoch
-}
+// Bounds is a snapshot of a shard's offsets. See replica.Bounds.
+type Bounds = replica.Bounds
+
+// Term returns this node's leadership of the shard. Appends through it bypass validation, quotas and the publish queue.
+func (s *Shard) Term() *replica.Term { return s.replica.Term() }
 
 // CheckEpoch validates a client's leader epoch (KIP-320). It fails with FencedEpoch if known is older than the
 // current epoch and with UnknownEpoch if it is newer. NoEpoch always passes.
 func (s *Shard) CheckEpoch(known ids.LeaderEpoch) error { return s.replica.CheckEpoch(known) }
 
 // Wait registers w to be notified when the high watermark reaches w.Until. It returns false, nil if that has already
-// happened. See replica.Replica.Wait.
+// happened. See replica.Term.Await.
 //
 // w.Notify runs without locks on the goroutine that advanced the high watermark, and may call Read, Bounds, Wait and
 // CancelWait. On an ephemeral shard, the next publish is not appended until all Notify calls have returned. A reader
 // that reads inside Notify therefore misses no records, however small the ring is.
-func (s *Shard) Wait(w *Waiter) (waiting bool, err error) { return s.replica.Wait(w) }
+func (s *Shard) Wait(w *Waiter) (waiting bool, err error) { return s.Term().Await(w) }
 
 // CancelWait unregisters w. It returns false if w.Notify has run or is about to.
-func (s *Shard) CancelWait(w *Waiter) bool { return s.replica.CancelWait(w) }
+func (s *Shard) CancelWait(w *Waiter) bool { return s.Term().CancelWait(w) }
 
-// Bounds returns the shard's current offsets without locking. The high watermark is read first, so it may be slightly
-// stale but never exceeds the log end offset.
-func (s *Shard) Bounds() Bounds {
-	limit := s.replica.ReadLimit()
-	b := s.store.Bounds()
-	limit = max(limit, b.Start)
-	return Bounds{Start: b.Start, LastStable: limit, HighWatermark: limit, End: b.End, Epoch: s.replica.Epoch()}
-}
+// Bounds returns the shard's offsets without locking.
+func (s *Shard) Bounds() Bounds { return s.Term().Bounds() }
 
-// Read appends whole batches to dst, starting with the batch that contains or follows offset from and stopping at the
-// high watermark or maxBytes. If firstWhole is set, the first batch may exceed maxBytes. Read also returns the number
-// of bytes added, which is 0 at or above the high watermark.
-//
-// It returns an *errcode.RangeError if from is outside the log, and may fail with CorruptBatch or StorageFailed. The
-// caller must release every chunk, even after an error.
+// Read appends committed batches to dst. See replica.Term.Read.
 func (s *Shard) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	b := s.Bounds()
-	if from < b.Start || from > b.End {
-		return dst, 0, &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
-	}
-	if from >= b.HighWatermark {
-		return dst, 0, nil
-	}
-	return s.store.Read(from, b.HighWatermark, maxBytes, firstWhole, dst)
+	return s.Term().Read(from, maxBytes, firstWhole, dst)
 }
 
 // Available estimates how many bytes Read would return, up to limit, without reading from disk.
 func (s *Shard) Available(from ids.Offset, limit int) int {
-	hw := s.replica.ReadLimit()
+	hw := s.Term().ReadLimit()
 	if from >= hw {
 		return 0
 	}
@@ -135,12 +114,12 @@ func (s *Shard) Available(from ids.Offset, limit int) int {
 
 // OffsetForTime finds the first record below the high watermark whose timestamp is ts milliseconds or later.
 func (s *Shard) OffsetForTime(_ context.Context, ts int64) (TimeOffset, bool, error) {
-	return s.store.OffsetForTime(ts, s.replica.ReadLimit())
+	return s.store.OffsetForTime(ts, s.Term().ReadLimit())
 }
 
 // MaxTimestamp finds the record with the largest timestamp below the high watermark (KIP-734).
 func (s *Shard) MaxTimestamp(_ context.Context) (TimeOffset, bool, error) {
-	return s.store.MaxTimestamp(s.replica.ReadLimit())
+	return s.store.MaxTimestamp(s.Term().ReadLimit())
 }
 
 // EpochAt returns the leader epoch of the record at off, or NoEpoch if it is unknown.
@@ -175,7 +154,7 @@ func (s *Shard) DeleteRecords(_ context.Context, to ids.Offset) (ids.Offset, err
 		return 0, &errcode.RangeError{Requested: int64(to), Start: int64(b.Start), End: int64(b.HighWatermark)}
 	}
 	if to > b.Start {
-		if err := s.replica.AdvanceStart(to); err != nil {
+		if err := s.Term().AdvanceStart(to); err != nil {
 			return 0, err
 		}
 	}

@@ -21,12 +21,14 @@ type machine struct {
 	role   role
 	epoch  ids.LeaderEpoch // latest known leader epoch; never decreases
 	leader ids.BrokerID    // leader for epoch, or NoBroker if unknown
+	ceded  bool            // another broker has been the leader at epoch
 
 	// commitOnSync makes records count toward the quorum when they are synced instead of when they are written.
 	commitOnSync bool
 	// quorum is the number of members that must store a record to commit it.
 	quorum  int
 	members []progress // the replica set, self included
+	round   int64      // number of the latest leadership confirmation
 
 	logEnd        ids.Offset // end of the locally written records
 	durableEnd    ids.Offset // end of the locally synced records; <= logEnd
@@ -42,10 +44,13 @@ func (m *machine) init(start, end, durable ids.Offset) {
 	m.maybeAdvanceHighWatermark()
 }
 
-// becomeLeader makes this replica the leader at epoch. It returns false if epoch is stale.
+// becomeLeader makes this replica the leader at epoch. It returns false if epoch is stale or has another leader.
 func (m *machine) becomeLeader(epoch ids.LeaderEpoch, set []ids.BrokerID, quorum int) bool {
-	if epoch < m.epoch {
+	if epoch < m.epoch || epoch == m.epoch && m.ceded {
 		return false
+	}
+	if epoch > m.epoch {
+		m.members, m.ceded = nil, false // followers may have truncated their logs since they last reported
 	}
 	m.epoch, m.leader = epoch, m.self
 	if m.role != roleStopped {
@@ -72,6 +77,7 @@ func (m *machine) resign(epoch ids.LeaderEpoch, leader ids.BrokerID) bool {
 	if epoch < m.epoch {
 		return false
 	}
+	m.ceded = m.ceded && epoch == m.epoch || leader != ids.NoBroker
 	m.epoch, m.leader = epoch, leader
 	if m.role == roleLeader {
 		m.role = roleIdle
@@ -89,6 +95,48 @@ func (m *machine) onAppend(end ids.Offset) {
 func (m *machine) onSync(end ids.Offset) {
 	m.durableEnd = max(m.durableEnd, min(end, m.logEnd))
 	m.maybeAdvanceHighWatermark()
+}
+
+// onAck records a follower's progress in the current epoch.
+func (m *machine) onAck(a Ack) {
+	if a.Epoch != m.epoch || a.Stored > m.logEnd || a.Round > m.round {
+		return
+	}
+	for i := range m.members {
+		if p := &m.members[i]; p.broker == a.Follower {
+			p.match, p.round = max(p.match, a.Stored), max(p.round, a.Round)
+		}
+	}
+	m.maybeAdvanceHighWatermark()
+}
+
+// startRound starts a leadership confirmation and returns its number.
+func (m *machine) startRound() int64 {
+	m.round++
+	m.maybeAdvanceHighWatermark() // records the leader's own acknowledgement
+	return m.round
+}
+
+// storedEnd returns the end of the records that count as stored on this replica.
+func (m *machine) storedEnd() ids.Offset {
+	if m.commitOnSync || m.role == roleStopped {
+		return m.durableEnd
+	}
+	return m.logEnd
+}
+
+// reached returns the highest Waiter.Until that is satisfied at level.
+func (m *machine) reached(level Level) ids.Offset {
+	switch level {
+	case Committed:
+		return m.readLimit()
+	case Local:
+		return m.storedEnd()
+	case levelConfirmed:
+		return ids.Offset(confirmedRound(m.members, m.quorum))
+	default:
+		return min(m.readLimit(), committedOffset(m.members, int(level)))
+	}
 }
 
 // onStartAdvanced raises the high watermark to at least the new log start offset.
@@ -126,19 +174,15 @@ func (m *machine) notLeader() error {
 // maybeAdvanceHighWatermark updates the local replica's progress. On the leader it then advances the high watermark
 // to the offset stored by a quorum.
 func (m *machine) maybeAdvanceHighWatermark() {
-	match := m.logEnd
-	if m.commitOnSync {
-		match = m.durableEnd
-	}
 	for i := range m.members {
 		if m.members[i].broker == m.self {
-			m.members[i].match = max(m.members[i].match, match)
+			m.members[i].match, m.members[i].round = m.storedEnd(), m.round
 		}
 	}
 	if m.role != roleLeader {
 		return
 	}
-	if mark := committedOffset(m.members, m.quorum); mark > m.highWatermark {
+	if mark := min(committedOffset(m.members, m.quorum), m.storedEnd()); mark > m.highWatermark {
 		m.highWatermark = mark
 	}
 	if err := invariant.Check(m.highWatermark <= m.logEnd, "high watermark <= log end offset"); err != nil {

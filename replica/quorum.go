@@ -29,5 +29,15 @@ func committedOffset(set []progress, quorum int) ids.Offset {
 // progress is the leader's view of how much of the log one replica has stored.
 type progress struct {
 	broker ids.BrokerID
-	match  ids.Offset // the replica has stored every record below this offset; never decreases
+	match  ids.Offset // the replica has stored every record below this offset; never decreases within an epoch
+	round  int64      // latest confirmation round that the replica has acknowledged
+}
+
+// confirmedRound returns the highest round that at least quorum members have acknowledged.
+func confirmedRound(set []progress, quorum int) int64 {
+	rounds := make([]progress, 0, 8)
+	for _, p := range set {
+		rounds = append(rounds, progress{match: ids.Offset(p.round)})
+	}
+	return int64(committedOffset(rounds, quorum))
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/list"
-	"github.com/felixlog/felix/log"
 )
 
 // Options configures a Replica.
@@ -17,19 +16,21 @@ type Options struct {
 	CommitOnSync bool
 }
 
-// Replica tracks leadership and the high watermark for one replica of a shard. It is safe for concurrent use. Readers
-// do not lock it: they read the store directly, up to ReadLimit.
+// Replica tracks leadership and the high watermark for one replica of a shard. It is safe for concurrent use. Clients
+// are served through its Term.
 type Replica struct {
 	store Store
 
 	// Written under mu and read without it.
-	readLimit atomic.Int64 // first offset that readers may not see
-	epoch     atomic.Int32
+	term  atomic.Pointer[Term] // the latest term, which may have ended
+	epoch atomic.Int32
 
 	mu       sync.Mutex
 	m        machine
-	closeErr error // ErrClosed or ErrDeleted; nil while open
-	waiters  waitList
+	closeErr error             // ErrClosed or ErrDeleted; nil while open
+	waiters  waitList          // at level Committed
+	others   []*waitList       // one for each other level that has been waited for
+	ready    list.List[Waiter] // to be notified by publishAndUnlock
 }
 
 // New returns a replica for an open store. It rejects appends until Lead is called.
@@ -38,107 +39,83 @@ func New(opts Options) *Replica {
 	b := opts.Store.Bounds()
 	r.m = machine{self: opts.Self, leader: ids.NoBroker, epoch: b.Epoch, commitOnSync: opts.CommitOnSync}
 	r.m.init(b.Start, b.End, b.DurableEnd)
-	r.publishLocked()
+	r.mu.Lock()
+	r.term.Store(&Term{r: r})
+	r.endTermLocked(r.m.notLeader())
+	r.publishAndUnlock()
 	return r
 }
 
+// Term returns the replica's latest term. If this node is not the leader, that term has ended.
+func (r *Replica) Term() *Term { return r.term.Load() }
+
 // Lead makes r the shard's leader at epoch. A record is committed once quorum members of set have stored it. If epoch
-// is stale, Lead does nothing and returns false.
+// is stale or belongs to another leader, or r is closed, Lead does nothing and returns false.
+//
+// The current term continues unless an epoch was skipped, during which another member of the set may have led.
 func (r *Replica) Lead(epoch ids.LeaderEpoch, set []ids.BrokerID, quorum int) bool {
 	r.mu.Lock()
-	ok := r.m.becomeLeader(epoch, set, quorum)
-	ready := r.publishLocked()
-	r.mu.Unlock()
-	notify(ready)
-	return ok
+	defer r.publishAndUnlock()
+	interrupted := epoch > r.m.epoch+1 && max(len(set), len(r.m.members)) > 1
+	if r.closeErr != nil || !r.m.becomeLeader(epoch, set, quorum) {
+		return false
+	}
+	if interrupted {
+		r.endTermLocked(r.m.notLeader())
+	}
+	if r.Term().Ended() != nil {
+		t := &Term{r: r}
+		t.readLimit.Store(int64(r.m.readLimit()))
+		r.term.Store(t)
+	}
+	return true
 }
 
-// Resign records that leader took over at epoch and fails all waiters with an *errcode.NotLeaderError. If epoch is
-// stale, Resign does nothing and returns false.
+// Resign records that leader took over at epoch and ends the term with an *errcode.NotLeaderError. If epoch is stale,
+// Resign does nothing and returns false.
 func (r *Replica) Resign(epoch ids.LeaderEpoch, leader ids.BrokerID) bool {
 	r.mu.Lock()
-	ok := r.m.resign(epoch, leader)
-	var ready list.List[Waiter]
-	if ok {
-		ready = r.waiters.takeAll(r.m.notLeader())
-		r.publishLocked()
+	defer r.publishAndUnlock()
+	if !r.m.resign(epoch, leader) {
+		return false
 	}
-	r.mu.Unlock()
-	notify(ready)
-	return ok
+	r.endTermLocked(r.m.notLeader())
+	return true
 }
 
-// Append appends one validated batch with the current leader epoch. The records may not be committed yet: call
-// Commit, then wait for the high watermark to reach the result's Next.
-//
-// See log.Log.Append for buffer ownership and storage errors. Append can also return *errcode.NotLeaderError,
-// ErrStopped, ErrClosed or ErrDeleted.
-func (r *Replica) Append(in log.AppendInput) (log.AppendResult, error) {
+// Ack is a follower's report to its leader.
+type Ack struct {
+	Follower ids.BrokerID
+	Epoch    ids.LeaderEpoch // the leader epoch that the follower has accepted
+	Stored   ids.Offset      // the follower has stored the leader's records below this offset
+	Round    int64           // the latest value of Replica.Round that the follower has received
+}
+
+// OnAck records a follower's progress. It ignores reports from other leader epochs and from outside the replica set.
+func (r *Replica) OnAck(a Ack) {
 	r.mu.Lock()
-	if err := r.checkAppendLocked(); err != nil {
-		r.mu.Unlock()
-		return log.AppendResult{}, err
-	}
-	in.Epoch = r.m.epoch
-	res, err := r.store.Append(in)
-	if err != nil || res.Duplicate {
-		r.mu.Unlock()
-		return res, err
-	}
-	r.m.onAppend(res.Next)
-	ready := r.publishLocked()
-	r.mu.Unlock()
-	notify(ready)
-	return res, nil
+	defer r.publishAndUnlock()
+	r.m.onAck(a)
 }
 
-// Commit syncs the appended records in on_commit mode and does nothing in other modes. Every Append must be followed
-// by a Commit, though one Commit can cover several appends. Sync errors are reported to the waiters.
-//
-// If now is true, Commit runs or joins a sync and waits for it, which saves a lone producer two goroutine handoffs.
-// Otherwise the sync runs in the background.
-func (r *Replica) Commit(now bool) {
-	switch {
-	case !r.m.commitOnSync: // never changes, so it needs no lock
-	case now:
-		_, _ = r.store.SyncNow() // the log reports failures through its OnDurable callback
-	default:
-		r.store.RequestSync()
-	}
+// Round returns the number of the latest Term.Confirm call. Followers confirm the leadership by echoing it in an Ack.
+func (r *Replica) Round() int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.m.round
 }
 
 // OnDurable records that the log is synced up to end, or that a sync failed. Use it as log.Options.OnDurable.
 func (r *Replica) OnDurable(end ids.Offset, err error) {
 	r.mu.Lock()
-	var ready list.List[Waiter]
+	defer r.publishAndUnlock()
 	if err != nil {
 		r.m.onSyncFailure()
-		ready = r.waiters.takeAll(ErrStopped)
-		r.publishLocked()
-	} else {
-		r.m.onSync(end)
-		ready = r.publishLocked()
+		r.failWaitersLocked(ErrStopped)
+		return
 	}
-	r.mu.Unlock()
-	notify(ready)
+	r.m.onSync(end)
 }
-
-// AdvanceStart durably raises the log start offset. The new offset must not exceed the high watermark.
-func (r *Replica) AdvanceStart(to ids.Offset) error {
-	if err := r.store.AdvanceStart(to); err != nil {
-		return err
-	}
-	r.mu.Lock()
-	r.m.onStartAdvanced(to)
-	ready := r.publishLocked()
-	r.mu.Unlock()
-	notify(ready)
-	return nil
-}
-
-// ReadLimit returns the first offset that readers may not see. It is the high watermark, capped at the end of the
-// synced records if a sync has failed.
-func (r *Replica) ReadLimit() ids.Offset { return ids.Offset(r.readLimit.Load()) }
 
 // Epoch returns the current leader epoch, or NoEpoch if there has been no leader.
 func (r *Replica) Epoch() ids.LeaderEpoch { return ids.LeaderEpoch(r.epoch.Load()) }
@@ -153,33 +130,6 @@ func (r *Replica) CheckEpoch(known ids.LeaderEpoch) error {
 	default:
 		return ErrUnknownEpoch
 	}
-}
-
-// Wait registers w to be notified when the high watermark reaches w.Until. It returns false, and never calls Notify,
-// if the offset has already been reached or, with an error, if this replica can no longer reach it.
-func (r *Replica) Wait(w *Waiter) (waiting bool, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ReadLimit() >= w.Until {
-		return false, nil
-	}
-	if err := r.checkAppendLocked(); err != nil {
-		return false, err
-	}
-	r.waiters.add(w)
-	return true, nil
-}
-
-// CancelWait unregisters w. It returns false if Notify has been or will be called, in which case w must not be reused
-// until then.
-func (r *Replica) CancelWait(w *Waiter) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !w.waiting {
-		return false
-	}
-	r.waiters.remove(w)
-	return true
 }
 
 // Close closes the replica and its store, and fails waiters with ErrClosed. If clean is true, it syncs the store
@@ -199,30 +149,63 @@ func (r *Replica) Delete() error {
 
 func (r *Replica) shutdown(reason error) bool {
 	r.mu.Lock()
-	first := r.closeErr == nil
-	var ready list.List[Waiter]
-	if first {
-		r.closeErr = reason
-		ready = r.waiters.takeAll(reason)
-	}
-	r.mu.Unlock()
-	notify(ready)
-	return first
-}
-
-func (r *Replica) checkAppendLocked() error {
+	defer r.publishAndUnlock()
 	if r.closeErr != nil {
-		return r.closeErr
+		return false
 	}
-	return r.m.checkAppend()
+	r.closeErr = reason
+	r.endTermLocked(reason)
+	return true
 }
 
-// publishLocked publishes the read limit and epoch to readers. It removes and returns the waiters that are now
-// satisfied, for the caller to notify after unlocking.
-func (r *Replica) publishLocked() list.List[Waiter] {
-	limit := r.m.readLimit()
-	r.readLimit.Store(int64(limit))
+// endTermLocked ends the current term and fails its waiters. A term that has already ended keeps its cause.
+func (r *Replica) endTermLocked(cause error) {
+	t := r.Term()
+	t.confirmed.Store(false)
+	t.cause.CompareAndSwap(nil, &cause)
+	r.failWaitersLocked(cause)
+}
+
+func (r *Replica) failWaitersLocked(err error) {
+	r.waiters.take(Never, err, &r.ready)
+	for _, l := range r.others {
+		l.take(Never, err, &r.ready)
+	}
+}
+
+// waitListLocked returns the wait list for a level, creating it if necessary.
+func (r *Replica) waitListLocked(level Level) *waitList {
+	if level == Committed {
+		return &r.waiters
+	}
+	for _, l := range r.others {
+		if l.level == level {
+			return l
+		}
+	}
+	l := &waitList{level: level}
+	r.others = append(r.others, l)
+	return l
+}
+
+// publishAndUnlock publishes the machine's state to readers, releases r.mu, and notifies the waiters that have
+// succeeded or failed.
+func (r *Replica) publishAndUnlock() {
 	r.epoch.Store(int32(r.m.epoch))
 	r.store.SetFloor(r.m.highWatermark)
-	return r.waiters.takeUntil(limit)
+	if t := r.Term(); t.Ended() == nil {
+		limit := r.m.readLimit()
+		t.readLimit.Store(int64(limit))
+		if alone := r.m.quorum == 1; alone != t.confirmed.Load() {
+			t.confirmed.Store(alone)
+		}
+		r.waiters.take(limit, nil, &r.ready)
+		for _, l := range r.others {
+			l.take(r.m.reached(l.level), nil, &r.ready)
+		}
+	}
+	ready := r.ready
+	r.ready = list.List[Waiter]{}
+	r.mu.Unlock()
+	notify(ready)
 }

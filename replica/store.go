@@ -6,11 +6,13 @@ import (
 )
 
 // Store holds a replica's records. It is a *log.Log on disk or a *ring.Ring in memory. All changes go through the
-// Replica, while readers use the store directly.
+// Replica.
 type Store interface {
 	// Append appends one batch; see log.Log.Append. Calls must not overlap.
 	Append(in log.AppendInput) (log.AppendResult, error)
 	Bounds() log.Bounds
+	// Read reads whole batches below limit; see log.Log.Read.
+	Read(from, limit ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error)
 	// AdvanceStart raises the log start offset; see log.Log.AdvanceStart.
 	AdvanceStart(to ids.Offset) error
 	// SetFloor sets the offset that retention must not pass, which is the high watermark.

@@ -7,11 +7,35 @@ import (
 	"github.com/felixlog/felix/internal/list"
 )
 
-// Waiter is a request to be notified when a shard's high watermark reaches an offset. The caller allocates it and may
+// Level is how widely records must be stored to satisfy a Waiter.
+type Level int32
+
+const (
+	// Committed is reached when the records are below the high watermark.
+	Committed Level = 0
+	// Local is reached when the leader has stored the records, regardless of its followers (acks=1).
+	Local Level = -1
+	// levelConfirmed is used by Term.Confirm. Until is then a round number instead of an offset.
+	levelConfirmed Level = -2
+)
+
+// Copies returns the level at which records are committed and stored by at least n replicas (min.insync.replicas).
+func Copies(n int) Level {
+	if n <= 1 {
+		return Committed
+	}
+	return Level(n)
+}
+
+// Never is an offset that no log reaches. A Waiter for it is notified when the term ends or the replica stops.
+const Never ids.Offset = math.MaxInt64
+
+// Waiter is a request to be notified when a shard's records are stored up to an offset. The caller allocates it and may
 // reuse it once Notify is called or CancelWait returns true. It must not be copied while it is registered.
 type Waiter struct {
-	// Until is the high watermark to wait for. To wait for the record at offset o, use o+1.
+	// Until is the end offset to wait for. To wait for the record at offset o, use o+1.
 	Until ids.Offset
+	Level Level
 	// Notify is called once, on any goroutine and without the replica's lock. err is nil if Until was reached, and
 	// otherwise explains why this replica cannot reach it. Notify must not block.
 	Notify func(err error)
@@ -21,8 +45,9 @@ type Waiter struct {
 	err     error
 }
 
-// waitList holds a replica's registered waiters, oldest first. The zero value is empty.
+// waitList holds a replica's waiters for one level, oldest first. The zero value is empty.
 type waitList struct {
+	level    Level
 	waiters  list.List[Waiter]
 	minUntil ids.Offset // no waiter has a smaller Until
 }
@@ -38,30 +63,21 @@ func (l *waitList) remove(w *Waiter) {
 	w.waiting = false
 }
 
-// takeUntil removes and returns the waiters with Until <= offset, oldest first.
-func (l *waitList) takeUntil(offset ids.Offset) (ready list.List[Waiter]) {
+// take moves the waiters with Until <= offset to ready, oldest first, and sets err as their result.
+func (l *waitList) take(offset ids.Offset, err error, ready *list.List[Waiter]) {
 	if l.minUntil > offset {
-		return ready
+		return
 	}
 	l.minUntil = math.MaxInt64
 	for w := range l.waiters.All() {
 		if w.Until <= offset {
 			l.remove(w)
+			w.err = err
 			ready.PushBack(w, &w.node)
 		} else {
 			l.minUntil = min(l.minUntil, w.Until)
 		}
 	}
-	return ready
-}
-
-// takeAll removes and returns all waiters, and sets err as their result.
-func (l *waitList) takeAll(err error) list.List[Waiter] {
-	ready := l.takeUntil(math.MaxInt64)
-	for w := range ready.All() {
-		w.err = err
-	}
-	return ready
 }
 
 // notify calls Notify on each waiter. It unlinks the waiter first, because Notify may register it again.

@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
 )
 
 func TestWaitList(t *testing.T) {
@@ -19,12 +20,12 @@ func TestWaitList(t *testing.T) {
 	for _, w := range []*Waiter{a, b, c, d} {
 		l.add(w)
 	}
-	notify(l.takeUntil(2))
+	notifyUntil(&l, 2, nil)
 	if len(notified) != 0 {
 		t.Fatalf("notified %v too early", notified)
 	}
 	l.remove(d)
-	notify(l.takeUntil(5))
+	notifyUntil(&l, 5, nil)
 	if diff := cmp.Diff([]string{"a <nil>", "b <nil>"}, notified); diff != "" {
 		t.Errorf("after 5 (-want +got):\n%s", diff)
 	}
@@ -33,9 +34,9 @@ func TestWaitList(t *testing.T) {
 	}
 	notified = nil
 	l.add(a) // a waiter can be used again
-	notify(l.takeAll(ErrClosed))
+	notifyUntil(&l, Never, ErrClosed)
 	if diff := cmp.Diff([]string{"c replica: closed", "a replica: closed"}, notified); diff != "" {
-		t.Errorf("takeAll (-want +got):\n%s", diff)
+		t.Errorf("after closing (-want +got):\n%s", diff)
 	}
 	if l.waiters.Len() != 0 {
 		t.Error("the list is not empty")
@@ -54,9 +55,15 @@ func TestWaiterMayBeReusedFromItsOwnNotify(t *testing.T) {
 	}
 	l.add(w)
 	for mark := ids.Offset(1); mark <= 3; mark++ {
-		notify(l.takeUntil(mark))
+		notifyUntil(&l, mark, nil)
 	}
 	if rounds != 3 {
 		t.Errorf("notified %d times, want 3", rounds)
 	}
+}
+
+func notifyUntil(l *waitList, offset ids.Offset, err error) {
+	var ready list.List[Waiter]
+	l.take(offset, err, &ready)
+	notify(ready)
 }

@@ -1,0 +1,32 @@
+// Package projection runs a state machine whose durable state is a shard's log. A [Runtime] loads a [Machine] by
+// replaying the log, runs requests against it one at a time, writes their records in pipelined batches, applies the
+// records once they are committed, and then replies. See docs/design/projections.md.
+//
+//	err := rt.Do(func(m *table, tx *projection.Tx) error {
+//		if err := tx.CheckCapacity(); err != nil {
+//			return err
+//		}
+//		old := m.values[string(key)] // committed state
+//		if r, ok := tx.Pending(key); ok {
+//			old = r.Value // a write that is not committed yet
+//		}
+//		tx.Put(key, increment(old))
+//		tx.Reply(done)
+//		return nil
+//	})
+//
+// # Invariants
+//
+//   - Machine.Apply sees only committed records, each once and in offset order.
+//   - A request's records share a batch, so they are committed together or not at all.
+//   - A reply reports success only after every record that the request could have seen is committed and applied.
+//   - A rejected append discards that batch and all later ones, because they may depend on it.
+//   - A machine is used for at most one replica.Term. It is discarded when the term ends or the log fails.
+//   - The runtime is the only writer of its log. Another writer's record causes a reload.
+//   - An idle runtime has no goroutine, and no timer unless its machine has a deadline.
+//
+// # Locking
+//
+// Each runtime has one lock. Requests, Tx.OnResult hooks and the methods of a loaded machine run under it, so they
+// must not block or call the runtime. Log I/O, replies and deferred functions run without it.
+package projection

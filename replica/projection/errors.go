@@ -1,0 +1,39 @@
+package projection
+
+import "github.com/felixlog/felix/internal/errcode"
+
+var (
+	// ErrNotLoaded is returned before the first call to Load or Wait.
+	ErrNotLoaded = errcode.New(errcode.NotLeader, "projection: not loaded")
+	// ErrLoading is returned while the log is being replayed.
+	ErrLoading = errcode.New(errcode.CoordinatorLoading, "projection: loading")
+	// ErrUnavailable is returned after a failure, until the next attempt to load. The cause is logged.
+	ErrUnavailable = errcode.New(errcode.StorageFailed, "projection: unavailable after a failure; see the server log")
+	// ErrClosed is returned after Drain or Close.
+	ErrClosed = errcode.New(errcode.NotLeader, "projection: closed")
+	// ErrFull is returned by Tx.CheckCapacity.
+	ErrFull = errcode.New(errcode.Overloaded, "projection: too many writes are waiting to be committed")
+	// ErrTimeout means that a reply waited for Options.CommitTimeout. The request's records may still be committed.
+	ErrTimeout = errcode.New(errcode.Unacknowledged, "projection: timed out waiting for the commit")
+)
+
+// isNotLeader reports whether err means that the log is not led by this node.
+func isNotLeader(err error) bool {
+	k := errcode.Of(err)
+	return k == errcode.NotLeader || k == errcode.NoLeader || k == errcode.UnknownShard
+}
+
+// isRejection reports whether an append error left the log unchanged and usable.
+func isRejection(err error) bool {
+	k := errcode.Of(err)
+	return k == errcode.Overloaded || k == errcode.RecordListTooLarge || k == errcode.BatchTooLarge
+}
+
+// unknownOutcome returns the error for records that may have been written. It must not look like a rejection, so it
+// does not wrap cause.
+func unknownOutcome(cause error) error {
+	if isNotLeader(cause) {
+		return errcode.New(errcode.LeadershipLost, "projection: written, but the commit failed: "+cause.Error())
+	}
+	return ErrUnavailable
+}

@@ -1,0 +1,3 @@
+// Package projectiontest provides an in-memory log for testing projection machines, and a check that a machine's
+// state can be rebuilt from its log.
+package projectiontest

@@ -1,0 +1,155 @@
+package projectiontest
+
+import (
+	"errors"
+	"slices"
+	"sort"
+	"sync"
+	"testing"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
+)
+
+// Self is the broker that holds a Log.
+const Self ids.BrokerID = 1
+
+// Log is a real replica over an in-memory store whose commits and failures are controlled by the test.
+type Log struct {
+	Replica *replica.Replica
+
+	mu        sync.Mutex
+	batches   []storedBatch
+	end       ids.Offset
+	paused    bool
+	appendErr error
+}
+
+type storedBatch struct {
+	data []byte
+	next ids.Offset
+}
+
+// NewLog returns an empty log that is led by Self and commits every append immediately.
+func NewLog() *Log { return new(Log).open() }
+
+func (l *Log) open() *Log {
+	l.Replica = replica.New(replica.Options{Store: (*store)(l), Self: Self, CommitOnSync: true})
+	l.Lead()
+	return l
+}
+
+// Term returns the current term. Use it for projection.Options.Term.
+func (l *Log) Term() (*replica.Term, error) {
+	t := l.Replica.Term()
+	return t, t.Ended()
+}
+
+// Lead makes Self the leader in a new epoch.
+func (l *Log) Lead() { l.Replica.Lead(l.Replica.Epoch()+1, []ids.BrokerID{Self}, 1) }
+
+// Resign ends the term in favor of another broker.
+func (l *Log) Resign() { l.Replica.Resign(l.Replica.Epoch()+1, Self+1) }
+
+// Pause leaves later appends uncommitted until Commit or Resume.
+func (l *Log) Pause() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.paused = true
+}
+
+// Resume undoes Pause and commits the appended records.
+func (l *Log) Resume() {
+	l.mu.Lock()
+	l.paused = false
+	l.mu.Unlock()
+	l.Commit()
+}
+
+// Commit commits the records appended so far.
+func (l *Log) Commit() { l.Replica.OnDurable((*store)(l).Bounds().End, nil) }
+
+// FailAppends makes appends fail with err, or succeed again if err is nil.
+func (l *Log) FailAppends(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.appendErr = err
+}
+
+// Batches returns the number of batches in the log.
+func (l *Log) Batches() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.batches)
+}
+
+// Append appends an encoded batch directly, bypassing any runtime.
+func (l *Log) Append(tb testing.TB, batch []byte) {
+	tb.Helper()
+	h, err := recordbatch.ParseHeader(batch)
+	if err == nil {
+		_, err = l.Replica.Term().Append(log.AppendInput{Batch: batch, Header: h})
+	}
+	if err != nil {
+		tb.Fatalf("append: %v", err)
+	}
+	l.Replica.Term().Commit(false)
+}
+
+// store implements replica.Store without adding methods to Log.
+type store Log
+
+func (s *store) Append(in log.AppendInput) (log.AppendResult, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.appendErr != nil {
+		return log.AppendResult{}, s.appendErr
+	}
+	if in.Conditional && in.Expected != s.end {
+		return log.AppendResult{}, &errcode.OffsetMismatchError{Tail: int64(s.end)}
+	}
+	base, data := s.end, slices.Clone(in.Batch)
+	recordbatch.SetBaseOffset(data, int64(base))
+	s.end += ids.Offset(in.Header.LastOffsetDelta) + 1
+	s.batches = append(s.batches, storedBatch{data, s.end})
+	return log.AppendResult{Base: base, Next: s.end}, nil
+}
+
+func (s *store) Bounds() log.Bounds {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return log.Bounds{End: s.end}
+}
+
+// Read returns one batch at a time.
+func (s *store) Read(from, limit ids.Offset, _ int, _ bool, dst []log.Chunk) ([]log.Chunk, int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := sort.Search(len(s.batches), func(i int) bool { return s.batches[i].next > from })
+	if i == len(s.batches) || s.batches[i].next > limit {
+		return dst, 0, nil
+	}
+	return append(dst, log.Chunk{Data: s.batches[i].data}), len(s.batches[i].data), nil
+}
+
+func (s *store) RequestSync() {
+	s.mu.Lock()
+	paused, end := s.paused, s.end
+	s.mu.Unlock()
+	if !paused {
+		s.Replica.OnDurable(end, nil)
+	}
+}
+
+func (s *store) SyncNow() (ids.Offset, error) {
+	s.RequestSync()
+	return s.Replica.Term().ReadLimit(), nil
+}
+
+func (*store) AdvanceStart(ids.Offset) error { return errors.ErrUnsupported }
+func (*store) SetFloor(ids.Offset)           {}
+func (*store) Close(bool) error              { return nil }
+func (*store) Delete() error                 { return nil }

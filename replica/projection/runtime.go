@@ -1,0 +1,203 @@
+package projection
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/replica"
+)
+
+// minTimerDelay prevents a busy loop if a deadline stays in the past.
+const minTimerDelay = time.Millisecond
+
+type state uint8
+
+const (
+	stateUnloaded state = iota // waiting for Load
+	stateLoading               // replaying the log
+	stateReady                 // serving requests
+	stateFailed                // waiting until retryAt to load again
+	stateClosed                // finishing pending writes, if there is still a session
+)
+
+// Runtime drives the machine for one log across leadership changes. It is safe for concurrent use.
+type Runtime[M Machine] struct {
+	opts      Options[M]
+	ctx       context.Context // cancelled by Drain
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup // loads, timer callbacks and write loops; incremented under mu
+	appending sync.WaitGroup // the append in progress, which the next load must see
+
+	mu        sync.Mutex
+	state     state
+	err       error         // returned to requests; nil in stateReady
+	session   *session[M]   // nil unless a machine is loaded
+	changed   chan struct{} // closed and replaced by setStateLocked
+	loadAgain bool          // Load was called during the current load
+	failures  int           // since the last successful write
+	retryAt   time.Time
+	timer     *time.Timer // nil until first used
+	timerAt   time.Time   // zero if the timer is stopped
+}
+
+// session is one machine and its write queue. Work in progress is abandoned when Runtime.session changes.
+type session[M Machine] struct {
+	Tx
+	machine M
+	ended   replica.Waiter // for the end of the term
+
+	writing   bool           // the write loop is running
+	head      replica.Waiter // for batches[0]
+	headState headState
+	headErr   error
+	encoded   []byte // owned by the write loop
+}
+
+// New returns an unloaded Runtime. It does no I/O and starts no goroutines.
+func New[M Machine](opts Options[M]) *Runtime[M] {
+	r := &Runtime[M]{opts: opts.withDefaults(), err: ErrNotLoaded, changed: make(chan struct{})}
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	return r
+}
+
+// Do runs request under the runtime's lock and returns its error. It then writes any queued records, on the calling
+// goroutine if no write is in progress, but does not wait for their commit.
+//
+// If no machine is loaded, Do does not run request. It returns ErrNotLoaded, ErrLoading, ErrUnavailable, ErrClosed, or
+// the error that explains why this node is not the leader.
+func (r *Runtime[M]) Do(request func(m M, tx *Tx) error) error {
+	r.mu.Lock()
+	s, err := r.session, r.err
+	if err == nil {
+		err = s.term.Ended()
+	}
+	if err != nil {
+		r.mu.Unlock()
+		return err
+	}
+	err = request(s.machine, &s.Tx)
+	r.flushAndUnlock(s)
+	return err
+}
+
+// Drain rejects further requests and stops calling Tick, while pending writes continue. If a machine is loaded and
+// last is not nil, last runs as the final request.
+func (r *Runtime[M]) Drain(last func(m M, tx *Tx)) {
+	r.mu.Lock()
+	s := r.session
+	if r.state == stateReady && last != nil {
+		last(s.machine, &s.Tx)
+	}
+	r.setStateLocked(stateClosed, ErrClosed)
+	r.cancel()
+	r.flushAndUnlock(s)
+}
+
+// Close drains the runtime, waits for pending writes until ctx is done, stops the machine and waits for the runtime's
+// goroutines. It must not be called from a reply or deferred function.
+func (r *Runtime[M]) Close(ctx context.Context) {
+	r.Drain(nil)
+	r.mu.Lock()
+	for r.session != nil && ctx.Err() == nil {
+		r.awaitChangeLocked(ctx)
+	}
+	s := r.session
+	if s != nil {
+		r.unloadLocked(s, ErrClosed)
+	}
+	r.flushAndUnlock(s)
+	r.wg.Wait()
+}
+
+func (r *Runtime[M]) setStateLocked(to state, err error) {
+	r.state, r.err = to, err
+	close(r.changed)
+	r.changed = make(chan struct{})
+}
+
+// awaitChangeLocked releases the lock until the state is set or ctx is done.
+func (r *Runtime[M]) awaitChangeLocked(ctx context.Context) {
+	changed := r.changed
+	r.mu.Unlock()
+	select {
+	case <-changed:
+	case <-ctx.Done():
+	}
+	r.mu.Lock()
+}
+
+// unlock ends the current request, releases the lock and runs the callbacks that s has collected. s may be nil.
+func (r *Runtime[M]) unlock(s *session[M]) {
+	calls := make([]call, 0, 4)
+	if s != nil {
+		calls = append(calls, s.calls...)
+		clear(s.calls)
+		s.calls, s.current, s.now = s.calls[:0], nil, time.Time{}
+	}
+	r.mu.Unlock()
+	for _, c := range calls {
+		if c.reply != nil {
+			c.reply(c.err)
+		} else {
+			c.deferred()
+		}
+	}
+}
+
+// resetTimerLocked makes the timer fire no later than the earliest deadline, or stops it if there is none.
+func (r *Runtime[M]) resetTimerLocked() {
+	var next time.Time
+	switch {
+	case r.state == stateFailed:
+		next = r.retryAt
+	case r.state == stateReady:
+		next = earlier(r.session.replyDeadline(), r.session.machine.Deadline())
+	case r.session != nil:
+		next = r.session.replyDeadline()
+	}
+	switch {
+	case next.IsZero():
+		if !r.timerAt.IsZero() {
+			r.timer.Stop()
+		}
+	case !r.timerAt.IsZero() && !next.Before(r.timerAt):
+		return
+	case r.timer == nil:
+		r.timer = time.AfterFunc(max(next.Sub(r.opts.Now()), minTimerDelay), r.onTimer)
+	default:
+		r.timer.Reset(max(next.Sub(r.opts.Now()), minTimerDelay))
+	}
+	r.timerAt = next
+}
+
+// earlier returns the earlier of a and b, ignoring a zero time.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// onTimer handles load retries, reply timeouts and the machine's deadline.
+func (r *Runtime[M]) onTimer() {
+	r.mu.Lock()
+	r.timerAt = time.Time{}
+	if r.state == stateFailed && !r.opts.Now().Before(r.retryAt) {
+		r.startLoadLocked()
+	}
+	s := r.session
+	if s != nil {
+		r.wg.Add(1)
+		defer r.wg.Done()
+		for _, b := range s.batches {
+			if !s.Now().Before(b.deadline) {
+				s.complete(b, ErrTimeout)
+			}
+		}
+		if at := s.machine.Deadline(); r.state == stateReady && !at.IsZero() && !s.Now().Before(at) {
+			s.machine.Tick(&s.Tx)
+		}
+	}
+	r.flushAndUnlock(s)
+}

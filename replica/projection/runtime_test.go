@@ -1,0 +1,349 @@
+package projection_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
+)
+
+// counters is a machine that stores a number for each key, and deletes them all at resetAt.
+type counters struct {
+	values  map[string]int
+	resetAt time.Time
+	watch   func(ids.Offset)
+}
+
+func (m *counters) Apply(tx *projection.Tx, r *projection.Record) (err error) {
+	if offset := r.Offset; m.watch != nil {
+		tx.Defer(func() { m.watch(offset) })
+	}
+	if r.Value == nil {
+		delete(m.values, string(r.Key))
+		return nil
+	}
+	m.values[string(r.Key)], err = strconv.Atoi(string(r.Value))
+	return err
+}
+
+func (*counters) Start(*projection.Tx) error { return nil }
+func (*counters) Stop(*projection.Tx, error) {}
+func (m *counters) Deadline() time.Time      { return m.resetAt }
+
+func (m *counters) Tick(tx *projection.Tx) {
+	m.resetAt = time.Time{}
+	for _, key := range slices.Sorted(maps.Keys(m.values)) {
+		tx.Put([]byte(key), nil)
+		tx.Split()
+	}
+}
+
+func (m *counters) increment(tx *projection.Tx, key string) {
+	n := m.values[key]
+	if r, ok := tx.Pending([]byte(key)); ok {
+		n, _ = strconv.Atoi(string(r.Value)) // 0 for a tombstone
+	}
+	tx.Put([]byte(key), []byte(strconv.Itoa(n+1)))
+}
+
+var errDiskFull = errcode.New(errcode.Overloaded, "test: disk full")
+
+type fixture struct {
+	*projection.Runtime[*counters]
+	t   *testing.T
+	log *projectiontest.Log
+}
+
+func open(t *testing.T, l *projectiontest.Log) *fixture {
+	t.Helper()
+	memory := budget.New(1 << 30)
+	f := &fixture{t: t, log: l, Runtime: projection.New(projection.Options[*counters]{
+		Term: l.Term, Memory: memory, MaxPendingBytes: 64 << 10, BatchBytes: 8 << 10,
+		New: func(*replica.Term) *counters { return &counters{values: map[string]int{}} },
+	})}
+	t.Cleanup(func() {
+		if f.Close(t.Context()); memory.Used() != 0 {
+			t.Errorf("%d bytes are still charged after Close", memory.Used())
+		}
+	})
+	f.wantErr(f.Wait(t.Context()), nil)
+	return f
+}
+
+func run(t *testing.T, test func(*testing.T, *fixture)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { test(t, open(t, projectiontest.NewLog())) })
+}
+
+// submit runs a request and returns the channel for its reply.
+func (f *fixture) submit(request func(*counters, *projection.Tx)) <-chan error {
+	done := make(chan error, 1)
+	if err := f.Do(func(m *counters, tx *projection.Tx) error {
+		if err := tx.CheckCapacity(); err != nil {
+			return err
+		}
+		request(m, tx)
+		tx.Reply(func(err error) { done <- err })
+		return nil
+	}); err != nil {
+		done <- err
+	}
+	return done
+}
+
+func (f *fixture) read() <-chan error { return f.submit(func(*counters, *projection.Tx) {}) }
+
+// add increments the counter "a" in n requests.
+func (f *fixture) add(n int) (replies []<-chan error) {
+	for range n {
+		replies = append(replies, f.submit(func(m *counters, tx *projection.Tx) { m.increment(tx, "a") }))
+	}
+	return replies
+}
+
+func (f *fixture) values() (values map[string]int) {
+	f.t.Helper()
+	synctest.Wait()
+	f.wantErr(f.Do(func(m *counters, _ *projection.Tx) error { values = maps.Clone(m.values); return nil }), nil)
+	return values
+}
+
+func (f *fixture) wantValue(want int) {
+	f.t.Helper()
+	if got := f.values()["a"]; got != want {
+		f.t.Fatalf("counter is %d, want %d", got, want)
+	}
+}
+
+func (f *fixture) wantErr(got, want error) {
+	f.t.Helper()
+	if !errors.Is(got, want) {
+		f.t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func (f *fixture) want(kind errcode.Kind, replies ...<-chan error) {
+	f.t.Helper()
+	for i, reply := range replies {
+		if err := <-reply; errcode.Of(err) != kind {
+			f.t.Fatalf("reply %d is %v, want kind %v", i, err, kind)
+		}
+	}
+}
+
+func (f *fixture) wantPending(replies ...<-chan error) {
+	f.t.Helper()
+	synctest.Wait()
+	for i, reply := range replies {
+		if len(reply) > 0 {
+			f.t.Fatalf("reply %d arrived early: %v", i, <-reply)
+		}
+	}
+}
+
+func TestWritesArePipelinedAndRepliesFollowTheCommit(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		f.log.Pause()
+		replies := append(f.add(50), f.read())
+		f.wantPending(replies...)
+		f.wantValue(0)
+		inFlight := f.log.Batches()
+		f.log.Resume()
+		f.want(errcode.OK, replies...)
+		f.wantValue(50)
+		if inFlight != projection.MaxInFlight || f.log.Batches() != inFlight+1 {
+			t.Errorf("%d batches in flight and %d in total", inFlight, f.log.Batches())
+		}
+	})
+}
+
+func TestRejectedAppendKeepsEarlierPendingWrites(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.log.Pause()
+		replies := f.add(2)
+		f.log.FailAppends(errDiskFull)
+		f.want(errcode.Overloaded, f.add(2)...)
+		f.log.FailAppends(nil)
+		replies = append(replies, f.add(1)...)
+		f.log.Resume()
+		f.want(errcode.OK, replies...)
+		f.wantValue(3)
+	})
+}
+
+func TestReloadIfRejected(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.add(1)
+		f.log.FailAppends(errDiskFull)
+		f.want(errcode.Overloaded, f.submit(func(m *counters, tx *projection.Tx) {
+			clear(m.values)
+			tx.Put([]byte("a"), nil)
+			tx.ReloadIfRejected()
+		}))
+		f.wantValue(1)
+	})
+}
+
+func TestEndOfTermDistinguishesWrittenFromUnwritten(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		f.log.Pause()
+		written, queued := f.add(projection.MaxInFlight), f.add(2)
+		f.log.Resign()
+		f.want(errcode.LeadershipLost, written...)
+		f.want(errcode.NotLeader, queued...)
+		synctest.Wait()
+		f.want(errcode.NotLeader, f.read())
+		f.log.Lead()
+		f.Load()
+		synctest.Wait()
+		f.wantErr(<-f.read(), projection.ErrLoading) // the log has uncommitted records
+		f.log.Resume()
+		f.wantErr(f.Wait(t.Context()), nil)
+		f.wantValue(len(written))
+	})
+}
+
+func TestReadWaitsForAQuorumToConfirmTheLeader(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		r := f.log.Replica
+		r.Lead(r.Epoch()+1, []ids.BrokerID{1, 2, 3}, 2)
+		first := f.read()
+		ack := replica.Ack{Follower: 2, Epoch: r.Epoch(), Round: r.Round()}
+		second := f.read()
+		f.wantPending(first, second)
+		r.OnAck(ack)
+		f.want(errcode.OK, first)
+		f.wantPending(second) // the acknowledgement predates this read
+		f.log.Resign()
+		f.want(errcode.NotLeader, second)
+	})
+}
+
+func TestStalledLogCausesTimeoutsAndBackpressure(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.log.Pause()
+		accepted := 0
+		for _, reply := range f.add(2000) {
+			if err := <-reply; !errors.Is(err, projection.ErrFull) {
+				f.wantErr(err, projection.ErrTimeout)
+				accepted++
+			}
+		}
+		f.want(errcode.Overloaded, f.add(1)...)
+		f.log.Resume()
+		f.wantValue(accepted)
+		f.want(errcode.OK, f.add(1)...)
+	})
+}
+
+func TestTickRunsAtTheDeadline(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.add(1)
+		f.submit(func(m *counters, tx *projection.Tx) { m.resetAt = tx.Now().Add(time.Minute) })
+		time.Sleep(time.Minute - 1)
+		f.wantValue(1)
+		time.Sleep(1)
+		f.wantValue(0)
+	})
+}
+
+func TestForeignRecordReloadsAndUnknownRecordStopsTheLoad(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		write := func(value string) {
+			b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+			b.Append(1, []byte("a"), []byte(value))
+			batch, err := b.Build()
+			f.wantErr(err, nil)
+			f.log.Append(t, batch)
+			f.want(errcode.StorageFailed, f.add(1)...)
+			time.Sleep(time.Minute)
+			synctest.Wait()
+		}
+		write("7")
+		f.wantValue(7)
+		write("seven")
+		f.wantErr(<-f.read(), projection.ErrUnavailable)
+	})
+}
+
+func TestCloseFinishesPendingWrites(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.log.Pause()
+		replies := f.add(10)
+		go f.Close(context.Background())
+		f.wantPending(replies...)
+		f.wantErr(<-f.read(), projection.ErrClosed)
+		f.log.Resume()
+		f.want(errcode.OK, replies...)
+	})
+}
+
+func TestConcurrentRequestsAreAppliedInOrder(t *testing.T) {
+	run(t, func(t *testing.T, f *fixture) {
+		var seen []ids.Offset
+		f.submit(func(m *counters, _ *projection.Tx) { m.watch = func(o ids.Offset) { seen = append(seen, o) } })
+		var wg sync.WaitGroup
+		for range 8 {
+			wg.Go(func() {
+				for range 200 {
+					<-f.add(1)[0]
+				}
+			})
+		}
+		wg.Wait()
+		f.wantValue(1600)
+		if len(seen) != 1600 || !slices.IsSorted(seen) {
+			t.Errorf("got %d events, sorted=%t", len(seen), slices.IsSorted(seen))
+		}
+	})
+}
+
+// Under random faults, the counter includes every acknowledged increment and no rejected one.
+func TestRandomFaults(t *testing.T) {
+	for seed := range uint64(20) {
+		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
+			run(t, func(t *testing.T, f *fixture) {
+				rng := rand.New(rand.NewPCG(seed, 0))
+				var replies []<-chan error
+				add := func() { replies = append(replies, f.add(1+rng.IntN(6))...) }
+				steps := []func(){
+					add, add, add, f.log.Pause, f.log.Commit, f.log.Resume, synctest.Wait, synctest.Wait,
+					func() { f.submit(func(m *counters, tx *projection.Tx) { m.increment(tx, "b") }) },
+					func() { f.submit(func(_ *counters, tx *projection.Tx) { tx.Put([]byte("b"), nil) }) },
+					func() { f.log.FailAppends(errDiskFull); f.log.Commit(); add(); f.log.FailAppends(nil) },
+					func() { f.log.Resign(); f.log.Lead(); f.Load() },
+				}
+				for range 300 {
+					steps[rng.IntN(len(steps))]()
+				}
+				f.log.Resume()
+				kinds := map[errcode.Kind]int{}
+				for _, reply := range replies {
+					kinds[errcode.Of(<-reply)]++
+				}
+				live := f.values()
+				if n := live["a"] - kinds[errcode.OK]; n < 0 || n > kinds[errcode.LeadershipLost] {
+					t.Errorf("counter is %d after the replies %v", live["a"], kinds)
+				}
+				projectiontest.CheckReplay(t, f.log, live, func(l *projectiontest.Log) map[string]int {
+					return open(t, l).values()
+				})
+			})
+		})
+	}
+}

@@ -1,0 +1,212 @@
+package projection
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
+)
+
+const (
+	// MaxInFlight is the number of batches that may await their commit. Requests that arrive while the pipeline is
+	// full share a batch (group commit).
+	MaxInFlight = 4
+	// inlineSteps limits how long a caller runs the write loop for other requests before a goroutine takes over.
+	inlineSteps = 8
+	// maxSpareBytes is the size of the largest buffer that an idle runtime keeps for reuse.
+	maxSpareBytes = 64 << 10
+)
+
+// headState tracks the wait for the oldest batch.
+type headState uint8
+
+const (
+	headIdle    headState = iota // no wait is registered
+	headWaiting                  // session.head is registered
+	headDone                     // the result is in session.headErr
+)
+
+// flushAndUnlock runs the write loop unless it is already running, and releases the lock. s may be nil or unloaded.
+func (r *Runtime[M]) flushAndUnlock(s *session[M]) {
+	if s == nil || s != r.session || s.writing || len(s.batches) == 0 && r.state == stateReady {
+		r.resetTimerLocked()
+		r.unlock(s)
+		return
+	}
+	s.writing = true
+	r.wg.Add(1)
+	defer r.wg.Done()
+	for range inlineSteps {
+		if !r.stepLocked(s) {
+			r.unlock(s)
+			return
+		}
+	}
+	r.writeInBackgroundLocked(s)
+	r.unlock(s)
+}
+
+func (r *Runtime[M]) writeInBackgroundLocked(s *session[M]) {
+	s.writing = true
+	r.wg.Go(func() {
+		r.mu.Lock()
+		for more := true; more; {
+			more = r.stepLocked(s)
+		}
+		r.unlock(s)
+	})
+}
+
+// stepLocked runs one step of the write loop, during which it may release the lock. It returns false, and ends the
+// loop, if there is nothing to do until the next request or commit.
+func (r *Runtime[M]) stepLocked(s *session[M]) bool {
+	switch {
+	case s != r.session:
+		r.resetTimerLocked()
+		return false
+	case s.headState == headDone:
+		r.finishHeadLocked(s)
+	case s.headState == headIdle && s.sent > 0:
+		r.awaitHeadLocked(s)
+	case s.sent < min(len(s.batches), MaxInFlight):
+		r.sendLocked(s)
+	case r.state == stateClosed && len(s.batches) == 0:
+		r.unloadLocked(s, ErrClosed)
+	default:
+		s.writing = false
+		r.resetTimerLocked()
+		return false
+	}
+	// Run the callbacks before the next step, so that they stay in log order.
+	if len(s.calls) > 0 || s.current != nil || !s.now.IsZero() {
+		r.unlock(s)
+		r.mu.Lock()
+	}
+	return true
+}
+
+// sendLocked appends the oldest unsent batch.
+func (r *Runtime[M]) sendLocked(s *session[M]) {
+	b := s.batches[s.sent]
+	s.sent++
+	if b.isBarrier() {
+		return
+	}
+	r.appending.Add(1)
+	r.unlock(s)
+	err := s.append(b.records)
+	r.appending.Done()
+	r.mu.Lock()
+	if err == nil || s != r.session {
+		return
+	}
+	r.opts.OnWriteFailure()
+	s.sent--
+	dropped := slices.Clone(s.batches[s.sent:])
+	if !isRejection(err) || slices.ContainsFunc(dropped, func(b *batch) bool { return b.reloadIfRejected }) {
+		r.unloadLocked(s, err)
+		return
+	}
+	s.batches = slices.Delete(s.batches, s.sent, len(s.batches))
+	s.next, s.overlay, s.indexed = b.records[0].Offset, nil, 0
+	for _, b := range dropped {
+		s.memory.Release(int64(b.bytes))
+		s.complete(b, err)
+	}
+}
+
+// append encodes and appends records, on condition that they get the offsets that Put returned.
+func (s *session[M]) append(records []Record) error {
+	var builder recordbatch.Builder
+	builder.Reset(s.encoded[:0], recordbatch.BuilderOptions{})
+	for i := range records {
+		builder.Append(records[i].Timestamp, records[i].Key, records[i].Value)
+	}
+	encoded, err := builder.Build()
+	if err != nil {
+		return errcode.Newf(errcode.RecordListTooLarge, "build batch: %w", err)
+	}
+	if cap(encoded) <= maxSpareBytes {
+		s.encoded = encoded
+	}
+	h, err := recordbatch.ParseHeader(encoded)
+	if err != nil {
+		return err
+	}
+	_, err = s.term.Append(log.AppendInput{
+		Batch: encoded, Header: h, Origin: log.OriginCoordinator, Conditional: true, Expected: records[0].Offset,
+	})
+	if err == nil {
+		s.term.Commit(false)
+	}
+	return err
+}
+
+// awaitHeadLocked starts waiting for the oldest batch to be committed or, if it is a barrier, confirmed.
+func (r *Runtime[M]) awaitHeadLocked(s *session[M]) {
+	wait := (*replica.Term).Confirm
+	if b := s.batches[0]; !b.isBarrier() {
+		end := b.records[len(b.records)-1].Offset + 1
+		if s.term.ReadLimit() >= end {
+			s.headState = headDone
+			return
+		}
+		wait, s.head.Level, s.head.Until = (*replica.Term).Await, replica.Committed, end
+	}
+	s.headState = headWaiting
+	r.unlock(s)
+	waiting, err := wait(s.term, &s.head)
+	r.mu.Lock()
+	if !waiting {
+		s.headState, s.headErr = headDone, err
+	}
+}
+
+// onHead receives the result for the oldest batch. It must not block, so it resumes the write loop on a goroutine.
+func (r *Runtime[M]) onHead(s *session[M], err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s.headState, s.headErr = headDone, err
+	if s == r.session && !s.writing {
+		r.writeInBackgroundLocked(s)
+	}
+}
+
+// finishHeadLocked applies the oldest batch and completes its requests.
+func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
+	b, err := s.batches[0], s.headErr
+	if err == nil {
+		err = s.apply(b)
+	}
+	if err != nil {
+		r.unloadLocked(s, err)
+		return
+	}
+	if !b.isBarrier() {
+		r.failures = 0
+	}
+	s.batches, s.sent, s.headState = slices.Delete(s.batches, 0, 1), s.sent-1, headIdle
+	s.memory.Release(int64(b.bytes))
+	s.complete(b, nil)
+	if b.bytes <= maxSpareBytes {
+		*b = batch{records: b.records[:0], data: b.data[:0], replies: b.replies}
+		s.spare = b
+	}
+}
+
+func (s *session[M]) apply(b *batch) error {
+	for i := range b.records {
+		rec := &b.records[i]
+		s.applied = rec.Offset + 1
+		if rec.Offset < s.indexed && s.overlay[string(rec.Key)].Offset == rec.Offset {
+			delete(s.overlay, string(rec.Key))
+		}
+		if err := s.machine.Apply(&s.Tx, rec); err != nil {
+			return fmt.Errorf("apply record at offset %d: %w", rec.Offset, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,237 @@
+package replica
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// Term is one uninterrupted period in which this node leads a shard. The log is never truncated during a term, so an
+// offset obtained from a Term identifies the same record in every later call on that Term.
+//
+// A term survives a new leader epoch if no other node can have led in between. Once it has ended, appends, waits and
+// reads fail with the error from Ended, even if this node leads the shard again. A Term is safe for concurrent use.
+type Term struct {
+	r *Replica
+
+	// Written under r.mu and read without it.
+	readLimit atomic.Int64 // first offset that readers may not see; frozen when the term ends
+	confirmed atomic.Bool  // the leadership holds without asking followers
+	cause     atomic.Pointer[error]
+}
+
+// Ended returns nil while the term lasts. Afterwards it returns ErrClosed, ErrDeleted, or an *errcode.NotLeaderError
+// that names the successor. To be notified of the end, Await the offset Never.
+func (t *Term) Ended() error {
+	if cause := t.cause.Load(); cause != nil {
+		return *cause
+	}
+	return nil
+}
+
+// Append appends one validated batch with the current leader epoch. The records may not be committed yet: call
+// Commit, then Await the result's Next on the same Term.
+//
+// See log.Log.Append for buffer ownership and storage errors. Append can also return ErrStopped or the error from
+// Ended.
+func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
+	r := t.r
+	r.mu.Lock()
+	if err := t.checkAppendLocked(); err != nil {
+		r.mu.Unlock()
+		return log.AppendResult{}, err
+	}
+	in.Epoch = r.m.epoch
+	res, err := r.store.Append(in)
+	if err != nil || res.Duplicate {
+		r.mu.Unlock()
+		return res, err
+	}
+	r.m.onAppend(res.Next)
+	r.publishAndUnlock()
+	return res, nil
+}
+
+func (t *Term) checkAppendLocked() error {
+	if err := t.Ended(); err != nil {
+		return err
+	}
+	return t.r.m.checkAppend()
+}
+
+// Commit syncs the appended records in on_commit mode and does nothing in other modes. Every Append must be followed
+// by a Commit, though one Commit can cover several appends. Sync errors are reported to the waiters.
+//
+// If now is true, Commit runs or joins a sync and waits for it, which saves a lone producer two goroutine handoffs.
+// Otherwise the sync runs in the background.
+func (t *Term) Commit(now bool) {
+	switch {
+	case !t.r.m.commitOnSync: // never changes, so it needs no lock
+	case now:
+		_, _ = t.r.store.SyncNow() // the log reports failures through its OnDurable callback
+	default:
+		t.r.store.RequestSync()
+	}
+}
+
+// Await registers w to be notified when the records below w.Until have reached w.Level. It returns false, and never
+// calls Notify, if they already have or, with an error, if this term cannot get them there. After an error from Await
+// or Notify, the records may or may not survive.
+func (t *Term) Await(w *Waiter) (waiting bool, err error) {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	return t.awaitLocked(w)
+}
+
+func (t *Term) awaitLocked(w *Waiter) (waiting bool, err error) {
+	if err := t.Ended(); err != nil {
+		return false, err
+	}
+	if t.r.m.reached(w.Level) >= w.Until {
+		return false, nil
+	}
+	if err := t.r.m.checkAppend(); err != nil {
+		return false, err
+	}
+	t.r.waitListLocked(w.Level).add(w)
+	return true, nil
+}
+
+// Confirm is a read barrier. It registers w to be notified once a quorum has acknowledged this leader after the call,
+// which proves that state read before the call was current. It overwrites w.Until and w.Level, and its results are
+// those of Await.
+func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	w.Level, w.Until = levelConfirmed, ids.Offset(t.r.m.startRound())
+	return t.awaitLocked(w)
+}
+
+// Confirmed reports, without locking, whether Confirm would succeed immediately.
+func (t *Term) Confirmed() bool { return t.confirmed.Load() }
+
+// CancelWait unregisters w. It returns false if Notify has been or will be called, in which case w must not be reused
+// until then.
+func (t *Term) CancelWait(w *Waiter) bool {
+	t.r.mu.Lock()
+	defer t.r.mu.Unlock()
+	if !w.waiting {
+		return false
+	}
+	t.r.waitListLocked(w.Level).remove(w)
+	return true
+}
+
+// AdvanceStart durably raises the log start offset. The new offset must not exceed the high watermark.
+func (t *Term) AdvanceStart(to ids.Offset) error {
+	if err := t.Ended(); err != nil {
+		return err
+	}
+	if err := t.r.store.AdvanceStart(to); err != nil {
+		return err
+	}
+	t.r.mu.Lock()
+	t.r.m.onStartAdvanced(to)
+	t.r.publishAndUnlock()
+	return nil
+}
+
+// ReadLimit returns the first offset that readers may not see. It is the high watermark, capped at the end of the
+// synced records if a sync has failed. It stops advancing when the term ends.
+func (t *Term) ReadLimit() ids.Offset { return ids.Offset(t.readLimit.Load()) }
+
+// Bounds is a snapshot of a shard's offsets: Start <= LastStable <= HighWatermark <= End.
+type Bounds struct {
+	Start         ids.Offset // log start offset
+	LastStable    ids.Offset // last stable offset; equals the high watermark without transactions
+	HighWatermark ids.Offset
+	End           ids.Offset // log end offset
+	Epoch         ids.LeaderEpoch
+}
+
+// Bounds returns the shard's offsets without locking. The high watermark is read first, so it may be slightly stale
+// but never exceeds the log end offset.
+func (t *Term) Bounds() Bounds {
+	limit := t.ReadLimit()
+	b := t.r.store.Bounds()
+	limit = max(limit, b.Start)
+	return Bounds{Start: b.Start, LastStable: limit, HighWatermark: limit, End: b.End, Epoch: t.r.Epoch()}
+}
+
+// Read appends whole batches to dst, starting with the batch that contains or follows offset from and stopping at the
+// high watermark or maxBytes. If firstWhole is set, the first batch may exceed maxBytes. Read also returns the number
+// of bytes added, which is 0 at or above the high watermark.
+//
+// It returns an *errcode.RangeError if from is outside the log, and may fail with CorruptBatch, StorageFailed or the
+// error from Ended. The caller must release every chunk, even after an error.
+func (t *Term) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) (_ []log.Chunk, n int, err error) {
+	first := len(dst)
+	switch b := t.Bounds(); {
+	case from < b.Start || from > b.End:
+		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
+	case from < b.HighWatermark:
+		dst, n, err = t.r.store.Read(from, b.HighWatermark, maxBytes, firstWhole, dst)
+	}
+	// Check last: if the term ended during the read, the result may come from another leader's log.
+	if cause := t.Ended(); cause != nil {
+		release(dst[first:])
+		return dst[:first], 0, cause
+	}
+	return dst, n, err
+}
+
+func release(chunks []log.Chunk) {
+	for i := range chunks {
+		chunks[i].Ref.Release()
+	}
+	clear(chunks)
+}
+
+// scanBytes is the read size used by Scan. A larger batch is read whole.
+const scanBytes = 1 << 20
+
+// Scan calls yield, in order, for every batch that is committed at the time of the call. The batch is valid only
+// until yield returns. Scan stops at the first error from ctx, yield or Read.
+func (t *Term) Scan(ctx context.Context, yield func(batch []byte) error) error {
+	b := t.Bounds()
+	var chunks []log.Chunk
+	for from := b.Start; from < b.HighWatermark; {
+		err := ctx.Err()
+		if err != nil {
+			return err
+		}
+		var n int
+		if chunks, n, err = t.Read(from, scanBytes, true, chunks[:0]); err == nil {
+			from, err = yieldBatches(chunks, from, yield)
+		}
+		release(chunks)
+		if err != nil || n == 0 { // n is 0 if compaction removed the remaining records
+			return err
+		}
+	}
+	return t.Ended()
+}
+
+// yieldBatches calls yield for each batch in chunks that ends after from, and returns the next offset to read.
+func yieldBatches(chunks []log.Chunk, from ids.Offset, yield func([]byte) error) (ids.Offset, error) {
+	for i := range chunks {
+		for rest := chunks[i].Data; len(rest) > 0; {
+			h, batch, tail, err := recordbatch.Next(rest)
+			if err != nil {
+				return from, err
+			}
+			rest = tail
+			if next := ids.Offset(h.NextOffset()); next > from {
+				if err := yield(batch); err != nil {
+					return from, err
+				}
+				from = next
+			}
+		}
+	}
+	return from, nil
+}
