@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -458,7 +459,7 @@ func TestCloseCompletesAllPublishesWhenContextExpires(t *testing.T) {
 		defer cancel()
 		start := time.Now()
 		time.AfterFunc(3*time.Second, unblock)
-		if err := tb.b.Close(ctx); err != nil {
+		if err := tb.b.Close(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
 		if took := time.Since(start); took > 3*time.Second {

@@ -40,6 +40,8 @@ type AppendResult struct {
 	Start      ids.Offset // log start offset
 	Records    int32
 	Duplicate  bool // the batch is a retry; the offsets are those of the original
+	// NeedsSync is set if the batch must be synced before it is acknowledged, even with acks=1.
+	NeedsSync bool
 	// ThrottleTime is how long the front end should delay the producer's next request because the tenant is over its
 	// publish quota. It is at most quota.MaxThrottleTime. This batch was written regardless.
 	ThrottleTime time.Duration
@@ -48,7 +50,7 @@ type AppendResult struct {
 }
 
 // Append validates a Kafka producer's batch and writes it to the shard. It returns once the batch is written, which
-// may be before it is committed. For acks=all, and for acks=1 in the on_commit sync mode, the caller must Wait for
+// may be before it is committed. For acks=all, and for acks=1 if the result has NeedsSync, the caller must Wait for
 // the result's Next offset before responding.
 //
 // Append shares the publish queue with native publishes. If the queue stays full for Options.PublishQueueWait, it
@@ -128,7 +130,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	out := AppendResult{
 		Base: res.Base, Next: res.Next, AppendTime: -1, Records: h.RecordCount, Duplicate: res.Duplicate,
-		Start: s.log.Bounds().Start, size: len(batch),
+		Start: s.log.Bounds().Start, NeedsSync: s.replica.NeedsSync(), size: len(batch),
 	}
 	if cfg.LogAppendTime {
 		out.AppendTime = res.MaxTimestamp
@@ -181,7 +183,13 @@ func (s *Shard) rewrite(
 // validate checks a batch, going through the decompression limiter if the records have to be decompressed.
 func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res recordbatch.Result, err error) {
 	h, err := recordbatch.ParseHeader(batch)
-	if !options.RequireKeys || err != nil || h.Codec() == recordbatch.CodecNone {
+	if err != nil || h.Codec() == recordbatch.CodecNone {
+		return recordbatch.Validate(batch, options)
+	}
+	// Time lookups, compaction and native reads could not decompress a batch above the limit.
+	hint := recordbatch.DecodedSizeHint(h.Codec(), batch[recordbatch.HeaderSize:])
+	options.Decompress = options.RequireKeys || hint > int64(options.MaxDecodedBytes)
+	if !options.Decompress {
 		return recordbatch.Validate(batch, options)
 	}
 	err = s.b.decompress.run(h.Codec(), batch, options.MaxDecodedBytes, func(maxDecoded int) (err error) {

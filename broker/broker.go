@@ -117,7 +117,8 @@ func (b *Broker) Start(ctx context.Context) error {
 }
 
 // Close stops the background goroutines, drains the publish queue and closes every log cleanly, so the next start
-// needs no recovery. Pending waiters are notified with an error.
+// needs no recovery. Pending waiters are notified with an error. If ctx ends first, Close skips the remaining syncs and
+// returns an error.
 func (b *Broker) Close(ctx context.Context) error {
 	b.closeOnce.Do(func() { close(b.closing) })
 	b.cancel()
@@ -134,7 +135,8 @@ func (b *Broker) Close(ctx context.Context) error {
 	g.SetLimit(8) // each close syncs; keep the disk busy without blocking many threads
 	for _, s := range shards {
 		g.Go(func() error {
-			if err := s.replica.Close(ctx.Err() == nil); err != nil {
+			skipped := ctx.Err()
+			if err := errors.Join(skipped, s.replica.Close(skipped == nil)); err != nil {
 				return fmt.Errorf("close %s: %w", s.label(), err)
 			}
 			return nil
@@ -245,6 +247,7 @@ func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 	}
 	s.log, s.store = l, l
 	s.replica = replica.New(replica.Options{Store: l, Self: b.opts.Self, CommitOnSync: b.opts.CommitOnSync})
+	s.replica.SetSyncRecords(t.Config.SyncRecords())
 	s.becomeLeader(t)
 	b.metrics.shardsOpen.Inc()
 	return s, nil

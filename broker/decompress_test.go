@@ -119,3 +119,23 @@ func TestHighRatioBatchesDoNotDelayNormalBatches(t *testing.T) {
 		}
 	})
 }
+
+func TestAppendAcceptsOnlyBatchesThatReadersCanDecompress(t *testing.T) {
+	const limit = 1 << 20
+	for codec := recordbatch.CodecNone; codec.Known(); codec++ {
+		f := newFixture(t, log.SyncNone)
+		f.b.opts.MaxDecodedBytes, f.shared.MaxDecodedBytes = limit, limit
+		s := f.shard(t, f.meta.addTopic(t, "orders", 1, map[string]string{"max.message.bytes": "9000000"}), 0)
+		_, err := s.Append(AppendInput{Records: f.batch(t, codec, strings.Repeat("v", limit)), ZstdAllowed: true})
+		if codec == recordbatch.CodecNone && err != nil || codec != recordbatch.CodecNone && errcode.Of(err) != errcode.BatchTooLarge {
+			t.Errorf("%v batch above the limit: %v", codec, err)
+		}
+		_, err = s.Append(AppendInput{Records: f.batch(t, codec, strings.Repeat("v", limit-100)), ZstdAllowed: true})
+		if err != nil {
+			t.Errorf("%v batch below the limit: %v", codec, err)
+		}
+		if _, found, err := s.OffsetForTime(t.Context(), 0); !found || err != nil {
+			t.Errorf("%v time lookup: found %v, error %v", codec, found, err)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"math"
 	"os"
 	"time"
 
@@ -71,6 +72,7 @@ func (b *Broker) applyTopic(t *cluster.Topic) {
 		s.topic.Store(t)
 		if s.log != nil {
 			s.log.SetConfig(logConfig(t.Config))
+			s.replica.SetSyncRecords(t.Config.SyncRecords())
 		}
 		p := &t.Partitions[s.id.Partition]
 		if p.Leader == b.opts.Self {
@@ -114,6 +116,10 @@ func (b *Broker) removeFiles(id ids.TopicID) {
 
 // logConfig converts a topic config to a log config.
 func logConfig(c *cluster.TopicConfig) log.Config {
+	var syncAge time.Duration
+	if c.SyncMs != math.MaxInt64 {
+		syncAge = milliseconds(c.SyncMs)
+	}
 	return log.Config{
 		SegmentBytes:       c.SegmentBytes,
 		SegmentAge:         milliseconds(c.SegmentMs),
@@ -126,6 +132,9 @@ func logConfig(c *cluster.TopicConfig) log.Config {
 		MaxCompactionLag:   milliseconds(c.MaxCompactionLagMs),
 		MinCleanableRatio:  c.MinCleanableDirtyRatio,
 		IndexIntervalBytes: int(c.IndexIntervalBytes),
+		Preallocate:        c.Preallocate,
+		SyncAge:            syncAge,
+		SyncOnOpen:         syncAge > 0 || c.SyncRecords() > 0,
 	}
 }
 

@@ -125,7 +125,7 @@ func (p *Publication) effectiveMode() PublishMode {
 		return FireAndForget
 	case !p.Shard.Durable():
 		return OnAccept
-	case p.Shard.topic.Load().Consistency == cluster.ConsistencyQuorum:
+	case p.Shard.topic.Load().Consistency == cluster.ConsistencyQuorum, p.Shard.Topic().Config.SyncRecords() > 0:
 		return OnCommit
 	default:
 		return p.Mode

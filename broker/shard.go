@@ -133,13 +133,22 @@ func (s *Shard) EpochAt(off ids.Offset) ids.LeaderEpoch {
 // EndOfEpoch implements OffsetForLeaderEpoch. It returns the largest known epoch that is at most e, and that epoch's
 // end offset. The current epoch ends at the log end offset. For a future epoch it returns NoEpoch, NoOffset.
 func (s *Shard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
-	if current := s.replica.Epoch(); e == current {
-		return current, s.store.Bounds().End
-	}
-	if s.log == nil {
+	// Read the end first: if no newer epoch is found below, it had no records at this point either.
+	current, b := s.replica.Epoch(), s.store.Bounds()
+	switch {
+	case e == current:
+		return current, b.End
+	case e < 0 || e > current || s.log == nil:
 		return ids.NoEpoch, ids.NoOffset
 	}
-	return s.log.EndOfEpoch(e)
+	if epoch, end := s.log.EndOfEpoch(e); epoch != ids.NoEpoch {
+		return epoch, end
+	}
+	// The log knows only the epochs that have records, and nothing was written in e or later.
+	if b.Epoch == ids.NoEpoch {
+		return e, b.End
+	}
+	return b.Epoch, b.End
 }
 
 // DeleteRecords durably advances the log start offset to the given offset and returns the new start. NoOffset means
@@ -153,10 +162,9 @@ func (s *Shard) DeleteRecords(_ context.Context, to ids.Offset) (ids.Offset, err
 	if to < 0 || to > b.HighWatermark {
 		return 0, &errcode.RangeError{Requested: int64(to), Start: int64(b.Start), End: int64(b.HighWatermark)}
 	}
-	if to > b.Start {
-		if err := s.Term().AdvanceStart(to); err != nil {
-			return 0, err
-		}
+	// Even if retention has already passed the offset, that may not be durable yet.
+	if err := s.Term().AdvanceStart(to); err != nil {
+		return 0, err
 	}
 	return s.store.Bounds().Start, nil
 }

@@ -4,11 +4,12 @@ import (
 	"encoding/binary"
 
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // CommitHeader is the key of the record header that holds a commit's state changes. Kafka clients see it as an
 // ordinary header.
-const CommitHeader = "felix.commit"
+const CommitHeader = recordbatch.CommitHeader
 
 // Change sets or deletes one key in an entity's state. Each entity has its own key space.
 type Change struct {

@@ -140,7 +140,7 @@ func (st *stream) publishMode(r *publishRequest, topic *cluster.Topic) broker.Pu
 	case r.format == ackNone:
 		return broker.FireAndForget
 	case r.format != ackBinary && r.format != ackJSON, topic.Durable && (st.ackOnCommit || st.c.s.opts.AckOnCommit),
-		topic.Durable && topic.Consistency == cluster.ConsistencyQuorum:
+		topic.Durable && (topic.Consistency == cluster.ConsistencyQuorum || topic.Config.SyncRecords() > 0):
 		return broker.OnCommit
 	}
 	return broker.OnAccept

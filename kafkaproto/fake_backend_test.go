@@ -153,6 +153,7 @@ type fakeShard struct {
 	batches        []fakeBatch
 	waiters        map[*broker.Waiter]struct{}
 	autoCommit     bool // every append advances the high watermark
+	needsSync      bool
 	throttle       time.Duration
 	err            error
 	commits        atomic.Int32
@@ -202,6 +203,7 @@ func (s *fakeShard) Append(in broker.AppendInput) (broker.AppendResult, error) {
 	s.batches = append(s.batches, fakeBatch{base, s.end, b, in.Owner.Retain()})
 	res := broker.AppendResult{
 		Base: base, Next: s.end, AppendTime: -1, Start: s.start, Records: int32(s.end - base), ThrottleTime: s.throttle,
+		NeedsSync: s.needsSync,
 	}
 	var ready []*broker.Waiter
 	if s.autoCommit {

@@ -13,8 +13,8 @@ import (
 //	3  replica id, ignored here
 //	4  flexible
 //
-// The request must be sent to the leader. If the epoch is newer than any in the log, or the log has no epochs, the
-// result is epoch -1 and offset -1 with no error. Consumers then do not truncate.
+// The request must be sent to the leader. If the epoch is newer than the current one, the result is epoch -1 and
+// offset -1 with no error.
 
 func handleOffsetForLeaderEpoch(c *call) {
 	req := c.req.(*kmsg.OffsetForLeaderEpochRequest)

@@ -6,11 +6,12 @@ import (
 	"errors"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
-	"github.com/prometheus/client_golang/prometheus"
-	"go.uber.org/zap"
 )
 
 // Options configures a Server. Zero values select the documented defaults.
@@ -73,9 +74,6 @@ type Options struct {
 	// CommitTimeout caps the timeout_ms of a Produce request with acks=all. Default 5 s
 	// (FELIX_PUBLISH_QUORUM_TIMEOUT_MS).
 	CommitTimeout time.Duration
-	// SyncOnCommit must be set when the log's sync mode is on_commit. Responses for acks=1 then also wait for the
-	// fsync.
-	SyncOnCommit bool
 
 	Now func() time.Time // defaults to time.Now
 }

@@ -58,7 +58,8 @@ type produceOp struct {
 	parts  []producePart // the partitions of all topics, in request order
 	names  []byte        // copies of the topic names, which must outlive the request buffer
 
-	appended, duplicates, bytes int // new records, duplicate records and bytes appended
+	appended, duplicates, bytes int  // new records, duplicate records and bytes appended
+	needsSync                   bool // a batch must be synced before it is acknowledged
 
 	mu      sync.Mutex
 	pending int  // guarded by mu: partitions waiting to be committed
@@ -130,7 +131,7 @@ func newProduce(c *call) *produceOp {
 	p := producePool.Get().(*produceOp)
 	p.refs.Store(1)
 	p.srv, p.conn, p.slot, p.api, p.version, p.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
-	p.image = c.image()
+	p.image, p.needsSync = c.image(), false
 	p.started = time.Now()
 	return p
 }
@@ -149,7 +150,7 @@ func (p *produceOp) validate(transactional bool) error {
 
 // finish responds according to acks, either now or when the last batch is committed.
 func (p *produceOp) finish(c *call) {
-	if c.srv.opts.SyncOnCommit {
+	if p.needsSync {
 		p.commit()
 	}
 	switch {
@@ -161,7 +162,7 @@ func (p *produceOp) finish(c *call) {
 			c.conn.draining.Store(true) // with acks=0, closing the connection is the only way to report an error
 		}
 		c.conn.complete(c.slot, nil)
-	case p.acks == 1 && !c.srv.opts.SyncOnCommit || !p.wait():
+	case p.acks == 1 && !p.needsSync || !p.wait():
 		p.respond()
 	}
 }
@@ -214,6 +215,7 @@ func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broke
 	part.shard = sh
 	in.ZstdAllowed, in.RequireAll, in.DeferCommit = p.version >= 7, p.acks == -1, true
 	part.res, part.err = sh.Append(in)
+	p.needsSync = p.needsSync || part.res.NeedsSync
 	switch {
 	case part.err != nil:
 	case part.res.Duplicate:

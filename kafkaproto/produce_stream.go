@@ -81,7 +81,7 @@ func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
 	c.lastRequest = time.Now()
 	p.countAppended(k)
 	if s.err != nil {
-		if c.srv.opts.SyncOnCommit {
+		if p.needsSync {
 			p.commit() // consumers are waiting for the batches already appended
 		}
 		p.release()

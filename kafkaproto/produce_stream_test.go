@@ -6,11 +6,12 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/google/go-cmp/cmp"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // largeProduce returns a 300 kB request with batches of mixed sizes for one known and one unknown topic.
@@ -196,9 +197,10 @@ func TestTruncatedProduceAppendsCompleteBatches(t *testing.T) {
 }
 
 func TestTruncatedProduceCommitsAppendedBatches(t *testing.T) {
-	h := newHarness(t, func(o *Options) { o.SyncOnCommit = true })
+	h := newHarness(t, nil)
 	topic := h.backend.addTopic("ns", "a.b", 3)
 	sh := h.backend.shard(topic, 0)
+	sh.set(func() { sh.needsSync = true })
 	b := encode(largeProduce(t, 9, topic, &cluster.Topic{ID: [16]byte{9}}), 1)
 	c := h.dial()
 	c.write(b[:280_000])

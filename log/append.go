@@ -145,6 +145,9 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	s, h := l.active, &in.Header
 	base := ids.Offset(h.BaseOffset)
 	s.addBatch(pos, h, in.Batch, int64(l.cfg.IndexIntervalBytes))
+	if h.MaxTimestamp < 0 {
+		s.lastWrite.Store(l.shared.nowMs())
+	}
 	if in.Epoch > epochs.latest() {
 		l.publishLocked(l.view.Load().segments, epochs.with(in.Epoch, base))
 	}
@@ -167,6 +170,9 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	l.unsyncedBytes += int64(len(in.Batch))
 	l.addUnsyncedLocked(int64(len(in.Batch)))
 	l.markDirtyLocked()
+	if l.cfg.SyncAge > 0 {
+		l.startSyncTimerLocked()
+	}
 }
 
 // addBatch updates the segment's index, size, end offset and timestamps for a batch stored at pos.
@@ -297,7 +303,7 @@ func (l *Log) writeFailedLocked(op string, err error) error {
 // only an optimization, so errors are counted and ignored.
 func (l *Log) preallocateLocked(f vfs.File, end int64) {
 	s := l.active
-	if !l.shared.Preallocate || end <= preallocateThreshold || end <= s.preallocated {
+	if !l.cfg.Preallocate || end <= preallocateThreshold || end <= s.preallocated {
 		return
 	}
 	step := min(max(end, preallocateThreshold), maxPreallocateBytes)

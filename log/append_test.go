@@ -126,7 +126,7 @@ func TestPreallocation(t *testing.T) {
 		return false
 	}})
 	e := newEnv(t, disk, withMode(SyncNone), withConfig(func(c *Config) { c.SegmentBytes = 5 << 20 }),
-		withShared(func(s *Shared) { s.Preallocate = true }))
+		withConfig(func(c *Config) { c.Preallocate = true }))
 	l := e.open()
 	for range 9 {
 		mustAppend(t, l, batchSpec{size: 100 << 10})

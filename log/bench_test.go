@@ -26,9 +26,9 @@ func newDiskEnvAt(b testing.TB, dir string, mode SyncMode) *env {
 		b.Fatal(err)
 	}
 	e := &env{t: b, fs: vfs.OS{}, journal: j, now: time.UnixMilli(1_700_000_000_000)}
-	e.config = Config{RetentionBytes: -1, RetentionAge: -1, Delete: true}
+	e.config = Config{Preallocate: true, RetentionBytes: -1, RetentionAge: -1, Delete: true}
 	e.shared = &Shared{
-		FS: vfs.OS{}, Pool: buf.NewPool(64 << 20), Journal: j, Syncer: NewSyncer(mode, 0, 0), Preallocate: true,
+		FS: vfs.OS{}, Pool: buf.NewPool(64 << 20), Journal: j, Syncer: NewSyncer(mode, 0, 0),
 	}
 	e.shared.Syncer.Start()
 	b.Cleanup(func() {

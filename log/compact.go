@@ -73,7 +73,7 @@ func (c *cleaner) cleanable(v *view) []*segment {
 	floor := ids.Offset(c.l.floor.Load())
 	var out []*segment
 	for _, s := range v.segments[:max(0, len(v.segments)-1)] {
-		young := c.cfg.MinCompactionLag > 0 && s.maxTimestamp.Load() > c.now-c.cfg.MinCompactionLag.Milliseconds()
+		young := c.cfg.MinCompactionLag > 0 && c.l.newestTime(s, c.now) > c.now-c.cfg.MinCompactionLag.Milliseconds()
 		if s.endOffset() > floor || young || !c.l.isSealed(s) {
 			break
 		}
@@ -111,8 +111,11 @@ func (c *cleaner) needsCompaction(segments []*segment) bool {
 			continue
 		}
 		dirty += size
-		late = late || c.cfg.MaxCompactionLag > 0 && s.firstTimestamp >= 0 &&
-			c.now-s.firstTimestamp > c.cfg.MaxCompactionLag.Milliseconds()
+		oldest := s.firstTimestamp
+		if oldest < 0 {
+			oldest = s.created
+		}
+		late = late || c.cfg.MaxCompactionLag > 0 && c.now-oldest > c.cfg.MaxCompactionLag.Milliseconds()
 	}
 	return dirty > 0 && (late || float64(dirty) >= c.cfg.MinCleanableRatio*float64(total))
 }
@@ -367,10 +370,10 @@ func (c *cleaner) replaceSegments(group []*segment, w *cleanedWriter) error {
 }
 
 // shouldRetain reports whether compaction keeps r. Below c.mapEnd it drops superseded records, expired tombstones and
-// records without a key.
+// records without a key. It keeps native commits, because each one holds only part of its entity's state.
 func (c *cleaner) shouldRetain(r *recordbatch.Record, hasHorizon bool, horizon int64) bool {
 	off := ids.Offset(r.Offset)
-	if off >= c.mapEnd {
+	if off >= c.mapEnd || r.IsCommit() {
 		return true
 	}
 	if r.Key == nil || c.keys.newest(r.Key) > off {

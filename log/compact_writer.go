@@ -51,11 +51,13 @@ func (w *cleanedWriter) addBatch(_ int64, h *recordbatch.Header, batch []byte) e
 		return w.indexBatch(at)
 	}
 	horizon, has := h.DeleteHorizon()
+	// As in Kafka, the last batch of a pass stays even if it is empty, so that consumers can advance to the log end.
+	last := ids.Offset(h.NextOffset()) == c.mapEnd
 	var err error
 	w.buffer, _, err = recordbatch.Rebuild(w.buffer, batch, recordbatch.RebuildOptions{
 		Keep:            func(r *recordbatch.Record) bool { return c.shouldRetain(r, has, horizon) },
 		DeleteHorizon:   c.now + c.cfg.DeleteRetention.Milliseconds(),
-		KeepEmpty:       c.l.isLastOfProducer(h),
+		KeepEmpty:       last || c.l.isLastOfProducer(h),
 		MaxDecodedBytes: c.l.shared.MaxDecodedBytes,
 	})
 	if err != nil {

@@ -62,6 +62,12 @@ type Config struct {
 	MinCleanableRatio float64
 	// IndexIntervalBytes is the distance between index entries (index.interval.bytes). Default 4096.
 	IndexIntervalBytes int
+	// Preallocate reserves disk blocks ahead of the writes (preallocate).
+	Preallocate bool
+	// SyncAge is the longest time from an append to the start of its sync, in any sync mode; 0 is no limit (flush.ms).
+	SyncAge time.Duration
+	// SyncOnOpen makes Open sync the records that it recovered, as it does in SyncOnCommit mode.
+	SyncOnOpen bool
 }
 
 const (

@@ -6,6 +6,7 @@ import (
 	"sort"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -50,8 +51,8 @@ func (v *view) find(off ids.Offset) int {
 	return max(0, sort.Search(len(v.segments), func(i int) bool { return v.segments[i].base > off })-1)
 }
 
-// Log is the on-disk log of one shard replica. Calls to Append, TruncateTo and AdvanceStart must not overlap. All
-// other methods are safe for concurrent use.
+// Log is the on-disk log of one shard replica. Append must not overlap itself or TruncateTo, and TruncateTo must not
+// overlap AdvanceStart. All other methods are safe for concurrent use.
 type Log struct {
 	shared    *Shared
 	dir       string
@@ -79,6 +80,7 @@ type Log struct {
 	dirCreatedAt    uint64       // Shared.dirs clock when dir was created; 0 once its parents are synced
 	dirty           bool         // the log is on the syncer's dirty list
 	pinned          *segment     // its file stays open until the next sync
+	syncTimer       *time.Timer  // enforces Config.SyncAge; nil if not running
 	gen             uint32       // incremented by truncation to invalidate in-flight syncs
 	unsyncedAppends int64
 	unsyncedBytes   int64
@@ -167,6 +169,10 @@ func (l *Log) SetFloor(f ids.Offset) { l.floor.Store(int64(f)) }
 // SetConfig changes the configuration for subsequent calls to Append and Maintain.
 func (l *Log) SetConfig(c Config) {
 	l.mu.Lock()
+	if c.SyncAge != l.cfg.SyncAge {
+		l.stopSyncTimerLocked()
+		l.RequestSync() // covers the records appended under the old limit
+	}
 	l.cfg = c.withDefaults()
 	l.mu.Unlock()
 }
@@ -246,6 +252,7 @@ func (l *Log) shutdown() bool {
 		return false
 	}
 	l.closed = true
+	l.stopSyncTimerLocked()
 	v := l.view.Load()
 	pinned := l.pinned
 	l.pinned = nil

@@ -46,8 +46,6 @@ type Shared struct {
 	// RepairChecksumTail lets Open truncate a complete last batch with a bad checksum
 	// (FELIX_DURABLE_REPAIR_CHECKSUM_TAIL).
 	RepairChecksumTail bool
-	// Preallocate reserves disk blocks ahead (FELIX_DURABLE_PREALLOCATE).
-	Preallocate bool
 	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.
 	MaxDecodedBytes int
 	// CompactionBytesPerSecond limits compaction's read rate; 0 is unlimited

@@ -85,6 +85,7 @@ func (l *Log) applyRecovery(r *recoveredState) error {
 	if dirty {
 		l.markDirtyLocked()
 	}
+	syncNow := dirty && (l.shared.Syncer.mode == SyncOnCommit || l.cfg.SyncOnOpen)
 	l.mu.Unlock()
 	l.writeRebuiltIndexes(r)
 	if rewrite {
@@ -93,7 +94,7 @@ func (l *Log) applyRecovery(r *recoveredState) error {
 		}
 		return l.Sync()
 	}
-	if dirty && l.shared.Syncer.mode == SyncOnCommit {
+	if syncNow {
 		return l.Sync() // on_commit serves only synced records
 	}
 	if len(r.seals) > 0 {

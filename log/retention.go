@@ -78,18 +78,27 @@ func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	return true, l.rollLocked()
 }
 
-// expired reports whether s is older than RetentionAge, based on its max timestamp or, if it has none, its creation
-// time.
+// expired reports whether s is older than RetentionAge.
 func (l *Log) expired(s *segment, cfg *Config, now int64) bool {
 	if !cfg.Delete || cfg.RetentionAge < 0 {
 		return false
 	}
 	// As in Kafka, a timestamp far in the future delays deletion of its segment.
-	newest := s.maxTimestamp.Load()
-	if newest < 0 {
-		newest = s.created
+	return now-l.newestTime(s, now) > cfg.RetentionAge.Milliseconds()
+}
+
+// newestTime returns the max timestamp of s or, if its records have none, the time of its last write. That time is not
+// stored, so after a restart it is replaced by a later one: when the next segment was created, or now.
+func (l *Log) newestTime(s *segment, now int64) int64 {
+	if newest := s.maxTimestamp.Load(); newest >= 0 {
+		return newest
 	}
-	return now-newest > cfg.RetentionAge.Milliseconds()
+	v := l.view.Load()
+	if i := v.find(s.base) + 1; i < len(v.segments) {
+		now = v.segments[i].created
+	}
+	s.lastWrite.CompareAndSwap(0, now)
+	return s.lastWrite.Load()
 }
 
 // applyRetention deletes the oldest inactive segments, one at a time, while mayDelete allows it. Each segment is

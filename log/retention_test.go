@@ -158,3 +158,24 @@ func TestRetentionRetriesFailedDeletion(t *testing.T) {
 		t.Errorf("with a canceled context: %v", err)
 	}
 }
+
+func TestRecordsWithoutTimestampsAgeFromLastWrite(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.RetentionAge = time.Hour }))
+		l := e.open()
+		mustAppend(t, l, batchSpec{timestamp: -1})
+		e.now = e.now.Add(59 * time.Minute)
+		mustAppend(t, l, batchSpec{timestamp: -1})
+		if restart {
+			e, l = e.restart(l, true)
+		}
+		l.SetFloor(2)
+		for _, want := range []ids.Offset{0, 2} {
+			e.now = e.now.Add(59 * time.Minute)
+			if _, err := l.Maintain(t.Context()); err != nil || l.Bounds().Start != want {
+				t.Errorf("restart %v: error %v, log start %d, want %d", restart, err, l.Bounds().Start, want)
+			}
+			e.now = e.now.Add(2 * time.Minute)
+		}
+	}
+}

@@ -122,6 +122,7 @@ type segment struct {
 	size         atomic.Int64 // bytes of the header and complete batches
 	end          atomic.Int64 // exclusive end of the segment's offset range
 	maxTimestamp atomic.Int64 // noTimestamp if the segment is empty
+	lastWrite    atomic.Int64 // when a batch without timestamps was last appended; 0 if unknown
 
 	// idx is nil if the segment is sealed and its index is not cached.
 	idx atomic.Pointer[index]

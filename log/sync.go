@@ -50,6 +50,26 @@ func (l *Log) RequestSync() {
 	}
 }
 
+// startSyncTimerLocked requests a sync after Config.SyncAge, unless the timer is already running.
+func (l *Log) startSyncTimerLocked() {
+	if l.syncTimer != nil {
+		return
+	}
+	l.syncTimer = time.AfterFunc(l.cfg.SyncAge, func() {
+		l.mu.Lock()
+		l.stopSyncTimerLocked()
+		l.mu.Unlock()
+		l.RequestSync()
+	})
+}
+
+func (l *Log) stopSyncTimerLocked() {
+	if l.syncTimer != nil {
+		l.syncTimer.Stop()
+		l.syncTimer = nil
+	}
+}
+
 // Sync makes all previously appended records durable.
 func (l *Log) Sync() error {
 	_, err := l.SyncNow()

@@ -100,3 +100,19 @@ func TestTruncate(t *testing.T) {
 		t.Errorf("below the start: %v", err)
 	}
 }
+
+// Concurrent DeleteRecords requests can reach the journal in either order.
+func TestLateLowerStartOffsetDoesNotRestoreRecords(t *testing.T) {
+	e := newEnv(t, vfs.NewMem())
+	l := e.open()
+	mustAppend(t, l, batchSpec{records: 100})
+	if err := l.AdvanceStart(90); err != nil {
+		t.Fatal(err)
+	}
+	if err := e.journal.SetStart(testShard, 10); err != nil {
+		t.Fatal(err)
+	}
+	if _, l = e.restart(l, true); l.Bounds().Start != 90 {
+		t.Errorf("log start %d after a restart, want 90", l.Bounds().Start)
+	}
+}

@@ -25,6 +25,8 @@ type machine struct {
 
 	// commitOnSync makes records count toward the quorum when they are synced instead of when they are written.
 	commitOnSync bool
+	// syncRecords, if positive, has the effect of commitOnSync while at least this many records are unsynced.
+	syncRecords int64
 	// quorum is the number of members that must store a record to commit it.
 	quorum  int
 	members []progress // the replica set, self included
@@ -146,6 +148,11 @@ func (m *machine) onStartAdvanced(start ids.Offset) {
 
 // onSyncFailure stops the replica, because its unsynced records may be lost.
 func (m *machine) onSyncFailure() { m.role = roleStopped }
+
+// needsSync reports whether the latest records must be synced before they count toward the quorum.
+func (m *machine) needsSync() bool {
+	return m.commitOnSync || m.syncRecords > 0 && int64(m.logEnd-m.durableEnd) >= m.syncRecords
+}
 
 // readLimit returns the first offset that readers may not see.
 func (m *machine) readLimit() ids.Offset {

@@ -22,8 +22,9 @@ type Replica struct {
 	store Store
 
 	// Written under mu and read without it.
-	term  atomic.Pointer[Term] // the latest term, which may have ended
-	epoch atomic.Int32
+	term      atomic.Pointer[Term] // the latest term, which may have ended
+	epoch     atomic.Int32
+	needsSync atomic.Bool
 
 	mu       sync.Mutex
 	m        machine
@@ -103,6 +104,20 @@ func (r *Replica) Round() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.m.round
+}
+
+// NeedsSync reports whether the latest records commit only after a sync.
+func (r *Replica) NeedsSync() bool { return r.needsSync.Load() }
+
+// SetSyncRecords makes commits wait for a sync once n records are unsynced (flush.messages). Zero removes the limit.
+func (r *Replica) SetSyncRecords(n int64) {
+	r.mu.Lock()
+	r.m.syncRecords = n
+	r.m.maybeAdvanceHighWatermark()
+	r.publishAndUnlock()
+	if n > 0 && r.NeedsSync() {
+		r.store.RequestSync() // for records appended under a higher limit
+	}
 }
 
 // OnDurable records that the log is synced up to end, or that a sync failed. Use it as log.Options.OnDurable.
@@ -192,6 +207,9 @@ func (r *Replica) waitListLocked(level Level) *waitList {
 // succeeded or failed.
 func (r *Replica) publishAndUnlock() {
 	r.epoch.Store(int32(r.m.epoch))
+	if needed := r.m.needsSync(); needed != r.needsSync.Load() {
+		r.needsSync.Store(needed)
+	}
 	r.store.SetFloor(r.m.highWatermark)
 	if t := r.Term(); t.Ended() == nil {
 		limit := r.m.readLimit()

@@ -17,7 +17,7 @@ type Store interface {
 	AdvanceStart(to ids.Offset) error
 	// SetFloor sets the offset that retention must not pass, which is the high watermark.
 	SetFloor(ids.Offset)
-	// RequestSync and SyncNow sync asynchronously and synchronously. They are used only with Options.CommitOnSync.
+	// RequestSync and SyncNow sync asynchronously and synchronously. They are used only by Term.Commit and Replica.SetSyncRecords.
 	RequestSync()
 	SyncNow() (ids.Offset, error)
 	Close(clean bool) error

@@ -63,14 +63,14 @@ func (t *Term) checkAppendLocked() error {
 	return t.r.m.checkAppend()
 }
 
-// Commit syncs the appended records in on_commit mode and does nothing in other modes. Every Append must be followed
+// Commit syncs the appended records if Replica.NeedsSync is true. Every Append must be followed
 // by a Commit, though one Commit can cover several appends. Sync errors are reported to the waiters.
 //
 // If now is true, Commit runs or joins a sync and waits for it, which saves a lone producer two goroutine handoffs.
 // Otherwise the sync runs in the background.
 func (t *Term) Commit(now bool) {
 	switch {
-	case !t.r.m.commitOnSync: // never changes, so it needs no lock
+	case !t.r.NeedsSync():
 	case now:
 		_, _ = t.r.store.SyncNow() // the log reports failures through its OnDurable callback
 	default:

@@ -96,7 +96,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	metrics := log.NewMetrics(n.registry)
 	return &log.Shared{
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Logger: n.rootLogger, Now: now,
-		VerifyAllOnOpen: s.VerifyAllOnOpen, RepairChecksumTail: s.RepairChecksumTail, Preallocate: s.Preallocate,
+		VerifyAllOnOpen: s.VerifyAllOnOpen, RepairChecksumTail: s.RepairChecksumTail,
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaxProducers:             s.ProducersPerShard,
 		ProducerExpiry:           s.ProducerExpiry,

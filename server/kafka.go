@@ -55,7 +55,6 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 		MaxRequestBytes:          int(k.MaxRequestBytes),
 		MemoryBudgetBytes:        n.config.MemoryBudgetBytes,
 		CommitTimeout:            n.config.QuorumTimeout,
-		SyncOnCommit:             n.config.Storage.SyncMode == "on_commit",
 		Now:                      now,
 	}
 	// As in Kafka, a purely anonymous listener offers no SASL, so it accepts neither passwords nor tokens.

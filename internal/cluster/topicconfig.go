@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -69,6 +70,18 @@ func (c *TopicConfig) Codec() (codec int8, keep bool) {
 		return 4, false
 	default:
 		return 0, true
+	}
+}
+
+// SyncRecords returns the number of unsynced records at which a write waits for a sync, or 0 if there is no limit.
+func (c *TopicConfig) SyncRecords() int64 {
+	switch {
+	case c.SyncMs == 0:
+		return 1
+	case c.SyncMessages == math.MaxInt64:
+		return 0
+	default:
+		return c.SyncMessages
 	}
 }
 

@@ -88,7 +88,8 @@ func (s *state) apply(r record) {
 	case kindMark:
 		s.shard(r.shard).setMark(r.mark)
 	case kindStart:
-		s.shard(r.shard).Start = r.offset
+		sl := s.shard(r.shard)
+		sl.Start = max(sl.Start, r.offset) // concurrent updates can be written in either order
 	case kindFloor:
 		s.shard(r.shard).Floor = r.offset
 	case kindPromise:

@@ -221,7 +221,7 @@ func (j *Journal) RecordSyncFailure(shard ids.ShardID) error {
 	return j.commit(false, false, record{kind: kindSyncFailed, shard: shard})
 }
 
-// SetStart durably sets a shard's log start offset.
+// SetStart durably raises a shard's log start offset. A lower offset has no effect.
 func (j *Journal) SetStart(shard ids.ShardID, off ids.Offset) error {
 	return j.commit(true, false, record{kind: kindStart, shard: shard, offset: off})
 }

@@ -39,6 +39,8 @@ type lz4Frames struct {
 	got       uint64 // bytes decoded from this frame
 	hash      xxh32
 	frameBase int // start of this frame's content in the caller's output
+
+	skipChecks bool // the caller does not decode, so checksums and the content size are not verified
 }
 
 // lz4Block is one block of a frame.
@@ -98,7 +100,7 @@ func (f *lz4Frames) next(decoded int) (b lz4Block, ok bool, err error) {
 		}
 		if f.flags&lz4FlagBlockChecksum != 0 {
 			sum, err := f.readUint32()
-			if err != nil || sum != xxh32Of(b.data) {
+			if err != nil || !f.skipChecks && sum != xxh32Of(b.data) {
 				return lz4Block{}, false, ErrDecompress
 			}
 		}
@@ -156,12 +158,12 @@ func (f *lz4Frames) begin(decoded int) error {
 // end verifies the content size and checksum at the end of a frame.
 func (f *lz4Frames) end() error {
 	f.inFrame = false
-	if f.flags&lz4FlagContentSize != 0 && f.got != f.size {
+	if f.flags&lz4FlagContentSize != 0 && !f.skipChecks && f.got != f.size {
 		return ErrDecompress
 	}
 	if f.flags&lz4FlagContentChecksum != 0 {
 		sum, err := f.readUint32()
-		if err != nil || sum != f.hash.sum() {
+		if err != nil || !f.skipChecks && sum != f.hash.sum() {
 			return ErrDecompress
 		}
 	}

@@ -39,9 +39,6 @@ func NewRecordReader(batch []byte, maxBytes int) (*RecordReader, error) {
 	r := &RecordReader{h: h, remainingBytes: maxBytes, Record: Record{Index: -1}}
 	records := batch[HeaderSize:]
 	if h.Codec() == CodecNone {
-		if len(records) > maxBytes {
-			return nil, ErrDecodedTooLarge
-		}
 		r.buf, r.eof = records, true
 		return r, nil
 	}

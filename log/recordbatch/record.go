@@ -302,3 +302,17 @@ func appendBytes(dst, b []byte) []byte {
 	}
 	return append(appendVarint(dst, int64(len(b))), b...)
 }
+
+// CommitHeader is the key of the record header that holds the state changes of a native commit.
+const CommitHeader = "felix.commit"
+
+// IsCommit reports whether the record has a CommitHeader.
+func (r *Record) IsCommit() bool {
+	it := r.Headers()
+	for h, ok := it.Next(); ok; h, ok = it.Next() {
+		if string(h.Key) == CommitHeader {
+			return true
+		}
+	}
+	return false
+}

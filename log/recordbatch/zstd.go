@@ -70,25 +70,27 @@ func (z *zstdDecoder) decodeAll(dst, src []byte, maxBytes int) ([]byte, error) {
 	}
 }
 
-// checkZstdFrames rejects input with more than maxMembers frames. Each frame resets the decoder, so 1 MiB of empty
+// countZstdBlocks returns the number of blocks in src.
+//
+// It rejects input with more than maxMembers frames. Each frame resets the decoder, so 1 MiB of empty
 // frames would take most of a second. It does not validate block contents.
-func checkZstdFrames(src []byte) error {
+func countZstdBlocks(src []byte) (blocks int64, err error) {
 	for frames := 1; len(src) > 0; frames++ {
 		var head zstd.Header
 		if err := head.Decode(src); err != nil || frames > maxMembers {
-			return ErrDecompress
+			return 0, ErrDecompress
 		}
 		src = src[head.HeaderSize:]
 		if head.Skippable {
 			if uint64(head.SkippableSize) > uint64(len(src)) {
-				return ErrDecompress
+				return 0, ErrDecompress
 			}
 			src = src[head.SkippableSize:]
 			continue
 		}
-		for last := false; !last; {
+		for last := false; !last; blocks++ {
 			if len(src) < 3 {
-				return ErrDecompress
+				return 0, ErrDecompress
 			}
 			block := uint32(src[0]) | uint32(src[1])<<8 | uint32(src[2])<<16
 			last = block&1 != 0
@@ -97,22 +99,22 @@ func checkZstdFrames(src []byte) error {
 				size = 1
 			}
 			if size > len(src)-3 {
-				return ErrDecompress
+				return 0, ErrDecompress
 			}
 			src = src[3+size:]
 		}
 		if head.HasCheckSum {
 			if len(src) < 4 {
-				return ErrDecompress
+				return 0, ErrDecompress
 			}
 			src = src[4:]
 		}
 	}
-	return nil
+	return blocks, nil
 }
 
 func unzstd(dst, src []byte, maxBytes int) ([]byte, error) {
-	if err := checkZstdFrames(src); err != nil {
+	if _, err := countZstdBlocks(src); err != nil {
 		return nil, err
 	}
 	z, err := getZstd(maxBytes)
@@ -179,7 +181,7 @@ type zstdReader struct {
 }
 
 func (z *zstdReader) reset(src []byte, maxBytes int) error {
-	if err := checkZstdFrames(src); err != nil {
+	if _, err := countZstdBlocks(src); err != nil {
 		return err
 	}
 	d, _ := zstdStreams.Get().(*zstd.Decoder)

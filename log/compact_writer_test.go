@@ -1,0 +1,64 @@
+package log
+
+import (
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// switchToCompaction rolls l, changes its cleanup policy to compact and runs one pass.
+func switchToCompaction(t *testing.T, e *env, l *Log) {
+	t.Helper()
+	rollAndSeal(t, l)
+	e.config.Compact = true
+	l.SetConfig(e.config)
+	l.SetFloor(l.Bounds().End)
+	if _, err := l.Maintain(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestReaderReachesEndAfterLastBatchIsCompactedAway(t *testing.T) {
+	e := newEnv(t, vfs.NewMem())
+	l := e.open()
+	mustAppend(t, l, batchSpec{key: "k"})
+	mustAppend(t, l, batchSpec{})
+	switchToCompaction(t, e, l)
+	if batches, records := len(mustReadAll(t, l, 0)), len(mustReadRecords(t, l, 0)); batches != 2 || records != 1 {
+		t.Errorf("read %d batches with %d records, want 2 with 1", batches, records)
+	}
+}
+
+func TestCompactionKeepsCommitRecords(t *testing.T) {
+	e := newEnv(t, vfs.NewMem())
+	l := e.open()
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+	for _, header := range []string{"felix.commit", "other", "felix.commit"} {
+		b.Append(1000, []byte("entity"), []byte("event"), recordbatch.RecordHeader{Key: []byte(header)})
+	}
+	batch, err := b.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	h, _ := recordbatch.ParseHeader(batch)
+	if _, err := l.Append(AppendInput{Batch: batch, Header: h}); err != nil {
+		t.Fatal(err)
+	}
+	switchToCompaction(t, e, l)
+	if got := mustReadRecords(t, l, 0); len(got) != 2 || got[0].Offset != 0 || got[1].Offset != 2 {
+		t.Errorf("kept %+v, want offsets 0 and 2", got)
+	}
+}
+
+func TestMinCompactionLagProtectsRecordsWithoutTimestamps(t *testing.T) {
+	e := newEnv(t, vfs.NewMem(), withConfig(func(c *Config) { c.MinCompactionLag = time.Hour }))
+	l := e.open()
+	mustAppend(t, l, batchSpec{key: "k", timestamp: -1})
+	mustAppend(t, l, batchSpec{key: "k", timestamp: -1})
+	switchToCompaction(t, e, l)
+	if got := mustReadRecords(t, l, 0); len(got) != 2 {
+		t.Errorf("kept %+v, want both records", got)
+	}
+}
