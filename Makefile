@@ -27,7 +27,7 @@ ARGS        ?=
 # Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.
 tool         = $(GO) tool -modfile=$(CURDIR)/internal/tools/$(1).mod $(1)
 # All Go files that git does not ignore.
-GOFILES      = $$(git ls-files --cached --others --exclude-standard '*.go' | xargs -r ls 2>/dev/null)
+GOFILES      = $$(git ls-files --cached --others --exclude-standard '*.go' ':!*.pb.go' | xargs -r ls 2>/dev/null)
 
 # The Go modules under compat. COMPATGO omits the librdkafka clients, which only `make compat` builds.
 COMPAT       = $(patsubst %/go.mod,%,$(wildcard compat/go.mod compat/*/go.mod compat/*/*/go.mod))

@@ -3,7 +3,6 @@ package controller
 import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // createResources creates streams and caches atomically. It returns b, or a new builder if it rolled back.
@@ -161,56 +160,4 @@ func findCache(m *cluster.Image, tenant, namespace, name string) (*cluster.Cache
 
 func cacheNotFound(namespace, name string) error {
 	return errcode.Newf(errcode.ResourceNotFound, "cache %.64q does not exist in namespace %.64q", name, namespace)
-}
-
-// minNewCacheBytes is the minimum encoded size of a cluster.NewCache.
-const minNewCacheBytes = minTopicRefBytes + 1 + 1 + 1 + 1
-
-func (w *writer) newCache(n *cluster.NewCache) {
-	w.topicRef(&n.TopicRef)
-	w.text(n.DisplayName)
-	w.int(int64(n.Shards))
-	w.int(int64(n.ReplicationFactor))
-	w.byte(byte(n.Consistency))
-}
-
-func (r *reader) newCache() cluster.NewCache {
-	return cluster.NewCache{
-		TopicRef: r.topicRef(), DisplayName: r.text(), Shards: r.int32(), ReplicationFactor: r.int16(),
-		Consistency: cluster.Consistency(r.byte()),
-	}
-}
-
-// caches writes the caches section of a snapshot, encoding each as a cluster.NewCache.
-func (w *writer) caches(m *cluster.Image) {
-	w.count(m.CacheCount())
-	for c := range m.Caches() {
-		w.newCache(&cluster.NewCache{
-			TopicRef:    cluster.TopicRef{ID: c.ID, Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name},
-			DisplayName: c.DisplayName, Shards: c.Shards, ReplicationFactor: c.ReplicationFactor,
-			Consistency: c.Consistency,
-		})
-	}
-}
-
-func (r *reader) caches(build *cluster.Builder) {
-	for range r.count(minNewCacheBytes) {
-		n := r.newCache()
-		m := build.Current()
-		switch {
-		case r.err != nil:
-			return
-		case n.ID == (ids.TopicID{}) || n.Consistency == cluster.ConsistencyDefault || checkNewCache(&n) != nil ||
-			m.Namespace(n.Tenant, n.Namespace) == nil:
-			r.fail("invalid cache")
-			return
-		case m.Cache(n.Tenant, n.Namespace, n.Name) != nil:
-			r.fail("duplicate cache")
-			return
-		}
-		build.PutCache(&cluster.Cache{
-			ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, DisplayName: n.DisplayName,
-			Shards: n.Shards, ReplicationFactor: n.ReplicationFactor, Consistency: n.Consistency,
-		})
-	}
 }

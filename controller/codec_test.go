@@ -2,14 +2,9 @@ package controller
 
 import (
 	"bytes"
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
@@ -63,97 +58,27 @@ func sampleCommands() []cluster.Command {
 	}, append(sampleStreamCommands(), sampleResourceCommands()...)...)
 }
 
-func TestCommandRoundTrip(t *testing.T) {
-	for _, cmd := range sampleCommands() {
-		b, err := EncodeCommand(cmd)
-		if err != nil {
-			t.Errorf("%T: %v", cmd, err)
-			continue
-		}
-		back, err := DecodeCommand(b)
-		if err != nil {
-			t.Errorf("%T: %v", cmd, err)
-		}
-		if diff := cmp.Diff(cmd, back); diff != "" {
-			t.Errorf("%T: %s", cmd, diff)
-		}
-		for i := range b {
-			flipped := bytes.Clone(b)
-			flipped[i] ^= 0x10
-			if _, err := DecodeCommand(flipped); !errors.Is(err, ErrCorrupt) {
-				t.Errorf("%T with byte %d changed: %v, want ErrCorrupt", cmd, i, err)
-			}
-			if _, err := DecodeCommand(b[:i]); err == nil {
-				t.Errorf("%T truncated to %d bytes was accepted", cmd, i)
-			}
-		}
-	}
-	for _, cmd := range []cluster.Command{
-		nil,
-		cluster.CreateTopics{ValidateOnly: true},
-		cluster.CreatePartitions{ValidateOnly: true},
-		cluster.SetTopicConfigs{ValidateOnly: true},
-		cluster.SetClientQuotas{ValidateOnly: true},
-		cluster.Guarded{Tenant: "t"},
-		cluster.Guarded{Tenant: "t", Command: cluster.CreateTopics{ValidateOnly: true}},
-		cluster.Guarded{
-			Tenant: "t", Command: cluster.Guarded{Tenant: "t", Command: cluster.AllocateProducerIDs{Count: 1}},
-		},
-	} {
-		if _, err := EncodeCommand(cmd); err == nil {
-			t.Errorf("encoding %T succeeded, want an error", cmd)
-		}
-	}
-}
-
-func TestMalformedCommandIsRejected(t *testing.T) {
-	for _, b := range [][]byte{
-		{2, 1},
-		{1, 0},
-		{1, 99},
-		{1},
-		{},
-		{1, kindAllocateProducerIDs, 2, 0},
-		{1, kindDeleteTopics, 200, 1},
-		{1, kindCreateTenantWithKey, 0, 0, 1, 't', 0},
-		{1, kindCreateNamespaceV2, 0, 1, 't', 1, 'n'},
-		{1, kindCreateStreams, 200, 1},
-		{1, kindCreateResources, 0, 200, 1},
-		{1, kindUpdateCache, 1, 't', 1, 'n', 1, 'c', 2, 0},
-		{1, kindPausePlacement, 2},
-		{1, kindGuarded, 1, 't'},
-		{1, kindGuarded, 1, 't', 0},
-		{1, kindGuarded, 1, 't', 0, 99},
-		{1, kindGuarded, 1, 't', 0, kindGuarded, 1, 't', 0, kindAllocateProducerIDs, 2},
-	} {
-		if cmd, err := DecodeCommand((&writer{b: b}).finish()); err == nil {
-			t.Errorf("% x decodes to %+v", b, cmd)
-		}
-	}
-}
-
-// Two state machines apply the same random commands, and one is repeatedly restored from a snapshot. Their snapshots
-// must be identical.
+// One state machine executes random commands. Another applies the resulting entries and is repeatedly restored from a
+// snapshot. Their snapshots must be identical.
 func TestSimApplyIsDeterministic(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	one, two := newState(cluster.NewImage(nil)), newState(cluster.NewImage(nil))
+	base := one.image
+	one.apply(0, cluster.FinalizeMetadataVersion{Version: cluster.MetadataLatest})
 	streams, keys, caches, rules := 0, 0, 0, 0
 	for i := range 1200 {
 		cmd := randomCommand(rng, i)
 		if i > 10 && rng.IntN(4) == 0 {
 			cmd = cluster.Guarded{Tenant: "default", Incarnation: uint64(rng.IntN(4) / 3), Command: cmd}
 		}
-		b, err := EncodeCommand(cmd)
-		if err != nil {
-			t.Fatal(err)
+		one.apply(uint64(i+1), cmd)
+		if !endsBatch(cmd) && i%4 == 1 {
+			continue // share an entry with the next command
 		}
-		for _, s := range []*state{one, two} {
-			cmd, err := DecodeCommand(b)
-			if err != nil {
-				t.Fatal(err)
-			}
-			s.apply(uint64(i+1), cmd)
+		if err := two.applyEntry(uint64(i+1), encodeEntry(base, one.image)); err != nil {
+			t.Fatalf("step %d: %v", i, err)
 		}
+		base = one.image
 		haveStreams, haveKeys := countRegionalStreamsAndKeys(one.image)
 		streams, keys = max(streams, haveStreams), max(keys, haveKeys)
 		caches, rules = max(caches, one.image.CacheCount()),
@@ -235,57 +160,5 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 			ReplicationFactor: int16(rng.IntN(3)), CreatedByKafka: true,
 			Overrides: map[string]string{"segment.ms": fmt.Sprint(1 + rng.IntN(9))},
 		}}}
-	}
-}
-
-// FuzzCommand adds a valid checksum to its input and checks that any command that decodes survives a round trip.
-func FuzzCommand(f *testing.F) {
-	for _, cmd := range sampleCommands() {
-		b, err := EncodeCommand(cmd)
-		if err != nil {
-			f.Fatal(err)
-		}
-		f.Add(b[:len(b)-4])
-	}
-	f.Fuzz(func(t *testing.T, body []byte) {
-		cmd, err := DecodeCommand((&writer{b: bytes.Clone(body)}).finish())
-		if err != nil {
-			return
-		}
-		b, err := EncodeCommand(cmd)
-		if err != nil {
-			t.Fatal(err)
-		}
-		back, err := DecodeCommand(b)
-		if err != nil || !cmp.Equal(cmd, back) {
-			t.Fatalf("%+v became %+v, %v", cmd, back, err)
-		}
-	})
-}
-
-// These commands were encoded before native streams existed. Never regenerate the test data.
-func TestCommandEncodingIsStable(t *testing.T) {
-	old, err := os.ReadFile("testdata/commands-v1.bin")
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := sampleCommands()
-	for i := 0; len(old) > 0; i++ {
-		n, size := binary.Uvarint(old)
-		cmd, err := DecodeCommand(old[size : size+int(n)])
-		if err != nil {
-			t.Fatalf("command %d: %v", i, err)
-		}
-		if diff := cmp.Diff(want[i], cmd); diff != "" {
-			t.Errorf("command %d: %s", i, diff)
-		}
-		b, err := EncodeCommand(cmd)
-		if err != nil || !bytes.Equal(b, old[size:size+int(n)]) {
-			t.Errorf("encoding of command %d changed: %v", i, err)
-		}
-		old = old[size+int(n):]
-		if i == 9 && len(old) > 0 {
-			t.Fatal("test data has more than 10 commands")
-		}
 	}
 }

@@ -11,15 +11,10 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-
-	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/errcode"
 )
-
-// maxCommandBytes limits the size of an encoded command. It is enough for 100,000 topics.
-const maxCommandBytes = 32 << 20
 
 // OpenStore opens a Store that applies commands to m. If the store is new, it atomically writes first as its initial
 // commands. It returns once m has applied every previously acknowledged command.
@@ -59,8 +54,13 @@ type Controller struct {
 	state *state // owned by the store's apply goroutine
 	image atomic.Pointer[cluster.Image]
 
-	mu      sync.Mutex
-	changed chan struct{} // guarded by mu; closed and replaced when image changes
+	queue    chan *proposal
+	lifetime context.Context // canceled by Close
+	cancel   context.CancelFunc
+
+	mu         sync.Mutex
+	committing chan struct{} // guarded by mu; closed and set to nil when the commit goroutine exits
+	changed    chan struct{} // guarded by mu; closed and replaced when image changes
 }
 
 // Open opens the store and returns once the image includes every acknowledged command. A new store is bootstrapped
@@ -73,9 +73,7 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 	if opts.Defaults == nil {
 		opts.Defaults = cluster.DefaultTopicConfig()
 	}
-	first, err := EncodeCommand(cluster.Bootstrap{
-		ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace,
-	})
+	first, err := bootstrapEntry(opts)
 	if err != nil {
 		return nil, err
 	}
@@ -84,16 +82,33 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 		metrics:  newMetrics(opts.Registerer),
 		state:    newState(cluster.NewImage(opts.Defaults)),
 		defaults: opts.Defaults,
+		queue:    make(chan *proposal, maxBatchCommands),
 		changed:  make(chan struct{}),
 	}
 	c.image.Store(c.state.image)
 	if c.store, err = opts.Store(ctx, machine{c}, [][]byte{first}); err != nil {
 		return nil, err
 	}
+	c.lifetime, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	if err := c.migrate(ctx); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
 	m := c.Image()
 	c.logger.Debug("metadata loaded", zap.String("cluster_id", m.ClusterID()), zap.Uint64("version", m.Version()),
 		zap.Int("topics", m.TopicCount()), zap.Int("partitions", m.PartitionCount()))
 	return c, nil
+}
+
+// bootstrapEntry returns the first log entry of a new cluster.
+func bootstrapEntry(opts Options) ([]byte, error) {
+	empty := cluster.NewImage(opts.Defaults)
+	b := cluster.NewBuilder(empty)
+	b.SetMetadataVersion(cluster.MetadataLatest)
+	cmd := cluster.Bootstrap{ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace}
+	if err := applyBootstrap(b, cmd); err != nil {
+		return nil, err
+	}
+	return encodeEntry(empty, b.Build(1)), nil
 }
 
 // newClusterID returns a random cluster ID in Kafka's 22-character format. It never starts with a dash, which would
@@ -119,63 +134,21 @@ func (c *Controller) Changed() <-chan struct{} {
 	return c.changed
 }
 
-// Propose commits and applies cmd, and returns its result once Image reflects it. Rejections by the state machine are
-// reported in the result. A ValidateOnly command is checked against the latest image and changes nothing.
-//
-// ErrUnknownOutcome means that the command may still take effect; canceling ctx does not cancel the command.
-// ErrNotController, ErrClosed, ErrStopped and InvalidRequest (for a command over 32 MiB) mean that it was not
-// applied.
-func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
-	if validateOnly(cmd) {
-		scratch := newState(c.Image())
-		res := scratch.apply(c.Image().Version(), cmd)
-		return res, nil
-	}
-	b, err := EncodeCommand(cmd)
-	if err != nil {
-		return cluster.Result{}, err
-	}
-	if len(b) > maxCommandBytes {
-		return cluster.Result{}, errcode.Newf(errcode.InvalidRequest,
-			"the request needs %d bytes in the metadata log; the limit is %d: split it into smaller requests",
-			len(b), maxCommandBytes)
-	}
-	res, err := c.store.Propose(ctx, b)
-	if err != nil {
-		c.metrics.proposalErrors.Inc()
-		return cluster.Result{}, err
-	}
-	r, ok := res.(cluster.Result)
-	if !ok {
-		return cluster.Result{}, fmt.Errorf("controller: the store returned %T", res)
-	}
-	return r, nil
-}
-
-// validateOnly reports whether cmd is a dry run.
-func validateOnly(cmd cluster.Command) bool {
-	switch c := cmd.(type) {
-	case cluster.Guarded:
-		_, nested := c.Command.(cluster.Guarded)
-		return !nested && validateOnly(c.Command)
-	case cluster.CreateTopics:
-		return c.ValidateOnly
-	case cluster.CreatePartitions:
-		return c.ValidateOnly
-	case cluster.SetTopicConfigs:
-		return c.ValidateOnly
-	case cluster.SetClientQuotas:
-		return c.ValidateOnly
-	default:
-		return false
-	}
-}
-
 // Ready returns an error if this node knows that it cannot commit commands. It does not block.
 func (c *Controller) Ready() error { return c.store.Ready() }
 
 // Close closes the store. The last image stays readable.
-func (c *Controller) Close() error { return c.store.Close() }
+func (c *Controller) Close() error {
+	err := c.store.Close()
+	c.cancel()
+	c.mu.Lock()
+	committing := c.committing
+	c.mu.Unlock()
+	if committing != nil {
+		<-committing
+	}
+	return err
+}
 
 // publish makes m the current image and notifies callers of Changed.
 func (c *Controller) publish(m *cluster.Image) {
@@ -190,16 +163,17 @@ func (c *Controller) publish(m *cluster.Image) {
 // machine adapts a Controller to the Machine interface.
 type machine struct{ c *Controller }
 
-// Apply implements Machine. It decodes and applies a command and publishes the new image.
-func (m machine) Apply(position uint64, command []byte) (any, error) {
-	cmd, err := DecodeCommand(command)
-	if err != nil {
-		return nil, fmt.Errorf("metadata command at position %d: %w", position, err)
+// Apply implements Machine. It publishes and returns the new image. The result of a stale entry is errStaleEntry.
+func (m machine) Apply(position uint64, entry []byte) (any, error) {
+	switch err := m.c.state.applyEntry(position, entry); {
+	case errors.Is(err, errStaleEntry):
+		return errStaleEntry, nil
+	case err != nil:
+		return nil, fmt.Errorf("metadata log entry at position %d: %w", position, err)
 	}
-	res := m.c.state.apply(position, cmd)
 	m.c.metrics.applied.Inc()
 	m.c.publish(m.c.state.image)
-	return res, nil
+	return m.c.state.image, nil
 }
 
 // Snapshot implements Machine. Images are immutable, so no copy is needed.

@@ -121,15 +121,6 @@ func TestConcurrentCreatesSucceedOnce(t *testing.T) {
 	}
 }
 
-func TestOversizedCommandIsRejected(t *testing.T) {
-	c := openController(t)
-	big := newTestTopic(1, "t")
-	big.Overrides = map[string]string{"retention.ms": string(make([]byte, maxCommandBytes))}
-	if _, err := c.Propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{big}}); errcode.Of(err) != errcode.InvalidRequest {
-		t.Errorf("%v, want InvalidRequest", err)
-	}
-}
-
 func TestUnreadableCommandStopsTheMachine(t *testing.T) {
 	c := openController(t)
 	before := c.Image()

@@ -59,35 +59,3 @@ func initialize(b *cluster.Builder, c *cluster.InitializeTenant) error {
 	}
 	return nil
 }
-
-func (w *writer) initializeTenant(c *cluster.InitializeTenant) {
-	w.text(c.Name)
-	w.text(c.DisplayName)
-	w.newKey(c.Key)
-	w.count(len(c.Policies))
-	for _, p := range c.Policies {
-		w.policy(p)
-	}
-	w.count(len(c.Groupings))
-	for _, g := range c.Groupings {
-		w.grouping(g)
-	}
-}
-
-// initializeTenant reads an InitializeTenant command. Empty lists decode as nil.
-func (r *reader) initializeTenant() cluster.Command {
-	c := cluster.InitializeTenant{Name: r.text(), DisplayName: r.text(), Key: r.newKey()}
-	if n := r.count(minPolicyBytes); n > 0 {
-		c.Policies = make([]cluster.Policy, n)
-	}
-	for i := range c.Policies {
-		c.Policies[i] = r.policy()
-	}
-	if n := r.count(minGroupingBytes); n > 0 {
-		c.Groupings = make([]cluster.Grouping, n)
-	}
-	for i := range c.Groupings {
-		c.Groupings[i] = r.grouping()
-	}
-	return c
-}

@@ -22,7 +22,7 @@ type state struct {
 
 func newState(image *cluster.Image) *state { return &state{image: image} }
 
-// apply deterministically applies cmd at the given log position and advances s.image. A rejected command or item has
+// apply executes cmd and advances s.image to the version given by position. A rejected command or item has
 // no effect, and its error is reported in the result.
 func (s *state) apply(position uint64, cmd cluster.Command) cluster.Result {
 	b := cluster.NewBuilder(s.image)
@@ -44,8 +44,16 @@ func (s *state) apply(position uint64, cmd cluster.Command) cluster.Result {
 
 // execute applies an unguarded command to b. It returns b, or a new builder if the command rolled back.
 func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command) (*cluster.Builder, cluster.Result) {
+	if need, have := requiredVersion(cmd), b.Current().MetadataVersion(); need > have {
+		return b, errorResult(errcode.PolicyViolation,
+			"the request requires metadata version %d, but the cluster uses %d: finish the upgrade first", need, have)
+	}
 	var res cluster.Result
 	switch c := cmd.(type) {
+	case cluster.FinalizeMetadataVersion:
+		res = finalizeMetadataVersion(b, c.Version)
+	case cluster.SetTopicDefaults:
+		res.Err = setTopicDefaults(b, c)
 	case cluster.Bootstrap:
 		res.Err = applyBootstrap(b, c)
 	case cluster.RegisterNode:
@@ -131,8 +139,12 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 		return errorResult(errcode.InvalidRequest, "node %s: invalid port %d", c.ID, c.KafkaPort)
 	}
 	n, known := b.Current().NodeByID(c.ID)
+	n.MaxMetadataVersion = c.MaxMetadataVersion
+	if v := b.Current().MetadataVersion(); !n.Supports(v) {
+		return errorResult(errcode.PolicyViolation, "node %s does not support metadata version %d: upgrade it", c.ID, v)
+	}
 	if !known {
-		n = cluster.Node{ID: c.ID, Broker: b.Current().NextBroker()}
+		n.ID, n.Broker = c.ID, b.Current().NextBroker()
 		b.SetNextBroker(n.Broker + 1)
 	}
 	n.KafkaHost, n.KafkaPort, n.Rack = c.KafkaHost, c.KafkaPort, c.Rack

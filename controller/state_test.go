@@ -24,6 +24,7 @@ func topicID(n int) ids.TopicID {
 func newTestState(t *testing.T) *state {
 	t.Helper()
 	s := newState(cluster.NewImage(nil))
+	s.apply(0, cluster.FinalizeMetadataVersion{Version: cluster.MetadataLatest})
 	for i, cmd := range []cluster.Command{
 		cluster.Bootstrap{ClusterID: "c", Tenant: "default", Namespace: "default"},
 		cluster.RegisterNode{ID: "a", KafkaHost: "h", KafkaPort: 1},

@@ -61,7 +61,7 @@ func (s *state) createStream(b *cluster.Builder, n *cluster.NewStream) cluster.I
 	t, err := putTopic(b, &cluster.Topic{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, Durable: n.Durable,
 		Kind: n.Kind, Delivery: n.Delivery, Routing: n.Routing, Region: n.Region,
-		Overrides: overrides, Partitions: partitions,
+		Overrides: overrides, ReplicationFactor: int(n.ReplicationFactor), Partitions: partitions,
 	})
 	return cluster.ItemResult{Topic: t, Err: err}
 }
@@ -118,7 +118,7 @@ func checkRetention(r cluster.Retention) error {
 func matchesRequest(t *cluster.Topic, n *cluster.NewStream) bool {
 	return !t.Internal && t.Kind == n.Kind && t.Delivery == n.Delivery && t.Durable == n.Durable &&
 		t.Region == n.Region &&
-		len(t.Partitions) == int(n.Shards) && t.ReplicationFactor() == int(n.ReplicationFactor) &&
+		len(t.Partitions) == int(n.Shards) && t.ReplicationFactor == int(n.ReplicationFactor) &&
 		t.Consistency == streamConsistency(n.Consistency) && t.Retention() == n.Retention &&
 		(n.AnyRouting || t.Routing == n.Routing)
 }
@@ -177,11 +177,8 @@ func (s *state) deleteTenant(b *cluster.Builder, c cluster.DeleteTenant, positio
 	}
 	s.deleteMatchingTopics(b, c.Name, func(*cluster.Topic) bool { return true })
 	b.DeleteTenant(c.Name)
-	// Advance the incarnation, so that a new tenant with this name does not inherit sessions or groups. Legacy
-	// commands skip this to match old snapshots, in which every incarnation is 0.
-	if !c.Legacy {
-		b.SetLastTenantDeletion(position)
-	}
+	// Advance the incarnation, so that a new tenant with this name does not inherit sessions or groups.
+	b.SetLastTenantDeletion(position)
 	return nil
 }
 

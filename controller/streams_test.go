@@ -150,7 +150,7 @@ func TestCreateStreams(t *testing.T) {
 	if got.Kind != cluster.KindQueue || got.Delivery != cluster.AtMostOnce || got.Routing != cluster.RoutingJumpHash ||
 		got.Region != "eu" || !got.Durable ||
 		got.Consistency != cluster.ConsistencyQuorum || got.Config.RetentionMs != 5000 ||
-		got.Config.RetentionBytes != 1<<20 || got.ReplicationFactor() != 2 {
+		got.Config.RetentionBytes != 1<<20 || got.ReplicationFactor != 2 {
 		t.Errorf("full: %+v", got)
 	}
 	if res.Items[1].Topic != got || res.Items[1].Unchanged {

@@ -41,6 +41,7 @@ func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.T
 	if err != nil {
 		return nil, err
 	}
+	t.ReplicationFactor = len(t.Partitions[0].Replicas)
 	// Create the namespace last, so that a rejected topic does not leave one behind.
 	missing := n.CreateNamespace && b.Current().Namespace(n.Tenant, n.Namespace) == nil
 	if missing {
@@ -132,7 +133,7 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 	if err := checkOverrideBytes(b.Current(), existing, t.Overrides); err != nil {
 		return nil, err
 	}
-	t.Consistency = level.Resolve(t.ReplicationFactor())
+	t.Consistency = level.Resolve(t.ReplicationFactor)
 	if err := b.PutTopic(t); err != nil {
 		return nil, err
 	}
@@ -210,9 +211,9 @@ func (s *state) growTopic(b *cluster.Builder, c *cluster.NewPartitions) (*cluste
 			return nil, errcode.Newf(errcode.InvalidReplicaAssignment,
 				"request adds %d partitions but has %d assignments", added, len(c.Assignment))
 		}
-		more, err = s.assignManually(b.Current(), c.Assignment, t.ReplicationFactor())
+		more, err = s.assignManually(b.Current(), c.Assignment, t.ReplicationFactor)
 	} else {
-		more, err = s.place(b.Current(), t.ID, existing, added, t.ReplicationFactor())
+		more, err = s.place(b.Current(), t.ID, existing, added, t.ReplicationFactor)
 	}
 	if err != nil {
 		return nil, err
@@ -256,4 +257,12 @@ func setTopicConfig(b *cluster.Builder, c *cluster.TopicConfigChange) (*cluster.
 		return nil, err
 	}
 	return putTopic(b, &next)
+}
+
+func setTopicDefaults(b *cluster.Builder, c cluster.SetTopicDefaults) error {
+	next, err := c.Apply(b.Current().TopicDefaults())
+	if err != nil {
+		return err
+	}
+	return b.SetTopicDefaults(next)
 }

@@ -133,7 +133,7 @@ func (c *call) fillCreateResult(
 	if c.version < 5 {
 		return
 	}
-	out.NumPartitions, out.ReplicationFactor = int32(len(res.Topic.Partitions)), int16(res.Topic.ReplicationFactor())
+	out.NumPartitions, out.ReplicationFactor = int32(len(res.Topic.Partitions)), int16(res.Topic.ReplicationFactor)
 	out.Configs = make([]kmsg.CreateTopicsResponseTopicConfig, 0, len(cluster.TopicConfigs()))
 	for _, d := range cluster.TopicConfigs() {
 		value, source := topicConfigValue(&d, res.Topic, defaults)

@@ -21,7 +21,7 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 		return ids.NoBroker, err
 	}
 	res, err := n.propose(ctx, cluster.RegisterNode{ID: ids.NodeID(n.config.NodeID), KafkaHost: host, KafkaPort: port,
-		Clean: n.clean})
+		Clean: n.clean, MaxMetadataVersion: cluster.MetadataLatest})
 	if err != nil {
 		return ids.NoBroker, fmt.Errorf("register the node: %w", err)
 	}

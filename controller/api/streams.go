@@ -15,7 +15,7 @@ import (
 func streamOf(t *cluster.Topic) apitypes.Stream {
 	b := apitypes.Stream{
 		TenantID: t.Tenant, Namespace: t.Namespace, Stream: t.Name, Kind: t.Kind.String(), Shards: len(t.Partitions),
-		ReplicationFactor: t.ReplicationFactor(), Retention: retentionOf(t.Retention()),
+		ReplicationFactor: t.ReplicationFactor, Retention: retentionOf(t.Retention()),
 		Consistency: consistencyName(t.Consistency),
 		Delivery:    t.Delivery.String(), Durable: t.Durable, Region: t.Region,
 	}

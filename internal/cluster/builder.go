@@ -143,10 +143,15 @@ func (b *Builder) DeleteTenant(name string) {
 // PutTopic adds a topic or replaces the topic with the same ID, which must have the same name. It computes t.Config
 // from t.Overrides.
 func (b *Builder) PutTopic(t *Topic) error {
+	defaults := b.m.defaults
+	if t.Internal {
+		// A cluster-wide size limit or cleanup policy must not break the server's own logs.
+		defaults = b.m.nodeDefaults
+	}
 	if len(t.Overrides) == 0 {
-		t.Overrides, t.Config = nil, b.m.defaults
+		t.Overrides, t.Config = nil, defaults
 	} else {
-		c, err := ParseTopicConfig(t.Overrides, b.m.defaults)
+		c, err := ParseTopicConfig(t.Overrides, defaults)
 		if err != nil {
 			return err
 		}

@@ -45,6 +45,8 @@ type RegisterNode struct {
 	KafkaPort int32
 	Rack      string
 	Clean     bool
+
+	MaxMetadataVersion MetadataVersion // the MetadataLatest of the node's release
 }
 
 // CreateTenant creates a tenant. If the tenant exists with the same display name, the command succeeds and leaves its

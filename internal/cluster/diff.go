@@ -1,5 +1,10 @@
 package cluster
 
+import (
+	"cmp"
+	"slices"
+)
+
 // Diff calls changed, in unspecified order, for each topic that differs between two images: (nil, new) for a created
 // topic, (old, nil) for a deleted topic and (old, new) for a modified topic. Topics are matched by ID, so a
 // re-created name is reported as a deletion and a creation. A nil image is treated as empty.
@@ -65,4 +70,73 @@ func findID(b []*Topic, t *Topic) *Topic {
 		}
 	}
 	return nil
+}
+
+// Resources lists resources of each type, sorted by key.
+type Resources struct {
+	Nodes      []Node
+	Tenants    []*Tenant
+	Namespaces []*Namespace
+	Topics     []*Topic
+	Caches     []*Cache
+	Quotas     []*ClientQuota
+	Policies   []*Policy
+	Groupings  []*Grouping
+}
+
+// DiffResources returns the resources that to added or replaced, and those that it removed. Like Diff, it compares
+// resources by identity. Except for topics, it scans each collection that has changed.
+func DiffResources(from, to *Image) (put, removed Resources) {
+	Diff(from, to, func(old, t *Topic) {
+		if t == nil {
+			removed.Topics = append(removed.Topics, old)
+		} else {
+			put.Topics = append(put.Topics, t)
+		}
+	})
+	slices.SortFunc(put.Topics, (*Topic).compareKey)
+	slices.SortFunc(removed.Topics, (*Topic).compareKey)
+	put.Nodes, removed.Nodes = diffSorted(from.nodes, to.nodes,
+		func(a, b Node) int { return cmp.Compare(a.Broker, b.Broker) })
+	put.Tenants, removed.Tenants = diffSorted(from.tenants, to.tenants,
+		func(a, b *Tenant) int { return cmp.Compare(a.Name, b.Name) })
+	put.Namespaces, removed.Namespaces = diffSorted(from.namespaces, to.namespaces,
+		func(a, b *Namespace) int { return compareNames(a.Tenant, b.Tenant, a.Name, b.Name) })
+	if !slices.Equal(from.quotas, to.quotas) {
+		put.Quotas, removed.Quotas = diffSorted(slices.Collect(from.EachQuota), slices.Collect(to.EachQuota),
+			func(a, b *ClientQuota) int {
+				return cmp.Or(cmp.Compare(a.Entity.Tenant, b.Entity.Tenant),
+					compareQuotaNames(a.Entity.User, b.Entity.User), compareQuotaNames(a.Entity.Client, b.Entity.Client))
+			})
+	}
+	put.Caches, removed.Caches = from.caches.diff(&to.caches)
+	put.Policies, removed.Policies = from.policies.diff(&to.policies)
+	put.Groupings, removed.Groupings = from.groupings.diff(&to.groupings)
+	return put, removed
+}
+
+func (s *sortedSet[T]) diff(to *sortedSet[T]) (put, removed []T) {
+	if s.tree == to.tree {
+		return nil, nil
+	}
+	return diffSorted(slices.Collect(s.each()), slices.Collect(to.each()), T.compareKey)
+}
+
+// diffSorted compares two lists that are sorted by compareKey.
+func diffSorted[T comparable](from, to []T, compareKey func(a, b T) int) (put, removed []T) {
+	for len(from) > 0 && len(to) > 0 {
+		if from[0] == to[0] {
+			from, to = from[1:], to[1:]
+			continue
+		}
+		switch c := compareKey(from[0], to[0]); {
+		case c < 0:
+			removed, from = append(removed, from[0]), from[1:]
+		case c > 0:
+			put, to = append(put, to[0]), to[1:]
+		default:
+			put, from, to = append(put, to[0]), from[1:], to[1:]
+		}
+	}
+	return append(put, to...), append(removed, from...)
 }

@@ -35,7 +35,11 @@ type Image struct {
 	nextProducerID     int64
 	lastTenantDeletion uint64
 
-	defaults *TopicConfig // node-local; not replicated
+	metadataVersion MetadataVersion
+
+	nodeDefaults  *TopicConfig      // node-local; not replicated
+	topicDefaults map[string]string // cluster-wide, by broker config name
+	defaults      *TopicConfig      // topicDefaults applied to nodeDefaults
 }
 
 // FirstBroker is the broker ID of the first node to register.
@@ -47,7 +51,7 @@ func NewImage(defaults *TopicConfig) *Image {
 	if defaults == nil {
 		defaults = DefaultTopicConfig()
 	}
-	return &Image{nextBroker: FirstBroker, defaults: defaults}
+	return &Image{nextBroker: FirstBroker, nodeDefaults: defaults, defaults: defaults}
 }
 
 // Version returns the log position of the last applied command. It increases monotonically.
@@ -56,7 +60,7 @@ func (m *Image) Version() uint64 { return m.version }
 // ClusterID returns the cluster ID, or "" before bootstrap.
 func (m *Image) ClusterID() string { return m.clusterID }
 
-// Defaults returns this node's default topic config.
+// Defaults returns the config of a topic without overrides: TopicDefaults applied to NodeDefaults.
 func (m *Image) Defaults() *TopicConfig { return m.defaults }
 
 // Controller returns the broker to which clients should send admin requests: the live broker with the lowest ID, or

@@ -14,7 +14,10 @@ type sortedSet[T keyed[T]] struct {
 }
 
 // keyed is implemented by the elements of a sortedSet. Elements with equal keys replace each other.
-type keyed[T any] interface{ compareKey(other T) int }
+type keyed[T any] interface {
+	comparable
+	compareKey(other T) int
+}
 
 // mutable returns a tree that o may modify without affecting other versions.
 func (s *sortedSet[T]) mutable(o *owner) *btree.BTreeG[T] {

@@ -178,10 +178,6 @@ type DeleteNamespace struct {
 // DeleteTenant deletes a tenant and its namespaces, streams, caches, access rules, signing keys and client quotas.
 type DeleteTenant struct {
 	Name string
-	// Legacy is set only when decoding commands logged before tenant incarnations existed. Such a deletion does not
-	// advance the incarnation of later tenants, so replay matches old snapshots and those tenants keep their stored
-	// data.
-	Legacy bool
 }
 
 func (CreateStreams) command()   {}

@@ -15,6 +15,8 @@ type Node struct {
 	Rack        string // optional
 	Incarnation uint64 // number of times the node has registered
 	Live        bool
+
+	MaxMetadataVersion MetadataVersion // the newest version that the node supports
 }
 
 // Tenant is an isolated set of namespaces, access rules and signing keys.
@@ -112,17 +114,11 @@ type Topic struct {
 	Region   string     // restricts replica placement; "" means any region
 
 	Overrides map[string]string // explicitly set configs in canonical form, or nil
-	Config    *TopicConfig      // Overrides applied to this node's defaults; may be shared
+	Config    *TopicConfig      // Overrides applied to the defaults; may be shared
 
-	Partitions []Partition
-}
-
-// ReplicationFactor returns the number of replicas of partition 0, as Kafka's tools do.
-func (t *Topic) ReplicationFactor() int {
-	if len(t.Partitions) == 0 {
-		return 0
-	}
-	return len(t.Partitions[0].Replicas)
+	// ReplicationFactor is the intended number of replicas. A partition that is being moved may have more.
+	ReplicationFactor int
+	Partitions        []Partition
 }
 
 // FullName returns "namespace/name".

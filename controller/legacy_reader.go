@@ -2,63 +2,15 @@ package controller
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"hash/crc32"
-
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// ErrCorrupt is returned for a command or snapshot with a bad checksum or invalid contents.
-var ErrCorrupt = errors.New("controller: corrupt metadata")
-
-// castagnoli is the CRC-32C table.
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// writer encodes fields into a buffer. Integers are varints, and strings and lists are length-prefixed.
-type writer struct{ b []byte }
-
-func (w *writer) byte(v byte)      { w.b = append(w.b, v) }
-func (w *writer) uint(v uint64)    { w.b = binary.AppendUvarint(w.b, v) }
-func (w *writer) int(v int64)      { w.b = binary.AppendVarint(w.b, v) }
-func (w *writer) count(n int)      { w.uint(uint64(n)) }
-func (w *writer) id(t ids.TopicID) { w.b = append(w.b, t[:]...) }
-
-func (w *writer) text(s string) {
-	w.count(len(s))
-	w.b = append(w.b, s...)
-}
-
-func (w *writer) bool(v bool) {
-	if v {
-		w.byte(1)
-	} else {
-		w.byte(0)
-	}
-}
-
-// finish appends a checksum and returns the encoded bytes.
-func (w *writer) finish() []byte {
-	return binary.LittleEndian.AppendUint32(w.b, crc32.Checksum(w.b, castagnoli))
-}
-
-// reader decodes fields from a buffer. Errors are sticky: after the first one, all reads return zero values. Check
+// reader decodes the legacy formats. Errors are sticky: after the first one, all reads return zero values. Check
 // err before using the results.
 type reader struct {
 	b   []byte
 	err error
-}
-
-// newReader verifies the trailing checksum of b and returns a reader for the preceding bytes.
-func newReader(b []byte) (*reader, error) {
-	n := len(b) - crc32.Size
-	if n < 0 {
-		return nil, fmt.Errorf("%w: truncated to %d bytes", ErrCorrupt, len(b))
-	}
-	if got, want := crc32.Checksum(b[:n], castagnoli), binary.LittleEndian.Uint32(b[n:]); got != want {
-		return nil, fmt.Errorf("%w: checksum %08x, want %08x", ErrCorrupt, got, want)
-	}
-	return &reader{b: b[:n]}, nil
 }
 
 func (r *reader) fail(desc string) {

@@ -1,11 +1,9 @@
 package controller
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"testing"
 
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -48,7 +46,6 @@ func sampleStreamCommands() []cluster.Command {
 		cluster.RetireSigningKey{Tenant: "t", ID: cluster.KeyFromSeed(keySeed(2)).ID},
 		cluster.DeleteNamespace{Tenant: "default", Name: "n1"},
 		cluster.DeleteTenant{Name: "gone"},
-		cluster.DeleteTenant{Name: "legacy", Legacy: true},
 		cluster.Guarded{Tenant: "t", Incarnation: 300, Command: cluster.DeleteNamespace{Tenant: "t", Name: "n"}},
 		cluster.Guarded{
 			Tenant: "t", Command: cluster.CreateTopics{
@@ -123,69 +120,4 @@ func countRegionalStreamsAndKeys(m *cluster.Image) (streams, keys int) {
 		keys += len(t.Keys)
 	}
 	return streams, keys
-}
-
-// Replaying a log that predates tenant incarnations matches a snapshot of the same age. New deletions then advance
-// the incarnation.
-func TestReplayLegacyTenantDeletion(t *testing.T) {
-	s := newState(cluster.NewImage(nil))
-	command := func(kind byte, texts ...string) []byte {
-		w := &writer{b: []byte{commandVersion, kind}}
-		for _, text := range texts {
-			w.text(text)
-		}
-		return w.finish()
-	}
-	for _, b := range [][]byte{
-		command(kindBootstrap, "c", "default", "default"), command(kindCreateTenant, "a", ""),
-		command(kindDeleteTenantLegacy, "a"),
-		command(kindCreateTenant, "a", ""), command(kindCreateTenant, "b", "B"),
-	} {
-		cmd, err := DecodeCommand(b)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if res := s.applyNext(cmd); res.Err != nil {
-			t.Fatal(res.Err)
-		}
-		if again, err := EncodeCommand(cmd); err != nil || !bytes.Equal(again, b) {
-			t.Errorf("encoding of %+v changed: %v", cmd, err)
-		}
-	}
-	w := &writer{b: append([]byte(snapshotMagic), noIncarnationsVersion)}
-	w.uint(s.image.Version())
-	w.text("c")
-	w.int(int64(s.image.NextBroker()))
-	w.int(s.image.NextProducerID())
-	w.count(0) // nodes
-	w.count(3)
-	for _, tenant := range [][2]string{{"a", ""}, {"b", "B"}, {"default", ""}} {
-		w.text(tenant[0])
-		w.text(tenant[1])
-		if tenant[0] == "default" {
-			w.count(1)
-			w.text("default")
-			w.text("")
-		} else {
-			w.count(0)
-		}
-		w.count(0) // keys
-	}
-	for range 4 { // deleted, quotas, replica sets, topics
-		w.count(0)
-	}
-	m, err := DecodeSnapshot(w.finish(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(EncodeSnapshot(m), EncodeSnapshot(s.image)) {
-		t.Fatalf("log and snapshot differ: last tenant deletion %d and %d, tenant a %+v and %+v",
-			s.image.LastTenantDeletion(), m.LastTenantDeletion(), s.image.Tenant("a"), m.Tenant("a"))
-	}
-	s.applyNext(cluster.DeleteTenant{Name: "a"})
-	deleted := s.image.Version()
-	s.applyNext(cluster.CreateTenant{Name: "a"})
-	if !s.image.HasTenant("a", deleted) || !s.image.HasTenant("b", 0) {
-		t.Errorf("wrong incarnations after a new deletion: %+v, %+v", s.image.Tenant("a"), s.image.Tenant("b"))
-	}
 }

@@ -1,0 +1,188 @@
+package controller
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"github.com/felixlog/felix/controller/internal/metadatapb"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// applyDelta advances s.image to the given version. It checks only that d is well formed. Naming rules and limits were
+// checked by the proposer and may differ between releases.
+func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
+	base := s.image
+	if d.Full {
+		base = cluster.NewImage(base.NodeDefaults())
+	}
+	b := cluster.NewBuilder(base)
+	b.SetMetadataVersion(cluster.MetadataVersion(d.MetadataVersion))
+	b.SetClusterID(d.ClusterId)
+	b.SetNextBroker(ids.BrokerID(d.NextBroker))
+	b.SetNextProducerID(d.NextProducerId)
+	b.SetLastTenantDeletion(d.LastTenantDeletion)
+	b.SetPlacementPaused(d.PlacementPaused)
+	a := deltaApplier{b: b, sets: &s.sets, err: b.SetTopicDefaults(d.TopicDefaults)}
+	a.remove(d)
+	a.put(d)
+	if a.err != nil {
+		return fmt.Errorf("%w: %w", ErrCorrupt, a.err)
+	}
+	s.image = b.Build(version)
+	return nil
+}
+
+// deltaApplier decodes the resources of a delta into a builder, which must be discarded if err is set.
+type deltaApplier struct {
+	b    *cluster.Builder
+	sets *replicaSets
+	err  error // the first error
+}
+
+// check records problem unless ok is true. It returns ok.
+func (a *deltaApplier) check(ok bool, problem string) bool {
+	if !ok && a.err == nil {
+		a.err = errors.New(problem)
+	}
+	return ok
+}
+
+func (a *deltaApplier) remove(d *metadatapb.Delta) {
+	for _, id := range d.RemovedTopics {
+		if t := a.b.Current().TopicByID(a.id(id)); a.check(t != nil, "removed topic does not exist") {
+			a.b.DeleteTopic(t)
+		}
+	}
+	for _, name := range d.RemovedTenants {
+		a.b.DeleteTenant(name)
+	}
+	for _, n := range d.RemovedNamespaces {
+		a.b.DeleteNamespace(n.Tenant, n.Name)
+	}
+	for _, c := range d.RemovedCaches {
+		a.b.DeleteCache(a.cache(c))
+	}
+	for _, q := range d.RemovedQuotas {
+		a.b.PutQuota(cluster.ClientQuota{Entity: a.quota(q).Entity})
+	}
+	for _, p := range d.RemovedPolicies {
+		a.b.DeletePolicy(decodePolicy(p))
+	}
+	for _, g := range d.RemovedGroupings {
+		a.b.DeleteGrouping(decodeGrouping(g))
+	}
+	if len(d.TopicTombstones) > 0 {
+		a.b.RecordDeletions(convert(d.TopicTombstones, a.id))
+	}
+}
+
+func (a *deltaApplier) put(d *metadatapb.Delta) {
+	for _, n := range d.Nodes {
+		a.b.PutNode(decodeNode(n))
+	}
+	for _, t := range d.Tenants {
+		a.b.PutTenant(cluster.Tenant{
+			Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
+			Keys: convert(t.Keys, a.key),
+		})
+	}
+	for _, n := range d.Namespaces {
+		a.b.PutNamespace(cluster.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName})
+	}
+	for _, stored := range d.Topics {
+		t, m := a.topic(stored), a.b.Current()
+		if a.check(m.TopicByID(t.ID) == m.Topic(t.Tenant, t.Namespace, t.Name), "duplicate topic name or ID") {
+			a.err = cmp.Or(a.err, a.b.PutTopic(t))
+		}
+	}
+	for _, c := range d.Caches {
+		a.b.PutCache(a.cache(c))
+	}
+	for _, q := range d.Quotas {
+		a.b.PutQuota(a.quota(q))
+	}
+	for _, p := range d.Policies {
+		a.b.PutPolicy(decodePolicy(p))
+	}
+	for _, g := range d.Groupings {
+		a.b.PutGrouping(decodeGrouping(g))
+	}
+}
+
+func (a *deltaApplier) id(b []byte) (id ids.TopicID) {
+	a.check(len(b) == len(id), "invalid topic ID")
+	copy(id[:], b)
+	return id
+}
+
+// decodeEnum converts v to an enumeration whose highest value is last.
+func decodeEnum[T ~uint8](a *deltaApplier, v uint32, last T) T {
+	a.check(v <= uint32(last), "unknown enumeration value")
+	return T(v)
+}
+
+func (a *deltaApplier) key(k *metadatapb.SigningKey) cluster.SigningKey {
+	if !a.check(len(k.Seed) == ed25519.SeedSize && k.State != 0, "invalid signing key") {
+		return cluster.SigningKey{}
+	}
+	return cluster.NewSigningKey{ID: k.Id, Seed: k.Seed}.Key(decodeEnum(a, k.State, cluster.KeyPrevious))
+}
+
+func (a *deltaApplier) topic(t *metadatapb.Topic) *cluster.Topic {
+	return &cluster.Topic{
+		ID: a.id(t.Id), Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
+		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
+		ReplicationFactor: int(t.ReplicationFactor),
+		Consistency:       decodeEnum(a, t.Consistency, cluster.ConsistencyQuorum),
+		Kind:              decodeEnum(a, t.Kind, cluster.KindQueue),
+		Delivery:          decodeEnum(a, t.Delivery, cluster.AtMostOnce),
+		Routing:           decodeEnum(a, t.Routing, cluster.RoutingJumpHash),
+		Region:            t.Region,
+		Overrides:         t.Overrides,
+		Partitions:        convert(t.Partitions, a.partition),
+	}
+}
+
+func (a *deltaApplier) partition(p *metadatapb.Partition) cluster.Partition {
+	return cluster.Partition{
+		Leader: ids.BrokerID(p.Leader), Epoch: ids.LeaderEpoch(p.Epoch),
+		Replicas: a.sets.intern(convert(p.Replicas, func(b int32) ids.BrokerID { return ids.BrokerID(b) })),
+	}
+}
+
+func (a *deltaApplier) cache(c *metadatapb.Cache) *cluster.Cache {
+	return &cluster.Cache{
+		ID: a.id(c.Id), Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
+		Shards: c.Shards, ReplicationFactor: int16(c.ReplicationFactor),
+		Consistency: decodeEnum(a, c.Consistency, cluster.ConsistencyQuorum),
+	}
+}
+
+func (a *deltaApplier) quota(q *metadatapb.Quota) cluster.ClientQuota {
+	return cluster.ClientQuota{
+		Entity: cluster.QuotaEntity{
+			Tenant: q.Tenant,
+			User:   cluster.QuotaName{Kind: decodeEnum(a, q.UserKind, cluster.QuotaNamed), Name: q.User},
+			Client: cluster.QuotaName{Kind: decodeEnum(a, q.ClientKind, cluster.QuotaNamed), Name: q.Client},
+		},
+		Producer: q.ProducerByteRate, Consumer: q.ConsumerByteRate,
+	}
+}
+
+func decodeNode(n *metadatapb.Node) cluster.Node {
+	return cluster.Node{
+		ID: ids.NodeID(n.Id), Broker: ids.BrokerID(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort,
+		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live,
+		MaxMetadataVersion: cluster.MetadataVersion(n.MaxMetadataVersion),
+	}
+}
+
+func decodePolicy(p *metadatapb.Policy) cluster.Policy {
+	return cluster.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action}
+}
+
+func decodeGrouping(g *metadatapb.Grouping) cluster.Grouping {
+	return cluster.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role}
+}

@@ -1,0 +1,134 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/controller/internal/metadatapb"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"google.golang.org/protobuf/proto"
+)
+
+// newDelta returns the changes that turn from into to. If from is nil, it returns a full delta.
+func newDelta(from, to *cluster.Image) *metadatapb.Delta {
+	full := from == nil
+	if full {
+		from = cluster.NewImage(to.NodeDefaults())
+	}
+	put, removed := cluster.DiffResources(from, to)
+	d := &metadatapb.Delta{
+		MetadataVersion:    uint32(to.MetadataVersion()),
+		Full:               full,
+		ClusterId:          to.ClusterID(),
+		NextBroker:         int32(to.NextBroker()),
+		NextProducerId:     to.NextProducerID(),
+		LastTenantDeletion: to.LastTenantDeletion(),
+		PlacementPaused:    to.PlacementPaused(),
+		TopicDefaults:      to.TopicDefaults(),
+
+		Nodes:           convert(put.Nodes, encodeNode),
+		Tenants:         convert(put.Tenants, encodeTenant),
+		Namespaces:      convert(put.Namespaces, encodeNamespace),
+		Caches:          convert(put.Caches, encodeCache),
+		Quotas:          convert(put.Quotas, encodeQuota),
+		Policies:        convert(put.Policies, encodePolicy),
+		Groupings:       convert(put.Groupings, encodeGrouping),
+		TopicTombstones: convert(newTombstones(from.Deleted(), to.Deleted()), encodeID),
+
+		RemovedTenants:    convert(removed.Tenants, func(t *cluster.Tenant) string { return t.Name }),
+		RemovedNamespaces: convert(removed.Namespaces, encodeNamespace),
+		RemovedTopics:     convert(removed.Topics, func(t *cluster.Topic) []byte { return encodeID(t.ID) }),
+		RemovedCaches:     convert(removed.Caches, encodeCache),
+		RemovedQuotas:     convert(removed.Quotas, encodeQuota),
+		RemovedPolicies:   convert(removed.Policies, encodePolicy),
+		RemovedGroupings:  convert(removed.Groupings, encodeGrouping),
+	}
+	for _, t := range put.Topics {
+		// New defaults replace every topic without changing its stored fields.
+		next, old := encodeTopic(t), from.TopicByID(t.ID)
+		if old == nil || !proto.Equal(encodeTopic(old), next) {
+			d.Topics = append(d.Topics, next)
+		}
+	}
+	return d
+}
+
+// newTombstones returns the IDs that were appended to from to produce to, which may have dropped its oldest IDs.
+func newTombstones(from, to []ids.TopicID) []ids.TopicID {
+	for !slices.Equal(from, to[:len(from)]) {
+		from = from[1:]
+	}
+	return to[len(from):]
+}
+
+// convert applies f to each element of list. It returns nil for an empty list.
+func convert[A, B any](list []A, f func(A) B) []B {
+	out := slices.Grow([]B(nil), len(list))
+	for _, v := range list {
+		out = append(out, f(v))
+	}
+	return out
+}
+
+func encodeID(id ids.TopicID) []byte { return id[:] }
+
+func encodeNode(n cluster.Node) *metadatapb.Node {
+	return &metadatapb.Node{
+		Id: string(n.ID), Broker: int32(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort, Rack: n.Rack,
+		Incarnation: n.Incarnation, Live: n.Live, MaxMetadataVersion: uint32(n.MaxMetadataVersion),
+	}
+}
+
+func encodeTenant(t *cluster.Tenant) *metadatapb.Tenant {
+	return &metadatapb.Tenant{
+		Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
+		Keys: convert(t.Keys, func(k cluster.SigningKey) *metadatapb.SigningKey {
+			return &metadatapb.SigningKey{Id: k.ID, Seed: k.Seed, State: uint32(k.State)}
+		}),
+	}
+}
+
+func encodeNamespace(n *cluster.Namespace) *metadatapb.Namespace {
+	return &metadatapb.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName}
+}
+
+func encodeTopic(t *cluster.Topic) *metadatapb.Topic {
+	return &metadatapb.Topic{
+		Id: t.ID[:], Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
+		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
+		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency),
+		Kind: uint32(t.Kind), Delivery: uint32(t.Delivery), Routing: uint32(t.Routing), Region: t.Region,
+		Overrides: t.Overrides, Partitions: convert(t.Partitions, encodePartition),
+	}
+}
+
+func encodePartition(p cluster.Partition) *metadatapb.Partition {
+	return &metadatapb.Partition{
+		Leader: int32(p.Leader), Epoch: int32(p.Epoch),
+		Replicas: convert(p.Replicas, func(b ids.BrokerID) int32 { return int32(b) }),
+	}
+}
+
+func encodeCache(c *cluster.Cache) *metadatapb.Cache {
+	return &metadatapb.Cache{
+		Id: c.ID[:], Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
+		Shards: c.Shards, ReplicationFactor: int32(c.ReplicationFactor), Consistency: uint32(c.Consistency),
+	}
+}
+
+func encodeQuota(q *cluster.ClientQuota) *metadatapb.Quota {
+	e := q.Entity
+	return &metadatapb.Quota{
+		Tenant: e.Tenant, UserKind: uint32(e.User.Kind), User: e.User.Name,
+		ClientKind: uint32(e.Client.Kind), Client: e.Client.Name,
+		ProducerByteRate: q.Producer, ConsumerByteRate: q.Consumer,
+	}
+}
+
+func encodePolicy(p *cluster.Policy) *metadatapb.Policy {
+	return &metadatapb.Policy{Tenant: p.Tenant, Subject: p.Subject, Object: p.Object, Action: p.Action}
+}
+
+func encodeGrouping(g *cluster.Grouping) *metadatapb.Grouping {
+	return &metadatapb.Grouping{Tenant: g.Tenant, User: g.User, Role: g.Role}
+}

@@ -1,0 +1,163 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+"time"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// maxBatchCommands limits the number of commands that share a log entry, and the number waiting for the next entry.
+const maxBatchCommands = 256
+
+// commitTimeout limits the wait for one log entry.
+const commitTimeout = 30 * time.Second
+
+// proposal is a command waiting to be committed.
+type proposal struct {
+	cmd    cluster.Command
+	done   chan struct{} // closed once result and err are set
+	result cluster.Result
+	err    error
+}
+
+// Propose executes cmd, commits its changes, and returns its result once Image reflects them. Rejections by the state
+// machine are reported in the result. A ValidateOnly command is checked against the latest image and changes nothing.
+//
+// ErrUnknownOutcome means that the command may still take effect; canceling ctx does not cancel the command.
+// ErrNotController, ErrClosed and ErrStopped mean that it was not applied.
+func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+	if validateOnly(cmd) {
+		m := c.Image()
+		return newState(m).apply(m.Version(), cmd), nil
+	}
+	p := &proposal{cmd: cmd, done: make(chan struct{})}
+	if err := c.submit(ctx, p); err != nil {
+		c.metrics.proposalErrors.Inc()
+		return cluster.Result{}, err
+	}
+	return p.result, nil
+}
+
+// submit queues p and waits for its outcome.
+func (c *Controller) submit(ctx context.Context, p *proposal) error {
+	// Prefer the queue to an expired context: a Kafka admin request with a zero timeout still takes effect.
+	select {
+	case c.queue <- p:
+	default:
+		select {
+		case c.queue <- p:
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ErrUnknownOutcome, context.Cause(ctx))
+		}
+	}
+	c.mu.Lock()
+	if c.committing == nil {
+		c.committing = make(chan struct{})
+		go c.commitQueued()
+	}
+	c.mu.Unlock()
+	select {
+	case <-p.done:
+		return p.err
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", ErrUnknownOutcome, context.Cause(ctx))
+	}
+}
+
+// commitQueued runs until the queue is empty. Commands that arrive during a commit share the next entry (group commit).
+func (c *Controller) commitQueued() {
+	for batch := c.nextBatch(); len(batch) > 0; batch = c.nextBatch() {
+		err := c.commit(batch)
+		for errors.Is(err, errStaleEntry) {
+			err = c.commit(batch)
+		}
+		for _, p := range batch {
+			p.err = err
+			close(p.done)
+		}
+	}
+}
+
+// nextBatch dequeues the proposals for one log entry. If there are none, the commit goroutine must exit.
+func (c *Controller) nextBatch() (batch []*proposal) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for range len(c.queue) {
+		p := <-c.queue
+		batch = append(batch, p)
+		if endsBatch(p.cmd) {
+			break
+		}
+	}
+	if len(batch) == 0 {
+		close(c.committing)
+		c.committing = nil
+	}
+	return batch
+}
+
+// endsBatch reports whether cmd must be the last command of its entry. Tenants and namespaces are identified by name,
+// so a delta cannot express that one was deleted and created again.
+func endsBatch(cmd cluster.Command) bool {
+	switch c := cmd.(type) {
+	case cluster.Guarded:
+		return endsBatch(c.Command)
+	case cluster.DeleteTenant, cluster.DeleteNamespace:
+		return true
+	default:
+		return false
+	}
+}
+
+// commit executes a batch on a copy of the latest image and logs the difference. It logs an empty difference too, which
+// proves that the commands were not rejected because of an outdated image.
+func (c *Controller) commit(batch []*proposal) error {
+	base := c.Image()
+	scratch := newState(base)
+	for _, p := range batch {
+		p.result = scratch.apply(base.Version()+1, p.cmd)
+	}
+ctx, cancel := context.WithTimeout(c.lifetime, commitTimeout)
+defer cancel()
+res, err := c.store.Propose(ctx, encodeEntry(base, scratch.image))
+	if err != nil {
+		return err
+	}
+	applied, ok := res.(*cluster.Image)
+	if !ok {
+		return errStaleEntry
+	}
+	for _, p := range batch {
+		p.result.Version = applied.Version()
+		for i, item := range p.result.Items {
+			// Return the published topic instead of its scratch copy.
+			if t := item.Topic; t != nil && t == scratch.image.TopicByID(t.ID) {
+				p.result.Items[i].Topic = applied.TopicByID(t.ID)
+			}
+		}
+	}
+	return nil
+}
+
+// validateOnly reports whether cmd is a dry run.
+func validateOnly(cmd cluster.Command) bool {
+	switch c := cmd.(type) {
+	case cluster.Guarded:
+		_, nested := c.Command.(cluster.Guarded)
+		return !nested && validateOnly(c.Command)
+	case cluster.CreateTopics:
+		return c.ValidateOnly
+	case cluster.CreatePartitions:
+		return c.ValidateOnly
+	case cluster.SetTopicConfigs:
+		return c.ValidateOnly
+	case cluster.SetClientQuotas:
+		return c.ValidateOnly
+	case cluster.SetTopicDefaults:
+		return c.ValidateOnly
+	default:
+		return false
+	}
+}

@@ -1,0 +1,47 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"go.uber.org/zap"
+)
+
+// requiredVersion returns the metadata version that must be finalized before cmd is accepted.
+func requiredVersion(cmd cluster.Command) cluster.MetadataVersion {
+	if _, ok := cmd.(cluster.SetTopicDefaults); ok {
+		return cluster.MetadataV1
+	}
+	return cluster.MetadataLegacy
+}
+
+func finalizeMetadataVersion(b *cluster.Builder, v cluster.MetadataVersion) cluster.Result {
+	if current := b.Current().MetadataVersion(); v < current || v > cluster.MetadataLatest {
+		return errorResult(errcode.InvalidRequest, "metadata version must be %d to %d, got %d",
+			current, cluster.MetadataLatest, v)
+	}
+	for _, n := range b.Current().Nodes() {
+		if !n.Supports(v) {
+			return errorResult(errcode.PolicyViolation, "node %s does not support metadata version %d: upgrade it",
+				n.ID, v)
+		}
+	}
+	b.SetMetadataVersion(v)
+	return cluster.Result{}
+}
+
+// migrate converts a log in the legacy format. Such a cluster has one node, so no other member needs the old format.
+func (c *Controller) migrate(ctx context.Context) error {
+	if c.Image().MetadataVersion() != cluster.MetadataLegacy {
+		return nil
+	}
+	res, err := c.Propose(ctx, cluster.FinalizeMetadataVersion{Version: cluster.MetadataV1})
+	if err := cmp.Or(err, res.Err); err != nil {
+		return fmt.Errorf("migrate metadata: %w", err)
+	}
+	c.logger.Info("metadata migrated; earlier releases can no longer open this data directory",
+		zap.Uint32("metadata_version", uint32(cluster.MetadataV1)))
+	return nil
+}

@@ -1,0 +1,27 @@
+package cluster
+
+// MetadataVersion selects the commands, rules and stored fields that a cluster may use, like Kafka's metadata.version
+// (KIP-778). It is raised only when every node supports the new version, and is never lowered.
+type MetadataVersion uint32
+
+// Metadata versions. See controller/FORMAT.md before adding one.
+const (
+	MetadataLegacy MetadataVersion = 0 // in effect only while a log that predates MetadataV1 is replayed
+	MetadataV1     MetadataVersion = 1 // Protocol Buffers; cluster-wide topic defaults
+
+	MetadataLatest = MetadataV1
+)
+
+// MetadataVersion returns the cluster's finalized metadata version.
+func (m *Image) MetadataVersion() MetadataVersion { return m.metadataVersion }
+
+// SetMetadataVersion sets the finalized metadata version.
+func (b *Builder) SetMetadataVersion(v MetadataVersion) { b.m.metadataVersion = v }
+
+// Supports reports whether the node can run at version v. Every node that can join a cluster supports MetadataV1.
+func (n Node) Supports(v MetadataVersion) bool { return v <= max(n.MaxMetadataVersion, MetadataV1) }
+
+// FinalizeMetadataVersion raises the metadata version. It fails unless every registered node supports Version.
+type FinalizeMetadataVersion struct{ Version MetadataVersion }
+
+func (FinalizeMetadataVersion) command() {}
