@@ -11,9 +11,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/cluster"
 )
 
 // OpenStore opens a Store that applies commands to m. If the store is new, it atomically writes first as its initial
@@ -55,11 +56,12 @@ type Controller struct {
 	image atomic.Pointer[cluster.Image]
 
 	queue    chan *proposal
-	lifetime context.Context // canceled by Close
-	cancel   context.CancelFunc
+	lifetime context.Context    // canceled by Close
+	cancel   context.CancelFunc // called with mu held
+	wg       sync.WaitGroup
 
 	mu         sync.Mutex
-	committing chan struct{} // guarded by mu; closed and set to nil when the commit goroutine exits
+	committing bool          // guarded by mu; the commit goroutine is running
 	changed    chan struct{} // guarded by mu; closed and replaced when image changes
 }
 
@@ -140,13 +142,10 @@ func (c *Controller) Ready() error { return c.store.Ready() }
 // Close closes the store. The last image stays readable.
 func (c *Controller) Close() error {
 	err := c.store.Close()
-	c.cancel()
 	c.mu.Lock()
-	committing := c.committing
+	c.cancel()
 	c.mu.Unlock()
-	if committing != nil {
-		<-committing
-	}
+	c.wg.Wait()
 	return err
 }
 

@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-"time"
+	"time"
+
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -52,17 +53,29 @@ func (c *Controller) submit(ctx context.Context, p *proposal) error {
 			return fmt.Errorf("%w: %w", ErrUnknownOutcome, context.Cause(ctx))
 		}
 	}
-	c.mu.Lock()
-	if c.committing == nil {
-		c.committing = make(chan struct{})
-		go c.commitQueued()
-	}
-	c.mu.Unlock()
+	c.startCommitting()
 	select {
 	case <-p.done:
 		return p.err
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrUnknownOutcome, context.Cause(ctx))
+	}
+}
+
+// startCommitting starts the commit goroutine unless it is running. After Close, it fails the queued proposals instead.
+func (c *Controller) startCommitting() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.lifetime.Err() != nil:
+		for range len(c.queue) {
+			p := <-c.queue
+			p.err = ErrClosed
+			close(p.done)
+		}
+	case !c.committing:
+		c.committing = true
+		c.wg.Go(c.commitQueued)
 	}
 }
 
@@ -92,8 +105,7 @@ func (c *Controller) nextBatch() (batch []*proposal) {
 		}
 	}
 	if len(batch) == 0 {
-		close(c.committing)
-		c.committing = nil
+		c.committing = false
 	}
 	return batch
 }
@@ -119,9 +131,9 @@ func (c *Controller) commit(batch []*proposal) error {
 	for _, p := range batch {
 		p.result = scratch.apply(base.Version()+1, p.cmd)
 	}
-ctx, cancel := context.WithTimeout(c.lifetime, commitTimeout)
-defer cancel()
-res, err := c.store.Propose(ctx, encodeEntry(base, scratch.image))
+	ctx, cancel := context.WithTimeout(c.lifetime, commitTimeout)
+	defer cancel()
+	res, err := c.store.Propose(ctx, encodeEntry(base, scratch.image))
 	if err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func checkNewName(m *cluster.Image, n *cluster.NewTopic) error {
 		return err
 	}
 	err := cluster.ValidateStreamName(n.Namespace, n.Name)
-	if n.CreatedByKafka {
+	if n.CreatedByKafka && m.MetadataVersion() >= cluster.MetadataV1 {
 		// The front end has checked the full length. Only it knows which namespace needs no prefix.
 		err = cluster.ValidateTopicName(n.Name)
 	}

@@ -39,7 +39,7 @@ func parse(pkg, name, text string) (source, error) {
 	return source{pkg: pkg, name: name, fset: fset, file: file, lines: strings.Count(text, "\n")}, nil
 }
 
-// load parses every Go file under root, skipping nested modules, test data and hidden directories.
+// load parses every Go file under root, skipping generated code, nested modules, test data and hidden directories.
 func load(root string) ([]source, error) {
 	var out []source
 	err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
@@ -64,7 +64,9 @@ func load(root string) ([]source, error) {
 		if err != nil {
 			return err
 		}
-		out = append(out, src)
+		if !ast.IsGenerated(src.file) {
+			out = append(out, src)
+		}
 		return nil
 	})
 	return out, err

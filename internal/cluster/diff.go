@@ -85,7 +85,7 @@ type Resources struct {
 }
 
 // DiffResources returns the resources that to added or replaced, and those that it removed. Like Diff, it compares
-// resources by identity. Except for topics, it scans each collection that has changed.
+// resources by identity.
 func DiffResources(from, to *Image) (put, removed Resources) {
 	Diff(from, to, func(old, t *Topic) {
 		if t == nil {
@@ -119,7 +119,26 @@ func (s *sortedSet[T]) diff(to *sortedSet[T]) (put, removed []T) {
 	if s.tree == to.tree {
 		return nil, nil
 	}
+	var keys []T
+	for w := to.last; w != nil; w = w.previous {
+		if w == s.last {
+			slices.SortFunc(keys, T.compareKey)
+			return diffSorted(s.getAll(keys), to.getAll(keys), T.compareKey)
+		}
+		keys = append(keys, w.key)
+	}
+	// The history does not reach back to s.
 	return diffSorted(slices.Collect(s.each()), slices.Collect(to.each()), T.compareKey)
+}
+
+// getAll returns the distinct elements with the given keys, which must be sorted.
+func (s *sortedSet[T]) getAll(keys []T) (out []T) {
+	for _, key := range keys {
+		if v, ok := s.get(key); ok {
+			out = append(out, v)
+		}
+	}
+	return slices.Compact(out)
 }
 
 // diffSorted compares two lists that are sorted by compareKey.

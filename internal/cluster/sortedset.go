@@ -11,6 +11,25 @@ import (
 type sortedSet[T keyed[T]] struct {
 	owner *owner // the builder that may modify tree in place
 	tree  *btree.BTreeG[T]
+	last  *write[T]
+}
+
+// write is an element of an immutable list of recently written keys, which lets diff avoid scanning the set.
+type write[T any] struct {
+	key      T
+	previous *write[T]
+	depth    int
+}
+
+// maxWriteHistory is the length at which the list of writes starts over.
+const maxWriteHistory = 4096
+
+func (s *sortedSet[T]) recordWrite(key T) {
+	w := &write[T]{key: key}
+	if s.last != nil && s.last.depth < maxWriteHistory {
+		w.previous, w.depth = s.last, s.last.depth+1
+	}
+	s.last = w
 }
 
 // keyed is implemented by the elements of a sortedSet. Elements with equal keys replace each other.
@@ -35,10 +54,16 @@ func (s *sortedSet[T]) mutable(o *owner) *btree.BTreeG[T] {
 }
 
 // put inserts v, replacing any element with the same key.
-func (s *sortedSet[T]) put(o *owner, v T) { s.mutable(o).Set(v) }
+func (s *sortedSet[T]) put(o *owner, v T) {
+	s.mutable(o).Set(v)
+	s.recordWrite(v)
+}
 
 // remove deletes the element with the given key, if it exists.
-func (s *sortedSet[T]) remove(o *owner, key T) { s.mutable(o).Delete(key) }
+func (s *sortedSet[T]) remove(o *owner, key T) {
+	s.mutable(o).Delete(key)
+	s.recordWrite(key)
+}
 
 func (s *sortedSet[T]) len() int {
 	if s.tree == nil {
