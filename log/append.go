@@ -118,8 +118,10 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	if err := invariant.Check(l.active.endOffset() == end, "active segment ends at the log end offset"); err != nil {
 		return AppendResult{}, l.failLocked(err)
 	}
-	recordbatch.SetBaseOffset(in.Batch, int64(end))
-	recordbatch.SetLeaderEpoch(in.Batch, int32(in.Epoch))
+	if in.Origin != OriginReplica {
+		recordbatch.SetBaseOffset(in.Batch, int64(end))
+		recordbatch.SetLeaderEpoch(in.Batch, int32(in.Epoch))
+	}
 	h.BaseOffset, h.LeaderEpoch = int64(end), int32(in.Epoch)
 	pos := l.active.size.Load()
 	if err := l.writeLocked(in.Batch, pos); err != nil {
@@ -162,7 +164,13 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 			l.shared.Metrics.ProducersEvicted.Add(float64(n))
 		}
 	}
-	l.shared.Tail.insert(l.tail, base, next, pos, in.Batch, in.Owner)
+	// A follower has no readers, so caching its batches would only evict those of the node's leaders.
+	if in.Origin != OriginReplica {
+		l.shared.Tail.insert(l.tail, base, next, pos, in.Batch, in.Owner)
+	} else if !l.following {
+		l.shared.Tail.drop(l.tail, -1) // cached offsets must be contiguous
+	}
+	l.following = in.Origin == OriginReplica
 	// Publish the end offset last, so that a reader that sees it also sees the batch.
 	l.end.Store(int64(next))
 	l.appended = true
@@ -177,7 +185,7 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 
 // addBatch updates the segment's index, size, end offset and timestamps for a batch stored at pos.
 func (s *segment) addBatch(pos int64, h *recordbatch.Header, batch []byte, interval int64) {
-	if s.firstTimestamp == noTimestamp {
+	if s.firstTimestamp < 0 { // a batch that fills a gap has no timestamp
 		s.firstTimestamp = h.MaxTimestamp
 	}
 	s.idx.Load().add(h.BaseOffset-int64(s.base), pos, batch, h, interval)

@@ -35,6 +35,8 @@ type cleaner struct {
 	keys       *offsetMap
 	dirtyStart ids.Offset    // first offset that has not been compacted
 	mapEnd     ids.Offset    // exclusive end of the offsets covered by keys
+	purgeFloor ids.Offset    // tombstones at or after this offset are kept
+	purgedEnd  ids.Offset    // offset after the last tombstone dropped
 	limiter    *rate.Limiter // bytes read; nil if unlimited
 }
 
@@ -57,6 +59,7 @@ func (c *cleaner) run(maxKeys int) error {
 		return nil
 	}
 	c.keys = newOffsetMap(maxKeys)
+	c.purgeFloor = ids.Offset(c.l.purgeFloor.Load())
 	err := c.buildOffsetMap(segments)
 	if err == nil {
 		err = c.rewrite(segments)
@@ -266,6 +269,9 @@ func (c *cleaner) rewriteGroup(group []*segment) error {
 	if err == nil {
 		err = w.finish()
 	}
+	if err == nil {
+		err = c.l.shared.Journal.SetPurgedEnd(c.l.shard, c.purgedEnd)
+	}
 	if err != nil {
 		return errors.Join(err, w.abort())
 	}
@@ -369,8 +375,9 @@ func (c *cleaner) replaceSegments(group []*segment, w *cleanedWriter) error {
 	return l.deleteObsoleteSegments()
 }
 
-// shouldRetain reports whether compaction keeps r. Below c.mapEnd it drops superseded records, expired tombstones and
-// records without a key. It keeps native commits, because each one holds only part of its entity's state.
+// shouldRetain reports whether compaction keeps r. Below c.mapEnd it drops superseded records, records without a key
+// and expired tombstones below the purge floor. It tracks the dropped tombstones in c.purgedEnd.
+// It keeps native commits, because each one holds only part of its entity's state.
 func (c *cleaner) shouldRetain(r *recordbatch.Record, hasHorizon bool, horizon int64) bool {
 	off := ids.Offset(r.Offset)
 	if off >= c.mapEnd || r.IsCommit() {
@@ -379,5 +386,9 @@ func (c *cleaner) shouldRetain(r *recordbatch.Record, hasHorizon bool, horizon i
 	if r.Key == nil || c.keys.newest(r.Key) > off {
 		return false
 	}
-	return r.Value != nil || !hasHorizon || c.now < horizon
+	if r.Value != nil || !hasHorizon || c.now < horizon || off >= c.purgeFloor {
+		return true
+	}
+	c.purgedEnd = max(c.purgedEnd, off+1)
+	return false
 }

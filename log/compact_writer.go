@@ -57,7 +57,7 @@ func (w *cleanedWriter) addBatch(_ int64, h *recordbatch.Header, batch []byte) e
 	w.buffer, _, err = recordbatch.Rebuild(w.buffer, batch, recordbatch.RebuildOptions{
 		Keep:            func(r *recordbatch.Record) bool { return c.shouldRetain(r, has, horizon) },
 		DeleteHorizon:   c.now + c.cfg.DeleteRetention.Milliseconds(),
-		KeepEmpty:       last || c.l.isLastOfProducer(h),
+		KeepEmpty:       last || c.l.isLastOfProducer(h) || c.l.startsEpoch(h),
 		MaxDecodedBytes: c.l.shared.MaxDecodedBytes,
 	})
 	if err != nil {
@@ -120,8 +120,15 @@ func (w *cleanedWriter) abort() error {
 	return errors.Join(err, w.c.l.remove(w.name))
 }
 
-// isLastOfProducer reports whether h is its producer's latest batch. Compaction keeps the header of that batch even
-// if it is empty, so that recovery can restore the sequence number.
+// startsEpoch reports whether h is the first batch of a leader epoch above 0. Compaction keeps the header of that
+// batch, so that a gap always belongs to the epoch before it and the batches determine the epoch history.
+func (l *Log) startsEpoch(h *recordbatch.Header) bool {
+	previous := l.view.Load().epochs.at(ids.Offset(h.BaseOffset) - 1)
+	return h.BaseOffset >= l.start.Load() && ids.LeaderEpoch(h.LeaderEpoch) > max(previous, 0)
+}
+
+// isLastOfProducer reports whether h is its producer's latest batch, or could become so through a truncation.
+// Compaction keeps the header of that batch even if it is empty, so that recovery can restore the sequence number.
 func (l *Log) isLastOfProducer(h *recordbatch.Header) bool {
 	if !h.HasProducer() {
 		return false
@@ -129,5 +136,9 @@ func (l *Log) isLastOfProducer(h *recordbatch.Header) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.producers.byID[h.ProducerID]
-	return p != nil && len(p.recent) > 0 && p.recent[len(p.recent)-1].base == ids.Offset(h.BaseOffset)
+	if p == nil {
+		return false
+	}
+	stable := p.batchesBelow(ids.Offset(l.floor.Load()))
+	return len(stable) == 0 || stable[len(stable)-1].base == ids.Offset(h.BaseOffset)
 }

@@ -10,6 +10,7 @@
 //   - The durable end is the offset after the last synced record. The durable mark is a checkpoint of it in the
 //     node's journal, like Kafka's recovery point.
 //   - The floor is the offset that retention and compaction must not pass. The replica sets it to the high watermark.
+//   - The commit offset is the offset that truncation must not pass. Unlike the floor, it is stored in the journal.
 //   - A block is the batches between two consecutive index entries.
 //   - A batch prefix is the first 21 bytes of a batch, which the batch CRC does not cover. Index entries and the
 //     durable mark carry prefix checksums to protect these bytes.
@@ -29,7 +30,7 @@
 //
 // # Concurrency
 //
-// Calls to Append, TruncateTo and AdvanceStart must not overlap. Readers use atomics and a copy-on-write list of
+// Calls that change a log's offsets must not overlap; see Log. Readers use atomics and a copy-on-write list of
 // segments instead of locking the log, and retry if compaction replaces a segment. An idle log has no goroutine or
 // timer, and its files may be closed by the FileCache.
 //
@@ -37,6 +38,7 @@
 //
 //   - Log.maintenanceMu serializes file changes other than appends. It is held across I/O, including an entire
 //     compaction pass; preemptCompaction interrupts the pass.
+//   - syncState.running admits one sync at a time. TruncateTo and Reset hold it to exclude syncs.
 //   - Log.mu guards the log's state. It is held across page cache writes and segment creation, but never across a
 //     sync, read or callback.
 //   - FileCache.openMu is held while a file is opened.

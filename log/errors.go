@@ -27,6 +27,10 @@ var (
 	ErrNothingWritten = errcode.New(errcode.Overloaded, "log: nothing written")
 	// ErrNonContiguous means that a replicated batch does not start at the log end offset.
 	ErrNonContiguous = errcode.New(errcode.InvalidRecord, "log: replicated batch does not start at the log end offset")
+	// ErrBelowCommit means that a truncation would remove committed records.
+	ErrBelowCommit = errcode.New(errcode.InvalidRequest, "log: cannot truncate below the commit offset")
+	// ErrCompacted means that a truncation would remove records that have replaced older ones. The log must be reset.
+	ErrCompacted = errcode.New(errcode.InvalidRequest, "log: cannot truncate compacted records")
 )
 
 // CorruptionError reports the location of corrupt data in a log file.

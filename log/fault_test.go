@@ -55,6 +55,8 @@ func exerciseLog(t testing.TB, e *env, l *Log, m *model) error {
 			}.input(t)
 			in.Origin = OriginReplica // skip sequence validation
 			in.Header.BaseOffset = int64(m.end)
+			recordbatch.SetBaseOffset(in.Batch, int64(m.end))
+			recordbatch.SetLeaderEpoch(in.Batch, int32(in.Epoch))
 			sequence += in.Header.RecordCount
 			if err := m.append(l, in); err != nil {
 				return err

@@ -17,7 +17,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// writeGoldenData writes the data directory stored in testdata/v1, which has every kind of file.
+// writeGoldenData writes the data directory stored in testdata/v2, which has every kind of file.
 func writeGoldenData(t testing.TB, fs vfs.FS) {
 	t.Helper()
 	e := newEnv(t, fs, withConfig(func(c *Config) { c.SegmentBytes, c.Compact, c.IndexIntervalBytes = 700, true, 200 }))
@@ -35,7 +35,7 @@ func writeGoldenData(t testing.TB, fs vfs.FS) {
 			e.syncAndMaintain(l)
 		}
 	}
-	err := errors.Join(l.Sync(), l.sealPending(), l.AdvanceStart(1), e.journal.SetFloor(testShard, 6),
+	err := errors.Join(l.Sync(), l.sealPending(), l.AdvanceStart(1), e.journal.SetCommit(testShard, 6),
 		e.journal.SetPromise(testShard, 2, "node-a"), l.Close(true), e.journal.MarkCleanShutdown(), e.journal.Close())
 	if err != nil {
 		t.Fatal(err)
@@ -63,11 +63,14 @@ func goldenFiles(t testing.TB, fs vfs.FS, dir string) map[string][]byte {
 	return out
 }
 
-const goldenDir = "testdata/v1"
+// TestFormats opens the files of every released format, and checks that the current code writes the same bytes as in
+// the latest. Never regenerate them: a format change needs a new version, as described in FORMAT.md.
+func TestFormats(t *testing.T) {
+	t.Run("v1", func(t *testing.T) { testFormat(t, "testdata/v1", false) })
+	t.Run("v2", func(t *testing.T) { testFormat(t, "testdata/v2", true) })
+}
 
-// TestFormatVersion1 checks that the files in testdata/v1 can be read and that the current code writes identical
-// bytes. Never regenerate them: a format change needs a new version, as described in FORMAT.md.
-func TestFormatVersion1(t *testing.T) {
+func testFormat(t *testing.T, goldenDir string, latest bool) {
 	disk := vfs.NewMem()
 	writeGoldenData(t, disk)
 	now := goldenFiles(t, disk, testData)
@@ -87,7 +90,7 @@ func TestFormatVersion1(t *testing.T) {
 			return err
 		}
 		found++
-		if path.Ext(name) != ".journal" && !bytes.Equal(now[name], b) {
+		if latest && !bytes.Equal(now[name], b) {
 			t.Errorf("%s is written differently now: %d bytes, were %d", name, len(now[name]), len(b))
 		}
 		if err := kept.MkdirAll(path.Dir(name), 0o755); err != nil {
@@ -107,11 +110,19 @@ func TestFormatVersion1(t *testing.T) {
 		t.Error("clean shutdown was not detected")
 	}
 	entry := e.journal.Get(testShard)
-	if entry.Start != 1 || entry.Floor != 6 || entry.PromiseEpoch != 2 || entry.PromiseLeader != "node-a" ||
+	if entry.Start != 1 || entry.Commit != 6 || entry.PromiseEpoch != 2 || entry.PromiseLeader != "node-a" ||
 		entry.Mark != 18 {
 		t.Errorf("%+v", entry)
 	}
+	for name, b := range goldenFiles(t, kept, testData+"/journal") {
+		if b[9] != 2 {
+			t.Errorf("%s still has version %d after Open", name, b[9])
+		}
+	}
 	l := e.open()
+	if r, err := recoverLog(l.recoveryInput()); err != nil || r.producersRebuilt || r.producers.len() != 1 {
+		t.Errorf("the producer snapshot was not loaded (error: %v)", err)
+	}
 	b := l.Bounds()
 	if b.Start != 1 || b.End != 18 || b.DurableEnd != 18 || b.Epoch != 2 {
 		t.Errorf("%+v", b)

@@ -108,7 +108,7 @@ func TestInspect(t *testing.T) {
 func TestInspectJournal(t *testing.T) {
 	disk := vfs.NewMem()
 	e := newEnv(t, disk)
-	if err := errors.Join(e.journal.SetFloor(testShard, 7), e.journal.Close()); err != nil {
+	if err := errors.Join(e.journal.SetCommit(testShard, 7), e.journal.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if r, err := Inspect(disk, "data", InspectOptions{}, nil); err != nil || r.Verdict() != Clean {

@@ -31,7 +31,7 @@ type Bounds struct {
 	End ids.Offset
 	// DurableEnd is one past the last record known to be synced.
 	DurableEnd ids.Offset
-	// Epoch is the leader epoch of the last batch, or -1 if there is none.
+	// Epoch is the leader epoch of the last batch, even if that batch was deleted, or -1 if there is none.
 	Epoch ids.LeaderEpoch
 	// NeverWritten is true if no record was ever appended.
 	NeverWritten bool
@@ -51,8 +51,8 @@ func (v *view) find(off ids.Offset) int {
 	return max(0, sort.Search(len(v.segments), func(i int) bool { return v.segments[i].base > off })-1)
 }
 
-// Log is the on-disk log of one shard replica. Append must not overlap itself or TruncateTo, and TruncateTo must not
-// overlap AdvanceStart. All other methods are safe for concurrent use.
+// Log is the on-disk log of one shard replica. Calls to Append, AppendTransfer, TruncateTo and Reset must not overlap,
+// and the last two must not overlap AdvanceStart or SetCommit. All other methods are safe for concurrent use.
 type Log struct {
 	shared    *Shared
 	dir       string
@@ -68,6 +68,8 @@ type Log struct {
 	durable     atomic.Int64
 	truncateSeq atomic.Uint32 // sequence lock; odd while a truncation is changing files
 	floor       atomic.Int64
+	commit      atomic.Int64
+	purgeFloor  atomic.Int64
 
 	mu              sync.Mutex // guards the fields below
 	cfg             Config
@@ -81,7 +83,7 @@ type Log struct {
 	dirty           bool         // the log is on the syncer's dirty list
 	pinned          *segment     // its file stays open until the next sync
 	syncTimer       *time.Timer  // enforces Config.SyncAge; nil if not running
-	gen             uint32       // incremented by truncation to invalidate in-flight syncs
+	following       bool         // the last append was replicated, so the tail cache is empty
 	unsyncedAppends int64
 	unsyncedBytes   int64
 	closed          bool
@@ -110,6 +112,10 @@ func Open(opts Options) (*Log, error) {
 		cfg: opts.Config.withDefaults(), tail: &tailLog{},
 	}
 	l.view.Store(&view{})
+	l.purgeFloor.Store(int64(NoPurgeFloor))
+	if err := l.finishDrop(); err != nil {
+		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
+	}
 	r, err := recoverLog(l.recoveryInput())
 	if err != nil {
 		if d := (*CorruptionError)(nil); errors.As(err, &d) {
@@ -117,7 +123,7 @@ func Open(opts Options) (*Log, error) {
 		}
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
-	if err := l.applyRecovery(r); err != nil {
+	if err := l.applyRecovery(r, l.Sync); err != nil {
 		l.recordSyncFailure() // the error may have come from a sync
 		l.shutdown()
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)

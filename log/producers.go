@@ -2,6 +2,7 @@ package log
 
 import (
 	"math"
+	"slices"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -208,6 +209,32 @@ func (p *producer) addBatch(b batchMetadata, window int) {
 	}
 	copy(p.recent, p.recent[1:])
 	p.recent[len(p.recent)-1] = b
+}
+
+// batchesBelow returns the recent batches that start below off.
+func (p *producer) batchesBelow(off ids.Offset) []batchMetadata {
+	n := len(p.recent)
+	for n > 0 && p.recent[n-1].base >= off {
+		n--
+	}
+	return p.recent[:n]
+}
+
+// below returns a copy of t without the batches at or after off, and without the producers that have no others.
+func (t *producerTable) below(off ids.Offset) *producerTable {
+	out := newProducerTable(t.limit, t.window)
+	for p := range t.lru.All() {
+		batches := p.batchesBelow(off)
+		if len(batches) == 0 {
+			continue
+		}
+		q, last := out.insert(p.id, p.epoch), batches[len(batches)-1]
+		q.lastWrite, q.lastSeq, q.recent = p.lastWrite, last.last, slices.Clone(batches)
+		if IsNativeProducer(p.id) {
+			q.lastSeq = last.first
+		}
+	}
+	return out
 }
 
 // insert adds a producer and evicts the least recently used one if the table is full.

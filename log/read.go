@@ -111,12 +111,12 @@ func (r *reader) run() error {
 		case err == nil:
 		case r.total > 0:
 			return nil
+		case r.truncateSeq%2 == 1 || r.l.truncateSeq.Load() != r.truncateSeq:
+			return r.runExclusive()
 		case errors.Is(err, errSegmentReplaced) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrClosed):
 			if attempt++; attempt == readAttempts || r.l.checkRange(r.from) != nil {
 				return err
 			}
-		case r.truncateSeq%2 == 1 || r.l.truncateSeq.Load() != r.truncateSeq:
-			return r.runExclusive()
 		default:
 			return err
 		}

@@ -94,6 +94,9 @@ func newRecovery(in recoveryInput) *recovery {
 
 // run implements recoverLog. r.files lists all segments even if run returns a *CorruptionError.
 func (r *recovery) run() (*recoveredState, error) {
+	if r.entry.Dropped {
+		return &r.recoveredState, nil // Open deletes the files
+	}
 	err := r.listFiles()
 	r.dropSuperseded()
 	if err != nil {
@@ -289,8 +292,28 @@ func (r *recovery) finish() (*recoveredState, error) {
 		r.recoveredState.end = r.recoveredState.start
 	}
 	r.epochs = r.epochs.from(r.recoveredState.start)
+	r.restoreStartEpoch()
 	r.dropOrphans()
 	return &r.recoveredState, nil
+}
+
+// restoreStartEpoch extends the epoch history back to the log start offset if the batches there no longer exist.
+func (r *recovery) restoreStartEpoch() {
+	first := epochStart{ids.NoEpoch, r.start}
+	if r.entry.Start > 0 {
+		first.epoch = r.entry.StartEpoch
+	}
+	if r.start < r.end {
+		first.epoch = max(first.epoch, 0) // see startsEpoch
+	}
+	if first.epoch == ids.NoEpoch || r.epochs.at(r.start) != ids.NoEpoch {
+		return
+	}
+	epochs := epochTable{first}
+	for _, e := range r.epochs {
+		epochs = epochs.with(e.epoch, e.offset)
+	}
+	r.epochs = epochs
 }
 
 // dropOrphans plans the removal of indexes without a segment and of producer snapshots beyond the log end offset.

@@ -11,6 +11,8 @@ import (
 )
 
 func (l *Log) recoveryInput() recoveryInput {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	s := l.shared
 	return recoveryInput{
 		fs: s.FS, dir: l.dir, name: l.name, entry: s.Journal.Get(l.shard), verifyAll: s.VerifyAllOnOpen,
@@ -23,8 +25,8 @@ func (l *Log) recoveryInput() recoveryInput {
 // use it.
 //
 // Records past the durable mark may exist only in the page cache, so they count as unsynced. In on_commit mode they
-// are synced before applyRecovery returns.
-func (l *Log) applyRecovery(r *recoveredState) error {
+// are synced by calling sync.
+func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	if err := invariant.Check(r.start <= r.end, "recovered log start offset <= log end offset"); err != nil {
 		return err
 	}
@@ -39,7 +41,8 @@ func (l *Log) applyRecovery(r *recoveredState) error {
 	}
 	l.start.Store(int64(r.start))
 	l.end.Store(int64(r.end))
-	l.floor.Store(max(l.floor.Load(), int64(r.start)))
+	l.floor.Store(min(max(l.floor.Load(), int64(r.start)), int64(r.end)))
+	l.commit.Store(min(max(l.commit.Load(), int64(entry.Commit)), int64(r.end)))
 	// Without a mark, treat all records as unsynced.
 	durable := r.start
 	if entry.MarkKnown {
@@ -92,10 +95,10 @@ func (l *Log) applyRecovery(r *recoveredState) error {
 		if err := l.rewriteUnsynced(r.segments); err != nil {
 			return err
 		}
-		return l.Sync()
+		return sync()
 	}
 	if syncNow {
-		return l.Sync() // on_commit serves only synced records
+		return sync() // on_commit serves only synced records
 	}
 	if len(r.seals) > 0 {
 		l.RequestSync()

@@ -2,6 +2,7 @@ package log
 
 import (
 	"context"
+	"errors"
 
 	"go.uber.org/zap"
 
@@ -155,11 +156,27 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 		l.mu.Lock()
 		l.obsolete = append(l.obsolete, s.base)
 		l.mu.Unlock()
-		if err := l.deleteObsoleteSegments(); err != nil {
+		// On a full disk the journal may be writable only after the deletion.
+		epoch := v.epochs.at(start - 1)
+		saveErr := l.saveStartEpoch(start, epoch)
+		err := l.deleteObsoleteSegments()
+		if saveErr != nil {
+			err = errors.Join(err, l.saveStartEpoch(start, epoch))
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// saveStartEpoch durably records the leader epoch of the record before start if it has changed, so that the log
+// still knows its latest epoch when it has no records left.
+func (l *Log) saveStartEpoch(start ids.Offset, epoch ids.LeaderEpoch) error {
+	if epoch <= l.shared.Journal.Get(l.shard).StartEpoch {
+		return nil
+	}
+	return l.shared.Journal.SetStartWithEpoch(l.shard, start, epoch)
 }
 
 // mayDelete reports whether retention may delete the oldest segment. It must be below the high watermark, and either

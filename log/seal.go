@@ -155,7 +155,8 @@ func (l *Log) recordSyncFailure() {
 	}
 }
 
-// dropSnapshots deletes all producer snapshots except the latest keptSnapshots, and any beyond offset newest.
+// dropSnapshots deletes all producer snapshots except the latest keptSnapshots, and any beyond offset newest. It
+// also keeps a snapshot at the base of the first segment, which cannot be rebuilt and may be needed after a truncation.
 func (l *Log) dropSnapshots(newest ids.Offset) error {
 	entries, err := l.shared.FS.ReadDir(l.dir)
 	if err != nil {
@@ -164,7 +165,7 @@ func (l *Log) dropSnapshots(newest ids.Offset) error {
 	kept := 0
 	for i := len(entries) - 1; i >= 0; i-- {
 		off, ok := parseOffsetName(entries[i].Name, producersSuffix)
-		if !ok {
+		if !ok || off == l.view.Load().segments[0].base {
 			continue
 		}
 		if kept++; kept <= keptSnapshots && off <= newest {

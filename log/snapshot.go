@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"math"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -11,9 +12,10 @@ import (
 // Producer snapshot layout; see FORMAT.md.
 const (
 	snapshotMagic        = "FELIXPRD"
-	snapshotVersion      = 1
+	snapshotVersion      = 2
 	snapshotHeaderBytes  = 32
-	snapshotProducer     = 28
+	snapshotProducer     = 36
+	snapshotProducerV1   = 28
 	snapshotBatch        = 24
 	maxSnapshotBytes     = 1 << 30
 	maxSnapshotProducers = 1 << 24
@@ -36,7 +38,8 @@ func (t *producerTable) appendSnapshot(dst []byte, off ids.Offset) []byte {
 		dst = binary.BigEndian.AppendUint16(dst, uint16(p.epoch))
 		dst = binary.BigEndian.AppendUint16(dst, uint16(len(p.recent)))
 		dst = binary.BigEndian.AppendUint32(dst, uint32(p.lastSeq))
-		dst = binary.BigEndian.AppendUint32(dst, 0) // reserved for transactions
+		dst = binary.BigEndian.AppendUint32(dst, math.MaxUint32) // coordinator epoch: none
+		dst = binary.BigEndian.AppendUint64(dst, math.MaxUint64) // start of the open transaction: none
 		for i := range p.recent {
 			b := &p.recent[i]
 			dst = binary.BigEndian.AppendUint32(dst, uint32(b.first))
@@ -60,18 +63,23 @@ func snapshotCRC(b []byte) uint32 {
 // an error.
 func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 	if len(b) < snapshotHeaderBytes || string(b[:8]) != snapshotMagic ||
-		binary.BigEndian.Uint16(b[8:]) != snapshotVersion ||
 		binary.BigEndian.Uint16(b[10:]) != 0 || snapshotCRC(b) != binary.BigEndian.Uint32(b[24:]) {
+		return 0, errSnapshot
+	}
+	size := snapshotProducer
+	if version := binary.BigEndian.Uint16(b[8:]); version == 1 {
+		size = snapshotProducerV1
+	} else if version != snapshotVersion {
 		return 0, errSnapshot
 	}
 	off := ids.Offset(binary.BigEndian.Uint64(b[12:]))
 	count := int(binary.BigEndian.Uint32(b[20:]))
 	b = b[snapshotHeaderBytes:]
-	if off < 0 || count > maxSnapshotProducers || count > len(b)/snapshotProducer {
+	if off < 0 || count > maxSnapshotProducers || count > len(b)/size {
 		return 0, errSnapshot
 	}
 	for range count {
-		n, err := t.loadProducer(b)
+		n, err := t.loadProducer(b, size)
 		if err != nil {
 			return 0, err
 		}
@@ -83,12 +91,16 @@ func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 	return off, nil
 }
 
-func (t *producerTable) loadProducer(b []byte) (int, error) {
-	if len(b) < snapshotProducer {
+// loadProducer decodes one producer whose fixed fields occupy size bytes, and returns its total length.
+func (t *producerTable) loadProducer(b []byte, size int) (int, error) {
+	if len(b) < size {
 		return 0, errSnapshot
 	}
+	if size == snapshotProducer && binary.BigEndian.Uint64(b[28:]) != math.MaxUint64 {
+		return 0, errSnapshot // ignoring an open transaction would expose its records
+	}
 	sent := int(binary.BigEndian.Uint16(b[18:]))
-	n := snapshotProducer + sent*snapshotBatch
+	n := size + sent*snapshotBatch
 	id := int64(binary.BigEndian.Uint64(b))
 	if len(b) < n || id < 0 || t.byID[id] != nil {
 		return 0, errSnapshot
@@ -96,7 +108,7 @@ func (t *producerTable) loadProducer(b []byte) (int, error) {
 	p := t.insert(id, int16(binary.BigEndian.Uint16(b[16:])))
 	p.lastWrite = int64(binary.BigEndian.Uint64(b[8:]))
 	p.lastSeq = int32(binary.BigEndian.Uint32(b[20:]))
-	for at := snapshotProducer; at < n; at += snapshotBatch {
+	for at := size; at < n; at += snapshotBatch {
 		p.addBatch(batchMetadata{
 			first: int32(binary.BigEndian.Uint32(b[at:])), last: int32(binary.BigEndian.Uint32(b[at+4:])),
 			base: ids.Offset(binary.BigEndian.Uint64(b[at+8:])), timestamp: int64(binary.BigEndian.Uint64(b[at+16:])),

@@ -82,6 +82,7 @@ func (l *Log) Sync() error {
 func (l *Log) SyncNow() (ids.Offset, error) {
 	target := ids.Offset(l.end.Load())
 	for {
+		target = min(target, ids.Offset(l.end.Load())) // the log may have been truncated
 		if durable := ids.Offset(l.durable.Load()); durable >= target && !l.isStopped() {
 			return durable, nil
 		}
@@ -144,7 +145,7 @@ func (l *Log) endSync() {
 	leader := false
 	for _, w := range st.waiting {
 		switch {
-		case all || w.target <= durable || w.target == math.MaxInt64:
+		case all || w.target <= durable || int64(w.target) > l.end.Load(): // truncated, or in beginSync
 		case !leader:
 			leader = true
 		default:
@@ -164,18 +165,22 @@ func (l *Log) endSync() {
 	}
 }
 
-// forceSync syncs even if all records are durable, which covers the headers and directory entries of empty segments.
-func (l *Log) forceSync() error {
+// beginSync waits for any running sync and excludes others until endSync.
+func (l *Log) beginSync() {
 	for !l.beginSyncOrWait(math.MaxInt64) {
 	}
+}
+
+// forceSync syncs even if all records are durable, which covers the headers and directory entries of empty segments.
+func (l *Log) forceSync() error {
+	l.beginSync()
 	defer l.endSync()
 	return l.runSync()
 }
 
 // waitSyncs waits for any running sync. The log must be closed, so that no later sync touches its files.
 func (l *Log) waitSyncs() {
-	for !l.beginSyncOrWait(math.MaxInt64) {
-	}
+	l.beginSync()
 	l.endSync()
 }
 
@@ -217,7 +222,6 @@ type syncJob struct {
 	segments     []*segment
 	sizes        []int64
 	mark         journal.Mark
-	gen          uint32
 	dir          bool
 	dirCreatedAt uint64
 	appends      int64
@@ -314,7 +318,7 @@ func (l *Log) planSyncLocked(job *syncJob) {
 	for _, s := range job.segments {
 		s.unsyncedTruncate = false // set again if a write fails during the sync
 	}
-	job.gen, job.dir, job.dirCreatedAt = l.gen, l.dirtyDir, l.dirCreatedAt
+	job.dir, job.dirCreatedAt = l.dirtyDir, l.dirCreatedAt
 	job.appends, job.bytes = l.unsyncedAppends, l.unsyncedBytes
 	l.dirty, l.dirtyDir, l.unsyncedAppends = false, false, 0
 }
@@ -371,9 +375,6 @@ func (l *Log) recordSyncLocked(job *syncJob) bool {
 	if l.dirCreatedAt == job.dirCreatedAt {
 		l.dirCreatedAt = 0
 	}
-	if job.gen != l.gen {
-		return false // the log was truncated, so the job's offsets are stale
-	}
 	for i, s := range job.segments {
 		s.synced = max(s.synced, job.sizes[i])
 	}
@@ -384,6 +385,7 @@ func (l *Log) recordSyncLocked(job *syncJob) bool {
 	moved := int64(job.mark.End) > l.durable.Load()
 	l.durable.Store(max(l.durable.Load(), int64(job.mark.End)))
 	l.shared.Journal.SetMark(l.shard, job.mark)
+	l.recordCommitLocked()
 	l.shared.Syncer.scheduleMarkWrite()
 	return moved
 }

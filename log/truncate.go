@@ -6,9 +6,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
-	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // AdvanceStart durably raises the log start offset, as for DeleteRecords. It never lowers it. The next Maintain
@@ -38,7 +36,7 @@ func (l *Log) AdvanceStart(to ids.Offset) error {
 			return err
 		}
 	}
-	if err := l.shared.Journal.SetStart(l.shard, to); err != nil {
+	if err := l.shared.Journal.SetStartWithEpoch(l.shard, to, l.EpochAt(to-1)); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -59,8 +57,10 @@ func (l *Log) raiseStartLocked(to ids.Offset, segments []*segment) {
 // TruncateTo durably removes the records at and after end. If end is inside a batch, it removes the entire batch. It
 // must not overlap Append, but reads below the new end may run concurrently.
 //
-// It returns an *errcode.RangeError if end is below the log start offset. An error while changing files fails the
-// log.
+// It waits for any running sync and rescans one segment, so the caller must not hold a lock that OnDurable acquires.
+//
+// It returns an *errcode.RangeError, ErrBelowCommit or ErrCompacted if it would remove a record that is below the log
+// start offset, committed or compacted. An error while changing files fails the log.
 func (l *Log) TruncateTo(end ids.Offset) error {
 	l.preemptCompaction()
 	defer l.maintenanceMu.Unlock()
@@ -81,62 +81,98 @@ func (l *Log) TruncateTo(end ids.Offset) error {
 	if err != nil {
 		return err
 	}
-	if err := l.truncateFiles(v, mark); err != nil {
-		l.fail(err)
-		return errcode.Newf(errcode.StorageFailed, "%w: truncate: %w", ErrFailed, err)
+	switch start := l.start.Load(); {
+	case int64(mark.End) < start:
+		return &errcode.RangeError{Requested: int64(mark.End), Start: start, End: l.end.Load()}
+	case mark.End < l.Commit():
+		return ErrBelowCommit
+	case v.segments[v.find(end)].compacted:
+		return ErrCompacted
 	}
-	return nil
+	if err := l.deleteObsoleteSegments(); err != nil { // recovery would add them to the log again
+		return err
+	}
+	return l.rewriteFiles("truncate", func() error { return l.truncateFiles(v, mark) })
 }
 
-// truncationPoint returns the position after the last batch that is entirely below end.
+// truncationPoint uses the index to find the start of the batch that contains end. It does not set Mark.Headers.
 func (l *Log) truncationPoint(v *view, end ids.Offset) (journal.Mark, error) {
 	s := v.segments[v.find(end)]
-	m := journal.Mark{End: s.base, Segment: s.base, Bytes: segmentHeaderBytes}
-	x := newIndex()
-	c := orderChecker{next: s.base, epoch: ids.NoEpoch, allowGaps: s.compacted}
-	done := errors.New("found")
-	err := l.withFile(s, func(f vfs.File) error {
-		_, bad, err := scanFile(f, s.size.Load(), &c, func(pos int64, h *recordbatch.Header, batch []byte) error {
-			if ids.Offset(h.NextOffset()) > end {
-				return done
-			}
-			x.add(h.BaseOffset-int64(s.base), pos, batch, h, 1<<30)
-			m.End, m.Bytes, m.Headers = ids.Offset(h.NextOffset()), pos+int64(len(batch)), x.prefixCRC
-			return nil
-		})
-		if bad != nil {
-			return l.corruptionAt(s, bad.suspect, "%v", bad.reason)
-		}
-		return err
-	})
-	if err != nil && !errors.Is(err, done) {
+	m := journal.Mark{End: end, Segment: s.base, Bytes: segmentHeaderBytes}
+	if s.compacted || end == s.base {
+		return m, nil
+	}
+	b, err := l.readBlocks(s, end, end+1, 1)
+	if err != nil {
 		return m, l.readError(end, err)
 	}
-	if s.compacted {
-		m.End = end
+	defer b.ref.Release()
+	w := batchIterator{blockRange: b, epochs: v.epochs, order: b.newOrderChecker(s)}
+	m.End, m.Bytes = w.order.next, b.pos
+	for m.End < end && w.next() && ids.Offset(w.h.NextOffset()) <= end {
+		m.End, m.Bytes = ids.Offset(w.h.NextOffset()), b.pos+int64(w.nextAt)
+	}
+	if w.err != nil {
+		return m, l.readError(end, w.err)
 	}
 	return m, nil
 }
 
-// truncateFiles removes all data after m and rebuilds the in-memory state by running recovery. The order of steps
-// makes it crash-safe:
+// rewriteFiles runs change, rebuilds the in-memory state from the files and syncs the log. The caller must hold
+// maintenanceMu. No sync may overlap change, because it would record a durable mark for the removed records.
+func (l *Log) rewriteFiles(op string, change func() error) error {
+	l.beginSync()
+	defer l.endSync()
+	l.mu.Lock()
+	err := l.checkWritableLocked()
+	l.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	l.truncateSeq.Add(1) // makes concurrent readers retry if they fail
+	if err = change(); err == nil {
+		err = l.reload()
+	}
+	l.truncateSeq.Add(1)
+	if err != nil {
+		l.fail(err)
+		return errcode.Newf(errcode.StorageFailed, "%w: %s: %w", ErrFailed, op, err)
+	}
+	return l.runSync()
+}
+
+// reload runs recovery on an open log. The caller syncs the log afterwards.
+func (l *Log) reload() error {
+	in := l.recoveryInput()
+	in.verifyAll = false
+	r, err := recoverLog(in)
+	if err != nil {
+		return err
+	}
+	old := l.view.Load().segments
+	l.mu.Lock()
+	l.unsynced = nil
+	l.mu.Unlock()
+	err = l.applyRecovery(r, func() error { return nil })
+	for _, s := range old {
+		l.shared.Files.retire(&s.h) // the recovered segments have new handles
+	}
+	return err
+}
+
+// truncateFiles removes all data after m. The order of steps makes it crash-safe:
 //
 //   - It first rewinds the durable mark, so that recovery accepts the loss of later data.
 //   - It then deletes later producer snapshots, which would be wrong once their offsets are reused.
 //   - It deletes segments newest first, so that the log never has a gap.
 func (l *Log) truncateFiles(v *view, m journal.Mark) error {
 	if l.durable.Load() > int64(m.End) || l.shared.Journal.Get(l.shard).Mark > m.End {
-		if err := l.shared.Journal.RewindMark(l.shard, m); err != nil {
+		// The prefix checksum at m is unknown, so this mark covers no batch prefixes. The next sync replaces it.
+		rewound := journal.Mark{End: m.End, Segment: m.Segment, Bytes: segmentHeaderBytes}
+		if err := l.shared.Journal.RewindMark(l.shard, rewound); err != nil {
 			return err
 		}
 	}
-	l.mu.Lock()
-	l.gen++
-	l.unsynced, l.seals = nil, nil
-	l.mu.Unlock()
-	// Make concurrent readers retry if they fail while the files are changing.
-	l.truncateSeq.Add(1)
-	defer l.truncateSeq.Add(1)
 	l.shared.Tail.drop(l.tail, m.End)
 	if err := l.removeSnapshotsAbove(m.End); err != nil {
 		return err
@@ -149,18 +185,8 @@ func (l *Log) truncateFiles(v *view, m journal.Mark) error {
 	if err := l.removeFile(offsetName(l.dir, m.Segment, indexSuffix)); err != nil {
 		return err
 	}
-	if err := l.applyRepair(repairAction{kind: repairTruncate, file: offsetName(l.dir, m.Segment, segmentSuffix), size: m.Bytes}); err != nil {
-		return err
-	}
-	r, err := recoverLog(l.recoveryInput())
-	if err != nil {
-		return err
-	}
-	err = l.applyRecovery(r)
-	for _, s := range v.segments {
-		l.shared.Files.retire(&s.h) // the recovered segments have new handles
-	}
-	return err
+	name := offsetName(l.dir, m.Segment, segmentSuffix)
+	return l.applyRepair(repairAction{kind: repairTruncate, file: name, size: m.Bytes})
 }
 
 func (l *Log) removeSnapshotsAbove(end ids.Offset) error {

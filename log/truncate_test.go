@@ -2,6 +2,8 @@ package log
 
 import (
 	"errors"
+	"runtime"
+	"sync"
 	"testing"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -114,5 +116,37 @@ func TestLateLowerStartOffsetDoesNotRestoreRecords(t *testing.T) {
 	}
 	if _, l = e.restart(l, true); l.Bounds().Start != 90 {
 		t.Errorf("log start %d after a restart, want 90", l.Bounds().Start)
+	}
+}
+
+func TestTruncateRejectsCompactedRecords(t *testing.T) {
+	disk, want := multiSegmentLog(t, true)
+	l := newEnv(t, disk).open()
+	if err := l.TruncateTo(3); !errors.Is(err, ErrCompacted) {
+		t.Fatalf("got %v and end offset %d, want ErrCompacted", err, l.Bounds().End)
+	}
+	wantBatches(t, mustReadAll(t, l, 0), want)
+}
+
+// Syncs that overlap a truncation must finish, and must not mark removed records as durable.
+func TestTruncateDuringSyncs(t *testing.T) {
+	e := newEnv(t, vfs.NewMem())
+	l := e.open()
+	for i := range ids.Offset(100) {
+		var wg sync.WaitGroup
+		for range 3 {
+			mustAppend(t, l, batchSpec{})
+			wg.Go(func() {
+				if err := l.Sync(); err != nil {
+					t.Error(err)
+				}
+			})
+			runtime.Gosched()
+		}
+		err := l.TruncateTo(i + 1)
+		wg.Wait()
+		if b, mark := l.Bounds(), e.journal.Get(testShard).Mark; err != nil || b.DurableEnd != i+1 || mark != i+1 {
+			t.Fatalf("truncating to %d: %v, %+v, mark %d", i+1, err, b, mark)
+		}
 	}
 }

@@ -63,6 +63,11 @@ func (j *Journal) commitPendingLocked() {
 		for _, r := range b.records {
 			j.st.apply(r)
 		}
+		for _, sl := range taken {
+			if !sl.isDirty {
+				sl.buffered = bufferedUpdates{}
+			}
+		}
 		if b.sync {
 			j.syncs++
 		}
@@ -87,7 +92,7 @@ func (j *Journal) commitPendingLocked() {
 	j.idle.Broadcast()
 }
 
-// takeDirtyLocked adds records for the buffered marks and start offsets to b, and returns the affected shards.
+// takeDirtyLocked adds records for the buffered updates to b, and returns the affected shards.
 func (j *Journal) takeDirtyLocked(b *batch) []*shardState {
 	taken := j.dirty
 	j.dirty = nil
@@ -96,11 +101,15 @@ func (j *Journal) takeDirtyLocked(b *batch) []*shardState {
 		if j.st.shards[sl.shard] != sl {
 			continue // the topic was deleted
 		}
-		if sl.pendingMark != sl.mark() || !sl.MarkKnown || sl.SyncFailed {
-			b.records = append(b.records, record{kind: kindMark, shard: sl.shard, mark: sl.pendingMark})
+		u := &sl.buffered
+		if u.hasMark && (u.mark != sl.mark() || !sl.MarkKnown || sl.SyncFailed) {
+			b.records = append(b.records, record{kind: kindMark, shard: sl.shard, mark: u.mark})
 		}
-		if sl.pendingStart > sl.Start {
-			b.records = append(b.records, record{kind: kindStart, shard: sl.shard, offset: sl.pendingStart})
+		if u.start > sl.Start {
+			b.records = append(b.records, record{kind: kindStart, shard: sl.shard, offset: u.start})
+		}
+		if u.commit > sl.Commit {
+			b.records = append(b.records, record{kind: kindCommit, shard: sl.shard, offset: u.commit})
 		}
 	}
 	return taken
@@ -209,17 +218,22 @@ func (j *Journal) stateRecordsLocked() []byte {
 		b = appendRecord(b, record{kind: kindUnknownMarks})
 	}
 	for _, sl := range j.st.shards {
-		if sl.MarkKnown && (sl.mark() != Mark{} || !j.st.marksKnown) {
+		if sl.Dropped {
+			b = appendRecord(b, record{kind: kindDrop, shard: sl.shard})
+		} else if sl.MarkKnown && (sl.mark() != Mark{} || !j.st.marksKnown) {
 			b = appendRecord(b, record{kind: kindMark, shard: sl.shard, mark: sl.mark()})
 		}
 		if sl.SyncFailed {
 			b = appendRecord(b, record{kind: kindSyncFailed, shard: sl.shard})
 		}
 		if sl.Start != 0 {
-			b = appendRecord(b, record{kind: kindStart, shard: sl.shard, offset: sl.Start})
+			b = appendRecord(b, record{kind: kindStartEpoch, shard: sl.shard, offset: sl.Start, epoch: sl.StartEpoch})
 		}
-		if sl.Floor != 0 {
-			b = appendRecord(b, record{kind: kindFloor, shard: sl.shard, offset: sl.Floor})
+		if sl.PurgedEnd != 0 {
+			b = appendRecord(b, record{kind: kindPurged, shard: sl.shard, offset: sl.PurgedEnd})
+		}
+		if sl.Commit != 0 {
+			b = appendRecord(b, record{kind: kindCommit, shard: sl.shard, offset: sl.Commit})
 		}
 		if sl.PromiseEpoch != ids.NoEpoch {
 			b = appendRecord(b, record{

@@ -3,8 +3,9 @@
 // stores:
 //
 //   - the durable mark: how far the log is known to be synced, like Kafka's recovery point;
-//   - the log start offset;
-//   - the floor: the offset that retention and compaction must not pass;
+//   - the log start offset, and the leader epoch of the record before it;
+//   - the commit offset, below which the log must not be truncated;
+//   - the purged end: the offset after the last tombstone that compaction removed;
 //   - the promise: the highest leader epoch accepted, and its leader.
 //
 // # Invariants

@@ -30,8 +30,14 @@ type Entry struct {
 	SyncFailed bool
 	// Start is the explicit log start offset (DeleteRecords), 0 when never set.
 	Start ids.Offset
-	// Floor is the offset that retention and compaction must not pass, or 0 if unset. It never decreases.
-	Floor ids.Offset
+	// StartEpoch is the leader epoch of the record before the log start offset, or -1 if it is unknown.
+	StartEpoch ids.LeaderEpoch
+	// Commit is the offset below which the log must not be truncated, or 0 if unset.
+	Commit ids.Offset
+	// PurgedEnd is the offset after the last tombstone that compaction may have removed.
+	PurgedEnd ids.Offset
+	// Dropped is true if the log was discarded, so any remaining files must be deleted. A new mark clears it.
+	Dropped bool
 	// PromiseEpoch is the highest leader epoch accepted, -1 when none was.
 	PromiseEpoch ids.LeaderEpoch
 	// PromiseLeader is the node that PromiseEpoch was accepted from.
@@ -45,20 +51,27 @@ func (e *Entry) mark() Mark {
 
 func (e *Entry) setMark(m Mark) {
 	e.Mark, e.MarkSegment, e.MarkBytes, e.MarkHeaders, e.MarkKnown = m.End, m.Segment, m.Bytes, m.Headers, true
-	e.SyncFailed = false
+	e.SyncFailed, e.Dropped = false, false
 }
 
 // emptyEntry returns the Entry for a shard that has no journal records.
-func emptyEntry(known bool) Entry { return Entry{MarkKnown: known, PromiseEpoch: ids.NoEpoch} }
+func emptyEntry(known bool) Entry {
+	return Entry{MarkKnown: known, StartEpoch: ids.NoEpoch, PromiseEpoch: ids.NoEpoch}
+}
 
 // shardState is a shard's written Entry plus its buffered updates.
 type shardState struct {
 	shard ids.ShardID
 	Entry
-	// If isDirty is set, pendingMark and pendingStart are waiting for WriteMarks.
-	pendingMark  Mark
-	pendingStart ids.Offset
-	isDirty      bool
+	buffered bufferedUpdates
+	isDirty  bool // the shard is in Journal.dirty
+}
+
+// bufferedUpdates holds the changes to an Entry that WriteMarks has not finished writing.
+type bufferedUpdates struct {
+	mark          Mark
+	hasMark       bool
+	start, commit ids.Offset
 }
 
 // state is the result of replaying the journal's records.
@@ -90,11 +103,23 @@ func (s *state) apply(r record) {
 	case kindStart:
 		sl := s.shard(r.shard)
 		sl.Start = max(sl.Start, r.offset) // concurrent updates can be written in either order
-	case kindFloor:
-		s.shard(r.shard).Floor = r.offset
-	case kindPromise:
+	case kindStartEpoch:
 		sl := s.shard(r.shard)
-		sl.PromiseEpoch, sl.PromiseLeader = r.epoch, r.leader
+		sl.Start, sl.StartEpoch = max(sl.Start, r.offset), max(sl.StartEpoch, r.epoch)
+	case kindCommit:
+		sl := s.shard(r.shard)
+		sl.Commit = max(sl.Commit, r.offset)
+	case kindPurged:
+		sl := s.shard(r.shard)
+		sl.PurgedEnd = max(sl.PurgedEnd, r.offset)
+	case kindPromise:
+		if sl := s.shard(r.shard); r.epoch > sl.PromiseEpoch {
+			sl.PromiseEpoch, sl.PromiseLeader = r.epoch, r.leader
+		}
+	case kindDrop:
+		sl, e := s.shard(r.shard), emptyEntry(true)
+		e.Dropped, e.PromiseEpoch, e.PromiseLeader = true, sl.PromiseEpoch, sl.PromiseLeader
+		sl.Entry = e
 	case kindForget:
 		for shard := range s.shards {
 			if shard.Topic == r.shard.Topic {

@@ -8,7 +8,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 )
@@ -160,10 +159,10 @@ func (j *Journal) Get(shard ids.ShardID) Entry {
 		return emptyEntry(j.st.marksKnown)
 	}
 	e := sl.Entry
-	if sl.isDirty {
-		e.setMark(sl.pendingMark)
-		e.Start = max(e.Start, sl.pendingStart)
+	if sl.buffered.hasMark {
+		e.setMark(sl.buffered.mark)
 	}
+	e.Start, e.Commit = max(e.Start, sl.buffered.start), max(e.Commit, sl.buffered.commit)
 	return e
 }
 
@@ -171,7 +170,8 @@ func (j *Journal) Get(shard ids.ShardID) Entry {
 func (j *Journal) SetMark(shard ids.ShardID, m Mark) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.markDirtyLocked(shard).pendingMark = m
+	sl := j.markDirtyLocked(shard)
+	sl.buffered.mark, sl.buffered.hasMark = m, true
 }
 
 // RaiseStart records in memory that retention raised the log start offset to off. The next WriteMarks writes it to
@@ -180,20 +180,27 @@ func (j *Journal) RaiseStart(shard ids.ShardID, off ids.Offset) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	sl := j.markDirtyLocked(shard)
-	sl.pendingStart = max(sl.pendingStart, off)
+	sl.buffered.start = max(sl.buffered.start, off)
+}
+
+// RaiseCommit raises a shard's commit offset in memory. The next WriteMarks writes it to the file.
+func (j *Journal) RaiseCommit(shard ids.ShardID, off ids.Offset) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	sl := j.markDirtyLocked(shard)
+	sl.buffered.commit = max(sl.buffered.commit, off)
 }
 
 func (j *Journal) markDirtyLocked(shard ids.ShardID) *shardState {
 	sl := j.st.shard(shard)
 	if !sl.isDirty {
 		sl.isDirty = true
-		sl.pendingMark, sl.pendingStart = sl.mark(), sl.Start
 		j.dirty = append(j.dirty, sl)
 	}
 	return sl
 }
 
-// WriteMarks writes the updates buffered by SetMark and RaiseStart. It does not sync, so they survive a process crash
+// WriteMarks writes the buffered marks, start and commit offsets. It does not sync, so they survive a process crash
 // but not necessarily a power loss.
 func (j *Journal) WriteMarks() error {
 	j.mu.Lock()
@@ -208,8 +215,8 @@ func (j *Journal) WriteMarks() error {
 // RewindMark durably sets a shard's mark, even to a lower offset. Call it before truncating the log.
 func (j *Journal) RewindMark(shard ids.ShardID, m Mark) error {
 	j.mu.Lock()
-	if sl := j.st.shards[shard]; sl != nil && sl.isDirty {
-		sl.pendingMark = m // keep an older buffered mark from overwriting m
+	if sl := j.st.shards[shard]; sl != nil {
+		sl.buffered.mark = m // keep an older buffered mark from overwriting m
 	}
 	j.mu.Unlock()
 	return j.commit(true, false, record{kind: kindMark, shard: shard, mark: m})
@@ -218,7 +225,8 @@ func (j *Journal) RewindMark(shard ids.ShardID, m Mark) error {
 // RecordSyncFailure sets Entry.SyncFailed for a shard. The record is not synced, because it matters only as long as
 // the page cache survives.
 func (j *Journal) RecordSyncFailure(shard ids.ShardID) error {
-	return j.commit(false, false, record{kind: kindSyncFailed, shard: shard})
+	// Write any buffered mark first, because a mark clears the flag.
+	return errors.Join(j.WriteMarks(), j.commit(false, false, record{kind: kindSyncFailed, shard: shard}))
 }
 
 // SetStart durably raises a shard's log start offset. A lower offset has no effect.
@@ -226,17 +234,42 @@ func (j *Journal) SetStart(shard ids.ShardID, off ids.Offset) error {
 	return j.commit(true, false, record{kind: kindStart, shard: shard, offset: off})
 }
 
-// SetFloor durably sets the offset that retention and compaction must not pass.
-func (j *Journal) SetFloor(shard ids.ShardID, off ids.Offset) error {
-	return j.commit(true, false, record{kind: kindFloor, shard: shard, offset: off})
+// SetCommit durably raises a shard's commit offset.
+func (j *Journal) SetCommit(shard ids.ShardID, off ids.Offset) error {
+	return j.commit(true, false, record{kind: kindCommit, shard: shard, offset: off})
 }
 
-// SetPromise durably records the highest leader epoch that a shard has accepted, and that epoch's leader.
-func (j *Journal) SetPromise(shard ids.ShardID, epoch ids.LeaderEpoch, leader ids.NodeID) error {
-	if len(leader) > 255 {
-		return errcode.Newf(errcode.InvalidRequest, "journal: node ID is too long (%d bytes)", len(leader))
+// SetStartWithEpoch is like SetStart, and also records the leader epoch of the record before off.
+func (j *Journal) SetStartWithEpoch(shard ids.ShardID, off ids.Offset, epoch ids.LeaderEpoch) error {
+	return j.commit(true, false, record{kind: kindStartEpoch, shard: shard, offset: off, epoch: epoch})
+}
+
+// SetPurgedEnd durably raises Entry.PurgedEnd.
+func (j *Journal) SetPurgedEnd(shard ids.ShardID, off ids.Offset) error {
+	if off <= j.Get(shard).PurgedEnd {
+		return nil
 	}
-	return j.commit(true, false, record{kind: kindPromise, shard: shard, epoch: epoch, leader: leader})
+	return j.commit(true, false, record{kind: kindPurged, shard: shard, offset: off})
+}
+
+// Drop durably clears a log's entry, except for its promise, and sets Entry.Dropped. The log must not be updating the
+// entry concurrently.
+func (j *Journal) Drop(shard ids.ShardID) error {
+	j.mu.Lock()
+	if sl := j.st.shards[shard]; sl != nil {
+		sl.buffered = bufferedUpdates{}
+	}
+	j.mu.Unlock()
+	return j.commit(true, false, record{kind: kindDrop, shard: shard})
+}
+
+// Recreate durably replaces the entry of a dropped log with that of an empty log at m.End. epoch becomes its
+// StartEpoch. The mark is written last, so the log stays dropped if the write is torn.
+func (j *Journal) Recreate(shard ids.ShardID, m Mark, epoch ids.LeaderEpoch) error {
+	return j.commit(true, false,
+		record{kind: kindDrop, shard: shard}, // clears the effects of an earlier, torn call
+		record{kind: kindStartEpoch, shard: shard, offset: m.End, epoch: epoch},
+		record{kind: kindMark, shard: shard, mark: m})
 }
 
 // DeleteTopic durably removes the entries of all shards of a topic.

@@ -74,13 +74,13 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	if !j.Fresh() || j.ConsumeCleanShutdown() {
 		t.Error("a new journal must be fresh and must not report a clean shutdown")
 	}
-	if diff := cmp.Diff(Entry{PromiseEpoch: -1, MarkKnown: true}, j.Get(shard(1))); diff != "" {
+	if diff := cmp.Diff(Entry{StartEpoch: -1, PromiseEpoch: -1, MarkKnown: true}, j.Get(shard(1))); diff != "" {
 		t.Errorf("an absent entry (-want +got):\n%s", diff)
 	}
 	j.SetMark(shard(1), Mark{End: 100, Segment: 50, Bytes: 4000, Headers: 7})
 	j.RaiseStart(shard(1), 10)
 	err := errors.Join(
-		j.SetStart(shard(2), 33), j.SetFloor(shard(2), 44), j.SetPromise(shard(3), 5, "node-a"),
+		j.SetStart(shard(2), 33), j.SetCommit(shard(2), 44), j.SetPromise(shard(3), 5, "node-a"),
 		j.SetPromise(shard(3), 6, "node-b"),
 		j.RewindMark(shard(4), Mark{End: 9, Segment: 0, Bytes: 99, Headers: 1}), j.SetStart(shard(6), 1),
 		j.DeleteTopic(shard(6).Topic),
@@ -90,11 +90,11 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	}
 	// Shards 3 and 6 belong to the deleted topic.
 	want := map[int]Entry{
-		1: {Mark: 100, MarkSegment: 50, MarkBytes: 4000, MarkHeaders: 7, MarkKnown: true, Start: 10, PromiseEpoch: -1},
-		2: {MarkKnown: true, Start: 33, Floor: 44, PromiseEpoch: -1},
-		3: {MarkKnown: true, PromiseEpoch: -1},
-		4: {Mark: 9, MarkBytes: 99, MarkHeaders: 1, MarkKnown: true, PromiseEpoch: -1},
-		6: {MarkKnown: true, PromiseEpoch: -1},
+		1: {Mark: 100, MarkSegment: 50, MarkBytes: 4000, MarkHeaders: 7, MarkKnown: true, Start: 10, StartEpoch: -1, PromiseEpoch: -1},
+		2: {MarkKnown: true, Start: 33, Commit: 44, StartEpoch: -1, PromiseEpoch: -1},
+		3: {MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
+		4: {Mark: 9, MarkBytes: 99, MarkHeaders: 1, MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
+		6: {MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
 	}
 	check := func(when string, get func(ids.ShardID) Entry) {
 		t.Helper()
@@ -108,7 +108,7 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	if err := j.SetPromise(shard(3), 7, "node-c"); err != nil {
 		t.Fatal(err)
 	}
-	want[3] = Entry{MarkKnown: true, PromiseEpoch: 7, PromiseLeader: "node-c"}
+	want[3] = Entry{MarkKnown: true, StartEpoch: -1, PromiseEpoch: 7, PromiseLeader: "node-c"}
 	for round := range 3 {
 		if err := errors.Join(j.Close(), j.Close()); err != nil {
 			t.Fatal(err)
@@ -165,7 +165,7 @@ func TestCleanShutdownFlag(t *testing.T) {
 	if crashed.ConsumeCleanShutdown() {
 		t.Error("a crash was reported as a clean shutdown")
 	}
-	if err := errors.Join(j.MarkCleanShutdown(), j.SetFloor(shard(2), 3), j.Close()); err != nil {
+	if err := errors.Join(j.MarkCleanShutdown(), j.SetCommit(shard(2), 3), j.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if open(t, disk, Options{}).ConsumeCleanShutdown() {
@@ -253,7 +253,7 @@ func TestGroupCommit(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range n {
 		wg.Go(func() {
-			if err := j.SetFloor(shard(i), ids.Offset(i+1)); err != nil {
+			if err := j.SetCommit(shard(i), ids.Offset(i+1)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -272,7 +272,7 @@ func TestGroupCommit(t *testing.T) {
 		t.Errorf("%d syncs for %d changes", j.syncs, n)
 	}
 	for i := range n {
-		if e := j.Get(shard(i)); e.Floor != ids.Offset(i+1) {
+		if e := j.Get(shard(i)); e.Commit != ids.Offset(i+1) {
 			t.Errorf("shard %d: %+v", i, e)
 		}
 	}
@@ -306,8 +306,8 @@ func TestCheckpoint(t *testing.T) {
 	}
 }
 
-// runWorkload performs a series of journal updates and calls onCommit after each successful SetFloor.
-func runWorkload(fs vfs.FS, onCommit func(n int, floor ids.Offset)) error {
+// runWorkload performs a series of journal updates and calls onCommit after each successful SetCommit.
+func runWorkload(fs vfs.FS, onCommit func(n int, commit ids.Offset)) error {
 	j, _ := Open(fs, dir, Options{CheckpointBytes: 700})
 	if j == nil {
 		return nil // an injected fault prevented startup
@@ -317,17 +317,17 @@ func runWorkload(fs vfs.FS, onCommit func(n int, floor ids.Offset)) error {
 		if i%5 == 4 {
 			_ = j.WriteMarks()
 		}
-		floor := j.Get(shard(i%4)).Floor + 1
-		err := j.SetFloor(shard(i%4), floor)
+		commit := j.Get(shard(i%4)).Commit + 1
+		err := j.SetCommit(shard(i%4), commit)
 		switch k := errcode.Of(err); {
 		case err == nil:
-			if got := j.Get(shard(i % 4)).Floor; got != floor {
-				return fmt.Errorf("floor is %d after %d was set", got, floor)
+			if got := j.Get(shard(i % 4)).Commit; got != commit {
+				return fmt.Errorf("commit is %d after %d was set", got, commit)
 			}
-			onCommit(i%4, floor)
+			onCommit(i%4, commit)
 		case k != errcode.Overloaded && k != errcode.StorageFailed:
 			return fmt.Errorf("kind %v: %w", k, err)
-		case k == errcode.Overloaded && j.Get(shard(i%4)).Floor == floor:
+		case k == errcode.Overloaded && j.Get(shard(i%4)).Commit == commit:
 			return errors.New("a rejected update is visible")
 		}
 	}
@@ -336,19 +336,19 @@ func runWorkload(fs vfs.FS, onCommit func(n int, floor ids.Offset)) error {
 	return nil
 }
 
-// checkFloors reopens the journal and checks that each shard has its last committed Floor value, or the one that was
+// checkFloors reopens the journal and checks that each shard has its last committed Commit value, or the one that was
 // in flight.
-func checkFloors(fs vfs.FS, floors *[4]ids.Offset) error {
+func checkFloors(fs vfs.FS, commits *[4]ids.Offset) error {
 	j, err := Open(fs, dir, Options{})
 	if err != nil {
 		return err
 	}
-	for n, want := range floors {
-		if got := j.Get(shard(n)).Floor; got != want && got != want+1 {
-			return fmt.Errorf("floor of shard %d is %d, want %d", n, got, want)
+	for n, want := range commits {
+		if got := j.Get(shard(n)).Commit; got != want && got != want+1 {
+			return fmt.Errorf("commit of shard %d is %d, want %d", n, got, want)
 		}
 	}
-	if err := j.SetFloor(shard(9), 9); err != nil {
+	if err := j.SetCommit(shard(9), 9); err != nil {
 		return err
 	}
 	return j.Close()
@@ -363,13 +363,13 @@ func TestCommittedUpdatesSurviveIOErrors(t *testing.T) {
 		for _, rule := range []vfs.Rule{{Nth: n, Err: syscall.EIO}, {Nth: n, Err: syscall.ENOSPC, ShortWrite: true}, {Nth: n, Err: syscall.EIO, Sticky: true}} {
 			disk := newDisk(t)
 			faulty := vfs.NewFault(disk, rule)
-			var floors [4]ids.Offset
-			err := runWorkload(faulty, func(n int, floor ids.Offset) { floors[n] = floor })
+			var commits [4]ids.Offset
+			err := runWorkload(faulty, func(n int, commit ids.Offset) { commits[n] = commit })
 			if err == nil {
-				err = checkFloors(disk.ProcessKillImage(), &floors)
+				err = checkFloors(disk.ProcessKillImage(), &commits)
 			}
 			if err == nil {
-				err = checkFloors(disk.CrashImage(rand.New(rand.NewPCG(1, uint64(n)))), &floors)
+				err = checkFloors(disk.CrashImage(rand.New(rand.NewPCG(1, uint64(n)))), &commits)
 			}
 			if err != nil {
 				t.Fatalf("call %d %v, sticky %v: %v", n, faulty.Fired(), rule.Sticky, err)
@@ -381,26 +381,26 @@ func TestCommittedUpdatesSurviveIOErrors(t *testing.T) {
 func TestCommittedUpdatesSurviveCrashes(t *testing.T) {
 	disk := newDisk(t)
 	type crashPoint struct {
-		disk   *vfs.Mem
-		floors [4]ids.Offset
+		disk    *vfs.Mem
+		commits [4]ids.Offset
 	}
 	var points []crashPoint
-	var floors [4]ids.Offset
+	var commits [4]ids.Offset
 	n := uint64(0)
 	disk.SetHook(func(vfs.Op) {
-		points = append(points, crashPoint{disk.ProcessKillImage(), floors})
+		points = append(points, crashPoint{disk.ProcessKillImage(), commits})
 		for range 5 {
 			n++
-			points = append(points, crashPoint{disk.CrashImage(rand.New(rand.NewPCG(2, n))), floors})
+			points = append(points, crashPoint{disk.CrashImage(rand.New(rand.NewPCG(2, n))), commits})
 		}
 	})
-	if err := runWorkload(disk, func(n int, floor ids.Offset) { floors[n] = floor }); err != nil {
+	if err := runWorkload(disk, func(n int, commit ids.Offset) { commits[n] = commit }); err != nil {
 		t.Fatal(err)
 	}
 	disk.SetHook(nil)
 	for i, m := range points {
 		again := m.disk.ProcessKillImage()
-		if err := checkFloors(m.disk, &m.floors); err != nil {
+		if err := checkFloors(m.disk, &m.commits); err != nil {
 			t.Fatalf("crash point %d: %v", i, err)
 		}
 		if i%5 == 0 { // also crash during recovery
@@ -411,7 +411,7 @@ func TestCommittedUpdatesSurviveCrashes(t *testing.T) {
 			}
 			again.SetHook(nil)
 			for _, d := range inner {
-				if err := checkFloors(d, &m.floors); err != nil {
+				if err := checkFloors(d, &m.commits); err != nil {
 					t.Fatalf("crash point %d, recovery interrupted: %v", i, err)
 				}
 			}
@@ -485,19 +485,19 @@ func TestFailedSyncIsPermanent(t *testing.T) {
 	disk := vfs.NewFault(newDisk(t))
 	j := open(t, disk, Options{})
 	disk.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpDatasync }, Nth: 1, Err: syscall.EIO})
-	if err := j.SetFloor(shard(1), 5); !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
+	if err := j.SetCommit(shard(1), 5); !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
 		t.Fatalf("%v", err)
 	}
-	if e := j.Get(shard(1)); e.Floor != 0 {
+	if e := j.Get(shard(1)); e.Commit != 0 {
 		t.Errorf("a failed update is visible: %+v", e)
 	}
-	if err := j.SetFloor(shard(1), 5); !errors.Is(err, ErrFailed) {
+	if err := j.SetCommit(shard(1), 5); !errors.Is(err, ErrFailed) {
 		t.Errorf("a later change: %v", err)
 	}
 	if err := j.Close(); err != nil {
 		t.Errorf("close: %v", err)
 	}
-	if err := j.SetFloor(shard(1), 5); !errors.Is(err, ErrClosed) {
+	if err := j.SetCommit(shard(1), 5); !errors.Is(err, ErrClosed) {
 		t.Errorf("after the close: %v", err)
 	}
 }
@@ -505,7 +505,7 @@ func TestFailedSyncIsPermanent(t *testing.T) {
 func FuzzJournalFile(f *testing.F) {
 	disk := newDisk(f)
 	j := open(f, disk, Options{})
-	err := errors.Join(j.SetFloor(shard(1), 2), j.SetPromise(shard(1), 3, "n"), j.SetStart(shard(2), 9),
+	err := errors.Join(j.SetCommit(shard(1), 2), j.SetPromise(shard(1), 3, "n"), j.SetStart(shard(2), 9),
 		j.RewindMark(shard(1), Mark{1, 2, 3, 4}), j.DeleteTopic(shard(2).Topic), j.MarkCleanShutdown())
 	if err != nil {
 		f.Fatal(err)
@@ -564,5 +564,20 @@ func rechecksum(b []byte) {
 		}
 		binary.BigEndian.PutUint32(b, crc32.Checksum(b[4:n], castagnoli))
 		b = b[n:]
+	}
+}
+
+func TestBufferedUpdatesPreserveFlags(t *testing.T) {
+	j := open(t, newDisk(t), Options{MarksUnknown: true})
+	j.RaiseStart(shard(1), 5)
+	j.SetMark(shard(2), Mark{End: 3})
+	if err := errors.Join(j.RecordSyncFailure(shard(2)), j.WriteMarks()); err != nil {
+		t.Fatal(err)
+	}
+	if j.Get(shard(1)).MarkKnown {
+		t.Error("raising the start offset made an unknown mark known")
+	}
+	if !j.Get(shard(2)).SyncFailed {
+		t.Error("an earlier mark cleared the sync failure")
 	}
 }

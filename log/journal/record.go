@@ -24,7 +24,7 @@ type kind uint8
 const (
 	kindMark         kind = 1
 	kindStart        kind = 2
-	kindFloor        kind = 3
+	kindCommit       kind = 3
 	kindPromise      kind = 4
 	kindForget       kind = 5
 	kindClean        kind = 6  // clean shutdown; applies only if nothing but sync markers follows
@@ -32,6 +32,9 @@ const (
 	kindSynced       kind = 8  // sync marker; has no payload
 	kindUnknownMarks kind = 9  // logs may predate the journal, so missing marks are unknown
 	kindSyncFailed   kind = 10 // see Entry.SyncFailed
+	kindStartEpoch   kind = 11 // like kindStart, with Entry.StartEpoch
+	kindPurged       kind = 12
+	kindDrop         kind = 13 // see Entry.Dropped
 )
 
 // record is a decoded journal record. Its kind determines which fields are used.
@@ -65,7 +68,11 @@ func appendRecord(dst []byte, r record) []byte {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.mark.Segment))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.mark.Bytes))
 		dst = binary.BigEndian.AppendUint32(dst, r.mark.Headers)
-	case kindStart, kindFloor:
+	case kindStartEpoch:
+		dst = appendShard(dst, r.shard)
+		dst = binary.BigEndian.AppendUint64(dst, uint64(r.offset))
+		dst = binary.BigEndian.AppendUint32(dst, uint32(r.epoch))
+	case kindStart, kindCommit, kindPurged:
 		dst = appendShard(dst, r.shard)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.offset))
 	case kindPromise:
@@ -73,7 +80,7 @@ func appendRecord(dst []byte, r record) []byte {
 		dst = binary.BigEndian.AppendUint32(dst, uint32(r.epoch))
 		dst = append(dst, byte(len(r.leader)))
 		dst = append(dst, r.leader...)
-	case kindSyncFailed:
+	case kindSyncFailed, kindDrop:
 		dst = appendShard(dst, r.shard)
 	case kindForget:
 		dst = append(dst, r.shard.Topic[:]...)
@@ -121,8 +128,9 @@ func parseRecord(b []byte) (r record, n int, err error) {
 
 // payloadBytes is the payload size for each record kind. For kindPromise it excludes the variable-length node ID.
 var payloadBytes = map[kind]int{
-	kindMark: 48, kindStart: 28, kindFloor: 28, kindPromise: 25, kindForget: 16,
+	kindMark: 48, kindStart: 28, kindCommit: 28, kindPromise: 25, kindForget: 16,
 	kindClean: 0, kindOpened: 0, kindSynced: 0, kindUnknownMarks: 0, kindSyncFailed: 20,
+	kindStartEpoch: 32, kindPurged: 28, kindDrop: 20,
 }
 
 func (r *record) parsePayload(p []byte) error {
@@ -150,12 +158,15 @@ func (r *record) parsePayload(p []byte) error {
 			Bytes:   int64(binary.BigEndian.Uint64(p[36:])),
 			Headers: binary.BigEndian.Uint32(p[44:]),
 		}
-	case kindStart, kindFloor:
+	case kindStartEpoch:
+		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
+		r.epoch = ids.LeaderEpoch(binary.BigEndian.Uint32(p[28:]))
+	case kindStart, kindCommit, kindPurged:
 		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
 	case kindPromise:
 		r.epoch = ids.LeaderEpoch(binary.BigEndian.Uint32(p[20:]))
 		r.leader = ids.NodeID(p[25:])
-	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed:
+	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop:
 	}
 	return nil
 }

@@ -23,13 +23,16 @@ func sampleRecords() []record {
 			}, synced: 77,
 		},
 		{kind: kindStart, shard: s, offset: 1 << 50},
-		{kind: kindFloor, shard: s, offset: 5, synced: 1 << 40},
+		{kind: kindCommit, shard: s, offset: 5, synced: 1 << 40},
 		{kind: kindPromise, shard: s, epoch: 12, leader: "node-1"},
 		{kind: kindPromise, shard: s, epoch: -1, leader: ""},
 		{kind: kindPromise, shard: s, epoch: 1 << 30, leader: ids.NodeID(strings.Repeat("n", 255))},
 		{kind: kindForget, shard: ids.ShardID{Topic: s.Topic}},
 		{kind: kindSyncFailed, shard: s},
 		{kind: kindStart, shard: s.WithKind(ids.QueueLog), offset: 3},
+		{kind: kindStartEpoch, shard: s, offset: 9, epoch: 7},
+		{kind: kindPurged, shard: s, offset: 8},
+		{kind: kindDrop, shard: s},
 		{kind: kindClean},
 		{kind: kindOpened},
 		{kind: kindSynced, synced: 4711},
@@ -147,18 +150,18 @@ func TestHeaderRoundTrip(t *testing.T) {
 }
 
 func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
-	record := func(synced int64, floor ids.Offset) []byte {
-		return appendRecord(nil, record{kind: kindFloor, shard: shard(1), offset: floor, synced: synced})
+	record := func(synced int64, commit ids.Offset) []byte {
+		return appendRecord(nil, record{kind: kindCommit, shard: shard(1), offset: commit, synced: synced})
 	}
 	head := appendHeader(nil, fileHeader{seq: 3, checkpoint: headerBytes})
 	one := int64(len(record(0, 0)))
 	join := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	broken := func(b []byte) []byte { c := bytes.Clone(b); c[20] ^= 1; return c }
 	tests := []struct {
-		name  string
-		file  []byte
-		good  int64 // length of the valid prefix, or -1 for an error
-		floor ids.Offset
+		name   string
+		file   []byte
+		good   int64 // length of the valid prefix, or -1 for an error
+		commit ids.Offset
 	}{
 		{"nothing", head, headerBytes, 0},
 		{"two", join(head, record(0, 1), record(0, 2)), headerBytes + 2*one, 2},
@@ -202,8 +205,8 @@ func TestReplayDistinguishesTornWriteFromCorruption(t *testing.T) {
 			if err != nil || good != tc.good {
 				t.Fatalf("%d, %v; want %d", good, err, tc.good)
 			}
-			if floor := st.shard(shard(1)).Floor; floor != tc.floor {
-				t.Errorf("floor %d, want %d", floor, tc.floor)
+			if commit := st.shard(shard(1)).Commit; commit != tc.commit {
+				t.Errorf("commit %d, want %d", commit, tc.commit)
 			}
 		})
 	}

@@ -111,6 +111,17 @@ func Rebuild(dst, batch []byte, o RebuildOptions) ([]byte, RebuildResult, error)
 	return out, r, nil
 }
 
+// Empty returns a batch without records or a producer that occupies n offsets from base.
+func Empty(base int64, n, leaderEpoch int32) []byte {
+	b := AppendHeader(make([]byte, 0, HeaderSize), Header{
+		BaseOffset: base, Length: minLength, LeaderEpoch: leaderEpoch, Magic: Magic, LastOffsetDelta: n - 1,
+		BaseTimestamp: NoTimestamp, MaxTimestamp: NoTimestamp,
+		ProducerID: NoProducerID, ProducerEpoch: NoProducerEpoch, BaseSequence: NoSequence,
+	})
+	UpdateCRC(b)
+	return b
+}
+
 // appendEmpty appends the header of h for a batch without records.
 func appendEmpty(dst []byte, h Header, r RebuildResult) ([]byte, RebuildResult, error) {
 	h.RecordCount = 0

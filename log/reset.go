@@ -1,0 +1,138 @@
+package log
+
+import (
+	"errors"
+	"io/fs"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// StartState summarizes the records that a log has deleted. A follower needs it to begin a copy above offset 0.
+type StartState struct {
+	// Base is the log start offset, rounded down to the start of its batch.
+	Base ids.Offset
+	// Epoch is the leader epoch of the last deleted record, or -1.
+	Epoch ids.LeaderEpoch
+	// Producers is a producer snapshot as of Base; see FORMAT.md.
+	Producers []byte
+}
+
+// StartState returns the argument for a follower's Reset. It interrupts compaction and must not overlap AdvanceStart.
+// It returns an *errcode.RangeError if retention ran concurrently; the caller should then retry.
+func (l *Log) StartState() (StartState, error) {
+	b := l.Bounds()
+	chunks, _, err := l.Read(b.Start, b.End, 1, true, nil)
+	if err != nil {
+		return StartState{}, err
+	}
+	defer releaseChunks(chunks)
+	st := StartState{Base: b.Start}
+	if len(chunks) > 0 {
+		h, err := recordbatch.ParseHeader(chunks[0].Data)
+		if err != nil {
+			return StartState{}, err
+		}
+		st.Base = min(st.Base, ids.Offset(h.BaseOffset))
+	}
+	l.preemptCompaction() // retention updates the start offset and its epoch under this lock
+	defer l.maintenanceMu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	st.Epoch = l.shared.Journal.Get(l.shard).StartEpoch
+	st.Producers = l.producers.below(st.Base).appendSnapshot(nil, st.Base)
+	return st, l.checkRange(b.Start)
+}
+
+// Reset durably replaces the log with an empty one that begins at st.Base. It discards committed records too, so the
+// caller must know that the leader has them. A crash leaves the old log, the new one, or an empty log at offset 0. As
+// with TruncateTo, the caller must not hold a lock that OnDurable acquires.
+//
+// An invalid st changes nothing. An error while changing files fails the log.
+func (l *Log) Reset(st StartState) error {
+	producers := newProducerTable(l.shared.MaxProducers, l.shared.ProducerBatches)
+	if off, err := producers.loadSnapshot(st.Producers); err != nil || off != st.Base || st.Epoch < ids.NoEpoch {
+		return errcode.Newf(errcode.InvalidRequest, "log: invalid start state for offset %d", st.Base)
+	}
+	l.preemptCompaction()
+	defer l.maintenanceMu.Unlock()
+	return l.rewriteFiles("reset", func() error {
+		if err := l.shared.Journal.Drop(l.shard); err != nil {
+			return err
+		}
+		l.mu.Lock()
+		l.obsolete = nil
+		l.commit.Store(0)
+		l.mu.Unlock()
+		l.shared.Tail.drop(l.tail, -1)
+		if err := l.removeAllFiles(); err != nil {
+			return err
+		}
+		return l.createAt(st)
+	})
+}
+
+// createAt durably creates the files of an empty log, and then its journal entry.
+func (l *Log) createAt(st StartState) error {
+	fsys := l.shared.FS
+	if err := fsys.MkdirAll(l.dir, 0o700); err != nil {
+		return err
+	}
+	header := appendSegmentHeader(nil, segmentHeader{base: st.Base, created: l.shared.nowMs()})
+	if _, err := writeFile(fsys, offsetName(l.dir, st.Base, segmentSuffix), header, true); err != nil {
+		return err
+	}
+	if _, err := writeFile(fsys, offsetName(l.dir, st.Base, producersSuffix), st.Producers, true); err != nil {
+		return err
+	}
+	if _, err := l.syncFiles(&syncJob{dir: true, dirCreatedAt: l.shared.dirs.tick()}); err != nil {
+		return err
+	}
+	mark := journal.Mark{End: st.Base, Segment: st.Base, Bytes: segmentHeaderBytes}
+	return l.shared.Journal.Recreate(l.shard, mark, st.Epoch)
+}
+
+// Drop closes the log and removes this replica of it. Unlike after Delete, the shard can be opened again: it is then
+// empty and still has its promise. To discard a log that cannot be opened, call Journal.Drop and then Open.
+func (l *Log) Drop() error {
+	l.shutdown()
+	l.preemptCompaction()
+	defer l.maintenanceMu.Unlock()
+	if err := l.shared.Journal.Drop(l.shard); err != nil {
+		return err
+	}
+	if err := l.removeAllFiles(); err != nil {
+		return err
+	}
+	return l.shared.FS.RemoveAll(l.dir)
+}
+
+// finishDrop turns a dropped log into a new one. It removes any files left by an interrupted Drop or Reset.
+func (l *Log) finishDrop() error {
+	if !l.shared.Journal.Get(l.shard).Dropped {
+		return nil
+	}
+	if err := l.removeAllFiles(); err != nil {
+		return err
+	}
+	return l.shared.Journal.Recreate(l.shard, journal.Mark{}, ids.NoEpoch)
+}
+
+// removeAllFiles durably empties the log's directory.
+func (l *Log) removeAllFiles() error {
+	entries, err := l.shared.FS.ReadDir(l.dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if err := l.shared.FS.RemoveAll(l.dir + "/" + e.Name); err != nil {
+			return err
+		}
+	}
+	return l.shared.FS.SyncDir(l.dir)
+}

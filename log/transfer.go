@@ -1,0 +1,203 @@
+package log
+
+import (
+	"math"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// NoPurgeFloor is the purge floor of a log without other replicas, and the default.
+const NoPurgeFloor ids.Offset = math.MaxInt64
+
+// Commit returns the offset below which the log cannot be truncated. It may be lower after a crash.
+func (l *Log) Commit() ids.Offset { return ids.Offset(l.commit.Load()) }
+
+// SetCommit raises the commit offset to off, or to the log end offset if that is lower. It does no I/O: the offset is
+// written with the durable marks.
+func (l *Log) SetCommit(off ids.Offset) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if to := min(int64(off), l.end.Load()); to > l.commit.Load() && l.checkWritableLocked() == nil {
+		l.commit.Store(to)
+		l.recordCommitLocked()
+		l.shared.Syncer.scheduleMarkWrite()
+	}
+}
+
+// recordCommitLocked buffers the commit offset in the journal. It excludes unsynced records, whose offsets may be
+// reused after a power loss.
+func (l *Log) recordCommitLocked() {
+	if off := min(l.commit.Load(), l.durable.Load()); off > 0 {
+		l.shared.Journal.RaiseCommit(l.shard, ids.Offset(off))
+	}
+}
+
+// SetPurgeFloor makes compaction keep the tombstones at and after off. The caller passes the lowest offset up to which
+// every replica, including a joining one, has synced the committed records. The value is not stored, so set it before
+// the first SetFloor. Lowering it interrupts and waits for a running compaction.
+func (l *Log) SetPurgeFloor(off ids.Offset) {
+	if l.purgeFloor.Swap(int64(off)) > int64(off) {
+		l.preemptCompaction()
+		defer l.maintenanceMu.Unlock()
+	}
+}
+
+// PurgedEnd returns the offset after the last tombstone that may be missing from the log. A replica that ends below
+// it when it starts to follow this log may hold deleted keys, and must be reset.
+func (l *Log) PurgedEnd() ids.Offset { return l.shared.Journal.Get(l.shard).PurgedEnd }
+
+// Transfer is a range of the leader's log on its way to a follower.
+type Transfer struct {
+	// Chunks holds all batches in [From, End). Offsets without a batch were removed by compaction.
+	From, End ids.Offset
+	Chunks    []Chunk
+	// Start and PurgedEnd are the leader's log start offset and purged end.
+	Start, PurgedEnd ids.Offset
+	// CompactedEnd is the end of the leader's compacted segments. There is no gap after it.
+	CompactedEnd ids.Offset
+}
+
+// Release releases the chunks.
+func (t *Transfer) Release() { releaseChunks(t.Chunks) }
+
+func releaseChunks(chunks []Chunk) {
+	for _, c := range chunks {
+		c.Ref.Release()
+	}
+}
+
+// ReadTransfer reads about maxBytes for a follower whose log ends at from. The caller must release the result. It
+// returns an *errcode.RangeError if the batch at from was deleted; the follower must then be reset.
+func (l *Log) ReadTransfer(from ids.Offset, maxBytes int) (Transfer, error) {
+	b := l.Bounds()
+	chunks, _, err := l.Read(max(from, b.Start), b.End, maxBytes, true, nil)
+	if err != nil {
+		return Transfer{}, err
+	}
+	// Load the compaction state after the read, so that it accounts for every gap in the result.
+	t := Transfer{From: from, End: b.End, Chunks: chunks, Start: b.Start, PurgedEnd: l.PurgedEnd()}
+	for _, s := range l.view.Load().segments {
+		if !s.compacted {
+			break
+		}
+		t.CompactedEnd = s.endOffset()
+	}
+	t.CompactedEnd = max(t.CompactedEnd, ids.Offset(l.start.Load())) // retention may have deleted those segments
+	first := b.Start
+	err = t.eachBatch(func(h recordbatch.Header, _ []byte) error {
+		first, t.End = min(first, ids.Offset(h.BaseOffset)), ids.Offset(h.NextOffset())
+		return nil
+	})
+	if err == nil && from < first {
+		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
+	}
+	if err != nil {
+		t.Release()
+		return Transfer{}, err
+	}
+	return t, nil
+}
+
+func (t *Transfer) eachBatch(visit func(recordbatch.Header, []byte) error) error {
+	for _, c := range t.Chunks {
+		for rest := c.Data; len(rest) > 0; {
+			h, batch, tail, err := recordbatch.Next(rest)
+			if err == nil {
+				err = visit(h, batch)
+			}
+			if err != nil {
+				return err
+			}
+			rest = tail
+		}
+	}
+	return nil
+}
+
+// AppendTransfer appends a range of the leader's log and adopts its start offset. It stores each gap as an empty
+// batch, so that recovery can still distinguish compaction from a lost write. It neither modifies nor retains t.
+//
+// An invalid transfer changes nothing. The error is ErrNonContiguous if t does not begin at the log end offset or has
+// a gap that compaction does not explain. After a storage error, a prefix of t may have been appended.
+func (l *Log) AppendTransfer(t *Transfer) error {
+	if err := l.checkTransfer(t); err != nil {
+		return err
+	}
+	if t.PurgedEnd > t.From {
+		if err := l.shared.Journal.SetPurgedEnd(l.shard, t.PurgedEnd); err != nil {
+			return err
+		}
+	}
+	err := t.eachBatch(func(h recordbatch.Header, batch []byte) error {
+		if ids.Offset(h.BaseOffset) < t.From {
+			return nil // the rest of this empty batch becomes a gap
+		}
+		if err := l.fillGap(ids.Offset(h.BaseOffset)); err != nil {
+			return err
+		}
+		return l.appendReplicated(h, batch)
+	})
+	if err == nil {
+		err = l.fillGap(t.End)
+	}
+	if err != nil {
+		return err
+	}
+	return l.AdvanceStart(min(t.Start, t.End))
+}
+
+// checkTransfer validates the offsets, leader epochs and checksums of t.
+func (l *Log) checkTransfer(t *Transfer) error {
+	l.mu.Lock()
+	err := l.checkWritableLocked()
+	l.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	b := l.Bounds()
+	if t.From != b.End {
+		return ErrNonContiguous
+	}
+	next, epoch := b.End, max(b.Epoch, 0)
+	follows := func(off ids.Offset) bool { return off == next || next < off && off <= t.CompactedEnd }
+	err = t.eachBatch(func(h recordbatch.Header, batch []byte) error {
+		base, end := ids.Offset(h.BaseOffset), ids.Offset(h.NextOffset())
+		if h.RecordCount == 0 && next == t.From {
+			base = max(base, next) // this log may end inside a gap that the leader has filled
+		}
+		if !follows(base) || end <= base {
+			return ErrNonContiguous
+		}
+		if ids.LeaderEpoch(h.LeaderEpoch) < epoch {
+			return ErrFencedEpoch
+		}
+		next, epoch = end, ids.LeaderEpoch(h.LeaderEpoch)
+		return recordbatch.CheckCRC(batch)
+	})
+	if err == nil && !follows(t.End) {
+		return ErrNonContiguous
+	}
+	return err
+}
+
+// fillGap appends empty batches until the log ends at end.
+func (l *Log) fillGap(end ids.Offset) error {
+	for b := l.Bounds(); b.End < end; b = l.Bounds() {
+		batch := recordbatch.Empty(int64(b.End), int32(min(end-b.End, math.MaxInt32)), int32(max(b.Epoch, 0)))
+		h, err := recordbatch.ParseHeader(batch)
+		if err == nil {
+			err = l.appendReplicated(h, batch)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *Log) appendReplicated(h recordbatch.Header, batch []byte) error {
+	_, err := l.Append(AppendInput{Batch: batch, Header: h, Epoch: ids.LeaderEpoch(h.LeaderEpoch), Origin: OriginReplica})
+	return err
+}
