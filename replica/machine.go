@@ -124,6 +124,9 @@ func (m *machine) storedEnd() ids.Offset {
 	if m.commitOnSync || m.role == roleStopped {
 		return m.durableEnd
 	}
+	if m.needsSync() {
+		return max(m.durableEnd, m.highWatermark) // records that committed without a sync stay committed
+	}
 	return m.logEnd
 }
 
