@@ -80,8 +80,8 @@ linters:
       forbid:
         - pattern: ^fmt\.Print.*$
           msg: write to the io.Writer that was passed in, or log through zap
-        - pattern: ^time\.(Sleep|After)$
-          msg: wait on a channel, a condition or a timer that is stopped
+        - pattern: ^time\.Sleep$
+          msg: wait on a channel, a condition or a timer that can be cancelled
     govet:
       enable:
         - nilness
@@ -133,6 +133,9 @@ linters:
       # sleeping for synchronisation, so reviewers check it.
       - path: _test\.go|^internal/testutil/
         linters: [forbidigo]
+      # Examples show user code, which may use the standard log package.
+      - path: example_test\.go
+        linters: [depguard]
       # Black-box programs print tables and pace real processes.
       - path: ^compat/
         linters: [forbidigo, noctx, unparam]

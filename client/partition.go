@@ -13,7 +13,7 @@ import (
 type Partitioner uint8
 
 const (
-	// NativeHash, the default, routes keys with the native protocol's hash (see Client.ShardOf). Records without a
+	// NativeHash (the default) routes keys with the native protocol's hash (see Client.ShardOf). Records without a
 	// key go to shard 0.
 	NativeHash Partitioner = iota
 	// Murmur2 routes keys like Kafka's default partitioner (see KafkaShardOf), so that native and Kafka producers

@@ -10,7 +10,7 @@ import (
 type Guarantee uint8
 
 const (
-	// Idempotent, the default, retries with sequence numbers, so that each record is stored once and in order.
+	// Idempotent (the default) retries with sequence numbers, so that each record is stored once and in order.
 	Idempotent Guarantee = iota
 	// AtLeastOnce retries without deduplication, so records may be stored twice. To preserve order, it allows only
 	// one batch in flight per shard.
@@ -23,7 +23,7 @@ const (
 type AckMode uint8
 
 const (
-	// AckBatch, the default, batches consecutive queued records with the same key and acknowledges each batch.
+	// AckBatch (the default) batches consecutive queued records with the same key and acknowledges each batch.
 	AckBatch AckMode = iota
 	// AckMessage sends and acknowledges each record separately.
 	AckMessage

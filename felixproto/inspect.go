@@ -54,7 +54,7 @@ func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error)
 	shard, failed := s.opts.Broker.Shard(topic, int32(m.Shard))
 	if failed != nil {
 		view.Phase, view.Reason, view.Detail = "failed", "failed", errcode.ClientMessage(failed)
-		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil //nolint:nilerr // the view reports the error
+		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil
 	}
 	b := shard.Bounds()
 	view.Phase, view.Serving, view.Reason = "active", true, ""

@@ -1,4 +1,4 @@
-// package cli holds the code that all felixctl commands share: settings, context files, output, errors, argument
+// Package cli holds the code that all felixctl commands share: settings, context files, output, errors, argument
 // validation and the control API client.
 //
 // Commands follow these conventions:

@@ -1,4 +1,4 @@
-// package ctl assembles the felixctl command tree and implements the local commands: context, token, completions, man
+// Package ctl assembles the felixctl command tree and implements the local commands: context, token, completions, man
 // and version. The other commands are in packages kafkacmd, nativecmd and admincmd.
 //
 // The end-to-end tests of all commands are in this package, so that only one test binary links the server. One test
