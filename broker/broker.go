@@ -47,6 +47,8 @@ type Broker struct {
 	closing      chan struct{} // closed when Close begins
 	closeOnce    sync.Once
 
+	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
+
 	applyMu sync.Mutex
 	applied *cluster.Image // guarded by applyMu
 
@@ -112,7 +114,8 @@ func (b *Broker) Start(ctx context.Context) error {
 	loops, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	b.cancel = cancel
 	b.wg.Go(func() { b.watchMetadata(loops) })
-	b.wg.Go(func() { b.maintenanceLoop(loops) })
+	b.wg.Go(func() { b.maintenanceLoop(loops, b.enforceRetention) })
+	b.wg.Go(func() { b.maintenanceLoop(loops, b.compact) })
 	return b.openExisting(ctx)
 }
 
@@ -236,7 +239,7 @@ func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 		if b.openFailures.add(id, openErr, b.opts.Now()) {
 			b.metrics.shardsFailed.Inc()
 			b.logger.Error("failed to open shard", zap.String("stream", s.streamName()), zap.Int32("shard", id.Partition),
-				zap.Duration("retry_after", openRetryInterval), zap.Error(err))
+				zap.Duration("retry_after", openRetryDelay(err)), zap.Error(err))
 		}
 		return nil, openErr
 	}

@@ -5,11 +5,13 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
-// maintenanceLoop calls MaintainOnce periodically until ctx is done. One loop serves all shards, so an idle shard
-// needs no timer.
-func (b *Broker) maintenanceLoop(ctx context.Context) {
+// maintenanceLoop calls pass periodically until ctx is done. One loop serves all shards, so an idle shard needs no
+// timer. Retention and compaction have separate loops, because a compaction pass can take hours.
+func (b *Broker) maintenanceLoop(ctx context.Context, pass func(context.Context)) {
 	t := time.NewTicker(b.opts.MaintenanceInterval)
 	defer t.Stop()
 	for {
@@ -17,25 +19,47 @@ func (b *Broker) maintenanceLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			b.MaintainOnce(ctx)
+			pass(ctx)
 		}
 	}
 }
 
-// MaintainOnce runs retention, time-based segment rolling and compaction on each open shard in turn. A failure is
-// logged and counted, and does not stop the pass.
+// MaintainOnce runs retention, time-based segment rolling and compaction on the open shards. A failure is logged and
+// counted, and does not stop the pass.
 func (b *Broker) MaintainOnce(ctx context.Context) {
+	b.enforceRetention(ctx)
+	b.compact(ctx)
+}
+
+// enforceRetention deletes expired segments and retries the removal of deleted topics.
+func (b *Broker) enforceRetention(ctx context.Context) {
+	for key := range b.pendingRemovals.Range {
+		if id, ok := key.(ids.TopicID); ok {
+			b.removeFiles(id)
+		}
+	}
 	for _, s := range b.registry.all() {
-		if ctx.Err() != nil {
-			return
+		if s.log != nil && ctx.Err() == nil {
+			_, err := s.log.EnforceRetention(ctx)
+			b.reportMaintenance(ctx, s, err)
 		}
-		if s.log == nil {
-			continue
+	}
+}
+
+// compact compacts the shards of compacted topics, one at a time.
+func (b *Broker) compact(ctx context.Context) {
+	for _, s := range b.registry.all() {
+		if s.log != nil && s.Topic().Config.CleanupCompact && ctx.Err() == nil {
+			_, err := s.log.Maintain(ctx)
+			b.reportMaintenance(ctx, s, err)
 		}
-		if _, err := s.log.Maintain(ctx); err != nil && ctx.Err() == nil {
-			b.metrics.maintenanceFailures.Inc()
-			b.logger.Warn("maintenance failed", zap.String("stream", s.streamName()),
-				zap.Int32("shard", s.id.Partition), zap.Error(err))
-		}
+	}
+}
+
+func (b *Broker) reportMaintenance(ctx context.Context, s *Shard, err error) {
+	if err != nil && ctx.Err() == nil {
+		b.metrics.maintenanceFailures.Inc()
+		b.logger.Warn("maintenance failed", zap.String("stream", s.streamName()),
+			zap.Int32("shard", s.id.Partition), zap.Error(err))
 	}
 }

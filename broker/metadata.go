@@ -101,15 +101,18 @@ func (b *Broker) deleteTopic(t *cluster.Topic) {
 	}
 }
 
-// removeFiles removes a deleted topic's remaining files. Failures are only logged, because the metadata records the
-// deletion and the next start retries it.
+// removeFiles removes a deleted topic's remaining files. After a failure, the next retention pass or the next start
+// retries it.
 func (b *Broker) removeFiles(id ids.TopicID) {
+	b.pendingRemovals.Delete(id)
 	fs := b.opts.Shared.FS
 	if err := log.RemoveDir(fs, b.topicDir(id)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		b.pendingRemovals.Store(id, nil)
 		b.logger.Error("failed to remove files of deleted topic", zap.Stringer("topic_id", id), zap.Error(err))
 		return
 	}
 	if err := b.opts.Shared.Journal.DeleteTopic(id); err != nil {
+		b.pendingRemovals.Store(id, nil)
 		b.logger.Error("failed to remove deleted topic from journal", zap.Stringer("topic_id", id), zap.Error(err))
 	}
 }

@@ -5,11 +5,20 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // openRetryInterval is how long to wait before retrying a shard that failed to open. Opening scans files up to the
 // corruption, which is too expensive to repeat on every client retry.
 const openRetryInterval = 30 * time.Second
+
+// openRetryDelay returns how long to cache err. A lack of space or descriptors can end at any moment.
+func openRetryDelay(err error) time.Duration {
+	if vfs.IsExhausted(err) {
+		return time.Second
+	}
+	return openRetryInterval
+}
 
 // openFailureCache caches the errors of shards that failed to open. The zero value is empty.
 type openFailureCache struct {
@@ -40,7 +49,7 @@ func (f *openFailureCache) add(id ids.ShardID, err error, now time.Time) (first 
 		f.shards = map[ids.ShardID]openFailure{}
 	}
 	_, known := f.shards[id]
-	f.shards[id] = openFailure{err: err, retryAt: now.Add(openRetryInterval)}
+	f.shards[id] = openFailure{err: err, retryAt: now.Add(openRetryDelay(err))}
 	return !known
 }
 

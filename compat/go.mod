@@ -27,7 +27,7 @@ require (
 	github.com/prometheus/procfs v0.22.0
 	golang.org/x/crypto v0.58.0 // indirect
 	golang.org/x/net v0.62.0 // indirect
-	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/sys v0.50.0
 )
 
 replace github.com/felixlog/felix/compat/clients/agent => ./clients/agent

@@ -39,6 +39,8 @@ var (
 	ErrNotController = errcode.New(errcode.NotController, "controller: this node is not the metadata log leader")
 	// ErrClosed is returned for proposals after the store is closed.
 	ErrClosed = errcode.New(errcode.NotController, "controller: closed")
+	// ErrDiskFull means that a command was not applied because it could not be stored. It can be retried.
+	ErrDiskFull = errcode.New(errcode.StorageFailed, "controller: the disk is full; free some space and retry")
 	// ErrStopped is returned for proposals after a disk failure or a log entry that could not be applied.
 	ErrStopped = errcode.New(errcode.StorageFailed, "controller: stopped by an earlier error")
 )

@@ -20,6 +20,9 @@ const (
 	writeChunk = 256 << 10
 	// preallocateThreshold is the segment size at which preallocation starts, so that small logs stay small.
 	preallocateThreshold = 1 << 20
+	// preallocateDivisor limits unused preallocated space to a sixteenth of a segment, and therefore of the volume,
+	// for any number of logs.
+	preallocateDivisor = 16
 	// maxPreallocateBytes is the most disk space preallocated at once.
 	maxPreallocateBytes = 32 << 20
 )
@@ -111,6 +114,10 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	}
 	if in.Conditional && in.Expected != end {
 		return AppendResult{}, &errcode.OffsetMismatchError{Tail: int64(end)}
+	}
+	if r := l.shared.Reserve; r.Full() && (in.Origin != OriginCoordinator || r.AdmitBackground() != nil) {
+		l.shared.Metrics.Full.Inc()
+		return AppendResult{}, errDiskFull
 	}
 	if err := l.maybeRollLocked(h, len(in.Batch), end); err != nil {
 		return AppendResult{}, err
@@ -299,7 +306,8 @@ func (l *Log) writeLocked(b []byte, pos int64) error {
 // writeFailedLocked counts a rolled-back append and returns err wrapped as a retriable error.
 func (l *Log) writeFailedLocked(op string, err error) error {
 	l.shared.Metrics.WriteFailures.Inc()
-	if isDiskFull(err) {
+	if vfs.IsDiskFull(err) {
+		l.shared.Reserve.Release()
 		l.shared.Metrics.Full.Inc()
 	} else {
 		l.logger().Warn("append failed and was rolled back", zap.String("step", op), zap.Error(err))
@@ -307,14 +315,14 @@ func (l *Log) writeFailedLocked(op string, err error) error {
 	return errcode.Newf(errcode.Overloaded, "%w: %s: %w", ErrNothingWritten, op, err)
 }
 
-// preallocateLocked reserves disk space beyond byte position end, in steps that double with the segment size. This is
+// preallocateLocked reserves disk space beyond byte position end, in steps that grow with the segment size. This is
 // only an optimization, so errors are counted and ignored.
 func (l *Log) preallocateLocked(f vfs.File, end int64) {
 	s := l.active
 	if !l.cfg.Preallocate || end <= preallocateThreshold || end <= s.preallocated {
 		return
 	}
-	step := min(max(end, preallocateThreshold), maxPreallocateBytes)
+	step := min(end/preallocateDivisor, maxPreallocateBytes)
 	to := min(end+step, max(l.cfg.SegmentBytes, end))
 	from := max(s.preallocated, end)
 	if to <= from {

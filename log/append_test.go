@@ -137,11 +137,11 @@ func TestPreallocation(t *testing.T) {
 	for range 40 {
 		mustAppend(t, l, batchSpec{size: 100 << 10})
 	}
-	if len(got) < 2 || len(got) > 5 {
+	if len(got) < 2 || len(got) > 25 {
 		t.Fatalf("%d reservations: %v", len(got), got)
 	}
 	for i, r := range got {
-		if r.n <= 0 || r.n > maxPreallocateBytes || r.off+r.n > 5<<20 {
+		if r.n <= 0 || r.n > r.off/16 || r.off+r.n > 5<<20 {
 			t.Errorf("reservation %d: %+v", i, r)
 		}
 	}

@@ -103,7 +103,7 @@ func (l *Log) isSealed(s *segment) bool {
 }
 
 // needsCompaction reports whether the dirty ratio has reached MinCleanableRatio or a dirty segment is older than
-// MaxCompactionLag.
+// MaxCompactionLag. On a full disk the ratio cannot grow, so any pass that may free space or inodes is needed.
 func (c *cleaner) needsCompaction(segments []*segment) bool {
 	var dirty, total int64
 	late := false
@@ -120,7 +120,20 @@ func (c *cleaner) needsCompaction(segments []*segment) bool {
 		}
 		late = late || c.cfg.MaxCompactionLag > 0 && c.now-oldest > c.cfg.MaxCompactionLag.Milliseconds()
 	}
+	if c.l.shared.Reserve.Full() {
+		return dirty > 0 || c.canMerge(segments)
+	}
 	return dirty > 0 && (late || float64(dirty) >= c.cfg.MinCleanableRatio*float64(total))
+}
+
+// canMerge reports whether any two adjacent segments fit into one.
+func (c *cleaner) canMerge(segments []*segment) bool {
+	for i := range segments {
+		if c.groupSize(segments[i:]) > 1 {
+			return true
+		}
+	}
+	return false
 }
 
 // buildOffsetMap adds the keys of the dirty range to c.keys until the map is full. It sets c.mapEnd to the offset
@@ -331,7 +344,8 @@ func (c *cleaner) replaceSegments(group []*segment, w *cleanedWriter) error {
 	if err := l.shared.FS.Rename(w.name, name); err != nil {
 		return errors.Join(err, w.abort())
 	}
-	syncErr := l.syncDir() // an error fails the log, but the view must still match the files
+	syncErr := l.syncDir() // even after an error, the view must match the files
+	l.unsyncedRename = syncErr != nil
 	l.mu.Lock()
 	if l.closed {
 		l.mu.Unlock()

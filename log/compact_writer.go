@@ -84,6 +84,9 @@ func (w *cleanedWriter) indexBatch(at int) error {
 }
 
 func (w *cleanedWriter) flush() error {
+	if err := w.c.l.shared.Reserve.AdmitBackground(); err != nil {
+		return err
+	}
 	for at := 0; at < len(w.buffer); at += writeChunk {
 		chunk := w.buffer[at:min(at+writeChunk, len(w.buffer))]
 		if _, err := w.file.WriteAt(chunk, w.pos+int64(at)); err != nil {

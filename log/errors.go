@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"syscall"
 
+	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -33,6 +33,9 @@ var (
 	ErrCompacted = errcode.New(errcode.InvalidRequest, "log: cannot truncate compacted records")
 )
 
+// errDiskFull rejects an append that may not use the disk reserve.
+var errDiskFull = errcode.Newf(errcode.Overloaded, "%w: %w", ErrNothingWritten, diskreserve.ErrFull)
+
 // CorruptionError reports the location of corrupt data in a log file.
 type CorruptionError struct {
 	Log      string // as in Options.Name
@@ -51,11 +54,6 @@ func (e *CorruptionError) FilePath() string { return e.File }
 
 // Kind implements errcode.Kinder.
 func (e *CorruptionError) Kind() errcode.Kind { return errcode.CorruptBatch }
-
-// isDiskFull reports whether err is ENOSPC or EDQUOT.
-func isDiskFull(err error) bool {
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-}
 
 // isEOF reports whether err is io.EOF or io.ErrUnexpectedEOF.
 func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }

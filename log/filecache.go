@@ -5,7 +5,6 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -13,8 +12,8 @@ import (
 )
 
 const (
-	// defaultMaxFiles is the default limit on open segment files, if RLIMIT_NOFILE allows it.
-	defaultMaxFiles = 4096
+	// DefaultMaxFiles is the default limit on open segment files.
+	DefaultMaxFiles = 4096
 	// minMaxFiles is the smallest allowed limit. A smaller cache would thrash.
 	minMaxFiles = 16
 	// overflowFactor is the ratio of the hard limit on open files to the soft limit. Files in use cannot be evicted,
@@ -45,15 +44,11 @@ type FileCache struct {
 	hand int
 }
 
-// NewFileCache returns a cache of at most maxFiles open files. Zero selects a third of RLIMIT_NOFILE, up to 4096.
+// NewFileCache returns a cache of at most maxFiles open files. Zero selects DefaultMaxFiles.
 // metrics may be nil.
 func NewFileCache(maxFiles int, metrics *Metrics) *FileCache {
 	if maxFiles <= 0 {
-		maxFiles = defaultMaxFiles
-		var rl syscall.Rlimit
-		if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &rl); err == nil && rl.Cur/3 < defaultMaxFiles {
-			maxFiles = int(rl.Cur / 3)
-		}
+		maxFiles = DefaultMaxFiles
 	}
 	if metrics == nil {
 		metrics = NewMetrics(nil)

@@ -95,6 +95,8 @@ type Log struct {
 	// maintenanceMu serializes sealing, retention, compaction, truncation and deletion. It is held across I/O and is
 	// acquired before mu.
 	maintenanceMu sync.Mutex
+	// unsyncedRename is true if a crash could undo the last rename by compaction. It is guarded by maintenanceMu.
+	unsyncedRename bool
 	// preemptors counts the goroutines waiting in preemptCompaction. Compaction stops while it is positive.
 	preemptors atomic.Int32
 }
@@ -241,7 +243,10 @@ func (l *Log) Close(clean bool) error {
 		if errors.Is(err, ErrClosed) {
 			return nil
 		}
-		err = errors.Join(err, l.sealPending())
+		// An unsealed segment is safe, because the next Open rebuilds its index.
+		if sealErr := l.sealPending(); !vfs.IsExhausted(sealErr) || errors.Is(sealErr, ErrFailed) {
+			err = errors.Join(err, sealErr)
+		}
 	}
 	if !l.shutdown() {
 		return nil

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
@@ -28,6 +29,8 @@ type Shared struct {
 	Syncer *Syncer
 	// Journal stores durable marks and log start offsets. Required.
 	Journal *journal.Journal
+	// Reserve decides which writes are allowed on a full disk. It may be nil.
+	Reserve *diskreserve.Reserve
 	// Metrics may be nil.
 	Metrics *Metrics
 	// Logger may be nil.

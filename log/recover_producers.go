@@ -4,6 +4,7 @@ import (
 	"os"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -17,6 +18,9 @@ func (r *recovery) loadProducers() error {
 			continue
 		}
 		b, err := readFileLimited(r.fs, r.path(r.snapshots[i], producersSuffix), maxSnapshotBytes)
+		if vfs.IsExhausted(err) {
+			return err // the snapshot may be the only record of some producers
+		}
 		if err != nil {
 			continue
 		}

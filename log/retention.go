@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/invariant"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // MaintainResult summarizes one call to Maintain.
@@ -27,31 +29,16 @@ type MaintainResult struct {
 // segment, applies retention and compacts. Calls are serialized, and Append and Read may run concurrently. If ctx is
 // canceled, Maintain stops early without an error.
 func (l *Log) Maintain(ctx context.Context) (MaintainResult, error) {
-	var res MaintainResult
-	if err := l.sealPending(); err != nil {
-		return res, err
-	}
 	l.maintenanceMu.Lock()
 	defer l.maintenanceMu.Unlock()
+	var res MaintainResult
+	cfg, now := l.currentConfig(), l.shared.nowMs()
 	if err := l.deleteObsoleteSegments(); err != nil {
 		return res, err
 	}
-	l.mu.Lock()
-	if err := l.checkWritableLocked(); err != nil || l.active == nil {
-		l.mu.Unlock()
-		return res, err
-	}
-	cfg := l.cfg
-	now := l.shared.nowMs()
-	res.ExpiredProducers = l.producers.expire(now - l.shared.ProducerExpiry.Milliseconds())
-	l.shared.Metrics.ProducersExpired.Add(float64(res.ExpiredProducers))
-	rolled, err := l.rollAgedLocked(&cfg, now)
-	l.mu.Unlock()
-	res.Rolled = rolled
-	if err != nil {
-		return res, err
-	}
-	if err := l.applyRetention(ctx, &cfg, now, &res); err != nil || ctx.Err() != nil {
+	// Compaction can free space, so it runs even if an earlier step found the disk full.
+	err := l.rollAndExpire(ctx, &cfg, now, &res)
+	if err != nil && !vfs.IsDiskFull(err) || ctx.Err() != nil {
 		return res, err
 	}
 	if cfg.Compact {
@@ -59,7 +46,48 @@ func (l *Log) Maintain(ctx context.Context) (MaintainResult, error) {
 			return res, err
 		}
 	}
-	return res, l.sealSynced() // segments may have rolled in the meantime
+	return res, cmp.Or(err, l.sealSynced()) // segments may have rolled in the meantime
+}
+
+// EnforceRetention is like Maintain, but neither compacts nor waits for a compaction pass. It skips a compacted log
+// that is busy, because Maintain applies retention before every pass.
+func (l *Log) EnforceRetention(ctx context.Context) (MaintainResult, error) {
+	var res MaintainResult
+	if !l.currentConfig().Compact {
+		l.preemptCompaction() // a pass may have started under an earlier configuration
+	} else if !l.maintenanceMu.TryLock() {
+		return res, nil
+	}
+	defer l.maintenanceMu.Unlock()
+	if err := l.deleteObsoleteSegments(); err != nil {
+		return res, err
+	}
+	cfg := l.currentConfig()
+	err := l.rollAndExpire(ctx, &cfg, l.shared.nowMs(), &res)
+	return res, cmp.Or(err, l.sealSynced())
+}
+
+func (l *Log) currentConfig() Config {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.cfg
+}
+
+// rollAndExpire seals and rolls segments, expires producers and applies retention. Sealing and rolling need disk space,
+// so their failure does not prevent retention. The caller must hold maintenanceMu.
+func (l *Log) rollAndExpire(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
+	sealErr := l.sealSynced()
+	l.mu.Lock()
+	if err := l.checkWritableLocked(); err != nil || l.active == nil {
+		l.mu.Unlock()
+		return err
+	}
+	res.ExpiredProducers = l.producers.expire(now - l.shared.ProducerExpiry.Milliseconds())
+	l.shared.Metrics.ProducersExpired.Add(float64(res.ExpiredProducers))
+	rolled, rollErr := l.rollAgedLocked(cfg, now)
+	l.mu.Unlock()
+	res.Rolled = rolled && rollErr == nil
+	return cmp.Or(l.applyRetention(ctx, cfg, now, res), sealErr, rollErr)
 }
 
 // rollAgedLocked rolls the active segment if it is too old or all its records are past retention.
@@ -72,8 +100,10 @@ func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	if cfg.Compact && cfg.MaxCompactionLag > 0 {
 		age = min(age, cfg.MaxCompactionLag) // only rolled segments can be compacted
 	}
-	aged := now-s.created >= age.Milliseconds()
-	if !aged && !(s.endOffset() <= ids.Offset(l.floor.Load()) && l.expired(s, cfg, now)) {
+	aged := now-s.created >= age.Milliseconds() && l.shared.Reserve.AdmitBackground() == nil
+	// On a full disk, also reclaim an active segment whose records were all deleted by AdvanceStart.
+	deleted := l.shared.Reserve.Full() && s.endOffset() <= ids.Offset(l.start.Load())
+	if !aged && !deleted && !(s.endOffset() <= ids.Offset(l.floor.Load()) && l.expired(s, cfg, now)) {
 		return false, nil
 	}
 	return true, l.rollLocked()
@@ -220,6 +250,15 @@ func (l *Log) cancelPendingWorkLocked(s *segment) {
 // deleteObsoleteSegments deletes the files of segments that retention or compaction removed from the log. It syncs
 // the directory after each, so a crash leaves no gap. The next call retries failed deletions.
 func (l *Log) deleteObsoleteSegments() error {
+	if l.unsyncedRename { // a compacted segment must be durable before the segments it replaces are deleted
+		if l.isStopped() {
+			return ErrFailed
+		}
+		if err := l.syncDir(); err != nil {
+			return err
+		}
+		l.unsyncedRename = false
+	}
 	for {
 		l.mu.Lock()
 		if len(l.obsolete) == 0 {

@@ -80,6 +80,9 @@ func (l *Log) sealSynced() error {
 // seal writes a rolled segment's producer snapshot and index. The caller must hold maintenanceMu. The snapshot is
 // written first, because an index without a snapshot would make recovery replay sealed segments.
 func (l *Log) seal(p *pendingSeal, epochs epochTable) error {
+	if err := l.shared.Reserve.AdmitBackground(); err != nil {
+		return err
+	}
 	if err := l.writeDerivedFile(offsetName(l.dir, p.end, producersSuffix), p.snapshot); err != nil {
 		return err
 	}
@@ -121,10 +124,10 @@ func (l *Log) writeDerivedFile(name string, b []byte) error {
 	return err
 }
 
-// syncDir syncs the log's directory. An error fails the log.
+// syncDir syncs the log's directory. An error fails the log, unless no descriptor was available.
 func (l *Log) syncDir() error {
 	err := l.shared.FS.SyncDir(l.dir)
-	if err != nil {
+	if err != nil && !vfs.IsOutOfDescriptors(err) {
 		l.fail(err)
 	}
 	return err

@@ -276,6 +276,7 @@ func (l *Log) finishSync(job *syncJob, failed bool, err error) error {
 			s.unsyncedTruncate = true
 		}
 		l.markDirtyLocked()
+		l.shared.Syncer.retryLater(l)
 	}
 	report := l.onDurable != nil && l.appended && (moved || failed)
 	unpin := l.pinned
@@ -324,7 +325,7 @@ func (l *Log) planSyncLocked(job *syncJob) {
 }
 
 // syncFiles syncs the job's segments, oldest first, and then its directories. failed distinguishes a sync error,
-// which is fatal, from a failure to open a segment.
+// which is fatal, from a failure to open a segment or directory.
 func (l *Log) syncFiles(job *syncJob) (failed bool, err error) {
 	for _, s := range job.segments {
 		err := l.withFile(s, func(f vfs.File) error {
@@ -341,7 +342,7 @@ func (l *Log) syncFiles(job *syncJob) (failed bool, err error) {
 	}
 	if job.dir {
 		if err := l.shared.FS.SyncDir(l.dir); err != nil {
-			return true, err
+			return !vfs.IsOutOfDescriptors(err), err
 		}
 	}
 	if job.dirCreatedAt != 0 {
@@ -350,7 +351,7 @@ func (l *Log) syncFiles(job *syncJob) (failed bool, err error) {
 		for range 3 {
 			dir = path.Dir(dir)
 			if err := l.shared.dirs.sync(l.shared.FS, dir, job.dirCreatedAt); err != nil {
-				return true, err
+				return !vfs.IsOutOfDescriptors(err), err
 			}
 		}
 	}

@@ -36,8 +36,9 @@ type Syncer struct {
 	work    sync.Cond // signaled when the queue grows or the syncer closes
 	shared  *Shared
 	queue   deque[*Log]
-	dirty   []*Log // to be synced when the interval ends
-	armed   bool   // the timer is running or about to start
+	dirty   []*Log            // to be synced when the interval ends
+	retries map[*Log]struct{} // logs whose last sync could not open a file
+	armed   bool              // the timer is running or about to start
 	started bool
 	closing bool
 
@@ -112,6 +113,17 @@ func (s *Syncer) markDirty(l *Log) {
 	s.mu.Unlock()
 }
 
+// retryLater requests another sync of l at the end of the interval, in every sync mode.
+func (s *Syncer) retryLater(l *Log) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.retries == nil {
+		s.retries = map[*Log]struct{}{}
+	}
+	s.retries[l] = struct{}{}
+	s.armLocked()
+}
+
 // scheduleMarkWrite schedules a write of the journal's buffered updates at the end of the interval.
 func (s *Syncer) scheduleMarkWrite() {
 	s.mu.Lock()
@@ -173,13 +185,16 @@ func (s *Syncer) runInterval() {
 // syncDirty syncs the dirty logs and writes their durable marks to the journal.
 func (s *Syncer) syncDirty() {
 	s.mu.Lock()
-	list := s.dirty
-	s.dirty = nil
+	list, retries := s.dirty, s.retries
+	s.dirty, s.retries = nil, nil
 	s.armed = false
 	shared := s.shared
 	s.mu.Unlock()
 	if shared == nil {
 		return
+	}
+	for l := range retries {
+		l.RequestSync()
 	}
 	if len(list) < syncfsThreshold || !s.syncfs(shared, list) {
 		s.inParallel(len(list), func(i int) { list[i].syncInBackground() })

@@ -95,14 +95,14 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	}[s.SyncMode]
 	metrics := log.NewMetrics(n.registry)
 	return &log.Shared{
-		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Logger: n.rootLogger, Now: now,
+		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Reserve: n.reserve, Logger: n.rootLogger, Now: now,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, RepairChecksumTail: s.RepairChecksumTail,
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaxProducers:             s.ProducersPerShard,
 		ProducerExpiry:           s.ProducerExpiry,
 		CompactionBytesPerSecond: s.CompactionBytesPerSec,
 		Metrics:                  metrics,
-		Files:                    log.NewFileCache(s.MaxOpenFiles, metrics),
+		Files:                    log.NewFileCache(n.descriptors.segmentFiles, metrics),
 		Tail:                     log.NewTailCache(n.memory, cmp.Or(s.HotTailBytes, -1), n.pool, metrics),
 		Syncer:                   log.NewSyncer(mode, s.SyncInterval, s.SyncWorkers),
 	}

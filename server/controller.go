@@ -66,7 +66,7 @@ func (n *Node) ensureTenants(ctx context.Context) error {
 func (n *Node) openController(ctx context.Context) error {
 	c, err := controller.Open(ctx, controller.Options{
 		Store: raftstore.Opener(raftstore.Options{Dir: n.path("raft"), Node: ids.NodeID(n.config.NodeID),
-			Logger: n.rootLogger, Registerer: n.registry}),
+			Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry}),
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
 		Defaults: n.topicDefaults(),

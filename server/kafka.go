@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"strconv"
 	"time"
@@ -49,7 +48,7 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 		Memory: n.memory,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.groups,
 		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics,
-		MaxConnections:           cmp.Or(k.MaxConnections, math.MaxInt32),
+		MaxConnections:           n.descriptors.kafkaConnections,
 		MaxConnectionsPerAddress: cmp.Or(k.MaxConnectionsPerIP, -1),
 		AuthTimeout:              k.AuthTimeout,
 		MaxRequestBytes:          int(k.MaxRequestBytes),

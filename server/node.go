@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 
 	"github.com/felixlog/felix/broker"
@@ -24,6 +25,7 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
@@ -58,6 +60,10 @@ type Node struct {
 	stopMetadataWatch context.CancelFunc
 	tls               *tls.Config        // cached by clientTLS
 	stopTokenRenewal  context.CancelFunc // nil outside development mode
+
+	descriptors   descriptorLimits
+	reserve       *diskreserve.Reserve
+	stopDiskWatch func() // nil until watchDiskSpace is called
 
 	clean bool // the previous shutdown was clean
 	addrs Addresses
@@ -109,12 +115,18 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err := certs.Check(&n.config); err != nil {
 		return err
 	}
+	if err := n.limitDescriptors(); err != nil {
+		return err
+	}
 	var err error
 	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
 		return err
 	}
 	fresh, err := datadir.CheckOwner(n.config.DataDir, n.config.NodeID)
 	if err != nil {
+		return err
+	}
+	if err := n.openReserve(); err != nil {
 		return err
 	}
 	if err := n.openAdmin(ctx); err != nil {
@@ -215,7 +227,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 		return listenError("metrics", "metrics-listen", err)
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
-	n.admin.serve(context.WithoutCancel(ctx), ln, n.logger)
+	n.admin.serve(context.WithoutCancel(ctx), netutil.LimitListener(ln, n.descriptors.httpConnections), n.logger)
 	n.addrs.Metrics = ln.Addr().String()
 	return nil
 }
@@ -259,6 +271,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 	if n.verifiers, err = newVerifiers(n.controller.Image, opts.Now); err != nil {
 		return err
 	}
+	n.watchDiskSpace(ctx) // before any record is accepted
 	if err := n.openBroker(self, opts.Now); err != nil {
 		return err
 	}

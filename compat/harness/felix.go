@@ -70,6 +70,9 @@ func (f *felixServer) Start(ctx context.Context) error {
 		return err
 	}
 	argv := append(FelixArgv(f.bin, f.DataDir(), readyFile, listeners), f.o.FelixFlags...)
+	if limit := f.o.FelixMaxDescriptors; limit > 0 {
+		argv = append([]string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, limit), "sh"}, argv...)
+	}
 	return f.launch(ctx, argv, env, func() bool {
 		addrs := ReadReadyFile(readyFile)
 		if addrs["kafka"] == "" {

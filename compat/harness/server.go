@@ -44,6 +44,8 @@ type Options struct {
 	Users map[string]string
 	// FelixEnv holds extra NAME=value settings, and FelixFlags holds extra arguments for `felix serve`.
 	FelixEnv, FelixFlags []string
+	// FelixMaxDescriptors, if positive, is Felix's RLIMIT_NOFILE.
+	FelixMaxDescriptors int
 	// KafkaProperties overrides entries of Kafka's server.properties.
 	KafkaProperties map[string]string
 }

@@ -5,7 +5,8 @@
 //
 // Propose returns after the entry is synced, committed and applied. A process or machine crash loses no acknowledged
 // command, and a command with an unknown outcome is applied at most once. Raft would retry after a failed write, but
-// a disk that failed a sync cannot be trusted, so the first write error is permanent.
+// a disk that failed a sync cannot be trusted, so the first write error is permanent. The exception is a transaction
+// that was rolled back on a full disk: raft steps down, and is elected again once it can write.
 //
 // # Directory layout
 //

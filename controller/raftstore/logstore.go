@@ -3,12 +3,15 @@ package raftstore
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"sync"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/diskreserve"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // Keys under which hashicorp/raft keeps its term and vote.
@@ -21,12 +24,13 @@ const (
 
 var errNotStored = errors.New(errTextNotStored)
 
-// logStore implements raft.LogStore and raft.StableStore on top of raft-boltdb. After one write fails, all later
-// writes fail, because the state of the disk is unknown. In a single-member cluster it keeps the term and vote in
-// memory; see the package comment.
+// logStore implements raft.LogStore and raft.StableStore on top of raft-boltdb. Any write error other than a full
+// disk fails all later writes, because the state of the disk is unknown. In a single-member cluster it keeps the term
+// and vote in memory; see the package comment.
 type logStore struct {
 	db        *raftboltdb.BoltStore
-	onFailure func(error) // called once, with the first fatal error
+	onFailure func(error)          // called once, with the first fatal error
+	reserve   *diskreserve.Reserve // may be nil
 
 	mu           sync.Mutex
 	err          error             // the first fatal error
@@ -60,6 +64,29 @@ func (l *logStore) setSingleMember(singleMember bool) error {
 		return nil
 	}
 	return l.writePendingLocked()
+}
+
+// update runs a write transaction. If the disk is full, it releases the reserve and tries once more.
+func (l *logStore) update(transaction func() error) error {
+	if err := l.fatalError(); err != nil {
+		return err
+	}
+	err := catchCorruption(transaction)
+	if isRolledBack(err) {
+		l.reserve.Release()
+		err = catchCorruption(transaction)
+	}
+	if isRolledBack(err) {
+		return controller.ErrDiskFull
+	}
+	return l.recordFailure(err)
+}
+
+// isRolledBack reports whether a transaction failed because a page write found the disk full. bbolt is copy-on-write,
+// so the database is unchanged. The same error from a sync leaves the outcome unknown.
+func isRolledBack(err error) bool {
+	var pathErr *fs.PathError
+	return errors.As(err, &pathErr) && pathErr.Op == "write" && vfs.IsDiskFull(err)
 }
 
 // recordFailure makes a non-nil err permanent and returns the store's first fatal error.
@@ -122,31 +149,25 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 			return l.recordFailure(err)
 		}
 	}
-	return l.recordFailure(catchCorruption(func() error { return l.db.StoreLogs(withChecksums(entries)) }))
+	return l.update(func() error { return l.db.StoreLogs(withChecksums(entries)) })
 }
 
 // DeleteRange removes the entries from low to high, inclusive.
 func (l *logStore) DeleteRange(low, high uint64) error {
-	if err := l.fatalError(); err != nil {
-		return err
-	}
-	return l.recordFailure(catchCorruption(func() error { return l.db.DeleteRange(low, high) }))
+	return l.update(func() error { return l.db.DeleteRange(low, high) })
 }
 
-// Set implements raft.StableStore. In a single-member cluster, writing the term and vote is deferred.
+// Set implements raft.StableStore. In a single-member cluster, writing the term and vote is deferred. That
+// succeeds even after a fatal error, because raft panics if it cannot store a term.
 func (l *logStore) Set(key, value []byte) error {
 	l.mu.Lock()
-	if err := l.err; err != nil {
-		l.mu.Unlock()
-		return err
-	}
 	if l.singleMember && isTermOrVote(string(key)) {
 		l.pending[string(key)] = append([]byte(nil), value...)
 		l.mu.Unlock()
 		return nil
 	}
 	l.mu.Unlock()
-	return l.recordFailure(catchCorruption(func() error { return l.db.Set(key, value) }))
+	return l.update(func() error { return l.db.Set(key, value) })
 }
 
 // Get implements raft.StableStore.

@@ -3,7 +3,9 @@ package raftstore
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -134,4 +136,25 @@ func openControllerAndStore(t *testing.T, dir string) (*controller.Controller, *
 		t.Fatal(err)
 	}
 	return c, st
+}
+
+func TestFullDiskIsPermanentOnlyAfterSync(t *testing.T) {
+	dir := t.TempDir()
+	if err := createFiles(dir, voter("a"), nil); err != nil {
+		t.Fatal(err)
+	}
+	l := openLogStore(t, dir)
+	err := l.update(func() error { return &fs.PathError{Op: "write", Err: syscall.ENOSPC} })
+	if !errors.Is(err, controller.ErrDiskFull) {
+		t.Errorf("failed write: %v, want ErrDiskFull", err)
+	}
+	if err := l.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogNoop}); err != nil {
+		t.Errorf("write after space returned: %v", err)
+	}
+	if err := l.update(func() error { return syscall.ENOSPC }); !errors.Is(err, controller.ErrStopped) {
+		t.Errorf("failed sync: %v, want ErrStopped", err)
+	}
+	if err := l.SetUint64([]byte(keyCurrentTerm), 2); err != nil {
+		t.Errorf("storing a term failed, which makes raft panic: %v", err)
+	}
 }

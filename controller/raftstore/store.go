@@ -17,7 +17,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // Options configures a Store.
@@ -31,6 +33,8 @@ type Options struct {
 	SnapshotEntries uint64
 	// SnapshotInterval is how often to check whether a snapshot is due. The default is 10 s.
 	SnapshotInterval time.Duration
+	// Reserve is released if a write finds the disk full. It may be nil.
+	Reserve *diskreserve.Reserve
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
@@ -142,6 +146,7 @@ func (s *Store) start(opts Options) error {
 	if s.logs, err = newLogStore(db, snapshotMemberCount(snapshots), s.fail); err != nil {
 		return errors.Join(fmt.Errorf("raftstore: %s: %w", filepath.Join(opts.Dir, dbName), err), db.Close())
 	}
+	s.logs.reserve = opts.Reserve
 	// There are no other members yet, so use an unconnected in-memory transport.
 	_, network := raft.NewInmemTransport(s.self.Address)
 	s.transport = newTransport(network)
@@ -283,7 +288,7 @@ func (s *Store) outcome(f raft.ApplyFuture) (any, error) {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress),
 		errors.Is(err, raft.ErrEnqueueTimeout):
 		return nil, controller.ErrNotController
-	case errors.Is(err, controller.ErrStopped):
+	case errors.Is(err, controller.ErrStopped), errors.Is(err, controller.ErrDiskFull):
 		return nil, err
 	default:
 		return nil, fmt.Errorf("%w: %w", controller.ErrUnknownOutcome, err)
@@ -327,7 +332,11 @@ func (s *Store) Close() error {
 	if err = errors.Join(err, s.logs.Close()); err != nil || s.fatalError() != nil {
 		return err
 	}
-	return writeSeal(s.dir)
+	if err = writeSeal(s.dir); vfs.IsExhausted(err) {
+		s.logger.Warn("failed to write the metadata checksum; the next start will skip that check", zap.Error(err))
+		return nil
+	}
+	return err
 }
 
 // entriesSinceSnapshot returns the number of log entries after the latest snapshot.

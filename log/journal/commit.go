@@ -9,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // commit adds records to the pending batch and waits until that batch is written, and synced if any caller requested
@@ -128,6 +129,9 @@ func (j *Journal) restoreDirtyLocked(taken []*shardState) {
 // write appends b to the file and syncs it if requested. The caller must have set j.writing. fatal reports that the
 // file's state is unknown, because a sync or the rollback of a write failed.
 func (j *Journal) write(b *batch) (fatal bool, err error) {
+	if err := j.finishCheckpoint(); err != nil {
+		return !vfs.IsOutOfDescriptors(err), err
+	}
 	j.buf = j.buf[:0]
 	for _, r := range b.records {
 		r.synced = j.synced
@@ -192,16 +196,32 @@ func (j *Journal) checkpoint() error {
 		return undo(err)
 	}
 	// Recovery may now find the new file, so switch to it even if a later step fails.
-	old, oldSeq := j.file, j.seq
+	old := j.file
 	j.file, j.seq, j.size, j.synced = f, seq, int64(len(b)), int64(len(b))
-	if err := j.fs.SyncDir(j.dir); err != nil {
-		j.fail(err)
-		return err
+	j.unsyncedRename = true
+	if old != nil {
+		_ = old.Close() // the new file has all of its contents
 	}
-	if old == nil {
+	err = j.finishCheckpoint()
+	if err != nil && !vfs.IsOutOfDescriptors(err) {
+		j.fail(err)
+	}
+	return err
+}
+
+// finishCheckpoint makes the rename of a new checkpoint durable, if it is not yet, and removes the previous file.
+func (j *Journal) finishCheckpoint() error {
+	if !j.unsyncedRename {
 		return nil
 	}
-	return errors.Join(old.Close(), j.fs.Remove(fileName(j.dir, oldSeq)))
+	if err := j.fs.SyncDir(j.dir); err != nil {
+		return err
+	}
+	j.unsyncedRename = false
+	if err := j.fs.Remove(fileName(j.dir, j.seq-1)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		j.logger.Warn("failed to remove old journal file; the next start will retry", zap.Error(err))
+	}
+	return nil
 }
 
 func (j *Journal) fail(err error) {

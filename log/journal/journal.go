@@ -63,6 +63,8 @@ type Journal struct {
 	size   int64 // bytes written
 	synced int64 // bytes synced
 	buf    []byte
+	// unsyncedRename is true until the directory entry of file is durable. Nothing is appended before that.
+	unsyncedRename bool
 }
 
 // batch is a group of journal records committed with one write and at most one sync.

@@ -59,7 +59,8 @@ func kafkaSettings() []setting {
 		},
 		{
 			Key: "kafka.max_connections", Env: "FELIX_KAFKA_MAX_CONNECTIONS", Kind: "n", Default: "10000",
-			Doc:  "Maximum number of Kafka connections. Further connections are closed immediately. 0 means unlimited.",
+			Doc: "Maximum number of Kafka connections. Further connections are closed immediately. It is lowered " +
+				"to fit the process's open file limit, and 0 allows as many as fit.",
 			bind: func(c *Config) binding { return bindInt(&c.Kafka.MaxConnections, 0, math.MaxInt32) },
 		},
 		{

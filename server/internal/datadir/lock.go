@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // lockName is the name of the advisory lock file in the data directory.
@@ -38,7 +40,7 @@ func Acquire(dir string) (*Lock, error) {
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
 	pid := strconv.Itoa(os.Getpid()) + "\n"
-	if err := errors.Join(f.Truncate(0), writeAt(f, pid)); err != nil {
+	if err := errors.Join(f.Truncate(0), writeAt(f, pid)); err != nil && !vfs.IsDiskFull(err) {
 		return nil, errors.Join(fmt.Errorf("write %s: %w", path, err), f.Close())
 	}
 	return &Lock{file: f}, nil

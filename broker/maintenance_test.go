@@ -1,0 +1,59 @@
+package broker
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+)
+
+func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		fill := func(name, key, value string) *Shard {
+			s := tb.shard(t, tb.meta.addTopic(t, name, 1, map[string]string{"segment.bytes": "1048576", key: value}), 0)
+			for range 6 {
+				batch := nativeBatch(t, tb.pool, strings.Repeat("x", 600_000))
+				if _, _, err := s.AppendInternal(batch.Bytes()); err != nil {
+					t.Fatal(err)
+				}
+				batch.Release()
+			}
+			time.Sleep(3 * time.Second)
+			return s
+		}
+		fill("compacted", "cleanup.policy", "compact")
+		if size := fill("limited", "retention.bytes", "1000000").SizeBytes(); size > 1_300_000 {
+			t.Errorf("log has %d bytes, want two segments", size)
+		}
+	}, func(o *Options) { o.MaintenanceInterval, o.Shared.CompactionBytesPerSecond = time.Second, 1000 })
+}
+
+func TestOpenAndRemovalResumeAfterDescriptorsReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := vfs.NewFault(vfs.NewMem())
+		noDescriptors := vfs.Rule{Err: syscall.EMFILE, Match: func(op vfs.Op) bool {
+			return op.Kind == vfs.OpReadDir || op.Kind == vfs.OpRemoveAll
+		}}
+		tb := newTestBroker(t, newStubMetadata(), disk, log.SyncNone)
+		topic := tb.meta.addStream(t, "t", "orders", true, 1)
+		disk.Add(noDescriptors)
+		if _, err := tb.b.Shard(topic, 0); err == nil {
+			t.Fatal("shard opened without descriptors")
+		}
+		disk.Clear()
+		time.Sleep(time.Second)
+		tb.mustPublish(t, tb.shard(t, topic, 0), "a")
+
+		disk.Add(noDescriptors)
+		tb.b.deleteTopic(topic)
+		disk.Clear()
+		tb.b.MaintainOnce(t.Context())
+		if left, err := disk.ReadDir("data/shards"); err != nil || len(left) > 0 {
+			t.Errorf("files of the deleted topic: %v, %v", left, err)
+		}
+	})
+}

@@ -1,0 +1,5 @@
+// Package exhaustion tests the Felix binary while it runs out of disk space, inodes and file descriptors. Acknowledged
+// data must survive, and service must resume without a restart.
+//
+// The tests run only on Linux and only against Felix. Those that mount a tmpfs are skipped without permission to do so.
+package exhaustion

@@ -1,0 +1,188 @@
+package diskreserve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/vfs"
+)
+
+const (
+	// The reserve is one eighth of the volume, up to maxBytes.
+	volumeDivisor = 8
+	maxBytes      = 64 << 20
+
+	// totalUnits is the number of ballast files.
+	totalUnits = 32
+	// startupUnits are released only by Open, so that a node can restart even if the rest has been consumed.
+	startupUnits = 8
+	// metadataUnits is the free space that background writes must leave for metadata and deletions.
+	metadataUnits = 12
+	// The volume is full below fullUnits of free space, and stays full until resumeUnits are free beyond the reserve.
+	fullUnits   = 1
+	resumeUnits = 3
+
+	checkInterval = time.Second
+)
+
+// ErrFull is returned for a write that may not use the reserve. It wraps ENOSPC.
+var ErrFull = fmt.Errorf("the remaining disk space is reserved for metadata: %w", syscall.ENOSPC)
+
+// Options configures a Reserve. All fields are required.
+type Options struct {
+	FS vfs.FS
+	// Dir is the directory of the ballast files.
+	Dir string
+	// Space returns the current capacity of the volume.
+	Space  func() (vfs.Space, error)
+	Logger *zap.Logger
+}
+
+// Reserve manages the ballast of one volume. It is safe for concurrent use. Full, AdmitBackground and Release may be
+// called on a nil Reserve, which is never full.
+type Reserve struct {
+	opts      Options
+	unitBytes int64
+	full      atomic.Bool // written under mu
+
+	mu   sync.Mutex
+	held int64 // units that this process has allocated
+}
+
+// Open returns the reserve in opts.Dir. If there is too little space to start a node, it releases all ballast. It
+// creates no files; call Check before accepting records.
+func Open(opts Options) (*Reserve, error) {
+	space, err := opts.Space()
+	if err != nil {
+		return nil, err
+	}
+	r := &Reserve{opts: opts, unitBytes: max(1, min(space.TotalBytes/volumeDivisor, maxBytes)/totalUnits)}
+	if r.freeUnits() < metadataUnits {
+		r.releaseLocked(0)
+	}
+	return r, nil
+}
+
+// Full reports whether client records must be rejected. It does not lock or block.
+func (r *Reserve) Full() bool { return r != nil && r.full.Load() }
+
+// AdmitBackground returns ErrFull if offset commits, compaction and index writes have used their part of the reserve.
+func (r *Reserve) AdmitBackground() error {
+	if r.Full() && r.freeUnits() < metadataUnits {
+		return ErrFull
+	}
+	return nil
+}
+
+// Release marks the volume as full and frees the reserve. Call it when a write fails for lack of space.
+func (r *Reserve) Release() {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.Full() {
+		r.releaseLocked(startupUnits)
+	}
+}
+
+// Run calls Check periodically until ctx is done.
+func (r *Reserve) Run(ctx context.Context) {
+	t := time.NewTicker(checkInterval)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+			r.Check()
+		}
+	}
+}
+
+// Check releases the reserve if the volume is full, and restores it if there is enough space.
+func (r *Reserve) Check() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	free := r.freeUnits()
+	switch {
+	case !r.Full():
+		if free < fullUnits || !r.allocateLocked(totalUnits) {
+			r.releaseLocked(startupUnits)
+		}
+	case free >= totalUnits-r.held+resumeUnits:
+		if !r.allocateLocked(totalUnits) {
+			r.releaseLocked(startupUnits)
+			return
+		}
+		r.full.Store(false)
+		r.opts.Logger.Info("disk space is available again; accepting records")
+	case free >= startupUnits-r.held+metadataUnits:
+		r.allocateLocked(startupUnits)
+	}
+}
+
+// freeUnits returns how many more ballast files would fit. If the capacity is unknown, it is treated as unlimited, so
+// only a failed write can mark the volume as full.
+func (r *Reserve) freeUnits() int64 {
+	space, err := r.opts.Space()
+	if err != nil || space.TotalBytes <= 0 {
+		return math.MaxInt64
+	}
+	return min(space.FreeBytes/r.unitBytes, space.FreeInodes)
+}
+
+// allocateLocked grows the ballast to the given size, and returns false if it does not fit. Other errors must not stop
+// records, so they are logged and left for the next Check.
+func (r *Reserve) allocateLocked(units int64) bool {
+	for ; r.held < units; r.held++ {
+		if err := r.allocateFile(r.fileName(r.held)); err != nil {
+			r.opts.Logger.Warn("failed to reserve disk space", zap.Error(err))
+			return !vfs.IsDiskFull(err)
+		}
+	}
+	return true
+}
+
+// allocateFile is idempotent. It also restores the blocks of a file that came from a backup.
+func (r *Reserve) allocateFile(name string) error {
+	if err := r.opts.FS.MkdirAll(r.opts.Dir, 0o700); err != nil {
+		return err
+	}
+	f, err := r.opts.FS.OpenFile(name, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Preallocate(0, r.unitBytes), f.Close())
+}
+
+// releaseLocked marks the volume as full and shrinks the ballast to keep units. It needs no file descriptor.
+func (r *Reserve) releaseLocked(keep int64) {
+	if !r.full.Swap(true) {
+		space, err := r.opts.Space()
+		r.opts.Logger.Error("disk is full; rejecting records until space is freed",
+			zap.Int64("free_bytes", space.FreeBytes), zap.Int64("free_inodes", space.FreeInodes),
+			zap.Int64("reserve_bytes", r.unitBytes*totalUnits), zap.Error(err))
+	}
+	for i := keep; i < totalUnits; i++ {
+		if err := r.opts.FS.Remove(r.fileName(i)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			r.opts.Logger.Warn("failed to release reserved disk space", zap.Error(err))
+		}
+	}
+	r.held = min(r.held, keep)
+}
+
+func (r *Reserve) fileName(unit int64) string {
+	return path.Join(r.opts.Dir, strconv.FormatInt(unit, 10))
+}

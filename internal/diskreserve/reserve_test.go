@@ -1,0 +1,85 @@
+package diskreserve
+
+import (
+	"syscall"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/vfs"
+)
+
+// volume simulates a disk on which capacity units are available for ballast.
+type volume struct {
+	*vfs.Fault
+	capacity     int64
+	limitsInodes bool // instead of bytes
+}
+
+func (v *volume) ballast() int64 {
+	files, _ := v.ReadDir("reserve") // missing until the first Check
+	return int64(len(files))
+}
+
+func (v *volume) open(t *testing.T) *Reserve {
+	t.Helper()
+	r, err := Open(Options{FS: v, Dir: "reserve", Logger: zap.NewNop(), Space: func() (vfs.Space, error) {
+		free := v.capacity - v.ballast()
+		if v.limitsInodes {
+			return vfs.Space{TotalBytes: 1 << 40, FreeBytes: 1 << 39, FreeInodes: free}, nil
+		}
+		return vfs.Space{TotalBytes: 1 << 40, FreeBytes: free * maxBytes / totalUnits, FreeInodes: 1000}, nil
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func TestReserveFollowsFreeSpace(t *testing.T) {
+	for _, inodes := range []bool{false, true} {
+		v := &volume{Fault: vfs.NewFault(vfs.NewMem()), capacity: 100, limitsInodes: inodes}
+		r := v.open(t)
+		for _, step := range []struct {
+			name                      string
+			capacity, ballast         int64
+			restart, full, background bool
+		}{
+			{name: "empty", capacity: 100, ballast: 32, background: true},
+			{name: "fills up", capacity: 32, ballast: 8, full: true, background: true},
+			{name: "too little is freed", capacity: 34, ballast: 8, full: true, background: true},
+			{name: "background share is used", capacity: 19, ballast: 8, full: true},
+			{name: "restart without space", capacity: 8, restart: true, full: true},
+			{name: "startup share fits", capacity: 20, ballast: 8, full: true, background: true},
+			{name: "enough is freed", capacity: 35, ballast: 32, background: true},
+		} {
+			v.capacity = step.capacity
+			if step.restart {
+				r = v.open(t)
+			}
+			r.Check()
+			if err := r.AdmitBackground(); v.ballast() != step.ballast || r.Full() != step.full ||
+				(err == nil) != step.background {
+				t.Fatalf("inodes %v: ballast %d, full %v, background %v; want %+v", inodes, v.ballast(), r.Full(), err, step)
+			}
+		}
+	}
+}
+
+// A disk quota makes allocation fail although the volume reports free space.
+func TestOnlyLackOfSpaceRejectsRecords(t *testing.T) {
+	for cause, want := range map[error]bool{syscall.EDQUOT: true, syscall.EMFILE: false} {
+		rule := vfs.Rule{Err: cause, Nth: 20, Sticky: true, Match: func(op vfs.Op) bool { return op.Kind == vfs.OpOpen }}
+		v := &volume{Fault: vfs.NewFault(vfs.NewMem(), rule), capacity: 100}
+		r := v.open(t)
+		for range 2 {
+			if r.Check(); r.Full() != want {
+				t.Errorf("%v: full is %v, want %v", cause, r.Full(), want)
+			}
+		}
+		v.Clear()
+		if r.Check(); r.Full() || v.ballast() != totalUnits {
+			t.Errorf("after %v: full %v with %d ballast files", cause, r.Full(), v.ballast())
+		}
+	}
+}

@@ -1,0 +1,31 @@
+package journal
+
+import (
+	"syscall"
+	"testing"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/vfs"
+)
+
+func TestCheckpointResumesAfterDescriptorsReturn(t *testing.T) {
+	disk := vfs.NewFault(newDisk(t))
+	j := open(t, disk, Options{CheckpointBytes: 1})
+	disk.Add(vfs.Rule{Err: syscall.EMFILE, Match: func(op vfs.Op) bool { return op.Kind == vfs.OpSyncDir }})
+	if err := j.SetStart(shard(1), 1); err != nil { // durable before the checkpoint starts
+		t.Fatal(err)
+	}
+	if err := j.SetStart(shard(1), 2); errcode.Of(err) != errcode.Overloaded {
+		t.Fatalf("update before the checkpoint is durable: %v, want Overloaded", err)
+	}
+	disk.Clear()
+	if err := j.SetStart(shard(1), 3); err != nil {
+		t.Fatal(err)
+	}
+	if files, err := disk.ReadDir(dir); err != nil || len(files) != 1 {
+		t.Errorf("journal files: %v, %v; want one", files, err)
+	}
+	if got := open(t, disk, Options{}).Get(shard(1)).Start; got != 3 {
+		t.Errorf("start offset after reopening is %d, want 3", got)
+	}
+}

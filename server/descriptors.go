@@ -1,0 +1,61 @@
+package server
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/felixlog/felix/log"
+)
+
+const (
+	// minDescriptors is the lowest RLIMIT_NOFILE that a node accepts.
+	minDescriptors = 128
+	// httpListeners counts the API, bootstrap and metrics listeners.
+	httpListeners = 3
+	// maxHTTPConnections is the connection limit of each HTTP listener if there are enough descriptors.
+	maxHTTPConnections = 1024
+)
+
+// descriptorLimits divides RLIMIT_NOFILE so that connections cannot use the descriptors that storage needs. Native
+// connections share one UDP socket.
+type descriptorLimits struct {
+	segmentFiles     int
+	httpConnections  int // per listener
+	kafkaConnections int
+}
+
+// divideDescriptors fits the configured limits, which are zero if unset, into total descriptors.
+func divideDescriptors(total, segmentFiles, kafkaConnections int) descriptorLimits {
+	d := descriptorLimits{
+		segmentFiles:    min(cmp.Or(segmentFiles, min(total/4, log.DefaultMaxFiles)), total/2),
+		httpConnections: min(total/32, maxHTTPConnections),
+	}
+	spare := max(total/8, 32) // listeners, metadata, directories, indexes and busy segments beyond the cache limit
+	rest := total - spare - d.segmentFiles - httpListeners*d.httpConnections
+	d.kafkaConnections = min(cmp.Or(kafkaConnections, rest), rest)
+	return d
+}
+
+// limitDescriptors sets n.descriptors and warns if that lowers a setting.
+func (n *Node) limitDescriptors() error {
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
+		return fmt.Errorf("read the open file limit: %w", err)
+	}
+	total := int(min(limit.Cur, math.MaxInt32))
+	if total < minDescriptors {
+		return fmt.Errorf("the open file limit is %d: raise it to at least %d with ulimit -n", total, minDescriptors)
+	}
+	files, connections := n.config.Storage.MaxOpenFiles, n.config.Kafka.MaxConnections
+	d := divideDescriptors(total, files, connections)
+	if d.segmentFiles < files || d.kafkaConnections < connections {
+		n.logger.Warn("settings lowered to fit the open file limit; raise it with ulimit -n", zap.Int("limit", total),
+			zap.Int("max_open_files", d.segmentFiles), zap.Int("kafka_max_connections", d.kafkaConnections))
+	}
+	n.descriptors = d
+	return nil
+}
