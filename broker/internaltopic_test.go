@@ -54,11 +54,21 @@ func internalBatch(t *testing.T, key string, values ...string) []byte {
 	return out
 }
 
+// appendInternal appends a batch as a projection does.
+func appendInternal(s *Shard, batch []byte) (next ids.Offset, err error) {
+	h, err := recordbatch.ParseHeader(batch)
+	if err != nil {
+		return 0, err
+	}
+	res, err := s.Term().Append(log.AppendInput{Batch: batch, Origin: log.OriginCoordinator, Header: h})
+	return res.Next, err
+}
+
 // scanValues returns the values of all records that Scan yields.
 func scanValues(t *testing.T, s *Shard) []string {
 	t.Helper()
 	var out []string
-	err := s.Scan(t.Context(), func(batch []byte) error {
+	err := s.Term().Scan(t.Context(), func(batch []byte) error {
 		h, err := recordbatch.ParseHeader(batch)
 		if err != nil {
 			return err
@@ -80,7 +90,7 @@ func TestInternalShard(t *testing.T) {
 	s := internalShard(t, f)
 	for i, want := range []ids.Offset{2, 3} {
 		batch := internalBatch(t, "k", [][]string{{"a", "b"}, {"c"}}[i]...)
-		_, next, err := s.AppendInternal(batch)
+		next, err := appendInternal(s, batch)
 		if err != nil || next != want {
 			t.Fatalf("append: next %d, %v; want %d", next, err, want)
 		}
@@ -91,9 +101,6 @@ func TestInternalShard(t *testing.T) {
 	}
 	if hw := s.Bounds().HighWatermark; hw != 3 {
 		t.Errorf("high watermark %d", hw)
-	}
-	if _, _, err := s.AppendInternal([]byte("short")); err == nil {
-		t.Error("appending a malformed batch succeeded")
 	}
 	// Clients cannot write to an internal shard.
 	if _, err := s.Append(AppendInput{Records: internalBatch(t, "k", "x")}); errcode.Of(err) != errcode.InvalidTopic {
@@ -108,18 +115,18 @@ func TestScanStopsOnErrorOrCancellation(t *testing.T) {
 		t.Errorf("scanned %q from an empty shard", got)
 	}
 	for range 3 {
-		if _, _, err := s.AppendInternal(internalBatch(t, "k", "v")); err != nil {
+		if _, err := appendInternal(s, internalBatch(t, "k", "v")); err != nil {
 			t.Fatal(err)
 		}
 	}
 	stop := errors.New("enough")
 	calls := 0
-	if err := s.Scan(t.Context(), func([]byte) error { calls++; return stop }); !errors.Is(err, stop) || calls != 1 {
+	if err := s.Term().Scan(t.Context(), func([]byte) error { calls++; return stop }); !errors.Is(err, stop) || calls != 1 {
 		t.Errorf("after %d calls: %v", calls, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := s.Scan(ctx, func([]byte) error { return nil }); !errors.Is(err, context.Canceled) {
+	if err := s.Term().Scan(ctx, func([]byte) error { return nil }); !errors.Is(err, context.Canceled) {
 		t.Errorf("with a cancelled context: %v", err)
 	}
 }
@@ -133,7 +140,7 @@ func TestInternalBatchLargerThanSegment(t *testing.T) {
 	s := internalShard(t, f)
 	large := string(make([]byte, 33<<20))
 	for _, v := range []string{"before", large, "after"} {
-		if _, _, err := s.AppendInternal(internalBatch(t, "k", v)); err != nil {
+		if _, err := appendInternal(s, internalBatch(t, "k", v)); err != nil {
 			t.Fatal(err)
 		}
 		s.Commit(true)

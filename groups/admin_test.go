@@ -2,8 +2,6 @@ package groups
 
 import (
 	"testing"
-
-	"github.com/felixlog/felix/internal/testutil"
 )
 
 func (h *harness) deleteGroup(k Key) error {
@@ -53,21 +51,16 @@ func TestDeleteGroup(t *testing.T) {
 func TestDeleteGroupRemovesInFlightOffsets(t *testing.T) {
 	h := newHarness(t)
 	log := h.log(testKey)
-	log.manual = true
+	log.Pause()
 	first, second := h.commit(testKey, "", -1, 1), h.commit(testKey, "", -1, 1, 2)
 	ch := make(chan error, 1)
 	h.c.Delete(testKey, func(err error) { ch <- err })
 	third := h.commit(testKey, "", -1, 9) // recreates the group
-	log.commit()
-	testutil.Eventually(t, "the second batch is in flight", func() bool { return log.waiterCount() == 1 })
-	log.commit()
+	log.Resume()
 	for _, c := range []<-chan itemResults{first, second, third} {
 		wantErr(t, receive(t, c).err, nil)
 	}
 	wantErr(t, receive(t, ch), nil)
-	log.mu.Lock()
-	log.manual = false
-	log.mu.Unlock()
 	for range 2 {
 		if a, b := h.offsetOf(testKey, 0), h.offsetOf(testKey, 1); a != 9 || b != -1 {
 			t.Errorf("offsets %d %d, want 9 -1", a, b)
@@ -80,11 +73,9 @@ func TestGroupSurvivesFailedDelete(t *testing.T) {
 	h := newHarness(t)
 	h.mustCommit(testKey, 5)
 	log := h.log(testKey)
-	log.appendErr = errDisk
+	log.FailAppends(errDisk)
 	wantErr(t, h.deleteGroup(testKey), ErrNotAvailable)
-	log.mu.Lock()
-	log.appendErr = nil
-	log.mu.Unlock()
+	log.FailAppends(nil)
 	h.waitLoaded()
 	if got := h.offsetOf(testKey, 0); got != 5 {
 		t.Errorf("offset %d, want 5", got)

@@ -5,21 +5,18 @@ package groups
 import (
 	"testing"
 	"time"
+
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // Replaying records that overwrite existing offsets does not allocate.
 func TestReplayAllocations(t *testing.T) {
-	batch := replayBatches(t, 1000, 10)[0]
-	r := newReplayer()
-	if err := r.applyBatch(batch); err != nil {
-		t.Fatal(err)
+	allocs := func(records int) float64 {
+		term, s := logOf(t, replayBatches(t, records, 10)...).Replica.Term(), newReplayShard()
+		return testing.AllocsPerRun(20, func() { wantErr(t, projection.Replay(t.Context(), term, s), nil) })
 	}
-	if n := testing.AllocsPerRun(20, func() {
-		if err := r.applyBatch(batch); err != nil {
-			t.Fatal(err)
-		}
-	}); n != 0 {
-		t.Errorf("%v allocations for a batch of known offsets", n)
+	if n := allocs(3000) - allocs(1000); n != 0 {
+		t.Errorf("%v allocations for two more batches of known offsets", n)
 	}
 }
 

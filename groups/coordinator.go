@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -16,6 +17,8 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 // Coordinator manages the consumer groups stored in the internal shards that this node leads. It is safe for
@@ -31,14 +34,12 @@ type Coordinator struct {
 	limits  limits
 	logger  *zap.Logger
 	metrics *metrics
-	shards  [cluster.GroupsPartitions]*shard
+	shards  [cluster.GroupsPartitions]*projection.Runtime[*shard]
 
-	loadSlots chan struct{} // semaphore that limits concurrent shard loads
-	ctx       context.Context
-	cancel    context.CancelFunc
-	wg        sync.WaitGroup // incremented only under a shard's lock or before Close
-	groups    atomic.Int64   // number of groups in all shards
-	memory    *budget.Budget // bytes of member state in all shards
+	cancel context.CancelFunc
+	wg     sync.WaitGroup // for expireLoop
+	groups atomic.Int64   // number of groups in all shards
+	memory *budget.Budget // bytes of member state in all shards
 
 	applyMu sync.Mutex     // serializes Apply
 	applied *cluster.Image // guarded by applyMu; nil before Start
@@ -55,11 +56,22 @@ func New(opts Options) (*Coordinator, error) {
 	}
 	c := &Coordinator{
 		opts: opts, limits: opts.limits(), logger: opts.Logger.Named("groups"),
-		memory:    opts.Memory.Child(int64(opts.MaxTotalMemberBytes)),
-		loadSlots: make(chan struct{}, runtime.GOMAXPROCS(0)), cancel: func() {}, closed: make(chan struct{}),
+		memory: opts.Memory.Child(int64(opts.MaxTotalMemberBytes)),
+		cancel: func() {}, closed: make(chan struct{}),
 	}
-	for i := range c.shards {
-		c.shards[i] = &shard{c: c, index: int32(i), term: 1}
+	loadSlots := make(chan struct{}, runtime.GOMAXPROCS(0))
+	for p := range int32(len(c.shards)) {
+		c.shards[p] = projection.New(projection.Options[*shard]{
+			Term: func() (*replica.Term, error) {
+				return opts.Term(ids.ShardID{Topic: cluster.GroupsTopicID, Partition: p})
+			},
+			New:            func(*replica.Term) *shard { return newShard(c, p) },
+			OnLoad:         func(took time.Duration, err error) { c.metrics.loadDone(took, err) },
+			OnWriteFailure: func() { c.metrics.writeFailures.Inc() },
+
+			CommitTimeout: opts.CommitTimeout, Memory: opts.Memory, LoadSlots: loadSlots,
+			Logger: c.logger.With(zap.Int32("shard", p)), Now: opts.Now,
+		})
 	}
 	c.metrics = newMetrics(opts.Registerer, c)
 	return c, nil
@@ -68,18 +80,14 @@ func New(opts Options) (*Coordinator, error) {
 // Start begins loading the shards that this node leads and starts periodic offset expiry, both in the background.
 // Cancelling ctx has no effect; call Close to stop.
 func (c *Coordinator) Start(ctx context.Context) error {
-	c.ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	c.applyMu.Lock()
 	defer c.applyMu.Unlock()
 	c.applied = c.opts.Image()
 	for _, s := range c.shards {
-		s.mu.Lock()
-		s.leadership = leadershipOf(c.applied, s.index)
-		s.state = shardLoading
-		s.startLoadLocked()
-		s.mu.Unlock()
+		s.Load()
 	}
-	c.wg.Go(c.expireLoop)
+	c.wg.Go(func() { c.expireLoop(ctx) })
 	return nil
 }
 
@@ -88,13 +96,10 @@ func (c *Coordinator) Start(ctx context.Context) error {
 func (c *Coordinator) Close(ctx context.Context) error {
 	c.closeOnce.Do(func() {
 		for _, s := range c.shards {
-			s.drain()
+			s.Drain(func(s *shard, tx *projection.Tx) { s.Stop(tx, ErrNotCoordinator) })
 		}
 		for _, s := range c.shards {
-			s.awaitIdle(ctx)
-		}
-		for _, s := range c.shards {
-			s.close()
+			s.Close(ctx)
 		}
 		c.cancel()
 		c.wg.Wait()
@@ -104,7 +109,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	return nil
 }
 
-// Apply handles a metadata change. It loads or unloads shards whose leadership changed, and purges the offsets of
+// Apply handles a metadata change. It loads the shards that this node now leads, and purges the offsets of
 // deleted topics and the groups of deleted tenants. Purging consults Options.Image, which may be newer than img.
 // Apply ignores an image older than the last one applied.
 func (c *Coordinator) Apply(img *cluster.Image) {
@@ -115,20 +120,18 @@ func (c *Coordinator) Apply(img *cluster.Image) {
 	}
 	before := c.applied
 	c.applied = img
-	for _, s := range c.shards {
-		s.leadershipChanged(leadershipOf(img, s.index))
+	for p, s := range c.shards {
+		if leadershipOf(before, int32(p)) != leadershipOf(img, int32(p)) {
+			s.Load()
+		}
 	}
 	if anyTenantDeleted(before, img) {
-		for _, s := range c.shards {
-			s.purgeDeletedTenants()
-		}
+		c.eachShard((*shard).purgeDeletedTenantsLocked)
 	}
 	gone := false
 	cluster.Diff(before, img, func(_, now *cluster.Topic) { gone = gone || now == nil })
 	if gone {
-		for _, s := range c.shards {
-			s.purgeDeletedTopics()
-		}
+		c.eachShard((*shard).purgeDeletedTopicsLocked)
 	}
 }
 
@@ -162,9 +165,29 @@ func shardOf(k Key) int32 {
 	return int32(h % cluster.GroupsPartitions)
 }
 
-func (c *Coordinator) shardFor(k Key) *shard { return c.shards[shardOf(k)] }
+// do runs request under the lock of k's shard. It returns request's error, or the reason the shard is not loaded.
+func (c *Coordinator) do(k Key, request func(*shard) error) (err error) {
+	if unavailable := c.visit(shardOf(k), func(s *shard) { err = request(s) }); unavailable != nil {
+		return unavailable
+	}
+	return err
+}
 
-func (c *Coordinator) now() time.Time { return c.opts.Now() }
+// visit runs f under the lock of shard p, or returns the reason the shard is not loaded.
+func (c *Coordinator) visit(p int32, f func(*shard)) error {
+	return clientError(c.shards[p].Do(func(s *shard, _ *projection.Tx) error {
+		f(s)
+		return nil
+	}))
+}
+
+// eachShard runs f under the lock of each loaded shard. It reports whether it skipped a shard that is loading.
+func (c *Coordinator) eachShard(f func(*shard)) (loading bool) {
+	for p := range int32(len(c.shards)) {
+		loading = errors.Is(c.visit(p, f), ErrLoading) || loading
+	}
+	return loading
+}
 
 // leadership is the leader and leader epoch of an internal shard.
 type leadership struct {

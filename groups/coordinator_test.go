@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // When leadership returns, the coordinator resumes from the log.
@@ -16,12 +16,10 @@ func TestLeadershipLossFailsPendingRequests(t *testing.T) {
 	h := newHarness(t)
 	log := h.log(testKey)
 	member := h.newStableGroup(testKey)
-	log.manual = true
+	log.Pause()
 	done := h.commit(testKey, member.MemberID, member.Generation, 4)
 	waits := h.join(testKey, "") // starts a rebalance that waits for the first member
-	h.mu.Lock()
-	h.leader = 2
-	h.mu.Unlock()
+	log.Resign()
 	h.setImage(h.buildImage(2, topicA, topicB))
 	wantErr(t, receive(t, done).err, ErrNotCoordinator)
 	wantErr(t, receive(t, waits).Err, ErrNotCoordinator)
@@ -29,12 +27,8 @@ func TestLeadershipLossFailsPendingRequests(t *testing.T) {
 	wantErr(t, h.c.Heartbeat(testKey, member.MemberID, "", member.Generation), ErrNotCoordinator)
 	wantErr(t, h.c.List("t", 0, func(Listing) bool { return true }), nil)
 
-	h.mu.Lock()
-	h.leader = self
-	h.mu.Unlock()
-	log.notifyWaiters(errcode.New(errcode.NotLeader, "test: resigned")) // late callback from the previous term
-	log.manual = false
-	log.commit()
+	log.Lead()
+	log.Resume()
 	h.setImage(h.buildImage(3, topicA, topicB))
 	h.waitLoaded()
 	wantErr(t, h.c.Heartbeat(testKey, member.MemberID, "", member.Generation), nil)
@@ -50,17 +44,14 @@ func TestCloseWaitsForInFlightWrite(t *testing.T) {
 	log := h.log(testKey)
 	member := h.newStableGroup(testKey)
 	waits := h.join(testKey, "")
-	log.mu.Lock()
-	log.manual = true
-	log.mu.Unlock()
+	log.Pause()
 	done := h.commit(testKey, member.MemberID, member.Generation, 4)
 	closed := make(chan error, 1)
 	go func() { closed <- h.c.Close(context.Background()) }()
 	wantErr(t, receive(t, waits).Err, ErrNotCoordinator)
 	wantNoResult(t, closed)
 	wantErr(t, receive(t, h.commit(testKey, "", -1, 4)).err, ErrNotCoordinator)
-	testutil.Eventually(t, "the commit is in flight", func() bool { return log.waiterCount() == 1 })
-	log.commit()
+	log.Commit()
 	wantErr(t, receive(t, done).err, nil)
 	wantErr(t, receive(t, closed), nil)
 	wantErr(t, h.c.Heartbeat(testKey, member.MemberID, "", 1), ErrNotCoordinator)
@@ -68,13 +59,13 @@ func TestCloseWaitsForInFlightWrite(t *testing.T) {
 
 func TestCloseStopsWaitingWhenContextIsCancelled(t *testing.T) {
 	h := newHarness(t)
-	h.log(testKey).manual = true
+	h.log(testKey).Pause()
 	done := h.commit(testKey, "", -1, 4)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	wantErr(t, h.c.Close(ctx), nil)
 	wantErr(t, receive(t, done).err, ErrNotCoordinator)
-	h.log(testKey).commit() // a callback after Close must be harmless
+	h.log(testKey).Commit() // a callback after Close must be harmless
 }
 
 func TestGroupsAreIsolatedByTenant(t *testing.T) {
@@ -116,4 +107,25 @@ func TestShardOfIsStable(t *testing.T) {
 			t.Errorf("%+v is in shard %d, want %d", k, got, want)
 		}
 	}
+}
+
+func TestNewEpochOfTheSameLeaderKeepsPendingRequests(t *testing.T) {
+	h := newHarness(t)
+	log := h.log(testKey)
+	log.Pause()
+	done := h.commit(testKey, "", -1, 4)
+	log.Lead()
+	h.setImage(h.buildImage(2, topicA, topicB))
+	log.Resume()
+	wantErr(t, receive(t, done).err, nil)
+}
+
+func TestConfirmFailsWithoutAQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t)
+		wantErr(t, h.c.Confirm(testKey), nil)
+		r := h.log(testKey).Replica
+		r.Lead(r.Epoch()+1, []ids.BrokerID{self, 2, 3}, 2)
+		wantErr(t, h.c.Confirm(testKey), ErrNotAvailable)
+	})
 }

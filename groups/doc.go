@@ -3,7 +3,7 @@
 //
 // Each group is a pure state machine with no clock, lock, goroutine or I/O. A step takes the current time and
 // produces responses, deadlines and write requests as values. The [Coordinator] drives the state machines and stores
-// their records in a compacted internal topic (see FORMAT.md).
+// their records in a compacted internal topic (see FORMAT.md), with one projection.Runtime per shard.
 //
 // # Invariants
 //
@@ -26,14 +26,13 @@
 //     because clients embed their generation in them.
 //   - A group's key includes the tenant's incarnation number, so a recreated tenant never sees its predecessor's
 //     groups. Purging those only frees space, and is retried at each load and expiry pass.
-//   - Purging reads the latest metadata while holding the shard's lock. Older metadata could lack a new topic or
-//     tenant, whose acknowledged offsets would then be deleted.
+//   - Purging requires a recorded deletion. This node's metadata can lag the log and lack a new topic or tenant.
 //   - Sessions are not stored. After a load, every member gets a full session timeout.
 //
 // # Locking
 //
-// Each shard has one lock, which is acquired after Coordinator.applyMu. Callbacks and log I/O run without the shard's
-// lock.
+// A shard's only lock is that of its runtime, which is acquired after Coordinator.applyMu. Callbacks and log I/O run
+// without it.
 //
 // See KIP-62 (rebalance timeout), KIP-134 (initial rebalance delay), KIP-345 (static members), KIP-394 (required
 // member IDs), KIP-559 (protocol type in responses) and KIP-814 (a static leader skips assignment).

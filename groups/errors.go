@@ -21,3 +21,10 @@ var (
 	ErrNotCoordinator         = errcode.New(errcode.NotCoordinator, "groups: this node does not coordinate the group")
 	ErrNotAvailable           = errcode.New(errcode.CoordinatorNotAvailable, "groups: the coordinator is not available")
 )
+
+var (
+	// ErrTooLarge is returned when a request's records do not fit in one log batch.
+	ErrTooLarge = errcode.New(errcode.InvalidCommitOffsetSize, "groups: too large to be stored")
+	// ErrTooManyGroups is returned when a new group would exceed Options.MaxGroups.
+	ErrTooManyGroups = errcode.New(errcode.GroupMaxSizeReached, "groups: too many groups on this node")
+)

@@ -1,6 +1,10 @@
 package groups
 
 import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -10,12 +14,12 @@ import (
 )
 
 // expireLoop calls ExpireOnce periodically until the coordinator closes.
-func (c *Coordinator) expireLoop() {
+func (c *Coordinator) expireLoop(ctx context.Context) {
 	t := time.NewTicker(c.opts.ExpiryInterval)
 	defer t.Stop()
 	for {
 		select {
-		case <-c.ctx.Done():
+		case <-ctx.Done():
 			return
 		case <-t.C:
 			c.ExpireOnce()
@@ -26,64 +30,43 @@ func (c *Coordinator) expireLoop() {
 // ExpireOnce deletes expired offsets, offsets of deleted topics, groups of deleted tenants, and groups with no
 // members or offsets.
 func (c *Coordinator) ExpireOnce() {
-	for _, s := range c.shards {
-		s.purgeDeletedTenants()
-		s.purgeDeletedTopics()
-		s.expireOffsets()
+	const chunkSize = 256 // groups checked before releasing the lock, so that requests can proceed
+	for p := range int32(len(c.shards)) {
+		var all []*groupEntry
+		// A shard that is not loaded is skipped until the next pass.
+		_ = c.visit(p, func(s *shard) {
+			s.purgeDeletedTenantsLocked()
+			s.purgeDeletedTopicsLocked()
+			all = slices.Collect(maps.Values(s.groups))
+		})
+		slices.SortFunc(all, compareGroups)
+		for chunk := range slices.Chunk(all, chunkSize) {
+			_ = c.visit(p, func(s *shard) {
+				for _, e := range chunk {
+					s.expireGroupLocked(e)
+				}
+			})
+		}
 	}
 }
 
-// expireOffsets deletes the shard's expired offsets. It releases the lock between chunks of groups so that requests
-// can proceed.
-func (s *shard) expireOffsets() {
-	s.mu.Lock()
-	all := make([]*groupEntry, 0, len(s.groups))
-	for _, e := range s.groups {
-		all = append(all, e)
-	}
-	s.mu.Unlock()
-	const chunkSize = 256
-	for len(all) > 0 {
-		n := min(chunkSize, len(all))
-		var out outbox
-		s.mu.Lock()
-		if s.state == shardReady {
-			now := s.c.now()
-			for _, e := range all[:n] {
-				s.expireGroupLocked(e, now, &out)
-			}
-		}
-		s.mu.Unlock()
-		out.send()
-		s.flush()
-		all = all[n:]
-	}
-}
+// compareGroups orders groups, so that the records written for them do not depend on map order.
+func compareGroups(a, b *groupEntry) int { return strings.Compare(a.id, b.id) }
 
 // expireGroupLocked deletes a group's expired offsets, and the group itself if nothing remains. It skips a group with
 // pending offset writes.
-func (s *shard) expireGroupLocked(e *groupEntry, now time.Time, out *outbox) {
-	if e.removed || e.pendingChanges > 0 {
+func (s *shard) expireGroupLocked(e *groupEntry) {
+	if e.removed || s.hasPendingLocked(e) {
 		return
 	}
-	expired := s.expiredOffsetsLocked(e, now)
-	if len(expired) == len(e.offsets) && e.idle() {
-		if len(expired) == 0 && !e.hasRecord {
-			s.removeLocked(e) // never stored, so no tombstone is needed
-			return
-		}
-		s.c.metrics.offsetsExpired.Add(float64(len(expired)))
-		s.tombstoneGroupLocked(e, now, out)
-		return
-	}
-	if len(expired) == 0 {
-		return
-	}
+	expired := s.expiredOffsetsLocked(e, s.tx.Now())
 	s.c.metrics.offsetsExpired.Add(float64(len(expired)))
-	b := s.batchWithCapacityLocked(len(expired) * (offsetRecordBytes + len(e.id)))
-	for _, at := range expired {
-		s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
+	if len(expired) == len(e.offsets) && e.idle() {
+		s.deleteGroupLocked(e)
+		return
 	}
+	s.tx.Split()
+	s.queueTombstonesLocked(e, expired)
 }
 
 // expiredOffsetsLocked returns the offsets of e whose retention has passed (KIP-211, KIP-496). Retention counts from
@@ -124,21 +107,9 @@ func (s *shard) expiredOffsetsLocked(e *groupEntry, now time.Time) []offsetKey {
 	return expired
 }
 
-// purgeDeletedTenants deletes all groups of deleted tenants, even those with members.
-func (s *shard) purgeDeletedTenants() {
-	var out outbox
-	s.mu.Lock()
-	if s.state == shardReady {
-		s.purgeDeletedTenantsLocked(&out)
-	}
-	s.mu.Unlock()
-	out.send()
-	s.flush()
-}
-
-// purgeDeletedTenantsLocked implements purgeDeletedTenants. It reads the metadata under the lock, because an earlier
-// image might lack the tenant of a new group.
-func (s *shard) purgeDeletedTenantsLocked(out *outbox) {
+// purgeDeletedTenantsLocked deletes all groups of deleted tenants, even those with members. It reads the metadata
+// under the lock, because an earlier image might lack the tenant of a new group.
+func (s *shard) purgeDeletedTenantsLocked() {
 	img := s.c.opts.Image()
 	var expired []*groupEntry
 	for _, e := range s.groups {
@@ -146,17 +117,11 @@ func (s *shard) purgeDeletedTenantsLocked(out *outbox) {
 			expired = append(expired, e)
 		}
 	}
-	now := s.c.now()
+	slices.SortFunc(expired, compareGroups)
 	for _, e := range expired {
-		if !e.hasRecord && e.pendingChanges == 0 && len(e.offsets) == 0 {
-			e.g.abort(ErrNotCoordinator, &out.fx)
-			s.removeLocked(e)
-			continue
-		}
-		s.tombstoneGroupLocked(e, now, out)
+		s.deleteGroupLocked(e)
 	}
 	if len(expired) > 0 {
-		s.resetTimerLocked()
 		s.c.logger.Info("removed groups of deleted tenants", zap.Int32("shard", s.index), zap.Int("groups", len(expired)))
 	}
 }
@@ -168,45 +133,29 @@ func tenantDeleted(img *cluster.Image, k Key) bool {
 	return !img.HasTenant(k.Tenant, k.Incarnation) && k.Incarnation < img.LastTenantDeletion()
 }
 
-// purgeDeletedTopics deletes the committed offsets of deleted topics.
-func (s *shard) purgeDeletedTopics() {
-	s.mu.Lock()
-	if s.state == shardReady {
-		s.purgeDeletedTopicsLocked()
-	}
-	s.mu.Unlock()
-	s.flush()
-}
-
-// purgeDeletedTopicsLocked implements purgeDeletedTopics. It reads the metadata under the lock, because an earlier
-// image might lack the topic of a new offset.
+// purgeDeletedTopicsLocked deletes the committed offsets of topics whose deletion the metadata records. A topic that is
+// merely absent may be newer than this node's metadata, so its offsets are left to expire.
 func (s *shard) purgeDeletedTopicsLocked() {
 	img := s.c.opts.Image()
 	deleted := make([]bool, len(s.topics.list))
 	found := false
 	for i, id := range s.topics.list {
-		if s.topics.counts[i] > 0 && img.TopicByID(id) == nil {
+		if s.topics.counts[i] > 0 && img.TopicByID(id) == nil && img.WasDeleted(id) {
 			deleted[i], found = true, true
 		}
 	}
 	if !found {
 		return
 	}
-	now := s.c.now()
 	var expired []offsetKey
-	for _, e := range s.groups {
+	for _, e := range slices.SortedFunc(maps.Values(s.groups), compareGroups) {
 		expired = expired[:0]
 		for at := range e.offsets {
 			if deleted[at.topic()] {
 				expired = append(expired, at)
 			}
 		}
-		if len(expired) == 0 {
-			continue
-		}
-		b := s.batchWithCapacityLocked(len(expired) * (offsetRecordBytes + len(e.id)))
-		for _, at := range expired {
-			s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
-		}
+		s.tx.Split()
+		s.queueTombstonesLocked(e, expired)
 	}
 }

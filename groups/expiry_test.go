@@ -76,18 +76,9 @@ func TestLoadRemovesGroupsOfDeletedTenant(t *testing.T) {
 		t.Errorf("offset %d was not deleted", got)
 	}
 	testutil.Eventually(t, "the tombstone is written", func() bool {
-		s := h.c.shardFor(testKey)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return !s.writing && len(s.queue) == 0
+		s, err := replay(t, h.log(testKey))
+		return err == nil && len(s.groups) == 0
 	})
-	r := newReplayer()
-	wantErr(t, h.log(testKey).Scan(t.Context(), r.applyBatch), nil)
-	for id, l := range r.groups {
-		if l.value != nil || len(l.offsets) > 0 {
-			t.Errorf("group %q is still in the log", id)
-		}
-	}
 }
 
 // A request that races with its tenant's deletion can create such a group.
@@ -273,5 +264,21 @@ func TestOffsetsExpireAfterRetention(t *testing.T) {
 		synctest.Wait()
 		wantGroups(live)
 		wantErr(t, h.c.Close(t.Context()), nil)
+	})
+}
+
+func TestLoadKeepsOffsetsOfTopicNotYetInMetadata(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t)
+		h.mustCommit(testKey, 5)
+		lagging := cluster.NewBuilder(h.img)
+		lagging.DeleteTopic(h.img.TopicByID(topicA)) // absent, but not recorded as deleted
+		h.img = lagging.Build(1)
+		h.restart()
+		h.c.ExpireOnce()
+		synctest.Wait()
+		if got := h.offsetOf(testKey, 0); got != 5 {
+			t.Errorf("offset %d, want 5", got)
+		}
 	})
 }

@@ -66,3 +66,11 @@ func (g *group) expireSessions(now time.Time, fx *effects) {
 		g.maybeCompleteJoin(now, fx)
 	}
 }
+
+// earlier returns the earlier of a and b, ignoring a zero time.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}

@@ -8,128 +8,31 @@ import (
 	"testing"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
 var errDisk = errcode.New(errcode.StorageFailed, "test: disk")
 
-// memShard is an in-memory Shard. If manual is set, appends stay uncommitted until the test calls commit.
-type memShard struct {
-	mu        sync.Mutex
-	batches   [][]byte
-	end, hw   ids.Offset
-	manual    bool
-	appendErr error // returned by Append
-	waitErr   error // reported by Wait
-	waits     []memWait
-	appends   int
-	scans     int
-	scanGate  chan struct{} // if set, Scan blocks until it is closed
-}
-
-type memWait struct {
-	until  ids.Offset
-	notify func(error)
-}
-
-func (m *memShard) Append(batch []byte) (base, next ids.Offset, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.appends++
-	if m.appendErr != nil {
-		return 0, 0, m.appendErr
-	}
-	h, err := recordbatch.ParseHeader(batch)
-	if err != nil {
-		return 0, 0, err
-	}
-	kept := slices.Clone(batch)
-	recordbatch.SetBaseOffset(kept, int64(m.end))
-	m.batches = append(m.batches, kept)
-	base = m.end
-	m.end += ids.Offset(h.LastOffsetDelta) + 1
-	if !m.manual {
-		m.hw = m.end
-	}
-	return base, m.end, nil
-}
-
-func (m *memShard) Commit(bool) {}
-
-func (m *memShard) Wait(until ids.Offset, notify func(error)) {
-	m.mu.Lock()
-	err := m.waitErr
-	if err == nil && m.hw < until {
-		m.waits = append(m.waits, memWait{until, notify})
-		m.mu.Unlock()
-		return
-	}
-	m.mu.Unlock()
-	notify(err)
-}
-
-// commit commits all appended batches and notifies the waiters.
-func (m *memShard) commit() { m.notifyWaiters(nil) }
-
-// notifyWaiters completes all waits with err. A nil err also advances the high watermark.
-func (m *memShard) notifyWaiters(err error) {
-	m.mu.Lock()
-	waits := m.waits
-	m.waits = nil
-	if err == nil {
-		m.hw = m.end
-	}
-	m.mu.Unlock()
-	for _, w := range waits {
-		w.notify(err)
-	}
-}
-
-func (m *memShard) Scan(_ context.Context, yield func([]byte) error) error {
-	m.mu.Lock()
-	m.scans++
-	batches, gate := slices.Clone(m.batches), m.scanGate
-	m.mu.Unlock()
-	if gate != nil {
-		<-gate
-	}
-	for _, b := range batches {
-		if err := yield(b); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (m *memShard) waiterCount() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.waits)
-}
-
-func (m *memShard) scanCount() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.scans
-}
-
 // harness runs a Coordinator on in-memory shards.
 type harness struct {
-	t      *testing.T
+	t      testing.TB
 	c      *Coordinator
-	shards [cluster.GroupsPartitions]*memShard
+	shards [cluster.GroupsPartitions]*projectiontest.Log
 	opts   Options
 	// session is the members' session timeout. The default is long, so that members do not expire on a slow machine.
 	session time.Duration
 
 	mu      sync.Mutex
 	img     *cluster.Image
-	leader  ids.BrokerID
-	openErr error // returned by Options.Shard
+	openErr error                         // returned by Options.Term
+	loads   [cluster.GroupsPartitions]int // calls to Options.Term
 }
 
 var (
@@ -139,24 +42,22 @@ var (
 
 const self ids.BrokerID = 1
 
-func newHarness(t *testing.T, change ...func(*Options)) *harness {
+func newHarness(t testing.TB, change ...func(*Options)) *harness {
 	t.Helper()
-	h := &harness{t: t, leader: self, session: 10 * time.Minute}
+	h := &harness{t: t, session: 10 * time.Minute}
 	for i := range h.shards {
-		h.shards[i] = &memShard{}
+		h.shards[i] = projectiontest.NewLog()
 	}
 	h.img = h.buildImage(1, topicA, topicB)
 	h.opts = Options{
-		Shard: func(p int32) (Shard, error) {
+		Term: func(id ids.ShardID) (*replica.Term, error) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			if h.openErr != nil {
 				return nil, h.openErr
 			}
-			if h.leader != self {
-				return nil, &errcode.NotLeaderError{Leader: int32(h.leader)}
-			}
-			return h.shards[p], nil
+			h.loads[id.Partition]++
+			return h.shards[id.Partition].Term()
 		},
 		Image:                 h.currentImage,
 		InitialRebalanceDelay: -1,
@@ -193,7 +94,7 @@ func (h *harness) buildImage(version uint64, topics ...ids.TopicID) *cluster.Ima
 		}
 		for range partitions {
 			t.Partitions = append(t.Partitions, cluster.Partition{
-				Leader: h.leader, Epoch: ids.LeaderEpoch(version), Replicas: []ids.BrokerID{self},
+				Leader: self, Epoch: ids.LeaderEpoch(version), Replicas: []ids.BrokerID{self},
 			})
 		}
 		if err := b.PutTopic(t); err != nil {
@@ -207,6 +108,7 @@ func (h *harness) buildImage(version uint64, topics ...ids.TopicID) *cluster.Ima
 			put(id, "t", "default", string('a'+rune(id[2])-3), 4)
 		} else if t := b.Current().TopicByID(id); t != nil {
 			b.DeleteTopic(t)
+			b.RecordDeletions([]ids.TopicID{id})
 		}
 	}
 	return b.Build(version)
@@ -256,20 +158,10 @@ func (h *harness) restart() {
 // waitLoaded waits until no shard is loading.
 func (h *harness) waitLoaded() {
 	h.t.Helper()
-	testutil.Eventually(h.t, "shards are loaded", func() bool {
-		for _, s := range h.c.shards {
-			s.mu.Lock()
-			busy := s.state == shardLoading
-			s.mu.Unlock()
-			if busy {
-				return false
-			}
-		}
-		return true
-	})
+	testutil.Eventually(h.t, "shards are loaded", func() bool { return !h.c.eachShard(func(*shard) {}) })
 }
 
-func (h *harness) log(k Key) *memShard { return h.shards[h.c.ShardOf(k)] }
+func (h *harness) log(k Key) *projectiontest.Log { return h.shards[h.c.ShardOf(k)] }
 
 var testKey = Key{Tenant: "t", Group: "g"}
 
@@ -299,7 +191,7 @@ func (h *harness) mustCommit(k Key, offsets ...int64) {
 }
 
 // receive returns the next value from ch, or fails the test after a minute.
-func receive[T any](t *testing.T, ch <-chan T) T {
+func receive[T any](t testing.TB, ch <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-ch:
@@ -310,7 +202,7 @@ func receive[T any](t *testing.T, ch <-chan T) T {
 	}
 }
 
-func wantNoResult[T any](t *testing.T, ch <-chan T) {
+func wantNoResult[T any](t testing.TB, ch <-chan T) {
 	t.Helper()
 	select {
 	case v := <-ch:
@@ -388,9 +280,38 @@ func (h *harness) list(tenant string) []Listing {
 }
 
 // wantErr fails the test unless err is want.
-func wantErr(t *testing.T, err, want error) {
+func wantErr(t testing.TB, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {
 		t.Fatalf("got %v, want %v", err, want)
 	}
+}
+
+// newTerm ends the term of testKey's shard and makes this node its leader again.
+func (h *harness) newTerm() {
+	h.log(testKey).Resign()
+	h.log(testKey).Lead()
+	h.setImage(h.buildImage(h.currentImage().Version()+1, topicA, topicB))
+}
+
+// newReplayShard returns an empty shard that is not attached to a runtime.
+func newReplayShard() *shard { return newShard(&Coordinator{memory: budget.New(1 << 40)}, 0) }
+
+// replay returns the state that l's records yield, before any purging.
+func replay(tb testing.TB, l *projectiontest.Log) (*shard, error) {
+	tb.Helper()
+	s := newReplayShard()
+	if err := projection.Replay(tb.Context(), l.Replica.Term(), s); err != nil {
+		return nil, err
+	}
+	return s, s.restoreGroups(time.Now())
+}
+
+func logOf(tb testing.TB, batches ...[]byte) *projectiontest.Log {
+	tb.Helper()
+	l := projectiontest.NewLog()
+	for _, b := range batches {
+		l.Append(tb, b)
+	}
+	return l
 }

@@ -44,8 +44,7 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 	var states [len(stateNames)]int
 	offsets := 0
 	var all []*groupEntry // groups with committed offsets
-	for _, s := range m.c.shards {
-		s.mu.Lock()
+	m.c.eachShard(func(s *shard) {
 		for _, e := range s.groups {
 			states[e.g.state]++
 			offsets += len(e.offsets)
@@ -53,8 +52,7 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 				all = append(all, e)
 			}
 		}
-		s.mu.Unlock()
-	}
+	})
 	for i, n := range states {
 		if groupState(i) != stateDead {
 			ch <- prometheus.MustNewConstMetric(m.groups, prometheus.GaugeValue, float64(n), stateNames[i])
@@ -82,7 +80,8 @@ func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry) {
 			hidden++
 			continue
 		}
-		lags := m.lags(img, e)
+		var lags []topicLag
+		_ = m.c.visit(shardOf(e.key), func(s *shard) { lags = m.lagsLocked(s, img, e) }) // none if it was unloaded
 		if len(lags) > left {
 			lags = lags[:left]
 			hidden++
@@ -102,11 +101,8 @@ type topicLag struct {
 	records int64
 }
 
-// lags returns a group's lag per topic, sorted by topic name.
-func (m *collector) lags(img *cluster.Image, e *groupEntry) []topicLag {
-	s := m.c.shardFor(e.key)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// lagsLocked returns a group's lag per topic, sorted by topic name.
+func (m *collector) lagsLocked(s *shard, img *cluster.Image, e *groupEntry) []topicLag {
 	if e.removed {
 		return nil
 	}

@@ -1,5 +1,10 @@
 package groups
 
+import (
+	"errors"
+	"slices"
+)
+
 // Join handles a JoinGroup request. It calls done when the next generation starts, which can take until all members
 // have joined or the rebalance times out.
 //
@@ -10,29 +15,22 @@ func (c *Coordinator) Join(r *JoinRequest, done func(*JoinResult)) {
 		done(&JoinResult{Err: ErrInvalidGroupID, Generation: -1, MemberID: r.MemberID})
 		return
 	}
-	var out outbox
-	s := c.shardFor(r.Key)
-	s.mu.Lock()
-	e, err := s.groupForJoinLocked(r)
-	if err == nil {
-		e.g.join(c.now(), newMemberID(r), r, done, &out.fx)
-		s.applyEffectsLocked(e, &out.fx)
-		s.resetTimerLocked()
-	}
-	s.mu.Unlock()
+	err := c.do(r.Key, func(s *shard) error {
+		e, err := s.groupForJoinLocked(r)
+		if err == nil {
+			var fx effects
+			e.g.join(s.tx.Now(), newMemberID(r), r, done, &fx)
+			s.applyEffectsLocked(e, &fx)
+		}
+		return err
+	})
 	if err != nil {
 		done(&JoinResult{Err: err, Generation: -1, MemberID: r.MemberID})
-		return
 	}
-	out.send()
-	s.flush()
 }
 
 // groupForJoinLocked returns the group that r wants to join. It creates a missing group only if r has no member ID.
 func (s *shard) groupForJoinLocked(r *JoinRequest) (*groupEntry, error) {
-	if err := s.checkReadyLocked(); err != nil {
-		return nil, err
-	}
 	if r.MemberID == "" && s.c.memory.Used() >= s.c.memory.Limit() {
 		return nil, ErrGroupFull
 	}
@@ -48,37 +46,28 @@ func (s *shard) groupForJoinLocked(r *JoinRequest) (*groupEntry, error) {
 // The result's error can be ErrInvalidGroupID, ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance,
 // ErrInconsistentProtocol, ErrRebalanceInProgress or a write error.
 func (c *Coordinator) Sync(r *SyncRequest, done func(*SyncResult)) {
-	var out outbox
-	s := c.shardFor(r.Key)
-	s.mu.Lock()
-	e, err := s.groupForMemberLocked(r.Key)
-	if err == nil {
-		e.g.sync(c.now(), r, done, &out.fx)
-		s.applyEffectsLocked(e, &out.fx)
-		s.resetTimerLocked()
-	}
-	s.mu.Unlock()
+	err := c.doAsMember(r.Key, func(s *shard, e *groupEntry) error {
+		var fx effects
+		e.g.sync(s.tx.Now(), r, done, &fx)
+		s.applyEffectsLocked(e, &fx)
+		return nil
+	})
 	if err != nil {
 		done(&SyncResult{Err: err})
-		return
 	}
-	out.send()
-	s.flush()
 }
 
-// groupForMemberLocked returns the group for a request from an existing member, or ErrUnknownMember if there is no
-// such group.
-func (s *shard) groupForMemberLocked(k Key) (*groupEntry, error) {
+// doAsMember runs a request from an existing member, or returns ErrUnknownMember if there is no such group.
+func (c *Coordinator) doAsMember(k Key, request func(*shard, *groupEntry) error) error {
 	if k.Group == "" {
-		return nil, ErrInvalidGroupID
+		return ErrInvalidGroupID
 	}
-	if err := s.checkReadyLocked(); err != nil {
-		return nil, err
-	}
-	if e := s.findLocked(k); e != nil {
-		return e, nil
-	}
-	return nil, ErrUnknownMember
+	return c.do(k, func(s *shard) error {
+		if e := s.findLocked(k); e != nil {
+			return request(s, e)
+		}
+		return ErrUnknownMember
+	})
 }
 
 // Heartbeat renews a member's session. It always succeeds while the shard is loading, because clients do not expect a
@@ -87,42 +76,28 @@ func (s *shard) groupForMemberLocked(k Key) (*groupEntry, error) {
 // It can return ErrInvalidGroupID, ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance or
 // ErrRebalanceInProgress.
 func (c *Coordinator) Heartbeat(k Key, member, instance string, generation int32) error {
-	s := c.shardFor(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.state == shardLoading && k.Group != "" {
+	err := c.doAsMember(k, func(s *shard, e *groupEntry) error {
+		// A heartbeat only postpones deadlines, so there are no effects to apply.
+		return e.g.heartbeat(s.tx.Now(), member, instance, generation)
+	})
+	if errors.Is(err, ErrLoading) {
 		return nil
 	}
-	e, err := s.groupForMemberLocked(k)
-	if err != nil {
-		return err
-	}
-	// A heartbeat only postpones deadlines, so there are no effects to apply.
-	return e.g.heartbeat(c.now(), member, instance, generation)
+	return err
 }
 
 // Leave removes members from a group. done receives either a request-level error, such as ErrInvalidGroupID, or one
 // result per member: nil, ErrUnknownMember or ErrFencedInstance.
 func (c *Coordinator) Leave(k Key, members []LeavingMember, done func(err error, itemErrs []error)) {
-	var out outbox
-	s := c.shardFor(k)
-	s.mu.Lock()
-	e, err := s.groupForMemberLocked(k)
 	var itemErrs []error
-	switch {
-	case err == nil:
-		itemErrs = e.g.leave(c.now(), members, &out.fx)
-		s.applyEffectsLocked(e, &out.fx)
-		s.resetTimerLocked()
-	case s.state == shardReady && k.Group != "": // the group does not exist
-		itemErrs = make([]error, len(members))
-		for i := range itemErrs {
-			itemErrs[i] = ErrUnknownMember
-		}
-		err = nil
+	err := c.doAsMember(k, func(s *shard, e *groupEntry) error {
+		var fx effects
+		itemErrs = e.g.leave(s.tx.Now(), members, &fx)
+		s.applyEffectsLocked(e, &fx)
+		return nil
+	})
+	if errors.Is(err, ErrUnknownMember) { // the group does not exist
+		itemErrs, err = slices.Repeat([]error{ErrUnknownMember}, len(members)), nil
 	}
-	s.mu.Unlock()
-	out.send()
 	done(err, itemErrs)
-	s.flush()
 }

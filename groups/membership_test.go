@@ -16,19 +16,18 @@ func TestSessionExpires(t *testing.T) {
 			time.Sleep(8 * time.Second)
 			wantErr(t, h.c.Heartbeat(testKey, r.MemberID, "", r.Generation), nil)
 		}
-		time.Sleep(10*time.Second + minTimerDelay)
+		time.Sleep(10*time.Second + time.Millisecond)
 		synctest.Wait()
 		wantErr(t, h.c.Heartbeat(testKey, r.MemberID, "", r.Generation), ErrUnknownMember)
 		d, err := h.c.Describe(testKey)
 		if err != nil || d.State != "Empty" {
 			t.Errorf("group: %+v, %v", d, err)
 		}
-		s := h.c.shardFor(testKey)
-		s.mu.Lock()
-		if !s.timerAt.IsZero() {
-			t.Errorf("timer is still set for %v", s.timerAt)
-		}
-		s.mu.Unlock()
+		h.c.eachShard(func(s *shard) {
+			if at := s.Deadline(); !at.IsZero() {
+				t.Errorf("a deadline is still set for %v", at)
+			}
+		})
 		h.restart()
 		if d, err = h.c.Describe(testKey); err != nil || d.State != "Empty" {
 			t.Errorf("group after a restart: %+v, %v", d, err)

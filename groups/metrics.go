@@ -1,6 +1,8 @@
 package groups
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
@@ -59,4 +61,13 @@ func (m *metrics) commitDone(err error) {
 		return
 	}
 	m.commits.WithLabelValues(errcode.Of(err).String()).Inc()
+}
+
+// loadDone records the result of loading a shard.
+func (m *metrics) loadDone(took time.Duration, err error) {
+	if err != nil {
+		m.loadFailures.Inc()
+		return
+	}
+	m.loadSeconds.Observe(took.Seconds())
 }

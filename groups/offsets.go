@@ -3,7 +3,6 @@ package groups
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -106,61 +105,51 @@ func noErrorsOf(n int) []error {
 // ErrInvalidGroupID, ErrTooManyGroups and ErrTooLarge. After ErrNotAvailable, the offsets may or may not have been
 // committed.
 func (c *Coordinator) Commit(r *CommitRequest, done func(err error, itemErrs []error)) {
-	s := c.shardFor(r.Key)
-	s.mu.Lock()
-	queued, itemErrs, err := s.commitLocked(r, done)
-	s.mu.Unlock()
-	if !queued {
+	if err := c.do(r.Key, func(s *shard) error { return s.commitLocked(r, done) }); err != nil {
 		c.metrics.commitDone(err)
-		done(err, itemErrs)
-		return
+		done(err, nil)
 	}
-	s.flush()
 }
 
-// commitLocked validates and queues an offset commit. If it queues nothing, the caller must pass the returned errors
-// to done.
-func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) (queued bool, itemErrs []error, err error) {
-	if err := s.checkReadyLocked(); err != nil {
-		return false, nil, err
-	}
-	if s.queuedBytes > maxQueuedBytes {
-		return false, nil, ErrNotAvailable
+// commitLocked validates and queues an offset commit. If it returns an error, it does not call done.
+func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) error {
+	if err := s.tx.CheckCapacity(); err != nil {
+		return clientError(err)
 	}
 	e, err := s.groupForCommitLocked(r)
 	if err != nil {
-		return false, nil, err
+		return err
 	}
-	now := s.c.now()
-	itemErrs = noErrorsOf(len(r.Offsets))
-	size, own := 0, false
-	for i := range r.Offsets {
-		o := &r.Offsets[i]
-		if len(o.Metadata) > s.c.opts.OffsetMetadataMax {
-			if !own {
-				itemErrs, own = make([]error, len(r.Offsets)), true
-			}
-			itemErrs[i] = ErrOffsetMetadataTooLarge
-			continue
-		}
-		size += offsetRecordBytes + len(r.Tenant) + len(r.Group) + len(o.Metadata)
-	}
-	if size == 0 {
-		s.applyEffectsLocked(e, &effects{}) // remove the group if it was just created
-		return false, itemErrs, nil
-	}
-	b := s.batchWithCapacityLocked(size)
+	itemErrs := s.checkOffsets(r.Offsets)
 	for i := range r.Offsets {
 		if itemErrs[i] == nil {
-			s.queueCommitLocked(b, now, e, r, &r.Offsets[i])
+			s.queueCommitLocked(e, r, &r.Offsets[i])
 		}
 	}
-	b.waiters = append(b.waiters, batchWaiter{doneItems: done, itemErrs: itemErrs, isCommit: true})
-	return true, itemErrs, nil
+	if !s.storedLocked(e) {
+		s.applyEffectsLocked(e, &effects{}) // remove the group if it was just created
+	}
+	s.tx.Reply(func(err error) {
+		err = clientError(err)
+		s.c.metrics.commitDone(err)
+		done(err, itemErrs)
+	})
+	return nil
 }
 
-// offsetRecordBytes is the approximate size of an offset record, excluding names and metadata.
-const offsetRecordBytes = 64
+// checkOffsets returns a read-only slice with the validation result for each offset.
+func (s *shard) checkOffsets(offsets []OffsetCommit) []error {
+	itemErrs, shared := noErrorsOf(len(offsets)), true
+	for i := range offsets {
+		if len(offsets[i].Metadata) > s.c.opts.OffsetMetadataMax {
+			if shared {
+				itemErrs, shared = make([]error, len(offsets)), false
+			}
+			itemErrs[i] = ErrOffsetMetadataTooLarge
+		}
+	}
+	return itemErrs
+}
 
 // groupForCommitLocked returns r's group and checks that the commit is allowed. It creates the group for a standalone
 // consumer.
@@ -170,17 +159,17 @@ func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
 		if e == nil {
 			return nil, ErrIllegalGeneration
 		}
-		return e, e.g.checkCommit(s.c.now(), r.MemberID, r.InstanceID, r.Generation)
+		return e, e.g.checkCommit(s.tx.Now(), r.MemberID, r.InstanceID, r.Generation)
 	}
 	e, err := s.getOrCreateLocked(r.Key)
 	if err != nil {
 		return nil, err
 	}
-	return e, e.g.checkCommit(s.c.now(), r.MemberID, r.InstanceID, r.Generation)
+	return e, e.g.checkCommit(s.tx.Now(), r.MemberID, r.InstanceID, r.Generation)
 }
 
-func (s *shard) queueCommitLocked(b *batch, now time.Time, e *groupEntry, r *CommitRequest, o *OffsetCommit) {
-	ms := now.UnixMilli()
+func (s *shard) queueCommitLocked(e *groupEntry, r *CommitRequest, o *OffsetCommit) {
+	ms := s.tx.Now().UnixMilli()
 	to := offset{offset: o.Offset, committedAt: ms, leaderEpoch: o.LeaderEpoch}
 	switch {
 	case r.RetentionMs >= 0:
@@ -188,31 +177,34 @@ func (s *shard) queueCommitLocked(b *batch, now time.Time, e *groupEntry, r *Com
 	case o.Metadata != "":
 		to.extra = &offsetExtra{metadata: o.Metadata, expiresAt: -1}
 	}
-	s.queueChangeLocked(b, now, offsetChange{e: e, key: newOffsetKey(s.topics.intern(o.Topic), o.Partition), value: to})
+	s.queueOffsetLocked(e, o.Topic, o.Partition, &to)
 }
 
 // maxRetentionMs caps the retention that a commit can request at 100 years.
 const maxRetentionMs = 36525 * 24 * 60 * 60 * 1000
 
+// Confirm blocks until this node is confirmed as k's coordinator, for at most Options.CommitTimeout. Offsets that are
+// read afterwards include every commit that any node acknowledged before the call.
+func (c *Coordinator) Confirm(k Key) error {
+	result := make(chan error, 1)
+	if err := c.visit(shardOf(k), func(s *shard) { s.tx.Confirm(func(err error) { result <- err }) }); err != nil {
+		return err
+	}
+	return clientError(<-result)
+}
+
 // Offset returns a group's committed offset for a partition, or false if the group or offset does not exist.
 func (c *Coordinator) Offset(k Key, topic ids.TopicID, partition int32) (CommittedOffset, bool, error) {
-	s := c.shardFor(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err := s.checkReadyLocked(); err != nil {
+	var o offset
+	found := false
+	err := c.visit(shardOf(k), func(s *shard) {
+		n, ok := s.topics.index[topic]
+		if e := s.findLocked(k); e != nil && ok {
+			o, found = e.offsets[newOffsetKey(n, partition)]
+		}
+	})
+	if !found {
 		return CommittedOffset{}, false, err
-	}
-	e := s.findLocked(k)
-	if e == nil {
-		return CommittedOffset{}, false, nil
-	}
-	n, ok := s.topics.index[topic]
-	if !ok {
-		return CommittedOffset{}, false, nil
-	}
-	o, ok := e.offsets[newOffsetKey(n, partition)]
-	if !ok {
-		return CommittedOffset{}, false, nil
 	}
 	return o.toCommitted(topic, partition), true, nil
 }
@@ -226,27 +218,22 @@ func (o *offset) toCommitted(topic ids.TopicID, partition int32) CommittedOffset
 
 // AllOffsets returns a group's committed offsets, sorted by topic ID and partition. An unknown group has none.
 func (c *Coordinator) AllOffsets(k Key) ([]CommittedOffset, error) {
-	s := c.shardFor(k)
-	s.mu.Lock()
-	if err := s.checkReadyLocked(); err != nil {
-		s.mu.Unlock()
-		return nil, err
-	}
 	var out []CommittedOffset
-	if e := s.findLocked(k); e != nil {
-		out = make([]CommittedOffset, 0, len(e.offsets))
-		for at, o := range e.offsets {
-			out = append(out, o.toCommitted(s.topics.id(at), at.partition()))
+	err := c.visit(shardOf(k), func(s *shard) {
+		if e := s.findLocked(k); e != nil {
+			out = make([]CommittedOffset, 0, len(e.offsets))
+			for at, o := range e.offsets {
+				out = append(out, o.toCommitted(s.topics.id(at), at.partition()))
+			}
 		}
-	}
-	s.mu.Unlock()
+	})
 	slices.SortFunc(out, func(a, b CommittedOffset) int {
 		if d := a.Topic.Compare(b.Topic); d != 0 {
 			return d
 		}
 		return cmp.Compare(a.Partition, b.Partition)
 	})
-	return out, nil
+	return out, err
 }
 
 // DeleteOffsets deletes committed offsets. Deleting a missing offset succeeds.
@@ -255,61 +242,32 @@ func (c *Coordinator) AllOffsets(k Key) ([]CommittedOffset, error) {
 // a write error) or one result per partition. That result is ErrSubscribedToTopic if a member subscribes to the topic
 // or the subscriptions cannot be parsed.
 func (c *Coordinator) DeleteOffsets(k Key, list []TopicPartition, done func(err error, itemErrs []error)) {
-	s := c.shardFor(k)
-	s.mu.Lock()
-	queued, itemErrs, err := s.deleteOffsetsLocked(k, list, done)
-	s.mu.Unlock()
-	if !queued {
-		done(err, itemErrs)
-		return
+	if err := c.do(k, func(s *shard) error { return s.deleteOffsetsLocked(k, list, done) }); err != nil {
+		done(err, nil)
 	}
-	s.flush()
 }
 
-func (s *shard) deleteOffsetsLocked(
-	k Key, list []TopicPartition, done func(error, []error),
-) (queued bool, itemErrs []error, err error) {
-	if err := s.checkReadyLocked(); err != nil {
-		return false, nil, err
-	}
+func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(error, []error)) error {
 	e := s.findLocked(k)
 	if e == nil {
-		return false, nil, ErrGroupNotFound
+		return ErrGroupNotFound
 	}
 	subscribed, err := s.subscriptionFilterLocked(e)
 	if err != nil {
-		return false, nil, err
+		return err
 	}
-	itemErrs = make([]error, len(list))
-	// If the group has pending writes, write tombstones even for offsets that are not visible yet.
-	now := s.c.now()
-	b := s.batchWithCapacityLocked(len(list) * (offsetRecordBytes + len(k.Tenant) + len(k.Group)))
-	changes := len(b.changes)
+	itemErrs := make([]error, len(list))
+	pending := s.hasPendingLocked(e) // if so, offsets that are not visible yet also need tombstones
 	for i, tp := range list {
-		if subscribed(tp.Topic) {
+		n, known := s.topics.index[tp.Topic]
+		_, exists := e.offsets[newOffsetKey(n, tp.Partition)]
+		switch {
+		case subscribed(tp.Topic):
 			itemErrs[i] = ErrSubscribedToTopic
-			continue
-		}
-		n, ok := s.topics.index[tp.Topic]
-		if !ok {
-			continue
-		}
-		at := newOffsetKey(n, tp.Partition)
-		if _, ok := e.offsets[at]; ok || e.pendingChanges > 0 {
-			s.queueChangeLocked(b, now, offsetChange{e: e, key: at, deleted: true})
+		case known && exists || pending && tp.Partition >= 0:
+			s.queueOffsetLocked(e, tp.Topic, tp.Partition, nil)
 		}
 	}
-	if len(b.changes) == changes {
-		s.discardEmptyLocked(b)
-		return false, itemErrs, nil
-	}
-	b.waiters = append(b.waiters, batchWaiter{doneItems: done, itemErrs: itemErrs})
-	return true, itemErrs, nil
-}
-
-// discardEmptyLocked removes b from the end of the write queue if it has no records.
-func (s *shard) discardEmptyLocked(b *batch) {
-	if n := len(s.queue); n > 0 && s.queue[n-1] == b && b.builder.Count() == 0 {
-		s.queue = s.queue[:n-1]
-	}
+	s.tx.Reply(func(err error) { done(clientError(err), itemErrs) })
+	return nil
 }

@@ -4,21 +4,19 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // The offset is neither acknowledged nor readable before its record is committed.
 func TestOffsetCommitWaitsForHighWatermark(t *testing.T) {
 	h := newHarness(t)
 	log := h.log(testKey)
-	log.manual = true
+	log.Pause()
 	done := h.commit(testKey, "", -1, 5)
 	wantNoResult(t, done)
 	if got := h.offsetOf(testKey, 0); got != -1 {
 		t.Errorf("read %d before it was committed", got)
 	}
-	log.commit()
+	log.Commit()
 	if o := receive(t, done); o.err != nil || len(o.itemErrs) != 1 || o.itemErrs[0] != nil {
 		t.Errorf("result: %+v", o)
 	}
@@ -151,21 +149,7 @@ func TestAllOffsetsAreSorted(t *testing.T) {
 
 // BenchmarkCommit measures a commit of ten offsets, without log I/O.
 func BenchmarkCommit(b *testing.B) {
-	shards := map[int32]*discardShard{}
-	h := &harness{leader: self}
-	h.t = &testing.T{}
-	h.img = h.buildImage(1, topicA, topicB)
-	c, err := New(Options{Image: h.currentImage, Shard: func(p int32) (Shard, error) {
-		if shards[p] == nil {
-			shards[p] = &discardShard{}
-		}
-		return shards[p], nil
-	}})
-	if err != nil {
-		b.Fatal(err)
-	}
-	s := c.shardFor(testKey)
-	s.log, s.state, s.groups = &discardShard{}, shardReady, map[string]*groupEntry{}
+	c := newHarness(b).c
 	r := &CommitRequest{Key: testKey, Generation: -1, RetentionMs: -1}
 	for p := range int32(10) {
 		r.Offsets = append(r.Offsets, OffsetCommit{Topic: topicA, Partition: p, Offset: 1, LeaderEpoch: -1})
@@ -180,16 +164,3 @@ func BenchmarkCommit(b *testing.B) {
 		c.Commit(r, done)
 	}
 }
-
-// discardShard is a Shard that commits every append immediately and stores nothing.
-type discardShard struct {
-	memShard
-	next ids.Offset
-}
-
-func (d *discardShard) Append([]byte) (base, next ids.Offset, err error) {
-	d.next += 10
-	return d.next - 10, d.next, nil
-}
-
-func (d *discardShard) Wait(_ ids.Offset, notify func(error)) { notify(nil) }

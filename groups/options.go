@@ -2,7 +2,6 @@ package groups
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"time"
 
@@ -12,31 +11,13 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
 )
-
-// Shard is a locally led partition of the internal groups topic. Its methods may be called from any goroutine, but
-// calls to Append do not overlap.
-type Shard interface {
-	// Append writes a batch, which it may modify, and returns its base offset and the offset after its last record.
-	// The batch is committed when the high watermark reaches next. On error nothing was written, and the log remains
-	// usable only if the error kind is Overloaded or RecordListTooLarge.
-	Append(batch []byte) (base, next ids.Offset, err error)
-	// Commit starts a sync if the sync mode requires one to commit. If now is set, the sync runs on the calling
-	// goroutine.
-	Commit(now bool)
-	// Wait calls notify once: with nil when the high watermark reaches until, or with an error if it cannot. notify
-	// may run on any goroutine, even before Wait returns, and must not block.
-	Wait(until ids.Offset, notify func(error))
-	// Scan calls yield, in order, for every batch that is in the log at the time of the call. The batch is valid only
-	// until yield returns. Scan stops at the first error.
-	Scan(ctx context.Context, yield func(batch []byte) error) error
-}
 
 // Options configures a Coordinator. Zero numeric fields take their defaults.
 type Options struct {
-	// Shard returns partition p of the groups topic. It fails with NotLeader or NoLeader if this node is not the
-	// leader. Other errors are retried.
-	Shard func(p int32) (Shard, error)
+	// Term returns this node's leadership of a shard of the groups topic. See projection.Options.Term.
+	Term func(ids.ShardID) (*replica.Term, error)
 	// Image returns this node's latest metadata. It never returns nil.
 	Image func() *cluster.Image
 	// HighWatermark returns the high watermark of a shard that is open on this node. If it is nil, lag is not
@@ -95,8 +76,8 @@ func (o Options) withDefaults() Options {
 
 func (o Options) validate() error {
 	switch {
-	case o.Shard == nil:
-		return errors.New("groups: Options.Shard is required")
+	case o.Term == nil:
+		return errors.New("groups: Options.Term is required")
 	case o.Image == nil:
 		return errors.New("groups: Options.Image is required")
 	case o.MinSessionTimeout < 0 || o.MaxSessionTimeout < o.MinSessionTimeout:

@@ -43,7 +43,7 @@ const (
 
 var (
 	// errUnknownRecord is returned for a record version or kind that this release does not support.
-	errUnknownRecord = errors.New("groups: record of an unknown version or kind")
+	errUnknownRecord = errors.New("groups: record of an unknown version or kind; run the release that wrote it")
 	// errBadRecord is returned for a malformed record of a supported version.
 	errBadRecord = errors.New("groups: malformed record")
 )

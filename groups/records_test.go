@@ -8,6 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica/projection"
 )
 
 func testGroupRecord() *groupRecord {
@@ -225,10 +226,10 @@ func FuzzReplayRecord(f *testing.F) {
 	f.Add(key, []byte(nil))
 	f.Add(appendGroupKey(nil, testKey), appendGroupValue(nil, testGroupRecord()))
 	f.Fuzz(func(t *testing.T, k, v []byte) {
-		r := newReplayer()
-		_ = r.applyRecord(key, value)
-		_ = r.applyRecord(k, v)
-		_ = r.finish()
+		r := newReplayShard()
+		_ = r.Apply(nil, &projection.Record{Key: key, Value: value})
+		_ = r.Apply(nil, &projection.Record{Key: k, Value: v})
+		_ = r.restoreGroups(scriptStart)
 		total, counted := 0, 0
 		for _, l := range r.groups {
 			total += len(l.offsets)

@@ -3,15 +3,19 @@ package groups
 import (
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
 // testRecord is a record's key and value. A nil value is a tombstone.
@@ -46,10 +50,9 @@ func TestReplay(t *testing.T) {
 		records []testRecord
 		groups  map[Key]int32            // generation, -1 without a record
 		offsets map[Key]map[string]int64 // keyed by "<third byte of topic ID>/<partition>"
-		unknown int
-		err     errcode.Kind
+		err     error
 	}{
-		{"nothing", nil, map[Key]int32{}, map[Key]map[string]int64{}, 0, errcode.OK},
+		{"nothing", nil, map[Key]int32{}, map[Key]map[string]int64{}, nil},
 		{
 			"latest_record_wins",
 			[]testRecord{
@@ -58,7 +61,7 @@ func TestReplay(t *testing.T) {
 			},
 			map[Key]int32{testKey: 7, other: -1},
 			map[Key]map[string]int64{testKey: {"3/0": 3}, other: {"4/1": 2}},
-			0, errcode.OK,
+			nil,
 		},
 		{
 			"tombstones",
@@ -68,54 +71,36 @@ func TestReplay(t *testing.T) {
 			},
 			map[Key]int32{other: -1},
 			map[Key]map[string]int64{other: {"3/0": 1}},
-			0, errcode.OK,
+			nil,
 		},
-		{
-			"unknown_versions",
-			[]testRecord{
-				{[]byte{9, 1}, []byte("x")},
-				{[]byte{1, 7}, nil},
-				{appendGroupKey(nil, other), []byte{2, 2}},
-				group,
-				{appendOffsetKey(nil, other, topicA, 0), []byte{3}},
-			},
-			map[Key]int32{testKey: 7},
-			map[Key]map[string]int64{},
-			4, errcode.OK,
-		},
-		{"malformed_key", []testRecord{{[]byte{1, 1}, nil}}, nil, nil, 0, errcode.CorruptBatch},
+		{"unknown_key_version", []testRecord{{[]byte{9, 1}, []byte("x")}}, nil, nil, errUnknownRecord},
+		{"unknown_kind", []testRecord{{[]byte{1, 7}, nil}}, nil, nil, errUnknownRecord},
+		{"unknown_group_version", []testRecord{{group.key, []byte{2, 2}}}, nil, nil, errUnknownRecord},
+		{"unknown_offset_version", []testRecord{{appendOffsetKey(nil, other, topicA, 0), []byte{3}}}, nil, nil, errUnknownRecord},
+		{"malformed_key", []testRecord{{[]byte{1, 1}, nil}}, nil, nil, errBadRecord},
 		{
 			"malformed_offset",
 			[]testRecord{{appendOffsetKey(nil, testKey, topicA, 0), []byte{1}}},
-			nil, nil, 0,
-			errcode.CorruptBatch,
+			nil, nil, errBadRecord,
 		},
-		{"malformed_group", []testRecord{{appendGroupKey(nil, testKey), []byte{1}}}, nil, nil, 0, errcode.CorruptBatch},
+		{"malformed_group", []testRecord{{appendGroupKey(nil, testKey), []byte{1}}}, nil, nil, errBadRecord},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newReplayer()
-			var err error
+			log := logOf(t)
 			if len(tt.records) > 0 {
-				err = r.applyBatch(buildBatch(t, recordbatch.CodecNone, tt.records...))
+				log.Append(t, buildBatch(t, recordbatch.CodecNone, tt.records...))
 			}
-			if err == nil {
-				err = r.finish()
-			}
-			if errcode.Of(err) != tt.err {
-				t.Fatalf("got %v, want kind %v", err, tt.err)
-			}
+			r, err := replay(t, log)
+			wantErr(t, err, tt.err)
 			if err != nil {
 				return
 			}
 			groups, offsets := map[Key]int32{}, map[Key]map[string]int64{}
 			for _, l := range r.groups {
-				if l.record == nil && len(l.offsets) == 0 {
-					continue
-				}
 				groups[l.key] = -1
-				if l.record != nil {
-					groups[l.key] = l.record.Generation
+				if l.hasRecord {
+					groups[l.key] = l.g.generation
 				}
 				for at, o := range l.offsets {
 					if offsets[l.key] == nil {
@@ -130,21 +115,18 @@ func TestReplay(t *testing.T) {
 			if diff := cmp.Diff(tt.offsets, offsets); diff != "" {
 				t.Errorf("offsets: %s", diff)
 			}
-			if r.unknown != tt.unknown {
-				t.Errorf("%d unknown records, want %d", r.unknown, tt.unknown)
-			}
 		})
 	}
 }
 
 // The coordinator does not write compressed batches, but the format allows them.
 func TestReplayOfCompressedBatches(t *testing.T) {
-	r := newReplayer()
+	log := logOf(t)
 	for i, codec := range []recordbatch.Codec{recordbatch.CodecZstd, recordbatch.CodecNone, recordbatch.CodecLZ4} {
-		if err := r.applyBatch(buildBatch(t, codec, offsetRecord(testKey, topicA, int32(i), int64(i)))); err != nil {
-			t.Fatal(err)
-		}
+		log.Append(t, buildBatch(t, codec, offsetRecord(testKey, topicA, int32(i), int64(i))))
 	}
+	r, err := replay(t, log)
+	wantErr(t, err, nil)
 	if n := len(r.groups[string(appendGroupID(nil, testKey))].offsets); n != 3 {
 		t.Errorf("%d offsets, want 3", n)
 	}
@@ -179,16 +161,10 @@ func BenchmarkReplay(b *testing.B) {
 		groups int
 	}{{"one_group", 1}, {"groups_1000", 1000}, {"groups_100000", 100_000}} {
 		b.Run(bb.name, func(b *testing.B) {
-			batches := replayBatches(b, n, bb.groups)
+			log := logOf(b, replayBatches(b, n, bb.groups)...)
 			b.ReportAllocs()
 			for b.Loop() {
-				r := newReplayer()
-				for _, batch := range batches {
-					if err := r.applyBatch(batch); err != nil {
-						b.Fatal(err)
-					}
-				}
-				if err := r.finish(); err != nil {
+				if _, err := replay(b, log); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -228,8 +204,9 @@ func TestOnlyHeartbeatsSucceedWhileLoading(t *testing.T) {
 	h := newHarness(t)
 	h.mustCommit(testKey, 1)
 	log := h.log(testKey)
-	log.scanGate = make(chan struct{})
-	h.setImage(h.buildImage(2, topicA, topicB))
+	log.Pause()
+	h.commit(testKey, "", -1, 1) // the next load waits for this record to be committed
+	h.newTerm()
 	_, _, err := h.c.Offset(testKey, topicA, 0)
 	wantErr(t, err, ErrLoading)
 	wantErr(t, h.c.Heartbeat(testKey, "m", "", 1), nil)
@@ -238,7 +215,7 @@ func TestOnlyHeartbeatsSucceedWhileLoading(t *testing.T) {
 	wantErr(t, receive(t, h.join(testKey, "")).Err, ErrLoading)
 	_, err = h.c.Describe(testKey)
 	wantErr(t, err, ErrLoading)
-	close(log.scanGate)
+	log.Resume()
 	h.waitLoaded()
 	if got := h.offsetOf(testKey, 0); got != 1 {
 		t.Errorf("offset %d, want 1", got)
@@ -252,19 +229,76 @@ func TestFailedLoadIsRetried(t *testing.T) {
 		h.mu.Lock()
 		h.openErr = errDisk
 		h.mu.Unlock()
-		h.setImage(h.buildImage(2, topicA, topicB))
+		h.newTerm()
 		synctest.Wait()
 		_, _, err := h.c.Offset(testKey, topicA, 0)
 		wantErr(t, err, ErrNotAvailable)
-		wantErr(t, h.c.List("t", 0, func(Listing) bool { return true }), ErrNotAvailable)
+		wantErr(t, h.c.List("t", 0, func(Listing) bool { return true }), nil)
 		h.mu.Lock()
 		h.openErr = nil
 		h.mu.Unlock()
-		time.Sleep(minLoadBackoff)
+		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := h.offsetOf(testKey, 0); got != 1 {
 			t.Errorf("offset %d, want 1", got)
 		}
 		wantErr(t, h.c.Close(t.Context()), nil)
 	})
+}
+
+// Skipping the record would serve the older offset as if it were current.
+func TestUnknownRecordMakesTheShardUnavailable(t *testing.T) {
+	h := newHarness(t)
+	h.mustCommit(testKey, 1)
+	newer := testRecord{appendOffsetKey(nil, testKey, topicA, 0), []byte{9}}
+	h.log(testKey).Append(t, buildBatch(t, recordbatch.CodecNone, newer))
+	h.restart()
+	_, _, err := h.c.Offset(testKey, topicA, 0)
+	wantErr(t, err, ErrNotAvailable)
+	if n := h.c.groups.Load(); n != 0 {
+		t.Errorf("%d groups of the failed load are still counted", n)
+	}
+}
+
+func TestLiveOffsetsEqualReplayedOffsets(t *testing.T) {
+	offsets := func(h *harness) []CommittedOffset {
+		synctest.Wait()
+		all, err := h.c.AllOffsets(testKey)
+		if err != nil {
+			h.t.Fatal(err)
+		}
+		return all
+	}
+	for seed := range uint64(30) {
+		t.Run(fmt.Sprint("seed_", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h, rng := newHarness(t), rand.New(rand.NewPCG(seed, 0))
+				log := h.log(testKey)
+				commit := func() { h.commit(testKey, "", -1, slices.Repeat([]int64{rng.Int64()}, 1+rng.IntN(4))...) }
+				steps := []func(){
+					commit, commit, commit, log.Pause, log.Commit,
+					func() { h.c.Delete(testKey, func(error) {}) },
+					func() {
+						list := []TopicPartition{{Topic: topicA, Partition: rng.Int32N(4)}}
+						h.c.DeleteOffsets(testKey, list, func(error, []error) {})
+					},
+					func() {
+						log.FailAppends(errcode.New(errcode.Overloaded, "test: full"))
+						commit()
+						log.FailAppends(nil)
+					},
+				}
+				for range 40 {
+					steps[rng.IntN(len(steps))]()
+					synctest.Wait()
+				}
+				log.Resume()
+				projectiontest.CheckReplay(t, log, offsets(h), func(l *projectiontest.Log) []CommittedOffset {
+					h.shards[shardOf(testKey)] = l
+					h.restart()
+					return offsets(h)
+				}, cmpopts.EquateEmpty())
+			})
+		})
+	}
 }

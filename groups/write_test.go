@@ -6,30 +6,24 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/replica/projection"
 )
 
-// All commits that arrive while a batch is in flight share the next batch.
+// All commits that arrive while the pipeline is full share the next batch.
 func TestConcurrentCommitsAreBatched(t *testing.T) {
 	h := newHarness(t)
 	log := h.log(testKey)
-	log.manual = true
+	log.Pause()
 	var done []<-chan itemResults
 	for i := range 100 {
 		done = append(done, h.commit(testKey, "", -1, int64(i)))
 	}
-	for i := range 2 {
-		testutil.Eventually(t, "a batch is in flight", func() bool { return log.waiterCount() == 1 })
-		log.commit()
-		if i == 0 {
-			receive(t, done[0])
-		}
+	log.Resume()
+	for _, d := range done {
+		wantErr(t, receive(t, d).err, nil)
 	}
-	for _, d := range done[1:] {
-		receive(t, d)
-	}
-	if log.appends != 2 {
-		t.Errorf("%d appends, want 2", log.appends)
+	if got, want := log.Batches(), projection.MaxInFlight+1; got != want {
+		t.Errorf("%d batches, want %d", got, want)
 	}
 	if got := h.offsetOf(testKey, 0); got != 99 {
 		t.Errorf("offset = %d, want 99 from the last commit", got)
@@ -41,39 +35,27 @@ func TestWriteFailureHandling(t *testing.T) {
 	tests := []struct {
 		name      string
 		appendErr error
-		waitErr   error
 		want      error
-		scans     int
+		loads     int
 	}{
-		{"disk_full", errcode.New(errcode.Overloaded, "test: full"), nil, ErrNotAvailable, 1},
-		{"too_large", errcode.New(errcode.RecordListTooLarge, "test: large"), nil, ErrTooLarge, 1},
-		{"stopped", errDisk, nil, ErrNotAvailable, 2},
-		{"resigned", nil, &errcode.NotLeaderError{Leader: 2}, ErrNotCoordinator, 2},
-		{"sync_failed", nil, errDisk, ErrNotAvailable, 2},
+		{"disk_full", errcode.New(errcode.Overloaded, "test: full"), ErrNotAvailable, 1},
+		{"too_large", errcode.New(errcode.RecordListTooLarge, "test: large"), ErrTooLarge, 1},
+		{"stopped", errDisk, ErrNotAvailable, 2},
+		{"resigned", &errcode.NotLeaderError{Leader: 2}, ErrNotCoordinator, 2},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			h := newHarness(t)
 			h.mustCommit(testKey, 1)
 			log := h.log(testKey)
-			log.appendErr, log.manual = tt.appendErr, true
-			done := h.commit(testKey, "", -1, 2)
-			if tt.waitErr != nil {
-				log.notifyWaiters(tt.waitErr)
-			}
-			wantErr(t, receive(t, done).err, tt.want)
-			log.mu.Lock()
-			log.appendErr, log.manual = nil, false
-			log.mu.Unlock()
-			log.commit()
-			testutil.Eventually(t, "the shard was loaded again", func() bool {
-				log.commit()
-				return log.scanCount() == tt.scans
-			})
+			log.FailAppends(tt.appendErr)
+			wantErr(t, receive(t, h.commit(testKey, "", -1, 2)).err, tt.want)
+			log.FailAppends(nil)
 			h.waitLoaded()
-			testutil.Eventually(t, "commits succeed again", func() bool {
-				return receive(t, h.commit(testKey, "", -1, 3)).err == nil
-			})
+			if got := h.loads[shardOf(testKey)]; got != tt.loads {
+				t.Errorf("%d loads, want %d", got, tt.loads)
+			}
+			h.mustCommit(testKey, 3)
 			if got := h.offsetOf(testKey, 0); got != 3 {
 				t.Errorf("offset %d, want 3", got)
 			}
@@ -85,14 +67,12 @@ func TestFailedAssignmentWriteTriggersRebalance(t *testing.T) {
 	h := newHarness(t)
 	log := h.log(testKey)
 	r := receive(t, h.join(testKey, ""))
-	log.appendErr = errcode.New(errcode.Overloaded, "test: full")
+	log.FailAppends(errcode.New(errcode.Overloaded, "test: full"))
 	s := receive(t, h.sync(testKey, r))
 	if errcode.Of(s.Err) == errcode.OK || s.Assignment != nil {
 		t.Fatalf("sync: %+v", s)
 	}
-	log.mu.Lock()
-	log.appendErr = nil
-	log.mu.Unlock()
+	log.FailAppends(nil)
 	wantErr(t, h.c.Heartbeat(testKey, r.MemberID, "", r.Generation), ErrRebalanceInProgress)
 	again := receive(t, h.join(testKey, r.MemberID))
 	wantErr(t, receive(t, h.sync(testKey, again)).Err, nil)
@@ -103,19 +83,29 @@ func TestCommitTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		log := h.log(testKey)
-		log.manual = true
+		log.Pause()
 		first, second := h.commit(testKey, "", -1, 1), h.commit(testKey, "", -1, 2)
-		time.Sleep(5*time.Second + minTimerDelay)
+		time.Sleep(5*time.Second + time.Millisecond)
 		synctest.Wait()
 		wantErr(t, receive(t, first).err, ErrNotAvailable)
 		wantErr(t, receive(t, second).err, ErrNotAvailable)
-		log.commit()
+		log.Commit()
 		synctest.Wait()
-		log.commit()
+		log.Commit()
 		synctest.Wait()
 		if got := h.offsetOf(testKey, 0); got != 2 {
 			t.Errorf("offset %d, want 2", got)
 		}
 		wantErr(t, h.c.Close(t.Context()), nil)
 	})
+}
+
+func TestFailedSyncMakesTheShardUnavailable(t *testing.T) {
+	h := newHarness(t)
+	h.log(testKey).Pause()
+	done := h.commit(testKey, "", -1, 1)
+	h.log(testKey).Replica.OnDurable(0, errDisk)
+	wantErr(t, receive(t, done).err, ErrNotAvailable)
+	h.waitLoaded()
+	wantErr(t, h.c.Confirm(testKey), ErrNotAvailable)
 }

@@ -74,6 +74,7 @@ type groupMembers interface {
 // groupOffsets is the committed offsets part of Groups. The caller resolves topics and checks permissions.
 type groupOffsets interface {
 	Commit(r *groups.CommitRequest, done func(err error, itemErrs []error))
+	Confirm(k groups.Key) error
 	Offset(k groups.Key, topic ids.TopicID, partition int32) (groups.CommittedOffset, bool, error)
 	AllOffsets(k groups.Key) ([]groups.CommittedOffset, error)
 	DeleteOffsets(k groups.Key, list []groups.TopicPartition, done func(err error, itemErrs []error))

@@ -175,6 +175,11 @@ func (g *fakeGroups) Commit(r *groups.CommitRequest, done func(error, []error)) 
 	})
 }
 
+func (g *fakeGroups) Confirm(k groups.Key) error {
+	_, _, err := g.Offset(k, ids.TopicID{}, 0)
+	return err
+}
+
 func (g *fakeGroups) Offset(k groups.Key, topic ids.TopicID, partition int32) (groups.CommittedOffset, bool, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -1,61 +1,25 @@
 package kafkaproto
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
 )
 
-// groupLog is an in-memory shard of the groups topic that commits every append immediately.
-type groupLog struct {
-	mu      sync.Mutex
-	next    ids.Offset
-	batches [][]byte
-}
-
-func (l *groupLog) Append(batch []byte) (base, next ids.Offset, err error) {
-	h, err := recordbatch.ParseHeader(batch)
-	if err != nil {
-		return 0, 0, err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	base = l.next
-	l.next += ids.Offset(h.LastOffsetDelta) + 1
-	l.batches = append(l.batches, bytes.Clone(batch))
-	return base, l.next, nil
-}
-
-func (l *groupLog) Commit(bool) {}
-
-func (l *groupLog) Wait(_ ids.Offset, notify func(error)) { notify(nil) }
-
-func (l *groupLog) Scan(_ context.Context, yield func([]byte) error) error {
-	l.mu.Lock()
-	all := l.batches
-	l.mu.Unlock()
-	for _, b := range all {
-		if err := yield(b); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // groupLogs holds all shards of the groups topic.
-type groupLogs [cluster.GroupsPartitions]groupLog
+type groupLogs [cluster.GroupsPartitions]*projectiontest.Log
 
 // newCoordinatorHarness starts a server with topic "t" and a real coordinator backed by logs. Its clients belong to
 // tenant.
@@ -68,7 +32,7 @@ func newCoordinatorHarness(t *testing.T, logs *groupLogs, tenant string) (*harne
 	metadata := newFakeBackend() // the coordinator is created before the server, so it gets its own copy
 	prepare(metadata)
 	c, err := groups.New(groups.Options{
-		Shard: func(p int32) (groups.Shard, error) { return &logs[p], nil },
+		Term:  func(id ids.ShardID) (*replica.Term, error) { return logs[id.Partition].Term() },
 		Image: metadata.Image, InitialRebalanceDelay: -1,
 	})
 	if err != nil {
@@ -176,6 +140,9 @@ func (m *member) describeGroup(version int16) kmsg.DescribeGroupsResponseGroup {
 // A two-member group joins, rebalances, commits, fails over, leaves and is deleted, using the real coordinator.
 func TestGroupEndToEnd(t *testing.T) {
 	logs := &groupLogs{}
+	for i := range logs {
+		logs[i] = projectiontest.NewLog()
+	}
 	h, first := newCoordinatorHarness(t, logs, testTenant)
 	a, b := &member{client: h.dial(), group: "g"}, &member{client: h.dial(), group: "g"}
 

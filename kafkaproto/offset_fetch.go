@@ -76,6 +76,9 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = want.group
 	key, err := f.c.authorizeGroup(want.group, broker.GroupConsume)
+	if err == nil {
+		err = f.c.srv.opts.Groups.Confirm(key) // a deposed coordinator must not return stale offsets
+	}
 	switch {
 	case err != nil:
 	case want.all:
@@ -99,10 +102,6 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 func (f *offsetFetcher) fetchPartitions(
 	key groups.Key, topics []kmsg.OffsetFetchRequestGroupTopic,
 ) ([]kmsg.OffsetFetchResponseGroupTopic, error) {
-	// Probe the coordinator first, so that a request without any existing topic still gets NOT_COORDINATOR.
-	if _, _, err := f.c.srv.opts.Groups.Offset(key, ids.TopicID{}, 0); err != nil {
-		return nil, err
-	}
 	out := make([]kmsg.OffsetFetchResponseGroupTopic, 0, len(topics))
 	seen := map[partitionKey]struct{}{}
 	for i := range topics {

@@ -8,7 +8,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
@@ -16,26 +15,7 @@ import (
 	"github.com/felixlog/felix/kafkaproto"
 )
 
-var (
-	_ groups.Shard      = groupShard{}
-	_ kafkaproto.Groups = (*groups.Coordinator)(nil)
-)
-
-// groupShard adapts a shard of the internal groups topic to groups.Shard.
-type groupShard struct{ *broker.Shard }
-
-// Append implements groups.Shard.
-func (s groupShard) Append(batch []byte) (base, next ids.Offset, err error) {
-	return s.AppendInternal(batch)
-}
-
-// Wait implements groups.Shard.
-func (s groupShard) Wait(until ids.Offset, notify func(error)) {
-	waiting, err := s.Shard.Wait(&broker.Waiter{Until: until, Notify: notify})
-	if !waiting {
-		notify(err)
-	}
-}
+var _ kafkaproto.Groups = (*groups.Coordinator)(nil)
 
 // ensureGroupsTopic creates the internal topic for consumer group state if it does not exist.
 func (n *Node) ensureGroupsTopic(ctx context.Context) error {
@@ -57,7 +37,7 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	g := &n.config.Groups
 	c, err := groups.New(groups.Options{
 		Memory: n.memory,
-		Shard:  n.groupShard, Image: n.broker.Image, HighWatermark: n.highWatermark,
+		Term:   n.broker.Term, Image: n.broker.Image, HighWatermark: n.highWatermark,
 		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
 		InitialRebalanceDelay: cmp.Or(g.InitialRebalanceDelay, -1),
@@ -91,19 +71,6 @@ func (n *Node) closeGroups(ctx context.Context) {
 	if err := n.groups.Close(ctx); err != nil {
 		n.logger.Warn("cannot close group coordinator", zap.Error(err))
 	}
-}
-
-// groupShard opens partition p of the internal groups topic.
-func (n *Node) groupShard(p int32) (groups.Shard, error) {
-	t := n.broker.Image().TopicByID(cluster.GroupsTopicID)
-	if t == nil {
-		return nil, broker.ErrUnknownShard
-	}
-	s, err := n.broker.Shard(t, p)
-	if err != nil {
-		return nil, err
-	}
-	return groupShard{s}, nil
 }
 
 // highWatermark returns a shard's high watermark, or false if the shard is not open on this node.

@@ -27,19 +27,6 @@ func (m fixedMetadata) Propose(context.Context, cluster.Command) (cluster.Result
 	panic("not implemented")
 }
 
-// groupShardAdapter adapts a broker shard to groups.Shard.
-type groupShardAdapter struct{ *broker.Shard }
-
-func (s groupShardAdapter) Append(b []byte) (base, next ids.Offset, err error) {
-	return s.AppendInternal(b)
-}
-
-func (s groupShardAdapter) Wait(until ids.Offset, notify func(error)) {
-	if waits, err := s.Shard.Wait(&broker.Waiter{Until: until, Notify: notify}); !waits {
-		notify(err)
-	}
-}
-
 var crashTopicID = ids.TopicID{1}
 
 // startCoordinator starts a broker on disk and a group coordinator on top of it.
@@ -86,10 +73,7 @@ func startCoordinator(t *testing.T, disk *vfs.Mem) *groups.Coordinator {
 	}
 	c, err := groups.New(groups.Options{
 		Image: func() *cluster.Image { return img }, InitialRebalanceDelay: -1,
-		Shard: func(p int32) (groups.Shard, error) {
-			s, err := node.Shard(img.TopicByID(cluster.GroupsTopicID), p)
-			return groupShardAdapter{s}, err
-		},
+		Term: node.Term,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -94,9 +94,11 @@ func (r *Runtime[M]) Drain(last func(m M, tx *Tx)) {
 	r.flushAndUnlock(s)
 }
 
-// Close drains the runtime, waits for pending writes until ctx is done, stops the machine and waits for the runtime's
-// goroutines. It must not be called from a reply or deferred function.
+// Close drains the runtime, waits for pending writes until ctx is done or they time out, stops the machine and waits
+// for the runtime's goroutines. It must not be called from a reply or deferred function.
 func (r *Runtime[M]) Close(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, r.opts.CommitTimeout)
+	defer cancel()
 	r.Drain(nil)
 	r.mu.Lock()
 	for r.session != nil && ctx.Err() == nil {
