@@ -75,41 +75,10 @@ func (b *Broker) CreateTopics(ctx context.Context, caller *Caller, topics []NewT
 			out.deny(i, t.Namespace, t.Stream)
 			continue
 		}
-		if err := b.checkNewTopicDuplicates(caller, t); err != nil {
-			out.results[i].Err = err
-			continue
-		}
 		out.include(i)
 		cmd.Topics = append(cmd.Topics, b.newTopic(caller, t))
 	}
 	return out.propose(ctx, b, caller, cmd)
-}
-
-// checkNewTopicDuplicates rejects a new topic whose cleanup.policy lists a value twice. It skips topics that already
-// exist or have an invalid name, because the controller's errors for those take precedence.
-func (b *Broker) checkNewTopicDuplicates(caller *Caller, t *NewTopic) error {
-	if b.Image().Topic(caller.Tenant, t.Namespace, t.Stream) != nil ||
-		cluster.ValidateStreamName(t.Namespace, t.Stream) != nil {
-		return nil //nolint:nilerr // the controller reports these errors
-	}
-	return cluster.CheckDuplicates("cleanup.policy", t.Configs["cleanup.policy"])
-}
-
-// checkConfigDuplicates rejects changes that set a list-valued config with a repeated item. It skips unknown topics,
-// which the controller reports.
-func (b *Broker) checkConfigDuplicates(ref cluster.TopicRef, changes []cluster.ConfigChange) error {
-	if b.Image().Topic(ref.Tenant, ref.Namespace, ref.Name) == nil {
-		return nil
-	}
-	for _, ch := range changes {
-		if ch.Op != cluster.ConfigSet {
-			continue // other operations cannot introduce duplicates
-		}
-		if err := cluster.CheckDuplicates(ch.Name, ch.Value); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (b *Broker) newTopic(caller *Caller, t *NewTopic) cluster.NewTopic {
@@ -185,13 +154,9 @@ func (b *Broker) AlterTopicConfigs(
 		if !ok {
 			continue
 		}
-		if err := b.checkConfigDuplicates(ref, topics[i].Changes); err != nil {
-			out.rejectLast(i, err)
-		} else {
-			cmd.Topics = append(cmd.Topics, cluster.TopicConfigChange{
-				Topic: ref, Replace: topics[i].Replace, Changes: withoutUnknownDeletes(topics[i].Changes),
-			})
-		}
+		cmd.Topics = append(cmd.Topics, cluster.TopicConfigChange{
+			Topic: ref, Replace: topics[i].Replace, Changes: withoutUnknownDeletes(topics[i].Changes),
+		})
 	}
 	return out.propose(ctx, b, caller, cmd)
 }
@@ -245,12 +210,6 @@ func newTopicResults(n int) *topicResults { return &topicResults{results: make([
 
 // include marks request item i as part of the command for the controller.
 func (o *topicResults) include(i int) { o.proposed = append(o.proposed, i) }
-
-// rejectLast fails item i, the most recently included one, and removes it from the proposal.
-func (o *topicResults) rejectLast(i int, err error) {
-	o.proposed = o.proposed[:len(o.proposed)-1]
-	o.results[i].Err = err
-}
 
 // deny fails request item i with an authorization error.
 func (o *topicResults) deny(i int, namespace, stream string) {

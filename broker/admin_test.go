@@ -223,34 +223,19 @@ func TestCreatePartitionsAndAlterConfigs(t *testing.T) {
 }
 
 // The check applies to both create and alter. Invalid-name and existence errors take precedence.
-func TestDuplicateConfigListItemsAreRejected(t *testing.T) {
+func TestRedundantConfigChangesAreAccepted(t *testing.T) {
 	f := newAdminFixture(t, nil)
-	twice := map[string]string{"cleanup.policy": "compact, compact"}
-	topic := func(stream string, configs map[string]string) NewTopic {
-		return NewTopic{Namespace: "default", Stream: stream, Partitions: 1, ReplicationFactor: 1, Configs: configs}
+	if err := f.b.CreateTopic(t.Context(), f.admin, "default", "t"); err != nil {
+		t.Fatal(err)
 	}
-	create := func(dry bool) []TopicResult {
-		return f.b.CreateTopics(t.Context(), f.admin, []NewTopic{
-			topic("new", twice), topic("t", nil), topic("not a name", twice),
-		}, dry)
-	}
-	wantKinds(t, "validate", create(true), errcode.InvalidConfig, errcode.OK, errcode.InvalidTopic)
-	wantKinds(t, "create", create(false), errcode.InvalidConfig, errcode.OK, errcode.InvalidTopic)
-	wantKinds(t, "create again", f.b.CreateTopics(t.Context(), f.admin, []NewTopic{topic("t", twice)}, false),
-		errcode.TopicExists)
-	changes := []cluster.ConfigChange{
-		{Name: "retention.ms", Value: "5"}, {Name: "cleanup.policy", Value: "delete,compact,delete"},
-	}
-	name := func(stream string) TopicName { return TopicName{Namespace: "default", Stream: stream} }
-	for _, dry := range []bool{true, false} {
-		wantKinds(t, "change", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{
-			{Topic: name("t"), Changes: changes},
-			{Topic: name("t"), Changes: changes[:1]},
-			{Topic: name("none"), Changes: changes},
-		}, dry), errcode.InvalidConfig, errcode.OK, errcode.UnknownShard)
-	}
-	if o := f.b.Image().Topic("default", "default", "t").Overrides; len(o) != 1 ||
-		f.b.Image().Topic("default", "default", "new") != nil {
+	wantKinds(t, "change", f.b.AlterTopicConfigs(t.Context(), f.admin, []ConfigChanges{{
+		Topic: TopicName{Namespace: "default", Stream: "t"},
+		Changes: []cluster.ConfigChange{
+			{Name: "message.format.version", Op: cluster.ConfigDelete},
+			{Name: "cleanup.policy", Value: "delete,compact,delete"},
+		},
+	}}, false), errcode.OK)
+	if o := f.b.Image().Topic("default", "default", "t").Overrides; len(o) != 1 || o["cleanup.policy"] != "delete,compact" {
 		t.Errorf("configured: %v", o)
 	}
 }

@@ -25,8 +25,6 @@ type AppendInput struct {
 	// HasCRC is set if CRC holds the checksum of Records, computed as a single batch while it was being received.
 	HasCRC bool
 	CRC    uint32
-	// RequireAll is set for acks=all, which requires at least min.insync.replicas replicas.
-	RequireAll bool
 	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
 	// the background.
 	DeferCommit bool
@@ -92,9 +90,6 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	cfg := topic.Config
-	if in.RequireAll && int(cfg.MinInSyncReplicas) > len(topic.Partitions[s.id.Partition].Replicas) {
-		return AppendResult{}, ErrNotEnoughReplicas
-	}
 	now := s.b.opts.Now().UnixMilli()
 	batch, err := recordbatch.SplitProduce(in.Records)
 	if err != nil {
@@ -118,7 +113,13 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	if err != nil {
 		return AppendResult{}, err
 	}
-	res, err := s.appendScheduled(log.AppendInput{Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h})
+	res, err := s.appendScheduled(log.AppendInput{
+		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h,
+		RequireFirstSequence: s.failedFirst.contains(h.ProducerID),
+	})
+	if h.BaseSequence == 0 && h.HasProducer() {
+		s.failedFirst.set(h.ProducerID, err != nil)
+	}
 	if owner != in.Owner {
 		owner.Release()
 	}
@@ -188,7 +189,7 @@ func (s *Shard) validate(batch []byte, options recordbatch.ValidateOptions) (res
 	}
 	// Time lookups, compaction and native reads could not decompress a batch above the limit.
 	hint := recordbatch.DecodedSizeHint(h.Codec(), batch[recordbatch.HeaderSize:])
-	options.Decompress = options.RequireKeys || hint > int64(options.MaxDecodedBytes)
+	options.Decompress = options.RequireKeys || options.NeedsRecordTimestamps(&h) || hint > int64(options.MaxDecodedBytes)
 	if !options.Decompress {
 		return recordbatch.Validate(batch, options)
 	}
@@ -211,7 +212,7 @@ func (s *Shard) validateOptions(cfg *cluster.TopicConfig, in AppendInput, now in
 		Now:                now,
 		TimestampBeforeMax: cfg.TimestampBeforeMaxMs,
 		TimestampAfterMax:  cfg.TimestampAfterMaxMs,
-		// Only compacted topics need the records decompressed, to check that each has a key.
+		// Compacted topics need the records decompressed, to check that each has a key.
 		RequireKeys: cfg.CleanupCompact,
 	}
 }

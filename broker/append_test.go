@@ -85,18 +85,16 @@ func TestTopicSettingsAreHonoured(t *testing.T) {
 		want      errcode.Kind
 	}{
 		{
-			"too large", map[string]string{"max.message.bytes": "100"},
-			AppendInput{Records: f.batch(t, recordbatch.CodecNone, string(make([]byte, 200)))}, errcode.BatchTooLarge,
+			"too large",
+			map[string]string{"max.message.bytes": "100"},
+			AppendInput{Records: f.batch(t, recordbatch.CodecNone, string(make([]byte, 200)))},
+			errcode.BatchTooLarge,
 		},
 		{"too new", nil, AppendInput{Records: func() []byte {
 			late := *f
 			late.now = f.now.Add(2 * time.Hour)
 			return late.batch(t, recordbatch.CodecNone, "x")
 		}()}, errcode.InvalidTimestamp},
-		{
-			"min isr", map[string]string{"min.insync.replicas": "2"},
-			AppendInput{Records: f.batch(t, recordbatch.CodecNone, "x"), RequireAll: true}, errcode.NotEnoughReplicas,
-		},
 		{"zstd not allowed", nil, AppendInput{Records: f.batch(t, recordbatch.CodecZstd, "x")}, errcode.UnsupportedCodec},
 		{"no key", map[string]string{"cleanup.policy": "compact"}, AppendInput{Records: func() []byte {
 			b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Codec: recordbatch.CodecLZ4})

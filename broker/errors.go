@@ -11,9 +11,6 @@ var (
 	ErrClosed = errcode.New(errcode.NotLeader, "broker: closing")
 	// ErrDraining is returned for a publish that was not written because the broker is closing.
 	ErrDraining = errcode.New(errcode.Draining, "broker: closing, nothing was written")
-	// ErrNotEnoughReplicas is returned for acks=all when fewer than min.insync.replicas replicas are in sync.
-	ErrNotEnoughReplicas = errcode.New(errcode.NotEnoughReplicas,
-		"broker: fewer replicas in sync than min.insync.replicas")
 	// ErrInternal is returned when a client writes to an internal topic.
 	ErrInternal = errcode.New(errcode.InvalidTopic, "broker: the topic is internal to the server")
 	// ErrTransactional is returned for transactional batches, which are not supported yet.

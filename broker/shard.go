@@ -53,6 +53,8 @@ type Shard struct {
 	tenant  *tenantMetrics // nil for an internal topic
 	quota   *quota.Limiter // nil if the tenant is unlimited
 	queue   admission.Queue
+
+	failedFirst failedFirstBatches
 }
 
 // ID returns the shard's topic ID and partition.

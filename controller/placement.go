@@ -27,12 +27,12 @@ func checkPartitionLimits(m *cluster.Image, existing, added int) error {
 // placeTopic validates a new topic's partition count and replication factor and assigns its replicas.
 func (s *state) placeTopic(m *cluster.Image, n *cluster.NewTopic) ([]cluster.Partition, error) {
 	switch {
-	case n.Partitions <= 0:
-		return nil, errcode.Newf(errcode.InvalidPartitions, "number of partitions must be positive, got %d",
-			n.Partitions)
 	case n.ReplicationFactor <= 0:
 		return nil, errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be positive, got %d",
 			n.ReplicationFactor)
+	case n.Partitions <= 0:
+		return nil, errcode.Newf(errcode.InvalidPartitions, "number of partitions must be positive, got %d",
+			n.Partitions)
 	}
 	if err := checkPartitionLimits(m, 0, int(n.Partitions)); err != nil {
 		return nil, err

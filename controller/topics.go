@@ -17,7 +17,7 @@ func (s *state) createTopics(b *cluster.Builder, list []cluster.NewTopic) []clus
 }
 
 // createTopic creates one topic. It validates in the same order as Kafka's controller (name, existence, configs,
-// partitions, replicas), so a request with several problems gets the same error.
+// replicas, partitions), so a request with several problems gets the same error.
 func (s *state) createTopic(b *cluster.Builder, n *cluster.NewTopic) (*cluster.Topic, error) {
 	if err := checkNewName(b.Current(), n); err != nil {
 		return nil, err
@@ -100,8 +100,7 @@ func checkNewInternal(m *cluster.Image, n *cluster.NewTopic) error {
 	return cluster.ValidateStreamName(n.Namespace, n.Name)
 }
 
-// checkOverrides validates topic config overrides and returns them in canonical form. It accepts duplicate list
-// elements because older logs contain them; see cluster.CheckDuplicates.
+// checkOverrides validates topic config overrides and returns them in canonical form.
 func checkOverrides(m map[string]string) (map[string]string, error) {
 	if len(m) > cluster.MaxOverrides {
 		return nil, errcode.Newf(errcode.InvalidConfig, "request has %d configs; the limit is %d",

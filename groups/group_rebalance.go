@@ -1,11 +1,12 @@
 package groups
 
 import (
+	"cmp"
 	"time"
 )
 
-// minRebalanceTimeout is the lower limit on the rebalance timeout, so that members always have time to respond.
-const minRebalanceTimeout = time.Second
+// fallbackRebalanceTimeout applies if no member has a positive rebalance timeout, so that members have time to respond.
+const fallbackRebalanceTimeout = time.Second
 
 // rebalance reacts to a membership change. It starts a join phase, or checks whether the current one can complete.
 func (g *group) rebalance(now time.Time, fx *effects) {
@@ -75,7 +76,8 @@ func (g *group) completeJoin(now time.Time, fx *effects) {
 		return
 	}
 	if !g.electLeader() {
-		g.joinDeadline = now.Add(g.rebalanceTimeout())
+		// Only absent static members remain. A tiny timeout must not turn the wait for them into a busy loop.
+		g.joinDeadline = now.Add(max(g.rebalanceTimeout(), fallbackRebalanceTimeout))
 		return
 	}
 	g.generation++
@@ -143,9 +145,9 @@ func (g *group) selectProtocol() string {
 
 // rebalanceTimeout returns the largest rebalance timeout of any member.
 func (g *group) rebalanceTimeout() time.Duration {
-	longest := minRebalanceTimeout
+	var longest time.Duration
 	for _, m := range g.byID {
 		longest = max(longest, m.rebalanceTimeout)
 	}
-	return longest
+	return cmp.Or(longest, fallbackRebalanceTimeout)
 }

@@ -8,6 +8,9 @@ import (
 
 // topicName returns the name that Kafka clients use for t.
 func (c *Coordinator) topicName(t *cluster.Topic) string {
+	if t.ID == cluster.GroupsTopicID {
+		return cluster.GroupsKafkaName
+	}
 	if t.Namespace == c.opts.DefaultNamespace {
 		return t.Name
 	}

@@ -86,6 +86,9 @@ func (c *call) lookupShard(t *cluster.Topic, partition int32) (adminShard, error
 	if partition < 0 || int(partition) >= len(t.Partitions) {
 		return nil, errNoPartition
 	}
+	if t.Internal {
+		t = c.image().TopicByID(t.ID) // see offsetsTopic
+	}
 	return c.admin().adminShard(t, partition)
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 // authorizeTopic returns the named topic if the caller may perform one of the actions, or any action if none is
-// given. It checks permission (errForbidden) before existence (errNoTopic).
+// given. It checks permission (errForbidden) before existence (errNoTopic). An internal topic cannot be managed.
 func (c *call) authorizeTopic(image *cluster.Image, name string, actions ...broker.Action) (*cluster.Topic, error) {
 	namespace, stream, err := c.srv.names.split(name)
 	if err != nil {
@@ -17,9 +17,12 @@ func (c *call) authorizeTopic(image *cluster.Image, name string, actions ...brok
 	if !allowedAny(c.caller(), namespace, stream, actions) {
 		return nil, errForbidden
 	}
-	t := image.Topic(c.caller().Tenant, namespace, stream)
-	if !visible(t) {
+	t := c.srv.topicByName(image, c.caller().Tenant, namespace, stream)
+	if t == nil {
 		return nil, errNoTopic
+	}
+	if t.Internal && len(actions) == 1 && actions[0] == broker.StreamManage {
+		return nil, errInternalTopic
 	}
 	return t, nil
 }
@@ -94,7 +97,14 @@ func clusterOperations(caller *Caller) int32 {
 	if !caller.Authenticated() {
 		return 0
 	}
-	return opDescribe | opIdempotentWrite
+	ops := int32(opDescribe | opDescribeConfigs | opIdempotentWrite)
+	if caller.Allowed(broker.StreamManage, "*", "*") {
+		ops |= opCreate | opAlter // create any topic; elect leaders and reassign replicas
+	}
+	if caller.Allowed(broker.TenantManage, "", "") {
+		ops |= opAlterConfigs // alter client quotas
+	}
+	return ops
 }
 
 // groupOperations returns the bit set of the caller's authorized operations on a group.

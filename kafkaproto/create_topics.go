@@ -78,7 +78,10 @@ func (c *call) newTopic(requested *kmsg.CreateTopicsRequestTopic) (broker.NewTop
 	if !c.caller().Allowed(broker.StreamManage, namespace, stream) {
 		return t, nil // skip validation so that the broker's authorization error takes precedence
 	}
-	if reservedTopic(requested.Topic) {
+	if c.srv.names.reserved(namespace, stream) {
+		if c.srv.topicByName(c.image(), c.caller().Tenant, namespace, stream) != nil {
+			return t, errcode.Newf(errcode.TopicExists, "internal topic %s already exists", stream)
+		}
 		return t, errInternalTopic
 	}
 	if len(requested.ReplicaAssignment) > 0 {

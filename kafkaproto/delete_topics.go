@@ -93,7 +93,7 @@ func (c *call) resolveDeleteTarget(d deleteTarget, duplicate bool) (broker.Topic
 		return broker.TopicName{}, errDuplicateTopicID
 	case d.name == nil:
 		// A stream without a Kafka topic name cannot be reached by ID either.
-		if t := c.image().TopicByID(d.id); !visible(t) || c.srv.names.join(t.Namespace, t.Name) == "" {
+		if t := c.image().TopicByID(d.id); !visible(t) || c.srv.names.nameOf(t) == "" {
 			return broker.TopicName{}, errNoTopicID
 		}
 		return broker.TopicName{ID: d.id}, nil
@@ -101,6 +101,9 @@ func (c *call) resolveDeleteTarget(d deleteTarget, duplicate bool) (broker.Topic
 		namespace, stream, err := c.srv.names.split(*d.name)
 		if err != nil {
 			return broker.TopicName{}, errNoTopic
+		}
+		if c.srv.names.reserved(namespace, stream) {
+			return broker.TopicName{}, errInternalTopic
 		}
 		if t := c.image().Topic(c.caller().Tenant, namespace, stream); t != nil && !visible(t) &&
 			c.caller().Allowed(broker.StreamManage, namespace, stream) {
@@ -121,6 +124,6 @@ func (c *call) fillDeleteResult(out *kmsg.DeleteTopicsResponseTopic, res broker.
 			return
 		}
 	}
-	name := c.srv.names.join(t.Namespace, t.Name)
+	name := c.srv.names.nameOf(t)
 	out.Topic, out.TopicID = &name, t.ID
 }

@@ -21,9 +21,20 @@ func TestDescribeCluster(t *testing.T) {
 	req.EndpointType = 2
 	wantCode(t, "controllers", h.roundTrip(req).(*kmsg.DescribeClusterResponse).ErrorCode,
 		errcode.MismatchedEndpointType)
-	req = withVersion(kmsg.NewPtrDescribeClusterRequest(), 1)
+}
+
+func TestClusterOperationsFollowPermissions(t *testing.T) {
+	const everyone = opDescribe | opDescribeConfigs | opIdempotentWrite
+	req := kmsg.NewPtrDescribeClusterRequest()
 	req.IncludeClusterAuthorizedOperations = true
-	if ops := h.roundTrip(req).(*kmsg.DescribeClusterResponse).ClusterAuthorizedOperations; ops != clusterOperations(&Caller{Tenant: "default"}) {
-		t.Errorf("authorized operations %b", ops)
+	for permission, want := range map[string]int32{
+		"stream.manage default/t": everyone,
+		"stream.manage */*":       everyone | opCreate | opAlter,
+		"tenant.manage /":         everyone | opAlterConfigs,
+	} {
+		resp := newBrokerHarness(t, withPermissions(permission)).roundTrip(req).(*kmsg.DescribeClusterResponse)
+		if got := resp.ClusterAuthorizedOperations; got != want {
+			t.Errorf("%s: got %b, want %b", permission, got, want)
+		}
 	}
 }

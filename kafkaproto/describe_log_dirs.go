@@ -33,7 +33,7 @@ func handleDescribeLogDirs(c *call) {
 	dir.Topics = []kmsg.DescribeLogDirsResponseDirTopic{}
 	if req.Topics == nil {
 		image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
-			name := c.srv.names.join(t.Namespace, t.Name)
+			name := c.srv.names.nameOf(t)
 			if name != "" && visible(t) && mayDescribe(c.caller(), t.Namespace, t.Name) {
 				c.addPartitionSizes(&dir, name, t, nil)
 			}

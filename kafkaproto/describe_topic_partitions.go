@@ -65,12 +65,10 @@ func (d *topicPageBuilder) names(req *kmsg.DescribeTopicPartitionsRequest) []str
 		names = append(names, req.Topics[i].Topic)
 	}
 	if caller := d.c.caller(); len(req.Topics) == 0 && caller.Authenticated() {
-		d.image.TopicsOf(caller.Tenant, func(t *cluster.Topic) bool {
-			name := d.c.srv.names.join(t.Namespace, t.Name)
-			if name != "" && visible(t) && mayDescribe(caller, t.Namespace, t.Name) {
+		d.c.srv.eachTopic(d.image, caller.Tenant, func(name string, t *cluster.Topic) {
+			if mayDescribe(caller, t.Namespace, t.Name) {
 				names = append(names, name)
 			}
-			return true
 		})
 	}
 	slices.SortFunc(names, strings.Compare)

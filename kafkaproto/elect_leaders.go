@@ -70,7 +70,7 @@ func (c *call) electAll(kind int8, resp *kmsg.ElectLeadersResponse) {
 	image := c.image()
 	image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
 		out := kmsg.NewElectLeadersResponseTopic()
-		out.Topic, out.Partitions = c.srv.names.join(t.Namespace, t.Name), []kmsg.ElectLeadersResponseTopicPartition{}
+		out.Topic, out.Partitions = c.srv.names.nameOf(t), []kmsg.ElectLeadersResponseTopicPartition{}
 		if out.Topic == "" || !visible(t) || !c.caller().Allowed(broker.StreamManage, t.Namespace, t.Name) {
 			return true
 		}

@@ -71,7 +71,8 @@ type fetchOp struct {
 	timer         *time.Timer
 	charge        int64 // bytes acquired from srv.responseMemory
 
-	usedPrefetch bool // the response contains prefetched records
+	usedPrefetch bool                           // the response contains prefetched records
+	offsetsViews [cluster.GroupsPartitions]bool // the partitions of __consumer_offsets in the request
 }
 
 // fetchPart is one partition of a fetch.
@@ -223,7 +224,7 @@ func (f *fetchOp) prepare(caller *Caller, replica int32) {
 			}
 		}
 		if p.err = err; err == nil {
-			p.err = f.openPartition(p, topic)
+			p.err = f.openPartition(caller, p, topic)
 		}
 	}
 }
@@ -231,9 +232,9 @@ func (f *fetchOp) prepare(caller *Caller, replica int32) {
 // resolve returns p's topic if the caller may read it.
 func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) {
 	if f.version >= 13 {
-		topic := f.image.TopicByID(p.id)
+		topic := f.srv.topicByID(f.image, caller.Tenant, p.id)
 		switch {
-		case !visible(topic) || topic.Tenant != caller.Tenant:
+		case topic == nil:
 			return nil, errNoTopicID
 		case !caller.Allowed(broker.StreamSubscribe, topic.Namespace, topic.Name):
 			return nil, errForbidden
@@ -248,15 +249,20 @@ func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) 
 	if !caller.Allowed(broker.StreamSubscribe, namespace, stream) {
 		return nil, errForbidden
 	}
-	if topic := f.image.Topic(caller.Tenant, namespace, stream); visible(topic) {
+	if topic := f.srv.topicByName(f.image, caller.Tenant, namespace, stream); topic != nil {
 		return topic, nil
 	}
 	return nil, errNoTopic
 }
 
 // openPartition looks up p's shard, validates the leader epoch and fetch offset, and checks for log divergence.
-func (f *fetchOp) openPartition(p *fetchPart, topic *cluster.Topic) error {
-	sh, err := f.srv.backend.Shard(topic, p.index)
+func (f *fetchOp) openPartition(caller *Caller, p *fetchPart, topic *cluster.Topic) (err error) {
+	var sh shard
+	if topic.Internal {
+		sh, err = f.openOffsetsView(caller, p.index)
+	} else {
+		sh, err = f.srv.backend.Shard(topic, p.index)
+	}
 	if err != nil {
 		return err
 	}
@@ -439,5 +445,6 @@ func (f *fetchOp) release() {
 	f.srv, f.conn, f.slot, f.image, f.session, f.topError = nil, nil, nil, nil, nil, nil
 	f.sessionID, f.claimed, f.parked, f.needsMemory, f.checkPending, f.checkDuration = 0, false, false, false, false, 0
 	f.usedPrefetch, f.throttle, f.quota = false, 0, nil
+	clear(f.offsetsViews[:])
 	fetchPool.Put(f)
 }

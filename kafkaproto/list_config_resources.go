@@ -43,7 +43,7 @@ func handleListConfigResources(c *call) {
 	image := c.image()
 	if wanted(kmsg.ConfigResourceTypeTopic) {
 		image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
-			if name := c.srv.names.join(t.Namespace, t.Name); name != "" && visible(t) &&
+			if name := c.srv.names.nameOf(t); name != "" && visible(t) &&
 				mayDescribe(c.caller(), t.Namespace, t.Name) {
 				add(kmsg.ConfigResourceTypeTopic, name)
 			}

@@ -84,12 +84,10 @@ func (m *metadataBuilder) addAllTopics() {
 	if !caller.Authenticated() {
 		return
 	}
-	m.image.TopicsOf(caller.Tenant, func(t *cluster.Topic) bool {
-		name := m.c.srv.names.join(t.Namespace, t.Name)
-		if name != "" && visible(t) && mayDescribe(caller, t.Namespace, t.Name) {
+	m.c.srv.eachTopic(m.image, caller.Tenant, func(name string, t *cluster.Topic) {
+		if mayDescribe(caller, t.Namespace, t.Name) {
 			m.resp.Topics = append(m.resp.Topics, m.describeTopic(name, t))
 		}
-		return true
 	})
 }
 
@@ -106,7 +104,7 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 		}
 		name := *req.Topics[i].Topic
 		namespace, stream, err := srv.names.split(name)
-		if err != nil || reservedTopic(name) || image.Topic(caller.Tenant, namespace, stream) != nil {
+		if err != nil || srv.names.reserved(namespace, stream) || image.Topic(caller.Tenant, namespace, stream) != nil {
 			continue
 		}
 		if !caller.Allowed(broker.StreamManage, namespace, stream) {
@@ -158,7 +156,7 @@ func (m *metadataBuilder) byName(name string) kmsg.MetadataResponseTopic {
 	case !mayDescribe(caller, namespace, stream):
 		kind = errcode.UnauthorizedTopic
 	default:
-		if t := m.image.Topic(caller.Tenant, namespace, stream); visible(t) {
+		if t := m.c.srv.topicByName(m.image, caller.Tenant, namespace, stream); t != nil {
 			return m.describeTopic(name, t)
 		}
 		kind = errcode.UnknownShard
@@ -186,9 +184,9 @@ func autoCreateErrorKind(err error) errcode.Kind {
 // byID returns the response entry for a topic requested by ID.
 func (m *metadataBuilder) byID(id ids.TopicID) kmsg.MetadataResponseTopic {
 	caller := m.c.caller()
-	t := m.image.TopicByID(id)
-	if visible(t) && t.Tenant == caller.Tenant && mayDescribe(caller, t.Namespace, t.Name) {
-		if name := m.c.srv.names.join(t.Namespace, t.Name); name != "" {
+	t := m.c.srv.topicByID(m.image, caller.Tenant, id)
+	if t != nil && mayDescribe(caller, t.Namespace, t.Name) {
+		if name := m.c.srv.names.nameOf(t); name != "" {
 			return m.describeTopic(name, t)
 		}
 	}

@@ -89,9 +89,9 @@ func (c *call) authorizeOffsetTopic(image *cluster.Image, name string, id ids.To
 	if c.version < 10 {
 		return c.authorizeTopic(image, name, broker.StreamSubscribe)
 	}
-	t := image.TopicByID(id)
+	t := c.srv.topicByID(image, c.caller().Tenant, id)
 	switch {
-	case !visible(t) || t.Tenant != c.caller().Tenant:
+	case t == nil:
 		return nil, errNoTopicID
 	case !c.caller().Allowed(broker.StreamSubscribe, t.Namespace, t.Name):
 		return nil, errForbidden

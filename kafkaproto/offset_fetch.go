@@ -169,11 +169,12 @@ func (f *offsetFetcher) fetchAll(key groups.Key) ([]kmsg.OffsetFetchResponseGrou
 
 // nameOf returns the name of a topic, or "" if it does not exist or the caller may not read it.
 func (f *offsetFetcher) nameOf(id ids.TopicID) string {
-	t, caller := f.image.TopicByID(id), f.c.caller()
-	if !visible(t) || t.Tenant != caller.Tenant || !caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name) {
+	caller := f.c.caller()
+	t := f.c.srv.topicByID(f.image, caller.Tenant, id)
+	if t == nil || !caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name) {
 		return ""
 	}
-	return f.c.srv.names.join(t.Namespace, t.Name)
+	return f.c.srv.names.nameOf(t)
 }
 
 // partitionErrors repeats a group-level error on every partition, as version 1 requires.

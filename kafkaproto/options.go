@@ -35,7 +35,7 @@ type Options struct {
 	// certificates.
 	BindCertificates bool
 
-	// DefaultNamespace holds the topics whose names have no dot. Default "default".
+	// DefaultNamespace holds the topics whose names have no namespace prefix. Default "default".
 	DefaultNamespace string
 	// AutoCreate lets Metadata requests from authorized callers create missing topics (Kafka:
 	// auto.create.topics.enable).

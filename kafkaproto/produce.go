@@ -213,7 +213,7 @@ func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broke
 		return
 	}
 	part.shard = sh
-	in.ZstdAllowed, in.RequireAll, in.DeferCommit = p.version >= 7, p.acks == -1, true
+	in.ZstdAllowed, in.DeferCommit = p.version >= 7, true
 	part.res, part.err = sh.Append(in)
 	p.needsSync = p.needsSync || part.res.NeedsSync
 	switch {
@@ -247,12 +247,14 @@ func (p *produceOp) countAppended(c *call) {
 // does not reveal whether the topic exists.
 func (p *produceOp) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, error) {
 	if p.version >= 13 {
-		topic := p.image.TopicByID(t.id)
+		topic := p.srv.topicByID(p.image, caller.Tenant, t.id)
 		switch {
-		case !visible(topic) || topic.Tenant != caller.Tenant:
+		case topic == nil:
 			return nil, errNoTopicID
 		case !caller.Allowed(broker.StreamPublish, topic.Namespace, topic.Name):
 			return nil, errForbidden
+		case topic.Internal:
+			return nil, errInternalTopic
 		default:
 			return topic, nil
 		}
@@ -266,7 +268,7 @@ func (p *produceOp) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, er
 	}
 	topic := p.image.Topic(caller.Tenant, namespace, stream)
 	switch {
-	case topic != nil && topic.Internal:
+	case topic != nil && topic.Internal, p.srv.names.reserved(namespace, stream):
 		return nil, errInternalTopic
 	case !visible(topic):
 		return nil, errNoTopic

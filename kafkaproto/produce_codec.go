@@ -116,12 +116,19 @@ func appendRecordErrors(dst []byte, err error, flexible bool) []byte {
 	}
 	var record *errcode.RecordError
 	if errors.As(err, &record) && record.Index >= 0 {
-		dst = wire.AppendArrayLen(dst, 1, flexible)
-		dst = wire.AppendInt32(dst, record.Index)
-		dst = wire.AppendErrorMessage(dst, record.Text, flexible)
-		dst = wire.AppendEmptyTags(dst, flexible)
+		dst = wire.AppendArrayLen(dst, 1+len(record.Others), flexible)
+		dst = appendRecordError(dst, record, flexible)
+		for i := range record.Others {
+			dst = appendRecordError(dst, &record.Others[i], flexible)
+		}
 	} else {
 		dst = wire.AppendArrayLen(dst, 0, flexible)
 	}
 	return wire.AppendErrorMessage(dst, errcode.ClientMessage(err), flexible)
+}
+
+func appendRecordError(dst []byte, e *errcode.RecordError, flexible bool) []byte {
+	dst = wire.AppendInt32(dst, e.Index)
+	dst = wire.AppendErrorMessage(dst, e.Text, flexible)
+	return wire.AppendEmptyTags(dst, flexible)
 }

@@ -29,10 +29,10 @@ func (n topicNamer) split(topic string) (namespace, stream string, err error) {
 }
 
 // join returns the Kafka topic name of a stream. It returns "" if the stream has none, because the name would be too
-// long, is reserved or belongs to another stream.
+// long or belongs to another stream.
 func (n topicNamer) join(namespace, stream string) string {
 	if namespace == n.defaultNamespace {
-		if _, _, prefixed := ids.CutNamespace(stream, n.defaultNamespace); prefixed || reservedTopic(stream) {
+		if _, _, prefixed := ids.CutNamespace(stream, n.defaultNamespace); prefixed {
 			return ""
 		}
 		return stream
@@ -43,14 +43,19 @@ func (n topicNamer) join(namespace, stream string) string {
 	return namespace + "." + stream
 }
 
-// offsetsTopicName is the name of Kafka's internal topic for consumer groups.
-const offsetsTopicName = "__consumer_offsets"
+// nameOf is like join, but also returns "" for a stream that uses the name of an internal topic.
+func (n topicNamer) nameOf(t *cluster.Topic) string {
+	if !t.Internal && n.reserved(t.Namespace, t.Name) {
+		return ""
+	}
+	return n.join(t.Namespace, t.Name)
+}
 
-// reservedTopic reports whether name is one of Kafka's internal topics, which clients cannot create or write to.
-func reservedTopic(name string) bool {
-	switch name {
-	case offsetsTopicName, "__transaction_state", "__share_group_state", "__cluster_metadata":
-		return true
+// reserved reports whether a name belongs to one of Kafka's internal topics, which clients cannot create or change.
+func (n topicNamer) reserved(namespace, stream string) bool {
+	switch stream {
+	case cluster.GroupsKafkaName, "__transaction_state", "__share_group_state", "__cluster_metadata":
+		return namespace == n.defaultNamespace
 	default:
 		return false
 	}

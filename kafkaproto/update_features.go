@@ -9,9 +9,10 @@ import (
 // UpdateFeatures, versions 0 to 2, flexible.
 //
 //	1  kinds of downgrade, validate_only (KIP-778)
-//	2  no per-feature results; the first failure is the top-level error
+//	2  no per-feature results
 //
 // ApiVersions advertises no features, so every update gets INVALID_UPDATE_VERSION, like an unknown feature in Kafka.
+// Updates are atomic, so the error is at the top level in every version.
 
 func handleUpdateFeatures(c *call) {
 	req := c.req.(*kmsg.UpdateFeaturesRequest)
@@ -22,16 +23,9 @@ func handleUpdateFeatures(c *call) {
 		c.reply(resp)
 		return
 	}
-	for i := range req.FeatureUpdates {
-		err := errcode.Newf(errcode.InvalidUpdateVersion, "unknown feature %.64q", req.FeatureUpdates[i].Feature)
-		if c.version >= 2 {
-			resp.ErrorCode, resp.ErrorMessage = c.errorFields(err)
-			break
-		}
-		r := kmsg.NewUpdateFeaturesResponseResult()
-		r.Feature = req.FeatureUpdates[i].Feature
-		r.ErrorCode, r.ErrorMessage = c.errorFields(err)
-		resp.Results = append(resp.Results, r)
+	if len(req.FeatureUpdates) > 0 {
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(
+			errcode.Newf(errcode.InvalidUpdateVersion, "unknown feature %.64q", req.FeatureUpdates[0].Feature))
 	}
 	c.reply(resp)
 }

@@ -23,11 +23,7 @@ func TestUpdateFeatures(t *testing.T) {
 		for _, r := range resp.Results {
 			got += fmt.Sprintf(" %s:%d", r.Feature, r.ErrorCode)
 		}
-		want := "0 metadata.version:95 x:95"
-		if version >= 2 {
-			want = "95"
-		}
-		if got != want {
+		if want := "95"; got != want {
 			t.Errorf("v%d: got %s, want %s", version, got, want)
 		}
 	}

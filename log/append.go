@@ -57,6 +57,8 @@ type AppendInput struct {
 	// Sequence is a native producer's full sequence number; the header has only the low 31 bits. It is ignored for
 	// Kafka producers.
 	Sequence uint64
+	// RequireFirstSequence rejects the batch of an unknown Kafka producer unless it starts at sequence 0.
+	RequireFirstSequence bool
 	// Conditional makes the append fail unless the log end offset equals Expected.
 	Conditional bool
 	Expected    ids.Offset
@@ -104,7 +106,7 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, ErrNonContiguous
 	}
 	if in.Origin == OriginClient && h.HasProducer() {
-		dup, err := l.checkProducerLocked(&in, end)
+		dup, err := l.checkProducerLocked(&in)
 		if err != nil {
 			return AppendResult{}, err
 		}
@@ -141,11 +143,11 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 
 // checkProducerLocked validates the sequence number of a Kafka or native producer's batch. For a duplicate it returns
 // the original batch.
-func (l *Log) checkProducerLocked(in *AppendInput, end ids.Offset) (*batchMetadata, error) {
+func (l *Log) checkProducerLocked(in *AppendInput) (*batchMetadata, error) {
 	if IsNativeProducer(in.Header.ProducerID) {
 		return l.producers.checkNative(in.Header.ProducerID, in.Sequence)
 	}
-	return l.producers.check(&in.Header, end == 0)
+	return l.producers.check(&in.Header, in.RequireFirstSequence)
 }
 
 // recordAppendLocked updates the index, epochs, producer state, tail cache and log end offset for a batch written at

@@ -92,12 +92,12 @@ func newProducerTable(limit, window int) *producerTable {
 func (t *producerTable) len() int { return len(t.byID) }
 
 // check validates the epoch and sequence number of a Kafka producer's batch (KIP-360, KAFKA-15591). For a duplicate
-// it returns the original batch. neverWritten is true if the log has never held a record.
-func (t *producerTable) check(h *recordbatch.Header, neverWritten bool) (dup *batchMetadata, err error) {
+// it returns the original batch. If requireFirst is set, an unknown producer must start at sequence 0.
+func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *batchMetadata, err error) {
 	p := t.byID[h.ProducerID]
 	switch {
 	case p == nil:
-		if neverWritten && h.BaseSequence != 0 {
+		if requireFirst && h.BaseSequence != 0 {
 			// The producer's first batch may still be in flight. Accepting this one would lose it.
 			return nil, ErrOutOfOrderSequence
 		}

@@ -22,23 +22,23 @@ func producerHeader(id int64, epoch int16, seq, n int32) *recordbatch.Header {
 // TestIdempotence checks Kafka's sequence number and producer epoch rules (KIP-98, KIP-360).
 func TestIdempotence(t *testing.T) {
 	type step struct {
-		h     *recordbatch.Header
-		never bool
-		dup   bool
-		err   error
+		h            *recordbatch.Header
+		requireFirst bool
+		dup          bool
+		err          error
 	}
 	tests := []struct {
 		name  string
 		steps []step
 	}{
-		{"first_batch_of_empty_log_starts_at_zero", []step{{h: producerHeader(1, 0, 0, 3), never: true}}},
+		{"required_first_batch_starts_at_zero", []step{{h: producerHeader(1, 0, 0, 3), requireFirst: true}}},
 		{
-			"first_batch_of_empty_log_out_of_order", []step{{
-				h: producerHeader(1, 0, 3, 1), never: true, err: ErrOutOfOrderSequence,
+			"required_first_batch_out_of_order", []step{{
+				h: producerHeader(1, 0, 3, 1), requireFirst: true, err: ErrOutOfOrderSequence,
 			}},
 		},
 		{
-			"unknown_producer_of_used_log_takes_any_sequence",
+			"unknown_producer_takes_any_sequence",
 			[]step{{h: producerHeader(1, 0, 77, 1)}, {h: producerHeader(1, 0, 78, 1)}},
 		},
 		{"next_sequence", []step{{h: producerHeader(1, 0, 0, 3)}, {h: producerHeader(1, 0, 3, 1)}}},
@@ -111,7 +111,7 @@ func TestIdempotence(t *testing.T) {
 					table.append(s.h, base, 0)
 					continue
 				}
-				dup, err := table.check(s.h, s.never)
+				dup, err := table.check(s.h, s.requireFirst)
 				if !errors.Is(err, s.err) || (err == nil) != (s.err == nil) || (dup != nil) != s.dup {
 					t.Fatalf("step %d: duplicate %v, %v; want %v, %v", i, dup != nil, err, s.dup, s.err)
 				}

@@ -122,7 +122,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
 		return err
 	}
-	fresh, err := datadir.CheckOwner(n.config.DataDir, n.config.NodeID)
+	fresh, err := datadir.CheckOwner(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace)
 	if err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 		return errors.Join(err, closeListener(kafkaListener), closeSocket(nativeSocket), apis.close())
 	}
 	if fresh {
-		if err := datadir.Claim(n.config.DataDir, n.config.NodeID); err != nil {
+		if err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace); err != nil {
 			return errors.Join(err, apis.close())
 		}
 	}

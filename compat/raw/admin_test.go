@@ -305,11 +305,7 @@ func TestClusterAdminAPIs(t *testing.T) {
 		Feature: "no.such", MaxVersionLevel: 1, UpgradeType: 1,
 	}}
 	resp := do[*kmsg.UpdateFeaturesResponse](c, features)
-	code := resp.ErrorCode
-	if len(resp.Results) > 0 {
-		code = resp.Results[0].ErrorCode
-	}
-	expect(t, "admin.features", codeName(code))
+	expect(t, "admin.features", codeName(resp.ErrorCode))
 
 	list := kmsg.NewPtrListConfigResourcesRequest()
 	list.Version, list.ResourceTypes = 1, []int8{2}

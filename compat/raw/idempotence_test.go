@@ -66,10 +66,7 @@ var _ = register(
 	Case{
 		ID:        "idempotence.never-written",
 		What:      "unknown producer id, first sequence 7, never-written partition",
-		Want:      "OUT_OF_ORDER_SEQUENCE_NUMBER (45), nothing stored",
-		WantKafka: "0, stored",
-		Why: "Felix follows Kafka 4.5 (KAFKA-15591); otherwise the second of two in-flight batches could be " +
-			"accepted first",
+		Want: "0, stored",
 	},
 	Case{ID: "sequence-wrap.wrap", What: "a batch that ends at 2^31-1, then one from 0", Want: "0; 0"},
 	Case{ID: "sequence-wrap.straddle", What: "a batch that straddles 2^31-1", Want: "0"},
@@ -86,9 +83,7 @@ var _ = register(
 	Case{
 		ID:        "idempotence.in-flight",
 		What:      "on a new partition, a producer sends its second batch; its first; its second again",
-		Want:      "OUT_OF_ORDER_SEQUENCE_NUMBER (45); 0; 0",
-		WantKafka: "0; OUT_OF_ORDER_SEQUENCE_NUMBER (45); 0",
-		Why:       "Felix requires sequence 0 on a new partition (KAFKA-15591); Kafka 4.3.1 loses the first batch",
+		Want: "0; OUT_OF_ORDER_SEQUENCE_NUMBER (45); 0",
 	},
 	Case{
 		ID:   "sequence-wrap.max",

@@ -195,11 +195,7 @@ func probeUpdateFeatures(t *testing.T, version int16) string {
 		Feature: "no.such", MaxVersionLevel: 1, UpgradeType: 1,
 	}}
 	resp := do[*kmsg.UpdateFeaturesResponse](dial(t), req)
-	code := resp.ErrorCode
-	if code == 0 && len(resp.Results) == 1 {
-		code = resp.Results[0].ErrorCode
-	}
-	return problemUnless(code == 95, "%+v", resp)
+	return problemUnless(resp.ErrorCode == 95 && len(resp.Results) == 0, "%+v", resp)
 }
 
 func probeListConfigResources(t *testing.T, version int16) string {

@@ -28,10 +28,7 @@ var _ = register(
 	Case{
 		ID:        "produce.min-isr",
 		What:      "acks=-1 to a topic with min.insync.replicas=2 and one replica",
-		Want:      "NOT_ENOUGH_REPLICAS (19), nothing stored",
-		WantKafka: "0, stored",
-		Why: "Felix requires max(consistency, min.insync.replicas) replicas for acks=all; " +
-			"Kafka caps min.insync.replicas at the replica count",
+		Want: "0, stored",
 	},
 	Case{
 		ID:   "produce.acks-2",

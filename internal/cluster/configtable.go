@@ -89,7 +89,8 @@ var topicConfigs = []ConfigDef{
 		"Minimum time before a record in a compacted topic can be compacted.",
 		Synonym{Name: "log.cleaner.min.compaction.lag.ms"}),
 	intDef("min.insync.replicas", "1", 1, maxInt32, func(c *TopicConfig) *int32 { return &c.MinInSyncReplicas },
-		"Minimum number of in-sync replicas required to accept and acknowledge a write with acks=all.",
+		"Minimum number of in-sync replicas required to accept and acknowledge a write with acks=all. "+
+			"It is capped at the replication factor.",
 		Synonym{Name: "min.insync.replicas"}),
 	boolDef("preallocate", "true", func(c *TopicConfig) *bool { return &c.Preallocate },
 		"Whether disk space for segments is preallocated.", Synonym{Name: "log.preallocate"}),
@@ -143,7 +144,7 @@ func cleanupPolicyDef() ConfigDef {
 				}
 			}
 			c.CleanupCompact, c.CleanupDelete = compact, del
-			return joinList(list), nil
+			return editList("", ConfigAppend, value), nil // drop duplicates, as Kafka does
 		},
 		get: func(c *TopicConfig) string {
 			var list []string

@@ -13,6 +13,7 @@ const (
 // never change.
 const (
 	GroupsTopicName  = "groups"
+	GroupsKafkaName  = "__consumer_offsets" // the name under which Kafka clients read it
 	GroupsPartitions = 16
 )
 

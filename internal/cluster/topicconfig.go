@@ -205,22 +205,6 @@ func ApplyConfigChange(overrides map[string]string, ch ConfigChange) (value stri
 	}
 }
 
-// CheckDuplicates rejects a cleanup.policy with repeated elements, as Apache Kafka does. Proposers call it. The state
-// machine does not, because existing logs and snapshots may contain duplicates.
-func CheckDuplicates(name, value string) error {
-	if name != "cleanup.policy" {
-		return nil
-	}
-	seen := map[string]bool{}
-	for _, word := range splitList(value) {
-		if word != "" && seen[word] {
-			return errcode.Newf(errcode.InvalidConfig, "%s contains %.64q twice", name, word)
-		}
-		seen[word] = true
-	}
-	return nil
-}
-
 // editList applies an append or subtract operation to a comma-separated list, without adding duplicates.
 func editList(current string, op ConfigOp, value string) string {
 	list := splitList(current)

@@ -77,7 +77,7 @@ func TestConfigValueValidation(t *testing.T) {
 		{"cleanup.policy", "compact,delete", "compact,delete"},
 		{"cleanup.policy", "delete, compact", "delete,compact"},
 		{"cleanup.policy", "", ""},
-		{"cleanup.policy", "compact,compact", "compact,compact"},
+		{"cleanup.policy", "compact,compact", "compact"},
 		{"cleanup.policy", "foo", rejected},
 		{"cleanup.policy", "COMPACT", rejected},
 		{"cleanup.policy", " delete ", "delete"},

@@ -65,7 +65,7 @@ func changeTopicDefault(defaults map[string]string, ch ConfigChange) error {
 	if defaults[ch.Name], _, err = synonym.parse(d, value); err != nil {
 		return errcode.Newf(errcode.InvalidRequest, "invalid value %.64q for configuration %s: %w", value, ch.Name, err)
 	}
-	return CheckDuplicates(d.Name, value)
+	return nil
 }
 
 // TopicConfigBySynonym returns the topic config whose default is the named broker config, or nil if there is none.

@@ -89,6 +89,8 @@ type RecordError struct {
 	Code  Kind
 	Index int32 // index of the record in its batch, or -1 if the whole batch is invalid
 	Text  string
+	// Others lists the later invalid records of the same batch.
+	Others []RecordError
 }
 
 // Error implements error.

@@ -1,6 +1,7 @@
 package recordbatch
 
 import (
+	"fmt"
 	"math"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -95,6 +96,14 @@ func Validate(b []byte, o ValidateOptions) (Result, error) {
 	r.FixMaxTimestamp = !o.LogAppendTime && (w.max != h.MaxTimestamp || h.LogAppendTime())
 	r.FixOffsets = w.gaps
 	return r, nil
+}
+
+// NeedsRecordTimestamps reports whether the header of a compressed batch is not enough to handle its timestamps, so
+// that the caller should set Decompress. That is the case if the producer left the max timestamp unset, if there is a
+// lower limit, or if the error has to name the records above the upper limit.
+func (o *ValidateOptions) NeedsRecordTimestamps(h *Header) bool {
+	return o.BoundTimestamps && (h.MaxTimestamp == NoTimestamp || o.TimestampBeforeMax != math.MaxInt64 ||
+		h.MaxTimestamp-o.Now > o.TimestampAfterMax)
 }
 
 func (o *ValidateOptions) maxDecodedBytes() int {
@@ -217,6 +226,7 @@ func (w *recordValidator) checkCompressed(b []byte, maxBytes int) error {
 // checkRecords validates decompressed records.
 func (w *recordValidator) checkRecords(records []byte) error {
 	var s recordLayout
+	var invalid *errcode.RecordError // well-formed records that the topic does not accept
 	pos, base, claimed := 0, w.h.BaseTimestamp, w.h.LogAppendTime()
 	low, high, largest := w.low, w.high, w.max
 	for i := range int(w.h.RecordCount) {
@@ -228,7 +238,8 @@ func (w *recordValidator) checkRecords(records []byte) error {
 			w.gaps = true
 		}
 		if s.keyLen < 0 && w.requireKeys {
-			return rejectRecord(errcode.InvalidRecord, i, "a compacted topic needs a key in every record")
+			invalid = addError(invalid, errcode.InvalidRecord, i, "a compacted topic needs a key in every record")
+			continue
 		}
 		ms, ok := addTimestamp(base, s.timestampDelta)
 		if !ok {
@@ -239,7 +250,7 @@ func (w *recordValidator) checkRecords(records []byte) error {
 			ms = w.h.MaxTimestamp
 		}
 		if (ms < low || ms > high) && ms != NoTimestamp {
-			return rejectRecord(errcode.InvalidTimestamp, i, "timestamp %d is outside [%d, %d]", ms, low, high)
+			invalid = addError(invalid, errcode.InvalidTimestamp, i, "timestamp %d is outside [%d, %d]", ms, low, high)
 		}
 	}
 	w.max = largest
@@ -247,5 +258,30 @@ func (w *recordValidator) checkRecords(records []byte) error {
 		return rejectRecord(errcode.InvalidRecord, int(w.h.RecordCount)-1, "%d trailing bytes after the last record",
 			len(records)-pos)
 	}
+	if invalid != nil {
+		return invalid
+	}
 	return nil
+}
+
+// maxRecordErrors limits the invalid records reported for one batch, because a message can be much larger than its
+// record.
+const maxRecordErrors = 100
+
+// addError adds a record to invalid, which may be nil, and returns the result (KIP-467). As in Kafka, an invalid
+// timestamp determines the batch's error code.
+func addError(
+	invalid *errcode.RecordError, kind errcode.Kind, index int, format string, args ...any,
+) *errcode.RecordError {
+	switch {
+	case invalid == nil:
+		invalid = &errcode.RecordError{Code: kind, Index: int32(index), Text: fmt.Sprintf(format, args...)}
+	case 1+len(invalid.Others) < maxRecordErrors:
+		invalid.Others = append(invalid.Others,
+			errcode.RecordError{Code: kind, Index: int32(index), Text: fmt.Sprintf(format, args...)})
+	}
+	if kind == errcode.InvalidTimestamp {
+		invalid.Code = kind
+	}
+	return invalid
 }

@@ -43,7 +43,7 @@ func kafkaSettings() []setting {
 		},
 		{
 			Key: "kafka.default_namespace", Env: "FELIX_KAFKA_DEFAULT_NAMESPACE", Kind: "text", Default: "default",
-			Doc:  "Namespace for Kafka topics whose name contains no dot.",
+			Doc:  "Namespace for Kafka topics whose name has no namespace prefix. It cannot change after the first start.",
 			bind: func(c *Config) binding { return bindString(&c.Kafka.DefaultNamespace) },
 		},
 		{

@@ -16,13 +16,17 @@ const identityVersion = 1
 type identity struct {
 	Version int    `json:"version"`
 	NodeID  string `json:"node_id"`
+	// DefaultNamespace is the kafka.default_namespace setting. Older releases did not record it.
+	DefaultNamespace string `json:"default_namespace,omitempty"`
 }
 
 func identityPath(dataDir string) string { return filepath.Join(dataDir, "meta", "node.json") }
 
 // CheckOwner returns an error if the data directory belongs to another node. fresh reports that it has no owner yet.
 // The caller then calls Claim once it is serving, which keeps that fsync from delaying the first clients.
-func CheckOwner(dataDir, nodeID string) (fresh bool, err error) {
+//
+// It also rejects a change of the default namespace, which would rename Kafka topics.
+func CheckOwner(dataDir, nodeID, defaultNamespace string) (fresh bool, err error) {
 	path := identityPath(dataDir)
 	text, err := os.ReadFile(path)
 	switch {
@@ -43,12 +47,18 @@ func CheckOwner(dataDir, nodeID string) (fresh bool, err error) {
 		return false, fmt.Errorf("data directory %s belongs to node %q, not %q: set --node-id or --data-dir", dataDir,
 			id.NodeID, nodeID)
 	}
+	if id.DefaultNamespace == "" {
+		_ = Claim(dataDir, nodeID, defaultNamespace) // a full disk must not prevent startup; the next start retries
+	} else if id.DefaultNamespace != defaultNamespace {
+		return false, fmt.Errorf("changing kafka.default_namespace from %q to %q would rename Kafka topics: "+
+			"restore the setting, or edit %s to accept the new names", id.DefaultNamespace, defaultNamespace, path)
+	}
 	return false, nil
 }
 
 // Claim durably records nodeID as the owner of the data directory.
-func Claim(dataDir, nodeID string) error {
-	text, err := json.Marshal(identity{Version: identityVersion, NodeID: nodeID})
+func Claim(dataDir, nodeID, defaultNamespace string) error {
+	text, err := json.Marshal(identity{Version: identityVersion, NodeID: nodeID, DefaultNamespace: defaultNamespace})
 	if err != nil {
 		return err
 	}

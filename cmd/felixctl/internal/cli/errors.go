@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"strings"
 	"syscall"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // Exit statuses, as documented in docs/reference/felixctl.md.
@@ -153,8 +154,8 @@ func WithOp(op string, err error) error {
 // DottedNameHint returns a hint if name is in the default namespace and contains a dot, because Kafka clients interpret
 // it as NAMESPACE.STREAM. Otherwise it returns "".
 func DottedNameHint(namespace, name string) string {
-	space, stream, ok := strings.Cut(name, ".")
-	if !ok || space == "" || stream == "" || namespace != DefaultNamespace {
+	space, stream, ok := ids.CutNamespace(name, DefaultNamespace)
+	if !ok || namespace != DefaultNamespace {
 		return ""
 	}
 	return fmt.Sprintf("the Kafka topic name %s refers to stream %s in namespace %s (%s -n %s)", name, stream, space,

@@ -1,0 +1,46 @@
+package groups
+
+import "github.com/felixlog/felix/internal/ids"
+
+// Change is a decoded record of the groups topic. If both Offset and Group are nil, it is a deletion.
+type Change struct {
+	Key Key
+	// Topic and Partition identify a committed offset. Topic is zero if the change is to the group itself.
+	Topic     ids.TopicID
+	Partition int32
+	Offset    *StoredOffset
+	Group     *StoredGroup
+}
+
+// StoredOffset is a committed offset as recorded in the groups topic.
+type StoredOffset struct {
+	Offset      int64
+	LeaderEpoch int32
+	Metadata    string
+	CommittedAt int64 // Unix ms
+}
+
+// StoredGroup is a generation of a group as recorded in the groups topic.
+type StoredGroup groupRecord
+
+// ParseChange decodes a record of the groups topic. The result does not alias key or value.
+func ParseChange(key, value []byte) (Change, error) {
+	k, err := parseKey(key)
+	if err != nil {
+		return Change{}, err
+	}
+	c := Change{Topic: k.topic, Partition: k.partition}
+	if c.Key, err = parseGroupID(k.groupID); err != nil || value == nil {
+		return c, err
+	}
+	if k.kind == kindGroup {
+		g, err := parseGroupValue(value)
+		c.Group = (*StoredGroup)(g)
+		return c, err
+	}
+	o, err := parseOffsetValue(value)
+	c.Offset = &StoredOffset{
+		Offset: o.offset, LeaderEpoch: o.leaderEpoch, Metadata: o.metadata(), CommittedAt: o.committedAt,
+	}
+	return c, err
+}

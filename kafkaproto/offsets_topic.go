@@ -1,0 +1,175 @@
+package kafkaproto
+
+import (
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// __consumer_offsets is a read-only view of the groups topic, which all tenants share. Each read converts the stored
+// records to Kafka's format and omits those that OffsetFetch or DescribeGroups would not show to the caller. Offsets
+// are preserved, so omitted records look as if compaction had removed them.
+
+// maxOffsetsReadBytes limits the stored bytes that one read converts.
+const maxOffsetsReadBytes = 128 << 10
+
+var errDuplicateOffsetsPartition = errcode.New(errcode.InvalidRequest, "duplicate partition of "+cluster.GroupsKafkaName)
+
+// offsetsView is one partition of __consumer_offsets as one caller sees it.
+type offsetsView struct {
+	shard
+	srv    *Server
+	caller Caller
+}
+
+// openOffsetsView returns the caller's view of a partition. A fetch may open each partition only once, because the
+// response size does not limit the work spent on omitted records.
+func (f *fetchOp) openOffsetsView(caller *Caller, partition int32) (shard, error) {
+	sh, err := f.srv.backend.Shard(f.image.TopicByID(cluster.GroupsTopicID), partition)
+	if err != nil {
+		return nil, err
+	}
+	if f.offsetsViews[partition] {
+		return nil, errDuplicateOffsetsPartition
+	}
+	f.offsetsViews[partition] = true
+	return &offsetsView{shard: sh, srv: f.srv, caller: *caller}, nil
+}
+
+// Read implements shardReader. It returns at most one batch. The batch spans all the stored batches that were read,
+// even if it has no records, so the consumer always advances.
+func (v *offsetsView) Read(
+	from ids.Offset, maxBytes int, firstWhole bool, dst []broker.Chunk,
+) ([]broker.Chunk, int, error) {
+	chunks, _, err := v.shard.Read(from, min(maxBytes, maxOffsetsReadBytes), firstWhole, nil)
+	var stored []byte
+	for _, c := range chunks {
+		stored = append(stored, c.Data...)
+		c.Ref.Release()
+	}
+	if err != nil || len(stored) == 0 {
+		return dst, 0, err
+	}
+	batch, err := v.convertBatches(stored, maxBytes)
+	if err != nil || len(batch) > maxBytes && !firstWhole {
+		return dst, 0, err
+	}
+	return append(dst, broker.Chunk{Data: batch, Ref: buf.Wrap(batch)}), len(batch), nil
+}
+
+// convertedBatch is a batch under construction. data starts with space for the header.
+type convertedBatch struct {
+	recordbatch.Header
+	data []byte
+}
+
+// convertBatches merges the first stored batch, and as many more as fit in maxBytes, into one batch in Kafka's format.
+func (v *offsetsView) convertBatches(stored []byte, maxBytes int) ([]byte, error) {
+	first, err := recordbatch.ParseHeader(stored)
+	if err != nil {
+		return nil, err
+	}
+	out := convertedBatch{Header: first, data: make([]byte, recordbatch.HeaderSize)}
+	out.Attributes, out.RecordCount = 0, 0
+	out.BaseTimestamp, out.MaxTimestamp = recordbatch.NoTimestamp, recordbatch.NoTimestamp
+	for len(stored) > 0 {
+		h, batch, rest, err := recordbatch.Next(stored)
+		if err != nil {
+			return nil, err
+		}
+		if h.LeaderEpoch != first.LeaderEpoch || h.LastOffset()-first.BaseOffset >= math.MaxInt32 {
+			break
+		}
+		extended := out
+		if err := v.appendBatch(&extended, h, batch); err != nil {
+			return nil, err
+		}
+		if len(extended.data) > maxBytes && h.BaseOffset != first.BaseOffset {
+			break
+		}
+		out, stored = extended, rest
+	}
+	out.Length = int32(len(out.data) - recordbatch.LengthEnd)
+	recordbatch.AppendHeader(out.data[:0], out.Header)
+	recordbatch.UpdateCRC(out.data)
+	return out.data, nil
+}
+
+// appendBatch adds the records of a stored batch that the caller may see to out. The coordinator never compresses.
+func (v *offsetsView) appendBatch(out *convertedBatch, h recordbatch.Header, batch []byte) error {
+	out.LastOffsetDelta = int32(h.LastOffset() - out.BaseOffset)
+	it := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
+	for it.Next() {
+		r := &it.Record
+		change, err := groups.ParseChange(r.Key, r.Value)
+		if err != nil {
+			return err
+		}
+		key, value := v.encodeChange(&change)
+		if key == nil {
+			continue
+		}
+		if out.RecordCount++; out.RecordCount == 1 {
+			out.BaseTimestamp = r.Timestamp
+		}
+		out.MaxTimestamp = max(out.MaxTimestamp, r.Timestamp)
+		out.data, err = recordbatch.AppendRecord(out.data, r.Timestamp-out.BaseTimestamp,
+			int32(r.Offset-out.BaseOffset), key, value, nil)
+		if err != nil {
+			return err
+		}
+	}
+	return it.Err()
+}
+
+// encodeChange returns Kafka's record for c, or a nil key if the caller may not see it. Values use version 3, the
+// newest that lag monitors commonly decode.
+func (v *offsetsView) encodeChange(c *groups.Change) (key, value []byte) {
+	caller := &v.caller
+	if c.Key.Tenant != caller.Tenant || c.Key.Incarnation != caller.Incarnation ||
+		!caller.AllowedGroup(broker.GroupConsume, c.Key.Group) {
+		return nil, nil
+	}
+	if c.Topic.IsZero() {
+		return (&kmsg.GroupMetadataKey{Version: 2, Group: c.Key.Group}).AppendTo(nil), encodeGroupValue(c.Group)
+	}
+	// Use the latest image, because the topic may have been created while the fetch was waiting.
+	t := v.srv.topicByID(v.srv.backend.Image(), caller.Tenant, c.Topic)
+	if t == nil || !caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name) {
+		return nil, nil
+	}
+	if o := c.Offset; o != nil {
+		value = (&kmsg.OffsetCommitValue{
+			Version: 3, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, CommitTimestamp: o.CommittedAt,
+		}).AppendTo(nil)
+	}
+	k := kmsg.OffsetCommitKey{Version: 1, Group: c.Key.Group, Topic: v.srv.names.nameOf(t), Partition: c.Partition}
+	return k.AppendTo(nil), value
+}
+
+func encodeGroupValue(g *groups.StoredGroup) []byte {
+	if g == nil {
+		return nil
+	}
+	out := kmsg.GroupMetadataValue{
+		Version: 3, ProtocolType: g.ProtocolType, Generation: g.Generation, Protocol: nullable(g.Protocol),
+		Leader: nullable(g.Leader), CurrentStateTimestamp: g.ChangedAt,
+	}
+	for i := range g.Members {
+		m := &g.Members[i]
+		out.Members = append(out.Members, kmsg.GroupMetadataValueMember{
+			MemberID: m.ID, InstanceID: nullable(m.InstanceID), ClientID: m.ClientID, ClientHost: m.ClientHost,
+			RebalanceTimeoutMillis: m.RebalanceTimeoutMs, SessionTimeoutMillis: m.SessionTimeoutMs,
+			Subscription: m.Subscription, Assignment: m.Assignment,
+		})
+	}
+	return out.AppendTo(nil)
+}
