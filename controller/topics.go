@@ -125,6 +125,11 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 	if err != nil {
 		return nil, errcode.Newf(errcode.InvalidConfig, "%w", err)
 	}
+	if b.Current().MetadataVersion() < cluster.MetadataV1 &&
+		(t.Overrides["remote.log.copy.disable"] == "true" || t.Overrides["remote.log.delete.on.disable"] == "true") {
+		// The previous release rejected these, and its log must replay with the same results.
+		return nil, errcode.New(errcode.InvalidConfig, "this cluster has no tiered storage")
+	}
 	var existing map[string]string
 	if old := b.Current().TopicByID(t.ID); old != nil {
 		existing = old.Overrides

@@ -42,12 +42,16 @@ func TestOffsetsTopicShowsOnlyPermittedRecords(t *testing.T) {
 		want     string
 		wantEnd  int64
 	}{
-		{"unrestricted", Caller{Tenant: testTenant}, 1 << 20, "t=7 t=8 t=deleted group", end},
+		{"unrestricted", Caller{Tenant: testTenant}, 1 << 20, "t=7 t=8 t=deleted", end},
 		{"size limit", Caller{Tenant: testTenant}, 1, "t=7", ends[0]},
 		{"other tenant", Caller{Tenant: "other"}, 1 << 20, "", end},
 		{"recreated tenant", Caller{Tenant: testTenant, Incarnation: 9}, 1 << 20, "", end},
 		{"topic only", restricted(permissionSet{"stream.subscribe default/t": true}), 1 << 20, "", end},
-		{"group only", restricted(permissionSet{"group.consume /g": true}), 1 << 20, "group", end},
+		{"group only", restricted(permissionSet{"group.consume /g": true}), 1 << 20, "", end},
+		{
+			"group and topic", restricted(permissionSet{"group.consume /g": true, "stream.subscribe default/t": true}),
+			1 << 20, "t=7 t=8 t=deleted", end,
+		},
 	} {
 		batch, err := (&offsetsView{srv: h.srv, caller: tc.caller}).convertBatches(stored, tc.maxBytes)
 		if err != nil {

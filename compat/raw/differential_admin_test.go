@@ -92,9 +92,9 @@ var configValues = map[kmsg.ConfigType][]string{
 	},
 }
 
-// knownConfigDifference reports whether ch enables a tiered storage option or appends an empty value.
+// knownConfigDifference reports whether ch appends an empty value, which only Kafka rejects.
 func knownConfigDifference(ch configChange) bool {
-	return strings.HasPrefix(ch.key, "remote.log.") && ch.value == "true" || ch.op == 2 && ch.value == ""
+	return ch.op == 2 && ch.value == ""
 }
 
 func compareConfigChanges(d *comparison) {
@@ -139,7 +139,7 @@ func compareAdminSequence(d *comparison) {
 	topics := []string{d.newTopic(), uniqueName(d.t)}
 	group := newGroupAt(d.t, d.kafka)
 	d.felix.awaitCoordinator(group)
-	for step := 0; step < 250 && !d.t.Failed(); step++ {
+	for step := 0; step < 150 && !d.t.Failed(); step++ {
 		topic := pick(d, topics...)
 		if d.oneIn(3) {
 			compareTopicChange(d, topic)

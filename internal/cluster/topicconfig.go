@@ -45,8 +45,8 @@ type TopicConfig struct {
 	LocalRetentionBytes   int64 // local.retention.bytes; ignored
 	LocalRetentionMs      int64 // local.retention.ms; ignored
 	RemoteStorage         bool  // remote.storage.enable; always false
-	RemoteCopyDisable     bool  // remote.log.copy.disable; always false
-	RemoteDeleteOnDisable bool  // remote.log.delete.on.disable; always false
+	RemoteCopyDisable     bool  // remote.log.copy.disable; ignored
+	RemoteDeleteOnDisable bool  // remote.log.delete.on.disable; ignored
 
 	LeaderThrottled   string // leader.replication.throttled.replicas; ignored
 	FollowerThrottled string // follower.replication.throttled.replicas; ignored
@@ -166,10 +166,6 @@ func (c *TopicConfig) validate() error {
 			c.MinCompactionLagMs, c.MaxCompactionLagMs)
 	case c.RemoteStorage:
 		return errcode.Newf(errcode.InvalidConfig, "remote.storage.enable: this cluster has no tiered storage")
-	case c.RemoteCopyDisable:
-		return errcode.Newf(errcode.InvalidConfig, "remote.log.copy.disable: this cluster has no tiered storage")
-	case c.RemoteDeleteOnDisable:
-		return errcode.Newf(errcode.InvalidConfig, "remote.log.delete.on.disable: this cluster has no tiered storage")
 	}
 	return nil
 }

@@ -133,7 +133,7 @@ func TestConfigValueValidation(t *testing.T) {
 		{"leader.replication.throttled.replicas", "", ""},
 		{"remote.storage.enable", "false", "false"},
 		{"remote.storage.enable", "true", rejected},
-		{"remote.log.copy.disable", "true", rejected}, // unlike Kafka, Felix has no tiered storage
+		{"remote.log.copy.disable", "true", "true"},
 		{"local.retention.ms", "-3", rejected},
 		{"local.retention.ms", "100", "100"},
 		{"unclean.leader.election.enable", "true", "true"},
