@@ -17,7 +17,7 @@ func TestRetentionRunsDuringSlowCompaction(t *testing.T) {
 			s := tb.shard(t, tb.meta.addTopic(t, name, 1, map[string]string{"segment.bytes": "1048576", key: value}), 0)
 			for range 6 {
 				batch := nativeBatch(t, tb.pool, strings.Repeat("x", 600_000))
-				if _, _, err := s.AppendInternal(batch.Bytes()); err != nil {
+				if _, err := appendInternal(s, batch.Bytes()); err != nil {
 					t.Fatal(err)
 				}
 				batch.Release()
