@@ -582,7 +582,8 @@ func TestDiskWriteUnblocksEphemeralPublish(t *testing.T) {
 }
 
 func TestQueuedBytesAreChargedToNodeBudget(t *testing.T) {
-	root := budget.New(1 << 30)
+	node := budget.NewNode(1 << 30)
+	root := node.Share(budget.PublishQueue)
 	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
 		s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1), 0)
 		release := stallNextWrite(t, s)
@@ -594,5 +595,5 @@ func TestQueuedBytesAreChargedToNodeBudget(t *testing.T) {
 		if queued < 1000 || root.Used() != 0 {
 			t.Errorf("used %d bytes while queued and %d afterwards, want at least 1000 and 0", queued, root.Used())
 		}
-	}, func(o *Options) { o.Memory = root })
+	}, func(o *Options) { o.Memory = node })
 }

@@ -41,7 +41,7 @@ type AppendResult struct {
 	// NeedsSync is set if the batch must be synced before it is acknowledged, even with acks=1.
 	NeedsSync bool
 	// ThrottleTime is how long the front end should delay the producer's next request because the tenant is over its
-	// publish quota. It is at most quota.MaxThrottleTime. This batch was written regardless.
+	// publish quota. This batch was written regardless.
 	ThrottleTime time.Duration
 
 	size int // stored size of the batch in bytes

@@ -38,6 +38,7 @@ type Broker struct {
 	scheduler   *admission.Scheduler
 	produceJobs sync.Pool // of *produceJob
 	rings       *budget.Budget
+	ringEvictor ring.Evictor
 
 	clientQuotas *quota.Clients
 
@@ -69,18 +70,19 @@ func New(opts Options) (*Broker, error) {
 	return &Broker{
 		scheduler: admission.New(admission.Options{
 			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
-			Memory: opts.Memory.Child(opts.PublishBytes), MaxUncommitted: opts.CommitConcurrency,
-			BlockTimeout: opts.PublishQueueWait, Now: opts.Now,
+			Memory:         opts.Memory.Share(budget.PublishQueue).Child(opts.PublishBytes),
+			MaxUncommitted: opts.CommitConcurrency,
+			BlockTimeout:   opts.PublishQueueWait, Now: opts.Now,
 		}),
 		produceJobs:    sync.Pool{New: func() any { return &produceJob{done: make(chan error, 1)} }},
 		quorumTimeouts: commitTimeouts{timeout: opts.QuorumTimeout, err: ErrQuorumTimeout, now: opts.Now},
 		leaderTimeouts: commitTimeouts{
 			timeout: max(opts.AckWait, opts.QuorumTimeout+500*time.Millisecond), err: ErrUnacknowledged, now: opts.Now,
 		},
-		rings: opts.Memory.Child(cmp.Or(opts.RingBudget, ring.DefaultBudget)),
+		rings: opts.Memory.ShareOr(budget.EphemeralStreams, cmp.Or(opts.RingBudget, ring.DefaultBudget)),
 
 		opts:       opts,
-		decompress: newDecompressLimiter(closing, m),
+		decompress: newDecompressLimiter(opts.MaxDecompressions, closing, m),
 		closing:    closing,
 		logger:     opts.Logger.Named("broker"),
 		metrics:    m,
@@ -261,7 +263,8 @@ func (b *Broker) openRing(t *cluster.Topic, s *Shard) {
 	s.ring = ring.New(ring.Options{
 		Batches: b.opts.RingBatches, Bytes: b.opts.RingBytes, Budget: b.rings, Pool: b.opts.Shared.Pool, Now: b.opts.Now,
 		Producers: b.opts.Shared.MaxProducers, ProducerBatches: b.opts.Shared.ProducerBatches,
-		ProducerExpiry: b.opts.Shared.ProducerExpiry,
+		ProducerExpiry: b.opts.Shared.ProducerExpiry, ProducerMemory: b.opts.Memory.Share(budget.Producers),
+		Evictor: &b.ringEvictor,
 	})
 	s.store = s.ring
 	s.replica = replica.New(replica.Options{Store: s.ring, Self: b.opts.Self})

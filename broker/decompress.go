@@ -35,9 +35,13 @@ type decompressLimiter struct {
 	metrics           *metrics
 }
 
-func newDecompressLimiter(closing <-chan struct{}, m *metrics) *decompressLimiter {
+func newDecompressLimiter(maxSlots int, closing <-chan struct{}, m *metrics) *decompressLimiter {
+	slots := max(1, runtime.GOMAXPROCS(0)-1) // leave a CPU for other requests
+	if maxSlots > 0 {
+		slots = min(slots, maxSlots)
+	}
 	return &decompressLimiter{
-		normal:    make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)), // leave a CPU for other requests
+		normal:    make(chan struct{}, slots),
 		highRatio: make(chan struct{}, 1),
 		closing:   closing,
 		metrics:   m,

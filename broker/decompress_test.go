@@ -70,7 +70,7 @@ func validateThrough(l *decompressLimiter, batch []byte) (limits []int, err erro
 }
 
 func TestDecompressOutputLimits(t *testing.T) {
-	l := newDecompressLimiter(nil, newMetrics(nil))
+	l := newDecompressLimiter(0, nil, newMetrics(nil))
 	bomb := gzipZeros(t, testMaxDecoded+1)
 	for _, tc := range []struct {
 		name   string
@@ -95,7 +95,7 @@ func TestHighRatioBatchesDoNotDelayNormalBatches(t *testing.T) {
 	normal, highRatio := gzipZeros(t, 1000), gzipZeros(t, 1<<20)
 	synctest.Test(t, func(t *testing.T) {
 		closing := make(chan struct{})
-		l := newDecompressLimiter(closing, newMetrics(nil))
+		l := newDecompressLimiter(0, closing, newMetrics(nil))
 		l.highRatio <- struct{}{} // a bomb is being decompressed
 		start := time.Now()
 		var wg sync.WaitGroup

@@ -39,6 +39,9 @@ func (b *Broker) enforceRetention(ctx context.Context) {
 		}
 	}
 	for _, s := range b.registry.all() {
+		if s.ring != nil {
+			s.ring.ExpireProducers()
+		}
 		if s.log != nil && ctx.Err() == nil {
 			_, err := s.log.EnforceRetention(ctx)
 			b.reportMaintenance(ctx, s, err)

@@ -36,6 +36,8 @@ type Options struct {
 	CommitOnSync bool
 	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.
 	MaxDecodedBytes int
+	// MaxDecompressions limits the batches that are decompressed concurrently. By default only the CPU count does.
+	MaxDecompressions int
 	// MaintenanceInterval is the time between retention and compaction passes. Default 1 minute.
 	MaintenanceInterval time.Duration
 	// OpenWorkers is the number of shards opened concurrently at startup. Default 2.
@@ -71,13 +73,13 @@ type Options struct {
 	// (group commit), so a low limit causes more syncs. Default 1024 (FELIX_BROKER_PUB_FLUSH_CONCURRENCY).
 	CommitConcurrency int
 	// RingBatches and RingBytes limit the in-memory buffer of each ephemeral shard. RingBudget limits the bytes in
-	// all of them. Defaults 1024, 4 MiB and 256 MiB.
+	// all of them if Memory is nil. Defaults 1024, 4 MiB and 256 MiB.
 	RingBatches int
 	RingBytes   int64
 	RingBudget  int64
 
 	// Memory is the node's memory budget, to which queued publishes and ring buffers are charged. It may be nil.
-	Memory *budget.Budget
+	Memory *budget.Node
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics

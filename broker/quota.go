@@ -20,11 +20,13 @@ type PublishRate = quota.Rate
 const MaxPublishBurst = quota.MaxBurst
 
 // ChargeClientQuota charges bytes to the Kafka client quota that matches the caller and client ID. It returns how
-// long to throttle the client, from 0 to quota.MaxThrottleTime. Charging 0 bytes queries the throttle time. The
-// client string is not retained.
+// long to throttle the client. Charging 0 bytes queries the throttle time. The client string is not retained.
 func (b *Broker) ChargeClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration {
 	return b.clientQuotas.Charge(b.Image(), caller.Tenant, caller.Principal, client, rate, bytes)
 }
+
+// PublishDebt returns the time until a tenant is within its publish quota.
+func (b *Broker) PublishDebt(tenant string) time.Duration { return b.quotas.Debt(tenant) }
 
 // ClientQuotas returns the client quotas of the caller's tenant, sorted by entity. It fails with UnauthorizedCluster
 // if the caller may not manage the tenant.

@@ -149,7 +149,7 @@ func TestPublishOverMessageQuota(t *testing.T) {
 	}, func(o *Options) { o.Quotas = PublishQuotas{Default: PublishRate{Messages: 100}, Burst: time.Second} })
 }
 
-func TestByteQuotaThrottleTimeIsCapped(t *testing.T) {
+func TestLargePublishIsChargedInFull(t *testing.T) {
 	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
 		s := tb.shard(t, tb.meta.addStream(t, "t", "s", false, 1), 0)
 		if r := <-tb.publish(t, s, OnAccept, strings.Repeat("x", 100_000)); r.Err != nil {
@@ -157,7 +157,7 @@ func TestByteQuotaThrottleTimeIsCapped(t *testing.T) {
 		}
 		r := <-tb.publish(t, s, OnAccept, "x")
 		var o *OverloadError
-		if !errors.As(r.Err, &o) || o.Reason != errcode.TenantQuota || o.RetryAfter != quota.MaxThrottleTime {
+		if !errors.As(r.Err, &o) || o.Reason != errcode.TenantQuota || o.RetryAfter.Round(time.Second) != 99*time.Second {
 			t.Fatalf("unexpected result %+v", r)
 		}
 		time.Sleep(o.RetryAfter - time.Millisecond)

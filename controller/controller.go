@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -30,6 +31,8 @@ type Options struct {
 	Namespace string
 	// Defaults is this node's default topic config. If nil, cluster.DefaultTopicConfig is used.
 	Defaults *cluster.TopicConfig
+	// Memory limits the estimated size of the metadata and its shards. If nil, only the fixed limits apply.
+	Memory *budget.Budget
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
@@ -50,6 +53,7 @@ type Controller struct {
 	logger   *zap.Logger
 	metrics  *metrics
 	store    Store
+	memory   *budget.Budget
 	defaults *cluster.TopicConfig
 
 	state *state // owned by the store's apply goroutine
@@ -85,6 +89,7 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 		state:    newState(cluster.NewImage(opts.Defaults)),
 		defaults: opts.Defaults,
 		queue:    make(chan *proposal, maxBatchCommands),
+		memory:   opts.Memory,
 		changed:  make(chan struct{}),
 	}
 	c.image.Store(c.state.image)
@@ -151,7 +156,7 @@ func (c *Controller) Close() error {
 
 // publish makes m the current image and notifies callers of Changed.
 func (c *Controller) publish(m *cluster.Image) {
-	c.image.Store(m)
+	c.memory.Charge(memoryBytes(m) - memoryBytes(c.image.Swap(m)))
 	c.metrics.observe(m)
 	c.mu.Lock()
 	close(c.changed)

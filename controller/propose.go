@@ -31,7 +31,7 @@ type proposal struct {
 func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
 	if validateOnly(cmd) {
 		m := c.Image()
-		return newState(m).apply(m.Version(), cmd), nil
+		return c.applyWithinBudget(newState(m), m.Version(), cmd), nil
 	}
 	p := &proposal{cmd: cmd, done: make(chan struct{})}
 	if err := c.submit(ctx, p); err != nil {
@@ -129,7 +129,7 @@ func (c *Controller) commit(batch []*proposal) error {
 	base := c.Image()
 	scratch := newState(base)
 	for _, p := range batch {
-		p.result = scratch.apply(base.Version()+1, p.cmd)
+		p.result = c.applyWithinBudget(scratch, base.Version()+1, p.cmd)
 	}
 	ctx, cancel := context.WithTimeout(c.lifetime, commitTimeout)
 	defer cancel()

@@ -139,7 +139,7 @@ func (c *conn) startStream(st *stream) {
 		return
 	}
 	c.mu.Lock()
-	if c.closed {
+	if c.closed || !c.s.connMemory.TryAcquire(streamMemoryBytes) {
 		c.mu.Unlock()
 		<-c.preAuthSlots
 		st.abort()
@@ -166,6 +166,7 @@ func (c *conn) startStream(st *stream) {
 func (c *conn) removeStream(st *stream, counted bool) {
 	c.mu.Lock()
 	delete(c.openStreams, st)
+	c.s.connMemory.Release(streamMemoryBytes)
 	c.lastStreamEnd = time.Now()
 	c.mu.Unlock()
 	if counted {
@@ -299,6 +300,8 @@ func (c *conn) reserveSubscription(a *account, requested wire.Opt[uint64]) (id u
 		return 0, limitExceeded("too many subscriptions on this connection across identities")
 	case requested.Set && taken:
 		return 0, invalidRequest("the subscription id is in use on this connection")
+	case !c.s.connMemory.TryAcquire(subscriptionMemoryBytes):
+		return 0, limitExceeded("no memory for more subscriptions: close some or raise memory_budget_bytes")
 	}
 	id = requested.Value
 	for taken = !requested.Set; taken; _, taken = c.subscriptionIDs[id] {
@@ -314,6 +317,7 @@ func (c *conn) releaseSubscription(a *account, id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	a.subscriptions--
+	c.s.connMemory.Release(subscriptionMemoryBytes)
 	delete(c.subscriptionIDs, id)
 	c.pruneAccountLocked(a)
 }

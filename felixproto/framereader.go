@@ -138,6 +138,7 @@ func (r *frameReader) ensureSpace(ctx context.Context, n int) error {
 		r.start = 0
 		return nil
 	}
+	// A large buffer ends with its frame. It never holds pipelined requests, so shrink can always release it.
 	size := min(max(n, initialBufferBytes), max(2*len(b), r.sizeHint))
 	if size > smallFrameBytes {
 		if err := r.reserve(ctx, size); err != nil {

@@ -71,11 +71,11 @@ type Options struct {
 	ConnectionWindow int // initial receive window of a connection; default 1 MiB
 	MaxStreamWindow  int // default 16 MiB
 	MaxConnWindow    int // default 16 MiB
-	// MemoryBudget is divided equally among receive windows, large frames, subscriber queues and replay. Entity state
-	// has a separate limit equal to MemoryBudget. The default is 256 MiB.
+	// Memory is the node's memory budget. It may be nil.
+	Memory *budget.Node
+	// MemoryBudget applies if Memory is nil. Receive windows, large frames, subscriber queues and replay each get a
+	// quarter, and entity state gets the same total again. The default is 256 MiB.
 	MemoryBudget int64
-	// Memory is the parent of all the server's memory budgets. It may be nil.
-	Memory *budget.Budget
 
 	// PublishWindow is the maximum number of unacknowledged publishes on a stream that negotiated pipelining (ordered
 	// acks). The default is 256; a negative value disables pipelining.

@@ -125,9 +125,12 @@ func TestLargeRequestWithLargeResponseDoesNotDeadlock(t *testing.T) {
 		Changes: []wire.Change{{Op: wire.ChangePut, Key: "k", Value: make([]byte, size)}},
 	})
 	expect[*wire.CommitOK](s)
-	s.send(&wire.StateGet{StreamScope: at, EntityKey: entity, Key: "k"})
-	if v := expect[*wire.StateValue](s); len(v.Value) != size {
-		t.Errorf("a value of %d bytes, want %d", len(v.Value), size)
+	const pipelined = 3 // more than smallFrameBytes follow the first request
+	s.write(bytes.Repeat(wire.AppendMessage(nil, &wire.StateGet{StreamScope: at, EntityKey: entity, Key: "k"}), pipelined))
+	for range pipelined {
+		if v := expect[*wire.StateValue](s); len(v.Value) != size {
+			t.Errorf("a value of %d bytes, want %d", len(v.Value), size)
+		}
 	}
 }
 

@@ -34,6 +34,13 @@ const Protocol = "felix/1"
 // that is not charged to a memory budget.
 const maxConcurrentReads = 8
 
+// Estimated memory of an idle connection, request stream and subscription, including QUIC state and goroutine stacks.
+const (
+	connMemoryBytes         = 64 << 10
+	streamMemoryBytes       = 12 << 10
+	subscriptionMemoryBytes = 2 << 10
+)
+
 // Server serves the native protocol on one or more UDP sockets.
 type Server struct {
 	opts        Options
@@ -45,6 +52,7 @@ type Server struct {
 	states      *cache.States
 
 	readSlots    chan struct{}  // semaphore that limits concurrent log reads
+	connMemory   *budget.Budget // connections, streams and subscriptions
 	windowMemory *budget.Budget // growth of the connections' receive windows
 	frameMemory  *budget.Pool   // large request frames and large responses
 
@@ -77,6 +85,8 @@ func New(opts Options) (*Server, error) {
 	}
 	logger := opts.Logger.Named("felixproto")
 	share := opts.MemoryBudget / 4
+	frames := opts.Memory.ShareOr(budget.NativeFrames, share)
+	projections := opts.Memory.ShareOr(budget.Projections, opts.MemoryBudget)
 	s := &Server{
 		opts: opts, logger: logger,
 		peerLog: logger.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core {
@@ -84,11 +94,12 @@ func New(opts Options) (*Server, error) {
 		})),
 		connLimiter: connlimit.New(connlimit.Options{Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress}),
 		states: cache.NewStates(cache.Options{
-			Memory: opts.Memory, MaxBytes: opts.MemoryBudget, MaxDecodedBytes: opts.MaxDecodedBytes,
+			Memory: projections, MaxBytes: projections.Limit(), MaxDecodedBytes: opts.MaxDecodedBytes,
 		}),
-		windowMemory: opts.Memory.Child(share),
-		frameMemory: budget.NewPool(opts.Memory.Child(share), budget.PoolOptions{
-			TenantBytes: share / 2, ConnBytes: share / 4,
+		connMemory:   opts.Memory.Share(budget.NativeConnections),
+		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),
+		frameMemory: budget.NewPool(frames, budget.PoolOptions{
+			TenantBytes: frames.Limit() / 2, ConnBytes: frames.Limit() / 4,
 			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},
 		}),
 		listeners:   map[*listener]struct{}{},
@@ -99,8 +110,9 @@ func New(opts Options) (*Server, error) {
 		closeLinger: defaultCloseLinger,
 	}
 	s.delivery = delivery.NewManager(delivery.Options{
-		Pool: opts.Pool, QueueMemory: opts.Memory.Child(share), ReplayMemory: opts.Memory.Child(share),
-		ReadSlots: s.readSlots, Go: s.tasks.start,
+		Pool: opts.Pool, QueueMemory: opts.Memory.ShareOr(budget.SubscriberQueues, share),
+		ReplayMemory: opts.Memory.ShareOr(budget.Replay, share),
+		ReadSlots:    s.readSlots, Go: s.tasks.start,
 		QueueBytes: opts.QueueBytes, WriteBytes: opts.WriteBytes,
 		EventsPerFrame: opts.EventsPerFrame, BytesPerFrame: opts.BytesPerFrame,
 		MaxRecordBytes: opts.MaxRecord, MaxDecodedBytes: opts.MaxDecodedBytes,
@@ -245,8 +257,14 @@ func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Cont
 		s.metrics.rejected.WithLabelValues(reason).Inc()
 		return nil, err
 	}
+	if !s.connMemory.TryAcquire(connMemoryBytes) {
+		s.connLimiter.Release(ip)
+		s.metrics.rejected.WithLabelValues("limit").Inc()
+		return nil, connlimit.ErrTotalLimit
+	}
 	a := &admission{}
 	context.AfterFunc(ctx, func() {
+		s.connMemory.Release(connMemoryBytes)
 		s.windowMemory.Release(a.windowGrowth.Swap(0))
 		s.connLimiter.Release(ip)
 	})

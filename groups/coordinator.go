@@ -69,7 +69,8 @@ func New(opts Options) (*Coordinator, error) {
 			OnLoad:         func(took time.Duration, err error) { c.metrics.loadDone(took, err) },
 			OnWriteFailure: func() { c.metrics.writeFailures.Inc() },
 
-			CommitTimeout: opts.CommitTimeout, Memory: opts.Memory, LoadSlots: loadSlots,
+			CommitTimeout: opts.CommitTimeout, LoadSlots: loadSlots,
+			Memory: opts.OffsetMemory, MaxPendingBytes: opts.maxPendingBytes(),
 			Logger: c.logger.With(zap.Int32("shard", p)), Now: opts.Now,
 		})
 	}

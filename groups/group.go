@@ -3,6 +3,7 @@ package groups
 import (
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/deadline"
 )
 
@@ -26,9 +27,10 @@ const newMemberJoinTimeout = 5 * time.Minute
 // limits holds the settings that apply to every group.
 type limits struct {
 	minSession, maxSession time.Duration
-	initialRebalanceDelay  time.Duration // disabled if not positive
-	maxSize                int           // members per group; 0 means unlimited
-	maxBytes               int           // bytes of member state per group; 0 means unlimited
+	initialRebalanceDelay  time.Duration  // disabled if not positive
+	maxSize                int            // members per group; 0 means unlimited
+	maxBytes               int            // bytes of member state per group; 0 means unlimited
+	memory                 *budget.Budget // member state of all groups; nil means unlimited
 }
 
 // response is a join or sync result together with its callback. The coordinator delivers it after unlocking.

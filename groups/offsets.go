@@ -102,8 +102,8 @@ func noErrorsOf(n int) []error {
 //
 // done receives either a request-level error or one result per offset, which is nil or ErrOffsetMetadataTooLarge. The
 // request-level errors are ErrUnknownMember, ErrIllegalGeneration, ErrFencedInstance, ErrRebalanceInProgress,
-// ErrInvalidGroupID, ErrTooManyGroups and ErrTooLarge. After ErrNotAvailable, the offsets may or may not have been
-// committed.
+// ErrInvalidGroupID, ErrTooManyGroups, ErrOffsetMemoryFull and ErrTooLarge. After ErrNotAvailable, the offsets may or
+// may not have been committed.
 func (c *Coordinator) Commit(r *CommitRequest, done func(err error, itemErrs []error)) {
 	if err := c.do(r.Key, func(s *shard) error { return s.commitLocked(r, done) }); err != nil {
 		c.metrics.commitDone(err)
@@ -119,6 +119,10 @@ func (s *shard) commitLocked(r *CommitRequest, done func(error, []error)) error 
 	e, err := s.groupForCommitLocked(r)
 	if err != nil {
 		return err
+	}
+	if !s.commitFitsLocked(e, r) {
+		s.applyEffectsLocked(e, &effects{}) // remove the group if it was just created
+		return ErrOffsetMemoryFull
 	}
 	itemErrs := s.checkOffsets(r.Offsets)
 	for i := range r.Offsets {

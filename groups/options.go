@@ -44,8 +44,8 @@ type Options struct {
 	ExpiryInterval    time.Duration // offsets.retention.check.interval.ms; default 10 min
 	MaxLagSeries      int           // series in the lag metric; default 1000, negative for none
 
-	// Memory is the node's memory budget, to which member state is charged. It may be nil.
-	Memory *budget.Budget
+	// Memory limits member state, and OffsetMemory limits groups and their committed offsets. Either may be nil.
+	Memory, OffsetMemory *budget.Budget
 
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer // nil disables metrics
@@ -95,6 +95,6 @@ func (o *Options) limits() limits {
 	return limits{
 		minSession: o.MinSessionTimeout, maxSession: o.MaxSessionTimeout,
 		initialRebalanceDelay: max(o.InitialRebalanceDelay, 0),
-		maxSize:               o.MaxGroupSize, maxBytes: o.MaxMemberBytes,
+		maxSize:               o.MaxGroupSize, maxBytes: o.MaxMemberBytes, memory: o.Memory,
 	}
 }

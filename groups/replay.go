@@ -43,7 +43,7 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 
 // applyOffset sets one of e's offsets from its encoded value, or deletes it if value is nil.
 func (s *shard) applyOffset(e *groupEntry, at offsetKey, value []byte) error {
-	before := len(e.offsets)
+	before, growth := len(e.offsets), -e.offsetCost(at)
 	if value == nil {
 		delete(e.offsets, at)
 	} else {
@@ -55,7 +55,9 @@ func (s *shard) applyOffset(e *groupEntry, at offsetKey, value []byte) error {
 			e.offsets = map[offsetKey]offset{}
 		}
 		e.offsets[at] = o
+		growth += o.cost()
 	}
+	s.chargeOffsetsLocked(e, growth)
 	s.topics.addCount(at, len(e.offsets)-before)
 	return nil
 }

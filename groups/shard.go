@@ -40,6 +40,7 @@ type groupEntry struct {
 	changesEnd   ids.Offset           // log offset after the latest offset change that was queued
 	removed      bool                 // no longer in shard.groups
 	chargedBytes int                  // bytes charged to Coordinator.memory
+	offsetBytes  int64                // bytes charged to Options.OffsetMemory
 
 	timeout deadline.Entry[groupEntry] // in shard.deadlines
 }
@@ -98,7 +99,7 @@ func (s *shard) getOrCreateLocked(k Key) (*groupEntry, error) {
 	if e := s.findLocked(k); e != nil {
 		return e, nil
 	}
-	if s.c.groups.Load() >= int64(s.c.opts.MaxGroups) {
+	if s.c.groups.Load() >= int64(s.c.opts.MaxGroups) || !s.c.opts.OffsetMemory.Admit(groupCost(k)) {
 		return nil, ErrTooManyGroups
 	}
 	e := &groupEntry{key: k, id: string(s.key), g: newGroup(k, &s.c.limits)}
@@ -109,6 +110,7 @@ func (s *shard) getOrCreateLocked(k Key) (*groupEntry, error) {
 func (s *shard) addLocked(e *groupEntry) {
 	s.groups[e.id] = e
 	s.c.groups.Add(1)
+	s.chargeOffsetsLocked(e, groupCost(e.key))
 }
 
 // removeLocked removes a group from memory. Its queued writes still proceed.
@@ -122,6 +124,7 @@ func (s *shard) removeLocked(e *groupEntry) {
 	s.topics.subtract(e.offsets)
 	s.deadlines.Remove(&e.timeout)
 	s.setMemoryUsageLocked(e, 0)
+	s.chargeOffsetsLocked(e, -e.offsetBytes)
 }
 
 // setMemoryUsageLocked updates the bytes that e has charged to the coordinator's memory budget.

@@ -17,7 +17,7 @@ import (
 // delayedRequest.
 type handler func(c *call)
 
-// maxThrottle keeps throttle times well below the request timeouts of clients.
+// maxThrottle is the longest that a connection is muted, which is well below the request timeouts of clients.
 const maxThrottle = 5 * time.Second
 
 // call is the state of a request while its handler runs. A handler must not retain the call or any slice that points
@@ -94,22 +94,21 @@ func (c *call) emptyResponse() kmsg.Response {
 }
 
 // reply sends resp, which must have the request's version. The handler must not use c afterwards.
+//
+// A response's size is known only after it is built, so it may overdraw the response budget. Once unread responses
+// hold twice that budget, a large response closes its connection instead, and the client retries.
 func (c *call) reply(resp kmsg.Response) {
 	r := newResponse()
 	r.begin(c.correlationID, c.api, c.version)
 	r.head = resp.AppendTo(r.head)
-	c.finish(r)
-}
-
-// replyCharged is like reply, but charges a large response to the response memory budget until it is written.
-func (c *call) replyCharged(resp kmsg.Response) {
-	r := newResponse()
-	r.begin(c.correlationID, c.api, c.version)
-	r.head = resp.AppendTo(r.head)
-	if n := int64(len(r.head)); n > maxPooledResponseBytes {
-		c.srv.responseMemory.Charge(n)
-		r.charge = n
+	memory, size := c.srv.responseMemory, int64(len(r.head))
+	if size > maxPooledResponseBytes && memory.Used() > 2*memory.Limit() && !memory.Admit(size) {
+		c.conn.close(errResponseMemoryFull)
+		c.skipResponse()
+		return
 	}
+	r.charge = int64(cap(r.head))
+	memory.Charge(r.charge)
 	c.finish(r)
 }
 
@@ -156,12 +155,12 @@ func (c *call) throttle(d time.Duration) int32 {
 	return throttleMillis(d)
 }
 
-// throttleMillis converts d to a throttle_time_ms value, capped at maxThrottle.
+// throttleMillis converts d to a throttle_time_ms value.
 func throttleMillis(d time.Duration) int32 {
 	if d <= 0 {
 		return 0
 	}
-	return int32(max(min(d, maxThrottle).Milliseconds(), 1))
+	return int32(max(min(d, maxReportedThrottle).Milliseconds(), 1))
 }
 
 func (c *call) recordMetric() { c.srv.metrics.countRequest(c.api, c.failure) }

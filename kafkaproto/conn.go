@@ -32,6 +32,8 @@ var (
 	errAuthTimeout = errors.New("authentication timed out")
 	errStalled     = errors.New("timed out reading request")
 	errEndOfInput  = errors.New("closed by the client")
+
+	errResponseMemoryFull = errors.New("no memory for the response")
 )
 
 // conn is a client connection. One goroutine, the reader, reads requests and runs their handlers. Any goroutine may
@@ -204,7 +206,8 @@ func (c *conn) waitUntilReadable() error {
 
 // pipelineFullLocked reports whether too many requests or response bytes are pending to read another request.
 func (c *conn) pipelineFullLocked() bool {
-	return c.slots.Len() >= maxPendingRequests || c.unsentBytes >= maxUnsentBytes
+	return c.slots.Len() >= maxPendingRequests || c.unsentBytes >= maxUnsentBytes ||
+		c.unsentBytes > 0 && c.srv.responseMemory.Available() < 0
 }
 
 // mute delays reading the next request by d. Only the reader may call it.
@@ -328,9 +331,10 @@ func (c *conn) hasSingleRequest() bool {
 }
 
 // park records that w will complete s. The caller must then check closed and draining, because w is not notified of a
-// shutdown that began earlier.
-func (c *conn) park(s *slot, w delayedRequest) {
+// shutdown that began earlier. It reports whether other requests are in flight.
+func (c *conn) park(s *slot, w delayedRequest) (pipelined bool) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	s.delayed = w
-	c.mu.Unlock()
+	return c.slots.Len() > 1
 }

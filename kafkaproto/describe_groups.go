@@ -39,7 +39,7 @@ func handleDescribeGroups(c *call) {
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
-	c.replyCharged(resp)
+	c.reply(resp)
 }
 
 func (c *call) describeGroup(name string) kmsg.DescribeGroupsResponseGroup {

@@ -117,6 +117,8 @@ func (n *fakeBackend) ChargeClientQuota(_ *Caller, client string, rate cluster.Q
 	return n.throttles[rate]
 }
 
+func (n *fakeBackend) PublishDebt(string) time.Duration { return 0 }
+
 // quotaCharge records the arguments of a ChargeClientQuota call.
 type quotaCharge struct {
 	client string

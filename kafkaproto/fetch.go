@@ -29,7 +29,7 @@ import (
 // high watermark reads the records and sends the response. Batches are sent whole, exactly as stored.
 //
 // Records are charged to consumer_byte_rate after they are read. A client over that quota immediately gets an empty
-// response with a throttle time, and its connection is muted for that time.
+// response with a throttle time, and its connection is muted.
 //
 // Differences from Kafka: followers do not replicate with Fetch, so a request with a replica ID gets
 // TOPIC_AUTHORIZATION_FAILED. If max_bytes is 0 or less, only the server's limit applies.
@@ -55,6 +55,7 @@ type fetchOp struct {
 	throttle      time.Duration      // if positive, the client is over its quota and no records are read
 	quota         *fetchQuota        // nil if the tenant has no client quotas
 	memory        budget.Reservation // request memory reserved for parts
+	delayedBytes  int64              // acquired from srv.delayedMemory
 
 	parts  []fetchPart
 	names  []byte
@@ -127,6 +128,7 @@ func handleFetch(c *call) {
 	f.deadline = f.started.Add(min(req.maxWait, c.srv.opts.FetchMaxWait))
 	if f.image.Quotas(c.caller().Tenant) != nil {
 		f.quota = &fetchQuota{caller: *c.caller(), client: string(c.clientID)}
+		f.maxBytes = f.quota.limitBytes(f.image, f.maxBytes)
 		if f.throttle = f.quota.charge(f.srv, 0); f.throttle > 0 {
 			c.throttle(f.throttle)
 			f.deadline = f.started
@@ -436,6 +438,10 @@ func (f *fetchOp) release() {
 		return
 	}
 	f.srv.requestMemory.Release(&f.memory)
+	if f.delayedBytes > 0 {
+		f.srv.delayedMemory.Release(f.delayedBytes)
+		f.delayedBytes = 0
+	}
 	f.resetParts()
 	clear(f.chunks)
 	f.chunks, f.names = f.chunks[:0], f.names[:0]

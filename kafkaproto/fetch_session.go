@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -23,8 +24,10 @@ import (
 
 const (
 	sessionEvictAfter = 2 * time.Minute
-	// maxSessionParts limits the total partitions of all sessions. Each uses about 150 bytes, plus topic names.
+	// maxSessionParts limits the total partitions of all sessions.
 	maxSessionParts = 200_000
+	// sessionPartBytes is the estimated memory of one partition in a session.
+	sessionPartBytes = 200
 	// finalSessionEpoch closes a session or requests a fetch without one.
 	finalSessionEpoch = -1
 )
@@ -38,8 +41,9 @@ var (
 
 // fetchSessionCache is an LRU cache of up to limit fetch sessions.
 type fetchSessionCache struct {
-	limit int
-	now   func() time.Time
+	limit  int
+	memory *budget.Budget
+	now    func() time.Time
 
 	mu    sync.Mutex
 	byID  map[int32]*fetchSession // guarded by mu
@@ -92,8 +96,8 @@ type sessionPart struct {
 	removed       bool
 }
 
-func newFetchSessionCache(limit int, now func() time.Time) *fetchSessionCache {
-	return &fetchSessionCache{limit: limit, now: now, byID: map[int32]*fetchSession{}}
+func newFetchSessionCache(limit int, memory *budget.Budget, now func() time.Time) *fetchSessionCache {
+	return &fetchSessionCache{limit: limit, memory: memory, now: now, byID: map[int32]*fetchSession{}}
 }
 
 func (s *fetchSessionCache) len() int {
@@ -116,7 +120,7 @@ func (s *fetchSessionCache) create(
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(s.byID) >= s.limit || s.parts+len(created.parts) > maxSessionParts {
+	for len(s.byID) >= s.limit || !s.fitsLocked(len(created.parts)) {
 		if s.lru.Front() == nil || s.now().Sub(s.lru.Front().lastUsed) < sessionEvictAfter {
 			for i := range parts {
 				parts[i].session = nil
@@ -129,7 +133,7 @@ func (s *fetchSessionCache) create(
 	created.id = s.freeIDLocked()
 	s.byID[created.id] = created
 	created.counted = len(created.parts)
-	s.parts += created.counted
+	s.addPartsLocked(created.counted)
 	s.touchLocked(created)
 	return created, evicted
 }
@@ -170,10 +174,20 @@ func (s *fetchSessionCache) drop(owner sessionOwner, id int32) {
 func (s *fetchSessionCache) dropLocked(f *fetchSession) {
 	delete(s.byID, f.id)
 	s.lru.Remove(&f.node)
-	s.parts -= f.counted
+	s.addPartsLocked(-f.counted)
 }
 
-// resize records a change in a session's partition count. If that exceeds maxSessionParts, it deletes the session and
+// fitsLocked reports whether the cache can hold n more partitions.
+func (s *fetchSessionCache) fitsLocked(n int) bool {
+	return s.parts+n <= maxSessionParts && s.memory.Admit(int64(n)*sessionPartBytes)
+}
+
+func (s *fetchSessionCache) addPartsLocked(n int) {
+	s.parts += n
+	s.memory.Charge(int64(n) * sessionPartBytes)
+}
+
+// resize records a change in a session's partition count. If that does not fit, it deletes the session and
 // returns false.
 func (s *fetchSessionCache) resize(f *fetchSession, by int) bool {
 	s.mu.Lock()
@@ -181,12 +195,12 @@ func (s *fetchSessionCache) resize(f *fetchSession, by int) bool {
 	if !f.node.Linked() {
 		return true
 	}
-	f.counted += by
-	s.parts += by
-	if by > 0 && s.parts > maxSessionParts {
+	if !s.fitsLocked(by) {
 		s.dropLocked(f)
 		return false
 	}
+	f.counted += by
+	s.addPartsLocked(by)
 	return true
 }
 

@@ -172,7 +172,7 @@ func TestFetchSessionRotatesPartitions(t *testing.T) {
 
 func TestFetchSessionCacheEvictsLeastRecentlyUsed(t *testing.T) {
 	now := time.Unix(1000, 0)
-	s := newFetchSessionCache(2, func() time.Time { return now })
+	s := newFetchSessionCache(2, nil, func() time.Time { return now })
 	parts := func() []fetchPart { return []fetchPart{{name: "a", index: 0}, {name: "a", index: 1}} }
 	me, you := sessionOwner{tenant: "t", principal: "me"}, sessionOwner{tenant: "t", principal: "you"}
 	one, _ := s.create(me, false, parts())
@@ -268,7 +268,7 @@ func TestFetchSessionSizeLimits(t *testing.T) {
 }
 
 func TestFetchSessionCacheLimitsTotalPartitions(t *testing.T) {
-	s := newFetchSessionCache(10, time.Now)
+	s := newFetchSessionCache(10, nil, time.Now)
 	owner := sessionOwner{tenant: "t", principal: "me"}
 	var all []*fetchSession
 	for range 4 {

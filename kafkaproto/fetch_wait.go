@@ -33,8 +33,8 @@ func (f *fetchOp) start() bool {
 		return true
 	}
 	f.parked = true
-	f.conn.park(f.slot, f)
-	if f.conn.draining.Load() {
+	pipelined := f.conn.park(f.slot, f)
+	if f.conn.draining.Load() || !f.reserveDelayMemory(pipelined) {
 		return f.claimLocked(true)
 	}
 	if f.batchesChecksLocked() {

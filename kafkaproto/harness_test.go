@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"testing"
 	"time"
 
@@ -82,7 +83,8 @@ func (h *brokerHarness) appendRecords(
 	}
 }
 
-func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
+// newPipeHarness returns a harness without a listener or client, which can run under synctest. Connect with pipe.
+func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Options)) *brokerHarness {
 	t.Helper()
 	meta, err := controller.Open(t.Context(), controller.Options{Store: storetest.OpenMemory})
 	if err != nil {
@@ -97,10 +99,11 @@ func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
 	if err != nil {
 		t.Fatal(err)
 	}
-	syncer := log.NewSyncer(log.SyncPeriodic, time.Millisecond, 1)
+	syncer := log.NewSyncer(log.SyncPeriodic, time.Second, 1)
 	syncer.Start()
 	b, err := broker.New(broker.Options{
 		Metadata: meta, Self: res.Node.Broker, Dir: "data/shards", AutoCreateNamespaces: true, DefaultPartitions: 2,
+		Quotas: quotas, MaintenanceInterval: 24 * time.Hour,
 		Shared: &log.Shared{FS: fs, Journal: j, Syncer: syncer, Pool: buf.NewPool(1 << 20), Now: time.Now},
 	})
 	if err != nil {
@@ -120,20 +123,11 @@ func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(ln) }()
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		if err := srv.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
-		}
-		if err := <-served; !errors.Is(err, ErrServerClosed) {
-			t.Errorf("serve: %v", err)
 		}
 		if err := errors.Join(b.Close(ctx), meta.Close()); err != nil {
 			t.Errorf("close: %v", err)
@@ -143,8 +137,33 @@ func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
 			t.Errorf("close the journal: %v", err)
 		}
 	})
-	h := &harness{t: t, srv: srv, addr: ln.Addr().String()}
-	return &brokerHarness{harness: h, b: b, meta: meta, self: int32(res.Node.Broker), client: h.dial()}
+	return &brokerHarness{harness: &harness{t: t, srv: srv}, b: b, meta: meta, self: int32(res.Node.Broker)}
+}
+
+// pipe opens an in-memory connection.
+func (h *harness) pipe() *client {
+	near, far := net.Pipe()
+	h.srv.admit(far)
+	return &client{t: h.t, nc: near}
+}
+
+func newBrokerHarness(t *testing.T, change func(*Options)) *brokerHarness {
+	t.Helper()
+	var serving sync.WaitGroup
+	t.Cleanup(serving.Wait)
+	h := newPipeHarness(t, broker.PublishQuotas{}, change)
+	ln, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	serving.Go(func() {
+		if err := h.srv.Serve(ln); !errors.Is(err, ErrServerClosed) {
+			t.Errorf("serve: %v", err)
+		}
+	})
+	h.addr = ln.Addr().String()
+	h.client = h.dial()
+	return h
 }
 
 // permissionSet grants the permissions listed as "action namespace/stream".

@@ -87,5 +87,5 @@ func (c *call) replyJoinGroup(resp *kmsg.JoinGroupResponse, res *groups.JoinResu
 		m.ProtocolMetadata = res.Members[i].Metadata
 		resp.Members = append(resp.Members, m)
 	}
-	c.replyCharged(resp)
+	c.reply(resp)
 }

@@ -38,7 +38,7 @@ func handleListGroups(c *call) {
 		})
 	}
 	resp.ErrorCode = c.errorCode(err)
-	c.replyCharged(resp)
+	c.reply(resp)
 }
 
 // nameFilter is a case-insensitive set of group states or types. An empty filter matches everything.

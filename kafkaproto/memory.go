@@ -15,7 +15,7 @@ const defaultStallWindow = 5 * time.Second
 // Connections never report progress to the pool. While another request is waiting for memory, a request must therefore
 // arrive completely within one stall window, and a client cannot keep its reservation by trickling bytes.
 func newRequestPool(opts *Options) *budget.Pool {
-	return budget.NewPool(opts.Memory.Child(opts.MemoryBudgetBytes/2), budget.PoolOptions{
+	return budget.NewPool(opts.Memory.ShareOr(budget.KafkaRequests, opts.MemoryBudgetBytes/2), budget.PoolOptions{
 		Stall: stall.Policy{Window: opts.stallWindow, MinBytes: 1},
 	})
 }
@@ -39,4 +39,37 @@ func acquireUpTo(b *budget.Budget, want, minBytes int64) int64 {
 // responseMemoryLow reports whether less than an eighth of the response budget is available.
 func (s *Server) responseMemoryLow() bool {
 	return s.responseMemory.Available() < s.responseMemory.Limit()/8
+}
+
+// connMemoryBytes estimates the memory of an idle connection, including its goroutine stack and any TLS buffers.
+func (s *Server) connMemoryBytes() int64 {
+	if s.opts.TLSConfig != nil {
+		return 24 << 10
+	}
+	return 6 << 10
+}
+
+const (
+	// fetchOpBytes is the estimated memory of a delayed fetch, excluding its partitions.
+	fetchOpBytes = 1 << 10
+	// maxUnchargedFetchBytes is the size up to which a connection's only request may wait without being charged.
+	maxUnchargedFetchBytes = 16 << 10
+	// unparkedFetchPause keeps a consumer from spinning when there is no memory to delay its fetch.
+	unparkedFetchPause = 100 * time.Millisecond
+)
+
+// reserveDelayMemory moves the charge of a fetch that is about to wait out of the request pool, where it would block
+// other requests for up to max_wait_ms. It returns false if the fetch must respond now. Only the reader may call it.
+func (f *fetchOp) reserveDelayMemory(pipelined bool) bool {
+	bytes := int64(fetchOpBytes + len(f.parts)*fetchPartBytes + len(f.names))
+	if !pipelined && bytes <= maxUnchargedFetchBytes {
+		return true
+	}
+	if !f.srv.delayedMemory.TryAcquire(bytes) {
+		f.conn.mute(min(time.Until(f.deadline), unparkedFetchPause))
+		return false
+	}
+	f.delayedBytes = bytes
+	f.srv.requestMemory.Release(&f.memory)
+	return true
 }

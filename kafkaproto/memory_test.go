@@ -118,10 +118,30 @@ func TestFetchLargerThanBudgetDoesNotDeadlock(t *testing.T) {
 }
 
 func TestRequestMemoryIsChargedToParentBudget(t *testing.T) {
-	parent := budget.New(1 << 30)
-	c := newHarness(t, func(o *Options) { o.Memory = parent }).dial()
+	node := budget.NewNode(1 << 30)
+	parent := node.Share(budget.KafkaRequests)
+	c := newHarness(t, func(o *Options) { o.Memory = node }).dial()
 	c.write(binary.BigEndian.AppendUint32(nil, 10_000))
 	testutil.Eventually(t, "the buffer is charged", func() bool { return parent.Used() == 10_000 })
 	c.nc.Close()
 	testutil.Eventually(t, "the buffer is released", func() bool { return parent.Used() == 0 })
+}
+
+// A waiting fetch must not stay the pool's oldest reservation, because only that one may exceed the limit.
+func TestWaitingFetchDoesNotBlockLargeRequests(t *testing.T) {
+	const partitions = 1000
+	h := newHarness(t, func(o *Options) { o.MemoryBudgetBytes = 1 << 20 })
+	sh := h.backend.shard(h.backend.addTopic("default", "a", 1), 0)
+	h.backend.addTopic("default", "b", 1)
+	req := repeatedPartitionFetch(partitions)
+	req.MinBytes, req.MaxWaitMillis = 1, 30_000
+	consumer := h.dial()
+	consumer.send(req)
+	testutil.Eventually(t, "the fetch is waiting", func() bool { return sh.numWaiters() == partitions })
+	h.dial().roundTrip(newProduceRequest("b", 0, makeBatch(t, 1, make([]byte, 900<<10))))
+	if sh.numWaiters() != partitions {
+		t.Error("the produce request waited for the fetch to expire")
+	}
+	consumer.nc.Close()
+	testutil.Eventually(t, "the fetch is released", func() bool { return h.srv.delayedMemory.Used() == 0 })
 }

@@ -29,7 +29,7 @@ const (
 
 var rejectReasonLabels = [numRejectReasons]string{
 	"none", "closing", "unknown_api", "unsupported_api", "frame_size", "connection_limit", "per_ip_limit",
-	"auth_timeout", 	"unauthenticated_frame_size", "unauthenticated", "malformed",
+	"auth_timeout", "unauthenticated_frame_size", "unauthenticated", "malformed",
 }
 
 // String returns the metric label value.

@@ -48,7 +48,7 @@ func handleOffsetFetch(c *call) {
 		}
 		found := f.fetchGroup(&want)
 		resp.ErrorCode, resp.Topics = found.ErrorCode, legacyOffsetTopics(found.Topics)
-		c.replyCharged(resp)
+		c.reply(resp)
 		return
 	}
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
@@ -63,7 +63,7 @@ func handleOffsetFetch(c *call) {
 			group: requested.Group, all: requested.Topics == nil, topics: requested.Topics,
 		}))
 	}
-	c.replyCharged(resp)
+	c.reply(resp)
 }
 
 // offsetFetcher builds the groups of an OffsetFetch response.

@@ -58,11 +58,10 @@ type Options struct {
 	MaxRequestBytes int
 	// MaxUnauthenticatedBytes is the maximum request size before authentication. Default 64 KiB.
 	MaxUnauthenticatedBytes int
-	// MemoryBudgetBytes limits the memory of in-flight requests and responses across all connections, with half for
-	// each. Connections wait when it is exhausted. Default 256 MiB.
+	// Memory is the node's memory budget. It may be nil.
+	Memory *budget.Node
+	// MemoryBudgetBytes applies if Memory is nil. In-flight requests and responses each get half. Default 256 MiB.
 	MemoryBudgetBytes int64
-	// Memory is the parent of the request and response budgets. It may be nil.
-	Memory *budget.Budget
 
 	// FetchMaxBytes limits the record bytes in a Fetch response. Default 55 MiB (Kafka: fetch.max.bytes).
 	FetchMaxBytes int

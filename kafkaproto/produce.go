@@ -103,7 +103,7 @@ func handleProduce(c *call) {
 		c.abortMalformed()
 		return
 	}
-	if err := p.validate(transactional); err != nil {
+	if err := p.admit(c, transactional); err != nil {
 		p.failAll(err)
 	} else {
 		p.appendAll(c)
@@ -136,15 +136,15 @@ func newProduce(c *call) *produceOp {
 	return p
 }
 
-// validate returns the error that fails the whole request, or nil.
-func (p *produceOp) validate(transactional bool) error {
+// admit validates the request and waits for its quotas. It returns the error that fails the whole request, or nil.
+func (p *produceOp) admit(c *call, transactional bool) error {
 	switch {
 	case p.acks < -1 || p.acks > 1:
 		return errAcks
 	case transactional:
 		return errTransactional
 	default:
-		return nil
+		return p.awaitQuota(c)
 	}
 }
 
@@ -234,7 +234,7 @@ func (p *produceOp) countAppended(c *call) {
 		p.throttleTime = max(p.throttleTime,
 			p.srv.backend.ChargeClientQuota(c.caller(), unsafeString(c.clientID), cluster.ProducerByteRate, p.bytes))
 	}
-	p.throttleMs = c.throttle(p.throttleTime)
+	p.throttleMs = max(p.throttleMs, c.throttle(p.throttleTime))
 	m := p.srv.metrics
 	m.produceRecords.Add(float64(p.appended))
 	m.produceBytes.Add(float64(p.bytes))

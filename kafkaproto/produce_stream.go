@@ -75,7 +75,7 @@ func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
 	if p.image.Quotas(c.caller.Tenant) != nil {
 		k.clientID = bytes.Clone(h.ClientID)
 	}
-	p.stream(&s, &c.caller)
+	p.stream(&s, k)
 	s.skip(s.remaining) // ignore trailing bytes
 	c.in.endTransfer()
 	c.lastRequest = time.Now()
@@ -100,13 +100,13 @@ func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
 }
 
 // stream decodes the request and appends each batch as it arrives. Read and decoding errors are left in s.err.
-func (p *produceOp) stream(s *bodyStream, caller *Caller) {
+func (p *produceOp) stream(s *bodyStream, c *call) {
 	flexible := p.api.isFlexible(p.version)
 	n := s.length(flexible, false)
 	s.skip(max(n, 0))
 	p.acks = s.int16()
 	p.timeout = time.Duration(s.int32()) * time.Millisecond
-	requestErr := p.validate(n >= 0)
+	requestErr := p.admit(c, n >= 0)
 	for range s.count(flexible, 2) {
 		if len(p.topics) >= maxProduceParts {
 			s.fail(wire.ErrMalformed)
@@ -114,7 +114,7 @@ func (p *produceOp) stream(s *bodyStream, caller *Caller) {
 		if s.err != nil {
 			return
 		}
-		p.streamTopic(s, caller, requestErr, flexible)
+		p.streamTopic(s, c.caller(), requestErr, flexible)
 	}
 	s.skipTags(flexible)
 }

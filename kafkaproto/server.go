@@ -33,6 +33,8 @@ type Server struct {
 
 	requestMemory  *budget.Pool   // requests being read or handled
 	responseMemory *budget.Budget // unwritten responses and prefetched data
+	delayedMemory  *budget.Budget // requests waiting for records or for a quota
+	connMemory     *budget.Budget
 
 	sessions    *fetchSessionCache
 	autoCreates singleflight.Group // deduplicates concurrent auto-creation of a topic
@@ -82,8 +84,10 @@ func newServer(opts Options, n backend) (*Server, error) {
 		names:          topicNamer{defaultNamespace: opts.DefaultNamespace},
 		apis:           newAPITable(servedAPIs(opts.Groups != nil)...),
 		requestMemory:  newRequestPool(&opts),
-		responseMemory: opts.Memory.Child(opts.MemoryBudgetBytes / 2),
-		sessions:       newFetchSessionCache(opts.MaxFetchSessions, opts.Now),
+		responseMemory: opts.Memory.ShareOr(budget.KafkaResponses, opts.MemoryBudgetBytes/2),
+		delayedMemory:  opts.Memory.Share(budget.DelayedRequests),
+		connMemory:     opts.Memory.Share(budget.KafkaConnections),
+		sessions:       newFetchSessionCache(opts.MaxFetchSessions, opts.Memory.Share(budget.FetchSessions), opts.Now),
 		listeners:      map[net.Listener]struct{}{},
 		connLimit: connlimit.New(connlimit.Options{
 			Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress, ExemptLoopback: true,
@@ -191,6 +195,10 @@ func (s *Server) startConn(c *conn) rejectReason {
 	case err != nil:
 		return rejectConnectionLimit
 	}
+	if !s.connMemory.TryAcquire(s.connMemoryBytes()) {
+		s.connLimit.Release(c.addr)
+		return rejectConnectionLimit
+	}
 	s.conns.PushBack(c, &c.node)
 	s.metrics.connected.Inc()
 	s.metrics.connections.Inc()
@@ -202,6 +210,7 @@ func (s *Server) startConn(c *conn) rejectReason {
 func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	s.conns.Remove(&c.node)
+	s.connMemory.Release(s.connMemoryBytes())
 	s.connLimit.Release(c.addr)
 	s.mu.Unlock()
 	s.metrics.connections.Dec()

@@ -50,5 +50,5 @@ func (c *call) replySyncGroup(resp *kmsg.SyncGroupResponse, res *groups.SyncResu
 	}
 	resp.ProtocolType, resp.Protocol = &res.ProtocolType, &res.Protocol
 	resp.MemberAssignment = res.Assignment
-	c.replyCharged(resp)
+	c.reply(resp)
 }

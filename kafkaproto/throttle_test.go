@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
@@ -81,7 +83,7 @@ func TestFailedProduceIsNotThrottled(t *testing.T) {
 }
 
 // A throttled response is flushed before the connection is muted, even if more requests are buffered. The throttle
-// time is capped at maxThrottle.
+// time is capped at maxReportedThrottle.
 func TestThrottledResponseIsSentImmediately(t *testing.T) {
 	for _, size := range []int{10, minStreamedBytes} {
 		h, _ := newThrottledHarness(t, time.Hour)
@@ -89,8 +91,8 @@ func TestThrottledResponseIsSentImmediately(t *testing.T) {
 		req := produceToBoth(t, 9, 1, size)
 		began := time.Now()
 		c.write(append(encode(req, 1), encode(kmsg.NewPtrMetadataRequest(), 2)...))
-		if resp := c.receive(req, 1).(*kmsg.ProduceResponse); resp.ThrottleMillis != 5000 {
-			t.Errorf("throttle_time_ms %d, want 5000", resp.ThrottleMillis)
+		if resp := c.receive(req, 1).(*kmsg.ProduceResponse); resp.ThrottleMillis != 60_000 {
+			t.Errorf("throttle_time_ms %d, want 60000", resp.ThrottleMillis)
 		}
 		if took := time.Since(began); took >= maxThrottle {
 			t.Errorf("response took %v; it was delayed by the throttle time", took)
@@ -134,52 +136,61 @@ func TestCloseInterruptsThrottling(t *testing.T) {
 func TestProduceOverClientQuota(t *testing.T) {
 	for _, size := range []int{1000, minStreamedBytes} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			h := newBrokerHarness(t, nil)
-			h.createTopics(1, "a")
-			if got := alterQuotas(h.client, false, quotaEdit{
-				"client-id=test", producerRate, float64(size) * 2,
-			}, quotaEdit{"client-id=*", producerRate, 1}); got != "0 0" {
-				t.Fatal(got)
-			}
-			throttle := int32(0)
-			sent := int64(0)
-			first := time.Now()
-			for throttle == 0 && sent < 100 {
-				resp := h.roundTrip(newProduceRequest("a", 0,
-					makeBatch(t, 1, make([]byte, size)))).(*kmsg.ProduceResponse)
-				throttle = resp.ThrottleMillis
-				sent++
-			}
-			// The quota allows a burst of two batches plus two per second of elapsed time.
-			limit := 4 + int64(2*time.Since(first).Seconds())
-			if sent < 2 || sent > limit || throttle < 1 || throttle > 2500 {
-				t.Errorf("throttled for %d ms at request %d, which does not match the client's quota", throttle, sent)
-			}
-			began := time.Now()
-			list := kmsg.NewPtrListOffsetsRequest()
-			list.Version = 7
-			list.Topics = []kmsg.ListOffsetsRequestTopic{
-				{
-					Topic: "a", Partitions: []kmsg.ListOffsetsRequestTopicPartition{
-						{Timestamp: -1, CurrentLeaderEpoch: -1},
+			synctest.Test(t, func(t *testing.T) {
+				h := newPipeHarness(t, broker.PublishQuotas{}, nil)
+				h.client = h.pipe()
+				h.createTopics(1, "a")
+				if got := alterQuotas(h.client, false, quotaEdit{
+					"client-id=test", producerRate, float64(size) * 2,
+				}, quotaEdit{"client-id=*", producerRate, 1}); got != "0 0" {
+					t.Fatal(got)
+				}
+				throttle := int32(0)
+				sent := int64(0)
+				first := time.Now()
+				for throttle == 0 && sent < 100 {
+					req := newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, size+size/10)))
+					req.Acks = 1
+					resp := h.roundTrip(req).(*kmsg.ProduceResponse)
+					throttle = resp.ThrottleMillis
+					sent++
+				}
+				// The quota allows a burst of two batches plus two per second of elapsed time.
+				limit := 4 + int64(2*time.Since(first).Seconds())
+				if sent < 2 || sent > limit || throttle < 1 || throttle > 2500 {
+					t.Errorf("throttled for %d ms at request %d, which does not match the client's quota", throttle, sent)
+				}
+				began := time.Now()
+				list := kmsg.NewPtrListOffsetsRequest()
+				list.Version = 7
+				list.Topics = []kmsg.ListOffsetsRequestTopic{
+					{
+						Topic: "a", Partitions: []kmsg.ListOffsetsRequestTopicPartition{
+							{Timestamp: -1, CurrentLeaderEpoch: -1},
+						},
 					},
-				},
-			}
-			end := h.roundTrip(list).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset
-			if took := time.Since(began); end != sent || took < time.Duration(throttle)*time.Millisecond/2 {
-				t.Errorf("%d of %d records written; next response took %v with a throttle time of %d ms",
-					end, sent, took, throttle)
-			}
+				}
+				end := h.roundTrip(list).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0].Offset
+				if took := time.Since(began); end != sent || took < time.Duration(throttle)*time.Millisecond/2 {
+					t.Errorf("%d of %d records written; next response took %v with a throttle time of %d ms",
+						end, sent, took, throttle)
+				}
+			})
 		})
 	}
 }
 
 // A client over its quota gets an immediate empty response and receives records again after the throttle time.
-func TestFetchOverClientQuota(t *testing.T) {
-	h := newBrokerHarness(t, nil)
+func TestFetchOverClientQuota(t *testing.T) { synctest.Test(t, testFetchOverClientQuota) }
+
+func testFetchOverClientQuota(t *testing.T) {
+	h := newPipeHarness(t, broker.PublishQuotas{}, nil)
+	h.client = h.pipe()
 	h.createTopics(1, "a")
 	for range 3 {
-		h.roundTrip(newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 10_000))))
+		produce := newProduceRequest("a", 0, makeBatch(t, 1, make([]byte, 10_000)))
+		produce.Acks = 1
+		h.roundTrip(produce)
 	}
 	if got := alterQuotas(h.client, false, quotaEdit{"user=anonymous", consumerRate, 20_000}); got != "0" {
 		t.Fatal(got)

@@ -48,7 +48,7 @@ func (l *Log) compact(ctx context.Context, cfg *Config, now int64, res *Maintain
 		c.limiter = rate.NewLimiter(rate.Limit(limit), int(max(1, limit/100)))
 		c.limiter.AllowN(time.Now(), c.limiter.Burst())
 	}
-	return c.run(maxCompactionKeys)
+	return c.run(l.shared.MaxCompactionKeys)
 }
 
 // run compacts as much of the dirty range as fits in an offset map of maxKeys keys. The next pass continues from

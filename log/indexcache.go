@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -18,6 +19,8 @@ const maxIndexMemory = 32 << 20
 // indexCache limits the memory used by the indexes of sealed segments, evicting in FIFO order. An evicted index stays
 // valid for readers that are using it.
 type indexCache struct {
+	memory *budget.Budget // may be nil
+
 	mu    sync.Mutex
 	used  int64
 	order deque[*segment]
@@ -41,10 +44,12 @@ func (c *indexCache) track(s *segment) {
 	defer c.mu.Unlock()
 	c.order.push(s)
 	c.used += x.memory()
-	for c.used > maxIndexMemory && c.order.len() > 1 {
+	c.memory.Charge(x.memory())
+	for (c.used > maxIndexMemory || c.memory != nil && c.memory.Available() < 0) && c.order.len() > 1 {
 		old := c.order.pop()
 		if x := old.idx.Swap(nil); x != nil {
 			c.used -= x.memory()
+			c.memory.Release(x.memory())
 		}
 	}
 }

@@ -264,6 +264,7 @@ func (l *Log) shutdown() bool {
 	}
 	l.closed = true
 	l.stopSyncTimerLocked()
+	l.producers.setMemory(nil)
 	v := l.view.Load()
 	pinned := l.pinned
 	l.pinned = nil

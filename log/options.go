@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
@@ -31,6 +32,8 @@ type Shared struct {
 	Journal *journal.Journal
 	// Reserve decides which writes are allowed on a full disk. It may be nil.
 	Reserve *diskreserve.Reserve
+	// Memory limits producer state and cached indexes. It may be nil.
+	Memory *budget.Node
 	// Metrics may be nil.
 	Metrics *Metrics
 	// Logger may be nil.
@@ -54,6 +57,10 @@ type Shared struct {
 	// CompactionBytesPerSecond limits compaction's read rate; 0 is unlimited
 	// (FELIX_STORAGE_COMPACTION_BYTES_PER_SEC).
 	CompactionBytesPerSecond int64
+	// MaxCompactionKeys lowers the limit on distinct keys in one compaction pass, unless it is 0.
+	MaxCompactionKeys int
+
+	producerMemory *budget.Budget
 
 	once    sync.Once
 	initErr error
@@ -102,6 +109,10 @@ func (s *Shared) Init() error {
 		}
 		if s.MaxDecodedBytes <= 0 {
 			s.MaxDecodedBytes = defaultMaxDecodedBytes
+		}
+		s.producerMemory, s.indexes.memory = s.Memory.Share(budget.Producers), s.Memory.Share(budget.SegmentIndexes)
+		if s.MaxCompactionKeys <= 0 || s.MaxCompactionKeys > maxCompactionKeys {
+			s.MaxCompactionKeys = maxCompactionKeys
 		}
 		s.Files.onPressure = s.Syncer.syncEarly
 		s.Syncer.attach(s)

@@ -3,7 +3,9 @@ package log
 import (
 	"math"
 	"slices"
+	"time"
 
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/list"
@@ -83,6 +85,7 @@ type producerTable struct {
 	limit   int                 // maximum number of producers
 	window  int                 // maximum batches per producer
 	evicted int                 // total number of evictions
+	memory  *budget.Budget      // charged for each producer; nil during recovery and after close
 }
 
 func newProducerTable(limit, window int) *producerTable {
@@ -101,7 +104,7 @@ func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *ba
 			// The producer's first batch may still be in flight. Accepting this one would lose it.
 			return nil, ErrOutOfOrderSequence
 		}
-		return nil, nil
+		return nil, t.admit()
 	case h.ProducerEpoch < p.epoch:
 		return nil, ErrInvalidProducerEpoch
 	case h.ProducerEpoch > p.epoch:
@@ -134,7 +137,7 @@ func (t *producerTable) checkNative(id int64, seq uint64) (dup *batchMetadata, e
 		if seq != 0 {
 			return nil, &errcode.SequenceError{Reason: errcode.SequenceUnknownProducer}
 		}
-		return nil, nil
+		return nil, t.admit()
 	}
 	next := p.nextNative(seq)
 	switch {
@@ -244,6 +247,7 @@ func (t *producerTable) insert(id int64, epoch int16) *producer {
 	}
 	p := &producer{id: id, epoch: epoch, lastSeq: -1}
 	t.byID[id] = p
+	t.memory.Charge(producerMemoryBytes)
 	t.lru.PushBack(p, &p.node)
 	if len(t.byID) > t.limit {
 		t.remove(t.lru.Front())
@@ -255,6 +259,7 @@ func (t *producerTable) insert(id int64, epoch int16) *producer {
 func (t *producerTable) remove(p *producer) {
 	t.lru.Remove(&p.node)
 	delete(t.byID, p.id)
+	t.memory.Release(producerMemoryBytes)
 }
 
 // expire removes producers whose last write precedes before (Unix milliseconds) and returns their number.
@@ -312,8 +317,13 @@ func (p *ProducerTable) Append(h *recordbatch.Header, seq uint64, base ids.Offse
 	p.t.appendNative(h, seq, base, now)
 }
 
-// Expire removes producers whose last write precedes before (Unix milliseconds).
-func (p *ProducerTable) Expire(before int64) { p.t.expire(before) }
+// Expire removes producers that have been idle for expiry, or for a shorter time if memory is low.
+func (p *ProducerTable) Expire(now time.Time, expiry time.Duration) {
+	p.t.expireIdle(now.UnixMilli(), expiry)
+}
+
+// SetMemory moves the table's charge to memory. Pass nil before discarding the table.
+func (p *ProducerTable) SetMemory(memory *budget.Budget) { p.t.setMemory(memory) }
 
 // States returns a snapshot of all producers, least recently used first.
 func (p *ProducerTable) States() []ProducerState { return p.t.states() }

@@ -35,7 +35,9 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	}
 	entry := l.shared.Journal.Get(l.shard)
 	l.mu.Lock()
+	l.producers.setMemory(nil)
 	l.producers = r.producers
+	l.producers.setMemory(l.shared.producerMemory)
 	if r.producersRebuilt {
 		l.shared.Metrics.ProducersRebuilt.Inc()
 	}

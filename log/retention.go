@@ -82,7 +82,7 @@ func (l *Log) rollAndExpire(ctx context.Context, cfg *Config, now int64, res *Ma
 		l.mu.Unlock()
 		return err
 	}
-	res.ExpiredProducers = l.producers.expire(now - l.shared.ProducerExpiry.Milliseconds())
+	res.ExpiredProducers = l.producers.expireIdle(now, l.shared.ProducerExpiry)
 	l.shared.Metrics.ProducersExpired.Add(float64(res.ExpiredProducers))
 	rolled, rollErr := l.rollAgedLocked(cfg, now)
 	l.mu.Unlock()

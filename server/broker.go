@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"time"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
@@ -54,8 +52,6 @@ func hasEntries(dir string) (bool, error) {
 
 // openBroker creates the broker and its shared storage resources. It does not open any shards.
 func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
-	n.memory = budget.New(math.MaxInt64) // each component applies its own limit
-	n.pool = buf.NewPool(n.config.MemoryBudgetBytes / idleBufferDivisor)
 	n.shared = n.newLogResources(now)
 	n.shared.Syncer.Start()
 	var err error
@@ -72,6 +68,8 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		PublishQueueDepth:    n.config.Native.QueueDepth,
 		PublishWorkers:       n.config.Native.Workers,
 		PublishBytes:         n.config.Native.InflightBytes,
+		TenantPublishBytes:   min(n.memory.Share(budget.PublishQueue).Limit()/2, 16<<20),
+		MaxDecompressions:    max(1, int(n.config.MemoryBudgetBytes/budgetBytesPerDecompression)),
 		PublishQueueWait:     n.config.Native.QueueWait,
 		AckWait:              n.config.Native.AckWait,
 		QuorumTimeout:        n.config.QuorumTimeout,
@@ -84,9 +82,6 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 	return nil
 }
 
-// idleBufferDivisor limits idle pooled buffers to one quarter of the memory budget.
-const idleBufferDivisor = 4
-
 func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	s := &n.config.Storage
 	mode := map[string]log.SyncMode{
@@ -94,6 +89,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		"on_commit": log.SyncOnCommit,
 	}[s.SyncMode]
 	metrics := log.NewMetrics(n.registry)
+	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Reserve: n.reserve, Logger: n.rootLogger, Now: now,
 		VerifyAllOnOpen: s.VerifyAllOnOpen, RepairChecksumTail: s.RepairChecksumTail,
@@ -103,7 +99,9 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 		CompactionBytesPerSecond: s.CompactionBytesPerSec,
 		Metrics:                  metrics,
 		Files:                    log.NewFileCache(n.descriptors.segmentFiles, metrics),
-		Tail:                     log.NewTailCache(n.memory, cmp.Or(s.HotTailBytes, -1), n.pool, metrics),
+		Tail:                     tail,
+		Memory:                   n.memory,
+		MaxCompactionKeys:        int(n.config.MemoryBudgetBytes / budgetBytesPerCompactionKey),
 		Syncer:                   log.NewSyncer(mode, s.SyncInterval, s.SyncWorkers),
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -69,6 +70,7 @@ func (n *Node) openController(ctx context.Context) error {
 			Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry}),
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
+		Memory:   n.memory.Share(budget.Metadata),
 		Defaults: n.topicDefaults(),
 		Logger:   n.rootLogger, Registerer: n.registry,
 	})

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -36,8 +37,8 @@ func (n *Node) ensureGroupsTopic(ctx context.Context) error {
 func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	g := &n.config.Groups
 	c, err := groups.New(groups.Options{
-		Memory: n.memory,
-		Term:   n.broker.Term, Image: n.broker.Image, HighWatermark: n.highWatermark,
+		Term: n.broker.Term, Image: n.broker.Image, HighWatermark: n.highWatermark,
+		Memory: n.memory.Share(budget.GroupMembers), OffsetMemory: n.memory.Share(budget.CommittedOffsets),
 		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
 		InitialRebalanceDelay: cmp.Or(g.InitialRebalanceDelay, -1),

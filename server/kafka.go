@@ -52,7 +52,6 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 		MaxConnectionsPerAddress: cmp.Or(k.MaxConnectionsPerIP, -1),
 		AuthTimeout:              k.AuthTimeout,
 		MaxRequestBytes:          int(k.MaxRequestBytes),
-		MemoryBudgetBytes:        n.config.MemoryBudgetBytes,
 		CommitTimeout:            n.config.QuorumTimeout,
 		Now:                      now,
 	}

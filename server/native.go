@@ -66,7 +66,6 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 		MaxFrame:    int(c.MaxFrame),
 		IdleTimeout: c.IdleTimeout, KeepAlive: c.KeepAlive, MaxStreamWindow: int(c.StreamWindow),
 		MaxConnWindow: int(c.ConnWindow),
-		MemoryBudget:  n.config.MemoryBudgetBytes,
 		PublishWindow: cmp.Or(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
 		ConnBytes: int(c.ConnInflightBytes), ConnTotalBytes: int(c.ConnTotalInflightBytes),
 		AckTimeout: max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond), EnqueueTimeout: c.QueueWait,

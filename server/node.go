@@ -49,7 +49,7 @@ type Node struct {
 	controller *controller.Controller
 	shared     *log.Shared
 	pool       *buf.Pool
-	memory     *budget.Budget // parent of every component's budget
+	memory     *budget.Node
 	broker     *broker.Broker
 	kafka      *kafkaproto.Server  // nil if disabled
 	native     *felixproto.Server  // nil if disabled
@@ -101,6 +101,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 		failed: make(chan error, 4),
 	}
 	n.metrics = newMetrics(n.registry)
+	n.initMemory()
 	if err := n.open(ctx, opts); err != nil {
 		return nil, errors.Join(err, n.abortStartup(ctx))
 	}

@@ -8,9 +8,8 @@ import (
 )
 
 const (
-	// memoryOverhead is added to the memory budget to get the Go memory limit. It covers code, shards and
-	// connections.
-	memoryOverhead = 256 << 20
+	// baseMemoryBytes is the approximate memory that the Go runtime manages for an empty node.
+	baseMemoryBytes = 16 << 20
 	// gcPercent is the default GOGC. Hot paths reuse their buffers, so a higher value would only make an idle node
 	// larger.
 	gcPercent = 100
@@ -22,6 +21,7 @@ func tuneRuntime(c *config.Config) {
 		debug.SetGCPercent(gcPercent)
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(c.MemoryBudgetBytes + c.Storage.HotTailBytes + memoryOverhead)
+		// The extra half is for garbage and temporary buffers.
+		debug.SetMemoryLimit(c.MemoryBudgetBytes + c.MemoryBudgetBytes/2 + baseMemoryBytes)
 	}
 }

@@ -2,11 +2,15 @@ package budget
 
 import "sync/atomic"
 
+// Unlimited is a limit that is never reached. Small multiples of it do not overflow.
+const Unlimited = 1 << 56
+
 // Budget is a byte counter with a limit. It is safe for concurrent use.
 type Budget struct {
 	parent *Budget
 	limit  int64
 	used   atomic.Int64
+	denied atomic.Int64
 }
 
 // New returns a root budget of limit bytes.
@@ -37,10 +41,25 @@ func (b *Budget) TryAcquire(n int64) bool {
 		return true
 	}
 	b.used.Add(-n)
+	b.denied.Add(1)
 	return false
 }
 
-// Charge adds n bytes even if that exceeds a limit. Use it for memory that is already allocated.
+// Admit reports whether usage may grow by n bytes, without charging them. It always admits n <= 0, so that a full
+// component can still update and delete its state. A nil budget admits everything.
+func (b *Budget) Admit(n int64) bool {
+	if b == nil || n <= 0 || n <= b.Available() {
+		return true
+	}
+	b.denied.Add(1)
+	return false
+}
+
+// Denied returns how many calls to TryAcquire and Admit have failed.
+func (b *Budget) Denied() int64 { return b.denied.Load() }
+
+// Charge adds n bytes even if that exceeds a limit. Use it for memory that is already allocated. It does nothing
+// if b is nil.
 func (b *Budget) Charge(n int64) {
 	for ; b != nil; b = b.parent {
 		b.used.Add(n)

@@ -5,12 +5,11 @@
 // # Invariants
 //
 //   - Offsets are contiguous. They are internal and are not sent to clients.
-//   - Eviction keeps a ring within Options.Batches and Options.Bytes, but never removes the newest batch.
-//   - A ring evicts only its own batches, so one shard's traffic cannot remove data from an idle shard.
+//   - Eviction keeps a ring within Options.Batches and Options.Bytes, except for its newest batch.
+//   - Traffic on other shards evicts only from a ring that holds more than an equal share of the budget.
 //   - A chunk returned by Read stays valid until it is released, even if the batch is evicted.
 //
-// All rings of a node share a memory budget. An append while the budget is exceeded evicts that ring's older batches.
-// Total memory is therefore at most the budget plus one batch per ring.
+// All rings of a node share a memory budget. An [Evictor] keeps their total within the budget plus one batch.
 //
-// Ring.mu is the only lock.
+// The lock order is Evictor.mu, then Ring.mu.
 package ring

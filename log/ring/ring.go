@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -36,12 +37,16 @@ var ErrClosed = errcode.New(errcode.NotLeader, "ring: closed")
 
 // Options configures a Ring.
 type Options struct {
-	// Batches and Bytes limit the ring's size, except that the newest batch is always kept. Bytes counts buffer
+	// Batches and Bytes limit the ring's size, except that the newest batch may exceed Bytes. Bytes counts buffer
 	// capacity. The defaults are DefaultBatches and DefaultBytes.
 	Batches int
 	Bytes   int64
 	// Budget is shared by all rings of the node. Required.
 	Budget *budget.Budget
+	// Evictor frees memory in all rings that share Budget. By default a ring evicts only its own batches.
+	Evictor *Evictor
+	// ProducerMemory limits producer state. It may be nil.
+	ProducerMemory *budget.Budget
 	// Pool provides buffers for copied batches. Required.
 	Pool *buf.Pool
 	// Producers, ProducerBatches and ProducerExpiry are as in log.Shared, except that a zero ProducerExpiry disables
@@ -59,6 +64,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Bytes <= 0 {
 		o.Bytes = DefaultBytes
+	}
+	if o.Evictor == nil {
+		o.Evictor = new(Evictor)
 	}
 	if o.Now == nil {
 		o.Now = time.Now
@@ -80,6 +88,7 @@ func (e *entry) memoryBytes() int64 { return int64(e.ref.Cap()) + entryOverhead 
 // not overlap. All other methods are safe for concurrent use.
 type Ring struct {
 	opts Options
+	node list.Node[Ring] // guarded by Evictor.mu
 
 	mu              sync.Mutex // guards the fields below
 	entries         []entry    // circular buffer; its length is 0 or a power of two
@@ -96,7 +105,9 @@ type Ring struct {
 
 // New returns an empty ring.
 func New(opts Options) *Ring {
-	return &Ring{opts: opts.withDefaults(), epoch: ids.NoEpoch}
+	r := &Ring{opts: opts.withDefaults(), epoch: ids.NoEpoch}
+	r.opts.Evictor.add(r)
+	return r
 }
 
 // Append appends one batch and makes it visible to readers. It sets the offset and leader epoch in place, then
@@ -106,6 +117,7 @@ func New(opts Options) *Ring {
 // It returns log.ErrFencedEpoch, an *errcode.SequenceError, an *errcode.OffsetMismatchError or ErrClosed. On error
 // nothing is appended.
 func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
+	defer r.opts.Evictor.reclaim(r) // runs after r.mu is unlocked
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -142,14 +154,24 @@ func (r *Ring) Append(in log.AppendInput) (log.AppendResult, error) {
 func (r *Ring) producersLocked() *log.ProducerTable {
 	if r.producers == nil {
 		r.producers = log.NewProducerTable(r.opts.Producers, r.opts.ProducerBatches)
+		r.producers.SetMemory(r.opts.ProducerMemory)
 	}
 	if r.opts.ProducerExpiry > 0 {
 		if now := r.opts.Now(); now.Sub(r.lastExpiryCheck) >= expiryCheckInterval {
 			r.lastExpiryCheck = now
-			r.producers.Expire(now.Add(-r.opts.ProducerExpiry).UnixMilli())
+			r.producers.Expire(now, r.opts.ProducerExpiry)
 		}
 	}
 	return r.producers
+}
+
+// ExpireProducers removes idle producers, so that a ring without appends also releases their memory.
+func (r *Ring) ExpireProducers() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.producers != nil {
+		r.producersLocked()
+	}
 }
 
 // pushLocked adds a batch and removes the oldest ones that no longer fit.
@@ -175,7 +197,7 @@ func (r *Ring) pushLocked(e entry, data []byte, owner *buf.Ref) {
 	*r.at(r.count - 1) = e
 	r.bytes += e.memoryBytes()
 	r.opts.Budget.Charge(e.memoryBytes())
-	for r.count > 1 && (r.bytes > r.opts.Bytes || r.opts.Budget.Available() < 0) {
+	for r.count > 1 && r.bytes > r.opts.Bytes {
 		r.evictOldestLocked()
 	}
 }
@@ -301,12 +323,12 @@ func findTimestamp(e *entry, ts int64) (log.TimeOffset, bool, error) {
 // Producers iterates over a snapshot of the idempotent producer state.
 func (r *Ring) Producers(yield func(log.ProducerState) bool) {
 	r.mu.Lock()
-	var list []log.ProducerState
+	var states []log.ProducerState
 	if r.producers != nil {
-		list = r.producers.States()
+		states = r.producers.States()
 	}
 	r.mu.Unlock()
-	for _, p := range list {
+	for _, p := range states {
 		if !yield(p) {
 			return
 		}
@@ -338,11 +360,15 @@ func (r *Ring) resetLocked() {
 	for r.count > 0 {
 		r.evictOldestLocked()
 	}
+	if r.producers != nil {
+		r.producers.SetMemory(nil)
+	}
 	r.start, r.entries, r.head, r.producers = r.end, nil, 0, nil
 }
 
 // Close discards all data and rejects further appends. Its argument is ignored.
 func (r *Ring) Close(bool) error {
+	r.opts.Evictor.remove(r)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true

@@ -6,13 +6,11 @@ import (
 	"time"
 )
 
-// MaxThrottleTime caps the debt of a quota, and so the time that a client is throttled. It is well below typical
-// client request timeouts.
-const MaxThrottleTime = 5 * time.Second
+// maxDebt only prevents overflow. A cap that clients could reach would let large batches exceed the rate.
+const maxDebt = 50 * 365 * 24 * time.Hour
 
 // bucket is a token bucket implemented with the generic cell rate algorithm (GCRA), so it needs no refill step. A
-// theoretical arrival time in the past is credit, capped at burst. One in the future is debt, capped at
-// MaxThrottleTime.
+// theoretical arrival time in the past is credit, capped at burst. One in the future is debt.
 type bucket struct {
 	rate  int64 // tokens per second; 0 means unlimited
 	burst time.Duration
@@ -32,7 +30,7 @@ func (b *bucket) charge(now time.Duration, n int) time.Duration {
 	cost := b.cost(n)
 	for {
 		old := b.tat.Load()
-		tat := min(max(time.Duration(old), now-b.burst)+cost, now+MaxThrottleTime)
+		tat := min(max(time.Duration(old), now-b.burst)+cost, now+maxDebt)
 		if b.tat.CompareAndSwap(old, int64(tat)) {
 			return max(tat-now, 0)
 		}
@@ -51,15 +49,28 @@ func (b *bucket) tryCharge(now time.Duration, n int) time.Duration {
 		if over := time.Duration(old) - now; old > 0 && over > 0 {
 			return over
 		}
-		tat := min(max(time.Duration(old), now-b.burst)+cost, now+MaxThrottleTime)
+		tat := min(max(time.Duration(old), now-b.burst)+cost, now+maxDebt)
 		if b.tat.CompareAndSwap(old, int64(tat)) {
 			return 0
 		}
 	}
 }
 
-// refund returns n tokens. If the charge was capped at MaxThrottleTime this returns too many, but the next charge
-// caps the credit at burst.
+// debt returns the time until the bucket is out of debt.
+func (b *bucket) debt(now time.Duration) time.Duration {
+	return max(time.Duration(b.tat.Load()), now) - now
+}
+
+// setRate changes the rate to a positive value. The tokens owed stay the same, so raising a quota shortens the wait.
+// It must not run concurrently with other methods.
+func (b *bucket) setRate(now time.Duration, rate int64) {
+	if debt := b.debt(now); debt > 0 {
+		b.tat.Store(int64(now) + int64(min(float64(debt)*float64(b.rate)/float64(rate), float64(maxDebt))))
+	}
+	b.rate = rate
+}
+
+// refund returns n tokens.
 func (b *bucket) refund(n int) {
 	if b.rate != 0 {
 		b.tat.Add(-int64(b.cost(n)))
@@ -74,5 +85,5 @@ func (b *bucket) cost(n int) time.Duration {
 		cost++
 	}
 	// Cap the cost to avoid overflow. A larger value would give the same throttle time.
-	return min(time.Duration(cost), 2*MaxThrottleTime+b.burst)
+	return min(time.Duration(cost), 2*maxDebt+b.burst)
 }

@@ -95,8 +95,7 @@ func (c *Clients) Charge(
 	c.mu.Lock()
 	b := c.bucketLocked(k, q, now)
 	if v := q.Rate(rate); b.rate != v {
-		// The quota changed. Existing debt is stored as a duration and is not rescaled.
-		b.rate = v
+		b.setRate(now, v)
 	}
 	throttle := b.charge(now, bytes)
 	c.mu.Unlock()

@@ -112,7 +112,9 @@ func TestClientQuotaOverTime(t *testing.T) {
 	charge(0, 1<<20)
 	b.setQuota("", "*", 1000, 0)
 	b.clock.t = b.clock.t.Add(time.Hour)
-	charge(MaxThrottleTime, 1<<30)
+	charge(1000*time.Second, 1_001_000)
+	b.setQuota("", "*", 1_000_000, 0) // a higher rate pays the debt sooner
+	charge(time.Second, 0)
 }
 
 // Clients beyond the limit share an overflow bucket until idle buckets are evicted.

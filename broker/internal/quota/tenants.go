@@ -80,6 +80,21 @@ func (q *Tenants) Limiter(tenant string, delayed prometheus.Counter) *Limiter {
 	return b
 }
 
+// Debt returns the time until a tenant is within its quota.
+func (q *Tenants) Debt(tenant string) time.Duration {
+	if q.conf.Default == (Rate{}) && q.conf.Tenants[tenant] == (Rate{}) {
+		return 0
+	}
+	q.mu.Lock()
+	b := q.limiters[tenant]
+	q.mu.Unlock()
+	if b == nil {
+		return 0
+	}
+	now := q.now().Sub(q.start)
+	return max(b.bytes.debt(now), b.messages.debt(now))
+}
+
 // Limiter limits one tenant's byte and message rates. It is lock-free.
 type Limiter struct {
 	q               *Tenants

@@ -62,12 +62,12 @@ func TestChargeReturnsThrottleTime(t *testing.T) {
 			Config{Default: Rate{Bytes: 1000}, Burst: time.Second},
 			[]step{{24 * time.Hour, 1500, 1, 500 * time.Millisecond}},
 		},
-		"debt is capped": {
+		"debt does not overflow": {
 			Config{Default: Rate{Bytes: 1}, Burst: time.Second},
 			[]step{
-				{0, math.MaxInt32, math.MaxInt32, MaxThrottleTime},
-				{0, math.MaxInt32, 1, MaxThrottleTime},
-				{5 * time.Second, 1, 1, time.Second},
+				{0, math.MaxInt32, math.MaxInt32, maxDebt},
+				{0, math.MaxInt32, 1, maxDebt},
+				{5 * time.Second, 1, 1, maxDebt - 4*time.Second},
 			},
 		},
 		"message limit is independent": {
@@ -88,7 +88,7 @@ func TestChargeReturnsThrottleTime(t *testing.T) {
 		},
 		"the smallest rate and the longest burst": {
 			Config{Default: Rate{Bytes: 1, Messages: 1}, Burst: MaxBurst},
-			[]step{{0, 3600, 0, 0}, {0, math.MaxInt, math.MaxInt, MaxThrottleTime}},
+			[]step{{0, 3600, 0, 0}, {0, math.MaxInt, math.MaxInt, maxDebt}},
 		},
 	}
 	for name, test := range tests {
@@ -112,18 +112,22 @@ func TestChargeReturnsThrottleTime(t *testing.T) {
 	}
 }
 
-func TestThrottleTimeIsCappedWhenClockStepsBack(t *testing.T) {
-	q, clock := newTestQuotas(Config{Default: Rate{Bytes: 1000}, Burst: time.Second})
-	b := q.Limiter("a", testCounter())
-	clock.t = clock.t.Add(time.Hour)
-	b.Charge(1000, 1)
-	clock.t = clock.t.Add(-time.Hour)
-	if got := b.Charge(1, 1); got != MaxThrottleTime {
-		t.Errorf("throttled for %v, want %v", got, MaxThrottleTime)
-	}
-	clock.t = clock.t.Add(MaxThrottleTime)
-	if got := b.Charge(1, 1); got != time.Millisecond {
-		t.Errorf("throttled for %v after waiting, want 1ms", got)
+func TestTryChargeHoldsRateForAnyBatchSize(t *testing.T) {
+	const rate, seconds = 1000, 10_000
+	for _, limit := range []Rate{{Bytes: rate}, {Messages: rate}} {
+		for _, size := range []int{100, 10_000, 1_000_000} {
+			q, clock := newTestQuotas(Config{Default: limit, Burst: time.Second})
+			b, total := q.Limiter("a", testCounter()), 0
+			for range seconds {
+				for b.TryCharge(size, size) == 0 {
+					total += size
+				}
+				clock.t = clock.t.Add(time.Second)
+			}
+			if ratio := float64(total) / (rate * seconds); ratio < 0.8 || ratio > 1.2 {
+				t.Errorf("%+v, batches of %d: admitted %.2f times the quota", limit, size, ratio)
+			}
+		}
 	}
 }
 

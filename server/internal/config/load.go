@@ -90,6 +90,7 @@ func Load(src Sources) (*Loaded, error) {
 	}
 	l.deriveDefaults()
 	l.Warnings = append(l.warnings(), unknownVariableWarnings(env, table)...)
+	l.fitMemoryBudget()
 	return l, l.validate()
 }
 

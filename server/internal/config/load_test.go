@@ -228,7 +228,9 @@ func TestLoadRejectsInvalidSettings(t *testing.T) {
 			"FELIX_KAFKA_LISTEN=127.0.0.1:0",
 			"FELIX_KAFKA_MAX_CONNECTIONS=5", "FELIX_KAFKA_MAX_CONNECTIONS_PER_IP=6", saslUsers,
 		}}, "never apply"},
-		{"request_over_budget", Sources{Environ: []string{"FELIX_MEMORY_BUDGET_BYTES=32MiB"}}, "never be admitted"},
+		{"request_over_budget", Sources{Environ: []string{
+			"FELIX_MEMORY_BUDGET_BYTES=32MiB", "FELIX_KAFKA_MAX_REQUEST_BYTES=100MiB",
+		}}, "never be admitted"},
 		{"tenant_twice", Sources{Environ: []string{"FELIX_KAFKA_SASL_PLAIN_USERS=a:b,a:c"}}, "appears twice"},
 		{
 			"quota_twice",

@@ -99,10 +99,11 @@ func processSettings() []setting {
 			bind: func(c *Config) binding { return bindEnum(&c.LogFormat, "text", "json") },
 		},
 		{
-			Key: "memory_budget_bytes", Env: "FELIX_MEMORY_BUDGET_BYTES", Kind: "bytes", Default: "256MiB",
-			Doc: "Maximum memory for requests and responses in flight. At the limit, connections wait. Must be at " +
-				"least `kafka.max_request_bytes` and `max_batch_decoded_bytes`.",
-			bind: func(c *Config) binding { return bindBytes(&c.MemoryBudgetBytes, 16*mib, maxBytes) },
+			Key: "memory_budget_bytes", Env: "FELIX_MEMORY_BUDGET_BYTES", Kind: "bytes", Default: "auto",
+			Doc: "Memory for all the state that clients can grow, divided into a fixed share per component. The " +
+				"process can use up to twice as much. `auto` is half of the cgroup memory limit or a quarter of the " +
+				"machine's memory, whichever is less.",
+			bind: bindMemoryBudget,
 		},
 		{
 			Key: "max_batch_decoded_bytes", Env: "FELIX_MAX_BATCH_DECODED_BYTES", Kind: "bytes", Default: "16MiB",

@@ -77,7 +77,8 @@ func kafkaSettings() []setting {
 		},
 		{
 			Key: "kafka.max_request_bytes", Env: "FELIX_KAFKA_MAX_REQUEST_BYTES", Kind: "bytes", Default: "100MiB",
-			Doc:  "Maximum size of a Kafka request. Before authentication the limit is 64 KiB.",
+			Doc: "Maximum size of a Kafka request. Before authentication the limit is 64 KiB. The default is at " +
+				"most an eighth of `memory_budget_bytes`.",
 			bind: func(c *Config) binding { return bindBytes(&c.Kafka.MaxRequestBytes, 64*kib, math.MaxInt32) },
 		},
 	}

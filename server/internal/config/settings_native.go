@@ -170,7 +170,8 @@ func publishSettings() []setting {
 		},
 		{
 			Key: "pub_inflight_bytes", Env: "FELIX_BROKER_PUBLISH_INFLIGHT_BYTES", Kind: "bytes", Default: "64MiB",
-			Doc:  "Maximum bytes of native publishes queued or being written in the whole process.",
+			Doc: "Maximum bytes of native publishes queued or being written in the whole process, up to its share " +
+				"of `memory_budget_bytes`.",
 			bind: func(c *Config) binding { return bindBytes(&c.Native.InflightBytes, 1*mib, maxBytes) },
 		},
 		{

@@ -19,7 +19,7 @@ func quotaSettings() []setting {
 		{
 			Key: "tenant_publish_bytes_per_sec", Env: "FELIX_TENANT_PUBLISH_BYTES_PER_SEC", Kind: "bytes", Default: "0",
 			Doc: "Default publish quota per tenant, in stored bytes per second. A tenant over its quota is " +
-				"throttled: its request is written, and its connection is paused for up to 5 s. 0 means unlimited.",
+				"throttled: further requests wait or are rejected until it is within the rate. 0 means unlimited.",
 			bind: func(c *Config) binding { return bindBytes(&c.Quotas.Default.Bytes, 0, maxBytes) },
 		},
 		{

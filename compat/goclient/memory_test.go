@@ -1,0 +1,300 @@
+package goclient
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/compat/raw"
+)
+
+// Each load tries to grow one kind of state far beyond the budget, and ignores rejections. Afterwards the server must
+// serve requests, and must keep acknowledged records across a crash with that state on disk.
+func TestMemoryStaysWithinBudget(t *testing.T) {
+	const budget = 128 << 20
+	for _, test := range []struct {
+		name  string
+		short bool // also runs without MEMORY_TEST=full
+		grow  func(*memoryLoad)
+	}{
+		{"committed_offsets", true, (*memoryLoad).commitOffsets},
+		{"group_members", true, (*memoryLoad).joinGroups},
+		{"waiting_fetches", true, (*memoryLoad).parkFetches},
+		{"ephemeral_streams", true, (*memoryLoad).fillRings},
+		{"fetch_sessions", false, (*memoryLoad).openFetchSessions},
+		{"requests", false, (*memoryLoad).sendLargeRequests},
+		{"decoded_requests", false, (*memoryLoad).sendLargeArrays},
+		{"fetch_responses", false, (*memoryLoad).ignoreFetchResponses},
+		{"metadata_responses", false, (*memoryLoad).ignoreMetadataResponses},
+		{"kafka_connections", false, (*memoryLoad).openKafkaConnections},
+		{"native_connections", false, (*memoryLoad).openNativeConnections},
+		{"subscriber_queues", false, (*memoryLoad).stallSubscribers},
+		{"producers", false, (*memoryLoad).addProducers},
+		{"partitions", false, (*memoryLoad).createPartitions},
+		{"entity_state", false, (*memoryLoad).commitEntityState},
+		{"decompression", false, (*memoryLoad).sendCompressedBatches},
+		{"quota_entities", false, (*memoryLoad).addQuotas},
+	} {
+		if !test.short && os.Getenv("MEMORY_TEST") != "full" {
+			continue
+		}
+		t.Run(test.name, func(t *testing.T) {
+			f := newCluster(t, fmt.Sprint("FELIX_MEMORY_BUDGET_BYTES=", budget))
+			node, canary, kafka := f.nodes[0], f.createStream(t, streamConfig{}), newKafkaClient(t, f)
+			kafka.publish(t, canary, nil, "0")
+			l := &memoryLoad{t: t, f: f, topic: f.createStream(t, streamConfig{shards: loadShards})}
+			test.grow(l)
+			kafka.publish(t, canary, nil, "1")
+			memory, err := harness.ReadMemory(node.PID())
+			must(t, err)
+			t.Logf("peak RSS %d MiB", memory.PeakRSS>>20)
+			if memory.PeakRSS > 2*budget {
+				t.Error("the process exceeded twice its budget")
+			}
+			f.killAndRestart(t, node)
+			wantSequence(t, readN(kafka.subscribe(t, canary, 0, fromEarliest), 2), 0)
+		})
+	}
+}
+
+const loadShards = 64
+
+// memoryLoad generates load on a cluster that has a topic with loadShards partitions.
+type memoryLoad struct {
+	t     *testing.T
+	f     *cluster
+	topic string
+}
+
+func (l *memoryLoad) dial() *raw.Conn {
+	c, err := raw.Dial(l.f.nodes[0].Addr())
+	must(l.t, err)
+	l.t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// send sends n requests, divided among the connections, and waits for each response.
+func (l *memoryLoad) send(connections, n int, request func(i int) kmsg.Request) {
+	var wg sync.WaitGroup
+	for first := range connections {
+		c := l.dial()
+		wg.Go(func() {
+			for i := first; i < n; i += connections {
+				if _, err := c.Do(request(i)); err != nil {
+					l.t.Logf("request %d: %v", i, err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// flood pipelines n copies of req on each connection and reads no responses for the given time.
+func (l *memoryLoad) flood(connections, n int, req kmsg.Request, hold time.Duration) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for range connections {
+		c := l.dial()
+		frame, _ := c.Encode(req)
+		wg.Go(func() {
+			for i := 0; i < n && c.SendBytes(frame) == nil; {
+				i++
+			}
+		})
+		wg.Go(func() {
+			time.Sleep(hold)
+			_ = c.Close()
+		})
+	}
+}
+
+func produceRequest(topic string, partitions int32, batch []byte) kmsg.Request {
+	t := kmsg.ProduceRequestTopic{Topic: topic}
+	for p := range partitions {
+		t.Partitions = append(t.Partitions, kmsg.ProduceRequestTopicPartition{Partition: p, Records: batch})
+	}
+	return &kmsg.ProduceRequest{Version: 8, Acks: 1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{t}}
+}
+
+func batchOfSize(n int) *raw.Batch {
+	return raw.NewBatch(time.Now().UnixMilli(), raw.Record{Value: make([]byte, n)})
+}
+
+// fetchRequest returns a request with n entries that cycle through the given number of partitions.
+func (l *memoryLoad) fetchRequest(n, partitions int32) *kmsg.FetchRequest {
+	t := kmsg.FetchRequestTopic{Topic: l.topic}
+	for i := range n {
+		t.Partitions = append(t.Partitions,
+			kmsg.FetchRequestTopicPartition{Partition: i % partitions, PartitionMaxBytes: 1 << 20})
+	}
+	return &kmsg.FetchRequest{
+		Version: 7, ReplicaID: -1, MaxWaitMillis: 30_000, MinBytes: 1, MaxBytes: 50 << 20,
+		Topics: []kmsg.FetchRequestTopic{t},
+	}
+}
+
+func (l *memoryLoad) commitOffsets() {
+	t := kmsg.OffsetCommitRequestTopic{Topic: l.topic}
+	for p := range int32(loadShards) {
+		t.Partitions = append(t.Partitions,
+			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Metadata: new(strings.Repeat("m", 4000))})
+	}
+	l.send(4, 1200, func(i int) kmsg.Request {
+		return &kmsg.OffsetCommitRequest{
+			Version: 7, Group: fmt.Sprint(i), Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{t},
+		}
+	})
+}
+
+func (l *memoryLoad) joinGroups() {
+	protocols := []kmsg.JoinGroupRequestProtocol{{Name: "p", Metadata: make([]byte, 256<<10)}}
+	l.send(4, 1200, func(i int) kmsg.Request {
+		return &kmsg.JoinGroupRequest{
+			Version: 3, Group: fmt.Sprint(i), SessionTimeoutMillis: 600_000, RebalanceTimeoutMillis: 600_000,
+			ProtocolType: "test", Protocols: protocols,
+		}
+	})
+}
+
+func (l *memoryLoad) parkFetches() { l.flood(50, 256, l.fetchRequest(256, loadShards), 2*time.Second) }
+
+func (l *memoryLoad) openFetchSessions() {
+	req := l.fetchRequest(2000, 2000)
+	l.send(4, 1000, func(int) kmsg.Request { return req })
+}
+
+func (l *memoryLoad) sendLargeRequests() {
+	req := produceRequest(l.topic, 1, batchOfSize(15<<20).Encode())
+	l.send(30, 30, func(int) kmsg.Request { return req })
+}
+
+func (l *memoryLoad) sendLargeArrays() {
+	req := &kmsg.MetadataRequest{Version: 4}
+	for i := range 100_000 {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: new(fmt.Sprint(i))})
+	}
+	l.send(20, 20, func(int) kmsg.Request { return req })
+}
+
+func (l *memoryLoad) ignoreFetchResponses() {
+	l.send(1, loadShards, func(int) kmsg.Request { return produceRequest(l.topic, 1, batchOfSize(600_000).Encode()) })
+	l.flood(200, 10, l.fetchRequest(50, 1), 3*time.Second)
+}
+
+func (l *memoryLoad) ignoreMetadataResponses() {
+	for range 5 {
+		l.f.createStream(l.t, streamConfig{shards: 1000})
+	}
+	l.flood(100, 200, &kmsg.MetadataRequest{Version: 8}, 10*time.Second)
+}
+
+func (l *memoryLoad) openKafkaConnections() {
+	l.flood(9000, 1, &kmsg.MetadataRequest{Version: 8}, 3*time.Second)
+}
+
+func (l *memoryLoad) openNativeConnections() {
+	for range 4000 {
+		ctx, cancel := context.WithTimeout(l.t.Context(), 3*time.Second)
+		c, err := client.Connect(ctx, client.Config{
+			Addrs:  []string{l.f.nodes[0].ListenerAddr("native")},
+			CAFile: l.f.devFile("ca.pem"), Token: client.TokenFile(l.f.devFile("token")),
+		})
+		cancel()
+		if err != nil {
+			return
+		}
+		l.t.Cleanup(func() { _ = c.Close() })
+	}
+}
+
+func (l *memoryLoad) addProducers() {
+	l.send(2, 20_000, func(i int) kmsg.Request {
+		return produceRequest(l.topic, loadShards, batchOfSize(1).Idempotent(int64(1000+i), 0, 0).Encode())
+	})
+}
+
+// createPartitions writes to new topics until one is rejected, and checks that a deletion frees capacity.
+func (l *memoryLoad) createPartitions() {
+	const partitions = 500
+	admin := kadm.NewClient(l.f.dialKafka(l.t))
+	for i := range 200 {
+		name := fmt.Sprint("t", i)
+		if _, err := admin.CreateTopic(l.t.Context(), partitions, 1, nil, name); err != nil {
+			break
+		}
+		l.send(1, 1, func(int) kmsg.Request { return produceRequest(name, partitions, batchOfSize(1).Encode()) })
+	}
+	_, err := admin.DeleteTopic(l.t.Context(), "t0")
+	must(l.t, err)
+	_, err = admin.CreateTopic(l.t.Context(), partitions, 1, nil, "t0")
+	must(l.t, err)
+}
+
+func (l *memoryLoad) sendCompressedBatches() {
+	batch := batchOfSize(15 << 20)
+	batch.Codec = raw.Zstd
+	req := produceRequest(l.topic, 1, batch.Encode())
+	l.send(50, 100, func(int) kmsg.Request { return req })
+}
+
+func (l *memoryLoad) addQuotas() {
+	l.send(1, 100, func(i int) kmsg.Request {
+		req := new(kmsg.AlterClientQuotasRequest)
+		for j := range 200 {
+			name := fmt.Sprintf("%0500d%0500d", i, j)
+			req.Entries = append(req.Entries, kmsg.AlterClientQuotasRequestEntry{
+				Entity: []kmsg.AlterClientQuotasRequestEntryEntity{
+					{Type: "user", Name: &name}, {Type: "client-id", Name: &name},
+				},
+				Ops: []kmsg.AlterClientQuotasRequestEntryOp{{Key: "producer_byte_rate", Value: 1}},
+			})
+		}
+		return req
+	})
+}
+
+// publish writes 270 MB natively, spread over a stream's shards.
+func (l *memoryLoad) publish(name string, shards uint32) {
+	p, value := newNativeClient(l.t, l.f).publisher(l.t, name, client.PublisherOptions{}), make([]byte, 530_000)
+	for i := range uint32(512) {
+		_, err := p.PublishBatchTo(timeoutContext(l.t), i%shards, nil, value)
+		must(l.t, err)
+	}
+}
+
+func (l *memoryLoad) fillRings() {
+	l.publish(l.f.createStream(l.t, streamConfig{shards: 512, ephemeral: true}), 512)
+}
+
+func (l *memoryLoad) stallSubscribers() {
+	for shard := range uint32(16) {
+		newNativeClient(l.t, l.f).subscribe(l.t, l.topic, shard, fromLatest)
+	}
+	l.publish(l.topic, 16)
+}
+
+func (l *memoryLoad) commitEntityState() {
+	c, value := newNativeClient(l.t, l.f).c, make([]byte, 200_000)
+	for i := range 1200 {
+		entity := fmt.Append(nil, i%600)
+		_, err := c.Commit(timeoutContext(l.t), stream(l.topic), client.Commit{
+			EntityKey: entity, Event: entity, Changes: []client.Change{{Key: fmt.Sprint(i), Value: value}},
+		})
+		must(l.t, err)
+		if i >= 1000 {
+			ctx, cancel := context.WithTimeout(l.t.Context(), time.Second)
+			_, _ = c.State(ctx, stream(l.topic), entity, fmt.Sprint(i)) // loads the shard's state
+			cancel()
+		}
+	}
+}

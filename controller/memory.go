@@ -1,0 +1,34 @@
+package controller
+
+import (
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// Estimated memory use, in bytes.
+const (
+	shardMemoryBytes  = 2 << 10 // includes the broker's state for the open shard
+	objectMemoryBytes = 1 << 10 // a tenant, namespace, topic, cache or client quota
+	ruleMemoryBytes   = 128     // excludes the rule's text
+)
+
+var errMemoryFull = errcode.New(errcode.PolicyViolation,
+	"the metadata would exceed its share of the memory budget: delete unused topics or raise memory_budget_bytes")
+
+// memoryBytes estimates the memory that a node needs to serve m.
+func memoryBytes(m *cluster.Image) int64 {
+	objects := len(m.Tenants()) + m.NamespaceCount() + m.TopicCount() + m.CacheCount() + m.QuotaCount()
+	return int64(m.PartitionCount())*shardMemoryBytes + int64(objects)*objectMemoryBytes +
+		int64(m.PolicyCount()+m.GroupingCount())*ruleMemoryBytes + int64(m.RuleBytes()+m.OverrideBytes())
+}
+
+// applyWithinBudget applies cmd to a scratch state, and undoes it if it grows the metadata beyond the memory budget.
+func (c *Controller) applyWithinBudget(scratch *state, position uint64, cmd cluster.Command) cluster.Result {
+	before := scratch.image
+	res := scratch.apply(position, cmd)
+	if bytes := memoryBytes(scratch.image); bytes > memoryBytes(before) && !c.memory.Admit(bytes-memoryBytes(c.Image())) {
+		scratch.image = before
+		return cluster.Result{Err: errMemoryFull}
+	}
+	return res
+}

@@ -1,0 +1,29 @@
+package controller
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+func TestFullMetadataMemoryRejectsOnlyGrowth(t *testing.T) {
+	c := openController(t)
+	c.memory = budget.New(150 * shardMemoryBytes)
+	propose := func(cmd cluster.Command, want error) {
+		t.Helper()
+		if res, err := c.Propose(t.Context(), cmd); err != nil || !errors.Is(firstError(res), want) {
+			t.Fatalf("got %v, %v; want %v", firstError(res), err, want)
+		}
+	}
+	create := func(n int, name string) cluster.Command {
+		topic := newTestTopic(n, name)
+		topic.Partitions = 100
+		return cluster.CreateTopics{Topics: []cluster.NewTopic{topic}}
+	}
+	propose(create(1, "a"), nil)
+	propose(create(2, "b"), errMemoryFull)
+	propose(cluster.DeleteTopics{Topics: []cluster.TopicRef{{ID: topicID(1)}}}, nil)
+	propose(create(2, "b"), nil)
+}

@@ -1,0 +1,73 @@
+package kafkaproto
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+const (
+	// toleratedDebt is the quota debt up to which a Produce request is written immediately.
+	toleratedDebt = time.Second
+	// maxQuotaWait is how long a Produce request may wait for a quota. Together with maxThrottle it is below the usual
+	// request timeout of 30 s, so the quota is not spent on requests that the client has abandoned.
+	maxQuotaWait = 20 * time.Second
+	// maxReportedThrottle caps throttle_time_ms, so that a paused client notices when its quota is raised.
+	maxReportedThrottle = time.Minute
+	// fetchQuotaSeconds limits a Fetch response to this many seconds' worth of the client's quota.
+	fetchQuotaSeconds = 2
+)
+
+var errOverQuota = errcode.New(errcode.ThrottlingQuotaExceeded, "not written: the producer is over its quota")
+
+// quotaDebt returns the time until both the client and its tenant are within their quotas.
+func (p *produceOp) quotaDebt(c *call) time.Duration {
+	caller, backend := c.caller(), p.srv.backend
+	debt := backend.PublishDebt(caller.Tenant)
+	if p.image.Quotas(caller.Tenant) != nil {
+		debt = max(debt, backend.ChargeClientQuota(caller, unsafeString(c.clientID), cluster.ProducerByteRate, 0))
+	}
+	return debt
+}
+
+// awaitQuota blocks until earlier requests are paid for, or returns errOverQuota if that would take too long. Muting
+// alone cannot enforce a quota, because the client can open more connections. A request with acks=0 cannot be retried,
+// so it waits without a time limit.
+func (p *produceOp) awaitQuota(c *call) error {
+	debt := p.quotaDebt(c)
+	if debt <= toleratedDebt {
+		return nil
+	}
+	c.conn.uncork()
+	in, deadline := &c.conn.in, time.Now()
+	// Do not hold request memory while waiting, because other clients need it.
+	if bytes := in.memory.Bytes(); p.srv.delayedMemory.TryAcquire(bytes) {
+		p.srv.requestMemory.Release(&in.memory)
+		defer p.srv.delayedMemory.Release(bytes)
+		deadline = deadline.Add(maxQuotaWait)
+	}
+	for ; debt > toleratedDebt; debt = p.quotaDebt(c) {
+		// Jitter wakes the waiting connections one at a time, in random order.
+		pause := min(debt, maxThrottle) - rand.N(toleratedDebt)
+		if p.acks != 0 && debt > time.Until(deadline) || !p.srv.sleep(pause) || c.conn.closed.Load() {
+			p.throttleMs = throttleMillis(debt)
+			return errOverQuota
+		}
+		if !in.deadline.IsZero() {
+			in.deadline = in.deadline.Add(pause)
+		}
+	}
+	p.image, p.started = c.image(), time.Now()
+	return nil
+}
+
+// limitBytes lowers the size limit of a response, so that one fetch does not cause a long pause.
+func (q *fetchQuota) limitBytes(image *cluster.Image, maxBytes int) int {
+	found := image.Quotas(q.caller.Tenant).Find(cluster.ConsumerByteRate, q.caller.Principal, q.client)
+	if found == nil || found.Consumer > int64(maxBytes/fetchQuotaSeconds) {
+		return maxBytes
+	}
+	return int(found.Consumer) * fetchQuotaSeconds
+}

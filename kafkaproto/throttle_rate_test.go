@@ -1,0 +1,83 @@
+package kafkaproto
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// quotaLoad describes clients that ignore throttle_time_ms.
+type quotaLoad struct {
+	batchBytes   int
+	batchSeconds int // how long the quota takes to pay for one batch
+	connections  int
+	reconnect    bool // use a new connection for every request
+}
+
+func TestQuotasHoldForAnyBatchSizeAndConnectionCount(t *testing.T) {
+	for _, quota := range []string{producerRate, consumerRate, "tenant_bytes", "tenant_messages"} {
+		for _, load := range []quotaLoad{
+			{1000, 1, 1, false}, {1000, 1, 40, false}, {1000, 1, 10, true},
+			{1000, 10, 10, false}, {1000, 100, 1, false}, {1000, 100, 4, true}, {minStreamedBytes, 30, 2, true},
+		} {
+			t.Run(fmt.Sprint(quota, load), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					const want = 30
+					if got := load.run(t, quota, want); got < 0.8*want || got > 1.2*want {
+						t.Errorf("transferred %d batches in the time allowed for %d", got, want)
+					}
+				})
+			})
+		}
+	}
+}
+
+// run applies the load for as long as the quota needs for n batches, and returns the number transferred.
+func (l quotaLoad) run(t *testing.T, quota string, n int) int64 {
+	batch := makeBatch(t, l.batchSeconds, make([]byte, l.batchBytes/l.batchSeconds))
+	rate := int64(len(batch) / l.batchSeconds)
+	tenantRates := map[string]broker.PublishRate{"tenant_bytes": {Bytes: rate}, "tenant_messages": {Messages: 1}}
+	h := newPipeHarness(t, broker.PublishQuotas{Default: tenantRates[quota], Burst: time.Second}, nil)
+	h.createTopics(1, "a")
+	if _, ok := tenantRates[quota]; !ok {
+		alterQuotas(h.pipe(), false, quotaEdit{"client-id=test", quota, float64(rate)})
+	}
+	// Neither request waits on a timer. Timers are pooled, and must not leave the synctest bubble.
+	produce, fetch := newProduceRequest("a", 0, batch), newFetchRequest("a", 0)
+	produce.Acks, fetch.MaxWaitMillis = 1, 0
+	transfer := func(c *client) bool {
+		return c.roundTrip(produce).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode == 0
+	}
+	if quota == consumerRate {
+		transfer(h.pipe())
+		transfer = func(c *client) bool {
+			return len(c.roundTrip(fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches) > 0
+		}
+	}
+	var batches atomic.Int64
+	var clients sync.WaitGroup
+	period := time.Duration(l.batchSeconds) * time.Second
+	end := time.Now().Add(time.Duration(n) * period)
+	for range l.connections {
+		time.Sleep(time.Millisecond)
+		clients.Go(func() {
+			for c := h.pipe(); time.Now().Before(end); time.Sleep(period / 8) {
+				if transfer(c) && time.Now().Before(end) {
+					batches.Add(1)
+				}
+				if l.reconnect {
+					c.nc.Close()
+					c = h.pipe()
+				}
+			}
+		})
+	}
+	clients.Wait()
+	return batches.Load()
+}

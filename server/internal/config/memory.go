@@ -1,0 +1,59 @@
+package config
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+
+	"github.com/felixlog/felix/internal/budget"
+)
+
+const (
+	minMemoryBudget = 16 * mib
+	// fallbackMemoryBudget is the default if the size of the machine's memory is unknown.
+	fallbackMemoryBudget = gib
+)
+
+// bindMemoryBudget binds memory_budget_bytes, which is a size or "auto".
+func bindMemoryBudget(c *Config) binding {
+	b := bindBytes(&c.MemoryBudgetBytes, minMemoryBudget, budget.Unlimited)
+	setBytes := b.set
+	b.set = func(text string) error {
+		if text == "auto" {
+			text = strconv.FormatUint(autoMemoryBudget(memlimit.FromCgroup, memlimit.FromSystem), 10)
+		}
+		return setBytes(text)
+	}
+	return b
+}
+
+// autoMemoryBudget returns the default budget. The process can use twice its budget, which must fit in the cgroup and
+// leave half of the machine for the page cache.
+func autoMemoryBudget(cgroup, machine memlimit.Provider) uint64 {
+	bytes := uint64(fallbackMemoryBudget)
+	if total, err := machine(); err == nil {
+		bytes = total / 4
+	}
+	if limit, err := cgroup(); err == nil {
+		bytes = min(bytes, limit/2)
+	}
+	return max(bytes/mib*mib, minMemoryBudget)
+}
+
+// fitMemoryBudget scales the default request limit to the memory budget and warns about sizes that their share caps.
+func (l *Loaded) fitMemoryBudget() {
+	c := &l.Config
+	if l.Origins["kafka.max_request_bytes"] == "default" {
+		c.Kafka.MaxRequestBytes = min(c.Kafka.MaxRequestBytes, c.MemoryBudgetBytes/8)
+	}
+	check := func(key string, value int64, component budget.Component) {
+		share := component.Of(c.MemoryBudgetBytes)
+		if value > share && l.Origins[key] != "default" {
+			l.Warnings = append(l.Warnings, fmt.Sprintf(
+				"%s is lowered to %d, its share of the memory budget: raise memory_budget_bytes", key, share))
+		}
+	}
+	check("storage.hot_tail_bytes", c.Storage.HotTailBytes, budget.TailCache)
+	check("pub_inflight_bytes", c.Native.InflightBytes, budget.PublishQueue)
+}
