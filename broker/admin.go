@@ -169,6 +169,20 @@ func withoutUnknownDeletes(changes []cluster.ConfigChange) []cluster.ConfigChang
 	})
 }
 
+// AlterTopicDefaults changes the cluster-wide defaults of topic configs. They are in effect on this node on return. It
+// fails with UnauthorizedCluster unless the caller manages the cluster.
+func (b *Broker) AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error {
+	if !caller.Authenticated() || !caller.ManagesCluster {
+		return errcode.Newf(errcode.UnauthorizedCluster, "node.manage permission is required on cluster:*")
+	}
+	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
+	if err != nil {
+		return err
+	}
+	b.applyLatestImage()
+	return res.Err
+}
+
 // resolve looks up the topic of request item i, checks that the caller may manage it, and records the result in out.
 // A topic ID that the caller may not describe is reported as unknown.
 func (b *Broker) resolve(caller *Caller, t *TopicName, i int, out *topicResults) (cluster.TopicRef, bool) {

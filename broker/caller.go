@@ -41,6 +41,8 @@ type Caller struct {
 	// Permissions restricts the caller within the tenant. Nil allows everything, as for anonymous clients of a single
 	// node.
 	Permissions Permissions
+	// ManagesCluster allows changes that affect every tenant. Permissions never implies it.
+	ManagesCluster bool
 }
 
 // Authenticated reports whether the caller belongs to a tenant.

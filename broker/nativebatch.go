@@ -69,8 +69,6 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 // overhead. A front end that copies a key into every record must check it before allocating the batch.
 const MaxPublishBatch = 32 << 20
 
-const maxMessageBytes = "max.message.bytes"
-
 // validateNative checks a batch built by the native front end against the size limits and the topic's key
 // requirement. A malformed batch is a server bug and yields an Internal error.
 func (s *Shard) validateNative(topic *cluster.Topic, p *Publication, batch []byte) error {
@@ -87,7 +85,7 @@ func (s *Shard) validateNative(topic *cluster.Topic, p *Publication, batch []byt
 		return errcode.Newf(errcode.BatchTooLarge, "broker: a batch of %d bytes is over the limit of %d", len(batch),
 			MaxPublishBatch)
 	}
-	if _, set := topic.Overrides[maxMessageBytes]; set {
+	if topic.Config.LimitsNativeRecords {
 		if err := checkRecordSizes(h, batch, int(topic.Config.MaxMessageBytes)); err != nil {
 			return err
 		}

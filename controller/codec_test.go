@@ -2,12 +2,18 @@ package controller
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"reflect"
+	"strings"
 	"testing"
 
+	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/google/go-cmp/cmp"
 )
 
 // sampleCommands returns commands of every type that together set every field.
@@ -160,5 +166,94 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 			ReplicationFactor: int16(rng.IntN(3)), CreatedByKafka: true,
 			Overrides: map[string]string{"segment.ms": fmt.Sprint(1 + rng.IntN(9))},
 		}}}
+	}
+}
+
+// Never regenerate the test data.
+func legacyEntries(tb testing.TB) (entries [][]byte) {
+	b, err := os.ReadFile("testdata/commands-v1.bin")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	for len(b) > 0 {
+		n, size := binary.Uvarint(b)
+		entries, b = append(entries, b[size:size+int(n)]), b[size+int(n):]
+	}
+	return entries
+}
+
+func TestDecodeLegacyCommands(t *testing.T) {
+	for i, entry := range legacyEntries(t) {
+		cmd, err := decodeLegacyCommand(entry[1 : len(entry)-4])
+		if diff := cmp.Diff(sampleCommands()[i], cmd); err != nil || diff != "" {
+			t.Errorf("command %d: %v %s", i, err, diff)
+		}
+	}
+}
+
+// FuzzEntry checks that any entry that applies leaves an image that survives a snapshot.
+func FuzzEntry(f *testing.F) {
+	empty, entries := cluster.NewImage(nil), legacyEntries(f)
+	s := newState(empty)
+	for _, cmd := range sampleCommands() {
+		s.applyNext(cmd)
+		entries = append(entries, encodeEntry(empty, s.image))
+	}
+	for _, b := range entries {
+		f.Add(b[:len(b)-4])
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		s := newState(empty)
+		if s.applyEntry(1, appendChecksum(bytes.Clone(body))) != nil {
+			return
+		}
+		if _, err := DecodeSnapshot(EncodeSnapshot(s.image), nil); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+// Comparing decoded values instead of snapshots catches a field that is missing from the schema.
+func TestEntriesPreserveEveryField(t *testing.T) {
+	leader, follower := newTestState(t), newTestState(t)
+	commands := append(sampleStreamCommands(), sampleCommands()...)
+	commands = append(commands,
+		cluster.RegisterNode{ID: "a", Rack: "not UTF-8: \xff", MaxMetadataVersion: 7},
+		cluster.SetTopicDefaults{Changes: []cluster.ConfigChange{{Name: "log.roll.hours", Value: "2"}}},
+		cluster.DeleteTenant{Name: "t"})
+	for _, cmd := range commands {
+		base := leader.image
+		res := leader.applyNext(cmd)
+		if err := follower.applyEntry(res.Version, encodeEntry(base, leader.image)); err != nil {
+			t.Fatal(err)
+		}
+		want, _ := cluster.DiffResources(cluster.NewImage(nil), leader.image)
+		got, _ := cluster.DiffResources(cluster.NewImage(nil), follower.image)
+		if !reflect.DeepEqual(got, want) {
+			t.Fatalf("after %T: %s", cmd, cmp.Diff(want, got))
+		}
+	}
+}
+
+func TestInvalidEntryChangesNothing(t *testing.T) {
+	s := newTestState(t)
+	before := s.image
+	for want, change := range map[string]func(*metadatapb.Delta){
+		"supports up to": func(d *metadatapb.Delta) { d.MetadataVersion++ },
+		"unknown fields": func(d *metadatapb.Delta) { d.Nodes[0].ProtoReflect().SetUnknown([]byte{0xf8, 0x7f, 1}) },
+		"stale":          func(d *metadatapb.Delta) { d.ImageVersion-- },
+		"is missing":     func(d *metadatapb.Delta) { d.ImageVersion++ },
+		"topic ID":       func(d *metadatapb.Delta) { d.Topics = []*metadatapb.Topic{{}} },
+		"signing key":    func(d *metadatapb.Delta) { d.Tenants[0].Keys = []*metadatapb.SigningKey{{}} },
+		"enumeration":    func(d *metadatapb.Delta) { d.Quotas = []*metadatapb.Quota{{UserKind: 256}} },
+		"topic default":  func(d *metadatapb.Delta) { d.TopicDefaults = map[string]string{"x": ""} },
+	} {
+		d := newDelta(nil, before)
+		d.ImageVersion = before.Version()
+		change(d)
+		err := s.applyEntry(99, appendDelta([]byte{entryFormat}, d))
+		if err == nil || !strings.Contains(err.Error(), want) || s.image != before {
+			t.Errorf("got %v, want an error containing %q and no change", err, want)
+		}
 	}
 }

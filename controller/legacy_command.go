@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )

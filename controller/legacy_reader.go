@@ -3,6 +3,7 @@ package controller
 import (
 	"encoding/binary"
 	"fmt"
+
 	"github.com/felixlog/felix/internal/ids"
 )
 

@@ -3,6 +3,7 @@ package controller
 import (
 	"crypto/ed25519"
 	"fmt"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )

@@ -20,7 +20,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return &metrics{
 		applied: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_controller_commands_applied_total",
-			Help: "Metadata commands applied by this node since startup, including replayed commands.",
+			Help: "Metadata log entries applied by this node since startup, including replayed entries.",
 		}),
 		proposalErrors: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_controller_proposals_failed_total",

@@ -37,71 +37,79 @@ func (s *state) placeTopic(m *cluster.Image, n *cluster.NewTopic) ([]cluster.Par
 	if err := checkPartitionLimits(m, 0, int(n.Partitions)); err != nil {
 		return nil, err
 	}
-	return s.place(m, n.ID, 0, int(n.Partitions), int(n.ReplicationFactor))
+	return s.place(m, nil, int(n.Partitions), int(n.ReplicationFactor))
 }
 
-// place assigns replicas to count partitions, starting at index first, using rendezvous hashing. Each partition gets
-// the factor live brokers with the highest weights, and the highest is the leader. The result depends only on the
-// topic ID, the partition index and the set of live brokers.
-func (s *state) place(m *cluster.Image, id ids.TopicID, first, count, factor int) ([]cluster.Partition, error) {
-	var live []ids.BrokerID
+// candidate is a live broker that can receive replicas of a topic.
+type candidate struct {
+	broker       ids.BrokerID
+	topic, total cluster.Load // its share of this topic and of all topics
+	pending      int          // new partitions that it leads and that have no followers yet
+}
+
+func compareAsLeader(a, b *candidate) int {
+	return cmp.Or(a.topic.Leaders-b.topic.Leaders, a.total.Leaders-b.total.Leaders, a.total.Replicas-b.total.Replicas)
+}
+
+// compareAsFollower breaks ties in favor of the broker with more pending partitions. It cannot follow those, so it has
+// fewer chances left to receive its share.
+func compareAsFollower(a, b *candidate) int {
+	return cmp.Or(a.topic.Replicas-b.topic.Replicas, b.pending-a.pending, a.total.Replicas-b.total.Replicas)
+}
+
+// candidates returns the live brokers with their load, given the topic's existing partitions.
+func candidates(m *cluster.Image, existing []cluster.Partition) (live []*candidate) {
 	for _, n := range m.Nodes() {
-		if n.Live {
-			live = append(live, n.Broker)
+		if !n.Live {
+			continue
 		}
+		c := &candidate{broker: n.Broker, total: m.Load(n.Broker)}
+		for _, p := range existing {
+			if p.Leader == n.Broker {
+				c.topic.Leaders++
+			}
+			if slices.Contains(p.Replicas, n.Broker) {
+				c.topic.Replicas++
+			}
+		}
+		live = append(live, c)
 	}
+	return live
+}
+
+// place greedily assigns count new partitions to the least loaded live brokers: first all leaders, then the followers.
+// For a new topic, brokers differ by at most one leader and one replica. Ties are broken by the load from other topics.
+func (s *state) place(m *cluster.Image, existing []cluster.Partition, count, factor int) ([]cluster.Partition, error) {
+	live := candidates(m, existing)
 	if factor > len(live) {
 		return nil, errcode.Newf(errcode.InvalidReplicationFactor,
 			"the replication factor is %d, but the number of live brokers is %d", factor, len(live))
 	}
+	leaders := make([]*candidate, count)
+	for i := range leaders {
+		c := slices.MinFunc(live, compareAsLeader)
+		c.topic.Leaders++
+		c.total.Leaders++
+		c.topic.Replicas++
+		c.total.Replicas++
+		c.pending++
+		leaders[i] = c
+	}
 	out := make([]cluster.Partition, count)
-	ranked := make([]weightedBroker, len(live))
-	for i := range out {
-		for j, b := range live {
-			ranked[j] = weightedBroker{b, weight(id, int32(first+i), b)}
+	for i, leader := range leaders {
+		leader.pending--
+		set := append(make([]ids.BrokerID, 0, factor), leader.broker)
+		slices.SortStableFunc(live, compareAsFollower)
+		for _, c := range live {
+			if c != leader && len(set) < factor {
+				c.topic.Replicas++
+				c.total.Replicas++
+				set = append(set, c.broker)
+			}
 		}
-		slices.SortFunc(ranked, weightedBroker.compare)
-		out[i] = s.partition(ranked[:factor])
+		out[i] = cluster.Partition{Leader: leader.broker, Replicas: s.sets.intern(set)}
 	}
 	return out, nil
-}
-
-type weightedBroker struct {
-	broker ids.BrokerID
-	weight uint64
-}
-
-// compare orders by descending weight and breaks ties by broker ID.
-func (a weightedBroker) compare(b weightedBroker) int {
-	return cmp.Or(cmp.Compare(b.weight, a.weight), cmp.Compare(a.broker, b.broker))
-}
-
-// partition builds a partition from brokers in rank order. The first is the leader.
-func (s *state) partition(ranked []weightedBroker) cluster.Partition {
-	if len(ranked) == 1 {
-		return cluster.Partition{Leader: ranked[0].broker, Replicas: s.sets.internSingle(ranked[0].broker)}
-	}
-	set := make([]ids.BrokerID, len(ranked))
-	for i := range ranked {
-		set[i] = ranked[i].broker
-	}
-	return cluster.Partition{Leader: set[0], Replicas: s.sets.intern(set)}
-}
-
-// weight returns the rendezvous hash of a broker for a partition. It must never change, because replaying the log
-// recomputes placements.
-func weight(id ids.TopicID, partition int32, broker ids.BrokerID) uint64 {
-	h := binary.BigEndian.Uint64(id[:8])
-	h = mix(h ^ binary.BigEndian.Uint64(id[8:]))
-	return mix(h ^ uint64(uint32(partition))<<32 ^ uint64(uint32(broker)))
-}
-
-// mix is the finalizer of SplitMix64: every input bit changes about half of the output bits.
-func mix(x uint64) uint64 {
-	x += 0x9e3779b97f4a7c15
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
 }
 
 // assignManually validates a client-supplied replica assignment as Kafka does and returns the partitions. Each
@@ -149,13 +157,6 @@ type replicaSets struct {
 
 // maxReplicaSets is the size at which the intern table is cleared.
 const maxReplicaSets = 1 << 16
-
-func (s *replicaSets) internSingle(b ids.BrokerID) []ids.BrokerID {
-	if len(s.last) == 1 && s.last[0] == b {
-		return s.last
-	}
-	return s.intern([]ids.BrokerID{b})
-}
 
 // intern returns a shared slice equal to set. It may retain set.
 func (s *replicaSets) intern(set []ids.BrokerID) []ids.BrokerID {

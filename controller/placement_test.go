@@ -2,9 +2,8 @@ package controller
 
 import (
 	"fmt"
+	"slices"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
@@ -20,38 +19,60 @@ func TestPausePlacement(t *testing.T) {
 	}
 }
 
-func TestPlacementIsEvenAndStable(t *testing.T) {
+func newStateWithBrokers(t *testing.T, brokers int) *state {
 	s := newTestState(t)
-	for n := range 3 {
-		s.applyNext(cluster.RegisterNode{ID: ids.NodeID(fmt.Sprint("n", n)), KafkaHost: "h", KafkaPort: 1})
+	for n := 2; n < brokers; n++ {
+		s.applyNext(cluster.RegisterNode{ID: ids.NodeID(fmt.Sprint("n", n))})
 	}
-	parts, err := s.place(s.image, topicID(7), 0, 1000, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
-	leads := map[ids.BrokerID]int{}
-	for i, p := range parts {
-		leads[p.Leader]++
-		if p.Leader != p.Replicas[0] || len(p.Replicas) != 3 || p.Replicas[0] == p.Replicas[1] ||
-			p.Replicas[1] == p.Replicas[2] || p.Replicas[0] == p.Replicas[2] {
-			t.Fatalf("partition %d is %+v", i, p)
+	return s
+}
+
+// imbalance returns the largest difference between two brokers in the number of leaders and of replicas.
+func imbalance(brokers int, topics ...*cluster.Topic) (leaders, replicas int) {
+	led, held := make([]int, brokers), make([]int, brokers)
+	for _, t := range topics {
+		for _, p := range t.Partitions {
+			led[p.Leader-1]++
+			for _, b := range p.Replicas {
+				held[b-1]++
+			}
 		}
 	}
-	for b := ids.BrokerID(1); b <= 5; b++ {
-		if leads[b] < 140 || leads[b] > 260 {
-			t.Errorf("broker %d leads %d of 1000", b, leads[b])
+	return slices.Max(led) - slices.Min(led), slices.Max(held) - slices.Min(held)
+}
+
+func TestPlacementIsEven(t *testing.T) {
+	for brokers := 2; brokers <= 9; brokers++ {
+		for factor := 1; factor <= brokers; factor++ {
+			s := newStateWithBrokers(t, brokers)
+			for i := range 40 {
+				n := newTestTopic(i+1, fmt.Sprint("t", i))
+				n.Partitions, n.ReplicationFactor = int32(max(1, i-10)), int16(factor)
+				topic := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{n}}).Items[0].Topic
+				leaders, replicas := imbalance(brokers, topic)
+				allLeaders, allReplicas := imbalance(brokers, s.image.SortedTopics()...)
+				if leaders > 1 || replicas > 1 || allLeaders > 1 || allReplicas > 3 {
+					t.Fatalf("%d brokers, %d x %d: imbalance of leaders/replicas is %d/%d, and %d/%d in the cluster",
+						brokers, n.Partitions, factor, leaders, replicas, allLeaders, allReplicas)
+				}
+				for _, p := range topic.Partitions {
+					if p.Leader != p.Replicas[0] || len(slices.Compact(slices.Sorted(slices.Values(p.Replicas)))) != factor {
+						t.Fatalf("invalid partition %+v", p)
+					}
+				}
+			}
 		}
 	}
-	// Pin the first results, because changing the hash would move data.
-	var got []ids.BrokerID
-	for _, p := range parts[:10] {
-		got = append(got, p.Leader)
-	}
-	if want := []ids.BrokerID{4, 1, 1, 2, 4, 1, 4, 5, 3, 5}; !cmp.Equal(got, want) {
-		t.Errorf("leaders of the first ten partitions are %v, want %v", got, want)
-	}
-	tail, _ := s.place(s.image, topicID(7), 900, 100, 3)
-	if !cmp.Equal(tail, parts[900:]) {
-		t.Error("placing partitions in two steps differs from placing them at once")
+}
+
+func TestAddedPartitionsFillNewBroker(t *testing.T) {
+	s := newTestState(t)
+	s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(1, "t")}})
+	s.applyNext(cluster.RegisterNode{ID: "new"})
+	s.applyNext(cluster.CreatePartitions{Topics: []cluster.NewPartitions{{Topic: cluster.TopicRef{ID: topicID(1)}, Count: 6}}})
+	for _, n := range s.image.Nodes() {
+		if got := s.image.Load(n.Broker).Leaders; got != 2 {
+			t.Errorf("broker %d leads %d partitions, want 2", n.Broker, got)
+		}
 	}
 }

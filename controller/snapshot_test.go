@@ -40,11 +40,11 @@ func FuzzSnapshot(f *testing.F) {
 		b := EncodeSnapshot(s.image)
 		f.Add(b[:len(b)-4])
 	}
-	for _, name := range []string{"snapshot-v1.bin", "snapshot-v2.bin", "snapshot-v3.bin", "snapshot-v3-streams.bin"} {
-		if old, err := os.ReadFile("testdata/" + name); err == nil {
-			f.Add(old[:len(old)-4])
-		}
+	old, err := os.ReadFile("testdata/snapshot-v4.bin")
+	if err != nil {
+		f.Fatal(err)
 	}
+	f.Add(old[:len(old)-4])
 	f.Fuzz(func(t *testing.T, body []byte) {
 		m, err := DecodeSnapshot(appendChecksum(bytes.Clone(body)), nil)
 		if err != nil {

@@ -70,7 +70,7 @@ func (s *state) placeStream(m *cluster.Image, n *cluster.NewStream) ([]cluster.P
 	if err := checkPartitionLimits(m, 0, int(n.Shards)); err != nil {
 		return nil, err
 	}
-	return s.place(m, n.ID, 0, int(n.Shards), int(n.ReplicationFactor))
+	return s.place(m, nil, int(n.Shards), int(n.ReplicationFactor))
 }
 
 // streamConsistency defaults a native stream's consistency to Leader. The result is stored as an override, so unlike

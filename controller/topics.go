@@ -121,7 +121,7 @@ func checkOverrides(m map[string]string) (map[string]string, error) {
 
 // putTopic resolves t's consistency level, checks the config size limit and stores t. It returns t on success.
 func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
-	level, err := cluster.ParseConsistency(t.Overrides["felix.consistency"])
+	level, err := cluster.ParseConsistency(t.Overrides[cluster.ConfigConsistency])
 	if err != nil {
 		return nil, errcode.Newf(errcode.InvalidConfig, "%w", err)
 	}
@@ -137,7 +137,14 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 	if err := checkOverrideBytes(b.Current(), existing, t.Overrides); err != nil {
 		return nil, err
 	}
-	t.Consistency = level.Resolve(t.ReplicationFactor)
+	// Keep the stored level unless the topic is new or its override has changed.
+	if t.Consistency == cluster.ConsistencyDefault ||
+		existing[cluster.ConfigConsistency] != t.Overrides[cluster.ConfigConsistency] {
+		if !t.CreatedByKafka && !t.Internal {
+			level = streamConsistency(level)
+		}
+		t.Consistency = level.Resolve(t.ReplicationFactor)
+	}
 	if err := b.PutTopic(t); err != nil {
 		return nil, err
 	}
@@ -217,7 +224,7 @@ func (s *state) growTopic(b *cluster.Builder, c *cluster.NewPartitions) (*cluste
 		}
 		more, err = s.assignManually(b.Current(), c.Assignment, t.ReplicationFactor)
 	} else {
-		more, err = s.place(b.Current(), t.ID, existing, added, t.ReplicationFactor)
+		more, err = s.place(b.Current(), t.Partitions, added, t.ReplicationFactor)
 	}
 	if err != nil {
 		return nil, err
@@ -244,6 +251,10 @@ func setTopicConfig(b *cluster.Builder, c *cluster.TopicConfigChange) (*cluster.
 	overrides := map[string]string{}
 	if !c.Replace {
 		maps.Copy(overrides, t.Overrides)
+	} else if level, set := t.Overrides[cluster.ConfigConsistency]; set &&
+		b.Current().MetadataVersion() >= cluster.MetadataV1 {
+		// Kafka tools do not know this config, so omitting it must not weaken the stream's guarantees.
+		overrides[cluster.ConfigConsistency] = level
 	}
 	for _, ch := range c.Changes {
 		value, set, err := cluster.ApplyConfigChange(overrides, ch)

@@ -381,3 +381,37 @@ func TestInternalTopic(t *testing.T) {
 		t.Error("ValidateName accepts a reserved system name")
 	}
 }
+
+func TestConsistencyChangesOnlyOnRequest(t *testing.T) {
+	const leader, quorum = cluster.ConsistencyLeader, cluster.ConsistencyQuorum
+	s := newStateWithBrokers(t, 3)
+	alter := func(id int, replace bool, change cluster.ConfigChange, want cluster.Consistency) {
+		t.Helper()
+		item := s.applyNext(cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
+			Topic: cluster.TopicRef{ID: topicID(id)}, Replace: replace, Changes: []cluster.ConfigChange{change},
+		}}}).Items[0]
+		if item.Err != nil {
+			t.Fatal(item.Err)
+		}
+		if got := item.Topic.Consistency; got != want {
+			t.Errorf("consistency is %v, want %v", got, want)
+		}
+	}
+	retention := cluster.ConfigChange{Name: "retention.ms", Value: "1000"}
+	s.applyNext(cluster.CreateStreams{Streams: []cluster.NewStream{
+		newTestStream(1, "quorum", func(n *cluster.NewStream) { n.Consistency = quorum }),
+		newTestStream(2, "leader", func(n *cluster.NewStream) { n.ReplicationFactor = 3 }),
+	}})
+	alter(1, true, retention, quorum)
+	alter(1, true, cluster.ConfigChange{Name: "felix.consistency", Value: "leader"}, leader)
+	alter(2, true, retention, leader)
+	alter(2, false, cluster.ConfigChange{Name: "felix.consistency", Op: cluster.ConfigDelete}, leader)
+
+	// More replicas do not change the level that was chosen at creation.
+	old := s.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{newTestTopic(3, "grown")}}).Items[0].Topic
+	b, grown := cluster.NewBuilder(s.image), old.Clone()
+	grown.ReplicationFactor = 3
+	b.ReplaceTopic(old, grown)
+	s.image = b.Build(s.image.Version())
+	alter(3, false, retention, leader)
+}

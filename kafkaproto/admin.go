@@ -21,6 +21,7 @@ type adminBackend interface {
 	DeleteTopics(ctx context.Context, caller *Caller, topics []broker.TopicName) []broker.TopicResult
 	CreatePartitions(ctx context.Context, caller *Caller, topics []broker.NewPartitions,
 		validateOnly bool) []broker.TopicResult
+	AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error
 	AlterTopicConfigs(ctx context.Context, caller *Caller, topics []broker.ConfigChanges,
 		validateOnly bool) []broker.TopicResult
 	ClientQuotas(caller *Caller) ([]*cluster.ClientQuota, error)

@@ -24,8 +24,8 @@ import (
 // sets, deletes, appends and subtracts. Both change each resource atomically. A duplicate resource, or a resource with
 // a duplicate key, gets one INVALID_REQUEST result.
 //
-// Differences from Kafka: only topics can be altered. Brokers are configured by flags, environment variables and a
-// file.
+// Differences from Kafka: only topics and their cluster-wide defaults (the broker resource with an empty name) can be
+// altered. AlterConfigs keeps felix.consistency unless the request sets it.
 
 // resourceChange holds the changes to one resource in an AlterConfigs or IncrementalAlterConfigs request.
 type resourceChange struct {
@@ -140,7 +140,9 @@ func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) [
 		}
 		o := resourceResult{kind: r.kind, name: r.name}
 		var t *cluster.Topic
-		if t, o.err = c.alterableTopic(image, r, duplicate); o.err == nil {
+		if key == (resourceKey{kind: kmsg.ConfigResourceTypeBroker}) && !duplicate {
+			o.err = c.alterTopicDefaults(r, replace, validateOnly)
+		} else if t, o.err = c.alterableTopic(image, r, duplicate); o.err == nil {
 			wanted = append(wanted, broker.ConfigChanges{
 				Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Replace: replace, Changes: r.changes,
 			})
@@ -156,6 +158,16 @@ func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) [
 	return out
 }
 
+func (c *call) alterTopicDefaults(r *resourceChange, replace, validateOnly bool) error {
+	if err := r.validate(); err != nil {
+		return err
+	}
+	ctx, cancel := c.adminContext(0)
+	defer cancel()
+	return c.admin().AlterTopicDefaults(ctx, c.caller(),
+		cluster.SetTopicDefaults{Changes: r.changes, Replace: replace, ValidateOnly: validateOnly})
+}
+
 // alterableTopic returns the topic that r refers to, if the change is well formed and the caller is authorized.
 func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate bool) (*cluster.Topic, error) {
 	switch {
@@ -163,7 +175,7 @@ func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate
 		return nil, errDuplicateResource
 	case r.kind == kmsg.ConfigResourceTypeBroker:
 		return nil, errcode.Newf(errcode.InvalidRequest,
-			"broker configs are read-only: change the broker's flags, environment or config file")
+			"the configs of one broker are read-only: change its settings, or set a topic default with --entity-default")
 	case r.kind != kmsg.ConfigResourceTypeTopic:
 		return nil, unsupportedResourceError(r.kind)
 	}

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestAlterConfigs(t *testing.T) {
@@ -124,4 +124,52 @@ func TestAlterConfigs(t *testing.T) {
 	wantCode(t, "replace", result[0].ErrorCode, errcode.OK)
 	wantCode(t, "duplicate resource", result[1].ErrorCode, errcode.InvalidRequest)
 	has("map[max.message.bytes:5000]")
+}
+
+func alterTopicDefault(h *brokerHarness, name string, value *string, validateOnly bool) int16 {
+	change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: value}
+	if value == nil {
+		change.Op = kmsg.IncrementalAlterConfigOpDelete
+	}
+	req := withVersion(kmsg.NewPtrIncrementalAlterConfigsRequest(), 1)
+	req.ValidateOnly = validateOnly
+	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeBroker, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{change},
+	}}
+	return h.roundTrip(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode
+}
+
+func TestTopicDefaultsRequireClusterPermission(t *testing.T) {
+	h := newBrokerHarness(t, nil) // the caller has every permission in its tenant
+	wantCode(t, "set", alterTopicDefault(h, "log.retention.ms", new("1"), false), errcode.UnauthorizedCluster)
+}
+
+func TestEveryTopicDefaultCanBeSetAndDeleted(t *testing.T) {
+	h := newBrokerHarness(t, func(o *Options) { o.Anonymous.ManagesCluster = true })
+	h.roundTrip(newCreateTopicsRequest(7, topicSpec{name: "t", partitions: 1, factor: 1}))
+	const topic, node = kmsg.ConfigResourceTypeTopic, kmsg.ConfigResourceTypeBroker
+	const dynamic, builtIn = kmsg.ConfigSourceDynamicDefaultBrokerConfig, kmsg.ConfigSourceDefaultConfig
+	check := func(kind kmsg.ConfigResourceType, resource, name, value string, source kmsg.ConfigSource) {
+		t.Helper()
+		if c := describeConfigs(t, h, 4, kind, resource, true, name).Configs[0]; *c.Value != value || c.Source != source {
+			t.Errorf("%s is %s from %v, want %s from %v", name, *c.Value, c.Source, value, source)
+		}
+	}
+	for _, d := range cluster.TopicConfigs() {
+		for _, s := range d.Synonyms {
+			value, effective := d.Default, d.Default
+			if s.UnitMs != 0 {
+				value, effective = "2", fmt.Sprint(2*s.UnitMs)
+			}
+			wantCode(t, s.Name, alterTopicDefault(h, s.Name, &value, false), errcode.OK)
+			wantCode(t, s.Name, alterTopicDefault(h, s.Name, new("invalid"), false), errcode.InvalidRequest)
+			wantCode(t, s.Name, alterTopicDefault(h, s.Name, nil, true), errcode.OK)
+			check(node, "", s.Name, value, dynamic)
+			check(node, fmt.Sprint(h.self), d.Synonyms[0].Name, effective, dynamic)
+			check(topic, "t", d.Name, effective, dynamic)
+			wantCode(t, s.Name, alterTopicDefault(h, s.Name, nil, false), errcode.OK)
+			check(topic, "t", d.Name, d.Default, builtIn)
+		}
+	}
+	wantCode(t, "static config", alterTopicDefault(h, "log.dirs", new("/"), false), errcode.InvalidRequest)
 }

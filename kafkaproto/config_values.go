@@ -9,32 +9,26 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// topicConfigValue returns the effective value of a topic config and its source: a topic override, the node's
-// settings or the built-in default.
-func topicConfigValue(
-	d *cluster.ConfigDef, t *cluster.Topic, defaults *cluster.TopicConfig,
-) (string, kmsg.ConfigSource) {
+type configSynonym = kmsg.DescribeConfigsResponseResourceConfigConfigSynonym
+
+// topicConfigValue returns the effective value of a topic config and its source.
+func topicConfigValue(d *cluster.ConfigDef, t *cluster.Topic, image *cluster.Image) (string, kmsg.ConfigSource) {
 	if v, set := t.Overrides[d.Name]; set {
 		return v, kmsg.ConfigSourceDynamicTopicConfig
 	}
-	v := d.Value(defaults)
-	if v == d.Default {
-		return v, kmsg.ConfigSourceDefaultConfig
+	if synonyms := topicConfigSynonyms(d, t, image); len(synonyms) > 0 {
+		return d.Value(image.DefaultsFor(t)), synonyms[0].Source
 	}
-	return v, kmsg.ConfigSourceStaticBrokerConfig
+	return d.Default, kmsg.ConfigSourceDefaultConfig
 }
 
-// topicConfigSynonyms returns the synonyms of a topic config in order of precedence: the topic override, the node's
-// setting under its broker config name, and the built-in default. The default uses the same name as in Kafka, which
+// topicConfigSynonyms returns the synonyms of a topic config in order of precedence: the topic override, cluster-wide
+// defaults, the node's setting and the built-in default. The built-in default uses the same name as in Kafka, which
 // prefers hours to minutes to milliseconds.
-func topicConfigSynonyms(
-	d *cluster.ConfigDef, t *cluster.Topic, defaults *cluster.TopicConfig,
-) []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym {
-	out := []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{}
+func topicConfigSynonyms(d *cluster.ConfigDef, t *cluster.Topic, image *cluster.Image) []configSynonym {
+	out := []configSynonym{}
 	add := func(name, value string, source kmsg.ConfigSource) {
-		s := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
-		s.Name, s.Value, s.Source = name, &value, source
-		out = append(out, s)
+		out = append(out, configSynonym{Name: name, Value: &value, Source: source})
 	}
 	if v, set := t.Overrides[d.Name]; set {
 		add(d.Name, v, kmsg.ConfigSourceDynamicTopicConfig)
@@ -42,7 +36,12 @@ func topicConfigSynonyms(
 	if len(d.Synonyms) == 0 {
 		return out
 	}
-	if v := d.Value(defaults); v != d.Default {
+	for _, s := range d.Synonyms {
+		if v, set := image.TopicDefaults()[s.Name]; set && !t.Internal {
+			add(s.Name, v, kmsg.ConfigSourceDynamicDefaultBrokerConfig)
+		}
+	}
+	if v := d.Value(image.NodeDefaults()); v != d.Default {
 		add(d.Synonyms[0].Name, v, kmsg.ConfigSourceStaticBrokerConfig)
 	}
 	last := d.Synonyms[len(d.Synonyms)-1]

@@ -57,9 +57,9 @@ func handleCreateTopics(c *call) {
 	}
 	ctx, cancel := c.adminContext(req.TimeoutMillis)
 	defer cancel()
-	defaults := c.srv.backend.Image().Defaults()
+	image := c.srv.backend.Image()
 	for k, res := range c.admin().CreateTopics(ctx, c.caller(), wanted, req.ValidateOnly) {
-		c.fillCreateResult(&resp.Topics[indexes[k]], res, defaults, req.ValidateOnly)
+		c.fillCreateResult(&resp.Topics[indexes[k]], res, image, req.ValidateOnly)
 	}
 	c.reply(resp)
 }
@@ -124,7 +124,7 @@ func parseAssignment(list []kmsg.CreateTopicsRequestTopicReplicaAssignment) ([][
 }
 
 func (c *call) fillCreateResult(
-	out *kmsg.CreateTopicsResponseTopic, res broker.TopicResult, defaults *cluster.TopicConfig, validateOnly bool,
+	out *kmsg.CreateTopicsResponseTopic, res broker.TopicResult, image *cluster.Image, validateOnly bool,
 ) {
 	if res.Err != nil {
 		out.ErrorCode, out.ErrorMessage = c.errorFields(res.Err)
@@ -139,7 +139,7 @@ func (c *call) fillCreateResult(
 	out.NumPartitions, out.ReplicationFactor = int32(len(res.Topic.Partitions)), int16(res.Topic.ReplicationFactor)
 	out.Configs = make([]kmsg.CreateTopicsResponseTopicConfig, 0, len(cluster.TopicConfigs()))
 	for _, d := range cluster.TopicConfigs() {
-		value, source := topicConfigValue(&d, res.Topic, defaults)
+		value, source := topicConfigValue(&d, res.Topic, image)
 		cfg := kmsg.NewCreateTopicsResponseTopicConfig()
 		cfg.Name, cfg.Value, cfg.Source = d.Name, &value, int8(source)
 		out.Configs = append(out.Configs, cfg)

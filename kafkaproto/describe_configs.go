@@ -1,14 +1,14 @@
 package kafkaproto
 
 import (
+	"maps"
 	"slices"
 	"strconv"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // DescribeConfigs, versions 0 to 4.
@@ -17,9 +17,8 @@ import (
 //	3  type of each value, documentation if requested
 //	4  flexible
 //
-// A topic resource lists every config with its source. A broker resource must name this broker and is read-only. The
-// empty broker name denotes the cluster-wide dynamic defaults, which are always empty. A null or empty key list means
-// all keys.
+// A topic resource lists every config with its source. A broker resource must name this broker, or be empty to list
+// the cluster-wide topic defaults that are set. A null or empty key list means all keys.
 //
 // Differences from Kafka: logger, client metrics and group resources get INVALID_REQUEST. No config is sensitive.
 
@@ -92,7 +91,6 @@ func (d *configDescriber) describeTopic(
 	if err != nil {
 		return err
 	}
-	defaults := d.image.Defaults()
 	list := cluster.TopicConfigs()
 	for i := range list {
 		def := &list[i]
@@ -100,12 +98,12 @@ func (d *configDescriber) describeTopic(
 			continue
 		}
 		cfg := kmsg.NewDescribeConfigsResponseResourceConfig()
-		value, source := topicConfigValue(def, t, defaults)
+		value, source := topicConfigValue(def, t, d.image)
 		cfg.Name, cfg.Value, cfg.Source = def.Name, &value, source
 		cfg.IsDefault = source == kmsg.ConfigSourceDefaultConfig
 		cfg.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{}
 		if d.synonyms {
-			cfg.ConfigSynonyms = topicConfigSynonyms(def, t, defaults)
+			cfg.ConfigSynonyms = topicConfigSynonyms(def, t, d.image)
 		}
 		d.setTypeAndDoc(&cfg, def.Type, def.Doc)
 		out.Configs = append(out.Configs, cfg)
@@ -130,6 +128,7 @@ func (d *configDescriber) describeBroker(
 	case !d.c.caller().Authenticated():
 		return errUnauthenticated
 	case requested.ResourceName == "":
+		d.describeTopicDefaults(requested.ConfigNames, out)
 		return nil
 	case requested.ResourceName != self:
 		return errcode.Newf(errcode.InvalidRequest,
@@ -139,20 +138,40 @@ func (d *configDescriber) describeBroker(
 		if !configRequested(requested.ConfigNames, b.Name) {
 			continue
 		}
-		cfg := kmsg.NewDescribeConfigsResponseResourceConfig()
-		cfg.Name, cfg.Value, cfg.ReadOnly, cfg.IsDefault = b.Name, &b.Value, true, b.Default
-		cfg.Source = kmsg.ConfigSourceStaticBrokerConfig
-		if b.Default {
-			cfg.Source = kmsg.ConfigSourceDefaultConfig
-		}
-		cfg.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{}
-		if d.synonyms {
-			s := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
-			s.Name, s.Value, s.Source = b.Name, cfg.Value, cfg.Source
-			cfg.ConfigSynonyms = append(cfg.ConfigSynonyms, s)
-		}
-		d.setTypeAndDoc(&cfg, b.Type, b.Doc)
-		out.Configs = append(out.Configs, cfg)
+		out.Configs = append(out.Configs, d.brokerConfig(b))
 	}
 	return nil
+}
+
+func (d *configDescriber) describeTopicDefaults(names []string, out *kmsg.DescribeConfigsResponseResource) {
+	defaults := d.image.TopicDefaults()
+	for _, name := range slices.Sorted(maps.Keys(defaults)) {
+		if !configRequested(names, name) {
+			continue
+		}
+		def, _ := cluster.TopicConfigBySynonym(name)
+		cfg := d.brokerConfig(cluster.BrokerConfig{Name: name, Type: def.Type, Value: defaults[name], Doc: def.Doc})
+		// This resource does not belong to a broker, so it has no static or built-in values.
+		cfg.ConfigSynonyms = slices.DeleteFunc(cfg.ConfigSynonyms,
+			func(s configSynonym) bool { return s.Source != cfg.Source })
+		out.Configs = append(out.Configs, cfg)
+	}
+}
+
+func (d *configDescriber) brokerConfig(b cluster.BrokerConfig) kmsg.DescribeConfigsResponseResourceConfig {
+	synonyms := []configSynonym{{Name: b.Name, Value: &b.Value, Source: kmsg.ConfigSourceStaticBrokerConfig}}
+	def, _ := cluster.TopicConfigBySynonym(b.Name)
+	if def != nil {
+		synonyms = topicConfigSynonyms(def, new(cluster.Topic), d.image)
+	} else if b.Default {
+		synonyms[0].Source = kmsg.ConfigSourceDefaultConfig
+	}
+	cfg := kmsg.NewDescribeConfigsResponseResourceConfig()
+	cfg.Name, cfg.Value, cfg.ReadOnly, cfg.Source = b.Name, &b.Value, def == nil, synonyms[0].Source
+	cfg.IsDefault = cfg.Source == kmsg.ConfigSourceDefaultConfig
+	if d.synonyms {
+		cfg.ConfigSynonyms = synonyms
+	}
+	d.setTypeAndDoc(&cfg, b.Type, b.Doc)
+	return cfg
 }

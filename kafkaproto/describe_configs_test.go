@@ -71,7 +71,8 @@ func TestDescribeConfigs(t *testing.T) {
 	byName := map[string]kmsg.DescribeConfigsResponseResourceConfig{}
 	for _, c := range r.Configs {
 		byName[c.Name] = c
-		if !c.ReadOnly || c.Value == nil || len(c.ConfigSynonyms) != 1 {
+		topicConfig, _ := cluster.TopicConfigBySynonym(c.Name)
+		if c.ReadOnly != (topicConfig == nil) || c.Value == nil || len(c.ConfigSynonyms) != 1 {
 			t.Errorf("broker configuration %+v", c)
 		}
 	}

@@ -60,6 +60,7 @@ func callerOf(id *auth.Identity) *broker.Caller {
 	return &broker.Caller{
 		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
 		Permissions: tokenPermissions{tenant: id.Tenant, grants: id.Grants},
+ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
 	}
 }
 

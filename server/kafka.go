@@ -63,7 +63,9 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 		}
 	}
 	if k.AnonymousTenant != "" {
-		opts.Anonymous = &kafkaproto.Caller{Tenant: k.AnonymousTenant, Principal: "anonymous"}
+		opts.Anonymous = &kafkaproto.Caller{
+Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: n.config.Development,
+}
 	}
 	if k.TLS {
 		conf, err := n.clientTLS(now)

@@ -38,7 +38,7 @@ func newMetrics(reg prometheus.Registerer, r *raft.Raft) *metrics {
 	})
 	return &metrics{writeTimeouts: f.NewCounter(prometheus.CounterOpts{
 		Name: "felix_meta_raft_write_timeouts_total",
-		Help: "Metadata writes that timed out or were canceled before their outcome was known.",
+		Help: "Metadata log writes whose outcome was still unknown after 30 seconds.",
 	})}
 }
 

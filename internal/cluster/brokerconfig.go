@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// BrokerConfig is a broker setting as reported by DescribeConfigs. These settings are read-only over the Kafka
-// protocol, because a node is configured by its flags, environment and config file.
+// BrokerConfig is a broker setting as reported by DescribeConfigs. Its value comes from the node's flags,
+// environment and config file. SetTopicDefaults can override those that are defaults of topic configs.
 type BrokerConfig struct {
 	Name    string
 	Type    ConfigType

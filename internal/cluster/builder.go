@@ -17,6 +17,7 @@ type Builder struct {
 
 	ownTenants    bool            // m.tenants is not shared with base
 	ownNamespaces bool            // m.namespaces is not shared with base
+	ownLoads      bool            // m.loads is not shared with base
 	ownQuotas     map[string]bool // tenants whose quota lists have been copied; nil until m.quotas is copied
 }
 
@@ -143,11 +144,7 @@ func (b *Builder) DeleteTenant(name string) {
 // PutTopic adds a topic or replaces the topic with the same ID, which must have the same name. It computes t.Config
 // from t.Overrides.
 func (b *Builder) PutTopic(t *Topic) error {
-	defaults := b.m.defaults
-	if t.Internal {
-		// A cluster-wide size limit or cleanup policy must not break the server's own logs.
-		defaults = b.m.nodeDefaults
-	}
+	defaults := b.m.DefaultsFor(t)
 	if len(t.Overrides) == 0 {
 		t.Overrides, t.Config = nil, defaults
 	} else {
@@ -196,10 +193,12 @@ func (b *Builder) replace(old, t *Topic) {
 		b.m.sorted.put(b.owner, t)
 	}
 	if old != nil {
+		b.addLoad(old, -1)
 		b.m.partitions -= len(old.Partitions)
 		b.m.overrides -= OverrideBytes(old.Overrides)
 	}
 	if t != nil {
+		b.addLoad(t, 1)
 		b.m.partitions += len(t.Partitions)
 		b.m.overrides += OverrideBytes(t.Overrides)
 	}

@@ -137,7 +137,7 @@ type ConfigChange struct {
 // TopicConfigChange is a set of config changes applied atomically to one topic.
 type TopicConfigChange struct {
 	Topic   TopicRef
-	Replace bool // clear the existing overrides first, as AlterConfigs does
+	Replace bool // clear the existing overrides first, except for felix.consistency
 	Changes []ConfigChange
 }
 

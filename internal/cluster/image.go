@@ -20,6 +20,7 @@ type Image struct {
 	sorted     sortedSet[*Topic]
 	partitions int // total partition count
 	overrides  int // total bytes of topic config overrides
+	loads      map[ids.BrokerID]Load
 
 	caches    sortedSet[*Cache]
 	policies  sortedSet[*Policy]

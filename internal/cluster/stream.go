@@ -92,7 +92,7 @@ const (
 const (
 	configRetentionMs    = "retention.ms"
 	configRetentionBytes = "retention.bytes"
-	configConsistency    = "felix.consistency"
+	ConfigConsistency    = "felix.consistency"
 )
 
 // Retention holds the age and size limits of each shard of a stream. Zero means the broker's default.
@@ -133,7 +133,7 @@ func setIntOverride(overrides map[string]string, name string, v int64) {
 
 // SetConsistency stores the consistency level in overrides.
 func SetConsistency(overrides map[string]string, c Consistency) {
-	overrides[configConsistency] = c.String()
+	overrides[ConfigConsistency] = c.String()
 }
 
 // NewStream describes a native stream to create.

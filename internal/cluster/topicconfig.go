@@ -51,6 +51,9 @@ type TopicConfig struct {
 	LeaderThrottled   string // leader.replication.throttled.replicas; ignored
 	FollowerThrottled string // follower.replication.throttled.replicas; ignored
 
+	// LimitsNativeRecords reports that MaxMessageBytes was set explicitly, so it also applies to native publishes.
+	LimitsNativeRecords bool
+
 	Consistency Consistency // felix.consistency; see Consistency.Resolve for the default
 }
 
@@ -119,6 +122,9 @@ func ParseTopicConfig(overrides map[string]string, base *TopicConfig) (*TopicCon
 		base = DefaultTopicConfig()
 	}
 	c := *base
+	if _, set := overrides["max.message.bytes"]; set {
+		c.LimitsNativeRecords = true
+	}
 	for _, name := range slices.Sorted(maps.Keys(overrides)) {
 		if _, err := setConfig(&c, name, overrides[name]); err != nil {
 			return nil, err

@@ -121,6 +121,15 @@ func defaultsAsOverrides(defaults map[string]string) (map[string]string, error) 
 // NodeDefaults returns the default topic config from this node's own settings.
 func (m *Image) NodeDefaults() *TopicConfig { return m.nodeDefaults }
 
+// DefaultsFor returns the config that t's overrides apply to. Internal topics ignore cluster-wide defaults, so that a
+// size limit or cleanup policy cannot break the server's own logs.
+func (m *Image) DefaultsFor(t *Topic) *TopicConfig {
+	if t.Internal {
+		return m.nodeDefaults
+	}
+	return m.defaults
+}
+
 // TopicDefaults returns the cluster-wide topic defaults by broker config name. The caller must not modify the map.
 func (m *Image) TopicDefaults() map[string]string { return m.topicDefaults }
 

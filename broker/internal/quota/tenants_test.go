@@ -54,7 +54,9 @@ func TestChargeReturnsThrottleTime(t *testing.T) {
 		"steady rate is not throttled": {
 			Config{Default: Rate{Bytes: 1000}, Burst: 100 * time.Millisecond},
 			[]step{
-				{0, 100, 1, 0}, {time.Second, 100, 1, 0}, {100 * time.Millisecond, 100, 1, 0},
+				{0, 100, 1, 0},
+				{time.Second, 100, 1, 0},
+				{100 * time.Millisecond, 100, 1, 0},
 				{100 * time.Millisecond, 100, 1, 0},
 			},
 		},

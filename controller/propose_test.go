@@ -1,0 +1,54 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// gatedStore blocks proposals until gate is closed.
+type gatedStore struct {
+	Store
+	gate chan struct{}
+}
+
+func (s gatedStore) Propose(ctx context.Context, entry []byte) (any, error) {
+	<-s.gate
+	return s.Store.Propose(ctx, entry)
+}
+
+func TestProposalsAreBatchedAndRetriedWhenStale(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := openController(t)
+		store := gatedStore{c.store, make(chan struct{})}
+		c.store = store
+		cmd := cluster.AllocateProducerIDs{Count: 1}
+		results := make([]cluster.Result, 4)
+		for i := range results {
+			go func() { results[i], _ = c.Propose(t.Context(), cmd) }()
+			synctest.Wait()
+		}
+		// An entry from an earlier leader commits first and takes ID 0.
+		other := newState(c.Image())
+		other.applyNext(cmd)
+		if _, err := store.Store.Propose(t.Context(), encodeEntry(c.Image(), other.image)); err != nil {
+			t.Fatal(err)
+		}
+		close(store.gate)
+		synctest.Wait()
+		for i, res := range results {
+			if res.First != int64(i+1) || i > 0 && res.Version != results[0].Version+1 {
+				t.Errorf("proposal %d got ID %d at version %d", i, res.First, res.Version)
+			}
+		}
+		if err := c.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.Propose(t.Context(), cmd); !errors.Is(err, ErrClosed) {
+			t.Errorf("after Close: %v", err)
+		}
+	})
+}
