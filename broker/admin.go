@@ -173,7 +173,8 @@ func withoutUnknownDeletes(changes []cluster.ConfigChange) []cluster.ConfigChang
 // fails with UnauthorizedCluster unless the caller manages the cluster.
 func (b *Broker) AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error {
 	if !caller.Authenticated() || !caller.ManagesCluster {
-		return errcode.Newf(errcode.UnauthorizedCluster, "node.manage permission is required on cluster:*")
+		return errcode.Newf(errcode.UnauthorizedCluster,
+			"node.manage permission is required on cluster:*; for anonymous clients, set FELIX_KAFKA_ANONYMOUS_CLUSTER_ADMIN")
 	}
 	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
 	if err != nil {

@@ -311,7 +311,7 @@ func TestSetTopicConfigs(t *testing.T) {
 		topic.Consistency != cluster.ConsistencyQuorum {
 		t.Errorf("replaced: %+v", topic)
 	}
-	if err := set(true); err != nil {
+	if err := set(true, cluster.ConfigChange{Name: "felix.consistency", Op: cluster.ConfigDelete}); err != nil {
 		t.Fatal(err)
 	}
 	topic = s.image.TopicByID(topicID(1))

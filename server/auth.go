@@ -59,8 +59,8 @@ func (k imageKeys) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
 func callerOf(id *auth.Identity) *broker.Caller {
 	return &broker.Caller{
 		Tenant: id.Tenant, Incarnation: id.Incarnation, Principal: id.Principal,
-		Permissions: tokenPermissions{tenant: id.Tenant, grants: id.Grants},
-ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
+		Permissions:    tokenPermissions{tenant: id.Tenant, grants: id.Grants},
+		ManagesCluster: id.Grants.AllowedCluster(auth.NodeManage),
 	}
 }
 

@@ -21,8 +21,10 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	if err != nil {
 		return ids.NoBroker, err
 	}
-	res, err := n.propose(ctx, cluster.RegisterNode{ID: ids.NodeID(n.config.NodeID), KafkaHost: host, KafkaPort: port,
-		Clean: n.clean, MaxMetadataVersion: cluster.MetadataLatest})
+	res, err := n.propose(ctx, cluster.RegisterNode{
+		ID: ids.NodeID(n.config.NodeID), KafkaHost: host, KafkaPort: port,
+		Clean: n.clean, MaxMetadataVersion: cluster.MetadataLatest,
+	})
 	if err != nil {
 		return ids.NoBroker, fmt.Errorf("register the node: %w", err)
 	}
@@ -66,8 +68,10 @@ func (n *Node) ensureTenants(ctx context.Context) error {
 // openController starts the controller on the embedded Raft store. A single member elects itself immediately.
 func (n *Node) openController(ctx context.Context) error {
 	c, err := controller.Open(ctx, controller.Options{
-		Store: raftstore.Opener(raftstore.Options{Dir: n.path("raft"), Node: ids.NodeID(n.config.NodeID),
-			Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry}),
+		Store: raftstore.Opener(raftstore.Options{
+			Dir: n.path("raft"), Node: ids.NodeID(n.config.NodeID),
+			Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry,
+		}),
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
 		Memory:   n.memory.Share(budget.Metadata),

@@ -64,8 +64,8 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 	}
 	if k.AnonymousTenant != "" {
 		opts.Anonymous = &kafkaproto.Caller{
-Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: n.config.Development,
-}
+			Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: k.AnonymousAdmin,
+		}
 	}
 	if k.TLS {
 		conf, err := n.clientTLS(now)

@@ -93,7 +93,8 @@ func (f *felixServer) env() ([]string, error) {
 	switch f.o.Security {
 	case Development: // any authentication setting would disable development mode
 	case Plaintext:
-		env = append(env, "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_ANONYMOUS_TENANT=default")
+		env = append(env, "FELIX_KAFKA_TLS=false", "FELIX_KAFKA_ANONYMOUS_TENANT=default",
+			"FELIX_KAFKA_ANONYMOUS_CLUSTER_ADMIN=true")
 	case SASL:
 		users := make([]string, 0, len(f.o.Users))
 		for user, password := range f.o.Users {

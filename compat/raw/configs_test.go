@@ -55,11 +55,11 @@ var _ = register(
 		What: "DescribeConfigs of the broker",
 		Want: "0, has log.retention.ms or hours, message.max.bytes, num.partitions",
 	},
-Case{
-ID: "configs.cluster-default",
-What: "a 2 MB batch before, with and after a cluster-wide message.max.bytes=10000000; an invalid value",
-Want: "MESSAGE_TOO_LARGE (10); 0 with 10000000, source 3; MESSAGE_TOO_LARGE (10); INVALID_REQUEST (42)",
-},
+	Case{
+		ID:   "configs.cluster-default",
+		What: "a 2 MB batch before, with and after a cluster-wide message.max.bytes=10000000; an invalid value",
+		Want: "MESSAGE_TOO_LARGE (10); 0 with 10000000, source 3; MESSAGE_TOO_LARGE (10); INVALID_REQUEST (42)",
+	},
 	Case{ID: "configs.named", What: "DescribeConfigs with two names", Want: "only the requested configs"},
 	Case{
 		ID:   "configs.compact",
@@ -115,8 +115,8 @@ type configChange struct {
 }
 
 func (c *client) alterTopicConfigs(topic string, validate bool, changes ...configChange) int16 {
-c.t.Helper()
-return c.alterConfigs(kmsg.ConfigResourceTypeTopic, topic, validate, changes...)
+	c.t.Helper()
+	return c.alterConfigs(kmsg.ConfigResourceTypeTopic, topic, validate, changes...)
 }
 
 func (c *client) alterConfigs(kind kmsg.ConfigResourceType, name string, validate bool, changes ...configChange) int16 {
@@ -255,23 +255,25 @@ func TestDescribeAndAlterConfigs(t *testing.T) {
 
 // This test changes the shared server, so it must not run in parallel.
 func TestClusterWideTopicDefault(t *testing.T) {
-c := dial(t)
-topic := c.newTopic(1)
-c.mustProduce(topic, 0, valueBatch("opens the partition"))
-alter := func(op int8, value string) int16 {
-return c.alterConfigs(kmsg.ConfigResourceTypeBroker, "", false, configChange{op, "message.max.bytes", value})
-}
-defer alter(1, "")
-produce := func(accepted bool) (code string) {
-await(t, "the new limit", func() bool {
-code = codeName(c.produce(topic, 0, valueBatch(strings.Repeat("x", 2_000_000))).ErrorCode)
-return (code == "0") == accepted
-})
-return code
-}
-got := produce(false)
-if code := alter(0, "10000000"); code != 0 { t.Fatal(codeName(code)) }
-got += "; " + produce(true) + " with " + c.configWithSource(topic, "max.message.bytes")
-alter(1, "")
-expect(t, "configs.cluster-default", got+"; "+produce(false)+"; "+codeName(alter(0, "x")))
+	c := dial(t)
+	topic := c.newTopic(1)
+	c.mustProduce(topic, 0, valueBatch("opens the partition"))
+	alter := func(op int8, value string) int16 {
+		return c.alterConfigs(kmsg.ConfigResourceTypeBroker, "", false, configChange{op, "message.max.bytes", value})
+	}
+	defer alter(1, "")
+	produce := func(accepted bool) (code string) {
+		await(t, "the new limit", func() bool {
+			code = codeName(c.produce(topic, 0, valueBatch(strings.Repeat("x", 2_000_000))).ErrorCode)
+			return (code == "0") == accepted
+		})
+		return code
+	}
+	got := produce(false)
+	if code := alter(0, "10000000"); code != 0 {
+		t.Fatal(codeName(code))
+	}
+	got += "; " + produce(true) + " with " + c.configWithSource(topic, "max.message.bytes")
+	alter(1, "")
+	expect(t, "configs.cluster-default", got+"; "+produce(false)+"; "+codeName(alter(0, "x")))
 }

@@ -49,6 +49,7 @@ type KafkaConfig struct {
 	Advertise           string // "" means the bound listen address
 	TLS                 bool
 	AnonymousTenant     string
+	AnonymousAdmin      bool
 	DefaultNamespace    string
 	AutoCreateTopics    bool
 	DefaultPartitions   int

@@ -36,6 +36,13 @@ func kafkaSettings() []setting {
 			bind: func(c *Config) binding { return bindString(&c.Kafka.AnonymousTenant) },
 		},
 		{
+			Env: "FELIX_KAFKA_ANONYMOUS_CLUSTER_ADMIN", Kind: "bool", Default: "false", DevDefault: "true",
+			Insecure: true,
+			Doc: "Allows unauthenticated Kafka connections to change the topic defaults of all tenants. " +
+				"Applies only with `FELIX_KAFKA_ANONYMOUS_TENANT`.",
+			bind: func(c *Config) binding { return bindBool(&c.Kafka.AnonymousAdmin) },
+		},
+		{
 			Env: "FELIX_KAFKA_SASL_PLAIN_USERS", Kind: "list", Default: "", Secret: true, DisablesDevMode: true,
 			Doc: "Static SASL PLAIN users, as `tenant:password,tenant:password`. The user name is the tenant. " +
 				"Clients can also use a token as the password.",

@@ -197,6 +197,9 @@ func (l *Loaded) warnings() []string {
 			warn("FELIX_KAFKA_ANONYMOUS_TENANT is set: anyone who can reach %s can read and write every stream of "+
 				"tenant %s", c.Kafka.Listen, c.Kafka.AnonymousTenant)
 		}
+		if c.Kafka.AnonymousAdmin {
+			warn("FELIX_KAFKA_ANONYMOUS_CLUSTER_ADMIN is set: anonymous clients can change the topic defaults of all tenants")
+		}
 		if !c.Kafka.TLS {
 			warn("FELIX_KAFKA_TLS is false: passwords and records are sent to %s in clear text", c.Kafka.Listen)
 		}
@@ -230,8 +233,11 @@ func (l *Loaded) validatePorts() []error {
 		return nil
 	}
 	var errs []error
-	for _, client := range []struct{ name, addr string }{{"kafka.listen", c.Kafka.Listen},
-		{"native.listen", c.NativeListen}, {"api_bind", c.APIListen}} {
+	for _, client := range []struct{ name, addr string }{
+		{"kafka.listen", c.Kafka.Listen},
+		{"native.listen", c.NativeListen},
+		{"api_bind", c.APIListen},
+	} {
 		if portOf(client.addr) == peer {
 			errs = append(errs, fmt.Errorf("peer_bind and %s are both on port %s: use different ports", client.name, peer))
 		}
