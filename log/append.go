@@ -262,6 +262,15 @@ func (l *Log) newSegmentLocked(end ids.Offset) error {
 // rollLocked starts a new active segment. The old one is synced and sealed in the background.
 func (l *Log) rollLocked() error {
 	old, end := l.active, ids.Offset(l.end.Load())
+	if old.base == 0 && l.durable.Load() == 0 {
+		// If a power loss kept only the second segment, recovery would assume that retention deleted the first.
+		if err := l.shared.FS.SyncDir(l.dir); vfs.IsOutOfDescriptors(err) {
+			return l.writeFailedLocked("sync directory", err)
+		} else if err != nil {
+			l.shared.Metrics.SyncFailures.Inc()
+			return l.failLocked(err)
+		}
+	}
 	if err := l.newSegmentLocked(end); err != nil {
 		return err
 	}

@@ -141,3 +141,13 @@ func interruptRecovery(t *testing.T, at *crashPoint, mode SyncMode) error {
 	}
 	return nil
 }
+
+func TestPowerLossNeverSkipsFirstSegment(t *testing.T) {
+	disk := vfs.NewMem()
+	appendMany(t, newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes = 1000 })).open(), 10)
+	for seed := range uint64(200) {
+		if b := newEnv(t, disk.CrashImage(rand.New(rand.NewPCG(seed, 0)))).open().Bounds(); b.Start != 0 {
+			t.Fatalf("seed %d: %+v", seed, b)
+		}
+	}
+}

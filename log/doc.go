@@ -40,7 +40,7 @@
 //     compaction pass; preemptCompaction interrupts the pass.
 //   - syncState.running admits one sync at a time. TruncateTo and Reset hold it to exclude syncs.
 //   - Log.mu guards the log's state. It is held across page cache writes and segment creation, but never across a
-//     sync, read or callback.
+//     sync, read or callback. The exception is one directory sync if a new log rolls before its first sync.
 //   - FileCache.openMu is held while a file is opened.
 //   - The leaf locks are never held together: syncState.mu, Syncer.mu, TailCache.mu, FileCache.mu, dirSyncCache.mu,
 //     indexCache.mu and the journal's mutex.

@@ -306,7 +306,7 @@ func (r *recovery) restoreStartEpoch() {
 	if r.start < r.end {
 		first.epoch = max(first.epoch, 0) // see startsEpoch
 	}
-	if first.epoch == ids.NoEpoch || r.epochs.at(r.start) != ids.NoEpoch {
+	if first.epoch <= r.epochs.at(r.start) {
 		return
 	}
 	epochs := epochTable{first}

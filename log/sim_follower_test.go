@@ -27,6 +27,7 @@ type followerSim struct {
 	epoch            ids.LeaderEpoch
 	commit           ids.Offset
 	link             linkState
+	stalled          int        // number of replication steps to skip
 	matched          ids.Offset // the follower has synced the committed records below this offset
 }
 
@@ -110,7 +111,11 @@ func (s *followerSim) step() {
 	case p < 35:
 		s.append()
 	case p < 50:
-		s.replicate()
+		if s.stalled--; s.stalled < 0 {
+			s.replicate()
+		}
+	case p < 51:
+		s.stalled = s.rnd.IntN(15)
 	case p < 58:
 		n.syncInBackground()
 	case p < 66:
@@ -204,7 +209,7 @@ func (s *followerSim) append() {
 	now := s.leader.e.now.UnixMilli()
 	var pairs []string
 	for i := range 1 + s.rnd.Int64N(3) {
-		r.testRecord = testRecord{int64(len(s.history)), now + i, fmt.Sprint(s.rnd.IntN(12)), "", s.rnd.IntN(3) == 0}
+		r.testRecord = testRecord{int64(len(s.history)), now + i, fmt.Sprint(s.rnd.IntN(30)), "", s.rnd.IntN(3) == 0}
 		if !r.Null {
 			r.Value = fmt.Sprint(s.rnd.Int())
 		}
@@ -296,6 +301,7 @@ func (s *followerSim) replicate() {
 // check compares n's leader epochs, records and producers with the history.
 func (s *followerSim) check(n *simNode) {
 	b := n.Bounds()
+	s.require(b.Start <= s.commit, "log starts at %d, above commit offset %d", b.Start, s.commit)
 	s.require(int(b.End) <= len(s.history), "log ends at %d, after the leader's %d", b.End, len(s.history))
 	if b.End > 0 {
 		// A log that was just reset into the batch at the leader's start offset already has that batch's epoch.
