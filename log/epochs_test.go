@@ -109,3 +109,14 @@ func TestLogTracksLeaderEpochs(t *testing.T) {
 		t.Errorf("an epoch below the start: %d, %d", e, off)
 	}
 }
+
+// Compaction may remove the first batch of an epoch if that batch begins below the log start offset.
+func TestStartEpochOverridesDeletedBatches(t *testing.T) {
+	r := recovery{}
+	r.entry.Start, r.entry.StartEpoch = 5, 2
+	r.start, r.end, r.epochs = 5, 9, epochTable{{1, 5}, {2, 7}, {3, 8}}
+	r.restoreStartEpoch()
+	if r.epochs.at(5) != 2 || r.epochs.at(8) != 3 {
+		t.Errorf("got %v, want epoch 2 from offset 5 and epoch 3 from offset 8", r.epochs)
+	}
+}

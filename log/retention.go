@@ -3,7 +3,6 @@ package log
 import (
 	"cmp"
 	"context"
-	"errors"
 
 	"go.uber.org/zap"
 
@@ -175,8 +174,7 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 		l.raiseStartLocked(start, v.segments[1:])
 		l.cancelPendingWorkLocked(s)
 		l.mu.Unlock()
-		l.shared.Journal.RaiseStart(l.shard, start)
-		l.shared.Syncer.scheduleMarkWrite()
+		l.recordStart(start, v.epochs.at(start-1))
 		l.shared.Files.retire(&s.h)
 		res.DeletedSegments++
 		res.DeletedBytes += s.size.Load()
@@ -186,27 +184,23 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 		l.mu.Lock()
 		l.obsolete = append(l.obsolete, s.base)
 		l.mu.Unlock()
-		// On a full disk the journal may be writable only after the deletion.
-		epoch := v.epochs.at(start - 1)
-		saveErr := l.saveStartEpoch(start, epoch)
-		err := l.deleteObsoleteSegments()
-		if saveErr != nil {
-			err = errors.Join(err, l.saveStartEpoch(start, epoch))
-		}
-		if err != nil {
+		if err := l.deleteObsoleteSegments(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// saveStartEpoch durably records the leader epoch of the record before start if it has changed, so that the log
-// still knows its latest epoch when it has no records left.
-func (l *Log) saveStartEpoch(start ids.Offset, epoch ids.LeaderEpoch) error {
-	if epoch <= l.shared.Journal.Get(l.shard).StartEpoch {
-		return nil
+// recordStart records a new log start offset and the leader epoch of the record before it. It syncs the journal if the
+// epoch has changed, so that the log still knows its latest epoch when it has no records left. Retention must work on
+// a full disk, so a failed write is retried with the durable marks.
+func (l *Log) recordStart(start ids.Offset, epoch ids.LeaderEpoch) {
+	j := l.shared.Journal
+	if epoch > j.Get(l.shard).StartEpoch && j.SetStartWithEpoch(l.shard, start, epoch) == nil {
+		return
 	}
-	return l.shared.Journal.SetStartWithEpoch(l.shard, start, epoch)
+	j.RaiseStart(l.shard, start, epoch)
+	l.shared.Syncer.scheduleMarkWrite()
 }
 
 // mayDelete reports whether retention may delete the oldest segment. It must be below the high watermark, and either

@@ -326,6 +326,8 @@ func (s *followerSim) check(n *simNode) {
 			got, live[r.Key] = got[1:], !r.Null
 		case off >= s.commit || !s.config.Compact || latest[r.Key] == r.Offset && (!r.Null || live[r.Key]):
 			s.t.Fatalf("%+v is missing", r)
+		case latest[r.Key] == r.Offset && off >= n.PurgedEnd():
+			s.t.Fatalf("%+v was purged, but the purged end is %d", r, n.PurgedEnd())
 		}
 	}
 	s.require(len(got) == 0, "unexpected records %+v", got)

@@ -107,7 +107,7 @@ func (j *Journal) takeDirtyLocked(b *batch) []*shardState {
 			b.records = append(b.records, record{kind: kindMark, shard: sl.shard, mark: u.mark})
 		}
 		if u.start > sl.Start {
-			b.records = append(b.records, record{kind: kindStart, shard: sl.shard, offset: u.start})
+			b.records = append(b.records, record{kind: kindStartEpoch, shard: sl.shard, offset: u.start, epoch: u.startEpoch})
 		}
 		if u.commit > sl.Commit {
 			b.records = append(b.records, record{kind: kindCommit, shard: sl.shard, offset: u.commit})

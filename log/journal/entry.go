@@ -72,6 +72,7 @@ type bufferedUpdates struct {
 	mark          Mark
 	hasMark       bool
 	start, commit ids.Offset
+	startEpoch    ids.LeaderEpoch // valid if start > 0
 }
 
 // state is the result of replaying the journal's records.

@@ -164,7 +164,10 @@ func (j *Journal) Get(shard ids.ShardID) Entry {
 	if sl.buffered.hasMark {
 		e.setMark(sl.buffered.mark)
 	}
-	e.Start, e.Commit = max(e.Start, sl.buffered.start), max(e.Commit, sl.buffered.commit)
+	if sl.buffered.start > e.Start {
+		e.Start, e.StartEpoch = sl.buffered.start, max(e.StartEpoch, sl.buffered.startEpoch)
+	}
+	e.Commit = max(e.Commit, sl.buffered.commit)
 	return e
 }
 
@@ -176,13 +179,15 @@ func (j *Journal) SetMark(shard ids.ShardID, m Mark) {
 	sl.buffered.mark, sl.buffered.hasMark = m, true
 }
 
-// RaiseStart records in memory that retention raised the log start offset to off. The next WriteMarks writes it to
-// the file.
-func (j *Journal) RaiseStart(shard ids.ShardID, off ids.Offset) {
+// RaiseStart records in memory that retention raised the log start offset to off, past a record of the given
+// leader epoch. The next WriteMarks writes both to the file.
+func (j *Journal) RaiseStart(shard ids.ShardID, off ids.Offset, epoch ids.LeaderEpoch) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	sl := j.markDirtyLocked(shard)
-	sl.buffered.start = max(sl.buffered.start, off)
+	if off > sl.buffered.start {
+		sl.buffered.start, sl.buffered.startEpoch = off, epoch
+	}
 }
 
 // RaiseCommit raises a shard's commit offset in memory. The next WriteMarks writes it to the file.

@@ -78,7 +78,7 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 		t.Errorf("an absent entry (-want +got):\n%s", diff)
 	}
 	j.SetMark(shard(1), Mark{End: 100, Segment: 50, Bytes: 4000, Headers: 7})
-	j.RaiseStart(shard(1), 10)
+	j.RaiseStart(shard(1), 10, 2)
 	err := errors.Join(
 		j.SetStart(shard(2), 33), j.SetCommit(shard(2), 44), j.SetPromise(shard(3), 5, "node-a"),
 		j.SetPromise(shard(3), 6, "node-b"),
@@ -90,7 +90,7 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	}
 	// Shards 3 and 6 belong to the deleted topic.
 	want := map[int]Entry{
-		1: {Mark: 100, MarkSegment: 50, MarkBytes: 4000, MarkHeaders: 7, MarkKnown: true, Start: 10, StartEpoch: -1, PromiseEpoch: -1},
+		1: {Mark: 100, MarkSegment: 50, MarkBytes: 4000, MarkHeaders: 7, MarkKnown: true, Start: 10, StartEpoch: 2, PromiseEpoch: -1},
 		2: {MarkKnown: true, Start: 33, Commit: 44, StartEpoch: -1, PromiseEpoch: -1},
 		3: {MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
 		4: {Mark: 9, MarkBytes: 99, MarkHeaders: 1, MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
@@ -569,7 +569,7 @@ func rechecksum(b []byte) {
 
 func TestBufferedUpdatesPreserveFlags(t *testing.T) {
 	j := open(t, newDisk(t), Options{MarksUnknown: true})
-	j.RaiseStart(shard(1), 5)
+	j.RaiseStart(shard(1), 5, 0)
 	j.SetMark(shard(2), Mark{End: 3})
 	if err := errors.Join(j.RecordSyncFailure(shard(2)), j.WriteMarks()); err != nil {
 		t.Fatal(err)
