@@ -109,12 +109,12 @@ func (j *publishJob) Write() {
 	case err != nil:
 		p.finish(err)
 	case p.mode != OnCommit || !s.Durable():
-		s.Term().Commit(false)
+		s.term.Commit(false)
 		p.finish(p.sequenceError())
-	case s.Term().ReadLimit() >= res.Next:
+	case s.term.ReadLimit() >= res.Next:
 		p.finish(p.sequenceError())
 	default:
-		s.Term().Commit(false)
+		s.term.Commit(false)
 		p.awaitCommit(res.Next)
 	}
 }
@@ -166,7 +166,7 @@ func (*produceJob) ChargeQuota() time.Duration { return 0 }
 func (s *Shard) appendScheduled(in log.AppendInput) (log.AppendResult, error) {
 	if s.b.scheduler.TryBegin(&s.queue) {
 		defer s.b.scheduler.End(&s.queue)
-		return s.Term().Append(in)
+		return s.term.Append(in)
 	}
 	j := s.b.produceJobs.Get().(*produceJob)
 	j.shard, j.in = s, in

@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
 )
 
 // AppendInput is the data for one partition of a Kafka produce request.
@@ -25,6 +26,8 @@ type AppendInput struct {
 	// HasCRC is set if CRC holds the checksum of Records, computed as a single batch while it was being received.
 	HasCRC bool
 	CRC    uint32
+	// RequireAll is set for acks=all, which waits for the commit and for min.insync.replicas copies.
+	RequireAll bool
 	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
 	// the background.
 	DeferCommit bool
@@ -33,6 +36,8 @@ type AppendInput struct {
 // AppendResult describes an appended batch.
 type AppendResult struct {
 	Base, Next ids.Offset
+	// Level is the Waiter.Level at which the producer may be acknowledged.
+	Level replica.Level
 	// AppendTime is the broker's timestamp in milliseconds if the topic uses LogAppendTime, and -1 otherwise.
 	AppendTime int64
 	Start      ids.Offset // log start offset
@@ -79,7 +84,7 @@ func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 
 // Commit starts a sync of the appended records if the sync mode requires one to commit them. If now is set, the sync
 // runs on the calling goroutine. See replica.Term.Commit.
-func (s *Shard) Commit(now bool) { s.Term().Commit(now) }
+func (s *Shard) Commit(now bool) { s.term.Commit(now) }
 
 func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	topic := s.topic.Load()
@@ -127,11 +132,15 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	if !in.DeferCommit {
-		s.Term().Commit(false)
+		s.term.Commit(false)
 	}
 	out := AppendResult{
 		Base: res.Base, Next: res.Next, AppendTime: -1, Records: h.RecordCount, Duplicate: res.Duplicate,
-		Start: s.log.Bounds().Start, NeedsSync: s.replica.NeedsSync(), size: len(batch),
+		Start: s.log.Bounds().Start, NeedsSync: s.replica.NeedsSync(), Level: replica.Local, size: len(batch),
+	}
+	if in.RequireAll {
+		// As in Kafka, the minimum is capped at the size of the replica set.
+		out.Level = replica.Copies(min(int(cfg.MinInSyncReplicas), len(topic.Partitions[s.id.Partition].Replicas)))
 	}
 	if cfg.LogAppendTime {
 		out.AppendTime = res.MaxTimestamp

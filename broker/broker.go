@@ -183,6 +183,9 @@ func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
 	}
 	id := ids.ShardID{Topic: t.ID, Partition: partition}
 	if s := b.registry.get(id); s != nil {
+		if err := s.term.Ended(); err != nil {
+			return nil, err // t and the applied image disagree about the leader
+		}
 		return s, nil
 	}
 	if err := b.openFailures.get(id, b.opts.Now()); err != nil {
@@ -199,11 +202,14 @@ func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
 }
 
 // Term returns this node's leadership of a shard, opening the shard if necessary. Its errors are those of Shard. Use
-// it for projection.Options.Term.
+// it for projection.Options.Term. It must not be called from Waiter.Notify.
 func (b *Broker) Term(id ids.ShardID) (*replica.Term, error) {
 	t := b.Image().TopicByID(id.Topic)
 	if t == nil {
 		return nil, ErrUnknownShard
+	}
+	if s := b.registry.get(id); s != nil && s.term.Ended() != nil {
+		b.applyLatestImage() // the caller may have seen its new leadership before the broker did
 	}
 	s, err := b.Shard(t, id.Partition)
 	if err != nil {
@@ -219,7 +225,7 @@ func (b *Broker) ShardIfOpen(t *cluster.Topic, partition int32) *Shard {
 
 // open opens a shard's log or ring buffer and makes this node its leader.
 func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
-	s := &Shard{id: id, b: b}
+	s := &Shard{localShard: &localShard{id: id, b: b}}
 	if !t.Internal { // internal topics do not count against any tenant
 		s.tenant = b.metrics.tenant(t.Tenant)
 		s.quota = b.quotas.Limiter(t.Tenant, s.tenant.quota.delayed)
@@ -253,7 +259,7 @@ func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 	s.log, s.store = l, l
 	s.replica = replica.New(replica.Options{Store: l, Self: b.opts.Self, CommitOnSync: b.opts.CommitOnSync})
 	s.replica.SetSyncRecords(t.Config.SyncRecords())
-	s.becomeLeader(t)
+	s.term = s.becomeLeader(t)
 	b.metrics.shardsOpen.Inc()
 	return s, nil
 }
@@ -268,18 +274,19 @@ func (b *Broker) openRing(t *cluster.Topic, s *Shard) {
 	})
 	s.store = s.ring
 	s.replica = replica.New(replica.Options{Store: s.ring, Self: b.opts.Self})
-	s.becomeLeader(t)
+	s.term = s.becomeLeader(t)
 	b.metrics.shardsOpen.Inc()
 }
 
-// becomeLeader makes this node the shard's leader, with the leader epoch and replica set from t.
-func (s *Shard) becomeLeader(t *cluster.Topic) {
+// becomeLeader makes this node the shard's leader, with the leader epoch and replica set from t, and returns its term.
+func (s *Shard) becomeLeader(t *cluster.Topic) *replica.Term {
 	p := &t.Partitions[s.id.Partition]
 	need := 1
 	if t.Consistency == cluster.ConsistencyQuorum && t.Durable {
 		need = len(p.Replicas)/2 + 1
 	}
 	s.replica.Lead(p.Epoch, p.Replicas, need)
+	return s.replica.Term()
 }
 
 func (s *Shard) streamName() string {

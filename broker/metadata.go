@@ -76,7 +76,9 @@ func (b *Broker) applyTopic(t *cluster.Topic) {
 		}
 		p := &t.Partitions[s.id.Partition]
 		if p.Leader == b.opts.Self {
-			s.becomeLeader(t)
+			if term := s.becomeLeader(t); term != s.term {
+				b.registry.replace(&Shard{localShard: s.localShard, term: term})
+			}
 			continue
 		}
 		s.replica.Resign(p.Epoch, p.Leader)

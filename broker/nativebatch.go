@@ -50,7 +50,7 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 	if p.Expected != ids.NoOffset {
 		in.Conditional, in.Expected = true, p.Expected
 	}
-	res, err := s.Term().Append(in)
+	res, err := s.term.Append(in)
 	if err != nil {
 		return res, err
 	}

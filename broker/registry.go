@@ -73,6 +73,13 @@ func (r *registry) open(id ids.ShardID, partitions int, create func() (*Shard, e
 	return o.shard, o.err
 }
 
+// replace registers s in place of the same shard's previous term.
+func (r *registry) replace(s *Shard) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.growLocked(s.id, 0).shards[s.id.Partition].Store(s)
+}
+
 // growLocked returns the topic's shard table, creating or enlarging it to fit the partition count.
 func (r *registry) growLocked(id ids.ShardID, partitions int) *topicShards {
 	need := max(partitions, int(id.Partition)+1)

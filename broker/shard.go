@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -41,8 +42,16 @@ var (
 	_ store = (*ring.Ring)(nil)
 )
 
-// Shard is one open shard on this node. Its methods may be called from any goroutine.
+// Shard is an open shard during one term of this node's leadership. When the term ends, its appends, waits and reads
+// fail permanently, and a later term gets a new Shard. Offsets and cached reads are therefore valid for as long as the
+// *Shard is the same. Its methods may be called from any goroutine.
 type Shard struct {
+	*localShard
+	term *replica.Term
+}
+
+// localShard is the state of an open shard that outlasts its terms.
+type localShard struct {
 	id      ids.ShardID
 	b       *Broker
 	topic   atomic.Pointer[cluster.Topic] // from the latest applied metadata
@@ -80,34 +89,34 @@ func (s *Shard) RequireDurable() error {
 type Bounds = replica.Bounds
 
 // Term returns this node's leadership of the shard. Appends through it bypass validation, quotas and the publish queue.
-func (s *Shard) Term() *replica.Term { return s.replica.Term() }
+func (s *Shard) Term() *replica.Term { return s.term }
 
 // CheckEpoch validates a client's leader epoch (KIP-320). It fails with FencedEpoch if known is older than the
 // current epoch and with UnknownEpoch if it is newer. NoEpoch always passes.
 func (s *Shard) CheckEpoch(known ids.LeaderEpoch) error { return s.replica.CheckEpoch(known) }
 
-// Wait registers w to be notified when the high watermark reaches w.Until. It returns false, nil if that has already
-// happened. See replica.Term.Await.
+// Wait registers w to be notified when the records below w.Until reach w.Level. It returns false, nil if that has
+// already happened. See replica.Term.Await.
 //
 // w.Notify runs without locks on the goroutine that advanced the high watermark, and may call Read, Bounds, Wait and
 // CancelWait. On an ephemeral shard, the next publish is not appended until all Notify calls have returned. A reader
 // that reads inside Notify therefore misses no records, however small the ring is.
-func (s *Shard) Wait(w *Waiter) (waiting bool, err error) { return s.Term().Await(w) }
+func (s *Shard) Wait(w *Waiter) (waiting bool, err error) { return s.term.Await(w) }
 
 // CancelWait unregisters w. It returns false if w.Notify has run or is about to.
-func (s *Shard) CancelWait(w *Waiter) bool { return s.Term().CancelWait(w) }
+func (s *Shard) CancelWait(w *Waiter) bool { return s.term.CancelWait(w) }
 
 // Bounds returns the shard's offsets without locking.
-func (s *Shard) Bounds() Bounds { return s.Term().Bounds() }
+func (s *Shard) Bounds() Bounds { return s.term.Bounds() }
 
 // Read appends committed batches to dst. See replica.Term.Read.
 func (s *Shard) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-	return s.Term().Read(from, maxBytes, firstWhole, dst)
+	return s.term.Read(from, maxBytes, firstWhole, dst)
 }
 
 // Available estimates how many bytes Read would return, up to limit, without reading from disk.
 func (s *Shard) Available(from ids.Offset, limit int) int {
-	hw := s.Term().ReadLimit()
+	hw := s.term.ReadLimit()
 	if from >= hw {
 		return 0
 	}
@@ -116,12 +125,14 @@ func (s *Shard) Available(from ids.Offset, limit int) int {
 
 // OffsetForTime finds the first record below the high watermark whose timestamp is ts milliseconds or later.
 func (s *Shard) OffsetForTime(_ context.Context, ts int64) (TimeOffset, bool, error) {
-	return s.store.OffsetForTime(ts, s.Term().ReadLimit())
+	found, ok, err := s.store.OffsetForTime(ts, s.term.ReadLimit())
+	return found, ok, cmp.Or(s.term.Ended(), err)
 }
 
 // MaxTimestamp finds the record with the largest timestamp below the high watermark (KIP-734).
 func (s *Shard) MaxTimestamp(_ context.Context) (TimeOffset, bool, error) {
-	return s.store.MaxTimestamp(s.Term().ReadLimit())
+	found, ok, err := s.store.MaxTimestamp(s.term.ReadLimit())
+	return found, ok, cmp.Or(s.term.Ended(), err)
 }
 
 // EpochAt returns the leader epoch of the record at off, or NoEpoch if it is unknown.
@@ -165,7 +176,7 @@ func (s *Shard) DeleteRecords(_ context.Context, to ids.Offset) (ids.Offset, err
 		return 0, &errcode.RangeError{Requested: int64(to), Start: int64(b.Start), End: int64(b.HighWatermark)}
 	}
 	// Even if retention has already passed the offset, that may not be durable yet.
-	if err := s.Term().AdvanceStart(to); err != nil {
+	if err := s.term.AdvanceStart(to); err != nil {
 		return 0, err
 	}
 	return s.store.Bounds().Start, nil

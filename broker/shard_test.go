@@ -2,11 +2,15 @@ package broker
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/replica"
 )
 
 func TestDeleteRecords(t *testing.T) {
@@ -31,5 +35,76 @@ func TestDeleteRecords(t *testing.T) {
 	}
 	if b := s.Bounds(); b.Start != 3 || b.HighWatermark != 3 || b.LastStable != 3 || b.End != 3 {
 		t.Errorf("bounds %+v, want all 3", b)
+	}
+}
+
+// setLeader publishes metadata in which leader leads topic's only shard at epoch.
+func (tb *testBroker) setLeader(t *testing.T, topic *cluster.Topic, leader ids.BrokerID, epoch ids.LeaderEpoch) {
+	t.Helper()
+	moved := *topic
+	moved.Partitions = []cluster.Partition{{Leader: leader, Epoch: epoch, Replicas: []ids.BrokerID{leader}}}
+	tb.meta.update(func(b *cluster.Builder) {
+		if err := b.PutTopic(&moved); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		topic := tb.meta.addStream(t, "t", "s", true, 1)
+		old := tb.shard(t, topic, 0)
+		tb.mustPublish(t, old, "a")
+		tb.setLeader(t, topic, 2, 1)
+		synctest.Wait()
+		errs := map[string]error{}
+		_, errs["lookup with stale metadata"] = old.b.Shard(topic, 0)
+		tb.setLeader(t, topic, self, 2)
+		if term, err := old.b.Term(old.ID()); err != nil || term.Ended() != nil {
+			t.Fatalf("no new term: %v", err)
+		}
+		tb.mustPublish(t, tb.shard(t, topic, 0), "b")
+
+		_, errs["wait"] = old.Wait(&Waiter{Until: 1})
+		_, _, errs["read"] = old.Read(0, 1<<20, true, nil)
+		_, _, errs["offset for time"] = old.OffsetForTime(t.Context(), 0)
+		_, errs["delete records"] = old.DeleteRecords(t.Context(), 1)
+		errs["publish"] = (<-tb.publish(t, old, OnCommit, "c")).Err
+		for op, err := range errs {
+			if errcode.Of(err) != errcode.NotLeader {
+				t.Errorf("%s: got %v, want NotLeader", op, err)
+			}
+		}
+	})
+}
+
+func TestAcksDetermineHowManyFollowersAreAwaited(t *testing.T) {
+	for _, acksAll := range []bool{false, true} {
+		runWithFakeTime(t, log.SyncOnCommit, func(t *testing.T, tb *testBroker) {
+			s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
+				t.Consistency, t.Partitions[0].Replicas = cluster.ConsistencyQuorum, []ids.BrokerID{self, 2, 3}
+				t.Overrides = map[string]string{"min.insync.replicas": "3"}
+			}), 0)
+			res, err := s.Append(AppendInput{Records: internalBatch(t, "k", "v"), RequireAll: acksAll, DeferCommit: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var acked atomic.Bool
+			w := &Waiter{Until: res.Next, Level: res.Level, Notify: func(err error) { acked.Store(err == nil) }}
+			if waiting, err := s.Wait(w); !waiting {
+				t.Fatalf("did not wait for the sync: %v", err)
+			}
+			s.Commit(true)
+			synctest.Wait()
+			for _, follower := range []ids.BrokerID{2, 3} {
+				if acked.Load() == acksAll {
+					t.Errorf("acksAll=%t: acknowledged=%t before follower %d", acksAll, acked.Load(), follower)
+				}
+				s.replica.OnAck(replica.Ack{Follower: follower, Stored: res.Next})
+			}
+			if !acked.Load() {
+				t.Errorf("acksAll=%t: not acknowledged", acksAll)
+			}
+		})
 	}
 }

@@ -75,7 +75,7 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 	return value, nil
 }
 
-// stateShard adapts a broker shard to cache.Shard. A reopened shard compares unequal to the old one, which makes the
+// stateShard adapts a broker shard to cache.Shard. Shards of different terms compare unequal, which makes the
 // cache rebuild its state.
 type stateShard struct{ *broker.Shard }
 

@@ -213,7 +213,7 @@ func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broke
 		return
 	}
 	part.shard = sh
-	in.ZstdAllowed, in.DeferCommit = p.version >= 7, true
+	in.ZstdAllowed, in.RequireAll, in.DeferCommit = p.version >= 7, p.acks == -1, true
 	part.res, part.err = sh.Append(in)
 	p.needsSync = p.needsSync || part.res.NeedsSync
 	switch {
@@ -292,7 +292,7 @@ func (p *produceOp) wait() bool {
 		if part.shard == nil || part.err != nil {
 			continue
 		}
-		part.waiter.Until = part.res.Next
+		part.waiter.Until, part.waiter.Level = part.res.Next, part.res.Level
 		p.refs.Add(1)
 		waiting, err := part.shard.Wait(&part.waiter)
 		if !waiting {

@@ -136,7 +136,7 @@ func (m *machine) reached(level Level) ids.Offset {
 	case Committed:
 		return m.readLimit()
 	case Local:
-		return m.storedEnd()
+		return max(m.storedEnd(), m.readLimit())
 	case levelConfirmed:
 		return ids.Offset(confirmedRound(m.members, m.quorum))
 	default:

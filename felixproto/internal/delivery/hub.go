@@ -68,7 +68,7 @@ func (m *Manager) lockHub(s *Subscription) *hub {
 func (m *Manager) getOrCreateHub(s *Subscription) *hub {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if h := m.hubs[s.ShardID]; h != nil {
+	if h := m.hubs[s.Shard]; h != nil {
 		return h
 	}
 	if m.tenantMemory[s.Topic.Tenant] == nil {
@@ -78,16 +78,16 @@ func (m *Manager) getOrCreateHub(s *Subscription) *hub {
 	h.encoder = m.newEncoder(h.id, h.next)
 	h.encoder.memory = m.tenantMemory[s.Topic.Tenant]
 	h.waiter.Notify = h.wake
-	m.hubs[h.id] = h
+	m.hubs[h.shard] = h
 	return h
 }
 
 // retireUnusedHub removes a shard's hub if it is idle and has no subscriptions. Such a hub remains when a subscription
 // closes during replay.
-func (m *Manager) retireUnusedHub(id ids.ShardID) {
+func (m *Manager) retireUnusedHub(shard Shard) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if h := m.hubs[id]; h != nil {
+	if h := m.hubs[shard]; h != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if !h.running {
@@ -145,7 +145,7 @@ func (h *hub) retireIfEmptyLocked() {
 		return
 	}
 	h.retired = true
-	delete(h.m.hubs, h.id)
+	delete(h.m.hubs, h.shard)
 	h.waiting = h.waiting && !h.shard.CancelWait(&h.waiter)
 }
 

@@ -20,7 +20,8 @@ const PageBytes = 256 << 10
 // ErrClosed reports that a subscription or its connection was closed.
 var ErrClosed = errcode.New(errcode.NotLeader, "felixproto: the subscription is closed")
 
-// Shard is the subset of [broker.Shard] that delivery uses.
+// Shard is the subset of [broker.Shard] that delivery uses. Subscriptions share a hub if their Shards are equal, so a
+// hub never spans two leadership terms.
 type Shard interface {
 	Bounds() broker.Bounds
 	Read(from ids.Offset, maxBytes int, minOneBatch bool, dst []broker.Chunk) ([]broker.Chunk, int, error)
@@ -56,7 +57,7 @@ type Manager struct {
 	replayMemory *budget.Pool
 
 	mu           sync.Mutex // guards the fields below
-	hubs         map[ids.ShardID]*hub
+	hubs         map[Shard]*hub
 	tenantMemory map[string]*budget.Budget // children of QueueMemory; never pruned, because tenants are few
 }
 
@@ -69,7 +70,7 @@ func NewManager(opts Options) *Manager {
 		replayMemory: budget.NewPool(opts.ReplayMemory, budget.PoolOptions{
 			TenantBytes: limit / 2, ConnBytes: limit / 4, Stall: replayStall,
 		}),
-		hubs:         map[ids.ShardID]*hub{},
+		hubs:         map[Shard]*hub{},
 		tenantMemory: map[string]*budget.Budget{},
 	}
 }

@@ -180,7 +180,7 @@ func (s *Subscription) run() {
 	}
 	if err != nil {
 		s.abort(err)
-		s.m.retireUnusedHub(s.ShardID) // replay may have created a hub after Close
+		s.m.retireUnusedHub(s.Shard) // replay may have created a hub after Close
 	}
 }
 
@@ -252,7 +252,7 @@ func (s *Subscription) Close() {
 	if h != nil {
 		h.remove(s)
 	} else {
-		s.m.retireUnusedHub(s.ShardID)
+		s.m.retireUnusedHub(s.Shard)
 	}
 	s.OnClose()
 	s.m.metrics.disconnected.Inc()
