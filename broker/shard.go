@@ -103,6 +103,28 @@ func (s *Shard) CheckEpoch(known ids.LeaderEpoch) error { return s.replica.Check
 // that reads inside Notify therefore misses no records, however small the ring is.
 func (s *Shard) Wait(w *Waiter) (waiting bool, err error) { return s.term.Await(w) }
 
+// Confirm blocks until a quorum has confirmed this node's leadership (see replica.Term.Confirm). It returns
+// ErrNoLeader if that takes longer than Options.QuorumTimeout.
+func (s *Shard) Confirm(ctx context.Context) error {
+	if s.term.Confirmed() {
+		return nil
+	}
+	result := make(chan error, 1)
+	w := &Waiter{Notify: func(err error) { result <- err }}
+	if waiting, err := s.term.Confirm(w); !waiting {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, s.b.opts.QuorumTimeout, ErrNoLeader)
+	defer cancel()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		s.term.CancelWait(w)
+		return context.Cause(ctx)
+	}
+}
+
 // CancelWait unregisters w. It returns false if w.Notify has run or is about to.
 func (s *Shard) CancelWait(w *Waiter) bool { return s.term.CancelWait(w) }
 

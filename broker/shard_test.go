@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
@@ -69,6 +70,7 @@ func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
 		_, _, errs["read"] = old.Read(0, 1<<20, true, nil)
 		_, _, errs["offset for time"] = old.OffsetForTime(t.Context(), 0)
 		_, errs["delete records"] = old.DeleteRecords(t.Context(), 1)
+		errs["confirm"] = old.Confirm(t.Context())
 		errs["publish"] = (<-tb.publish(t, old, OnCommit, "c")).Err
 		for op, err := range errs {
 			if errcode.Of(err) != errcode.NotLeader {
@@ -107,4 +109,19 @@ func TestAcksDetermineHowManyFollowersAreAwaited(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestConfirmRequiresAQuorum(t *testing.T) {
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
+			t.Consistency, t.Partitions[0].Replicas = cluster.ConsistencyQuorum, []ids.BrokerID{self, 2, 3}
+		}), 0)
+		if err := s.Confirm(t.Context()); !errors.Is(err, ErrNoLeader) {
+			t.Errorf("without followers: %v", err)
+		}
+		time.AfterFunc(time.Millisecond, func() { s.replica.OnAck(replica.Ack{Follower: 2, Round: s.replica.Round()}) })
+		if err := s.Confirm(t.Context()); err != nil {
+			t.Errorf("with one follower: %v", err)
+		}
+	})
 }

@@ -62,6 +62,9 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 		return nil, err
 	}
 	state, err := st.c.s.states.Get(ctx, topic.Tenant, topic.Shard(partition), stateShard{shard}, key, m.Key)
+	if err == nil {
+		err = shard.Confirm(ctx) // a deposed leader must not return stale state
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,14 @@ import (
 // groupLogs holds all shards of the groups topic.
 type groupLogs [cluster.GroupsPartitions]*projectiontest.Log
 
+func newGroupLogs() *groupLogs {
+	logs := &groupLogs{}
+	for i := range logs {
+		logs[i] = projectiontest.NewLog()
+	}
+	return logs
+}
+
 // newCoordinatorHarness starts a server with topic "t" and a real coordinator backed by logs. Its clients belong to
 // tenant.
 func newCoordinatorHarness(t *testing.T, logs *groupLogs, tenant string) (*harness, *groups.Coordinator) {
@@ -139,10 +147,7 @@ func (m *member) describeGroup(version int16) kmsg.DescribeGroupsResponseGroup {
 
 // A two-member group joins, rebalances, commits, fails over, leaves and is deleted, using the real coordinator.
 func TestGroupEndToEnd(t *testing.T) {
-	logs := &groupLogs{}
-	for i := range logs {
-		logs[i] = projectiontest.NewLog()
-	}
+	logs := newGroupLogs()
 	h, first := newCoordinatorHarness(t, logs, testTenant)
 	a, b := &member{client: h.dial(), group: "g"}, &member{client: h.dial(), group: "g"}
 

@@ -12,8 +12,8 @@ import (
 )
 
 func TestOffsetsTopicShowsOnlyPermittedRecords(t *testing.T) {
-	var logs groupLogs
-	h, coordinator := newCoordinatorHarness(t, &logs, testTenant)
+	logs := newGroupLogs()
+	h, coordinator := newCoordinatorHarness(t, logs, testTenant)
 	client := h.dial()
 	for _, offset := range []int64{7, 8} {
 		req := withVersion(kmsg.NewPtrOffsetCommitRequest(), 8)
@@ -27,11 +27,14 @@ func TestOffsetsTopicShowsOnlyPermittedRecords(t *testing.T) {
 	var stored []byte
 	var ends []int64
 	end := int64(0)
-	for _, batch := range logs[coordinator.ShardOf(groups.Key{Tenant: testTenant, Group: "g"})].batches {
-		recordbatch.SetBaseOffset(batch, end)
+	term := logs[coordinator.ShardOf(groups.Key{Tenant: testTenant, Group: "g"})].Replica.Term()
+	if err := term.Scan(t.Context(), func(batch []byte) error {
 		_, next := scanBatchHeaders(batch)
 		end = int64(next)
 		stored, ends = append(stored, batch...), append(ends, end)
+		return nil
+	}); err != nil {
+		t.Fatal(err)
 	}
 
 	restricted := func(p permissionSet) Caller { return Caller{Tenant: testTenant, Permissions: p} }
