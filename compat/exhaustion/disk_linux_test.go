@@ -48,6 +48,9 @@ func TestFullVolumeAllowsRestartCommitAndDeletion(t *testing.T) {
 				n.fill("big", 1)
 				n.retry(func() error { return n.commit("kept", 1) })
 				n.must(n.Kill())
+				if resource == "space" {
+					n.fillExternally() // leave no free block for startup
+				}
 				n.restart()
 				n.restart() // after a clean stop
 				n.verify("big")
