@@ -295,7 +295,9 @@ func (s *scriptRunner) append(args map[string]string) {
 				BaseSequence: int32(intArg(args, "seq", 0)) + int32(i)*int32(sp.records),
 			}
 		}
-		r, err := s.l.Append(sp.input(s.t))
+		in := sp.input(s.t)
+		_, in.RequireFirstSequence = args["require-first"]
+		r, err := s.l.Append(in)
 		if s.printError(err) {
 			return
 		}
