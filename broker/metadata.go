@@ -53,8 +53,9 @@ func (b *Broker) applyLatestImage() {
 	if img == b.applied {
 		return
 	}
-	cluster.Diff(b.applied, img, func(_, now *cluster.Topic) {
+	cluster.Diff(b.applied, img, func(old, now *cluster.Topic) {
 		if now != nil {
+			b.warnInapplicable(old, now)
 			b.applyTopic(now)
 		}
 	})
@@ -64,6 +65,17 @@ func (b *Broker) applyLatestImage() {
 		}
 	})
 	b.applied = img
+}
+
+// warnInapplicable logs each inapplicable config that was set between two versions of a topic. old may be nil.
+func (b *Broker) warnInapplicable(old, now *cluster.Topic) {
+	for name, value := range now.Overrides {
+		d := cluster.TopicConfigByName(name)
+		if d != nil && d.Inapplicable() != "" && (old == nil || old.Overrides[name] != value) {
+			b.logger.Warn("topic config has no effect", zap.String("stream", now.FullName()),
+				zap.String("config", name), zap.String("reason", d.Inapplicable()))
+		}
+	}
 }
 
 // applyTopic applies t's config and leadership to its open shards.

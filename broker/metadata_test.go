@@ -7,6 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -162,5 +165,18 @@ func TestLeadershipFollowsMetadata(t *testing.T) {
 		if got := errcode.Of(s.CheckEpoch(known)); got != want {
 			t.Errorf("CheckEpoch(%d) = %v, want %v", known, got, want)
 		}
+	}
+}
+
+func TestSettingInapplicableTopicConfigWarnsOnce(t *testing.T) {
+	core, logs := observer.New(zap.WarnLevel)
+	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
+		for _, name := range []string{"segment.ms", "segment.jitter.ms", "segment.jitter.ms"} {
+			tb.meta.addStream(t, "t", "orders", true, 1, withOverride(name, "5"))
+			tb.b.applyLatestImage()
+		}
+	}, func(o *Options) { o.Logger = zap.New(core) })
+	if logs.Len() != 1 || logs.All()[0].ContextMap()["config"] != "segment.jitter.ms" {
+		t.Errorf("warnings: %v", logs.All())
 	}
 }

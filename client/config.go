@@ -50,6 +50,9 @@ type Config struct {
 	// MaxFrameBytes is the largest frame accepted from a server. Default and maximum: 16 MiB.
 	MaxFrameBytes int
 
+	// MTUDiscovery grows packets from 1,280 to at most 1,452 bytes, which saves CPU time. Enable it only on a network
+	// with a fixed MTU: if the path MTU shrinks, open connections stall.
+	MTUDiscovery bool
 	// IdleTimeout is the time without any packets after which a connection is considered lost. Default: 6 s.
 	IdleTimeout time.Duration
 	// DialTimeout limits each connection attempt, authentication and metadata request. After a timeout the client
@@ -130,6 +133,7 @@ func (c *Config) quicConfig() *quic.Config {
 	all := window*uint64(c.SubscriptionsPerConnection) + responseWindowBytes
 	return &quic.Config{
 		HandshakeIdleTimeout: c.DialTimeout, MaxIdleTimeout: c.IdleTimeout, KeepAlivePeriod: c.IdleTimeout / 3,
+		DisablePathMTUDiscovery: !c.MTUDiscovery, EnableDatagrams: true,
 		InitialStreamReceiveWindow: window, MaxStreamReceiveWindow: window,
 		InitialConnectionReceiveWindow: all, MaxConnectionReceiveWindow: all,
 		MaxIncomingStreams: -1, MaxIncomingUniStreams: int64(2 * c.SubscriptionsPerConnection),

@@ -47,6 +47,9 @@ type Options struct {
 	// BindCertificates requires the client certificate to match the token's principal.
 	BindCertificates bool
 
+	// MTUDiscovery enables path MTU discovery. quic-go never lowers its estimate, so a connection then stalls if the
+	// path MTU shrinks (RFC 8899, section 4.3).
+	MTUDiscovery bool
 	// ResetKey is the QUIC stateless reset key (RFC 9000, section 10.3). If it is preserved across restarts, clients
 	// detect a crash without waiting for their idle timeout. Keep it secret, because it can be used to terminate
 	// connections. The zero value disables stateless resets.

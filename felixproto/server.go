@@ -220,6 +220,8 @@ func (s *Server) quicConfig() *quic.Config {
 	return &quic.Config{
 		Versions:                       []quic.Version{quic.Version1},
 		MaxIdleTimeout:                 o.IdleTimeout,
+		DisablePathMTUDiscovery:        !o.MTUDiscovery,
+		EnableDatagrams:                true, // for clients' restart probes, which are never read
 		KeepAlivePeriod:                o.KeepAlive,
 		InitialStreamReceiveWindow:     uint64(o.StreamWindow),
 		MaxStreamReceiveWindow:         uint64(o.MaxStreamWindow),

@@ -77,6 +77,9 @@ func (st *stream) deliveryParams(
 		ID: id, Conn: c.q, ConnID: c.id, Topic: topic, Shard: shard, ShardID: topic.Shard(int32(m.Shard)),
 		Capacity: c.s.opts.QueueCapacity, OnClose: func() { c.removeSubscription(sub) },
 	}
+	if st.features.Has(wire.FeatureStreamDeleted) {
+		p.Deleted = func() bool { return c.s.opts.Broker.Image().TopicByID(topic.ID) == nil }
+	}
 	if topic.Durable {
 		p.Flags = st.flags & (wire.FlagOffsets | wire.FlagSkipped | wire.FlagTimestamps)
 		p.NotifyLag = p.Flags.Has(wire.FlagOffsets) && st.features.Has(wire.FeatureSubscriptionLagged)

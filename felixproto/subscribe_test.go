@@ -174,3 +174,19 @@ func TestSubscribeBeyondClientStreamLimit(t *testing.T) {
 		t.Errorf("got %+v, want limit_exceeded", e)
 	}
 }
+
+func TestSubscriberIsNotifiedOfStreamDeletion(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	for _, durable := range []bool{true, false} {
+		topic, c := r.createStream("demo", 1, durable), r.connect()
+		s := c.openAs("t1", "admin", defaultFlags, defaultFeatures|wire.FeatureStreamDeleted)
+		s.send(&wire.Subscribe{StreamScope: scope("demo")})
+		id := expect[*wire.Subscribed](s).SubscriptionID
+		events := c.eventStream(id)
+		r.deleteStream(topic)
+		_, m, err := events.batch()
+		if last, ok := m.(*wire.StreamDeleted); !ok || last.SubscriptionID != id {
+			t.Errorf("durable %v: got %+v, %v, want stream_deleted", durable, m, err)
+		}
+	}
+}

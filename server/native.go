@@ -65,7 +65,7 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 		AuthTimeout:              cmp.Or(c.AuthTimeout, -1), PreAuthFrame: int(c.PreAuthFrame), PreAuthStreams: c.PreAuthStreams,
 		MaxFrame:    int(c.MaxFrame),
 		IdleTimeout: c.IdleTimeout, KeepAlive: c.KeepAlive, MaxStreamWindow: int(c.StreamWindow),
-		MaxConnWindow: int(c.ConnWindow),
+		MaxConnWindow: int(c.ConnWindow), MTUDiscovery: c.MTUDiscovery,
 		PublishWindow: cmp.Or(c.Window, -1), AckOnCommit: c.AckOnCommit, IngressWait: c.IngressWait,
 		ConnBytes: int(c.ConnInflightBytes), ConnTotalBytes: int(c.ConnTotalInflightBytes),
 		AckTimeout: max(c.AckWait, n.config.QuorumTimeout+500*time.Millisecond), EnqueueTimeout: c.QueueWait,

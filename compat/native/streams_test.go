@@ -41,3 +41,27 @@ func TestCreateStreamIsIdempotent(t *testing.T) {
 	wantEvents(t, a.call(t, "next", request{"subscription": name, "count": len(want), "timeout": 10}).Events, 0, want...)
 	a.call(t, "close", request{"subscription": name})
 }
+
+func TestSubscriptionEndsWhenStreamIsRecreated(t *testing.T) {
+	s, a := newServer(t), newAgent(t, "sync")
+	s.connect(t, a, "c")
+	stream := s.createDurable(t, 1)
+	a.call(t, "subscribe", request{"client": "c", "subscription": "s", "stream": stream})
+	a.call(t, "subscribe_sharded", request{"client": "c", "subscription": "w", "stream": stream})
+	old := payloads("old", 5)
+	s.produce(t, stream, 0, old...)
+	wantEvents(t, a.call(t, "next", request{"subscription": "s", "count": 5, "timeout": 30}).Events, 0, old...)
+	a.call(t, "next_sharded", request{"subscription": "w", "count": 5, "timeout": 30})
+	s.streamsAPI(t, http.MethodDelete, "/"+stream, nil)
+	if status, got := s.streamsAPI(t, http.MethodPost, "", map[string]any{"stream": stream, "durable": true}); status != http.StatusCreated {
+		t.Fatalf("%d %v", status, got)
+	}
+	s.produce(t, stream, 0, payloads("new", 8)...)
+	got := a.call(t, "next_sharded", request{"subscription": "w", "count": 1, "timeout": 5})
+	if len(got.Notices) != 1 || got.Notices[0] != "StreamDeleted" {
+		t.Fatalf("notices %q, want StreamDeleted", got.Notices)
+	}
+	if got := a.call(t, "drain", request{"subscription": "s"}); len(got.Events) != 0 {
+		t.Errorf("received %d events from the new stream", len(got.Events))
+	}
+}

@@ -40,6 +40,8 @@ const (
 	FeatureExtended Features = 0x8000_0000
 	// FeatureInspect enables the ShardInspect and SubscriptionsList requests.
 	FeatureInspect Features = 0x1_0000_0000
+	// FeatureStreamDeleted enables the StreamDeleted message.
+	FeatureStreamDeleted Features = 0x2_0000_0000
 	// FeatureExplicitShard lets JSON publishes, Commit and StateGet specify a shard instead of routing by key.
 	FeatureExplicitShard Features = 0x8_0000_0000
 )

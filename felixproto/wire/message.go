@@ -239,6 +239,8 @@ func newEventReply(wireType []byte) Message {
 		return new(EventBatchMessage)
 	case "shard_moved":
 		return new(ShardMoved)
+	case "stream_deleted":
+		return new(StreamDeleted)
 	case "subscription_lagged":
 		return new(SubscriptionLagged)
 	case "cache_ok":

@@ -202,3 +202,12 @@ func (m *SubscriptionLagged) codeFields(c *coder) {
 	num(c, "subscription_id", &m.SubscriptionID)
 	num(c, "resume_from", &m.ResumeFrom)
 }
+
+// StreamDeleted is the final message on an event stream whose stream was deleted. It requires FeatureStreamDeleted.
+type StreamDeleted struct {
+	SubscriptionID uint64
+}
+
+func (*StreamDeleted) wireType() string { return "stream_deleted" }
+
+func (m *StreamDeleted) codeFields(c *coder) { num(c, "subscription_id", &m.SubscriptionID) }

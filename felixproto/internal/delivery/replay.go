@@ -20,6 +20,9 @@ var replayStall = stall.Policy{Window: 250 * time.Millisecond, MinBytes: 1}
 
 var errRecordsRemoved = errcode.New(errcode.NotLeader, "felixproto: records were removed during delivery")
 
+// errPartialFrame marks an error that left a frame incomplete, so no final message can follow.
+var errPartialFrame = errors.New("felixproto: a frame was only partly written")
+
 // replayer copies records from the log to one subscriber, reserving memory for one page at a time.
 type replayer struct {
 	sub       *Subscription
@@ -63,7 +66,11 @@ func (s *Subscription) replay() error {
 // sendPage reads and writes one page, rereading the remainder each time its memory is revoked.
 func (r *replayer) sendPage() error {
 	for {
-		if err := r.trySendPage(); err != nil || r.partial == nil && r.encoder.stopOffset == 0 {
+		err := r.trySendPage()
+		if err != nil && r.partial != nil {
+			return errors.Join(err, errPartialFrame)
+		}
+		if err != nil || r.partial == nil && r.encoder.stopOffset == 0 {
 			return err
 		}
 	}

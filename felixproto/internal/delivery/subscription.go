@@ -49,6 +49,8 @@ type Params struct {
 	NotifyLag bool       // end with subscription_lagged instead of dropping silently; durable streams only
 	Capacity  int        // maximum number of record batches in the queue
 	OnClose   func()     // called once, when the subscription closes
+	// Deleted reports whether the stream was deleted. It is nil if the client does not support stream_deleted.
+	Deleted func() bool
 }
 
 // Subscription delivers the events of one shard on one unidirectional QUIC stream.
@@ -178,10 +180,17 @@ func (s *Subscription) run() {
 	if err == nil {
 		err = s.drain()
 	}
+	if err == nil {
+		return
+	}
+	// After a reset, the client would resume at its old offset in a new stream of the same name.
+	if s.Deleted != nil && s.Deleted() && !errors.Is(err, errPartialFrame) {
+		err = s.finish(&wire.StreamDeleted{SubscriptionID: s.ID})
+	}
 	if err != nil {
 		s.abort(err)
-		s.m.retireUnusedHub(s.Shard) // replay may have created a hub after Close
 	}
+	s.m.retireUnusedHub(s.Shard) // replay may have created a hub after Close
 }
 
 // drain writes queued frames, then the backlog or the final message, until the subscription is idle.

@@ -35,6 +35,8 @@ type Config struct {
 	Quotas  broker.PublishQuotas
 	Storage StorageConfig
 
+	Inapplicable InapplicableConfig
+
 	NativeListen, APIListen string // "" disables the listener
 	PeerListen              string // reserved: validated but not served
 

@@ -36,6 +36,9 @@ func (l *Loaded) Print(w io.Writer) error {
 		} else {
 			key, indent = "# "+s.Env, map[bool]string{true: "  "}[group != ""]
 		}
+		if s.Inapplicable != "" && s.Key != "" && !l.isExplicit(s.Key) {
+			key = "# " + key // loading the output must not cause a warning
+		}
 		fmt.Fprintf(&b, "%s%s: %s  # %s\n", indent, key, text, l.Origins[s.name()])
 	}
 	_, err := io.WriteString(w, b.String())

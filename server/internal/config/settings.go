@@ -18,6 +18,8 @@ type setting struct {
 	Default    string // in the syntax that binding.set parses
 	DevDefault string // default in development mode, if different
 	Doc        string
+	// Inapplicable, if set, is the reason why the setting has no effect. Setting it then logs a warning.
+	Inapplicable string
 
 	Insecure        bool // weakens security: not allowed in a file, and logs a warning when enabled
 	Secret          bool // never printed
@@ -46,7 +48,7 @@ const (
 // settings returns all settings in the order used by the documentation and --print-config.
 func settings() []setting {
 	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), apiSettings(),
-		tlsSettings(), quotaSettings(), storageSettings())
+		tlsSettings(), quotaSettings(), storageSettings(), inapplicableSettings())
 }
 
 func processSettings() []setting {
@@ -107,7 +109,8 @@ func processSettings() []setting {
 		},
 		{
 			Key: "max_batch_decoded_bytes", Env: "FELIX_MAX_BATCH_DECODED_BYTES", Kind: "bytes", Default: "16MiB",
-			Doc:  "Maximum decompressed size of one record batch.",
+			Doc: "Maximum decompressed size of one record batch. Producers get MESSAGE_TOO_LARGE for a larger one. " +
+				"Time lookups, compaction and native reads fail on a larger stored batch until the limit is raised.",
 			bind: func(c *Config) binding { return bindBytes(&c.MaxBatchDecodedBytes, mib, gib) },
 		},
 		{
@@ -159,7 +162,8 @@ func processSettings() []setting {
 		{
 			Key: "peer_bind", Env: "FELIX_INTERNAL_BIND", Flag: "peer-listen", Kind: "addr", Default: "",
 			DisablesDevMode: true,
-			Doc:             "Address for traffic between nodes. Reserved: this release runs a single node and does not listen on it.",
+			Doc:             "Address for traffic between nodes.",
+			Inapplicable:    singleNode,
 			bind:            func(c *Config) binding { return bindAddr(&c.PeerListen) },
 		},
 	}

@@ -19,6 +19,7 @@ type NativeConfig struct {
 	IdleTimeout, KeepAlive          time.Duration
 	UDPSendBuffer, UDPReceiveBuffer int64
 	StreamWindow, ConnWindow        int64
+	MTUDiscovery                    bool
 
 	AckOnCommit, IngressWait                  bool
 	QueueDepth, Workers                       int
@@ -96,6 +97,12 @@ func nativeConnectionSettings() []setting {
 			bind: func(c *Config) binding {
 				return bindDuration(&c.Native.KeepAlive, time.Millisecond, 100*time.Millisecond, time.Hour)
 			},
+		},
+		{
+			Key: "quic_mtu_discovery", Env: "FELIX_QUIC_MTU_DISCOVERY", Kind: "bool", Default: "false",
+			Doc: "Grow QUIC packets from 1,280 to at most 1,452 bytes, which saves CPU time. Enable it only on a " +
+				"network with a fixed MTU: if the path MTU shrinks, open connections stall.",
+			bind: func(c *Config) binding { return bindBool(&c.Native.MTUDiscovery) },
 		},
 		{
 			Env: "FELIX_UDP_SEND_BUFFER", Kind: "bytes", Default: "8MiB",

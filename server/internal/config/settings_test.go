@@ -29,6 +29,7 @@ func settingsMarkdown() string {
 		{"TLS", tlsSettings()},
 		{"Publish quotas", quotaSettings()},
 		{"Storage", storageSettings()},
+		{"Accepted for compatibility", inapplicableSettings()},
 	}
 	cell := func(s string) string {
 		if s == "" {
@@ -52,6 +53,9 @@ func settingsMarkdown() string {
 				def += "; development mode: `" + s.DevDefault + "`"
 			}
 			doc := s.Doc
+			if s.Inapplicable != "" {
+				doc += " **No effect:** " + s.Inapplicable + ". Setting it logs a warning."
+			}
 			if s.Insecure {
 				doc += " **Weakens security.**"
 			}

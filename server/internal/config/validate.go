@@ -219,8 +219,10 @@ func (l *Loaded) warnings() []string {
 		warn("storage.fsync_interval_ms has no effect: storage.fsync_mode is %s", c.Storage.SyncMode)
 	}
 	out = append(out, c.API.warnings()...)
-	if c.PeerListen != "" {
-		warn("peer_bind is reserved: this release does not serve that listener")
+	for _, s := range settings() {
+		if s.Inapplicable != "" && l.Origins[s.name()] != "default" {
+			warn("%s has no effect: %s", s.name(), s.Inapplicable)
+		}
 	}
 	return out
 }
