@@ -64,6 +64,7 @@ func (b *Broker) applyLatestImage() {
 			b.deleteTopic(old)
 		}
 	})
+	b.warnInapplicableDefaults(b.applied.Defaults(), img.Defaults())
 	b.applied = img
 }
 
@@ -74,6 +75,15 @@ func (b *Broker) warnInapplicable(old, now *cluster.Topic) {
 		if d != nil && d.Inapplicable() != "" && (old == nil || old.Overrides[name] != value) {
 			b.logger.Warn("topic config has no effect", zap.String("stream", now.FullName()),
 				zap.String("config", name), zap.String("reason", d.Inapplicable()))
+		}
+	}
+}
+
+// warnInapplicableDefaults logs each inapplicable config whose cluster-wide default has changed.
+func (b *Broker) warnInapplicableDefaults(old, now *cluster.TopicConfig) {
+	for _, d := range cluster.TopicConfigs() {
+		if d.Inapplicable() != "" && d.Value(old) != d.Value(now) {
+			b.logger.Warn("topic config has no effect", zap.String("config", d.Name), zap.String("reason", d.Inapplicable()))
 		}
 	}
 }

@@ -12,6 +12,13 @@ import (
 
 var _ = register(
 	Case{
+		ID:        "compression.oversized",
+		What:      "gzip batch that expands to 20 MB, sent to an ordinary topic",
+		Want:      "MESSAGE_TOO_LARGE (10)",
+		WantKafka: "0",
+		Why:       "compaction and native reads could not decompress it; raise max_batch_decoded_bytes to accept it",
+	},
+	Case{
 		ID:        "compression-bomb.gzip",
 		What:      "gzip batch that expands from 1 MiB to 1 GiB, sent to a compacted topic (which decompresses batches)",
 		Want:      "MESSAGE_TOO_LARGE (10) quickly",
@@ -63,6 +70,13 @@ func TestProduceRejectsCompressionBombs(t *testing.T) {
 		}
 		expect(t, id, got)
 	}
+}
+
+func TestProduceRejectsBatchAboveDecodedLimit(t *testing.T) {
+	c := dial(t)
+	b := raw.NewBatch(now(), raw.Values(strings.Repeat("x", 20_000_000))...)
+	b.Codec = raw.Gzip
+	expect(t, "compression.oversized", codeName(c.produce(c.newTopic(1), 0, b.Encode()).ErrorCode))
 }
 
 func TestSnappyFramings(t *testing.T) {

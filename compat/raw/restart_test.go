@@ -13,6 +13,11 @@ import (
 
 var _ = register(
 	Case{
+		ID:   "epoch-end.empty",
+		What: "OffsetForLeaderEpoch for an earlier epoch in which nothing was written",
+		Want: "0, epoch 0, offset 0",
+	},
+	Case{
 		ID:   "epoch-end.current",
 		What: "OffsetForLeaderEpoch for the current epoch (after a kill)",
 		Want: "0, that epoch, log end",
@@ -87,7 +92,7 @@ var _ = register(
 func TestStateSurvivesRestart(t *testing.T) {
 	c := dial(t)
 	s := newProducerFixture(c)
-	marksTopic := c.newTopic(1)
+	marksTopic, emptyTopic := c.newTopic(1), c.newTopic(1)
 	c.mustProduce(marksTopic, 0, valueBatch("a", "b", "c"))
 	marksBefore := formatLogEnd(c, marksTopic)
 	kept := c.newTopic(1)
@@ -133,6 +138,7 @@ func TestStateSurvivesRestart(t *testing.T) {
 	}
 	expect(t, "fetch.restart", got)
 	checkLeaderEpochs(t, c, marksTopic)
+	expect(t, "epoch-end.empty", formatEpochEnd(c.epochEnd(emptyTopic, -1, 0), -9, 0))
 }
 
 // formatLogEnd sends a read_committed fetch at offset 3 and formats its error code, its watermarks and the log end

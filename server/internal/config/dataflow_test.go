@@ -28,6 +28,8 @@ type dataFlow struct {
 	packages map[string]*types.Package
 	copies   map[types.Object][]types.Object
 	consumed map[types.Object]bool
+	// overrides has a stand-in variable for each topic config that is read by name from Topic.Overrides.
+	overrides map[string]types.Object
 }
 
 func newDataFlow(t *testing.T) *dataFlow {
@@ -36,6 +38,7 @@ func newDataFlow(t *testing.T) *dataFlow {
 		t: t, fset: token.NewFileSet(), packages: map[string]*types.Package{},
 		info:   types.Info{Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{}},
 		copies: map[types.Object][]types.Object{}, consumed: map[types.Object]bool{},
+		overrides: map[string]types.Object{},
 	}
 	f.check("sync/atomic", f.parse("", "package atomic; type Pointer[T any] struct{}; func (*Pointer[T]) Load() *T"))
 	f.check("time", f.parse("", "package time; type Duration int64"))
@@ -84,6 +87,13 @@ func (f *dataFlow) check(path string, files ...*ast.File) *types.Package {
 				if v, ok := f.info.Uses[id].(*types.Var); ok {
 					f.recordRead(v.Origin(), id, stack)
 				}
+			}
+			if e, ok := n.(*ast.IndexExpr); ok && strings.HasSuffix(types.ExprString(e.X), ".Overrides") {
+				key := strings.Trim(types.ExprString(e.Index), `"`)
+				if f.overrides[key] == nil {
+					f.overrides[key] = types.NewVar(e.Pos(), nil, key, nil)
+				}
+				f.recordRead(f.overrides[key], e, stack)
 			}
 			return true
 		})
@@ -180,6 +190,10 @@ func (f *dataFlow) object(e ast.Expr) types.Object {
 func (f *dataFlow) isConsumed(path, typeName, field string) bool {
 	p := f.packages[path]
 	start, _, _ := types.LookupFieldOrMethod(p.Scope().Lookup(typeName).Type(), true, p, field)
+	return f.reachesConsumer(start)
+}
+
+func (f *dataFlow) reachesConsumer(start types.Object) bool {
 	seen := map[types.Object]bool{}
 	var visit func(types.Object) bool
 	visit = func(v types.Object) bool {

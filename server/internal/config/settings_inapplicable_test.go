@@ -65,6 +65,9 @@ func TestEverySettingHasAnEffectOrIsInapplicable(t *testing.T) {
 		check(s.name(), s.Inapplicable, c, s.bind(c).get)
 	}
 	for _, d := range cluster.TopicConfigs() {
+		if f.reachesConsumer(f.overrides[d.Name]) && d.Inapplicable() == "" {
+			continue
+		}
 		c := new(cluster.TopicConfig)
 		check("topic config "+d.Name, d.Inapplicable(), c, func() string { return d.Value(c) })
 	}
