@@ -24,10 +24,13 @@ func TestReaderReachesEndAfterLastBatchIsCompactedAway(t *testing.T) {
 	e := newEnv(t, vfs.NewMem())
 	l := e.open()
 	mustAppend(t, l, batchSpec{key: "k"})
-	mustAppend(t, l, batchSpec{})
+	mustAppend(t, l, batchSpec{timestamp: 2000})
 	switchToCompaction(t, e, l)
 	if batches, records := len(mustReadAll(t, l, 0)), len(mustReadRecords(t, l, 0)); batches != 2 || records != 1 {
 		t.Errorf("read %d batches with %d records, want 2 with 1", batches, records)
+	}
+	if got, ok, err := l.MaxTimestamp(2); !ok || err != nil || got.Offset != 0 {
+		t.Errorf("MaxTimestamp = %+v, %v, %v, want offset 0", got, ok, err)
 	}
 }
 

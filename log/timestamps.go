@@ -31,13 +31,18 @@ func (l *Log) OffsetForTime(ts int64, limit ids.Offset) (found TimeOffset, ok bo
 func (l *Log) MaxTimestamp(limit ids.Offset) (found TimeOffset, ok bool, err error) {
 	err = l.retryOnViewChange(func(v *view, start ids.Offset) error {
 		limit := min(limit, ids.Offset(l.end.Load()))
-		largest, err := l.maxTimestamp(v, start, limit)
-		if err != nil || largest < 0 {
-			ok = false
-			return err
+		ok = false
+		// A segment's max timestamp may come from a batch that compaction emptied. Then scan the batch headers.
+		for _, scanCompacted := range []bool{false, true} {
+			largest, err := l.maxTimestamp(v, start, limit, scanCompacted)
+			if err != nil || largest < 0 {
+				return err
+			}
+			if found, ok, err = l.offsetForTime(v, largest, start, limit); ok || err != nil {
+				return err
+			}
 		}
-		found, ok, err = l.offsetForTime(v, largest, start, limit)
-		return err
+		return nil
 	})
 	return found, ok, err
 }
@@ -87,15 +92,18 @@ func (l *Log) offsetForTime(v *view, ts int64, start, limit ids.Offset) (found T
 }
 
 // maxTimestamp returns the largest timestamp of the records from start to limit, negative if there is none.
-func (l *Log) maxTimestamp(v *view, start, limit ids.Offset) (int64, error) {
+func (l *Log) maxTimestamp(v *view, start, limit ids.Offset, scanCompacted bool) (int64, error) {
 	largest := int64(noTimestamp)
 	for i := v.find(start); i < len(v.segments) && v.segments[i].base < limit; i++ {
 		s := v.segments[i]
-		if s.base >= start && s.endOffset() <= limit {
+		if s.base >= start && s.endOffset() <= limit && !(scanCompacted && s.compacted) {
 			largest = max(largest, s.maxTimestamp.Load())
 			continue
 		}
 		err := l.walkBatches(v, s, max(start, s.base), limit, func(h *recordbatch.Header, batch []byte) (bool, error) {
+			if h.RecordCount == 0 {
+				return true, nil
+			}
 			if h.BaseOffset >= int64(start) {
 				largest = max(largest, h.MaxTimestamp)
 				return true, nil
