@@ -6,7 +6,7 @@ func (d *ConfigDef) Inapplicable() string {
 	switch d.Name {
 	case "file.delete.delay.ms":
 		return "segment files are deleted immediately, which does not disturb readers"
-	case "follower.replication.throttled.replicas", "leader.replication.throttled.replicas", "min.insync.replicas":
+	case "follower.replication.throttled.replicas", "leader.replication.throttled.replicas":
 		return "this release runs a single node"
 	case "local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
 		"remote.storage.enable":

@@ -89,7 +89,11 @@ func (f *dataFlow) check(path string, files ...*ast.File) *types.Package {
 				}
 			}
 			if e, ok := n.(*ast.IndexExpr); ok && strings.HasSuffix(types.ExprString(e.X), ".Overrides") {
-				key := strings.Trim(types.ExprString(e.Index), `"`)
+				key := types.ExprString(e.Index)
+				if c, ok := f.object(e.Index).(*types.Const); ok {
+					key = c.Val().ExactString()
+				}
+				key = strings.Trim(key, `"`)
 				if f.overrides[key] == nil {
 					f.overrides[key] = types.NewVar(e.Pos(), nil, key, nil)
 				}
