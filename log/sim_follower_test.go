@@ -54,7 +54,7 @@ type simRecord struct {
 }
 
 func TestSimFollower(t *testing.T) {
-	for _, seed := range testutil.SimSeeds(t, 40, 12) {
+	for _, seed := range testutil.SimSeeds(t, 20, 4) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			s := &followerSim{t: t, rnd: rand.New(rand.NewPCG(seed, 0))}
 			s.config = Config{

@@ -48,7 +48,7 @@ func (l *Log) SetPurgeFloor(off ids.Offset) {
 // it when it starts to follow this log may hold deleted keys, and must be reset.
 func (l *Log) PurgedEnd() ids.Offset { return l.shared.Journal.Get(l.shard).PurgedEnd }
 
-// Transfer is a range of the leader's log on its way to a follower.
+// Transfer is a range of the leader's log that is sent to a follower.
 type Transfer struct {
 	// Chunks holds all batches in [From, End). Offsets without a batch were removed by compaction.
 	From, End ids.Offset
