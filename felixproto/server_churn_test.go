@@ -44,7 +44,7 @@ func TestChurn(t *testing.T) {
 		took, err = time.ParseDuration(s)
 		must(t, err)
 	}
-	root := budget.New(1 << 30)
+	root := budget.NewNode(1 << 30)
 	r := newTestServer(t, testOptions{server: func(o *Options) {
 		o.MemoryBudget, o.MaxFrame, o.QueueCapacity, o.EnqueueTimeout = 16<<20, 2<<20, 32, 10*time.Second
 		o.MaxConnectionsPerAddress = -1
@@ -79,7 +79,9 @@ func TestChurn(t *testing.T) {
 	} {
 		testutil.Eventually(t, name+" is zero", func() bool { return metricValue(t, r, name) == 0 })
 	}
-	testutil.Eventually(t, "the root budget is released", func() bool { return root.Used() == 0 })
+	for c := range budget.NumComponents {
+		testutil.Eventually(t, c.String()+" memory is released", func() bool { return root.Share(c).Used() == 0 })
+	}
 	t.Logf("%d events", c.read.Load())
 }
 
