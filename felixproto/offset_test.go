@@ -142,7 +142,7 @@ func TestReadersSkipFullyCompactedLog(t *testing.T) {
 	must(t, err)
 	testutil.Eventually(t, "the log is compacted", func() bool {
 		r.broker.MaintainOnce(t.Context())
-		return shard.SizeBytes() == recordbatch.HeaderSize // the last batch is kept, without its records
+		return shard.Available(0, 1<<20) == recordbatch.HeaderSize // the last batch is kept, without its records
 	})
 	empty := shard.Bounds()
 	s := c.open("admin")
