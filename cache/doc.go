@@ -7,8 +7,8 @@
 //
 //   - A view depends only on the committed records below some offset. It is rebuilt from the log, never repaired.
 //   - A lookup reflects every commit up to its AsOf offset and none after it.
-//   - Views are charged to a total and a per-tenant memory budget. If a shard's state does not fit, lookups fail
-//     instead of returning partial results.
+//   - Views are charged to a total and a per-tenant memory budget. If a shard's view does not fit, lookups search
+//     the log instead.
 //   - One background goroutine reads a shard for all concurrent callers, so cancelling one does not affect the others.
 //
 // # Lock order

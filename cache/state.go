@@ -49,6 +49,7 @@ type States struct {
 	opts    Options
 	memory  *budget.Budget // charged for all views
 	closing chan struct{}  // closed by Close
+	scans   chan struct{}  // semaphore for lookups that read a whole log
 	wg      sync.WaitGroup
 
 	mu       sync.Mutex // guards the fields below
@@ -89,11 +90,14 @@ type stateKey struct{ entity, key string }
 
 // entry is a stored value and the offset of the commit that wrote it.
 type entry struct {
-	value   []byte
+	value   []byte // nil if longer than maxInlineBytes
 	version ids.Offset
 }
 
-// tooLargeBackoff is how long ErrTooLarge is cached before the shard is read again.
+// maxInlineBytes is the size of the largest value kept in memory. Larger values are read from the log.
+const maxInlineBytes = 4 << 10
+
+// tooLargeBackoff is the delay before another attempt to build a view that did not fit.
 const tooLargeBackoff = 10 * time.Second
 
 // entryOverhead estimates a map entry's memory in bytes, excluding its key and value.
@@ -106,7 +110,7 @@ func NewStates(opts Options) *States {
 	opts.MaxDecodedBytes = cmp.Or(opts.MaxDecodedBytes, 16<<20)
 	return &States{
 		opts: opts, memory: opts.Memory.Child(opts.MaxBytes), closing: make(chan struct{}),
-		views: map[ids.ShardID]*view{}, tenants: map[string]*budget.Budget{},
+		scans: make(chan struct{}, 2), views: map[ids.ShardID]*view{}, tenants: map[string]*budget.Budget{},
 	}
 }
 
@@ -122,8 +126,8 @@ func (s *States) Close() {
 	s.Retain(func(ids.ShardID) bool { return false })
 }
 
-// ErrTooLarge is returned when a shard's state exceeds the total or per-tenant memory limit.
-var ErrTooLarge = errcode.New(errcode.Overloaded, "cache: the shard's state exceeds the memory limit")
+// errTooLarge is returned when a shard's state exceeds the total or per-tenant memory limit.
+var errTooLarge = errcode.New(errcode.Overloaded, "cache: the shard's state exceeds the memory limit")
 
 var errClosed = errcode.New(errcode.NotLeader, "cache: closed")
 
@@ -131,17 +135,76 @@ var errClosed = errcode.New(errcode.NotLeader, "cache: closed")
 // the call. The view's memory is charged to tenant.
 //
 // Concurrent callers share one read of the shard, and cancelling ctx affects only this caller. Get may evict other
-// views. If the state still does not fit, it returns ErrTooLarge and caches that error for ten seconds.
+// views. If the state still does not fit, Get searches the log for the key.
 func (s *States) Get(
 	ctx context.Context, tenant string, id ids.ShardID, shard Shard, entity []byte, key string,
 ) (State, error) {
+	k := stateKey{string(entity), key}
+	state, err := s.lookUp(ctx, tenant, id, shard, k)
+	switch {
+	case errors.Is(err, errTooLarge):
+	case err != nil || state.Value != nil || state.Version == ids.NoOffset:
+		return state, err
+	default:
+		stored, err := s.search(ctx, shard, k, state.Version, state.Version+1)
+		if err != nil || stored.Value != nil {
+			stored.AsOf = state.AsOf
+			return stored, err
+		}
+		// Retention or compaction has removed the commit.
+	}
+	select {
+	case s.scans <- struct{}{}:
+		defer func() { <-s.scans }()
+	case <-ctx.Done():
+		return State{}, context.Cause(ctx)
+	}
+	start, end := shard.Committed()
+	return s.search(ctx, shard, k, start, end)
+}
+
+// search returns the state of k according to the commits in [from, end), without using a view.
+func (s *States) search(ctx context.Context, shard Shard, k stateKey, from, end ids.Offset) (State, error) {
+	state := State{Version: ids.NoOffset, AsOf: ids.NoOffset}
+	apply := func(entity string, offset ids.Offset, changes []Change) error {
+		state.AsOf = offset
+		for _, c := range changes {
+			switch {
+			case entity != k.entity || c.Key != k.key:
+			case c.Delete:
+				state.Value, state.Version = nil, ids.NoOffset
+			default:
+				state.Value, state.Version = append([]byte{}, c.Value...), offset
+			}
+		}
+		return nil
+	}
+	for previous := ids.NoOffset; previous < from && from < end; {
+		previous = from
+		err := shard.Batches(from, func(batch []byte) (err error) {
+			if from < end {
+				from, err = s.eachCommit(batch, from, end, apply)
+			}
+			return cmp.Or(err, context.Cause(ctx))
+		})
+		if start, _ := shard.Committed(); start > from {
+			from, state.Value, state.Version = start, nil, ids.NoOffset // overtaken by retention
+		} else if err != nil {
+			return State{}, err
+		}
+	}
+	return state, nil
+}
+
+// lookUp returns k's entry in the shard's view, after bringing the view up to date.
+func (s *States) lookUp(ctx context.Context, tenant string, id ids.ShardID, shard Shard, k stateKey) (State, error) {
 	start, end := shard.Committed()
 	for {
 		v := s.getOrCreateView(tenant, id)
 		v.mu.Lock()
 		if v.shard == shard && v.start >= start && v.next >= end && !v.removed {
 			out := State{Version: ids.NoOffset, AsOf: v.asOf}
-			if e, ok := v.keys[stateKey{string(entity), key}]; ok {
+			if e, ok := v.keys[k]; ok {
 				out.Value, out.Version = e.value, e.version
 			}
 			v.mu.Unlock()
@@ -150,7 +213,7 @@ func (s *States) Get(
 		f := v.refresh
 		if f == nil && v.tooLarge == shard && time.Since(v.tooLargeAt) < tooLargeBackoff {
 			v.mu.Unlock()
-			return State{}, ErrTooLarge
+			return State{}, errTooLarge
 		}
 		if f == nil {
 			f = &refresh{done: make(chan struct{})}
@@ -312,7 +375,7 @@ func (s *States) runRefresh(v *view, f *refresh, shard Shard) {
 	if err != nil {
 		s.resetLocked(v)
 	}
-	if errors.Is(err, ErrTooLarge) {
+	if errors.Is(err, errTooLarge) {
 		v.tooLarge, v.tooLargeAt = shard, time.Now()
 	}
 	f.err = err
@@ -368,50 +431,56 @@ func (s *States) catchUp(v *view, f *refresh, shard Shard) error {
 var errStopped = errcode.New(errcode.NotLeader, "cache: refresh cancelled")
 
 // applyBatchLocked applies the commits in batch whose offsets are in [v.next, end).
-func (s *States) applyBatchLocked(v *view, batch []byte, end ids.Offset) error {
+func (s *States) applyBatchLocked(v *view, batch []byte, end ids.Offset) (err error) {
+	v.next, err = s.eachCommit(batch, v.next, end, func(entity string, offset ids.Offset, changes []Change) error {
+		return s.applyChangesLocked(v, entity, offset, changes)
+	})
+	return err
+}
+
+// eachCommit calls yield for the commits in batch whose offsets are in [from, end). It returns the next offset to read.
+func (s *States) eachCommit(
+	batch []byte, from, end ids.Offset, yield func(entity string, offset ids.Offset, changes []Change) error,
+) (ids.Offset, error) {
 	h, batch, _, err := recordbatch.Next(batch)
 	if err != nil {
-		return err
+		return from, err
 	}
+	next := max(from, min(ids.Offset(h.NextOffset()), end))
 	if h.IsControl() {
-		v.next = max(v.next, ids.Offset(h.NextOffset()))
-		return nil
+		return next, nil
 	}
 	r, err := recordbatch.NewRecordReader(batch, s.opts.MaxDecodedBytes)
 	if err != nil {
-		return err
+		return from, err
 	}
 	defer r.Close()
 	for r.Next() {
 		offset := ids.Offset(r.Record.Offset)
-		if offset < v.next || offset >= end {
+		if offset < from || offset >= end {
 			continue
 		}
-		if err := s.applyRecordLocked(v, &r.Record); err != nil {
-			return err
+		if changes, ok := changesOf(&r.Record); ok {
+			if err := yield(string(r.Record.Key), offset, changes); err != nil {
+				return from, err
+			}
 		}
 	}
-	if err := r.Err(); err != nil {
-		return err
-	}
-	v.next = max(v.next, min(ids.Offset(h.NextOffset()), end))
-	return nil
+	return next, r.Err()
 }
 
-func (s *States) applyRecordLocked(v *view, r *recordbatch.Record) error {
+// changesOf returns the changes in r, if r is a commit. Kafka clients can write arbitrary headers, so a malformed one
+// is not an error.
+func changesOf(r *recordbatch.Record) ([]Change, bool) {
 	for it := r.Headers(); ; {
 		h, ok := it.Next()
 		if !ok {
-			return nil
+			return nil, false
 		}
-		if string(h.Key) != CommitHeader {
-			continue
+		if string(h.Key) == CommitHeader {
+			changes, err := ParseCommit(h.Value)
+			return changes, err == nil
 		}
-		changes, err := ParseCommit(h.Value)
-		if err != nil {
-			return nil //nolint:nilerr // Kafka clients can write arbitrary headers, so ignore malformed ones
-		}
-		return s.applyChangesLocked(v, string(r.Key), ids.Offset(r.Offset), changes)
 	}
 }
 
@@ -425,12 +494,16 @@ func (s *States) applyChangesLocked(v *view, entity string, offset ids.Offset, c
 			delete(v.keys, k)
 		}
 		if !c.Delete {
-			v.keys[k] = entry{value: append([]byte{}, c.Value...), version: offset}
-			grown += int64(len(k.entity)+len(k.key)+len(c.Value)) + entryOverhead
+			e := entry{version: offset}
+			if len(c.Value) <= maxInlineBytes {
+				e.value = append([]byte{}, c.Value...)
+			}
+			v.keys[k] = e
+			grown += int64(len(k.entity)+len(k.key)+len(e.value)) + entryOverhead
 		}
 	}
 	if !s.chargeLocked(v, grown) && !s.evictLocked(v) {
-		return ErrTooLarge
+		return errTooLarge
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -111,8 +112,8 @@ func TestGetReflectsCommits(t *testing.T) {
 func TestMemoryLimitAndRetain(t *testing.T) {
 	s, m := newStates(t, Options{MaxBytes: 4000}), &memoryShard{}
 	m.commit(t, "e", Change{Key: "k", Value: make([]byte, 2000)})
-	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, ErrTooLarge) {
-		t.Fatalf("got %v", err)
+	if v := get(t, s, m, "e", "k"); len(v.Value) != 2000 {
+		t.Fatalf("got %d bytes, want 2000", len(v.Value))
 	}
 	if s.UsedBytes() != 0 {
 		t.Errorf("a rejected view still uses %d bytes", s.UsedBytes())
@@ -159,12 +160,12 @@ func TestEvictionOrder(t *testing.T) {
 		{"b", 800, nil, "ab"},
 		{"b", 900, nil, "ab"},
 		{"c", 500, nil, "abc"}, // evicts b's first view
-		{"c", 2100, ErrTooLarge, "ab"},
+		{"c", 2100, errTooLarge, "ab"},
 	} {
 		m := &memoryShard{}
 		m.commit(t, "e", Change{Key: "k", Value: make([]byte, c.size)})
 		id := ids.ShardID{Partition: int32(i)}
-		if _, err := s.Get(t.Context(), c.tenant, id, m, []byte("e"), "k"); !errors.Is(err, c.err) {
+		if _, err := s.lookUp(t.Context(), c.tenant, id, m, stateKey{"e", "k"}); !errors.Is(err, c.err) {
 			t.Errorf("shard %d, of %s: %v, want %v", i, c.tenant, err, c.err)
 		}
 		if got := strings.Join(slices.Sorted(maps.Keys(s.tenants)), ""); got != c.held {
@@ -191,7 +192,7 @@ func TestErrTooLargeIsCached(t *testing.T) {
 	s, m := newStates(t, Options{MaxBytes: 1000}), &countedShard{}
 	m.commit(t, "e", Change{Key: "k", Value: make([]byte, 900)})
 	for range 3 {
-		if _, err := s.Get(t.Context(), "a", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, ErrTooLarge) {
+		if _, err := s.lookUp(t.Context(), "a", ids.ShardID{}, m, stateKey{"e", "k"}); !errors.Is(err, errTooLarge) {
 			t.Fatalf("got %v", err)
 		}
 	}
@@ -274,5 +275,26 @@ func TestCloseStopsRefresh(t *testing.T) {
 	}
 	if _, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k"); !errors.Is(err, errClosed) {
 		t.Errorf("Get after Close: %v", err)
+	}
+}
+
+func TestStateLargerThanMemoryIsReadable(t *testing.T) {
+	for name, limit := range map[string]int64{"index fits": 64 << 10, "nothing fits": 2} {
+		t.Run(name, func(t *testing.T) {
+			s, m := newStates(t, Options{MaxBytes: limit}), &memoryShard{}
+			value := strings.Repeat("v", 20_000)
+			for i := range 50 {
+				m.commit(t, "e", Change{Key: strconv.Itoa(i), Value: []byte(value)})
+			}
+			for i := range 49 {
+				m.commit(t, "e", Change{Key: strconv.Itoa(i), Delete: true})
+			}
+			if v := get(t, s, m, "e", "49"); string(v.Value) != value || v.Version != 49 || v.AsOf != 98 {
+				t.Errorf("got %d bytes, version %d as of %d; want 20000, 49, 98", len(v.Value), v.Version, v.AsOf)
+			}
+			if v := get(t, s, m, "e", "0"); v.Value != nil || s.UsedBytes() > limit {
+				t.Errorf("deleted key has %d bytes, and views use %d", len(v.Value), s.UsedBytes())
+			}
+		})
 	}
 }
