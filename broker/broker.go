@@ -45,6 +45,7 @@ type Broker struct {
 	producerIDs  producerIDAllocator
 	decompress   *decompressLimiter
 	openFailures openFailureCache
+	faults       *faultTable
 	closing      chan struct{} // closed when Close begins
 	closeOnce    sync.Once
 
@@ -87,6 +88,7 @@ func New(opts Options) (*Broker, error) {
 		logger:     opts.Logger.Named("broker"),
 		metrics:    m,
 		registry:   newRegistry(),
+		faults:     newFaultTable(opts.Registerer),
 		quotas:     quota.NewTenants(opts.Quotas, opts.Now),
 
 		clientQuotas: quota.NewClients(opts.Now, m.clientsThrottled),
@@ -118,7 +120,11 @@ func (b *Broker) Start(ctx context.Context) error {
 	b.wg.Go(func() { b.watchMetadata(loops) })
 	b.wg.Go(func() { b.maintenanceLoop(loops, b.enforceRetention) })
 	b.wg.Go(func() { b.maintenanceLoop(loops, b.compact) })
-	return b.openExisting(ctx)
+	if err := b.openExisting(ctx); err != nil {
+		return err
+	}
+	b.openMissing()
+	return nil
 }
 
 // Close stops the background goroutines, drains the publish queue and closes every log cleanly, so the next start
@@ -239,8 +245,18 @@ func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 	// OnDurable uses s.replica, which is set below. That is safe because the log calls it only after an append.
 	l, err := log.Open(log.Options{
 		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: logConfig(t.Config),
-		OnDurable: func(end ids.Offset, err error) { s.replica.OnDurable(end, err) },
+		OnDurable: func(end ids.Offset, err error) {
+			if err != nil {
+				b.faults.raise(id, FaultReadOnly)
+			}
+			s.replica.OnDurable(end, err)
+		},
+		OnCorruption: func() { b.faults.raise(id, FaultDamaged) },
 	})
+	if err == nil {
+		err = checkLogEpoch(l, t.Partitions[id.Partition].Epoch)
+	}
+	b.faults.observeOpen(id, err)
 	if err != nil {
 		b.metrics.openFailures.Inc()
 		openErr := errcode.Newf(errcode.StorageFailed, "open: %w", err)

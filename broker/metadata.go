@@ -120,6 +120,7 @@ func (b *Broker) deleteTopic(t *cluster.Topic) {
 		}
 	}
 	b.metrics.shardsFailed.Sub(float64(b.openFailures.removeTopic(t.ID)))
+	b.faults.removeTopic(t.ID)
 	if t.Durable {
 		b.removeFiles(t.ID)
 	}

@@ -75,6 +75,9 @@ func (b *Broker) AllocateNativeProducer(ctx context.Context, caller *Caller) (ui
 	return uint64(log.NativeProducer) | ownerHash(caller)<<serialBits | uint64(n), nil
 }
 
+// ProducerSerial returns the number that the controller allocated for a Kafka or native producer ID.
+func ProducerSerial(id int64) int64 { return id & (1<<serialBits - 1) }
+
 // ownsProducer reports whether a native producer ID was issued to the caller's principal.
 func ownsProducer(caller *Caller, id uint64) bool {
 	return caller.Authenticated() && id>>62 == 1 && id>>serialBits&(1<<ownerHashBits-1) == ownerHash(caller)

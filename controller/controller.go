@@ -83,16 +83,7 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Controller{
-		logger:   opts.Logger.Named("controller"),
-		metrics:  newMetrics(opts.Registerer),
-		state:    newState(cluster.NewImage(opts.Defaults)),
-		defaults: opts.Defaults,
-		queue:    make(chan *proposal, maxBatchCommands),
-		memory:   opts.Memory,
-		changed:  make(chan struct{}),
-	}
-	c.image.Store(c.state.image)
+	c := newController(opts)
 	if c.store, err = opts.Store(ctx, machine{c}, [][]byte{first}); err != nil {
 		return nil, err
 	}
@@ -104,6 +95,21 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 	c.logger.Debug("metadata loaded", zap.String("cluster_id", m.ClusterID()), zap.Uint64("version", m.Version()),
 		zap.Int("topics", m.TopicCount()), zap.Int("partitions", m.PartitionCount()))
 	return c, nil
+}
+
+// newController returns a Controller with an empty image and no store.
+func newController(opts Options) *Controller {
+	c := &Controller{
+		logger:   opts.Logger.Named("controller"),
+		metrics:  newMetrics(opts.Registerer),
+		state:    newState(cluster.NewImage(opts.Defaults)),
+		defaults: opts.Defaults,
+		queue:    make(chan *proposal, maxBatchCommands),
+		memory:   opts.Memory,
+		changed:  make(chan struct{}),
+	}
+	c.image.Store(c.state.image)
+	return c
 }
 
 // bootstrapEntry returns the first log entry of a new cluster.

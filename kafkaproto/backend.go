@@ -43,6 +43,8 @@ type backend interface {
 	Image() *cluster.Image
 	// Shard returns the open shard of a partition that this node leads.
 	Shard(t *cluster.Topic, partition int32) (shard, error)
+	// Offline reports whether this node's replica of a shard is too damaged to open.
+	Offline(id ids.ShardID) bool
 	// ObservePublishLatency records the latency of an acknowledged Produce request.
 	ObservePublishLatency(took time.Duration)
 	// ChargeClientQuota charges bytes to the client's quota and returns the throttle time. Pass 0 bytes to query the

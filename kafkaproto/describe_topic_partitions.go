@@ -112,7 +112,7 @@ func (d *topicPageBuilder) addTopic(name string, from int32) bool {
 	n := min(int(total-from), d.remaining)
 	out.Partitions = make([]kmsg.DescribeTopicPartitionsResponseTopicPartition, n)
 	for i := range out.Partitions {
-		d.fillPartition(&out.Partitions[i], from+int32(i), &t.Partitions[from+int32(i)])
+		d.fillPartition(&out.Partitions[i], t, from+int32(i))
 	}
 	d.remaining -= n
 	d.resp.Topics = append(d.resp.Topics, out)
@@ -130,14 +130,19 @@ func (d *topicPageBuilder) setCursor(name string, partition int32) {
 }
 
 func (d *topicPageBuilder) fillPartition(
-	out *kmsg.DescribeTopicPartitionsResponseTopicPartition, index int32, p *cluster.Partition,
+	out *kmsg.DescribeTopicPartitionsResponseTopicPartition, t *cluster.Topic, index int32,
 ) {
+	p := &t.Partitions[index]
 	out.Default()
 	out.Partition, out.LeaderID, out.LeaderEpoch = index, int32(p.Leader), int32(p.Epoch)
 	out.Replicas = wireBrokers(p.Replicas)
 	out.ISR = out.Replicas
 	out.EligibleLeaderReplicas, out.LastKnownELR, out.OfflineReplicas = []int32{}, []int32{}, []int32{}
-	if n, ok := d.image.Node(p.Leader); !ok || !n.Live {
+	offline := d.c.srv.backend.Offline(t.Shard(index))
+	if offline {
+		out.OfflineReplicas = []int32{out.LeaderID}
+	}
+	if n, ok := d.image.Node(p.Leader); !ok || !n.Live || offline {
 		out.LeaderID = int32(ids.NoBroker)
 		out.ErrorCode = d.c.kindCode(errcode.NoLeader)
 	}

@@ -127,6 +127,8 @@ type quotaCharge struct {
 }
 
 // ObservePublishLatency does nothing.
+func (n *fakeBackend) Offline(ids.ShardID) bool { return false }
+
 func (n *fakeBackend) ObservePublishLatency(time.Duration) {}
 
 func (n *fakeBackend) CreateTopic(_ context.Context, caller *Caller, namespace, stream string) error {

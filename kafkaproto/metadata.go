@@ -212,12 +212,13 @@ func (m *metadataBuilder) describeTopic(name string, t *cluster.Topic) kmsg.Meta
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i := range t.Partitions {
-		m.fillPartition(&out.Partitions[i], int32(i), &t.Partitions[i])
+		m.fillPartition(&out.Partitions[i], t, int32(i))
 	}
 	return out
 }
 
-func (m *metadataBuilder) fillPartition(out *kmsg.MetadataResponseTopicPartition, index int32, p *cluster.Partition) {
+func (m *metadataBuilder) fillPartition(out *kmsg.MetadataResponseTopicPartition, t *cluster.Topic, index int32) {
+	p := &t.Partitions[index]
 	out.Default()
 	out.Partition = index
 	out.Leader, out.LeaderEpoch = int32(p.Leader), int32(p.Epoch)
@@ -229,6 +230,9 @@ func (m *metadataBuilder) fillPartition(out *kmsg.MetadataResponseTopicPartition
 	}
 	n, known := m.image.Node(p.Leader)
 	switch {
+	case m.c.srv.backend.Offline(t.Shard(index)):
+		out.OfflineReplicas = []int32{out.Leader}
+		fallthrough
 	case !known || !n.Live:
 		out.Leader = int32(ids.NoBroker)
 		out.ErrorCode = m.c.kindCode(errcode.NoLeader)

@@ -1,6 +1,7 @@
 package log
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -44,8 +45,11 @@ type InspectOptions struct {
 	Shards func(ids.ShardID) bool
 	// VerifyAll also verifies the sealed segments, which recovery skips.
 	VerifyAll bool
-	// RepairChecksumTail is as in Shared.
-	RepairChecksumTail bool
+	// ReportMissing also reports logs that have synced records but no directory. Shards must then exclude deleted
+	// topics, because their files are removed before their journal entries.
+	ReportMissing bool
+	// IgnoreJournal inspects the logs as if the journal had been lost.
+	IgnoreJournal bool
 	// Workers is the number of logs or segments read concurrently. Default GOMAXPROCS.
 	Workers int
 }
@@ -85,6 +89,10 @@ type ShardReport struct {
 	Bytes     int64 // total size of the segments
 	Scanned   int64 // bytes read and verified
 	Segments  []SegmentReport
+	// ProducerIDs lists the idempotent producers, if the log can be opened.
+	ProducerIDs []int64
+
+	entry journal.Entry
 }
 
 // Report is the result of inspecting a data directory.
@@ -114,6 +122,8 @@ func Inspect(
 	view, err := journal.Load(fsys, path.Join(dataDir, "journal"))
 	var damaged *journal.CorruptionError
 	switch {
+	case opts.IgnoreJournal:
+		view = nil
 	case errors.As(err, &damaged):
 		report.JournalVerdict = WouldRefuse
 		report.Journal = []Finding{{
@@ -133,6 +143,7 @@ func Inspect(
 	if err != nil {
 		return nil, err
 	}
+	shards = addMissingShards(shards, view, path.Join(dataDir, "shards"), opts)
 	report.Shards = make([]ShardReport, len(shards))
 	in := &inspection{fs: fsys, view: view, opts: opts, report: report, progress: progress, shards: shards}
 	return report, in.run()
@@ -144,7 +155,7 @@ type shardDir struct {
 	dir   string
 }
 
-// listShards returns the log directories under dir, sorted by topic ID and partition.
+// listShards returns the log directories under dir.
 func listShards(fsys vfs.FS, dir string, want func(ids.ShardID) bool) ([]shardDir, error) {
 	topics, err := fsys.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -170,6 +181,21 @@ func listShards(fsys vfs.FS, dir string, want func(ids.ShardID) bool) ([]shardDi
 			}
 		}
 	}
-	slices.SortFunc(out, func(a, b shardDir) int { return a.shard.Compare(b.shard) })
 	return out, nil
+}
+
+// addMissingShards adds the shards that have synced records but no directory, and sorts the result.
+func addMissingShards(found []shardDir, view *journal.View, dir string, opts InspectOptions) []shardDir {
+	if view != nil && opts.ReportMissing {
+		for _, id := range view.Shards() {
+			if view.Get(id).Mark > 0 && (opts.Shards == nil || opts.Shards(id)) {
+				found = append(found, shardDir{id, path.Join(dir, id.Topic.String(), id.DirName())})
+			}
+		}
+	}
+	slices.SortFunc(found, func(a, b shardDir) int {
+		return cmp.Or(a.shard.Topic.Compare(b.shard.Topic), cmp.Compare(a.shard.Partition, b.shard.Partition),
+			cmp.Compare(a.shard.Kind, b.shard.Kind))
+	})
+	return slices.Compact(found)
 }

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"runtime"
+	"slices"
 	"sync"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -113,7 +115,7 @@ type shardInspection struct {
 func (in *inspection) inspectShard(i int) error {
 	s := in.shards[i]
 	input := recoveryInput{
-		fs: in.fs, dir: s.dir, name: s.shard.String(), repairTail: in.opts.RepairChecksumTail,
+		fs: in.fs, dir: s.dir, name: s.shard.String(),
 		interval: defaultIndexIntervalBytes, producers: DefaultMaxProducers, batches: DefaultProducerBatches,
 	}
 	if in.view != nil {
@@ -121,7 +123,7 @@ func (in *inspection) inspectShard(i int) error {
 	}
 	x := &shardInspection{recovery: newRecovery(input)}
 	r := &x.report
-	*r = ShardReport{Shard: s.shard, Dir: s.dir, Mark: ids.NoOffset, Epoch: ids.NoEpoch}
+	*r = ShardReport{Shard: s.shard, Dir: s.dir, Mark: ids.NoOffset, Epoch: ids.NoEpoch, entry: input.entry}
 	if input.entry.MarkKnown {
 		r.Mark = input.entry.Mark
 	}
@@ -140,6 +142,11 @@ func (in *inspection) inspectShard(i int) error {
 		return fmt.Errorf("%s: %w", s.dir, err)
 	default:
 		x.reportRecoverable(got)
+		if input.entry.MarkKnown && in.view.Clean && got.start > input.entry.Start { // see Log.checkStart
+			r.Verdict = Damaged
+			r.Findings = append(r.Findings,
+				Finding{Verdict: Damaged, File: s.dir, Reason: missingHeadReason(input.entry.Start, got.start)})
+		}
 		unread = min(got.unscanned, len(r.Segments))
 	}
 	var tasks []func() error
@@ -200,6 +207,7 @@ func (x *shardInspection) reportRecoverable(got *recoveredState) {
 		r.Verdict = WouldRepair
 	}
 	r.Start, r.End, r.Epoch, r.Producers, r.Scanned = got.start, got.end, got.epochs.latest(), got.producers.len(), got.scanned
+	r.ProducerIDs = slices.Collect(maps.Keys(got.producers.byID))
 	for i, seg := range got.segments {
 		r.Bytes += seg.size.Load()
 		r.Segments = append(r.Segments, SegmentReport{

@@ -54,12 +54,13 @@ func (v *view) find(off ids.Offset) int {
 // Log is the on-disk log of one shard replica. Calls to Append, AppendTransfer, TruncateTo and Reset must not overlap,
 // and the last two must not overlap AdvanceStart or SetCommit. All other methods are safe for concurrent use.
 type Log struct {
-	shared    *Shared
-	dir       string
-	shard     ids.ShardID
-	name      string
-	onDurable func(ids.Offset, error)
-	tail      *tailLog
+	shared       *Shared
+	dir          string
+	shard        ids.ShardID
+	name         string
+	onDurable    func(ids.Offset, error)
+	onCorruption func()
+	tail         *tailLog
 
 	// Written under mu and read without it.
 	view        atomic.Pointer[view]
@@ -111,7 +112,7 @@ func Open(opts Options) (*Log, error) {
 	s := opts.Shared
 	l := &Log{
 		shared: s, dir: opts.Dir, shard: opts.Shard, name: opts.Name, onDurable: opts.OnDurable,
-		cfg: opts.Config.withDefaults(), tail: &tailLog{},
+		cfg: opts.Config.withDefaults(), tail: &tailLog{}, onCorruption: opts.OnCorruption,
 	}
 	l.view.Store(&view{})
 	l.purgeFloor.Store(int64(NoPurgeFloor))
@@ -130,6 +131,7 @@ func Open(opts Options) (*Log, error) {
 		l.shutdown()
 		return nil, errcode.Newf(errcode.StorageFailed, "log %s: %w", l.name, err)
 	}
+	l.checkStart(r.start)
 	return l, nil
 }
 

@@ -49,9 +49,8 @@ type Shared struct {
 	ProducerExpiry time.Duration
 	// VerifyAllOnOpen reads every sealed segment at Open (FELIX_DURABLE_VERIFY_ALL_ON_OPEN).
 	VerifyAllOnOpen bool
-	// RepairChecksumTail lets Open truncate a complete last batch with a bad checksum
-	// (FELIX_DURABLE_REPAIR_CHECKSUM_TAIL).
-	RepairChecksumTail bool
+	// AfterCleanShutdown means that the journal is up to date, so Open can detect missing leading segments.
+	AfterCleanShutdown bool
 	// MaxDecodedBytes limits the decompressed size of a batch. Default 16 MiB.
 	MaxDecodedBytes int
 	// CompactionBytesPerSecond limits compaction's read rate; 0 is unlimited
@@ -137,4 +136,6 @@ type Options struct {
 	// OnDurable, if set, is called when the synced offset advances or a sync fails. It runs on the syncing goroutine
 	// without Log.mu held, and never before the first Append.
 	OnDurable func(end ids.Offset, err error)
+	// OnCorruption, if set, is called when a log that can be opened turns out to have corrupt or missing records.
+	OnCorruption func()
 }

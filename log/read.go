@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 
-	"go.uber.org/zap"
-
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -66,9 +64,7 @@ func (l *Log) readError(from ids.Offset, err error) error {
 		return rerr // retention removed the offset during the read
 	}
 	if d := (*CorruptionError)(nil); errors.As(err, &d) {
-		l.shared.Metrics.DamageFound.Inc()
-		l.logger().Error("found corrupt data in segment",
-			zap.String("file", d.File), zap.Int64("position", d.Position), zap.String("reason", d.Reason))
+		l.reportCorruption(d)
 		return err
 	}
 	if k := errcode.Of(err); k != errcode.Internal {

@@ -13,15 +13,14 @@ import (
 
 // recoveryInput holds the parameters of recoverLog.
 type recoveryInput struct {
-	fs         vfs.FS
-	dir, name  string
-	entry      journal.Entry
-	verifyAll  bool
-	repairTail bool
-	interval   int64 // bytes between index entries
-	producers  int   // limits of the producer table
-	batches    int
-	now        int64 // Unix milliseconds; used as the last write time of replayed producers
+	fs        vfs.FS
+	dir, name string
+	entry     journal.Entry
+	verifyAll bool
+	interval  int64 // bytes between index entries
+	producers int   // limits of the producer table
+	batches   int
+	now       int64 // Unix milliseconds; used as the last write time of replayed producers
 }
 
 // repairKind is the file operation that a repairAction performs.

@@ -112,6 +112,9 @@ func (r *recovery) scan(f *segmentFile, s *segment, visit visitor) (*badBatch, e
 	})
 	r.scanned += good
 	if bad == nil && err == nil && f.header.compacted {
+		if r.compactedTailMissing(f) {
+			return badBatchAt(good, recordbatch.ErrShort), nil
+		}
 		if r.order.next > f.header.end {
 			return badBatchAt(good, errOffsetGap), nil
 		}

@@ -21,7 +21,6 @@ type tailCase struct {
 	// The number of batches expected to survive, or -1 if Open must fail, when the durable mark is at the end, before
 	// the last batch, or unknown.
 	synced, lagging, unknown int
-	repairTail               bool
 }
 
 func TestRecoveryOfCorruptTail(t *testing.T) {
@@ -80,13 +79,9 @@ func TestRecoveryOfCorruptTail(t *testing.T) {
 			lagging: 9, unknown: -1,
 		},
 		{
-			name: "checksum_of_last_repaired", corrupt: func(b []byte, _ int) []byte { b[len(b)-1] ^= 1; return b },
-			synced: -1, lagging: 9, unknown: 9, repairTail: true,
-		},
-		{
 			name:    "checksum_of_first",
 			corrupt: func(b []byte, _ int) []byte { b[segmentHeaderBytes+80] ^= 1; return b }, synced: -1, lagging: -1,
-			unknown: -1, repairTail: true,
+			unknown: -1,
 		},
 		{
 			name:    "length_of_first_beyond_the_end",
@@ -136,8 +131,8 @@ func (tc *tailCase) run(t *testing.T, markState string, want int) {
 		loseJournal(t, disk)
 	}
 	for range 2 { // recovery must be idempotent
-		report := inspect(t, disk, InspectOptions{RepairChecksumTail: tc.repairTail})
-		e = newEnv(t, disk, withShared(func(s *Shared) { s.RepairChecksumTail = tc.repairTail }))
+		report := inspect(t, disk, InspectOptions{})
+		e = newEnv(t, disk)
 		l, err := e.tryOpen()
 		if want < 0 {
 			var d *CorruptionError

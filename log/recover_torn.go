@@ -51,7 +51,7 @@ func (r *recovery) removeSegmentsFrom(i int, reason string) {
 // repairable reports whether segment i may be truncated at the invalid batch, and why.
 //
 // Data at or after the durable mark may be truncated. A crash cannot corrupt data below the mark, so corruption there
-// is reported to the operator, unless RepairChecksumTail applies.
+// is reported to the operator.
 //
 // Without a mark, only the two patterns that a crash leaves may be truncated: an incomplete last batch, or zeros from
 // a batch or sector boundary to the end of the file. Anything else may have been acknowledged.
@@ -61,8 +61,6 @@ func (r *recovery) repairable(i int, bad *badBatch) (string, bool) {
 	switch {
 	case !r.mayBeDurable(r.order.next):
 		return "past the durable mark", true
-	case last && r.repairTail && bad.complete && bad.end == f.size:
-		return "bad checksum in the last batch, and checksum tail repair is enabled", true
 	case !last || r.entry.MarkKnown:
 		return "", false
 	}

@@ -16,7 +16,7 @@ func (l *Log) recoveryInput() recoveryInput {
 	s := l.shared
 	return recoveryInput{
 		fs: s.FS, dir: l.dir, name: l.name, entry: s.Journal.Get(l.shard), verifyAll: s.VerifyAllOnOpen,
-		repairTail: s.RepairChecksumTail, interval: int64(l.cfg.IndexIntervalBytes), producers: s.MaxProducers,
+		interval: int64(l.cfg.IndexIntervalBytes), producers: s.MaxProducers,
 		batches: s.ProducerBatches, now: s.nowMs(),
 	}
 }

@@ -39,7 +39,6 @@ type scriptRunner struct {
 	mode   SyncMode
 	config Config
 	now    time.Time
-	repair bool
 	e      *env
 	l      *Log
 	out    testutil.Step
@@ -188,7 +187,7 @@ func (s *scriptRunner) environmentStep(verb string, args map[string]string) {
 		loseJournal(s.t, s.mem)
 	case "inspect": // all
 		_, all := args["all"]
-		r := inspect(s.t, s.mem, InspectOptions{VerifyAll: all, RepairChecksumTail: s.repair}).Shards[0]
+		r := inspect(s.t, s.mem, InspectOptions{VerifyAll: all}).Shards[0]
 		s.out.Printf("%v, [%d, %d)", r.Verdict, r.Start, r.End)
 		for _, f := range r.Findings {
 			s.out.Printf("%s at byte %d, %d bytes: %s", path.Base(f.File), f.Position, f.Bytes, f.Reason)
@@ -253,17 +252,13 @@ func (s *scriptRunner) configure(args map[string]string) {
 		}
 		s.mode = m
 	}
-	if _, ok := args["repair"]; ok {
-		s.repair = true
-	}
 	if s.l != nil {
 		s.l.SetConfig(s.config)
 	}
 }
 
 func (s *scriptRunner) open() {
-	e, err := tryEnv(s.t, s.disk, withMode(s.mode), func(e *env) { e.config, e.now = s.config, s.now },
-		withShared(func(sh *Shared) { sh.RepairChecksumTail = s.repair }))
+	e, err := tryEnv(s.t, s.disk, withMode(s.mode), func(e *env) { e.config, e.now = s.config, s.now })
 	if err != nil {
 		s.printError(err)
 		return

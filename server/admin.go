@@ -13,6 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // readiness is the node state that the /ready probe reports.
@@ -33,6 +35,7 @@ func (r readiness) String() string { return [...]string{"starting", "ready", "dr
 type adminServer struct {
 	state   atomic.Int32 // readiness
 	metrics *metrics
+	faults  func() []apitypes.ShardFault // called only while serving
 	server  *http.Server
 	addr    string
 	wg      sync.WaitGroup
@@ -63,6 +66,7 @@ func newAdminServer(reg *prometheus.Registry, m *metrics, logger *zap.Logger, pr
 		}
 		writeText(w, status, state.String())
 	})
+	mux.HandleFunc("GET /health", a.serveHealth)
 	if profiles {
 		// Enabled only on loopback, because profiles expose internals and cost CPU time.
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)

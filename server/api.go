@@ -73,6 +73,7 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 			return ""
 		},
 		Ready:        func(context.Context) error { return n.controller.Ready() },
+		Faults:       n.shardFaults,
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,

@@ -57,7 +57,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 	var err error
 	n.broker, err = broker.New(broker.Options{
 		Memory:   n.memory,
-		Metadata: n.controller, Self: self, Shared: n.shared, Dir: n.path("shards"),
+		Metadata: n.catalog, Self: self, Shared: n.shared, Dir: n.path("shards"),
 		CommitOnSync:         n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:      int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:  n.config.Storage.RetentionInterval,
@@ -92,7 +92,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Reserve: n.reserve, Logger: n.rootLogger, Now: now,
-		VerifyAllOnOpen: s.VerifyAllOnOpen, RepairChecksumTail: s.RepairChecksumTail,
+		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.clean,
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaxProducers:             s.ProducersPerShard,
 		ProducerExpiry:           s.ProducerExpiry,

@@ -18,6 +18,7 @@ import (
 type Process struct {
 	Args      []string
 	Environ   []string
+	In        io.Reader
 	Out       io.Writer
 	Err       io.Writer
 	Signals   <-chan os.Signal

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/server/internal/logtool"
@@ -12,7 +13,7 @@ import (
 
 func newLogCommand(p Process) *cobra.Command {
 	group := &cobra.Command{
-		Use: "log", Short: "Check the logs of a stopped node", Args: noArgs,
+		Use: "log", Short: "Check and repair the data directory of a stopped node", Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	group.AddCommand(
@@ -20,6 +21,7 @@ func newLogCommand(p Process) *cobra.Command {
 			"Run startup recovery on each log without writing anything, and report the result."),
 		newLogCheckCommand(p, true, "verify", "Verify all checksums",
 			"Like inspect, but also read every segment and verify every checksum."),
+		newLogRepairCommand(p),
 	)
 	return group
 }
@@ -37,13 +39,11 @@ Exit status:
   0  all logs are clean
   1  the files cannot be read, or this is not a Felix data directory
   6  startup would repair a log without losing synced records (a torn tail or a missing index)
-  7  startup would reject a log, or a log opens but has damaged records (found only by verify)`,
+  7  startup would fail or reject a log, or records are damaged or missing; see felix log repair`,
 	}
 	cmd.Flags().StringVar(&check.DataDir, "data-dir", "", "data directory (default data)")
 	cmd.Flags().StringVarP(&output, "output", "o", "table", "output `format`: table or json")
 	cmd.Flags().BoolVar(&check.Segments, "segments", false, "also list segments (always included in json)")
-	cmd.Flags().BoolVar(&check.RepairChecksumTail, "repair-checksum-tail", false,
-		"assume that storage.repair_checksum_tail is enabled")
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
 		if output != "table" && output != "json" {
 			return usageError(fmt.Errorf("-o must be table or json, not %q", output))
@@ -60,6 +60,48 @@ Exit status:
 			return err
 		}
 		return verdictError(verdict)
+	}
+	return cmd
+}
+
+func newLogRepairCommand(p Process) *cobra.Command {
+	repair := logtool.Repair{In: p.In, Out: p.Out, Progress: p.Err}
+	cmd := &cobra.Command{
+		Use: "repair [DATA-DIR]", Short: "Restore service after files were damaged or lost",
+		Long: `Verify the data directory, show what a repair would lose, and apply it after confirmation. The node
+must be stopped. Intact records keep their offsets, and replaced files are kept in quarantine/.
+See docs/guides/recovery.md.
+
+Exit status:
+  0  the directory was repaired, or needs no repair
+  1  the repair failed; it is safe to run it again
+  7  a repair is needed but was not applied`,
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&repair.DataDir, "data-dir", "", "data directory (default data)")
+	flags.BoolVarP(&repair.Yes, "yes", "y", false, "apply the plan without asking")
+	dryRun := flags.Bool("dry-run", false, "print the plan and change nothing")
+	flags.StringVar(&repair.Tenant, "tenant", "recovered", "tenant for topics whose metadata is lost")
+	names := flags.StringToString("name", nil, "`TOPIC-ID=NAME` for a topic whose metadata is lost; repeatable")
+	flags.StringVar((*string)(&repair.NodeID), "node-id", "node-1", "the node's ID, if no file records it")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if repair.DataDir == "" && len(args) > 0 {
+			repair.DataDir, args = args[0], args[1:]
+		}
+		if len(args) > 0 {
+			return usageError(fmt.Errorf("unexpected argument %q: repair applies to the whole directory", args[0]))
+		}
+		if repair.Names, err = logtool.ParseNames(*names); err != nil {
+			return usageError(err)
+		}
+		if *dryRun {
+			repair.Yes, repair.In = false, nil
+		}
+		repair.DataDir, repair.Now = cmp.Or(repair.DataDir, "data"), time.Now()
+		if err = repair.Run(cmd.Context()); errors.Is(err, logtool.ErrNotConfirmed) {
+			return &statusError{status: exitCorrupt, err: err, quiet: *dryRun}
+		}
+		return err
 	}
 	return cmd
 }

@@ -16,11 +16,12 @@ var Version = "unknown"
 
 // metrics holds the node's lifecycle and certificate metrics.
 type metrics struct {
-	ready        prometheus.Gauge
-	drainMillis  prometheus.Gauge
-	drainForced  *prometheus.CounterVec
-	startSeconds prometheus.Gauge
-	certificate  *certs.Metrics
+	catalogFailures prometheus.Counter
+	ready           prometheus.Gauge
+	drainMillis     prometheus.Gauge
+	drainForced     *prometheus.CounterVec
+	startSeconds    prometheus.Gauge
+	certificate     *certs.Metrics
 }
 
 // Values of the subsystem label of felix_drain_forced_total.
@@ -34,6 +35,10 @@ const (
 func newMetrics(r prometheus.Registerer) *metrics {
 	f := promauto.With(r)
 	m := &metrics{
+		catalogFailures: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_storage_catalog_failures_total",
+			Help: "Failed attempts to save the copy of the metadata that recovery uses.",
+		}),
 		certificate: certs.NewMetrics(r),
 		ready: f.NewGauge(prometheus.GaugeOpts{
 			Name: "felix_ready_state", Help: "1 while the node is ready for clients, 0 during startup and shutdown.",

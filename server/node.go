@@ -33,6 +33,7 @@ import (
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
+	"github.com/felixlog/felix/server/internal/recovery"
 )
 
 // Node is a running Felix server. Its methods are safe for concurrent use.
@@ -47,6 +48,7 @@ type Node struct {
 	lock       *datadir.Lock
 	journal    *journal.Journal
 	controller *controller.Controller
+	catalog    *catalogWriter
 	shared     *log.Shared
 	pool       *buf.Pool
 	memory     *budget.Node
@@ -123,11 +125,14 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
 		return err
 	}
-	fresh, err := datadir.CheckOwner(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace)
-	if err != nil {
+	if err := n.openReserve(); err != nil {
 		return err
 	}
-	if err := n.openReserve(); err != nil {
+	if err := recovery.Prepare(n.config.DataDir, opts.Now(), n.logger); err != nil {
+		return err
+	}
+	fresh, err := datadir.CheckOwner(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace)
+	if err != nil {
 		return err
 	}
 	if err := n.openAdmin(ctx); err != nil {
@@ -228,6 +233,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 		return listenError("metrics", "metrics-listen", err)
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
+	n.admin.faults = n.shardFaults
 	n.admin.serve(context.WithoutCancel(ctx), netutil.LimitListener(ln, n.descriptors.httpConnections), n.logger)
 	n.addrs.Metrics = ln.Addr().String()
 	return nil
@@ -269,6 +275,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 			return err
 		}
 	}
+	n.startCatalog(ctx)
 	if n.verifiers, err = newVerifiers(n.controller.Image, opts.Now); err != nil {
 		return err
 	}
@@ -293,6 +300,10 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 	// Shards open while the listeners are already serving. A shard that a client requests is opened on demand.
 	if err := n.broker.Start(ctx); err != nil {
 		return fmt.Errorf("open shards: %w", err)
+	}
+	if faults := n.broker.Faults(); len(faults) > 0 {
+		n.logger.Error("some shards are offline or damaged: stop the node and run felix log repair",
+			zap.Int("shards", len(faults)))
 	}
 	return nil
 }

@@ -183,6 +183,9 @@ func (n *Node) closeData(ctx context.Context) error {
 		}
 		failed = errors.Join(failed, n.journal.Close())
 	}
+	if n.catalog != nil {
+		n.catalog.stop()
+	}
 	return failed
 }
 

@@ -13,8 +13,11 @@ import (
 func main() {
 	start := time.Now()
 	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	if len(os.Args) < 2 || os.Args[1] != "log" { // the log tools are safe to kill at any point
+		signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	}
 	os.Exit(server.Main(context.Background(), server.Process{
-		Args: os.Args[1:], Environ: os.Environ(), Out: os.Stdout, Err: os.Stderr, Signals: signals, StartTime: start,
+		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
+		Signals: signals, StartTime: start,
 	}))
 }

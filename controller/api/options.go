@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -40,6 +41,8 @@ type Options struct {
 	ClientAddr func(node ids.NodeID) string
 	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
 	Ready func(ctx context.Context) error
+	// Faults returns the replicas that have a storage fault. It is optional.
+	Faults func() []apitypes.ShardFault
 	// Bootstrap configures ServeBootstrap.
 	Bootstrap BootstrapOptions
 

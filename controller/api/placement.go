@@ -275,6 +275,9 @@ func getPlan(c *call) (response, error) {
 	})), nil
 }
 
+// maxListedFaults limits the faulty replicas that the replication report names.
+const maxListedFaults = 100
+
 func getReplication(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeView); err != nil {
 		return response{}, err
@@ -293,6 +296,10 @@ func getReplication(c *call) (response, error) {
 		out.Items = append(out.Items, item.(apitypes.Replication))
 	}
 	out.NextCursor = list.nextCursor
+	if faults := c.server.opts.Faults; faults != nil {
+		all := faults()
+		out.Faulty, out.Faults = len(all), all[:min(len(all), maxListedFaults)]
+	}
 	return ok(out), nil
 }
 

@@ -39,23 +39,27 @@ func writeSeal(dir string) error {
 // removes that file. It must run before the database is opened; a stale seal would make a valid database look
 // corrupt.
 func verifyAndRemoveSeal(dir string) error {
-	path := filepath.Join(dir, sealName)
-	b, err := os.ReadFile(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return fmt.Errorf("raftstore: seal: %w", err)
+	if found, err := verifySeal(dir); err != nil || !found {
+		return err
 	}
-	if isValidSeal(b) {
-		if err := checkSeal(dir, binary.BigEndian.Uint32(b[len(sealMagic):])); err != nil {
-			return err
-		}
-	}
-	if err := os.Remove(path); err != nil {
+	if err := os.Remove(filepath.Join(dir, sealName)); err != nil {
 		return fmt.Errorf("raftstore: seal: %w", err)
 	}
 	return syncFile(dir)
+}
+
+// verifySeal checks the database against the seal file, and reports whether that file exists.
+func verifySeal(dir string) (found bool, err error) {
+	b, err := os.ReadFile(filepath.Join(dir, sealName))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return false, nil
+	case err != nil:
+		return false, fmt.Errorf("raftstore: seal: %w", err)
+	case !isValidSeal(b):
+		return true, nil
+	}
+	return true, checkSeal(dir, binary.BigEndian.Uint32(b[len(sealMagic):]))
 }
 
 func isValidSeal(b []byte) bool {

@@ -19,7 +19,7 @@ var allowedImports = map[string][]string{
 	"server": {
 		"kafkaproto", "felixproto", "broker", "groups", "cache", "log", "log/recordbatch", "controller", "auth",
 		"client", // server/servertest returns a client configuration
-		"internal/cluster",
+		"controller/api/apitypes", "internal/cluster",
 	},
 	"kafkaproto": {"broker", "groups", "log/recordbatch", "auth", "internal/cluster"},
 	"felixproto": {"broker", "groups", "cache", "log/recordbatch", "auth", "felixproto/wire", "internal/cluster"},

@@ -47,15 +47,21 @@ type View struct {
 	TornBytes int64
 	// Clean reports whether the last shutdown was clean.
 	Clean bool
+	// End is the position after the last valid record.
+	End Position
 }
 
-// Load reads the journal in dir without modifying it. It reports the same corruption errors as Open.
+// Load reads the journal in dir without modifying it. It reports the same corruption errors as Open, and may
+// then also return a view of the records before the corruption.
 func Load(fsys vfs.FS, dir string) (*View, error) {
 	l, err := load(fsys, dir)
-	if err != nil {
+	if l == nil {
 		return nil, err
 	}
-	return &View{st: l.state, Found: l.found, TornBytes: l.fileBytes - l.validBytes, Clean: l.state.clean}, nil
+	return &View{
+		st: l.state, Found: l.found, TornBytes: l.fileBytes - l.validBytes, Clean: l.state.clean,
+		End: Position{File: l.seq, Bytes: l.validBytes},
+	}, err
 }
 
 // Get returns a shard's entry.

@@ -71,6 +71,15 @@ type Replication struct {
 // ReplicationPage is one page of the replication report.
 type ReplicationPage struct {
 	UnderReplicated int           `json:"under_replicated" jsonschema_description:"Number of under-replicated shards in the whole cluster."`
+	Faulty          int           `json:"faulty,omitempty" jsonschema_description:"Number of replicas with a storage fault."`
+	Faults          []ShardFault  `json:"faults,omitempty" jsonschema_description:"The first 100 of those replicas."`
 	Items           []Replication `json:"items"`
 	NextCursor      string        `json:"next_cursor,omitempty"`
+}
+
+// ShardFault is a replica with a storage problem that needs an operator.
+type ShardFault struct {
+	ShardName
+	Node  string `json:"node"`
+	Fault string `json:"fault" jsonschema:"enum=damaged,enum=read_only,enum=offline"`
 }

@@ -79,7 +79,8 @@ func (d generatedFiles) loadOrCreateCA(now time.Time) (*certAuthority, error) {
 	pair, err := tls.LoadX509KeyPair(d.ca(), d.caKey())
 	if err == nil {
 		key, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
-		if ok && pair.Leaf.IsCA && now.After(pair.Leaf.NotBefore) && now.Add(certLifetime).Before(pair.Leaf.NotAfter) {
+		if ok && pair.Leaf.CheckSignatureFrom(pair.Leaf) == nil &&
+			now.After(pair.Leaf.NotBefore) && now.Add(certLifetime).Before(pair.Leaf.NotAfter) {
 			return &certAuthority{cert: pair.Leaf, key: key}, nil
 		}
 	}

@@ -89,7 +89,6 @@ type StorageConfig struct {
 	IndexSpacingBytes         int64
 	Preallocate               bool
 	VerifyAllOnOpen           bool
-	RepairChecksumTail        bool
 	CompactionBytesPerSec     int64 // 0 unlimited
 	ProducersPerShard         int
 	ProducerExpiry            time.Duration

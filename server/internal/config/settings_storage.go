@@ -62,12 +62,6 @@ func storageSettings() []setting {
 			bind: func(c *Config) binding { return bindBool(&c.Storage.VerifyAllOnOpen) },
 		},
 		{
-			Key: "storage.repair_checksum_tail", Env: "FELIX_DURABLE_REPAIR_CHECKSUM_TAIL", Kind: "bool", Default: "false",
-			Doc: "At startup, truncate a log's last batch if it is complete but has a bad checksum. If `false`, " +
-				"such a log fails to open.",
-			bind: func(c *Config) binding { return bindBool(&c.Storage.RepairChecksumTail) },
-		},
-		{
 			Key: "storage.compaction_bytes_per_sec", Env: "FELIX_STORAGE_COMPACTION_BYTES_PER_SEC", Kind: "bytes",
 			Default: "64MiB",
 			Doc:     "I/O rate limit for compaction, counting reads and writes together. 0 means unlimited.",

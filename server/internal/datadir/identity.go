@@ -28,20 +28,9 @@ func identityPath(dataDir string) string { return filepath.Join(dataDir, "meta",
 // It also rejects a change of the default namespace, which would rename Kafka topics.
 func CheckOwner(dataDir, nodeID, defaultNamespace string) (fresh bool, err error) {
 	path := identityPath(dataDir)
-	text, err := os.ReadFile(path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return true, nil
-	case err != nil:
-		return false, fmt.Errorf("data directory: %w", err)
-	}
-	var id identity
-	if err := json.Unmarshal(text, &id); err != nil {
-		return false, fmt.Errorf("%s: %w", path, err)
-	}
-	if id.Version != identityVersion {
-		return false, fmt.Errorf("%s has format version %d, but this release supports only version %d", path,
-			id.Version, identityVersion)
+	id, err := readIdentity(path)
+	if err != nil || id.NodeID == "" {
+		return err == nil, err
 	}
 	if id.NodeID != nodeID {
 		return false, fmt.Errorf("data directory %s belongs to node %q, not %q: set --node-id or --data-dir", dataDir,
@@ -54,6 +43,33 @@ func CheckOwner(dataDir, nodeID, defaultNamespace string) (fresh bool, err error
 			"restore the setting, or edit %s to accept the new names", id.DefaultNamespace, defaultNamespace, path)
 	}
 	return false, nil
+}
+
+// Owner returns the ID of the node that owns the data directory, or "" if none is recorded.
+func Owner(dataDir string) (string, error) {
+	id, err := readIdentity(identityPath(dataDir))
+	return id.NodeID, err
+}
+
+// readIdentity returns the zero identity if the file does not exist.
+func readIdentity(path string) (id identity, err error) {
+	text, err := os.ReadFile(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return id, nil
+	case err != nil:
+		return id, fmt.Errorf("data directory: %w", err)
+	}
+	switch err := json.Unmarshal(text, &id); {
+	case err != nil:
+		return identity{}, fmt.Errorf("%s: %w", path, err)
+	case id.Version != identityVersion:
+		return identity{}, fmt.Errorf("%s has format version %d, but this release supports only version %d", path,
+			id.Version, identityVersion)
+	case id.NodeID == "":
+		return identity{}, fmt.Errorf("%s has no node ID", path)
+	}
+	return id, nil
 }
 
 // Claim durably records nodeID as the owner of the data directory.

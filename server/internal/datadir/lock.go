@@ -96,6 +96,21 @@ func AcquireShared(dir string) (release func(), err error) {
 	return func() { _ = f.Close() }, nil
 }
 
+// AcquireExisting is like Acquire, for tools that modify a stopped node's files. dir must be a data directory that
+// belongs to the current user, or the node could not read the files that the tool creates.
+func AcquireExisting(dir string) (*Lock, error) {
+	release, err := AcquireShared(dir)
+	if err != nil {
+		return nil, err
+	}
+	release()
+	var st unix.Stat_t
+	if unix.Stat(filepath.Join(dir, lockName), &st) == nil && int(st.Uid) != os.Geteuid() {
+		return nil, fmt.Errorf("data directory %s belongs to user %d: run this command as that user", dir, st.Uid)
+	}
+	return Acquire(dir)
+}
+
 // isDataDir reports whether dir contains Felix data, so that a wrong path is not reported as clean. The lock file
 // alone counts, because a node killed during its first startup may leave nothing else.
 func isDataDir(dir string) bool {

@@ -11,17 +11,19 @@ import (
 // format.
 type (
 	Report struct {
-		Verdict string        `json:"verdict"` // clean, would_repair, damaged, would_refuse
-		Seconds float64       `json:"seconds"`
-		Journal jsonJournal   `json:"journal"`
-		Logs    []jsonLog     `json:"logs"`
-		Totals  jsonLogTotals `json:"totals"`
+		Verdict  string        `json:"verdict"` // clean, would_repair, damaged, would_refuse
+		Seconds  float64       `json:"seconds"`
+		Findings []jsonFinding `json:"findings"` // problems that are not confined to one log
+		Journal  jsonJournal   `json:"journal"`
+		Logs     []jsonLog     `json:"logs"`
+		Totals   jsonLogTotals `json:"totals"`
 	}
 	jsonJournal struct {
 		Verdict  string        `json:"verdict"`
 		Findings []jsonFinding `json:"findings"`
 	}
 	jsonLog struct {
+		Name          string        `json:"name"`
 		TopicID       string        `json:"topic_id"`
 		TopicIDBase64 string        `json:"topic_id_base64"` // as Kafka's tools print it
 		Partition     int32         `json:"partition"`
@@ -60,9 +62,9 @@ type (
 	}
 )
 
-func reportJSON(r *log.Report, elapsed time.Duration) Report {
+func reportJSON(r result, elapsed time.Duration) Report {
 	out := Report{
-		Verdict: verdictName(r.Verdict()), Seconds: elapsed.Seconds(),
+		Verdict: verdictName(r.verdict()), Seconds: elapsed.Seconds(), Findings: findingsJSON(r.state.Findings),
 		Journal: jsonJournal{Verdict: verdictName(r.JournalVerdict), Findings: findingsJSON(r.Journal)},
 		Logs:    make([]jsonLog, len(r.Shards)), Totals: jsonLogTotals{Logs: len(r.Shards)},
 	}
@@ -72,7 +74,7 @@ func reportJSON(r *log.Report, elapsed time.Duration) Report {
 		out.Totals.Checked += s.Scanned
 		out.Logs[i] = jsonLog{
 			TopicID: s.Shard.Topic.String(), TopicIDBase64: s.Shard.Topic.Base64(), Partition: s.Shard.Partition,
-			Dir:     s.Dir,
+			Dir: s.Dir, Name: r.state.Name(s.Shard),
 			Verdict: verdictName(s.Verdict), Start: int64(s.Start), End: int64(s.End), Mark: int64(s.Mark),
 			Epoch:     int32(s.Epoch),
 			Producers: s.Producers, Bytes: s.Bytes, Checked: s.Scanned,

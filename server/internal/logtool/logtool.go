@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/server/internal/datadir"
+	"github.com/felixlog/felix/server/internal/recovery"
 )
 
 // progressInterval is the time between progress messages.
@@ -38,17 +38,36 @@ func (c *Check) Run() (log.Verdict, error) {
 	defer release()
 
 	start := time.Now()
+	found, err := c.inspect()
+	if err != nil {
+		return 0, err
+	}
+	return found.verdict(), c.print(found, time.Since(start))
+}
+
+// result holds the findings about the logs and about the rest of the data directory.
+type result struct {
+	*log.Report
+	state *recovery.State
+}
+
+func (r result) verdict() log.Verdict { return max(r.Verdict(), r.state.Verdict()) }
+
+func (c *Check) inspect() (result, error) {
+	state, err := recovery.Check(c.DataDir)
+	if err != nil {
+		return result{}, err
+	}
+	state.CheckDevKey()
+	start := time.Now()
 	lastProgress := start
-	report, err := log.Inspect(vfs.OS{}, c.DataDir, c.InspectOptions, func(done, total int, _ *log.ShardReport) {
+	report, err := state.InspectLogs(c.InspectOptions, func(done, total int, _ *log.ShardReport) {
 		if now := time.Now(); now.Sub(lastProgress) >= progressInterval && done < total {
 			lastProgress = now
 			_, _ = fmt.Fprintf(c.Progress, "checked %d of %d logs in %s\n", done, total, now.Sub(start).Round(time.Second))
 		}
 	})
-	if err != nil {
-		return 0, err
-	}
-	return report.Verdict(), c.print(report, time.Since(start))
+	return result{report, state}, err
 }
 
 // parseTopicID parses a topic ID given as a directory name or, like Kafka's tools print it, as URL-safe base64.
@@ -92,7 +111,7 @@ func ParseShards(args []string) (func(ids.ShardID) bool, error) {
 	return func(s ids.ShardID) bool { return topics[s.Topic] || shards[s] }, nil
 }
 
-func (c *Check) print(r *log.Report, elapsed time.Duration) error {
+func (c *Check) print(r result, elapsed time.Duration) error {
 	if c.JSON {
 		enc := json.NewEncoder(c.Out)
 		enc.SetIndent("", "  ")
@@ -103,14 +122,14 @@ func (c *Check) print(r *log.Report, elapsed time.Duration) error {
 	counts := map[log.Verdict]int{}
 	// Flush reports write errors.
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(w, format+"\n", args...) }
-	line("LOG\tVERDICT\tSTART\tEND\tDURABLE\tEPOCH\tSEGMENTS\tBYTES\tCHECKED")
-	line("journal\t%s\t\t\t\t\t\t\t", r.JournalVerdict)
+	line("LOG\tVERDICT\tSTART\tEND\tDURABLE\tEPOCH\tSEGMENTS\tBYTES\tCHECKED\tNAME")
+	line("journal\t%s\t\t\t\t\t\t\t\t", r.JournalVerdict)
 	for i := range r.Shards {
 		s := &r.Shards[i]
 		counts[s.Verdict]++
 		total, read = total+s.Bytes, read+s.Scanned
-		line("%s\t%s\t%d\t%d\t%s\t%s\t%d\t%d\t%d", s.Shard, s.Verdict, s.Start, s.End,
-			orDash(int64(s.Mark)), orDash(int64(s.Epoch)), len(s.Segments), s.Bytes, s.Scanned)
+		line("%s\t%s\t%d\t%d\t%s\t%s\t%d\t%d\t%d\t%s", s.Shard, s.Verdict, s.Start, s.End,
+			orDash(int64(s.Mark)), orDash(int64(s.Epoch)), len(s.Segments), s.Bytes, s.Scanned, r.state.Name(s.Shard))
 	}
 	if err := w.Flush(); err != nil {
 		return err
@@ -122,7 +141,7 @@ func (c *Check) print(r *log.Report, elapsed time.Duration) error {
 }
 
 // printDetails prints segments, findings and the summary below the table.
-func (c *Check) printDetails(r *log.Report, summary string) error {
+func (c *Check) printDetails(r result, summary string) error {
 	var b strings.Builder
 	if c.Segments {
 		for i := range r.Shards {
@@ -135,6 +154,20 @@ func (c *Check) printDetails(r *log.Report, summary string) error {
 					r.Shards[i].Shard, s.Base, s.End, s.Bytes, state)
 			}
 		}
+	}
+	b.WriteString(r.findings() + summary)
+	if r.verdict() >= log.Damaged {
+		fmt.Fprintf(&b, "To see what can be recovered, run: felix log repair %s\n", c.DataDir)
+	}
+	_, err := io.WriteString(c.Out, b.String())
+	return err
+}
+
+// findings formats all findings, one per line.
+func (r result) findings() string {
+	var b strings.Builder
+	for _, f := range r.state.Findings {
+		fmt.Fprintf(&b, "%s: %s: %s\n", f.Verdict, f.File, f.Reason)
 	}
 	finding := func(f *log.Finding) {
 		fmt.Fprintf(&b, "%s: %s at %d: %s", f.Verdict, f.File, f.Position, f.Reason)
@@ -156,9 +189,7 @@ func (c *Check) printDetails(r *log.Report, summary string) error {
 			finding(&r.Shards[i].Findings[j])
 		}
 	}
-	b.WriteString(summary)
-	_, err := io.WriteString(c.Out, b.String())
-	return err
+	return b.String()
 }
 
 // orDash formats n, or returns "-" if n is negative, meaning unknown.

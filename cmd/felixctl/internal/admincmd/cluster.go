@@ -28,6 +28,8 @@ type ClusterStatus struct {
 		Leaderless      int                    `json:"leaderless"` // no leader, or the leader is down
 		UnderReplicated int                    `json:"under_replicated"`
 		Unplaceable     int                    `json:"unplaceable"`
+		Faulty          int                    `json:"faulty"` // offline, read-only or damaged
+		Faults          []apitypes.ShardFault  `json:"faults,omitempty"`
 		Examples        []apitypes.Replication `json:"examples"` // first few under-replicated shards
 	} `json:"shards"`
 	Moves  int  `json:"moves"`
@@ -42,7 +44,7 @@ func (a *app) clusterCommand() *cobra.Command {
 		Use: "status", Short: "Show a summary of cluster health", Args: cli.NoArgs,
 		Example: "  felixctl cluster status -o json",
 		Long: `Show control plane readiness, node liveness, shard moves in progress, and the number of leaderless,
-under-replicated and unplaceable shards.
+under-replicated and unplaceable shards. Shards with a storage fault are listed by name.
 
 The exit status is 0 even if the cluster is unhealthy. Check the first line of the output, or the
 "healthy" field in JSON.`,
@@ -94,6 +96,11 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 			s.Shards.Unplaceable++
 		}
 	}
+	var report apitypes.ReplicationPage
+	if err := c.Do(ctx, http.MethodGet, "/v1/placement/replication?under_replicated=true", nil, &report); err != nil {
+		return nil, cli.WithOp("shards", err)
+	}
+	s.Shards.Faulty, s.Shards.Faults = report.Faulty, report.Faults
 	moves, err := listMoves(ctx, c)
 	if err != nil {
 		return nil, cli.WithOp("moves", err)
@@ -101,7 +108,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	s.Moves, s.Paused = len(moves.Items), moves.Paused
 	sh := &s.Shards
 	s.Healthy = s.ControlPlane == "ready" && len(s.Nodes.Down) == 0 &&
-		sh.Leaderless+sh.UnderReplicated+sh.Unplaceable == 0
+		sh.Leaderless+sh.UnderReplicated+sh.Unplaceable+sh.Faulty == 0
 	return s, nil
 }
 
@@ -154,8 +161,12 @@ func (a *app) printStatus(s *ClusterStatus) error {
 		{"without leader", strconv.Itoa(s.Shards.Leaderless)},
 		{"under-replicated", strconv.Itoa(s.Shards.UnderReplicated)},
 		{"unplaceable", strconv.Itoa(s.Shards.Unplaceable)},
+		{"storage faults", strconv.Itoa(s.Shards.Faulty)},
 		{"moves", moves},
 	})
+	if err == nil && len(s.Shards.Faults) > 0 {
+		err = a.printFaults(s.Shards.Faults)
+	}
 	if err != nil || len(s.Shards.Examples) == 0 {
 		return err
 	}
@@ -168,4 +179,19 @@ func (a *app) printStatus(s *ClusterStatus) error {
 			cli.OrDash(cli.JoinCommas(r.Unavailable)))
 	}
 	return a.PrintTable(shardHeader("LEADER", "COPIES", "UNAVAILABLE"), rows)
+}
+
+func (a *app) printFaults(faults []apitypes.ShardFault) error {
+	if err := a.PrintSeparator(true); err != nil {
+		return err
+	}
+	rows := make([][]string, len(faults))
+	for i, f := range faults {
+		remedy := "stop the node and run felix log repair"
+		if f.Fault == "read_only" {
+			remedy = "check the disk and restart the node"
+		}
+		rows[i] = shardCells(f.ShardName, f.Node, f.Fault, remedy)
+	}
+	return a.PrintTable(shardHeader("NODE", "FAULT", "REMEDY"), rows)
 }

@@ -91,6 +91,8 @@ func TestConsumeReportsCorruption(t *testing.T) {
 	}
 	expectRun(t, cli.ExitRejected, "", []string{"consume", "orders", "--format", `%o\n`, s.brokersFlag()},
 		"at offset 1", "CORRUPT_MESSAGE")
+	expectRun(t, cli.ExitOK, "", []string{"cluster", "status", "--config", s.FelixctlConfig()},
+		"NOT healthy", "orders", "damaged", "felix log repair")
 }
 
 // corruptSegment flips one bit in the second segment of the only shard under dir.

@@ -109,10 +109,10 @@ func TestFailedPartitionIsShown(t *testing.T) {
 	removeSegment(t, s.DataDir())
 	s.Restart()
 	expectRun(t, cli.ExitRejected, "", []string{"produce", "orders", "x", "--timeout", "2s", s.brokersFlag()},
-		"1 record to orders not acknowledged", "partition 0", "KAFKA_STORAGE_ERROR")
-	expectRun(t, cli.ExitRejected, "", []string{"consume", "orders", "--exit", s.brokersFlag()}, "KAFKA_STORAGE_ERROR")
+		"1 record to orders not acknowledged", "partition 0", "LEADER_NOT_AVAILABLE")
+	expectRun(t, cli.ExitRejected, "", []string{"consume", "orders", "--exit", s.brokersFlag()}, "LEADER_NOT_AVAILABLE")
 	got := expectRun(t, cli.ExitOK, "", []string{"topic", "list", s.brokersFlag()}, "orders partition 0",
-		"KAFKA_STORAGE_ERROR")
+		"LEADER_NOT_AVAILABLE")
 	if !strings.Contains(got.out, "1 of 1 failed") || strings.Contains(got.out, "0 B") {
 		t.Errorf("got a listing that hides the failure: %s", got.out)
 	}

@@ -42,6 +42,8 @@ func kafkaHint(err error) string {
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		return "see felixctl topic list, or create it with felixctl topic create; " +
 			"in-memory streams (--durable=false) are not visible to Kafka clients: use felixctl pub and sub"
+	case errors.Is(err, kerr.LeaderNotAvailable):
+		return "see felixctl cluster status"
 	case errors.Is(err, kerr.TopicAlreadyExists):
 		return "pass --if-not-exists to ignore this error"
 	case errors.Is(err, kerr.InvalidReplicationFactor):

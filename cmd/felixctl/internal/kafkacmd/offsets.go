@@ -1,6 +1,7 @@
 package kafkacmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -24,15 +25,21 @@ type logRange struct {
 
 // logRanges fetches the log start offset and high watermark of every partition of the topics.
 func (c *kafkaClient) logRanges(ctx context.Context, topics []string) (map[partitionKey]logRange, error) {
-	starts, err := c.admin.ListStartOffsets(ctx, topics...)
-	if err != nil && len(starts) == 0 {
-		return nil, kafkaError("list offsets", err, "")
-	}
-	ends, err := c.admin.ListEndOffsets(ctx, topics...)
-	if err != nil && len(ends) == 0 {
-		return nil, kafkaError("list offsets", err, "")
-	}
+	starts, startErr := c.admin.ListStartOffsets(ctx, topics...)
+	ends, endErr := c.admin.ListEndOffsets(ctx, topics...)
 	out := map[partitionKey]logRange{}
+	if err := cmp.Or(startErr, endErr); err != nil {
+		// kadm omits partitions that have no leader. If this lookup fails too, the first error is reported.
+		details, _ := c.admin.ListTopicsWithInternal(ctx, topics...)
+		details.EachPartition(func(p kadm.PartitionDetail) {
+			if p.Err != nil {
+				out[partitionKey{p.Topic, p.Partition}] = logRange{err: p.Err}
+			}
+		})
+		if len(out) == 0 && (len(starts) == 0 || len(ends) == 0) {
+			return nil, kafkaError("list offsets", err, "")
+		}
+	}
 	starts.Each(func(o kadm.ListedOffset) {
 		out[partitionKey{o.Topic, o.Partition}] = logRange{start: o.Offset, err: o.Err}
 	})

@@ -1,0 +1,135 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+)
+
+// Fault is a storage problem of one shard that needs an operator. Transient errors, such as a full disk, are not
+// faults.
+type Fault uint8
+
+// Faults in order of increasing severity.
+const (
+	NoFault       Fault = iota
+	FaultDamaged        // the shard serves, but some of its records are corrupt or missing
+	FaultReadOnly       // a sync failed, so the shard rejects writes
+	FaultOffline        // the log is too damaged to open
+)
+
+// String returns the name used in metrics and in the control API.
+func (f Fault) String() string { return [...]string{"none", "damaged", "read_only", "offline"}[f] }
+
+// ShardFault pairs a shard with its fault.
+type ShardFault struct {
+	Shard ids.ShardID
+	Fault Fault
+}
+
+// faultTable holds the most severe fault of each shard. The zero value is empty.
+type faultTable struct {
+	mu     sync.RWMutex
+	shards map[ids.ShardID]Fault
+}
+
+func (t *faultTable) raise(id ids.ShardID, f Fault) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.shards == nil {
+		t.shards = map[ids.ShardID]Fault{}
+	}
+	t.shards[id] = max(t.shards[id], f)
+}
+
+var errMetadataOutdated = errors.New("the metadata is older than the log")
+
+// checkLogEpoch closes l and returns an error if it has records from a later epoch than this node is to lead in.
+func checkLogEpoch(l *log.Log, epoch ids.LeaderEpoch) error {
+	if found := l.Bounds().Epoch; found > epoch {
+		return errors.Join(fmt.Errorf("%w: leader epoch %d, but the log has %d", errMetadataOutdated, epoch, found),
+			l.Close(false))
+	}
+	return nil
+}
+
+// observeOpen records the result of an attempt to open a shard's log.
+func (t *faultTable) observeOpen(id ids.ShardID, err error) {
+	if corrupt := (*log.CorruptionError)(nil); errors.As(err, &corrupt) || errors.Is(err, errMetadataOutdated) {
+		t.raise(id, FaultOffline)
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err == nil && t.shards[id] == FaultOffline {
+		delete(t.shards, id)
+	}
+}
+
+func (t *faultTable) removeTopic(topic ids.TopicID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.shards, func(id ids.ShardID, _ Fault) bool { return id.Topic == topic })
+}
+
+func newFaultTable(reg prometheus.Registerer) *faultTable {
+	t := &faultTable{}
+	for fault := FaultDamaged; fault <= FaultOffline; fault++ {
+		promauto.With(reg).NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "felix_broker_shard_faults", ConstLabels: prometheus.Labels{"fault": fault.String()},
+			Help: "Shards that need an operator, by fault: damaged, read_only or offline.",
+		}, func() (n float64) {
+			t.mu.RLock()
+			defer t.mu.RUnlock()
+			for _, f := range t.shards {
+				if f == fault {
+					n++
+				}
+			}
+			return n
+		})
+	}
+	return t
+}
+
+// Offline reports whether this node's replica of a shard is too damaged to open.
+func (b *Broker) Offline(id ids.ShardID) bool {
+	b.faults.mu.RLock()
+	defer b.faults.mu.RUnlock()
+	return b.faults.shards[id] == FaultOffline
+}
+
+// Faults returns the faults of this node's shards, sorted by shard.
+func (b *Broker) Faults() []ShardFault {
+	b.faults.mu.RLock()
+	defer b.faults.mu.RUnlock()
+	out := make([]ShardFault, 0, len(b.faults.shards))
+	for id, f := range b.faults.shards {
+		out = append(out, ShardFault{id, f})
+	}
+	slices.SortFunc(out, func(a, b ShardFault) int {
+		return cmp.Or(a.Shard.Topic.Compare(b.Shard.Topic), cmp.Compare(a.Shard.Partition, b.Shard.Partition))
+	})
+	return out
+}
+
+// openMissing tries to open the shards that have synced records but were not found on disk, so that their loss is
+// reported at startup instead of at the first request.
+func (b *Broker) openMissing() {
+	for t := range b.Image().EachTopic {
+		for p := range int32(len(t.Partitions)) {
+			if b.opts.Shared.Journal.Get(t.Shard(p)).Mark > 0 {
+				_, _ = b.Shard(t, p) // open logs and records the failure
+			}
+		}
+	}
+}

@@ -1,0 +1,173 @@
+package raftstore
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Load verifies the closed store in dir and replays it into m without modifying any file. It returns the voting
+// members. The error matches fs.ErrNotExist if there is no database.
+func Load(dir string, m controller.Machine) (members []ids.NodeID, err error) {
+	path := filepath.Join(dir, dbName)
+	if info, err := os.Stat(path); err != nil {
+		return nil, err
+	} else if info.Size() == 0 {
+		return nil, fmt.Errorf("%w: %s is empty", errCorrupt, dbName)
+	}
+	if _, err := verifySeal(dir); err != nil {
+		return nil, err
+	}
+	snapshot, err := loadSnapshot(filepath.Join(dir, snapshotsName), m)
+	if err != nil {
+		return nil, err
+	}
+	err = catchCorruption(func() error {
+		db, err := raftboltdb.New(raftboltdb.Options{
+			Path: path, BoltOptions: &bbolt.Options{Timeout: lockTimeout, ReadOnly: true, PreLoadFreelist: true},
+		})
+		if err != nil {
+			return err
+		}
+		defer func() { _ = db.Close() }() // read-only
+		return replayLog(db, snapshot.Index, &snapshot.Configuration, m)
+	})
+	for _, s := range snapshot.Configuration.Servers {
+		if s.Suffrage == raft.Voter {
+			members = append(members, ids.NodeID(s.ID))
+		}
+	}
+	if err == nil && len(members) == 0 {
+		err = fmt.Errorf("%w: it names no members", errCorrupt)
+	}
+	return members, err
+}
+
+// replayLog verifies all entries, and applies those after index covered to m and conf.
+func replayLog(db *raftboltdb.BoltStore, covered uint64, conf *raft.Configuration, m controller.Machine) error {
+	last, _, err := verify(db)
+	if err != nil {
+		return err
+	}
+	if last.Index > 0 && last.Index < covered {
+		return fmt.Errorf("%w: it ends at entry %d, before the snapshot at %d", errCorrupt, last.Index, covered)
+	}
+	var e raft.Log
+	for i := covered + 1; i <= last.Index; i++ {
+		if err := readEntry(db, i, &e); errors.Is(err, raft.ErrLogNotFound) {
+			return fmt.Errorf("%w: no intact snapshot covers entry %d", errCorrupt, i)
+		} else if err != nil {
+			return err
+		}
+		if e.Type == raft.LogConfiguration {
+			*conf = raft.DecodeConfiguration(e.Data)
+		}
+		if e.Type == raft.LogCommand {
+			if _, err := m.Apply(i, e.Data); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// snapshotMeta is the content of a snapshot's meta.json.
+type snapshotMeta struct {
+	raft.SnapshotMeta
+	CRC []byte
+}
+
+// loadSnapshot restores m from the snapshot that raft would choose, if there is any. It reads the files directly,
+// because opening a raft.FileSnapshotStore writes to its directory.
+func loadSnapshot(dir string, m controller.Machine) (raft.SnapshotMeta, error) {
+	list, err := listSnapshots(dir)
+	if len(list) == 0 {
+		return raft.SnapshotMeta{}, err
+	}
+	for _, meta := range list[:min(len(list), keptSnapshots)] {
+		state, err := os.ReadFile(filepath.Join(dir, meta.ID, "state.bin"))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return raft.SnapshotMeta{}, err
+		}
+		if bytes.Equal(putUint64(crc64.Checksum(state, crc64.MakeTable(crc64.ECMA))), meta.CRC) {
+			return meta.SnapshotMeta, m.Restore(bytes.NewReader(state))
+		}
+	}
+	return raft.SnapshotMeta{}, fmt.Errorf("%w: no snapshot matches its checksum", errCorrupt)
+}
+
+// listSnapshots returns the complete snapshots in dir, newest first.
+func listSnapshots(dir string) ([]snapshotMeta, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	var list []snapshotMeta
+	for _, e := range entries {
+		if !e.IsDir() || strings.HasSuffix(e.Name(), ".tmp") {
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(dir, e.Name(), "meta.json"))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		var meta snapshotMeta
+		if json.Unmarshal(text, &meta) != nil {
+			continue // raft skips it too
+		}
+		// The file has no checksum, but the directory name repeats its term and index.
+		if meta.ID != e.Name() || !strings.HasPrefix(meta.ID, fmt.Sprintf("%d-%d-", meta.Term, meta.Index)) ||
+			meta.Version != raft.SnapshotVersionMax {
+			return nil, fmt.Errorf("%w: snapshot %s has an invalid meta.json", errCorrupt, e.Name())
+		}
+		list = append(list, meta)
+	}
+	slices.SortFunc(list, func(a, b snapshotMeta) int {
+		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), cmp.Compare(b.ID, a.ID))
+	})
+	return list, nil
+}
+
+// Create durably writes a single-member store whose state is snapshot as of log position index. dir must not exist.
+func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
+	if err := os.Mkdir(dir, dirMode); err != nil {
+		return err
+	}
+	files, err := raft.NewFileSnapshotStore(dir, keptSnapshots, io.Discard)
+	if err != nil {
+		return err
+	}
+	self := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(node), Address: raft.ServerAddress(node)}
+	_, network := raft.NewInmemTransport(self.Address)
+	sink, err := files.Create(raft.SnapshotVersionMax, index, 1, raft.Configuration{Servers: []raft.Server{self}}, 1,
+		network)
+	if err != nil {
+		return err
+	}
+	write := snapshotFunc(func(w io.Writer) error { _, err := w.Write(snapshot); return err })
+	if err := write.Persist(sink); err != nil {
+		return err
+	}
+	db, err := openDB(filepath.Join(dir, dbName), false)
+	if err != nil {
+		return err
+	}
+	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), 1), db.Close(), restrictPermissions(dir),
+		syncFile(filepath.Join(dir, snapshotsName, sink.ID())), syncFile(dir))
+}

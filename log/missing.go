@@ -1,0 +1,49 @@
+package log
+
+import (
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// compactedTailMissing reports whether f is a compacted segment that is shorter than its index records. Offset gaps
+// are legal in such a segment, so a scan cannot notice that it was cut at a batch boundary.
+func (r *recovery) compactedTailMissing(f *segmentFile) bool {
+	if !f.header.compacted {
+		return false
+	}
+	head, err := readIndexHeader(r.fs, r.path(f.base, indexSuffix))
+	return err == nil && head.identity == f.identity && head.fileBytes > f.size
+}
+
+func missingHeadReason(recorded, found ids.Offset) string {
+	return fmt.Sprintf("the segments for offsets %d to %d are missing", recorded, found-1)
+}
+
+// checkStart handles a first segment that begins after the log start offset in the journal. Retention deletes
+// segments before the journal is synced, so this is normal after a crash. After a clean shutdown it means that files
+// were lost. The remaining records are served in both cases.
+func (l *Log) checkStart(found ids.Offset) {
+	e := l.shared.Journal.Get(l.shard)
+	switch {
+	case found <= e.Start:
+	case l.shared.AfterCleanShutdown && e.MarkKnown:
+		l.reportCorruption(&CorruptionError{Log: l.name, File: l.dir, Reason: missingHeadReason(e.Start, found)})
+	default:
+		if err := l.shared.Journal.SetStart(l.shard, found); err != nil {
+			l.logger().Warn("failed to record the log start offset", zap.Error(err))
+		}
+	}
+}
+
+// reportCorruption counts and logs damage in an open log, and notifies its owner.
+func (l *Log) reportCorruption(d *CorruptionError) {
+	l.shared.Metrics.DamageFound.Inc()
+	l.logger().Error("found corrupt data in segment",
+		zap.String("file", d.File), zap.Int64("position", d.Position), zap.String("reason", d.Reason))
+	if l.onCorruption != nil {
+		l.onCorruption()
+	}
+}

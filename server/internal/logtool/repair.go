@@ -1,0 +1,88 @@
+package logtool
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/server/internal/datadir"
+	"github.com/felixlog/felix/server/internal/recovery"
+)
+
+// ErrNotConfirmed means that a repair is needed but was not applied.
+var ErrNotConfirmed = errors.New("nothing was changed; answer yes or pass --yes to apply the repair")
+
+// Repair describes one run of "felix log repair".
+type Repair struct {
+	recovery.Options
+	DataDir       string
+	Yes           bool      // do not ask for confirmation
+	In            io.Reader // supplies the confirmation; if nil, the plan is only printed
+	Out, Progress io.Writer
+}
+
+// ParseNames converts the keys of a map from topic ID to name.
+func ParseNames(names map[string]string) (map[ids.TopicID]string, error) {
+	out := make(map[ids.TopicID]string, len(names))
+	for text, name := range names {
+		id, err := parseTopicID(text)
+		if err != nil {
+			return nil, fmt.Errorf("%q is not a topic ID: %w", text, err)
+		}
+		out[id] = name
+	}
+	return out, nil
+}
+
+// Run verifies the data directory, prints a repair plan, and applies it once it is confirmed.
+func (r *Repair) Run(ctx context.Context) (err error) {
+	lock, err := datadir.AcquireExisting(r.DataDir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Release()) }()
+	check := Check{InspectOptions: log.InspectOptions{VerifyAll: true}, DataDir: r.DataDir, Progress: r.Progress}
+	found, err := check.inspect()
+	if err != nil {
+		return err
+	}
+	plan, err := found.state.Plan(ctx, found.Report, r.Options)
+	if err != nil {
+		return err
+	}
+	if len(plan.Steps) == 0 {
+		_, err := fmt.Fprintln(r.Out, "No repair is needed.")
+		return err
+	}
+	if _, err := fmt.Fprintf(r.Out, "%s\nPlan:\n- %s\n\n", found.findings(), strings.Join(plan.Steps, "\n- ")); err != nil {
+		return err
+	}
+	if !r.Yes && !r.confirm() {
+		return ErrNotConfirmed
+	}
+	if err := plan.Apply(); err != nil {
+		return fmt.Errorf("the repair is incomplete; remove the cause and run it again: %w", err)
+	}
+	done := "Repair complete."
+	if _, err := os.Stat(plan.Quarantine()); err == nil {
+		done += " The replaced files are in " + plan.Quarantine()
+	}
+	_, err = fmt.Fprintln(r.Out, done)
+	return err
+}
+
+func (r *Repair) confirm() bool {
+	if r.In == nil {
+		return false
+	}
+	_, _ = fmt.Fprint(r.Progress, "Apply this plan? [y/N] ")
+	line, _ := bufio.NewReader(r.In).ReadString('\n') // no input means no
+	answer := strings.ToLower(strings.TrimSpace(line))
+	return answer == "y" || answer == "yes"
+}

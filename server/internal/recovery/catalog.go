@@ -1,0 +1,103 @@
+package recovery
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/journal"
+)
+
+const (
+	catalogName        = "shards/catalog"
+	catalogMagic       = "FELIXCAT"
+	catalogVersion     = 1
+	catalogHeaderBytes = 26
+)
+
+var (
+	errCatalogCorrupt = errors.New("checksum does not match")
+	castagnoli        = crc32.MakeTable(crc32.Castagnoli)
+)
+
+// Catalog is the state of raft/ and journal/ at one moment. Both must already be durable.
+type Catalog struct {
+	Image   *cluster.Image
+	Journal journal.Position
+}
+
+func (c Catalog) encode() []byte {
+	b := binary.BigEndian.AppendUint16([]byte(catalogMagic), catalogVersion)
+	b = binary.BigEndian.AppendUint64(b, c.Journal.File)
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Journal.Bytes))
+	b = append(b, controller.EncodeSnapshot(c.Image)...)
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+}
+
+// decodeCatalog returns errCatalogCorrupt for a damaged file. Any other error means that a newer release wrote it.
+func decodeCatalog(b []byte) (Catalog, error) {
+	end := len(b) - crc32.Size
+	if end < catalogHeaderBytes || !bytes.HasPrefix(b, []byte(catalogMagic)) ||
+		crc32.Checksum(b[:end], castagnoli) != binary.BigEndian.Uint32(b[end:]) {
+		return Catalog{}, errCatalogCorrupt
+	}
+	if v := binary.BigEndian.Uint16(b[8:]); v != catalogVersion {
+		return Catalog{}, fmt.Errorf("format version %d needs a newer release", v)
+	}
+	img, err := controller.DecodeSnapshot(b[catalogHeaderBytes:end], nil)
+	if err != nil {
+		return Catalog{}, err
+	}
+	at := journal.Position{File: binary.BigEndian.Uint64(b[10:]), Bytes: int64(binary.BigEndian.Uint64(b[18:]))}
+	return Catalog{Image: img, Journal: at}, nil
+}
+
+// Save durably replaces the catalog in dataDir and returns its size. Calls must not overlap.
+func (c Catalog) Save(dataDir string) (size int, err error) {
+	b := c.encode()
+	return len(b), writeFile(filepath.Join(dataDir, catalogName), bytes.NewReader(b))
+}
+
+// writeFile atomically and durably replaces a file. The temporary name is fixed, so crashes leave at most one.
+func writeFile(name string, content io.Reader) error {
+	if err := makeDirs(filepath.Dir(name)); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(name+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, content)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return rename(f.Name(), name)
+}
+
+// rename renames a file or directory and makes its new name durable.
+func rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return vfs.OS{}.SyncDir(filepath.Dir(to))
+}
+
+// makeDirs is like os.MkdirAll, but makes the new directories durable.
+func makeDirs(dir string) error {
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	parent := filepath.Dir(dir)
+	if err := makeDirs(parent); err != nil {
+		return err
+	}
+	return errors.Join(os.MkdirAll(dir, 0o700), vfs.OS{}.SyncDir(parent))
+}

@@ -1,0 +1,233 @@
+package recovery
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/server/internal/datadir"
+	"github.com/felixlog/felix/server/internal/devmode"
+)
+
+// Paths relative to the data directory.
+const (
+	raftName     = "raft"
+	journalName  = "journal"
+	shardsName   = "shards"
+	identityName = "meta/node.json"
+	devKeyName   = "dev/signing-key.pem"
+)
+
+// State is the result of checking a data directory.
+type State struct {
+	// Findings lists the problems that are not confined to one log.
+	Findings []log.Finding
+	// Image is the newest intact metadata, from raft/ or the catalog. It is nil if there is none.
+	Image *cluster.Image
+
+	dir     string
+	used    bool          // a node has served from the directory, so missing state has been lost
+	owner   ids.NodeID    // empty if unknown
+	catalog Catalog       // zero if missing or corrupt
+	journal *journal.View // the readable part, or nil
+}
+
+// Check examines everything in dir except the logs. It modifies nothing. Damage is described in the result; an error
+// means that the check itself failed.
+func Check(dir string) (*State, error) {
+	s := &State{dir: dir}
+	entries, err := os.ReadDir(s.path(shardsName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	_, err = os.Stat(s.path(identityName))
+	s.used = err == nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
+	for _, check := range []func() error{s.checkCatalog, s.checkRaft, s.checkJournal, s.checkIdentity} {
+		if err := check(); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+func (s *State) path(name string) string { return filepath.Join(s.dir, name) }
+
+func (s *State) report(v log.Verdict, name, format string, args ...any) {
+	s.Findings = append(s.Findings, log.Finding{Verdict: v, File: s.path(name), Reason: fmt.Sprintf(format, args...)})
+}
+
+// reported reports whether there is a finding for the named file or directory.
+func (s *State) reported(name string) bool {
+	return slices.ContainsFunc(s.Findings, func(f log.Finding) bool { return f.File == s.path(name) })
+}
+
+// Verdict returns the most severe verdict of the findings.
+func (s *State) Verdict() (v log.Verdict) {
+	for _, f := range s.Findings {
+		v = max(v, f.Verdict)
+	}
+	return v
+}
+
+// isEnvironmental reports whether err, such as a denied permission, says nothing about a file's contents.
+func isEnvironmental(err error) bool {
+	var errno syscall.Errno
+	return errors.As(err, &errno) && errno != syscall.ENOENT && errno != syscall.EIO
+}
+
+func (s *State) checkCatalog() error {
+	b, err := os.ReadFile(s.path(catalogName))
+	if err == nil {
+		s.catalog, err = decodeCatalog(b)
+	}
+	switch {
+	case errors.Is(err, errCatalogCorrupt), errors.Is(err, syscall.EIO):
+		s.report(log.WouldRepair, catalogName, "%v; the file is rebuilt from the metadata log", err)
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("read %s: %w", s.path(catalogName), err)
+	}
+	return nil
+}
+
+func (s *State) checkRaft() error {
+	var members []ids.NodeID
+	img, err := controller.Replay(func(m controller.Machine) (err error) {
+		members, err = raftstore.Load(s.path(raftName), m)
+		return err
+	})
+	saved := s.catalog.Image
+	s.Image = saved
+	switch {
+	case isEnvironmental(err):
+		return fmt.Errorf("read the metadata log: %w", err)
+	case errors.Is(err, fs.ErrNotExist):
+		if s.used {
+			s.report(log.WouldRefuse, raftName, "the metadata log is missing")
+		}
+	case err != nil:
+		s.report(log.WouldRefuse, raftName, "%v", err)
+	case saved != nil && saved.ClusterID() != img.ClusterID():
+		s.report(log.WouldRefuse, raftName, "the metadata log belongs to cluster %s, but the logs belong to cluster %s",
+			img.ClusterID(), saved.ClusterID())
+	case saved != nil && saved.Version() > img.Version():
+		s.report(log.WouldRepair, raftName, "the metadata log is out of date: it has version %d, but %s has version %d",
+			img.Version(), catalogName, saved.Version())
+	default:
+		s.Image = img
+		if nodes := img.Nodes(); len(nodes) == 1 && !slices.Contains(members, nodes[0].ID) {
+			s.report(log.WouldRefuse, raftName, "node %s is not among the members %v", nodes[0].ID, members)
+		}
+	}
+	return nil
+}
+
+func (s *State) checkJournal() (err error) {
+	s.journal, err = journal.Load(vfs.OS{}, s.path(journalName))
+	switch {
+	case isEnvironmental(err):
+		return fmt.Errorf("read the journal: %w", err)
+	case err != nil:
+		s.report(log.WouldRefuse, journalName, "%v", err)
+	case !s.journal.Found && s.used:
+		s.report(log.WouldRefuse, journalName, "the journal is missing")
+	case s.journal.End.Before(s.catalog.Journal):
+		s.report(log.WouldRefuse, journalName, "the journal has been truncated or replaced by an older copy")
+	}
+	return nil
+}
+
+func (s *State) checkIdentity() error {
+	owner, err := datadir.Owner(s.dir)
+	s.owner = ids.NodeID(owner)
+	if s.Image != nil && len(s.Image.Nodes()) == 1 {
+		s.owner = s.Image.Nodes()[0].ID
+	}
+	switch {
+	case isEnvironmental(err):
+		return err
+	case err != nil:
+		s.report(log.WouldRefuse, identityName, "%v", err)
+	case owner != "" && owner != string(s.owner):
+		s.report(log.WouldRefuse, identityName, "it names node %q, but the metadata names node %q", owner, s.owner)
+	}
+	return nil
+}
+
+// CheckDevKey adds a finding if the development key cannot be parsed, which stops a node in development mode.
+func (s *State) CheckDevKey() {
+	_, err := devmode.Files{Dir: filepath.Dir(s.path(devKeyName))}.ReadSeed()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !isEnvironmental(err) {
+		s.report(log.WouldRefuse, devKeyName, "%v", err)
+	}
+}
+
+// InspectLogs runs log.Inspect on the logs of all topics that have not been deleted. It adds a finding for each log
+// that contradicts the metadata.
+func (s *State) InspectLogs(
+	opts log.InspectOptions, progress func(done, total int, shard *log.ShardReport),
+) (*log.Report, error) {
+	img, selected := cmp.Or(s.Image, cluster.NewImage(nil)), opts.Shards
+	opts.IgnoreJournal, opts.ReportMissing = s.reported(journalName), true
+	opts.Shards = func(id ids.ShardID) bool {
+		return (selected == nil || selected(id)) && (img.TopicByID(id.Topic) != nil || !img.WasDeleted(id.Topic))
+	}
+	report, err := log.Inspect(vfs.OS{}, s.dir, opts, progress)
+	if err != nil {
+		return nil, err
+	}
+	if opts.IgnoreJournal {
+		report.JournalVerdict = log.WouldRefuse
+	}
+	// A journal entry with neither files nor a topic leaves nothing to recover.
+	report.Shards = slices.DeleteFunc(report.Shards, func(r log.ShardReport) bool {
+		return len(r.Segments) == 0 && img.TopicByID(r.Shard.Topic) == nil
+	})
+	for i := range report.Shards {
+		r := &report.Shards[i]
+		switch p := partitionOf(img, r.Shard); {
+		case p == nil:
+			s.Findings = append(s.Findings, log.Finding{
+				Verdict: log.Damaged, File: r.Dir, Reason: "the log is not in the metadata, so it is not served",
+			})
+		case r.Verdict != log.WouldRefuse && r.Epoch > p.Epoch && !s.reported(raftName):
+			// Startup compares the logs with the metadata only if there is no catalog.
+			verdict := log.WouldRefuse
+			if s.catalog.Image == nil {
+				verdict = log.WouldRepair
+			}
+			s.report(verdict, raftName, "the metadata log is out of date: %s has leader epoch %d, but its log has %d",
+				s.Name(r.Shard), p.Epoch, r.Epoch)
+		}
+	}
+	return report, nil
+}
+
+// partitionOf returns the metadata of a shard, or nil if img does not have it.
+func partitionOf(img *cluster.Image, id ids.ShardID) *cluster.Partition {
+	if t := img.TopicByID(id.Topic); t != nil && int(id.Partition) < len(t.Partitions) {
+		return &t.Partitions[id.Partition]
+	}
+	return nil
+}
+
+// Name returns "tenant/namespace/topic/partition", or "topic ID/partition" for an unknown topic.
+func (s *State) Name(id ids.ShardID) string {
+	if s.Image != nil {
+		if t := s.Image.TopicByID(id.Topic); t != nil {
+			return t.Tenant + "/" + t.FullName() + "/" + id.DirName()
+		}
+	}
+	return id.Topic.String() + "/" + id.DirName()
+}

@@ -1,0 +1,154 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+)
+
+const (
+	// Lost metadata may have issued leader epochs and producer IDs that clients still hold but that appear in no log.
+	// Rebuilt metadata skips this many of each.
+	epochMargin      = 1000
+	producerIDMargin = 1 << 24
+	// maxIssuedProducerID is more than any cluster has issued. Kafka clients can put any ID in a batch, and
+	// continuing from an invented one could exhaust the IDs.
+	maxIssuedProducerID = 1 << 38
+)
+
+// usage holds the leader epochs and producer IDs that appear in the logs.
+type usage struct {
+	epochs         map[ids.ShardID]ids.LeaderEpoch
+	nextProducerID int64
+}
+
+// usageOf returns the usage of the logs that can be opened. The epochs of the others may be corrupt.
+func usageOf(report *log.Report) *usage {
+	u := &usage{epochs: map[ids.ShardID]ids.LeaderEpoch{}}
+	for i := range report.Shards {
+		if r := &report.Shards[i]; r.Verdict != log.WouldRefuse {
+			u.add(r.Shard, r.Epoch, slices.Values(r.ProducerIDs))
+		}
+	}
+	return u
+}
+
+func (u *usage) add(id ids.ShardID, epoch ids.LeaderEpoch, producers iter.Seq[int64]) {
+	id = ids.ShardID{Topic: id.Topic, Partition: id.Partition} // all logs of a partition share its epoch
+	u.epochs[id] = max(u.epochs[id], epoch)
+	for p := range producers {
+		if serial := broker.ProducerSerial(p); serial < maxIssuedProducerID {
+			u.nextProducerID = max(u.nextProducerID, serial+1)
+		}
+	}
+}
+
+// advance returns the next version of img, with leader epochs and producer IDs that have not been used.
+func (u *usage) advance(img *cluster.Image) *cluster.Image {
+	b := cluster.NewBuilder(img)
+	b.SetNextProducerID(max(img.NextProducerID(), u.nextProducerID) + producerIDMargin)
+	for t := range img.EachTopic {
+		next := t.Clone()
+		next.Partitions = slices.Clone(t.Partitions)
+		for i := range next.Partitions {
+			p := &next.Partitions[i]
+			p.Epoch = max(p.Epoch, u.epochs[t.Shard(int32(i))]) + epochMargin
+		}
+		b.ReplaceTopic(t, next)
+	}
+	return b.Build(img.Version() + 1)
+}
+
+// replaceRaft replaces the metadata log with one that holds img.
+func (s *State) replaceRaft(img *cluster.Image, q quarantine) error {
+	if len(img.Nodes()) != 1 {
+		return errors.New("only the metadata log of a single-node cluster can be rebuilt")
+	}
+	temp := s.path(raftName + ".tmp")
+	if err := os.RemoveAll(temp); err != nil {
+		return err
+	}
+	if err := raftstore.Create(temp, img.Nodes()[0].ID, img.Version(), controller.EncodeSnapshot(img)); err != nil {
+		return err
+	}
+	if err := q.move(raftName); err != nil {
+		return err
+	}
+	return rename(temp, s.path(raftName))
+}
+
+// unknownLogs returns the partition count that each topic needs so that img covers all logs.
+func unknownLogs(img *cluster.Image, report *log.Report) map[ids.TopicID]int32 {
+	counts := map[ids.TopicID]int32{}
+	for i := range report.Shards {
+		if id := report.Shards[i].Shard; img == nil || partitionOf(img, id) == nil {
+			counts[id.Topic] = max(counts[id.Topic], id.Partition+1)
+		}
+	}
+	return counts
+}
+
+// adopt returns the metadata, or that of a new cluster, extended by the given topics and partitions.
+func (p *Plan) adopt(ctx context.Context, counts map[ids.TopicID]int32, o Options) (_ *cluster.Image, err error) {
+	c, err := controller.Open(ctx, controller.Options{Store: controller.Draft(p.state.Image)})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	var commands []cluster.Command
+	if len(c.Image().Nodes()) == 0 {
+		commands = append(commands, cluster.RegisterNode{ID: p.state.owner})
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(counts), ids.TopicID.Compare) {
+		commands = append(commands, p.adoptTopic(c.Image(), id, counts[id], o)...)
+	}
+	for _, cmd := range commands {
+		res, err := c.Propose(ctx, cmd)
+		for _, item := range res.Items {
+			err = errors.Join(err, item.Err)
+		}
+		if err := errors.Join(err, res.Err); err != nil {
+			return nil, fmt.Errorf("recover topics: %w", err)
+		}
+	}
+	return c.Image(), nil
+}
+
+// adoptTopic returns the commands that give topic id the partition count.
+func (p *Plan) adoptTopic(img *cluster.Image, id ids.TopicID, count int32, o Options) (commands []cluster.Command) {
+	if t := img.TopicByID(id); t != nil {
+		p.step("Grow topic %s/%s to the %d partitions found on disk.", t.Tenant, t.FullName(), count)
+		return append(commands, cluster.CreatePartitions{
+			Topics: []cluster.NewPartitions{{Topic: cluster.TopicRef{ID: id}, Count: count}},
+		})
+	}
+	topic := cluster.GroupsTopic()
+	if id != topic.ID {
+		topic = cluster.NewTopic{
+			ID: id, Tenant: o.Tenant, Namespace: cluster.DefaultNamespace, CreateNamespace: true,
+			Name:       cmp.Or(o.Names[id], "recovered-"+id.String()),
+			Partitions: count, ReplicationFactor: 1, Durable: true, CreatedByKafka: true,
+			// The original config is unknown, so nothing may be deleted.
+			Overrides: map[string]string{"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"},
+		}
+		if img.Tenant(o.Tenant) == nil {
+			commands = append(commands, cluster.CreateTenant{Name: o.Tenant})
+		}
+		p.step("Recover the logs of %s as topic %s in tenant %s (partitions: %d, unlimited retention).\n"+
+			"  Lost: its name, tenant and config. Use --name and --tenant to choose the first two.",
+			id, topic.Name, o.Tenant, count)
+	}
+	return append(commands, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
+}

@@ -1,0 +1,190 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+)
+
+// Options supplies what a repair cannot read from the data directory.
+type Options struct {
+	// Tenant receives the topics that no metadata describes, and Names optionally names them.
+	Tenant string
+	Names  map[ids.TopicID]string
+	// NodeID is used if no file records the node's ID.
+	NodeID ids.NodeID
+	// Now names the quarantine directory.
+	Now time.Time
+}
+
+// Plan is a repair that has not been applied yet.
+type Plan struct {
+	// Steps describes each change and what it loses. It is empty if no repair is needed.
+	Steps []string
+
+	state      *State
+	quarantine quarantine
+	logs       []*log.Salvage
+	image      *cluster.Image // replaces the metadata log if not nil
+	report     *log.Report
+}
+
+func (p *Plan) step(format string, args ...any) {
+	p.Steps = append(p.Steps, fmt.Sprintf(format, args...))
+}
+
+// Quarantine returns the directory in which Apply keeps the files that it replaces.
+func (p *Plan) Quarantine() string { return p.quarantine.dir }
+
+// Plan plans the repair of every finding. report must come from InspectLogs with VerifyAll and cover all logs.
+func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan, error) {
+	p := &Plan{state: s, report: report, quarantine: newQuarantine(s.dir, o.Now)}
+	s.owner = cmp.Or(s.owner, o.NodeID)
+	if s.reported(identityName) {
+		p.step("Remove %s; the next start rewrites it. Start as node %s, with kafka.default_namespace unchanged.",
+			identityName, s.owner)
+	}
+	if s.reported(devKeyName) {
+		p.step("Remove %s; the next start creates a new key.\n  Lost: the development tokens issued so far.", devKeyName)
+	}
+	if s.reported(journalName) {
+		p.step("Rebuild the journal. No records are lost by this step.\n  Lost: recent log start offsets, so records " +
+			"removed with DeleteRecords may reappear, and the means to notice records missing from either end of a log.")
+	}
+	used := usageOf(report)
+	for i := range report.Shards {
+		if r := &report.Shards[i]; r.Verdict >= log.Damaged {
+			if err := p.planLog(r, used); err != nil {
+				return nil, fmt.Errorf("%s: %w", s.Name(r.Shard), err)
+			}
+		}
+	}
+	return p, p.planMetadata(ctx, used, o)
+}
+
+func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
+	s := p.state
+	maxEpoch := ids.LeaderEpoch(math.MaxInt32 / 2)
+	if s.Image != nil {
+		if part := partitionOf(s.Image, r.Shard); part != nil {
+			maxEpoch = part.Epoch
+		}
+	}
+	salvage, err := log.PlanSalvage(vfs.OS{}, r, maxEpoch)
+	if err != nil {
+		return err
+	}
+	if salvage.Epoch > maxEpoch && !s.reported(raftName) {
+		s.report(log.WouldRefuse, raftName, "the metadata log is older than the log of %s", s.Name(r.Shard))
+	}
+	p.logs = append(p.logs, salvage)
+	used.add(r.Shard, salvage.Epoch, maps.Keys(salvage.ProducerIDs))
+	var lost []string
+	for _, l := range salvage.Lost {
+		lost = append(lost, fmt.Sprintf("offsets %d to %d", l.Start, l.End-1))
+	}
+	if salvage.UnknownTail {
+		lost = append(lost, fmt.Sprintf("any records from offset %d on", salvage.End))
+	}
+	text := cmp.Or(strings.Join(lost, ", "), "no records")
+	if len(lost) > 0 && r.Shard.Topic == cluster.GroupsTopicID {
+		text += ". These held consumer group state: an affected group returns to its previous commit, if it has one"
+	}
+	p.step("Repair %s, keeping every intact batch. Its next offset is %d.\n  Lost: %s.", s.Name(r.Shard), salvage.End, text)
+	return nil
+}
+
+func (p *Plan) planMetadata(ctx context.Context, used *usage, o Options) error {
+	s := p.state
+	unknown := unknownLogs(s.Image, p.report)
+	for id := range o.Names {
+		if unknown[id] == 0 {
+			return fmt.Errorf("cannot name topic %s: it is not among the topics to recover", id)
+		}
+	}
+	switch {
+	case !s.reported(raftName) && len(unknown) == 0:
+		return nil
+	case s.Image == nil:
+		p.step("Create new metadata, because neither %s/ nor %s is usable.\n  Lost: the cluster ID, tenants, signing "+
+			"keys, access rules, quotas, and topics without records.", raftName, catalogName)
+	case s.Image != s.catalog.Image:
+		p.step("Rewrite the metadata log to match the logs, with higher leader epochs and producer IDs.")
+	case !s.reported(journalName) && s.journal.Clean:
+		p.step("Rebuild the metadata log from %s (topics: %d). The node stopped cleanly, so nothing is lost unless it "+
+			"logged a failure to save that file.", catalogName, s.Image.TopicCount())
+	default:
+		p.step("Rebuild the metadata log from %s (topics: %d).\n  Lost: any metadata change made just before the node "+
+			"crashed.", catalogName, s.Image.TopicCount())
+	}
+	img, err := p.adopt(ctx, unknown, o)
+	if err == nil {
+		p.image = used.advance(img)
+	}
+	return err
+}
+
+// Apply carries out the plan.
+func (p *Plan) Apply() error {
+	s := p.state
+	for _, name := range []string{identityName, devKeyName, journalName} {
+		if s.reported(name) {
+			if err := p.quarantine.move(name); err != nil {
+				return err
+			}
+		}
+	}
+	if p.image != nil {
+		if err := s.replaceRaft(p.image, p.quarantine); err != nil {
+			return fmt.Errorf("rebuild the metadata log: %w", err)
+		}
+	}
+	j, err := journal.Open(vfs.OS{}, s.path(journalName), journal.Options{MarksUnknown: true})
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(p.repairLogs(j), j.Close()); err != nil {
+		return err
+	}
+	if s.reported(catalogName) {
+		if err := p.quarantine.move(catalogName); err != nil {
+			return err
+		}
+	}
+	if img := cmp.Or(p.image, s.Image); img != nil {
+		_, err = Catalog{Image: img, Journal: j.Synced()}.Save(s.dir)
+	}
+	return err
+}
+
+func (p *Plan) repairLogs(j *journal.Journal) error {
+	// Make the next start unclean. It then raises the leader epochs, which lets consumers detect lost records.
+	j.ConsumeCleanShutdown()
+	if old := p.state.journal; j.Fresh() && old != nil {
+		for i := range p.report.Shards {
+			id := p.report.Shards[i].Shard
+			if start := old.Get(id).Start; start > 0 {
+				if err := j.SetStart(id, start); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	for _, salvage := range p.logs {
+		if err := salvage.Apply(j, p.quarantine.copy); err != nil {
+			return err
+		}
+	}
+	return nil
+}

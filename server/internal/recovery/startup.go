@@ -1,0 +1,58 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/log"
+)
+
+// Prepare runs before a node opens anything in dir. If the metadata log is merely out of date, Prepare replaces it.
+// If state is missing or damaged, it returns an error and modifies nothing.
+func Prepare(dir string, now time.Time, logger *zap.Logger) error {
+	s, err := Check(dir)
+	if err != nil {
+		return err
+	}
+	if s.Verdict() == log.WouldRefuse {
+		return s.refusal()
+	}
+	if !s.used || s.catalog.Image != nil && !s.reported(raftName) {
+		return nil
+	}
+	report, err := s.InspectLogs(log.InspectOptions{}, nil)
+	if err != nil {
+		return err
+	}
+	used := usageOf(report)
+	if used.nextProducerID > s.Image.NextProducerID() && !s.reported(raftName) {
+		s.report(log.WouldRepair, raftName, "the logs contain producer IDs that the metadata log has not issued")
+	}
+	for _, f := range s.Findings {
+		logger.Warn("data directory is inconsistent", zap.String("file", f.File), zap.String("reason", f.Reason))
+	}
+	if !s.reported(raftName) {
+		return nil
+	}
+	q := newQuarantine(dir, now)
+	if err := s.replaceRaft(used.advance(s.Image), q); err != nil {
+		return fmt.Errorf("replace the outdated metadata log: %w", err)
+	}
+	logger.Warn("replaced outdated metadata log and raised leader epochs", zap.String("previous", q.dir))
+	return nil
+}
+
+// refusal returns an error that lists the fatal findings and the remedy.
+func (s *State) refusal() error {
+	var problems []error
+	for _, f := range s.Findings {
+		if f.Verdict == log.WouldRefuse {
+			problems = append(problems, fmt.Errorf("%s: %s", f.File, f.Reason))
+		}
+	}
+	return fmt.Errorf("%w\nNothing was changed. Put the original files back, or run: felix log repair %s",
+		errors.Join(problems...), s.dir)
+}
