@@ -29,7 +29,7 @@ func TestMemoryStaysWithinBudget(t *testing.T) {
 		{"committed_offsets", true, (*memoryLoad).commitOffsets},
 		{"group_members", true, (*memoryLoad).joinGroups},
 		{"waiting_fetches", true, (*memoryLoad).parkFetches},
-		{"ephemeral_streams", true, (*memoryLoad).fillRings},
+		{"ephemeral_streams", false, (*memoryLoad).fillRings},
 		{"fetch_sessions", false, (*memoryLoad).openFetchSessions},
 		{"requests", false, (*memoryLoad).sendLargeRequests},
 		{"decoded_requests", false, (*memoryLoad).sendLargeArrays},
@@ -37,7 +37,7 @@ func TestMemoryStaysWithinBudget(t *testing.T) {
 		{"metadata_responses", false, (*memoryLoad).ignoreMetadataResponses},
 		{"kafka_connections", false, (*memoryLoad).openKafkaConnections},
 		{"native_connections", false, (*memoryLoad).openNativeConnections},
-		{"subscriber_queues", false, (*memoryLoad).stallSubscribers},
+		{"subscriber_queues", true, (*memoryLoad).stallSubscribers},
 		{"producers", false, (*memoryLoad).addProducers},
 		{"partitions", false, (*memoryLoad).createPartitions},
 		{"entity_state", false, (*memoryLoad).commitEntityState},
@@ -263,24 +263,26 @@ func (l *memoryLoad) addQuotas() {
 	})
 }
 
-// publish writes 270 MB natively, spread over a stream's shards.
-func (l *memoryLoad) publish(name string, shards uint32) {
+func (l *memoryLoad) fillRings() {
+	const shards = 512
+	name := l.f.createStream(l.t, streamConfig{shards: shards, ephemeral: true})
 	p, value := newNativeClient(l.t, l.f).publisher(l.t, name, client.PublisherOptions{}), make([]byte, 530_000)
-	for i := range uint32(512) {
-		_, err := p.PublishBatchTo(timeoutContext(l.t), i%shards, nil, value)
+	for shard := range uint32(shards) {
+		_, err := p.PublishBatchTo(timeoutContext(l.t), shard, nil, value)
 		must(l.t, err)
 	}
 }
 
-func (l *memoryLoad) fillRings() {
-	l.publish(l.f.createStream(l.t, streamConfig{shards: 512, ephemeral: true}), 512)
-}
-
 func (l *memoryLoad) stallSubscribers() {
-	for shard := range uint32(16) {
-		newNativeClient(l.t, l.f).subscribe(l.t, l.topic, shard, fromLatest)
-	}
-	l.publish(l.topic, 16)
+	name := l.f.createStream(l.t, streamConfig{shards: 256})
+	sub, err := newNativeClient(l.t, l.f).c.Subscribe(timeoutContext(l.t), stream(name),
+		client.SubscribeOptions{Timestamps: true})
+	must(l.t, err)
+	l.t.Cleanup(func() { _ = sub.Close() })
+	batch := batchOfSize(900_000)
+	batch.Codec = raw.Zstd
+	req := produceRequest(name, 256, batch.Encode())
+	l.send(1, 6, func(int) kmsg.Request { return req })
 }
 
 func (l *memoryLoad) commitEntityState() {

@@ -12,6 +12,9 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
+// maxLivePageBytes is the frame memory after which a hub delivers its page instead of decoding another batch.
+const maxLivePageBytes = 2 << 20
+
 var errEventTooLarge = errcode.New(errcode.BatchTooLarge, "felixproto: record exceeds the maximum event size")
 
 // frameEncoder converts stored record batches to event frames. It keeps its position in the log between calls. It is
@@ -22,12 +25,16 @@ type frameEncoder struct {
 	timestamps bool           // also encode the form with timestamps
 	maxBytes   int            // maximum size of a frame that holds more than one event
 	encoded    prometheus.Counter
+	// decompressSlots, if not nil, is a semaphore that is held while a batch is decompressed.
+	decompressSlots chan struct{}
 	// onUndeliverable is called for corrupt and oversized records, which are skipped.
 	onUndeliverable func(ids.Offset, error)
 	// reserve, if not nil, reserves memory for each event. If it returns false, encoding stops before that event and
 	// neededBytes is set to the event's size.
 	reserve     func(n int) bool
 	neededBytes int
+	// pageBytes is the memory charged since readPage began. It ends a page of highly compressed batches early.
+	pageBytes int64
 
 	next       ids.Offset // next offset to examine
 	prevEnd    ids.Offset // offset after the last encoded event, or the start offset if there is none
@@ -53,6 +60,7 @@ func (e *frameEncoder) stopped() bool {
 // readPage reads and encodes up to PageBytes of shard, but at least one batch. It returns no frames at the high
 // watermark.
 func (e *frameEncoder) readPage(shard Shard) ([]*frame, error) {
+	e.pageBytes = 0
 	for highWatermark := e.next; ; {
 		from := e.next
 		chunks, _, err := shard.Read(from, PageBytes, true, nil)
@@ -83,7 +91,7 @@ func (e *frameEncoder) readPage(shard Shard) ([]*frame, error) {
 // may span batches but not chunks.
 func (e *frameEncoder) encode(dst []*frame, chunk []byte) []*frame {
 	e.out = dst
-	for len(chunk) > 0 && !e.stopped() {
+	for len(chunk) > 0 && !e.stopped() && e.pageBytes < maxLivePageBytes {
 		h, batch, rest, err := recordbatch.Next(chunk)
 		if err != nil { // unexpected, because the log validates the batches it returns
 			e.onUndeliverable(e.next, err)
@@ -122,6 +130,10 @@ func (e *frameEncoder) addRecords(h recordbatch.Header, batch []byte) error {
 			added = e.addRecord(&it.Record, !added) || added
 		}
 		return it.Err()
+	}
+	if e.decompressSlots != nil {
+		e.decompressSlots <- struct{}{}
+		defer func() { <-e.decompressSlots }()
 	}
 	r, err := recordbatch.NewRecordReader(batch, e.opts.MaxDecodedBytes)
 	if err != nil {
@@ -185,7 +197,10 @@ func (e *frameEncoder) finishFrame() {
 	e.current, e.firstFrameEvents = nil, 0
 	f.batches = max(f.batches, 1)
 	f.plain, f.timestamped = e.plain.detach(), e.timestamped.detach()
-	f.memory.Charge(f.memoryBytes())
+	if f.memory != nil {
+		f.memory.Charge(f.memoryBytes())
+		e.pageBytes += f.memoryBytes()
+	}
 	e.out = append(e.out, f)
 	e.encoded.Inc()
 }

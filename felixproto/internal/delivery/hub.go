@@ -76,6 +76,7 @@ func (m *Manager) getOrCreateHub(s *Subscription) *hub {
 	}
 	h := &hub{m: m, shard: s.Shard, id: s.ShardID, topic: s.Topic, next: s.Shard.Bounds().HighWatermark}
 	h.encoder = m.newEncoder(h.id, h.next)
+	h.encoder.decompressSlots = m.decompressSlots
 	h.encoder.memory = m.tenantMemory[s.Topic.Tenant]
 	h.waiter.Notify = h.wake
 	m.hubs[h.shard] = h

@@ -2,6 +2,7 @@ package delivery
 
 import (
 	"errors"
+	"runtime"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -55,6 +56,8 @@ type Manager struct {
 	opts         Options
 	metrics      *metrics
 	replayMemory *budget.Pool
+	// decompressSlots limits how many hubs decompress at once, because frames are charged only when finished.
+	decompressSlots chan struct{}
 
 	mu           sync.Mutex // guards the fields below
 	hubs         map[Shard]*hub
@@ -70,8 +73,9 @@ func NewManager(opts Options) *Manager {
 		replayMemory: budget.NewPool(opts.ReplayMemory, budget.PoolOptions{
 			TenantBytes: limit / 2, ConnBytes: limit / 4, Stall: replayStall,
 		}),
-		hubs:         map[Shard]*hub{},
-		tenantMemory: map[string]*budget.Budget{},
+		decompressSlots: make(chan struct{}, runtime.GOMAXPROCS(0)),
+		hubs:            map[Shard]*hub{},
+		tenantMemory:    map[string]*budget.Budget{},
 	}
 }
 

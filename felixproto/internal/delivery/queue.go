@@ -13,11 +13,14 @@ type frameQueue struct {
 	bytes   int // total payload bytes in frames
 }
 
-// tryPush appends f unless that would exceed a limit. An empty queue accepts any frame, so a subscriber that keeps up
-// never loses events.
+// tryPush appends f unless that would exceed a limit. An empty queue accepts any frame unless memory is overdrawn, so
+// a subscriber that keeps up does not lose events.
 func (q *frameQueue) tryPush(f *frame, maxBatches, maxBytes int) bool {
 	batches, bytes := q.batches+f.batches, q.bytes+f.payloadBytes
 	if len(q.frames) > 0 && (batches > maxBatches || bytes > maxBytes || int64(bytes) > dynamicQueueLimit(f.memory)) {
+		return false
+	}
+	if len(q.frames) == 0 && f.payloadBytes > maxDirectFrameBytes && overdrawn(f) {
 		return false
 	}
 	f.refs.Add(1)
@@ -42,3 +45,10 @@ func (q *frameQueue) pop(dst []*frame, maxBytes int) []*frame {
 // fills (a dynamic threshold), so the longest queues and the heaviest tenants overflow first. A single tenant can use
 // four fifths of the queue memory, and a single queue two thirds.
 func dynamicQueueLimit(tenant *budget.Budget) int64 { return 4*tenant.Available() - tenant.Used() }
+
+// overdrawn reports whether frames other than f use over three times the queue memory, and f's tenant holds a
+// significant part of it. This happens when many stalled subscribers each hold a different frame.
+func overdrawn(f *frame) bool {
+	limit, own := f.memory.Limit(), f.memoryBytes()
+	return f.memory.Available()+own < -2*limit && f.memory.Used()-own > limit/8
+}

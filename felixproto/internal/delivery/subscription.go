@@ -153,6 +153,7 @@ func (s *Subscription) offer(f *frame) bool {
 		s.recordDropLocked(from, count)
 	default:
 		s.startCatchUpLocked(from, f.end())
+		s.ensureRunningLocked()
 	}
 	return true
 }
