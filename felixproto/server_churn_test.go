@@ -17,7 +17,6 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/felixproto/wire"
-	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -44,11 +43,10 @@ func TestChurn(t *testing.T) {
 		took, err = time.ParseDuration(s)
 		must(t, err)
 	}
-	root := budget.NewNode(1 << 30)
 	r := newTestServer(t, testOptions{server: func(o *Options) {
 		o.MemoryBudget, o.MaxFrame, o.QueueCapacity, o.EnqueueTimeout = 16<<20, 2<<20, 32, 10*time.Second
 		o.MaxConnectionsPerAddress = -1
-		o.frameStallWindow, o.Memory = 100*time.Millisecond, root
+		o.frameStallWindow = 100 * time.Millisecond
 	}})
 	r.createStream("durable", 1, true)
 	r.createStream("memory", 1, false)
@@ -79,9 +77,9 @@ func TestChurn(t *testing.T) {
 	} {
 		testutil.Eventually(t, name+" is zero", func() bool { return metricValue(t, r, name) == 0 })
 	}
-	for c := range budget.NumComponents {
-		testutil.Eventually(t, c.String()+" memory is released", func() bool { return root.Share(c).Used() == 0 })
-	}
+	testutil.Eventually(t, "all memory is released", func() bool {
+		return s.connMemory.Used() == 0 && s.delivery.Stats().ReplayBytes == 0 && s.states.UsedBytes() == 0
+	})
 	t.Logf("%d events", c.read.Load())
 }
 
