@@ -19,6 +19,7 @@ func (i *Identity) CheckCertificate(cert *x509.Certificate) error {
 	return reject(ReasonCertificate, nil)
 }
 
+// isIssuedTo reports whether cert names principal, either in a URI with principalURIPrefix or as a host name.
 func isIssuedTo(cert *x509.Certificate, principal string) bool {
 	for _, u := range cert.URIs {
 		if name, ok := strings.CutPrefix(u.String(), principalURIPrefix); ok && name == principal {

@@ -199,6 +199,7 @@ func ParseObject(s string) (Object, error) {
 	return o, nil
 }
 
+// parseNamespace fills in o from "TENANT/NAMESPACE". It returns a description of the problem, or "" if rest is valid.
 func (o *Object) parseNamespace(rest string) string {
 	parts := strings.Split(rest, "/")
 	if len(parts) != 2 {

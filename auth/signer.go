@@ -22,11 +22,11 @@ func KeyID(public ed25519.PublicKey) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:12])
 }
 
-// DevelopmentKeyPrefix marks the IDs of keys created by the development profile, so that they can be retired when the
-// profile is turned off.
+// DevelopmentKeyPrefix marks the IDs of keys created in development mode, so that they can be retired when that
+// mode is turned off.
 const DevelopmentKeyPrefix = "dev-"
 
-// DevelopmentKeyID returns the ID for a key created by the development profile.
+// DevelopmentKeyID returns the ID for a key created in development mode.
 func DevelopmentKeyID(public ed25519.PublicKey) string { return DevelopmentKeyPrefix + KeyID(public) }
 
 // Signer signs tokens with a tenant's private key. Formatting it prints only the key ID.

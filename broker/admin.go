@@ -81,6 +81,7 @@ func (b *Broker) CreateTopics(ctx context.Context, caller *Caller, topics []NewT
 	return out.propose(ctx, b, caller, cmd)
 }
 
+// newTopic converts a client's request to the controller's form, with a new topic ID and this broker's defaults.
 func (b *Broker) newTopic(caller *Caller, t *NewTopic) cluster.NewTopic {
 	n := cluster.NewTopic{
 		ID: ids.NewTopicID(), Tenant: caller.Tenant, Namespace: t.Namespace, Name: t.Stream,

@@ -222,7 +222,7 @@ func TestCreatePartitionsAndAlterConfigs(t *testing.T) {
 	}
 }
 
-// The check applies to both create and alter. Invalid-name and existence errors take precedence.
+// Deleting an unknown config succeeds, and a repeated element of a list value is stored once.
 func TestRedundantConfigChangesAreAccepted(t *testing.T) {
 	f := newAdminFixture(t, nil)
 	if err := f.b.CreateTopic(t.Context(), f.admin, "default", "t"); err != nil {

@@ -50,6 +50,7 @@ func (b *Broker) queueAndAcknowledge(p *Publication) {
 	p.Done(p, PublishResult{Offset: ids.NoOffset})
 }
 
+// releaseDetached clears p and returns it to detachedPool.
 func releaseDetached(p *Publication) {
 	*p = Publication{}
 	detachedPool.Put(p)

@@ -42,6 +42,7 @@ type faultTable struct {
 	shards map[ids.ShardID]Fault
 }
 
+// raise records f as the shard's fault, unless the shard already has a more severe one.
 func (t *faultTable) raise(id ids.ShardID, f Fault) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,7 +54,8 @@ func (t *faultTable) raise(id ids.ShardID, f Fault) {
 
 var errMetadataOutdated = errors.New("the metadata is older than the log")
 
-// checkLogEpoch closes l and returns an error if it has records from a later epoch than this node is to lead in.
+// checkLogEpoch checks that l has no records from a leader epoch above epoch, which comes from the metadata. If it
+// has, checkLogEpoch closes l and returns errMetadataOutdated.
 func checkLogEpoch(l *log.Log, epoch ids.LeaderEpoch) error {
 	if found := l.Bounds().Epoch; found > epoch {
 		return errors.Join(fmt.Errorf("%w: leader epoch %d, but the log has %d", errMetadataOutdated, epoch, found),

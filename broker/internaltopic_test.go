@@ -54,7 +54,7 @@ func internalBatch(t *testing.T, key string, values ...string) []byte {
 	return out
 }
 
-// appendInternal appends a batch as a projection does.
+// appendInternal appends a batch directly through the shard's Term, bypassing validation and the publish queue.
 func appendInternal(s *Shard, batch []byte) (next ids.Offset, err error) {
 	h, err := recordbatch.ParseHeader(batch)
 	if err != nil {

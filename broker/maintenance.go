@@ -59,6 +59,7 @@ func (b *Broker) compact(ctx context.Context) {
 	}
 }
 
+// reportMaintenance logs and counts a retention or compaction error. It does nothing if err is nil or ctx is done.
 func (b *Broker) reportMaintenance(ctx context.Context, s *Shard, err error) {
 	if err != nil && ctx.Err() == nil {
 		b.metrics.maintenanceFailures.Inc()

@@ -68,7 +68,8 @@ func (b *Broker) applyLatestImage() {
 	b.applied = img
 }
 
-// warnInapplicable logs each inapplicable config that was set between two versions of a topic. old may be nil.
+// warnInapplicable warns about each config that has no effect in Felix and was set or changed between the topic
+// versions old and now. old is nil for a new topic.
 func (b *Broker) warnInapplicable(old, now *cluster.Topic) {
 	for name, value := range now.Overrides {
 		d := cluster.TopicConfigByName(name)
@@ -79,7 +80,8 @@ func (b *Broker) warnInapplicable(old, now *cluster.Topic) {
 	}
 }
 
-// warnInapplicableDefaults logs each inapplicable config whose cluster-wide default has changed.
+// warnInapplicableDefaults warns about each config that has no effect in Felix and whose cluster-wide default
+// changed.
 func (b *Broker) warnInapplicableDefaults(old, now *cluster.TopicConfig) {
 	for _, d := range cluster.TopicConfigs() {
 		if d.Inapplicable() != "" && d.Value(old) != d.Value(now) {

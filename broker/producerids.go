@@ -75,7 +75,8 @@ func (b *Broker) AllocateNativeProducer(ctx context.Context, caller *Caller) (ui
 	return uint64(log.NativeProducer) | ownerHash(caller)<<serialBits | uint64(n), nil
 }
 
-// ProducerSerial returns the number that the controller allocated for a Kafka or native producer ID.
+// ProducerSerial returns the low bits of a Kafka or native producer ID, which hold the serial number that the
+// controller allocated.
 func ProducerSerial(id int64) int64 { return id & (1<<serialBits - 1) }
 
 // ownsProducer reports whether a native producer ID was issued to the caller's principal.

@@ -56,6 +56,7 @@ func TestSimPublish(t *testing.T) {
 	}
 }
 
+// simulate runs TestSimPublish for one seed.
 func simulate(t *testing.T, seed uint64) {
 	rnd := rand.New(rand.NewPCG(seed, 99))
 	mem := vfs.NewMem()

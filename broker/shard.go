@@ -50,7 +50,7 @@ type Shard struct {
 	term *replica.Term
 }
 
-// localShard is the state of an open shard that outlasts its terms.
+// localShard is the part of an open shard that survives leadership changes. The Shards of successive terms share it.
 type localShard struct {
 	id      ids.ShardID
 	b       *Broker

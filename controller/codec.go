@@ -7,9 +7,10 @@ import (
 	"hash/crc32"
 	"io"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
-	"google.golang.org/protobuf/proto"
 )
 
 // A log entry starts with a format byte. A snapshot starts with snapshotMagic and a format byte. See FORMAT.md.
@@ -52,6 +53,7 @@ func EncodeSnapshot(m *cluster.Image) []byte {
 	return appendDelta(append([]byte(snapshotMagic), snapshotFormat), d)
 }
 
+// appendDelta appends the encoding of d to header, followed by a checksum.
 func appendDelta(header []byte, d *metadatapb.Delta) []byte {
 	b, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(header, d)
 	if err != nil {

@@ -10,10 +10,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/google/go-cmp/cmp"
 )
 
 // sampleCommands returns commands of every type that together set every field.
@@ -169,7 +170,7 @@ func randomCommand(rng *rand.Rand, i int) cluster.Command {
 	}
 }
 
-// Never regenerate the test data.
+// legacyEntries returns the log entries in the legacy command format from testdata. Never regenerate that file.
 func legacyEntries(tb testing.TB) (entries [][]byte) {
 	b, err := os.ReadFile("testdata/commands-v1.bin")
 	if err != nil {

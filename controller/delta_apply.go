@@ -50,6 +50,7 @@ func (a *deltaApplier) check(ok bool, problem string) bool {
 	return ok
 }
 
+// remove deletes the resources that d lists as removed, and records the IDs of deleted topics.
 func (a *deltaApplier) remove(d *metadatapb.Delta) {
 	for _, id := range d.RemovedTopics {
 		if t := a.b.Current().TopicByID(a.id(id)); a.check(t != nil, "removed topic does not exist") {
@@ -79,6 +80,7 @@ func (a *deltaApplier) remove(d *metadatapb.Delta) {
 	}
 }
 
+// put adds or replaces the resources that d contains.
 func (a *deltaApplier) put(d *metadatapb.Delta) {
 	for _, n := range d.Nodes {
 		a.b.PutNode(decodeNode(n))
@@ -112,6 +114,7 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 	}
 }
 
+// id decodes a topic ID. A wrong length sets a.err.
 func (a *deltaApplier) id(b []byte) (id ids.TopicID) {
 	a.check(len(b) == len(id), "invalid topic ID")
 	copy(id[:], b)

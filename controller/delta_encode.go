@@ -3,10 +3,11 @@ package controller
 import (
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"google.golang.org/protobuf/proto"
 )
 
 // newDelta returns the changes that turn from into to. If from is nil, it returns a full delta.
@@ -53,7 +54,8 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 	return d
 }
 
-// newTombstones returns the IDs that were appended to from to produce to, which may have dropped its oldest IDs.
+// newTombstones compares two versions of the list of deleted topic IDs and returns the IDs that the newer one added.
+// The list is a FIFO queue, so the newer version may lack the oldest IDs.
 func newTombstones(from, to []ids.TopicID) []ids.TopicID {
 	for !slices.Equal(from, to[:len(from)]) {
 		from = from[1:]

@@ -69,13 +69,13 @@ func TestClusterLimits(t *testing.T) {
 			c.fill(b)
 			s.image = b.Build(s.image.Version() + 1)
 			res := s.applyNext(c.create)
-			if err := firstError(res); errcode.Of(err) != wantKind || !strings.Contains(err.Error(), "its limit of") {
+			if err := commandOrFirstItemError(res); errcode.Of(err) != wantKind || !strings.Contains(err.Error(), "its limit of") {
 				t.Errorf("create at the limit: %v", err)
 			}
-			if err := firstError(s.applyNext(c.free)); err != nil {
+			if err := commandOrFirstItemError(s.applyNext(c.free)); err != nil {
 				t.Fatal(err)
 			}
-			if err := firstError(s.applyNext(c.create)); err != nil {
+			if err := commandOrFirstItemError(s.applyNext(c.create)); err != nil {
 				t.Errorf("create after a deletion: %v", err)
 			}
 		})
@@ -110,7 +110,9 @@ func addTopicWithLargeConfig(b *cluster.Builder, tenant, text string) {
 	b.ReplaceTopic(nil, t)
 }
 
-func firstError(res cluster.Result) error {
+// commandOrFirstItemError returns the error of the whole command or, if it has none, that of item 0. It ignores later
+// items.
+func commandOrFirstItemError(res cluster.Result) error {
 	if res.Err != nil || len(res.Items) == 0 {
 		return res.Err
 	}

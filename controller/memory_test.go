@@ -13,8 +13,8 @@ func TestFullMetadataMemoryRejectsOnlyGrowth(t *testing.T) {
 	c.memory = budget.New(150 * shardMemoryBytes)
 	propose := func(cmd cluster.Command, want error) {
 		t.Helper()
-		if res, err := c.Propose(t.Context(), cmd); err != nil || !errors.Is(firstError(res), want) {
-			t.Fatalf("got %v, %v; want %v", firstError(res), err, want)
+		if res, err := c.Propose(t.Context(), cmd); err != nil || !errors.Is(commandOrFirstItemError(res), want) {
+			t.Fatalf("got %v, %v; want %v", commandOrFirstItemError(res), err, want)
 		}
 	}
 	create := func(n int, name string) cluster.Command {

@@ -39,6 +39,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	}
 }
 
+// observe sets the gauges for the image's version, topic count and partition count.
 func (m *metrics) observe(image *cluster.Image) {
 	m.version.Set(float64(image.Version()))
 	m.topics.Set(float64(image.TopicCount()))

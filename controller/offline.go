@@ -8,7 +8,8 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
-// Replay returns the image that results when load restores and applies a stored log to a new state machine.
+// Replay passes an empty state machine to load, which must feed it a stored snapshot and log entries. It returns the
+// resulting metadata image.
 func Replay(load func(Machine) error) (*cluster.Image, error) {
 	c := newController(Options{}.withDefaults())
 	if err := load(machine{c}); err != nil {

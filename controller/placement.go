@@ -47,12 +47,14 @@ type candidate struct {
 	pending      int          // new partitions that it leads and that have no followers yet
 }
 
+// compareAsLeader orders candidates for leading a new partition, least loaded first.
 func compareAsLeader(a, b *candidate) int {
 	return cmp.Or(a.topic.Leaders-b.topic.Leaders, a.total.Leaders-b.total.Leaders, a.total.Replicas-b.total.Replicas)
 }
 
-// compareAsFollower breaks ties in favor of the broker with more pending partitions. It cannot follow those, so it has
-// fewer chances left to receive its share.
+// compareAsFollower orders candidates for a follower replica, those with the fewest replicas of the topic first. On a
+// tie it prefers the broker that leads more of the partitions that still need followers. That broker cannot follow
+// those partitions, so it has fewer chances left to receive its share.
 func compareAsFollower(a, b *candidate) int {
 	return cmp.Or(a.topic.Replicas-b.topic.Replicas, b.pending-a.pending, a.total.Replicas-b.total.Replicas)
 }

@@ -123,8 +123,8 @@ func endsBatch(cmd cluster.Command) bool {
 	}
 }
 
-// commit executes a batch on a copy of the latest image and logs the difference. It logs an empty difference too, which
-// proves that the commands were not rejected because of an outdated image.
+// commit executes a batch of commands on a copy of the latest image and commits the changes as one log entry. It
+// commits an entry even if nothing changed, which proves that no command was rejected because of an outdated image.
 func (c *Controller) commit(batch []*proposal) error {
 	base := c.Image()
 	scratch := newState(base)

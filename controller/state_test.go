@@ -37,6 +37,7 @@ func newTestState(t *testing.T) *state {
 	return s
 }
 
+// applyNext applies cmd at the next log position.
 func (s *state) applyNext(cmd cluster.Command) cluster.Result {
 	return s.apply(s.image.Version()+1, cmd)
 }

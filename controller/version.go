@@ -5,9 +5,10 @@ import (
 	"context"
 	"fmt"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"go.uber.org/zap"
 )
 
 // requiredVersion returns the metadata version that must be finalized before cmd is accepted.
@@ -33,7 +34,8 @@ func finalizeMetadataVersion(b *cluster.Builder, v cluster.MetadataVersion) clus
 	return cluster.Result{}
 }
 
-// migrate converts a log in the legacy format. Such a cluster has one node, so no other member needs the old format.
+// migrate raises a cluster at the legacy metadata version to MetadataV1, and otherwise does nothing. A legacy cluster
+// has one node, so no other member needs the old format.
 func (c *Controller) migrate(ctx context.Context) error {
 	if c.Image().MetadataVersion() != cluster.MetadataLegacy {
 		return nil

@@ -222,12 +222,14 @@ func formatBytes(b []byte) string {
 	return strconv.Quote(string(b))
 }
 
+// beginCall registers a request that awaits a response, and returns its ID for endCall.
 func (s *scriptRunner) beginCall(desc string) int {
 	s.calls++
 	s.pendingCalls[s.calls] = desc
 	return s.calls
 }
 
+// endCall records the response to a request. A second response fails the test.
 func (s *scriptRunner) endCall(call int) {
 	if _, isOpen := s.pendingCalls[call]; !isOpen {
 		s.t.Errorf("call %d got two responses", call)
@@ -324,6 +326,7 @@ func (s *scriptRunner) describe() {
 	}
 }
 
+// record prints the group's state as it would be stored in the log.
 func (s *scriptRunner) record() {
 	r := s.g.record()
 	s.printf("generation %d, type %q, protocol %q, leader %q, changed %v after the start", r.Generation, r.ProtocolType,

@@ -38,6 +38,7 @@ func joinRequest(id string) *JoinRequest {
 	}
 }
 
+// syncAll sends SyncGroup for every member, completes the assignment write and checks that the group is stable.
 func syncAll(t testing.TB, g *group, fx *effects) {
 	t.Helper()
 	synced := 0

@@ -161,6 +161,7 @@ func (h *harness) waitLoaded() {
 	testutil.Eventually(h.t, "shards are loaded", func() bool { return !h.c.eachShard(func(*shard) {}) })
 }
 
+// log returns the log of the shard that stores group k.
 func (h *harness) log(k Key) *projectiontest.Log { return h.shards[h.c.ShardOf(k)] }
 
 var testKey = Key{Tenant: "t", Group: "g"}

@@ -12,11 +12,13 @@ const (
 	offsetOverhead = 80
 )
 
+// groupCost estimates the bytes of memory that group k uses, excluding its members and offsets.
 func groupCost(k Key) int64 { return int64(groupOverhead + 2*(len(k.Tenant)+len(k.Group))) }
 
+// cost estimates the bytes of memory that a committed offset uses.
 func (o *offset) cost() int64 { return int64(offsetOverhead + len(o.metadata())) }
 
-// offsetCost returns the cost of the offset stored under k, or 0 if there is none.
+// offsetCost returns the estimated memory, in bytes, of the offset stored under k, or 0 if there is none.
 func (e *groupEntry) offsetCost(k offsetKey) int64 {
 	if o, ok := e.offsets[k]; ok {
 		return o.cost()

@@ -62,6 +62,7 @@ type topicTable struct {
 
 func (t *topicTable) id(k offsetKey) ids.TopicID { return t.list[k.topic()] }
 
+// addCount adds n to the number of committed offsets of k's topic.
 func (t *topicTable) addCount(k offsetKey, n int) { t.counts[k.topic()] += n }
 
 // subtract removes a deleted group's offsets from the per-topic counts.
@@ -172,6 +173,7 @@ func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
 	return e, e.g.checkCommit(s.tx.Now(), r.MemberID, r.InstanceID, r.Generation)
 }
 
+// queueCommitLocked queues the log record for o, one of the offsets in r.
 func (s *shard) queueCommitLocked(e *groupEntry, r *CommitRequest, o *OffsetCommit) {
 	ms := s.tx.Now().UnixMilli()
 	to := offset{offset: o.Offset, committedAt: ms, leaderEpoch: o.LeaderEpoch}
@@ -251,6 +253,8 @@ func (c *Coordinator) DeleteOffsets(k Key, list []TopicPartition, done func(err 
 	}
 }
 
+// deleteOffsetsLocked queues tombstones for the listed offsets, except those of topics that the group subscribes to.
+// If it returns an error, it does not call done.
 func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(error, []error)) error {
 	e := s.findLocked(k)
 	if e == nil {

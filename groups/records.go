@@ -59,6 +59,7 @@ func appendGroupID(dst []byte, k Key) []byte {
 	return dst
 }
 
+// versionOf returns the record key format for k, which depends on whether k has a tenant incarnation.
 func versionOf(k Key) byte {
 	if k.Incarnation != 0 {
 		return incarnationKeyVersion

@@ -135,8 +135,8 @@ func (s *shard) setMemoryUsageLocked(e *groupEntry, bytes int) {
 	}
 }
 
-// applyEffectsLocked follows a step of e's state machine. It queues the responses and any write, updates the group's
-// memory usage and deadline, and removes the group if it has no state left.
+// applyEffectsLocked carries out fx, the output of one step of e's state machine. It queues the responses and any
+// write, updates the group's memory usage and deadline, and removes the group if it has no state left.
 func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
 	s.respondLocked(fx.responses)
 	if fx.persist {

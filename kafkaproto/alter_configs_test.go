@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestAlterConfigs(t *testing.T) {
@@ -126,6 +127,7 @@ func TestAlterConfigs(t *testing.T) {
 	has("map[max.message.bytes:5000]")
 }
 
+// alterTopicDefault sets a cluster-wide topic default, or deletes it if value is nil, and returns the error code.
 func alterTopicDefault(h *brokerHarness, name string, value *string, validateOnly bool) int16 {
 	change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: value}
 	if value == nil {

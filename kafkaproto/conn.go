@@ -10,8 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/felixlog/felix/internal/list"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/list"
 )
 
 const (
@@ -330,8 +331,8 @@ func (c *conn) hasSingleRequest() bool {
 	return c.slots.Len() == 1 && !c.corked
 }
 
-// park records that w will complete s. The caller must then check closed and draining, because w is not notified of a
-// shutdown that began earlier. It reports whether other requests are in flight.
+// park attaches the delayed request w to response slot s, and reports whether the connection has other requests in
+// flight. The caller must then check closed and draining, because w is not notified of a shutdown that began earlier.
 func (c *conn) park(s *slot, w delayedRequest) (pipelined bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -76,6 +76,7 @@ func (c *conn) awaitOffsetWrites(s *slot) {
 	}
 }
 
+// offsetWritePendingLocked reports whether a request ahead of the slot before is still changing committed offsets.
 func (c *conn) offsetWritePendingLocked(before *slot) bool {
 	for s := c.slots.Front(); s != nil && s != before; s = s.node.Next() {
 		if w, ok := s.delayed.(interface{ changesOffsets() bool }); ok && w.changesOffsets() {

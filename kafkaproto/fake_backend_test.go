@@ -126,7 +126,6 @@ type quotaCharge struct {
 	bytes  int
 }
 
-// ObservePublishLatency does nothing.
 func (n *fakeBackend) Offline(ids.ShardID) bool { return false }
 
 func (n *fakeBackend) ObservePublishLatency(time.Duration) {}
@@ -221,6 +220,7 @@ func (s *fakeShard) Append(in broker.AppendInput) (broker.AppendResult, error) {
 // Commit only counts the call.
 func (s *fakeShard) Commit(bool) { s.commits.Add(1) }
 
+// commitLocked sets the high watermark, and removes and returns the waiters that it satisfies.
 func (s *fakeShard) commitLocked(to ids.Offset) (ready []*broker.Waiter) {
 	s.hw = to
 	for w := range s.waiters {

@@ -182,6 +182,7 @@ func (s *fetchSessionCache) fitsLocked(n int) bool {
 	return s.parts+n <= maxSessionParts && s.memory.Admit(int64(n)*sessionPartBytes)
 }
 
+// addPartsLocked adds n, which may be negative, to the number of cached partitions and adjusts the memory charge.
 func (s *fetchSessionCache) addPartsLocked(n int) {
 	s.parts += n
 	s.memory.Charge(int64(n) * sessionPartBytes)

@@ -36,6 +36,7 @@ const (
 	tsEarliestPending int64 = -6
 )
 
+// timestampMinVersion maps each special timestamp to the first ListOffsets version that supports it.
 var timestampMinVersion = map[int64]int16{
 	tsLatest: 1, tsEarliest: 1, tsMax: 7, tsEarliestLocal: 8, tsLatestTiered: 9, tsEarliestPending: 11,
 }

@@ -58,8 +58,10 @@ const (
 	unparkedFetchPause = 100 * time.Millisecond
 )
 
-// reserveDelayMemory moves the charge of a fetch that is about to wait out of the request pool, where it would block
-// other requests for up to max_wait_ms. It returns false if the fetch must respond now. Only the reader may call it.
+// reserveDelayMemory charges a fetch that is about to wait to the budget for delayed requests. It releases the
+// fetch's request memory, which would otherwise block other requests for up to max_wait_ms. A small fetch is exempt
+// unless pipelined is set, meaning that the connection has other requests in flight. It returns false if the budget
+// is full and the fetch must respond now. Only the connection's reader goroutine may call it.
 func (f *fetchOp) reserveDelayMemory(pipelined bool) bool {
 	bytes := int64(fetchOpBytes + len(f.parts)*fetchPartBytes + len(f.names))
 	if !pipelined && bytes <= maxUnchargedFetchBytes {

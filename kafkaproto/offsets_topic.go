@@ -30,8 +30,8 @@ type offsetsView struct {
 	caller Caller
 }
 
-// openOffsetsView returns the caller's view of a partition. A fetch may open each partition only once, because the
-// response size does not limit the work spent on omitted records.
+// openOffsetsView opens a partition of __consumer_offsets, filtered to the records that the caller may see. A fetch
+// may open each partition only once, because the response size does not limit the work spent on omitted records.
 func (f *fetchOp) openOffsetsView(caller *Caller, partition int32) (shard, error) {
 	sh, err := f.srv.backend.Shard(f.image.TopicByID(cluster.GroupsTopicID), partition)
 	if err != nil {

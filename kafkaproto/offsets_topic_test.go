@@ -66,6 +66,8 @@ func TestOffsetsTopicShowsOnlyPermittedRecords(t *testing.T) {
 	}
 }
 
+// describeOffsetsBatch formats each record of a __consumer_offsets batch as "topic=offset", "topic=deleted" or
+// "group". next is the offset after the batch.
 func describeOffsetsBatch(t *testing.T, batch []byte) (records string, next int64) {
 	t.Helper()
 	h, err := recordbatch.ParseHeader(batch)

@@ -32,9 +32,9 @@ func (p *produceOp) quotaDebt(c *call) time.Duration {
 	return debt
 }
 
-// awaitQuota blocks until earlier requests are paid for, or returns errOverQuota if that would take too long. Muting
-// alone cannot enforce a quota, because the client can open more connections. A request with acks=0 cannot be retried,
-// so it waits without a time limit.
+// awaitQuota blocks while the client or its tenant is over its produce quota, or returns errOverQuota if that would
+// take too long. Muting a connection cannot enforce a quota, because the client can open more. A request with acks=0
+// cannot be retried, so it waits without a time limit.
 func (p *produceOp) awaitQuota(c *call) error {
 	debt := p.quotaDebt(c)
 	if debt <= toleratedDebt {
@@ -63,7 +63,8 @@ func (p *produceOp) awaitQuota(c *call) error {
 	return nil
 }
 
-// limitBytes lowers the size limit of a response, so that one fetch does not cause a long pause.
+// limitBytes caps maxBytes at the bytes that the client's fetch quota allows in fetchQuotaSeconds, so that one
+// response does not cause a long throttle time.
 func (q *fetchQuota) limitBytes(image *cluster.Image, maxBytes int) int {
 	found := image.Quotas(q.caller.Tenant).Find(cluster.ConsumerByteRate, q.caller.Principal, q.client)
 	if found == nil || found.Consumer > int64(maxBytes/fetchQuotaSeconds) {

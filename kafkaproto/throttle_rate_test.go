@@ -8,8 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/felixlog/felix/broker"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/broker"
 )
 
 // quotaLoad describes clients that ignore throttle_time_ms.
@@ -23,8 +24,13 @@ type quotaLoad struct {
 func TestQuotasHoldForAnyBatchSizeAndConnectionCount(t *testing.T) {
 	for _, quota := range []string{producerRate, consumerRate, "tenant_bytes", "tenant_messages"} {
 		for _, load := range []quotaLoad{
-			{1000, 1, 1, false}, {1000, 1, 40, false}, {1000, 1, 10, true},
-			{1000, 10, 10, false}, {1000, 100, 1, false}, {1000, 100, 4, true}, {minStreamedBytes, 30, 2, true},
+			{1000, 1, 1, false},
+			{1000, 1, 40, false},
+			{1000, 1, 10, true},
+			{1000, 10, 10, false},
+			{1000, 100, 1, false},
+			{1000, 100, 4, true},
+			{minStreamedBytes, 30, 2, true},
 		} {
 			t.Run(fmt.Sprint(quota, load), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -38,7 +44,8 @@ func TestQuotasHoldForAnyBatchSizeAndConnectionCount(t *testing.T) {
 	}
 }
 
-// run applies the load for as long as the quota needs for n batches, and returns the number transferred.
+// run produces or fetches under the named quota for the time in which the quota allows n batches. It returns the
+// number of batches actually transferred.
 func (l quotaLoad) run(t *testing.T, quota string, n int) int64 {
 	batch := makeBatch(t, l.batchSeconds, make([]byte, l.batchBytes/l.batchSeconds))
 	rate := int64(len(batch) / l.batchSeconds)

@@ -103,7 +103,8 @@ func (l *Log) isSealed(s *segment) bool {
 }
 
 // needsCompaction reports whether the dirty ratio has reached MinCleanableRatio or a dirty segment is older than
-// MaxCompactionLag. On a full disk the ratio cannot grow, so any pass that may free space or inodes is needed.
+// MaxCompactionLag. On a full disk the ratio cannot grow, so it then reports true if there is any dirty data or if
+// segments can be merged.
 func (c *cleaner) needsCompaction(segments []*segment) bool {
 	var dirty, total int64
 	late := false
@@ -317,6 +318,7 @@ func (c *cleaner) needsRewrite(s *segment) bool {
 	return err != nil
 }
 
+// acquireFiles keeps the segments' files open. The caller must pass held to releaseFiles, even after an error.
 func (c *cleaner) acquireFiles(group []*segment) (held []*segment, err error) {
 	for _, s := range group {
 		if _, err := c.l.openFile(s); err != nil {

@@ -26,6 +26,8 @@ func TestBitFlipIsDetected(t *testing.T) {
 	}
 }
 
+// checkCorruptionDetected checks that opening or reading the log reports corruption in file name, at or shortly
+// before byte position at. want holds the original batches.
 func checkCorruptionDetected(t *testing.T, disk *vfs.Mem, name string, at int64, want [][]byte) {
 	t.Helper()
 	e := newEnv(t, disk)

@@ -32,6 +32,7 @@ type env struct {
 	durable []durableReport
 }
 
+// durableReport holds the arguments of one OnDurable call.
 type durableReport struct {
 	end ids.Offset
 	err error
@@ -69,6 +70,7 @@ func newEnv(t testing.TB, fsys vfs.FS, setups ...envOption) *env {
 	return e
 }
 
+// tryEnv is like newEnv, but returns an error instead of failing the test.
 func tryEnv(t testing.TB, fsys vfs.FS, setups ...envOption) (*env, error) {
 	t.Helper()
 	if err := errors.Join(fsys.MkdirAll(testData, 0o755), fsys.SyncDir(".")); err != nil {

@@ -21,6 +21,7 @@ var (
 	noDescriptors = vfs.Rule{Err: syscall.EMFILE, Match: opIn(vfs.OpOpen, vfs.OpReadDir, vfs.OpSyncDir)}
 )
 
+// opIn returns a predicate that matches file system operations of the given kinds.
 func opIn(kinds ...vfs.OpKind) func(vfs.Op) bool {
 	return func(op vfs.Op) bool { return slices.Contains(kinds, op.Kind) }
 }

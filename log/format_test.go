@@ -70,6 +70,8 @@ func TestFormats(t *testing.T) {
 	t.Run("v2", func(t *testing.T) { testFormat(t, "testdata/v2", true) })
 }
 
+// testFormat opens the data directory in goldenDir and checks its contents. If latest is set, the current code must
+// also write identical files.
 func testFormat(t *testing.T, goldenDir string, latest bool) {
 	disk := vfs.NewMem()
 	writeGoldenData(t, disk)

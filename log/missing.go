@@ -18,6 +18,7 @@ func (r *recovery) compactedTailMissing(f *segmentFile) bool {
 	return err == nil && head.identity == f.identity && head.fileBytes > f.size
 }
 
+// missingHeadReason describes the gap between the recorded log start offset and the first offset found on disk.
 func missingHeadReason(recorded, found ids.Offset) string {
 	return fmt.Sprintf("the segments for offsets %d to %d are missing", recorded, found-1)
 }

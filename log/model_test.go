@@ -74,6 +74,7 @@ func (m *model) sync(l *Log) {
 	}
 }
 
+// advance raises the log start offset of l and of the model.
 func (m *model) advance(l *Log, to ids.Offset) {
 	m.startMax = max(m.startMax, to)
 	if err := l.AdvanceStart(to); err == nil {

@@ -33,6 +33,7 @@ func newOffsetMap(limit int) *offsetMap {
 	}
 }
 
+// freeSlots returns n empty slots.
 func freeSlots(n int) []offsetSlot {
 	slots := make([]offsetSlot, n)
 	for i := range slots {

@@ -133,6 +133,7 @@ func (r *recovery) corruptionAt(file string, pos int64, format string, args ...a
 // is unknown.
 func (r *recovery) mayBeDurable(off ids.Offset) bool { return !r.entry.MarkKnown || off < r.entry.Mark }
 
+// remove plans the removal of a file. It does not touch the disk.
 func (r *recovery) remove(file, reason string, lost int64) {
 	r.actions = append(r.actions, repairAction{kind: repairRemove, file: file, reason: reason, lost: lost})
 }

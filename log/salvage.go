@@ -105,7 +105,7 @@ func (s *Salvage) addLost(lost OffsetRange) {
 	}
 }
 
-// skipTo extends seg with lost offsets up to end.
+// skipTo records the offsets from s.End up to end as lost, and plans empty batches for them at the end of seg.
 func (s *Salvage) skipTo(seg *salvagedSegment, end ids.Offset) {
 	for s.End < end {
 		lost := OffsetRange{s.End, min(end, s.End+math.MaxInt32)}
@@ -114,7 +114,8 @@ func (s *Salvage) skipTo(seg *salvagedSegment, end ids.Offset) {
 	}
 }
 
-// fillTo covers the offsets up to end with new segments, which avoids rewriting an intact neighbor.
+// fillTo records the offsets from s.End up to end as lost. It plans their empty batches in new segments, which avoids
+// rewriting an intact neighbor.
 func (s *Salvage) fillTo(end ids.Offset) {
 	for s.End < end {
 		if n := len(s.segments); n == 0 || s.segments[n-1].header.base != s.End {

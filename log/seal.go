@@ -42,6 +42,7 @@ func (l *Log) trySealPending() error {
 	return l.sealSynced()
 }
 
+// hasSeals reports whether the log is writable and has rolled segments waiting to be sealed.
 func (l *Log) hasSeals() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -31,6 +31,7 @@ type followerSim struct {
 	matched          ids.Offset // the follower has synced the committed records below this offset
 }
 
+// linkState is the state of the simulated follower's connection to its leader.
 type linkState uint8
 
 const (
@@ -39,6 +40,7 @@ const (
 	linkUp
 )
 
+// simNode is one replica in a followerSim, with its own disk.
 type simNode struct {
 	*Log
 	disk    *vfs.Mem
@@ -145,15 +147,16 @@ func (s *followerSim) step() {
 		s.link = linkRemoved
 	default:
 		s.link = linkRemoved
-		if f := s.follower; s.survives(f, f.Drop) {
+		if f := s.follower; s.runOrCrash(f, f.Drop) {
 			f.Log = f.e.open()
 			s.require(f.Bounds().End == 0, "a dropped log has records")
 		}
 	}
 }
 
-// survives runs op. Sometimes it then restarts n from a crash in the middle of op, and returns false.
-func (s *followerSim) survives(n *simNode, op func() error) bool {
+// runOrCrash runs op and returns true. At random, it instead restarts n from a disk image taken in the middle of op,
+// as after a crash, and returns false.
+func (s *followerSim) runOrCrash(n *simNode, op func() error) bool {
 	var image *vfs.Mem
 	countdown := s.rnd.IntN(80)
 	n.disk.SetHook(func(vfs.Op) {
@@ -182,6 +185,7 @@ func (s *followerSim) restart(n *simNode, image *vfs.Mem) {
 	}
 }
 
+// newEpoch starts the next leader epoch and drops the records that the leader lacks from the expected history.
 func (s *followerSim) newEpoch() {
 	end := s.leader.Bounds().End
 	s.require(end >= s.commit, "leader ends at %d, below commit offset %d", end, s.commit)
@@ -189,6 +193,7 @@ func (s *followerSim) newEpoch() {
 	s.epoch++
 }
 
+// failOver swaps leader and follower, if the follower is connected and has every committed record.
 func (s *followerSim) failOver() {
 	if s.link != linkUp || s.follower.Bounds().End < s.commit {
 		return
@@ -222,6 +227,7 @@ func (s *followerSim) append() {
 	s.must(err)
 }
 
+// maintain advances n's clock and runs retention and compaction, possibly with a crash.
 func (s *followerSim) maintain(n *simNode) {
 	n.e.now = n.e.now.Add(time.Duration(s.rnd.IntN(5)) * time.Minute)
 	n.SetPurgeFloor(NoPurgeFloor)
@@ -229,7 +235,7 @@ func (s *followerSim) maintain(n *simNode) {
 		n.SetPurgeFloor(s.matched)
 	}
 	n.SetFloor(n.Commit())
-	s.survives(n, func() error {
+	s.runOrCrash(n, func() error {
 		_, err := n.Maintain(s.t.Context())
 		return err
 	})
@@ -252,7 +258,7 @@ func (s *followerSim) connect() {
 		if end = min(end, own); end >= b.End {
 			break
 		}
-		if !s.survives(f, func() error { return f.TruncateTo(end) }) {
+		if !s.runOrCrash(f, func() error { return f.TruncateTo(end) }) {
 			return
 		}
 	}
@@ -263,11 +269,12 @@ func (s *followerSim) connect() {
 	s.link, s.matched = linkUp, min(s.commit, f.Bounds().DurableEnd)
 }
 
+// reset replaces the follower's log with an empty one that begins where the leader's does.
 func (s *followerSim) reset() {
 	st, err := s.leader.StartState()
 	s.must(err)
 	s.link = linkRemoved
-	if !s.survives(s.follower, func() error { return s.follower.Reset(st) }) {
+	if !s.runOrCrash(s.follower, func() error { return s.follower.Reset(st) }) {
 		return
 	}
 	s.link, s.matched = linkUp, st.Base
@@ -276,6 +283,7 @@ func (s *followerSim) reset() {
 	}
 }
 
+// replicate copies one range of the leader's log to the follower, or connects or resets the follower if necessary.
 func (s *followerSim) replicate() {
 	if s.link != linkUp {
 		s.connect()
@@ -289,7 +297,7 @@ func (s *followerSim) replicate() {
 	}
 	s.must(err)
 	defer t.Release()
-	if s.survives(f, func() error { return f.AppendTransfer(&t) }) {
+	if s.runOrCrash(f, func() error { return f.AppendTransfer(&t) }) {
 		b := f.Bounds()
 		s.require(b.End == t.End && b.Start >= t.Start, "%+v after a transfer to %d, start %d", b, t.End, t.Start)
 		s.require(t.From == t.End || f.tail.entries.len() == 0, "the follower uses the tail cache")

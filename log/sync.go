@@ -105,6 +105,7 @@ func (l *Log) SyncNow() (ids.Offset, error) {
 // the first.
 const groupCommitYields = 2
 
+// isStopped reports whether the log is closed or has failed.
 func (l *Log) isStopped() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

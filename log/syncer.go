@@ -131,6 +131,7 @@ func (s *Syncer) scheduleMarkWrite() {
 	s.mu.Unlock()
 }
 
+// armLocked wakes the periodic sync loop to start an interval, unless one has already started.
 func (s *Syncer) armLocked() {
 	if s.armed {
 		return

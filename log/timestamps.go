@@ -91,7 +91,9 @@ func (l *Log) offsetForTime(v *view, ts int64, start, limit ids.Offset) (found T
 	return TimeOffset{}, false, nil
 }
 
-// maxTimestamp returns the largest timestamp of the records from start to limit, negative if there is none.
+// maxTimestamp returns the largest timestamp in the offsets [start, limit), or a negative value if there is none. If
+// scanCompacted is set, it reads compacted segments instead of using their recorded maximum, whose record may be
+// gone.
 func (l *Log) maxTimestamp(v *view, start, limit ids.Offset, scanCompacted bool) (int64, error) {
 	largest := int64(noTimestamp)
 	for i := v.find(start); i < len(v.segments) && v.segments[i].base < limit; i++ {
@@ -159,6 +161,8 @@ func (l *Log) walkBatches(
 	return nil
 }
 
+// walkBlocks verifies and visits the batches of w that end after from and at or before limit. If it exhausts w, more
+// is true and next is the offset at which to continue.
 func (l *Log) walkBlocks(
 	w *batchIterator, from, limit ids.Offset, visit func(*recordbatch.Header, []byte) (bool, error),
 ) (next ids.Offset, more bool, err error) {

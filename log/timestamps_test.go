@@ -89,6 +89,7 @@ func batchBoundaries(t testing.TB, l *Log, start ids.Offset) []ids.Offset {
 	return out
 }
 
+// checkTime compares OffsetForTime(ts) with a linear search of all, which holds each offset's timestamp.
 func checkTime(t *testing.T, l *Log, all []int64, start, limit ids.Offset, ts int64) {
 	t.Helper()
 	want := ids.Offset(-1)
@@ -107,6 +108,7 @@ func checkTime(t *testing.T, l *Log, all []int64, start, limit ids.Offset, ts in
 	}
 }
 
+// checkMax compares MaxTimestamp with a linear search of all, which holds each offset's timestamp.
 func checkMax(t *testing.T, l *Log, all []int64, start, limit ids.Offset) {
 	t.Helper()
 	want := ids.Offset(-1)

@@ -8,7 +8,8 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// NoPurgeFloor is the purge floor of a log without other replicas, and the default.
+// NoPurgeFloor, passed to SetPurgeFloor, lets compaction remove expired tombstones at any offset. It is the default,
+// and suits a log without other replicas.
 const NoPurgeFloor ids.Offset = math.MaxInt64
 
 // Commit returns the offset below which the log cannot be truncated. It may be lower after a crash.

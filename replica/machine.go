@@ -130,7 +130,8 @@ func (m *machine) storedEnd() ids.Offset {
 	return m.logEnd
 }
 
-// reached returns the highest Waiter.Until that is satisfied at level.
+// reached returns the offset below which records are stored as widely as level requires. For levelConfirmed it
+// returns the latest confirmed round instead. A Waiter is satisfied if its Until does not exceed the result.
 func (m *machine) reached(level Level) ids.Offset {
 	switch level {
 	case Committed:

@@ -33,7 +33,8 @@ type progress struct {
 	round  int64      // latest confirmation round that the replica has acknowledged
 }
 
-// confirmedRound returns the highest round that at least quorum members have acknowledged.
+// confirmedRound returns the latest leadership confirmation round (see Term.Confirm) that at least quorum members
+// have acknowledged.
 func confirmedRound(set []progress, quorum int) int64 {
 	rounds := make([]progress, 0, 8)
 	for _, p := range set {

@@ -162,6 +162,7 @@ func (r *Replica) Delete() error {
 	return r.store.Delete()
 }
 
+// shutdown marks the replica closed and ends its term with reason. It returns false if it was already closed.
 func (r *Replica) shutdown(reason error) bool {
 	r.mu.Lock()
 	defer r.publishAndUnlock()

@@ -62,6 +62,7 @@ func TestWaiterMayBeReusedFromItsOwnNotify(t *testing.T) {
 	}
 }
 
+// notifyUntil removes the waiters with Until <= offset from l and notifies them with err.
 func notifyUntil(l *waitList, offset ids.Offset, err error) {
 	var ready list.List[Waiter]
 	l.take(offset, err, &ready)

@@ -18,9 +18,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/log/journal"
-
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log/journal"
 )
 
 // The fixture's topics each hold the records "0" to "11", one per batch.
@@ -87,7 +86,8 @@ func (n *fixtureNode) stop(t *testing.T) {
 	noError(t, n.Close(t.Context()))
 }
 
-// write produces the records from up to end, and checks that each value equals its offset.
+// write produces one record for each number in [from, end), and checks that it is stored at the offset of that
+// number.
 func (n *fixtureNode) write(t *testing.T, topic string, from, end int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -108,6 +108,7 @@ func (n *fixtureNode) commit(t *testing.T, group, topic string, at int64) {
 	noError(t, n.kadm.CommitAllOffsets(t.Context(), group, kadm.OffsetsList{{Topic: topic, At: at, LeaderEpoch: -1}}.Offsets()))
 }
 
+// committed returns fixtureGroup's committed offset for partition 0 of topic, or -1 if it has none.
 func (n *fixtureNode) committed(t *testing.T, topic string) int64 {
 	t.Helper()
 	offsets, err := n.kadm.FetchOffsets(t.Context(), fixtureGroup)

@@ -31,16 +31,21 @@ const (
 	notAFile     damageOutcome = "-"
 )
 
+// damageNames lists the ways in which the tests damage a file or directory.
 var damageNames = [...]string{"removed", "truncated", "flipped", "older"}
 
-// damageRow gives the outcome of each of damageNames for the last path that matches a pattern.
+// damageRow selects a file or directory by pattern, and gives the node's expected reaction to each kind of damage in
+// damageNames.
 type damageRow struct {
 	name, pattern string
 	want          [len(damageNames)]damageOutcome
 }
 
+// always returns the expectations for a damageRow in which every kind of damage has outcome o.
 func always(o damageOutcome) [4]damageOutcome { return [...]damageOutcome{o, o, o, o} }
 
+// directory returns the expectations for the damageRow of a directory, which can only be removed or replaced by an
+// older copy.
 func directory(removed, older damageOutcome) [4]damageOutcome {
 	return [...]damageOutcome{removed, notAFile, notAFile, older}
 }
@@ -114,7 +119,8 @@ func (f *damageFixture) damage(t *testing.T, dir, pattern, how string) {
 	noError(t, os.WriteFile(target, b, 0o600))
 }
 
-// requireUnchanged runs do and fails if it changed any file in dir except the lock.
+// requireUnchanged runs do and fails the test if it changed any file in dir except the lock. If do returns false, the
+// check is skipped.
 func requireUnchanged(t *testing.T, dir string, do func() (check bool)) {
 	t.Helper()
 	before := readTree(t, dir)
@@ -129,6 +135,7 @@ func requireUnchanged(t *testing.T, dir string, do func() (check bool)) {
 	}
 }
 
+// wantCommand runs felix with args, checks that it exits with status want, and returns its standard output.
 func wantCommand(t *testing.T, want int, args ...string) string {
 	t.Helper()
 	status, out, stderr := runCommand(t, args...)
@@ -199,6 +206,8 @@ func (f *damageFixture) checkDamage(t *testing.T, dir string, want damageOutcome
 	wantCommand(t, exitOK, "log", "verify", dir)
 }
 
+// TestDamage damages copies of a data directory, and checks how startup, "felix log verify" and "felix log repair"
+// react.
 func TestDamage(t *testing.T) {
 	f := newDamageFixture(t)
 	for name, test := range map[string]func(*testing.T){
@@ -214,6 +223,7 @@ func TestDamage(t *testing.T) {
 	}
 }
 
+// testMatrix applies each kind of damage to the path of each damageMatrix row, and checks the outcome.
 func (f *damageFixture) testMatrix(t *testing.T) {
 	for _, row := range damageMatrix {
 		for i, how := range damageNames {
@@ -232,6 +242,7 @@ func (f *damageFixture) testMatrix(t *testing.T) {
 	}
 }
 
+// testMatrixIsComplete checks that damageMatrix has a row for everything in the data directory.
 func (f *damageFixture) testMatrixIsComplete(t *testing.T) {
 	noError(t, fs.WalkDir(os.DirFS(f.dir), ".", func(name string, d fs.DirEntry, err error) error {
 		if name != "." && !slices.ContainsFunc(damageMatrix, func(r damageRow) bool {
@@ -253,6 +264,8 @@ func TestRecoveryGuideListsDamageMatrix(t *testing.T) {
 	testutil.GoldenSection(t, "../docs/guides/recovery.md", "<!-- begin matrix -->\n", "<!-- end matrix -->", b.String())
 }
 
+// testConfirmation checks that a repair changes nothing until the user confirms it, and then quarantines the damaged
+// segment.
 func (f *damageFixture) testConfirmation(t *testing.T) {
 	const segment = "shards/{active}/0/*.log"
 	dir := copyDir(t, f.dir)
@@ -284,6 +297,8 @@ func (f *damageFixture) testConfirmation(t *testing.T) {
 	}
 }
 
+// testOfflineIsVisible checks that a shard too damaged to open is reported by "felix log verify", Kafka metadata and
+// the metrics.
 func (f *damageFixture) testOfflineIsVisible(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	f.damage(t, dir, "shards/{active}/0", "removed")
@@ -313,6 +328,8 @@ func (f *damageFixture) testOfflineIsVisible(t *testing.T) {
 	}
 }
 
+// testMetadataMovedBack checks that a node does not start without its raft directory, and recovers once it is
+// restored.
 func (f *damageFixture) testMetadataMovedBack(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	raft, away := filepath.Join(dir, "raft"), filepath.Join(dir, "away")
@@ -345,6 +362,7 @@ func (f *damageFixture) adoptAll(t *testing.T, dir string, topics ...string) {
 	}
 }
 
+// testOnlyLogsRemain checks that a repair recovers the topics after everything but the shard logs was deleted.
 func (f *damageFixture) testOnlyLogsRemain(t *testing.T) {
 	dir := copyDir(t, f.dir)
 	for _, part := range []string{"raft", "meta", "journal", "dev", "shards/catalog"} {
@@ -356,6 +374,8 @@ func (f *damageFixture) testOnlyLogsRemain(t *testing.T) {
 	f.adoptAll(t, dir, fixtureTopics...)
 }
 
+// testOlderMetadataWithoutCatalog checks startup and repair with an outdated raft directory when the catalog, the
+// second copy of the metadata, is missing or outdated too.
 func (f *damageFixture) testOlderMetadataWithoutCatalog(t *testing.T) {
 	for _, how := range []string{"removed", "older"} {
 		dir := copyDir(t, f.dir)

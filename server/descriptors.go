@@ -28,7 +28,8 @@ type descriptorLimits struct {
 	kafkaConnections int
 }
 
-// divideDescriptors fits the configured limits, which are zero if unset, into total descriptors.
+// divideDescriptors splits total file descriptors among segment files, HTTP connections and Kafka connections.
+// segmentFiles and kafkaConnections are the configured limits, or zero if unset. They are lowered if they do not fit.
 func divideDescriptors(total, segmentFiles, kafkaConnections int) descriptorLimits {
 	d := descriptorLimits{
 		segmentFiles:    min(cmp.Or(segmentFiles, min(total/4, log.DefaultMaxFiles)), total/2),

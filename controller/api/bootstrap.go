@@ -66,6 +66,7 @@ const adminRole = "role:tenant-admin"
 
 var adminActions = []auth.Action{auth.TenantManage, auth.RBACView, auth.RBACPolicyManage, auth.RBACAssignmentManage}
 
+// initialize serves the bootstrap request that sets up a tenant with its signing key and initial access rules.
 func (c *call) initialize() (response, error) {
 	var req apitypes.InitializeRequest
 	if err := c.readBody(&req); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 )
 
+// namespaceOf returns the API representation of n.
 func namespaceOf(n *cluster.Namespace) any {
 	return apitypes.Namespace{TenantID: n.Tenant, Namespace: n.Name, DisplayName: n.DisplayName}
 }

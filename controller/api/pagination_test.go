@@ -15,6 +15,7 @@ import (
 
 func streamName(i int) string { return fmt.Sprintf("s%04d", i) }
 
+// createStreams creates a stream named streamName(i) for each i in [from, limit).
 func (r *fixture) createStreams(from, limit int) {
 	r.t.Helper()
 	for i := from; i < limit; i += cluster.MaxCreateStreams {

@@ -53,6 +53,7 @@ func getFeatures(c *call) (response, error) {
 	return ok(b), nil
 }
 
+// finalizeFeature responds to every valid request with 404, because there are no features to finalize.
 func finalizeFeature(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeManage); err != nil {
 		return response{}, err
@@ -208,6 +209,7 @@ const actionWaiting = "waiting"
 // nodeLiveness maps a broker ID to whether the node is live.
 type nodeLiveness map[ids.BrokerID]bool
 
+// liveNodes returns the liveness of every registered node, and whether all of them are live.
 func liveNodes(m *cluster.Image) (live nodeLiveness, all bool) {
 	live, all = nodeLiveness{}, true
 	for _, n := range m.Nodes() {

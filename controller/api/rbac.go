@@ -222,7 +222,8 @@ func deleteGrouping(c *call) (response, error) {
 	return c.execute(cluster.DeleteGrouping{Grouping: g})
 }
 
-// permissionsOf returns the unexpanded permissions that policies grant to a principal, its groups and their roles.
+// permissionsOf returns the permissions that policies grant to a principal, its groups and their roles. It does not
+// add the permissions that those imply.
 func permissionsOf(m *cluster.Image, tenant, principal string, groups ...string) (perms []auth.Permission) {
 	seen := map[auth.Permission]bool{}
 	for _, s := range m.SubjectsOf(tenant, principal, groups...) {

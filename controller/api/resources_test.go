@@ -59,6 +59,7 @@ func TestBatchCreateIsAtomic(t *testing.T) {
 	r.expect(http.StatusCreated, http.MethodPost, path, admin, `{"streams":[`+strings.Join(many, ",")+`]}`)
 }
 
+// summarizeBatch formats the items of a batch response as space-separated "stream:result" pairs.
 func summarizeBatch(r testResponse) string {
 	var out []string
 	list, _ := r.body["items"].([]any)

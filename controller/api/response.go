@@ -89,6 +89,7 @@ func (o *responseEncoder) encode(body any) error {
 	return nil
 }
 
+// encodeItems writes the literal text before, followed by list as a JSON array. It flushes long lists in chunks.
 func (o *responseEncoder) encodeItems(before string, list lazyItems) error {
 	o.buf.WriteString(before)
 	o.buf.WriteByte('[')

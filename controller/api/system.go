@@ -34,6 +34,7 @@ type readinessCache struct {
 	err       error
 }
 
+// check returns the result of o.Ready, which it caches for o.ReadyCache.
 func (r *readinessCache) check(ctx context.Context, o *Options) error {
 	now := o.Now()
 	r.mu.Lock()

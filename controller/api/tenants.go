@@ -4,15 +4,15 @@ import (
 	"cmp"
 	"net/http"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
 // maxDisplayName is the maximum length of a display name in bytes.
 const maxDisplayName = 256
 
+// tenantOf returns the API representation of t.
 func tenantOf(t *cluster.Tenant) any {
 	return apitypes.Tenant{TenantID: t.Name, DisplayName: t.DisplayName, Bootstrapped: t.Bootstrapped}
 }

@@ -97,6 +97,7 @@ func (a *ackLog) await(t *testing.T) {
 	}
 }
 
+// read records the acknowledgements that the child process prints, until r ends.
 func (a *ackLog) read(r io.Reader) {
 	for s := bufio.NewScanner(r); s.Scan(); {
 		f := strings.Fields(s.Text())

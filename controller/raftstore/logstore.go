@@ -66,7 +66,7 @@ func (l *logStore) setSingleMember(singleMember bool) error {
 	return l.writePendingLocked()
 }
 
-// update runs a write transaction. If the disk is full, it releases the reserve and tries once more.
+// update runs a write transaction. If the disk is full, it frees the reserved disk space and tries once more.
 func (l *logStore) update(transaction func() error) error {
 	if err := l.fatalError(); err != nil {
 		return err

@@ -67,6 +67,7 @@ func isValidSeal(b []byte) bool {
 		crc32.Checksum(b[:sealBytes-4], castagnoli) == binary.BigEndian.Uint32(b[sealBytes-4:])
 }
 
+// checkSeal returns errCorrupt unless the database file's checksum is want, the value recorded at shutdown.
 func checkSeal(dir string, want uint32) error {
 	path := filepath.Join(dir, dbName)
 	db, err := os.ReadFile(path)

@@ -46,6 +46,7 @@ func TestModuleFollowsRules(t *testing.T) {
 	t.Run("package_docs", func(t *testing.T) { report(t, packageDocs(sources)) })
 }
 
+// report fails the test once for each rule violation in found.
 func report(t *testing.T, found []string) {
 	t.Helper()
 	slices.Sort(found)
@@ -67,6 +68,7 @@ func TestAllowedImportsHaveNoCycles(t *testing.T) {
 	}
 }
 
+// reaches reports whether allowedImports lets package from depend on package to, directly or indirectly.
 func reaches(from, to string, seen map[string]bool) bool {
 	if from == to {
 		return true

@@ -72,6 +72,7 @@ func load(root string) ([]source, error) {
 	return out, err
 }
 
+// skipFolder returns filepath.SkipDir if directory p is hidden, holds data or binaries, or is a nested module.
 func skipFolder(root, p string, d fs.DirEntry) error {
 	if p == root {
 		return nil

@@ -23,6 +23,7 @@ var rules = map[string]rule{
 	"skips":         skips,
 }
 
+// imports returns a violation for each import in non-test code that the layering rules forbid.
 func imports(s source) []string {
 	if s.isTest() {
 		return nil
@@ -37,6 +38,7 @@ func imports(s source) []string {
 	return out
 }
 
+// bareGo returns a violation for each go statement in non-test code, which must use a WaitGroup or an errgroup.
 func bareGo(s source) []string {
 	if s.isTest() {
 		return nil
@@ -51,6 +53,7 @@ func bareGo(s source) []string {
 	return out
 }
 
+// skips returns a violation for each call that skips a test, except inside a fuzz target.
 func skips(s source) []string {
 	if !s.isTest() {
 		return nil
@@ -87,6 +90,7 @@ func inFuzzBody(s source, p token.Pos) bool {
 	return false
 }
 
+// fileLength returns a violation if a non-test file has more than maxLines lines.
 func fileLength(s source) []string {
 	p := s.pkg + "/" + s.name
 	if s.isTest() || s.lines <= maxLines {

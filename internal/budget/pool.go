@@ -155,6 +155,7 @@ func (p *Pool) fitsBudgetLocked(r *Reservation, n int64) bool {
 	return n <= p.budget.Available() || p.isOldestLocked(r, func(*Reservation) bool { return true })
 }
 
+// fitsSharesLocked reports whether n more bytes fit within the limits of r's connection and tenant.
 func (p *Pool) fitsSharesLocked(r *Reservation, n int64) bool {
 	return p.fitsConnLocked(r, n) && p.fitsTenantLocked(r, n)
 }
@@ -217,6 +218,8 @@ func (p *Pool) nextWaiterLocked() (next *Reservation) {
 	return next
 }
 
+// holdsLessLocked reports whether a's tenant has reserved fewer bytes than b's. Within one tenant it compares their
+// connections.
 func (p *Pool) holdsLessLocked(a, b *Reservation) bool {
 	if a.Tenant != b.Tenant {
 		return p.byTenant[a.Tenant] < p.byTenant[b.Tenant]
@@ -224,6 +227,7 @@ func (p *Pool) holdsLessLocked(a, b *Reservation) bool {
 	return p.byConn[a.Conn] < p.byConn[b.Conn]
 }
 
+// scheduleCheckLocked schedules a check for stalled reservations if there are waiters and no check is pending.
 func (p *Pool) scheduleCheckLocked() {
 	if !p.checkPending && p.waiters.Len() > 0 {
 		p.checkPending = true

@@ -66,6 +66,7 @@ type Pool struct {
 	classes   [classCount]class
 }
 
+// class is the free list for one buffer size.
 type class struct {
 	mu   sync.Mutex
 	free []*Ref

@@ -14,6 +14,7 @@ func poison(b []byte) {
 	fill(b[len(b)-span:])
 }
 
+// fill overwrites b with a recognizable pattern, to expose use after release.
 func fill(b []byte) {
 	for i := range b {
 		b[i] = 0xDB

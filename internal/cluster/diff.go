@@ -84,8 +84,8 @@ type Resources struct {
 	Groupings  []*Grouping
 }
 
-// DiffResources returns the resources that to added or replaced, and those that it removed. Like Diff, it compares
-// resources by identity.
+// DiffResources compares two images. put holds the resources that are new or replaced in the second, and removed
+// holds those that exist only in the first. Like Diff, it compares resources by identity.
 func DiffResources(from, to *Image) (put, removed Resources) {
 	Diff(from, to, func(old, t *Topic) {
 		if t == nil {

@@ -24,6 +24,7 @@ type write[T any] struct {
 // maxWriteHistory is the length at which the list of writes starts over.
 const maxWriteHistory = 4096
 
+// recordWrite adds key to the list of recently written keys that diff uses.
 func (s *sortedSet[T]) recordWrite(key T) {
 	w := &write[T]{key: key}
 	if s.last != nil && s.last.depth < maxWriteHistory {

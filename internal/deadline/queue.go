@@ -104,4 +104,5 @@ func (q *Queue[T]) sift(e *Entry[T], i int) {
 	q.place(e, i)
 }
 
+// place stores e at heap index i.
 func (q *Queue[T]) place(e *Entry[T], i int) { q.heap[i], e.index = e, i }

@@ -49,8 +49,9 @@ type Options struct {
 	Logger *zap.Logger
 }
 
-// Reserve manages the ballast of one volume. It is safe for concurrent use. Full, AdmitBackground and Release may be
-// called on a nil Reserve, which is never full.
+// Reserve sets disk space aside in preallocated ballast files, and deletes them when the volume fills up so that
+// metadata can still be written. It is safe for concurrent use. Full, AdmitBackground and Release may be called on a
+// nil Reserve, which is never full.
 type Reserve struct {
 	opts      Options
 	unitBytes int64
@@ -143,8 +144,8 @@ func (r *Reserve) freeUnits() int64 {
 	return min(space.FreeBytes/r.unitBytes, space.FreeInodes)
 }
 
-// allocateLocked grows the ballast to the given size, and returns false if it does not fit. Other errors must not stop
-// records, so they are logged and left for the next Check.
+// allocateLocked creates ballast files until there are units of them, and returns false if the disk is full. Other
+// errors must not cause client records to be rejected, so they are logged and left for the next Check.
 func (r *Reserve) allocateLocked(units int64) bool {
 	for ; r.held < units; r.held++ {
 		if err := r.allocateFile(r.fileName(r.held)); err != nil {
@@ -155,7 +156,8 @@ func (r *Reserve) allocateLocked(units int64) bool {
 	return true
 }
 
-// allocateFile is idempotent. It also restores the blocks of a file that came from a backup.
+// allocateFile creates a ballast file and preallocates its disk space. It also preallocates an existing file, which
+// may have lost its blocks in a backup.
 func (r *Reserve) allocateFile(name string) error {
 	if err := r.opts.FS.MkdirAll(r.opts.Dir, 0o700); err != nil {
 		return err
@@ -167,7 +169,7 @@ func (r *Reserve) allocateFile(name string) error {
 	return errors.Join(f.Preallocate(0, r.unitBytes), f.Close())
 }
 
-// releaseLocked marks the volume as full and shrinks the ballast to keep units. It needs no file descriptor.
+// releaseLocked marks the volume as full and deletes all but keep ballast files. It needs no file descriptor.
 func (r *Reserve) releaseLocked(keep int64) {
 	if !r.full.Swap(true) {
 		space, err := r.opts.Space()

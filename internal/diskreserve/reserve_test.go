@@ -16,6 +16,7 @@ type volume struct {
 	limitsInodes bool // instead of bytes
 }
 
+// ballast returns the number of ballast files.
 func (v *volume) ballast() int64 {
 	files, _ := v.ReadDir("reserve") // missing until the first Check
 	return int64(len(files))
@@ -66,7 +67,8 @@ func TestReserveFollowsFreeSpace(t *testing.T) {
 	}
 }
 
-// A disk quota makes allocation fail although the volume reports free space.
+// If creating a ballast file exceeds a disk quota, the volume counts as full although it reports free space. Running
+// out of file descriptors does not make it full.
 func TestOnlyLackOfSpaceRejectsRecords(t *testing.T) {
 	for cause, want := range map[error]bool{syscall.EDQUOT: true, syscall.EMFILE: false} {
 		rule := vfs.Rule{Err: cause, Nth: 20, Sticky: true, Match: func(op vfs.Op) bool { return op.Kind == vfs.OpOpen }}

@@ -107,6 +107,7 @@ type Info struct {
 	Retriable bool   // whether the Java client retries on this code
 }
 
+// table holds the Info of each error kind.
 var table = [kindCount]Info{
 	OK:                           {"ok", 0, false},
 	Internal:                     {"internal", -1, false},

@@ -28,6 +28,7 @@ func Checkf(ok bool, format string, args ...any) error {
 	return fail(fmt.Sprintf(format, args...))
 }
 
+// fail panics with a Violation if Enabled is set, and otherwise returns it.
 func fail(condition string) error {
 	v := &Violation{Condition: condition}
 	if Enabled {

@@ -256,6 +256,8 @@ func (f *faultFile) Datasync() error {
 	return f.inner.Datasync()
 }
 
+// failSync returns the error injected for a sync, or nil. After an error the file loses its unsynced writes, if the
+// underlying file system can simulate that.
 func (f *faultFile) failSync(kind OpKind) error {
 	err := f.fs.injectedError(Op{Kind: kind, Path: f.name})
 	if err != nil {

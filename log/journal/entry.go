@@ -54,7 +54,7 @@ func (e *Entry) setMark(m Mark) {
 	e.SyncFailed, e.Dropped = false, false
 }
 
-// emptyEntry returns the Entry for a shard that has no journal records.
+// emptyEntry returns the Entry for a shard that has no journal records. known sets Entry.MarkKnown.
 func emptyEntry(known bool) Entry {
 	return Entry{MarkKnown: known, StartEpoch: ids.NoEpoch, PromiseEpoch: ids.NoEpoch}
 }

@@ -251,7 +251,7 @@ func (j *Journal) SetStartWithEpoch(shard ids.ShardID, off ids.Offset, epoch ids
 	return j.commit(true, false, record{kind: kindStartEpoch, shard: shard, offset: off, epoch: epoch})
 }
 
-// SetPurgedEnd durably raises Entry.PurgedEnd.
+// SetPurgedEnd durably raises Entry.PurgedEnd, the offset below which compaction may have removed tombstones.
 func (j *Journal) SetPurgedEnd(shard ids.ShardID, off ids.Offset) error {
 	if off <= j.Get(shard).PurgedEnd {
 		return nil

@@ -336,9 +336,9 @@ func runWorkload(fs vfs.FS, onCommit func(n int, commit ids.Offset)) error {
 	return nil
 }
 
-// checkFloors reopens the journal and checks that each shard has its last committed Commit value, or the one that was
-// in flight.
-func checkFloors(fs vfs.FS, commits *[4]ids.Offset) error {
+// checkCommitOffsets reopens the journal and checks each shard's commit offset. It must be the acknowledged value in
+// commits, or the next one, whose write may have been in flight.
+func checkCommitOffsets(fs vfs.FS, commits *[4]ids.Offset) error {
 	j, err := Open(fs, dir, Options{})
 	if err != nil {
 		return err
@@ -366,10 +366,10 @@ func TestCommittedUpdatesSurviveIOErrors(t *testing.T) {
 			var commits [4]ids.Offset
 			err := runWorkload(faulty, func(n int, commit ids.Offset) { commits[n] = commit })
 			if err == nil {
-				err = checkFloors(disk.ProcessKillImage(), &commits)
+				err = checkCommitOffsets(disk.ProcessKillImage(), &commits)
 			}
 			if err == nil {
-				err = checkFloors(disk.CrashImage(rand.New(rand.NewPCG(1, uint64(n)))), &commits)
+				err = checkCommitOffsets(disk.CrashImage(rand.New(rand.NewPCG(1, uint64(n)))), &commits)
 			}
 			if err != nil {
 				t.Fatalf("call %d %v, sticky %v: %v", n, faulty.Fired(), rule.Sticky, err)
@@ -400,7 +400,7 @@ func TestCommittedUpdatesSurviveCrashes(t *testing.T) {
 	disk.SetHook(nil)
 	for i, m := range points {
 		again := m.disk.ProcessKillImage()
-		if err := checkFloors(m.disk, &m.commits); err != nil {
+		if err := checkCommitOffsets(m.disk, &m.commits); err != nil {
 			t.Fatalf("crash point %d: %v", i, err)
 		}
 		if i%5 == 0 { // also crash during recovery
@@ -411,7 +411,7 @@ func TestCommittedUpdatesSurviveCrashes(t *testing.T) {
 			}
 			again.SetHook(nil)
 			for _, d := range inner {
-				if err := checkFloors(d, &m.commits); err != nil {
+				if err := checkCommitOffsets(d, &m.commits); err != nil {
 					t.Fatalf("crash point %d, recovery interrupted: %v", i, err)
 				}
 			}

@@ -113,6 +113,7 @@ func (o *ValidateOptions) maxDecodedBytes() int {
 	return DefaultMaxDecodedBytes
 }
 
+// decodeBytes returns the decompression limit for this call: DecodeBytes if it is set, capped at maxDecodedBytes.
 func (o *ValidateOptions) decodeBytes() int {
 	if o.DecodeBytes > 0 {
 		return min(o.DecodeBytes, o.maxDecodedBytes())

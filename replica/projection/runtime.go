@@ -11,6 +11,7 @@ import (
 // minTimerDelay prevents a busy loop if a deadline stays in the past.
 const minTimerDelay = time.Millisecond
 
+// state is the lifecycle state of a Runtime.
 type state uint8
 
 const (
@@ -112,13 +113,15 @@ func (r *Runtime[M]) Close(ctx context.Context) {
 	r.wg.Wait()
 }
 
+// setStateLocked sets the state and the error that requests get in it, and wakes the callers of awaitChangeLocked.
 func (r *Runtime[M]) setStateLocked(to state, err error) {
 	r.state, r.err = to, err
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
 
-// awaitChangeLocked releases the lock until the state is set or ctx is done.
+// awaitChangeLocked waits for the next call to setStateLocked, or until ctx is done. It releases the lock while it
+// waits.
 func (r *Runtime[M]) awaitChangeLocked(ctx context.Context) {
 	changed := r.changed
 	r.mu.Unlock()

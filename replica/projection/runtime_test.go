@@ -69,6 +69,7 @@ type fixture struct {
 	log *projectiontest.Log
 }
 
+// open returns a runtime with a counters machine loaded from l. It is closed when the test ends.
 func open(t *testing.T, l *projectiontest.Log) *fixture {
 	t.Helper()
 	memory := budget.New(1 << 30)
@@ -85,6 +86,7 @@ func open(t *testing.T, l *projectiontest.Log) *fixture {
 	return f
 }
 
+// run runs test in a synctest bubble, with a runtime on an empty log.
 func run(t *testing.T, test func(*testing.T, *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) { test(t, open(t, projectiontest.NewLog())) })
@@ -106,6 +108,7 @@ func (f *fixture) submit(request func(*counters, *projection.Tx)) <-chan error {
 	return done
 }
 
+// read submits a request that writes nothing, and returns the channel for its reply.
 func (f *fixture) read() <-chan error { return f.submit(func(*counters, *projection.Tx) {}) }
 
 // add increments the counter "a" in n requests.
@@ -137,6 +140,7 @@ func (f *fixture) wantErr(got, want error) {
 	}
 }
 
+// want waits for each reply and fails the test unless its error has the given kind.
 func (f *fixture) want(kind errcode.Kind, replies ...<-chan error) {
 	f.t.Helper()
 	for i, reply := range replies {

@@ -193,7 +193,8 @@ func (tx *Tx) barrier() *batch {
 	return tx.addBatch()
 }
 
-// lastUnsent returns the last batch if requests can still join it. They share its deadline, so an old batch is closed.
+// lastUnsent returns the newest batch if requests can still join it, or nil. It must be unsent and have more than
+// half of its timeout left, because the requests in a batch share its deadline.
 func (tx *Tx) lastUnsent() *batch {
 	if n := len(tx.batches); n > tx.sent && tx.batches[n-1].deadline.Sub(tx.Now()) > tx.timeout/2 {
 		return tx.batches[n-1]

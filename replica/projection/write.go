@@ -20,7 +20,7 @@ const (
 	maxSpareBytes = 64 << 10
 )
 
-// headState tracks the wait for the oldest batch.
+// headState tracks the progress of the wait for the oldest pending batch to be committed or confirmed.
 type headState uint8
 
 const (
@@ -49,6 +49,7 @@ func (r *Runtime[M]) flushAndUnlock(s *session[M]) {
 	r.unlock(s)
 }
 
+// writeInBackgroundLocked runs the write loop on a new goroutine.
 func (r *Runtime[M]) writeInBackgroundLocked(s *session[M]) {
 	s.writing = true
 	r.wg.Go(func() {
@@ -197,6 +198,7 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 	}
 }
 
+// apply applies the records of a committed batch to the machine, after which they are no longer pending.
 func (s *session[M]) apply(b *batch) error {
 	for i := range b.records {
 		rec := &b.records[i]

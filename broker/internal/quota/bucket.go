@@ -61,8 +61,8 @@ func (b *bucket) debt(now time.Duration) time.Duration {
 	return max(time.Duration(b.tat.Load()), now) - now
 }
 
-// setRate changes the rate to a positive value. The tokens owed stay the same, so raising a quota shortens the wait.
-// It must not run concurrently with other methods.
+// setRate changes the rate, which must be positive. Outstanding debt is then repaid at the new rate, so raising a
+// quota shortens the wait. It must not run concurrently with other methods.
 func (b *bucket) setRate(now time.Duration, rate int64) {
 	if debt := b.debt(now); debt > 0 {
 		b.tat.Store(int64(now) + int64(min(float64(debt)*float64(b.rate)/float64(rate), float64(maxDebt))))
@@ -70,7 +70,7 @@ func (b *bucket) setRate(now time.Duration, rate int64) {
 	b.rate = rate
 }
 
-// refund returns n tokens.
+// refund puts n previously charged tokens back into the bucket.
 func (b *bucket) refund(n int) {
 	if b.rate != 0 {
 		b.tat.Add(-int64(b.cost(n)))

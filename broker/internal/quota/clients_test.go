@@ -45,6 +45,7 @@ func quotaName(s string) cluster.QuotaName {
 	}
 }
 
+// produce charges bytes to the client's produce quota and returns the throttle time.
 func (b *testClients) produce(user, client string, bytes int) time.Duration {
 	return b.Charge(b.image, "t", user, client, cluster.ProducerByteRate, bytes)
 }

@@ -36,6 +36,7 @@ type storedBatch struct {
 // NewLog returns an empty log that is led by Self and commits every append immediately.
 func NewLog() *Log { return new(Log).open() }
 
+// open creates l's replica and makes it the leader.
 func (l *Log) open() *Log {
 	l.Replica = replica.New(replica.Options{Store: (*store)(l), Self: Self, CommitOnSync: true})
 	l.Lead()

@@ -178,6 +178,7 @@ func returnsNumber(fn *types.Func) bool {
 	return ok && basic.Info()&types.IsNumeric != 0
 }
 
+// object returns the variable, field or other declaration that e names or indexes, or nil.
 func (f *dataFlow) object(e ast.Expr) types.Object {
 	switch e := e.(type) {
 	case *ast.Ident:
@@ -197,6 +198,7 @@ func (f *dataFlow) isConsumed(path, typeName, field string) bool {
 	return f.reachesConsumer(start)
 }
 
+// reachesConsumer reports whether the value of start, or any copy of it, is consumed as defined by dataFlow.
 func (f *dataFlow) reachesConsumer(start types.Object) bool {
 	seen := map[types.Object]bool{}
 	var visit func(types.Object) bool
@@ -210,6 +212,7 @@ func (f *dataFlow) reachesConsumer(start types.Object) bool {
 	return visit(start)
 }
 
+// A field that is only copied, converted, logged, validated or assigned does not count as consumed.
 func TestDataFlowIgnoresMereMentions(t *testing.T) {
 	f := newDataFlow(t)
 	f.check("p", f.parse("p.go", `package p

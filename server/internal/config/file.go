@@ -65,6 +65,7 @@ func (f *fileReader) readMapping(prefix string, m *yaml.Node) error {
 	return nil
 }
 
+// isGroup reports whether key is a YAML section that contains settings, such as "kafka".
 func (f *fileReader) isGroup(key string) bool {
 	for k := range f.known {
 		if strings.HasPrefix(k, key+".") {

@@ -41,7 +41,8 @@ func autoMemoryBudget(cgroup, machine memlimit.Provider) uint64 {
 	return max(bytes/mib*mib, minMemoryBudget)
 }
 
-// fitMemoryBudget scales the default request limit to the memory budget and warns about sizes that their share caps.
+// fitMemoryBudget caps the default kafka.max_request_bytes at an eighth of the memory budget. It also warns if the
+// tail cache or the publish queue is configured to be larger than its share of the budget.
 func (l *Loaded) fitMemoryBudget() {
 	c := &l.Config
 	if l.Origins["kafka.max_request_bytes"] == "default" {
@@ -51,7 +52,8 @@ func (l *Loaded) fitMemoryBudget() {
 		share := component.Of(c.MemoryBudgetBytes)
 		if value > share && l.Origins[key] != "default" {
 			l.Warnings = append(l.Warnings, fmt.Sprintf(
-				"%s is lowered to %d, its share of the memory budget: raise memory_budget_bytes", key, share))
+				"%s is lowered to %d, its share of the memory budget: raise memory_budget_bytes", key, share,
+			))
 		}
 	}
 	check("storage.hot_tail_bytes", c.Storage.HotTailBytes, budget.TailCache)

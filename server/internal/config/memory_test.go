@@ -25,7 +25,7 @@ func TestAutoMemoryBudget(t *testing.T) {
 	}
 }
 
-func TestSmallMemoryBudgetLowersOtherSizes(t *testing.T) {
+func TestSmallMemoryBudgetLowersRequestLimitAndWarnsAboutTailCache(t *testing.T) {
 	l, err := Load(Sources{
 		ReadFile: noFile, Environ: []string{"FELIX_MEMORY_BUDGET_BYTES=32MiB", "FELIX_HOT_TAIL_BYTES=1GiB"},
 	})

@@ -28,7 +28,8 @@ var (
 	castagnoli        = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// Catalog is the state of raft/ and journal/ at one moment. Both must already be durable.
+// Catalog is a backup copy of the cluster metadata, with the journal's position at the same moment. It is used to
+// detect and repair lost or outdated state. The image and the position must be durable before the catalog is saved.
 type Catalog struct {
 	Image   *cluster.Image
 	Journal journal.Position

@@ -64,6 +64,7 @@ func Check(dir string) (*State, error) {
 
 func (s *State) path(name string) string { return filepath.Join(s.dir, name) }
 
+// report adds a finding for the file or directory name, which is relative to the data directory.
 func (s *State) report(v log.Verdict, name, format string, args ...any) {
 	s.Findings = append(s.Findings, log.Finding{Verdict: v, File: s.path(name), Reason: fmt.Sprintf(format, args...)})
 }

@@ -34,7 +34,8 @@ type usage struct {
 	nextProducerID int64
 }
 
-// usageOf returns the usage of the logs that can be opened. The epochs of the others may be corrupt.
+// usageOf collects the leader epochs and producer IDs in the logs that can be opened. The epochs of the other logs
+// may be corrupt.
 func usageOf(report *log.Report) *usage {
 	u := &usage{epochs: map[ids.ShardID]ids.LeaderEpoch{}}
 	for i := range report.Shards {
@@ -55,7 +56,8 @@ func (u *usage) add(id ids.ShardID, epoch ids.LeaderEpoch, producers iter.Seq[in
 	}
 }
 
-// advance returns the next version of img, with leader epochs and producer IDs that have not been used.
+// advance returns the next version of img, with every leader epoch and the next producer ID raised above the values
+// in both img and u.
 func (u *usage) advance(img *cluster.Image) *cluster.Image {
 	b := cluster.NewBuilder(img)
 	b.SetNextProducerID(max(img.NextProducerID(), u.nextProducerID) + producerIDMargin)
@@ -100,7 +102,8 @@ func unknownLogs(img *cluster.Image, report *log.Report) map[ids.TopicID]int32 {
 	return counts
 }
 
-// adopt returns the metadata, or that of a new cluster, extended by the given topics and partitions.
+// adopt returns metadata in which each topic in counts exists with that many partitions. It starts from the surviving
+// metadata, or from a new cluster if there is none.
 func (p *Plan) adopt(ctx context.Context, counts map[ids.TopicID]int32, o Options) (_ *cluster.Image, err error) {
 	c, err := controller.Open(ctx, controller.Options{Store: controller.Draft(p.state.Image)})
 	if err != nil {
@@ -126,7 +129,7 @@ func (p *Plan) adopt(ctx context.Context, counts map[ids.TopicID]int32, o Option
 	return c.Image(), nil
 }
 
-// adoptTopic returns the commands that give topic id the partition count.
+// adoptTopic returns the commands that create or extend topic id so that it has count partitions.
 func (p *Plan) adoptTopic(img *cluster.Image, id ids.TopicID, count int32, o Options) (commands []cluster.Command) {
 	if t := img.TopicByID(id); t != nil {
 		p.step("Grow topic %s/%s to the %d partitions found on disk.", t.Tenant, t.FullName(), count)

@@ -40,6 +40,7 @@ type Plan struct {
 	report     *log.Report
 }
 
+// step adds the description of one repair step to the plan that is shown to the operator.
 func (p *Plan) step(format string, args ...any) {
 	p.Steps = append(p.Steps, fmt.Sprintf(format, args...))
 }
@@ -73,6 +74,7 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 	return p, p.planMetadata(ctx, used, o)
 }
 
+// planLog plans the repair of one damaged log, and adds its leader epoch and producer IDs to used.
 func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	s := p.state
 	maxEpoch := ids.LeaderEpoch(math.MaxInt32 / 2)
@@ -105,6 +107,7 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	return nil
 }
 
+// planMetadata plans a new metadata log if the current one has a finding or lacks partitions that exist on disk.
 func (p *Plan) planMetadata(ctx context.Context, used *usage, o Options) error {
 	s := p.state
 	unknown := unknownLogs(s.Image, p.report)
