@@ -60,7 +60,7 @@ func TestFloodingTenantDoesNotBlockOthers(t *testing.T) {
 	}, withQueue(4, 3))
 }
 
-// The guarantee holds even when other tenants have used up the shared capacity.
+// A tenant can queue its guaranteed number of publishes even when other tenants have used up the shared capacity.
 func TestTenantKeepsGuaranteedQueueDepth(t *testing.T) {
 	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
 		var shards []*Shard

@@ -71,7 +71,7 @@ func deleteGrouping(b *cluster.Builder, g cluster.Grouping) error {
 	return nil
 }
 
-// checkRuleBytes checks that a new rule fits within cluster.MaxRuleBytes.
+// checkRuleBytes checks that the cluster's access rules can grow by more bytes within cluster.MaxRuleBytes.
 func checkRuleBytes(m *cluster.Image, more int) error {
 	if m.RuleBytes()+more > cluster.MaxRuleBytes {
 		return errcode.Newf(errcode.PolicyViolation,

@@ -32,8 +32,8 @@ func wireCode(k errcode.Kind, key, version int16) int16 {
 	return k.Kafka()
 }
 
-// quotaCode replaces THROTTLING_QUOTA_EXCEEDED with the retriable REQUEST_TIMED_OUT if the API version does not
-// define it.
+// quotaCode returns the Kafka code for k. known is whether the API version defines THROTTLING_QUOTA_EXCEEDED. If it
+// does not, that code becomes the retriable REQUEST_TIMED_OUT.
 func quotaCode(k errcode.Kind, known bool) int16 {
 	if k == errcode.ThrottlingQuotaExceeded && !known {
 		return errcode.QuorumTimeout.Kafka()

@@ -298,8 +298,8 @@ func (f *fetchSession) loadLocked(into *fetchOp) {
 	}
 }
 
-// omitUnchanged marks the partitions that an incremental response can omit and records the offsets sent to the
-// client. A partition with an error is never omitted.
+// omitUnchanged marks the partitions that an incremental response can omit, and records the offsets sent to the
+// client. It never omits a partition with an error, and omits nothing if full is set, as for a full fetch.
 func (f *fetchSession) omitUnchanged(parts []fetchPart, full bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -56,14 +56,14 @@ func (f *fetchOp) start() bool {
 	return false
 }
 
-// batchesChecksLocked reports whether completion checks run on a timer instead of on every append. See
-// batchCheckThreshold.
+// batchesChecksLocked reports whether this fetch checks for enough data on a timer instead of after every append,
+// which would be too expensive with many partitions. See batchCheckThreshold.
 func (f *fetchOp) batchesChecksLocked() bool {
 	return len(f.parts) > batchCheckThreshold && (f.minBytes > 1 || f.needsMemory)
 }
 
-// registerAllLocked registers the waiters that have fired again if a check was pending. checkPending stays set if
-// more records have arrived.
+// registerAllLocked re-registers the partition waiters that have fired. It does nothing unless f.checkPending is set,
+// and clears that flag unless the fetch needs another completion check.
 func (f *fetchOp) registerAllLocked() {
 	if !f.checkPending {
 		return
@@ -76,9 +76,9 @@ func (f *fetchOp) registerAllLocked() {
 	}
 }
 
-// claimLocked makes the caller responsible for responding if the fetch is ready or final is true, and reports whether
-// it did. It also acquires the response memory. Without memory the fetch is not ready, and a final fetch returns no
-// records.
+// claimLocked reports whether the caller must now send the response. It returns true at most once: when the fetch has
+// enough data or an error, or when final is set because it cannot wait any longer. It also acquires the response
+// memory. If there is none, the fetch keeps waiting or, with final, returns no records.
 func (f *fetchOp) claimLocked(final bool) bool {
 	if f.claimed {
 		return false

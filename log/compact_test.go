@@ -340,8 +340,8 @@ func (h *history) check(got []testRecord, upTo int64) error {
 	return nil
 }
 
-// runCompactionWorkload alternates random keyed appends with compaction and checks the log against h. It tolerates
-// injected I/O errors.
+// runCompactionWorkload alternates compaction with random appends to keysOf distinct keys, and checks the log against
+// h. It tolerates injected I/O errors.
 func runCompactionWorkload(t testing.TB, fs vfs.FS, h *history, rnd *rand.Rand, keysOf int) error {
 	e, _ := tryEnv(t, fs, withConfig(enableCompaction))
 	if e == nil {

@@ -70,7 +70,8 @@ func TestConcurrentReadsAndMaintenance(t *testing.T) {
 	}
 }
 
-// readSome performs a random read and lookups on a log that is changing, and checks checksums and offset order.
+// readSome performs a random read and lookups on a log that is changing, and checks checksums and offset order. gaps
+// allows missing offsets, as in a compacted log.
 func readSome(t *testing.T, l *Log, rnd *rand.Rand, gaps bool) {
 	b := l.Bounds()
 	if b.Start > b.End || b.DurableEnd > b.End {

@@ -242,7 +242,7 @@ func (x *shardInspection) reportUnrecoverable(d *CorruptionError) {
 	}
 }
 
-// merge adds the segments' scrub results to the report.
+// merge adds the result of verifying each segment to the log's report. all means that every segment was read in full.
 func (x *shardInspection) merge(all bool) {
 	r := &x.report
 	if all {

@@ -113,8 +113,10 @@ func (r *recovery) scrubBatches(
 // isMediaError reports whether err is EIO, which indicates an unreadable disk block.
 func isMediaError(err error) bool { return errors.Is(err, syscall.EIO) }
 
-// findNextBatch returns the position of the first valid batch at or after bad, or limit if there is none, and resets
-// c to accept it. A batch that is only out of order counts as valid.
+// findNextBatch returns the file position of the first valid batch at or after the damage in bad, and resets c to
+// accept that batch. It searches up to byte position limit, and returns limit if it finds none. next is the offset at
+// which the segment ends, or NoOffset if unknown; the search ignores batches that start at or after it. If the batch
+// at bad is merely out of order, it counts as valid.
 func findNextBatch(file vfs.File, limit int64, bad *badBatch, c *orderChecker, next ids.Offset) (int64, error) {
 	if errors.Is(bad.reason, errOffsetGap) || errors.Is(bad.reason, errEpochDecreased) {
 		h, _, err := batchAt(file, bad.pos, limit)

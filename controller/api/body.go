@@ -72,8 +72,8 @@ func (c *call) readBody(v any) error {
 	return err
 }
 
-// acquireAccountSlot waits for one of the principal's slots and holds it until the handler returns. This keeps one
-// principal's slow or expensive requests from using all of the server's slots.
+// acquireAccountSlot limits the concurrent requests of one account, meaning a principal within a tenant. It waits for
+// a slot and holds it until the handler returns, so that one account cannot use all of the server's slots.
 func (c *call) acquireAccountSlot() error {
 	id := c.identity
 	if id == nil {

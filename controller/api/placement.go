@@ -173,8 +173,8 @@ func cancelMove(c *call) (response, error) {
 	return response{}, newError(http.StatusConflict, codeNotMoving, "the shard is not moving")
 }
 
-// abandonShard always fails in this release. A shard with a live leader is not stranded, and any other shard must
-// wait for its node to return.
+// abandonShard handles a request to abandon a shard whose leader is down. It always fails in this release: with 409
+// if the leader is live, and otherwise because shards cannot be moved.
 func abandonShard(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeManage); err != nil {
 		return response{}, err

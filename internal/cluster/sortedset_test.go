@@ -97,7 +97,8 @@ func BenchmarkSortedSetPut(b *testing.B) {
 	}
 }
 
-// Dry runs build on the published image while the state machine and readers use it.
+// Writing to a copy of a set must not modify the original, because dry runs copy the published image while other
+// goroutines read it.
 func TestSortedSetWriteLeavesSourceUntouched(t *testing.T) {
 	var base sortedSet[*Cache]
 	base.put(new(owner), &Cache{Name: "a"})
