@@ -1,7 +1,7 @@
 # Run `make help` to list the targets.
 #
 # `make run`, `make test` and `make lint` need only Go 1.26. `make compat`, `make bench` and `make campaign` also need
-# Java 17, Maven, Python 3, Node and a C compiler; compat/install.sh installs them.
+# Java 17, Maven, Python 3, Node, PostgreSQL and a C compiler; compat/install.sh installs them.
 
 SHELL       := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c

@@ -77,3 +77,12 @@ build_java bin/java clients/java
 
 # --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java
+
+# --- connect: MirrorMaker 2, Debezium and PostgreSQL ---
+compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt postgresql initdb
+connectors=.cache/connectors
+if ! cmp -s connect/pom.xml "$connectors/pom.xml"; then
+  rm -rf "$connectors"
+  mvn -q -B -f connect/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/$connectors"
+  cp connect/pom.xml "$connectors"
+fi

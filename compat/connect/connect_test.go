@@ -52,7 +52,7 @@ func TestStandalone(t *testing.T) {
 		if err := p.Write(3000); err != nil {
 			t.Fatal(err)
 		}
-		worker, err := StartStandalone(filepath.Join(dir, "worker"), server.Addr(), p)
+		worker, err := startStandalone(filepath.Join(dir, "worker"), server.Addr(), kafkaClasspath(), p.connectors())
 		if err != nil {
 			t.Fatal(err)
 		}

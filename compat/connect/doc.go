@@ -9,6 +9,9 @@
 //   - Clean stops, pauses and restarts of workers, connectors and tasks cause no duplicates.
 //   - The internal config, offset and status topics are compacted, and a killed worker recovers its state from them.
 //
+// Two more tests run applications built on Connect: MirrorMaker 2 migrates from Apache Kafka as described in
+// docs/guides/migrate-from-kafka.md, and Debezium captures changes from PostgreSQL.
+//
 // Notes:
 //   - A worker restarts on a new port, so a status that names the worker always refers to its current process.
 //   - Without exactly-once, Connect's producers are not idempotent and keep one request in flight. A server crash can

@@ -84,14 +84,17 @@ func properties(settings map[string]string) []byte {
 	return []byte(out.String())
 }
 
+// kafkaClasspath returns a class path with Kafka Connect and its file connectors.
+func kafkaClasspath() string { return filepath.Join(harness.KafkaJars(), "*") }
+
 // javaCommand returns the command line that runs a Kafka Connect main class.
-func javaCommand(class string, args ...string) []string {
+func javaCommand(classpath, class string, args ...string) []string {
 	argv := append([]string{"java"}, driver.JVMFlags()...)
 	// Log rebalances with timestamps to help diagnose slow workers.
 	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true",
 		"-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
 		"-Dorg.slf4j.simpleLogger.log.org.apache.kafka.connect.runtime.distributed=info")
-	argv = append(argv, "-Xmx256m", "-cp", filepath.Join(harness.KafkaJars(), "*"), class)
+	argv = append(argv, "-Xmx256m", "-cp", classpath, class)
 	return append(argv, args...)
 }
 
@@ -108,7 +111,8 @@ func (w *Worker) Start() error {
 		return err
 	}
 	log := filepath.Join(w.dir, fmt.Sprintf("run-%d.log", w.runs))
-	w.child, err = harness.StartProcess(log, javaCommand("org.apache.kafka.connect.cli.ConnectDistributed", file)...)
+	w.child, err = harness.StartProcess(log,
+		javaCommand(kafkaClasspath(), "org.apache.kafka.connect.cli.ConnectDistributed", file)...)
 	return err
 }
 

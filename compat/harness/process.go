@@ -29,6 +29,8 @@ type Command struct {
 	// NewSession runs the process in its own session. Linux divides CPU time between sessions first (autogroups), so
 	// this keeps a busy client from starving a server.
 	NewSession bool
+	// Credential, if set, is the user that the process runs as.
+	Credential *syscall.Credential
 	// PollInterval is how often WaitReady checks for readiness. The default is 5 ms.
 	PollInterval time.Duration
 }
@@ -58,7 +60,7 @@ func (c Command) Start() (*Process, error) {
 	cmd := exec.Command(c.Argv[0], c.Argv[1:]...)
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.Env = append(os.Environ(), c.Env...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: c.NewSession}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: c.NewSession, Credential: c.Credential}
 	p := &Process{Command: c, StartedAt: time.Now(), cmd: cmd, done: make(chan struct{})}
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", c.Argv[0], err)

@@ -11,9 +11,9 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// StartStandalone starts a standalone worker that runs p's connectors. The worker stores its offsets in dir and logs
+// startStandalone starts a standalone worker that runs the connectors. The worker stores its offsets in dir and logs
 // to dir/standalone.log.
-func StartStandalone(dir, addr string, p *Pipe) (*harness.Process, error) {
+func startStandalone(dir, addr, classpath string, connectors map[string]map[string]string) (*harness.Process, error) {
 	port, err := harness.FreePort()
 	if err != nil {
 		return nil, err
@@ -23,7 +23,6 @@ func StartStandalone(dir, addr string, p *Pipe) (*harness.Process, error) {
 	settings["listeners"] = fmt.Sprintf("http://127.0.0.1:%d", port)
 	files := []string{filepath.Join(dir, "worker.properties")}
 	err = errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(files[0], properties(settings), 0o600))
-	connectors := p.connectors()
 	for _, name := range slices.Sorted(maps.Keys(connectors)) {
 		config := maps.Clone(connectors[name])
 		config["name"] = name
@@ -35,5 +34,5 @@ func StartStandalone(dir, addr string, p *Pipe) (*harness.Process, error) {
 		return nil, err
 	}
 	return harness.StartProcess(filepath.Join(dir, "standalone.log"),
-		javaCommand("org.apache.kafka.connect.cli.ConnectStandalone", files...)...)
+		javaCommand(classpath, "org.apache.kafka.connect.cli.ConnectStandalone", files...)...)
 }
