@@ -206,9 +206,9 @@ func subscribeSettings() []setting {
 	return []setting{
 		{
 			Key: "subscriber_queue_capacity", Env: "FELIX_SUBSCRIBER_QUEUE_CAPACITY", Kind: "n", Default: "512",
-			Doc: "Default number of batches queued for a live subscriber. When the queue is full, new batches are " +
-				"dropped for that subscriber; on a durable stream the subscription ends and reports the offset to " +
-				"resume from.",
+			Doc: "Default number of batches queued for a live subscriber. When the queue is full, an ephemeral stream " +
+				"drops new batches for that subscriber. A durable stream sends them from the log instead, and ends " +
+				"the subscription with a resume offset only if the client reads nothing for about three seconds.",
 			bind: func(c *Config) binding { return bindInt(&c.Native.SubQueueCapacity, 1, 1_000_000) },
 		},
 		{

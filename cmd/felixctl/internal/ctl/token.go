@@ -140,7 +140,7 @@ func (a *app) tokenMintCommand() *cobra.Command {
 	var ttl time.Duration
 	mint := &cobra.Command{
 		Use: "mint", Short: "Create a token for a development node",
-		Long: `Create and print a token for a development node (the single-node profile).
+		Long: `Create and print a token for a node in development mode.
 
 The default principal, p:developer, has full access to the tenant. Any other principal gets only the
 permissions that its access rules (felixctl rbac) grant. --allow restricts the token to the listed permissions.
