@@ -43,7 +43,7 @@ const (
 const appendWindowDivisor = 16
 
 // canAppend reports whether a record can join the batch. The batch must be unsent, have the same key and stay within
-// its limits.
+// its limits. size is the length of the record's value, including its length prefix.
 func (b *batch) canAppend(key []byte, explicitShard bool, size int, p *Publisher) bool {
 	return !b.sealed && !b.hasSequence && b.state == batchPending && b.hasKey == (key != nil) &&
 		b.explicitShard == explicitShard && bytes.Equal(b.key, key) &&

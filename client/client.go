@@ -234,8 +234,8 @@ func (c *Client) connection(ctx context.Context, k slotKey) (*conn, error) {
 	return s.cn, err
 }
 
-// connectAny returns a connection to addr, or to any known server if addr is empty or unreachable. The other server
-// can then forward or redirect the request.
+// connectAny returns a connection to addr, or to any known server if addr is empty or unreachable. The other server can
+// then forward or redirect the request. index selects one of the pooled connections that have role r.
 func (c *Client) connectAny(ctx context.Context, addr string, r connRole, index int) (*conn, error) {
 	if addr != "" {
 		cn, err := c.connection(ctx, slotKey{addr, r, index})

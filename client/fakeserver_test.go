@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testcert"
-	"github.com/quic-go/quic-go"
 )
 
 // fakeServer is a native protocol server for tests. It behaves correctly unless a hook injects a fault.
@@ -110,6 +111,7 @@ func (f *fakeServer) disconnect() {
 // hookBarrier creates a happens-before edge from a test setting its hooks to the server goroutines reading them.
 var hookBarrier sync.Mutex
 
+// crossHookBarrier locks and unlocks hookBarrier, so that the race detector sees a happens-before edge between callers.
 func crossHookBarrier() {
 	hookBarrier.Lock()
 	defer hookBarrier.Unlock()
@@ -222,8 +224,10 @@ func (f *fakeServer) handleMessage(st *fakeStream, m wire.Message) {
 		f.mu.Unlock()
 		st.send(&wire.ProducerInitOK{RequestID: m.RequestID, ProducerID: id})
 	case *wire.PublishBatch:
-		f.handleJSONPublish(st, m.Shard, &wire.BinaryPublish{RequestID: m.RequestID.Value, Ack: m.Ack, Key: m.Key,
-			Payloads: m.Payloads})
+		f.handleJSONPublish(st, m.Shard, &wire.BinaryPublish{
+			RequestID: m.RequestID.Value, Ack: m.Ack, Key: m.Key,
+			Payloads: m.Payloads,
+		})
 	case *wire.PublishIdempotent:
 		f.handleJSONPublish(st, m.Shard, &wire.BinaryPublish{
 			RequestID: m.RequestID, Ack: wire.AckPerBatch, Key: m.Key, Payloads: m.Payloads,
@@ -294,6 +298,8 @@ func binaryAck(m wire.Message) *wire.PublishAck {
 	panic("no such ack")
 }
 
+// applyLocked stores a publish, unless its idempotent sequence number is a duplicate or out of order, and returns the
+// response.
 func (f *fakeServer) applyLocked(p *wire.BinaryPublish) wire.Message {
 	if p.Idempotent {
 		next, known := f.nextSequence[p.ProducerID]
@@ -379,6 +385,8 @@ type fakeEventStream struct {
 	id uint64
 }
 
+// send writes one event batch that starts at offset base. skipped is the number of offsets without an event directly
+// before it.
 func (e *fakeEventStream) send(base, skipped uint64, values ...string) {
 	list := make([][]byte, len(values))
 	for i, v := range values {
@@ -408,6 +416,7 @@ func overloadedResponse(id uint64) wire.Message {
 	}}
 }
 
+// numberStrings returns n consecutive decimal numbers, starting at from.
 func numberStrings(from, n int) []string {
 	out := make([]string, n)
 	for i := range out {

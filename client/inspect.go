@@ -83,6 +83,8 @@ func (c *Client) InspectShard(ctx context.Context, addr string, s Stream, shard 
 	return shardView(&a.View), nil
 }
 
+// inspect sends m to the server at addr, or to any server if addr is empty, and expects a response of type A. It
+// retries transient errors.
 func inspect[A wire.Message](ctx context.Context, c *Client, addr string, m wire.Message) (A, error) {
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
@@ -193,6 +195,7 @@ func (c *Client) Subscriptions(ctx context.Context, addr string, f SubscriptionF
 	}
 }
 
+// filter converts f to its wire form. The tenant defaults to the client's own.
 func (c *Client) filter(f SubscriptionFilter) wire.SubscriptionFilter {
 	var out wire.SubscriptionFilter
 	f.Tenant = cmp.Or(f.Tenant, c.cfg.Tenant)

@@ -42,6 +42,7 @@ func connectThroughPath(t *testing.T, onConnection func(string, error)) (*testSe
 	}), p
 }
 
+// serve relays datagrams between clients and target until the proxy's socket is closed.
 func (p *udpPath) serve(target *net.UDPAddr) {
 	backs := map[netip.AddrPort]*net.UDPConn{}
 	p.receive(p.front, func(b []byte, from netip.AddrPort) {
@@ -62,6 +63,7 @@ func (p *udpPath) serve(target *net.UDPAddr) {
 	}
 }
 
+// receive calls forward for each datagram of at most maxBytes, until socket is closed.
 func (p *udpPath) receive(socket *net.UDPConn, forward func([]byte, netip.AddrPort)) {
 	for b := make([]byte, 2048); ; {
 		n, from, err := socket.ReadFromUDPAddrPort(b)

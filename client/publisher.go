@@ -369,6 +369,7 @@ func (p *Publisher) refresh(old *route) {
 	})
 }
 
+// loadRoute looks up the stream's shards and leaders and stores them as the publisher's current route.
 func (p *Publisher) loadRoute(ctx context.Context) (*route, error) {
 	ctx, cancel := p.c.requestContext(ctx)
 	defer cancel()

@@ -232,6 +232,7 @@ func (r *shardReader) subscribeRequest(id uint64) *wire.Subscribe {
 	return m
 }
 
+// subscribeOn sends one subscribe request on cn and waits for the server to open the event stream.
 func (r *shardReader) subscribeOn(ctx context.Context, cn *conn) (src *eventStream, err error) {
 	id, ch := cn.awaitEventStream()
 	defer func() {

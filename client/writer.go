@@ -70,8 +70,10 @@ type completion struct {
 }
 
 func newShardWriter(p *Publisher, shard uint32) *shardWriter {
-	return &shardWriter{p: p, shard: shard, wake: make(chan struct{}, 1), backoff: p.c.newBackoff(),
-		window: p.opts.MaxInFlight}
+	return &shardWriter{
+		p: p, shard: shard, wake: make(chan struct{}, 1), backoff: p.c.newBackoff(),
+		window: p.opts.MaxInFlight,
+	}
 }
 
 // add enqueues one record, appending it to the last batch if possible. It returns false if the writer is closed.
@@ -152,6 +154,7 @@ func (sw *shardWriter) recycleLocked(b *batch) {
 	sw.free = append(sw.free, b)
 }
 
+// signal wakes the writer's goroutine without blocking.
 func (sw *shardWriter) signal() {
 	select {
 	case sw.wake <- struct{}{}:
@@ -288,12 +291,15 @@ func (sw *shardWriter) open(ctx context.Context) (*requestStream, error) {
 	return rs, nil
 }
 
-// initStream checks the server's features, obtains a producer ID if necessary and sets the send window.
+// initStream checks the server's features, obtains a producer ID if necessary and sets the send window. producer is the
+// writer's current producer ID, or 0 if it has none.
 func (sw *shardWriter) initStream(ctx context.Context, rs *requestStream, producer uint64) error {
 	if sw.p.opts.Guarantee == Idempotent {
 		if !rs.auth.ServerFlags.Has(wire.FlagIdempotent) || !rs.auth.Features().Has(wire.FeatureIdempotentProducer) {
-			return &Error{Code: CodeUnsupported, Class: ClassFatal,
-				Message: "the server does not support idempotent publishing"}
+			return &Error{
+				Code: CodeUnsupported, Class: ClassFatal,
+				Message: "the server does not support idempotent publishing",
+			}
 		}
 		if producer == 0 {
 			id, err := query[*wire.ProducerInitOK](ctx, rs.cn,

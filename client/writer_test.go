@@ -124,8 +124,10 @@ func TestPublishFaults(t *testing.T) {
 					f := newFakeServer(t, "n1")
 					f.onPublish, f.supportsExplicitShard = fault.do, true
 					out := publishAll(t, f.connect(), n,
-						client.PublisherOptions{Guarantee: g, MaxBatchRecords: 2, MaxInFlight: maxInFlight,
-							Partitioner: partitioner})
+						client.PublisherOptions{
+							Guarantee: g, MaxBatchRecords: 2, MaxInFlight: maxInFlight,
+							Partitioner: partitioner,
+						})
 					checkGuarantee(t, f, out, n, g, fault.definite)
 					f.mu.Lock()
 					defer f.mu.Unlock()
@@ -138,6 +140,8 @@ func TestPublishFaults(t *testing.T) {
 	}
 }
 
+// checkGuarantee verifies that the results of publishing n records, and the records that f stored, satisfy g. If
+// definite is set, no record may have failed with ErrOutcomeUnknown.
 func checkGuarantee(t *testing.T, f *fakeServer, out *publishResults, n int, g client.Guarantee, definite bool) {
 	t.Helper()
 	log := f.stored()

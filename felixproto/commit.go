@@ -78,8 +78,8 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 	return value, nil
 }
 
-// stateShard adapts a broker shard to cache.Shard. Shards of different terms compare unequal, which makes the
-// cache rebuild its state.
+// stateShard adapts a broker shard to cache.Shard. The broker creates a new Shard for each leadership term, so after a
+// leader change the cache sees a different value and rebuilds its state.
 type stateShard struct{ *broker.Shard }
 
 // Committed implements cache.Shard.

@@ -39,17 +39,17 @@ type conn struct {
 	openStreams     map[*stream]struct{}
 	lastStreamEnd   time.Time // when a stream last ended
 	subs            map[*subscription]struct{}
-	accounts        map[accountKey]*account
-	publishBytes    int                 // in-flight publish bytes of all accounts
+	usage           map[principalKey]*principalUsage
+	publishBytes    int                 // in-flight publish bytes of all principals
 	subscriptionIDs map[uint64]struct{} // IDs in use, including subscriptions being opened
 }
 
-// accountKey identifies a principal on a connection. A gateway may multiplex many principals.
-type accountKey struct{ tenant, principal string }
+// principalKey identifies a principal on a connection. A gateway may multiplex many principals.
+type principalKey struct{ tenant, principal string }
 
-// account tracks one principal's resource usage on a connection. Its fields are guarded by conn.mu.
-type account struct {
-	key           accountKey
+// principalUsage tracks one principal's resource usage on a connection. Its fields are guarded by conn.mu.
+type principalUsage struct {
+	key           principalKey
 	sessions      int // number of authenticated streams
 	subscriptions int
 	publishBytes  int // size of in-flight publishes
@@ -57,7 +57,7 @@ type account struct {
 
 // session is the authenticated identity of a stream. It is immutable.
 type session struct {
-	account  *account
+	usage    *principalUsage
 	identity *auth.Identity
 	caller   *broker.Caller
 }
@@ -68,7 +68,7 @@ func newConn(s *Server, q *quic.Conn) *conn {
 		preAuthSlots:    make(chan struct{}, s.opts.PreAuthStreams),
 		openStreams:     map[*stream]struct{}{},
 		subs:            map[*subscription]struct{}{},
-		accounts:        map[accountKey]*account{},
+		usage:           map[principalKey]*principalUsage{},
 		subscriptionIDs: map[uint64]struct{}{},
 	}
 	c.bytesReleased = sync.NewCond(&c.mu)
@@ -77,8 +77,8 @@ func newConn(s *Server, q *quic.Conn) *conn {
 
 // start launches the connection's accept loops. The caller holds Server.mu, so Close cannot miss the connection.
 func (c *conn) start() {
-	if a, ok := c.q.Context().Value(admissionKey{}).(*admission); ok {
-		a.conn.Store(c)
+	if u, ok := c.q.Context().Value(admissionKey{}).(*admission); ok {
+		u.conn.Store(c)
 	}
 	c.s.metrics.connections.Inc()
 	c.s.metrics.connected.Inc()
@@ -162,7 +162,8 @@ func (c *conn) startStream(st *stream) {
 	}
 }
 
-// removeStream unregisters a stream that has ended. counted tells whether it was added to streamReaders.
+// removeStream unregisters a stream that has ended. counted is true if the stream was added to the streamReaders wait
+// group, which is the case unless it started during shutdown.
 func (c *conn) removeStream(st *stream, counted bool) {
 	c.mu.Lock()
 	delete(c.openStreams, st)
@@ -257,44 +258,45 @@ func (c *conn) abortOverdueStreams(now time.Time) {
 
 // openSession creates the session for a stream that has authenticated.
 func (c *conn) openSession(id *auth.Identity, caller *broker.Caller) *session {
-	key := accountKey{id.Tenant, id.Principal}
+	key := principalKey{id.Tenant, id.Principal}
 	c.mu.Lock()
-	a := c.accounts[key]
-	if a == nil {
-		a = &account{key: key}
-		c.accounts[key] = a
+	u := c.usage[key]
+	if u == nil {
+		u = &principalUsage{key: key}
+		c.usage[key] = u
 	}
-	a.sessions++
+	u.sessions++
 	c.mu.Unlock()
 	c.markAuthenticated()
-	return &session{account: a, identity: id, caller: caller}
+	return &session{usage: u, identity: id, caller: caller}
 }
 
-// closeSession releases a session's reference to its account.
-func (c *conn) closeSession(a *account) {
+// closeSession undoes openSession when an authenticated stream ends. It decrements the principal's session count, and
+// deletes the usage record if nothing else uses it.
+func (c *conn) closeSession(u *principalUsage) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a.sessions--
-	c.pruneAccountLocked(a)
+	u.sessions--
+	c.pruneUsageLocked(u)
 }
 
-// pruneAccountLocked deletes the account if it no longer holds any resources.
-func (c *conn) pruneAccountLocked(a *account) {
-	if a.sessions == 0 && a.subscriptions == 0 && a.publishBytes == 0 && c.accounts[a.key] == a {
-		delete(c.accounts, a.key)
+// pruneUsageLocked deletes a principal's usage record if it has no sessions, subscriptions or in-flight publishes.
+func (c *conn) pruneUsageLocked(u *principalUsage) {
+	if u.sessions == 0 && u.subscriptions == 0 && u.publishBytes == 0 && c.usage[u.key] == u {
+		delete(c.usage, u.key)
 	}
 }
 
 // reserveSubscription checks the subscription limits and reserves the requested ID, or an unused one if none was
 // requested.
-func (c *conn) reserveSubscription(a *account, requested wire.Opt[uint64]) (id uint64, err error) {
+func (c *conn) reserveSubscription(u *principalUsage, requested wire.Opt[uint64]) (id uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, taken := c.subscriptionIDs[requested.Value]
 	switch {
 	case c.closed:
 		return 0, delivery.ErrClosed
-	case a.subscriptions >= c.s.opts.MaxIdentitySubscriptions:
+	case u.subscriptions >= c.s.opts.MaxIdentitySubscriptions:
 		return 0, limitExceeded("too many subscriptions on this connection")
 	case len(c.subscriptionIDs) >= c.s.opts.MaxConnSubscriptions:
 		return 0, limitExceeded("too many subscriptions on this connection across identities")
@@ -307,19 +309,19 @@ func (c *conn) reserveSubscription(a *account, requested wire.Opt[uint64]) (id u
 	for taken = !requested.Set; taken; _, taken = c.subscriptionIDs[id] {
 		id = c.s.subscriptionIDs.Add(1)
 	}
-	a.subscriptions++
+	u.subscriptions++
 	c.subscriptionIDs[id] = struct{}{}
 	return id, nil
 }
 
 // releaseSubscription undoes reserveSubscription.
-func (c *conn) releaseSubscription(a *account, id uint64) {
+func (c *conn) releaseSubscription(u *principalUsage, id uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a.subscriptions--
+	u.subscriptions--
 	c.s.connMemory.Release(subscriptionMemoryBytes)
 	delete(c.subscriptionIDs, id)
-	c.pruneAccountLocked(a)
+	c.pruneUsageLocked(u)
 }
 
 // addSubscription registers sub so that it closes with the connection. It returns false if the connection is already
@@ -343,31 +345,31 @@ func (c *conn) removeSubscription(sub *subscription) {
 	c.s.metrics.subscriptions.Dec()
 }
 
-// acquirePublishBytes charges n bytes against the in-flight limits of the account and the connection, waiting up to
+// acquirePublishBytes charges n bytes against the in-flight limits of the principal and the connection, waiting up to
 // timeout for capacity. One publish of any size is always allowed.
-func (c *conn) acquirePublishBytes(a *account, n int, timeout time.Duration) bool {
+func (c *conn) acquirePublishBytes(u *principalUsage, n int, timeout time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.exceedsPublishLimitLocked(a, n) && !c.waitForCapacityLocked(a, n, timeout) {
+	if c.exceedsPublishLimitLocked(u, n) && !c.waitForCapacityLocked(u, n, timeout) {
 		return false
 	}
-	a.publishBytes += n
+	u.publishBytes += n
 	c.publishBytes += n
 	return true
 }
 
-func (c *conn) exceedsPublishLimitLocked(a *account, n int) bool {
-	return a.publishBytes > 0 && a.publishBytes+n > c.s.opts.ConnBytes ||
+func (c *conn) exceedsPublishLimitLocked(u *principalUsage, n int) bool {
+	return u.publishBytes > 0 && u.publishBytes+n > c.s.opts.ConnBytes ||
 		c.publishBytes > 0 && c.publishBytes+n > c.s.opts.ConnTotalBytes
 }
 
 // releasePublishBytes undoes acquirePublishBytes and wakes waiting publishers.
-func (c *conn) releasePublishBytes(a *account, n int) {
+func (c *conn) releasePublishBytes(u *principalUsage, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a.publishBytes -= n
+	u.publishBytes -= n
 	c.publishBytes -= n
-	c.pruneAccountLocked(a)
+	c.pruneUsageLocked(u)
 	c.bytesReleased.Broadcast()
 }
 
@@ -379,7 +381,7 @@ func (c *conn) subscriptionList() []*subscription {
 
 // waitForCapacityLocked waits until a publish of n bytes fits the in-flight limits. It returns false on timeout or if
 // the connection closes.
-func (c *conn) waitForCapacityLocked(a *account, n int, timeout time.Duration) bool {
+func (c *conn) waitForCapacityLocked(u *principalUsage, n int, timeout time.Duration) bool {
 	if timeout <= 0 {
 		return false
 	}
@@ -393,7 +395,7 @@ func (c *conn) waitForCapacityLocked(a *account, n int, timeout time.Duration) b
 	defer t.Stop()
 	stop := context.AfterFunc(c.q.Context(), wake)
 	defer stop()
-	for c.exceedsPublishLimitLocked(a, n) {
+	for c.exceedsPublishLimitLocked(u, n) {
 		if c.q.Context().Err() != nil || time.Since(startTime) >= timeout {
 			return false
 		}

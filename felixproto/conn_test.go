@@ -24,7 +24,7 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 	conn := r.server.connList()[0]
 	const n = 50
 	for id := range uint64(n) {
-		a := &account{}
+		a := &principalUsage{}
 		got := make(chan error, 2)
 		for range 2 {
 			go func() {
@@ -37,9 +37,9 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 		}
 	}
 	next := r.server.subscriptionIDs.Load() + 1
-	_, err := conn.reserveSubscription(&account{}, wire.Some(next))
+	_, err := conn.reserveSubscription(&principalUsage{}, wire.Some(next))
 	must(t, err)
-	if id, err := conn.reserveSubscription(&account{}, wire.Opt[uint64]{}); err != nil || id == next {
+	if id, err := conn.reserveSubscription(&principalUsage{}, wire.Opt[uint64]{}); err != nil || id == next {
 		t.Errorf("the server chose %d, which is in use: %v", id, err)
 	}
 }
@@ -136,7 +136,7 @@ func TestInFlightByteLimit(t *testing.T) {
 func TestAcquirePublishBytesTimesOut(t *testing.T) {
 	r := newTestServer(t, testOptions{server: func(o *Options) { o.ConnBytes = 10 }})
 	r.connect().open("admin")
-	c, a := r.server.connList()[0], &account{publishBytes: 10}
+	c, a := r.server.connList()[0], &principalUsage{publishBytes: 10}
 	for i := range 3000 {
 		if c.acquirePublishBytes(a, 1, time.Duration(i%50)*time.Microsecond) {
 			t.Fatal("acquired bytes beyond the limit")

@@ -103,7 +103,8 @@ func (s *Server) kindFailure(err error) wire.Failure {
 	}
 }
 
-// clientMessage returns the text of err for a client, and logs any details that it withholds.
+// clientMessage returns the text of err that is safe to send to a client. If that omits server details, such as file
+// paths, it logs the full error.
 func (s *Server) clientMessage(err error) string {
 	if errcode.IsSensitive(err) {
 		s.peerLog.Warn("request failed", zap.Error(err))

@@ -92,8 +92,8 @@ func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
 	return tail
 }
 
-// lastEventAt calls lastEventInBatch for the batch that contains or follows offset. It returns (tail, -1) if no such
-// batch starts before tail.
+// lastEventAt reads the batch that contains or follows offset. It returns the batch's base offset, and the offset of
+// its last event before tail or -1 if there is none. It returns (tail, -1) if no such batch starts before tail.
 func (s *Server) lastEventAt(shard *broker.Shard, offset, tail ids.Offset) (from, last ids.Offset, err error) {
 	from, last = tail, -1
 	chunks, _, err := shard.Read(offset, 1, true, nil)

@@ -45,7 +45,7 @@ const (
 type pendingPublish struct {
 	broker.Publication
 	st         *stream
-	account    *account
+	usage      *principalUsage
 	id         uint64
 	format     ackFormat
 	bytes      int
@@ -196,7 +196,7 @@ func (st *stream) admitPublish(r *publishRequest, mode broker.PublishMode) (*pen
 		return nil, err
 	}
 	p := newPendingPublish()
-	p.st, p.account, p.id, p.format, p.bytes = st, st.sess.account, r.id, r.format, n
+	p.st, p.usage, p.id, p.format, p.bytes = st, st.sess.usage, r.id, r.format, n
 	p.admittedAt = st.c.s.opts.Now()
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -227,7 +227,7 @@ func (st *stream) acquirePublishBytes(n int, mode broker.PublishMode) error {
 	if mode == broker.OnCommit || mode == broker.FireAndForget && st.c.s.opts.IngressWait {
 		timeout = st.c.s.opts.EnqueueTimeout
 	}
-	if !st.c.acquirePublishBytes(st.sess.account, n, timeout) {
+	if !st.c.acquirePublishBytes(st.sess.usage, n, timeout) {
 		return &errcode.OverloadError{Reason: errcode.PublishQueueFull, RetryAfter: defaultRetryAfter}
 	}
 	return nil
@@ -245,7 +245,7 @@ func (st *stream) cancelPublish(p *pendingPublish) {
 		st.unacked--
 	}
 	st.mu.Unlock()
-	st.c.releasePublishBytes(p.account, p.bytes)
+	st.c.releasePublishBytes(p.usage, p.bytes)
 	p.recycle()
 }
 
@@ -266,7 +266,7 @@ func (p *pendingPublish) recycle() {
 // blocks.
 func (p *pendingPublish) complete(_ *broker.Publication, res broker.PublishResult) {
 	st := p.st
-	st.c.releasePublishBytes(p.account, p.bytes)
+	st.c.releasePublishBytes(p.usage, p.bytes)
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.removeInFlightLocked(p)

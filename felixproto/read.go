@@ -75,7 +75,8 @@ type page struct {
 	full          bool
 }
 
-// readPage fills p while holding one of the server's read slots.
+// readPage fills p with records from shard. It first waits on the semaphore that limits the server's concurrent range
+// reads.
 func (st *stream) readPage(p *page, shard *broker.Shard) error {
 	select {
 	case p.s.readSlots <- struct{}{}:

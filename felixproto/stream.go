@@ -109,7 +109,7 @@ func (st *stream) run() {
 	err := st.readLoop(ctx)
 	st.frames.close()
 	if st.sess != nil {
-		st.c.closeSession(st.sess.account)
+		st.c.closeSession(st.sess.usage)
 	}
 	st.finish(err)
 }

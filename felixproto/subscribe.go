@@ -15,7 +15,7 @@ import (
 // subscription is a delivery subscription plus the data needed for connection limits and inspection.
 type subscription struct {
 	*delivery.Subscription
-	owner        *account
+	owner        *principalUsage
 	subscriberID uint64 // unique within the server
 	startTime    time.Time
 }
@@ -36,20 +36,20 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 		}
 		return err
 	}
-	account := st.sess.account
-	id, err := st.c.reserveSubscription(account, m.SubscriptionID)
+	usage := st.sess.usage
+	id, err := st.c.reserveSubscription(usage, m.SubscriptionID)
 	if err != nil {
 		return err
 	}
 	out, err := st.c.openEventStream(id)
 	if err != nil {
-		st.c.releaseSubscription(account, id)
+		st.c.releaseSubscription(usage, id)
 		return err
 	}
-	sub := &subscription{owner: account, subscriberID: st.c.s.subscriptionIDs.Add(1), startTime: st.c.s.opts.Now()}
+	sub := &subscription{owner: usage, subscriberID: st.c.s.subscriptionIDs.Add(1), startTime: st.c.s.opts.Now()}
 	sub.Subscription = st.c.s.delivery.NewSubscription(out, start, st.deliveryParams(sub, m, id, topic, shard))
 	if !st.c.addSubscription(sub) {
-		st.c.releaseSubscription(account, id)
+		st.c.releaseSubscription(usage, id)
 		out.CancelWrite(streamNoError)
 		return delivery.ErrClosed
 	}

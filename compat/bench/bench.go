@@ -229,6 +229,7 @@ func describeMachine(work string) string {
 		unix.ByteSliceToString(uts.Release[:]), kind, runtime.Version())
 }
 
+// output runs a command and returns its trimmed standard output, or "unknown" if it fails.
 func output(ctx context.Context, name string, args ...string) string {
 	out, err := exec.CommandContext(ctx, name, args...).Output()
 	if err != nil {

@@ -53,6 +53,8 @@ func (b *bench) javaProduce(ctx context.Context, s *report.Scenario, spec load.S
 	return errors.Join(errs...)
 }
 
+// javaTool runs Kafka's producer-perf-test against srv and returns its measurements. payload is the path of a file of
+// record values.
 func (b *bench) javaTool(
 	ctx context.Context, srv *server.Server, spec load.Spec, payload string,
 ) (report.Figures, error) {

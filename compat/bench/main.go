@@ -75,6 +75,7 @@ func repoRoot() string {
 	return "."
 }
 
+// rewriteDocs regenerates the tables in docs/benchmarks.md from the stored results.
 func rewriteDocs(root string) error {
 	runs, err := report.Load(filepath.Join(root, "compat", "bench", "results"))
 	if err != nil {

@@ -65,6 +65,7 @@ func (b *bench) offsetRecovery(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// offsetGroup returns the ID of the ith consumer group.
 func offsetGroup(i int) string { return fmt.Sprintf("group-%05d", i) }
 
 // offsetOf returns the offset that group i commits for a partition.
@@ -125,6 +126,8 @@ func commitWithRetry(ctx context.Context, c *rawkafka.Conn, i int, offsets []int
 	}
 }
 
+// offsetTrials repeatedly restarts a server on dir, after a clean stop and after a kill. It adds to s the time until
+// committed offsets can be fetched.
 func (b *bench) offsetTrials(ctx context.Context, s *report.Scenario, k server.Kind, dir string, groups int) error {
 	cfg := server.Config{Kind: k, DataDir: dir}
 	files, total, err := disk.List(dir, 1)
@@ -168,7 +171,7 @@ func (b *bench) offsetTrials(ctx context.Context, s *report.Scenario, k server.K
 }
 
 // timeOffsetFetches stores in f how long a just-launched server takes to return the correct offsets for one group and
-// for a sample of groups.
+// for a sample of groups. suffix is inserted in the column names.
 func timeOffsetFetches(ctx context.Context, srv *server.Server, groups int, suffix string, f report.Figures) error {
 	began := srv.StartedAt
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)

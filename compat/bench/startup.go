@@ -37,6 +37,7 @@ func (b *bench) startupTime(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// emptyStart measures start-up time on an empty data directory.
 func (b *bench) emptyStart(ctx context.Context, s *report.Scenario) error {
 	err := b.interleave(ctx, s, []server.Kind{server.Kafka, server.Felix}, func(ctx context.Context, k server.Kind) (f report.Figures, err error) {
 		err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
@@ -87,6 +88,7 @@ func (b *bench) crashStart(ctx context.Context, s *report.Scenario) error {
 	return errors.Join(errs...)
 }
 
+// crashTrials repeatedly kills a server under load and restarts it on d. It adds to s the time until fetches succeed.
 func (b *bench) crashTrials(ctx context.Context, s *report.Scenario, k server.Kind, d dataset) error {
 	cfg := server.Config{Kind: k, DataDir: d.dir}
 	files, total, err := disk.List(d.dir, 1<<20)

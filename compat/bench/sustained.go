@@ -42,6 +42,7 @@ func (b *bench) sustainedLoad(ctx context.Context) error {
 	return err
 }
 
+// steadyTrial produces and consumes 200 MB/s on a new server, and returns throughput, latency, memory and disk usage.
 func (b *bench) steadyTrial(ctx context.Context, k server.Kind) (f report.Figures, err error) {
 	err = b.withServer(ctx, server.Config{Kind: k}, func(srv *server.Server) error {
 		configs := map[string]string{"segment.bytes": strconv.Itoa(128 << 20), "retention.bytes": strconv.Itoa(1 << 30)}

@@ -25,7 +25,8 @@ import (
 // loadTimeout limits the run time of a client process.
 const loadTimeout = 15 * time.Minute
 
-// newScenario adds a scenario to the run. It returns nil if -only excludes the scenario.
+// newScenario adds a scenario to the run. It returns nil if -only excludes the scenario. row is the benchmark's name,
+// workload describes the load, and columns names the figures to report.
 func (b *bench) newScenario(row, name, workload string, columns ...string) *report.Scenario {
 	if !strings.Contains(name, b.only) {
 		return nil
@@ -38,7 +39,7 @@ func (b *bench) newScenario(row, name, workload string, columns ...string) *repo
 // has reports whether -servers enables k.
 func (b *bench) has(k server.Kind) bool { return slices.Contains(b.servers, k) }
 
-// interleave calls runTrials for the enabled servers among kinds.
+// interleave runs trials that alternate between the servers in kinds, skipping those that -servers disables.
 func (b *bench) interleave(
 	ctx context.Context, s *report.Scenario, kinds []server.Kind,
 	trial func(ctx context.Context, k server.Kind) (report.Figures, error),
@@ -237,6 +238,7 @@ func (b *bench) loadWithCallback(
 	return res, nil
 }
 
+// orNoResult returns err, or a "no result" error if err is nil.
 func orNoResult(err error) error {
 	if err == nil {
 		return errors.New("no result")

@@ -60,6 +60,7 @@ func TestAdmin(t *testing.T) {
 	}
 }
 
+// adminLimitation returns the reason that a client cannot run the admin tests, or "" if it can.
 func adminLimitation(f driver.Features) string {
 	if f.NoAdmin {
 		return driver.NoAdmin

@@ -40,8 +40,11 @@ func NewPipe(dir, name string) (*Pipe, error) {
 // Close closes the source file.
 func (p *Pipe) Close() error { return p.file.Close() }
 
+// source returns the name of the source connector.
 func (p *Pipe) source() string { return p.name + "-source" }
-func (p *Pipe) sink() string   { return p.name + "-sink" }
+
+// sink returns the name of the sink connector.
+func (p *Pipe) sink() string { return p.name + "-sink" }
 
 // connectors returns the source and sink configurations, keyed by connector name.
 func (p *Pipe) connectors() map[string]map[string]string {

@@ -13,9 +13,10 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// volumes has tmpfs options by the resource that runs out first.
+// volumes maps a resource to the tmpfs mount options that make it run out first.
 var volumes = map[string]string{"space": "size=24m", "inodes": "size=128m,nr_inodes=90"}
 
+// TestCleanupFreesFullVolume checks that producing resumes after retention or compaction frees space or inodes.
 func TestCleanupFreesFullVolume(t *testing.T) {
 	for resource, mount := range volumes {
 		for config, value := range map[string]string{"retention.ms": "1", "cleanup.policy": "compact"} {
@@ -64,7 +65,8 @@ func TestFullVolumeAllowsRestartCommitAndDeletion(t *testing.T) {
 	}
 }
 
-// Every partition is large enough to preallocate and has only an active segment.
+// TestRecordsCanUseVolumeAndBeDeleted checks that records can fill 90% of the disk outside the server's reserve, and
+// that DeleteRecords frees the space. Every partition has only an active segment, large enough to be preallocated.
 func TestRecordsCanUseVolumeAndBeDeleted(t *testing.T) {
 	const partitions, usableBytes = 40, 64 << 20 * 7 / 8
 	n := startNode(t, "size=64m", harness.Options{})

@@ -99,6 +99,7 @@ func (n *node) retry(f func() error) {
 	}
 }
 
+// log returns the server's diagnostic output.
 func (n *node) log() []byte {
 	b, err := os.ReadFile(n.LogPath())
 	n.must(err)
@@ -116,6 +117,7 @@ func (n *node) create(topic string, partitions int32, configs ...string) error {
 	return err
 }
 
+// alter sets one topic config.
 func (n *node) alter(topic, name, value string) {
 	n.t.Helper()
 	res, err := n.admin.AlterTopicConfigs(n.t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}}, topic)
@@ -159,7 +161,7 @@ func (n *node) fill(topic string, partitions int32) {
 	n.t.Fatal("no storage error")
 }
 
-// fillExternally uses all free space, as another program would, and returns the file's name.
+// fillExternally fills the data volume with one file, as another program might, and returns the file's path.
 func (n *node) fillExternally() string {
 	n.t.Helper()
 	name := filepath.Join(n.DataDir(), "other")
@@ -194,6 +196,7 @@ func (n *node) verify(topic string) {
 	}
 }
 
+// commit commits a consumer group offset for partition 0 of topic.
 func (n *node) commit(topic string, offset int64) error {
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, 0, offset, -1)

@@ -17,8 +17,9 @@ import (
 	"github.com/felixlog/felix/compat/raw"
 )
 
-// Each load tries to grow one kind of state far beyond the budget, and ignores rejections. Afterwards the server must
-// serve requests, and must keep acknowledged records across a crash with that state on disk.
+// TestMemoryStaysWithinBudget tries to grow each kind of server state far beyond the memory budget, ignoring
+// rejections. Peak RSS must stay within twice the budget. The server must then still serve requests and keep
+// acknowledged records across a crash.
 func TestMemoryStaysWithinBudget(t *testing.T) {
 	const budget = 128 << 20
 	for _, test := range []struct {
@@ -118,6 +119,7 @@ func (l *memoryLoad) flood(connections, n int, req kmsg.Request, hold time.Durat
 	}
 }
 
+// produceRequest returns a request that writes batch to each partition in [0, partitions).
 func produceRequest(topic string, partitions int32, batch []byte) kmsg.Request {
 	t := kmsg.ProduceRequestTopic{Topic: topic}
 	for p := range partitions {
@@ -126,6 +128,7 @@ func produceRequest(topic string, partitions int32, batch []byte) kmsg.Request {
 	return &kmsg.ProduceRequest{Version: 8, Acks: 1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{t}}
 }
 
+// batchOfSize returns a batch with one record whose value has n bytes.
 func batchOfSize(n int) *raw.Batch {
 	return raw.NewBatch(time.Now().UnixMilli(), raw.Record{Value: make([]byte, n)})
 }
@@ -143,6 +146,7 @@ func (l *memoryLoad) fetchRequest(n, partitions int32) *kmsg.FetchRequest {
 	}
 }
 
+// commitOffsets commits offsets with large metadata strings for many groups.
 func (l *memoryLoad) commitOffsets() {
 	t := kmsg.OffsetCommitRequestTopic{Topic: l.topic}
 	for p := range int32(loadShards) {
@@ -156,6 +160,7 @@ func (l *memoryLoad) commitOffsets() {
 	})
 }
 
+// joinGroups creates many groups, each with one member that has large metadata.
 func (l *memoryLoad) joinGroups() {
 	protocols := []kmsg.JoinGroupRequestProtocol{{Name: "p", Metadata: make([]byte, 256<<10)}}
 	l.send(4, 1200, func(i int) kmsg.Request {
@@ -166,6 +171,7 @@ func (l *memoryLoad) joinGroups() {
 	})
 }
 
+// parkFetches pipelines many long-polling fetches of empty partitions, which the server must keep in memory.
 func (l *memoryLoad) parkFetches() { l.flood(50, 256, l.fetchRequest(256, loadShards), 2*time.Second) }
 
 func (l *memoryLoad) openFetchSessions() {
@@ -178,6 +184,7 @@ func (l *memoryLoad) sendLargeRequests() {
 	l.send(30, 30, func(int) kmsg.Request { return req })
 }
 
+// sendLargeArrays sends Metadata requests with 100,000 topics, which expand in memory when decoded.
 func (l *memoryLoad) sendLargeArrays() {
 	req := &kmsg.MetadataRequest{Version: 4}
 	for i := range 100_000 {
@@ -186,11 +193,13 @@ func (l *memoryLoad) sendLargeArrays() {
 	l.send(20, 20, func(int) kmsg.Request { return req })
 }
 
+// ignoreFetchResponses requests large fetches on many connections and never reads the responses.
 func (l *memoryLoad) ignoreFetchResponses() {
 	l.send(1, loadShards, func(int) kmsg.Request { return produceRequest(l.topic, 1, batchOfSize(600_000).Encode()) })
 	l.flood(200, 10, l.fetchRequest(50, 1), 3*time.Second)
 }
 
+// ignoreMetadataResponses repeatedly requests the metadata of thousands of partitions and never reads the responses.
 func (l *memoryLoad) ignoreMetadataResponses() {
 	for range 5 {
 		l.f.createStream(l.t, streamConfig{shards: 1000})
@@ -217,6 +226,7 @@ func (l *memoryLoad) openNativeConnections() {
 	}
 }
 
+// addProducers writes to every partition with many distinct idempotent producer IDs.
 func (l *memoryLoad) addProducers() {
 	l.send(2, 20_000, func(i int) kmsg.Request {
 		return produceRequest(l.topic, loadShards, batchOfSize(1).Idempotent(int64(1000+i), 0, 0).Encode())
@@ -263,6 +273,7 @@ func (l *memoryLoad) addQuotas() {
 	})
 }
 
+// fillRings publishes a large record to the in-memory ring buffer of each shard of an ephemeral stream.
 func (l *memoryLoad) fillRings() {
 	const shards = 512
 	name := l.f.createStream(l.t, streamConfig{shards: shards, ephemeral: true})
@@ -273,6 +284,7 @@ func (l *memoryLoad) fillRings() {
 	}
 }
 
+// stallSubscribers subscribes to many shards, never reads the events, and produces large records to each shard.
 func (l *memoryLoad) stallSubscribers() {
 	name := l.f.createStream(l.t, streamConfig{shards: 256})
 	sub, err := newNativeClient(l.t, l.f).c.Subscribe(timeoutContext(l.t), stream(name),

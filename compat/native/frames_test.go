@@ -85,6 +85,7 @@ const (
 	maxCapturedBytes = 64 << 10 // per payload
 )
 
+// feed consumes the next bytes of the stream and logs any frames that they complete.
 func (t *frameTap) feed(b []byte) {
 	for len(b) > 0 && !t.bad {
 		if t.skip > 0 {
@@ -140,6 +141,7 @@ func (t *frameTap) captureIfComplete() {
 	t.buf = t.buf[:0]
 }
 
+// captureEnd logs the end of the stream. how describes the way it ended.
 func (t *frameTap) captureEnd(how string) {
 	s := t.template
 	s.kind = how

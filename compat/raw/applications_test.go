@@ -92,6 +92,7 @@ func TestClusterAuthorizedOperations(t *testing.T) {
 	expect(t, "admin.cluster-operations", fmt.Sprintf("%b", resp.ClusterAuthorizedOperations))
 }
 
+// TestOffsetsTopic checks that __consumer_offsets is read-only and holds commits and group metadata in Kafka's format.
 func TestOffsetsTopic(t *testing.T) {
 	const name = "__consumer_offsets"
 	c := dial(t)
@@ -101,7 +102,8 @@ func TestOffsetsTopic(t *testing.T) {
 	m := c.metadata(12, name).Topics[0]
 	expect(t, "offsets-topic.internal", fmt.Sprint(m.IsInternal, "; ", codeNames(
 		c.produce(name, 0, valueBatch("x")).ErrorCode,
-		do[*kmsg.CreateTopicsResponse](c, createRequest(name, 1, 1)).Topics[0].ErrorCode)))
+		do[*kmsg.CreateTopicsResponse](c, createRequest(name, 1, 1)).Topics[0].ErrorCode,
+	)))
 
 	var commit, members string
 	for p := range int32(len(m.Partitions)) {

@@ -250,6 +250,7 @@ type decoder struct {
 	bad bool
 }
 
+// byte skips one byte.
 func (d *decoder) byte() {
 	if len(d.b) == 0 {
 		d.bad = true

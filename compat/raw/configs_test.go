@@ -114,6 +114,8 @@ type configChange struct {
 	key, value string
 }
 
+// alterTopicConfigs sends IncrementalAlterConfigs and returns the error code. If validate is set, the server only
+// validates the changes.
 func (c *client) alterTopicConfigs(topic string, validate bool, changes ...configChange) int16 {
 	c.t.Helper()
 	return c.alterConfigs(kmsg.ConfigResourceTypeTopic, topic, validate, changes...)

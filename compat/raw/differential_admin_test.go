@@ -30,6 +30,8 @@ func randomTopicNames(d *comparison) []string {
 	return slices.Sorted(maps.Values(names))
 }
 
+// compareTopicNames creates, lists, uses and deletes topics with random names, and compares Felix's responses with
+// Kafka's.
 func compareTopicNames(d *comparison) {
 	names := randomTopicNames(d)
 	for _, name := range names {
@@ -97,6 +99,7 @@ func knownConfigDifference(ch configChange) bool {
 	return ch.op == 2 && ch.value == ""
 }
 
+// compareConfigChanges sends random valid and invalid topic configs, and compares Felix's responses with Kafka's.
 func compareConfigChanges(d *comparison) {
 	topic := d.newTopic()
 	_, known := d.kafka.topicConfigs(topic)
@@ -150,6 +153,8 @@ func compareAdminSequence(d *comparison) {
 	}
 }
 
+// compareTopicChange randomly creates, deletes, reconfigures or adds partitions to topic on both servers, and compares
+// the error codes.
 func compareTopicChange(d *comparison, topic string) {
 	count, validateOnly := pick[int32](d, -2, -1, 0, 1, 2, 2, 3, 4), d.oneIn(6)
 	switch d.IntN(10) {
@@ -176,6 +181,8 @@ func compareTopicChange(d *comparison, topic string) {
 	}
 }
 
+// comparePartitionRequest sends both servers one random produce, fetch, DeleteRecords or group offset request, and
+// compares the results.
 func comparePartitionRequest(d *comparison, topic, group string) {
 	partition, offset := pick[int32](d, 0, 0, 0, 0, 1, 3, -1), d.Int64N(9)-2
 	request := pick(d, "Produce", "Produce", "Fetch", "DeleteRecords", "OffsetCommit", "OffsetFetch")

@@ -76,6 +76,7 @@ type comparison struct {
 
 func pick[T any](d *comparison, choices ...T) T { return choices[d.IntN(len(choices))] }
 
+// oneIn returns true with probability 1/n.
 func (d *comparison) oneIn(n int) bool { return d.IntN(n) == 0 }
 
 // compare fails the test unless step has the same result on both servers. It returns Kafka's result.
@@ -96,8 +97,9 @@ func (d *comparison) change(what string, step func(*client) int16) {
 	}
 }
 
-// awaitKafkaMetadata waits until Kafka's broker has applied all earlier metadata changes. The broker exposes a batch
-// of changes before it acts on them, so only a second marker proves that it has finished with the first.
+// awaitKafkaMetadata waits until Kafka's broker has applied all earlier metadata changes. It changes a config of a
+// marker topic and waits to read the new value. It does so twice, because the broker makes changes visible before it
+// has finished acting on them.
 func (d *comparison) awaitKafkaMetadata() {
 	for range 2 {
 		d.markerValue++

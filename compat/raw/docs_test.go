@@ -47,6 +47,7 @@ func renderCasesPage() string {
 	return b.String()
 }
 
+// TestDocsTable checks that docs/reference/kafka-cases.md matches the registered cases.
 func TestDocsTable(t *testing.T) {
 	path := filepath.Join(harness.ModuleDir(), "..", "docs", "reference", "kafka-cases.md")
 	testutil.Golden(t, path, renderCasesPage())

@@ -143,6 +143,8 @@ func sendAndMeasureCPU(t *testing.T, frames ...[]byte) string {
 	return got + formatCPUTime((cpuTime(t, server.PID())-before)/time.Duration(times*len(frames)))
 }
 
+// formatCPUTime returns the result suffix "; low CPU use" if used is under 100 ms, and a suffix with the actual time
+// otherwise.
 func formatCPUTime(used time.Duration) string {
 	if used >= 100*time.Millisecond {
 		return fmt.Sprintf("; %v of CPU each", used)

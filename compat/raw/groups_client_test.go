@@ -48,6 +48,7 @@ type asyncResult struct {
 // newGroup returns an unused group ID after waiting for its coordinator to be ready.
 func newGroup(t *testing.T) string { return newGroupAt(t, dial(t)) }
 
+// newGroupAt is like newGroup for the server that c is connected to.
 func newGroupAt(t *testing.T, c *client) string {
 	t.Helper()
 	group := strings.Replace(uniqueName(t), "raw.", "g-", 1)
@@ -189,6 +190,7 @@ func (m *member) requestMemberID() *member {
 	return m
 }
 
+// beginJoin sends JoinGroup without waiting for the response. It first requests a member ID if one is required.
 func (m *member) beginJoin() {
 	m.t.Helper()
 	if m.id == "" && m.instance == nil && m.version >= 4 {
@@ -197,6 +199,7 @@ func (m *member) beginJoin() {
 	m.sendAsync(m.joinRequest())
 }
 
+// endJoin waits for the response to beginJoin. On success it stores the member ID, generation and leadership.
 func (m *member) endJoin() *kmsg.JoinGroupResponse {
 	m.t.Helper()
 	resp := m.awaitResponse().(*kmsg.JoinGroupResponse)

@@ -255,6 +255,7 @@ func probeInitProducerID(t *testing.T, version int16) string {
 	return problemUnless(resp.ErrorCode == 0 && resp.ProducerID >= 0 && resp.ProducerEpoch == 0, "%+v", resp)
 }
 
+// probeEpochs checks one version of OffsetForLeaderEpoch. It describes any problem, or returns "".
 func probeEpochs(t *testing.T, version int16) string {
 	c := dial(t)
 	topic := c.newTopic(1)

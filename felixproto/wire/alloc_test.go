@@ -63,6 +63,7 @@ func TestHotPathAllocations(t *testing.T) {
 	}
 }
 
+// mustPublish parses a binary publish frame that has a key and requests an ack. It fails the test on error.
 func mustPublish(tb testing.TB, frame []byte) BinaryPublish {
 	p, err := ParseBinaryPublish(0x0049, frame[HeaderSize:])
 	if err != nil {

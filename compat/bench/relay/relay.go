@@ -112,6 +112,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	}
 }
 
+// connection serves each stream of conn in a new goroutine until conn closes.
 func (s *Server) connection(conn *quic.Conn) {
 	for {
 		q, err := conn.AcceptStream(conn.Context())

@@ -173,6 +173,7 @@ func handle(lib Library, req Request) Response {
 	return respond(res, err)
 }
 
+// respond marks res as the final response of an operation and fills in its error fields from err.
 func respond(res Response, err error) Response {
 	res.Done = true
 	if err == nil {

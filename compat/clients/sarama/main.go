@@ -194,6 +194,7 @@ func (library) Watermarks(_ context.Context, req agent.Request) (first, next int
 	return got[0], got[1], nil
 }
 
+// offsets looks up the offset for each timestamp in the request's partition.
 func offsets(req agent.Request, times ...int64) ([]int64, error) {
 	cl, err := newClient(req, false)
 	if err != nil {

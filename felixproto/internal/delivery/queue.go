@@ -13,8 +13,8 @@ type frameQueue struct {
 	bytes   int // total payload bytes in frames
 }
 
-// tryPush appends f unless that would exceed a limit. An empty queue accepts any frame unless memory is overdrawn, so
-// a subscriber that keeps up does not lose events.
+// tryPush appends f unless that would exceed a limit. An empty queue ignores the limits, so that a subscriber that
+// keeps up does not lose events, unless all queues together are far over budget (see overdrawn).
 func (q *frameQueue) tryPush(f *frame, maxBatches, maxBytes int) bool {
 	batches, bytes := q.batches+f.batches, q.bytes+f.payloadBytes
 	if len(q.frames) > 0 && (batches > maxBatches || bytes > maxBytes || int64(bytes) > dynamicQueueLimit(f.memory)) {
@@ -46,8 +46,9 @@ func (q *frameQueue) pop(dst []*frame, maxBytes int) []*frame {
 // four fifths of the queue memory, and a single queue two thirds.
 func dynamicQueueLimit(tenant *budget.Budget) int64 { return 4*tenant.Available() - tenant.Used() }
 
-// overdrawn reports whether frames other than f use over three times the queue memory, and f's tenant holds a
-// significant part of it. This happens when many stalled subscribers each hold a different frame.
+// overdrawn reports whether subscriber queues are so far over their memory budget that even an empty queue must reject
+// f. That is the case if other frames use over three times the budget and f's tenant holds more than an eighth of the
+// budget. It happens when many stalled subscribers each hold a different frame.
 func overdrawn(f *frame) bool {
 	limit, own := f.memory.Limit(), f.memoryBytes()
 	return f.memory.Available()+own < -2*limit && f.memory.Used()-own > limit/8

@@ -181,6 +181,7 @@ func (a *app) printStatus(s *ClusterStatus) error {
 	return a.PrintTable(shardHeader("LEADER", "COPIES", "UNAVAILABLE"), rows)
 }
 
+// printFaults prints a table of offline, read-only and damaged shards, with a remedy for each.
 func (a *app) printFaults(faults []apitypes.ShardFault) error {
 	if err := a.PrintSeparator(true); err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
+// shardCells returns the table cells that identify a shard, followed by more.
 func shardCells(s apitypes.ShardName, more ...string) []string {
 	return append([]string{s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard)}, more...)
 }
@@ -59,6 +60,8 @@ func (a *app) placementPlanCommand() *cobra.Command {
 	}
 }
 
+// listReplication iterates over the replication status of all shards, or only the under-replicated ones if onlyUnder is
+// set.
 func listReplication(ctx context.Context, c *cli.ControlClient, onlyUnder bool) iter.Seq2[apitypes.Replication, error] {
 	query := url.Values{}
 	if onlyUnder {

@@ -40,7 +40,8 @@ func isLoopback(host string) bool {
 }
 
 // WrongListenerHint returns a hint if --brokers seems to point at the Kafka listener for a native command or vice
-// versa, and "" otherwise. own names the listener that the command needs.
+// versa, and "" otherwise. own names the listener that the command needs. other names the opposite listener, and
+// ownPort and otherPort are their default ports.
 func (a *App) WrongListenerHint(own, ownPort, other, otherPort string) string {
 	asked, err1 := ParseSeeds(a.Brokers, ownPort)
 	others, err2 := ParseSeeds(a.otherBrokers, otherPort)

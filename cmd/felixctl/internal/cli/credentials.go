@@ -42,7 +42,8 @@ func (a *App) ResolveTenant(token string) (string, error) {
 	return claims.Tenant, nil
 }
 
-// LoadTLSFiles loads a CA bundle and a client key pair into conf. Empty paths are skipped.
+// LoadTLSFiles loads a CA bundle and a client key pair into conf. Empty paths are skipped. caFlag is the flag name to
+// use in errors about the CA bundle.
 func LoadTLSFiles(conf *tls.Config, ca, caFlag, cert, key string) error {
 	if ca != "" {
 		text, err := os.ReadFile(ca)

@@ -120,6 +120,7 @@ func wantErrorJSON(t *testing.T, got runResult, status int) {
 }
 
 // mintToken signs a control API token with the development key in dev. change, if not nil, edits the claims first.
+// allow lists the token's permissions.
 func mintToken(t *testing.T, dev string, change func(*auth.Claims), allow ...string) string {
 	t.Helper()
 	signer, err := readSigner(filepath.Join(dev, "signing-key.pem"))

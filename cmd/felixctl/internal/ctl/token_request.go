@@ -17,8 +17,8 @@ import (
 // the signing key.
 const developmentBootstrapFile = "bootstrap.json"
 
-// requestDevToken asks a running development node to issue a token. The node applies its access rules.
-// dir is the node's dev directory.
+// requestDevToken asks a running development node to issue a token with the permissions that its access rules grant.
+// dir is the node's dev directory. If allow is not empty, the token is limited to those permissions.
 func (a *app) requestDevToken(ctx context.Context, dir string, claims auth.Claims, allow []string) (string, error) {
 	text, err := cli.ReadLimited(filepath.Join(dir, developmentBootstrapFile), 64<<10)
 	switch {

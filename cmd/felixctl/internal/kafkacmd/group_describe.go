@@ -226,7 +226,7 @@ func totalLag(offsets []GroupOffset) int64 {
 }
 
 // printGroup prints the selected sections of one group. If several is true, the output always starts with the group
-// name.
+// name. separator adds a blank line first.
 func (a *app) printGroup(info GroupInfo, parts groupSections, several, separator bool) error {
 	if err := a.PrintSeparator(separator); err != nil {
 		return err

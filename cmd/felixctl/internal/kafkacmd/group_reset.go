@@ -443,8 +443,10 @@ func (r *resetter) commit(ctx context.Context) error {
 	offsets := kadm.Offsets{}
 	for _, row := range r.rows {
 		// The old leader epoch does not apply to the new offset.
-		offsets.Add(kadm.Offset{Topic: row.Topic, Partition: row.Partition, At: row.New, LeaderEpoch: -1,
-			Metadata: row.metadata})
+		offsets.Add(kadm.Offset{
+			Topic: row.Topic, Partition: row.Partition, At: row.New, LeaderEpoch: -1,
+			Metadata: row.metadata,
+		})
 	}
 	responses, err := r.client.admin.CommitOffsets(ctx, r.group, offsets)
 	if err != nil {
@@ -478,7 +480,8 @@ func (r *resetter) commit(ctx context.Context) error {
 	return failed
 }
 
-// print prints the planned or applied changes, followed by a notice if this was a dry run.
+// print prints the planned or applied changes, followed by a notice if this was a dry run. exists is false if the reset
+// would create the group.
 func (r *resetter) print(executed, exists bool) error {
 	out := struct {
 		Group      string      `json:"group"`

@@ -111,7 +111,7 @@ func (w *producer) stallError(ctx context.Context, pending int) error {
 }
 
 // send produces one input record asynchronously, --count times. Canceling readCtx stops new sends, and canceling
-// sendCtx aborts records in flight.
+// sendCtx aborts records in flight. If null is set, a nil line is sent as a null value instead of an empty one.
 func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool) error {
 	key, line, err := w.flags.SplitKey(line)
 	if err != nil {

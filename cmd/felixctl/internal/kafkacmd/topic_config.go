@@ -127,6 +127,7 @@ func (c *kafkaClient) configs(ctx context.Context, topics []string) (map[string]
 	return out, nil
 }
 
+// printConfigs prints the configs that are set on the topic. If all is set, it includes the defaults.
 func (a *app) printConfigs(entries []configEntry, all bool) error {
 	shown := []configEntry{}
 	var rows [][]string

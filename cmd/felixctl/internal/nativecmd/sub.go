@@ -329,6 +329,8 @@ func (r *subscriber) readAll(ctx context.Context, plan subPlan, shards []uint32)
 	return r.out.Flush()
 }
 
+// readShard prints the records with offsets in [from, to). done reports that the command should stop, because --count
+// was reached or printing failed.
 func (r *subscriber) readShard(ctx context.Context, shard uint32, from, to int64) (done bool, err error) {
 	for rec, err := range r.Records(ctx, r.stream, shard, client.ReadOptions{From: from, To: to}) {
 		if err != nil {

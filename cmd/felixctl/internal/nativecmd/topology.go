@@ -103,6 +103,8 @@ func (a *app) addAssignments(ctx context.Context, n *Conn, view *TopologyView) b
 	return true
 }
 
+// printTopology prints a stream's shard leaders and the brokers. assigned adds the replica and state columns, which
+// come from the control API.
 func (a *app) printTopology(view *TopologyView, assigned bool) error {
 	if a.WantsJSON() {
 		return a.PrintResult(view, nil, nil)

@@ -149,6 +149,7 @@ func joinAlone(ctx context.Context, conn *rawkafka.Conn, group string) (member s
 // memberIDRequired is the error code of MEMBER_ID_REQUIRED.
 const memberIDRequired = 79
 
+// syncAlone sends SyncGroup as the group's only member, with an empty assignment.
 func syncAlone(conn *rawkafka.Conn, group, member string, generation int32) error {
 	req := kmsg.NewPtrSyncGroupRequest()
 	req.Version = 5
@@ -182,6 +183,8 @@ func (c *commitLoad) send(i int64, intended time.Time) {
 	}
 }
 
+// write sends req without waiting for the response. intended is the scheduled send time, from which latency is
+// measured.
 func (c *commitLoad) write(m *committer, req kmsg.Request, intended time.Time) {
 	if c.failed.Load() != nil {
 		return

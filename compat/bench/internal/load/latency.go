@@ -143,6 +143,7 @@ func (f *openLoop) send(ctx context.Context) func(int64, time.Time) {
 	}
 }
 
+// done is the produce callback. It records the acknowledgement latency or the first error.
 func (f *openLoop) done(r *kgo.Record, err error) {
 	if err != nil {
 		f.failed.CompareAndSwap(nil, &err)

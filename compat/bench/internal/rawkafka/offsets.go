@@ -22,6 +22,7 @@ var coordinatorRetryCodes = []int16{14, 15, 16}
 // ErrCoordinatorNotReady reports that the group coordinator is unavailable or still loading.
 var ErrCoordinatorNotReady = errors.New("coordinator not ready")
 
+// coordinatorError converts a Kafka error code to an error. Retriable codes match ErrCoordinatorNotReady.
 func coordinatorError(code int16) error {
 	switch {
 	case code == 0:
@@ -54,6 +55,7 @@ func (c *Conn) AwaitCoordinator(ctx context.Context, group string) error {
 	}
 }
 
+// coordinator sends FindCoordinator for group and returns the response's error, if any.
 func (c *Conn) coordinator(group string) error {
 	req := kmsg.NewPtrFindCoordinatorRequest()
 	req.Version, req.CoordinatorKey = 3, group

@@ -105,6 +105,7 @@ func Tables(runs []*Run) []byte {
 	return b.Bytes()
 }
 
+// verdict returns the text of the result column for check c, such as "pass".
 func verdict(p result, c Check) string {
 	switch {
 	case c.OK:
@@ -119,6 +120,7 @@ func verdict(p result, c Check) string {
 	return "**missed**"
 }
 
+// otherAlternative reports whether s passed any of its alternative checks, of which only one needs to pass.
 func otherAlternative(s *Scenario) bool {
 	return slices.ContainsFunc(s.Checks, func(c Check) bool { return c.Alternative && c.OK })
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 )
 
+// sample returns a run with three produce trials whose median is rate MB/s.
 func sample(quick bool, at time.Time, rate float64) *Run {
 	s := &Scenario{Benchmark: "produce", Name: "1KiB/none", Workload: "produce", Columns: []string{"MB/s", "core-s/GB"}}
 	s.Add("felix", Figures{"MB/s": rate, "core-s/GB": 0.5})

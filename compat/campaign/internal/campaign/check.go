@@ -37,6 +37,7 @@ func NewChecker() *Checker {
 	return &Checker{sequences: map[sequenceKey]*sequenceState{}, checkpoint: map[int32]int64{}}
 }
 
+// sequenceLocked returns the state of one producer in one partition, creating it if necessary.
 func (c *Checker) sequenceLocked(key sequenceKey) *sequenceState {
 	s := c.sequences[key]
 	if s == nil {
@@ -70,6 +71,7 @@ func (c *Checker) Ack(producer string, a agent.Ack) {
 	}
 }
 
+// checkOffsetLocked records a violation if a record's acknowledged offset differs from its offset in the log.
 func (c *Checker) checkOffsetLocked(producer string, partition int32, sequence, acked, inLog int64) {
 	if acked != inLog {
 		c.Failf("%s partition %d: sequence %d was acknowledged at offset %d but stored at %d", producer, partition,

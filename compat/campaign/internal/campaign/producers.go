@@ -103,6 +103,7 @@ func (l *producer) handleEvent(e agent.Event, c *Checker) {
 	}
 }
 
+// count returns the number of acknowledgements received.
 func (l *producer) count() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

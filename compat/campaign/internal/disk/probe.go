@@ -65,6 +65,7 @@ func (p *probe) recordError(err error) {
 	}
 }
 
+// seen returns the number of storage errors so far.
 func (p *probe) seen() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

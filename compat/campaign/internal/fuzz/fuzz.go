@@ -105,6 +105,7 @@ func (f *runner) runAll(ctx context.Context) error {
 	return nil
 }
 
+// failedNote returns the suffix ", FAILED" if r failed, and "" otherwise.
 func failedNote(r fuzzRun) string {
 	if r.Failure != "" {
 		return ", FAILED"

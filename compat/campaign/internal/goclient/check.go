@@ -122,6 +122,7 @@ func (c *checker) addPublisher(k guarantee) int {
 	return len(c.kinds) - 1
 }
 
+// recordLocked returns the state of record r, creating it if necessary.
 func (c *checker) recordLocked(r recordID) *recordState {
 	f := c.records[r]
 	if f == nil {

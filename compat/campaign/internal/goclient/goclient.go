@@ -92,6 +92,7 @@ func thirds(samples []float64) (first, last float64) {
 	return middle(samples[:n]), middle(samples[len(samples)-n:])
 }
 
+// counts formats the run's totals for the ledger.
 func (c *runner) counts() string {
 	k := c.check
 	k.mu.Lock()

@@ -104,6 +104,7 @@ type subscriber struct {
 	at     map[uint32]int64 // guarded by mu: the next offset by shard
 }
 
+// next returns the next offset that the subscriber expects from shard.
 func (f *subscriber) next(shard uint32) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()

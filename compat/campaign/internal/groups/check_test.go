@@ -57,6 +57,8 @@ func (s *groupScript) run(m *memberState, d time.Duration, partitions ...int32) 
 	}
 }
 
+// fetch simulates an OffsetFetch that returns offset for partition p. floor is the offset that was committed when the
+// request was sent.
 func (s *groupScript) fetch(p int32, offset, floor int64) {
 	s.c.checkFetchedOffset(s.c.groups[0], p, offset, floor)
 }

@@ -315,7 +315,8 @@ func (g *runner) churn(ctx context.Context, began time.Time, steps []churnStep) 
 	return nil
 }
 
-// kill kills and restarts the server. It sometimes adds a clean restart first, or more kills during start-up.
+// kill kills and restarts the server. It sometimes adds a clean restart first, or more kills during start-up. after is
+// the delay before the kill, and how describes the additions for the progress log.
 func (g *runner) kill(ctx context.Context, random *rand.Rand, after time.Duration) (how string, err error) {
 	t := &g.state.Totals
 	if random.Float64() < campaign.CleanRestartChance {

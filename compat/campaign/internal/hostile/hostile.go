@@ -102,6 +102,7 @@ func (h *runner) prepare(ctx context.Context) error {
 	return err
 }
 
+// rounds runs all rounds. Each measures every kind of background traffic once, in random order.
 func (h *runner) rounds(ctx context.Context) error {
 	for round := range h.o.Rounds {
 		random := rand.New(rand.NewPCG(h.o.Seed, uint64(round)))

@@ -80,6 +80,7 @@ func (r measurements) count(kind phaseKind) int {
 	return n
 }
 
+// peak returns the server's highest memory usage in any phase, in bytes.
 func (r measurements) peak() int64 {
 	peak := int64(0)
 	for _, p := range r.phases {

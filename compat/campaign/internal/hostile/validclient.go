@@ -35,6 +35,7 @@ func (b *validClient) act(time.Time) (string, error) {
 	return name, kerr.ErrorForCode(firstErrorCode(resp))
 }
 
+// request returns a random ApiVersions, Metadata, Produce or Fetch request.
 func (b *validClient) request() kmsg.Request {
 	switch b.random.IntN(4) {
 	case 0:

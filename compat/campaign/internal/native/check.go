@@ -175,6 +175,7 @@ func (c *checker) observeReplay(p shardID, offset int64, value []byte) {
 	l.ahead[offset] = r
 }
 
+// logLocked returns the recorded contents of shard p, creating an empty log if necessary.
 func (c *checker) logLocked(p shardID) *shardLog {
 	l := c.logs[p]
 	if l == nil {
@@ -184,6 +185,7 @@ func (c *checker) logLocked(p shardID) *shardLog {
 	return l
 }
 
+// checkSameLocked records a violation unless value is the record have, which another reader saw at this offset.
 func (c *checker) checkSameLocked(p shardID, offset int64, have recordID, value []byte) {
 	if r, ok := decodeValue(value); !ok || r != have {
 		c.Failf("%v offset %d: %v for one reader and %v (%.60q) for another", p, offset, have, r, value)

@@ -239,6 +239,7 @@ func expectRejection(s *frameStream, reply serverMessage, err error, codes ...st
 	return fmt.Errorf("unexpected response: %w", reply.asError())
 }
 
+// wrongToken authenticates with an empty, oversized or corrupted token and expects a rejection.
 func wrongToken(t endpoint, s *frameStream, random *rand.Rand) error {
 	token, err := t.read("token")
 	if err != nil {
@@ -264,6 +265,7 @@ func wrongToken(t endpoint, s *frameStream, random *rand.Rand) error {
 	return expectRejection(s, reply, err, "unauthenticated")
 }
 
+// otherTenant authenticates with a valid token but a different tenant name, and expects a rejection.
 func otherTenant(t endpoint, s *frameStream, _ *rand.Rand) error {
 	token, err := t.read("token")
 	if err != nil {
@@ -301,6 +303,7 @@ func badHeader(random *rand.Rand) []byte {
 	return append(h, "{}"...)
 }
 
+// hugeLength returns the start of a frame whose declared length exceeds the server's limit.
 func hugeLength(random *rand.Rand) []byte {
 	sizes := []uint32{maxFrameBytes + 1, 1 << 31, 1<<32 - 1}
 	h := appendHeader(nil, []uint16{0, 0x0001, frameAcked}[random.IntN(3)], 0)

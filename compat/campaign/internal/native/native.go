@@ -425,6 +425,7 @@ func (c *runner) awaitEnd(ctx context.Context) error {
 	return nil
 }
 
+// setDown records that a planned server outage has begun or ended.
 func (c *runner) setDown(down bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -136,7 +136,8 @@ func (c *runner) replay(ctx, stop context.Context, random *rand.Rand) {
 	}
 }
 
-// replayOnce reads from an offset (-1 for the earliest) until it has received beyond live events.
+// replayOnce reads a shard from an offset (-1 for the earliest) and checks its events. beyond is the number of offsets
+// to read past the shard's end at the time of subscribing.
 func (c *runner) replayOnce(ctx context.Context, p shardID, from int64, beyond int) error {
 	o := subscribeRequest{stream: p.stream, shard: p.shard, start: "earliest", features: offeredFeatures}
 	if from >= 0 {

@@ -244,6 +244,7 @@ func (p publishRequest) appendTo(b []byte) []byte {
 	return append(appendHeader(b, flags, len(body)), body...)
 }
 
+// appendText appends s with a 16-bit length prefix.
 func appendText(b []byte, s string) []byte {
 	return append(binary.BigEndian.AppendUint16(b, uint16(len(s))), s...)
 }

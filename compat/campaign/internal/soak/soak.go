@@ -267,6 +267,7 @@ func (s *runner) restart(ctx context.Context, kill bool) error {
 	return s.producers.AwaitProgress(ctx, s.producers.AckCounts(), campaign.ProgressTimeout)
 }
 
+// setDown records that a planned server outage has begun or ended.
 func (s *runner) setDown(down bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -32,6 +32,7 @@ type fakeLibrary struct {
 
 func (l *fakeLibrary) Version() string { return "soak 1" }
 
+// end calls the test's stop function, if it has set one.
 func (l *fakeLibrary) end() {
 	if l.stop != nil {
 		l.stop()
