@@ -77,8 +77,8 @@ func newConn(s *Server, q *quic.Conn) *conn {
 
 // start launches the connection's accept loops. The caller holds Server.mu, so Close cannot miss the connection.
 func (c *conn) start() {
-	if u, ok := c.q.Context().Value(admissionKey{}).(*admission); ok {
-		u.conn.Store(c)
+	if a, ok := c.q.Context().Value(admissionKey{}).(*admission); ok {
+		a.conn.Store(c)
 	}
 	c.s.metrics.connections.Inc()
 	c.s.metrics.connected.Inc()
