@@ -28,6 +28,8 @@ type AppendInput struct {
 	CRC    uint32
 	// RequireAll is set for acks=all, which waits for the commit and for min.insync.replicas copies.
 	RequireAll bool
+	// RequireFirstSequence rejects the batch of an unknown producer unless it starts at sequence 0.
+	RequireFirstSequence bool
 	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
 	// the background.
 	DeferCommit bool
@@ -120,11 +122,8 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	res, err := s.appendScheduled(log.AppendInput{
 		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h,
-		RequireFirstSequence: s.failedFirst.contains(h.ProducerID),
+		RequireFirstSequence: in.RequireFirstSequence,
 	})
-	if h.BaseSequence == 0 && h.HasProducer() {
-		s.failedFirst.set(h.ProducerID, err != nil)
-	}
 	if owner != in.Owner {
 		owner.Release()
 	}

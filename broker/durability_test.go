@@ -3,12 +3,16 @@ package broker
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 )
 
@@ -86,4 +90,25 @@ func TestEndOfEpochWithoutRecords(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestFlushEveryMessageSurvivesPowerLoss(t *testing.T) {
+	for interval, wantLoss := range map[string]bool{"1": false, "1000": true} {
+		disk, meta := vfs.NewMem(), newStubMetadata()
+		topic := meta.addStream(t, "t", "orders", true, 1, withOverride("flush.messages", interval))
+		tb := newTestBroker(t, meta, disk, log.SyncNone)
+		var acknowledged []string
+		lost := false
+		for seed := range uint64(20) {
+			value := strings.Repeat("v", 1000+int(seed))
+			tb.mustPublish(t, tb.shard(t, topic, 0), value)
+			acknowledged = append(acknowledged, value)
+			restarted := newTestBroker(t, meta, disk.CrashImage(rand.New(rand.NewPCG(seed, 0))), log.SyncNone)
+			lost = lost || !slices.Equal(readValues(t, restarted.shard(t, topic, 0), 0), acknowledged)
+			restarted.close()
+		}
+		if lost != wantLoss {
+			t.Errorf("flush.messages=%s: lost acknowledged records = %v, want %v", interval, lost, wantLoss)
+		}
+	}
 }

@@ -62,8 +62,6 @@ type localShard struct {
 	tenant  *tenantMetrics // nil for an internal topic
 	quota   *quota.Limiter // nil if the tenant is unlimited
 	queue   admission.Queue
-
-	failedFirst failedFirstBatches
 }
 
 // ID returns the shard's topic ID and partition.

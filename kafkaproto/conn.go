@@ -58,6 +58,7 @@ type conn struct {
 	lastRequest   time.Time
 	started       time.Time
 	mutedUntil    time.Time
+	failedFirst   map[uint64]struct{} // see recordFirstBatch
 
 	tenant        atomic.Pointer[tenantRef] // nil before authentication
 	closed        atomic.Bool

@@ -1,15 +1,18 @@
 package kafkaproto
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // Fetch, versions 4 to 18.
@@ -352,6 +355,9 @@ func (f *fetchOp) read() int {
 			f.chunks = f.chunks[:p.firstChunk]
 			continue
 		}
+		if n == 0 && total == 0 { // no size limit applied, so there is no batch below the high watermark
+			n = f.fillGap(p)
+		}
 		if n == 0 && left < p.maxBytes {
 			if misses++; misses == maxEmptyReads {
 				left = 0 // treat the response as full; the next fetch serves the remaining partitions
@@ -375,6 +381,15 @@ func (f *fetchOp) read() int {
 		f.quota.charge(f.srv, total) // any excess throttles the next fetch
 	}
 	return total
+}
+
+// fillGap adds an empty batch from p's offset to the high watermark and returns its size. Earlier releases could
+// compact away a log's last batch, and a consumer advances only when it receives one.
+func (f *fetchOp) fillGap(p *fetchPart) int {
+	offsets := min(p.bounds.HighWatermark-p.offset, math.MaxInt32)
+	batch := recordbatch.Empty(int64(p.offset), int32(offsets), int32(ids.NoEpoch))
+	f.chunks = append(f.chunks, broker.Chunk{Data: batch, Ref: buf.Wrap(batch)})
+	return len(batch)
 }
 
 // fetchQuota identifies the client quota that a fetch is charged to. It holds copies, because a waiting fetch

@@ -3,10 +3,11 @@ package kafkaproto
 import (
 	"testing"
 
-	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/buf"
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/buf"
 )
 
 // newFetchRequest returns a version 12 request that reads the partitions from offset 0, without a session or waiting.
@@ -229,5 +230,19 @@ func TestFetchStopsReadingWhenResponseIsFull(t *testing.T) {
 	}
 	if n := sh.reads.Load(); filled != 2 || n > 2+maxEmptyReads {
 		t.Errorf("%d partitions with records after %d reads, want 2 after at most %d", filled, n, 2+maxEmptyReads)
+	}
+}
+
+func TestFetchAdvancesOverGapAtLogEnd(t *testing.T) {
+	h := newHarness(t, nil)
+	s := h.backend.shard(h.backend.addTopic("default", "a", 1), 0)
+	s.mu.Lock()
+	s.hw, s.end = 7, 7
+	s.mu.Unlock()
+	req := newFetchRequest("a", 0)
+	req.Topics[0].Partitions[0].FetchOffset = 2
+	got := h.dial().roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+	if records, next := scanBatchHeaders(got.RecordBatches); records != 0 || next != 7 {
+		t.Errorf("got %d records up to offset %d, want an empty batch up to 7", records, next)
 	}
 }

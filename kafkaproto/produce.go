@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -103,11 +104,7 @@ func handleProduce(c *call) {
 		c.abortMalformed()
 		return
 	}
-	if err := p.admit(c, transactional); err != nil {
-		p.failAll(err)
-	} else {
-		p.appendAll(c)
-	}
+	p.appendAll(c, p.admit(c, transactional))
 	p.finish(c)
 }
 
@@ -182,14 +179,8 @@ func (p *produceOp) addPart() *producePart {
 	return part
 }
 
-func (p *produceOp) failAll(err error) {
-	for i := range p.parts {
-		p.parts[i].err = err
-	}
-}
-
-// appendAll appends the batch of each partition. Partitions fail independently.
-func (p *produceOp) appendAll(c *call) {
+// appendAll appends the batch of each partition. Partitions fail independently, unless requestErr fails them all.
+func (p *produceOp) appendAll(c *call, requestErr error) {
 	next := 0
 	for i := range p.topics {
 		t := &p.topics[i]
@@ -197,16 +188,17 @@ func (p *produceOp) appendAll(c *call) {
 		for range t.parts {
 			part := &p.parts[next]
 			next++
-			if part.err = err; err == nil {
-				p.appendPart(part, topic, broker.AppendInput{Records: part.records, Owner: c.frame})
+			if part.err = cmp.Or(requestErr, err); part.err == nil {
+				p.appendPart(t, part, topic, broker.AppendInput{Records: part.records, Owner: c.frame})
 			}
+			p.recordFirstBatch(t, part, part.records)
 		}
 	}
 	p.countAppended(c)
 }
 
 // appendPart appends one partition's batch and stores the result in part.
-func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broker.AppendInput) {
+func (p *produceOp) appendPart(t *produceTopic, part *producePart, topic *cluster.Topic, in broker.AppendInput) {
 	sh, err := p.srv.backend.Shard(topic, part.index)
 	if err != nil {
 		part.err = err
@@ -214,6 +206,7 @@ func (p *produceOp) appendPart(part *producePart, topic *cluster.Topic, in broke
 	}
 	part.shard = sh
 	in.ZstdAllowed, in.RequireAll, in.DeferCommit = p.version >= 7, p.acks == -1, true
+	in.RequireFirstSequence = len(p.conn.failedFirst) > 0 && p.firstBatchFailed(t, part, in.Records)
 	part.res, part.err = sh.Append(in)
 	p.needsSync = p.needsSync || part.res.NeedsSync
 	switch {

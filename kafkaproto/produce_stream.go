@@ -145,10 +145,13 @@ func (p *produceOp) streamTopic(s *bodyStream, caller *Caller, requestErr error,
 		part := p.addPart()
 		t.parts++
 		part.index = s.int32()
+		n := max(s.length(flexible, true), 0)
 		if part.err = err; err != nil {
-			s.skip(max(s.length(flexible, true), 0))
+			header := min(n, recordbatch.HeaderSize)
+			p.recordFirstBatch(t, part, s.next(header))
+			s.skip(n - header)
 		} else {
-			p.streamPart(s, part, topic, max(s.length(flexible, true), 0))
+			p.streamPart(s, t, part, topic, n)
 		}
 		s.skipTags(flexible)
 		if s.err != nil {
@@ -159,13 +162,14 @@ func (p *produceOp) streamTopic(s *bodyStream, caller *Caller, requestErr error,
 }
 
 // streamPart reads and appends the n bytes of records for one partition.
-func (p *produceOp) streamPart(s *bodyStream, part *producePart, topic *cluster.Topic, n int) {
+func (p *produceOp) streamPart(s *bodyStream, t *produceTopic, part *producePart, topic *cluster.Topic, n int) {
 	var sum recordbatch.Checksummer
 	ref := s.readRecords(n, &sum)
 	if ref == nil {
 		return
 	}
-	p.appendPart(part, topic, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
+	p.appendPart(t, part, topic, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
+	p.recordFirstBatch(t, part, ref.Bytes())
 	ref.Release()
 	p.srv.requestMemory.Release(&p.conn.in.memory)
 }

@@ -21,6 +21,9 @@ import (
 //
 // A rewritten segment atomically replaces the first segment of its group by rename. Its header records the group's
 // end offset, so recovery can recognize the other replaced segments after a crash.
+//
+// A batch that cannot be decoded is kept unchanged and supersedes nothing. It may hold any key, so the tombstones after
+// it never expire. Otherwise a deleted key could reappear.
 
 // errStopped means that a compaction pass was preempted or canceled.
 var errStopped = errors.New("compaction was stopped")
@@ -38,6 +41,8 @@ type cleaner struct {
 	purgeFloor ids.Offset    // tombstones at or after this offset are kept
 	purgedEnd  ids.Offset    // offset after the last tombstone dropped
 	limiter    *rate.Limiter // bytes read; nil if unlimited
+
+	undecodable ids.Offset // offset of the first batch known to be undecodable, or math.MaxInt64
 }
 
 // compact runs one compaction pass if the log needs it.
@@ -60,6 +65,7 @@ func (c *cleaner) run(maxKeys int) error {
 	}
 	c.keys = newOffsetMap(maxKeys)
 	c.purgeFloor = ids.Offset(c.l.purgeFloor.Load())
+	c.undecodable = math.MaxInt64
 	err := c.buildOffsetMap(segments)
 	if err == nil {
 		err = c.rewrite(segments)
@@ -216,15 +222,19 @@ func (c *cleaner) throttle(n int) error {
 	return nil
 }
 
-// eachRecord decompresses batch and calls visit for each record.
+// eachRecord decompresses batch and calls visit for each record. It skips an undecodable batch entirely.
 func (c *cleaner) eachRecord(h *recordbatch.Header, batch []byte, visit func(*recordbatch.Record) error) error {
 	records := batch[recordbatch.HeaderSize:]
 	if h.Codec() != recordbatch.CodecNone {
 		scratch := c.l.shared.Pool.Get(min(len(batch)*4, c.l.shared.MaxDecodedBytes))
 		defer scratch.Release()
 		var err error
-		if records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch, c.l.shared.MaxDecodedBytes); err != nil {
-			return err
+		if records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch, c.l.shared.MaxDecodedBytes); err == nil {
+			err = checkRecords(h, records) // produce validates only uncompressed records
+		}
+		if err != nil {
+			c.markUndecodable(h, err)
+			return nil
 		}
 	}
 	it := recordbatch.Records(*h, records)
@@ -234,6 +244,34 @@ func (c *cleaner) eachRecord(h *recordbatch.Header, batch []byte, visit func(*re
 		}
 	}
 	return it.Err()
+}
+
+// checkRecords returns an error if any record is malformed.
+func checkRecords(h *recordbatch.Header, records []byte) error {
+	it := recordbatch.Records(*h, records)
+	for {
+		if !it.Next() {
+			return it.Err()
+		}
+	}
+}
+
+// markUndecodable protects the tombstones after the batch h.
+func (c *cleaner) markUndecodable(h *recordbatch.Header, cause error) {
+	if base := ids.Offset(h.BaseOffset); base < c.undecodable && h.NextOffset() > c.l.start.Load() {
+		c.undecodable, c.purgeFloor = base, min(c.purgeFloor, base)
+		c.l.logger().Warn("compaction cannot decode a batch; keeping it and all later tombstones",
+			zap.Int64("offset", h.BaseOffset), zap.Error(cause))
+	}
+}
+
+// deleteHorizon returns the time at which the tombstones in h may be dropped, or -1 for never. A tombstone that an
+// earlier pass left without a horizon gets none, because the records that it deletes may still be in the log.
+func (c *cleaner) deleteHorizon(h *recordbatch.Header) int64 {
+	if next := ids.Offset(h.NextOffset()); next <= c.dirtyStart || next > c.undecodable {
+		return -1
+	}
+	return c.now + c.cfg.DeleteRetention.Milliseconds()
 }
 
 // rewrite compacts the segments that start below c.mapEnd, merging adjacent small ones.
@@ -299,8 +337,7 @@ func (c *cleaner) rewriteGroup(group []*segment) error {
 	return c.replaceSegments(group, w)
 }
 
-// needsRewrite reports whether compacting s again would drop a record or set a delete horizon. Checking is cheaper
-// than rewriting.
+// needsRewrite reports whether compacting s again would drop a record. Checking is cheaper than rewriting.
 func (c *cleaner) needsRewrite(s *segment) bool {
 	errChanged := errors.New("segment would change")
 	err := c.scan(s, func(_ int64, h *recordbatch.Header, batch []byte) error {
@@ -309,7 +346,7 @@ func (c *cleaner) needsRewrite(s *segment) bool {
 		}
 		horizon, has := h.DeleteHorizon()
 		return c.eachRecord(h, batch, func(r *recordbatch.Record) error {
-			if !c.shouldRetain(r, has, horizon) || r.Value == nil && !has {
+			if !c.shouldRetain(r, has, horizon) {
 				return errChanged
 			}
 			return nil

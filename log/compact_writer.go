@@ -56,12 +56,13 @@ func (w *cleanedWriter) addBatch(_ int64, h *recordbatch.Header, batch []byte) e
 	var err error
 	w.buffer, _, err = recordbatch.Rebuild(w.buffer, batch, recordbatch.RebuildOptions{
 		Keep:            func(r *recordbatch.Record) bool { return c.shouldRetain(r, has, horizon) },
-		DeleteHorizon:   c.now + c.cfg.DeleteRetention.Milliseconds(),
+		DeleteHorizon:   c.deleteHorizon(h),
 		KeepEmpty:       last || c.l.isLastOfProducer(h) || c.l.startsEpoch(h),
 		MaxDecodedBytes: c.l.shared.MaxDecodedBytes,
 	})
 	if err != nil {
-		return err
+		c.markUndecodable(h, err)
+		w.buffer = append(w.buffer, batch...)
 	}
 	return w.indexBatch(at)
 }

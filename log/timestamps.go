@@ -3,8 +3,6 @@ package log
 import (
 	"slices"
 
-	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
 )
@@ -76,13 +74,13 @@ func (l *Log) offsetForTime(v *view, ts int64, start, limit ids.Offset) (found T
 			if h.MaxTimestamp < ts {
 				return true, nil
 			}
-			err = l.eachTimestamp(h, batch, start, func(off, stamp int64) bool {
+			l.eachTimestamp(h, batch, start, func(off, stamp int64) bool {
 				if ok = stamp >= ts; ok {
 					found = TimeOffset{ids.Offset(off), stamp, ids.LeaderEpoch(h.LeaderEpoch)}
 				}
 				return !ok
 			})
-			return !ok, err
+			return !ok, nil
 		})
 		if err != nil || ok {
 			return found, ok, err
@@ -110,10 +108,11 @@ func (l *Log) maxTimestamp(v *view, start, limit ids.Offset, scanCompacted bool)
 				largest = max(largest, h.MaxTimestamp)
 				return true, nil
 			}
-			return true, l.eachTimestamp(h, batch, start, func(_, stamp int64) bool { // the batch straddles start
+			l.eachTimestamp(h, batch, start, func(_, stamp int64) bool { // the batch straddles start
 				largest = max(largest, stamp)
 				return true
 			})
+			return true, nil
 		})
 		if err != nil {
 			return 0, err
@@ -184,28 +183,23 @@ func (l *Log) walkBlocks(
 }
 
 // eachTimestamp calls visit with the offset and timestamp of each record in batch at or after start, until visit
-// returns false.
-func (l *Log) eachTimestamp(
-	h *recordbatch.Header, batch []byte, start ids.Offset, visit func(off, stamp int64) bool,
-) error {
-	var scratch *buf.Ref
-	defer func() { scratch.Release() }()
+// returns false. A batch that cannot be decoded counts as one record with its first offset and max timestamp, so a
+// consumer that seeks to the result skips nothing.
+func (l *Log) eachTimestamp(h *recordbatch.Header, batch []byte, start ids.Offset, visit func(off, stamp int64) bool) {
+	var err error
 	records := batch[recordbatch.HeaderSize:]
 	if h.Codec() != recordbatch.CodecNone {
-		scratch = l.shared.Pool.Get(min(len(batch)*4, l.shared.MaxDecodedBytes))
-		var err error
-		if records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch, l.shared.MaxDecodedBytes); err != nil {
-			return errcode.Newf(errcode.CorruptBatch, "log %s: batch at offset %d: %w", l.name, h.BaseOffset, err)
-		}
+		scratch := l.shared.Pool.Get(min(len(batch)*4, l.shared.MaxDecodedBytes))
+		defer scratch.Release()
+		records, err = recordbatch.DecompressRecords(scratch.Bytes()[:0], *h, batch, l.shared.MaxDecodedBytes)
 	}
 	it := recordbatch.Records(*h, records)
-	for it.Next() {
+	for err == nil && it.Next() {
 		if r := &it.Record; r.Offset >= int64(start) && !visit(r.Offset, r.Timestamp) {
-			return nil
+			return
 		}
 	}
-	if err := it.Err(); err != nil {
-		return errcode.Newf(errcode.CorruptBatch, "log %s: batch at offset %d: %w", l.name, h.BaseOffset, err)
+	if err != nil || it.Err() != nil {
+		visit(max(h.BaseOffset, int64(start)), h.MaxTimestamp)
 	}
-	return nil
 }

@@ -158,3 +158,19 @@ func TestTimestampLookupReportsCorruption(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
+
+func TestTimeLookupUsesHeaderOfUndecodableBatch(t *testing.T) {
+	for _, name := range []string{"oversized", "malformed"} {
+		l := newEnv(t, vfs.NewMem()).open()
+		l.shared.MaxDecodedBytes = 1 << 10
+		if _, err := l.Append(undecodableBatches(t)[name]); err != nil {
+			t.Fatal(err)
+		}
+		if got, ok, err := l.OffsetForTime(201, 2); err != nil || !ok || got.Offset != 0 {
+			t.Errorf("%s: OffsetForTime = %v, %v, %v", name, got, ok, err)
+		}
+		if got, ok, err := l.MaxTimestamp(2); err != nil || !ok || got.Timestamp != 201 {
+			t.Errorf("%s: MaxTimestamp = %v, %v, %v", name, got, ok, err)
+		}
+	}
+}

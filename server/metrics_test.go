@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/felixlog/felix/internal/testutil"
-	dto "github.com/prometheus/client_model/go"
 )
 
 const (
@@ -115,6 +115,19 @@ func TestNodeExportsMetrics(t *testing.T) {
 	} {
 		if !strings.Contains(body, want) {
 			t.Errorf("no %q", want)
+		}
+	}
+}
+
+// The delivery guarantees rely on these metrics to report every dropped or rejected record.
+func TestGuaranteedMetricsExist(t *testing.T) {
+	rows := registeredMetrics(t, startTestNode(t, t.TempDir()).registry)
+	for _, name := range []string{
+		"felix_broker_acked_publishes_dropped_total", "felix_sub_queue_dropped_total",
+		"felix_tenant_publish_queue_full_total",
+	} {
+		if !slices.ContainsFunc(rows, func(r metricRow) bool { return r.name == name }) {
+			t.Errorf("%s is not registered", name)
 		}
 	}
 }

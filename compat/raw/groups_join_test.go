@@ -119,6 +119,11 @@ var _ = register(
 			"removed member's heartbeat: UNKNOWN_MEMBER_ID (25)",
 	},
 	Case{
+		ID:   "join-group.timeout-short",
+		What: "rebalance timeout 300 ms: a member does not rejoin",
+		Want: "the rebalance completes in less than 1 s",
+	},
+	Case{
 		ID:   "join-group.timeout-v0",
 		What: "v0, session timeout 6 s: a member heartbeats and does not rejoin",
 		Want: "the rebalance completes after the session timeout; removed member's heartbeat: UNKNOWN_MEMBER_ID (25)",
@@ -368,7 +373,8 @@ func TestGroupJoinResult(t *testing.T) {
 	c := dial(t)
 	group := newGroup(t)
 	offers := [][]string{{
-		"a", "a of 0", "b", "b of 0"}, {"b", "b of 1", "a", "a of 1"}, {"b", "b of 2", "a", "a of 2", "c", ""}}
+		"a", "a of 0", "b", "b of 0",
+	}, {"b", "b of 1", "a", "a of 1"}, {"b", "b of 2", "a", "a of 2", "c", ""}}
 	members := make([]*member, len(offers))
 	for i := range members {
 		members[i] = newMember(t, group)
@@ -438,6 +444,25 @@ func TestGroupRebalanceTimeout(t *testing.T) {
 	c.awaitState(absent.group, "PreparingRebalance", 2)
 	took := awaitWithKeepalive(t, "the rebalance timeout", members[1].hasResponse, func() { absent.heartbeatOn(c) })
 	expect(t, "join-group.timeout", formatJoinAfterTimeout(c, members[1], absent, took, "rebalance", time.Second))
+}
+
+// Load can only lengthen a rebalance, so one fast attempt proves that the timeout is not rounded up to a second.
+func TestGroupShortRebalanceTimeout(t *testing.T) {
+	const timeout = 300 * time.Millisecond
+	got := "every rebalance takes at least 1 s"
+	for range 30 {
+		group := newGroup(t)
+		absent, joining := newMember(t, group), newMember(t, group)
+		absent.rebalance, joining.rebalance = timeout, timeout
+		start := time.Now()
+		absent.mustJoin()
+		joining.mustJoin()
+		if took := time.Since(start); took >= timeout && took < time.Second {
+			got = "the rebalance completes in less than 1 s"
+			break
+		}
+	}
+	expect(t, "join-group.timeout-short", got)
 }
 
 func TestGroupRebalanceTimeoutV0(t *testing.T) {

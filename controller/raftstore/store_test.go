@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"io"
 	"runtime"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -174,5 +176,31 @@ func TestMetadataSurvivesManySnapshots(t *testing.T) {
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// countingMachine counts the commands applied to it.
+type countingMachine struct{ applied atomic.Int32 }
+
+func (m *countingMachine) Apply(uint64, []byte) (any, error) { return m.applied.Add(1), nil }
+func (*countingMachine) Snapshot() func(io.Writer) error     { return func(io.Writer) error { return nil } }
+func (*countingMachine) Restore(io.Reader) error             { return nil }
+
+// Shutting Raft down with proposals still queued would leave their goroutines, and Close, waiting forever.
+func TestCloseCompletesAbandonedProposals(t *testing.T) {
+	const proposals = 200
+	m := new(countingMachine)
+	s, err := Open(t.Context(), Options{Dir: t.TempDir(), Node: "n1"}, m, [][]byte{{1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := m.applied.Load() + proposals
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range proposals {
+		_, _ = s.Propose(ctx, []byte{1})
+	}
+	if err := s.Close(); err != nil || m.applied.Load() != want {
+		t.Errorf("Close = %v after %d commands, want %d", err, m.applied.Load(), want)
 	}
 }

@@ -110,7 +110,7 @@ func processSettings() []setting {
 		{
 			Key: "max_batch_decoded_bytes", Env: "FELIX_MAX_BATCH_DECODED_BYTES", Kind: "bytes", Default: "16MiB",
 			Doc: "Maximum decompressed size of one record batch. Producers get MESSAGE_TOO_LARGE for a larger one. " +
-				"Time lookups, compaction and native reads fail on a larger stored batch until the limit is raised.",
+				"A larger stored batch is not compacted, and native clients cannot read it until the limit is raised.",
 			bind: func(c *Config) binding { return bindBytes(&c.MaxBatchDecodedBytes, mib, gib) },
 		},
 		{

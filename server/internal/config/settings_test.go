@@ -5,8 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/testutil"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 const (
@@ -113,6 +114,25 @@ func TestSettingsTable(t *testing.T) {
 			if diff := cmp.Diff(c, again); diff != "" {
 				t.Errorf("%s: %s", s.name(), diff)
 			}
+		}
+	}
+}
+
+// The native protocol's semantics are defined in terms of these settings, so they cannot be renamed or removed.
+func TestGuaranteedSettingsExist(t *testing.T) {
+	known := map[string]bool{}
+	for _, s := range settings() {
+		known[s.Key], known[s.Env] = true, true
+	}
+	for _, name := range []string{
+		"FELIX_ACK_ON_COMMIT", "FELIX_DURABLE_FSYNC_MODE", "FELIX_PUBLISH_QUORUM_TIMEOUT_MS", "FELIX_QUORUM_READS",
+		"FELIX_SHARD_MOVE_HOLD_MS", "FELIX_TENANT_PUBLISH_BYTES_PER_SEC", "FELIX_TENANT_PUBLISH_MSGS_PER_SEC",
+		"FELIX_TENANT_PUBLISH_QUOTAS", "ack_on_commit", "pub_ingress_wait", "pub_queue_depth", "pub_workers_per_conn",
+		"publish_queue_wait_timeout_ms", "subscriber_egress_max_bytes", "subscriber_lane_shard",
+		"subscriber_queue_capacity", "subscriber_queue_max_bytes", "subscriber_writer_lanes",
+	} {
+		if !known[name] {
+			t.Errorf("there is no setting %s", name)
 		}
 	}
 }
