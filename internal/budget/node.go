@@ -59,7 +59,16 @@ var components = [NumComponents]struct {
 func (c Component) String() string { return components[c].name }
 
 // Of returns the component's share of a node budget of total bytes.
-func (c Component) Of(total int64) int64 { return total / 100 * components[c].percent }
+func (c Component) Of(total int64) int64 {
+	share := total / 100 * components[c].percent
+	if c == NativeConnections {
+		return max(share, minNativeConnectionBytes)
+	}
+	return share
+}
+
+// minNativeConnectionBytes keeps a small node usable by publishers that open a QUIC stream per shard.
+const minNativeConnectionBytes = 7 << 20
 
 // Node is a node's memory budget, divided into a fixed share per component. Shares do not borrow from each other, so
 // a component that is full, or even over its limit, cannot starve another.

@@ -3,15 +3,15 @@ package budget
 import "testing"
 
 func TestSharesAddUpToNodeBudget(t *testing.T) {
-	n, sum := NewNode(1000), int64(0)
+	n, sum := NewNode(1e9), int64(0)
 	for c := range NumComponents {
 		if c.String() == "" || n.Share(c).Limit() == 0 {
 			t.Errorf("component %d has no name or share", c)
 		}
 		sum += n.Share(c).Limit()
 	}
-	if sum != 1000 {
-		t.Errorf("shares add up to %d, want 1000", sum)
+	if sum != 1e9 {
+		t.Errorf("shares add up to %d, want 1e9", sum)
 	}
 }
 
