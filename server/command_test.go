@@ -24,8 +24,10 @@ type process struct {
 func startMain(t *testing.T, args ...string) *process {
 	t.Helper()
 	dir := t.TempDir()
-	p := &process{signals: make(chan os.Signal), status: make(chan int, 1), lines: make(chan string, 100),
-		ready: filepath.Join(dir, "ready.json")}
+	p := &process{
+		signals: make(chan os.Signal), status: make(chan int, 1), lines: make(chan string, 100),
+		ready: filepath.Join(dir, "ready.json"),
+	}
 	out, in := io.Pipe()
 	args = append([]string{
 		"serve", "--data-dir", filepath.Join(dir, "data"), "--kafka-listen", "127.0.0.1:0", "--metrics-listen",
@@ -184,14 +186,22 @@ func TestMainExitStatus(t *testing.T) {
 		{"version", []string{"--version"}, exitOK, "felix "},
 		{"version_command", []string{"version"}, exitOK, "felix " + Version},
 		{"help", []string{"serve", "--help"}, exitOK, "--kafka-listen"},
-		{"print_config", []string{"serve", "--print-config"}, exitOK, "single-node profile"},
+		{"print_config", []string{"serve", "--print-config"}, exitOK, "Development mode"},
 		{"unknown_flag", []string{"serve", "--nope"}, exitUsage, "unknown flag"},
 		{"argument", []string{"serve", "here"}, exitUsage, "unknown command"},
 		{"command", []string{"sreve"}, exitUsage, "unknown command"},
-		{"contradiction_printed", []string{"serve", "--print-config", "--tls-cert", "a.pem"}, exitUsage,
-			"must be set together"},
-		{"contradiction_with_origins", []string{"serve", "--print-config", "--tls-cert", "a.pem"}, exitUsage,
-			"cert: a.pem  # flag --tls-cert"},
+		{
+			"contradiction_printed",
+			[]string{"serve", "--print-config", "--tls-cert", "a.pem"},
+			exitUsage,
+			"must be set together",
+		},
+		{
+			"contradiction_with_origins",
+			[]string{"serve", "--print-config", "--tls-cert", "a.pem"},
+			exitUsage,
+			"cert: a.pem  # flag --tls-cert",
+		},
 		{"bad_value", []string{"serve", "--fsync", "always"}, exitUsage, "periodic"},
 		{"missing_config", []string{"serve", "--config", "/none.yml"}, exitUsage, "no such file"},
 		{"cannot_start", []string{"serve", "--data-dir", "/dev/null"}, exitFailure, "data directory"},

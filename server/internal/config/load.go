@@ -38,7 +38,7 @@ type Sources struct {
 // Loaded is the result of Load: a configuration, the source of each value, and warnings.
 type Loaded struct {
 	Config Config
-	// Origins maps each setting name to the source of its value: "default", "profile single-node" (the development
+	// Origins maps each setting name to the source of its value: "default", "development mode" (the development
 	// mode default), "file PATH", "environment NAME", "flag --NAME" or "setting NAME" (an override).
 	Origins map[string]string
 	// DevModeDisabledBy is the source that turned development mode off, such as "flag --node-id". It is empty in
@@ -112,7 +112,7 @@ func (s setting) resolve(src Sources, env, file map[string]string, path string, 
 		return v, "file " + path
 	}
 	if devMode && s.DevDefault != "" {
-		return s.DevDefault, "profile single-node"
+		return s.DevDefault, "development mode"
 	}
 	return s.Default, "default"
 }

@@ -13,7 +13,7 @@ import (
 func (l *Loaded) Print(w io.Writer) error {
 	var b strings.Builder
 	if l.Config.Development {
-		fmt.Fprintln(&b, "# Development mode (the single-node profile): no access or cluster settings are configured.")
+		fmt.Fprintln(&b, "# Development mode: no access or cluster settings are configured.")
 	}
 	if envOnlyValues := l.envOnlyValues(); len(envOnlyValues) > 0 {
 		const line = "# These settings are not allowed in a file. Set them in the environment: %s\n"

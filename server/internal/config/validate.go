@@ -168,7 +168,7 @@ func validateAdvertise(k *KafkaConfig) error {
 // isExplicit reports whether the user gave the setting a non-default value. Restating the default does not count, so
 // that loading the output of Print causes no new errors or warnings.
 func (l *Loaded) isExplicit(name string) bool {
-	if o := l.Origins[name]; o == "default" || strings.HasPrefix(o, "profile ") {
+	if o := l.Origins[name]; o == "default" || o == "development mode" {
 		return false
 	}
 	for _, s := range settings() {
