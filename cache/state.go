@@ -452,7 +452,7 @@ func (s *States) eachCommit(
 	}
 	r, err := recordbatch.NewRecordReader(batch, s.opts.MaxDecodedBytes)
 	if err != nil {
-		return from, err
+		return skipMalformed(from, next, err)
 	}
 	defer r.Close()
 	for r.Next() {
@@ -466,7 +466,16 @@ func (s *States) eachCommit(
 			}
 		}
 	}
-	return next, r.Err()
+	return skipMalformed(from, next, r.Err())
+}
+
+// skipMalformed returns the offset to read after decoding the batch [from, next) ended with err. Only a Kafka producer
+// can store a malformed batch, so skipping it loses no native commit. An oversized batch may hold one and is an error.
+func skipMalformed(from, next ids.Offset, err error) (ids.Offset, error) {
+	if errors.Is(err, recordbatch.ErrDecodedTooLarge) {
+		return from, err
+	}
+	return next, nil
 }
 
 // changesOf returns the changes in r, if r is a commit. Kafka clients can write arbitrary headers, so a malformed one

@@ -298,3 +298,25 @@ func TestStateLargerThanMemoryIsReadable(t *testing.T) {
 		})
 	}
 }
+
+func TestGetSkipsMalformedBatchButNotOversizedBatch(t *testing.T) {
+	for _, malformed := range []bool{true, false} {
+		s, m := newStates(t, Options{MaxDecodedBytes: 1000}), &memoryShard{}
+		m.commit(t, "e", Change{Key: "large", Value: make([]byte, 2000)})
+		m.commit(t, "e", Change{Key: "k", Value: []byte("v")})
+		batch, err := recordbatch.Recompress(nil, m.batches[0], recordbatch.RecompressOptions{Codec: recordbatch.CodecGzip})
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.batches[0] = batch
+		if malformed {
+			batch[recordbatch.HeaderSize]++
+		}
+		for range 2 {
+			v, err := s.Get(t.Context(), "t1", ids.ShardID{}, m, []byte("e"), "k")
+			if malformed && string(v.Value) != "v" || !malformed && !errors.Is(err, recordbatch.ErrDecodedTooLarge) {
+				t.Errorf("malformed = %v: got %+v, %v", malformed, v, err)
+			}
+		}
+	}
+}

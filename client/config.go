@@ -14,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/udp"
 )
 
 // alpnProtocol is the ALPN ID of the native protocol.
@@ -50,7 +51,7 @@ type Config struct {
 	// MaxFrameBytes is the largest frame accepted from a server. Default and maximum: 16 MiB.
 	MaxFrameBytes int
 
-	// MTUDiscovery grows packets from 1,280 to at most 1,452 bytes, which saves CPU time. Enable it only on a network
+	// MTUDiscovery grows packets from 1,232 to at most 1,452 bytes, which saves CPU time. Enable it only on a network
 	// with a fixed MTU: if the path MTU shrinks, open connections stall.
 	MTUDiscovery bool
 	// IdleTimeout is the time without any packets after which a connection is considered lost. Default: 6 s.
@@ -133,7 +134,7 @@ func (c *Config) quicConfig() *quic.Config {
 	all := window*uint64(c.SubscriptionsPerConnection) + responseWindowBytes
 	return &quic.Config{
 		HandshakeIdleTimeout: c.DialTimeout, MaxIdleTimeout: c.IdleTimeout, KeepAlivePeriod: c.IdleTimeout / 3,
-		DisablePathMTUDiscovery: !c.MTUDiscovery, EnableDatagrams: true,
+		InitialPacketSize: udp.SafePayloadBytes, DisablePathMTUDiscovery: !c.MTUDiscovery, EnableDatagrams: true,
 		InitialStreamReceiveWindow: window, MaxStreamReceiveWindow: window,
 		InitialConnectionReceiveWindow: all, MaxConnectionReceiveWindow: all,
 		MaxIncomingStreams: -1, MaxIncomingUniStreams: int64(2 * c.SubscriptionsPerConnection),

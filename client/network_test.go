@@ -86,7 +86,7 @@ func TestDeliveryContinuesWhenPathMTUShrinks(t *testing.T) {
 	must(t, err)
 	for i := range 60 {
 		if i == 50 { // path MTU discovery would have finished by now
-			path.maxBytes.Store(1372)
+			path.maxBytes.Store(1232) // IPv6 with an MTU of 1,280
 		}
 		_, err := p.Publish(ctx, client.Record{Value: make([]byte, 20_000)})
 		must(t, err)

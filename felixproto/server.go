@@ -220,6 +220,7 @@ func (s *Server) quicConfig() *quic.Config {
 	return &quic.Config{
 		Versions:                       []quic.Version{quic.Version1},
 		MaxIdleTimeout:                 o.IdleTimeout,
+		InitialPacketSize:              udp.SafePayloadBytes,
 		DisablePathMTUDiscovery:        !o.MTUDiscovery,
 		EnableDatagrams:                true, // for clients' restart probes, which are never read
 		KeepAlivePeriod:                o.KeepAlive,

@@ -100,7 +100,7 @@ func nativeConnectionSettings() []setting {
 		},
 		{
 			Key: "quic_mtu_discovery", Env: "FELIX_QUIC_MTU_DISCOVERY", Kind: "bool", Default: "false",
-			Doc: "Grow QUIC packets from 1,280 to at most 1,452 bytes, which saves CPU time. Enable it only on a " +
+			Doc: "Grow QUIC packets from 1,232 to at most 1,452 bytes, which saves CPU time. Enable it only on a " +
 				"network with a fixed MTU: if the path MTU shrinks, open connections stall.",
 			bind: func(c *Config) binding { return bindBool(&c.Native.MTUDiscovery) },
 		},
