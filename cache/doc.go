@@ -1,17 +1,21 @@
-// Package cache serves key lookups from in-memory materialized views of shard logs.
+// Package cache serves key-value state that is derived from shard logs.
 //
-// A commit is a record that carries an event and changes to the key-value state of one entity, which the record's key
-// identifies. A view is the result of applying a shard's commits in order.
+// Store implements caches. Each shard is a Table: a projection of a compacted log, with every key indexed in memory.
+// Values that are not in memory are read from the log, and a Watch is a cursor over the same log. An in-memory cache
+// orders its writes through a ring buffer instead, keeps all values, and evicts entries when it is full.
+//
+// States implements entity state. A commit is a stream record that carries an event and changes to the state of the
+// entity that its key identifies. A view is the result of applying a shard's commits in order.
 //
 // # Invariants
 //
+//   - No result or event reveals an uncommitted record.
+//   - A cache's records are written at consecutive offsets, so a gap means that compaction removed history.
 //   - A view depends only on the committed records below some offset. It is rebuilt from the log, never repaired.
-//   - A lookup reflects every commit up to its AsOf offset and none after it.
-//   - Views are charged to a total and a per-tenant memory budget. If a shard's view does not fit, lookups search
-//     the log instead.
-//   - One background goroutine reads a shard for all concurrent callers, so cancelling one does not affect the others.
+//   - Acknowledged state is always readable. A full index rejects only new keys, and if a view does not fit, lookups
+//     search the log instead.
 //
 // # Lock order
 //
-// view.mu, then States.mu. A view's lock is held for one batch at a time and never during a log read.
+// A table's runtime lock, then Watch.mu. view.mu, then States.mu. No lock is held during a log read.
 package cache

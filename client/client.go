@@ -55,6 +55,8 @@ type Client struct {
 	ctx    context.Context //nolint:containedctx // lifetime of all goroutines; canceled by Close
 	cancel context.CancelCauseFunc
 
+	lanes [cacheLanes]cacheLane
+
 	mu        sync.Mutex
 	closed    bool                  // guarded by mu
 	slots     map[slotKey]*connSlot // guarded by mu

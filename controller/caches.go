@@ -1,8 +1,12 @@
 package controller
 
 import (
+	"iter"
+	"slices"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // createResources creates streams and caches atomically. It returns b, or a new builder if it rolled back.
@@ -53,6 +57,7 @@ func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 	next := &cluster.Cache{
 		ID: n.ID, Tenant: n.Tenant, Namespace: n.Namespace, Name: n.Name, DisplayName: n.DisplayName,
 		Shards: n.Shards, ReplicationFactor: n.ReplicationFactor, Consistency: streamConsistency(n.Consistency),
+		Ephemeral: n.Ephemeral,
 	}
 	if existing := m.Cache(n.Tenant, n.Namespace, n.Name); existing != nil {
 		next.ID = existing.ID
@@ -71,7 +76,7 @@ func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 	return cluster.ItemResult{Cache: next}
 }
 
-// checkCacheCapacity checks that the cluster can hold a new cache. Cache shards are not placed yet, but the
+// checkCacheCapacity checks that the cluster can hold a new cache. Cache shards are placed on first use, but the
 // replication factor must be satisfiable, as for a stream.
 func checkCacheCapacity(m *cluster.Image, n *cluster.NewCache) error {
 	live := 0
@@ -107,6 +112,8 @@ func checkNewCache(n *cluster.NewCache) error {
 	case n.ReplicationFactor < 1 || n.ReplicationFactor > cluster.MaxStreamReplicas:
 		return errcode.Newf(errcode.InvalidReplicationFactor, "replication factor must be 1 to %d, got %d",
 			cluster.MaxStreamReplicas, n.ReplicationFactor)
+	case n.Ephemeral && n.ReplicationFactor > 1:
+		return errcode.Newf(errcode.InvalidReplicationFactor, "an in-memory cache cannot be replicated")
 	case n.Consistency > cluster.ConsistencyQuorum:
 		return errcode.Newf(errcode.Internal, "cache %.64q has an invalid consistency level", n.Name)
 	}
@@ -146,6 +153,7 @@ func deleteCache(b *cluster.Builder, c cluster.DeleteCache) error {
 	case existing.ID != c.ID:
 		return cacheNotFound(c.Namespace, c.Name)
 	}
+	deleteCacheTopics(b, slices.Values([]*cluster.Cache{existing}))
 	b.DeleteCache(existing)
 	return nil
 }
@@ -160,4 +168,48 @@ func findCache(m *cluster.Image, tenant, namespace, name string) (*cluster.Cache
 
 func cacheNotFound(namespace, name string) error {
 	return errcode.Newf(errcode.ResourceNotFound, "cache %.64q does not exist in namespace %.64q", name, namespace)
+}
+
+func (s *state) placeCache(b *cluster.Builder, c cluster.PlaceCache) error {
+	existing, err := findCache(b.Current(), c.Tenant, c.Namespace, c.Name)
+	if err != nil || b.Current().TopicByID(existing.ID) != nil {
+		return err
+	}
+	_, err = s.createTopic(b, new(cluster.CacheTopic(existing)))
+	return err
+}
+
+// deleteCacheTopics deletes the topics that store the given caches.
+func deleteCacheTopics(b *cluster.Builder, caches iter.Seq[*cluster.Cache]) {
+	var deleted []ids.TopicID
+	for c := range caches {
+		if t := cacheTopic(b.Current(), c); t != nil {
+			b.DeleteTopic(t)
+			deleted = append(deleted, t.ID)
+		}
+	}
+	if len(deleted) > 0 {
+		b.RecordDeletions(deleted)
+	}
+}
+
+// cacheTopic returns the topic that stores c, or nil if c has not been placed.
+func cacheTopic(m *cluster.Image, c *cluster.Cache) *cluster.Topic {
+	if t := m.TopicByID(c.ID); t != nil && t.Internal {
+		return t
+	}
+	return nil
+}
+
+// cachesOf iterates over a tenant's caches.
+func cachesOf(m *cluster.Image, tenant string) iter.Seq[*cluster.Cache] {
+	return func(yield func(*cluster.Cache) bool) {
+		for _, ns := range m.Namespaces(tenant) {
+			for c := range m.CachesAfter(tenant, ns.Name, "") {
+				if !yield(c) {
+					return
+				}
+			}
+		}
+	}
 }

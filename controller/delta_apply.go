@@ -161,6 +161,7 @@ func (a *deltaApplier) cache(c *metadatapb.Cache) *cluster.Cache {
 		ID: a.id(c.Id), Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int16(c.ReplicationFactor),
 		Consistency: decodeEnum(a, c.Consistency, cluster.ConsistencyQuorum),
+		Ephemeral:   c.Ephemeral,
 	}
 }
 

@@ -115,6 +115,7 @@ func encodeCache(c *cluster.Cache) *metadatapb.Cache {
 	return &metadatapb.Cache{
 		Id: c.ID[:], Tenant: c.Tenant, Namespace: c.Namespace, Name: c.Name, DisplayName: c.DisplayName,
 		Shards: c.Shards, ReplicationFactor: int32(c.ReplicationFactor), Consistency: uint32(c.Consistency),
+		Ephemeral: c.Ephemeral,
 	}
 }
 

@@ -30,11 +30,8 @@ var sharedLimits = [...]sharedLimit{
 			return cluster.OverrideBytes(t.Overrides)
 		}),
 	},
-	{"caches", cluster.MaxCaches, (*cluster.Image).CacheCount, func(m *cluster.Image, tenant string) (n int) {
-		for _, ns := range m.Namespaces(tenant) {
-			n += count(m.CachesAfter(tenant, ns.Name, ""))
-		}
-		return n
+	{"caches", cluster.MaxCaches, (*cluster.Image).CacheCount, func(m *cluster.Image, tenant string) int {
+		return count(cachesOf(m, tenant))
 	}},
 	{
 		"bytes of access rules", cluster.MaxRuleBytes, (*cluster.Image).RuleBytes,
@@ -45,10 +42,15 @@ var sharedLimits = [...]sharedLimit{
 	},
 }
 
-// sumTopics returns a function that sums size over a tenant's topics.
+// sumTopics returns a function that sums size over a tenant's topics, including those that store its caches.
 func sumTopics(size func(*cluster.Topic) int) func(m *cluster.Image, tenant string) int {
 	return func(m *cluster.Image, tenant string) (n int) {
 		m.TopicsOf(tenant, func(t *cluster.Topic) bool { n += size(t); return true })
+		for c := range cachesOf(m, tenant) {
+			if t := cacheTopic(m, c); t != nil {
+				n += size(t)
+			}
+		}
 		return n
 	}
 }

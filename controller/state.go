@@ -94,6 +94,8 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 		b, res = s.createResources(b, c)
 	case cluster.UpdateCache:
 		res.Items = []cluster.ItemResult{updateCache(b, c)}
+	case cluster.PlaceCache:
+		res.Err = s.placeCache(b, c)
 	case cluster.DeleteCache:
 		res.Err = deleteCache(b, c)
 	case cluster.PutPolicy:

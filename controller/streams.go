@@ -167,6 +167,7 @@ func (s *state) deleteNamespace(b *cluster.Builder, c cluster.DeleteNamespace) e
 		return errcode.Newf(errcode.ResourceNotFound, "namespace %.64q does not exist", c.Name)
 	}
 	s.deleteMatchingTopics(b, c.Tenant, func(t *cluster.Topic) bool { return t.Namespace == c.Name })
+	deleteCacheTopics(b, s.image.CachesAfter(c.Tenant, c.Name, ""))
 	b.DeleteNamespace(c.Tenant, c.Name)
 	return nil
 }
@@ -176,6 +177,7 @@ func (s *state) deleteTenant(b *cluster.Builder, c cluster.DeleteTenant, positio
 		return errcode.Newf(errcode.ResourceNotFound, "tenant %.64q does not exist", c.Name)
 	}
 	s.deleteMatchingTopics(b, c.Name, func(*cluster.Topic) bool { return true })
+	deleteCacheTopics(b, cachesOf(s.image, c.Name))
 	b.DeleteTenant(c.Name)
 	// Advance the incarnation, so that a new tenant with this name does not inherit sessions or groups.
 	b.SetLastTenantDeletion(position)

@@ -15,7 +15,7 @@ import (
 // The frame flags and features that this server supports. Caches and queue groups are not implemented.
 const (
 	serverFlags    = wire.KnownFlags
-	serverFeatures = wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards |
+	serverFeatures = cacheFeatures | wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards |
 		wire.FeatureIdempotentProducer | wire.FeatureErrorCodes | wire.FeatureShardMoved |
 		wire.FeatureUnsupported | wire.FeatureSequenceReused | wire.FeaturePublishPipeline |
 		wire.FeatureAtomicCommit | wire.FeatureStreamPublishWindow | wire.FeatureShardOwners |

@@ -1,6 +1,9 @@
 package felixproto
 
 import (
+	"context"
+	"errors"
+
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
@@ -74,21 +77,28 @@ func (st *stream) handleStreamShards(m *wire.StreamShards) (wire.Message, error)
 	return view, nil
 }
 
-// handleCacheShards reports every cache as unknown, because caches are not implemented.
 func (st *stream) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
-	if _, err := st.discoverTopic(m.TenantID, m.Namespace, ""); err != nil {
-		return nil, err
-	}
-	return &wire.CacheShardsView{RequestID: m.RequestID}, nil
-}
-
-func (st *stream) handleShardOwners(m *wire.ShardOwners) (wire.Message, error) {
-	topic, err := st.discoverTopic(m.TenantID, m.Namespace, m.Name)
+	c, err := st.findCache(m.CacheScope)
 	if err != nil {
 		return nil, err
 	}
+	view := &wire.CacheShardsView{RequestID: m.RequestID}
+	if c != nil {
+		view.Shards = uint32(c.Shards)
+	}
+	return view, nil
+}
+
+func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (wire.Message, error) {
+	topic, err := st.discoverTopic(m.TenantID, m.Namespace, m.Name)
+	if m.Kind == wire.KindCache {
+		topic, err = st.cacheTopic(ctx, wire.CacheScope{TenantID: m.TenantID, Namespace: m.Namespace, Cache: m.Name})
+	}
+	if err != nil && !errors.Is(err, errNoCache) {
+		return nil, err
+	}
 	view := &wire.ShardOwnersView{RequestID: m.RequestID}
-	if topic == nil || m.Kind != wire.KindStream {
+	if topic == nil {
 		return view, nil // an empty list means that the name is unknown
 	}
 	for i, p := range topic.Partitions {

@@ -36,9 +36,14 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 	case *wire.StreamShards:
 		st.respond(st.handleStreamShards(m))
 	case *wire.ShardOwners:
-		st.respond(st.handleShardOwners(m))
+		st.respond(st.handleShardOwners(ctx, m))
 	case *wire.CacheShards:
 		st.respond(st.handleCacheShards(m))
+	case *wire.CacheGet, *wire.CachePut, *wire.CacheDelete, *wire.CachePutIf, *wire.CacheDeleteIf,
+		*wire.CounterGet, *wire.CounterAdd:
+		st.handleCacheCall(ctx, newCacheCall(m))
+	case *wire.CacheWatch:
+		st.respond(nil, st.handleCacheWatch(ctx, m))
 	case *wire.Commit:
 		return st.handleCommit(m)
 	case *wire.StateGet:
@@ -65,7 +70,7 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 			RequestType: wire.TypeOf(m), Extension: m.Name, RequestID: m.RequestID,
 		})
 	default:
-		// The codec parses cache and queue group requests, but the server does not implement them.
+		// The codec parses queue group requests, but the server does not implement them.
 		return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
 	}
 	return nil

@@ -151,13 +151,6 @@ func TestUnsupportedRequests(t *testing.T) {
 	if u := expect[*wire.Unsupported](s); u.RequestType != "sing" || u.RequestID != wire.Some(uint64(3)) {
 		t.Errorf("got %+v", u)
 	}
-	s.send(&wire.CacheGet{
-		CacheScope: wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "c"}, Key: "k",
-		RequestID: wire.Some(uint64(4)),
-	})
-	if u := expect[*wire.Unsupported](s); u.RequestType != "cache_get" || u.RequestID != wire.Some(uint64(4)) {
-		t.Errorf("got %+v", u)
-	}
 	s.send(&wire.Extension{Name: "x", RequestID: wire.Some(uint64(5))})
 	if u := expect[*wire.Unsupported](s); u.RequestType != "extension" || u.Extension != "x" {
 		t.Errorf("got %+v", u)

@@ -48,6 +48,7 @@ type Server struct {
 	peerLog     *zap.Logger // rate-limited, for messages that a client can trigger
 	metrics     *metrics
 	connLimiter *connlimit.Limiter
+	caches      *cache.Store
 	delivery    *delivery.Manager
 	states      *cache.States
 
@@ -94,7 +95,11 @@ func New(opts Options) (*Server, error) {
 		})),
 		connLimiter: connlimit.New(connlimit.Options{Max: opts.MaxConnections, MaxPerIP: opts.MaxConnectionsPerAddress}),
 		states: cache.NewStates(cache.Options{
-			Memory: projections, MaxBytes: projections.Limit(), MaxDecodedBytes: opts.MaxDecodedBytes,
+			Memory: projections, MaxBytes: projections.Limit() / 2, MaxDecodedBytes: opts.MaxDecodedBytes,
+		}),
+		caches: cache.NewStore(cache.StoreOptions{
+			Term: opts.Broker.Term, DiskFull: opts.Broker.DiskFull, Memory: projections, MaxValueBytes: opts.MaxRecord,
+			CommitTimeout: opts.AckTimeout, Logger: opts.Logger.Named("cache"), Registerer: opts.Registerer, Now: opts.Now,
 		}),
 		connMemory:   opts.Memory.Share(budget.NativeConnections),
 		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),
@@ -362,6 +367,9 @@ func (s *Server) sweep() {
 			for _, c := range s.connList() {
 				c.abortOverdueStreams(now)
 			}
+			s.caches.Retain(context.Background(), func(id ids.ShardID) bool {
+				return s.opts.Broker.Image().TopicByID(id.Topic) != nil // an older image could miss a new cache
+			})
 			image := s.opts.Broker.Image()
 			s.states.Retain(func(id ids.ShardID) bool { return image.TopicByID(id.Topic) != nil })
 		}
@@ -396,6 +404,7 @@ func (s *Server) Close(ctx context.Context) error {
 	for _, l := range s.listenerList() {
 		_ = l.quic.Close()
 	}
+	s.caches.Close(ctx)
 	s.states.Close()
 	s.tasks.closeAndWait()
 	close(s.closed)

@@ -61,10 +61,7 @@ func TestErrors(t *testing.T) {
 		{"subscribe-unknown-stream", "", "subscribe", nil, "nowhere", "NotFoundError", "not_found", "retry_after"},
 		{"subscribe-past-the-end", "", "subscribe", request{"start": 6}, stream, "CursorError", "", ""},
 		{"subscribe-before-the-start", "", "subscribe", request{"start": 2}, trimmed, "CursorError", "", ""},
-		// Cache put and get have no feature bit, so the client always sends them. It treats any cache failure without
-		// a code, even a client-side one, as a connection error.
-		{"cache-put-unsupported", "", "optional_call", request{"name": "cache_put"}, stream, "ConnectionError", "", ""},
-		{"cache-delete-unsupported", "", "optional_call", request{"name": "cache_delete"}, stream, "ConnectionError", "", ""},
+		{"unknown-cache", "", "optional_call", request{"name": "cache_put"}, stream, "NotFoundError", "not_found", "retry_after"},
 		{"groups-unsupported", "", "optional_call", request{"name": "group_poll"}, stream, "FelixError", "", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 func cacheOf(c *cluster.Cache) apitypes.Cache {
 	return apitypes.Cache{
 		TenantID: c.Tenant, Namespace: c.Namespace, Cache: c.Name, DisplayName: c.DisplayName, Shards: int(c.Shards),
-		ReplicationFactor: int(c.ReplicationFactor), Consistency: consistencyName(c.Consistency),
+		ReplicationFactor: int(c.ReplicationFactor), Consistency: consistencyName(c.Consistency), Durable: !c.Ephemeral,
 	}
 }
 
@@ -88,6 +88,7 @@ func (c *call) newCache(req *apitypes.CacheRequest) (cluster.NewCache, error) {
 		Shards:            int32(valueOr(req.Shards, 1)),
 		ReplicationFactor: int16(valueOr(req.ReplicationFactor, 1)),
 		DisplayName:       req.DisplayName,
+		Ephemeral:         !valueOr(req.Durable, true),
 	}
 	err := cmp.Or(
 		cluster.ValidateName("cache", n.Name),

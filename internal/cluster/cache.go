@@ -15,7 +15,7 @@ const (
 	MaxCacheDisplayNameLength = 256     // bytes
 )
 
-// Cache is the immutable metadata of a cache. Cache shards are not yet assigned to nodes or served.
+// Cache is the immutable metadata of a cache. Its data is in the internal topic with the same ID; see PlaceCache.
 type Cache struct {
 	ID        ids.TopicID
 	Tenant    string
@@ -26,6 +26,7 @@ type Cache struct {
 	Shards            int32
 	ReplicationFactor int16
 	Consistency       Consistency // for puts, deletes and counter updates; never ConsistencyDefault
+	Ephemeral         bool        // held in memory only
 }
 
 // FullName returns "namespace/name".
@@ -95,6 +96,7 @@ type NewCache struct {
 	Shards            int32       // 1 to MaxStreamShards; immutable
 	ReplicationFactor int16       // 1 to MaxStreamReplicas, including the leader; immutable
 	Consistency       Consistency // ConsistencyDefault means ConsistencyLeader
+	Ephemeral         bool
 }
 
 // CreateResources creates streams and caches atomically, like CreateStreams. The result has one item per stream
@@ -116,6 +118,10 @@ type DeleteCache struct {
 	ID                      ids.TopicID
 }
 
+// PlaceCache creates the internal topic that stores the named cache, unless it exists.
+type PlaceCache struct{ Tenant, Namespace, Name string }
+
+func (PlaceCache) command()      {}
 func (CreateResources) command() {}
 func (UpdateCache) command()     {}
 func (DeleteCache) command()     {}

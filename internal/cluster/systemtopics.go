@@ -36,3 +36,13 @@ func GroupsTopic() NewTopic {
 		},
 	}
 }
+
+// CacheTopic returns the definition of the internal topic that stores c.
+func CacheTopic(c *Cache) NewTopic {
+	t := GroupsTopic() // for its compaction settings
+	t.ID, t.Name, t.Durable = c.ID, "cache-"+c.ID.String(), !c.Ephemeral
+	t.Partitions, t.ReplicationFactor = c.Shards, c.ReplicationFactor
+	t.Overrides["segment.bytes"] = "8388608"
+	t.Overrides[ConfigConsistency] = c.Consistency.String()
+	return t
+}

@@ -53,6 +53,7 @@ type Cache struct {
 	Shards            int    `json:"shards"`
 	ReplicationFactor int    `json:"replication_factor"`
 	Consistency       string `json:"consistency" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Applies to puts, deletes and counter updates."`
+	Durable           bool   `json:"durable"`
 }
 
 // CacheRequest is a request to create a cache.
@@ -62,6 +63,7 @@ type CacheRequest struct {
 	Shards            *int64  `json:"shards,omitempty" jsonschema:"minimum=1,maximum=1024" jsonschema_description:"Immutable. Defaults to 1."`
 	ReplicationFactor *int64  `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Immutable. Defaults to 1."`
 	Consistency       *string `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Defaults to Leader."`
+	Durable           *bool   `json:"durable,omitempty" jsonschema_description:"False keeps the cache in memory only. Immutable. Defaults to true."`
 }
 
 // CachePatch is a request to update a cache. Nil fields are left unchanged.

@@ -785,6 +785,7 @@ type Cache struct {
 	Shards            int32                  `protobuf:"varint,6,opt,name=shards" json:"shards,omitempty"`
 	ReplicationFactor int32                  `protobuf:"varint,7,opt,name=replication_factor,json=replicationFactor" json:"replication_factor,omitempty"`
 	Consistency       uint32                 `protobuf:"varint,8,opt,name=consistency" json:"consistency,omitempty"` // as in Topic
+	Ephemeral         bool                   `protobuf:"varint,9,opt,name=ephemeral" json:"ephemeral,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -873,6 +874,13 @@ func (x *Cache) GetConsistency() uint32 {
 		return x.Consistency
 	}
 	return 0
+}
+
+func (x *Cache) GetEphemeral() bool {
+	if x != nil {
+		return x.Ephemeral
+	}
+	return false
 }
 
 type Quota struct {
@@ -1186,7 +1194,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\tPartition\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x11R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x1a\n" +
-	"\breplicas\x18\x03 \x03(\x05R\breplicas\"\xed\x01\n" +
+	"\breplicas\x18\x03 \x03(\x05R\breplicas\"\x8b\x02\n" +
 	"\x05Cache\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -1195,7 +1203,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\fdisplay_name\x18\x05 \x01(\tR\vdisplayName\x12\x16\n" +
 	"\x06shards\x18\x06 \x01(\x05R\x06shards\x12-\n" +
 	"\x12replication_factor\x18\a \x01(\x05R\x11replicationFactor\x12 \n" +
-	"\vconsistency\x18\b \x01(\rR\vconsistency\"\xe5\x01\n" +
+	"\vconsistency\x18\b \x01(\rR\vconsistency\x12\x1c\n" +
+	"\tephemeral\x18\t \x01(\bR\tephemeral\"\xe5\x01\n" +
 	"\x05Quota\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1b\n" +
 	"\tuser_kind\x18\x02 \x01(\rR\buserKind\x12\x12\n" +

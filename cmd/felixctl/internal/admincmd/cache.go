@@ -14,7 +14,7 @@ import (
 )
 
 func (a *app) cacheCommand() *cobra.Command {
-	return cli.ParentCommand("cache", "List, show, create, change and delete caches", []string{"caches"},
+	return cli.ParentCommand("cache", "Manage caches, and read, write and watch their keys", []string{"caches"},
 		a.cacheListCommand(), a.cacheInfoCommand(), a.cacheCreateCommand(), a.cacheSetCommand(), a.cacheRemoveCommand())
 }
 
@@ -63,6 +63,7 @@ func (a *app) cacheInfoCommand() *cobra.Command {
 				{"shards", strconv.Itoa(r.Shards)},
 				{"replicas", strconv.Itoa(r.ReplicationFactor)},
 				{"consistency", kebabCase(r.Consistency)},
+				{"durable", strconv.FormatBool(r.Durable)},
 			})
 		}),
 	}
@@ -81,6 +82,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 	fl.IntVar(&in.ReplicationFactor, "replication", 1, "number of replicas; cannot be changed later")
 	fl.StringVar(&consistency, "consistency", "leader",
 		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")
 	fl.StringVar(&in.DisplayName, "display-name", "", "human-readable name")
 	consistencies.registerCompletion(create, "consistency")
 	create.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
@@ -94,7 +96,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 			Result string `json:"result"`
 		}
 		req := apitypes.CacheRequest{
-			Cache: in.Cache, DisplayName: in.DisplayName, Consistency: &in.Consistency,
+			Cache: in.Cache, DisplayName: in.DisplayName, Consistency: &in.Consistency, Durable: &in.Durable,
 			Shards: new(int64(in.Shards)), ReplicationFactor: new(int64(in.ReplicationFactor)),
 		}
 		status, err := c.DoWithStatus(ctx, http.MethodPost, cachesPath(c), req, &result.Cache)
@@ -127,6 +129,7 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 			{"shards", strconv.Itoa(r.Shards)},
 			{"replicas", strconv.Itoa(r.ReplicationFactor)},
 			{"consistency", kebabCase(r.Consistency)},
+			{"durable", strconv.FormatBool(r.Durable)},
 			{"display name", cli.OrDash(r.DisplayName)},
 		}
 	}

@@ -1,0 +1,85 @@
+package cache
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+// The first byte of a record's key selects its key space and format. See FORMAT.md.
+const (
+	valueSpace   = "\x01"
+	counterSpace = "\x02"
+)
+
+const (
+	expiryBytes  = 8
+	counterBytes = 8
+	// pageBytes is the target size of a batch and of a watch's reads. Loading one value reads its whole batch.
+	pageBytes = 32 << 10
+)
+
+var errMalformedRecord = errors.New("cache: unknown or malformed record")
+
+func encodeValue(value []byte, expires int64) []byte {
+	return append(binary.BigEndian.AppendUint64(make([]byte, 0, expiryBytes+len(value)), uint64(expires)), value...)
+}
+
+// decodeRecord returns the item that r stores. Its value aliases r, and is nil for a tombstone.
+func decodeRecord(r *projection.Record) (item, error) {
+	it := item{key: string(r.Key), offset: r.Offset}
+	switch space := it.key[:min(1, len(it.key))]; {
+	case space == valueSpace && r.Value == nil:
+		return it, nil
+	case space == valueSpace && len(r.Value) >= expiryBytes:
+	case space == counterSpace && len(r.Value) == expiryBytes+counterBytes:
+	default:
+		return it, errMalformedRecord
+	}
+	it.expires, it.value = int64(binary.BigEndian.Uint64(r.Value)), r.Value[expiryBytes:]
+	it.size = len(it.value)
+	return it, nil
+}
+
+// readPage reads about maxBytes of the log and calls yield for consecutive records in [from, end). It returns the next
+// offset to read, which equals from only if compaction has removed that record. Items are valid only during yield.
+func readPage(term *replica.Term, from, end ids.Offset, maxBytes int, yield func(item)) (ids.Offset, error) {
+	if from < term.Bounds().Start {
+		return from, nil
+	}
+	chunks, _, err := term.Read(from, maxBytes, true, nil)
+	for _, c := range chunks {
+		for rest := c.Data; err == nil && len(rest) > 0 && from < end; {
+			from, rest, err = readBatch(rest, from, end, yield)
+		}
+		c.Ref.Release()
+	}
+	return from, err
+}
+
+func readBatch(data []byte, from, end ids.Offset, yield func(item)) (next ids.Offset, rest []byte, err error) {
+	h, batch, rest, err := recordbatch.Next(data)
+	if err != nil {
+		return from, nil, err
+	}
+	records := recordbatch.Records(h, batch[recordbatch.HeaderSize:]) // projections never compress
+	for from < end && records.Next() {
+		r := &records.Record
+		if ids.Offset(r.Offset) != from {
+			continue
+		}
+		if !h.IsControl() {
+			it, err := decodeRecord(&projection.Record{Offset: from, Key: r.Key, Value: r.Value})
+			if err != nil {
+				return from, nil, err
+			}
+			yield(it)
+		}
+		from++
+	}
+	return from, rest, records.Err()
+}

@@ -1,0 +1,154 @@
+package cache
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+// StoreOptions configures a Store. Only CommitTimeout and Registerer are optional.
+type StoreOptions struct {
+	// Term returns this node's leadership of a shard.
+	Term func(ids.ShardID) (*replica.Term, error)
+	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
+	DiskFull func() bool
+	// Memory may be shared with other users. Indexes take up to 40 % of it, in-memory caches 20 %, and the values of
+	// durable caches 10 %.
+	Memory        *budget.Budget
+	MaxValueBytes int
+	CommitTimeout time.Duration
+
+	Logger     *zap.Logger
+	Registerer prometheus.Registerer
+	Now        func() time.Time
+}
+
+// Store holds the cache shards that this node leads. It is safe for concurrent use.
+type Store struct {
+	opts                     StoreOptions
+	metrics                  metrics
+	index, values, ephemeral *budget.Budget
+	scanSlots                chan struct{} // semaphore for reads of a whole log
+
+	mu     sync.RWMutex
+	tables map[ids.ShardID]*Table
+	closed bool
+}
+
+type metrics struct {
+	hits, misses, writes, failures, logReads, evictions, expirations, lagged prometheus.Counter
+	keys, watches                                                            prometheus.Gauge
+}
+
+// NewStore returns an empty Store.
+func NewStore(opts StoreOptions) *Store {
+	f := promauto.With(opts.Registerer)
+	counter := func(name, help string) prometheus.Counter {
+		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+	}
+	tenth := opts.Memory.Limit() / 10
+	return &Store{
+		opts: opts, tables: map[ids.ShardID]*Table{}, scanSlots: make(chan struct{}, 4),
+		index: opts.Memory.Child(4 * tenth), values: opts.Memory.Child(tenth), ephemeral: opts.Memory.Child(2 * tenth),
+		metrics: metrics{
+			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
+			misses:      counter("felix_cache_misses_total", "Cache and counter reads that did not find their key."),
+			writes:      counter("felix_cache_writes_total", "Cache puts, deletes and counter adds that were applied."),
+			failures:    counter("felix_cache_failures_total", "Requests that a cache shard rejected or failed."),
+			logReads:    counter("felix_cache_log_reads_total", "Cache values that had to be read from the log."),
+			evictions:   counter("felix_cache_evictions_total", "Entries evicted from in-memory caches."),
+			expirations: counter("felix_cache_expirations_total", "Cache entries deleted because their TTL passed."),
+			lagged:      counter("felix_cache_watches_lagged_total", "Cache watches that compaction overtook."),
+
+			keys:    f.NewGauge(prometheus.GaugeOpts{Name: "felix_cache_keys", Help: "Keys in the loaded cache shards."}),
+			watches: f.NewGauge(prometheus.GaugeOpts{Name: "felix_cache_watches", Help: "Open cache watches."}),
+		},
+	}
+}
+
+// Table returns the table of a cache shard, which is loaded by its first request.
+func (s *Store) Table(id ids.ShardID, durable bool) (*Table, error) {
+	s.mu.RLock()
+	t := s.tables[id]
+	s.mu.RUnlock()
+	if t != nil {
+		return t, nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return nil, errClosed
+	}
+	if t = s.tables[id]; t != nil {
+		return t, nil
+	}
+	t = &Table{store: s, durable: durable, index: s.index, values: s.values}
+	if !durable {
+		t.index = s.ephemeral.Child(budget.Unlimited)
+		t.values = t.index
+	}
+	t.runtime = projection.New(projection.Options[*machine]{
+		Term: func() (*replica.Term, error) { return s.opts.Term(id) }, New: t.newMachine,
+		CommitTimeout: s.opts.CommitTimeout, BatchBytes: pageBytes, Memory: s.opts.Memory, LoadSlots: s.scanSlots,
+		Logger: s.opts.Logger.With(zap.Stringer("cache_id", id.Topic), zap.Int32("shard", id.Partition)), Now: s.opts.Now,
+	})
+	s.tables[id] = t
+	return t, nil
+}
+
+// reclaim evicts from the largest in-memory shards until all of them fit in their budget.
+func (s *Store) reclaim() {
+	for s.ephemeral.Used() > s.ephemeral.Limit() {
+		var largest *Table
+		s.mu.RLock()
+		for _, t := range s.tables {
+			if !t.durable && (largest == nil || t.index.Used() > largest.index.Used()) {
+				largest = t
+			}
+		}
+		s.mu.RUnlock()
+		if largest == nil || largest.index.Used() == 0 {
+			return
+		}
+		err := largest.runtime.Do(func(m *machine, _ *projection.Tx) error {
+			m.evict(1 + s.ephemeral.Limit()/256) // enough that few writes have to search the tables
+			return nil
+		})
+		if err != nil {
+			return // the shard is being reloaded; the next write tries again
+		}
+	}
+}
+
+// Retain closes the table of every shard for which keep returns false.
+func (s *Store) Retain(ctx context.Context, keep func(ids.ShardID) bool) {
+	var removed []*Table
+	s.mu.Lock()
+	for id, t := range s.tables {
+		if !keep(id) {
+			removed = append(removed, t)
+			delete(s.tables, id)
+		}
+	}
+	s.mu.Unlock()
+	for _, t := range removed {
+		t.runtime.Close(ctx)
+	}
+}
+
+// Close closes all tables and ends their watches. It waits for pending writes until ctx is done.
+func (s *Store) Close(ctx context.Context) {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.Retain(ctx, func(ids.ShardID) bool { return false })
+}

@@ -1,0 +1,285 @@
+package cache
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+// Limits on requests.
+const (
+	MaxKeyBytes = 4096
+	MaxTTL      = 100 * 365 * 24 * time.Hour
+)
+
+// loadTimeout is how long a request waits for its shard to load.
+const loadTimeout = 5 * time.Second
+
+var (
+	errKeyTooLong = errcode.Newf(errcode.InvalidRequest, "cache: the key exceeds %d bytes", MaxKeyBytes)
+	errOverflow   = errcode.New(errcode.InvalidRequest, "cache: the counter would overflow")
+	errNotDurable = errcode.New(errcode.InvalidRequest, "cache: counters and watches require a durable cache")
+	errDiskFull   = errcode.New(errcode.Overloaded, "cache: the disk is full")
+	errNoMemory   = errcode.New(errcode.Overloaded, "cache: out of memory: delete keys or raise memory_budget_bytes")
+	errValueLost  = errcode.New(errcode.StorageFailed, "cache: an indexed record is missing from the log")
+	// errNeedValue interrupts a request that needs a value from the log.
+	errNeedValue = errors.New("cache: value is not in memory")
+)
+
+// Op is a cache operation.
+type Op uint8
+
+// The operations. Counters and values have separate key spaces.
+const (
+	Get Op = iota
+	Put
+	PutIfAbsent
+	PutIfVersion
+	Delete
+	DeleteIfVersion
+	CounterGet
+	CounterAdd
+)
+
+// IsRead reports whether o never changes the cache.
+func (o Op) IsRead() bool { return o == Get || o == CounterGet }
+
+// Request is an operation on one key.
+type Request struct {
+	Op      Op
+	Key     string
+	Value   []byte        // for puts
+	TTL     time.Duration // for puts; 0 means no expiry
+	Version uint64        // for PutIfVersion and DeleteIfVersion
+	Delta   int64         // for CounterAdd
+	// MaxBytes, if positive, limits the value that Get or Delete returns. See Result.NeedBytes.
+	MaxBytes int
+}
+
+// Result is the outcome of a Request.
+type Result struct {
+	Applied bool   // the request changed the key
+	Exists  bool   // the key exists after the request
+	Version uint64 // valid if Exists
+	Value   []byte // the value that Get found or Delete removed, or nil; read-only
+	Counter int64
+	// NeedBytes is the size of a value that exceeds Request.MaxBytes. If it is set, the request was not executed.
+	NeedBytes int
+}
+
+// Table serves one shard of a cache. It is safe for concurrent use.
+type Table struct {
+	store         *Store
+	runtime       *projection.Runtime[*machine]
+	durable       bool
+	index, values *budget.Budget
+	largestValue  atomic.Int64 // among all records applied so far
+}
+
+// charge accounts for adding (sign 1) or removing (sign -1) an item.
+func (t *Table) charge(it *item, sign int64) {
+	t.index.Charge(sign * it.indexBytes())
+	t.values.Charge(sign * int64(len(it.value)))
+	t.store.metrics.keys.Add(float64(sign))
+}
+
+// Do executes r and waits until its result is committed and this node's leadership is confirmed. After an
+// Unacknowledged, LeadershipLost or StorageFailed error, a write may still have been applied.
+func (t *Table) Do(ctx context.Context, r Request) (Result, error) {
+	res, err := t.do(ctx, &r)
+	switch m := &t.store.metrics; {
+	case err != nil:
+		m.failures.Inc()
+		return Result{}, err
+	case res.Applied:
+		m.writes.Inc()
+		t.store.reclaim()
+	case !r.Op.IsRead() || res.NeedBytes > 0:
+	case res.Exists:
+		m.hits.Inc()
+	default:
+		m.misses.Inc()
+	}
+	return res, nil
+}
+
+func (t *Table) do(ctx context.Context, r *Request) (res Result, err error) {
+	key, err := t.validate(r)
+	if err != nil {
+		return res, err
+	}
+	var loaded loadedValue
+	for ctx.Err() == nil {
+		err = t.transact(ctx, r.Op.IsRead(), func(m *machine, tx *projection.Tx) (err error) {
+			res, err = m.execute(tx, r, key, &loaded)
+			return err
+		})
+		if !errors.Is(err, errNeedValue) {
+			return res, err
+		}
+		t.store.metrics.logReads.Inc()
+		at := loaded.item.offset
+		if _, err = readPage(loaded.term, at, at+1, 1, func(it item) { loaded.value = bytes.Clone(it.value) }); err != nil {
+			return res, err
+		}
+	}
+	return res, context.Cause(ctx)
+}
+
+// validate checks r and returns its record key.
+func (t *Table) validate(r *Request) (string, error) {
+	limit := t.store.opts.MaxValueBytes
+	if !t.durable {
+		limit = min(limit, int(t.store.ephemeral.Limit()/2))
+	}
+	switch {
+	case len(r.Key) > MaxKeyBytes:
+		return "", errKeyTooLong
+	case len(r.Value) > limit:
+		return "", errcode.Newf(errcode.InvalidRequest, "cache: the value exceeds %d bytes", limit)
+	case r.Op != CounterGet && r.Op != CounterAdd:
+		return valueSpace + r.Key, nil
+	case !t.durable:
+		return "", errNotDurable
+	}
+	return counterSpace + r.Key, nil
+}
+
+// transact runs f once, loading the shard if necessary, and waits until everything that f saw is committed.
+// appliedOnly promises that f neither writes nor reads pending records.
+func (t *Table) transact(ctx context.Context, appliedOnly bool, f func(*machine, *projection.Tx) error) error {
+	done, started := make(chan error, 1), false
+	request := func(m *machine, tx *projection.Tx) error {
+		started = true
+		if err := f(m, tx); err != nil {
+			return err
+		}
+		if reply := func(err error) { done <- err }; appliedOnly {
+			tx.Confirm(reply)
+		} else {
+			tx.Reply(reply)
+		}
+		return nil
+	}
+	err := t.runtime.Do(request)
+	if !started {
+		ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+		defer cancel()
+		if err = t.runtime.Wait(ctx); err == nil {
+			err = t.runtime.Do(request)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return <-done // the runtime enforces the commit timeout
+}
+
+// loadedValue is a value that is read from the log, without the lock, between two attempts at a request.
+type loadedValue struct {
+	term  *replica.Term
+	item  *item
+	value []byte
+}
+
+// valueOf returns an item's value, or errNeedValue after pointing l at the item.
+func (l *loadedValue) valueOf(term *replica.Term, it *item) ([]byte, error) {
+	switch {
+	case it.value != nil:
+		return it.value, nil
+	case l.item != it:
+		*l = loadedValue{term: term, item: it}
+		return nil, errNeedValue
+	case l.value == nil:
+		return nil, errValueLost
+	}
+	return l.value, nil
+}
+
+// current returns the unexpired entry on which op acts, or nil. Writes also see uncommitted records.
+func (m *machine) current(tx *projection.Tx, op Op, key string, loaded *loadedValue) *item {
+	if op == Get && loaded.value != nil && loaded.term == m.term {
+		return loaded.item // it was current during this request; starting over could starve a read of a busy key
+	}
+	it := m.find(key)
+	if !op.IsRead() {
+		if r, ok := tx.Pending([]byte(key)); ok {
+			if r.Value == nil {
+				return nil
+			}
+			pending, _ := decodeRecord(&r) // this machine encoded it
+			if it = &pending; op == Delete {
+				it.value = bytes.Clone(it.value) // outlives the request
+			}
+		}
+	}
+	if !it.liveAt(tx.Now()) {
+		return nil
+	}
+	return it
+}
+
+// execute decides a request and queues its record, if any.
+func (m *machine) execute(tx *projection.Tx, r *Request, key string, loaded *loadedValue) (res Result, err error) {
+	it := m.current(tx, r.Op, key, loaded)
+	if it != nil {
+		res.Exists, res.Version = true, m.versionBase+uint64(it.offset)
+		if r.Op == CounterGet || r.Op == CounterAdd {
+			res.Counter = int64(binary.BigEndian.Uint64(it.value))
+		}
+		if r.Op == Get || r.Op == Delete {
+			if r.MaxBytes > 0 && it.size > r.MaxBytes {
+				return Result{NeedBytes: it.size}, nil
+			}
+			if res.Value, err = loaded.valueOf(m.term, it); err != nil {
+				return res, err
+			}
+		}
+	}
+	return m.write(tx, r, key, res)
+}
+
+// write queues the record for r if its condition holds. before describes the key's current entry.
+func (m *machine) write(tx *projection.Tx, r *Request, key string, before Result) (Result, error) {
+	switch matches := before.Exists && before.Version == r.Version; {
+	case r.Op == Put, r.Op == PutIfAbsent && !before.Exists, r.Op == PutIfVersion && matches:
+		return m.put(tx, key, r.Value, r.TTL)
+	case r.Op == Delete && before.Exists, r.Op == DeleteIfVersion && matches:
+		tx.Put([]byte(key), nil)
+		return Result{Applied: true, Value: before.Value}, nil
+	case r.Op == CounterAdd:
+		sum := before.Counter + r.Delta
+		if (sum < before.Counter) != (r.Delta < 0) {
+			return Result{}, errOverflow
+		}
+		res, err := m.put(tx, key, binary.BigEndian.AppendUint64(nil, uint64(sum)), 0)
+		res.Counter = sum
+		return res, err
+	}
+	return before, nil
+}
+
+func (m *machine) put(tx *projection.Tx, key string, value []byte, ttl time.Duration) (Result, error) {
+	t, it := m.table, item{key: key}
+	if ttl > 0 {
+		it.expires = tx.Now().Add(ttl).UnixMilli()
+	}
+	switch err := tx.CheckCapacity(); {
+	case err != nil:
+		return Result{}, err
+	case t.durable && t.store.opts.DiskFull():
+		return Result{}, errDiskFull
+	case t.durable && !t.index.Admit(it.indexBytes()-m.find(key).indexBytes()):
+		return Result{}, errNoMemory
+	}
+	offset := tx.Put([]byte(key), encodeValue(value, it.expires))
+	return Result{Applied: true, Exists: true, Version: m.versionBase + uint64(offset)}, nil
+}

@@ -1,0 +1,186 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+const (
+	// cacheLanes is the number of QUIC streams for cache requests. The server works on one request per stream.
+	cacheLanes = 32
+	// pipelineDepth limits the requests that await a response on one stream.
+	pipelineDepth = 256
+	// pipelineWriteBytes is the size at which a write takes no further requests.
+	pipelineWriteBytes = 32 << 10
+)
+
+// cacheLane holds one pipeline, which is opened on demand and replaced after a failure.
+type cacheLane struct {
+	calls    atomic.Int32 // in progress
+	init     sync.Once
+	lock     chan struct{} // guards pipeline; a channel so that waiting can be canceled
+	pipeline *pipeline
+}
+
+// pipeline sends requests on one stream without waiting for earlier responses, which arrive in request order.
+type pipeline struct {
+	rs       *requestStream
+	ctx      context.Context //nolint:containedctx // ends when the stream fails
+	fail     context.CancelCauseFunc
+	requests chan pipelinedCall
+	sent     chan chan wire.Message
+	wg       sync.WaitGroup
+}
+
+type pipelinedCall struct {
+	frame    []byte
+	response chan wire.Message
+}
+
+// cacheRequest sends m on the least busy lane and expects a response of type A. A write is retried only if it was
+// certainly not applied.
+func cacheRequest[A wire.Message](ctx context.Context, c *Client, isRead bool, m wire.Message) (a A, err error) {
+	frame := wire.AppendMessage(nil, m)
+	if len(frame) > c.cfg.MaxFrameBytes {
+		return a, fmt.Errorf("%w: a request of %d bytes as JSON", ErrTooLarge, len(frame))
+	}
+	lane := &c.lanes[0]
+	for i := range c.lanes {
+		if c.lanes[i].calls.Load() < lane.calls.Load() {
+			lane = &c.lanes[i]
+		}
+	}
+	lane.calls.Add(1)
+	defer lane.calls.Add(-1)
+	ctx, cancel := c.requestContext(ctx)
+	defer cancel()
+	err = c.retry(ctx, isRead, func() error {
+		p, err := lane.open(ctx, c)
+		if err == nil {
+			a, err = expect[A](p.roundTrip(ctx, frame, isRead))
+		}
+		return err
+	})
+	return a, err
+}
+
+// open returns the lane's pipeline, opening one if necessary.
+func (l *cacheLane) open(ctx context.Context, c *Client) (*pipeline, error) {
+	l.init.Do(func() { l.lock = make(chan struct{}, 1) })
+	select {
+	case l.lock <- struct{}{}:
+		defer func() { <-l.lock }()
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if p := l.pipeline; p != nil {
+		if p.ctx.Err() == nil {
+			return p, nil
+		}
+		p.abort()
+		c.unregister(p)
+	}
+	cn, err := c.connectAny(ctx, "", roleRequests, 0)
+	if err != nil {
+		return nil, err
+	}
+	rs, err := cn.openStream(ctx, streamOptions{
+		flags: defaultFlags, features: defaultFeatures | wire.FeatureCacheConditional,
+	})
+	if err != nil {
+		return nil, err
+	}
+	p := &pipeline{rs: rs, requests: make(chan pipelinedCall), sent: make(chan chan wire.Message, pipelineDepth)}
+	p.ctx, p.fail = context.WithCancelCause(c.ctx)
+	p.wg.Go(func() { p.fail(p.writeLoop()) })
+	p.wg.Go(func() { p.fail(p.readLoop()) })
+	if err := c.register(p); err != nil {
+		p.abort()
+		return nil, err
+	}
+	l.pipeline = p
+	return p, nil
+}
+
+func (p *pipeline) abort() {
+	p.fail(ErrClosed)
+	p.rs.abort()
+	p.wg.Wait()
+}
+
+func (p *pipeline) roundTrip(ctx context.Context, frame []byte, isRead bool) (wire.Message, error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	call := pipelinedCall{frame: frame, response: make(chan wire.Message, 1)}
+	select {
+	case p.requests <- call:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	case <-p.ctx.Done():
+		return nil, context.Cause(p.ctx)
+	}
+	select {
+	case m := <-call.response:
+		return m, nil
+	case <-ctx.Done():
+		return nil, markOutcomeUnknown(context.Cause(ctx), isRead)
+	case <-p.ctx.Done():
+		if len(call.response) > 0 {
+			return <-call.response, nil
+		}
+		return nil, markOutcomeUnknown(context.Cause(p.ctx), isRead)
+	}
+}
+
+// writeLoop combines the requests that are waiting into one write.
+func (p *pipeline) writeLoop() error {
+	for {
+		var call pipelinedCall
+		select {
+		case call = <-p.requests:
+		case <-p.ctx.Done():
+			return nil
+		}
+		select {
+		case p.sent <- call.response:
+		case <-p.ctx.Done():
+			return nil
+		}
+		frames := call.frame[:len(call.frame):len(call.frame)]
+		for more := true; more && len(frames) < pipelineWriteBytes && len(p.sent) < cap(p.sent); {
+			select {
+			case call = <-p.requests:
+				p.sent <- call.response
+				frames = append(frames, call.frame...)
+			default:
+				more = false
+			}
+		}
+		if err := p.rs.write(p.ctx, frames); err != nil {
+			return err
+		}
+	}
+}
+
+func (p *pipeline) readLoop() error {
+	for {
+		m, err := p.rs.readMessage(p.ctx)
+		if err != nil {
+			return err
+		}
+		if cap(p.rs.buf) > pipelineWriteBytes {
+			p.rs.buf = nil // do not keep a large buffer on an idle stream
+		}
+		select {
+		case response := <-p.sent:
+			response <- m
+		default:
+			return fmt.Errorf("%w: unsolicited %s", ErrProtocol, wire.TypeOf(m))
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package ctl
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+func TestCacheDataCommands(t *testing.T) {
+	config, dev := startDevNode(t)
+	run := func(status int, line string, want ...string) {
+		t.Helper()
+		expectRun(t, status, "piped", append([]string{config}, strings.Fields(line)...), want...)
+	}
+	run(cli.ExitNotFound, "cache get c k", "no cache c")
+	run(cli.ExitOK, "cache create c --shards 3")
+	run(cli.ExitNotFound, "cache get c k", "does not exist")
+	run(cli.ExitOK, "cache put c room1/a - --ttl 1h")
+	run(cli.ExitOK, "cache put c other v")
+	run(cli.ExitOK, "cache get c room1/a", "piped\n")
+	run(cli.ExitOK, "cache get c other --json --namespace default", `"value": "v"`)
+	run(cli.ExitOK, "cache keys c", "other\nroom1/a\n")
+	run(cli.ExitOK, "cache watch c other --current --count 1", `put "other" "v"`)
+	run(cli.ExitOK, "counter add c n -- -5", "-5")
+	run(cli.ExitOK, "counter get c n", "-5")
+	run(cli.ExitOK, "cache create m --durable=false")
+	run(cli.ExitRejected, "counter add m n 1", "durable")
+
+	limited := " --token " + mintToken(t, dev, func(c *auth.Claims) { c.Audience = auth.AudienceBroker },
+		"cache.read:cache:default/default/c/room1/*",
+		"cache.write:cache:default/default/c/room1/*", "cache.read:cache:default/default/c/other")
+	for _, line := range []string{
+		"cache put c room1/b v", "cache keys c room1/", "cache get c other", "cache watch c other --current --count 1",
+	} {
+		run(cli.ExitOK, line+limited)
+	}
+	for _, line := range []string{
+		"cache put c other v", "cache del c other", "counter add c other 1", "counter get c n", "cache get c room2/a",
+		"cache get m other", "cache keys c room", "cache keys c other", "cache watch c room2/a",
+	} {
+		run(cli.ExitRejected, line+limited)
+	}
+	run(cli.ExitOK, "cache del c other", "deleted")
+	run(cli.ExitOK, "cache del c other", "did not exist")
+}

@@ -1,0 +1,7 @@
+// Configwatch keeps a local copy of the settings under "shop/" and prints it after each change. With "make run" running:
+//
+//	export FELIX_CLI_CONFIG=data/dev/felixctl.toml
+//	bin/felixctl cache create settings
+//	go run ./examples/configwatch &
+//	bin/felixctl cache put settings shop/theme dark
+package main

@@ -1,0 +1,150 @@
+package felixproto
+
+import (
+	"context"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+const cacheFeatures = wire.FeatureCacheDelete | wire.FeatureCacheConditional | wire.FeatureCounters |
+	wire.FeatureCacheShards | wire.FeatureCacheWatch | wire.FeatureCacheWatchRetained
+
+// cacheCall is a cache or counter request in the form common to all of them.
+type cacheCall struct {
+	cache.Request
+	scope   wire.CacheScope
+	id, ttl wire.Opt[uint64]
+}
+
+func newCacheCall(m wire.Message) *cacheCall {
+	var c *cacheCall
+	begin := func(op cache.Op, scope wire.CacheScope, key string, id wire.Opt[uint64]) {
+		c = &cacheCall{Request: cache.Request{Op: op, Key: key, MaxBytes: smallResponseBytes}, scope: scope, id: id}
+	}
+	switch m := m.(type) {
+	case *wire.CacheGet:
+		begin(cache.Get, m.CacheScope, m.Key, m.RequestID)
+	case *wire.CacheDelete:
+		begin(cache.Delete, m.CacheScope, m.Key, m.RequestID)
+	case *wire.CachePut:
+		begin(cache.Put, m.CacheScope, m.Key, m.RequestID)
+		c.Value, c.ttl = m.Value, m.TTLMillis
+	case *wire.CachePutIf:
+		begin(cache.PutIfVersion, m.CacheScope, m.Key, wire.Some(m.RequestID))
+		c.Value, c.ttl, c.Version = m.Value, m.TTLMillis, m.Condition.Version
+		if m.Condition.Absent {
+			c.Op = cache.PutIfAbsent
+		}
+	case *wire.CacheDeleteIf:
+		begin(cache.DeleteIfVersion, m.CacheScope, m.Key, wire.Some(m.RequestID))
+		c.Version = m.Version
+	case *wire.CounterGet:
+		begin(cache.CounterGet, m.CacheScope, m.Key, wire.Some(m.RequestID))
+	case *wire.CounterAdd:
+		begin(cache.CounterAdd, m.CacheScope, m.Key, wire.Some(m.RequestID))
+		c.Delta = m.Delta
+	}
+	return c
+}
+
+// handleCacheCall executes a cache or counter request before the stream reads the next one. Responses must stay in
+// request order, because an error response has no request ID.
+func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
+	table, err := st.prepareCacheCall(ctx, c)
+	if err != nil {
+		st.respond(nil, err)
+		return
+	}
+	res, err := table.Do(ctx, c.Request)
+	for res.NeedBytes > 0 {
+		c.MaxBytes, res = res.NeedBytes, cache.Result{}
+		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
+			if err := st.reserveResponseMemory(memory, memoryPerPayloadByte*int64(c.MaxBytes)); err != nil {
+				return nil, err
+			}
+			if res, err = table.Do(ctx, c.Request); res.NeedBytes > 0 {
+				return nil, nil // the value has grown
+			}
+			return st.cacheResponse(c, res, err), nil
+		})
+		if res.NeedBytes == 0 {
+			return
+		}
+	}
+	st.reply(st.cacheResponse(c, res, err))
+}
+
+// prepareCacheCall authorizes c, converts its TTL and returns the shard of its key.
+func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) (*cache.Table, error) {
+	action := auth.CacheWrite
+	if c.Op.IsRead() {
+		action = auth.CacheRead
+	}
+	if !st.sess.identity.Grants.AllowedCacheKey(action, c.scope.TenantID, c.scope.Namespace, c.scope.Cache, c.Key) {
+		return nil, errForbidden
+	}
+	if c.ttl.Set && (c.ttl.Value == 0 || c.ttl.Value > uint64(cache.MaxTTL/time.Millisecond)) {
+		return nil, invalidRequest("the TTL must be between 1 ms and 100 years")
+	}
+	c.TTL = time.Duration(c.ttl.Value) * time.Millisecond
+	topic, err := st.cacheTopic(ctx, c.scope)
+	if err != nil {
+		return nil, err
+	}
+	return st.c.s.caches.Table(topic.Shard(broker.Route(topic, []byte(c.Key), true)), topic.Durable)
+}
+
+func (st *stream) cacheResponse(c *cacheCall, res cache.Result, err error) wire.Message {
+	version := wire.Opt[uint64]{Value: res.Version, Set: res.Exists}
+	switch {
+	case err != nil && c.Op.IsRead():
+		return st.errorResponse(markReadRetryable(err))
+	case err != nil:
+		return st.errorResponse(err)
+	case c.Op == cache.Get || c.Op == cache.Delete:
+		m := &wire.CacheValue{CacheScope: c.scope, Key: c.Key, Value: res.Value, RequestID: c.id}
+		if st.features.Has(wire.FeatureCacheConditional) {
+			m.Version = version
+		}
+		return m
+	case c.Op == cache.CounterGet || c.Op == cache.CounterAdd:
+		return &wire.CounterValue{Value: wire.Opt[int64]{Value: res.Counter, Set: res.Exists}, RequestID: c.id.Value}
+	case c.Op != cache.Put:
+		return &wire.CacheConditionResult{Applied: res.Applied, Version: version, RequestID: c.id.Value}
+	case c.id.Set:
+		return &wire.CacheOK{RequestID: c.id.Value}
+	}
+	return &wire.OK{}
+}
+
+// findCache looks up a cache in the caller's tenant and returns nil if it does not exist.
+func (st *stream) findCache(scope wire.CacheScope) (*cluster.Cache, error) {
+	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
+		return nil, err
+	}
+	image := st.c.s.opts.Broker.Image()
+	if err := st.checkTenantExists(image); err != nil {
+		return nil, err
+	}
+	return image.Cache(scope.TenantID, scope.Namespace, scope.Cache), nil
+}
+
+var errNoCache = notFound("cache not found")
+
+// cacheTopic returns the topic that stores a cache. It does not check permissions.
+func (st *stream) cacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
+	c, err := st.findCache(scope)
+	if err != nil {
+		return nil, err
+	}
+	if c == nil {
+		return nil, errNoCache
+	}
+	return st.c.s.opts.Broker.CacheTopic(ctx, st.sess.caller, c)
+}

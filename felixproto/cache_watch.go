@@ -1,0 +1,140 @@
+package felixproto
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// watchMemoryBytes estimates the goroutine stack and key that a watch needs beyond subscriptionMemoryBytes.
+const watchMemoryBytes = 12 << 10
+
+// handleCacheWatch opens an event stream and starts a goroutine that delivers the watch's events.
+func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) error {
+	w, err := st.openWatch(ctx, m)
+	if err != nil {
+		return err
+	}
+	c, usage, tenant := st.c, st.sess.usage, st.tenantName()
+	id, err := c.reserveSubscription(usage, m.SubscriptionID)
+	if err != nil {
+		w.Close()
+		return err
+	}
+	c.s.connMemory.Charge(watchMemoryBytes)
+	release := func() {
+		w.Close()
+		c.s.connMemory.Release(watchMemoryBytes)
+		c.releaseSubscription(usage, id)
+	}
+	out, err := c.openEventStream(id)
+	if err != nil {
+		release()
+		return err
+	}
+	resp := &wire.CacheWatchStarted{SubscriptionID: id, ResumeOffset: uint64(w.ResumeOffset), Resnapshot: w.Resnapshot}
+	if m.Retained {
+		resp.RetainedCount = wire.Some(uint64(w.SnapshotCount))
+	}
+	st.reply(resp)
+	if !c.s.tasks.start(func() {
+		defer release()
+		c.deliverWatch(tenant, w, out)
+	}) {
+		release()
+		out.CancelWrite(streamNoError)
+	}
+	return nil
+}
+
+// openWatch authorizes and starts a watch.
+func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Watch, error) {
+	r := cache.WatchRequest{Key: m.Key.Or(m.Prefix.Value), Prefix: m.Prefix.Set, From: ids.NoOffset, Retained: m.Retained}
+	if m.FromOffset.Set {
+		r.From = clampOffset(m.FromOffset.Value)
+	}
+	allowed := st.sess.identity.Grants.AllowedCacheKey
+	if r.Prefix {
+		allowed = st.sess.identity.Grants.AllowedCachePrefix
+	}
+	if !allowed(auth.CacheRead, m.TenantID, m.Namespace, m.Cache, r.Key) {
+		return nil, errForbidden
+	}
+	topic, err := st.cacheTopic(ctx, m.CacheScope)
+	if err != nil {
+		return nil, err
+	}
+	shard := int32(m.Shard.Value)
+	switch {
+	case !r.Prefix:
+		shard = broker.Route(topic, []byte(r.Key), true)
+	case !m.Shard.Set && len(topic.Partitions) > 1:
+		return nil, invalidRequest("the cache has several shards, so a prefix watch must name one")
+	case int64(m.Shard.Value) >= int64(len(topic.Partitions)):
+		return nil, invalidRequest("the cache has no such shard")
+	}
+	table, err := st.c.s.caches.Table(topic.Shard(shard), topic.Durable)
+	if err != nil {
+		return nil, err
+	}
+	w, err := table.Watch(ctx, r)
+	if outside, ok := errors.AsType[*errcode.RangeError](err); ok && outside.Requested > outside.End {
+		err = &cursorError{reason: wire.CursorInFuture, requested: m.FromOffset.Value, available: ids.Offset(outside.End)}
+	}
+	return w, err
+}
+
+// deliverWatch writes events to out until the watch or the stream ends. A failure resets the stream, so that the
+// client cannot mistake it for a complete history.
+func (c *conn) deliverWatch(tenant string, w *cache.Watch, out *quic.SendStream) {
+	var err error
+	for err == nil {
+		err = c.deliverWatchPage(tenant, w, out)
+	}
+	if lagged, ok := errors.AsType[*cache.LaggedError](err); ok {
+		_, err = out.Write(wire.AppendMessage(nil, &wire.CacheWatchLagged{ResumeFrom: uint64(lagged.ResumeFrom)}))
+	}
+	if err != nil || out.Close() != nil {
+		out.CancelWrite(streamNoError)
+	}
+}
+
+func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out *quic.SendStream) error {
+	size, err := w.Wait(out.Context())
+	if err != nil {
+		return err
+	}
+	memory := &budget.Reservation{Tenant: tenant, Conn: c.id, OnStall: func() { out.CancelWrite(streamNoError) }}
+	defer c.s.frameMemory.Release(memory)
+	if err := c.s.frameMemory.Acquire(out.Context(), memory, memoryPerPayloadByte*size); err != nil {
+		return err
+	}
+	var frames []byte
+	err = w.Read(func(e cache.Event) {
+		frames = wire.AppendMessage(frames, &wire.CacheEvent{
+			Key: e.Key, Value: e.Value, Offset: uint64(e.Offset), ExpiresAtMillis: uint64(e.Expires),
+		})
+	})
+	if err != nil {
+		return err
+	}
+	memory.Transferring.Store(true)
+	c.s.frameMemory.Resize(memory, int64(len(frames)))
+	for chunk := range slices.Chunk(frames, c.s.opts.WriteBytes) {
+		if _, err := out.Write(chunk); err != nil {
+			return err
+		}
+		memory.Progress.Add(int64(len(chunk)))
+	}
+	return nil
+}
