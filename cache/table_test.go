@@ -79,6 +79,19 @@ func (c testTable) drain(w *Watch) (events []Event) {
 	}
 }
 
+// checkOvertakenWatchLags rewinds a watch to the start of a compacted log, as if compaction had overtaken it.
+func (c testTable) checkOvertakenWatchLags() {
+	c.t.Helper()
+	w := c.watch(WatchRequest{Prefix: true, From: ids.NoOffset})
+	var err error
+	for w.next = 0; err == nil && w.next < w.end; {
+		err = w.Read(func(Event) {})
+	}
+	if lagged, ok := errors.AsType[*LaggedError](err); !ok || lagged.ResumeFrom != w.next {
+		c.t.Errorf("got %v, want a LaggedError at offset %d", err, w.next)
+	}
+}
+
 func TestOperationsAndReplay(t *testing.T) {
 	l := projectiontest.NewLog()
 	c, large := newTable(t, l, true, 1<<20), bytes.Repeat([]byte("v"), 2*maxInlineBytes)
@@ -123,6 +136,7 @@ func TestOperationsAndReplay(t *testing.T) {
 		w, want := c.watch(WatchRequest{Prefix: true}), 6
 		if w.Resnapshot {
 			resnapshots, want = resnapshots+1, 1
+			c.checkOvertakenWatchLags()
 		}
 		if got := c.drain(w); len(got) != want {
 			t.Errorf("watch from 0: got %+v, want %d events", got, want)
