@@ -68,7 +68,7 @@ func New(opts Options) (*Broker, error) {
 		return nil, err
 	}
 	closing, m := make(chan struct{}), newMetrics(opts.Registerer)
-	return &Broker{
+	b := &Broker{
 		scheduler: admission.New(admission.Options{
 			Workers: opts.PublishWorkers, TenantDepth: opts.PublishQueueDepth, TenantBytes: opts.TenantPublishBytes,
 			Memory:         opts.Memory.Share(budget.PublishQueue).Child(opts.PublishBytes),
@@ -88,14 +88,16 @@ func New(opts Options) (*Broker, error) {
 		logger:     opts.Logger.Named("broker"),
 		metrics:    m,
 		registry:   newRegistry(),
-		faults:     newFaultTable(opts.Registerer),
+		faults:     &faultTable{},
 		quotas:     quota.NewTenants(opts.Quotas, opts.Now),
 
 		clientQuotas: quota.NewClients(opts.Now, m.clientsThrottled),
 
 		applied: opts.Metadata.Image(),
 		cancel:  func() {},
-	}, nil
+	}
+	b.registerFaultMetrics(opts.Registerer)
+	return b, nil
 }
 
 // Self returns this node's broker ID.

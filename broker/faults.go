@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 )
 
@@ -23,8 +24,8 @@ type Fault uint8
 const (
 	NoFault       Fault = iota
 	FaultDamaged        // the shard serves, but some of its records are corrupt or missing
-	FaultReadOnly       // a sync failed, so the shard rejects writes
-	FaultOffline        // the log is too damaged to open
+	FaultReadOnly       // a sync or the latest write failed
+	FaultOffline        // the log cannot be opened
 )
 
 // String returns the name used in metrics and in the control API.
@@ -66,7 +67,7 @@ func checkLogEpoch(l *log.Log, epoch ids.LeaderEpoch) error {
 
 // observeOpen records the result of an attempt to open a shard's log.
 func (t *faultTable) observeOpen(id ids.ShardID, err error) {
-	if corrupt := (*log.CorruptionError)(nil); errors.As(err, &corrupt) || errors.Is(err, errMetadataOutdated) {
+	if err != nil && !vfs.IsExhausted(err) {
 		t.raise(id, FaultOffline)
 		return
 	}
@@ -83,27 +84,23 @@ func (t *faultTable) removeTopic(topic ids.TopicID) {
 	maps.DeleteFunc(t.shards, func(id ids.ShardID, _ Fault) bool { return id.Topic == topic })
 }
 
-func newFaultTable(reg prometheus.Registerer) *faultTable {
-	t := &faultTable{}
+func (b *Broker) registerFaultMetrics(reg prometheus.Registerer) {
 	for fault := FaultDamaged; fault <= FaultOffline; fault++ {
 		promauto.With(reg).NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "felix_broker_shard_faults", ConstLabels: prometheus.Labels{"fault": fault.String()},
 			Help: "Shards that need an operator, by fault: damaged, read_only or offline.",
 		}, func() (n float64) {
-			t.mu.RLock()
-			defer t.mu.RUnlock()
-			for _, f := range t.shards {
-				if f == fault {
+			for _, f := range b.Faults() {
+				if f.Fault == fault {
 					n++
 				}
 			}
 			return n
 		})
 	}
-	return t
 }
 
-// Offline reports whether this node's replica of a shard is too damaged to open.
+// Offline reports whether this node's replica of a shard cannot be opened.
 func (b *Broker) Offline(id ids.ShardID) bool {
 	b.faults.mu.RLock()
 	defer b.faults.mu.RUnlock()
@@ -112,10 +109,17 @@ func (b *Broker) Offline(id ids.ShardID) bool {
 
 // Faults returns the faults of this node's shards, sorted by shard.
 func (b *Broker) Faults() []ShardFault {
+	faults := map[ids.ShardID]Fault{}
 	b.faults.mu.RLock()
-	defer b.faults.mu.RUnlock()
-	out := make([]ShardFault, 0, len(b.faults.shards))
-	for id, f := range b.faults.shards {
+	maps.Copy(faults, b.faults.shards)
+	b.faults.mu.RUnlock()
+	for _, s := range b.registry.all() {
+		if s.log != nil && s.log.WritesFailing() {
+			faults[s.id] = max(faults[s.id], FaultReadOnly)
+		}
+	}
+	out := make([]ShardFault, 0, len(faults))
+	for id, f := range faults {
 		out = append(out, ShardFault{id, f})
 	}
 	slices.SortFunc(out, func(a, b ShardFault) int {
@@ -132,6 +136,16 @@ func (b *Broker) openMissing() {
 			if b.opts.Shared.Journal.Get(t.Shard(p)).Mark > 0 {
 				_, _ = b.Shard(t, p) // open logs and records the failure
 			}
+		}
+	}
+}
+
+// retryFailedOpens retries the shards that failed to open for a reason that can be fixed while the node runs, such as
+// wrong permissions. Kafka clients do not trigger a retry, because they send no requests to an offline shard.
+func (b *Broker) retryFailedOpens() {
+	for _, id := range b.openFailures.retriable() {
+		if t := b.Image().TopicByID(id.Topic); t != nil {
+			_, _ = b.Shard(t, id.Partition) // open records the result
 		}
 	}
 }

@@ -31,8 +31,9 @@ func (b *Broker) MaintainOnce(ctx context.Context) {
 	b.compact(ctx)
 }
 
-// enforceRetention deletes expired segments and retries the removal of deleted topics.
+// enforceRetention deletes expired segments. It also retries failed opens and the removal of deleted topics.
 func (b *Broker) enforceRetention(ctx context.Context) {
+	b.retryFailedOpens()
 	for key := range b.pendingRemovals.Range {
 		if id, ok := key.(ids.TopicID); ok {
 			b.removeFiles(id)

@@ -1,11 +1,13 @@
 package broker
 
 import (
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
 )
 
 // openRetryInterval is how long to wait before retrying a shard that failed to open. Opening scans files up to the
@@ -74,4 +76,17 @@ func (f *openFailureCache) removeTopic(topic ids.TopicID) int {
 		}
 	}
 	return n
+}
+
+// retriable returns the failed shards that do not need a repair.
+func (f *openFailureCache) retriable() (shards []ids.ShardID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for id, failure := range f.shards {
+		var corrupt *log.CorruptionError
+		if !errors.As(failure.err, &corrupt) && !errors.Is(failure.err, errMetadataOutdated) {
+			shards = append(shards, id)
+		}
+	}
+	return shards
 }

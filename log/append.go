@@ -323,7 +323,17 @@ func (l *Log) writeFailedLocked(op string, err error) error {
 	} else {
 		l.logger().Warn("append failed and was rolled back", zap.String("step", op), zap.Error(err))
 	}
+	if !vfs.IsExhausted(err) {
+		l.failedEnd.Store(new(l.end.Load()))
+	}
 	return errcode.Newf(errcode.Overloaded, "%w: %s: %w", ErrNothingWritten, op, err)
+}
+
+// WritesFailing reports whether an append has failed with an I/O error and none has succeeded since. Running out of
+// space or descriptors does not count.
+func (l *Log) WritesFailing() bool {
+	end := l.failedEnd.Load()
+	return end != nil && *end == l.end.Load()
 }
 
 // preallocateLocked reserves disk space beyond byte position end, in steps that grow with the segment size. This is

@@ -71,6 +71,7 @@ type Log struct {
 	floor       atomic.Int64
 	commit      atomic.Int64
 	purgeFloor  atomic.Int64
+	failedEnd   atomic.Pointer[int64] // end at the last failed append; see WritesFailing
 
 	mu              sync.Mutex // guards the fields below
 	cfg             Config

@@ -82,9 +82,6 @@ func (s *Salvage) replace(seg *salvagedSegment, nowMs int64, preserve func(file 
 	name, temp := r.path(base, segmentSuffix), r.path(base, cleanedSuffix)
 	var old vfs.File
 	if seg.exists {
-		if err := preserve(name); err != nil {
-			return err
-		}
 		if old, err = r.fs.OpenFile(name, os.O_RDONLY, 0); err != nil {
 			return err
 		}
@@ -96,7 +93,11 @@ func (s *Salvage) replace(seg *salvagedSegment, nowMs int64, preserve func(file 
 	}
 	// A different creation time changes the segment's identity, which invalidates an index that survives a crash.
 	seg.header.created = cmp.Or(seg.header.created, nowMs) + 1
-	if err := errors.Join(seg.writeTo(f, old), f.Sync(), f.Close()); err != nil {
+	err = errors.Join(seg.writeTo(f, old), f.Sync(), f.Close())
+	if err == nil && seg.exists {
+		err = preserve(name) // last, so that running out of space leaves nothing behind
+	}
+	if err != nil {
 		return errors.Join(err, r.fs.Remove(temp))
 	}
 	if err := r.fs.Rename(temp, name); err != nil {

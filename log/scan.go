@@ -3,6 +3,7 @@ package log
 import (
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -156,4 +157,21 @@ func scanWindow(
 		used += int(size)
 	}
 	return used, 0, nil, nil
+}
+
+// EachBatch calls visit with each batch of the log, whose verdict must be Clean or WouldRepair. The batch is valid only
+// during the call.
+func (r *ShardReport) EachBatch(fsys vfs.FS, visit func(batch []byte) error) error {
+	for _, s := range r.Segments {
+		f, err := fsys.OpenFile(offsetName(r.Dir, s.Base, segmentSuffix), os.O_RDONLY, 0)
+		if err != nil {
+			return err
+		}
+		order := &orderChecker{next: s.Base, epoch: ids.NoEpoch, allowGaps: true}
+		_, _, err = scanFile(f, s.Bytes, order, func(_ int64, _ *recordbatch.Header, b []byte) error { return visit(b) })
+		if err := errors.Join(err, f.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -33,12 +33,13 @@ func (r readiness) String() string { return [...]string{"starting", "ready", "dr
 // adminServer serves metrics and health probes over HTTP. It starts first and stops last. Probes report only the
 // node's own state, so that a failing dependency cannot get a healthy process restarted.
 type adminServer struct {
-	state   atomic.Int32 // readiness
-	metrics *metrics
-	faults  func() []apitypes.ShardFault // called only while serving
-	server  *http.Server
-	addr    string
-	wg      sync.WaitGroup
+	state    atomic.Int32 // readiness
+	metrics  *metrics
+	faults   func() []apitypes.ShardFault // called only while serving
+	diskFull func() bool
+	server   *http.Server
+	addr     string
+	wg       sync.WaitGroup
 }
 
 const (

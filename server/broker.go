@@ -31,6 +31,7 @@ func (n *Node) openJournal() error {
 		return fmt.Errorf("open journal: %w", err)
 	}
 	n.clean = n.journal.ConsumeCleanShutdown()
+	n.recovered = n.clean && n.journal.ExactStarts()
 	return nil
 }
 
@@ -92,7 +93,7 @@ func (n *Node) newLogResources(now func() time.Time) *log.Shared {
 	tail := log.NewTailCache(n.memory.Share(budget.TailCache), cmp.Or(s.HotTailBytes, -1), n.pool, metrics)
 	return &log.Shared{
 		FS: vfs.OS{}, Pool: n.pool, Journal: n.journal, Reserve: n.reserve, Logger: n.rootLogger, Now: now,
-		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.clean,
+		VerifyAllOnOpen: s.VerifyAllOnOpen, AfterCleanShutdown: n.recovered,
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaxProducers:             s.ProducersPerShard,
 		ProducerExpiry:           s.ProducerExpiry,

@@ -218,6 +218,10 @@ func TestDamage(t *testing.T) {
 		"metadata can be moved back":           f.testMetadataMovedBack,
 		"topics are recovered from logs alone": f.testOnlyLogsRemain,
 		"older metadata without a catalog":     f.testOlderMetadataWithoutCatalog,
+		"aborted recovery is not a clean stop": f.testAbortedRecovery,
+		"upgrade with a stale start offset":    f.testUpgradeWithStaleStart,
+		"repair saves space":                   f.testRepairSavesSpace,
+		"commit beyond the log end":            f.testCommitBeyondEnd,
 	} {
 		t.Run(name, test)
 	}

@@ -25,13 +25,15 @@ func (n *Node) shardFaults() []apitypes.ShardFault {
 	return out
 }
 
-// serveHealth is like the readiness probe, but also fails if a shard has a fault. The listener is unauthenticated, so
-// the response names no topics.
+// serveHealth is like the readiness probe, but also fails if a shard has a fault or the disk is full. The listener is
+// unauthenticated, so the response names no topics.
 func (a *adminServer) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	if state := readiness(a.state.Load()); state != serving {
 		writeText(w, http.StatusServiceUnavailable, state.String())
 	} else if n := len(a.faults()); n > 0 {
 		writeText(w, http.StatusServiceUnavailable, fmt.Sprintf("faulty shards: %d; see felixctl cluster status", n))
+	} else if a.diskFull() {
+		writeText(w, http.StatusServiceUnavailable, "disk is full")
 	} else {
 		writeText(w, http.StatusOK, "healthy")
 	}

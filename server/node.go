@@ -67,8 +67,9 @@ type Node struct {
 	reserve       *diskreserve.Reserve
 	stopDiskWatch func() // nil until watchDiskSpace is called
 
-	clean bool // the previous shutdown was clean
-	addrs Addresses
+	clean     bool // the previous shutdown was clean
+	recovered bool // no log awaits crash recovery, so a shutdown may be recorded as clean
+	addrs     Addresses
 	// failed receives the error of each listener that stops unexpectedly. It has one slot per listener.
 	failed chan error
 	wg     sync.WaitGroup
@@ -233,7 +234,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 		return listenError("metrics", "metrics-listen", err)
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
-	n.admin.faults = n.shardFaults
+	n.admin.faults, n.admin.diskFull = n.shardFaults, n.reserve.Full
 	n.admin.serve(context.WithoutCancel(ctx), netutil.LimitListener(ln, n.descriptors.httpConnections), n.logger)
 	n.addrs.Metrics = ln.Addr().String()
 	return nil
@@ -301,8 +302,10 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 	if err := n.broker.Start(ctx); err != nil {
 		return fmt.Errorf("open shards: %w", err)
 	}
+	n.recovered = ctx.Err() == nil || n.recovered
 	if faults := n.broker.Faults(); len(faults) > 0 {
-		n.logger.Error("some shards are offline or damaged: stop the node and run felix log repair",
+		n.logger.Error("some shards are offline or damaged: fix any I/O errors above, "+
+			"or stop the node and run felix log repair",
 			zap.Int("shards", len(faults)))
 	}
 	return nil

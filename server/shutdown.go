@@ -177,8 +177,7 @@ func (n *Node) closeData(ctx context.Context) error {
 		}
 	}
 	if n.journal != nil {
-		// If the broker never opened, the shards may still need recovery.
-		if failed == nil && n.broker != nil {
+		if failed == nil && n.broker != nil && n.recovered {
 			failed = n.journal.MarkCleanShutdown()
 		}
 		failed = errors.Join(failed, n.journal.Close())
@@ -189,7 +188,7 @@ func (n *Node) closeData(ctx context.Context) error {
 	return failed
 }
 
-// abortStartup closes everything that a failed startup opened. If the broker was not yet open, the next startup is
+// abortStartup closes everything that a failed startup opened. If it had not opened the logs, the next startup may be
 // treated as unclean, which is safe and only costs new leader epochs.
 func (n *Node) abortStartup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), minCloseTime)

@@ -44,7 +44,9 @@ type Journal struct {
 	opts   Options
 	logger *zap.Logger
 	fresh  bool
-	clean  bool // the last shutdown was clean and the flag has not been consumed
+
+	exactStarts bool
+	clean       bool // the last shutdown was clean and the flag has not been consumed
 
 	mu                 sync.Mutex
 	idle               sync.Cond     // signaled when writing becomes false
@@ -86,6 +88,7 @@ func Open(fsys vfs.FS, dir string, opts Options) (*Journal, error) {
 	}
 	j := &Journal{
 		fs: fsys, dir: dir, opts: opts, logger: opts.Logger.Named("journal"), st: l.state, seq: l.seq, fresh: !l.found,
+		exactStarts: l.exactStarts(),
 	}
 	j.idle.L = &j.mu
 	j.clean = l.state.clean
@@ -151,6 +154,10 @@ func (j *Journal) create() error {
 
 // Fresh reports whether Open created the journal.
 func (j *Journal) Fresh() bool { return j.fresh }
+
+// ExactStarts reports whether the log start offsets were up to date when the journal was opened. They can lag behind
+// retention after a crash. In a version 1 journal they can keep lagging after later clean shutdowns.
+func (j *Journal) ExactStarts() bool { return j.exactStarts }
 
 // Get returns a shard's entry, including buffered updates.
 func (j *Journal) Get(shard ids.ShardID) Entry {

@@ -38,6 +38,8 @@ type loadResult struct {
 	temps      []string
 }
 
+func (l *loadResult) exactStarts() bool { return l.state.clean && !l.outdated }
+
 // View is a read-only snapshot of a journal, for offline tools.
 type View struct {
 	st *state
@@ -47,6 +49,8 @@ type View struct {
 	TornBytes int64
 	// Clean reports whether the last shutdown was clean.
 	Clean bool
+	// ExactStarts is the value that Journal.ExactStarts would return.
+	ExactStarts bool
 	// End is the position after the last valid record.
 	End Position
 }
@@ -60,7 +64,7 @@ func Load(fsys vfs.FS, dir string) (*View, error) {
 	}
 	return &View{
 		st: l.state, Found: l.found, TornBytes: l.fileBytes - l.validBytes, Clean: l.state.clean,
-		End: Position{File: l.seq, Bytes: l.validBytes},
+		End: Position{File: l.seq, Bytes: l.validBytes}, ExactStarts: l.exactStarts(),
 	}, err
 }
 

@@ -58,7 +58,7 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 	}
 	if len(plan.Steps) == 0 {
 		_, err := fmt.Fprintln(r.Out, "No repair is needed.")
-		return err
+		return errors.Join(err, r.warnAboutCommits(found))
 	}
 	if _, err := fmt.Fprintf(r.Out, "%s\nPlan:\n- %s\n\n", found.findings(), strings.Join(plan.Steps, "\n- ")); err != nil {
 		return err
@@ -73,7 +73,26 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 	if _, err := os.Stat(plan.Quarantine()); err == nil {
 		done += " The replaced files are in " + plan.Quarantine()
 	}
-	_, err = fmt.Fprintln(r.Out, done)
+	if _, err := fmt.Fprintln(r.Out, done); err != nil {
+		return err
+	}
+	check.VerifyAll = false
+	if found, err = check.inspect(); err != nil {
+		return err
+	}
+	return r.warnAboutCommits(found)
+}
+
+// warnAboutCommits lists the consumer groups whose committed offset is beyond the end of a log.
+func (r *Repair) warnAboutCommits(found result) error {
+	commits, err := found.state.CommitsBeyondEnd(found.Report)
+	if len(commits) == 0 {
+		return err
+	}
+	_, err = fmt.Fprintf(r.Out, "\nWarning: these consumer groups would skip new records:\n- %s\n"+
+		"Start the node and, before their consumers, run for each:\n"+
+		"  felixctl group reset-offsets GROUP --topic TOPIC:PARTITION --to-offset END --execute\n",
+		strings.Join(commits, "\n- "))
 	return err
 }
 

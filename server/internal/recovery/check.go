@@ -25,6 +25,7 @@ import (
 const (
 	raftName     = "raft"
 	journalName  = "journal"
+	reserveName  = "reserve"
 	shardsName   = "shards"
 	identityName = "meta/node.json"
 	devKeyName   = "dev/signing-key.pem"

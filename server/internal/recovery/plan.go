@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"os"
 	"strings"
 	"time"
 
@@ -141,6 +142,10 @@ func (p *Plan) planMetadata(ctx context.Context, used *usage, o Options) error {
 // Apply carries out the plan.
 func (p *Plan) Apply() error {
 	s := p.state
+	// The volume may be full. Startup recreates the reserve.
+	if err := os.RemoveAll(s.path(reserveName)); err != nil {
+		return err
+	}
 	for _, name := range []string{identityName, devKeyName, journalName} {
 		if s.reported(name) {
 			if err := p.quarantine.move(name); err != nil {
@@ -185,7 +190,7 @@ func (p *Plan) repairLogs(j *journal.Journal) error {
 		}
 	}
 	for _, salvage := range p.logs {
-		if err := salvage.Apply(j, p.quarantine.copy); err != nil {
+		if err := salvage.Apply(j, p.quarantine.keep); err != nil {
 			return err
 		}
 	}

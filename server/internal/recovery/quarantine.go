@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/felixlog/felix/internal/vfs"
 )
 
 // quarantine keeps the files that one repair replaces, under their paths relative to the data directory.
@@ -26,15 +28,23 @@ func (q quarantine) move(name string) error {
 	return rename(from, to)
 }
 
-// copy copies the file at path into the quarantine.
-func (q quarantine) copy(path string) error {
+// keep adds the file at path to the quarantine. It prefers a hard link, which needs no space, so the caller must
+// replace the file instead of modifying it.
+func (q quarantine) keep(path string) error {
 	name, err := filepath.Rel(q.dataDir, path)
 	if err != nil {
 		return err
+	}
+	to := filepath.Join(q.dir, name)
+	if err := makeDirs(filepath.Dir(to)); err != nil {
+		return err
+	}
+	if os.Link(path, to) == nil {
+		return vfs.OS{}.SyncDir(filepath.Dir(to))
 	}
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	return errors.Join(writeFile(filepath.Join(q.dir, name), f), f.Close())
+	return errors.Join(writeFile(to, f), f.Close())
 }

@@ -188,7 +188,7 @@ func (a *app) printFaults(faults []apitypes.ShardFault) error {
 	}
 	rows := make([][]string, len(faults))
 	for i, f := range faults {
-		remedy := "stop the node and run felix log repair"
+		remedy := "fix any I/O error in the log, or stop the node and run felix log repair"
 		if f.Fault == "read_only" {
 			remedy = "check the disk and restart the node"
 		}
