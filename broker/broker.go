@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"strconv"
 	"sync"
 	"time"
 
@@ -179,17 +178,21 @@ func (b *Broker) Stream(caller *Caller, namespace, stream string) (*cluster.Topi
 // ErrUnknownShard, ErrNoLeader, *errcode.NotLeaderError, ErrClosed, and a StorageFailed error if the log cannot be
 // opened.
 func (b *Broker) Shard(t *cluster.Topic, partition int32) (*Shard, error) {
-	if partition < 0 || int(partition) >= len(t.Partitions) {
+	return b.shard(t, t.Shard(partition))
+}
+
+// shard is Shard for a log of any kind.
+func (b *Broker) shard(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
+	if id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
 		return nil, ErrUnknownShard
 	}
-	p := &t.Partitions[partition]
+	p := &t.Partitions[id.Partition]
 	if p.Leader != b.opts.Self {
 		if p.Leader == ids.NoBroker {
 			return nil, ErrNoLeader
 		}
 		return nil, &errcode.NotLeaderError{Leader: int32(p.Leader), Epoch: int32(p.Epoch)}
 	}
-	id := ids.ShardID{Topic: t.ID, Partition: partition}
 	if s := b.registry.get(id); s != nil {
 		if err := s.term.Ended(); err != nil {
 			return nil, err // t and the applied image disagree about the leader
@@ -219,7 +222,7 @@ func (b *Broker) Term(id ids.ShardID) (*replica.Term, error) {
 	if s := b.registry.get(id); s != nil && s.term.Ended() != nil {
 		b.applyLatestImage() // the caller may have seen its new leadership before the broker did
 	}
-	s, err := b.Shard(t, id.Partition)
+	s, err := b.shard(t, id)
 	if err != nil {
 		return nil, err
 	}
@@ -246,7 +249,7 @@ func (b *Broker) open(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 	}
 	// OnDurable uses s.replica, which is set below. That is safe because the log calls it only after an append.
 	l, err := log.Open(log.Options{
-		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: logConfig(t.Config),
+		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
 		OnDurable: func(end ids.Offset, err error) {
 			if err != nil {
 				b.faults.raise(id, FaultReadOnly)
@@ -313,7 +316,7 @@ func (s *Shard) streamName() string {
 }
 
 // label returns "tenant/namespace/stream/partition", for logs and errors.
-func (s *Shard) label() string { return s.streamName() + "/" + strconv.Itoa(int(s.id.Partition)) }
+func (s *Shard) label() string { return s.streamName() + "/" + s.id.DirName() }
 
 func (b *Broker) topicDir(id ids.TopicID) string { return path.Join(b.opts.Dir, id.String()) }
 
@@ -355,14 +358,14 @@ func (b *Broker) openExisting(ctx context.Context) error {
 			return fmt.Errorf("list %s: %w", b.topicDir(id), err)
 		}
 		for _, entry := range parts {
-			n, err := strconv.ParseInt(entry.Name, 10, 32)
-			if err != nil || ctx.Err() != nil {
+			shard, ok := ids.ParseShardDir(id, entry.Name)
+			if !ok || ctx.Err() != nil {
 				continue
 			}
 			opened++
 			g.Go(func() error {
 				// A failure is logged by open and returned to the shard's clients. It must not fail startup.
-				_, _ = b.Shard(t, int32(n))
+				_, _ = b.shard(t, shard)
 				return nil
 			})
 		}

@@ -133,8 +133,10 @@ func (b *Broker) Faults() []ShardFault {
 func (b *Broker) openMissing() {
 	for t := range b.Image().EachTopic {
 		for p := range int32(len(t.Partitions)) {
-			if b.opts.Shared.Journal.Get(t.Shard(p)).Mark > 0 {
-				_, _ = b.Shard(t, p) // open logs and records the failure
+			for id := t.Shard(p); id.Kind.Valid(); id.Kind++ {
+			if b.opts.Shared.Journal.Get(id).Mark > 0 {
+				_, _ = b.shard(t, id) // open logs and records the failure
+				}
 			}
 		}
 	}

@@ -50,10 +50,10 @@ func (b *Broker) enforceRetention(ctx context.Context) {
 	}
 }
 
-// compact compacts the shards of compacted topics, one at a time.
+// compact compacts the shards of compacted topics and the queue state logs, one at a time.
 func (b *Broker) compact(ctx context.Context) {
 	for _, s := range b.registry.all() {
-		if s.log != nil && s.Topic().Config.CleanupCompact && ctx.Err() == nil {
+		if s.log != nil && s.logConfig().Compact && ctx.Err() == nil {
 			_, err := s.log.Maintain(ctx)
 			b.reportMaintenance(ctx, s, err)
 		}

@@ -95,7 +95,7 @@ func (b *Broker) applyTopic(t *cluster.Topic) {
 	for _, s := range b.registry.shardsOf(t.ID) {
 		s.topic.Store(t)
 		if s.log != nil {
-			s.log.SetConfig(logConfig(t.Config))
+			s.log.SetConfig(s.logConfig())
 			s.replica.SetSyncRecords(t.Config.SyncRecords())
 		}
 		p := &t.Partitions[s.id.Partition]
@@ -141,6 +141,22 @@ func (b *Broker) removeFiles(id ids.TopicID) {
 	if err := b.opts.Shared.Journal.DeleteTopic(id); err != nil {
 		b.pendingRemovals.Store(id, nil)
 		b.logger.Error("failed to remove deleted topic from journal", zap.Stringer("topic_id", id), zap.Error(err))
+	}
+}
+
+// queueSegmentBytes is the segment size of a queue state log. It is small because the active segment is not compacted.
+const queueSegmentBytes = 8 << 20
+
+// logConfig returns the config of the shard's log. A queue state log takes only the sync settings from its topic.
+func (s *Shard) logConfig() log.Config {
+	c := logConfig(s.Topic().Config)
+	if s.id.Kind != ids.QueueLog {
+		return c
+	}
+	return log.Config{
+		SegmentBytes: queueSegmentBytes, RetentionBytes: -1, RetentionAge: -1,
+		Compact: true, MinCleanableRatio: 0.1, DeleteRetention: time.Minute,
+		SyncAge: c.SyncAge, SyncOnOpen: c.SyncOnOpen,
 	}
 }
 

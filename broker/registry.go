@@ -10,9 +10,15 @@ import (
 // registry holds this node's open shards by topic and partition. Lookups take a read lock and do not allocate.
 type registry struct {
 	mu      sync.RWMutex
-	topics  map[ids.TopicID]*topicShards
+	topics  map[topicLogs]*topicShards
 	opening map[ids.ShardID]*pendingOpen
 	closed  bool
+}
+
+// topicLogs identifies a topic's logs of one kind.
+type topicLogs struct {
+	topic ids.TopicID
+	kind ids.LogKind
 }
 
 // topicShards holds a topic's shards by partition. Shards that are not open are nil.
@@ -26,12 +32,12 @@ type pendingOpen struct {
 }
 
 func newRegistry() *registry {
-	return &registry{topics: map[ids.TopicID]*topicShards{}, opening: map[ids.ShardID]*pendingOpen{}}
+	return &registry{topics: map[topicLogs]*topicShards{}, opening: map[ids.ShardID]*pendingOpen{}}
 }
 
 func (r *registry) get(id ids.ShardID) *Shard {
 	r.mu.RLock()
-	row := r.topics[id.Topic]
+	row := r.topics[topicLogs{id.Topic, id.Kind}]
 	r.mu.RUnlock()
 	if row == nil || int(id.Partition) >= len(row.shards) {
 		return nil
@@ -46,7 +52,7 @@ func (r *registry) open(id ids.ShardID, partitions int, create func() (*Shard, e
 		r.mu.Unlock()
 		return nil, ErrClosed
 	}
-	if row := r.topics[id.Topic]; row != nil && int(id.Partition) < len(row.shards) {
+	if row := r.topics[topicLogs{id.Topic, id.Kind}]; row != nil && int(id.Partition) < len(row.shards) {
 		if s := row.shards[id.Partition].Load(); s != nil {
 			r.mu.Unlock()
 			return s, nil
@@ -83,7 +89,7 @@ func (r *registry) replace(s *Shard) {
 // growLocked returns the topic's shard table, creating or enlarging it to fit the partition count.
 func (r *registry) growLocked(id ids.ShardID, partitions int) *topicShards {
 	need := max(partitions, int(id.Partition)+1)
-	row := r.topics[id.Topic]
+	row := r.topics[topicLogs{id.Topic, id.Kind}]
 	if row != nil && len(row.shards) >= need {
 		return row
 	}
@@ -93,31 +99,35 @@ func (r *registry) growLocked(id ids.ShardID, partitions int) *topicShards {
 			grown.shards[i].Store(row.shards[i].Load())
 		}
 	}
-	r.topics[id.Topic] = grown
+	r.topics[topicLogs{id.Topic, id.Kind}] = grown
 	return grown
 }
 
 // removeTopic unregisters and returns a topic's open shards.
 func (r *registry) removeTopic(id ids.TopicID) []*Shard {
 	r.mu.Lock()
-	row := r.topics[id]
-	delete(r.topics, id)
-	r.mu.Unlock()
-	if row == nil {
-		return nil
+	defer r.mu.Unlock()
+	shards := r.shardsOfLocked(id)
+	for kind := ids.LogKind(0); kind.Valid(); kind++ {
+		delete(r.topics, topicLogs{id, kind})
 	}
-	return row.appendOpen(nil)
+	return shards
 }
 
-// shardsOf returns the open shards of a topic.
+// shardsOf returns the open shards of a topic, including its queue state logs.
 func (r *registry) shardsOf(id ids.TopicID) []*Shard {
 	r.mu.RLock()
-	row := r.topics[id]
-	r.mu.RUnlock()
-	if row == nil {
-		return nil
+	defer r.mu.RUnlock()
+	return r.shardsOfLocked(id)
+}
+
+func (r *registry) shardsOfLocked(id ids.TopicID) (shards []*Shard) {
+	for kind := ids.LogKind(0); kind.Valid(); kind++ {
+		if row := r.topics[topicLogs{id, kind}]; row != nil {
+			shards = row.appendOpen(shards)
+		}
 	}
-	return row.appendOpen(nil)
+	return shards
 }
 
 // all returns the open shards.

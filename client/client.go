@@ -175,7 +175,12 @@ func (c *Client) requestID() uint64 {
 
 // requestContext returns a context that ends after RequestTimeout or when the client is closed.
 func (c *Client) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
+	return c.timeoutContext(ctx, c.cfg.RequestTimeout)
+}
+
+// timeoutContext returns a context that ends after timeout, or when the client is closed.
+func (c *Client) timeoutContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	ctx, end := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.ctx, func() { end(ErrClosed) })
 	return ctx, func() {

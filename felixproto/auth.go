@@ -12,7 +12,7 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 )
 
-// The frame flags and features that this server supports. Caches and queue groups are not implemented.
+// The frame flags and features that this server supports.
 const (
 	serverFlags    = wire.KnownFlags
 	serverFeatures = cacheFeatures | wire.FeatureTopology | wire.FeatureRedirect | wire.FeatureStreamShards |
@@ -130,6 +130,9 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	} else if features.Has(wire.FeaturePublishPipeline) {
 		st.window = s.opts.PublishWindow
 		ok.PublishWindow = wire.Some(uint32(st.window))
+	}
+	if st.c.s.opts.Queues != nil {
+		served |= queueFeatures
 	}
 	ok.SetFeatures(served, features)
 	st.reply(ok)

@@ -34,10 +34,15 @@ func (st *stream) resolveTopic(action broker.Action, namespace, name []byte) (*c
 func (st *stream) authorizeAndLookup(
 	image *cluster.Image, action broker.Action, namespace, name string,
 ) (*cluster.Topic, error) {
-	tenant := st.sess.identity.Tenant
 	if !st.sess.caller.Allowed(action, namespace, name) {
 		return nil, errForbidden
 	}
+	return st.lookupTopic(image, namespace, name)
+}
+
+// lookupTopic finds a stream of the authenticated tenant. The caller must authorize the request first.
+func (st *stream) lookupTopic(image *cluster.Image, namespace, name string) (*cluster.Topic, error) {
+	tenant := st.sess.identity.Tenant
 	if err := st.checkTenantExists(image); err != nil {
 		return nil, err
 	}

@@ -59,6 +59,11 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) { return st.handleStreamRead(m, memory) })
 	case *wire.OffsetForTime:
 		st.respond(st.handleOffsetForTime(ctx, m))
+	case wire.GroupRequest:
+		if st.c.s.opts.Queues == nil {
+			return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
+		}
+		st.handleQueueRequest(ctx, m)
 	case *wire.ShardInspect:
 		st.respond(st.handleShardInspect(m))
 	case *wire.SubscriptionsList:
@@ -70,7 +75,6 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 			RequestType: wire.TypeOf(m), Extension: m.Name, RequestID: m.RequestID,
 		})
 	default:
-		// The codec parses queue group requests, but the server does not implement them.
 		return st.rejectUnsupported(&wire.Unsupported{RequestType: wire.TypeOf(m), RequestID: wire.RequestID(payload)})
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 )
@@ -42,6 +43,8 @@ type Options struct {
 	// TLS provides the server certificate and any client certificate settings. The server overrides ALPN and the
 	// minimum version.
 	TLS *tls.Config
+	// Queues serves queue groups. If it is nil, they are not advertised.
+	Queues *queue.Service
 	// RequireALPN rejects clients that offer no ALPN protocol.
 	RequireALPN bool
 	// BindCertificates requires the client certificate to match the token's principal.

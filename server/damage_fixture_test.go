@@ -17,7 +17,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log/journal"
 )
@@ -119,6 +121,16 @@ func (n *fixtureNode) committed(t *testing.T, topic string) int64 {
 	return -1
 }
 
+// seekQueue moves a queue group of the active topic and returns its position. With ifNew, an existing group stays.
+func (n *fixtureNode) seekQueue(t *testing.T, to ids.Offset, ifNew bool) ids.Offset {
+	t.Helper()
+	q, err := n.queues.Queue(n.broker.Image().Topic("default", "default", activeTopic).Shard(0), fixtureGroup)
+	noError(t, err)
+	position, _, err := q.Seek(t.Context(), to, ifNew)
+	noError(t, err)
+	return position
+}
+
 // growMetadataLog adds entries. With more than 50, the node takes a snapshot when it stops.
 func (n *fixtureNode) growMetadataLog(t *testing.T) {
 	t.Helper()
@@ -137,6 +149,7 @@ func newDamageFixture(t *testing.T) *damageFixture {
 	n.write(t, rolledTopic, 0, 4)
 	n.write(t, activeTopic, 0, 4)
 	n.commit(t, fixtureGroup, activeTopic, 3)
+	n.seekQueue(t, 3, false)
 	n.growMetadataLog(t)
 	n.stop(t)
 	f.backup = copyDir(t, f.dir)
@@ -155,6 +168,7 @@ func newDamageFixture(t *testing.T) *damageFixture {
 	n.write(t, lateTopic, 0, fixtureRecords)
 	n.commit(t, fixtureGroup, lateTopic, 5)
 	n.commit(t, fixtureGroup, lateTopic, 7)
+	n.seekQueue(t, 7, false)
 	deleted, err := n.kadm.DeleteRecords(t.Context(), kadm.OffsetsList{{Topic: rolledTopic, At: 1}}.Offsets())
 	noError(t, err, deleted.Error())
 	n.growMetadataLog(t)
@@ -240,6 +254,9 @@ func (f *damageFixture) checkRecovered(t *testing.T, n *fixtureNode, plan string
 		}
 	}
 	n.checkRecords(t, plan)
+	if got := n.seekQueue(t, queue.Earliest, true); got != 7 && !strings.Contains(plan, activeTopic+"/0") {
+		t.Errorf("got queue position %d, want 7 after this repair:\n%s", got, plan)
+	}
 	// The groups log holds one record for each commit.
 	lost, want := lostOffsets(plan, cluster.GroupsTopicName), map[string]int64{activeTopic: -1, lateTopic: -1}
 	for i, topic := range []string{activeTopic, lateTopic, lateTopic} {

@@ -72,6 +72,8 @@ var damageMatrix = []damageRow{
 	{"sealed segment", "shards/{rolled}/0/*03.log", [...]damageOutcome{shardOffline, shardOffline, shardDamaged, shardOffline}},
 	{"active segment", "shards/{active}/0/*.log", always(shardOffline)},
 	{"consumer group segment", "shards/{groups}/*/*.log", always(shardOffline)},
+	{"queue state", "shards/{active}/0.queue", directory(shardOffline, shardOffline)},
+	{"queue state segment", "shards/{active}/0.queue/*.log", always(shardOffline)},
 	{"index", "shards/{rolled}/0/*.index", always(recovers)},
 	{"producer snapshot", "shards/{rolled}/0/*.producers", always(recovers)},
 	{"disk reserve", "reserve", directory(recovers, recovers)},

@@ -54,12 +54,13 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 	if err != nil {
 		return fmt.Errorf("QUIC stateless reset key: %w", err)
 	}
+	n.queues = n.newQueueService(now)
 	server, err := felixproto.New(felixproto.Options{
 		Memory:   n.memory,
 		ResetKey: resetKey,
 		Broker:   n.broker, Verifier: verifier, Caller: callerOf, Pool: n.pool, TLS: conf,
 		RequireALPN: n.config.TLS.RequireALPN, BindCertificates: n.config.TLS.BindSubject,
-		NodeID: n.config.NodeID, Advertise: n.nativeAddress(),
+		Queues: n.queues, NodeID: n.config.NodeID, Advertise: n.nativeAddress(),
 		MaxConnections:           cmp.Or(c.MaxConnections, math.MaxInt32),
 		MaxConnectionsPerAddress: cmp.Or(c.MaxConnectionsPerIP, -1),
 		AuthTimeout:              cmp.Or(c.AuthTimeout, -1), PreAuthFrame: int(c.PreAuthFrame), PreAuthStreams: c.PreAuthStreams,

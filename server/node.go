@@ -22,6 +22,7 @@ import (
 	"github.com/felixlog/felix/controller/api"
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
@@ -54,6 +55,7 @@ type Node struct {
 	memory     *budget.Node
 	broker     *broker.Broker
 	kafka      *kafkaproto.Server  // nil if disabled
+	queues *queue.Service // nil if the native listener is disabled
 	native     *felixproto.Server  // nil if disabled
 	groups     *groups.Coordinator // nil if the Kafka listener is disabled
 	api        *api.Server         // nil if the API and bootstrap listeners are disabled

@@ -62,7 +62,7 @@ func TestErrors(t *testing.T) {
 		{"subscribe-past-the-end", "", "subscribe", request{"start": 6}, stream, "CursorError", "", ""},
 		{"subscribe-before-the-start", "", "subscribe", request{"start": 2}, trimmed, "CursorError", "", ""},
 		{"unknown-cache", "", "optional_call", request{"name": "cache_put"}, stream, "NotFoundError", "not_found", "retry_after"},
-		{"groups-unsupported", "", "optional_call", request{"name": "group_poll"}, stream, "FelixError", "", ""},
+		{"poll-forbidden", writer, "optional_call", request{"name": "group_poll"}, stream, "AuthError", "forbidden", "fatal"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			forEachAPI(t, func(t *testing.T, a *agent) {

@@ -55,8 +55,8 @@ const (
 	clientFeaturesHigh   = "15"
 	authenticatedStreams = 8 + 32 + 1 // publish streams, cache streams and one for other requests
 
-	// serverOffer is the server's response: flags 0x7FFF, features 0xF42FFA23 and high features 0x9.
-	serverOffer = "32767 4130340839 9"
+	// serverOffer is the server's response: flags 0x7FFF, features 0xFF7FFFFF and high features 0x9.
+	serverOffer = "32767 4286578687 9"
 
 	allFeatures = 0x7FFF_FFFF // all low feature bits except the one that signals high bits
 )

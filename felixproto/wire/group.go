@@ -10,6 +10,15 @@ type GroupScope struct {
 	RequestID uint64
 }
 
+// GroupRequest is implemented by all queue group requests.
+type GroupRequest interface {
+	Message
+	Scope() *GroupScope
+}
+
+// Scope returns s.
+func (s *GroupScope) Scope() *GroupScope { return s }
+
 func (s *GroupScope) codeGroupScope(c *coder) {
 	s.codeScope(c)
 	num(c, "shard", &s.Shard)

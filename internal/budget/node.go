@@ -25,6 +25,7 @@ const (
 	CommittedOffsets
 	Metadata
 	Projections
+	Queues
 	NumComponents
 )
 
@@ -52,7 +53,8 @@ var components = [NumComponents]struct {
 	GroupMembers:      {"group_members", 2},
 	CommittedOffsets:  {"committed_offsets", 4},
 	Metadata:          {"metadata", 10},
-	Projections:       {"projections", 10}, // state derived from logs: entity state, caches and queues
+	Projections:       {"projections", 8}, // state derived from logs: entity state and caches
+	Queues: {"queues", 2},
 }
 
 // String returns the component's metric label.

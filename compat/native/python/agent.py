@@ -209,6 +209,28 @@ class Agent:
         self.api.call(function, *args, **options)
         return {}
 
+    def op_work_queue(self, req):
+        """Acks the record "ok" and nacks the others, then redrives offset 1 and discards offset 2."""
+        client, where, seen = self.clients[req["client"]], (*scope(req), 0, "group"), []
+
+        def poll():
+            records = self.api.call(client.group_poll, *where, max_records=10, wait=0.1, consumer="member", reclaim=True)
+            seen.append(" ".join(f"{r.payload.decode()}/{r.attempts}" for r in records))
+            return records
+
+        while records := poll():
+            for r in records:
+                if r.payload == b"ok":
+                    self.api.call(client.group_ack, *where, r.offset)
+                else:
+                    self.api.call(client.group_nack, *where, r)
+        seen.append(f"dead {self.api.call(client.group_dead_letters, *where)}")
+        self.api.call(client.group_redrive, *where, 1)
+        self.api.call(client.group_discard, *where, 2)
+        poll()
+        seen.append(f"dead {self.api.call(client.group_dead_letters, *where)}")
+        return {"notices": seen}
+
     def op_nack(self, req):
         """Polls a queue group for one record and nacks it."""
         client, where = self.clients[req["client"]], (*scope(req), 0, "group")

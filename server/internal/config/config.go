@@ -29,6 +29,7 @@ type Config struct {
 
 	Kafka   KafkaConfig
 	Groups  GroupsConfig
+	Queues QueuesConfig
 	Native  NativeConfig
 	TLS     TLSConfig
 	API     APIConfig

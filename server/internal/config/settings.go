@@ -47,8 +47,8 @@ const (
 
 // settings returns all settings in the order used by the documentation and --print-config.
 func settings() []setting {
-	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), apiSettings(),
-		tlsSettings(), quotaSettings(), storageSettings(), inapplicableSettings())
+	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), queueSettings(),
+		apiSettings(), tlsSettings(), quotaSettings(), storageSettings(), inapplicableSettings())
 }
 
 func processSettings() []setting {

@@ -26,6 +26,7 @@ func settingsMarkdown() string {
 		{"Kafka listener", kafkaSettings()},
 		{"Kafka groups", groupSettings()},
 		{"Native listener", nativeSettings()},
+		{"Work queues", queueSettings()},
 		{"Control-plane API", apiSettings()},
 		{"TLS", tlsSettings()},
 		{"Publish quotas", quotaSettings()},

@@ -104,6 +104,9 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	if len(lost) > 0 && r.Shard.Topic == cluster.GroupsTopicID {
 		text += ". These held consumer group state: an affected group returns to its previous commit, if it has one"
 	}
+	if len(lost) > 0 && r.Shard.Kind == ids.QueueLog {
+		text += ". These held queue state: a queue group may repeat or skip jobs until you rewind it with felixctl queue seek"
+	}
 	p.step("Repair %s, keeping every intact batch. Its next offset is %d.\n  Lost: %s.", s.Name(r.Shard), salvage.End, text)
 	return nil
 }

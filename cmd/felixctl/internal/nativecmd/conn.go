@@ -44,7 +44,7 @@ func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
 	return cli.ForServer(cli.NativeServer,
 		a.WithNamespaceFlag(a.pubCommand(), a.subCommand(), a.topologyCommand(), a.inspectCommand(),
-			a.benchCommand())...)
+			a.queueCommand(), a.benchCommand())...)
 }
 
 // Dial connects and authenticates to the native listener. The caller must call Disconnect.

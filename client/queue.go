@@ -1,0 +1,230 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+// ErrStaleClaim means that the caller does not hold the job, for example because its visibility timeout has passed.
+var ErrStaleClaim error = &Error{Code: CodeStaleClaim}
+
+// Queue reads a durable stream as a work queue. Consumers that use the same group name share the stream's records,
+// and each record is delivered until it is acknowledged or becomes a dead letter. A Queue is safe for concurrent use.
+//
+// Most programs need only Work. The other methods act on one shard.
+type Queue struct {
+	c      *Client
+	stream Stream
+	group  string
+}
+
+// Queue returns a handle to a queue group of s. The first poll creates the group at the oldest retained record.
+func (c *Client) Queue(s Stream, group string) *Queue {
+	return &Queue{c: c, stream: s.withDefaults(), group: group}
+}
+
+// Job is one delivery of a record.
+type Job struct {
+	Shard  uint32
+	Offset int64
+	Value  []byte
+	// Time is the record's timestamp.
+	Time time.Time
+	// Attempts is the number of deliveries, including this one.
+	Attempts int
+	// SkippedBefore is the number of directly preceding offsets that had no record, for example after retention.
+	SkippedBefore int64
+}
+
+// PollOptions configures Queue.Poll.
+type PollOptions struct {
+	// MaxJobs limits the result. The server returns at most 1,000 jobs and about 4 MiB. Default: 1.
+	MaxJobs int
+	// Wait is how long to wait for a job, up to the server's limit. Default: do not wait.
+	Wait time.Duration
+	// Visibility is how long the jobs stay claimed. Default: the server's, 30 s.
+	Visibility time.Duration
+	// Consumer is an optional name that is unique to this process and stable across its restarts. After it
+	// reconnects, a named consumer receives its unfinished jobs again without waiting for their visibility timeout.
+	Consumer string
+}
+
+// Poll claims jobs from a shard. An empty result means that none were available.
+func (q *Queue) Poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, error) {
+	m := &wire.GroupPoll{
+		GroupScope: q.scope(shard), MaxRecords: uint32(min(max(o.MaxJobs, 1), math.MaxInt32)),
+		WaitMillis: millisRoundedUp(o.Wait), VisibilityMillis: millisRoundedUp(o.Visibility),
+	}
+	if o.Consumer != "" {
+		m.Consumer, m.Reclaim = wire.Some(o.Consumer), true
+	}
+	a, err := queueRequest[*wire.GroupRecords](ctx, q, true, m)
+	if err != nil {
+		return nil, err
+	}
+	jobs := make([]Job, len(a.Records))
+	for i, r := range a.Records {
+		jobs[i] = Job{
+			Shard: shard, Offset: clampInt64(r.Offset), Value: r.Payload, Attempts: int(r.Attempts),
+			Time: time.UnixMicro(clampInt64(r.TimestampMicros.Value)), SkippedBefore: clampInt64(r.SkippedBefore),
+		}
+	}
+	return jobs, nil
+}
+
+// Ack finishes a job. It succeeds even if the claim has expired or the job is already finished.
+func (q *Queue) Ack(ctx context.Context, j Job) error {
+	return q.update(ctx, true, &wire.GroupAck{GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset)})
+}
+
+// Nack releases a job for redelivery after delay. After its last attempt, the job becomes a dead letter instead.
+// Nack returns ErrStaleClaim if this delivery has already ended.
+func (q *Queue) Nack(ctx context.Context, j Job, delay time.Duration) error {
+	return q.update(ctx, false, &wire.GroupNack{
+		GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),
+		DelayMillis: millisRoundedUp(delay),
+	})
+}
+
+// Extend makes a job's claim expire d from now, and returns the duration that the server granted. It returns
+// ErrStaleClaim if this delivery has already ended.
+func (q *Queue) Extend(ctx context.Context, j Job, d time.Duration) (time.Duration, error) {
+	a, err := queueRequest[*wire.GroupExtended](ctx, q, true, &wire.GroupExtend{
+		GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset), Attempts: uint32(j.Attempts),
+		ExtendMillis: millisRoundedUp(d),
+	})
+	if err != nil {
+		return 0, err
+	}
+	return time.Duration(min(a.VisibleMillis, millisRoundedUp(d))) * time.Millisecond, nil
+}
+
+// DeadLetter makes a job a dead letter without using its remaining attempts.
+func (q *Queue) DeadLetter(ctx context.Context, j Job) error {
+	return q.update(ctx, false, &wire.GroupDeadLetter{GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset)})
+}
+
+// DeadLetters returns the offsets of a shard's oldest 100,000 dead letters. Use Client.Read to get their values.
+func (q *Queue) DeadLetters(ctx context.Context, shard uint32) ([]int64, error) {
+	a, err := queueRequest[*wire.GroupDeadLetterList](ctx, q, true, &wire.GroupDeadLetters{GroupScope: q.scope(shard)})
+	if err != nil {
+		return nil, err
+	}
+	offsets := make([]int64, len(a.Offsets))
+	for i, o := range a.Offsets {
+		offsets[i] = clampInt64(o)
+	}
+	return offsets, nil
+}
+
+// Redrive returns a dead letter to the queue with its attempts reset.
+func (q *Queue) Redrive(ctx context.Context, shard uint32, offset int64) error {
+	return q.update(ctx, false, &wire.GroupRedrive{GroupScope: q.scope(shard), Offset: uint64(offset)})
+}
+
+// Discard deletes a dead letter. The record stays in the stream.
+func (q *Queue) Discard(ctx context.Context, shard uint32, offset int64) error {
+	return q.update(ctx, false, &wire.GroupDiscard{GroupScope: q.scope(shard), Offset: uint64(offset)})
+}
+
+// Seek moves or creates the group on a shard, and returns its new position. It ends all claims and keeps dead letters.
+func (q *Queue) Seek(ctx context.Context, shard uint32, start Start) (int64, error) {
+	return q.seek(ctx, shard, start, false)
+}
+
+// Create is like Seek, but leaves an existing group unchanged.
+func (q *Queue) Create(ctx context.Context, shard uint32, start Start) (int64, error) {
+	return q.seek(ctx, shard, start, true)
+}
+
+func (q *Queue) seek(ctx context.Context, shard uint32, start Start, ifNew bool) (int64, error) {
+	if !start.time.IsZero() {
+		offset, err := q.c.OffsetForTime(ctx, q.stream, shard, start.time)
+		if err != nil {
+			return NoOffset, err
+		}
+		if offset != NoOffset {
+			start = FromOffset(offset)
+		}
+	}
+	if start.kind == wire.StartDefault {
+		start = Latest()
+	}
+	a, err := queueRequest[*wire.GroupPosition](ctx, q, ifNew, &wire.GroupSeek{
+		GroupScope: q.scope(shard), Start: wire.Start{Kind: start.kind, Offset: uint64(start.offset)}, IfNew: ifNew,
+	})
+	if err != nil {
+		return NoOffset, err
+	}
+	return clampInt64(a.Offset), nil
+}
+
+// QueueInfo describes a queue group on one shard.
+type QueueInfo struct {
+	// Position is the offset below which all records are finished or redriven. It is NoOffset for an unknown group.
+	Position int64
+	// End is the shard's high watermark.
+	End int64
+	// InFlight counts claimed and delayed jobs, and Ready counts jobs that are waiting for redelivery.
+	InFlight, Ready int64
+	DeadLetters     int64
+}
+
+// Describe returns the group's state on a shard. It does not create the group.
+func (q *Queue) Describe(ctx context.Context, shard uint32) (QueueInfo, error) {
+	a, err := queueRequest[*wire.GroupInfo](ctx, q, true, &wire.GroupDescribe{GroupScope: q.scope(shard)})
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	return QueueInfo{
+		Position: optionalOffset(a.Committed), End: clampInt64(a.Tail), InFlight: clampInt64(a.InFlight),
+		Ready: clampInt64(a.Owed), DeadLetters: clampInt64(a.DeadLetters),
+	}, nil
+}
+
+// Delete removes the group and its dead letters from a shard.
+func (q *Queue) Delete(ctx context.Context, shard uint32) (existed bool, err error) {
+	a, err := queueRequest[*wire.GroupDeleted](ctx, q, false, &wire.GroupDelete{GroupScope: q.scope(shard)})
+	return err == nil && a.Existed, err
+}
+
+func (q *Queue) scope(shard uint32) wire.GroupScope {
+	return wire.GroupScope{StreamScope: q.c.scope(q.stream), Shard: shard, Group: q.group, RequestID: q.c.requestID()}
+}
+
+func (q *Queue) update(ctx context.Context, idempotent bool, m wire.GroupRequest) error {
+	_, err := queueRequest[*wire.CacheOK](ctx, q, idempotent, m)
+	return err
+}
+
+// queueRequest sends m to its shard's leader with retries, and expects a response of type A. idempotent allows retries
+// when the outcome is unknown.
+func queueRequest[A wire.Message](ctx context.Context, q *Queue, idempotent bool, m wire.GroupRequest) (a A, err error) {
+	timeout := q.c.cfg.RequestTimeout
+	if poll, ok := m.(*wire.GroupPoll); ok {
+		timeout += time.Duration(min(poll.WaitMillis, math.MaxInt32)) * time.Millisecond
+	}
+	ctx, cancel := q.c.timeoutContext(ctx, timeout)
+	defer cancel()
+	retryErr := q.c.retry(ctx, idempotent, func() error {
+		a, err = expect[A](q.c.requestOnce(ctx, q.stream, m.Scope().Shard, idempotent, m))
+		if err == nil || errors.Is(err, ErrStaleClaim) { // a retry could finish another consumer's delivery
+			return nil
+		}
+		q.c.invalidateRoute(q.stream)
+		return err
+	})
+	if retryErr != nil {
+		return a, retryErr
+	}
+	return a, err
+}
+
+// millisRoundedUp converts d to milliseconds. A negative duration becomes 0.
+func millisRoundedUp(d time.Duration) uint64 {
+	return (uint64(max(d, 0)) + uint64(time.Millisecond) - 1) / uint64(time.Millisecond)
+}

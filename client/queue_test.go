@@ -1,0 +1,128 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/client"
+)
+
+// publishJobs publishes n records of the given size, with distinct keys.
+func publishJobs(t *testing.T, c *client.Client, s client.Stream, n, size int) {
+	t.Helper()
+	p, err := c.NewPublisher(s, client.PublisherOptions{})
+	must(t, err)
+	for i := range n {
+		_, err := p.Publish(testContext(t), client.Record{Key: []byte(recordValue(i)), Value: make([]byte, size)})
+		must(t, err)
+	}
+	must(t, p.Close(testContext(t)))
+}
+
+func TestQueueRejectsInvalidRequests(t *testing.T) {
+	t.Parallel()
+	s, ctx := startServer(t), testContext(t)
+	c, stream := s.connect(), s.CreateStream("jobs", 1)
+	publishJobs(t, c, stream, 2, 1)
+	q := c.Queue(stream, "g")
+	poll := func(q *client.Queue, shard uint32, consumer string) error {
+		_, err := q.Poll(ctx, shard, client.PollOptions{Consumer: consumer})
+		return err
+	}
+	must(t, poll(q, 0, ""))
+	for name, err := range map[string]error{
+		"ephemeral stream": poll(c.Queue(s.createStream("live", 1, false), "g"), 0, ""),
+		"empty group":      poll(c.Queue(stream, ""), 0, ""),
+		"unknown shard":    poll(q, 1, ""),
+		"long name":        poll(q, 0, strings.Repeat("x", 129)),
+		"negative offset":  q.Ack(ctx, client.Job{Offset: -1}),
+		"worker":           c.Queue(stream, "").Work(ctx, client.WorkOptions{}, nil),
+	} {
+		if !errors.Is(err, client.ErrInvalidRequest) {
+			t.Errorf("%s: got %v, want ErrInvalidRequest", name, err)
+		}
+	}
+	if err := q.Ack(ctx, client.Job{Offset: 1}); !errors.Is(err, client.ErrStaleClaim) || !client.Retryable(err) {
+		t.Errorf("ack before delivery: got %v, want a retryable ErrStaleClaim", err)
+	}
+	if err := q.Nack(ctx, client.Job{Attempts: 2}, 0); !errors.Is(err, client.ErrStaleClaim) || client.Retryable(err) {
+		t.Errorf("nack of another attempt: got %v, want a permanent ErrStaleClaim", err)
+	}
+}
+
+func TestQueuePollLimitsResponseSize(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	c, stream := s.connect(), s.CreateStream("jobs", 1)
+	publishJobs(t, c, stream, 5, 900<<10)
+	for _, want := range []int{4, 1} {
+		jobs, err := c.Queue(stream, "g").Poll(testContext(t), 0, client.PollOptions{MaxJobs: 100, Visibility: time.Hour})
+		if err != nil || len(jobs) != want {
+			t.Fatalf("got %d jobs, %v, want %d", len(jobs), err, want)
+		}
+	}
+}
+
+func TestWorkersShareAllShardsAndDrain(t *testing.T) {
+	t.Parallel()
+	const shards, jobs, concurrency = 3, 60, 2
+	s := startServer(t)
+	c, stream := s.connect(), s.CreateStream("jobs", shards)
+	q := c.Queue(stream, "g")
+	ctx, stop := context.WithCancel(testContext(t))
+	defer stop()
+	var handled atomic.Int64
+	var workers sync.WaitGroup
+	for range 2 {
+		workers.Go(func() {
+			var running atomic.Int64
+			err := q.Work(ctx, client.WorkOptions{Concurrency: concurrency}, func(ctx context.Context, j client.Job) error {
+				defer running.Add(-1)
+				if n := running.Add(1); n > concurrency || j.Attempts != 1 {
+					t.Errorf("got %d handlers and attempt %d", n, j.Attempts)
+				}
+				if handled.Add(1) == jobs {
+					stop()
+				}
+				return ctx.Err()
+			})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	publishJobs(t, c, stream, jobs, 1)
+	workers.Wait()
+	for shard := range uint32(shards) {
+		if info, err := q.Describe(testContext(t), shard); err != nil || info.End == 0 || info.Position != info.End {
+			t.Errorf("shard %d: got %+v, %v, want all jobs finished", shard, info, err)
+		}
+	}
+}
+
+// The worker can notice the loss only by extending the claim.
+func TestWorkerCancelsHandlerWhenClaimIsLost(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	c, stream := s.connect(), s.CreateStream("jobs", 1)
+	publishJobs(t, c, stream, 1, 1)
+	q := c.Queue(stream, "g")
+	ctx, stop := context.WithCancel(testContext(t))
+	defer stop()
+	var cause error
+	must(t, q.Work(ctx, client.WorkOptions{}, func(ctx context.Context, _ client.Job) error {
+		defer stop()
+		_, err := q.Seek(ctx, 0, client.Latest())
+		<-ctx.Done()
+		cause = context.Cause(ctx)
+		return err
+	}))
+	if !errors.Is(cause, client.ErrStaleClaim) {
+		t.Errorf("got cause %v, want ErrStaleClaim", cause)
+	}
+}

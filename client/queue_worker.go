@@ -1,0 +1,180 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// ErrDeadLetter makes a job a dead letter immediately when a JobHandler returns it, or an error that wraps it.
+var ErrDeadLetter = errors.New("felix: the job cannot succeed")
+
+// JobHandler processes a job. Returning nil acknowledges the job, and an error schedules another attempt. ctx is
+// cancelled if the claim is lost or WorkOptions.DrainTimeout passes. A job can be delivered more than once.
+type JobHandler func(ctx context.Context, job Job) error
+
+// WorkOptions configures Queue.Work. Zero fields use their defaults.
+type WorkOptions struct {
+	// Concurrency is the maximum number of handlers that run at once. Default: 1.
+	Concurrency int
+	// Visibility is how long a job stays claimed after this process dies. Default: 30 s.
+	Visibility time.Duration
+	// RetryDelay is the delay after a job's first failure. It doubles with each further attempt. Default: 1 s.
+	RetryDelay time.Duration
+	// DrainTimeout is how long handlers may continue after Work's context ends. Default: 30 s.
+	DrainTimeout time.Duration
+	// Consumer is an optional name for this process. See PollOptions.Consumer.
+	Consumer string
+	// OnError receives the errors that do not stop Work, including those of handlers. Calls may be concurrent.
+	OnError func(error)
+}
+
+const (
+	// workerPollWait is short because a stopping worker lets its polls finish. Cancelling one could abandon claims.
+	workerPollWait = time.Second
+	// firstExtension limits the time until a worker learns how long a claim the server grants.
+	firstExtension = time.Second
+	// shardCheckInterval is how often a worker checks for added shards.
+	shardCheckInterval = 30 * time.Second
+)
+
+// Work calls handle for the jobs of all shards, and extends each claim until its handler returns. It keeps retrying
+// through server outages.
+//
+// When ctx ends, Work stops polling, finishes the jobs that it has claimed and returns nil. It stops in the same way
+// after a permanent error, such as ErrForbidden or ErrNotFound, and returns that error.
+func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) error {
+	if o.Concurrency < 0 || o.Visibility < 0 || o.RetryDelay < 0 || o.DrainTimeout < 0 {
+		return errors.New("felix: WorkOptions: values must not be negative")
+	}
+	o.Visibility, o.RetryDelay = cmp.Or(o.Visibility, 30*time.Second), cmp.Or(o.RetryDelay, time.Second)
+	jobCtx, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	pollCtx, abortPolls := context.WithCancel(jobCtx)
+	defer abortPolls()
+	w := &worker{q: q, opts: o, handle: handle, slots: make(chan struct{}, max(o.Concurrency, 1)), stop: stop}
+	for started := 0; ctx.Err() == nil; {
+		shards, err := q.c.Shards(ctx, q.stream)
+		if err != nil {
+			w.handleRequestError(ctx, err)
+			continue
+		}
+		for shard := started; shard < shards; shard++ {
+			w.wg.Go(func() { w.pollShard(ctx, pollCtx, jobCtx, uint32(shard), shards) })
+		}
+		started = max(started, shards)
+		_ = sleep(ctx, shardCheckInterval) // the loop checks ctx
+	}
+	defer time.AfterFunc(cmp.Or(o.DrainTimeout, 30*time.Second), abort).Stop()
+	defer time.AfterFunc(3*workerPollWait, abortPolls).Stop() // the server may be unreachable
+	w.wg.Wait()
+	return w.err
+}
+
+// worker is the state of one call to Work.
+type worker struct {
+	q      *Queue
+	opts   WorkOptions
+	handle JobHandler
+	slots  chan struct{} // semaphore for running handlers
+	wg     sync.WaitGroup
+
+	stop     context.CancelFunc
+	failOnce sync.Once
+	err      error
+}
+
+func (w *worker) report(err error) {
+	if w.opts.OnError != nil {
+		w.opts.OnError(err)
+	}
+}
+
+// handleRequestError pauses after a temporary error, and stops the worker after a permanent one.
+func (w *worker) handleRequestError(ctx context.Context, err error) {
+	temporary := shouldRetry(err, true) || errors.Is(err, context.DeadlineExceeded)
+	switch {
+	case ctx.Err() != nil:
+	case temporary && !errors.Is(err, ErrNotFound) && !errors.Is(err, ErrClosed):
+		w.report(err)
+		_ = sleep(ctx, w.q.c.cfg.BackoffMax) // the caller checks ctx
+	default:
+		w.failOnce.Do(func() { w.err = err })
+		w.stop()
+	}
+}
+
+// pollShard starts polls until ctx ends. pollCtx cancels a poll in progress, and jobCtx cancels the handlers.
+//
+// A poll holds no slot, so that idle shards do not block busy ones. Instead, the next poll waits until all jobs of the
+// previous one have started.
+func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32, shards int) {
+	for ctx.Err() == nil {
+		select {
+		case w.slots <- struct{}{}: // leave jobs to other workers while all handlers are busy
+			<-w.slots
+		case <-ctx.Done():
+			return
+		}
+		jobs, err := w.q.Poll(pollCtx, shard, PollOptions{
+			MaxJobs: (cap(w.slots) - len(w.slots)) / shards, Wait: workerPollWait,
+			Visibility: w.opts.Visibility, Consumer: w.opts.Consumer,
+		})
+		if err != nil {
+			w.handleRequestError(ctx, err)
+		}
+		var started sync.WaitGroup
+		started.Add(len(jobs))
+		for _, job := range jobs {
+			w.wg.Go(func() { w.run(jobCtx, job, started.Done) })
+		}
+		started.Wait()
+	}
+}
+
+// run waits for a slot, calls started, handles the job and sends the result to the server.
+func (w *worker) run(ctx context.Context, job Job, started func()) {
+	claimCtx, endClaim := context.WithCancelCause(ctx)
+	w.wg.Go(func() { endClaim(w.keepClaimed(claimCtx, job)) })
+	w.slots <- struct{}{}
+	defer func() { <-w.slots }()
+	started()
+	failure := context.Cause(claimCtx)
+	if failure == nil {
+		failure = w.handle(claimCtx, job)
+	}
+	endClaim(nil)
+	ctx = context.WithoutCancel(ctx) // send the result even after the drain timeout
+	var err error
+	switch {
+	case failure == nil:
+		err = w.q.Ack(ctx, job)
+	case errors.Is(failure, ErrDeadLetter):
+		err = w.q.DeadLetter(ctx, job)
+	default:
+		err = w.q.Nack(ctx, job, w.opts.RetryDelay<<min(max(job.Attempts-1, 0), 10))
+	}
+	if err := errors.Join(failure, err); err != nil {
+		w.report(fmt.Errorf("job %d:%d, attempt %d: %w", job.Shard, job.Offset, job.Attempts, err))
+	}
+}
+
+// keepClaimed extends a job's claim until ctx ends or the claim is lost, and returns the reason.
+func (w *worker) keepClaimed(ctx context.Context, job Job) error {
+	for interval := min(w.opts.Visibility/3, firstExtension); sleep(ctx, interval) == nil; {
+		switch granted, err := w.q.Extend(ctx, job, w.opts.Visibility); {
+		case err == nil:
+			interval = granted / 3
+		case errors.Is(err, ErrStaleClaim), errors.Is(err, ErrClosed):
+			return err
+		case ctx.Err() == nil:
+			w.report(fmt.Errorf("extend job %d:%d: %w", job.Shard, job.Offset, err))
+		}
+	}
+	return context.Cause(ctx)
+}

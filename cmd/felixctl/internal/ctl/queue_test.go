@@ -1,0 +1,32 @@
+package ctl
+
+import (
+	"testing"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+func TestQueueCommands(t *testing.T) {
+	c, _ := startDevNode(t)
+	queue := func(command string, args ...string) []string {
+		return append([]string{"queue", command, "emails", "senders", c}, args...)
+	}
+	expectRun(t, cli.ExitOK, "", []string{"stream", "create", "emails", c})
+	expectRun(t, cli.ExitOK, "", []string{"pub", "emails", "hello", c})
+	expectRun(t, cli.ExitNotFound, "", queue("describe"))
+	expectRun(t, cli.ExitOK, "", queue("poll"), "0:0  1", "hello")
+	expectRun(t, cli.ExitOK, "", queue("nack", "0:0"))
+	expectRun(t, cli.ExitOK, "", queue("poll"), "0:0  2")
+	expectRun(t, cli.ExitOK, "", queue("reject", "0:0"))
+	expectRun(t, cli.ExitOK, "", queue("dead-letters"), "0:0")
+	expectRun(t, cli.ExitOK, "", queue("redrive", "0:0"))
+	expectRun(t, cli.ExitRejected, "", queue("discard", "0:0"))
+	expectRun(t, cli.ExitUsage, "", queue("ack", "0"))
+	expectRun(t, cli.ExitOK, "", queue("ack", "0:0"))
+	expectRun(t, cli.ExitOK, "", queue("describe"), "DEAD-LETTERS")
+	expectRun(t, cli.ExitOK, "", queue("seek", "earliest", "--yes"))
+	expectRun(t, cli.ExitOK, "", queue("poll"), "0:0  1")
+	expectRun(t, cli.ExitUsage, "", queue("delete"))
+	expectRun(t, cli.ExitOK, "", queue("delete", "--yes"))
+	expectRun(t, cli.ExitNotFound, "", queue("delete", "--yes"))
+}

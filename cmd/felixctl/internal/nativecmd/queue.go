@@ -1,0 +1,156 @@
+package nativecmd
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// queueTarget is the queue group and the shards that a command acts on.
+type queueTarget struct {
+	*client.Queue
+	conn   *Conn
+	name   string // for messages
+	shards []uint32
+}
+
+func (q *queueTarget) wrapError(ctx context.Context, shard uint32, err error) error {
+	return q.conn.WrapError(ctx, fmt.Sprintf("%s, shard %d", q.name, shard), err)
+}
+
+func (a *app) queueCommand() *cobra.Command {
+	commands := append(a.queueJobCommands(), a.queuePollCommand(), a.queueDescribeCommand(),
+		a.queueDeadLettersCommand(), a.queueSeekCommand(), a.queueDeleteCommand())
+	return cli.ParentCommand("queue", "Consume a stream as a work queue and manage dead letters", nil, commands...)
+}
+
+// withQueue completes cmd, whose first arguments are STREAM and GROUP. work receives the remaining arguments.
+func (a *app) withQueue(cmd *cobra.Command, work func(context.Context, *queueTarget, []string) error) *cobra.Command {
+	cmd.ValidArgsFunction = a.completeStream
+	cmd.RunE = a.withConn(func(ctx context.Context, n *Conn, args []string) error {
+		s := n.StreamRef(args[0])
+		count, err := n.shardCount(ctx, s)
+		if err != nil {
+			return err
+		}
+		q := &queueTarget{Queue: n.Queue(s, args[1]), conn: n, name: fmt.Sprintf("queue group %q of %s", args[1], s)}
+		for shard := range uint32(count) {
+			q.shards = append(q.shards, shard)
+		}
+		return work(ctx, q, args[2:])
+	})
+	return cmd
+}
+
+// QueueRow describes a queue group on one shard. Position is -1 if the group has not used the shard.
+type QueueRow struct {
+	Shard       uint32 `json:"shard"`
+	Position    int64  `json:"position"`
+	End         int64  `json:"end"`
+	InFlight    int64  `json:"in_flight"`
+	Ready       int64  `json:"ready"`
+	DeadLetters int64  `json:"dead_letters"`
+}
+
+func (a *app) queueDescribeCommand() *cobra.Command {
+	return a.withQueue(&cobra.Command{
+		Use: "describe STREAM GROUP", Short: "Show a queue group's position and counts on each shard",
+		Args: cli.ExactArgs(2), Example: "  felixctl queue describe emails senders",
+	}, func(ctx context.Context, q *queueTarget, _ []string) error { return a.printQueue(ctx, q) })
+}
+
+func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
+	view, rows, exists := make([]QueueRow, len(q.shards)), make([][]string, len(q.shards)), false
+	for i, shard := range q.shards {
+		info, err := q.Describe(ctx, shard)
+		if err != nil {
+			return q.wrapError(ctx, shard, err)
+		}
+		exists = exists || info.Position != client.NoOffset
+		view[i] = QueueRow{shard, info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters}
+		for _, n := range []int64{int64(shard), info.Position, info.End, info.InFlight, info.Ready, info.DeadLetters} {
+			rows[i] = append(rows[i], cli.IntOrDash(n))
+		}
+	}
+	if !exists {
+		return cli.NotFoundErrorf("%s does not exist", q.name)
+	}
+	return a.PrintResult(view, []string{"SHARD", "POSITION", "END", "IN-FLIGHT", "READY", "DEAD-LETTERS"}, rows)
+}
+
+func (a *app) queueDeadLettersCommand() *cobra.Command {
+	return a.withQueue(&cobra.Command{
+		Use: "dead-letters STREAM GROUP", Short: "List a queue group's dead letters as SHARD:OFFSET",
+		Args: cli.ExactArgs(2), Example: "  felixctl queue dead-letters emails senders",
+	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+		list := a.NewListWriter("JOB")
+		for _, shard := range q.shards {
+			offsets, err := q.DeadLetters(ctx, shard)
+			if err != nil {
+				return q.wrapError(ctx, shard, err)
+			}
+			for _, offset := range offsets {
+				row := JobRow{Shard: shard, Offset: offset}
+				if err := list.Add(row, row.id()); err != nil {
+					return err
+				}
+			}
+		}
+		return list.Finish()
+	})
+}
+
+func (a *app) queueSeekCommand() *cobra.Command {
+	return a.withQueue(&cobra.Command{
+		Use: "seek STREAM GROUP POSITION", Short: "Move or create a queue group",
+		Long: `Move or create a queue group. POSITION is earliest or latest for all shards, or SHARD:OFFSET for one shard.
+All claims end, and dead letters are kept.`,
+		Args: cli.ExactArgs(3), Example: "  felixctl queue seek emails senders earliest --yes",
+	}, func(ctx context.Context, q *queueTarget, args []string) error {
+		start, named := map[string]client.Start{"earliest": client.Earliest(), "latest": client.Latest()}[args[0]]
+		if !named {
+			job, err := parseJob(args[0])
+			if err != nil {
+				return cli.UsageErrorf("invalid position %s: use earliest, latest or SHARD:OFFSET", strconv.Quote(args[0]))
+			}
+			start, q.shards = client.FromOffset(job.Offset), []uint32{job.Shard}
+		}
+		if err := a.Confirm("move " + q.name + " to " + args[0]); err != nil {
+			return err
+		}
+		for _, shard := range q.shards {
+			if _, err := q.Seek(ctx, shard, start); err != nil {
+				return q.wrapError(ctx, shard, err)
+			}
+		}
+		return a.PrintDone(map[string]string{"position": args[0]}, "moved %s to %s", q.name, args[0])
+	})
+}
+
+func (a *app) queueDeleteCommand() *cobra.Command {
+	return a.withQueue(&cobra.Command{
+		Use: "delete STREAM GROUP", Aliases: []string{"rm"}, Short: "Delete a queue group and its dead letters",
+		Args: cli.ExactArgs(2), Example: "  felixctl queue delete emails senders --yes",
+	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+		if err := a.Confirm("delete " + q.name + " and its dead letters"); err != nil {
+			return err
+		}
+		deleted := false
+		for _, shard := range q.shards {
+			existed, err := q.Delete(ctx, shard)
+			if err != nil {
+				return q.wrapError(ctx, shard, err)
+			}
+			deleted = deleted || existed
+		}
+		if !deleted {
+			return cli.NotFoundErrorf("%s does not exist", q.name)
+		}
+		return a.PrintDone(map[string]bool{"deleted": true}, "deleted %s", q.name)
+	})
+}

@@ -1,0 +1,102 @@
+package nativecmd
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+)
+
+// JobRow describes a record of a work queue. Only queue poll sets Attempts and Value.
+type JobRow struct {
+	Shard    uint32 `json:"shard"`
+	Offset   int64  `json:"offset"`
+	Attempts int    `json:"attempts,omitempty"`
+	Value    []byte `json:"value_base64,omitempty"`
+}
+
+func (r JobRow) id() string { return fmt.Sprintf("%d:%d", r.Shard, r.Offset) }
+
+func parseJob(text string) (client.Job, error) {
+	before, after, _ := strings.Cut(text, ":")
+	shard, shardErr := strconv.ParseUint(before, 10, 32)
+	offset, offsetErr := strconv.ParseUint(after, 10, 63)
+	if shardErr != nil || offsetErr != nil {
+		return client.Job{}, cli.UsageErrorf("invalid job %q: use SHARD:OFFSET, for example 0:42", text)
+	}
+	return client.Job{Shard: uint32(shard), Offset: int64(offset)}, nil
+}
+
+func (a *app) queuePollCommand() *cobra.Command {
+	var o client.PollOptions
+	cmd := a.withQueue(&cobra.Command{
+		Use: "poll STREAM GROUP", Short: "Claim and print the next available jobs",
+		Long: `Claim and print the next available jobs, without waiting for new ones. Each job is delivered again after the
+visibility timeout unless you acknowledge it with felixctl queue ack.`,
+		Args: cli.ExactArgs(2), Example: "  felixctl queue poll emails senders --count 10",
+	}, func(ctx context.Context, q *queueTarget, _ []string) error {
+		if o.MaxJobs < 1 || o.Visibility < 0 {
+			return cli.UsageErrorf("--count and --visibility must be positive")
+		}
+		list := a.NewListWriter("JOB", "ATTEMPTS", "VALUE")
+		for _, shard := range q.shards {
+			jobs, err := q.Poll(ctx, shard, o)
+			if err != nil {
+				return q.wrapError(ctx, shard, err)
+			}
+			for _, j := range jobs {
+				row := JobRow{j.Shard, j.Offset, j.Attempts, j.Value}
+				if err := list.Add(row, row.id(), strconv.Itoa(j.Attempts), cli.EscapeUnprintable(string(j.Value))); err != nil {
+					return err
+				}
+			}
+			if o.MaxJobs -= len(jobs); o.MaxJobs <= 0 {
+				break
+			}
+		}
+		return list.Finish()
+	})
+	cmd.Flags().IntVar(&o.MaxJobs, "count", 1, "maximum number of jobs to claim")
+	cmd.Flags().DurationVar(&o.Visibility, "visibility", 0, "how long the jobs stay claimed; 0 uses the server's setting")
+	return cmd
+}
+
+// queueJobCommands returns the commands that act on one job.
+func (a *app) queueJobCommands() []*cobra.Command {
+	command := func(name, short, done string, act func(context.Context, *queueTarget, client.Job) error) *cobra.Command {
+		return a.withQueue(&cobra.Command{
+			Use: name + " STREAM GROUP SHARD:OFFSET", Short: short, Args: cli.ExactArgs(3),
+			Example: "  felixctl queue " + name + " emails senders 0:42",
+		}, func(ctx context.Context, q *queueTarget, args []string) error {
+			job, err := parseJob(args[0])
+			if err != nil {
+				return err
+			}
+			if err := act(ctx, q, job); err != nil {
+				return q.wrapError(ctx, job.Shard, err)
+			}
+			return a.PrintDone(JobRow{Shard: job.Shard, Offset: job.Offset}, "%s job %s", done, args[0])
+		})
+	}
+	var delay time.Duration
+	nack := command("nack", "Release a job for another attempt", "released",
+		func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Nack(ctx, j, delay) })
+	nack.Flags().DurationVar(&delay, "delay", 0, "time until the job can be delivered again")
+	return []*cobra.Command{
+		nack,
+		command("ack", "Finish a job", "acknowledged",
+			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Ack(ctx, j) }),
+		command("reject", "Make a job a dead letter", "rejected",
+			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) }),
+		command("redrive", "Return a dead letter to the queue with its attempts reset", "requeued",
+			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Redrive(ctx, j.Shard, j.Offset) }),
+		command("discard", "Remove a job from the dead-letter list", "discarded",
+			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Discard(ctx, j.Shard, j.Offset) }),
+	}
+}

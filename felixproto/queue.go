@@ -1,0 +1,157 @@
+package felixproto
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// queueFeatures are advertised if Options.Queues is set.
+const queueFeatures = wire.FeatureConsumerGroup | wire.FeatureGroupDeadLetters | wire.FeatureGroupConsumer |
+	wire.FeatureGroupSkipped | wire.FeatureGroupAdmin | wire.FeatureGroupClaimControl
+
+// memoryPerOffset estimates the response memory for one listed dead letter, in bytes.
+const memoryPerOffset = 40
+
+// handleQueueRequest responds to a queue group request.
+func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
+	q, shard, err := st.openQueue(m)
+	if err != nil {
+		st.respond(nil, err)
+		return
+	}
+	switch m := m.(type) {
+	case *wire.GroupPoll:
+		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
+			return st.handleGroupPoll(ctx, q, m, &queueReader{st: st, shard: shard, memory: memory})
+		})
+	case *wire.GroupDeadLetters:
+		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
+			return st.listDeadLetters(ctx, q, m, memory)
+		})
+	case *wire.GroupDescribe:
+		st.respond(describeQueue(ctx, q, m))
+	default:
+		response, err := updateQueue(ctx, q, m)
+		if errors.Is(err, queue.ErrClaimLost) {
+			err = &requestError{code: wire.CodeStaleClaim, retry: wire.RetryFatal, cause: err}
+		}
+		if err != nil {
+			response = st.errorResponse(err) // respond would mark a failed write as safe to retry
+		}
+		st.reply(response)
+	}
+}
+
+// openQueue authorizes m and returns its group and shard. Permission is checked before existence.
+func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.Shard, err error) {
+	scope, opts, id := m.Scope(), &st.c.s.opts, st.sess.identity
+	action := auth.GroupManage
+	switch m.(type) {
+	case *wire.GroupPoll, *wire.GroupAck, *wire.GroupNack, *wire.GroupExtend, *wire.GroupDeadLetter,
+		*wire.GroupDeadLetters, *wire.GroupDescribe:
+		action = auth.GroupConsume
+	}
+	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
+		return q, nil, err
+	}
+	if !id.Grants.AllowedGroup(action, id.Tenant, scope.Namespace, scope.Stream, scope.Group) {
+		return q, nil, errForbidden
+	}
+	topic, err := st.lookupTopic(opts.Broker.Image(), scope.Namespace, scope.Stream)
+	switch {
+	case err != nil:
+		return q, nil, err
+	case !topic.Durable:
+		return q, nil, invalidRequest("the stream is in memory only; a queue requires a durable stream")
+	case int64(scope.Shard) >= int64(len(topic.Partitions)):
+		return q, nil, errNoShard
+	}
+	if shard, err = opts.Broker.Shard(topic, int32(scope.Shard)); err != nil {
+		return q, nil, err
+	}
+	q, err = opts.Queues.Queue(shard.ID(), scope.Group)
+	return q, shard, err
+}
+
+// updateQueue runs a request that changes a group. The response is valid only if the error is nil.
+func updateQueue(ctx context.Context, q queue.Queue, m wire.GroupRequest) (wire.Message, error) {
+	ok := &wire.CacheOK{RequestID: m.Scope().RequestID}
+	switch m := m.(type) {
+	case *wire.GroupAck:
+		return ok, q.Ack(ctx, clampOffset(m.Offset))
+	case *wire.GroupNack:
+		return ok, q.Nack(ctx, clampOffset(m.Offset), m.Attempts, clampMillis(m.DelayMillis))
+	case *wire.GroupDeadLetter:
+		return ok, q.DeadLetter(ctx, clampOffset(m.Offset))
+	case *wire.GroupRedrive:
+		return ok, q.Redrive(ctx, clampOffset(m.Offset))
+	case *wire.GroupDiscard:
+		return ok, q.Discard(ctx, clampOffset(m.Offset))
+	case *wire.GroupExtend:
+		granted, err := q.Extend(ctx, clampOffset(m.Offset), m.Attempts, clampMillis(m.ExtendMillis))
+		return &wire.GroupExtended{RequestID: m.RequestID, VisibleMillis: uint64(granted.Milliseconds())}, err
+	case *wire.GroupSeek:
+		position, moved, err := q.Seek(ctx, seekTarget(m.Start), m.IfNew)
+		return &wire.GroupPosition{RequestID: m.RequestID, Offset: uint64(position), Moved: moved}, err
+	case *wire.GroupDelete:
+		existed, err := q.Delete(ctx)
+		return &wire.GroupDeleted{RequestID: m.RequestID, Existed: existed}, err
+	}
+	return nil, invalidRequest("unknown queue group request")
+}
+
+func seekTarget(start wire.Start) ids.Offset {
+	switch start.Kind {
+	case wire.StartEarliest:
+		return queue.Earliest
+	case wire.StartLatest:
+		return queue.Latest
+	default:
+		return clampOffset(start.Offset)
+	}
+}
+
+// clampMillis converts ms to a duration, saturating on overflow.
+func clampMillis(ms uint64) time.Duration {
+	return time.Duration(min(ms, uint64(math.MaxInt64/time.Millisecond))) * time.Millisecond
+}
+
+func describeQueue(ctx context.Context, q queue.Queue, m *wire.GroupDescribe) (wire.Message, error) {
+	info, err := q.Describe(ctx)
+	response := &wire.GroupInfo{
+		RequestID: m.RequestID, Tail: uint64(info.HighWatermark), InFlight: uint64(info.InFlight),
+		Owed: uint64(info.Ready), DeadLetters: uint64(info.DeadLetters),
+	}
+	if info.Position != ids.NoOffset {
+		response.Committed = wire.Some(uint64(info.Position))
+	}
+	return response, err
+}
+
+func (st *stream) listDeadLetters(
+	ctx context.Context, q queue.Queue, m *wire.GroupDeadLetters, memory *budget.Reservation,
+) (wire.Message, error) {
+	info, err := q.Describe(ctx)
+	if err != nil {
+		return nil, err
+	}
+	count := min(info.DeadLetters+1, queue.MaxListedDeadLetters)
+	if err := st.reserveResponseMemory(memory, memoryPerOffset*int64(count)); err != nil {
+		return nil, err
+	}
+	offsets, err := q.DeadLetters(ctx)
+	response := &wire.GroupDeadLetterList{RequestID: m.RequestID, Offsets: make([]uint64, len(offsets))}
+	for i, o := range offsets {
+		response.Offsets[i] = uint64(o)
+	}
+	return response, err
+}

@@ -1,0 +1,95 @@
+package felixproto
+
+import (
+	"context"
+	"math"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/internal/delivery"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const maxConsumerNameBytes = 128
+
+// handleGroupPoll claims records. The stream reads no other request while the poll waits.
+func (st *stream) handleGroupPoll(
+	ctx context.Context, q queue.Queue, m *wire.GroupPoll, reader queue.Reader,
+) (wire.Message, error) {
+	if name := m.Consumer.Value; m.Consumer.Set && (name == "" || len(name) > maxConsumerNameBytes) {
+		return nil, invalidRequest("a consumer name must have 1 to 128 bytes")
+	}
+	// Stop waiting at shutdown, and claim nothing for a client that has cancelled the stream.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(st.readCtx, cancel)()
+	defer context.AfterFunc(st.out.Context(), cancel)()
+	records, err := q.Poll(ctx, queue.PollRequest{
+		Reader: reader, MaxRecords: int(min(m.MaxRecords, math.MaxInt32)),
+		Wait: clampMillis(m.WaitMillis), Visibility: clampMillis(m.VisibilityMillis), Reclaim: m.Reclaim,
+		Consumer: queue.Consumer{Principal: st.sess.identity.Principal, Name: m.Consumer.Value, Connection: st.c.id},
+	})
+	response := &wire.GroupRecords{RequestID: m.RequestID, Records: make([]wire.GroupRecord, len(records))}
+	for i, r := range records {
+		out := &response.Records[i]
+		out.Offset, out.Payload, out.Attempts = uint64(r.Offset), r.Payload, r.Attempts
+		if st.features.Has(wire.FeatureGroupSkipped) {
+			out.SkippedBefore = uint64(r.SkippedBefore)
+		}
+		if st.features.Has(wire.FeatureRecordTimestamps) {
+			out.TimestampMicros = wire.Some(r.TimestampMicros)
+		}
+	}
+	return response, err
+}
+
+// queueReader implements queue.Reader with the limits and memory accounting of a range read.
+type queueReader struct {
+	st     *stream
+	shard  *broker.Shard
+	memory *budget.Reservation
+}
+
+// Read implements queue.Reader.
+func (r *queueReader) Read(spans []queue.Span, maxRecords int) error {
+	size := min(maxReadBytes, max(r.shard.Available(spans[0].From, maxReadBytes), delivery.PageBytes))
+	p := page{s: r.st.c.s, recordsLeft: maxRecords, bytesLeft: size, reservedBytes: size}
+	cost := memoryPerPayloadByte*int64(size) + memoryPerRecord*int64(maxRecords)
+	if err := r.st.reserveResponseMemory(r.memory, cost); err != nil {
+		return err
+	}
+	for i := range spans {
+		if err := r.readSpan(&p, &spans[i]); err != nil || p.next < p.end {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *queueReader) readSpan(p *page, span *queue.Span) error {
+	first := len(p.out)
+	for p.next, p.end = span.From, span.End; ; p.reservedBytes = p.neededBytes {
+		p.neededBytes, p.full = 0, false
+		if err := r.st.readPage(p, r.shard); err != nil {
+			return err
+		}
+		if p.neededBytes == 0 {
+			break
+		}
+		if err := r.st.reserveResponseMemory(r.memory, memoryPerPayloadByte*int64(p.neededBytes)); err != nil {
+			return err
+		}
+	}
+	span.Next, span.Records = p.next, make([]queue.Record, len(p.out)-first)
+	for i, rec := range p.out[first:] {
+		span.Records[i] = queue.Record{
+			Offset: ids.Offset(rec.Offset), Payload: rec.Payload, TimestampMicros: rec.TimestampMicros,
+		}
+	}
+	return nil
+}
+
+// Discard implements queue.Reader.
+func (r *queueReader) Discard() { r.st.c.s.frameMemory.Release(r.memory) }

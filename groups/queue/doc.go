@@ -1,0 +1,18 @@
+// Package queue implements work queues. A queue group divides the records of one stream shard among its consumers,
+// and redelivers each record until it is acknowledged or becomes a dead letter. See docs/guides/queues.md.
+//
+// All groups of a shard share one compacted state log, described in FORMAT.md, and one projection.Runtime. A group
+// stores a cursor and one job for each unfinished record below it, so its size does not depend on the order of acks.
+//
+// # Invariants
+//
+//   - An offset below the cursor is finished unless it has a job. No job is at or above the cursor.
+//   - A delivery's attempt count is committed before the consumer receives the record.
+//   - The machine runs ahead of its log. Every response waits for the commit, and a rejected append causes a reload.
+//   - Claims, delays and consumer names are not stored. After a load, every job is ready for delivery.
+//
+// # Locking
+//
+// A poll acquires its group's read slot before the runtime's lock, and reads the stream with only the slot held.
+// Service.mu is never held while calling a runtime.
+package queue

@@ -1,0 +1,20 @@
+package queue
+
+import (
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// ErrClaimLost rejects an extend or nack of a delivery that has ended. Unlike other StaleClaim errors, it is permanent.
+var ErrClaimLost = errcode.New(errcode.StaleClaim, "the claim has ended; stop processing the record")
+
+var (
+	errNotDelivered  = errcode.New(errcode.StaleClaim, "the group has not delivered this record yet")
+	errPastEnd       = errcode.New(errcode.InvalidRequest, "the offset is at or after the end of the shard")
+	errFinished      = errcode.New(errcode.InvalidRequest, "the record is already finished")
+	errNotDeadLetter = errcode.New(errcode.InvalidRequest, "the record is not a dead letter of this group")
+	errZeroExtension = errcode.New(errcode.InvalidRequest, "the extension must be positive")
+	errGroupName     = errcode.Newf(errcode.InvalidRequest, "a group name must have 1 to %d bytes", maxGroupNameBytes)
+	errTooManyGroups = errcode.Newf(errcode.LimitExceeded, "the shard has %d queue groups; delete one", maxGroupsPerShard)
+	errMemoryFull    = errcode.New(errcode.Overloaded,
+		"the memory for queues is full; acknowledge records, discard dead letters or delete groups")
+)

@@ -1,0 +1,176 @@
+package queue
+
+import (
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/deadline"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+type jobState uint8
+
+const (
+	claimed  jobState = iota // held by a consumer until the timer expires
+	reserved                 // claimed, and waiting for redelivery to the consumer's new connection
+	delayed                  // nacked, and ready when the timer expires
+	ready                    // listed in group.ready
+)
+
+// job is a record that a group has delivered or redriven, but not finished.
+type job struct {
+	group    *group
+	offset   ids.Offset
+	attempts uint32
+	redriven bool // the job does not affect the group's position
+	state    jobState
+	holder   Consumer // valid while claimed or reserved
+	timer    deadline.Entry[job]
+}
+
+// group is one queue group on one shard.
+type group struct {
+	m      *machine
+	name   string
+	memory *budget.Budget
+
+	// Stored state.
+	next  ids.Offset      // the cursor: the first offset that was never delivered
+	epoch ids.LeaderEpoch // of the stream when next was written
+	jobs  map[ids.Offset]*job
+	dead  map[ids.Offset]struct{}
+
+	ready       []ids.Offset // ascending
+	skipped     int64        // number of offsets directly below next that had no record
+	members     map[memberID]*member
+	idleMembers deadline.Queue[member]
+	readSlot    chan struct{} // semaphore that stops concurrent polls from reading the same records
+	changed     chan struct{} // closed by wake; nil if no poll is waiting
+}
+
+// wake makes the waiting polls check for records again.
+func (g *group) wake() {
+	if g.changed != nil {
+		close(g.changed)
+		g.changed = nil
+	}
+}
+
+func (g *group) inFlight() int { return len(g.jobs) - len(g.ready) }
+
+// position returns the offset below which every record is finished or redriven.
+func (g *group) position() ids.Offset {
+	position := g.next
+	for _, j := range g.jobs {
+		if !j.redriven {
+			position = min(position, j.offset)
+		}
+	}
+	return position
+}
+
+func (g *group) ensureJob(offset ids.Offset) *job {
+	j := g.jobs[offset]
+	if j == nil {
+		j = &job{group: g, offset: offset}
+		g.jobs[offset] = j
+		g.memory.Charge(jobBytes)
+	}
+	return j
+}
+
+// setState changes j's state and stops its timer.
+func (g *group) setState(j *job, to jobState) {
+	g.m.timers.Remove(&j.timer)
+	i, listed := slices.BinarySearch(g.ready, j.offset)
+	switch {
+	case to == ready && !listed:
+		g.ready = slices.Insert(g.ready, i, j.offset)
+		g.wake()
+	case to != ready && listed && i == 0:
+		g.ready = g.ready[1:]
+	case to != ready && listed:
+		g.ready = slices.Delete(g.ready, i, i+1)
+	}
+	j.state = to
+}
+
+func (g *group) setTimer(j *job, d time.Duration) { g.m.timers.Set(j, &j.timer, g.m.tx.Now().Add(d)) }
+
+func (g *group) removeJob(j *job) {
+	if g.inFlight() >= g.m.s.opts.MaxInFlight {
+		g.wake()
+	}
+	g.setState(j, claimed) // removes it from the ready list and the timers
+	delete(g.jobs, j.offset)
+	g.memory.Release(jobBytes)
+}
+
+func (g *group) setDead(offset ids.Offset, dead bool) {
+	before := len(g.dead)
+	if dead {
+		g.dead[offset] = struct{}{}
+	} else {
+		delete(g.dead, offset)
+	}
+	g.memory.Charge(int64(len(g.dead)-before) * deadLetterBytes)
+}
+
+func (g *group) finish(j *job) {
+	g.removeJob(j)
+	g.put(jobRecord, j.offset, nil)
+}
+
+func (g *group) exhausted(j *job) bool { return int64(j.attempts) >= int64(g.m.s.opts.MaxAttempts) }
+
+// release makes j ready after delay, or makes it a dead letter if it has no attempts left.
+func (g *group) release(j *job, delay time.Duration) {
+	switch {
+	case g.exhausted(j):
+		g.deadLetter(j)
+	case delay > 0:
+		g.setState(j, delayed)
+		g.setTimer(j, delay)
+	default:
+		g.setState(j, ready)
+	}
+}
+
+func (g *group) deadLetter(j *job) {
+	g.setDead(j.offset, true)
+	g.put(deadLetterRecord, j.offset, []byte{})
+	g.finish(j)
+	g.m.s.metrics.deadLettered.Inc()
+}
+
+func (g *group) discard(offset ids.Offset) {
+	g.setDead(offset, false)
+	g.put(deadLetterRecord, offset, nil)
+}
+
+// discardFrom deletes the dead letters at or after from.
+func (g *group) discardFrom(from ids.Offset) {
+	for offset := range g.dead {
+		if offset >= from {
+			g.discard(offset)
+			g.m.tx.Split()
+		}
+	}
+}
+
+// seek moves the cursor and drops all jobs. The cursor is written first, so a crash partway through can cause
+// redeliveries but cannot finish a record at or after to.
+func (g *group) seek(to ids.Offset) {
+	g.putCursor(to)
+	for _, j := range g.jobs {
+		if j.redriven && j.offset < to {
+			g.deadLetter(j) // otherwise it would be neither delivered nor listed
+		} else {
+			g.finish(j)
+		}
+		g.m.tx.Split()
+	}
+	g.skipped = 0
+	g.wake()
+}

@@ -1,0 +1,161 @@
+package queue
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
+)
+
+// harness runs the group "g" over in-memory logs. It is the group's Stream.
+type harness struct {
+	Queue
+	t             *testing.T
+	opts          Options
+	stream, state *projectiontest.Log
+	reader        fakeReader
+	epochEnds     map[ids.LeaderEpoch]ids.Offset
+}
+
+// fakeReader returns an empty record for every offset that is not in the set of compacted offsets.
+type fakeReader map[ids.Offset]bool
+
+func (fakeReader) Discard() {}
+
+func (compacted fakeReader) Read(spans []Span, maxRecords int) error {
+	for i := range spans {
+		for s := &spans[i]; s.Next < s.End && maxRecords > 0; s.Next++ {
+			if !compacted[s.Next] {
+				s.Records = append(s.Records, Record{Offset: s.Next})
+				maxRecords--
+			}
+		}
+	}
+	return nil
+}
+
+// run calls test in a synctest bubble, with a visibility timeout of one second and a stream of the given length.
+func run(t *testing.T, opts Options, records int, test func(context.Context, *harness)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		h := &harness{t: t, opts: opts, stream: projectiontest.NewLog(), state: projectiontest.NewLog(), reader: fakeReader{}}
+		h.opts.Visibility = time.Second
+		h.Queue = h.open(h.state)
+		h.publish(records)
+		test(t.Context(), h)
+		projectiontest.CheckReplay(t, h.state, h.snapshot(h.Queue), func(l *projectiontest.Log) string {
+			q := h.open(l)
+			defer q.s.Close(t.Context())
+			return h.snapshot(q)
+		})
+		h.s.Close(t.Context())
+		h.equal(h.s.opts.Memory.Used(), "0")
+	})
+}
+
+func (h *harness) open(state *projectiontest.Log) Queue {
+	opts := h.opts
+	h.opts.Registerer = nil // metrics can be registered only once
+	opts.Open = func(ids.ShardID) (Logs, error) {
+		term, err := state.Term()
+		return Logs{Stream: h, State: term}, err
+	}
+	q, err := New(opts).Queue(ids.ShardID{}, "g")
+	h.ok(err)
+	return q
+}
+
+func (h *harness) Term() *replica.Term { return h.stream.Replica.Term() }
+
+func (h *harness) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
+	if end, ok := h.epochEnds[e]; ok {
+		return e, end
+	}
+	return e, h.Term().Bounds().End
+}
+
+// snapshot formats the stored state of all groups.
+func (h *harness) snapshot(q Queue) string {
+	groups := map[string]string{}
+	h.ok(q.commit(h.t.Context(), func(m *machine) error {
+		for name, g := range m.groups {
+			jobs := map[ids.Offset]string{}
+			for offset, j := range g.jobs {
+				jobs[offset] = fmt.Sprint(j.attempts, j.redriven)
+			}
+			groups[name] = fmt.Sprint(g.next, jobs, g.dead)
+		}
+		return nil
+	}))
+	return fmt.Sprint(groups)
+}
+
+func (h *harness) restart() {
+	h.s.Close(h.t.Context())
+	h.Queue = h.open(h.state)
+}
+
+func (h *harness) publish(n int) {
+	for range n {
+		b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{})
+		b.Append(1, nil, nil)
+		batch, err := b.Build()
+		h.ok(err)
+		h.stream.Append(h.t, batch)
+	}
+}
+
+func (h *harness) ok(errs ...error) {
+	h.t.Helper()
+	for _, err := range errs {
+		h.equal(err, nil)
+	}
+}
+
+// equal compares the printed forms of got and want.
+func (h *harness) equal(got, want any) {
+	h.t.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		h.t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+// wantPoll polls and expects a list of "offset/attempts", with "+n" after a record that follows n skipped offsets.
+func (h *harness) wantPoll(req PollRequest, want string) {
+	h.t.Helper()
+	req.Reader = h.reader
+	records, err := h.Poll(h.t.Context(), req)
+	h.ok(err)
+	got := make([]string, len(records))
+	for i, r := range records {
+		got[i] = strings.TrimSuffix(fmt.Sprintf("%d/%d+%d", r.Offset, r.Attempts, r.SkippedBefore), "+0")
+	}
+	h.equal(strings.Join(got, " "), want)
+}
+
+func upTo(n int) PollRequest { return PollRequest{MaxRecords: n} }
+
+// wantAfter expects a long poll to return want after exactly d.
+func (h *harness) wantAfter(d time.Duration, want string) {
+	h.t.Helper()
+	start := time.Now()
+	h.wantPoll(PollRequest{MaxRecords: 10, Wait: time.Hour}, want)
+	h.equal(time.Since(start), d)
+}
+
+func (h *harness) info() Info {
+	h.t.Helper()
+	info, err := h.Describe(h.t.Context())
+	h.ok(err)
+	return info
+}
+
+// results collects the results of a call for harness.equal.
+func results(values ...any) []any { return values }

@@ -1,0 +1,108 @@
+package queue
+
+import (
+	"time"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/deadline"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+// Approximate memory per object, in bytes.
+const (
+	groupBytes      = 1024
+	memberBytes     = 512
+	jobBytes        = 256
+	deadLetterBytes = 32
+)
+
+// machine holds the queue groups of one shard. It implements projection.Machine.
+type machine struct {
+	s      *Service
+	stream Stream
+	tx     *projection.Tx // nil during the replay
+	groups map[string]*group
+	timers deadline.Queue[job] // claimed and delayed jobs
+	key    []byte              // scratch space
+}
+
+func (m *machine) bounds() replica.Bounds { return m.stream.Term().Bounds() }
+
+func (m *machine) addGroup(name string) *group {
+	g := &group{
+		m: m, name: name, epoch: ids.NoEpoch, memory: m.s.opts.Memory.Child(budget.Unlimited),
+		jobs: map[ids.Offset]*job{}, dead: map[ids.Offset]struct{}{}, members: map[memberID]*member{},
+		readSlot: make(chan struct{}, 1),
+	}
+	g.memory.Charge(groupBytes)
+	m.groups[name] = g
+	return g
+}
+
+// ensureGroup returns the named group, creating it at offset 0 if necessary.
+func (m *machine) ensureGroup(name string) (*group, error) {
+	if g := m.groups[name]; g != nil {
+		return g, nil
+	}
+	if len(m.groups) >= maxGroupsPerShard {
+		return nil, errTooManyGroups
+	}
+	if !m.s.opts.Memory.Admit(groupBytes) {
+		return nil, errMemoryFull
+	}
+	g := m.addGroup(name)
+	g.putCursor(0)
+	return g, nil
+}
+
+func (m *machine) removeGroup(g *group) {
+	delete(m.groups, g.name)
+	g.memory.Release(g.memory.Used())
+	g.wake()
+}
+
+// Start discards any state about records that the stream has lost, and makes the remaining jobs ready.
+func (m *machine) Start(tx *projection.Tx) error {
+	m.tx = tx
+	for _, g := range m.groups {
+		end := m.bounds().End
+		if _, epochEnd := m.stream.EndOfEpoch(g.epoch); epochEnd != ids.NoOffset {
+			end = min(end, epochEnd)
+		}
+		g.discardFrom(end)
+		if g.next > end {
+			g.putCursor(end)
+		}
+		for _, j := range g.jobs {
+			if tx.Split(); j.offset >= g.next {
+				g.finish(j)
+			} else {
+				g.release(j, 0)
+			}
+		}
+	}
+	return nil
+}
+
+// Deadline returns when the next claim or delay ends.
+func (m *machine) Deadline() time.Time { return m.timers.Next() }
+
+// Tick releases the jobs whose claim or delay has ended.
+func (m *machine) Tick(tx *projection.Tx) {
+	for j := m.timers.PopExpired(tx.Now()); j != nil; j = m.timers.PopExpired(tx.Now()) {
+		if j.state != delayed {
+			m.s.metrics.expired.Inc()
+		}
+		j.group.release(j, 0)
+		tx.Split()
+	}
+}
+
+// Stop releases the machine's memory and wakes its polls.
+func (m *machine) Stop(*projection.Tx, error) {
+	for _, g := range m.groups {
+		m.removeGroup(g)
+	}
+}

@@ -1,0 +1,53 @@
+package queue
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/felixlog/felix/replica/projection"
+)
+
+type metrics struct {
+	delivered, redelivered, acked, expired, deadLettered, skipped, capped, failures prometheus.Counter
+}
+
+func newMetrics(s *Service) *metrics {
+	f := promauto.With(s.opts.Registerer)
+	gauge := func(name, help string, value func(*group) int64) {
+		f.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(s.sum(value)) })
+	}
+	gauge("felix_group_lag", "Unfinished records, summed over the loaded queue groups.", func(g *group) int64 {
+		b := g.m.bounds()
+		return int64(max(b.HighWatermark-max(g.next, b.Start), 0)) + int64(len(g.jobs))
+	})
+	gauge("felix_group_in_flight", "Queue records that are claimed or delayed.",
+		func(g *group) int64 { return int64(g.inFlight()) })
+	gauge("felix_group_dead_letters", "Dead letters of the loaded queue groups.",
+		func(g *group) int64 { return int64(len(g.dead)) })
+	counter := func(name, help string) prometheus.Counter {
+		return f.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+	}
+	return &metrics{
+		delivered:    counter("felix_group_deliveries_total", "Queue records delivered, including redeliveries."),
+		redelivered:  counter("felix_group_redeliveries_total", "Queue records delivered again."),
+		acked:        counter("felix_group_acks_total", "Queue records finished by an acknowledgement."),
+		expired:      counter("felix_group_claims_expired_total", "Claims that reached their visibility timeout."),
+		deadLettered: counter("felix_group_dead_lettered_total", "Queue records that became dead letters."),
+		skipped:      counter("felix_group_skipped_total", "Offsets that a queue group skipped because they had no record."),
+		capped:       counter("felix_group_polls_capped_total", "Polls that were empty because of the in-flight limit."),
+		failures:     counter("felix_group_storage_failures_total", "Failed loads and writes of queue state."),
+	}
+}
+
+// sum adds up value over the groups of the loaded shards.
+func (s *Service) sum(value func(*group) int64) (total int64) {
+	for _, rt := range s.runtimes() {
+		_ = rt.Do(func(m *machine, _ *projection.Tx) error { // fails only if the shard is not loaded
+			for _, g := range m.groups {
+				total += value(g)
+			}
+			return nil
+		})
+	}
+	return total
+}

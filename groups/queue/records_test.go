@@ -1,0 +1,27 @@
+package queue
+
+import (
+	"testing"
+
+	"github.com/felixlog/felix/replica/projection"
+)
+
+func FuzzApply(f *testing.F) {
+	for t, size := range []int{0, 12, 5, 0, 0} {
+		f.Add([]byte{byte(t), 0, 0, 0, 0, 0, 0, 0, 0, 'g'}, make([]byte, size))
+	}
+	f.Fuzz(func(t *testing.T, key, value []byte) {
+		m := &machine{s: New(Options{}), groups: map[string]*group{}}
+		if m.Apply(nil, &projection.Record{Key: key, Value: value}) == nil {
+			if kind := recordType(key[0]); kind < cursorRecord || kind > deadLetterRecord {
+				t.Errorf("accepted unknown type %d", kind)
+			}
+			if err := m.Apply(nil, &projection.Record{Key: key}); err != nil {
+				t.Errorf("tombstone: %v", err)
+			}
+		}
+		if m.Stop(nil, nil); m.s.opts.Memory.Used() != 0 {
+			t.Errorf("leaked %d bytes", m.s.opts.Memory.Used())
+		}
+	})
+}

@@ -1,0 +1,199 @@
+package queue
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// updateJob calls change for a delivered offset. j is nil if the record is finished.
+func (q Queue) updateJob(ctx context.Context, offset ids.Offset, change func(g *group, j *job) error) error {
+	return q.commit(ctx, func(m *machine) error {
+		switch g := m.groups[q.name]; {
+		case g != nil && offset < g.next:
+			return change(g, g.jobs[offset])
+		case offset >= m.bounds().End:
+			return errPastEnd
+		}
+		return errNotDelivered
+	})
+}
+
+// isClaimed reports whether the given delivery of j is still in progress.
+func (j *job) isClaimed(attempt uint32) bool {
+	return j != nil && j.state == claimed && j.attempts == attempt
+}
+
+// Ack finishes a record, regardless of which consumer holds it. It is idempotent.
+func (q Queue) Ack(ctx context.Context, offset ids.Offset) error {
+	return q.updateJob(ctx, offset, func(g *group, j *job) error {
+		if j != nil {
+			g.finish(j)
+			q.s.metrics.acked.Inc()
+		}
+		return nil
+	})
+}
+
+// Nack releases a record for redelivery after delay. A nonzero attempt restricts it to that delivery.
+func (q Queue) Nack(ctx context.Context, offset ids.Offset, attempt uint32, delay time.Duration) error {
+	return q.updateJob(ctx, offset, func(g *group, j *job) error {
+		switch {
+		case j == nil && (attempt == 0 || offset < g.position()):
+		case attempt != 0 && !j.isClaimed(attempt):
+			return ErrClaimLost
+		case j.state == claimed || j.state == reserved:
+			g.release(j, min(delay, q.s.opts.MaxVisibility))
+		}
+		return nil
+	})
+}
+
+// Extend makes a claim expire d from now, and returns d capped at Options.MaxVisibility.
+func (q Queue) Extend(ctx context.Context, offset ids.Offset, attempt uint32, d time.Duration) (time.Duration, error) {
+	if d <= 0 {
+		return 0, errZeroExtension
+	}
+	d = min(d, q.s.opts.MaxVisibility)
+	err := q.updateJob(ctx, offset, func(g *group, j *job) error {
+		if !j.isClaimed(attempt) {
+			return ErrClaimLost
+		}
+		g.setTimer(j, d)
+		return nil
+	})
+	if errcode.Of(err) == errcode.StaleClaim { // includes claims that a seek has dropped
+		err = ErrClaimLost
+	}
+	return d, err
+}
+
+// DeadLetter finishes a record and lists it as a dead letter.
+func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset) error {
+	return q.updateJob(ctx, offset, func(g *group, j *job) error {
+		if j == nil {
+			return errFinished
+		}
+		g.deadLetter(j)
+		return nil
+	})
+}
+
+// DeadLetters returns the offsets of the oldest MaxListedDeadLetters dead letters, in ascending order.
+func (q Queue) DeadLetters(ctx context.Context) (offsets []ids.Offset, err error) {
+	err = q.commit(ctx, func(m *machine) error {
+		if g := m.groups[q.name]; g != nil {
+			offsets = slices.Collect(maps.Keys(g.dead))
+		}
+		return nil
+	})
+	slices.Sort(offsets)
+	return offsets[:min(len(offsets), MaxListedDeadLetters)], err
+}
+
+func (q Queue) updateDeadLetter(ctx context.Context, offset ids.Offset, change func(*group) error) error {
+	return q.commit(ctx, func(m *machine) error {
+		if g := m.groups[q.name]; g != nil {
+			if _, ok := g.dead[offset]; ok {
+				return change(g)
+			}
+		}
+		return errNotDeadLetter
+	})
+}
+
+// Discard deletes a dead letter.
+func (q Queue) Discard(ctx context.Context, offset ids.Offset) error {
+	return q.updateDeadLetter(ctx, offset, func(g *group) error {
+		g.discard(offset)
+		return nil
+	})
+}
+
+// Redrive makes a dead letter ready for delivery, with its attempts reset.
+func (q Queue) Redrive(ctx context.Context, offset ids.Offset) error {
+	return q.updateDeadLetter(ctx, offset, func(g *group) error {
+		if offset < g.next && g.jobs[offset] == nil { // otherwise a seek has already scheduled it
+			if !q.s.opts.Memory.Admit(jobBytes) {
+				return errMemoryFull
+			}
+			j := g.ensureJob(offset)
+			j.redriven = true
+			g.setState(j, ready)
+			g.putJob(j)
+		}
+		g.discard(offset)
+		return nil
+	})
+}
+
+// Special offsets for Seek.
+const (
+	Latest   ids.Offset = -1 // the high watermark
+	Earliest ids.Offset = -2 // the log start offset
+)
+
+// Seek moves or creates the group, ends its claims and returns its position. With ifNew, an existing group is left
+// unchanged.
+func (q Queue) Seek(ctx context.Context, to ids.Offset, ifNew bool) (position ids.Offset, moved bool, err error) {
+	err = q.commit(ctx, func(m *machine) error {
+		switch g, b := m.groups[q.name], m.bounds(); {
+		case g != nil && ifNew:
+			position = g.position()
+			return nil
+		case to == Latest:
+			to = b.HighWatermark
+		case to == Earliest:
+			to = b.Start
+		case to < b.Start || to > b.HighWatermark:
+			return errcode.Newf(errcode.InvalidRequest, "the offset must be between %d and %d", b.Start, b.HighWatermark)
+		}
+		g, err := m.ensureGroup(q.name)
+		if err == nil {
+			g.seek(to)
+			position, moved = to, true
+		}
+		return err
+	})
+	return position, moved, err
+}
+
+// Info describes a group.
+type Info struct {
+	Position      ids.Offset // NoOffset if the group does not exist
+	HighWatermark ids.Offset
+	InFlight      int // claimed or delayed
+	Ready         int // waiting for redelivery
+	DeadLetters   int
+}
+
+// Describe returns the group's state without creating the group.
+func (q Queue) Describe(ctx context.Context) (info Info, err error) {
+	err = q.commit(ctx, func(m *machine) error {
+		info = Info{Position: ids.NoOffset, HighWatermark: m.bounds().HighWatermark}
+		if g := m.groups[q.name]; g != nil {
+			info.Position, info.InFlight, info.Ready, info.DeadLetters = g.position(), g.inFlight(), len(g.ready), len(g.dead)
+		}
+		return nil
+	})
+	return info, err
+}
+
+// Delete removes the group and its dead letters.
+func (q Queue) Delete(ctx context.Context) (existed bool, err error) {
+	err = q.commit(ctx, func(m *machine) error {
+		g := m.groups[q.name]
+		if existed = g != nil; existed {
+			g.seek(0)
+			g.discardFrom(0)
+			g.put(cursorRecord, 0, nil)
+			m.removeGroup(g)
+		}
+		return nil
+	})
+	return existed, err
+}

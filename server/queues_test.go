@@ -1,0 +1,133 @@
+package server
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+// connectQueue returns a client's handle to a queue group of the stream "jobs".
+func (n *fixtureNode) connectQueue(t *testing.T, tenant string, token client.TokenSource, group string) *client.Queue {
+	t.Helper()
+	c, err := client.Connect(t.Context(), client.Config{
+		Addrs: []string{n.Addrs().Native}, CAFile: n.path("dev/ca.pem"), Tenant: tenant, Token: token,
+	})
+	noError(t, err)
+	t.Cleanup(func() { noError(t, c.Close()) })
+	return c.Queue(client.Stream{Name: "jobs"}, group)
+}
+
+func TestQueueOfKafkaRecords(t *testing.T) {
+	dir, ctx := t.TempDir(), t.Context()
+	n := startFixtureNode(t, dir)
+	token, value := client.TokenFile(n.path("dev/token")), strings.Repeat("compressible", 4)
+	records := make([]*kgo.Record, 1100)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: "jobs", Value: []byte(value)}
+	}
+	noError(t, n.client.ProduceSync(ctx, records...).FirstErr())
+	trim := func(start int64) {
+		deleted, err := n.kadm.DeleteRecords(ctx, kadm.OffsetsList{{Topic: "jobs", At: start}}.Offsets())
+		noError(t, err, deleted.Error())
+	}
+	trim(50)
+	q := n.connectQueue(t, "default", token, "g")
+	jobs, err := q.Poll(ctx, 0, client.PollOptions{MaxJobs: 5000, Visibility: time.Hour})
+	if err != nil || len(jobs) != 1000 || jobs[0].Offset != 50 || jobs[0].SkippedBefore != 50 || string(jobs[0].Value) != value {
+		t.Fatalf("got %d jobs starting with %+v, %v", len(jobs), jobs[:min(len(jobs), 1)], err)
+	}
+	noError(t, q.Ack(ctx, jobs[2]), q.DeadLetter(ctx, jobs[3]))
+	trim(51)
+	n.stop(t)
+
+	n = startFixtureNode(t, dir)
+	jobs, err = n.connectQueue(t, "default", token, "g").Poll(ctx, 0, client.PollOptions{MaxJobs: 2})
+	if err != nil || len(jobs) != 2 || jobs[0].Offset != 51 || jobs[1].Offset != 54 || jobs[1].Attempts != 2 {
+		t.Fatalf("after a restart: got %+v, %v, want the second attempts of 51 and 54", jobs, err)
+	}
+
+	state := n.broker.Image().Topic("default", "default", "jobs").Shard(0).WithKind(ids.QueueLog)
+	_, statErr := os.Stat(n.path("shards/" + state.String()))
+	_, err = n.kadm.DeleteTopic(ctx, "jobs")
+	noError(t, statErr, err)
+	testutil.Eventually(t, "the state is deleted with the stream", func() bool {
+		_, err := os.Stat(n.path("shards/" + state.String()))
+		return errors.Is(err, os.ErrNotExist) && n.memory.Share(budget.Queues).Used() == 0
+	})
+}
+
+func TestQueueStateLogIsCompacted(t *testing.T) {
+	n, ctx := startFixtureNode(t, t.TempDir()), t.Context()
+	records := make([]*kgo.Record, 1000)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: "jobs"}
+	}
+	noError(t, n.client.ProduceSync(ctx, records...).FirstErr())
+	q := n.connectQueue(t, "default", client.TokenFile(n.path("dev/token")), strings.Repeat("g", 255))
+	for range 17 { // enough to fill one segment
+		_, pollErr := q.Poll(ctx, 0, client.PollOptions{MaxJobs: len(records)})
+		_, seekErr := q.Seek(ctx, 0, client.Earliest())
+		noError(t, pollErr, seekErr)
+	}
+	state, err := n.broker.Term(n.broker.Image().Topic("default", "default", "jobs").Shard(0).WithKind(ids.QueueLog))
+	noError(t, err)
+	testutil.Eventually(t, "the state log shrinks", func() bool {
+		n.broker.MaintainOnce(ctx)
+		size := 0
+		noError(t, state.Scan(ctx, func(batch []byte) error {
+			size += len(batch)
+			return nil
+		}))
+		return size < 4<<20
+	})
+}
+
+func TestQueuePermissions(t *testing.T) {
+	n := startFixtureNode(t, t.TempDir())
+	signer := createTenant(t, n.Node, "acme", 1)
+	_, err := n.propose(t.Context(), cluster.CreateTopics{Topics: []cluster.NewTopic{{
+		ID: ids.TopicID{7, 7}, Tenant: "acme", Namespace: "default", Name: "jobs", Partitions: 1, ReplicationFactor: 1,
+		Durable: true,
+	}}})
+	noError(t, err)
+	const read, onlyA = "stream.subscribe:stream:acme/default/jobs", "group.consume:group:acme/default/jobs/a"
+	for _, c := range []struct {
+		permissions     []string
+		group           string
+		consume, manage bool
+	}{
+		{[]string{read}, "a", true, false},
+		{[]string{onlyA}, "a", true, false},
+		{[]string{read, onlyA}, "b", false, false},
+		{[]string{"stream.publish:stream:acme/default/jobs"}, "a", false, false},
+		{[]string{"group.manage:group:acme/default/jobs/a"}, "a", false, true},
+	} {
+		q := n.connectQueue(t, "acme", client.StaticToken(mintToken(t, signer, auth.Claims{Tenant: "acme"}, c.permissions...)), c.group)
+		ctx, job := t.Context(), client.Job{}
+		check := func(allowed bool, errs ...error) {
+			for i, err := range errs {
+				if allowed && err != nil && !errors.Is(err, client.ErrInvalidRequest) ||
+					!allowed && !errors.Is(err, client.ErrForbidden) {
+					t.Errorf("%+v: request %d of %d: got %v", c, i, len(errs), err)
+				}
+			}
+		}
+		errorOf := func(_ any, err error) error { return err }
+		check(c.consume, errorOf(q.Poll(ctx, 0, client.PollOptions{})), q.Ack(ctx, job), q.Nack(ctx, job, 0),
+			errorOf(q.Extend(ctx, job, 1)), q.DeadLetter(ctx, job), errorOf(q.DeadLetters(ctx, 0)), errorOf(q.Describe(ctx, 0)))
+		check(c.manage, q.Redrive(ctx, 0, 0), q.Discard(ctx, 0, 0), errorOf(q.Seek(ctx, 0, client.Latest())),
+			errorOf(q.Delete(ctx, 0)))
+	}
+}
