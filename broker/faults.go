@@ -134,8 +134,8 @@ func (b *Broker) openMissing() {
 	for t := range b.Image().EachTopic {
 		for p := range int32(len(t.Partitions)) {
 			for id := t.Shard(p); id.Kind.Valid(); id.Kind++ {
-			if b.opts.Shared.Journal.Get(id).Mark > 0 {
-				_, _ = b.shard(t, id) // open logs and records the failure
+				if b.opts.Shared.Journal.Get(id).Mark > 0 {
+					_, _ = b.shard(t, id) // open logs and records the failure
 				}
 			}
 		}

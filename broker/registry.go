@@ -18,7 +18,7 @@ type registry struct {
 // topicLogs identifies a topic's logs of one kind.
 type topicLogs struct {
 	topic ids.TopicID
-	kind ids.LogKind
+	kind  ids.LogKind
 }
 
 // topicShards holds a topic's shards by partition. Shards that are not open are nil.

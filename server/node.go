@@ -55,7 +55,7 @@ type Node struct {
 	memory     *budget.Node
 	broker     *broker.Broker
 	kafka      *kafkaproto.Server  // nil if disabled
-	queues *queue.Service // nil if the native listener is disabled
+	queues     *queue.Service      // nil if the native listener is disabled
 	native     *felixproto.Server  // nil if disabled
 	groups     *groups.Coordinator // nil if the Kafka listener is disabled
 	api        *api.Server         // nil if the API and bootstrap listeners are disabled

@@ -54,7 +54,7 @@ var components = [NumComponents]struct {
 	CommittedOffsets:  {"committed_offsets", 4},
 	Metadata:          {"metadata", 10},
 	Projections:       {"projections", 8}, // state derived from logs: entity state and caches
-	Queues: {"queues", 2},
+	Queues:            {"queues", 2},
 }
 
 // String returns the component's metric label.

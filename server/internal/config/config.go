@@ -29,7 +29,7 @@ type Config struct {
 
 	Kafka   KafkaConfig
 	Groups  GroupsConfig
-	Queues QueuesConfig
+	Queues  QueuesConfig
 	Native  NativeConfig
 	TLS     TLSConfig
 	API     APIConfig

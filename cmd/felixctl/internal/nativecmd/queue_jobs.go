@@ -95,8 +95,12 @@ func (a *app) queueJobCommands() []*cobra.Command {
 		command("reject", "Make a job a dead letter", "rejected",
 			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.DeadLetter(ctx, j) }),
 		command("redrive", "Return a dead letter to the queue with its attempts reset", "requeued",
-			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Redrive(ctx, j.Shard, j.Offset) }),
+			func(ctx context.Context, q *queueTarget, j client.Job) error {
+				return q.Redrive(ctx, j.Shard, j.Offset)
+			}),
 		command("discard", "Remove a job from the dead-letter list", "discarded",
-			func(ctx context.Context, q *queueTarget, j client.Job) error { return q.Discard(ctx, j.Shard, j.Offset) }),
+			func(ctx context.Context, q *queueTarget, j client.Job) error {
+				return q.Discard(ctx, j.Shard, j.Offset)
+			}),
 	}
 }
