@@ -139,10 +139,15 @@ func (c *conn) startStream(st *stream) {
 		return
 	}
 	c.mu.Lock()
-	if c.closed || !c.s.connMemory.TryAcquire(streamMemoryBytes) {
+	if closed := c.closed; closed || !c.s.connMemory.TryAcquire(streamMemoryBytes) {
 		c.mu.Unlock()
 		<-c.preAuthSlots
-		st.abort()
+		if closed || st.out == nil {
+			st.abort()
+		} else {
+			st.reject(errStreamMemoryFull)
+		}
+		st.cancelRead()
 		return
 	}
 	c.openStreams[st] = struct{}{}

@@ -18,6 +18,10 @@ var (
 	errNoCertificate = errcode.New(errcode.AuthenticationFailed, "felixproto: the client presented no certificate")
 	errForbidden     = errcode.New(errcode.UnauthorizedTopic, "forbidden")
 	errOtherTenant   = errcode.New(errcode.UnauthorizedTopic, "forbidden: tenant mismatch")
+
+	errStreamMemoryFull = limitExceeded(
+		"no memory for more QUIC streams: close some publishers or subscribers, or raise memory_budget_bytes",
+	)
 )
 
 // QUIC application error codes and reasons for closing connections and resetting streams.

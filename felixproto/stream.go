@@ -217,6 +217,16 @@ func (st *stream) abort() {
 	st.markBroken()
 }
 
+// reject responds with err and closes a bidirectional stream without reading from it. The client's features are
+// unknown, so the response always has an error code. It does not block, because quic-go buffers a first write that fits
+// in one packet.
+func (st *stream) reject(err error) {
+	// Write and Close fail only if the stream is already broken.
+	_, _ = st.out.Write(wire.AppendMessage(nil, &wire.Error{Failure: st.c.s.failureOf(err)}))
+	_ = st.out.Close()
+	st.in.CancelRead(streamNoError)
+}
+
 // finish ends the stream after err has stopped the read loop. It sends pending responses and, if appropriate, an
 // error response. It also cancels reading, because an unread stream counts against the client's stream limit forever.
 func (st *stream) finish(err error) {

@@ -70,6 +70,7 @@ type producer struct {
 	lastWrite int64           // milliseconds
 	recent    []batchMetadata // latest batches of the current epoch, oldest first
 	epoch     int16
+	retried   bool  // a duplicate arrived; see expireIdle
 	lastSeq   int32 // -1 when no batch of this epoch was seen
 	// nextSeq is a native producer's next 64-bit sequence number. It is 0 (unknown) from recovery until the next
 	// append, because files store only 31 bits.
@@ -80,12 +81,13 @@ type producer struct {
 
 // producerTable tracks a log's idempotent producers, with LRU eviction. It is guarded by Log.mu.
 type producerTable struct {
-	byID    map[int64]*producer // allocated on first use
-	lru     list.List[producer] // least recently used first
-	limit   int                 // maximum number of producers
-	window  int                 // maximum batches per producer
-	evicted int                 // total number of evictions
-	memory  *budget.Budget      // charged for each producer; nil during recovery and after close
+	byID     map[int64]*producer // allocated on first use
+	lru      list.List[producer] // least recently used first
+	limit    int                 // maximum number of producers
+	window   int                 // maximum batches per producer
+	evicted  int                 // total number of evictions
+	memory   *budget.Budget      // charged for each producer; nil during recovery and after close
+	loadedAt int64               // when the table was recovered from disk, in Unix milliseconds
 }
 
 func newProducerTable(limit, window int) *producerTable {
@@ -116,6 +118,7 @@ func (t *producerTable) check(h *recordbatch.Header, requireFirst bool) (dup *ba
 	last := h.LastSequence()
 	for i := len(p.recent) - 1; i >= 0; i-- {
 		if p.recent[i].first == h.BaseSequence && p.recent[i].last == last {
+			p.retried = true
 			return &p.recent[i], nil
 		}
 	}
@@ -149,6 +152,7 @@ func (t *producerTable) checkNative(id int64, seq uint64) (dup *batchMetadata, e
 	if next-seq <= math.MaxInt32 { // beyond this, the stored 31 bits are ambiguous
 		for i := len(p.recent) - 1; i >= 0; i-- {
 			if p.recent[i].first == NativeSequence(seq) {
+				p.retried = true
 				return &p.recent[i], nil
 			}
 		}
@@ -183,7 +187,7 @@ func (t *producerTable) append(h *recordbatch.Header, base ids.Offset, now int64
 	} else {
 		t.lru.MoveToBack(&p.node)
 	}
-	p.lastWrite = now
+	p.lastWrite, p.retried = now, false
 	if h.ProducerEpoch != p.epoch {
 		p.epoch, p.lastSeq, p.recent = h.ProducerEpoch, -1, nil
 	}

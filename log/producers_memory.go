@@ -12,8 +12,8 @@ const (
 	producerMemoryBytes = 512
 	// guaranteedProducers is the number of producers that a shard accepts even if other shards have used all memory.
 	guaranteedProducers = 8
-	// lowMemoryProducerExpiry applies while memory is low. It exceeds the default delivery timeouts of clients, so an
-	// expired producer has no batch left to retry.
+	// lowMemoryProducerExpiry applies while memory is low. It exceeds the default delivery timeouts of the Java client
+	// and librdkafka.
 	lowMemoryProducerExpiry = 10 * time.Minute
 )
 
@@ -41,9 +41,23 @@ func (t *producerTable) setMemory(memory *budget.Budget) {
 }
 
 // expireIdle removes idle producers and returns their number. now is in Unix milliseconds.
+//
+// While memory is low, producers expire early unless they may still be waiting for an acknowledgement. A retry
+// therefore counts as activity, and the time before the log was opened does not count as idle time.
 func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
-	if t.memory != nil && t.memory.Available() < t.memory.Limit()/8 {
-		expiry = min(expiry, lowMemoryProducerExpiry)
+	n := t.expire(now - expiry.Milliseconds())
+	before := now - lowMemoryProducerExpiry.Milliseconds()
+	if t.memory == nil || t.memory.Available() >= t.memory.Limit()/8 || t.loadedAt >= before {
+		return n
 	}
-	return t.expire(now - expiry.Milliseconds())
+	for t.lru.Len() > 0 && t.lru.Front().lastWrite < before {
+		if p := t.lru.Front(); p.retried {
+			p.lastWrite, p.retried = now, false
+			t.lru.MoveToBack(&p.node)
+		} else {
+			t.remove(p)
+			n++
+		}
+	}
+	return n
 }

@@ -23,7 +23,29 @@ func TestFullProducerMemoryRejectsNewProducersUntilOthersAreIdle(t *testing.T) {
 		t.Errorf("retry of a known producer: %v, %v", dup, err)
 	}
 	table.expireIdle(lowMemoryProducerExpiry.Milliseconds()+1, defaultProducerExpiry)
-	if _, err := table.check(producerHeader(capacity, 0, 0, 1), false); err != nil || memory.Used() != 0 {
-		t.Errorf("after expiry: %v, %d bytes charged", err, memory.Used())
+	if _, err := table.check(producerHeader(capacity, 0, 0, 1), false); err != nil || table.len() != 1 {
+		t.Errorf("after expiry: %v, %d producers, want only the one that retried", err, table.len())
+	}
+	table.expireIdle(2*defaultProducerExpiry.Milliseconds(), defaultProducerExpiry)
+	if memory.Used() != 0 {
+		t.Errorf("%d bytes charged after all producers expired", memory.Used())
+	}
+}
+
+func TestLowMemoryKeepsProducersThatMayRetry(t *testing.T) {
+	idle := lowMemoryProducerExpiry.Milliseconds() + 1
+	table := newProducerTable(DefaultMaxProducers, DefaultProducerBatches)
+	table.setMemory(budget.New(producerMemoryBytes))
+	table.append(producerHeader(1, 0, 0, 1), 0, 0)
+	table.loadedAt = idle // the node was down since the append
+	for _, now := range []int64{idle, 2 * idle, 3 * idle} {
+		table.expireIdle(now, defaultProducerExpiry)
+		if dup, err := table.check(producerHeader(1, 0, 0, 1), false); dup == nil {
+			t.Fatalf("the retry at %d ms is not recognized: %v", now, err)
+		}
+	}
+	table.expireIdle(4*idle, defaultProducerExpiry)
+	if n := table.expireIdle(5*idle, defaultProducerExpiry); n != 1 {
+		t.Errorf("%d producers expired after the retries stopped, want 1", n)
 	}
 }

@@ -62,9 +62,9 @@ type fixtureNode struct {
 	kadm   *kadm.Client
 }
 
-func openFixtureNode(t *testing.T, dir string) (*fixtureNode, error) {
+func openFixtureNode(t *testing.T, dir string, environ ...string) (*fixtureNode, error) {
 	t.Helper()
-	c := loadTestConfig(t, dir, "FELIX_DURABLE_PREALLOCATE=false").Config
+	c := loadTestConfig(t, dir, append(environ, "FELIX_DURABLE_PREALLOCATE=false")...).Config
 	n, err := openNode(t.Context(), c, nodeOptions{Logger: zap.NewNop()})
 	if err != nil {
 		return nil, err
@@ -75,9 +75,9 @@ func openFixtureNode(t *testing.T, dir string) (*fixtureNode, error) {
 	return &fixtureNode{n, client, kadm.NewClient(client)}, nil
 }
 
-func startFixtureNode(t *testing.T, dir string) *fixtureNode {
+func startFixtureNode(t *testing.T, dir string, environ ...string) *fixtureNode {
 	t.Helper()
-	n, err := openFixtureNode(t, dir)
+	n, err := openFixtureNode(t, dir, environ...)
 	noError(t, err)
 	return n
 }

@@ -44,6 +44,7 @@ func TestMemoryStaysWithinBudget(t *testing.T) {
 		{"entity_state", false, (*memoryLoad).commitEntityState},
 		{"decompression", false, (*memoryLoad).sendCompressedBatches},
 		{"quota_entities", false, (*memoryLoad).addQuotas},
+		{"combined", false, (*memoryLoad).combine},
 	} {
 		if !test.short && os.Getenv("MEMORY_TEST") != "full" {
 			continue
@@ -117,6 +118,21 @@ func (l *memoryLoad) flood(connections, n int, req kmsg.Request, hold time.Durat
 			_ = c.Close()
 		})
 	}
+}
+
+// combine fills several kinds of long-lived state, and then runs several request loads at once.
+func (l *memoryLoad) combine() {
+	l.commitOffsets()
+	l.joinGroups()
+	l.openFetchSessions()
+	l.stallSubscribers()
+	l.createPartitions()
+	var wg sync.WaitGroup
+	wg.Go(l.sendLargeRequests)
+	wg.Go(l.sendLargeArrays)
+	wg.Go(l.sendCompressedBatches)
+	wg.Go(l.ignoreFetchResponses)
+	wg.Wait()
 }
 
 // produceRequest returns a request that writes batch to each partition in [0, partitions).

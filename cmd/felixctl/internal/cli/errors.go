@@ -151,8 +151,8 @@ func WithOp(op string, err error) error {
 	return WithMessage(ExitStatusOf(err), err, op+": "+err.Error())
 }
 
-// DottedNameHint returns a hint if name is in the default namespace and contains a dot, because Kafka clients interpret
-// it as NAMESPACE.STREAM. Otherwise it returns "".
+// DottedNameHint returns a hint if name is in the default namespace and Kafka clients would interpret it as
+// NAMESPACE.STREAM. Otherwise it returns "".
 func DottedNameHint(namespace, name string) string {
 	space, stream, ok := ids.CutNamespace(name, DefaultNamespace)
 	if !ok || namespace != DefaultNamespace {

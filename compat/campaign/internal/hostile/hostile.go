@@ -18,7 +18,7 @@ const (
 	producerTopic  = "campaign.steady"
 	trafficTopic   = "campaign.crowd"
 	compactedTopic = "campaign.opened"
-	// memoryBudgetBytes is half the server's default budget, low enough for the memory check to be meaningful.
+	// memoryBudgetBytes is low enough for the memory check to be meaningful.
 	memoryBudgetBytes = 128 << 20
 	// recordBytes is the size of the healthy producer's records.
 	recordBytes = 200

@@ -15,8 +15,8 @@ const (
 	// bombBytes is the decompressed size of a compression bomb. It exceeds the default 16 MiB limit, yet compresses
 	// to less than a topic's 1 MiB batch limit even with snappy.
 	bombBytes = 17 << 20
-	// maxFrameBytes is the server's default request size limit.
-	maxFrameBytes = 100 << 20
+	// maxFrameBytes is the server's default request size limit under the campaign's memory budget.
+	maxFrameBytes = memoryBudgetBytes / 8
 	// tinyElementCount is the length of the array of one-byte elements that badArrayLength sends.
 	tinyElementCount = 64 << 10
 )

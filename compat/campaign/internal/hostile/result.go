@@ -14,9 +14,8 @@ const (
 	// run-to-run variation on a two-core machine.
 	maxSlowdown = 1.1
 	noiseFloor  = time.Millisecond
-	// memoryOverheadBytes is the RSS allowed above the memory budget: the cache of recent records plus the headroom
-	// of the soft memory limit. See docs/reference/configuration.md.
-	memoryOverheadBytes = (16 + 256) << 20
+	// memoryOverheadBytes is the RSS allowed above the memory budget. See docs/design/flow-control.md.
+	memoryOverheadBytes = memoryBudgetBytes
 	// minActionFraction is the fraction of its target rate that background traffic must reach for a phase to count.
 	minActionFraction = 0.9
 )

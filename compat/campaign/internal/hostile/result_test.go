@@ -68,11 +68,11 @@ func TestLatencyAndMemoryLimits(t *testing.T) {
 		{"busy enough", result(times(unit), times(unit), func(r *measurements) { last(r).wantActions = 1111 }), ""},
 		{"a member gave up", result(times(unit), times(unit),
 			func(r *measurements) { last(r).traffic.Problems = []string{"connect: refused"} }), "phase 3 (hostile): connect: refused"},
-		{"memory at the limit", result(times(unit), times(unit), func(r *measurements) { last(r).peak = 400 << 20 }), ""},
+		{"memory at the limit", result(times(unit), times(unit), func(r *measurements) { last(r).peak = 256 << 20 }), ""},
 		{
 			"memory over the limit",
 			result(times(unit), times(unit),
-				func(r *measurements) { r.phases[0].peak = 401 << 20 }), "peak memory 401 MiB, the limit is 400 MiB",
+				func(r *measurements) { r.phases[0].peak = 257 << 20 }), "peak memory 257 MiB, the limit is 256 MiB",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -93,7 +93,7 @@ func TestLedgerSummary(t *testing.T) {
 		r.phases = append(r.phases, phasesOf(kind, 4*time.Millisecond)...)
 	}
 	const want = "1 rounds, medians of p50/p99/max: alone 1.00/4.00/8.00, valid 1.00/4.00/8.00, hostile 1.00/4.00/8.00 ms (allowed p99 5.40 ms); " +
-		"1000 hostile actions, 0 connections closed by the server; peak memory 100 MiB of 128 + 272"
+		"1000 hostile actions, 0 connections closed by the server; peak memory 100 MiB of 128 + 128"
 	if got := r.String(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
