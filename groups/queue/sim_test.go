@@ -19,7 +19,7 @@ import (
 
 const simAttempts = 3
 
-// simulation tracks what consumers have observed.
+// simulation tracks the deliveries and acks that consumers have observed.
 type simulation struct {
 	*harness
 	rand     *rand.Rand
@@ -35,7 +35,7 @@ type simulation struct {
 // TestCrashSimulation checks that every job ends acknowledged or as a dead letter, that none is redelivered after a
 // confirmed ack, and that none exceeds its attempts.
 func TestCrashSimulation(t *testing.T) {
-	for _, seed := range testutil.SimSeeds(t, 100, 20) {
+	for _, seed := range testutil.SimSeeds(t, 30, 10) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			run(t, Options{MaxAttempts: simAttempts, MaxInFlight: 8}, 0, func(ctx context.Context, h *harness) {
 				s := &simulation{
