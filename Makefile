@@ -8,6 +8,8 @@ SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 
 GO          ?= go
+# Use the same flags for builds, tests and lint, so that they share compiled packages.
+export GOFLAGS += -trimpath
 BIN         := bin
 VERSION     ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 PKG         := github.com/felixlog/felix
@@ -41,12 +43,12 @@ help: ## List the targets.
 build: ## Build bin/felix and bin/felixctl: static and stripped.
 	@mkdir -p $(BIN)
 	@echo 'building felix and felixctl: the first build takes about a minute' >&2
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
+	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix ./cmd/felixctl
 
 .PHONY: release
 release: build ## Build bin/felix with profile-guided optimisation.
 	@echo 'building felix with profile-guided optimisation: the first build takes a few minutes' >&2
-	CGO_ENABLED=0 $(GO) build -pgo=cmd/felix/felix.pgo -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
+	CGO_ENABLED=0 $(GO) build -pgo=cmd/felix/felix.pgo -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
 
 .PHONY: run
 run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8080, data in ./data.
@@ -54,7 +56,7 @@ run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8080
 
 .PHONY: test
 test: ## Run the quick test suite. It needs only Go.
-	$(GO) test $(TESTFLAGS) -short -run '$(RUN)' ./...
+	CGO_ENABLED=0 $(GO) test $(TESTFLAGS) -short -run '$(RUN)' ./...
 
 .PHONY: test-race
 test-race: ## Run the full-size tests with the race detector. It needs a C compiler.
@@ -62,7 +64,7 @@ test-race: ## Run the full-size tests with the race detector. It needs a C compi
 
 .PHONY: test-alloc
 test-alloc: ## Run the allocation tests without the race detector or invariant checks.
-	$(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
+	CGO_ENABLED=0 $(GO) test -run Alloc $$(git grep -l '^func Test.*Alloc' -- '*_test.go' ':!compat' | xargs dirname | sort -u | sed 's,^,./,')
 
 .PHONY: test-harness
 test-harness: build ## Test the compat harness, client agents, campaigns and benchmark tools. It needs a C compiler.

@@ -10,7 +10,9 @@ import (
 
 func sampleChanges() []Change {
 	return []Change{
-		{Key: "a", Value: []byte("1")}, {Key: "", Value: []byte{}}, {Key: "gone", Delete: true},
+		{Key: "a", Value: []byte("1")},
+		{Key: "", Value: []byte{}},
+		{Key: "gone", Delete: true},
 		{Key: "a", Value: bytes.Repeat([]byte("x"), 300)},
 	}
 }

@@ -35,8 +35,10 @@ func BenchmarkEvents(b *testing.B) {
 			name = "reused"
 		}
 		b.Run(name, func(b *testing.B) {
-			s := &Subscription{c: &Client{cfg: Config{}.withDefaults()}, opts: SubscribeOptions{ReuseBuffers: reuse},
-				out: make(chan *delivery, 1), ctx: b.Context()}
+			s := &Subscription{
+				c: &Client{cfg: Config{}.withDefaults()}, opts: SubscribeOptions{ReuseBuffers: reuse},
+				out: make(chan *delivery, 1), ctx: b.Context(),
+			}
 			r := newShardReader(s, 0)
 			r.handleSubscribed(&wire.Subscribed{StartOffset: wire.Some[uint64](0), LiveOffset: wire.Some[uint64](0)})
 			values := make([][]byte, 64)

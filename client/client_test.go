@@ -316,8 +316,11 @@ func TestOversizedRecordsAndInvalidOptionsAreRejected(t *testing.T) {
 		t.Error("an empty stream name was accepted")
 	}
 	for _, o := range []client.SubscribeOptions{
-		{Start: client.FromOffset(-1)}, {Offsets: map[uint32]int64{0: -1}}, {QueueCapacity: -1},
-		{Shards: []uint32{0, 0}}, {Shards: []uint32{9}},
+		{Start: client.FromOffset(-1)},
+		{Offsets: map[uint32]int64{0: -1}},
+		{QueueCapacity: -1},
+		{Shards: []uint32{0, 0}},
+		{Shards: []uint32{9}},
 	} {
 		if _, err := c.Subscribe(ctx, stream, o); err == nil {
 			t.Errorf("invalid options accepted: %+v", o)

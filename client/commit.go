@@ -186,8 +186,10 @@ func (c *Client) state(ctx context.Context, s Stream, explicitShard *uint32, ent
 	if err != nil {
 		return State{}, err
 	}
-	m := &wire.StateGet{StreamScope: c.scope(s), EntityKey: entityKey, Key: key, RequestID: c.requestID(),
-		Shard: optionalShard(explicitShard)}
+	m := &wire.StateGet{
+		StreamScope: c.scope(s), EntityKey: entityKey, Key: key, RequestID: c.requestID(),
+		Shard: optionalShard(explicitShard),
+	}
 	a, err := expect[*wire.StateValue](c.request(ctx, s, shard, true, m))
 	if err != nil {
 		return State{}, err

@@ -121,8 +121,10 @@ func TestConditionalWrites(t *testing.T) {
 	}
 	entity := []byte("order 7")
 	ack, err = c.Commit(ctx, stream, client.Commit{
-		EntityKey: entity, Event: []byte("paid"), Changes: []client.Change{{Key: "status", Value: []byte("paid")},
-			{Key: "due", Value: []byte("no")}},
+		EntityKey: entity, Event: []byte("paid"), Changes: []client.Change{
+			{Key: "status", Value: []byte("paid")},
+			{Key: "due", Value: []byte("no")},
+		},
 	})
 	must(t, err)
 	state, err := c.State(ctx, stream, entity, "status")
@@ -130,13 +132,17 @@ func TestConditionalWrites(t *testing.T) {
 		t.Errorf("state: %+v, %v; committed at %+v", state, err, ack)
 	}
 	stale := int64(0)
-	if _, err := c.Commit(ctx, stream, client.Commit{EntityKey: entity, Event: []byte("x"),
-		Expected: &stale}); !errors.As(err, &mismatch) {
+	if _, err := c.Commit(ctx, stream, client.Commit{
+		EntityKey: entity, Event: []byte("x"),
+		Expected: &stale,
+	}); !errors.As(err, &mismatch) {
 		t.Errorf("at a stale offset: %v", err)
 	}
 	next := ack.Offset + 1
-	ack, err = c.Commit(ctx, stream, client.Commit{EntityKey: entity, Event: []byte("gone"),
-		Changes: []client.Change{{Key: "due", Delete: true}}, Expected: &next})
+	ack, err = c.Commit(ctx, stream, client.Commit{
+		EntityKey: entity, Event: []byte("gone"),
+		Changes: []client.Change{{Key: "due", Delete: true}}, Expected: &next,
+	})
 	if err != nil || ack.Offset != next {
 		t.Errorf("got %+v, %v", ack, err)
 	}

@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/client"
 	"golang.org/x/net/dns/dnsmessage"
+
+	"github.com/felixlog/felix/client"
 )
 
 // serveDNS responds to every A query with ips, and to other queries with no records, until the socket is closed.

@@ -17,10 +17,14 @@ func FuzzPublishResponses(f *testing.F) {
 	f.Add(uint8(0), append(ok, wire.AppendMessage(nil,
 		&wire.PublishError{RequestID: 2, Failure: wire.Failure{Code: "overloaded", Retry: "retry_after"}})...))
 	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 1, Reason: wire.RefusedUnknownProducer}))
-	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 2, Reason: wire.RefusedSequenceGap,
-		Expected: 0}))
-	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{RequestID: 1, Reason: wire.RefusedNotLeader,
-		NodeID: "n", Addr: "127.0.0.1:1"}))
+	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{
+		RequestID: 2, Reason: wire.RefusedSequenceGap,
+		Expected: 0,
+	}))
+	f.Add(uint8(0), wire.AppendMessage(nil, &wire.PublishRefused{
+		RequestID: 1, Reason: wire.RefusedNotLeader,
+		NodeID: "n", Addr: "127.0.0.1:1",
+	}))
 	f.Add(uint8(1), wire.AppendPublishAck(nil, &wire.PublishAck{RequestID: 1, Offset: wire.Some[uint64](1)},
 		wire.KnownFlags))
 	f.Add(uint8(2), wire.AppendPublishAck(nil, &wire.PublishAck{
@@ -95,8 +99,10 @@ func newTestWriter(o PublisherOptions) *testWriter {
 	cfg := Config{}.withDefaults()
 	c := &Client{cfg: cfg, routes: map[Stream]*route{}}
 	o = o.withDefaults()
-	p := &Publisher{c: c, stream: Stream{Name: "s"}, opts: o,
-		names: [3][]byte{[]byte("default"), []byte("default"), []byte("s")}}
+	p := &Publisher{
+		c: c, stream: Stream{Name: "s"}, opts: o,
+		names: [3][]byte{[]byte("default"), []byte("default"), []byte("s")},
+	}
 	p.budget = newBudget(o.MaxBufferedBytes)
 	sw := newShardWriter(p, 0)
 	sw.producerID = 1
@@ -130,11 +136,15 @@ func FuzzEventStream(f *testing.F) {
 	f.Add(true, batch(1<<64-3, 0, offsets))
 	f.Add(false, batch(0, 0, 0))
 	f.Add(true, wire.AppendMessage(nil, &wire.SubscriptionLagged{SubscriptionID: 1, ResumeFrom: 1 << 63}))
-	f.Add(true, wire.AppendMessage(nil, &wire.ShardMoved{SubscriptionID: 1, ResumeFrom: wire.Some[uint64](9),
-		Addr: "127.0.0.1:1"}))
+	f.Add(true, wire.AppendMessage(nil, &wire.ShardMoved{
+		SubscriptionID: 1, ResumeFrom: wire.Some[uint64](9),
+		Addr: "127.0.0.1:1",
+	}))
 	f.Add(true, wire.AppendMessage(nil, &wire.EventMessage{Payload: []byte("p"), Offset: wire.Some[uint64](0)}))
-	f.Add(true, wire.AppendMessage(nil, &wire.EventBatchMessage{Payloads: wire.MakePayloads([]byte("p")),
-		BaseOffset: wire.Some[uint64](0)}))
+	f.Add(true, wire.AppendMessage(nil, &wire.EventBatchMessage{
+		Payloads:   wire.MakePayloads([]byte("p")),
+		BaseOffset: wire.Some[uint64](0),
+	}))
 	f.Fuzz(func(t *testing.T, durable bool, stream []byte) {
 		for _, reuse := range []bool{false, true} {
 			ctx, cancel := context.WithCancel(t.Context())

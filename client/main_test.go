@@ -51,8 +51,10 @@ func (s *testServer) connect(change ...func(*client.Config)) *client.Client {
 // createStream creates a durable or ephemeral stream.
 func (s *testServer) createStream(name string, shards int, durable bool) client.Stream {
 	s.t.Helper()
-	s.CallAPI(http.MethodPost, streamsPath, map[string]any{"stream": name, "shards": shards, "durable": durable,
-		"kind": "Stream"})
+	s.CallAPI(http.MethodPost, streamsPath, map[string]any{
+		"stream": name, "shards": shards, "durable": durable,
+		"kind": "Stream",
+	})
 	return client.Stream{Name: name}
 }
 

@@ -171,8 +171,10 @@ func TestSubscriptionFollowsMovedShard(t *testing.T) {
 	first.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
 		e, at := acceptDurable(st, m)
 		e.send(at, 0, numberStrings(int(at), 3)...)
-		e.sendAndClose(&wire.ShardMoved{SubscriptionID: e.id, ResumeFrom: wire.Some[uint64](3), NodeID: "n2",
-			Addr: second.addr})
+		e.sendAndClose(&wire.ShardMoved{
+			SubscriptionID: e.id, ResumeFrom: wire.Some[uint64](3), NodeID: "n2",
+			Addr: second.addr,
+		})
 	})
 	second.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
 		e, at := acceptDurable(st, m)

@@ -106,8 +106,10 @@ func (c *Client) Read(ctx context.Context, s Stream, shard uint32, o ReadOptions
 		if offset < next {
 			return Page{}, fmt.Errorf("%w: got offset %d, want at least %d", ErrProtocol, offset, next)
 		}
-		page.Records[i] = StoredRecord{Offset: offset, Value: r.Payload,
-			Time: time.UnixMicro(clampInt64(r.TimestampMicros))}
+		page.Records[i] = StoredRecord{
+			Offset: offset, Value: r.Payload,
+			Time: time.UnixMicro(clampInt64(r.TimestampMicros)),
+		}
 		next = offset + 1
 	}
 	if page.Next < next {

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/felixproto/wire"
 )
 
 // requestStream is an authenticated bidirectional QUIC stream opened by the client.
@@ -143,8 +144,10 @@ func responseError(m wire.Message) error {
 	case *wire.NotLeader:
 		return &notLeaderError{node: m.NodeID, addr: m.Addr}
 	case *wire.SubscribeCursorError:
-		return &CursorError{Reason: string(m.Reason), Requested: clampInt64(m.Requested),
-			Available: clampInt64(m.Available)}
+		return &CursorError{
+			Reason: string(m.Reason), Requested: clampInt64(m.Requested),
+			Available: clampInt64(m.Available),
+		}
 	case *wire.PublishRefused:
 		switch m.Reason {
 		case wire.RefusedNotLeader:

@@ -233,8 +233,10 @@ func markOutcomeUnknown(err error, idempotent bool) error {
 // redirectAddr validates a redirect's address and returns it. It uses seen to detect loops.
 func (c *Client) redirectAddr(seen map[string]bool, node, addr string) (string, error) {
 	if _, err := netip.ParseAddrPort(addr); err != nil {
-		return "", &Error{Code: CodeNotLeader, Class: ClassRetry,
-			Message: "the shard is led by " + node + ", whose address is not known"}
+		return "", &Error{
+			Code: CodeNotLeader, Class: ClassRetry,
+			Message: "the shard is led by " + node + ", whose address is not known",
+		}
 	}
 	if seen[node] {
 		return "", &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "redirect loop"}

@@ -31,8 +31,10 @@ func TestProducerResetDoesNotDuplicate(t *testing.T) {
 	}
 	c := f.connect()
 	ctx := testContext(t)
-	p, err := c.NewPublisher(testStream, client.PublisherOptions{Ack: client.AckMessage,
-		DeliveryTimeout: 500 * time.Millisecond})
+	p, err := c.NewPublisher(testStream, client.PublisherOptions{
+		Ack:             client.AckMessage,
+		DeliveryTimeout: 500 * time.Millisecond,
+	})
 	must(t, err)
 	out := newPublishResults()
 	first := out.callback(0)
@@ -61,8 +63,10 @@ func TestErrorWithoutClassHasUnknownOutcome(t *testing.T) {
 				return publishFault{}
 			}
 			f.applyLocked(p)
-			return publishFault{reject: &wire.PublishError{RequestID: p.RequestID,
-				Failure: wire.Failure{Message: "no quorum in time"}}}
+			return publishFault{reject: &wire.PublishError{
+				RequestID: p.RequestID,
+				Failure:   wire.Failure{Message: "no quorum in time"},
+			}}
 		}
 		p, err := f.connect().NewPublisher(testStream, client.PublisherOptions{Guarantee: g})
 		must(t, err)
@@ -165,8 +169,10 @@ func TestRedirectToHostNameIsIgnored(t *testing.T) {
 	must(t, err)
 	first.onPublish = func(n int, p *wire.BinaryPublish) publishFault {
 		if n == 0 {
-			return publishFault{reject: &wire.PublishRefused{RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
-				NodeID: "n2", Addr: "localhost:" + port}}
+			return publishFault{reject: &wire.PublishRefused{
+				RequestID: p.RequestID, Reason: wire.RefusedNotLeader,
+				NodeID: "n2", Addr: "localhost:" + port,
+			}}
 		}
 		return publishFault{}
 	}

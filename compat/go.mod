@@ -18,11 +18,6 @@ require (
 )
 
 require (
-	github.com/google/go-cmp v0.7.0 // indirect
-	golang.org/x/sync v0.25.0 // indirect
-)
-
-require (
 	github.com/felixlog/felix v0.0.0
 	github.com/prometheus/procfs v0.22.0
 	golang.org/x/crypto v0.58.0 // indirect

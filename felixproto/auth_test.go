@@ -11,9 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testcert"
-	"github.com/quic-go/quic-go"
 )
 
 // TestClientCertificates checks mutual TLS. With BindCertificates, the certificate must also name the token's

@@ -15,11 +15,14 @@ func TestCommitAndState(t *testing.T) {
 	c := r.connect()
 	s := c.open("admin")
 	at := scope("demo")
-	s.send(&wire.Commit{StreamScope: at, EntityKey: []byte("order-1"), Event: []byte("paid"), RequestID: 5,
+	s.send(&wire.Commit{
+		StreamScope: at, EntityKey: []byte("order-1"), Event: []byte("paid"), RequestID: 5,
 		Changes: []wire.Change{
 			{Op: wire.ChangePut, Key: "status", Value: []byte("paid")},
-			{Op: wire.ChangePut, Key: "gone", Value: []byte("x")}, {Op: wire.ChangeDelete, Key: "gone"},
-		}})
+			{Op: wire.ChangePut, Key: "gone", Value: []byte("x")},
+			{Op: wire.ChangeDelete, Key: "gone"},
+		},
+	})
 	ok := expect[*wire.CommitOK](s)
 	if ok.RequestID != 5 || ok.Offset != 0 {
 		t.Errorf("commit %+v", ok)

@@ -3,11 +3,12 @@ package felixproto
 import (
 	"errors"
 
+	"github.com/quic-go/quic-go"
+
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/quic-go/quic-go"
 )
 
 // send writes or queues a response frame without blocking. It takes ownership of frame.

@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
-	"github.com/quic-go/quic-go"
 )
 
 func TestALPNNegotiation(t *testing.T) {

@@ -11,8 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/felixproto/wire"
 )
 
 // testConn is a minimal client connection that lets tests send raw frames.

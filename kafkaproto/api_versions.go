@@ -1,9 +1,10 @@
 package kafkaproto
 
 import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // ApiVersions, versions 0 to 4.

@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // client is a minimal Kafka client with one connection.

@@ -6,8 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // A closing connection calls every delayed request that it finds in a slot. The test pauses a request just before it

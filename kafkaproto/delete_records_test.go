@@ -3,10 +3,11 @@ package kafkaproto
 import (
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestDeleteRecords(t *testing.T) {

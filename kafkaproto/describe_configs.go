@@ -5,10 +5,11 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // DescribeConfigs, versions 0 to 4.

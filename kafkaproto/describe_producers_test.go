@@ -3,9 +3,10 @@ package kafkaproto
 import (
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/log/recordbatch"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestDescribeProducers(t *testing.T) {

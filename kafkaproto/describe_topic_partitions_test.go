@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestDescribeTopicPartitionsPaginates(t *testing.T) {

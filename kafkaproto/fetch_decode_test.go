@@ -4,8 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // The custom decoder must read every version that kmsg encodes.

@@ -5,8 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // startSession creates a fetch session for the given partitions and returns its ID.

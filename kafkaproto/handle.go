@@ -3,10 +3,11 @@ package kafkaproto
 import (
 	"sync"
 
-	"github.com/felixlog/felix/internal/buf"
-	"github.com/felixlog/felix/kafkaproto/internal/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
 // maxUnauthenticatedDecodedBytes limits the decoded size of a request before authentication.

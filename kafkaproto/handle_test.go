@@ -6,9 +6,10 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // fillRandom recursively sets every field of a kmsg struct to a random value.

@@ -3,8 +3,9 @@ package kafkaproto
 import (
 	"testing"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestInitProducerID(t *testing.T) {

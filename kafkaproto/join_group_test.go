@@ -5,10 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestJoinGroupConvertsRequest(t *testing.T) {

@@ -5,8 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestListOffsets(t *testing.T) {

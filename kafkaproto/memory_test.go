@@ -7,9 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestAcquireUpTo(t *testing.T) {

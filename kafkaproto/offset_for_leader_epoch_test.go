@@ -3,10 +3,11 @@ package kafkaproto
 import (
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestOffsetForLeaderEpoch(t *testing.T) {

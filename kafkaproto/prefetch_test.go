@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // appendLargeBatches appends n batches of 300 KiB and returns the stored bytes.

@@ -9,10 +9,11 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/felixlog/felix/broker"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // SaslHandshake, versions 0 and 1: tokens follow as raw frames (v0) or in SaslAuthenticate (v1).

@@ -8,8 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // fakeVerifier accepts any user with the password "secret". For the user "unreachable" it returns an internal error.

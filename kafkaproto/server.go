@@ -10,12 +10,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/connlimit"
-	"github.com/felixlog/felix/internal/list"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"golang.org/x/sync/singleflight"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/list"
 )
 
 // ErrServerClosed is returned by Serve after Close.

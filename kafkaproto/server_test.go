@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	dto "github.com/prometheus/client_model/go"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestConnectionLimit(t *testing.T) {

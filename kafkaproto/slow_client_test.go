@@ -6,8 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // While memory is plentiful, a client may stop reading for many stall windows without losing data.

@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/felixlog/felix/groups"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/google/go-cmp/cmp"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/groups"
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 func TestSyncGroup(t *testing.T) {

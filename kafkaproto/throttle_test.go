@@ -7,11 +7,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // newThrottledHarness returns a harness with a two-partition topic. Appends to partition 0 report the given throttle

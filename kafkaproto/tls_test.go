@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/testcert"
 	"github.com/felixlog/felix/internal/testutil"
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 // serverTLSConfig returns a server configuration with a newly generated certificate.

@@ -25,7 +25,8 @@ func handleUpdateFeatures(c *call) {
 	}
 	if len(req.FeatureUpdates) > 0 {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(
-			errcode.Newf(errcode.InvalidUpdateVersion, "unknown feature %.64q", req.FeatureUpdates[0].Feature))
+			errcode.Newf(errcode.InvalidUpdateVersion, "unknown feature %.64q", req.FeatureUpdates[0].Feature),
+		)
 	}
 	c.reply(resp)
 }

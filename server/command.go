@@ -8,9 +8,10 @@ import (
 	"os"
 	"time"
 
-	"github.com/felixlog/felix/server/internal/config"
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
+
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 // Process holds the operating system inputs and outputs of Main. Args excludes the program name. StartTime is used
@@ -118,8 +119,10 @@ docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a gra
 	serve.Flags().BoolVar(&printConfig, "print-config", false, "print every setting with its origin and exit")
 	config.AddFlags(serve.Flags())
 	serve.RunE = func(cmd *cobra.Command, _ []string) error {
-		l, err := config.Load(config.Sources{Flags: config.FlagValues(cmd.Flags()), ConfigFile: configFile,
-			Environ: p.Environ})
+		l, err := config.Load(config.Sources{
+			Flags: config.FlagValues(cmd.Flags()), ConfigFile: configFile,
+			Environ: p.Environ,
+		})
 		if printConfig && l != nil { // print even if validation failed, to help find the conflict
 			for _, w := range l.Warnings {
 				_, _ = fmt.Fprintln(p.Err, "felix: warning:", w)

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/server/internal/logtool"
-	"github.com/spf13/cobra"
 )
 
 func newLogCommand(p Process) *cobra.Command {

@@ -178,8 +178,10 @@ func TestVerifyFindsCorruptSealedSegment(t *testing.T) {
 	n := startTestNode(t, dir, "FELIX_DURABLE_SEGMENT_BYTES=1MiB")
 	c := newKafkaClient(t, n.Addrs().Kafka, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	for range 8 {
-		if err := c.ProduceSync(t.Context(), &kgo.Record{Topic: "sealed",
-			Value: make([]byte, 300<<10)}).FirstErr(); err != nil {
+		if err := c.ProduceSync(t.Context(), &kgo.Record{
+			Topic: "sealed",
+			Value: make([]byte, 300<<10),
+		}).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -5,20 +5,23 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
 )
 
 // A tenant recreated under the same name inherits no connections, tokens, groups or committed offsets, even after a
 // restart.
 func TestRecreatedTenantInheritsNothing(t *testing.T) {
 	dir := t.TempDir()
-	settings := []string{"FELIX_KAFKA_TLS=false", "FELIX_KAFKA_SASL_PLAIN_USERS=static:secret",
-		"FELIX_CONTROLPLANE_BIND=127.0.0.1:0"}
+	settings := []string{
+		"FELIX_KAFKA_TLS=false", "FELIX_KAFKA_SASL_PLAIN_USERS=static:secret",
+		"FELIX_CONTROLPLANE_BIND=127.0.0.1:0",
+	}
 	n := startTestNode(t, dir, settings...)
 	old := createTenant(t, n, "acme", 1)
 	connect := func(token string) *kgo.Client {

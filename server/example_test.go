@@ -6,8 +6,9 @@ import (
 	"log"
 	"os"
 
-	"github.com/felixlog/felix/server"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/server"
 )
 
 // This example embeds a node that serves only Kafka, on a free port, and produces a record to it.

@@ -3,10 +3,11 @@ package server
 import (
 	"runtime/debug"
 
-	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/felixlog/felix/server/internal/certs"
 )
 
 //go:generate go test -count=1 -run ^TestMetricsDocument$ . -rewrite

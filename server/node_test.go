@@ -14,12 +14,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/server/internal/config"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 // testTimeout limits every wait in a test. It expires only if something hangs.
@@ -59,8 +60,10 @@ func startTestNode(t *testing.T, dir string, environ ...string) *Node {
 
 func newKafkaClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(addr), kgo.AllowAutoTopicCreation(),
-		kgo.ProducerLinger(0)}, opts...)...)
+	c, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(addr), kgo.AllowAutoTopicCreation(),
+		kgo.ProducerLinger(0),
+	}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,9 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
-	"go.uber.org/zap"
 )
 
 // freeMemoryDelay is how long after startup the process returns unused memory to the operating system.

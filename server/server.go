@@ -5,8 +5,9 @@ import (
 	"context"
 	"io/fs"
 
-	"github.com/felixlog/felix/server/internal/config"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 // Options configures an embedded node.

@@ -4,8 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testcert"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/testcert"
 )
 
 func TestAPITLS(t *testing.T) {

@@ -7,10 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // groupName returns a unique group ID for a test case and client.

@@ -9,12 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 func TestKcatShellPipeline(t *testing.T) {

@@ -9,11 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/clients/report"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // toolTimeout limits one run of a command-line tool.

@@ -12,11 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // example is a Python code block from a documentation page.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // A stream is trimmed to its own size limit, or else to the server default. A changed limit applies without a

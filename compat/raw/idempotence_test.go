@@ -64,8 +64,8 @@ var _ = register(
 		Want: "0, stored",
 	},
 	Case{
-		ID:        "idempotence.never-written",
-		What:      "unknown producer id, first sequence 7, never-written partition",
+		ID:   "idempotence.never-written",
+		What: "unknown producer id, first sequence 7, never-written partition",
 		Want: "0, stored",
 	},
 	Case{ID: "sequence-wrap.wrap", What: "a batch that ends at 2^31-1, then one from 0", Want: "0; 0"},
@@ -81,8 +81,8 @@ var _ = register(
 		Want: "0, stored",
 	},
 	Case{
-		ID:        "idempotence.in-flight",
-		What:      "on a new partition, a producer sends its second batch; its first; its second again",
+		ID:   "idempotence.in-flight",
+		What: "on a new partition, a producer sends its second batch; its first; its second again",
 		Want: "0; OUT_OF_ORDER_SEQUENCE_NUMBER (45); 0",
 	},
 	Case{

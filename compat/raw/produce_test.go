@@ -26,8 +26,8 @@ var _ = register(
 		Want: "closed, no bytes; nothing stored",
 	},
 	Case{
-		ID:        "produce.min-isr",
-		What:      "acks=-1 to a topic with min.insync.replicas=2 and one replica",
+		ID:   "produce.min-isr",
+		What: "acks=-1 to a topic with min.insync.replicas=2 and one replica",
 		Want: "0, stored",
 	},
 	Case{

@@ -224,7 +224,8 @@ func TestCreateTopics(t *testing.T) {
 		withConfig("no.such.config", "1")).ErrorCode))
 	var codes []int16
 	for _, kv := range [][2]string{{
-		"retention.ms", "soon"}, {"cleanup.policy", "maybe"}, {"compression.type", "rar"}, {"max.message.bytes", "-1"}} {
+		"retention.ms", "soon",
+	}, {"cleanup.policy", "maybe"}, {"compression.type", "rar"}, {"max.message.bytes", "-1"}} {
 		codes = append(codes, c.tryCreateTopic(uniqueName(t), 1, 1, withConfig(kv[0], kv[1])).ErrorCode)
 	}
 	expect(t, "create-topics.bad-config", codeNames(codes...))

@@ -20,7 +20,10 @@ func TestCountChecker(t *testing.T) {
 		{"overcount after a kill", []string{"a"}, map[string]int64{"a": 5}, false, ""},
 		{"overcount without a kill", []string{"a"}, map[string]int64{"a": 4}, true, "a: counted 4, written 3, although"},
 		{
-			"overcount of a committed word", []string{"a"}, map[string]int64{"a": 3, "b": 2}, false,
+			"overcount of a committed word",
+			[]string{"a"},
+			map[string]int64{"a": 3, "b": 2},
+			false,
 			"b: counted 1 more times after",
 		},
 		{"word never written", nil, map[string]int64{"x": 1}, false, "x: counted 1 more times after"},

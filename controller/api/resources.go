@@ -4,12 +4,12 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/felixlog/felix/controller/api/apitypes"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/go-json-experiment/json/jsontext"
 
+	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // createOne creates the single stream or cache in req and responds with that resource.

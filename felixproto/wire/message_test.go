@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/felixlog/felix/internal/errcode"
 )
 
 // JSON fragments shared by several test cases.

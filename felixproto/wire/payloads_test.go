@@ -21,8 +21,12 @@ func TestPayloads(t *testing.T) {
 		maxBytes   int
 		head, rest int
 	}{
-		{"nothing_fits", 0, 1, 2}, {"one", 5, 1, 2}, {"one_and_a_bit", 8, 1, 2}, {"two", 9, 2, 1},
-		{"almost_all", 15, 2, 1}, {"all", 16, 3, 0},
+		{"nothing_fits", 0, 1, 2},
+		{"one", 5, 1, 2},
+		{"one_and_a_bit", 8, 1, 2},
+		{"two", 9, 2, 1},
+		{"almost_all", 15, 2, 1},
+		{"all", 16, 3, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			head, rest := p.Cut(tc.maxBytes)

@@ -6,9 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/internal/testutil"
-
 	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 const (

@@ -163,10 +163,14 @@ func TestConfiguredCertificate(t *testing.T) {
 	}{
 		{"missing", "tls.cert", config.TLSConfig{CertFile: filepath.Join(dir, "none"), KeyFile: keyFile}},
 		{"not_a_pair", "tls.cert", config.TLSConfig{CertFile: certFile, KeyFile: certFile}},
-		{"no_client_ca", "tls.client_ca", config.TLSConfig{CertFile: certFile, KeyFile: keyFile,
-			ClientCAFile: filepath.Join(dir, "none")}},
-		{"empty_client_ca", "contains no certificate",
-			config.TLSConfig{CertFile: certFile, KeyFile: keyFile, ClientCAFile: keyFile}},
+		{"no_client_ca", "tls.client_ca", config.TLSConfig{
+			CertFile: certFile, KeyFile: keyFile,
+			ClientCAFile: filepath.Join(dir, "none"),
+		}},
+		{
+			"empty_client_ca", "contains no certificate",
+			config.TLSConfig{CertFile: certFile, KeyFile: keyFile, ClientCAFile: keyFile},
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -7,10 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/felixlog/felix/server/internal/config"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 func metricValue(t *testing.T, m prometheus.Metric) float64 {

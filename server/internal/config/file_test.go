@@ -5,8 +5,10 @@ import (
 )
 
 func FuzzConfigFile(f *testing.F) {
-	for _, seed := range []string{"", "log: info", "kafka: {listen: 127.0.0.1:0}", "a: [1, {b: c}]",
-		"kafka:\n  listen: &a x\n  b: *a", "? [a]\n: b", "\xff"} {
+	for _, seed := range []string{
+		"", "log: info", "kafka: {listen: 127.0.0.1:0}", "a: [1, {b: c}]",
+		"kafka:\n  listen: &a x\n  b: *a", "? [a]\n: b", "\xff",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

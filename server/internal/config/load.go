@@ -38,8 +38,8 @@ type Sources struct {
 // Loaded is the result of Load: a configuration, the source of each value, and warnings.
 type Loaded struct {
 	Config Config
-	// Origins maps each setting name to the source of its value: "default", "development mode" (the development
-	// mode default), "file PATH", "environment NAME", "flag --NAME" or "setting NAME" (an override).
+	// Origins maps each setting name to the source of its value: "default", "development mode",
+	// "file PATH", "environment NAME", "flag --NAME" or "setting NAME" (an override).
 	Origins map[string]string
 	// DevModeDisabledBy is the source that turned development mode off, such as "flag --node-id". It is empty in
 	// development mode.

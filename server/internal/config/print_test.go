@@ -43,8 +43,10 @@ func TestPrintRoundTripInDevMode(t *testing.T) {
 
 // Loading the output of --print-config gives the same configuration.
 func TestPrintRoundTrip(t *testing.T) {
-	env := []string{"FELIX_KAFKA_SASL_PLAIN_USERS=acme:hunter2", "FELIX_KAFKA_TLS=false",
-		"FELIX_KAFKA_LISTEN=127.0.0.1:1", "FELIX_LOG=info,log=debug"}
+	env := []string{
+		"FELIX_KAFKA_SASL_PLAIN_USERS=acme:hunter2", "FELIX_KAFKA_TLS=false",
+		"FELIX_KAFKA_LISTEN=127.0.0.1:1", "FELIX_LOG=info,log=debug",
+	}
 	first, err := Load(Sources{ReadFile: noFile, Environ: env})
 	if err != nil {
 		t.Fatal(err)

@@ -35,16 +35,26 @@ func TestPrintBanner(t *testing.T) {
 		{"no_api", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000"}, []string{"kcat"}, "stream create"},
 		{"no_kafka", Addresses{Native: "127.0.0.1:5000"}, []string{"native    127.0.0.1:5000"}, "kcat"},
 		{"metrics_off", Addresses{Kafka: "127.0.0.1:9092"}, []string{"metrics   off\n"}, "http://"},
-		{"metrics_on_every_address", Addresses{Kafka: "127.0.0.1:1", Metrics: "0.0.0.0:8080"},
-			[]string{"http://127.0.0.1:8080/metrics", "--brokers 127.0.0.1:1"}, "0.0.0.0"},
-		{"metrics_on_every_address_of_ipv6", Addresses{Kafka: "127.0.0.1:1", Metrics: "[::]:8080"},
-			[]string{"http://[::1]:8080/metrics"}, "[::]"},
+		{
+			"metrics_on_every_address",
+			Addresses{Kafka: "127.0.0.1:1", Metrics: "0.0.0.0:8080"},
+			[]string{"http://127.0.0.1:8080/metrics", "--brokers 127.0.0.1:1"},
+			"0.0.0.0",
+		},
+		{
+			"metrics_on_every_address_of_ipv6",
+			Addresses{Kafka: "127.0.0.1:1", Metrics: "[::]:8080"},
+			[]string{"http://[::1]:8080/metrics"},
+			"[::]",
+		},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out strings.Builder
-			PrintBanner(&out, "1.0", tt.addrs, &config.Config{DataDir: "data",
-				Kafka: config.KafkaConfig{AnonymousTenant: "default", DefaultNamespace: "default"}})
+			PrintBanner(&out, "1.0", tt.addrs, &config.Config{
+				DataDir: "data",
+				Kafka:   config.KafkaConfig{AnonymousTenant: "default", DefaultNamespace: "default"},
+			})
 			for _, want := range tt.want {
 				if !strings.Contains(out.String(), want) {
 					t.Errorf("got %s, want %q in it", out.String(), want)

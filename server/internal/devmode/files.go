@@ -144,5 +144,6 @@ func (d *Issuer) WriteFiles(ctx context.Context, addrs Addresses, bootstrapSecre
 	}
 	return errors.Join(
 		datadir.WriteFileNoSync(d.files.FelixctlConfig(), d.felixctlConfig(addrs), 0o600),
-		writeBootstrap(d.files.Bootstrap(), addrs.Bootstrap, bootstrapSecret))
+		writeBootstrap(d.files.Bootstrap(), addrs.Bootstrap, bootstrapSecret),
+	)
 }

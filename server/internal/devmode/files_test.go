@@ -8,8 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/felixlog/felix/server/internal/certs"
 )
 
 func TestInvalidKeyFileIsNotOverwritten(t *testing.T) {
@@ -23,8 +24,10 @@ func TestInvalidKeyFileIsNotOverwritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, text := range map[string][]byte{
-		"no_pem": []byte("secret words"), "no_key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY",
-			Bytes: []byte("secret words")}), "other_key": other,
+		"no_pem": []byte("secret words"), "no_key": pem.EncodeToMemory(&pem.Block{
+			Type:  "PRIVATE KEY",
+			Bytes: []byte("secret words"),
+		}), "other_key": other,
 	} {
 		if err := os.WriteFile(files.SigningKey(), text, 0o600); err != nil {
 			t.Fatal(err)

@@ -12,9 +12,10 @@ import (
 	"slices"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/cluster"
-	"go.uber.org/zap"
 )
 
 // Keyring publishes and retires development keys in the cluster metadata.
@@ -140,8 +141,10 @@ func (r Keyring) Revoke(ctx context.Context, files Files) error {
 	if seed == nil {
 		return nil // without a development key, the files may not be ours
 	}
-	for _, path := range []string{files.Token(), files.APIToken(), files.FelixctlConfig(), files.Bootstrap(),
-		files.SigningKey()} {
+	for _, path := range []string{
+		files.Token(), files.APIToken(), files.FelixctlConfig(), files.Bootstrap(),
+		files.SigningKey(),
+	} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove development credentials: %w", err)
 		}

@@ -69,9 +69,11 @@ func (a *app) nodeListCommand() *cobra.Command {
 		return printList(a, header, cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), query),
 			func(n *apitypes.PlacedNode) []string {
 				spec := &n.Node.Spec
-				return []string{n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Region), cli.OrDash(spec.Zone),
+				return []string{
+					n.Node.NodeID, n.Node.Status.Lifecycle, cli.OrDash(spec.Region), cli.OrDash(spec.Zone),
 					cli.OrDash(spec.ClientAddr), cli.OrDash(spec.KafkaAddr),
-					cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", "))}
+					cli.YesNo(n.Placement.Eligible), cli.OrDash(strings.Join(n.Placement.Reasons, ", ")),
+				}
 			})
 	})
 	return list

@@ -30,8 +30,10 @@ func startNodeWithRecords(t *testing.T) (addr, flag string) {
 	for p := range int32(3) {
 		for i := range 10 {
 			records = append(records,
-				&kgo.Record{Topic: "orders", Partition: p, Value: []byte("x"),
-					Timestamp: baseTime.Add(time.Duration(i) * time.Second)})
+				&kgo.Record{
+					Topic: "orders", Partition: p, Value: []byte("x"),
+					Timestamp: baseTime.Add(time.Duration(i) * time.Second),
+				})
 		}
 	}
 	if err := cl.ProduceSync(t.Context(), records...).FirstErr(); err != nil {
@@ -195,7 +197,8 @@ func TestResetOffsetsOnFelix(t *testing.T) {
 		{"earliest", []string{"--topic", "orders", "--to-earliest"}, "orders/0:0-10 orders/1:0-10 orders/2:0-10"},
 		{"latest", []string{"--topic", "orders:0,2", "--to-latest"}, "orders/0:10-0 orders/1:4-6 orders/2:10-0"},
 		{
-			"two_topics", []string{"--topic", "orders:0", "--topic", "payments", "--to-latest"},
+			"two_topics",
+			[]string{"--topic", "orders:0", "--topic", "payments", "--to-latest"},
 			"orders/0:10-0 orders/1:4-6 orders/2:4-6 payments/0:0-0",
 		},
 		{"offset", []string{"--all-topics", "--to-offset", "3"}, "orders/0:3-7 orders/1:3-7 orders/2:3-7"},
@@ -204,11 +207,13 @@ func TestResetOffsetsOnFelix(t *testing.T) {
 		{"shift_far", []string{"--all-topics", "--shift-by", "100"}, "orders/0:10-0 orders/1:10-0 orders/2:10-0"},
 		{"time", []string{"--all-topics", "--to-datetime", at(6)}, "orders/0:6-4 orders/1:6-4 orders/2:6-4"},
 		{
-			"time_after_all", []string{"--all-topics", "--to-datetime", "2101-01-01"},
+			"time_after_all",
+			[]string{"--all-topics", "--to-datetime", "2101-01-01"},
 			"orders/0:10-0 orders/1:10-0 orders/2:10-0",
 		},
 		{
-			"duration", []string{"--all-topics", "--by-duration", "1000000h"},
+			"duration",
+			[]string{"--all-topics", "--by-duration", "1000000h"},
 			"orders/0:0-10 orders/1:0-10 orders/2:0-10",
 		},
 		{"current", []string{"--topic", "orders:1", "--to-current"}, "orders/0:4-6 orders/1:4-6 orders/2:4-6"},

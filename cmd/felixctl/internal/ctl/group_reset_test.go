@@ -26,46 +26,58 @@ func TestResetOffsets(t *testing.T) {
 		want map[string]string
 	}{
 		{
-			"earliest", []string{"--topic", "orders", "--to-earliest"},
+			"earliest",
+			[]string{"--topic", "orders", "--to-earliest"},
 			map[string]string{"orders/0": "0", "orders/1": "0", "orders/2": "0"},
 		},
 		{
-			"latest", []string{"--topic", "orders:0,2", "--to-latest"},
+			"latest",
+			[]string{"--topic", "orders:0,2", "--to-latest"},
 			map[string]string{"orders/0": "10", "orders/1": "9 at 9", "orders/2": "10"},
 		},
 		{
-			"two_topics", []string{"--topic", "orders:0", "--topic", "payments", "--to-latest"},
+			"two_topics",
+			[]string{"--topic", "orders:0", "--topic", "payments", "--to-latest"},
 			map[string]string{"orders/0": "10", "orders/1": "9 at 9", "payments/0": "0"},
 		},
 		{"offset", []string{"--all-topics", "--to-offset", "3"}, map[string]string{"orders/0": "3", "orders/1": "3"}},
 		{
-			"offset_outside", []string{"--all-topics", "--to-offset", "300"},
+			"offset_outside",
+			[]string{"--all-topics", "--to-offset", "300"},
 			map[string]string{"orders/0": "10", "orders/1": "10"},
 		},
 		{
-			"shift_back", []string{"--all-topics", "--shift-by", "-5"},
+			"shift_back",
+			[]string{"--all-topics", "--shift-by", "-5"},
 			map[string]string{"orders/0": "0", "orders/1": "4"},
 		},
 		{"shift_alias", []string{"--all-topics", "--shift=2"}, map[string]string{"orders/0": "6", "orders/1": "10"}},
 		{
-			"shift_far", []string{"--all-topics", "--shift-by", "9223372036854775807"},
+			"shift_far",
+			[]string{"--all-topics", "--shift-by", "9223372036854775807"},
 			map[string]string{"orders/0": "10", "orders/1": "10"},
 		},
 		{
-			"time", []string{"--all-topics", "--to-datetime",
-				baseTime.Add(2500 * time.Millisecond).UTC().Format(time.RFC3339Nano)},
+			"time",
+			[]string{
+				"--all-topics", "--to-datetime",
+				baseTime.Add(2500 * time.Millisecond).UTC().Format(time.RFC3339Nano),
+			},
 			map[string]string{"orders/0": "3", "orders/1": "3"},
 		},
 		{
-			"time_alias", []string{"--all-topics", "--to-time", "2001-01-01"},
+			"time_alias",
+			[]string{"--all-topics", "--to-time", "2001-01-01"},
 			map[string]string{"orders/0": "0", "orders/1": "0"},
 		},
 		{
-			"time_after_all", []string{"--all-topics", "--to-datetime", "2101-01-01T00:00:00+02:00"},
+			"time_after_all",
+			[]string{"--all-topics", "--to-datetime", "2101-01-01T00:00:00+02:00"},
 			map[string]string{"orders/0": "10", "orders/1": "10"},
 		},
 		{
-			"duration", []string{"--all-topics", "--by-duration", "1000000h"},
+			"duration",
+			[]string{"--all-topics", "--by-duration", "1000000h"},
 			map[string]string{"orders/0": "0", "orders/1": "0"},
 		},
 		{
@@ -75,7 +87,8 @@ func TestResetOffsets(t *testing.T) {
 		},
 		{"file", []string{"--from-file", "-"}, map[string]string{"orders/0": "7 kept", "orders/1": "10"}},
 		{
-			"file_in_part", []string{"--from-file", "-", "--topic", "orders:0,2"},
+			"file_in_part",
+			[]string{"--from-file", "-", "--topic", "orders:0,2"},
 			map[string]string{"orders/0": "7 kept", "orders/1": "9 at 9"},
 		},
 	}
@@ -160,34 +173,41 @@ func TestResetOffsetsErrors(t *testing.T) {
 		parts  []string
 	}{
 		{
-			"members", cli.ExitRejected, []string{"billing", "--topic", "orders", "--to-earliest", "--execute"},
+			"members", cli.ExitRejected,
+			[]string{"billing", "--topic", "orders", "--to-earliest", "--execute"},
 			[]string{
 				`group "billing" has 1 member (biller at `, "stop them before you reset its offsets",
 				"nothing was changed",
 			},
 		},
 		{
-			"members_dry_run", cli.ExitRejected, []string{"billing", "--topic", "orders", "--to-earliest"},
+			"members_dry_run", cli.ExitRejected,
+			[]string{"billing", "--topic", "orders", "--to-earliest"},
 			[]string{"has 1 member"},
 		},
 		{
-			"no_group", cli.ExitNotFound, []string{"none", "--all-topics", "--to-earliest"},
+			"no_group", cli.ExitNotFound,
+			[]string{"none", "--all-topics", "--to-earliest"},
 			[]string{`group "none" does not exist`},
 		},
 		{
-			"no_topic", cli.ExitNotFound, []string{"idle", "--topic", "gone", "--to-earliest"},
+			"no_topic", cli.ExitNotFound,
+			[]string{"idle", "--topic", "gone", "--to-earliest"},
 			[]string{`group idle: topic "gone" does not exist`},
 		},
 		{
-			"no_partition", cli.ExitNotFound, []string{"idle", "--topic", "orders:7", "--to-earliest"},
+			"no_partition", cli.ExitNotFound,
+			[]string{"idle", "--topic", "orders:7", "--to-earliest"},
 			[]string{"group idle: orders has no partition 7 (partition count: 3)"},
 		},
 		{
-			"nothing_to_shift", cli.ExitNotFound, []string{"idle", "--topic", "orders", "--shift-by", "1"},
+			"nothing_to_shift", cli.ExitNotFound,
+			[]string{"idle", "--topic", "orders", "--shift-by", "1"},
 			[]string{"group idle, topic orders partition 1", "no committed offset to shift"},
 		},
 		{
-			"nothing_in_the_file", cli.ExitNotFound, []string{"idle", "--topic", "payments", "--from-file", "-"},
+			"nothing_in_the_file", cli.ExitNotFound,
+			[]string{"idle", "--topic", "payments", "--from-file", "-"},
 			[]string{"no partitions to reset"},
 		},
 	}
@@ -203,8 +223,10 @@ func TestResetOffsetsErrors(t *testing.T) {
 func TestResetReportsRejectedCommit(t *testing.T) {
 	c := newFakeCluster(t)
 	c.commit("idle", map[string]int64{"orders/0": 4, "orders/1": 4})
-	c.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Partitions: []int32{1}, Err: kerr.UnknownMemberID,
-		Count: 1})
+	c.Fault(kfake.Fault{
+		Keys: []kmsg.Key{kmsg.OffsetCommit}, Partitions: []int32{1}, Err: kerr.UnknownMemberID,
+		Count: 1,
+	})
 	got := expectRun(t, cli.ExitRejected, "",
 		[]string{"group", "reset-offsets", "idle", "--all-topics", "--to-latest", "--execute", c.flag},
 		"reset offsets of group idle, topic orders partition 1", "UNKNOWN_MEMBER_ID",

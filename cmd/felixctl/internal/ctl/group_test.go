@@ -71,8 +71,10 @@ func (c *fakeCluster) commit(group string, offsets map[string]int64) {
 	list := kadm.Offsets{}
 	for name, offset := range offsets {
 		topic, number, _ := strings.Cut(name, "/")
-		list.Add(kadm.Offset{Topic: topic, Partition: int32(number[0] - '0'), At: offset, LeaderEpoch: -1,
-			Metadata: fmt.Sprintf("at %d", offset)})
+		list.Add(kadm.Offset{
+			Topic: topic, Partition: int32(number[0] - '0'), At: offset, LeaderEpoch: -1,
+			Metadata: fmt.Sprintf("at %d", offset),
+		})
 	}
 	if err := kadm.NewClient(client).CommitAllOffsets(c.t.Context(), group, list); err != nil {
 		c.t.Fatal(err)
@@ -205,16 +207,22 @@ func TestGroupDescribeParts(t *testing.T) {
 		{"two", []string{"--offsets", "--state"}, []string{"TOPIC", "state"}, []string{"MEMBER "}},
 		{"all_of_an_idle_group", nil, []string{"TOPIC", "state"}, []string{"MEMBER "}},
 		{
-			"several_groups", []string{"--offsets", "other"},
-			[]string{"group  idle\n\nTOPIC", "\n\ngroup  other\n\nTOPIC"}, []string{"state"},
+			"several_groups",
+			[]string{"--offsets", "other"},
+			[]string{"group  idle\n\nTOPIC", "\n\ngroup  other\n\nTOPIC"},
+			[]string{"state"},
 		},
 		{"named_twice", []string{"--offsets", "idle"}, []string{"TOPIC"}, []string{"group"}},
 		{
-			"json_of_members", []string{"--members", "-o", "json"}, []string{`"members": []`, `"state"`},
+			"json_of_members",
+			[]string{"--members", "-o", "json"},
+			[]string{`"members": []`, `"state"`},
 			[]string{`"offsets"`, "total_lag"},
 		},
 		{
-			"json_of_offsets", []string{"--offsets", "-o", "json"}, []string{`"offsets": [`, `"total_lag": 6`},
+			"json_of_offsets",
+			[]string{"--offsets", "-o", "json"},
+			[]string{`"offsets": [`, `"total_lag": 6`},
 			[]string{`"members"`},
 		},
 	}
@@ -389,37 +397,46 @@ func TestGroupUsageErrors(t *testing.T) {
 		{"no_group", []string{"group", "describe"}, "is missing: felixctl "},
 		{"no_target", []string{"group", "reset-offsets", "g", "--all-topics"}, "exactly one of --to-earliest"},
 		{
-			"two_targets", []string{"group", "reset-offsets", "g", "--all-topics", "--to-earliest", "--to-latest"},
+			"two_targets",
+			[]string{"group", "reset-offsets", "g", "--all-topics", "--to-earliest", "--to-latest"},
 			"exactly one of",
 		},
 		{"no_scope", []string{"group", "reset-offsets", "g", "--to-earliest"}, "--topic NAME"},
 		{
-			"two_scopes", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--topic", "t"},
+			"two_scopes",
+			[]string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--topic", "t"},
 			"mutually exclusive",
 		},
 		{
-			"execute_dry", []string{"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--execute",
-				"--dry-run"}, "mutually exclusive",
+			"execute_dry", []string{
+				"group", "reset-offsets", "g", "--to-earliest", "--all-topics", "--execute",
+				"--dry-run",
+			}, "mutually exclusive",
 		},
 		{
-			"false_target_flag", []string{"group", "reset-offsets", "g", "--all-topics", "--to-latest=false"},
+			"false_target_flag",
+			[]string{"group", "reset-offsets", "g", "--all-topics", "--to-latest=false"},
 			"does not select a target",
 		},
 		{
-			"negative_offset", []string{"group", "reset-offsets", "g", "--all-topics", "--to-offset", "-1"},
+			"negative_offset",
+			[]string{"group", "reset-offsets", "g", "--all-topics", "--to-offset", "-1"},
 			"must not be negative",
 		},
 		{"bad_time", []string{"group", "reset-offsets", "g", "--all-topics", "--to-datetime", "noon"}, "invalid time"},
 		{
-			"bad_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "P1D"},
+			"bad_duration",
+			[]string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "P1D"},
 			"invalid duration",
 		},
 		{
-			"negative_duration", []string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "-1h"},
+			"negative_duration",
+			[]string{"group", "reset-offsets", "g", "--all-topics", "--by-duration", "-1h"},
 			"invalid duration",
 		},
 		{
-			"bad_partition", []string{"group", "reset-offsets", "g", "--topic", "t:0,x", "--to-earliest"},
+			"bad_partition",
+			[]string{"group", "reset-offsets", "g", "--topic", "t:0,x", "--to-earliest"},
 			"expected NAME or NAME:0,1,2",
 		},
 		{"no_topic_name", []string{"group", "reset-offsets", "g", "--topic", ":0", "--to-earliest"}, "expected NAME"},
@@ -440,7 +457,10 @@ func TestGroupUsageErrors(t *testing.T) {
 func TestGroupCommandsWithUnreachableServer(t *testing.T) {
 	flag := "--brokers=" + unusedAddr(t)
 	for _, args := range [][]string{
-		{"list"}, {"describe", "g"}, {"reset-offsets", "g", "--all-topics", "--to-latest"}, {"delete", "g", "--yes"},
+		{"list"},
+		{"describe", "g"},
+		{"reset-offsets", "g", "--all-topics", "--to-latest"},
+		{"delete", "g", "--yes"},
 		{"delete-offsets", "g", "--topic", "t", "--yes"},
 	} {
 		t.Run(args[0], func(t *testing.T) {

@@ -66,7 +66,9 @@ func TestNativeConnectionErrors(t *testing.T) {
 		want   string
 	}{
 		{
-			"api_token", []string{"--token", strings.TrimSpace(string(api))}, cli.ExitRejected,
+			"api_token",
+			[]string{"--token", strings.TrimSpace(string(api))},
+			cli.ExitRejected,
 			"the token is for audience felix-controlplane",
 		},
 		{"no_felix_token", []string{"--token", "secret"}, cli.ExitRejected, "not a Felix token"},
@@ -75,7 +77,9 @@ func TestNativeConnectionErrors(t *testing.T) {
 		{"missing_file", []string{"--token-file", filepath.Join(dev, "none")}, cli.ExitUsage, "--token-file"},
 		{"bad_brokers", []string{"--brokers", "here:there"}, cli.ExitUsage, "expected host:port"},
 		{
-			"invalid_ca_file", []string{"--ca-file", filepath.Join(dev, "token")}, cli.ExitUsage,
+			"invalid_ca_file",
+			[]string{"--ca-file", filepath.Join(dev, "token")},
+			cli.ExitUsage,
 			"contains no certificate",
 		},
 		{"other_name", []string{"--server-name", "felix.example"}, cli.ExitUnreachable, "--server-name"},

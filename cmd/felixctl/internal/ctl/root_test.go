@@ -23,14 +23,16 @@ func TestUsageErrors(t *testing.T) {
 		{"bad_output", []string{"topic", "list", "-o", "xml"}, "must be table or json"},
 		{"bad_brokers", []string{"topic", "list", "--brokers", "here:there"}, "expected host:port"},
 		{
-			"tenant_without_token", []string{"topic", "list", "--tenant", "acme"},
+			"tenant_without_token",
+			[]string{"topic", "list", "--tenant", "acme"},
 			"omit them if the listener does not use SASL",
 		},
 		{"bad_config", []string{"topic", "create", "t", "--set", "x"}, "expected name=value"},
 		{"bad_position", []string{"consume", "t", "--from", "noon"}, "invalid position"},
 		{"bad_format", []string{"consume", "t", "--format", "%x"}, "unknown"},
 		{
-			"help_for_unknown_command", []string{"help", "stream", "lst"},
+			"help_for_unknown_command",
+			[]string{"help", "stream", "lst"},
 			"unknown command \"lst\" for \"felixctl stream\": did you mean",
 		},
 		{"empty_name", []string{"stream", "rm", "a", "", "--yes"}, "NAME is empty"},

@@ -41,8 +41,10 @@ func TestTopicLifecycle(t *testing.T) {
 	}))
 	if len(changes) != 2 ||
 		changes[0] != (kafkacmd.ConfigChange{Topic: "orders", Name: "retention.bytes", Old: "-1", New: "1000000"}) ||
-		changes[1] != (kafkacmd.ConfigChange{Topic: "orders", Name: "retention.ms", Old: "60000",
-			New: "604800000"}) {
+		changes[1] != (kafkacmd.ConfigChange{
+			Topic: "orders", Name: "retention.ms", Old: "60000",
+			New: "604800000",
+		}) {
 		t.Errorf("got %+v", changes)
 	}
 	expectRun(t, cli.ExitRejected, "", []string{"topic", "config", "orders", "--set", "retention.ms=soon", b},
@@ -98,11 +100,15 @@ func TestTopicCreateConfigFlag(t *testing.T) {
 		"file_last":        {[]string{"topic", "create", "t", "--config=" + file}, nil, file, nil},
 		"path_with_equals": {[]string{"topic", "create", "t", "--config", "./a=b"}, nil, "./a=b", nil},
 		"both": {
-			[]string{"--config", file, "topic", "create", "t", "--config", "a=1", "-c", "b=2", "--set", "c="}, nil,
-			file, []string{"a=1", "b=2", "c="},
+			[]string{"--config", file, "topic", "create", "t", "--config", "a=1", "-c", "b=2", "--set", "c="},
+			nil,
+			file,
+			[]string{"a=1", "b=2", "c="},
 		},
 		"environment": {
-			[]string{"topic", "create", "t", "--config", "a=1"}, []string{"FELIX_CLI_CONFIG=" + file}, file,
+			[]string{"topic", "create", "t", "--config", "a=1"},
+			[]string{"FELIX_CLI_CONFIG=" + file},
+			file,
 			[]string{"a=1"},
 		},
 	}

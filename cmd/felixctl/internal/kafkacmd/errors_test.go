@@ -13,8 +13,12 @@ func TestGroupErrorExitStatus(t *testing.T) {
 	for _, tt := range []struct {
 		err  error
 		want int
-	}{{kerr.GroupIDNotFound, cli.ExitNotFound}, {kerr.NonEmptyGroup, cli.ExitRejected},
-		{kerr.UnknownMemberID, cli.ExitRejected}, {errors.New("x"), cli.ExitFailure}} {
+	}{
+		{kerr.GroupIDNotFound, cli.ExitNotFound},
+		{kerr.NonEmptyGroup, cli.ExitRejected},
+		{kerr.UnknownMemberID, cli.ExitRejected},
+		{errors.New("x"), cli.ExitFailure},
+	} {
 		if got := cli.ExitStatusOf(kafkaError("x", tt.err, "")); got != tt.want {
 			t.Errorf("%v: got %d, want %d", tt.err, got, tt.want)
 		}

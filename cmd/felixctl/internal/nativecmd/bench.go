@@ -333,8 +333,10 @@ func (a *app) printBench(r *BenchResult) error {
 	if r.Fanout > 1 {
 		all = fmt.Sprintf("%d deliveries of %s", r.Records*r.Fanout, all)
 	}
-	interval := map[string]string{"latency": "publish to delivery", "fanout": "publish to delivery",
-		"ingest": "publish to acknowledgement"}[r.Bench]
+	interval := map[string]string{
+		"latency": "publish to delivery", "fanout": "publish to delivery",
+		"ingest": "publish to acknowledgement",
+	}[r.Bench]
 	err := a.PrintFields([][]string{
 		{"rate", fmt.Sprintf("%.0f per second (%.1f MiB/s)", r.PerSecond, r.MiBPerSec)},
 		{"p50", fmt.Sprintf("%.3f ms (%s)", r.P50Ms, interval)},
