@@ -15,7 +15,7 @@ func (b *bench) nativeDurablePublish(ctx context.Context) error {
 		Kind: load.Singles, RecordBytes: 256, WarmSeconds: pick(b, 0.3, 1.0), Seconds: pick(b, 0.5, 3.0),
 		PubSub: &load.PubSubSpec{Acked: true, Batch: 1, Window: 64},
 	}
-	text := fmt.Sprintf("Single acknowledged 256 B records for %.1f s, with 64 in flight. The relay stores nothing.",
+	text := fmt.Sprintf("Single acknowledged 256 B records for %.1f s, with 64 in flight. The relay is a baseline QUIC server without storage.",
 		spec.Seconds)
 	s := b.newScenario("native-durable", "singles", text, "krec/s", "server µs/record", "client µs/record",
 		"appends/sync", "other cores")

@@ -124,6 +124,7 @@ func (s *Service) Queue(shard ids.ShardID, group string) (Queue, error) {
 	return Queue{s: s, rt: s.shards[shard], name: group}, nil
 }
 
+// newRuntime returns the projection that maintains a shard's queue groups in its state log.
 func (s *Service) newRuntime(shard ids.ShardID) *runtime {
 	var logs Logs // passed from Term to New; loads do not overlap
 	return projection.New(projection.Options[*machine]{

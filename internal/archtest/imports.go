@@ -15,7 +15,6 @@ var allowedImports = map[string][]string{
 	"cmd/felix":    {"server"},
 	"cmd/felixctl": {"client", "auth", "controller/api/apitypes"},
 	"client":       {"felixproto/wire"},
-	"examples":     {"client"},
 
 	"server": {
 		"kafkaproto", "felixproto", "broker", "groups", "cache", "log", "log/recordbatch", "controller", "auth",

@@ -7,12 +7,11 @@
 package metadatapb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1237,25 +1236,22 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var (
-	file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
-	file_controller_internal_metadatapb_metadata_proto_goTypes  = []any{
-		(*Delta)(nil),      // 0: felix.metadata.Delta
-		(*Node)(nil),       // 1: felix.metadata.Node
-		(*Tenant)(nil),     // 2: felix.metadata.Tenant
-		(*SigningKey)(nil), // 3: felix.metadata.SigningKey
-		(*Namespace)(nil),  // 4: felix.metadata.Namespace
-		(*Topic)(nil),      // 5: felix.metadata.Topic
-		(*Partition)(nil),  // 6: felix.metadata.Partition
-		(*Cache)(nil),      // 7: felix.metadata.Cache
-		(*Quota)(nil),      // 8: felix.metadata.Quota
-		(*Policy)(nil),     // 9: felix.metadata.Policy
-		(*Grouping)(nil),   // 10: felix.metadata.Grouping
-		nil,                // 11: felix.metadata.Delta.TopicDefaultsEntry
-		nil,                // 12: felix.metadata.Topic.OverridesEntry
-	}
-)
-
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
+	(*Delta)(nil),      // 0: felix.metadata.Delta
+	(*Node)(nil),       // 1: felix.metadata.Node
+	(*Tenant)(nil),     // 2: felix.metadata.Tenant
+	(*SigningKey)(nil), // 3: felix.metadata.SigningKey
+	(*Namespace)(nil),  // 4: felix.metadata.Namespace
+	(*Topic)(nil),      // 5: felix.metadata.Topic
+	(*Partition)(nil),  // 6: felix.metadata.Partition
+	(*Cache)(nil),      // 7: felix.metadata.Cache
+	(*Quota)(nil),      // 8: felix.metadata.Quota
+	(*Policy)(nil),     // 9: felix.metadata.Policy
+	(*Grouping)(nil),   // 10: felix.metadata.Grouping
+	nil,                // 11: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                // 12: felix.metadata.Topic.OverridesEntry
+}
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	11, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	1,  // 1: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node

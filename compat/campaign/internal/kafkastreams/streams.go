@@ -25,7 +25,7 @@ const (
 	roundTimeout = 5 * time.Minute
 )
 
-// totals holds the counts reported in the ledger.
+// totals counts the rounds, faults, words and duplicates of a Kafka Streams campaign for its summary.
 type totals struct {
 	rounds, exact, recoveries, closes, kills, wipes, serverKills, serverStops, secondInstances, jobs int
 	words, duplicates, left, updates                                                                 int64

@@ -32,7 +32,7 @@ type malformedPeer struct {
 	act  func(ctx context.Context, t endpoint, random *rand.Rand) error
 }
 
-var malformedPeers = []malformedPeer{
+var misbehavingPeers = []malformedPeer{
 	{"datagrams", sendGarbage},
 	{"silent", neverAuthenticate},
 	{"other protocol", offerWrongALPN},
@@ -69,7 +69,7 @@ func (c *runner) runMalformedPeers(ctx, stop context.Context, random *rand.Rand)
 		case <-stop.Done():
 			return
 		}
-		peer := malformedPeers[n%len(malformedPeers)]
+		peer := misbehavingPeers[n%len(malformedPeers)]
 		select {
 		case slots <- struct{}{}:
 		case <-stop.Done():

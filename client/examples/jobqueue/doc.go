@@ -2,5 +2,5 @@
 // and one becomes a dead letter. With `make run` running, start it from the repository root:
 //
 //	bin/felixctl topic create jobs --partitions 1
-//	go run ./examples/jobqueue
+//	go run ./client/examples/jobqueue
 package main

@@ -2,6 +2,6 @@
 //
 //	export FELIX_CLI_CONFIG=data/dev/felixctl.toml
 //	bin/felixctl cache create settings
-//	go run ./examples/configwatch &
+//	go run ./client/examples/configwatch &
 //	bin/felixctl cache put settings shop/theme dark
 package main
