@@ -161,6 +161,12 @@ func (g *Grants) AllowedCachePrefix(a Action, tenant, namespace, cache, prefix s
 	})
 }
 
+// AllowedAnyCacheKey reports whether a is allowed on at least one key of a cache.
+func (g *Grants) AllowedAnyCacheKey(a Action, tenant, namespace, cache string) bool {
+	return g.AllowedCache(a, tenant, namespace, cache) ||
+		g.anyKey(a, tenant, namespace, cache, func(Object) bool { return true })
+}
+
 // anyKey reports whether any key-level grant of a in the cache satisfies match.
 func (g *Grants) anyKey(a Action, tenant, namespace, cache string, match func(Object) bool) bool {
 	if !g.appliesTo(tenant, a) {

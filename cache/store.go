@@ -21,8 +21,8 @@ type StoreOptions struct {
 	Term func(ids.ShardID) (*replica.Term, error)
 	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
 	DiskFull func() bool
-	// Memory may be shared with other users. Indexes take up to 40 % of it, in-memory caches 20 %, and the values of
-	// durable caches 10 %.
+	// Memory may be shared with other users. Indexes take up to 50 % of it (40 % for one tenant), in-memory caches
+	// 20 %, the values of durable caches 10 %, and the snapshots of starting watches 10 %.
 	Memory        *budget.Budget
 	MaxValueBytes int
 	CommitTimeout time.Duration
@@ -37,11 +37,13 @@ type Store struct {
 	opts                     StoreOptions
 	metrics                  metrics
 	index, values, ephemeral *budget.Budget
+	snapshots                *budget.Budget
 	scanSlots                chan struct{} // semaphore for reads of a whole log
 
-	mu     sync.RWMutex
-	tables map[ids.ShardID]*Table
-	closed bool
+	mu      sync.RWMutex
+	tables  map[ids.ShardID]*Table
+	tenants map[string]*budget.Budget // children of index, for tenants with a table
+	closed  bool
 }
 
 type metrics struct {
@@ -58,7 +60,8 @@ func NewStore(opts StoreOptions) *Store {
 	tenth := opts.Memory.Limit() / 10
 	return &Store{
 		opts: opts, tables: map[ids.ShardID]*Table{}, scanSlots: make(chan struct{}, 4),
-		index: opts.Memory.Child(4 * tenth), values: opts.Memory.Child(tenth), ephemeral: opts.Memory.Child(2 * tenth),
+		index: opts.Memory.Child(5 * tenth), values: opts.Memory.Child(tenth), ephemeral: opts.Memory.Child(2 * tenth),
+		snapshots: opts.Memory.Child(tenth), tenants: map[string]*budget.Budget{},
 		metrics: metrics{
 			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
 			misses:      counter("felix_cache_misses_total", "Cache and counter reads that did not find their key."),
@@ -75,8 +78,8 @@ func NewStore(opts StoreOptions) *Store {
 	}
 }
 
-// Table returns the table of a cache shard, which is loaded by its first request.
-func (s *Store) Table(id ids.ShardID, durable bool) (*Table, error) {
+// Table returns the table of a tenant's cache shard, which is loaded by its first request.
+func (s *Store) Table(tenant string, id ids.ShardID, durable bool) (*Table, error) {
 	s.mu.RLock()
 	t := s.tables[id]
 	s.mu.RUnlock()
@@ -91,7 +94,10 @@ func (s *Store) Table(id ids.ShardID, durable bool) (*Table, error) {
 	if t = s.tables[id]; t != nil {
 		return t, nil
 	}
-	t = &Table{store: s, durable: durable, index: s.index, values: s.values}
+	if s.tenants[tenant] == nil {
+		s.tenants[tenant] = s.index.Child(s.index.Limit() / 5 * 4)
+	}
+	t = &Table{store: s, id: id, tenant: tenant, durable: durable, index: s.tenants[tenant], values: s.values}
 	if !durable {
 		t.index = s.ephemeral.Child(budget.Unlimited)
 		t.values = t.index
@@ -103,6 +109,16 @@ func (s *Store) Table(id ids.ShardID, durable bool) (*Table, error) {
 	})
 	s.tables[id] = t
 	return t, nil
+}
+
+// admitSnapshot charges n bytes unless snapshots have already used up their own limit. It ignores the parent budget,
+// because an operator has to list keys in order to shrink an index that exceeds it.
+func (s *Store) admitSnapshot(n int64) bool {
+	if s.snapshots.Used() >= s.snapshots.Limit() {
+		return false
+	}
+	s.snapshots.Charge(n)
+	return true
 }
 
 // reclaim evicts from the largest in-memory shards until all of them fit in their budget.
@@ -133,12 +149,16 @@ func (s *Store) reclaim() {
 func (s *Store) Retain(ctx context.Context, keep func(ids.ShardID) bool) {
 	var removed []*Table
 	s.mu.Lock()
+	tenants := map[string]*budget.Budget{}
 	for id, t := range s.tables {
-		if !keep(id) {
+		if keep(id) {
+			tenants[t.tenant] = s.tenants[t.tenant]
+		} else {
 			removed = append(removed, t)
 			delete(s.tables, id)
 		}
 	}
+	s.tenants = tenants
 	s.mu.Unlock()
 	for _, t := range removed {
 		t.runtime.Close(ctx)

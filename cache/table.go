@@ -10,6 +10,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -78,6 +79,8 @@ type Result struct {
 // Table serves one shard of a cache. It is safe for concurrent use.
 type Table struct {
 	store         *Store
+	id            ids.ShardID
+	tenant        string
 	runtime       *projection.Runtime[*machine]
 	durable       bool
 	index, values *budget.Budget

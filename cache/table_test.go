@@ -40,7 +40,7 @@ func newTable(t *testing.T, l *projectiontest.Log, durable bool, limit int64) te
 			t.Errorf("%d bytes are charged after Close", memory.Used())
 		}
 	})
-	table, err := s.Table(ids.ShardID{}, durable)
+	table, err := s.Table("t1", ids.ShardID{}, durable)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -234,6 +234,40 @@ func TestFullIndexRejectsOnlyNewKeys(t *testing.T) {
 	c.run(Request{Op: Put, Key: "a"})
 	c.run(Request{Op: Delete, Key: "a"})
 	c.run(Request{Op: Put, Key: "b"})
+}
+
+func TestTenantCannotFillIndex(t *testing.T) {
+	c := newTable(t, projectiontest.NewLog(), true, 20*itemOverhead)
+	var err error
+	for i := 0; err == nil; i++ {
+		_, err = c.Do(t.Context(), Request{Op: Put, Key: strconv.Itoa(i)})
+	}
+	c.store.Retain(t.Context(), func(ids.ShardID) bool { return true })
+	for i, tenant := range []string{"t1", "t2"} {
+		other, err := c.store.Table(tenant, ids.ShardID{Partition: int32(i + 1)}, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := other.index.Admit(itemOverhead); got != (tenant == "t2") {
+			t.Errorf("room for a key of %s = %v", tenant, got)
+		}
+	}
+}
+
+func TestSnapshotsHaveTheirOwnLimit(t *testing.T) {
+	const limit = 1000
+	c := newTable(t, projectiontest.NewLog(), true, limit)
+	c.run(Request{Op: Put})
+	c.store.index.Charge(limit) // as after a restart with a smaller budget
+	r := WatchRequest{Prefix: true, From: ids.NoOffset, Retained: true}
+	c.watch(r)
+	c.store.index.Release(limit)
+	for c.store.snapshots.Used() < limit/10 {
+		c.watch(r)
+	}
+	if _, err := c.Watch(t.Context(), r); !errors.Is(err, errNoMemory) {
+		t.Errorf("got %v, want %v", err, errNoMemory)
+	}
 }
 
 func FuzzDecodeRecord(f *testing.F) {

@@ -102,7 +102,7 @@ func (m *machine) addWatch(tx *projection.Tx, w *Watch, r WatchRequest) error {
 			return matches
 		})
 		size := 8 * int64(cap(w.snapshot))
-		if !m.table.store.opts.Memory.TryAcquire(size) {
+		if !m.table.store.admitSnapshot(size) {
 			return errNoMemory
 		}
 		w.SnapshotCount, w.charged = len(w.snapshot), size
@@ -131,6 +131,9 @@ func (w *Watch) isCompacted(ctx context.Context, from ids.Offset) (bool, error) 
 	}
 	return false, nil
 }
+
+// Shard returns the shard that w follows.
+func (w *Watch) Shard() ids.ShardID { return w.table.id }
 
 // bucket returns w's key in machine.watches.
 func (w *Watch) bucket() string {
@@ -237,7 +240,7 @@ func (w *Watch) lagged(at ids.Offset) error {
 }
 
 func (w *Watch) releaseSnapshot() {
-	w.table.store.opts.Memory.Release(w.charged)
+	w.table.store.snapshots.Release(w.charged)
 	w.snapshot, w.charged = nil, 0
 }
 

@@ -16,6 +16,10 @@ const (
 	pipelineDepth = 256
 	// pipelineWriteBytes is the size at which a write takes no further requests.
 	pipelineWriteBytes = 32 << 10
+	// largeRequestBytes is the size above which the server may stop reading a request until it has memory. Such requests
+	// share one lane. On several lanes, the waiting ones would fill the connection's flow-control window and block the
+	// one that holds the memory.
+	largeRequestBytes = 64 << 10
 )
 
 // cacheLane holds one pipeline, which is opened on demand and replaced after a failure.
@@ -50,7 +54,7 @@ func cacheRequest[A wire.Message](ctx context.Context, c *Client, isRead bool, m
 	}
 	lane := &c.lanes[0]
 	for i := range c.lanes {
-		if c.lanes[i].calls.Load() < lane.calls.Load() {
+		if len(frame) <= largeRequestBytes && c.lanes[i].calls.Load() < lane.calls.Load() {
 			lane = &c.lanes[i]
 		}
 	}

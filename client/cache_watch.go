@@ -181,6 +181,9 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 			}
 		}
 		m, err := in.readMessage(ctx)
+		if _, failed := m.(*wire.Error); failed {
+			return responseError(m)
+		}
 		change, ok := m.(*wire.CacheEvent)
 		if !ok {
 			return err // nil if the watch lagged or the shard moved

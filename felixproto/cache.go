@@ -2,6 +2,7 @@ package felixproto
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/auth"
@@ -10,6 +11,7 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 const cacheFeatures = wire.FeatureCacheDelete | wire.FeatureCacheConditional | wire.FeatureCounters |
@@ -97,7 +99,8 @@ func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) (*cache.Ta
 	if err != nil {
 		return nil, err
 	}
-	return st.c.s.caches.Table(topic.Shard(broker.Route(topic, []byte(c.Key), true)), topic.Durable)
+	return st.c.s.caches.Table(c.scope.TenantID,
+		topic.Shard(broker.Route(topic, []byte(c.Key), true)), topic.Durable)
 }
 
 func (st *stream) cacheResponse(c *cacheCall, res cache.Result, err error) wire.Message {
@@ -133,6 +136,23 @@ func (st *stream) findCache(scope wire.CacheScope) (*cluster.Cache, error) {
 		return nil, err
 	}
 	return image.Cache(scope.TenantID, scope.Namespace, scope.Cache), nil
+}
+
+// discoverCacheTopic returns the placement of a cache, or nil if the cache does not exist. Only a caller who may use
+// the cache causes it to be placed. Until then, other callers see shards without a leader.
+func (st *stream) discoverCacheTopic(ctx context.Context, scope wire.CacheScope) (*cluster.Topic, error) {
+	c, err := st.findCache(scope)
+	if c == nil {
+		return nil, err
+	}
+	b, allowed := st.c.s.opts.Broker, st.sess.identity.Grants.AllowedAnyCacheKey
+	if allowed(auth.CacheRead, c.Tenant, c.Namespace, c.Name) || allowed(auth.CacheWrite, c.Tenant, c.Namespace, c.Name) {
+		return b.CacheTopic(ctx, st.sess.caller, c)
+	}
+	if topic := b.Image().TopicByID(c.ID); topic != nil {
+		return topic, nil
+	}
+	return &cluster.Topic{Partitions: slices.Repeat([]cluster.Partition{{Leader: ids.NoBroker}}, int(c.Shards))}, nil
 }
 
 var errNoCache = notFound("cache not found")

@@ -83,7 +83,7 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	case int64(m.Shard.Value) >= int64(len(topic.Partitions)):
 		return nil, invalidRequest("the cache has no such shard")
 	}
-	table, err := st.c.s.caches.Table(topic.Shard(shard), topic.Durable)
+	table, err := st.c.s.caches.Table(m.TenantID, topic.Shard(shard), topic.Durable)
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +103,9 @@ func (c *conn) deliverWatch(tenant string, w *cache.Watch, out *quic.SendStream)
 	}
 	if lagged, ok := errors.AsType[*cache.LaggedError](err); ok {
 		_, err = out.Write(wire.AppendMessage(nil, &wire.CacheWatchLagged{ResumeFrom: uint64(lagged.ResumeFrom)}))
+	} else if c.s.opts.Broker.Image().TopicByID(w.Shard().Topic) == nil {
+		// After a reset, the client could resume at its old offset in a new cache with the same name.
+		_, err = out.Write(wire.AppendMessage(nil, &wire.Error{Failure: c.s.failureOf(errNoCache)}))
 	}
 	if err != nil || out.Close() != nil {
 		out.CancelWrite(streamNoError)

@@ -2,7 +2,6 @@ package felixproto
 
 import (
 	"context"
-	"errors"
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
@@ -92,9 +91,10 @@ func (st *stream) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
 func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (wire.Message, error) {
 	topic, err := st.discoverTopic(m.TenantID, m.Namespace, m.Name)
 	if m.Kind == wire.KindCache {
-		topic, err = st.cacheTopic(ctx, wire.CacheScope{TenantID: m.TenantID, Namespace: m.Namespace, Cache: m.Name})
+		topic, err = st.discoverCacheTopic(ctx,
+			wire.CacheScope{TenantID: m.TenantID, Namespace: m.Namespace, Cache: m.Name})
 	}
-	if err != nil && !errors.Is(err, errNoCache) {
+	if err != nil {
 		return nil, err
 	}
 	view := &wire.ShardOwnersView{RequestID: m.RequestID}

@@ -3,6 +3,7 @@ package log
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -89,6 +90,10 @@ func (l *Log) rollAndExpire(ctx context.Context, cfg *Config, now int64, res *Ma
 	return cmp.Or(l.applyRetention(ctx, cfg, now, res), sealErr, rollErr)
 }
 
+// fullDiskSegmentAge limits the age of a compacted log's active segment while the disk is full. The segment cannot fill
+// up then, and its tombstones free no space until it is rolled.
+const fullDiskSegmentAge = 10 * time.Second
+
 // rollAgedLocked rolls the active segment if it is too old or all its records are past retention.
 func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	s := l.active
@@ -98,6 +103,9 @@ func (l *Log) rollAgedLocked(cfg *Config, now int64) (bool, error) {
 	age := cfg.SegmentAge
 	if cfg.Compact && cfg.MaxCompactionLag > 0 {
 		age = min(age, cfg.MaxCompactionLag) // only rolled segments can be compacted
+	}
+	if cfg.Compact && l.shared.Reserve.Full() {
+		age = min(age, fullDiskSegmentAge)
 	}
 	aged := now-s.created >= age.Milliseconds() && l.shared.Reserve.AdmitBackground() == nil
 	// On a full disk, also reclaim an active segment whose records were all deleted by AdvanceStart.

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
@@ -31,6 +34,27 @@ func fiveSegmentLog(t testing.TB, e *env) *Log {
 		t.Fatal(err)
 	}
 	return l
+}
+
+func TestCompactedLogRollsOnFullDisk(t *testing.T) {
+	disk := vfs.NewMem()
+	reserve, err := diskreserve.Open(diskreserve.Options{
+		FS: disk, Dir: "reserve", Logger: zap.NewNop(), Space: func() (vfs.Space, error) { return vfs.Space{}, nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := newEnv(t, disk, withShared(func(s *Shared) { s.Reserve = reserve }))
+	e.config.Compact = true
+	l := e.open()
+	mustAppend(t, l, batchSpec{key: "k"})
+	e.now = e.now.Add(fullDiskSegmentAge)
+	for _, full := range []bool{false, true} {
+		if res, err := l.Maintain(t.Context()); err != nil || res.Rolled != full {
+			t.Errorf("full=%v: got %+v, %v", full, res, err)
+		}
+		reserve.Release()
+	}
 }
 
 func TestRetention(t *testing.T) {

@@ -97,6 +97,20 @@ func TestCachePipelinedResponsesReachTheirCallers(t *testing.T) {
 	wg.Wait()
 }
 
+func TestConcurrentLargePutsExceedingFrameMemory(t *testing.T) {
+	s := servertest.Start(t, servertest.WithSetting("FELIX_MEMORY_BUDGET_BYTES", "134217728"))
+	c, value := openCache(t, s, "c", false), make([]byte, 530_000)
+	var wg sync.WaitGroup
+	for range 12 {
+		wg.Go(func() {
+			if err := c.Put(t.Context(), "k", value, 0); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
 func TestDeletedCacheLeavesNoData(t *testing.T) {
 	s := servertest.Start(t)
 	for _, path := range []string{cachesPath + "/c", "/v1/tenants/default/namespaces/default"} {
@@ -110,5 +124,21 @@ func TestDeletedCacheLeavesNoData(t *testing.T) {
 			dirs, _ := filepath.Glob(pattern)
 			return len(dirs) == 0
 		})
+	}
+}
+
+// The client must not resume at its old offset, which would mix the contents of two caches.
+func TestCacheWatchEndsWhenCacheIsRecreated(t *testing.T) {
+	s := servertest.Start(t)
+	c := openCache(t, s, "c", true)
+	putKey(t, c, "k", nil, 0)
+	next, stop := iter.Pull2(c.Watch(t.Context(), "k", client.WatchOptions{Current: true}))
+	defer stop()
+	next() // the current value; the watch now blocks on delivering CacheReady
+	s.CallAPI(http.MethodDelete, cachesPath+"/c", nil)
+	putKey(t, openCache(t, s, "c", true), "k", nil, time.Millisecond)
+	next()
+	if e, err, _ := next(); !errors.Is(err, client.ErrNotFound) {
+		t.Errorf("got %+v, %v; want ErrNotFound", e, err)
 	}
 }

@@ -144,9 +144,15 @@ func (f *cluster) createStream(t *testing.T, o streamConfig) string {
 // streamsAPI calls the REST API at ".../streams" + path and returns the status.
 func (f *cluster) streamsAPI(t *testing.T, method, path string, body []byte) int {
 	t.Helper()
+	return f.namespaceAPI(t, method, "/streams"+path, body)
+}
+
+// namespaceAPI calls the REST API at a path below the default namespace and returns the status.
+func (f *cluster) namespaceAPI(t *testing.T, method, path string, body []byte) int {
+	t.Helper()
 	token, err := os.ReadFile(f.devFile("api-token"))
 	must(t, err)
-	url := "http://" + f.nodes[0].ListenerAddr("api") + "/v1/tenants/default/namespaces/default/streams" + path
+	url := "http://" + f.nodes[0].ListenerAddr("api") + "/v1/tenants/default/namespaces/default" + path
 	req, err := http.NewRequestWithContext(t.Context(), method, url, bytes.NewReader(body))
 	must(t, err)
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))

@@ -3,6 +3,8 @@ package goclient
 import (
 	"context"
 	"fmt"
+	"iter"
+	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -45,6 +47,9 @@ func TestMemoryStaysWithinBudget(t *testing.T) {
 		{"decompression", false, (*memoryLoad).sendCompressedBatches},
 		{"quota_entities", false, (*memoryLoad).addQuotas},
 		{"combined", false, (*memoryLoad).combine},
+		{"cache_keys", false, (*memoryLoad).putDurableKeys},
+		{"cache_values", false, (*memoryLoad).putInMemoryValues},
+		{"cache_watches", false, (*memoryLoad).stallWatches},
 	} {
 		if !test.short && os.Getenv("MEMORY_TEST") != "full" {
 			continue
@@ -327,4 +332,54 @@ func (l *memoryLoad) commitEntityState() {
 			cancel()
 		}
 	}
+}
+
+func (l *memoryLoad) createCache(shards int, durable bool) *client.Cache {
+	body := fmt.Appendf(nil, `{"cache": "c", "shards": %d, "durable": %t}`, shards, durable)
+	if status := l.f.namespaceAPI(l.t, http.MethodPost, "/caches", body); status != http.StatusCreated {
+		l.t.Fatalf("create cache: status %d", status)
+	}
+	return newNativeClient(l.t, l.f).c.Cache("c")
+}
+
+// putKeys puts up to n distinct keys concurrently. Each writer stops at its first failure.
+func (l *memoryLoad) putKeys(c *client.Cache, n, keyBytes, valueBytes int) {
+	const writers = 16
+	var wg sync.WaitGroup
+	value := make([]byte, valueBytes)
+	for first := range writers {
+		wg.Go(func() {
+			for i := first; i < n; i += writers {
+				ctx, cancel := context.WithTimeout(l.t.Context(), 10*time.Second)
+				err := c.Put(ctx, fmt.Sprintf("%0*d", keyBytes, i), value, time.Hour)
+				cancel()
+				if err != nil {
+					l.t.Logf("put %d: %v", i, err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func (l *memoryLoad) putDurableKeys() {
+	l.putKeys(l.createCache(loadShards, true), 200_000, 1000, 1000)
+}
+
+func (l *memoryLoad) putInMemoryValues() { l.putKeys(l.createCache(512, false), 600, 8, 530_000) }
+
+// stallWatches opens many watches, stops reading them, and puts large values.
+func (l *memoryLoad) stallWatches() {
+	c := l.createCache(1, true)
+	for range 15 { // just below what the budget admits
+		watcher := newNativeClient(l.t, l.f).c.Cache("c")
+		for range 20 {
+			next, stop := iter.Pull2(watcher.Watch(l.t.Context(), "", client.WatchOptions{Prefix: true}))
+			l.t.Cleanup(stop)
+			_, err, _ := next()
+			must(l.t, err)
+		}
+	}
+	l.putKeys(c, 32, 8, 530_000)
 }
