@@ -71,8 +71,8 @@ func (r *queueReader) Read(spans []queue.Span, maxRecords int) error {
 func (r *queueReader) readSpan(p *page, span *queue.Span) error {
 	first := len(p.out)
 	for p.next, p.end = span.From, span.End; ; p.reservedBytes = p.neededBytes {
-		p.neededBytes, p.full = 0, false
-		if err := r.st.readPage(p, r.shard); err != nil {
+		p.neededBytes, p.full, p.undecodableEnd = 0, false, 0
+		if err := r.st.readPage(p, r.shard); err != nil && p.undecodableEnd <= span.From {
 			return err
 		}
 		if p.neededBytes == 0 {
@@ -82,12 +82,18 @@ func (r *queueReader) readSpan(p *page, span *queue.Span) error {
 			return err
 		}
 	}
-	span.Next, span.Records = p.next, make([]queue.Record, len(p.out)-first)
+	span.Records = make([]queue.Record, len(p.out)-first)
 	for i, rec := range p.out[first:] {
 		span.Records[i] = queue.Record{
 			Offset: ids.Offset(rec.Offset), Payload: rec.Payload, TimestampMicros: rec.TimestampMicros,
+			Undeliverable: len(rec.Payload) > p.s.opts.MaxRecord,
 		}
 	}
+	for ; p.next < min(p.undecodableEnd, p.end) && p.recordsLeft > 0; p.next++ {
+		span.Records = append(span.Records, queue.Record{Offset: p.next, Undeliverable: true})
+		p.recordsLeft--
+	}
+	span.Next = p.next
 	return nil
 }
 

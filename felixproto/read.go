@@ -73,6 +73,8 @@ type page struct {
 	neededBytes   int
 	out           []wire.StreamRecord
 	full          bool
+	// If reading fails because a batch cannot be decoded, undecodableEnd is the offset after that batch.
+	undecodableEnd ids.Offset
 }
 
 // readPage fills p with records from shard. It first waits on the semaphore that limits the server's concurrent range
@@ -123,6 +125,7 @@ func (p *page) addChunk(data []byte) error {
 			continue
 		}
 		if err := p.addBatch(batch); err != nil {
+			p.undecodableEnd = ids.Offset(h.NextOffset())
 			return err
 		}
 		if !p.full {

@@ -46,6 +46,7 @@ func TestMemoryStaysWithinBudget(t *testing.T) {
 		{"entity_state", false, (*memoryLoad).commitEntityState},
 		{"decompression", false, (*memoryLoad).sendCompressedBatches},
 		{"quota_entities", false, (*memoryLoad).addQuotas},
+		{"queues", false, (*memoryLoad).claimJobs},
 		{"combined", false, (*memoryLoad).combine},
 		{"cache_keys", false, (*memoryLoad).putDurableKeys},
 		{"cache_values", false, (*memoryLoad).putInMemoryValues},
@@ -382,4 +383,29 @@ func (l *memoryLoad) stallWatches() {
 		}
 	}
 	l.putKeys(c, 32, 8, 530_000)
+}
+
+// claimJobs polls large jobs for many queue groups at once, and then claims small jobs without acknowledging them.
+func (l *memoryLoad) claimJobs() {
+	c := newNativeClient(l.t, l.f).c
+	poll := func(topic string, shards uint32) {
+		ctx, cancel := context.WithTimeout(l.t.Context(), 10*time.Second)
+		defer cancel()
+		var wg sync.WaitGroup
+		for group := range 60 {
+			wg.Go(func() {
+				q := c.Queue(stream(topic), fmt.Sprintf("%0255d", group))
+				for shard := range shards {
+					_, _ = q.Poll(ctx, shard, client.PollOptions{MaxJobs: 1000, Visibility: time.Hour})
+				}
+			})
+		}
+		wg.Wait()
+	}
+	large := l.f.createStream(l.t, streamConfig{})
+	l.send(1, 4, func(int) kmsg.Request { return produceRequest(large, 1, batchOfSize(900_000).Encode()) })
+	poll(large, 1)
+	small := raw.NewBatch(time.Now().UnixMilli(), make([]raw.Record, 1000)...).Encode()
+	l.send(1, 1, func(int) kmsg.Request { return produceRequest(l.topic, loadShards, small) })
+	poll(l.topic, loadShards)
 }

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -43,6 +44,7 @@ type group struct {
 
 	ready       []ids.Offset // ascending
 	skipped     int64        // number of offsets directly below next that had no record
+	peakEntries int          // the most jobs and dead letters since the last shrink
 	members     map[memberID]*member
 	idleMembers deadline.Queue[member]
 	readSlot    chan struct{} // semaphore that stops concurrent polls from reading the same records
@@ -105,6 +107,18 @@ func (g *group) removeJob(j *job) {
 	g.setState(j, claimed) // removes it from the ready list and the timers
 	delete(g.jobs, j.offset)
 	g.memory.Release(jobBytes)
+	g.shrink()
+}
+
+// shrink reallocates the group's collections once they are mostly empty. A map keeps its peak size, but the budget is
+// charged only for current entries. A loop over one of the maps may still delete its current entry.
+func (g *group) shrink() {
+	const minEntries = 32
+	n := len(g.jobs) + len(g.dead)
+	if g.peakEntries = max(g.peakEntries, n); g.peakEntries > max(4*n, minEntries) {
+		g.jobs, g.dead = maps.Collect(maps.All(g.jobs)), maps.Collect(maps.All(g.dead))
+		g.ready, g.peakEntries = append([]ids.Offset(nil), g.ready...), n
+	}
 }
 
 func (g *group) setDead(offset ids.Offset, dead bool) {
@@ -115,6 +129,7 @@ func (g *group) setDead(offset ids.Offset, dead bool) {
 		delete(g.dead, offset)
 	}
 	g.memory.Charge(int64(len(g.dead)-before) * deadLetterBytes)
+	g.shrink()
 }
 
 func (g *group) finish(j *job) {

@@ -18,6 +18,7 @@ type Record struct {
 	TimestampMicros uint64
 	Attempts        uint32 // deliveries, including this one
 	SkippedBefore   int64  // number of directly preceding offsets that had no record
+	Undeliverable   bool   // cannot be decoded or sent; Poll makes it a dead letter instead of returning it
 }
 
 // Span is a range of offsets for a Reader to fill.
@@ -237,6 +238,10 @@ func (g *group) claimFresh(dst []Record, span Span, req *PollRequest) []Record {
 	for _, r := range span.Records {
 		g.skipTo(r.Offset)
 		r.SkippedBefore, g.skipped, g.next = g.skipped, 0, r.Offset+1
+		if r.Undeliverable {
+			g.deadLetter(g.ensureJob(r.Offset))
+			continue
+		}
 		r.Attempts = g.claim(g.ensureJob(r.Offset), req)
 		dst = append(dst, r)
 	}
@@ -258,6 +263,8 @@ func (g *group) claimAgain(dst []Record, span Span, req *PollRequest) []Record {
 		case r == nil: // removed by compaction
 			g.finish(j)
 			g.m.s.metrics.skipped.Inc()
+		case r.Undeliverable:
+			g.deadLetter(j)
 		default:
 			r.Attempts = g.claim(j, req)
 			dst = append(dst, *r)

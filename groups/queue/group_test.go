@@ -1,0 +1,39 @@
+package queue
+
+import (
+	"context"
+	goruntime "runtime"
+	"testing"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+func TestFinishedJobsFreeTheirMemory(t *testing.T) {
+	heapBytes := func() int64 {
+		var stats goruntime.MemStats
+		goruntime.GC()
+		goruntime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	run(t, Options{}, 0, func(ctx context.Context, h *harness) {
+		const jobs = 100_000
+		var retained int64
+		h.ok(h.commit(ctx, func(m *machine) error {
+			g, before := m.addGroup("g"), heapBytes()
+			defer m.removeGroup(g)
+			for o := range ids.Offset(jobs) {
+				g.setState(g.ensureJob(o), ready)
+				g.setDead(o, true)
+			}
+			for o := range ids.Offset(jobs - 1) {
+				g.removeJob(g.jobs[o])
+				g.setDead(o, false)
+			}
+			retained = heapBytes() - before
+			return nil
+		}))
+		if retained > 512<<10 {
+			h.t.Errorf("a group with one job and one dead letter retains %d bytes", retained)
+		}
+	})
+}
