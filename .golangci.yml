@@ -134,7 +134,7 @@ linters:
       - path: _test\.go|^internal/testutil/
         linters: [forbidigo]
       # Examples show user code, which may use the standard log package.
-      - path: example_test\.go
+      - path: example_test\.go|^client/examples/
         linters: [depguard]
       # Black-box programs print tables and pace real processes.
       - path: ^compat/

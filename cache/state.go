@@ -177,7 +177,7 @@ func (s *States) search(ctx context.Context, shard Shard, k stateKey, from, end 
 				state.Value, state.Version = append([]byte{}, c.Value...), offset
 			}
 		}
-		return nil
+		return context.Cause(ctx)
 	}
 	for previous := ids.NoOffset; previous < from && from < end; {
 		previous = from

@@ -8,8 +8,8 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// NoPurgeFloor, passed to SetPurgeFloor, lets compaction remove expired tombstones at any offset. It is the default,
-// and suits a log without other replicas.
+// NoPurgeFloor is the default purge floor. It lets compaction remove expired tombstones at any offset, which suits a
+// log without other replicas.
 const NoPurgeFloor ids.Offset = math.MaxInt64
 
 // Commit returns the offset below which the log cannot be truncated. It may be lower after a crash.

@@ -261,7 +261,7 @@ func TestTickRunsAtTheDeadline(t *testing.T) {
 		f.submit(func(m *counters, tx *projection.Tx) { m.resetAt = tx.Now().Add(time.Minute) })
 		time.Sleep(time.Minute - 1)
 		f.wantValue(1)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		f.wantValue(0)
 	})
 }

@@ -80,7 +80,7 @@ func (a *app) printQueue(ctx context.Context, q *queueTarget) error {
 	if !exists {
 		return cli.NotFoundErrorf("%s does not exist", q.name)
 	}
-	return a.PrintResult(view, []string{"SHARD", "POSITION", "END", "IN-FLIGHT", "READY", "DEAD-LETTERS"}, rows)
+	return a.PrintResult(view, []string{"SHARD", "POSITION", "END", "IN-FLIGHT", "TO-RETRY", "DEAD-LETTERS"}, rows)
 }
 
 func (a *app) queueDeadLettersCommand() *cobra.Command {

@@ -69,7 +69,7 @@ func (c *runner) runMalformedPeers(ctx, stop context.Context, random *rand.Rand)
 		case <-stop.Done():
 			return
 		}
-		peer := misbehavingPeers[n%len(malformedPeers)]
+		peer := misbehavingPeers[n%len(misbehavingPeers)]
 		select {
 		case slots <- struct{}{}:
 		case <-stop.Done():
