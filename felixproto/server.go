@@ -104,7 +104,7 @@ func New(opts Options) (*Server, error) {
 		connMemory:   opts.Memory.Share(budget.NativeConnections),
 		windowMemory: opts.Memory.ShareOr(budget.ReceiveWindows, share),
 		frameMemory: budget.NewPool(frames, budget.PoolOptions{
-			TenantBytes: frames.Limit() / 2, ConnBytes: frames.Limit() / 4,
+			TenantBytes: frames.Limit() / 4 * 3, ConnBytes: frames.Limit() / 2,
 			Stall: stall.Policy{Window: opts.frameStallWindow, MinBytes: 64 << 10},
 		}),
 		listeners:   map[*listener]struct{}{},

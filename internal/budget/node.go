@@ -63,14 +63,22 @@ func (c Component) String() string { return components[c].name }
 // Of returns the component's share of a node budget of total bytes.
 func (c Component) Of(total int64) int64 {
 	share := total / 100 * components[c].percent
-	if c == NativeConnections {
+	switch c {
+	case NativeConnections:
 		return max(share, minNativeConnectionBytes)
+	case NativeFrames:
+		return max(share, min(total/4, minNativeFrameBytes))
+	default:
+		return share
 	}
-	return share
 }
 
 // minNativeConnectionBytes keeps a small node usable by publishers that open a QUIC stream per shard.
 const minNativeConnectionBytes = 7 << 20
+
+// minNativeFrameBytes lets a publisher send its whole buffer on many QUIC streams at once. Streams that wait for memory
+// occupy their connection's receive window and can block the others. See docs/design/flow-control.md.
+const minNativeFrameBytes = 32 << 20
 
 // Node is a node's memory budget, divided into a fixed share per component. Shares do not borrow from each other, so
 // a component that is full, or even over its limit, cannot starve another.
