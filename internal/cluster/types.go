@@ -12,9 +12,14 @@ type Node struct {
 	Broker      ids.BrokerID // assigned permanently at first registration
 	KafkaHost   string       // advertised to Kafka clients; never a wildcard address
 	KafkaPort   int32
-	Rack        string // optional
+	PeerAddr    string // host:port for other nodes; empty on a standalone node
+	NativeAddr  string // host:port advertised to native clients; empty if the listener is disabled
+	Rack        string // the node's zone; optional
 	Incarnation uint64 // number of times the node has registered
-	Live        bool
+	Live        bool   // false once the node's lease has certainly expired
+	// Unreachable reports that other nodes cannot reach the node, or that it is shutting down. The node may still hold
+	// its lease, but it receives no new leadership.
+	Unreachable bool
 
 	MaxMetadataVersion MetadataVersion // the newest version that the node supports
 }
@@ -86,14 +91,6 @@ func (c Consistency) Resolve(replicas int) Consistency {
 	default:
 		return ConsistencyLeader
 	}
-}
-
-// Partition holds a shard's leader and replicas. Replicas is shared and must not be modified. Until replication is
-// implemented, it is also the in-sync set.
-type Partition struct {
-	Leader   ids.BrokerID // NoBroker if there is no leader
-	Epoch    ids.LeaderEpoch
-	Replicas []ids.BrokerID
 }
 
 // Topic is the immutable metadata of a Kafka topic or native stream.

@@ -1,0 +1,83 @@
+package cluster
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Partition is a shard's assignment. Its slices are shared and must not be modified. In a healthy, idle shard, every
+// slice except Replicas is empty.
+type Partition struct {
+	Leader ids.BrokerID // NoBroker if there is no leader
+	// Epoch increases when a term starts, when Replicas or the consistency level changes, and when a replica reports
+	// that it may have lost records. Follower progress counts only in the epoch in which it was reported.
+	Epoch ids.LeaderEpoch
+	// TermStart is the epoch since which the leader has led without interruption or restart.
+	TermStart ids.LeaderEpoch
+	// Version increases with every change to the assignment, like Kafka's partition epoch (KIP-497).
+	Version uint32
+
+	// Replicas is the replica set, of which majorities are counted. The first replica is the preferred leader.
+	Replicas []ids.BrokerID
+	// Target, if not empty, is the replica set that the shard is changing to, one member at a time. A broker that is
+	// only in Target is a learner: it receives records but does not count toward a majority.
+	Target []ids.BrokerID
+
+	// Lagging lists the replicas that are not in sync. Commits and promotions do not rely on it for safety.
+	Lagging []ids.BrokerID
+	// Withdrawn lists the followers of a Leader shard that may lack committed records and are therefore not promotable.
+	Withdrawn []ids.BrokerID
+	// Recovering lists the replicas that may have lost records that they had acknowledged, for example in a power
+	// failure. They do not count toward a new leader's fence until they have caught up.
+	Recovering []ids.BrokerID
+}
+
+// InSync returns the replicas that are neither lagging nor recovering. The result must not be modified.
+func (p *Partition) InSync() []ids.BrokerID {
+	if len(p.Lagging)+len(p.Recovering) == 0 {
+		return p.Replicas
+	}
+	return slices.DeleteFunc(slices.Clone(p.Replicas), func(b ids.BrokerID) bool {
+		return slices.Contains(p.Lagging, b) || slices.Contains(p.Recovering, b)
+	})
+}
+
+// HasCopy reports whether b is a replica or a learner.
+func (p *Partition) HasCopy(b ids.BrokerID) bool {
+	return slices.Contains(p.Replicas, b) || slices.Contains(p.Target, b)
+}
+
+// AlterPartitions changes the assignments of shards that Broker leads. Each change succeeds or fails independently.
+type AlterPartitions struct {
+	Broker  ids.BrokerID
+	Changes []PartitionChange
+}
+
+// PartitionChange replaces fields of a Partition if its version is still Version. A change that is applied always
+// increments the version, so an earlier request with an unknown outcome can no longer take effect.
+type PartitionChange struct {
+	Topic     ids.TopicID
+	Partition int32
+	Version   uint32
+
+	// Leader is the current leader, or the successor to which the leader hands over. NewTerm must be set for a handover,
+	// and lets a leader that has stopped serving start again.
+	Leader  ids.BrokerID
+	NewTerm bool
+	// Replicas may differ from the current set by one member, in the direction of Partition.Target.
+	Replicas []ids.BrokerID
+
+	Lagging, Withdrawn, Recovering []ids.BrokerID
+}
+
+// ReportLostReplicas marks Broker's replicas of Shards as recovering, and moves their leadership to another replica. An
+// item is rejected if no other replica can supply the records. A broker discards a damaged log only after its item
+// has succeeded.
+type ReportLostReplicas struct {
+	Broker ids.BrokerID
+	Shards []ids.ShardID
+}
+
+func (AlterPartitions) command()    {}
+func (ReportLostReplicas) command() {}
