@@ -47,11 +47,10 @@ func TestClientCertificates(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := newTestServer(t, testOptions{server: func(o *Options) {
+			r := newTestServer(t, testOptions{actor: c.actor, server: func(o *Options) {
 				o.TLS.ClientCAs, o.TLS.ClientAuth, o.BindCertificates = ours.Pool(), tls.RequireAndVerifyClientCert,
 					c.bound
 			}})
-			r.verifier.actor = c.actor
 			conn, err := r.dial(func(conf *tls.Config) {
 				// Present the certificate even if the server does not list its CA.
 				conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {

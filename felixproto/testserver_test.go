@@ -136,7 +136,10 @@ type testServer struct {
 	served   chan error
 }
 
+// testOptions configures a testServer. Tests must not change a running server's fields without a lock, because the race
+// detector does not treat UDP traffic as synchronization.
 type testOptions struct {
+	actor     string // the delegated actor of every token
 	sync      log.SyncMode
 	pauseSync bool // no fsync completes until the test starts testServer.syncer
 	broker    func(*broker.Options)
@@ -148,7 +151,7 @@ func newTestServer(t testing.TB, o testOptions) *testServer {
 	r := &testServer{
 		t: t, meta: newFakeMetadata(), fs: vfs.NewMem(), registry: prometheus.NewRegistry(), served: make(chan error, 1),
 	}
-	r.verifier = &fakeVerifier{grants: map[string][]string{
+	r.verifier = &fakeVerifier{actor: o.actor, grants: map[string][]string{
 		"t1/admin":  {"tenant.manage:tenant:t1", "node.view:cluster:*"},
 		"t1/reader": {"stream.subscribe:stream:t1/default/*"},
 		"t1/writer": {"stream.publish:stream:t1/default/*"},
