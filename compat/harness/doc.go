@@ -1,9 +1,10 @@
 // Package harness launches servers and other processes for black-box tests, campaigns and benchmarks, and reads their
-// resource usage. It controls Felix only through its command line, environment and ready file. Apache Kafka runs as a
-// single KRaft node from the jars listed in pom.xml.
+// resource usage. It controls Felix only through its command line, environment and ready file. Apache Kafka runs in
+// KRaft mode from the jars listed in pom.xml.
 //
 // Tests and campaigns use [Server], which keeps its addresses across restarts. Benchmarks control start-up themselves
-// and use [Command] directly. The kernel kills every launched process if its parent dies.
+// and use [Command] directly. The kernel kills every launched process if its parent dies. [Cluster] runs several
+// nodes of either server on loopback.
 //
 // The harness reads these environment variables:
 //

@@ -23,10 +23,18 @@ type felixServer struct {
 // NewFelix returns a Server that runs the Felix binary. It does not start it.
 func NewFelix(o Options) (Server, error) { return newFelix(o) }
 
-func newFelix(o Options) (*felixServer, error) {
+func felixBinary() (string, error) {
 	bin := cmp.Or(os.Getenv("FELIX_BIN"), filepath.Join(ModuleDir(), "..", "bin", "felix"))
 	if _, err := os.Stat(bin); err != nil {
-		return nil, fmt.Errorf("no Felix binary (run make build or set FELIX_BIN): %w", err)
+		return "", fmt.Errorf("no Felix binary (run make build or set FELIX_BIN): %w", err)
+	}
+	return bin, nil
+}
+
+func newFelix(o Options) (*felixServer, error) {
+	bin, err := felixBinary()
+	if err != nil {
+		return nil, err
 	}
 	f := &felixServer{bin: bin, secure: map[Security]*felixServer{}}
 	return f, f.init(Felix, o)

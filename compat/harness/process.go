@@ -40,9 +40,10 @@ type Process struct {
 	Command
 	StartedAt time.Time
 
-	cmd  *exec.Cmd
-	wait sync.WaitGroup
-	done chan struct{} // closed when the process has exited
+	process *os.Process
+	state   *os.ProcessState // set before done is closed; nil for an adopted process
+	wait    sync.WaitGroup
+	done    chan struct{} // closed when the process has exited
 }
 
 // StartProcess launches argv and appends its output to logPath.
@@ -61,25 +62,27 @@ func (c Command) Start() (*Process, error) {
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.Env = append(os.Environ(), c.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: c.NewSession, Credential: c.Credential}
-	p := &Process{Command: c, StartedAt: time.Now(), cmd: cmd, done: make(chan struct{})}
+	p := &Process{Command: c, StartedAt: time.Now(), done: make(chan struct{})}
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", c.Argv[0], err)
 	}
+	p.process = cmd.Process
 	p.wait.Go(func() {
-		_ = cmd.Wait() // callers read cmd.ProcessState after done is closed
+		_ = cmd.Wait() // the exit status is in ProcessState
+		p.state = cmd.ProcessState
 		close(p.done)
 	})
 	return p, nil
 }
 
 // PID returns the process ID.
-func (p *Process) PID() int { return p.cmd.Process.Pid }
+func (p *Process) PID() int { return p.process.Pid }
 
 // CheckAlive returns nil while the process runs, and otherwise an error with its exit status and last output.
 func (p *Process) CheckAlive() error {
 	select {
 	case <-p.done:
-		return fmt.Errorf("%s exited unexpectedly: %v\n%s", p.cmd.Path, p.cmd.ProcessState, p.LogTail())
+		return fmt.Errorf("%s exited unexpectedly: %v\n%s", p.Argv[0], p.state, p.LogTail())
 	default:
 		return nil
 	}
@@ -91,7 +94,7 @@ func (p *Process) Stop() (code int, err error) {
 		return 0, err
 	}
 	err = p.signalAndWait(syscall.SIGTERM)
-	return p.cmd.ProcessState.ExitCode(), err
+	return p.state.ExitCode(), err
 }
 
 // Kill sends SIGKILL and waits for the process to exit.
@@ -100,7 +103,7 @@ func (p *Process) Kill() error { return p.signalAndWait(syscall.SIGKILL) }
 // signalAndWait sends sig and waits for the process to exit. After stopTimeout it kills the process and returns an
 // error.
 func (p *Process) signalAndWait(sig syscall.Signal) error {
-	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := p.process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	t := time.NewTimer(stopTimeout)
@@ -109,9 +112,9 @@ func (p *Process) signalAndWait(sig syscall.Signal) error {
 	case <-p.done:
 		return nil
 	case <-t.C:
-		_ = p.cmd.Process.Kill()
+		_ = p.process.Kill()
 		<-p.done
-		return fmt.Errorf("%s did not stop within %v of signal %v:\n%s", p.cmd.Path, stopTimeout, sig, p.LogTail())
+		return fmt.Errorf("%s did not stop within %v of signal %v:\n%s", p.Argv[0], stopTimeout, sig, p.LogTail())
 	}
 }
 
@@ -124,9 +127,9 @@ func (p *Process) WaitReady(ctx context.Context, ready func() bool) error {
 	for !ready() {
 		select {
 		case <-p.done:
-			return fmt.Errorf("%s exited during start-up: %v\n%s", p.cmd.Path, p.cmd.ProcessState, p.LogTail())
+			return fmt.Errorf("%s exited during start-up: %v\n%s", p.Argv[0], p.state, p.LogTail())
 		case <-ctx.Done():
-			return fmt.Errorf("%s not ready: %w\n%s", p.cmd.Path, ctx.Err(), p.LogTail())
+			return fmt.Errorf("%s not ready: %w\n%s", p.Argv[0], ctx.Err(), p.LogTail())
 		case <-tick.C:
 		}
 	}
