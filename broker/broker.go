@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -47,6 +48,9 @@ type Broker struct {
 	faults       *faultTable
 	closing      chan struct{} // closed when Close begins
 	closeOnce    sync.Once
+
+	leadership signal
+	held       atomic.Int64 // requests in AwaitShard
 
 	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
 

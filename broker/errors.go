@@ -7,6 +7,10 @@ var (
 	ErrUnknownShard = errcode.New(errcode.UnknownShard, "broker: no such partition")
 	// ErrNoLeader is returned for a shard that currently has no leader.
 	ErrNoLeader = errcode.New(errcode.NoLeader, "broker: the shard has no leader")
+	// ErrNotReady is returned while this node is the shard's leader but cannot serve it yet, or is handing it over.
+	ErrNotReady = errcode.New(errcode.NotReady, "broker: the shard's leader is not ready")
+	// ErrMoving is returned for a request that could not be held until a leadership change completed.
+	ErrMoving = errcode.New(errcode.Moving, "broker: the shard's leadership is changing; nothing was written")
 	// ErrClosed is returned once the broker has started closing.
 	ErrClosed = errcode.New(errcode.NotLeader, "broker: closing")
 	// ErrDraining is returned for a publish that was not written because the broker is closing.

@@ -66,6 +66,7 @@ func (b *Broker) applyLatestImage() {
 	})
 	b.warnInapplicableDefaults(b.applied.Defaults(), img.Defaults())
 	b.applied = img
+	b.leadership.broadcast()
 }
 
 // warnInapplicable warns about each config that has no effect in Felix and was set or changed between the topic

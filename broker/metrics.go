@@ -25,6 +25,9 @@ type metrics struct {
 	maintenanceFailures                                   prometheus.Counter
 	decompressNormal, decompressHighRatio, decompressBusy prometheus.Counter
 
+	holds, holdsRejected prometheus.Counter
+	holdSeconds          prometheus.Histogram
+
 	messages, bytes  *prometheus.CounterVec
 	throttled        *prometheus.CounterVec
 	queueFull        *prometheus.CounterVec
@@ -121,6 +124,16 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		overflow: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_tenant_metrics_overflow_total",
 			Help: "Times a tenant was given the shared overflow label because the tenant label limit was reached.",
+		}),
+		holds: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_broker_shard_move_held_total", Help: "Requests that waited for a leadership change.",
+		}),
+		holdsRejected: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_broker_shard_move_hold_refused_total",
+			Help: "Requests rejected because a leadership change took too long or too many requests were waiting.",
+		}),
+		holdSeconds: f.NewHistogram(prometheus.HistogramOpts{
+			Name: "felix_broker_shard_move_hold_seconds", Help: "Time that requests waited for a leadership change.",
 		}),
 		tenants: map[string]*tenantMetrics{},
 	}

@@ -78,6 +78,11 @@ type Options struct {
 	RingBytes   int64
 	RingBudget  int64
 
+	// HoldTime and MaxHeld limit how long and how many requests wait in AwaitShard. Zero disables waiting
+	// (FELIX_SHARD_MOVE_HOLD_MS, FELIX_SHARD_MOVE_HOLD_MAX).
+	HoldTime time.Duration
+	MaxHeld  int
+
 	// Memory is the node's memory budget, to which queued publishes and ring buffers are charged. It may be nil.
 	Memory *budget.Node
 

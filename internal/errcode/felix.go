@@ -41,6 +41,8 @@ var felixTable = [kindCount]Felix{
 	OffsetOutOfRange:             {felixInvalidRequest, retryFatal, ""},
 	CorruptBatch:                 {felixInvalidRequest, retryFatal, ""},
 	UnknownShard:                 {felixNotFound, retryAfter, ""},
+	NotReady:                     {felixShardUnavailable, retryNow, "not_ready"},
+	Moving:                       {felixShardUnavailable, retryNow, "moving"},
 	NoLeader:                     {felixShardUnavailable, retryNow, "owner_unavailable"},
 	NotLeader:                    {felixNotLeader, retryRedirect, ""},
 	LeadershipLost:               {felixLeadershipLost, retryOutcomeUnknown, ""},

@@ -97,6 +97,8 @@ const (
 	Revoked        // the principal was revoked while its stream was open
 	Unacknowledged // the server stopped waiting for a write that may still succeed
 	OffsetMismatch // a conditional write expected a different next offset
+	NotReady       // the leader is taking over or handing over the shard, or has no lease
+	Moving         // a request waited too long for a leadership change
 	kindCount
 )
 
@@ -201,6 +203,8 @@ var table = [kindCount]Info{
 	Revoked:                      {"revoked", 58, false},
 	Unacknowledged:               {"unacknowledged", 7, true},
 	OffsetMismatch:               {"offset_mismatch", 42, false},
+	NotReady:                     {"not_ready", 6, true},
+	Moving:                       {"moving", 6, true},
 }
 
 // Info returns the description of k, or that of Internal if k is out of range.

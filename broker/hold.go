@@ -1,0 +1,105 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// signal wakes any number of goroutines. The zero value is ready to use.
+type signal struct {
+	mu sync.Mutex
+	ch chan struct{} // nil if no goroutine is waiting
+}
+
+// next returns a channel that the next broadcast closes.
+func (s *signal) next() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ch == nil {
+		s.ch = make(chan struct{})
+	}
+	return s.ch
+}
+
+func (s *signal) broadcast() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ch != nil {
+		close(s.ch)
+		s.ch = nil
+	}
+}
+
+// LeadershipChanged returns a channel that is closed when the broker next applies a metadata image, or a term starts
+// or ends on this node. Get the channel before checking a shard, so that no change is missed.
+func (b *Broker) LeadershipChanged() <-chan struct{} { return b.leadership.next() }
+
+// Holdable reports whether err, from a lookup or a write, means that the shard's leadership is changing or has changed
+// and that nothing was written. The request can be repeated after AwaitShard.
+func Holdable(err error) bool {
+	kind := errcode.Of(err)
+	return kind == errcode.NotReady || kind == errcode.NotLeader && !errors.Is(err, ErrClosed)
+}
+
+// HoldTime returns Options.HoldTime.
+func (b *Broker) HoldTime() time.Duration { return b.opts.HoldTime }
+
+// AwaitShard is like Shard, but uses the latest metadata and waits while this node is taking over or handing over the
+// shard. It returns an *errcode.NotLeaderError once the metadata names another leader.
+//
+// It returns ErrMoving when Options.HoldTime has passed since the request arrived, or if Options.MaxHeld requests are
+// already waiting. A zero arrival time means now. Concurrent calls return in no particular order.
+func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (*Shard, error) {
+	s, err := b.settledShard(id)
+	if !errors.Is(err, ErrNotReady) {
+		return s, err
+	}
+	start, limit := b.opts.Now(), b.opts.HoldTime
+	if !arrived.IsZero() {
+		limit -= start.Sub(arrived)
+	}
+	defer b.held.Add(-1)
+	if b.held.Add(1) > int64(b.opts.MaxHeld) || limit <= 0 {
+		b.metrics.holdsRejected.Inc()
+		return nil, ErrMoving
+	}
+	b.metrics.holds.Inc()
+	defer func() { b.metrics.holdSeconds.Observe(b.opts.Now().Sub(start).Seconds()) }()
+	timeout := time.NewTimer(limit)
+	defer timeout.Stop()
+	for {
+		changed := b.leadership.next()
+		if s, err = b.settledShard(id); !errors.Is(err, ErrNotReady) {
+			return s, err
+		}
+		select {
+		case <-changed:
+		case <-timeout.C:
+			b.metrics.holdsRejected.Inc()
+			return nil, ErrMoving
+		case <-b.closing:
+			return nil, ErrClosed
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// settledShard looks up a shard in the latest metadata. It returns ErrNotReady if that names this node as the leader
+// but the shard does not accept writes.
+func (b *Broker) settledShard(id ids.ShardID) (*Shard, error) {
+	t := b.Image().TopicByID(id.Topic)
+	if t == nil {
+		return nil, ErrUnknownShard
+	}
+	s, err := b.shard(t, id)
+	if Holdable(err) && t.Partitions[id.Partition].Leader == b.opts.Self {
+		return nil, ErrNotReady
+	}
+	return s, err
+}
