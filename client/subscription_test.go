@@ -18,6 +18,8 @@ import (
 // in which it records the requested start positions.
 func (f *fakeServer) scriptSubscribes(steps ...func(st *fakeStream, m *wire.Subscribe)) *[]wire.Start {
 	var starts []wire.Start
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.onRequest = func(st *fakeStream, m wire.Message) bool {
 		s, ok := m.(*wire.Subscribe)
 		if !ok {
