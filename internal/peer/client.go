@@ -1,0 +1,181 @@
+package peer
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// sendQueueLength is how many requests may wait for a connection's writer before Send blocks.
+const sendQueueLength = 16
+
+type destination struct {
+	node          ids.NodeID
+	addr, service string
+}
+
+// client is one connection for requests. After it fails, the next request creates a new client.
+type client struct {
+	ctx       context.Context // canceled with the cause of the failure
+	fail      context.CancelCauseFunc
+	connected chan struct{}
+	queue     chan message
+
+	mu      sync.Mutex
+	lastID  uint64
+	pending map[uint64]chan<- message
+}
+
+// Pending is a request that awaits its response.
+type Pending struct {
+	client   *client
+	id       uint64
+	response chan message
+}
+
+// Call sends a request to a service of node at addr and waits for the response. It never retries. The error is the
+// handler's, or wraps ErrNotSent or ErrNoResponse. After ErrNoResponse, request may still be in use and must not be
+// modified.
+func (t *Transport) Call(ctx context.Context, node ids.NodeID, addr, service string, request []byte) ([]byte, error) {
+	p, err := t.Send(ctx, node, addr, service, request)
+	if err != nil {
+		return nil, err
+	}
+	return p.Wait(ctx)
+}
+
+// Send is the first half of Call. It connects if necessary and queues the request. The handler inherits the deadline
+// of ctx. Requests to one destination arrive in the order of the Send calls, except that a request that ends with
+// ErrNoResponse may be lost or overtaken. Every error wraps ErrNotSent.
+func (t *Transport) Send(ctx context.Context, node ids.NodeID, addr, service string, request []byte) (*Pending, error) {
+	p, err := t.client(destination{node, addr, service}).send(ctx, request)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
+	}
+	return p, nil
+}
+
+// Wait returns the response. It must be called at most once.
+func (p *Pending) Wait(ctx context.Context) ([]byte, error) {
+	var m message
+	var cause error
+	select {
+	case m = <-p.response:
+	case <-ctx.Done():
+		cause = ctx.Err()
+	case <-p.client.ctx.Done():
+		cause = context.Cause(p.client.ctx)
+	}
+	if cause != nil {
+		if p.client.remove(p.id) != nil {
+			return nil, fmt.Errorf("%w: %w", ErrNoResponse, cause)
+		}
+		m = <-p.response // it arrived in the meantime
+	}
+	if m.failed {
+		return nil, DecodeError(m.body)
+	}
+	return m.body, nil
+}
+
+// client returns the current client for d. It connects in the background, so that callers with short deadlines do not
+// abort each handshake.
+func (t *Transport) client(d destination) *client {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.clients[d]; c != nil && c.ctx.Err() == nil {
+		return c
+	}
+	c := &client{
+		connected: make(chan struct{}), queue: make(chan message, sendQueueLength), pending: map[uint64]chan<- message{},
+	}
+	c.ctx, c.fail = context.WithCancelCause(context.Background())
+	if t.ctx.Err() != nil {
+		c.fail(net.ErrClosed)
+		return c
+	}
+	t.clients[d] = c
+	t.wg.Go(func() {
+		c.fail(t.runClient(c, d))
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.clients[d] == c {
+			delete(t.clients, d)
+		}
+	})
+	return c
+}
+
+// runClient connects and delivers responses until the connection fails.
+func (t *Transport) runClient(c *client, d destination) error {
+	conn, err := t.Dial(t.ctx, d.node, d.addr, d.service)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	close(c.connected)
+	t.wg.Go(func() { c.fail(writeLoop(conn, c.queue, c.ctx.Done())) })
+	for {
+		m, err := readMessage(conn, MaxMessageBytes)
+		if err != nil {
+			return fmt.Errorf("connection to node %s: %w", conn.Node(), err)
+		}
+		if waiter := c.remove(m.id); waiter != nil {
+			waiter <- m
+		}
+	}
+}
+
+func (c *client) send(ctx context.Context, body []byte) (*Pending, error) {
+	if err := checkSize(body); err != nil {
+		return nil, err
+	}
+	select {
+	case <-c.connected:
+	case <-c.ctx.Done():
+	case <-ctx.Done():
+	}
+	if err := c.err(ctx); err != nil {
+		return nil, err
+	}
+	p := &Pending{client: c, response: make(chan message, 1)}
+	c.mu.Lock()
+	c.lastID++
+	p.id = c.lastID
+	c.pending[p.id] = p.response
+	c.mu.Unlock()
+	m := message{id: p.id, body: body}
+	if deadline, ok := ctx.Deadline(); ok {
+		m.timeoutMs = uint32(min(max(time.Until(deadline).Milliseconds()+1, 1), math.MaxUint32))
+	}
+	select {
+	case c.queue <- m:
+		return p, nil
+	case <-c.ctx.Done():
+	case <-ctx.Done():
+	}
+	c.remove(p.id)
+	return nil, c.err(ctx)
+}
+
+// err returns the connection's failure, or else the error of ctx.
+func (c *client) err(ctx context.Context) error {
+	if err := context.Cause(c.ctx); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// remove returns the channel of a pending request, or nil if it is no longer pending.
+func (c *client) remove(id uint64) chan<- message {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	waiter := c.pending[id]
+	delete(c.pending, id)
+	return waiter
+}

@@ -1,0 +1,56 @@
+package peer
+
+import (
+	"errors"
+
+	"github.com/felixlog/felix/internal/connlimit"
+)
+
+// Reasons why either end rejects a connection.
+var (
+	ErrWrongCluster = errors.New("wrong cluster id")
+	ErrWrongNode    = errors.New("wrong node id")
+	ErrCertificate  = errors.New("peer certificate rejected")
+	// ErrNoService means that the node is starting, is stopping, or lacks the role that provides the service.
+	ErrNoService = errors.New("service not available")
+)
+
+// Failures of a request. An error that wraps neither was returned by the remote handler.
+var (
+	// ErrNotSent means that the handler did not run, so a retry is safe.
+	ErrNotSent = errors.New("request not sent")
+	// ErrNoResponse means that the outcome is unknown: the handler may have run, or may still run.
+	ErrNoResponse = errors.New("no response from peer")
+)
+
+// IsMisconfigured reports whether a connection failed for a reason that an operator has to fix.
+func IsMisconfigured(err error) bool {
+	return errors.Is(err, ErrWrongCluster) || errors.Is(err, ErrWrongNode) || errors.Is(err, ErrCertificate) ||
+		errors.Is(err, ErrMalformed)
+}
+
+const reasonNetwork = "network"
+
+// reasons names the connection errors in hello frames and metric labels.
+var reasons = map[string]error{
+	"cluster_id": ErrWrongCluster, "node_id": ErrWrongNode, "certificate": ErrCertificate, "service": ErrNoService,
+	"malformed": ErrMalformed, "limit": connlimit.ErrTotalLimit, "ip_limit": connlimit.ErrPerIPLimit,
+}
+
+func reasonOf(err error) string {
+	for reason, sentinel := range reasons {
+		if errors.Is(err, sentinel) {
+			return reason
+		}
+	}
+	return reasonNetwork
+}
+
+// remoteError has the text of an error on another node, and wraps its local equivalent.
+type remoteError struct {
+	text  string
+	cause error
+}
+
+func (e *remoteError) Error() string { return e.text }
+func (e *remoteError) Unwrap() error { return e.cause }

@@ -1,0 +1,186 @@
+package peer
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const (
+	// protocol is both the ALPN name and the version in a hello.
+	protocol      = "felix-internal/1"
+	maxHelloBytes = 4 << 10
+)
+
+// hello is the first frame in each direction. It is JSON, so that later versions can add fields.
+type hello struct {
+	Protocol string     `json:"protocol"`
+	Cluster  string     `json:"cluster,omitempty"`
+	Node     ids.NodeID `json:"node"`
+	Service  string     `json:"service,omitempty"` // set by the dialer
+	// The listener sets these fields to reject the connection. Reason is a key of reasons.
+	Reason string `json:"reason,omitempty"`
+	Error  string `json:"error,omitempty"`
+}
+
+func (t *Transport) hello() hello {
+	return hello{Protocol: protocol, Cluster: t.ClusterID(), Node: t.opts.Node}
+}
+
+func writeHello(w io.Writer, h hello) error {
+	text, err := json.Marshal(h)
+	if err != nil {
+		return err
+	}
+	buffered := bufio.NewWriter(w)
+	if err := WriteFrame(buffered, text); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
+func readHello(r io.Reader) (hello, error) {
+	var h hello
+	text, err := ReadFrame(r, nil, maxHelloBytes)
+	if err != nil && !errors.Is(err, ErrMalformed) {
+		return h, err
+	}
+	if err != nil || json.Unmarshal(text, &h) != nil || h.Protocol != protocol || h.Node == "" {
+		return h, fmt.Errorf("%w: expected a %s hello; check the address, and that all nodes or none use peer TLS",
+			ErrMalformed, protocol)
+	}
+	return h, nil
+}
+
+func checkCluster(local, remote hello) error {
+	if local.Cluster == "" || remote.Cluster == "" || local.Cluster == remote.Cluster {
+		return nil
+	}
+	return fmt.Errorf("%w: node %s belongs to cluster %s, but node %s belongs to cluster %s",
+		ErrWrongCluster, remote.Node, remote.Cluster, local.Node, local.Cluster)
+}
+
+// Verify checks that chain, which starts with the leaf, is currently valid for usage, was issued by one of the CAs and
+// lists node as a DNS name. Wildcards do not match. An empty node skips the name check.
+func (c *Credentials) Verify(chain []*x509.Certificate, node ids.NodeID, usage x509.ExtKeyUsage) error {
+	if len(chain) == 0 || c.CAs == nil { // with a nil pool, crypto/x509 would trust the system's CAs
+		return fmt.Errorf("%w: no certificate or no CA", ErrCertificate)
+	}
+	opts := x509.VerifyOptions{Roots: c.CAs, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
+	for _, cert := range chain[1:] {
+		opts.Intermediates.AddCert(cert)
+	}
+	leaf := chain[0]
+	_, err := leaf.Verify(opts)
+	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return fmt.Errorf("%w: the certificate for %q was issued by %q, which is not this cluster's peer CA",
+			ErrCertificate, leaf.DNSNames, leaf.Issuer.CommonName)
+	case err != nil:
+		return fmt.Errorf("%w: the certificate for %q is invalid: %w", ErrCertificate, leaf.DNSNames, err)
+	case node != "" && !slices.Contains(leaf.DNSNames, string(node)):
+		return fmt.Errorf("%w: the certificate is for %q, not for node %s", ErrCertificate, leaf.DNSNames, node)
+	}
+	return nil
+}
+
+// startTLS runs the TLS handshake on c, if the transport has credentials. The handshake proves only that the peer
+// holds the key of its certificate. The caller must call authenticate, which checks the chain and the name. That order
+// lets the listener explain a rejection, which a TLS alert cannot do.
+func (t *Transport) startTLS(ctx context.Context, c *Conn) error {
+	creds := t.opts.Credentials
+	if creds == nil {
+		return nil
+	}
+	cert, err := creds.Certificate()
+	if err != nil {
+		return err
+	}
+	conf := &tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: []string{protocol}, Certificates: []tls.Certificate{*cert},
+		ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true, // see authenticate
+		SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+	}
+	side := tls.Client
+	if c.inbound {
+		side = tls.Server
+	}
+	secure := side(c.raw, conf)
+	c.Conn = secure
+	err = secure.HandshakeContext(ctx)
+	if errors.As(err, new(tls.RecordHeaderError)) {
+		return fmt.Errorf("%w: the other end does not use peer TLS", ErrMalformed)
+	}
+	return err
+}
+
+// authenticate checks that the other end of c is node.
+func (t *Transport) authenticate(c *Conn, node ids.NodeID, usage x509.ExtKeyUsage) error {
+	if t.opts.Credentials == nil {
+		return nil
+	}
+	var chain []*x509.Certificate
+	if secure, ok := c.Conn.(*tls.Conn); ok {
+		chain = secure.ConnectionState().PeerCertificates
+	}
+	return t.opts.Credentials.Verify(chain, node, usage)
+}
+
+func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeID, service string) (err error) {
+	if err := t.startTLS(ctx, c); err != nil {
+		return err
+	}
+	if err := t.authenticate(c, node, x509.ExtKeyUsageServerAuth); err != nil {
+		return err
+	}
+	local := t.hello()
+	local.Service = service
+	if err := writeHello(c, local); err != nil {
+		return err
+	}
+	c.remote, err = readHello(c)
+	switch {
+	case err != nil:
+		return err
+	case c.remote.Reason != "":
+		return &remoteError{text: c.remote.Error, cause: reasons[c.remote.Reason]}
+	case node == "":
+		return t.authenticate(c, c.remote.Node, x509.ExtKeyUsageServerAuth)
+	case c.remote.Node != node:
+		return fmt.Errorf("%w: the address belongs to node %s", ErrWrongNode, c.remote.Node)
+	}
+	return nil
+}
+
+// serverHandshake returns the function that serves the requested service.
+func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*Conn), err error) {
+	if err := t.startTLS(ctx, c); err != nil {
+		return nil, err
+	}
+	if c.remote, err = readHello(c); err != nil {
+		return nil, err
+	}
+	local := t.hello()
+	t.mu.Lock()
+	serve = t.services[c.remote.Service]
+	t.mu.Unlock()
+	if err = t.authenticate(c, c.remote.Node, x509.ExtKeyUsageClientAuth); err == nil {
+		err = checkCluster(local, c.remote)
+	}
+	if err == nil && serve == nil {
+		err = fmt.Errorf("%w: %q", ErrNoService, c.remote.Service)
+	}
+	if err != nil {
+		_ = writeHello(c, hello{Protocol: protocol, Node: local.Node, Reason: reasonOf(err), Error: err.Error()})
+		return nil, err
+	}
+	return serve, writeHello(c, local)
+}

@@ -1,0 +1,36 @@
+package peer
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
+
+type metrics struct {
+	connections, requests    prometheus.Gauge
+	rejections, dialFailures *prometheus.CounterVec
+}
+
+func newMetrics(r prometheus.Registerer) *metrics {
+	f := promauto.With(r)
+	m := &metrics{
+		connections: f.NewGauge(prometheus.GaugeOpts{
+			Name: "felix_peer_connections", Help: "Established connections to and from other nodes.",
+		}),
+		requests: f.NewGauge(prometheus.GaugeOpts{
+			Name: "felix_peer_requests_in_flight", Help: "Requests from other nodes that are being handled.",
+		}),
+		rejections: f.NewCounterVec(prometheus.CounterOpts{
+			Name: "felix_peer_rejected_connections_total", Help: "Connections to the peer listener that were rejected.",
+		}, []string{"reason"}),
+		dialFailures: f.NewCounterVec(prometheus.CounterOpts{
+			Name: "felix_peer_dial_failures_total", Help: "Failed attempts to connect to another node.",
+		}, []string{"reason"}),
+	}
+	for _, counter := range []*prometheus.CounterVec{m.rejections, m.dialFailures} {
+		counter.WithLabelValues(reasonNetwork)
+		for reason := range reasons {
+			counter.WithLabelValues(reason)
+		}
+	}
+	return m
+}

@@ -1,0 +1,113 @@
+package peertest
+
+import (
+	"context"
+	"net"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+)
+
+// Network is an in-memory network. Its connections are unbuffered, like net.Pipe. It is safe for concurrent use.
+type Network struct {
+	tb testing.TB
+
+	mu        sync.Mutex
+	listeners map[string]*listener // all maps are keyed by address
+	isolated  map[string]bool
+	conns     map[string][]net.Conn
+}
+
+// NewNetwork returns an empty network. Its transports are closed when the test ends.
+func NewNetwork(tb testing.TB) *Network {
+	return &Network{tb: tb, listeners: map[string]*listener{}, isolated: map[string]bool{}, conns: map[string][]net.Conn{}}
+}
+
+// Addr returns the address that node has in every Network.
+func Addr(node ids.NodeID) string { return string(node) + ":5001" }
+
+// Start returns a new transport for node, without TLS unless an option adds it. To restart a node, close its transport
+// and call Start again.
+func (n *Network) Start(node ids.NodeID, options ...func(*peer.Options)) *peer.Transport {
+	n.tb.Helper()
+	opts := peer.Options{Node: node, Advertise: Addr(node), AllowUnauthenticated: true, HandshakeTimeout: time.Minute}
+	opts.DialContext = func(ctx context.Context, to string) (net.Conn, error) { return n.dial(ctx, Addr(node), to) }
+	for _, option := range options {
+		option(&opts)
+	}
+	ln := &listener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	t, err := peer.Serve(ln, opts)
+	if err != nil {
+		n.tb.Fatal(err)
+	}
+	n.tb.Cleanup(func() { _ = t.Close() })
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.listeners[opts.Advertise] = ln
+	return t
+}
+
+// Isolate breaks the connections of node, and makes new ones fail until Heal is called.
+func (n *Network) Isolate(node ids.NodeID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.isolated[Addr(node)] = true
+	for _, c := range n.conns[Addr(node)] {
+		_ = c.Close()
+	}
+	delete(n.conns, Addr(node))
+}
+
+// Heal undoes Isolate.
+func (n *Network) Heal(node ids.NodeID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.isolated, Addr(node))
+}
+
+func (n *Network) dial(ctx context.Context, from, to string) (net.Conn, error) {
+	n.mu.Lock()
+	ln := n.listeners[to]
+	if ln == nil || n.isolated[from] || n.isolated[to] {
+		n.mu.Unlock()
+		return nil, syscall.EHOSTUNREACH
+	}
+	client, server := net.Pipe()
+	n.conns[from] = append(n.conns[from], client)
+	n.conns[to] = append(n.conns[to], server)
+	n.mu.Unlock()
+	select {
+	case ln.conns <- server:
+		return client, nil
+	case <-ln.closed:
+		return nil, syscall.ECONNREFUSED
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+type listener struct {
+	conns     chan net.Conn
+	closed    chan struct{}
+	closeOnce sync.Once
+}
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.closeOnce.Do(func() { close(l.closed) })
+	return nil
+}
+
+func (l *listener) Addr() net.Addr { return &net.TCPAddr{} }

@@ -1,0 +1,262 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/felixlog/felix/internal/connlimit"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const (
+	// connectTimeout is short, because a new attempt finds a healed network sooner than TCP's exponential backoff.
+	connectTimeout   = 2 * time.Second
+	acceptRetryDelay = 50 * time.Millisecond
+	// rejectionLogInterval limits the log rate, because a misconfigured node reconnects continuously.
+	rejectionLogInterval = 10 * time.Second
+)
+
+// Credentials authenticate the nodes of a cluster to each other.
+type Credentials struct {
+	// Certificate returns this node's certificate. It is called for each handshake, so it may reload the files.
+	Certificate func() (*tls.Certificate, error)
+	// CAs are the issuers of the other nodes' certificates.
+	CAs *x509.CertPool
+}
+
+// Options configures a Transport.
+type Options struct {
+	Node ids.NodeID
+	// ClusterID is empty if the node has not joined a cluster yet. See Transport.SetClusterID.
+	ClusterID string
+	// Advertise is the address at which other nodes reach this one. The default is the listener's address.
+	Advertise string
+
+	// Credentials are required unless AllowUnauthenticated is set.
+	Credentials *Credentials
+	// AllowUnauthenticated permits plain TCP, on which any client can claim to be any node.
+	AllowUnauthenticated bool
+
+	MaxConnections      int           // inbound; default 512
+	MaxConnectionsPerIP int           // inbound, except from loopback; default 64
+	HandshakeTimeout    time.Duration // default 5 s
+
+	// DialContext replaces the TCP dialer in tests.
+	DialContext func(ctx context.Context, addr string) (net.Conn, error)
+	Logger      *zap.Logger
+	Registerer  prometheus.Registerer
+}
+
+// Transport is one node's endpoint. It is safe for concurrent use.
+type Transport struct {
+	opts    Options
+	ln      net.Listener
+	limiter *connlimit.Limiter
+	logger  *zap.Logger
+	metrics *metrics
+
+	ctx    context.Context // canceled by Close, under mu
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	mu        sync.Mutex
+	clusterID string
+	services  map[string]func(*Conn) // each function takes ownership of the connection, and may block
+	conns     map[*Conn]struct{}
+	clients   map[destination]*client
+}
+
+// Serve starts accepting connections on ln. If it succeeds, the transport owns ln.
+func Serve(ln net.Listener, opts Options) (*Transport, error) {
+	if opts.Credentials == nil && !opts.AllowUnauthenticated {
+		return nil, errors.New("peer: credentials are required")
+	}
+	opts.Advertise = cmp.Or(opts.Advertise, ln.Addr().String())
+	opts.HandshakeTimeout = cmp.Or(opts.HandshakeTimeout, 5*time.Second)
+	if opts.DialContext == nil {
+		opts.DialContext = func(ctx context.Context, addr string) (net.Conn, error) {
+			return (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, "tcp", addr)
+		}
+	}
+	sampled := zap.WrapCore(func(c zapcore.Core) zapcore.Core {
+		return zapcore.NewSamplerWithOptions(c, rejectionLogInterval, 2, 0)
+	})
+	t := &Transport{
+		opts: opts, ln: ln, clusterID: opts.ClusterID, metrics: newMetrics(opts.Registerer),
+		logger: cmp.Or(opts.Logger, zap.NewNop()).Named("peer").WithOptions(sampled),
+		limiter: connlimit.New(connlimit.Options{
+			Max: cmp.Or(opts.MaxConnections, 512), MaxPerIP: cmp.Or(opts.MaxConnectionsPerIP, 64), ExemptLoopback: true,
+		}),
+		services: map[string]func(*Conn){}, conns: map[*Conn]struct{}{}, clients: map[destination]*client{},
+	}
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.wg.Go(t.acceptLoop)
+	return t, nil
+}
+
+// Node returns this node's ID.
+func (t *Transport) Node() ids.NodeID { return t.opts.Node }
+
+// Addr returns the address at which other nodes reach this one.
+func (t *Transport) Addr() string { return t.opts.Advertise }
+
+// ClusterID returns the cluster ID, or "" if it is not known yet.
+func (t *Transport) ClusterID() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.clusterID
+}
+
+// SetClusterID records the cluster that the node has joined, and disconnects nodes of other clusters. Until it is
+// called, a node without Options.ClusterID accepts every authenticated peer.
+func (t *Transport) SetClusterID(id string) {
+	t.mu.Lock()
+	t.clusterID = id
+	conns := slices.Collect(maps.Keys(t.conns))
+	t.mu.Unlock()
+	for _, c := range conns {
+		if checkCluster(hello{Cluster: id}, c.remote) != nil {
+			_ = c.Close()
+		}
+	}
+}
+
+// Close closes the listener and all connections, cancels the handlers' contexts and waits for them to return.
+func (t *Transport) Close() error {
+	t.mu.Lock()
+	t.cancel()
+	conns := slices.Collect(maps.Keys(t.conns))
+	t.mu.Unlock()
+	err := t.ln.Close()
+	for _, c := range conns {
+		_ = c.Close()
+	}
+	t.wg.Wait()
+	if errors.Is(err, net.ErrClosed) {
+		return nil
+	}
+	return err
+}
+
+// Dial connects to a service of node at addr. If node is empty, any node of the cluster is accepted. ctx applies only
+// until the connection is established.
+func (t *Transport) Dial(ctx context.Context, node ids.NodeID, addr, service string) (*Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.opts.HandshakeTimeout)
+	defer cancel()
+	defer context.AfterFunc(t.ctx, cancel)()
+	raw, err := t.opts.DialContext(ctx, addr)
+	if err == nil {
+		c := &Conn{Conn: raw, raw: raw, transport: t}
+		if err = t.establish(ctx, c, func() error { return t.clientHandshake(ctx, c, node, service) }); err == nil {
+			return c, nil
+		}
+	}
+	t.metrics.dialFailures.WithLabelValues(reasonOf(err)).Inc()
+	if IsMisconfigured(err) {
+		t.logger.Warn("cannot connect to a peer", zap.String("node", string(node)), zap.String("address", addr),
+			zap.Error(err))
+	}
+	return nil, fmt.Errorf("connect to node %s at %s: %w", node, addr, err)
+}
+
+// establish runs handshake until ctx is done, and then tracks c. It closes c on failure.
+func (t *Transport) establish(ctx context.Context, c *Conn, handshake func() error) error {
+	detectDeadPeer(c.raw)
+	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
+	err := handshake()
+	if !stop() {
+		err = ctx.Err()
+	}
+	if err == nil {
+		err = t.track(c)
+	}
+	if err != nil {
+		_ = c.Close()
+	}
+	return err
+}
+
+func (t *Transport) track(c *Conn) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.ctx.Err() != nil {
+		return net.ErrClosed
+	}
+	// SetClusterID may have been called during the handshake.
+	if err := checkCluster(hello{Cluster: t.clusterID, Node: t.opts.Node}, c.remote); err != nil {
+		return err
+	}
+	t.conns[c] = struct{}{}
+	t.metrics.connections.Set(float64(len(t.conns)))
+	return nil
+}
+
+func (t *Transport) untrack(c *Conn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.conns, c)
+	t.metrics.connections.Set(float64(len(t.conns)))
+}
+
+func (t *Transport) acceptLoop() {
+	for {
+		raw, err := t.ln.Accept()
+		if err != nil {
+			select { // retry errors such as EMFILE
+			case <-t.ctx.Done():
+				return
+			case <-time.After(acceptRetryDelay):
+				continue
+			}
+		}
+		if err := t.limiter.Acquire(connlimit.IP(raw.RemoteAddr())); err != nil {
+			t.reportRejection(raw, err)
+			_ = raw.Close()
+			continue
+		}
+		t.wg.Go(func() { t.serveConn(&Conn{Conn: raw, raw: raw, transport: t, inbound: true}) })
+	}
+}
+
+func (t *Transport) serveConn(c *Conn) {
+	ctx, cancel := context.WithTimeout(t.ctx, t.opts.HandshakeTimeout)
+	var serve func(*Conn)
+	err := t.establish(ctx, c, func() (err error) {
+		serve, err = t.serverHandshake(ctx, c)
+		return err
+	})
+	cancel()
+	if err != nil {
+		t.reportRejection(c, err)
+		return
+	}
+	serve(c)
+}
+
+func (t *Transport) reportRejection(c net.Conn, err error) {
+	reason := reasonOf(err)
+	t.metrics.rejections.WithLabelValues(reason).Inc()
+	if reason != reasonNetwork && !errors.Is(err, ErrNoService) { // both are normal while a node starts or stops
+		t.logger.Warn("peer connection rejected", zap.Stringer("remote", c.RemoteAddr()), zap.Error(err))
+	}
+}
+
+// setService installs the function that serves a service's connections. Nil removes the service.
+func (t *Transport) setService(name string, serve func(*Conn)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.services[name] = serve
+}
