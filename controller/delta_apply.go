@@ -24,10 +24,12 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	b.SetNextBroker(ids.BrokerID(d.NextBroker))
 	b.SetNextProducerID(d.NextProducerId)
 	b.SetLastTenantDeletion(d.LastTenantDeletion)
+	b.SetMonitorEpoch(d.MonitorEpoch)
 	b.SetPlacementPaused(d.PlacementPaused)
 	a := deltaApplier{b: b, sets: &s.sets, err: b.SetTopicDefaults(d.TopicDefaults)}
 	a.remove(d)
 	a.put(d)
+	a.updatePartitions(d.PartitionUpdates)
 	if a.err != nil {
 		return fmt.Errorf("%w: %w", ErrCorrupt, a.err)
 	}
@@ -114,6 +116,16 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 	}
 }
 
+func (a *deltaApplier) updatePartitions(updates []*metadatapb.PartitionUpdate) {
+	e := newPartitionEditor(a.b)
+	for _, u := range updates {
+		if t, err := e.topic(a.id(u.Topic), u.Index); a.check(err == nil && u.Partition != nil, "invalid partition") {
+			e.set(t, int(u.Index), a.partition(u.Partition))
+		}
+	}
+	e.flush()
+}
+
 // id decodes a topic ID. A wrong length sets a.err.
 func (a *deltaApplier) id(b []byte) (id ids.TopicID) {
 	a.check(len(b) == len(id), "invalid topic ID")
@@ -152,8 +164,18 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *cluster.Topic {
 func (a *deltaApplier) partition(p *metadatapb.Partition) cluster.Partition {
 	return cluster.Partition{
 		Leader: ids.BrokerID(p.Leader), Epoch: ids.LeaderEpoch(p.Epoch),
-		Replicas: a.sets.intern(convert(p.Replicas, func(b int32) ids.BrokerID { return ids.BrokerID(b) })),
+		TermStart: ids.LeaderEpoch(p.TermStart), Version: p.Version,
+		Replicas: a.brokers(p.Replicas), Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
+		Withdrawn: a.brokers(p.Withdrawn), Recovering: a.brokers(p.Recovering),
+		Former: decodeEnum(a, p.FormerConsistency, cluster.ConsistencyQuorum), LostDirectory: p.LostDirectory,
 	}
+}
+
+func (a *deltaApplier) brokers(set []int32) []ids.BrokerID {
+	if len(set) == 0 {
+		return nil
+	}
+	return a.sets.intern(convert(set, func(b int32) ids.BrokerID { return ids.BrokerID(b) }))
 }
 
 func (a *deltaApplier) cache(c *metadatapb.Cache) *cluster.Cache {
@@ -181,6 +203,8 @@ func decodeNode(n *metadatapb.Node) cluster.Node {
 		ID: ids.NodeID(n.Id), Broker: ids.BrokerID(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort,
 		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live,
 		MaxMetadataVersion: cluster.MetadataVersion(n.MaxMetadataVersion),
+		PeerAddr:           n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
+		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 	}
 }
 

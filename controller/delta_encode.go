@@ -26,6 +26,7 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 		LastTenantDeletion: to.LastTenantDeletion(),
 		PlacementPaused:    to.PlacementPaused(),
 		TopicDefaults:      to.TopicDefaults(),
+		MonitorEpoch:       to.MonitorEpoch(),
 
 		Nodes:           convert(put.Nodes, encodeNode),
 		Tenants:         convert(put.Tenants, encodeTenant),
@@ -45,13 +46,23 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 		RemovedGroupings:  convert(removed.Groupings, encodeGrouping),
 	}
 	for _, t := range put.Topics {
-		// New defaults replace every topic without changing its stored fields.
-		next, old := encodeTopic(t), from.TopicByID(t.ID)
-		if old == nil || !proto.Equal(encodeTopic(old), next) {
-			d.Topics = append(d.Topics, next)
-		}
+		addTopic(d, from.TopicByID(t.ID), t)
 	}
 	return d
+}
+
+// addTopic adds t to d, or only its changed partitions if its other stored fields equal those of old.
+func addTopic(d *metadatapb.Delta, old, t *cluster.Topic) {
+	next := encodeTopicSettings(t)
+	if old == nil || len(old.Partitions) != len(t.Partitions) || !proto.Equal(encodeTopicSettings(old), next) {
+		next.Partitions = convert(t.Partitions, encodePartition)
+		d.Topics = append(d.Topics, next)
+		return
+	}
+	cluster.DiffPartitions(old, t, func(i int32) {
+		d.PartitionUpdates = append(d.PartitionUpdates,
+			&metadatapb.PartitionUpdate{Topic: next.Id, Index: i, Partition: encodePartition(t.Partitions[i])})
+	})
 }
 
 // newTombstones compares two versions of the list of deleted topic IDs and returns the IDs that the newer one added.
@@ -78,6 +89,8 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 	return &metadatapb.Node{
 		Id: string(n.ID), Broker: int32(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort, Rack: n.Rack,
 		Incarnation: n.Incarnation, Live: n.Live, MaxMetadataVersion: uint32(n.MaxMetadataVersion),
+		PeerAddr: n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
+		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 	}
 }
 
@@ -94,21 +107,28 @@ func encodeNamespace(n *cluster.Namespace) *metadatapb.Namespace {
 	return &metadatapb.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName}
 }
 
-func encodeTopic(t *cluster.Topic) *metadatapb.Topic {
+func encodeTopicSettings(t *cluster.Topic) *metadatapb.Topic {
 	return &metadatapb.Topic{
 		Id: t.ID[:], Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
 		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
 		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency),
 		Kind: uint32(t.Kind), Delivery: uint32(t.Delivery), Routing: uint32(t.Routing), Region: t.Region,
-		Overrides: t.Overrides, Partitions: convert(t.Partitions, encodePartition),
+		Overrides: t.Overrides,
 	}
 }
 
 func encodePartition(p cluster.Partition) *metadatapb.Partition {
 	return &metadatapb.Partition{
 		Leader: int32(p.Leader), Epoch: int32(p.Epoch),
-		Replicas: convert(p.Replicas, func(b ids.BrokerID) int32 { return int32(b) }),
+		TermStart: int32(p.TermStart), Version: p.Version,
+		Replicas: encodeBrokers(p.Replicas), Target: encodeBrokers(p.Target), Lagging: encodeBrokers(p.Lagging),
+		Withdrawn: encodeBrokers(p.Withdrawn), Recovering: encodeBrokers(p.Recovering),
+		FormerConsistency: uint32(p.Former), LostDirectory: p.LostDirectory,
 	}
+}
+
+func encodeBrokers(set []ids.BrokerID) []int32 {
+	return convert(set, func(b ids.BrokerID) int32 { return int32(b) })
 }
 
 func encodeCache(c *cluster.Cache) *metadatapb.Cache {

@@ -5,7 +5,6 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // Producer ID limits. Kafka producer IDs stay below 1<<62, because that bit marks native producers.
@@ -21,6 +20,13 @@ type state struct {
 }
 
 func newState(image *cluster.Image) *state { return &state{image: image} }
+
+// Execute returns the image that follows m if cmd is applied. It is deterministic and commits nothing.
+func Execute(m *cluster.Image, cmd cluster.Command) (*cluster.Image, cluster.Result) {
+	s := newState(m)
+	res := s.apply(m.Version()+1, cmd)
+	return s.image, res
+}
 
 // apply executes cmd and advances s.image to the version given by position. A rejected command or item has
 // no effect, and its error is reported in the result.
@@ -56,8 +62,6 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 		res.Err = setTopicDefaults(b, c)
 	case cluster.Bootstrap:
 		res.Err = applyBootstrap(b, c)
-	case cluster.RegisterNode:
-		res = applyRegisterNode(b, c)
 	case cluster.CreateTenant:
 		res = applyCreateTenant(b, c)
 	case cluster.CreateNamespace:
@@ -109,9 +113,35 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 	case cluster.PausePlacement:
 		res = pausePlacement(b, c.Paused)
 	default:
-		res.Err = errcode.Newf(errcode.Internal, "controller: unknown command %T", cmd)
+		res = executeFleet(b, position, cmd)
 	}
 	return b, res
+}
+
+// executeFleet applies a command that concerns nodes or shard assignments.
+func executeFleet(b *cluster.Builder, position uint64, cmd cluster.Command) (res cluster.Result) {
+	switch c := cmd.(type) {
+	case cluster.RegisterNode:
+		res = applyRegisterNode(b, c)
+	case cluster.StopNode:
+		res.Err = stopNode(b, c)
+	case cluster.RemoveNode:
+		res.Err = removeNode(b, c)
+	case cluster.StartMonitor:
+		res.First = b.Current().MonitorEpoch() + 1
+		b.SetMonitorEpoch(res.First)
+	case cluster.UpdateFleet:
+		res.Err = updateFleet(b, c, position)
+	case cluster.AlterPartitions:
+		res.Items = alterPartitions(b, c)
+	case cluster.ReportLostReplicas:
+		res.Items = reportLostReplicas(b, c)
+	case cluster.AbandonShard:
+		res.Err = abandonShard(b, c)
+	default:
+		res.Err = errcode.Newf(errcode.Internal, "controller: unknown command %T", cmd)
+	}
+	return res
 }
 
 func applyBootstrap(b *cluster.Builder, c cluster.Bootstrap) error {
@@ -131,58 +161,6 @@ func applyBootstrap(b *cluster.Builder, c cluster.Bootstrap) error {
 	b.PutTenant(cluster.Tenant{Name: c.Tenant})
 	b.PutNamespace(cluster.Namespace{Tenant: c.Tenant, Name: c.Namespace})
 	return nil
-}
-
-func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Result {
-	switch {
-	case c.ID == "" || len(c.ID) > cluster.MaxNameLength:
-		return errorResult(errcode.InvalidRequest, "node ID must have 1 to %d characters", cluster.MaxNameLength)
-	case c.KafkaPort < 0 || c.KafkaPort > 65535:
-		return errorResult(errcode.InvalidRequest, "node %s: invalid port %d", c.ID, c.KafkaPort)
-	}
-	n, known := b.Current().NodeByID(c.ID)
-	n.MaxMetadataVersion = c.MaxMetadataVersion
-	if v := b.Current().MetadataVersion(); !n.Supports(v) {
-		return errorResult(errcode.PolicyViolation, "node %s does not support metadata version %d: upgrade it", c.ID, v)
-	}
-	if !known {
-		n.ID, n.Broker = c.ID, b.Current().NextBroker()
-		b.SetNextBroker(n.Broker + 1)
-	}
-	n.KafkaHost, n.KafkaPort, n.Rack = c.KafkaHost, c.KafkaPort, c.Rack
-	n.Incarnation++
-	n.Live = true
-	b.PutNode(n)
-	if known && !c.Clean {
-		bumpLeaderEpochs(b, n.Broker)
-	}
-	return cluster.Result{Node: n}
-}
-
-// bumpLeaderEpochs increments the leader epoch of every shard that broker leads. An unclean shutdown may have lost
-// records, and the new epoch lets clients and followers detect the truncation.
-func bumpLeaderEpochs(b *cluster.Builder, broker ids.BrokerID) {
-	// Collect the topics first to avoid modifying the index while iterating over it.
-	var led []*cluster.Topic
-	b.Current().EachTopic(func(t *cluster.Topic) bool {
-		for i := range t.Partitions {
-			if t.Partitions[i].Leader == broker {
-				led = append(led, t)
-				break
-			}
-		}
-		return true
-	})
-	for _, t := range led {
-		next := *t
-		next.Partitions = append([]cluster.Partition(nil), t.Partitions...)
-		for i := range next.Partitions {
-			if next.Partitions[i].Leader == broker {
-				next.Partitions[i].Epoch++
-			}
-		}
-		b.ReplaceTopic(t, &next)
-	}
 }
 
 func applyCreateTenant(b *cluster.Builder, c cluster.CreateTenant) cluster.Result {

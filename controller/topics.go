@@ -143,7 +143,7 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 		if !t.CreatedByKafka && !t.Internal {
 			level = streamConsistency(level)
 		}
-		t.Consistency = level.Resolve(t.ReplicationFactor)
+		setConsistency(t, level.Resolve(t.ReplicationFactor))
 	}
 	if err := b.PutTopic(t); err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ func finalizeMetadataVersion(b *cluster.Builder, v cluster.MetadataVersion) clus
 			current, cluster.MetadataLatest, v)
 	}
 	for _, n := range b.Current().Nodes() {
-		if !n.Supports(v) {
+		if !n.Removed && !n.Supports(v) {
 			return errorResult(errcode.PolicyViolation, "node %s does not support metadata version %d: upgrade it",
 				n.ID, v)
 		}

@@ -10,7 +10,7 @@ type Command interface{ command() }
 type Result struct {
 	Version uint64       // image version that includes the change; already visible to the proposer
 	Items   []ItemResult // per-item results, in command order
-	First   int64        // for AllocateProducerIDs: the first ID of the block
+	First   int64        // for AllocateProducerIDs: the first ID of the block; for StartMonitor: the epoch
 	Node    Node         // for RegisterNode: the registered node
 	Err     error        // an errcode error if the whole command was rejected
 	// Unchanged reports that the requested state already existed. It is set by CreateTenant, CreateNamespace,
@@ -45,6 +45,16 @@ type RegisterNode struct {
 	KafkaPort int32
 	Rack      string
 	Clean     bool
+
+	PeerAddr   string // if set, the node's shards start new terms even after a clean shutdown
+	NativeAddr string
+	// Process is a random number that identifies the running process. If it is not zero, a retry has no further effect.
+	Process uint64
+
+	// These fields reveal that the node may have lost records, in which case its replicas are marked as recovering.
+	Directory           string // the random ID of the data directory
+	PreviousIncarnation uint64 // the last incarnation recorded in the data directory
+	Rebooted            bool   // the machine restarted without a clean shutdown of the node
 
 	MaxMetadataVersion MetadataVersion // the MetadataLatest of the node's release
 }

@@ -36,6 +36,16 @@ func Diff(from, to *Image, changed func(from, to *Topic)) {
 	}
 }
 
+// DiffPartitions calls changed with the index of each partition of to that is new or differs from its assignment in
+// from, which may be nil.
+func DiffPartitions(from, to *Topic, changed func(partition int32)) {
+	for i := range to.Partitions {
+		if from == nil || i >= len(from.Partitions) || !from.Partitions[i].Equal(&to.Partitions[i]) {
+			changed(int32(i))
+		}
+	}
+}
+
 // diffLeaf reports the topics that differ between two index leaves, either of which may be nil.
 func diffLeaf(a, b *indexLeaf, changed func(from, to *Topic)) {
 	for j := range indexFanout {

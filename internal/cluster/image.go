@@ -35,6 +35,7 @@ type Image struct {
 	nextBroker         ids.BrokerID
 	nextProducerID     int64
 	lastTenantDeletion uint64
+	monitorEpoch       int64
 
 	metadataVersion MetadataVersion
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -31,6 +32,27 @@ type Partition struct {
 	// Recovering lists the replicas that may have lost records that they had acknowledged, for example in a power
 	// failure. They do not count toward a new leader's fence until they have caught up.
 	Recovering []ids.BrokerID
+
+	// Former, if set, is the consistency level that stays in effect until the leader adopts the topic's new level.
+	Former Consistency
+	// LostDirectory is the ID of the missing data directory that has the only complete copy of a shard without a leader.
+	LostDirectory string
+}
+
+// ConsistencyOf returns the consistency level in effect for partition p of t.
+func (t *Topic) ConsistencyOf(p *Partition) Consistency { return cmp.Or(p.Former, t.Consistency) }
+
+// UsesQuorum reports whether majorities, and not the leader's lease, protect partition p of t.
+func (t *Topic) UsesQuorum(p *Partition) bool {
+	return t.Durable && len(p.Replicas) > 1 && t.ConsistencyOf(p) == ConsistencyQuorum
+}
+
+// Equal reports whether all fields of two assignments are equal.
+func (p *Partition) Equal(o *Partition) bool {
+	return p.Version == o.Version && p.Leader == o.Leader && p.Epoch == o.Epoch && p.TermStart == o.TermStart &&
+		p.Former == o.Former && p.LostDirectory == o.LostDirectory &&
+		slices.Equal(p.Replicas, o.Replicas) && slices.Equal(p.Target, o.Target) && slices.Equal(p.Lagging, o.Lagging) &&
+		slices.Equal(p.Withdrawn, o.Withdrawn) && slices.Equal(p.Recovering, o.Recovering)
 }
 
 // InSync returns the replicas that are neither lagging nor recovering. The result must not be modified.
@@ -69,6 +91,9 @@ type PartitionChange struct {
 	Replicas []ids.BrokerID
 
 	Lagging, Withdrawn, Recovering []ids.BrokerID
+
+	// AdoptConsistency clears Partition.Former, unless NewTerm is set. Only a leader that is serving may set it.
+	AdoptConsistency bool
 }
 
 // ReportLostReplicas marks Broker's replicas of Shards as recovering, and moves their leadership to another replica. An

@@ -199,6 +199,8 @@ const (
 	ConflictSigningKey      = "signing_key"      // the current signing key cannot be retired
 	ConflictTooManyKeys     = "too_many_keys"    // the tenant has MaxSigningKeys keys
 	ConflictInitialized     = "already_initialized"
+	ConflictNodeLive        = "node_live"    // a live node cannot be removed
+	ConflictNotStranded     = "not_stranded" // the shard can be served without abandoning records
 )
 
 // Conflictf returns a ConflictError with a formatted message.

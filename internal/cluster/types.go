@@ -20,6 +20,14 @@ type Node struct {
 	// Unreachable reports that other nodes cannot reach the node, or that it is shutting down. The node may still hold
 	// its lease, but it receives no new leadership.
 	Unreachable bool
+	Stopping    bool // the node is shutting down or, if it is not live, has shut down
+	Removed     bool // see RemoveNode; registering again clears it
+	// LiveChanged is the image version at which the controller last changed Live. The node gets no lease until it has
+	// applied that version, because an older image may show it as the leader of shards that have failed over.
+	LiveChanged uint64
+
+	Directory string // see RegisterNode
+	Process   uint64 // see RegisterNode
 
 	MaxMetadataVersion MetadataVersion // the newest version that the node supports
 }

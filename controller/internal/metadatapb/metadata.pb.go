@@ -37,6 +37,7 @@ type Delta struct {
 	LastTenantDeletion uint64            `protobuf:"varint,7,opt,name=last_tenant_deletion,json=lastTenantDeletion" json:"last_tenant_deletion,omitempty"`
 	PlacementPaused    bool              `protobuf:"varint,8,opt,name=placement_paused,json=placementPaused" json:"placement_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	MonitorEpoch       int64             `protobuf:"varint,26,opt,name=monitor_epoch,json=monitorEpoch" json:"monitor_epoch,omitempty"`
 	Nodes              []*Node           `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
 	Tenants            []*Tenant         `protobuf:"bytes,11,rep,name=tenants" json:"tenants,omitempty"`
 	Namespaces         []*Namespace      `protobuf:"bytes,12,rep,name=namespaces" json:"namespaces,omitempty"`
@@ -46,14 +47,16 @@ type Delta struct {
 	Policies           []*Policy         `protobuf:"bytes,16,rep,name=policies" json:"policies,omitempty"`
 	Groupings          []*Grouping       `protobuf:"bytes,17,rep,name=groupings" json:"groupings,omitempty"`
 	// IDs to append to the list of recently deleted topics.
-	TopicTombstones   [][]byte     `protobuf:"bytes,18,rep,name=topic_tombstones,json=topicTombstones" json:"topic_tombstones,omitempty"`
-	RemovedTenants    []string     `protobuf:"bytes,19,rep,name=removed_tenants,json=removedTenants" json:"removed_tenants,omitempty"`
-	RemovedNamespaces []*Namespace `protobuf:"bytes,20,rep,name=removed_namespaces,json=removedNamespaces" json:"removed_namespaces,omitempty"`
-	RemovedTopics     [][]byte     `protobuf:"bytes,21,rep,name=removed_topics,json=removedTopics" json:"removed_topics,omitempty"`
-	RemovedCaches     []*Cache     `protobuf:"bytes,22,rep,name=removed_caches,json=removedCaches" json:"removed_caches,omitempty"`
-	RemovedQuotas     []*Quota     `protobuf:"bytes,23,rep,name=removed_quotas,json=removedQuotas" json:"removed_quotas,omitempty"`
-	RemovedPolicies   []*Policy    `protobuf:"bytes,24,rep,name=removed_policies,json=removedPolicies" json:"removed_policies,omitempty"`
-	RemovedGroupings  []*Grouping  `protobuf:"bytes,25,rep,name=removed_groupings,json=removedGroupings" json:"removed_groupings,omitempty"`
+	TopicTombstones [][]byte `protobuf:"bytes,18,rep,name=topic_tombstones,json=topicTombstones" json:"topic_tombstones,omitempty"`
+	// Changed partitions of topics whose other fields are unchanged.
+	PartitionUpdates  []*PartitionUpdate `protobuf:"bytes,27,rep,name=partition_updates,json=partitionUpdates" json:"partition_updates,omitempty"`
+	RemovedTenants    []string           `protobuf:"bytes,19,rep,name=removed_tenants,json=removedTenants" json:"removed_tenants,omitempty"`
+	RemovedNamespaces []*Namespace       `protobuf:"bytes,20,rep,name=removed_namespaces,json=removedNamespaces" json:"removed_namespaces,omitempty"`
+	RemovedTopics     [][]byte           `protobuf:"bytes,21,rep,name=removed_topics,json=removedTopics" json:"removed_topics,omitempty"`
+	RemovedCaches     []*Cache           `protobuf:"bytes,22,rep,name=removed_caches,json=removedCaches" json:"removed_caches,omitempty"`
+	RemovedQuotas     []*Quota           `protobuf:"bytes,23,rep,name=removed_quotas,json=removedQuotas" json:"removed_quotas,omitempty"`
+	RemovedPolicies   []*Policy          `protobuf:"bytes,24,rep,name=removed_policies,json=removedPolicies" json:"removed_policies,omitempty"`
+	RemovedGroupings  []*Grouping        `protobuf:"bytes,25,rep,name=removed_groupings,json=removedGroupings" json:"removed_groupings,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -151,6 +154,13 @@ func (x *Delta) GetTopicDefaults() map[string]string {
 	return nil
 }
 
+func (x *Delta) GetMonitorEpoch() int64 {
+	if x != nil {
+		return x.MonitorEpoch
+	}
+	return 0
+}
+
 func (x *Delta) GetNodes() []*Node {
 	if x != nil {
 		return x.Nodes
@@ -214,6 +224,13 @@ func (x *Delta) GetTopicTombstones() [][]byte {
 	return nil
 }
 
+func (x *Delta) GetPartitionUpdates() []*PartitionUpdate {
+	if x != nil {
+		return x.PartitionUpdates
+	}
+	return nil
+}
+
 func (x *Delta) GetRemovedTenants() []string {
 	if x != nil {
 		return x.RemovedTenants
@@ -273,6 +290,14 @@ type Node struct {
 	Incarnation        uint64                 `protobuf:"varint,6,opt,name=incarnation" json:"incarnation,omitempty"`
 	Live               bool                   `protobuf:"varint,7,opt,name=live" json:"live,omitempty"`
 	MaxMetadataVersion uint32                 `protobuf:"varint,8,opt,name=max_metadata_version,json=maxMetadataVersion" json:"max_metadata_version,omitempty"`
+	PeerAddr           string                 `protobuf:"bytes,9,opt,name=peer_addr,json=peerAddr" json:"peer_addr,omitempty"`
+	NativeAddr         string                 `protobuf:"bytes,10,opt,name=native_addr,json=nativeAddr" json:"native_addr,omitempty"`
+	Unreachable        bool                   `protobuf:"varint,11,opt,name=unreachable" json:"unreachable,omitempty"`
+	Stopping           bool                   `protobuf:"varint,12,opt,name=stopping" json:"stopping,omitempty"`
+	Removed            bool                   `protobuf:"varint,13,opt,name=removed" json:"removed,omitempty"`
+	LiveChanged        uint64                 `protobuf:"varint,14,opt,name=live_changed,json=liveChanged" json:"live_changed,omitempty"`
+	Directory          string                 `protobuf:"bytes,15,opt,name=directory" json:"directory,omitempty"`
+	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -359,6 +384,62 @@ func (x *Node) GetLive() bool {
 func (x *Node) GetMaxMetadataVersion() uint32 {
 	if x != nil {
 		return x.MaxMetadataVersion
+	}
+	return 0
+}
+
+func (x *Node) GetPeerAddr() string {
+	if x != nil {
+		return x.PeerAddr
+	}
+	return ""
+}
+
+func (x *Node) GetNativeAddr() string {
+	if x != nil {
+		return x.NativeAddr
+	}
+	return ""
+}
+
+func (x *Node) GetUnreachable() bool {
+	if x != nil {
+		return x.Unreachable
+	}
+	return false
+}
+
+func (x *Node) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
+}
+
+func (x *Node) GetRemoved() bool {
+	if x != nil {
+		return x.Removed
+	}
+	return false
+}
+
+func (x *Node) GetLiveChanged() uint64 {
+	if x != nil {
+		return x.LiveChanged
+	}
+	return 0
+}
+
+func (x *Node) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *Node) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
 	}
 	return 0
 }
@@ -716,12 +797,20 @@ func (x *Topic) GetPartitions() []*Partition {
 }
 
 type Partition struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Leader        int32                  `protobuf:"zigzag32,1,opt,name=leader" json:"leader,omitempty"` // -1 if there is none
-	Epoch         int32                  `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"`
-	Replicas      []int32                `protobuf:"varint,3,rep,packed,name=replicas" json:"replicas,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Leader            int32                  `protobuf:"zigzag32,1,opt,name=leader" json:"leader,omitempty"` // -1 if there is none
+	Epoch             int32                  `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"`
+	Replicas          []int32                `protobuf:"varint,3,rep,packed,name=replicas" json:"replicas,omitempty"`
+	TermStart         int32                  `protobuf:"varint,4,opt,name=term_start,json=termStart" json:"term_start,omitempty"`
+	Version           uint32                 `protobuf:"varint,5,opt,name=version" json:"version,omitempty"`
+	Target            []int32                `protobuf:"varint,6,rep,packed,name=target" json:"target,omitempty"`
+	Lagging           []int32                `protobuf:"varint,7,rep,packed,name=lagging" json:"lagging,omitempty"`
+	Withdrawn         []int32                `protobuf:"varint,8,rep,packed,name=withdrawn" json:"withdrawn,omitempty"`
+	Recovering        []int32                `protobuf:"varint,9,rep,packed,name=recovering" json:"recovering,omitempty"`
+	FormerConsistency uint32                 `protobuf:"varint,10,opt,name=former_consistency,json=formerConsistency" json:"former_consistency,omitempty"` // 0 if the topic's level is in effect
+	LostDirectory     string                 `protobuf:"bytes,11,opt,name=lost_directory,json=lostDirectory" json:"lost_directory,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Partition) Reset() {
@@ -775,6 +864,122 @@ func (x *Partition) GetReplicas() []int32 {
 	return nil
 }
 
+func (x *Partition) GetTermStart() int32 {
+	if x != nil {
+		return x.TermStart
+	}
+	return 0
+}
+
+func (x *Partition) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Partition) GetTarget() []int32 {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *Partition) GetLagging() []int32 {
+	if x != nil {
+		return x.Lagging
+	}
+	return nil
+}
+
+func (x *Partition) GetWithdrawn() []int32 {
+	if x != nil {
+		return x.Withdrawn
+	}
+	return nil
+}
+
+func (x *Partition) GetRecovering() []int32 {
+	if x != nil {
+		return x.Recovering
+	}
+	return nil
+}
+
+func (x *Partition) GetFormerConsistency() uint32 {
+	if x != nil {
+		return x.FormerConsistency
+	}
+	return 0
+}
+
+func (x *Partition) GetLostDirectory() string {
+	if x != nil {
+		return x.LostDirectory
+	}
+	return ""
+}
+
+type PartitionUpdate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         []byte                 `protobuf:"bytes,1,opt,name=topic" json:"topic,omitempty"`
+	Index         int32                  `protobuf:"varint,2,opt,name=index" json:"index,omitempty"`
+	Partition     *Partition             `protobuf:"bytes,3,opt,name=partition" json:"partition,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartitionUpdate) Reset() {
+	*x = PartitionUpdate{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartitionUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartitionUpdate) ProtoMessage() {}
+
+func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartitionUpdate.ProtoReflect.Descriptor instead.
+func (*PartitionUpdate) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *PartitionUpdate) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *PartitionUpdate) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *PartitionUpdate) GetPartition() *Partition {
+	if x != nil {
+		return x.Partition
+	}
+	return nil
+}
+
 type Cache struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Id                []byte                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -792,7 +997,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -804,7 +1009,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -817,7 +1022,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Cache) GetId() []byte {
@@ -898,7 +1103,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +1115,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1128,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Quota) GetTenant() string {
@@ -987,7 +1192,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1204,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1217,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Policy) GetTenant() string {
@@ -1054,7 +1259,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1271,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1284,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -1107,8 +1312,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xa2\n" +
-	"\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\x95\v\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -1120,7 +1324,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x10next_producer_id\x18\x06 \x01(\x03R\x0enextProducerId\x120\n" +
 	"\x14last_tenant_deletion\x18\a \x01(\x04R\x12lastTenantDeletion\x12)\n" +
 	"\x10placement_paused\x18\b \x01(\bR\x0fplacementPaused\x12O\n" +
-	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12*\n" +
+	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12#\n" +
+	"\rmonitor_epoch\x18\x1a \x01(\x03R\fmonitorEpoch\x12*\n" +
 	"\x05nodes\x18\n" +
 	" \x03(\v2\x14.felix.metadata.NodeR\x05nodes\x120\n" +
 	"\atenants\x18\v \x03(\v2\x16.felix.metadata.TenantR\atenants\x129\n" +
@@ -1132,7 +1337,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x06quotas\x18\x0f \x03(\v2\x15.felix.metadata.QuotaR\x06quotas\x122\n" +
 	"\bpolicies\x18\x10 \x03(\v2\x16.felix.metadata.PolicyR\bpolicies\x126\n" +
 	"\tgroupings\x18\x11 \x03(\v2\x18.felix.metadata.GroupingR\tgroupings\x12)\n" +
-	"\x10topic_tombstones\x18\x12 \x03(\fR\x0ftopicTombstones\x12'\n" +
+	"\x10topic_tombstones\x18\x12 \x03(\fR\x0ftopicTombstones\x12L\n" +
+	"\x11partition_updates\x18\x1b \x03(\v2\x1f.felix.metadata.PartitionUpdateR\x10partitionUpdates\x12'\n" +
 	"\x0fremoved_tenants\x18\x13 \x03(\tR\x0eremovedTenants\x12H\n" +
 	"\x12removed_namespaces\x18\x14 \x03(\v2\x19.felix.metadata.NamespaceR\x11removedNamespaces\x12%\n" +
 	"\x0eremoved_topics\x18\x15 \x03(\fR\rremovedTopics\x12<\n" +
@@ -1142,7 +1348,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x11removed_groupings\x18\x19 \x03(\v2\x18.felix.metadata.GroupingR\x10removedGroupings\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe8\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x03\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
@@ -1153,7 +1359,17 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x04rack\x18\x05 \x01(\tR\x04rack\x12 \n" +
 	"\vincarnation\x18\x06 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04live\x18\a \x01(\bR\x04live\x120\n" +
-	"\x14max_metadata_version\x18\b \x01(\rR\x12maxMetadataVersion\"\xb5\x01\n" +
+	"\x14max_metadata_version\x18\b \x01(\rR\x12maxMetadataVersion\x12\x1b\n" +
+	"\tpeer_addr\x18\t \x01(\tR\bpeerAddr\x12\x1f\n" +
+	"\vnative_addr\x18\n" +
+	" \x01(\tR\n" +
+	"nativeAddr\x12 \n" +
+	"\vunreachable\x18\v \x01(\bR\vunreachable\x12\x1a\n" +
+	"\bstopping\x18\f \x01(\bR\bstopping\x12\x18\n" +
+	"\aremoved\x18\r \x01(\bR\aremoved\x12!\n" +
+	"\flive_changed\x18\x0e \x01(\x04R\vliveChanged\x12\x1c\n" +
+	"\tdirectory\x18\x0f \x01(\tR\tdirectory\x12\x18\n" +
+	"\aprocess\x18\x10 \x01(\x04R\aprocess\"\xb5\x01\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +
@@ -1190,11 +1406,27 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"partitions\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"U\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd4\x02\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x11R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x1a\n" +
-	"\breplicas\x18\x03 \x03(\x05R\breplicas\"\x8b\x02\n" +
+	"\breplicas\x18\x03 \x03(\x05R\breplicas\x12\x1d\n" +
+	"\n" +
+	"term_start\x18\x04 \x01(\x05R\ttermStart\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\rR\aversion\x12\x16\n" +
+	"\x06target\x18\x06 \x03(\x05R\x06target\x12\x18\n" +
+	"\alagging\x18\a \x03(\x05R\alagging\x12\x1c\n" +
+	"\twithdrawn\x18\b \x03(\x05R\twithdrawn\x12\x1e\n" +
+	"\n" +
+	"recovering\x18\t \x03(\x05R\n" +
+	"recovering\x12-\n" +
+	"\x12former_consistency\x18\n" +
+	" \x01(\rR\x11formerConsistency\x12%\n" +
+	"\x0elost_directory\x18\v \x01(\tR\rlostDirectory\"v\n" +
+	"\x0fPartitionUpdate\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
+	"\x05index\x18\x02 \x01(\x05R\x05index\x127\n" +
+	"\tpartition\x18\x03 \x01(\v2\x19.felix.metadata.PartitionR\tpartition\"\x8b\x02\n" +
 	"\x05Cache\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -1236,45 +1468,48 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
-	(*Delta)(nil),      // 0: felix.metadata.Delta
-	(*Node)(nil),       // 1: felix.metadata.Node
-	(*Tenant)(nil),     // 2: felix.metadata.Tenant
-	(*SigningKey)(nil), // 3: felix.metadata.SigningKey
-	(*Namespace)(nil),  // 4: felix.metadata.Namespace
-	(*Topic)(nil),      // 5: felix.metadata.Topic
-	(*Partition)(nil),  // 6: felix.metadata.Partition
-	(*Cache)(nil),      // 7: felix.metadata.Cache
-	(*Quota)(nil),      // 8: felix.metadata.Quota
-	(*Policy)(nil),     // 9: felix.metadata.Policy
-	(*Grouping)(nil),   // 10: felix.metadata.Grouping
-	nil,                // 11: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                // 12: felix.metadata.Topic.OverridesEntry
+	(*Delta)(nil),           // 0: felix.metadata.Delta
+	(*Node)(nil),            // 1: felix.metadata.Node
+	(*Tenant)(nil),          // 2: felix.metadata.Tenant
+	(*SigningKey)(nil),      // 3: felix.metadata.SigningKey
+	(*Namespace)(nil),       // 4: felix.metadata.Namespace
+	(*Topic)(nil),           // 5: felix.metadata.Topic
+	(*Partition)(nil),       // 6: felix.metadata.Partition
+	(*PartitionUpdate)(nil), // 7: felix.metadata.PartitionUpdate
+	(*Cache)(nil),           // 8: felix.metadata.Cache
+	(*Quota)(nil),           // 9: felix.metadata.Quota
+	(*Policy)(nil),          // 10: felix.metadata.Policy
+	(*Grouping)(nil),        // 11: felix.metadata.Grouping
+	nil,                     // 12: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                     // 13: felix.metadata.Topic.OverridesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	11, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	12, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	1,  // 1: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 2: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
 	4,  // 3: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
 	5,  // 4: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
-	7,  // 5: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
-	8,  // 6: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
-	9,  // 7: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
-	10, // 8: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
-	4,  // 9: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
-	7,  // 10: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
-	8,  // 11: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
-	9,  // 12: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
-	10, // 13: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
-	3,  // 14: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
-	12, // 15: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	6,  // 16: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	8,  // 5: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
+	9,  // 6: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
+	10, // 7: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
+	11, // 8: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
+	7,  // 9: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
+	4,  // 10: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
+	8,  // 11: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
+	9,  // 12: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
+	10, // 13: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
+	11, // 14: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
+	3,  // 15: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
+	13, // 16: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	6,  // 17: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	6,  // 18: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -1288,7 +1523,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

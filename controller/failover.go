@@ -1,0 +1,168 @@
+package controller
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+func (e *partitionEditor) available(b ids.BrokerID) bool { return e.node(b).Available() }
+
+func (e *partitionEditor) live(b ids.BrokerID) bool { return e.node(b).Live }
+
+// compareBool orders false before true.
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
+}
+
+// best returns the healthiest of a nonempty list of candidates to lead p. Ties go to the broker that has gained the
+// fewest shards in this command, which spreads the shards of each topic, and then to the one that leads the fewest.
+func (e *partitionEditor) best(p *cluster.Partition, candidates []ids.BrokerID) ids.BrokerID {
+	m := e.b.Current()
+	return slices.MinFunc(candidates, func(a, b ids.BrokerID) int {
+		return cmp.Or(
+			compareBool(!e.available(a), !e.available(b)),
+			compareBool(slices.Contains(p.Recovering, a), slices.Contains(p.Recovering, b)),
+			compareBool(slices.Contains(p.Lagging, a), slices.Contains(p.Lagging, b)),
+			e.leaders[a]-e.leaders[b], m.Load(a).Leaders-m.Load(b).Leaders,
+		)
+	})
+}
+
+// promote replaces the leader with the best promotable follower among candidates, and reports whether there was one.
+// Any replica of a Quorum shard is promotable, because its fence finds the committed records.
+func (e *partitionEditor) promote(t *cluster.Topic, p *cluster.Partition, candidates []ids.BrokerID) bool {
+	candidates = without(candidates, p.Leader)
+	if !t.UsesQuorum(p) {
+		candidates = without(without(candidates, p.Withdrawn...), p.Recovering...)
+	}
+	if len(candidates) == 0 {
+		return false
+	}
+	p.Lagging = with(p.Lagging, p.Leader)
+	startTerm(p, e.best(p, candidates))
+	return true
+}
+
+// replaceDownLeader fails p over if its leader's lease has expired. Without a successor, p keeps its leader.
+func (e *partitionEditor) replaceDownLeader(t *cluster.Topic, p *cluster.Partition) {
+	switch {
+	case p.Leader == ids.NoBroker || e.live(p.Leader):
+	case t.Durable:
+		e.promote(t, p, filter(p.Replicas, e.available))
+	default:
+		e.placeAfresh(p)
+	}
+}
+
+// placeAfresh assigns p to one available broker, without its records. It reports whether there was such a broker.
+func (e *partitionEditor) placeAfresh(p *cluster.Partition) bool {
+	brokers := filter(convert(e.b.Current().Nodes(), func(n cluster.Node) ids.BrokerID { return n.Broker }), e.available)
+	if len(brokers) == 0 {
+		return false
+	}
+	*p = cluster.Partition{Epoch: p.Epoch, Version: p.Version, Replicas: []ids.BrokerID{e.best(p, brokers)}}
+	startTerm(p, p.Replicas[0])
+	return true
+}
+
+// suspicions maps each broker to the brokers that it cannot reach.
+type suspicions map[ids.BrokerID][]ids.BrokerID
+
+// connected reports whether neither broker suspects the other.
+func (s suspicions) connected(a, b ids.BrokerID) bool {
+	return a == b || !slices.Contains(s[a], b) && !slices.Contains(s[b], a)
+}
+
+// hasMajority reports whether b is connected to a majority of p's replicas, including itself.
+func (s suspicions) hasMajority(p *cluster.Partition, b ids.BrokerID) bool {
+	n := 0
+	for _, other := range p.Replicas {
+		if s.connected(b, other) {
+			n++
+		}
+	}
+	return n > len(p.Replicas)/2
+}
+
+// replaceIsolatedLeader fails a Quorum shard over if its leader has no majority and another replica has one. It does not
+// wait for the lease, because the successor's fence stops the old leader even if the suspicion is false.
+func (e *partitionEditor) replaceIsolatedLeader(t *cluster.Topic, p *cluster.Partition, s suspicions) {
+	if len(s) == 0 || !t.UsesQuorum(p) || s.hasMajority(p, p.Leader) {
+		return
+	}
+	old := e.node(p.Leader)
+	candidates := filter(p.Replicas, func(b ids.BrokerID) bool { return e.available(b) && s.hasMajority(p, b) })
+	if e.promote(t, p, candidates) && old.Available() {
+		old.Unreachable = true
+		e.b.PutNode(old)
+	}
+}
+
+func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) error {
+	if c.MonitorEpoch != b.Current().MonitorEpoch() {
+		return errcode.New(errcode.FencedEpoch, "another controller has taken over")
+	}
+	e := newPartitionEditor(b)
+	var current []ids.BrokerID
+	for _, state := range c.Nodes {
+		n, ok := b.Current().Node(state.Broker)
+		if !ok || n.Incarnation != state.Incarnation {
+			continue
+		}
+		current = append(current, n.Broker)
+		if !n.Live && (n.Stopping || n.Removed) {
+			continue
+		}
+		if state.Live != n.Live {
+			n.Live, n.LiveChanged = state.Live, position
+		}
+		n.Unreachable = state.Unreachable || n.Stopping
+		b.PutNode(n)
+	}
+	s := suspicions{}
+	for _, state := range c.Nodes {
+		if len(state.Suspects) > 0 && slices.Contains(current, state.Broker) {
+			s[state.Broker] = intersect(state.Suspects, current)
+		}
+	}
+	e.editAll(func(t *cluster.Topic, p *cluster.Partition) {
+		e.replaceDownLeader(t, p)
+		e.replaceIsolatedLeader(t, p, s)
+	})
+	return nil
+}
+
+func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {
+	e := newPartitionEditor(b)
+	defer e.flush()
+	return e.edit(c.Topic, c.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
+		survivors := filter(p.Replicas, e.live)
+		stranded := !e.live(p.Leader) && !e.promote(t, new(*p), survivors)
+		if t.UsesQuorum(p) {
+			stranded = !p.CanFence(e.live)
+		}
+		switch {
+		case !stranded:
+			return cluster.Conflictf(cluster.ConflictNotStranded,
+				"the shard has a live leader, or a replica that can take over without losing records")
+		case len(survivors) > 0:
+			p.Replicas, p.Target, p.Lagging = survivors, nil, intersect(p.Lagging, survivors)
+			if restartFrom(p, e.best(p, survivors)); t.UsesQuorum(p) {
+				p.Withdrawn = nil // the fence waits for all survivors and selects the furthest log
+			}
+		case !e.placeAfresh(p):
+			return errcode.New(errcode.EligibleLeadersNotAvailable, "no broker is available")
+		}
+		return nil
+	})
+}

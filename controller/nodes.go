@@ -1,0 +1,167 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// dataLoss describes how much of its acknowledged data a node may have lost since its last registration.
+type dataLoss uint8
+
+const (
+	lostNothing   dataLoss = iota
+	lostTail               // a power failure, or an outdated copy of the data directory
+	lostDirectory          // a different data directory
+)
+
+func lossSince(old cluster.Node, c cluster.RegisterNode) dataLoss {
+	switch {
+	case old.Directory != "" && old.PeerAddr != "" && old.Directory != c.Directory:
+		return lostDirectory
+	case c.Rebooted, old.Directory != "" && c.PeerAddr != "" && c.PreviousIncarnation != old.Incarnation:
+		return lostTail
+	}
+	return lostNothing
+}
+
+func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Result {
+	m := b.Current()
+	old, known := m.NodeByID(c.ID)
+	n := cluster.Node{
+		ID: c.ID, Broker: old.Broker, KafkaHost: c.KafkaHost, KafkaPort: c.KafkaPort, PeerAddr: c.PeerAddr,
+		NativeAddr: c.NativeAddr, Rack: c.Rack, Directory: c.Directory, Process: c.Process,
+		Incarnation: old.Incarnation + 1, Live: true, MaxMetadataVersion: c.MaxMetadataVersion,
+	}
+	loss := lossSince(old, c)
+	switch {
+	case c.ID == "" || len(c.ID) > cluster.MaxNameLength:
+		return errorResult(errcode.InvalidRequest, "node ID must have 1 to %d characters", cluster.MaxNameLength)
+	case c.KafkaPort < 0 || c.KafkaPort > 65535:
+		return errorResult(errcode.InvalidRequest, "node %s: invalid port %d", c.ID, c.KafkaPort)
+	case !n.Supports(m.MetadataVersion()):
+		return errorResult(errcode.PolicyViolation, "node %s does not support metadata version %d: upgrade it",
+			c.ID, m.MetadataVersion())
+	case c.Process != 0 && c.Process == old.Process:
+		return cluster.Result{Node: old, Unchanged: true}
+	case loss == lostDirectory && old.Live && old.PeerAddr != c.PeerAddr:
+		return errorResult(errcode.DuplicateResource,
+			"node ID %s is in use by a live node at %s: choose another ID, or stop that node", c.ID, old.PeerAddr)
+	}
+	if !known {
+		n.Broker = m.NextBroker()
+		b.SetNextBroker(n.Broker + 1)
+	}
+	b.PutNode(n)
+	e := newPartitionEditor(b)
+	e.editAll(func(t *cluster.Topic, p *cluster.Partition) {
+		// After a clean shutdown, a standalone node continues its terms.
+		if p.HasCopy(n.Broker) && (!c.Clean || c.PeerAddr != "" || len(p.Replicas) > 1 || loss != lostNothing) {
+			e.restartReplica(t, p, old, loss)
+		}
+		e.replaceDownLeader(t, p)
+	})
+	return cluster.Result{Node: n}
+}
+
+// restartReplica updates a partition after a node that has a copy has registered again. old is its former registration.
+func (e *partitionEditor) restartReplica(t *cluster.Topic, p *cluster.Partition, old cluster.Node, loss dataLoss) {
+	b := old.Broker
+	switch {
+	case p.Leader == ids.NoBroker:
+		if p.LostDirectory == e.node(b).Directory {
+			restartFrom(p, b)
+		}
+	case loss == lostNothing || !t.Durable:
+		// Only a fence recovers the records that a successor lacks, so a Leader shard stays where it is.
+		if p.Leader == b && (!t.UsesQuorum(p) || !e.promote(t, p, filter(p.InSync(), e.available))) {
+			startTerm(p, b)
+		}
+	case e.markRecovering(t, p, b):
+	case loss == lostDirectory:
+		startTerm(p, ids.NoBroker)
+		p.LostDirectory, p.Recovering = old.Directory, with(p.Recovering, b)
+	default:
+		restartFrom(p, b)
+	}
+}
+
+// markRecovering records that b's copy may be incomplete, and moves the leadership away from it if possible. It returns
+// false and changes nothing if the shard has no other source for its committed records.
+func (e *partitionEditor) markRecovering(t *cluster.Topic, p *cluster.Partition, b ids.BrokerID) bool {
+	switch {
+	case p.Leader != b:
+		p.Epoch++
+	case t.UsesQuorum(p):
+		if !e.promote(t, p, filter(without(p.Replicas, p.Recovering...), e.available)) {
+			startTerm(p, b)
+		}
+	case !e.promote(t, p, p.Replicas): // even a follower that is down, because the shard must wait for it
+		return false
+	}
+	if slices.Contains(p.Replicas, b) {
+		p.Recovering = with(p.Recovering, b)
+		if !t.UsesQuorum(p) {
+			p.Withdrawn = with(p.Withdrawn, b)
+		}
+	}
+	return true
+}
+
+// restartFrom makes leader's log authoritative for a shard that uses no quorum. The followers may hold committed
+// records that it lacks, so they are marked as recovering, which allows the leader to reset them.
+func restartFrom(p *cluster.Partition, leader ids.BrokerID) {
+	startTerm(p, leader)
+	followers := without(p.Replicas, leader)
+	p.LostDirectory, p.Withdrawn, p.Recovering = "", followers, followers
+}
+
+var errOnlyCopy = errcode.New(errcode.EligibleLeadersNotAvailable, "no other replica has the shard's committed records")
+
+func reportLostReplicas(b *cluster.Builder, c cluster.ReportLostReplicas) []cluster.ItemResult {
+	e := newPartitionEditor(b)
+	items := make([]cluster.ItemResult, len(c.Shards))
+	for i, shard := range c.Shards {
+		items[i].Err = e.edit(shard.Topic, shard.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
+			if !p.HasCopy(c.Broker) {
+				return nil
+			}
+			// Every majority that committed a record must keep a member with an intact copy.
+			lost := intersect(p.Replicas, with(p.Recovering, c.Broker))
+			if p.Leader == ids.NoBroker || t.UsesQuorum(p) && len(lost) > len(p.Replicas)/2 ||
+				!e.markRecovering(t, p, c.Broker) {
+				return errOnlyCopy
+			}
+			return nil
+		})
+	}
+	e.flush()
+	return items
+}
+
+func stopNode(b *cluster.Builder, c cluster.StopNode) error {
+	n, ok := b.Current().Node(c.Broker)
+	if !ok || n.Incarnation != c.Incarnation {
+		return errcode.Newf(errcode.FencedEpoch, "broker %d has registered again", c.Broker)
+	}
+	n.Stopping, n.Unreachable, n.Live = true, true, n.Live && !c.Surrender
+	b.PutNode(n)
+	e := newPartitionEditor(b)
+	e.editAll(e.replaceDownLeader)
+	return nil
+}
+
+func removeNode(b *cluster.Builder, c cluster.RemoveNode) error {
+	n, ok := b.Current().NodeByID(c.ID)
+	switch {
+	case !ok || n.Removed:
+		return errcode.Newf(errcode.ResourceNotFound, "node %.64q does not exist", c.ID)
+	case n.Live:
+		return cluster.Conflictf(cluster.ConflictNodeLive, "node %s is live: stop it and wait until it is down", c.ID)
+	}
+	n.Removed = true
+	b.PutNode(n)
+	return nil
+}

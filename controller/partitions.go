@@ -1,0 +1,211 @@
+package controller
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// partitionEditor changes partitions of a builder, copying the partition array of each topic only once.
+type partitionEditor struct {
+	b       *cluster.Builder
+	copies  map[ids.TopicID]*cluster.Topic
+	leaders map[ids.BrokerID]int // change in the number of shards that each broker leads
+}
+
+func newPartitionEditor(b *cluster.Builder) *partitionEditor {
+	return &partitionEditor{b: b, copies: map[ids.TopicID]*cluster.Topic{}, leaders: map[ids.BrokerID]int{}}
+}
+
+// topic returns the edited version of a topic, which must have the given partition.
+func (e *partitionEditor) topic(id ids.TopicID, partition int32) (*cluster.Topic, error) {
+	t := e.copies[id]
+	if t == nil {
+		t = e.b.Current().TopicByID(id)
+	}
+	if t == nil || partition < 0 || int(partition) >= len(t.Partitions) {
+		return nil, errcode.Newf(errcode.UnknownShard, "shard %d of topic %s does not exist", partition, id)
+	}
+	return t, nil
+}
+
+// set replaces partition i of t.
+func (e *partitionEditor) set(t *cluster.Topic, i int, p cluster.Partition) {
+	next := e.copies[t.ID]
+	if next == nil {
+		next = new(*t)
+		next.Partitions = slices.Clone(t.Partitions)
+		e.copies[t.ID] = next
+	}
+	e.leaders[next.Partitions[i].Leader]--
+	e.leaders[p.Leader]++
+	next.Partitions[i] = p
+}
+
+// edit calls change with a copy of one partition. If it succeeds, the copy becomes the partition's next version.
+func (e *partitionEditor) edit(id ids.TopicID, i int32, change func(*cluster.Topic, *cluster.Partition) error) error {
+	t, err := e.topic(id, i)
+	if err != nil {
+		return err
+	}
+	p := t.Partitions[i]
+	if err := change(t, &p); err != nil {
+		return err
+	}
+	p.Version++
+	e.set(t, int(i), p)
+	return nil
+}
+
+// editAll calls change with a copy of each partition, in a deterministic order, and flushes those that it modifies.
+func (e *partitionEditor) editAll(change func(*cluster.Topic, *cluster.Partition)) {
+	var p cluster.Partition
+	for _, t := range e.b.Current().SortedTopics() {
+		for i := range t.Partitions {
+			p = t.Partitions[i]
+			if change(t, &p); !p.Equal(&t.Partitions[i]) {
+				p.Version++
+				e.set(t, i, p)
+			}
+		}
+	}
+	e.flush()
+}
+
+// flush stores the edited topics in the builder.
+func (e *partitionEditor) flush() {
+	for id, t := range e.copies {
+		e.b.ReplaceTopic(e.b.Current().TopicByID(id), t)
+	}
+	clear(e.copies)
+	clear(e.leaders)
+}
+
+// node returns a broker's registration, or the zero Node.
+func (e *partitionEditor) node(b ids.BrokerID) cluster.Node {
+	n, _ := e.b.Current().Node(b)
+	return n
+}
+
+// with returns a set that also contains b. Like filter and without, it does not modify its argument.
+func with(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
+	if slices.Contains(set, b) {
+		return set
+	}
+	return append(slices.Clip(set), b)
+}
+
+func filter(set []ids.BrokerID, keep func(ids.BrokerID) bool) (out []ids.BrokerID) {
+	for _, b := range set {
+		if keep(b) {
+			out = append(out, b)
+		}
+	}
+	return out
+}
+
+func without(set []ids.BrokerID, drop ...ids.BrokerID) []ids.BrokerID {
+	return filter(set, func(b ids.BrokerID) bool { return !slices.Contains(drop, b) })
+}
+
+func intersect(set, other []ids.BrokerID) []ids.BrokerID {
+	return filter(set, func(b ids.BrokerID) bool { return slices.Contains(other, b) })
+}
+
+// startTerm names the leader of a new epoch.
+func startTerm(p *cluster.Partition, leader ids.BrokerID) {
+	p.Epoch++
+	p.Leader, p.TermStart = leader, p.Epoch
+	p.Lagging, p.Withdrawn = without(p.Lagging, leader), without(p.Withdrawn, leader)
+}
+
+func alterPartitions(b *cluster.Builder, c cluster.AlterPartitions) []cluster.ItemResult {
+	e := newPartitionEditor(b)
+	items := make([]cluster.ItemResult, len(c.Changes))
+	for i := range c.Changes {
+		change := &c.Changes[i]
+		items[i].Err = e.edit(change.Topic, change.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
+			if err := e.checkChange(c.Broker, p, change); err != nil {
+				return err
+			}
+			applyChange(t, p, change)
+			return nil
+		})
+	}
+	e.flush()
+	return items
+}
+
+func (e *partitionEditor) checkChange(from ids.BrokerID, p *cluster.Partition, c *cluster.PartitionChange) error {
+	added, removed := without(c.Replicas, p.Replicas...), without(p.Replicas, c.Replicas...)
+	switch {
+	case p.Leader != from:
+		return errcode.Newf(errcode.NotLeader, "broker %d does not lead the shard", from)
+	case p.Version != c.Version:
+		return errcode.Newf(errcode.InvalidUpdateVersion, "the assignment has version %d, not %d", p.Version, c.Version)
+	case len(added)+len(removed) > min(1, len(p.Target)),
+		len(c.Replicas) != len(p.Replicas)+len(added)-len(removed),
+		len(without(added, p.Target...))+len(intersect(removed, p.Target)) > 0:
+		return errcode.Newf(errcode.InvalidReplicaAssignment, "%v is not one step from %v to %v",
+			c.Replicas, p.Replicas, p.Target)
+	case !slices.Contains(c.Replicas, c.Leader):
+		return errcode.Newf(errcode.InvalidReplicaAssignment, "leader %d is not a replica", c.Leader)
+	case c.Leader != from && !c.NewTerm:
+		return errcode.New(errcode.InvalidRequest, "a handover must start a new term")
+	case c.Leader != from && !e.node(c.Leader).Available():
+		return errcode.Newf(errcode.EligibleLeadersNotAvailable, "broker %d is not available", c.Leader)
+	}
+	return nil
+}
+
+// applyChange applies a change that has passed checkChange.
+func applyChange(t *cluster.Topic, p *cluster.Partition, c *cluster.PartitionChange) {
+	newEpoch := len(c.Replicas) != len(p.Replicas)
+	if newEpoch {
+		p.Replicas = slices.Clone(c.Replicas)
+	}
+	finishTarget(p)
+	p.Lagging = intersect(c.Lagging, p.Replicas)
+	p.Withdrawn = intersect(c.Withdrawn, p.Replicas)
+	p.Recovering = intersect(c.Recovering, p.Replicas)
+	if c.AdoptConsistency && !c.NewTerm && p.Former != cluster.ConsistencyDefault {
+		// The leader commits under the former level until it sees this change. No follower can take over before the
+		// leader has seen it and has vouched for that follower.
+		p.Former, newEpoch = cluster.ConsistencyDefault, true
+		if followers := without(p.Replicas, p.Leader); t.Consistency == cluster.ConsistencyQuorum {
+			p.Recovering, p.Withdrawn = followers, nil
+		} else {
+			p.Withdrawn = followers
+		}
+	}
+	if c.NewTerm {
+		startTerm(p, c.Leader)
+	} else if newEpoch {
+		p.Epoch++
+	}
+}
+
+// finishTarget ends a change of the replica set once the set has the target's members.
+func finishTarget(p *cluster.Partition) {
+	if len(p.Target) == len(p.Replicas) && len(without(p.Target, p.Replicas...)) == 0 {
+		p.Replicas, p.Target = p.Target, nil
+	}
+}
+
+// setConsistency changes the level of t, which must be a copy. A replicated partition keeps its former level until its
+// leader adopts the new one. With a single replica, both levels behave the same.
+func setConsistency(t *cluster.Topic, level cluster.Consistency) {
+	if t.Consistency != level && t.Consistency != cluster.ConsistencyDefault {
+		t.Partitions = slices.Clone(t.Partitions)
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if p.Former = t.ConsistencyOf(p); p.Former == level || len(p.Replicas) == 1 {
+				p.Former = cluster.ConsistencyDefault
+			}
+			p.Version++
+		}
+	}
+	t.Consistency = level
+}
