@@ -10,7 +10,7 @@ import (
 )
 
 // DefaultReplicationFactor is used when a topic is created with replication factor -1.
-const DefaultReplicationFactor int16 = 1
+func (b *Broker) DefaultReplicationFactor() int16 { return max(b.opts.DefaultReplicationFactor, 1) }
 
 // NewTopic describes a topic to create.
 type NewTopic struct {
@@ -93,7 +93,7 @@ func (b *Broker) newTopic(caller *Caller, t *NewTopic) cluster.NewTopic {
 		n.Partitions = b.opts.DefaultPartitions
 	}
 	if n.ReplicationFactor == -1 {
-		n.ReplicationFactor = DefaultReplicationFactor
+		n.ReplicationFactor = b.DefaultReplicationFactor()
 	}
 	return n
 }

@@ -47,6 +47,8 @@ type Options struct {
 	AutoCreateNamespaces bool
 	// DefaultPartitions is used when a topic is created with -1 partitions. Default 1.
 	DefaultPartitions int32
+	// DefaultReplicationFactor applies to topics that are created without one. The default is 1.
+	DefaultReplicationFactor int16
 	// Quotas limits each tenant's publish rate on this node.
 	Quotas PublishQuotas
 

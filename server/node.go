@@ -27,6 +27,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/diskreserve"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/journal"
@@ -47,6 +48,7 @@ type Node struct {
 	admin      *adminServer // nil if the metrics listener is disabled
 
 	lock       *datadir.Lock
+	peers      *peer.Transport // nil on a standalone node
 	journal    *journal.Journal
 	controller *controller.Controller
 	catalog    *catalogWriter

@@ -35,15 +35,16 @@ type Config struct {
 	API     APIConfig
 	Quotas  broker.PublishQuotas
 	Storage StorageConfig
+	Cluster ClusterConfig
 
 	Inapplicable InapplicableConfig
 
 	NativeListen, APIListen string // "" disables the listener
-	PeerListen              string // reserved: validated but not served
 
 	// Development enables development mode, in which the node issues its own tokens. Load sets it when no access or
-	// cluster setting is configured.
-	Development bool
+	// cluster setting is configured, or when SharedDevDir is.
+	Development  bool
+	SharedDevDir string
 }
 
 // KafkaConfig configures the Kafka listener.
@@ -98,5 +99,13 @@ type StorageConfig struct {
 	SyncWorkers, OpenParallel int
 }
 
-// DevDir returns the directory of the development credentials and the generated certificate.
-func (c *Config) DevDir() string { return filepath.Join(c.DataDir, "dev") }
+// DevDir returns the directory of the development credentials and the generated CA.
+func (c *Config) DevDir() string {
+	if c.SharedDevDir != "" {
+		return c.SharedDevDir
+	}
+	return c.LocalDevDir()
+}
+
+// LocalDevDir returns the directory of the generated files that differ between the nodes of a cluster.
+func (c *Config) LocalDevDir() string { return filepath.Join(c.DataDir, "dev") }

@@ -70,7 +70,7 @@ func Load(src Sources) (*Loaded, error) {
 			return nil, fmt.Errorf("unknown setting %q", name)
 		}
 	}
-	l.DevModeDisabledBy = devModeDisabledBy(table, src, env, path)
+	l.DevModeDisabledBy = devModeDisabledBy(table, src, env, values, path)
 	l.Config.Development = l.DevModeDisabledBy == ""
 	var bad []error
 	for _, s := range table {
@@ -119,6 +119,7 @@ func (s setting) resolve(src Sources, env, file map[string]string, path string, 
 
 // deriveDefaults computes the defaults that depend on other settings.
 func (l *Loaded) deriveDefaults() {
+	l.deriveClusterDefaults()
 	if n := &l.Config.Native; l.Origins["max_subscriptions_per_conn_total"] == "default" {
 		n.SubscriptionsPerConn = 4 * min(n.SubscriptionsPerIdentity, math.MaxInt32/4)
 	}
@@ -136,8 +137,12 @@ var accessEnvPrefixes = []string{
 
 // devModeDisabledBy returns the source that turns development mode off, or "" if there is none. That source is a
 // configuration file, an access or cluster setting, or a non-loopback client address. Other settings, such as
-// directories, sizes and log levels, leave development mode on.
-func devModeDisabledBy(table []setting, src Sources, env map[string]string, path string) string {
+// directories, sizes and log levels, leave development mode on. The development_dir setting overrides all of these.
+func devModeDisabledBy(table []setting, src Sources, env, file map[string]string, path string) string {
+	shared := table[slices.IndexFunc(table, func(s setting) bool { return s.Key == developmentDirKey })]
+	if dir, _ := shared.resolve(src, env, file, path, false); dir != "" {
+		return ""
+	}
 	if path != "" {
 		return "file " + path
 	}

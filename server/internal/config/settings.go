@@ -48,7 +48,8 @@ const (
 // settings returns all settings in the order used by the documentation and --print-config.
 func settings() []setting {
 	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), queueSettings(),
-		apiSettings(), tlsSettings(), quotaSettings(), storageSettings(), inapplicableSettings())
+		apiSettings(), tlsSettings(), quotaSettings(), storageSettings(), membershipSettings(), peerSettings(),
+		failureDetectionSettings(), leadershipSettings(), inapplicableSettings())
 }
 
 func processSettings() []setting {
@@ -62,8 +63,9 @@ func processSettings() []setting {
 		{
 			Key: "roles", Env: "FELIX_ROLES", Flag: "roles", Kind: "list", Default: "broker,controller",
 			DisablesDevMode: true,
-			Doc:             "Roles of this process. This release supports only `broker,controller`.",
-			bind:            func(c *Config) binding { return bindList(&c.Roles) },
+			Doc: "Roles of this node. A `broker` stores shards and serves clients. A `controller` stores the cluster's " +
+				"metadata. A standalone node needs both.",
+			bind: func(c *Config) binding { return bindList(&c.Roles) },
 		},
 		{
 			Key: "data_dir", Env: "FELIX_DURABLE_STORAGE_DIR", Flag: "data-dir", Kind: "path", Default: "data",
@@ -158,13 +160,6 @@ func processSettings() []setting {
 			Key: "api_tls_key", Env: "FELIX_CONTROLPLANE_TLS_KEY", Kind: "path", Default: "", DisablesDevMode: true,
 			Doc:  "Private key (PEM) for `api_tls_cert`.",
 			bind: func(c *Config) binding { return bindString(&c.TLS.APIKeyFile) },
-		},
-		{
-			Key: "peer_bind", Env: "FELIX_INTERNAL_BIND", Flag: "peer-listen", Kind: "addr", Default: "",
-			DisablesDevMode: true,
-			Doc:             "Address for traffic between nodes.",
-			Inapplicable:    singleNode,
-			bind:            func(c *Config) binding { return bindAddr(&c.PeerListen) },
 		},
 	}
 }

@@ -1,23 +1,15 @@
 package config
 
-import (
-	"math"
-	"time"
-)
+import "math"
 
 // InapplicableConfig holds settings that are validated and printed but have no effect.
 type InapplicableConfig struct {
-	EgressBytes            int64
-	WriterLanes            int
-	LaneShard, QuorumReads string
-	MoveHold               time.Duration
+	EgressBytes int64
+	WriterLanes int
+	LaneShard   string
 }
 
-// Reasons why a setting is inapplicable.
-const (
-	noWriterLanes = "each subscription writes directly to its QUIC stream, so there are no writer lanes"
-	singleNode    = "this release runs a single node"
-)
+const noWriterLanes = "each subscription writes directly to its QUIC stream, so there are no writer lanes"
 
 func inapplicableSettings() []setting {
 	return []setting{
@@ -36,18 +28,6 @@ func inapplicableSettings() []setting {
 			Doc: "How subscribers are assigned to writer lanes.", Inapplicable: noWriterLanes,
 			bind: func(c *Config) binding {
 				return bindEnum(&c.Inapplicable.LaneShard, "auto", "subscriber_id_hash", "connection_id_hash", "round_robin_pin")
-			},
-		},
-		{
-			Env: "FELIX_QUORUM_READS", Kind: "enum", Default: "majority",
-			Doc: "How a read of a replicated cache confirms leadership: `majority` or `lease`.", Inapplicable: singleNode,
-			bind: func(c *Config) binding { return bindEnum(&c.Inapplicable.QuorumReads, "majority", "lease") },
-		},
-		{
-			Env: "FELIX_SHARD_MOVE_HOLD_MS", Kind: "ms", Default: "2000",
-			Doc: "How long a publish waits while its shard moves to another node.", Inapplicable: singleNode,
-			bind: func(c *Config) binding {
-				return bindDuration(&c.Inapplicable.MoveHold, time.Millisecond, 0, time.Hour)
 			},
 		},
 	}

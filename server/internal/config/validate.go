@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -18,11 +17,7 @@ func (l *Loaded) validate() error {
 	if c.NodeID == "" || strings.ContainsAny(c.NodeID, " /\\\x00") {
 		errs.addf("node_id %q must be a name without spaces and slashes", c.NodeID)
 	}
-	roles := slices.Sorted(slices.Values(c.Roles))
-	if !slices.Equal(roles, []string{"broker", "controller"}) {
-		errs.addf("roles %q: this release runs a single node, so roles must be broker,controller",
-			strings.Join(c.Roles, ","))
-	}
+	errs = append(errs, l.validateCluster()...)
 	if c.DataDir == "" {
 		errs.addf("data_dir must not be empty: set --data-dir")
 	}
@@ -189,7 +184,7 @@ func (l *Loaded) warnings() []string {
 	if c.AllowInsecure {
 		warn("FELIX_ALLOW_INSECURE is on: anonymous and plaintext listeners may bind any address")
 	}
-	if c.Kafka.Listen == "" {
+	if c.Kafka.Listen == "" && c.HasRole(RoleBroker) {
 		warn("kafka.listen is not set: no client can connect; pass --kafka-listen 127.0.0.1:9092%s", l.devModeHint())
 	}
 	if c.Kafka.Listen != "" && !l.Config.Development {
@@ -219,6 +214,7 @@ func (l *Loaded) warnings() []string {
 		warn("storage.fsync_interval_ms has no effect: storage.fsync_mode is %s", c.Storage.SyncMode)
 	}
 	out = append(out, c.API.warnings()...)
+	out = append(out, c.Cluster.warnings()...)
 	for _, s := range settings() {
 		if s.Inapplicable != "" && l.Origins[s.name()] != "default" {
 			warn("%s has no effect: %s", s.name(), s.Inapplicable)
@@ -230,7 +226,7 @@ func (l *Loaded) warnings() []string {
 // validatePorts rejects a client listener that uses the same port as the peer listener.
 func (l *Loaded) validatePorts() []error {
 	c := &l.Config
-	peer := portOf(c.PeerListen)
+	peer := portOf(c.Cluster.Listen)
 	if peer == "" {
 		return nil
 	}
