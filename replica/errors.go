@@ -9,6 +9,14 @@ var (
 	ErrDeleted = errcode.New(errcode.UnknownShard, "replica: stream deleted")
 	// ErrStopped is returned to appends and waiters after a failed sync.
 	ErrStopped = errcode.New(errcode.StorageFailed, "replica: stopped after a failed sync")
+	// ErrNotReady means that this node is the assigned leader, but has not established its term yet.
+	ErrNotReady = errcode.New(errcode.NotReady, "replica: the leader is not ready yet")
+	// ErrHandover rejects an append while the leadership moves to another node. The term has not necessarily ended.
+	ErrHandover = errcode.New(errcode.NotReady, "replica: the leadership is being handed over")
+	// ErrLeaseExpired means that the shard requires the node's lease, which has expired.
+	ErrLeaseExpired = errcode.New(errcode.NotReady, "replica: the leader's lease has expired")
+	// ErrNoMajority is returned by Term.CheckMajority.
+	ErrNoMajority = errcode.New(errcode.NotEnoughReplicas, "replica: the leader cannot reach a majority of replicas")
 	// ErrFencedEpoch means that the caller's leader epoch is older than the replica's (KIP-320).
 	ErrFencedEpoch = errcode.New(errcode.FencedEpoch, "replica: leader epoch is older than the current one")
 	// ErrUnknownEpoch means that the caller's leader epoch is newer than the replica's (KIP-320).
