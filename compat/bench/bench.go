@@ -54,6 +54,9 @@ var benchmarks = []benchmark{
 	{"sustained", (*bench).sustainedLoad},
 	{"groups", (*bench).consumerGroups},
 	{"offset-recovery", (*bench).offsetRecovery},
+	{"cluster", (*bench).replicatedCluster},
+	{"cluster-idle", (*bench).idleCluster},
+	{"cluster-saturated", (*bench).saturatedCluster},
 	{"native-latency", (*bench).nativeLatency},
 	{"native-ingest", (*bench).nativeIngest},
 	{"native-fanout", (*bench).nativeFanout},
@@ -73,7 +76,7 @@ func runBench(ctx context.Context, args []string) error {
 	fs.BoolVar(&b.java, "java", true, "include Kafka's producer-perf-test in the produce benchmark")
 	fs.StringVar(&b.profiles, "cpuprofile", "",
 		"directory for CPU profiles of Felix, taken in one extra trial per scenario")
-	fs.Float64Var(&b.seconds, "sustained-seconds", 300, "duration of the sustained benchmark")
+	fs.Float64Var(&b.seconds, "sustained-seconds", 300, "duration of the sustained and cluster-saturated benchmarks")
 	felix := fs.String("felix", filepath.Join(b.root, "bin", "felix"), "Felix's binary")
 	work := fs.String("work", "", "parent directory for up to 20 GiB of scratch data (default $TMPDIR)")
 	noDocs := fs.Bool("no-docs", false, "do not update docs/benchmarks.md or results/")

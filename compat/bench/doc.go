@@ -10,6 +10,6 @@
 // A benchmark consists of scenarios. A scenario runs one workload for several trials, alternating between the
 // servers, and reports medians. Each trial uses new server and client processes.
 //
-// The warm-up is too short for Kafka's JVM, so throughput, CPU and latency comparisons with Kafka are never
-// published.
+// That warm-up is too short for Kafka's JVM, so single-node throughput, CPU and latency comparisons with Kafka are
+// never published. The cluster benchmark instead keeps its servers running and warms them up to a steady state.
 package main

@@ -16,7 +16,7 @@ require (
 	golang.org/x/sys v0.50.0
 )
 
-require github.com/prometheus/procfs v0.22.0 // indirect
+require github.com/prometheus/procfs v0.22.0
 
 require (
 	github.com/antithesishq/antithesis-sdk-go v0.9.0-default-no-op // indirect

@@ -12,22 +12,20 @@ import (
 	"sync"
 
 	"github.com/google/pprof/profile"
-
-	"github.com/felixlog/felix/compat/bench/internal/server"
 )
 
 // profileSeconds is the duration of a CPU profile.
 const profileSeconds = 3
 
 // startProfile starts fetching a CPU profile if ctx has a profileKey. The returned function waits for it.
-func (b *bench) startProfile(ctx context.Context, s *server.Server) func() error {
+func (b *bench) startProfile(ctx context.Context, metrics string) func() error {
 	path, ok := ctx.Value(profileKey{}).(string)
-	if !ok || s.Metrics == "" {
+	if !ok || metrics == "" {
 		return func() error { return nil }
 	}
 	var wg sync.WaitGroup
 	var err error
-	wg.Go(func() { err = fetchProfile(ctx, s.Metrics, path) })
+	wg.Go(func() { err = fetchProfile(ctx, metrics, path) })
 	return func() error {
 		wg.Wait()
 		return err

@@ -191,9 +191,14 @@ func (b *bench) load(ctx context.Context, s *server.Server, spec load.Spec) (*lo
 func (b *bench) loadWithCallback(
 	ctx context.Context, s *server.Server, spec load.Spec, began func(),
 ) (*load.Result, error) {
+	spec.Broker, spec.ServerPID = s.Addr, s.PID()
+	return b.runClient(ctx, s.Metrics, spec, began)
+}
+
+// runClient runs a client process against spec.Broker. metrics is the address of the server to profile, if any.
+func (b *bench) runClient(ctx context.Context, metrics string, spec load.Spec, began func()) (*load.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
 	defer cancel()
-	spec.Broker, spec.ServerPID = s.Addr, s.PID()
 	if spec.Client == "" {
 		spec.Client = "franz"
 	}
@@ -220,7 +225,7 @@ func (b *bench) loadWithCallback(
 	for lines.Scan() {
 		if lines.Text() == "begin" {
 			began()
-			profiled = b.startProfile(ctx, s)
+			profiled = b.startProfile(ctx, metrics)
 			continue
 		}
 		r := &load.Result{}

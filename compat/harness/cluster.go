@@ -18,6 +18,8 @@ type ClusterOptions struct {
 	Dir string
 	// Nodes is the number of nodes. Each is both a broker and a controller.
 	Nodes int
+	// FelixBinary is the path of the server. The default is the same as for a single Felix server.
+	FelixBinary string
 	// FelixEnv holds NAME=value settings for every Felix node.
 	FelixEnv []string
 	// KafkaProperties overrides entries of every Kafka broker's server.properties.

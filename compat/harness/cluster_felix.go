@@ -19,10 +19,12 @@ type clusterReadyFile struct {
 }
 
 // startFelix runs `felix cluster`. A node that is restarted later runs as `felix serve`, a child of this process.
-func (c *Cluster) startFelix(ctx context.Context) error {
-	bin, err := felixBinary()
-	if err != nil {
-		return err
+func (c *Cluster) startFelix(ctx context.Context) (err error) {
+	bin := c.o.FelixBinary
+	if bin == "" {
+		if bin, err = felixBinary(); err != nil {
+			return err
+		}
 	}
 	readyFile := filepath.Join(c.dir, "ready.json")
 	if err := os.RemoveAll(readyFile); err != nil {

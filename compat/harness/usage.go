@@ -22,10 +22,16 @@ func cpuDuration(seconds float64) time.Duration {
 	return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
 }
 
-// CPUTime returns the total user and system CPU time of a process.
-func CPUTime(pid int) (time.Duration, error) {
-	stat, err := readProc(pid, procfs.Proc.Stat)
-	return cpuDuration(stat.CPUTime()), err
+// CPUTime returns the total user and system CPU time of the given processes.
+func CPUTime(pids ...int) (total time.Duration, _ error) {
+	for _, pid := range pids {
+		stat, err := readProc(pid, procfs.Proc.Stat)
+		if err != nil {
+			return 0, err
+		}
+		total += cpuDuration(stat.CPUTime())
+	}
+	return total, nil
 }
 
 // Memory is the resident memory of a process, in bytes.

@@ -44,7 +44,7 @@ func runCold(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() { pace(stop, false, spec.Rate, time.Hour, f.send(ctx)) })
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		cancel()
 		wg.Wait()

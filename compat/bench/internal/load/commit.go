@@ -76,7 +76,7 @@ func runCommit(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 		}
 	}
 	res := &Result{}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

@@ -86,7 +86,7 @@ func runProduceConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 			return nil, fmt.Errorf("warm-up: %w", err)
 		}
 	}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +180,7 @@ func runConsumeConfluent(ctx context.Context, spec *Spec, out io.Writer) (*Resul
 		}
 	}
 	res := &Result{}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

@@ -195,7 +195,7 @@ func runDeliver(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 	if err := d.drain(ctx); err != nil {
 		return nil, fmt.Errorf("warm-up: %w", err)
 	}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -257,7 +257,7 @@ func runFanout(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 		}
 		return n
 	}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

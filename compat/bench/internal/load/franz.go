@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -35,7 +37,7 @@ func producerOpts(spec *Spec, w *wireStats) ([]kgo.Opt, error) {
 		kgo.ProducerLinger(time.Duration(spec.LingerMS) * time.Millisecond),
 		kgo.RecordDeliveryTimeout(time.Minute), kgo.RequestTimeoutOverhead(30 * time.Second),
 		kgo.ProduceRequestTimeout(30 * time.Second),
-		kgo.Dialer((&net.Dialer{Timeout: 10 * time.Second}).DialContext),
+		DialExcept(spec.Unreachable),
 	}
 	switch spec.Acks {
 	case 0:
@@ -115,4 +117,15 @@ func ping(ctx context.Context, cl *kgo.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	return cl.Ping(ctx)
+}
+
+// DialExcept makes connections to one address fail immediately. Otherwise a client that picked a paused node for a
+// metadata request would wait for its own request timeout.
+func DialExcept(unreachable string) kgo.Opt {
+	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr == unreachable {
+			return nil, &net.OpError{Op: "dial", Net: network, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
+		}
+		return (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, addr)
+	})
 }

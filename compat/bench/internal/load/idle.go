@@ -82,7 +82,7 @@ func runIdle(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 	if err := measure(); err != nil {
 		return nil, err
 	}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

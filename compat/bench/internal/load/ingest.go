@@ -179,7 +179,7 @@ func runIngest(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) 
 		return nil, fmt.Errorf("warm-up: %w", err)
 	}
 	sent := in.sent
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

@@ -210,7 +210,7 @@ func runOpenLoop(ctx context.Context, spec *Spec, out io.Writer) (*Result, error
 	if spec.Kind == Sustain {
 		stop = sampleRSS(spec.ServerPID)
 	}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

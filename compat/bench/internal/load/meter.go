@@ -11,17 +11,17 @@ import (
 
 // meter measures elapsed time and the CPU time of the server, the client and the rest of the machine.
 type meter struct {
-	pid            int
+	pids           []int
 	start          time.Time
 	server, client time.Duration
 	machine        harness.MachineCPU
 }
 
 // startMeter starts a measurement and writes the line "begin" to out.
-func startMeter(out io.Writer, pid int) (*meter, error) {
-	m := &meter{pid: pid}
+func startMeter(out io.Writer, spec *Spec) (*meter, error) {
+	m := &meter{pids: append([]int{spec.ServerPID}, spec.PeerPIDs...)}
 	var err error
-	if m.server, err = harness.CPUTime(pid); err != nil {
+	if m.server, err = harness.CPUTime(m.pids...); err != nil {
 		return nil, fmt.Errorf("read server CPU time: %w", err)
 	}
 	if m.client, err = harness.CPUTime(os.Getpid()); err != nil {
@@ -40,7 +40,7 @@ func startMeter(out io.Writer, pid int) (*meter, error) {
 // end stores the elapsed and CPU times in res.
 func (m *meter) end(res *Result) error {
 	res.Seconds = time.Since(m.start).Seconds()
-	server, err := harness.CPUTime(m.pid)
+	server, err := harness.CPUTime(m.pids...)
 	if err != nil {
 		return fmt.Errorf("read server CPU time: %w", err)
 	}

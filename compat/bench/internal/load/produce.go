@@ -98,7 +98,7 @@ func runProduce(ctx context.Context, spec *Spec, out io.Writer) (*Result, error)
 		}
 	}
 	res := &Result{}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

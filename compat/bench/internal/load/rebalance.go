@@ -24,7 +24,7 @@ func runRebalance(ctx context.Context, spec *Spec, out io.Writer) (*Result, erro
 		}
 	}
 	res := &Result{}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

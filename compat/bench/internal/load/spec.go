@@ -36,6 +36,10 @@ type Spec struct {
 	Broker string `json:"broker"`
 	// ServerPID identifies the process whose CPU time is measured.
 	ServerPID int `json:"server_pid"`
+	// PeerPIDs identifies the other nodes of a cluster. Their CPU time counts as the server's.
+	PeerPIDs []int `json:"peer_pids,omitempty"`
+	// Unreachable is the address of a paused node, to which producers must not connect.
+	Unreachable string `json:"unreachable,omitempty"`
 	// Metrics is the server's pprof address, if it has one.
 	Metrics string `json:"metrics,omitempty"`
 	Topic   string `json:"topic"`

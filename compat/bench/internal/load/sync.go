@@ -58,7 +58,7 @@ func runSync(ctx context.Context, spec *Spec, out io.Writer) (*Result, error) {
 		}
 		res.AllRecords = h.Count()
 	}
-	m, err := startMeter(out, spec.ServerPID)
+	m, err := startMeter(out, spec)
 	if err != nil {
 		return nil, err
 	}

@@ -37,6 +37,8 @@ type Scenario struct {
 	Trials    map[string][]Figures `json:"trials"`  // by server, in the order run
 	Checks    []Check              `json:"checks,omitempty"`
 	Notes     []string             `json:"notes,omitempty"`
+	// Warm reports that long-lived servers were warmed up until their CPU time per operation was stable.
+	Warm bool `json:"warm,omitempty"`
 }
 
 // Add appends a trial for a server, rounding the figures to five significant digits.
@@ -60,7 +62,7 @@ var coldStartBenchmarks = []string{"startup", "offset-recovery", "footprint"}
 func (s *Scenario) NeedsWarmJVM() bool {
 	for server := range s.Trials {
 		if strings.Contains(server, "kafka") {
-			return !slices.Contains(coldStartBenchmarks, s.Benchmark)
+			return !s.Warm && !slices.Contains(coldStartBenchmarks, s.Benchmark)
 		}
 	}
 	return false

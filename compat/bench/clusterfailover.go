@@ -1,0 +1,180 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os/exec"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/compat/bench/internal/report"
+	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
+)
+
+const (
+	failoverPartitions = 1000
+	stallColumn        = "stall ms"
+)
+
+// pacedProducer writes recordsPerTick records of 1,000 bytes every 10 ms, to each partition in turn.
+type pacedProducer struct {
+	topic          string
+	partitions     int
+	recordsPerTick int
+}
+
+// runDuring produces until f returns. It returns the longest time that a record waited for its acknowledgement, or an
+// error if any record failed.
+func (p pacedProducer) runDuring(ctx context.Context, c *cluster, f func() error) (stall time.Duration, err error) {
+	var failure error
+	acknowledged := func(r *kgo.Record, err error) { // franz-go runs callbacks one at a time
+		stall, failure = max(stall, time.Since(r.Timestamp)), cmp.Or(failure, err)
+	}
+	err = c.withClient(ctx, func(ctx context.Context, cl *kgo.Client) error {
+		done := make(chan error, 1)
+		go func() { done <- f() }()
+		tick := time.NewTicker(10 * time.Millisecond)
+		defer tick.Stop()
+		value := make([]byte, 1000)
+		for n := 0; ; {
+			select {
+			case err := <-done:
+				return errors.Join(err, cl.Flush(ctx))
+			case now := <-tick.C:
+				for end := n + p.recordsPerTick; n < end; n++ {
+					r := &kgo.Record{Topic: p.topic, Partition: int32(n % p.partitions), Value: value, Timestamp: now}
+					cl.Produce(ctx, r, acknowledged)
+				}
+			}
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	return stall, failure
+}
+
+// disruption is a failover scenario. run disrupts a node and returns the time for which writes stalled.
+type disruption struct {
+	name, workload string
+	maxStall       time.Duration
+	run            func(ctx context.Context, c *cluster, n *harness.Node, topic string) (time.Duration, error)
+}
+
+var disruptions = []disruption{
+	{"paused-leader", "Time from SIGSTOP until a new client has written to every partition.", 2 * time.Second, pauseLeader},
+	{"killed-leader", "Longest wait of a 1,000 records/s producer after SIGKILL.", 2 * time.Second, killLeader},
+	{
+		"rolling-restart", "Longest wait of a 1,000 records/s producer from SIGTERM until the node leads again.",
+		300 * time.Millisecond, restartLeader,
+	},
+}
+
+// failover measures each disruption. Successive trials disrupt successive nodes.
+func (b *bench) failover(ctx context.Context, all clusters) error {
+	createTopic := sync.OnceValues(func() (names map[*cluster]string, err error) {
+		names = map[*cluster]string{}
+		for _, c := range all {
+			if names[c], err = c.createNonEmptyTopic(ctx, failoverPartitions); err != nil {
+				return nil, err
+			}
+		}
+		return names, nil
+	})
+	var errs []error
+	for _, d := range disruptions {
+		s := b.newScenario("cluster", "failover/"+d.name,
+			d.workload+" 1,000 partitions, 3 replicas, franz-go with a 100 ms retry backoff.", stallColumn)
+		if s == nil {
+			continue
+		}
+		topics, err := createTopic()
+		if err != nil {
+			return err
+		}
+		errs = append(errs, b.compareClusters(ctx, s, all, func(ctx context.Context, c *cluster) (report.Figures, error) {
+			n := c.Nodes[len(s.Trials[string(c.Kind)])%clusterNodes]
+			stall, err := d.run(ctx, c, n, topics[c])
+			return report.Figures{stallColumn: float64(stall.Milliseconds())},
+				errors.Join(err, c.awaitInSync(ctx, topics[c], clusterNodes))
+		}))
+		d.checkTargets(s)
+	}
+	return errors.Join(errs...)
+}
+
+func (d disruption) checkTargets(s *report.Scenario) {
+	felix := string(server.Felix)
+	if !s.Has(felix, stallColumn) {
+		return
+	}
+	_, worst := s.Spread(felix, stallColumn)
+	s.AtMost("worst stall ms", worst, float64(d.maxStall.Milliseconds()))
+	if d.name != "killed-leader" {
+		return
+	}
+	s.AtMost("median stall ms", s.Median(felix, stallColumn), 1000)
+	if r, ok := ratioToKafka(s, stallColumn); ok {
+		s.AtMost("stall relative to Kafka", r, 0.2)
+	}
+}
+
+func pauseLeader(ctx context.Context, c *cluster, n *harness.Node, topic string) (time.Duration, error) {
+	start := time.Now()
+	err := c.whilePaused(n, func() error { return c.produceToAll(ctx, topic, failoverPartitions) })
+	// The resumed node briefly serves its old metadata, in which it appears to have recovered already.
+	return time.Since(start), errors.Join(err, harness.Sleep(ctx, time.Second))
+}
+
+func killLeader(ctx context.Context, c *cluster, n *harness.Node, topic string) (time.Duration, error) {
+	p := pacedProducer{topic: topic, partitions: failoverPartitions, recordsPerTick: 10}
+	stall, err := p.runDuring(ctx, c, func() error {
+		return errors.Join(harness.Sleep(ctx, time.Second), n.Kill(), harness.Sleep(ctx, 2*time.Second))
+	})
+	return stall, errors.Join(err, n.Restart(ctx))
+}
+
+func restartLeader(ctx context.Context, c *cluster, n *harness.Node, topic string) (time.Duration, error) {
+	p := pacedProducer{topic: topic, partitions: failoverPartitions, recordsPerTick: 10}
+	return p.runDuring(ctx, c, func() error {
+		return errors.Join(harness.Sleep(ctx, time.Second), n.Restart(ctx), c.awaitInSync(ctx, topic, clusterNodes))
+	})
+}
+
+// saturatedCluster counts the leader elections of a healthy Felix cluster while producers and busy loops use all CPUs.
+func (b *bench) saturatedCluster(ctx context.Context) error {
+	s := b.newScenario("cluster-saturated", "elections",
+		"1,000 partitions, 3 replicas, the throughput workload and two busy loops per CPU.", "elections", "seconds")
+	err := b.measureFelixCluster(ctx, s, func(ctx context.Context, c *cluster) (report.Figures, error) {
+		watched, err := c.createNonEmptyTopic(ctx, failoverPartitions)
+		start := time.Now()
+		running, stop := context.WithTimeout(ctx, time.Duration(b.seconds*float64(time.Second)))
+		defer stop()
+		for range 2 * runtime.NumCPU() {
+			go func() { _ = exec.CommandContext(running, "sha256sum", "/dev/zero").Run() }()
+		}
+		for err == nil && running.Err() == nil {
+			err = c.withTopic(ctx, replicatedPartitions, clusterNodes, func(topic string) error {
+				_, err := b.loadCluster(ctx, c, replicatedSpec(topic, 500e6))
+				return err
+			})
+		}
+		f := report.Figures{"seconds": time.Since(start).Seconds()}
+		return f, errors.Join(err, c.await(ctx, "leader epochs", func(m kadm.Metadata) bool {
+			for _, p := range m.Topics[watched].Partitions {
+				f["elections"] += float64(p.LeaderEpoch) // epochs start at 0
+			}
+			return true
+		}))
+	})
+	if s != nil && s.Has(string(server.Felix), "elections") {
+		s.AtMost("leader elections", s.Median(string(server.Felix), "elections"), 0)
+	}
+	return err
+}
