@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 
@@ -79,18 +80,12 @@ func createCache(b *cluster.Builder, n *cluster.NewCache) cluster.ItemResult {
 // checkCacheCapacity checks that the cluster can hold a new cache. Cache shards are placed on first use, but the
 // replication factor must be satisfiable, as for a stream.
 func checkCacheCapacity(m *cluster.Image, n *cluster.NewCache) error {
-	live := 0
-	for _, node := range m.Nodes() {
-		if node.Live {
-			live++
-		}
-	}
+	_, err := eligible(candidates(m, n.ID, nil), int(n.ReplicationFactor))
 	switch {
 	case n.ID.IsZero():
 		return errcode.Newf(errcode.Internal, "cache ID is missing") // a bug in the proposer
-	case int(n.ReplicationFactor) > live:
-		return errcode.Newf(errcode.InvalidReplicationFactor,
-			"the replication factor is %d, but the number of live brokers is %d", n.ReplicationFactor, live)
+	case err != nil:
+		return err
 	case m.CacheCount() >= cluster.MaxCaches:
 		return errcode.Newf(errcode.PolicyViolation, "the cluster has reached its limit of %d caches",
 			cluster.MaxCaches)
@@ -132,14 +127,26 @@ func updateCache(b *cluster.Builder, c cluster.UpdateCache) cluster.ItemResult {
 	if err != nil {
 		return cluster.ItemResult{Err: err}
 	}
-	if c.DisplayName == nil || *c.DisplayName == existing.DisplayName {
+	next := *existing
+	next.DisplayName = *cmp.Or(c.DisplayName, &existing.DisplayName)
+	next.ReplicationFactor = cmp.Or(c.ReplicationFactor, existing.ReplicationFactor)
+	next.Consistency = cmp.Or(c.Consistency, existing.Consistency)
+	if next == *existing {
 		return cluster.ItemResult{Cache: existing, Unchanged: true}
 	}
-	if err := checkCacheDisplayName(*c.DisplayName); err != nil {
+	if c.Consistency > cluster.ConsistencyQuorum {
+		return cluster.ItemResult{Err: errcode.New(errcode.Internal, "invalid consistency level")}
+	}
+	err = cmp.Or(checkCacheDisplayName(next.DisplayName),
+		checkFactorChange(b.Current(), !next.Ephemeral, int(existing.ReplicationFactor), int(next.ReplicationFactor)))
+	if err == nil && cacheTopic(b.Current(), existing) != nil {
+		err = updateStream(b, &cluster.UpdateStream{
+			Stream: cluster.TopicRef{ID: next.ID}, ReplicationFactor: c.ReplicationFactor, Consistency: c.Consistency,
+		}).Err
+	}
+	if err != nil {
 		return cluster.ItemResult{Err: err}
 	}
-	next := *existing
-	next.DisplayName = *c.DisplayName
 	b.PutCache(&next)
 	return cluster.ItemResult{Cache: &next}
 }

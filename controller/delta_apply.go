@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
@@ -24,7 +25,6 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	b.SetNextBroker(ids.BrokerID(d.NextBroker))
 	b.SetNextProducerID(d.NextProducerId)
 	b.SetLastTenantDeletion(d.LastTenantDeletion)
-	b.SetMonitorEpoch(d.MonitorEpoch)
 	b.SetPlacementPaused(d.PlacementPaused)
 	a := deltaApplier{b: b, sets: &s.sets, err: b.SetTopicDefaults(d.TopicDefaults)}
 	a.remove(d)
@@ -204,6 +204,7 @@ func decodeNode(n *metadatapb.Node) cluster.Node {
 		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live,
 		MaxMetadataVersion: cluster.MetadataVersion(n.MaxMetadataVersion),
 		PeerAddr:           n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
+		Expiry:      time.Duration(n.ExpiryNanos),
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 	}
 }

@@ -26,7 +26,6 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 		LastTenantDeletion: to.LastTenantDeletion(),
 		PlacementPaused:    to.PlacementPaused(),
 		TopicDefaults:      to.TopicDefaults(),
-		MonitorEpoch:       to.MonitorEpoch(),
 
 		Nodes:           convert(put.Nodes, encodeNode),
 		Tenants:         convert(put.Tenants, encodeTenant),
@@ -90,6 +89,7 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 		Id: string(n.ID), Broker: int32(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort, Rack: n.Rack,
 		Incarnation: n.Incarnation, Live: n.Live, MaxMetadataVersion: uint32(n.MaxMetadataVersion),
 		PeerAddr: n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
+		ExpiryNanos: int64(n.Expiry),
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 	}
 }

@@ -101,22 +101,22 @@ func (e *partitionEditor) replaceIsolatedLeader(t *cluster.Topic, p *cluster.Par
 		return
 	}
 	old := e.node(p.Leader)
-	candidates := filter(p.Replicas, func(b ids.BrokerID) bool { return e.available(b) && s.hasMajority(p, b) })
+	candidates := filter(p.Replicas, func(b ids.BrokerID) bool {
+		// Dead brokers do not suspect each other, so a candidate must have reported a suspicion itself.
+		return len(s[b]) > 0 && e.available(b) && s.hasMajority(p, b)
+	})
 	if e.promote(t, p, candidates) && old.Available() {
 		old.Unreachable = true
 		e.b.PutNode(old)
 	}
 }
 
-func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) error {
-	if c.MonitorEpoch != b.Current().MonitorEpoch() {
-		return errcode.New(errcode.FencedEpoch, "another controller has taken over")
-	}
+func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 	e := newPartitionEditor(b)
 	var current []ids.BrokerID
 	for _, state := range c.Nodes {
 		n, ok := b.Current().Node(state.Broker)
-		if !ok || n.Incarnation != state.Incarnation {
+		if !ok || n.Incarnation != state.Incarnation || n.LiveChanged != state.LiveChanged {
 			continue
 		}
 		current = append(current, n.Broker)
@@ -139,7 +139,7 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) err
 		e.replaceDownLeader(t, p)
 		e.replaceIsolatedLeader(t, p, s)
 	})
-	return nil
+	restoreReplicas(b)
 }
 
 func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {

@@ -32,7 +32,7 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 	old, known := m.NodeByID(c.ID)
 	n := cluster.Node{
 		ID: c.ID, Broker: old.Broker, KafkaHost: c.KafkaHost, KafkaPort: c.KafkaPort, PeerAddr: c.PeerAddr,
-		NativeAddr: c.NativeAddr, Rack: c.Rack, Directory: c.Directory, Process: c.Process,
+		NativeAddr: c.NativeAddr, Rack: c.Rack, Directory: c.Directory, Process: c.Process, Expiry: c.Expiry,
 		Incarnation: old.Incarnation + 1, Live: true, MaxMetadataVersion: c.MaxMetadataVersion,
 	}
 	loss := lossSince(old, c)
@@ -163,5 +163,6 @@ func removeNode(b *cluster.Builder, c cluster.RemoveNode) error {
 	}
 	n.Removed = true
 	b.PutNode(n)
+	restoreReplicas(b)
 	return nil
 }

@@ -37,12 +37,14 @@ func (s *state) placeTopic(m *cluster.Image, n *cluster.NewTopic) ([]cluster.Par
 	if err := checkPartitionLimits(m, 0, int(n.Partitions)); err != nil {
 		return nil, err
 	}
-	return s.place(m, nil, int(n.Partitions), int(n.ReplicationFactor))
+	return s.place(m, candidates(m, n.ID, nil), int(n.Partitions), int(n.ReplicationFactor))
 }
 
-// candidate is a live broker that can receive replicas of a topic.
+// candidate is a broker that can receive replicas of a topic.
 type candidate struct {
 	broker       ids.BrokerID
+	zone         string
+	available    bool
 	topic, total cluster.Load // its share of this topic and of all topics
 	pending      int          // new partitions that it leads and that have no followers yet
 }
@@ -59,37 +61,88 @@ func compareAsFollower(a, b *candidate) int {
 	return cmp.Or(a.topic.Replicas-b.topic.Replicas, b.pending-a.pending, a.total.Replicas-b.total.Replicas)
 }
 
-// candidates returns the live brokers with their load, given the topic's existing partitions.
-func candidates(m *cluster.Image, existing []cluster.Partition) (live []*candidate) {
+// candidates returns the brokers that may hold replicas of a topic, with their load given its existing partitions.
+func candidates(m *cluster.Image, topic ids.TopicID, existing []cluster.Partition) (out []*candidate) {
+	// A group coordinator needs a Kafka listener.
+	needsKafka := topic == cluster.GroupsTopicID &&
+		slices.ContainsFunc(m.Nodes(), func(n cluster.Node) bool { return n.KafkaHost != "" && !n.Removed })
 	for _, n := range m.Nodes() {
-		if !n.Live {
+		if n.Removed || needsKafka && n.KafkaHost == "" {
 			continue
 		}
-		c := &candidate{broker: n.Broker, total: m.Load(n.Broker)}
-		for _, p := range existing {
-			if p.Leader == n.Broker {
-				c.topic.Leaders++
-			}
-			if slices.Contains(p.Replicas, n.Broker) {
+		c := &candidate{broker: n.Broker, zone: n.Rack, available: n.Available(), total: m.Load(n.Broker)}
+		for i := range existing {
+			if at := slices.Index(planned(&existing[i]), n.Broker); at >= 0 {
 				c.topic.Replicas++
+				if at == 0 {
+					c.topic.Leaders++
+				}
 			}
 		}
-		live = append(live, c)
+		out = append(out, c)
 	}
-	return live
+	return out
 }
 
-// place greedily assigns count new partitions to the least loaded live brokers: first all leaders, then the followers.
-// For a new topic, brokers differ by at most one leader and one replica. Ties are broken by the load from other topics.
-func (s *state) place(m *cluster.Image, existing []cluster.Partition, count, factor int) ([]cluster.Partition, error) {
-	live := candidates(m, existing)
-	if factor > len(live) {
+func availableOnly(all []*candidate) []*candidate {
+	return slices.DeleteFunc(slices.Clone(all), func(c *candidate) bool { return !c.available })
+}
+
+// eligible returns the brokers on which to place new shards. If too few are available, it adds unavailable ones, as long
+// as they are a minority of each replica set. Their replicas catch up when they return.
+func eligible(all []*candidate, factor int) ([]*candidate, error) {
+	out := availableOnly(all)
+	if factor > len(all) || len(out) <= factor/2 {
 		return nil, errcode.Newf(errcode.InvalidReplicationFactor,
-			"the replication factor is %d, but the number of live brokers is %d", factor, len(live))
+			"the replication factor is %d, but the number of live brokers is %d", factor, len(out))
+	}
+	for _, c := range all {
+		if !c.available && len(out) < factor {
+			out = append(out, c)
+		}
+	}
+	return out, nil
+}
+
+// addFollowers appends brokers to set until it has factor members or none is left. It prefers the zones in which the set
+// has the fewest members, and then the least loaded brokers.
+func addFollowers(m *cluster.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
+	inZone := map[string]int{}
+	for _, b := range set {
+		n, _ := m.Node(b)
+		inZone[n.Rack]++
+	}
+	slices.SortStableFunc(brokers, compareAsFollower)
+	for len(set) < factor {
+		delete(inZone, "") // brokers without a zone are assumed to fail independently
+		var best *candidate
+		for _, c := range brokers {
+			if !slices.Contains(set, c.broker) && (best == nil || inZone[c.zone] < inZone[best.zone]) {
+				best = c
+			}
+		}
+		if best == nil {
+			break
+		}
+		best.topic.Replicas++
+		best.total.Replicas++
+		inZone[best.zone]++
+		set = append(set, best.broker)
+	}
+	return set
+}
+
+// place greedily assigns count new partitions to the least loaded brokers: first all preferred leaders, then the
+// followers. For a new topic, brokers differ by at most one leader and, unless they have zones, by one replica. Ties are
+// broken by the load from other topics.
+func (s *state) place(m *cluster.Image, all []*candidate, count, factor int) ([]cluster.Partition, error) {
+	brokers, err := eligible(all, factor)
+	if err != nil {
+		return nil, err
 	}
 	leaders := make([]*candidate, count)
 	for i := range leaders {
-		c := slices.MinFunc(live, compareAsLeader)
+		c := slices.MinFunc(brokers, compareAsLeader)
 		c.topic.Leaders++
 		c.total.Leaders++
 		c.topic.Replicas++
@@ -101,15 +154,15 @@ func (s *state) place(m *cluster.Image, existing []cluster.Partition, count, fac
 	for i, leader := range leaders {
 		leader.pending--
 		set := append(make([]ids.BrokerID, 0, factor), leader.broker)
-		slices.SortStableFunc(live, compareAsFollower)
-		for _, c := range live {
-			if c != leader && len(set) < factor {
-				c.topic.Replicas++
-				c.total.Replicas++
-				set = append(set, c.broker)
-			}
+		set = s.sets.intern(addFollowers(m, brokers, set, factor))
+		out[i] = cluster.Partition{Leader: leader.broker, Replicas: set, Lagging: filter(set, func(b ids.BrokerID) bool {
+			n, _ := m.Node(b)
+			return !n.Available()
+		})}
+		if !leader.available {
+			inSync := slices.Sorted(slices.Values(out[i].InSync()))
+			out[i].Leader = inSync[leader.pending%len(inSync)]
 		}
-		out[i] = cluster.Partition{Leader: leader.broker, Replicas: s.sets.intern(set)}
 	}
 	return out, nil
 }

@@ -127,11 +127,10 @@ func executeFleet(b *cluster.Builder, position uint64, cmd cluster.Command) (res
 		res.Err = stopNode(b, c)
 	case cluster.RemoveNode:
 		res.Err = removeNode(b, c)
-	case cluster.StartMonitor:
-		res.First = b.Current().MonitorEpoch() + 1
-		b.SetMonitorEpoch(res.First)
+	case cluster.ReassignPartitions:
+		res.Items = reassignPartitions(b, c)
 	case cluster.UpdateFleet:
-		res.Err = updateFleet(b, c, position)
+		updateFleet(b, c, position)
 	case cluster.AlterPartitions:
 		res.Items = alterPartitions(b, c)
 	case cluster.ReportLostReplicas:

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"maps"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -70,7 +71,11 @@ func (s *state) placeStream(m *cluster.Image, n *cluster.NewStream) ([]cluster.P
 	if err := checkPartitionLimits(m, 0, int(n.Shards)); err != nil {
 		return nil, err
 	}
-	return s.place(m, nil, int(n.Shards), int(n.ReplicationFactor))
+	brokers, factor := candidates(m, n.ID, nil), int(n.ReplicationFactor)
+	if !n.Durable && factor <= len(brokers) {
+		factor = 1 // an in-memory stream is not replicated
+	}
+	return s.place(m, brokers, int(n.Shards), factor)
 }
 
 // streamConsistency defaults a native stream's consistency to Leader. The result is stored as an override, so unlike
@@ -152,7 +157,11 @@ func updateStream(b *cluster.Builder, c *cluster.UpdateStream) cluster.ItemResul
 	if c.Delivery != nil {
 		next.Delivery = *c.Delivery
 	}
-	if maps.Equal(next.Overrides, t.Overrides) && next.Delivery == t.Delivery {
+	factor := cmp.Or(int(c.ReplicationFactor), t.ReplicationFactor)
+	if err := raiseFactor(b.Current(), &next, factor); err != nil {
+		return cluster.ItemResult{Err: err}
+	}
+	if maps.Equal(next.Overrides, t.Overrides) && next.Delivery == t.Delivery && factor == t.ReplicationFactor {
 		return cluster.ItemResult{Topic: t, Unchanged: true}
 	}
 	if next.Overrides, err = checkOverrides(next.Overrides); err != nil {

@@ -224,7 +224,7 @@ func (s *state) growTopic(b *cluster.Builder, c *cluster.NewPartitions) (*cluste
 		}
 		more, err = s.assignManually(b.Current(), c.Assignment, t.ReplicationFactor)
 	} else {
-		more, err = s.place(b.Current(), t.Partitions, added, t.ReplicationFactor)
+		more, err = s.place(b.Current(), candidates(b.Current(), t.ID, t.Partitions), added, t.ReplicationFactor)
 	}
 	if err != nil {
 		return nil, err

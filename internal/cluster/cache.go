@@ -94,7 +94,7 @@ type NewCache struct {
 
 	DisplayName       string
 	Shards            int32       // 1 to MaxStreamShards; immutable
-	ReplicationFactor int16       // 1 to MaxStreamReplicas, including the leader; immutable
+	ReplicationFactor int16       // 1 to MaxStreamReplicas, including the leader
 	Consistency       Consistency // ConsistencyDefault means ConsistencyLeader
 	Ephemeral         bool
 }
@@ -110,6 +110,8 @@ type CreateResources struct {
 type UpdateCache struct {
 	Tenant, Namespace, Name string
 	DisplayName             *string
+	ReplicationFactor       int16       // 0 leaves it unchanged; it cannot be lowered
+	Consistency             Consistency // ConsistencyDefault leaves it unchanged
 }
 
 // DeleteCache deletes the named cache if it still has the given ID.

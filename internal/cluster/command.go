@@ -1,6 +1,10 @@
 package cluster
 
-import "github.com/felixlog/felix/internal/ids"
+import (
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+)
 
 // Command is a request to change the metadata. It carries all nondeterministic input, such as random IDs, so applying
 // it is deterministic. A command must not be modified after it is proposed.
@@ -10,7 +14,7 @@ type Command interface{ command() }
 type Result struct {
 	Version uint64       // image version that includes the change; already visible to the proposer
 	Items   []ItemResult // per-item results, in command order
-	First   int64        // for AllocateProducerIDs: the first ID of the block; for StartMonitor: the epoch
+	First   int64        // for AllocateProducerIDs: the first ID of the block
 	Node    Node         // for RegisterNode: the registered node
 	Err     error        // an errcode error if the whole command was rejected
 	// Unchanged reports that the requested state already existed. It is set by CreateTenant, CreateNamespace,
@@ -48,6 +52,7 @@ type RegisterNode struct {
 
 	PeerAddr   string // if set, the node's shards start new terms even after a clean shutdown
 	NativeAddr string
+	Expiry     time.Duration // the expiry timeout from which the node derives the length of its lease
 	// Process is a random number that identifies the running process. If it is not zero, a retry has no further effect.
 	Process uint64
 

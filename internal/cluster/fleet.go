@@ -5,26 +5,16 @@ import "github.com/felixlog/felix/internal/ids"
 // Available reports whether the node can be given new leadership.
 func (n Node) Available() bool { return n.Live && !n.Unreachable }
 
-// MonitorEpoch returns the number of StartMonitor commands that have been applied.
-func (m *Image) MonitorEpoch() int64 { return m.monitorEpoch }
-
-// SetMonitorEpoch sets the value of Image.MonitorEpoch.
-func (b *Builder) SetMonitorEpoch(epoch int64) { b.m.monitorEpoch = epoch }
-
-// StartMonitor makes the proposer the only controller that may grant and expire leases. Result.First is its epoch.
-type StartMonitor struct{}
-
 // UpdateFleet records the liveness of nodes, replaces failed leaders and plans the replacement of missing replicas.
-// It is rejected unless MonitorEpoch is current, so a deposed controller cannot expire a lease that its successor renewed.
-type UpdateFleet struct {
-	MonitorEpoch int64
-	Nodes        []NodeState
-}
+// It must commit in the controller term in which it was decided, because a later leader may have renewed the leases.
+type UpdateFleet struct{ Nodes []NodeState }
 
-// NodeState is the controller's view of a node. It is ignored if the node has registered again.
+// NodeState is the controller's view of a node. It is ignored unless Incarnation and LiveChanged match the Node.
 type NodeState struct {
 	Broker      ids.BrokerID
 	Incarnation uint64
+	LiveChanged uint64
+
 	Live        bool
 	Unreachable bool
 	Suspects    []ids.BrokerID // the nodes that this node cannot reach
@@ -48,8 +38,20 @@ type AbandonShard struct {
 	Partition int32
 }
 
-func (StartMonitor) command() {}
-func (UpdateFleet) command()  {}
-func (StopNode) command()     {}
-func (RemoveNode) command()   {}
-func (AbandonShard) command() {}
+// ReassignPartitions sets the target replica sets of partitions (KIP-455). Each change succeeds or fails independently.
+// A topic's replication factor becomes the size of its smallest set.
+type ReassignPartitions struct{ Changes []Reassignment }
+
+// Reassignment names the new replicas of a partition, preferred leader first. If Replicas is nil, it cancels a
+// reassignment and keeps the current replicas.
+type Reassignment struct {
+	Topic     ids.TopicID
+	Partition int32
+	Replicas  []ids.BrokerID
+}
+
+func (ReassignPartitions) command() {}
+func (UpdateFleet) command()        {}
+func (StopNode) command()           {}
+func (RemoveNode) command()         {}
+func (AbandonShard) command()       {}

@@ -35,7 +35,6 @@ type Image struct {
 	nextBroker         ids.BrokerID
 	nextProducerID     int64
 	lastTenantDeletion uint64
-	monitorEpoch       int64
 
 	metadataVersion MetadataVersion
 

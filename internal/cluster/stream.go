@@ -142,7 +142,7 @@ type NewStream struct {
 
 	Kind              StreamKind
 	Shards            int32 // 1 to MaxStreamShards; immutable
-	ReplicationFactor int16 // 1 to MaxStreamReplicas, including the leader; immutable
+	ReplicationFactor int16 // 1 to MaxStreamReplicas, including the leader
 	Durable           bool  // false keeps records only in memory
 	Consistency       Consistency
 	Delivery          Delivery
@@ -167,6 +167,8 @@ type UpdateStream struct {
 	Consistency Consistency
 	Delivery    *Delivery
 	Durable     *bool
+
+	ReplicationFactor int16 // 0 leaves it unchanged; it cannot be lowered
 }
 
 // DeleteNamespace deletes a namespace and its streams and caches.

@@ -17,6 +17,9 @@ const (
 	GroupsPartitions = 16
 )
 
+// GroupsReplicationFactor is the factor to which the groups topic grows once that many brokers serve Kafka clients.
+const GroupsReplicationFactor = 3
+
 // GroupsTopicID is the fixed ID of the groups topic. It is a version 8 UUID, so it cannot collide with a random topic
 // ID.
 var GroupsTopicID = ids.TopicID{

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -26,8 +27,9 @@ type Node struct {
 	// applied that version, because an older image may show it as the leader of shards that have failed over.
 	LiveChanged uint64
 
-	Directory string // see RegisterNode
-	Process   uint64 // see RegisterNode
+	Expiry    time.Duration // see RegisterNode
+	Directory string        // see RegisterNode
+	Process   uint64        // see RegisterNode
 
 	MaxMetadataVersion MetadataVersion // the newest version that the node supports
 }

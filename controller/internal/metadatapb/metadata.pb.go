@@ -37,7 +37,6 @@ type Delta struct {
 	LastTenantDeletion uint64            `protobuf:"varint,7,opt,name=last_tenant_deletion,json=lastTenantDeletion" json:"last_tenant_deletion,omitempty"`
 	PlacementPaused    bool              `protobuf:"varint,8,opt,name=placement_paused,json=placementPaused" json:"placement_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	MonitorEpoch       int64             `protobuf:"varint,26,opt,name=monitor_epoch,json=monitorEpoch" json:"monitor_epoch,omitempty"`
 	Nodes              []*Node           `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
 	Tenants            []*Tenant         `protobuf:"bytes,11,rep,name=tenants" json:"tenants,omitempty"`
 	Namespaces         []*Namespace      `protobuf:"bytes,12,rep,name=namespaces" json:"namespaces,omitempty"`
@@ -49,7 +48,7 @@ type Delta struct {
 	// IDs to append to the list of recently deleted topics.
 	TopicTombstones [][]byte `protobuf:"bytes,18,rep,name=topic_tombstones,json=topicTombstones" json:"topic_tombstones,omitempty"`
 	// Changed partitions of topics whose other fields are unchanged.
-	PartitionUpdates  []*PartitionUpdate `protobuf:"bytes,27,rep,name=partition_updates,json=partitionUpdates" json:"partition_updates,omitempty"`
+	PartitionUpdates  []*PartitionUpdate `protobuf:"bytes,26,rep,name=partition_updates,json=partitionUpdates" json:"partition_updates,omitempty"`
 	RemovedTenants    []string           `protobuf:"bytes,19,rep,name=removed_tenants,json=removedTenants" json:"removed_tenants,omitempty"`
 	RemovedNamespaces []*Namespace       `protobuf:"bytes,20,rep,name=removed_namespaces,json=removedNamespaces" json:"removed_namespaces,omitempty"`
 	RemovedTopics     [][]byte           `protobuf:"bytes,21,rep,name=removed_topics,json=removedTopics" json:"removed_topics,omitempty"`
@@ -152,13 +151,6 @@ func (x *Delta) GetTopicDefaults() map[string]string {
 		return x.TopicDefaults
 	}
 	return nil
-}
-
-func (x *Delta) GetMonitorEpoch() int64 {
-	if x != nil {
-		return x.MonitorEpoch
-	}
-	return 0
 }
 
 func (x *Delta) GetNodes() []*Node {
@@ -298,6 +290,7 @@ type Node struct {
 	LiveChanged        uint64                 `protobuf:"varint,14,opt,name=live_changed,json=liveChanged" json:"live_changed,omitempty"`
 	Directory          string                 `protobuf:"bytes,15,opt,name=directory" json:"directory,omitempty"`
 	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
+	ExpiryNanos        int64                  `protobuf:"varint,17,opt,name=expiry_nanos,json=expiryNanos" json:"expiry_nanos,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -440,6 +433,13 @@ func (x *Node) GetDirectory() string {
 func (x *Node) GetProcess() uint64 {
 	if x != nil {
 		return x.Process
+	}
+	return 0
+}
+
+func (x *Node) GetExpiryNanos() int64 {
+	if x != nil {
+		return x.ExpiryNanos
 	}
 	return 0
 }
@@ -1312,7 +1312,8 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\x95\v\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xf0\n" +
+	"\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -1324,8 +1325,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x10next_producer_id\x18\x06 \x01(\x03R\x0enextProducerId\x120\n" +
 	"\x14last_tenant_deletion\x18\a \x01(\x04R\x12lastTenantDeletion\x12)\n" +
 	"\x10placement_paused\x18\b \x01(\bR\x0fplacementPaused\x12O\n" +
-	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12#\n" +
-	"\rmonitor_epoch\x18\x1a \x01(\x03R\fmonitorEpoch\x12*\n" +
+	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12*\n" +
 	"\x05nodes\x18\n" +
 	" \x03(\v2\x14.felix.metadata.NodeR\x05nodes\x120\n" +
 	"\atenants\x18\v \x03(\v2\x16.felix.metadata.TenantR\atenants\x129\n" +
@@ -1338,7 +1338,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\bpolicies\x18\x10 \x03(\v2\x16.felix.metadata.PolicyR\bpolicies\x126\n" +
 	"\tgroupings\x18\x11 \x03(\v2\x18.felix.metadata.GroupingR\tgroupings\x12)\n" +
 	"\x10topic_tombstones\x18\x12 \x03(\fR\x0ftopicTombstones\x12L\n" +
-	"\x11partition_updates\x18\x1b \x03(\v2\x1f.felix.metadata.PartitionUpdateR\x10partitionUpdates\x12'\n" +
+	"\x11partition_updates\x18\x1a \x03(\v2\x1f.felix.metadata.PartitionUpdateR\x10partitionUpdates\x12'\n" +
 	"\x0fremoved_tenants\x18\x13 \x03(\tR\x0eremovedTenants\x12H\n" +
 	"\x12removed_namespaces\x18\x14 \x03(\v2\x19.felix.metadata.NamespaceR\x11removedNamespaces\x12%\n" +
 	"\x0eremoved_topics\x18\x15 \x03(\fR\rremovedTopics\x12<\n" +
@@ -1348,7 +1348,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x11removed_groupings\x18\x19 \x03(\v2\x18.felix.metadata.GroupingR\x10removedGroupings\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x03\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
@@ -1369,7 +1369,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\aremoved\x18\r \x01(\bR\aremoved\x12!\n" +
 	"\flive_changed\x18\x0e \x01(\x04R\vliveChanged\x12\x1c\n" +
 	"\tdirectory\x18\x0f \x01(\tR\tdirectory\x12\x18\n" +
-	"\aprocess\x18\x10 \x01(\x04R\aprocess\"\xb5\x01\n" +
+	"\aprocess\x18\x10 \x01(\x04R\aprocess\x12!\n" +
+	"\fexpiry_nanos\x18\x11 \x01(\x03R\vexpiryNanos\"\xb5\x01\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +

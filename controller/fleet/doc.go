@@ -1,0 +1,14 @@
+// Package fleet tracks which brokers are alive. Each broker runs an Agent, which sends heartbeats and holds a Lease. The
+// controller leader runs a Monitor, which renews and expires leases and proposes failovers. See
+// docs/design/failover.md.
+//
+// Invariant: the metadata marks a node as down only after its lease has ended, provided that clock rates differ by
+// less than a quarter. A lease is measured from the sending of a heartbeat, and its expiry from the receipt.
+//
+// Heartbeats are not stored. A new controller leader assumes that every lease has just been renewed.
+//
+// Monitor and Timing have no clock or goroutine, so simulations can drive them. No lock in this package is held while
+// another is acquired.
+package fleet
+
+//go:generate go run -C ../../internal/tools/protogen . controller/internal/metadatapb/fleet.proto
