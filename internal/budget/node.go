@@ -26,6 +26,7 @@ const (
 	Metadata
 	Projections
 	Queues
+	Replication
 	NumComponents
 )
 
@@ -45,7 +46,7 @@ var components = [NumComponents]struct {
 	SubscriberQueues:  {"subscriber_queues", 6},
 	Replay:            {"replay", 4},
 	PublishQueue:      {"publish_queue", 4},
-	EphemeralStreams:  {"ephemeral_streams", 6},
+	EphemeralStreams:  {"ephemeral_streams", 5},
 	TailCache:         {"tail_cache", 4},
 	SegmentIndexes:    {"segment_indexes", 2},
 	IdleBuffers:       {"idle_buffers", 4},
@@ -55,6 +56,7 @@ var components = [NumComponents]struct {
 	Metadata:          {"metadata", 10},
 	Projections:       {"projections", 8}, // state derived from logs: entity state and caches
 	Queues:            {"queues", 2},
+	Replication:       {"replication", 1},
 }
 
 // String returns the component's metric label.

@@ -18,6 +18,7 @@ const deadPeerTimeout = 4 * time.Second
 type Conn struct {
 	net.Conn
 	raw       net.Conn // below TLS
+	socket    *socket  // between TLS and raw; nil without TLS
 	transport *Transport
 	remote    hello
 	inbound   bool

@@ -113,7 +113,8 @@ func (t *Transport) startTLS(ctx context.Context, c *Conn) error {
 	if c.inbound {
 		side = tls.Server
 	}
-	secure := side(c.raw, conf)
+	c.socket = &socket{Conn: c.raw}
+	secure := side(c.socket, conf)
 	c.Conn = secure
 	err = secure.HandshakeContext(ctx)
 	if errors.As(err, new(tls.RecordHeaderError)) {

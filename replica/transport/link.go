@@ -1,0 +1,163 @@
+package transport
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/peer"
+)
+
+const (
+	minRedialDelay   = 5 * time.Millisecond
+	maxRedialDelay   = 250 * time.Millisecond
+	handshakeTimeout = 5 * time.Second
+)
+
+// link holds the connections to one incarnation of another broker.
+type link struct {
+	t      *Transport
+	node   cluster.Node
+	logger *zap.Logger
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	pending chan struct{} // the manager has messages
+	pingDue chan struct{}
+
+	latest  atomic.Pointer[peer.Conn] // the newest data connection
+	session chan struct{}             // semaphore held while a data connection is in use
+
+	stateMu              sync.Mutex
+	connected, suspected bool
+}
+
+func (t *Transport) startLink(ctx context.Context, n cluster.Node) *link {
+	l := &link{
+		t: t, node: n, logger: t.opts.Logger.With(zap.String("node", string(n.ID))),
+		pending: make(chan struct{}, 1), pingDue: make(chan struct{}, 1), session: make(chan struct{}, 1),
+	}
+	l.ctx, l.cancel = context.WithCancel(ctx)
+	l.wg.Go(func() { l.redial(pingService, l.sendPings) })
+	if l.dials() {
+		l.wg.Go(func() { l.redial(dataService, l.serveData) })
+	}
+	return l
+}
+
+// stop closes the connections and waits until the link no longer calls the manager.
+func (l *link) stop() {
+	l.cancel()
+	l.wg.Wait()
+	l.session <- struct{}{}
+}
+
+// dials reports whether this end opens the data connection.
+func (l *link) dials() bool { return l.t.opts.Self.Broker < l.node.Broker }
+
+// redial calls use with one connection after another until the link stops. use must close the connection.
+func (l *link) redial(service string, use func(*peer.Conn)) {
+	for delay := minRedialDelay; ; delay = min(2*delay, maxRedialDelay) {
+		start := time.Now()
+		c, err := l.t.opts.Peers.Dial(l.ctx, l.node.ID, l.node.PeerAddr, service)
+		switch {
+		case err == nil:
+			use(c)
+		case errors.Is(err, syscall.ECONNREFUSED):
+			l.t.mu.Lock()
+			l.t.detector.onRefused(l.node.Broker)
+			l.t.mu.Unlock()
+			wake(l.t.changed)
+		}
+		if time.Since(start) > maxRedialDelay {
+			delay = minRedialDelay
+		}
+		select {
+		case <-l.ctx.Done():
+			return
+		case <-time.After(delay):
+		}
+	}
+}
+
+func (l *link) setConnected(connected bool) {
+	l.stateMu.Lock()
+	defer l.stateMu.Unlock()
+	l.connected = connected
+	l.t.opts.Manager.SetPeer(l.node.Broker, connected && !l.suspected)
+}
+
+// setSuspected is called only by Transport.Run, which can therefore read l.suspected without the lock.
+func (l *link) setSuspected(suspected bool) {
+	if suspected == l.suspected {
+		return
+	}
+	if suspected {
+		l.t.opts.Metrics.suspicions.Inc()
+		l.logger.Warn("broker is unreachable")
+	} else {
+		l.logger.Info("broker is reachable again")
+	}
+	l.stateMu.Lock()
+	defer l.stateMu.Unlock()
+	l.suspected = suspected
+	if l.connected {
+		l.t.opts.Manager.SetPeer(l.node.Broker, !suspected)
+	}
+}
+
+// serveData replaces the link's data connection with c and uses it until it fails.
+func (l *link) serveData(c *peer.Conn) {
+	defer closeWhenDone(l.ctx, c)()
+	if err := l.handshake(c); err != nil {
+		l.reportClosed(err)
+		return
+	}
+	if previous := l.latest.Swap(c); previous != nil {
+		_ = previous.Close()
+	}
+	select {
+	case l.session <- struct{}{}:
+		defer func() { <-l.session }()
+	case <-l.ctx.Done():
+		return
+	}
+	l.setConnected(true)
+	defer l.setConnected(false)
+	l.reportClosed(l.exchange(c))
+}
+
+var errSuperseded = errors.New("another process has registered with the same node id")
+
+// handshake exchanges incarnations, so that a replaced process cannot acknowledge records for its successor.
+func (l *link) handshake(c *peer.Conn) error {
+	var remote uint64
+	first := func() error { return binary.Write(c, binary.BigEndian, l.t.opts.Self.Incarnation) }
+	second := func() error { return binary.Read(c, binary.BigEndian, &remote) }
+	if !l.dials() {
+		first, second = second, first
+	}
+	err := errors.Join(c.SetDeadline(time.Now().Add(handshakeTimeout)), first(), second(), c.SetDeadline(time.Time{}))
+	if err == nil && remote < l.node.Incarnation {
+		return fmt.Errorf("incarnation %d: %w", remote, errSuperseded)
+	}
+	return err
+}
+
+func (l *link) reportClosed(err error) {
+	if errors.Is(err, peer.ErrMalformed) || errors.Is(err, errSuperseded) {
+		l.t.opts.Metrics.rejected.Inc()
+		l.logger.Warn("replication connection rejected", zap.Error(err))
+		return
+	}
+	l.logger.Debug("replication connection closed", zap.Error(err))
+}
