@@ -143,6 +143,19 @@ func (b *Broker) CreatePartitions(
 	return out.propose(ctx, b, caller, cmd)
 }
 
+// ReassignPartitions starts or cancels changes of replica sets. Besides the errors of DeleteTopics, it reports
+// InvalidReplicaAssignment and NoReassignmentInProgress.
+func (b *Broker) ReassignPartitions(ctx context.Context, caller *Caller, changes []cluster.Reassignment) []TopicResult {
+	var cmd cluster.ReassignPartitions
+	out := newTopicResults(len(changes))
+	for i, change := range changes {
+		if _, ok := b.resolve(caller, &TopicName{ID: change.Topic}, i, out); ok {
+			cmd.Changes = append(cmd.Changes, change)
+		}
+	}
+	return out.propose(ctx, b, caller, cmd)
+}
+
 // AlterTopicConfigs changes topic configs. The changes are in effect on this node on return. Besides the errors of
 // DeleteTopics, it reports InvalidConfig for an unknown name or invalid value.
 func (b *Broker) AlterTopicConfigs(

@@ -48,6 +48,8 @@ var (
 type Shard struct {
 	*localShard
 	term *replica.Term
+
+	lastRun atomic.Pointer[generationRun] // cached by RecordView
 }
 
 // localShard is the part of an open shard that survives leadership changes. The Shards of successive terms share it.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
@@ -110,22 +111,26 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	return nil
 }
 
-// Apply handles a metadata change. It loads the shards that this node now leads, and purges the offsets of
-// deleted topics and the groups of deleted tenants. Purging consults Options.Image, which may be newer than img.
-// Apply ignores an image older than the last one applied.
+// Apply must be called when the metadata changes or a term begins. It loads the shards that this node now leads, and
+// purges the offsets of deleted topics and the groups of deleted tenants. Purging consults Options.Image, which may be
+// newer than img, and ignores an image older than the last one applied.
 func (c *Coordinator) Apply(img *cluster.Image) {
 	c.applyMu.Lock()
 	defer c.applyMu.Unlock()
-	if c.applied == nil || img == c.applied || img.Version() < c.applied.Version() {
+	if c.applied == nil {
+		return
+	}
+	for p := range int32(len(c.shards)) {
+		// Loading a shard that another node leads would briefly make this node look like its coordinator.
+		if c.visit(p, func(*shard) {}) != nil && !errors.Is(clientError(c.checkTerm(p)), ErrNotCoordinator) {
+			c.shards[p].Load()
+		}
+	}
+	if img == c.applied || img.Version() < c.applied.Version() {
 		return
 	}
 	before := c.applied
 	c.applied = img
-	for p, s := range c.shards {
-		if leadershipOf(before, int32(p)) != leadershipOf(img, int32(p)) {
-			s.Load()
-		}
-	}
 	if anyTenantDeleted(before, img) {
 		c.eachShard((*shard).purgeDeletedTenantsLocked)
 	}
@@ -182,26 +187,29 @@ func (c *Coordinator) visit(p int32, f func(*shard)) error {
 	}))
 }
 
-// eachShard runs f under the lock of each loaded shard. It reports whether it skipped a shard that is loading.
+// eachShard runs f under the lock of each loaded shard. It reports whether it skipped a shard that is loading or
+// about to load.
 func (c *Coordinator) eachShard(f func(*shard)) (loading bool) {
 	for p := range int32(len(c.shards)) {
-		loading = errors.Is(c.visit(p, f), ErrLoading) || loading
+		err := c.visit(p, f)
+		loading = loading || errors.Is(err, ErrLoading) || errors.Is(err, ErrNotCoordinator) && c.takingOver(p)
 	}
 	return loading
 }
 
-// leadership is the leader and leader epoch of an internal shard.
-type leadership struct {
-	leader ids.BrokerID
-	epoch  ids.LeaderEpoch
+// checkTerm returns nil if this node has a term of shard p.
+func (c *Coordinator) checkTerm(p int32) error {
+	term, err := c.opts.Term(ids.ShardID{Topic: cluster.GroupsTopicID, Partition: p})
+	if err != nil {
+		return err
+	}
+	return term.Ended()
 }
 
-func leadershipOf(img *cluster.Image, p int32) leadership {
-	t := img.TopicByID(cluster.GroupsTopicID)
-	if t == nil || int(p) >= len(t.Partitions) {
-		return leadership{leader: ids.NoBroker, epoch: ids.NoEpoch}
-	}
-	return leadership{leader: t.Partitions[p].Leader, epoch: t.Partitions[p].Epoch}
+// takingOver reports whether this node is the leader of an unloaded shard, or is about to be.
+func (c *Coordinator) takingOver(p int32) bool {
+	err := c.checkTerm(p)
+	return err == nil || errcode.Of(err) == errcode.NotReady
 }
 
 // newMemberID returns a unique member ID: the instance ID or client ID, for readability, followed by a random UUID.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -127,5 +128,28 @@ func TestConfirmFailsWithoutAQuorum(t *testing.T) {
 		r := h.log(testKey).Replica
 		r.Lead(r.Epoch()+1, []ids.BrokerID{self, 2, 3}, 2)
 		wantErr(t, h.c.Confirm(testKey), ErrNotAvailable)
+	})
+}
+
+// A new leader fences its followers first, so its term begins some time after the metadata has named it.
+func TestShardLoadsWhenItsTermBegins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHarness(t)
+		member := h.newStableGroup(testKey)
+		setTermError := func(err error) {
+			h.mu.Lock()
+			h.openErr = err
+			h.mu.Unlock()
+			h.c.Apply(h.currentImage())
+			synctest.Wait()
+		}
+		h.log(testKey).Resign()
+		synctest.Wait()
+		setTermError(errcode.New(errcode.NotReady, "test: fencing"))
+		wantErr(t, h.c.Heartbeat(testKey, member.MemberID, "", member.Generation), ErrNotCoordinator)
+		wantErr(t, h.c.List("t", 0, func(Listing) bool { return true }), ErrLoading)
+		h.log(testKey).Lead()
+		setTermError(nil)
+		wantErr(t, receive(t, h.commit(testKey, member.MemberID, member.Generation, 5)).err, nil)
 	})
 }

@@ -186,7 +186,8 @@ func clientError(err error) error {
 		return nil
 	case errcode.RecordListTooLarge, errcode.BatchTooLarge:
 		return ErrTooLarge
-	case errcode.NotLeader, errcode.NoLeader, errcode.LeadershipLost, errcode.UnknownShard, errcode.NotCoordinator:
+	case errcode.NotLeader, errcode.NoLeader, errcode.LeadershipLost, errcode.UnknownShard, errcode.NotCoordinator,
+		errcode.NotReady: // not ErrLoading, which would keep the members of an isolated leader from looking for another
 		return ErrNotCoordinator
 	case errcode.CoordinatorLoading:
 		return ErrLoading

@@ -13,7 +13,6 @@ import (
 // adminBackend extends backend with the broker operations used by the offset, producer ID, topic and config APIs.
 type adminBackend interface {
 	backend
-	Self() ids.BrokerID
 	LogDir() string
 	DiskSpace() (total, usable int64)
 	DefaultPartitions() int32
@@ -21,46 +20,30 @@ type adminBackend interface {
 	DeleteTopics(ctx context.Context, caller *Caller, topics []broker.TopicName) []broker.TopicResult
 	CreatePartitions(ctx context.Context, caller *Caller, topics []broker.NewPartitions,
 		validateOnly bool) []broker.TopicResult
+	ReassignPartitions(ctx context.Context, caller *Caller, changes []cluster.Reassignment) []broker.TopicResult
 	AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error
 	AlterTopicConfigs(ctx context.Context, caller *Caller, topics []broker.ConfigChanges,
 		validateOnly bool) []broker.TopicResult
 	ClientQuotas(caller *Caller) ([]*cluster.ClientQuota, error)
 	AlterClientQuotas(ctx context.Context, caller *Caller, changes []cluster.QuotaChange, validateOnly bool) []error
 	AllocateProducerID(ctx context.Context) (int64, error)
-	// adminShard returns the shard of a partition that this node leads, opening it if necessary.
-	adminShard(t *cluster.Topic, partition int32) (adminShard, error)
-	// shardSize returns a shard's size on disk in bytes, or 0 if it was never written.
-	shardSize(t *cluster.Topic, partition int32) int64
+	Replicas() []broker.ReplicaStatus
 }
 
-// adminShard is the subset of *broker.Shard used by the admin APIs.
+// adminShard extends shard with the operations used by the admin APIs.
 type adminShard interface {
-	CheckEpoch(known ids.LeaderEpoch) error
-	Bounds() broker.Bounds
+	shard
 	OffsetForTime(ctx context.Context, ts int64) (broker.TimeOffset, bool, error)
 	MaxTimestamp(ctx context.Context) (broker.TimeOffset, bool, error)
 	EpochAt(off ids.Offset) ids.LeaderEpoch
-	EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset)
 	DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, error)
 	Producers(yield func(broker.ProducerState) bool)
 }
 
-var _ adminBackend = brokerAdapter{}
-
-func (b brokerAdapter) adminShard(t *cluster.Topic, partition int32) (adminShard, error) {
-	s, err := b.Broker.Shard(t, partition)
-	if err != nil {
-		return nil, err // returning s would wrap a nil pointer in a non-nil interface
-	}
-	return s, nil
-}
-
-func (b brokerAdapter) shardSize(t *cluster.Topic, partition int32) int64 {
-	if s := b.ShardIfOpen(t, partition); s != nil {
-		return s.SizeBytes()
-	}
-	return 0
-}
+var (
+	_ adminBackend = brokerAdapter{}
+	_ adminShard   = broker.RecordView{}
+)
 
 // admin returns the server's backend as an adminBackend. It panics on the fake backend of the Produce and Fetch
 // tests.
@@ -82,15 +65,16 @@ func (c *call) adminContext(timeoutMs int32) (context.Context, context.CancelFun
 	return context.WithTimeout(c.context(), min(d, maxAdminTimeout))
 }
 
-// lookupShard returns the shard of a partition, or errNoPartition if the index is out of range.
-func (c *call) lookupShard(t *cluster.Topic, partition int32) (adminShard, error) {
-	if partition < 0 || int(partition) >= len(t.Partitions) {
-		return nil, errNoPartition
-	}
+// lookupShard is openShard for the admin APIs.
+func (c *call) lookupShard(t *cluster.Topic, partition int32, epoch ids.LeaderEpoch) (adminShard, error) {
 	if t.Internal {
-		t = c.image().TopicByID(t.ID) // see offsetsTopic
+		t = c.srv.backend.Image().TopicByID(t.ID) // see offsetsTopic
 	}
-	return c.admin().adminShard(t, partition)
+	s, err := c.openShard(t, partition, epoch)
+	if err != nil {
+		return nil, err
+	}
+	return s.(adminShard), nil
 }
 
 var errNoPartition = errcode.New(errcode.UnknownShard, "the topic has no such partition")

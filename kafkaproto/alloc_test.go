@@ -93,11 +93,12 @@ func TestFetchSessionAllocations(t *testing.T) {
 	empty.SessionID, empty.SessionEpoch = id, 1
 	body := empty.AppendTo(nil)
 	session := f.session
+	k := &call{srv: f.srv, conn: &conn{caller: *caller}}
 	if n := testing.AllocsPerRun(100, func() {
 		session.epoch = 1
 		req := setup(body)
 		f.openSession(caller, &req)
-		f.prepare(caller, -1)
+		f.prepare(k, -1)
 		if f.read() != 0 || len(f.parts) != 200 || f.parts[7].err != nil {
 			t.Fatal("the fetch did not load the session's partitions")
 		}

@@ -1,7 +1,7 @@
 package kafkaproto
 
 import (
-	"slices"
+	"cmp"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -14,18 +14,10 @@ import (
 //
 //	1  whether the replication factor may change (KIP-860)
 //
-// Assigning a partition its current replicas succeeds immediately. A cancellation (null replicas) always gets
-// NO_REASSIGNMENT_IN_PROGRESS.
+// The leader moves the partition to its new replicas one at a time, and ListPartitionReassignments shows the progress.
 //
-// Differences from Kafka: the controller places replicas, so any other assignment gets INVALID_REPLICA_ASSIGNMENT. The
-// request requires stream.manage on each topic instead of a cluster permission.
-
-var (
-	errNothingToCancel = errcode.New(errcode.NoReassignmentInProgress,
-		"no reassignment is in progress for the partition")
-	errReassignmentUnsupported = errcode.New(errcode.InvalidReplicaAssignment,
-		"the controller places replicas; reassignment over the Kafka protocol is not supported")
-)
+// Differences from Kafka: a cancellation (null replicas) keeps the steps that have completed. The request requires
+// stream.manage on each topic instead of a cluster permission.
 
 func handleAlterPartitionReassignments(c *call) {
 	req := c.req.(*kmsg.AlterPartitionAssignmentsRequest)
@@ -38,49 +30,53 @@ func handleAlterPartitionReassignments(c *call) {
 		return
 	}
 	image := c.image()
+	var changes []cluster.Reassignment
+	var results []*kmsg.AlterPartitionAssignmentsResponseTopicPartition // parallel to changes
 	for i := range req.Topics {
 		requested := &req.Topics[i]
 		out := kmsg.NewAlterPartitionAssignmentsResponseTopic()
 		out.Topic = requested.Topic
-		t, err := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+		out.Partitions = make([]kmsg.AlterPartitionAssignmentsResponseTopicPartition, len(requested.Partitions))
+		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
 		for j := range requested.Partitions {
-			p := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
-			p.Partition = requested.Partitions[j].Partition
-			outcome := err
+			p, result := &requested.Partitions[j], &out.Partitions[j]
+			change, err := cluster.Reassignment{}, topicErr
 			if err == nil {
-				outcome = checkReassignment(image, t, p.Partition, requested.Partitions[j].Replicas)
+				change, err = newReassignment(t, p, req.AllowReplicationFactorChange)
 			}
-			p.ErrorCode, p.ErrorMessage = c.errorFields(outcome)
-			out.Partitions = append(out.Partitions, p)
+			result.Partition = p.Partition
+			if result.ErrorCode, result.ErrorMessage = c.errorFields(err); err == nil {
+				changes, results = append(changes, change), append(results, result)
+			}
 		}
 		resp.Topics = append(resp.Topics, out)
+	}
+	ctx, cancel := c.adminContext(req.TimeoutMillis)
+	defer cancel()
+	for i, res := range c.admin().ReassignPartitions(ctx, c.caller(), changes) {
+		results[i].ErrorCode, results[i].ErrorMessage = c.errorFields(res.Err)
 	}
 	c.reply(resp)
 }
 
-// checkReassignment returns nil if the partition already has exactly these replicas, and otherwise the error to
-// report.
-func checkReassignment(image *cluster.Image, t *cluster.Topic, partition int32, replicas []int32) error {
-	if partition < 0 || int(partition) >= len(t.Partitions) {
-		return errNoPartition
+// newReassignment converts one partition of the request. The controller validates the brokers.
+func newReassignment(
+	t *cluster.Topic, p *kmsg.AlterPartitionAssignmentsRequestTopicPartition, mayResize bool,
+) (cluster.Reassignment, error) {
+	change := cluster.Reassignment{Topic: t.ID, Partition: p.Partition}
+	if p.Partition < 0 || int(p.Partition) >= len(t.Partitions) {
+		return change, errNoPartition
 	}
-	if replicas == nil {
-		return errNothingToCancel
+	current := &t.Partitions[p.Partition]
+	switch size := cmp.Or(len(current.Target), len(current.Replicas)); {
+	case p.Replicas == nil:
+		return change, nil
+	case len(p.Replicas) == 0:
+		return change, errcode.Newf(errcode.InvalidReplicaAssignment, "the list of replicas is empty")
+	case !mayResize && len(p.Replicas) != size:
+		return change, errcode.Newf(errcode.InvalidReplicationFactor,
+			"the request does not allow the replication factor to change from %d to %d", size, len(p.Replicas))
 	}
-	if len(replicas) == 0 {
-		return errcode.Newf(errcode.InvalidReplicaAssignment, "the list of replicas is empty")
-	}
-	want := toBrokerIDs(replicas)
-	for i, b := range want {
-		if _, known := image.Node(b); !known {
-			return errcode.Newf(errcode.InvalidReplicaAssignment, "there is no broker %d", b)
-		}
-		if slices.Contains(want[:i], b) {
-			return errcode.Newf(errcode.InvalidReplicaAssignment, "duplicate broker %d", b)
-		}
-	}
-	if !slices.Equal(want, t.Partitions[partition].Replicas) {
-		return errReassignmentUnsupported
-	}
-	return nil
+	change.Replicas = toBrokerIDs(p.Replicas)
+	return change, nil
 }

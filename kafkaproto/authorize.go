@@ -18,6 +18,9 @@ func (c *call) authorizeTopic(image *cluster.Image, name string, actions ...brok
 		return nil, errForbidden
 	}
 	t := c.srv.topicByName(image, c.caller().Tenant, namespace, stream)
+	if t == nil && c.syncMetadata() {
+		t = c.srv.topicByName(c.image(), c.caller().Tenant, namespace, stream)
+	}
 	if t == nil {
 		return nil, errNoTopic
 	}

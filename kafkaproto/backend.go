@@ -10,13 +10,14 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// shard is the subset of *broker.Shard used by Produce and Fetch.
+// shard is the subset of broker.RecordView used by Produce and Fetch.
 type shard interface {
 	CheckEpoch(known ids.LeaderEpoch) error
 	Append(in broker.AppendInput) (broker.AppendResult, error)
 	// Commit requests an fsync of the appended records if they need one to be committed. If now is true, it syncs
 	// before returning.
 	Commit(now bool)
+	confirmer
 	shardWaiter
 	shardReader
 }
@@ -40,9 +41,14 @@ type shardReader interface {
 
 // backend is the subset of the broker used by Produce, Fetch and Metadata. brokerAdapter implements it.
 type backend interface {
+	Self() ids.BrokerID
 	Image() *cluster.Image
+	// LeadershipChanged returns a channel that is closed when the metadata or this node's leaderships next change.
+	LeadershipChanged() <-chan struct{}
 	// Shard returns the open shard of a partition that this node leads.
 	Shard(t *cluster.Topic, partition int32) (shard, error)
+	// AwaitShard is like Shard, but waits during a change of leadership. See broker.Broker.AwaitShard.
+	AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error)
 	// Offline reports whether this node's replica of a shard is too damaged to open.
 	Offline(id ids.ShardID) bool
 	// ObservePublishLatency records the latency of an acknowledged Produce request.
@@ -96,14 +102,22 @@ type brokerAdapter struct{ *broker.Broker }
 
 var (
 	_ backend = brokerAdapter{}
-	_ shard   = (*broker.Shard)(nil)
+	_ shard   = broker.RecordView{}
 )
 
 // Shard implements backend.
 func (b brokerAdapter) Shard(t *cluster.Topic, partition int32) (shard, error) {
-	s, err := b.Broker.Shard(t, partition)
+	return recordView(b.Broker.Shard(t, partition))
+}
+
+// AwaitShard implements backend.
+func (b brokerAdapter) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error) {
+	return recordView(b.Broker.AwaitShard(ctx, id, arrived))
+}
+
+func recordView(s *broker.Shard, err error) (shard, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s, nil
+	return broker.RecordView{Shard: s}, nil
 }

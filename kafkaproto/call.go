@@ -34,6 +34,8 @@ type call struct {
 	frame         *buf.Ref     // the reference-counted request buffer
 	req           kmsg.Request // the decoded body; nil for raw APIs
 	failure       errcode.Kind // the first error in the response, for the request metric
+	synced        bool         // syncMetadata has run
+	waitStart     time.Time    // when the handler first waited for other nodes
 }
 
 // context returns a context that is canceled when the server closes. Handlers must use it for all blocking

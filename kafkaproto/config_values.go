@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"maps"
 	"net"
 	"strconv"
 
@@ -75,6 +76,7 @@ func (c *call) brokerConfigValues(image *cluster.Image) map[string]string {
 		"max.incremental.fetch.session.cache.slots": strconv.Itoa(o.MaxFetchSessions),
 		"socket.request.max.bytes":                  strconv.Itoa(o.MaxRequestBytes),
 	}
+	maps.Copy(values, o.BrokerConfigs)
 	if n, ok := image.Node(c.admin().Self()); ok {
 		values["advertised.listeners"] = c.listenerName() + "://" + net.JoinHostPort(n.KafkaHost,
 			strconv.Itoa(int(n.KafkaPort)))

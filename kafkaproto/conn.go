@@ -58,6 +58,7 @@ type conn struct {
 	lastRequest   time.Time
 	started       time.Time
 	mutedUntil    time.Time
+	holdAfter     time.Time           // requests do not wait for a shard before this time
 	failedFirst   map[uint64]struct{} // see recordFirstBatch
 
 	tenant        atomic.Pointer[tenantRef] // nil before authentication

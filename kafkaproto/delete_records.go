@@ -54,7 +54,7 @@ func handleDeleteRecords(c *call) {
 func (c *call) deleteRecords(
 	ctx context.Context, t *cluster.Topic, p *kmsg.DeleteRecordsRequestTopicPartition,
 ) (ids.Offset, error) {
-	s, err := c.lookupShard(t, p.Partition)
+	s, err := c.lookupShard(t, p.Partition, ids.NoEpoch)
 	switch {
 	case err != nil:
 		return ids.NoOffset, err

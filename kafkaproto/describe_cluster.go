@@ -30,14 +30,15 @@ func handleDescribeCluster(c *call) {
 		return
 	}
 	image := c.image()
-	resp.ClusterID, resp.ControllerID = image.ClusterID(), int32(image.Controller())
+	resp.ClusterID, resp.ControllerID = image.ClusterID(), int32(c.srv.controllerID(image))
 	for i := range image.Nodes() {
 		n := &image.Nodes()[i]
-		if n.KafkaHost == "" || !n.Live && !req.IncludeFencedBrokers {
+		fenced := !online(image, n) && int32(n.Broker) != resp.ControllerID
+		if n.KafkaHost == "" || fenced && !req.IncludeFencedBrokers {
 			continue
 		}
 		b := kmsg.NewDescribeClusterResponseBroker()
-		b.NodeID, b.Host, b.Port, b.Rack, b.IsFenced = int32(n.Broker), n.KafkaHost, n.KafkaPort, nullable(n.Rack), !n.Live
+		b.NodeID, b.Host, b.Port, b.Rack, b.IsFenced = int32(n.Broker), n.KafkaHost, n.KafkaPort, nullable(n.Rack), fenced
 		resp.Brokers = append(resp.Brokers, b)
 	}
 	if req.IncludeClusterAuthorizedOperations {

@@ -4,6 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // DescribeLogDirs, versions 1 to 5.
@@ -30,29 +31,33 @@ func handleDescribeLogDirs(c *call) {
 	dir.Dir = c.admin().LogDir()
 	dir.TotalBytes, dir.UsableBytes = c.admin().DiskSpace()
 	image := c.image()
+	sizes := map[ids.ShardID]int64{}
+	for _, r := range c.admin().Replicas() {
+		sizes[r.Shard] = r.SizeBytes
+	}
 	dir.Topics = []kmsg.DescribeLogDirsResponseDirTopic{}
 	if req.Topics == nil {
 		image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
 			name := c.srv.names.nameOf(t)
 			if name != "" && visible(t) && mayDescribe(c.caller(), t.Namespace, t.Name) {
-				c.addPartitionSizes(&dir, name, t, nil)
+				c.addPartitionSizes(&dir, sizes, name, t, nil)
 			}
 			return true
 		})
 	}
 	for i := range req.Topics {
 		if t, err := c.authorizeTopic(image, req.Topics[i].Topic); err == nil && len(req.Topics[i].Partitions) > 0 {
-			c.addPartitionSizes(&dir, req.Topics[i].Topic, t, req.Topics[i].Partitions)
+			c.addPartitionSizes(&dir, sizes, req.Topics[i].Topic, t, req.Topics[i].Partitions)
 		}
 	}
 	resp.Dirs = append(resp.Dirs, dir)
 	c.reply(resp)
 }
 
-// addPartitionSizes adds to dir the sizes of the requested partitions that this node leads. A nil list means all
+// addPartitionSizes adds to dir the sizes of the requested partitions that this node stores. A nil list means all
 // partitions.
 func (c *call) addPartitionSizes(
-	dir *kmsg.DescribeLogDirsResponseDir, name string, t *cluster.Topic, requested []int32,
+	dir *kmsg.DescribeLogDirsResponseDir, sizes map[ids.ShardID]int64, name string, t *cluster.Topic, requested []int32,
 ) {
 	if requested == nil {
 		requested = make([]int32, len(t.Partitions))
@@ -63,11 +68,11 @@ func (c *call) addPartitionSizes(
 	out := kmsg.NewDescribeLogDirsResponseDirTopic()
 	out.Topic = name
 	for _, p := range requested {
-		if p < 0 || int(p) >= len(t.Partitions) || t.Partitions[p].Leader != c.admin().Self() {
+		if p < 0 || int(p) >= len(t.Partitions) || !t.Partitions[p].HasCopy(c.admin().Self()) {
 			continue
 		}
 		part := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
-		part.Partition, part.Size = p, c.admin().shardSize(t, p)
+		part.Partition, part.Size = p, sizes[t.Shard(p)]
 		out.Partitions = append(out.Partitions, part)
 	}
 	if len(out.Partitions) > 0 {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // DescribeProducers, version 0.
@@ -43,7 +44,7 @@ func handleDescribeProducers(c *call) {
 func (c *call) activeProducers(
 	t *cluster.Topic, partition int32, result *kmsg.DescribeProducersResponseTopicPartition,
 ) error {
-	s, err := c.lookupShard(t, partition)
+	s, err := c.lookupShard(t, partition, ids.NoEpoch)
 	if err != nil {
 		return err
 	}

@@ -1,10 +1,12 @@
 package kafkaproto
 
 import (
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // DescribeQuorum, versions 0 to 2, flexible.
@@ -13,10 +15,18 @@ import (
 //	2  error messages, directory ids, endpoints of the controllers (KIP-853)
 //
 // The only valid partition is __cluster_metadata-0, which represents the controller's command log. Its leader is the
-// active controller, and its epoch is the number of times that node has registered. Its high watermark is this node's
-// metadata version. All live nodes are reported as voters at that version.
+// active controller, and its epoch is the Raft term. Its high watermark is this node's metadata version. Brokers that
+// are not controllers are observers.
 //
-// Differences from Kafka: timestamps are -1, and controllers have no listeners.
+// Differences from Kafka: timestamps and the offsets of other nodes are -1. Controllers have no listeners, and those
+// without the broker role have no ID and are omitted.
+
+// Quorum describes the controllers of a cluster.
+type Quorum struct {
+	Leader ids.NodeID
+	Term   uint64
+	Voters []ids.NodeID
+}
 
 const metadataTopic = "__cluster_metadata"
 
@@ -43,7 +53,7 @@ func handleDescribeQuorum(c *call) {
 			p.CurrentVoters = []kmsg.DescribeQuorumResponseTopicPartitionReplicaState{}
 			p.Observers = []kmsg.DescribeQuorumResponseTopicPartitionReplicaState{}
 			if valid {
-				describeQuorum(image, &p)
+				c.describeQuorum(image, &p)
 			} else {
 				p.ErrorCode, p.ErrorMessage = c.errorFields(errNoTopic)
 				p.LeaderID, p.LeaderEpoch, p.HighWatermark = -1, -1, -1
@@ -64,22 +74,31 @@ func handleDescribeQuorum(c *call) {
 	c.reply(resp)
 }
 
-func describeQuorum(image *cluster.Image, p *kmsg.DescribeQuorumResponseTopicPartition) {
-	p.LeaderID, p.LeaderEpoch, p.HighWatermark = int32(image.Controller()), -1, int64(image.Version())
+func (c *call) describeQuorum(image *cluster.Image, p *kmsg.DescribeQuorumResponseTopicPartition) {
+	self, _ := image.Node(c.srv.backend.Self())
+	q := Quorum{Leader: self.ID, Term: self.Incarnation, Voters: []ids.NodeID{self.ID}}
+	if c.srv.opts.Quorum != nil {
+		ctx, cancel := c.adminContext(0)
+		defer cancel()
+		var err error
+		q, err = c.srv.opts.Quorum(ctx)
+		p.ErrorCode, p.ErrorMessage = c.errorFields(err)
+	}
+	p.LeaderID, p.LeaderEpoch, p.HighWatermark = int32(ids.NoBroker), int32(q.Term), int64(image.Version())
 	for i := range image.Nodes() {
 		n := &image.Nodes()[i]
-		if !n.Live {
-			continue
-		}
-		if n.Broker == image.Controller() {
-			p.LeaderEpoch = int32(n.Incarnation)
-		}
 		v := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
-		v.ReplicaID, v.LogEndOffset = int32(n.Broker), int64(image.Version())
-		v.LastFetchTimestamp, v.LastCaughtUpTimestamp = -1, -1
-		p.CurrentVoters = append(p.CurrentVoters, v)
-	}
-	if len(p.CurrentVoters) == 0 {
-		p.ErrorCode = errcode.NoLeader.Kafka()
+		v.ReplicaID, v.LogEndOffset, v.LastFetchTimestamp, v.LastCaughtUpTimestamp = int32(n.Broker), -1, -1, -1
+		if n.ID == q.Leader {
+			p.LeaderID = v.ReplicaID
+		}
+		if n.ID == q.Leader || n.ID == self.ID {
+			v.LogEndOffset = p.HighWatermark
+		}
+		if slices.Contains(q.Voters, n.ID) {
+			p.CurrentVoters = append(p.CurrentVoters, v)
+		} else if n.Live {
+			p.Observers = append(p.Observers, v)
+		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // DescribeTopicPartitions, version 0 (KIP-966).
@@ -132,18 +131,8 @@ func (d *topicPageBuilder) setCursor(name string, partition int32) {
 func (d *topicPageBuilder) fillPartition(
 	out *kmsg.DescribeTopicPartitionsResponseTopicPartition, t *cluster.Topic, index int32,
 ) {
-	p := &t.Partitions[index]
-	out.Default()
-	out.Partition, out.LeaderID, out.LeaderEpoch = index, int32(p.Leader), int32(p.Epoch)
-	out.Replicas = wireBrokers(p.Replicas)
-	out.ISR = out.Replicas
-	out.EligibleLeaderReplicas, out.LastKnownELR, out.OfflineReplicas = []int32{}, []int32{}, []int32{}
-	offline := d.c.srv.backend.Offline(t.Shard(index))
-	if offline {
-		out.OfflineReplicas = []int32{out.LeaderID}
-	}
-	if n, ok := d.image.Node(p.Leader); !ok || !n.Live || offline {
-		out.LeaderID = int32(ids.NoBroker)
-		out.ErrorCode = d.c.kindCode(errcode.NoLeader)
-	}
+	p := d.c.srv.partitionState(d.image, t, index)
+	out.Partition, out.ErrorCode, out.LeaderID, out.LeaderEpoch = index, d.c.kindCode(p.failure), p.leader, p.epoch
+	out.Replicas, out.ISR, out.OfflineReplicas = p.replicas, p.isr, p.offline
+	out.EligibleLeaderReplicas, out.LastKnownELR = []int32{}, []int32{}
 }

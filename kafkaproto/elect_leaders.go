@@ -1,6 +1,10 @@
 package kafkaproto
 
 import (
+	"context"
+	"errors"
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
@@ -17,9 +21,9 @@ import (
 // A partition that already has the requested leader gets ELECTION_NOT_NEEDED. A null topic list means all the caller's
 // topics. As in Kafka, the response then lists every topic but omits partitions that need no election.
 //
-// Differences from Kafka: only the controller elects leaders, so a needed election fails with
-// PREFERRED_LEADER_NOT_AVAILABLE, or ELIGIBLE_LEADERS_NOT_AVAILABLE if it is unclean. The request requires
-// stream.manage on each topic instead of a cluster permission.
+// Differences from Kafka: leadership returns to the preferred replica by itself, a few seconds after that replica is in
+// sync. A preferred election waits for this. An unclean election fails with ELIGIBLE_LEADERS_NOT_AVAILABLE. The request
+// requires stream.manage on each topic instead of a cluster permission.
 
 const (
 	preferredElection int8 = 0
@@ -29,8 +33,9 @@ const (
 var (
 	errElectionNotNeeded = errcode.New(errcode.ElectionNotNeeded, "the partition already has the requested leader")
 	errNoPreferred       = errcode.New(errcode.PreferredLeaderNotAvailable,
-		"the controller elects leaders and will elect the preferred replica when it is eligible")
-	errNoEligible = errcode.New(errcode.EligibleLeadersNotAvailable,
+		"the preferred replica is offline or not in sync; it becomes the leader when it has caught up")
+	errElectionPending = errcode.New(errcode.QuorumTimeout, "the preferred replica has not taken over yet")
+	errNoEligible      = errcode.New(errcode.EligibleLeadersNotAvailable,
 		"no replica can become leader without losing records")
 )
 
@@ -38,13 +43,15 @@ func handleElectLeaders(c *call) {
 	req := c.req.(*kmsg.ElectLeadersRequest)
 	resp := c.emptyResponse().(*kmsg.ElectLeadersResponse)
 	resp.Topics = []kmsg.ElectLeadersResponseTopic{}
+	ctx, cancel := c.adminContext(req.TimeoutMillis)
+	defer cancel()
 	switch {
 	case !c.caller().Authenticated():
 		resp.ErrorCode = c.errorCode(errUnauthenticated)
 	case req.ElectionType != preferredElection && req.ElectionType != uncleanElection:
 		resp.ErrorCode = c.kindCode(errcode.InvalidRequest)
 	case req.Topics == nil:
-		c.electAll(req.ElectionType, resp)
+		c.electAll(ctx, req.ElectionType, resp)
 	default:
 		image := c.image()
 		for i := range req.Topics {
@@ -54,7 +61,7 @@ func handleElectLeaders(c *call) {
 			for _, p := range req.Topics[i].Partitions {
 				outcome := err
 				if err == nil {
-					outcome = electionError(image, t, p, req.ElectionType)
+					outcome = c.elect(ctx, image, t, p, req.ElectionType)
 				}
 				out.Partitions = append(out.Partitions, c.electionResult(p, outcome))
 			}
@@ -66,7 +73,7 @@ func handleElectLeaders(c *call) {
 
 // electAll adds a result for every topic that the caller may manage, listing only the partitions that need an
 // election.
-func (c *call) electAll(kind int8, resp *kmsg.ElectLeadersResponse) {
+func (c *call) electAll(ctx context.Context, kind int8, resp *kmsg.ElectLeadersResponse) {
 	image := c.image()
 	image.TopicsOf(c.caller().Tenant, func(t *cluster.Topic) bool {
 		out := kmsg.NewElectLeadersResponseTopic()
@@ -75,7 +82,7 @@ func (c *call) electAll(kind int8, resp *kmsg.ElectLeadersResponse) {
 			return true
 		}
 		for p := range t.Partitions {
-			if err := electionError(image, t, int32(p), kind); errcode.Of(err) != errcode.ElectionNotNeeded {
+			if err := c.elect(ctx, image, t, int32(p), kind); errcode.Of(err) != errcode.ElectionNotNeeded {
 				out.Partitions = append(out.Partitions, c.electionResult(int32(p), err))
 			}
 		}
@@ -91,13 +98,37 @@ func (c *call) electionResult(partition int32, err error) kmsg.ElectLeadersRespo
 	return out
 }
 
-// electionError returns the error to report for one partition. It is never nil, because clients cannot trigger
-// elections.
-func electionError(image *cluster.Image, t *cluster.Topic, partition int32, kind int8) error {
-	if partition < 0 || int(partition) >= len(t.Partitions) {
+// elect waits for the election of one partition, if image shows that one is needed and possible.
+func (c *call) elect(ctx context.Context, image *cluster.Image, t *cluster.Topic, partition int32, kind int8) error {
+	id := t.Shard(partition)
+	if err := electionState(image, id, kind); !errors.Is(err, errElectionPending) {
+		return err
+	}
+	for {
+		changed := c.srv.backend.LeadershipChanged()
+		switch err := electionState(c.image(), id, kind); {
+		case errors.Is(err, errElectionNotNeeded):
+			return nil
+		case !errors.Is(err, errElectionPending):
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return errElectionPending
+		case <-c.srv.serving.Done():
+			return errElectionPending
+		}
+	}
+}
+
+// electionState returns the error that describes a partition's election. It is never nil.
+func electionState(image *cluster.Image, id ids.ShardID, kind int8) error {
+	p := assignment(image, id)
+	if p == nil {
 		return errNoPartition
 	}
-	p := &t.Partitions[partition]
+	preferred, _ := image.Node(p.Replicas[0])
 	leader, _ := image.Node(p.Leader)
 	led := p.Leader != ids.NoBroker && leader.Live
 	switch {
@@ -105,6 +136,8 @@ func electionError(image *cluster.Image, t *cluster.Topic, partition int32, kind
 		return errElectionNotNeeded
 	case kind == uncleanElection:
 		return errNoEligible
+	case led && preferred.Live && !preferred.Unreachable && slices.Contains(p.InSync(), preferred.Broker):
+		return errElectionPending
 	default:
 		return errNoPreferred
 	}

@@ -19,6 +19,9 @@ func wireCode(k errcode.Kind, key, version int16) int16 {
 	case keyOffsetCommit, 9, 11, 12, 13, 14, 15, 16, 42, keyOffsetDelete: // group APIs
 		return groupCode(k, key, version)
 	case 22: // InitProducerId
+		if k == errcode.NotController || k == errcode.QuorumTimeout {
+			return errcode.CoordinatorLoading.Kafka() // the only code that all producers retry here
+		}
 		if k == errcode.ProducerFenced && version < 4 {
 			return errcode.InvalidProducerEpoch.Kafka()
 		}
@@ -57,7 +60,7 @@ func fetchCode(k errcode.Kind, version int16) int16 {
 	case errcode.FetchSessionIDNotFound, errcode.InvalidFetchSessionEpoch, errcode.FetchSessionTopicIDError,
 		errcode.UnsupportedVersion:
 		return k.Kafka() // top level only
-	case errcode.NoLeader, errcode.NotController:
+	case errcode.NoLeader, errcode.NotController, errcode.NotReady, errcode.Moving:
 		return errcode.NotLeader.Kafka()
 	case errcode.InvalidTopic:
 		return errcode.UnknownShard.Kafka()
@@ -93,7 +96,8 @@ func metadataCode(k errcode.Kind, version int16) int16 {
 // coordinator.
 func groupCode(k errcode.Kind, key, version int16) int16 {
 	switch k {
-	case errcode.NotLeader, errcode.LeadershipLost, errcode.Draining, errcode.StorageFailed, errcode.FencedEpoch:
+	case errcode.NotLeader, errcode.LeadershipLost, errcode.Draining, errcode.StorageFailed, errcode.FencedEpoch,
+		errcode.NotReady, errcode.Moving:
 		return errcode.NotCoordinator.Kafka()
 	case errcode.NoLeader, errcode.QuorumTimeout, errcode.NotEnoughReplicas, errcode.NotEnoughReplicasAfterAppend, errcode.Overloaded:
 		return errcode.CoordinatorNotAvailable.Kafka()

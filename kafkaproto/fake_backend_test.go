@@ -16,6 +16,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
 )
 
 const testTenant = "t1"
@@ -30,6 +31,8 @@ type fakeBackend struct {
 	lastID     byte
 	throttles  map[cluster.QuotaRate]time.Duration
 	charges    []quotaCharge
+	changed    chan struct{}
+	onAwait    atomic.Pointer[func() error] // stands in for the wait of AwaitShard
 }
 
 func newFakeBackend() *fakeBackend {
@@ -97,6 +100,46 @@ func (n *fakeBackend) Shard(t *cluster.Topic, partition int32) (shard, error) {
 	return n.shard(t, partition), nil
 }
 
+func (n *fakeBackend) Self() ids.BrokerID { return 1 }
+
+func (n *fakeBackend) LeadershipChanged() <-chan struct{} {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.changed == nil {
+		n.changed = make(chan struct{})
+	}
+	return n.changed
+}
+
+// update publishes a new image.
+func (n *fakeBackend) update(change func(*cluster.Builder)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	b := cluster.NewBuilder(n.image)
+	change(b)
+	n.image = b.Build(n.image.Version() + 1)
+	if n.changed != nil {
+		close(n.changed)
+		n.changed = nil
+	}
+}
+
+// assign replaces the partitions of t.
+func (n *fakeBackend) assign(t *cluster.Topic, partitions ...cluster.Partition) {
+	changed := *t
+	changed.Partitions = partitions
+	n.update(func(b *cluster.Builder) { b.PutTopic(&changed) })
+}
+
+func (n *fakeBackend) AwaitShard(_ context.Context, id ids.ShardID, _ time.Time) (shard, error) {
+	if hook := n.onAwait.Load(); hook != nil {
+		if err := (*hook)(); err != nil {
+			return nil, err
+		}
+	}
+	return n.Shard(n.Image().TopicByID(id.Topic), id.Partition)
+}
+
 func (n *fakeBackend) shard(t *cluster.Topic, partition int32) *fakeShard {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -149,6 +192,8 @@ func (n *fakeBackend) CreateTopic(_ context.Context, caller *Caller, namespace, 
 
 // fakeShard is an in-memory shard. It stores batches unchanged except for their base offset.
 type fakeShard struct {
+	adminShard // nil; tests of its other methods use a real broker
+
 	mu             sync.Mutex
 	epoch          ids.LeaderEpoch
 	start          ids.Offset
@@ -157,6 +202,7 @@ type fakeShard struct {
 	waiters        map[*broker.Waiter]struct{}
 	autoCommit     bool // every append advances the high watermark
 	needsSync      bool
+	confirmErr     error
 	throttle       time.Duration
 	err            error
 	commits        atomic.Int32
@@ -189,6 +235,14 @@ func (s *fakeShard) CheckEpoch(known ids.LeaderEpoch) error {
 	}
 }
 
+func (s *fakeShard) Confirmed() bool { return false }
+
+func (s *fakeShard) Confirm(context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.confirmErr
+}
+
 func (s *fakeShard) Append(in broker.AppendInput) (broker.AppendResult, error) {
 	s.mu.Lock()
 	if s.err != nil {
@@ -207,6 +261,9 @@ func (s *fakeShard) Append(in broker.AppendInput) (broker.AppendResult, error) {
 	res := broker.AppendResult{
 		Base: base, Next: s.end, AppendTime: -1, Start: s.start, Records: int32(s.end - base), ThrottleTime: s.throttle,
 		NeedsSync: s.needsSync,
+	}
+	if !in.RequireAll {
+		res.Level = replica.Local
 	}
 	var ready []*broker.Waiter
 	if s.autoCommit {

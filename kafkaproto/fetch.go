@@ -90,6 +90,7 @@ type fetchPart struct {
 	lastEpoch ids.LeaderEpoch
 	session   *sessionPart
 
+	topic   *cluster.Topic
 	shard   shard
 	err     error // guarded by fetchOp.mu while the fetch waits
 	waiting bool  // guarded by fetchOp.mu
@@ -125,7 +126,7 @@ func handleFetch(c *call) {
 	f.readCommitted = req.readCommitted
 	f.openSession(c.caller(), &req)
 	if f.topError == nil {
-		f.prepare(c.caller(), req.replica)
+		f.prepare(c, req.replica)
 	}
 	f.started = time.Now()
 	f.deadline = f.started.Add(min(req.maxWait, c.srv.opts.FetchMaxWait))
@@ -216,90 +217,11 @@ func (f *fetchOp) resumeSession(owner sessionOwner, req *fetchRequest) error {
 	return nil
 }
 
-// prepare authorizes and validates each partition, and records failures in the partition's err.
-func (f *fetchOp) prepare(caller *Caller, replica int32) {
-	var topic *cluster.Topic
-	var err error
-	for i := range f.parts {
-		p := &f.parts[i]
-		if i == 0 || p.id != f.parts[i-1].id || p.name != f.parts[i-1].name {
-			topic, err = f.resolve(caller, p)
-			if replica >= 0 {
-				err = errForbidden
-			}
-		}
-		if p.err = err; err == nil {
-			p.err = f.openPartition(caller, p, topic)
-		}
-	}
-}
-
-// resolve returns p's topic if the caller may read it.
-func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) {
-	if f.version >= 13 {
-		topic := f.srv.topicByID(f.image, caller.Tenant, p.id)
-		switch {
-		case topic == nil:
-			return nil, errNoTopicID
-		case !caller.Allowed(broker.StreamSubscribe, topic.Namespace, topic.Name):
-			return nil, errForbidden
-		default:
-			return topic, nil
-		}
-	}
-	namespace, stream, err := f.srv.names.split(p.name)
-	if err != nil {
-		return nil, errNoTopic
-	}
-	if !caller.Allowed(broker.StreamSubscribe, namespace, stream) {
-		return nil, errForbidden
-	}
-	if topic := f.srv.topicByName(f.image, caller.Tenant, namespace, stream); topic != nil {
-		return topic, nil
-	}
-	return nil, errNoTopic
-}
-
-// openPartition looks up p's shard, validates the leader epoch and fetch offset, and checks for log divergence.
-func (f *fetchOp) openPartition(caller *Caller, p *fetchPart, topic *cluster.Topic) (err error) {
-	var sh shard
-	if topic.Internal {
-		sh, err = f.openOffsetsView(caller, p.index)
-	} else {
-		sh, err = f.srv.backend.Shard(topic, p.index)
-	}
-	if err != nil {
-		return err
-	}
-	if err := sh.CheckEpoch(p.epoch); err != nil {
-		return err
-	}
-	p.shard = sh
-	p.bounds = sh.Bounds()
-	if p.lastEpoch != ids.NoEpoch {
-		epoch, end := sh.EndOfEpoch(p.lastEpoch)
-		if epoch == ids.NoEpoch || end == ids.NoOffset {
-			return outOfRange(p)
-		}
-		if epoch < p.lastEpoch || end < p.offset {
-			p.diverges, p.divergeEpoch, p.divergeEnd = true, epoch, end
-			return nil
-		}
-	}
-	if p.offset < p.bounds.Start || p.offset > p.bounds.End {
-		return outOfRange(p)
-	}
-	return nil
-}
-
-func outOfRange(p *fetchPart) error {
-	return &errcode.RangeError{Requested: int64(p.offset), Start: int64(p.bounds.Start), End: int64(p.bounds.End)}
-}
-
 // respond reads the records, sends the response and releases the handler's reference. Only the goroutine that claimed
 // the fetch calls it.
 func (f *fetchOp) respond() {
 	read := f.read()
+	f.postponeLeadershipErrors()
 	if f.session != nil {
 		f.session.omitUnchanged(f.parts, f.full)
 	}
@@ -310,6 +232,20 @@ func (f *fetchOp) respond() {
 	r.charge, f.charge = f.charge, 0
 	f.conn.complete(f.slot, r) // must precede release, because the slot refers to f until it is complete
 	f.release()
+}
+
+// postponeLeadershipErrors reports a partition as empty if its term ended during the fetch and the successor is not
+// known yet. The client then fetches again without a backoff, and that request waits for a leader hint.
+func (f *fetchOp) postponeLeadershipErrors() {
+	for i := range f.parts {
+		p := &f.parts[i]
+		if p.err == nil || p.shard == nil || !broker.Holdable(p.err) {
+			continue
+		}
+		if now := assignment(f.srv.backend.Image(), p.topic.Shard(p.index)); now != nil && now.Leader == f.srv.backend.Self() {
+			p.err = nil
+		}
+	}
 }
 
 // maxEmptyReads limits the disk reads that return nothing because the next batch does not fit in a nearly full

@@ -12,7 +12,7 @@ import (
 // share a topic entry. An incremental response may list a topic more than once, which all clients accept.
 func (f *fetchOp) encode(r *response) {
 	flexible := f.api.isFlexible(f.version)
-	h := leaderHints{image: f.image}
+	h := leaderHints{srv: f.srv}
 	dst := wire.AppendInt32(r.head, throttleMillis(f.throttle))
 	if f.version >= 7 {
 		dst = wire.AppendInt16(dst, wireCode(errcode.Of(f.topError), keyFetch, f.version))
@@ -119,7 +119,7 @@ func (f *fetchOp) encodePartTags(dst []byte, p *fetchPart, h *leaderHints, flexi
 	}
 	hint := leaderHint{leader: ids.NoBroker}
 	if f.version >= 16 {
-		hint = h.find(p.err)
+		hint = h.find(p.topic, p.index, p.err)
 	}
 	tags := 0
 	if p.diverges {

@@ -94,7 +94,7 @@ func (c *call) findGroupCoordinator(image *cluster.Image, name string) (cluster.
 		return cluster.Node{}, errNoCoordinator
 	}
 	n, known := image.Node(t.Partitions[p].Leader)
-	if !known || !n.Live || n.KafkaHost == "" {
+	if !known || !advertised(image, &n) {
 		return cluster.Node{}, errNoCoordinator
 	}
 	return n, nil

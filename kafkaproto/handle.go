@@ -89,6 +89,9 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		k.skipResponse()
 		c.close(errTenantDeleted)
 	default:
+		if a.readsLatestMetadata() {
+			k.syncMetadata()
+		}
 		a.handle(k)
 	}
 	*k = call{}

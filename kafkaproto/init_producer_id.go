@@ -1,6 +1,8 @@
 package kafkaproto
 
 import (
+	"context"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -46,10 +48,13 @@ func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (int64, error) {
 	case (req.ProducerID == -1) != (req.ProducerEpoch == -1):
 		return 0, errPartialProducerID
 	}
-	return c.admin().AllocateProducerID(c.context())
+	ctx, cancel := context.WithTimeoutCause(c.context(), defaultAdminTimeout, errNoController)
+	defer cancel()
+	return c.admin().AllocateProducerID(ctx)
 }
 
 var (
+	errNoController   = errcode.New(errcode.NotController, "the controller did not respond in time")
 	errNoTransactions = errcode.New(errcode.UnauthorizedTransactionalID,
 		"this server does not serve transactions yet: leave transactional.id unset")
 	errUnauthenticated = errcode.New(errcode.UnauthorizedCluster, "this request requires an authenticated principal")

@@ -1,30 +1,40 @@
 package kafkaproto
 
 import (
-	"errors"
-
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
 
-// leaderHints collects the leader hints of one response (KIP-951). Addresses come from the same image that Metadata
-// uses. Uncertain hints are omitted, because clients prefer a hint to their cached metadata.
+// leaderHints collects the leader hints of one response (KIP-951). All hints come from one image, the latest when the
+// response is encoded. Uncertain hints are omitted, because clients prefer a hint to their cached metadata.
 type leaderHints struct {
-	image *cluster.Image
+	srv   *Server
+	image *cluster.Image // nil until a hint is needed
 	nodes []cluster.Node // the distinct brokers that the hints refer to
 }
 
-// find returns the leader hint for err. The hint is unset unless err identifies a live leader.
-func (h *leaderHints) find(err error) leaderHint {
-	var e *errcode.NotLeaderError
-	if err == nil || !errors.As(err, &e) || e.Leader < 0 || e.Epoch < 0 {
-		return leaderHint{leader: ids.NoBroker}
+// find returns the leader hint for a partition that failed with err. t is nil if the topic was not found.
+func (h *leaderHints) find(t *cluster.Topic, partition int32, err error) leaderHint {
+	none := leaderHint{leader: ids.NoBroker}
+	if err == nil || t == nil {
+		return none
 	}
-	n, ok := h.image.Node(ids.BrokerID(e.Leader))
-	if !ok || !n.Live || n.KafkaHost == "" {
-		return leaderHint{leader: ids.NoBroker}
+	notLeader := errcode.Of(err).Kafka() == errcode.NotLeader.Kafka()
+	if !notLeader && errcode.Of(err) != errcode.FencedEpoch {
+		return none
+	}
+	if h.image == nil {
+		h.image = h.srv.backend.Image()
+	}
+	p := assignment(h.image, t.Shard(partition))
+	if p == nil || notLeader && p.Leader == h.srv.backend.Self() {
+		return none
+	}
+	n, ok := h.image.Node(p.Leader)
+	if !ok || !advertised(h.image, &n) {
+		return none
 	}
 	known := false
 	for i := range h.nodes {
@@ -33,7 +43,7 @@ func (h *leaderHints) find(err error) leaderHint {
 	if !known {
 		h.nodes = append(h.nodes, n)
 	}
-	return leaderHint{leader: n.Broker, epoch: ids.LeaderEpoch(e.Epoch)}
+	return leaderHint{leader: n.Broker, epoch: p.Epoch}
 }
 
 // leaderHint identifies a partition's current leader for a client that contacted the wrong broker (KIP-951). The hint

@@ -1,6 +1,9 @@
 package kafkaproto
 
 import (
+	"slices"
+	"sync"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
@@ -18,7 +21,7 @@ import (
 //	7   timestamp -3: the record with the largest timestamp (KIP-734)
 //	8   -4: the earliest offset on local storage (KIP-405)
 //	9   -5: the latest offset in tiered storage (KIP-1005)
-//	10  timeout_ms, ignored because lookups do not wait
+//	10  timeout_ms, ignored
 //	11  -6: the earliest offset not yet uploaded (KIP-1023)
 //
 // There is no tiered storage, so -4 returns the log start offset, and -5 and -6 return -1. If no record is at or after
@@ -62,6 +65,7 @@ func handleListOffsets(c *call) {
 			seen.add(partitionKey{req.Topics[i].Topic, req.Topics[i].Partitions[j].Partition})
 		}
 	}
+	var unconfirmed []unconfirmedOffset
 	resp.Topics = make([]kmsg.ListOffsetsResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
 		requested := &req.Topics[i]
@@ -71,18 +75,55 @@ func handleListOffsets(c *call) {
 		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, 0, len(requested.Partitions))
 		for j := range requested.Partitions {
 			p := &requested.Partitions[j]
+			var s adminShard
 			found, err := noOffset, topicErr
 			switch {
 			case seen.repeated(partitionKey{requested.Topic, p.Partition}):
 				err = errDuplicatePartition
 			case err == nil:
-				found, err = c.listOffset(t, p, req.IsolationLevel == 1)
+				if s, err = c.shardToList(t, p); err == nil {
+					found, err = c.listOffset(s, p, req.IsolationLevel == 1)
+				}
 			}
 			out.Partitions = append(out.Partitions, c.listOffsetResult(p.Partition, found, err))
+			if err == nil && !s.Confirmed() {
+				unconfirmed = append(unconfirmed, unconfirmedOffset{shard: s, result: &out.Partitions[j]})
+			}
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
+	if len(unconfirmed) > 0 {
+		c.confirmOffsets(unconfirmed)
+	}
 	c.reply(resp)
+}
+
+// unconfirmedOffset is a ListOffsets result from a shard that another node may already lead.
+type unconfirmedOffset struct {
+	shard  confirmer
+	result *kmsg.ListOffsetsResponseTopicPartition
+	err    error
+}
+
+// maxConcurrentConfirms limits the goroutines of one ListOffsets request.
+const maxConcurrentConfirms = 64
+
+// confirmOffsets replaces the results of a deposed leader with errors, so that offsets never go back (KIP-207).
+func (c *call) confirmOffsets(offsets []unconfirmedOffset) {
+	ctx, cancel := c.confirmContext()
+	defer cancel()
+	for chunk := range slices.Chunk(offsets, maxConcurrentConfirms) {
+		var wg sync.WaitGroup
+		for i := range chunk {
+			wg.Go(func() { chunk[i].err = chunk[i].shard.Confirm(ctx) })
+		}
+		wg.Wait()
+	}
+	for _, o := range offsets {
+		if o.err != nil {
+			*o.result = c.listOffsetResult(o.result.Partition, noOffset, o.err)
+		}
+	}
 }
 
 // noOffset is the ListOffsets result for an error or when no record matches.
@@ -101,19 +142,17 @@ func (c *call) listOffsetResult(
 	return out
 }
 
-func (c *call) listOffset(
-	t *cluster.Topic, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
-) (broker.TimeOffset, error) {
+// shardToList validates p and returns its shard.
+func (c *call) shardToList(t *cluster.Topic, p *kmsg.ListOffsetsRequestTopicPartition) (adminShard, error) {
 	if since, special := timestampMinVersion[p.Timestamp]; p.Timestamp < 0 && (!special || c.version < since) {
-		return noOffset, errTimestamp
+		return nil, errTimestamp
 	}
-	s, err := c.lookupShard(t, p.Partition)
-	if err != nil {
-		return noOffset, err
-	}
-	if err := s.CheckEpoch(ids.LeaderEpoch(p.CurrentLeaderEpoch)); err != nil {
-		return noOffset, err
-	}
+	return c.lookupShard(t, p.Partition, ids.LeaderEpoch(p.CurrentLeaderEpoch))
+}
+
+func (c *call) listOffset(
+	s adminShard, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
+) (broker.TimeOffset, error) {
 	b := s.Bounds()
 	switch p.Timestamp {
 	case tsLatest:

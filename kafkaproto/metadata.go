@@ -61,11 +61,11 @@ type metadataBuilder struct {
 
 // addClusterInfo sets the brokers, cluster ID and controller ID.
 func (m *metadataBuilder) addClusterInfo() {
-	nodes := m.image.Nodes()
+	nodes, controller := m.image.Nodes(), m.c.srv.controllerID(m.image)
 	m.resp.Brokers = make([]kmsg.MetadataResponseBroker, 0, len(nodes))
 	for i := range nodes {
 		n := &nodes[i]
-		if !n.Live || n.KafkaHost == "" {
+		if !advertised(m.image, n) && n.Broker != controller {
 			continue
 		}
 		b := kmsg.NewMetadataResponseBroker()
@@ -74,7 +74,7 @@ func (m *metadataBuilder) addClusterInfo() {
 	}
 	id := m.image.ClusterID()
 	m.resp.ClusterID = &id
-	m.resp.ControllerID = int32(m.image.Controller())
+	m.resp.ControllerID = int32(controller)
 }
 
 // addAllTopics adds every topic that the caller may describe.
@@ -218,28 +218,9 @@ func (m *metadataBuilder) describeTopic(name string, t *cluster.Topic) kmsg.Meta
 }
 
 func (m *metadataBuilder) fillPartition(out *kmsg.MetadataResponseTopicPartition, t *cluster.Topic, index int32) {
-	p := &t.Partitions[index]
-	out.Default()
-	out.Partition = index
-	out.Leader, out.LeaderEpoch = int32(p.Leader), int32(p.Epoch)
-	out.Replicas = wireBrokers(p.Replicas)
-	out.ISR = out.Replicas
-	if p.Leader == ids.NoBroker {
-		out.ErrorCode = m.c.kindCode(errcode.NoLeader)
-		return
-	}
-	n, known := m.image.Node(p.Leader)
-	switch {
-	case m.c.srv.backend.Offline(t.Shard(index)):
-		out.OfflineReplicas = []int32{out.Leader}
-		fallthrough
-	case !known || !n.Live:
-		out.Leader = int32(ids.NoBroker)
-		out.ErrorCode = m.c.kindCode(errcode.NoLeader)
-	case n.KafkaHost == "":
-		out.Leader = int32(ids.NoBroker)
-		out.ErrorCode = m.c.kindCode(errcode.ListenerNotFound)
-	}
+	p := m.c.srv.partitionState(m.image, t, index)
+	out.Partition, out.ErrorCode, out.Leader, out.LeaderEpoch = index, m.c.kindCode(p.failure), p.leader, p.epoch
+	out.Replicas, out.ISR, out.OfflineReplicas = p.replicas, p.isr, p.offline
 }
 
 // autoCreateTopic creates a topic and returns once it is in this node's metadata. Concurrent calls for the same topic

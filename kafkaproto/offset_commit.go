@@ -90,6 +90,9 @@ func (c *call) authorizeOffsetTopic(image *cluster.Image, name string, id ids.To
 		return c.authorizeTopic(image, name, broker.StreamSubscribe)
 	}
 	t := c.srv.topicByID(image, c.caller().Tenant, id)
+	if t == nil && c.syncMetadata() {
+		t = c.srv.topicByID(c.image(), c.caller().Tenant, id)
+	}
 	switch {
 	case t == nil:
 		return nil, errNoTopicID

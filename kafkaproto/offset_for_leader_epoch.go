@@ -46,13 +46,13 @@ func handleOffsetForLeaderEpoch(c *call) {
 func (c *call) endOfEpoch(
 	t *cluster.Topic, p *kmsg.OffsetForLeaderEpochRequestTopicPartition,
 ) (ids.LeaderEpoch, ids.Offset, error) {
-	s, err := c.lookupShard(t, p.Partition)
+	s, err := c.lookupShard(t, p.Partition, ids.LeaderEpoch(p.CurrentLeaderEpoch))
 	if err != nil {
 		return ids.NoEpoch, ids.NoOffset, err
 	}
-	if err := s.CheckEpoch(ids.LeaderEpoch(p.CurrentLeaderEpoch)); err != nil {
-		return ids.NoEpoch, ids.NoOffset, err
-	}
 	epoch, end := s.EndOfEpoch(ids.LeaderEpoch(p.LeaderEpoch))
-	return epoch, end, nil
+	if epoch == ids.NoEpoch {
+		err = c.confirm(s) // the client may have seen the epoch on this node's successor
+	}
+	return epoch, end, err
 }

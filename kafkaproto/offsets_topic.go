@@ -32,16 +32,16 @@ type offsetsView struct {
 
 // openOffsetsView opens a partition of __consumer_offsets, filtered to the records that the caller may see. A fetch
 // may open each partition only once, because the response size does not limit the work spent on omitted records.
-func (f *fetchOp) openOffsetsView(caller *Caller, partition int32) (shard, error) {
-	sh, err := f.srv.backend.Shard(f.image.TopicByID(cluster.GroupsTopicID), partition)
+func (f *fetchOp) openOffsetsView(c *call, p *fetchPart) (shard, error) {
+	sh, err := c.openShard(f.image.TopicByID(cluster.GroupsTopicID), p.index, p.epoch)
 	if err != nil {
 		return nil, err
 	}
-	if f.offsetsViews[partition] {
+	if f.offsetsViews[p.index] {
 		return nil, errDuplicateOffsetsPartition
 	}
-	f.offsetsViews[partition] = true
-	return &offsetsView{shard: sh, srv: f.srv, caller: *caller}, nil
+	f.offsetsViews[p.index] = true
+	return &offsetsView{shard: sh, srv: f.srv, caller: *c.caller()}, nil
 }
 
 // Read implements shardReader. It returns at most one batch. The batch spans all the stored batches that were read,

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"errors"
 	"time"
@@ -24,6 +25,12 @@ type Options struct {
 	// Groups is the group coordinator. If it is nil, the group APIs are disabled and FindCoordinator returns an
 	// error.
 	Groups Groups
+	// SyncMetadata waits until this node has the controller's latest metadata. It is nil on a standalone node.
+	SyncMetadata func(context.Context) error
+	// Quorum describes the controllers. It is nil on a standalone node.
+	Quorum func(context.Context) (Quorum, error)
+	// BrokerConfigs holds further settings for DescribeConfigs to report, by Kafka name.
+	BrokerConfigs map[string]string
 
 	// Verifier checks SASL credentials. If it is nil, SASL is disabled.
 	Verifier Verifier

@@ -61,6 +61,7 @@ type produceOp struct {
 
 	appended, duplicates, bytes int  // new records, duplicate records and bytes appended
 	needsSync                   bool // a batch must be synced before it is acknowledged
+	needsWait                   bool // a batch must be synced or replicated first, even with acks=1
 
 	mu      sync.Mutex
 	pending int  // guarded by mu: partitions waiting to be committed
@@ -81,7 +82,8 @@ type produceTopic struct {
 type producePart struct {
 	index   int32
 	records []byte // valid while the handler runs
-	shard   shard  // nil unless appended
+	topic   *cluster.Topic
+	shard   shard // nil unless appended
 	res     broker.AppendResult
 	err     error         // guarded by produceOp.mu once the partition is waiting
 	waiting bool          // guarded by produceOp.mu
@@ -128,7 +130,7 @@ func newProduce(c *call) *produceOp {
 	p := producePool.Get().(*produceOp)
 	p.refs.Store(1)
 	p.srv, p.conn, p.slot, p.api, p.version, p.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
-	p.image, p.needsSync = c.image(), false
+	p.image, p.needsSync, p.needsWait = c.image(), false, false
 	p.started = time.Now()
 	return p
 }
@@ -159,7 +161,7 @@ func (p *produceOp) finish(c *call) {
 			c.conn.draining.Store(true) // with acks=0, closing the connection is the only way to report an error
 		}
 		c.conn.complete(c.slot, nil)
-	case p.acks == 1 && !p.needsSync || !p.wait():
+	case p.acks == 1 && !p.needsWait || !p.wait():
 		p.respond()
 	}
 }
@@ -184,12 +186,13 @@ func (p *produceOp) appendAll(c *call, requestErr error) {
 	next := 0
 	for i := range p.topics {
 		t := &p.topics[i]
-		topic, err := p.resolve(c.caller(), t)
+		topic, err := p.resolve(c, t)
 		for range t.parts {
 			part := &p.parts[next]
 			next++
+			part.topic = topic
 			if part.err = cmp.Or(requestErr, err); part.err == nil {
-				p.appendPart(t, part, topic, broker.AppendInput{Records: part.records, Owner: c.frame})
+				p.appendPart(c, t, part, broker.AppendInput{Records: part.records, Owner: c.frame})
 			}
 			p.recordFirstBatch(t, part, part.records)
 		}
@@ -198,16 +201,16 @@ func (p *produceOp) appendAll(c *call, requestErr error) {
 }
 
 // appendPart appends one partition's batch and stores the result in part.
-func (p *produceOp) appendPart(t *produceTopic, part *producePart, topic *cluster.Topic, in broker.AppendInput) {
-	sh, err := p.srv.backend.Shard(topic, part.index)
-	if err != nil {
-		part.err = err
-		return
-	}
-	part.shard = sh
+func (p *produceOp) appendPart(c *call, t *produceTopic, part *producePart, in broker.AppendInput) {
 	in.ZstdAllowed, in.RequireAll, in.DeferCommit = p.version >= 7, p.acks == -1, true
 	in.RequireFirstSequence = len(p.conn.failedFirst) > 0 && p.firstBatchFailed(t, part, in.Records)
-	part.res, part.err = sh.Append(in)
+	if part.shard, part.err = p.srv.backend.Shard(part.topic, part.index); part.err == nil {
+		part.res, part.err = part.shard.Append(in)
+	}
+	if part.err != nil {
+		p.retryAppend(c, part, in)
+	}
+	p.needsWait = p.needsWait || part.err == nil && part.res.NeedsWait()
 	p.needsSync = p.needsSync || part.res.NeedsSync
 	switch {
 	case part.err != nil:
@@ -217,6 +220,27 @@ func (p *produceOp) appendPart(t *produceTopic, part *producePart, topic *cluste
 		p.appended += int(part.res.Records)
 		p.bytes += len(in.Records)
 		p.throttleTime = max(p.throttleTime, part.res.ThrottleTime)
+	}
+}
+
+// maxAppendRetries allows for a handover that starts between the wait for a shard and the append.
+const maxAppendRetries = 2
+
+// retryAppend repeats an append that wrote nothing because the leadership or the metadata was changing.
+func (p *produceOp) retryAppend(c *call, part *producePart, in broker.AppendInput) {
+	for range maxAppendRetries {
+		if !broker.Holdable(part.err) && !mayBeStale(part.err) {
+			return
+		}
+		if p.needsSync { // a handover waits for the batches that this request has already appended
+			p.commit()
+			p.needsSync = false
+		}
+		if part.shard, part.err = c.awaitShard(part.topic.Shard(part.index), part.err); part.err != nil {
+			return
+		}
+		in.HasCRC = false // the first attempt may have rewritten the batch
+		part.res, part.err = part.shard.Append(in)
 	}
 }
 
@@ -236,9 +260,19 @@ func (p *produceOp) countAppended(c *call) {
 	}
 }
 
-// resolve returns t's topic if the caller may write to it. For a name, it checks permission first, so that the error
+// resolve calls lookup, with newer metadata if the topic is unknown.
+func (p *produceOp) resolve(c *call, t *produceTopic) (*cluster.Topic, error) {
+	topic, err := p.lookup(c.caller(), t)
+	if err != nil && mayBeStale(err) && c.syncMetadata() {
+		p.image = c.image()
+		return p.lookup(c.caller(), t)
+	}
+	return topic, err
+}
+
+// lookup returns t's topic if the caller may write to it. For a name, it checks permission first, so that the error
 // does not reveal whether the topic exists.
-func (p *produceOp) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, error) {
+func (p *produceOp) lookup(caller *Caller, t *produceTopic) (*cluster.Topic, error) {
 	if p.version >= 13 {
 		topic := p.srv.topicByID(p.image, caller.Tenant, t.id)
 		switch {
@@ -267,129 +301,6 @@ func (p *produceOp) resolve(caller *Caller, t *produceTopic) (*cluster.Topic, er
 		return nil, errNoTopic
 	default:
 		return topic, nil
-	}
-}
-
-// wait parks the request until all its batches are committed, without blocking. It returns false if the caller should
-// respond now. It holds the lock throughout, so that no callback sees a partly registered request.
-func (p *produceOp) wait() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.conn.park(p.slot, p)
-	if p.conn.closed.Load() {
-		p.claimed = true
-		return false
-	}
-	for i := range p.parts {
-		part := &p.parts[i]
-		if part.shard == nil || part.err != nil {
-			continue
-		}
-		part.waiter.Until, part.waiter.Level = part.res.Next, part.res.Level
-		p.refs.Add(1)
-		waiting, err := part.shard.Wait(&part.waiter)
-		if !waiting {
-			part.err = err
-			p.refs.Add(-1)
-			continue
-		}
-		part.waiting = true
-		p.pending++
-	}
-	if p.pending == 0 {
-		p.claimed = true
-		return false
-	}
-	limit := min(p.timeout, p.srv.opts.CommitTimeout)
-	if limit <= 0 {
-		p.failPendingLocked(errCommitTimeout)
-		return false
-	}
-	p.refs.Add(1)
-	if p.timer == nil {
-		p.timer = time.AfterFunc(limit, p.onTimeout)
-	} else {
-		p.timer.Reset(limit)
-	}
-	return true
-}
-
-// onCommit is called when the batch of partition i is committed, or with an error if it never will be.
-func (p *produceOp) onCommit(i int, err error) {
-	p.mu.Lock()
-	part := &p.parts[i]
-	if part.waiting {
-		part.waiting = false
-		part.err = err
-		p.pending--
-	}
-	claimed := p.pending == 0 && !p.claimed
-	if claimed {
-		p.claimed = true
-		p.stopTimerLocked()
-	}
-	p.mu.Unlock()
-	if claimed {
-		p.respond()
-	}
-	p.release()
-}
-
-// onTimeout fails the partitions that are still uncommitted and responds.
-func (p *produceOp) onTimeout() {
-	p.mu.Lock()
-	claimed := !p.claimed
-	if claimed {
-		p.failPendingLocked(errCommitTimeout)
-	}
-	p.mu.Unlock()
-	if claimed {
-		p.respond()
-	}
-	p.release()
-}
-
-// failPendingLocked claims the request and fails all waiting partitions with err.
-func (p *produceOp) failPendingLocked(err error) {
-	p.claimed = true
-	for i := range p.parts {
-		part := &p.parts[i]
-		if !part.waiting {
-			continue
-		}
-		part.waiting = false
-		part.err = err
-		p.pending--
-		if part.shard.CancelWait(&part.waiter) {
-			p.refs.Add(-1)
-		}
-	}
-}
-
-func (p *produceOp) stopTimerLocked() {
-	if p.timer != nil && p.timer.Stop() {
-		p.refs.Add(-1)
-	}
-}
-
-func (p *produceOp) retain() { p.refs.Add(1) }
-
-// forceComplete does nothing: even during shutdown, a Produce request waits for its commit or timeout.
-func (p *produceOp) forceComplete() {}
-
-// abandon implements delayedRequest. The appended records stay in the log.
-func (p *produceOp) abandon() {
-	p.mu.Lock()
-	claimed := !p.claimed
-	if claimed {
-		p.failPendingLocked(errCommitTimeout)
-		p.stopTimerLocked()
-	}
-	conn, slot := p.conn, p.slot
-	p.mu.Unlock()
-	if claimed {
-		conn.complete(slot, nil)
-		p.release()
 	}
 }
 

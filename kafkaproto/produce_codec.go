@@ -58,7 +58,7 @@ func (p *produceOp) decode(body []byte) (transactional, ok bool) {
 
 func (p *produceOp) encode(dst []byte) []byte {
 	flexible := p.api.isFlexible(p.version)
-	h := leaderHints{image: p.image}
+	h := leaderHints{srv: p.srv}
 	dst = wire.AppendArrayLen(dst, len(p.topics), flexible)
 	next := 0
 	for i := range p.topics {
@@ -101,7 +101,7 @@ func (p *produceOp) encodePart(dst []byte, part *producePart, h *leaderHints, fl
 		dst = appendRecordErrors(dst, part.err, flexible)
 	}
 	if p.version >= 10 {
-		if hint := h.find(part.err); hint.leader != ids.NoBroker {
+		if hint := h.find(part.topic, part.index, part.err); hint.leader != ids.NoBroker {
 			return hint.appendLeader(append(dst, 1), 0)
 		}
 	}

@@ -114,12 +114,12 @@ func (p *produceOp) stream(s *bodyStream, c *call) {
 		if s.err != nil {
 			return
 		}
-		p.streamTopic(s, c.caller(), requestErr, flexible)
+		p.streamTopic(s, c, requestErr, flexible)
 	}
 	s.skipTags(flexible)
 }
 
-func (p *produceOp) streamTopic(s *bodyStream, caller *Caller, requestErr error, flexible bool) {
+func (p *produceOp) streamTopic(s *bodyStream, c *call, requestErr error, flexible bool) {
 	p.topics = append(p.topics, produceTopic{})
 	t := &p.topics[len(p.topics)-1]
 	if p.version >= 13 {
@@ -138,20 +138,20 @@ func (p *produceOp) streamTopic(s *bodyStream, caller *Caller, requestErr error,
 	var topic *cluster.Topic
 	err := requestErr
 	if err == nil {
-		topic, err = p.resolve(caller, t)
+		topic, err = p.resolve(c, t)
 	}
 	t.name = nil // p.names may be reallocated
 	for range parts {
 		part := p.addPart()
 		t.parts++
-		part.index = s.int32()
+		part.topic, part.index = topic, s.int32()
 		n := max(s.length(flexible, true), 0)
 		if part.err = err; err != nil {
 			header := min(n, recordbatch.HeaderSize)
 			p.recordFirstBatch(t, part, s.next(header))
 			s.skip(n - header)
 		} else {
-			p.streamPart(s, t, part, topic, n)
+			p.streamPart(s, c, t, part, n)
 		}
 		s.skipTags(flexible)
 		if s.err != nil {
@@ -162,13 +162,13 @@ func (p *produceOp) streamTopic(s *bodyStream, caller *Caller, requestErr error,
 }
 
 // streamPart reads and appends the n bytes of records for one partition.
-func (p *produceOp) streamPart(s *bodyStream, t *produceTopic, part *producePart, topic *cluster.Topic, n int) {
+func (p *produceOp) streamPart(s *bodyStream, c *call, t *produceTopic, part *producePart, n int) {
 	var sum recordbatch.Checksummer
 	ref := s.readRecords(n, &sum)
 	if ref == nil {
 		return
 	}
-	p.appendPart(t, part, topic, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
+	p.appendPart(c, t, part, broker.AppendInput{Records: ref.Bytes(), Owner: ref, HasCRC: true, CRC: sum.Sum()})
 	p.recordFirstBatch(t, part, ref.Bytes())
 	ref.Release()
 	p.srv.requestMemory.Release(&p.conn.in.memory)

@@ -53,6 +53,7 @@ type Server struct {
 
 	anonymous      atomic.Pointer[tenantRef] // cached result of anonymousTenant
 	tenantsDeleted atomic.Uint64             // deletion count of the last image passed to Apply
+	syncAfter      atomic.Pointer[time.Time] // requests do not wait for the controller before this time
 
 	closing atomic.Bool // no new connections, no new requests
 	wg      sync.WaitGroup

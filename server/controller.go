@@ -105,7 +105,7 @@ func (n *Node) watchMetadata(ctx context.Context) {
 	n.stopMetadataWatch = cancel
 	n.wg.Go(func() {
 		for {
-			changed := n.controller.Changed()
+			changed := n.broker.LeadershipChanged()
 			img := n.controller.Image()
 			if n.groups != nil {
 				n.groups.Apply(img)

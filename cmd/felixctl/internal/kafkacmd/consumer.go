@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
@@ -35,6 +36,9 @@ type consumer struct {
 	lastRecordTime time.Time     // when records last arrived, or when reading started
 	fetchBaseline  map[int32]int // fetch counts per broker at the last record or error
 	lastFetchErr   error         // latest transient fetch error since lastRecordTime
+	// disrupted is set after a fetch error or a leader change. The client may then leave a partition out of its
+	// fetches for a while, so empty responses prove nothing.
+	disrupted bool
 }
 
 // start resolves the start offsets and creates the consuming client.
@@ -184,7 +188,7 @@ func (r *consumer) handleFetchErrors(ctx context.Context, fetches kgo.Fetches) e
 			r.app.Warnf("%v: retrying", transientErr)
 		}
 	}
-	r.lastFetchErr, r.fetchBaseline = transientErr, r.monitor.FetchCounts()
+	r.lastFetchErr, r.fetchBaseline, r.disrupted = transientErr, r.monitor.FetchCounts(), true
 	// With KeepRetryableFetchErrors the client retries immediately, so back off here.
 	backoff := time.NewTimer(recordio.PollInterval(r.app.Timeout))
 	defer backoff.Stop()
@@ -208,7 +212,12 @@ func isTransient(err error) bool {
 // brokers have no more records, and fails after --timeout without progress. A timeout is never treated as the end of
 // the topic.
 func (r *consumer) checkIdle(ctx context.Context) error {
-	if r.drained() {
+	for p := range r.ends {
+		if leader, _, err := r.client.PartitionLeader(r.topic, p); err == nil && leader >= 0 && leader != r.leaders[p] {
+			r.leaders[p], r.disrupted = leader, true
+		}
+	}
+	if r.drained() && (!r.disrupted || r.confirmDrained(ctx)) {
 		return r.verifyEndOffsets(ctx)
 	}
 	if time.Since(r.lastRecordTime) < r.app.Timeout {
@@ -240,6 +249,34 @@ func (r *consumer) drained() bool {
 	now := r.monitor.FetchCounts()
 	for p := range r.ends {
 		if leader := r.leaders[p]; now[leader] < r.fetchBaseline[leader]+2 {
+			return false
+		}
+	}
+	return true
+}
+
+// confirmDrained fetches from each unfinished partition directly, and reports whether none has a record left.
+func (r *consumer) confirmDrained(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, r.app.Timeout)
+	defer cancel()
+	details, err := r.client.topics(ctx, []string{r.topic})
+	if err != nil {
+		return false
+	}
+	for p := range r.ends {
+		part := kmsg.NewFetchRequestTopicPartition()
+		part.Partition, part.FetchOffset, part.PartitionMaxBytes = p, r.next[p], 1<<20
+		req := kmsg.NewPtrFetchRequest()
+		req.Topics = []kmsg.FetchRequestTopic{
+			{Topic: r.topic, TopicID: details[r.topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{part}},
+		}
+		resp, err := req.RequestWith(ctx, r.client.Broker(int(r.leaders[p])))
+		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
+			return false
+		}
+		got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: r.next[p]},
+			&resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+		if got.Err != nil || len(got.Records) > 0 {
 			return false
 		}
 	}

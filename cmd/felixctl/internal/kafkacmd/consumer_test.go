@@ -72,3 +72,21 @@ func TestConsumerReportsTruncation(t *testing.T) {
 		t.Errorf("got %v, want a data loss error", err)
 	}
 }
+
+// The former leader keeps responding to fetches for other partitions, which must not count as the end of this one.
+func TestConsumerDoesNotStopEarlyAfterALeaderChange(t *testing.T) {
+	r := newTestConsumer(t, 0, 2)
+	r.client.PollFetches(t.Context()) // load the metadata, but leave the records unread
+	for range 2 {
+		r.monitor.OnBrokerRead(kgo.BrokerMetadata{NodeID: r.leaders[0]}, 1, 0, 0, 0, nil)
+		r.monitor.OnBrokerRead(kgo.BrokerMetadata{NodeID: 7}, 1, 0, 0, 0, nil)
+	}
+	r.leaders[0], r.lastRecordTime, r.app.Timeout = 7, time.Now(), time.Minute
+	if err := r.checkIdle(t.Context()); err != nil || r.done() {
+		t.Errorf("with unread records: done %v, error %v", r.done(), err)
+	}
+	r.next[0] = 2
+	if err := r.checkIdle(t.Context()); err != nil || !r.done() {
+		t.Errorf("at the end: done %v, error %v", r.done(), err)
+	}
+}

@@ -130,26 +130,23 @@ func (c *kafkaClient) summarize(ctx context.Context, details kadm.TopicDetails) 
 	return rows, nil
 }
 
-// sizes returns the disk usage of each partition in bytes, or nil if DescribeLogDirs is unsupported, denied or fails.
+// sizes returns the size in bytes of each partition on its leader, or nil if DescribeLogDirs is unsupported or
+// denied, or if a partition's leader did not respond.
 func (c *kafkaClient) sizes(ctx context.Context, details kadm.TopicDetails) map[partitionKey]int64 {
-	set := kadm.TopicsSet{}
-	for _, t := range details {
-		for p := range t.Partitions {
-			set.Add(t.Topic, p)
+	sets := map[int32]kadm.TopicsSet{}
+	details.EachPartition(func(p kadm.PartitionDetail) {
+		if set := sets[p.Leader]; p.Leader >= 0 {
+			set.Add(p.Topic, p.Partition)
+			sets[p.Leader] = set
 		}
-	}
-	dirs, err := c.admin.DescribeAllLogDirs(ctx, set)
-	if err != nil {
-		return nil
-	}
-	out := map[partitionKey]int64{}
-	failed := false
-	dirs.Each(func(d kadm.DescribedLogDir) {
-		failed = failed || d.Err != nil
-		d.Topics.Each(func(p kadm.DescribedLogDirPartition) { out[partitionKey{p.Topic, p.Partition}] += p.Size })
 	})
-	if failed {
-		return nil
+	out := map[partitionKey]int64{}
+	for leader, set := range sets {
+		dirs, err := c.admin.DescribeBrokerLogDirs(ctx, leader, set)
+		if err != nil || dirs.Error() != nil {
+			return nil
+		}
+		dirs.EachPartition(func(p kadm.DescribedLogDirPartition) { out[partitionKey{p.Topic, p.Partition}] += p.Size })
 	}
 	return out
 }

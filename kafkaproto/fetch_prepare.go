@@ -1,0 +1,93 @@
+package kafkaproto
+
+import (
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// prepare authorizes and validates each partition, and records failures in the partition's err.
+func (f *fetchOp) prepare(c *call, replica int32) {
+	var topic *cluster.Topic
+	var err error
+	for i := range f.parts {
+		p := &f.parts[i]
+		if i == 0 || p.id != f.parts[i-1].id || p.name != f.parts[i-1].name {
+			if topic, err = f.resolve(c.caller(), p); err != nil && mayBeStale(err) && c.syncMetadata() {
+				f.image = c.image()
+				topic, err = f.resolve(c.caller(), p)
+			}
+			if replica >= 0 {
+				err = errForbidden
+			}
+		}
+		if p.topic, p.err = topic, err; err == nil {
+			p.err = f.openPartition(c, p)
+		}
+	}
+}
+
+// resolve returns p's topic if the caller may read it.
+func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) {
+	if f.version >= 13 {
+		topic := f.srv.topicByID(f.image, caller.Tenant, p.id)
+		switch {
+		case topic == nil:
+			return nil, errNoTopicID
+		case !caller.Allowed(broker.StreamSubscribe, topic.Namespace, topic.Name):
+			return nil, errForbidden
+		default:
+			return topic, nil
+		}
+	}
+	namespace, stream, err := f.srv.names.split(p.name)
+	if err != nil {
+		return nil, errNoTopic
+	}
+	if !caller.Allowed(broker.StreamSubscribe, namespace, stream) {
+		return nil, errForbidden
+	}
+	if topic := f.srv.topicByName(f.image, caller.Tenant, namespace, stream); topic != nil {
+		return topic, nil
+	}
+	return nil, errNoTopic
+}
+
+// openPartition looks up p's shard, validates the leader epoch and fetch offset, and checks for log divergence.
+func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
+	var sh shard
+	if p.topic.Internal {
+		sh, err = f.openOffsetsView(c, p)
+	} else {
+		sh, err = c.openShard(p.topic, p.index, p.epoch)
+	}
+	if err != nil {
+		return err
+	}
+	p.shard = sh
+	p.bounds = sh.Bounds()
+	if p.lastEpoch != ids.NoEpoch {
+		epoch, end := sh.EndOfEpoch(p.lastEpoch)
+		if epoch == ids.NoEpoch || end == ids.NoOffset {
+			return outOfRange(c, p)
+		}
+		if epoch < p.lastEpoch || end < p.offset {
+			p.diverges, p.divergeEpoch, p.divergeEnd = true, epoch, end
+			return nil
+		}
+	}
+	if p.offset < p.bounds.Start || p.offset > p.bounds.End {
+		return outOfRange(c, p)
+	}
+	return nil
+}
+
+// outOfRange confirms the leadership first. The client may have read further on this node's successor, and the error
+// would make it reset its position.
+func outOfRange(c *call, p *fetchPart) error {
+	if err := c.confirm(p.shard); err != nil {
+		return err
+	}
+	return &errcode.RangeError{Requested: int64(p.offset), Start: int64(p.bounds.Start), End: int64(p.bounds.End)}
+}

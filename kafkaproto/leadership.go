@@ -1,0 +1,140 @@
+package kafkaproto
+
+import (
+	"context"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// A client can learn of a new topic or leader from another node before this node does, and can reach a leader that is
+// still taking over or handing over. An error would cost the client a backoff, so the handler waits briefly instead. It
+// blocks the connection's reader, which keeps requests in order.
+
+const (
+	// syncTimeout limits the wait for the controller. Afterwards the request uses this node's metadata.
+	syncTimeout = time.Second
+	// waitBackoff is how long waiting is disabled after a wait has timed out. It keeps an unavailable controller or
+	// shard from delaying the requests for healthy shards.
+	waitBackoff = 5 * time.Second
+)
+
+// syncMetadata waits, once per request, until this node has the controller's latest metadata. It returns false on a
+// standalone node, where repeating a failed lookup is pointless.
+func (c *call) syncMetadata() bool {
+	s := c.srv
+	if s.opts.SyncMetadata == nil {
+		return false
+	}
+	if after := s.syncAfter.Load(); c.synced || after != nil && time.Now().Before(*after) {
+		return true
+	}
+	c.synced = true
+	defer c.beginWait()()
+	ctx, cancel := context.WithTimeout(s.serving, syncTimeout)
+	defer cancel()
+	if s.opts.SyncMetadata(ctx) != nil {
+		s.syncAfter.Store(new(time.Now().Add(waitBackoff)))
+	}
+	return true
+}
+
+// readsLatestMetadata reports whether a must see the changes that any node completed before the request arrived. The
+// other APIs contact the controller only after a lookup has failed.
+func (a *api) readsLatestMetadata() bool {
+	switch kmsg.Key(a.key) {
+	case kmsg.Metadata, kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.DescribeTopicPartitions, kmsg.DescribeConfigs,
+		kmsg.ListConfigResources, kmsg.DescribeClientQuotas, kmsg.DescribeLogDirs, kmsg.DescribeQuorum,
+		kmsg.DeleteTopics, kmsg.DeleteRecords, kmsg.ElectLeaders, kmsg.AlterPartitionAssignments,
+		kmsg.ListPartitionReassignments:
+		return true
+	default:
+		return false
+	}
+}
+
+// beginWait flushes earlier responses before the handler blocks. The function that it returns excludes the wait from
+// the time that the client has to send the rest of a streamed request.
+func (c *call) beginWait() (end func()) {
+	c.conn.uncork()
+	start := time.Now()
+	if c.waitStart.IsZero() {
+		c.waitStart = start
+	}
+	return func() {
+		if in := &c.conn.in; !in.deadline.IsZero() {
+			in.deadline = in.deadline.Add(time.Since(start))
+		}
+	}
+}
+
+// mayBeStale reports whether newer metadata could resolve err.
+func mayBeStale(err error) bool {
+	switch errcode.Of(err) {
+	case errcode.UnknownShard, errcode.UnknownTopicID, errcode.NotLeader, errcode.NoLeader, errcode.UnknownEpoch:
+		return true
+	default:
+		return false
+	}
+}
+
+// openShard returns the shard of a partition that this node leads, and checks the client's leader epoch.
+func (c *call) openShard(t *cluster.Topic, partition int32, epoch ids.LeaderEpoch) (shard, error) {
+	sh, err := c.srv.backend.Shard(t, partition)
+	if err == nil {
+		if err = sh.CheckEpoch(epoch); err == nil {
+			return sh, nil
+		}
+	}
+	if sh, err = c.awaitShard(t.Shard(partition), err); err != nil {
+		return nil, err
+	}
+	return sh, sh.CheckEpoch(epoch)
+}
+
+// awaitShard looks up a shard again after a lookup or an append failed with cause. It returns cause if waiting cannot
+// help.
+func (c *call) awaitShard(id ids.ShardID, cause error) (shard, error) {
+	if time.Now().Before(c.conn.holdAfter) {
+		return nil, cause
+	}
+	if synced := mayBeStale(cause) && c.syncMetadata(); !synced && !broker.Holdable(cause) {
+		return nil, cause
+	}
+	defer c.beginWait()()
+	sh, err := c.srv.backend.AwaitShard(c.srv.serving, id, c.waitStart)
+	switch {
+	case errcode.Of(err) == errcode.Moving:
+		c.conn.holdAfter = time.Now().Add(waitBackoff)
+	case err != nil && c.srv.serving.Err() != nil:
+		err = cause
+	}
+	return sh, err
+}
+
+// confirmer proves that this node still leads a shard. See broker.Shard.Confirm.
+type confirmer interface {
+	Confirmed() bool
+	Confirm(ctx context.Context) error
+}
+
+// confirmContext returns the context for Confirm. All confirmations of a request share one deadline.
+func (c *call) confirmContext() (context.Context, context.CancelFunc) {
+	c.beginWait()
+	return context.WithDeadlineCause(c.context(), c.waitStart.Add(c.srv.opts.CommitTimeout), broker.ErrNoLeader)
+}
+
+// confirm returns nil if no other node led s when the call began.
+func (c *call) confirm(s confirmer) error {
+	if s.Confirmed() {
+		return nil
+	}
+	ctx, cancel := c.confirmContext()
+	defer cancel()
+	return s.Confirm(ctx)
+}

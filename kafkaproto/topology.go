@@ -1,0 +1,84 @@
+package kafkaproto
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// online reports whether clients should consider n to be running. An unreachable or stopping node stays online while it
+// leads a partition, because it may still be serving.
+func online(image *cluster.Image, n *cluster.Node) bool {
+	return n.Live && (!n.Unreachable || image.Load(n.Broker).Leaders > 0)
+}
+
+// advertised reports whether responses may direct clients to n.
+func advertised(image *cluster.Image, n *cluster.Node) bool {
+	return n.KafkaHost != "" && online(image, n)
+}
+
+// controllerID returns the broker to which clients should send admin requests. Every broker forwards them to the
+// controller, so any healthy one will do. If none is healthy, it returns this node.
+func (s *Server) controllerID(image *cluster.Image) ids.BrokerID {
+	for i := range image.Nodes() {
+		if n := &image.Nodes()[i]; advertised(image, n) && !n.Unreachable {
+			return n.Broker
+		}
+	}
+	return s.backend.Self()
+}
+
+// partitionState is a partition as Metadata and DescribeTopicPartitions report it.
+type partitionState struct {
+	leader, epoch          int32
+	replicas, isr, offline []int32
+	failure                errcode.Kind
+}
+
+func (s *Server) partitionState(image *cluster.Image, t *cluster.Topic, index int32) partitionState {
+	p := &t.Partitions[index]
+	out := partitionState{
+		leader: int32(p.Leader), epoch: int32(p.Epoch), replicas: wireBrokers(allReplicas(p)),
+		isr: wireBrokers(p.InSync()), offline: []int32{},
+	}
+	for _, b := range out.replicas {
+		n, _ := image.Node(ids.BrokerID(b))
+		if !online(image, &n) || n.Broker == s.backend.Self() && s.backend.Offline(t.Shard(index)) {
+			out.offline = append(out.offline, b)
+		}
+	}
+	// As in Kafka, the last leader of an offline partition stays in the ISR.
+	out.isr = slices.DeleteFunc(out.isr, func(b int32) bool { return b != out.leader && slices.Contains(out.offline, b) })
+	switch leader, known := image.Node(p.Leader); {
+	case !known || slices.Contains(out.offline, out.leader):
+		out.leader, out.failure = int32(ids.NoBroker), errcode.NoLeader
+	case leader.KafkaHost == "":
+		out.leader, out.failure = int32(ids.NoBroker), errcode.ListenerNotFound
+	}
+	return out
+}
+
+// allReplicas returns p's replicas in Kafka's form. During a reassignment, that is the target followed by the replicas
+// that are being removed (KIP-455).
+func allReplicas(p *cluster.Partition) []ids.BrokerID {
+	if len(p.Target) == 0 {
+		return p.Replicas
+	}
+	return slices.Concat(p.Target, subtract(p.Replicas, p.Target))
+}
+
+// subtract returns the brokers of a that are not in b.
+func subtract(a, b []ids.BrokerID) []ids.BrokerID {
+	return slices.DeleteFunc(slices.Clone(a), func(id ids.BrokerID) bool { return slices.Contains(b, id) })
+}
+
+// assignment returns a shard's assignment, or nil if the image does not have the shard.
+func assignment(image *cluster.Image, id ids.ShardID) *cluster.Partition {
+	t := image.TopicByID(id.Topic)
+	if t == nil || id.Partition < 0 || int(id.Partition) >= len(t.Partitions) {
+		return nil
+	}
+	return &t.Partitions[id.Partition]
+}

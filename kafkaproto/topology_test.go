@@ -1,0 +1,52 @@
+package kafkaproto
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+func TestMetadataReflectsNodeHealth(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		node   cluster.Node // broker 0
+		leader ids.BrokerID
+		want   string // brokers, controller, error, leader, ISR, offline replicas
+	}{
+		{"healthy", cluster.Node{Live: true, KafkaHost: "h"}, 0, "3 0 0 0 [0 1] []"},
+		{"failed over", cluster.Node{Live: true, Unreachable: true, KafkaHost: "h"}, 1, "2 1 0 1 [1] [0]"},
+		{"handing over", cluster.Node{Live: true, Unreachable: true, KafkaHost: "h"}, 0, "3 1 0 0 [0 1] []"},
+		{"dead leader", cluster.Node{KafkaHost: "h"}, 0, "2 1 5 -1 [0 1] [0]"},
+		{"no listener", cluster.Node{Live: true}, 0, "2 1 72 -1 [0 1] []"},
+	} {
+		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+			n.update(func(b *cluster.Builder) { b.PutNode(tc.node) })
+			n.assign(n.addRemoteTopic("a"), cluster.Partition{
+				Leader: tc.leader, Replicas: []ids.BrokerID{0, 1, 2}, Lagging: []ids.BrokerID{2},
+			})
+			m := c.roundTrip(newMetadataRequest(9, "a")).(*kmsg.MetadataResponse)
+			p := m.Topics[0].Partitions[0]
+			got := fmt.Sprint(len(m.Brokers), m.ControllerID, p.ErrorCode, p.Leader, p.ISR, p.OfflineReplicas)
+			if got != tc.want {
+				t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
+			}
+		})
+	}
+}
+
+func TestReassignmentInProgressIsListed(t *testing.T) {
+	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
+		moving := ledBy(1, 3)
+		moving.Target = []ids.BrokerID{3, 2}
+		n.assign(n.addRemoteTopic("a"), ledBy(1, 3), moving)
+		resp := c.roundTrip(new(kmsg.ListPartitionReassignmentsRequest)).(*kmsg.ListPartitionReassignmentsResponse)
+		p := resp.Topics[0].Partitions[0]
+		if got := fmt.Sprint(p.Partition, p.Replicas, p.AddingReplicas, p.RemovingReplicas); got != "1 [3 2 1] [3] [1]" {
+			t.Errorf("got %s", got)
+		}
+	})
+}
