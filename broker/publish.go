@@ -55,6 +55,8 @@ type Publication struct {
 	Expected ids.Offset
 	// Producer is the native idempotent producer ID, or 0 for none. Sequence is the batch's sequence number.
 	Producer, Sequence uint64
+	// KeepIfHoldable returns ownership of Batch to the caller after a Holdable error, so that it can be published again.
+	KeepIfHoldable bool
 	// Done is called exactly once, even for FireAndForget, where it serves only for accounting. It may run on any
 	// goroutine, before Publish returns, or while the shard's next write waits for it, so it must not block. It may
 	// call Publish.
@@ -151,6 +153,13 @@ func (s *Shard) checkPublishable(p *Publication) error {
 // finish releases the batch, updates the metrics and calls Done, unless the publish was already acknowledged when it
 // was queued. The caller must not use p afterwards.
 func (p *Publication) finish(err error) {
+	if p.KeepIfHoldable && Holdable(err) {
+		if p.charged {
+			p.Shard.quota.Refund(p.Bytes, p.Records)
+		}
+		p.Done(p, PublishResult{Offset: ids.NoOffset, Err: err})
+		return
+	}
 	p.Batch.Release()
 	p.Batch = nil
 	m := p.Shard.b.metrics

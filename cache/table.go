@@ -38,7 +38,7 @@ var (
 // Op is a cache operation.
 type Op uint8
 
-// The operations. Counters and values have separate key spaces.
+// The operations. Counters and values have separate key spaces. The numbers appear in requests between nodes.
 const (
 	Get Op = iota
 	Put
@@ -86,6 +86,9 @@ type Table struct {
 	index, values *budget.Budget
 	largestValue  atomic.Int64 // among all records applied so far
 }
+
+// Load starts loading the shard in the background, unless it is already loaded.
+func (t *Table) Load() { t.runtime.Load() }
 
 // charge accounts for adding (sign 1) or removing (sign -1) an item.
 func (t *Table) charge(it *item, sign int64) {

@@ -135,6 +135,15 @@ func (w *Watch) isCompacted(ctx context.Context, from ids.Offset) (bool, error) 
 // Shard returns the shard that w follows.
 func (w *Watch) Shard() ids.ShardID { return w.table.id }
 
+// Ended returns the error that ended the leadership term of w, or nil.
+func (w *Watch) Ended() error { return w.term.Ended() }
+
+// Position returns the offset at which a new watch would continue w. ok is false until all current values are read.
+func (w *Watch) Position() (next ids.Offset, ok bool) {
+	next, _, _ = w.unread()
+	return next, len(w.snapshot) == 0
+}
+
 // bucket returns w's key in machine.watches.
 func (w *Watch) bucket() string {
 	if w.prefix {

@@ -11,17 +11,25 @@ import (
 type backoff struct {
 	minDelay, maxDelay time.Duration
 	failures           int
+	clustered          bool
 }
 
+// failoverRetries is the number of attempts, about two seconds' worth by default, for which the delay stays short while
+// a cluster elects a new leader.
+const failoverRetries = 40
+
 func (c *Client) newBackoff() backoff {
-	return backoff{minDelay: c.cfg.BackoffMin, maxDelay: c.cfg.BackoffMax}
+	return backoff{minDelay: c.cfg.BackoffMin, maxDelay: c.cfg.BackoffMax, clustered: c.clustered.Load()}
 }
 
 // next records a failed attempt and returns the delay before the next one. The delay is at least err's RetryAfter.
 func (b *backoff) next(err error) time.Duration {
-	ceiling := b.maxDelay
-	if b.minDelay <= b.maxDelay>>b.failures {
-		ceiling = b.minDelay << b.failures
+	ceiling, doublings := b.maxDelay, b.failures
+	if b.clustered && isFailover(err) {
+		doublings = max(doublings-failoverRetries, min(doublings, 1))
+	}
+	if b.minDelay <= b.maxDelay>>doublings {
+		ceiling = b.minDelay << doublings
 	}
 	b.failures++
 	wait := time.Duration(rand.Int64N(max(int64(ceiling), 1)))

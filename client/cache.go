@@ -42,9 +42,9 @@ func keyRequest[A wire.Message](ctx context.Context, c *Cache, key string, m wir
 	}
 	switch m.(type) {
 	case *wire.CacheGet, *wire.CounterGet:
-		return cacheRequest[A](ctx, c.c, true, m)
+		return cacheRequest[A](ctx, c, key, true, m)
 	}
-	return cacheRequest[A](ctx, c.c, false, m)
+	return cacheRequest[A](ctx, c, key, false, m)
 }
 
 // Get returns the value of key, or ErrCacheMiss.
@@ -131,7 +131,7 @@ func (c *Cache) counter(ctx context.Context, key string, m wire.Message) (int64,
 // Shards returns the number of shards in the cache. Unlike the other methods, it returns ErrNotFound immediately
 // instead of waiting for an unknown cache to appear.
 func (c *Cache) Shards(ctx context.Context) (int, error) {
-	a, err := cacheRequest[*wire.CacheShardsView](ctx, c.c, true,
+	a, err := cacheRequest[*wire.CacheShardsView](ctx, c, "", true,
 		&wire.CacheShards{CacheScope: c.scope, RequestID: c.c.requestID()})
 	switch {
 	case err != nil:

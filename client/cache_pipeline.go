@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
 )
@@ -37,7 +38,7 @@ type pipeline struct {
 	fail     context.CancelCauseFunc
 	requests chan pipelinedCall
 	sent     chan chan wire.Message
-	wg       sync.WaitGroup
+	retired  atomic.Bool // new calls must open another stream
 }
 
 type pipelinedCall struct {
@@ -45,35 +46,50 @@ type pipelinedCall struct {
 	response chan wire.Message
 }
 
-// cacheRequest sends m on the least busy lane and expects a response of type A. A write is retried only if it was
-// certainly not applied.
-func cacheRequest[A wire.Message](ctx context.Context, c *Client, isRead bool, m wire.Message) (a A, err error) {
-	frame := wire.AppendMessage(nil, m)
+// cacheRequest sends m to the leader of key's shard and expects a response of type A. A write is retried only if it
+// was certainly not applied.
+func cacheRequest[A wire.Message](
+	ctx context.Context, cache *Cache, key string, isRead bool, m wire.Message,
+) (a A, err error) {
+	c, frame := cache.c, wire.AppendMessage(nil, m)
 	if len(frame) > c.cfg.MaxFrameBytes {
 		return a, fmt.Errorf("%w: a request of %d bytes as JSON", ErrTooLarge, len(frame))
 	}
-	lane := &c.lanes[0]
-	for i := range c.lanes {
-		if len(frame) <= largeRequestBytes && c.lanes[i].calls.Load() < lane.calls.Load() {
-			lane = &c.lanes[i]
-		}
-	}
-	lane.calls.Add(1)
-	defer lane.calls.Add(-1)
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	err = c.retry(ctx, isRead, func() error {
-		p, err := lane.open(ctx, c)
-		if err == nil {
-			a, err = expect[A](p.roundTrip(ctx, frame, isRead))
+		cn, err := c.connectAny(ctx, cache.ownerOf(ctx, key), roleRequests, 0)
+		if err != nil {
+			return err
+		}
+		lane := cn.chooseLane(len(frame))
+		lane.calls.Add(1)
+		defer lane.calls.Add(-1)
+		p, err := lane.open(ctx, cn)
+		if err != nil {
+			return err
+		}
+		if a, err = expect[A](p.roundTrip(ctx, frame, isRead)); needsNewToken(err) && !p.retired.Swap(true) {
+			_ = p.rs.q.SetReadDeadline(time.Now().Add(c.cfg.RequestTimeout)) // ends it after the calls in flight
 		}
 		return err
 	})
 	return a, err
 }
 
+// chooseLane returns the least busy lane that may carry a request of the given size.
+func (cn *conn) chooseLane(size int) *cacheLane {
+	lane := &cn.lanes[0]
+	for i := range cn.lanes {
+		if size <= largeRequestBytes && cn.lanes[i].calls.Load() < lane.calls.Load() {
+			lane = &cn.lanes[i]
+		}
+	}
+	return lane
+}
+
 // open returns the lane's pipeline, opening one if necessary.
-func (l *cacheLane) open(ctx context.Context, c *Client) (*pipeline, error) {
+func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 	l.init.Do(func() { l.lock = make(chan struct{}, 1) })
 	select {
 	case l.lock <- struct{}{}:
@@ -81,16 +97,8 @@ func (l *cacheLane) open(ctx context.Context, c *Client) (*pipeline, error) {
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	if p := l.pipeline; p != nil {
-		if p.ctx.Err() == nil {
-			return p, nil
-		}
-		p.abort()
-		c.unregister(p)
-	}
-	cn, err := c.connectAny(ctx, "", roleRequests, 0)
-	if err != nil {
-		return nil, err
+	if p := l.pipeline; p != nil && p.ctx.Err() == nil && !p.retired.Load() {
+		return p, nil
 	}
 	rs, err := cn.openStream(ctx, streamOptions{
 		flags: defaultFlags, features: defaultFeatures | wire.FeatureCacheConditional,
@@ -99,21 +107,20 @@ func (l *cacheLane) open(ctx context.Context, c *Client) (*pipeline, error) {
 		return nil, err
 	}
 	p := &pipeline{rs: rs, requests: make(chan pipelinedCall), sent: make(chan chan wire.Message, pipelineDepth)}
-	p.ctx, p.fail = context.WithCancelCause(c.ctx)
-	p.wg.Go(func() { p.fail(p.writeLoop()) })
-	p.wg.Go(func() { p.fail(p.readLoop()) })
-	if err := c.register(p); err != nil {
-		p.abort()
-		return nil, err
+	c := cn.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return nil, ErrClosed
 	}
+	p.ctx, p.fail = context.WithCancelCause(c.ctx)
+	c.wg.Go(p.writeLoop)
+	c.wg.Go(func() {
+		p.fail(p.readLoop())
+		rs.abort()
+	})
 	l.pipeline = p
 	return p, nil
-}
-
-func (p *pipeline) abort() {
-	p.fail(ErrClosed)
-	p.rs.abort()
-	p.wg.Wait()
 }
 
 func (p *pipeline) roundTrip(ctx context.Context, frame []byte, isRead bool) (wire.Message, error) {
@@ -142,18 +149,18 @@ func (p *pipeline) roundTrip(ctx context.Context, frame []byte, isRead bool) (wi
 }
 
 // writeLoop combines the requests that are waiting into one write.
-func (p *pipeline) writeLoop() error {
+func (p *pipeline) writeLoop() {
 	for {
 		var call pipelinedCall
 		select {
 		case call = <-p.requests:
 		case <-p.ctx.Done():
-			return nil
+			return
 		}
 		select {
 		case p.sent <- call.response:
 		case <-p.ctx.Done():
-			return nil
+			return
 		}
 		frames := call.frame[:len(call.frame):len(call.frame)]
 		for more := true; more && len(frames) < pipelineWriteBytes && len(p.sent) < cap(p.sent); {
@@ -166,7 +173,10 @@ func (p *pipeline) writeLoop() error {
 			}
 		}
 		if err := p.rs.write(p.ctx, frames); err != nil {
-			return err
+			// Let readLoop end the pipeline, because a server that stops reading still responds to earlier requests.
+			p.retired.Store(true)
+			_ = p.rs.q.SetReadDeadline(time.Now().Add(p.rs.cn.c.cfg.RequestTimeout))
+			return
 		}
 	}
 }
@@ -176,6 +186,9 @@ func (p *pipeline) readLoop() error {
 		m, err := p.rs.readMessage(p.ctx)
 		if err != nil {
 			return err
+		}
+		if isDraining(m) {
+			return responseError(m)
 		}
 		if cap(p.rs.buf) > pipelineWriteBytes {
 			p.rs.buf = nil // do not keep a large buffer on an idle stream

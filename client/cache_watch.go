@@ -114,14 +114,20 @@ type shardWatch struct {
 	request        wire.CacheWatch // resumes after the last delivered event
 	events         chan<- CacheEvent
 	started, ready bool
+	leaderHint     string // address from the last redirect; used for one attempt
 }
 
 func (w *shardWatch) run(ctx context.Context) error {
 	for b := w.c.newBackoff(); ; {
-		before := w.request.FromOffset
+		before, start := w.request.FromOffset, time.Now()
 		err := w.follow(ctx)
-		if w.request.FromOffset != before {
+		if w.request.FromOffset != before || time.Since(start) > w.c.cfg.BackoffMax {
 			b = w.c.newBackoff()
+		}
+		if redirect, ok := errors.AsType[*notLeaderError](err); ok {
+			if w.leaderHint, err = w.c.redirectAddr(map[string]bool{}, redirect.node, redirect.addr); err == nil {
+				err = &Error{Code: CodeNotLeader, Class: ClassRedirect}
+			}
 		}
 		switch {
 		case err == nil:
@@ -138,7 +144,8 @@ func (w *shardWatch) run(ctx context.Context) error {
 
 // follow opens the watch and delivers events until it is interrupted.
 func (w *shardWatch) follow(ctx context.Context) error {
-	cn, err := w.c.connectAny(ctx, "", roleEvents, 0)
+	cn, err := w.c.connectAny(ctx, w.leaderHint, roleEvents, 0)
+	w.leaderHint = ""
 	if err != nil {
 		return err
 	}
@@ -150,6 +157,7 @@ func (w *shardWatch) follow(ctx context.Context) error {
 		select {
 		case q = <-streams:
 		case <-ctx.Done():
+		case <-cn.q.Context().Done():
 		case <-time.After(helloTimeout):
 		}
 	}

@@ -55,7 +55,8 @@ type Client struct {
 	ctx    context.Context //nolint:containedctx // lifetime of all goroutines; canceled by Close
 	cancel context.CancelCauseFunc
 
-	lanes [cacheLanes]cacheLane
+	clustered atomic.Bool    // responses have named more than one node
+	wg        sync.WaitGroup // cache pipelines, background dials and discovery; incremented under mu
 
 	mu        sync.Mutex
 	closed    bool                  // guarded by mu
@@ -66,6 +67,10 @@ type Client struct {
 	children  map[aborter]struct{}  // guarded by mu: publishers and subscriptions
 	newest    map[string]*conn      // guarded by mu: the most recent live connection to each address
 	lastID    uint64                // guarded by mu: last request ID
+
+	firstNode    string                    // guarded by mu: the first node ID that a response named
+	cacheRoutes  map[wire.CacheScope]route // guarded by mu: at most maxRoutes entries
+	routeFetches map[Stream]*routeFetch    // guarded by mu
 }
 
 // aborter is a Publisher or Subscription, which Client.Close must stop.
@@ -88,10 +93,11 @@ type slotKey struct {
 
 // connSlot holds one pooled connection. Only the goroutine that holds lock may dial.
 type connSlot struct {
-	lock     chan struct{} // cancelable mutex; contains a value when unlocked
-	cn       *conn         // guarded by lock
-	failures atomic.Uint64 // number of failed dials, excluding canceled ones
-	err      error         // guarded by lock: error of the last failed dial
+	lock     chan struct{}        // cancelable mutex; contains a value when unlocked
+	cn       atomic.Pointer[conn] // written under lock
+	dial     *backgroundDial      // guarded by Client.mu
+	failures atomic.Uint64        // number of failed dials, excluding canceled ones
+	err      error                // guarded by lock: error of the last failed dial
 }
 
 // maxRoutes limits the routing cache. The cache is cleared when it is full.
@@ -115,6 +121,7 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 		cfg: cfg, tls: tlsConfig, quic: cfg.quicConfig(), slots: map[slotKey]*connSlot{},
 		servers: slices.Clone(cfg.Addrs), routes: map[Stream]*route{},
 		children: map[aborter]struct{}{}, newest: map[string]*conn{},
+		cacheRoutes: map[wire.CacheScope]route{}, routeFetches: map[Stream]*routeFetch{},
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	if err := c.discover(ctx); err != nil {
@@ -140,11 +147,12 @@ func (c *Client) Close() error {
 	c.mu.Unlock()
 	for _, s := range slots {
 		<-s.lock
-		if s.cn != nil {
-			s.cn.close()
+		if cn := s.cn.Load(); cn != nil {
+			cn.close()
 		}
 		s.lock <- struct{}{}
 	}
+	c.wg.Wait()
 	return nil
 }
 
@@ -212,6 +220,9 @@ func (c *Client) connection(ctx context.Context, k slotKey) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if cn := s.cn.Load(); cn != nil && cn.alive() {
+		return cn, nil
+	}
 	failed := s.failures.Load()
 	select {
 	case <-s.lock:
@@ -219,12 +230,11 @@ func (c *Client) connection(ctx context.Context, k slotKey) (*conn, error) {
 		return nil, context.Cause(ctx)
 	}
 	defer func() { s.lock <- struct{}{} }()
-	if s.cn != nil && s.cn.alive() {
-		return s.cn, nil
-	}
-	if s.cn != nil {
-		s.cn.close()
-		s.cn = nil
+	if cn := s.cn.Load(); cn != nil {
+		if cn.alive() {
+			return cn, nil
+		}
+		cn.close()
 	}
 	if c.ctx.Err() != nil {
 		return nil, ErrClosed
@@ -233,30 +243,39 @@ func (c *Client) connection(ctx context.Context, k slotKey) (*conn, error) {
 		// A dial failed while we waited for the lock. Share its error so that waiters do not time out one by one.
 		return nil, s.err
 	}
-	s.cn, err = c.dial(ctx, k.addr)
+	cn, err := c.dial(ctx, k.addr)
+	s.cn.Store(cn)
 	if err != nil && ctx.Err() == nil {
 		s.err = err
 		s.failures.Add(1)
 	}
-	return s.cn, err
+	return cn, err
 }
 
 // connectAny returns a connection to addr, or to any known server if addr is empty or unreachable. The other server can
 // then forward or redirect the request. index selects one of the pooled connections that have role r.
 func (c *Client) connectAny(ctx context.Context, addr string, r connRole, index int) (*conn, error) {
 	if addr != "" {
-		cn, err := c.connection(ctx, slotKey{addr, r, index})
+		cn, err := c.responsiveConnection(ctx, slotKey{addr, r, index})
 		if err == nil || ctx.Err() != nil || errors.Is(err, ErrClosed) {
 			return cn, err
 		}
 	}
+	return c.connectExcept(ctx, r, index)
+}
+
+// connectExcept returns a connection to any known server whose address is not in except.
+func (c *Client) connectExcept(ctx context.Context, r connRole, index int, except ...string) (*conn, error) {
 	c.mu.Lock()
-	servers, first := slices.Clone(c.servers), c.preferred
+	servers, first := c.servers, c.preferred // the list is append-only
 	c.mu.Unlock()
-	var last error
+	last := errServerAvoided
 	for i := range servers {
 		serverIndex := (first + i) % len(servers)
-		cn, err := c.connection(ctx, slotKey{servers[serverIndex], r, index})
+		if slices.Contains(except, servers[serverIndex]) {
+			continue
+		}
+		cn, err := c.responsiveConnection(ctx, slotKey{servers[serverIndex], r, index})
 		if err == nil {
 			c.mu.Lock()
 			c.preferred = serverIndex
@@ -301,21 +320,15 @@ func (c *Client) maybeFailOver(err error) {
 
 // discover fetches the cluster's server addresses. Servers that do not support discovery are not an error.
 func (c *Client) discover(ctx context.Context) error {
-	var (
-		servers []Server
-		err     error
-	)
+	var err error
 	for range c.cfg.Addrs {
-		if servers, err = c.topology(ctx); !errors.Is(err, errUnresponsive) || ctx.Err() != nil {
+		if _, err = c.topology(ctx); !errors.Is(err, errUnresponsive) || ctx.Err() != nil {
 			break
 		}
 		c.maybeFailOver(err)
 	}
 	if errors.Is(err, ErrUnsupported) {
 		return nil
-	}
-	for _, s := range servers {
-		c.addServer(s.Addr)
 	}
 	return err
 }
@@ -342,7 +355,7 @@ type Server struct {
 	Addr string
 }
 
-// Servers lists the servers that advertise a client address and are not draining. The list may be empty.
+// Servers lists the servers that advertise a client address and are available. The list may be empty.
 func (c *Client) Servers(ctx context.Context) ([]Server, error) {
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
@@ -359,6 +372,11 @@ func (c *Client) topology(ctx context.Context) ([]Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	return cn.topology(ctx)
+}
+
+// topology requests the cluster's available servers and adds them to the client's list.
+func (cn *conn) topology(ctx context.Context) ([]Server, error) {
 	view, err := query[*wire.TopologyView](ctx, cn, &wire.Topology{})
 	if err != nil {
 		return nil, err
@@ -366,6 +384,7 @@ func (c *Client) topology(ctx context.Context) ([]Server, error) {
 	out := make([]Server, len(view.Brokers))
 	for i, b := range view.Brokers {
 		out[i] = Server{NodeID: b.NodeID, Addr: b.Addr}
+		cn.c.noteServer(b.NodeID, b.Addr)
 	}
 	return out, nil
 }

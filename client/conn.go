@@ -37,12 +37,16 @@ type conn struct {
 	c    *Client
 	addr string
 	q    *quic.Conn
-	wg   sync.WaitGroup // probeForRestart, acceptEventStreams and the goroutines it starts
+	wg   sync.WaitGroup // monitor, acceptEventStreams and the goroutines it starts
 
 	transport *quic.Transport
 	socket    net.PacketConn
 
 	subscriptions atomic.Int32 // event streams that are open or being opened
+	silent        atomic.Bool  // no packet has arrived for silenceTimeout
+	draining      atomic.Bool  // the server has reported that it is shutting down
+
+	lanes [cacheLanes]cacheLane
 
 	mu      sync.Mutex
 	waiting map[uint64]chan *quic.ReceiveStream // guarded by mu: subscriptions awaiting their event stream
@@ -69,24 +73,8 @@ func (c *Client) dial(ctx context.Context, addr string) (*conn, error) {
 	c.mu.Unlock()
 	c.notifyConnection(addr, nil)
 	cn.wg.Go(cn.acceptEventStreams)
-	cn.wg.Go(cn.probeForRestart)
+	cn.wg.Go(cn.monitor)
 	return cn, nil
-}
-
-// The interval and payload size of restart probes.
-const (
-	probeInterval = time.Second
-	probeBytes    = 24
-)
-
-// probeForRestart sends QUIC datagrams (RFC 9221) until the connection closes, so that a restarted server responds
-// with a stateless reset. Keep-alive packets are too small to trigger one (RFC 9000, section 10.3.3).
-func (cn *conn) probeForRestart() {
-	for sleep(cn.q.Context(), probeInterval) == nil {
-		if cn.q.SendDatagram(make([]byte, probeBytes)) != nil {
-			return // the connection is closed, or the server does not support datagrams
-		}
-	}
 }
 
 func (c *Client) notifyConnection(addr string, err error) {

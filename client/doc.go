@@ -41,7 +41,8 @@
 // ephemeral stream has no offsets, so its subscription reports a [GapError] and continues with new records.
 //
 // Blocking calls take a context, and every enqueued record completes within PublisherOptions.DeliveryTimeout. The
-// client detects a dead server within Config.IdleTimeout and reconnects with exponential backoff.
+// client detects a dead server within Config.IdleTimeout and reconnects with exponential backoff. In a cluster,
+// it sends requests to each shard's leader and turns to another server after 500 ms of silence.
 //
 // A publisher buffers at most PublisherOptions.MaxBufferedBytes. A subscription buffers one flow control window and
 // two frames per shard.

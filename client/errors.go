@@ -271,6 +271,8 @@ func shouldRetry(err error, idempotent bool) bool {
 		connErr   *ConnectionError
 	)
 	switch {
+	case needsNewToken(err):
+		return true
 	case errors.As(err, &rejection):
 		return rejection.Class >= ClassRetry && rejection.Class <= ClassRedirect || idempotent &&
 			rejection.Class == ClassOutcomeUnknown
@@ -278,4 +280,11 @@ func shouldRetry(err error, idempotent bool) bool {
 		return idempotent || !errors.Is(err, ErrOutcomeUnknown)
 	}
 	return false
+}
+
+// needsNewToken reports whether a forwarded request failed because its QUIC stream has outlived its token. The request
+// can succeed on a new stream.
+func needsNewToken(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Reason == wire.ReasonTokenRejected
 }

@@ -28,7 +28,7 @@ const (
 	// AckMessage sends and acknowledges each record separately.
 	AckMessage
 	// AckNone is fire-and-forget: a record succeeds once it is passed to the transport, and rejections are not
-	// reported. If a shard moves, records can be lost for up to 30 seconds. It requires AtMostOnce.
+	// reported. Records in flight to a server that fails are lost. It requires AtMostOnce.
 	AckNone
 )
 

@@ -91,10 +91,10 @@ func (r *shardReader) run(opened chan<- error) {
 	opened <- err
 	wait := r.s.c.newBackoff()
 	for err == nil {
-		before := r.next
+		before, since := r.next, time.Now()
 		err = r.read(ctx, src)
 		src.close()
-		if r.next != before {
+		if r.next != before || time.Since(since) > wait.maxDelay {
 			wait.failures = 0
 		}
 		if err = r.handleStreamEnd(err); err != nil {

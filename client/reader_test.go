@@ -232,13 +232,11 @@ func TestServerSkippingOffsetsIsAnError(t *testing.T) {
 	if !errors.As(err, &cursor) || cursor.Requested != 4 || cursor.Available != 6 {
 		t.Errorf("got %v", err)
 	}
-	f.withLock(func() {
-		f.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
-			e, at := acceptDurable(st, m)
-			e.send(at, 0, "4")
-			e.sendAndClose(&wire.ShardMoved{SubscriptionID: e.id, NodeID: "n2"})
-		}, later)
-	})
+	f.scriptSubscribes(func(st *fakeStream, m *wire.Subscribe) {
+		e, at := acceptDurable(st, m)
+		e.send(at, 0, "4")
+		e.sendAndClose(&wire.ShardMoved{SubscriptionID: e.id, NodeID: "n2"})
+	}, later)
 	s, err := c.Subscribe(testContext(t), testStream, client.SubscribeOptions{Start: client.FromOffset(4)})
 	must(t, err)
 	defer func() { must(t, s.Close()) }()

@@ -129,7 +129,16 @@ func (rs *requestStream) readMessage(ctx context.Context) (wire.Message, error) 
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
+	if isDraining(m) {
+		rs.cn.draining.Store(true)
+	}
 	return m, nil
+}
+
+// isDraining reports whether m announces a shutdown. The server executes no later request of the stream.
+func isDraining(m wire.Message) bool {
+	e, ok := m.(*wire.Error)
+	return ok && Code(e.Code) == CodeDraining
 }
 
 // responseError converts an error response to a Go error. Any other message yields ErrProtocol.

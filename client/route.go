@@ -17,6 +17,16 @@ type route struct {
 	fetchedAt time.Time
 }
 
+func newRoute(shards uint32, mapping wire.Mapping, owners []Owner) *route {
+	r := &route{shards: shards, mapping: mapping, owners: make([]string, shards), fetchedAt: time.Now()}
+	for _, o := range owners {
+		if _, bad := netip.ParseAddrPort(o.Addr); bad == nil && o.Shard < shards {
+			r.owners[o.Shard] = o.Addr
+		}
+	}
+	return r
+}
+
 // shardOf returns the shard that key hashes to.
 func (r *route) shardOf(key []byte) uint32 { return wire.ShardOf(key, r.shards, r.mapping) }
 
@@ -67,19 +77,19 @@ func (c *Client) Owners(ctx context.Context, s Stream) ([]Owner, error) {
 	s = s.withDefaults()
 	var out []Owner
 	err := c.retry(ctx, true, func() (err error) {
-		out, err = c.owners(ctx, s)
+		out, err = c.owners(ctx, wire.KindStream, s)
 		return err
 	})
 	return out, err
 }
 
-func (c *Client) owners(ctx context.Context, s Stream) ([]Owner, error) {
+func (c *Client) owners(ctx context.Context, kind wire.ObjectKind, s Stream) ([]Owner, error) {
 	cn, err := c.connectAny(ctx, "", roleRequests, 0)
 	if err != nil {
 		return nil, err
 	}
 	view, err := query[*wire.ShardOwnersView](ctx, cn, &wire.ShardOwners{
-		TenantID: c.cfg.Tenant, Namespace: s.Namespace, Name: s.Name, Kind: wire.KindStream, RequestID: c.requestID(),
+		TenantID: c.cfg.Tenant, Namespace: s.Namespace, Name: s.Name, Kind: kind, RequestID: c.requestID(),
 	})
 	if err != nil {
 		return nil, err
@@ -90,6 +100,7 @@ func (c *Client) owners(ctx context.Context, s Stream) ([]Owner, error) {
 	out := make([]Owner, len(view.Owners))
 	for i, o := range view.Owners {
 		out[i] = Owner{Shard: o.Shard, NodeID: o.NodeID, Addr: o.Addr, Generation: o.Generation, Unavailable: o.Unavailable}
+		c.noteServer(o.NodeID, o.Addr)
 	}
 	return out, nil
 }
@@ -107,15 +118,41 @@ func (c *Client) route(ctx context.Context, s Stream) (r *route, err error) {
 	return r, err
 }
 
-// routeOnce is like route but does not retry.
-func (c *Client) routeOnce(ctx context.Context, s Stream) (*route, error) {
+// routeFetch is a route lookup in progress. After a failover, all shards of a stream need one at the same time.
+type routeFetch struct {
+	done  chan struct{}
+	route *route // set before done is closed; nil if the lookup failed
+}
+
+// routeOnce is like route but does not retry. Concurrent calls share a successful lookup.
+func (c *Client) routeOnce(ctx context.Context, s Stream) (_ *route, err error) {
 	c.mu.Lock()
-	r := c.routes[s]
-	c.mu.Unlock()
+	r, f := c.routes[s], c.routeFetches[s]
 	if r != nil && time.Since(r.fetchedAt) < routeTTL {
+		c.mu.Unlock()
 		return r, nil
 	}
-	return c.fetchRoute(ctx, s)
+	if f == nil {
+		f = &routeFetch{done: make(chan struct{})}
+		c.routeFetches[s] = f
+		c.mu.Unlock()
+		f.route, err = c.fetchRoute(ctx, s)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.routeFetches, s)
+		close(f.done)
+		return f.route, err
+	}
+	c.mu.Unlock()
+	select {
+	case <-f.done:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if f.route == nil {
+		return c.fetchRoute(ctx, s)
+	}
+	return f.route, nil
 }
 
 // refreshRoute is like route but bypasses the cache.
@@ -143,16 +180,11 @@ func (c *Client) fetchRoute(ctx context.Context, s Stream) (*route, error) {
 	case view.Shards > maxShards:
 		return nil, ErrProtocol
 	}
-	r := &route{shards: view.Shards, mapping: view.Routing, owners: make([]string, view.Shards), fetchedAt: time.Now()}
-	owners, err := c.owners(ctx, s)
+	owners, err := c.owners(ctx, wire.KindStream, s)
 	if err != nil && !errors.Is(err, ErrUnsupported) {
 		return nil, err
 	}
-	for _, o := range owners {
-		if _, bad := netip.ParseAddrPort(o.Addr); bad == nil && o.Shard < r.shards {
-			r.owners[o.Shard] = o.Addr
-		}
-	}
+	r := newRoute(view.Shards, view.Routing, owners)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.routes) >= maxRoutes {
@@ -182,6 +214,9 @@ func (c *Client) request(ctx context.Context, s Stream, shard uint32, idempotent
 	var resp wire.Message
 	err := c.retry(ctx, idempotent, func() (err error) {
 		resp, err = c.requestOnce(ctx, s, shard, idempotent, m)
+		if _, failed := resp.(*wire.Error); failed && isFailover(responseError(resp)) {
+			err = responseError(resp)
+		}
 		if err != nil {
 			c.invalidateRoute(s)
 		}
@@ -214,6 +249,7 @@ func (c *Client) requestOnce(ctx context.Context, s Stream, shard uint32, idempo
 		if !ok {
 			return resp, nil
 		}
+		c.invalidateRoute(s)
 		if addr, err = c.redirectAddr(seen, redirect.NodeID, redirect.Addr); err != nil {
 			return nil, err
 		}
@@ -242,6 +278,7 @@ func (c *Client) redirectAddr(seen map[string]bool, node, addr string) (string, 
 		return "", &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "redirect loop"}
 	}
 	seen[node] = true
+	c.noteServer(node, addr)
 	return addr, nil
 }
 

@@ -493,6 +493,9 @@ func (sw *shardWriter) readAcks(ctx context.Context, rs *requestStream) error {
 		if err != nil {
 			return err
 		}
+		if flags.Has(wire.FlagAckOwner) {
+			sw.followOwner(flags, payload)
+		}
 		if err := sw.handleAck(request, offset, rejection); err != nil {
 			return err
 		}

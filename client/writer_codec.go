@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
@@ -106,4 +107,17 @@ func optionalOffset(o wire.Opt[uint64]) int64 {
 		return NoOffset
 	}
 	return clampInt64(o.Value)
+}
+
+// followOwner handles the ack of a forwarded publish. The writer switches to the leader once nothing is in flight,
+// unless it has already failed to reach that address.
+func (sw *shardWriter) followOwner(flags wire.Flags, payload []byte) {
+	a, err := wire.ParsePublishAck(flags, payload)
+	addr := a.Owner.Value.Addr
+	if _, bad := netip.ParseAddrPort(addr); err != nil || bad != nil || addr == sw.leaderAddr {
+		return
+	}
+	sw.mu.Lock()
+	defer sw.mu.Unlock()
+	sw.leaderHint, sw.rewind, sw.leaderMoved = addr, true, true
 }

@@ -64,13 +64,15 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 	if errors.Is(err, ErrOutcomeUnknown) || !hasClass {
 		b.maybeWritten = true // an error without a retry class may follow a write
 	}
-	moved := errors.As(err, &redirect) || rejection != nil && rejection.Class == ClassRedirect
+	moved := errors.As(err, &redirect) || rejection != nil && rejection.Class == ClassRedirect ||
+		needsNewToken(err) || sw.p.c.clustered.Load() && isFailover(err)
 	switch {
 	case errors.As(err, &sequence):
 		sw.handleSequenceErrorLocked(index, sequence)
 	case redirect != nil:
 		if _, err := netip.ParseAddrPort(redirect.addr); err == nil {
 			sw.leaderHint = redirect.addr
+			sw.p.c.noteServer(redirect.node, redirect.addr)
 		}
 		sw.retryLocked(b, &Error{Code: CodeNotLeader, Class: ClassRedirect, Message: redirect.Error()})
 	case sw.p.opts.Guarantee != AtMostOnce && shouldRetry(err, true):
@@ -84,8 +86,7 @@ func (sw *shardWriter) handleRejectionLocked(index int, err error) {
 		sw.failLocked(b, err)
 	}
 	if moved {
-		// This server is no longer the leader. Later batches must go to the new one even if this batch is not
-		// retried.
+		// This server may no longer lead the shard. Later batches need a new stream even if this one is not retried.
 		sw.p.c.invalidateRoute(sw.p.stream)
 		sw.rewind, sw.leaderMoved = true, true
 	}
@@ -321,6 +322,9 @@ func (sw *shardWriter) handleStreamLoss(err error) {
 			afterGap = afterGap || b.hasSequence && !b.maybeWritten
 			continue
 		case b.state != batchPending:
+			continue
+		case errors.Is(err, ErrDraining): // the server has responded to every publish that it read
+			b.state, b.err = batchRetry, err
 			continue
 		}
 		b.maybeWritten = b.maybeWritten || !afterGap

@@ -83,7 +83,7 @@ func (st *stream) sendAckLocked(p *pendingPublish, res broker.PublishResult) {
 // appendAck appends the binary or JSON response frame for a publish.
 func (st *stream) appendAck(b []byte, p *pendingPublish, res broker.PublishResult) []byte {
 	if p.format == ackBinary && st.flags.Has(wire.FlagPublishAck) {
-		ack := wire.PublishAck{RequestID: p.id}
+		ack := wire.PublishAck{RequestID: p.id, Owner: p.owner}
 		if res.Err != nil {
 			f := st.c.s.failureOf(res.Err)
 			code, _ := wire.ParseCode(f.Code)
@@ -117,8 +117,8 @@ func (st *stream) publishErrorResponse(p *pendingPublish, err error) wire.Messag
 	var (
 		seq      *errcode.SequenceError
 		mismatch *errcode.OffsetMismatchError
-		leader   *errcode.NotLeaderError
 	)
+	owner, redirect := st.c.s.redirectOf(err)
 	typed := p.format == ackIdempotent || p.format == ackConditional || p.format == ackCommit
 	switch {
 	case typed && errors.As(err, &mismatch):
@@ -127,8 +127,7 @@ func (st *stream) publishErrorResponse(p *pendingPublish, err error) wire.Messag
 		}
 	case typed && errors.As(err, &seq):
 		return st.sequenceErrorResponse(p.id, seq)
-	case p.format == ackIdempotent && errors.As(err, &leader):
-		owner := st.c.s.owner(leader.Leader)
+	case p.format == ackIdempotent && redirect:
 		return &wire.PublishRefused{
 			RequestID: p.id, Reason: wire.RefusedNotLeader, NodeID: owner.NodeID, Addr: owner.Addr, Message: err.Error(),
 		}
@@ -166,5 +165,9 @@ func (st *stream) hasOverdueAck(now time.Time) bool {
 		return false
 	}
 	oldest := st.ackRing[st.head&uint64(len(st.ackRing)-1)]
-	return now.Sub(oldest.admittedAt) > st.c.s.opts.AckTimeout+2*st.c.s.opts.EnqueueTimeout
+	limit := st.c.s.opts.AckTimeout + 2*st.c.s.opts.EnqueueTimeout
+	if st.c.s.clustered() {
+		limit += 2 * st.c.s.forwardTimeout() // it may have waited in its lane
+	}
+	return now.Sub(oldest.admittedAt) > limit
 }

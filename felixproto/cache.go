@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -22,6 +23,22 @@ type cacheCall struct {
 	cache.Request
 	scope   wire.CacheScope
 	id, ttl wire.Opt[uint64]
+	shard   ids.ShardID // set by locate
+	durable bool
+}
+
+// allowedFor reports whether id has the permission that c requires.
+func (c *cacheCall) allowedFor(id *auth.Identity) bool {
+	action := auth.CacheWrite
+	if c.Op.IsRead() {
+		action = auth.CacheRead
+	}
+	return id.Grants.AllowedCacheKey(action, c.scope.TenantID, c.scope.Namespace, c.scope.Cache, c.Key)
+}
+
+// locate finds the shard of c's key in the topic that stores the cache.
+func (c *cacheCall) locate(topic *cluster.Topic) {
+	c.shard, c.durable = topic.Shard(broker.Route(topic, []byte(c.Key), true)), topic.Durable
 }
 
 func newCacheCall(m wire.Message) *cacheCall {
@@ -58,19 +75,18 @@ func newCacheCall(m wire.Message) *cacheCall {
 // handleCacheCall executes a cache or counter request before the stream reads the next one. Responses must stay in
 // request order, because an error response has no request ID.
 func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
-	table, err := st.prepareCacheCall(ctx, c)
-	if err != nil {
+	if err := st.prepareCacheCall(ctx, c); err != nil {
 		st.respond(nil, err)
 		return
 	}
-	res, err := table.Do(ctx, c.Request)
+	res, err := st.executeCacheCall(ctx, c)
 	for res.NeedBytes > 0 {
 		c.MaxBytes, res = res.NeedBytes, cache.Result{}
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
 			if err := st.reserveResponseMemory(memory, memoryPerPayloadByte*int64(c.MaxBytes)); err != nil {
 				return nil, err
 			}
-			if res, err = table.Do(ctx, c.Request); res.NeedBytes > 0 {
+			if res, err = st.executeCacheCall(ctx, c); res.NeedBytes > 0 {
 				return nil, nil // the value has grown
 			}
 			return st.cacheResponse(c, res, err), nil
@@ -82,25 +98,31 @@ func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
 	st.reply(st.cacheResponse(c, res, err))
 }
 
-// prepareCacheCall authorizes c, converts its TTL and returns the shard of its key.
-func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) (*cache.Table, error) {
-	action := auth.CacheWrite
-	if c.Op.IsRead() {
-		action = auth.CacheRead
-	}
-	if !st.sess.identity.Grants.AllowedCacheKey(action, c.scope.TenantID, c.scope.Namespace, c.scope.Cache, c.Key) {
-		return nil, errForbidden
+// prepareCacheCall authorizes c, converts its TTL and finds the shard of its key.
+func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) error {
+	if !c.allowedFor(st.sess.identity) {
+		return errForbidden
 	}
 	if c.ttl.Set && (c.ttl.Value == 0 || c.ttl.Value > uint64(cache.MaxTTL/time.Millisecond)) {
-		return nil, invalidRequest("the TTL must be between 1 ms and 100 years")
+		return invalidRequest("the TTL must be between 1 ms and 100 years")
 	}
 	c.TTL = time.Duration(c.ttl.Value) * time.Millisecond
 	topic, err := st.cacheTopic(ctx, c.scope)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		c.locate(topic)
+	} else if isUnconfirmed(err) || errcode.Of(err) == errcode.NotController {
+		err = broker.ErrNoLeader // only the cache's placement is in doubt
 	}
-	return st.c.s.caches.Table(c.scope.TenantID,
-		topic.Shard(broker.Route(topic, []byte(c.Key), true)), topic.Durable)
+	return err
+}
+
+// runCacheCall executes an authorized call on this node.
+func (s *Server) runCacheCall(ctx context.Context, c *cacheCall) (cache.Result, error) {
+	table, err := s.caches.Table(c.scope.TenantID, c.shard, c.durable)
+	if err != nil {
+		return cache.Result{}, err
+	}
+	return table.Do(ctx, c.Request)
 }
 
 func (st *stream) cacheResponse(c *cacheCall, res cache.Result, err error) wire.Message {
@@ -135,7 +157,10 @@ func (st *stream) findCache(scope wire.CacheScope) (*cluster.Cache, error) {
 	if err := st.checkTenantExists(image); err != nil {
 		return nil, err
 	}
-	return image.Cache(scope.TenantID, scope.Namespace, scope.Cache), nil
+	if c := image.Cache(scope.TenantID, scope.Namespace, scope.Cache); c != nil {
+		return c, nil
+	}
+	return st.freshImage(image).Cache(scope.TenantID, scope.Namespace, scope.Cache), nil
 }
 
 // discoverCacheTopic returns the placement of a cache, or nil if the cache does not exist. Only a caller who may use

@@ -47,9 +47,10 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 		resp.RetainedCount = wire.Some(uint64(w.SnapshotCount))
 	}
 	st.reply(resp)
+	notifyMoved := st.features.Has(wire.FeatureShardMoved)
 	if !c.s.tasks.start(func() {
 		defer release()
-		c.deliverWatch(tenant, w, out)
+		c.deliverWatch(tenant, id, w, out, notifyMoved)
 	}) {
 		release()
 		out.CancelWrite(streamNoError)
@@ -83,6 +84,10 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	case int64(m.Shard.Value) >= int64(len(topic.Partitions)):
 		return nil, invalidRequest("the cache has no such shard")
 	}
+	led, err := st.leaderShard(topic, shard)
+	if err != nil {
+		return nil, err
+	}
 	table, err := st.c.s.caches.Table(m.TenantID, topic.Shard(shard), topic.Durable)
 	if err != nil {
 		return nil, err
@@ -91,21 +96,25 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	if outside, ok := errors.AsType[*errcode.RangeError](err); ok && outside.Requested > outside.End {
 		err = &cursorError{reason: wire.CursorInFuture, requested: m.FromOffset.Value, available: ids.Offset(outside.End)}
 	}
-	return w, err
+	return w, st.confirmCursorError(led, err)
 }
 
 // deliverWatch writes events to out until the watch or the stream ends. A failure resets the stream, so that the
 // client cannot mistake it for a complete history.
-func (c *conn) deliverWatch(tenant string, w *cache.Watch, out *quic.SendStream) {
+func (c *conn) deliverWatch(tenant string, id uint64, w *cache.Watch, out *quic.SendStream, notifyMoved bool) {
 	var err error
 	for err == nil {
 		err = c.deliverWatchPage(tenant, w, out)
 	}
+	next, resumable := w.Position()
 	if lagged, ok := errors.AsType[*cache.LaggedError](err); ok {
 		_, err = out.Write(wire.AppendMessage(nil, &wire.CacheWatchLagged{ResumeFrom: uint64(lagged.ResumeFrom)}))
 	} else if c.s.opts.Broker.Image().TopicByID(w.Shard().Topic) == nil {
 		// After a reset, the client could resume at its old offset in a new cache with the same name.
 		_, err = out.Write(wire.AppendMessage(nil, &wire.Error{Failure: c.s.failureOf(errNoCache)}))
+	} else if moved := c.s.shardMoved(w.Shard(), w.Ended()); moved != nil && resumable && notifyMoved {
+		moved.SubscriptionID, moved.ResumeFrom = id, wire.Some(uint64(next))
+		_, err = out.Write(wire.AppendMessage(nil, moved))
 	}
 	if err != nil || out.Close() != nil {
 		out.CancelWrite(streamNoError)

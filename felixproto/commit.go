@@ -57,7 +57,7 @@ func (st *stream) handleStateGet(ctx context.Context, m *wire.StateGet) (*wire.S
 	if err != nil {
 		return nil, err
 	}
-	shard, err := st.c.s.opts.Broker.Shard(topic, partition)
+	shard, err := st.leaderShard(topic, partition)
 	if err != nil {
 		return nil, err
 	}

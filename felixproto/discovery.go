@@ -8,27 +8,23 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// handleTopology lists the brokers that have an advertised address. A single node reports itself as a one-node
-// cluster.
+// handleTopology lists the available brokers that have an advertised address. A single node reports itself as a
+// one-node cluster.
 func (st *stream) handleTopology() (wire.Message, error) {
 	if err := st.checkTenantExists(st.c.s.opts.Broker.Image()); err != nil {
 		return nil, err
 	}
 	view := &wire.TopologyView{}
-	for _, p := range st.c.s.peers() {
-		if p.Addr != "" {
-			view.Brokers = append(view.Brokers, wire.Broker{NodeID: p.NodeID, Addr: p.Addr})
+	for _, node := range st.c.s.opts.Broker.Image().Nodes() {
+		available := node.Available()
+		if node.Broker == st.c.s.opts.Broker.Self() {
+			available = !st.c.s.draining.Load() && !node.Stopping
+		}
+		if o := st.c.s.owner(int32(node.Broker)); available && o.Addr != "" {
+			view.Brokers = append(view.Brokers, wire.Broker{NodeID: o.NodeID, Addr: o.Addr})
 		}
 	}
 	return view, nil
-}
-
-// peers returns the brokers that accept clients. Currently that is only this node, unless it is shutting down.
-func (s *Server) peers() []Peer {
-	if s.draining.Load() {
-		return nil
-	}
-	return []Peer{{NodeID: s.opts.NodeID, Addr: s.opts.Advertise}}
 }
 
 // owner returns a broker's node ID and, if known, its client address.
@@ -37,7 +33,7 @@ func (s *Server) owner(number int32) wire.Owner {
 	if !ok {
 		return wire.Owner{}
 	}
-	owner := wire.Owner{NodeID: string(node.ID)}
+	owner := wire.Owner{NodeID: string(node.ID), Addr: node.NativeAddr}
 	if node.Broker == s.opts.Broker.Self() {
 		owner.Addr = s.opts.Advertise
 	}
@@ -55,6 +51,9 @@ func (st *stream) discoverTopic(tenant, namespace, name string) (*cluster.Topic,
 		return nil, err
 	}
 	topic := image.Topic(tenant, namespace, name)
+	if topic == nil {
+		topic = st.freshImage(image).Topic(tenant, namespace, name)
+	}
 	if topic != nil && topic.Internal {
 		topic = nil
 	}
@@ -89,10 +88,15 @@ func (st *stream) handleCacheShards(m *wire.CacheShards) (wire.Message, error) {
 }
 
 func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (wire.Message, error) {
-	topic, err := st.discoverTopic(m.TenantID, m.Namespace, m.Name)
+	var (
+		topic *cluster.Topic
+		err   error
+	)
 	if m.Kind == wire.KindCache {
 		topic, err = st.discoverCacheTopic(ctx,
 			wire.CacheScope{TenantID: m.TenantID, Namespace: m.Namespace, Cache: m.Name})
+	} else {
+		topic, err = st.discoverTopic(m.TenantID, m.Namespace, m.Name)
 	}
 	if err != nil {
 		return nil, err
@@ -103,9 +107,12 @@ func (st *stream) handleShardOwners(ctx context.Context, m *wire.ShardOwners) (w
 	}
 	for i, p := range topic.Partitions {
 		o := wire.ShardOwner{Shard: uint32(i), Generation: uint64(max(p.Epoch, 0))}
-		if p.Leader == ids.NoBroker {
+		switch {
+		case p.Leader == ids.NoBroker:
 			o.Unavailable = wire.ReasonNotAssigned
-		} else {
+		case st.c.s.clustered() && st.c.s.opts.Broker.Image().Offline(topic, &p) != cluster.Online:
+			o.Unavailable = wire.ReasonOwnerUnavailable
+		default:
 			owner := st.c.s.owner(int32(p.Leader))
 			o.NodeID, o.Addr = owner.NodeID, owner.Addr
 		}

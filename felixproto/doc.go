@@ -11,6 +11,9 @@
 // are sent in request order. Sending never blocks: a temporary writer goroutine handles responses that flow control
 // delays, and the stream pauses reading while too many are pending.
 //
+// In a cluster, plain publishes and cache calls are forwarded to their shard's leader, and other requests are
+// redirected. A forwarded write is repeated only after an error that proves it was not applied.
+//
 // # Invariants
 //
 //   - Every QUIC stream authenticates and negotiates features independently.

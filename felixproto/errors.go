@@ -100,11 +100,18 @@ func (s *Server) failureOf(err error) wire.Failure {
 
 // kindFailure converts err to its wire form using the mapping in package errcode.
 func (s *Server) kindFailure(err error) wire.Failure {
+	if e, ok := s.otherLeader(err); e != nil && !ok {
+		err = asUnavailable(err) // there is no successor to redirect to yet
+	}
 	row := errcode.Of(err).Felix()
-	return wire.Failure{
+	f := wire.Failure{
 		Message: s.clientMessage(err), Code: wire.Code(row.Code).String(), Retry: wire.Retry(row.Retry).String(),
 		Reason: row.Reason,
 	}
+	if f.Reason == wire.ReasonMoving {
+		f.RetryAfterMillis = wire.Some(uint64(defaultRetryAfter.Milliseconds()))
+	}
+	return f
 }
 
 // clientMessage returns the text of err that is safe to send to a client. If that omits server details, such as file

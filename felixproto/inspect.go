@@ -6,7 +6,9 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -46,21 +48,42 @@ func (st *stream) handleShardInspect(m *wire.ShardInspect) (wire.Message, error)
 		}
 	}
 	view.Assignment = wire.Some(assignment)
-	if p.Leader != s.opts.Broker.Self() {
-		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil
+	if p.HasCopy(s.opts.Broker.Self()) {
+		view.Role, view.Phase, view.Generation = "follower", "active", wire.Some(assignment.Generation)
 	}
-	view.Role = "leader"
-	view.Generation = wire.Some(assignment.Generation)
-	shard, failed := s.opts.Broker.Shard(topic, int32(m.Shard))
-	if failed != nil {
-		view.Phase, view.Reason, view.Detail = "failed", "failed", errcode.ClientMessage(failed)
-		return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil
+	if p.Leader == s.opts.Broker.Self() {
+		view.Role, view.Reason = "leader", ""
+		switch _, err := s.opts.Broker.Shard(topic, int32(m.Shard)); {
+		case err == nil:
+			view.Serving = true
+		case broker.Holdable(err):
+			view.Phase, view.Reason, view.Detail = "fencing", "fencing", errcode.ClientMessage(err)
+		default:
+			view.Phase, view.Reason, view.Detail = "failed", "failed", errcode.ClientMessage(err)
+		}
 	}
-	b := shard.Bounds()
-	view.Phase, view.Serving, view.Reason = "active", true, ""
-	view.Tail, view.Committed = wire.Some(uint64(b.End)), wire.Some(uint64(b.HighWatermark))
-	view.AcceptedGeneration = wire.Some(uint64(max(b.Epoch, 0)))
+	for _, r := range s.opts.Broker.Replicas() {
+		if r.Shard == topic.Shard(int32(m.Shard)) {
+			s.describeReplica(&view, &r, &p)
+		}
+	}
 	return &wire.ShardInspectInfo{RequestID: m.RequestID, View: view}, nil
+}
+
+// describeReplica adds the progress of this node's replica, and of its followers, to view.
+func (s *Server) describeReplica(view *wire.ShardView, r *broker.ReplicaStatus, p *cluster.Partition) {
+	view.Tail, view.Committed = wire.Some(uint64(r.End)), wire.Some(uint64(r.HighWatermark))
+	view.AcceptedGeneration, view.Detail = wire.Some(uint64(max(r.Epoch, 0))), cmp.Or(r.Reason, view.Detail)
+	for _, f := range r.Followers {
+		v := wire.ViewReplica{
+			NodeID: s.owner(int32(f.Broker)).NodeID, Role: "follower", State: cmp.Or(f.Reason, "in_sync"),
+			Lag: wire.Some(uint64(max(f.Lag, 0))), NextOffset: wire.Some(uint64(max(int64(r.End)-f.Lag, 0))),
+		}
+		if !slices.Contains(p.Replicas, f.Broker) {
+			v.Role = "learner"
+		}
+		view.Replicas = append(view.Replicas, v)
+	}
 }
 
 // Default and maximum page size for listing subscriptions.

@@ -47,6 +47,10 @@ func (st *stream) lookupTopic(image *cluster.Image, namespace, name string) (*cl
 		return nil, err
 	}
 	topic := image.Topic(tenant, namespace, name)
+	if topic == nil {
+		image = st.freshImage(image)
+		topic = image.Topic(tenant, namespace, name)
+	}
 	switch {
 	case topic != nil && !topic.Internal:
 		return topic, nil
@@ -54,6 +58,14 @@ func (st *stream) lookupTopic(image *cluster.Image, namespace, name string) (*cl
 		return nil, notFound("namespace not found")
 	}
 	return nil, notFound("stream not found")
+}
+
+// freshImage returns the latest metadata, or old if the authenticated tenant no longer exists in it.
+func (st *stream) freshImage(old *cluster.Image) *cluster.Image {
+	if image := st.c.s.freshImage(); st.checkTenantExists(image) == nil {
+		return image
+	}
+	return old
 }
 
 // checkTenantExists returns an error if the tenant was deleted after the stream authenticated, even if its name has
@@ -99,7 +111,7 @@ func (st *stream) openShard(
 	if int64(shard) >= int64(len(topic.Partitions)) {
 		return nil, nil, errNoShard
 	}
-	open, err := st.c.s.opts.Broker.Shard(topic, int32(shard))
+	open, err := st.leaderShard(topic, int32(shard))
 	return topic, open, err
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/felixlog/felix/groups/queue"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/peer"
 )
 
 // Verifier authenticates tokens. It is implemented by *auth.Verifier.
@@ -24,13 +25,6 @@ type Verifier interface {
 	// Verify returns the identity for a token that is currently valid for tenant. All errors have the kind
 	// AuthenticationFailed and reveal no details to the client.
 	Verify(ctx context.Context, tenant, token string) (*auth.Identity, error)
-}
-
-// Peer is a broker that clients can connect to.
-type Peer struct {
-	NodeID string
-	// Addr is the client address as IP:port. Clients ignore host names.
-	Addr string
 }
 
 // Options configures a Server. Broker, Verifier, Caller, Pool and TLS are required.
@@ -57,6 +51,11 @@ type Options struct {
 	// detect a crash without waiting for their idle timeout. Keep it secret, because it can be used to terminate
 	// connections. The zero value disables stateless resets.
 	ResetKey [32]byte
+
+	// Peers carries forwarded requests. It is nil on a standalone node.
+	Peers *peer.Transport
+	// SyncMetadata, if set, waits until this node has applied all completed metadata changes.
+	SyncMetadata func(context.Context) error
 
 	NodeID string
 	// Advertise is the IP:port that this node reports to clients. If empty, no address is reported.

@@ -51,6 +51,12 @@ type pendingPublish struct {
 	bytes      int
 	admittedAt time.Time
 
+	// These fields are used only in a cluster.
+	lane        *lane
+	seq         uint64               // position in the stream's arrival order
+	queuedBytes int64                // charged to Server.forwardMemory
+	owner       wire.Opt[wire.Owner] // the leader that accepted a forwarded publish
+
 	// The result of a completed publish that is waiting for earlier acks. Guarded by stream.mu.
 	done   bool
 	result broker.PublishResult
@@ -68,8 +74,14 @@ func newPendingPublish() *pendingPublish {
 
 // publish validates r and submits it to the broker, or rejects it. An error ends the stream.
 func (st *stream) publish(r *publishRequest) error {
-	shard, topic, err := st.targetShard(r)
+	topic, partition, err := st.publishTarget(r)
 	if err != nil {
+		return st.rejectPublish(r, err)
+	}
+	shard, err := st.c.s.opts.Broker.Shard(topic, partition)
+	if st.c.s.clustered() && broker.Holdable(err) {
+		shard = nil // the lane finds the leader
+	} else if err != nil {
 		return st.rejectPublish(r, err)
 	}
 	if r.payloads.Count() == 0 {
@@ -86,7 +98,9 @@ func (st *stream) publish(r *publishRequest) error {
 	startTime := st.c.s.opts.Now()
 	p, err := st.admitPublish(r, mode)
 	if err != nil {
-		shard.CountRejected(mode)
+		if shard != nil {
+			shard.CountRejected(mode)
+		}
 		return st.rejectPublish(r, err)
 	}
 	p.Caller, p.Shard, p.Mode = st.sess.caller, shard, mode
@@ -99,31 +113,31 @@ func (st *stream) publish(r *publishRequest) error {
 		st.cancelPublish(p)
 		return st.rejectPublish(r, err)
 	}
-	st.c.s.opts.Broker.Publish(&p.Publication)
+	if st.c.s.clustered() {
+		st.routePublish(topic.Shard(partition), p)
+	} else {
+		st.c.s.opts.Broker.Publish(&p.Publication)
+	}
 	return nil
 }
 
-// targetShard authorizes and validates a publish and returns its destination.
-func (st *stream) targetShard(r *publishRequest) (*broker.Shard, *cluster.Topic, error) {
+// publishTarget authorizes and validates a publish and returns its destination.
+func (st *stream) publishTarget(r *publishRequest) (*cluster.Topic, int32, error) {
 	if err := st.checkSameTenant(r.tenant); err != nil {
-		return nil, nil, err
+		return nil, 0, err
 	}
 	topic, err := st.resolveTopic(broker.StreamPublish, r.namespace, r.stream)
 	if err != nil {
-		return nil, nil, err
+		return nil, 0, err
 	}
 	if (r.format == ackConditional || r.format == ackCommit) && !topic.Durable {
-		return nil, nil, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
+		return nil, 0, invalidRequest("the stream is in memory only; conditional publishes and commits require a durable stream")
 	}
 	if n := maxPayloadSize(r.payloads); n > st.c.s.opts.MaxRecord {
-		return nil, nil, invalidRequest("a record exceeds the maximum record size")
+		return nil, 0, invalidRequest("a record exceeds the maximum record size")
 	}
 	partition, err := choosePartition(topic, r.shard, r.key)
-	if err != nil {
-		return nil, nil, err
-	}
-	shard, err := st.c.s.opts.Broker.Shard(topic, partition)
-	return shard, topic, err
+	return topic, partition, err
 }
 
 func maxPayloadSize(p wire.Payloads) int {
@@ -262,9 +276,17 @@ func (p *pendingPublish) recycle() {
 	pendingPublishPool.Put(p)
 }
 
-// complete is the broker's completion callback. It sends or queues the ack. It may run on any goroutine and never
-// blocks.
+// complete is the broker's completion callback. It may run on any goroutine and never blocks.
 func (p *pendingPublish) complete(_ *broker.Publication, res broker.PublishResult) {
+	if p.lane != nil {
+		p.lane.onResult(p, res)
+	} else {
+		p.acknowledge(res)
+	}
+}
+
+// acknowledge sends or queues the ack without blocking.
+func (p *pendingPublish) acknowledge(res broker.PublishResult) {
 	st := p.st
 	st.c.releasePublishBytes(p.usage, p.bytes)
 	st.mu.Lock()

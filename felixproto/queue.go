@@ -31,7 +31,8 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 	switch m := m.(type) {
 	case *wire.GroupPoll:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
-			return st.handleGroupPoll(ctx, q, m, &queueReader{st: st, shard: shard, memory: memory})
+			response, err := st.handleGroupPoll(ctx, q, m, &queueReader{st: st, shard: shard, memory: memory})
+			return response, st.c.s.awaitRedirect(ctx, shard.ID(), err)
 		})
 	case *wire.GroupDeadLetters:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
@@ -41,6 +42,7 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 		st.respond(describeQueue(ctx, q, m))
 	default:
 		response, err := updateQueue(ctx, q, m)
+		err = st.c.s.awaitRedirect(ctx, shard.ID(), err)
 		if errors.Is(err, queue.ErrClaimLost) {
 			err = &requestError{code: wire.CodeStaleClaim, retry: wire.RetryFatal, cause: err}
 		}
@@ -75,7 +77,7 @@ func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.S
 	case int64(scope.Shard) >= int64(len(topic.Partitions)):
 		return q, nil, errNoShard
 	}
-	if shard, err = opts.Broker.Shard(topic, int32(scope.Shard)); err != nil {
+	if shard, err = st.leaderShard(topic, int32(scope.Shard)); err != nil {
 		return q, nil, err
 	}
 	q, err = opts.Queues.Queue(shard.ID(), scope.Group)

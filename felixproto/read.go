@@ -31,7 +31,7 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 	b := shard.Bounds()
 	from, err := validateOffset(m.From, b)
 	if err != nil {
-		return nil, err
+		return nil, st.confirmCursorError(shard, err)
 	}
 	p := page{
 		s: st.c.s, next: from, end: b.HighWatermark,

@@ -7,8 +7,6 @@ import (
 
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
-	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // send writes or queues a response frame without blocking. It takes ownership of frame.
@@ -139,19 +137,15 @@ func (st *stream) respond(m wire.Message, err error) {
 // errorResponse returns the response for a failed request: an offset error, a redirect to the leader or a generic
 // error.
 func (st *stream) errorResponse(err error) wire.Message {
-	var (
-		leader *errcode.NotLeaderError
-		cursor *cursorError
-	)
+	var cursor *cursorError
+	owner, redirect := st.c.s.redirectOf(err)
 	switch {
 	case errors.As(err, &cursor):
 		return &wire.SubscribeCursorError{
 			Reason: cursor.reason, Requested: cursor.requested, Available: uint64(cursor.available),
 			StreamID: cursor.stream,
 		}
-	case errors.As(err, &leader) && leader.Leader != int32(ids.NoBroker) && st.features.Has(wire.FeatureRedirect):
-		owner := st.c.s.owner(leader.Leader)
-		owner.Generation = uint64(max(leader.Epoch, 0))
+	case redirect && st.features.Has(wire.FeatureRedirect):
 		return &wire.NotLeader{Owner: owner}
 	}
 	return &wire.Error{Failure: st.failure(err)}

@@ -17,6 +17,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
@@ -52,17 +53,22 @@ type Server struct {
 	delivery    *delivery.Manager
 	states      *cache.States
 
-	readSlots    chan struct{}  // semaphore that limits concurrent log reads
-	connMemory   *budget.Budget // connections, streams and subscriptions
-	windowMemory *budget.Budget // growth of the connections' receive windows
-	frameMemory  *budget.Pool   // large request frames and large responses
+	readSlots     chan struct{}  // semaphore that limits concurrent log reads
+	connMemory    *budget.Budget // connections, streams and subscriptions
+	windowMemory  *budget.Budget // growth of the connections' receive windows
+	frameMemory   *budget.Pool   // large request frames and large responses
+	forwardMemory *budget.Budget // requests that are held or forwarded
+
+	syncGroup singleflight.Group // for Options.SyncMetadata
+	syncs     atomic.Uint64      // completed calls to it
 
 	subscriptionIDs atomic.Uint64
 	connectionIDs   atomic.Uint64
 
-	closeLinger time.Duration // see defaultCloseLinger
-	draining    atomic.Bool   // set by Close; new connections and streams are rejected
-	tasks       taskGroup
+	closeLinger  time.Duration // see defaultCloseLinger
+	draining     atomic.Bool   // set by Close; new connections and streams are rejected
+	tasks        taskGroup
+	stopForwards func() // stops serving other nodes; set by the first Serve in a cluster
 
 	mu         sync.Mutex // guards the fields below
 	listeners  map[*listener]struct{}
@@ -123,6 +129,7 @@ func New(opts Options) (*Server, error) {
 		MaxRecordBytes: opts.MaxRecord, MaxDecodedBytes: opts.MaxDecodedBytes,
 		Logger: logger, PeerLogger: s.peerLog, Registerer: opts.Registerer,
 	})
+	s.forwardMemory = opts.Memory.ShareOr(budget.PublishQueue, share).Child(budget.Unlimited)
 	s.metrics = newMetrics(opts.Registerer, s)
 	s.subscriptionIDs.Store(1)
 	return s, nil
@@ -307,6 +314,9 @@ func (s *Server) addListener(l *listener) bool {
 	if !s.sweeping {
 		s.sweeping = true
 		s.tasks.start(s.sweep)
+		if s.clustered() {
+			s.stopForwards = s.opts.Peers.Handle(forwardService, s.handleForward)
+		}
 	}
 	return true
 }
@@ -354,15 +364,21 @@ func (s *Server) connList() []*conn {
 const sweepInterval = time.Second
 
 // sweep periodically resets streams with an overdue ack, which would block all later ordered acks. It also discards
-// the cached state of deleted topics.
+// the cached state of deleted topics, and loads caches after a leadership change.
 func (s *Server) sweep() {
 	t := time.NewTicker(sweepInterval)
 	defer t.Stop()
-	for {
+	for changed := s.opts.Broker.LeadershipChanged(); ; {
 		select {
 		case <-s.stopSweeps:
 			return
+		case <-changed:
+			changed = nil // handled by the next tick
 		case <-t.C:
+			if changed == nil && s.clustered() {
+				changed = s.opts.Broker.LeadershipChanged()
+				s.loadLedCaches()
+			}
 			now := s.opts.Now()
 			for _, c := range s.connList() {
 				c.abortOverdueStreams(now)
@@ -403,6 +419,9 @@ func (s *Server) Close(ctx context.Context) error {
 	// Do not hold s.mu here: closing a listener blocks until pending handshakes end.
 	for _, l := range s.listenerList() {
 		_ = l.quic.Close()
+	}
+	if s.stopForwards != nil {
+		s.stopForwards()
 	}
 	s.caches.Close(ctx)
 	s.states.Close()

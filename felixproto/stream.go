@@ -40,6 +40,7 @@ type stream struct {
 	ackOnCommit bool          // the client requested acks only after the write
 
 	lastLookup cachedLookup // used only by the reading goroutine
+	lanes      laneSet
 
 	mu            sync.Mutex            // guards the fields below
 	changed       *sync.Cond            // signalled when a field below changes
@@ -245,6 +246,10 @@ func (st *stream) finish(err error) {
 	case isRequestError(err):
 		st.drain()
 		st.replyError(err)
+	case st.c.s.clustered() && st.isStopping() && !errors.Is(err, io.EOF):
+		// This proves that later requests were not executed, so the client can send them to another node.
+		st.drain()
+		st.reply(&wire.Error{Failure: st.c.s.failureOf(errStopping)})
 	}
 	if !errors.Is(err, io.EOF) {
 		st.in.CancelRead(streamNoError)

@@ -34,7 +34,7 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 		if errors.As(err, &outside) {
 			outside.stream = topic.ID.String()
 		}
-		return err
+		return st.confirmCursorError(shard, err)
 	}
 	usage := st.sess.usage
 	id, err := st.c.reserveSubscription(usage, m.SubscriptionID)
@@ -79,6 +79,9 @@ func (st *stream) deliveryParams(
 	}
 	if st.features.Has(wire.FeatureStreamDeleted) {
 		p.Deleted = func() bool { return c.s.opts.Broker.Image().TopicByID(topic.ID) == nil }
+	}
+	if st.features.Has(wire.FeatureShardMoved) {
+		p.Moved = func() *wire.ShardMoved { return c.s.shardMoved(shard.ID(), shard.Term().Ended()) }
 	}
 	if topic.Durable {
 		p.Flags = st.flags & (wire.FlagOffsets | wire.FlagSkipped | wire.FlagTimestamps)

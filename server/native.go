@@ -56,6 +56,7 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 	}
 	n.queues = n.newQueueService(now)
 	server, err := felixproto.New(felixproto.Options{
+		Peers:    n.peers,
 		Memory:   n.memory,
 		ResetKey: resetKey,
 		Broker:   n.broker, Verifier: verifier, Caller: callerOf, Pool: n.pool, TLS: conf,

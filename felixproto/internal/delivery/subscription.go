@@ -51,6 +51,9 @@ type Params struct {
 	OnClose   func()     // called once, when the subscription closes
 	// Deleted reports whether the stream was deleted. It is nil if the client does not support stream_deleted.
 	Deleted func() bool
+	// Moved returns the leader hint if the shard's leadership has changed, and otherwise nil. Moved itself is nil if the
+	// client does not support shard_moved.
+	Moved func() *wire.ShardMoved
 }
 
 // Subscription delivers the events of one shard on one unidirectional QUIC stream.
@@ -184,14 +187,31 @@ func (s *Subscription) run() {
 	if err == nil {
 		return
 	}
-	// After a reset, the client would resume at its old offset in a new stream of the same name.
-	if s.Deleted != nil && s.Deleted() && !errors.Is(err, errPartialFrame) {
-		err = s.finish(&wire.StreamDeleted{SubscriptionID: s.ID})
+	if last := s.finalMessage(); last != nil && !errors.Is(err, errPartialFrame) {
+		err = s.finish(last)
 	}
 	if err != nil {
 		s.abort(err)
 	}
 	s.m.retireUnusedHub(s.Shard) // replay may have created a hub after Close
+}
+
+// finalMessage returns the message that explains why the shard can no longer be read, or nil if there is none.
+func (s *Subscription) finalMessage() wire.Message {
+	// After a reset, the client would resume at its old offset in a new stream of the same name.
+	if s.Deleted != nil && s.Deleted() {
+		return &wire.StreamDeleted{SubscriptionID: s.ID}
+	}
+	if s.Moved != nil {
+		if m := s.Moved(); m != nil {
+			m.SubscriptionID = s.ID
+			if s.Topic.Durable {
+				m.ResumeFrom = wire.Some(uint64(s.w.writtenEnd.Load()))
+			}
+			return m
+		}
+	}
+	return nil
 }
 
 // drain writes queued frames, then the backlog or the final message, until the subscription is idle.

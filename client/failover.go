@@ -1,0 +1,166 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+)
+
+const (
+	// silenceTimeout is how long a server in a cluster may be silent before the client turns to another one.
+	silenceTimeout = 500 * time.Millisecond
+	// redialTimeout replaces silenceTimeout when dialing a server that has already failed.
+	redialTimeout = 50 * time.Millisecond
+	// silenceCheckInterval is how often a connection to a cluster is checked for received packets.
+	silenceCheckInterval = silenceTimeout / 4
+	// discoveryInterval is how often the client refreshes its list of a cluster's servers.
+	discoveryInterval = 30 * time.Second
+
+	// The interval and payload size of probes.
+	probeInterval = time.Second
+	probeBytes    = 24
+)
+
+var (
+	errServerAvoided = errors.New("server is silent or shutting down")
+	errServerLost    = errors.New("server is silent, and the cluster reports it as unavailable")
+)
+
+// noteServer records a server that a response has named. The second distinct node enables the failover logic.
+func (c *Client) noteServer(node, addr string) {
+	if node == "" {
+		return
+	}
+	c.addServer(addr)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.firstNode == "" {
+		c.firstNode = node
+	}
+	if node != c.firstNode && !c.closed && !c.clustered.Swap(true) {
+		c.wg.Go(func() {
+			for sleep(c.ctx, discoveryInterval) == nil {
+				_, _ = c.topology(c.ctx) // after a failure, the known servers remain in use
+			}
+		})
+	}
+}
+
+// backgroundDial is a connection attempt that continues after its callers have turned to other servers.
+type backgroundDial struct {
+	waitUntil time.Time
+	done      chan struct{} // closed once cn and err are set
+	cn        *conn
+	err       error
+}
+
+// responsiveConnection is like connection, but in a cluster it fails quickly if the server is silent or draining.
+func (c *Client) responsiveConnection(ctx context.Context, k slotKey) (*conn, error) {
+	if !c.clustered.Load() {
+		return c.connection(ctx, k)
+	}
+	s, err := c.slot(k)
+	if err != nil {
+		return nil, err
+	}
+	if cn := s.cn.Load(); cn != nil && cn.alive() {
+		if cn.silent.Load() || cn.draining.Load() {
+			return nil, &ConnectionError{Addr: k.addr, Err: errServerAvoided}
+		}
+		return cn, nil
+	}
+	d := c.startDial(k, s)
+	if d == nil {
+		return nil, ErrClosed
+	}
+	select {
+	case <-d.done:
+		return d.cn, d.err
+	case <-time.After(time.Until(d.waitUntil)):
+		return nil, &ConnectionError{Addr: k.addr, Err: errDialTimeout}
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// startDial returns the slot's dial in progress, starting one if necessary. It returns nil if the client is closed.
+func (c *Client) startDial(k slotKey, s *connSlot) *backgroundDial {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s.dial != nil || c.closed {
+		return s.dial
+	}
+	wait := silenceTimeout
+	if s.cn.Load() != nil || s.failures.Load() > 0 {
+		wait = redialTimeout
+	}
+	d := &backgroundDial{waitUntil: time.Now().Add(wait), done: make(chan struct{})}
+	s.dial = d
+	c.wg.Go(func() {
+		d.cn, d.err = c.connection(c.ctx, k)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		s.dial = nil
+		close(d.done)
+	})
+	return d
+}
+
+// probe sends a QUIC datagram (RFC 9221), which a live server acknowledges and a restarted server responds to with a
+// stateless reset. Keep-alive packets are too small to trigger one (RFC 9000, section 10.3.3). It returns false if the
+// connection is closed or the server does not support datagrams.
+func (cn *conn) probe() bool { return cn.q.SendDatagram(make([]byte, probeBytes)) == nil }
+
+// monitor probes the server until the connection closes.
+//
+// In a cluster, new requests avoid a silent server. Requests in flight are abandoned only when another server confirms
+// the failure, because their outcome becomes unknown. Silence is counted in checks, so that a pause of this process is
+// not blamed on the server.
+func (cn *conn) monitor() {
+	ctx := cn.q.Context()
+	for wait := silenceCheckInterval; sleep(ctx, wait) == nil && !cn.c.clustered.Load(); wait = probeInterval {
+		if !cn.probe() {
+			return
+		}
+	}
+	var (
+		received uint64
+		silence  time.Duration
+	)
+	for sleep(ctx, silenceCheckInterval) == nil {
+		silence += silenceCheckInterval
+		if n := cn.q.ConnectionStats().PacketsReceived; n != received {
+			received, silence = n, 0
+		}
+		if silence%probeInterval == silenceTimeout/2 && !cn.probe() {
+			return
+		}
+		cn.silent.Store(silence >= silenceTimeout)
+		if cn.silent.Load() && cn.isReportedDown(ctx) && cn.q.ConnectionStats().PacketsReceived == received {
+			cn.c.notifyConnection(cn.addr, errServerLost)
+			_ = cn.q.CloseWithError(noError, errServerLost.Error())
+		}
+	}
+}
+
+// isReportedDown reports whether another server omits cn's server from the cluster's topology.
+func (cn *conn) isReportedDown(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*silenceTimeout)
+	defer cancel()
+	remote := cn.q.RemoteAddr().String()
+	other, err := cn.c.connectExcept(ctx, roleRequests, 0, cn.addr, remote)
+	if err != nil {
+		return false
+	}
+	servers, err := other.topology(ctx)
+	return err == nil && !slices.ContainsFunc(servers, func(s Server) bool { return s.Addr == remote || s.Addr == cn.addr })
+}
+
+// isFailover reports whether err is expected while a shard's leadership changes.
+func isFailover(err error) bool {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return slices.Contains([]Code{CodeShardUnavailable, CodeNotLeader, CodeLeadershipLost, CodeDraining}, e.Code)
+	}
+	return errors.As(err, new(*ConnectionError))
+}

@@ -1,0 +1,127 @@
+package felixproto
+
+import (
+	"context"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/cache"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+var errStaleRoute = errcode.New(errcode.NotReady, "the shard's leader has not received the latest metadata")
+
+// handleForward executes a request that another node has forwarded, and never forwards it again. The client's token
+// authorizes the request. The identity of the forwarding node grants nothing.
+func (s *Server) handleForward(ctx context.Context, _ ids.NodeID, request []byte) ([]byte, error) {
+	s.forwardMemory.Charge(int64(len(request))) // the transport limits the bytes in flight
+	defer s.forwardMemory.Release(int64(len(request)))
+	var req forwardRequest
+	bodies, err := decodeForward(request, &req)
+	if err != nil {
+		return nil, err
+	}
+	topic := s.opts.Broker.Image().TopicByID(req.Topic)
+	if topic == nil || req.Partition < 0 || int(req.Partition) >= len(topic.Partitions) {
+		return nil, errStaleRoute
+	}
+	switch p := &topic.Partitions[req.Partition]; {
+	case req.Epoch > p.Epoch:
+		return nil, errStaleRoute
+	case req.Epoch < p.Epoch:
+		return nil, &errcode.NotLeaderError{Leader: int32(p.Leader), Epoch: int32(p.Epoch)}
+	}
+	id, err := s.verify(ctx, req.Tenant, req.Token)
+	switch {
+	case err != nil:
+		return nil, err
+	case req.Cache != nil && len(bodies) == 1:
+		return s.handleForwardedCacheCall(ctx, id, topic, &req, bodies[0])
+	case req.Cache == nil && len(bodies) == len(req.PayloadBytes):
+		return s.handleForwardedPublishes(ctx, s.opts.Caller(id), topic, &req, bodies)
+	}
+	return nil, errMalformedForward
+}
+
+// handleForwardedPublishes submits batches in order and waits for all of their results.
+func (s *Server) handleForwardedPublishes(
+	ctx context.Context, caller *broker.Caller, topic *cluster.Topic, req *forwardRequest, batches [][]byte,
+) ([]byte, error) {
+	if topic.Internal || topic.Tenant != caller.Tenant ||
+		!caller.Allowed(broker.StreamPublish, topic.Namespace, topic.Name) {
+		return nil, errForbidden
+	}
+	shard, err := s.opts.Broker.AwaitShard(ctx, topic.Shard(req.Partition), time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	results, done := make([]forwardResult, len(batches)), make(chan struct{}, len(batches))
+	for i, batch := range batches {
+		p := &broker.Publication{
+			Caller: caller, Shard: shard, Bytes: req.PayloadBytes[i], Mode: broker.OnCommit, Expected: ids.NoOffset,
+			Done: func(_ *broker.Publication, res broker.PublishResult) {
+				if results[i].Offset = res.Offset; res.Err != nil {
+					results[i].Err = peer.EncodeError(res.Err)
+				}
+				done <- struct{}{}
+			},
+		}
+		checked, err := recordbatch.Validate(batch, recordbatch.ValidateOptions{LogAppendTime: true})
+		if h := checked.Header; err != nil || h.IsControl() || h.IsTransactional() || checked.FixOffsets || p.Bytes < 0 {
+			p.Done(p, broker.PublishResult{Err: errMalformedForward})
+			continue
+		}
+		p.Batch, p.Records = s.opts.Pool.Get(len(batch)), int(checked.Header.RecordCount)
+		p.Batch.Shrink(copy(p.Batch.Bytes(), batch))
+		s.opts.Broker.Publish(p)
+	}
+	for range batches {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return nil, broker.ErrUnacknowledged
+		}
+	}
+	return encodeForward(results)
+}
+
+func (s *Server) handleForwardedCacheCall(
+	ctx context.Context, id *auth.Identity, topic *cluster.Topic, req *forwardRequest, value []byte,
+) ([]byte, error) {
+	f := req.Cache
+	c := &cacheCall{
+		Request: cache.Request{
+			Op: f.Op, Key: f.Key, Value: value, TTL: f.TTL, Version: f.Version, Delta: f.Delta, MaxBytes: f.MaxBytes,
+		},
+		scope: wire.CacheScope{TenantID: id.Tenant, Namespace: f.Namespace, Cache: f.Name},
+	}
+	c.locate(topic)
+	switch named := s.opts.Broker.Image().Cache(id.Tenant, f.Namespace, f.Name); {
+	case !c.allowedFor(id):
+		return nil, errForbidden
+	case named == nil || named.ID != topic.ID:
+		return nil, errStaleRoute
+	case c.shard.Partition != req.Partition || c.Op > cache.CounterAdd:
+		return nil, errMalformedForward
+	}
+	if _, err := s.opts.Broker.AwaitShard(ctx, c.shard, time.Time{}); err != nil {
+		return nil, err
+	}
+	r, err := s.runCacheCall(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	results := []forwardResult{{
+		Applied: r.Applied, Exists: r.Exists, Version: r.Version, Counter: r.Counter, NeedBytes: r.NeedBytes,
+	}}
+	if r.Value == nil {
+		return encodeForward(results)
+	}
+	return encodeForward(results, r.Value)
+}

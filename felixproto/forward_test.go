@@ -1,0 +1,253 @@
+package felixproto
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+// testPair is two connected nodes with separate copies of the metadata. Initially, owner leads the unreplicated stream
+// "demo" and the cache "kv".
+type testPair struct {
+	entry, owner *testServer
+	network      *peertest.Network
+}
+
+var (
+	demoID, kvID = ids.TopicID{1}, ids.TopicID{2}
+	kvScope      = wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "kv"}
+)
+
+func newTestPair(t *testing.T, hold time.Duration) *testPair {
+	t.Helper()
+	network := peertest.NewNetwork(t)
+	start := func(node ids.NodeID, self ids.BrokerID) *testServer {
+		r := newTestServer(t, testOptions{
+			broker: func(o *broker.Options) { o.Self, o.HoldTime, o.MaxHeld = self, hold, 100 },
+			server: func(o *Options) { o.NodeID, o.Peers, o.AckTimeout = string(node), network.Start(node), time.Minute },
+		})
+		r.meta.change(func(b *cluster.Builder) {
+			b.PutNode(cluster.Node{ID: "n1", Broker: 1, Live: true, PeerAddr: peertest.Addr("n1")})
+			b.PutNode(cluster.Node{ID: "n2", Broker: 2, Live: true, PeerAddr: peertest.Addr("n2"), NativeAddr: "10.0.0.2:5000"})
+			b.PutCache(&cluster.Cache{ID: kvID, Tenant: "t1", Namespace: "default", Name: "kv", Shards: 1})
+		})
+		r.setLeader(2, 1)
+		r.connect().open("admin") // waits for Serve
+		return r
+	}
+	return &testPair{entry: start("n1", 1), owner: start("n2", 2), network: network}
+}
+
+// setLeader assigns "demo" and "kv" in this node's metadata.
+func (r *testServer) setLeader(leader ids.BrokerID, epoch ids.LeaderEpoch) {
+	for name, id := range map[string]ids.TopicID{"demo": demoID, "kv": kvID} {
+		r.createStream(name, 1, true, func(topic *cluster.Topic) {
+			topic.ID, topic.Internal = id, id == kvID
+			topic.Partitions[0] = cluster.Partition{
+				Leader: leader, Epoch: epoch, TermStart: epoch, Version: uint32(epoch), Replicas: []ids.BrokerID{leader},
+			}
+		})
+	}
+}
+
+func TestForwardedPublishesKeepTheirOrder(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	p.entry.setLeader(2, 2) // the owner rejects the publishes until it has this epoch too
+	s := p.entry.connect().open("writer")
+	const n = 600
+	for i := range n {
+		s.publish(uint64(i), "demo", numberedPayload(i))
+	}
+	testutil.Eventually(t, "a rejected attempt", func() bool {
+		return metricValue(t, p.entry, "felix_broker_forwards_total") > 0
+	})
+	p.owner.setLeader(2, 2)
+	owner := wire.Owner{NodeID: "n2", Addr: "10.0.0.2:5000", Generation: 2}
+	for i := range uint64(n) {
+		if a := s.ack(); a.Failed || a.RequestID != i || a.Offset != wire.Some(i) || a.Owner.Value != owner {
+			t.Fatalf("publish %d: %+v", i, a)
+		}
+	}
+	if used := p.entry.server.forwardMemory.Used(); used != 0 {
+		t.Errorf("%d bytes are still charged", used)
+	}
+}
+
+func TestHeldPublishesRunLocallyAfterPromotion(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	p.owner.setLeader(1, 2)
+	s := p.entry.connect().open("writer")
+	for i := range uint64(100) {
+		if s.publish(i, "demo", "v"); i == 50 {
+			testutil.Eventually(t, "a rejected attempt", func() bool {
+				return metricValue(t, p.entry, "felix_broker_forwards_total") > 0
+			})
+			p.entry.setLeader(1, 2)
+		}
+	}
+	for i := range uint64(100) {
+		if a := s.ack(); a.Failed || a.Offset != wire.Some(i) || a.Owner.Set {
+			t.Fatalf("publish %d: %+v", i, a)
+		}
+	}
+}
+
+func TestLeaderValidatesForwardedRequests(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	cacheCall := &forwardedCacheCall{Namespace: "default", Name: "kv"}
+	for name, tc := range map[string]struct {
+		change func(*forwardRequest)
+		want   errcode.Kind
+	}{
+		"wrong shard":      {func(r *forwardRequest) { r.Partition = 1 }, errcode.NotReady},
+		"older epoch":      {func(r *forwardRequest) { r.Epoch = 0 }, errcode.NotLeader},
+		"newer epoch":      {func(r *forwardRequest) { r.Epoch = 2 }, errcode.NotReady},
+		"no token":         {func(r *forwardRequest) { r.Token = "" }, errcode.AuthenticationFailed},
+		"no permission":    {func(r *forwardRequest) { r.Token = "reader" }, errcode.UnauthorizedTopic},
+		"other tenant":     {func(r *forwardRequest) { r.Tenant = "t2" }, errcode.UnauthorizedTopic},
+		"publish to cache": {func(r *forwardRequest) { r.Topic = kvID }, errcode.UnauthorizedTopic},
+		"stream as cache":  {func(r *forwardRequest) { r.Cache = cacheCall }, errcode.NotReady},
+		"missing size":     {func(r *forwardRequest) { r.PayloadBytes = nil }, errcode.InvalidRequest},
+		"no cache permission": {
+			func(r *forwardRequest) { r.Topic, r.Cache, r.Token = kvID, cacheCall, "writer" }, errcode.UnauthorizedTopic,
+		},
+	} {
+		req := forwardRequest{Topic: demoID, Epoch: 1, Tenant: "t1", Token: "admin", PayloadBytes: []int{1}}
+		tc.change(&req)
+		b, err := encodeForward(req, []byte("x"))
+		must(t, err)
+		if _, err := p.owner.server.handleForward(t.Context(), "n1", b); errcode.Of(err) != tc.want {
+			t.Errorf("%s: got %v, want %v", name, err, tc.want)
+		}
+	}
+}
+
+// replaceOwner makes the entry node forward to h.
+func (p *testPair) replaceOwner(h peer.Handler) {
+	p.network.Start("n3").Handle(forwardService, h)
+	p.entry.meta.change(func(b *cluster.Builder) {
+		b.PutNode(cluster.Node{ID: "n3", Broker: 3, Live: true, PeerAddr: peertest.Addr("n3")})
+	})
+	p.entry.setLeader(3, 2)
+}
+
+func TestForwardedWriteIsNotRepeatedAfterLostResponse(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	var calls atomic.Int32
+	p.replaceOwner(func(ctx context.Context, _ ids.NodeID, _ []byte) ([]byte, error) {
+		calls.Add(1)
+		<-ctx.Done()
+		return nil, ctx.Err()
+	})
+	c := p.entry.connect()
+	publisher, counter := c.open("admin"), c.open("admin")
+	publisher.publish(1, "demo", "v")
+	counter.send(&wire.CounterAdd{CacheScope: kvScope, Key: "k", Delta: 1})
+	testutil.Eventually(t, "both writes arrive", func() bool { return calls.Load() == 2 })
+	p.entry.setLeader(1, 3) // a repeated write would now succeed
+	if a := publisher.ack(); a.Code != wire.CodeUnacknowledged || a.Retry != wire.RetryOutcomeUnknown {
+		t.Errorf("publish: %+v", a)
+	}
+	if e := expect[*wire.Error](counter); e.Retry != "outcome_unknown" {
+		t.Errorf("counter: %+v", e)
+	}
+}
+
+func TestTokenRejectedByLeaderIsForbidden(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	p.replaceOwner(func(context.Context, ids.NodeID, []byte) ([]byte, error) { return nil, errNoCertificate })
+	s := p.entry.connect().open("admin")
+	s.publish(1, "demo", "v")
+	if a := s.ack(); a.Code != wire.CodeForbidden || a.Reason != wire.ReasonTokenRejected {
+		t.Errorf("got %+v", a)
+	}
+}
+
+func TestCacheCallsThroughNonOwner(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	s, direct := p.entry.connect().open("admin"), p.owner.connect().open("admin")
+	get := &wire.CacheGet{CacheScope: kvScope, Key: "k"}
+	if s.send(get); expect[*wire.CacheValue](s).Value != nil {
+		t.Error("found a missing key")
+	}
+	for version, size := range []int{0, 10, 1 << 20} {
+		s.send(&wire.CachePut{CacheScope: kvScope, Key: "k", Value: make([]byte, size)})
+		expect[*wire.OK](s)
+		for _, s := range []*testStream{s, direct} {
+			s.send(get)
+			if v := expect[*wire.CacheValue](s); v.Value == nil || len(v.Value) != size || v.Version.Value != uint64(version) {
+				t.Errorf("put %d bytes, got %d at version %v", size, len(v.Value), v.Version)
+			}
+		}
+	}
+	s.send(&wire.CacheWatch{CacheScope: kvScope, Key: wire.Some("k")})
+	expect[*wire.NotLeader](s)
+	s.send(&wire.Commit{StreamScope: scope("demo"), EntityKey: []byte("k"), Event: []byte("e")})
+	expect[*wire.NotLeader](s)
+}
+
+func TestUnreachableLeaderIsNotAMiss(t *testing.T) {
+	p := newTestPair(t, 0)
+	p.entry.meta.change(func(b *cluster.Builder) { b.PutNode(cluster.Node{ID: "n2", Broker: 2, Unreachable: true}) })
+	s := p.entry.connect().open("admin")
+	s.send(&wire.CacheGet{CacheScope: kvScope, Key: "k"})
+	if e := expect[*wire.Error](s); e.Code != "shard_unavailable" || e.Reason != wire.ReasonOwnerUnavailable {
+		t.Errorf("get: %+v", e)
+	}
+	s.publish(1, "demo", "v")
+	if a := s.ack(); a.Code != wire.CodeShardUnavailable || a.Retry != wire.RetryNow {
+		t.Errorf("publish: %+v", a)
+	}
+}
+
+func TestReadersEndWithShardMoved(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	c := p.owner.connect()
+	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
+	s := c.open("admin")
+	s.send(&wire.CacheWatch{CacheScope: kvScope, Key: wire.Some("k")})
+	watch := c.eventStream(expect[*wire.CacheWatchStarted](s).SubscriptionID)
+	publishRecords(c, "demo", 0, 3, 8)
+	events.payloads(3)
+	p.owner.setLeader(1, 2)
+	for reader, next := range map[*eventReader]uint64{events: 3, watch: 0} {
+		_, m, err := reader.batch()
+		want := wire.ShardMoved{SubscriptionID: reader.id, ResumeFrom: wire.Some(next), NodeID: "n1", Generation: 2}
+		if got, ok := m.(*wire.ShardMoved); !ok || *got != want {
+			t.Errorf("got %+v, %v, want %+v", m, err, want)
+		}
+	}
+}
+
+func TestFailedCommitIsNotARedirect(t *testing.T) {
+	st := &stream{c: &conn{s: newTestServer(t, testOptions{}).server}, features: defaultFeatures}
+	lost := errcode.Newf(errcode.LeadershipLost, "commit: %w", &errcode.NotLeaderError{Leader: 2})
+	for _, format := range []ackFormat{ackJSON, ackIdempotent, ackConditional, ackCommit} {
+		if code, _ := responseCode(st.publishErrorResponse(&pendingPublish{format: format}, lost)); code != "leadership_lost" {
+			t.Errorf("format %d: got %s", format, code)
+		}
+	}
+}
+
+func FuzzDecodeForward(f *testing.F) {
+	seed, err := encodeForward(forwardRequest{Cache: &forwardedCacheCall{}}, []byte("body"))
+	must(f, err)
+	f.Add(seed)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		bodies, err := decodeForward(b, new(forwardRequest))
+		if len(bodies) > maxForwardBodies || err != nil && !errors.Is(err, errMalformedForward) {
+			t.Errorf("%d bodies, %v", len(bodies), err)
+		}
+	})
+}
