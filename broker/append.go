@@ -1,7 +1,8 @@
 package broker
 
 import (
-	"errors"
+	"cmp"
+"errors"
 	"time"
 
 	"github.com/felixlog/felix/internal/buf"
@@ -88,15 +89,36 @@ func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 // runs on the calling goroutine. See replica.Term.Commit.
 func (s *Shard) Commit(now bool) { s.term.Commit(now) }
 
+// checkProducible returns the level at which a Kafka batch is acknowledged, or the reason why it must not be written.
+func (s *Shard) checkProducible(requireAll bool) (replica.Level, error) {
+if s.Topic().Internal {
+return 0, ErrInternal
+}
+if err := cmp.Or(s.RequireDurable(), s.term.Ended()); err != nil {
+return 0, err
+}
+if !requireAll {
+return replica.Local, s.term.CheckMajority()
+}
+need := s.minInSync()
+if have := s.term.InSync(); need > 1 && have < need {
+return 0, errcode.Newf(errcode.NotEnoughReplicas, "broker: %d replicas are in sync, but min.insync.replicas is %d",
+have, need)
+}
+return replica.Copies(need), nil
+}
+
+// minInSync returns min.insync.replicas. As in Kafka, it is capped at the size of the replica set.
+func (s *Shard) minInSync() int {
+return min(int(s.Topic().Config.MinInSyncReplicas), len(s.assignment().Replicas))
+}
+
 func (s *Shard) append(in AppendInput) (AppendResult, error) {
-	topic := s.topic.Load()
-	if topic.Internal {
-		return AppendResult{}, ErrInternal
-	}
-	if err := s.RequireDurable(); err != nil {
-		return AppendResult{}, err
-	}
-	cfg := topic.Config
+level, err := s.checkProducible(in.RequireAll)
+if err != nil {
+return AppendResult{}, err
+}
+cfg := s.Topic().Config
 	now := s.b.opts.Now().UnixMilli()
 	batch, err := recordbatch.SplitProduce(in.Records)
 	if err != nil {
@@ -135,11 +157,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	out := AppendResult{
 		Base: res.Base, Next: res.Next, AppendTime: -1, Records: h.RecordCount, Duplicate: res.Duplicate,
-		Start: s.log.Bounds().Start, NeedsSync: s.replica.NeedsSync(), Level: replica.Local, size: len(batch),
-	}
-	if in.RequireAll {
-		// As in Kafka, the minimum is capped at the size of the replica set.
-		out.Level = replica.Copies(min(int(cfg.MinInSyncReplicas), len(topic.Partitions[s.id.Partition].Replicas)))
+		Start: s.log.Bounds().Start, NeedsSync: s.replica.NeedsSync(), Level: level, size: len(batch),
 	}
 	if cfg.LogAppendTime {
 		out.AppendTime = res.MaxTimestamp

@@ -5,6 +5,9 @@
 // produce or publish request into an append: validation, timestamps, recompression, quotas and admission control. Its
 // API has no Kafka or QUIC types.
 //
+// It also runs the goroutines that drive the replica.Manager: the transport, the proposer, the disk workers and the
+// health checks. See docs/design/self-healing.md.
+//
 // # Invariants
 //
 //   - A shard has at most one open log in the process.
@@ -21,7 +24,9 @@
 //
 // # Locking
 //
-// Broker.applyMu is acquired before registry.mu. registry.mu is never held while opening a shard or acquiring a
+// The lock order is Broker.removeMu, Broker.applyMu, registry.mu. Only the first is held while files are deleted.
+//
+// registry.mu is never held while opening a shard or acquiring a
 // replica's lock. The admission scheduler's lock and commitTimeouts.mu are leaf locks. None of the last three is held
 // across I/O or a completion callback.
 package broker

@@ -16,8 +16,8 @@ import (
 	"github.com/felixlog/felix/log"
 )
 
-// Fault is a storage problem of one shard that needs an operator. Transient errors, such as a full disk, are not
-// faults.
+// Fault is a storage problem of one shard that needs an operator, unless other replicas can rebuild it.
+// Transient errors, such as a full disk, are not faults.
 type Fault uint8
 
 // Faults in order of increasing severity.
@@ -78,6 +78,12 @@ func (t *faultTable) observeOpen(id ids.ShardID, err error) {
 	}
 }
 
+func (t *faultTable) remove(id ids.ShardID) {
+t.mu.Lock()
+defer t.mu.Unlock()
+delete(t.shards, id)
+}
+
 func (t *faultTable) removeTopic(topic ids.TopicID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -135,7 +141,7 @@ func (b *Broker) openMissing() {
 		for p := range int32(len(t.Partitions)) {
 			for id := t.Shard(p); id.Kind.Valid(); id.Kind++ {
 				if b.opts.Shared.Journal.Get(id).Mark > 0 {
-					_, _ = b.shard(t, id) // open logs and records the failure
+					_, _ = b.localShard(id) // open logs and records the failure
 				}
 			}
 		}
@@ -146,8 +152,6 @@ func (b *Broker) openMissing() {
 // wrong permissions. Kafka clients do not trigger a retry, because they send no requests to an offline shard.
 func (b *Broker) retryFailedOpens() {
 	for _, id := range b.openFailures.retriable() {
-		if t := b.Image().TopicByID(id.Topic); t != nil {
-			_, _ = b.Shard(t, id.Partition) // open records the result
-		}
+_, _ = b.localShard(id) // open records the result
 	}
 }

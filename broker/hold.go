@@ -3,37 +3,11 @@ package broker
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
-
-// signal wakes any number of goroutines. The zero value is ready to use.
-type signal struct {
-	mu sync.Mutex
-	ch chan struct{} // nil if no goroutine is waiting
-}
-
-// next returns a channel that the next broadcast closes.
-func (s *signal) next() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ch == nil {
-		s.ch = make(chan struct{})
-	}
-	return s.ch
-}
-
-func (s *signal) broadcast() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ch != nil {
-		close(s.ch)
-		s.ch = nil
-	}
-}
 
 // LeadershipChanged returns a channel that is closed when the broker next applies a metadata image, or a term starts
 // or ends on this node. Get the channel before checking a shard, so that no change is missed.

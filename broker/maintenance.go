@@ -2,27 +2,11 @@ package broker
 
 import (
 	"context"
-	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/ids"
 )
-
-// maintenanceLoop calls pass periodically until ctx is done. One loop serves all shards, so an idle shard needs no
-// timer. Retention and compaction have separate loops, because a compaction pass can take hours.
-func (b *Broker) maintenanceLoop(ctx context.Context, pass func(context.Context)) {
-	t := time.NewTicker(b.opts.MaintenanceInterval)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-			pass(ctx)
-		}
-	}
-}
 
 // MaintainOnce runs retention, time-based segment rolling and compaction on the open shards. A failure is logged and
 // counted, and does not stop the pass.
@@ -61,7 +45,7 @@ func (b *Broker) compact(ctx context.Context) {
 }
 
 // reportMaintenance logs and counts a retention or compaction error. It does nothing if err is nil or ctx is done.
-func (b *Broker) reportMaintenance(ctx context.Context, s *Shard, err error) {
+func (b *Broker) reportMaintenance(ctx context.Context, s *localShard, err error) {
 	if err != nil && ctx.Err() == nil {
 		b.metrics.maintenanceFailures.Inc()
 		b.logger.Warn("maintenance failed", zap.String("stream", s.streamName()),

@@ -16,26 +16,27 @@ import (
 
 // reconcileOpened applies any change or deletion of a topic that raced with opening one of its shards. The image with
 // that change may have been applied before the shard was registered.
-func (b *Broker) reconcileOpened(opened *cluster.Topic) error {
-	now := b.Image().TopicByID(opened.ID)
-	if now == opened {
-		return nil
-	}
-	b.applyMu.Lock()
-	defer b.applyMu.Unlock()
-	if now = b.Image().TopicByID(opened.ID); now == nil {
-		b.deleteTopic(opened)
-		return ErrUnknownShard
-	}
-	b.applyTopic(now)
-	return nil
+func (b *Broker) reconcileOpened(s *localShard) error {
+if b.Image().TopicByID(s.id.Topic) == s.Topic() {
+return nil
+}
+b.applyMu.Lock()
+defer b.applyMu.Unlock()
+t := b.Image().TopicByID(s.id.Topic)
+if t == nil {
+b.deleted = append(b.deleted, s.Topic())
+b.removalsPending.fire()
+return ErrUnknownShard
+}
+s.applyTopic(t)
+return nil
 }
 
 // watchMetadata applies each new metadata image until ctx is done.
 func (b *Broker) watchMetadata(ctx context.Context) {
 	for {
 		changed := b.opts.Metadata.Changed()
-		b.applyLatestImage()
+b.applyImage()
 		select {
 		case <-ctx.Done():
 			return
@@ -47,26 +48,56 @@ func (b *Broker) watchMetadata(ctx context.Context) {
 // applyLatestImage updates the open shards to match the latest metadata. Admin calls run it before returning, so
 // their change is in effect when the client gets the response.
 func (b *Broker) applyLatestImage() {
-	b.applyMu.Lock()
-	defer b.applyMu.Unlock()
-	img := b.opts.Metadata.Image()
-	if img == b.applied {
-		return
-	}
-	cluster.Diff(b.applied, img, func(old, now *cluster.Topic) {
-		if now != nil {
-			b.warnInapplicable(old, now)
-			b.applyTopic(now)
-		}
-	})
-	cluster.Diff(b.applied, img, func(old, now *cluster.Topic) {
-		if now == nil {
-			b.deleteTopic(old)
-		}
-	})
-	b.warnInapplicableDefaults(b.applied.Defaults(), img.Defaults())
-	b.applied = img
-	b.leadership.broadcast()
+b.applyImage()
+b.removeDeleted()
+}
+
+// applyImage applies the latest metadata. It leaves all I/O to other goroutines, so that no failover waits for a disk.
+func (b *Broker) applyImage() {
+if b.Image() == b.applied.Load() {
+return
+}
+b.applyMu.Lock()
+defer b.applyMu.Unlock()
+previous, img := b.applied.Load(), b.Image()
+if img == previous {
+return
+}
+if b.transport != nil {
+b.transport.SetNodes(img.Nodes())
+}
+b.manager.ApplyImage(img)
+cluster.Diff(previous, img, func(old, now *cluster.Topic) {
+if now == nil {
+b.deleted = append(b.deleted, old)
+b.removalsPending.fire()
+return
+}
+b.warnInapplicable(old, now)
+for _, s := range b.registry.shardsOf(now.ID) {
+s.applyTopic(now)
+}
+})
+b.warnInapplicableDefaults(previous.Defaults(), img.Defaults())
+b.applied.Store(img)
+b.leadership.broadcast()
+}
+
+// AppliedVersion returns the version of the latest metadata image that is in effect for this node's shards.
+func (b *Broker) AppliedVersion() uint64 { return b.applied.Load().Version() }
+
+// removeDeleted removes the topics whose deletion has been applied, and reports whether there were any.
+func (b *Broker) removeDeleted() bool {
+b.removeMu.Lock()
+defer b.removeMu.Unlock()
+b.applyMu.Lock()
+topics := b.deleted
+b.deleted = nil
+b.applyMu.Unlock()
+for _, t := range topics {
+b.deleteTopic(t)
+}
+return len(topics) > 0
 }
 
 // warnInapplicable warns about each config that has no effect in Felix and was set or changed between the topic
@@ -91,26 +122,15 @@ func (b *Broker) warnInapplicableDefaults(old, now *cluster.TopicConfig) {
 	}
 }
 
-// applyTopic applies t's config and leadership to its open shards.
-func (b *Broker) applyTopic(t *cluster.Topic) {
-	for _, s := range b.registry.shardsOf(t.ID) {
-		s.topic.Store(t)
-		if s.log != nil {
-			s.log.SetConfig(s.logConfig())
-			s.replica.SetSyncRecords(t.Config.SyncRecords())
-		}
-		p := &t.Partitions[s.id.Partition]
-		if p.Leader == b.opts.Self {
-			if term := s.becomeLeader(t); term != s.term {
-				b.registry.replace(&Shard{localShard: s.localShard, term: term})
-			}
-			continue
-		}
-		s.replica.Resign(p.Epoch, p.Leader)
-		if s.ring != nil {
-			s.ring.Reset() // the new leader starts an unrelated sequence of records
-		}
-	}
+// applyTopic applies a new version of the shard's topic.
+func (s *localShard) applyTopic(t *cluster.Topic) {
+if old := s.topic.Swap(t); s.log != nil && old.Config != t.Config {
+s.log.SetConfig(s.logConfig())
+s.replica.SetSyncRecords(t.Config.SyncRecords())
+}
+if s.ring != nil && s.assignment().Leader != s.b.opts.Self {
+s.ring.Reset() // the new leader starts an unrelated sequence of records
+}
 }
 
 // deleteTopic closes a deleted topic's shards and removes their files.
@@ -149,7 +169,7 @@ func (b *Broker) removeFiles(id ids.TopicID) {
 const queueSegmentBytes = 8 << 20
 
 // logConfig returns the config of the shard's log. A queue state log takes only the sync settings from its topic.
-func (s *Shard) logConfig() log.Config {
+func (s *localShard) logConfig() log.Config {
 	c := logConfig(s.Topic().Config)
 	if s.id.Kind != ids.QueueLog {
 		return c

@@ -15,7 +15,8 @@ import (
 type PublishMode uint8
 
 // Publish may override the requested mode. Idempotent and conditional publishes always use OnCommit. Other
-// acknowledged publishes use OnCommit on a durable quorum stream and OnAccept on an ephemeral stream.
+// acknowledged publishes use OnCommit on a quorum or replicated stream and near the end of the node's lease, and
+// otherwise OnAccept on an ephemeral stream.
 const (
 	FireAndForget PublishMode = iota // never acknowledged; dropped if the queue is full
 	OnAccept                         // acknowledged when queued; rejected if the queue is full
@@ -125,6 +126,8 @@ func (p *Publication) effectiveMode() PublishMode {
 		return OnCommit
 	case p.Mode == FireAndForget:
 		return FireAndForget
+case p.Mode == OnCommit && p.Shard.Durable(), p.Shard.mayLoseLeadership():
+return OnCommit
 	case !p.Shard.Durable():
 		return OnAccept
 	case p.Shard.topic.Load().Consistency == cluster.ConsistencyQuorum, p.Shard.Topic().Config.SyncRecords() > 0:
@@ -132,6 +135,12 @@ func (p *Publication) effectiveMode() PublishMode {
 	default:
 		return p.Mode
 	}
+}
+
+// mayLoseLeadership reports whether a handover or the end of the lease could reject a publish that is queued now.
+func (s *Shard) mayLoseLeadership() bool {
+c := s.b.opts.Cluster
+return isReplicated(s.assignment()) || c != nil && c.Lease.Remaining() <= c.LeaseDuration/4
 }
 
 // checkPublishable rejects, before it is queued, a publish that can never succeed on this shard.

@@ -1,7 +1,9 @@
 package broker
 
 import (
-	"sync"
+	"maps"
+"slices"
+"sync"
 	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -11,7 +13,7 @@ import (
 type registry struct {
 	mu      sync.RWMutex
 	topics  map[topicLogs]*topicShards
-	opening map[ids.ShardID]*pendingOpen
+	busy map[ids.ShardID]chan struct{} // closed when the shard's call to exclusive returns
 	closed  bool
 }
 
@@ -22,20 +24,13 @@ type topicLogs struct {
 }
 
 // topicShards holds a topic's shards by partition. Shards that are not open are nil.
-type topicShards struct{ shards []atomic.Pointer[Shard] }
-
-// pendingOpen is a shard that is being opened. Concurrent requests for the shard wait for its result.
-type pendingOpen struct {
-	done  chan struct{}
-	shard *Shard
-	err   error
-}
+type topicShards struct{ shards []atomic.Pointer[localShard] }
 
 func newRegistry() *registry {
-	return &registry{topics: map[topicLogs]*topicShards{}, opening: map[ids.ShardID]*pendingOpen{}}
+	return &registry{topics: map[topicLogs]*topicShards{}, busy: map[ids.ShardID]chan struct{}{}}
 }
 
-func (r *registry) get(id ids.ShardID) *Shard {
+func (r *registry) get(id ids.ShardID) *localShard {
 	r.mu.RLock()
 	row := r.topics[topicLogs{id.Topic, id.Kind}]
 	r.mu.RUnlock()
@@ -45,45 +40,46 @@ func (r *registry) get(id ids.ShardID) *Shard {
 	return row.shards[id.Partition].Load()
 }
 
-// open returns the shard, calling create if it is not open yet. Concurrent calls share one call to create.
-func (r *registry) open(id ids.ShardID, partitions int, create func() (*Shard, error)) (*Shard, error) {
-	r.mu.Lock()
-	if r.closed {
-		r.mu.Unlock()
-		return nil, ErrClosed
-	}
-	if row := r.topics[topicLogs{id.Topic, id.Kind}]; row != nil && int(id.Partition) < len(row.shards) {
-		if s := row.shards[id.Partition].Load(); s != nil {
-			r.mu.Unlock()
-			return s, nil
-		}
-	}
-	if o := r.opening[id]; o != nil {
-		r.mu.Unlock()
-		<-o.done
-		return o.shard, o.err
-	}
-	o := &pendingOpen{done: make(chan struct{})}
-	r.opening[id] = o
-	r.mu.Unlock()
+// exclusive calls f, which opens or drops the shard, while no other such call for that shard is running.
+func (r *registry) exclusive(id ids.ShardID, f func() error) error {
+r.mu.Lock()
+for busy := r.busy[id]; busy != nil; busy = r.busy[id] {
+r.mu.Unlock()
+<-busy
+r.mu.Lock()
+}
+if r.closed {
+r.mu.Unlock()
+return ErrClosed
+}
+done := make(chan struct{})
+r.busy[id] = done
+r.mu.Unlock()
 
-	o.shard, o.err = create()
+err := f()
 
-	r.mu.Lock()
-	if o.err == nil {
-		r.growLocked(id, partitions).shards[id.Partition].Store(o.shard)
-	}
-	delete(r.opening, id)
-	r.mu.Unlock()
-	close(o.done)
-	return o.shard, o.err
+r.mu.Lock()
+defer r.mu.Unlock()
+delete(r.busy, id)
+close(done)
+return err
 }
 
-// replace registers s in place of the same shard's previous term.
-func (r *registry) replace(s *Shard) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.growLocked(s.id, 0).shards[s.id.Partition].Store(s)
+func (r *registry) add(s *localShard, partitions int) {
+r.mu.Lock()
+defer r.mu.Unlock()
+r.growLocked(s.id, partitions).shards[s.id.Partition].Store(s)
+}
+
+// remove unregisters and returns a shard, or returns nil if it is not open.
+func (r *registry) remove(id ids.ShardID) *localShard {
+r.mu.Lock()
+defer r.mu.Unlock()
+row := r.topics[topicLogs{id.Topic, id.Kind}]
+if row == nil || int(id.Partition) >= len(row.shards) {
+return nil
+}
+return row.shards[id.Partition].Swap(nil)
 }
 
 // growLocked returns the topic's shard table, creating or enlarging it to fit the partition count.
@@ -93,7 +89,7 @@ func (r *registry) growLocked(id ids.ShardID, partitions int) *topicShards {
 	if row != nil && len(row.shards) >= need {
 		return row
 	}
-	grown := &topicShards{shards: make([]atomic.Pointer[Shard], need)}
+	grown := &topicShards{shards: make([]atomic.Pointer[localShard], need)}
 	if row != nil {
 		for i := range row.shards {
 			grown.shards[i].Store(row.shards[i].Load())
@@ -104,7 +100,7 @@ func (r *registry) growLocked(id ids.ShardID, partitions int) *topicShards {
 }
 
 // removeTopic unregisters and returns a topic's open shards.
-func (r *registry) removeTopic(id ids.TopicID) []*Shard {
+func (r *registry) removeTopic(id ids.TopicID) []*localShard {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	shards := r.shardsOfLocked(id)
@@ -115,13 +111,13 @@ func (r *registry) removeTopic(id ids.TopicID) []*Shard {
 }
 
 // shardsOf returns the open shards of a topic, including its queue state logs.
-func (r *registry) shardsOf(id ids.TopicID) []*Shard {
+func (r *registry) shardsOf(id ids.TopicID) []*localShard {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.shardsOfLocked(id)
 }
 
-func (r *registry) shardsOfLocked(id ids.TopicID) (shards []*Shard) {
+func (r *registry) shardsOfLocked(id ids.TopicID) (shards []*localShard) {
 	for kind := ids.LogKind(0); kind.Valid(); kind++ {
 		if row := r.topics[topicLogs{id, kind}]; row != nil {
 			shards = row.appendOpen(shards)
@@ -131,10 +127,10 @@ func (r *registry) shardsOfLocked(id ids.TopicID) (shards []*Shard) {
 }
 
 // all returns the open shards.
-func (r *registry) all() []*Shard {
+func (r *registry) all() []*localShard {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	var out []*Shard
+	var out []*localShard
 	for _, row := range r.topics {
 		out = row.appendOpen(out)
 	}
@@ -142,22 +138,19 @@ func (r *registry) all() []*Shard {
 }
 
 // close rejects further opens, waits for those in progress, and returns the open shards.
-func (r *registry) close() []*Shard {
+func (r *registry) close() []*localShard {
 	r.mu.Lock()
 	r.closed = true
-	waits := make([]*pendingOpen, 0, len(r.opening))
-	for _, o := range r.opening {
-		waits = append(waits, o)
-	}
-	r.mu.Unlock()
-	for _, o := range waits {
-		<-o.done
-	}
+waits := slices.Collect(maps.Values(r.busy))
+r.mu.Unlock()
+for _, done := range waits {
+<-done
+}
 	return r.all()
 }
 
 // appendOpen appends the topic's open shards to dst.
-func (t *topicShards) appendOpen(dst []*Shard) []*Shard {
+func (t *topicShards) appendOpen(dst []*localShard) []*localShard {
 	for i := range t.shards {
 		if s := t.shards[i].Load(); s != nil {
 			dst = append(dst, s)

@@ -3,7 +3,8 @@ package broker
 import (
 	"cmp"
 	"context"
-	"sync/atomic"
+	"sync"
+"sync/atomic"
 
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/broker/internal/quota"
@@ -64,17 +65,42 @@ type localShard struct {
 	tenant  *tenantMetrics // nil for an internal topic
 	quota   *quota.Limiter // nil if the tenant is unlimited
 	queue   admission.Queue
+
+attaching sync.WaitGroup // done once replica is set
+current atomic.Pointer[Shard] // of the latest term that was looked up
 }
+
+// serving returns the Shard of the current term, or the reason why this node does not accept writes.
+func (s *localShard) serving() (*Shard, error) {
+for {
+current := s.current.Load()
+term, err := s.replica.Serving()
+if err != nil {
+return nil, err
+}
+if current != nil && current.term == term {
+return current, nil
+}
+s.current.CompareAndSwap(current, &Shard{localShard: s, term: term})
+}
+}
+
+func (s *localShard) isServing() bool {
+_, err := s.replica.Serving()
+return err == nil
+}
+
+func (s *localShard) assignment() *cluster.Partition { return &s.Topic().Partitions[s.id.Partition] }
 
 // ID returns the shard's topic ID and partition.
 func (s *Shard) ID() ids.ShardID { return s.id }
 
 // Topic returns the shard's topic from the latest applied metadata.
-func (s *Shard) Topic() *cluster.Topic { return s.topic.Load() }
+func (s *localShard) Topic() *cluster.Topic { return s.topic.Load() }
 
 // Durable reports whether the shard is stored on disk. The offsets of an ephemeral shard are internal and are never
 // sent to clients.
-func (s *Shard) Durable() bool { return s.log != nil }
+func (s *localShard) Durable() bool { return s.log != nil }
 
 // RequireDurable returns ErrEphemeral if the shard is not stored on disk. Kafka requests, conditional publishes,
 // commits, groups, and reads by offset or time all require a durable shard.
@@ -109,12 +135,17 @@ func (s *Shard) Confirm(ctx context.Context) error {
 	if s.term.Confirmed() {
 		return nil
 	}
-	result := make(chan error, 1)
-	w := &Waiter{Notify: func(err error) { result <- err }}
-	if waiting, err := s.term.Confirm(w); !waiting {
+return s.block(ctx, s.term.Confirm, &Waiter{}, ErrNoLeader)
+}
+
+// block registers w and waits for its result. It returns timeoutErr after Options.QuorumTimeout.
+func (s *Shard) block(ctx context.Context, register func(*Waiter) (bool, error), w *Waiter, timeoutErr error) error {
+result := make(chan error, 1)
+w.Notify = func(err error) { result <- err }
+if waiting, err := register(w); !waiting {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, s.b.opts.QuorumTimeout, ErrNoLeader)
+	ctx, cancel := context.WithTimeoutCause(ctx, s.b.opts.QuorumTimeout, timeoutErr)
 	defer cancel()
 	select {
 	case err := <-result:
@@ -188,8 +219,8 @@ func (s *Shard) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 
 // DeleteRecords durably advances the log start offset to the given offset and returns the new start. NoOffset means
 // the high watermark. An offset above the high watermark yields an *errcode.RangeError, and one below the start has
-// no effect.
-func (s *Shard) DeleteRecords(_ context.Context, to ids.Offset) (ids.Offset, error) {
+// no effect. It returns once enough replicas have the new start for it to survive a failover.
+func (s *Shard) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, error) {
 	b := s.Bounds()
 	if to == ids.NoOffset {
 		to = b.HighWatermark
@@ -201,6 +232,9 @@ func (s *Shard) DeleteRecords(_ context.Context, to ids.Offset) (ids.Offset, err
 	if err := s.term.AdvanceStart(to); err != nil {
 		return 0, err
 	}
+if err := s.block(ctx, s.term.Await, &Waiter{Until: to, Level: replica.Deleted}, ErrQuorumTimeout); err != nil {
+return 0, err
+}
 	return s.store.Bounds().Start, nil
 }
 

@@ -1,0 +1,146 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/transport"
+)
+
+// Lease is the node's permission to serve shards that no quorum protects.
+type Lease interface {
+	Valid() bool
+	Remaining() time.Duration
+}
+
+// ClusterOptions connects a Broker to other brokers. Zero numeric fields take the defaults of packages replica and
+// transport. The other fields are required.
+type ClusterOptions struct {
+	Peers         *peer.Transport
+	Lease         Lease
+	LeaseDuration time.Duration
+	// OnSuspects receives the unreachable brokers whenever they change. It must not block.
+	OnSuspects                 func([]ids.BrokerID)
+	PingInterval, SuspectAfter time.Duration
+	// MaxLag is how long a follower may trail its leader and remain in sync.
+	MaxLag time.Duration
+	// MaxBatchBytes is the size of the largest batch that a client can write.
+	MaxBatchBytes int
+	// DiskStalled is the Stalled method of the vfs.Watchdog that the logs use.
+	DiskStalled func() bool
+}
+
+const (
+	diskWorkers     = 4
+	proposalTimeout = 5 * time.Second
+)
+
+// initReplication creates the replica manager and, in a cluster, its transport.
+func (b *Broker) initReplication() {
+	b.jobsPending, b.proposalsPending = make(trigger, diskWorkers), make(trigger, 1)
+	opts := replica.ManagerOptions{
+		Self: b.opts.Self, Storage: (*storage)(b), Logger: b.opts.Logger.Named("replica"),
+		WakeProposer: b.proposalsPending.fire, WakeWorker: b.jobsPending.fire,
+		OnChange: func(ids.ShardID) { b.leadership.broadcast() },
+	}
+	metrics, img := transport.NewMetrics(b.opts.Registerer), b.applied.Load()
+	if c := b.opts.Cluster; c == nil {
+		b.manager = replica.NewManager(opts)
+	} else {
+		opts.LeaseValid, opts.LeaseDuration, opts.MaxLag = c.Lease.Valid, c.LeaseDuration, c.MaxLag
+		opts.WakeSender = func(to ids.BrokerID) { b.transport.Wake(to) }
+		b.manager = replica.NewManager(opts)
+		self, _ := img.Node(b.opts.Self)
+		b.transport = transport.New(transport.Options{
+			Self: self, Peers: c.Peers, Manager: b.manager, PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter,
+			OnSuspects: c.OnSuspects, Hung: b.health.hung.Load, MaxPayloadBytes: c.MaxBatchBytes,
+			Pool: b.opts.Shared.Pool, Memory: b.opts.Memory.Share(budget.Replication), Metrics: metrics, Logger: opts.Logger,
+		})
+		b.transport.SetNodes(img.Nodes())
+	}
+	b.manager.ApplyImage(img)
+}
+
+// startReplication starts the goroutines that drive the manager. A standalone node needs no timers.
+func (b *Broker) startReplication(ctx context.Context) {
+	for range diskWorkers {
+		b.wg.Go(func() { b.jobsPending.serve(ctx, b.manager.RunJob) })
+	}
+	b.wg.Go(func() { b.proposalsPending.serve(ctx, func() bool { return b.propose(ctx) }) })
+	if b.transport != nil {
+		b.wg.Go(func() { b.transport.Run(ctx) })
+		b.wg.Go(func() { every(ctx, replica.TickInterval, b.tick) })
+		b.wg.Go(func() { every(ctx, diskCheckInterval, b.checkDisk) })
+		b.wg.Go(func() { every(ctx, repairInterval, b.reportFaults) })
+b.wg.Go(func() { every(ctx, time.Second, b.summarize) })
+	}
+}
+
+// propose submits the manager's pending proposals and reports whether there were any. Those that arise in the meantime
+// form the next batch. The manager repeats a proposal that had no effect.
+func (b *Broker) propose(ctx context.Context) bool {
+	changes, lost := b.manager.Proposals()
+	if len(changes) > 0 {
+		b.submit(ctx, cluster.AlterPartitions{Broker: b.opts.Self, Changes: changes})
+	}
+	if len(lost) > 0 {
+		results := b.submit(ctx, cluster.ReportLostReplicas{Broker: b.opts.Self, Shards: lost})
+		for i, id := range lost {
+			if i < len(results) && results[i].Err == nil {
+				b.metrics.rebuilds.Inc()
+				b.logger.Warn("rebuilding a damaged replica from its peers", zap.Stringer("shard", id))
+				b.manager.Discard(id)
+			}
+		}
+	}
+	return len(changes)+len(lost) > 0
+}
+
+// submit proposes cmd and applies the resulting image. It returns nil if the outcome is unknown.
+func (b *Broker) submit(ctx context.Context, cmd cluster.Command) []cluster.ItemResult {
+	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
+	defer cancel()
+	res, err := b.opts.Metadata.Propose(ctx, cmd)
+	if err = cmp.Or(err, res.Err); err != nil {
+		b.metrics.proposalFailures.Inc()
+		b.logger.Debug("cannot update shard assignments", zap.Error(err))
+		return nil
+	}
+	b.applyImage()
+	return res.Items
+}
+
+// handoverPatience is how long HandOver waits without progress, as happens when the controllers have no majority.
+const handoverPatience = 5 * time.Second
+
+// HandOver moves the leadership of this node's shards to other replicas, in preparation for Close. The node keeps
+// replicating. It returns the number of shards that have a successor but did not move in time.
+func (b *Broker) HandOver(ctx context.Context) (remaining int) {
+	b.health.draining.Store(true)
+	b.publishHealth()
+	poll := time.NewTicker(replica.TickInterval / 10)
+	defer poll.Stop()
+	fewest, progress := b.manager.PendingHandovers(), time.Now()
+	for remaining = fewest; remaining > 0 && time.Since(progress) < handoverPatience; {
+		select {
+		case <-ctx.Done():
+			return remaining
+		case <-poll.C:
+		}
+		if remaining = b.manager.PendingHandovers(); remaining < fewest {
+			fewest, progress = remaining, time.Now()
+		}
+	}
+	return remaining
+}
+
+// isReplicated reports whether a shard has, or is about to have, a copy on another node.
+func isReplicated(p *cluster.Partition) bool { return len(p.Replicas) > 1 || len(p.Target) > 0 }

@@ -1,0 +1,81 @@
+package broker
+
+import (
+	"errors"
+	"os"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// storage adapts a Broker to replica.Storage without adding methods to the public type.
+type storage Broker
+
+// Exists reports whether a log has files, or had them according to the journal.
+func (st *storage) Exists(id ids.ShardID) bool {
+	b := (*Broker)(st)
+	if b.opts.Shared.Journal.Get(id).Mark > 0 {
+		return true
+	}
+	_, err := b.opts.Shared.FS.Stat(b.shardDir(id))
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// Open opens a log and attaches it to the manager.
+func (st *storage) Open(id ids.ShardID) error {
+	_, err := (*Broker)(st).localShard(id)
+	return err
+}
+
+// Drop deletes this node's copy of a log.
+func (st *storage) Drop(id ids.ShardID) error {
+	b := (*Broker)(st)
+	return b.registry.exclusive(id, func() error { return b.drop(id) })
+}
+
+// drop closes and deletes a log, and clears its faults. The caller must be in registry.exclusive.
+func (b *Broker) drop(id ids.ShardID) error {
+	var err error
+	s := b.registry.remove(id)
+	if s != nil {
+		b.metrics.shardsOpen.Dec()
+	}
+	switch {
+	case s != nil && s.Durable():
+		err = s.log.Drop()
+	case s != nil:
+		err = s.ring.Delete()
+	case (*storage)(b).Exists(id):
+		if err = b.opts.Shared.Journal.Drop(id); err == nil {
+			err = b.opts.Shared.FS.RemoveAll(b.shardDir(id))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if b.openFailures.remove(id) {
+		b.metrics.shardsFailed.Dec()
+	}
+	b.faults.remove(id)
+	return nil
+}
+
+// dropIfUnassigned deletes a log that was moved to another node while this one was down. A standalone node, and a
+// shard that is offline for lack of a complete copy, keep their files.
+func (b *Broker) dropIfUnassigned(id ids.ShardID) {
+	err := b.registry.exclusive(id, func() error {
+		t := b.Image().TopicByID(id.Topic)
+		if b.opts.Cluster == nil || t == nil || int(id.Partition) >= len(t.Partitions) || b.registry.get(id) != nil {
+			return nil
+		}
+		if p := &t.Partitions[id.Partition]; p.HasCopy(b.opts.Self) || p.Leader == ids.NoBroker {
+			return nil
+		}
+		b.logger.Info("removing a replica that has moved to another node", zap.Stringer("shard", id))
+		return b.drop(id)
+	})
+	if err != nil {
+		b.logger.Error("failed to remove a replica", zap.Stringer("shard", id), zap.Error(err))
+	}
+}
