@@ -3,7 +3,8 @@ package broker
 import (
 	"context"
 	"errors"
-	"sync"
+	"os"
+"sync"
 	"sync/atomic"
 	"time"
 
@@ -90,8 +91,8 @@ func (b *Broker) AwaitResponsive(ctx context.Context) {
 // that other replicas have its records.
 func (b *Broker) reportFaults() {
 	for _, f := range b.Faults() {
-		// If the metadata is outdated, the log may be the only good copy.
-		if !errors.Is(b.openFailures.get(f.Shard, time.Time{}), errMetadataOutdated) {
+err := b.openFailures.get(f.Shard, time.Time{})
+if !errors.Is(err, errMetadataOutdated) && !errors.Is(err, os.ErrPermission) { // these leave the log intact
 			b.manager.ReportDamage(f.Shard)
 		}
 	}

@@ -2,16 +2,13 @@ package broker
 
 import (
 	"errors"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
-	"github.com/felixlog/felix/replica"
 )
 
 func TestDeleteRecords(t *testing.T) {
@@ -80,48 +77,3 @@ func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
 	})
 }
 
-func TestAcksDetermineHowManyFollowersAreAwaited(t *testing.T) {
-	for _, acksAll := range []bool{false, true} {
-		runWithFakeTime(t, log.SyncOnCommit, func(t *testing.T, tb *testBroker) {
-			s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
-				t.Consistency, t.Partitions[0].Replicas = cluster.ConsistencyQuorum, []ids.BrokerID{self, 2, 3}
-				t.Overrides = map[string]string{"min.insync.replicas": "3"}
-			}), 0)
-			res, err := s.Append(AppendInput{Records: internalBatch(t, "k", "v"), RequireAll: acksAll, DeferCommit: true})
-			if err != nil {
-				t.Fatal(err)
-			}
-			var acked atomic.Bool
-			w := &Waiter{Until: res.Next, Level: res.Level, Notify: func(err error) { acked.Store(err == nil) }}
-			if waiting, err := s.Wait(w); !waiting {
-				t.Fatalf("did not wait for the sync: %v", err)
-			}
-			s.Commit(true)
-			synctest.Wait()
-			for _, follower := range []ids.BrokerID{2, 3} {
-				if acked.Load() == acksAll {
-					t.Errorf("acksAll=%t: acknowledged=%t before follower %d", acksAll, acked.Load(), follower)
-				}
-				s.replica.OnAck(replica.Ack{Follower: follower, Stored: res.Next})
-			}
-			if !acked.Load() {
-				t.Errorf("acksAll=%t: not acknowledged", acksAll)
-			}
-		})
-	}
-}
-
-func TestConfirmRequiresAQuorum(t *testing.T) {
-	runWithFakeTime(t, log.SyncNone, func(t *testing.T, tb *testBroker) {
-		s := tb.shard(t, tb.meta.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
-			t.Consistency, t.Partitions[0].Replicas = cluster.ConsistencyQuorum, []ids.BrokerID{self, 2, 3}
-		}), 0)
-		if err := s.Confirm(t.Context()); !errors.Is(err, ErrNoLeader) {
-			t.Errorf("without followers: %v", err)
-		}
-		time.AfterFunc(time.Millisecond, func() { s.replica.OnAck(replica.Ack{Follower: 2, Round: s.replica.Round()}) })
-		if err := s.Confirm(t.Context()); err != nil {
-			t.Errorf("with one follower: %v", err)
-		}
-	})
-}

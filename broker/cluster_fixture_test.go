@@ -1,0 +1,204 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap/zaptest"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/diskreserve"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+)
+
+// testCluster runs three brokers in fake time. They share one image, which the controller's rules update.
+type testCluster struct {
+	*stubMetadata
+	t       *testing.T
+	mode    log.SyncMode
+	network *peertest.Network
+	nodes   map[ids.BrokerID]*testNode
+	id      ids.ShardID // the only shard; broker 1 is its preferred leader
+	acked   []string
+}
+
+type testNode struct {
+	*testBroker
+	stop     func()
+	mem      *vfs.Mem
+	disk     *vfs.Fault
+	full     atomic.Bool
+	leaseAge atomic.Int64
+	suspects atomic.Pointer[[]ids.BrokerID]
+}
+
+const testLease = 10 * time.Second
+
+func (n *testNode) Valid() bool              { return n.Remaining() > 0 }
+func (n *testNode) Remaining() time.Duration { return testLease - time.Duration(n.leaseAge.Load()) }
+
+func (n *testNode) space() (vfs.Space, error) {
+	if n.full.Load() {
+		return vfs.Space{TotalBytes: 1 << 30}, nil
+	}
+	return vfs.Space{TotalBytes: 1 << 30, FreeBytes: 1 << 30}, nil
+}
+
+func nodeID(b ids.BrokerID) ids.NodeID { return ids.NodeID(fmt.Sprint("n", b)) }
+
+func runCluster(t *testing.T, mode log.SyncMode, configure func(*cluster.Topic), test func(*testing.T, *testCluster)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := &testCluster{
+			stubMetadata: newStubMetadata(), t: t, mode: mode, network: peertest.NewNetwork(t),
+			nodes: map[ids.BrokerID]*testNode{},
+		}
+		brokers := []ids.BrokerID{1, 2, 3}
+		for _, b := range brokers {
+			mem := vfs.NewMem()
+			c.nodes[b] = &testNode{mem: mem, disk: vfs.NewFault(mem)}
+			c.start(b)
+		}
+		c.id = c.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
+			t.ReplicationFactor, t.Partitions[0].Replicas = len(brokers), brokers
+		}, configure).Shard(0)
+		c.write()
+		c.converge()
+		test(t, c)
+	})
+}
+
+func quorumStream(t *cluster.Topic) { t.Consistency = cluster.ConsistencyQuorum }
+
+// runClusters runs a test for each combination of consistency level and commit rule.
+func runClusters(t *testing.T, test func(*testing.T, *testCluster)) {
+	t.Helper()
+	for _, level := range []cluster.Consistency{cluster.ConsistencyQuorum, cluster.ConsistencyLeader} {
+		for _, mode := range []log.SyncMode{log.SyncNone, log.SyncOnCommit} {
+			t.Run(fmt.Sprint(level, "/", mode), func(t *testing.T) {
+				runCluster(t, mode, func(t *cluster.Topic) { t.Consistency = level }, test)
+			})
+		}
+	}
+}
+
+func (c *testCluster) Propose(_ context.Context, cmd cluster.Command) (res cluster.Result, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.img, res = controller.Execute(c.img, cmd)
+	close(c.changed)
+	c.changed = make(chan struct{})
+	return res, nil
+}
+
+func (c *testCluster) execute(cmd cluster.Command) {
+	c.t.Helper()
+	res, _ := c.Propose(c.t.Context(), cmd)
+	c.must(res.Err)
+	for _, item := range res.Items {
+		c.must(item.Err)
+	}
+}
+
+func (c *testCluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// start registers and starts a broker. Each incarnation has a new address.
+func (c *testCluster) start(b ids.BrokerID) {
+	n, id := c.nodes[b], nodeID(b)
+	previous, _ := c.Image().Node(b)
+	addr := fmt.Sprint(id, ":", 5001+previous.Incarnation)
+	peers := c.network.Start(id, func(o *peer.Options) { o.Advertise = addr })
+	c.execute(cluster.RegisterNode{ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation})
+	logger, watchdog := zaptest.NewLogger(c.t).Named(string(id)), vfs.NewWatchdog(n.disk)
+	reserve, err := diskreserve.Open(diskreserve.Options{FS: n.mem, Dir: "reserve", Space: n.space, Logger: logger})
+	c.must(err)
+	n.suspects.Store(new([]ids.BrokerID))
+	n.testBroker = newTestBroker(c.t, c.stubMetadata, watchdog, c.mode, func(o *Options) {
+		o.Metadata, o.Self, o.Logger, o.HoldTime, o.MaxHeld = c, b, logger, 2*time.Second, 8
+		o.Shared.Reserve, o.Shared.Tail = reserve, log.NewTailCache(nil, -1, o.Shared.Pool, nil)
+		o.Cluster = &ClusterOptions{
+			Peers: peers, Lease: n, LeaseDuration: testLease, DiskStalled: watchdog.Stalled,
+			OnSuspects: func(s []ids.BrokerID) { n.suspects.Store(&s) },
+		}
+	})
+	n.stop = func() {
+		c.must(peers.Close())
+		n.close()
+	}
+}
+
+func (c *testCluster) partition() *cluster.Partition { return &c.Image().TopicByID(c.id.Topic).Partitions[0] }
+
+// await advances fake time until cond holds.
+func (c *testCluster) await(what string, cond func() bool) {
+	c.t.Helper()
+	for start := time.Now(); !cond(); time.Sleep(10 * time.Millisecond) {
+		if time.Since(start) > time.Minute {
+			c.t.Fatalf("timed out waiting for %s: %+v", what, *c.partition())
+		}
+	}
+}
+
+// leader waits until a node serves the shard.
+func (c *testCluster) leader() (n *testNode, s *Shard) {
+	c.t.Helper()
+	c.await("a leader", func() bool {
+		n = c.nodes[c.partition().Leader]
+		s, _ = n.b.AwaitShard(c.t.Context(), c.id, time.Time{})
+		return s != nil
+	})
+	return n, s
+}
+
+// write commits one record. Like a front end, it repeats only a publish that was certainly not written.
+func (c *testCluster) write() {
+	c.t.Helper()
+	value := strconv.Itoa(len(c.acked))
+	for {
+		n, s := c.leader()
+		if err := (<-n.publish(c.t, s, OnCommit, value)).Err; !Holdable(err) {
+			c.must(err)
+			c.acked = append(c.acked, value)
+			return
+		}
+	}
+}
+
+// converge waits until the preferred leader serves and all replicas are healthy. It then checks their records.
+func (c *testCluster) converge() {
+	c.t.Helper()
+	c.await("healthy replicas", func() bool {
+		_, s := c.leader()
+		p := c.partition()
+		behind := slices.ContainsFunc(p.Replicas, func(b ids.BrokerID) bool {
+			local := c.nodes[b].b.registry.get(c.id)
+			return local == nil || local.log.Commit() < s.Bounds().End || len(c.nodes[b].b.Faults()) > 0
+		})
+		return !behind && p.Leader == p.Replicas[0] && len(slices.Concat(p.Lagging, p.Withdrawn, p.Recovering, p.Target)) == 0
+	})
+	for _, b := range c.partition().Replicas {
+		l := c.nodes[b].b.registry.get(c.id).log
+		chunks, _, err := l.Read(0, l.Bounds().End, 1<<20, true, nil)
+		c.must(err)
+		got := slices.DeleteFunc(chunkValues(c.t, chunks, 0), func(v string) bool { return !slices.Contains(c.acked, v) })
+		if !slices.Equal(got, c.acked) {
+			c.t.Fatalf("broker %d has %q, want %q", b, got, c.acked)
+		}
+	}
+}

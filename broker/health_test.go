@@ -1,0 +1,164 @@
+package broker
+
+import (
+	"context"
+"os"
+"testing/synctest"
+"go.uber.org/zap"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+)
+
+// corrupt overwrites the last byte of a broker's segment.
+func (c *testCluster) corrupt(b ids.BrokerID) {
+	n := c.nodes[b]
+	f, err := n.mem.OpenFile(path.Join(n.b.shardDir(c.id), "00000000000000000000.log"), os.O_RDWR, 0)
+	c.must(err)
+	size, err := f.Size()
+	c.must(err)
+	_, err = f.WriteAt([]byte{0xff}, size-1)
+	c.must(err)
+	c.must(f.Close())
+}
+
+func (c *testCluster) rebuilds(b ids.BrokerID) float64 {
+	return c.nodes[b].counter(c.t, "felix_broker_replication_rebuilds_total")
+}
+
+func (c *testCluster) awaitResignation() {
+	c.t.Helper()
+	c.await("another leader", func() bool { return c.partition().Leader != 1 })
+}
+
+func isSync(op vfs.Op) bool { return op.Kind == vfs.OpSync || op.Kind == vfs.OpDatasync }
+
+func TestReplicaThatCannotBeOpenedIsRebuilt(t *testing.T) {
+	runClusters(t, func(t *testing.T, c *testCluster) {
+		remove := func(b ids.BrokerID) { c.must(c.nodes[b].mem.RemoveAll("data/shards")) }
+		for _, damage := range []func(ids.BrokerID){c.corrupt, remove} {
+			for _, b := range []ids.BrokerID{1, 3} {
+				c.nodes[b].stop()
+				damage(b)
+				c.start(b)
+				c.write()
+				c.converge()
+				if c.rebuilds(b) == 0 {
+					t.Errorf("broker %d counted no rebuild", b)
+				}
+			}
+		}
+	})
+}
+
+func TestCorruptionFoundByAReadIsRepaired(t *testing.T) {
+	runClusters(t, func(t *testing.T, c *testCluster) {
+		c.corrupt(1)
+		_, s := c.leader()
+		if _, _, err := s.Read(0, 1<<20, true, nil); err == nil {
+			t.Fatal("read a corrupt batch")
+		}
+		c.awaitResignation()
+		c.write()
+		c.converge()
+	})
+}
+
+func TestOnlyCompleteCopyIsNotDiscarded(t *testing.T) {
+	runCluster(t, log.SyncNone, func(*cluster.Topic) {}, func(t *testing.T, c *testCluster) {
+		c.nodes[2].stop()
+		c.nodes[3].stop()
+		c.write()
+		c.corrupt(1)
+		_, s := c.leader()
+		if _, _, err := s.Read(1, 1<<20, true, nil); err == nil {
+			t.Fatal("read a corrupt batch")
+		}
+		time.Sleep(5 * repairInterval)
+		c.write()
+		if c.rebuilds(1) > 0 || s.Bounds().End != 3 {
+			t.Errorf("the log was discarded: %+v", s.Bounds())
+		}
+	})
+}
+
+func TestLeaderWithFailedDiskResignsAndRecovers(t *testing.T) {
+	for _, fails := range []func(vfs.Op) bool{isSync, func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }} {
+		runClusters(t, func(t *testing.T, c *testCluster) {
+			n, s := c.leader()
+			n.disk.Add(vfs.Rule{
+				Err: syscall.EIO, Match: func(op vfs.Op) bool { return fails(op) && strings.Contains(op.Path, "shards") },
+			})
+			<-n.publish(t, s, OnCommit, "uncertain")
+			s.log.RequestSync()
+			c.awaitResignation()
+			for range 3 {
+				c.write()
+				time.Sleep(repairInterval)
+			}
+			n.disk.Clear()
+			c.converge()
+		})
+	}
+}
+
+func TestLeaderWithFullDiskResignsAndRecovers(t *testing.T) {
+	runClusters(t, func(t *testing.T, c *testCluster) {
+		n := c.nodes[1]
+		n.full.Store(true)
+		n.b.opts.Shared.Reserve.Check()
+		c.awaitResignation()
+		c.write()
+		c.await("broker 1 to leave the in-sync set", func() bool { return slices.Contains(c.partition().Lagging, 1) })
+		n.full.Store(false)
+		n.b.opts.Shared.Reserve.Check()
+		c.converge()
+		if c.rebuilds(1) > 0 {
+			t.Error("an intact replica was rebuilt")
+		}
+	})
+}
+
+func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
+	runClusters(t, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		stall, resume := context.WithCancel(t.Context())
+n.mem.SetHook(func(op vfs.Op) {
+if isSync(op) && strings.Contains(op.Path, "shards") {
+<-stall.Done()
+}
+})
+		n.publish(t, s, OnCommit, "uncertain")
+		s.log.RequestSync()
+		c.awaitResignation()
+		c.write()
+		resume()
+		c.converge()
+	})
+}
+
+func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
+	stalled := true
+	b := &Broker{logger: zap.NewNop(), opts: Options{Cluster: &ClusterOptions{DiskStalled: func() bool { return stalled }}}}
+	synctest.Test(t, func(t *testing.T) {
+		for range stallChecks {
+			b.checkDisk() // with no tick in between
+		}
+		start := time.Now()
+		time.AfterFunc(time.Minute, func() {
+			stalled = false
+			b.checkDisk()
+		})
+		if b.AwaitResponsive(t.Context()); time.Since(start) < time.Minute {
+			t.Error("a hung node may renew its lease")
+		}
+	})
+}

@@ -1,0 +1,173 @@
+package broker
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+)
+
+func TestDeadLeaderIsSuspectedAndReplaced(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		time.Sleep(time.Second)
+		c.write()
+		c.nodes[1].stop()
+		start := time.Now()
+		var update cluster.UpdateFleet
+		for _, b := range []ids.BrokerID{2, 3} {
+			c.await("suspicion", func() bool { return slices.Equal(*c.nodes[b].suspects.Load(), []ids.BrokerID{1}) })
+			update.Nodes = append(update.Nodes,
+				cluster.NodeState{Broker: b, Incarnation: 1, Live: true, Suspects: []ids.BrokerID{1}})
+		}
+		c.execute(update)
+		c.write()
+		if took := time.Since(start); took > 100*time.Millisecond {
+			t.Errorf("failover took %v", took)
+		}
+		c.start(1)
+		c.converge()
+	})
+}
+
+func TestHandOverFailsNoWrite(t *testing.T) {
+	runClusters(t, func(t *testing.T, c *testCluster) {
+		remaining := make(chan int)
+		go func() { remaining <- c.nodes[1].b.HandOver(t.Context()) }()
+		for range 20 {
+			c.write()
+		}
+		if n := <-remaining; n > 0 || c.partition().Leader == 1 {
+			t.Fatalf("%d shards remain: %+v", n, c.partition())
+		}
+		c.nodes[1].stop()
+		c.write()
+		c.start(1)
+		c.converge()
+	})
+}
+
+func TestReplicaThatLeftTheSetIsRemoved(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(_ *testing.T, c *testCluster) {
+		reassign := func(replicas ...ids.BrokerID) {
+			c.execute(cluster.ReassignPartitions{Changes: []cluster.Reassignment{{Topic: c.id.Topic, Replicas: replicas}}})
+			c.write()
+			c.converge()
+		}
+		removed := func() bool { return !(*storage)(c.nodes[3].b).Exists(c.id) }
+		reassign(1, 2)
+		c.await("removal from a running node", removed)
+		reassign(1, 2, 3)
+		c.nodes[3].stop()
+		reassign(1, 2)
+		c.start(3)
+		c.await("removal at startup", removed)
+		reassign(1, 2, 3)
+	})
+}
+
+func TestAcksDetermineHowManyFollowersAreAwaited(t *testing.T) {
+	configure := func(t *cluster.Topic) {
+		t.Consistency, t.Overrides = cluster.ConsistencyQuorum, map[string]string{"min.insync.replicas": "4"}
+	}
+	runCluster(t, log.SyncOnCommit, configure, func(t *testing.T, c *testCluster) {
+		_, s := c.leader()
+		produce := func(acksAll bool, want errcode.Kind) {
+			t.Helper()
+			res, err := s.Append(AppendInput{Records: internalBatch(t, "k", "v"), RequireAll: acksAll})
+			if err == nil {
+				err = s.block(t.Context(), s.Wait, &Waiter{Until: res.Next, Level: res.Level}, ErrQuorumTimeout)
+			}
+			if errcode.Of(err) != want {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+		produce(true, errcode.OK) // the minimum is capped at three
+		c.nodes[3].stop()
+		produce(true, errcode.NotEnoughReplicasAfterAppend)
+		produce(true, errcode.NotEnoughReplicas)
+		c.nodes[2].stop()
+		produce(false, errcode.OK)
+		time.Sleep(2 * time.Second)
+		produce(false, errcode.NotEnoughReplicas)
+	})
+}
+
+func TestIsolatedLeaderAcknowledgesNothing(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		c.must(s.Confirm(t.Context()))
+		c.network.Isolate(nodeID(1))
+		first := n.publish(t, s, OnCommit, "uncertain")
+		if err := s.Confirm(t.Context()); !errors.Is(err, ErrNoLeader) {
+			t.Errorf("confirm: %v", err)
+		}
+		if err := (<-first).Err; errcode.Of(err) != errcode.QuorumTimeout {
+			t.Errorf("without a majority: %v", err)
+		}
+		if f := n.b.Replicas()[0].Followers[0]; f.Lag != 1 || f.Reason != "unreachable" || n.b.Replication().MaxLag != 1 {
+			t.Errorf("follower %+v, summary %+v", f, n.b.Replication())
+		}
+		time.Sleep(time.Second)
+		if err := (<-n.publish(t, s, OnCommit, "uncertain")).Err; errcode.Of(err) != errcode.LeadershipLost {
+			t.Errorf("at the end of the term: %v", err)
+		}
+		c.network.Heal(nodeID(1))
+		c.write()
+		c.converge()
+	})
+}
+
+func TestDeleteRecordsWaitsForFollowers(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		c.nodes[3].stop()
+		_, s := c.leader()
+		_, err := s.DeleteRecords(t.Context(), 1)
+		if start := c.nodes[2].b.registry.get(c.id).log.Bounds().Start; err != nil || start != 1 {
+			t.Errorf("the follower starts at %d: %v", start, err)
+		}
+	})
+}
+
+func TestLeaseLimitsEarlyAcknowledgementsAndHoldsRequests(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		n := c.nodes[1]
+		s := n.shard(t, c.addStream(t, "t", "unreplicated", true, 1), 0)
+		if r := <-n.publish(t, s, OnAccept, "a"); r.Err != nil || r.Offset != ids.NoOffset {
+			t.Errorf("with a fresh lease: %+v", r)
+		}
+		n.leaseAge.Store(int64(testLease - time.Second))
+		if r := <-n.publish(t, s, OnAccept, "b"); r.Offset != 1 {
+			t.Errorf("near the end of the lease: %+v", r)
+		}
+		n.leaseAge.Store(int64(testLease))
+		if r := <-n.publish(t, s, OnAccept, "c"); !Holdable(r.Err) {
+			t.Errorf("after the lease: %+v", r)
+		}
+		start := time.Now()
+		_, err := n.b.AwaitShard(t.Context(), s.id, start.Add(-time.Second))
+		if errcode.Of(err).Felix().Reason != "fenced" || time.Since(start) != time.Second {
+			t.Errorf("held for %v: %v", time.Since(start), err)
+		}
+
+		results := make(chan error)
+		for range n.b.opts.MaxHeld + 1 {
+			go func() {
+				_, err := n.b.AwaitShard(t.Context(), s.id, time.Time{})
+				results <- err
+			}()
+		}
+		synctest.Wait()
+		n.leaseAge.Store(0)
+		for i := range n.b.opts.MaxHeld + 1 {
+			if err := <-results; (err != nil) != (i == 0) {
+				t.Errorf("result %d: %v", i, err)
+			}
+		}
+	})
+}
