@@ -20,6 +20,11 @@ type StartState struct {
 	Producers []byte
 }
 
+// EmptyStartState returns the StartState of a log that was never written.
+func EmptyStartState() StartState {
+	return StartState{Epoch: ids.NoEpoch, Producers: newProducerTable(1, 1).appendSnapshot(nil, 0)}
+}
+
 // StartState returns the argument for a follower's Reset. It interrupts compaction and must not overlap AdvanceStart.
 // It returns an *errcode.RangeError if retention ran concurrently; the caller should then retry.
 func (l *Log) StartState() (StartState, error) {

@@ -49,6 +49,9 @@ func (l *Log) SetPurgeFloor(off ids.Offset) {
 // it when it starts to follow this log may hold deleted keys, and must be reset.
 func (l *Log) PurgedEnd() ids.Offset { return l.shared.Journal.Get(l.shard).PurgedEnd }
 
+// StartEpoch returns the leader epoch of the last deleted record, or -1 if it is unknown or there is none.
+func (l *Log) StartEpoch() ids.LeaderEpoch { return l.shared.Journal.Get(l.shard).StartEpoch }
+
 // Transfer is a range of the leader's log that is sent to a follower.
 type Transfer struct {
 	// Chunks holds all batches in [From, End). Offsets without a batch were removed by compaction.

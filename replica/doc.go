@@ -1,24 +1,26 @@
-// Package replica manages one replica of a shard: its leader epoch (KIP-101), its high watermark and the callers
-// waiting for the high watermark to advance.
+// Package replica replicates shards between nodes and decides which records are committed. The protocol is described
+// in docs/design/replication.md.
 //
-// Clients append, wait and read through a [Term], which fails permanently when this node stops leading. See
-// docs/design/projections.md.
-//
-// The rules are in machine, a state machine with no clock, locks or I/O. Replica drives it under a mutex on the
-// calling goroutine. Replica sets currently have one member, but the machine already tracks progress per member.
+// A [Manager] holds all replicas of a node. It has no goroutines, timers or sockets. Its caller supplies metadata,
+// messages and ticks, and pulls messages, proposals and disk jobs, so a simulation can drive the production code
+// deterministically. Clients append, wait and read through a [Term], which fails permanently when this node stops
+// leading.
 //
 // # Invariants
 //
-//   - log start offset <= high watermark <= log end offset. The high watermark never decreases within a leader epoch.
-//   - A record is committed once a quorum of the replica set has stored it. Stored means synced in on_commit mode,
-//     and written in the other modes. In on_commit mode, unsynced records are therefore never read or acknowledged.
+//   - log start offset <= high watermark <= log end offset. The high watermark decreases only if the log is reset.
+//   - Every possible next leader has or can fetch the records below the high watermark.
+//   - A record counts toward a commit once it is stored: synced in on_commit mode, and written in the other modes.
+//   - A shard's leader epoch never decreases. Messages from older epochs change nothing, and follower progress counts
+//     only in the epoch in which it was reported.
 //   - A failed sync stops the replica. It no longer serves or acknowledges unsynced records.
 //   - Each waiter is either notified exactly once or removed by CancelWait.
-//   - The leader epoch never decreases, and follower progress counts only in the epoch in which it was reported.
 //
 // # Locking
 //
-// Replica.mu is the only lock. It is held while the log writes to the page cache, but never during a sync, read or
-// callback. Waiter.Notify runs on the goroutine that advanced the high watermark, which often serves another client,
-// so it must not block.
+// Each shard has one lock for all of its logs. It is held while a leader writes to the page cache, but never during a
+// sync, read or notification. Replica.startMu is acquired before it, and the Manager's locks are leaves.
+//
+// Every input follows the same pattern: lock the shard, record what happened, and call shard.unlock, which derives all
+// consequences. Unexported methods require the shard's lock unless they acquire it or say otherwise.
 package replica

@@ -1,90 +1,238 @@
 package replica
 
 import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
 
 // Manager holds all replicas of a node, including unreplicated and ephemeral ones. It is safe for concurrent use.
-type Manager struct{}
+type Manager struct {
+	opts ManagerOptions
 
-// NewManager returns a Manager without shards. All peers are initially down.
-func NewManager(ManagerOptions) *Manager { return &Manager{} }
+	image  atomic.Pointer[cluster.Image] // the applied image
+	health atomic.Uint32
+	leased atomic.Bool // the lease was valid at the last tick
+	lapsed atomic.Bool // a check has found the lease expired since the last tick
 
-// ApplyImage applies the assignments in img. It does no I/O. Calls must not overlap. The caller deletes the logs of
-// deleted topics, with Replica.Delete.
-func (m *Manager) ApplyImage(*cluster.Image) {}
+	// An idle shard is in no queue.
+	ticking, proposing, working queue[shard]
 
-// Attach takes ownership of an open store. An unreplicated shard serves immediately. Attach fails with ErrClosed if
-// the applied image has no such replica on this node.
-func (m *Manager) Attach(id ids.ShardID, store Store, commitOnSync bool) (*Replica, error) {
-	return nil, ErrClosed
+	mu     sync.RWMutex
+	shards map[ids.ShardID]*shard
+	peers  map[ids.BrokerID]*peer
+	stats  Stats
 }
 
-// SetPeer records that a peer is reachable or not. Call it with true after every reconnect.
-func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {}
+// peer is another node and the links that have messages for it.
+type peer struct {
+	up atomic.Bool
+	// Followers that are catching up have their own queue, so that they cannot starve those that commits wait for.
+	live, catchUp queue[link]
+}
+
+// NewManager returns a Manager without shards. All peers are initially down.
+func NewManager(opts ManagerOptions) *Manager {
+	m := &Manager{opts: opts.withDefaults(), shards: map[ids.ShardID]*shard{}, peers: map[ids.BrokerID]*peer{}}
+	m.proposing.wake, m.working.wake = opts.WakeProposer, opts.WakeWorker
+	m.leased.Store(m.leaseValid())
+	return m
+}
+
+// ApplyImage applies the assignments in img. Calls must not overlap. The caller deletes the logs of deleted topics,
+// with Replica.Delete.
+func (m *Manager) ApplyImage(img *cluster.Image) {
+	type change struct{ from, to *cluster.Topic }
+	var changes []change
+	old := m.image.Swap(img)
+	cluster.Diff(old, img, func(from, to *cluster.Topic) { changes = append(changes, change{from, to}) })
+	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(a.to, a.from).ID.Compare(cmp.Or(b.to, b.from).ID) })
+	for _, c := range changes {
+		if c.to == nil {
+			m.removeTopic(c.from)
+		} else {
+			m.applyTopic(c.from, c.to)
+		}
+	}
+	if old != nil && (!slices.Equal(old.Nodes(), img.Nodes()) || old.PlacementPaused() != img.PlacementPaused()) {
+		m.advanceAll() // a handover may have become possible
+	}
+}
+
+// applyTopic applies the partitions of t that differ from those of old, which may be nil.
+func (m *Manager) applyTopic(old, t *cluster.Topic) {
+	for i := range t.Partitions {
+		p, id := &t.Partitions[i], t.Shard(int32(i))
+		if old != nil && i < len(old.Partitions) && p.Equal(&old.Partitions[i]) && old.Consistency == t.Consistency {
+			continue
+		}
+		if holds(t, p, m.opts.Self) && m.shard(id) == nil {
+			m.mu.Lock()
+			m.shards[id] = newShard(m, id)
+			m.mu.Unlock()
+		}
+		m.update(id, func(s *shard) { s.assign(t, p) })
+	}
+}
+
+func (m *Manager) removeTopic(t *cluster.Topic) {
+	for i := range t.Partitions {
+		id := t.Shard(int32(i))
+		m.update(id, (*shard).remove)
+		m.mu.Lock()
+		delete(m.shards, id)
+		m.mu.Unlock()
+	}
+}
+
+// Attach takes ownership of an open store. An unreplicated shard serves immediately. Attach fails with ErrClosed if
+// the applied image has no such replica on this node, or if the previous store has not been dropped yet.
+func (m *Manager) Attach(id ids.ShardID, store Store, commitOnSync bool) (*Replica, error) {
+	s := m.shard(id)
+	if s == nil {
+		return nil, ErrClosed
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.logs[id.Kind]
+	if !s.held || s.disk.files == dropping || r.store != nil {
+		return nil, ErrClosed
+	}
+	r.attach(store, commitOnSync)
+	if s.phase > fencing {
+		r.maybeCommit()
+	}
+	r.publish()
+	r.updateTerm()
+	s.changed[id.Kind] = false
+	return r, nil
+}
+
+// SetPeer records that a peer is reachable or not. Call it with true after every reconnect. Calls for one peer must
+// not overlap.
+func (m *Manager) SetPeer(peer ids.BrokerID, up bool) {
+	m.peer(peer).up.Store(up)
+	m.updateAll(func(s *shard) {
+		if l := s.link(peer); l != nil {
+			l.reconnect()
+		}
+	})
+}
 
 // SetHealth sets the node's health. Unless it is Healthy, the node hands over its shards.
-func (m *Manager) SetHealth(Health) {}
+func (m *Manager) SetHealth(h Health) {
+	if m.health.Swap(uint32(h)) != uint32(h) {
+		m.updateAll((*shard).reportState)
+	}
+}
 
-// PendingHandovers returns the number of shards that this node leads and that have a possible successor.
-func (m *Manager) PendingHandovers() int { return 0 }
+// Tick advances time by TickInterval and checks the lease. Calls must not overlap.
+func (m *Manager) Tick() {
+	valid := m.leaseValid()
+	// Even a lapse between two ticks ends the terms, because the rejected callers are waiting for the next one.
+	if m.lapsed.Swap(false) && m.leased.Swap(false) {
+		m.advanceAll()
+	}
+	if valid && !m.leased.Swap(true) {
+		m.advanceAll()
+	}
+	for range m.ticking.len() {
+		s := m.ticking.pop()
+		s.mu.Lock()
+		s.ticking.queued = false
+		if s.tick() {
+			s.unlock()
+		} else {
+			s.mu.Unlock()
+		}
+	}
+}
 
-// Tick advances time by TickInterval and checks the lease.
-func (m *Manager) Tick() {}
-
-// Pull appends messages for a peer to dst: at most about 256, with about 3 TransferBytes. One goroutine per peer calls
-// it until it adds nothing, and releases each message's Transfer after sending. It may read from disk.
-func (m *Manager) Pull(peer ids.BrokerID, dst []Message) []Message { return dst }
+func (m *Manager) leaseValid() bool {
+	if m.opts.LeaseValid == nil || m.opts.LeaseValid() {
+		return true
+	}
+	m.lapsed.Store(true)
+	return false
+}
 
 // Receive processes a message and retains none of its memory. It writes to the page cache. Satisfied waiters are added
 // to done.
-func (m *Manager) Receive(from ids.BrokerID, msg *Message, done *Completions) {}
-
-// Completions holds waiters to notify. The zero value is empty, and it may be passed by value to another goroutine.
-type Completions struct{}
-
-// Empty reports whether there is no waiter.
-func (c *Completions) Empty() bool { return true }
-
-// Notify notifies and removes the waiters.
-func (c *Completions) Notify() {}
-
-// Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
-// The Manager learns the outcome of changes from the image and retries by itself.
-func (m *Manager) Proposals() (changes []cluster.PartitionChange, lost []ids.ShardID) {
-	return nil, nil
+func (m *Manager) Receive(from ids.BrokerID, msg *Message, done *Completions) {
+	s := m.shard(msg.Shard)
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	if s.step(from, msg) {
+		s.appendTransfer(msg)
+	}
+	s.advance()
+	s.schedule()
+	done.add(s.release())
 }
 
-// ReportDamage records that a log is corrupt. If the shard is replicated, Proposals reports it as lost.
-func (m *Manager) ReportDamage(ids.ShardID) {}
+// shard returns the shard of the log id, or nil.
+func (m *Manager) shard(id ids.ShardID) *shard {
+	if !id.Kind.Valid() {
+		return nil
+	}
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.shards[id.WithKind(ids.RecordLog)]
+}
 
-// Discard drops a damaged replica. Call it after its ReportLostReplicas item succeeded and that image was applied.
-func (m *Manager) Discard(ids.ShardID) {}
+func (m *Manager) sortedShards() []*shard {
+	m.mu.RLock()
+	shards := slices.Collect(maps.Values(m.shards))
+	m.mu.RUnlock()
+	slices.SortFunc(shards, func(a, b *shard) int { return a.id.Compare(b.id) })
+	return shards
+}
 
-// RunJob runs one slow disk operation, or returns false if there is none. Several workers may call it.
-func (m *Manager) RunJob() bool { return false }
+// update calls change with the shard locked, if it exists.
+func (m *Manager) update(id ids.ShardID, change func(*shard)) {
+	if s := m.shard(id); s != nil {
+		s.mu.Lock()
+		change(s)
+		s.unlock()
+	}
+}
 
-// Status describes the shards that this node leads.
-func (m *Manager) Status() []Status { return nil }
+func (m *Manager) updateAll(change func(*shard)) {
+	for _, s := range m.sortedShards() {
+		s.mu.Lock()
+		change(s)
+		s.unlock()
+	}
+}
 
-// Stats returns the event counters.
-func (m *Manager) Stats() Stats { return Stats{} }
+// advanceAll makes every shard react to a change of the node's state.
+func (m *Manager) advanceAll() { m.updateAll(func(*shard) {}) }
 
-// Serving returns the current term, or ErrNotReady, ErrLeaseExpired, ErrHandover, ErrClosed, ErrDeleted or an
-// *errcode.NotLeaderError. During a handover, Term may still serve reads.
-func (r *Replica) Serving() (*Term, error) { return r.Term(), r.Term().Ended() }
+func (m *Manager) peer(b ids.BrokerID) *peer {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.peers[b]
+	if p == nil {
+		p = new(peer)
+		if m.opts.WakeSender != nil {
+			p.live.wake = func() { m.opts.WakeSender(b) }
+			p.catchUp.wake = p.live.wake
+		}
+		m.peers[b] = p
+	}
+	return p
+}
 
-// Changed returns a channel that is closed when the result of Serving next changes. Call it before Serving.
-func (r *Replica) Changed() <-chan struct{} { return nil }
-
-// InSync returns the number of in-sync replicas, including the leader, without locking.
-func (t *Term) InSync() int { return 1 }
-
-// CheckMajority returns ErrNoMajority if a Quorum shard has been without a majority for a second. Call it before an
-// append that is acknowledged at level Local. It does not lock.
-func (t *Term) CheckMajority() error { return nil }
-
-// Deleted is reached when the log start offset is at least Until on enough replicas to survive a failover. Await it
-// after Term.AdvanceStart.
-const Deleted Level = -3
+// count increments a field of m.stats.
+func (m *Manager) count(counter *int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	*counter++
+}

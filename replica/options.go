@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"cmp"
+	"math"
 	"time"
 
 	"go.uber.org/zap"
@@ -10,6 +12,39 @@ import (
 
 // TickInterval is how often Manager.Tick must be called.
 const TickInterval = 100 * time.Millisecond
+
+// ticks is a duration in units of TickInterval. Time that a process spends paused does not count.
+type ticks int32
+
+const (
+	retryTicks    ticks = 5  // before a silent follower is probed again
+	backoffTicks  ticks = 10 // before a proposal or a failed disk operation is repeated
+	graceTicks    ticks = 10 // before the loss of a follower or of the majority has an effect
+	idleTicks     ticks = 10 // without a write before the followers of a Leader stream are reinstated
+	drainTicks    ticks = 10 // for in-flight writes to commit in a handover
+	handoverTicks ticks = 30 // for a whole handover
+	steadyTicks   ticks = 30 // that a follower must be in sync before it receives the leadership without need
+)
+
+const (
+	// windowTransfers and windowMessages limit the unacknowledged data per follower and log.
+	windowTransfers = 4
+	windowMessages  = 64
+
+	maxPullMessages = 256
+	maxProposals    = 4096
+)
+
+// countDown decrements a running timer and reports whether it has just expired.
+func (t *ticks) countDown() bool {
+	if *t == 0 {
+		return false
+	}
+	*t--
+	return *t == 0
+}
+
+func toTicks(d time.Duration) ticks { return ticks(min(d/TickInterval, math.MaxInt32-1)) }
 
 // Storage opens and removes logs for a Manager. Its methods are called without locks and may block.
 type Storage interface {
@@ -47,4 +82,12 @@ type ManagerOptions struct {
 	// OnChange is called without locks when the result of Replica.Serving has changed for an attached log. Any method
 	// of the Manager except Attach may call it, so it must not block.
 	OnChange func(id ids.ShardID)
+}
+
+func (o ManagerOptions) withDefaults() ManagerOptions {
+	o.Logger = cmp.Or(o.Logger, zap.NewNop()).Named("replica")
+	o.LeaseDuration = cmp.Or(o.LeaseDuration, 10*time.Second)
+	o.MaxLag = cmp.Or(o.MaxLag, 10*time.Second)
+	o.TransferBytes = cmp.Or(o.TransferBytes, 1<<20)
+	return o
 }

@@ -2,43 +2,102 @@ package replica
 
 import (
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/invariant"
 )
 
-// committedOffset returns the highest offset that at least quorum members have reached, or 0 if set has fewer members
-// than that. Replica sets are small, so it uses a quadratic search that does not allocate.
-func committedOffset(set []progress, quorum int) ids.Offset {
-	var best ids.Offset
-	for i := range set {
-		candidate := set[i].match
-		if candidate <= best {
-			continue
-		}
-		holders := 0
-		for j := range set {
-			if set[j].match >= candidate {
-				holders++
-			}
-		}
-		if holders >= quorum {
-			best = candidate
+func (s *shard) majority() int { return len(s.assignment.Replicas)/2 + 1 }
+
+// countFollowers returns the number of other members of the replica set that satisfy ok.
+func (s *shard) countFollowers(ok func(*link) bool) (n int) {
+	for _, l := range s.links {
+		if l.member && ok(l) {
+			n++
 		}
 	}
-	return best
+	return n
 }
 
-// progress is the leader's view of how much of the log one replica has stored.
-type progress struct {
-	broker ids.BrokerID
-	match  ids.Offset // the replica has stored every record below this offset; never decreases within an epoch
-	round  int64      // latest confirmation round that the replica has acknowledged
-}
-
-// confirmedRound returns the latest leadership confirmation round (see Term.Confirm) that at least quorum members
-// have acknowledged.
-func confirmedRound(set []progress, quorum int) int64 {
-	rounds := make([]progress, 0, 8)
-	for _, p := range set {
-		rounds = append(rounds, progress{match: ids.Offset(p.round)})
+// reachedBy returns the highest value that n members of the replica set have reached, one of them the leader.
+// Replica sets are small, so it uses a quadratic search that does not allocate.
+func (s *shard) reachedBy(n int, own ids.Offset, value func(*link) ids.Offset) (best ids.Offset) {
+	if n <= 1 {
+		return own
 	}
-	return int64(committedOffset(rounds, quorum))
+	for _, l := range s.links {
+		if v := value(l); v > best && 1+s.countFollowers(func(o *link) bool { return value(o) >= v }) >= n {
+			best = v
+		}
+	}
+	return min(best, own)
+}
+
+// agreed returns the highest value that survives any failover. On a Quorum shard, that is the value reached by a
+// majority. On a Leader shard, it is the value reached by every follower that the controller might promote.
+func (s *shard) agreed(own ids.Offset, value func(*link) ids.Offset) ids.Offset {
+	if s.quorum {
+		return s.reachedBy(s.majority(), own, value)
+	}
+	for _, l := range s.links {
+		if l.required() {
+			own = min(own, value(l))
+		}
+	}
+	return own
+}
+
+// required reports whether commits on a Leader shard wait for the follower. They also wait for one that is about to
+// be reinstated, which could otherwise never reach the high watermark of a busy shard.
+func (l *link) required() bool {
+	return l.member && (!l.recorded.withdrawn || l.pinned || !l.shouldWithdraw() && l.replicating())
+}
+
+func (r *Replica) matchOf(l *link) ids.Offset { return l.logs[r.kind].match }
+
+// maybeCommit advances the leader's high watermark and purge floor.
+func (r *Replica) maybeCommit() {
+	s := r.shard
+	if r.stopped {
+		return
+	}
+	// An inherited record can be overwritten even if a majority has it, until a record of this term follows it there.
+	// See figure 8 of the Raft paper.
+	if mark := s.agreed(r.storedEnd(), r.matchOf); mark >= s.lead.termStart[r.kind] {
+		r.highWatermark = max(r.highWatermark, mark)
+	}
+	if invariant.Check(r.highWatermark <= r.position.End, "high watermark <= log end offset") != nil {
+		r.stop()
+	}
+	floor := r.highWatermark
+	for _, l := range s.links {
+		floor = min(floor, r.matchOf(l))
+	}
+	r.raisePurgeFloor(floor)
+}
+
+// reached returns the highest Waiter.Until that is satisfied at level.
+func (r *Replica) reached(level Level) ids.Offset {
+	switch s := r.shard; level {
+	case Committed:
+		return r.readLimit()
+	case Local:
+		return max(r.storedEnd(), r.readLimit())
+	case Deleted:
+		return s.agreed(r.start, func(l *link) ids.Offset { return l.logs[r.kind].reported.Start })
+	case levelConfirmed:
+		return s.confirmedSeq()
+	default:
+		return s.reachedBy(int(level), r.readLimit(), r.matchOf)
+	}
+}
+
+// confirmedSeq returns the number of the last message that was sent while this node certainly was the leader.
+func (s *shard) confirmedSeq() ids.Offset {
+	switch {
+	case s.quorum:
+		return s.reachedBy(s.majority(), Never, func(l *link) ids.Offset { return ids.Offset(l.acked) })
+	case s.m.leaseValid(): // the shard switched to the lease during a round
+		return Never
+	default:
+		return 0
+	}
 }

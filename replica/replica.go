@@ -1,109 +1,75 @@
 package replica
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/list"
+	"github.com/felixlog/felix/log"
 )
 
-// Options configures a Replica.
-type Options struct {
-	Store Store        // New takes ownership
-	Self  ids.BrokerID // this node
-	// CommitOnSync commits records only after they are synced (the on_commit sync mode).
-	CommitOnSync bool
-}
-
-// Replica tracks leadership and the high watermark for one replica of a shard. It is safe for concurrent use. Clients
-// are served through its Term.
+// Replica is this node's copy of one log of a shard. It is safe for concurrent use. Clients are served through its
+// Term.
 type Replica struct {
-	store Store
+	shard *shard
+	kind  ids.LogKind
 
-	// Written under mu and read without it.
-	term      atomic.Pointer[Term] // the latest term, which may have ended
-	epoch     atomic.Int32
-	needsSync atomic.Bool
+	// Set once, by Attach. Until then the replica represents an empty log.
+	store        Store
+	log          *log.Log // store, if it is on disk
+	commitOnSync bool     // records count as stored when they are synced instead of when they are written
 
-	mu       sync.Mutex
-	m        machine
-	closeErr error             // ErrClosed or ErrDeleted; nil while open
-	waiters  waitList          // at level Committed
-	others   []*waitList       // one for each other level that has been waited for
-	ready    list.List[Waiter] // to be notified by publishAndUnlock
+	// startMu keeps changes of the log start offset apart from truncations, resets and StartState.
+	startMu sync.Mutex
+
+	// Written under shard.mu and read without it.
+	term       atomic.Pointer[Term]  // the latest term, which may have ended
+	notServing atomic.Pointer[error] // nil while the term accepts appends
+	needsSync  atomic.Bool
+
+	// The remaining fields are guarded by shard.mu.
+	position      Position
+	start         ids.Offset // log start offset; does not follow retention immediately
+	wantStart     ids.Offset // start offset that all replicas should adopt
+	durableEnd    ids.Offset // end of the synced records
+	highWatermark ids.Offset // end of the records known to be committed
+	purgeFloor    ids.Offset // never decreases
+	conflict      bool       // see LogState.Conflict; cleared in each epoch
+
+	// syncRecords, if positive, has the effect of commitOnSync while at least this many records are unsynced.
+	syncRecords int64
+	stopped     bool  // a sync has failed
+	closeErr    error // ErrClosed or ErrDeleted; nil while open
+
+	waiters waitList      // at level Committed
+	others  []*waitList   // one for each other level that has been waited for
+	changed chan struct{} // created on demand by Changed
 }
 
-// New returns a replica for an open store. It rejects appends until Lead is called.
-func New(opts Options) *Replica {
-	r := &Replica{store: opts.Store}
-	b := opts.Store.Bounds()
-	r.m = machine{self: opts.Self, leader: ids.NoBroker, epoch: b.Epoch, commitOnSync: opts.CommitOnSync}
-	r.m.init(b.Start, b.End, b.DurableEnd)
-	r.mu.Lock()
-	r.term.Store(&Term{r: r})
-	r.endTermLocked(r.m.notLeader())
-	r.publishAndUnlock()
-	return r
-}
-
-// Term returns the replica's latest term. If this node is not the leader, that term has ended.
+// Term returns the replica's latest term. If this node is not the established leader, that term has ended.
 func (r *Replica) Term() *Term { return r.term.Load() }
 
-// Lead makes r the shard's leader at epoch. A record is committed once quorum members of set have stored it. If epoch
-// is stale or belongs to another leader, or r is closed, Lead does nothing and returns false.
-//
-// The current term continues unless an epoch was skipped, during which another member of the set may have led.
-func (r *Replica) Lead(epoch ids.LeaderEpoch, set []ids.BrokerID, quorum int) bool {
-	r.mu.Lock()
-	defer r.publishAndUnlock()
-	interrupted := epoch > r.m.epoch+1 && max(len(set), len(r.m.members)) > 1
-	if r.closeErr != nil || !r.m.becomeLeader(epoch, set, quorum) {
-		return false
+// Serving returns the current term, or ErrNotReady, ErrLeaseExpired, ErrHandover, ErrClosed, ErrDeleted or an
+// *errcode.NotLeaderError. During a handover, Term may still serve reads. Serving does not lock.
+func (r *Replica) Serving() (*Term, error) {
+	if err := r.notServing.Load(); err != nil {
+		return nil, *err
 	}
-	if interrupted {
-		r.endTermLocked(r.m.notLeader())
+	if err := r.shard.checkLease(); err != nil {
+		return nil, err
 	}
-	if r.Term().Ended() != nil {
-		t := &Term{r: r}
-		t.readLimit.Store(int64(r.m.readLimit()))
-		r.term.Store(t)
-	}
-	return true
+	return r.Term(), nil
 }
 
-// Resign records that leader took over at epoch and ends the term with an *errcode.NotLeaderError. If epoch is stale,
-// Resign does nothing and returns false.
-func (r *Replica) Resign(epoch ids.LeaderEpoch, leader ids.BrokerID) bool {
-	r.mu.Lock()
-	defer r.publishAndUnlock()
-	if !r.m.resign(epoch, leader) {
-		return false
+// Changed returns a channel that is closed when the result of Serving next changes. Call it before Serving.
+func (r *Replica) Changed() <-chan struct{} {
+	r.shard.mu.Lock()
+	defer r.shard.mu.Unlock()
+	if r.changed == nil {
+		r.changed = make(chan struct{})
 	}
-	r.endTermLocked(r.m.notLeader())
-	return true
-}
-
-// Ack is a follower's report to its leader.
-type Ack struct {
-	Follower ids.BrokerID
-	Epoch    ids.LeaderEpoch // the leader epoch that the follower has accepted
-	Stored   ids.Offset      // the follower has stored the leader's records below this offset
-	Round    int64           // the latest value of Replica.Round that the follower has received
-}
-
-// OnAck records a follower's progress. It ignores reports from other leader epochs and from outside the replica set.
-func (r *Replica) OnAck(a Ack) {
-	r.mu.Lock()
-	defer r.publishAndUnlock()
-	r.m.onAck(a)
-}
-
-// Round returns the number of the latest Term.Confirm call. Followers confirm the leadership by echoing it in an Ack.
-func (r *Replica) Round() int64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.m.round
+	return r.changed
 }
 
 // NeedsSync reports whether the latest records commit only after a sync.
@@ -111,10 +77,9 @@ func (r *Replica) NeedsSync() bool { return r.needsSync.Load() }
 
 // SetSyncRecords makes commits wait for a sync once n records are unsynced (flush.messages). Zero removes the limit.
 func (r *Replica) SetSyncRecords(n int64) {
-	r.mu.Lock()
-	r.m.syncRecords = n
-	r.m.maybeAdvanceHighWatermark()
-	r.publishAndUnlock()
+	r.shard.mu.Lock()
+	r.syncRecords = n
+	r.shard.unlock()
 	if n > 0 && r.NeedsSync() {
 		r.store.RequestSync() // for records appended under a higher limit
 	}
@@ -122,18 +87,21 @@ func (r *Replica) SetSyncRecords(n int64) {
 
 // OnDurable records that the log is synced up to end, or that a sync failed. Use it as log.Options.OnDurable.
 func (r *Replica) OnDurable(end ids.Offset, err error) {
-	r.mu.Lock()
-	defer r.publishAndUnlock()
+	r.shard.mu.Lock()
+	defer r.shard.unlock()
+	before := r.storedEnd()
 	if err != nil {
-		r.m.onSyncFailure()
-		r.failWaitersLocked(ErrStopped)
-		return
+		r.stop()
+	} else {
+		r.durableEnd = max(r.durableEnd, min(end, r.position.End))
 	}
-	r.m.onSync(end)
+	if err != nil || r.storedEnd() != before {
+		r.shard.reportState()
+	}
 }
 
-// Epoch returns the current leader epoch, or NoEpoch if there has been no leader.
-func (r *Replica) Epoch() ids.LeaderEpoch { return ids.LeaderEpoch(r.epoch.Load()) }
+// Epoch returns the highest leader epoch that the replica has accepted.
+func (r *Replica) Epoch() ids.LeaderEpoch { return ids.LeaderEpoch(r.shard.public.epoch.Load()) }
 
 // CheckEpoch validates a client's leader epoch against the current one (KIP-320). NoEpoch skips the check.
 func (r *Replica) CheckEpoch(known ids.LeaderEpoch) error {
@@ -150,47 +118,150 @@ func (r *Replica) CheckEpoch(known ids.LeaderEpoch) error {
 // Close closes the replica and its store, and fails waiters with ErrClosed. If clean is true, it syncs the store
 // first.
 func (r *Replica) Close(clean bool) error {
-	if !r.shutdown(ErrClosed) {
-		return nil
-	}
+	r.shard.mu.Lock()
+	r.close(ErrClosed)
+	r.shard.unlock()
 	return r.store.Close(clean)
 }
 
 // Delete closes the replica, deletes its records and fails waiters with ErrDeleted.
 func (r *Replica) Delete() error {
-	r.shutdown(ErrDeleted)
+	r.shard.mu.Lock()
+	r.close(ErrDeleted)
+	r.shard.unlock()
 	return r.store.Delete()
 }
 
-// shutdown marks the replica closed and ends its term with reason. It returns false if it was already closed.
-func (r *Replica) shutdown(reason error) bool {
-	r.mu.Lock()
-	defer r.publishAndUnlock()
-	if r.closeErr != nil {
-		return false
+func (r *Replica) id() ids.ShardID { return r.shard.id.WithKind(r.kind) }
+
+func (r *Replica) attach(store Store, commitOnSync bool) {
+	r.store, r.commitOnSync = store, commitOnSync
+	if r.log, _ = store.(*log.Log); r.log != nil {
+		r.log.SetPurgeFloor(0)
 	}
-	r.closeErr = reason
-	r.endTermLocked(reason)
-	return true
+	r.loadOffsets()
+	r.term.Store(&Term{r: r})
+	r.endTerm(r.shard.notLeader())
 }
 
-// endTermLocked ends the current term and fails its waiters. A term that has already ended keeps its cause.
-func (r *Replica) endTermLocked(cause error) {
-	t := r.Term()
-	t.confirmed.Store(false)
-	t.cause.CompareAndSwap(nil, &cause)
-	r.failWaitersLocked(cause)
+func (r *Replica) close(reason error) {
+	if r.closeErr == nil {
+		r.closeErr = reason
+		r.updateTerm()
+	}
 }
 
-func (r *Replica) failWaitersLocked(err error) {
-	r.waiters.take(Never, err, &r.ready)
+// stop disables the replica, because its unsynced records may be lost.
+func (r *Replica) stop() {
+	r.stopped = true
+	r.failWaiters(ErrStopped)
+}
+
+// loadOffsets reads the offsets from the store, after it was opened or changed without the lock.
+func (r *Replica) loadOffsets() {
+	b := r.store.Bounds()
+	r.position, r.start, r.durableEnd = Position{b.Epoch, b.End}, b.Start, max(b.DurableEnd, b.Start)
+	r.wantStart = min(r.wantStart, b.End)
+	r.highWatermark = max(min(r.highWatermark, b.End), b.Start)
+	if r.log != nil {
+		r.highWatermark = max(r.highWatermark, r.log.Commit())
+	}
+}
+
+func (r *Replica) state() LogState {
+	st := LogState{
+		Position: r.position, Start: r.start, Stored: r.storedEnd(), Commit: r.highWatermark, Conflict: r.conflict,
+	}
+	if r.log != nil {
+		st.PurgedEnd = r.log.PurgedEnd()
+	}
+	return st
+}
+
+// append writes a batch as the leader.
+func (r *Replica) append(in log.AppendInput) (log.AppendResult, error) {
+	in.Epoch = r.shard.epoch
+	res, err := r.store.Append(in)
+	if err == nil && !res.Duplicate {
+		r.position = Position{in.Epoch, res.Next}
+	}
+	return res, err
+}
+
+// awaitsSync reports whether the latest records must be synced before they count as stored.
+func (r *Replica) awaitsSync() bool {
+	return r.commitOnSync || r.syncRecords > 0 && int64(r.position.End-r.durableEnd) >= r.syncRecords
+}
+
+// storedEnd returns the end of the records that count as stored on this replica.
+func (r *Replica) storedEnd() ids.Offset {
+	switch {
+	case r.commitOnSync || r.stopped:
+		return r.durableEnd
+	case r.awaitsSync():
+		return max(r.durableEnd, r.highWatermark) // records that committed without a sync stay committed
+	default:
+		return r.position.End
+	}
+}
+
+// readLimit returns the first offset that readers may not see.
+func (r *Replica) readLimit() ids.Offset {
+	if r.stopped {
+		return min(r.highWatermark, r.durableEnd)
+	}
+	return r.highWatermark
+}
+
+func (r *Replica) raisePurgeFloor(to ids.Offset) {
+	if to > r.purgeFloor && r.log != nil {
+		r.purgeFloor = to
+		r.log.SetPurgeFloor(to)
+	}
+}
+
+// updateTerm starts or ends the term according to the shard's phase, and publishes the result of Serving.
+func (r *Replica) updateTerm() {
+	s := r.shard
+	if r.store == nil {
+		return
+	}
+	err := cmp.Or(r.closeErr, s.servingError())
+	if err != nil {
+		r.notServing.Store(&err)
+	}
+	if r.closeErr != nil || s.phase < serving {
+		r.endTerm(cmp.Or(r.closeErr, s.notLeader()))
+	} else if r.Term().Ended() != nil {
+		t := &Term{r: r}
+		t.readLimit.Store(int64(r.readLimit()))
+		r.term.Store(t)
+	}
+	if err == nil {
+		r.notServing.Store(nil)
+	}
+	if r.changed != nil {
+		close(r.changed)
+		r.changed = nil
+	}
+	s.changed[r.kind] = true
+}
+
+// endTerm ends the current term and fails its waiters. A term that has already ended keeps its cause.
+func (r *Replica) endTerm(cause error) {
+	r.Term().cause.CompareAndSwap(nil, &cause)
+	r.failWaiters(cause)
+}
+
+func (r *Replica) failWaiters(err error) {
+	r.waiters.take(Never, err, &r.shard.ready)
 	for _, l := range r.others {
-		l.take(Never, err, &r.ready)
+		l.take(Never, err, &r.shard.ready)
 	}
 }
 
-// waitListLocked returns the wait list for a level, creating it if necessary.
-func (r *Replica) waitListLocked(level Level) *waitList {
+// waitList returns the wait list for a level, creating it if necessary.
+func (r *Replica) waitList(level Level) *waitList {
 	if level == Committed {
 		return &r.waiters
 	}
@@ -204,27 +275,22 @@ func (r *Replica) waitListLocked(level Level) *waitList {
 	return l
 }
 
-// publishAndUnlock publishes the machine's state to readers, releases r.mu, and notifies the waiters that have
-// succeeded or failed.
-func (r *Replica) publishAndUnlock() {
-	r.epoch.Store(int32(r.m.epoch))
-	if needed := r.m.needsSync(); needed != r.needsSync.Load() {
+// publish exposes the high watermark to readers and retention, and collects the satisfied waiters.
+func (r *Replica) publish() {
+	if needed := r.awaitsSync(); needed != r.needsSync.Load() {
 		r.needsSync.Store(needed)
 	}
-	r.store.SetFloor(r.m.highWatermark)
-	if t := r.Term(); t.Ended() == nil {
-		limit := r.m.readLimit()
-		t.readLimit.Store(int64(limit))
-		if alone := r.m.quorum == 1; alone != t.confirmed.Load() {
-			t.confirmed.Store(alone)
-		}
-		r.waiters.take(limit, nil, &r.ready)
-		for _, l := range r.others {
-			l.take(r.m.reached(l.level), nil, &r.ready)
+	r.store.SetFloor(r.highWatermark)
+	t := r.Term()
+	if t.Ended() != nil {
+		return
+	}
+	limit := r.readLimit()
+	t.readLimit.Store(int64(limit))
+	r.waiters.take(limit, nil, &r.shard.ready)
+	for _, l := range r.others {
+		if l.waiters.Len() > 0 {
+			l.take(r.reached(l.level), nil, &r.shard.ready)
 		}
 	}
-	ready := r.ready
-	r.ready = list.List[Waiter]{}
-	r.mu.Unlock()
-	notify(ready)
 }

@@ -49,3 +49,73 @@ type Stats struct {
 	Truncations, Resets, Conflicts int64 // of this node's logs
 	Retransmissions                int64
 }
+
+// Stats returns the event counters.
+func (m *Manager) Stats() Stats {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.stats
+}
+
+// Status describes the shards that this node leads, sorted by ID.
+func (m *Manager) Status() (all []Status) {
+	for _, s := range m.sortedShards() {
+		s.mu.Lock()
+		if s.phase != following {
+			all = append(all, s.status())
+		}
+		s.mu.Unlock()
+	}
+	return all
+}
+
+func (s *shard) status() Status {
+	records := s.logs[ids.RecordLog]
+	st := Status{
+		Shard: s.id, Epoch: s.epoch, Reason: s.reason(), HighWatermark: records.highWatermark, End: records.position.End,
+	}
+	for _, l := range s.links {
+		f := FollowerStatus{Broker: l.broker, Learner: !l.member, Reason: l.reason()}
+		for _, r := range s.logs {
+			f.Lag += int64(r.position.End - r.matchOf(l))
+		}
+		st.Followers = append(st.Followers, f)
+	}
+	return st
+}
+
+func (s *shard) reason() Reason {
+	switch {
+	case s.phase == serving && !s.public.isolated.Load():
+		return ""
+	case s.lead.handover.successor != nil || s.lead.proposal.handover:
+		return ReasonHandover
+	case !s.quorum && !s.m.leased.Load():
+		return ReasonLeaseExpired
+	case s.disk.files != loaded:
+		return ReasonOpening
+	case s.quorum && !s.hasMajority():
+		return ReasonNoQuorum
+	default:
+		return ReasonFencing
+	}
+}
+
+func (l *link) reason() Reason {
+	switch {
+	case !l.peer.up.Load():
+		return ReasonUnreachable
+	case l.health == Unavailable:
+		return ReasonUnavailable
+	case l.health == DiskFailing:
+		return ReasonDiskFailing
+	case l.halted(ids.RecordLog) || l.halted(ids.QueueLog):
+		return ReasonDiverged
+	case l.recorded.recovering:
+		return ReasonRecovering
+	case l.lag.lagging:
+		return ReasonCatchingUp
+	default:
+		return ""
+	}
+}

@@ -6,7 +6,7 @@ import (
 )
 
 // Store holds a replica's records. It is a *log.Log on disk or a *ring.Ring in memory. All changes go through the
-// Replica.
+// Replica. Only a *log.Log can be replicated.
 type Store interface {
 	// Append appends one batch; see log.Log.Append. Calls must not overlap.
 	Append(in log.AppendInput) (log.AppendResult, error)
@@ -17,7 +17,7 @@ type Store interface {
 	AdvanceStart(to ids.Offset) error
 	// SetFloor sets the offset that retention must not pass, which is the high watermark.
 	SetFloor(ids.Offset)
-	// RequestSync and SyncNow sync asynchronously and synchronously. They are used only by Term.Commit and Replica.SetSyncRecords.
+	// RequestSync and SyncNow sync asynchronously and synchronously.
 	RequestSync()
 	SyncNow() (ids.Offset, error)
 	Close(clean bool) error

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -18,14 +19,16 @@ import (
 type Term struct {
 	r *Replica
 
-	// Written under r.mu and read without it.
+	// Written under shard.mu and read without it.
 	readLimit atomic.Int64 // first offset that readers may not see; frozen when the term ends
-	confirmed atomic.Bool  // the leadership holds without asking followers
 	cause     atomic.Pointer[error]
+
+	// handedOver[n-1] is the offset that had reached Copies(n) when the term ended in a handover.
+	handedOver []ids.Offset
 }
 
 // Ended returns nil while the term lasts. Afterwards it returns ErrClosed, ErrDeleted, or an *errcode.NotLeaderError
-// that names the successor. To be notified of the end, Await the offset Never.
+// that names any successor. To be notified of the end, Await the offset Never.
 func (t *Term) Ended() error {
 	if cause := t.cause.Load(); cause != nil {
 		return *cause
@@ -36,31 +39,45 @@ func (t *Term) Ended() error {
 // Append appends one validated batch with the current leader epoch. The records may not be committed yet: call
 // Commit, then Await the result's Next on the same Term.
 //
-// See log.Log.Append for buffer ownership and storage errors. Append can also return ErrStopped or the error from
-// Ended.
+// See log.Log.Append for buffer ownership and storage errors. Append can also return ErrHandover, ErrLeaseExpired,
+// ErrStopped or the error from Ended.
 func (t *Term) Append(in log.AppendInput) (log.AppendResult, error) {
-	r := t.r
-	r.mu.Lock()
-	if err := t.checkAppendLocked(); err != nil {
-		r.mu.Unlock()
+	s := t.r.shard
+	s.mu.Lock()
+	defer s.unlock()
+	if err := t.checkAppend(); err != nil {
 		return log.AppendResult{}, err
 	}
-	in.Epoch = r.m.epoch
-	res, err := r.store.Append(in)
-	if err != nil || res.Duplicate {
-		r.mu.Unlock()
-		return res, err
+	res, err := t.r.append(in)
+	if err == nil && s.withdrawOnWrite {
+		s.lead.busy = idleTicks
 	}
-	r.m.onAppend(res.Next)
-	r.publishAndUnlock()
-	return res, nil
+	return res, err
 }
 
-func (t *Term) checkAppendLocked() error {
-	if err := t.Ended(); err != nil {
-		return err
+func (t *Term) checkAppend() error {
+	switch s := t.r.shard; {
+	case t.Ended() != nil:
+		return t.Ended()
+	case s.phase == draining:
+		return ErrHandover
+	case t.r.stopped:
+		return ErrStopped
+	default:
+		return s.checkLease()
 	}
-	return t.r.m.checkAppend()
+}
+
+// InSync returns the number of in-sync replicas, including the leader, without locking.
+func (t *Term) InSync() int { return int(t.r.shard.public.inSync.Load()) }
+
+// CheckMajority returns ErrNoMajority if a Quorum shard has been without a majority for a second. Call it before an
+// append that is acknowledged at level Local. It does not lock.
+func (t *Term) CheckMajority() error {
+	if t.r.shard.public.isolated.Load() {
+		return cmp.Or[error](t.Ended(), ErrNoMajority)
+	}
+	return nil
 }
 
 // Commit syncs the appended records if Replica.NeedsSync is true. Every Append must be followed
@@ -81,62 +98,86 @@ func (t *Term) Commit(now bool) {
 // Await registers w to be notified when the records below w.Until have reached w.Level. It returns false, and never
 // calls Notify, if they already have or, with an error, if this term cannot get them there. After an error from Await
 // or Notify, the records may or may not survive.
+//
+// A handover can end the term between Append and Await. Await still succeeds if the records were committed by then.
 func (t *Term) Await(w *Waiter) (waiting bool, err error) {
-	t.r.mu.Lock()
-	defer t.r.mu.Unlock()
-	return t.awaitLocked(w)
-}
-
-func (t *Term) awaitLocked(w *Waiter) (waiting bool, err error) {
-	if err := t.Ended(); err != nil {
-		return false, err
-	}
-	if t.r.m.reached(w.Level) >= w.Until {
+	t.r.shard.mu.Lock()
+	defer t.r.shard.mu.Unlock()
+	if n := max(1, int(w.Level)); w.Level >= Local && n <= len(t.handedOver) && w.Until <= t.handedOver[n-1] {
 		return false, nil
 	}
-	if err := t.r.m.checkAppend(); err != nil {
-		return false, err
+	return t.await(w)
+}
+
+func (t *Term) await(w *Waiter) (waiting bool, err error) {
+	switch {
+	case t.Ended() != nil:
+		return false, t.Ended()
+	case t.r.reached(w.Level) >= w.Until:
+		return false, nil
+	case t.r.stopped:
+		return false, ErrStopped
 	}
-	t.r.waitListLocked(w.Level).add(w)
+	t.r.waitList(w.Level).add(w)
 	return true, nil
 }
 
-// Confirm is a read barrier. It registers w to be notified once a quorum has acknowledged this leader after the call,
-// which proves that state read before the call was current. It overwrites w.Until and w.Level, and its results are
-// those of Await.
+// Confirm is a read barrier. It registers w to be notified once the lease or a majority has confirmed this leader
+// after the call, which proves that state read before the call was current. It overwrites w.Until and w.Level. Its
+// results are those of Await, and ErrLeaseExpired.
 func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
-	t.r.mu.Lock()
-	defer t.r.mu.Unlock()
-	w.Level, w.Until = levelConfirmed, ids.Offset(t.r.m.startRound())
-	return t.awaitLocked(w)
+	s := t.r.shard
+	s.mu.Lock()
+	defer s.mu.Unlock() // not s.unlock: the caller may hold a lock that Notify acquires
+	if err := cmp.Or(t.Ended(), s.checkLease()); err != nil || !s.quorum {
+		return false, err
+	}
+	// Only the acknowledgement of a message that has not been sent yet proves anything.
+	s.lead.confirmSeq = s.seq + 1
+	s.schedule()
+	w.Level, w.Until = levelConfirmed, ids.Offset(s.lead.confirmSeq)
+	return t.await(w)
 }
 
 // Confirmed reports, without locking, whether Confirm would succeed immediately.
-func (t *Term) Confirmed() bool { return t.confirmed.Load() }
+func (t *Term) Confirmed() bool {
+	s := t.r.shard
+	return s.m.leaseValid() && s.public.usesLease.Load() && t.Ended() == nil
+}
 
 // CancelWait unregisters w. It returns false if Notify has been or will be called, in which case w must not be reused
 // until then.
 func (t *Term) CancelWait(w *Waiter) bool {
-	t.r.mu.Lock()
-	defer t.r.mu.Unlock()
+	t.r.shard.mu.Lock()
+	defer t.r.shard.mu.Unlock()
 	if !w.waiting {
 		return false
 	}
-	t.r.waitListLocked(w.Level).remove(w)
+	t.r.waitList(w.Level).remove(w)
 	return true
 }
 
-// AdvanceStart durably raises the log start offset. The new offset must not exceed the high watermark.
+// AdvanceStart durably raises the leader's log start offset, which must not exceed the high watermark. To wait for the
+// followers, Await the offset at level Deleted.
 func (t *Term) AdvanceStart(to ids.Offset) error {
-	if err := t.Ended(); err != nil {
+	r := t.r
+	r.startMu.Lock()
+	err := t.Ended()
+	if err == nil {
+		err = r.store.AdvanceStart(to)
+	}
+	r.startMu.Unlock()
+	if err != nil {
 		return err
 	}
-	if err := t.r.store.AdvanceStart(to); err != nil {
-		return err
+	r.shard.mu.Lock()
+	defer r.shard.unlock()
+	if t.Ended() == nil {
+		r.start, r.wantStart, r.highWatermark = max(r.start, to), max(r.wantStart, to), max(r.highWatermark, to)
+		for _, l := range r.shard.links {
+			l.logs[r.kind].update = true
+		}
 	}
-	t.r.mu.Lock()
-	t.r.m.onStartAdvanced(to)
-	t.r.publishAndUnlock()
 	return nil
 }
 

@@ -15,8 +15,11 @@ const (
 	Committed Level = 0
 	// Local is reached when the leader has stored the records, regardless of its followers (acks=1).
 	Local Level = -1
-	// levelConfirmed is used by Term.Confirm. Until is then a round number instead of an offset.
+	// levelConfirmed is used by Term.Confirm. Until is then a message number instead of an offset.
 	levelConfirmed Level = -2
+	// Deleted is reached when the log start offset is at least Until on enough replicas to survive a failover. Await it
+	// after Term.AdvanceStart.
+	Deleted Level = -3
 )
 
 // Copies returns the level at which records are committed and stored by at least n replicas (min.insync.replicas).
@@ -41,7 +44,7 @@ type Waiter struct {
 	Notify func(err error)
 
 	node    list.Node[Waiter]
-	waiting bool // in the replica's waitList; guarded by Replica.mu
+	waiting bool // in the replica's waitList; guarded by shard.mu
 	err     error
 }
 
@@ -84,5 +87,26 @@ func (l *waitList) take(offset ids.Offset, err error, ready *list.List[Waiter]) 
 func notify(ready list.List[Waiter]) {
 	for w := ready.PopFront(); w != nil; w = ready.PopFront() {
 		w.Notify(w.err)
+	}
+}
+
+// Completions holds waiters to notify. The zero value is empty, and it may be passed by value to another goroutine.
+type Completions struct {
+	waiters list.List[Waiter]
+}
+
+// Empty reports whether there is no waiter.
+func (c *Completions) Empty() bool { return c.waiters.Len() == 0 }
+
+// Notify notifies and removes the waiters.
+func (c *Completions) Notify() {
+	ready := c.waiters
+	*c = Completions{}
+	notify(ready)
+}
+
+func (c *Completions) add(ready list.List[Waiter]) {
+	for w := ready.PopFront(); w != nil; w = ready.PopFront() {
+		c.waiters.PushBack(w, &w.node)
 	}
 }

@@ -17,16 +17,16 @@ var (
 	ErrTimeout = errcode.New(errcode.Unacknowledged, "projection: timed out waiting for the commit")
 )
 
-// isNotLeader reports whether err means that the log is not led by this node.
+// isNotLeader reports whether err means that the log is not led by this node, or not yet.
 func isNotLeader(err error) bool {
 	k := errcode.Of(err)
-	return k == errcode.NotLeader || k == errcode.NoLeader || k == errcode.UnknownShard
+	return k == errcode.NotLeader || k == errcode.NoLeader || k == errcode.UnknownShard || k == errcode.NotReady
 }
 
 // isRejection reports whether an append error left the log unchanged and usable.
 func isRejection(err error) bool {
 	k := errcode.Of(err)
-	return k == errcode.Overloaded || k == errcode.RecordListTooLarge || k == errcode.BatchTooLarge
+	return k == errcode.Overloaded || k == errcode.RecordListTooLarge || k == errcode.BatchTooLarge || k == errcode.NotReady
 }
 
 // unknownOutcome returns the error for records that may have been written. It must not look like a rejection, so it

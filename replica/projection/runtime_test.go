@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -224,13 +225,16 @@ func TestEndOfTermDistinguishesWrittenFromUnwritten(t *testing.T) {
 
 func TestReadWaitsForAQuorumToConfirmTheLeader(t *testing.T) {
 	run(t, func(_ *testing.T, f *fixture) {
-		r := f.log.Replica
-		r.Lead(r.Epoch()+1, []ids.BrokerID{1, 2, 3}, 2)
+		f.log.Assign(cluster.Partition{Leader: 1, Epoch: f.log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{1, 2, 3}})
+		f.log.Manager.SetPeer(2, true)
 		first := f.read()
-		ack := replica.Ack{Follower: 2, Epoch: r.Epoch(), Round: r.Round()}
+		ack := f.log.Manager.Pull(2, nil)[0]
+		ack.Type = replica.MsgState
 		second := f.read()
 		f.wantPending(first, second)
-		r.OnAck(ack)
+		var done replica.Completions
+		f.log.Manager.Receive(2, &ack, &done)
+		done.Notify()
 		f.want(errcode.OK, first)
 		f.wantPending(second) // the acknowledgement predates this read
 		f.log.Resign()

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
@@ -20,6 +21,9 @@ const Self ids.BrokerID = 1
 // Log is a real replica over an in-memory store whose commits and failures are controlled by the test.
 type Log struct {
 	Replica *replica.Replica
+	Manager *replica.Manager
+
+	image *cluster.Image // the metadata that Manager has applied
 
 	mu        sync.Mutex
 	batches   []storedBatch
@@ -38,10 +42,36 @@ func NewLog() *Log { return new(Log).open() }
 
 // open creates l's replica and makes it the leader.
 func (l *Log) open() *Log {
-	l.Replica = replica.New(replica.Options{Store: (*store)(l), Self: Self, CommitOnSync: true})
-	l.Lead()
+	l.Manager = replica.NewManager(replica.ManagerOptions{Self: Self, Storage: noFiles{}})
+	l.image = cluster.NewImage(nil)
+	l.Assign(cluster.Partition{Leader: Self, Epoch: 1, Replicas: []ids.BrokerID{Self}})
+	var err error
+	if l.Replica, err = l.Manager.Attach(ids.ShardID{Topic: topicID}, (*store)(l), true); err != nil {
+		panic(err)
+	}
 	return l
 }
+
+var topicID = ids.TopicID{1}
+
+// Assign changes the assignment of the log, which has Quorum consistency. Records cannot be replicated.
+func (l *Log) Assign(p cluster.Partition) {
+	b := cluster.NewBuilder(l.image)
+	b.ReplaceTopic(l.image.TopicByID(topicID), &cluster.Topic{
+		ID: topicID, Durable: true, Consistency: cluster.ConsistencyQuorum, Partitions: []cluster.Partition{p},
+	})
+	l.image = b.Build(l.image.Version() + 1)
+	l.Manager.ApplyImage(l.image)
+	for l.Manager.RunJob() {
+	}
+}
+
+// noFiles is the replica.Storage of a node without logs on disk.
+type noFiles struct{}
+
+func (noFiles) Exists(ids.ShardID) bool { return false }
+func (noFiles) Open(ids.ShardID) error  { return errors.ErrUnsupported }
+func (noFiles) Drop(ids.ShardID) error  { return nil }
 
 // Term returns the current term. Use it for projection.Options.Term.
 func (l *Log) Term() (*replica.Term, error) {
@@ -50,10 +80,14 @@ func (l *Log) Term() (*replica.Term, error) {
 }
 
 // Lead makes Self the leader in a new epoch.
-func (l *Log) Lead() { l.Replica.Lead(l.Replica.Epoch()+1, []ids.BrokerID{Self}, 1) }
+func (l *Log) Lead() {
+	l.Assign(cluster.Partition{Leader: Self, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self}})
+}
 
 // Resign ends the term in favor of another broker.
-func (l *Log) Resign() { l.Replica.Resign(l.Replica.Epoch()+1, Self+1) }
+func (l *Log) Resign() {
+	l.Assign(cluster.Partition{Leader: Self + 1, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self, Self + 1}})
+}
 
 // Pause leaves later appends uncommitted until Commit or Resume.
 func (l *Log) Pause() {

@@ -1,0 +1,203 @@
+package replica
+
+import (
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// fileState tracks whether a shard's Replicas reflect its files.
+type fileState uint8
+
+const (
+	unloaded fileState = iota // a log that is not attached may have records
+	loaded                    // a log that is not attached is empty
+	dropping                  // the files must be deleted
+)
+
+// diskState coordinates the disk operations that run without the shard's lock.
+type diskState struct {
+	files fileState
+	// write is the accepted change that has not finished yet. Other changes are dropped meanwhile.
+	write *Message
+	// backoff counts down from the last failure. It delays retries and makes the replica report DiskFailing.
+	backoff ticks
+
+	damaged     bool  // a log is corrupt
+	reportRetry ticks // counts down from the last report of the damage
+}
+
+func (d *diskState) writable() bool     { return d.files == loaded && d.write == nil }
+func (d *diskState) timerRunning() bool { return d.backoff > 0 || d.reportRetry > 0 }
+
+// RunJob runs one slow disk operation, or returns false if there is none. Several workers may call it.
+func (m *Manager) RunJob() bool {
+	s := m.working.pop()
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.unlock()
+	if job := s.nextJob(); job != nil {
+		job(s)
+		s.reportState()
+	}
+	s.working.queued = false // only now, so that the jobs of a shard never overlap
+	return true
+}
+
+// nextJob returns the shard's most urgent disk operation, or nil. A job releases the lock while it does I/O.
+func (s *shard) nextJob() func(*shard) {
+	switch d := &s.disk; {
+	case d.write != nil && d.write.Type != MsgAppend:
+		return (*shard).repairLog
+	case d.backoff > 0:
+		return nil
+	case d.files == dropping && d.write == nil:
+		return (*shard).deleteFiles
+	case d.files == unloaded && len(s.links) > 0: // other shards are opened on demand
+		return (*shard).loadFiles
+	case s.held && slices.ContainsFunc(s.logs[:], func(r *Replica) bool { return r.start < r.wantStart }):
+		return (*shard).advanceStarts
+	default:
+		return nil
+	}
+}
+
+// unlocked calls f without the lock.
+func (s *shard) unlocked(f func() error) error {
+	s.mu.Unlock()
+	defer s.mu.Lock()
+	return f()
+}
+
+// eachLogID calls f with the ID of each log, without the lock, until it fails.
+func (s *shard) eachLogID(f func(ids.ShardID) error) error {
+	return s.unlocked(func() error {
+		for k := range ids.LogKind(LogsPerShard) {
+			if err := f(s.id.WithKind(k)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (s *shard) loadFiles() {
+	err := s.eachLogID(func(id ids.ShardID) error {
+		if !s.m.opts.Storage.Exists(id) {
+			return nil
+		}
+		return s.m.opts.Storage.Open(id)
+	})
+	switch {
+	case s.disk.files != unloaded:
+	case err != nil:
+		s.disk.backoff = backoffTicks // Storage logs the error
+	default:
+		s.disk.files = loaded
+	}
+}
+
+// dropLogs closes the shard's replicas and schedules the deletion of their files.
+func (s *shard) dropLogs() {
+	for _, r := range s.logs {
+		r.close(ErrClosed)
+	}
+	s.initLogs()
+	if w := s.disk.write; w != nil && w.Type != MsgAppend {
+		s.disk.write = nil // if the repair is already running, it finishes before the next job
+	}
+	s.disk.files, s.disk.backoff, s.follow.fetch = dropping, 0, nil
+}
+
+func (s *shard) deleteFiles() {
+	if err := s.eachLogID(s.m.opts.Storage.Drop); err != nil {
+		s.diskFailed("drop", err)
+		return
+	}
+	s.disk = diskState{files: unloaded}
+}
+
+func (s *shard) advanceStarts() {
+	for _, r := range s.logs {
+		to := r.wantStart
+		if to <= r.start {
+			continue
+		}
+		err := s.unlocked(func() error {
+			r.startMu.Lock()
+			defer r.startMu.Unlock()
+			return r.store.AdvanceStart(to)
+		})
+		if err != nil {
+			s.diskFailed("advance start offset", err)
+			return
+		}
+		r.start, r.highWatermark = max(r.start, to), max(r.highWatermark, to)
+	}
+}
+
+func (s *shard) diskFailed(op string, err error) {
+	if s.held && s.health() < DiskFailing {
+		s.logger().Warn("disk operation failed; will retry", zap.String("operation", op), zap.Error(err))
+	}
+	s.disk.backoff = backoffTicks
+}
+
+func (s *shard) tickDisk() (active bool) {
+	active = s.disk.timerRunning()
+	s.disk.reportRetry.countDown()
+	if s.disk.backoff.countDown() {
+		s.reportState()
+	}
+	return active
+}
+
+// health returns the worse of the node's and the shard's condition.
+func (s *shard) health() Health {
+	h := Health(s.m.health.Load())
+	for _, r := range s.logs {
+		if s.disk.damaged || r.closeErr != nil {
+			return Unavailable
+		}
+		if s.disk.backoff > 0 || r.stopped || r.log != nil && s.phase != following && r.log.WritesFailing() {
+			h = max(h, DiskFailing)
+		}
+	}
+	return h
+}
+
+// ReportDamage records that a log is corrupt. If the shard is replicated, Proposals reports it as lost. A follower
+// acknowledges nothing from then on, so the records that Discard removes were never counted in the new epoch.
+func (m *Manager) ReportDamage(id ids.ShardID) {
+	m.update(id, func(s *shard) {
+		s.disk.damaged = true
+		s.reportState()
+		if s.held && !slices.Contains(s.assignment.Replicas, s.self()) {
+			s.discard() // a learner needs no permission
+		}
+	})
+}
+
+func (s *shard) wantsToReportDamage() bool {
+	return s.disk.damaged && s.held && s.replicated && s.disk.files != dropping && s.disk.reportRetry == 0
+}
+
+// Discard drops a damaged replica. Call it after its ReportLostReplicas item succeeded and that image was applied.
+func (m *Manager) Discard(id ids.ShardID) {
+	m.update(id, func(s *shard) {
+		if s.recovering() {
+			s.discard()
+		}
+	})
+}
+
+func (s *shard) discard() {
+	if s.disk.damaged && s.phase == following && s.assignment.Epoch == s.epoch {
+		s.logger().Warn("discarding a damaged replica to copy it from the leader")
+		s.dropLogs()
+	}
+}

@@ -1,0 +1,157 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+)
+
+// followerState is the state of a follower in one leader epoch.
+type followerState struct {
+	received  int64    // Message.Seq of the leader's last message
+	processed int64    // the value of received when the logs were last at rest
+	fetch     *Message // a MsgFetch that awaits its response
+}
+
+// becomeFollower accepts another node's leader epoch.
+func (s *shard) becomeFollower(epoch ids.LeaderEpoch, leader ids.BrokerID) {
+	s.enterEpoch(epoch, leader)
+	s.lead = leaderState{}
+	s.setPhase(following)
+	s.reportState() // the leader's probe is dropped if it arrives before the metadata
+}
+
+// reportState schedules a MsgState for the leader, if this node is a follower.
+func (s *shard) reportState() {
+	if l := s.link(s.leader); l != nil {
+		l.report = true
+	}
+}
+
+// stepFollower processes a message from the current leader. Its result is that of step.
+func (s *shard) stepFollower(l *link, msg *Message) (mustAppend bool) {
+	if msg.Type == MsgFetch && s.disk.writable() {
+		s.follow.fetch = &Message{Shard: msg.Shard, Logs: msg.Logs}
+	}
+	mustAppend = s.acceptChange(msg)
+	s.follow.received = msg.Seq
+	if s.disk.write == nil {
+		s.follow.processed, l.report = msg.Seq, true
+	}
+	return mustAppend
+}
+
+// mayReport reports whether a MsgState can be sent. The message promises that no earlier leader will change the logs.
+func (s *shard) mayReport() bool { return s.disk.write == nil || s.disk.write.Epoch == s.epoch }
+
+func (s *shard) stateMessage() Message {
+	msg := s.message(MsgState, ids.RecordLog)
+	msg.Seq, msg.Health = s.follow.processed, s.health()
+	if s.disk.files != loaded {
+		msg.Health = Unavailable
+	}
+	msg.Logs = s.logStates()
+	return msg
+}
+
+func (s *shard) logStates() (states [LogsPerShard]LogState) {
+	for k, r := range s.logs {
+		states[k] = r.state()
+	}
+	return states
+}
+
+// acceptChange reserves the logs for a change that fits their position. It returns true for a MsgAppend, which the
+// caller performs. Truncations and resets are slow, so they become jobs.
+func (s *shard) acceptChange(msg *Message) bool {
+	if !s.disk.writable() || msg.Expect != s.logs[msg.Shard.Kind].position {
+		return false
+	}
+	switch msg.Type {
+	case MsgAppend:
+		s.disk.write = msg
+		return true
+	case MsgTruncate, MsgReset:
+		s.disk.write = new(*msg)
+		s.disk.write.Reset.Producers = slices.Clone(msg.Reset.Producers)
+		return false
+	default:
+		return false
+	}
+}
+
+// appendTransfer performs an accepted MsgAppend. It releases the lock meanwhile.
+func (s *shard) appendTransfer(msg *Message) {
+	r, t := s.logs[msg.Shard.Kind], msg.Transfer
+	t.Start = 0 // advancing the start offset requires a sync, which is left to a job
+	err := s.changeLog(r, func() error {
+		if err := r.log.AppendTransfer(&t); err != nil {
+			return err
+		}
+		r.log.SetCommit(msg.Commit)
+		return nil
+	})
+	if err != nil {
+		s.diskFailed("append", err)
+	} else {
+		r.wantStart = max(r.wantStart, min(msg.Transfer.Start, t.End))
+		r.raisePurgeFloor(min(msg.PurgeFloor, r.highWatermark))
+	}
+	if r.storedEnd() < r.position.End {
+		r.log.RequestSync()
+	}
+}
+
+// repairLog is the job that performs an accepted MsgTruncate or MsgReset.
+func (s *shard) repairLog() {
+	msg := s.disk.write
+	r := s.logs[msg.Shard.Kind]
+	committed := r.highWatermark
+	err := s.changeLog(r, func() error {
+		r.startMu.Lock()
+		defer r.startMu.Unlock()
+		if msg.Type == MsgReset {
+			return r.log.Reset(msg.Reset)
+		}
+		r.log.SetCommit(committed)
+		return truncate(r.log, msg.Keep)
+	})
+	logger := s.logger().With(zap.Stringer("log", r.id()), zap.Int64("old_end", int64(msg.Expect.End)),
+		zap.Int64("end", int64(r.position.End)), zap.Int64("committed", int64(committed)))
+	switch {
+	case errors.Is(err, log.ErrBelowCommit):
+		r.conflict = msg.Epoch == s.epoch
+		s.m.count(&s.m.stats.Conflicts)
+		logger.Error("committed records differ from the leader's; not truncating them")
+	case err != nil:
+		s.diskFailed("repair", err)
+	case msg.Type == MsgReset:
+		r.conflict = false
+		s.m.count(&s.m.stats.Resets)
+		logger.Info("reset the log to copy it from another replica")
+	default:
+		s.m.count(&s.m.stats.Truncations)
+		logger.Info("truncated uncommitted records of an earlier leader")
+	}
+}
+
+// changeLog completes s.disk.write. It opens r's log if necessary and calls change without the lock.
+func (s *shard) changeLog(r *Replica, change func() error) (err error) {
+	if r.log == nil {
+		err = s.unlocked(func() error { return s.m.opts.Storage.Open(r.id()) })
+	}
+	if r.log == nil {
+		err = cmp.Or[error](err, ErrClosed)
+	} else {
+		err = s.unlocked(change)
+		r.loadOffsets()
+	}
+	s.disk.write, s.follow.processed = nil, s.follow.received
+	s.reportState()
+	return err
+}

@@ -1,0 +1,146 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// handoverState tracks a voluntary change of the leader. The leader rejects appends, waits until the successor has
+// all records and they are committed, ends its term, and proposes the successor.
+type handoverState struct {
+	successor *link // nil if no handover is in progress
+	elapsed   ticks
+	cooldown  ticks // counts down from a failed attempt, so that the shard serves in between
+}
+
+// PendingHandovers returns the number of shards that this node leads and that have a possible successor.
+func (m *Manager) PendingHandovers() (n int) {
+	possible := func(l *link) bool { return l.peer.up.Load() && l.health == Healthy && l.nodeAvailable() }
+	for _, s := range m.sortedShards() {
+		s.mu.Lock()
+		if s.phase != following && s.countFollowers(possible) > 0 {
+			n++
+		}
+		s.mu.Unlock()
+	}
+	return n
+}
+
+// advanceHandover starts, completes or cancels a handover.
+func (s *shard) advanceHandover() {
+	h := &s.lead.handover
+	if h.successor != nil && !h.successor.mayLead() {
+		s.cancelHandover()
+	}
+	if h.successor == nil && h.cooldown == 0 {
+		if h.successor = s.chooseSuccessor(); h.successor != nil && s.phase == serving {
+			s.setPhase(draining)
+		}
+	}
+	if s.phase == draining && s.drained() {
+		s.resign()
+	}
+}
+
+// chooseSuccessor returns the follower that should take over, or nil.
+func (s *shard) chooseSuccessor() *link {
+	p := &s.assignment
+	switch {
+	case s.health() != Healthy:
+		return s.bestFollower(p.Replicas)
+	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
+		return nil
+	case len(p.Target) > 0:
+		if s.hasLearner() || slices.Contains(p.Target, s.self()) {
+			return nil
+		}
+		return s.bestFollower(p.Target)
+	}
+	l := s.link(p.Replicas[0])
+	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || s.m.image.Load().PlacementPaused() {
+		return nil
+	}
+	return l
+}
+
+// bestFollower returns the first of the least lagging candidates that may lead, or nil.
+func (s *shard) bestFollower(candidates []ids.BrokerID) (best *link) {
+	for _, b := range candidates {
+		if l := s.link(b); l != nil && l.mayLead() && (best == nil || l.lag.behind < best.lag.behind) {
+			best = l
+		}
+	}
+	return best
+}
+
+func (l *link) mayLead() bool {
+	return l.member && l.heard && l.health == Healthy && !l.lag.lagging && !l.recorded.recovering && l.nodeAvailable()
+}
+
+func (l *link) nodeAvailable() bool {
+	n, _ := l.shard.m.image.Load().Node(l.broker)
+	return n.Available()
+}
+
+// drained reports whether the term can end without failing a write that would otherwise succeed soon.
+func (s *shard) drained() bool {
+	h := &s.lead.handover
+	if h.elapsed >= drainTicks {
+		return true
+	}
+	for _, r := range s.logs {
+		for _, l := range r.others {
+			if l.waiters.Len() > 0 && l.level != levelConfirmed {
+				return false
+			}
+		}
+	}
+	return s.highWatermarks() == s.ends() && h.successor.hasCommitted()
+}
+
+// resign ends the term in favor of the successor.
+func (s *shard) resign() {
+	for _, r := range s.logs {
+		if t := r.Term(); t != nil && t.Ended() == nil {
+			for n := range s.assignment.Replicas {
+				t.handedOver = append(t.handedOver, r.reached(Copies(n+1)))
+			}
+		}
+	}
+	s.m.count(&s.m.stats.Handovers)
+	s.setPhase(establishing)
+}
+
+// readySuccessor returns the successor once it can be proposed. On a Quorum shard it fetches any records that it
+// lacks. On a Leader shard it must be promotable.
+func (s *shard) readySuccessor() *link {
+	if l := s.lead.handover.successor; l != nil && s.phase < serving && !l.standing().withdrawn {
+		return l
+	}
+	return nil
+}
+
+func (s *shard) cancelHandover() {
+	s.lead.handover = handoverState{}
+	if s.phase == draining {
+		s.setPhase(serving)
+	}
+}
+
+// tickHandover cancels a handover that takes too long. If the leader is unhealthy, failing the pending writes is
+// better than continuing to lead.
+func (s *shard) tickHandover() {
+	h := &s.lead.handover
+	h.cooldown.countDown()
+	if h.successor == nil {
+		return
+	}
+	h.elapsed++
+	healthy := s.health() == Healthy
+	if h.elapsed >= handoverTicks || h.elapsed >= drainTicks && s.phase == draining && healthy {
+		h.successor.lag.steady = 0
+		s.cancelHandover()
+		h.cooldown = backoffTicks
+	}
+}

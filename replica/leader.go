@@ -1,0 +1,150 @@
+package replica
+
+import "github.com/felixlog/felix/internal/ids"
+
+// leaderState is the state of a shard's leader. It is zero on a follower.
+type leaderState struct {
+	// termStart holds the log end offsets after the generation-start batches. Nothing commits below them.
+	termStart offsets
+	// epochStart holds the log end offsets when this epoch began. They cover all that earlier epochs acknowledged.
+	epochStart offsets
+	// confirmSeq is the lowest Message.Seq whose acknowledgement satisfies all calls to Term.Confirm.
+	confirmSeq int64
+
+	busy     ticks // counts down from the last write, if shard.withdrawOnWrite is set
+	isolated ticks // since a Quorum shard lost its majority
+
+	proposal proposalState
+	handover handoverState
+}
+
+// becomeLeader starts to take over the shard.
+func (s *shard) becomeLeader(epoch ids.LeaderEpoch) {
+	s.enterEpoch(epoch, s.self())
+	s.lead = leaderState{}
+	for _, l := range s.links {
+		l.lag = lagTracker{lagging: l.recorded.lagging || !l.member}
+	}
+	s.setPhase(fencing)
+}
+
+// continueTerm enters a new epoch in which no other node can have led.
+func (s *shard) continueTerm(epoch ids.LeaderEpoch) {
+	s.enterEpoch(epoch, s.self())
+	s.lead.epochStart = s.ends()
+	s.cancelHandover()
+}
+
+func (s *shard) ends() (ends offsets) {
+	for k, r := range s.logs {
+		ends[k] = r.position.End
+	}
+	return ends
+}
+
+func (s *shard) highWatermarks() (marks offsets) {
+	for k, r := range s.logs {
+		marks[k] = r.highWatermark
+	}
+	return marks
+}
+
+// handleState processes a follower's MsgState of the current epoch.
+func (s *shard) handleState(l *link, msg *Message) {
+	if msg.Seq < l.acked || msg.Seq > s.seq || !l.peer.up.Load() || s.disk.files != loaded {
+		return
+	}
+	if msg.Seq > l.acked && !l.paused {
+		l.waited = 0
+	}
+	l.acked, l.health, l.heard = msg.Seq, msg.Health, msg.Health < Unavailable
+	if !l.heard {
+		return
+	}
+	for k, r := range s.logs {
+		p := &l.logs[k]
+		lost := p.acknowledge(msg.Seq, &msg.Logs[k])
+		if lost {
+			s.m.count(&s.m.stats.Retransmissions)
+		}
+		if s.phase > fencing {
+			p.compare(r)
+			l.paused = l.paused || l.health == DiskFailing && (lost || !p.matches)
+		}
+	}
+}
+
+// established reports whether the leader has committed everything that it inherited.
+func (s *shard) established() bool {
+	for k, r := range s.logs {
+		if r.highWatermark < s.lead.termStart[k] {
+			return false
+		}
+	}
+	return s.phase > fencing
+}
+
+// advanceTerm starts or ends the term.
+func (s *shard) advanceTerm() {
+	switch {
+	case s.phase == establishing && s.mayServe():
+		s.setIsolated(0)
+		s.setPhase(serving)
+		if s.replicated {
+			s.m.count(&s.m.stats.Terms)
+		}
+	case s.phase < serving:
+	case s.quorum && s.lead.isolated > toTicks(s.m.opts.LeaseDuration), !s.quorum && !s.m.leased.Load():
+		s.setPhase(establishing)
+	}
+}
+
+// mayServe reports whether a term can start.
+func (s *shard) mayServe() bool {
+	if !s.established() || s.lead.handover.successor != nil {
+		return false
+	}
+	for _, r := range s.logs {
+		if r.reached(Deleted) < r.wantStart {
+			return false // deleted records must not reappear
+		}
+	}
+	if s.quorum {
+		return s.hasMajority()
+	}
+	// No fence protects this shard, so the leader must be certain that it has no successor.
+	return s.m.leased.Load() && !s.lead.proposal.handover
+}
+
+// hasMajority reports whether a majority of the replica set follows this leader.
+func (s *shard) hasMajority() bool {
+	return 1+s.countFollowers(func(l *link) bool { return l.heard }) >= s.majority()
+}
+
+func (s *shard) setIsolated(t ticks) {
+	s.lead.isolated = t
+	s.public.isolated.Store(t >= graceTicks)
+}
+
+// tickLeader advances the leader's timers. It returns false if it changed nothing and needs no further ticks.
+func (s *shard) tickLeader() (active bool) {
+	before := s.lead
+	s.lead.busy.countDown()
+	s.lead.proposal.retry.countDown()
+	s.tickHandover()
+	if s.quorum && s.phase >= serving && !s.hasMajority() {
+		s.setIsolated(s.lead.isolated + 1)
+	} else {
+		s.setIsolated(0)
+	}
+	for _, l := range s.links {
+		active = l.tick() || active
+		active = s.phase > fencing && l.tickLag() || active
+	}
+	for _, r := range s.logs {
+		if s.phase > fencing && r.log != nil {
+			r.log.SetCommit(r.highWatermark)
+		}
+	}
+	return active || s.lead != before
+}

@@ -1,0 +1,224 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// link is a shard's relationship with one other replica or learner. Most of it is used only by a leader.
+type link struct {
+	shard   *shard
+	broker  ids.BrokerID
+	peer    *peer
+	sending queueEntry[link]
+	removed bool // no longer in shard.links
+
+	// From the latest metadata.
+	member   bool // in the replica set, and not a learner
+	recorded standing
+
+	// pinned is set while an unresolved proposal may make the follower promotable.
+	pinned bool
+	lag    lagTracker
+	session
+}
+
+// standing holds a replica's membership in the lists of cluster.Partition with the same names.
+type standing struct {
+	lagging, withdrawn, recovering bool
+}
+
+func standingOf(p *cluster.Partition, b ids.BrokerID) standing {
+	return standing{slices.Contains(p.Lagging, b), slices.Contains(p.Withdrawn, b), slices.Contains(p.Recovering, b)}
+}
+
+// session is the part of a link that is valid for one leader epoch.
+type session struct {
+	report bool // this node is a follower and should send a MsgState
+
+	probe    bool // a message should be sent even if there are no records
+	fetching bool // a MsgFetch is in flight
+	paused   bool // a disk operation failed on either side; send no records until the next retry
+
+	sent, acked int64 // the highest Message.Seq in each direction
+	waited      ticks // since the last retry or acknowledgement
+
+	// heard is set if the follower has accepted this epoch and described its logs on the current connection.
+	heard  bool
+	health Health
+	logs   [LogsPerShard]progress
+}
+
+// progress is a leader's view of one log of a follower.
+type progress struct {
+	reported LogState
+	// matches is set if the reported log is a prefix of the leader's. Otherwise it must be truncated or reset.
+	matches bool
+	// match is the end of the leader's records that the follower has stored. It never decreases.
+	match ids.Offset
+
+	// next is the follower's expected state after the messages in flight. It equals reported if there are none.
+	next          LogState
+	inflight      []inflight
+	inflightBytes int
+
+	update     bool       // a MsgAppend should be sent even if there are no records
+	purgeFloor ids.Offset // as last sent
+}
+
+// inflight is an unacknowledged change to a follower's log.
+type inflight struct {
+	seq   int64
+	end   ids.Offset // the change was lost if the log ends below this offset afterwards
+	bytes int
+}
+
+// acknowledge records the follower's state after it processed the message seq. It returns true if records were lost.
+// The follower then rejects all later ones too, so sending restarts at its position (go-back-N).
+func (p *progress) acknowledge(seq int64, st *LogState) (lost bool) {
+	n := 0
+	for ; n < len(p.inflight) && p.inflight[n].seq <= seq; n++ {
+		lost = lost || st.End < p.inflight[n].end
+		p.inflightBytes -= p.inflight[n].bytes
+	}
+	p.reported, p.inflight = *st, slices.Delete(p.inflight, 0, n)
+	if lost || len(p.inflight) == 0 {
+		p.rewind()
+	}
+	return lost
+}
+
+func (p *progress) rewind() { p.next, p.inflight, p.inflightBytes = p.reported, p.inflight[:0], 0 }
+
+// compare updates matches and match from the reported state.
+func (p *progress) compare(r *Replica) {
+	keep, known := commonPrefix(r.log, p.reported.Position)
+	if p.matches = known && keep == p.reported.Position; p.matches {
+		p.match = max(p.match, min(p.reported.Stored, p.reported.End))
+	}
+}
+
+// setLinks makes s.links correspond to brokers, which may contain duplicates and this node.
+func (s *shard) setLinks(brokers []ids.BrokerID) {
+	s.links = slices.DeleteFunc(s.links, func(l *link) bool {
+		l.removed = !slices.Contains(brokers, l.broker)
+		return l.removed
+	})
+	for _, b := range brokers {
+		if b != s.self() && s.link(b) == nil {
+			l := &link{shard: s, broker: b, peer: s.m.peer(b), lag: lagTracker{lagging: true}}
+			l.reconnect()
+			s.links = append(s.links, l)
+		}
+	}
+	for _, l := range s.links {
+		l.member, l.recorded = slices.Contains(s.assignment.Replicas, l.broker), standingOf(&s.assignment, l.broker)
+	}
+}
+
+// link returns the link to broker b, or nil.
+func (s *shard) link(b ids.BrokerID) *link {
+	for _, l := range s.links {
+		if l.broker == b {
+			return l
+		}
+	}
+	return nil
+}
+
+// reconnect assumes that all messages in flight were lost.
+func (l *link) reconnect() {
+	l.report = l.broker == l.shard.leader
+	l.probe, l.heard, l.fetching = true, false, false
+	for k := range l.logs {
+		l.logs[k].rewind()
+	}
+}
+
+// replicating reports whether the follower is known to accept this leader's records.
+func (l *link) replicating() bool {
+	for k := range l.logs {
+		if !l.logs[k].matches {
+			return false
+		}
+	}
+	return l.heard && l.health < DiskFailing
+}
+
+// offsets holds one offset for each log of a shard.
+type offsets [LogsPerShard]ids.Offset
+
+// has reports whether the follower is replicating and has stored the records below ends.
+func (l *link) has(ends offsets) bool {
+	for k, end := range ends {
+		if l.logs[k].match < end {
+			return false
+		}
+	}
+	return l.replicating()
+}
+
+// mayReset reports whether the follower's committed records may be discarded if they conflict with the leader's. That
+// is so if the metadata does not vouch for its log.
+func (l *link) mayReset() bool { return !l.member || l.recorded.recovering }
+
+// halted reports whether replication of a log has stopped at a conflict that an operator must resolve.
+func (l *link) halted(kind ids.LogKind) bool { return l.logs[kind].reported.Conflict && !l.mayReset() }
+
+// tick retries lost messages, and sends the offsets that no append has carried. It returns false if the link is idle.
+func (l *link) tick() (active bool) {
+	s := l.shard
+	if !l.peer.up.Load() {
+		return false
+	}
+	active = l.acked < l.sent || !l.heard || l.fetching || l.paused || l.health != Healthy
+	if s.phase > fencing {
+		for k, r := range s.logs {
+			p := &l.logs[k]
+			stale := p.reported.Commit < r.highWatermark || p.reported.Start < r.wantStart || p.purgeFloor < r.purgeFloor
+			p.update = p.update || stale && len(p.inflight) == 0
+			active = active || stale || p.match < r.position.End
+		}
+	}
+	if !active {
+		l.waited = 0
+	} else if l.waited++; l.waited >= retryTicks {
+		l.waited, l.probe, l.fetching, l.paused = 0, true, false, false
+	}
+	return active
+}
+
+// lagTracker decides whether a follower is in sync. Like Kafka's replica.lag.time.max.ms, it measures the time that
+// the follower needs to reach an earlier log end offset of the leader.
+type lagTracker struct {
+	lagging bool
+	goal    offsets
+	behind  ticks // since goal was set
+	steady  ticks // since the follower has been healthy and in sync, up to steadyTicks
+}
+
+// tickLag updates l.lag and reports whether it changed.
+func (l *link) tickLag() (changed bool) {
+	t, before := &l.lag, l.lag
+	limit := graceTicks
+	if l.replicating() && !t.lagging {
+		limit = toTicks(l.shard.m.opts.MaxLag)
+	}
+	switch {
+	case l.has(t.goal):
+		t.lagging = t.lagging && t.behind >= limit
+		t.goal, t.behind = l.shard.ends(), 0
+	case t.behind < limit:
+		t.behind++
+	default:
+		t.lagging = true
+	}
+	if t.lagging || !l.replicating() || l.health != Healthy {
+		t.steady = 0
+	} else {
+		t.steady = min(t.steady+1, steadyTicks)
+	}
+	return *t != before
+}

@@ -1,0 +1,185 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// proposalState tracks the changes proposed for the current version of the assignment. Any of them may take effect at
+// any time, even after an error, until the version changes. The leader therefore keeps proposing until it does.
+type proposalState struct {
+	pending  bool
+	handover bool  // one of the changes names another leader
+	retry    ticks // counts down from the last proposal
+}
+
+// Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
+// The Manager learns the outcome of changes from the image and retries by itself.
+func (m *Manager) Proposals() (changes []cluster.PartitionChange, lost []ids.ShardID) {
+	for len(changes)+len(lost) < maxProposals {
+		s := m.proposing.pop()
+		if s == nil {
+			break
+		}
+		s.mu.Lock()
+		s.proposing.queued = false
+		if s.wantsChange() {
+			changes = append(changes, s.propose())
+		}
+		if s.wantsToReportDamage() {
+			lost, s.disk.reportRetry = append(lost, s.id), backoffTicks
+		}
+		s.unlock()
+	}
+	return changes, lost
+}
+
+// resolveProposals is called when the assignment's version changes.
+func (s *shard) resolveProposals() {
+	s.lead.proposal = proposalState{}
+	for _, l := range s.links {
+		l.pinned = false
+	}
+}
+
+// wantsChange reports whether the leader should propose a change now.
+func (s *shard) wantsChange() bool {
+	switch {
+	case s.phase == following || s.lead.proposal.retry > 0:
+		return false
+	case s.lead.proposal.pending || s.readySuccessor() != nil || s.wantsNewLevel() || s.nextReplicas() != nil:
+		return true
+	case s.ownStanding() != standingOf(&s.assignment, s.self()):
+		return true
+	default:
+		return s.countFollowers(func(l *link) bool { return l.standing() != l.recorded }) > 0
+	}
+}
+
+// propose returns the standing of all replicas, and at most one change of the leader, level or replica set.
+func (s *shard) propose() cluster.PartitionChange {
+	c := cluster.PartitionChange{
+		Topic: s.id.Topic, Partition: s.id.Partition, Version: s.assignment.Version,
+		Leader: s.self(), Replicas: s.assignment.Replicas,
+	}
+	if l := s.readySuccessor(); l != nil {
+		c.Leader, c.NewTerm, s.lead.proposal.handover = l.broker, true, true
+	} else if s.wantsNewLevel() {
+		c.AdoptConsistency = true
+	} else if next := s.nextReplicas(); next != nil {
+		c.Replicas = next
+	}
+	// The controller assumes that each of two Quorum replicas is complete, which the current majorities do not ensure.
+	becomesPair := s.level == cluster.ConsistencyQuorum && len(c.Replicas) == 2 && len(s.assignment.Replicas) != 2
+	for _, b := range c.Replicas {
+		st := s.ownStanding()
+		if l := s.link(b); l != nil {
+			st = l.standing()
+			st.recovering = st.recovering || becomesPair
+			l.pinned = l.pinned || !st.withdrawn
+		}
+		st.addTo(&c, b)
+	}
+	s.lead.proposal.pending, s.lead.proposal.retry = true, backoffTicks
+	s.m.ticking.push(s, &s.ticking)
+	return c
+}
+
+func (st standing) addTo(c *cluster.PartitionChange, b ids.BrokerID) {
+	if st.lagging {
+		c.Lagging = append(c.Lagging, b)
+	}
+	if st.withdrawn {
+		c.Withdrawn = append(c.Withdrawn, b)
+	}
+	if st.recovering {
+		c.Recovering = append(c.Recovering, b)
+	}
+}
+
+// ownStanding returns the standing that the metadata should record for the leader.
+func (s *shard) ownStanding() standing {
+	if s.established() {
+		return standing{}
+	}
+	return standingOf(&s.assignment, s.self())
+}
+
+// standing returns the standing that the metadata should record for the follower.
+func (l *link) standing() standing {
+	s := l.shard
+	if s.phase == fencing {
+		return l.recorded
+	}
+	st := standing{
+		lagging:    l.lag.lagging || l.recorded.lagging && !l.replicating(),
+		recovering: l.recorded.recovering && (!s.established() || !l.has(s.lead.epochStart)),
+	}
+	if s.level == cluster.ConsistencyLeader {
+		st.withdrawn = !l.member || l.shouldWithdraw() || l.recorded.withdrawn && !l.hasCommitted()
+	}
+	return st
+}
+
+// shouldWithdraw reports whether commits on a Leader shard should stop waiting for the follower.
+func (l *link) shouldWithdraw() bool {
+	lead := &l.shard.lead
+	return l != lead.handover.successor && (l.lag.lagging || lead.busy > 0)
+}
+
+// hasCommitted reports whether the follower has all committed records and deletions.
+func (l *link) hasCommitted() bool {
+	s := l.shard
+	for k, r := range s.logs {
+		if l.logs[k].reported.Start < r.wantStart {
+			return false
+		}
+	}
+	return s.established() && l.has(s.highWatermarks())
+}
+
+func (s *shard) wantsNewLevel() bool {
+	return s.assignment.Former != cluster.ConsistencyDefault && s.settled()
+}
+
+// settled reports whether the current replica set, by itself, protects everything that earlier epochs committed. The
+// majorities of two sets are certain to overlap only if they differ by one member, so each change must settle before
+// the next one. See section 4.1 of Ongaro's dissertation.
+func (s *shard) settled() bool {
+	for _, r := range s.logs {
+		if r.reached(Deleted) < r.wantStart {
+			return false
+		}
+	}
+	current := s.countFollowers(func(l *link) bool { return l.has(s.lead.epochStart) })
+	return s.phase == serving && (!s.quorum || 1+current >= s.majority())
+}
+
+// nextReplicas returns the next replica set on the way to the target, or nil if no step is possible now. It adds all
+// new members before it removes any. The leader does not remove itself, but hands over.
+func (s *shard) nextReplicas() []ids.BrokerID {
+	p := &s.assignment
+	if len(p.Target) == 0 || !s.settled() {
+		return nil
+	}
+	inSync := func(l *link) bool { return !l.lag.lagging && l.has(s.lead.epochStart) }
+	for _, l := range s.links {
+		if !l.member && inSync(l) {
+			return append(slices.Clone(p.Replicas), l.broker)
+		}
+	}
+	if s.hasLearner() {
+		return nil
+	}
+	for _, l := range s.links {
+		remaining := 1 + s.countFollowers(func(o *link) bool { return o != l && inSync(o) })
+		if !slices.Contains(p.Target, l.broker) && remaining > (len(p.Replicas)-1)/2 {
+			return slices.DeleteFunc(slices.Clone(p.Replicas), func(b ids.BrokerID) bool { return b == l.broker })
+		}
+	}
+	return nil
+}
+
+func (s *shard) hasLearner() bool { return len(s.links) >= len(s.assignment.Replicas) }

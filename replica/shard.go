@@ -1,0 +1,277 @@
+package replica
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/list"
+)
+
+// phase is this node's role in a shard. A leader passes through the phases in order. It returns to establishing when
+// its term ends while it is still the assigned leader.
+type phase uint8
+
+const (
+	following    phase = iota // not the leader
+	fencing                   // collecting the followers' positions and fetching the records that it lacks
+	establishing              // replicating, but without a term; see shard.mayServe
+	serving                   // in a term
+	draining                  // in a term, but rejecting appends because of a handover
+)
+
+// shard is the replication state machine of one partition on this node. All logs of a shard share its leadership.
+type shard struct {
+	m  *Manager
+	id ids.ShardID
+
+	// public is written under mu and read without it.
+	public struct {
+		epoch, inSync       atomic.Int32
+		usesLease, isolated atomic.Bool
+	}
+
+	mu sync.Mutex
+
+	// From the latest metadata.
+	assignment      cluster.Partition
+	level           cluster.Consistency
+	held            bool // this node is a replica or a learner
+	replicated      bool // the replica set has other members
+	quorum          bool // majorities protect the shard; otherwise the lease does
+	withdrawOnWrite bool // a Leader stream, whose commits should not wait for followers
+
+	// epoch is the highest leader epoch seen in the metadata or in a message. It need not be stored, because a
+	// restarted node reads the latest metadata before it receives messages.
+	epoch  ids.LeaderEpoch
+	leader ids.BrokerID // of epoch
+	phase  phase
+	seq    int64 // of the last message sent as leader
+
+	logs   [LogsPerShard]*Replica
+	links  []*link // one for each other replica or learner
+	lead   leaderState
+	follow followerState
+	disk   diskState
+
+	ticking, proposing, working queueEntry[shard]
+
+	// Callbacks that are due when the lock is released.
+	ready   list.List[Waiter]
+	changed [LogsPerShard]bool
+}
+
+func newShard(m *Manager, id ids.ShardID) *shard {
+	s := &shard{m: m, id: id, epoch: ids.NoEpoch, leader: ids.NoBroker}
+	s.initLogs()
+	return s
+}
+
+func (s *shard) initLogs() {
+	for k := range s.logs {
+		s.logs[k] = &Replica{shard: s, kind: ids.LogKind(k), position: Position{Epoch: ids.NoEpoch}}
+	}
+}
+
+func (s *shard) self() ids.BrokerID { return s.m.opts.Self }
+
+func (s *shard) logger() *zap.Logger {
+	return s.m.opts.Logger.With(zap.Stringer("shard", s.id), zap.Int32("epoch", int32(s.epoch)))
+}
+
+// holds reports whether broker b keeps a copy of partition p. Ephemeral shards are not replicated.
+func holds(t *cluster.Topic, p *cluster.Partition, b ids.BrokerID) bool {
+	return p.Leader == b || t.Durable && p.HasCopy(b)
+}
+
+// assign applies the shard's metadata.
+func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
+	if p.Epoch < s.epoch {
+		return // a message has revealed that this assignment is obsolete
+	}
+	if p.Version != s.assignment.Version {
+		s.resolveProposals()
+	}
+	wasHeld := s.held
+	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
+	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
+	s.withdrawOnWrite = s.replicated && !s.quorum && !t.CreatedByKafka
+	s.public.usesLease.Store(!s.quorum)
+	s.public.inSync.Store(int32(max(1, len(p.InSync()))))
+
+	var peers []ids.BrokerID
+	if s.held && t.Durable {
+		peers = slices.Concat(p.Replicas, p.Target)
+	}
+	s.setLinks(peers)
+	switch {
+	case p.Epoch == s.epoch && p.Leader == s.leader:
+	case p.Leader != s.self():
+		s.becomeFollower(p.Epoch, p.Leader)
+	case s.phase > fencing && p.TermStart <= s.epoch:
+		s.continueTerm(p.Epoch)
+	default:
+		s.becomeLeader(p.Epoch)
+	}
+	if wasHeld && !s.held {
+		s.dropLogs()
+	}
+}
+
+// remove shuts down the shard of a deleted topic.
+func (s *shard) remove() {
+	for _, r := range s.logs {
+		r.close(ErrDeleted)
+	}
+	s.held = false
+	s.setLinks(nil)
+	s.becomeFollower(s.epoch, ids.NoBroker)
+}
+
+// enterEpoch discards all state that is valid for only one epoch.
+func (s *shard) enterEpoch(epoch ids.LeaderEpoch, leader ids.BrokerID) {
+	s.epoch, s.leader, s.follow = epoch, leader, followerState{}
+	s.public.epoch.Store(int32(epoch))
+	for _, r := range s.logs {
+		r.conflict = false
+	}
+	for _, l := range s.links {
+		l.session = session{probe: true}
+	}
+}
+
+func (s *shard) setPhase(p phase) {
+	s.phase = p
+	for _, r := range s.logs {
+		r.updateTerm()
+	}
+}
+
+// servingError returns the reason why the shard rejects appends, or nil.
+func (s *shard) servingError() error {
+	switch {
+	case s.phase == serving:
+		return nil
+	case s.phase == following:
+		return s.notLeader()
+	case s.lead.handover.successor != nil:
+		return ErrHandover
+	case !s.quorum && !s.m.leased.Load():
+		return ErrLeaseExpired
+	default:
+		return ErrNotReady
+	}
+}
+
+// notLeader returns an error that names the leader that replaces this node, if it is known.
+func (s *shard) notLeader() error {
+	if l := s.lead.handover.successor; l != nil {
+		return &errcode.NotLeaderError{Leader: int32(l.broker), Epoch: int32(s.epoch)}
+	}
+	if s.leader == s.self() {
+		return &errcode.NotLeaderError{Leader: int32(ids.NoBroker), Epoch: int32(s.epoch)}
+	}
+	return &errcode.NotLeaderError{Leader: int32(s.leader), Epoch: int32(s.epoch)}
+}
+
+// checkLease reads the lease clock, if the shard depends on the lease. It does not require the lock.
+func (s *shard) checkLease() error {
+	if s.public.usesLease.Load() && !s.m.leaseValid() {
+		return ErrLeaseExpired
+	}
+	return nil
+}
+
+// step processes a message. It returns true if the caller must pass it to appendTransfer.
+func (s *shard) step(from ids.BrokerID, msg *Message) bool {
+	l := s.link(from)
+	if l == nil {
+		return false // one of the two nodes has stale metadata, and the leader will retry
+	}
+	if msg.Epoch > s.epoch && msg.Leader != s.self() { // only the metadata makes this node the leader
+		s.becomeFollower(msg.Epoch, msg.Leader)
+	}
+	switch {
+	case msg.Epoch < s.epoch && msg.Leader == from:
+		l.report = true // inform the deposed leader
+	case msg.Epoch != s.epoch:
+	case from == s.leader:
+		return s.stepFollower(l, msg)
+	case s.phase == following:
+	case msg.Type == MsgState:
+		s.handleState(l, msg)
+	case s.phase == fencing:
+		return s.handleFetched(l, msg)
+	}
+	return false
+}
+
+// tick advances the shard's timers and reports whether any is still running.
+func (s *shard) tick() (active bool) {
+	active = s.tickDisk()
+	return s.phase != following && s.tickLeader() || active
+}
+
+// unlock derives the consequences of the changes made under the lock, releases it and notifies waiters.
+func (s *shard) unlock() {
+	s.advance()
+	s.schedule()
+	notify(s.release())
+}
+
+// advance moves the high watermarks and makes the phase transitions whose conditions are met.
+func (s *shard) advance() {
+	if s.phase == fencing {
+		s.maybeFinishFence()
+	}
+	for _, r := range s.logs {
+		if r.store == nil {
+			continue
+		}
+		if s.phase > fencing {
+			r.maybeCommit()
+		}
+		r.publish()
+	}
+	if s.phase == following {
+		return
+	}
+	if s.replicated {
+		s.advanceHandover()
+	}
+	s.advanceTerm()
+}
+
+// schedule queues the shard for the next tick and for any work that it has.
+func (s *shard) schedule() {
+	if s.phase != following && len(s.links) > 0 || s.disk.timerRunning() {
+		s.m.ticking.push(s, &s.ticking)
+	}
+	for _, l := range s.links {
+		l.schedule()
+	}
+	if !s.proposing.queued && (s.wantsChange() || s.wantsToReportDamage()) {
+		s.m.proposing.push(s, &s.proposing)
+	}
+	if !s.working.queued && s.nextJob() != nil {
+		s.m.working.push(s, &s.working)
+	}
+}
+
+// release releases the lock, calls OnChange and returns the waiters to notify.
+func (s *shard) release() list.List[Waiter] {
+	ready, changed := s.ready, s.changed
+	s.ready, s.changed = list.List[Waiter]{}, [LogsPerShard]bool{}
+	s.mu.Unlock()
+	for k := range changed {
+		if changed[k] && s.m.opts.OnChange != nil {
+			s.m.opts.OnChange(s.id.WithKind(ids.LogKind(k)))
+		}
+	}
+	return ready
+}
