@@ -10,7 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/zap/zaptest"
+	"go.uber.org/zap"
+"go.uber.org/zap/zaptest"
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
@@ -52,7 +53,7 @@ func (n *testNode) space() (vfs.Space, error) {
 	if n.full.Load() {
 		return vfs.Space{TotalBytes: 1 << 30}, nil
 	}
-	return vfs.Space{TotalBytes: 1 << 30, FreeBytes: 1 << 30}, nil
+	return vfs.Space{TotalBytes: 1 << 30, FreeBytes: 1 << 30, FreeInodes: 1 << 20}, nil
 }
 
 func nodeID(b ids.BrokerID) ids.NodeID { return ids.NodeID(fmt.Sprint("n", b)) }
@@ -64,6 +65,8 @@ func runCluster(t *testing.T, mode log.SyncMode, configure func(*cluster.Topic),
 			stubMetadata: newStubMetadata(), t: t, mode: mode, network: peertest.NewNetwork(t),
 			nodes: map[ids.BrokerID]*testNode{},
 		}
+c.img = cluster.NewImage(nil)
+c.update(func(b *cluster.Builder) { b.SetClusterID("test") })
 		brokers := []ids.BrokerID{1, 2, 3}
 		for _, b := range brokers {
 			mem := vfs.NewMem()
@@ -125,7 +128,7 @@ func (c *testCluster) start(b ids.BrokerID) {
 	addr := fmt.Sprint(id, ":", 5001+previous.Incarnation)
 	peers := c.network.Start(id, func(o *peer.Options) { o.Advertise = addr })
 	c.execute(cluster.RegisterNode{ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation})
-	logger, watchdog := zaptest.NewLogger(c.t).Named(string(id)), vfs.NewWatchdog(n.disk)
+	logger, watchdog := zaptest.NewLogger(c.t, zaptest.Level(zap.InfoLevel)).Named(string(id)), vfs.NewWatchdog(n.disk)
 	reserve, err := diskreserve.Open(diskreserve.Options{FS: n.mem, Dir: "reserve", Space: n.space, Logger: logger})
 	c.must(err)
 	n.suspects.Store(new([]ids.BrokerID))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+"github.com/felixlog/felix/replica"
 )
 
 // LeadershipChanged returns a channel that is closed when the broker next applies a metadata image, or a term starts
@@ -26,8 +27,8 @@ func (b *Broker) HoldTime() time.Duration { return b.opts.HoldTime }
 // AwaitShard is like Shard, but uses the latest metadata and waits while this node is taking over or handing over the
 // shard. It returns an *errcode.NotLeaderError once the metadata names another leader.
 //
-// It returns ErrMoving when Options.HoldTime has passed since the request arrived, or if Options.MaxHeld requests are
-// already waiting. A zero arrival time means now. Concurrent calls return in no particular order.
+// It returns ErrMoving or ErrLeaseExpired when Options.HoldTime has passed since the request arrived, or if
+// Options.MaxHeld requests are waiting. A zero arrival time means now. Concurrent calls return in any order.
 func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (*Shard, error) {
 	s, err := b.settledShard(id)
 	if !errors.Is(err, ErrNotReady) {
@@ -39,8 +40,7 @@ func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Ti
 	}
 	defer b.held.Add(-1)
 	if b.held.Add(1) > int64(b.opts.MaxHeld) || limit <= 0 {
-		b.metrics.holdsRejected.Inc()
-		return nil, ErrMoving
+		return nil, b.rejectHeld(id)
 	}
 	b.metrics.holds.Inc()
 	defer func() { b.metrics.holdSeconds.Observe(b.opts.Now().Sub(start).Seconds()) }()
@@ -54,14 +54,23 @@ func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Ti
 		select {
 		case <-changed:
 		case <-timeout.C:
-			b.metrics.holdsRejected.Inc()
-			return nil, ErrMoving
+			return nil, b.rejectHeld(id)
 		case <-b.closing:
 			return nil, ErrClosed
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// rejectHeld counts a request that cannot wait any longer and returns its error.
+func (b *Broker) rejectHeld(id ids.ShardID) error {
+if _, err := b.Term(id); errors.Is(err, replica.ErrLeaseExpired) {
+b.metrics.leaseRejections.Inc()
+return ErrLeaseExpired
+}
+b.metrics.holdsRejected.Inc()
+return ErrMoving
 }
 
 // settledShard looks up a shard in the latest metadata. It returns ErrNotReady if that names this node as the leader

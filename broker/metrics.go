@@ -25,7 +25,7 @@ type metrics struct {
 	maintenanceFailures                                   prometheus.Counter
 	decompressNormal, decompressHighRatio, decompressBusy prometheus.Counter
 
-	holds, holdsRejected prometheus.Counter
+	holds, holdsRejected, leaseRejections prometheus.Counter
 rebuilds, proposalFailures prometheus.Counter
 	holdSeconds          prometheus.Histogram
 
@@ -142,6 +142,9 @@ Name: "felix_broker_replication_rebuilds_total", Help: "Damaged replicas that we
 proposalFailures: f.NewCounter(prometheus.CounterOpts{
 Name: "felix_broker_replication_proposal_failures_total",
 Help: "Requests to change shard assignments that the controller did not confirm.",
+}),
+leaseRejections: f.NewCounter(prometheus.CounterOpts{
+Name: "felix_broker_lease_refusals_total", Help: "Requests rejected because this node's lease had expired.",
 }),
 		tenants: map[string]*tenantMetrics{},
 	}
