@@ -2,7 +2,7 @@ package broker
 
 import (
 	"cmp"
-"errors"
+	"errors"
 	"time"
 
 	"github.com/felixlog/felix/internal/buf"
@@ -91,34 +91,34 @@ func (s *Shard) Commit(now bool) { s.term.Commit(now) }
 
 // checkProducible returns the level at which a Kafka batch is acknowledged, or the reason why it must not be written.
 func (s *Shard) checkProducible(requireAll bool) (replica.Level, error) {
-if s.Topic().Internal {
-return 0, ErrInternal
-}
-if err := cmp.Or(s.RequireDurable(), s.term.Ended()); err != nil {
-return 0, err
-}
-if !requireAll {
-return replica.Local, s.term.CheckMajority()
-}
-need := s.minInSync()
-if have := s.term.InSync(); need > 1 && have < need {
-return 0, errcode.Newf(errcode.NotEnoughReplicas, "broker: %d replicas are in sync, but min.insync.replicas is %d",
-have, need)
-}
-return replica.Copies(need), nil
+	if s.Topic().Internal {
+		return 0, ErrInternal
+	}
+	if err := cmp.Or(s.RequireDurable(), s.term.Ended()); err != nil {
+		return 0, err
+	}
+	if !requireAll {
+		return replica.Local, s.term.CheckMajority()
+	}
+	need := s.minInSync()
+	if have := s.term.InSync(); need > 1 && have < need {
+		return 0, errcode.Newf(errcode.NotEnoughReplicas, "broker: %d replicas are in sync, but min.insync.replicas is %d",
+			have, need)
+	}
+	return replica.Copies(need), nil
 }
 
 // minInSync returns min.insync.replicas. As in Kafka, it is capped at the size of the replica set.
 func (s *Shard) minInSync() int {
-return min(int(s.Topic().Config.MinInSyncReplicas), len(s.assignment().Replicas))
+	return min(int(s.Topic().Config.MinInSyncReplicas), len(s.assignment().Replicas))
 }
 
 func (s *Shard) append(in AppendInput) (AppendResult, error) {
-level, err := s.checkProducible(in.RequireAll)
-if err != nil {
-return AppendResult{}, err
-}
-cfg := s.Topic().Config
+	level, err := s.checkProducible(in.RequireAll)
+	if err != nil {
+		return AppendResult{}, err
+	}
+	cfg := s.Topic().Config
 	now := s.b.opts.Now().UnixMilli()
 	batch, err := recordbatch.SplitProduce(in.Records)
 	if err != nil {

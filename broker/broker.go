@@ -18,9 +18,9 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/replica/transport"
 	"github.com/felixlog/felix/log/ring"
 	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/transport"
 )
 
 // Broker manages the shards on this node and serves reads and writes to them.
@@ -52,17 +52,17 @@ type Broker struct {
 
 	pendingRemovals sync.Map // set of ids.TopicID: deleted topics whose files could not be removed
 
-	applyMu sync.Mutex
-applied atomic.Pointer[cluster.Image] // written under applyMu
-deleted []*cluster.Topic // guarded by applyMu; awaiting removeDeleted
-removeMu sync.Mutex // held while deleted topics are removed
+	applyMu  sync.Mutex
+	applied  atomic.Pointer[cluster.Image] // written under applyMu
+	deleted  []*cluster.Topic              // guarded by applyMu; awaiting removeDeleted
+	removeMu sync.Mutex                    // held while deleted topics are removed
 
-manager *replica.Manager
-transport *transport.Transport // nil on a standalone node
-health nodeHealth
-summary atomic.Pointer[ReplicationSummary]
+	manager   *replica.Manager
+	transport *transport.Transport // nil on a standalone node
+	health    nodeHealth
+	summary   atomic.Pointer[ReplicationSummary]
 
-jobsPending, proposalsPending, removalsPending trigger
+	jobsPending, proposalsPending, removalsPending trigger
 
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -104,12 +104,12 @@ func New(opts Options) (*Broker, error) {
 		clientQuotas: quota.NewClients(opts.Now, m.clientsThrottled),
 
 		removalsPending: make(trigger, 1),
-		cancel:  func() {},
+		cancel:          func() {},
 	}
-b.applied.Store(opts.Metadata.Image())
-b.summary.Store(&ReplicationSummary{})
-b.initReplication()
-b.registerReplicationMetrics(opts.Registerer)
+	b.applied.Store(opts.Metadata.Image())
+	b.summary.Store(&ReplicationSummary{})
+	b.initReplication()
+	b.registerReplicationMetrics(opts.Registerer)
 	b.registerFaultMetrics(opts.Registerer)
 	return b, nil
 }
@@ -135,15 +135,15 @@ func (b *Broker) Start(ctx context.Context) error {
 	b.cancel = cancel
 	b.wg.Go(func() { b.watchMetadata(loops) })
 	b.wg.Go(func() { b.removalsPending.serve(loops, b.removeDeleted) })
-b.startReplication(loops)
-// Retention and compaction have separate loops, because a compaction pass can take hours.
-b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
+	b.startReplication(loops)
+	// Retention and compaction have separate loops, because a compaction pass can take hours.
+	b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.enforceRetention(loops) }) })
 	b.wg.Go(func() { every(loops, b.opts.MaintenanceInterval, func() { b.compact(loops) }) })
 	if err := b.openExisting(ctx); err != nil {
 		return err
 	}
 	b.openMissing()
-b.reportFaults()
+	b.reportFaults()
 	return nil
 }
 
@@ -154,7 +154,7 @@ func (b *Broker) Close(ctx context.Context) error {
 	b.closeOnce.Do(func() { close(b.closing) })
 	b.cancel()
 	b.wg.Wait()
-b.removeDeleted()
+	b.removeDeleted()
 	shards := b.registry.close()
 	queues := make([]*admission.Queue, len(shards))
 	for i, s := range shards {
@@ -213,11 +213,11 @@ func (b *Broker) shard(t *cluster.Topic, id ids.ShardID) (*Shard, error) {
 		}
 		return nil, &errcode.NotLeaderError{Leader: int32(p.Leader), Epoch: int32(p.Epoch)}
 	}
-s, err := b.localShard(id)
-if err != nil {
-return nil, err
-}
-return s.serving()
+	s, err := b.localShard(id)
+	if err != nil {
+		return nil, err
+	}
+	return s.serving()
 }
 
 // Term returns this node's leadership of a shard, opening the shard if necessary. Its errors are those of Shard. Use
@@ -228,7 +228,7 @@ func (b *Broker) Term(id ids.ShardID) (*replica.Term, error) {
 		return nil, ErrUnknownShard
 	}
 	if s := b.registry.get(id); s != nil && !s.isServing() {
-b.applyImage() // the caller may have seen its new leadership before the broker did
+		b.applyImage() // the caller may have seen its new leadership before the broker did
 	}
 	s, err := b.shard(t, id)
 	if err != nil {
@@ -239,10 +239,10 @@ b.applyImage() // the caller may have seen its new leadership before the broker 
 
 // ShardIfOpen returns the shard if it is already open and this node serves it, and nil otherwise.
 func (b *Broker) ShardIfOpen(t *cluster.Topic, partition int32) *Shard {
-local := b.registry.get(t.Shard(partition))
-if local == nil {
-return nil
-}
-s, _ := local.serving()
-return s
+	local := b.registry.get(t.Shard(partition))
+	if local == nil {
+		return nil
+	}
+	s, _ := local.serving()
+	return s
 }

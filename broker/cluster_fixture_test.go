@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-"go.uber.org/zap/zaptest"
+	"go.uber.org/zap/zaptest"
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
@@ -65,8 +65,8 @@ func runCluster(t *testing.T, mode log.SyncMode, configure func(*cluster.Topic),
 			stubMetadata: newStubMetadata(), t: t, mode: mode, network: peertest.NewNetwork(t),
 			nodes: map[ids.BrokerID]*testNode{},
 		}
-c.img = cluster.NewImage(nil)
-c.update(func(b *cluster.Builder) { b.SetClusterID("test") })
+		c.img = cluster.NewImage(nil)
+		c.update(func(b *cluster.Builder) { b.SetClusterID("test") })
 		brokers := []ids.BrokerID{1, 2, 3}
 		for _, b := range brokers {
 			mem := vfs.NewMem()
@@ -146,7 +146,9 @@ func (c *testCluster) start(b ids.BrokerID) {
 	}
 }
 
-func (c *testCluster) partition() *cluster.Partition { return &c.Image().TopicByID(c.id.Topic).Partitions[0] }
+func (c *testCluster) partition() *cluster.Partition {
+	return &c.Image().TopicByID(c.id.Topic).Partitions[0]
+}
 
 // await advances fake time until cond holds.
 func (c *testCluster) await(what string, cond func() bool) {

@@ -11,8 +11,8 @@ var (
 	ErrNotReady = errcode.New(errcode.NotReady, "broker: the shard's leader is not ready")
 	// ErrMoving is returned for a request that could not be held until a leadership change completed.
 	ErrMoving = errcode.New(errcode.Moving, "broker: the shard's leadership is changing; nothing was written")
-// ErrLeaseExpired is returned for a request that could not be held until this node renewed its lease.
-ErrLeaseExpired = errcode.New(errcode.LeaseExpired, "broker: the leader's lease has expired; nothing was written")
+	// ErrLeaseExpired is returned for a request that could not be held until this node renewed its lease.
+	ErrLeaseExpired = errcode.New(errcode.LeaseExpired, "broker: the leader's lease has expired; nothing was written")
 	// ErrClosed is returned once the broker has started closing.
 	ErrClosed = errcode.New(errcode.NotLeader, "broker: closing")
 	// ErrDraining is returned for a publish that was not written because the broker is closing.

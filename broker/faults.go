@@ -79,9 +79,9 @@ func (t *faultTable) observeOpen(id ids.ShardID, err error) {
 }
 
 func (t *faultTable) remove(id ids.ShardID) {
-t.mu.Lock()
-defer t.mu.Unlock()
-delete(t.shards, id)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.shards, id)
 }
 
 func (t *faultTable) removeTopic(topic ids.TopicID) {
@@ -152,6 +152,6 @@ func (b *Broker) openMissing() {
 // wrong permissions. Kafka clients do not trigger a retry, because they send no requests to an offline shard.
 func (b *Broker) retryFailedOpens() {
 	for _, id := range b.openFailures.retriable() {
-_, _ = b.localShard(id) // open records the result
+		_, _ = b.localShard(id) // open records the result
 	}
 }

@@ -178,12 +178,12 @@ func readValues(t *testing.T, s *Shard, from ids.Offset) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-return chunkValues(t, chunks, from)
+	return chunkValues(t, chunks, from)
 }
 
 // chunkValues returns the record values at and after an offset, and releases the chunks.
 func chunkValues(t *testing.T, chunks []Chunk, from ids.Offset) []string {
-t.Helper()
+	t.Helper()
 	var out []string
 	for _, c := range chunks {
 		for rest := c.Data; len(rest) > 0; {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
-"sync"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -91,8 +91,8 @@ func (b *Broker) AwaitResponsive(ctx context.Context) {
 // that other replicas have its records.
 func (b *Broker) reportFaults() {
 	for _, f := range b.Faults() {
-err := b.openFailures.get(f.Shard, time.Time{})
-if !errors.Is(err, errMetadataOutdated) && !errors.Is(err, os.ErrPermission) { // these leave the log intact
+		err := b.openFailures.get(f.Shard, time.Time{})
+		if !errors.Is(err, errMetadataOutdated) && !errors.Is(err, os.ErrPermission) { // these leave the log intact
 			b.manager.ReportDamage(f.Shard)
 		}
 	}

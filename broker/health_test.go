@@ -2,15 +2,16 @@ package broker
 
 import (
 	"context"
-"os"
-"testing/synctest"
-"go.uber.org/zap"
+	"os"
 	"path"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
@@ -131,11 +132,11 @@ func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		n, s := c.leader()
 		stall, resume := context.WithCancel(t.Context())
-n.mem.SetHook(func(op vfs.Op) {
-if isSync(op) && strings.Contains(op.Path, "shards") {
-<-stall.Done()
-}
-})
+		n.mem.SetHook(func(op vfs.Op) {
+			if isSync(op) && strings.Contains(op.Path, "shards") {
+				<-stall.Done()
+			}
+		})
 		n.publish(t, s, OnCommit, "uncertain")
 		s.log.RequestSync()
 		c.awaitResignation()

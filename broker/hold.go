@@ -7,7 +7,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica"
 )
 
 // LeadershipChanged returns a channel that is closed when the broker next applies a metadata image, or a term starts
@@ -65,12 +65,12 @@ func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Ti
 
 // rejectHeld counts a request that cannot wait any longer and returns its error.
 func (b *Broker) rejectHeld(id ids.ShardID) error {
-if _, err := b.Term(id); errors.Is(err, replica.ErrLeaseExpired) {
-b.metrics.leaseRejections.Inc()
-return ErrLeaseExpired
-}
-b.metrics.holdsRejected.Inc()
-return ErrMoving
+	if _, err := b.Term(id); errors.Is(err, replica.ErrLeaseExpired) {
+		b.metrics.leaseRejections.Inc()
+		return ErrLeaseExpired
+	}
+	b.metrics.holdsRejected.Inc()
+	return ErrMoving
 }
 
 // settledShard looks up a shard in the latest metadata. It returns ErrNotReady if that names this node as the leader

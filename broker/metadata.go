@@ -17,26 +17,26 @@ import (
 // reconcileOpened applies any change or deletion of a topic that raced with opening one of its shards. The image with
 // that change may have been applied before the shard was registered.
 func (b *Broker) reconcileOpened(s *localShard) error {
-if b.Image().TopicByID(s.id.Topic) == s.Topic() {
-return nil
-}
-b.applyMu.Lock()
-defer b.applyMu.Unlock()
-t := b.Image().TopicByID(s.id.Topic)
-if t == nil {
-b.deleted = append(b.deleted, s.Topic())
-b.removalsPending.fire()
-return ErrUnknownShard
-}
-s.applyTopic(t)
-return nil
+	if b.Image().TopicByID(s.id.Topic) == s.Topic() {
+		return nil
+	}
+	b.applyMu.Lock()
+	defer b.applyMu.Unlock()
+	t := b.Image().TopicByID(s.id.Topic)
+	if t == nil {
+		b.deleted = append(b.deleted, s.Topic())
+		b.removalsPending.fire()
+		return ErrUnknownShard
+	}
+	s.applyTopic(t)
+	return nil
 }
 
 // watchMetadata applies each new metadata image until ctx is done.
 func (b *Broker) watchMetadata(ctx context.Context) {
 	for {
 		changed := b.opts.Metadata.Changed()
-b.applyImage()
+		b.applyImage()
 		select {
 		case <-ctx.Done():
 			return
@@ -48,39 +48,39 @@ b.applyImage()
 // applyLatestImage updates the open shards to match the latest metadata. Admin calls run it before returning, so
 // their change is in effect when the client gets the response.
 func (b *Broker) applyLatestImage() {
-b.applyImage()
-b.removeDeleted()
+	b.applyImage()
+	b.removeDeleted()
 }
 
 // applyImage applies the latest metadata. It leaves all I/O to other goroutines, so that no failover waits for a disk.
 func (b *Broker) applyImage() {
-if b.Image() == b.applied.Load() {
-return
-}
-b.applyMu.Lock()
-defer b.applyMu.Unlock()
-previous, img := b.applied.Load(), b.Image()
-if img == previous {
-return
-}
-if b.transport != nil {
-b.transport.SetNodes(img.Nodes())
-}
-b.manager.ApplyImage(img)
-cluster.Diff(previous, img, func(old, now *cluster.Topic) {
-if now == nil {
-b.deleted = append(b.deleted, old)
-b.removalsPending.fire()
-return
-}
-b.warnInapplicable(old, now)
-for _, s := range b.registry.shardsOf(now.ID) {
-s.applyTopic(now)
-}
-})
-b.warnInapplicableDefaults(previous.Defaults(), img.Defaults())
-b.applied.Store(img)
-b.leadership.broadcast()
+	if b.Image() == b.applied.Load() {
+		return
+	}
+	b.applyMu.Lock()
+	defer b.applyMu.Unlock()
+	previous, img := b.applied.Load(), b.Image()
+	if img == previous {
+		return
+	}
+	if b.transport != nil {
+		b.transport.SetNodes(img.Nodes())
+	}
+	b.manager.ApplyImage(img)
+	cluster.Diff(previous, img, func(old, now *cluster.Topic) {
+		if now == nil {
+			b.deleted = append(b.deleted, old)
+			b.removalsPending.fire()
+			return
+		}
+		b.warnInapplicable(old, now)
+		for _, s := range b.registry.shardsOf(now.ID) {
+			s.applyTopic(now)
+		}
+	})
+	b.warnInapplicableDefaults(previous.Defaults(), img.Defaults())
+	b.applied.Store(img)
+	b.leadership.broadcast()
 }
 
 // AppliedVersion returns the version of the latest metadata image that is in effect for this node's shards.
@@ -88,16 +88,16 @@ func (b *Broker) AppliedVersion() uint64 { return b.applied.Load().Version() }
 
 // removeDeleted removes the topics whose deletion has been applied, and reports whether there were any.
 func (b *Broker) removeDeleted() bool {
-b.removeMu.Lock()
-defer b.removeMu.Unlock()
-b.applyMu.Lock()
-topics := b.deleted
-b.deleted = nil
-b.applyMu.Unlock()
-for _, t := range topics {
-b.deleteTopic(t)
-}
-return len(topics) > 0
+	b.removeMu.Lock()
+	defer b.removeMu.Unlock()
+	b.applyMu.Lock()
+	topics := b.deleted
+	b.deleted = nil
+	b.applyMu.Unlock()
+	for _, t := range topics {
+		b.deleteTopic(t)
+	}
+	return len(topics) > 0
 }
 
 // warnInapplicable warns about each config that has no effect in Felix and was set or changed between the topic
@@ -124,13 +124,13 @@ func (b *Broker) warnInapplicableDefaults(old, now *cluster.TopicConfig) {
 
 // applyTopic applies a new version of the shard's topic.
 func (s *localShard) applyTopic(t *cluster.Topic) {
-if old := s.topic.Swap(t); s.log != nil && old.Config != t.Config {
-s.log.SetConfig(s.logConfig())
-s.replica.SetSyncRecords(t.Config.SyncRecords())
-}
-if s.ring != nil && s.assignment().Leader != s.b.opts.Self {
-s.ring.Reset() // the new leader starts an unrelated sequence of records
-}
+	if old := s.topic.Swap(t); s.log != nil && old.Config != t.Config {
+		s.log.SetConfig(s.logConfig())
+		s.replica.SetSyncRecords(t.Config.SyncRecords())
+	}
+	if s.ring != nil && s.assignment().Leader != s.b.opts.Self {
+		s.ring.Reset() // the new leader starts an unrelated sequence of records
+	}
 }
 
 // deleteTopic closes a deleted topic's shards and removes their files.

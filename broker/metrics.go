@@ -26,8 +26,8 @@ type metrics struct {
 	decompressNormal, decompressHighRatio, decompressBusy prometheus.Counter
 
 	holds, holdsRejected, leaseRejections prometheus.Counter
-rebuilds, proposalFailures prometheus.Counter
-	holdSeconds          prometheus.Histogram
+	rebuilds, proposalFailures            prometheus.Counter
+	holdSeconds                           prometheus.Histogram
 
 	messages, bytes  *prometheus.CounterVec
 	throttled        *prometheus.CounterVec
@@ -136,16 +136,16 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		holdSeconds: f.NewHistogram(prometheus.HistogramOpts{
 			Name: "felix_broker_shard_move_hold_seconds", Help: "Time that requests waited for a leadership change.",
 		}),
-rebuilds: f.NewCounter(prometheus.CounterOpts{
-Name: "felix_broker_replication_rebuilds_total", Help: "Damaged replicas that were discarded to be copied again.",
-}),
-proposalFailures: f.NewCounter(prometheus.CounterOpts{
-Name: "felix_broker_replication_proposal_failures_total",
-Help: "Requests to change shard assignments that the controller did not confirm.",
-}),
-leaseRejections: f.NewCounter(prometheus.CounterOpts{
-Name: "felix_broker_lease_refusals_total", Help: "Requests rejected because this node's lease had expired.",
-}),
+		rebuilds: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_broker_replication_rebuilds_total", Help: "Damaged replicas that were discarded to be copied again.",
+		}),
+		proposalFailures: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_broker_replication_proposal_failures_total",
+			Help: "Requests to change shard assignments that the controller did not confirm.",
+		}),
+		leaseRejections: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_broker_lease_refusals_total", Help: "Requests rejected because this node's lease had expired.",
+		}),
 		tenants: map[string]*tenantMetrics{},
 	}
 }

@@ -1,137 +1,139 @@
 package broker
 
 import (
-"context"
-"errors"
-"fmt"
-"os"
-"path"
-"time"
-"go.uber.org/zap"
-"golang.org/x/sync/errgroup"
-"github.com/felixlog/felix/internal/budget"
-"github.com/felixlog/felix/internal/cluster"
-"github.com/felixlog/felix/internal/errcode"
-"github.com/felixlog/felix/internal/ids"
-"github.com/felixlog/felix/log"
-"github.com/felixlog/felix/log/ring"
-"github.com/felixlog/felix/replica"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/ring"
+	"github.com/felixlog/felix/replica"
 )
 
 // localShard returns this node's replica of a shard, whether it leads or follows, and opens it if necessary.
 func (b *Broker) localShard(id ids.ShardID) (*localShard, error) {
-if s := b.registry.get(id); s != nil {
-return s, nil
-}
-b.applyImage() // the manager must know the shard, and so must the diff that detects its deletion
-var s *localShard
-err := b.registry.exclusive(id, func() (err error) {
-if s = b.registry.get(id); s == nil {
-s, err = b.open(id)
-}
-return err
-})
-if err != nil {
-return nil, err
-}
-return s, b.reconcileOpened(s)
+	if s := b.registry.get(id); s != nil {
+		return s, nil
+	}
+	b.applyImage() // the manager must know the shard, and so must the diff that detects its deletion
+	var s *localShard
+	err := b.registry.exclusive(id, func() (err error) {
+		if s = b.registry.get(id); s == nil {
+			s, err = b.open(id)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, b.reconcileOpened(s)
 }
 
 // open opens a shard's log or ring buffer, attaches it to the manager and registers it.
 func (b *Broker) open(id ids.ShardID) (*localShard, error) {
-t := b.Image().TopicByID(id.Topic)
-if t == nil || int(id.Partition) >= len(t.Partitions) {
-return nil, ErrUnknownShard
-}
-if !t.Partitions[id.Partition].HasCopy(b.opts.Self) {
-return nil, ErrNotReady // the caller's metadata is outdated
-}
-s := &localShard{id: id, b: b}
-if !t.Internal { // internal topics do not count against any tenant
-s.tenant = b.metrics.tenant(t.Tenant)
-s.quota = b.quotas.Limiter(t.Tenant, s.tenant.quota.delayed)
-}
-b.scheduler.InitQueue(&s.queue, t.Tenant, t.Durable)
-s.topic.Store(t)
-if err := s.attach(t); err != nil {
-return nil, err
-}
-if t.Durable {
-s.replica.SetSyncRecords(t.Config.SyncRecords())
-}
-b.metrics.shardsOpen.Inc()
-b.registry.add(s, len(t.Partitions))
-return s, nil
+	t := b.Image().TopicByID(id.Topic)
+	if t == nil || int(id.Partition) >= len(t.Partitions) {
+		return nil, ErrUnknownShard
+	}
+	if !t.Partitions[id.Partition].HasCopy(b.opts.Self) {
+		return nil, ErrNotReady // the caller's metadata is outdated
+	}
+	s := &localShard{id: id, b: b}
+	if !t.Internal { // internal topics do not count against any tenant
+		s.tenant = b.metrics.tenant(t.Tenant)
+		s.quota = b.quotas.Limiter(t.Tenant, s.tenant.quota.delayed)
+	}
+	b.scheduler.InitQueue(&s.queue, t.Tenant, t.Durable)
+	s.topic.Store(t)
+	if err := s.attach(t); err != nil {
+		return nil, err
+	}
+	if t.Durable {
+		s.replica.SetSyncRecords(t.Config.SyncRecords())
+	}
+	b.metrics.shardsOpen.Inc()
+	b.registry.add(s, len(t.Partitions))
+	return s, nil
 }
 
 // attach opens the shard's store and passes it to the manager.
 func (s *localShard) attach(t *cluster.Topic) (err error) {
-s.attaching.Add(1)
-defer s.attaching.Done()
-var store replica.Store
-if t.Durable {
-if s.log, err = s.openLog(); err != nil {
-return err
-}
-s.store, store = s.log, s.log
-} else {
-s.ring = s.b.newRing()
-s.store, store = s.ring, s.ring
-}
-if s.replica, err = s.b.manager.Attach(s.id, store, t.Durable && s.b.opts.CommitOnSync); err != nil {
-return errors.Join(ErrNotReady, store.Close(false)) // the replica is being removed
-}
-return nil
+	s.attaching.Add(1)
+	defer s.attaching.Done()
+	var store replica.Store
+	if t.Durable {
+		if s.log, err = s.openLog(); err != nil {
+			return err
+		}
+		s.store, store = s.log, s.log
+	} else {
+		s.ring = s.b.newRing()
+		s.store, store = s.ring, s.ring
+	}
+	if s.replica, err = s.b.manager.Attach(s.id, store, t.Durable && s.b.opts.CommitOnSync); err != nil {
+		return errors.Join(ErrNotReady, store.Close(false)) // the replica is being removed
+	}
+	return nil
 }
 
 // openLog opens the shard's log and records the outcome.
 func (s *localShard) openLog() (*log.Log, error) {
-b, id := s.b, s.id
-if err := b.openFailures.get(id, b.opts.Now()); err != nil {
-return nil, err
-}
-l, err := log.Open(log.Options{
-Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
-OnDurable: s.onDurable, OnCorruption: func() { b.faults.raise(id, FaultDamaged) },
-})
-if err == nil {
-err = checkLogEpoch(l, s.assignment().Epoch)
-}
-b.faults.observeOpen(id, err)
-if err != nil {
-b.metrics.openFailures.Inc()
-openErr := errcode.Newf(errcode.StorageFailed, "open: %w", err)
-if b.openFailures.add(id, openErr, b.opts.Now()) {
-b.metrics.shardsFailed.Inc()
-b.logger.Error("failed to open shard", zap.String("stream", s.streamName()), zap.Int32("shard", id.Partition),
-zap.Duration("retry_after", openRetryDelay(err)), zap.Error(err))
-}
-return nil, openErr
-}
-if b.openFailures.remove(id) {
-b.metrics.shardsFailed.Dec()
-b.logger.Info("shard opened after failures", zap.String("stream", s.streamName()),
-zap.Int32("shard", id.Partition))
-}
-return l, nil
+	b, id := s.b, s.id
+	if err := b.openFailures.get(id, b.opts.Now()); err != nil {
+		return nil, err
+	}
+	l, err := log.Open(log.Options{
+		Shared: b.opts.Shared, Dir: b.shardDir(id), Shard: id, Name: s.label(), Config: s.logConfig(),
+		OnDurable: s.onDurable, OnCorruption: func() { b.faults.raise(id, FaultDamaged) },
+	})
+	if err == nil {
+		err = checkLogEpoch(l, s.assignment().Epoch)
+	}
+	b.faults.observeOpen(id, err)
+	if err != nil {
+		b.metrics.openFailures.Inc()
+		openErr := errcode.Newf(errcode.StorageFailed, "open: %w", err)
+		if b.openFailures.add(id, openErr, b.opts.Now()) {
+			b.metrics.shardsFailed.Inc()
+			b.logger.Error("failed to open shard", zap.String("stream", s.streamName()), zap.Int32("shard", id.Partition),
+				zap.Duration("retry_after", openRetryDelay(err)), zap.Error(err))
+		}
+		return nil, openErr
+	}
+	if b.openFailures.remove(id) {
+		b.metrics.shardsFailed.Dec()
+		b.logger.Info("shard opened after failures", zap.String("stream", s.streamName()),
+			zap.Int32("shard", id.Partition))
+	}
+	return l, nil
 }
 
 func (s *localShard) onDurable(end ids.Offset, err error) {
-s.attaching.Wait() // the manager can append before Attach has returned
-if err != nil && !errors.Is(err, log.ErrClosed) {
-s.b.faults.raise(s.id, FaultReadOnly)
-}
-s.replica.OnDurable(end, err)
+	s.attaching.Wait() // the manager can append before Attach has returned
+	if err != nil && !errors.Is(err, log.ErrClosed) {
+		s.b.faults.raise(s.id, FaultReadOnly)
+	}
+	s.replica.OnDurable(end, err)
 }
 
 // newRing returns the in-memory store of an ephemeral shard.
 func (b *Broker) newRing() *ring.Ring {
-return ring.New(ring.Options{
-Batches: b.opts.RingBatches, Bytes: b.opts.RingBytes, Budget: b.rings, Pool: b.opts.Shared.Pool, Now: b.opts.Now,
-Producers: b.opts.Shared.MaxProducers, ProducerBatches: b.opts.Shared.ProducerBatches,
-ProducerExpiry: b.opts.Shared.ProducerExpiry, ProducerMemory: b.opts.Memory.Share(budget.Producers),
-Evictor: &b.ringEvictor,
-})
+	return ring.New(ring.Options{
+		Batches: b.opts.RingBatches, Bytes: b.opts.RingBytes, Budget: b.rings, Pool: b.opts.Shared.Pool, Now: b.opts.Now,
+		Producers: b.opts.Shared.MaxProducers, ProducerBatches: b.opts.Shared.ProducerBatches,
+		ProducerExpiry: b.opts.Shared.ProducerExpiry, ProducerMemory: b.opts.Memory.Share(budget.Producers),
+		Evictor: &b.ringEvictor,
+	})
 }
 
 func (s *localShard) streamName() string {
@@ -189,8 +191,8 @@ func (b *Broker) openExisting(ctx context.Context) error {
 			g.Go(func() error {
 				// A failure is logged by open and returned to the shard's clients. It must not fail startup.
 				if _, err := b.localShard(shard); err != nil {
-b.dropIfUnassigned(shard)
-}
+					b.dropIfUnassigned(shard)
+				}
 				return nil
 			})
 		}

@@ -80,8 +80,8 @@ type Options struct {
 	RingBytes   int64
 	RingBudget  int64
 
-// Cluster is nil on a standalone node.
-Cluster *ClusterOptions
+	// Cluster is nil on a standalone node.
+	Cluster *ClusterOptions
 	// HoldTime and MaxHeld limit how long and how many requests wait in AwaitShard. Zero disables waiting
 	// (FELIX_SHARD_MOVE_HOLD_MS, FELIX_SHARD_MOVE_HOLD_MAX).
 	HoldTime time.Duration

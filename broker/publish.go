@@ -126,8 +126,8 @@ func (p *Publication) effectiveMode() PublishMode {
 		return OnCommit
 	case p.Mode == FireAndForget:
 		return FireAndForget
-case p.Mode == OnCommit && p.Shard.Durable(), p.Shard.mayLoseLeadership():
-return OnCommit
+	case p.Mode == OnCommit && p.Shard.Durable(), p.Shard.mayLoseLeadership():
+		return OnCommit
 	case !p.Shard.Durable():
 		return OnAccept
 	case p.Shard.topic.Load().Consistency == cluster.ConsistencyQuorum, p.Shard.Topic().Config.SyncRecords() > 0:
@@ -139,8 +139,8 @@ return OnCommit
 
 // mayLoseLeadership reports whether a handover or the end of the lease could reject a publish that is queued now.
 func (s *Shard) mayLoseLeadership() bool {
-c := s.b.opts.Cluster
-return isReplicated(s.assignment()) || c != nil && c.Lease.Remaining() <= c.LeaseDuration/4
+	c := s.b.opts.Cluster
+	return isReplicated(s.assignment()) || c != nil && c.Lease.Remaining() <= c.LeaseDuration/4
 }
 
 // checkPublishable rejects, before it is queued, a publish that can never succeed on this shard.

@@ -2,8 +2,8 @@ package broker
 
 import (
 	"maps"
-"slices"
-"sync"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/felixlog/felix/internal/ids"
@@ -11,10 +11,10 @@ import (
 
 // registry holds this node's open shards by topic and partition. Lookups take a read lock and do not allocate.
 type registry struct {
-	mu      sync.RWMutex
-	topics  map[topicLogs]*topicShards
-	busy map[ids.ShardID]chan struct{} // closed when the shard's call to exclusive returns
-	closed  bool
+	mu     sync.RWMutex
+	topics map[topicLogs]*topicShards
+	busy   map[ids.ShardID]chan struct{} // closed when the shard's call to exclusive returns
+	closed bool
 }
 
 // topicLogs identifies a topic's logs of one kind.
@@ -42,44 +42,44 @@ func (r *registry) get(id ids.ShardID) *localShard {
 
 // exclusive calls f, which opens or drops the shard, while no other such call for that shard is running.
 func (r *registry) exclusive(id ids.ShardID, f func() error) error {
-r.mu.Lock()
-for busy := r.busy[id]; busy != nil; busy = r.busy[id] {
-r.mu.Unlock()
-<-busy
-r.mu.Lock()
-}
-if r.closed {
-r.mu.Unlock()
-return ErrClosed
-}
-done := make(chan struct{})
-r.busy[id] = done
-r.mu.Unlock()
+	r.mu.Lock()
+	for busy := r.busy[id]; busy != nil; busy = r.busy[id] {
+		r.mu.Unlock()
+		<-busy
+		r.mu.Lock()
+	}
+	if r.closed {
+		r.mu.Unlock()
+		return ErrClosed
+	}
+	done := make(chan struct{})
+	r.busy[id] = done
+	r.mu.Unlock()
 
-err := f()
+	err := f()
 
-r.mu.Lock()
-defer r.mu.Unlock()
-delete(r.busy, id)
-close(done)
-return err
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.busy, id)
+	close(done)
+	return err
 }
 
 func (r *registry) add(s *localShard, partitions int) {
-r.mu.Lock()
-defer r.mu.Unlock()
-r.growLocked(s.id, partitions).shards[s.id.Partition].Store(s)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.growLocked(s.id, partitions).shards[s.id.Partition].Store(s)
 }
 
 // remove unregisters and returns a shard, or returns nil if it is not open.
 func (r *registry) remove(id ids.ShardID) *localShard {
-r.mu.Lock()
-defer r.mu.Unlock()
-row := r.topics[topicLogs{id.Topic, id.Kind}]
-if row == nil || int(id.Partition) >= len(row.shards) {
-return nil
-}
-return row.shards[id.Partition].Swap(nil)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	row := r.topics[topicLogs{id.Topic, id.Kind}]
+	if row == nil || int(id.Partition) >= len(row.shards) {
+		return nil
+	}
+	return row.shards[id.Partition].Swap(nil)
 }
 
 // growLocked returns the topic's shard table, creating or enlarging it to fit the partition count.
@@ -141,11 +141,11 @@ func (r *registry) all() []*localShard {
 func (r *registry) close() []*localShard {
 	r.mu.Lock()
 	r.closed = true
-waits := slices.Collect(maps.Values(r.busy))
-r.mu.Unlock()
-for _, done := range waits {
-<-done
-}
+	waits := slices.Collect(maps.Values(r.busy))
+	r.mu.Unlock()
+	for _, done := range waits {
+		<-done
+	}
 	return r.all()
 }
 

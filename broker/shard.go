@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
-"sync/atomic"
+	"sync/atomic"
 
 	"github.com/felixlog/felix/broker/internal/admission"
 	"github.com/felixlog/felix/broker/internal/quota"
@@ -66,28 +66,28 @@ type localShard struct {
 	quota   *quota.Limiter // nil if the tenant is unlimited
 	queue   admission.Queue
 
-attaching sync.WaitGroup // done once replica is set
-current atomic.Pointer[Shard] // of the latest term that was looked up
+	attaching sync.WaitGroup        // done once replica is set
+	current   atomic.Pointer[Shard] // of the latest term that was looked up
 }
 
 // serving returns the Shard of the current term, or the reason why this node does not accept writes.
 func (s *localShard) serving() (*Shard, error) {
-for {
-current := s.current.Load()
-term, err := s.replica.Serving()
-if err != nil {
-return nil, err
-}
-if current != nil && current.term == term {
-return current, nil
-}
-s.current.CompareAndSwap(current, &Shard{localShard: s, term: term})
-}
+	for {
+		current := s.current.Load()
+		term, err := s.replica.Serving()
+		if err != nil {
+			return nil, err
+		}
+		if current != nil && current.term == term {
+			return current, nil
+		}
+		s.current.CompareAndSwap(current, &Shard{localShard: s, term: term})
+	}
 }
 
 func (s *localShard) isServing() bool {
-_, err := s.replica.Serving()
-return err == nil
+	_, err := s.replica.Serving()
+	return err == nil
 }
 
 func (s *localShard) assignment() *cluster.Partition { return &s.Topic().Partitions[s.id.Partition] }
@@ -135,14 +135,14 @@ func (s *Shard) Confirm(ctx context.Context) error {
 	if s.term.Confirmed() {
 		return nil
 	}
-return s.block(ctx, s.term.Confirm, &Waiter{}, ErrNoLeader)
+	return s.block(ctx, s.term.Confirm, &Waiter{}, ErrNoLeader)
 }
 
 // block registers w and waits for its result. It returns timeoutErr after Options.QuorumTimeout.
 func (s *Shard) block(ctx context.Context, register func(*Waiter) (bool, error), w *Waiter, timeoutErr error) error {
-result := make(chan error, 1)
-w.Notify = func(err error) { result <- err }
-if waiting, err := register(w); !waiting {
+	result := make(chan error, 1)
+	w.Notify = func(err error) { result <- err }
+	if waiting, err := register(w); !waiting {
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, s.b.opts.QuorumTimeout, timeoutErr)
@@ -232,9 +232,9 @@ func (s *Shard) DeleteRecords(ctx context.Context, to ids.Offset) (ids.Offset, e
 	if err := s.term.AdvanceStart(to); err != nil {
 		return 0, err
 	}
-if err := s.block(ctx, s.term.Await, &Waiter{Until: to, Level: replica.Deleted}, ErrQuorumTimeout); err != nil {
-return 0, err
-}
+	if err := s.block(ctx, s.term.Await, &Waiter{Until: to, Level: replica.Deleted}, ErrQuorumTimeout); err != nil {
+		return 0, err
+	}
 	return s.store.Bounds().Start, nil
 }
 

@@ -76,4 +76,3 @@ func TestShardOfAnEndedTermStaysUnusable(t *testing.T) {
 		}
 	})
 }
-

@@ -1,9 +1,9 @@
 package broker
 
 import (
-"context"
-"sync"
-"time"
+	"context"
+	"sync"
+	"time"
 )
 
 // signal wakes any number of goroutines. The zero value is ready to use.
@@ -35,34 +35,34 @@ func (s *signal) broadcast() {
 type trigger chan struct{}
 
 func (t trigger) fire() {
-select {
-case t <- struct{}{}:
-default:
-}
+	select {
+	case t <- struct{}{}:
+	default:
+	}
 }
 
 // serve calls work until it returns false, and again after each fire, until ctx is done.
 func (t trigger) serve(ctx context.Context, work func() (more bool)) {
-for ctx.Err() == nil {
-if !work() {
-select {
-case <-t:
-case <-ctx.Done():
-}
-}
-}
+	for ctx.Err() == nil {
+		if !work() {
+			select {
+			case <-t:
+			case <-ctx.Done():
+			}
+		}
+	}
 }
 
 // every calls f periodically until ctx is done.
 func every(ctx context.Context, interval time.Duration, f func()) {
-t := time.NewTicker(interval)
-defer t.Stop()
-for {
-select {
-case <-ctx.Done():
-return
-case <-t.C:
-f()
-}
-}
+	t := time.NewTicker(interval)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+			f()
+		}
+	}
 }

@@ -1,12 +1,14 @@
 package broker
 
 import (
-"maps"
-"slices"
-"github.com/prometheus/client_golang/prometheus"
-"github.com/prometheus/client_golang/prometheus/promauto"
-"github.com/felixlog/felix/internal/ids"
-"github.com/felixlog/felix/replica"
+	"maps"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
 )
 
 // ReplicaStatus describes this node's replica of a shard.
@@ -31,38 +33,38 @@ type FollowerStatus struct {
 
 // Replicas returns the status of the shards that this node leads and of its other open replicas, sorted by shard.
 func (b *Broker) Replicas() []ReplicaStatus {
-replicas := map[ids.ShardID]ReplicaStatus{}
-for _, led := range b.manager.Status() {
-r := ReplicaStatus{
-Shard: led.Shard, Epoch: led.Epoch, Leader: true, Serving: led.Reason == "", Reason: string(led.Reason),
-End: led.End, HighWatermark: led.HighWatermark,
-}
-for _, f := range led.Followers {
-r.Followers = append(r.Followers, FollowerStatus{Broker: f.Broker, Lag: f.Lag, Reason: string(f.Reason)})
-}
-replicas[r.Shard] = r
-}
-for _, s := range b.registry.all() {
-if s.id.Kind != ids.RecordLog || !s.Durable() {
-continue
-}
-bounds := s.log.Bounds()
-r, led := replicas[s.id]
-if !led {
-r = ReplicaStatus{Shard: s.id, Epoch: s.replica.Epoch(), End: bounds.End, HighWatermark: s.log.Commit()}
-}
-r.SizeBytes = bounds.SizeBytes
-replicas[s.id] = r
-}
-return slices.SortedFunc(maps.Values(replicas), func(a, b ReplicaStatus) int { return a.Shard.Compare(b.Shard) })
+	replicas := map[ids.ShardID]ReplicaStatus{}
+	for _, led := range b.manager.Status() {
+		r := ReplicaStatus{
+			Shard: led.Shard, Epoch: led.Epoch, Leader: true, Serving: led.Reason == "", Reason: string(led.Reason),
+			End: led.End, HighWatermark: led.HighWatermark,
+		}
+		for _, f := range led.Followers {
+			r.Followers = append(r.Followers, FollowerStatus{Broker: f.Broker, Lag: f.Lag, Reason: string(f.Reason)})
+		}
+		replicas[r.Shard] = r
+	}
+	for _, s := range b.registry.all() {
+		if s.id.Kind != ids.RecordLog || !s.Durable() {
+			continue
+		}
+		bounds := s.log.Bounds()
+		r, led := replicas[s.id]
+		if !led {
+			r = ReplicaStatus{Shard: s.id, Epoch: s.replica.Epoch(), End: bounds.End, HighWatermark: s.log.Commit()}
+		}
+		r.SizeBytes = bounds.SizeBytes
+		replicas[s.id] = r
+	}
+	return slices.SortedFunc(maps.Values(replicas), func(a, b ReplicaStatus) int { return a.Shard.Compare(b.Shard) })
 }
 
 // ReplicationSummary aggregates the status of the shards that this node leads.
 type ReplicationSummary struct {
-NotServing int64 // shards that are fencing, are being handed over, or lack a majority or the lease
-Halted int64 // followers whose committed records differ from the leader's
-Rebuilding int64 // followers that have lost records and are copying them
-MaxLag int64 // records that the slowest follower lacks
+	NotServing int64 // shards that are fencing, are being handed over, or lack a majority or the lease
+	Halted     int64 // followers whose committed records differ from the leader's
+	Rebuilding int64 // followers that have lost records and are copying them
+	MaxLag     int64 // records that the slowest follower lacks
 }
 
 // Replication returns a summary that is at most a second old. It does not block, even if the disk is hung.
@@ -70,51 +72,51 @@ func (b *Broker) Replication() ReplicationSummary { return *b.summary.Load() }
 
 // summarize updates the result of Replication.
 func (b *Broker) summarize() {
-var sum ReplicationSummary
-for _, led := range b.manager.Status() {
-if led.Reason != "" {
-sum.NotServing++
-}
-for _, f := range led.Followers {
-sum.MaxLag = max(sum.MaxLag, f.Lag)
-if f.Reason == replica.ReasonDiverged {
-sum.Halted++
-}
-if f.Reason == replica.ReasonRecovering {
-sum.Rebuilding++
-}
-}
-}
-b.summary.Store(&sum)
+	var sum ReplicationSummary
+	for _, led := range b.manager.Status() {
+		if led.Reason != "" {
+			sum.NotServing++
+		}
+		for _, f := range led.Followers {
+			sum.MaxLag = max(sum.MaxLag, f.Lag)
+			if f.Reason == replica.ReasonDiverged {
+				sum.Halted++
+			}
+			if f.Reason == replica.ReasonRecovering {
+				sum.Rebuilding++
+			}
+		}
+	}
+	b.summary.Store(&sum)
 }
 
 func (b *Broker) registerReplicationMetrics(reg prometheus.Registerer) {
-const prefix = "felix_broker_replication_"
-f, stats := promauto.With(reg), b.manager.Stats
-gauge := func(name, help string, value func() int64) {
-f.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, func() float64 { return float64(value()) })
-}
-counter := func(name, help string, value func() int64) {
-f.NewCounterFunc(prometheus.CounterOpts{Name: prefix + name + "_total", Help: help},
-func() float64 { return float64(value()) })
-}
-gauge("lag_records", "Largest lag of any follower of the shards that this node leads.",
-func() int64 { return b.Replication().MaxLag })
-gauge("halted", "Followers that stopped because their committed records differ from this leader's.",
-func() int64 { return b.Replication().Halted })
-gauge("rebuilding", "Followers that have lost records and are copying them from this leader.",
-func() int64 { return b.Replication().Rebuilding })
-gauge("shards_not_serving", "Shards that this node leads but cannot serve.",
-func() int64 { return b.Replication().NotServing })
-counter("terms", "Terms of replicated shards that this node started.", func() int64 { return stats().Terms })
-counter("handovers", "Leaderships that this node handed over.", func() int64 { return stats().Handovers })
-counter("fetches", "Requests for records that this node lacked as a new leader.",
-func() int64 { return stats().Fetches })
-counter("truncations", "Times that a log was truncated to match its leader's.",
-func() int64 { return stats().Truncations })
-counter("resets", "Times that a log was emptied to be copied again.", func() int64 { return stats().Resets })
-counter("conflicts", "Truncations rejected because they would have removed committed records.",
-func() int64 { return stats().Conflicts })
-counter("retransmissions", "Times that messages to a follower were sent again.",
-func() int64 { return stats().Retransmissions })
+	const prefix = "felix_broker_replication_"
+	f, stats := promauto.With(reg), b.manager.Stats
+	gauge := func(name, help string, value func() int64) {
+		f.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, func() float64 { return float64(value()) })
+	}
+	counter := func(name, help string, value func() int64) {
+		f.NewCounterFunc(prometheus.CounterOpts{Name: prefix + name + "_total", Help: help},
+			func() float64 { return float64(value()) })
+	}
+	gauge("lag_records", "Largest lag of any follower of the shards that this node leads.",
+		func() int64 { return b.Replication().MaxLag })
+	gauge("halted", "Followers that stopped because their committed records differ from this leader's.",
+		func() int64 { return b.Replication().Halted })
+	gauge("rebuilding", "Followers that have lost records and are copying them from this leader.",
+		func() int64 { return b.Replication().Rebuilding })
+	gauge("shards_not_serving", "Shards that this node leads but cannot serve.",
+		func() int64 { return b.Replication().NotServing })
+	counter("terms", "Terms of replicated shards that this node started.", func() int64 { return stats().Terms })
+	counter("handovers", "Leaderships that this node handed over.", func() int64 { return stats().Handovers })
+	counter("fetches", "Requests for records that this node lacked as a new leader.",
+		func() int64 { return stats().Fetches })
+	counter("truncations", "Times that a log was truncated to match its leader's.",
+		func() int64 { return stats().Truncations })
+	counter("resets", "Times that a log was emptied to be copied again.", func() int64 { return stats().Resets })
+	counter("conflicts", "Truncations rejected because they would have removed committed records.",
+		func() int64 { return stats().Conflicts })
+	counter("retransmissions", "Times that messages to a follower were sent again.",
+		func() int64 { return stats().Retransmissions })
 }

@@ -17,9 +17,9 @@ var (
 	ErrLeaseExpired = errcode.New(errcode.NotReady, "replica: the leader's lease has expired")
 	// ErrNoMajority is returned by Term.CheckMajority.
 	ErrNoMajority = errcode.New(errcode.NotEnoughReplicas, "replica: the leader cannot reach a majority of replicas")
-// ErrTooFewCopies fails a wait for committed records when fewer replicas are in sync than its level requires.
-ErrTooFewCopies = errcode.New(errcode.NotEnoughReplicasAfterAppend,
-"replica: written, but fewer replicas than min.insync.replicas are in sync")
+	// ErrTooFewCopies fails a wait for committed records when fewer replicas are in sync than its level requires.
+	ErrTooFewCopies = errcode.New(errcode.NotEnoughReplicasAfterAppend,
+		"replica: written, but fewer replicas than min.insync.replicas are in sync")
 	// ErrFencedEpoch means that the caller's leader epoch is older than the replica's (KIP-320).
 	ErrFencedEpoch = errcode.New(errcode.FencedEpoch, "replica: leader epoch is older than the current one")
 	// ErrUnknownEpoch means that the caller's leader epoch is newer than the replica's (KIP-320).

@@ -291,9 +291,9 @@ func (r *Replica) publish() {
 	for _, l := range r.others {
 		if l.waiters.Len() > 0 {
 			l.take(r.reached(l.level), nil, &r.shard.ready)
-if int(l.level) > t.InSync() {
-l.take(limit, ErrTooFewCopies, &r.shard.ready)
-}
+			if int(l.level) > t.InSync() {
+				l.take(limit, ErrTooFewCopies, &r.shard.ready)
+			}
 		}
 	}
 }

@@ -43,7 +43,7 @@ var felixTable = [kindCount]Felix{
 	UnknownShard:                 {felixNotFound, retryAfter, ""},
 	NotReady:                     {felixShardUnavailable, retryNow, "not_ready"},
 	Moving:                       {felixShardUnavailable, retryNow, "moving"},
-LeaseExpired: {felixShardUnavailable, retryNow, "fenced"},
+	LeaseExpired:                 {felixShardUnavailable, retryNow, "fenced"},
 	NoLeader:                     {felixShardUnavailable, retryNow, "owner_unavailable"},
 	NotLeader:                    {felixNotLeader, retryRedirect, ""},
 	LeadershipLost:               {felixLeadershipLost, retryOutcomeUnknown, ""},

@@ -99,7 +99,7 @@ const (
 	OffsetMismatch // a conditional write expected a different next offset
 	NotReady       // the leader is taking over or handing over the shard, or has no lease
 	Moving         // a request waited too long for a leadership change
-LeaseExpired // a request waited too long for the leader to renew its lease
+	LeaseExpired   // a request waited too long for the leader to renew its lease
 	kindCount
 )
 
@@ -206,7 +206,7 @@ var table = [kindCount]Info{
 	OffsetMismatch:               {"offset_mismatch", 42, false},
 	NotReady:                     {"not_ready", 6, true},
 	Moving:                       {"moving", 6, true},
-LeaseExpired: {"lease_expired", 6, true},
+	LeaseExpired:                 {"lease_expired", 6, true},
 }
 
 // Info returns the description of k, or that of Internal if k is out of range.
