@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -25,6 +26,11 @@ import (
 )
 
 const self ids.BrokerID = 1
+
+// ledBy returns an assignment in which this node follows leader, or is the only replica.
+func ledBy(leader ids.BrokerID, epoch ids.LeaderEpoch) cluster.Partition {
+	return cluster.Partition{Leader: leader, Epoch: epoch, Replicas: slices.Compact([]ids.BrokerID{leader, self})}
+}
 
 // stubMetadata is a Metadata whose image tests edit directly.
 type stubMetadata struct {

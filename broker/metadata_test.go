@@ -130,7 +130,7 @@ func TestLeadershipFollowsMetadata(t *testing.T) {
 	f.append(t, s, "a")
 	move := func(leader ids.BrokerID, epoch ids.LeaderEpoch) *cluster.Topic {
 		moved := topic.Clone()
-		moved.Partitions = []cluster.Partition{{Leader: leader, Epoch: epoch, Replicas: []ids.BrokerID{leader}}}
+		moved.Partitions = []cluster.Partition{ledBy(leader, epoch)}
 		f.meta.update(func(b *cluster.Builder) {
 			if err := b.PutTopic(moved); err != nil {
 				t.Fatal(err)

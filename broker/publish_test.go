@@ -428,14 +428,17 @@ func TestLeadershipLossFailsPublishes(t *testing.T) {
 // With two of three replicas missing, records are not acknowledged, readable or subject to retention. They commit
 // once the replica set shrinks to the leader.
 func TestQuorumStreamCommitsNothingWithoutMajority(t *testing.T) {
-	runWithFakeTime(t, log.SyncPeriodic, func(t *testing.T, tb *testBroker) {
+	runCluster(t, log.SyncPeriodic, quorumStream, func(t *testing.T, c *testCluster) {
 		const n = 4
-		topic := tb.meta.addStream(t, "t", "s", true, 1, func(t *cluster.Topic) {
+		tb := c.nodes[self]
+		topic := c.addStream(t, "t", "small", true, 1, func(t *cluster.Topic) {
 			t.Consistency = cluster.ConsistencyQuorum
 			t.Partitions[0].Replicas = []ids.BrokerID{self, 2, 3}
 			t.Overrides = map[string]string{"segment.bytes": "1048576", "retention.bytes": "1"} // one batch per segment
 		})
-		s := tb.shard(t, topic, 0)
+		s, err := tb.b.AwaitShard(t.Context(), topic.Shard(0), time.Time{})
+		c.must(err)
+		c.network.Isolate(nodeID(self))
 		start := time.Now()
 		var all []resultChan
 		for range n {
@@ -455,14 +458,8 @@ func TestQuorumStreamCommitsNothingWithoutMajority(t *testing.T) {
 		if got := readValues(t, s, 0); len(got) != 0 {
 			t.Errorf("%d records can be read", len(got))
 		}
-		alone := *topic
-		alone.Partitions = []cluster.Partition{{Leader: self, Replicas: []ids.BrokerID{self}}}
-		tb.meta.update(func(b *cluster.Builder) {
-			if err := b.PutTopic(&alone); err != nil {
-				t.Fatal(err)
-			}
-		})
-		synctest.Wait()
+		c.network.Heal(nodeID(self))
+		c.await("the commit", func() bool { return s.Bounds().HighWatermark == n })
 		if b := s.Bounds(); b.HighWatermark != n || len(readValues(t, s, n-1)) != 1 {
 			t.Errorf("with a majority: %+v", b)
 		}

@@ -19,11 +19,15 @@ func TestDeadLeaderIsSuspectedAndReplaced(t *testing.T) {
 		c.write()
 		c.nodes[1].stop()
 		start := time.Now()
-		var update cluster.UpdateFleet
 		for _, b := range []ids.BrokerID{2, 3} {
 			c.await("suspicion", func() bool { return slices.Equal(*c.nodes[b].suspects.Load(), []ids.BrokerID{1}) })
-			update.Nodes = append(update.Nodes,
-				cluster.NodeState{Broker: b, Incarnation: 1, Live: true, Suspects: []ids.BrokerID{1}})
+		}
+		var update cluster.UpdateFleet
+		for _, n := range c.Image().Nodes() {
+			update.Nodes = append(update.Nodes, cluster.NodeState{
+				Broker: n.Broker, Incarnation: n.Incarnation, LiveChanged: n.LiveChanged, Live: true,
+				Unreachable: n.Broker == 1, Suspects: *c.nodes[n.Broker].suspects.Load(),
+			})
 		}
 		c.execute(update)
 		c.write()

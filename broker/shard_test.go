@@ -40,7 +40,7 @@ func TestDeleteRecords(t *testing.T) {
 func (tb *testBroker) setLeader(t *testing.T, topic *cluster.Topic, leader ids.BrokerID, epoch ids.LeaderEpoch) {
 	t.Helper()
 	moved := *topic
-	moved.Partitions = []cluster.Partition{{Leader: leader, Epoch: epoch, Replicas: []ids.BrokerID{leader}}}
+	moved.Partitions = []cluster.Partition{ledBy(leader, epoch)}
 	tb.meta.update(func(b *cluster.Builder) {
 		if err := b.PutTopic(&moved); err != nil {
 			t.Fatal(err)

@@ -48,6 +48,9 @@ func (l *Loaded) fitMemoryBudget() {
 	if l.Origins["kafka.max_request_bytes"] == "default" {
 		c.Kafka.MaxRequestBytes = min(c.Kafka.MaxRequestBytes, c.MemoryBudgetBytes/8)
 	}
+	if l.Origins["storage.hot_tail_bytes"] == "default" && c.Cluster.Enabled() {
+		c.Storage.HotTailBytes *= 2 // the cache also holds the batches that have not been sent to followers yet
+	}
 	check := func(key string, value int64, component budget.Component) {
 		share := component.Of(c.MemoryBudgetBytes)
 		if value > share && l.Origins[key] != "default" {

@@ -1,0 +1,126 @@
+package transport
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/replica"
+)
+
+var testNodes = []cluster.Node{
+	{ID: "a", Broker: 1, PeerAddr: peertest.Addr("a"), Incarnation: 2},
+	{ID: "b", Broker: 2, PeerAddr: peertest.Addr("b"), Incarnation: 2},
+}
+
+// endpoint is a Manager that records what its Transport reports.
+type endpoint struct {
+	up, hung, suspicious atomic.Bool
+	received             atomic.Int64 // payload bytes
+}
+
+func (e *endpoint) SetPeer(_ ids.BrokerID, up bool) { e.up.Store(up) }
+
+func (*endpoint) Pull(_ ids.BrokerID, dst []replica.Message) []replica.Message { return dst }
+
+func (e *endpoint) Receive(_ ids.BrokerID, m *replica.Message, _ *replica.Completions) {
+	e.received.Add(int64(payloadBytes(m)))
+}
+
+func startEndpoint(t *testing.T, network *peertest.Network, self cluster.Node) *endpoint {
+	t.Helper()
+	e, memory := &endpoint{}, budget.New(1<<20)
+	tr := New(Options{
+		Self: self, Peers: network.Start(self.ID), Manager: e, Hung: e.hung.Load,
+		OnSuspects: func(s []ids.BrokerID) { e.suspicious.Store(len(s) > 0) },
+		Pool:       buf.NewPool(0), Memory: memory, Metrics: NewMetrics(nil), Logger: zap.NewNop(),
+	})
+	tr.SetNodes(testNodes)
+	var wg sync.WaitGroup
+	wg.Go(func() { tr.Run(t.Context()) })
+	t.Cleanup(func() {
+		if wg.Wait(); memory.Used() != 0 {
+			t.Errorf("%d bytes are still charged", memory.Used())
+		}
+	})
+	synctest.Wait()
+	return e
+}
+
+func TestUnresponsivePeerIsDownUntilItRecovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.NewNetwork(t)
+		a, b := startEndpoint(t, network, testNodes[0]), startEndpoint(t, network, testNodes[1])
+		expect := func(up bool) {
+			t.Helper()
+			if time.Sleep(time.Second); a.up.Load() != up || a.suspicious.Load() == up {
+				t.Errorf("up = %t, suspected = %t", a.up.Load(), a.suspicious.Load())
+			}
+		}
+		expect(true)
+		b.hung.Store(true)
+		expect(false)
+		b.hung.Store(false)
+		expect(true)
+		network.Isolate("b")
+		expect(false)
+		network.Heal("b")
+		expect(true)
+	})
+}
+
+func TestBadInputDoesNotReachTheManager(t *testing.T) {
+	m := fullMessage()
+	m.Transfer.Chunks = []log.Chunk{{Data: []byte("ab")}, {Data: []byte("c")}}
+	var encoded bytes.Buffer
+	w := bufio.NewWriter(&encoded)
+	if writeMessage(w, &m); w.Flush() != nil {
+		t.Fatal("cannot encode the message")
+	}
+	valid := encoded.Bytes()
+	for _, tc := range []struct {
+		name        string
+		node        ids.NodeID
+		incarnation uint64
+		input       []byte
+		want        int64
+	}{
+		{"valid", "a", 2, valid, 3},
+		{"unregistered node", "c", 2, valid, 0},
+		{"replaced process", "a", 1, valid, 0},
+		{"truncated payload", "a", 2, valid[:len(valid)-1], 0},
+		{"oversized header", "a", 2, slices.Concat([]byte{1, 0, 0, 0}, valid), 0},
+		{"malformed header", "a", 2, slices.Concat([]byte{0, 0, 0, 1, 0xff}, valid), 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network := peertest.NewNetwork(t)
+			b := startEndpoint(t, network, testNodes[1])
+			c, err := network.Start(tc.node).Dial(t.Context(), "b", peertest.Addr("b"), dataService)
+			if err != nil {
+				t.Fatal(err)
+			}
+			// These calls fail once the connection is rejected.
+			_ = binary.Write(c, binary.BigEndian, tc.incarnation)
+			_ = binary.Read(c, binary.BigEndian, new(uint64))
+			_, _ = c.Write(tc.input)
+			_ = c.Close()
+			if synctest.Wait(); b.received.Load() != tc.want {
+				t.Errorf("%s: received %d bytes, want %d", tc.name, b.received.Load(), tc.want)
+			}
+		})
+	}
+}
