@@ -35,14 +35,14 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 const maxSnapshotBytes = 2 << 30
 
 // encodeEntry encodes a log entry that turns from into to.
-func encodeEntry(from, to *cluster.Image) []byte {
+func encodeEntry(from, to *cluster.Image, receipts ...*metadatapb.Receipt) []byte {
 	base := from
 	if from.MetadataVersion() == cluster.MetadataLegacy {
 		// Legacy entries are executed again on replay. Log the whole image, so that it no longer depends on them.
 		base = nil
 	}
 	d := newDelta(base, to)
-	d.ImageVersion = from.Version()
+	d.ImageVersion, d.Receipts = from.Version(), receipts
 	return appendDelta([]byte{entryFormat}, d)
 }
 
@@ -122,6 +122,7 @@ func (s *state) applyEntry(position uint64, entry []byte) error {
 	case d.ImageVersion > s.image.Version():
 		return fmt.Errorf("%w: entry %d is missing", ErrCorrupt, d.ImageVersion)
 	}
+	s.receipts.add(position, d.Receipts)
 	return s.applyDelta(position, d)
 }
 

@@ -10,12 +10,15 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
 )
 
 // OpenStore opens a Store that applies commands to m. If the store is new, it atomically writes first as its initial
@@ -24,8 +27,16 @@ type OpenStore func(ctx context.Context, m Machine, first [][]byte) (Store, erro
 
 // Options configures a Controller.
 type Options struct {
-	// Store opens the command log. Required.
+	// Store opens the command log. If it is nil, the node is not a controller and receives the metadata from the leader.
 	Store OpenStore
+	// Node is this node's ID.
+	Node ids.NodeID
+	// Peers connects to the other nodes. It is nil on a standalone node. Open sets its cluster ID.
+	Peers *peer.Transport
+	// Seeds lists the controllers to contact if Store is nil.
+	Seeds []Member
+	// ClusterID, if not empty, is the cluster that the node's data belongs to. Open rejects any other.
+	ClusterID string
 	// Tenant and Namespace are created when a new cluster is bootstrapped. Both default to "default".
 	Tenant    string
 	Namespace string
@@ -53,11 +64,17 @@ type Controller struct {
 	logger   *zap.Logger
 	metrics  *metrics
 	store    Store
+	group    Group
+	node     ids.NodeID
+	peers    *peer.Transport // nil on a standalone node
+	receipts *receiptTable
 	memory   *budget.Budget
 	defaults *cluster.TopicConfig
 
 	state *state // owned by the store's apply goroutine
 	image atomic.Pointer[cluster.Image]
+
+	stopServing func() // nil unless this node serves other nodes
 
 	queue    chan *proposal
 	lifetime context.Context    // canceled by Close
@@ -65,16 +82,18 @@ type Controller struct {
 	wg       sync.WaitGroup
 
 	mu         sync.Mutex
-	committing bool          // guarded by mu; the commit goroutine is running
-	changed    chan struct{} // guarded by mu; closed and replaced when image changes
+	handlers   map[string]Handler // guarded by mu
+	committing bool               // guarded by mu; the commit goroutine is running
+	changed    chan struct{}      // guarded by mu; closed and replaced when image changes
 }
 
 // Open opens the store and returns once the image includes every acknowledged command. A new store is bootstrapped
-// with a random cluster ID and the initial tenant and namespace. The caller must call Close.
+// with a random cluster ID and the initial tenant and namespace. In a cluster, Open waits until a majority of the
+// controllers is running. The caller must call Close.
 func Open(ctx context.Context, opts Options) (*Controller, error) {
 	opts = opts.withDefaults()
-	if opts.Store == nil {
-		return nil, errors.New("controller: Store is required")
+	if opts.Store == nil && (opts.Peers == nil || len(opts.Seeds) == 0) {
+		return nil, errors.New("controller: Store, or Peers and Seeds, are required")
 	}
 	if opts.Defaults == nil {
 		opts.Defaults = cluster.DefaultTopicConfig()
@@ -84,10 +103,21 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 		return nil, err
 	}
 	c := newController(opts)
-	if c.store, err = opts.Store(ctx, machine{c}, [][]byte{first}); err != nil {
+	if opts.Store == nil {
+		c.store = newFeed(c, opts.Seeds)
+	} else if c.store, err = opts.Store(ctx, machine{c}, [][]byte{first}); err != nil {
 		return nil, err
 	}
+	if g, ok := c.store.(Group); ok {
+		c.group = g
+	}
 	c.lifetime, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	c.registerHandlers()
+	if c.peers != nil {
+		if err := c.connect(ctx, opts.ClusterID); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
 	if err := c.migrate(ctx); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -95,6 +125,36 @@ func Open(ctx context.Context, opts Options) (*Controller, error) {
 	c.logger.Debug("metadata loaded", zap.String("cluster_id", m.ClusterID()), zap.Uint64("version", m.Version()),
 		zap.Int("topics", m.TopicCount()), zap.Int("partitions", m.PartitionCount()))
 	return c, nil
+}
+
+// connect starts communicating with the other nodes, and waits until the image is current.
+func (c *Controller) connect(ctx context.Context, clusterID string) error {
+	if f, ok := c.store.(*feed); ok {
+		c.wg.Go(f.findLeader)
+		c.wg.Go(f.follow)
+	} else {
+		c.stopServing = c.peers.Handle(peerService, c.servePeer)
+		c.wg.Go(c.compareHashes)
+	}
+	for {
+		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
+		err := c.Sync(attempt)
+		cancel()
+		if err == nil {
+			break
+		}
+		if err := c.Ready(); errors.Is(err, ErrStopped) || errors.Is(err, peer.ErrWrongCluster) {
+			return err
+		}
+		if !pause(ctx, retryPause) {
+			return fmt.Errorf("%w: %w", err, context.Cause(ctx))
+		}
+		c.logger.Warn("waiting for the metadata leader", zap.Error(err))
+	}
+	if got := c.Image().ClusterID(); clusterID != "" && got != clusterID {
+		return fmt.Errorf("the controllers belong to cluster %s, but this node's data belongs to %s", got, clusterID)
+	}
+	return nil
 }
 
 // newController returns a Controller with an empty image and no store.
@@ -107,7 +167,13 @@ func newController(opts Options) *Controller {
 		queue:    make(chan *proposal, maxBatchCommands),
 		memory:   opts.Memory,
 		changed:  make(chan struct{}),
+		group:    soloGroup{opts.Node},
+		node:     opts.Node,
+		peers:    opts.Peers,
+		handlers: map[string]Handler{},
+		receipts: &receiptTable{memory: opts.Memory, byID: map[string]*receipt{}},
 	}
+	c.state.receipts = c.receipts
 	c.image.Store(c.state.image)
 	return c
 }
@@ -156,12 +222,18 @@ func (c *Controller) Close() error {
 	c.mu.Lock()
 	c.cancel()
 	c.mu.Unlock()
+	if c.stopServing != nil {
+		c.stopServing()
+	}
 	c.wg.Wait()
 	return err
 }
 
 // publish makes m the current image and notifies callers of Changed.
 func (c *Controller) publish(m *cluster.Image) {
+	if c.peers != nil && c.peers.ClusterID() == "" {
+		c.peers.SetClusterID(m.ClusterID())
+	}
 	c.memory.Charge(memoryBytes(m) - memoryBytes(c.image.Swap(m)))
 	c.metrics.observe(m)
 	c.mu.Lock()
@@ -201,7 +273,8 @@ func (m machine) Restore(from io.Reader) error {
 	if err != nil {
 		return err
 	}
-	m.c.state = newState(image)
+	m.c.state = &state{image: image, receipts: m.c.receipts}
+	m.c.receipts.skipTo(image.Version())
 	m.c.publish(image)
 	return nil
 }

@@ -140,6 +140,9 @@ func decodeEnum[T ~uint8](a *deltaApplier, v uint32, last T) T {
 }
 
 func (a *deltaApplier) key(k *metadatapb.SigningKey) cluster.SigningKey {
+	if len(k.Seed) == 0 && len(k.Public) == ed25519.PublicKeySize && k.State != 0 {
+		return cluster.SigningKey{ID: k.Id, Public: k.Public, State: decodeEnum(a, k.State, cluster.KeyPrevious)}
+	}
 	if !a.check(len(k.Seed) == ed25519.SeedSize && k.State != 0, "invalid signing key") {
 		return cluster.SigningKey{}
 	}

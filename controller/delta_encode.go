@@ -98,6 +98,9 @@ func encodeTenant(t *cluster.Tenant) *metadatapb.Tenant {
 	return &metadatapb.Tenant{
 		Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
 		Keys: convert(t.Keys, func(k cluster.SigningKey) *metadatapb.SigningKey {
+			if k.Seed == nil {
+				return &metadatapb.SigningKey{Id: k.ID, Public: k.Public, State: uint32(k.State)}
+			}
 			return &metadatapb.SigningKey{Id: k.ID, Seed: k.Seed, State: uint32(k.State)}
 		}),
 	}

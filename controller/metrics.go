@@ -10,6 +10,9 @@ import (
 type metrics struct {
 	applied        prometheus.Counter
 	proposalErrors prometheus.Counter
+	forwarded      prometheus.Counter
+	deduplicated   prometheus.Counter
+	hashMismatches prometheus.Counter
 	version        prometheus.Gauge
 	topics         prometheus.Gauge
 	partitions     prometheus.Gauge
@@ -25,6 +28,18 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		proposalErrors: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_controller_proposals_failed_total",
 			Help: "Metadata proposals from this node that failed or whose outcome is unknown.",
+		}),
+		forwarded: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_meta_raft_forwarded_proposals_total",
+			Help: "Attempts by this node to forward a metadata proposal to the leader.",
+		}),
+		deduplicated: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_meta_raft_deduplicated_proposals_total",
+			Help: "Retried metadata proposals for which this node returned the result of an earlier attempt.",
+		}),
+		hashMismatches: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_meta_raft_state_mismatches_total",
+			Help: "Comparisons in which this node's metadata differed from the leader's at the same version.",
 		}),
 		version: f.NewGauge(prometheus.GaugeOpts{
 			Name: "felix_controller_metadata_version",

@@ -1,11 +1,14 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/felixlog/felix/controller/internal/metadatapb"
 	"github.com/felixlog/felix/internal/cluster"
 )
 
@@ -17,7 +20,10 @@ const commitTimeout = 30 * time.Second
 
 // proposal is a command waiting to be committed.
 type proposal struct {
-	cmd    cluster.Command
+	cmd     cluster.Command
+	request request
+	term    uint64 // if not zero, the command is executed only while this node leads in this term
+
 	done   chan struct{} // closed once result and err are set
 	result cluster.Result
 	err    error
@@ -25,17 +31,55 @@ type proposal struct {
 
 // Propose executes cmd, commits its changes, and returns its result once Image reflects them. Rejections by the state
 // machine are reported in the result. A ValidateOnly command is checked against the latest image and changes nothing.
+// In a cluster, the command is forwarded to the leader and retried for up to 10 seconds. It is executed at most once.
 //
 // ErrUnknownOutcome means that the command may still take effect; canceling ctx does not cancel the command.
 // ErrNotController, ErrClosed and ErrStopped mean that it was not applied.
 func (c *Controller) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
 	if validateOnly(cmd) {
+		if ctx.Err() == nil {
+			if err := c.Sync(ctx); err != nil {
+				return cluster.Result{}, err
+			}
+		}
 		m := c.Image()
 		return c.applyWithinBudget(newState(m), m.Version(), cmd), nil
 	}
-	p := &proposal{cmd: cmd, done: make(chan struct{})}
-	if err := c.submit(ctx, p); err != nil {
+	var res cluster.Result
+	var err error
+	switch {
+	case c.peers == nil:
+		res, err = c.proposeLocally(ctx, &proposal{cmd: cmd})
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		// A Kafka admin request with a zero timeout still takes effect.
+		res, err = c.forward(context.WithoutCancel(ctx), cmd)
+	default:
+		res, err = c.forward(ctx, cmd)
+	}
+	if err != nil {
 		c.metrics.proposalErrors.Inc()
+	}
+	return res, err
+}
+
+// ProposeAsLeader is like Propose, but returns ErrNotController unless this node leads in term. Use it for decisions
+// that depend on the leader's in-memory state, such as the expiry of a lease.
+func (c *Controller) ProposeAsLeader(ctx context.Context, term uint64, cmd cluster.Command) (cluster.Result, error) {
+	if !c.leads(term) {
+		return cluster.Result{}, ErrNotController
+	}
+	return c.proposeLocally(ctx, &proposal{cmd: cmd, term: term})
+}
+
+func (c *Controller) leads(term uint64) bool {
+	l, _ := c.Leadership()
+	return l.Local && l.Term == term
+}
+
+// proposeLocally commits p through this node's store.
+func (c *Controller) proposeLocally(ctx context.Context, p *proposal) (cluster.Result, error) {
+	p.done = make(chan struct{})
+	if err := c.submit(ctx, p); err != nil {
 		return cluster.Result{}, err
 	}
 	return p.result, nil
@@ -87,7 +131,7 @@ func (c *Controller) commitQueued() {
 			err = c.commit(batch)
 		}
 		for _, p := range batch {
-			p.err = err
+			p.err = cmp.Or(p.err, err)
 			close(p.done)
 		}
 	}
@@ -128,12 +172,13 @@ func endsBatch(cmd cluster.Command) bool {
 func (c *Controller) commit(batch []*proposal) error {
 	base := c.Image()
 	scratch := newState(base)
-	for _, p := range batch {
-		p.result = c.applyWithinBudget(scratch, base.Version()+1, p.cmd)
+	executed, receipts := c.execute(scratch, batch)
+	if len(executed) == 0 {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.lifetime, commitTimeout)
 	defer cancel()
-	res, err := c.store.Propose(ctx, encodeEntry(base, scratch.image))
+	res, err := c.store.Propose(ctx, encodeEntry(base, scratch.image, receipts...))
 	if err != nil {
 		return err
 	}
@@ -141,7 +186,7 @@ func (c *Controller) commit(batch []*proposal) error {
 	if !ok {
 		return errStaleEntry
 	}
-	for _, p := range batch {
+	for _, p := range executed {
 		p.result.Version = applied.Version()
 		for i, item := range p.result.Items {
 			// Return the published topic instead of its scratch copy.
@@ -151,6 +196,34 @@ func (c *Controller) commit(batch []*proposal) error {
 		}
 	}
 	return nil
+}
+
+// execute sets the result or error of each proposal. It returns the proposals that it executed on scratch, and their
+// receipts.
+func (c *Controller) execute(scratch *state, batch []*proposal) (executed []*proposal, receipts []*metadatapb.Receipt) {
+	position := scratch.image.Version() + 1
+	for _, p := range batch {
+		// If an earlier attempt is applied after this lookup, the entry is stale and the batch is executed again.
+		var earlier *receipt
+		switch earlier, p.err = c.receipts.find(p.request); {
+		case p.err != nil:
+		case earlier != nil:
+			c.metrics.deduplicated.Inc()
+			p.result, p.err = decodeResult(earlier.result, scratch.image)
+			p.result.Version = earlier.version
+		case p.term != 0 && !c.leads(p.term):
+			p.err = ErrNotController
+		case slices.ContainsFunc(receipts, func(r *metadatapb.Receipt) bool { return r.RequestId == p.request.id }):
+			p.err = ErrUnknownOutcome // the next attempt finds the receipt
+		default:
+			p.result = c.applyWithinBudget(scratch, position, p.cmd)
+			executed = append(executed, p)
+			if p.request.id != "" {
+				receipts = append(receipts, &metadatapb.Receipt{RequestId: p.request.id, Result: encodeResult(p.result)})
+			}
+		}
+	}
+	return executed, receipts
 }
 
 // validateOnly reports whether cmd is a dry run.

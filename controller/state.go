@@ -17,6 +17,8 @@ const (
 type state struct {
 	image *cluster.Image
 	sets  replicaSets
+
+	receipts *receiptTable // nil in a scratch state
 }
 
 func newState(image *cluster.Image) *state { return &state{image: image} }

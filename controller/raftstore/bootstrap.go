@@ -46,14 +46,26 @@ func openDB(path string, noSync bool) (*raftboltdb.BoltStore, error) {
 	return db, nil
 }
 
-// createFiles creates the database of a new single-member cluster, with commands as its first entries. For crash
-// safety it writes and syncs a temporary file, renames it, and syncs the directory and its parent.
+// createFiles creates the database of a new single-member cluster, with commands as its first entries.
 func createFiles(dir string, server raft.Server, commands [][]byte) error {
+	entries := []*raft.Log{{
+		Index: 1, Term: 1, Type: raft.LogConfiguration,
+		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{server}}),
+	}}
+	for i, c := range commands {
+		entries = append(entries, &raft.Log{Index: uint64(i + 2), Term: 1, Type: raft.LogCommand, Data: c})
+	}
+	return createDatabase(dir, entries, map[string][]byte{keyCurrentTerm: putUint64(1)})
+}
+
+// createDatabase creates a database with the given log entries and stable values. For crash safety it writes and syncs
+// a temporary file, renames it, and syncs the directory and its parent.
+func createDatabase(dir string, entries []*raft.Log, values map[string][]byte) error {
 	tmp := filepath.Join(dir, tmpName)
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove leftover temporary database: %w", err)
 	}
-	if err := writeInitialLog(tmp, server, commands); err != nil {
+	if err := writeInitialLog(tmp, entries, values); err != nil {
 		return fmt.Errorf("create %s: %w", tmp, err)
 	}
 	if err := syncFile(tmp); err != nil {
@@ -70,19 +82,15 @@ func createFiles(dir string, server raft.Server, commands [][]byte) error {
 	return errors.Join(syncFile(dir), syncFile(filepath.Dir(dir)))
 }
 
-func writeInitialLog(tmp string, server raft.Server, commands [][]byte) error {
+func writeInitialLog(tmp string, entries []*raft.Log, values map[string][]byte) error {
 	db, err := openDB(tmp, true)
 	if err != nil {
 		return err
 	}
-	entries := []*raft.Log{{
-		Index: 1, Term: 1, Type: raft.LogConfiguration,
-		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{server}}),
-	}}
-	for i, c := range commands {
-		entries = append(entries, &raft.Log{Index: uint64(i + 2), Term: 1, Type: raft.LogCommand, Data: c})
+	for key, value := range values {
+		err = errors.Join(err, db.Set([]byte(key), value))
 	}
-	err = errors.Join(db.SetUint64([]byte(keyCurrentTerm), 1), db.StoreLogs(withChecksums(entries)), db.Close())
+	err = errors.Join(err, db.StoreLogs(withChecksums(entries)), db.Close())
 	if err != nil {
 		return err
 	}

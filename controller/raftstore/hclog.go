@@ -1,13 +1,16 @@
 package raftstore
 
 import (
+	"time"
+
 	"github.com/hashicorp/go-hclog"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 )
 
-// raftLogger adapts zap to hclog.Logger. Raft is verbose, so everything below error level is logged as debug. The
-// embedded null logger supplies the methods that raft does not use.
+// raftLogger adapts zap to hclog.Logger. Raft is verbose, so everything below error level is logged as debug. Its
+// errors are mostly about unreachable members and become warnings; Store logs fatal errors itself.
+// The embedded null logger supplies the methods that raft does not use.
 type raftLogger struct {
 	hclog.Logger
 	z    *zap.Logger
@@ -15,12 +18,16 @@ type raftLogger struct {
 }
 
 func newRaftLogger(z *zap.Logger) hclog.Logger {
-	return &raftLogger{Logger: hclog.NewNullLogger(), z: z.WithOptions(zap.AddCallerSkip(2))}
+	// Raft logs every failed heartbeat.
+	sampled := zap.WrapCore(func(c zapcore.Core) zapcore.Core {
+		return zapcore.NewSamplerWithOptions(c, 30*time.Second, 1, 0)
+	})
+	return &raftLogger{Logger: hclog.NewNullLogger(), z: z.WithOptions(sampled, zap.AddCallerSkip(2))}
 }
 
 func (l *raftLogger) Log(level hclog.Level, msg string, args ...any) {
 	if level >= hclog.Error {
-		l.write(zapcore.ErrorLevel, msg, args)
+		l.write(zapcore.WarnLevel, msg, args)
 		return
 	}
 	l.write(zapcore.DebugLevel, msg, args)

@@ -1,10 +1,13 @@
 package raftstore
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -22,7 +25,24 @@ const (
 	errTextNotStored = "not found" // raft matches this error by its text
 )
 
-var errNotStored = errors.New(errTextNotStored)
+// Keys of this package's own stable values.
+const (
+	keyClusterID = "FelixClusterID"
+	keyWithheld  = "FelixVoteWithheld"
+)
+
+const (
+	// fullDiskPause is how long a member starts no election after a write found the disk full.
+	fullDiskPause = 2 * time.Second
+	// hungDiskTimeout is the duration of a write after which a member stops communicating. Raft's heartbeats would
+	// otherwise keep a leader in office that cannot commit.
+	hungDiskTimeout = 3 * time.Second
+)
+
+var (
+	errNotStored = errors.New(errTextNotStored)
+	errDiskHung  = errors.New("raftstore: a write to the metadata log has stalled")
+)
 
 // logStore implements raft.LogStore and raft.StableStore on top of raft-boltdb. Any write error other than a full
 // disk fails all later writes, because the state of the disk is unknown. In a single-member cluster it keeps the term
@@ -31,6 +51,12 @@ type logStore struct {
 	db        *raftboltdb.BoltStore
 	onFailure func(error)          // called once, with the first fatal error
 	reserve   *diskreserve.Reserve // may be nil
+
+	writeSlot    chan struct{}             // held during a transaction
+	writingSince atomic.Pointer[time.Time] // nil between transactions
+	lastFull     atomic.Pointer[time.Time]
+	// beforeWrite, if set, runs at the start of each transaction. Tests use it to inject disk faults.
+	beforeWrite atomic.Pointer[func() error]
 
 	mu           sync.Mutex
 	err          error             // the first fatal error
@@ -42,7 +68,7 @@ type logStore struct {
 // newLogStore verifies and wraps an open database. servers is the member count in the latest snapshot, used if the
 // log has no configuration entry.
 func newLogStore(db *raftboltdb.BoltStore, servers int, onFailure func(error)) (*logStore, error) {
-	l := &logStore{db: db, onFailure: onFailure, pending: map[string][]byte{}}
+	l := &logStore{db: db, onFailure: onFailure, pending: map[string][]byte{}, writeSlot: make(chan struct{}, 1)}
 	last, inLog, err := verify(db)
 	if err != nil {
 		return nil, err
@@ -58,12 +84,12 @@ func newLogStore(db *raftboltdb.BoltStore, servers int, onFailure func(error)) (
 // persisted.
 func (l *logStore) setSingleMember(singleMember bool) error {
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	l.singleMember = singleMember
+	l.mu.Unlock()
 	if singleMember {
 		return nil
 	}
-	return l.writePendingLocked()
+	return l.writePending()
 }
 
 // update runs a write transaction. If the disk is full, it frees the reserved disk space and tries once more.
@@ -71,16 +97,46 @@ func (l *logStore) update(transaction func() error) error {
 	if err := l.fatalError(); err != nil {
 		return err
 	}
-	err := catchCorruption(transaction)
+	err := l.write(transaction)
 	if isRolledBack(err) {
 		l.reserve.Release()
-		err = catchCorruption(transaction)
+		err = l.write(transaction)
 	}
 	if isRolledBack(err) {
+		l.lastFull.Store(new(time.Now()))
 		return controller.ErrDiskFull
 	}
 	return l.recordFailure(err)
 }
+
+func (l *logStore) write(transaction func() error) error {
+	l.writeSlot <- struct{}{}
+	defer func() { <-l.writeSlot }()
+	l.writingSince.Store(new(time.Now()))
+	defer l.writingSince.Store(nil)
+	if hook := l.beforeWrite.Load(); hook != nil {
+		if err := (*hook)(); err != nil {
+			return err
+		}
+	}
+	return catchCorruption(transaction)
+}
+
+func (l *logStore) recentlyFull() bool {
+	at := l.lastFull.Load()
+	return at != nil && time.Since(*at) < fullDiskPause
+}
+
+// checkDurable returns nil if the term and vote are on disk, and the disk is responsive.
+func (l *logStore) checkDurable() error {
+	if since := l.writingSince.Load(); since != nil && time.Since(*since) > hungDiskTimeout {
+		return errDiskHung
+	}
+	return l.writePending()
+}
+
+// IsMonotonic makes raft delete the log when it installs a snapshot, so that the log never has a gap.
+func (*logStore) IsMonotonic() bool { return true }
 
 // isRolledBack reports whether a transaction failed because a page write found the disk full. bbolt is copy-on-write,
 // so the database is unchanged. The same error from a sync leaves the outcome unknown.
@@ -146,7 +202,7 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 		}
 		// Persist the term and vote before a second member can depend on them.
 		if err := l.setSingleMember(len(raft.DecodeConfiguration(e.Data).Servers) == 1); err != nil {
-			return l.recordFailure(err)
+			return err
 		}
 	}
 	return l.update(func() error { return l.db.StoreLogs(withChecksums(entries)) })
@@ -157,17 +213,20 @@ func (l *logStore) DeleteRange(low, high uint64) error {
 	return l.update(func() error { return l.db.DeleteRange(low, high) })
 }
 
-// Set implements raft.StableStore. In a single-member cluster, writing the term and vote is deferred. That
-// succeeds even after a fatal error, because raft panics if it cannot store a term.
+// Set implements raft.StableStore. Setting the term or vote always succeeds, because raft panics if it cannot store a
+// term. A value that was not written stays pending, and the transport sends nothing until it is durable.
 func (l *logStore) Set(key, value []byte) error {
-	l.mu.Lock()
-	if l.singleMember && isTermOrVote(string(key)) {
-		l.pending[string(key)] = append([]byte(nil), value...)
-		l.mu.Unlock()
-		return nil
+	if !isTermOrVote(string(key)) {
+		return l.update(func() error { return l.db.Set(key, value) })
 	}
+	l.mu.Lock()
+	l.pending[string(key)] = bytes.Clone(value)
+	deferred := l.singleMember
 	l.mu.Unlock()
-	return l.update(func() error { return l.db.Set(key, value) })
+	if !deferred {
+		_ = l.writePending()
+	}
+	return nil
 }
 
 // Get implements raft.StableStore.
@@ -211,19 +270,33 @@ func isTermOrVote(key string) bool {
 	return key == keyCurrentTerm || key == keyLastVoteTerm || key == keyLastVoteCand
 }
 
-// writePendingLocked persists the deferred term and then the deferred vote.
-func (l *logStore) writePendingLocked() error {
-	for _, key := range []string{keyCurrentTerm, keyLastVoteTerm, keyLastVoteCand} {
-		v, ok := l.pending[key]
-		if !ok {
-			continue
-		}
-		if err := l.db.Set([]byte(key), v); err != nil {
-			return fmt.Errorf("write %s: %w", key, err)
-		}
-		delete(l.pending, key)
+// writePending persists the pending term and then the pending vote.
+func (l *logStore) writePending() error {
+	l.mu.Lock()
+	n := len(l.pending)
+	l.mu.Unlock()
+	if n == 0 {
+		return nil
 	}
-	return nil
+	return l.update(func() error {
+		for _, key := range []string{keyCurrentTerm, keyLastVoteTerm, keyLastVoteCand} {
+			l.mu.Lock()
+			v, ok := l.pending[key]
+			l.mu.Unlock()
+			if !ok {
+				continue
+			}
+			if err := l.db.Set([]byte(key), v); err != nil {
+				return fmt.Errorf("write %s: %w", key, err)
+			}
+			l.mu.Lock()
+			if bytes.Equal(l.pending[key], v) {
+				delete(l.pending, key)
+			}
+			l.mu.Unlock()
+		}
+		return nil
+	})
 }
 
 // Close closes the database.

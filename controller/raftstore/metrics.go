@@ -9,12 +9,12 @@ import (
 )
 
 type metrics struct {
-	writeTimeouts prometheus.Counter
+	writeTimeouts, leaderChanges prometheus.Counter
 }
 
 // newMetrics registers the store's metrics. The gauges query raft at scrape time.
-func newMetrics(reg prometheus.Registerer, r *raft.Raft) *metrics {
-	f := promauto.With(reg)
+func newMetrics(reg prometheus.Registerer, s *Store) *metrics {
+	f, r := promauto.With(reg), s.raft
 	gauge := func(name, help string, value func() float64) {
 		f.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value)
 	}
@@ -36,9 +36,15 @@ func newMetrics(reg prometheus.Registerer, r *raft.Raft) *metrics {
 	gauge("felix_meta_raft_snapshot_index", "Index of the last entry in this node's latest snapshot.", func() float64 {
 		return float64(lastSnapshotIndex(r))
 	})
-	return &metrics{writeTimeouts: f.NewCounter(prometheus.CounterOpts{
+	gauge("felix_meta_raft_voters", "Number of voting members of the metadata log.",
+		func() float64 { return float64(len(s.voters())) })
+	gauge("felix_meta_raft_vote_withheld", "1 while this node copies the metadata log and therefore does not vote.",
+		func() float64 { return boolToFloat(s.withheld.Load()) })
+	return &metrics{leaderChanges: f.NewCounter(prometheus.CounterOpts{
+		Name: "felix_meta_raft_leader_changes_total", Help: "Changes of the metadata log leader seen by this node.",
+	}), writeTimeouts: f.NewCounter(prometheus.CounterOpts{
 		Name: "felix_meta_raft_write_timeouts_total",
-		Help: "Metadata log writes whose outcome was still unknown after 30 seconds.",
+		Help: "Metadata log writes whose outcome is unknown because they timed out or the leader lost its majority.",
 	})}
 }
 

@@ -171,3 +171,9 @@ func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), 1), db.Close(), restrictPermissions(dir),
 		syncFile(filepath.Join(dir, snapshotsName, sink.ID())), syncFile(dir))
 }
+
+// lineageShift splits a term. The upper bits count the forced recoveries of the group, and members communicate only
+// within one lineage. Members that were left behind by a recovery therefore cannot overwrite the recovered log.
+const lineageShift = 32
+
+func lineage(term uint64) uint64 { return term >> lineageShift }

@@ -5,9 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +16,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/diskreserve"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -28,6 +26,12 @@ type Options struct {
 	Dir string
 	// Node is this member's raft server ID. It must not change for a given Dir.
 	Node ids.NodeID
+	// Peers connects to the other members. It is nil on a standalone node.
+	Peers *peer.Transport
+	// Seeds lists the controllers through which this node founds or joins a group. It may include this node.
+	Seeds []controller.Member
+	// ClusterID is the cluster that the node's other data belongs to, if any. Such a node never founds a group.
+	ClusterID string
 	// SnapshotEntries is the number of new entries that triggers a snapshot. The default is 500. The last 100 entries
 	// stay in the log.
 	SnapshotEntries uint64
@@ -48,6 +52,8 @@ const (
 	// closeSnapshotEntries is the number of entries since the last snapshot at which Close takes a new one, to
 	// shorten the next startup.
 	closeSnapshotEntries = 50
+	// maxApplyLag is the number of unapplied entries above which a member is not ready.
+	maxApplyLag = 1000
 )
 
 func (o Options) withDefaults() Options {
@@ -59,8 +65,9 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Store implements controller.Store with a single-member Raft group.
+// Store implements controller.Store and controller.Group as one member of a Raft group.
 type Store struct {
+	opts      Options
 	logger    *zap.Logger
 	metrics   *metrics
 	raft      *raft.Raft
@@ -68,169 +75,22 @@ type Store struct {
 	logs      *logStore
 	transport *transport
 	self      raft.Server
-	dir       string
+	lineage   uint64
+	started   chan struct{} // closed once the fields above are set
 
-	wg        sync.WaitGroup // the transport goroutine
-	proposals sync.WaitGroup // goroutines waiting for a raft future
-	mu        sync.Mutex
-	closed    bool                  // guarded by mu
-	failure   atomic.Pointer[error] // the first fatal error
-}
+	leader   controller.LeaderSignal
+	empty    atomic.Bool // see status.Empty
+	withheld atomic.Bool // the member may have lost entries or votes, and has not caught up
+	resigned atomic.Bool
 
-// Opener returns a function that opens the store for controller.Open.
-func Opener(opts Options) controller.OpenStore {
-	return func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
-		return Open(ctx, opts, m, first)
-	}
-}
-
-// Open opens the store in opts.Dir, or creates it with first as its initial commands. It returns once this member is
-// the leader and m has applied the whole log. The caller must call Close.
-func Open(ctx context.Context, opts Options, m controller.Machine, first [][]byte) (*Store, error) {
-	opts = opts.withDefaults()
-	if opts.Dir == "" || opts.Node == "" {
-		return nil, errors.New("raftstore: Dir and Node are required")
-	}
-	self := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(opts.Node), Address: raft.ServerAddress(opts.Node)}
-	if err := ensureDatabase(opts.Dir, self, first); err != nil {
-		return nil, err
-	}
-	s := &Store{logger: opts.Logger.Named("raftstore"), self: self, dir: opts.Dir}
-	s.fsm = newFSM(m, s.fail)
-	if err := s.start(opts); err != nil {
-		return nil, err
-	}
-	if err := s.catchUp(ctx); err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
-	return s, nil
-}
-
-// ensureDatabase creates the directory and the database if they do not exist.
-func ensureDatabase(dir string, self raft.Server, first [][]byte) error {
-	if err := os.MkdirAll(dir, dirMode); err != nil {
-		return fmt.Errorf("raftstore: %w", err)
-	}
-	switch _, err := os.Stat(filepath.Join(dir, dbName)); {
-	case err == nil:
-		return nil
-	case !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("raftstore: %w", err)
-	}
-	// Snapshots without a database mean that the database was lost, not that the store is new.
-	if left, err := os.ReadDir(filepath.Join(dir, snapshotsName)); err == nil && len(left) > 0 {
-		return fmt.Errorf("raftstore: %s has snapshots but %s is missing: restore the directory from a backup",
-			dir, dbName)
-	}
-	return createFiles(dir, self, first)
-}
-
-// start verifies and opens the database and snapshots, and starts raft.
-func (s *Store) start(opts Options) error {
-	if err := verifyAndRemoveSeal(opts.Dir); err != nil {
-		return err
-	}
-	db, err := openDB(filepath.Join(opts.Dir, dbName), false)
-	if err != nil {
-		return err
-	}
-	logger := newRaftLogger(s.logger)
-	files, err := raft.NewFileSnapshotStoreWithLogger(opts.Dir, keptSnapshots, logger)
-	if err != nil {
-		return errors.Join(fmt.Errorf("raftstore: snapshots: %w", err), db.Close())
-	}
-	snapshots, err := newPrivateSnapshots(files, opts.Dir)
-	if err != nil {
-		return errors.Join(err, db.Close())
-	}
-	if s.logs, err = newLogStore(db, snapshotMemberCount(snapshots), s.fail); err != nil {
-		return errors.Join(fmt.Errorf("raftstore: %s: %w", filepath.Join(opts.Dir, dbName), err), db.Close())
-	}
-	s.logs.reserve = opts.Reserve
-	// There are no other members yet, so use an unconnected in-memory transport.
-	_, network := raft.NewInmemTransport(s.self.Address)
-	s.transport = newTransport(network)
-	conf := raft.DefaultConfig()
-	conf.LocalID = s.self.ID
-	conf.Logger = logger
-	conf.SnapshotThreshold = opts.SnapshotEntries
-	conf.SnapshotInterval = opts.SnapshotInterval
-	conf.TrailingLogs = keptEntries
-	conf.NoLegacyTelemetry = true
-	conf.BatchApplyCh = true // group commit: proposals that arrive during a sync share the next one
-	err = catchCorruption(func() (err error) {
-		s.raft, err = raft.NewRaft(conf, s.fsm, s.logs, s.logs, snapshots, s.transport)
-		return err
-	})
-	if err != nil {
-		return errors.Join(fmt.Errorf("raftstore: %w", err), s.transport.close(), db.Close())
-	}
-	s.wg.Go(s.transport.forward)
-	s.metrics = newMetrics(opts.Registerer, s.raft)
-	return nil
-}
-
-// snapshotMemberCount returns the number of servers in the latest snapshot, or 0 if there is none.
-func snapshotMemberCount(snapshots raft.SnapshotStore) int {
-	list, err := snapshots.List()
-	if err != nil || len(list) == 0 {
-		return 0 // raft lists snapshots again and reports the error
-	}
-	return len(list[0].Configuration.Servers)
-}
-
-// catchUp elects this member and waits until every logged command is applied.
-func (s *Store) catchUp(ctx context.Context) error {
-	servers := s.raft.GetConfiguration()
-	if err := servers.Error(); err != nil {
-		return fmt.Errorf("raftstore: %w", err)
-	}
-	list := servers.Configuration().Servers
-	if len(list) != 1 || list[0].ID != s.self.ID {
-		return fmt.Errorf("raftstore: the log in this directory has members %v, want only node %s", list, s.self.ID)
-	}
-	last, err := s.lastCommand()
-	if err != nil {
-		return err
-	}
-	s.transport.electNow(s.self)
-	if err := s.awaitLeader(ctx); err != nil {
-		return err
-	}
-	return s.fsm.waitFor(ctx, last)
-}
-
-// lastCommand returns the position of the last command after the latest snapshot, or 0 if there is none.
-func (s *Store) lastCommand() (uint64, error) {
-	first, err := s.logs.FirstIndex()
-	if err != nil {
-		return 0, fmt.Errorf("raftstore: %w", err)
-	}
-	var entry raft.Log
-	covered := s.raft.AppliedIndex() // before the election, this is the snapshot index
-	for i := s.raft.LastIndex(); i > covered && i >= first && i > 0; i-- {
-		if err := s.logs.GetLog(i, &entry); err != nil {
-			return 0, fmt.Errorf("raftstore: entry %d: %w", i, err)
-		}
-		if entry.Type == raft.LogCommand {
-			return i, nil
-		}
-	}
-	return 0, nil
-}
-
-func (s *Store) awaitLeader(ctx context.Context) error {
-	for s.raft.State() != raft.Leader {
-		if err := s.fatalError(); err != nil {
-			return err
-		}
-		select {
-		case <-s.raft.LeaderCh():
-		case <-ctx.Done():
-			return fmt.Errorf("raftstore: no leader: %w", context.Cause(ctx))
-		}
-	}
-	return nil
+	lifetime context.Context
+	cancel   context.CancelFunc
+	services []func() // each stops a peer service
+	wg       sync.WaitGroup
+	futures  sync.WaitGroup // goroutines waiting for a raft future
+	mu       sync.Mutex
+	closed   bool                  // guarded by mu
+	failure  atomic.Pointer[error] // the first fatal error
 }
 
 // Propose implements controller.Store.
@@ -238,29 +98,47 @@ func (s *Store) Propose(ctx context.Context, command []byte) (any, error) {
 	if err := s.fatalError(); err != nil {
 		return nil, err
 	}
+	var f raft.ApplyFuture
+	if err := s.await(ctx, func() raft.Future { f = s.raft.Apply(command, 0); return f }); err != nil {
+		if errors.Is(err, controller.ErrUnknownOutcome) {
+			s.metrics.writeTimeouts.Inc()
+		}
+		return nil, err
+	}
+	if failed, ok := f.Response().(applyError); ok {
+		return nil, failed.err
+	}
+	return f.Response(), nil
+}
+
+// await starts a raft operation and waits for it. Raft futures do not support cancellation, so it uses a goroutine.
+func (s *Store) await(ctx context.Context, start func() raft.Future) error {
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
-		return nil, controller.ErrClosed
+		return controller.ErrClosed
 	}
-	done := make(chan raft.ApplyFuture, 1)
-	// Raft futures do not support cancellation, so wait in a goroutine. Proposals are infrequent.
-	s.proposals.Go(func() {
-		f := s.raft.Apply(command, 0)
-		_ = f.Error() // blocks until done; outcome checks the error
-		done <- f
-	})
+	done := make(chan error, 1)
+	s.futures.Go(func() { done <- start().Error() })
 	s.mu.Unlock()
+	var err error
 	select {
-	case f := <-done:
-		return s.outcome(f)
+	case err = <-done:
 	case <-ctx.Done():
-		s.metrics.writeTimeouts.Inc()
-		return nil, fmt.Errorf("%w: %w", controller.ErrUnknownOutcome, context.Cause(ctx))
+		err = context.Cause(ctx)
+	}
+	switch {
+	case err == nil, errors.Is(err, controller.ErrStopped), errors.Is(err, controller.ErrDiskFull):
+		return err
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
+		return controller.ErrNotController
+	default:
+		return fmt.Errorf("%w: %w", controller.ErrUnknownOutcome, err)
 	}
 }
 
-// Ready implements controller.Store.
+// Ready implements controller.Store. A member is ready while it knows a leader and keeps up with the log. A leader
+// that cannot reach a majority steps down within the election timeout.
 func (s *Store) Ready() error {
 	if err := s.fatalError(); err != nil {
 		return err
@@ -268,31 +146,16 @@ func (s *Store) Ready() error {
 	s.mu.Lock()
 	closed := s.closed
 	s.mu.Unlock()
+	_, leader := s.raft.LeaderWithID()
 	switch {
 	case closed:
 		return controller.ErrClosed
-	case s.raft.State() != raft.Leader:
+	case leader == "" || s.raft.LastIndex() > s.raft.AppliedIndex()+maxApplyLag:
 		return controller.ErrNotController
+	case leader != s.self.ID && s.logs.recentlyFull():
+		return controller.ErrDiskFull
 	}
 	return nil
-}
-
-// outcome converts a completed raft future to the result of Propose.
-func (s *Store) outcome(f raft.ApplyFuture) (any, error) {
-	switch err := f.Error(); {
-	case err == nil:
-		if failed, ok := f.Response().(applyError); ok {
-			return nil, failed.err
-		}
-		return f.Response(), nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress),
-		errors.Is(err, raft.ErrEnqueueTimeout):
-		return nil, controller.ErrNotController
-	case errors.Is(err, controller.ErrStopped), errors.Is(err, controller.ErrDiskFull):
-		return nil, err
-	default:
-		return nil, fmt.Errorf("%w: %w", controller.ErrUnknownOutcome, err)
-	}
 }
 
 // fail stops the store permanently. Only the first error is kept.
@@ -310,8 +173,12 @@ func (s *Store) fatalError() error {
 	return nil
 }
 
-// Close implements controller.Store. It first takes a snapshot if many entries were written since the last one.
+// Close implements controller.Store. It first transfers leadership, and takes a snapshot if many entries were written
+// since the last one.
 func (s *Store) Close() error {
+	if err := s.Resign(s.lifetime); err != nil {
+		s.logger.Warn("stopping without a successor as metadata leader", zap.Error(err))
+	}
 	s.mu.Lock()
 	if s.closed {
 		s.mu.Unlock()
@@ -320,23 +187,32 @@ func (s *Store) Close() error {
 	s.closed = true
 	s.mu.Unlock()
 	// Raft never completes a future that is still queued at Shutdown, so let pending proposals finish first.
-	s.proposals.Wait()
+	// Without connections, a leader that needs other members steps down and fails them.
+	s.disconnect()
+	s.futures.Wait()
 	if s.fatalError() == nil && s.entriesSinceSnapshot() >= closeSnapshotEntries {
 		if err := s.raft.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 			s.logger.Warn("metadata snapshot at shutdown failed; the next start will replay the log", zap.Error(err))
 		}
 	}
-	err := s.raft.Shutdown().Error()
-	err = errors.Join(err, s.transport.close())
+	err := s.raft.Shutdown().Error() // also closes the transport
 	s.wg.Wait()
 	if err = errors.Join(err, s.logs.Close()); err != nil || s.fatalError() != nil {
 		return err
 	}
-	if err = writeSeal(s.dir); vfs.IsExhausted(err) {
+	if err = writeSeal(s.opts.Dir); vfs.IsExhausted(err) {
 		s.logger.Warn("failed to write the metadata checksum; the next start will skip that check", zap.Error(err))
 		return nil
 	}
 	return err
+}
+
+// disconnect stops all communication with other members.
+func (s *Store) disconnect() {
+	s.cancel()
+	for _, stop := range s.services {
+		stop()
+	}
 }
 
 // entriesSinceSnapshot returns the number of log entries after the latest snapshot.

@@ -1,93 +1,227 @@
 package raftstore
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"io"
-	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/felixlog/felix/controller"
 )
 
-// errVoteWithheld is returned to a candidate while voting is disabled. The candidate treats it as no response.
-var errVoteWithheld = errors.New("raftstore: this member does not vote until it has caught up")
+// retryPause separates attempts to reach another member.
+const retryPause = 50 * time.Millisecond
 
-// transport wraps a raft.Transport to intercept incoming RPCs. It can inject a request to start an election, and can
-// block vote requests while a member that lost its state catches up.
+// The sender treats these errors as no response.
+var (
+	errVoteWithheld = errors.New("raftstore: this member does not vote until it has caught up")
+	errOtherLineage = errors.New("raftstore: the group has been recovered without one of the two members")
+)
+
+// transport wraps raft's transport to enforce the rules that the library lacks: a member that lost its state does not
+// vote, and a member sends nothing while its term and vote are not durable. It also speeds up retries and commits.
 type transport struct {
-	raft.Transport
-	inbox    chan raft.RPC
-	withhold atomic.Bool
-	stop     chan struct{}
-}
-
-func newTransport(inner raft.Transport) *transport {
-	return &transport{Transport: inner, inbox: make(chan raft.RPC), stop: make(chan struct{})}
+	network
+	s     *Store
+	inbox chan raft.RPC
 }
 
 // Consumer returns the channel from which raft receives RPCs.
 func (t *transport) Consumer() <-chan raft.RPC { return t.inbox }
 
-// forward passes incoming RPCs to raft until close is called. It runs in its own goroutine.
+// SetHeartbeatHandler lets heartbeats bypass raft's main goroutine, which may be waiting for the disk.
+func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	t.network.SetHeartbeatHandler(func(rpc raft.RPC) { t.serve(rpc, handle) })
+}
+
+// forward passes incoming RPCs to raft until the store is closed.
 func (t *transport) forward() {
-	from := t.Transport.Consumer()
 	for {
 		select {
-		case <-t.stop:
+		case <-t.s.lifetime.Done():
 			return
-		case rpc := <-from:
-			if t.withhold.Load() && isVote(rpc) {
-				rpc.Respond(nil, errVoteWithheld)
-				continue
-			}
-			select {
-			case t.inbox <- rpc:
-			case <-t.stop:
-				return
-			}
+		case rpc := <-t.network.Consumer():
+			t.serve(rpc, t.deliver)
 		}
 	}
 }
 
-func isVote(rpc raft.RPC) bool {
-	switch rpc.Command.(type) {
-	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
-		return true
-	default:
-		return false
-	}
-}
-
-// electNow makes raft start an election without waiting for the election timeout. It blocks until raft receives the
-// request.
-func (t *transport) electNow(self raft.Server) {
-	resp := make(chan raft.RPCResponse, 1)
-	rpc := raft.RPC{
-		Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self.ID), Addr: []byte(self.Address),
-		}},
-		RespChan: resp,
-	}
+func (t *transport) deliver(rpc raft.RPC) {
 	select {
 	case t.inbox <- rpc:
-	case <-t.stop:
+	case <-t.s.lifetime.Done():
 	}
 }
 
-// RequestPreVote delegates to the wrapped transport if it supports pre-vote.
-func (t *transport) RequestPreVote(
-	id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
-) error {
-	if p, ok := t.Transport.(raft.WithPreVote); ok {
-		return p.RequestPreVote(id, to, args, resp)
+// serve passes an incoming RPC to handle if it is allowed, and relays the response.
+func (t *transport) serve(rpc raft.RPC, handle func(raft.RPC)) {
+	if err := t.admit(rpc.Command); err != nil {
+		if rpc.Reader != nil {
+			_, _ = io.Copy(io.Discard, rpc.Reader) // the snapshot precedes the next request
+		}
+		rpc.Respond(nil, err)
+		return
 	}
-	return errors.New("raftstore: the transport does not support pre-vote")
+	responses := make(chan raft.RPCResponse, 1)
+	handle(raft.RPC{Command: rpc.Command, Reader: rpc.Reader, RespChan: responses})
+	select {
+	case <-t.s.lifetime.Done():
+	case r := <-responses:
+		err := cmp.Or(r.Error, t.s.maySend())
+		if resp, ok := r.Response.(*raft.AppendEntriesResponse); ok && !resp.Success && !resp.NoRetryBackoff &&
+			t.s.logs.recentlyFull() {
+			err = controller.ErrDiskFull // the leader would take a rejection for a log mismatch
+		}
+		rpc.Respond(r.Response, err)
+	}
 }
 
-// close stops forward and closes the wrapped transport if it is an io.Closer.
-func (t *transport) close() error {
-	close(t.stop)
-	if c, ok := t.Transport.(io.Closer); ok {
-		return c.Close()
+// admit returns an error if raft must not see an incoming request.
+func (t *transport) admit(request any) (err error) {
+	var term uint64
+	switch r := request.(type) {
+	case *raft.TimeoutNowRequest:
+		return t.s.mayLead()
+	case *raft.RequestPreVoteRequest:
+		term, err = r.Term, t.s.mayVote()
+	case *raft.RequestVoteRequest:
+		term, err = r.Term, t.s.mayVote()
+	case *raft.AppendEntriesRequest:
+		term = r.Term
+	case *raft.InstallSnapshotRequest:
+		term = r.Term
+	}
+	if lineage(term) != t.s.lineage {
+		return errOtherLineage
+	}
+	return cmp.Or(err, t.s.fatalError())
+}
+
+// maySend returns an error if this member must be silent. A silent leader is soon replaced.
+func (s *Store) maySend() error { return cmp.Or(s.fatalError(), s.logs.checkDurable()) }
+
+func (s *Store) mayVote() error {
+	if s.withheld.Load() {
+		return errVoteWithheld
 	}
 	return nil
+}
+
+func (s *Store) mayLead() error {
+	if s.logs.recentlyFull() {
+		return controller.ErrDiskFull
+	}
+	return cmp.Or(s.mayVote(), s.maySend())
+}
+
+// electNow makes raft start an election without waiting for the election timeout.
+func (t *transport) electNow() {
+	t.deliver(raft.RPC{
+		Command: &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.s.self.ID), Addr: []byte(t.s.self.Address),
+		}},
+		RespChan: make(chan raft.RPCResponse, 1),
+	})
+}
+
+// target returns the argument for streamLayer.Dial.
+func (t *transport) target(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
+	return raft.ServerAddress(t.s.address(id, addr) + "/" + string(id))
+}
+
+// campaign sends an election request. A pooled connection may have broken since the last election, and waiting for
+// the next one would delay the failover, so it tries each connection.
+func (t *transport) campaign(send func() error) (err error) {
+	if err := t.s.mayLead(); err != nil {
+		return err
+	}
+	for range pooledConns + 1 {
+		start := time.Now()
+		if err = send(); err == nil || time.Since(start) > electionTimeout {
+			break
+		}
+	}
+	return err
+}
+
+func (t *transport) RequestPreVote(
+	id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
+	return t.campaign(func() error { return t.network.RequestPreVote(id, t.target(id, addr), req, resp) })
+}
+
+func (t *transport) RequestVote(
+	id raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
+	return t.campaign(func() error { return t.network.RequestVote(id, t.target(id, addr), req, resp) })
+}
+
+func (t *transport) TimeoutNow(
+	id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
+	return t.network.TimeoutNow(id, t.target(id, addr), req, resp)
+}
+
+func (t *transport) InstallSnapshot(
+	id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
+	return t.network.InstallSnapshot(id, t.target(id, addr), req, resp, data)
+}
+
+// AppendEntriesPipeline disables pipelining. The controller has only one entry in flight.
+func (*transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+// AppendEntries retries while the request is current. Raft's own backoff grows to 10 seconds, for which a member that
+// returns would receive no entries.
+func (t *transport) AppendEntries(
+	id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
+	<-t.s.started
+	target := t.target(id, addr)
+	for {
+		err := t.s.maySend()
+		if err == nil {
+			err = t.network.AppendEntries(id, target, req, resp)
+		}
+		if n := len(req.Entries); err == nil && resp.Success && n > 0 && req.Entries[n-1].Index > req.LeaderCommitIndex {
+			last := req.Entries[n-1]
+			notice := *req
+			notice.Entries, notice.PrevLogEntry, notice.PrevLogTerm = nil, last.Index, last.Term
+			notice.LeaderCommitIndex = last.Index
+			t.s.wg.Go(func() { t.notifyCommit(id, target, &notice) })
+		}
+		isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
+		if err == nil || isHeartbeat || !pause(t.s.lifetime, retryPause) {
+			return err
+		}
+		if member, _ := t.s.server(id); member.Address != addr || !t.s.leads(req.Term) {
+			return err
+		}
+	}
+}
+
+// notifyCommit sends notice as soon as its commit index is true. Raft would wait for its next periodic request.
+func (t *transport) notifyCommit(id raft.ServerID, target raft.ServerAddress, notice *raft.AppendEntriesRequest) {
+	ctx, cancel := context.WithTimeout(t.s.lifetime, electionTimeout)
+	defer cancel()
+	// In a later term, the applied entry might not be the one that was sent.
+	if t.s.fsm.waitFor(ctx, notice.LeaderCommitIndex) == nil && t.s.leads(notice.Term) {
+		_ = t.network.AppendEntries(id, target, notice, new(raft.AppendEntriesResponse)) // raft repeats the index
+	}
+}
+
+// pause waits for d. It returns false if ctx is done first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

@@ -42,7 +42,7 @@ const MaxSigningKeys = 16
 type SigningKey struct {
 	ID     string // the JWT "kid"
 	Public []byte // 32 bytes
-	Seed   []byte // 32-byte private seed for ed25519.NewKeyFromSeed
+	Seed   []byte // 32-byte private seed for ed25519.NewKeyFromSeed; nil on a node that is not a controller
 	State  KeyState
 }
 

@@ -37,14 +37,16 @@ type Delta struct {
 	LastTenantDeletion uint64            `protobuf:"varint,7,opt,name=last_tenant_deletion,json=lastTenantDeletion" json:"last_tenant_deletion,omitempty"`
 	PlacementPaused    bool              `protobuf:"varint,8,opt,name=placement_paused,json=placementPaused" json:"placement_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Nodes              []*Node           `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
-	Tenants            []*Tenant         `protobuf:"bytes,11,rep,name=tenants" json:"tenants,omitempty"`
-	Namespaces         []*Namespace      `protobuf:"bytes,12,rep,name=namespaces" json:"namespaces,omitempty"`
-	Topics             []*Topic          `protobuf:"bytes,13,rep,name=topics" json:"topics,omitempty"`
-	Caches             []*Cache          `protobuf:"bytes,14,rep,name=caches" json:"caches,omitempty"`
-	Quotas             []*Quota          `protobuf:"bytes,15,rep,name=quotas" json:"quotas,omitempty"`
-	Policies           []*Policy         `protobuf:"bytes,16,rep,name=policies" json:"policies,omitempty"`
-	Groupings          []*Grouping       `protobuf:"bytes,17,rep,name=groupings" json:"groupings,omitempty"`
+	// The results of the entry's commands that may be retried. They are not part of the image.
+	Receipts   []*Receipt   `protobuf:"bytes,40,rep,name=receipts" json:"receipts,omitempty"`
+	Nodes      []*Node      `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
+	Tenants    []*Tenant    `protobuf:"bytes,11,rep,name=tenants" json:"tenants,omitempty"`
+	Namespaces []*Namespace `protobuf:"bytes,12,rep,name=namespaces" json:"namespaces,omitempty"`
+	Topics     []*Topic     `protobuf:"bytes,13,rep,name=topics" json:"topics,omitempty"`
+	Caches     []*Cache     `protobuf:"bytes,14,rep,name=caches" json:"caches,omitempty"`
+	Quotas     []*Quota     `protobuf:"bytes,15,rep,name=quotas" json:"quotas,omitempty"`
+	Policies   []*Policy    `protobuf:"bytes,16,rep,name=policies" json:"policies,omitempty"`
+	Groupings  []*Grouping  `protobuf:"bytes,17,rep,name=groupings" json:"groupings,omitempty"`
 	// IDs to append to the list of recently deleted topics.
 	TopicTombstones [][]byte `protobuf:"bytes,18,rep,name=topic_tombstones,json=topicTombstones" json:"topic_tombstones,omitempty"`
 	// Changed partitions of topics whose other fields are unchanged.
@@ -149,6 +151,13 @@ func (x *Delta) GetPlacementPaused() bool {
 func (x *Delta) GetTopicDefaults() map[string]string {
 	if x != nil {
 		return x.TopicDefaults
+	}
+	return nil
+}
+
+func (x *Delta) GetReceipts() []*Receipt {
+	if x != nil {
+		return x.Receipts
 	}
 	return nil
 }
@@ -523,8 +532,9 @@ func (x *Tenant) GetKeys() []*SigningKey {
 type SigningKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
-	Seed          []byte                 `protobuf:"bytes,2,opt,name=seed" json:"seed,omitempty"`    // Ed25519, 32 bytes
-	State         uint32                 `protobuf:"varint,3,opt,name=state" json:"state,omitempty"` // 1 staged, 2 current, 3 previous
+	Seed          []byte                 `protobuf:"bytes,2,opt,name=seed" json:"seed,omitempty"`     // Ed25519, 32 bytes
+	State         uint32                 `protobuf:"varint,3,opt,name=state" json:"state,omitempty"`  // 1 staged, 2 current, 3 previous
+	Public        []byte                 `protobuf:"bytes,4,opt,name=public" json:"public,omitempty"` // replaces the seed on nodes that are not controllers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -580,6 +590,65 @@ func (x *SigningKey) GetState() uint32 {
 	return 0
 }
 
+func (x *SigningKey) GetPublic() []byte {
+	if x != nil {
+		return x.Public
+	}
+	return nil
+}
+
+type Receipt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
+	Result        []byte                 `protobuf:"bytes,2,opt,name=result" json:"result,omitempty"` // JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Receipt) Reset() {
+	*x = Receipt{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Receipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Receipt) ProtoMessage() {}
+
+func (x *Receipt) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
+func (*Receipt) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Receipt) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *Receipt) GetResult() []byte {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
 type Namespace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
@@ -591,7 +660,7 @@ type Namespace struct {
 
 func (x *Namespace) Reset() {
 	*x = Namespace{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -603,7 +672,7 @@ func (x *Namespace) String() string {
 func (*Namespace) ProtoMessage() {}
 
 func (x *Namespace) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -616,7 +685,7 @@ func (x *Namespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Namespace.ProtoReflect.Descriptor instead.
 func (*Namespace) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{4}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Namespace) GetTenant() string {
@@ -663,7 +732,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -675,7 +744,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -688,7 +757,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{5}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Topic) GetId() []byte {
@@ -815,7 +884,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +896,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +909,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{6}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -931,7 +1000,7 @@ type PartitionUpdate struct {
 
 func (x *PartitionUpdate) Reset() {
 	*x = PartitionUpdate{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -943,7 +1012,7 @@ func (x *PartitionUpdate) String() string {
 func (*PartitionUpdate) ProtoMessage() {}
 
 func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -956,7 +1025,7 @@ func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionUpdate.ProtoReflect.Descriptor instead.
 func (*PartitionUpdate) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PartitionUpdate) GetTopic() []byte {
@@ -997,7 +1066,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1078,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1091,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Cache) GetId() []byte {
@@ -1103,7 +1172,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1184,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1197,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Quota) GetTenant() string {
@@ -1192,7 +1261,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1273,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1286,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Policy) GetTenant() string {
@@ -1259,7 +1328,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1271,7 +1340,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1284,7 +1353,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -1312,8 +1381,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xf0\n" +
-	"\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xa5\v\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -1325,7 +1393,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x10next_producer_id\x18\x06 \x01(\x03R\x0enextProducerId\x120\n" +
 	"\x14last_tenant_deletion\x18\a \x01(\x04R\x12lastTenantDeletion\x12)\n" +
 	"\x10placement_paused\x18\b \x01(\bR\x0fplacementPaused\x12O\n" +
-	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12*\n" +
+	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x123\n" +
+	"\breceipts\x18( \x03(\v2\x17.felix.metadata.ReceiptR\breceipts\x12*\n" +
 	"\x05nodes\x18\n" +
 	" \x03(\v2\x14.felix.metadata.NodeR\x05nodes\x120\n" +
 	"\atenants\x18\v \x03(\v2\x16.felix.metadata.TenantR\atenants\x129\n" +
@@ -1376,12 +1445,17 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x12\"\n" +
 	"\fbootstrapped\x18\x04 \x01(\bR\fbootstrapped\x12.\n" +
-	"\x04keys\x18\x05 \x03(\v2\x1a.felix.metadata.SigningKeyR\x04keys\"F\n" +
+	"\x04keys\x18\x05 \x03(\v2\x1a.felix.metadata.SigningKeyR\x04keys\"^\n" +
 	"\n" +
 	"SigningKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\fR\x04seed\x12\x14\n" +
-	"\x05state\x18\x03 \x01(\rR\x05state\"Z\n" +
+	"\x05state\x18\x03 \x01(\rR\x05state\x12\x16\n" +
+	"\x06public\x18\x04 \x01(\fR\x06public\"@\n" +
+	"\aReceipt\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
+	"\x06result\x18\x02 \x01(\fR\x06result\"Z\n" +
 	"\tNamespace\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
@@ -1469,48 +1543,50 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),           // 0: felix.metadata.Delta
 	(*Node)(nil),            // 1: felix.metadata.Node
 	(*Tenant)(nil),          // 2: felix.metadata.Tenant
 	(*SigningKey)(nil),      // 3: felix.metadata.SigningKey
-	(*Namespace)(nil),       // 4: felix.metadata.Namespace
-	(*Topic)(nil),           // 5: felix.metadata.Topic
-	(*Partition)(nil),       // 6: felix.metadata.Partition
-	(*PartitionUpdate)(nil), // 7: felix.metadata.PartitionUpdate
-	(*Cache)(nil),           // 8: felix.metadata.Cache
-	(*Quota)(nil),           // 9: felix.metadata.Quota
-	(*Policy)(nil),          // 10: felix.metadata.Policy
-	(*Grouping)(nil),        // 11: felix.metadata.Grouping
-	nil,                     // 12: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                     // 13: felix.metadata.Topic.OverridesEntry
+	(*Receipt)(nil),         // 4: felix.metadata.Receipt
+	(*Namespace)(nil),       // 5: felix.metadata.Namespace
+	(*Topic)(nil),           // 6: felix.metadata.Topic
+	(*Partition)(nil),       // 7: felix.metadata.Partition
+	(*PartitionUpdate)(nil), // 8: felix.metadata.PartitionUpdate
+	(*Cache)(nil),           // 9: felix.metadata.Cache
+	(*Quota)(nil),           // 10: felix.metadata.Quota
+	(*Policy)(nil),          // 11: felix.metadata.Policy
+	(*Grouping)(nil),        // 12: felix.metadata.Grouping
+	nil,                     // 13: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                     // 14: felix.metadata.Topic.OverridesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	12, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
-	1,  // 1: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
-	2,  // 2: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
-	4,  // 3: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
-	5,  // 4: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
-	8,  // 5: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
-	9,  // 6: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
-	10, // 7: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
-	11, // 8: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
-	7,  // 9: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
-	4,  // 10: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
-	8,  // 11: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
-	9,  // 12: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
-	10, // 13: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
-	11, // 14: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
-	3,  // 15: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
-	13, // 16: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	6,  // 17: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	6,  // 18: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	13, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	4,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
+	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
+	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
+	5,  // 4: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
+	6,  // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
+	9,  // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
+	10, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
+	11, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
+	12, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
+	8,  // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
+	5,  // 11: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
+	9,  // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
+	10, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
+	11, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
+	12, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
+	3,  // 16: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
+	14, // 17: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	7,  // 18: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	7,  // 19: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -1524,7 +1600,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,155 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+)
+
+const (
+	// While the feed has been silent for feedSilence, the node asks each controller whether it leads, once per
+	// probeInterval.
+	feedSilence   = feedWait + 100*time.Millisecond
+	probeInterval = 50 * time.Millisecond
+	probeTimeout  = 2 * time.Second
+	// feedExpiry is the silence after which the node is not ready.
+	feedExpiry = 5 * time.Second
+)
+
+// feed is the Store and Group of a node that is not a member. It keeps a request pending at the leader, which responds
+// as soon as the image changes. It stores nothing and receives no private signing keys.
+type feed struct {
+	c      *Controller
+	seeds  []Member
+	leader LeaderSignal
+
+	mu       sync.Mutex
+	members  []Member // as last reported by the leader
+	heard    time.Time
+	probing  map[ids.NodeID]bool
+	rejected map[ids.NodeID]error // controllers of another cluster
+	err      error                // the first fatal error
+}
+
+func newFeed(c *Controller, seeds []Member) *feed {
+	return &feed{c: c, seeds: seeds, probing: map[ids.NodeID]bool{}, rejected: map[ids.NodeID]error{}}
+}
+
+// follow applies the leader's changes until the controller is closed or a change cannot be applied.
+func (f *feed) follow() {
+	for ctx := f.c.lifetime; ctx.Err() == nil; {
+		var resp feedResponse
+		err := f.c.withLeader(ctx, func(ctx context.Context, l Leadership) (err error) {
+			resp, err = f.fetch(ctx, l)
+			return err
+		})
+		if err != nil {
+			pause(ctx, probeInterval)
+		} else if len(resp.Chunk) > 0 {
+			if _, err := (machine{f.c}).Apply(resp.Target, resp.Chunk); err != nil {
+				f.c.logger.Error("metadata feed stopped", zap.Error(err))
+				f.mu.Lock()
+				f.err = fmt.Errorf("%w: %w", ErrStopped, err)
+				f.mu.Unlock()
+				return
+			}
+		}
+	}
+}
+
+// fetch returns the next delta as a single chunk.
+func (f *feed) fetch(ctx context.Context, l Leadership) (feedResponse, error) {
+	req := feedRequest{Version: f.c.Image().Version()}
+	var delta []byte
+	for len(delta) <= maxSnapshotBytes {
+		var resp feedResponse
+		body, err := f.c.callPeer(ctx, l, methodFeed, marshalJSON(req))
+		if err == nil {
+			err = unmarshalJSON(body, &resp)
+		}
+		if err != nil {
+			return resp, err
+		}
+		f.mu.Lock()
+		f.members, f.heard = resp.Members, time.Now()
+		f.mu.Unlock()
+		if len(resp.Chunk) == 0 {
+			return resp, nil
+		}
+		if delta = append(delta, resp.Chunk...); !resp.More {
+			resp.Chunk = delta
+			return resp, nil
+		}
+		req.Target, req.Offset = resp.Target, len(delta)
+	}
+	return feedResponse{}, fmt.Errorf("%w: delta exceeds %d bytes", ErrCorrupt, maxSnapshotBytes)
+}
+
+// findLeader probes the controllers whenever the feed is silent. The probes are independent, so a frozen controller
+// delays no other.
+func (f *feed) findLeader() {
+	for ok := true; ok; ok = pause(f.c.lifetime, probeInterval) {
+		f.mu.Lock()
+		if time.Since(f.heard) > feedSilence {
+			for _, m := range slices.Concat(f.seeds, f.members) {
+				if !f.probing[m.ID] && m.ID != f.c.node {
+					f.probing[m.ID] = true
+					f.c.wg.Go(func() { f.probe(m) })
+				}
+			}
+		}
+		f.mu.Unlock()
+	}
+}
+
+// probe asks m for the leader, and follows that leader if its term is the newest so far.
+func (f *feed) probe(m Member) {
+	ctx, cancel := context.WithTimeout(f.c.lifetime, probeTimeout)
+	defer cancel()
+	body, err := f.c.callPeer(ctx, Leadership{Leader: m.ID, Addr: m.Addr}, methodLeader, marshalJSON(none{}))
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.probing, m.ID)
+	delete(f.rejected, m.ID)
+	if errors.Is(err, peer.ErrWrongCluster) {
+		f.rejected[m.ID] = err
+	}
+	var l Leadership
+	if current, _ := f.leader.Get(); err == nil && unmarshalJSON(body, &l) == nil && l.Term > current.Term {
+		l.Local = false
+		f.leader.Set(l)
+	}
+}
+
+func (f *feed) Ready() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.err != nil || time.Since(f.heard) < feedExpiry:
+		return f.err
+	case !slices.ContainsFunc(f.seeds, func(m Member) bool { return f.rejected[m.ID] == nil }):
+		return f.rejected[f.seeds[0].ID]
+	}
+	return errNoLeader
+}
+
+func (f *feed) Members() []Member {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.members
+}
+
+func (f *feed) Leadership() (Leadership, <-chan struct{})    { return f.leader.Get() }
+func (*feed) Propose(context.Context, []byte) (any, error)   { return nil, ErrNotController }
+func (*feed) VerifyLeader(context.Context, uint64) error     { return ErrNotController }
+func (*feed) RemoveMember(context.Context, ids.NodeID) error { return ErrNotController }
+func (*feed) Resign(context.Context) error                   { return nil }
+func (*feed) Close() error                                   { return nil }

@@ -1,0 +1,111 @@
+package controller
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+
+	"github.com/felixlog/felix/controller/internal/metadatapb"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// maxRequestIDLength limits the request IDs that other nodes can add to the log.
+const maxRequestIDLength = 64
+
+// forward commits cmd through the leader, which may be this node, and retries across elections. All attempts share a
+// request ID, so at most one is executed.
+func (c *Controller) forward(ctx context.Context, cmd cluster.Command) (res cluster.Result, err error) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	req := request{id: rand.Text()}
+	uncertain := false // an attempt may have been committed
+	var last error
+	err = c.withLeader(ctx, func(ctx context.Context, l Leadership) error {
+		if !uncertain {
+			req.since = c.Image().Version()
+		}
+		res, last = c.proposeTo(ctx, l, req, cmd)
+		uncertain = uncertain || errors.Is(last, ErrUnknownOutcome) || errors.Is(last, ErrStopped)
+		return last
+	})
+	if err == nil {
+		uncertain, err = true, c.WaitVersion(ctx, res.Version)
+	}
+	switch {
+	case err == nil:
+		return res, nil
+	case uncertain:
+		// Do not wrap err: it may match ErrNotController, which promises that nothing was applied.
+		err = fmt.Errorf("%w: %s", ErrUnknownOutcome, err.Error())
+	case errors.Is(last, ErrDiskFull):
+		err = last
+	}
+	return cluster.Result{}, err
+}
+
+// proposeTo makes one attempt to commit cmd.
+func (c *Controller) proposeTo(
+	ctx context.Context, l Leadership, req request, cmd cluster.Command,
+) (cluster.Result, error) {
+	if l.Local {
+		return c.proposeLocally(ctx, &proposal{cmd: cmd, request: req, term: l.Term})
+	}
+	p, err := encodeProposal(cmd)
+	if err != nil {
+		return cluster.Result{}, err
+	}
+	p.RequestId, p.Since = req.id, req.since
+	c.metrics.forwarded.Inc()
+	body, err := c.callPeer(ctx, l, methodPropose, marshalProto(p))
+	if err != nil {
+		return cluster.Result{}, err
+	}
+	res, err := decodeResult(body, c.Image())
+	if err != nil {
+		return res, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+	}
+	return res, nil
+}
+
+func (c *Controller) serveProposal(ctx context.Context, from ids.NodeID, body []byte) ([]byte, error) {
+	var p metadatapb.Proposal
+	if err := unmarshalProto(body, &p); err != nil {
+		return nil, err
+	}
+	if p.RequestId == "" || len(p.RequestId) > maxRequestIDLength {
+		return nil, errcode.Newf(errcode.InvalidRequest, "the proposal has an invalid request ID")
+	}
+	cmd, err := decodeProposal(&p)
+	switch {
+	case err != nil:
+		return nil, err
+	case validateOnly(cmd):
+		return nil, errcode.Newf(errcode.InvalidRequest, "a dry run cannot be forwarded")
+	case !maySend(c.Image(), from, cmd):
+		return nil, errcode.Newf(errcode.PolicyViolation, "node %s may send %s only for itself", from, p.Command)
+	}
+	res, err := c.proposeLocally(ctx, &proposal{cmd: cmd, request: request{p.RequestId, p.Since}})
+	return encodeResult(res), err
+}
+
+// maySend reports whether a node may forward cmd. A command that speaks for a node must come from that node.
+func maySend(m *cluster.Image, from ids.NodeID, cmd cluster.Command) bool {
+	sender, known := m.NodeByID(from)
+	switch c := cmd.(type) {
+	case cluster.Guarded:
+		return maySend(m, from, c.Command)
+	case cluster.RegisterNode:
+		return c.ID == from
+	case cluster.StopNode:
+		return known && c.Broker == sender.Broker
+	case cluster.AlterPartitions:
+		return known && c.Broker == sender.Broker
+	case cluster.ReportLostReplicas:
+		return known && c.Broker == sender.Broker
+	default:
+		return true
+	}
+}

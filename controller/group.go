@@ -1,0 +1,109 @@
+package controller
+
+import (
+	"context"
+	"sync"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Member is a node that stores the metadata log.
+type Member struct {
+	ID    ids.NodeID
+	Addr  string // host:port of the peer listener
+	Voter bool   // false while the member is a learner
+}
+
+// Leadership is a node's view of the leader of the metadata log. It may be out of date.
+type Leadership struct {
+	Leader ids.NodeID // empty if no leader is known
+	Addr   string
+	Term   uint64
+	// Local reports that this node leads and that its image includes the entries of all earlier terms.
+	Local bool
+}
+
+// Group is implemented by a Store that is replicated between members.
+type Group interface {
+	// Leadership returns the current leader and a channel that is closed when it changes.
+	Leadership() (Leadership, <-chan struct{})
+	// VerifyLeader returns nil only if this member still led in term at some time after the call began.
+	VerifyLeader(ctx context.Context, term uint64) error
+	// Members returns the latest membership known to this member.
+	Members() []Member
+	// RemoveMember removes a stopped member. It must be called on the leader.
+	RemoveMember(ctx context.Context, id ids.NodeID) error
+	// Resign transfers leadership to another member if this member leads.
+	Resign(ctx context.Context) error
+}
+
+// LeaderSignal implements Group.Leadership. The zero value knows no leader.
+type LeaderSignal struct {
+	mu      sync.Mutex
+	current Leadership
+	changed chan struct{}
+}
+
+// Get returns the current leadership and a channel that is closed when it changes.
+func (s *LeaderSignal) Get() (Leadership, <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.changed == nil {
+		s.changed = make(chan struct{})
+	}
+	return s.current, s.changed
+}
+
+// Set replaces the leadership and reports whether it changed.
+func (s *LeaderSignal) Set(l Leadership) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l == s.current {
+		return false
+	}
+	if s.changed != nil {
+		close(s.changed)
+	}
+	s.current, s.changed = l, nil
+	return true
+}
+
+// soloGroup is the Group of a Store that is not replicated.
+type soloGroup struct{ node ids.NodeID }
+
+func (g soloGroup) Leadership() (Leadership, <-chan struct{}) {
+	return Leadership{Leader: g.node, Term: 1, Local: true}, nil
+}
+
+func (soloGroup) VerifyLeader(context.Context, uint64) error { return nil }
+func (g soloGroup) Members() []Member                        { return []Member{{ID: g.node, Voter: true}} }
+func (soloGroup) Resign(context.Context) error               { return nil }
+
+func (soloGroup) RemoveMember(context.Context, ids.NodeID) error {
+	return errcode.New(errcode.ResourceNotFound, "the cluster has no other controller")
+}
+
+// Leadership returns this node's view of the leader, and a channel that is closed when it changes.
+func (c *Controller) Leadership() (Leadership, <-chan struct{}) { return c.group.Leadership() }
+
+// VerifyLeader returns nil if a majority of the members confirms, after the call began, that this node leads in term.
+// Otherwise it returns ErrNotController.
+func (c *Controller) VerifyLeader(ctx context.Context, term uint64) error {
+	return c.group.VerifyLeader(ctx, term)
+}
+
+// Resign transfers the leadership of the metadata log to another member, if this node has it. Call it before a
+// shutdown to avoid an election timeout.
+func (c *Controller) Resign(ctx context.Context) error { return c.group.Resign(ctx) }
+
+// Members returns the leader's list of members.
+func (c *Controller) Members(ctx context.Context) ([]Member, error) {
+	return call[[]Member](ctx, c, methodMembers, none{})
+}
+
+// RemoveMember removes a member, which must have been stopped, from the group.
+func (c *Controller) RemoveMember(ctx context.Context, id ids.NodeID) error {
+	_, err := call[none](ctx, c, methodRemove, id)
+	return err
+}

@@ -1,0 +1,66 @@
+package controller
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// hashInterval is how often a member compares its image with the leader's, if the image has changed.
+const hashInterval = 30 * time.Second
+
+func hashImage(m *cluster.Image) []byte {
+	sum := sha256.Sum256(EncodeSnapshot(m))
+	return sum[:]
+}
+
+// serveHash returns the hash of the leader's image, or nothing if the image does not have the given version.
+func (c *Controller) serveHash(_ context.Context, _ ids.NodeID, version uint64) (hash []byte, _ error) {
+	if m := c.Image(); m.Version() == version {
+		hash = hashImage(m)
+	}
+	return hash, nil
+}
+
+// compareHashes detects members that applied the same log with different results. It runs until Close.
+func (c *Controller) compareHashes() {
+	var compared *cluster.Image
+	for pause(c.lifetime, hashInterval) {
+		if l, _ := c.Leadership(); l.Local {
+			continue
+		}
+		if m := c.Image(); m != compared && c.compareHash(c.lifetime, m) {
+			compared = m
+		}
+	}
+}
+
+// compareHash compares m with the leader's image. It reports false if the leader could not supply that version.
+func (c *Controller) compareHash(ctx context.Context, m *cluster.Image) bool {
+	want, err := call[[]byte](ctx, c, methodHash, m.Version())
+	if err != nil || len(want) == 0 {
+		return false
+	}
+	if !bytes.Equal(hashImage(m), want) {
+		c.metrics.hashMismatches.Inc()
+		c.logger.Error("this node's metadata differs from the leader's: stop the node, move its raft directory aside "+
+			"and start it again", zap.Uint64("version", m.Version()))
+	}
+	return true
+}
+
+// pause waits for d. It returns false if ctx is done first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
