@@ -37,7 +37,7 @@ COMPATGO     = $(filter-out %/rdkafka1 %/rdkafka2,$(COMPAT))
 
 .PHONY: help
 help: ## List the targets.
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "} {printf "  %-10s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sort | awk 'BEGIN {FS = ":.*## "} {printf "  %-16s %s\n", $$1, $$2}'
 
 .PHONY: build
 build: ## Build bin/felix and bin/felixctl: static and stripped.
@@ -53,6 +53,10 @@ release: build ## Build bin/felix with profile-guided optimisation.
 .PHONY: run
 run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8080, data in ./data.
 	exec ./$(BIN)/felix serve
+
+.PHONY: cluster
+cluster: build ## Start three nodes: Kafka on 127.0.0.1:9092 to 9094, data in ./data.
+	exec ./$(BIN)/felix cluster --nodes 3 $(ARGS)
 
 .PHONY: test
 test: ## Run the quick test suite. It needs only Go.

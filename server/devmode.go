@@ -28,5 +28,5 @@ func (n *Node) stopDevMode() {
 }
 
 func (n *Node) devKeyring() devmode.Keyring {
-	return devmode.Keyring{Image: n.controller.Image, Propose: n.propose, Logger: n.logger}
+	return devmode.Keyring{Image: n.controller.Image, Propose: n.propose, Sync: n.controller.Sync, Logger: n.logger}
 }

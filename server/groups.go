@@ -11,7 +11,6 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto"
 )
@@ -23,14 +22,39 @@ func (n *Node) ensureGroupsTopic(ctx context.Context) error {
 	if n.controller.Image().TopicByID(cluster.GroupsTopicID) != nil {
 		return nil
 	}
-	res, err := n.propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{cluster.GroupsTopic()}})
+topic := cluster.GroupsTopic()
+topic.ReplicationFactor = int16(n.awaitFoundingBrokers(ctx))
+res, err := n.propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
 	if err == nil && len(res.Items) == 1 {
 		err = res.Items[0].Err
 	}
-	if err != nil && errcode.Of(err) != errcode.TopicExists {
+	if err != nil && n.controller.Image().TopicByID(cluster.GroupsTopicID) == nil { // another node may have created it
 		return fmt.Errorf("create groups topic: %w", err)
 	}
 	return nil
+}
+
+// awaitFoundingBrokers waits briefly for the other brokers of a new cluster, and returns how many replicas the groups
+// topic can start with. The controller adds missing replicas later, but until then one failure would stop all groups.
+func (n *Node) awaitFoundingBrokers(ctx context.Context) int {
+const maxWait, maxReplicas = 2 * time.Second, 3
+ctx, cancel := context.WithTimeout(ctx, maxWait)
+defer cancel()
+for {
+changed, brokers := n.controller.Changed(), 0
+for _, node := range n.controller.Image().Nodes() {
+if node.Live && node.KafkaHost != "" {
+brokers++
+}
+}
+if brokers >= min(len(n.config.Cluster.Controllers), maxReplicas) || ctx.Err() != nil {
+return min(max(brokers, 1), maxReplicas)
+}
+select {
+case <-changed:
+case <-ctx.Done():
+}
+}
 }
 
 // openGroups starts the group coordinator, which loads its shards in the background.

@@ -27,6 +27,7 @@ import (
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/diskreserve"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/log"
@@ -55,7 +56,7 @@ type Node struct {
 	shared     *log.Shared
 	pool       *buf.Pool
 	memory     *budget.Node
-	broker     *broker.Broker
+	broker     *broker.Broker // nil without the broker role
 	kafka      *kafkaproto.Server  // nil if disabled
 	queues     *queue.Service      // nil if the native listener is disabled
 	native     *felixproto.Server  // nil if disabled
@@ -73,6 +74,7 @@ type Node struct {
 
 	clean     bool // the previous shutdown was clean
 	recovered bool // no log awaits crash recovery, so a shutdown may be recorded as clean
+membership datadir.Membership // zero on a standalone node
 	addrs     Addresses
 	// failed receives the error of each listener that stops unexpectedly. It has one slot per listener.
 	failed chan error
@@ -130,6 +132,9 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
 		return err
 	}
+if err := n.loadMembership(); err != nil {
+return err
+}
 	if err := n.openReserve(); err != nil {
 		return err
 	}
@@ -140,6 +145,9 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err != nil {
 		return err
 	}
+if err := certs.PrepareSharedCA(ctx, &n.config, opts.Now()); err != nil {
+return err
+}
 	if err := n.openAdmin(ctx); err != nil {
 		return err
 	}
@@ -158,8 +166,9 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err := n.openData(ctx, opts, kafkaListener, nativeSocket); err != nil {
 		return errors.Join(err, closeListener(kafkaListener), closeSocket(nativeSocket), apis.close())
 	}
-	if fresh {
-		if err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace); err != nil {
+	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
+err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
+if err != nil {
 			return errors.Join(err, apis.close())
 		}
 	}
@@ -265,9 +274,15 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 // openData opens the journal, controller and broker, and starts serving Kafka on ln and the native protocol on udp.
 // Either may be nil.
 func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, udp *net.UDPConn) error {
-	if err := n.openJournal(); err != nil {
-		return err
-	}
+if err := n.openPeers(ctx, opts.Now); err != nil {
+return err
+}
+if err := n.openJournal(); err != nil {
+return err
+}
+if n.clean { // the marker is consumed, and the wait for the controllers may be interrupted
+n.recordIncarnation(n.membership.Incarnation)
+}
 	if err := n.openController(ctx); err != nil {
 		return err
 	}
@@ -285,6 +300,14 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 		return err
 	}
 	n.watchDiskSpace(ctx) // before any record is accepted
+if !n.config.HasRole(config.RoleBroker) {
+return nil
+}
+return n.startBroker(ctx, self, opts, ln, udp)
+}
+
+// startBroker opens the shards and serves the client protocols.
+func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions, ln net.Listener, udp *net.UDPConn) error {
 	if err := n.openBroker(self, opts.Now); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 		n.api.Drain()
 	}
 	n.removeReadyFile()
+n.resignController(ctx)
 	n.predrain(ctx, interrupt)
 
 	timeout := n.config.ShutdownDrain
@@ -196,7 +197,24 @@ func (n *Node) closeData(ctx context.Context) error {
 func (n *Node) abortStartup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), minCloseTime)
 	defer cancel()
-	var failed error
+return errors.Join(n.closeFrontEnds(ctx), n.closeData(ctx), n.finishClose())
+}
+
+// Abort stops the node as a crash would, for failure tests. It disconnects other nodes and clients without handing
+// over leadership or completing requests, and the next start runs crash recovery. Close then does nothing.
+func (n *Node) Abort() {
+n.closeOnce.Do(func() {
+expired, cancel := context.WithCancel(context.Background())
+cancel()
+n.recovered = false
+n.removeReadyFile()
+err := errors.Join(n.closePeers(), n.closeFrontEnds(expired), n.closeData(context.Background()), n.finishClose())
+n.logger.Info("aborted", zap.Error(err))
+})
+}
+
+// closeFrontEnds closes the client listeners. Requests in flight are aborted when ctx is done.
+func (n *Node) closeFrontEnds(ctx context.Context) (failed error) {
 	n.stopDevMode()
 	n.closeGroups(ctx)
 	if n.api != nil {
@@ -208,14 +226,14 @@ func (n *Node) abortStartup(ctx context.Context) error {
 	if n.native != nil {
 		failed = errors.Join(failed, n.native.Close(ctx))
 	}
-	failed = errors.Join(failed, n.closeData(ctx))
-	return errors.Join(failed, n.finishClose())
+return failed
 }
 
-// finishClose closes the metrics listener, unlocks the data directory and waits for the node's goroutines.
-func (n *Node) finishClose() (err error) {
+// finishClose closes the peer and metrics listeners, unlocks the data directory and waits for the node's goroutines.
+func (n *Node) finishClose() error {
+err := n.closePeers()
 	if n.admin != nil {
-		err = n.admin.close()
+		err = errors.Join(err, n.admin.close())
 	}
 	if n.lock != nil {
 		err = errors.Join(err, n.lock.Release())

@@ -14,7 +14,7 @@ import (
 func (n *Node) clientTLS(now func() time.Time) (*tls.Config, error) {
 	if n.tls == nil {
 		kafka := cmp.Or(n.config.Kafka.Advertise, n.addrs.Kafka)
-		conf, err := certs.ServerConfig(&n.config, certs.Hosts(kafka, n.addrs.Native), now())
+		conf, err := certs.ServerConfig(&n.config, certs.Hosts(kafka, n.addrs.Native, n.config.Native.Advertise), now())
 		if err != nil {
 			return nil, err
 		}

@@ -86,7 +86,7 @@ func (c *call) newCache(req *apitypes.CacheRequest) (cluster.NewCache, error) {
 	n := cluster.NewCache{
 		TopicRef:          c.newTopicRef(req.Cache),
 		Shards:            int32(valueOr(req.Shards, 1)),
-		ReplicationFactor: int16(valueOr(req.ReplicationFactor, 1)),
+		ReplicationFactor: c.replicationFactor(req.ReplicationFactor, valueOr(req.Durable, true)),
 		DisplayName:       req.DisplayName,
 		Ephemeral:         !valueOr(req.Durable, true),
 	}

@@ -131,13 +131,21 @@ func createStream(c *call) (response, error) {
 	return c.createOne(apitypes.ResourcesRequest{Streams: []apitypes.StreamRequest{req}})
 }
 
+// replicationFactor returns the requested replication factor or the default. In-memory data is not replicated.
+func (c *call) replicationFactor(requested *int64, durable bool) int16 {
+if requested == nil && durable {
+return int16(max(c.server.opts.DefaultReplicationFactor, 1))
+}
+return int16(valueOr(requested, 1))
+}
+
 // newStream validates the fields of a create request and converts it to a command item. The state machine validates
 // combinations of fields.
 func (c *call) newStream(req *apitypes.StreamRequest) (cluster.NewStream, error) {
 	n := cluster.NewStream{
 		TopicRef:          c.newTopicRef(req.Stream),
 		Shards:            int32(valueOr(req.Shards, 1)),
-		ReplicationFactor: int16(valueOr(req.ReplicationFactor, 1)),
+		ReplicationFactor: c.replicationFactor(req.ReplicationFactor, req.Durable),
 		Durable:           req.Durable,
 		Region:            valueOr(req.Region, ""),
 		AnyRouting:        req.Routing == nil,

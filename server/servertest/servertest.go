@@ -2,7 +2,8 @@ package servertest
 
 import (
 	"bytes"
-	"context"
+	"cmp"
+"context"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -35,8 +36,8 @@ func WithDataDir(dir string) Option { return func(o *server.Options) { o.DataDir
 // WithLogger sends the node's log to logger. By default the log is discarded.
 func WithLogger(logger *zap.Logger) Option { return func(o *server.Options) { o.Logger = logger } }
 
-// Server is a node owned by a test. Its methods fail the test on error. Stop and Restart must not run concurrently
-// with other methods.
+// Server is a node owned by a test. Its methods fail the test on error. Methods that stop or start it must not
+// run concurrently with other methods.
 type Server struct {
 	t     testing.TB
 	opts  server.Options
@@ -50,9 +51,7 @@ func Start(t testing.TB, options ...Option) *Server {
 	const freePort = "127.0.0.1:0"
 	s := &Server{t: t, opts: server.Options{DataDir: t.TempDir(), Settings: map[string]string{}}}
 	s.setListeners(server.Addresses{Kafka: freePort, Native: freePort, API: freePort, Metrics: freePort})
-	for _, option := range options {
-		option(&s.opts)
-	}
+s.Configure(options...)
 	s.Restart()
 	t.Cleanup(s.Stop)
 	return s
@@ -80,11 +79,34 @@ func (s *Server) Stop() {
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.Stop()
-	node, err := server.Start(s.t.Context(), s.opts)
-	s.check(err)
-	s.node, s.addrs = node, node.Addrs()
-	s.setListeners(s.addrs)
+s.check(s.start(s.t.Context()))
 }
+
+// Kill stops the node as a crash would; see [server.Node.Abort]. It does nothing if the node is already stopped.
+func (s *Server) Kill() {
+if s.node != nil {
+s.node.Abort()
+s.node = nil
+}
+}
+
+// Wipe kills the node and deletes its data directory.
+func (s *Server) Wipe() {
+s.t.Helper()
+s.Kill()
+s.check(os.RemoveAll(s.DataDir()))
+}
+
+// Configure applies options, which take effect at the node's next start.
+func (s *Server) Configure(options ...Option) {
+	for _, option := range options {
+		option(&s.opts)
+	}
+}
+
+// ID returns the node's ID.
+func (s *Server) ID() string {
+return cmp.Or(s.opts.Settings["FELIX_NODE_ID"], s.opts.Settings["node_id"], "node-1") }
 
 // Addrs returns the node's listen addresses.
 func (s *Server) Addrs() server.Addresses { return s.addrs }
@@ -96,7 +118,7 @@ func (s *Server) DataDir() string { return s.opts.DataDir }
 func (s *Server) CAFile() string { return certs.CAFile(s.files().Dir) }
 
 // FelixctlConfig returns the path of a file for felixctl --config that holds the node's addresses and credentials.
-func (s *Server) FelixctlConfig() string { return s.files().FelixctlConfig() }
+func (s *Server) FelixctlConfig() string { return s.localFiles().FelixctlConfig() }
 
 // Token returns a token for the native protocol with full access to the tenant "default".
 func (s *Server) Token() string { return s.readToken(s.files().Token()) }
@@ -140,7 +162,11 @@ func (s *Server) CallAPI(method, path string, body any) []byte {
 	return data
 }
 
-func (s *Server) files() devmode.Files { return devmode.Files{Dir: filepath.Join(s.DataDir(), "dev")} }
+func (s *Server) files() devmode.Files {
+return devmode.Files{Dir: cmp.Or(s.opts.Settings["development_dir"], s.localFiles().Dir)}
+}
+
+func (s *Server) localFiles() devmode.Files { return devmode.Files{Dir: filepath.Join(s.DataDir(), "dev")} }
 
 func (s *Server) readToken(path string) string {
 	data, err := os.ReadFile(path)

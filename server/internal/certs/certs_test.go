@@ -129,12 +129,12 @@ func TestCertificateExport(t *testing.T) {
 func TestConfiguredCertificate(t *testing.T) {
 	dir := t.TempDir()
 	now := time.Now()
-	authority, err := newCA(now)
+	authority, err := OpenAuthority(filepath.Join(t.TempDir(), "ca"), "test", now)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ca := pemBlock("CERTIFICATE", authority.cert.Raw)
-	cert, key, err := authority.issue([]string{"localhost"}, now)
+	cert, key, err := authority.IssueServer([]string{"localhost"}, now)
 	if err != nil {
 		t.Fatal(err)
 	}

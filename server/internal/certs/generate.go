@@ -2,15 +2,12 @@ package certs
 
 import (
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
+"context"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
@@ -44,15 +41,16 @@ func exportCA(caFile, to string) error {
 	return nil
 }
 
-func generatedFilesOf(c *config.Config) generatedFiles { return generatedFiles{dir: c.DevDir()} }
+func generatedFilesOf(c *config.Config) generatedFiles {
+return generatedFiles{caDir: c.DevDir(), dir: c.LocalDevDir()} }
 
-// generatedFiles is the directory of the generated CA and its latest server certificate. All files are private to the
+// generatedFiles locates the generated CA and the latest server certificate. All files are private to the
 // node's user, because the CA key allows impersonating the server.
-type generatedFiles struct{ dir string }
+type generatedFiles struct{ caDir, dir string }
 
-func (d generatedFiles) ca() string { return filepath.Join(d.dir, "ca.pem") }
+func (d generatedFiles) ca() string { return filepath.Join(d.caDir, "ca.pem") }
 
-func (d generatedFiles) caKey() string { return filepath.Join(d.dir, "ca.key") }
+func (d generatedFiles) caKey() string { return filepath.Join(d.caDir, "ca.key") }
 
 func (d generatedFiles) cert() string { return filepath.Join(d.dir, "server.pem") }
 
@@ -67,85 +65,50 @@ func (d generatedFiles) issue(hosts []string, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	cert, key, err := ca.issue(hosts, now)
+	cert, key, err := ca.IssueServer(hosts, now)
 	if err != nil {
 		return err
 	}
 	return errors.Join(datadir.WriteFileNoSync(d.key(), key, 0o600), datadir.WriteFileNoSync(d.cert(), cert, 0o600))
 }
 
+// PrepareSharedCA creates the generated CA under a lock if several nodes share it, so that they all use the same one.
+func PrepareSharedCA(ctx context.Context, c *config.Config, now time.Time) error {
+if c.SharedDevDir == "" {
+return nil
+}
+if err := os.MkdirAll(c.SharedDevDir, 0o700); err != nil {
+return err
+}
+d := generatedFilesOf(c)
+if d.loadCA(now) != nil {
+return nil
+}
+return datadir.WithLock(ctx, c.SharedDevDir, func() error {
+_, err := d.loadOrCreateCA(now)
+return err
+})
+}
+
 // loadOrCreateCA loads the stored CA, or creates one if it is missing, unreadable or about to expire.
-func (d generatedFiles) loadOrCreateCA(now time.Time) (*certAuthority, error) {
+func (d generatedFiles) loadOrCreateCA(now time.Time) (*Authority, error) {
+if ca := d.loadCA(now); ca != nil {
+return ca, nil
+}
+return  createAuthority(d.ca(), d.caKey(), "Felix development CA", now)
+}
+
+// loadCA returns the stored CA, or nil if it is not usable.
+func (d generatedFiles) loadCA(now time.Time) *Authority {
 	pair, err := tls.LoadX509KeyPair(d.ca(), d.caKey())
 	if err == nil {
 		key, ok := pair.PrivateKey.(*ecdsa.PrivateKey)
 		if ok && pair.Leaf.CheckSignatureFrom(pair.Leaf) == nil &&
 			now.After(pair.Leaf.NotBefore) && now.Add(certLifetime).Before(pair.Leaf.NotAfter) {
-			return &certAuthority{cert: pair.Leaf, key: key}, nil
+			return &Authority{cert: pair.Leaf, key: key}
 		}
 	}
-	ca, err := newCA(now)
-	if err != nil {
-		return nil, err
-	}
-	keyText, err := EncodeKey(ca.key)
-	if err != nil {
-		return nil, err
-	}
-	// Write the key first, so that clients never trust a CA whose key was lost in a crash.
-	return ca, errors.Join(datadir.WriteFile(d.caKey(), keyText, 0o600),
-		datadir.WriteFile(d.ca(), pemBlock("CERTIFICATE", ca.cert.Raw), 0o600))
-}
-
-// certAuthority is the CA that signs generated server certificates.
-type certAuthority struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-}
-
-func newCA(now time.Time) (*certAuthority, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(now.UnixNano()), Subject: pkix.Name{CommonName: "Felix development CA"},
-		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(caLifetime),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		return nil, err
-	}
-	cert, err := x509.ParseCertificate(der)
-	return &certAuthority{cert: cert, key: key}, err
-}
-
-// issue returns a PEM server certificate and key for the given DNS names and IP addresses. It is separate from the CA
-// certificate because some clients reject a CA as a leaf.
-func (a *certAuthority) issue(hosts []string, now time.Time) (cert, key []byte, err error) {
-	leafKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, nil, err
-	}
-	leaf := &x509.Certificate{
-		SerialNumber: big.NewInt(now.UnixNano() + 1), Subject: pkix.Name{CommonName: "Felix development server"},
-		NotBefore: now.Add(-time.Hour), NotAfter: now.Add(certLifetime), BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-	}
-	for _, h := range hosts {
-		if ip := net.ParseIP(h); ip != nil {
-			leaf.IPAddresses = append(leaf.IPAddresses, ip)
-		} else {
-			leaf.DNSNames = append(leaf.DNSNames, h)
-		}
-	}
-	der, err := x509.CreateCertificate(rand.Reader, leaf, a.cert, &leafKey.PublicKey, a.key)
-	if err != nil {
-		return nil, nil, err
-	}
-	key, err = EncodeKey(leafKey)
-	return pemBlock("CERTIFICATE", der), key, err
+return nil
 }
 
 // EncodeKey encodes a private key as PKCS #8 PEM.
@@ -173,4 +136,4 @@ func Hosts(advertised ...string) []string {
 }
 
 // CAFile returns the path of the generated CA certificate in devDir.
-func CAFile(devDir string) string { return generatedFiles{devDir}.ca() }
+func CAFile(devDir string) string { return generatedFiles{caDir: devDir}.ca() }

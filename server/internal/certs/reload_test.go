@@ -42,11 +42,11 @@ func TestCertificateReload(t *testing.T) {
 	}
 	pair := func(at time.Time) (cert, key []byte) {
 		t.Helper()
-		ca, err := newCA(at)
+		ca, err := OpenAuthority(filepath.Join(t.TempDir(), "ca"), "test", at)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if cert, key, err = ca.issue([]string{"localhost"}, at); err != nil {
+		if cert, key, err = ca.IssueServer([]string{"localhost"}, at); err != nil {
 			t.Fatal(err)
 		}
 		return cert, key

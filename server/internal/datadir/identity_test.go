@@ -11,7 +11,7 @@ func TestCheckOwner(t *testing.T) {
 	if fresh, err := CheckOwner(dir, "a", "default"); err != nil || !fresh {
 		t.Fatalf("got %v, %v for an empty directory, want fresh", fresh, err)
 	}
-	if err := Claim(dir, "a", "default"); err != nil {
+	if err := Claim(dir, "a", "default", Membership{}); err != nil {
 		t.Fatal(err)
 	}
 	if fresh, err := CheckOwner(dir, "a", "default"); err != nil || fresh {
@@ -32,7 +32,7 @@ func TestCheckOwner(t *testing.T) {
 
 func TestDefaultNamespaceCannotChange(t *testing.T) {
 	dir := t.TempDir()
-	if err := Claim(dir, "a", ""); err != nil { // as an older release wrote it
+	if err := Claim(dir, "a", "", Membership{}); err != nil { // as an older release wrote it
 		t.Fatal(err)
 	}
 	for _, namespace := range []string{"shop", "default", "shop"} {

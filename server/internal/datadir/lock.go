@@ -1,12 +1,14 @@
 package datadir
 
 import (
-	"errors"
+	"context"
+"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+"time"
 
 	"golang.org/x/sys/unix"
 
@@ -121,4 +123,28 @@ func isDataDir(dir string) bool {
 		}
 	}
 	return false
+}
+
+// WithLock calls f while it holds an exclusive lock on dir, which several processes share. It waits for the lock until
+// ctx is done.
+func WithLock(ctx context.Context, dir string, f func() error) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = d.Close() }()
+	for {
+		err := unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		if err == nil {
+			return f()
+		}
+		if !errors.Is(err, unix.EWOULDBLOCK) {
+			return fmt.Errorf("lock %s: %w", dir, err)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
 }

@@ -96,8 +96,9 @@ func (d Files) ReadSeed() ([]byte, error) {
 	return private.Seed(), nil
 }
 
-// felixctlConfig returns the contents of a felixctl configuration file for this node.
-func (d *Issuer) felixctlConfig(a Addresses) []byte {
+// felixctlConfig returns the contents of a felixctl configuration file for the given nodes.
+func (d *Issuer) felixctlConfig(nodes ...Addresses) []byte {
+a := joinAddresses(nodes)
 	path := func(p string) string {
 		if abs, err := filepath.Abs(p); err == nil {
 			return abs
@@ -113,19 +114,19 @@ func (d *Issuer) felixctlConfig(a Addresses) []byte {
 		}
 	}
 	if a.Native != "" {
-		set("brokers", config.Dialable(a.Native))
+		set("brokers", a.Native)
 		set("ca_file", path(certs.CAFile(d.files.Dir)))
 		set("server_name", "localhost")
 	}
 	if a.Kafka != "" {
-		set("kafka_brokers", config.Dialable(a.Kafka))
+		set("kafka_brokers", a.Kafka)
 		set("kafka_security", "plaintext")
 	}
 	set("tenant", d.tenant)
 	set("namespace", d.namespace)
 	set("token_file", path(d.files.Token()))
 	if a.API != "" {
-		set("controlplane_url", "http://"+config.Dialable(a.API))
+		set("controlplane_url", a.API)
 		set("controlplane_token_file", path(d.files.APIToken()))
 	}
 	return []byte(b.String())
@@ -136,14 +137,35 @@ type Addresses struct{ Kafka, Native, API, Bootstrap, Metrics string }
 
 // WriteFiles writes the tokens, the felixctl configuration and the bootstrap file.
 func (d *Issuer) WriteFiles(ctx context.Context, addrs Addresses, bootstrapSecret string) error {
-	if err := os.MkdirAll(d.files.Dir, 0o700); err != nil {
+	if err := errors.Join(os.MkdirAll(d.files.Dir, 0o700), os.MkdirAll(d.local.Dir, 0o700)); err != nil {
 		return err
 	}
 	if err := d.Mint(ctx); err != nil {
 		return err
 	}
 	return errors.Join(
-		datadir.WriteFileNoSync(d.files.FelixctlConfig(), d.felixctlConfig(addrs), 0o600),
+		datadir.WriteFileNoSync(d.local.FelixctlConfig(), d.felixctlConfig(addrs), 0o600),
 		writeBootstrap(d.files.Bootstrap(), addrs.Bootstrap, bootstrapSecret),
 	)
+}
+
+// WriteClusterConfig writes a felixctl configuration for all nodes of a cluster. c is the configuration of any of them.
+func WriteClusterConfig(c *config.Config, nodes []Addresses) error {
+d := NewIssuer(c, Keyring{}, nil)
+return datadir.WriteFileNoSync(d.files.FelixctlConfig(), d.felixctlConfig(nodes...), 0o600)
+}
+
+// joinAddresses returns the nodes' client addresses as comma-separated lists. API addresses become URLs.
+func joinAddresses(nodes []Addresses) (all Addresses) {
+add := func(list *string, scheme, addr string) {
+if addr != "" {
+*list = strings.TrimPrefix(*list+","+scheme+config.Dialable(addr), ",")
+}
+}
+for _, a := range nodes {
+add(&all.Kafka, "", a.Kafka)
+add(&all.Native, "", a.Native)
+add(&all.API, "http://", a.API)
+}
+return all
 }

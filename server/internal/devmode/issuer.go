@@ -26,9 +26,12 @@ const (
 
 // Issuer writes the development tokens and renews them before they expire.
 type Issuer struct {
-	files             Files
+files Files // may be shared with other nodes
+local Files
 	tenant, namespace string
 	now               func() time.Time
+// sync is Keyring.Sync, or nil if files is not shared.
+sync func(context.Context) error
 	// publish makes a key the tenant's only development key. isPublished reports whether the tenant has the key.
 	publish     func(context.Context, cluster.NewSigningKey) error
 	isPublished func(cluster.NewSigningKey) bool
@@ -40,11 +43,16 @@ type Issuer struct {
 // NewIssuer returns an issuer of tokens for the anonymous tenant of c.
 func NewIssuer(c *config.Config, keys Keyring, now func() time.Time) *Issuer {
 	tenant := c.Kafka.AnonymousTenant
-	return &Issuer{
-		files: Files{c.DevDir()}, tenant: tenant, namespace: c.Kafka.DefaultNamespace, now: now,
+d := &Issuer{
+files: Files{c.DevDir()}, local: Files{c.LocalDevDir()},
+ tenant: tenant, namespace: c.Kafka.DefaultNamespace, now: now,
 		publish:     func(ctx context.Context, key cluster.NewSigningKey) error { return keys.publish(ctx, tenant, key) },
 		isPublished: func(key cluster.NewSigningKey) bool { return keys.hasKey(tenant, key.Seed) },
 	}
+if c.SharedDevDir != "" {
+d.sync = keys.Sync
+}
+return d
 }
 
 // EnableBootstrap configures a bootstrap listener on a free loopback port with a random secret. Developers need it to
@@ -92,9 +100,22 @@ func (d *Issuer) ensureKey(ctx context.Context) error {
 	return nil
 }
 
+// ensureSharedKey is like ensureKey, but lets only one node at a time replace a shared key.
+func (d *Issuer) ensureSharedKey(ctx context.Context) error {
+if d.sync == nil {
+return d.ensureKey(ctx)
+}
+return datadir.WithLock(ctx, d.files.Dir, func() error {
+if err := d.sync(ctx); err != nil {
+return err
+}
+return d.ensureKey(ctx)
+})
+}
+
 // Mint writes a new token for each audience, publishing the signing key first if necessary.
 func (d *Issuer) Mint(ctx context.Context) error {
-	if err := d.ensureKey(ctx); err != nil {
+	if err := d.ensureSharedKey(ctx); err != nil {
 		return err
 	}
 	signer, err := auth.NewSigner(d.key.ID, d.key.Seed)

@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -79,7 +80,8 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 	}
 	fl := create.Flags()
 	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
-	fl.IntVar(&in.ReplicationFactor, "replication", 1, "number of replicas; cannot be changed later")
+	fl.IntVar(&in.ReplicationFactor, "replication", 0,
+"number of replicas, chosen by the server if unset; cannot be changed later")
 	fl.StringVar(&consistency, "consistency", "leader",
 		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
 	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")
@@ -97,8 +99,11 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		}
 		req := apitypes.CacheRequest{
 			Cache: in.Cache, DisplayName: in.DisplayName, Consistency: &in.Consistency, Durable: &in.Durable,
-			Shards: new(int64(in.Shards)), ReplicationFactor: new(int64(in.ReplicationFactor)),
-		}
+			Shards: new(int64(in.Shards)),
+}
+if fl.Changed("replication") {
+req.ReplicationFactor = new(int64(in.ReplicationFactor))
+}
 		status, err := c.DoWithStatus(ctx, http.MethodPost, cachesPath(c), req, &result.Cache)
 		if err != nil {
 			return cli.WithOp("create cache "+args[0], explainCacheConflict(ctx, c, err, in))
@@ -133,6 +138,7 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 			{"display name", cli.OrDash(r.DisplayName)},
 		}
 	}
+	requested.ReplicationFactor = cmp.Or(requested.ReplicationFactor, existing.ReplicationFactor)
 	return withDifferences(err, diffFields(fields(existing), fields(requested)))
 }
 

@@ -200,7 +200,7 @@ consistency and delivery can be changed later, with felixctl stream set.`,
 	}
 	fl := create.Flags()
 	fl.IntVar(&f.shards, "shards", 1, "number of shards, 1 to 1024")
-	fl.IntVar(&f.replication, "replication", 1, "number of replicas, 1 to 7")
+	fl.IntVar(&f.replication, "replication", 0, "number of replicas, 1 to 7; chosen by the server if unset")
 	fl.StringVar(&f.kind, "kind", "stream", "stream kind, informational only: stream or queue")
 	fl.BoolVar(&f.durable, "durable", true,
 		"store records on disk; --durable=false keeps only recent records, in memory")
@@ -219,7 +219,11 @@ consistency and delivery can be changed later, with felixctl stream set.`,
 			apitypes.Stream
 			Result string `json:"result"`
 		}
-		status, err := c.DoWithStatus(ctx, http.MethodPost, cli.StreamsPath(c), newStreamRequest(in), &result.Stream)
+req := newStreamRequest(in)
+if fl.Changed("replication") {
+req.ReplicationFactor = new(int64(in.ReplicationFactor))
+}
+		status, err := c.DoWithStatus(ctx, http.MethodPost, cli.StreamsPath(c), req, &result.Stream)
 		if err != nil {
 			return cli.WithOp("create stream "+args[0], explainStreamConflict(ctx, c, err, in))
 		}
@@ -249,6 +253,7 @@ func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error,
 	}
 	requested.TenantID, requested.Namespace, requested.Routing = existing.TenantID, existing.Namespace,
 		cmp.Or(requested.Routing, existing.Routing)
+requested.ReplicationFactor = cmp.Or(requested.ReplicationFactor, existing.ReplicationFactor)
 	return withDifferences(err, diffFields(comparableFields(existing), comparableFields(requested)))
 }
 
@@ -323,7 +328,6 @@ func (a *app) streamRemoveCommand() *cobra.Command {
 func newStreamRequest(s apitypes.Stream) apitypes.StreamRequest {
 	return apitypes.StreamRequest{
 		Stream: s.Stream, Kind: &s.Kind, Shards: new(int64(s.Shards)),
-		ReplicationFactor: new(int64(s.ReplicationFactor)),
 		Retention:         &s.Retention, Consistency: &s.Consistency, Delivery: &s.Delivery, Durable: s.Durable,
 		Region: nilIfEmpty(s.Region), Routing: nilIfEmpty(s.Routing),
 	}

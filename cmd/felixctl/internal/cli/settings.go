@@ -108,7 +108,7 @@ var settingTable = []setting{
 	{
 		"controlplane-url", "FELIX_CONTROLPLANE_URL", "controlplane_url",
 		func(s *Settings) *string { return &s.ControlURL },
-		"control API `URL`; defaults to " + defaultControlURL,
+		"control API `URL`, or several separated by commas; defaults to " + defaultControlURL,
 	},
 	{
 		"controlplane-token", "FELIX_CONTROLPLANE_TOKEN", "controlplane_token",

@@ -1,0 +1,62 @@
+package certs
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+// PeerCredentials returns the credentials for connections between nodes, or nil if those do not use TLS. The
+// certificate is reloaded when its files change, unless other nodes would reject the new one.
+func PeerCredentials(c *config.Config, m *Metrics, logger *zap.Logger, now func() time.Time) (*peer.Credentials, error) {
+	conf, err := loadPeerConfig(c)
+	if conf == nil {
+		return nil, err
+	}
+	metrics := *m
+	metrics.expires = m.peerExpires
+	f := &reloader{
+		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, metrics: &metrics, logger: logger, now: now,
+		verify: func(pair *tls.Certificate) error { return verifyPeerCert(pair, conf.ClientCAs, c.NodeID) },
+	}
+	f.setCurrent(&conf.Certificates[0])
+	return &peer.Credentials{
+		CAs: conf.ClientCAs, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
+	}, nil
+}
+
+// loadPeerConfig loads and verifies the peer_tls files. It returns nil if the node does not use them.
+func loadPeerConfig(c *config.Config) (*tls.Config, error) {
+	if !c.Cluster.Enabled() || c.Cluster.AllowUnauthenticated {
+		return nil, nil
+	}
+	conf, err := Load(c.Cluster.CertFile, c.Cluster.KeyFile, c.Cluster.CAFile)
+	if err == nil {
+		err = verifyPeerCert(&conf.Certificates[0], conf.ClientCAs, c.NodeID)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("peer_tls.cert, peer_tls.key and peer_tls.ca: %w", err)
+	}
+	return conf, nil
+}
+
+// verifyPeerCert applies the checks that other nodes will make.
+func verifyPeerCert(pair *tls.Certificate, cas *x509.CertPool, node string) error {
+	chain, err := x509.ParseCertificates(slices.Concat(pair.Certificate...))
+	if err != nil {
+		return err
+	}
+	creds := peer.Credentials{CAs: cas}
+	if err := creds.Verify(chain, ids.NodeID(node), x509.ExtKeyUsageServerAuth); err != nil {
+		return err
+	}
+	return creds.Verify(chain, ids.NodeID(node), x509.ExtKeyUsageClientAuth)
+}

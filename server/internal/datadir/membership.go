@@ -1,0 +1,33 @@
+package datadir
+
+import (
+	"os"
+	"strings"
+)
+
+// Membership is the part of meta/node.json that only members of a cluster have. The controller compares it with the
+// node's last registration. Missing or outdated values are safe: the node's replicas are then verified against peers.
+type Membership struct {
+	ClusterID string `json:"cluster_id,omitempty"`
+	// DirectoryID is random. It distinguishes a wiped or foreign directory from the one that registered.
+	DirectoryID string `json:"directory_id,omitempty"`
+	// Incarnation counts the node's registrations. It reveals a directory that was restored from an older copy.
+	Incarnation uint64 `json:"incarnation,omitempty"`
+	// BootID identifies the boot of the machine whose page cache may hold unsynced records.
+	BootID string `json:"boot_id,omitempty"`
+}
+
+// ReadMembership returns the zero Membership if the node has never joined a cluster.
+func ReadMembership(dataDir string) (Membership, error) {
+	id, err := readIdentity(identityPath(dataDir))
+	return id.Membership, err
+}
+
+// BootID returns an ID that changes whenever the machine restarts, or "" if the platform has none.
+func BootID() string {
+	text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(text))
+}

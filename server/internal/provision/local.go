@@ -1,0 +1,142 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+// MaxLocalNodes is the maximum size of a Local cluster.
+const MaxLocalNodes = 9
+
+// firstPorts holds the default ports of the first node. Each further node uses the next port.
+var firstPorts = map[string]int{
+	"kafka.listen": 9092, "quic_bind": 5000, "api_bind": 8443, "metrics_bind": 8080, "peer_bind": 5101,
+}
+
+// Local describes a development cluster on one machine. A node's certificates and configuration are outside its data
+// directory, so that it can restart after that directory is deleted.
+type Local struct {
+	Dir       string // absolute
+	Host      string // a loopback IP address
+	Nodes     int
+	FreePorts bool
+}
+
+// NodeID returns the ID of the node with zero-based index i.
+func NodeID(i int) string { return "node-" + strconv.Itoa(i+1) }
+
+// DevDir returns the directory of the shared development credentials.
+func (l Local) DevDir() string { return filepath.Join(l.Dir, "dev") }
+
+func (l Local) certDir() string { return filepath.Join(l.Dir, "certs") }
+
+func (l Local) configDir() string { return filepath.Join(l.Dir, "config") }
+
+// ConfigFile returns the path of a node's configuration file.
+func (l Local) ConfigFile(i int) string { return filepath.Join(l.configDir(), NodeID(i)+".yml") }
+
+// ExistingNodes returns the number of nodes that already have a configuration file.
+func (l Local) ExistingNodes() int {
+	for i := 0; ; i++ {
+		if _, err := os.Stat(l.ConfigFile(i)); err != nil {
+			return i
+		}
+	}
+}
+
+// IssueCerts creates or renews the nodes' peer certificates.
+func (l Local) IssueCerts() error {
+	for i := range l.Nodes {
+		if err := issuePeerCert(l.certDir(), NodeID(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Settings chooses ports and returns the settings of each node. Every node is a broker and a controller.
+func (l Local) Settings(ctx context.Context) ([]Settings, error) {
+	nodes := make([]Settings, l.Nodes)
+	var controllers []string
+	taken := map[int]bool{}
+	for i := range nodes {
+		id := NodeID(i)
+		s := memberSettings(id, "", filepath.Join(l.Dir, id), filepath.Join(l.certDir(), id))
+		s["development_dir"], s["default_replication_factor"] = l.DevDir(), strconv.Itoa(min(l.Nodes, 3))
+		for key, first := range firstPorts {
+			var err error
+			if s[key], err = l.chooseAddr(ctx, key, first+i, taken); err != nil {
+				return nil, err
+			}
+		}
+		nodes[i] = s
+		controllers = append(controllers, config.Controller{ID: id, Addr: s["peer_bind"]}.String())
+	}
+	for _, s := range nodes {
+		s["controllers"] = strings.Join(controllers, ",")
+	}
+	return nodes, nil
+}
+
+// chooseAddr returns an unused address for a listener. Free ports are chosen below the kernel's ephemeral range, so
+// that no outgoing connection takes one while its node is down.
+func (l Local) chooseAddr(ctx context.Context, key string, port int, taken map[int]bool) (addr string, err error) {
+	const lowest, ephemeral, attempts = 10000, 32768, 100
+	for range attempts {
+		for l.FreePorts && (port < lowest || taken[port]) {
+			port = rand.IntN(ephemeral)
+		}
+		taken[port] = true
+		addr = net.JoinHostPort(l.Host, strconv.Itoa(port))
+		if err = tryBind(ctx, addr, key == "quic_bind"); err == nil {
+			return addr, nil
+		}
+		if !l.FreePorts {
+			return "", fmt.Errorf("%w: stop the program that uses it, or pass --free-ports", err)
+		}
+	}
+	return "", err
+}
+
+func tryBind(ctx context.Context, addr string, udp bool) error {
+	var lc net.ListenConfig
+	var socket io.Closer
+	var err error
+	if udp {
+		socket, err = lc.ListenPacket(ctx, "udp", addr)
+	} else {
+		socket, err = lc.Listen(ctx, "tcp", addr)
+	}
+	if err != nil {
+		return err
+	}
+	return socket.Close()
+}
+
+// WriteConfigs writes the configuration files of a new cluster, either all or none.
+func (l Local) WriteConfigs(ctx context.Context) error {
+	nodes, err := l.Settings(ctx)
+	if err != nil {
+		return err
+	}
+	staging := l.configDir() + ".tmp"
+	if err := errors.Join(os.RemoveAll(staging), os.MkdirAll(staging, 0o700)); err != nil {
+		return err
+	}
+	for i, s := range nodes {
+		if err := s.write(filepath.Join(staging, filepath.Base(l.ConfigFile(i)))); err != nil {
+			return err
+		}
+	}
+	return os.Rename(staging, l.configDir())
+}

@@ -1,0 +1,126 @@
+package servertest
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/server"
+	"github.com/felixlog/felix/server/internal/provision"
+)
+
+// startTimeout fails a test whose node waits for a quorum that will never form.
+const startTimeout = 90 * time.Second
+
+// Cluster is a cluster that runs in the test's process. One set of credentials is valid on all nodes.
+type Cluster struct {
+	// Nodes are named node-1, node-2 and so on. Each is a broker and a controller, and keeps its addresses.
+	Nodes []*Server
+}
+
+// StartCluster starts a cluster and returns when all nodes are ready. Topics and durable streams have up to three
+// replicas by default. The options apply to every node. The nodes are stopped when the test ends.
+func StartCluster(t testing.TB, nodes int, options ...Option) *Cluster {
+	t.Helper()
+	c := NewCluster(t, nodes, options...)
+	c.Start()
+	return c
+}
+
+// NewCluster is like StartCluster, but leaves the nodes stopped, so that the test can configure each of them.
+func NewCluster(t testing.TB, nodes int, options ...Option) *Cluster {
+	t.Helper()
+	local := provision.Local{Dir: t.TempDir(), Host: privateLoopback(), Nodes: nodes, FreePorts: true}
+	all, err := local.Settings(t.Context())
+	if err == nil {
+		err = local.IssueCerts()
+	}
+	if err != nil {
+		t.Fatalf("servertest: %v", err)
+	}
+	c := &Cluster{}
+	for _, settings := range all {
+		s := &Server{t: t, opts: server.Options{DataDir: settings["data_dir"], Settings: settings}}
+		delete(settings, "data_dir")
+		s.Configure(options...)
+		if s.opts.Logger != nil {
+			s.opts.Logger = s.opts.Logger.With(zap.String("self", s.ID()))
+		}
+		t.Cleanup(s.Kill)
+		c.Nodes = append(c.Nodes, s)
+	}
+	return c
+}
+
+// privateLoopback returns a random loopback address, so that other tests cannot take the ports of a stopped node. Only
+// Linux routes all of 127.0.0.0/8.
+func privateLoopback() string {
+	if runtime.GOOS != "linux" {
+		return "127.0.0.1"
+	}
+	return fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(254), rand.IntN(256), 1+rand.IntN(254))
+}
+
+// Start starts all stopped nodes at once and waits until they are ready. Use it instead of [Server.Restart] when a
+// single node would not restore a majority.
+func (c *Cluster) Start() {
+	first := c.Nodes[0]
+	first.t.Helper()
+	group, ctx := errgroup.WithContext(first.t.Context())
+	for _, s := range c.Nodes {
+		if s.node == nil {
+			group.Go(func() error { return s.start(ctx) })
+		}
+	}
+	first.check(group.Wait())
+}
+
+func (s *Server) start(ctx context.Context) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	if s.node, err = server.Start(ctx, s.opts); err != nil {
+		return fmt.Errorf("start %s: %w", s.ID(), err)
+	}
+	s.addrs = s.node.Addrs()
+	s.setListeners(s.addrs)
+	return nil
+}
+
+// Node returns the node with the given ID, or nil.
+func (c *Cluster) Node(id string) *Server {
+	for _, s := range c.Nodes {
+		if s.ID() == id {
+			return s
+		}
+	}
+	return nil
+}
+
+// KafkaAddrs returns the nodes' Kafka addresses.
+func (c *Cluster) KafkaAddrs() (addrs []string) {
+	for _, s := range c.Nodes {
+		if s.addrs.Kafka != "" {
+			addrs = append(addrs, s.addrs.Kafka)
+		}
+	}
+	return addrs
+}
+
+// ClientConfig returns a configuration for [client.Connect] with the addresses of all nodes.
+func (c *Cluster) ClientConfig() client.Config {
+	conf := c.Nodes[0].ClientConfig()
+	conf.Addrs = nil
+	for _, s := range c.Nodes {
+		if s.addrs.Native != "" {
+			conf.Addrs = append(conf.Addrs, s.addrs.Native)
+		}
+	}
+	return conf
+}
