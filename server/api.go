@@ -65,8 +65,8 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 	}
 	server, err := api.New(api.Options{
 		Controller: n.controller, Verifier: n.verifiers.api, TLS: conf, Region: c.Region,
-DefaultReplicationFactor: n.config.Cluster.DefaultReplicationFactor,
-		MaxConnections: n.descriptors.httpConnections,
+		DefaultReplicationFactor: n.config.Cluster.DefaultReplicationFactor,
+		MaxConnections:           n.descriptors.httpConnections,
 		ClientAddr: func(node ids.NodeID) string {
 			if string(node) == n.config.NodeID {
 				return n.nativeAddress()

@@ -3,23 +3,23 @@ package server
 import (
 	"context"
 	"errors"
-"fmt"
-"time"
+	"fmt"
+	"time"
 
-"go.uber.org/zap"
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/config"
 )
 
 const (
-proposeRetryDelay = 100 * time.Millisecond
-// resignTimeout is short because the other controllers may be stopping too.
-resignTimeout = time.Second
+	proposeRetryDelay = 100 * time.Millisecond
+	// resignTimeout is short because the other controllers may be stopping too.
+	resignTimeout = time.Second
 )
 
 // register creates the configured tenants, registers this node and creates the internal topics. It returns the node's
@@ -35,14 +35,14 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	cmd := cluster.RegisterNode{
 		ID: ids.NodeID(n.config.NodeID), KafkaHost: host, KafkaPort: port,
 		Clean: n.clean, MaxMetadataVersion: cluster.MetadataLatest,
-NativeAddr: n.nativeAddress(), Rack: n.config.Cluster.Zone,
-}
-n.describeMembership(&cmd)
-res, err := n.propose(ctx, cmd)
+		NativeAddr: n.nativeAddress(), Rack: n.config.Cluster.Zone,
+	}
+	n.describeMembership(&cmd)
+	res, err := n.propose(ctx, cmd)
 	if err != nil {
 		return ids.NoBroker, fmt.Errorf("register the node: %w", err)
 	}
-n.recordIncarnation(res.Node.Incarnation)
+	n.recordIncarnation(res.Node.Incarnation)
 	return res.Node.Broker, n.ensureGroupsTopic(ctx)
 }
 
@@ -50,15 +50,15 @@ n.recordIncarnation(res.Node.Incarnation)
 // cluster it retries until the controllers have a leader, so cmd must be idempotent.
 func (n *Node) propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
 	res, err := n.controller.Propose(ctx, cmd)
-for n.peers != nil && (errors.Is(err, controller.ErrNotController) || errors.Is(err, controller.ErrUnknownOutcome)) {
-select {
-case <-ctx.Done():
-return res, ctx.Err()
-case <-time.After(proposeRetryDelay):
-}
-n.logger.Warn("waiting for a majority of the controllers", zap.Error(err))
-res, err = n.controller.Propose(ctx, cmd)
-}
+	for n.peers != nil && (errors.Is(err, controller.ErrNotController) || errors.Is(err, controller.ErrUnknownOutcome)) {
+		select {
+		case <-ctx.Done():
+			return res, ctx.Err()
+		case <-time.After(proposeRetryDelay):
+		}
+		n.logger.Warn("waiting for a majority of the controllers", zap.Error(err))
+		res, err = n.controller.Propose(ctx, cmd)
+	}
 	if err == nil {
 		err = res.Err
 	}
@@ -93,20 +93,20 @@ func (n *Node) ensureTenants(ctx context.Context) error {
 // openController starts the controller on the embedded Raft store. A single member elects itself immediately. In a
 // cluster it waits for a majority of the controllers.
 func (n *Node) openController(ctx context.Context) error {
-node := ids.NodeID(n.config.NodeID)
-var seeds []controller.Member
-for _, c := range n.config.Cluster.Controllers {
-seeds = append(seeds, controller.Member{ID: ids.NodeID(c.ID), Addr: c.Addr})
-}
-var store controller.OpenStore
-if n.config.HasRole(config.RoleController) {
-store = raftstore.Opener(raftstore.Options{
-Dir: n.path("raft"), Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.ClusterID,
-Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry,
-})
-}
-c, err := controller.Open(ctx, controller.Options{
-Store: store, Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.ClusterID,
+	node := ids.NodeID(n.config.NodeID)
+	var seeds []controller.Member
+	for _, c := range n.config.Cluster.Controllers {
+		seeds = append(seeds, controller.Member{ID: ids.NodeID(c.ID), Addr: c.Addr})
+	}
+	var store controller.OpenStore
+	if n.config.HasRole(config.RoleController) {
+		store = raftstore.Opener(raftstore.Options{
+			Dir: n.path("raft"), Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.ClusterID,
+			Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry,
+		})
+	}
+	c, err := controller.Open(ctx, controller.Options{
+		Store: store, Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.ClusterID,
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
 		Memory:   n.memory.Share(budget.Metadata),
@@ -116,17 +116,17 @@ Store: store, Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.
 	if err != nil {
 		return fmt.Errorf("open controller: %w", err)
 	}
-n.controller = c
-return n.recordCluster()
+	n.controller = c
+	return n.recordCluster()
 }
 
 // resignController transfers the leadership of the controllers, so that they need no election when this node stops.
 func (n *Node) resignController(ctx context.Context) {
-ctx, cancel := context.WithTimeout(ctx, resignTimeout)
-defer cancel()
-if err := n.controller.Resign(ctx); err != nil {
-n.logger.Info("cannot transfer the controller leadership", zap.Error(err))
-}
+	ctx, cancel := context.WithTimeout(ctx, resignTimeout)
+	defer cancel()
+	if err := n.controller.Resign(ctx); err != nil {
+		n.logger.Info("cannot transfer the controller leadership", zap.Error(err))
+	}
 }
 
 // topicDefaults returns Kafka's default topic config with the node's storage settings applied.

@@ -22,9 +22,9 @@ func (n *Node) ensureGroupsTopic(ctx context.Context) error {
 	if n.controller.Image().TopicByID(cluster.GroupsTopicID) != nil {
 		return nil
 	}
-topic := cluster.GroupsTopic()
-topic.ReplicationFactor = int16(n.awaitFoundingBrokers(ctx))
-res, err := n.propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
+	topic := cluster.GroupsTopic()
+	topic.ReplicationFactor = int16(n.awaitFoundingBrokers(ctx))
+	res, err := n.propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
 	if err == nil && len(res.Items) == 1 {
 		err = res.Items[0].Err
 	}
@@ -37,24 +37,24 @@ res, err := n.propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic
 // awaitFoundingBrokers waits briefly for the other brokers of a new cluster, and returns how many replicas the groups
 // topic can start with. The controller adds missing replicas later, but until then one failure would stop all groups.
 func (n *Node) awaitFoundingBrokers(ctx context.Context) int {
-const maxWait, maxReplicas = 2 * time.Second, 3
-ctx, cancel := context.WithTimeout(ctx, maxWait)
-defer cancel()
-for {
-changed, brokers := n.controller.Changed(), 0
-for _, node := range n.controller.Image().Nodes() {
-if node.Live && node.KafkaHost != "" {
-brokers++
-}
-}
-if brokers >= min(len(n.config.Cluster.Controllers), maxReplicas) || ctx.Err() != nil {
-return min(max(brokers, 1), maxReplicas)
-}
-select {
-case <-changed:
-case <-ctx.Done():
-}
-}
+	const maxWait, maxReplicas = 2 * time.Second, 3
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
+	defer cancel()
+	for {
+		changed, brokers := n.controller.Changed(), 0
+		for _, node := range n.controller.Image().Nodes() {
+			if node.Live && node.KafkaHost != "" {
+				brokers++
+			}
+		}
+		if brokers >= min(len(n.config.Cluster.Controllers), maxReplicas) || ctx.Err() != nil {
+			return min(max(brokers, 1), maxReplicas)
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // openGroups starts the group coordinator, which loads its shards in the background.

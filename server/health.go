@@ -9,9 +9,9 @@ import (
 
 // shardFaults lists this node's faulty shards by name, including those of internal topics.
 func (n *Node) shardFaults() []apitypes.ShardFault {
-if n.broker == nil {
-return nil
-}
+	if n.broker == nil {
+		return nil
+	}
 	var out []apitypes.ShardFault
 	img := n.broker.Image()
 	for _, f := range n.broker.Faults() {

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	mathrand "math/rand/v2"
-"time"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -81,7 +81,7 @@ func (n *Node) describeMembership(r *cluster.RegisterNode) {
 	}
 	m := n.membership
 	r.PeerAddr, r.Directory, r.PreviousIncarnation = n.peers.Addr(), m.DirectoryID, m.Incarnation
-r.Process = mathrand.Uint64() | 1
+	r.Process = mathrand.Uint64() | 1
 	r.Rebooted = !n.clean && (m.BootID == "" || m.BootID != datadir.BootID())
 }
 

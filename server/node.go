@@ -56,7 +56,7 @@ type Node struct {
 	shared     *log.Shared
 	pool       *buf.Pool
 	memory     *budget.Node
-	broker     *broker.Broker // nil without the broker role
+	broker     *broker.Broker      // nil without the broker role
 	kafka      *kafkaproto.Server  // nil if disabled
 	queues     *queue.Service      // nil if the native listener is disabled
 	native     *felixproto.Server  // nil if disabled
@@ -72,10 +72,10 @@ type Node struct {
 	reserve       *diskreserve.Reserve
 	stopDiskWatch func() // nil until watchDiskSpace is called
 
-	clean     bool // the previous shutdown was clean
-	recovered bool // no log awaits crash recovery, so a shutdown may be recorded as clean
-membership datadir.Membership // zero on a standalone node
-	addrs     Addresses
+	clean      bool               // the previous shutdown was clean
+	recovered  bool               // no log awaits crash recovery, so a shutdown may be recorded as clean
+	membership datadir.Membership // zero on a standalone node
+	addrs      Addresses
 	// failed receives the error of each listener that stops unexpectedly. It has one slot per listener.
 	failed chan error
 	wg     sync.WaitGroup
@@ -132,9 +132,9 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
 		return err
 	}
-if err := n.loadMembership(); err != nil {
-return err
-}
+	if err := n.loadMembership(); err != nil {
+		return err
+	}
 	if err := n.openReserve(); err != nil {
 		return err
 	}
@@ -145,9 +145,9 @@ return err
 	if err != nil {
 		return err
 	}
-if err := certs.PrepareSharedCA(ctx, &n.config, opts.Now()); err != nil {
-return err
-}
+	if err := certs.PrepareSharedCA(ctx, &n.config, opts.Now()); err != nil {
+		return err
+	}
 	if err := n.openAdmin(ctx); err != nil {
 		return err
 	}
@@ -167,8 +167,8 @@ return err
 		return errors.Join(err, closeListener(kafkaListener), closeSocket(nativeSocket), apis.close())
 	}
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
-err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
-if err != nil {
+		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
+		if err != nil {
 			return errors.Join(err, apis.close())
 		}
 	}
@@ -274,15 +274,15 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 // openData opens the journal, controller and broker, and starts serving Kafka on ln and the native protocol on udp.
 // Either may be nil.
 func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, udp *net.UDPConn) error {
-if err := n.openPeers(ctx, opts.Now); err != nil {
-return err
-}
-if err := n.openJournal(); err != nil {
-return err
-}
-if n.clean { // the marker is consumed, and the wait for the controllers may be interrupted
-n.recordIncarnation(n.membership.Incarnation)
-}
+	if err := n.openPeers(ctx, opts.Now); err != nil {
+		return err
+	}
+	if err := n.openJournal(); err != nil {
+		return err
+	}
+	if n.clean { // the marker is consumed, and the wait for the controllers may be interrupted
+		n.recordIncarnation(n.membership.Incarnation)
+	}
 	if err := n.openController(ctx); err != nil {
 		return err
 	}
@@ -300,10 +300,10 @@ n.recordIncarnation(n.membership.Incarnation)
 		return err
 	}
 	n.watchDiskSpace(ctx) // before any record is accepted
-if !n.config.HasRole(config.RoleBroker) {
-return nil
-}
-return n.startBroker(ctx, self, opts, ln, udp)
+	if !n.config.HasRole(config.RoleBroker) {
+		return nil
+	}
+	return n.startBroker(ctx, self, opts, ln, udp)
 }
 
 // startBroker opens the shards and serves the client protocols.

@@ -39,7 +39,7 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 		n.api.Drain()
 	}
 	n.removeReadyFile()
-n.resignController(ctx)
+	n.resignController(ctx)
 	n.predrain(ctx, interrupt)
 
 	timeout := n.config.ShutdownDrain
@@ -197,20 +197,20 @@ func (n *Node) closeData(ctx context.Context) error {
 func (n *Node) abortStartup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), minCloseTime)
 	defer cancel()
-return errors.Join(n.closeFrontEnds(ctx), n.closeData(ctx), n.finishClose())
+	return errors.Join(n.closeFrontEnds(ctx), n.closeData(ctx), n.finishClose())
 }
 
 // Abort stops the node as a crash would, for failure tests. It disconnects other nodes and clients without handing
 // over leadership or completing requests, and the next start runs crash recovery. Close then does nothing.
 func (n *Node) Abort() {
-n.closeOnce.Do(func() {
-expired, cancel := context.WithCancel(context.Background())
-cancel()
-n.recovered = false
-n.removeReadyFile()
-err := errors.Join(n.closePeers(), n.closeFrontEnds(expired), n.closeData(context.Background()), n.finishClose())
-n.logger.Info("aborted", zap.Error(err))
-})
+	n.closeOnce.Do(func() {
+		expired, cancel := context.WithCancel(context.Background())
+		cancel()
+		n.recovered = false
+		n.removeReadyFile()
+		err := errors.Join(n.closePeers(), n.closeFrontEnds(expired), n.closeData(context.Background()), n.finishClose())
+		n.logger.Info("aborted", zap.Error(err))
+	})
 }
 
 // closeFrontEnds closes the client listeners. Requests in flight are aborted when ctx is done.
@@ -226,12 +226,12 @@ func (n *Node) closeFrontEnds(ctx context.Context) (failed error) {
 	if n.native != nil {
 		failed = errors.Join(failed, n.native.Close(ctx))
 	}
-return failed
+	return failed
 }
 
 // finishClose closes the peer and metrics listeners, unlocks the data directory and waits for the node's goroutines.
 func (n *Node) finishClose() error {
-err := n.closePeers()
+	err := n.closePeers()
 	if n.admin != nil {
 		err = errors.Join(err, n.admin.close())
 	}

@@ -37,8 +37,8 @@ type Options struct {
 	TLS *tls.Config
 	// Region is the region of all nodes in the cluster. The default is "local".
 	Region string
-// DefaultReplicationFactor applies to durable streams and caches that are created without one. The default is 1.
-DefaultReplicationFactor int
+	// DefaultReplicationFactor applies to durable streams and caches that are created without one. The default is 1.
+	DefaultReplicationFactor int
 	// ClientAddr returns the address of a node's native listener, or "" if it has none or is unknown. It is optional.
 	ClientAddr func(node ids.NodeID) string
 	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.

@@ -133,10 +133,10 @@ func createStream(c *call) (response, error) {
 
 // replicationFactor returns the requested replication factor or the default. In-memory data is not replicated.
 func (c *call) replicationFactor(requested *int64, durable bool) int16 {
-if requested == nil && durable {
-return int16(max(c.server.opts.DefaultReplicationFactor, 1))
-}
-return int16(valueOr(requested, 1))
+	if requested == nil && durable {
+		return int16(max(c.server.opts.DefaultReplicationFactor, 1))
+	}
+	return int16(valueOr(requested, 1))
 }
 
 // newStream validates the fields of a create request and converts it to a command item. The state machine validates

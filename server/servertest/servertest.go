@@ -3,7 +3,7 @@ package servertest
 import (
 	"bytes"
 	"cmp"
-"context"
+	"context"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -51,7 +51,7 @@ func Start(t testing.TB, options ...Option) *Server {
 	const freePort = "127.0.0.1:0"
 	s := &Server{t: t, opts: server.Options{DataDir: t.TempDir(), Settings: map[string]string{}}}
 	s.setListeners(server.Addresses{Kafka: freePort, Native: freePort, API: freePort, Metrics: freePort})
-s.Configure(options...)
+	s.Configure(options...)
 	s.Restart()
 	t.Cleanup(s.Stop)
 	return s
@@ -79,22 +79,22 @@ func (s *Server) Stop() {
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.Stop()
-s.check(s.start(s.t.Context()))
+	s.check(s.start(s.t.Context()))
 }
 
 // Kill stops the node as a crash would; see [server.Node.Abort]. It does nothing if the node is already stopped.
 func (s *Server) Kill() {
-if s.node != nil {
-s.node.Abort()
-s.node = nil
-}
+	if s.node != nil {
+		s.node.Abort()
+		s.node = nil
+	}
 }
 
 // Wipe kills the node and deletes its data directory.
 func (s *Server) Wipe() {
-s.t.Helper()
-s.Kill()
-s.check(os.RemoveAll(s.DataDir()))
+	s.t.Helper()
+	s.Kill()
+	s.check(os.RemoveAll(s.DataDir()))
 }
 
 // Configure applies options, which take effect at the node's next start.
@@ -106,7 +106,8 @@ func (s *Server) Configure(options ...Option) {
 
 // ID returns the node's ID.
 func (s *Server) ID() string {
-return cmp.Or(s.opts.Settings["FELIX_NODE_ID"], s.opts.Settings["node_id"], "node-1") }
+	return cmp.Or(s.opts.Settings["FELIX_NODE_ID"], s.opts.Settings["node_id"], "node-1")
+}
 
 // Addrs returns the node's listen addresses.
 func (s *Server) Addrs() server.Addresses { return s.addrs }
@@ -163,10 +164,12 @@ func (s *Server) CallAPI(method, path string, body any) []byte {
 }
 
 func (s *Server) files() devmode.Files {
-return devmode.Files{Dir: cmp.Or(s.opts.Settings["development_dir"], s.localFiles().Dir)}
+	return devmode.Files{Dir: cmp.Or(s.opts.Settings["development_dir"], s.localFiles().Dir)}
 }
 
-func (s *Server) localFiles() devmode.Files { return devmode.Files{Dir: filepath.Join(s.DataDir(), "dev")} }
+func (s *Server) localFiles() devmode.Files {
+	return devmode.Files{Dir: filepath.Join(s.DataDir(), "dev")}
+}
 
 func (s *Server) readToken(path string) string {
 	data, err := os.ReadFile(path)

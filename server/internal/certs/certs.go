@@ -52,8 +52,8 @@ func Check(c *config.Config) error {
 			return err
 		}
 	}
-_, err := loadPeerConfig(c)
-return err
+	_, err := loadPeerConfig(c)
+	return err
 }
 
 // loadListenerConfig calls Load for the client listeners and adds the names of their settings to any error.

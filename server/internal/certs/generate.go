@@ -1,8 +1,8 @@
 package certs
 
 import (
+	"context"
 	"crypto/ecdsa"
-"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -42,7 +42,8 @@ func exportCA(caFile, to string) error {
 }
 
 func generatedFilesOf(c *config.Config) generatedFiles {
-return generatedFiles{caDir: c.DevDir(), dir: c.LocalDevDir()} }
+	return generatedFiles{caDir: c.DevDir(), dir: c.LocalDevDir()}
+}
 
 // generatedFiles locates the generated CA and the latest server certificate. All files are private to the
 // node's user, because the CA key allows impersonating the server.
@@ -74,28 +75,28 @@ func (d generatedFiles) issue(hosts []string, now time.Time) error {
 
 // PrepareSharedCA creates the generated CA under a lock if several nodes share it, so that they all use the same one.
 func PrepareSharedCA(ctx context.Context, c *config.Config, now time.Time) error {
-if c.SharedDevDir == "" {
-return nil
-}
-if err := os.MkdirAll(c.SharedDevDir, 0o700); err != nil {
-return err
-}
-d := generatedFilesOf(c)
-if d.loadCA(now) != nil {
-return nil
-}
-return datadir.WithLock(ctx, c.SharedDevDir, func() error {
-_, err := d.loadOrCreateCA(now)
-return err
-})
+	if c.SharedDevDir == "" {
+		return nil
+	}
+	if err := os.MkdirAll(c.SharedDevDir, 0o700); err != nil {
+		return err
+	}
+	d := generatedFilesOf(c)
+	if d.loadCA(now) != nil {
+		return nil
+	}
+	return datadir.WithLock(ctx, c.SharedDevDir, func() error {
+		_, err := d.loadOrCreateCA(now)
+		return err
+	})
 }
 
 // loadOrCreateCA loads the stored CA, or creates one if it is missing, unreadable or about to expire.
 func (d generatedFiles) loadOrCreateCA(now time.Time) (*Authority, error) {
-if ca := d.loadCA(now); ca != nil {
-return ca, nil
-}
-return  createAuthority(d.ca(), d.caKey(), "Felix development CA", now)
+	if ca := d.loadCA(now); ca != nil {
+		return ca, nil
+	}
+	return createAuthority(d.ca(), d.caKey(), "Felix development CA", now)
 }
 
 // loadCA returns the stored CA, or nil if it is not usable.
@@ -108,7 +109,7 @@ func (d generatedFiles) loadCA(now time.Time) *Authority {
 			return &Authority{cert: pair.Leaf, key: key}
 		}
 	}
-return nil
+	return nil
 }
 
 // EncodeKey encodes a private key as PKCS #8 PEM.

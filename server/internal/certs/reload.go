@@ -24,7 +24,7 @@ type reloader struct {
 	logger            *zap.Logger
 	now               func() time.Time
 	metrics           *Metrics
-verify func(*tls.Certificate) error // optional check of a new certificate
+	verify            func(*tls.Certificate) error // optional check of a new certificate
 
 	current   atomic.Pointer[tls.Certificate]
 	checking  atomic.Bool  // set while one handshake checks the files; the others use current
@@ -35,8 +35,8 @@ verify func(*tls.Certificate) error // optional check of a new certificate
 
 // Metrics reports certificate expiry and reloads.
 type Metrics struct {
-expires, peerExpires prometheus.Gauge
-	reloads, failures prometheus.Counter
+	expires, peerExpires prometheus.Gauge
+	reloads, failures    prometheus.Counter
 }
 
 // WithoutExpiry returns a copy of m that counts reloads but does not export the expiry time. That gauge describes
@@ -54,11 +54,11 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 			Name: "felix_tls_certificate_expiry_timestamp_seconds",
 			Help: "Expiry of the Kafka and native listeners' certificate in Unix time, or 0 without TLS.",
 		}),
-peerExpires: f.NewGauge(prometheus.GaugeOpts{
-Name: "felix_peer_certificate_expiry_timestamp_seconds",
-Help: "Expiry of the peer certificate that was last used, in Unix time, or 0 without peer TLS.",
-}),
-reloads: f.NewCounter(prometheus.CounterOpts{
+		peerExpires: f.NewGauge(prometheus.GaugeOpts{
+			Name: "felix_peer_certificate_expiry_timestamp_seconds",
+			Help: "Expiry of the peer certificate that was last used, in Unix time, or 0 without peer TLS.",
+		}),
+		reloads: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_tls_certificate_reloads_total", Help: "Certificates reloaded after their files changed.",
 		}),
 		failures: f.NewCounter(prometheus.CounterOpts{
@@ -112,9 +112,9 @@ func (f *reloader) reloadIfChanged() {
 	if now := f.now(); err == nil && (now.After(pair.Leaf.NotAfter) || now.Before(pair.Leaf.NotBefore)) {
 		err = fmt.Errorf("certificate is only valid from %v to %v", pair.Leaf.NotBefore, pair.Leaf.NotAfter)
 	}
-if err == nil && f.verify != nil {
-err = f.verify(&pair)
-}
+	if err == nil && f.verify != nil {
+		err = f.verify(&pair)
+	}
 	if err != nil {
 		f.metrics.failures.Inc()
 		f.logger.Error("certificate reload failed; keeping the previous certificate", zap.String("tls_cert", f.certFile),

@@ -14,11 +14,11 @@ func WriteFile(path string, data []byte, perm os.FileMode) error {
 	if err := replace(path, data, perm, (*renameio.PendingFile).CloseAtomicallyReplace); err != nil {
 		return err
 	}
-return syncDir(filepath.Dir(path))
+	return syncDir(filepath.Dir(path))
 }
 
 func syncDir(path string) error {
-dir, err := os.Open(path)
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ type identity struct {
 	NodeID  string `json:"node_id"`
 	// DefaultNamespace is the kafka.default_namespace setting. Older releases did not record it.
 	DefaultNamespace string `json:"default_namespace,omitempty"`
-Membership
+	Membership
 }
 
 func identityPath(dataDir string) string { return filepath.Join(dataDir, "meta", "node.json") }
@@ -38,8 +38,8 @@ func CheckOwner(dataDir, nodeID, defaultNamespace string) (fresh bool, err error
 			id.NodeID, nodeID)
 	}
 	if id.DefaultNamespace == "" {
-// A full disk must not prevent startup; the next start retries.
-_ = Claim(dataDir, nodeID, defaultNamespace, id.Membership)
+		// A full disk must not prevent startup; the next start retries.
+		_ = Claim(dataDir, nodeID, defaultNamespace, id.Membership)
 	} else if id.DefaultNamespace != defaultNamespace {
 		return false, fmt.Errorf("changing kafka.default_namespace from %q to %q would rename Kafka topics: "+
 			"restore the setting, or edit %s to accept the new names", id.DefaultNamespace, defaultNamespace, path)
@@ -77,8 +77,8 @@ func readIdentity(path string) (id identity, err error) {
 // Claim durably records nodeID as the owner of the data directory.
 func Claim(dataDir, nodeID, defaultNamespace string, m Membership) error {
 	text, err := json.Marshal(identity{
-Version: identityVersion, NodeID: nodeID, DefaultNamespace: defaultNamespace, Membership: m,
-})
+		Version: identityVersion, NodeID: nodeID, DefaultNamespace: defaultNamespace, Membership: m,
+	})
 	if err != nil {
 		return err
 	}
@@ -86,8 +86,8 @@ Version: identityVersion, NodeID: nodeID, DefaultNamespace: defaultNamespace, Me
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
-if err := WriteFile(path, append(text, '\n'), 0o600); err != nil {
-return err
-}
-return syncDir(dataDir)
+	if err := WriteFile(path, append(text, '\n'), 0o600); err != nil {
+		return err
+	}
+	return syncDir(dataDir)
 }

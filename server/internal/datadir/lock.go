@@ -2,13 +2,13 @@ package datadir
 
 import (
 	"context"
-"errors"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
-"time"
+	"time"
 
 	"golang.org/x/sys/unix"
 

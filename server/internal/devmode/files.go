@@ -98,7 +98,7 @@ func (d Files) ReadSeed() ([]byte, error) {
 
 // felixctlConfig returns the contents of a felixctl configuration file for the given nodes.
 func (d *Issuer) felixctlConfig(nodes ...Addresses) []byte {
-a := joinAddresses(nodes)
+	a := joinAddresses(nodes)
 	path := func(p string) string {
 		if abs, err := filepath.Abs(p); err == nil {
 			return abs
@@ -151,21 +151,21 @@ func (d *Issuer) WriteFiles(ctx context.Context, addrs Addresses, bootstrapSecre
 
 // WriteClusterConfig writes a felixctl configuration for all nodes of a cluster. c is the configuration of any of them.
 func WriteClusterConfig(c *config.Config, nodes []Addresses) error {
-d := NewIssuer(c, Keyring{}, nil)
-return datadir.WriteFileNoSync(d.files.FelixctlConfig(), d.felixctlConfig(nodes...), 0o600)
+	d := NewIssuer(c, Keyring{}, nil)
+	return datadir.WriteFileNoSync(d.files.FelixctlConfig(), d.felixctlConfig(nodes...), 0o600)
 }
 
 // joinAddresses returns the nodes' client addresses as comma-separated lists. API addresses become URLs.
 func joinAddresses(nodes []Addresses) (all Addresses) {
-add := func(list *string, scheme, addr string) {
-if addr != "" {
-*list = strings.TrimPrefix(*list+","+scheme+config.Dialable(addr), ",")
-}
-}
-for _, a := range nodes {
-add(&all.Kafka, "", a.Kafka)
-add(&all.Native, "", a.Native)
-add(&all.API, "http://", a.API)
-}
-return all
+	add := func(list *string, scheme, addr string) {
+		if addr != "" {
+			*list = strings.TrimPrefix(*list+","+scheme+config.Dialable(addr), ",")
+		}
+	}
+	for _, a := range nodes {
+		add(&all.Kafka, "", a.Kafka)
+		add(&all.Native, "", a.Native)
+		add(&all.API, "http://", a.API)
+	}
+	return all
 }

@@ -26,12 +26,12 @@ const (
 
 // Issuer writes the development tokens and renews them before they expire.
 type Issuer struct {
-files Files // may be shared with other nodes
-local Files
+	files             Files // may be shared with other nodes
+	local             Files
 	tenant, namespace string
 	now               func() time.Time
-// sync is Keyring.Sync, or nil if files is not shared.
-sync func(context.Context) error
+	// sync is Keyring.Sync, or nil if files is not shared.
+	sync func(context.Context) error
 	// publish makes a key the tenant's only development key. isPublished reports whether the tenant has the key.
 	publish     func(context.Context, cluster.NewSigningKey) error
 	isPublished func(cluster.NewSigningKey) bool
@@ -43,16 +43,16 @@ sync func(context.Context) error
 // NewIssuer returns an issuer of tokens for the anonymous tenant of c.
 func NewIssuer(c *config.Config, keys Keyring, now func() time.Time) *Issuer {
 	tenant := c.Kafka.AnonymousTenant
-d := &Issuer{
-files: Files{c.DevDir()}, local: Files{c.LocalDevDir()},
- tenant: tenant, namespace: c.Kafka.DefaultNamespace, now: now,
+	d := &Issuer{
+		files: Files{c.DevDir()}, local: Files{c.LocalDevDir()},
+		tenant: tenant, namespace: c.Kafka.DefaultNamespace, now: now,
 		publish:     func(ctx context.Context, key cluster.NewSigningKey) error { return keys.publish(ctx, tenant, key) },
 		isPublished: func(key cluster.NewSigningKey) bool { return keys.hasKey(tenant, key.Seed) },
 	}
-if c.SharedDevDir != "" {
-d.sync = keys.Sync
-}
-return d
+	if c.SharedDevDir != "" {
+		d.sync = keys.Sync
+	}
+	return d
 }
 
 // EnableBootstrap configures a bootstrap listener on a free loopback port with a random secret. Developers need it to
@@ -102,15 +102,15 @@ func (d *Issuer) ensureKey(ctx context.Context) error {
 
 // ensureSharedKey is like ensureKey, but lets only one node at a time replace a shared key.
 func (d *Issuer) ensureSharedKey(ctx context.Context) error {
-if d.sync == nil {
-return d.ensureKey(ctx)
-}
-return datadir.WithLock(ctx, d.files.Dir, func() error {
-if err := d.sync(ctx); err != nil {
-return err
-}
-return d.ensureKey(ctx)
-})
+	if d.sync == nil {
+		return d.ensureKey(ctx)
+	}
+	return datadir.WithLock(ctx, d.files.Dir, func() error {
+		if err := d.sync(ctx); err != nil {
+			return err
+		}
+		return d.ensureKey(ctx)
+	})
 }
 
 // Mint writes a new token for each audience, publishing the signing key first if necessary.

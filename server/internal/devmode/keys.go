@@ -24,9 +24,9 @@ type Keyring struct {
 	Image func() *cluster.Image
 	// Propose applies a metadata command, and returns an error if it is rejected.
 	Propose func(context.Context, cluster.Command) (cluster.Result, error)
-// Sync waits until Image includes the changes that other nodes have made.
-Sync func(context.Context) error
-	Logger  *zap.Logger
+	// Sync waits until Image includes the changes that other nodes have made.
+	Sync   func(context.Context) error
+	Logger *zap.Logger
 }
 
 // developmentKey returns the key for seed, with the development prefix on its ID.

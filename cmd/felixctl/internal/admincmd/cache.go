@@ -81,7 +81,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 	fl := create.Flags()
 	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
 	fl.IntVar(&in.ReplicationFactor, "replication", 0,
-"number of replicas, chosen by the server if unset; cannot be changed later")
+		"number of replicas, chosen by the server if unset; cannot be changed later")
 	fl.StringVar(&consistency, "consistency", "leader",
 		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
 	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")
@@ -100,10 +100,10 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		req := apitypes.CacheRequest{
 			Cache: in.Cache, DisplayName: in.DisplayName, Consistency: &in.Consistency, Durable: &in.Durable,
 			Shards: new(int64(in.Shards)),
-}
-if fl.Changed("replication") {
-req.ReplicationFactor = new(int64(in.ReplicationFactor))
-}
+		}
+		if fl.Changed("replication") {
+			req.ReplicationFactor = new(int64(in.ReplicationFactor))
+		}
 		status, err := c.DoWithStatus(ctx, http.MethodPost, cachesPath(c), req, &result.Cache)
 		if err != nil {
 			return cli.WithOp("create cache "+args[0], explainCacheConflict(ctx, c, err, in))

@@ -219,10 +219,10 @@ consistency and delivery can be changed later, with felixctl stream set.`,
 			apitypes.Stream
 			Result string `json:"result"`
 		}
-req := newStreamRequest(in)
-if fl.Changed("replication") {
-req.ReplicationFactor = new(int64(in.ReplicationFactor))
-}
+		req := newStreamRequest(in)
+		if fl.Changed("replication") {
+			req.ReplicationFactor = new(int64(in.ReplicationFactor))
+		}
 		status, err := c.DoWithStatus(ctx, http.MethodPost, cli.StreamsPath(c), req, &result.Stream)
 		if err != nil {
 			return cli.WithOp("create stream "+args[0], explainStreamConflict(ctx, c, err, in))
@@ -253,7 +253,7 @@ func explainStreamConflict(ctx context.Context, c *cli.ControlClient, err error,
 	}
 	requested.TenantID, requested.Namespace, requested.Routing = existing.TenantID, existing.Namespace,
 		cmp.Or(requested.Routing, existing.Routing)
-requested.ReplicationFactor = cmp.Or(requested.ReplicationFactor, existing.ReplicationFactor)
+	requested.ReplicationFactor = cmp.Or(requested.ReplicationFactor, existing.ReplicationFactor)
 	return withDifferences(err, diffFields(comparableFields(existing), comparableFields(requested)))
 }
 
@@ -328,7 +328,7 @@ func (a *app) streamRemoveCommand() *cobra.Command {
 func newStreamRequest(s apitypes.Stream) apitypes.StreamRequest {
 	return apitypes.StreamRequest{
 		Stream: s.Stream, Kind: &s.Kind, Shards: new(int64(s.Shards)),
-		Retention:         &s.Retention, Consistency: &s.Consistency, Delivery: &s.Delivery, Durable: s.Durable,
+		Retention: &s.Retention, Consistency: &s.Consistency, Delivery: &s.Delivery, Durable: s.Durable,
 		Region: nilIfEmpty(s.Region), Routing: nilIfEmpty(s.Routing),
 	}
 }

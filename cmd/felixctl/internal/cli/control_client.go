@@ -17,7 +17,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-"time"
+	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller/api/apitypes"
@@ -38,16 +38,16 @@ type ControlClient struct {
 	Token  string
 	Tenant string
 
-fallbacks []string // base URLs to try next if base cannot be reached
-	bootstrapToken string // if set, sent instead of the bearer token
+	fallbacks      []string // base URLs to try next if base cannot be reached
+	bootstrapToken string   // if set, sent instead of the bearer token
 }
 
 // NewControlClient creates a control API client from the settings without connecting. The caller must close it.
 func (a *App) NewControlClient() (*ControlClient, error) {
-urls, err := a.controlURLs()
-if err != nil {
-return nil, err
-}
+	urls, err := a.controlURLs()
+	if err != nil {
+		return nil, err
+	}
 	if a.ControlToken == "" && a.ControlTokenFile == "" {
 		return nil, UsageErrorf("no control API token: pass --controlplane-token-file or use a context (for a " +
 			"development node, --config data/dev/felixctl.toml)")
@@ -66,7 +66,7 @@ return nil, err
 	if err := LoadTLSFiles(conf, a.controlCAFile, "controlplane-ca-file", a.ClientCertFile, a.ClientKeyFile); err != nil {
 		return nil, err
 	}
-dialer := net.Dialer{Timeout: a.Timeout / time.Duration(len(urls))}
+	dialer := net.Dialer{Timeout: a.Timeout / time.Duration(len(urls))}
 	c.http = &http.Client{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
@@ -80,18 +80,18 @@ dialer := net.Dialer{Timeout: a.Timeout / time.Duration(len(urls))}
 
 // controlURLs returns the base URLs in --controlplane-url, of which there is at least one.
 func (a *App) controlURLs() (urls []string, _ error) {
-for text := range strings.SplitSeq(a.ControlURL, ",") {
-u, err := url.Parse(text)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" ||
-		u.Fragment != "" || u.User != nil {
-		return nil, UsageErrorf("invalid --controlplane-url %q: expected http(s)://host:port", text)
+	for text := range strings.SplitSeq(a.ControlURL, ",") {
+		u, err := url.Parse(text)
+		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" ||
+			u.Fragment != "" || u.User != nil {
+			return nil, UsageErrorf("invalid --controlplane-url %q: expected http(s)://host:port", text)
+		}
+		if u.Scheme == "http" && !isLoopback(u.Hostname()) {
+			a.Warnf("sending the token to %s in clear text: use https", u.Host)
+		}
+		urls = append(urls, strings.TrimSuffix(u.String(), "/"))
 	}
-	if u.Scheme == "http" && !isLoopback(u.Hostname()) {
-		a.Warnf("sending the token to %s in clear text: use https", u.Host)
-	}
-urls = append(urls, strings.TrimSuffix(u.String(), "/"))
-}
-return urls, nil
+	return urls, nil
 }
 
 // NewBootstrapClient returns a client for the bootstrap listener at baseURL. The caller must close it.
@@ -165,10 +165,10 @@ func (c *ControlClient) DoWithStatus(ctx context.Context, method, path string, i
 		req.Header.Set("Content-Type", "application/json")
 	}
 	resp, err := c.http.Do(req)
-if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && len(c.fallbacks) > 0 {
-c.base, c.fallbacks = c.fallbacks[0], c.fallbacks[1:] // nothing was sent, so a retry is safe
-return c.DoWithStatus(ctx, method, path, in, out)
-}
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && len(c.fallbacks) > 0 {
+		c.base, c.fallbacks = c.fallbacks[0], c.fallbacks[1:] // nothing was sent, so a retry is safe
+		return c.DoWithStatus(ctx, method, path, in, out)
+	}
 	if err != nil {
 		return 0, c.transportError(ctx, err)
 	}
