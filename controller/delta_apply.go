@@ -207,7 +207,7 @@ func decodeNode(n *metadatapb.Node) cluster.Node {
 		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live,
 		MaxMetadataVersion: cluster.MetadataVersion(n.MaxMetadataVersion),
 		PeerAddr:           n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
-		Expiry:      time.Duration(n.ExpiryNanos),
+		Expiry: time.Duration(n.ExpiryNanos), LeaseReads: n.LeaseReads,
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 	}
 }

@@ -97,7 +97,7 @@ func (s suspicions) hasMajority(p *cluster.Partition, b ids.BrokerID) bool {
 // replaceIsolatedLeader fails a Quorum shard over if its leader has no majority and another replica has one. It does not
 // wait for the lease, because the successor's fence stops the old leader even if the suspicion is false.
 func (e *partitionEditor) replaceIsolatedLeader(t *cluster.Topic, p *cluster.Partition, s suspicions) {
-	if len(s) == 0 || !t.UsesQuorum(p) || s.hasMajority(p, p.Leader) {
+	if len(s) == 0 || !t.UsesQuorum(p) || s.hasMajority(p, p.Leader) || e.node(p.Leader).ReadsOnLease(t) {
 		return
 	}
 	old := e.node(p.Leader)

@@ -33,7 +33,7 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 	n := cluster.Node{
 		ID: c.ID, Broker: old.Broker, KafkaHost: c.KafkaHost, KafkaPort: c.KafkaPort, PeerAddr: c.PeerAddr,
 		NativeAddr: c.NativeAddr, Rack: c.Rack, Directory: c.Directory, Process: c.Process, Expiry: c.Expiry,
-		Incarnation: old.Incarnation + 1, Live: true, MaxMetadataVersion: c.MaxMetadataVersion,
+		Incarnation: old.Incarnation + 1, Live: true, LeaseReads: c.LeaseReads, MaxMetadataVersion: c.MaxMetadataVersion,
 	}
 	loss := lossSince(old, c)
 	switch {

@@ -76,3 +76,42 @@ func TestAddedPartitionsFillNewBroker(t *testing.T) {
 		}
 	}
 }
+
+func TestPlacementSpreadsOverZones(t *testing.T) {
+	f := newTestFleet(t, 0, "")
+	for b := range ids.BrokerID(6) {
+		cmd := f.registration(b + 1)
+		cmd.Rack = fmt.Sprint("zone", b/2)
+		f.applyNext(cmd)
+	}
+	n := newTestTopic(1, "t")
+	n.Partitions, n.ReplicationFactor = 30, 3
+	f.applyNext(cluster.CreateTopics{Topics: []cluster.NewTopic{n}})
+	for _, p := range f.topic().Partitions {
+		zones := convert(p.Replicas, func(b ids.BrokerID) int { return int(b-1) / 2 })
+		if slices.Sort(zones); !slices.Equal(zones, []int{0, 1, 2}) {
+			t.Errorf("replicas %v share a zone", p.Replicas)
+		}
+	}
+	if leaders, replicas := imbalance(6, f.topic()); leaders+replicas > 0 {
+		t.Errorf("imbalance of leaders/replicas is %d/%d", leaders, replicas)
+	}
+}
+
+func TestPlacementIncludesDownMinority(t *testing.T) {
+	f := newTestFleet(t, 3, "")
+	n := newTestTopic(1, "t")
+	n.Partitions, n.ReplicationFactor = 6, 3
+	create := cluster.CreateTopics{Topics: []cluster.NewTopic{n}}
+	f.update(nil, 1, 2)
+	if f.applyNext(create).Items[0].Err == nil {
+		t.Error("created a topic without a majority of its replicas")
+	}
+	f.update(nil, 1)
+	f.applyNext(create)
+	for b, leaders := range map[ids.BrokerID]int{1: 0, 2: 3, 3: 3} {
+		if got := f.image.Load(b); got != (cluster.Load{Leaders: leaders, Replicas: 6}) {
+			t.Errorf("broker %d has %+v", b, got)
+		}
+	}
+}

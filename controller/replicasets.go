@@ -138,7 +138,12 @@ func (r *replicaPlanner) target(brokers []*candidate, set, lost []ids.BrokerID, 
 			c.total.Leaders--
 		}
 	}
-	members := slices.DeleteFunc(available, func(c *candidate) bool { return !slices.Contains(target, c.broker) })
+	var members []*candidate // in the order of target, so that a tie changes nothing
+	for _, b := range target {
+		if i := slices.IndexFunc(available, func(c *candidate) bool { return c.broker == b }); i >= 0 {
+			members = append(members, available[i])
+		}
+	}
 	leader := slices.MinFunc(members, compareAsLeader)
 	leader.topic.Leaders++
 	leader.total.Leaders++

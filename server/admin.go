@@ -13,8 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.uber.org/zap"
-
-	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
 // readiness is the node state that the /ready probe reports.
@@ -35,7 +33,7 @@ func (r readiness) String() string { return [...]string{"starting", "ready", "dr
 type adminServer struct {
 	state    atomic.Int32 // readiness
 	metrics  *metrics
-	faults   func() []apitypes.ShardFault // called only while serving
+	faults   func() int // called only while serving
 	diskFull func() bool
 	server   *http.Server
 	addr     string

@@ -12,7 +12,6 @@ import (
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -67,15 +66,9 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		Controller: n.controller, Verifier: n.verifiers.api, TLS: conf, Region: c.Region,
 		DefaultReplicationFactor: n.config.Cluster.DefaultReplicationFactor,
 		MaxConnections:           n.descriptors.httpConnections,
-		ClientAddr: func(node ids.NodeID) string {
-			if string(node) == n.config.NodeID {
-				return n.nativeAddress()
-			}
-			return ""
-		},
-		Ready:        func(context.Context) error { return n.controller.Ready() },
-		Faults:       n.shardFaults,
-		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
+		Ready:                    func(context.Context) error { return n.controller.Ready() },
+		Reports:                  n.collectReports,
+		ReadyTimeout:             c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,
 			APIURL:    n.apiURL(),

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/fleet"
 	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
@@ -36,6 +37,7 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 		ID: ids.NodeID(n.config.NodeID), KafkaHost: host, KafkaPort: port,
 		Clean: n.clean, MaxMetadataVersion: cluster.MetadataLatest,
 		NativeAddr: n.nativeAddress(), Rack: n.config.Cluster.Zone,
+		Expiry: n.config.Cluster.ExpiryTimeout, LeaseReads: n.config.Cluster.QuorumReads == "lease",
 	}
 	n.describeMembership(&cmd)
 	res, err := n.propose(ctx, cmd)
@@ -43,6 +45,9 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 		return ids.NoBroker, fmt.Errorf("register the node: %w", err)
 	}
 	n.recordIncarnation(res.Node.Incarnation)
+	if n.peers != nil {
+		n.agent = fleet.NewAgent(res.Node, n.fleet.options)
+	}
 	return res.Node.Broker, n.ensureGroupsTopic(ctx)
 }
 
@@ -117,6 +122,7 @@ func (n *Node) openController(ctx context.Context) error {
 		return fmt.Errorf("open controller: %w", err)
 	}
 	n.controller = c
+	n.startFleet(ctx)
 	return n.recordCluster()
 }
 

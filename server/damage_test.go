@@ -172,7 +172,7 @@ func (f *damageFixture) observe(t *testing.T, dir string) damageOutcome {
 			}
 		}
 	}
-	faults := n.shardFaults()
+	faults := n.broker.Faults()
 	status, body, err := httpGet(t.Context(), n.Addrs().Metrics, "/health")
 	if err != nil || (status == http.StatusOK) != (len(faults) == 0) {
 		t.Errorf("health: got %d %q, %v with faults %v", status, body, err, faults)

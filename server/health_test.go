@@ -8,7 +8,7 @@ import (
 
 func TestHealthReportsFullDisk(t *testing.T) {
 	n := startFixtureNode(t, t.TempDir())
-	a := &adminServer{faults: n.shardFaults, diskFull: func() bool { return true }}
+	a := &adminServer{faults: n.countFaults, diskFull: func() bool { return true }}
 	a.state.Store(int32(serving))
 	w := httptest.NewRecorder()
 	if a.serveHealth(w, nil); w.Code != http.StatusServiceUnavailable {

@@ -20,6 +20,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
+	"github.com/felixlog/felix/controller/fleet"
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
@@ -53,6 +54,8 @@ type Node struct {
 	journal    *journal.Journal
 	controller *controller.Controller
 	catalog    *catalogWriter
+	fleet      fleetState
+	agent      *fleet.Agent // nil on a standalone node and without the broker role
 	shared     *log.Shared
 	pool       *buf.Pool
 	memory     *budget.Node
@@ -166,6 +169,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err := n.openData(ctx, opts, kafkaListener, nativeSocket); err != nil {
 		return errors.Join(err, closeListener(kafkaListener), closeSocket(nativeSocket), apis.close())
 	}
+	n.serveReports()
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
 		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
 		if err != nil {
@@ -247,7 +251,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 		return listenError("metrics", "metrics-listen", err)
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
-	n.admin.faults, n.admin.diskFull = n.shardFaults, n.reserve.Full
+	n.admin.faults, n.admin.diskFull = n.countFaults, n.reserve.Full
 	n.admin.serve(context.WithoutCancel(ctx), netutil.LimitListener(ln, n.descriptors.httpConnections), n.logger)
 	n.addrs.Metrics = ln.Addr().String()
 	return nil
@@ -311,6 +315,7 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 	if err := n.openBroker(self, opts.Now); err != nil {
 		return err
 	}
+	n.startHeartbeats(ctx)
 	if ln != nil {
 		if err := n.openGroups(ctx, opts.Now); err != nil {
 			return err

@@ -40,6 +40,7 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	}
 	n.removeReadyFile()
 	n.resignController(ctx)
+	n.announceStop(ctx)
 	n.predrain(ctx, interrupt)
 
 	timeout := n.config.ShutdownDrain
@@ -174,6 +175,7 @@ func (n *Node) closeData(ctx context.Context) error {
 	if n.shared != nil {
 		n.shared.Syncer.Close()
 	}
+	n.stopFleet(ctx)
 	if n.controller != nil {
 		if err := n.controller.Close(); err != nil {
 			n.metrics.drainForced.WithLabelValues(subsystemController).Inc()

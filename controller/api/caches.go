@@ -106,19 +106,18 @@ func patchCache(c *call) (response, error) {
 	}
 	var req struct {
 		apitypes.CachePatch
-		Cache             any `json:"cache"`
-		Shards            any `json:"shards"`
-		ReplicationFactor any `json:"replication_factor"`
-		Consistency       any `json:"consistency"`
+		Cache  any `json:"cache"`
+		Shards any `json:"shards"`
 	}
 	if err := c.readBody(&req); err != nil {
 		return response{}, err
 	}
+	var level cluster.Consistency
 	err := cmp.Or(
 		immutable("cache", req.Cache),
 		immutable("shards", req.Shards),
-		immutable("replication_factor", req.ReplicationFactor),
-		immutable("consistency", req.Consistency),
+		checkRange("replication_factor", req.ReplicationFactor, cluster.MaxStreamReplicas),
+		parseEnum(&level, req.Consistency, parseConsistency),
 		checkDisplayName(valueOr(req.DisplayName, "")),
 	)
 	if err != nil {
@@ -126,7 +125,7 @@ func patchCache(c *call) (response, error) {
 	}
 	item, err := c.proposeItem(cluster.UpdateCache{
 		Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: c.params["cache"],
-		DisplayName: req.DisplayName,
+		DisplayName: req.DisplayName, ReplicationFactor: int16(valueOr(req.ReplicationFactor, 0)), Consistency: level,
 	})
 	if err != nil {
 		return response{}, err

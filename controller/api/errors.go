@@ -79,7 +79,7 @@ func toAPIError(err error) *apiError {
 	case errcode.InvalidTopic, errcode.InvalidPartitions, errcode.InvalidConfig, errcode.InvalidRequest,
 		errcode.RecordListTooLarge:
 		return badRequest("%s", err)
-	case errcode.InvalidReplicationFactor:
+	case errcode.InvalidReplicationFactor, errcode.EligibleLeadersNotAvailable:
 		// Out-of-range values are rejected before proposing, so this means that too few nodes are live.
 		return newError(http.StatusConflict, codeUnplaceable, "%s", err)
 	case errcode.PolicyViolation:

@@ -74,7 +74,7 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.propose(cluster.RegisterNode{ID: "node-1", KafkaHost: "127.0.0.1", KafkaPort: 9092})
+	r.propose(cluster.RegisterNode{ID: "node-1", KafkaHost: "127.0.0.1", KafkaPort: 9092, NativeAddr: "127.0.0.1:5000"})
 	for i, name := range []string{ops, acme, other} {
 		r.propose(cluster.CreateTenant{Name: name, Key: cluster.KeyFromSeed([]byte(fmt.Sprintf("%032d", i)))})
 		r.propose(cluster.CreateNamespace{Tenant: name, Name: "ns"})

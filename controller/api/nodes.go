@@ -12,13 +12,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// The node lifecycle states that this release reports.
-const (
-	lifecycleLive = "live"
-	lifecycleDown = "down"
-)
-
-var lifecycles = []string{lifecycleLive, "draining", lifecycleDown, "left"}
+var lifecycles = []string{cluster.LifecycleLive, cluster.LifecycleDraining, cluster.LifecycleDown, cluster.LifecycleLeft}
 
 // nodeOf returns the API representation of n.
 func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
@@ -26,20 +20,23 @@ func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
 		Node: apitypes.Node{
 			NodeID: string(n.ID),
 			Spec: apitypes.NodeSpec{
-				Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: c.server.opts.ClientAddr(n.ID),
+				Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: n.NativeAddr, AdvertiseAddr: n.PeerAddr,
 				Labels: map[string]string{},
 			},
-			Status: apitypes.NodeStatus{Lifecycle: lifecycleDown, Incarnation: n.Incarnation, Features: []string{}},
+			Status: apitypes.NodeStatus{Lifecycle: n.Lifecycle(), Incarnation: n.Incarnation, Features: features},
 		},
-		Placement: apitypes.Placement{Eligible: n.Live, Routable: n.Live, Reasons: []string{}},
+		Placement: apitypes.Placement{Eligible: n.Available(), Routable: n.Live, Reasons: []string{}},
 	}
 	if n.KafkaHost != "" {
 		b.Node.Spec.KafkaAddr = net.JoinHostPort(n.KafkaHost, strconv.Itoa(int(n.KafkaPort)))
 	}
-	if n.Live {
-		b.Node.Status.Lifecycle = lifecycleLive
-	} else {
-		b.Placement.Reasons = append(b.Placement.Reasons, "not live")
+	switch {
+	case !n.Live:
+		b.Placement.Reasons = []string{"not live"}
+	case n.Stopping:
+		b.Placement.Reasons = []string{"shutting down"}
+	case n.Unreachable:
+		b.Placement.Reasons = []string{"unreachable"}
 	}
 	return b
 }
@@ -69,7 +66,7 @@ func listNodes(c *call) (response, error) {
 			return response{}, badRequest("label must be KEY=VALUE")
 		}
 	}
-	nodes := slices.Clone(c.image.Nodes())
+	nodes := slices.DeleteFunc(slices.Clone(c.image.Nodes()), func(n cluster.Node) bool { return n.Removed })
 	slices.SortFunc(nodes, func(a, b cluster.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	found := filter(itemsAfter(nodes, p, func(n cluster.Node) string { return string(n.ID) }),
 		func(n cluster.Node) bool {
@@ -89,8 +86,15 @@ func getNode(c *call) (response, error) {
 		return response{}, err
 	}
 	n, exists := c.image.NodeByID(ids.NodeID(c.params["node"]))
-	if !exists {
+	if !exists || n.Removed {
 		return response{}, notFound("node %s does not exist", truncate(c.params["node"]))
 	}
 	return ok(c.nodeOf(n)), nil
+}
+
+func removeNode(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+		return response{}, err
+	}
+	return c.execute(cluster.RemoveNode{ID: ids.NodeID(c.params["node"])})
 }

@@ -11,9 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/ids"
 )
 
 // Controller is the metadata state machine that the API reads and updates.
@@ -39,12 +37,10 @@ type Options struct {
 	Region string
 	// DefaultReplicationFactor applies to durable streams and caches that are created without one. The default is 1.
 	DefaultReplicationFactor int
-	// ClientAddr returns the address of a node's native listener, or "" if it has none or is unknown. It is optional.
-	ClientAddr func(node ids.NodeID) string
 	// Ready returns an error if this node cannot serve requests. If Ready is nil, the node is always ready.
 	Ready func(ctx context.Context) error
-	// Faults returns the replicas that have a storage fault. It is optional.
-	Faults func() []apitypes.ShardFault
+	// Reports asks every node about its health. It is optional.
+	Reports func(ctx context.Context) []NodeReport
 	// Bootstrap configures ServeBootstrap.
 	Bootstrap BootstrapOptions
 
@@ -85,8 +81,8 @@ type BootstrapOptions struct {
 
 func (o Options) withDefaults() Options {
 	o.Region = cmp.Or(o.Region, "local")
-	if o.ClientAddr == nil {
-		o.ClientAddr = func(ids.NodeID) string { return "" }
+	if o.Reports == nil {
+		o.Reports = func(context.Context) []NodeReport { return nil }
 	}
 	if o.Ready == nil {
 		o.Ready = func(context.Context) error { return nil }

@@ -2,11 +2,11 @@ package api
 
 import (
 	"cmp"
-	"iter"
 	"math"
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller/api/apitypes"
@@ -21,7 +21,6 @@ const (
 	codeDestinationNotLive = "destination_not_live"
 	codeAlreadyLeader      = "already_leader"
 	codeNotMoving          = "not_moving"
-	codeNotStranded        = "not_stranded"
 	codeUnknownFeature     = "unknown_feature"
 )
 
@@ -39,30 +38,46 @@ func listRegions(c *call) (response, error) {
 	return ok(b), nil
 }
 
-// getFeatures lists the cluster-wide features. This release has none.
+// features lists the cluster-wide features. Every node supports them, and they are finalized in every cluster.
+var features = []string{"fenced_caches", "generation_start", "lease_free_reads", "majority_ack"}
+
+func servingNodes(m *cluster.Image) (count int) {
+	for _, n := range m.Nodes() {
+		if n.Live {
+			count++
+		}
+	}
+	return count
+}
+
 func getFeatures(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeView); err != nil {
 		return response{}, err
 	}
-	b := apitypes.Features{Supported: []string{}, Enabled: []string{}}
-	for _, n := range c.image.Nodes() {
-		if n.Live {
-			b.ServingNodes++
-		}
-	}
-	return ok(b), nil
+	return ok(apitypes.Features{Supported: features, Enabled: features, ServingNodes: servingNodes(c.image)}), nil
 }
 
-// finalizeFeature responds to every valid request with 404, because there are no features to finalize.
+// finalizeFeature confirms the current metadata version, which includes all known features.
 func finalizeFeature(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeManage); err != nil {
 		return response{}, err
 	}
-	if _, err := c.boolQuery("dry_run"); err != nil {
+	dryRun, err := c.boolQuery("dry_run")
+	if err != nil {
 		return response{}, err
 	}
-	return response{}, newError(http.StatusNotFound, codeUnknownFeature, "unknown feature %s",
-		truncate(c.params["feature"]))
+	name := c.params["feature"]
+	if !slices.Contains(features, name) {
+		return response{}, newError(http.StatusNotFound, codeUnknownFeature, "unknown feature %s", truncate(name))
+	}
+	if !dryRun {
+		if _, err := c.propose(cluster.FinalizeMetadataVersion{Version: c.image.MetadataVersion()}); err != nil {
+			return response{}, err
+		}
+	}
+	return ok(apitypes.Finalized{
+		Feature: name, DryRun: dryRun, Enabled: true, Lacking: []string{}, ServingNodes: servingNodes(c.image),
+	}), nil
 }
 
 // boolQuery parses a boolean query parameter, which defaults to false.
@@ -82,10 +97,20 @@ func listMoves(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeView); err != nil {
 		return response{}, err
 	}
-	return ok(apitypes.Moves{Paused: c.image.PlacementPaused(), Items: []apitypes.Move{}}), nil
+	out := apitypes.Moves{Paused: c.image.PlacementPaused(), Items: []apitypes.Move{}}
+	for s := range allShards(c.image) {
+		p := s.partition()
+		for _, b := range learners(p) {
+			out.Items = append(out.Items, apitypes.Move{
+				ShardName: s.name(), Leader: nodeName(c.image, p.Leader), Destination: nodeName(c.image, b),
+				Step: actionRestoring, Generation: int64(p.Epoch),
+			})
+		}
+	}
+	return ok(out), nil
 }
 
-// startMove validates a shard move and then rejects it, because moves require replication between nodes.
+// startMove validates a shard move and then rejects it, because this API cannot start moves yet.
 func startMove(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeManage); err != nil {
 		return response{}, err
@@ -103,7 +128,7 @@ func startMove(c *call) (response, error) {
 	if index < 0 || index > math.MaxInt32 {
 		return response{}, badRequest("shard must be a non-negative integer")
 	}
-	p, err := c.findShard(req.TenantID, req.Namespace, req.Stream, kind, index)
+	s, err := c.findShard(req.TenantID, req.Namespace, req.Stream, kind, index)
 	if err != nil {
 		return response{}, err
 	}
@@ -112,7 +137,7 @@ func startMove(c *call) (response, error) {
 	case !exists:
 		return response{}, newError(http.StatusNotFound, codeUnknownNode, "node %s does not exist",
 			truncate(req.Destination))
-	case p.Leader == n.Broker:
+	case s.partition().Leader == n.Broker:
 		return response{}, newError(http.StatusConflict, codeAlreadyLeader, "node %s is already the shard's leader",
 			n.ID)
 	case !n.Live:
@@ -124,7 +149,7 @@ func startMove(c *call) (response, error) {
 // movesUnsupported returns the error for a valid request that would move a shard.
 func movesUnsupported() error {
 	return newError(http.StatusServiceUnavailable, codeUnavailable,
-		"this release does not support moving shards between nodes")
+		"this API cannot start or cancel moves: use a Kafka partition reassignment")
 }
 
 func checkKind(kind string) error {
@@ -134,60 +159,57 @@ func checkKind(kind string) error {
 	return nil
 }
 
-// findShard returns the named shard or a 404 error. Cache shards are not assigned yet and are never found.
-func (c *call) findShard(tenant, namespace, name, kind string, index int64) (*cluster.Partition, error) {
-	t := c.image.Topic(tenant, namespace, name)
-	if kind != kindStream || !isUserStream(t) || index >= int64(len(t.Partitions)) {
-		return nil, newError(http.StatusNotFound, codeUnknownShard, "shard %d of %s %s does not exist in namespace %s",
+// findShard returns the named shard or a 404 error.
+func (c *call) findShard(tenant, namespace, name, kind string, index int64) (shard, error) {
+	s := shard{index: int(index)}
+	if kind == kindStream {
+		s.topic = c.image.Topic(tenant, namespace, name)
+	} else if s.cache = c.image.Cache(tenant, namespace, name); s.cache != nil {
+		s.topic = c.image.TopicByID(s.cache.ID)
+	}
+	if s.topic == nil || s.index >= len(s.topic.Partitions) {
+		return s, newError(http.StatusNotFound, codeUnknownShard, "shard %d of %s %s does not exist in namespace %s",
 			index, kind, truncate(name), truncate(namespace))
 	}
-	return &t.Partitions[index], nil
+	return s, nil
 }
 
-// shardInPath returns the shard identified by the path and the "kind" query parameter.
-func (c *call) shardInPath() (*cluster.Partition, error) {
+// shardInPath authorizes an operator and returns the shard identified by the path and the "kind" query parameter.
+func (c *call) shardInPath() (shard, error) {
 	kind, err := c.query("kind")
-	if err != nil {
-		return nil, err
-	}
-	if kind == "" {
-		kind = kindStream
-	}
-	if err := checkKind(kind); err != nil {
-		return nil, err
+	kind = cmp.Or(kind, kindStream)
+	if err := cmp.Or(c.authorizeCluster(auth.NodeManage), err, checkKind(kind)); err != nil {
+		return shard{}, err
 	}
 	index, err := strconv.ParseInt(c.params["shard"], 10, 32)
 	if err != nil || index < 0 {
-		return nil, badRequest("shard must be a non-negative integer")
+		return shard{}, badRequest("shard must be a non-negative integer")
 	}
 	return c.findShard(c.params["owner"], c.params["namespace"], c.params["stream"], kind, index)
 }
 
 func cancelMove(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+	s, err := c.shardInPath()
+	if err != nil {
 		return response{}, err
 	}
-	if _, err := c.shardInPath(); err != nil {
-		return response{}, err
+	if len(s.partition().Target) > 0 {
+		return response{}, movesUnsupported()
 	}
 	return response{}, newError(http.StatusConflict, codeNotMoving, "the shard is not moving")
 }
 
-// abandonShard handles a request to abandon a shard whose leader is down. It always fails in this release: with 409
-// if the leader is live, and otherwise because shards cannot be moved.
 func abandonShard(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeManage); err != nil {
-		return response{}, err
-	}
-	p, err := c.shardInPath()
+	s, err := c.shardInPath()
 	if err != nil {
 		return response{}, err
 	}
-	if n, exists := c.image.Node(p.Leader); exists && n.Live {
-		return response{}, newError(http.StatusConflict, codeNotStranded, "the shard has a live leader on node %s",
-			n.ID)
+	if _, err := c.propose(cluster.AbandonShard{Topic: s.topic.ID, Partition: int32(s.index)}); err != nil {
+		return response{}, err
 	}
-	return response{}, movesUnsupported()
+	m := c.server.opts.Controller.Image()
+	s.topic = cmp.Or(m.TopicByID(s.topic.ID), s.topic)
+	return ok(assignmentOf(m, s)), nil
 }
 
 func pausePlacement(c *call) (response, error)  { return c.setPaused(true) }
@@ -203,138 +225,41 @@ func (c *call) setPaused(paused bool) (response, error) {
 	return ok(apitypes.Paused{Paused: paused}), nil
 }
 
-// actionWaiting means that a shard is waiting for its node to return. Without replication it is the only plan action.
-const actionWaiting = "waiting"
+// Pending placement actions.
+const (
+	actionWaiting     = "waiting"     // the shard is offline until a node returns
+	actionRestoring   = "restoring"   // its replica set is changing
+	actionUnplaceable = "unplaceable" // it needs a replica for which there is no node
+)
 
-// nodeLiveness maps a broker ID to whether the node is live.
-type nodeLiveness map[ids.BrokerID]bool
-
-// liveNodes returns the liveness of every registered node, and whether all of them are live.
-func liveNodes(m *cluster.Image) (live nodeLiveness, all bool) {
-	live, all = nodeLiveness{}, true
-	for _, n := range m.Nodes() {
-		live[n.Broker] = n.Live
-		all = all && n.Live
+// planOf returns the pending action for s. The Action is empty if there is none.
+func planOf(m *cluster.Image, s shard) apitypes.PlanEntry {
+	p, e := s.partition(), apitypes.PlanEntry{ShardName: s.name()}
+	removed := func(b ids.BrokerID) bool {
+		n, _ := m.Node(b)
+		return n.Removed
 	}
-	return live, all
+	switch reason := m.Offline(s.topic, p); {
+	case reason == cluster.LeaderDown:
+		e.Action, e.Reason = actionWaiting, "node "+nodeName(m, p.Leader)+" hosts the shard and is not live"
+	case reason != cluster.Online:
+		e.Action, e.Reason = actionWaiting, "the shard is offline: "+string(reason)
+	case len(p.Target) > 0:
+		e.Action, e.Reason = actionRestoring, "the replicas are changing to "+strings.Join(nodeNames(m, p.Target), ", ")
+	case len(p.Replicas) < s.desiredReplicas() || slices.ContainsFunc(p.Replicas, removed):
+		e.Action, e.Reason = actionUnplaceable, "no node is available for a new replica, or placement is paused"
+	}
+	return e
 }
 
-func (s shard) name() apitypes.ShardName {
-	return apitypes.ShardName{
-		TenantID:  s.topic.Tenant,
-		Namespace: s.topic.Namespace,
-		Stream:    s.topic.Name,
-		Shard:     s.index,
-		Kind:      kindStream,
-	}
-}
-
-func (s shard) partition() *cluster.Partition { return &s.topic.Partitions[s.index] }
-
-// underReplicated reports whether any replica of the shard is on a node that is not live.
-func (s shard) underReplicated(live nodeLiveness) bool {
-	p := s.partition()
-	return !live[p.Leader] || slices.ContainsFunc(p.Replicas, func(b ids.BrokerID) bool { return !live[b] })
-}
-
-// shardsPage parses the pagination parameters of a shard listing and returns the shards after the cursor. If only
-// under-replicated shards are requested and all nodes are live, it skips the scan.
-func (c *call) shardsPage(kind string, onlyUnderReplicated bool) (page, iter.Seq[shard], nodeLiveness, error) {
-	p, err := c.parsePage(kind, 5)
-	if err != nil {
-		return p, nil, nil, err
-	}
-	from, err := shardsAfter(c.image, p)
-	if err != nil {
-		return p, nil, nil, err
-	}
-	live, all := liveNodes(c.image)
-	switch {
-	case onlyUnderReplicated && all:
-		from = func(func(shard) bool) {}
-	case onlyUnderReplicated:
-		from = filter(from, func(s shard) bool { return s.underReplicated(live) })
-	}
-	return p, from, live, nil
-}
-
-// getPlan lists the shards that are waiting for their leader to come back.
 func getPlan(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeView); err != nil {
 		return response{}, err
 	}
-	p, from, live, err := c.shardsPage("plan", true)
+	p, from, err := c.shardsPage("plan")
 	if err != nil {
 		return response{}, err
 	}
-	from = filter(from, func(s shard) bool { return !live[s.partition().Leader] })
-	return ok(paginate(p, from, shard.key, func(s shard) any {
-		return apitypes.PlanEntry{
-			ShardName: s.name(),
-			Action:    actionWaiting,
-			Reason:    "node " + nodeName(c.image, s.partition().Leader) + " hosts the shard and is not live",
-		}
-	})), nil
-}
-
-// maxListedFaults limits the faulty replicas that the replication report names.
-const maxListedFaults = 100
-
-func getReplication(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeView); err != nil {
-		return response{}, err
-	}
-	only, err := c.boolQuery("under_replicated")
-	if err != nil {
-		return response{}, err
-	}
-	p, from, live, err := c.shardsPage("replication", only)
-	if err != nil {
-		return response{}, err
-	}
-	out := apitypes.ReplicationPage{UnderReplicated: countUnderReplicated(c.image), Items: []apitypes.Replication{}}
-	list := paginate(p, from, shard.key, func(s shard) any { return c.replicationOf(s, live) })
-	for item := range list.items {
-		out.Items = append(out.Items, item.(apitypes.Replication))
-	}
-	out.NextCursor = list.nextCursor
-	if faults := c.server.opts.Faults; faults != nil {
-		all := faults()
-		out.Faulty, out.Faults = len(all), all[:min(len(all), maxListedFaults)]
-	}
-	return ok(out), nil
-}
-
-// countUnderReplicated returns the number of under-replicated shards in the cluster.
-func countUnderReplicated(m *cluster.Image) (n int) {
-	live, all := liveNodes(m)
-	if all {
-		return 0
-	}
-	m.EachTopic(func(t *cluster.Topic) bool {
-		for i := range t.Partitions {
-			if isUserStream(t) && (shard{t, i}).underReplicated(live) {
-				n++
-			}
-		}
-		return true
-	})
-	return n
-}
-
-func (c *call) replicationOf(s shard, live nodeLiveness) apitypes.Replication {
-	p := s.partition()
-	b := apitypes.Replication{
-		ShardName: s.name(), Leader: nodeName(c.image, p.Leader), Desired: len(p.Replicas),
-		UnderReplicated: s.underReplicated(live),
-		Unavailable:     []string{}, Halted: []string{},
-	}
-	for _, r := range p.Replicas {
-		if live[r] {
-			b.Current++
-		} else {
-			b.Unavailable = append(b.Unavailable, nodeName(c.image, r))
-		}
-	}
-	return b
+	from = filter(from, func(s shard) bool { return planOf(c.image, s).Action != "" })
+	return ok(paginate(p, from, shard.key, func(s shard) any { return planOf(c.image, s) })), nil
 }

@@ -8,36 +8,20 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// newFixtureWithDownNode returns a fixture in which a dead node leads one shard and follows another. No command marks
-// a node as down yet, so the image is built by hand.
-func newFixtureWithDownNode(t *testing.T) *fixture {
-	var image *cluster.Image
-	r := newFixture(t, func(o *Options) {
-		b := cluster.NewBuilder(o.Controller.Image())
-		b.PutNode(cluster.Node{ID: "node-2", Broker: 2, Incarnation: 1})
-		b.PutNode(cluster.Node{ID: "node-3", Broker: 3, Incarnation: 1, Live: true})
-		for i, replicas := range [][]ids.BrokerID{{1}, {2}, {1, 2}} {
-			err := b.PutTopic(&cluster.Topic{
-				ID: ids.TopicID{byte(i + 1)}, Tenant: acme, Namespace: "ns", Name: fmt.Sprint("s", i), Durable: true,
-				Partitions: []cluster.Partition{{Leader: replicas[0], Replicas: replicas}},
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		image = b.Build(1000)
-		o.Controller = fixedImageController{o.Controller, &image}
-	})
+// newFixtureWithDownNode returns a fixture in which a dead node leads one shard and follows another.
+func newFixtureWithDownNode(t *testing.T, change ...func(*Options)) *fixture {
+	r := newFixture(t, change...)
+	r.propose(cluster.RegisterNode{ID: "node-2"})
+	r.propose(cluster.RegisterNode{ID: "node-3"})
+	for i, replicas := range [][]ids.BrokerID{{1}, {2}, {1, 2}} {
+		r.propose(cluster.CreateTopics{Topics: []cluster.NewTopic{{
+			ID: ids.TopicID{byte(i + 1)}, Tenant: acme, Namespace: "ns", Name: fmt.Sprint("s", i), Durable: true,
+			Assignment: [][]ids.BrokerID{replicas},
+		}}})
+	}
+	r.propose(cluster.UpdateFleet{Nodes: []cluster.NodeState{{Broker: 2, Incarnation: 1}}})
 	return r
 }
-
-// fixedImageController is a Controller that returns a test-supplied image.
-type fixedImageController struct {
-	Controller
-	image **cluster.Image
-}
-
-func (s fixedImageController) Image() *cluster.Image { return *s.image }
 
 func TestPlacementReportsDownNode(t *testing.T) {
 	r := newFixtureWithDownNode(t)
@@ -45,9 +29,11 @@ func TestPlacementReportsDownNode(t *testing.T) {
 	checkJSON(t, r.expect(200, "GET", "/v1/placement/plan", operator, ""), `{"items":[
 		{"tenant_id":"acme","namespace":"ns","stream":"s1","shard":0,"kind":"stream","action":"waiting","reason":"node node-2 hosts the shard and is not live"}]}`)
 	two := `{"tenant_id":"acme","namespace":"ns","stream":"s1","shard":0,"kind":"stream","leader":"node-2","desired_replicas":1,"current_replicas":0,
-			"under_replicated":true,"unavailable":["node-2"],"halted":[]},
+			"under_replicated":true,"unavailable":["node-2"],"halted":[],"offline":"leader_down",
+			"remedy":"restart the leader, or lose records with felixctl placement abandon"},
 		{"tenant_id":"acme","namespace":"ns","stream":"s2","shard":0,"kind":"stream","leader":"node-1","desired_replicas":2,"current_replicas":1,
-			"under_replicated":true,"unavailable":["node-2"],"halted":[]}`
+			"under_replicated":true,"unavailable":["node-2"],"halted":[],
+			"remedy":"restart the unavailable node, or add a node and run felixctl node rm"}`
 	one := `{"tenant_id":"acme","namespace":"ns","stream":"s0","shard":0,"kind":"stream","leader":"node-1","desired_replicas":1,"current_replicas":1,
 			"under_replicated":false,"unavailable":[],"halted":[]}`
 	checkJSON(t, r.expect(200, "GET", "/v1/placement/replication", operator, ""),
@@ -68,7 +54,8 @@ func TestPlacementReportsDownNode(t *testing.T) {
 	}
 	checkJSON(t, r.expect(200, "GET", "/v1/regions", operator, ""), `{"items":["local"]}`)
 	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""),
-		`{"supported":[],"enabled":[],"serving_nodes":2}`)
+		`{"supported":["fenced_caches","generation_start","lease_free_reads","majority_ack"],
+		"enabled":["fenced_caches","generation_start","lease_free_reads","majority_ack"],"serving_nodes":2}`)
 }
 
 func TestShardMoveErrorCodes(t *testing.T) {
@@ -108,11 +95,12 @@ func TestShardMoveErrorCodes(t *testing.T) {
 		{"DELETE", "/v1/shard-moves/acme/ns/s0/x", 400, codeInvalidRequest},
 		{"DELETE", "/v1/shard-moves/acme/ns/s0/-1", 400, codeInvalidRequest},
 		{"DELETE", "/v1/shard-moves/acme/ns/none/0", 404, codeUnknownShard},
-		{"POST", "/v1/placement/abandon/acme/ns/s0/0", 409, codeNotStranded},
-		{"POST", "/v1/placement/abandon/acme/ns/s1/0", 503, codeUnavailable},
+		{"POST", "/v1/placement/abandon/acme/ns/s0/0", 409, cluster.ConflictNotStranded},
+		{"POST", "/v1/placement/abandon/acme/ns/s1/0", 200, ""},
+		{"POST", "/v1/placement/abandon/acme/ns/s1/0", 409, cluster.ConflictNotStranded},
 		{"POST", "/v1/placement/abandon/acme/ns/s1/7", 404, codeUnknownShard},
-		{"POST", "/v1/fleet/features/majority_ack/finalize", 404, codeUnknownFeature},
-		{"POST", "/v1/fleet/features/majority_ack/finalize?dry_run=true", 404, codeUnknownFeature},
+		{"POST", "/v1/fleet/features/other/finalize", 404, codeUnknownFeature},
+		{"POST", "/v1/fleet/features/majority_ack/finalize?dry_run=true", 200, ""},
 	} {
 		if res := r.expect(c.status, c.method, c.path, operator, ""); res.code() != c.code {
 			t.Errorf("%s %s: %s, want %s", c.method, c.path, res, c.code)

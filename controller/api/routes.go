@@ -241,7 +241,7 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}",
 			auth: authPathTenant, perm: "stream.manage on the stream",
-			summary: "Update a stream's retention, consistency or delivery", handle: patchStream,
+			summary: "Update a stream's retention, consistency, delivery or replication factor", handle: patchStream,
 			request:     apitypes.StreamPatch{},
 			responses:   map[int]any{http.StatusOK: apitypes.Stream{}},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
@@ -280,10 +280,10 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodPatch, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}",
 			auth: authPathTenant, perm: "cache.manage on the cache",
-			summary: "Update a cache's display name", handle: patchCache,
+			summary: "Update a cache's display name, consistency or replication factor", handle: patchCache,
 			request:     apitypes.CachePatch{},
 			responses:   map[int]any{http.StatusOK: apitypes.Cache{}},
-			extraErrors: []int{http.StatusNotFound},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
 			method: http.MethodDelete, path: "/v1/tenants/{tenant}/namespaces/{namespace}/caches/{cache}",
@@ -317,6 +317,13 @@ func newAPIRoutes() []route {
 			extraErrors: []int{http.StatusNotFound},
 		},
 		{
+			method: http.MethodDelete, path: "/v1/nodes/{node}",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Remove a broker that is down, and rebuild its replicas on other brokers", handle: removeNode,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+		{
 			method: http.MethodGet, path: "/v1/regions",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List the regions that contain nodes", handle: listRegions,
@@ -331,7 +338,8 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodPost, path: "/v1/fleet/features/{feature}/finalize",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
-			summary: "Finalize a feature (always fails: this release has no features)", handle: finalizeFeature,
+			summary: "Finalize a feature (all features are already finalized)", handle: finalizeFeature,
+			responses: map[int]any{http.StatusOK: apitypes.Finalized{}},
 			query: []parameter{{
 				name: "dry_run", description: "Validate the request without applying it.", schema: boolSchema,
 			}},
@@ -350,7 +358,7 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodGet, path: "/v1/shard-moves",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
-			summary: "List shard moves in progress (always empty in this release)", handle: listMoves,
+			summary: "List the replicas that are being added to shards", handle: listMoves,
 			responses: map[int]any{http.StatusOK: apitypes.Moves{}},
 		},
 		{
@@ -382,7 +390,7 @@ func newAPIRoutes() []route {
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List the replication status of each shard", handle: getReplication,
 			query: append(paging, parameter{
-				name: "under_replicated", description: "Return only under-replicated shards.", schema: boolSchema,
+				name: "under_replicated", description: "Return only under-replicated and offline shards.", schema: boolSchema,
 			}),
 			responses: map[int]any{http.StatusOK: apitypes.ReplicationPage{}},
 		},
@@ -401,7 +409,8 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodPost, path: "/v1/placement/abandon/{owner}/{namespace}/{stream}/{shard}",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
-			summary: "Abandon a shard whose node is lost (not supported yet)", handle: abandonShard,
+			summary: "Bring an offline shard back, losing the records of its unavailable replicas", handle: abandonShard,
+			responses: map[int]any{http.StatusOK: apitypes.Assignment{}},
 			query: []parameter{{
 				name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.",
 				schema: kindSchema,

@@ -205,18 +205,19 @@ func patchStream(c *call) (response, error) {
 	}
 	var req struct {
 		apitypes.StreamPatch
-		Stream            any `json:"stream"`
-		Kind              any `json:"kind"`
-		Shards            any `json:"shards"`
-		ReplicationFactor any `json:"replication_factor"`
-		Region            any `json:"region"`
-		Routing           any `json:"routing"`
+		Stream  any `json:"stream"`
+		Kind    any `json:"kind"`
+		Shards  any `json:"shards"`
+		Region  any `json:"region"`
+		Routing any `json:"routing"`
 	}
 	if err := c.readBody(&req); err != nil {
 		return response{}, err
 	}
 	ref := cluster.TopicRef{Tenant: c.params["tenant"], Namespace: c.params["namespace"], Name: c.params["stream"]}
-	cmd := cluster.UpdateStream{Stream: ref, Durable: req.Durable}
+	cmd := cluster.UpdateStream{
+		Stream: ref, Durable: req.Durable, ReplicationFactor: int16(valueOr(req.ReplicationFactor, 0)),
+	}
 	if req.Retention != nil {
 		cmd.Retention = new(cluster.Retention)
 	}
@@ -227,7 +228,7 @@ func patchStream(c *call) (response, error) {
 		immutable("stream", req.Stream),
 		immutable("kind", req.Kind),
 		immutable("shards", req.Shards),
-		immutable("replication_factor", req.ReplicationFactor),
+		checkRange("replication_factor", req.ReplicationFactor, cluster.MaxStreamReplicas),
 		immutable("region", req.Region),
 		immutable("routing", req.Routing),
 		parseEnum(&cmd.Consistency, req.Consistency, parseConsistency),

@@ -7,8 +7,8 @@
 //
 // Heartbeats are not stored. A new controller leader assumes that every lease has just been renewed.
 //
-// Monitor and Timing have no clock or goroutine, so simulations can drive them. No lock in this package is held while
-// another is acquired.
+// Monitor and Timing have no clock or goroutine, so simulations can drive them. No lock is held during a call to
+// another node.
 package fleet
 
 //go:generate go run -C ../../internal/tools/protogen . controller/internal/metadatapb/fleet.proto

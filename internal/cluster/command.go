@@ -53,6 +53,7 @@ type RegisterNode struct {
 	PeerAddr   string // if set, the node's shards start new terms even after a clean shutdown
 	NativeAddr string
 	Expiry     time.Duration // the expiry timeout from which the node derives the length of its lease
+	LeaseReads bool          // see Node.ReadsOnLease
 	// Process is a random number that identifies the running process. If it is not zero, a retry has no further effect.
 	Process uint64
 

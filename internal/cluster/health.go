@@ -37,11 +37,6 @@ func (m *Image) Offline(t *Topic, p *Partition) OfflineReason {
 	return Online
 }
 
-// UnderReplicated reports whether partition p has fewer in-sync replicas than the replication factor.
-func (t *Topic) UnderReplicated(p *Partition) bool {
-	return t.Durable && len(p.InSync()) < t.ReplicationFactor
-}
-
 // CanFence reports whether the replicas for which responds is true suffice to start a term of a Quorum shard.
 func (p *Partition) CanFence(responds func(ids.BrokerID) bool) bool {
 	all, intact := true, 0
@@ -53,4 +48,38 @@ func (p *Partition) CanFence(responds func(ids.BrokerID) bool) bool {
 		}
 	}
 	return all || intact > len(p.Replicas)/2
+}
+
+// LiveInSync returns the in-sync replicas of p that are on live nodes. The result must not be modified.
+func (m *Image) LiveInSync(p *Partition) []ids.BrokerID {
+	down := func(b ids.BrokerID) bool {
+		n, _ := m.Node(b)
+		return !n.Live
+	}
+	inSync := p.InSync()
+	if slices.ContainsFunc(inSync, down) {
+		return slices.DeleteFunc(slices.Clone(inSync), down)
+	}
+	return inSync
+}
+
+// Node lifecycles, as named in the control API.
+const (
+	LifecycleLive     = "live"
+	LifecycleDraining = "draining" // shutting down
+	LifecycleDown     = "down"     // its lease has expired
+	LifecycleLeft     = "left"     // shut down cleanly, or removed
+)
+
+// Lifecycle returns one of the Lifecycle constants.
+func (n Node) Lifecycle() string {
+	switch {
+	case n.Live && n.Stopping:
+		return LifecycleDraining
+	case n.Live:
+		return LifecycleLive
+	case n.Stopping || n.Removed:
+		return LifecycleLeft
+	}
+	return LifecycleDown
 }

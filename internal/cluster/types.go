@@ -27,9 +27,10 @@ type Node struct {
 	// applied that version, because an older image may show it as the leader of shards that have failed over.
 	LiveChanged uint64
 
-	Expiry    time.Duration // see RegisterNode
-	Directory string        // see RegisterNode
-	Process   uint64        // see RegisterNode
+	Expiry     time.Duration // see RegisterNode
+	LeaseReads bool          // see Node.ReadsOnLease
+	Directory  string        // see RegisterNode
+	Process    uint64        // see RegisterNode
 
 	MaxMetadataVersion MetadataVersion // the newest version that the node supports
 }

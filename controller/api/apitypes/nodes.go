@@ -15,11 +15,12 @@ type Node struct {
 
 // NodeSpec holds a node's location and addresses.
 type NodeSpec struct {
-	Region     string            `json:"region"`
-	Zone       string            `json:"zone,omitempty"`
-	ClientAddr string            `json:"client_addr,omitempty"`
-	KafkaAddr  string            `json:"kafka_addr,omitempty"`
-	Labels     map[string]string `json:"labels"`
+	Region        string            `json:"region"`
+	Zone          string            `json:"zone,omitempty"`
+	ClientAddr    string            `json:"client_addr,omitempty"`
+	AdvertiseAddr string            `json:"advertise_addr,omitempty" jsonschema_description:"The address for other nodes."`
+	KafkaAddr     string            `json:"kafka_addr,omitempty"`
+	Labels        map[string]string `json:"labels"`
 }
 
 // NodeStatus holds a node's runtime state.
@@ -46,4 +47,26 @@ type Features struct {
 	Supported    []string `json:"supported" jsonschema_description:"Features that every serving node supports."`
 	Enabled      []string `json:"enabled" jsonschema_description:"Features that have been finalized."`
 	ServingNodes int      `json:"serving_nodes"`
+}
+
+// Finalized is the result of finalizing a feature.
+type Finalized struct {
+	Feature      string   `json:"feature"`
+	DryRun       bool     `json:"dry_run"`
+	Enabled      bool     `json:"enabled"`
+	WouldEnable  bool     `json:"would_enable"`
+	Lacking      []string `json:"lacking" jsonschema_description:"Nodes that do not support the feature."`
+	ServingNodes int      `json:"serving_nodes"`
+}
+
+// NodeHealth summarizes a broker or controller.
+type NodeHealth struct {
+	NodeID           string   `json:"node_id"`
+	Roles            []string `json:"roles" jsonschema_description:"broker, controller or both."`
+	Zone             string   `json:"zone,omitempty"`
+	Responding       bool     `json:"responding" jsonschema_description:"Whether the node responded to the one that served this request."`
+	ControllerLeader bool     `json:"controller_leader"`
+	Leaders          int      `json:"leaders"`
+	Replicas         int      `json:"replicas"`
+	LagRecords       int64    `json:"lag_records" jsonschema_description:"Total lag of the node's follower replicas."`
 }

@@ -14,6 +14,9 @@ type Assignment struct {
 	ShardName
 	Leader     string   `json:"leader,omitempty" jsonschema_description:"Omitted while the shard has no leader."`
 	Replicas   []string `json:"replicas"`
+	InSync     []string `json:"in_sync"`
+	Target     []string `json:"target,omitempty" jsonschema_description:"The replica set that the shard is changing to."`
+	Offline    string   `json:"offline,omitempty" jsonschema:"enum=directory_lost,enum=leader_down,enum=leader_unreachable,enum=no_majority" jsonschema_description:"Why the shard cannot be served. Omitted if it can."`
 	Generation int64    `json:"generation" jsonschema_description:"The leader epoch."`
 	State      string   `json:"state" jsonschema:"enum=assigning,enum=active,enum=draining"`
 	Routing    string   `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"Omitted for modulo."`
@@ -64,12 +67,28 @@ type Replication struct {
 	Desired         int      `json:"desired_replicas"`
 	Current         int      `json:"current_replicas"`
 	UnderReplicated bool     `json:"under_replicated"`
-	Unavailable     []string `json:"unavailable" jsonschema_description:"Nodes that are assigned a replica but are not live."`
+	Unavailable     []string `json:"unavailable" jsonschema_description:"Nodes that are assigned a replica but are not live or did not respond."`
 	Halted          []string `json:"halted"`
+
+	Offline    string          `json:"offline,omitempty" jsonschema:"enum=directory_lost,enum=leader_down,enum=leader_unreachable,enum=no_majority,enum=not_serving" jsonschema_description:"Why the shard cannot be served. Omitted if it can."`
+	Remedy     string          `json:"remedy,omitempty" jsonschema_description:"Advice for an operator."`
+	Lagging    []string        `json:"lagging,omitempty" jsonschema_description:"Replicas that are not in sync."`
+	Recovering []string        `json:"recovering,omitempty" jsonschema_description:"Replicas that may have lost records and are catching up."`
+	Withdrawn  []string        `json:"withdrawn,omitempty" jsonschema_description:"Followers of a Leader shard that cannot be promoted."`
+	Restoring  []string        `json:"restoring,omitempty" jsonschema_description:"Nodes that are copying the shard to become replicas."`
+	Details    []ReplicaDetail `json:"details,omitempty"`
+}
+
+// ReplicaDetail describes a replica that lags or has a problem.
+type ReplicaDetail struct {
+	Node       string `json:"node"`
+	LagRecords int64  `json:"lag_records"`
+	Problem    string `json:"problem,omitempty"`
 }
 
 // ReplicationPage is one page of the replication report.
 type ReplicationPage struct {
+	Nodes           []NodeHealth  `json:"nodes,omitempty"`
 	UnderReplicated int           `json:"under_replicated" jsonschema_description:"Number of under-replicated shards in the whole cluster."`
 	Faulty          int           `json:"faulty,omitempty" jsonschema_description:"Number of replicas with a storage fault."`
 	Faults          []ShardFault  `json:"faults,omitempty" jsonschema_description:"The first 100 of those replicas."`

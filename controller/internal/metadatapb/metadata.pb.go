@@ -300,6 +300,7 @@ type Node struct {
 	Directory          string                 `protobuf:"bytes,15,opt,name=directory" json:"directory,omitempty"`
 	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
 	ExpiryNanos        int64                  `protobuf:"varint,17,opt,name=expiry_nanos,json=expiryNanos" json:"expiry_nanos,omitempty"`
+	LeaseReads         bool                   `protobuf:"varint,18,opt,name=lease_reads,json=leaseReads" json:"lease_reads,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -451,6 +452,13 @@ func (x *Node) GetExpiryNanos() int64 {
 		return x.ExpiryNanos
 	}
 	return 0
+}
+
+func (x *Node) GetLeaseReads() bool {
+	if x != nil {
+		return x.LeaseReads
+	}
+	return false
 }
 
 type Tenant struct {
@@ -1417,7 +1425,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x11removed_groupings\x18\x19 \x03(\v2\x18.felix.metadata.GroupingR\x10removedGroupings\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9d\x04\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
@@ -1439,7 +1447,9 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\flive_changed\x18\x0e \x01(\x04R\vliveChanged\x12\x1c\n" +
 	"\tdirectory\x18\x0f \x01(\tR\tdirectory\x12\x18\n" +
 	"\aprocess\x18\x10 \x01(\x04R\aprocess\x12!\n" +
-	"\fexpiry_nanos\x18\x11 \x01(\x03R\vexpiryNanos\"\xb5\x01\n" +
+	"\fexpiry_nanos\x18\x11 \x01(\x03R\vexpiryNanos\x12\x1f\n" +
+	"\vlease_reads\x18\x12 \x01(\bR\n" +
+	"leaseReads\"\xb5\x01\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +

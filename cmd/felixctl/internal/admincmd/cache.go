@@ -143,31 +143,58 @@ func explainCacheConflict(ctx context.Context, c *cli.ControlClient, err error, 
 }
 
 func (a *app) cacheSetCommand() *cobra.Command {
-	var display string
+	var display, consistency string
+	var factor factorFlags
 	set := &cobra.Command{
-		Use: "set NAME", Short: "Change the display name of a cache", Args: cli.ExactArgs(1),
+		Use: "set NAME", Short: "Change a cache's display name, consistency or replication factor",
+		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.completeCaches(false),
 		Example:           "  felixctl cache set sessions --display-name 'Shop sessions'",
 	}
 	set.Flags().StringVar(&display, "display-name", "", "human-readable name")
+	set.Flags().StringVar(&consistency, "consistency", "",
+		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
+	consistencies.registerCompletion(set, "consistency")
+	factor.register(set)
 	set.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		if !set.Flags().Changed("display-name") {
-			return cli.UsageErrorf("nothing to change: specify --display-name")
+		patch := apitypes.CachePatch{ReplicationFactor: factor.requested(set)}
+		if set.Flags().Changed("display-name") {
+			patch.DisplayName = &display
+		}
+		if set.Flags().Changed("consistency") {
+			level, err := consistencies.parse("consistency", consistency)
+			if err != nil {
+				return err
+			}
+			patch.Consistency = &level
+		}
+		if patch == (apitypes.CachePatch{}) {
+			return cli.UsageErrorf("nothing to change: specify --display-name, --consistency or --replication")
 		}
 		before, err := getCache(ctx, c, args[0])
 		if err != nil {
 			return err
 		}
 		var after apitypes.Cache
-		err = c.Do(ctx, http.MethodPatch, c.NamespacePath("caches", args[0]),
-			apitypes.CachePatch{DisplayName: &display}, &after)
+		err = c.Do(ctx, http.MethodPatch, c.NamespacePath("caches", args[0]), patch, &after)
 		if err != nil {
 			return cli.WithOp("change cache "+args[0], err)
 		}
-		return a.printChanges(diffFields([][]string{{"display_name", before.DisplayName}},
-			[][]string{{"display_name", after.DisplayName}}))
+		if err := a.printChanges(diffFields(mutableCacheFields(before), mutableCacheFields(after))); err != nil {
+			return err
+		}
+		of := apitypes.ShardName{TenantID: after.TenantID, Namespace: after.Namespace, Kind: "cache", Stream: args[0]}
+		return a.followReplication(ctx, c, factor, of, after.Consistency)
 	})
 	return set
+}
+
+func mutableCacheFields(c apitypes.Cache) [][]string {
+	return [][]string{
+		{"display_name", c.DisplayName},
+		{"consistency", c.Consistency},
+		{"replication_factor", strconv.Itoa(c.ReplicationFactor)},
+	}
 }
 
 func (a *app) cacheRemoveCommand() *cobra.Command {

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -18,22 +20,29 @@ type ClusterStatus struct {
 	Healthy      bool   `json:"healthy"`
 	ControlPlane string `json:"control_plane"` // "ready", or "not ready" with the reason
 	Nodes        struct {
-		Total    int      `json:"total"`
-		Live     int      `json:"live"`
-		Draining int      `json:"draining"`
-		Down     []string `json:"down"`
+		Total    int       `json:"total"`
+		Live     int       `json:"live"`
+		Draining int       `json:"draining"`
+		Down     []string  `json:"down"`
+		Items    []NodeRow `json:"items"`
 	} `json:"nodes"`
 	Shards struct {
 		Total           int                    `json:"total"`
-		Leaderless      int                    `json:"leaderless"` // no leader, or the leader is down
+		Leaderless      int                    `json:"leaderless"` // offline
 		UnderReplicated int                    `json:"under_replicated"`
 		Unplaceable     int                    `json:"unplaceable"`
 		Faulty          int                    `json:"faulty"` // offline, read-only or damaged
 		Faults          []apitypes.ShardFault  `json:"faults,omitempty"`
-		Examples        []apitypes.Replication `json:"examples"` // first few under-replicated shards
+		Examples        []apitypes.Replication `json:"examples"` // a few unhealthy shards, offline ones first
 	} `json:"shards"`
 	Moves  int  `json:"moves"`
 	Paused bool `json:"placement_paused"`
+}
+
+// NodeRow describes one node in ClusterStatus.
+type NodeRow struct {
+	apitypes.NodeHealth
+	State string `json:"state"` // the lifecycle, "unreachable" or "not responding"
 }
 
 // maxStatusExamples is the maximum number of under-replicated shards that "cluster status" lists.
@@ -43,8 +52,8 @@ func (a *app) clusterCommand() *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "Show a summary of cluster health", Args: cli.NoArgs,
 		Example: "  felixctl cluster status -o json",
-		Long: `Show control plane readiness, node liveness, shard moves in progress, and the number of leaderless,
-under-replicated and unplaceable shards. Shards with a storage fault are listed by name.
+		Long: `Show the role, zone, state and replication lag of each node, and the offline and under-replicated shards
+with reasons and remedies. It also works while the controllers have no majority.
 
 The exit status is 0 even if the cluster is unhealthy. Check the first line of the output, or the
 "healthy" field in JSON.`,
@@ -69,7 +78,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	} else if err != nil {
 		return nil, err
 	}
-	live, err := countNodes(ctx, c, s)
+	states, err := countNodes(ctx, c, s)
 	if err != nil {
 		return nil, cli.WithOp("nodes", err)
 	}
@@ -80,13 +89,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		if err != nil {
 			return nil, cli.WithOp("shards", err)
 		}
-		s.Shards.UnderReplicated++
-		if !live[row.Leader] {
-			s.Shards.Leaderless++
-		}
-		if len(s.Shards.Examples) < maxStatusExamples {
-			s.Shards.Examples = append(s.Shards.Examples, row)
-		}
+		s.addUnhealthy(row)
 	}
 	for row, err := range cli.ListItems[apitypes.PlanEntry](ctx, c, cli.JoinPath("v1", "placement", "plan"), nil) {
 		if err != nil {
@@ -97,10 +100,11 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		}
 	}
 	var report apitypes.ReplicationPage
-	if err := c.Do(ctx, http.MethodGet, "/v1/placement/replication?under_replicated=true", nil, &report); err != nil {
+	if err := c.Do(ctx, http.MethodGet, "/v1/placement/replication?limit=1", nil, &report); err != nil {
 		return nil, cli.WithOp("shards", err)
 	}
 	s.Shards.Faulty, s.Shards.Faults = report.Faulty, report.Faults
+	s.addNodes(report.Nodes, states)
 	moves, err := listMoves(ctx, c)
 	if err != nil {
 		return nil, cli.WithOp("moves", err)
@@ -112,26 +116,59 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 	return s, nil
 }
 
-// countNodes fills in s.Nodes and returns the set of nodes that are live or draining.
-func countNodes(ctx context.Context, c *cli.ControlClient, s *ClusterStatus) (live map[string]bool, err error) {
-	live = map[string]bool{}
+func (s *ClusterStatus) addUnhealthy(row apitypes.Replication) {
+	sh := &s.Shards
+	sh.UnderReplicated++
+	at := len(sh.Examples)
+	if row.Offline != "" {
+		at = min(at, sh.Leaderless)
+		sh.Leaderless++
+	}
+	sh.Examples = slices.Insert(sh.Examples, at, row)
+	sh.Examples = sh.Examples[:min(len(sh.Examples), maxStatusExamples)]
+}
+
+// addNodes fills in s.Nodes.Items. states holds the state of each broker according to the metadata, which is outdated
+// if the controllers have no majority.
+func (s *ClusterStatus) addNodes(nodes []apitypes.NodeHealth, states map[string]string) {
+	for _, n := range nodes {
+		state, isBroker := states[n.NodeID]
+		if !isBroker {
+			state = lifecycleLive
+			s.Nodes.Total++
+			s.Nodes.Live++
+		}
+		if state == lifecycleLive && !n.Responding {
+			state, s.Nodes.Down = "not responding", append(s.Nodes.Down, n.NodeID)
+			s.Nodes.Live--
+		}
+		s.Nodes.Items = append(s.Nodes.Items, NodeRow{n, state})
+	}
+}
+
+// countNodes counts the brokers in s.Nodes and returns the state of each.
+func countNodes(ctx context.Context, c *cli.ControlClient, s *ClusterStatus) (map[string]string, error) {
+	states := map[string]string{}
 	for n, err := range cli.ListItems[apitypes.PlacedNode](ctx, c, nodesPath(c), nil) {
 		if err != nil {
 			return nil, err
 		}
 		s.Nodes.Total++
-		switch n.Node.Status.Lifecycle {
+		state := n.Node.Status.Lifecycle
+		if slices.Contains(n.Placement.Reasons, "unreachable") {
+			state = "unreachable"
+		}
+		states[n.Node.NodeID] = state
+		switch state {
 		case lifecycleLive:
 			s.Nodes.Live++
-			live[n.Node.NodeID] = true
 		case "draining":
 			s.Nodes.Draining++
-			live[n.Node.NodeID] = true
 		default:
 			s.Nodes.Down = append(s.Nodes.Down, n.Node.NodeID)
 		}
 	}
-	return live, nil
+	return states, nil
 }
 
 func (a *app) printStatus(s *ClusterStatus) error {
@@ -158,34 +195,67 @@ func (a *app) printStatus(s *ClusterStatus) error {
 		{"control plane", s.ControlPlane},
 		{"nodes", nodes},
 		{"shards", strconv.Itoa(s.Shards.Total)},
-		{"without leader", strconv.Itoa(s.Shards.Leaderless)},
+		{"offline", strconv.Itoa(s.Shards.Leaderless)},
 		{"under-replicated", strconv.Itoa(s.Shards.UnderReplicated)},
 		{"unplaceable", strconv.Itoa(s.Shards.Unplaceable)},
 		{"storage faults", strconv.Itoa(s.Shards.Faulty)},
 		{"moves", moves},
 	})
+	if err == nil && len(s.Nodes.Items) > 0 {
+		err = a.printNodes(s.Nodes.Items)
+	}
 	if err == nil && len(s.Shards.Faults) > 0 {
 		err = a.printFaults(s.Shards.Faults)
 	}
 	if err != nil || len(s.Shards.Examples) == 0 {
 		return err
 	}
+	return a.printUnhealthy(s.Shards.Examples, s.Shards.UnderReplicated)
+}
+
+// printSection prints an empty line and a table.
+func (a *app) printSection(header []string, rows [][]string) error {
 	if err := a.PrintSeparator(true); err != nil {
 		return err
 	}
-	rows := make([][]string, len(s.Shards.Examples))
-	for i, r := range s.Shards.Examples {
-		rows[i] = shardCells(r.ShardName, cli.OrDash(r.Leader), strconv.Itoa(r.Current)+" of "+strconv.Itoa(r.Desired),
-			cli.OrDash(cli.JoinCommas(r.Unavailable)))
+	return a.PrintTable(header, rows)
+}
+
+func (a *app) printNodes(nodes []NodeRow) error {
+	rows := make([][]string, len(nodes))
+	for i, n := range nodes {
+		roles := strings.Join(n.Roles, ", ")
+		if n.ControllerLeader {
+			roles += " (leader)"
+		}
+		rows[i] = []string{
+			n.NodeID, n.State, roles, cli.OrDash(n.Zone), strconv.Itoa(n.Leaders), strconv.Itoa(n.Replicas),
+			strconv.FormatInt(n.LagRecords, 10),
+		}
 	}
-	return a.PrintTable(shardHeader("LEADER", "COPIES", "UNAVAILABLE"), rows)
+	return a.printSection([]string{"NODE", "STATE", "ROLES", "ZONE", "LEADERS", "REPLICAS", "LAG"}, rows)
+}
+
+// printUnhealthy prints examples of the total unhealthy shards, followed by the remedy for each distinct problem.
+func (a *app) printUnhealthy(examples []apitypes.Replication, total int) error {
+	var rows, remedies [][]string
+	for _, r := range examples {
+		rows = append(rows, replicationCells(&r))
+		if remedy := []string{cli.OrDash(describeProblems(&r)), r.Remedy}; !slices.ContainsFunc(remedies, func(row []string) bool { return slices.Equal(row, remedy) }) {
+			remedies = append(remedies, remedy)
+		}
+	}
+	if err := a.printSection(replicationHeader(), rows); err != nil {
+		return err
+	}
+	if more := total - len(examples); more > 0 {
+		a.Infof("and %d more: see felixctl placement replication --under-replicated", more)
+	}
+	return a.printSection([]string{"PROBLEM", "REMEDY"}, remedies)
 }
 
 // printFaults prints a table of offline, read-only and damaged shards, with a remedy for each.
 func (a *app) printFaults(faults []apitypes.ShardFault) error {
-	if err := a.PrintSeparator(true); err != nil {
-		return err
-	}
 	rows := make([][]string, len(faults))
 	for i, f := range faults {
 		remedy := "fix any I/O error in the log, or stop the node and run felix log repair"
@@ -194,5 +264,5 @@ func (a *app) printFaults(faults []apitypes.ShardFault) error {
 		}
 		rows[i] = shardCells(f.ShardName, f.Node, f.Fault, remedy)
 	}
-	return a.PrintTable(shardHeader("NODE", "FAULT", "REMEDY"), rows)
+	return a.printSection(shardHeader("NODE", "FAULT", "REMEDY"), rows)
 }

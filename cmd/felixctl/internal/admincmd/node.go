@@ -19,7 +19,8 @@ const lifecycleLive = "live"
 func nodesPath(*cli.ControlClient) string { return cli.JoinPath("v1", "nodes") }
 
 func (a *app) nodeCommand() *cobra.Command {
-	return cli.ParentCommand("node", "List and show nodes", []string{"nodes"}, a.nodeListCommand(), a.nodeInfoCommand())
+	return cli.ParentCommand("node", "List, show and remove brokers", []string{"nodes"},
+		a.nodeListCommand(), a.nodeInfoCommand(), a.nodeRemoveCommand())
 }
 
 // completeNodes returns a shell completion function for node IDs.
@@ -108,6 +109,7 @@ func nodeFields(n apitypes.PlacedNode) [][]string {
 		{"zone", cli.OrDash(spec.Zone)},
 		{"native", cli.OrDash(spec.ClientAddr)},
 		{"kafka", cli.OrDash(spec.KafkaAddr)},
+		{"peer", cli.OrDash(spec.AdvertiseAddr)},
 		{"labels", cli.OrDash(strings.Join(labels, ", "))},
 		{"features", cli.OrDash(strings.Join(n.Node.Status.Features, ", "))},
 		{"eligible", cli.YesNo(n.Placement.Eligible)},

@@ -40,7 +40,7 @@ type MovesView struct {
 
 func (a *app) placementCommand() *cobra.Command {
 	return cli.ParentCommand("placement", "Inspect, pause and resume shard placement", nil,
-		a.placementPlanCommand(), a.placementReplicationCommand(), a.placementMovesCommand(),
+		a.placementPlanCommand(), a.placementReplicationCommand(), a.placementMovesCommand(), a.placementAbandonCommand(),
 		a.placementSwitchCommand("pause", "Stop starting shard moves; moves in progress continue", true),
 		a.placementSwitchCommand("resume", "Allow new shard moves to start", false))
 }
@@ -78,12 +78,7 @@ func (a *app) placementReplicationCommand() *cobra.Command {
 	}
 	replication.Flags().BoolVar(&under, "under-replicated", false, "list only under-replicated shards")
 	replication.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
-		header := shardHeader("LEADER", "COPIES", "UNAVAILABLE", "HALTED")
-		return printList(a, header, listReplication(ctx, c, under), func(r *apitypes.Replication) []string {
-			copies := strconv.Itoa(r.Current) + " of " + strconv.Itoa(r.Desired)
-			return shardCells(r.ShardName, cli.OrDash(r.Leader), copies, cli.OrDash(cli.JoinCommas(r.Unavailable)),
-				cli.OrDash(cli.JoinCommas(r.Halted)))
-		})
+		return printList(a, replicationHeader(), listReplication(ctx, c, under), replicationCells)
 	})
 	return replication
 }

@@ -29,7 +29,7 @@ only when they are given as flags.`,
 		flag := cmd.Flags().Changed
 		return a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
 			l := a.NewListWriter("TENANT", "NAMESPACE", "KIND", "NAME", "SHARD", "LEADER", "REPLICAS", "GENERATION",
-				"STATE")
+				"STATE", "IN SYNC")
 			for s, err := range cli.ListItems[apitypes.Assignment](ctx, c, cli.ShardsPath(c), filterQuery("leader", leader)) {
 				if err != nil {
 					return err
@@ -40,7 +40,7 @@ only when they are given as flags.`,
 				}
 				err := l.Add(s, s.TenantID, s.Namespace, s.Kind, s.Stream, strconv.Itoa(s.Shard), cli.OrDash(s.Leader),
 					cli.JoinCommas(s.Replicas),
-					strconv.FormatInt(s.Generation, 10), s.State)
+					strconv.FormatInt(s.Generation, 10), shardState(&s), cli.OrDash(cli.JoinCommas(s.InSync)))
 				if err != nil {
 					return err
 				}
@@ -49,4 +49,11 @@ only when they are given as flags.`,
 		})(cmd, args)
 	}
 	return list
+}
+
+func shardState(s *apitypes.Assignment) string {
+	if s.Offline != "" {
+		return "offline: " + s.Offline
+	}
+	return s.State
 }

@@ -15,7 +15,7 @@ import (
 // StreamInfo is the output of "stream info".
 type StreamInfo struct {
 	apitypes.Stream
-	ShardList []ShardInfo `json:"shard_list,omitzero"` // set by --shards
+	ShardList []ShardInfo `json:"shard_list,omitzero"`
 }
 
 // ShardInfo is a shard's assignment and its offset range [First, Next). The offsets are nil if they are unknown.
@@ -41,34 +41,40 @@ func (a *app) streamInfoCommand() *cobra.Command {
 			return err
 		}
 		out := StreamInfo{Stream: s}
-		if shards {
+		// The shards of a replicated stream are shown by default, if the caller may see them.
+		if shards || s.ReplicationFactor > 1 && !info.Flags().Changed("shards") {
 			assignments, err := c.StreamShards(ctx, s.TenantID, s.Namespace, s.Stream)
-			if err != nil {
+			if err != nil && shards {
 				return cli.WithOp("shards of "+args[0], err)
 			}
 			out.ShardList = make([]ShardInfo, len(assignments))
 			for i := range assignments {
 				out.ShardList[i].Assignment = assignments[i]
 			}
+		}
+		if shards {
 			a.addOffsets(ctx, &out)
 		}
 		if a.WantsJSON() {
 			return a.PrintResult(out, nil, nil)
 		}
-		if err := a.PrintFields(streamFields(s)); err != nil || !shards {
+		if err := a.PrintFields(streamFields(s)); err != nil || len(out.ShardList) == 0 {
 			return err
 		}
 		rows := make([][]string, len(out.ShardList))
 		for i, r := range out.ShardList {
 			rows[i] = []string{
 				strconv.Itoa(r.Shard), cli.OrDash(r.Leader), cli.JoinCommas(r.Replicas),
-				strconv.FormatInt(r.Generation, 10), r.State, cli.PtrOrDash(r.First), cli.PtrOrDash(r.Next),
+				strconv.FormatInt(r.Generation, 10), shardState(&r.Assignment), cli.PtrOrDash(r.First), cli.PtrOrDash(r.Next),
+				cli.OrDash(cli.JoinCommas(r.InSync)),
 			}
 		}
 		if err := a.PrintSeparator(true); err != nil {
 			return err
 		}
-		return a.PrintTable([]string{"SHARD", "LEADER", "REPLICAS", "GENERATION", "STATE", "FIRST OFFSET", "NEXT OFFSET"}, rows)
+		return a.PrintTable([]string{
+			"SHARD", "LEADER", "REPLICAS", "GENERATION", "STATE", "FIRST OFFSET", "NEXT OFFSET", "IN SYNC",
+		}, rows)
 	})
 	return info
 }

@@ -43,23 +43,26 @@ func diffFields(before, after [][]string) []FieldChange {
 
 func (a *app) streamSetCommand() *cobra.Command {
 	var f streamFlags
+	var factor factorFlags
 	set := &cobra.Command{
-		Use: "set NAME", Short: "Change a stream's retention, consistency or delivery mode", Args: cli.ExactArgs(1),
+		Use: "set NAME", Short: "Change a stream's retention, consistency, delivery mode or replication factor",
+		Args:              cli.ExactArgs(1),
 		ValidArgsFunction: a.CompleteStreams(false),
 		Long:              "Update the given settings and print each field that changed. All other stream settings are immutable.",
 		Example: "  felixctl stream set orders --retention-secs 86400 --consistency quorum\n" +
 			"  felixctl stream set orders --retention-bytes default",
 	}
 	f.registerMutable(set, "", "")
+	factor.register(set)
 	set.RunE = func(cmd *cobra.Command, args []string) error {
 		changed := cmd.Flags().Changed
 		if !changed("consistency") && !changed("delivery") && !changed("retention-secs") &&
-			!changed("retention-bytes") {
+			!changed("retention-bytes") && !changed("replication") {
 			return cli.UsageErrorf("nothing to change: specify --retention-secs, --retention-bytes, " +
-				"--consistency or --delivery")
+				"--replication, --consistency or --delivery")
 		}
 		return a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-			return a.setStream(ctx, c, cmd, &f, args[0])
+			return a.setStream(ctx, c, cmd, &f, factor, args[0])
 		})(cmd, args)
 	}
 	return set
@@ -68,9 +71,9 @@ func (a *app) streamSetCommand() *cobra.Command {
 // setStream patches a stream and prints the changes. The API replaces both retention limits together, so an unchanged
 // limit is resent with its current value.
 func (a *app) setStream(
-	ctx context.Context, c *cli.ControlClient, cmd *cobra.Command, f *streamFlags, name string,
+	ctx context.Context, c *cli.ControlClient, cmd *cobra.Command, f *streamFlags, factor factorFlags, name string,
 ) error {
-	var patch apitypes.StreamPatch
+	patch := apitypes.StreamPatch{ReplicationFactor: factor.requested(cmd)}
 	changed := cmd.Flags().Changed
 	seconds, err := parseLimit("retention-secs", f.retentionSecs, secondUnits)
 	if err != nil {
@@ -110,7 +113,11 @@ func (a *app) setStream(
 	if err := c.Do(ctx, http.MethodPatch, c.NamespacePath("streams", name), patch, &after); err != nil {
 		return cli.WithOp("change stream "+name, err)
 	}
-	return a.printChanges(diffFields(mutableFields(before), mutableFields(after)))
+	if err := a.printChanges(diffFields(mutableFields(before), mutableFields(after))); err != nil {
+		return err
+	}
+	of := apitypes.ShardName{TenantID: after.TenantID, Namespace: after.Namespace, Kind: "stream", Stream: name}
+	return a.followReplication(ctx, c, factor, of, after.Consistency)
 }
 
 // mutableFields returns the settings that "stream set" can change, as name-value pairs with the API's field names.
@@ -126,5 +133,6 @@ func mutableFields(s apitypes.Stream) [][]string {
 		{"retention.max_size_bytes", number(s.Retention.MaxSizeBytes)},
 		{"consistency", s.Consistency},
 		{"delivery", s.Delivery},
+		{"replication_factor", strconv.Itoa(s.ReplicationFactor)},
 	}
 }

@@ -307,13 +307,18 @@ const kindStream = "stream"
 func (c *ControlClient) StreamShards(
 	ctx context.Context, tenant, namespace, name string,
 ) ([]apitypes.Assignment, error) {
+	return c.Shards(ctx, apitypes.ShardName{TenantID: tenant, Namespace: namespace, Kind: kindStream, Stream: name})
+}
+
+// Shards is like StreamShards for a stream or a cache. It ignores of.Shard.
+func (c *ControlClient) Shards(ctx context.Context, of apitypes.ShardName) ([]apitypes.Assignment, error) {
 	out := []apitypes.Assignment{}
 	for s, err := range ListItems[apitypes.Assignment](ctx, c, ShardsPath(c), nil) {
 		if err != nil {
 			return nil, err
 		}
 		switch slices.Compare([]string{s.TenantID, s.Namespace, s.Kind, s.Stream},
-			[]string{tenant, namespace, kindStream, name}) {
+			[]string{of.TenantID, of.Namespace, of.Kind, of.Stream}) {
 		case 0:
 			out = append(out, s)
 		case 1:

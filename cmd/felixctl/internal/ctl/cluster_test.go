@@ -78,7 +78,7 @@ func TestUnhealthyCluster(t *testing.T) {
 		case "/v1/placement/replication":
 			_, _ = io.WriteString(w,
 				`{"items":[{"stream":"s","shard":0,"leader":"a","desired_replicas":2,"current_replicas":1,"unavailable":["b"]},`+
-					`{"stream":"s","shard":1,"leader":"b","desired_replicas":1,"current_replicas":0,"unavailable":["b"]}]}`)
+					`{"stream":"s","shard":1,"leader":"b","desired_replicas":1,"current_replicas":0,"offline":"leader_down","remedy":"restart it","unavailable":["b"]}]}`)
 		case "/v1/placement/plan":
 			_, _ = io.WriteString(w, `{"items":[{"stream":"s","shard":1,"action":"unplaceable","reason":"no node"}]}`)
 		default:
@@ -88,7 +88,7 @@ func TestUnhealthyCluster(t *testing.T) {
 	})
 	expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status"}, flags...), "NOT healthy",
 		"not ready: this member is stopping", "1 of 2 live, down: b",
-		"without leader    1", "under-replicated  2", "unplaceable       1", "moves             1", "1 of 2")
+		"offline           1", "OFFLINE (leader down); b: unavailable  restart it", "under-replicated  2", "unplaceable       1", "moves             1", "1 of 2")
 	s := decode[admincmd.ClusterStatus](t,
 		expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status", "--json"}, flags...)))
 	if s.Healthy || s.Shards.Total != 3 || len(s.Shards.Examples) != 2 || s.Moves != 1 {

@@ -1,0 +1,146 @@
+package admincmd
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+const replicationPollInterval = 250 * time.Millisecond
+
+// factorFlags are the flags that raise the replication factor of a stream or cache.
+type factorFlags struct {
+	factor int64
+	wait   bool
+}
+
+func (f *factorFlags) register(cmd *cobra.Command) {
+	cmd.Flags().Int64Var(&f.factor, "replication", 0, "raise the number of replicas")
+	cmd.Flags().BoolVar(&f.wait, "wait", true, "with --replication, show progress until the new replicas are in sync")
+}
+
+// requested returns the value of --replication, or nil if it was not given.
+func (f *factorFlags) requested(cmd *cobra.Command) *int64 {
+	if !cmd.Flags().Changed("replication") {
+		return nil
+	}
+	return &f.factor
+}
+
+// followReplication reports progress until every shard of a stream or cache has the requested number of replicas.
+func (a *app) followReplication(
+	ctx context.Context, c *cli.ControlClient, f factorFlags, name apitypes.ShardName, consistency string,
+) error {
+	if f.factor >= 3 && consistency == "Leader" {
+		a.Infof("the consistency level is leader: use --consistency quorum to fail over during writes")
+	}
+	for last := -1; f.factor > 0 && f.wait; {
+		shards, err := c.Shards(ctx, name)
+		if err != nil {
+			a.Warnf("cannot show progress, but replication continues: %v", err)
+			return ctx.Err()
+		}
+		done := 0
+		for _, s := range shards {
+			if len(s.Target) == 0 && len(s.Replicas) >= int(f.factor) {
+				done++
+			}
+		}
+		if done != last && len(shards) > 0 {
+			a.Infof("%d of %d shards have %d replicas", done, len(shards), f.factor)
+		}
+		if last = done; done == len(shards) {
+			break
+		}
+		select {
+		case <-time.After(replicationPollInterval):
+		case <-ctx.Done():
+			return cli.InterruptedErrorf("stopped waiting; replication continues: see felixctl cluster status")
+		}
+	}
+	return nil
+}
+
+func (a *app) nodeRemoveCommand() *cobra.Command {
+	path := func(_ *cli.ControlClient, name string) string { return cli.JoinPath("v1", "nodes", name) }
+	r := deleteSpec{
+		kind: "node", path: path,
+		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
+			return "and rebuild its replicas on other nodes", c.Do(ctx, http.MethodGet, path(c, name), nil, nil)
+		},
+	}
+	return &cobra.Command{
+		Use: "rm NODE", Aliases: []string{"remove"}, Short: "Remove a broker that will not return", Args: cli.ExactArgs(1),
+		Long: `Remove a broker that is down. Each of its replicas is rebuilt on another broker as soon as one is available.
+If the node was also a controller, run "felixctl controller remove" as well.`,
+		ValidArgsFunction: a.completeNodes(), RunE: r.run(a), Example: "  felixctl node rm node-3 --yes",
+	}
+}
+
+func (a *app) placementAbandonCommand() *cobra.Command {
+	var cache bool
+	abandon := &cobra.Command{
+		Use: "abandon TENANT NAMESPACE NAME SHARD", Short: "Bring an offline shard back by giving up lost records",
+		Long: `Bring an offline shard back with its live replicas, or with an empty log if it has none. Acknowledged records
+that exist only on the other replicas are lost permanently. The command always requires --yes.`,
+		Args: cli.ExactArgs(4), Example: "  felixctl placement abandon default default orders 3 --yes",
+	}
+	abandon.Flags().BoolVar(&cache, "cache", false, "NAME is a cache")
+	abandon.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		if yes, _ := abandon.Flags().GetBool("yes"); !yes {
+			return cli.UsageErrorf("abandoning a shard loses records: confirm with --yes")
+		}
+		path := cli.JoinPath(append([]string{"v1", "placement", "abandon"}, args...)...)
+		if cache {
+			path += "?kind=cache"
+		}
+		var s apitypes.Assignment
+		if err := c.Do(ctx, http.MethodPost, path, nil, &s); err != nil {
+			return cli.WithOp("abandon shard", err)
+		}
+		return a.PrintDone(s, "node %s now leads shard %d of %s", s.Leader, s.Shard, s.Stream)
+	})
+	return abandon
+}
+
+func replicationHeader() []string { return shardHeader("LEADER", "COPIES", "LAG", "PROBLEM") }
+
+func replicationCells(r *apitypes.Replication) []string {
+	var lag int64
+	for _, d := range r.Details {
+		lag = max(lag, d.LagRecords)
+	}
+	return shardCells(r.ShardName, cli.OrDash(r.Leader), strconv.Itoa(r.Current)+" of "+strconv.Itoa(r.Desired),
+		strconv.FormatInt(lag, 10), cli.OrDash(describeProblems(r)))
+}
+
+// describeProblems returns the reason why a shard is offline, if it is, and the main problem of each replica.
+func describeProblems(r *apitypes.Replication) string {
+	var parts []string
+	if r.Offline != "" {
+		parts = append(parts, "OFFLINE ("+strings.ReplaceAll(r.Offline, "_", " ")+")")
+	}
+	seen := map[string]bool{}
+	add := func(problem string, nodes ...string) {
+		for _, node := range nodes {
+			if problem != "" && !seen[node] {
+				seen[node], parts = true, append(parts, node+": "+problem)
+			}
+		}
+	}
+	add("unavailable", r.Unavailable...)
+	for _, d := range r.Details {
+		add(d.Problem, d.Node)
+	}
+	add("copying", r.Restoring...)
+	add("recovering", r.Recovering...)
+	add("lagging", r.Lagging...)
+	return strings.Join(parts, "; ")
+}

@@ -1,0 +1,223 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// NodeReport is a node's own account of its health. Nodes exchange it as JSON.
+type NodeReport struct {
+	Node             ids.NodeID
+	Responding       bool // if false, only Node and Controller are set
+	Controller       bool
+	ControllerLeader bool
+	Faults           []ReplicaReport // storage faults
+	Replicas         []ReplicaReport // the node's own replicas, and their followers, that lag or have a problem
+}
+
+// ReplicaReport describes one broker's replica of a shard.
+type ReplicaReport struct {
+	Shard   ids.ShardID
+	Broker  ids.BrokerID
+	Lag     int64 // records
+	Problem string
+}
+
+const (
+	// maxListedFaults limits the faulty replicas that the replication report names.
+	maxListedFaults = 100
+	// notServing means that a live leader reports that it does not serve the shard.
+	notServing cluster.OfflineReason = "not_serving"
+)
+
+var remedies = map[cluster.OfflineReason]string{
+	cluster.DirectoryLost:     "restore the node's data directory, or lose records with felixctl placement abandon",
+	cluster.LeaderDown:        "restart the leader, or lose records with felixctl placement abandon",
+	cluster.LeaderUnreachable: "check the leader and its network; failover may have to wait for its lease to expire",
+	cluster.NoMajority:        "restart the unavailable nodes, or lose records with felixctl placement abandon",
+	notServing:                "if this persists, check the leader's log",
+}
+
+// healthView combines the metadata with the reports of the nodes. The reports keep it accurate while the controllers have
+// no majority and cannot update the metadata.
+type healthView struct {
+	image    *cluster.Image // with the nodes that did not respond marked as unreachable
+	reports  []NodeReport
+	silent   []ids.BrokerID
+	problems map[replicaID]string        // according to the replica itself
+	progress map[replicaID]ReplicaReport // according to its leader
+}
+
+type replicaID struct {
+	shard  ids.ShardID
+	broker ids.BrokerID
+}
+
+func newHealthView(m *cluster.Image, reports []NodeReport) *healthView {
+	h := &healthView{reports: reports, problems: map[replicaID]string{}, progress: map[replicaID]ReplicaReport{}}
+	b := cluster.NewBuilder(m)
+	for _, report := range reports {
+		n, isBroker := m.NodeByID(report.Node)
+		if isBroker && !report.Responding {
+			n.Unreachable, n.Stopping, h.silent = true, false, append(h.silent, n.Broker)
+			b.PutNode(n)
+		}
+		for _, r := range report.Replicas {
+			if id := (replicaID{r.Shard, r.Broker}); r.Broker == n.Broker {
+				h.problems[id] = r.Problem
+			} else {
+				h.progress[id] = r
+			}
+		}
+	}
+	h.image = b.Build(m.Version())
+	return h
+}
+
+func getReplication(c *call) (response, error) {
+	if err := c.authorizeCluster(auth.NodeView); err != nil {
+		return response{}, err
+	}
+	only, err := c.boolQuery("under_replicated")
+	if err != nil {
+		return response{}, err
+	}
+	p, from, err := c.shardsPage("replication")
+	if err != nil {
+		return response{}, err
+	}
+	h := newHealthView(c.image, c.server.opts.Reports(c.ctx))
+	if only {
+		from = filter(from, h.underReplicated)
+	}
+	list := paginate(p, from, shard.key, func(s shard) any { return h.replicationOf(s) })
+	out := apitypes.ReplicationPage{Items: []apitypes.Replication{}, NextCursor: list.nextCursor, Nodes: h.nodes()}
+	for item := range list.items {
+		out.Items = append(out.Items, item.(apitypes.Replication))
+	}
+	for range filter(allShards(c.image), h.underReplicated) {
+		out.UnderReplicated++
+	}
+	out.Faults, out.Faulty = h.faults()
+	return ok(out), nil
+}
+
+func (h *healthView) unavailable(b ids.BrokerID) bool {
+	n, _ := h.image.Node(b)
+	return !n.Live || slices.Contains(h.silent, b)
+}
+
+// current returns the number of working replicas of s that are in sync.
+func (h *healthView) current(s shard) (n int) {
+	for _, b := range s.partition().InSync() {
+		if !h.unavailable(b) && h.problems[replicaID{s.id(), b}] == "" {
+			n++
+		}
+	}
+	return n
+}
+
+func (s shard) desiredReplicas() int {
+	if !s.topic.Durable {
+		return 1
+	}
+	return s.topic.ReplicationFactor
+}
+
+func (h *healthView) offline(s shard) cluster.OfflineReason {
+	reason := h.image.Offline(s.topic, s.partition())
+	if reason == cluster.Online && h.problems[replicaID{s.id(), s.partition().Leader}] != "" {
+		return notServing
+	}
+	return reason
+}
+
+func (h *healthView) underReplicated(s shard) bool {
+	return h.current(s) < s.desiredReplicas() || h.offline(s) != cluster.Online
+}
+
+func (h *healthView) replicationOf(s shard) apitypes.Replication {
+	m, p := h.image, s.partition()
+	out := apitypes.Replication{
+		ShardName: s.name(), Leader: nodeName(m, p.Leader), Desired: s.desiredReplicas(), Current: h.current(s),
+		UnderReplicated: h.underReplicated(s), Offline: string(h.offline(s)),
+		Unavailable: []string{}, Halted: []string{}, Restoring: nodeNames(m, learners(p)),
+		Lagging: nodeNames(m, p.Lagging), Recovering: nodeNames(m, p.Recovering), Withdrawn: nodeNames(m, p.Withdrawn),
+	}
+	for _, b := range slices.Concat(p.Replicas, learners(p)) {
+		id, name := replicaID{s.id(), b}, nodeName(m, b)
+		if h.unavailable(b) {
+			out.Unavailable = append(out.Unavailable, name)
+		} else if b != p.Leader && h.problems[id] != "" {
+			out.Halted = append(out.Halted, name)
+		}
+		if lag, problem := h.progress[id].Lag, cmp.Or(h.problems[id], h.progress[id].Problem); lag > 0 || problem != "" {
+			out.Details = append(out.Details, apitypes.ReplicaDetail{Node: name, LagRecords: lag, Problem: problem})
+		}
+	}
+	out.Remedy = remedyFor(&out, len(p.Replicas))
+	return out
+}
+
+func remedyFor(r *apitypes.Replication, replicas int) string {
+	switch {
+	case !r.UnderReplicated:
+		return ""
+	case r.Offline != "":
+		return remedies[cluster.OfflineReason(r.Offline)]
+	case len(r.Halted) > 0:
+		return "check the log and the disk of the halted node"
+	case len(r.Unavailable) > len(r.Restoring):
+		return "restart the unavailable node, or add a node and run felixctl node rm"
+	case replicas+len(r.Restoring) < r.Desired:
+		return "add a node, and check that placement is not paused"
+	}
+	return "wait for the replicas to catch up"
+}
+
+func (h *healthView) nodes() (out []apitypes.NodeHealth) {
+	lag := map[ids.BrokerID]int64{}
+	for id, r := range h.progress {
+		lag[id.broker] += r.Lag
+	}
+	for _, r := range h.reports {
+		row := apitypes.NodeHealth{
+			NodeID: string(r.Node), Roles: []string{}, Responding: r.Responding, ControllerLeader: r.ControllerLeader,
+		}
+		if n, isBroker := h.image.NodeByID(r.Node); isBroker {
+			load := h.image.Load(n.Broker)
+			row.Roles, row.Zone = append(row.Roles, "broker"), n.Rack
+			row.Leaders, row.Replicas, row.LagRecords = load.Leaders, load.Replicas, lag[n.Broker]
+		}
+		if r.Controller {
+			row.Roles = append(row.Roles, "controller")
+		}
+		out = append(out, row)
+	}
+	return out
+}
+
+// faults returns the first maxListedFaults storage faults in the cluster, and their total number.
+func (h *healthView) faults() (listed []apitypes.ShardFault, total int) {
+	byShard := map[ids.ShardID][]ReplicaReport{}
+	for _, r := range h.reports {
+		for _, f := range r.Faults {
+			id := f.Shard.WithKind(ids.RecordLog)
+			byShard[id] = append(byShard[id], f)
+		}
+	}
+	for s := range allShards(h.image) {
+		for _, f := range byShard[s.id()] {
+			if total++; total <= maxListedFaults {
+				listed = append(listed,
+					apitypes.ShardFault{ShardName: s.name(), Node: nodeName(h.image, f.Broker), Fault: f.Problem})
+			}
+		}
+	}
+	return listed, total
+}

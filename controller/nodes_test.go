@@ -1,0 +1,96 @@
+package controller
+
+import (
+	"testing"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+func TestRegistrationDetectsLostRecords(t *testing.T) {
+	killed := func(*cluster.RegisterNode) {}
+	rebooted := func(c *cluster.RegisterNode) { c.Rebooted = true }
+	restored := func(c *cluster.RegisterNode) { c.PreviousIncarnation-- }
+	wiped := func(c *cluster.RegisterNode) { c.Directory = "new" }
+	for _, c := range []struct {
+		level          string
+		set, withdrawn brokerSet
+		fault          func(*cluster.RegisterNode)
+		want           string
+	}{
+		{"quorum", brokerSet{1, 2, 3}, nil, killed, "leader 2 of [1 2 3], epoch 1 since 1"},
+		{"quorum", brokerSet{1, 2, 3}, nil, rebooted, "leader 2 of [1 2 3], epoch 1 since 1, recovering [1]"},
+		{"quorum", brokerSet{2, 1, 3}, nil, killed, "leader 2 of [2 1 3], epoch 0 since 0"},
+		{"quorum", brokerSet{2, 1, 3}, nil, restored, "leader 2 of [2 1 3], epoch 1 since 0, recovering [1]"},
+		{"leader", brokerSet{1, 2}, nil, killed, "leader 1 of [1 2], epoch 1 since 1"},
+		{"leader", brokerSet{1, 2}, nil, wiped, "leader 2 of [1 2], epoch 1 since 1, withdrawn [1], recovering [1]"},
+		{
+			"leader",
+			brokerSet{1, 2},
+			brokerSet{2},
+			rebooted,
+			"leader 1 of [1 2], epoch 1 since 1, withdrawn [2], recovering [2]",
+		},
+		{
+			"leader",
+			brokerSet{1, 2},
+			brokerSet{2},
+			wiped,
+			"leader -1 of [1 2], epoch 1 since 1, withdrawn [2], recovering [1], directory_lost",
+		},
+	} {
+		f := newTestFleet(t, 3, c.level, c.set)
+		f.alter(errcode.OK, cluster.PartitionChange{Withdrawn: c.withdrawn})
+		cmd := f.registration(1)
+		c.fault(&cmd)
+		f.run(errcode.OK, cmd)
+		f.run(errcode.OK, cmd) // a retry
+		f.expect(c.want)
+	}
+}
+
+func TestOnlyCopyWaitsForItsDirectory(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1})
+	for _, directory := range []string{"new", "new", "newer"} {
+		cmd := f.registration(1)
+		cmd.Directory = directory
+		f.run(errcode.OK, cmd)
+		f.update(nil)
+		f.expect("leader -1 of [1], epoch 1 since 1, recovering [1], directory_lost")
+	}
+	f.run(errcode.OK, f.registration(1))
+	f.expect("leader 1 of [1], epoch 2 since 2")
+}
+
+func TestDuplicateNodeIDIsRejectedWhileLive(t *testing.T) {
+	f := newTestFleet(t, 1, "")
+	cmd := f.registration(1)
+	cmd.Directory, cmd.PeerAddr = "other", "other"
+	f.run(errcode.DuplicateResource, cmd)
+	f.update(nil, 1)
+	f.run(errcode.OK, cmd)
+}
+
+func TestReportLostReplicasKeepsASource(t *testing.T) {
+	f := newTestFleet(t, 3, "", brokerSet{1, 2, 3}, brokerSet{1, 2, 3})
+	report := cluster.ReportLostReplicas{Broker: 1}
+	report.Shards = append(report.Shards, f.topic().Shard(0))
+	f.run(errcode.OK, report)
+	f.run(errcode.OK, report)
+	f.expect("leader 2 of [1 2 3], epoch 2 since 1, recovering [1]")
+	newTestFleet(t, 1, "", brokerSet{1}).run(errcode.EligibleLeadersNotAvailable, report)
+	report.Broker = 2
+	f.run(errcode.EligibleLeadersNotAvailable, report)
+}
+
+func TestStoppingNodeKeepsShardsUntilItSurrenders(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1, 2})
+	f.run(errcode.OK, cluster.StopNode{Broker: 1, Incarnation: 1})
+	f.run(errcode.FencedEpoch, cluster.StopNode{Broker: 1, Surrender: true})
+	f.update(nil)
+	f.expect("leader 1 of [1 2], epoch 0 since 0")
+	f.run(errcode.OK, cluster.StopNode{Broker: 1, Incarnation: 1, Surrender: true})
+	f.expect("leader 2 of [1 2], epoch 1 since 1")
+	f.update(nil) // a late heartbeat
+	f.alter(errcode.EligibleLeadersNotAvailable, cluster.PartitionChange{Leader: 1, NewTerm: true})
+}
