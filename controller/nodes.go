@@ -120,6 +120,9 @@ func restartFrom(p *cluster.Partition, leader ids.BrokerID) {
 
 var errOnlyCopy = errcode.New(errcode.EligibleLeadersNotAvailable, "no other replica has the shard's committed records")
 
+// errLeasedLeader prevents two leaders: nothing would stop the reporting one from serving under its lease.
+var errLeasedLeader = errcode.New(errcode.EligibleLeadersNotAvailable, "the leader must hand over the shard first")
+
 func reportLostReplicas(b *cluster.Builder, c cluster.ReportLostReplicas) []cluster.ItemResult {
 	e := newPartitionEditor(b)
 	items := make([]cluster.ItemResult, len(c.Shards))
@@ -127,6 +130,9 @@ func reportLostReplicas(b *cluster.Builder, c cluster.ReportLostReplicas) []clus
 		items[i].Err = e.edit(shard.Topic, shard.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
 			if !p.HasCopy(c.Broker) {
 				return nil
+			}
+			if p.Leader == c.Broker && !t.UsesQuorum(p) {
+				return errLeasedLeader
 			}
 			// Every majority that committed a record must keep a member with an intact copy.
 			lost := intersect(p.Replicas, with(p.Recovering, c.Broker))

@@ -183,7 +183,8 @@ func (m *Manager) ReportDamage(id ids.ShardID) {
 }
 
 func (s *shard) wantsToReportDamage() bool {
-	return s.disk.damaged && s.held && s.replicated && s.disk.files != dropping && s.disk.reportRetry == 0
+	return s.disk.damaged && s.held && s.replicated && s.disk.files != dropping && s.disk.reportRetry == 0 &&
+		(s.phase == following || s.quorum) // a leader with a lease hands over first
 }
 
 // Discard drops a damaged replica. Call it after its ReportLostReplicas item succeeded and that image was applied.

@@ -51,7 +51,7 @@ func (s *shard) highWatermarks() (marks offsets) {
 
 // handleState processes a follower's MsgState of the current epoch.
 func (s *shard) handleState(l *link, msg *Message) {
-	if msg.Seq < l.acked || msg.Seq > s.seq || !l.peer.up.Load() || s.disk.files != loaded {
+	if msg.Seq < l.acked || msg.Seq > s.seq || !l.peer.up.Load() || s.phase > fencing && s.disk.files != loaded {
 		return
 	}
 	if msg.Seq > l.acked && !l.paused {

@@ -55,10 +55,10 @@ func (l *link) wantsToSend() bool {
 		return false
 	case s.phase == following:
 		return l.report && s.mayReport()
-	case s.disk.files != loaded:
-		return false
 	case s.phase == fencing:
 		return l.wantsProbe() || s.wantsFetch(l)
+	case s.disk.files != loaded:
+		return false
 	default:
 		return l.wantsProbe() || slices.ContainsFunc(s.logs[:], l.wantsChange)
 	}

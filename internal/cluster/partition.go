@@ -98,7 +98,7 @@ type PartitionChange struct {
 
 // ReportLostReplicas marks Broker's replicas of Shards as recovering, and moves their leadership to another replica. An
 // item is rejected if no other replica can supply the records. A broker discards a damaged log only after its item
-// has succeeded.
+// has succeeded. A leader that serves under its lease must hand over before it reports.
 type ReportLostReplicas struct {
 	Broker ids.BrokerID
 	Shards []ids.ShardID

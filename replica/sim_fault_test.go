@@ -1,0 +1,212 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+)
+
+// route is one direction between two brokers. NoBroker stands for the controller.
+type route struct{ from, to ids.BrokerID }
+
+type simNetwork struct {
+	cut map[route]bool
+	// unreliability is the percentage of messages that are lost, duplicated and delayed. At 0, routes are FIFO.
+	unreliability int
+	arrival       map[route]time.Duration // of the last message
+	lastSend      time.Duration           // of a replication message
+}
+
+func (n *simNetwork) connects(a, b ids.BrokerID) bool {
+	return a == b || !n.cut[route{a, b}] && !n.cut[route{b, a}]
+}
+
+func (s *simulation) latency() time.Duration {
+	if s.chance(s.network.unreliability) {
+		return s.upTo(pick(s, []time.Duration{50 * time.Millisecond, 500 * time.Millisecond, 4 * time.Second}))
+	}
+	return s.upTo(10 * time.Millisecond)
+}
+
+// transmit sends a message between two processes. Nil stands for the controller.
+func (s *simulation) transmit(from, to *simProcess, deliver func()) {
+	net, r := &s.network, route{ids.NoBroker, ids.NoBroker}
+	if from != nil {
+		r.from = from.broker
+	}
+	if to != nil {
+		r.to = to.broker
+	}
+	if from != nil && from.dead || net.cut[r] || s.chance(net.unreliability) {
+		return
+	}
+	delay := s.latency()
+	if net.unreliability == 0 {
+		delay = max(delay, net.arrival[r]-s.now)
+		net.arrival[r] = s.now + delay
+	}
+	s.after(delay, to, deliver)
+	if s.chance(net.unreliability) {
+		s.after(s.latency(), to, deliver)
+	}
+}
+
+// isolate cuts b off from the given brokers in both directions.
+func (s *simulation) isolate(b ids.BrokerID, from ...ids.BrokerID) {
+	for _, other := range from {
+		s.network.cut[route{b, other}], s.network.cut[route{other, b}] = true, true
+	}
+}
+
+// injectFault starts a random fault or administrative change. Half of them hit a leader.
+func (s *simulation) injectFault() {
+	m, p := pick(s, s.models), pick(s, s.nodes).process
+	if s.chance(50) {
+		p = m.leader()
+	}
+	fault := s.rnd.IntN(100)
+	s.trace("fault %d on broker %d", fault, p.broker)
+	switch {
+	case fault < 15:
+		s.crash(p)
+	case fault < 22:
+		s.crashDuringIO(p)
+	case fault < 23:
+		for _, n := range s.nodes {
+			s.crash(n.process)
+		}
+	case fault < 31:
+		p.pausedUntil = s.now + s.upTo(5*time.Second)
+	case fault < 53:
+		s.partition(p.broker)
+	case fault < 63:
+		s.network.unreliability = pick(s, []int{0, 0, 2, 10, 25})
+	case fault < 69:
+		s.shutDown(p)
+	case fault < 74:
+		s.fillDisk(p)
+	case fault < 78:
+		s.after(0, p, func() { p.manager.ReportDamage(m.id) })
+	case fault < 81:
+		s.electController()
+	case fault < 92:
+		brokers := s.brokers()
+		s.rnd.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
+		m.reassign(brokers[:min(len(brokers), pick(s, []int{1, 2, 3, 3, 3, 4, 5, 5}))]...)
+	default:
+		s.must(s.execute(cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
+			Topic:   cluster.TopicRef{ID: m.id.Topic},
+			Changes: []cluster.ConfigChange{{Name: cluster.ConfigConsistency, Value: pick(s, []string{"leader", "quorum"})}},
+		}}}).Items[0].Err)
+	}
+}
+
+// partition temporarily cuts all routes of b, or a random half of them.
+func (s *simulation) partition(b ids.BrokerID) {
+	percent, duration := pick(s, []int{50, 100}), s.upTo(6*time.Second)
+	for _, other := range append(s.brokers(), ids.NoBroker) {
+		for _, r := range []route{{b, other}, {other, b}} {
+			if s.chance(percent) {
+				s.network.cut[r] = true
+				s.after(duration, nil, func() { delete(s.network.cut, r) })
+			}
+		}
+	}
+}
+
+// crash kills p and restarts its node later. The disk loses data only if the cluster promises to survive that.
+func (s *simulation) crash(p *simProcess) {
+	p.kill()
+	s.after(s.upTo(pick(s, []time.Duration{200 * time.Millisecond, 5 * time.Second})), nil, func() {
+		if p.process != p {
+			return
+		}
+		fate := pick(s, []diskFate{keepDisk, loseUnsynced, loseUnsynced, wipeDisk})
+		if harmless := fate == loseUnsynced && s.commitOnSync; !harmless && !s.tolerates(p.registration(fate), p.broker) {
+			fate = keepDisk
+		}
+		p.start(fate)
+	})
+}
+
+// tolerates reports whether every shard keeps an intact copy if cmd declares that b has lost records.
+func (s *simulation) tolerates(cmd cluster.Command, b ids.BrokerID) bool {
+	img, _ := controller.Execute(s.image, cmd)
+	return !slices.ContainsFunc(img.SortedTopics(), func(t *cluster.Topic) bool {
+		p := &t.Partitions[0]
+		if t.UsesQuorum(p) {
+			return len(p.Recovering) > max(1, (len(p.Replicas)-1)/2)
+		}
+		return p.Leader == b || p.Leader == ids.NoBroker
+	})
+}
+
+func (s *simulation) crashDuringIO(p *simProcess) {
+	if p.dead {
+		return
+	}
+	countdown := 1 + s.rnd.IntN(200)
+	p.disk.SetHook(func(vfs.Op) {
+		if countdown--; countdown == 0 {
+			s.crash(p)
+		}
+	})
+}
+
+// shutDown emulates SIGTERM.
+func (s *simulation) shutDown(p *simProcess) {
+	s.after(0, p, func() {
+		stop := cluster.StopNode{Broker: p.broker, Incarnation: p.incarnation}
+		s.execute(stop)
+		p.manager.SetHealth(Draining)
+		s.after(s.upTo(time.Second), p, func() {
+			s.crash(p)
+			stop.Surrender = true
+			s.execute(stop)
+		})
+	})
+}
+
+// fillDisk makes writes to segments fail for a while. The node notices after a delay.
+func (s *simulation) fillDisk(p *simProcess) {
+	p.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC, ShortWrite: true})
+	s.after(s.upTo(time.Second), p, func() {
+		p.manager.SetHealth(DiskFailing)
+		s.after(s.upTo(3*time.Second), p, func() {
+			p.fs.Clear()
+			p.manager.SetHealth(Healthy)
+			for _, m := range s.models {
+				if l := p.logs[m.id]; l != nil && errors.Is(l.Sync(), log.ErrFailed) {
+					s.crash(p) // a failed truncation or reset stops the log until it is reopened
+				}
+			}
+		})
+	})
+}
+
+// heal ends the faults that do not end by themselves, and waits for the others.
+func (s *simulation) heal() {
+	s.trace("heal")
+	clear(s.network.cut)
+	s.network.unreliability = 0
+	for _, n := range s.nodes {
+		n.disk.SetHook(nil)
+	}
+	s.runFor(10 * time.Second)
+	for _, n := range s.nodes {
+		// Damage that remains could not be repaired from other replicas. A restart stands for the operator's repair.
+		if slices.ContainsFunc(n.process.manager.sortedShards(), func(sh *shard) bool { return sh.disk.damaged }) {
+			n.process.kill()
+		}
+		if n.process.dead {
+			n.start(keepDisk)
+		}
+	}
+}
