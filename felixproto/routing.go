@@ -21,7 +21,7 @@ func (s *Server) clustered() bool { return s.opts.Peers != nil }
 // freshImage returns metadata that includes the changes just made through other nodes. If the controllers are
 // unreachable, it returns the local metadata.
 func (s *Server) freshImage() *cluster.Image {
-	if s.opts.SyncMetadata != nil {
+	if s.clustered() && s.opts.SyncMetadata != nil {
 		// Callers share round trips. One that is already in progress may be too old, so wait for a second.
 		for seen := s.syncs.Load(); s.syncs.Load()-seen < 2; {
 			_, _, _ = s.syncGroup.Do("", func() (any, error) { // clients retry not_found

@@ -56,7 +56,7 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 	}
 	n.queues = n.newQueueService(now)
 	server, err := felixproto.New(felixproto.Options{
-		Peers:    n.peers,
+		Peers: n.peers, SyncMetadata: n.controller.Sync,
 		Memory:   n.memory,
 		ResetKey: resetKey,
 		Broker:   n.broker, Verifier: verifier, Caller: callerOf, Pool: n.pool, TLS: conf,

@@ -1,0 +1,43 @@
+package client_test
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+// The first QUIC stream fails every request, and later streams succeed.
+func TestCounterAddMovesToNewStreamOnlyIfNotApplied(t *testing.T) {
+	for failure, want := range map[wire.Failure]error{
+		{Code: "draining", Retry: "retry"}:                                    nil,
+		{Code: "forbidden", Retry: "fatal", Reason: wire.ReasonTokenRejected}: nil,
+		{Code: "forbidden", Retry: "fatal"}:                                   client.ErrForbidden,
+		{Code: "leadership_lost", Retry: "outcome_unknown"}:                   client.ErrOutcomeUnknown,
+	} {
+		f := newFakeServer(t, "n1")
+		var (
+			first  atomic.Pointer[fakeStream]
+			failed atomic.Int32
+		)
+		f.withLock(func() {
+			f.onRequest = func(st *fakeStream, m wire.Message) bool {
+				if _, ok := m.(*wire.CounterAdd); !ok {
+					return false
+				}
+				if first.CompareAndSwap(nil, st); first.Load() == st {
+					failed.Add(1)
+					st.send(&wire.Error{Failure: failure})
+				} else {
+					st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
+				}
+				return true
+			}
+		})
+		if _, err := f.connect().Cache("kv").Add(testContext(t), "k", 1); !errors.Is(err, want) || failed.Load() != 1 {
+			t.Errorf("%+v: got %v after %d failures, want %v after 1", failure, err, failed.Load(), want)
+		}
+	}
+}
