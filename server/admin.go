@@ -35,6 +35,7 @@ type adminServer struct {
 	metrics  *metrics
 	faults   func() int // called only while serving
 	diskFull func() bool
+	problem  func() string // any other reason to be unhealthy; called only while serving
 	server   *http.Server
 	addr     string
 	wg       sync.WaitGroup

@@ -59,6 +59,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 	n.broker, err = broker.New(broker.Options{
 		Memory:   n.memory,
 		Metadata: n.catalog, Self: self, Shared: n.shared, Dir: n.path("shards"),
+		Cluster: n.setUpReplication(), HoldTime: n.config.Cluster.MoveHold, MaxHeld: n.config.Cluster.MoveHoldMax,
 		CommitOnSync:             n.config.Storage.SyncMode == "on_commit",
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,

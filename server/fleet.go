@@ -46,7 +46,11 @@ func (n *Node) startHeartbeats(ctx context.Context) {
 		return
 	}
 	n.runFleetTask(ctx, func(ctx context.Context) {
-		if err := n.agent.Run(ctx, n.broker.AppliedVersion); err != nil {
+		appliedVersion := func() uint64 {
+			n.broker.AwaitResponsive(ctx) // a hung broker must lose its lease
+			return n.broker.AppliedVersion()
+		}
+		if err := n.agent.Run(ctx, appliedVersion); err != nil {
 			select {
 			case n.failed <- err:
 			case <-ctx.Done():

@@ -13,7 +13,23 @@ func (n *Node) countFaults() int {
 	return len(n.broker.Faults())
 }
 
-// serveHealth is like the readiness probe, but also fails if a shard has a fault or the disk is full. The listener is
+// replicationProblem describes what keeps this broker from serving or replicating, or returns "".
+func (n *Node) replicationProblem() string {
+	switch {
+	case n.agent == nil:
+		return ""
+	case n.broker.DiskStalled():
+		return "disk is not responding"
+	case !n.agent.Valid():
+		return "no lease; check the connection to the controllers"
+	case n.broker.Replication().Halted > 0:
+		return "a follower has diverged and is halted; see felixctl cluster status"
+	default:
+		return ""
+	}
+}
+
+// serveHealth is like the readiness probe, but also fails on storage and replication problems. The listener is
 // unauthenticated, so the response names no topics.
 func (a *adminServer) serveHealth(w http.ResponseWriter, _ *http.Request) {
 	if state := readiness(a.state.Load()); state != serving {
@@ -22,6 +38,8 @@ func (a *adminServer) serveHealth(w http.ResponseWriter, _ *http.Request) {
 		writeText(w, http.StatusServiceUnavailable, fmt.Sprintf("faulty shards: %d; see felixctl cluster status", n))
 	} else if a.diskFull() {
 		writeText(w, http.StatusServiceUnavailable, "disk is full")
+	} else if problem := a.problem(); problem != "" {
+		writeText(w, http.StatusServiceUnavailable, problem)
 	} else {
 		writeText(w, http.StatusOK, "healthy")
 	}

@@ -42,6 +42,7 @@ func (n *Node) close(ctx context.Context, interrupt <-chan struct{}) error {
 	n.resignController(ctx)
 	n.announceStop(ctx)
 	n.predrain(ctx, interrupt)
+	n.handOver(ctx, interrupt)
 
 	timeout := n.config.ShutdownDrain
 	deadline := time.Now().Add(timeout)
