@@ -252,6 +252,7 @@ func (n *Node) openAdmin(ctx context.Context) error {
 	}
 	n.admin = newAdminServer(n.registry, n.metrics, n.logger, config.IsLoopback(ln.Addr().String()))
 	n.admin.faults, n.admin.diskFull = n.countFaults, n.reserve.Full
+	n.admin.problem = n.replicationProblem
 	n.admin.serve(context.WithoutCancel(ctx), netutil.LimitListener(ln, n.descriptors.httpConnections), n.logger)
 	n.addrs.Metrics = ln.Addr().String()
 	return nil
