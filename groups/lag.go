@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // collector computes the group count, offset count and consumer lag metrics at scrape time.
@@ -24,7 +25,7 @@ func newCollector(c *Coordinator) *collector {
 		offsets: prometheus.NewDesc("felix_kafka_group_offsets",
 			"Committed offsets stored for the Kafka groups that this node coordinates.", nil, nil),
 		lag: prometheus.NewDesc("felix_kafka_group_lag",
-			"Consumer lag of a Kafka group in records, summed over the stream's shards that are open on this node.",
+			"Consumer lag of a Kafka group in records, summed over the stream's shards whose leader is reachable.",
 			[]string{"tenant", "group", "namespace", "stream"}, nil),
 		hidden: prometheus.NewDesc("felix_kafka_group_lag_hidden_groups",
 			"Kafka groups whose lag is omitted, fully or partly, because of the series limit.", nil, nil),
@@ -59,7 +60,7 @@ func (m *collector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	ch <- prometheus.MustNewConstMetric(m.offsets, prometheus.GaugeValue, float64(offsets))
-	if m.c.opts.HighWatermark != nil {
+	if m.c.opts.HighWatermarks != nil {
 		m.collectLag(ch, all)
 	}
 }
@@ -72,6 +73,10 @@ func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry) {
 	})
 	img := m.c.opts.Image()
 	left, hidden := max(m.c.opts.MaxLagSeries, 0), 0
+	var marks map[ids.ShardID]ids.Offset
+	if left > 0 && len(all) > 0 {
+		marks = m.c.opts.HighWatermarks()
+	}
 	for _, e := range all {
 		if !img.HasTenant(e.key.Tenant, e.key.Incarnation) {
 			continue // its labels could collide with those of a recreated tenant
@@ -81,7 +86,7 @@ func (m *collector) collectLag(ch chan<- prometheus.Metric, all []*groupEntry) {
 			continue
 		}
 		var lags []topicLag
-		_ = m.c.visit(shardOf(e.key), func(s *shard) { lags = m.lagsLocked(s, img, e) }) // none if it was unloaded
+		_ = m.c.visit(shardOf(e.key), func(s *shard) { lags = s.lagsLocked(e, img, marks) }) // none if it was unloaded
 		if len(lags) > left {
 			lags = lags[:left]
 			hidden++
@@ -102,7 +107,7 @@ type topicLag struct {
 }
 
 // lagsLocked returns a group's lag per topic, sorted by topic name.
-func (m *collector) lagsLocked(s *shard, img *cluster.Image, e *groupEntry) []topicLag {
+func (s *shard) lagsLocked(e *groupEntry, img *cluster.Image, marks map[ids.ShardID]ids.Offset) []topicLag {
 	if e.removed {
 		return nil
 	}
@@ -112,8 +117,7 @@ func (m *collector) lagsLocked(s *shard, img *cluster.Image, e *groupEntry) []to
 		if t == nil {
 			continue
 		}
-		// HighWatermark is lock-free, so it is safe to call under the shard's lock.
-		if hw, ok := m.c.opts.HighWatermark(t, at.partition()); ok {
+		if hw, ok := marks[t.Shard(at.partition())]; ok {
 			sums[t] += max(int64(hw)-o.offset, 0)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 )
@@ -21,9 +20,16 @@ func lagHarness(t *testing.T, marks map[string]int64, change ...func(*Options)) 
 	reg := prometheus.NewRegistry()
 	h := newHarness(t, append([]func(*Options){func(o *Options) {
 		o.Registerer = reg
-		o.HighWatermark = func(topic *cluster.Topic, partition int32) (ids.Offset, bool) {
-			hw, ok := marks[fmt.Sprintf("%s/%d", topic.Name, partition)]
-			return ids.Offset(hw), ok
+		o.HighWatermarks = func() map[ids.ShardID]ids.Offset {
+			all := map[ids.ShardID]ids.Offset{}
+			for topic := range o.Image().EachTopic {
+				for p := range int32(len(topic.Partitions)) {
+					if hw, ok := marks[fmt.Sprintf("%s/%d", topic.Name, p)]; ok {
+						all[topic.Shard(p)] = ids.Offset(hw)
+					}
+				}
+			}
+			return all
 		}
 	}}, change...)...)
 	return h, reg
@@ -146,7 +152,7 @@ func TestLagSeriesLimit(t *testing.T) {
 }
 
 func TestLagIsOmittedWithoutHighWatermarks(t *testing.T) {
-	h, reg := lagHarness(t, nil, func(o *Options) { o.HighWatermark = nil })
+	h, reg := lagHarness(t, nil, func(o *Options) { o.HighWatermarks = nil })
 	h.mustCommit(testKey, 1)
 	wantSeries(t, reg, lagMetric, map[string]float64{})
 	wantSeries(t, reg, hiddenMetric, map[string]float64{})

@@ -20,9 +20,9 @@ type Options struct {
 	Term func(ids.ShardID) (*replica.Term, error)
 	// Image returns this node's latest metadata. It never returns nil.
 	Image func() *cluster.Image
-	// HighWatermark returns the high watermark of a shard that is open on this node. If it is nil, lag is not
-	// reported.
-	HighWatermark func(t *cluster.Topic, partition int32) (hw ids.Offset, ok bool)
+	// HighWatermarks returns the known high watermarks of the cluster's shards. It is called at most once per scrape,
+	// without locks held. If it is nil, lag is not reported.
+	HighWatermarks func() map[ids.ShardID]ids.Offset
 	// DefaultNamespace is the namespace whose topics have no prefix in subscriptions. Default
 	// cluster.DefaultNamespace.
 	DefaultNamespace string

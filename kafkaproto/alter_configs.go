@@ -142,6 +142,8 @@ func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) [
 		var t *cluster.Topic
 		if key == (resourceKey{kind: kmsg.ConfigResourceTypeBroker}) && !duplicate {
 			o.err = c.alterTopicDefaults(r, replace, validateOnly)
+		} else if r.onlyDeletesBrokerConfigs() && !duplicate {
+			o.err = r.validate()
 		} else if t, o.err = c.alterableTopic(image, r, duplicate); o.err == nil {
 			wanted = append(wanted, broker.ConfigChanges{
 				Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Replace: replace, Changes: r.changes,
@@ -187,4 +189,11 @@ func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate
 		return nil, err
 	}
 	return t, r.validate()
+}
+
+// onlyDeletesBrokerConfigs reports whether r succeeds without effect, because one broker never has dynamic configs.
+// kafka-reassign-partitions sends such a request to clear replication throttles.
+func (r *resourceChange) onlyDeletesBrokerConfigs() bool {
+	return r.kind == kmsg.ConfigResourceTypeBroker && len(r.changes) > 0 &&
+		!slices.ContainsFunc(r.changes, func(c cluster.ConfigChange) bool { return c.Op != cluster.ConfigDelete })
 }

@@ -175,3 +175,16 @@ func TestEveryTopicDefaultCanBeSetAndDeleted(t *testing.T) {
 	}
 	wantCode(t, "static config", alterTopicDefault(h, "log.dirs", new("/"), false), errcode.InvalidRequest)
 }
+
+func TestClearingAReplicationThrottleSucceeds(t *testing.T) {
+	req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "1",
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "leader.replication.throttled.rate", Op: kmsg.IncrementalAlterConfigOpDelete},
+		},
+	}}}
+	resp := newBrokerHarness(t, nil).roundTrip(req).(*kmsg.IncrementalAlterConfigsResponse)
+	if code := resp.Resources[0].ErrorCode; code != 0 {
+		t.Errorf("error code %d", code)
+	}
+}

@@ -11,7 +11,6 @@ import (
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/kafkaproto"
 )
 
@@ -61,7 +60,7 @@ func (n *Node) awaitFoundingBrokers(ctx context.Context) int {
 func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	g := &n.config.Groups
 	c, err := groups.New(groups.Options{
-		Term: n.broker.Term, Image: n.broker.Image, HighWatermark: n.highWatermark,
+		Term: n.broker.Term, Image: n.broker.Image, HighWatermarks: n.highWatermarks,
 		Memory: n.memory.Share(budget.GroupMembers), OffsetMemory: n.memory.Share(budget.CommittedOffsets),
 		DefaultNamespace:  n.config.Kafka.DefaultNamespace,
 		MinSessionTimeout: g.MinSessionTimeout, MaxSessionTimeout: g.MaxSessionTimeout,
@@ -79,6 +78,9 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 		return fmt.Errorf("start group coordinator: %w", err)
 	}
 	n.groups = c
+	if n.peers != nil {
+		n.serveWatermarks()
+	}
 	return nil
 }
 
@@ -96,13 +98,4 @@ func (n *Node) closeGroups(ctx context.Context) {
 	if err := n.groups.Close(ctx); err != nil {
 		n.logger.Warn("cannot close group coordinator", zap.Error(err))
 	}
-}
-
-// highWatermark returns a shard's high watermark, or false if the shard is not open on this node.
-func (n *Node) highWatermark(t *cluster.Topic, partition int32) (ids.Offset, bool) {
-	s := n.broker.ShardIfOpen(t, partition)
-	if s == nil {
-		return 0, false
-	}
-	return s.Bounds().HighWatermark, true
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/kafkaproto"
@@ -55,6 +56,7 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 		CommitTimeout:            n.config.QuorumTimeout,
 		Now:                      now,
 	}
+	n.addClusterOptions(&opts)
 	// As in Kafka, a purely anonymous listener offers no SASL, so it accepts neither passwords nor tokens.
 	if k.AnonymousTenant == "" || len(k.PlainUsers) > 0 {
 		opts.Verifier = &kafkaVerifier{
@@ -85,4 +87,30 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 		}
 	})
 	return nil
+}
+
+// addClusterOptions connects the Kafka listener to the other nodes, if there are any.
+func (n *Node) addClusterOptions(opts *kafkaproto.Options) {
+	c := &n.config.Cluster
+	if !c.Enabled() {
+		return
+	}
+	opts.SyncMetadata, opts.Quorum = n.controller.Sync, n.describeQuorum
+	opts.BrokerConfigs = map[string]string{
+		"default.replication.factor": strconv.Itoa(c.DefaultReplicationFactor),
+		"process.roles":              strings.Join(n.config.Roles, ","),
+		"replica.lag.time.max.ms":    strconv.FormatInt(c.ReplicaLagTime.Milliseconds(), 10),
+	}
+}
+
+func (n *Node) describeQuorum(ctx context.Context) (kafkaproto.Quorum, error) {
+	members, err := n.controller.Members(ctx)
+	leadership, _ := n.controller.Leadership()
+	q := kafkaproto.Quorum{Leader: leadership.Leader, Term: leadership.Term}
+	for _, m := range members {
+		if m.Voter {
+			q.Voters = append(q.Voters, m.ID)
+		}
+	}
+	return q, err
 }

@@ -1,6 +1,7 @@
 // Package clients tests real Kafka clients against a server: kcat, franz-go, librdkafka 1.9 and 2.x, the Apache Kafka
 // Java clients and tools, confluent-kafka, kafka-python, aiokafka, kafkajs, sarama and kafka-go. PEER selects Felix,
-// Apache Kafka or a server address (see package harness).
+// Apache Kafka or a server address (see package harness). With PEER_NODES=3, all tests run on a cluster, and those that
+// restart the server kill each node in turn. TestFailover always starts a cluster of its own.
 //
 // Each test records its outcome per client under a case name. With CLIENTS_DOCS=1 the outcomes are saved to
 // results/<peer>.json, from which package report generates the documentation. If a library cannot run a case (see

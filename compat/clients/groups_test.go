@@ -9,7 +9,6 @@ import (
 
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
-	"github.com/felixlog/felix/internal/testutil"
 )
 
 // groupName returns a unique group ID for a test case and client.
@@ -52,9 +51,7 @@ func TestGroupResumesAfterRestart(t *testing.T) {
 					t.Errorf("committed record %s was redelivered", value)
 				}
 			}
-			testutil.EventuallyWithin(t, 10*time.Second, "the second round is committed", func() bool {
-				return slices.Equal(committedOffsets(t, groups[c.Name], topic, partitions), []int64{2, 2})
-			})
+			awaitNoLag(t, groups[c.Name], topic)
 			m.leave(t)
 		})
 	}

@@ -19,13 +19,13 @@ import (
 	"github.com/felixlog/felix/compat/clients/agent"
 	"github.com/felixlog/felix/compat/clients/driver"
 	"github.com/felixlog/felix/compat/clients/report"
-	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-// suite holds the server and clients that all tests share. It is read-only after TestMain sets it.
+// suite holds the server and clients that all tests share. After TestMain, only useNewCluster changes it.
 var suite struct {
-	server  harness.Server
+	server  testServer
+	brokers []string // the addresses of all brokers
 	addr    string
 	clients []*driver.Client // in the order of driver.All
 	results *report.Results
@@ -47,16 +47,12 @@ func TestMain(m *testing.M) {
 func runSuite(m *testing.M) (code int, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	// Run compaction every second to speed up TestConsumeCompactedTopic.
-	p, err := harness.FromEnv(harness.Options{FelixEnv: []string{"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1"}})
+	p, brokers, err := startServer(ctx)
 	if err != nil {
 		return 1, err
 	}
-	if err := p.Start(ctx); err != nil {
-		return 1, err
-	}
 	defer func() { err = errors.Join(err, p.Stop()) }()
-	suite.server, suite.addr = p, p.Addr()
+	suite.server, suite.addr, suite.brokers = p, p.Addr(), brokers
 	suite.results = report.New(p.Kind())
 	for _, o := range driver.All {
 		c, err := o.Open(ctx)

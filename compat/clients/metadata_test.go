@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"net"
 	"slices"
 	"strconv"
@@ -12,22 +13,22 @@ import (
 
 func TestMetadataListsBrokersAndLeaders(t *testing.T) {
 	topic := newTopic(t, 3, nil)
-	host, port, err := net.SplitHostPort(suite.addr)
-	if err != nil {
-		t.Fatal(err)
-	}
 	forEachClient(t, "metadata", func(t *testing.T, c *driver.Client) {
 		m := call(t, c, agent.Request{Op: agent.OpMetadata, Topic: topic}).Metadata
-		if len(m.Brokers) != 1 || m.Brokers[0].Host != host || strconv.Itoa(m.Brokers[0].Port) != port {
-			t.Errorf("brokers %+v, want one at %s", m.Brokers, suite.addr)
+		var addrs []string
+		var brokers []int32
+		for _, b := range m.Brokers {
+			addrs, brokers = append(addrs, net.JoinHostPort(b.Host, strconv.Itoa(b.Port))), append(brokers, b.ID)
+		}
+		if !sameElements(addrs, suite.brokers) {
+			t.Errorf("brokers %+v, want %v", m.Brokers, suite.brokers)
 		}
 		if len(m.Topics) != 1 || m.Topics[0].Name != topic || m.Topics[0].Error != "" || len(m.Topics[0].Partitions) != 3 {
 			t.Fatalf("topics %+v, want %s with 3 partitions", m.Topics, topic)
 		}
 		for _, p := range m.Topics[0].Partitions {
-			id := m.Brokers[0].ID
-			if p.Leader != id || !slices.Equal(p.Replicas, []int32{id}) || !slices.Equal(p.ISR, []int32{id}) {
-				t.Errorf("partition %+v, want leader, replicas and ISR %d", p, id)
+			if !slices.Contains(brokers, p.Leader) || !sameElements(p.Replicas, brokers) || !sameElements(p.ISR, brokers) {
+				t.Errorf("partition %+v, want leader, replicas and ISR on %v", p, brokers)
 			}
 		}
 	})
@@ -41,4 +42,8 @@ func TestListTopicsWithDefaultSettings(t *testing.T) {
 			t.Errorf("%s is not among %d topics", topic, len(m.Topics))
 		}
 	})
+}
+
+func sameElements[T cmp.Ordered](a, b []T) bool {
+	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }

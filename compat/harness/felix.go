@@ -91,13 +91,15 @@ func (f *felixServer) Start(ctx context.Context) error {
 	})
 }
 
-// env returns Felix's settings. To keep tests fast, retention and compaction run every second and groups have no
-// initial rebalance delay. Other FELIX_ variables are inherited from the caller.
+// FastFelixEnv returns settings that keep tests fast: retention and compaction run every second, and groups have no
+// initial rebalance delay.
+func FastFelixEnv() []string {
+	return []string{"FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1", "FELIX_KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0"}
+}
+
+// env returns Felix's settings. Other FELIX_ variables are inherited from the caller.
 func (f *felixServer) env() ([]string, error) {
-	env := []string{
-		"FELIX_KAFKA_DEFAULT_NAMESPACE=default", "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS=1",
-		"FELIX_KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0",
-	}
+	env := append(FastFelixEnv(), "FELIX_KAFKA_DEFAULT_NAMESPACE=default")
 	switch f.o.Security {
 	case Development: // any authentication setting would disable development mode
 	case Plaintext:

@@ -57,7 +57,7 @@ func metric(t *testing.T, p harness.Server, metricName string) float64 {
 	return -1
 }
 
-func metricsText(t *testing.T, p harness.Server) string {
+func metricsText(t *testing.T, p interface{ ListenerAddr(string) string }) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), raw.Timeout)
 	defer cancel()

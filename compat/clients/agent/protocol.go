@@ -4,7 +4,7 @@ package agent
 const (
 	OpVersion    = "version"    // return the library's name and version
 	OpMetadata   = "metadata"   // list brokers and topics (only Topic, if set)
-	OpCreate     = "create"     // create Topic with Partitions, Config and replication factor 1
+	OpCreate     = "create"     // create Topic with Partitions and Config; franz-go uses the default replication factor
 	OpProduce    = "produce"    // produce Records to their given partitions and wait for the acks
 	OpConsume    = "consume"    // consume the partitions in Assign from offset From to the end
 	OpOffsets    = "offsets"    // look up the offset in Partition for each timestamp in Times

@@ -124,7 +124,7 @@ func (franz) Create(ctx context.Context, req agent.Request) error {
 	for name, value := range req.Config {
 		configs[name] = kadm.StringPtr(value)
 	}
-	res, err := kadm.NewClient(cl).CreateTopic(ctx, req.Partitions, 1, configs, req.Topic)
+	res, err := kadm.NewClient(cl).CreateTopic(ctx, req.Partitions, -1, configs, req.Topic)
 	if err == nil {
 		err = res.Err
 	}

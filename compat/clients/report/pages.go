@@ -25,6 +25,7 @@ var descriptions = map[string]string{
 	"fetch-sessions":    "Incremental fetch sessions over three partitions work without errors",
 	"timestamp-lookup":  "Look up offsets by timestamps before, between and after the records",
 	"restart":           "Consumers see no lost or duplicate records across a server restart",
+	"failover":          "Consume in a group while one of three nodes is killed, then read to the end and produce",
 	"seek":              "Assign a partition, seek, and query start, end and timestamp offsets",
 	"compaction":        "Consume to the end of a topic with empty batches and offset gaps",
 	"group-mixed":       "All clients share one group, and each record reaches exactly one member",
