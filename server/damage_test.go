@@ -178,7 +178,7 @@ func (f *damageFixture) observe(t *testing.T, dir string) damageOutcome {
 		t.Errorf("health: got %d %q, %v with faults %v", status, body, err, faults)
 	}
 	if len(faults) > 0 {
-		return damageOutcome(faults[0].Fault)
+		return damageOutcome(faults[0].Fault.String())
 	}
 	f.checkRecovered(t, n, "")
 	return recovers

@@ -112,10 +112,19 @@ func (h *healthView) unavailable(b ids.BrokerID) bool {
 	return !n.Live || slices.Contains(h.silent, b)
 }
 
+// halted reports whether follower b cannot replicate s although it is reachable.
+func (h *healthView) halted(s shard, b ids.BrokerID) bool {
+	switch h.progress[replicaID{s.id(), b}].Problem {
+	case "diverged", "disk_failing", "log_unavailable":
+		return true
+	}
+	return false
+}
+
 // current returns the number of working replicas of s that are in sync.
 func (h *healthView) current(s shard) (n int) {
 	for _, b := range s.partition().InSync() {
-		if !h.unavailable(b) && h.problems[replicaID{s.id(), b}] == "" {
+		if !h.unavailable(b) && !h.halted(s, b) {
 			n++
 		}
 	}
@@ -153,7 +162,7 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 		id, name := replicaID{s.id(), b}, nodeName(m, b)
 		if h.unavailable(b) {
 			out.Unavailable = append(out.Unavailable, name)
-		} else if b != p.Leader && h.problems[id] != "" {
+		} else if h.halted(s, b) {
 			out.Halted = append(out.Halted, name)
 		}
 		if lag, problem := h.progress[id].Lag, cmp.Or(h.problems[id], h.progress[id].Problem); lag > 0 || problem != "" {

@@ -81,7 +81,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 	fl := create.Flags()
 	fl.IntVar(&in.Shards, "shards", 1, "number of shards; cannot be changed later")
 	fl.IntVar(&in.ReplicationFactor, "replication", 0,
-		"number of replicas, chosen by the server if unset; cannot be changed later")
+		"number of replicas, chosen by the server if unset")
 	fl.StringVar(&consistency, "consistency", "leader",
 		"acknowledgement `level` for writes: "+strings.Join(consistencies.flagValues(), " or "))
 	fl.BoolVar(&in.Durable, "durable", true, "store the cache on disk; false keeps it in memory, with eviction")

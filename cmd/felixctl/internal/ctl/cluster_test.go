@@ -3,11 +3,14 @@ package ctl
 import (
 	"io"
 	"net/http"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/admincmd"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/server/servertest"
 )
 
 func TestNodesShardsAndStatus(t *testing.T) {
@@ -95,4 +98,38 @@ func TestUnhealthyCluster(t *testing.T) {
 		t.Errorf("got %+v", s)
 	}
 	expectRun(t, cli.ExitOK, "", append([]string{"placement", "moves"}, flags...), "FROM  TO", "staged  7")
+}
+
+func TestOperateCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts three nodes")
+	}
+	nodes := servertest.StartCluster(t, 3).Nodes
+	// await repeats a command until it succeeds and prints all parts.
+	await := func(command string, parts ...string) {
+		t.Helper()
+		args := append(strings.Fields(command), "--config="+nodes[0].FelixctlConfig())
+		for deadline, tick := time.Now().Add(time.Minute), time.Tick(100*time.Millisecond); ; <-tick {
+			got := runCtl(t, "", nil, args...)
+			done := got.status == cli.ExitOK
+			for _, part := range parts {
+				done = done && strings.Contains(got.out+got.err, part)
+			}
+			if done {
+				return
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%s: want %q in\n%s%s", command, parts, got.out, got.err)
+			}
+		}
+	}
+	await("stream create orders --shards 3 --replication 1")
+	await("stream set orders --replication 3 --consistency quorum", "3 of 3 shards have 3 replicas")
+	await("stream describe orders", "IN SYNC", "node-3")
+	await("cluster status", "  healthy", "controller (leader)")
+	nodes[2].Kill()
+	await("cluster status", "offline           0", "node-3: unavailable", "restart the unavailable node")
+	await("stream create degraded --replication 3")
+	nodes[1].Kill()
+	await("cluster status", "not ready", "OFFLINE (no majority)")
 }
