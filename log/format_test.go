@@ -17,7 +17,7 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-// writeGoldenData writes the data directory stored in testdata/v2, which has every kind of file.
+// writeGoldenData writes the data directory stored in testdata/v2b, which has every kind of file.
 func writeGoldenData(t testing.TB, fs vfs.FS) {
 	t.Helper()
 	e := newEnv(t, fs, withConfig(func(c *Config) { c.SegmentBytes, c.Compact, c.IndexIntervalBytes = 700, true, 200 }))
@@ -36,7 +36,7 @@ func writeGoldenData(t testing.TB, fs vfs.FS) {
 		}
 	}
 	err := errors.Join(l.Sync(), l.sealPending(), l.AdvanceStart(1), e.journal.SetCommit(testShard, 6),
-		e.journal.SetPromise(testShard, 2, "node-a"), l.Close(true), e.journal.MarkCleanShutdown(), e.journal.Close())
+		l.Close(true), e.journal.MarkCleanShutdown(), e.journal.Close())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,9 @@ func goldenFiles(t testing.TB, fs vfs.FS, dir string) map[string][]byte {
 // the latest. Never regenerate them: a format change needs a new version, as described in FORMAT.md.
 func TestFormats(t *testing.T) {
 	t.Run("v1", func(t *testing.T) { testFormat(t, "testdata/v1", false) })
-	t.Run("v2", func(t *testing.T) { testFormat(t, "testdata/v2", true) })
+	t.Run("v2", func(t *testing.T) { testFormat(t, "testdata/v2", false) })
+	// The same format, without the obsolete promise record.
+	t.Run("v2b", func(t *testing.T) { testFormat(t, "testdata/v2b", true) })
 }
 
 // testFormat opens the data directory in goldenDir and checks its contents. If latest is set, the current code must
@@ -112,8 +114,7 @@ func testFormat(t *testing.T, goldenDir string, latest bool) {
 		t.Error("clean shutdown was not detected")
 	}
 	entry := e.journal.Get(testShard)
-	if entry.Start != 1 || entry.Commit != 6 || entry.PromiseEpoch != 2 || entry.PromiseLeader != "node-a" ||
-		entry.Mark != 18 {
+	if entry.Start != 1 || entry.Commit != 6 || entry.Mark != 18 {
 		t.Errorf("%+v", entry)
 	}
 	for name, b := range goldenFiles(t, kept, testData+"/journal") {

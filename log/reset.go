@@ -100,7 +100,7 @@ func (l *Log) createAt(st StartState) error {
 }
 
 // Drop closes the log and removes this replica of it. Unlike after Delete, the shard can be opened again: it is then
-// empty and still has its promise. To discard a log that cannot be opened, call Journal.Drop and then Open.
+// empty. To discard a log that cannot be opened, call Journal.Drop and then Open.
 func (l *Log) Drop() error {
 	l.shutdown()
 	l.preemptCompaction()

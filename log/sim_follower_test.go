@@ -1,7 +1,6 @@
 package log
 
 import (
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/internal/vfs"
-	"github.com/felixlog/felix/log/journal"
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
@@ -43,9 +41,8 @@ const (
 // simNode is one replica in a followerSim, with its own disk.
 type simNode struct {
 	*Log
-	disk    *vfs.Mem
-	e       *env
-	promise ids.LeaderEpoch
+	disk *vfs.Mem
+	e    *env
 }
 
 type simRecord struct {
@@ -63,7 +60,7 @@ func TestSimFollower(t *testing.T) {
 				SegmentBytes: 500, IndexIntervalBytes: 150, Compact: seed%3 != 0, DeleteRetention: time.Second,
 				Delete: seed%3 != 1, RetentionBytes: 1500, RetentionAge: 10 * time.Minute,
 			}
-			s.leader, s.follower = &simNode{promise: -1}, &simNode{promise: -1}
+			s.leader, s.follower = &simNode{}, &simNode{}
 			s.open(s.leader, vfs.NewMem())
 			s.open(s.follower, vfs.NewMem())
 			for range testutil.SimSteps(t, 400) {
@@ -103,8 +100,6 @@ func (s *followerSim) open(n *simNode, disk *vfs.Mem) {
 		s.must(n.Close(false))
 	}
 	n.disk, n.e, n.Log = disk, e, e.open()
-	got := e.journal.Get(testShard).PromiseEpoch
-	s.require(got == n.promise, "promise is %d, want %d", got, n.promise)
 }
 
 func (s *followerSim) step() {
@@ -244,10 +239,6 @@ func (s *followerSim) maintain(n *simNode) {
 // connect truncates the follower's divergent records (KIP-101), or resets it if it may have missed a tombstone.
 func (s *followerSim) connect() {
 	l, f := s.leader, s.follower
-	s.must(f.e.journal.SetPromise(testShard, s.epoch, "leader"))
-	f.promise = s.epoch
-	err := f.e.journal.SetPromise(testShard, s.epoch-1, "leader")
-	s.require(errors.Is(err, journal.ErrStalePromise), "lowering the promise: %v", err)
 	for b := f.Bounds(); b.End > b.Start; b = f.Bounds() {
 		epoch, end := l.EndOfEpoch(min(b.Epoch, l.Bounds().Epoch))
 		if end <= l.Bounds().Start { // the leader has no record left to compare

@@ -36,7 +36,7 @@ func (l *Log) recordCommitLocked() {
 }
 
 // SetPurgeFloor makes compaction keep the tombstones at and after off. The caller passes the lowest offset up to which
-// every replica, including a joining one, has synced the committed records. The value is not stored, so set it before
+// every replica, including a joining one, has stored the committed records. The value is not stored, so set it before
 // the first SetFloor. Lowering it interrupts and waits for a running compaction.
 func (l *Log) SetPurgeFloor(off ids.Offset) {
 	if l.purgeFloor.Swap(int64(off)) > int64(off) {

@@ -21,6 +21,6 @@
 // Each shard has one lock for all of its logs. It is held while a leader writes to the page cache, but never during a
 // sync, read or notification. Replica.startMu is acquired before it, and the Manager's locks are leaves.
 //
-// Every input follows the same pattern: lock the shard, record what happened, and call shard.unlock, which derives all
+// Every input follows the same pattern: lock the shard, record the event, and call shard.unlock, which derives all
 // consequences. Unexported methods require the shard's lock unless they acquire it or say otherwise.
 package replica

@@ -58,7 +58,8 @@ func (s *shard) chooseSuccessor() *link {
 		return s.bestFollower(p.Target)
 	}
 	l := s.link(p.Replicas[0])
-	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() || s.m.image.Load().PlacementPaused() {
+	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() ||
+		s.m.image.Load().PlacementPaused() {
 		return nil
 	}
 	return l

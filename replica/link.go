@@ -177,7 +177,8 @@ func (l *link) tick() (active bool) {
 	if s.phase > fencing {
 		for k, r := range s.logs {
 			p := &l.logs[k]
-			stale := p.reported.Commit < r.highWatermark || p.reported.Start < r.wantStart || p.purgeFloor < r.purgeFloor
+			stale := p.reported.Commit < r.highWatermark || p.reported.Start < r.wantStart ||
+				p.purgeFloor < r.purgeFloor
 			p.update = p.update || stale && len(p.inflight) == 0
 			active = active || stale || p.match < r.position.End
 		}

@@ -25,7 +25,7 @@ func (m *Manager) Proposals() (changes []cluster.PartitionChange, lost []ids.Sha
 		}
 		s.mu.Lock()
 		s.proposing.queued = false
-		if s.wantsChange() {
+		if s.wantsToPropose() {
 			changes = append(changes, s.propose())
 		}
 		if s.wantsToReportDamage() {
@@ -44,8 +44,8 @@ func (s *shard) resolveProposals() {
 	}
 }
 
-// wantsChange reports whether the leader should propose a change now.
-func (s *shard) wantsChange() bool {
+// wantsToPropose reports whether the leader should propose a change now.
+func (s *shard) wantsToPropose() bool {
 	switch {
 	case s.phase == following || s.lead.proposal.retry > 0:
 		return false
@@ -141,13 +141,13 @@ func (l *link) hasCommitted() bool {
 }
 
 func (s *shard) wantsNewLevel() bool {
-	return s.assignment.Former != cluster.ConsistencyDefault && s.settled()
+	return s.assignment.Former != cluster.ConsistencyDefault && s.mayReconfigure()
 }
 
-// settled reports whether the current replica set, by itself, protects everything that earlier epochs committed. The
-// majorities of two sets are certain to overlap only if they differ by one member, so each change must settle before
-// the next one. See section 4.1 of Ongaro's dissertation.
-func (s *shard) settled() bool {
+// mayReconfigure reports whether the current replica set, by itself, protects everything that earlier epochs committed.
+// The majorities of two sets are certain to overlap only if they differ by one member, so this must hold before each
+// change. See section 4.1 of Ongaro's dissertation.
+func (s *shard) mayReconfigure() bool {
 	for _, r := range s.logs {
 		if r.reached(Deleted) < r.wantStart {
 			return false
@@ -157,11 +157,11 @@ func (s *shard) settled() bool {
 	return s.phase == serving && (!s.quorum || 1+current >= s.majority())
 }
 
-// nextReplicas returns the next replica set on the way to the target, or nil if no step is possible now. It adds all
+// nextReplicas returns the next replica set toward the target, or nil if no step is possible now. It adds all
 // new members before it removes any. The leader does not remove itself, but hands over.
 func (s *shard) nextReplicas() []ids.BrokerID {
 	p := &s.assignment
-	if len(p.Target) == 0 || !s.settled() {
+	if len(p.Target) == 0 || !s.mayReconfigure() {
 		return nil
 	}
 	inSync := func(l *link) bool { return !l.lag.lagging && l.has(s.lead.epochStart) }

@@ -69,7 +69,8 @@ func (l *link) wantsProbe() bool { return l.probe || l.member && l.sent < l.shar
 // wantsChange reports whether the leader has a change for the follower's copy of r, and the window permits it.
 func (l *link) wantsChange(r *Replica) bool {
 	p := &l.logs[r.kind]
-	if !l.heard || l.paused || l.halted(r.kind) || p.inflightBytes >= l.windowBytes() || len(p.inflight) >= windowMessages {
+	full := p.inflightBytes >= l.windowBytes() || len(p.inflight) >= windowMessages
+	if full || !l.heard || l.paused || l.halted(r.kind) {
 		return false
 	}
 	return !p.matches || p.update || p.next.End < r.position.End

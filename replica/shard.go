@@ -255,7 +255,7 @@ func (s *shard) schedule() {
 	for _, l := range s.links {
 		l.schedule()
 	}
-	if !s.proposing.queued && (s.wantsChange() || s.wantsToReportDamage()) {
+	if !s.proposing.queued && (s.wantsToPropose() || s.wantsToReportDamage()) {
 		s.m.proposing.push(s, &s.proposing)
 	}
 	if !s.working.queued && s.nextJob() != nil {

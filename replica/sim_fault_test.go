@@ -101,9 +101,10 @@ func (s *simulation) injectFault() {
 		s.rnd.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 		m.reassign(brokers[:min(len(brokers), pick(s, []int{1, 2, 3, 3, 3, 4, 5, 5}))]...)
 	default:
+		level := pick(s, []string{"leader", "quorum"})
 		s.must(s.execute(cluster.SetTopicConfigs{Topics: []cluster.TopicConfigChange{{
 			Topic:   cluster.TopicRef{ID: m.id.Topic},
-			Changes: []cluster.ConfigChange{{Name: cluster.ConfigConsistency, Value: pick(s, []string{"leader", "quorum"})}},
+			Changes: []cluster.ConfigChange{{Name: cluster.ConfigConsistency, Value: level}},
 		}}}).Items[0].Err)
 	}
 }
@@ -129,7 +130,8 @@ func (s *simulation) crash(p *simProcess) {
 			return
 		}
 		fate := pick(s, []diskFate{keepDisk, loseUnsynced, loseUnsynced, wipeDisk})
-		if harmless := fate == loseUnsynced && s.commitOnSync; !harmless && !s.tolerates(p.registration(fate), p.broker) {
+		harmless := fate == loseUnsynced && s.commitOnSync
+		if !harmless && !s.tolerates(p.registration(fate), p.broker) {
 			fate = keepDisk
 		}
 		p.start(fate)
@@ -176,7 +178,8 @@ func (s *simulation) shutDown(p *simProcess) {
 
 // fillDisk makes writes to segments fail for a while. The node notices after a delay.
 func (s *simulation) fillDisk(p *simProcess) {
-	p.fs.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Err: syscall.ENOSPC, ShortWrite: true})
+	isWrite := func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }
+	p.fs.Add(vfs.Rule{Match: isWrite, Err: syscall.ENOSPC, ShortWrite: true})
 	s.after(s.upTo(time.Second), p, func() {
 		p.manager.SetHealth(DiskFailing)
 		s.after(s.upTo(3*time.Second), p, func() {

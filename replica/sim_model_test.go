@@ -128,7 +128,9 @@ func (m *logModel) newBatch(producer *simProducer) (batch []simRecord) {
 }
 
 // append writes batch and records it as written.
-func (m *logModel) append(p *simProcess, t *Term, batch []simRecord, by *recordbatch.Producer) (log.AppendResult, error) {
+func (m *logModel) append(
+	p *simProcess, t *Term, batch []simRecord, by *recordbatch.Producer,
+) (log.AppendResult, error) {
 	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Producer: by})
 	for _, r := range batch {
 		b.Append(m.sim.clock().UnixMilli(), []byte(r.key), append([]byte(nil), r.value...))
@@ -311,7 +313,8 @@ func (m *logModel) read(l *log.Log, from ids.Offset) map[ids.Offset]simRecord {
 			}
 			it := recordbatch.Records(h, batch[recordbatch.HeaderSize:])
 			for it.Next() {
-				records[ids.Offset(it.Record.Offset)] = simRecord{key: string(it.Record.Key), value: string(it.Record.Value)}
+				r := &it.Record
+				records[ids.Offset(r.Offset)] = simRecord{key: string(r.Key), value: string(r.Value)}
 			}
 			return it.Err()
 		})

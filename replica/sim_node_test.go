@@ -51,7 +51,7 @@ type simPeer struct {
 	sending   bool
 }
 
-// diskFate is what happens to a node's disk while it is down.
+// diskFate is the change to a node's disk while it is down.
 type diskFate int
 
 const (
@@ -180,7 +180,8 @@ func (p *simProcess) tick() {
 	p.manager.Tick()
 	p.shared.Syncer.RunQueued()
 	if len(s.models) > 0 && s.chance(30) {
-		s.after(0, p, func() { p.maintain(pick(s, s.models)) })
+		m := pick(s, s.models)
+		s.after(0, p, func() { p.maintain(m) })
 	}
 }
 
@@ -321,7 +322,8 @@ func (p *simProcess) Open(id ids.ShardID) error {
 	}
 	var r *Replica
 	l, err := log.Open(log.Options{
-		Shared: p.shared, Dir: simDir(id), Shard: id, OnDurable: func(end ids.Offset, err error) { r.OnDurable(end, err) },
+		Shared: p.shared, Dir: simDir(id), Shard: id,
+		OnDurable: func(end ids.Offset, err error) { r.OnDurable(end, err) },
 		Config: log.Config{
 			SegmentBytes: 1000, IndexIntervalBytes: 300, RetentionBytes: 3000, RetentionAge: -1,
 			Delete: id.Kind == ids.RecordLog, Compact: id.Kind == ids.QueueLog, DeleteRetention: time.Second,

@@ -61,8 +61,8 @@ func TestSimReplication(t *testing.T) {
 	}
 	t.Logf("%d steps: %v", steps, total)
 	for _, name := range []string{
-		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch", "truncation",
-		"reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
+		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
+		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
 	} {
 		if total[name] == 0 && steps >= 16*stepsPerRound {
 			t.Errorf("the simulation never reached %q", name)
@@ -85,7 +85,7 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 	for s.steps < steps {
 		end := s.steps + stepsPerRound
 		s.repeat(40*time.Millisecond, end, s.clientRequest)
-		s.repeat(time.Duration(1+s.rnd.IntN(4))*time.Second, end, s.injectFault)
+		s.repeat(pick(s, []time.Duration{500 * time.Millisecond, time.Second, 3 * time.Second}), end, s.injectFault)
 		for s.steps < end {
 			s.step()
 		}
@@ -211,10 +211,10 @@ func (s *simulation) runFor(d time.Duration) {
 }
 
 // runUntil fails the test unless done becomes true within the given virtual time.
-func (s *simulation) runUntil(what string, limit time.Duration, done func() bool) {
+func (s *simulation) runUntil(goal string, limit time.Duration, done func() bool) {
 	for end := s.now + limit; !done(); s.step() {
 		if s.now > end {
-			s.fail("Liveness: waited %v for %s", limit, what)
+			s.fail("Liveness: waited %v for %s", limit, goal)
 		}
 	}
 }

@@ -72,7 +72,8 @@ func (m *Manager) Status() (all []Status) {
 func (s *shard) status() Status {
 	records := s.logs[ids.RecordLog]
 	st := Status{
-		Shard: s.id, Epoch: s.epoch, Reason: s.reason(), HighWatermark: records.highWatermark, End: records.position.End,
+		Shard: s.id, Epoch: s.epoch, Reason: s.reason(),
+		HighWatermark: records.highWatermark, End: records.position.End,
 	}
 	for _, l := range s.links {
 		f := FollowerStatus{Broker: l.broker, Learner: !l.member, Reason: l.reason()}

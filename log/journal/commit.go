@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/errcode"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -254,11 +253,6 @@ func (j *Journal) stateRecordsLocked() []byte {
 		}
 		if sl.Commit != 0 {
 			b = appendRecord(b, record{kind: kindCommit, shard: sl.shard, offset: sl.Commit})
-		}
-		if sl.PromiseEpoch != ids.NoEpoch {
-			b = appendRecord(b, record{
-				kind: kindPromise, shard: sl.shard, epoch: sl.PromiseEpoch, leader: sl.PromiseLeader,
-			})
 		}
 	}
 	return b

@@ -5,8 +5,7 @@
 //   - the durable mark: how far the log is known to be synced, like Kafka's recovery point;
 //   - the log start offset, and the leader epoch of the record before it;
 //   - the commit offset, below which the log must not be truncated;
-//   - the purged end: the offset after the last tombstone that compaction removed;
-//   - the promise: the highest leader epoch accepted, and its leader.
+//   - the purged end: the offset after the last tombstone that compaction removed.
 //
 // # Invariants
 //
@@ -16,8 +15,8 @@
 //   - A durable change is visible to Get only after it has been written.
 //   - A failed write is rolled back and returns Overloaded. A failed sync fails the journal permanently, because the
 //     kernel may drop the dirty pages and let the next sync succeed.
-//   - A missing entry reads as empty. A corrupt entry makes Open fail, because an empty promise would accept any
-//     leader.
+//   - A missing entry reads as empty. A corrupt entry makes Open fail, because an empty mark would hide the loss
+//     of synced records.
 //   - A file that grows too large is replaced by a checkpoint. Only the newest file is used.
 //
 // # Recovery

@@ -38,10 +38,6 @@ type Entry struct {
 	PurgedEnd ids.Offset
 	// Dropped is true if the log was discarded, so any remaining files must be deleted. A new mark clears it.
 	Dropped bool
-	// PromiseEpoch is the highest leader epoch accepted, -1 when none was.
-	PromiseEpoch ids.LeaderEpoch
-	// PromiseLeader is the node that PromiseEpoch was accepted from.
-	PromiseLeader ids.NodeID
 }
 
 // mark returns e's durable mark.
@@ -56,7 +52,7 @@ func (e *Entry) setMark(m Mark) {
 
 // emptyEntry returns the Entry for a shard that has no journal records. known sets Entry.MarkKnown.
 func emptyEntry(known bool) Entry {
-	return Entry{MarkKnown: known, StartEpoch: ids.NoEpoch, PromiseEpoch: ids.NoEpoch}
+	return Entry{MarkKnown: known, StartEpoch: ids.NoEpoch}
 }
 
 // shardState is a shard's written Entry plus its buffered updates.
@@ -114,12 +110,9 @@ func (s *state) apply(r record) {
 		sl := s.shard(r.shard)
 		sl.PurgedEnd = max(sl.PurgedEnd, r.offset)
 	case kindPromise:
-		if sl := s.shard(r.shard); r.epoch > sl.PromiseEpoch {
-			sl.PromiseEpoch, sl.PromiseLeader = r.epoch, r.leader
-		}
 	case kindDrop:
 		sl, e := s.shard(r.shard), emptyEntry(true)
-		e.Dropped, e.PromiseEpoch, e.PromiseLeader = true, sl.PromiseEpoch, sl.PromiseLeader
+		e.Dropped = true
 		sl.Entry = e
 	case kindForget:
 		for shard := range s.shards {

@@ -266,7 +266,7 @@ func (j *Journal) SetPurgedEnd(shard ids.ShardID, off ids.Offset) error {
 	return j.commit(true, false, record{kind: kindPurged, shard: shard, offset: off})
 }
 
-// Drop durably clears a log's entry, except for its promise, and sets Entry.Dropped. The log must not be updating the
+// Drop durably clears a log's entry and sets Entry.Dropped. The log must not be updating the
 // entry concurrently.
 func (j *Journal) Drop(shard ids.ShardID) error {
 	j.mu.Lock()

@@ -8,7 +8,6 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"os"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -74,14 +73,13 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	if !j.Fresh() || j.ConsumeCleanShutdown() {
 		t.Error("a new journal must be fresh and must not report a clean shutdown")
 	}
-	if diff := cmp.Diff(Entry{StartEpoch: -1, PromiseEpoch: -1, MarkKnown: true}, j.Get(shard(1))); diff != "" {
+	if diff := cmp.Diff(Entry{StartEpoch: -1, MarkKnown: true}, j.Get(shard(1))); diff != "" {
 		t.Errorf("an absent entry (-want +got):\n%s", diff)
 	}
 	j.SetMark(shard(1), Mark{End: 100, Segment: 50, Bytes: 4000, Headers: 7})
 	j.RaiseStart(shard(1), 10, 2)
 	err := errors.Join(
-		j.SetStart(shard(2), 33), j.SetCommit(shard(2), 44), j.SetPromise(shard(3), 5, "node-a"),
-		j.SetPromise(shard(3), 6, "node-b"),
+		j.SetStart(shard(2), 33), j.SetCommit(shard(2), 44), j.SetPurgedEnd(shard(3), 5),
 		j.RewindMark(shard(4), Mark{End: 9, Segment: 0, Bytes: 99, Headers: 1}), j.SetStart(shard(6), 1),
 		j.DeleteTopic(shard(6).Topic),
 	)
@@ -90,11 +88,11 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 	}
 	// Shards 3 and 6 belong to the deleted topic.
 	want := map[int]Entry{
-		1: {Mark: 100, MarkSegment: 50, MarkBytes: 4000, MarkHeaders: 7, MarkKnown: true, Start: 10, StartEpoch: 2, PromiseEpoch: -1},
-		2: {MarkKnown: true, Start: 33, Commit: 44, StartEpoch: -1, PromiseEpoch: -1},
-		3: {MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
-		4: {Mark: 9, MarkBytes: 99, MarkHeaders: 1, MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
-		6: {MarkKnown: true, StartEpoch: -1, PromiseEpoch: -1},
+		1: {Mark: 100, MarkSegment: 50, MarkBytes: 4000, MarkHeaders: 7, MarkKnown: true, Start: 10, StartEpoch: 2},
+		2: {MarkKnown: true, Start: 33, Commit: 44, StartEpoch: -1},
+		3: {MarkKnown: true, StartEpoch: -1},
+		4: {Mark: 9, MarkBytes: 99, MarkHeaders: 1, MarkKnown: true, StartEpoch: -1},
+		6: {MarkKnown: true, StartEpoch: -1},
 	}
 	check := func(when string, get func(ids.ShardID) Entry) {
 		t.Helper()
@@ -105,10 +103,10 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 		}
 	}
 	check("first", j.Get)
-	if err := j.SetPromise(shard(3), 7, "node-c"); err != nil {
+	if err := j.SetPurgedEnd(shard(3), 7); err != nil {
 		t.Fatal(err)
 	}
-	want[3] = Entry{MarkKnown: true, StartEpoch: -1, PromiseEpoch: 7, PromiseLeader: "node-c"}
+	want[3] = Entry{MarkKnown: true, StartEpoch: -1, PurgedEnd: 7}
 	for round := range 3 {
 		if err := errors.Join(j.Close(), j.Close()); err != nil {
 			t.Fatal(err)
@@ -133,9 +131,6 @@ func TestEntriesSurviveReopenAndCheckpoint(t *testing.T) {
 		j.writing = false
 		j.mu.Unlock()
 		check("after a checkpoint", j.Get)
-	}
-	if err := j.SetPromise(shard(1), 1, ids.NodeID(strings.Repeat("x", 256))); errcode.Of(err) != errcode.InvalidRequest {
-		t.Errorf("a node id that is too long: %v", err)
 	}
 }
 
@@ -424,7 +419,7 @@ func TestCorruptionIsNeverSilent(t *testing.T) {
 	disk := newDisk(t)
 	j := open(t, disk, Options{})
 	for i := range 6 {
-		if err := j.SetPromise(shard(i), ids.LeaderEpoch(i), "node"); err != nil {
+		if err := j.SetStartWithEpoch(shard(i), 9, ids.LeaderEpoch(i)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -453,8 +448,8 @@ func TestCorruptionIsNeverSilent(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 		for i := range 6 {
-			if e := j.Get(shard(i)); e.PromiseEpoch != ids.LeaderEpoch(i) || e.PromiseLeader != "node" {
-				t.Fatalf("%s: promise of shard %d is %+v", what, i, e)
+			if e := j.Get(shard(i)); e.StartEpoch != ids.LeaderEpoch(i) || e.Start != 9 {
+				t.Fatalf("%s: entry of shard %d is %+v", what, i, e)
 			}
 		}
 		if err := j.Close(); err != nil {
@@ -505,7 +500,7 @@ func TestFailedSyncIsPermanent(t *testing.T) {
 func FuzzJournalFile(f *testing.F) {
 	disk := newDisk(f)
 	j := open(f, disk, Options{})
-	err := errors.Join(j.SetCommit(shard(1), 2), j.SetPromise(shard(1), 3, "n"), j.SetStart(shard(2), 9),
+	err := errors.Join(j.SetCommit(shard(1), 2), j.SetPurgedEnd(shard(1), 3), j.SetStart(shard(2), 9),
 		j.RewindMark(shard(1), Mark{1, 2, 3, 4}), j.DeleteTopic(shard(2).Topic), j.MarkCleanShutdown())
 	if err != nil {
 		f.Fatal(err)

@@ -15,7 +15,7 @@ const (
 	formatVersion     = 2
 	headerBytes       = 40
 	recordHeaderBytes = 16
-	// maxPayload limits a record's payload. The largest current payload, a promise, is 280 bytes.
+	// maxPayload limits a record's payload. The largest payload, that of kindPromise, is 280 bytes.
 	maxPayload = 512
 )
 
@@ -25,7 +25,7 @@ const (
 	kindMark         kind = 1
 	kindStart        kind = 2
 	kindCommit       kind = 3
-	kindPromise      kind = 4
+	kindPromise      kind = 4 // obsolete: accepted in old files and ignored
 	kindForget       kind = 5
 	kindClean        kind = 6  // clean shutdown; applies only if nothing but sync markers follows
 	kindOpened       kind = 7  // clears the clean shutdown flag
@@ -44,7 +44,6 @@ type record struct {
 	mark   Mark
 	offset ids.Offset
 	epoch  ids.LeaderEpoch
-	leader ids.NodeID
 	synced int64 // length of the file known to be synced when the record was written
 }
 
@@ -75,16 +74,11 @@ func appendRecord(dst []byte, r record) []byte {
 	case kindStart, kindCommit, kindPurged:
 		dst = appendShard(dst, r.shard)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.offset))
-	case kindPromise:
-		dst = appendShard(dst, r.shard)
-		dst = binary.BigEndian.AppendUint32(dst, uint32(r.epoch))
-		dst = append(dst, byte(len(r.leader)))
-		dst = append(dst, r.leader...)
 	case kindSyncFailed, kindDrop:
 		dst = appendShard(dst, r.shard)
 	case kindForget:
 		dst = append(dst, r.shard.Topic[:]...)
-	case kindClean, kindOpened, kindSynced, kindUnknownMarks:
+	case kindClean, kindOpened, kindSynced, kindUnknownMarks, kindPromise:
 	}
 	b := dst[at:]
 	binary.BigEndian.PutUint16(b[4:], uint16(len(b)-recordHeaderBytes))
@@ -163,10 +157,7 @@ func (r *record) parsePayload(p []byte) error {
 		r.epoch = ids.LeaderEpoch(binary.BigEndian.Uint32(p[28:]))
 	case kindStart, kindCommit, kindPurged:
 		r.offset = ids.Offset(binary.BigEndian.Uint64(p[20:]))
-	case kindPromise:
-		r.epoch = ids.LeaderEpoch(binary.BigEndian.Uint32(p[20:]))
-		r.leader = ids.NodeID(p[25:])
-	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop:
+	case kindForget, kindClean, kindOpened, kindSynced, kindUnknownMarks, kindSyncFailed, kindDrop, kindPromise:
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package journal
 import (
 	"bytes"
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -24,9 +23,6 @@ func sampleRecords() []record {
 		},
 		{kind: kindStart, shard: s, offset: 1 << 50},
 		{kind: kindCommit, shard: s, offset: 5, synced: 1 << 40},
-		{kind: kindPromise, shard: s, epoch: 12, leader: "node-1"},
-		{kind: kindPromise, shard: s, epoch: -1, leader: ""},
-		{kind: kindPromise, shard: s, epoch: 1 << 30, leader: ids.NodeID(strings.Repeat("n", 255))},
 		{kind: kindForget, shard: ids.ShardID{Topic: s.Topic}},
 		{kind: kindSyncFailed, shard: s},
 		{kind: kindStart, shard: s.WithKind(ids.QueueLog), offset: 3},
@@ -101,7 +97,8 @@ func TestParseRejectsMalformedRecords(t *testing.T) {
 			}
 		}
 	}
-	long := appendRecord(nil, record{kind: kindPromise, leader: "node"})
+	long := appendRecord(nil, record{kind: kindStart})
+	long[6] = byte(kindPromise)
 	long[recordHeaderBytes+24] = 200 // a node id longer than the payload
 	rechecksumRecord(long)
 	if _, _, err := parseRecord(long); !errors.Is(err, errCorrupt) {

@@ -26,7 +26,8 @@ func isNotLeader(err error) bool {
 // isRejection reports whether an append error left the log unchanged and usable.
 func isRejection(err error) bool {
 	k := errcode.Of(err)
-	return k == errcode.Overloaded || k == errcode.RecordListTooLarge || k == errcode.BatchTooLarge || k == errcode.NotReady
+	return k == errcode.Overloaded || k == errcode.RecordListTooLarge || k == errcode.BatchTooLarge ||
+		k == errcode.NotReady
 }
 
 // unknownOutcome returns the error for records that may have been written. It must not look like a rejection, so it

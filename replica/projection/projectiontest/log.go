@@ -86,7 +86,8 @@ func (l *Log) Lead() {
 
 // Resign ends the term in favor of another broker.
 func (l *Log) Resign() {
-	l.Assign(cluster.Partition{Leader: Self + 1, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self, Self + 1}})
+	const other = Self + 1
+	l.Assign(cluster.Partition{Leader: other, Epoch: l.Replica.Epoch() + 1, Replicas: []ids.BrokerID{Self, other}})
 }
 
 // Pause leaves later appends uncommitted until Commit or Resume.
