@@ -58,6 +58,10 @@ run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8080
 cluster: build ## Start three nodes: Kafka on 127.0.0.1:9092 to 9094, data in ./data.
 	exec ./$(BIN)/felix cluster --nodes 3 $(ARGS)
 
+.PHONY: demo-consistency
+demo-consistency: build ## Apply the same fault to a Leader and a Quorum stream, and explain the outcome.
+	@internal/tools/demo-consistency.sh $(BIN)
+
 .PHONY: test
 test: ## Run the quick test suite. It needs only Go.
 	CGO_ENABLED=0 $(GO) test $(TESTFLAGS) -short -run '$(RUN)' ./...

@@ -71,6 +71,7 @@ func metricsMarkdown(rows []metricRow) string {
 		{"Publish and shards", []string{"felix_publish_", "felix_tenant_", "felix_broker_"}},
 		{"Metadata", []string{"felix_controller_", "felix_controlplane_", "felix_bootstrap_", "felix_meta_"}},
 		{"Cluster health", []string{"felix_node_count", "felix_node_transitions_", "felix_node_expiry_", "felix_shards_"}},
+		{"Cluster", []string{"felix_peer_", "felix_replica", "felix_shard", "felix_fleet_"}},
 		{"Work queues", []string{"felix_group_"}},
 		{"Native protocol and process", []string{"felix_"}},
 	}
@@ -91,7 +92,7 @@ func metricsMarkdown(rows []metricRow) string {
 
 // TestMetricsDocument checks that docs/reference/metrics.md matches the metrics that a node registers.
 func TestMetricsDocument(t *testing.T) {
-	rows := registeredMetrics(t, startTestNode(t, t.TempDir()).registry)
+	rows := registeredMetrics(t, startMember(t, planMembers(t, 1, 1)[0]).registry)
 	if len(rows) < 20 {
 		t.Fatalf("only %d felix_ metrics are registered", len(rows))
 	}

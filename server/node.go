@@ -105,7 +105,7 @@ func openNode(ctx context.Context, c config.Config, opts nodeOptions) (*Node, er
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
-	if c.Development && c.APIListen != "" {
+	if c.Development && c.APIListen != "" && c.HasRole(config.RoleController) {
 		devmode.EnableBootstrap(&c.API)
 	}
 	n := &Node{

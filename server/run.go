@@ -51,7 +51,7 @@ func runNode(ctx context.Context, l *config.Loaded, p Process) error {
 		}
 		return err
 	}
-	if l.Config.Development && l.Config.LogFormat == "text" {
+	if l.Config.Development && l.Config.SharedDevDir == "" && l.Config.LogFormat == "text" {
 		devmode.PrintBanner(p.Out, Version, devmode.Addresses(n.Addrs()), &l.Config)
 	}
 	// Free the startup garbage so that an idle node stays small. The delay avoids slowing down the first clients.

@@ -3,8 +3,6 @@ package servertest
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
-	"runtime"
 	"testing"
 	"time"
 
@@ -37,7 +35,7 @@ func StartCluster(t testing.TB, nodes int, options ...Option) *Cluster {
 // NewCluster is like StartCluster, but leaves the nodes stopped, so that the test can configure each of them.
 func NewCluster(t testing.TB, nodes int, options ...Option) *Cluster {
 	t.Helper()
-	local := provision.Local{Dir: t.TempDir(), Host: privateLoopback(), Nodes: nodes, FreePorts: true}
+	local := provision.Local{Dir: t.TempDir(), Host: provision.PrivateLoopback(), Nodes: nodes, FreePorts: true}
 	all, err := local.Settings(t.Context())
 	if err == nil {
 		err = local.IssueCerts()
@@ -57,15 +55,6 @@ func NewCluster(t testing.TB, nodes int, options ...Option) *Cluster {
 		c.Nodes = append(c.Nodes, s)
 	}
 	return c
-}
-
-// privateLoopback returns a random loopback address, so that other tests cannot take the ports of a stopped node. Only
-// Linux routes all of 127.0.0.0/8.
-func privateLoopback() string {
-	if runtime.GOOS != "linux" {
-		return "127.0.0.1"
-	}
-	return fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(254), rand.IntN(256), 1+rand.IntN(254))
 }
 
 // Start starts all stopped nodes at once and waits until they are ready. Use it instead of [Server.Restart] when a

@@ -27,7 +27,7 @@ type StreamRequest struct {
 	Stream            string     `json:"stream" jsonschema_description:"Characters from A-Z a-z 0-9 . _ -, at most 249 including the namespace. Must not be '.' or '..'."`
 	Kind              *string    `json:"kind,omitempty" jsonschema:"enum=Stream,enum=Queue" jsonschema_description:"Informational. Defaults to Stream."`
 	Shards            *int64     `json:"shards,omitempty" jsonschema:"minimum=1,maximum=1024" jsonschema_description:"Immutable. Defaults to 1."`
-	ReplicationFactor *int64     `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to 1."`
+	ReplicationFactor *int64     `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to default_replication_factor if durable, and otherwise to 1."`
 	Retention         *Retention `json:"retention,omitempty"`
 	Consistency       *string    `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Defaults to Leader."`
 	Delivery          *string    `json:"delivery,omitempty" jsonschema:"enum=AtLeastOnce,enum=AtMostOnce" jsonschema_description:"Informational. Defaults to AtLeastOnce."`
@@ -63,7 +63,7 @@ type CacheRequest struct {
 	Cache             string  `json:"cache" jsonschema_description:"1 to 128 characters from A-Z a-z 0-9 . _ -, starting with a letter or digit."`
 	DisplayName       string  `json:"display_name,omitempty" jsonschema:"maxLength=256"`
 	Shards            *int64  `json:"shards,omitempty" jsonschema:"minimum=1,maximum=1024" jsonschema_description:"Immutable. Defaults to 1."`
-	ReplicationFactor *int64  `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to 1."`
+	ReplicationFactor *int64  `json:"replication_factor,omitempty" jsonschema:"minimum=1,maximum=7" jsonschema_description:"Includes the leader. Defaults to default_replication_factor if durable, and otherwise to 1."`
 	Consistency       *string `json:"consistency,omitempty" jsonschema:"enum=Leader,enum=Quorum" jsonschema_description:"Defaults to Leader."`
 	Durable           *bool   `json:"durable,omitempty" jsonschema_description:"False keeps the cache in memory only. Immutable. Defaults to true."`
 }

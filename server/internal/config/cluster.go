@@ -54,7 +54,7 @@ func bindControllers(p *[]Controller) binding {
 	return binding{
 		set: func(s string) error {
 			var entries []string
-			if err := bindList(&entries).set(s); err != nil {
+			if err := bindList(&entries).set(s); err != nil && s != "" {
 				return err
 			}
 			*p = nil
@@ -82,8 +82,12 @@ func bindControllers(p *[]Controller) binding {
 
 // isReachable reports whether addr has a specific host and port.
 func isReachable(addr string) bool {
+	return checkAddr(addr) == nil && portOf(addr) != "" && !isWildcard(addr)
+}
+
+func isWildcard(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
-	return checkAddr(addr) == nil && host != "" && portOf(addr) != "" && !net.ParseIP(host).IsUnspecified()
+	return host == "" || net.ParseIP(host).IsUnspecified()
 }
 
 // controllerAddr returns the address of node in the controllers setting, or "" if it is not listed.
@@ -126,6 +130,8 @@ func (c *Config) validateRoles() error {
 		return fmt.Errorf("roles %q: a standalone node needs broker,controller; set controllers to join a cluster", roles)
 	case !c.HasRole(RoleController) && c.Cluster.controllerAddr(c.NodeID) != "":
 		return fmt.Errorf("roles %q: node %s is listed in controllers, so it needs the controller role", roles, c.NodeID)
+	case !c.HasRole(RoleController) && c.API.Bootstrap:
+		return fmt.Errorf("roles %q: unset FELIX_BOOTSTRAP_ENABLED, because only controllers can sign tokens", roles)
 	case !c.HasRole(RoleBroker) && c.Kafka.Listen+c.NativeListen != "":
 		return fmt.Errorf("roles %q: kafka.listen and quic_bind need the broker role", roles)
 	}
@@ -168,7 +174,7 @@ func (l *Loaded) validateCluster() []error {
 		errs.addf("a cluster needs peer_tls.cert, peer_tls.key and peer_tls.ca: generate them with felix certs, " +
 			"or set FELIX_INTERNAL_ALLOW_UNAUTHENTICATED=true on a trusted network")
 	}
-	if native := l.Config.NativeListen; Dialable(native) != native && l.Config.Native.Advertise == "" {
+	if native := l.Config.NativeListen; native != "" && isWildcard(native) && l.Config.Native.Advertise == "" {
 		errs.addf("quic_bind %s is a wildcard address: set client_advertise_addr, so that clients can find this node", native)
 	}
 	return errs

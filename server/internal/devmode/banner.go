@@ -34,8 +34,7 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config) {
 			"bin/felixctl topic list%[2]s", a.Kafka, brokersFlag(a.Kafka))
 	}
 	if a.Native != "" && a.API != "" { // the native protocol does not auto-create streams
-		line("    export FELIX_CLI_CONFIG=%s\n    bin/felixctl stream create payments",
-			Files{c.LocalDevDir()}.FelixctlConfig())
+		line("    export FELIX_CLI_CONFIG=%s\n    bin/felixctl stream create payments", files.FelixctlConfig())
 		line("    bin/felixctl pub payments hello\n    bin/felixctl sub payments --exit")
 	}
 	line("\n  Press Ctrl-C to shut down gracefully.\n")

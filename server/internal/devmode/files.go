@@ -143,10 +143,11 @@ func (d *Issuer) WriteFiles(ctx context.Context, addrs Addresses, bootstrapSecre
 	if err := d.Mint(ctx); err != nil {
 		return err
 	}
-	return errors.Join(
-		datadir.WriteFileNoSync(d.local.FelixctlConfig(), d.felixctlConfig(addrs), 0o600),
-		writeBootstrap(d.files.Bootstrap(), addrs.Bootstrap, bootstrapSecret),
-	)
+	err := datadir.WriteFileNoSync(d.local.FelixctlConfig(), d.felixctlConfig(addrs), 0o600)
+	if addrs.Bootstrap == "" && d.files != d.local {
+		return err // keep the file of another node
+	}
+	return errors.Join(err, writeBootstrap(d.files.Bootstrap(), addrs.Bootstrap, bootstrapSecret))
 }
 
 // WriteClusterConfig writes a felixctl configuration for all nodes of a cluster. c is the configuration of any of them.

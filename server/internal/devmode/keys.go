@@ -39,7 +39,8 @@ func developmentKey(seed []byte) cluster.NewSigningKey {
 // hasKey reports whether the tenant has a key with the given seed, under any ID.
 func (r Keyring) hasKey(tenant string, seed []byte) bool {
 	t := r.Image().Tenant(tenant)
-	return t != nil && slices.ContainsFunc(t.Keys, func(k cluster.SigningKey) bool { return bytes.Equal(k.Seed, seed) })
+	public := ed25519.NewKeyFromSeed(seed)[ed25519.SeedSize:] // only controllers know the seeds
+	return t != nil && slices.ContainsFunc(t.Keys, func(k cluster.SigningKey) bool { return bytes.Equal(k.Public, public) })
 }
 
 // publish adds key to the tenant and retires all earlier development keys, which invalidates their tokens. The key

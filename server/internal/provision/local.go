@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 
@@ -139,4 +140,13 @@ func (l Local) WriteConfigs(ctx context.Context) error {
 		}
 	}
 	return os.Rename(staging, l.configDir())
+}
+
+// PrivateLoopback returns a random loopback address, so that other tests cannot take the ports of a stopped node. Only
+// Linux routes all of 127.0.0.0/8.
+func PrivateLoopback() string {
+	if runtime.GOOS != "linux" {
+		return "127.0.0.1"
+	}
+	return fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(254), rand.IntN(256), 1+rand.IntN(254))
 }

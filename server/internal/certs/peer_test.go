@@ -1,0 +1,49 @@
+package certs
+
+import (
+	"crypto/x509"
+	"os"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/internal/testcert"
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+func TestPeerCertificateReloadsOnlyIfPeersWouldAcceptIt(t *testing.T) {
+	dir, ca, now := t.TempDir(), testcert.NewCA(), time.Now()
+	c := &config.Config{NodeID: "a", Cluster: config.ClusterConfig{Controllers: []config.Controller{{ID: "a"}}}}
+	var err error
+	if c.Cluster.CAFile, _, err = ca.WriteFiles(dir, "ca"); err != nil {
+		t.Fatal(err)
+	}
+	install := func(issuer *testcert.Cert, node string) *x509.Certificate {
+		cert := issuer.Issue(x509.Certificate{DNSNames: []string{node}})
+		if c.Cluster.CertFile, c.Cluster.KeyFile, err = cert.WriteFiles(dir, "peer"); err != nil {
+			t.Fatal(err)
+		}
+		now = now.Add(time.Minute)
+		if err := os.Chtimes(c.Cluster.CertFile, now, now); err != nil {
+			t.Fatal(err)
+		}
+		return cert.TLS.Leaf
+	}
+	first := install(ca, "a")
+	creds, err := PeerCredentials(c, NewMetrics(nil), zap.NewNop(), func() time.Time { return now })
+	if err != nil {
+		t.Fatal(err)
+	}
+	expect := func(want *x509.Certificate) {
+		t.Helper()
+		if got, err := creds.Certificate(); err != nil || !got.Leaf.Equal(want) {
+			t.Errorf("the wrong certificate is in use: %v", err)
+		}
+	}
+	install(ca, "b")
+	expect(first)
+	install(testcert.NewCA(), "a")
+	expect(first)
+	expect(install(ca, "a"))
+}

@@ -1,0 +1,54 @@
+package provision
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/felixlog/felix/internal/peer"
+	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/server/internal/config"
+)
+
+func TestAddedNodeJoinsTheFirstControllers(t *testing.T) {
+	dir := t.TempDir()
+	add := func(hosts ...Host) *config.Config {
+		d := Deployment{Dir: dir, InstallDir: filepath.Join(dir, hosts[0].Node), DataDir: "data"}
+		if err := d.Add(hosts); err != nil {
+			t.Fatal(err)
+		}
+		l, err := config.Load(config.Sources{ConfigFile: filepath.Join(d.InstallDir, "felix.yml")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &l.Config
+	}
+	first, added := add(Host{"a", "10.0.0.1"}, Host{"b", "10.0.0.2"}, Host{"c", "10.0.0.3"}), add(Host{"d", "fd00::4"})
+	if !first.HasRole(config.RoleController) || added.HasRole(config.RoleController) || len(added.Cluster.Controllers) != 3 {
+		t.Errorf("got roles %v and %v, and controllers %v", first.Roles, added.Roles, added.Cluster.Controllers)
+	}
+	added.Cluster.CAFile = first.Cluster.CAFile
+	if err := certs.Check(added); err != nil {
+		t.Error(err)
+	}
+	added.NodeID = "a"
+	if err := certs.Check(added); !errors.Is(err, peer.ErrCertificate) {
+		t.Errorf("got %v for another node's certificate", err)
+	}
+	if err := os.Remove(filepath.Join(dir, "peer-ca.key")); err != nil {
+		t.Fatal(err)
+	}
+	if err := (Deployment{Dir: dir}).Add([]Host{{"e", "10.0.0.5"}}); err == nil {
+		t.Error("a CA whose key is missing was replaced")
+	}
+}
+
+func TestParseHostsRejectsInvalidArguments(t *testing.T) {
+	for _, args := range []string{"a", "../a@x", "a@x:1", "a@0.0.0.0", "a@x a@y", "a@x b@x"} {
+		if _, err := ParseHosts(strings.Fields(args)); err == nil {
+			t.Errorf("%s was accepted", args)
+		}
+	}
+}

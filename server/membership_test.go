@@ -1,0 +1,183 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/internal/datadir"
+	"github.com/felixlog/felix/server/internal/provision"
+)
+
+// planMembers returns the settings of a development cluster in which the first nodes are the controllers.
+func planMembers(t *testing.T, nodes, controllers int) []provision.Settings {
+	t.Helper()
+	local := provision.Local{Dir: t.TempDir(), Host: provision.PrivateLoopback(), Nodes: nodes, FreePorts: true}
+	all, err := local.Settings(t.Context())
+	if err := errors.Join(err, local.IssueCerts()); err != nil {
+		t.Fatal(err)
+	}
+	for i, s := range all {
+		s["controllers"] = strings.Join(strings.Split(s["controllers"], ",")[:controllers], ",")
+		s["default_replication_factor"] = "0"
+		if i >= controllers {
+			s["roles"] = "broker"
+		}
+	}
+	return all
+}
+
+func tryStartMember(t *testing.T, s provision.Settings) (*Node, error) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	n, err := Start(ctx, Options{Settings: s})
+	if err == nil {
+		t.Cleanup(n.Abort)
+	}
+	return n, err
+}
+
+func startMember(t *testing.T, s provision.Settings) *Node {
+	t.Helper()
+	n, err := tryStartMember(t, s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+func expectStartError(t *testing.T, s provision.Settings, want string) {
+	t.Helper()
+	if _, err := tryStartMember(t, s); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error with %q", err, want)
+	}
+}
+
+func standaloneSettings(dir string) provision.Settings {
+	return provision.Settings{"data_dir": dir, "kafka.listen": "127.0.0.1:0", "quic_bind": "", "api_bind": "", "metrics_bind": ""}
+}
+
+func awaitReplicas(t *testing.T, n *Node, want int) {
+	t.Helper()
+	testutil.EventuallyWithin(t, time.Minute, "every shard is replicated", func() bool {
+		for _, topic := range []*cluster.Topic{
+			n.controller.Image().TopicByID(cluster.GroupsTopicID), n.controller.Image().Topic("default", "default", "orders"),
+		} {
+			for _, p := range topic.Partitions {
+				if len(p.InSync()) != want {
+					return false
+				}
+			}
+		}
+		return true
+	})
+}
+
+func TestStandaloneNodeGrowsToThree(t *testing.T) {
+	t.Parallel()
+	plan := planMembers(t, 3, 3)
+	standalone := standaloneSettings(plan[0]["data_dir"])
+	first := startMember(t, standalone)
+	produce(t, newKafkaClient(t, first.Addrs().Kafka), "orders", 10)
+	if err := first.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	first = startMember(t, plan[0])
+	second := startMember(t, plan[1])
+	startMember(t, plan[2])
+	ref := cluster.TopicRef{Tenant: "default", Namespace: "default", Name: "orders"}
+	if _, err := second.propose(t.Context(), cluster.UpdateStream{Stream: ref, ReplicationFactor: 3}); err != nil {
+		t.Fatal(err)
+	}
+	awaitReplicas(t, second, 3)
+	first.Abort()
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	consumer := newKafkaClient(t, second.Addrs().Kafka, kgo.ConsumeTopics("orders"), kgo.MetadataMinAge(50*time.Millisecond))
+	for count := 0; count != 10; count += consumer.PollFetches(ctx).NumRecords() {
+		if ctx.Err() != nil {
+			t.Fatalf("read %d records, want 10", count)
+		}
+	}
+	expectStartError(t, standalone, "belongs to a member of cluster")
+}
+
+func TestSeparateRolesAndRejectedBrokers(t *testing.T) {
+	t.Parallel()
+	plan := planMembers(t, 3, 1)
+	maps.Copy(plan[0], provision.Settings{"roles": "controller", "kafka.listen": "", "quic_bind": ""})
+	control := startMember(t, plan[0])
+	key := control.controller.Image().Tenant("default").Keys[0].ID
+	broker := startMember(t, plan[1])
+	produce(t, newKafkaClient(t, broker.Addrs().Kafka), "orders", 1)
+	if _, ok := control.controller.Image().Tenant("default").Key(key); !ok {
+		t.Error("the broker replaced the development key")
+	}
+
+	twin := maps.Clone(plan[2])
+	for _, name := range []string{"node_id", "peer_tls.cert", "peer_tls.key"} {
+		twin[name] = plan[1][name]
+	}
+	twin["data_dir"] = t.TempDir()
+	expectStartError(t, twin, "in use by a live node")
+
+	if err := datadir.Claim(plan[2]["data_dir"], "node-3", "default", datadir.Membership{ClusterID: "other"}); err != nil {
+		t.Fatal(err)
+	}
+	expectStartError(t, plan[2], "wrong cluster id")
+
+	if nodes := control.controller.Image().Nodes(); len(nodes) != 1 || nodes[0].Incarnation != 1 {
+		t.Errorf("got %+v, want only the first registration of node-2", nodes)
+	}
+	if err := errors.Join(broker.Close(t.Context()), control.Close(t.Context())); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestWaitForQuorumIsLoggedAndCancelable(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	logger := zaptest.NewLogger(t).WithOptions(zap.Hooks(func(e zapcore.Entry) error {
+		if strings.HasPrefix(e.Message, "waiting") {
+			cancel()
+		}
+		return nil
+	}))
+	if _, err := Start(ctx, Options{Settings: planMembers(t, 3, 3)[0], Logger: logger}); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want context.Canceled", err)
+	}
+}
+
+func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
+	t.Parallel()
+	n := startMember(t, planMembers(t, 1, 1)[0])
+	stored, err := datadir.ReadMembership(n.config.DataDir)
+	if err != nil || stored.ClusterID != n.controller.Image().ClusterID() {
+		t.Fatalf("got %+v, %v", stored, err)
+	}
+	for _, tc := range []struct {
+		boot        string
+		clean, want bool
+	}{{stored.BootID, false, datadir.BootID() == ""}, {"earlier", true, false}, {"earlier", false, true}, {"", false, true}} {
+		next := Node{peers: n.peers, membership: stored, clean: tc.clean}
+		next.membership.BootID = tc.boot
+		var got cluster.RegisterNode
+		next.describeMembership(&got)
+		if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {
+			t.Errorf("%+v: got %+v", tc, got)
+		}
+	}
+}
