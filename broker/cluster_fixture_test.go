@@ -127,7 +127,9 @@ func (c *testCluster) start(b ids.BrokerID) {
 	previous, _ := c.Image().Node(b)
 	addr := fmt.Sprint(id, ":", 5001+previous.Incarnation)
 	peers := c.network.Start(id, func(o *peer.Options) { o.Advertise = addr })
-	c.execute(cluster.RegisterNode{ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation})
+	c.execute(cluster.RegisterNode{
+		ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation, LeaseReads: true,
+	})
 	logger, watchdog := zaptest.NewLogger(c.t, zaptest.Level(zap.InfoLevel)).Named(string(id)), vfs.NewWatchdog(n.disk)
 	reserve, err := diskreserve.Open(diskreserve.Options{FS: n.mem, Dir: "reserve", Space: n.space, Logger: logger})
 	c.must(err)
@@ -195,7 +197,7 @@ func (c *testCluster) converge() {
 			local := c.nodes[b].b.registry.get(c.id)
 			return local == nil || local.log.Commit() < s.Bounds().End || len(c.nodes[b].b.Faults()) > 0
 		})
-		return !behind && p.Leader == p.Replicas[0] && len(slices.Concat(p.Lagging, p.Withdrawn, p.Recovering, p.Target)) == 0
+		return !behind && p.Leader == p.Replicas[0] && len(slices.Concat(p.Lagging(), p.Withdrawn(), p.Recovering(), p.Target())) == 0
 	})
 	for _, b := range c.partition().Replicas {
 		l := c.nodes[b].b.registry.get(c.id).log

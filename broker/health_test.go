@@ -118,7 +118,7 @@ func TestLeaderWithFullDiskResignsAndRecovers(t *testing.T) {
 		n.b.opts.Shared.Reserve.Check()
 		c.awaitResignation()
 		c.write()
-		c.await("broker 1 to leave the in-sync set", func() bool { return slices.Contains(c.partition().Lagging, 1) })
+		c.await("broker 1 to leave the in-sync set", func() bool { return slices.Contains(c.partition().Lagging(), 1) })
 		n.full.Store(false)
 		n.b.opts.Shared.Reserve.Check()
 		c.converge()

@@ -143,4 +143,4 @@ func (b *Broker) HandOver(ctx context.Context) (remaining int) {
 }
 
 // isReplicated reports whether a shard has, or is about to have, a copy on another node.
-func isReplicated(p *cluster.Partition) bool { return len(p.Replicas) > 1 || len(p.Target) > 0 }
+func isReplicated(p *cluster.Partition) bool { return len(p.Replicas) > 1 || len(p.Target()) > 0 }

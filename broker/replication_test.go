@@ -175,3 +175,16 @@ func TestLeaseLimitsEarlyAcknowledgementsAndHoldsRequests(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaseReadsNeedNoMajority(t *testing.T) {
+	cache := func(t *cluster.Topic) { t.Consistency, t.Internal = cluster.ConsistencyQuorum, true }
+	runCluster(t, log.SyncNone, cache, func(t *testing.T, c *testCluster) {
+		n, s := c.leader()
+		c.network.Isolate(nodeID(1))
+		c.must(s.Confirm(t.Context()))
+		n.leaseAge.Store(int64(testLease))
+		if s.Confirm(t.Context()) == nil {
+			t.Error("confirmed a read without a lease or a majority")
+		}
+	})
+}

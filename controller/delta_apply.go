@@ -165,13 +165,17 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *cluster.Topic {
 }
 
 func (a *deltaApplier) partition(p *metadatapb.Partition) cluster.Partition {
-	return cluster.Partition{
+	out := cluster.Partition{
 		Leader: ids.BrokerID(p.Leader), Epoch: ids.LeaderEpoch(p.Epoch),
 		TermStart: ids.LeaderEpoch(p.TermStart), Version: p.Version,
-		Replicas: a.brokers(p.Replicas), Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
+		Replicas: a.brokers(p.Replicas),
+	}
+	out.SetTransient(cluster.Transient{
+		Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
 		Withdrawn: a.brokers(p.Withdrawn), Recovering: a.brokers(p.Recovering),
 		Former: decodeEnum(a, p.FormerConsistency, cluster.ConsistencyQuorum), LostDirectory: p.LostDirectory,
-	}
+	})
+	return out
 }
 
 func (a *deltaApplier) brokers(set []int32) []ids.BrokerID {

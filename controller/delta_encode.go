@@ -124,9 +124,9 @@ func encodePartition(p cluster.Partition) *metadatapb.Partition {
 	return &metadatapb.Partition{
 		Leader: int32(p.Leader), Epoch: int32(p.Epoch),
 		TermStart: int32(p.TermStart), Version: p.Version,
-		Replicas: encodeBrokers(p.Replicas), Target: encodeBrokers(p.Target), Lagging: encodeBrokers(p.Lagging),
-		Withdrawn: encodeBrokers(p.Withdrawn), Recovering: encodeBrokers(p.Recovering),
-		FormerConsistency: uint32(p.Former), LostDirectory: p.LostDirectory,
+		Replicas: encodeBrokers(p.Replicas), Target: encodeBrokers(p.Target()), Lagging: encodeBrokers(p.Lagging()),
+		Withdrawn: encodeBrokers(p.Withdrawn()), Recovering: encodeBrokers(p.Recovering()),
+		FormerConsistency: uint32(p.Former()), LostDirectory: p.LostDirectory(),
 	}
 }
 

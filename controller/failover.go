@@ -31,8 +31,8 @@ func (e *partitionEditor) best(p *cluster.Partition, candidates []ids.BrokerID) 
 	return slices.MinFunc(candidates, func(a, b ids.BrokerID) int {
 		return cmp.Or(
 			compareBool(!e.available(a), !e.available(b)),
-			compareBool(slices.Contains(p.Recovering, a), slices.Contains(p.Recovering, b)),
-			compareBool(slices.Contains(p.Lagging, a), slices.Contains(p.Lagging, b)),
+			compareBool(slices.Contains(p.Recovering(), a), slices.Contains(p.Recovering(), b)),
+			compareBool(slices.Contains(p.Lagging(), a), slices.Contains(p.Lagging(), b)),
 			e.leaders[a]-e.leaders[b], m.Load(a).Leaders-m.Load(b).Leaders,
 		)
 	})
@@ -43,12 +43,12 @@ func (e *partitionEditor) best(p *cluster.Partition, candidates []ids.BrokerID) 
 func (e *partitionEditor) promote(t *cluster.Topic, p *cluster.Partition, candidates []ids.BrokerID) bool {
 	candidates = without(candidates, p.Leader)
 	if !t.UsesQuorum(p) {
-		candidates = without(without(candidates, p.Withdrawn...), p.Recovering...)
+		candidates = without(without(candidates, p.Withdrawn()...), p.Recovering()...)
 	}
 	if len(candidates) == 0 {
 		return false
 	}
-	p.Lagging = with(p.Lagging, p.Leader)
+	p.SetLagging(with(p.Lagging(), p.Leader))
 	startTerm(p, e.best(p, candidates))
 	return true
 }
@@ -156,9 +156,11 @@ func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {
 			return cluster.Conflictf(cluster.ConflictNotStranded,
 				"the shard has a live leader, or a replica that can take over without losing records")
 		case len(survivors) > 0:
-			p.Replicas, p.Target, p.Lagging = survivors, nil, intersect(p.Lagging, survivors)
+			p.Replicas = survivors
+			p.SetTarget(nil)
+			p.SetLagging(intersect(p.Lagging(), survivors))
 			if restartFrom(p, e.best(p, survivors)); t.UsesQuorum(p) {
-				p.Withdrawn = nil // the fence waits for all survivors and selects the furthest log
+				p.SetWithdrawn(nil) // the fence waits for all survivors and selects the furthest log
 			}
 		case !e.placeAfresh(p):
 			return errcode.New(errcode.EligibleLeadersNotAvailable, "no broker is available")

@@ -94,7 +94,7 @@ func (f testFleet) expect(want string) {
 	f.t.Helper()
 	p := &f.topic().Partitions[0]
 	got := fmt.Sprintf("leader %d of %v, epoch %d since %d", p.Leader, p.Replicas, p.Epoch, p.TermStart)
-	for i, set := range []brokerSet{p.Target, p.Withdrawn, p.Recovering} {
+	for i, set := range []brokerSet{p.Target(), p.Withdrawn(), p.Recovering()} {
 		if len(set) > 0 {
 			got += fmt.Sprintf(", %s %v", []string{"target", "withdrawn", "recovering"}[i], set)
 		}

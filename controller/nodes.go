@@ -71,7 +71,7 @@ func (e *partitionEditor) restartReplica(t *cluster.Topic, p *cluster.Partition,
 	b := old.Broker
 	switch {
 	case p.Leader == ids.NoBroker:
-		if p.LostDirectory == e.node(b).Directory {
+		if p.LostDirectory() == e.node(b).Directory {
 			restartFrom(p, b)
 		}
 	case loss == lostNothing || !t.Durable:
@@ -82,7 +82,8 @@ func (e *partitionEditor) restartReplica(t *cluster.Topic, p *cluster.Partition,
 	case e.markRecovering(t, p, b):
 	case loss == lostDirectory:
 		startTerm(p, ids.NoBroker)
-		p.LostDirectory, p.Recovering = old.Directory, with(p.Recovering, b)
+		p.SetLostDirectory(old.Directory)
+		p.SetRecovering(with(p.Recovering(), b))
 	default:
 		restartFrom(p, b)
 	}
@@ -95,16 +96,16 @@ func (e *partitionEditor) markRecovering(t *cluster.Topic, p *cluster.Partition,
 	case p.Leader != b:
 		p.Epoch++
 	case t.UsesQuorum(p):
-		if !e.promote(t, p, filter(without(p.Replicas, p.Recovering...), e.available)) {
+		if !e.promote(t, p, filter(without(p.Replicas, p.Recovering()...), e.available)) {
 			startTerm(p, b)
 		}
 	case !e.promote(t, p, p.Replicas): // even a follower that is down, because the shard must wait for it
 		return false
 	}
 	if slices.Contains(p.Replicas, b) {
-		p.Recovering = with(p.Recovering, b)
+		p.SetRecovering(with(p.Recovering(), b))
 		if !t.UsesQuorum(p) {
-			p.Withdrawn = with(p.Withdrawn, b)
+			p.SetWithdrawn(with(p.Withdrawn(), b))
 		}
 	}
 	return true
@@ -115,7 +116,9 @@ func (e *partitionEditor) markRecovering(t *cluster.Topic, p *cluster.Partition,
 func restartFrom(p *cluster.Partition, leader ids.BrokerID) {
 	startTerm(p, leader)
 	followers := without(p.Replicas, leader)
-	p.LostDirectory, p.Withdrawn, p.Recovering = "", followers, followers
+	p.SetLostDirectory("")
+	p.SetWithdrawn(followers)
+	p.SetRecovering(followers)
 }
 
 var errOnlyCopy = errcode.New(errcode.EligibleLeadersNotAvailable, "no other replica has the shard's committed records")
@@ -135,7 +138,7 @@ func reportLostReplicas(b *cluster.Builder, c cluster.ReportLostReplicas) []clus
 				return errLeasedLeader
 			}
 			// Every majority that committed a record must keep a member with an intact copy.
-			lost := intersect(p.Replicas, with(p.Recovering, c.Broker))
+			lost := intersect(p.Replicas, with(p.Recovering(), c.Broker))
 			if p.Leader == ids.NoBroker || t.UsesQuorum(p) && len(lost) > len(p.Replicas)/2 ||
 				!e.markRecovering(t, p, c.Broker) {
 				return errOnlyCopy

@@ -118,7 +118,8 @@ func intersect(set, other []ids.BrokerID) []ids.BrokerID {
 func startTerm(p *cluster.Partition, leader ids.BrokerID) {
 	p.Epoch++
 	p.Leader, p.TermStart = leader, p.Epoch
-	p.Lagging, p.Withdrawn = without(p.Lagging, leader), without(p.Withdrawn, leader)
+	p.SetLagging(without(p.Lagging(), leader))
+	p.SetWithdrawn(without(p.Withdrawn(), leader))
 }
 
 func alterPartitions(b *cluster.Builder, c cluster.AlterPartitions) []cluster.ItemResult {
@@ -145,11 +146,11 @@ func (e *partitionEditor) checkChange(from ids.BrokerID, p *cluster.Partition, c
 		return errcode.Newf(errcode.NotLeader, "broker %d does not lead the shard", from)
 	case p.Version != c.Version:
 		return errcode.Newf(errcode.InvalidUpdateVersion, "the assignment has version %d, not %d", p.Version, c.Version)
-	case len(added)+len(removed) > min(1, len(p.Target)),
+	case len(added)+len(removed) > min(1, len(p.Target())),
 		len(c.Replicas) != len(p.Replicas)+len(added)-len(removed),
-		len(without(added, p.Target...))+len(intersect(removed, p.Target)) > 0:
+		len(without(added, p.Target()...))+len(intersect(removed, p.Target())) > 0:
 		return errcode.Newf(errcode.InvalidReplicaAssignment, "%v is not one step from %v to %v",
-			c.Replicas, p.Replicas, p.Target)
+			c.Replicas, p.Replicas, p.Target())
 	case !slices.Contains(c.Replicas, c.Leader):
 		return errcode.Newf(errcode.InvalidReplicaAssignment, "leader %d is not a replica", c.Leader)
 	case c.Leader != from && !c.NewTerm:
@@ -167,17 +168,19 @@ func applyChange(t *cluster.Topic, p *cluster.Partition, c *cluster.PartitionCha
 		p.Replicas = slices.Clone(c.Replicas)
 	}
 	finishTarget(p)
-	p.Lagging = intersect(c.Lagging, p.Replicas)
-	p.Withdrawn = intersect(c.Withdrawn, p.Replicas)
-	p.Recovering = intersect(c.Recovering, p.Replicas)
-	if c.AdoptConsistency && !c.NewTerm && p.Former != cluster.ConsistencyDefault {
+	p.SetLagging(intersect(c.Lagging, p.Replicas))
+	p.SetWithdrawn(intersect(c.Withdrawn, p.Replicas))
+	p.SetRecovering(intersect(c.Recovering, p.Replicas))
+	if c.AdoptConsistency && !c.NewTerm && p.Former() != cluster.ConsistencyDefault {
 		// The leader commits under the former level until it sees this change. No follower can take over before the
 		// leader has seen it and has vouched for that follower.
-		p.Former, newEpoch = cluster.ConsistencyDefault, true
+		p.SetFormer(cluster.ConsistencyDefault)
+		newEpoch = true
 		if followers := without(p.Replicas, p.Leader); t.Consistency == cluster.ConsistencyQuorum {
-			p.Recovering, p.Withdrawn = followers, nil
+			p.SetRecovering(followers)
+			p.SetWithdrawn(nil)
 		} else {
-			p.Withdrawn = followers
+			p.SetWithdrawn(followers)
 		}
 	}
 	if c.NewTerm {
@@ -189,8 +192,9 @@ func applyChange(t *cluster.Topic, p *cluster.Partition, c *cluster.PartitionCha
 
 // finishTarget ends a change of the replica set once the set has the target's members.
 func finishTarget(p *cluster.Partition) {
-	if len(p.Target) == len(p.Replicas) && len(without(p.Target, p.Replicas...)) == 0 {
-		p.Replicas, p.Target = p.Target, nil
+	if len(p.Target()) == len(p.Replicas) && len(without(p.Target(), p.Replicas...)) == 0 {
+		p.Replicas = p.Target()
+		p.SetTarget(nil)
 	}
 }
 
@@ -201,8 +205,8 @@ func setConsistency(t *cluster.Topic, level cluster.Consistency) {
 		t.Partitions = slices.Clone(t.Partitions)
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
-			if p.Former = t.ConsistencyOf(p); p.Former == level || len(p.Replicas) == 1 {
-				p.Former = cluster.ConsistencyDefault
+			if p.SetFormer(t.ConsistencyOf(p)); p.Former() == level || len(p.Replicas) == 1 {
+				p.SetFormer(cluster.ConsistencyDefault)
 			}
 			p.Version++
 		}

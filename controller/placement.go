@@ -155,10 +155,11 @@ func (s *state) place(m *cluster.Image, all []*candidate, count, factor int) ([]
 		leader.pending--
 		set := append(make([]ids.BrokerID, 0, factor), leader.broker)
 		set = s.sets.intern(addFollowers(m, brokers, set, factor))
-		out[i] = cluster.Partition{Leader: leader.broker, Replicas: set, Lagging: filter(set, func(b ids.BrokerID) bool {
+		out[i] = cluster.Partition{Leader: leader.broker, Replicas: set}
+		out[i].SetLagging(filter(set, func(b ids.BrokerID) bool {
 			n, _ := m.Node(b)
 			return !n.Available()
-		})}
+		}))
 		if !leader.available {
 			inSync := slices.Sorted(slices.Values(out[i].InSync()))
 			out[i].Leader = inSync[leader.pending%len(inSync)]

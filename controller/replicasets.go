@@ -12,15 +12,15 @@ import (
 
 // planned returns the replica set that p has or is changing to.
 func planned(p *cluster.Partition) []ids.BrokerID {
-	if len(p.Target) > 0 {
-		return p.Target
+	if len(p.Target()) > 0 {
+		return p.Target()
 	}
 	return p.Replicas
 }
 
 // setTarget makes p's leader change the replica set to target. A change of order alone takes effect at once.
 func setTarget(p *cluster.Partition, target []ids.BrokerID) {
-	p.Target = target
+	p.SetTarget(target)
 	finishTarget(p)
 }
 
@@ -155,7 +155,7 @@ func reassignPartitions(b *cluster.Builder, c cluster.ReassignPartitions) []clus
 	items := make([]cluster.ItemResult, len(c.Changes))
 	for i, r := range c.Changes {
 		items[i].Err = e.edit(r.Topic, r.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
-			if r.Replicas == nil && len(p.Target) == 0 {
+			if r.Replicas == nil && len(p.Target()) == 0 {
 				return errcode.New(errcode.NoReassignmentInProgress, "the partition is not being reassigned")
 			}
 			setTarget(p, slices.Clone(r.Replicas))

@@ -20,10 +20,10 @@ func TestGroupsTopicGrowsWithTheCluster(t *testing.T) {
 	topic := f.image.TopicByID(cluster.GroupsTopicID)
 	var preferred [4]int
 	for _, p := range topic.Partitions {
-		if len(p.Target) != 3 || topic.ConsistencyOf(&p) != cluster.ConsistencyQuorum {
+		if len(p.Target()) != 3 || topic.ConsistencyOf(&p) != cluster.ConsistencyQuorum {
 			t.Fatalf("got %+v", p)
 		}
-		preferred[p.Target[0]]++
+		preferred[p.Target()[0]]++
 	}
 	if min(preferred[1], preferred[2], preferred[3]) != 5 {
 		t.Errorf("preferred leaders by broker: %v", preferred[1:])

@@ -68,7 +68,7 @@ func newReassignment(
 		return change, errNoPartition
 	}
 	current := &t.Partitions[p.Partition]
-	switch size := cmp.Or(len(current.Target), len(current.Replicas)); {
+	switch size := cmp.Or(len(current.Target()), len(current.Replicas)); {
 	case p.Replicas == nil:
 		return change, nil
 	case len(p.Replicas) == 0:

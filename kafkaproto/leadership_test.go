@@ -149,7 +149,7 @@ func TestWaitingFetchIsEmptyUntilTheSuccessorIsKnown(t *testing.T) {
 func TestPreferredElectionWaitsForTheHandover(t *testing.T) {
 	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
 		topic, lagging := n.addRemoteTopic("a"), ledBy(2, 7)
-		lagging.Lagging = []ids.BrokerID{1}
+		lagging.SetLagging([]ids.BrokerID{1})
 		n.assign(topic, ledBy(2, 7), lagging, ledBy(2, 7))
 		req := &kmsg.ElectLeadersRequest{Version: 2}
 		id := c.send(req)

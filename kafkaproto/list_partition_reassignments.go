@@ -29,11 +29,11 @@ func handleListPartitionReassignments(c *call) {
 	c.srv.eachTopic(c.image(), c.caller().Tenant, func(name string, t *cluster.Topic) {
 		out := kmsg.ListPartitionReassignmentsResponseTopic{Topic: name}
 		for i := range int32(len(t.Partitions)) {
-			if p := &t.Partitions[i]; len(p.Target) > 0 && (req.Topics == nil || slices.Contains(requested[name], i)) {
+			if p := &t.Partitions[i]; len(p.Target()) > 0 && (req.Topics == nil || slices.Contains(requested[name], i)) {
 				out.Partitions = append(out.Partitions, kmsg.ListPartitionReassignmentsResponseTopicPartition{
 					Partition: i, Replicas: wireBrokers(allReplicas(p)),
-					AddingReplicas:   wireBrokers(subtract(p.Target, p.Replicas)),
-					RemovingReplicas: wireBrokers(subtract(p.Replicas, p.Target)),
+					AddingReplicas:   wireBrokers(subtract(p.Target(), p.Replicas)),
+					RemovingReplicas: wireBrokers(subtract(p.Replicas, p.Target())),
 				})
 			}
 		}

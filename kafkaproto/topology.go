@@ -63,10 +63,10 @@ func (s *Server) partitionState(image *cluster.Image, t *cluster.Topic, index in
 // allReplicas returns p's replicas in Kafka's form. During a reassignment, that is the target followed by the replicas
 // that are being removed (KIP-455).
 func allReplicas(p *cluster.Partition) []ids.BrokerID {
-	if len(p.Target) == 0 {
+	if len(p.Target()) == 0 {
 		return p.Replicas
 	}
-	return slices.Concat(p.Target, subtract(p.Replicas, p.Target))
+	return slices.Concat(p.Target(), subtract(p.Replicas, p.Target()))
 }
 
 // subtract returns the brokers of a that are not in b.

@@ -26,7 +26,8 @@ func TestMetadataReflectsNodeHealth(t *testing.T) {
 		runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
 			n.update(func(b *cluster.Builder) { b.PutNode(tc.node) })
 			n.assign(n.addRemoteTopic("a"), cluster.Partition{
-				Leader: tc.leader, Replicas: []ids.BrokerID{0, 1, 2}, Lagging: []ids.BrokerID{2},
+				Leader: tc.leader, Replicas: []ids.BrokerID{0, 1, 2},
+				Transient: &cluster.Transient{Lagging: []ids.BrokerID{2}},
 			})
 			m := c.roundTrip(newMetadataRequest(9, "a")).(*kmsg.MetadataResponse)
 			p := m.Topics[0].Partitions[0]
@@ -41,7 +42,7 @@ func TestMetadataReflectsNodeHealth(t *testing.T) {
 func TestReassignmentInProgressIsListed(t *testing.T) {
 	runAsClusterNode(t, upToDate, func(t *testing.T, n *fakeBackend, c *client) {
 		moving := ledBy(1, 3)
-		moving.Target = []ids.BrokerID{3, 2}
+		moving.SetTarget([]ids.BrokerID{3, 2})
 		n.assign(n.addRemoteTopic("a"), ledBy(1, 3), moving)
 		resp := c.roundTrip(new(kmsg.ListPartitionReassignmentsRequest)).(*kmsg.ListPartitionReassignmentsResponse)
 		p := resp.Topics[0].Partitions[0]

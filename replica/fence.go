@@ -29,7 +29,7 @@ func (s *shard) fenced() (ok, lossy bool) {
 	return s.countFollowers(func(l *link) bool { return candidate(l) && !l.heard }) == 0, true
 }
 
-func (s *shard) recovering() bool { return slices.Contains(s.assignment.Recovering, s.self()) }
+func (s *shard) recovering() bool { return slices.Contains(s.assignment.Recovering(), s.self()) }
 
 // source returns the first log in which a follower is ahead of this node, and the follower that is furthest ahead.
 // It returns a nil link if there is none.

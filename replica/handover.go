@@ -51,11 +51,11 @@ func (s *shard) chooseSuccessor() *link {
 		return s.bestFollower(p.Replicas)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil
-	case len(p.Target) > 0:
-		if s.hasLearner() || slices.Contains(p.Target, s.self()) {
+	case len(p.Target()) > 0:
+		if s.hasLearner() || slices.Contains(p.Target(), s.self()) {
 			return nil
 		}
-		return s.bestFollower(p.Target)
+		return s.bestFollower(p.Target())
 	}
 	l := s.link(p.Replicas[0])
 	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() ||

@@ -31,7 +31,7 @@ type standing struct {
 }
 
 func standingOf(p *cluster.Partition, b ids.BrokerID) standing {
-	return standing{slices.Contains(p.Lagging, b), slices.Contains(p.Withdrawn, b), slices.Contains(p.Recovering, b)}
+	return standing{slices.Contains(p.Lagging(), b), slices.Contains(p.Withdrawn(), b), slices.Contains(p.Recovering(), b)}
 }
 
 // session is the part of a link that is valid for one leader epoch.

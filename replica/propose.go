@@ -141,7 +141,7 @@ func (l *link) hasCommitted() bool {
 }
 
 func (s *shard) wantsNewLevel() bool {
-	return s.assignment.Former != cluster.ConsistencyDefault && s.mayReconfigure()
+	return s.assignment.Former() != cluster.ConsistencyDefault && s.mayReconfigure()
 }
 
 // mayReconfigure reports whether the current replica set, by itself, protects everything that earlier epochs committed.
@@ -161,7 +161,7 @@ func (s *shard) mayReconfigure() bool {
 // new members before it removes any. The leader does not remove itself, but hands over.
 func (s *shard) nextReplicas() []ids.BrokerID {
 	p := &s.assignment
-	if len(p.Target) == 0 || !s.mayReconfigure() {
+	if len(p.Target()) == 0 || !s.mayReconfigure() {
 		return nil
 	}
 	inSync := func(l *link) bool { return !l.lag.lagging && l.has(s.lead.epochStart) }
@@ -175,7 +175,7 @@ func (s *shard) nextReplicas() []ids.BrokerID {
 	}
 	for _, l := range s.links {
 		remaining := 1 + s.countFollowers(func(o *link) bool { return o != l && inSync(o) })
-		if !slices.Contains(p.Target, l.broker) && remaining > (len(p.Replicas)-1)/2 {
+		if !slices.Contains(p.Target(), l.broker) && remaining > (len(p.Replicas)-1)/2 {
 			return slices.DeleteFunc(slices.Clone(p.Replicas), func(b ids.BrokerID) bool { return b == l.broker })
 		}
 	}

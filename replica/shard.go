@@ -44,6 +44,7 @@ type shard struct {
 	held            bool // this node is a replica or a learner
 	replicated      bool // the replica set has other members
 	quorum          bool // majorities protect the shard; otherwise the lease does
+	readsOnLease    bool // while the lease is held, it confirms reads even if quorum is set
 	withdrawOnWrite bool // a Leader stream, whose commits should not wait for followers
 
 	// epoch is the highest leader epoch seen in the metadata or in a message. It need not be stored, because a
@@ -101,12 +102,14 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
 	s.withdrawOnWrite = s.replicated && !s.quorum && !t.CreatedByKafka
+	self, _ := s.m.image.Load().Node(s.self())
+	s.readsOnLease = self.ReadsOnLease(t)
 	s.public.usesLease.Store(!s.quorum)
 	s.public.inSync.Store(int32(max(1, len(p.InSync()))))
 
 	var peers []ids.BrokerID
 	if s.held && t.Durable {
-		peers = slices.Concat(p.Replicas, p.Target)
+		peers = slices.Concat(p.Replicas, p.Target())
 	}
 	s.setLinks(peers)
 	switch {

@@ -144,7 +144,7 @@ func (s *simulation) tolerates(cmd cluster.Command, b ids.BrokerID) bool {
 	return !slices.ContainsFunc(img.SortedTopics(), func(t *cluster.Topic) bool {
 		p := &t.Partitions[0]
 		if t.UsesQuorum(p) {
-			return len(p.Recovering) > max(1, (len(p.Replicas)-1)/2)
+			return len(p.Recovering()) > max(1, (len(p.Replicas)-1)/2)
 		}
 		return p.Leader == b || p.Leader == ids.NoBroker
 	})

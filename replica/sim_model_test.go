@@ -328,7 +328,7 @@ func (m *logModel) read(l *log.Log, from ids.Offset) map[ids.Offset]simRecord {
 // converged reports whether the preferred leader serves, no change is pending and all replicas are equal.
 func (m *logModel) converged() bool {
 	a := m.partition()
-	if len(a.Target)+len(a.Lagging)+len(a.Withdrawn)+len(a.Recovering) > 0 || a.Former != cluster.ConsistencyDefault ||
+	if len(a.Target())+len(a.Lagging())+len(a.Withdrawn())+len(a.Recovering()) > 0 || a.Former() != cluster.ConsistencyDefault ||
 		a.Leader != a.Replicas[0] || m.term(m.leader()) == nil {
 		return false
 	}

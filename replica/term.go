@@ -132,6 +132,10 @@ func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
 	if err := cmp.Or(t.Ended(), s.checkLease()); err != nil || !s.quorum {
 		return false, err
 	}
+	// A report of damage moves the leadership without waiting for the lease.
+	if s.readsOnLease && !s.disk.damaged && s.m.leaseValid() {
+		return false, nil
+	}
 	// Only the acknowledgement of a message that has not been sent yet proves anything.
 	s.lead.confirmSeq = s.seq + 1
 	s.schedule()

@@ -33,7 +33,7 @@ func assignmentOf(m *cluster.Image, s shard) apitypes.Assignment {
 	b := apitypes.Assignment{
 		ShardName: s.name(),
 		Leader:    nodeName(m, p.Leader), Replicas: nodeNames(m, p.Replicas), Generation: int64(p.Epoch),
-		InSync: nodeNames(m, m.LiveInSync(p)), Target: nodeNames(m, p.Target), State: "active",
+		InSync: nodeNames(m, m.LiveInSync(p)), Target: nodeNames(m, p.Target()), State: "active",
 		Offline: string(m.Offline(t, p)),
 	}
 	if b.Offline != "" {

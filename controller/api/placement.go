@@ -193,7 +193,7 @@ func cancelMove(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	if len(s.partition().Target) > 0 {
+	if len(s.partition().Target()) > 0 {
 		return response{}, movesUnsupported()
 	}
 	return response{}, newError(http.StatusConflict, codeNotMoving, "the shard is not moving")
@@ -244,8 +244,8 @@ func planOf(m *cluster.Image, s shard) apitypes.PlanEntry {
 		e.Action, e.Reason = actionWaiting, "node "+nodeName(m, p.Leader)+" hosts the shard and is not live"
 	case reason != cluster.Online:
 		e.Action, e.Reason = actionWaiting, "the shard is offline: "+string(reason)
-	case len(p.Target) > 0:
-		e.Action, e.Reason = actionRestoring, "the replicas are changing to "+strings.Join(nodeNames(m, p.Target), ", ")
+	case len(p.Target()) > 0:
+		e.Action, e.Reason = actionRestoring, "the replicas are changing to "+strings.Join(nodeNames(m, p.Target()), ", ")
 	case len(p.Replicas) < s.desiredReplicas() || slices.ContainsFunc(p.Replicas, removed):
 		e.Action, e.Reason = actionUnplaceable, "no node is available for a new replica, or placement is paused"
 	}

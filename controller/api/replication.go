@@ -103,6 +103,9 @@ func getReplication(c *call) (response, error) {
 	for range filter(allShards(c.image), h.underReplicated) {
 		out.UnderReplicated++
 	}
+	if t := c.image.TopicByID(cluster.GroupsTopicID); t != nil {
+		out.Internal = len(t.Partitions)
+	}
 	out.Faults, out.Faulty = h.faults()
 	return ok(out), nil
 }
@@ -156,7 +159,7 @@ func (h *healthView) replicationOf(s shard) apitypes.Replication {
 		ShardName: s.name(), Leader: nodeName(m, p.Leader), Desired: s.desiredReplicas(), Current: h.current(s),
 		UnderReplicated: h.underReplicated(s), Offline: string(h.offline(s)),
 		Unavailable: []string{}, Halted: []string{}, Restoring: nodeNames(m, learners(p)),
-		Lagging: nodeNames(m, p.Lagging), Recovering: nodeNames(m, p.Recovering), Withdrawn: nodeNames(m, p.Withdrawn),
+		Lagging: nodeNames(m, p.Lagging()), Recovering: nodeNames(m, p.Recovering()), Withdrawn: nodeNames(m, p.Withdrawn()),
 	}
 	for _, b := range slices.Concat(p.Replicas, learners(p)) {
 		id, name := replicaID{s.id(), b}, nodeName(m, b)

@@ -107,7 +107,7 @@ func collectHealth(image *cluster.Image, ch chan<- prometheus.Metric) {
 			if t.Durable && len(image.LiveInSync(p)) < t.ReplicationFactor {
 				shards[underReplicatedDesc]++
 			}
-			if len(p.Target) > 0 {
+			if len(p.Target()) > 0 {
 				shards[movingDesc]++
 			}
 		}

@@ -43,7 +43,7 @@ func (p *Partition) CanFence(responds func(ids.BrokerID) bool) bool {
 	for _, b := range p.Replicas {
 		if !responds(b) {
 			all = false
-		} else if !slices.Contains(p.Recovering, b) {
+		} else if !slices.Contains(p.Recovering(), b) {
 			intact++
 		}
 	}

@@ -7,8 +7,7 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Partition is a shard's assignment. Its slices are shared and must not be modified. In a healthy, idle shard, every
-// slice except Replicas is empty.
+// Partition is a shard's assignment. Its slices are shared and must not be modified.
 type Partition struct {
 	Leader ids.BrokerID // NoBroker if there is no leader
 	// Epoch increases when a term starts, when Replicas or the consistency level changes, and when a replica reports
@@ -21,26 +20,13 @@ type Partition struct {
 
 	// Replicas is the replica set, of which majorities are counted. The first replica is the preferred leader.
 	Replicas []ids.BrokerID
-	// Target, if not empty, is the replica set that the shard is changing to, one member at a time. A broker that is
-	// only in Target is a learner: it receives records but does not count toward a majority.
-	Target []ids.BrokerID
 
-	// Lagging lists the replicas that are not in sync. Commits and promotions do not rely on it for safety.
-	Lagging []ids.BrokerID
-	// Withdrawn lists the followers of a Leader shard that may lack committed records and are therefore not promotable.
-	Withdrawn []ids.BrokerID
-	// Recovering lists the replicas that may have lost records that they had acknowledged, for example in a power
-	// failure. They do not count toward a new leader's fence until they have caught up.
-	Recovering []ids.BrokerID
-
-	// Former, if set, is the consistency level that stays in effect until the leader adopts the topic's new level.
-	Former Consistency
-	// LostDirectory is the ID of the missing data directory that has the only complete copy of a shard without a leader.
-	LostDirectory string
+	// Transient is nil in a healthy, idle shard, which keeps partitions small. Use the accessors of Partition.
+	Transient *Transient
 }
 
 // ConsistencyOf returns the consistency level in effect for partition p of t.
-func (t *Topic) ConsistencyOf(p *Partition) Consistency { return cmp.Or(p.Former, t.Consistency) }
+func (t *Topic) ConsistencyOf(p *Partition) Consistency { return cmp.Or(p.Former(), t.Consistency) }
 
 // UsesQuorum reports whether majorities, and not the leader's lease, protect partition p of t.
 func (t *Topic) UsesQuorum(p *Partition) bool {
@@ -50,24 +36,22 @@ func (t *Topic) UsesQuorum(p *Partition) bool {
 // Equal reports whether all fields of two assignments are equal.
 func (p *Partition) Equal(o *Partition) bool {
 	return p.Version == o.Version && p.Leader == o.Leader && p.Epoch == o.Epoch && p.TermStart == o.TermStart &&
-		p.Former == o.Former && p.LostDirectory == o.LostDirectory &&
-		slices.Equal(p.Replicas, o.Replicas) && slices.Equal(p.Target, o.Target) && slices.Equal(p.Lagging, o.Lagging) &&
-		slices.Equal(p.Withdrawn, o.Withdrawn) && slices.Equal(p.Recovering, o.Recovering)
+		slices.Equal(p.Replicas, o.Replicas) && (p.Transient == o.Transient || p.transient().equal(o.transient()))
 }
 
 // InSync returns the replicas that are neither lagging nor recovering. The result must not be modified.
 func (p *Partition) InSync() []ids.BrokerID {
-	if len(p.Lagging)+len(p.Recovering) == 0 {
+	if len(p.Lagging())+len(p.Recovering()) == 0 {
 		return p.Replicas
 	}
 	return slices.DeleteFunc(slices.Clone(p.Replicas), func(b ids.BrokerID) bool {
-		return slices.Contains(p.Lagging, b) || slices.Contains(p.Recovering, b)
+		return slices.Contains(p.Lagging(), b) || slices.Contains(p.Recovering(), b)
 	})
 }
 
 // HasCopy reports whether b is a replica or a learner.
 func (p *Partition) HasCopy(b ids.BrokerID) bool {
-	return slices.Contains(p.Replicas, b) || slices.Contains(p.Target, b)
+	return slices.Contains(p.Replicas, b) || slices.Contains(p.Target(), b)
 }
 
 // AlterPartitions changes the assignments of shards that Broker leads. Each change succeeds or fails independently.

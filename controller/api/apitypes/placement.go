@@ -90,6 +90,7 @@ type ReplicaDetail struct {
 type ReplicationPage struct {
 	Nodes           []NodeHealth  `json:"nodes,omitempty"`
 	UnderReplicated int           `json:"under_replicated" jsonschema_description:"Number of under-replicated shards in the whole cluster."`
+	Internal        int           `json:"internal_shards,omitempty" jsonschema_description:"Number of shards of the consumer group topic."`
 	Faulty          int           `json:"faulty,omitempty" jsonschema_description:"Number of replicas with a storage fault."`
 	Faults          []ShardFault  `json:"faults,omitempty" jsonschema_description:"The first 100 of those replicas."`
 	Items           []Replication `json:"items"`

@@ -28,6 +28,7 @@ type ClusterStatus struct {
 	} `json:"nodes"`
 	Shards struct {
 		Total           int                    `json:"total"`
+		Internal        int                    `json:"internal"`   // not part of Total, but of the following counts
 		Leaderless      int                    `json:"leaderless"` // offline
 		UnderReplicated int                    `json:"under_replicated"`
 		Unplaceable     int                    `json:"unplaceable"`
@@ -104,6 +105,7 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 		return nil, cli.WithOp("shards", err)
 	}
 	s.Shards.Faulty, s.Shards.Faults = report.Faulty, report.Faults
+	s.Shards.Internal = report.Internal
 	s.addNodes(report.Nodes, states)
 	moves, err := listMoves(ctx, c)
 	if err != nil {
@@ -194,7 +196,7 @@ func (a *app) printStatus(s *ClusterStatus) error {
 		{"cluster", state},
 		{"control plane", s.ControlPlane},
 		{"nodes", nodes},
-		{"shards", strconv.Itoa(s.Shards.Total)},
+		{"shards", fmt.Sprintf("%d, and %d internal", s.Shards.Total, s.Shards.Internal)},
 		{"offline", strconv.Itoa(s.Shards.Leaderless)},
 		{"under-replicated", strconv.Itoa(s.Shards.UnderReplicated)},
 		{"unplaceable", strconv.Itoa(s.Shards.Unplaceable)},
@@ -241,8 +243,12 @@ func (a *app) printUnhealthy(examples []apitypes.Replication, total int) error {
 	var rows, remedies [][]string
 	for _, r := range examples {
 		rows = append(rows, replicationCells(&r))
-		if remedy := []string{cli.OrDash(describeProblems(&r)), r.Remedy}; !slices.ContainsFunc(remedies, func(row []string) bool { return slices.Equal(row, remedy) }) {
-			remedies = append(remedies, remedy)
+		problem := "under-replicated"
+		if r.Offline != "" {
+			problem = strings.ReplaceAll(r.Offline, "_", " ")
+		}
+		if !slices.ContainsFunc(remedies, func(row []string) bool { return row[1] == r.Remedy }) {
+			remedies = append(remedies, []string{problem, r.Remedy})
 		}
 	}
 	if err := a.printSection(replicationHeader(), rows); err != nil {

@@ -91,7 +91,7 @@ func TestUnhealthyCluster(t *testing.T) {
 	})
 	expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status"}, flags...), "NOT healthy",
 		"not ready: this member is stopping", "1 of 2 live, down: b",
-		"offline           1", "OFFLINE (leader down); b: unavailable  restart it", "under-replicated  2", "unplaceable       1", "moves             1", "1 of 2")
+		"offline           1", "OFFLINE (leader down); b: unavailable", "restart it", "under-replicated  2", "unplaceable       1", "moves             1", "1 of 2")
 	s := decode[admincmd.ClusterStatus](t,
 		expectRun(t, cli.ExitOK, "", append([]string{"cluster", "status", "--json"}, flags...)))
 	if s.Healthy || s.Shards.Total != 3 || len(s.Shards.Examples) != 2 || s.Moves != 1 {
