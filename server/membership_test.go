@@ -133,14 +133,17 @@ func TestSeparateRolesAndRejectedBrokers(t *testing.T) {
 	twin["data_dir"] = t.TempDir()
 	expectStartError(t, twin, "in use by a live node")
 
-	if err := datadir.Claim(plan[2]["data_dir"], "node-3", "default", datadir.Membership{ClusterID: "other"}); err != nil {
-		t.Fatal(err)
-	}
+	elsewhere := planMembers(t, 3, 1)
+	startMember(t, elsewhere[0])
+	startMember(t, elsewhere[2]).Abort()
+	plan[2]["data_dir"] = elsewhere[2]["data_dir"]
 	expectStartError(t, plan[2], "wrong cluster id")
 
 	if nodes := control.controller.Image().Nodes(); len(nodes) != 1 || nodes[0].Incarnation != 1 {
 		t.Errorf("got %+v, want only the first registration of node-2", nodes)
 	}
+	broker.Abort()
+	broker = startMember(t, plan[1])
 	if err := errors.Join(broker.Close(t.Context()), control.Close(t.Context())); err != nil {
 		t.Error(err)
 	}

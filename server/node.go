@@ -131,20 +131,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err := n.limitDescriptors(); err != nil {
 		return err
 	}
-	var err error
-	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
-		return err
-	}
-	if err := n.loadMembership(); err != nil {
-		return err
-	}
-	if err := n.openReserve(); err != nil {
-		return err
-	}
-	if err := recovery.Prepare(n.config.DataDir, opts.Now(), n.logger); err != nil {
-		return err
-	}
-	fresh, err := datadir.CheckOwner(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace)
+	fresh, err := n.openDataDir(opts.Now())
 	if err != nil {
 		return err
 	}
@@ -199,6 +186,23 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 		zap.String("api", n.addrs.API), zap.String("metrics", n.addrs.Metrics),
 		zap.String("data_dir", n.config.DataDir), zap.String("start", n.startKind(fresh)))
 	return nil
+}
+
+// openDataDir locks and checks the data directory. fresh reports that it has no owner yet.
+func (n *Node) openDataDir(now time.Time) (fresh bool, err error) {
+	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
+		return false, err
+	}
+	if err := n.loadMembership(); err != nil {
+		return false, err
+	}
+	if err := n.openReserve(); err != nil {
+		return false, err
+	}
+	if err := recovery.Prepare(n.config.DataDir, now, n.logger); err != nil {
+		return false, err
+	}
+	return datadir.CheckOwner(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace)
 }
 
 // warnIfNoSigningKeys logs how to create the first signing key if clients need tokens but no tenant can issue one.

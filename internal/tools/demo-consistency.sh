@@ -29,7 +29,7 @@ is_down() { [[ $(felixctl node info "$1" -o json) == *'"down"'* ]]; }
 # publish STREAM RECORD EXPECTED [FLAG...]: publishes one record, and prints and checks the outcome.
 publish() {
   local outcome=acknowledged
-  felixctl pub "$1" "$2" "${@:4}" >"$dir/output" 2>&1 || outcome='not acknowledged'
+  felixctl pub "$1" "$2" --idempotent=false "${@:4}" >"$dir/output" 2>&1 || outcome='not acknowledged'
   printf '   %-9s publish %-12s %s\n' "$1" "$2" "$outcome"
   [[ $outcome == "$3" ]] || fail "$(cat "$dir/output")"
 }
@@ -56,7 +56,7 @@ for n in node-1 node-2 node-3; do [[ $n == "$node" ]] || followers+=("$(field "$
 address=$(field "$node" native)
 echo "   $node leads both."
 publish "$quorum" healthy acknowledged
-publish leader healthy acknowledged
+publish leader healthy acknowledged --brokers "$address"
 
 kill -STOP "${followers[@]}"
 step "2. Freeze both followers, so that $node is alone."

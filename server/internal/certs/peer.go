@@ -21,13 +21,12 @@ func PeerCredentials(c *config.Config, m *Metrics, logger *zap.Logger, now func(
 	if conf == nil {
 		return nil, err
 	}
-	metrics := *m
-	metrics.expires = m.peerExpires
 	f := &reloader{
-		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, metrics: &metrics, logger: logger, now: now,
+		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, metrics: m.WithoutExpiry(), logger: logger, now: now,
 		verify: func(pair *tls.Certificate) error { return verifyPeerCert(pair, conf.ClientCAs, c.NodeID) },
 	}
 	f.setCurrent(&conf.Certificates[0])
+	m.peer.Store(f)
 	return &peer.Credentials{
 		CAs: conf.ClientCAs, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
 	}, nil

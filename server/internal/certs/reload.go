@@ -35,8 +35,9 @@ type reloader struct {
 
 // Metrics reports certificate expiry and reloads.
 type Metrics struct {
-	expires, peerExpires prometheus.Gauge
-	reloads, failures    prometheus.Counter
+	peer              *atomic.Pointer[reloader] // set by PeerCredentials
+	expires           prometheus.Gauge
+	reloads, failures prometheus.Counter
 }
 
 // WithoutExpiry returns a copy of m that counts reloads but does not export the expiry time. That gauge describes
@@ -49,15 +50,24 @@ func (m Metrics) WithoutExpiry() *Metrics {
 // NewMetrics registers the certificate metrics with r.
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	f := promauto.With(r)
+	peer := new(atomic.Pointer[reloader])
+	f.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "felix_peer_certificate_expiry_timestamp_seconds",
+		Help: "Expiry of the node's peer certificate in Unix time, or 0 without peer TLS.",
+	}, func() float64 {
+		if peer.Load() == nil {
+			return 0
+		}
+		// Check the files here too, because a stable cluster has no handshakes.
+		cert, _ := peer.Load().getCertificate(nil)
+		return float64(cert.Leaf.NotAfter.Unix())
+	})
 	return &Metrics{
 		expires: f.NewGauge(prometheus.GaugeOpts{
 			Name: "felix_tls_certificate_expiry_timestamp_seconds",
 			Help: "Expiry of the Kafka and native listeners' certificate in Unix time, or 0 without TLS.",
 		}),
-		peerExpires: f.NewGauge(prometheus.GaugeOpts{
-			Name: "felix_peer_certificate_expiry_timestamp_seconds",
-			Help: "Expiry of the peer certificate that was last used, in Unix time, or 0 without peer TLS.",
-		}),
+		peer: peer,
 		reloads: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_tls_certificate_reloads_total", Help: "Certificates reloaded after their files changed.",
 		}),

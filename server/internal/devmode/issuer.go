@@ -105,6 +105,10 @@ func (d *Issuer) ensureSharedKey(ctx context.Context) error {
 	if d.sync == nil {
 		return d.ensureKey(ctx)
 	}
+	if seed, err := d.files.ReadSeed(); err == nil && d.isPublished(cluster.NewSigningKey{Seed: seed}) {
+		d.key = developmentKey(seed) // skip the lock, so that a paused node cannot block a restart
+		return nil
+	}
 	return datadir.WithLock(ctx, d.files.Dir, func() error {
 		if err := d.sync(ctx); err != nil {
 			return err

@@ -130,6 +130,9 @@ func (r Keyring) replaceSigningKey(ctx context.Context, tenant string, seed []by
 	return err
 }
 
+// revokeAttempts allows for conflicts with other nodes that start at the same time and revoke the same keys.
+const revokeAttempts = 3
+
 // Revoke retires all development keys and deletes the credential files. A node calls it when starting outside
 // development mode, because development tokens carry cluster-wide permissions.
 func (r Keyring) Revoke(ctx context.Context, files Files) error {
@@ -138,7 +141,12 @@ func (r Keyring) Revoke(ctx context.Context, files Files) error {
 		// The key can still be found by its ID prefix.
 		r.Logger.Warn("cannot read development key", zap.Error(err))
 	}
-	if err := r.retireAll(ctx, seed, ""); err != nil {
+	for range revokeAttempts {
+		if err = r.retireAll(ctx, seed, ""); err == nil {
+			break
+		}
+	}
+	if err != nil {
 		return fmt.Errorf("retire the development key: %w", err)
 	}
 	if seed == nil {

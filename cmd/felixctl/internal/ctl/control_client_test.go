@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -195,4 +196,20 @@ func TestUnknownEndpointHint(t *testing.T) {
 	s := newServer(t)
 	args := []string{"stream", "ls", s.configFlag(), "--controlplane-url=http://" + s.Addrs().API + "/extra"}
 	expectRun(t, cli.ExitRejected, "", args, "includes an extra path")
+}
+
+func TestControlClientSkipsUnreachableURLs(t *testing.T) {
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
+	defer srv.Close()
+	a := new(cli.App)
+	a.ControlURL, a.ControlToken, a.Tenant, a.Timeout = "http://127.0.0.1:1,"+srv.URL, "token", "default", time.Minute
+	c, err := a.NewControlClient()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var got string
+	if err := c.Do(t.Context(), http.MethodPost, "/", "body", &got); err != nil || got != "body" {
+		t.Errorf("got %q, %v", got, err)
+	}
 }
