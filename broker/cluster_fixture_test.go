@@ -138,7 +138,7 @@ func (c *testCluster) start(b ids.BrokerID) {
 		o.Metadata, o.Self, o.Logger, o.HoldTime, o.MaxHeld = c, b, logger, 2*time.Second, 8
 		o.Shared.Reserve, o.Shared.Tail = reserve, log.NewTailCache(nil, -1, o.Shared.Pool, nil)
 		o.Cluster = &ClusterOptions{
-			Peers: peers, Lease: n, LeaseDuration: testLease, DiskStalled: watchdog.Stalled,
+			Peers: peers, Lease: n, LeaseDuration: testLease, DiskStalled: watchdog.Stalled, OnHung: func(bool) {},
 			OnSuspects: func(s []ids.BrokerID) { n.suspects.Store(&s) },
 		}
 	})

@@ -6,7 +6,8 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"syscall"
+	"sync/atomic"
+"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -148,12 +149,17 @@ func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
 
 func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 	stalled := true
-	b := &Broker{logger: zap.NewNop(), opts: Options{Cluster: &ClusterOptions{DiskStalled: func() bool { return stalled }}}}
+var hung atomic.Bool
+b := &Broker{logger: zap.NewNop()}
+b.opts.Cluster = &ClusterOptions{DiskStalled: func() bool { return stalled }, OnHung: hung.Store}
 	synctest.Test(t, func(t *testing.T) {
 		for range stallChecks {
 			b.checkDisk() // with no tick in between
 		}
-		start := time.Now()
+		if !hung.Load() {
+t.Error("clients stay connected")
+}
+start := time.Now()
 		time.AfterFunc(time.Minute, func() {
 			stalled = false
 			b.checkDisk()

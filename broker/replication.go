@@ -36,6 +36,9 @@ type ClusterOptions struct {
 	MaxBatchBytes int
 	// DiskStalled is the Stalled method of the vfs.Watchdog that the logs use.
 	DiskStalled func() bool
+// OnHung is called when a stalled disk starts or stops blocking the broker. Clients should be disconnected in
+// between, because their requests would hang or get outdated metadata.
+OnHung func(hung bool)
 }
 
 const (
@@ -47,7 +50,7 @@ const (
 func (b *Broker) initReplication() {
 	b.jobsPending, b.proposalsPending = make(trigger, diskWorkers), make(trigger, 1)
 	opts := replica.ManagerOptions{
-		Self: b.opts.Self, Storage: (*storage)(b), Logger: b.opts.Logger.Named("replica"),
+		Self: b.opts.Self, Storage: (*storage)(b), Logger: b.opts.Logger,
 		WakeProposer: b.proposalsPending.fire, WakeWorker: b.jobsPending.fire,
 		OnChange: func(ids.ShardID) { b.leadership.broadcast() },
 	}
@@ -62,7 +65,7 @@ func (b *Broker) initReplication() {
 		b.transport = transport.New(transport.Options{
 			Self: self, Peers: c.Peers, Manager: b.manager, PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter,
 			OnSuspects: c.OnSuspects, Hung: b.health.hung.Load, MaxPayloadBytes: c.MaxBatchBytes,
-			Pool: b.opts.Shared.Pool, Memory: b.opts.Memory.Share(budget.Replication), Metrics: metrics, Logger: opts.Logger,
+			Pool: b.opts.Shared.Pool, Memory: b.opts.Memory.Share(budget.Replication), Metrics: metrics, Logger: b.logger,
 		})
 		b.transport.SetNodes(img.Nodes())
 	}
@@ -96,7 +99,6 @@ func (b *Broker) propose(ctx context.Context) bool {
 		for i, id := range lost {
 			if i < len(results) && results[i].Err == nil {
 				b.metrics.rebuilds.Inc()
-				b.logger.Warn("rebuilding a damaged replica from its peers", zap.Stringer("shard", id))
 				b.manager.Discard(id)
 			}
 		}
@@ -109,6 +111,7 @@ func (b *Broker) submit(ctx context.Context, cmd cluster.Command) []cluster.Item
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
 	res, err := b.opts.Metadata.Propose(ctx, cmd)
+b.health.proposalFailed.Store(err != nil)
 	if err = cmp.Or(err, res.Err); err != nil {
 		b.metrics.proposalFailures.Inc()
 		b.logger.Debug("cannot update shard assignments", zap.Error(err))

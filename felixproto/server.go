@@ -67,6 +67,7 @@ type Server struct {
 
 	closeLinger  time.Duration // see defaultCloseLinger
 	draining     atomic.Bool   // set by Close; new connections and streams are rejected
+suspended atomic.Bool // see SetSuspended
 	tasks        taskGroup
 	stopForwards func() // stops serving other nodes; set by the first Serve in a cluster
 
@@ -260,7 +261,7 @@ type admission struct {
 // admit applies the connection limits before the handshake. If it returns an error, the client receives
 // CONNECTION_REFUSED.
 func (s *Server) admit(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
-	if s.draining.Load() {
+	if s.draining.Load() || s.suspended.Load() {
 		return nil, ErrServerClosed
 	}
 	ip := connlimit.IP(info.RemoteAddr)
@@ -337,7 +338,7 @@ func (s *Server) removeListener(l *listener) {
 func (s *Server) startConn(q *quic.Conn) {
 	c := newConn(s, q)
 	s.mu.Lock()
-	draining := s.draining.Load()
+	draining := s.draining.Load() || s.suspended.Load()
 	if !draining {
 		s.conns[c] = struct{}{}
 		c.start()
@@ -431,4 +432,16 @@ func (s *Server) Close(ctx context.Context) error {
 		return fmt.Errorf("felixproto: aborted %d connections with pending requests: %w", n, context.Cause(ctx))
 	}
 	return nil
+}
+
+// SetSuspended disconnects all clients and rejects new ones while suspended is true, so that they use other brokers.
+// It does not wait for requests in flight.
+func (s *Server) SetSuspended(suspended bool) {
+s.suspended.Store(suspended)
+if !suspended {
+return
+}
+for _, c := range s.connList() {
+_ = c.q.CloseWithError(closeShutdown, "unavailable")
+}
 }

@@ -56,6 +56,7 @@ type Server struct {
 	syncAfter      atomic.Pointer[time.Time] // requests do not wait for the controller before this time
 
 	closing atomic.Bool // no new connections, no new requests
+suspended atomic.Bool // see SetSuspended
 	wg      sync.WaitGroup
 
 	mu        sync.Mutex
@@ -188,7 +189,7 @@ func (s *Server) admit(nc net.Conn) {
 func (s *Server) startConn(c *conn) rejectReason {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing.Load() {
+	if s.closing.Load() || s.suspended.Load() {
 		return rejectClosing
 	}
 	switch err := s.connLimit.Acquire(c.addr); {
@@ -256,4 +257,18 @@ func (s *Server) Close(ctx context.Context) error {
 	waiter.Wait()
 	s.cancel()
 	return err
+}
+
+// SetSuspended disconnects all clients and rejects new ones while suspended is true, so that they use other brokers.
+// It does not wait for requests in flight.
+func (s *Server) SetSuspended(suspended bool) {
+s.suspended.Store(suspended)
+if !suspended {
+return
+}
+s.mu.Lock()
+defer s.mu.Unlock()
+for c := range s.conns.All() {
+s.wg.Go(func() { c.close(ErrServerClosed) }) // abandoning a request can wait for a shard's lock
+}
 }

@@ -182,3 +182,14 @@ func TestPerIPConnectionLimit(t *testing.T) {
 		t.Errorf("%d connections are open after reconnecting, want 3", n)
 	}
 }
+
+func TestSuspendedServerDisconnectsClients(t *testing.T) {
+h := newHarness(t, nil)
+c := h.dial()
+c.roundTrip(kmsg.NewPtrMetadataRequest())
+h.srv.SetSuspended(true)
+c.wantClosed()
+h.dial().wantClosed()
+h.srv.SetSuspended(false)
+h.dial().roundTrip(kmsg.NewPtrMetadataRequest())
+}

@@ -23,12 +23,22 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 		Peers: n.peers, Lease: n.agent, LeaseDuration: n.fleet.options.Timing.Lease(), OnSuspects: n.agent.SetSuspects,
 		PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter, MaxLag: c.ReplicaLagTime,
 		MaxBatchBytes: int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes)),
-		DiskStalled:   watchdog.Stalled,
+		DiskStalled:   watchdog.Stalled, OnHung: n.suspendClients,
 	}
 	if c.SuspectAfter == 0 { // leaders must still notice dead followers
 		opts.OnSuspects, opts.SuspectAfter = func([]ids.BrokerID) {}, c.ExpiryTimeout
 	}
 	return opts
+}
+
+// suspendClients makes clients use other brokers while suspended is true.
+func (n *Node) suspendClients(suspended bool) {
+if n.kafka != nil {
+n.kafka.SetSuspended(suspended)
+}
+if n.native != nil {
+n.native.SetSuspended(suspended)
+}
 }
 
 // handOver moves this node's leaderships to other nodes while its listeners still serve and redirect clients. A value
