@@ -24,9 +24,9 @@ type nodeHealth struct {
 	draining atomic.Bool
 	stalled  atomic.Bool // a disk operation does not return
 	// hung is set if that operation also blocks a shard or the node's copy of the metadata. The node then cannot hand
-// over, so it stops responding to pings and sending heartbeats, and is replaced as if it had crashed.
-hung atomic.Bool
-proposalFailed atomic.Bool // the latest proposal of the current stall did not complete
+	// over, so it stops responding to pings and sending heartbeats, and is replaced as if it had crashed.
+	hung           atomic.Bool
+	proposalFailed atomic.Bool // the latest proposal of the current stall did not complete
 
 	stalledChecks int          // owned by checkDisk
 	blockedChecks atomic.Int32 // checks since the manager last completed a tick
@@ -62,13 +62,13 @@ func (b *Broker) checkDisk() {
 	h := &b.health
 	if h.stalledChecks++; !b.opts.Cluster.DiskStalled() {
 		h.stalledChecks = 0
-h.proposalFailed.Store(false)
+		h.proposalFailed.Store(false)
 	}
 	stalled := h.stalledChecks >= stallChecks
 	blocked := h.blockedChecks.Add(1) > stallChecks/2 || h.proposalFailed.Load()
-if hung := stalled && blocked; h.hung.Swap(hung) != hung {
-b.opts.Cluster.OnHung(hung)
-}
+	if hung := stalled && blocked; h.hung.Swap(hung) != hung {
+		b.opts.Cluster.OnHung(hung)
+	}
 	switch was := h.stalled.Swap(stalled); {
 	case stalled && !was:
 		b.logger.Error("disk is not responding; giving up leadership")

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-"syscall"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -149,17 +149,17 @@ func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
 
 func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 	stalled := true
-var hung atomic.Bool
-b := &Broker{logger: zap.NewNop()}
-b.opts.Cluster = &ClusterOptions{DiskStalled: func() bool { return stalled }, OnHung: hung.Store}
+	var hung atomic.Bool
+	b := &Broker{logger: zap.NewNop()}
+	b.opts.Cluster = &ClusterOptions{DiskStalled: func() bool { return stalled }, OnHung: hung.Store}
 	synctest.Test(t, func(t *testing.T) {
 		for range stallChecks {
 			b.checkDisk() // with no tick in between
 		}
 		if !hung.Load() {
-t.Error("clients stay connected")
-}
-start := time.Now()
+			t.Error("clients stay connected")
+		}
+		start := time.Now()
 		time.AfterFunc(time.Minute, func() {
 			stalled = false
 			b.checkDisk()

@@ -36,9 +36,9 @@ type ClusterOptions struct {
 	MaxBatchBytes int
 	// DiskStalled is the Stalled method of the vfs.Watchdog that the logs use.
 	DiskStalled func() bool
-// OnHung is called when a stalled disk starts or stops blocking the broker. Clients should be disconnected in
-// between, because their requests would hang or get outdated metadata.
-OnHung func(hung bool)
+	// OnHung is called when a stalled disk starts or stops blocking the broker. Clients should be disconnected in
+	// between, because their requests would hang or get outdated metadata.
+	OnHung func(hung bool)
 }
 
 const (
@@ -111,7 +111,7 @@ func (b *Broker) submit(ctx context.Context, cmd cluster.Command) []cluster.Item
 	ctx, cancel := context.WithTimeout(ctx, proposalTimeout)
 	defer cancel()
 	res, err := b.opts.Metadata.Propose(ctx, cmd)
-b.health.proposalFailed.Store(err != nil)
+	b.health.proposalFailed.Store(err != nil)
 	if err = cmp.Or(err, res.Err); err != nil {
 		b.metrics.proposalFailures.Inc()
 		b.logger.Debug("cannot update shard assignments", zap.Error(err))

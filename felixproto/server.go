@@ -67,7 +67,7 @@ type Server struct {
 
 	closeLinger  time.Duration // see defaultCloseLinger
 	draining     atomic.Bool   // set by Close; new connections and streams are rejected
-suspended atomic.Bool // see SetSuspended
+	suspended    atomic.Bool   // see SetSuspended
 	tasks        taskGroup
 	stopForwards func() // stops serving other nodes; set by the first Serve in a cluster
 
@@ -437,11 +437,11 @@ func (s *Server) Close(ctx context.Context) error {
 // SetSuspended disconnects all clients and rejects new ones while suspended is true, so that they use other brokers.
 // It does not wait for requests in flight.
 func (s *Server) SetSuspended(suspended bool) {
-s.suspended.Store(suspended)
-if !suspended {
-return
-}
-for _, c := range s.connList() {
-_ = c.q.CloseWithError(closeShutdown, "unavailable")
-}
+	s.suspended.Store(suspended)
+	if !suspended {
+		return
+	}
+	for _, c := range s.connList() {
+		_ = c.q.CloseWithError(closeShutdown, "unavailable")
+	}
 }

@@ -55,9 +55,9 @@ type Server struct {
 	tenantsDeleted atomic.Uint64             // deletion count of the last image passed to Apply
 	syncAfter      atomic.Pointer[time.Time] // requests do not wait for the controller before this time
 
-	closing atomic.Bool // no new connections, no new requests
-suspended atomic.Bool // see SetSuspended
-	wg      sync.WaitGroup
+	closing   atomic.Bool // no new connections, no new requests
+	suspended atomic.Bool // see SetSuspended
+	wg        sync.WaitGroup
 
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{} // guarded by mu
@@ -262,13 +262,13 @@ func (s *Server) Close(ctx context.Context) error {
 // SetSuspended disconnects all clients and rejects new ones while suspended is true, so that they use other brokers.
 // It does not wait for requests in flight.
 func (s *Server) SetSuspended(suspended bool) {
-s.suspended.Store(suspended)
-if !suspended {
-return
-}
-s.mu.Lock()
-defer s.mu.Unlock()
-for c := range s.conns.All() {
-s.wg.Go(func() { c.close(ErrServerClosed) }) // abandoning a request can wait for a shard's lock
-}
+	s.suspended.Store(suspended)
+	if !suspended {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns.All() {
+		s.wg.Go(func() { c.close(ErrServerClosed) }) // abandoning a request can wait for a shard's lock
+	}
 }

@@ -184,12 +184,12 @@ func TestPerIPConnectionLimit(t *testing.T) {
 }
 
 func TestSuspendedServerDisconnectsClients(t *testing.T) {
-h := newHarness(t, nil)
-c := h.dial()
-c.roundTrip(kmsg.NewPtrMetadataRequest())
-h.srv.SetSuspended(true)
-c.wantClosed()
-h.dial().wantClosed()
-h.srv.SetSuspended(false)
-h.dial().roundTrip(kmsg.NewPtrMetadataRequest())
+	h := newHarness(t, nil)
+	c := h.dial()
+	c.roundTrip(kmsg.NewPtrMetadataRequest())
+	h.srv.SetSuspended(true)
+	c.wantClosed()
+	h.dial().wantClosed()
+	h.srv.SetSuspended(false)
+	h.dial().roundTrip(kmsg.NewPtrMetadataRequest())
 }

@@ -33,12 +33,12 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 
 // suspendClients makes clients use other brokers while suspended is true.
 func (n *Node) suspendClients(suspended bool) {
-if n.kafka != nil {
-n.kafka.SetSuspended(suspended)
-}
-if n.native != nil {
-n.native.SetSuspended(suspended)
-}
+	if n.kafka != nil {
+		n.kafka.SetSuspended(suspended)
+	}
+	if n.native != nil {
+		n.native.SetSuspended(suspended)
+	}
 }
 
 // handOver moves this node's leaderships to other nodes while its listeners still serve and redirect clients. A value
