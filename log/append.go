@@ -248,6 +248,8 @@ func (l *Log) newSegmentLocked(end ids.Offset) error {
 	}
 	s, f, err := createSegment(l.shared.FS, l.dir, end, l.shared.nowMs())
 	if err != nil {
+		// The active segment may still grow, so a power loss must not restore the removed file.
+		l.dirtyDir = true
 		return l.writeFailedLocked("create segment", err)
 	}
 	l.dirtyDir = true

@@ -120,3 +120,21 @@ func TestStartEpochOverridesDeletedBatches(t *testing.T) {
 		t.Errorf("got %v, want epoch 2 from offset 5 and epoch 3 from offset 8", r.epochs)
 	}
 }
+
+func TestStartEpochIsCurrentDuringRetention(t *testing.T) {
+	disk := vfs.NewMem()
+	e := newEnv(t, disk, withConfig(func(c *Config) { c.SegmentBytes, c.RetentionBytes = 400, 400 }))
+	l := e.open()
+	for i := range ids.LeaderEpoch(12) {
+		mustAppend(t, l, batchSpec{epoch: i})
+	}
+	disk.SetHook(func(vfs.Op) {
+		if start := l.Bounds().Start; l.StartEpoch() < ids.LeaderEpoch(start-1) {
+			t.Errorf("start offset %d with epoch %d", start, l.StartEpoch())
+		}
+	})
+	e.syncAndMaintain(l)
+	if l.Bounds().Start == 0 {
+		t.Error("retention deleted nothing")
+	}
+}

@@ -1,7 +1,9 @@
 package log
 
 import (
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"syscall"
 	"testing"
 
@@ -168,4 +170,28 @@ func failOnce(t *testing.T, mode SyncMode, rule vfs.Rule) bool {
 		t.Fatalf("%s: close after a restart: %v", where(), err)
 	}
 	return true
+}
+
+func TestFileOfAFailedRollDoesNotReturnAfterAPowerLoss(t *testing.T) {
+	disk := vfs.NewMem()
+	faulty := vfs.NewFault(disk)
+	e := newEnv(t, faulty, withConfig(func(c *Config) { c.SegmentBytes = 1000 }))
+	l := e.open()
+	mustAppend(t, l, batchSpec{size: 500})
+	if err := l.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	faulty.Add(vfs.Rule{Match: func(op vfs.Op) bool { return op.Kind == vfs.OpWrite }, Nth: 1, Err: syscall.ENOSPC})
+	if _, err := l.Append(batchSpec{size: 500}.input(t)); !errors.Is(err, ErrNothingWritten) {
+		t.Fatalf("roll on a full disk: %v", err)
+	}
+	mustAppend(t, l, batchSpec{}) // fits into the old segment
+	if err := errors.Join(l.Sync(), e.journal.WriteMarks()); err != nil {
+		t.Fatal(err)
+	}
+	for seed := range uint64(100) {
+		if end := newEnv(t, disk.CrashImage(rand.New(rand.NewPCG(seed, 0)))).open().Bounds().End; end != 2 {
+			t.Fatalf("seed %d: the log ends at %d, want 2", seed, end)
+		}
+	}
 }

@@ -179,10 +179,12 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 			return err
 		}
 		start := max(ids.Offset(l.start.Load()), s.endOffset())
+		epoch, oldEpoch := v.epochs.at(start-1), l.StartEpoch()
+		l.shared.Journal.RaiseStart(l.shard, start, epoch) // first, so that StartEpoch is never older than Bounds
 		l.raiseStartLocked(start, v.segments[1:])
 		l.cancelPendingWorkLocked(s)
 		l.mu.Unlock()
-		l.recordStart(start, v.epochs.at(start-1))
+		l.persistStart(start, epoch, oldEpoch)
 		l.shared.Files.retire(&s.h)
 		res.DeletedSegments++
 		res.DeletedBytes += s.size.Load()
@@ -199,15 +201,13 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 	return nil
 }
 
-// recordStart records a new log start offset and the leader epoch of the record before it. It syncs the journal if the
+// persistStart writes a new log start offset and the leader epoch of the record before it. It syncs the journal if the
 // epoch has changed, so that the log still knows its latest epoch when it has no records left. Retention must work on
 // a full disk, so a failed write is retried with the durable marks.
-func (l *Log) recordStart(start ids.Offset, epoch ids.LeaderEpoch) {
-	j := l.shared.Journal
-	if epoch > j.Get(l.shard).StartEpoch && j.SetStartWithEpoch(l.shard, start, epoch) == nil {
+func (l *Log) persistStart(start ids.Offset, epoch, oldEpoch ids.LeaderEpoch) {
+	if epoch > oldEpoch && l.shared.Journal.SetStartWithEpoch(l.shard, start, epoch) == nil {
 		return
 	}
-	j.RaiseStart(l.shard, start, epoch)
 	l.shared.Syncer.scheduleMarkWrite()
 }
 

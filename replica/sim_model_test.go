@@ -139,12 +139,12 @@ func (m *logModel) append(
 	m.sim.must(err)
 	h, err := recordbatch.ParseHeader(data)
 	m.sim.must(err)
+	for i, r := range batch { // in advance, because Append may commit them and notify waiters
+		m.written[Position{t.r.Epoch(), t.r.position.End + ids.Offset(i) + 1}] = r
+	}
 	res, err := t.Append(log.AppendInput{Batch: data, Header: h})
 	if err == nil && !res.Duplicate {
 		m.require(p.dead || m.mayServe(p), p, "NoStaleCommit: a replaced leader appended under its lease")
-		for i, r := range batch {
-			m.written[Position{t.r.Epoch(), res.Base + ids.Offset(i) + 1}] = r
-		}
 	}
 	t.Commit(false)
 	p.wakeSyncer()
