@@ -104,7 +104,7 @@ type connSlot struct {
 const maxRoutes = 10_000
 
 // Connect connects to the first reachable address in cfg.Addrs, authenticates and discovers the cluster's other
-// servers. It tries each address once.
+// servers. It tries each address once, and starts on the next after 500 ms without a response.
 //
 // It returns a *ConnectionError for the last address if none is reachable, and ErrUnauthenticated if the token is
 // rejected.
@@ -124,7 +124,10 @@ func Connect(ctx context.Context, cfg Config) (*Client, error) {
 		cacheRoutes: map[wire.CacheScope]route{}, routeFetches: map[Stream]*routeFetch{},
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	if err := c.discover(ctx); err != nil {
+	if err = c.chooseSeed(ctx); err == nil {
+		err = c.discover(ctx)
+	}
+	if err != nil {
 		_ = c.Close()
 		return nil, err
 	}

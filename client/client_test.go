@@ -110,9 +110,9 @@ func TestConnectTimeout(t *testing.T) {
 	if _, err := client.Connect(short, f.config()); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
-	// Only the second address is reachable.
+	// Only the second address is reachable, and Connect does not wait for the first to time out.
 	f.withLock(func() { f.onRequest = nil })
-	cfg.Addrs, cfg.DialTimeout = append(cfg.Addrs, f.addr), 10*time.Second
+	cfg.Addrs, cfg.DialTimeout = append(cfg.Addrs, f.addr), time.Hour
 	c, err := client.Connect(testContext(t), cfg)
 	must(t, err)
 	must(t, c.Close())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -45,6 +46,36 @@ func (c *Client) noteServer(node, addr string) {
 			}
 		})
 	}
+}
+
+// chooseSeed dials the configured addresses in staggered order, as in Happy Eyeballs (RFC 8305), and prefers the first
+// that connects. If none does, it returns the error of the last address.
+func (c *Client) chooseSeed(ctx context.Context) error {
+	var dials sync.WaitGroup
+	defer dials.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	addrs := c.cfg.Addrs
+	errs, finished := make([]error, len(addrs)), make(chan int, len(addrs))
+	for started, failed := 0, 0; failed < len(addrs); {
+		if i := started; i < len(addrs) {
+			started++
+			dials.Go(func() {
+				_, errs[i] = c.connection(ctx, slotKey{addrs[i], roleRequests, 0})
+				finished <- i
+			})
+		}
+		select {
+		case <-time.After(silenceTimeout):
+		case i := <-finished:
+			if errs[i] == nil {
+				c.preferred = i // no other goroutine uses it before discovery
+				return nil
+			}
+			failed++
+		}
+	}
+	return errs[len(addrs)-1]
 }
 
 // backgroundDial is a connection attempt that continues after its callers have turned to other servers.

@@ -140,18 +140,21 @@ func (s *server) connect(t *testing.T, a *agent, name string) {
 	a.call(t, "connect", s.connectRequest(name))
 }
 
+func felixctlPath() string {
+	if bin := os.Getenv("FELIX_BIN"); bin != "" {
+		return filepath.Join(filepath.Dir(bin), "felixctl")
+	}
+	return filepath.Join(harness.ModuleDir(), "..", "bin", "felixctl")
+}
+
 // mintToken returns a token with only the given permissions.
 func (s *server) mintToken(t *testing.T, permissions ...string) string {
 	t.Helper()
-	felixctl := filepath.Join(harness.ModuleDir(), "..", "bin", "felixctl")
-	if bin := os.Getenv("FELIX_BIN"); bin != "" {
-		felixctl = filepath.Join(filepath.Dir(bin), "felixctl")
-	}
 	args := []string{"token", "mint", "--key", s.devFile("signing-key.pem")}
 	for _, r := range permissions {
 		args = append(args, "--allow", r)
 	}
-	out, err := exec.CommandContext(t.Context(), felixctl, args...).Output()
+	out, err := exec.CommandContext(t.Context(), felixctlPath(), args...).Output()
 	if err != nil {
 		var exit *exec.ExitError
 		if errors.As(err, &exit) {

@@ -96,8 +96,12 @@ func (r *Runtime[M]) newSession(term *replica.Term) *session[M] {
 			return
 		}
 		// The broker may hold its own locks here, so the replies run on another goroutine.
-		r.unloadLocked(s, err)
-		r.writeInBackgroundLocked(s)
+		if s.sent == 0 || !isNotLeader(err) {
+			r.unloadLocked(s, err)
+			r.writeInBackgroundLocked(s)
+		} else if s.resigned = err; !s.writing {
+			r.writeInBackgroundLocked(s)
+		}
 		r.mu.Unlock()
 	}
 	return s

@@ -1,6 +1,7 @@
 package projection
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -47,6 +48,9 @@ type session[M Machine] struct {
 	Tx
 	machine M
 	ended   replica.Waiter // for the end of the term
+	// resigned is set when the leadership ends while batches are in flight. They may be committed, so the session waits
+	// for their results before it is unloaded.
+	resigned error
 
 	writing   bool           // the write loop is running
 	head      replica.Waiter // for batches[0]
@@ -71,7 +75,7 @@ func (r *Runtime[M]) Do(request func(m M, tx *Tx) error) error {
 	r.mu.Lock()
 	s, err := r.session, r.err
 	if err == nil {
-		err = s.term.Ended()
+		err = cmp.Or(s.term.Ended(), s.resigned)
 	}
 	if err != nil {
 		r.mu.Unlock()

@@ -355,3 +355,23 @@ func TestRandomFaults(t *testing.T) {
 		})
 	}
 }
+
+// A handover rejects new appends, lets earlier ones commit, and then ends the term.
+func TestHandoverAcknowledgesCommittedWrites(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.log.Pause()
+		f.submit(func(m *counters, tx *projection.Tx) {
+			m.increment(tx, "a")
+			tx.Reply(func(error) { f.log.Resign() }) // before the runtime has applied the later batches
+		})
+		written := f.add(2)
+		f.log.FailAppends(replica.ErrHandover)
+		rejected := f.submit(func(m *counters, tx *projection.Tx) {
+			m.increment(tx, "a")
+			tx.ReloadIfRejected()
+		})
+		f.log.Resume()
+		f.want(errcode.OK, written...)
+		f.want(errcode.NotLeader, rejected)
+	})
+}

@@ -72,7 +72,9 @@ func (r *Runtime[M]) stepLocked(s *session[M]) bool {
 		r.finishHeadLocked(s)
 	case s.headState == headIdle && s.sent > 0:
 		r.awaitHeadLocked(s)
-	case s.sent < min(len(s.batches), MaxInFlight):
+	case s.resigned != nil && s.sent == 0:
+		r.unloadLocked(s, s.resigned)
+	case s.resigned == nil && s.sent < min(len(s.batches), MaxInFlight):
 		r.sendLocked(s)
 	case r.state == stateClosed && len(s.batches) == 0:
 		r.unloadLocked(s, ErrClosed)
@@ -108,7 +110,11 @@ func (r *Runtime[M]) sendLocked(s *session[M]) {
 	s.sent--
 	dropped := slices.Clone(s.batches[s.sent:])
 	if !isRejection(err) || slices.ContainsFunc(dropped, func(b *batch) bool { return b.reloadIfRejected }) {
-		r.unloadLocked(s, err)
+		if isNotLeader(err) {
+			s.resigned = err
+		} else {
+			r.unloadLocked(s, err)
+		}
 		return
 	}
 	s.batches = slices.Delete(s.batches, s.sent, len(s.batches))

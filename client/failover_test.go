@@ -1,0 +1,206 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// clusterLoad runs every kind of call against a cluster through a client that was given one address.
+type clusterLoad struct {
+	t       *testing.T
+	cluster *servertest.Cluster
+	seed    *servertest.Server // the stream's first leader
+	c       *client.Client
+	stream  client.Stream
+
+	published, received, finished, watched atomic.Int64
+	// lostWrites counts cache writes with an unknown outcome.
+	lostWrites atomic.Int64
+}
+
+func newClusterLoad(t *testing.T) *clusterLoad {
+	t.Helper()
+	l := &clusterLoad{t: t, cluster: servertest.StartCluster(t, 3), stream: client.Stream{Name: "orders"}}
+	connect := func(s *servertest.Server) *client.Client {
+		return (&testServer{Server: s, t: t}).connect(func(c *client.Config) { c.RequestTimeout = testTimeout })
+	}
+	admin := l.cluster.Nodes[0]
+	admin.CallAPI(http.MethodPost, streamsPath, map[string]any{
+		"stream": "orders", "durable": true, "replication_factor": 3, "consistency": "Quorum",
+	})
+	admin.CallAPI(http.MethodPost, "/v1/tenants/default/namespaces/default/caches", map[string]any{
+		"cache": "kv", "shards": 3, "replication_factor": 3, "consistency": "Quorum",
+	})
+	l.c = connect(l.cluster.Nodes[1])
+	l.seed = l.leader()
+	l.c = connect(l.seed)
+	testutil.EventuallyWithin(t, testTimeout, "the client knows all nodes", func() bool {
+		servers, err := l.c.Servers(t.Context())
+		return err == nil && len(servers) == 3
+	})
+	return l
+}
+
+func startClusterLoad(t *testing.T) *clusterLoad {
+	t.Helper()
+	l := newClusterLoad(t)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	for name, run := range map[string]func(context.Context) error{
+		"publish": l.publish, "subscribe": l.subscribe, "work": l.work, "cache": l.useCache,
+	} {
+		wg.Go(func() {
+			if err := run(t.Context()); t.Context().Err() == nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+	l.awaitProgress()
+	return l
+}
+
+func (l *clusterLoad) leader() (s *servertest.Server) {
+	testutil.EventuallyWithin(l.t, testTimeout, "the stream has a leader", func() bool {
+		owners, err := l.c.Owners(l.t.Context(), l.stream)
+		must(l.t, err)
+		s = l.cluster.Node(owners[0].NodeID)
+		return s != nil
+	})
+	return s
+}
+
+// awaitProgress waits until every workload has completed calls that started after now.
+func (l *clusterLoad) awaitProgress() {
+	l.t.Helper()
+	records, changes, start := l.published.Load()+2*burstRecords, l.watched.Load()+10, time.Now()
+	testutil.EventuallyWithin(l.t, testTimeout, "all workloads advance", func() bool {
+		return l.t.Failed() || min(l.received.Load(), l.finished.Load()) >= records && l.watched.Load() >= changes
+	})
+	l.t.Logf("progress after %v; %d cache writes with an unknown outcome", time.Since(start), l.lostWrites.Load())
+}
+
+const burstRecords = 4
+
+// publish writes consecutive numbers in pipelined bursts, slowly enough for the queue worker to keep up.
+func (l *clusterLoad) publish(ctx context.Context) error {
+	p, err := l.c.NewPublisher(l.stream, client.PublisherOptions{Ack: client.AckMessage})
+	for results := make(chan error, burstRecords); err == nil; time.Sleep(20 * time.Millisecond) {
+		for i := range int64(burstRecords) {
+			r := client.Record{Value: strconv.AppendInt(nil, l.published.Load()+i, 10)}
+			if err := p.PublishAsync(ctx, r, func(_ client.Ack, err error) { results <- err }); err != nil {
+				return err
+			}
+		}
+		for range burstRecords {
+			err = errors.Join(err, <-results)
+		}
+		l.published.Add(burstRecords)
+	}
+	return err
+}
+
+// subscribe expects every number once and in order. An offset gap that the server does not explain is a LaggedError.
+func (l *clusterLoad) subscribe(ctx context.Context) error {
+	sub, err := l.c.Subscribe(ctx, l.stream, client.SubscribeOptions{Start: client.Earliest()})
+	for err == nil {
+		var e client.Event
+		if e, err = sub.Next(ctx); err == nil && string(e.Value) != strconv.FormatInt(l.received.Add(1)-1, 10) {
+			err = errors.New("record out of order: " + string(e.Value))
+		}
+	}
+	return err
+}
+
+// work keeps finished at the first number that no handler has seen.
+func (l *clusterLoad) work(ctx context.Context) error {
+	var mu sync.Mutex
+	seen := map[string]bool{}
+	return l.c.Queue(l.stream, "g").Work(ctx, client.WorkOptions{Concurrency: 32, Consumer: "test"},
+		func(_ context.Context, job client.Job) error {
+			mu.Lock()
+			defer mu.Unlock()
+			for seen[string(job.Value)] = true; seen[strconv.FormatInt(l.finished.Load(), 10)]; {
+				l.finished.Add(1)
+			}
+			return nil
+		})
+}
+
+// useCache creates keys in all shards, and expects to read each and to see it exactly once in a watch.
+func (l *clusterLoad) useCache(ctx context.Context) error {
+	kv := l.c.Cache("kv")
+	next, stop := iter.Pull2(kv.Watch(ctx, "", client.WatchOptions{Prefix: true}))
+	defer stop()
+	_, err, _ := next() // CacheReady
+	for err == nil {
+		key := strconv.FormatInt(l.watched.Load(), 10)
+		if _, _, err := kv.PutIf(ctx, key, []byte(key), 0, client.NoVersion); errors.Is(err, client.ErrOutcomeUnknown) {
+			l.lostWrites.Add(1)
+			continue
+		} else if err != nil {
+			return err
+		}
+		var e client.CacheEvent
+		if e, err, _ = next(); err != nil || e.Key != key {
+			return errors.Join(err, errors.New("the watch did not deliver "+key))
+		}
+		_, err = kv.Get(ctx, key)
+		l.watched.Add(1)
+	}
+	return err
+}
+
+func TestClientFollowsFailoverWhenSeedDies(t *testing.T) {
+	t.Parallel()
+	l := startClusterLoad(t)
+	l.seed.Kill()
+	l.awaitProgress()
+}
+
+func TestClientFollowsRollingRestart(t *testing.T) {
+	t.Parallel()
+	l := startClusterLoad(t)
+	for _, node := range l.cluster.Nodes {
+		node.Restart()
+		l.awaitProgress()
+	}
+}
+
+// A new leader's marker is invisible to subscribers, but counts in the offset that a conditional publish expects.
+func TestNewLeaderServesInheritedRecords(t *testing.T) {
+	t.Parallel()
+	l, ctx := newClusterLoad(t), testContext(t)
+	p, err := l.c.NewPublisher(l.stream, client.PublisherOptions{})
+	must(t, err)
+	before, err := p.Publish(ctx, client.Record{Value: []byte("before")})
+	must(t, err)
+	l.leader().Stop()
+	sub, err := l.c.Subscribe(ctx, l.stream, client.SubscribeOptions{Start: client.Earliest()})
+	must(t, err)
+	if got, live := readValues(t, sub, 1)[0], sub.Shards()[0].Live; got != "before" || live != before.Offset+1 {
+		t.Errorf("got %q with live offset %d after a publish at %d", got, live, before.Offset)
+	}
+	testutil.EventuallyWithin(t, testTimeout, "a conditional publish has a known outcome", func() bool {
+		_, err = l.c.PublishIf(ctx, l.stream, before.Offset+1, nil, []byte("stale"))
+		return !errors.Is(err, client.ErrOutcomeUnknown)
+	})
+	if !errors.As(err, new(*client.OffsetMismatchError)) {
+		t.Errorf("conditional publish at the old end: %v", err)
+	}
+	after, err := p.Publish(ctx, client.Record{Value: []byte("after")})
+	must(t, err)
+	if e, err := sub.Next(ctx); err != nil || e.Offset != after.Offset || e.SkippedBefore == 0 {
+		t.Errorf("got %+v, %v after a publish at %d", e, err, after.Offset)
+	}
+}
