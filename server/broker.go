@@ -64,7 +64,7 @@ func (n *Node) openBroker(self ids.BrokerID, now func() time.Time) error {
 		MaxDecodedBytes:          int(n.config.MaxBatchDecodedBytes),
 		MaintenanceInterval:      n.config.Storage.RetentionInterval,
 		OpenWorkers:              n.config.Storage.OpenParallel,
-		AutoCreateNamespaces:     true, // safe on a single node
+		AutoCreateNamespaces:     true,
 		DefaultPartitions:        int32(n.config.Kafka.DefaultPartitions),
 		DefaultReplicationFactor: int16(n.config.Cluster.DefaultReplicationFactor),
 		Quotas:                   n.config.Quotas,

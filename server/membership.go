@@ -108,6 +108,25 @@ func (n *Node) openPeers(ctx context.Context, now func() time.Time) error {
 		return errors.Join(err, ln.Close())
 	}
 	n.logger.Info("joining the cluster", zap.String("peer", c.Advertise), zap.Stringers("controllers", c.Controllers))
+	return n.checkAdvertisedAddr(ctx)
+}
+
+// checkAdvertisedAddr fails if the advertised address leads to another process with this node's ID, as it does when a
+// configuration was copied to a second host. The controller would mistake this process for that node with a new disk.
+func (n *Node) checkAdvertisedAddr(ctx context.Context) error {
+	const timeout = 2 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	service := "self-" + rand.Text() // no other process has it
+	ln := n.peers.Listen(service)
+	defer func() { _ = ln.Close() }()
+	conn, err := n.peers.Dial(ctx, n.peers.Node(), n.peers.Addr(), service)
+	if errors.Is(err, peer.ErrNoService) {
+		return fmt.Errorf("duplicate node id %s: another process is running at its address %s", n.peers.Node(), n.peers.Addr())
+	}
+	if err == nil { // other errors prove nothing, because a node behind NAT may be unable to reach itself
+		_ = conn.Close()
+	}
 	return nil
 }
 

@@ -132,6 +132,8 @@ func TestSeparateRolesAndRejectedBrokers(t *testing.T) {
 	}
 	twin["data_dir"] = t.TempDir()
 	expectStartError(t, twin, "in use by a live node")
+	twin["peer_advertise_addr"], twin["data_dir"] = plan[1]["peer_bind"], t.TempDir()
+	expectStartError(t, twin, "duplicate node id")
 
 	elsewhere := planMembers(t, 3, 1)
 	startMember(t, elsewhere[0])

@@ -31,6 +31,10 @@ func settingsMarkdown() string {
 		{"TLS", tlsSettings()},
 		{"Publish quotas", quotaSettings()},
 		{"Storage", storageSettings()},
+		{"Cluster", membershipSettings()},
+		{"Connections between nodes", peerSettings()},
+		{"Failure detection", failureDetectionSettings()},
+		{"Leadership", leadershipSettings()},
 		{"Accepted for compatibility", inapplicableSettings()},
 	}
 	cell := func(s string) string {

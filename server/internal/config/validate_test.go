@@ -35,11 +35,11 @@ func TestValidateSecuritySettings(t *testing.T) {
 		{"broker_alone", Sources{
 			Environ: []string{"FELIX_KAFKA_SASL_PLAIN_USERS=t:p"},
 			Flags:   map[string]string{"roles": "broker", "node-id": "n1"}, ReadFile: noFile,
-		}, "runs a single node"},
+		}, "a standalone node needs broker,controller"},
 		{"controller_alone", Sources{
 			Environ: []string{"FELIX_KAFKA_SASL_PLAIN_USERS=t:p"},
 			Flags:   map[string]string{"roles": "controller"}, ReadFile: noFile,
-		}, "runs a single node"},
+		}, "a standalone node needs broker,controller"},
 		{"node_id", Sources{Flags: map[string]string{"node-id": "a/b"}, ReadFile: noFile}, "must be a name"},
 		{
 			"peer_and_kafka", env("FELIX_INTERNAL_BIND=127.0.0.1:9092", "FELIX_KAFKA_LISTEN=127.0.0.1:9092"),

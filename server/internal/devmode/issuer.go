@@ -130,6 +130,13 @@ func (d *Issuer) Mint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if d.sync != nil { // the user of a local cluster is also its operator
+		manage, err := auth.ParsePermission("node.manage:cluster:*")
+		if err != nil {
+			return err
+		}
+		permissions = append(permissions, manage)
+	}
 	now := d.now()
 	for audience, path := range map[string]string{
 		auth.AudienceBroker:       d.files.Token(),
