@@ -193,13 +193,13 @@ func (n *Node) openDataDir(now time.Time) (fresh bool, err error) {
 	if n.lock, err = datadir.Acquire(n.config.DataDir); err != nil {
 		return false, err
 	}
-	if err := n.loadMembership(); err != nil {
-		return false, err
-	}
 	if err := n.openReserve(); err != nil {
 		return false, err
 	}
 	if err := recovery.Prepare(n.config.DataDir, now, n.logger); err != nil {
+		return false, err
+	}
+	if err := n.loadMembership(); err != nil {
 		return false, err
 	}
 	return datadir.CheckOwner(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace)
