@@ -21,10 +21,16 @@ func TestReadersStopAtHighWatermark(t *testing.T) {
 	r := newTestServer(t, testOptions{broker: func(o *broker.Options) { o.QuorumTimeout = time.Minute }})
 	topic := r.createStream("demo", 1, true, func(topic *cluster.Topic) {
 		topic.Consistency = cluster.ConsistencyQuorum
-		topic.Partitions[0].Replicas = []ids.BrokerID{testBrokerID, 2, 3}
 	})
 	shard, err := r.broker.Shard(topic, 0)
 	must(t, err)
+	assign := func(epoch ids.LeaderEpoch, replicas ...ids.BrokerID) {
+		next := *topic
+		next.Partitions = []cluster.Partition{{Leader: testBrokerID, Epoch: epoch, Version: uint32(epoch), Replicas: replicas}}
+		r.meta.change(func(b *cluster.Builder) { must(t, b.PutTopic(&next)) })
+		testutil.Eventually(t, "the assignment is applied", func() bool { return shard.Bounds().Epoch == epoch })
+	}
+	assign(1, testBrokerID, 2) // the term continues with a follower that never responds
 	c := r.connect()
 	_, live := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
 	p := c.open("admin")
@@ -57,9 +63,7 @@ func TestReadersStopAtHighWatermark(t *testing.T) {
 		}
 	}
 
-	alone := *topic
-	alone.Partitions = []cluster.Partition{{Leader: testBrokerID, Replicas: []ids.BrokerID{testBrokerID}}}
-	r.meta.change(func(b *cluster.Builder) { must(t, b.PutTopic(&alone)) })
+	assign(2, testBrokerID)
 	for i := range n {
 		if a := p.ack(); a.Failed || a.Offset != wire.Some(uint64(i)) {
 			t.Errorf("ack %d: %+v", i, a)

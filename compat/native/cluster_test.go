@@ -43,6 +43,8 @@ func TestClientFollowsFailover(t *testing.T) {
 
 	script := exec.CommandContext(ctx, python(), filepath.Join(harness.ModuleDir(), "native", "python", "failover.py"),
 		seed.ListenerAddr("native"), token, conf.CAFile)
+	// The client detects a dead node only by its idle timeout.
+	script.Env = append(script.Environ(), "FELIX_MAX_IDLE_TIMEOUT_MS=3000", "FELIX_KEEPALIVE_MS=500")
 	script.Stderr = t.Output()
 	in, err := script.StdinPipe()
 	check(err)

@@ -9,10 +9,9 @@ import time
 import felix
 
 seed, token, ca_file = sys.argv[1:]
-client = felix.Client(seed, tenant_id="default", token=token, ca_file=ca_file)
 stream, cache = ("default", "default", "orders"), ("default", "default", "kv")
 group = (*stream, 0, "g")
-keys = [f"k{i}" for i in range(8)]  # covers all three shards
+keys = ["k0", "k1", "customer-0"]  # one in each shard
 
 
 def retry(call, *args, **options):
@@ -43,6 +42,7 @@ def publish_and_consume(payload, first):
                 return offset + 1
 
 
+client = retry(felix.Client, seed, tenant_id="default", token=token, ca_file=ca_file)
 subscription = retry(client.subscribe, *stream, start="earliest")
 position = publish_and_consume(b"before", 0)
 sums = {}
