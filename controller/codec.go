@@ -27,6 +27,9 @@ const (
 // ErrCorrupt is returned for a command or snapshot with a bad checksum or invalid contents.
 var ErrCorrupt = errors.New("controller: corrupt metadata")
 
+// ErrUnsupported is returned for intact metadata that another release wrote.
+var ErrUnsupported = errors.New("unsupported")
+
 // castagnoli is the CRC-32C table.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -84,12 +87,12 @@ func unmarshalDelta(body []byte) (*metadatapb.Delta, error) {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	if cluster.MetadataVersion(d.MetadataVersion) > cluster.MetadataLatest {
-		return nil, fmt.Errorf("the cluster uses metadata version %d, but this server supports up to %d: upgrade it",
-			d.MetadataVersion, cluster.MetadataLatest)
+		return nil, fmt.Errorf("%w: the cluster uses metadata version %d, but this server supports up to %d: upgrade it",
+			ErrUnsupported, d.MetadataVersion, cluster.MetadataLatest)
 	}
 	// Ignoring a field would make this member's state differ from the writer's.
 	if proto.Size(d) != len(body) {
-		return nil, errors.New("the metadata has unknown fields: upgrade this server")
+		return nil, fmt.Errorf("%w: the metadata has unknown fields: upgrade this server", ErrUnsupported)
 	}
 	return d, nil
 }
@@ -111,7 +114,7 @@ func (s *state) applyEntry(position uint64, entry []byte) error {
 		return err
 	}
 	if format != entryFormat {
-		return fmt.Errorf("unsupported log entry format %d; this server supports %d", format, entryFormat)
+		return fmt.Errorf("%w log entry format %d; this server supports %d", ErrUnsupported, format, entryFormat)
 	}
 	d, err := unmarshalDelta(body)
 	switch {
@@ -136,8 +139,8 @@ func DecodeSnapshot(b []byte, defaults *cluster.TopicConfig) (*cluster.Image, er
 	case format == legacySnapshotFormat:
 		return decodeLegacySnapshot(body, defaults)
 	case format != snapshotFormat:
-		return nil, fmt.Errorf("unsupported metadata snapshot format %d; this server supports %d and %d",
-			format, legacySnapshotFormat, snapshotFormat)
+		return nil, fmt.Errorf("%w metadata snapshot format %d; this server supports %d and %d",
+			ErrUnsupported, format, legacySnapshotFormat, snapshotFormat)
 	}
 	d, err := unmarshalDelta(body)
 	if err != nil {

@@ -203,7 +203,16 @@ func FuzzEntry(f *testing.F) {
 	for _, b := range entries {
 		f.Add(b[:len(b)-4])
 	}
+	for _, cmd := range sampleCommands() {
+		if p, err := encodeProposal(cmd); err == nil {
+			f.Add(marshalProto(p))
+		}
+	}
 	f.Fuzz(func(t *testing.T, body []byte) {
+		if p := new(metadatapb.Proposal); unmarshalProto(body, p) == nil {
+			_, _ = decodeProposal(p)
+			_, _ = decodeResult(p.Fields, empty)
+		}
 		s := newState(empty)
 		if s.applyEntry(1, appendChecksum(bytes.Clone(body))) != nil {
 			return

@@ -1,6 +1,7 @@
 // Package controller implements the replicated metadata state machine. The leader executes commands against the latest
 // cluster.Image and commits the resulting changes to a Store (see FORMAT.md). Every node, including the leader, applies
-// those changes to produce the next image.
+// those changes to produce the next image. Other nodes forward their commands to the leader; see
+// docs/design/controller.md.
 //
 // # Invariants
 //

@@ -110,7 +110,7 @@ func (f *feed) findLeader() {
 	}
 }
 
-// probe asks m for the leader, and follows that leader if its term is the newest so far.
+// probe asks m for the leader, and follows that leader if its term is at least the current one.
 func (f *feed) probe(m Member) {
 	ctx, cancel := context.WithTimeout(f.c.lifetime, probeTimeout)
 	defer cancel()
@@ -123,8 +123,11 @@ func (f *feed) probe(m Member) {
 		f.rejected[m.ID] = err
 	}
 	var l Leadership
-	if current, _ := f.leader.Get(); err == nil && unmarshalJSON(body, &l) == nil && l.Term > current.Term {
-		l.Local = false
+	if current, _ := f.leader.Get(); err == nil && unmarshalJSON(body, &l) == nil && l.Leader != "" &&
+		l.Term >= current.Term {
+		if l.Local {
+			l.Local, l.Addr = false, m.Addr
+		}
 		f.leader.Set(l)
 	}
 }

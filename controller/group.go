@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -97,9 +98,14 @@ func (c *Controller) VerifyLeader(ctx context.Context, term uint64) error {
 // shutdown to avoid an election timeout.
 func (c *Controller) Resign(ctx context.Context) error { return c.group.Resign(ctx) }
 
-// Members returns the leader's list of members.
-func (c *Controller) Members(ctx context.Context) ([]Member, error) {
-	return call[[]Member](ctx, c, methodMembers, none{})
+// Members returns the leader's list of members, or this node's if no leader responds within a second.
+func (c *Controller) Members(ctx context.Context) []Member {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if list, err := call[[]Member](ctx, c, methodMembers, none{}); err == nil {
+		return list
+	}
+	return c.group.Members()
 }
 
 // RemoveMember removes a member, which must have been stopped, from the group.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -143,14 +144,18 @@ func isLeaderFailure(err error) bool {
 // cancelOn returns a context that is canceled when signal is closed.
 func cancelOn(ctx context.Context, signal <-chan struct{}) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	go func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		select {
 		case <-signal:
 			cancel()
 		case <-ctx.Done():
 		}
-	}()
-	return ctx, cancel
+	})
+	return ctx, func() {
+		cancel()
+		wg.Wait()
+	}
 }
 
 // callPeer makes one call to another node.

@@ -23,6 +23,7 @@ func newLogCommand(p Process) *cobra.Command {
 		newLogCheckCommand(p, true, "verify", "Verify all checksums",
 			"Like inspect, but also read every segment and verify every checksum."),
 		newLogRepairCommand(p),
+		newRecoverQuorumCommand(p),
 	)
 	return group
 }
@@ -101,8 +102,36 @@ Exit status:
 		repair.DataDir, repair.Now = cmp.Or(repair.DataDir, "data"), time.Now()
 		if err = repair.Run(cmd.Context()); errors.Is(err, logtool.ErrNotConfirmed) {
 			return &statusError{status: exitCorrupt, err: err, quiet: *dryRun}
+		} else if errors.Is(err, logtool.ErrReplicated) {
+			return &statusError{status: exitCorrupt, err: err}
 		}
 		return err
+	}
+	return cmd
+}
+
+func newRecoverQuorumCommand(p Process) *cobra.Command {
+	repair := logtool.Repair{In: p.In, Out: p.Out, Progress: p.Err}
+	cmd := &cobra.Command{
+		Use: "recover-quorum DATA-DIR", Short: "Restart a cluster that has permanently lost most of its controllers",
+		Long: `Make this node the only controller of its cluster. Stop all nodes first, and run the command on one
+controller only: the one for which --dry-run prints the highest metadata version. Changes that this
+node has not received are lost. See docs/guides/recovery.md.`,
+	}
+	cmd.Flags().BoolVarP(&repair.Yes, "yes", "y", false, "apply the plan without asking")
+	dryRun := cmd.Flags().Bool("dry-run", false, "print the plan and change nothing")
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		if len(args) != 1 {
+			return usageError(errors.New("expected one data directory"))
+		}
+		if *dryRun {
+			repair.Yes, repair.In = false, nil
+		}
+		repair.DataDir, repair.Now = args[0], time.Now()
+		if err := repair.RecoverQuorum(); !*dryRun || !errors.Is(err, logtool.ErrNotConfirmed) {
+			return err
+		}
+		return nil
 	}
 	return cmd
 }

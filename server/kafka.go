@@ -104,10 +104,10 @@ func (n *Node) addClusterOptions(opts *kafkaproto.Options) {
 }
 
 func (n *Node) describeQuorum(ctx context.Context) (kafkaproto.Quorum, error) {
-	members, err := n.controller.Members(ctx)
+	err := n.controller.Sync(ctx)
 	leadership, _ := n.controller.Leadership()
 	q := kafkaproto.Quorum{Leader: leadership.Leader, Term: leadership.Term}
-	for _, m := range members {
+	for _, m := range n.controller.Members(ctx) {
 		if m.Voter {
 			q.Voters = append(q.Voters, m.ID)
 		}

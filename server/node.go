@@ -196,7 +196,7 @@ func (n *Node) openDataDir(now time.Time) (fresh bool, err error) {
 	if err := n.openReserve(); err != nil {
 		return false, err
 	}
-	if err := recovery.Prepare(n.config.DataDir, now, n.logger); err != nil {
+	if err := recovery.Prepare(n.config.DataDir, n.config.NodeID, now, n.logger); err != nil {
 		return false, err
 	}
 	if err := n.loadMembership(); err != nil {

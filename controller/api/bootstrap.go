@@ -202,6 +202,9 @@ func (c *call) mintDevToken() (response, error) {
 		return response{}, newError(http.StatusForbidden, codeForbidden,
 			"the principal has none of the requested permissions")
 	}
+	if key.Seed == nil {
+		return response{}, badRequest("only controllers hold signing keys: send the request to a controller")
+	}
 	signer, err := auth.NewSigner(key.ID, key.Seed)
 	if err != nil {
 		return response{}, err

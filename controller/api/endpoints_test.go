@@ -118,8 +118,10 @@ var endpoints = map[string]endpoint{
 	"GET /v1/nodes/{node}": {
 		exists: "node-1", missing: "none", perm: permNodeView, ok: 200, absent: 404,
 	},
-	"GET /v1/regions":        {perm: permNodeView, ok: 200},
-	"GET /v1/fleet/features": {perm: permNodeView, ok: 200},
+	"GET /v1/controllers":           {perm: permNodeView, ok: 200},
+	"DELETE /v1/controllers/{node}": {exists: "node-1", missing: "none", perm: permNodeManage, ok: 404, absent: 404},
+	"GET /v1/regions":               {perm: permNodeView, ok: 200},
+	"GET /v1/fleet/features":        {perm: permNodeView, ok: 200},
 	"POST /v1/fleet/features/{feature}/finalize": {
 		exists: "majority_ack", missing: "g", perm: permNodeManage, ok: 200, absent: 404,
 	},

@@ -9,10 +9,16 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // hangingController is a Controller whose proposals block until their context is done.
 type hangingController struct{ Controller }
+
+func (h hangingController) RemoveMember(ctx context.Context, _ ids.NodeID) error {
+	_, err := h.Propose(ctx, nil)
+	return err
+}
 
 func (hangingController) Propose(ctx context.Context, _ cluster.Command) (cluster.Result, error) {
 	<-ctx.Done()

@@ -199,7 +199,7 @@ func (rt *route) errorStatuses() []int {
 	if rt.request != nil || rt.query != nil || strings.Contains(rt.path, "{") {
 		list = append([]int{http.StatusBadRequest}, list...)
 	}
-	if rt.method != http.MethodGet && rt.responses != nil {
+	if (rt.method != http.MethodGet || rt.needsSync()) && rt.responses != nil {
 		list = append([]int{http.StatusServiceUnavailable}, list...)
 	}
 	return list

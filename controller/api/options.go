@@ -11,7 +11,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // Controller is the metadata state machine that the API reads and updates.
@@ -20,6 +22,12 @@ type Controller interface {
 	Image() *cluster.Image
 	// Propose commits and applies cmd. It returns once Image reflects the change.
 	Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error)
+	// Sync returns once Image includes all changes that were acknowledged on any node.
+	Sync(ctx context.Context) error
+
+	Leadership() (controller.Leadership, <-chan struct{})
+	Members(ctx context.Context) []controller.Member
+	RemoveMember(ctx context.Context, id ids.NodeID) error
 }
 
 // Verifier verifies bearer tokens. In production it is an *auth.Verifier for the control plane audience.

@@ -324,6 +324,19 @@ func newAPIRoutes() []route {
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
+			method: http.MethodGet, path: "/v1/controllers",
+			auth: authAnyTenant, perm: "node.view on cluster:*",
+			summary: "List the members of the metadata log", handle: listControllers,
+			responses: map[int]any{http.StatusOK: apitypes.Controllers{}},
+		},
+		{
+			method: http.MethodDelete, path: "/v1/controllers/{node}",
+			auth: authAnyTenant, perm: "node.manage on cluster:*",
+			summary: "Remove a stopped member of the metadata log", handle: removeController,
+			responses:   map[int]any{http.StatusNoContent: nil},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+		{
 			method: http.MethodGet, path: "/v1/regions",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List the regions that contain nodes", handle: listRegions,

@@ -233,6 +233,9 @@ func (s *Server) dispatch(c *call) (a response, err error) {
 	if err := s.authenticate(c); err != nil {
 		return response{}, err
 	}
+	if err := c.sync(); err != nil {
+		return response{}, err
+	}
 	c.image = s.opts.Controller.Image()
 	if id := c.identity; id != nil && !c.image.HasTenant(id.Tenant, id.Incarnation) {
 		return response{}, s.reject(rejectInvalid, id.Tenant, "tenant was deleted during token verification")

@@ -1,5 +1,5 @@
 // Package raftstore implements controller.Store with hashicorp/raft, using raft-boltdb for the log and files for
-// snapshots.
+// snapshots. Membership, elections and recovery are described in docs/design/controller.md.
 //
 // # Durability
 //
@@ -27,7 +27,7 @@
 // # Single-member startup
 //
 // A sole member elects itself immediately by sending itself a TimeoutNow request. It also keeps its term and vote in
-// memory, which saves six syncs at startup. This is safe because no other member has seen them, and after a restart
+// memory, which saves syncs at startup. This is safe because no other member has seen them, and after a restart
 // the term is at least that of the last entry. Both are persisted before a second member is added.
 //
 // # Concurrency

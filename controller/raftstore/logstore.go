@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-json-experiment/json"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
@@ -27,8 +28,9 @@ const (
 
 // Keys of this package's own stable values.
 const (
-	keyClusterID = "FelixClusterID"
-	keyWithheld  = "FelixVoteWithheld"
+	keyClusterID   = "FelixClusterID"
+	keyTermAndVote = "FelixTermAndVote"
+	keyWithheld    = "FelixVoteWithheld"
 )
 
 const (
@@ -58,17 +60,19 @@ type logStore struct {
 	// beforeWrite, if set, runs at the start of each transaction. Tests use it to inject disk faults.
 	beforeWrite atomic.Pointer[func() error]
 
-	mu           sync.Mutex
-	err          error             // the first fatal error
-	singleMember bool              // the latest configuration has one server
-	pending      map[string][]byte // term and vote values not yet written to db
-	lastTerm     uint64            // term of the last entry at open
+	mu          sync.Mutex
+	err         error             // the first fatal error
+	termAndVote map[string][]byte // overrides the values in db
+
+	changes, written atomic.Uint64 // changes to termAndVote, and how many of them are durable
+	singleMember     bool          // the latest configuration has one server; owned by StoreLogs
+	lastTerm         uint64        // term of the last entry at open
 }
 
 // newLogStore verifies and wraps an open database. servers is the member count in the latest snapshot, used if the
 // log has no configuration entry.
 func newLogStore(db *raftboltdb.BoltStore, servers int, onFailure func(error)) (*logStore, error) {
-	l := &logStore{db: db, onFailure: onFailure, pending: map[string][]byte{}, writeSlot: make(chan struct{}, 1)}
+	l := &logStore{db: db, onFailure: onFailure, termAndVote: map[string][]byte{}, writeSlot: make(chan struct{}, 1)}
 	last, inLog, err := verify(db)
 	if err != nil {
 		return nil, err
@@ -77,19 +81,7 @@ func newLogStore(db *raftboltdb.BoltStore, servers int, onFailure func(error)) (
 		servers = inLog
 	}
 	l.lastTerm, l.singleMember = last.Term, servers == 1
-	return l, nil
-}
-
-// setSingleMember records whether the cluster has only one member. If it has more, any pending term and vote are
-// persisted.
-func (l *logStore) setSingleMember(singleMember bool) error {
-	l.mu.Lock()
-	l.singleMember = singleMember
-	l.mu.Unlock()
-	if singleMember {
-		return nil
-	}
-	return l.writePending()
+	return l, catchCorruption(l.readTermAndVote)
 }
 
 // update runs a write transaction. If the disk is full, it frees the reserved disk space and tries once more.
@@ -197,11 +189,12 @@ func (l *logStore) StoreLogs(entries []*raft.Log) error {
 		return err
 	}
 	for _, e := range entries {
-		if e.Type != raft.LogConfiguration {
-			continue
+		if e.Type == raft.LogConfiguration {
+			l.singleMember = len(raft.DecodeConfiguration(e.Data).Servers) == 1
 		}
-		// Persist the term and vote before a second member can depend on them.
-		if err := l.setSingleMember(len(raft.DecodeConfiguration(e.Data).Servers) == 1); err != nil {
+	}
+	if !l.singleMember {
+		if err := l.writePending(); err != nil {
 			return err
 		}
 	}
@@ -214,25 +207,22 @@ func (l *logStore) DeleteRange(low, high uint64) error {
 }
 
 // Set implements raft.StableStore. Setting the term or vote always succeeds, because raft panics if it cannot store a
-// term. A value that was not written stays pending, and the transport sends nothing until it is durable.
+// term. The value is written before the next entry is stored or the next message is sent.
 func (l *logStore) Set(key, value []byte) error {
 	if !isTermOrVote(string(key)) {
 		return l.update(func() error { return l.db.Set(key, value) })
 	}
 	l.mu.Lock()
-	l.pending[string(key)] = bytes.Clone(value)
-	deferred := l.singleMember
+	l.termAndVote[string(key)] = bytes.Clone(value)
+	l.changes.Add(1)
 	l.mu.Unlock()
-	if !deferred {
-		_ = l.writePending()
-	}
 	return nil
 }
 
 // Get implements raft.StableStore.
 func (l *logStore) Get(key []byte) ([]byte, error) {
 	l.mu.Lock()
-	v, ok := l.pending[string(key)]
+	v, ok := l.termAndVote[string(key)]
 	l.mu.Unlock()
 	if ok {
 		return append([]byte(nil), v...), nil
@@ -270,33 +260,38 @@ func isTermOrVote(key string) bool {
 	return key == keyCurrentTerm || key == keyLastVoteTerm || key == keyLastVoteCand
 }
 
-// writePending persists the pending term and then the pending vote.
+// writePending persists the term and vote if they have changed. It uses one transaction instead of raft's three, so
+// that an election on slow disks still finishes within the election timeout.
 func (l *logStore) writePending() error {
-	l.mu.Lock()
-	n := len(l.pending)
-	l.mu.Unlock()
-	if n == 0 {
+	if l.written.Load() == l.changes.Load() {
 		return nil
 	}
 	return l.update(func() error {
-		for _, key := range []string{keyCurrentTerm, keyLastVoteTerm, keyLastVoteCand} {
-			l.mu.Lock()
-			v, ok := l.pending[key]
-			l.mu.Unlock()
-			if !ok {
-				continue
-			}
-			if err := l.db.Set([]byte(key), v); err != nil {
-				return fmt.Errorf("write %s: %w", key, err)
-			}
-			l.mu.Lock()
-			if bytes.Equal(l.pending[key], v) {
-				delete(l.pending, key)
-			}
-			l.mu.Unlock()
+		l.mu.Lock()
+		changes := l.changes.Load()
+		record, err := json.Marshal(l.termAndVote)
+		l.mu.Unlock()
+		if err != nil || changes == l.written.Load() {
+			return err
 		}
+		if err := l.db.Set([]byte(keyTermAndVote), record); err != nil {
+			return err
+		}
+		l.written.Store(changes)
 		return nil
 	})
+}
+
+// readTermAndVote loads the record that writePending stores, if there is one.
+func (l *logStore) readTermAndVote() error {
+	record, err := l.db.Get([]byte(keyTermAndVote))
+	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return nil
+	}
+	if err == nil && json.Unmarshal(record, &l.termAndVote) != nil {
+		return fmt.Errorf("%w: invalid term or vote", errCorrupt)
+	}
+	return err
 }
 
 // Close closes the database.

@@ -86,7 +86,7 @@ func TestSingleMemberDefersTermAndVote(t *testing.T) {
 	}
 	set(l, keyCurrentTerm, 7)
 	set(l, keyLastVoteTerm, 7)
-	if err := l.Close(); err != nil {
+	if err := errors.Join(l.checkDurable(), l.Close()); err != nil { // checkDurable precedes every message
 		t.Fatal(err)
 	}
 	l = openLogStore(t, dir)

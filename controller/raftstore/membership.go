@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -74,7 +75,7 @@ func (s *Store) RemoveMember(ctx context.Context, id ids.NodeID) error {
 	case !ok:
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q is not a controller", id)
 	case s.runningAt(ctx, server) != "":
-		return errcode.Newf(errcode.PolicyViolation,
+		return cluster.Conflictf(cluster.ConflictNodeLive,
 			"controller %s is running: stop it, or restart it without the controller role", id)
 	case ctx.Err() != nil:
 		return controller.ErrNotController

@@ -22,21 +22,28 @@ import (
 	"github.com/felixlog/felix/internal/ids"
 )
 
-// Load verifies the closed store in dir and replays it into m without modifying any file. It returns the voting
-// members. The error matches fs.ErrNotExist if there is no database.
-func Load(dir string, m controller.Machine) (members []ids.NodeID, err error) {
+// Stored describes a closed store.
+type Stored struct {
+	Voters []ids.NodeID
+	// Incomplete reports that the member was still copying the log from the leader.
+	Incomplete bool
+}
+
+// Load verifies the closed store in dir and replays it into m without modifying any file. That includes entries
+// that may not be committed. The error matches fs.ErrNotExist if there is no database.
+func Load(dir string, m controller.Machine) (stored Stored, err error) {
 	path := filepath.Join(dir, dbName)
 	if info, err := os.Stat(path); err != nil {
-		return nil, err
+		return Stored{}, err
 	} else if info.Size() == 0 {
-		return nil, fmt.Errorf("%w: %s is empty", errCorrupt, dbName)
+		return Stored{}, fmt.Errorf("%w: %s is empty", errCorrupt, dbName)
 	}
 	if _, err := verifySeal(dir); err != nil {
-		return nil, err
+		return Stored{}, err
 	}
 	snapshot, err := loadSnapshot(filepath.Join(dir, snapshotsName), m)
 	if err != nil {
-		return nil, err
+		return Stored{}, err
 	}
 	err = catchCorruption(func() error {
 		db, err := raftboltdb.New(raftboltdb.Options{
@@ -46,17 +53,23 @@ func Load(dir string, m controller.Machine) (members []ids.NodeID, err error) {
 			return err
 		}
 		defer func() { _ = db.Close() }() // read-only
+		logs := &logStore{db: db}
+		withheld, err := logs.GetUint64([]byte(keyWithheld))
+		stored.Incomplete = withheld != 0
+		if err := cmp.Or(err, logs.readTermAndVote()); err != nil {
+			return err
+		}
 		return replayLog(db, snapshot.Index, &snapshot.Configuration, m)
 	})
 	for _, s := range snapshot.Configuration.Servers {
 		if s.Suffrage == raft.Voter {
-			members = append(members, ids.NodeID(s.ID))
+			stored.Voters = append(stored.Voters, ids.NodeID(s.ID))
 		}
 	}
-	if err == nil && len(members) == 0 {
+	if err == nil && len(stored.Voters) == 0 && !stored.Incomplete {
 		err = fmt.Errorf("%w: it names no members", errCorrupt)
 	}
-	return members, err
+	return stored, err
 }
 
 // replayLog verifies all entries, and applies those after index covered to m and conf.
@@ -145,7 +158,9 @@ func listSnapshots(dir string) ([]snapshotMeta, error) {
 }
 
 // Create durably writes a single-member store whose state is snapshot as of log position index. dir must not exist.
+// If the store replaces a group, index must come from NextLineage.
 func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
+	term := lineage(index)<<lineageShift + 1
 	if err := os.Mkdir(dir, dirMode); err != nil {
 		return err
 	}
@@ -155,7 +170,7 @@ func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 	}
 	self := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(node), Address: raft.ServerAddress(node)}
 	_, network := raft.NewInmemTransport(self.Address)
-	sink, err := files.Create(raft.SnapshotVersionMax, index, 1, raft.Configuration{Servers: []raft.Server{self}}, 1,
+	sink, err := files.Create(raft.SnapshotVersionMax, index, term, raft.Configuration{Servers: []raft.Server{self}}, 1,
 		network)
 	if err != nil {
 		return err
@@ -168,7 +183,7 @@ func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), 1), db.Close(), restrictPermissions(dir),
+	return errors.Join(db.SetUint64([]byte(keyCurrentTerm), term), db.Close(), restrictPermissions(dir),
 		syncFile(filepath.Join(dir, snapshotsName, sink.ID())), syncFile(dir))
 }
 
@@ -177,3 +192,6 @@ func Create(dir string, node ids.NodeID, index uint64, snapshot []byte) error {
 const lineageShift = 32
 
 func lineage(term uint64) uint64 { return term >> lineageShift }
+
+// NextLineage returns the log position at which a group continues after a forced recovery from position index.
+func NextLineage(index uint64) uint64 { return (lineage(index) + 1) << lineageShift }

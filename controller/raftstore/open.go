@@ -117,7 +117,14 @@ func (s *Store) start() error {
 	}
 	s.transport = &transport{network: s.newNetwork(), s: s, inbox: make(chan raft.RPC)}
 	err = catchCorruption(func() (err error) {
-		s.raft, err = raft.NewRaft(s.raftConfig(), s.fsm, s.logs, s.logs, snapshots, s.transport)
+		var entries raft.LogStore = s.logs
+		if opts.Peers != nil {
+			// An idle leader reads the last entry for every request.
+			if entries, err = raft.NewLogCache(1, s.logs); err != nil {
+				return err
+			}
+		}
+		s.raft, err = raft.NewRaft(s.raftConfig(), s.fsm, entries, s.logs, snapshots, s.transport)
 		return err
 	})
 	if err != nil {

@@ -31,3 +31,13 @@ func BootID() string {
 	}
 	return strings.TrimSpace(string(text))
 }
+
+// ForgetIncarnation makes the next registration report that the node may have lost records.
+func ForgetIncarnation(dataDir string) error {
+	id, err := readIdentity(identityPath(dataDir))
+	if err != nil || id.Incarnation == 0 {
+		return err
+	}
+	id.Incarnation = 0
+	return Claim(dataDir, id.NodeID, id.DefaultNamespace, id.Membership)
+}

@@ -18,6 +18,10 @@ import (
 // ErrNotConfirmed means that a repair is needed but was not applied.
 var ErrNotConfirmed = errors.New("nothing was changed; answer yes or pass --yes to apply the repair")
 
+// ErrReplicated means that damaged logs remain, which only the running node can rebuild.
+var ErrReplicated = errors.New("replicated shards are not repaired offline: start the node with verify_all_on_open, " +
+	"and it copies them from the other replicas")
+
 // Repair describes one run of "felix log repair".
 type Repair struct {
 	recovery.Options
@@ -56,7 +60,13 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if len(plan.Steps) == 0 {
+	var remaining error
+	if len(plan.Replicated) > 0 {
+		remaining = fmt.Errorf("%s: %w", strings.Join(plan.Replicated, ", "), ErrReplicated)
+	}
+	if len(plan.Steps) == 0 && remaining != nil {
+		return remaining
+	} else if len(plan.Steps) == 0 {
 		_, err := fmt.Fprintln(r.Out, "No repair is needed.")
 		return errors.Join(err, r.warnAboutCommits(found))
 	}
@@ -73,8 +83,8 @@ func (r *Repair) Run(ctx context.Context) (err error) {
 	if _, err := os.Stat(plan.Quarantine()); err == nil {
 		done += " The replaced files are in " + plan.Quarantine()
 	}
-	if _, err := fmt.Fprintln(r.Out, done); err != nil {
-		return err
+	if _, err := fmt.Fprintln(r.Out, done); err != nil || remaining != nil {
+		return errors.Join(err, remaining)
 	}
 	check.VerifyAll = false
 	if found, err = check.inspect(); err != nil {

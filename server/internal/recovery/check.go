@@ -40,6 +40,7 @@ type State struct {
 
 	dir     string
 	used    bool          // a node has served from the directory, so missing state has been lost
+	member  bool          // the node belongs to a cluster
 	owner   ids.NodeID    // empty if unknown
 	catalog Catalog       // zero if missing or corrupt
 	journal *journal.View // the readable part, or nil
@@ -104,16 +105,21 @@ func (s *State) checkCatalog() error {
 }
 
 func (s *State) checkRaft() error {
-	var members []ids.NodeID
+	var stored raftstore.Stored
 	img, err := controller.Replay(func(m controller.Machine) (err error) {
-		members, err = raftstore.Load(s.path(raftName), m)
+		stored, err = raftstore.Load(s.path(raftName), m)
 		return err
 	})
 	saved := s.catalog.Image
 	s.Image = saved
+	identity, _ := datadir.ReadMembership(s.dir) // checkIdentity reports the error
+	s.member = identity.ClusterID != "" || isClustered(saved) || isClustered(img) ||
+		err == nil && (stored.Incomplete || len(stored.Voters) > 1)
 	switch {
 	case isEnvironmental(err):
 		return fmt.Errorf("read the metadata log: %w", err)
+	case s.member:
+		s.checkMemberRaft(img, stored, err)
 	case errors.Is(err, fs.ErrNotExist):
 		if s.used {
 			s.report(log.WouldRefuse, raftName, "the metadata log is missing")
@@ -128,8 +134,8 @@ func (s *State) checkRaft() error {
 			img.Version(), catalogName, saved.Version())
 	default:
 		s.Image = img
-		if nodes := img.Nodes(); len(nodes) == 1 && !slices.Contains(members, nodes[0].ID) {
-			s.report(log.WouldRefuse, raftName, "node %s is not among the members %v", nodes[0].ID, members)
+		if nodes := img.Nodes(); len(nodes) == 1 && !slices.Contains(stored.Voters, nodes[0].ID) {
+			s.report(log.WouldRefuse, raftName, "node %s is not among the members %v", nodes[0].ID, stored.Voters)
 		}
 	}
 	return nil
@@ -153,7 +159,7 @@ func (s *State) checkJournal() (err error) {
 func (s *State) checkIdentity() error {
 	owner, err := datadir.Owner(s.dir)
 	s.owner = ids.NodeID(owner)
-	if s.Image != nil && len(s.Image.Nodes()) == 1 {
+	if !s.member && s.Image != nil && len(s.Image.Nodes()) == 1 {
 		s.owner = s.Image.Nodes()[0].ID
 	}
 	switch {
@@ -199,6 +205,7 @@ func (s *State) InspectLogs(
 	for i := range report.Shards {
 		r := &report.Shards[i]
 		switch p := partitionOf(img, r.Shard); {
+		case s.member: // the controllers may have newer metadata
 		case p == nil:
 			s.Findings = append(s.Findings, log.Finding{
 				Verdict: log.Damaged, File: r.Dir, Reason: "the log is not in the metadata, so it is not served",

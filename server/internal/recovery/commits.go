@@ -23,7 +23,7 @@ type commitKey struct {
 // its newest records. They are not corrected, because Kafka clients may commit any offset. report must cover all logs,
 // and none of them may need a repair.
 func (s *State) CommitsBeyondEnd(report *log.Report) ([]string, error) {
-	if s.Image == nil {
+	if s.Image == nil || s.member { // a member has only some of the logs
 		return nil, nil
 	}
 	ends := map[ids.ShardID]int64{}

@@ -67,6 +67,7 @@ func (u *usage) advance(img *cluster.Image) *cluster.Image {
 		for i := range next.Partitions {
 			p := &next.Partitions[i]
 			p.Epoch = max(p.Epoch, u.epochs[t.Shard(int32(i))]) + epochMargin
+			p.TermStart, p.Version = p.Epoch, p.Version+epochMargin
 		}
 		b.ReplaceTopic(t, next)
 	}
@@ -78,11 +79,16 @@ func (s *State) replaceRaft(img *cluster.Image, q quarantine) error {
 	if len(img.Nodes()) != 1 {
 		return errors.New("only the metadata log of a single-node cluster can be rebuilt")
 	}
+	return s.installRaft(img, img.Nodes()[0].ID, q)
+}
+
+// installRaft replaces the metadata log with one that holds img and has node as its only member.
+func (s *State) installRaft(img *cluster.Image, node ids.NodeID, q quarantine) error {
 	temp := s.path(raftName + ".tmp")
 	if err := os.RemoveAll(temp); err != nil {
 		return err
 	}
-	if err := raftstore.Create(temp, img.Nodes()[0].ID, img.Version(), controller.EncodeSnapshot(img)); err != nil {
+	if err := raftstore.Create(temp, node, img.Version(), controller.EncodeSnapshot(img)); err != nil {
 		return err
 	}
 	if err := q.move(raftName); err != nil {

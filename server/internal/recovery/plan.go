@@ -33,6 +33,8 @@ type Options struct {
 type Plan struct {
 	// Steps describes each change and what it loses. It is empty if no repair is needed.
 	Steps []string
+	// Replicated names the damaged shards that the plan leaves alone, because the node rebuilds them from other nodes.
+	Replicated []string
 
 	state      *State
 	quarantine quarantine
@@ -53,7 +55,10 @@ func (p *Plan) Quarantine() string { return p.quarantine.dir }
 func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan, error) {
 	p := &Plan{state: s, report: report, quarantine: newQuarantine(s.dir, o.Now)}
 	s.owner = cmp.Or(s.owner, o.NodeID)
-	if s.reported(identityName) {
+	if s.reported(identityName) && s.member {
+		p.step("Remove %s; the next start rewrites it.\n  Lost: the directory's ID, so shards with no other "+
+			"complete copy stay offline until you abandon them with felixctl.", identityName)
+	} else if s.reported(identityName) {
 		p.step("Remove %s; the next start rewrites it. Start as node %s, with kafka.default_namespace unchanged.",
 			identityName, s.owner)
 	}
@@ -66,11 +71,16 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 	}
 	used := usageOf(report)
 	for i := range report.Shards {
-		if r := &report.Shards[i]; r.Verdict >= log.Damaged {
+		if r := &report.Shards[i]; r.Verdict >= log.Damaged && s.isReplicated(r.Shard) {
+			p.Replicated = append(p.Replicated, s.Name(r.Shard))
+		} else if r.Verdict >= log.Damaged {
 			if err := p.planLog(r, used); err != nil {
 				return nil, fmt.Errorf("%s: %w", s.Name(r.Shard), err)
 			}
 		}
+	}
+	if s.member {
+		return p, p.planMember(o)
 	}
 	return p, p.planMetadata(ctx, used, o)
 }
@@ -88,7 +98,7 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	if err != nil {
 		return err
 	}
-	if salvage.Epoch > maxEpoch && !s.reported(raftName) {
+	if salvage.Epoch > maxEpoch && !s.member && !s.reported(raftName) {
 		s.report(log.WouldRefuse, raftName, "the metadata log is older than the log of %s", s.Name(r.Shard))
 	}
 	p.logs = append(p.logs, salvage)
@@ -149,6 +159,11 @@ func (p *Plan) Apply() error {
 	if err := os.RemoveAll(s.path(reserveName)); err != nil {
 		return err
 	}
+	if s.member {
+		if err := p.applyMember(); err != nil {
+			return err
+		}
+	}
 	for _, name := range []string{identityName, devKeyName, journalName} {
 		if s.reported(name) {
 			if err := p.quarantine.move(name); err != nil {
@@ -173,7 +188,11 @@ func (p *Plan) Apply() error {
 			return err
 		}
 	}
-	if img := cmp.Or(p.image, s.Image); img != nil {
+	img := cmp.Or(p.image, s.Image)
+	if s.member {
+		img = s.catalog.Image // the end of the metadata log may not be committed
+	}
+	if img != nil {
 		_, err = Catalog{Image: img, Journal: j.Synced()}.Save(s.dir)
 	}
 	return err

@@ -11,14 +11,18 @@ import (
 )
 
 // Prepare runs before a node opens anything in dir. If the metadata log is merely out of date, Prepare replaces it.
-// If state is missing or damaged, it returns an error and modifies nothing.
-func Prepare(dir string, now time.Time, logger *zap.Logger) error {
+// If state is missing or damaged, it returns an error and modifies nothing. On a member of a cluster, it instead moves
+// an outdated or damaged metadata log to the quarantine.
+func Prepare(dir, node string, now time.Time, logger *zap.Logger) error {
 	s, err := Check(dir)
 	if err != nil {
 		return err
 	}
 	if s.Verdict() == log.WouldRefuse {
 		return s.refusal()
+	}
+	if s.member {
+		return s.prepareMember(node, newQuarantine(dir, now), logger)
 	}
 	if !s.used || s.catalog.Image != nil && !s.reported(raftName) {
 		return nil
@@ -31,9 +35,7 @@ func Prepare(dir string, now time.Time, logger *zap.Logger) error {
 	if used.nextProducerID > s.Image.NextProducerID() && !s.reported(raftName) {
 		s.report(log.WouldRepair, raftName, "the logs contain producer IDs that the metadata log has not issued")
 	}
-	for _, f := range s.Findings {
-		logger.Warn("data directory is inconsistent", zap.String("file", f.File), zap.String("reason", f.Reason))
-	}
+	s.logFindings(logger)
 	if !s.reported(raftName) {
 		return nil
 	}
@@ -43,6 +45,12 @@ func Prepare(dir string, now time.Time, logger *zap.Logger) error {
 	}
 	logger.Warn("replaced outdated metadata log and raised leader epochs", zap.String("previous", q.dir))
 	return nil
+}
+
+func (s *State) logFindings(logger *zap.Logger) {
+	for _, f := range s.Findings {
+		logger.Warn("data directory is inconsistent", zap.String("file", f.File), zap.String("reason", f.Reason))
+	}
 }
 
 // refusal returns an error that lists the fatal findings and the remedy.

@@ -26,6 +26,8 @@ func TestNodesShardsAndStatus(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 	expectRun(t, cli.ExitRejected, "", []string{"node", "ls", "--lifecycle", "happy", c}, "lifecycle must be one of")
+	expectRun(t, cli.ExitOK, "", []string{"controller", "ls", c}, "LEADER", "node-1")
+	expectRun(t, cli.ExitRejected, "", []string{"controller", "rm", "node-1", "--yes", c})
 	expectRun(t, cli.ExitOK, "", []string{"node", "info", "node-1", c}, "lifecycle    live")
 	expectRun(t, cli.ExitNotFound, "", []string{"node", "info", "node-9", c}, "felixctl node ls")
 

@@ -1,0 +1,35 @@
+package admincmd
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+func (a *app) controllerCommand() *cobra.Command {
+	list := &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List controllers", Args: cli.NoArgs,
+		Example: "  felixctl controller ls",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			items := cli.ListItems[apitypes.Controller](ctx, c, cli.JoinPath("v1", "controllers"), nil)
+			return printList(a, []string{"NODE", "ADDRESS", "VOTER", "LEADER"}, items, func(m *apitypes.Controller) []string {
+				return []string{m.NodeID, cli.OrDash(m.PeerAddr), cli.YesNo(m.Voter), cli.YesNo(m.Leader)}
+			})
+		}),
+	}
+	remove := &cobra.Command{
+		Use: "rm NODE", Aliases: []string{"remove"}, Short: "Remove a stopped controller", Args: cli.ExactArgs(1),
+		Example: "  felixctl controller rm node-3",
+		RunE: deleteSpec{
+			kind: "controller",
+			path: func(_ *cli.ControlClient, name string) string { return cli.JoinPath("v1", "controllers", name) },
+			describe: func(context.Context, *cli.ControlClient, string) (string, error) {
+				return "from the members of the metadata log", nil
+			},
+		}.run(a),
+	}
+	return cli.ParentCommand("controller", "List and remove controllers", []string{"controllers"}, list, remove)
+}
