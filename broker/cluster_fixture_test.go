@@ -197,7 +197,8 @@ func (c *testCluster) converge() {
 			local := c.nodes[b].b.registry.get(c.id)
 			return local == nil || local.log.Commit() < s.Bounds().End || len(c.nodes[b].b.Faults()) > 0
 		})
-		return !behind && p.Leader == p.Replicas[0] && len(slices.Concat(p.Lagging(), p.Withdrawn(), p.Recovering(), p.Target())) == 0
+		return !behind && p.Leader == p.Replicas[0] &&
+			len(slices.Concat(p.Lagging(), p.Withdrawn(), p.Recovering(), p.Target())) == 0
 	})
 	for _, b := range c.partition().Replicas {
 		l := c.nodes[b].b.registry.get(c.id).log

@@ -30,7 +30,7 @@ func (b *Broker) HoldTime() time.Duration { return b.opts.HoldTime }
 // It returns ErrMoving or ErrLeaseExpired when Options.HoldTime has passed since the request arrived, or if
 // Options.MaxHeld requests are waiting. A zero arrival time means now. Concurrent calls return in any order.
 func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (*Shard, error) {
-	s, err := b.settledShard(id)
+	s, err := b.latestShard(id)
 	if !errors.Is(err, ErrNotReady) {
 		return s, err
 	}
@@ -48,7 +48,7 @@ func (b *Broker) AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Ti
 	defer timeout.Stop()
 	for {
 		changed := b.leadership.next()
-		if s, err = b.settledShard(id); !errors.Is(err, ErrNotReady) {
+		if s, err = b.latestShard(id); !errors.Is(err, ErrNotReady) {
 			return s, err
 		}
 		select {
@@ -73,9 +73,9 @@ func (b *Broker) rejectHeld(id ids.ShardID) error {
 	return ErrMoving
 }
 
-// settledShard looks up a shard in the latest metadata. It returns ErrNotReady if that names this node as the leader
+// latestShard looks up a shard in the latest metadata. It returns ErrNotReady if that names this node as the leader
 // but the shard does not accept writes.
-func (b *Broker) settledShard(id ids.ShardID) (*Shard, error) {
+func (b *Broker) latestShard(id ids.ShardID) (*Shard, error) {
 	t := b.Image().TopicByID(id.Topic)
 	if t == nil {
 		return nil, ErrUnknownShard

@@ -83,7 +83,7 @@ func (b *Broker) startReplication(ctx context.Context) {
 		b.wg.Go(func() { every(ctx, replica.TickInterval, b.tick) })
 		b.wg.Go(func() { every(ctx, diskCheckInterval, b.checkDisk) })
 		b.wg.Go(func() { every(ctx, repairInterval, b.reportFaults) })
-		b.wg.Go(func() { every(ctx, time.Second, b.summarize) })
+		b.wg.Go(func() { every(ctx, summaryInterval, b.summarize) })
 	}
 }
 

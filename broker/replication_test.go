@@ -177,8 +177,9 @@ func TestLeaseLimitsEarlyAcknowledgementsAndHoldsRequests(t *testing.T) {
 }
 
 func TestLeaseReadsNeedNoMajority(t *testing.T) {
-	cache := func(t *cluster.Topic) { t.Consistency, t.Internal = cluster.ConsistencyQuorum, true }
-	runCluster(t, log.SyncNone, cache, func(t *testing.T, c *testCluster) {
+	cache := func(t *cluster.Topic) { t.Internal, t.Partitions[0].Replicas = true, []ids.BrokerID{1, 2, 3} }
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		c.id = c.addStream(t, "t", "cache", true, 1, quorumStream, cache).Shard(0)
 		n, s := c.leader()
 		c.network.Isolate(nodeID(1))
 		c.must(s.Confirm(t.Context()))

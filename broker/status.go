@@ -3,6 +3,7 @@ package broker
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
@@ -67,7 +68,10 @@ type ReplicationSummary struct {
 	MaxLag     int64 // records that the slowest follower lacks
 }
 
-// Replication returns a summary that is at most a second old. It does not block, even if the disk is hung.
+// summaryInterval is long because each summary visits every shard.
+const summaryInterval = 5 * time.Second
+
+// Replication returns a summary that is a few seconds old. It does not block, even if the disk is hung.
 func (b *Broker) Replication() ReplicationSummary { return *b.summary.Load() }
 
 // summarize updates the result of Replication.

@@ -7,7 +7,8 @@ import (
 
 func TestDetector(t *testing.T) {
 	const interval = 100 * time.Millisecond
-	// Events: . is a punctual tick, ~ a late tick, _ a tick after a pause, p a pong, r a refused dial, w a new incarnation.
+	// Events: . is a punctual tick, ~ a late tick, _ a tick after a pause, p a pong,
+	// r a refused dial, w a new incarnation.
 	tests := []struct {
 		name, events string
 		suspected    bool
