@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/campaign/internal/cluster"
 	"github.com/felixlog/felix/compat/campaign/internal/disk"
 	"github.com/felixlog/felix/compat/campaign/internal/fuzz"
 	"github.com/felixlog/felix/compat/campaign/internal/goclient"
@@ -36,7 +37,8 @@ const (
 func main() {
 	driver.MaybeServe()
 	var o campaign.Options
-	flag.StringVar(&o.Kind, "kind", "kill", "kill, disk, hostile, streams, connect, groups, soak, native, client or fuzz")
+	flag.StringVar(&o.Kind, "kind", "kill",
+		"kill, disk, cluster, hostile, streams, connect, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
@@ -55,7 +57,9 @@ func main() {
 	flag.IntVar(&o.SteadyRate, "steady-rate", 500, "hostile: records per second of the healthy producer")
 	flag.Float64Var(&o.TrafficRate, "traffic-rate", 2, "hostile: actions per second per background connection")
 	flag.StringVar(&o.Only, "only", "",
-		"hostile: send only this kind of frame; streams, connect: filter faults by substring")
+		"hostile: send only this kind of frame; streams, connect, cluster: filter faults by substring")
+	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
+	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
 	traffic := flag.String("traffic", "", "internal: run the hostile campaign's background traffic")
 	flag.Parse()
 	if *traffic != "" {
@@ -70,8 +74,8 @@ func run(o campaign.Options) int {
 	defer stop()
 	kinds := map[string]func(context.Context, campaign.Options) (campaign.Result, error){
 		"kill": kill.Run, "disk": disk.Run, "hostile": hostile.Run, "streams": kafkastreams.Run,
-		"connect": kafkaconnect.Run,
-		"groups":  groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
+		"connect": kafkaconnect.Run, "cluster": cluster.Run,
+		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {

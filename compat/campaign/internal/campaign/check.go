@@ -1,6 +1,7 @@
 package campaign
 
 import (
+	"fmt"
 	"sync"
 
 	"github.com/felixlog/felix/compat/clients/agent"
@@ -24,6 +25,8 @@ type sequenceState struct {
 // The log may also hold unacknowledged records. Checker does no I/O and is safe for concurrent use.
 type Checker struct {
 	Violations
+	// AllowGaps permits offsets without a record, which leader changes leave in a replicated log.
+	AllowGaps bool
 
 	mu         sync.Mutex
 	sequences  map[sequenceKey]*sequenceState
@@ -79,12 +82,12 @@ func (c *Checker) checkOffsetLocked(producer string, partition int32, sequence, 
 	}
 }
 
-// record checks the next record read from a partition. A producer's sequences must have no gaps or duplicates.
-func (c *Checker) record(partition int32, offset int64, value []byte) {
+// Record checks the next record read from a partition. A producer's sequences must have no gaps or duplicates.
+func (c *Checker) Record(partition int32, offset int64, value []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.records++
-	if want := c.checkpoint[partition]; offset != want {
+	if want := c.checkpoint[partition]; offset < want || offset > want && !c.AllowGaps {
 		c.Failf("partition %d: offset %d follows %d", partition, offset, want-1)
 	}
 	c.checkpoint[partition] = offset + 1
@@ -118,6 +121,15 @@ func (c *Checker) acked() map[sequenceKey]int64 {
 	out := map[sequenceKey]int64{}
 	for key, s := range c.sequences {
 		out[key] = s.acked
+	}
+	return out
+}
+
+// Progress returns the number of acknowledged records for each producer and partition, keyed by a description.
+func (c *Checker) Progress() map[string]int64 {
+	out := map[string]int64{}
+	for key, n := range c.acked() {
+		out[fmt.Sprintf("%s partition %d", key.producer, key.partition)] = n
 	}
 	return out
 }

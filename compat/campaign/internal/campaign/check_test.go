@@ -45,7 +45,7 @@ func TestCheckerComparesAcksWithLog(t *testing.T) {
 				if s.ack {
 					c.Ack("p", agent.Ack{Sequence: s.sequence, Offset: s.offset})
 				} else {
-					c.record(0, s.offset, agent.LoadValue("p", 0, s.sequence, 40))
+					c.Record(0, s.offset, agent.LoadValue("p", 0, s.sequence, 40))
 				}
 			}
 			c.checkAckedPresent(c.acked())
@@ -65,8 +65,8 @@ func TestCheckerComparesAcksWithLog(t *testing.T) {
 
 func TestCheckerDetectsUnknownRecordsAndTruncation(t *testing.T) {
 	c := NewChecker()
-	c.record(0, 0, []byte("something else"))
-	c.record(1, 0, agent.LoadValue("p", 0, 0, 40))
+	c.Record(0, 0, []byte("something else"))
+	c.Record(1, 0, agent.LoadValue("p", 0, 0, 40))
 	c.checkEndOffset(0, 0)
 	if got := c.Failures(); len(got) != 3 {
 		t.Errorf("violations %q, want two unexpected records and one truncation", got)
@@ -76,7 +76,7 @@ func TestCheckerDetectsUnknownRecordsAndTruncation(t *testing.T) {
 func TestCheckCompleteDetectsMissingRecords(t *testing.T) {
 	c := NewChecker()
 	c.Ack("p", agent.Ack{Sequence: 0, Offset: 0})
-	c.record(0, 0, agent.LoadValue("p", 0, 0, 40))
+	c.Record(0, 0, agent.LoadValue("p", 0, 0, 40))
 	c.CheckComplete("p", []int64{1})
 	if got := c.Failures(); len(got) != 0 {
 		t.Errorf("violations %q, want none", got)

@@ -19,9 +19,9 @@ func ServerVersion() (string, error) {
 	if os.Getenv("PEER") == string(harness.Kafka) {
 		return "kafka", nil
 	}
-	out, err := exec.Command(felixBinary(), "--version").Output()
+	out, err := exec.Command(FelixBinary(), "--version").Output()
 	if err != nil {
-		return "", fmt.Errorf("%s --version: %w", felixBinary(), err)
+		return "", fmt.Errorf("%s --version: %w", FelixBinary(), err)
 	}
 	words := strings.Fields(string(out))
 	if len(words) == 0 {

@@ -16,6 +16,10 @@ type Options struct {
 	Fsync  string
 	Verify bool
 
+	// Options of the cluster campaign.
+	Nodes     int
+	Workloads string // regular expression that selects workloads by name
+
 	// Options of the fuzz campaign.
 	Parallel    int           // workers per target; 0 uses all cores
 	TargetTotal int           // skip targets with this many minutes in the ledger; 0 skips none

@@ -104,7 +104,7 @@ func StartAndKill(ctx context.Context, server harness.Server, after time.Duratio
 // VerifyLog runs `felix log verify` and returns its exit code, output and duration.
 func VerifyLog(ctx context.Context, dataDir string) (code int, out string, took time.Duration, err error) {
 	began := time.Now()
-	cmd := exec.CommandContext(ctx, felixBinary(), "log", "verify", "--data-dir", dataDir)
+	cmd := exec.CommandContext(ctx, FelixBinary(), "log", "verify", "--data-dir", dataDir)
 	var text bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &text, &text
 	err = cmd.Run()
@@ -115,8 +115,8 @@ func VerifyLog(ctx context.Context, dataDir string) (code int, out string, took 
 	return 0, text.String(), time.Since(began), err
 }
 
-// felixBinary returns the path of the binary under test.
-func felixBinary() string {
+// FelixBinary returns the path of the binary under test.
+func FelixBinary() string {
 	if bin := os.Getenv("FELIX_BIN"); bin != "" {
 		return bin
 	}

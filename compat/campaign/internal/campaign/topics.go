@@ -130,7 +130,7 @@ func readToEnd(ctx context.Context, addr, topic string, c *Checker) error {
 			if r.Offset >= open[r.Partition] {
 				return
 			}
-			c.record(r.Partition, r.Offset, r.Value)
+			c.Record(r.Partition, r.Offset, r.Value)
 			if r.Offset+1 == open[r.Partition] {
 				delete(open, r.Partition)
 			}

@@ -1,0 +1,170 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+)
+
+const (
+	// probeTopic has a replica and a preferred leader on every node.
+	probeTopic = "probe"
+	// callTimeout limits one client call.
+	callTimeout = 2 * time.Second
+)
+
+// deployment is the cluster under test.
+type deployment struct {
+	o        campaign.Options
+	dir      string
+	nodes    []*node
+	clients  []*client.Client // each has a different node as its only seed
+	replicas replicaChecker
+	// idleLeaderStreams pauses writes to Leader streams, whose followers then become promotable.
+	idleLeaderStreams atomic.Bool
+}
+
+// open starts the nodes and connects the clients. The caller must call close, even after an error.
+func (d *deployment) open(ctx context.Context) error {
+	if err := d.createNodes(ctx); err != nil {
+		return err
+	}
+	if err := d.startStopped(); err != nil {
+		return err
+	}
+	if err := await(ctx, "the cluster to form", d.checkHealthy); err != nil {
+		return err
+	}
+	for _, n := range d.nodes {
+		c, err := client.Connect(ctx, client.Config{
+			Addrs: []string{n.ip + nativePort}, CAFile: d.credential("ca.pem"), Token: client.TokenFile(d.credential("token")),
+		})
+		if err != nil {
+			return err
+		}
+		d.clients = append(d.clients, c)
+	}
+	return d.createTopic(ctx, probeTopic, int32(len(d.nodes)), len(d.nodes))
+}
+
+func (d *deployment) createNodes(ctx context.Context) (err error) {
+	if err := os.MkdirAll(d.o.Out, 0o755); err != nil {
+		return err
+	}
+	if d.dir, err = os.MkdirTemp(d.o.Out, fmt.Sprintf("cluster-%d-", d.o.Seed)); err != nil {
+		return err
+	}
+	certs := exec.CommandContext(ctx, campaign.FelixBinary(), "certs", "--dir", filepath.Join(d.dir, "certs"))
+	var controllers []string
+	for i := range d.o.Nodes {
+		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir}
+		d.nodes, d.replicas.dataDirs = append(d.nodes, n), append(d.replicas.dataDirs, n.dataDir())
+		certs.Args, controllers = append(certs.Args, n.name+"@"+n.ip), append(controllers, n.name+"@"+n.ip+peerPort)
+	}
+	if out, err := certs.CombinedOutput(); err != nil {
+		return fmt.Errorf("felix certs: %w: %s", err, out)
+	}
+	for _, n := range d.nodes {
+		err = errors.Join(err, n.create(controllers))
+	}
+	return err
+}
+
+func (d *deployment) credential(name string) string { return filepath.Join(d.dir, "dev", name) }
+
+func (d *deployment) startStopped() (err error) {
+	for _, n := range d.nodes {
+		if n.process == nil {
+			err = errors.Join(err, n.start())
+		}
+	}
+	return err
+}
+
+// close kills the nodes and releases their volumes.
+func (d *deployment) close() (err error) {
+	for _, n := range d.nodes {
+		if n.process != nil {
+			err = errors.Join(err, n.process.Kill())
+		}
+		err = errors.Join(err, syscall.Unmount(n.volume(), syscall.MNT_DETACH))
+	}
+	return err
+}
+
+// dialKafka returns a client with short timeouts, so that it soon gives up on a silent node.
+func (d *deployment) dialKafka(opts ...kgo.Opt) (*kgo.Client, error) {
+	var seeds []string
+	for _, n := range d.nodes {
+		seeds = append(seeds, n.ip+kafkaPort)
+	}
+	defaults := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.RequestTimeoutOverhead(2 * callTimeout)}
+	return campaign.Dial(seeds[0], append(defaults, opts...)...)
+}
+
+func (d *deployment) createTopic(ctx context.Context, name string, partitions int32, replicas int) error {
+	cl, err := d.dialKafka()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	return await(ctx, "topic "+name, func(ctx context.Context) error {
+		_, err := kadm.NewClient(cl).CreateTopic(ctx, partitions, int16(replicas), nil, name)
+		if errors.Is(err, kerr.TopicAlreadyExists) {
+			return nil
+		}
+		return err
+	})
+}
+
+// create creates a durable "stream" or "cache".
+func (d *deployment) create(ctx context.Context, kind, name string, shards, replicas int, consistency string) error {
+	return await(ctx, kind+" "+name, func(ctx context.Context) error {
+		out, err := exec.CommandContext(ctx, campaign.FelixBinary()+"ctl", kind, "create", name, "--durable",
+			"--shards", strconv.Itoa(shards), "--replication", strconv.Itoa(replicas), "--consistency", consistency,
+			"--controlplane-url", "http://"+d.nodes[0].ip+apiPort, "--controlplane-token-file", d.credential("api-token"),
+		).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
+}
+
+// probe writes to every partition of probeTopic without using the unavailable nodes.
+func (d *deployment) probe(ctx context.Context, unavailable []*node) error {
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if slices.ContainsFunc(unavailable, func(n *node) bool { return addr == n.ip+kafkaPort }) {
+			return nil, &net.OpError{Op: "dial", Net: network, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
+		}
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	cl, err := d.dialKafka(kgo.Dialer(dial), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite())
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	return await(ctx, "writes during the fault", func(ctx context.Context) error {
+		records := make([]*kgo.Record, len(d.nodes))
+		for p := range records {
+			records[p] = &kgo.Record{Topic: probeTopic, Partition: int32(p), Value: []byte("probe")}
+		}
+		return cl.ProduceSync(ctx, records...).FirstErr()
+	})
+}

@@ -1,0 +1,12 @@
+// Package cluster injects faults into a cluster of real servers under load. It requires root, iproute2 and nftables.
+//
+// Each node has its own network namespace and a tmpfs volume. The campaign itself runs in private network and mount
+// namespaces, so concurrent runs cannot conflict, and the kernel removes the links and mounts however a run ends.
+//
+// A round injects a fault, requires Quorum shards to accept writes while a majority is unaffected, and removes the
+// fault. Without further help, every replica must then be in sync again and every client must make progress. Each
+// workload checks its own history. The replicas' segment files are compared before any data is destroyed, and at the
+// end.
+//
+// To extend the campaign, add an entry to faults or to newWorkloads.
+package cluster

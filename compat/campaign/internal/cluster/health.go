@@ -1,0 +1,112 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+// get returns the body of a successful response from a node's API or metrics listener.
+func (d *deployment) get(ctx context.Context, addr, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
+	defer cancel()
+	token, tokenErr := os.ReadFile(d.credential("api-token"))
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
+	if err := errors.Join(err, tokenErr); err != nil {
+		return nil, err
+	}
+	req.Close = true // a pooled connection may still be recovering from a partition
+	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	body, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s: %s: %s", req.URL, resp.Status, body)
+	}
+	return body, errors.Join(err, resp.Body.Close())
+}
+
+// checkShards returns an error that lists the shards for which bad is true in n's replication report.
+func (d *deployment) checkShards(ctx context.Context, n *node, bad func(apitypes.Replication) bool) error {
+	body, err := d.get(ctx, n.ip+apiPort, "/v1/placement/replication?limit=1000")
+	if err != nil {
+		return err
+	}
+	var page apitypes.ReplicationPage
+	err = json.Unmarshal(body, &page)
+	for _, s := range page.Items {
+		if bad(s) {
+			err = errors.Join(err, fmt.Errorf("%s reports %+v", n.name, s))
+		}
+	}
+	return err
+}
+
+func unhealthy(s apitypes.Replication) bool {
+	return s.UnderReplicated || s.Offline != "" || len(s.Lagging)+len(s.Recovering)+len(s.Restoring)+len(s.Halted) > 0
+}
+
+// checkHealthy returns an error unless every node is ready and all replicas are in sync.
+func (d *deployment) checkHealthy(ctx context.Context) error {
+	if err := d.checkAlive(); err != nil {
+		return permanentError{err}
+	}
+	for _, n := range d.nodes {
+		for _, path := range []string{"/ready", "/health"} {
+			if _, err := d.get(ctx, n.ip+metricsPort, path); err != nil {
+				return err
+			}
+		}
+		if err := d.checkShards(ctx, n, unhealthy); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkRedundant returns an error if observer reports that victim may hold the only complete copy of a shard.
+func (d *deployment) checkRedundant(ctx context.Context, observer, victim *node) error {
+	return d.checkShards(ctx, observer, func(s apitypes.Replication) bool {
+		return s.Leader == victim.name && len(s.Withdrawn)+len(s.Recovering) > 0
+	})
+}
+
+// checkAlive returns an error if a node has crashed.
+func (d *deployment) checkAlive() (err error) {
+	for _, n := range d.nodes {
+		if n.process != nil {
+			err = errors.Join(err, n.process.CheckAlive())
+		}
+	}
+	return err
+}
+
+// saveEvidence prints the unhealthy shards and saves each node's metrics, goroutines and data directory.
+func (d *deployment) saveEvidence(ctx context.Context) (err error) {
+	for _, n := range d.nodes {
+		if reason := d.checkShards(ctx, n, unhealthy); reason != nil {
+			logf("%v", reason)
+		}
+		metrics, _ := d.get(ctx, n.ip+metricsPort, "/metrics") // the node may be down
+		err = errors.Join(err, os.WriteFile(n.path(".metrics"), metrics, 0o600))
+	}
+	for _, n := range d.nodes {
+		if n.process != nil {
+			_ = errors.Join(n.signal(syscall.SIGQUIT), n.signal(syscall.SIGCONT)) // fails if it has crashed
+			_ = n.process.WaitReady(ctx, func() bool { return false })            // returns when it exits
+		}
+		err = errors.Join(err, os.CopyFS(n.path(".saved"), os.DirFS(n.volume())))
+	}
+	logf("the logs and data directories are in %s", d.dir)
+	return err
+}

@@ -1,0 +1,112 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/felixlog/felix/client"
+)
+
+const (
+	queueShards = 2
+	queueGroup  = "workers"
+)
+
+var jobStream = client.Stream{Name: "jobs"}
+
+// queueWorkload publishes jobs to a Quorum stream and runs two competing workers per shard.
+type queueWorkload struct {
+	counters
+
+	queue               *client.Queue
+	checkers            [queueShards]queueChecker
+	publishers, workers loops
+}
+
+func (w *queueWorkload) start(ctx context.Context, d *deployment) error {
+	if err := d.create(ctx, "stream", jobStream.Name, queueShards, 3, "Quorum"); err != nil {
+		return err
+	}
+	w.queue = d.clients[0].Queue(jobStream, queueGroup)
+	p, err := d.clients[0].NewPublisher(jobStream, client.PublisherOptions{})
+	if err != nil {
+		return err
+	}
+	for shard := range uint32(queueShards) {
+		w.add(fmt.Sprint("shard ", shard), 0)
+		w.publishers.repeat(ctx, 120*time.Millisecond, func(context.Context) {
+			if ack, err := p.Publish(ctx, client.Record{Shard: &shard, Value: []byte("job")}); err != nil {
+				w.checkers[shard].Failf("publish: %v", err)
+			} else {
+				w.checkers[shard].published(ack.Offset)
+			}
+		})
+		for _, c := range d.clients[1:3] {
+			q := c.Queue(jobStream, queueGroup)
+			w.workers.repeat(ctx, 100*time.Millisecond, func(ctx context.Context) { w.work(ctx, q, shard) })
+		}
+	}
+	return nil
+}
+
+// work polls once. Of every ten jobs, one always fails and one is abandoned at its first attempt.
+func (w *queueWorkload) work(ctx context.Context, q *client.Queue, shard uint32) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	c, polled := &w.checkers[shard], time.Now()
+	jobs, err := q.Poll(ctx, shard, client.PollOptions{MaxJobs: 8, Wait: time.Second / 2, Visibility: time.Second})
+	if err != nil {
+		return
+	}
+	for _, j := range jobs {
+		c.delivered(j.Offset, j.Attempts, polled)
+		switch {
+		case j.Offset%10 == 0:
+			_ = q.Nack(ctx, j, 0) // if this fails, the claim expires
+		case j.Offset%10 == 1 && j.Attempts == 1, ctx.Err() != nil:
+		default:
+			err := q.Ack(ctx, j)
+			c.acked(j.Offset, time.Now(), err)
+			if err == nil {
+				w.add(fmt.Sprint("shard ", shard), 1)
+			}
+		}
+	}
+}
+
+func (w *queueWorkload) check() (violations []string) {
+	for shard := range w.checkers {
+		for _, v := range w.checkers[shard].Failures() {
+			violations = append(violations, fmt.Sprintf("shard %d: %s", shard, v))
+		}
+	}
+	return violations
+}
+
+func (w *queueWorkload) finish(ctx context.Context) (string, error) {
+	w.publishers.stop()
+	defer w.workers.stop()
+	var jobs, dead int
+	err := await(ctx, "the queue to drain", func(ctx context.Context) error {
+		jobs, dead = 0, 0
+		for shard := range uint32(queueShards) {
+			info, err := w.queue.Describe(ctx, shard)
+			if err != nil || info.InFlight+info.Ready > 0 {
+				return errors.Join(err, fmt.Errorf("shard %d: %+v", shard, info))
+			}
+			deadLetters, err := w.queue.DeadLetters(ctx, shard)
+			if err != nil {
+				return err
+			}
+			n, err := w.checkers[shard].finished(deadLetters)
+			if err != nil {
+				return fmt.Errorf("shard %d: %w", shard, err)
+			}
+			jobs, dead = jobs+n, dead+len(deadLetters)
+		}
+		return nil
+	})
+	return fmt.Sprintf("%d jobs with %d dead letters", jobs, dead), err
+}

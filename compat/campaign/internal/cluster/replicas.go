@@ -1,0 +1,200 @@
+package cluster
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// Positions in a segment file; see log/FORMAT.md.
+const (
+	segmentCompactedFlag = 11
+	segmentCompactedEnd  = 28
+	segmentHeaderBytes   = 48
+)
+
+// storedRecord summarizes a record in a segment.
+type storedRecord struct {
+	offset             int64
+	epoch              int32
+	checksum           uint32 // of the value and headers
+	key                string
+	control, tombstone bool
+}
+
+// storedLog is one node's copy of a log.
+type storedLog struct {
+	dir          string
+	records      []storedRecord
+	end          int64
+	compactedEnd int64                   // compaction may have removed records below this offset
+	latest       map[string]storedRecord // by key
+}
+
+func readLog(dir string) (*storedLog, error) {
+	l := &storedLog{dir: dir, latest: map[string]storedRecord{}}
+	paths, err := filepath.Glob(filepath.Join(dir, "*.log"))
+	for _, path := range paths {
+		if err := l.readSegment(path); err != nil {
+			return nil, fmt.Errorf("%s after offset %d: %w", path, l.end, err)
+		}
+	}
+	return l, err
+}
+
+func (l *storedLog) readSegment(path string) error {
+	b, err := os.ReadFile(path)
+	if err != nil || len(b) < segmentHeaderBytes {
+		return err
+	}
+	if b[segmentCompactedFlag]&1 != 0 {
+		l.compactedEnd = int64(binary.BigEndian.Uint64(b[segmentCompactedEnd:]))
+	}
+	for b = b[segmentHeaderBytes:]; len(b) > 0; {
+		h, batch, rest, err := recordbatch.Next(b)
+		if err != nil {
+			return err
+		}
+		if h.BaseOffset < l.end {
+			return errors.New("overlapping batches")
+		}
+		if err := l.addBatch(h, batch); err != nil {
+			return err
+		}
+		b, l.end = rest, h.NextOffset()
+	}
+	l.end = max(l.end, l.compactedEnd)
+	return nil
+}
+
+func (l *storedLog) addBatch(h recordbatch.Header, batch []byte) error {
+	if h.RecordCount == 0 {
+		l.compactedEnd = max(l.compactedEnd, h.NextOffset()) // a gap copied from a compacted leader
+		return recordbatch.CheckCRC(batch)
+	}
+	reader, err := recordbatch.NewRecordReader(batch, recordbatch.DefaultMaxDecodedBytes)
+	if err != nil {
+		return err
+	}
+	defer reader.Close()
+	for r := &reader.Record; reader.Next(); {
+		stored := storedRecord{
+			offset: r.Offset, epoch: h.LeaderEpoch, key: string(r.Key), control: h.IsControl(), tombstone: r.Value == nil,
+			checksum: crc32.Update(crc32.ChecksumIEEE(r.Value), crc32.IEEETable, r.RawHeaders()),
+		}
+		l.records = append(l.records, stored)
+		if stored.key != "" && !stored.control {
+			l.latest[stored.key] = stored
+		}
+	}
+	return errors.Join(reader.Err(), recordbatch.CheckCRC(batch))
+}
+
+// contains returns an error if a record of other below l's end differs in l, or is missing although it is not obsolete.
+func (l *storedLog) contains(other *storedLog) error {
+	rest := l.records
+	for _, r := range other.records {
+		for len(rest) > 0 && rest[0].offset < r.offset {
+			rest = rest[1:]
+		}
+		if len(rest) > 0 && rest[0].offset == r.offset {
+			if rest[0] != r {
+				return fmt.Errorf("replicas differ: %s has %#v, %s has %#v", l.dir, rest[0], other.dir, r)
+			}
+			continue
+		}
+		latest, hasKey := l.latest[r.key]
+		obsolete := latest.offset > r.offset || !hasKey && other.latest[r.key].tombstone ||
+			r.control && r.offset < l.compactedEnd
+		if r.offset < l.end && !obsolete {
+			return fmt.Errorf("%s lacks %#v of %s", l.dir, r, other.dir)
+		}
+	}
+	return nil
+}
+
+// replicaChecker compares the segment files of running nodes.
+type replicaChecker struct {
+	dataDirs []string
+	// copies lists the directories in which each log has ever been seen, so that a copy that is not rebuilt is noticed.
+	copies map[string][]string
+}
+
+func (c *replicaChecker) discover() {
+	if c.copies == nil {
+		c.copies = map[string][]string{}
+	}
+	for _, dataDir := range c.dataDirs {
+		dirs, _ := filepath.Glob(filepath.Join(dataDir, "shards", "*", "*")) // the pattern is valid
+		for _, dir := range dirs {
+			name := strings.TrimPrefix(dir, dataDir)
+			if !strings.Contains(name, ".removed") && !slices.Contains(c.copies[name], dir) {
+				c.copies[name] = append(c.copies[name], dir)
+			}
+		}
+	}
+}
+
+// awaitConvergence waits until the copies of each log agree. It retries because the files change while they are read.
+func (c *replicaChecker) awaitConvergence(ctx context.Context) error {
+	c.discover()
+	for name := range c.copies {
+		goal := int64(-1)
+		err := await(ctx, "replicas to converge", func(context.Context) error {
+			c.discover()
+			return compareCopies(c.copies[name], &goal)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// compareCopies returns an error unless the logs in dirs agree and have all reached the offset goal. A negative goal is
+// first set to the end of the longest log.
+func compareCopies(dirs []string, goal *int64) error {
+	var logs []*storedLog
+	var longest int64
+	for _, dir := range dirs {
+		l, err := readLog(dir)
+		if err != nil {
+			return err
+		}
+		logs, longest = append(logs, l), max(longest, l.end)
+	}
+	if len(logs) == 1 && longest > 0 {
+		return fmt.Errorf("%s is the only copy", dirs[0])
+	}
+	if *goal < 0 || longest < *goal { // an uncommitted tail may have been truncated
+		*goal = longest
+	}
+	for _, l := range logs {
+		if l.end < *goal {
+			return fmt.Errorf("%s ends at offset %d, another replica at %d", l.dir, l.end, longest)
+		}
+		if err := errors.Join(l.contains(logs[0]), logs[0].contains(l)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findCompacted returns an error unless some log has been compacted.
+func (c *replicaChecker) findCompacted() error {
+	c.discover()
+	for _, dirs := range c.copies {
+		if l, err := readLog(dirs[0]); err == nil && l.compactedEnd > 0 {
+			return nil
+		}
+	}
+	return errors.New("no log has been compacted")
+}

@@ -1,0 +1,237 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness"
+)
+
+// runner holds the state of one run.
+type runner struct {
+	*deployment
+	workloads map[string]workload
+	faults    []fault
+	deck      []fault // faults are drawn without replacement, so that a short run covers every kind
+
+	injected              int
+	byName                map[string]int
+	failovers, recoveries []time.Duration
+	summaries             []string
+}
+
+// Run injects o.Rounds faults. It first replaces the process with a copy that runs in private namespaces.
+func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
+	r := &runner{deployment: &deployment{o: o}, workloads: map[string]workload{}, byName: map[string]int{}}
+	r.faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !strings.Contains(f.name, o.Only) })
+	if len(r.faults) == 0 || o.Nodes != 3 && o.Nodes != 5 {
+		return campaign.Result{}, errors.New("-only must match a fault, and -nodes must be 3 or 5")
+	}
+	if err := isolate(); err != nil {
+		return campaign.Result{}, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	err := r.run(ctx)
+	result := campaign.Result{Summary: r.summary(), Violations: r.violations()}
+	if ctx.Err() == nil && (err != nil || len(result.Violations) > 0) {
+		if errors.Is(err, campaign.ErrViolated) {
+			err = nil
+		}
+		return result, errors.Join(err, r.saveEvidence(ctx), r.close())
+	}
+	return result, errors.Join(r.close(), os.RemoveAll(r.dir))
+}
+
+func (r *runner) run(ctx context.Context) error {
+	selected, err := regexp.Compile(r.o.Workloads)
+	if err != nil {
+		return err
+	}
+	if err := r.open(ctx); err != nil {
+		return err
+	}
+	all := newWorkloads(r.o.Nodes)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if !selected.MatchString(name) {
+			continue
+		}
+		if err := all[name].start(ctx, r.deployment); err != nil {
+			return fmt.Errorf("start workload %s: %w", name, err)
+		}
+		r.workloads[name] = all[name]
+	}
+	if err := r.awaitRecovery(ctx); err != nil {
+		return err
+	}
+	for r.injected < r.o.Rounds {
+		if err := r.round(ctx, rand.New(rand.NewPCG(r.o.Seed, uint64(r.injected)))); err != nil {
+			return fmt.Errorf("fault %d: %w", r.injected, err)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.workloads)) {
+		summary, err := r.workloads[name].finish(ctx)
+		if err != nil {
+			return fmt.Errorf("workload %s: %w", name, err)
+		}
+		r.summaries = append(r.summaries, name+": "+summary)
+	}
+	return errors.Join(r.replicas.awaitConvergence(ctx), r.checkAlive())
+}
+
+// draw returns the faults of one round. On five nodes, half of the rounds add a second fault that destroys no data.
+func (r *runner) draw(random *rand.Rand) []fault {
+	if len(r.deck) == 0 {
+		r.deck = shuffled(random, r.faults)
+	}
+	first := r.deck[0]
+	r.deck = r.deck[1:]
+	if len(r.nodes) == 5 && first.scope == oneNode && random.IntN(2) == 0 {
+		for _, second := range shuffled(random, r.faults) {
+			if second.scope == oneNode && second.damage == nil {
+				return []fault{first, second}
+			}
+		}
+	}
+	return []fault{first}
+}
+
+func shuffled[T any](random *rand.Rand, s []T) []T {
+	s = slices.Clone(s)
+	random.Shuffle(len(s), func(i, j int) { s[i], s[j] = s[j], s[i] })
+	return s
+}
+
+// round injects one or two faults, ends them and waits for the cluster to recover.
+func (r *runner) round(ctx context.Context, random *rand.Rand) error {
+	drawn, nodes := r.draw(random), shuffled(random, r.nodes)
+	// A brief fault ends while the failover may still be in progress. The others outlast the lease.
+	brief := random.IntN(4) == 0 || drawn[0].scope == allNodes
+	duration := time.Duration(random.Int64N(int64(nodeExpiry / 2)))
+	if !brief {
+		duration += nodeExpiry
+	}
+	var heals []func() error
+	var unavailable []*node
+	for i, f := range drawn {
+		heal, err := r.inject(ctx, f, target{nodes[i], slices.Concat(nodes[:i], nodes[i+1:]), random})
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.name, err)
+		}
+		if heal != nil {
+			heals = append(heals, heal)
+		}
+		if f.scope == oneNode {
+			unavailable = append(unavailable, nodes[i])
+		}
+	}
+	injected := time.Now()
+	if !brief {
+		if err := r.probe(ctx, unavailable); err != nil {
+			return errors.Join(r.checkAlive(), err)
+		}
+		r.failovers = append(r.failovers, time.Since(injected))
+		logf("  writable after %d ms", time.Since(injected).Milliseconds())
+	}
+	err := harness.Sleep(ctx, duration-time.Since(injected))
+	for _, heal := range heals {
+		err = errors.Join(err, heal())
+	}
+	if err := errors.Join(err, r.startStopped()); err != nil {
+		return err
+	}
+	healed := time.Now()
+	if err := r.awaitRecovery(ctx); err != nil {
+		return err
+	}
+	r.recoveries = append(r.recoveries, time.Since(healed))
+	logf("  recovered %d ms after the fault ended", time.Since(healed).Milliseconds())
+	return nil
+}
+
+// inject starts a fault. It never destroys a shard's only complete copy, which Leader consistency does not survive.
+func (r *runner) inject(ctx context.Context, f fault, t target) (heal func() error, err error) {
+	redundant := func(ctx context.Context) error { return r.checkRedundant(ctx, t.others[0], t.victim) }
+	if f.damage != nil {
+		r.idleLeaderStreams.Store(true)
+		defer r.idleLeaderStreams.Store(false)
+		if err := errors.Join(r.replicas.awaitConvergence(ctx), await(ctx, "promotable followers", redundant)); err != nil {
+			return nil, err
+		}
+	}
+	r.injected++
+	logf("fault %d/%d: %s %s", r.injected, r.o.Rounds, f.name, t.victim.name)
+	if heal, err = f.inject(t); err == nil && f.damage != nil {
+		if reason := redundant(ctx); reason != nil {
+			logf("  keeping the data: %v", reason)
+			f.name = "restart"
+		} else {
+			err = f.damage(t)
+		}
+	}
+	r.byName[f.name]++
+	return heal, err
+}
+
+// awaitRecovery waits until the cluster is healthy and every client has made progress.
+func (r *runner) awaitRecovery(ctx context.Context) error {
+	before := r.progress()
+	return await(ctx, "recovery", func(ctx context.Context) error {
+		if err := r.checkAlive(); err != nil {
+			return permanentError{err}
+		}
+		if len(r.violations()) > 0 {
+			return permanentError{campaign.ErrViolated}
+		}
+		stalled := r.progress()
+		// The first increment may be a response that was sent before the fault ended.
+		maps.DeleteFunc(stalled, func(name string, n int64) bool { return n > before[name]+1 })
+		if len(stalled) > 0 {
+			return fmt.Errorf("no progress: %q", slices.Sorted(maps.Keys(stalled)))
+		}
+		return r.checkHealthy(ctx)
+	})
+}
+
+func (r *runner) progress() map[string]int64 {
+	all := map[string]int64{}
+	for name, w := range r.workloads {
+		for counter, n := range w.progress() {
+			all[name+": "+counter] = n
+		}
+	}
+	return all
+}
+
+func (r *runner) violations() (all []string) {
+	for name, w := range r.workloads {
+		for _, v := range w.check() {
+			all = append(all, name+": "+v)
+		}
+	}
+	return all
+}
+
+func (r *runner) summary() string {
+	var kinds []string
+	for _, name := range slices.Sorted(maps.Keys(r.byName)) {
+		kinds = append(kinds, fmt.Sprint(r.byName[name], " ", name))
+	}
+	times := func(name string, d []time.Duration) string {
+		return fmt.Sprintf("%s median %d ms, worst %d ms", name, campaign.Median(d).Milliseconds(),
+			slices.Max(append(d, 0)).Milliseconds())
+	}
+	return strings.Join(append([]string{
+		fmt.Sprintf("%d nodes, %d faults (%s)", r.o.Nodes, r.injected, strings.Join(kinds, ", ")),
+		times("failover", r.failovers), times("recovery", r.recoveries),
+	}, r.summaries...), "; ")
+}

@@ -1,0 +1,173 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/clients/agent"
+	"github.com/felixlog/felix/compat/clients/driver"
+)
+
+const (
+	streamShards = 3
+	recordRate   = 30 // per second and producer
+	recordBytes  = 100
+
+	nativeProducer = "native"
+	kafkaReader    = "Kafka reader"
+	nativeReader   = "native reader"
+	finalReader    = "final reader"
+)
+
+type openAgent = func(context.Context) (*driver.Client, error)
+
+// streamWorkload runs idempotent producers and live readers of both protocols on one stream. No acknowledged record
+// may be lost, duplicated or reordered. This also holds with Leader consistency, because the campaign never destroys a
+// shard's only complete copy.
+type streamWorkload struct {
+	name        string
+	replicas    int
+	consistency string      // if empty, the stream is created as a Kafka topic
+	agents      []openAgent // Kafka producers
+
+	d                *deployment
+	checker          *streamChecker
+	reads            counters
+	producers        *campaign.Producers
+	publisher        *client.Publisher
+	published        [streamShards]int64
+	writers, readers loops
+}
+
+func (w *streamWorkload) start(ctx context.Context, d *deployment) (err error) {
+	w.d, w.checker = d, newStreamChecker(kafkaReader, nativeReader, finalReader)
+	if w.consistency == "" {
+		err = d.createTopic(ctx, w.name, streamShards, w.replicas)
+	} else {
+		err = d.create(ctx, "stream", w.name, streamShards, w.replicas, w.consistency)
+	}
+	if err != nil {
+		return err
+	}
+	if w.producers, err = campaign.OpenProducers(ctx, w.agents...); err != nil {
+		return err
+	}
+	err = w.producers.Start(ctx, d.nodes[0].ip+kafkaPort, w.name, streamShards, 1, recordRate, recordBytes,
+		w.checker.Checker)
+	if err != nil {
+		return err
+	}
+	w.publisher, err = d.clients[0].NewPublisher(client.Stream{Name: w.name}, client.PublisherOptions{})
+	if err != nil {
+		return err
+	}
+	w.writers.repeat(ctx, time.Second*streamShards/recordRate, func(context.Context) { w.publish(ctx) })
+	return errors.Join(w.readKafka(ctx, kafkaReader), w.readNative(ctx),
+		w.producers.AwaitProgress(ctx, make([]int64, len(w.agents)), recoveryTimeout))
+}
+
+// publish sends one record to each shard.
+func (w *streamWorkload) publish(ctx context.Context) {
+	if w.consistency == "Leader" && w.d.idleLeaderStreams.Load() {
+		return
+	}
+	for shard := range int32(streamShards) {
+		sequence := w.published[shard]
+		w.published[shard]++
+		done := func(ack client.Ack, err error) {
+			if err != nil {
+				w.checker.Failf("publish sequence %d to shard %d: %v", sequence, shard, err)
+				return
+			}
+			w.checker.Ack(nativeProducer, agent.Ack{Partition: shard, Sequence: sequence, Offset: ack.Offset})
+		}
+		value := agent.LoadValue(nativeProducer, shard, sequence, recordBytes)
+		if err := w.publisher.PublishAsync(ctx, client.Record{Shard: new(uint32(shard)), Value: value}, done); err != nil {
+			done(client.Ack{}, err)
+		}
+	}
+}
+
+func (w *streamWorkload) observe(reader string, shard int32, offset int64, value []byte) {
+	w.checker.observe(reader, shard, offset, value)
+	w.reads.add(fmt.Sprint(reader, " shard ", shard), 1)
+}
+
+func (w *streamWorkload) readKafka(ctx context.Context, reader string) error {
+	cl, err := w.d.dialKafka(kgo.ConsumeTopics(w.name), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()),
+		kgo.FetchMaxWait(250*time.Millisecond))
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, cl.Close)
+	w.readers.repeat(ctx, 50*time.Millisecond, func(ctx context.Context) {
+		fetches := cl.PollFetches(ctx)
+		fetches.EachError(func(_ string, shard int32, err error) {
+			rejected := errors.As(err, new(*kerr.Error)) && !kerr.IsRetriable(err)
+			if rejected || errors.As(err, new(*kgo.ErrDataLoss)) {
+				w.checker.Failf("shard %d: %s: %v", shard, reader, err)
+			}
+		})
+		fetches.EachRecord(func(r *kgo.Record) { w.observe(reader, r.Partition, r.Offset, r.Value) })
+	})
+	return nil
+}
+
+func (w *streamWorkload) readNative(ctx context.Context) error {
+	sub, err := w.d.clients[1].Subscribe(ctx, client.Stream{Name: w.name},
+		client.SubscribeOptions{Start: client.Earliest(), FollowLag: true})
+	if err != nil {
+		return err
+	}
+	var next [streamShards]int64
+	w.readers.repeat(ctx, 100*time.Millisecond, func(ctx context.Context) {
+		for e, err := range sub.Events(ctx) {
+			if err != nil {
+				if ctx.Err() == nil {
+					w.checker.Failf("%s: %v", nativeReader, err)
+				}
+				return
+			}
+			if e.Offset-e.SkippedBefore != next[e.Shard] {
+				w.checker.Failf("shard %d: offset %d follows %d, but %d offsets are reported as skipped",
+					e.Shard, e.Offset, next[e.Shard]-1, e.SkippedBefore)
+			}
+			next[e.Shard] = e.Offset + 1
+			w.observe(nativeReader, int32(e.Shard), e.Offset, e.Value)
+		}
+	})
+	return nil
+}
+
+func (w *streamWorkload) progress() map[string]int64 {
+	counts := w.checker.Progress()
+	maps.Copy(counts, w.reads.progress())
+	return counts
+}
+
+func (w *streamWorkload) check() []string { return w.checker.Failures() }
+
+func (w *streamWorkload) finish(ctx context.Context) (string, error) {
+	defer w.readers.stop()
+	w.writers.stop()
+	sent, err := w.producers.Stop()
+	err = errors.Join(err, w.producers.CloseIfIdle(), w.publisher.Close(ctx), w.readKafka(ctx, finalReader))
+	if err != nil {
+		return "", err
+	}
+	sent[nativeProducer] = w.published[:]
+	err = await(ctx, "the readers", func(context.Context) error { return w.checker.caughtUp(sent) })
+	for producer, counts := range sent {
+		w.checker.CheckComplete(producer, counts)
+	}
+	acks, _ := w.checker.TakeCounts()
+	return fmt.Sprintf("%d records", acks), err
+}
