@@ -40,16 +40,16 @@ var allCommandsScript = []string{
 	"group delete-offsets g# --topic k# --yes",
 	"group reset-offsets g# --topic k# --to-earliest --execute", "group delete g# --yes",
 	"node ls", "node info node-1", "shard ls", "cluster status", "placement moves", "placement plan",
-	"placement replication",
+	"placement replication", "controller ls",
 	"rbac policy add role:r# stream:default/default/* stream.publish", "rbac policy ls",
 	"rbac grouping add p:u role:r#", "rbac grouping ls",
 	"rbac grouping rm p:u role:r# --yes", "rbac policy rm role:r# stream:default/default/* stream.publish --yes",
 	"key create", "key ls", "topic delete k# --yes", "stream rm s# --yes",
 }
 
-// testedSeparately lists the commands that need a special token or another command's output. TestSigningKeys and
-// TestPlacement cover them.
-var testedSeparately = []string{"key activate", "key rm", "placement pause", "placement resume"}
+// testedSeparately lists the commands that need a special token or another command's output. TestSigningKeys,
+// TestRemoveController and TestPlacement cover them.
+var testedSeparately = []string{"controller rm", "key activate", "key rm", "placement pause", "placement resume"}
 
 // fullDiskWriter fails every write with ENOSPC.
 type fullDiskWriter struct{}
