@@ -54,6 +54,7 @@ func (d *deployment) open(ctx context.Context) error {
 	for _, n := range d.nodes {
 		c, err := client.Connect(ctx, client.Config{
 			Addrs: []string{n.ip + nativePort}, CAFile: d.credential("ca.pem"), Token: client.TokenFile(d.credential("token")),
+			IdleTimeout: callTimeout, DialTimeout: callTimeout, BackoffMax: 250 * time.Millisecond,
 		})
 		if err != nil {
 			return err
@@ -70,6 +71,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	if d.dir, err = os.MkdirTemp(d.o.Out, fmt.Sprintf("cluster-%d-", d.o.Seed)); err != nil {
 		return err
 	}
+	logf("fsync mode %s, seed %d, in %s", d.o.FsyncMode(), d.o.Seed, d.dir)
 	certs := exec.CommandContext(ctx, campaign.FelixBinary(), "certs", "--dir", filepath.Join(d.dir, "certs"))
 	var controllers []string
 	for i := range d.o.Nodes {
@@ -81,7 +83,7 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 		return fmt.Errorf("felix certs: %w: %s", err, out)
 	}
 	for _, n := range d.nodes {
-		err = errors.Join(err, n.create(controllers))
+		err = errors.Join(err, n.create(controllers, d.o.FsyncMode()))
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -71,7 +72,21 @@ func (d *deployment) checkHealthy(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return d.checkVoters(ctx)
+}
+
+// checkVoters returns an error unless every node votes in the metadata log. A wiped node must first copy the log.
+func (d *deployment) checkVoters(ctx context.Context) error {
+	body, err := d.get(ctx, d.nodes[0].ip+apiPort, "/v1/controllers")
+	if err != nil {
+		return err
+	}
+	var list apitypes.Controllers
+	err = json.Unmarshal(body, &list)
+	if len(slices.DeleteFunc(list.Items, func(c apitypes.Controller) bool { return !c.Voter })) < len(d.nodes) {
+		return errors.Join(err, fmt.Errorf("not all controllers vote: %s", body))
+	}
+	return err
 }
 
 // checkRedundant returns an error if observer reports that victim may hold the only complete copy of a shard.

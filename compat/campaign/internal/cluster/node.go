@@ -38,7 +38,7 @@ func (n *node) volume() string            { return n.path("") }
 func (n *node) dataDir() string           { return filepath.Join(n.volume(), "data") }
 
 // create sets up the node's host, volume and configuration file.
-func (n *node) create(controllers []string) error {
+func (n *node) create(controllers []string, fsyncMode string) error {
 	certs := filepath.Join(n.dir, "certs", n.name)
 	config, err := json.MarshalIndent(map[string]any{ // JSON is valid YAML
 		"node_id": n.name, "data_dir": n.dataDir(), "development_dir": filepath.Join(n.dir, "dev"),
@@ -47,8 +47,10 @@ func (n *node) create(controllers []string) error {
 		"api_bind": n.ip + apiPort, "metrics_bind": n.ip + metricsPort,
 		"group_max_attempts": maxAttempts,
 		"kafka":              map[string]any{"listen": n.ip + kafkaPort},
-		"storage":            map[string]any{"retention_interval_seconds": 1, "preallocate": false},
-		"peer_tls":           map[string]any{"cert": certs + "/peer.pem", "key": certs + "/peer.key", "ca": certs + "/peer-ca.pem"},
+		"storage":            map[string]any{"retention_interval_seconds": 1, "preallocate": false, "fsync_mode": fsyncMode},
+		"peer_tls": map[string]any{
+			"cert": certs + "/peer.pem", "key": certs + "/peer.key", "ca": certs + "/peer-ca.pem",
+		},
 	}, "", "  ")
 	return errors.Join(err, os.WriteFile(n.path(".yaml"), config, 0o600), n.host.create(),
 		os.Mkdir(n.volume(), 0o700), n.mount(0, volumeBytes))
