@@ -6,18 +6,20 @@ import (
 	"testing"
 )
 
-// SimSeeds returns the seeds that a simulation should run: only FELIX_SIM_SEED if it is set, and otherwise 1 to n, or
-// 1 to short with -short.
+// SimSeeds returns the seeds of a simulation: 1 to n, or 1 to short with -short. FELIX_SIM_SEED selects one seed instead,
+// or the first of FELIX_SIM_SEEDS consecutive seeds.
 func SimSeeds(t testing.TB, n, short int) []uint64 {
-	if seed, ok := envUint(t, "FELIX_SIM_SEED"); ok {
-		return []uint64{seed}
-	}
 	if testing.Short() {
 		n = short
 	}
+	first := uint64(1)
+	if seed, ok := envUint(t, "FELIX_SIM_SEED"); ok {
+		count, _ := envUint(t, "FELIX_SIM_SEEDS")
+		first, n = seed, max(1, int(count))
+	}
 	seeds := make([]uint64, n)
 	for i := range seeds {
-		seeds[i] = uint64(i + 1)
+		seeds[i] = first + uint64(i)
 	}
 	return seeds
 }

@@ -15,18 +15,20 @@ type sequenceKey struct {
 
 // sequenceState tracks the acknowledged and stored records of one producer in one partition.
 type sequenceState struct {
-	acked int64           // one past the highest acknowledged sequence
-	next  int64           // next sequence expected in the log
-	ackAt map[int64]int64 // sequence to offset, for records acknowledged but not yet read
-	logAt map[int64]int64 // sequence to offset, for records read but not yet acknowledged
+	acked int64               // one past the highest acknowledged sequence
+	next  int64               // next sequence expected in the log
+	ackAt map[int64]int64     // sequence to offset, for records acknowledged but not yet read
+	logAt map[int64]int64     // sequence to offset, for records read but not yet acknowledged
+	early map[int64]agent.Ack // by sequence: acknowledgements that arrived before an earlier one
 }
 
 // Checker verifies that every acknowledged record is in the log exactly once, in order, at the acknowledged offset.
 // The log may also hold unacknowledged records. Checker does no I/O and is safe for concurrent use.
 type Checker struct {
 	Violations
-	// AllowGaps permits offsets without a record, which leader changes leave in a replicated log.
-	AllowGaps bool
+	// Replicated permits two effects of a leader change. Some offsets have no record, and the new leader may acknowledge
+	// a batch while the producer still awaits the old leader's response to an earlier one.
+	Replicated bool
 
 	mu         sync.Mutex
 	sequences  map[sequenceKey]*sequenceState
@@ -44,7 +46,7 @@ func NewChecker() *Checker {
 func (c *Checker) sequenceLocked(key sequenceKey) *sequenceState {
 	s := c.sequences[key]
 	if s == nil {
-		s = &sequenceState{ackAt: map[int64]int64{}, logAt: map[int64]int64{}}
+		s = &sequenceState{ackAt: map[int64]int64{}, logAt: map[int64]int64{}, early: map[int64]agent.Ack{}}
 		c.sequences[key] = s
 	}
 	return s
@@ -56,6 +58,17 @@ func (c *Checker) Ack(producer string, a agent.Ack) {
 	defer c.mu.Unlock()
 	c.acks++
 	s := c.sequenceLocked(sequenceKey{producer, a.Partition})
+	if _, repeated := s.early[a.Sequence]; c.Replicated && a.Sequence > s.acked && !repeated {
+		s.early[a.Sequence] = a
+		return
+	}
+	for ok := true; ok; a, ok = s.early[s.acked] {
+		delete(s.early, a.Sequence)
+		c.ackLocked(producer, s, a)
+	}
+}
+
+func (c *Checker) ackLocked(producer string, s *sequenceState, a agent.Ack) {
 	if a.Sequence != s.acked {
 		c.Failf("%s partition %d: sequence %d was acknowledged, the one before was %d", producer, a.Partition,
 			a.Sequence, s.acked-1)
@@ -87,7 +100,7 @@ func (c *Checker) Record(partition int32, offset int64, value []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.records++
-	if want := c.checkpoint[partition]; offset < want || offset > want && !c.AllowGaps {
+	if want := c.checkpoint[partition]; offset < want || offset > want && !c.Replicated {
 		c.Failf("partition %d: offset %d follows %d", partition, offset, want-1)
 	}
 	c.checkpoint[partition] = offset + 1

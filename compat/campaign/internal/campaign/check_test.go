@@ -86,3 +86,18 @@ func TestCheckCompleteDetectsMissingRecords(t *testing.T) {
 		t.Errorf("violations %q, want one", got)
 	}
 }
+
+func TestEarlyAcknowledgementIsStillComparedWithTheLog(t *testing.T) {
+	for storedAt, violations := range map[int64]int{1: 0, 2: 1} {
+		c := NewChecker()
+		c.Replicated = true
+		c.Ack("p", agent.Ack{Sequence: 1, Offset: 1})
+		c.Record(0, 0, agent.LoadValue("p", 0, 0, 40))
+		c.Record(0, storedAt, agent.LoadValue("p", 0, 1, 40))
+		c.Ack("p", agent.Ack{})
+		c.CheckComplete("p", []int64{2})
+		if got := c.Failures(); len(got) != violations {
+			t.Errorf("stored at offset %d: got violations %q, want %d", storedAt, got, violations)
+		}
+	}
+}

@@ -24,7 +24,7 @@ type readRecord struct {
 
 func newStreamChecker(readers ...string) *streamChecker {
 	c := &streamChecker{Checker: campaign.NewChecker(), read: map[string]*[streamShards]int{}}
-	c.AllowGaps = true
+	c.Replicated = true
 	for _, reader := range readers {
 		c.read[reader] = new([streamShards]int)
 	}

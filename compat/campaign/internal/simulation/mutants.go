@@ -1,0 +1,200 @@
+package simulation
+
+var mutants = []mutant{
+	{
+		name: "commit counts records that were only sent", file: "replica/quorum.go",
+		correct: "return l.logs[r.kind].match }", faulty: "return l.logs[r.kind].next.End }",
+	},
+	{
+		name: "commit counts a follower's uncompared tail", file: "replica/link.go",
+		correct: "keep == p.reported.Position; p.matches {", faulty: "keep == p.reported.Position; true {",
+	},
+	{
+		name: "commit counts inherited records without a generation start", file: "replica/fence.go",
+		correct: "if r.position.End == 0 || r.position.Epoch == s.epoch {", faulty: "if true {",
+	},
+	{
+		name: "commit counts learners", file: "replica/quorum.go",
+		correct: "if l.member && ok(l) {", faulty: "if ok(l) {",
+	},
+	{
+		name: "commit ignores promotable followers", file: "replica/quorum.go",
+		correct: "if l.required() {", faulty: "if false {",
+	},
+	{
+		name: "commit ignores a pending reinstatement", file: "replica/quorum.go",
+		correct: "|| l.pinned ", faulty: "",
+	},
+	{
+		name: "follower is reinstated without the committed records", file: "replica/propose.go",
+		correct: " || l.recorded.withdrawn && !l.hasCommitted()", faulty: "",
+	},
+	{
+		name: "withdrawn follower is promoted", file: "controller/failover.go",
+		correct: "without(candidates, p.Withdrawn()...)", faulty: "candidates",
+	},
+	{
+		name: "fence is skipped", file: "replica/fence.go",
+		correct: "need = s.majority()", faulty: "need = 1",
+	},
+	{
+		name: "fence does not fetch the furthest log", file: "replica/fence.go",
+		correct: "l.informsFence() && p.after(best)", faulty: "false",
+	},
+	{
+		name: "fence orders logs by length", file: "replica/message.go",
+		correct: "cmp.Compare(p.Epoch, o.Epoch), ", faulty: "",
+	},
+	{
+		name: "fence counts recovering replicas", file: "replica/fence.go",
+		correct: " && l.heard && !l.recorded.recovering", faulty: " && l.heard",
+	},
+	{
+		name: "fence is skipped after another node's term", file: "replica/shard.go",
+		correct: " && p.TermStart <= s.epoch", faulty: "",
+	},
+	{
+		name: "follower accepts a deposed leader", file: "replica/shard.go",
+		correct: "l.report = true // inform the deposed leader", faulty: "return s.stepFollower(l, msg)",
+	},
+	{
+		name: "stale metadata undoes a fence", file: "replica/shard.go",
+		correct: "if p.Epoch < s.epoch {", faulty: "if false {",
+	},
+	{
+		name: "leader continues after a newer fence", file: "replica/follower.go",
+		correct: "s.setPhase(following)", faulty: "",
+	},
+	{
+		name: "two leaders share an epoch", file: "controller/partitions.go",
+		correct: "p.Epoch++\n\tp.Leader,", faulty: "p.Leader,",
+	},
+	{
+		name: "restarted leader keeps its epoch", file: "controller/nodes.go",
+		correct: "if p.Leader == b && (", faulty: "if false && (",
+	},
+	{
+		name: "lost unsynced records are not reported", file: "controller/nodes.go",
+		correct: "case c.Rebooted, ", faulty: "case ",
+	},
+	{
+		name: "failover drops the leader from the replica set", file: "controller/failover.go",
+		correct: "p.SetLagging(with(p.Lagging(), p.Leader))",
+		faulty:  "p.Replicas = without(p.Replicas, p.Leader)",
+	},
+	{
+		name: "failover names a learner", file: "controller/failover.go",
+		correct: "candidates = without(candidates, p.Leader)",
+		faulty:  "candidates = without(slices.Concat(p.Target(), candidates), p.Leader)",
+	},
+	{
+		name: "suspicion replaces a leader that has a lease", file: "controller/failover.go",
+		correct: "len(s) == 0 || !t.UsesQuorum(p) ||", faulty: "len(s) == 0 ||",
+	},
+	{
+		name: "member is removed before the others have the records", file: "replica/propose.go",
+		correct: "inSync := func(l *link) bool { return ",
+		faulty:  "inSync := func(l *link) bool { return true || ",
+	},
+	{
+		name: "replica set changes again before it has settled", file: "replica/propose.go",
+		correct: " || !s.mayReconfigure() {", faulty: " {",
+	},
+	{
+		name: "assignment changes are unconditional", file: "controller/partitions.go",
+		correct: "case p.Version != c.Version:", faulty: "case false:",
+	},
+	{
+		name: "handover is proposed during the term", file: "replica/handover.go",
+		correct: " && s.phase < serving && ", faulty: " && ",
+	},
+	{
+		name: "leader resumes while its handover may still succeed", file: "replica/leader.go",
+		correct: " && !s.lead.proposal.handover", faulty: "",
+	},
+	{
+		name: "queue state log is not waited for", file: "replica/link.go",
+		correct: "for k, end := range ends {", faulty: "for k, end := range ends[:1] {",
+	},
+	{
+		name: "lease has no margin", file: "controller/fleet/timing.go",
+		correct: "return expiry + max(t.Margin, expiry/4)", faulty: "return expiry * 3 / 4",
+	},
+	{
+		name: "lease is not checked at the append", file: "replica/term.go",
+		correct: "default:\n\t\treturn s.checkLease()", faulty: "default:\n\t\treturn nil",
+	},
+	{
+		name: "read is not confirmed", file: "replica/term.go",
+		correct: "err != nil || !s.quorum {", faulty: "true {",
+	},
+	{
+		name: "read is confirmed by the lease", file: "replica/term.go",
+		correct: "if s.readsOnLease && ", faulty: "if ",
+	},
+	{
+		name: "read joins a round in flight", file: "replica/term.go",
+		correct: "s.lead.confirmSeq = s.seq + 1", faulty: "s.lead.confirmSeq = s.seq - 1",
+	},
+	{
+		name: "readers pass the high watermark", file: "replica/replica.go",
+		correct: "limit := r.readLimit()", faulty: "limit := r.position.End",
+	},
+	{
+		name: "retention passes the high watermark", file: "replica/replica.go",
+		correct: "r.store.SetFloor(r.highWatermark)", faulty: "r.store.SetFloor(r.position.End)",
+	},
+	{
+		name: "repeated append is applied again", file: "replica/follower.go",
+		correct: " || msg.Expect != s.logs[msg.Shard.Kind].position {", faulty: " {",
+	},
+	{
+		name: "reset drops the producer state", file: "log/reset.go",
+		correct: "l.producers.below(st.Base)", faulty: "l.producers.below(0)",
+	},
+	{
+		name: "lease starts when the response arrives", file: "controller/fleet/agent.go",
+		correct: "a.grant.Store(g)", faulty: "g.sent = currentInstant(); a.grant.Store(g)",
+		pkg: "./controller/fleet", test: "Lease",
+	},
+	{
+		name: "lease clock stops during a suspension", file: "controller/fleet/lease.go",
+		correct: "max(d, boot-i.boot)", faulty: "min(d, boot-i.boot)",
+		pkg: "./controller/fleet", test: "Lease",
+	},
+	{
+		name: "deposed controller renews leases", file: "controller/fleet/service.go",
+		correct: "s.Controller.VerifyLeader(ctx, l.Term)", faulty: "nil",
+		pkg: "./controller/fleet", test: "Lease",
+	},
+	{
+		name: "wiped controller votes", file: "controller/raftstore/transport.go",
+		correct: "if s.withheld.Load() {", faulty: "if false {",
+		pkg: "./controller/raftstore", test: "WipedMemberDoesNotVote|Withheld",
+	},
+	{
+		name: "metadata encoding depends on map order", file: "controller/codec.go",
+		correct: "Deterministic: true", faulty: "",
+		pkg: "./controller", test: "Deterministic",
+	},
+	{
+		name: "failed sync is retried", file: "log/sync.go",
+		correct: "failed = err != nil", faulty: "",
+		pkg: "./log", test: "Sync",
+	},
+	{
+		name: "sync overlaps a truncation", file: "log/truncate.go",
+		correct: "\tl.beginSync()\n\tdefer l.endSync()\n", faulty: "",
+		pkg: "./log", test: "Truncat",
+	},
+	{
+		name: "projection skips the read barrier", file: "replica/projection/tx.go",
+		correct: "if tx.term.Confirmed() {", faulty: "if true {",
+		pkg: "./replica/projection", test: ".",
+	},
+	{
+		name: "projection acknowledges a rejected write", file: "replica/projection/write.go",
+		correct: "s.complete(b, err)", faulty: "s.complete(b, nil)",
+		pkg: "./replica/projection", test: ".",
+	},
+}

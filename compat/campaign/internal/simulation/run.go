@@ -1,0 +1,113 @@
+package simulation
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness"
+)
+
+const (
+	simulationPackage = "./replica"
+	simulationTest    = "^TestSimReplication$"
+)
+
+var (
+	totalsLine    = regexp.MustCompile(`(\d+ steps): map\[(.*)\]`)
+	violationLine = regexp.MustCompile(`step \d+ at \S+: (.*)`)
+	failureLine   = regexp.MustCompile(`--- FAIL: (\S+)`)
+)
+
+func repositoryPath(name string) string { return filepath.Join(harness.ModuleDir(), "..", name) }
+
+// goTest runs tests of the main module. Simulations use o.Rounds seeds, starting at o.Seed.
+func goTest(ctx context.Context, o campaign.Options, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-tags=invariants", "-vet=off", "-count=1", "-failfast"}, args...)...)
+	cmd.Dir = repositoryPath(".")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", fmt.Sprint("FELIX_SIM_SEED=", o.Seed), fmt.Sprint("FELIX_SIM_SEEDS=", o.Rounds))
+	return cmd.CombinedOutput()
+}
+
+// Run simulates o.Rounds seeds.
+func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
+	out, err := goTest(ctx, o, "-v", "-timeout=0", "-run", simulationTest, simulationPackage)
+	totals := totalsLine.FindSubmatch(out)
+	if err != nil || totals == nil {
+		fmt.Printf("%s", out)
+		return campaign.Result{}, fmt.Errorf("the simulation failed: %s", violationLine.Find(out))
+	}
+	return campaign.Result{Summary: fmt.Sprintf("%d seeds, %s; %s", o.Rounds, totals[1], totals[2])}, nil
+}
+
+// RunMutants reports each mutant that its tests do not detect within o.Rounds seeds.
+func RunMutants(ctx context.Context, o campaign.Options) (result campaign.Result, err error) {
+	dir, err := os.MkdirTemp("", "felix-mutants-")
+	if err != nil {
+		return result, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	var bySimulation, byTest int
+	passed := map[[2]string]bool{}
+	for _, m := range mutants {
+		if !strings.Contains(m.name, o.Only) {
+			continue
+		}
+		tests := [2]string{cmp.Or(m.pkg, simulationPackage), cmp.Or(m.test, simulationTest)}
+		if !passed[tests] {
+			if out, err := goTest(ctx, o, tests[0], "-run", tests[1]); err != nil {
+				return result, fmt.Errorf("the tests fail without a mutant: %w\n%s", err, out)
+			}
+			passed[tests] = true
+		}
+		overlay, err := m.writeOverlay(dir)
+		if err != nil {
+			return result, err
+		}
+		out, _ := goTest(ctx, o, "-overlay", overlay, "-timeout=5m", tests[0], "-run", tests[1]) // the output has the result
+		if found := violationLine.FindSubmatch(out); found != nil {
+			bySimulation++
+			fmt.Printf("%s: %s\n", m.name, found[1])
+		} else if found := failureLine.FindSubmatch(out); found != nil {
+			byTest++
+			fmt.Printf("%s: %s failed\n", m.name, found[1])
+		} else {
+			fmt.Printf("%s: NOT DETECTED: %.500s\n", m.name, out)
+			result.Violations = append(result.Violations, "not detected: "+m.name)
+		}
+	}
+	result.Summary = fmt.Sprintf("%d mutants violated an invariant of the simulation, %d failed another test", bySimulation, byTest)
+	return result, nil
+}
+
+// mutant replaces the only occurrence of correct in file.
+type mutant struct {
+	name                  string
+	file, correct, faulty string
+	// pkg and test select the tests that must fail. The default is the replication simulation.
+	pkg, test string
+}
+
+// writeOverlay writes the mutated file to dir and returns the argument for -overlay.
+func (m mutant) writeOverlay(dir string) (string, error) {
+	source, err := os.ReadFile(repositoryPath(m.file))
+	if err != nil {
+		return "", err
+	}
+	if n := bytes.Count(source, []byte(m.correct)); n != 1 {
+		return "", fmt.Errorf("mutant %q: %s contains %q %d times, want once", m.name, m.file, m.correct, n)
+	}
+	mutated, overlay := filepath.Join(dir, "mutated.go"), filepath.Join(dir, "overlay.json")
+	mapping, err := json.Marshal(map[string]any{"Replace": map[string]string{repositoryPath(m.file): mutated}})
+	return overlay, errors.Join(err, os.WriteFile(overlay, mapping, 0o600),
+		os.WriteFile(mutated, bytes.Replace(source, []byte(m.correct), []byte(m.faulty), 1), 0o600))
+}
