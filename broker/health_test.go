@@ -169,3 +169,20 @@ func TestBlockedManagerStopsLeaseRenewal(t *testing.T) {
 		}
 	})
 }
+
+func TestPromotedReplicaThatCannotBeOpenedHandsBack(t *testing.T) {
+	pair := func(t *cluster.Topic) {
+		t.CreatedByKafka, t.ReplicationFactor, t.Partitions[0].Replicas = true, 2, []ids.BrokerID{1, 2}
+	}
+	runCluster(t, log.SyncNone, pair, func(_ *testing.T, c *testCluster) {
+		c.nodes[1].stop()
+		c.nodes[2].stop()
+		c.corrupt(2)
+		// The failover marks broker 1 as lagging, although it has every record.
+		c.execute(cluster.StopNode{Broker: 1, Incarnation: 1, Surrender: true})
+		c.start(2)
+		c.start(1)
+		c.write()
+		c.converge()
+	})
+}

@@ -76,7 +76,10 @@ func (s *shard) bestFollower(candidates []ids.BrokerID) (best *link) {
 }
 
 func (l *link) mayLead() bool {
-	return l.member && l.heard && l.health == Healthy && !l.lag.lagging && !l.recorded.recovering && l.nodeAvailable()
+	// Lag is measured only after the fence, which a leader with a failing disk may never finish.
+	stuck := l.shard.phase == fencing && l.shard.health() >= DiskFailing
+	current := !l.lag.lagging || stuck && l.informsFence()
+	return l.member && l.heard && l.health == Healthy && current && !l.recorded.recovering && l.nodeAvailable()
 }
 
 func (l *link) nodeAvailable() bool {
