@@ -341,9 +341,11 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 	}
 	n.recovered = ctx.Err() == nil || n.recovered
 	if faults := n.broker.Faults(); len(faults) > 0 {
-		n.logger.Error("some shards are offline or damaged: fix any I/O errors above, "+
-			"or stop the node and run felix log repair",
-			zap.Int("shards", len(faults)))
+		remedy := "fix any I/O errors above, or stop the node and run felix log repair"
+		if n.config.Cluster.Enabled() {
+			remedy = "replicated shards are copied from other nodes; check the rest with felixctl cluster status"
+		}
+		n.logger.Error("some shards are offline or damaged: "+remedy, zap.Int("shards", len(faults)))
 	}
 	return nil
 }

@@ -60,6 +60,9 @@ type NotLeaderError struct {
 
 // Error implements error.
 func (e *NotLeaderError) Error() string {
+	if e.Leader < 0 {
+		return "not the leader, and the next leader is not known yet"
+	}
 	return fmt.Sprintf("not the leader: broker %d leads at leader epoch %d", e.Leader, e.Epoch)
 }
 
