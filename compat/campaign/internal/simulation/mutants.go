@@ -39,7 +39,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "fence does not fetch the furthest log", file: "replica/fence.go",
-		correct: "l.informsFence() && p.after(best)", faulty: "false",
+		correct: "l.informsFence() && p.after(best)", faulty: "false && p.after(best)",
 	},
 	{
 		name: "fence orders logs by length", file: "replica/message.go",

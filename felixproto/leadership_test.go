@@ -1,0 +1,173 @@
+package felixproto
+
+import (
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer/peertest"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+// newClusterMember returns a server that behaves as part of a cluster, although no other node is running.
+func newClusterMember(t *testing.T, configure func(*broker.Options)) *testServer {
+	t.Helper()
+	return newTestServer(t, testOptions{
+		broker: configure, server: func(o *Options) { o.Peers, o.AckTimeout = peertest.NewNetwork(t).Start("n1"), time.Minute },
+	})
+}
+
+// assign replaces the only partition of topic in this node's metadata, and waits until the broker has applied it.
+func (r *testServer) assign(topic *cluster.Topic, p cluster.Partition) {
+	r.t.Helper()
+	next := *topic
+	p.Version = uint32(p.Epoch)
+	next.Partitions = []cluster.Partition{p}
+	r.meta.change(func(b *cluster.Builder) { must(r.t, b.PutTopic(&next)) })
+	testutil.Eventually(r.t, "the assignment is applied", func() bool {
+		return r.broker.AppliedVersion() == r.meta.Image().Version()
+	})
+}
+
+// soleReplica returns the assignment of a new term on one broker.
+func soleReplica(leader ids.BrokerID, epoch ids.LeaderEpoch) cluster.Partition {
+	return cluster.Partition{Leader: leader, Epoch: epoch, TermStart: epoch, Replicas: []ids.BrokerID{leader}}
+}
+
+func withQuorum(t *cluster.Topic) { t.Consistency = cluster.ConsistencyQuorum }
+
+func TestPublishWithoutMajorityHasUnknownOutcome(t *testing.T) {
+	for want, timeout := range map[wire.Code]time.Duration{
+		wire.CodeQuorumTimeout: time.Millisecond, wire.CodeLeadershipLost: time.Minute,
+	} {
+		r := newClusterMember(t, func(o *broker.Options) { o.QuorumTimeout = timeout })
+		topic := r.createStream("demo", 1, true, withQuorum)
+		shard, err := r.broker.Shard(topic, 0)
+		must(t, err)
+		s := r.connect().open("admin")
+		replicas := []ids.BrokerID{testBrokerID, 2}
+		r.assign(topic, cluster.Partition{Leader: testBrokerID, Epoch: 1, Replicas: replicas})
+		s.publish(1, "demo", "v")
+		testutil.Eventually(t, "the record is appended", func() bool { return shard.Bounds().End == 1 })
+		if want == wire.CodeLeadershipLost {
+			r.assign(topic, cluster.Partition{Leader: 2, Epoch: 2, TermStart: 2, Replicas: replicas})
+		}
+		if a := s.ack(); a.Code != want || a.Retry != wire.RetryOutcomeUnknown {
+			t.Errorf("got %+v, want %v", a, want)
+		}
+	}
+}
+
+func TestPublishIsRejectedUnwrittenBeyondTheHoldLimits(t *testing.T) {
+	for name, limit := range map[string]func(*broker.Options){
+		"time":  func(o *broker.Options) { o.HoldTime, o.MaxHeld = 20*time.Millisecond, 100 },
+		"count": func(o *broker.Options) { o.HoldTime, o.MaxHeld = time.Hour, 0 },
+	} {
+		r := newClusterMember(t, limit)
+		topic := r.createStream("demo", 1, true, withQuorum, func(t *cluster.Topic) {
+			t.Partitions[0].Replicas = []ids.BrokerID{testBrokerID, 2, 3} // the fence never completes
+		})
+		s := r.connect().open("admin")
+		s.publish(1, "demo", "rejected")
+		if a := s.ack(); a.Code != wire.CodeShardUnavailable || a.Reason != wire.ReasonMoving || a.RetryAfterMillis == 0 {
+			t.Errorf("%s: got %+v", name, a)
+		}
+		r.assign(topic, soleReplica(testBrokerID, 1))
+		if s.publish(2, "demo", "accepted"); s.ack().Offset != wire.Some[uint64](0) {
+			t.Errorf("%s: the next record is not at offset 0", name)
+		}
+	}
+}
+
+type lapsedLease struct{}
+
+func (lapsedLease) Valid() bool              { return false }
+func (lapsedLease) Remaining() time.Duration { return 0 }
+
+func TestLapsedLeaseRejectsRequestsAsFenced(t *testing.T) {
+	r := newClusterMember(t, func(o *broker.Options) {
+		o.Cluster = &broker.ClusterOptions{
+			Peers: peertest.NewNetwork(t).Start("n1"), Lease: lapsedLease{},
+			OnSuspects: func([]ids.BrokerID) {}, OnHung: func(bool) {}, DiskStalled: func() bool { return false },
+		}
+	})
+	r.meta.change(func(b *cluster.Builder) {
+		b.PutCache(&cluster.Cache{ID: kvID, Tenant: "t1", Namespace: "default", Name: "kv", Shards: 1})
+	})
+	r.setLeader(testBrokerID, 1)
+	s := r.connect().open("admin")
+	s.publish(1, "demo", "v")
+	if a := s.ack(); a.Code != wire.CodeShardUnavailable || a.Reason != wire.ReasonFenced {
+		t.Errorf("publish: %+v", a)
+	}
+	for _, m := range []wire.Message{
+		&wire.Subscribe{StreamScope: scope("demo")},
+		&wire.CacheGet{CacheScope: kvScope, Key: "k"},
+		&wire.CachePut{CacheScope: kvScope, Key: "k", Value: []byte("v")},
+	} {
+		s.send(m)
+		if e := expect[*wire.Error](s); e.Code != "shard_unavailable" || e.Reason != wire.ReasonFenced {
+			t.Errorf("%T: %+v", m, e)
+		}
+	}
+}
+
+func TestEphemeralStreamKeepsNothingAcrossLeaders(t *testing.T) {
+	r := newClusterMember(t, func(o *broker.Options) { o.HoldTime, o.MaxHeld = time.Minute, 1 })
+	topic := r.createStream("demo", 1, false)
+	c := r.connect()
+	_, events := c.subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
+	s := c.open("admin")
+	publish := &wire.PublishIdempotent{
+		StreamScope: scope("demo"), RequestID: 1, ProducerID: s.initProducer("demo"), Payloads: wire.MakePayloads([]byte("v")),
+	}
+	s.send(publish)
+	expect[*wire.PublishOK](s)
+	events.payloads(1)
+
+	r.assign(topic, soleReplica(2, 1))
+	_, m, err := events.batch()
+	if moved, ok := m.(*wire.ShardMoved); !ok || moved.ResumeFrom.Set {
+		t.Errorf("got %+v, %v, want shard_moved without an offset", m, err)
+	}
+	r.assign(topic, soleReplica(testBrokerID, 2))
+	publish.Sequence++
+	s.send(publish)
+	if got := expect[*wire.PublishRefused](s); got.Reason != wire.RefusedUnknownProducer {
+		t.Errorf("got %+v", got)
+	}
+}
+
+// A reader that arrives as the term ends is either rejected or ended. It is never left open without events.
+func TestReaderThatRacesWithALeaderChangeIsNotLeftSilent(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	c := p.owner.connect()
+	for epoch := ids.LeaderEpoch(2); epoch < 100; epoch += 2 {
+		p.owner.setLeader(2, epoch)
+		subscriber, watcher := c.open("admin"), c.open("admin")
+		subscriber.send(&wire.Subscribe{StreamScope: scope("demo")})
+		watcher.send(&wire.CacheWatch{CacheScope: kvScope, Key: wire.Some("k")})
+		for range epoch {
+			runtime.Gosched()
+		} // vary the order of the requests and the change
+		p.owner.setLeader(1, epoch+1)
+		for _, response := range []wire.Message{subscriber.message(), watcher.message()} {
+			var id uint64
+			switch m := response.(type) {
+			case *wire.Subscribed:
+				id = m.SubscriptionID
+			case *wire.CacheWatchStarted:
+				id = m.SubscriptionID
+			default:
+				continue
+			}
+			if _, m, err := c.eventStream(id).batch(); err != nil || wire.TypeOf(m) != "shard_moved" {
+				t.Fatalf("after %T: got %+v, %v", response, m, err)
+			}
+		}
+	}
+}
