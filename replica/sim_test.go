@@ -50,7 +50,11 @@ const stepsPerRound = 10_000
 
 func TestSimReplication(t *testing.T) {
 	total, steps := map[string]int{}, 0
-	for _, seed := range testutil.SimSeeds(t, 8, 4) {
+	seeds := 8
+	if testutil.RaceEnabled {
+		seeds = 4 // the simulation has one goroutine, so the race detector only slows it down
+	}
+	for _, seed := range testutil.SimSeeds(t, seeds, 4) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			s := runSimulation(t, seed, testutil.SimSteps(t, 4*stepsPerRound))
 			for name, n := range s.counts {
