@@ -151,7 +151,8 @@ func (s *Store) Ready() error {
 	case closed:
 		return controller.ErrClosed
 	case leader == "" || s.raft.LastIndex() > s.raft.AppliedIndex()+maxApplyLag:
-		return controller.ErrNotController
+		return fmt.Errorf("%w and is not in sync with one: check that a majority of the controllers is running",
+			controller.ErrNotController)
 	case leader != s.self.ID && s.logs.recentlyFull():
 		return controller.ErrDiskFull
 	}

@@ -103,9 +103,6 @@ func TestUnhealthyCluster(t *testing.T) {
 }
 
 func TestOperateCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts three nodes")
-	}
 	nodes := servertest.StartCluster(t, 3).Nodes
 	// await repeats a command until it succeeds and prints all parts.
 	await := func(command string, parts ...string) {
@@ -134,4 +131,24 @@ func TestOperateCluster(t *testing.T) {
 	await("stream create degraded --replication 3")
 	nodes[1].Kill()
 	await("cluster status", "not ready", "OFFLINE (no majority)")
+}
+
+func TestRemoveNodeAndAbandonShard(t *testing.T) {
+	c, dev := startDevNode(t)
+	operator := []string{c, "--controlplane-token=" + mintToken(t, dev, nil, "node.manage:cluster:*", "node.view:cluster:*")}
+	run := func(status int, command string, flags []string, want string) {
+		t.Helper()
+		expectRun(t, status, "", append(strings.Fields(command), flags...), want)
+	}
+	run(cli.ExitOK, "stream create orders", []string{c}, "created")
+	run(cli.ExitRejected, "node rm node-1 --yes", operator, "node node-1 is live")
+	run(cli.ExitUsage, "placement abandon default default orders 0", operator, "--yes")
+	run(cli.ExitRejected, "placement abandon default default orders 0 --yes", operator, "live leader")
+	run(cli.ExitNotFound, "placement abandon default default orders 0 --cache --yes", operator, "of cache")
+
+	accepting := fakeAPI(t, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"stream":"orders","shard":3,"leader":"b"}`)
+	})
+	run(cli.ExitOK, "node rm a --yes", accepting, "deleted")
+	run(cli.ExitOK, "placement abandon t n orders 3 --yes", accepting, "node b now leads shard 3 of orders")
 }

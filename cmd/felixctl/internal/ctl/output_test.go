@@ -48,8 +48,10 @@ var allCommandsScript = []string{
 }
 
 // testedSeparately lists the commands that need a special token or another command's output. TestSigningKeys,
-// TestRemoveController and TestPlacement cover them.
-var testedSeparately = []string{"controller rm", "key activate", "key rm", "placement pause", "placement resume"}
+// TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
+var testedSeparately = []string{
+	"controller rm", "key activate", "key rm", "placement pause", "placement resume", "node rm", "placement abandon",
+}
 
 // fullDiskWriter fails every write with ENOSPC.
 type fullDiskWriter struct{}
