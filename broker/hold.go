@@ -3,8 +3,10 @@ package broker
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
@@ -85,4 +87,30 @@ func (b *Broker) latestShard(id ids.ShardID) (*Shard, error) {
 		return nil, ErrNotReady
 	}
 	return s, err
+}
+
+// maxFailoverWait is how long after losing contact with a leader this node expects the controller to replace it.
+const maxFailoverWait = 2 * time.Second
+
+// AwaitFailover waits briefly if this node has just lost contact with a leader that the metadata still shows as healthy.
+// Call it before naming leaders to a client, which would otherwise try the dead one and then back off.
+func (b *Broker) AwaitFailover(ctx context.Context) {
+	if b.transport == nil {
+		return
+	}
+	const recheck = 50 * time.Millisecond // regaining contact is not signaled
+	for start := time.Now(); time.Since(start) < maxFailoverWait; {
+		changed, img := b.leadership.next(), b.Image()
+		if !slices.ContainsFunc(img.Nodes(), func(n cluster.Node) bool {
+			return n.Available() && img.Load(n.Broker).Leaders > 0 && b.transport.LostWithin(n.Broker, maxFailoverWait)
+		}) {
+			return
+		}
+		select {
+		case <-changed:
+		case <-time.After(recheck):
+		case <-ctx.Done():
+			return
+		}
+	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -125,8 +126,8 @@ func TestConfirmFailsWithoutAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHarness(t)
 		wantErr(t, h.c.Confirm(testKey), nil)
-		r := h.log(testKey).Replica
-		r.Lead(r.Epoch()+1, []ids.BrokerID{self, 2, 3}, 2)
+		log := h.log(testKey)
+		log.Assign(cluster.Partition{Leader: self, Epoch: log.Replica.Epoch() + 1, Replicas: []ids.BrokerID{self, 2, 3}})
 		wantErr(t, h.c.Confirm(testKey), ErrNotAvailable)
 	})
 }

@@ -49,6 +49,8 @@ type backend interface {
 	Shard(t *cluster.Topic, partition int32) (shard, error)
 	// AwaitShard is like Shard, but waits during a change of leadership. See broker.Broker.AwaitShard.
 	AwaitShard(ctx context.Context, id ids.ShardID, arrived time.Time) (shard, error)
+	// AwaitFailover waits briefly while a failed leader is being replaced.
+	AwaitFailover(ctx context.Context)
 	// Offline reports whether this node's replica of a shard is too damaged to open.
 	Offline(id ids.ShardID) bool
 	// ObservePublishLatency records the latency of an acknowledged Produce request.

@@ -111,6 +111,8 @@ func (n *fakeBackend) LeadershipChanged() <-chan struct{} {
 	return n.changed
 }
 
+func (n *fakeBackend) AwaitFailover(context.Context) {}
+
 // update publishes a new image.
 func (n *fakeBackend) update(change func(*cluster.Builder)) {
 	n.mu.Lock()

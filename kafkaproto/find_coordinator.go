@@ -33,6 +33,7 @@ var (
 )
 
 func handleFindCoordinator(c *call) {
+	c.srv.backend.AwaitFailover(c.srv.serving)
 	req := c.req.(*kmsg.FindCoordinatorRequest)
 	resp := c.emptyResponse().(*kmsg.FindCoordinatorResponse)
 	image := c.image()

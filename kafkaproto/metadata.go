@@ -29,6 +29,7 @@ import (
 // UNKNOWN_TOPIC_OR_PARTITION. In-memory streams and streams whose namespace contains a dot are hidden.
 
 func handleMetadata(c *call) {
+	c.srv.backend.AwaitFailover(c.srv.serving)
 	req := c.req.(*kmsg.MetadataRequest)
 	resp := c.emptyResponse().(*kmsg.MetadataResponse)
 	m := metadataBuilder{c: c, resp: resp, operations: req.IncludeTopicAuthorizedOperations}

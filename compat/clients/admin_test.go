@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -158,7 +159,7 @@ func TestJavaAdmin(t *testing.T) {
 		}
 		call(t, c, agent.Request{Op: agent.OpProduce, Topic: topic, Records: records})
 		checkValues(t, call(t, c, agent.Request{Op: "java.admin", Topic: topic, Partition: 2}).Values, map[string]string{
-			"cluster.nodes":                "1",
+			"cluster.nodes":                strconv.Itoa(len(suite.brokers)),
 			"cluster.controller-is-a-node": "true",
 			"cluster.has-id":               "true",
 			"topic.partitions":             "2",

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
 )
 
@@ -39,6 +40,8 @@ type link struct {
 
 	stateMu              sync.Mutex
 	connected, suspected bool
+
+	lostAt atomic.Pointer[time.Time] // when contact was lost; nil if the peer is up or has never been
 }
 
 func (t *Transport) startLink(ctx context.Context, n cluster.Node) *link {
@@ -93,7 +96,28 @@ func (l *link) setConnected(connected bool) {
 	l.stateMu.Lock()
 	defer l.stateMu.Unlock()
 	l.connected = connected
-	l.t.opts.Manager.SetPeer(l.node.Broker, connected && !l.suspected)
+	l.setUpLocked(connected && !l.suspected)
+}
+
+func (l *link) setUpLocked(up bool) {
+	if up {
+		l.lostAt.Store(nil)
+	} else {
+		l.lostAt.CompareAndSwap(nil, new(time.Now()))
+	}
+	l.t.opts.Manager.SetPeer(l.node.Broker, up)
+}
+
+// LostWithin reports whether this node lost contact with a broker less than d ago and has not regained it.
+func (t *Transport) LostWithin(broker ids.BrokerID, d time.Duration) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	l := t.links[broker]
+	if l == nil {
+		return false
+	}
+	at := l.lostAt.Load()
+	return at != nil && time.Since(*at) < d
 }
 
 // setSuspected is called only by Transport.Run, which can therefore read l.suspected without the lock.
@@ -111,7 +135,7 @@ func (l *link) setSuspected(suspected bool) {
 	defer l.stateMu.Unlock()
 	l.suspected = suspected
 	if l.connected {
-		l.t.opts.Manager.SetPeer(l.node.Broker, !suspected)
+		l.setUpLocked(!suspected)
 	}
 }
 
