@@ -293,6 +293,9 @@ func (h *harness) newTerm() {
 	h.log(testKey).Resign()
 	h.log(testKey).Lead()
 	h.setImage(h.buildImage(h.currentImage().Version()+1, topicA, topicB))
+	testutil.Eventually(h.t, "the state of the old term is discarded", func() bool {
+		return !errors.Is(h.c.visit(shardOf(testKey), func(*shard) {}), ErrNotCoordinator)
+	})
 }
 
 // newReplayShard returns an empty shard that is not attached to a runtime.
