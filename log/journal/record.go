@@ -181,8 +181,9 @@ func appendHeader(dst []byte, h fileHeader) []byte {
 
 // Errors of a file header.
 var (
-	errHeader  = errors.New("file header is damaged")
-	errVersion = errors.New("format version is unknown")
+	errHeader = errors.New("file header is damaged")
+	// ErrVersion reports a journal that a newer release may have written.
+	ErrVersion = errors.New("format version is unknown")
 )
 
 func headerVersion(b []byte) uint16 { return binary.BigEndian.Uint16(b[8:]) }
@@ -193,13 +194,13 @@ func parseHeader(b []byte) (h fileHeader, err error) {
 	}
 	// Check the version before the checksum, because a newer version may have a different header layout.
 	if v := headerVersion(b); v < 1 || v > formatVersion {
-		return h, fmt.Errorf("%w: %d", errVersion, v)
+		return h, fmt.Errorf("%w: %d", ErrVersion, v)
 	}
 	if crc32.Checksum(b[:headerBytes-4], castagnoli) != binary.BigEndian.Uint32(b[headerBytes-4:]) {
 		return h, errHeader
 	}
 	if flags := binary.BigEndian.Uint16(b[10:]); flags != 0 {
-		return h, fmt.Errorf("%w: flags %#x", errVersion, flags)
+		return h, fmt.Errorf("%w: flags %#x", ErrVersion, flags)
 	}
 	h.seq = binary.BigEndian.Uint64(b[12:])
 	h.checkpoint = int64(binary.BigEndian.Uint64(b[20:]))

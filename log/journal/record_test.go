@@ -137,7 +137,7 @@ func TestHeaderRoundTrip(t *testing.T) {
 	flags := bytes.Clone(b)
 	flags[11] = 1
 	rechecksum(flags)
-	if _, err := parseHeader(flags); !errors.Is(err, errVersion) {
+	if _, err := parseHeader(flags); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown flags: %v", err)
 	}
 	small := appendHeader(nil, fileHeader{seq: 1, checkpoint: 3})

@@ -56,7 +56,7 @@ func Check(dir string) (*State, error) {
 	}
 	_, err = os.Stat(s.path(identityName))
 	s.used = err == nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
-	for _, check := range []func() error{s.checkCatalog, s.checkRaft, s.checkJournal, s.checkIdentity} {
+	for _, check := range []func() error{s.checkCatalog, s.checkRaft, s.checkIdentity, s.checkJournal} {
 		if err := check(); err != nil {
 			return nil, err
 		}
@@ -74,6 +74,16 @@ func (s *State) report(v log.Verdict, name, format string, args ...any) {
 // reported reports whether there is a finding for the named file or directory.
 func (s *State) reported(name string) bool {
 	return slices.ContainsFunc(s.Findings, func(f log.Finding) bool { return f.File == s.path(name) })
+}
+
+// verdictOf returns the most severe verdict of the findings for the named file or directory.
+func (s *State) verdictOf(name string) (v log.Verdict) {
+	for _, f := range s.Findings {
+		if f.File == s.path(name) {
+			v = max(v, f.Verdict)
+		}
+	}
+	return v
 }
 
 // Verdict returns the most severe verdict of the findings.
@@ -147,11 +157,11 @@ func (s *State) checkJournal() (err error) {
 	case isEnvironmental(err):
 		return fmt.Errorf("read the journal: %w", err)
 	case err != nil:
-		s.report(log.WouldRefuse, journalName, "%v", err)
+		s.report(s.journalVerdict(err), journalName, "%v", err)
 	case !s.journal.Found && s.used:
-		s.report(log.WouldRefuse, journalName, "the journal is missing")
+		s.report(s.journalVerdict(err), journalName, "the journal is missing")
 	case s.journal.End.Before(s.catalog.Journal):
-		s.report(log.WouldRefuse, journalName, "the journal has been truncated or replaced by an older copy")
+		s.report(s.journalVerdict(err), journalName, "the journal has been truncated or replaced by an older copy")
 	}
 	return nil
 }
@@ -196,7 +206,7 @@ func (s *State) InspectLogs(
 		return nil, err
 	}
 	if opts.IgnoreJournal {
-		report.JournalVerdict = log.WouldRefuse
+		report.JournalVerdict = s.verdictOf(journalName)
 	}
 	// A journal entry with neither files nor a topic leaves nothing to recover.
 	report.Shards = slices.DeleteFunc(report.Shards, func(r log.ShardReport) bool {

@@ -59,6 +59,12 @@ func (s *State) prepareMember(node string, q quarantine, logger *zap.Logger) err
 		}
 	}
 	s.logFindings(logger)
+	if s.reported(journalName) {
+		if err := s.replaceJournal(q); err != nil {
+			return fmt.Errorf("replace the journal: %w", err)
+		}
+		logger.Warn("replaced the journal; the replicas recover from other nodes", zap.String("previous", q.dir))
+	}
 	if s.reported(raftName) {
 		return q.move(raftName)
 	}

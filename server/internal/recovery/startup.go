@@ -12,7 +12,7 @@ import (
 
 // Prepare runs before a node opens anything in dir. If the metadata log is merely out of date, Prepare replaces it.
 // If state is missing or damaged, it returns an error and modifies nothing. On a member of a cluster, it instead moves
-// an outdated or damaged metadata log to the quarantine.
+// an outdated or damaged metadata log to the quarantine, and also the journal if other nodes have all its records.
 func Prepare(dir, node string, now time.Time, logger *zap.Logger) error {
 	s, err := Check(dir)
 	if err != nil {

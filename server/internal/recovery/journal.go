@@ -1,0 +1,68 @@
+package recovery
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/server/internal/datadir"
+)
+
+// journalVerdict classifies a damaged or missing journal. loadErr may be nil. A new journal cannot detect missing
+// records, so startup creates one only if other nodes can supply the records of every shard.
+func (s *State) journalVerdict(loadErr error) log.Verdict {
+	img := s.catalog.Image
+	if !s.member || img == nil || errors.Is(loadErr, journal.ErrVersion) {
+		return log.WouldRefuse
+	}
+	self, registered := img.NodeByID(s.owner)
+	if !registered {
+		return log.WouldRefuse
+	}
+	for _, t := range img.SortedTopics() {
+		for i := range t.Partitions {
+			if dependsOn(t, &t.Partitions[i], self.Broker) {
+				return log.WouldRefuse
+			}
+		}
+	}
+	return log.WouldRepair
+}
+
+// dependsOn reports whether b may have the only complete copy of p.
+func dependsOn(t *cluster.Topic, p *cluster.Partition, b ids.BrokerID) bool {
+	if !t.Durable || !slices.Contains(p.Replicas, b) {
+		return false
+	}
+	unreliable := 0
+	for _, r := range p.Replicas {
+		if r == b || slices.Contains(p.Recovering(), r) || !t.UsesQuorum(p) && slices.Contains(p.Withdrawn(), r) {
+			unreliable++
+		}
+	}
+	return unreliable == len(p.Replicas) || t.UsesQuorum(p) && unreliable > len(p.Replicas)/2
+}
+
+// replaceJournal gives a member an empty journal. It first forgets the incarnation, so that the controller marks the
+// node's replicas as recovering even if a crash interrupts the remaining steps.
+func (s *State) replaceJournal(q quarantine) error {
+	if err := datadir.ForgetIncarnation(s.dir); err != nil {
+		return err
+	}
+	if err := q.move(journalName); err != nil {
+		return err
+	}
+	j, err := journal.Open(vfs.OS{}, s.path(journalName), journal.Options{MarksUnknown: true})
+	if err != nil {
+		return err
+	}
+	if err := j.Close(); err != nil {
+		return err
+	}
+	_, err = Catalog{Image: s.catalog.Image, Journal: j.Synced()}.Save(s.dir)
+	return err
+}
