@@ -129,6 +129,7 @@ func (c *testCluster) start(b ids.BrokerID) {
 	peers := c.network.Start(id, func(o *peer.Options) { o.Advertise = addr })
 	c.execute(cluster.RegisterNode{
 		ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation, LeaseReads: true,
+		Clean: previous.Stopping,
 	})
 	logger, watchdog := zaptest.NewLogger(c.t, zaptest.Level(zap.InfoLevel)).Named(string(id)), vfs.NewWatchdog(n.disk)
 	reserve, err := diskreserve.Open(diskreserve.Options{FS: n.mem, Dir: "reserve", Space: n.space, Logger: logger})

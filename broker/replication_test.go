@@ -10,6 +10,7 @@ import (
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
 	"github.com/felixlog/felix/log"
 )
 
@@ -187,5 +188,26 @@ func TestLeaseReadsNeedNoMajority(t *testing.T) {
 		if s.Confirm(t.Context()) == nil {
 			t.Error("confirmed a read without a lease or a majority")
 		}
+	})
+}
+
+func TestOutdatedLeaderFetchesFromWithdrawnFollowers(t *testing.T) {
+	leaderStream := func(t *cluster.Topic) { t.Consistency = cluster.ConsistencyLeader }
+	runCluster(t, log.SyncNone, leaderStream, func(t *testing.T, c *testCluster) {
+		for range 5 {
+			c.write()
+			time.Sleep(100 * time.Millisecond)
+		}
+		if p := c.partition(); len(p.Withdrawn()) != 2 {
+			t.Fatalf("the followers are promotable: %+v", p)
+		}
+		n := c.nodes[1]
+		n.stop()
+		n.mem = vfs.NewMem()
+		n.disk = vfs.NewFault(n.mem)
+		c.execute(cluster.RegisterNode{ID: nodeID(1), PeerAddr: "old:1", Directory: "d", Rebooted: true})
+		c.start(1)
+		c.write()
+		c.converge()
 	})
 }

@@ -23,6 +23,8 @@ func lossSince(old cluster.Node, c cluster.RegisterNode) dataLoss {
 		return lostDirectory
 	case c.Rebooted, old.Directory != "" && c.PeerAddr != "" && c.PreviousIncarnation != old.Incarnation:
 		return lostTail
+	case old.Stopping && !old.Live && !c.Clean: // the directory predates the shutdown
+		return lostTail
 	}
 	return lostNothing
 }
@@ -111,14 +113,17 @@ func (e *partitionEditor) markRecovering(t *cluster.Topic, p *cluster.Partition,
 	return true
 }
 
-// restartFrom makes leader's log authoritative for a shard that uses no quorum. The followers may hold committed
-// records that it lacks, so they are marked as recovering, which allows the leader to reset them.
+// restartFrom starts a term of a shard that has no copy that is known to be complete. All replicas become recovering, so
+// the leader fetches the furthest log of the live ones and may reset the others.
 func restartFrom(p *cluster.Partition, leader ids.BrokerID) {
 	startTerm(p, leader)
 	followers := without(p.Replicas, leader)
 	p.SetLostDirectory("")
 	p.SetWithdrawn(followers)
-	p.SetRecovering(followers)
+	p.SetRecovering(nil)
+	if len(followers) > 0 {
+		p.SetRecovering(p.Replicas)
+	}
 }
 
 var errOnlyCopy = errcode.New(errcode.EligibleLeadersNotAvailable, "no other replica has the shard's committed records")

@@ -29,7 +29,7 @@ func TestRegistrationDetectsLostRecords(t *testing.T) {
 			brokerSet{1, 2},
 			brokerSet{2},
 			rebooted,
-			"leader 1 of [1 2], epoch 1 since 1, withdrawn [2], recovering [2]",
+			"leader 1 of [1 2], epoch 1 since 1, withdrawn [2], recovering [1 2]",
 		},
 		{
 			"leader",
@@ -93,4 +93,15 @@ func TestStoppingNodeKeepsShardsUntilItSurrenders(t *testing.T) {
 	f.expect("leader 2 of [1 2], epoch 1 since 1")
 	f.update(nil) // a late heartbeat
 	f.alter(errcode.EligibleLeadersNotAvailable, cluster.PartitionChange{Leader: 1, NewTerm: true})
+}
+
+func TestDirectoryThatMissedTheShutdownIsOutdated(t *testing.T) {
+	for clean, want := range map[bool]string{true: "epoch 0 since 0", false: "epoch 1 since 0, recovering [2]"} {
+		f := newTestFleet(t, 3, "", brokerSet{1, 2, 3})
+		f.run(errcode.OK, cluster.StopNode{Broker: 2, Incarnation: 1, Surrender: true})
+		cmd := f.registration(2)
+		cmd.Clean = clean
+		f.run(errcode.OK, cmd)
+		f.expect("leader 1 of [1 2 3], " + want)
+	}
 }

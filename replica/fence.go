@@ -18,15 +18,14 @@ func (s *shard) fenced() (ok, lossy bool) {
 	if s.quorum {
 		need = s.majority()
 	}
-	candidate := func(l *link) bool { return s.quorum || !l.recorded.withdrawn }
-	intact := s.countFollowers(func(l *link) bool { return candidate(l) && l.heard && !l.recorded.recovering })
+	intact := s.countFollowers(func(l *link) bool { return l.isCandidate() && l.heard && !l.recorded.recovering })
 	if !s.recovering() {
 		intact++
 	}
 	if intact >= need {
 		return true, false
 	}
-	return s.countFollowers(func(l *link) bool { return candidate(l) && !l.heard }) == 0, true
+	return s.countFollowers(func(l *link) bool { return l.isCandidate() && !l.heard }) == 0, true
 }
 
 func (s *shard) recovering() bool { return slices.Contains(s.assignment.Recovering(), s.self()) }
@@ -49,7 +48,18 @@ func (s *shard) source() (furthest *link, kind ids.LogKind) {
 }
 
 func (l *link) informsFence() bool {
-	return l.member && l.heard && (l.shard.quorum || !l.recorded.withdrawn)
+	return l.member && l.heard && l.isCandidate()
+}
+
+// isCandidate reports whether the follower may have committed records that a new leader lacks. A withdrawn follower may
+// only if the leader has lost records. One that is down is ignored, because a Leader shard does not depend on it.
+func (l *link) isCandidate() bool {
+	s := l.shard
+	if s.quorum || !l.recorded.withdrawn {
+		return true
+	}
+	node, _ := s.m.image.Load().Node(l.broker)
+	return s.recovering() && node.Live
 }
 
 // mayCatchUp reports whether the fence is complete and the logs can be changed.

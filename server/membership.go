@@ -68,7 +68,7 @@ func (n *Node) recordIncarnation(incarnation uint64) {
 	if m.ClusterID == "" {
 		return
 	}
-	m.Incarnation, m.BootID = incarnation, datadir.BootID()
+	m.Incarnation, m.BootID, m.Origin = incarnation, datadir.BootID(), datadir.Origin(n.config.DataDir)
 	if err := n.saveMembership(m); err != nil {
 		n.logger.Warn("the next start will verify all replicas", zap.Error(err))
 	}
@@ -82,7 +82,8 @@ func (n *Node) describeMembership(r *cluster.RegisterNode) {
 	m := n.membership
 	r.PeerAddr, r.Directory, r.PreviousIncarnation = n.peers.Addr(), m.DirectoryID, m.Incarnation
 	r.Process = mathrand.Uint64() | 1
-	r.Rebooted = !n.clean && (m.BootID == "" || m.BootID != datadir.BootID())
+	copied := m.Origin != "" && m.Origin != datadir.Origin(n.config.DataDir)
+	r.Rebooted = !n.clean && (m.BootID == "" || m.BootID != datadir.BootID() || copied)
 }
 
 // openPeers starts the peer listener, unless the node is standalone.

@@ -177,12 +177,21 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 		boot        string
 		clean, want bool
 	}{{stored.BootID, false, datadir.BootID() == ""}, {"earlier", true, false}, {"earlier", false, true}, {"", false, true}} {
-		next := Node{peers: n.peers, membership: stored, clean: tc.clean}
+		next := Node{config: n.config, peers: n.peers, membership: stored, clean: tc.clean}
 		next.membership.BootID = tc.boot
 		var got cluster.RegisterNode
 		next.describeMembership(&got)
 		if got.Rebooted != tc.want || got.PreviousIncarnation != 1 || got.Directory == "" {
 			t.Errorf("%+v: got %+v", tc, got)
 		}
+	}
+	restored := Node{peers: n.peers, membership: stored}
+	restored.config.DataDir = t.TempDir()
+	if err := datadir.Claim(restored.config.DataDir, n.config.NodeID, "", stored); err != nil {
+		t.Fatal(err)
+	}
+	var got cluster.RegisterNode
+	if restored.describeMembership(&got); stored.Origin != "" && !got.Rebooted {
+		t.Error("a copy of a running node's directory was not reported")
 	}
 }

@@ -60,7 +60,7 @@ type RegisterNode struct {
 	// These fields reveal that the node may have lost records, in which case its replicas are marked as recovering.
 	Directory           string // the random ID of the data directory
 	PreviousIncarnation uint64 // the last incarnation recorded in the data directory
-	Rebooted            bool   // the machine restarted without a clean shutdown of the node
+	Rebooted            bool   // the machine restarted, or the directory was copied, without a clean shutdown
 
 	MaxMetadataVersion MetadataVersion // the MetadataLatest of the node's release
 }

@@ -20,7 +20,7 @@ var ErrNotConfirmed = errors.New("nothing was changed; answer yes or pass --yes 
 
 // ErrReplicated means that damaged logs remain, which only the running node can rebuild.
 var ErrReplicated = errors.New("replicated shards are not repaired offline: start the node with verify_all_on_open, " +
-	"and it copies them from the other replicas")
+	"and it copies them from the other replicas; if none is intact, use --last-copy")
 
 // Repair describes one run of "felix log repair".
 type Repair struct {

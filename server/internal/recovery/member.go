@@ -95,8 +95,8 @@ func (p *Plan) planMember(o Options) error {
 // applyMember runs before any other step of a member's repair.
 func (p *Plan) applyMember() error {
 	s := p.state
-	if s.reported(journalName) && !s.reported(identityName) {
-		// A new journal cannot detect missing records, so the controller must treat every replica as incomplete.
+	if (s.reported(journalName) || p.salvagesReplica) && !s.reported(identityName) {
+		// The node can no longer detect missing records, so the controller must treat every replica as incomplete.
 		if err := datadir.ForgetIncarnation(s.dir); err != nil {
 			return err
 		}

@@ -25,6 +25,8 @@ type Options struct {
 	Names  map[ids.TopicID]string
 	// NodeID is used if no file records the node's ID.
 	NodeID ids.NodeID
+	// LastCopy salvages the logs of replicated shards too.
+	LastCopy bool
 	// Now names the quarantine directory.
 	Now time.Time
 }
@@ -41,6 +43,8 @@ type Plan struct {
 	logs       []*log.Salvage
 	image      *cluster.Image // replaces the metadata log if not nil
 	report     *log.Report
+
+	salvagesReplica bool // a log of a replicated shard is among logs
 }
 
 // step adds the description of one repair step to the plan that is shown to the operator.
@@ -71,9 +75,10 @@ func (s *State) Plan(ctx context.Context, report *log.Report, o Options) (*Plan,
 	}
 	used := usageOf(report)
 	for i := range report.Shards {
-		if r := &report.Shards[i]; r.Verdict >= log.Damaged && s.isReplicated(r.Shard) {
+		if r := &report.Shards[i]; r.Verdict >= log.Damaged && s.isReplicated(r.Shard) && !o.LastCopy {
 			p.Replicated = append(p.Replicated, s.Name(r.Shard))
 		} else if r.Verdict >= log.Damaged {
+			p.salvagesReplica = p.salvagesReplica || s.isReplicated(r.Shard)
 			if err := p.planLog(r, used); err != nil {
 				return nil, fmt.Errorf("%s: %w", s.Name(r.Shard), err)
 			}
