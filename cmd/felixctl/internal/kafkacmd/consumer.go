@@ -13,7 +13,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
@@ -217,7 +216,7 @@ func (r *consumer) checkIdle(ctx context.Context) error {
 			r.leaders[p], r.disrupted = leader, true
 		}
 	}
-	if r.drained() && (!r.disrupted || r.confirmDrained(ctx)) {
+	if !r.disrupted && r.drained() {
 		return r.verifyEndOffsets(ctx)
 	}
 	if time.Since(r.lastRecordTime) < r.app.Timeout {
@@ -249,34 +248,6 @@ func (r *consumer) drained() bool {
 	now := r.monitor.FetchCounts()
 	for p := range r.ends {
 		if leader := r.leaders[p]; now[leader] < r.fetchBaseline[leader]+2 {
-			return false
-		}
-	}
-	return true
-}
-
-// confirmDrained fetches from each unfinished partition directly, and reports whether none has a record left.
-func (r *consumer) confirmDrained(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, r.app.Timeout)
-	defer cancel()
-	details, err := r.client.topics(ctx, []string{r.topic})
-	if err != nil {
-		return false
-	}
-	for p := range r.ends {
-		part := kmsg.NewFetchRequestTopicPartition()
-		part.Partition, part.FetchOffset, part.PartitionMaxBytes = p, r.next[p], 1<<20
-		req := kmsg.NewPtrFetchRequest()
-		req.Topics = []kmsg.FetchRequestTopic{
-			{Topic: r.topic, TopicID: details[r.topic].ID, Partitions: []kmsg.FetchRequestTopicPartition{part}},
-		}
-		resp, err := req.RequestWith(ctx, r.client.Broker(int(r.leaders[p])))
-		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
-			return false
-		}
-		got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: r.next[p]},
-			&resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
-		if got.Err != nil || len(got.Records) > 0 {
 			return false
 		}
 	}

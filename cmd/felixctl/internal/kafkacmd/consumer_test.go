@@ -86,7 +86,7 @@ func TestConsumerDoesNotStopEarlyAfterALeaderChange(t *testing.T) {
 		t.Errorf("with unread records: done %v, error %v", r.done(), err)
 	}
 	r.next[0] = 2
-	if err := r.checkIdle(t.Context()); err != nil || !r.done() {
+	if err := r.run(t.Context()); err != nil || !r.done() {
 		t.Errorf("at the end: done %v, error %v", r.done(), err)
 	}
 }
