@@ -117,11 +117,11 @@ func TestUnreachableNodeBacksOff(t *testing.T) {
 	s := newScript(t)
 	s.senders["a"], s.senders["b"] = nil, []ids.BrokerID{1}
 	s.expectAfter(time.Second, "live")
-	for _, seconds := range []time.Duration{1, 2, 4, 8, 16, 16} {
+	for _, seconds := range []int{1, 2, 4, 8, 16, 16} {
 		s.senders["c"] = []ids.BrokerID{1}
 		s.expectAfter(TickInterval, "unreachable")
 		s.senders["c"] = nil
-		s.expectAfter(seconds*time.Second, "unreachable")
+		s.expectAfter(time.Duration(seconds)*time.Second, "unreachable")
 		s.expectAfter(TickInterval, "live")
 	}
 }
