@@ -62,6 +62,8 @@ var benchmarks = []benchmark{
 	{"native-fanout", (*bench).nativeFanout},
 	{"native-durable", (*bench).nativeDurablePublish},
 	{"native-idle", (*bench).nativeIdle},
+	{"cache", (*bench).keyValueCache},
+	{"queue", (*bench).workQueue},
 }
 
 // runBench parses the flags, runs the selected benchmarks and publishes the results.
@@ -72,7 +74,7 @@ func runBench(ctx context.Context, args []string) error {
 	fs.StringVar(&b.only, "only", "", "run only scenarios whose name contains this string")
 	fs.IntVar(&b.trials, "trials", 5, "trials per server")
 	fs.BoolVar(&b.quick, "quick", false, "run one short trial per scenario, as a smoke test")
-	serverList := fs.String("servers", "kafka,felix,null,relay,nats,nats-tls", "servers to run")
+	serverList := fs.String("servers", "kafka,felix,null,relay,nats,nats-tls,redis,redis-tls", "servers to run")
 	fs.BoolVar(&b.java, "java", true, "include Kafka's producer-perf-test in the produce benchmark")
 	fs.StringVar(&b.profiles, "cpuprofile", "",
 		"directory for CPU profiles of Felix, taken in one extra trial per scenario")

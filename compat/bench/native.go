@@ -19,16 +19,19 @@ import (
 )
 
 // nativeBenchmarks lists the benchmarks that need NATS and the relay instead of Kafka.
-var nativeBenchmarks = []string{"native-latency", "native-ingest", "native-fanout", "native-durable", "native-idle"}
+var nativeBenchmarks = []string{
+	"native-latency", "native-ingest", "native-fanout", "native-durable", "native-idle", "cache", "queue",
+}
 
 // variant is a server configuration compared in a native benchmark.
 type variant struct {
-	name    string // in the tables
-	kind    server.Kind
-	durable bool   // Felix only: store the stream on disk
-	fsync   string // Felix only: the default is periodic
-	args    []string
-	env     []string // for both server and client
+	name     string // in the tables
+	kind     server.Kind
+	durable  bool   // Felix only: store the stream on disk
+	fsync    string // Felix only: the default is periodic
+	args     []string
+	env      []string // for both server and client
+	pipeline int      // Redis only: commands per round trip
 }
 
 var (
@@ -115,15 +118,20 @@ func (b *bench) pubSubTrialWithSetup(ctx context.Context, v variant, spec load.S
 
 // createStream creates a single-shard stream through the REST API.
 func createStream(ctx context.Context, srv *server.Server, name string, durable bool) error {
+	return createResource(ctx, srv, "stream", map[string]any{"stream": name, "durable": durable})
+}
+
+// createResource creates a "stream" or "cache" through the REST API.
+func createResource(ctx context.Context, srv *server.Server, kind string, fields map[string]any) error {
 	token, err := os.ReadFile(filepath.Join(srv.DataDir, "dev", "api-token"))
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(map[string]any{"stream": name, "durable": durable})
+	body, err := json.Marshal(fields)
 	if err != nil {
 		return err
 	}
-	url := fmt.Sprintf("http://%s/v1/tenants/%s/namespaces/%s/streams", srv.API, native.Tenant, native.Namespace)
+	url := fmt.Sprintf("http://%s/v1/tenants/%s/namespaces/%s/%ss", srv.API, native.Tenant, native.Namespace, kind)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -136,7 +144,7 @@ func createStream(ctx context.Context, srv *server.Server, name string, durable 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusCreated {
-		return fmt.Errorf("create the stream: %s", resp.Status)
+		return fmt.Errorf("create the %s: %s", kind, resp.Status)
 	}
 	return nil
 }

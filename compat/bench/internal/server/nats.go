@@ -22,7 +22,7 @@ func BuildNATS(ctx context.Context, moduleDir, path string) error {
 	return nil
 }
 
-// natsArgs configures a core NATS server and returns its command line. The high max_pending prevents slow-consumer
+// natsArgs configures a NATS server and returns its command line. The high max_pending prevents slow-consumer
 // disconnects.
 func (in *Installation) natsArgs(cfg Config, s *Server) ([]string, error) {
 	if in.NATSBinary == "" {
@@ -31,6 +31,17 @@ func (in *Installation) natsArgs(cfg Config, s *Server) ([]string, error) {
 	conf := fmt.Sprintf("listen: \"%s\"\nmax_pending: 1GB\nmax_payload: 8MB\n", s.Addr)
 	if cfg.Kind == NATSTLS {
 		conf += fmt.Sprintf("tls { cert_file: %q, key_file: %q }\n", in.TLS.Cert(), in.TLS.Key())
+	}
+	if cfg.JetStreamName != "" {
+		conf += fmt.Sprintf("server_name: %q\njetstream { store_dir: %q }\n", cfg.JetStreamName, cfg.DataDir)
+	}
+	if len(cfg.RoutePorts) > 1 {
+		conf += fmt.Sprintf("cluster {\nname: bench\nlisten: \"127.0.0.1:%d\"\nroutes: [\n", cfg.RoutePorts[0])
+		for _, port := range cfg.RoutePorts[1:] {
+			conf += fmt.Sprintf("\"nats://127.0.0.1:%d\"\n", port)
+		}
+		conf += fmt.Sprintf("]\ntls { cert_file: %q, key_file: %q, ca_file: %q }\n}\n",
+			in.TLS.Cert(), in.TLS.Key(), in.TLS.CA())
 	}
 	path := filepath.Clean(cfg.DataDir) + ".conf"
 	return []string{in.NATSBinary, "-c", path}, os.WriteFile(path, []byte(conf), 0o600)

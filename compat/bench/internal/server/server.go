@@ -28,9 +28,11 @@ const (
 	Felix Kind = "felix"
 	Null  Kind = "null"
 	// Baselines for the native protocol benchmarks.
-	Relay   Kind = "relay"
-	NATS    Kind = "nats"
-	NATSTLS Kind = "nats-tls"
+	Relay    Kind = "relay"
+	NATS     Kind = "nats"
+	NATSTLS  Kind = "nats-tls"
+	Redis    Kind = "redis"
+	RedisTLS Kind = "redis-tls"
 )
 
 // Config configures one server process.
@@ -43,6 +45,10 @@ type Config struct {
 	Args    []string // extra command-line arguments
 	// Partitions is the number of partitions per topic that the null server reports.
 	Partitions int
+	// JetStreamName enables JetStream and names the NATS server.
+	JetStreamName string
+	// RoutePorts holds the route ports of a NATS cluster, starting with this server's.
+	RoutePorts []int
 }
 
 // Installation holds the paths of the server programs.
@@ -109,6 +115,8 @@ func (in *Installation) Launch(ctx context.Context, cfg Config) (*Server, error)
 		argv = append(in.relayArgs(cfg), cfg.Args...)
 	case NATS, NATSTLS:
 		argv, err = in.natsArgs(cfg, s)
+	case Redis, RedisTLS:
+		argv = in.redisArgs(cfg, port)
 	case Null:
 		argv = append([]string{
 			in.Self, "null", "-listen", s.Addr, "-partitions",
@@ -165,7 +173,7 @@ func (s *Server) WaitReady(ctx context.Context) error {
 
 // probe returns nil if the server is ready. A Kafka listener must list a broker in its Metadata response.
 func (s *Server) probe(ctx context.Context) error {
-	if s.Kind == Relay || s.Kind == NATS || s.Kind == NATSTLS {
+	if slices.Contains([]Kind{Relay, NATS, NATSTLS, Redis, RedisTLS}, s.Kind) {
 		return s.probeBaseline(ctx)
 	}
 	c, err := rawkafka.Dial(s.Addr, time.Second)
@@ -197,7 +205,7 @@ func (in *Installation) relayArgs(cfg Config) []string {
 	}
 }
 
-// probeBaseline returns nil if the relay or NATS server is ready.
+// probeBaseline returns nil if the relay, NATS or Redis server is ready.
 func (s *Server) probeBaseline(ctx context.Context) error {
 	if s.Kind == Relay {
 		_, err := os.Stat(readyFile(s.DataDir))
@@ -209,6 +217,9 @@ func (s *Server) probeBaseline(ctx context.Context) error {
 	c, err := d.DialContext(ctx, "tcp", s.Addr)
 	if err != nil {
 		return err
+	}
+	if s.Kind == Redis || s.Kind == RedisTLS {
+		return c.Close()
 	}
 	// A NATS server greets each connection with INFO.
 	b := make([]byte, 4)
