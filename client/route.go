@@ -275,7 +275,11 @@ func (c *Client) redirectAddr(seen map[string]bool, node, addr string) (string, 
 		}
 	}
 	if seen[node] {
-		return "", &Error{Code: CodeNotLeader, Class: ClassRetry, Message: "redirect loop"}
+		// A request for an unreachable leader goes to another server, which redirects to that leader again.
+		return "", &Error{
+			Code: CodeNotLeader, Class: ClassRetry,
+			Message: "the shard's leader, " + node + " at " + addr + ", is unreachable or is being replaced",
+		}
 	}
 	seen[node] = true
 	c.noteServer(node, addr)

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -56,7 +57,7 @@ func TestRequestRedirects(t *testing.T) {
 	first.withLock(func() { first.onRequest = redirect("n2", second.addr) })
 	var rejection *client.Error
 	if _, err := c.OffsetForTime(ctx, testStream, 0, time.Now()); !errors.As(err, &rejection) ||
-		rejection.Code != client.CodeNotLeader {
+		rejection.Code != client.CodeNotLeader || !strings.Contains(rejection.Message, "is unreachable") {
 		t.Errorf("redirect loop: %v", err)
 	}
 	first.withLock(func() { first.onRequest = redirect("n2", "") })

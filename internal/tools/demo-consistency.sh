@@ -7,7 +7,7 @@ PATH="$(cd "${1:-bin}" && pwd):$PATH"
 dir=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null; wait; rm -rf "$dir"' EXIT
 export FELIX_CLI_CONFIG="$dir/dev/felixctl.toml"
-export FELIX_NODE_HEARTBEAT_INTERVAL_MS=500 FELIX_NODE_EXPIRY_TIMEOUT_MS=5000 # shorter waits than the defaults
+export FELIX_NODE_HEARTBEAT_INTERVAL_MS=500 FELIX_NODE_EXPIRY_TIMEOUT_MS=8000 # shorter waits than the defaults
 
 step() { printf '\n%s\n' "$*"; }
 fail() { printf 'Unexpected outcome: %s\n' "$*" >&2; exit 1; }
@@ -24,6 +24,7 @@ retry() {
 # field NODE NAME: prints a field of a node's entry in the ready file.
 field() { tr '{' '\n' <"$dir/ready.json" | sed -nE "/\"id\":\"$1\"/s/.*\"$2\":\"?([^\",]*).*/\1/p"; }
 leader_of() { felixctl shard ls -o json | awk -F'"' -v s="$1" '$2 == "stream" {n = $4} $2 == "leader" && n == s {print $4}'; }
+has_records() { [[ -n $(felixctl sub "$1" --exit) ]]; }
 is_down() { [[ $(felixctl node info "$1" -o json) == *'"down"'* ]]; }
 
 # publish STREAM RECORD EXPECTED [FLAG...]: publishes one record, and prints and checks the outcome.
@@ -37,7 +38,7 @@ publish() {
 # show STREAM RECORD...: prints a stream, and checks that it holds the records.
 show() {
   retry felixctl sub "$1" --exit
-  printf '   %-9s holds: %s\n' "$1" "$(xargs <"$dir/output")"
+  printf '   %-9s holds: %s\n' "$1" "$(grep -vx busy "$dir/output" | xargs)"
   for record in "${@:2}"; do grep -qx "$record" "$dir/output" || fail "$1 lost $record"; done
 }
 
@@ -54,15 +55,20 @@ done
 followers=()
 for n in node-1 node-2 node-3; do [[ $n == "$node" ]] || followers+=("$(field "$n" pid)"); done
 address=$(field "$node" native)
-echo "   $node leads both."
+echo "   $node leads both, which are named leader and $quorum."
 publish "$quorum" healthy acknowledged
+# Keep the Leader stream busy. After an idle second its next write needs the controllers, which step 2 freezes.
+while echo busy; do sleep 0.1; done | felixctl pub leader --brokers "$address" >/dev/null 2>&1 &
+writer=$!
+retry has_records leader
 publish leader healthy acknowledged --brokers "$address"
 
 kill -STOP "${followers[@]}"
 step "2. Freeze both followers, so that $node is alone."
 publish leader alone acknowledged --brokers "$address"
+kill "$writer"
 publish "$quorum" alone 'not acknowledged' --brokers "$address" --timeout 2s
-echo '   Leader needs only its own log while its lease lasts. Quorum waits for a second copy.'
+echo '   A busy Leader stream needs only its own log while its lease lasts. Quorum waits for a second copy.'
 
 step "3. Kill $node, resume the followers, and wait until its lease has expired."
 kill -KILL "$(field "$node" pid)"

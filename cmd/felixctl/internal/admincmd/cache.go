@@ -113,6 +113,7 @@ func (a *app) cacheCreateCommand() *cobra.Command {
 		if status == http.StatusOK {
 			result.Result, text = "unchanged", "cache %s already exists with the same settings (%s)"
 		}
+		a.warnOfDefaultConsistency(create, in.Cache, result.ReplicationFactor)
 		return a.PrintDone(result, text, in.Cache, cli.CountNoun(result.Shards, "shard"))
 	})
 	return create

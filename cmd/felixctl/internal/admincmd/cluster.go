@@ -121,13 +121,24 @@ func getClusterStatus(ctx context.Context, c *cli.ControlClient) (*ClusterStatus
 func (s *ClusterStatus) addUnhealthy(row apitypes.Replication) {
 	sh := &s.Shards
 	sh.UnderReplicated++
-	at := len(sh.Examples)
 	if row.Offline != "" {
-		at = min(at, sh.Leaderless)
 		sh.Leaderless++
 	}
-	sh.Examples = slices.Insert(sh.Examples, at, row)
+	sh.Examples = append(sh.Examples, row)
+	slices.SortStableFunc(sh.Examples, func(a, b apitypes.Replication) int { return exampleRank(a) - exampleRank(b) })
 	sh.Examples = sh.Examples[:min(len(sh.Examples), maxStatusExamples)]
+}
+
+// exampleRank orders offline shards first. Other internal shards come last, because they alone would fill the list.
+func exampleRank(row apitypes.Replication) int {
+	switch {
+	case row.Offline != "":
+		return 0
+	case row.TenantID != "$system":
+		return 1
+	default:
+		return 2
+	}
 }
 
 // addNodes fills in s.Nodes.Items. states holds the state of each broker according to the metadata, which is outdated

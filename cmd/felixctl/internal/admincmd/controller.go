@@ -27,7 +27,7 @@ func (a *app) controllerCommand() *cobra.Command {
 			kind: "controller",
 			path: func(_ *cli.ControlClient, name string) string { return cli.JoinPath("v1", "controllers", name) },
 			describe: func(context.Context, *cli.ControlClient, string) (string, error) {
-				return "from the members of the metadata log", nil
+				return "from the cluster", nil
 			},
 		}.run(a),
 	}

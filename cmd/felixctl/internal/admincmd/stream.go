@@ -194,7 +194,7 @@ func (a *app) streamCreateCommand() *cobra.Command {
 	create := &cobra.Command{
 		Use: "create NAME", Short: "Create a stream", Args: cli.ExactArgs(1),
 		Long: `Create a stream. If it already exists, the command succeeds only if its settings match. Only retention,
-consistency and delivery can be changed later, with felixctl stream set.`,
+consistency, delivery and the number of replicas can be changed later, with felixctl stream set.`,
 		Example: "  felixctl stream create orders --shards 4 --retention-secs 604800\n  felixctl stream create " +
 			"positions --durable=false",
 	}
@@ -235,9 +235,19 @@ consistency and delivery can be changed later, with felixctl stream set.`,
 		if hint := cli.DottedNameHint(a.Namespace, in.Stream); hint != "" && result.Durable {
 			a.Warnf("this stream is not visible to Kafka clients because its name contains a dot: %s", hint)
 		}
+		a.warnOfDefaultConsistency(create, in.Stream, result.ReplicationFactor)
 		return a.PrintDone(result, text, in.Stream, cli.CountNoun(result.Shards, "shard"))
 	})
 	return create
+}
+
+// warnOfDefaultConsistency warns if a create command gave a replicated stream or cache the default level. Users expect
+// three replicas to tolerate the loss of a node, which that level does not guarantee.
+func (a *app) warnOfDefaultConsistency(create *cobra.Command, name string, replicas int) {
+	if replicas >= 3 && !create.Flags().Changed("consistency") {
+		a.Warnf("with the default leader consistency, a shard can stay offline until its failed leader returns; "+
+			"for automatic failover, run felixctl %s set %s --consistency quorum", create.Parent().Name(), name)
+	}
 }
 
 // explainStreamConflict extends an HTTP 409 error with the settings in which the existing stream differs from the

@@ -127,8 +127,8 @@ func TestOperateCluster(t *testing.T) {
 	await("stream describe orders", "IN SYNC", "node-3")
 	await("cluster status", "  healthy", "controller (leader)")
 	nodes[2].Kill()
-	await("cluster status", "offline           0", "node-3: unavailable", "restart the unavailable node")
-	await("stream create degraded --replication 3")
+	await("cluster status", "offline           0", "node-3: unavailable", "restart the unavailable node", "orders")
+	await("stream create degraded --replication 3", "stream set degraded --consistency quorum")
 	nodes[1].Kill()
 	await("cluster status", "not ready", "OFFLINE (no majority)")
 }

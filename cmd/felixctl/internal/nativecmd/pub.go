@@ -153,8 +153,8 @@ func (w *publisher) stallError(pending int) error {
 	if addr, connErr := w.monitor.Unreachable(); connErr != nil {
 		return cli.UnreachableErrorf("%s: the server at %s is unreachable: %w", rest, addr, connErr)
 	}
-	return cli.UnreachableErrorf("%s: the server at %s may be overloaded or out of disk space; check its log, "+
-		"or try a longer --timeout", rest, w.app.Brokers)
+	return cli.UnreachableErrorf("%s: the server at %s may be overloaded or out of disk space, or replicas may be "+
+		"down; check its log and felixctl cluster status, or try a longer --timeout", rest, w.app.Brokers)
 }
 
 // finalError selects the error that pub exits with: the first record failure, otherwise an interrupt, otherwise err.
