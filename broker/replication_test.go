@@ -211,3 +211,20 @@ func TestOutdatedLeaderFetchesFromWithdrawnFollowers(t *testing.T) {
 		c.converge()
 	})
 }
+
+func TestStreamIsRecreatedWhileItsLeaderIsDown(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		old := c.Image().TopicByID(c.id.Topic)
+		c.nodes[1].stop()
+		c.update(func(b *cluster.Builder) { b.DeleteTopic(old); b.RecordDeletions([]ids.TopicID{old.ID}) })
+		c.id = c.addStream(t, old.Tenant, old.Name, true, 1, quorumStream, func(t *cluster.Topic) {
+			t.ID[0]++
+			t.Partitions[0].Leader, t.Partitions[0].Replicas = 2, []ids.BrokerID{1, 2, 3}
+		}).Shard(0)
+		c.acked = nil // the next value repeats the old stream's, so converge would see a leftover as a duplicate
+		c.write()
+		c.start(1)
+		c.converge()
+		c.await("removal of the old stream", func() bool { return !(*storage)(c.nodes[1].b).Exists(old.Shard(0)) })
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -149,4 +150,22 @@ func TestTruncateDuringSyncs(t *testing.T) {
 			t.Fatalf("truncating to %d: %v, %+v, mark %d", i+1, err, b, mark)
 		}
 	}
+}
+
+// A sync that finished after the truncation would vouch for new records at the removed offsets.
+func TestTruncateWaitsForARunningSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newEnv(t, vfs.NewMem()).open()
+		mustAppend(t, l, batchSpec{})
+		mustAppend(t, l, batchSpec{})
+		l.beginSync()
+		done := make(chan error)
+		go func() { done <- l.TruncateTo(1) }()
+		synctest.Wait()
+		during := l.Bounds().End
+		l.endSync()
+		if err := <-done; err != nil || during != 2 || l.Bounds().End != 1 {
+			t.Errorf("end %d during the sync and %d after it, want 2 and 1: %v", during, l.Bounds().End, err)
+		}
+	})
 }

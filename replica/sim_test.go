@@ -38,6 +38,8 @@ type simulation struct {
 
 	image   *cluster.Image // the controller's state
 	monitor *fleet.Monitor
+	// monitorPaused leaves failovers to the test. Leases are still renewed.
+	monitorPaused bool
 }
 
 var (
@@ -263,6 +265,9 @@ func (s *simulation) clock() time.Time { return simOrigin.Add(s.now) }
 func (s *simulation) electController() { s.monitor = fleet.NewMonitor(s.clock(), s.image, simTiming) }
 
 func (s *simulation) stepMonitor() {
+	if s.monitorPaused {
+		return
+	}
 	monitor := s.monitor
 	if cmd, ok := monitor.Step(s.clock(), s.image); ok {
 		s.after(s.latency(), nil, func() {

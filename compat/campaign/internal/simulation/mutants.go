@@ -12,6 +12,12 @@ var mutants = []mutant{
 	{
 		name: "commit counts inherited records without a generation start", file: "replica/fence.go",
 		correct: "if r.position.End == 0 || r.position.Epoch == s.epoch {", faulty: "if true {",
+		test: "InheritedRecordsCommitOnlyWithTheGenerationStart",
+	},
+	{
+		name: "commit does not wait for the generation start", file: "replica/quorum.go",
+		correct: "mark >= s.lead.termStart[r.kind]", faulty: "true",
+		test: "InheritedRecordsCommitOnlyWithTheGenerationStart",
 	},
 	{
 		name: "commit counts learners", file: "replica/quorum.go",
@@ -39,7 +45,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "fence does not fetch the furthest log", file: "replica/fence.go",
-		correct: "l.informsFence() && p.after(best)", faulty: "false && p.after(best)",
+		correct: "furthest, best = l, p", faulty: "best = p",
 	},
 	{
 		name: "fence orders logs by length", file: "replica/message.go",
@@ -52,6 +58,7 @@ var mutants = []mutant{
 	{
 		name: "fence is skipped after another node's term", file: "replica/shard.go",
 		correct: " && p.TermStart <= s.epoch", faulty: "",
+		test: "LeaderThatMissedATermFencesAgain",
 	},
 	{
 		name: "follower accepts a deposed leader", file: "replica/shard.go",
@@ -60,6 +67,7 @@ var mutants = []mutant{
 	{
 		name: "stale metadata undoes a fence", file: "replica/shard.go",
 		correct: "if p.Epoch < s.epoch {", faulty: "if false {",
+		test: "StaleMetadataDoesNotUndoAFence",
 	},
 	{
 		name: "leader continues after a newer fence", file: "replica/follower.go",
@@ -95,6 +103,7 @@ var mutants = []mutant{
 		name: "member is removed before the others have the records", file: "replica/propose.go",
 		correct: "inSync := func(l *link) bool { return ",
 		faulty:  "inSync := func(l *link) bool { return true || ",
+		test:    "ReplicaSetChangeKeepsAWorkingMajority",
 	},
 	{
 		name: "replica set changes again before it has settled", file: "replica/propose.go",
@@ -103,6 +112,7 @@ var mutants = []mutant{
 	{
 		name: "assignment changes are unconditional", file: "controller/partitions.go",
 		correct: "case p.Version != c.Version:", faulty: "case false:",
+		test: "LateProposalDoesNotReinstateAFollower",
 	},
 	{
 		name: "handover is proposed during the term", file: "replica/handover.go",
@@ -111,6 +121,7 @@ var mutants = []mutant{
 	{
 		name: "leader resumes while its handover may still succeed", file: "replica/leader.go",
 		correct: " && !s.lead.proposal.handover", faulty: "",
+		test: "LeaderDoesNotResumeWhileItsHandoverMaySucceed",
 	},
 	{
 		name: "queue state log is not waited for", file: "replica/link.go",
@@ -145,6 +156,16 @@ var mutants = []mutant{
 		correct: "r.store.SetFloor(r.highWatermark)", faulty: "r.store.SetFloor(r.position.End)",
 	},
 	{
+		name: "purge floor ignores followers", file: "replica/quorum.go",
+		correct: "min(floor, r.matchOf(l))", faulty: "max(floor, r.matchOf(l))",
+		test: "TombstonesAreKeptForAnAbsentFollower",
+	},
+	{
+		name: "follower that missed a purged tombstone is not reset", file: "replica/reconcile.go",
+		correct: " || missedTombstones(dst, t.PurgedEnd)", faulty: "",
+		test: "FollowerThatLostAPurgedTombstoneIsReset",
+	},
+	{
 		name: "repeated append is applied again", file: "replica/follower.go",
 		correct: " || msg.Expect != s.logs[msg.Shard.Kind].position {", faulty: " {",
 	},
@@ -168,6 +189,11 @@ var mutants = []mutant{
 		pkg: "./controller/fleet", test: "Lease",
 	},
 	{
+		name: "startup checks use stale metadata", file: "controller/controller.go",
+		correct: "err := c.Sync(attempt)", faulty: "err := attempt.Err()",
+		pkg: "./controller/raftstore", test: "MisconfiguredNodesAreRejected",
+	},
+	{
 		name: "wiped controller votes", file: "controller/raftstore/transport.go",
 		correct: "if s.withheld.Load() {", faulty: "if false {",
 		pkg: "./controller/raftstore", test: "WipedMemberDoesNotVote|Withheld",
@@ -185,7 +211,7 @@ var mutants = []mutant{
 	{
 		name: "sync overlaps a truncation", file: "log/truncate.go",
 		correct: "\tl.beginSync()\n\tdefer l.endSync()\n", faulty: "",
-		pkg: "./log", test: "Truncat",
+		pkg: "./log", test: "TruncateWaitsForARunningSync",
 	},
 	{
 		name: "projection skips the read barrier", file: "replica/projection/tx.go",

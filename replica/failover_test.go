@@ -1,0 +1,176 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// These tests script interleavings that random faults rarely produce. The simulation checks its invariants throughout.
+
+// newManualScenario returns a Quorum shard with committed records, which the controller does not fail over by itself.
+func newManualScenario(t *testing.T) (*simulation, *logModel) {
+	s, m, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	s.monitorPaused = true
+	m.write()
+	s.converge()
+	return s, m
+}
+
+// proposal returns a change of the current assignment that names a leader and declares all replicas in sync.
+func (m *logModel) proposal(leader ids.BrokerID) cluster.AlterPartitions {
+	p := m.partition()
+	return cluster.AlterPartitions{Broker: p.Leader, Changes: []cluster.PartitionChange{{
+		Topic: m.id.Topic, Version: p.Version, Replicas: p.Replicas, Leader: leader, NewTerm: leader != p.Leader,
+	}}}
+}
+
+// failOver makes b the leader, and returns after its fence but before it sends any records.
+func (m *logModel) failOver(b ids.BrokerID) {
+	s := m.sim
+	s.must(s.execute(m.proposal(b)).Items[0].Err)
+	m.leader().applyImage(s.image)
+	s.runUntil("the fence", 5*time.Second, func() bool { return m.leader().replica(m.id).shard.phase > fencing })
+}
+
+// writeCommitted waits for a term, appends a batch and waits until it is committed.
+func (m *logModel) writeCommitted() {
+	m.sim.runUntil("a term", 10*time.Second, func() bool { return m.term(m.leader()) != nil })
+	end := m.write()
+	m.sim.runUntil("a commit", 10*time.Second, func() bool { return m.end() >= end })
+}
+
+// isolateOnly cuts b off from the other brokers and restores all other routes.
+func (s *simulation) isolateOnly(b ids.BrokerID) {
+	clear(s.network.cut)
+	s.isolate(b, s.brokers()...)
+}
+
+// This is figure 8 of the Raft paper.
+func TestInheritedRecordsCommitOnlyWithTheGenerationStart(t *testing.T) {
+	s, m := newManualScenario(t)
+	committed := m.end()
+	s.isolateOnly(1)
+	for range 30 { // more than one window, so that a follower can have these records without the generation start
+		m.write()
+	}
+	m.failOver(2)
+	s.isolateOnly(2)
+	if m.term(m.leader()) != nil {
+		m.write() // with or without a generation start, only broker 2 has a record of this epoch
+	}
+	m.failOver(1)
+	s.runUntil("a commit", 5*time.Second, func() bool { return m.end() > committed })
+	s.isolateOnly(1)
+	m.failOver(2)
+	s.heal()
+	s.converge()
+}
+
+func TestLeaderThatMissedATermFencesAgain(t *testing.T) {
+	s, m := newManualScenario(t)
+	s.isolate(1, 2, 3, ids.NoBroker)
+	m.failOver(2)
+	m.writeCommitted()
+	clear(s.network.cut)
+	m.failOver(1)
+	s.converge()
+}
+
+func TestStaleMetadataDoesNotUndoAFence(t *testing.T) {
+	s, m := newManualScenario(t)
+	s.isolate(1, 2, ids.NoBroker)
+	s.isolate(3, ids.NoBroker)
+	s.must(s.execute(m.proposal(1)).Items[0].Err)
+	stale, deposed := s.image, m.leader()
+	m.failOver(2)
+	s.isolate(2, 3)
+	s.node(3).process.applyImage(stale)
+	res, err := m.append(deposed, m.term(deposed), m.newBatch(nil), nil)
+	s.must(err)
+	s.runFor(time.Second)
+	s.require(m.end() == res.Base, "FenceHolds: a deposed leader committed a record")
+	s.heal()
+	s.converge()
+}
+
+func TestReplicaSetChangeKeepsAWorkingMajority(t *testing.T) {
+	s, m := newManualScenario(t)
+	s.isolateOnly(3)
+	s.runFor(3 * time.Second)
+	m.reassign(1, 3)
+	s.runFor(time.Second)
+	m.writeCommitted()
+	s.heal()
+	s.converge()
+}
+
+func TestLateProposalDoesNotReinstateAFollower(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	late := m.proposal(1)
+	s.isolateOnly(3)
+	m.writeCommitted()
+	s.execute(late)
+	m.checkCluster()
+}
+
+func TestLeaderDoesNotResumeWhileItsHandoverMaySucceed(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	p := m.leader()
+	p.proposing = true // the test delivers the proposals
+	p.manager.SetHealth(Draining)
+	changes, _ := p.manager.Proposals()
+	p.manager.SetHealth(Healthy)
+	s.runFor(2 * time.Duration(handoverTicks) * TickInterval)
+	s.execute(cluster.AlterPartitions{Broker: p.broker, Changes: changes})
+	s.require(m.leader() != p, "the handover failed")
+	m.checkCluster()
+}
+
+func TestFailoverWaitsForAMajorityDespiteASpareNode(t *testing.T) {
+	s := newSimulation(t, 1, 4, false)
+	m := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	s.converge()
+	s.isolate(3, 1)
+	m.writeCommitted()
+	s.node(1).process.kill()
+	s.node(2).process.kill()
+	s.runFor(10 * time.Second)
+	s.require(m.leader().broker == 3 && m.term(m.leader()) == nil, "the survivor is not waiting for a majority")
+	s.require(!slices.Contains(m.partition().Replicas, 4), "the spare node became a replica")
+	s.node(2).start(keepDisk)
+	m.writeCommitted()
+}
+
+func TestLeaderReturnsAfterItsShardWasAbandoned(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	s.isolateOnly(1)
+	m.writeCommitted()
+	m.leader().kill()
+	s.runFor(10 * time.Second)
+	s.must(s.execute(cluster.AbandonShard{Topic: m.id.Topic}).Err)
+	*m = *newLogModel(s, m.id) // the records were given up
+	m.writeCommitted()
+	s.models = nil // broker 1 has the abandoned records until it is reset
+	s.heal()
+	m.reassign(1, 2, 3)
+	s.runFor(10 * time.Second)
+	s.models = []*logModel{m}
+	s.converge()
+	s.require(m.leader().broker == 1, "the old leader did not rejoin")
+}
+
+func TestLostControllerResponsesStopOnlyLeaderShards(t *testing.T) {
+	s, leased, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	quorum := s.createTopic(cluster.ConsistencyQuorum, 3, true)
+	s.converge()
+	s.network.cut[route{ids.NoBroker, 1}] = true
+	s.runFor(3 * simTiming.Expiry)
+	s.require(leased.leader().broker == 1 && leased.term(leased.leader()) == nil, "the Leader shard moved or serves")
+	quorum.writeCommitted()
+	s.heal()
+	leased.writeCommitted()
+}
