@@ -174,3 +174,37 @@ func TestLostControllerResponsesStopOnlyLeaderShards(t *testing.T) {
 	s.heal()
 	leased.writeCommitted()
 }
+
+func TestDeposedLeaderWithASlowClockCommitsAndConfirmsNothing(t *testing.T) {
+	s, m := newManualScenario(t)
+	deposed := m.leader()
+	deposed.clockRate, deposed.leaseEnd = 100, s.now+time.Hour
+	s.isolate(1, 2, ids.NoBroker)
+	m.failOver(2)
+	m.writeCommitted()
+	committed, term := m.end(), m.term(deposed)
+	s.require(term != nil, "the old leader already knows its successor")
+	m.produce(deposed, term)
+	m.confirm(deposed, term)
+	s.runFor(5 * time.Second)
+	s.require(m.end() == committed && term.Ended() != nil, "FenceHolds: a deposed leader continued")
+}
+
+func TestLeaseOnAHalfSpeedClockIsSafeWhileHeartbeatsArrive(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	leader := m.leader()
+	leader.clockRate = 2
+	s.runFor(10 * simTiming.Expiry)
+	m.writeCommitted()
+	s.require(m.leader() == leader, "the leader was replaced")
+}
+
+func TestFailoverSurvivesAChangeOfTheController(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyQuorum, true)
+	m.writeCommitted()
+	s.isolate(1, 2, 3, ids.NoBroker)
+	s.runFor(700 * time.Millisecond) // the followers are about to report the leader
+	s.electController()
+	s.runUntil("a failover", 2*time.Second, func() bool { return m.partition().Leader != 1 })
+	m.writeCommitted()
+}

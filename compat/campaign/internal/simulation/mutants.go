@@ -204,6 +204,21 @@ var mutants = []mutant{
 		pkg: "./controller", test: "Deterministic",
 	},
 	{
+		name: "handover admits new writes", file: "replica/term.go",
+		correct: "case s.phase == draining:", faulty: "case false:",
+		test: "HandoverAcknowledgesWritesInFlight",
+	},
+	{
+		name: "handover drops writes in flight", file: "replica/handover.go",
+		correct: " && s.drained()", faulty: "",
+		test: "HandoverAcknowledgesWritesInFlight",
+	},
+	{
+		name: "queued write is acknowledged although the term may end", file: "broker/publish.go",
+		correct: ", p.Shard.mayLoseLeadership():", faulty: ":",
+		pkg: "./broker", test: "LeaseLimitsEarlyAcknowledgements",
+	},
+	{
 		name: "failed sync is retried", file: "log/sync.go",
 		correct: "failed = err != nil", faulty: "",
 		pkg: "./log", test: "Sync",
