@@ -32,6 +32,9 @@ type testCluster struct {
 	nodes   map[ids.BrokerID]*testNode
 	id      ids.ShardID // the only shard; broker 1 is its preferred leader
 	acked   []string
+	// If set, these change the options of each node that starts.
+	configurePeers  func(ids.BrokerID, *peer.Options)
+	configureBroker func(*Options)
 }
 
 type testNode struct {
@@ -126,7 +129,11 @@ func (c *testCluster) start(b ids.BrokerID) {
 	n, id := c.nodes[b], nodeID(b)
 	previous, _ := c.Image().Node(b)
 	addr := fmt.Sprint(id, ":", 5001+previous.Incarnation)
-	peers := c.network.Start(id, func(o *peer.Options) { o.Advertise = addr })
+	peers := c.network.Start(id, func(o *peer.Options) {
+		if o.Advertise = addr; c.configurePeers != nil {
+			c.configurePeers(b, o)
+		}
+	})
 	c.execute(cluster.RegisterNode{
 		ID: id, PeerAddr: addr, Directory: "d", PreviousIncarnation: previous.Incarnation, LeaseReads: true,
 		Clean: previous.Stopping,
@@ -141,6 +148,9 @@ func (c *testCluster) start(b ids.BrokerID) {
 		o.Cluster = &ClusterOptions{
 			Peers: peers, Lease: n, LeaseDuration: testLease, DiskStalled: watchdog.Stalled, OnHung: func(bool) {},
 			OnSuspects: func(s []ids.BrokerID) { n.suspects.Store(&s) },
+		}
+		if c.configureBroker != nil {
+			c.configureBroker(o)
 		}
 	})
 	n.stop = func() {

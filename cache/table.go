@@ -33,6 +33,8 @@ var (
 	errValueLost  = errcode.New(errcode.StorageFailed, "cache: an indexed record is missing from the log")
 	// errNeedValue interrupts a request that needs a value from the log.
 	errNeedValue = errors.New("cache: value is not in memory")
+	// errNeedWrite interrupts a read that has to delete an expired entry.
+	errNeedWrite = errors.New("cache: the expiry is not in the log")
 )
 
 // Op is a cache operation.
@@ -123,11 +125,16 @@ func (t *Table) do(ctx context.Context, r *Request) (res Result, err error) {
 		return res, err
 	}
 	var loaded loadedValue
+	appliedOnly := r.Op.IsRead()
 	for ctx.Err() == nil {
-		err = t.transact(ctx, r.Op.IsRead(), func(m *machine, tx *projection.Tx) (err error) {
-			res, err = m.execute(tx, r, key, &loaded)
+		err = t.transact(ctx, appliedOnly, func(m *machine, tx *projection.Tx) (err error) {
+			res, err = m.execute(tx, r, key, appliedOnly, &loaded)
 			return err
 		})
+		if errors.Is(err, errNeedWrite) {
+			appliedOnly, loaded = false, loadedValue{}
+			continue
+		}
 		if !errors.Is(err, errNeedValue) {
 			return res, err
 		}
@@ -210,32 +217,43 @@ func (l *loadedValue) valueOf(term *replica.Term, it *item) ([]byte, error) {
 	return l.value, nil
 }
 
-// current returns the unexpired entry on which op acts, or nil. Writes also see uncommitted records.
-func (m *machine) current(tx *projection.Tx, op Op, key string, loaded *loadedValue) *item {
-	if op == Get && loaded.value != nil && loaded.term == m.term {
+// current returns the entry on which op acts, or nil. It may be expired and, unless appliedOnly is set, uncommitted.
+func (m *machine) current(tx *projection.Tx, op Op, key string, appliedOnly bool, loaded *loadedValue) *item {
+	if op == Get && loaded.value != nil && loaded.term == m.term && loaded.item.liveAt(tx.Now()) {
 		return loaded.item // it was current during this request; starting over could starve a read of a busy key
 	}
 	it := m.find(key)
-	if !op.IsRead() {
+	if !appliedOnly {
 		if r, ok := tx.Pending([]byte(key)); ok {
 			if r.Value == nil {
 				return nil
 			}
 			pending, _ := decodeRecord(&r) // this machine encoded it
-			if it = &pending; op == Delete {
+			if it = &pending; op == Get || op == Delete {
 				it.value = bytes.Clone(it.value) // outlives the request
 			}
 		}
-	}
-	if !it.liveAt(tx.Now()) {
-		return nil
 	}
 	return it
 }
 
 // execute decides a request and queues its record, if any.
-func (m *machine) execute(tx *projection.Tx, r *Request, key string, loaded *loadedValue) (res Result, err error) {
-	it := m.current(tx, r.Op, key, loaded)
+func (m *machine) execute(
+	tx *projection.Tx, r *Request, key string, appliedOnly bool, loaded *loadedValue,
+) (res Result, err error) {
+	it := m.current(tx, r.Op, key, appliedOnly, loaded)
+	if it != nil && !it.liveAt(tx.Now()) {
+		// A shard that does not rely on clocks commits an expiry before revealing it. Otherwise the entry would return
+		// under a leader with a slower clock.
+		if r.Op != Put && r.Op != PutIfAbsent && m.table.durable && !m.term.Confirmed() {
+			if appliedOnly {
+				return res, errNeedWrite
+			}
+			tx.Put([]byte(key), nil)
+			m.table.store.metrics.expirations.Inc()
+		}
+		it = nil
+	}
 	if it != nil {
 		res.Exists, res.Version = true, m.versionBase+uint64(it.offset)
 		if r.Op == CounterGet || r.Op == CounterAdd {

@@ -39,7 +39,7 @@ func main() {
 	driver.MaybeServe()
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, sim, mutants, hostile, streams, connect, groups, soak, native, client or fuzz")
+		"kill, disk, cluster, sim, cachesim, mutants, hostile, streams, connect, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
@@ -76,7 +76,8 @@ func run(o campaign.Options) int {
 	kinds := map[string]func(context.Context, campaign.Options) (campaign.Result, error){
 		"kill": kill.Run, "disk": disk.Run, "hostile": hostile.Run, "streams": kafkastreams.Run,
 		"connect": kafkaconnect.Run, "cluster": cluster.Run, "sim": simulation.Run, "mutants": simulation.RunMutants,
-		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
+		"cachesim": simulation.RunCacheAndQueue,
+		"groups":   groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {

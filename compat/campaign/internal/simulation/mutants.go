@@ -229,6 +229,11 @@ var mutants = []mutant{
 		pkg: "./log", test: "TruncateWaitsForARunningSync",
 	},
 	{
+		name: "cache skips the read barrier", file: "cache/table.go",
+		correct: "tx.Confirm(reply)", faulty: "reply(nil)",
+		pkg: cachePackage, test: cacheTest,
+	},
+	{
 		name: "projection skips the read barrier", file: "replica/projection/tx.go",
 		correct: "if tx.term.Confirmed() {", faulty: "if true {",
 		pkg: "./replica/projection", test: ".",

@@ -20,6 +20,8 @@ import (
 const (
 	simulationPackage = "./replica"
 	simulationTest    = "^TestSimReplication$"
+	cachePackage      = "./broker"
+	cacheTest         = "^TestSimCacheAndQueue$"
 )
 
 var (
@@ -40,7 +42,16 @@ func goTest(ctx context.Context, o campaign.Options, args ...string) ([]byte, er
 
 // Run simulates o.Rounds seeds.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	out, err := goTest(ctx, o, "-v", "-timeout=0", "-run", simulationTest, simulationPackage)
+	return simulate(ctx, o, simulationPackage, simulationTest)
+}
+
+// RunCacheAndQueue simulates o.Rounds seeds of a replicated cache and queue.
+func RunCacheAndQueue(ctx context.Context, o campaign.Options) (campaign.Result, error) {
+	return simulate(ctx, o, cachePackage, cacheTest)
+}
+
+func simulate(ctx context.Context, o campaign.Options, pkg, test string) (campaign.Result, error) {
+	out, err := goTest(ctx, o, "-v", "-timeout=0", "-run", test, pkg)
 	totals := totalsLine.FindSubmatch(out)
 	if err != nil || totals == nil {
 		fmt.Printf("%s", out)

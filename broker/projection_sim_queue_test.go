@@ -1,0 +1,168 @@
+package broker
+
+import (
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+)
+
+const simMaxAttempts = 3
+
+type simJob struct {
+	attempts   []uint32
+	ackedAt    int64 // when the first ack was confirmed, or 0
+	maybeAcked bool
+}
+
+// jobHistory tracks every job that was published or delivered.
+type jobHistory struct {
+	sim *projectionSim
+
+	mu   sync.Mutex
+	jobs map[ids.Offset]simJob
+}
+
+// offsetReader returns an empty record for each offset that the queue asks for.
+type offsetReader struct{}
+
+func (offsetReader) Discard() {}
+
+func (offsetReader) Read(spans []queue.Span, maxRecords int) error {
+	for i := range spans {
+		for s := &spans[i]; s.Next < s.End && maxRecords > 0; s.Next++ {
+			s.Records = append(s.Records, queue.Record{Offset: s.Next})
+			maxRecords--
+		}
+	}
+	return nil
+}
+
+func (h *jobHistory) update(offset ids.Offset, f func(*simJob)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	j := h.jobs[offset]
+	f(&j)
+	h.jobs[offset] = j
+}
+
+func (h *jobHistory) publish(p *simProcess, _ *rand.Rand) {
+	if shard, err := p.b.AwaitShard(h.sim.t.Context(), h.sim.id, time.Time{}); err == nil {
+		if res := <-p.publish(h.sim.t, shard, OnCommit, "job"); res.Err == nil {
+			h.update(res.Offset, func(*simJob) {})
+		}
+	}
+}
+
+// work polls once, and acknowledges, releases or abandons each job.
+func (h *jobHistory) work(p *simProcess, rnd *rand.Rand) {
+	s := h.sim
+	q, err := p.queues.Queue(s.id, "g")
+	if err != nil {
+		return
+	}
+	start := s.clock.Add(1)
+	records, err := q.Poll(s.t.Context(), queue.PollRequest{Reader: offsetReader{}, MaxRecords: 3})
+	if err != nil {
+		return
+	}
+	for _, r := range records {
+		h.update(r.Offset, func(j *simJob) {
+			if j.ackedAt != 0 && j.ackedAt < start {
+				s.t.Errorf("job %d was delivered after a confirmed ack", r.Offset)
+			}
+			if r.Attempts > simMaxAttempts || slices.Contains(j.attempts, r.Attempts) {
+				s.t.Errorf("job %d has attempt %d after %v", r.Offset, r.Attempts, j.attempts)
+			}
+			j.attempts = append(j.attempts, r.Attempts)
+		})
+		switch rnd.IntN(4) {
+		case 0:
+		case 1:
+			_ = q.Nack(s.t.Context(), r.Offset, r.Attempts, 0) // otherwise the claim expires
+		default:
+			err := q.Ack(s.t.Context(), r.Offset)
+			h.update(r.Offset, func(j *simJob) {
+				j.maybeAcked = j.maybeAcked || err == nil || outcomeUnknown(err)
+				if err == nil && j.ackedAt == 0 {
+					j.ackedAt = s.clock.Add(1)
+				}
+			})
+		}
+	}
+}
+
+// finish drains the queue and checks that no job was lost.
+func (h *jobHistory) finish() {
+	s := h.sim
+	var dead []ids.Offset
+	s.onLeader("an empty queue", func(p *simProcess) bool {
+		h.work(p, s.rnd)
+		q, err := p.queues.Queue(s.id, "g")
+		s.must(err)
+		if info, err := q.Describe(s.t.Context()); err != nil || info.Position < info.HighWatermark {
+			return false
+		}
+		dead, err = q.DeadLetters(s.t.Context())
+		return err == nil
+	})
+	for offset, j := range h.jobs {
+		if !j.maybeAcked && !slices.Contains(dead, offset) {
+			s.t.Errorf("job %d is neither acknowledged nor a dead letter: %+v", offset, j)
+		}
+	}
+	s.counts["jobs"] += len(h.jobs)
+	s.counts["dead letters"] += len(dead)
+}
+
+func TestQueueStateSurvivesFailover(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		for range 3 {
+			c.write()
+		}
+		s, ctx := newProjectionSim(c, 1, nil), t.Context()
+		defer s.close()
+		open := func() (q queue.Queue) {
+			s.onLeader("the queue", func(p *simProcess) bool {
+				var err error
+				q, err = p.queues.Queue(s.id, "g")
+				s.must(err)
+				_, err = q.Describe(ctx)
+				return err == nil
+			})
+			return q
+		}
+		wantPoll := func(q queue.Queue, want ...ids.Offset) {
+			t.Helper()
+			got, err := q.Poll(ctx, queue.PollRequest{Reader: offsetReader{}, MaxRecords: len(want)})
+			if !slices.EqualFunc(got, want, func(r queue.Record, o ids.Offset) bool { return r.Offset == o }) {
+				t.Fatalf("got %+v, %v, want offsets %v", got, err, want)
+			}
+		}
+		c.converge()
+		old := open()
+		wantPoll(old, 0, 1, 2, 3)
+		s.must(old.DeadLetter(ctx, 1))
+		s.must(old.DeadLetter(ctx, 2))
+		s.must(old.Redrive(ctx, 1))
+
+		s.hosts[1].stale.Store(s.Image())
+		s.hosts[1].state.Store(partitioned)
+		s.setUnreachable(1)
+		if old.Ack(ctx, 3) == nil {
+			t.Error("a replaced leader confirmed an ack")
+		}
+		q := open()
+		if dead, err := q.DeadLetters(ctx); !slices.Equal(dead, []ids.Offset{2}) {
+			t.Errorf("got dead letters %v, %v, want offset 2", dead, err)
+		}
+		s.must(q.Ack(ctx, 0))
+		s.must(q.Redrive(ctx, 2))
+		wantPoll(q, 1, 2, 3)
+	})
+}
