@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"strconv"
@@ -86,7 +87,8 @@ func (h *cacheHistory) call(p *simProcess, key int, r cache.Request) bool {
 		return false
 	}
 	h.mu.Lock()
-	r.Key, r.Version = strconv.Itoa(key), max(h.versions[key], 1)
+	// The model cannot check a guessed version, which might belong to a put with an unknown outcome.
+	r.Key, r.Version = strconv.Itoa(key), cmp.Or(h.versions[key], math.MaxUint64)
 	h.mu.Unlock()
 	if key == 0 && r.Op == cache.Get {
 		r.Op = cache.CounterGet

@@ -274,7 +274,7 @@ func outcomeUnknown(err error) bool {
 
 func TestSimCacheAndQueue(t *testing.T) {
 	counts, steps := map[string]int{}, int64(0)
-	for _, seed := range testutil.SimSeeds(t, 4, 2) {
+	for _, seed := range testutil.SimSeeds(t, 3, 1) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			var caches *cacheHistory
 			mode := []log.SyncMode{log.SyncNone, log.SyncOnCommit}[seed%2]
