@@ -40,6 +40,25 @@ func TestDeadLeaderIsSuspectedAndReplaced(t *testing.T) {
 	})
 }
 
+func TestAwaitFailoverWaitsOnlyShortlyAfterALeaderIsLost(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		time.Sleep(time.Second)
+		wait := func() time.Duration {
+			start := time.Now()
+			c.nodes[2].b.AwaitFailover(t.Context())
+			return time.Since(start)
+		}
+		healthy := wait()
+		c.nodes[1].stop()
+		c.await("suspicion", func() bool { return len(*c.nodes[2].suspects.Load()) > 0 })
+		if lost, later := wait(), wait(); healthy != 0 || lost < maxFailoverWait/2 || lost > maxFailoverWait || later != 0 {
+			t.Errorf("waited %v while healthy, %v after losing the leader and %v later", healthy, lost, later)
+		}
+		c.start(1)
+		c.converge()
+	})
+}
+
 func TestHandOverFailsNoWrite(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		remaining := make(chan int)

@@ -208,3 +208,14 @@ func TestFailoverSurvivesAChangeOfTheController(t *testing.T) {
 	s.runUntil("a failover", 2*time.Second, func() bool { return m.partition().Leader != 1 })
 	m.writeCommitted()
 }
+
+func TestAbandoningAWipedLeaderKeepsTheFollowersRecords(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, false)
+	m.writeCommitted()
+	s.runFor(500 * time.Millisecond) // the followers have the records, but are not promotable yet
+	m.leader().kill()
+	s.node(1).start(wipeDisk)
+	s.must(s.execute(cluster.AbandonShard{Topic: m.id.Topic}).Err)
+	m.writeCommitted()
+	s.converge()
+}
