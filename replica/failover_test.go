@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -218,4 +219,14 @@ func TestAbandoningAWipedLeaderKeepsTheFollowersRecords(t *testing.T) {
 	s.must(s.execute(cluster.AbandonShard{Topic: m.id.Topic}).Err)
 	m.writeCommitted()
 	s.converge()
+}
+
+func TestWriteAdmittedBeforeALongPauseIsRejected(t *testing.T) {
+	s, m, _ := newScenario(t, cluster.ConsistencyLeader, true)
+	paused := m.leader()
+	term := m.term(paused)
+	paused.pausedUntil = s.now + time.Minute
+	s.runUntil("a failover", 10*time.Second, func() bool { return m.leader() != paused })
+	_, err := m.append(paused, term, m.newBatch(nil), nil)
+	s.require(errors.Is(err, ErrLeaseExpired), "the append did not report the expired lease")
 }

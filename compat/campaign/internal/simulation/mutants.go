@@ -134,6 +134,7 @@ var mutants = []mutant{
 	{
 		name: "lease is not checked at the append", file: "replica/term.go",
 		correct: "default:\n\t\treturn s.checkLease()", faulty: "default:\n\t\treturn nil",
+		test: "WriteAdmittedBeforeALongPause",
 	},
 	{
 		name: "read is not confirmed", file: "replica/term.go",
