@@ -20,6 +20,9 @@ import (
 const (
 	failoverPartitions = 1000
 	stallColumn        = "stall ms"
+	// killedLeader is the only disruption that is measured for Kafka. Kafka detects a pause with the same timeout, and a
+	// restart would mainly measure a cold JVM that competes with the other brokers for the CPUs.
+	killedLeader = "killed-leader"
 )
 
 // pacedProducer writes recordsPerTick records of 1,000 bytes every 10 ms, to each partition in turn.
@@ -69,7 +72,7 @@ type disruption struct {
 
 var disruptions = []disruption{
 	{"paused-leader", "Time from SIGSTOP until a new client has written to every partition.", 2 * time.Second, pauseLeader},
-	{"killed-leader", "Longest wait of a 1,000 records/s producer after SIGKILL.", 2 * time.Second, killLeader},
+	{killedLeader, "Longest wait of a 1,000 records/s producer after SIGKILL.", 2 * time.Second, killLeader},
 	{
 		"rolling-restart", "Longest wait of a 1,000 records/s producer from SIGTERM until the node leads again.",
 		300 * time.Millisecond, restartLeader,
@@ -99,6 +102,9 @@ func (b *bench) failover(ctx context.Context, all clusters) error {
 			return err
 		}
 		errs = append(errs, b.compareClusters(ctx, s, all, func(ctx context.Context, c *cluster) (report.Figures, error) {
+			if c.Kind == harness.Kafka && d.name != killedLeader {
+				return report.Figures{}, nil
+			}
 			n := c.Nodes[len(s.Trials[string(c.Kind)])%clusterNodes]
 			stall, err := d.run(ctx, c, n, topics[c])
 			return report.Figures{stallColumn: float64(stall.Milliseconds())},
@@ -116,7 +122,7 @@ func (d disruption) checkTargets(s *report.Scenario) {
 	}
 	_, worst := s.Spread(felix, stallColumn)
 	s.AtMost("worst stall ms", worst, float64(d.maxStall.Milliseconds()))
-	if d.name != "killed-leader" {
+	if d.name != killedLeader {
 		return
 	}
 	s.AtMost("median stall ms", s.Median(felix, stallColumn), 1000)
