@@ -309,7 +309,7 @@ func (c *cleaner) rewriteGroup(group []*segment) error {
 	if len(group) == 1 && first.compacted && end <= c.dirtyStart && !c.needsRewrite(first) {
 		return nil // no record is superseded and no tombstone has expired
 	}
-	w, err := c.newWriter(first.base, end)
+	w, err := c.newWriter(first, end)
 	if err != nil {
 		return err
 	}

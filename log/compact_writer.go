@@ -21,7 +21,12 @@ type cleanedWriter struct {
 }
 
 // newWriter creates the temporary .cleaned file for a compacted segment, overwriting any left by an earlier pass.
-func (c *cleaner) newWriter(base, end ids.Offset) (*cleanedWriter, error) {
+func (c *cleaner) newWriter(replaced *segment, end ids.Offset) (*cleanedWriter, error) {
+	// The header must differ from that of the replaced segment, or its index would look current after a crash.
+	base, created := replaced.base, c.now
+	if replaced.compacted {
+		created = max(created, replaced.created+1)
+	}
 	w := &cleanedWriter{c: c, name: offsetName(c.l.dir, base, cleanedSuffix), segment: newSegment(base)}
 	f, err := c.l.shared.FS.OpenFile(w.name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -30,10 +35,10 @@ func (c *cleaner) newWriter(base, end ids.Offset) (*cleanedWriter, error) {
 	w.file = f
 	clean := min(c.mapEnd, end)
 	w.buffer = appendSegmentHeader(nil, segmentHeader{
-		base: base, created: c.now, compacted: true, end: end, cleanEnd: clean,
+		base: base, created: created, compacted: true, end: end, cleanEnd: clean,
 	})
 	s := w.segment
-	s.created, s.compacted, s.cleanEnd, s.sealed = c.now, true, clean, true
+	s.created, s.compacted, s.cleanEnd, s.sealed = created, true, clean, true
 	s.identity = binary.BigEndian.Uint32(w.buffer[segmentHeaderBytes-4:])
 	s.idx.Store(newIndex())
 	s.rolled.Store(true)
