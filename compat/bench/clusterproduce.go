@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/compat/bench/internal/load"
 	"github.com/felixlog/felix/compat/bench/internal/report"
 	"github.com/felixlog/felix/compat/bench/internal/server"
+	"github.com/felixlog/felix/compat/harness"
 )
 
 const replicatedPartitions = 6
@@ -163,7 +164,8 @@ func (b *bench) pausedFollowerTrial(ctx context.Context, c *cluster, topic strin
 	resumed := time.Now()
 	p := pacedProducer{topic: topic, partitions: replicatedPartitions, recordsPerTick: 200}
 	_, err = p.runDuring(ctx, c, func() error {
-		err := c.awaitInSync(ctx, topic, clusterNodes)
+		// The resumed node briefly serves its old metadata, in which it is still in sync.
+		err := errors.Join(harness.Sleep(ctx, time.Second), c.awaitInSync(ctx, topic, clusterNodes))
 		f["catch-up MB/s"] = float64(backlog) / 1e6 / time.Since(resumed).Seconds()
 		return err
 	})
