@@ -13,8 +13,11 @@ import (
 
 // requiredVersion returns the metadata version that must be finalized before cmd is accepted.
 func requiredVersion(cmd cluster.Command) cluster.MetadataVersion {
-	if _, ok := cmd.(cluster.SetTopicDefaults); ok {
+	switch c := cmd.(type) {
+	case cluster.SetTopicDefaults:
 		return cluster.MetadataV1
+	case cluster.Versioned:
+		return c.RequiredVersion()
 	}
 	return cluster.MetadataLegacy
 }

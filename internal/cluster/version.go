@@ -8,8 +8,9 @@ type MetadataVersion uint32
 const (
 	MetadataLegacy MetadataVersion = 0 // in effect only while a log that predates MetadataV1 is replayed
 	MetadataV1     MetadataVersion = 1 // Protocol Buffers; cluster-wide topic defaults
+	MetadataV2     MetadataVersion = 2 // users, identity providers, quotas, listeners, drains and fleet features
 
-	MetadataLatest = MetadataV1
+	MetadataLatest = MetadataV2
 )
 
 // MetadataVersion returns the cluster's finalized metadata version.
@@ -25,3 +26,8 @@ func (n Node) Supports(v MetadataVersion) bool { return v <= max(n.MaxMetadataVe
 type FinalizeMetadataVersion struct{ Version MetadataVersion }
 
 func (FinalizeMetadataVersion) command() {}
+
+// Versioned is implemented by commands that are rejected until a metadata version is finalized.
+type Versioned interface {
+	RequiredVersion() MetadataVersion
+}
