@@ -58,6 +58,9 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 	if err != nil {
 		return err
 	}
+	if bootstrapTLS != nil {
+		n.watchCert(bootstrapTLS, c.BootstrapCertFile, c.BootstrapKeyFile, n.metrics.certificate.WithoutExpiry(), now)
+	}
 	var developer string
 	if n.config.Development {
 		developer = auth.DeveloperPrincipal

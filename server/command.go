@@ -22,7 +22,8 @@ type Process struct {
 	In        io.Reader
 	Out       io.Writer
 	Err       io.Writer
-	Signals   <-chan os.Signal
+	Signals   <-chan os.Signal // requests to stop
+	Reloads   <-chan os.Signal // requests to reload certificates and log levels
 	StartTime time.Time
 }
 
@@ -112,17 +113,16 @@ With no settings, Felix runs in development mode and stores its data in ./data:
   127.0.0.1:8080  metrics and health probes
 
 Flags override environment variables, which override the --config file. See
-docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a graceful shutdown.`,
+docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a graceful shutdown.
+SIGHUP reloads certificates and log levels.`,
 		Args: noArgs,
 	}
 	serve.Flags().StringVar(&configFile, "config", "", "YAML configuration file; overrides "+config.FileEnv)
 	serve.Flags().BoolVar(&printConfig, "print-config", false, "print every setting with its origin and exit")
 	config.AddFlags(serve.Flags())
 	serve.RunE = func(cmd *cobra.Command, _ []string) error {
-		l, err := config.Load(config.Sources{
-			Flags: config.FlagValues(cmd.Flags()), ConfigFile: configFile,
-			Environ: p.Environ,
-		})
+		src := config.Sources{Flags: config.FlagValues(cmd.Flags()), ConfigFile: configFile, Environ: p.Environ}
+		l, err := config.Load(src)
 		if printConfig && l != nil { // print even if validation failed, to help find the conflict
 			for _, w := range l.Warnings {
 				_, _ = fmt.Fprintln(p.Err, "felix: warning:", w)
@@ -137,7 +137,7 @@ docs/reference/configuration.md for all settings. SIGINT or SIGTERM starts a gra
 		if printConfig {
 			return nil
 		}
-		err = runNode(cmd.Context(), l, p)
+		err = runNode(cmd.Context(), src, l, p)
 		if errors.Is(err, ErrForced) {
 			return &statusError{status: exitFailure, err: err, quiet: true} // already logged
 		}

@@ -16,6 +16,7 @@ import (
 // process is a call of Main running in the background of a test.
 type process struct {
 	signals chan os.Signal
+	reloads chan os.Signal
 	status  chan int
 	lines   chan string
 	ready   string
@@ -26,7 +27,7 @@ func startMain(t *testing.T, args ...string) *process {
 	dir := t.TempDir()
 	p := &process{
 		signals: make(chan os.Signal), status: make(chan int, 1), lines: make(chan string, 100),
-		ready: filepath.Join(dir, "ready.json"),
+		ready: filepath.Join(dir, "ready.json"), reloads: make(chan os.Signal, 1),
 	}
 	out, in := io.Pipe()
 	args = append([]string{
@@ -35,7 +36,9 @@ func startMain(t *testing.T, args ...string) *process {
 		"--native-listen", "127.0.0.1:0", "--api-listen", "127.0.0.1:0", "--ready-file", p.ready, "--log-format", "json",
 	}, args...)
 	go func() {
-		p.status <- Main(t.Context(), Process{Args: args, Out: in, Err: in, Signals: p.signals, StartTime: time.Now()})
+		p.status <- Main(t.Context(), Process{
+			Args: args, Out: in, Err: in, Signals: p.signals, Reloads: p.reloads, StartTime: time.Now(),
+		})
 		_ = in.Close()
 	}()
 	go func() {

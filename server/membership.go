@@ -92,10 +92,11 @@ func (n *Node) openPeers(ctx context.Context, now func() time.Time) error {
 	if !c.Enabled() {
 		return nil
 	}
-	creds, err := certs.PeerCredentials(&n.config, n.metrics.certificate, n.logger, now)
+	creds, reload, err := certs.PeerCredentials(&n.config, n.metrics.certificate, n.logger, now)
 	if err != nil {
 		return err
 	}
+	n.certReloads = append(n.certReloads, reload)
 	ln, err := listen(ctx, c.Listen)
 	if err != nil {
 		return listenError("other nodes", "peer-listen", err)

@@ -69,6 +69,7 @@ type Node struct {
 	// stopMetadataWatch stops watchMetadata. It is nil until the watch starts.
 	stopMetadataWatch context.CancelFunc
 	tls               *tls.Config        // cached by clientTLS
+	certReloads       []func()           // one per certificate in use; appended to only during startup
 	stopTokenRenewal  context.CancelFunc // nil outside development mode
 
 	descriptors   descriptorLimits

@@ -19,8 +19,8 @@ const freeMemoryDelay = 3 * time.Second
 
 // runNode runs a node until a signal arrives, ctx is done or a listener fails, and then shuts it down. Each further
 // signal interrupts one wait of the shutdown.
-func runNode(ctx context.Context, l *config.Loaded, p Process) error {
-	logger, err := config.NewLogger(&l.Config, p.Out)
+func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Process) error {
+	logger, levels, err := config.NewLogger(&l.Config, p.Out)
 	if err != nil {
 		return err
 	}
@@ -58,14 +58,42 @@ func runNode(ctx context.Context, l *config.Loaded, p Process) error {
 	freeMemory := time.AfterFunc(freeMemoryDelay, debug.FreeOSMemory)
 	defer freeMemory.Stop()
 
-	var failed error
-	select {
-	case <-stop:
-	case <-ctx.Done():
-	case failed = <-n.Failed():
-		logger.Named("node").Error("stopping after a failure", zap.Error(failed))
-	}
+	failed := n.waitForStop(starting, p.Reloads, func() { n.reload(src, l, levels) })
 	return errors.Join(failed, n.shutdown(context.WithoutCancel(ctx), interrupt))
+}
+
+// waitForStop calls reload for each signal on reloads, until ctx is done or a listener fails.
+func (n *Node) waitForStop(ctx context.Context, reloads <-chan os.Signal, reload func()) error {
+	for {
+		select {
+		case <-reloads:
+			reload()
+		case <-ctx.Done():
+			return nil
+		case err := <-n.Failed():
+			n.logger.Error("stopping after a failure", zap.Error(err))
+			return err
+		}
+	}
+}
+
+// reload rereads the certificates and the log levels. started is the configuration that src yielded at startup.
+func (n *Node) reload(src config.Sources, started *config.Loaded, levels *config.LogFilter) {
+	for _, reload := range n.certReloads {
+		reload()
+	}
+	l, err := config.Load(src)
+	if err == nil {
+		err = levels.Set(l.Config.LogLevels)
+	}
+	if err != nil {
+		n.logger.Error("invalid configuration; keeping the previous log levels", zap.Error(err))
+		return
+	}
+	if names := l.NeedsRestart(started); len(names) > 0 {
+		n.logger.Warn("some changed settings take effect only after a restart", zap.Strings("settings", names))
+	}
+	n.logger.Info("configuration reloaded", zap.String("log", l.Config.LogLevels), zap.String("from", l.Origins["log"]))
 }
 
 // relaySignals calls first for the first signal and sends on interrupt for each later one, until done is closed.

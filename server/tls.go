@@ -19,7 +19,7 @@ func (n *Node) clientTLS(now func() time.Time) (*tls.Config, error) {
 			return nil, err
 		}
 		certFile, keyFile := certs.Paths(&n.config)
-		certs.Watch(conf, certFile, keyFile, n.metrics.certificate, n.logger, now)
+		n.watchCert(conf, certFile, keyFile, n.metrics.certificate, now)
 		n.tls = conf
 	}
 	return n.tls.Clone(), nil
@@ -35,6 +35,11 @@ func (n *Node) apiTLS(now func() time.Time) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("api_tls_cert and api_tls_key: %w", err)
 	}
-	certs.Watch(conf, c.APICertFile, c.APIKeyFile, n.metrics.certificate.WithoutExpiry(), n.logger, now)
+	n.watchCert(conf, c.APICertFile, c.APIKeyFile, n.metrics.certificate.WithoutExpiry(), now)
 	return conf, nil
+}
+
+// watchCert reloads the certificate of conf when its files change, and on SIGHUP.
+func (n *Node) watchCert(conf *tls.Config, certFile, keyFile string, m *certs.Metrics, now func() time.Time) {
+	n.certReloads = append(n.certReloads, certs.Watch(conf, certFile, keyFile, m, n.logger, now))
 }

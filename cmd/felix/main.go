@@ -16,8 +16,12 @@ func main() {
 	if len(os.Args) < 2 || os.Args[1] != "log" { // the log tools are safe to kill at any point
 		signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	}
+	reloads := make(chan os.Signal, 1)
+	if len(os.Args) > 1 && os.Args[1] == "serve" {
+		signal.Notify(reloads, syscall.SIGHUP)
+	}
 	os.Exit(server.Main(context.Background(), server.Process{
 		Args: os.Args[1:], Environ: os.Environ(), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
-		Signals: signals, StartTime: start,
+		Signals: signals, Reloads: reloads, StartTime: start,
 	}))
 }

@@ -15,11 +15,13 @@ import (
 )
 
 // PeerCredentials returns the credentials for connections between nodes, or nil if those do not use TLS. The
-// certificate is reloaded when its files change, unless other nodes would reject the new one.
-func PeerCredentials(c *config.Config, m *Metrics, logger *zap.Logger, now func() time.Time) (*peer.Credentials, error) {
+// certificate is reloaded when its files change or reload is called, unless other nodes would reject the new one.
+func PeerCredentials(
+	c *config.Config, m *Metrics, logger *zap.Logger, now func() time.Time,
+) (creds *peer.Credentials, reload func(), err error) {
 	conf, err := loadPeerConfig(c)
 	if conf == nil {
-		return nil, err
+		return nil, func() {}, err
 	}
 	f := &reloader{
 		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, metrics: m.WithoutExpiry(), logger: logger, now: now,
@@ -29,7 +31,7 @@ func PeerCredentials(c *config.Config, m *Metrics, logger *zap.Logger, now func(
 	m.peer.Store(f)
 	return &peer.Credentials{
 		CAs: conf.ClientCAs, Certificate: func() (*tls.Certificate, error) { return f.getCertificate(nil) },
-	}, nil
+	}, f.reload, nil
 }
 
 // loadPeerConfig loads and verifies the peer_tls files. It returns nil if the node does not use them.

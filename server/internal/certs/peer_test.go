@@ -31,7 +31,7 @@ func TestPeerCertificateReloadsOnlyIfPeersWouldAcceptIt(t *testing.T) {
 		return cert.TLS.Leaf
 	}
 	first := install(ca, "a")
-	creds, err := PeerCredentials(c, NewMetrics(nil), zap.NewNop(), func() time.Time { return now })
+	creds, _, err := PeerCredentials(c, NewMetrics(nil), zap.NewNop(), func() time.Time { return now })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,7 +28,7 @@ type reloader struct {
 	verify            func(*tls.Certificate) error // optional check of a new certificate
 
 	current   atomic.Pointer[tls.Certificate]
-	checking  atomic.Bool  // set while one handshake checks the files; the others use current
+	checking  sync.Mutex   // held while one handshake checks the files; the others use current
 	lastCheck atomic.Int64 // Unix nanoseconds
 
 	cert, key os.FileInfo // file state at the last load; guarded by checking
@@ -78,13 +79,23 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 	}
 }
 
-// Watch modifies conf to reload its single certificate whenever certFile or keyFile changes.
-func Watch(conf *tls.Config, certFile, keyFile string, m *Metrics, logger *zap.Logger, now func() time.Time) {
+// Watch modifies conf to reload its single certificate whenever certFile or keyFile changes. The returned function
+// reloads it immediately.
+func Watch(conf *tls.Config, certFile, keyFile string, m *Metrics, logger *zap.Logger, now func() time.Time) func() {
 	f := &reloader{certFile: certFile, keyFile: keyFile, metrics: m, logger: logger, now: now}
 	f.setCurrent(&conf.Certificates[0])
 	f.lastCheck.Store(f.now().UnixNano())
 	// If Certificates stayed set, crypto/tls would skip GetCertificate for clients that send no SNI.
 	conf.Certificates, conf.GetCertificate = nil, f.getCertificate
+	return f.reload
+}
+
+// reload loads the files even if their size and modification time are unchanged.
+func (f *reloader) reload() {
+	f.checking.Lock()
+	defer f.checking.Unlock()
+	f.cert, f.key = nil, nil
+	f.reloadIfChanged()
 }
 
 func (f *reloader) setCurrent(pair *tls.Certificate) {
@@ -95,10 +106,10 @@ func (f *reloader) setCurrent(pair *tls.Certificate) {
 // getCertificate implements tls.Config.GetCertificate.
 func (f *reloader) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if now := f.now().UnixNano(); now-f.lastCheck.Load() >= int64(reloadInterval) &&
-		f.checking.CompareAndSwap(false, true) {
+		f.checking.TryLock() {
 		f.lastCheck.Store(now)
 		f.reloadIfChanged()
-		f.checking.Store(false)
+		f.checking.Unlock()
 	}
 	return f.current.Load(), nil
 }

@@ -17,7 +17,7 @@ func AddFlags(flags *pflag.FlagSet) {
 		if s.Default != "" {
 			usage += " Default " + s.Default + "."
 		}
-		flags.Var(&settingFlag{kind: s.Kind}, s.Flag, usage+" ("+s.Env+")")
+		flags.Var(&settingFlag{kind: s.Kind}, s.Flag, usage+" ("+s.variables()[0]+")")
 		if s.Kind == "bool" {
 			flags.Lookup(s.Flag).NoOptDefVal = "true"
 		}

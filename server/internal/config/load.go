@@ -8,16 +8,20 @@ import (
 	"maps"
 	"math"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 )
 
 const (
 	// FileEnv is the environment variable that names the configuration file. --config overrides it.
-	FileEnv = "FELIX_BROKER_CONFIG"
+	FileEnv       = "FELIX_CONFIG"
+	legacyFileEnv = "FELIX_BROKER_CONFIG"
 	// defaultConfigFile is read if it exists and no other file is specified.
 	defaultConfigFile = "/usr/local/felix/config.yml"
-	envPrefix         = "FELIX_"
+	// DirPlaceholder in a value of the configuration file stands for that file's directory.
+	DirPlaceholder = "${CONFIG_DIR}"
+	envPrefix      = "FELIX_"
 )
 
 // Sources holds the inputs of Load.
@@ -31,7 +35,7 @@ type Sources struct {
 	ConfigFile string
 	// Environ is the environment in the format of os.Environ.
 	Environ []string
-	// ReadFile reads the configuration file. The default is os.ReadFile.
+	// ReadFile reads the configuration file and secret files. The default is os.ReadFile.
 	ReadFile func(path string) ([]byte, error)
 }
 
@@ -55,8 +59,14 @@ type Loaded struct {
 // each value came from.
 func Load(src Sources) (*Loaded, error) {
 	l := &Loaded{Origins: map[string]string{}}
-	env := felixVariables(src.Environ)
+	if src.ReadFile == nil {
+		src.ReadFile = os.ReadFile
+	}
 	table := settings()
+	env, err := readEnvironment(src, table)
+	if err != nil {
+		return nil, err
+	}
 	file, path, err := readConfigFile(src, env)
 	if err != nil {
 		return nil, err
@@ -105,11 +115,13 @@ func (s setting) resolve(src Sources, env, file map[string]string, path string, 
 	if v, ok := src.Flags[s.Flag]; ok && s.Flag != "" {
 		return v, "flag --" + s.Flag
 	}
-	if v := env[s.Env]; v != "" && s.Env != "" {
-		return v, "environment " + s.Env
+	for _, name := range s.variables() {
+		if v := env[name]; v != "" {
+			return v, "environment " + name
+		}
 	}
 	if v, ok := file[s.Key]; ok && s.Key != "" {
-		return v, "file " + path
+		return strings.ReplaceAll(v, DirPlaceholder, filepath.Dir(path)), "file " + path
 	}
 	if devMode && s.DevDefault != "" {
 		return s.DevDefault, "development mode"
@@ -132,32 +144,30 @@ var clientAddressKeys = []string{"kafka.listen", "quic_bind", "api_bind", "clien
 // unknown variable with such a prefix disables development mode, so that a typo cannot leave the server open.
 var accessEnvPrefixes = []string{
 	"FELIX_BOOTSTRAP_", "FELIX_CONTROLPLANE_", "FELIX_INTERNAL_", "FELIX_NODE_", "FELIX_RAFT_", "FELIX_REGION_",
-	"FELIX_TLS_",
+	"FELIX_TLS_", "FELIX_ADMIN_",
 }
 
-// devModeDisabledBy returns the source that turns development mode off, or "" if there is none. That source is a
-// configuration file, an access or cluster setting, or a non-loopback client address. Other settings, such as
-// directories, sizes and log levels, leave development mode on. The development_dir setting overrides all of these.
+// devModeDisabledBy returns the source that turns development mode off, or "" if there is none. That source is an
+// access or cluster setting, a non-loopback client address, or any client address in a file, which may describe a
+// production node behind a local proxy. The development_dir setting overrides all of these.
 func devModeDisabledBy(table []setting, src Sources, env, file map[string]string, path string) string {
 	shared := table[slices.IndexFunc(table, func(s setting) bool { return s.Key == developmentDirKey })]
 	if dir, _ := shared.resolve(src, env, file, path, false); dir != "" {
 		return ""
 	}
-	if path != "" {
-		return "file " + path
-	}
 	for _, s := range table {
-		text, origin := s.resolve(src, env, nil, "", false)
+		text, origin := s.resolve(src, env, file, path, false)
 		if origin == "default" {
 			continue
 		}
-		if s.DisablesDevMode || slices.Contains(clientAddressKeys, s.Key) && text != "" && !IsLoopback(text) {
+		_, inFile := file[s.Key]
+		if s.DisablesDevMode || slices.Contains(clientAddressKeys, s.Key) && text != "" && (inFile || !IsLoopback(text)) {
 			return origin
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		controlsAccess := slices.ContainsFunc(accessEnvPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
-		known := slices.ContainsFunc(table, func(s setting) bool { return s.Env == name })
+		known := slices.ContainsFunc(table, func(s setting) bool { return slices.Contains(s.variables(), name) })
 		if controlsAccess && !known && !isClientVariable(name) && env[name] != "" {
 			return "environment " + name
 		}
@@ -165,26 +175,12 @@ func devModeDisabledBy(table []setting, src Sources, env, file map[string]string
 	return ""
 }
 
-func felixVariables(environ []string) map[string]string {
-	env := map[string]string{}
-	for _, kv := range environ {
-		if k, v, ok := strings.Cut(kv, "="); ok && strings.HasPrefix(k, envPrefix) {
-			env[k] = v
-		}
-	}
-	return env
-}
-
 // readConfigFile returns the contents and path of the configuration file, or an empty path if there is none. An
 // explicitly named file must exist.
 func readConfigFile(src Sources, env map[string]string) (text []byte, path string, err error) {
-	read := src.ReadFile
-	if read == nil {
-		read = os.ReadFile
-	}
-	named := cmp.Or(src.ConfigFile, env[FileEnv])
+	named := cmp.Or(src.ConfigFile, env[FileEnv], env[legacyFileEnv])
 	path = cmp.Or(named, defaultConfigFile)
-	text, err = read(path)
+	text, err = src.ReadFile(path)
 	switch {
 	case err == nil:
 		return text, path, nil
@@ -193,4 +189,14 @@ func readConfigFile(src Sources, env map[string]string) (text []byte, path strin
 	default:
 		return nil, "", fmt.Errorf("configuration file: %w", err)
 	}
+}
+
+// NeedsRestart returns the names of the settings that differ from those of a running node and cannot be reloaded.
+func (l *Loaded) NeedsRestart(running *Loaded) (names []string) {
+	for _, s := range settings() {
+		if s.Key != "log" && s.bind(&l.Config).get() != s.bind(&running.Config).get() {
+			names = append(names, s.name())
+		}
+	}
+	return names
 }

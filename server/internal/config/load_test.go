@@ -70,6 +70,9 @@ func TestWhichSettingsDisableDevMode(t *testing.T) {
 			Environ: []string{saslUsers},
 		}, false},
 		{"file", Sources{ReadFile: fileWith("data_dir: /tmp/x"), Environ: []string{saslUsers}}, false},
+		{"tuning_file", Sources{ReadFile: fileWith("storage: {fsync_mode: on_commit}")}, true},
+		{"access_setting_in_file", Sources{ReadFile: fileWith("tls: {cert: c, key: k}")}, false},
+		{"listener_in_file", Sources{ReadFile: fileWith("api_bind: 127.0.0.1:1")}, false},
 		{"loopback_native_and_api", Sources{Flags: map[string]string{
 			"native-listen": "127.0.0.1:0",
 			"api-listen":    "[::1]:0",
@@ -171,7 +174,7 @@ func TestLoadRejectsInvalidSettings(t *testing.T) {
 		{"bool", Sources{Environ: []string{"FELIX_KAFKA_TLS=maybe"}}, "not a boolean"},
 		{"number", Sources{Environ: []string{"FELIX_KAFKA_MAX_CONNECTIONS=many"}}, "not a whole number"},
 		{"negative", Sources{Environ: []string{"FELIX_KAFKA_MAX_CONNECTIONS=-1"}}, "outside"},
-		{"bytes", Sources{Environ: []string{"FELIX_MEMORY_BUDGET_BYTES=1TB"}}, "number of bytes"},
+		{"bytes", Sources{Environ: []string{"FELIX_MEMORY_BUDGET_BYTES=1XB"}}, "number of bytes"},
 		{"bytes_overflow", Sources{Environ: []string{"FELIX_MEMORY_BUDGET_BYTES=99999999999999GiB"}}, "number of bytes"},
 		{"enum", Sources{Flags: flags("fsync", "always")}, "not one of none, periodic, on_commit"},
 		{"interval_zero", Sources{Environ: []string{"FELIX_DURABLE_FSYNC_INTERVAL_MS=0"}}, "outside"},
@@ -244,7 +247,7 @@ func TestLoadRejectsInvalidSettings(t *testing.T) {
 			"must be tenant:bytes:records",
 		},
 		{"quota_tenant", Sources{Environ: []string{"FELIX_TENANT_PUBLISH_QUOTAS=:1:1"}}, "name is empty"},
-		{"quota_bytes", Sources{Environ: []string{"FELIX_TENANT_PUBLISH_QUOTAS=a:1MB:1"}}, "number of bytes"},
+		{"quota_bytes", Sources{Environ: []string{"FELIX_TENANT_PUBLISH_QUOTAS=a:1XB:1"}}, "number of bytes"},
 		{"quota_records", Sources{Environ: []string{"FELIX_TENANT_PUBLISH_QUOTAS=a:1:many"}}, "not a whole number"},
 		{"quota_negative", Sources{Environ: []string{"FELIX_TENANT_PUBLISH_QUOTAS=a:1:-1"}}, "negative"},
 		{"quota_rate_negative", Sources{Environ: []string{"FELIX_TENANT_PUBLISH_MSGS_PER_SEC=-1"}}, "outside"},
@@ -308,7 +311,7 @@ func TestLoadRejectsInvalidSettings(t *testing.T) {
 
 func TestLoadNamesEveryBadValue(t *testing.T) {
 	l, err := Load(Sources{ReadFile: noFile, Environ: []string{
-		"FELIX_KAFKA_TLS=maybe", "FELIX_MEMORY_BUDGET_BYTES=1TB",
+		"FELIX_KAFKA_TLS=maybe", "FELIX_MEMORY_BUDGET_BYTES=1XB",
 		"FELIX_LOG_FORMAT=xml",
 	}})
 	if l != nil || err == nil {

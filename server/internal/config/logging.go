@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -63,15 +64,32 @@ func (l logLevels) lowest() zapcore.Level {
 	return low
 }
 
+// LogFilter holds the levels of a running logger.
+type LogFilter struct {
+	current atomic.Pointer[logLevels]
+	lowest  zap.AtomicLevel
+}
+
+// Set replaces the levels with a value of the log setting.
+func (f *LogFilter) Set(text string) error {
+	l, err := parseLevels(text)
+	if err != nil {
+		return err
+	}
+	f.current.Store(&l)
+	f.lowest.SetLevel(l.lowest())
+	return nil
+}
+
 // componentCore is a zapcore.Core that filters entries by the level configured for their logger name.
 type componentCore struct {
 	zapcore.Core
-	levels logLevels
+	levels *LogFilter
 }
 
 // Check drops entries below their component's level.
 func (c componentCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if e.Level < c.levels.levelFor(e.LoggerName) {
+	if e.Level < c.levels.current.Load().levelFor(e.LoggerName) {
 		return ce
 	}
 	return c.Core.Check(e, ce)
@@ -83,10 +101,10 @@ func (c componentCore) With(fields []zapcore.Field) zapcore.Core {
 }
 
 // NewLogger returns a logger that writes one line per entry to out, in the configured format and levels.
-func NewLogger(c *Config, out io.Writer) (*zap.Logger, error) {
-	l, err := parseLevels(c.LogLevels)
-	if err != nil {
-		return nil, err
+func NewLogger(c *Config, out io.Writer) (*zap.Logger, *LogFilter, error) {
+	l := &LogFilter{lowest: zap.NewAtomicLevel()}
+	if err := l.Set(c.LogLevels); err != nil {
+		return nil, nil, err
 	}
 	enc := zap.NewProductionEncoderConfig()
 	enc.EncodeTime = zapcore.TimeEncoderOfLayout(time.RFC3339Nano)
@@ -100,6 +118,6 @@ func NewLogger(c *Config, out io.Writer) (*zap.Logger, error) {
 		enc.ConsoleSeparator = "  "
 		encoder = zapcore.NewConsoleEncoder(enc)
 	}
-	core := zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(out)), l.lowest())
-	return zap.New(componentCore{Core: core, levels: l}, zap.ErrorOutput(zapcore.Lock(os.Stderr))), nil
+	core := zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(out)), l.lowest)
+	return zap.New(componentCore{Core: core, levels: l}, zap.ErrorOutput(zapcore.Lock(os.Stderr))), l, nil
 }

@@ -11,7 +11,7 @@ import (
 
 func TestLogLevelsByComponent(t *testing.T) {
 	var out bytes.Buffer
-	logger, err := NewLogger(&Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}, &out)
+	logger, _, err := NewLogger(&Config{LogLevels: "warn,kafkaproto=debug,log.compact=info", LogFormat: "json"}, &out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func TestLogLevelsByComponent(t *testing.T) {
 
 func TestLogText(t *testing.T) {
 	var out bytes.Buffer
-	logger, err := NewLogger(&Config{LogLevels: "info", LogFormat: "text"}, &out)
+	logger, _, err := NewLogger(&Config{LogLevels: "info", LogFormat: "text"}, &out)
 	if err != nil {
 		t.Fatal(err)
 	}

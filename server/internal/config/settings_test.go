@@ -65,7 +65,8 @@ func settingsMarkdown() string {
 			if s.Insecure {
 				doc += " **Weakens security.**"
 			}
-			fmt.Fprintf(&b, "| %s | `%s` | %s | %s | %s | %s |\n", key, s.Env, flagName, s.Kind, def, doc)
+			fmt.Fprintf(&b, "| %s | `%s` | %s | %s | %s | %s |\n", key, strings.Join(s.variables(), "`, `"),
+				flagName, s.Kind, def, doc)
 		}
 	}
 	return b.String()
@@ -86,7 +87,7 @@ func TestConfigurationDocument(t *testing.T) {
 func TestSettingsTable(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range settings() {
-		for _, name := range []string{"key " + s.Key, "env " + s.Env, "flag " + s.Flag} {
+		for _, name := range append(s.variables(), "key "+s.Key, "flag "+s.Flag) {
 			if strings.HasSuffix(name, " ") {
 				continue
 			}

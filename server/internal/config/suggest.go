@@ -8,11 +8,9 @@ import (
 
 // unknownVariableWarnings returns a warning, with suggested names, for each FELIX_ variable that is not a setting.
 func unknownVariableWarnings(env map[string]string, table []setting) []string {
-	known := []string{FileEnv}
+	known := []string{FileEnv, legacyFileEnv}
 	for _, s := range table {
-		if s.Env != "" {
-			known = append(known, s.Env)
-		}
+		known = append(known, s.variables()...)
 	}
 	var out []string
 	for name := range env {
@@ -44,7 +42,8 @@ func isClientVariable(name string) bool {
 		"FELIX_PUB_SHARD_STREAMS", "FELIX_PUBLISH_CHUNK_BYTES", "FELIX_PUBLISH_QUEUE_DEPTH", "FELIX_PUBLISH_INFLIGHT_BYTES",
 		"FELIX_EVENT_CONN_POOL", "FELIX_EVENT_ROUTER_MAX_PENDING", "FELIX_CLIENT_SUB_QUEUE_CAPACITY",
 		"FELIX_CLIENT_SUB_QUEUE_POLICY",
-		"FELIX_CLIENT_CONFIG",
+		"FELIX_CLIENT_CONFIG", "FELIX_KAFKA_BROKERS", "FELIX_USER", "FELIX_SECRET", "FELIX_SECRET_FILE",
+		"FELIX_TENANT", "FELIX_TOKEN_FILE", "FELIX_CONTROLPLANE_CA_FILE",
 	}, name)
 }
 

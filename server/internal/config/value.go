@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 )
 
 // binding connects a setting to its Config field. set parses and validates text into the field. get formats the field
@@ -112,7 +113,7 @@ func zeroMeansDefault(b binding, def string) binding {
 	}
 }
 
-// bindBytes binds a size from low to high bytes, with an optional KiB, MiB or GiB suffix.
+// bindBytes binds a size from low to high bytes, with an optional unit.
 func bindBytes(p *int64, low, high int64) binding {
 	return binding{
 		set: func(s string) error {
@@ -135,18 +136,17 @@ var byteUnits = []struct {
 	bytes int64
 }{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
+// sizeSuffixes holds the accepted units in lower case. As in Kubernetes, only those with an i are powers of 1,024.
+var sizeSuffixes = map[string]int64{
+	"": 1, "k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12, "ki": kib, "mi": mib, "gi": gib, "ti": 1 << 40,
+}
+
 func parseBytes(s string) (int64, error) {
-	unit := int64(1)
-	number := s
-	for _, u := range byteUnits {
-		if rest, ok := strings.CutSuffix(s, u.name); ok {
-			number, unit = strings.TrimSpace(rest), u.bytes
-			break
-		}
-	}
-	n, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || n > math.MaxInt64/unit || n < math.MinInt64/unit {
-		return 0, fmt.Errorf("%q is not a number of bytes (a whole number, or one with KiB, MiB or GiB)", s)
+	number := strings.TrimRightFunc(s, unicode.IsLetter)
+	unit, known := sizeSuffixes[strings.TrimSuffix(strings.ToLower(s[len(number):]), "b")]
+	n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64)
+	if err != nil || !known || n > math.MaxInt64/unit || n < math.MinInt64/unit {
+		return 0, fmt.Errorf("%q is not a number of bytes (such as 4096, 64MB or 256Mi)", s)
 	}
 	return n * unit, nil
 }

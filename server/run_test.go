@@ -1,0 +1,48 @@
+package server
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/server/internal/certs"
+)
+
+func TestHangupReloadsCertificatesAndLogLevels(t *testing.T) {
+	dir := t.TempDir()
+	ca, err := certs.OpenAuthority(filepath.Join(dir, "ca"), "test", time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	write := func(settings string) {
+		cert, key, err := ca.IssueServer(certs.Hosts(), time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		settings += "\ntls.cert: ${CONFIG_DIR}/cert\ntls.key: ${CONFIG_DIR}/key"
+		for name, content := range map[string][]byte{"cert": cert, "key": key, "felix.yml": []byte(settings)} {
+			if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	write("log: warn")
+	p := startMain(t, "--config", filepath.Join(dir, "felix.yml"))
+	p.waitLine(t, "no tenant has a signing key")
+
+	write("log: info\nzone: b")
+	p.reloads <- syscall.SIGHUP
+	p.waitLine(t, `after a restart","settings":["zone"]`)
+	p.waitLine(t, "configuration reloaded")
+
+	write("log: loud")
+	p.reloads <- syscall.SIGHUP
+	p.waitLine(t, "certificate reloaded")
+	p.waitLine(t, "keeping the previous log levels")
+	p.signal(t)
+	if status := p.wait(t); status != exitOK {
+		t.Errorf("got exit status %d, want 0", status)
+	}
+}
