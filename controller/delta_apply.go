@@ -208,7 +208,7 @@ func (a *deltaApplier) quota(q *metadatapb.Quota) cluster.ClientQuota {
 func decodeNode(n *metadatapb.Node) cluster.Node {
 	return cluster.Node{
 		ID: ids.NodeID(n.Id), Broker: ids.BrokerID(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort,
-		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live,
+		Rack: n.Rack, Incarnation: n.Incarnation, Live: n.Live, KafkaListeners: cluster.Listeners(n.KafkaListeners),
 		MaxMetadataVersion: cluster.MetadataVersion(n.MaxMetadataVersion),
 		PeerAddr:           n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
 		Expiry: time.Duration(n.ExpiryNanos), LeaseReads: n.LeaseReads,

@@ -89,7 +89,7 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 		Id: string(n.ID), Broker: int32(n.Broker), KafkaHost: n.KafkaHost, KafkaPort: n.KafkaPort, Rack: n.Rack,
 		Incarnation: n.Incarnation, Live: n.Live, MaxMetadataVersion: uint32(n.MaxMetadataVersion),
 		PeerAddr: n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
-		ExpiryNanos: int64(n.Expiry), LeaseReads: n.LeaseReads,
+		ExpiryNanos: int64(n.Expiry), LeaseReads: n.LeaseReads, KafkaListeners: string(n.KafkaListeners),
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
 	}
 }

@@ -36,6 +36,7 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 		ID: c.ID, Broker: old.Broker, KafkaHost: c.KafkaHost, KafkaPort: c.KafkaPort, PeerAddr: c.PeerAddr,
 		NativeAddr: c.NativeAddr, Rack: c.Rack, Directory: c.Directory, Process: c.Process, Expiry: c.Expiry,
 		Incarnation: old.Incarnation + 1, Live: true, LeaseReads: c.LeaseReads, MaxMetadataVersion: c.MaxMetadataVersion,
+		KafkaListeners: c.KafkaListeners,
 	}
 	loss := lossSince(old, c)
 	switch {

@@ -51,7 +51,7 @@ func newBenchConn(tb testing.TB) *conn {
 	ref := buf.Wrap(makeBatch(tb, 1, make([]byte, 1024)))
 	node := stubBackend{newFakeBackend(), &stubShard{chunk: broker.Chunk{Data: ref.Bytes(), Ref: ref}}}
 	node.addTopic("default", "a", 1)
-	srv, err := newServer(Options{Pool: buf.NewPool(1 << 20), Anonymous: &Caller{Tenant: testTenant}}, node)
+	srv, err := newServer(Options{Pool: buf.NewPool(1 << 20), Listener: Listener{Anonymous: &Caller{Tenant: testTenant}}}, node)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func newBenchConn(tb testing.TB) *conn {
 			}
 		}
 	})
-	c := newConn(srv, near, connlimit.IP(near.RemoteAddr()))
+	c := newConn(srv, &srv.opts.Listener, near, connlimit.IP(near.RemoteAddr()))
 	tb.Cleanup(func() {
 		ln.Close()
 		c.close(io.EOF)

@@ -1,6 +1,7 @@
 package kafkaproto
 
 import (
+	"cmp"
 	"maps"
 	"net"
 	"strconv"
@@ -78,21 +79,9 @@ func (c *call) brokerConfigValues(image *cluster.Image) map[string]string {
 	}
 	maps.Copy(values, o.BrokerConfigs)
 	if n, ok := image.Node(c.admin().Self()); ok {
-		values["advertised.listeners"] = c.listenerName() + "://" + net.JoinHostPort(n.KafkaHost,
-			strconv.Itoa(int(n.KafkaPort)))
+		addr := net.JoinHostPort(n.KafkaHost, strconv.Itoa(int(n.KafkaPort)))
+		values["advertised.listeners"] = cmp.Or(string(n.KafkaListeners), c.conn.listener.securityProtocol()+"://"+addr)
 		values["broker.rack"] = n.Rack
 	}
 	return values
-}
-
-// listenerName returns Kafka's name for the listener's security protocol, such as SASL_SSL.
-func (c *call) listenerName() string {
-	name := "PLAINTEXT"
-	if c.srv.opts.TLSConfig != nil {
-		name = "SSL"
-	}
-	if c.srv.opts.Verifier != nil {
-		name = "SASL_" + name
-	}
-	return name
 }

@@ -42,10 +42,11 @@ var (
 //
 // The struct contains no buffers, which keeps idle connections cheap.
 type conn struct {
-	srv  *Server
-	nc   net.Conn
-	raw  syscall.RawConn // nil under TLS, where every write runs on a separate goroutine
-	addr netip.Addr
+	srv      *Server
+	listener *Listener
+	nc       net.Conn
+	raw      syscall.RawConn // nil under TLS, where every write runs on a separate goroutine
+	addr     netip.Addr
 
 	node list.Node[conn] // guarded by srv.mu
 
@@ -100,8 +101,8 @@ type delayedRequest interface {
 
 var slotPool = sync.Pool{New: func() any { return new(slot) }}
 
-func newConn(s *Server, nc net.Conn, addr netip.Addr) *conn {
-	c := &conn{srv: s, addr: addr, started: time.Now()}
+func newConn(s *Server, l *Listener, nc net.Conn, addr netip.Addr) *conn {
+	c := &conn{srv: s, listener: l, addr: addr, started: time.Now()}
 	c.progress.L = &c.mu
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		_ = tcp.SetNoDelay(true)
@@ -109,16 +110,16 @@ func newConn(s *Server, nc net.Conn, addr netip.Addr) *conn {
 			Enable: true, Idle: time.Minute, Interval: 20 * time.Second, Count: 6,
 		})
 	}
-	if s.opts.TLSConfig != nil {
-		nc = tls.Server(&tlsTransport{Conn: nc, c: c}, s.opts.TLSConfig)
+	if l.TLSConfig != nil {
+		nc = tls.Server(&tlsTransport{Conn: nc, c: c}, l.TLSConfig)
 	} else if rc, ok := nc.(syscall.Conn); ok {
 		c.raw, _ = rc.SyscallConn()
 	}
 	c.nc = nc
 	c.in.init(c)
-	if s.opts.Anonymous != nil {
-		c.caller, c.authenticated = *s.opts.Anonymous, true
-		c.setTenant(s.anonymousTenant())
+	if l.Anonymous != nil {
+		c.caller, c.authenticated = *l.Anonymous, true
+		c.setTenant(s.anonymousTenant(l.Anonymous.Tenant))
 	}
 	c.lastRequest = c.started
 	return c

@@ -21,7 +21,7 @@ var (
 )
 
 func (c *call) delegationTokenError() error {
-	if c.srv.opts.Verifier == nil {
+	if c.conn.listener.Verifier == nil {
 		return errTokensNeedSASL
 	}
 	return errTokensDisabled

@@ -30,11 +30,12 @@ func handleDescribeCluster(c *call) {
 		return
 	}
 	image := c.image()
-	resp.ClusterID, resp.ControllerID = image.ClusterID(), int32(c.srv.controllerID(image))
-	for i := range image.Nodes() {
-		n := &image.Nodes()[i]
+	nodes := c.conn.listener.nodes(image)
+	resp.ClusterID, resp.ControllerID = image.ClusterID(), int32(c.srv.controllerID(image, nodes))
+	for i := range nodes {
+		n := &nodes[i]
 		fenced := !online(image, n) && int32(n.Broker) != resp.ControllerID
-		if n.KafkaHost == "" || fenced && !req.IncludeFencedBrokers {
+		if fenced && !req.IncludeFencedBrokers {
 			continue
 		}
 		b := kmsg.NewDescribeClusterResponseBroker()

@@ -131,7 +131,7 @@ func (d *topicPageBuilder) setCursor(name string, partition int32) {
 func (d *topicPageBuilder) fillPartition(
 	out *kmsg.DescribeTopicPartitionsResponseTopicPartition, t *cluster.Topic, index int32,
 ) {
-	p := d.c.srv.partitionState(d.image, t, index)
+	p := d.c.partitionState(d.image, t, index)
 	out.Partition, out.ErrorCode, out.LeaderID, out.LeaderEpoch = index, d.c.kindCode(p.failure), p.leader, p.epoch
 	out.Replicas, out.ISR, out.OfflineReplicas = p.replicas, p.isr, p.offline
 	out.EligibleLeaderReplicas, out.LastKnownELR = []int32{}, []int32{}

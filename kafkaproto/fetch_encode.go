@@ -12,7 +12,7 @@ import (
 // share a topic entry. An incremental response may list a topic more than once, which all clients accept.
 func (f *fetchOp) encode(r *response) {
 	flexible := f.api.isFlexible(f.version)
-	h := leaderHints{srv: f.srv}
+	h := leaderHints{srv: f.srv, conn: f.conn}
 	dst := wire.AppendInt32(r.head, throttleMillis(f.throttle))
 	if f.version >= 7 {
 		dst = wire.AppendInt16(dst, wireCode(errcode.Of(f.topError), keyFetch, f.version))

@@ -94,7 +94,7 @@ func (c *call) findGroupCoordinator(image *cluster.Image, name string) (cluster.
 	if t == nil || p < 0 || int(p) >= len(t.Partitions) {
 		return cluster.Node{}, errNoCoordinator
 	}
-	n, known := image.Node(t.Partitions[p].Leader)
+	n, known := c.conn.listener.node(image, t.Partitions[p].Leader)
 	if !known || !advertised(image, &n) {
 		return cluster.Node{}, errNoCoordinator
 	}

@@ -114,7 +114,7 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 	}
 	opts := Options{
 		Broker: b, Pool: buf.NewPool(64 << 20), AutoCreate: true, Registerer: prometheus.NewRegistry(),
-		Anonymous: &Caller{Tenant: "default", Principal: "anonymous"},
+		Listener: Listener{Anonymous: &Caller{Tenant: "default", Principal: "anonymous"}},
 	}
 	if change != nil {
 		change(&opts)
@@ -143,7 +143,7 @@ func newPipeHarness(t *testing.T, quotas broker.PublishQuotas, change func(*Opti
 // pipe opens an in-memory connection.
 func (h *harness) pipe() *client {
 	near, far := net.Pipe()
-	h.srv.admit(far)
+	h.srv.admit(far, &h.srv.opts.Listener)
 	return &client{t: h.t, nc: near}
 }
 

@@ -11,6 +11,7 @@ import (
 // response is encoded. Uncertain hints are omitted, because clients prefer a hint to their cached metadata.
 type leaderHints struct {
 	srv   *Server
+	conn  *conn
 	image *cluster.Image // nil until a hint is needed
 	nodes []cluster.Node // the distinct brokers that the hints refer to
 }
@@ -32,7 +33,7 @@ func (h *leaderHints) find(t *cluster.Topic, partition int32, err error) leaderH
 	if p == nil || notLeader && p.Leader == h.srv.backend.Self() {
 		return none
 	}
-	n, ok := h.image.Node(p.Leader)
+	n, ok := h.conn.listener.node(h.image, p.Leader)
 	if !ok || !advertised(h.image, &n) {
 		return none
 	}

@@ -22,7 +22,7 @@ func runAsClusterNode(t *testing.T, sync func(*fakeBackend) error, test func(*te
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeBackend()
 		srv, err := newServer(Options{
-			Pool: buf.NewPool(1 << 20), Anonymous: &Caller{Tenant: testTenant},
+			Pool: buf.NewPool(1 << 20), Listener: Listener{Anonymous: &Caller{Tenant: testTenant}},
 			SyncMetadata: func(context.Context) error { return sync(n) },
 		}, n)
 		if err != nil {

@@ -42,8 +42,8 @@ func (s *Server) responseMemoryLow() bool {
 }
 
 // connMemoryBytes estimates the memory of an idle connection, including its goroutine stack and any TLS buffers.
-func (s *Server) connMemoryBytes() int64 {
-	if s.opts.TLSConfig != nil {
+func (l *Listener) connMemoryBytes() int64 {
+	if l.TLSConfig != nil {
 		return 24 << 10
 	}
 	return 6 << 10

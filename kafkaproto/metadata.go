@@ -62,7 +62,8 @@ type metadataBuilder struct {
 
 // addClusterInfo sets the brokers, cluster ID and controller ID.
 func (m *metadataBuilder) addClusterInfo() {
-	nodes, controller := m.image.Nodes(), m.c.srv.controllerID(m.image)
+	nodes := m.c.conn.listener.nodes(m.image)
+	controller := m.c.srv.controllerID(m.image, nodes)
 	m.resp.Brokers = make([]kmsg.MetadataResponseBroker, 0, len(nodes))
 	for i := range nodes {
 		n := &nodes[i]
@@ -219,7 +220,7 @@ func (m *metadataBuilder) describeTopic(name string, t *cluster.Topic) kmsg.Meta
 }
 
 func (m *metadataBuilder) fillPartition(out *kmsg.MetadataResponseTopicPartition, t *cluster.Topic, index int32) {
-	p := m.c.srv.partitionState(m.image, t, index)
+	p := m.c.partitionState(m.image, t, index)
 	out.Partition, out.ErrorCode, out.Leader, out.LeaderEpoch = index, m.c.kindCode(p.failure), p.leader, p.epoch
 	out.Replicas, out.ISR, out.OfflineReplicas = p.replicas, p.isr, p.offline
 }

@@ -3,7 +3,6 @@ package kafkaproto
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"time"
 
@@ -32,15 +31,8 @@ type Options struct {
 	// BrokerConfigs holds further settings for DescribeConfigs to report, by Kafka name.
 	BrokerConfigs map[string]string
 
-	// Verifier checks SASL credentials. If it is nil, SASL is disabled.
-	Verifier Verifier
-	// Anonymous is the identity of connections that do not use SASL. If it is nil, authentication is required.
-	Anonymous *Caller
-	// TLSConfig enables TLS for all connections. If it is nil, they use plaintext.
-	TLSConfig *tls.Config
-	// BindCertificates requires the client certificate to match the SASL principal. TLSConfig must require client
-	// certificates.
-	BindCertificates bool
+	// Listener applies to the connections that Serve accepts.
+	Listener
 
 	// DefaultNamespace holds the topics whose names have no namespace prefix. Default "default".
 	DefaultNamespace string
@@ -111,10 +103,6 @@ func (o *Options) validate() error {
 	switch {
 	case o.Pool == nil:
 		return errors.New("kafkaproto: Options.Pool is required")
-	case o.Verifier == nil && o.Anonymous == nil:
-		return errors.New("kafkaproto: Options.Verifier or Options.Anonymous is required")
-	case o.BindCertificates && (o.TLSConfig == nil || o.TLSConfig.ClientAuth != tls.RequireAndVerifyClientCert):
-		return errors.New("kafkaproto: BindCertificates needs a TLSConfig that requires and verifies client certificates")
 	case o.MaxConnections < 0, o.AuthTimeout < 0, o.IdleTimeout < 0, o.FetchMaxWait < 0, o.CommitTimeout < 0,
 		o.FetchMaxBytes < 0, o.MaxFetchSessions < 0:
 		return errors.New("kafkaproto: limits and timeouts must not be negative")
@@ -125,5 +113,5 @@ func (o *Options) validate() error {
 	case o.MemoryBudgetBytes/2 < int64(o.MaxUnauthenticatedBytes):
 		return errors.New("kafkaproto: memory budget below the smallest request limit")
 	}
-	return nil
+	return o.Listener.validate()
 }

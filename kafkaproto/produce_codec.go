@@ -58,7 +58,7 @@ func (p *produceOp) decode(body []byte) (transactional, ok bool) {
 
 func (p *produceOp) encode(dst []byte) []byte {
 	flexible := p.api.isFlexible(p.version)
-	h := leaderHints{srv: p.srv}
+	h := leaderHints{srv: p.srv, conn: p.conn}
 	dst = wire.AppendArrayLen(dst, len(p.topics), flexible)
 	next := 0
 	for i := range p.topics {

@@ -53,12 +53,12 @@ func (c *conn) sessionExpired() bool {
 // mayAuthenticate reports whether a SASL handshake is allowed. Reauthentication is allowed only if the credential has
 // an expiry.
 func (c *conn) mayAuthenticate() bool {
-	return c.srv.opts.Verifier != nil && (c.sasl == nil || !c.sasl.done || !c.sasl.expires.IsZero())
+	return c.listener.Verifier != nil && (c.sasl == nil || !c.sasl.done || !c.sasl.expires.IsZero())
 }
 
 func handleSASLHandshake(c *call) {
 	resp := c.emptyResponse().(*kmsg.SASLHandshakeResponse)
-	if c.srv.opts.Verifier != nil {
+	if c.conn.listener.Verifier != nil {
 		resp.SupportedMechanisms = []string{mechanismPlain}
 	}
 	switch {
@@ -123,7 +123,7 @@ func (c *conn) authenticate(token []byte) (lifetime time.Duration, err error) {
 	if err != nil {
 		return 0, err
 	}
-	id, err := c.srv.opts.Verifier.VerifyPlain(c.srv.ctx, user, password)
+	id, err := c.listener.Verifier.VerifyPlain(c.srv.ctx, user, password)
 	if err != nil {
 		return 0, err
 	}
@@ -153,7 +153,7 @@ func (c *conn) authenticate(token []byte) (lifetime time.Duration, err error) {
 // the principal by hostname rules.
 func (c *conn) checkCertificate(id *Identity) error {
 	tc, ok := c.nc.(*tls.Conn)
-	if !ok || !c.srv.opts.BindCertificates {
+	if !ok || !c.listener.BindCertificates {
 		return nil
 	}
 	certs := tc.ConnectionState().PeerCertificates // verified by the handshake

@@ -113,7 +113,13 @@ func sampledLogger(l *zap.Logger) *zap.Logger {
 
 // Serve accepts connections on ln until Close is called or ln fails. After Close it returns ErrServerClosed. It
 // always closes ln.
-func (s *Server) Serve(ln net.Listener) error {
+func (s *Server) Serve(ln net.Listener) error { return s.ServeListener(ln, s.opts.Listener) }
+
+// ServeListener is like Serve, but with the name and security of l. All listeners share the server's limits.
+func (s *Server) ServeListener(ln net.Listener, l Listener) error {
+	if err := l.validate(); err != nil {
+		return errors.Join(err, ln.Close())
+	}
 	if !s.track(ln) {
 		_ = ln.Close()
 		return ErrServerClosed
@@ -125,7 +131,7 @@ func (s *Server) Serve(ln net.Listener) error {
 		switch {
 		case err == nil:
 			pause = 0
-			s.admit(nc)
+			s.admit(nc, &l)
 		case s.closing.Load():
 			return ErrServerClosed
 		case isTemporary(err):
@@ -178,8 +184,8 @@ func (s *Server) untrack(ln net.Listener) {
 }
 
 // admit starts serving nc, or closes it if a connection limit is reached or the server is closing.
-func (s *Server) admit(nc net.Conn) {
-	if reason := s.startConn(newConn(s, nc, connlimit.IP(nc.RemoteAddr()))); reason != rejectNone {
+func (s *Server) admit(nc net.Conn, l *Listener) {
+	if reason := s.startConn(newConn(s, l, nc, connlimit.IP(nc.RemoteAddr()))); reason != rejectNone {
 		s.metrics.countRejection(reason)
 		_ = nc.Close()
 	}
@@ -198,7 +204,7 @@ func (s *Server) startConn(c *conn) rejectReason {
 	case err != nil:
 		return rejectConnectionLimit
 	}
-	if !s.connMemory.TryAcquire(s.connMemoryBytes()) {
+	if !s.connMemory.TryAcquire(c.listener.connMemoryBytes()) {
 		s.connLimit.Release(c.addr)
 		return rejectConnectionLimit
 	}
@@ -213,7 +219,7 @@ func (s *Server) startConn(c *conn) rejectReason {
 func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	s.conns.Remove(&c.node)
-	s.connMemory.Release(s.connMemoryBytes())
+	s.connMemory.Release(c.listener.connMemoryBytes())
 	s.connLimit.Release(c.addr)
 	s.mu.Unlock()
 	s.metrics.connections.Dec()

@@ -153,7 +153,7 @@ func TestPerIPConnectionLimit(t *testing.T) {
 	connect := func(from string) net.Conn {
 		near, far := net.Pipe()
 		t.Cleanup(func() { near.Close() })
-		h.srv.admit(remoteIPConn{far, from})
+		h.srv.admit(remoteIPConn{far, from}, &h.srv.opts.Listener)
 		return near
 	}
 	open := func() int {

@@ -29,13 +29,13 @@ func (c *conn) setTenant(t *tenantRef) {
 
 // anonymousTenant returns the current incarnation of the tenant for anonymous connections, so new connections work
 // after that tenant is recreated. Connections share the result.
-func (s *Server) anonymousTenant() *tenantRef {
-	name, incarnation := s.opts.Anonymous.Tenant, uint64(0)
+func (s *Server) anonymousTenant(name string) *tenantRef {
+	var incarnation uint64
 	if t := s.backend.Image().Tenant(name); t != nil {
 		incarnation = t.Incarnation
 	}
 	have := s.anonymous.Load()
-	if have == nil || have.incarnation != incarnation {
+	if have == nil || *have != (tenantRef{name, incarnation}) {
 		have = &tenantRef{name, incarnation}
 		s.anonymous.Store(have)
 	}

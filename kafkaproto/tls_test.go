@@ -164,7 +164,7 @@ func TestClientCertificateMustMatchPrincipal(t *testing.T) {
 func TestBindCertificatesRequiresClientAuth(t *testing.T) {
 	for name, conf := range map[string]*tls.Config{"plaintext": nil, "no client CA": serverTLSConfig()} {
 		opts := Options{
-			BindCertificates: true, TLSConfig: conf, Anonymous: &Caller{}, Pool: buf.NewPool(1 << 20),
+			Listener: Listener{BindCertificates: true, TLSConfig: conf, Anonymous: &Caller{}}, Pool: buf.NewPool(1 << 20),
 		}.withDefaults()
 		if err := opts.validate(); err == nil || !strings.Contains(err.Error(), "client certificates") {
 			t.Errorf("%s: got %v", name, err)

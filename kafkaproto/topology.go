@@ -21,9 +21,9 @@ func advertised(image *cluster.Image, n *cluster.Node) bool {
 
 // controllerID returns the broker to which clients should send admin requests. Every broker forwards them to the
 // controller, so any healthy one will do. If none is healthy, it returns this node.
-func (s *Server) controllerID(image *cluster.Image) ids.BrokerID {
-	for i := range image.Nodes() {
-		if n := &image.Nodes()[i]; advertised(image, n) && !n.Unreachable {
+func (s *Server) controllerID(image *cluster.Image, nodes []cluster.Node) ids.BrokerID {
+	for i := range nodes {
+		if n := &nodes[i]; advertised(image, n) && !n.Unreachable {
 			return n.Broker
 		}
 	}
@@ -37,8 +37,8 @@ type partitionState struct {
 	failure                errcode.Kind
 }
 
-func (s *Server) partitionState(image *cluster.Image, t *cluster.Topic, index int32) partitionState {
-	p := &t.Partitions[index]
+func (c *call) partitionState(image *cluster.Image, t *cluster.Topic, index int32) partitionState {
+	s, p := c.srv, &t.Partitions[index]
 	out := partitionState{
 		leader: int32(p.Leader), epoch: int32(p.Epoch), replicas: wireBrokers(allReplicas(p)),
 		isr: wireBrokers(p.InSync()), offline: []int32{},
@@ -51,7 +51,7 @@ func (s *Server) partitionState(image *cluster.Image, t *cluster.Topic, index in
 	}
 	// As in Kafka, the last leader of an offline partition stays in the ISR.
 	out.isr = slices.DeleteFunc(out.isr, func(b int32) bool { return b != out.leader && slices.Contains(out.offline, b) })
-	switch leader, known := image.Node(p.Leader); {
+	switch leader, known := c.conn.listener.node(image, p.Leader); {
 	case !known || slices.Contains(out.offline, out.leader):
 		out.leader, out.failure = int32(ids.NoBroker), errcode.NoLeader
 	case leader.KafkaHost == "":

@@ -29,15 +29,14 @@ func (n *Node) register(ctx context.Context) (ids.BrokerID, error) {
 	if err := n.ensureTenants(ctx); err != nil || !n.config.HasRole(config.RoleBroker) {
 		return ids.NoBroker, err
 	}
-	host, port, err := n.advertisedKafkaAddr()
-	if err != nil {
-		return ids.NoBroker, err
-	}
 	cmd := cluster.RegisterNode{
-		ID: ids.NodeID(n.config.NodeID), KafkaHost: host, KafkaPort: port,
+		ID:    ids.NodeID(n.config.NodeID),
 		Clean: n.clean, MaxMetadataVersion: cluster.MetadataLatest,
 		NativeAddr: n.nativeAddress(), Rack: n.config.Cluster.Zone,
 		Expiry: n.config.Cluster.ExpiryTimeout, LeaseReads: n.config.Cluster.QuorumReads == "lease",
+	}
+	if err := n.advertiseKafka(&cmd); err != nil {
+		return ids.NoBroker, err
 	}
 	n.describeMembership(&cmd)
 	res, err := n.propose(ctx, cmd)

@@ -3,9 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"strconv"
 	"strings"
 	"time"
@@ -13,37 +11,8 @@ import (
 	"github.com/felixlog/felix/kafkaproto"
 )
 
-func (n *Node) bindKafka(ctx context.Context) (net.Listener, error) {
-	if n.config.Kafka.Listen == "" {
-		return nil, nil
-	}
-	ln, err := listen(ctx, n.config.Kafka.Listen)
-	if err != nil {
-		return nil, listenError("Kafka clients", "kafka-listen", err)
-	}
-	n.addrs.Kafka = ln.Addr().String()
-	return ln, nil
-}
-
-// advertisedKafkaAddr returns the address for Metadata responses, or "" and 0 if the Kafka listener is disabled.
-func (n *Node) advertisedKafkaAddr() (host string, port int32, err error) {
-	addr := cmp.Or(n.config.Kafka.Advertise, n.addrs.Kafka)
-	if addr == "" {
-		return "", 0, nil
-	}
-	host, text, err := net.SplitHostPort(addr)
-	if err != nil {
-		return "", 0, fmt.Errorf("advertised address: %w", err)
-	}
-	number, err := strconv.ParseUint(text, 10, 16)
-	if err != nil {
-		return "", 0, fmt.Errorf("advertised address %s: %w", addr, err)
-	}
-	return host, int32(number), nil
-}
-
-// serveKafka starts the Kafka protocol server on ln.
-func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
+// serveKafka starts the Kafka protocol server on the bound listeners.
+func (n *Node) serveKafka(now func() time.Time) (err error) {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
 		Memory: n.memory,
@@ -57,35 +26,19 @@ func (n *Node) serveKafka(ln net.Listener, now func() time.Time) error {
 		Now:                      now,
 	}
 	n.addClusterOptions(&opts)
-	// As in Kafka, a purely anonymous listener offers no SASL, so it accepts neither passwords nor tokens.
-	if k.AnonymousTenant == "" || len(k.PlainUsers) > 0 {
-		opts.Verifier = &kafkaVerifier{
-			image: n.controller.Image, static: newStaticVerifier(k.PlainUsers), tokens: n.verifiers.broker,
-			bindCertificates: k.TLS && n.config.TLS.BindSubject,
-		}
-	}
-	if k.AnonymousTenant != "" {
-		opts.Anonymous = &kafkaproto.Caller{
-			Tenant: k.AnonymousTenant, Principal: "anonymous", ManagesCluster: k.AnonymousAdmin,
-		}
-	}
-	if k.TLS {
-		conf, err := n.clientTLS(now)
-		if err != nil {
+	security := make([]kafkaproto.Listener, len(n.kafkaListeners))
+	for i, l := range n.kafkaListeners {
+		if security[i], err = n.kafkaSecurity(l.KafkaListener, now); err != nil {
 			return err
 		}
-		opts.TLSConfig, opts.BindCertificates = conf, n.config.TLS.BindSubject
 	}
-	server, err := kafkaproto.New(opts)
-	if err != nil {
+	opts.Listener = security[0]
+	if n.kafka, err = kafkaproto.New(opts); err != nil {
 		return fmt.Errorf("create Kafka listener: %w", err)
 	}
-	n.kafka = server
-	n.wg.Go(func() {
-		if err := server.Serve(ln); !errors.Is(err, kafkaproto.ErrServerClosed) {
-			n.failed <- fmt.Errorf("listen for Kafka clients: %w", err)
-		}
-	})
+	for i, l := range n.kafkaListeners {
+		n.wg.Go(func() { n.acceptKafka(l.socket, security[i]) })
+	}
 	return nil
 }
 

@@ -76,10 +76,12 @@ type Node struct {
 	reserve       *diskreserve.Reserve
 	stopDiskWatch func() // nil until watchDiskSpace is called
 
-	clean      bool               // the previous shutdown was clean
-	recovered  bool               // no log awaits crash recovery, so a shutdown may be recorded as clean
-	membership datadir.Membership // zero on a standalone node
-	addrs      Addresses
+	clean          bool               // the previous shutdown was clean
+	recovered      bool               // no log awaits crash recovery, so a shutdown may be recorded as clean
+	membership     datadir.Membership // zero on a standalone node
+	addrs          Addresses
+	kafkaListeners []kafkaListener
+
 	// failed receives the error of each listener that stops unexpectedly. It has one slot per listener.
 	failed chan error
 	wg     sync.WaitGroup
@@ -142,20 +144,19 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	if err := n.openAdmin(ctx); err != nil {
 		return err
 	}
-	kafkaListener, err := n.bindKafka(ctx)
-	if err != nil {
+	if err := n.bindKafka(ctx); err != nil {
 		return err
 	}
 	nativeSocket, err := n.bindNative(ctx)
 	if err != nil {
-		return errors.Join(err, closeListener(kafkaListener))
+		return errors.Join(err, n.unbindKafka())
 	}
 	apis, err := n.bindAPI(ctx)
 	if err != nil {
-		return errors.Join(err, closeListener(kafkaListener), closeSocket(nativeSocket))
+		return errors.Join(err, n.unbindKafka(), closeSocket(nativeSocket))
 	}
-	if err := n.openData(ctx, opts, kafkaListener, nativeSocket); err != nil {
-		return errors.Join(err, closeListener(kafkaListener), closeSocket(nativeSocket), apis.close())
+	if err := n.openData(ctx, opts, nativeSocket); err != nil {
+		return errors.Join(err, n.unbindKafka(), closeSocket(nativeSocket), apis.close())
 	}
 	n.serveReports()
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
@@ -281,9 +282,8 @@ func listen(ctx context.Context, addr string) (net.Listener, error) {
 	return lc.Listen(ctx, network, addr)
 }
 
-// openData opens the journal, controller and broker, and starts serving Kafka on ln and the native protocol on udp.
-// Either may be nil.
-func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, udp *net.UDPConn) error {
+// openData opens the journal, controller and broker, and starts serving clients. udp is the native listener, or nil.
+func (n *Node) openData(ctx context.Context, opts nodeOptions, udp *net.UDPConn) error {
 	if err := n.openPeers(ctx, opts.Now); err != nil {
 		return err
 	}
@@ -313,20 +313,20 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, ln net.Listener, 
 	if !n.config.HasRole(config.RoleBroker) {
 		return nil
 	}
-	return n.startBroker(ctx, self, opts, ln, udp)
+	return n.startBroker(ctx, self, opts, udp)
 }
 
 // startBroker opens the shards and serves the client protocols.
-func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions, ln net.Listener, udp *net.UDPConn) error {
+func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOptions, udp *net.UDPConn) error {
 	if err := n.openBroker(self, opts.Now); err != nil {
 		return err
 	}
 	n.startHeartbeats(ctx)
-	if ln != nil {
+	if len(n.kafkaListeners) > 0 {
 		if err := n.openGroups(ctx, opts.Now); err != nil {
 			return err
 		}
-		if err := n.serveKafka(ln, opts.Now); err != nil {
+		if err := n.serveKafka(opts.Now); err != nil {
 			return err
 		}
 	}

@@ -14,6 +14,10 @@ type Addresses struct {
 	API       string `json:"api,omitempty"`
 	Bootstrap string `json:"bootstrap,omitempty"`
 	Metrics   string `json:"metrics,omitempty"`
+
+	// KafkaListeners holds the named Kafka listeners as "NAME://host:port,...". Without kafka.listen, Kafka is the
+	// first of them.
+	KafkaListeners string `json:"kafka_listeners,omitempty"`
 }
 
 // writeReady atomically writes the ready file, readable by all users.

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"crypto/tls"
 	"fmt"
 	"time"
@@ -13,8 +12,12 @@ import (
 // use.
 func (n *Node) clientTLS(now func() time.Time) (*tls.Config, error) {
 	if n.tls == nil {
-		kafka := cmp.Or(n.config.Kafka.Advertise, n.addrs.Kafka)
-		conf, err := certs.ServerConfig(&n.config, certs.Hosts(kafka, n.addrs.Native, n.config.Native.Advertise), now())
+		var addrs []string
+		for _, l := range n.kafkaListeners {
+			addrs = append(addrs, l.Advertise)
+		}
+		addrs = append(addrs, n.addrs.Native, n.config.Native.Advertise)
+		conf, err := certs.ServerConfig(&n.config, certs.Hosts(addrs...), now())
 		if err != nil {
 			return nil, err
 		}

@@ -50,6 +50,8 @@ type RegisterNode struct {
 	Rack      string
 	Clean     bool
 
+	KafkaListeners Listeners // see Node; requires MetadataV2
+
 	PeerAddr   string // if set, the node's shards start new terms even after a clean shutdown
 	NativeAddr string
 	Expiry     time.Duration // the expiry timeout from which the node derives the length of its lease

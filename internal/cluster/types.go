@@ -9,10 +9,13 @@ import (
 
 // Node is a registered broker.
 type Node struct {
-	ID          ids.NodeID
-	Broker      ids.BrokerID // assigned permanently at first registration
-	KafkaHost   string       // advertised to Kafka clients; never a wildcard address
-	KafkaPort   int32
+	ID        ids.NodeID
+	Broker    ids.BrokerID // assigned permanently at first registration
+	KafkaHost string       // advertised to Kafka clients; never a wildcard address
+	KafkaPort int32
+	// KafkaListeners lists all Kafka listeners, of which KafkaHost is the first. It is empty if none is named.
+	KafkaListeners Listeners
+
 	PeerAddr    string // host:port for other nodes; empty on a standalone node
 	NativeAddr  string // host:port advertised to native clients; empty if the listener is disabled
 	Rack        string // the node's zone; optional

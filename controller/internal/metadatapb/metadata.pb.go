@@ -287,6 +287,7 @@ type Node struct {
 	Broker             int32                  `protobuf:"varint,2,opt,name=broker" json:"broker,omitempty"`
 	KafkaHost          string                 `protobuf:"bytes,3,opt,name=kafka_host,json=kafkaHost" json:"kafka_host,omitempty"`
 	KafkaPort          int32                  `protobuf:"varint,4,opt,name=kafka_port,json=kafkaPort" json:"kafka_port,omitempty"`
+	KafkaListeners     string                 `protobuf:"bytes,70,opt,name=kafka_listeners,json=kafkaListeners" json:"kafka_listeners,omitempty"` // NAME://host:port, separated by commas
 	Rack               string                 `protobuf:"bytes,5,opt,name=rack" json:"rack,omitempty"`
 	Incarnation        uint64                 `protobuf:"varint,6,opt,name=incarnation" json:"incarnation,omitempty"`
 	Live               bool                   `protobuf:"varint,7,opt,name=live" json:"live,omitempty"`
@@ -361,6 +362,13 @@ func (x *Node) GetKafkaPort() int32 {
 		return x.KafkaPort
 	}
 	return 0
+}
+
+func (x *Node) GetKafkaListeners() string {
+	if x != nil {
+		return x.KafkaListeners
+	}
+	return ""
 }
 
 func (x *Node) GetRack() string {
@@ -1425,14 +1433,15 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x11removed_groupings\x18\x19 \x03(\v2\x18.felix.metadata.GroupingR\x10removedGroupings\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9d\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc6\x04\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
 	"\n" +
 	"kafka_host\x18\x03 \x01(\tR\tkafkaHost\x12\x1d\n" +
 	"\n" +
-	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\x12\x12\n" +
+	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\x12'\n" +
+	"\x0fkafka_listeners\x18F \x01(\tR\x0ekafkaListeners\x12\x12\n" +
 	"\x04rack\x18\x05 \x01(\tR\x04rack\x12 \n" +
 	"\vincarnation\x18\x06 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04live\x18\a \x01(\bR\x04live\x120\n" +

@@ -37,7 +37,7 @@ func Paths(c *config.Config) (certFile, keyFile string) {
 
 // Check verifies that the configured certificates of all enabled listeners can be loaded. It writes nothing.
 func Check(c *config.Config) error {
-	if c.TLS.CertFile != "" && (c.NativeListen != "" || c.Kafka.Listen != "" && c.Kafka.TLS) {
+	if c.TLS.CertFile != "" && (c.NativeListen != "" || c.Kafka.UsesTLS()) {
 		if _, err := loadListenerConfig(c, c.TLS.CertFile, c.TLS.KeyFile); err != nil {
 			return err
 		}
@@ -46,6 +46,9 @@ func Check(c *config.Config) error {
 		if _, err := tls.LoadX509KeyPair(c.TLS.APICertFile, c.TLS.APIKeyFile); err != nil {
 			return fmt.Errorf("api_tls_cert and api_tls_key: %w", err)
 		}
+	}
+	if err := RequireClientCA(new(tls.Config), c.Kafka.ClientCAFile); err != nil {
+		return fmt.Errorf("kafka.client_ca: %w", err)
 	}
 	if c.API.Bootstrap {
 		if _, err := BootstrapConfig(&c.API); err != nil {
@@ -73,18 +76,23 @@ func Load(certFile, keyFile, clientCAFile string) (*tls.Config, error) {
 		return nil, err
 	}
 	out := &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
-	if clientCAFile != "" {
-		text, err := os.ReadFile(clientCAFile)
-		if err != nil {
-			return nil, err
-		}
-		out.ClientCAs = x509.NewCertPool()
-		if !out.ClientCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("%s contains no certificate", clientCAFile)
-		}
-		out.ClientAuth = tls.RequireAndVerifyClientCert
+	return out, RequireClientCA(out, clientCAFile)
+}
+
+// RequireClientCA makes conf require a client certificate signed by a CA in file. It does nothing if file is empty.
+func RequireClientCA(conf *tls.Config, file string) error {
+	if file == "" {
+		return nil
 	}
-	return out, nil
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	conf.ClientCAs, conf.ClientAuth = x509.NewCertPool(), tls.RequireAndVerifyClientCert
+	if !conf.ClientCAs.AppendCertsFromPEM(text) {
+		return fmt.Errorf("%s contains no certificate", file)
+	}
+	return nil
 }
 
 // BootstrapConfig returns the bootstrap listener's TLS configuration, or nil for plain HTTP. With TLS, client

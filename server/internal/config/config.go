@@ -62,6 +62,10 @@ type KafkaConfig struct {
 	AuthTimeout         time.Duration
 	MaxRequestBytes     int64
 	PlainUsers          []Credential
+	DefaultTenant       string
+	ClientCAFile        string
+
+	NamedListen, NamedAdvertise, NamedSecurity PerListener // see Listeners
 }
 
 // Credential is a statically configured SASL PLAIN user. The user name is the tenant.

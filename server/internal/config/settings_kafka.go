@@ -6,7 +6,7 @@ import (
 )
 
 func kafkaSettings() []setting {
-	return []setting{
+	return append([]setting{
 		{
 			Key: "kafka.listen", Env: "FELIX_KAFKA_LISTEN", Flag: "kafka-listen", Kind: "addr", Default: "",
 			DevDefault: "127.0.0.1:9092",
@@ -88,5 +88,5 @@ func kafkaSettings() []setting {
 				"most an eighth of `memory_budget_bytes`.",
 			bind: func(c *Config) binding { return bindBytes(&c.Kafka.MaxRequestBytes, 64*kib, math.MaxInt32) },
 		},
-	}
+	}, listenerSettings()...)
 }

@@ -44,6 +44,7 @@ func (l *Loaded) validate() error {
 	errs = append(errs, c.API.validate(c.AllowInsecure)...)
 	errs = append(errs, l.validateNames()...)
 	errs = append(errs, l.validatePorts()...)
+	errs = append(errs, c.validateNamedListeners()...)
 	if c.Kafka.Listen != "" {
 		errs = append(errs, l.validateKafka()...)
 	}
@@ -54,7 +55,7 @@ func (l *Loaded) validate() error {
 func (l *Loaded) validateTLS() []error {
 	c := &l.Config
 	var errs errorList
-	if c.TLS.ClientCAFile != "" && !c.Kafka.TLS && c.NativeListen == "" {
+	if c.TLS.ClientCAFile != "" && !c.Kafka.TLS && !c.Kafka.UsesTLS() && c.NativeListen == "" {
 		errs.addf("tls.client_ca has no effect without TLS on the Kafka listener (FELIX_KAFKA_TLS=true) or a " +
 			"native listener")
 	}
@@ -94,7 +95,7 @@ func (l *Loaded) validateKafka() []error {
 			"FELIX_KAFKA_ANONYMOUS_TENANT=default and FELIX_KAFKA_TLS=false on a loopback address%s", l.devModeHint())
 	}
 	if !l.Config.AllowInsecure && !IsLoopback(k.Listen) {
-		if k.AnonymousTenant != "" {
+		if k.Listeners()[0].Anonymous {
 			errs.addf("kafka.listen %s is reachable from other machines and FELIX_KAFKA_ANONYMOUS_TENANT allows "+
 				"anonymous access: "+
 				"bind 127.0.0.1, or pass --allow-insecure", k.Listen)
@@ -184,11 +185,11 @@ func (l *Loaded) warnings() []string {
 	if c.AllowInsecure {
 		warn("FELIX_ALLOW_INSECURE is on: anonymous and plaintext listeners may bind any address")
 	}
-	if c.Kafka.Listen == "" && c.HasRole(RoleBroker) {
+	if len(c.Kafka.Listeners()) == 0 && c.HasRole(RoleBroker) {
 		warn("kafka.listen is not set: no client can connect; pass --kafka-listen 127.0.0.1:9092%s", l.devModeHint())
 	}
 	if c.Kafka.Listen != "" && !l.Config.Development {
-		if c.Kafka.AnonymousTenant != "" {
+		if c.Kafka.Listeners()[0].Anonymous {
 			warn("FELIX_KAFKA_ANONYMOUS_TENANT is set: anyone who can reach %s can read and write every stream of "+
 				"tenant %s", c.Kafka.Listen, c.Kafka.AnonymousTenant)
 		}
@@ -200,7 +201,7 @@ func (l *Loaded) warnings() []string {
 		}
 	}
 	if c.TLS.CertFile == "" && !l.Config.Development {
-		if c.Kafka.Listen != "" && c.Kafka.TLS {
+		if c.Kafka.UsesTLS() {
 			warn("tls.cert is not set: the Kafka listener uses a generated certificate")
 		}
 		if c.NativeListen != "" {
@@ -213,6 +214,7 @@ func (l *Loaded) warnings() []string {
 	if l.isExplicit("storage.fsync_interval_ms") && c.Storage.SyncMode != "periodic" {
 		warn("storage.fsync_interval_ms has no effect: storage.fsync_mode is %s", c.Storage.SyncMode)
 	}
+	out = append(out, c.Kafka.namedListenerWarnings()...)
 	out = append(out, c.API.warnings()...)
 	out = append(out, c.Cluster.warnings()...)
 	for _, s := range settings() {

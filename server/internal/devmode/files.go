@@ -133,7 +133,11 @@ func (d *Issuer) felixctlConfig(nodes ...Addresses) []byte {
 }
 
 // Addresses holds the bound address of each listener, or "" if it is disabled.
-type Addresses struct{ Kafka, Native, API, Bootstrap, Metrics string }
+type Addresses struct {
+	Kafka, Native, API, Bootstrap, Metrics string
+
+	KafkaListeners string
+}
 
 // WriteFiles writes the tokens, the felixctl configuration and the bootstrap file.
 func (d *Issuer) WriteFiles(ctx context.Context, addrs Addresses, bootstrapSecret string) error {

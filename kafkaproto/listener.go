@@ -1,0 +1,65 @@
+package kafkaproto
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Listener holds the name and security settings of one listening socket. Responses direct a client to the listener of
+// the same name on the other brokers (KIP-103).
+type Listener struct {
+	// Name is cluster.DefaultListener if empty.
+	Name string
+	// Verifier checks SASL credentials. If it is nil, SASL is disabled.
+	Verifier Verifier
+	// Anonymous is the identity of connections that do not use SASL. If it is nil, authentication is required.
+	Anonymous *Caller
+	// TLSConfig enables TLS. If it is nil, connections use plaintext.
+	TLSConfig *tls.Config
+	// BindCertificates requires the client certificate to match the SASL principal. TLSConfig must require client
+	// certificates.
+	BindCertificates bool
+}
+
+func (l *Listener) validate() error {
+	switch {
+	case l.Verifier == nil && l.Anonymous == nil:
+		return errors.New("kafkaproto: a listener needs a Verifier or an Anonymous identity")
+	case l.BindCertificates && (l.TLSConfig == nil || l.TLSConfig.ClientAuth != tls.RequireAndVerifyClientCert):
+		return errors.New("kafkaproto: the listener needs a TLSConfig that requires and verifies client certificates")
+	}
+	return nil
+}
+
+// node returns a broker with its address on this listener. KafkaHost is empty if the broker has no such listener.
+func (l *Listener) node(image *cluster.Image, id ids.BrokerID) (cluster.Node, bool) {
+	n, known := image.Node(id)
+	return n.OnListener(cmp.Or(l.Name, cluster.DefaultListener)), known
+}
+
+// nodes returns the brokers that have this listener, each with its address on it.
+func (l *Listener) nodes(image *cluster.Image) []cluster.Node {
+	out := make([]cluster.Node, 0, len(image.Nodes()))
+	for _, n := range image.Nodes() {
+		if n = n.OnListener(cmp.Or(l.Name, cluster.DefaultListener)); n.KafkaHost != "" {
+			out = append(out, n)
+		}
+	}
+	return out
+}
+
+// securityProtocol returns Kafka's name for the listener's security protocol, such as SASL_SSL.
+func (l *Listener) securityProtocol() string {
+	name := "PLAINTEXT"
+	if l.TLSConfig != nil {
+		name = "SSL"
+	}
+	if l.Verifier != nil {
+		name = "SASL_" + name
+	}
+	return name
+}
