@@ -21,6 +21,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	}
 	b := cluster.NewBuilder(base)
 	b.SetMetadataVersion(cluster.MetadataVersion(d.MetadataVersion))
+b.SetFeatures(cluster.AllFeatures &^ cluster.Features(d.PendingFeatures))
 	b.SetClusterID(d.ClusterId)
 	b.SetNextBroker(ids.BrokerID(d.NextBroker))
 	b.SetNextProducerID(d.NextProducerId)
@@ -158,7 +159,8 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *cluster.Topic {
 		Kind:              decodeEnum(a, t.Kind, cluster.KindQueue),
 		Delivery:          decodeEnum(a, t.Delivery, cluster.AtMostOnce),
 		Routing:           decodeEnum(a, t.Routing, cluster.RoutingJumpHash),
-		Region:            t.Region,
+Region: t.Region,
+Reported: t.Reported,
 		Overrides:         t.Overrides,
 		Partitions:        convert(t.Partitions, a.partition),
 	}
@@ -173,7 +175,7 @@ func (a *deltaApplier) partition(p *metadatapb.Partition) cluster.Partition {
 	out.SetTransient(cluster.Transient{
 		Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
 		Withdrawn: a.brokers(p.Withdrawn), Recovering: a.brokers(p.Recovering),
-		Former: decodeEnum(a, p.FormerConsistency, cluster.ConsistencyQuorum), LostDirectory: p.LostDirectory,
+		Former: decodeEnum(a, p.FormerConsistency, cluster.ConsistencyReported), LostDirectory: p.LostDirectory,
 	})
 	return out
 }

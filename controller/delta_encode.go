@@ -19,6 +19,7 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 	put, removed := cluster.DiffResources(from, to)
 	d := &metadatapb.Delta{
 		MetadataVersion:    uint32(to.MetadataVersion()),
+PendingFeatures: uint32(cluster.AllFeatures &^ to.Features()),
 		Full:               full,
 		ClusterId:          to.ClusterID(),
 		NextBroker:         int32(to.NextBroker()),
@@ -114,7 +115,7 @@ func encodeTopicSettings(t *cluster.Topic) *metadatapb.Topic {
 	return &metadatapb.Topic{
 		Id: t.ID[:], Tenant: t.Tenant, Namespace: t.Namespace, Name: t.Name,
 		Durable: t.Durable, CreatedByKafka: t.CreatedByKafka, Internal: t.Internal,
-		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency),
+		ReplicationFactor: int32(t.ReplicationFactor), Consistency: uint32(t.Consistency), Reported: t.Reported,
 		Kind: uint32(t.Kind), Delivery: uint32(t.Delivery), Routing: uint32(t.Routing), Region: t.Region,
 		Overrides: t.Overrides,
 	}

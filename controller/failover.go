@@ -137,7 +137,9 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 	}
 	e.editAll(func(t *cluster.Topic, p *cluster.Partition) {
 		e.replaceDownLeader(t, p)
-		e.replaceIsolatedLeader(t, p, s)
+		if b.Current().Features().Has(cluster.LeaseFreeReads) {
+e.replaceIsolatedLeader(t, p, s)
+}
 	})
 	restoreReplicas(b)
 }
@@ -150,6 +152,8 @@ func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {
 		stranded := !e.live(p.Leader) && !e.promote(t, new(*p), survivors)
 		if t.UsesQuorum(p) {
 			stranded = !p.CanFence(e.live)
+		} else if t.ConsistencyOf(p) == cluster.ConsistencyReported {
+			stranded = stranded || len(survivors) <= len(p.Replicas)/2
 		}
 		switch {
 		case !stranded:

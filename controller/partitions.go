@@ -1,6 +1,7 @@
 package controller
 
 import (
+"cmp"
 	"slices"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -176,7 +177,7 @@ func applyChange(t *cluster.Topic, p *cluster.Partition, c *cluster.PartitionCha
 		// leader has seen it and has vouched for that follower.
 		p.SetFormer(cluster.ConsistencyDefault)
 		newEpoch = true
-		if followers := without(p.Replicas, p.Leader); t.Consistency == cluster.ConsistencyQuorum {
+		if followers := without(p.Replicas, p.Leader); t.CommitRule() == cluster.ConsistencyQuorum {
 			p.SetRecovering(followers)
 			p.SetWithdrawn(nil)
 		} else {
@@ -198,18 +199,25 @@ func finishTarget(p *cluster.Partition) {
 	}
 }
 
-// setConsistency changes the level of t, which must be a copy. A replicated partition keeps its former level until its
-// leader adopts the new one. With a single replica, both levels behave the same.
+// setConsistency changes the level of t, which must be a copy.
 func setConsistency(t *cluster.Topic, level cluster.Consistency) {
-	if t.Consistency != level && t.Consistency != cluster.ConsistencyDefault {
-		t.Partitions = slices.Clone(t.Partitions)
-		for i := range t.Partitions {
-			p := &t.Partitions[i]
-			if p.SetFormer(t.ConsistencyOf(p)); p.Former() == level || len(p.Replicas) == 1 {
-				p.SetFormer(cluster.ConsistencyDefault)
-			}
-			p.Version++
-		}
-	}
+	former := t.CommitRule()
 	t.Consistency = level
+	deferCommitRule(t, former)
+}
+
+// deferCommitRule makes each replicated partition of t keep the former rule until its leader adopts t.CommitRule. With a
+// single replica, all rules behave the same.
+func deferCommitRule(t *cluster.Topic, former cluster.Consistency) {
+	if former == t.CommitRule() || former == cluster.ConsistencyDefault {
+		return
+	}
+	t.Partitions = slices.Clone(t.Partitions)
+	for i := range t.Partitions {
+		p := &t.Partitions[i]
+		if p.SetFormer(cmp.Or(p.Former(), former)); p.Former() == t.CommitRule() || len(p.Replicas) == 1 {
+			p.SetFormer(cluster.ConsistencyDefault)
+		}
+		p.Version++
+	}
 }

@@ -54,12 +54,15 @@ func (s *state) apply(position uint64, cmd cluster.Command) cluster.Result {
 func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command) (*cluster.Builder, cluster.Result) {
 	if need, have := requiredVersion(cmd), b.Current().MetadataVersion(); need > have {
 		return b, errorResult(errcode.PolicyViolation,
-			"the request requires metadata version %d, but the cluster uses %d: finish the upgrade first", need, have)
+			"the request requires metadata version %d, but the cluster uses %d: upgrade all nodes, then run "+
+"`felixctl features finalize metadata_v%d`", need, have, need)
 	}
 	var res cluster.Result
 	switch c := cmd.(type) {
 	case cluster.FinalizeMetadataVersion:
 		res = finalizeMetadataVersion(b, c.Version)
+	case cluster.FinalizeFeature:
+res.Err = finalizeFeature(b, c.Feature)
 	case cluster.SetTopicDefaults:
 		res.Err = setTopicDefaults(b, c)
 	case cluster.Bootstrap:

@@ -137,6 +137,7 @@ func putTopic(b *cluster.Builder, t *cluster.Topic) (*cluster.Topic, error) {
 	if err := checkOverrideBytes(b.Current(), existing, t.Overrides); err != nil {
 		return nil, err
 	}
+	t.Reported = b.Current().Features().RequireReports(t)
 	// Keep the stored level unless the topic is new or its override has changed.
 	if t.Consistency == cluster.ConsistencyDefault ||
 		existing[cluster.ConfigConsistency] != t.Overrides[cluster.ConfigConsistency] {

@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 
+"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"
@@ -111,8 +112,9 @@ func (s *shard) startGeneration() bool {
 	if source, _ := s.source(); source != nil || !s.mayCatchUp() {
 		return false
 	}
+	s.lead.comparing = !s.hasFeature(cluster.GenerationStart)
 	for _, r := range s.logs {
-		if r.position.End == 0 || r.position.Epoch == s.epoch {
+		if r.position.End == 0 || r.position.Epoch == s.epoch || s.lead.comparing {
 			continue
 		}
 		if err := r.appendGenerationStart(); err != nil {

@@ -10,6 +10,12 @@ type leaderState struct {
 	epochStart offsets
 	// confirmSeq is the lowest Message.Seq whose acknowledgement satisfies all calls to Term.Confirm.
 	confirmSeq int64
+	// reported holds the offsets up to which the controller knows the replicas that have the records.
+	reported offsets
+	// comparing is set in a term without a generation start, until no promotable follower has diverging records.
+	comparing bool
+	// leasedReaders is set if the term may have readers that were admitted under the lease.
+	leasedReaders bool
 
 	busy     ticks // counts down from the last write, if shard.withdrawOnWrite is set
 	isolated ticks // since a Quorum shard lost its majority
@@ -81,22 +87,28 @@ func (s *shard) established() bool {
 			return false
 		}
 	}
-	return s.phase > fencing
+	return s.phase > fencing && !s.lead.comparing
 }
 
 // advanceTerm starts or ends the term.
 func (s *shard) advanceTerm() {
-	switch {
-	case s.phase == establishing && s.mayServe():
+	if s.lead.comparing && s.phase > fencing {
+		s.lead.comparing = s.countFollowers(func(l *link) bool { return l.required() && !l.replicating() }) > 0
+	}
+	leased := s.m.leased.Load()
+	isolated := s.needsMajority() && s.lead.isolated > toTicks(s.m.opts.LeaseDuration)
+	// If only the readers need the lease, a term for the writers starts at once.
+	if s.phase >= serving && (isolated || !leased && (s.leaseOnly() || s.lead.leasedReaders)) {
+		s.setPhase(establishing)
+	}
+	if s.phase == establishing && s.mayServe() {
 		s.setIsolated(0)
 		s.setPhase(serving)
 		if s.replicated {
 			s.m.count(&s.m.stats.Terms)
 		}
-	case s.phase < serving:
-	case s.quorum && s.lead.isolated > toTicks(s.m.opts.LeaseDuration), !s.quorum && !s.m.leased.Load():
-		s.setPhase(establishing)
 	}
+	s.lead.leasedReaders = leased && s.public.readsNeedLease.Load()
 }
 
 // mayServe reports whether a term can start.
@@ -109,11 +121,11 @@ func (s *shard) mayServe() bool {
 			return false // deleted records must not reappear
 		}
 	}
-	if s.quorum {
-		return s.hasMajority()
+	if s.needsMajority() && !s.hasMajority() {
+		return false
 	}
-	// No fence protects this shard, so the leader must be certain that it has no successor.
-	return s.m.leased.Load() && !s.lead.proposal.handover
+	// Unless a fence protects the shard, the leader must be certain that it has no successor.
+	return s.quorum || s.m.leased.Load() && !s.lead.proposal.handover
 }
 
 // hasMajority reports whether a majority of the replica set follows this leader.
@@ -132,7 +144,7 @@ func (s *shard) tickLeader() (active bool) {
 	s.lead.busy.countDown()
 	s.lead.proposal.retry.countDown()
 	s.tickHandover()
-	if s.quorum && s.phase >= serving && !s.hasMajority() {
+	if s.needsMajority() && s.phase >= serving && !s.hasMajority() {
 		s.setIsolated(s.lead.isolated + 1)
 	} else {
 		s.setIsolated(0)

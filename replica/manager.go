@@ -50,6 +50,11 @@ func (m *Manager) ApplyImage(img *cluster.Image) {
 	type change struct{ from, to *cluster.Topic }
 	var changes []change
 	old := m.image.Swap(img)
+	if old != nil && old.Features() != img.Features() {
+		for _, t := range img.SortedTopics() {
+			m.applyTopic(nil, t)
+		}
+	}
 	cluster.Diff(old, img, func(from, to *cluster.Topic) { changes = append(changes, change{from, to}) })
 	slices.SortFunc(changes, func(a, b change) int { return cmp.Or(a.to, a.from).ID.Compare(cmp.Or(b.to, b.from).ID) })
 	for _, c := range changes {

@@ -13,6 +13,7 @@ type proposalState struct {
 	pending  bool
 	handover bool  // one of the changes names another leader
 	retry    ticks // counts down from the last proposal
+reported offsets // the offsets that the first of the changes reports
 }
 
 // Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
@@ -38,6 +39,10 @@ func (m *Manager) Proposals() (changes []cluster.PartitionChange, lost []ids.Sha
 
 // resolveProposals is called when the assignment's version changes.
 func (s *shard) resolveProposals() {
+	// If another change won, the metadata is still accurate, because commits also wait for all promotable followers.
+	if s.lead.proposal.pending {
+		s.lead.reported = s.lead.proposal.reported
+	}
 	s.lead.proposal = proposalState{}
 	for _, l := range s.links {
 		l.pinned = false
@@ -51,7 +56,7 @@ func (s *shard) wantsToPropose() bool {
 		return false
 	case s.lead.proposal.pending || s.readySuccessor() != nil || s.wantsNewLevel() || s.nextReplicas() != nil:
 		return true
-	case s.ownStanding() != standingOf(&s.assignment, s.self()):
+	case s.ownStanding() != standingOf(&s.assignment, s.self()) || s.wantsToReport():
 		return true
 	default:
 		return s.countFollowers(func(l *link) bool { return l.standing() != l.recorded }) > 0
@@ -82,6 +87,9 @@ func (s *shard) propose() cluster.PartitionChange {
 		}
 		st.addTo(&c, b)
 	}
+if s.reports && s.phase > fencing && !s.lead.proposal.pending {
+s.lead.proposal.reported = s.majorityEnds()
+}
 	s.lead.proposal.pending, s.lead.proposal.retry = true, backoffTicks
 	s.m.ticking.push(s, &s.ticking)
 	return c
@@ -120,6 +128,9 @@ func (l *link) standing() standing {
 	if s.level == cluster.ConsistencyLeader {
 		st.withdrawn = !l.member || l.shouldWithdraw() || l.recorded.withdrawn && !l.hasCommitted()
 	}
+	if s.level == cluster.ConsistencyReported {
+		st.withdrawn = !l.member || l.omitFromReport()
+	}
 	return st
 }
 
@@ -131,13 +142,16 @@ func (l *link) shouldWithdraw() bool {
 
 // hasCommitted reports whether the follower has all committed records and deletions.
 func (l *link) hasCommitted() bool {
-	s := l.shard
-	for k, r := range s.logs {
+	return l.hasDeletions() && l.shard.established() && l.has(l.shard.highWatermarks())
+}
+
+func (l *link) hasDeletions() bool {
+	for k, r := range l.shard.logs {
 		if l.logs[k].reported.Start < r.wantStart {
 			return false
 		}
 	}
-	return s.established() && l.has(s.highWatermarks())
+	return true
 }
 
 func (s *shard) wantsNewLevel() bool {
@@ -154,7 +168,7 @@ func (s *shard) mayReconfigure() bool {
 		}
 	}
 	current := s.countFollowers(func(l *link) bool { return l.has(s.lead.epochStart) })
-	return s.phase == serving && (!s.quorum || 1+current >= s.majority())
+	return s.phase == serving && (!s.needsMajority() || 1+current >= s.majority())
 }
 
 // nextReplicas returns the next replica set toward the target, or nil if no step is possible now. It adds all

@@ -32,10 +32,14 @@ func (s *shard) reachedBy(n int, own ids.Offset, value func(*link) ids.Offset) (
 }
 
 // agreed returns the highest value that survives any failover. On a Quorum shard, that is the value reached by a
-// majority. On a Leader shard, it is the value reached by every follower that the controller might promote.
+// majority. On a Leader shard, it is the value reached by every follower that the controller might promote. A shard
+// that reports requires both.
 func (s *shard) agreed(own ids.Offset, value func(*link) ids.Offset) ids.Offset {
+	if s.needsMajority() {
+		own = s.reachedBy(s.majority(), own, value)
+	}
 	if s.quorum {
-		return s.reachedBy(s.majority(), own, value)
+		return own
 	}
 	for _, l := range s.links {
 		if l.required() {
@@ -48,7 +52,7 @@ func (s *shard) agreed(own ids.Offset, value func(*link) ids.Offset) ids.Offset 
 // required reports whether commits on a Leader shard wait for the follower. They also wait for one that is about to
 // be reinstated, which could otherwise never reach the high watermark of a busy shard.
 func (l *link) required() bool {
-	return l.member && (!l.recorded.withdrawn || l.pinned || !l.shouldWithdraw() && l.replicating())
+	return l.member && (!l.recorded.withdrawn || l.pinned || !l.shard.reports && !l.shouldWithdraw() && l.replicating())
 }
 
 func (r *Replica) matchOf(l *link) ids.Offset { return l.logs[r.kind].match }
@@ -59,9 +63,13 @@ func (r *Replica) maybeCommit() {
 	if r.stopped {
 		return
 	}
+	mark := s.agreed(r.storedEnd(), r.matchOf)
+	if s.reports {
+		mark = min(mark, s.lead.reported[r.kind])
+	}
 	// An inherited record can be overwritten even if a majority has it, until a record of this term follows it there.
 	// See figure 8 of the Raft paper.
-	if mark := s.agreed(r.storedEnd(), r.matchOf); mark >= s.lead.termStart[r.kind] {
+	if mark >= s.lead.termStart[r.kind] && (!s.reports || s.mayCommitReported()) {
 		r.highWatermark = max(r.highWatermark, mark)
 	}
 	if invariant.Check(r.highWatermark <= r.position.End, "high watermark <= log end offset") != nil {
@@ -93,7 +101,7 @@ func (r *Replica) reached(level Level) ids.Offset {
 // confirmedSeq returns the number of the last message that was sent while this node certainly was the leader.
 func (s *shard) confirmedSeq() ids.Offset {
 	switch {
-	case s.quorum:
+	case !s.leaseOnly():
 		return s.reachedBy(s.majority(), Never, func(l *link) ids.Offset { return ids.Offset(l.acked) })
 	case s.m.leaseValid(): // the shard switched to the lease during a round
 		return Never

@@ -56,7 +56,7 @@ func (r *Replica) Serving() (*Term, error) {
 	if err := r.notServing.Load(); err != nil {
 		return nil, *err
 	}
-	if err := r.shard.checkLease(); err != nil {
+	if err := r.shard.checkLease(r.shard.leaseOnly()); err != nil {
 		return nil, err
 	}
 	return r.Term(), nil

@@ -33,7 +33,9 @@ type shard struct {
 	// public is written under mu and read without it.
 	public struct {
 		epoch, inSync       atomic.Int32
-		usesLease, isolated atomic.Bool
+isolated atomic.Bool
+// These are set if the operation fails without the lease.
+writesNeedLease, readsNeedLease atomic.Bool
 	}
 
 	mu sync.Mutex
@@ -44,6 +46,7 @@ type shard struct {
 	held            bool // this node is a replica or a learner
 	replicated      bool // the replica set has other members
 	quorum          bool // majorities protect the shard; otherwise the lease does
+reports bool // a Quorum shard under the lease, whose commits wait for a report to the controller
 	readsOnLease    bool // while the lease is held, it confirms reads even if quorum is set
 	withdrawOnWrite bool // a Leader stream, whose commits should not wait for followers
 
@@ -81,6 +84,15 @@ func (s *shard) initLogs() {
 
 func (s *shard) self() ids.BrokerID { return s.m.opts.Self }
 
+func (s *shard) hasFeature(f cluster.Features) bool { return s.m.image.Load().Features().Has(f) }
+
+// needsMajority reports whether the shard is replicated and has Quorum consistency, in any mode.
+func (s *shard) needsMajority() bool { return s.quorum || s.reports }
+
+// leaseOnly reports whether nothing works without the lease, which then also confirms reads. It does not require the
+// lock.
+func (s *shard) leaseOnly() bool { return s.public.writesNeedLease.Load() && s.public.readsNeedLease.Load() }
+
 func (s *shard) logger() *zap.Logger {
 	return s.m.opts.Logger.With(zap.Stringer("shard", s.id), zap.Int32("epoch", int32(s.epoch)))
 }
@@ -101,10 +113,12 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	wasHeld := s.held
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
-	s.withdrawOnWrite = s.replicated && !s.quorum && !t.CreatedByKafka
+s.reports = s.replicated && s.level == cluster.ConsistencyReported
+	s.withdrawOnWrite = s.replicated && !s.needsMajority() && !t.CreatedByKafka
 	self, _ := s.m.image.Load().Node(s.self())
 	s.readsOnLease = self.ReadsOnLease(t)
-	s.public.usesLease.Store(!s.quorum)
+	s.public.writesNeedLease.Store(!s.quorum)
+s.public.readsNeedLease.Store(!s.needsMajority() || !s.hasFeature(cluster.LeaseFreeReads))
 	s.public.inSync.Store(int32(max(1, len(p.InSync()))))
 
 	var peers []ids.BrokerID
@@ -182,9 +196,9 @@ func (s *shard) notLeader() error {
 	return &errcode.NotLeaderError{Leader: int32(s.leader), Epoch: int32(s.epoch)}
 }
 
-// checkLease reads the lease clock, if the shard depends on the lease. It does not require the lock.
-func (s *shard) checkLease() error {
-	if s.public.usesLease.Load() && !s.m.leaseValid() {
+// checkLease reads the lease clock, if needed is true. It does not require the lock.
+func (s *shard) checkLease(needed bool) error {
+	if needed && !s.m.leaseValid() {
 		return ErrLeaseExpired
 	}
 	return nil

@@ -86,12 +86,20 @@ func TestSimIsDeterministic(t *testing.T) {
 func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 	nodes := 3 + 2*int(seed%2)
 	s := newSimulation(t, seed, nodes, seed%4 >= 2)
-	s.createTopic(cluster.ConsistencyQuorum, nodes, true)
+	if seed%3 == 0 {
+		s.startWithFeatures(pick(s, []cluster.Features{0, 0, modeG, modeM}))
+	}
+	if s.chance(50) {
+		s.createCache(nodes)
+	} else {
+		s.createTopic(cluster.ConsistencyQuorum, nodes, true)
+	}
 	s.createTopic(cluster.ConsistencyLeader, 2+s.rnd.IntN(2), s.chance(50))
 	for s.steps < steps {
 		end := s.steps + stepsPerRound
 		s.repeat(40*time.Millisecond, end, s.clientRequest)
 		s.repeat(pick(s, []time.Duration{500 * time.Millisecond, time.Second, 3 * time.Second}), end, s.injectFault)
+		s.after(s.upTo(20*time.Second), nil, s.finalizeNextFeature)
 		for s.steps < end {
 			s.step()
 		}
@@ -124,12 +132,20 @@ func newSimulation(t testing.TB, seed uint64, nodes int, commitOnSync bool) *sim
 
 // createTopic creates a topic with one partition on the first nodes, and returns the model of its record log.
 func (s *simulation) createTopic(level cluster.Consistency, replicas int, byKafka bool) *logModel {
+	return s.addTopic(cluster.NewTopic{Tenant: "t", Namespace: "n", CreatedByKafka: byKafka}, level, replicas)
+}
+
+// createCache creates the internal topic of a Quorum cache.
+func (s *simulation) createCache(replicas int) *logModel {
+	return s.addTopic(cluster.NewTopic{Tenant: cluster.SystemTenant, Namespace: cluster.SystemNamespace, Internal: true},
+cluster.ConsistencyQuorum, replicas)
+}
+
+func (s *simulation) addTopic(t cluster.NewTopic, level cluster.Consistency, replicas int) *logModel {
 	id := ids.TopicID{byte(1 + len(s.models))}
-	s.must(s.execute(cluster.CreateTopics{Topics: []cluster.NewTopic{{
-		ID: id, Tenant: "t", Namespace: "n", Name: id.String(), Durable: true, CreatedByKafka: byKafka,
-		Assignment: [][]ids.BrokerID{s.brokers()[:replicas]},
-		Overrides:  map[string]string{cluster.ConfigConsistency: level.String()},
-	}}}).Items[0].Err)
+	t.ID, t.Name, t.Durable, t.Assignment = id, id.String(), true, [][]ids.BrokerID{s.brokers()[:replicas]}
+	t.Overrides = map[string]string{cluster.ConfigConsistency: level.String()}
+	s.must(s.execute(cluster.CreateTopics{Topics: []cluster.NewTopic{t}}).Items[0].Err)
 	for k := range ids.LogKind(LogsPerShard) {
 		s.models = append(s.models, newLogModel(s, ids.ShardID{Topic: id, Kind: k}))
 	}

@@ -95,7 +95,7 @@ func (s *shard) reason() Reason {
 		return ReasonLeaseExpired
 	case s.disk.files != loaded:
 		return ReasonOpening
-	case s.quorum && !s.hasMajority():
+	case s.needsMajority() && !s.hasMajority():
 		return ReasonNoQuorum
 	default:
 		return ReasonFencing

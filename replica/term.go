@@ -63,9 +63,18 @@ func (t *Term) checkAppend() error {
 		return ErrHandover
 	case t.r.stopped:
 		return ErrStopped
+	case t.r.kind == ids.QueueLog && t.CheckRead() != nil: // queue consumers are readers of the stream
+return ErrLeaseExpired
 	default:
-		return s.checkLease()
+		return s.checkLease(s.public.writesNeedLease.Load())
 	}
+}
+
+// CheckRead returns ErrLeaseExpired if the shard's readers require the lease and it has expired. Readers that passed the
+// check need not repeat it, because the expiry ends the term. It does not lock.
+func (t *Term) CheckRead() error {
+	s := t.r.shard
+	return s.checkLease(s.public.readsNeedLease.Load())
 }
 
 // InSync returns the number of in-sync replicas, including the leader, without locking.
@@ -129,11 +138,11 @@ func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
 	s := t.r.shard
 	s.mu.Lock()
 	defer s.mu.Unlock() // not s.unlock: the caller may hold a lock that Notify acquires
-	if err := cmp.Or(t.Ended(), s.checkLease()); err != nil || !s.quorum {
+	if err := cmp.Or(t.Ended(), t.CheckRead()); err != nil || s.leaseOnly() {
 		return false, err
 	}
-	// A report of damage moves the leadership without waiting for the lease.
-	if s.readsOnLease && !s.disk.damaged && s.m.leaseValid() {
+	// A report of damage or a proposed handover moves the leadership without waiting for the lease.
+	if s.readsOnLease && !s.disk.damaged && !s.lead.proposal.handover && s.m.leaseValid() {
 		return false, nil
 	}
 	// Only the acknowledgement of a message that has not been sent yet proves anything.
@@ -146,7 +155,7 @@ func (t *Term) Confirm(w *Waiter) (waiting bool, err error) {
 // Confirmed reports, without locking, whether Confirm would succeed immediately.
 func (t *Term) Confirmed() bool {
 	s := t.r.shard
-	return s.m.leaseValid() && s.public.usesLease.Load() && t.Ended() == nil
+	return s.m.leaseValid() && s.leaseOnly() && t.Ended() == nil
 }
 
 // CancelWait unregisters w. It returns false if Notify has been or will be called, in which case w must not be reused

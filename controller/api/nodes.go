@@ -23,7 +23,10 @@ func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
 				Region: c.server.opts.Region, Zone: n.Rack, ClientAddr: n.NativeAddr, AdvertiseAddr: n.PeerAddr,
 				Labels: map[string]string{},
 			},
-			Status: apitypes.NodeStatus{Lifecycle: n.Lifecycle(), Incarnation: n.Incarnation, Features: features},
+			Status: apitypes.NodeStatus{
+Lifecycle: n.Lifecycle(), Incarnation: n.Incarnation,
+Features: featureNames(cluster.AllFeatures, n.MaxMetadataVersion),
+},
 		},
 		Placement: apitypes.Placement{Eligible: n.Available(), Routable: n.Live, Reasons: []string{}},
 	}

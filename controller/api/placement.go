@@ -38,48 +38,6 @@ func listRegions(c *call) (response, error) {
 	return ok(b), nil
 }
 
-// features lists the cluster-wide features. Every node supports them, and they are finalized in every cluster.
-var features = []string{"fenced_caches", "generation_start", "lease_free_reads", "majority_ack"}
-
-func servingNodes(m *cluster.Image) (count int) {
-	for _, n := range m.Nodes() {
-		if n.Live {
-			count++
-		}
-	}
-	return count
-}
-
-func getFeatures(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeView); err != nil {
-		return response{}, err
-	}
-	return ok(apitypes.Features{Supported: features, Enabled: features, ServingNodes: servingNodes(c.image)}), nil
-}
-
-// finalizeFeature confirms the current metadata version, which includes all known features.
-func finalizeFeature(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeManage); err != nil {
-		return response{}, err
-	}
-	dryRun, err := c.boolQuery("dry_run")
-	if err != nil {
-		return response{}, err
-	}
-	name := c.params["feature"]
-	if !slices.Contains(features, name) {
-		return response{}, newError(http.StatusNotFound, codeUnknownFeature, "unknown feature %s", truncate(name))
-	}
-	if !dryRun {
-		if _, err := c.propose(cluster.FinalizeMetadataVersion{Version: c.image.MetadataVersion()}); err != nil {
-			return response{}, err
-		}
-	}
-	return ok(apitypes.Finalized{
-		Feature: name, DryRun: dryRun, Enabled: true, Lacking: []string{}, ServingNodes: servingNodes(c.image),
-	}), nil
-}
-
 // boolQuery parses a boolean query parameter, which defaults to false.
 func (c *call) boolQuery(name string) (bool, error) {
 	s, err := c.query(name)

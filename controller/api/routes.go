@@ -351,12 +351,12 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodPost, path: "/v1/fleet/features/{feature}/finalize",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
-			summary: "Finalize a feature (all features are already finalized)", handle: finalizeFeature,
+			summary: "Finalize a feature or metadata version", handle: finalizeFeature,
 			responses: map[int]any{http.StatusOK: apitypes.Finalized{}},
 			query: []parameter{{
 				name: "dry_run", description: "Validate the request without applying it.", schema: boolSchema,
 			}},
-			extraErrors: []int{http.StatusNotFound},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 
 		{

@@ -29,6 +29,9 @@ func (m *Image) Offline(t *Topic, p *Partition) OfflineReason {
 		return DirectoryLost
 	case t.UsesQuorum(p) && !p.CanFence(reachable):
 		return NoMajority
+	case t.ConsistencyOf(p) == ConsistencyReported && len(p.Replicas) > 1 &&
+		2*len(slices.DeleteFunc(slices.Clone(p.Replicas), reachable)) >= len(p.Replicas):
+		return NoMajority
 	case !leader.Live:
 		return LeaderDown
 	case !reachable(p.Leader):

@@ -37,6 +37,7 @@ type Image struct {
 	lastTenantDeletion uint64
 
 	metadataVersion MetadataVersion
+	pendingFeatures Features // not finalized yet
 
 	nodeDefaults  *TopicConfig      // node-local; not replicated
 	topicDefaults map[string]string // cluster-wide, by broker config name

@@ -26,7 +26,15 @@ type Partition struct {
 }
 
 // ConsistencyOf returns the consistency level in effect for partition p of t.
-func (t *Topic) ConsistencyOf(p *Partition) Consistency { return cmp.Or(p.Former(), t.Consistency) }
+func (t *Topic) ConsistencyOf(p *Partition) Consistency { return cmp.Or(p.Former(), t.CommitRule()) }
+
+// CommitRule returns t.Consistency, or ConsistencyReported for a Quorum topic whose commits must be reported.
+func (t *Topic) CommitRule() Consistency {
+	if t.Reported && t.Consistency == ConsistencyQuorum {
+		return ConsistencyReported
+	}
+	return t.Consistency
+}
 
 // UsesQuorum reports whether majorities, and not the leader's lease, protect partition p of t.
 func (t *Topic) UsesQuorum(p *Partition) bool {

@@ -66,6 +66,8 @@ const (
 	ConsistencyDefault Consistency = iota
 	ConsistencyLeader              // committed once the leader has written it
 	ConsistencyQuorum              // committed once a majority of replicas have written it
+	// ConsistencyReported is how Quorum is enforced while Topic.Reported is set. Clients cannot select it.
+	ConsistencyReported
 )
 
 // String returns the topic config value: "", "leader" or "quorum".
@@ -73,7 +75,7 @@ func (c Consistency) String() string {
 	switch c {
 	case ConsistencyLeader:
 		return "leader"
-	case ConsistencyQuorum:
+	case ConsistencyQuorum, ConsistencyReported:
 		return "quorum"
 	default:
 		return ""
@@ -118,6 +120,7 @@ type Topic struct {
 	CreatedByKafka bool        // created through the Kafka protocol, so partitions can be added
 	Internal       bool        // a system topic, hidden from clients
 	Consistency    Consistency // resolved, never ConsistencyDefault
+	Reported bool // see Features.RequireReports
 
 	Kind     StreamKind // informational
 	Delivery Delivery   // informational

@@ -37,6 +37,7 @@ type Delta struct {
 	LastTenantDeletion uint64            `protobuf:"varint,7,opt,name=last_tenant_deletion,json=lastTenantDeletion" json:"last_tenant_deletion,omitempty"`
 	PlacementPaused    bool              `protobuf:"varint,8,opt,name=placement_paused,json=placementPaused" json:"placement_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	PendingFeatures    uint32            `protobuf:"varint,105,opt,name=pending_features,json=pendingFeatures" json:"pending_features,omitempty"` // the bits of the cluster.Features that are not finalized
 	// The results of the entry's commands that may be retried. They are not part of the image.
 	Receipts   []*Receipt   `protobuf:"bytes,40,rep,name=receipts" json:"receipts,omitempty"`
 	Nodes      []*Node      `protobuf:"bytes,10,rep,name=nodes" json:"nodes,omitempty"`
@@ -153,6 +154,13 @@ func (x *Delta) GetTopicDefaults() map[string]string {
 		return x.TopicDefaults
 	}
 	return nil
+}
+
+func (x *Delta) GetPendingFeatures() uint32 {
+	if x != nil {
+		return x.PendingFeatures
+	}
+	return 0
 }
 
 func (x *Delta) GetReceipts() []*Receipt {
@@ -742,6 +750,7 @@ type Topic struct {
 	Region            string                 `protobuf:"bytes,13,opt,name=region" json:"region,omitempty"`
 	Overrides         map[string]string      `protobuf:"bytes,14,rep,name=overrides" json:"overrides,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Partitions        []*Partition           `protobuf:"bytes,15,rep,name=partitions" json:"partitions,omitempty"`
+	Reported          bool                   `protobuf:"varint,105,opt,name=reported" json:"reported,omitempty"` // Quorum commits wait for a report
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -881,6 +890,13 @@ func (x *Topic) GetPartitions() []*Partition {
 	return nil
 }
 
+func (x *Topic) GetReported() bool {
+	if x != nil {
+		return x.Reported
+	}
+	return false
+}
+
 type Partition struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Leader            int32                  `protobuf:"zigzag32,1,opt,name=leader" json:"leader,omitempty"` // -1 if there is none
@@ -892,7 +908,7 @@ type Partition struct {
 	Lagging           []int32                `protobuf:"varint,7,rep,packed,name=lagging" json:"lagging,omitempty"`
 	Withdrawn         []int32                `protobuf:"varint,8,rep,packed,name=withdrawn" json:"withdrawn,omitempty"`
 	Recovering        []int32                `protobuf:"varint,9,rep,packed,name=recovering" json:"recovering,omitempty"`
-	FormerConsistency uint32                 `protobuf:"varint,10,opt,name=former_consistency,json=formerConsistency" json:"former_consistency,omitempty"` // 0 if the topic's level is in effect
+	FormerConsistency uint32                 `protobuf:"varint,10,opt,name=former_consistency,json=formerConsistency" json:"former_consistency,omitempty"` // 0 if the topic's level is in effect, 3 for quorum with reports
 	LostDirectory     string                 `protobuf:"bytes,11,opt,name=lost_directory,json=lostDirectory" json:"lost_directory,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -1397,7 +1413,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xa5\v\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xd0\v\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -1409,7 +1425,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x10next_producer_id\x18\x06 \x01(\x03R\x0enextProducerId\x120\n" +
 	"\x14last_tenant_deletion\x18\a \x01(\x04R\x12lastTenantDeletion\x12)\n" +
 	"\x10placement_paused\x18\b \x01(\bR\x0fplacementPaused\x12O\n" +
-	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x123\n" +
+	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12)\n" +
+	"\x10pending_features\x18i \x01(\rR\x0fpendingFeatures\x123\n" +
 	"\breceipts\x18( \x03(\v2\x17.felix.metadata.ReceiptR\breceipts\x12*\n" +
 	"\x05nodes\x18\n" +
 	" \x03(\v2\x14.felix.metadata.NodeR\x05nodes\x120\n" +
@@ -1478,7 +1495,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\tNamespace\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
-	"\fdisplay_name\x18\x03 \x01(\tR\vdisplayName\"\xb1\x04\n" +
+	"\fdisplay_name\x18\x03 \x01(\tR\vdisplayName\"\xcd\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -1497,7 +1514,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\toverrides\x18\x0e \x03(\v2$.felix.metadata.Topic.OverridesEntryR\toverrides\x129\n" +
 	"\n" +
 	"partitions\x18\x0f \x03(\v2\x19.felix.metadata.PartitionR\n" +
-	"partitions\x1a<\n" +
+	"partitions\x12\x1a\n" +
+	"\breported\x18i \x01(\bR\breported\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd4\x02\n" +

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
 )
 
 // The roles of a node.
@@ -32,10 +34,11 @@ type ClusterConfig struct {
 	PingInterval, ReplicaLagTime                    time.Duration
 	SuspectAfter                                    time.Duration // 0 disables fast failover
 
-	MoveHold       time.Duration // 0 holds no requests
-	MoveHoldMax    int
-	HandoffTimeout time.Duration // 0 skips the handover
-	QuorumReads    string        // "majority" or "lease"
+	MoveHold        time.Duration // 0 holds no requests
+	MoveHoldMax     int
+	HandoffTimeout  time.Duration    // 0 skips the handover
+	PendingFeatures cluster.Features // not finalized when the cluster is created
+	QuorumReads     string           // "majority" or "lease"
 }
 
 // Enabled reports whether the node is a member of a cluster, rather than standalone.

@@ -1,7 +1,10 @@
 package config
 
 import (
+	"cmp"
+	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -145,10 +148,46 @@ func leadershipSettings() []setting {
 			bind: func(c *Config) binding { return bindMillis(&c.Cluster.HandoffTimeout, 0) },
 		},
 		{
+			Key: "cluster_initial_features", Env: "FELIX_CLUSTER_INITIAL_FEATURES", Kind: "list", Default: "all",
+			Doc: "The fleet features that a new cluster starts with: `all`, `none`, or some of `generation_start`, " +
+				"`majority_ack`, `lease_free_reads` and `fenced_caches`. In an existing cluster, use " +
+				"`felixctl features finalize`.",
+			bind: func(c *Config) binding { return bindInitialFeatures(&c.Cluster.PendingFeatures) },
+		},
+		{
 			Key: "quorum_reads", Env: "FELIX_QUORUM_READS", Kind: "enum", Default: "majority",
 			Doc: "How a read of a Quorum cache confirms leadership: `majority` asks the replicas, and `lease` relies on " +
 				"the node's lease.",
 			bind: func(c *Config) binding { return bindEnum(&c.Cluster.QuorumReads, "majority", "lease") },
+		},
+	}
+}
+
+// bindInitialFeatures stores the features that the setting omits.
+func bindInitialFeatures(pending *cluster.Features) binding {
+	return binding{
+		set: func(s string) error {
+			var features cluster.Features
+			for name := range strings.SplitSeq(s, ",") {
+				f, err := cluster.ParseFeature(strings.TrimSpace(name))
+				if s == "all" {
+					f = cluster.AllFeatures
+				} else if err != nil && s != "none" {
+					return err
+				}
+				features |= f
+			}
+			if missing := features.MissingPrerequisites(); missing != 0 {
+				return fmt.Errorf("these features also require %v", missing)
+			}
+			*pending = cluster.AllFeatures &^ features
+			return nil
+		},
+		get: func() string {
+			if *pending == 0 {
+				return "all"
+			}
+			return cmp.Or(strings.Join((cluster.AllFeatures&^*pending).Names(), ","), "none")
 		},
 	}
 }

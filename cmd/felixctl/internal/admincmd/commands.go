@@ -21,7 +21,7 @@ func Commands(shared *cli.App) []*cobra.Command {
 	inNamespaces := a.WithNamespaceFlag(a.streamCommand(), a.cacheCommand(), a.shardCommand())
 	return cli.ForServer(cli.ControlServer,
 		append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
-			a.placementCommand(), a.controllerCommand(), a.clusterCommand())...)
+			a.placementCommand(), a.controllerCommand(), a.featuresCommand(), a.clusterCommand())...)
 }
 
 // withControl returns a cobra RunE function that creates a control API client, calls work and closes the client.

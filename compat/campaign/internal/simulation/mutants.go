@@ -11,7 +11,7 @@ var mutants = []mutant{
 	},
 	{
 		name: "commit counts inherited records without a generation start", file: "replica/fence.go",
-		correct: "if r.position.End == 0 || r.position.Epoch == s.epoch {", faulty: "if true {",
+		correct: "if r.position.End == 0 ||", faulty: "if true ||",
 		test: "InheritedRecordsCommitOnlyWithTheGenerationStart",
 	},
 	{
@@ -34,6 +34,29 @@ var mutants = []mutant{
 	{
 		name: "follower is reinstated without the committed records", file: "replica/propose.go",
 		correct: " || l.recorded.withdrawn && !l.hasCommitted()", faulty: "",
+	},
+	{
+		name: "report: commit does not wait for it", file: "replica/quorum.go",
+		correct: "min(mark, s.lead.reported[r.kind])", faulty: "s.majorityEnds()[r.kind]",
+		test: "SearchReportedCommits",
+	},
+	{
+		name: "report: names a follower that lacks the records", file: "replica/report.go",
+		correct: "if l.has(ends) && ", faulty: "if ",
+	},
+	{
+		name: "report: omits followers that lack uncommitted records", file: "replica/report.go",
+		correct: "ends := s.majorityEnds()", faulty: "ends := s.ends()",
+		test: "SearchReportedCommits",
+	},
+	{
+		name: "report: names a follower that has not responded", file: "replica/report.go",
+		correct: "return l.recorded.withdrawn || ", faulty: "return ",
+	},
+	{
+		name: "report: lease is not checked again", file: "replica/report.go",
+		correct: " && s.m.leaseValid()", faulty: "",
+		test: "ReportedCommitChecksTheLeaseAgain",
 	},
 	{
 		name: "withdrawn follower is promoted", file: "controller/failover.go",
@@ -133,12 +156,12 @@ var mutants = []mutant{
 	},
 	{
 		name: "lease is not checked at the append", file: "replica/term.go",
-		correct: "default:\n\t\treturn s.checkLease()", faulty: "default:\n\t\treturn nil",
+		correct: "s.checkLease(s.public.writesNeedLease.Load())", faulty: "nil",
 		test: "WriteAdmittedBeforeALongPause",
 	},
 	{
 		name: "read is not confirmed", file: "replica/term.go",
-		correct: "err != nil || !s.quorum {", faulty: "true {",
+		correct: "err != nil || s.leaseOnly() {", faulty: "true {",
 	},
 	{
 		name: "read is confirmed by the lease", file: "replica/term.go",

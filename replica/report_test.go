@@ -1,0 +1,154 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const (
+	modeG = cluster.GenerationStart
+	modeM = modeG | cluster.MajorityAck
+)
+
+// startWithFeatures sets the features of a cluster that has no topics yet.
+func (s *simulation) startWithFeatures(f cluster.Features) {
+	b := cluster.NewBuilder(s.image)
+	b.SetMetadataVersion(cluster.MetadataLatest)
+	b.SetFeatures(f)
+	s.image = b.Build(s.image.Version() + 1)
+}
+
+// finalizeNextFeature finalizes one of the pending features whose prerequisites are finalized, if there is one.
+func (s *simulation) finalizeNextFeature() {
+	for _, bit := range s.rnd.Perm(len(cluster.AllFeatures.Names())) {
+		f := cluster.Features(1 << bit)
+		if !s.image.Features().Has(f) && s.execute(cluster.FinalizeFeature{Feature: f}).Err == nil {
+			s.counts["finalized"]++
+			return
+		}
+	}
+}
+
+// newModeScenario returns a serving Quorum stream or cache, which the controller does not fail over by itself.
+func newModeScenario(t testing.TB, f cluster.Features, cache bool) (s *simulation, m *logModel) {
+	s = newSimulation(t, 1, 3, false)
+	s.startWithFeatures(f)
+	s.monitorPaused = true
+	if cache {
+		m = s.createCache(3)
+	} else {
+		m = s.createTopic(cluster.ConsistencyQuorum, 3, false)
+	}
+	s.runUntil("a term", time.Minute, func() bool { return m.term(m.leader()) != nil })
+	return s, m
+}
+
+func TestFeaturesDetermineWhatOutlastsTheLease(t *testing.T) {
+	for _, c := range []struct {
+		features             cluster.Features
+		cache, writes, reads bool
+	}{
+		{features: 0},
+		{features: modeG},
+		{features: modeM, writes: true},
+		{features: modeM | cluster.LeaseFreeReads, writes: true, reads: true},
+		{features: modeM, cache: true},
+		{features: modeM | cluster.LeaseFreeReads, cache: true, reads: true},
+		{features: modeM | cluster.FencedCaches, cache: true, writes: true},
+		{features: cluster.AllFeatures, cache: true, writes: true, reads: true},
+	} {
+		t.Run(fmt.Sprint(c.features, "/cache=", c.cache), func(t *testing.T) {
+			s, m := newModeScenario(t, c.features, c.cache)
+			m.writeCommitted()
+			before := m.term(m.leader())
+			s.isolate(1, ids.NoBroker)
+			s.runFor(2 * simTiming.Expiry)
+			s.require((before.Ended() == nil) == c.reads, "the term must end exactly if its readers need the lease")
+
+			term := before.r.Term()
+			read := outcome(term.Confirm, 0, Committed)
+			res, err := m.append(m.leader(), term, m.newBatch(nil), nil)
+			write := outcome(term.Await, res.Next, Committed)
+			s.runFor(time.Second)
+			if err = cmp.Or(err, *write); (err == nil) != c.writes || (*read == nil) != c.reads {
+				t.Errorf("write: %v; read: %v", err, *read)
+			}
+			s.require(!errors.Is(errors.Join(err, *read), errPending), "a request neither succeeded nor failed")
+			s.heal()
+			m.writeCommitted()
+		})
+	}
+}
+
+func TestReportedCommitWaitsForTheController(t *testing.T) {
+	s, m := newModeScenario(t, 0, false)
+	s.isolate(1, ids.NoBroker)
+	result := outcome(m.term(m.leader()).Await, m.write(), Committed)
+	s.runFor(300 * time.Millisecond)
+	s.wantError(*result, errPending)
+	s.heal()
+	s.wantError(*result, nil)
+}
+
+func TestReportedCommitDoesNotWaitForAnUnreachableFollower(t *testing.T) {
+	s, m := newModeScenario(t, 0, false)
+	s.isolateOnly(3)
+	result := outcome(m.term(m.leader()).Await, m.write(), Committed)
+	s.runFor(TickInterval)
+	s.wantError(*result, nil)
+	s.require(slices.Equal(m.partition().Withdrawn(), []ids.BrokerID{3}), "the report must omit only broker 3")
+}
+
+func TestReportedCommitChecksTheLeaseAgain(t *testing.T) {
+	s, m := newModeScenario(t, 0, false)
+	version := m.partition().Version
+	result := outcome(m.term(m.leader()).Await, m.write(), Committed)
+	s.runUntil("the report", time.Second, func() bool { return m.partition().Version > version })
+	m.leader().leaseEnd = s.now
+	m.leader().applyImage(s.image)
+	m.leader().manager.Tick()
+	s.require(*result != nil && !errors.Is(*result, errPending), "the write must fail with an unknown outcome")
+}
+
+func TestGenerationStartIsWrittenOnlyWhenFinalized(t *testing.T) {
+	for features, want := range map[cluster.Features]ids.Offset{0: 0, modeG: 1} {
+		s, m := newModeScenario(t, features, false)
+		m.writeCommitted()
+		end := m.end()
+		m.reassign(2, 1, 3)
+		s.converge()
+		if got := m.end() - end; got != want {
+			t.Errorf("with features %q, a handover used %d offsets, want %d", features, got, want)
+		}
+	}
+}
+
+func TestFinalizingFeaturesDoesNotEndTheTerm(t *testing.T) {
+	s, m := newModeScenario(t, 0, true)
+	term := m.term(m.leader())
+	for s.image.Features() != cluster.AllFeatures {
+		result := outcome(term.Await, m.write(), Committed)
+		s.finalizeNextFeature()
+		s.converge()
+		s.wantError(cmp.Or(*result, term.Ended()), nil)
+	}
+	s.require(m.topic().UsesQuorum(m.partition()), "the shard still reports")
+}
+
+func TestLeaseDoesNotConfirmReadsWhileAHandoverMaySucceed(t *testing.T) {
+	s, m := newModeScenario(t, cluster.AllFeatures, true)
+s.converge()
+	term := m.term(m.leader())
+	s.isolateOnly(1)
+	term.r.shard.readsOnLease = true
+	s.wantError(*outcome(term.Confirm, 0, Committed), nil)
+	term.r.shard.lead.proposal.handover = true
+	s.wantError(*outcome(term.Confirm, 0, Committed), errPending)
+}
