@@ -76,9 +76,9 @@ func (v RecordView) Available(from ids.Offset, limit int) int {
 
 // Read is like Shard.Read, but skips leading generation-start batches and stops at a later one.
 func (v RecordView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
-if err := v.term.CheckRead(); err != nil {
-return dst, 0, err
-}
+	if err := v.term.CheckRead(); err != nil {
+		return dst, 0, err
+	}
 	first := len(dst)
 	for {
 		all, _, err := v.Shard.Read(from, maxBytes, firstWhole, dst)

@@ -41,7 +41,7 @@ type Options struct {
 	Tenant    string
 	Namespace string
 	// PendingFeatures are the features that a new cluster does not finalize.
-PendingFeatures cluster.Features
+	PendingFeatures cluster.Features
 	// Defaults is this node's default topic config. If nil, cluster.DefaultTopicConfig is used.
 	Defaults *cluster.TopicConfig
 	// Memory limits the estimated size of the metadata and its shards. If nil, only the fixed limits apply.
@@ -185,7 +185,7 @@ func bootstrapEntry(opts Options) ([]byte, error) {
 	empty := cluster.NewImage(opts.Defaults)
 	b := cluster.NewBuilder(empty)
 	b.SetMetadataVersion(cluster.MetadataLatest)
-b.SetFeatures(cluster.AllFeatures &^ opts.PendingFeatures)
+	b.SetFeatures(cluster.AllFeatures &^ opts.PendingFeatures)
 	cmd := cluster.Bootstrap{ClusterID: newClusterID(), Tenant: opts.Tenant, Namespace: opts.Namespace}
 	if err := applyBootstrap(b, cmd); err != nil {
 		return nil, err

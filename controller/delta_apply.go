@@ -21,7 +21,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	}
 	b := cluster.NewBuilder(base)
 	b.SetMetadataVersion(cluster.MetadataVersion(d.MetadataVersion))
-b.SetFeatures(cluster.AllFeatures &^ cluster.Features(d.PendingFeatures))
+	b.SetFeatures(cluster.AllFeatures &^ cluster.Features(d.PendingFeatures))
 	b.SetClusterID(d.ClusterId)
 	b.SetNextBroker(ids.BrokerID(d.NextBroker))
 	b.SetNextProducerID(d.NextProducerId)
@@ -159,8 +159,8 @@ func (a *deltaApplier) topic(t *metadatapb.Topic) *cluster.Topic {
 		Kind:              decodeEnum(a, t.Kind, cluster.KindQueue),
 		Delivery:          decodeEnum(a, t.Delivery, cluster.AtMostOnce),
 		Routing:           decodeEnum(a, t.Routing, cluster.RoutingJumpHash),
-Region: t.Region,
-Reported: t.Reported,
+		Region:            t.Region,
+		Reported:          t.Reported,
 		Overrides:         t.Overrides,
 		Partitions:        convert(t.Partitions, a.partition),
 	}

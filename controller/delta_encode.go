@@ -19,7 +19,7 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 	put, removed := cluster.DiffResources(from, to)
 	d := &metadatapb.Delta{
 		MetadataVersion:    uint32(to.MetadataVersion()),
-PendingFeatures: uint32(cluster.AllFeatures &^ to.Features()),
+		PendingFeatures:    uint32(cluster.AllFeatures &^ to.Features()),
 		Full:               full,
 		ClusterId:          to.ClusterID(),
 		NextBroker:         int32(to.NextBroker()),

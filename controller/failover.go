@@ -138,8 +138,8 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 	e.editAll(func(t *cluster.Topic, p *cluster.Partition) {
 		e.replaceDownLeader(t, p)
 		if b.Current().Features().Has(cluster.LeaseFreeReads) {
-e.replaceIsolatedLeader(t, p, s)
-}
+			e.replaceIsolatedLeader(t, p, s)
+		}
 	})
 	restoreReplicas(b)
 }

@@ -1,7 +1,7 @@
 package controller
 
 import (
-"cmp"
+	"cmp"
 	"slices"
 
 	"github.com/felixlog/felix/internal/cluster"

@@ -55,14 +55,14 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 	if need, have := requiredVersion(cmd), b.Current().MetadataVersion(); need > have {
 		return b, errorResult(errcode.PolicyViolation,
 			"the request requires metadata version %d, but the cluster uses %d: upgrade all nodes, then run "+
-"`felixctl features finalize metadata_v%d`", need, have, need)
+				"`felixctl features finalize metadata_v%d`", need, have, need)
 	}
 	var res cluster.Result
 	switch c := cmd.(type) {
 	case cluster.FinalizeMetadataVersion:
 		res = finalizeMetadataVersion(b, c.Version)
 	case cluster.FinalizeFeature:
-res.Err = finalizeFeature(b, c.Feature)
+		res.Err = finalizeFeature(b, c.Feature)
 	case cluster.SetTopicDefaults:
 		res.Err = setTopicDefaults(b, c)
 	case cluster.Bootstrap:

@@ -36,7 +36,7 @@ var forwardable = []cluster.Command{
 	cluster.DeletePolicy{},
 	cluster.DeleteTenant{},
 	cluster.DeleteTopics{},
-cluster.FinalizeFeature{},
+	cluster.FinalizeFeature{},
 	cluster.FinalizeMetadataVersion{},
 	cluster.InitializeTenant{},
 	cluster.PausePlacement{},

@@ -27,9 +27,9 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 	if err != nil {
 		return err
 	}
-if shard.Term().CheckRead() != nil {
-return broker.ErrLeaseExpired
-}
+	if shard.Term().CheckRead() != nil {
+		return broker.ErrLeaseExpired
+	}
 	bounds := shard.Bounds()
 	start, err := startOffset(m, bounds)
 	if err != nil {

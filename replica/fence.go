@@ -3,7 +3,7 @@ package replica
 import (
 	"slices"
 
-"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 	"github.com/felixlog/felix/log/recordbatch"

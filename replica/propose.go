@@ -11,9 +11,9 @@ import (
 // any time, even after an error, until the version changes. The leader therefore keeps proposing until it does.
 type proposalState struct {
 	pending  bool
-	handover bool  // one of the changes names another leader
-	retry    ticks // counts down from the last proposal
-reported offsets // the offsets that the first of the changes reports
+	handover bool    // one of the changes names another leader
+	retry    ticks   // counts down from the last proposal
+	reported offsets // the offsets that the first of the changes reports
 }
 
 // Proposals returns the items for an AlterPartitions and a ReportLostReplicas command. Call it until both are empty.
@@ -87,9 +87,9 @@ func (s *shard) propose() cluster.PartitionChange {
 		}
 		st.addTo(&c, b)
 	}
-if s.reports && s.phase > fencing && !s.lead.proposal.pending {
-s.lead.proposal.reported = s.majorityEnds()
-}
+	if s.reports && s.phase > fencing && !s.lead.proposal.pending {
+		s.lead.proposal.reported = s.majorityEnds()
+	}
 	s.lead.proposal.pending, s.lead.proposal.retry = true, backoffTicks
 	s.m.ticking.push(s, &s.ticking)
 	return c

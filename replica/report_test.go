@@ -144,7 +144,7 @@ func TestFinalizingFeaturesDoesNotEndTheTerm(t *testing.T) {
 
 func TestLeaseDoesNotConfirmReadsWhileAHandoverMaySucceed(t *testing.T) {
 	s, m := newModeScenario(t, cluster.AllFeatures, true)
-s.converge()
+	s.converge()
 	term := m.term(m.leader())
 	s.isolateOnly(1)
 	term.r.shard.readsOnLease = true

@@ -70,7 +70,9 @@ func newSearchState(t testing.TB) *searchState {
 	return &searchState{logModel: m}
 }
 
-func (st *searchState) shard(b ids.BrokerID) *shard { return st.sim.node(b).process.replica(st.id).shard }
+func (st *searchState) shard(b ids.BrokerID) *shard {
+	return st.sim.node(b).process.replica(st.id).shard
+}
 
 // actions returns the possible next actions. An action that is never chosen stands for a crash or a lost message.
 func (st *searchState) actions() (all []searchAction) {

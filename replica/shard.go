@@ -32,10 +32,10 @@ type shard struct {
 
 	// public is written under mu and read without it.
 	public struct {
-		epoch, inSync       atomic.Int32
-isolated atomic.Bool
-// These are set if the operation fails without the lease.
-writesNeedLease, readsNeedLease atomic.Bool
+		epoch, inSync atomic.Int32
+		isolated      atomic.Bool
+		// These are set if the operation fails without the lease.
+		writesNeedLease, readsNeedLease atomic.Bool
 	}
 
 	mu sync.Mutex
@@ -46,7 +46,7 @@ writesNeedLease, readsNeedLease atomic.Bool
 	held            bool // this node is a replica or a learner
 	replicated      bool // the replica set has other members
 	quorum          bool // majorities protect the shard; otherwise the lease does
-reports bool // a Quorum shard under the lease, whose commits wait for a report to the controller
+	reports         bool // a Quorum shard under the lease, whose commits wait for a report to the controller
 	readsOnLease    bool // while the lease is held, it confirms reads even if quorum is set
 	withdrawOnWrite bool // a Leader stream, whose commits should not wait for followers
 
@@ -91,7 +91,9 @@ func (s *shard) needsMajority() bool { return s.quorum || s.reports }
 
 // leaseOnly reports whether nothing works without the lease, which then also confirms reads. It does not require the
 // lock.
-func (s *shard) leaseOnly() bool { return s.public.writesNeedLease.Load() && s.public.readsNeedLease.Load() }
+func (s *shard) leaseOnly() bool {
+	return s.public.writesNeedLease.Load() && s.public.readsNeedLease.Load()
+}
 
 func (s *shard) logger() *zap.Logger {
 	return s.m.opts.Logger.With(zap.Stringer("shard", s.id), zap.Int32("epoch", int32(s.epoch)))
@@ -113,12 +115,12 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 	wasHeld := s.held
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
-s.reports = s.replicated && s.level == cluster.ConsistencyReported
+	s.reports = s.replicated && s.level == cluster.ConsistencyReported
 	s.withdrawOnWrite = s.replicated && !s.needsMajority() && !t.CreatedByKafka
 	self, _ := s.m.image.Load().Node(s.self())
 	s.readsOnLease = self.ReadsOnLease(t)
 	s.public.writesNeedLease.Store(!s.quorum)
-s.public.readsNeedLease.Store(!s.needsMajority() || !s.hasFeature(cluster.LeaseFreeReads))
+	s.public.readsNeedLease.Store(!s.needsMajority() || !s.hasFeature(cluster.LeaseFreeReads))
 	s.public.inSync.Store(int32(max(1, len(p.InSync()))))
 
 	var peers []ids.BrokerID

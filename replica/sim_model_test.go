@@ -170,7 +170,7 @@ func (m *logModel) produce(p *simProcess, t *Term) {
 	m.sim.countIf(res.Duplicate, "duplicate")
 	m.await(p, t.Await, &Waiter{Until: res.Next}, func() {
 		m.sim.counts["acknowledged"]++
-m.sim.countIf(t.r.shard.reports, "reported")
+		m.sim.countIf(t.r.shard.reports, "reported")
 		m.require(res.Next <= m.end(), p, "AckedKept: an uncommitted record was acknowledged")
 		for i, r := range batch {
 			got := m.committed[int(res.Base)+i]

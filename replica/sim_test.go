@@ -138,7 +138,7 @@ func (s *simulation) createTopic(level cluster.Consistency, replicas int, byKafk
 // createCache creates the internal topic of a Quorum cache.
 func (s *simulation) createCache(replicas int) *logModel {
 	return s.addTopic(cluster.NewTopic{Tenant: cluster.SystemTenant, Namespace: cluster.SystemNamespace, Internal: true},
-cluster.ConsistencyQuorum, replicas)
+		cluster.ConsistencyQuorum, replicas)
 }
 
 func (s *simulation) addTopic(t cluster.NewTopic, level cluster.Consistency, replicas int) *logModel {

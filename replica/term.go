@@ -64,7 +64,7 @@ func (t *Term) checkAppend() error {
 	case t.r.stopped:
 		return ErrStopped
 	case t.r.kind == ids.QueueLog && t.CheckRead() != nil: // queue consumers are readers of the stream
-return ErrLeaseExpired
+		return ErrLeaseExpired
 	default:
 		return s.checkLease(s.public.writesNeedLease.Load())
 	}

@@ -114,8 +114,8 @@ func (n *Node) openController(ctx context.Context) error {
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
 		Memory:   n.memory.Share(budget.Metadata),
-		Defaults: n.topicDefaults(),  PendingFeatures: n.config.Cluster.PendingFeatures,
-		Logger:   n.rootLogger, Registerer: n.registry,
+		Defaults: n.topicDefaults(), PendingFeatures: n.config.Cluster.PendingFeatures,
+		Logger: n.rootLogger, Registerer: n.registry,
 	})
 	if err != nil {
 		return fmt.Errorf("open controller: %w", err)

@@ -24,9 +24,9 @@ func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
 				Labels: map[string]string{},
 			},
 			Status: apitypes.NodeStatus{
-Lifecycle: n.Lifecycle(), Incarnation: n.Incarnation,
-Features: featureNames(cluster.AllFeatures, n.MaxMetadataVersion),
-},
+				Lifecycle: n.Lifecycle(), Incarnation: n.Incarnation,
+				Features: featureNames(cluster.AllFeatures, n.MaxMetadataVersion),
+			},
 		},
 		Placement: apitypes.Placement{Eligible: n.Available(), Routable: n.Live, Reasons: []string{}},
 	}

@@ -120,7 +120,7 @@ type Topic struct {
 	CreatedByKafka bool        // created through the Kafka protocol, so partitions can be added
 	Internal       bool        // a system topic, hidden from clients
 	Consistency    Consistency // resolved, never ConsistencyDefault
-	Reported bool // see Features.RequireReports
+	Reported       bool        // see Features.RequireReports
 
 	Kind     StreamKind // informational
 	Delivery Delivery   // informational

@@ -19,8 +19,11 @@ func (m *Image) MetadataVersion() MetadataVersion { return m.metadataVersion }
 // SetMetadataVersion sets the finalized metadata version.
 func (b *Builder) SetMetadataVersion(v MetadataVersion) { b.m.metadataVersion = v }
 
-// Supports reports whether the node can run at version v. Every node that can join a cluster supports MetadataV1.
-func (n Node) Supports(v MetadataVersion) bool { return v <= max(n.MaxMetadataVersion, MetadataV1) }
+// Supports reports whether the node can run at version v. A registration that predates metadata versions has no limit:
+// that node is checked when it registers again.
+func (n Node) Supports(v MetadataVersion) bool {
+	return n.MaxMetadataVersion == MetadataLegacy || v <= n.MaxMetadataVersion
+}
 
 // FinalizeMetadataVersion raises the metadata version. It fails unless every registered node supports Version.
 type FinalizeMetadataVersion struct{ Version MetadataVersion }
