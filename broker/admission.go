@@ -41,6 +41,7 @@ func (b *Broker) queueAndAcknowledge(p *Publication) {
 		Shard: p.Shard, Batch: p.Batch, Records: p.Records, Bytes: p.Bytes, Expected: p.Expected,
 		mode: p.mode, charged: p.charged, detached: true,
 	}
+	c.Shard.term.DeferHandover()
 	if status := b.scheduler.Submit(c.initRequest(), 0); status != admission.Queued {
 		releaseDetached(c)
 		(*publishJob)(p).Reject(status)
@@ -50,8 +51,9 @@ func (b *Broker) queueAndAcknowledge(p *Publication) {
 	p.Done(p, PublishResult{Offset: ids.NoOffset})
 }
 
-// releaseDetached clears p and returns it to detachedPool.
+// releaseDetached returns p, which was written or rejected, to detachedPool.
 func releaseDetached(p *Publication) {
+	p.Shard.term.AllowHandover()
 	*p = Publication{}
 	detachedPool.Put(p)
 }

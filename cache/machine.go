@@ -168,14 +168,14 @@ func (m *machine) Tick(tx *projection.Tx) {
 }
 
 // Stop implements projection.Machine.
-func (m *machine) Stop(_ *projection.Tx, cause error) {
+func (m *machine) Stop(tx *projection.Tx, cause error) {
 	m.items.Scan(func(it *item) bool {
 		m.table.charge(it, -1)
 		return true
 	})
 	for _, set := range m.watches {
 		for w := range set {
-			w.fail(cause)
+			w.fail(cause, tx.Applied())
 		}
 	}
 }

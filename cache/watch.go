@@ -167,9 +167,14 @@ func (w *Watch) notify(offset ids.Offset) {
 	w.signal()
 }
 
-func (w *Watch) fail(err error) {
+// fail ends the watch. If it has read all its events, its position advances to applied, so that it can resume even if
+// the changes to other keys have been compacted.
+func (w *Watch) fail(err error, applied ids.Offset) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.next == w.end {
+		w.next, w.end = applied, applied
+	}
 	w.err = err
 	w.signal()
 }

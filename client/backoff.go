@@ -18,6 +18,9 @@ type backoff struct {
 // a cluster elects a new leader.
 const failoverRetries = 40
 
+// redirectRetries is the number of redirects whose backoff starts at a millisecond, because a planned move is that fast.
+const redirectRetries = 6
+
 func (c *Client) newBackoff() backoff {
 	return backoff{minDelay: c.cfg.BackoffMin, maxDelay: c.cfg.BackoffMax, clustered: c.clustered.Load()}
 }
@@ -31,10 +34,13 @@ func (b *backoff) next(err error) time.Duration {
 	if b.minDelay <= b.maxDelay>>doublings {
 		ceiling = b.minDelay << doublings
 	}
+	rejection, rejected := errors.AsType[*Error](err)
+	if rejected && rejection.Code == CodeNotLeader && b.failures < redirectRetries {
+		ceiling = min(ceiling, time.Millisecond<<b.failures)
+	}
 	b.failures++
 	wait := time.Duration(rand.Int64N(max(int64(ceiling), 1)))
-	var rejection *Error
-	if errors.As(err, &rejection) {
+	if rejected {
 		wait = max(wait, rejection.RetryAfter)
 	}
 	return wait

@@ -21,3 +21,16 @@ func TestBackoff(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheFirstRedirectsAreFollowedImmediately(t *testing.T) {
+	b, redirect := backoff{minDelay: time.Hour, maxDelay: time.Hour}, &Error{Code: CodeNotLeader}
+	total := func() (d time.Duration) {
+		for range redirectRetries {
+			d += b.next(redirect)
+		}
+		return d
+	}
+	if first, later := total(), total(); first > 100*time.Millisecond || later < time.Second {
+		t.Errorf("waited %v for the first redirects and %v for later ones", first, later)
+	}
+}

@@ -192,6 +192,10 @@ func (w *shardWatch) receive(ctx context.Context, in *requestStream, started *wi
 		if _, failed := m.(*wire.Error); failed {
 			return responseError(m)
 		}
+		if moved, ok := m.(*wire.ShardMoved); ok && moved.ResumeFrom.Set && !w.request.Retained {
+			// The last event may be old enough for the records after it to have been compacted.
+			w.request.FromOffset.Value = max(w.request.FromOffset.Value, moved.ResumeFrom.Value)
+		}
 		change, ok := m.(*wire.CacheEvent)
 		if !ok {
 			return err // nil if the watch lagged or the shard moved

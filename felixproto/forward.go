@@ -93,7 +93,7 @@ func (st *stream) executeCacheCall(ctx context.Context, c *cacheCall) (cache.Res
 	if !s.clustered() {
 		return s.runCacheCall(ctx, c)
 	}
-	for arrived := s.opts.Now(); ; s.pauseBeforeReroute() {
+	for arrived := s.opts.Now(); ; s.pauseBeforeReroute(arrived) {
 		var res cache.Result
 		_, err := s.opts.Broker.AwaitShard(ctx, c.shard, arrived)
 		if err == nil {

@@ -2,7 +2,11 @@ package felixproto
 
 import (
 	"context"
+	"math"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
@@ -15,11 +19,37 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
-var errStaleRoute = errcode.New(errcode.NotReady, "the shard's leader has not received the latest metadata")
+var (
+	errStaleRoute      = errcode.New(errcode.NotReady, "the shard's leader has not received the latest metadata")
+	errForwardsDrained = errcode.New(errcode.NotReady, "the shard's leader is shutting down")
+)
+
+// forwardGate tracks the forwarded requests in flight, so that a shutdown can complete them.
+type forwardGate struct {
+	slots *semaphore.Weighted // of size math.MaxInt64; shutdown acquires all of them
+	used  atomic.Bool
+}
+
+// drainForwards rejects further forwarded requests and waits for those in flight. It then keeps the connections open
+// until the other nodes have had time to learn the new leaders, because the outcome of a write is unknown if its
+// connection closes first.
+func (s *Server) drainForwards(ctx context.Context) {
+	if s.forwards.slots.Acquire(ctx, math.MaxInt64) == nil && s.forwards.used.Load() {
+		select {
+		case <-ctx.Done():
+		case <-time.After(defaultCloseLinger):
+		}
+	}
+}
 
 // handleForward executes a request that another node has forwarded, and never forwards it again. The client's token
 // authorizes the request. The identity of the forwarding node grants nothing.
 func (s *Server) handleForward(ctx context.Context, _ ids.NodeID, request []byte) ([]byte, error) {
+	s.forwards.used.Store(true)
+	if !s.forwards.slots.TryAcquire(1) {
+		return nil, errForwardsDrained
+	}
+	defer s.forwards.slots.Release(1)
 	s.forwardMemory.Charge(int64(len(request))) // the transport limits the bytes in flight
 	defer s.forwardMemory.Release(int64(len(request)))
 	var req forwardRequest
@@ -34,7 +64,7 @@ func (s *Server) handleForward(ctx context.Context, _ ids.NodeID, request []byte
 	switch p := &topic.Partitions[req.Partition]; {
 	case req.Epoch > p.Epoch:
 		return nil, errStaleRoute
-	case req.Epoch < p.Epoch:
+	case req.Epoch < p.TermStart: // later epochs changed only the replica set
 		return nil, &errcode.NotLeaderError{Leader: int32(p.Leader), Epoch: int32(p.Epoch)}
 	}
 	id, err := s.verify(ctx, req.Tenant, req.Token)

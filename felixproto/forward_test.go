@@ -164,6 +164,50 @@ func TestForwardedWriteIsNotRepeatedAfterLostResponse(t *testing.T) {
 	}
 }
 
+func TestShutdownCompletesForwardedWrites(t *testing.T) {
+	p := newTestPair(t, time.Minute)
+	topic := *p.owner.meta.Image().TopicByID(demoID)
+	withQuorum(&topic)
+	shard, err := p.owner.broker.Shard(&topic, 0)
+	must(t, err)
+	p.owner.assign(&topic, cluster.Partition{Leader: 2, Epoch: 2, TermStart: 1, Replicas: []ids.BrokerID{2, 3}})
+	s := p.entry.connect().open("admin")
+	s.publish(1, "demo", "v")
+	testutil.Eventually(t, "the record awaits its commit", func() bool { return shard.Bounds().End == 1 })
+	p.owner.server.closeLinger = time.Minute // until the idle client disconnects, to allow for a slow machine
+	closed := make(chan error, 1)
+	go func() { closed <- p.owner.server.Close(t.Context()) }()
+	testutil.Eventually(t, "further requests are rejected", func() bool {
+		_, err := p.owner.server.handleForward(t.Context(), "n1", nil)
+		return errors.Is(err, errForwardsDrained)
+	})
+	p.owner.assign(&topic, cluster.Partition{Leader: 2, Epoch: 3, TermStart: 1, Replicas: []ids.BrokerID{2}})
+	if a := s.ack(); a.Failed {
+		t.Errorf("got %+v", a)
+	}
+	p.owner.server.SetSuspended(true) // disconnects the clients
+	must(t, <-closed)
+}
+
+func TestSuccessorDoesNotRedirectToThePreviousLeader(t *testing.T) {
+	var r atomic.Pointer[testServer]
+	r.Store(newTestServer(t, testOptions{
+		broker: func(o *broker.Options) { o.HoldTime, o.MaxHeld = time.Minute, 1 },
+		server: func(o *Options) {
+			o.Peers = peertest.NewNetwork(t).Start("n1")
+			o.SyncMetadata = func(context.Context) error {
+				r.Load().setLeader(testBrokerID, 2)
+				return nil
+			}
+		},
+	}))
+	r.Load().createStream("demo", 1, true, func(topic *cluster.Topic) {
+		topic.ID, topic.Partitions[0] = demoID, soleReplica(2, 1)
+		topic.Partitions[0].SetTarget([]ids.BrokerID{testBrokerID})
+	})
+	r.Load().connect().subscribe("admin", &wire.Subscribe{StreamScope: scope("demo")})
+}
+
 func TestTokenRejectedByLeaderIsForbidden(t *testing.T) {
 	p := newTestPair(t, time.Minute)
 	p.replaceOwner(func(context.Context, ids.NodeID, []byte) ([]byte, error) { return nil, errNoCertificate })
@@ -218,10 +262,12 @@ func TestReadersEndWithShardMoved(t *testing.T) {
 	s := c.open("admin")
 	s.send(&wire.CacheWatch{CacheScope: kvScope, Key: wire.Some("k")})
 	watch := c.eventStream(expect[*wire.CacheWatchStarted](s).SubscriptionID)
+	s.send(&wire.CachePut{CacheScope: kvScope, Key: "unwatched", Value: []byte("v")})
+	expect[*wire.OK](s)
 	publishRecords(c, "demo", 0, 3, 8)
 	events.payloads(3)
 	p.owner.setLeader(1, 2)
-	for reader, next := range map[*eventReader]uint64{events: 3, watch: 0} {
+	for reader, next := range map[*eventReader]uint64{events: 3, watch: 1} {
 		_, m, err := reader.batch()
 		want := wire.ShardMoved{SubscriptionID: reader.id, ResumeFrom: wire.Some(next), NodeID: "n1", Generation: 2}
 		if got, ok := m.(*wire.ShardMoved); !ok || *got != want {

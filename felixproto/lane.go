@@ -108,7 +108,7 @@ func (l *lane) run() {
 	l.rewind = false
 	l.st.lanes.mu.Unlock()
 	if rewound {
-		s.pauseBeforeReroute()
+		s.pauseBeforeReroute(arrived)
 	}
 	l.dispatch(s.opts.Broker.AwaitShard(context.Background(), l.id, arrived))
 }

@@ -3,6 +3,7 @@ package felixproto
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/broker"
@@ -38,10 +39,29 @@ func (s *Server) freshImage() *cluster.Image {
 // leaderShard returns a shard that this node leads. It waits while the node takes over or hands over the shard.
 func (st *stream) leaderShard(topic *cluster.Topic, partition int32) (*broker.Shard, error) {
 	shard, err := st.c.s.opts.Broker.Shard(topic, partition)
-	if broker.Holdable(err) {
-		return st.c.s.opts.Broker.AwaitShard(st.c.q.Context(), topic.Shard(partition), time.Time{})
+	if !broker.Holdable(err) {
+		return shard, err
 	}
-	return shard, err
+	if st.c.s.isNextLeader(&topic.Partitions[partition]) {
+		// The previous leader may have redirected the client here, and clients give up when they are sent back.
+		st.c.s.freshImage()
+	}
+	return st.c.s.opts.Broker.AwaitShard(st.c.q.Context(), topic.Shard(partition), time.Time{})
+}
+
+// leads reports whether the metadata names this node as the leader of a shard.
+func (s *Server) leads(id ids.ShardID) bool {
+	topic := s.opts.Broker.Image().TopicByID(id.Topic)
+	return topic != nil && topic.Partitions[id.Partition].Leader == s.opts.Broker.Self()
+}
+
+// isNextLeader reports whether p's leadership is due to be handed over to this node.
+func (s *Server) isNextLeader(p *cluster.Partition) bool {
+	self, planned := s.opts.Broker.Self(), p.Target()
+	if len(planned) == 0 {
+		planned = p.Replicas
+	}
+	return p.Leader != self && slices.Index(planned, self) == 0
 }
 
 // awaitRedirect handles the error of a request that had already found its shard. If a handover rejected the request,
@@ -84,12 +104,12 @@ func (s *Server) mayReroute(arrived time.Time) bool {
 	return s.opts.Now().Sub(arrived) < s.opts.Broker.HoldTime()
 }
 
-// pauseBeforeReroute waits for a leadership change. The wait is short, because it may be the leader whose metadata is
-// out of date.
-func (s *Server) pauseBeforeReroute() {
+// pauseBeforeReroute waits for a leadership change. The change may have happened already, or it may be the leader whose
+// metadata is out of date, so the wait is limited to a fraction of the time since the request arrived.
+func (s *Server) pauseBeforeReroute(arrived time.Time) {
 	select {
 	case <-s.opts.Broker.LeadershipChanged():
-	case <-time.After(defaultRetryAfter):
+	case <-time.After(min(time.Millisecond+s.opts.Now().Sub(arrived)/8, defaultRetryAfter)):
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/felixlog/felix/cache"
@@ -65,6 +67,7 @@ type Server struct {
 	subscriptionIDs atomic.Uint64
 	connectionIDs   atomic.Uint64
 
+	forwards     forwardGate
 	closeLinger  time.Duration // see defaultCloseLinger
 	draining     atomic.Bool   // set by Close; new connections and streams are rejected
 	suspended    atomic.Bool   // see SetSuspended
@@ -119,7 +122,7 @@ func New(opts Options) (*Server, error) {
 		stopSweeps:  make(chan struct{}),
 		closed:      make(chan struct{}),
 		readSlots:   make(chan struct{}, maxConcurrentReads),
-		closeLinger: defaultCloseLinger,
+		closeLinger: defaultCloseLinger, forwards: forwardGate{slots: semaphore.NewWeighted(math.MaxInt64)},
 	}
 	s.delivery = delivery.NewManager(delivery.Options{
 		Pool: opts.Pool, QueueMemory: opts.Memory.ShareOr(budget.SubscriberQueues, share),
@@ -387,8 +390,7 @@ func (s *Server) sweep() {
 			s.caches.Retain(context.Background(), func(id ids.ShardID) bool {
 				return s.opts.Broker.Image().TopicByID(id.Topic) != nil // an older image could miss a new cache
 			})
-			image := s.opts.Broker.Image()
-			s.states.Retain(func(id ids.ShardID) bool { return image.TopicByID(id.Topic) != nil })
+			s.states.Retain(s.leads)
 		}
 	}
 }
@@ -415,6 +417,7 @@ func (s *Server) Close(ctx context.Context) error {
 			}
 		})
 	}
+	s.drainForwards(ctx)
 	wg.Wait()
 	close(s.stopSweeps)
 	// Do not hold s.mu here: closing a listener blocks until pending handshakes end.

@@ -51,11 +51,14 @@ func (s *shard) chooseSuccessor() *link {
 		return s.bestFollower(p.Replicas)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil
+	case s.deferrals.Load() > 0:
+		s.lead.handover.cooldown = 1 // check again at the next tick
+		return nil
 	case len(p.Target()) > 0:
 		if s.hasLearner() || slices.Contains(p.Target(), s.self()) {
 			return nil
 		}
-		return s.bestFollower(p.Target())
+		return s.moveSuccessor()
 	}
 	l := s.link(p.Replicas[0])
 	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() ||
@@ -64,6 +67,25 @@ func (s *shard) chooseSuccessor() *link {
 	}
 	return l
 }
+
+// moveSuccessor returns the successor of a leader that leaves the replica set, or nil. It waits for a healthy preferred
+// leader to respond in a new epoch, because choosing another follower would lead to a second handover.
+func (s *shard) moveSuccessor() *link {
+	switch l := s.link(s.assignment.Target()[0]); {
+	case l.mayLead():
+		return l
+	case !l.lag.lagging && l.health == Healthy && l.nodeAvailable():
+		return nil
+	}
+	return s.bestFollower(s.assignment.Target())
+}
+
+// DeferHandover postpones planned handovers until a matching call to AllowHandover. It protects a write that is
+// acknowledged before it is appended. It does not lock.
+func (t *Term) DeferHandover() { t.r.shard.deferrals.Add(1) }
+
+// AllowHandover undoes one call to DeferHandover. It does not lock.
+func (t *Term) AllowHandover() { t.r.shard.deferrals.Add(-1) }
 
 // bestFollower returns the first of the least lagging candidates that may lead, or nil.
 func (s *shard) bestFollower(candidates []ids.BrokerID) (best *link) {

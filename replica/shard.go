@@ -38,6 +38,8 @@ type shard struct {
 		writesNeedLease, readsNeedLease atomic.Bool
 	}
 
+	deferrals atomic.Int32 // see Term.DeferHandover
+
 	mu sync.Mutex
 
 	// From the latest metadata.
