@@ -69,6 +69,7 @@ func TestSimReplication(t *testing.T) {
 	for _, name := range []string{
 		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
 		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
+		"reported", "finalized",
 	} {
 		if total[name] == 0 && steps >= 16*stepsPerRound {
 			t.Errorf("the simulation never reached %q", name)
@@ -87,7 +88,7 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 	nodes := 3 + 2*int(seed%2)
 	s := newSimulation(t, seed, nodes, seed%4 >= 2)
 	if seed%3 == 0 {
-		s.startWithFeatures(pick(s, []cluster.Features{0, 0, modeG, modeM}))
+		s.startWithFeatures(pick(s, []cluster.Features{0, 0, modeG}))
 	}
 	if s.chance(50) {
 		s.createCache(nodes)
@@ -99,7 +100,9 @@ func runSimulation(t testing.TB, seed uint64, steps int) *simulation {
 		end := s.steps + stepsPerRound
 		s.repeat(40*time.Millisecond, end, s.clientRequest)
 		s.repeat(pick(s, []time.Duration{500 * time.Millisecond, time.Second, 3 * time.Second}), end, s.injectFault)
-		s.after(s.upTo(20*time.Second), nil, s.finalizeNextFeature)
+		for range s.steps / stepsPerRound { // the first round keeps the initial features
+			s.after(s.upTo(40*time.Second), nil, s.finalizeNextFeature)
+		}
 		for s.steps < end {
 			s.step()
 		}

@@ -123,7 +123,7 @@ var endpoints = map[string]endpoint{
 	"GET /v1/regions":               {perm: permNodeView, ok: 200},
 	"GET /v1/fleet/features":        {perm: permNodeView, ok: 200},
 	"POST /v1/fleet/features/{feature}/finalize": {
-		exists: "fenced_caches", missing: "g", perm: permNodeManage, ok: 200, absent: 404,
+		exists: "majority_ack", missing: "g", perm: permNodeManage, ok: 200, absent: 404,
 	},
 	"DELETE /v1/nodes/{node}":   {exists: "node-1", missing: "node-9", perm: permNodeManage, ok: 409, absent: 404},
 	"GET /v1/shard-assignments": {perm: permNodeView, ok: 200},

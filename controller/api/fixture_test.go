@@ -62,7 +62,7 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 	var err error
 	r.c, err = controller.Open(t.Context(),
 		controller.Options{
-			Tenant: bare, PendingFeatures: cluster.FencedCaches,
+			Tenant: bare, PendingFeatures: cluster.AllFeatures &^ cluster.GenerationStart,
 			Store: func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
 				s, err := storetest.OpenMemory(ctx, m, first)
 				if err == nil {

@@ -55,7 +55,7 @@ func TestPlacementReportsDownNode(t *testing.T) {
 	checkJSON(t, r.expect(200, "GET", "/v1/regions", operator, ""), `{"items":["local"]}`)
 	checkJSON(t, r.expect(200, "GET", "/v1/fleet/features", operator, ""),
 		`{"supported":["fenced_caches","generation_start","lease_free_reads","majority_ack","metadata_v2"],
-		"enabled":["generation_start","lease_free_reads","majority_ack","metadata_v2"],"serving_nodes":2}`)
+		"enabled":["generation_start","metadata_v2"],"serving_nodes":2}`)
 }
 
 func TestShardMoveErrorCodes(t *testing.T) {
@@ -99,6 +99,7 @@ func TestShardMoveErrorCodes(t *testing.T) {
 		{"POST", "/v1/placement/abandon/acme/ns/s1/0", 200, ""},
 		{"POST", "/v1/placement/abandon/acme/ns/s1/0", 409, cluster.ConflictNotStranded},
 		{"POST", "/v1/placement/abandon/acme/ns/s1/7", 404, codeUnknownShard},
+		{"POST", "/v1/fleet/features/fenced_caches/finalize", 409, "missing_prerequisite"},
 		{"POST", "/v1/fleet/features/other/finalize", 404, codeUnknownFeature},
 		{"POST", "/v1/fleet/features/majority_ack/finalize?dry_run=true", 200, ""},
 	} {
