@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/log"
 )
@@ -164,5 +166,43 @@ func TestQueueStateSurvivesFailover(t *testing.T) {
 		s.must(q.Ack(ctx, 0))
 		s.must(q.Redrive(ctx, 2))
 		wantPoll(q, 1, 2, 3)
+	})
+}
+
+func TestQueueRequiresLeadershipAndLease(t *testing.T) {
+	runCluster(t, log.SyncNone, func(*cluster.Topic) {}, func(t *testing.T, c *testCluster) {
+		for range 3 {
+			c.write()
+		}
+		s, ctx := newProjectionSim(c, 1, nil), t.Context()
+		defer s.close()
+		c.converge()
+		open := func(b ids.BrokerID) queue.Queue {
+			q, err := s.hosts[b].process.Load().queues.Queue(s.id, "g")
+			s.must(err)
+			return q
+		}
+		poll := func(q queue.Queue) error {
+			_, err := q.Poll(ctx, queue.PollRequest{Reader: offsetReader{}, MaxRecords: 2, Visibility: time.Hour})
+			return err
+		}
+		if err := poll(open(2)); errcode.Of(err) != errcode.NotLeader {
+			t.Errorf("poll on a follower: got %v", err)
+		}
+		q := open(1)
+		c.await("the first poll", func() bool { return poll(q) == nil })
+		s.must(q.DeadLetter(ctx, 1))
+
+		c.nodes[1].leaseAge.Store(int64(testLease))
+		for i, err := range []error{q.Nack(ctx, 0, 1, 0), poll(q), q.Ack(ctx, 0), q.Redrive(ctx, 1)} {
+			if err == nil || outcomeUnknown(err) {
+				t.Errorf("request %d without a lease: got %v, want a rejection", i, err)
+			}
+		}
+		c.nodes[1].leaseAge.Store(0)
+		c.await("the unchanged group", func() bool {
+			info, err := q.Describe(ctx)
+			return err == nil && info.Position == 0 && info.DeadLetters == 1 && info.InFlight+info.Ready == 1
+		})
 	})
 }

@@ -41,6 +41,7 @@ type conn struct {
 
 	transport *quic.Transport
 	socket    net.PacketConn
+	streams   streamPool // for queue requests
 
 	subscriptions atomic.Int32 // event streams that are open or being opened
 	silent        atomic.Bool  // no packet has arrived for silenceTimeout

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/felixlog/felix/felixproto/wire"
@@ -20,11 +21,14 @@ type Queue struct {
 	c      *Client
 	stream Stream
 	group  string
+
+	mu   sync.Mutex             // acquired before Client.mu
+	acks map[uint32][]*ackBatch // unsent batches by shard; a shard has an entry while its sender runs
 }
 
 // Queue returns a handle to a queue group of s. The first poll creates the group at the oldest retained record.
 func (c *Client) Queue(s Stream, group string) *Queue {
-	return &Queue{c: c, stream: s.withDefaults(), group: group}
+	return &Queue{c: c, stream: s.withDefaults(), group: group, acks: map[uint32][]*ackBatch{}}
 }
 
 // Job is one delivery of a record.
@@ -74,11 +78,6 @@ func (q *Queue) Poll(ctx context.Context, shard uint32, o PollOptions) ([]Job, e
 		}
 	}
 	return jobs, nil
-}
-
-// Ack finishes a job. It succeeds even if the claim has expired or the job is already finished.
-func (q *Queue) Ack(ctx context.Context, j Job) error {
-	return q.update(ctx, true, &wire.GroupAck{GroupScope: q.scope(j.Shard), Offset: uint64(j.Offset)})
 }
 
 // Nack releases a job for redelivery after delay. After its last attempt, the job becomes a dead letter instead.

@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
 )
 
 // publishJobs publishes n records of the given size, with distinct keys.
@@ -124,5 +126,92 @@ func TestWorkerCancelsHandlerWhenClaimIsLost(t *testing.T) {
 	}))
 	if !errors.Is(cause, client.ErrStaleClaim) {
 		t.Errorf("got cause %v, want ErrStaleClaim", cause)
+	}
+}
+
+func TestWorkerFinishesPrefetchedJobsInOrder(t *testing.T) {
+	t.Parallel()
+	s := startServer(t)
+	c, stream := s.connect(), s.CreateStream("jobs", 1)
+	publishJobs(t, c, stream, 10, 1)
+	ctx, stop := context.WithCancel(testContext(t))
+	defer stop()
+	var got []int64
+	must(t, c.Queue(stream, "g").Work(ctx, client.WorkOptions{Prefetch: 3}, func(_ context.Context, j client.Job) error {
+		stop()
+		got = append(got, j.Offset)
+		return nil
+	}))
+	if !slices.Equal(got, []int64{0, 1, 2, 3}) {
+		t.Errorf("got offsets %v, want the first four", got)
+	}
+}
+
+func TestQueueAffectsNeitherReadersNorOtherShards(t *testing.T) {
+	t.Parallel()
+	s, ctx := startServer(t), testContext(t)
+	c, stream := s.connect(), s.CreateStream("jobs", 4)
+	sub, err := c.Subscribe(ctx, stream, client.SubscribeOptions{Start: client.Earliest()})
+	must(t, err)
+	defer func() { _ = sub.Close() }()
+	publishJobs(t, c, stream, 20, 1)
+	q := c.Queue(stream, "g")
+	jobs, err := q.Poll(ctx, 0, client.PollOptions{MaxJobs: 20})
+	must(t, err)
+	must(t, errors.Join(q.DeadLetter(ctx, jobs[0]), q.Ack(ctx, jobs[1])))
+
+	readValues(t, sub, 20)
+	page, err := c.Read(ctx, stream, 0, client.ReadOptions{})
+	if !slices.EqualFunc(jobs, page.Records, func(j client.Job, r client.StoredRecord) bool {
+		return j.Offset == r.Offset && j.Time.Equal(r.Time) && slices.Equal(j.Value, r.Value)
+	}) {
+		t.Errorf("polled %+v, but read %+v, %v", jobs, page.Records, err)
+	}
+	for shard := uint32(1); shard < 4; shard++ {
+		if info, err := q.Describe(ctx, shard); err != nil || info.Position != client.NoOffset {
+			t.Errorf("shard %d: got %+v, %v, want no group", shard, info, err)
+		}
+	}
+}
+
+func TestRecreatedStreamHasNoQueueState(t *testing.T) {
+	t.Parallel()
+	s, ctx := startServer(t), testContext(t)
+	c := s.connect()
+	q := c.Queue(client.Stream{Name: "jobs"}, "g")
+	for size := 1; size <= 2; size++ {
+		publishJobs(t, c, s.CreateStream("jobs", 1), 3, size)
+		jobs, err := q.Poll(ctx, 0, client.PollOptions{MaxJobs: 3})
+		if err != nil || len(jobs) != 3 || jobs[2].Attempts != 1 || len(jobs[0].Value) != size {
+			t.Fatalf("got %+v, %v, want three new jobs of %d bytes", jobs, err, size)
+		}
+		if dead, err := q.DeadLetters(ctx, 0); err != nil || len(dead) != 0 {
+			t.Errorf("got dead letters %v, %v", dead, err)
+		}
+		must(t, errors.Join(q.Ack(ctx, jobs[0]), q.DeadLetter(ctx, jobs[1])))
+		s.deleteStream("jobs")
+	}
+}
+
+func TestQueueSkipsLeaderChangeMarker(t *testing.T) {
+	l, ctx := newClusterLoad(t), testContext(t)
+	publishJobs(t, l.c, l.stream, 1, 1)
+	l.leader().Stop()
+	publishJobs(t, l.c, l.stream, 1, 1)
+	var q *client.Queue
+	var jobs []client.Job
+	groups := 0
+	testutil.Eventually(t, "a new group's first poll is not interrupted", func() bool {
+		groups++
+		q = l.c.Queue(l.stream, recordValue(groups))
+		jobs, _ = q.Poll(ctx, 0, client.PollOptions{MaxJobs: 2, Visibility: time.Hour})
+		return len(jobs) == 2 && jobs[1].Attempts == 1
+	})
+	if gap := jobs[1].Offset - jobs[0].Offset - 1; gap == 0 || jobs[1].SkippedBefore != gap {
+		t.Errorf("got %+v, want a reported gap", jobs)
+	}
+	must(t, errors.Join(q.Ack(ctx, jobs[0]), q.Ack(ctx, jobs[1])))
+	if info, err := q.Describe(ctx, 0); err != nil || info.Position <= jobs[1].Offset {
+		t.Errorf("got %+v, %v, want a position after %d", info, err, jobs[1].Offset)
 	}
 }

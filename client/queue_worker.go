@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"time"
 )
@@ -20,6 +21,9 @@ type JobHandler func(ctx context.Context, job Job) error
 type WorkOptions struct {
 	// Concurrency is the maximum number of handlers that run at once. Default: 1.
 	Concurrency int
+	// Prefetch is the number of extra jobs to claim ahead of the handlers. It speeds up very short jobs. Other workers
+	// cannot receive a prefetched job, and it loses an attempt if this process dies. Default: 0.
+	Prefetch int
 	// Visibility is how long a job stays claimed after this process dies. Default: 30 s.
 	Visibility time.Duration
 	// RetryDelay is the delay after a job's first failure. It doubles with each further attempt. Default: 1 s.
@@ -47,7 +51,7 @@ const (
 // When ctx ends, Work stops polling, finishes the jobs that it has claimed and returns nil. It stops in the same way
 // after a permanent error, such as ErrForbidden or ErrNotFound, and returns that error.
 func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) error {
-	if o.Concurrency < 0 || o.Visibility < 0 || o.RetryDelay < 0 || o.DrainTimeout < 0 {
+	if o.Concurrency < 0 || o.Prefetch < 0 || o.Visibility < 0 || o.RetryDelay < 0 || o.DrainTimeout < 0 {
 		return errors.New("felix: WorkOptions: values must not be negative")
 	}
 	o.Visibility, o.RetryDelay = cmp.Or(o.Visibility, 30*time.Second), cmp.Or(o.RetryDelay, time.Second)
@@ -115,40 +119,64 @@ func (w *worker) handleRequestError(ctx context.Context, err error) {
 // previous one have started.
 func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32, shards int) {
 	for ctx.Err() == nil {
-		select {
-		case w.slots <- struct{}{}: // leave jobs to other workers while all handlers are busy
-			<-w.slots
-		case <-ctx.Done():
-			return
+		if w.opts.Prefetch == 0 {
+			select {
+			case w.slots <- struct{}{}: // leave jobs to other workers while all handlers are busy
+				<-w.slots
+			case <-ctx.Done():
+				return
+			}
+			runtime.Gosched() // let the other jobs of the same ack batch release their slots
 		}
 		jobs, err := w.q.Poll(pollCtx, shard, PollOptions{
-			MaxJobs: (cap(w.slots) - len(w.slots)) / shards, Wait: workerPollWait,
+			MaxJobs: (cap(w.slots) - len(w.slots) + w.opts.Prefetch) / shards, Wait: workerPollWait,
 			Visibility: w.opts.Visibility, Consumer: w.opts.Consumer,
 		})
 		if err != nil {
 			w.handleRequestError(ctx, err)
 		}
-		var started sync.WaitGroup
-		started.Add(len(jobs))
-		for _, job := range jobs {
-			w.wg.Go(func() { w.run(jobCtx, job, started.Done) })
+		claims := make([]*claim, len(jobs))
+		for i, job := range jobs {
+			claims[i] = w.newClaim(jobCtx, job)
 		}
-		started.Wait()
+		for _, c := range claims {
+			w.slots <- struct{}{}
+			w.wg.Go(func() { w.run(jobCtx, c) })
+		}
 	}
 }
 
-// run waits for a slot, calls started, handles the job and sends the result to the server.
-func (w *worker) run(ctx context.Context, job Job, started func()) {
-	claimCtx, endClaim := context.WithCancelCause(ctx)
-	w.wg.Go(func() { endClaim(w.keepClaimed(claimCtx, job)) })
-	w.slots <- struct{}{}
+// claim is a job that the worker has received but not finished.
+type claim struct {
+	job    Job
+	ctx    context.Context //nolint:containedctx // ends with the claim
+	end    context.CancelCauseFunc
+	extend *time.Timer // starts keepClaimed; counted in worker.wg
+}
+
+func (w *worker) newClaim(ctx context.Context, job Job) *claim {
+	c := &claim{job: job}
+	c.ctx, c.end = context.WithCancelCause(ctx)
+	interval := min(w.opts.Visibility/3, firstExtension)
+	w.wg.Add(1)
+	c.extend = time.AfterFunc(interval, func() {
+		defer w.wg.Done()
+		c.end(w.keepClaimed(c.ctx, c.job, interval))
+	})
+	return c
+}
+
+// run handles a job, sends the result to the server and releases a slot.
+func (w *worker) run(ctx context.Context, c *claim) {
 	defer func() { <-w.slots }()
-	started()
-	failure := context.Cause(claimCtx)
+	job, failure := c.job, context.Cause(c.ctx)
 	if failure == nil {
-		failure = w.handle(claimCtx, job)
+		failure = w.handle(c.ctx, job)
 	}
-	endClaim(nil)
+	c.end(nil)
+	if c.extend.Stop() {
+		w.wg.Done()
+	}
 	ctx = context.WithoutCancel(ctx) // send the result even after the drain timeout
 	var err error
 	switch {
@@ -165,8 +193,8 @@ func (w *worker) run(ctx context.Context, job Job, started func()) {
 }
 
 // keepClaimed extends a job's claim until ctx ends or the claim is lost, and returns the reason.
-func (w *worker) keepClaimed(ctx context.Context, job Job) error {
-	for interval := min(w.opts.Visibility/3, firstExtension); sleep(ctx, interval) == nil; {
+func (w *worker) keepClaimed(ctx context.Context, job Job, interval time.Duration) error {
+	for wait := time.Duration(0); sleep(ctx, wait) == nil; wait = interval {
 		switch granted, err := w.q.Extend(ctx, job, w.opts.Visibility); {
 		case err == nil:
 			interval = granted / 3

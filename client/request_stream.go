@@ -170,8 +170,11 @@ func responseError(m wire.Message) error {
 	return fmt.Errorf("%w: unexpected response %s", ErrProtocol, wire.TypeOf(m))
 }
 
-// roundTrip sends one request on a new QUIC stream and returns the response.
+// roundTrip sends one request and returns the response. Except for queue requests, it uses a new QUIC stream.
 func (cn *conn) roundTrip(ctx context.Context, m wire.Message) (wire.Message, error) {
+	if _, ok := m.(wire.GroupRequest); ok {
+		return cn.streams.roundTrip(ctx, cn, m)
+	}
 	o := streamOptions{flags: defaultFlags, features: defaultFeatures, request: m, closeAfter: true}
 	explicitShard := hasExplicitShard(m)
 	if explicitShard {

@@ -59,7 +59,7 @@ func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.S
 	action := auth.GroupManage
 	switch m.(type) {
 	case *wire.GroupPoll, *wire.GroupAck, *wire.GroupNack, *wire.GroupExtend, *wire.GroupDeadLetter,
-		*wire.GroupDeadLetters, *wire.GroupDescribe:
+		*wire.GroupAckBatch, *wire.GroupDeadLetters, *wire.GroupDescribe:
 		action = auth.GroupConsume
 	}
 	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
@@ -90,6 +90,12 @@ func updateQueue(ctx context.Context, q queue.Queue, m wire.GroupRequest) (wire.
 	switch m := m.(type) {
 	case *wire.GroupAck:
 		return ok, q.Ack(ctx, clampOffset(m.Offset))
+	case *wire.GroupAckBatch:
+		offsets := make([]ids.Offset, len(m.Offsets))
+		for i, o := range m.Offsets {
+			offsets[i] = clampOffset(o)
+		}
+		return ok, q.Ack(ctx, offsets...)
 	case *wire.GroupNack:
 		return ok, q.Nack(ctx, clampOffset(m.Offset), m.Attempts, clampMillis(m.DelayMillis))
 	case *wire.GroupDeadLetter:

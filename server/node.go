@@ -159,6 +159,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 		return errors.Join(err, n.unbindKafka(), closeSocket(nativeSocket), apis.close())
 	}
 	n.serveReports()
+	n.serveQueueListings()
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
 		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
 		if err != nil {

@@ -117,7 +117,7 @@ func (d *deployment) connectFelix(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	kv, q := c.Cache(streamName), felixQueue{c}
+	kv, q := c.Cache(streamName), &felixQueue{c: c}
 	d.get = func(ctx context.Context, key string) error { return errorOf(kv.Get(ctx, key)) }
 	d.put = func(ctx context.Context, key string) error { return kv.Put(ctx, key, payload, 0) }
 	d.watch, d.enqueue, d.work = d.watchFelix, q.enqueue, q.work

@@ -4,65 +4,94 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/bench/internal/report"
+	"github.com/felixlog/felix/compat/harness"
 )
 
-const queueWorkers = 64
+const (
+	queueWorkers    = 64
+	queuePublishers = 512
+	// queuePrefetch is the default of JetStream's client.
+	queuePrefetch = 500
+)
 
 // workQueue measures how fast workers drain a backlog.
 func (b *bench) workQueue(ctx context.Context) error {
 	var errs []error
-	jobs := pick(b, 3000, 30_000)
+	window := pick(b, 100*time.Millisecond, 3*time.Second)
 	for _, nodes := range []int{1, clusterNodes} {
 		s := b.newScenario("queue", fmt.Sprintf("replicas-%d", nodes),
-			fmt.Sprintf("64 workers drain %d jobs of 256 B. Each waits for the server to confirm its ack.", jobs),
-			"job/s", "server µs/job")
+			fmt.Sprintf("%d workers drain a backlog of 256 B jobs for at least %v, after a warm-up. Both clients "+
+				"prefetch %d jobs over TLS, and each worker waits for the server to confirm its ack. Both servers "+
+				"use files and their default sync settings.", queueWorkers, window, queuePrefetch),
+			"job/s", "server µs/job", "client µs/job")
 		if s == nil {
 			continue
 		}
 		errs = append(errs, b.compareDeployments(ctx, s, []variant{cacheVariant, jetStreamVariant}, nodes,
-			func(ctx context.Context, d *deployment, f report.Figures) error {
-				if err := d.enqueue(ctx, jobs); err != nil {
-					return err
-				}
-				return d.meter(f, "job", func() (int64, error) { return int64(jobs), d.work(ctx, jobs) })
-			}))
+			func(ctx context.Context, d *deployment, f report.Figures) error { return d.drain(ctx, f, window) }))
 		checkRatio(s, s.AtLeast, "job/s", jetStreamVariant, 2)
 		checkRatio(s, s.AtMost, "server µs/job", jetStreamVariant, 1)
 	}
 	return errors.Join(errs...)
 }
 
-type felixQueue struct{ c *client.Client }
+// drain measures growing backlogs until one lasts for window. The earlier ones are the warm-up.
+func (d *deployment) drain(ctx context.Context, f report.Figures, window time.Duration) error {
+	for jobs := 10_000 * window.Seconds(); ; jobs = 1.4 * f["job/s"] * window.Seconds() {
+		if err := d.enqueue(ctx, int(jobs)); err != nil {
+			return err
+		}
+		before, beforeErr := harness.CPUTime(os.Getpid())
+		err := d.meter(f, "job", func() (int64, error) { return int64(jobs), d.work(ctx, int(jobs)) })
+		after, afterErr := harness.CPUTime(os.Getpid())
+		f["client µs/job"] = float64((after - before).Microseconds()) / jobs
+		if err := errors.Join(beforeErr, err, afterErr); err != nil || jobs/f["job/s"] >= window.Seconds() {
+			return err
+		}
+	}
+}
 
-func (q felixQueue) enqueue(ctx context.Context, n int) error {
+type felixQueue struct {
+	c      *client.Client
+	worker sync.WaitGroup
+}
+
+func (q *felixQueue) enqueue(ctx context.Context, n int) error {
+	q.worker.Wait()
 	p, err := q.c.NewPublisher(client.Stream{Name: streamName}, client.PublisherOptions{})
 	if err != nil {
 		return err
 	}
-	return errors.Join(forEachKey(ctx, queueWorkers, n, func(ctx context.Context, _ string) error {
+	return errors.Join(forEachKey(ctx, queuePublishers, n, func(ctx context.Context, _ string) error {
 		return errorOf(p.Publish(ctx, client.Record{Value: payload}))
 	}), p.Close(ctx))
 }
 
 // work returns when the server has recorded every ack. It does not wait for the worker's last long poll.
-func (q felixQueue) work(ctx context.Context, n int) error {
+func (q *felixQueue) work(ctx context.Context, n int) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	queue := q.c.Queue(client.Stream{Name: streamName}, "workers")
 	var handled atomic.Int64
 	done := make(chan error, 2)
-	go func() {
-		done <- queue.Work(ctx, client.WorkOptions{Concurrency: queueWorkers}, func(context.Context, client.Job) error {
+	q.worker.Go(func() {
+		o := client.WorkOptions{Concurrency: queueWorkers, Prefetch: queuePrefetch}
+		done <- queue.Work(ctx, o, func(context.Context, client.Job) error {
 			if handled.Add(1) == int64(n) {
 				done <- nil
 			}
 			return nil
 		})
-	}()
+	})
 	if err := <-done; err != nil {
 		return err
 	}
@@ -79,27 +108,41 @@ type jetStreamQueue struct {
 	consumer jetstream.Consumer
 }
 
+func (q *jetStreamQueue) create(ctx context.Context) error {
+	s, err := q.servers.leader(nil).CreateStream(ctx, jetstream.StreamConfig{Name: streamName, Replicas: len(q.servers)})
+	if err != nil {
+		return err
+	}
+	c, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{
+		Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 10_000, // Felix's default
+	})
+	if err == nil {
+		q.consumer, err = q.servers.leader(c.CachedInfo().Cluster).Consumer(ctx, streamName, "workers")
+	}
+	return err
+}
+
 func (q *jetStreamQueue) enqueue(ctx context.Context, n int) error {
+	if q.consumer == nil {
+		if err := q.create(ctx); err != nil {
+			return err
+		}
+	}
 	js := q.servers.leader(nil)
-	s, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: streamName, Replicas: len(q.servers)})
-	if err != nil {
-		return err
-	}
-	c, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy})
-	if err != nil {
-		return err
-	}
-	if q.consumer, err = q.servers.leader(c.CachedInfo().Cluster).Consumer(ctx, streamName, "workers"); err != nil {
-		return err
-	}
-	return forEachKey(ctx, queueWorkers, n, func(ctx context.Context, _ string) error {
+	return forEachKey(ctx, queuePublishers, n, func(ctx context.Context, _ string) error {
 		return errorOf(js.Publish(ctx, streamName, payload))
 	})
 }
 
+// work requests exactly n jobs, so that no pull request is left to take jobs from the next backlog.
 func (q *jetStreamQueue) work(ctx context.Context, n int) error {
-	jobs := make(chan jetstream.Msg, n)
-	consuming, err := q.consumer.Consume(func(m jetstream.Msg) { jobs <- m })
+	jobs := make(chan jetstream.Msg, queueWorkers)
+	consuming, err := q.consumer.Consume(func(m jetstream.Msg) {
+		select {
+		case jobs <- m:
+		case <-ctx.Done():
+		}
+	}, jetstream.PullMaxMessages(queuePrefetch), jetstream.StopAfter(n))
 	if err != nil {
 		return err
 	}

@@ -88,6 +88,12 @@ var endpoints = map[string]endpoint{
 	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
 		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
 	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups": {
+		exists: "ns s", missing: "ns x", perm: permStream, ok: 200, absent: 404,
+	},
+	"GET /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}/queue-groups/{group}/dead-letters": {
+		exists: "ns s g", missing: "ns x g", perm: permStream, ok: 200, absent: 404,
+	},
 	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/streams/{stream}": {
 		exists: "ns s", missing: "ns x", body: `{"delivery":"AtMostOnce"}`, perm: permStream, ok: 200, absent: 404,
 	},
@@ -203,6 +209,8 @@ var tenantRoutes = []struct{ method, path, body string }{
 	{http.MethodGet, "/namespaces/ns/streams", ""},
 	{http.MethodPost, "/namespaces/ns/streams", `{"stream":"s"}`},
 	{http.MethodGet, "/namespaces/ns/streams/s", ""},
+	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups", ""},
+	{http.MethodGet, "/namespaces/ns/streams/s/queue-groups/g/dead-letters", ""},
 	{http.MethodPatch, "/namespaces/ns/streams/s", `{"delivery":"AtMostOnce"}`},
 	{http.MethodDelete, "/namespaces/ns/streams/s", ""},
 	{http.MethodPost, "/namespaces/ns/resources", `{"streams":[{"stream":"s"}]}`},

@@ -33,6 +33,7 @@ var pathParameters = map[string]string{
 	"owner":     "Name of the tenant that owns the shard.",
 	"namespace": "Namespace name.",
 	"stream":    "Stream name.",
+	"group":     "Queue group name.",
 	"cache":     "Cache name.",
 	"kid":       "Signing key ID.",
 	"node":      "Node ID.",

@@ -49,6 +49,8 @@ type Options struct {
 	Ready func(ctx context.Context) error
 	// Reports asks every node about its health. It is optional.
 	Reports func(ctx context.Context) []NodeReport
+	// Queues serves the queue listings. If it is nil, they are unavailable.
+	Queues Queues
 	// Bootstrap configures ServeBootstrap.
 	Bootstrap BootstrapOptions
 

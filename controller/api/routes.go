@@ -38,7 +38,7 @@ var (
 // handler reads the table.
 var apiRoutes []route
 
-func init() { apiRoutes = newAPIRoutes() }
+func init() { apiRoutes = slices.Concat(newAPIRoutes(), queueRoutes()) }
 
 // allRoutes returns the routes of both listeners, including optional ones.
 func allRoutes() []route {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/binary"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -436,7 +437,10 @@ func (c *coder) decodeArray(name string, yield func(v []byte) bool) {
 }
 
 // numbers encodes or decodes a required array of unsigned integers.
-func numbers[T unsigned](c *coder, name string, p *[]T) {
+func numbers[T unsigned](c *coder, name string, p *[]T) { limitedNumbers(c, name, p, math.MaxInt) }
+
+// limitedNumbers is like numbers, but decoding fails if there are more than limit elements.
+func limitedNumbers[T unsigned](c *coder, name string, p *[]T, limit int) {
 	if c.encoding {
 		c.key(name)
 		c.dst = append(c.dst, '[')
@@ -451,7 +455,7 @@ func numbers[T unsigned](c *coder, name string, p *[]T) {
 	}
 	c.decodeArray(name, func(v []byte) bool {
 		n, ok := parseUint(v)
-		if ok = ok && n <= uint64(^T(0)); ok {
+		if ok = ok && n <= uint64(^T(0)) && len(*p) < limit; ok {
 			*p = append(*p, T(n))
 		}
 		return ok

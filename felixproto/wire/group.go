@@ -1,8 +1,7 @@
 package wire
 
 // GroupScope holds the fields common to all queue group requests. A queue group distributes a shard's records among
-// competing consumers. Each request is sent to the shard's leader on a new QUIC stream; other servers respond with
-// NotLeader.
+// competing consumers. Each request is sent to the shard's leader; other servers respond with NotLeader.
 type GroupScope struct {
 	StreamScope
 	Shard     uint32
@@ -63,6 +62,23 @@ func (*GroupAck) wireType() string { return "group_ack" }
 func (m *GroupAck) codeFields(c *coder) {
 	m.codeGroupScope(c)
 	num(c, "offset", &m.Offset)
+}
+
+// MaxGroupAcks limits the offsets of a GroupAckBatch.
+const MaxGroupAcks = 1000
+
+// GroupAckBatch is like GroupAck for several records. If one offset is rejected, none is acknowledged. It is an
+// extension without a feature bit: other servers respond with Unsupported.
+type GroupAckBatch struct {
+	GroupScope
+	Offsets []uint64
+}
+
+func (*GroupAckBatch) wireType() string { return "group_ack_batch" }
+
+func (m *GroupAckBatch) codeFields(c *coder) {
+	m.codeGroupScope(c)
+	limitedNumbers(c, "offsets", &m.Offsets, MaxGroupAcks)
 }
 
 // GroupNack is a request to release a claimed record for redelivery. The response is CacheOK.

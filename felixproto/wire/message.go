@@ -145,6 +145,8 @@ func newGroupRequest(wireType []byte) Message {
 		return new(GroupPoll)
 	case "group_ack":
 		return new(GroupAck)
+	case "group_ack_batch":
+		return new(GroupAckBatch)
 	case "group_nack":
 		return new(GroupNack)
 	case "group_extend":

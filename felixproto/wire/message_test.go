@@ -615,7 +615,7 @@ var requestTypes = []string{
 	"publish_if", "producer_init", "subscribe", "cache_put", "cache_get", "cache_delete", "cache_put_if",
 	"cache_delete_if",
 	"cache_watch", "counter_add", "counter_get", "commit", "state_get", "stream_read", "offset_for_time", "shard_inspect",
-	"subscriptions_list", "group_poll", "group_ack", "group_nack", "group_extend", "group_dead_letter",
+	"subscriptions_list", "group_poll", "group_ack", "group_ack_batch", "group_nack", "group_extend", "group_dead_letter",
 	"group_dead_letters",
 	"group_discard", "group_redrive", "group_seek", "group_describe", "group_delete",
 }
@@ -633,4 +633,13 @@ var replyTypes = []string{
 	"event_batch", "shard_moved", "subscription_lagged", "cache_ok", "cache_value", "cache_condition_result",
 	"cache_watch_started",
 	"cache_event", "cache_watch_lagged", "counter_value",
+}
+
+func TestAckBatchIsLimited(t *testing.T) {
+	for _, n := range []int{MaxGroupAcks, MaxGroupAcks + 1} {
+		text := `{"type":"group_ack_batch",` + jsonGroup + `,"offsets":[0` + strings.Repeat(",0", n-1) + `]}`
+		if _, err := ParseRequest([]byte(text)); (err == nil) != (n == MaxGroupAcks) {
+			t.Errorf("%d offsets: got %v", n, err)
+		}
+	}
 }

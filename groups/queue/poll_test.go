@@ -95,3 +95,13 @@ func TestReclaim(t *testing.T) {
 		h.wantPoll(as("ann", 3, 4), "")
 	})
 }
+
+func TestPollStopsAtHighWatermark(t *testing.T) {
+	run(t, Options{}, 1, func(_ context.Context, h *harness) {
+		h.stream.Pause()
+		h.publish(1)
+		h.wantPoll(upTo(2), "0/1")
+		time.AfterFunc(time.Millisecond, h.stream.Resume)
+		h.wantAfter(time.Millisecond, "1/1")
+	})
+}

@@ -13,14 +13,23 @@ import (
 // updateJob calls change for a delivered offset. j is nil if the record is finished.
 func (q Queue) updateJob(ctx context.Context, offset ids.Offset, change func(g *group, j *job) error) error {
 	return q.commit(ctx, func(m *machine) error {
-		switch g := m.groups[q.name]; {
-		case g != nil && offset < g.next:
-			return change(g, g.jobs[offset])
-		case offset >= m.bounds().End:
-			return errPastEnd
+		g := m.groups[q.name]
+		if err := m.checkDelivered(g, offset); err != nil {
+			return err
 		}
-		return errNotDelivered
+		return change(g, g.jobs[offset])
 	})
+}
+
+// checkDelivered returns an error unless offset is below the cursor of g, which may be nil.
+func (m *machine) checkDelivered(g *group, offset ids.Offset) error {
+	switch {
+	case g != nil && offset < g.next:
+		return nil
+	case offset >= m.bounds().End:
+		return errPastEnd
+	}
+	return errNotDelivered
 }
 
 // isClaimed reports whether the given delivery of j is still in progress.
@@ -28,12 +37,21 @@ func (j *job) isClaimed(attempt uint32) bool {
 	return j != nil && j.state == claimed && j.attempts == attempt
 }
 
-// Ack finishes a record, regardless of which consumer holds it. It is idempotent.
-func (q Queue) Ack(ctx context.Context, offset ids.Offset) error {
-	return q.updateJob(ctx, offset, func(g *group, j *job) error {
-		if j != nil {
-			g.finish(j)
-			q.s.metrics.acked.Inc()
+// Ack finishes records, regardless of which consumer holds them. It is idempotent. If it rejects an offset, it
+// changes nothing.
+func (q Queue) Ack(ctx context.Context, offsets ...ids.Offset) error {
+	return q.commit(ctx, func(m *machine) error {
+		g := m.groups[q.name]
+		for _, offset := range offsets {
+			if err := m.checkDelivered(g, offset); err != nil {
+				return err
+			}
+		}
+		for _, offset := range offsets {
+			if j := g.jobs[offset]; j != nil {
+				g.finish(j)
+				q.s.metrics.acked.Inc()
+			}
 		}
 		return nil
 	})
@@ -84,15 +102,21 @@ func (q Queue) DeadLetter(ctx context.Context, offset ids.Offset) error {
 }
 
 // DeadLetters returns the offsets of the oldest MaxListedDeadLetters dead letters, in ascending order.
-func (q Queue) DeadLetters(ctx context.Context) (offsets []ids.Offset, err error) {
+func (q Queue) DeadLetters(ctx context.Context) ([]ids.Offset, error) {
+	return q.DeadLettersFrom(ctx, 0, MaxListedDeadLetters)
+}
+
+// DeadLettersFrom returns the offsets of the first limit dead letters at or after from, in ascending order.
+func (q Queue) DeadLettersFrom(ctx context.Context, from ids.Offset, limit int) (offsets []ids.Offset, err error) {
 	err = q.commit(ctx, func(m *machine) error {
 		if g := m.groups[q.name]; g != nil {
 			offsets = slices.Collect(maps.Keys(g.dead))
 		}
 		return nil
 	})
+	offsets = slices.DeleteFunc(offsets, func(o ids.Offset) bool { return o < from })
 	slices.Sort(offsets)
-	return offsets[:min(len(offsets), MaxListedDeadLetters)], err
+	return offsets[:min(len(offsets), limit)], err
 }
 
 func (q Queue) updateDeadLetter(ctx context.Context, offset ids.Offset, change func(*group) error) error {
@@ -171,12 +195,34 @@ type Info struct {
 	DeadLetters   int
 }
 
+func (g *group) info() Info {
+	return Info{
+		Position: g.position(), HighWatermark: g.m.bounds().HighWatermark,
+		InFlight: g.inFlight(), Ready: len(g.ready), DeadLetters: len(g.dead),
+	}
+}
+
+// Groups describes all groups of a shard, by name. The caller must authorize the request first.
+func (s *Service) Groups(ctx context.Context, shard ids.ShardID) (map[string]Info, error) {
+	q, err := s.newHandle(shard, "")
+	if err != nil {
+		return nil, err
+	}
+	groups := map[string]Info{}
+	return groups, q.commit(ctx, func(m *machine) error {
+		for name, g := range m.groups {
+			groups[name] = g.info()
+		}
+		return nil
+	})
+}
+
 // Describe returns the group's state without creating the group.
 func (q Queue) Describe(ctx context.Context) (info Info, err error) {
 	err = q.commit(ctx, func(m *machine) error {
 		info = Info{Position: ids.NoOffset, HighWatermark: m.bounds().HighWatermark}
 		if g := m.groups[q.name]; g != nil {
-			info.Position, info.InFlight, info.Ready, info.DeadLetters = g.position(), g.inFlight(), len(g.ready), len(g.dead)
+			info = g.info()
 		}
 		return nil
 	})

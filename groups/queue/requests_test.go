@@ -83,3 +83,24 @@ func TestSeekAndDelete(t *testing.T) {
 		h.equal(h.info().DeadLetters, 0)
 	})
 }
+
+func TestAckOfSeveralOffsetsIsAtomic(t *testing.T) {
+	run(t, Options{}, 4, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(3), "0/1 1/1 2/1")
+		h.equal(h.Ack(ctx, 1, 3), errNotDelivered)
+		h.equal(h.Ack(ctx, 1, 4), errPastEnd)
+		before := h.state.Batches()
+		h.ok(h.Ack(ctx, 2, 0, 2))
+		h.equal(h.state.Batches(), before+1)
+		h.restart()
+		h.wantPoll(upTo(4), "1/2 3/1")
+	})
+}
+
+func TestDeadLettersArePaged(t *testing.T) {
+	run(t, Options{}, 3, func(ctx context.Context, h *harness) {
+		h.wantPoll(upTo(3), "0/1 1/1 2/1")
+		h.ok(h.DeadLetter(ctx, 0), h.DeadLetter(ctx, 1), h.DeadLetter(ctx, 2))
+		h.equal(results(h.DeadLettersFrom(ctx, 1, 1)), "[[1] <nil>]")
+	})
+}

@@ -113,6 +113,10 @@ func (s *Service) Queue(shard ids.ShardID, group string) (Queue, error) {
 	if group == "" || len(group) > maxGroupNameBytes {
 		return Queue{}, errGroupName
 	}
+	return s.newHandle(shard, group)
+}
+
+func (s *Service) newHandle(shard ids.ShardID, group string) (Queue, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

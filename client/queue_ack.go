@@ -1,0 +1,101 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/felixproto/wire"
+)
+
+// ackBatch holds the acks that share one request.
+type ackBatch struct {
+	offsets  []uint64
+	deadline time.Time
+	done     chan struct{}
+	err      error // valid once done is closed
+}
+
+// Ack finishes a job, and returns when the server has recorded that. It succeeds even if the claim has expired or the
+// job is already finished. Concurrent calls on one Queue share requests. If ctx ends, the ack may still take effect.
+func (q *Queue) Ack(ctx context.Context, j Job) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	b, err := q.enqueueAck(j)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-b.done:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if e, ok := errors.AsType[*Error](b.err); ok && len(b.offsets) > 1 &&
+		(e.Code == CodeStaleClaim || e.Code == CodeInvalidRequest || e.Code == CodeUnsupported) {
+		// The batch changed nothing. The cause may be another caller's offset, or an older server.
+		return q.ack(ctx, j.Shard, uint64(j.Offset))
+	}
+	return b.err
+}
+
+// enqueueAck adds j to its shard's newest unsent batch, and starts the shard's sender if necessary.
+func (q *Queue) enqueueAck(j Job) (*ackBatch, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	batches, sending := q.acks[j.Shard]
+	if !sending {
+		q.c.mu.Lock()
+		defer q.c.mu.Unlock()
+		if q.c.closed {
+			return nil, ErrClosed
+		}
+		q.c.wg.Go(func() { q.sendAcks(j.Shard) })
+	}
+	if len(batches) == 0 || len(batches[len(batches)-1].offsets) == wire.MaxGroupAcks {
+		deadline := time.Now().Add(q.c.cfg.RequestTimeout)
+		batches = append(batches, &ackBatch{deadline: deadline, done: make(chan struct{})})
+		q.acks[j.Shard] = batches
+	}
+	b := batches[len(batches)-1]
+	b.offsets = append(b.offsets, uint64(j.Offset))
+	return b, nil
+}
+
+// sendAcks sends a shard's batches one at a time until none remains.
+func (q *Queue) sendAcks(shard uint32) {
+	for {
+		runtime.Gosched() // let runnable callers join the batch
+		b := q.nextAckBatch(shard)
+		if b == nil {
+			return
+		}
+		ctx, cancel := context.WithDeadline(context.Background(), b.deadline) // Close also ends the request
+		b.err = q.ack(ctx, shard, b.offsets...)
+		cancel()
+		close(b.done)
+	}
+}
+
+// nextAckBatch removes the oldest unsent batch. If it returns nil, the sender must exit.
+func (q *Queue) nextAckBatch(shard uint32) *ackBatch {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	batches := q.acks[shard]
+	if len(batches) == 0 {
+		delete(q.acks, shard)
+		return nil
+	}
+	b := batches[0]
+	q.acks[shard] = slices.Delete(batches, 0, 1)
+	return b
+}
+
+func (q *Queue) ack(ctx context.Context, shard uint32, offsets ...uint64) error {
+	if len(offsets) == 1 {
+		return q.update(ctx, true, &wire.GroupAck{GroupScope: q.scope(shard), Offset: offsets[0]})
+	}
+	return q.update(ctx, true, &wire.GroupAckBatch{GroupScope: q.scope(shard), Offsets: offsets})
+}

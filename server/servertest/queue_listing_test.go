@@ -1,0 +1,67 @@
+package servertest_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+// listItems repeats a list request until it succeeds.
+func listItems[T any](t *testing.T, s *servertest.Server, path string) []T {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.Addrs().API+path, http.NoBody)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header, req.Close = http.Header{"Authorization": {"Bearer " + s.APIToken()}}, true
+	var page apitypes.Page[T]
+	testutil.Eventually(t, path+" is available", func() bool {
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return false
+		}
+		defer func() { _ = resp.Body.Close() }()
+		return resp.StatusCode == http.StatusOK && json.NewDecoder(resp.Body).Decode(&page) == nil
+	})
+	return page.Items
+}
+
+func TestEveryNodeListsQueues(t *testing.T) {
+	nodes, ctx := servertest.StartCluster(t, 3), t.Context()
+	stream := nodes.Nodes[0].CreateStream("jobs", 1)
+	c, err := client.Connect(ctx, nodes.ClientConfig())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+	p, err := c.NewPublisher(stream, client.PublisherOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	q := c.Queue(stream, "g")
+	var dead []int64
+	testutil.Eventually(t, "a job is a dead letter", func() bool {
+		_, _ = p.Publish(ctx, client.Record{})
+		if jobs, _ := q.Poll(ctx, 0, client.PollOptions{Wait: time.Second}); len(jobs) > 0 {
+			_ = q.DeadLetter(ctx, jobs[0])
+		}
+		dead, _ = q.DeadLetters(ctx, 0)
+		return len(dead) > 0
+	})
+	const path = "/v1/tenants/default/namespaces/default/streams/jobs/queue-groups"
+	for _, s := range nodes.Nodes {
+		groups := listItems[apitypes.QueueGroup](t, s, path)
+		letters := listItems[apitypes.DeadLetter](t, s, path+"/g/dead-letters")
+		if len(groups) != 1 || groups[0].Group != "g" || groups[0].DeadLetters != len(dead) ||
+			!slices.Contains(letters, apitypes.DeadLetter{Offset: dead[0]}) {
+			t.Errorf("%s: got %+v and %+v, want dead letters %v", s.ID(), groups, letters, dead)
+		}
+	}
+}
