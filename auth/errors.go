@@ -11,6 +11,9 @@ import (
 // ErrUnknownTenant is returned by a KeySource for a tenant name that is unknown or invalid.
 var ErrUnknownTenant = errcode.New(errcode.AuthenticationFailed, "auth: unknown tenant")
 
+// ErrRevoked is returned by Identity.Current once the identity's credential, signing key or tenant has been removed.
+var ErrRevoked = errcode.New(errcode.Revoked, "the credential was revoked: authenticate again")
+
 // Reason is the cause of a credential's rejection. It is used in logs and metrics, and is never sent to the client.
 type Reason uint8
 

@@ -48,6 +48,20 @@ type Claims struct {
 	Issued      time.Time
 	NotBefore   time.Time // optional
 	Expires     time.Time
+	Origin      *Origin // optional
+}
+
+// Origin records how a principal authenticated. A token with an origin is valid only while that credential or issuer
+// exists, and has only the permissions that the current access rules grant. Package access enforces this.
+type Origin struct {
+	Credential string   `json:"cred,omitempty"`   // ID of a user's credential
+	Issuer     string   `json:"idp,omitempty"`    // URL of an identity provider
+	Groups     []string `json:"groups,omitempty"` // values of the provider's groups claim
+	// Unrestricted means that the perms claim is informational, so permissions that are granted later also apply.
+	Unrestricted bool `json:"all,omitempty"`
+	// RevokedAt is the principal's latest revocation before the token was issued. Any later one revokes the token,
+	// regardless of clock skew.
+	RevokedAt int64 `json:"rev,omitempty"`
 }
 
 // Mint returns a signed token for c, with times truncated to seconds. It returns an InvalidRequest error if the
@@ -55,7 +69,7 @@ type Claims struct {
 func Mint(c Claims, signer *Signer) (string, error) {
 	t := wireClaims{
 		Issuer: Issuer, Audience: c.Audience, Principal: c.Principal, Tenant: c.Tenant,
-		Issued: c.Issued.Unix(), Expires: c.Expires.Unix(), Permissions: []string{},
+		Issued: c.Issued.Unix(), Expires: c.Expires.Unix(), Permissions: []string{}, Origin: c.Origin,
 	}
 	if c.Actor != "" {
 		t.Act = &actor{c.Actor}
@@ -103,6 +117,7 @@ type wireClaims struct {
 	Expires     int64    `json:"exp"`
 	Permissions []string `json:"perms"`
 	Act         *actor   `json:"act,omitempty"`
+	Origin      *Origin  `json:"felix_origin,omitempty"`
 }
 
 // actor is the act claim (RFC 8693): the party acting on behalf of the principal.

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
@@ -18,7 +19,7 @@ type KeySource interface {
 	Keys(ctx context.Context, tenant string) ([]Key, error)
 }
 
-// Identity is the result of verifying a token. It is shared and immutable. Formatting it does not reveal the token.
+// Identity is an authenticated principal. It is shared and immutable. Formatting it does not reveal the token.
 type Identity struct {
 	Tenant      string
 	Incarnation uint64 // distinguishes the tenant from a later one with the same name
@@ -29,7 +30,25 @@ type Identity struct {
 	Issued      time.Time
 	Expires     time.Time // connections authenticated earlier may outlive it
 	// Token is the original token, kept for forwarding requests. It must never appear in a log, response or file.
-	Token string `json:"-"`
+	Token   string            `json:"-"`
+	Key     ed25519.PublicKey // the key that verified Token
+	Origin  *Origin           // nil if the permissions do not depend on access rules
+	Session Session           `json:"-"` // nil if the identity never changes
+}
+
+// Session keeps an identity up to date as credentials and access rules change.
+type Session interface {
+	Current() (*Identity, error)
+}
+
+// Current returns the identity with its present permissions, or ErrRevoked. Call it before authorizing a request, and
+// for long-running requests whenever the metadata changes. While nothing changes, it returns the same pointer and
+// neither locks nor allocates. It is safe for concurrent use.
+func (i *Identity) Current() (*Identity, error) {
+	if i.Session == nil {
+		return i, nil
+	}
+	return i.Session.Current()
 }
 
 // String returns the tenant, principal and actor.
@@ -142,7 +161,7 @@ func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*Identity,
 	if credErr != nil {
 		return nil, credErr
 	}
-	identity.Incarnation = key.Incarnation
+	identity.Incarnation, identity.Key = key.Incarnation, key.Public
 	if err := v.checkRevoked(identity); err != nil {
 		return nil, err
 	}
@@ -197,7 +216,7 @@ func (v *Verifier) validateClaims(p *parsedToken, tenant, token string, now time
 	}
 	id := &Identity{
 		Tenant: c.Tenant, Principal: c.Principal, Audience: c.Audience, Grants: NewGrants(c.Tenant, permissions),
-		Issued: issued, Expires: expires, Token: token,
+		Issued: issued, Expires: expires, Token: token, Origin: c.Origin,
 	}
 	if c.Act != nil {
 		id.Actor = c.Act.Principal

@@ -30,6 +30,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	a := deltaApplier{b: b, sets: &s.sets, err: b.SetTopicDefaults(d.TopicDefaults)}
 	a.remove(d)
 	a.put(d)
+	a.updateIdentities(d)
 	a.updatePartitions(d.PartitionUpdates)
 	if a.err != nil {
 		return fmt.Errorf("%w: %w", ErrCorrupt, a.err)
@@ -91,7 +92,7 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 	for _, t := range d.Tenants {
 		a.b.PutTenant(cluster.Tenant{
 			Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
-			Keys: convert(t.Keys, a.key),
+			Keys: convert(t.Keys, a.key), AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, decodeIssuer),
 		})
 	}
 	for _, n := range d.Namespaces {

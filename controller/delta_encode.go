@@ -45,6 +45,7 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 		RemovedPolicies:   convert(removed.Policies, encodePolicy),
 		RemovedGroupings:  convert(removed.Groupings, encodeGrouping),
 	}
+	addIdentities(d, &put, &removed)
 	for _, t := range put.Topics {
 		addTopic(d, from.TopicByID(t.ID), t)
 	}
@@ -98,6 +99,7 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 func encodeTenant(t *cluster.Tenant) *metadatapb.Tenant {
 	return &metadatapb.Tenant{
 		Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
+		AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, encodeIssuer),
 		Keys: convert(t.Keys, func(k cluster.SigningKey) *metadatapb.SigningKey {
 			if k.Seed == nil {
 				return &metadatapb.SigningKey{Id: k.ID, Public: k.Public, State: uint32(k.State)}

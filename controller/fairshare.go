@@ -37,7 +37,8 @@ var sharedLimits = [...]sharedLimit{
 		"bytes of access rules", cluster.MaxRuleBytes, (*cluster.Image).RuleBytes,
 		func(m *cluster.Image, tenant string) int {
 			return sumBytes(m.PoliciesAfter(cluster.Policy{Tenant: tenant})) +
-				sumBytes(m.GroupingsAfter(cluster.Grouping{Tenant: tenant}))
+				sumBytes(m.GroupingsAfter(cluster.Grouping{Tenant: tenant})) +
+				sumBytes(m.UsersAfter(tenant, "")) + sumBytes(m.Logins(tenant)) + sumBytes(m.Revocations(tenant))
 		},
 	},
 }

@@ -45,6 +45,11 @@ func initialize(b *cluster.Builder, c *cluster.InitializeTenant) error {
 	}
 	t.Bootstrapped = true
 	b.PutTenant(t)
+	for _, i := range c.Issuers {
+		if err := putIssuer(b, cluster.PutIssuer{Tenant: t.Name, Issuer: i, Replace: true}); err != nil {
+			return err
+		}
+	}
 	for _, p := range c.Policies {
 		p.Tenant = t.Name
 		if err := putPolicy(b, p).Err; err != nil {

@@ -93,12 +93,6 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 		res.Err = s.deleteTenant(b, c, position)
 	case cluster.InitializeTenant:
 		b, res.Err = s.initializeTenant(b, c)
-	case cluster.PutSigningKey:
-		res = putSigningKey(b, c)
-	case cluster.ActivateSigningKey:
-		res.Err = activateSigningKey(b, c)
-	case cluster.RetireSigningKey:
-		res.Err = retireSigningKey(b, c)
 	case cluster.CreateResources:
 		b, res = s.createResources(b, c)
 	case cluster.UpdateCache:
@@ -107,6 +101,27 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 		res.Err = s.placeCache(b, c)
 	case cluster.DeleteCache:
 		res.Err = deleteCache(b, c)
+	case cluster.PausePlacement:
+		res = pausePlacement(b, c.Paused)
+	case cluster.CreateUser:
+		if res = createUser(b, c); res.Err != nil {
+			b = cluster.NewBuilder(s.image)
+		}
+	default:
+		res = executeAccess(b, position, cmd)
+	}
+	return b, res
+}
+
+// executeAccess applies a command that concerns credentials or access rules, and passes others to executeFleet.
+func executeAccess(b *cluster.Builder, position uint64, cmd cluster.Command) (res cluster.Result) {
+	switch c := cmd.(type) {
+	case cluster.PutSigningKey:
+		res = putSigningKey(b, c)
+	case cluster.ActivateSigningKey:
+		res.Err = activateSigningKey(b, c)
+	case cluster.RetireSigningKey:
+		res.Err = retireSigningKey(b, c)
 	case cluster.PutPolicy:
 		res = putPolicy(b, c.Policy)
 	case cluster.DeletePolicy:
@@ -115,12 +130,24 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 		res = putGrouping(b, c.Grouping)
 	case cluster.DeleteGrouping:
 		res.Err = deleteGrouping(b, c.Grouping)
-	case cluster.PausePlacement:
-		res = pausePlacement(b, c.Paused)
+	case cluster.AlterCredentials:
+		res.Err = alterCredentials(b, c)
+	case cluster.DeleteUser:
+		res.Err = deleteUser(b, c)
+	case cluster.PutIssuer:
+		res.Err = putIssuer(b, c)
+	case cluster.DeleteIssuer:
+		res.Err = deleteIssuer(b, c)
+	case cluster.CreateLogin:
+		res.Err = createLogin(b, c)
+	case cluster.RefreshLogin:
+		res.Err = refreshLogin(b, c)
+	case cluster.RevokePrincipal:
+		res.Err = revokePrincipal(b, c)
 	default:
 		res = executeFleet(b, position, cmd)
 	}
-	return b, res
+	return res
 }
 
 // executeFleet applies a command that concerns nodes or shard assignments.

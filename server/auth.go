@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto"
@@ -17,42 +19,19 @@ import (
 
 // verifiers holds one token verifier per audience.
 type verifiers struct {
-	broker *auth.Verifier // Kafka and native listeners
-	api    *auth.Verifier
+	broker *access.Verifier // Kafka and native listeners
+	api    *access.Verifier
 }
 
-// newVerifiers returns verifiers that read tenant keys from the local metadata image. A tenant name supplied by a
-// client therefore never triggers a network request.
-func newVerifiers(image func() *cluster.Image, now func() time.Time) (verifiers, error) {
-	var v verifiers
-	var err error
-	keys := imageKeys{image}
-	if v.broker, err = auth.NewVerifier(auth.VerifierOptions{
-		Audience: auth.AudienceBroker, Keys: keys,
-		Now: now,
-	}); err != nil {
-		return v, err
+// openAccess creates the components that authenticate clients and audit their requests.
+func (n *Node) openAccess(now func() time.Time) (err error) {
+	n.audit = audit.New(n.rootLogger, n.registry, now)
+	n.access = access.New(n.controller, now)
+	if n.verifiers.broker, err = n.access.NewVerifier(auth.AudienceBroker); err != nil {
+		return err
 	}
-	v.api, err = auth.NewVerifier(auth.VerifierOptions{Audience: auth.AudienceControlPlane, Keys: keys, Now: now})
-	return v, err
-}
-
-// imageKeys is an auth.KeySource backed by the node's metadata image.
-type imageKeys struct{ image func() *cluster.Image }
-
-var _ auth.KeySource = imageKeys{}
-
-// Keys returns the tenant's public keys, starting with the current signing key.
-func (k imageKeys) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
-	t := k.image().Tenant(tenant)
-	if t == nil {
-		return nil, auth.ErrUnknownTenant
-	}
-	keys := make([]auth.Key, len(t.Keys))
-	for i := range t.Keys {
-		keys[i] = auth.Key{ID: t.Keys[i].ID, Public: t.Keys[i].Public, Incarnation: t.Incarnation}
-	}
-	return keys, nil
+	n.verifiers.api, err = n.access.NewVerifier(auth.AudienceControlPlane)
+	return err
 }
 
 // callerOf converts a verified identity to a broker.Caller.
@@ -97,7 +76,7 @@ func (r tokenPermissions) Allowed(action broker.Action, namespace, stream string
 type kafkaVerifier struct {
 	image            func() *cluster.Image
 	static           *staticVerifier
-	tokens           *auth.Verifier
+	tokens           *access.Verifier
 	bindCertificates bool // require the client certificate to match the principal
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
@@ -37,7 +38,7 @@ func TestDevelopmentTokens(t *testing.T) {
 	dir := t.TempDir()
 	files := devmode.Files{Dir: filepath.Join(dir, "dev")}
 	n := startTestNode(t, dir)
-	check := func(n *Node, v *auth.Verifier, token string) *auth.Identity {
+	check := func(n *Node, v *access.Verifier, token string) *auth.Identity {
 		t.Helper()
 		id, err := v.Verify(t.Context(), "default", token)
 		if err != nil {

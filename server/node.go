@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/netutil"
 	"golang.org/x/sys/unix"
 
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
@@ -24,6 +25,7 @@ import (
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/cluster"
@@ -66,6 +68,8 @@ type Node struct {
 	groups     *groups.Coordinator // nil if the Kafka listener is disabled
 	api        *api.Server         // nil if the API and bootstrap listeners are disabled
 	verifiers  verifiers
+	access     *access.Authority
+	audit      *audit.Log
 	// stopMetadataWatch stops watchMetadata. It is nil until the watch starts.
 	stopMetadataWatch context.CancelFunc
 	tls               *tls.Config        // cached by clientTLS
@@ -307,7 +311,7 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, udp *net.UDPConn)
 		}
 	}
 	n.startCatalog(ctx)
-	if n.verifiers, err = newVerifiers(n.controller.Image, opts.Now); err != nil {
+	if err := n.openAccess(opts.Now); err != nil {
 		return err
 	}
 	n.watchDiskSpace(ctx) // before any record is accepted

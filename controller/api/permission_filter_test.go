@@ -83,8 +83,8 @@ func TestIntersectNeverWidens(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			intersect(p, o, func(left auth.Permission) {
-				if left.Action != p.Action || !contains(p.Object, left.Object) || !contains(o, left.Object) {
+			p.Intersect(o, func(left auth.Permission) {
+				if left.Action != p.Action || !p.Object.Contains(left.Object) || !o.Contains(left.Object) {
 					t.Errorf("intersect(%s, %s) = %s, which is not contained in both", perm, object, left)
 				}
 				if _, err := auth.ParsePermission(left.String()); err != nil {

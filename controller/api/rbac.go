@@ -39,7 +39,7 @@ func (s scope) covers(perm auth.Permission) bool {
 		return s.tenantWide && (grants.AllowedCluster(perm.Action) ||
 			o.Kind == auth.NodeObject && grants.AllowedNode(perm.Action, o.Name))
 	}
-	return slices.ContainsFunc(s.objects, func(have auth.Object) bool { return contains(have, o) })
+	return slices.ContainsFunc(s.objects, func(have auth.Object) bool { return have.Contains(o) })
 }
 
 func (s scope) coversPolicy(p *cluster.Policy) bool {

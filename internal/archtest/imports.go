@@ -29,7 +29,7 @@ var allowedImports = map[string][]string{
 	"replica":    {"log", "log/recordbatch", "internal/cluster"},
 	"log":        {"log/recordbatch"},
 	"controller": {"auth", "controller/api/apitypes", "internal/cluster"},
-	"auth":       {},
+	"auth":       {"internal/cluster"},
 
 	// These packages define data formats. They are separate components so that importing one does not allow importing
 	// its parent.

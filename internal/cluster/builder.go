@@ -35,6 +35,9 @@ func (b *Builder) Current() *Image { return b.m }
 func (b *Builder) Build(v uint64) *Image {
 	m := b.m
 	m.version = v
+	if b.accessChanged() {
+		m.accessVersion = v
+	}
 	b.m, b.base, b.owner = nil, nil, nil
 	return m
 }

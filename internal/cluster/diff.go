@@ -92,6 +92,10 @@ type Resources struct {
 	Quotas     []*ClientQuota
 	Policies   []*Policy
 	Groupings  []*Grouping
+
+	Users       []*User
+	Logins      []*Login
+	Revocations []*Revocation
 }
 
 // DiffResources compares two images. put holds the resources that are new or replaced in the second, and removed
@@ -120,6 +124,9 @@ func DiffResources(from, to *Image) (put, removed Resources) {
 			})
 	}
 	put.Caches, removed.Caches = from.caches.diff(&to.caches)
+	put.Users, removed.Users = from.users.diff(&to.users)
+	put.Logins, removed.Logins = from.logins.diff(&to.logins)
+	put.Revocations, removed.Revocations = from.revocations.diff(&to.revocations)
 	put.Policies, removed.Policies = from.policies.diff(&to.policies)
 	put.Groupings, removed.Groupings = from.groupings.diff(&to.groupings)
 	return put, removed

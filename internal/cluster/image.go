@@ -25,8 +25,13 @@ type Image struct {
 	caches    sortedSet[*Cache]
 	policies  sortedSet[*Policy]
 	groupings sortedSet[*Grouping]
-	ruleBytes int  // total bytes of policies and groupings
+	ruleBytes int  // total bytes of policies, groupings, users, logins and revocations
 	paused    bool // automatic placement is paused
+
+	users         sortedSet[*User]
+	logins        sortedSet[*Login]
+	revocations   sortedSet[*Revocation]
+	accessVersion uint64
 
 	// deleted holds up to MaxDeletedTopicIDs recently deleted topic IDs, oldest first. Versions share it, so never
 	// append in place.

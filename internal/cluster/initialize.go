@@ -9,6 +9,15 @@ type InitializeTenant struct {
 	Key         NewSigningKey
 	Policies    []Policy // the Tenant field of each rule is ignored
 	Groupings   []Grouping
+	Issuers     []Issuer // requires MetadataV2
 }
 
 func (InitializeTenant) command() {}
+
+// RequiredVersion implements Versioned.
+func (c InitializeTenant) RequiredVersion() MetadataVersion {
+	if len(c.Issuers) > 0 {
+		return MetadataV2
+	}
+	return MetadataLegacy
+}

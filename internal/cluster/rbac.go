@@ -105,7 +105,7 @@ func (m *Image) SubjectsOf(tenant, principal string, groups ...string) []string 
 	return subjects
 }
 
-// RuleBytes returns the total size of all policies and groupings.
+// RuleBytes returns the total size of all access rules, users, logins and revocations.
 func (m *Image) RuleBytes() int { return m.ruleBytes }
 
 // Policies iterates over all policies in sorted order.
@@ -132,7 +132,7 @@ func (b *Builder) PutGrouping(g Grouping) { putRule(b, &b.m.groupings, &g) }
 // DeleteGrouping removes a grouping if it exists.
 func (b *Builder) DeleteGrouping(g Grouping) { deleteRule(b, &b.m.groupings, &g) }
 
-// rule is a policy or a grouping.
+// rule is a resource that counts toward MaxRuleBytes.
 type rule[T any] interface {
 	keyed[T]
 	Bytes() int
@@ -146,19 +146,33 @@ func putRule[T rule[T]](b *Builder, to *sortedSet[T], r T) {
 }
 
 func deleteRule[T rule[T]](b *Builder, from *sortedSet[T], r T) {
-	if _, exists := from.get(r); exists {
+	if stored, exists := from.get(r); exists {
 		from.remove(b.owner, r)
-		b.m.ruleBytes -= r.Bytes()
+		b.m.ruleBytes -= stored.Bytes()
 	}
 }
 
-// deleteRules removes the policies and groupings of a tenant.
+func replaceRule[T rule[T]](b *Builder, in *sortedSet[T], r T) {
+	deleteRule(b, in, r)
+	putRule(b, in, r)
+}
+
+// deleteRules removes the access rules, users, logins and revocations of a tenant.
 func (b *Builder) deleteRules(tenant string) {
 	for _, p := range slices.Collect(b.m.PoliciesAfter(Policy{Tenant: tenant})) {
 		b.DeletePolicy(*p)
 	}
 	for _, g := range slices.Collect(b.m.GroupingsAfter(Grouping{Tenant: tenant})) {
 		b.DeleteGrouping(*g)
+	}
+	for _, u := range slices.Collect(b.m.UsersAfter(tenant, "")) {
+		b.DeleteUser(u)
+	}
+	for _, l := range slices.Collect(b.m.Logins(tenant)) {
+		b.DeleteLogin(l)
+	}
+	for _, r := range slices.Collect(b.m.Revocations(tenant)) {
+		b.DeleteRevocation(r)
 	}
 }
 

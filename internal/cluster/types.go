@@ -49,6 +49,10 @@ type Tenant struct {
 	Bootstrapped bool
 	// Keys holds the tenant's signing keys. The current key, if any, is first.
 	Keys []SigningKey
+	// AdminCreated reports whether CreateUser has been applied with FirstAdmin.
+	AdminCreated bool
+	// Issuers holds the identity providers that the tenant trusts.
+	Issuers []Issuer
 }
 
 // Namespace is a group of streams inside a tenant.

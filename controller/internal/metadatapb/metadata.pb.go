@@ -51,16 +51,22 @@ type Delta struct {
 	// IDs to append to the list of recently deleted topics.
 	TopicTombstones [][]byte `protobuf:"bytes,18,rep,name=topic_tombstones,json=topicTombstones" json:"topic_tombstones,omitempty"`
 	// Changed partitions of topics whose other fields are unchanged.
-	PartitionUpdates  []*PartitionUpdate `protobuf:"bytes,26,rep,name=partition_updates,json=partitionUpdates" json:"partition_updates,omitempty"`
-	RemovedTenants    []string           `protobuf:"bytes,19,rep,name=removed_tenants,json=removedTenants" json:"removed_tenants,omitempty"`
-	RemovedNamespaces []*Namespace       `protobuf:"bytes,20,rep,name=removed_namespaces,json=removedNamespaces" json:"removed_namespaces,omitempty"`
-	RemovedTopics     [][]byte           `protobuf:"bytes,21,rep,name=removed_topics,json=removedTopics" json:"removed_topics,omitempty"`
-	RemovedCaches     []*Cache           `protobuf:"bytes,22,rep,name=removed_caches,json=removedCaches" json:"removed_caches,omitempty"`
-	RemovedQuotas     []*Quota           `protobuf:"bytes,23,rep,name=removed_quotas,json=removedQuotas" json:"removed_quotas,omitempty"`
-	RemovedPolicies   []*Policy          `protobuf:"bytes,24,rep,name=removed_policies,json=removedPolicies" json:"removed_policies,omitempty"`
-	RemovedGroupings  []*Grouping        `protobuf:"bytes,25,rep,name=removed_groupings,json=removedGroupings" json:"removed_groupings,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	PartitionUpdates   []*PartitionUpdate `protobuf:"bytes,26,rep,name=partition_updates,json=partitionUpdates" json:"partition_updates,omitempty"`
+	RemovedTenants     []string           `protobuf:"bytes,19,rep,name=removed_tenants,json=removedTenants" json:"removed_tenants,omitempty"`
+	RemovedNamespaces  []*Namespace       `protobuf:"bytes,20,rep,name=removed_namespaces,json=removedNamespaces" json:"removed_namespaces,omitempty"`
+	RemovedTopics      [][]byte           `protobuf:"bytes,21,rep,name=removed_topics,json=removedTopics" json:"removed_topics,omitempty"`
+	RemovedCaches      []*Cache           `protobuf:"bytes,22,rep,name=removed_caches,json=removedCaches" json:"removed_caches,omitempty"`
+	RemovedQuotas      []*Quota           `protobuf:"bytes,23,rep,name=removed_quotas,json=removedQuotas" json:"removed_quotas,omitempty"`
+	RemovedPolicies    []*Policy          `protobuf:"bytes,24,rep,name=removed_policies,json=removedPolicies" json:"removed_policies,omitempty"`
+	RemovedGroupings   []*Grouping        `protobuf:"bytes,25,rep,name=removed_groupings,json=removedGroupings" json:"removed_groupings,omitempty"`
+	Users              []*User            `protobuf:"bytes,50,rep,name=users" json:"users,omitempty"`
+	RemovedUsers       []*User            `protobuf:"bytes,51,rep,name=removed_users,json=removedUsers" json:"removed_users,omitempty"`
+	Revocations        []*Revocation      `protobuf:"bytes,52,rep,name=revocations" json:"revocations,omitempty"`
+	RemovedRevocations []*Revocation      `protobuf:"bytes,53,rep,name=removed_revocations,json=removedRevocations" json:"removed_revocations,omitempty"`
+	Logins             []*Login           `protobuf:"bytes,60,rep,name=logins" json:"logins,omitempty"`
+	RemovedLogins      []*Login           `protobuf:"bytes,61,rep,name=removed_logins,json=removedLogins" json:"removed_logins,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Delta) Reset() {
@@ -289,6 +295,48 @@ func (x *Delta) GetRemovedGroupings() []*Grouping {
 	return nil
 }
 
+func (x *Delta) GetUsers() []*User {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *Delta) GetRemovedUsers() []*User {
+	if x != nil {
+		return x.RemovedUsers
+	}
+	return nil
+}
+
+func (x *Delta) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
+func (x *Delta) GetRemovedRevocations() []*Revocation {
+	if x != nil {
+		return x.RemovedRevocations
+	}
+	return nil
+}
+
+func (x *Delta) GetLogins() []*Login {
+	if x != nil {
+		return x.Logins
+	}
+	return nil
+}
+
+func (x *Delta) GetRemovedLogins() []*Login {
+	if x != nil {
+		return x.RemovedLogins
+	}
+	return nil
+}
+
 type Node struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Id                 string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -484,6 +532,8 @@ type Tenant struct {
 	Incarnation   uint64                 `protobuf:"varint,3,opt,name=incarnation" json:"incarnation,omitempty"`
 	Bootstrapped  bool                   `protobuf:"varint,4,opt,name=bootstrapped" json:"bootstrapped,omitempty"`
 	Keys          []*SigningKey          `protobuf:"bytes,5,rep,name=keys" json:"keys,omitempty"` // the current key, if any, is first
+	AdminCreated  bool                   `protobuf:"varint,50,opt,name=admin_created,json=adminCreated" json:"admin_created,omitempty"`
+	Issuers       []*Issuer              `protobuf:"bytes,60,rep,name=issuers" json:"issuers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -549,6 +599,20 @@ func (x *Tenant) GetBootstrapped() bool {
 func (x *Tenant) GetKeys() []*SigningKey {
 	if x != nil {
 		return x.Keys
+	}
+	return nil
+}
+
+func (x *Tenant) GetAdminCreated() bool {
+	if x != nil {
+		return x.AdminCreated
+	}
+	return false
+}
+
+func (x *Tenant) GetIssuers() []*Issuer {
+	if x != nil {
+		return x.Issuers
 	}
 	return nil
 }
@@ -621,6 +685,402 @@ func (x *SigningKey) GetPublic() []byte {
 	return nil
 }
 
+type User struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
+	Credentials   []*Credential          `protobuf:"bytes,3,rep,name=credentials" json:"credentials,omitempty"` // oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *User) Reset() {
+	*x = User{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *User) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*User) ProtoMessage() {}
+
+func (x *User) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use User.ProtoReflect.Descriptor instead.
+func (*User) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *User) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *User) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *User) GetCredentials() []*Credential {
+	if x != nil {
+		return x.Credentials
+	}
+	return nil
+}
+
+type Credential struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
+	Mechanism     uint32                 `protobuf:"varint,2,opt,name=mechanism" json:"mechanism,omitempty"` // 1 SCRAM-SHA-256, 2 SCRAM-SHA-512
+	Salt          []byte                 `protobuf:"bytes,3,opt,name=salt" json:"salt,omitempty"`
+	Iterations    int32                  `protobuf:"varint,4,opt,name=iterations" json:"iterations,omitempty"`
+	StoredKey     []byte                 `protobuf:"bytes,5,opt,name=stored_key,json=storedKey" json:"stored_key,omitempty"`
+	ServerKey     []byte                 `protobuf:"bytes,6,opt,name=server_key,json=serverKey" json:"server_key,omitempty"`
+	Created       int64                  `protobuf:"varint,7,opt,name=created" json:"created,omitempty"` // Unix seconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Credential) Reset() {
+	*x = Credential{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Credential) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Credential) ProtoMessage() {}
+
+func (x *Credential) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Credential.ProtoReflect.Descriptor instead.
+func (*Credential) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Credential) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Credential) GetMechanism() uint32 {
+	if x != nil {
+		return x.Mechanism
+	}
+	return 0
+}
+
+func (x *Credential) GetSalt() []byte {
+	if x != nil {
+		return x.Salt
+	}
+	return nil
+}
+
+func (x *Credential) GetIterations() int32 {
+	if x != nil {
+		return x.Iterations
+	}
+	return 0
+}
+
+func (x *Credential) GetStoredKey() []byte {
+	if x != nil {
+		return x.StoredKey
+	}
+	return nil
+}
+
+func (x *Credential) GetServerKey() []byte {
+	if x != nil {
+		return x.ServerKey
+	}
+	return nil
+}
+
+func (x *Credential) GetCreated() int64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+type Revocation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Principal     string                 `protobuf:"bytes,2,opt,name=principal" json:"principal,omitempty"`
+	At            int64                  `protobuf:"varint,3,opt,name=at" json:"at,omitempty"` // Unix seconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocation) Reset() {
+	*x = Revocation{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocation) ProtoMessage() {}
+
+func (x *Revocation) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
+func (*Revocation) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Revocation) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *Revocation) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *Revocation) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+type Issuer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Url           string                 `protobuf:"bytes,1,opt,name=url" json:"url,omitempty"`
+	Audiences     []string               `protobuf:"bytes,2,rep,name=audiences" json:"audiences,omitempty"`
+	DiscoveryUrl  string                 `protobuf:"bytes,3,opt,name=discovery_url,json=discoveryUrl" json:"discovery_url,omitempty"`
+	KeysUrl       string                 `protobuf:"bytes,4,opt,name=keys_url,json=keysUrl" json:"keys_url,omitempty"`
+	SubjectClaim  string                 `protobuf:"bytes,5,opt,name=subject_claim,json=subjectClaim" json:"subject_claim,omitempty"`
+	GroupsClaim   string                 `protobuf:"bytes,6,opt,name=groups_claim,json=groupsClaim" json:"groups_claim,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Issuer) Reset() {
+	*x = Issuer{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Issuer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Issuer) ProtoMessage() {}
+
+func (x *Issuer) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Issuer.ProtoReflect.Descriptor instead.
+func (*Issuer) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Issuer) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *Issuer) GetAudiences() []string {
+	if x != nil {
+		return x.Audiences
+	}
+	return nil
+}
+
+func (x *Issuer) GetDiscoveryUrl() string {
+	if x != nil {
+		return x.DiscoveryUrl
+	}
+	return ""
+}
+
+func (x *Issuer) GetKeysUrl() string {
+	if x != nil {
+		return x.KeysUrl
+	}
+	return ""
+}
+
+func (x *Issuer) GetSubjectClaim() string {
+	if x != nil {
+		return x.SubjectClaim
+	}
+	return ""
+}
+
+func (x *Issuer) GetGroupsClaim() string {
+	if x != nil {
+		return x.GroupsClaim
+	}
+	return ""
+}
+
+type Login struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Principal     string                 `protobuf:"bytes,2,opt,name=principal" json:"principal,omitempty"`
+	Id            string                 `protobuf:"bytes,3,opt,name=id" json:"id,omitempty"`
+	Issuer        string                 `protobuf:"bytes,4,opt,name=issuer" json:"issuer,omitempty"`
+	Groups        []string               `protobuf:"bytes,5,rep,name=groups" json:"groups,omitempty"`
+	Request       []byte                 `protobuf:"bytes,6,opt,name=request" json:"request,omitempty"`  // JSON
+	Digest        []byte                 `protobuf:"bytes,7,opt,name=digest" json:"digest,omitempty"`    // SHA-256
+	Expires       int64                  `protobuf:"varint,8,opt,name=expires" json:"expires,omitempty"` // Unix seconds
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Login) Reset() {
+	*x = Login{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Login) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Login) ProtoMessage() {}
+
+func (x *Login) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Login.ProtoReflect.Descriptor instead.
+func (*Login) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Login) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *Login) GetPrincipal() string {
+	if x != nil {
+		return x.Principal
+	}
+	return ""
+}
+
+func (x *Login) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Login) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *Login) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *Login) GetRequest() []byte {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *Login) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+func (x *Login) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
 type Receipt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RequestId     string                 `protobuf:"bytes,1,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
@@ -631,7 +1091,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +1103,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[4]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +1116,7 @@ func (x *Receipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
 func (*Receipt) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{4}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Receipt) GetRequestId() string {
@@ -684,7 +1144,7 @@ type Namespace struct {
 
 func (x *Namespace) Reset() {
 	*x = Namespace{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +1156,7 @@ func (x *Namespace) String() string {
 func (*Namespace) ProtoMessage() {}
 
 func (x *Namespace) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[5]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +1169,7 @@ func (x *Namespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Namespace.ProtoReflect.Descriptor instead.
 func (*Namespace) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{5}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Namespace) GetTenant() string {
@@ -757,7 +1217,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +1229,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[6]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +1242,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{6}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Topic) GetId() []byte {
@@ -916,7 +1376,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1388,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[7]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1401,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{7}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -1032,7 +1492,7 @@ type PartitionUpdate struct {
 
 func (x *PartitionUpdate) Reset() {
 	*x = PartitionUpdate{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +1504,7 @@ func (x *PartitionUpdate) String() string {
 func (*PartitionUpdate) ProtoMessage() {}
 
 func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[8]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +1517,7 @@ func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionUpdate.ProtoReflect.Descriptor instead.
 func (*PartitionUpdate) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{8}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PartitionUpdate) GetTopic() []byte {
@@ -1098,7 +1558,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1570,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[9]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1583,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{9}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Cache) GetId() []byte {
@@ -1204,7 +1664,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1216,7 +1676,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[10]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1229,7 +1689,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{10}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Quota) GetTenant() string {
@@ -1293,7 +1753,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1765,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1778,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Policy) GetTenant() string {
@@ -1360,7 +1820,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1372,7 +1832,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1385,7 +1845,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{12}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -1413,7 +1873,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xd0\v\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xaf\x0e\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -1447,7 +1907,13 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x0eremoved_caches\x18\x16 \x03(\v2\x15.felix.metadata.CacheR\rremovedCaches\x12<\n" +
 	"\x0eremoved_quotas\x18\x17 \x03(\v2\x15.felix.metadata.QuotaR\rremovedQuotas\x12A\n" +
 	"\x10removed_policies\x18\x18 \x03(\v2\x16.felix.metadata.PolicyR\x0fremovedPolicies\x12E\n" +
-	"\x11removed_groupings\x18\x19 \x03(\v2\x18.felix.metadata.GroupingR\x10removedGroupings\x1a@\n" +
+	"\x11removed_groupings\x18\x19 \x03(\v2\x18.felix.metadata.GroupingR\x10removedGroupings\x12*\n" +
+	"\x05users\x182 \x03(\v2\x14.felix.metadata.UserR\x05users\x129\n" +
+	"\rremoved_users\x183 \x03(\v2\x14.felix.metadata.UserR\fremovedUsers\x12<\n" +
+	"\vrevocations\x184 \x03(\v2\x1a.felix.metadata.RevocationR\vrevocations\x12K\n" +
+	"\x13removed_revocations\x185 \x03(\v2\x1a.felix.metadata.RevocationR\x12removedRevocations\x12-\n" +
+	"\x06logins\x18< \x03(\v2\x15.felix.metadata.LoginR\x06logins\x12<\n" +
+	"\x0eremoved_logins\x18= \x03(\v2\x15.felix.metadata.LoginR\rremovedLogins\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc6\x04\n" +
@@ -1475,19 +1941,59 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\aprocess\x18\x10 \x01(\x04R\aprocess\x12!\n" +
 	"\fexpiry_nanos\x18\x11 \x01(\x03R\vexpiryNanos\x12\x1f\n" +
 	"\vlease_reads\x18\x12 \x01(\bR\n" +
-	"leaseReads\"\xb5\x01\n" +
+	"leaseReads\"\x8c\x02\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x12\"\n" +
 	"\fbootstrapped\x18\x04 \x01(\bR\fbootstrapped\x12.\n" +
-	"\x04keys\x18\x05 \x03(\v2\x1a.felix.metadata.SigningKeyR\x04keys\"^\n" +
+	"\x04keys\x18\x05 \x03(\v2\x1a.felix.metadata.SigningKeyR\x04keys\x12#\n" +
+	"\radmin_created\x182 \x01(\bR\fadminCreated\x120\n" +
+	"\aissuers\x18< \x03(\v2\x16.felix.metadata.IssuerR\aissuers\"^\n" +
 	"\n" +
 	"SigningKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04seed\x18\x02 \x01(\fR\x04seed\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\rR\x05state\x12\x16\n" +
-	"\x06public\x18\x04 \x01(\fR\x06public\"@\n" +
+	"\x06public\x18\x04 \x01(\fR\x06public\"p\n" +
+	"\x04User\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12<\n" +
+	"\vcredentials\x18\x03 \x03(\v2\x1a.felix.metadata.CredentialR\vcredentials\"\xc6\x01\n" +
+	"\n" +
+	"Credential\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
+	"\tmechanism\x18\x02 \x01(\rR\tmechanism\x12\x12\n" +
+	"\x04salt\x18\x03 \x01(\fR\x04salt\x12\x1e\n" +
+	"\n" +
+	"iterations\x18\x04 \x01(\x05R\n" +
+	"iterations\x12\x1d\n" +
+	"\n" +
+	"stored_key\x18\x05 \x01(\fR\tstoredKey\x12\x1d\n" +
+	"\n" +
+	"server_key\x18\x06 \x01(\fR\tserverKey\x12\x18\n" +
+	"\acreated\x18\a \x01(\x03R\acreated\"R\n" +
+	"\n" +
+	"Revocation\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
+	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +
+	"\x02at\x18\x03 \x01(\x03R\x02at\"\xc0\x01\n" +
+	"\x06Issuer\x12\x10\n" +
+	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1c\n" +
+	"\taudiences\x18\x02 \x03(\tR\taudiences\x12#\n" +
+	"\rdiscovery_url\x18\x03 \x01(\tR\fdiscoveryUrl\x12\x19\n" +
+	"\bkeys_url\x18\x04 \x01(\tR\akeysUrl\x12#\n" +
+	"\rsubject_claim\x18\x05 \x01(\tR\fsubjectClaim\x12!\n" +
+	"\fgroups_claim\x18\x06 \x01(\tR\vgroupsClaim\"\xc9\x01\n" +
+	"\x05Login\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1c\n" +
+	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x16\n" +
+	"\x06issuer\x18\x04 \x01(\tR\x06issuer\x12\x16\n" +
+	"\x06groups\x18\x05 \x03(\tR\x06groups\x12\x18\n" +
+	"\arequest\x18\x06 \x01(\fR\arequest\x12\x16\n" +
+	"\x06digest\x18\a \x01(\fR\x06digest\x12\x18\n" +
+	"\aexpires\x18\b \x01(\x03R\aexpires\"@\n" +
 	"\aReceipt\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
@@ -1580,50 +2086,63 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),           // 0: felix.metadata.Delta
 	(*Node)(nil),            // 1: felix.metadata.Node
 	(*Tenant)(nil),          // 2: felix.metadata.Tenant
 	(*SigningKey)(nil),      // 3: felix.metadata.SigningKey
-	(*Receipt)(nil),         // 4: felix.metadata.Receipt
-	(*Namespace)(nil),       // 5: felix.metadata.Namespace
-	(*Topic)(nil),           // 6: felix.metadata.Topic
-	(*Partition)(nil),       // 7: felix.metadata.Partition
-	(*PartitionUpdate)(nil), // 8: felix.metadata.PartitionUpdate
-	(*Cache)(nil),           // 9: felix.metadata.Cache
-	(*Quota)(nil),           // 10: felix.metadata.Quota
-	(*Policy)(nil),          // 11: felix.metadata.Policy
-	(*Grouping)(nil),        // 12: felix.metadata.Grouping
-	nil,                     // 13: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                     // 14: felix.metadata.Topic.OverridesEntry
+	(*User)(nil),            // 4: felix.metadata.User
+	(*Credential)(nil),      // 5: felix.metadata.Credential
+	(*Revocation)(nil),      // 6: felix.metadata.Revocation
+	(*Issuer)(nil),          // 7: felix.metadata.Issuer
+	(*Login)(nil),           // 8: felix.metadata.Login
+	(*Receipt)(nil),         // 9: felix.metadata.Receipt
+	(*Namespace)(nil),       // 10: felix.metadata.Namespace
+	(*Topic)(nil),           // 11: felix.metadata.Topic
+	(*Partition)(nil),       // 12: felix.metadata.Partition
+	(*PartitionUpdate)(nil), // 13: felix.metadata.PartitionUpdate
+	(*Cache)(nil),           // 14: felix.metadata.Cache
+	(*Quota)(nil),           // 15: felix.metadata.Quota
+	(*Policy)(nil),          // 16: felix.metadata.Policy
+	(*Grouping)(nil),        // 17: felix.metadata.Grouping
+	nil,                     // 18: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                     // 19: felix.metadata.Topic.OverridesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	13, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
-	4,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
+	18, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
-	5,  // 4: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
-	6,  // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
-	9,  // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
-	10, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
-	11, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
-	12, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
-	8,  // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
-	5,  // 11: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
-	9,  // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
-	10, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
-	11, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
-	12, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
-	3,  // 16: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
-	14, // 17: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	7,  // 18: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	7,  // 19: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	10, // 4: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
+	11, // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
+	14, // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
+	15, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
+	16, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
+	17, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
+	13, // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
+	10, // 11: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
+	14, // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
+	15, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
+	16, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
+	17, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
+	4,  // 16: felix.metadata.Delta.users:type_name -> felix.metadata.User
+	4,  // 17: felix.metadata.Delta.removed_users:type_name -> felix.metadata.User
+	6,  // 18: felix.metadata.Delta.revocations:type_name -> felix.metadata.Revocation
+	6,  // 19: felix.metadata.Delta.removed_revocations:type_name -> felix.metadata.Revocation
+	8,  // 20: felix.metadata.Delta.logins:type_name -> felix.metadata.Login
+	8,  // 21: felix.metadata.Delta.removed_logins:type_name -> felix.metadata.Login
+	3,  // 22: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
+	7,  // 23: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
+	5,  // 24: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
+	19, // 25: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	12, // 26: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	12, // 27: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -1637,7 +2156,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

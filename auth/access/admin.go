@@ -1,0 +1,63 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"time"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// Proposer changes the cluster metadata.
+type Proposer interface {
+	Image() *cluster.Image
+	Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error)
+}
+
+// Admin describes a cluster's first administrator.
+type Admin struct {
+	Tenant, Name, Secret string
+	// Reset restores the user, its secret and its permissions, even if they were changed or deleted.
+	Reset bool
+}
+
+// EnsureAdmin creates a user with all permissions on an existing tenant and on the cluster. Without Reset it does so
+// only once per tenant, so a restart does not undo a rotation or deletion. Several nodes may call it concurrently.
+func EnsureAdmin(ctx context.Context, p Proposer, a Admin, now time.Time) (changed bool, err error) {
+	m := p.Image()
+	if t := m.Tenant(a.Tenant); t != nil && t.AdminCreated && !a.Reset {
+		return false, nil
+	}
+	cmd := cluster.CreateUser{User: cluster.User{Tenant: a.Tenant, Name: a.Name}, FirstAdmin: true, Replace: a.Reset}
+	if cmd.User.Credentials, err = NewCredentials(m, a.Tenant, a.Name, a.Secret, now); err != nil {
+		return false, err
+	}
+	for _, perm := range append(auth.TenantAdminPermissions(a.Tenant), auth.ClusterAdminPermissions()...) {
+		cmd.Policies = append(cmd.Policies, cluster.Policy{Action: perm.Action.String(), Object: perm.Object.String()})
+	}
+	res, err := p.Propose(ctx, cmd)
+	if err := cmp.Or(err, res.Err); err != nil || res.Unchanged {
+		return false, err
+	}
+	return true, EnsureSigningKey(ctx, p, a.Tenant)
+}
+
+// EnsureSigningKey creates and activates a signing key if the tenant has no current one.
+func EnsureSigningKey(ctx context.Context, p Proposer, tenant string) error {
+	if t := p.Image().Tenant(tenant); t != nil {
+		if _, ok := t.CurrentKey(); ok {
+			return nil
+		}
+	}
+	seed := make([]byte, ed25519.SeedSize)
+	_, _ = rand.Read(seed) // never fails
+	key := cluster.KeyFromSeed(seed)
+	res, err := p.Propose(ctx, cluster.PutSigningKey{Tenant: tenant, Key: key})
+	if err == nil && res.Err == nil {
+		res, err = p.Propose(ctx, cluster.ActivateSigningKey{Tenant: tenant, ID: key.ID})
+	}
+	return cmp.Or(err, res.Err)
+}

@@ -1,0 +1,109 @@
+package access
+
+import (
+	"context"
+	"runtime"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// Metadata is a node's view of the cluster metadata.
+type Metadata interface {
+	// Image returns the latest image without blocking.
+	Image() *cluster.Image
+	// Sync returns once Image includes all changes that were acknowledged on any node.
+	Sync(ctx context.Context) error
+}
+
+// Authority authenticates the clients of one node. It is safe for concurrent use.
+type Authority struct {
+	metadata Metadata
+	now      func() time.Time
+	grants   grantCache
+	guesses  *guessLimiter
+	hashing  *semaphore.Weighted // limits the CPUs that hash passwords
+}
+
+// New returns an Authority.
+func New(metadata Metadata, now func() time.Time) *Authority {
+	return &Authority{
+		metadata: metadata, now: now, guesses: newGuessLimiter(),
+		hashing: semaphore.NewWeighted(int64(max(1, runtime.GOMAXPROCS(0)/4))),
+	}
+}
+
+// syncTimeout limits the wait for newer metadata, so that authentication does not depend on the controllers.
+const syncTimeout = 2 * time.Second
+
+// catchUp reports whether there are credentials or rules newer than m. They may just have been created through
+// another node.
+func (a *Authority) catchUp(ctx context.Context, m *cluster.Image) bool {
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	_ = a.metadata.Sync(ctx) // fall back to the local image
+	return a.metadata.Image().AccessVersion() != m.AccessVersion()
+}
+
+// Keys implements auth.KeySource. A tenant name supplied by a client never triggers a network request.
+func (a *Authority) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
+	t := a.metadata.Image().Tenant(tenant)
+	if t == nil {
+		return nil, auth.ErrUnknownTenant
+	}
+	keys := make([]auth.Key, len(t.Keys))
+	for i := range t.Keys {
+		keys[i] = auth.Key{ID: t.Keys[i].ID, Public: t.Keys[i].Public, Incarnation: t.Incarnation}
+	}
+	return keys, nil
+}
+
+// Verifier verifies the tokens of one audience and starts their sessions.
+type Verifier struct {
+	authority *Authority
+	tokens    *auth.Verifier
+}
+
+// NewVerifier returns a Verifier for audience.
+func (a *Authority) NewVerifier(audience string) (*Verifier, error) {
+	tokens, err := auth.NewVerifier(auth.VerifierOptions{Audience: audience, Keys: a, Now: a.now})
+	return &Verifier{authority: a, tokens: tokens}, err
+}
+
+// Verify is like auth.Verifier.Verify, but also applies revocations and the current access rules.
+func (v *Verifier) Verify(ctx context.Context, tenant, token string) (*auth.Identity, error) {
+	m := v.authority.metadata.Image()
+	signed, err := v.tokens.Verify(ctx, tenant, token)
+	if err != nil {
+		return nil, err
+	}
+	id, err := v.authority.startSession(signed)
+	if err != nil && v.authority.catchUp(ctx, m) {
+		id, err = v.authority.startSession(signed)
+	}
+	if err != nil {
+		return nil, &auth.CredentialError{Reason: auth.ReasonRevoked}
+	}
+	return id, nil
+}
+
+// Identify starts a session for a principal that the caller has authenticated, for example by its client certificate.
+// The session has the permissions that access rules grant to the principal and the groups in origin.
+func (a *Authority) Identify(tenant, principal string, origin auth.Origin) (*auth.Identity, error) {
+	m := a.metadata.Image()
+	t := m.Tenant(tenant)
+	if t == nil {
+		return nil, ErrBadCredentials
+	}
+	origin.Unrestricted, origin.RevokedAt = true, m.RevokedAt(tenant, principal)
+	id, err := a.startSession(&auth.Identity{
+		Tenant: tenant, Incarnation: t.Incarnation, Principal: principal, Issued: a.now(), Origin: &origin,
+	})
+	if err != nil {
+		return nil, ErrBadCredentials
+	}
+	return id, nil
+}

@@ -1,0 +1,70 @@
+package access
+
+import (
+	"crypto/hmac"
+	"crypto/pbkdf2"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"github.com/xdg-go/scram"
+
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// NewSecret returns a random secret with at least 128 bits of entropy. Its prefix helps secret scanners.
+func NewSecret() string { return "felix_" + rand.Text() }
+
+// Hash returns the hash function of a mechanism.
+func Hash(m cluster.Mechanism) scram.HashGeneratorFcn {
+	if m == cluster.ScramSHA512 {
+		return scram.SHA512
+	}
+	return scram.SHA256
+}
+
+// KeyFactors returns the salt and iteration count of a user's credentials. For an unknown user it returns the values
+// that the user would be created with. A SCRAM challenge therefore does not reveal whether the user exists, unless a
+// Kafka client chose the salt.
+func KeyFactors(m *cluster.Image, tenant, user string, mechanism cluster.Mechanism) scram.KeyFactors {
+	if list := m.User(tenant, user).CredentialsFor(mechanism); len(list) > 0 {
+		return scram.KeyFactors{Salt: string(list[0].Salt), Iters: list[0].Iterations}
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d", m.ClusterID(), tenant, user, mechanism))
+	return scram.KeyFactors{Salt: string(sum[:24]), Iters: cluster.MinIterations}
+}
+
+// NewCredentials hashes a secret for every mechanism. The results can coexist with the user's credentials in m.
+func NewCredentials(m *cluster.Image, tenant, user, secret string, now time.Time) ([]cluster.Credential, error) {
+	var list []cluster.Credential
+	for _, mechanism := range cluster.Mechanisms {
+		c, err := hashSecret(mechanism, KeyFactors(m, tenant, user, mechanism), secret, now)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, c)
+	}
+	return list, nil
+}
+
+// hashSecret derives a credential. Like Kafka, it does not normalize the secret with SASLprep.
+func hashSecret(m cluster.Mechanism, f scram.KeyFactors, secret string, now time.Time) (cluster.Credential, error) {
+	salted, err := pbkdf2.Key(Hash(m), secret, []byte(f.Salt), f.Iters, m.KeyBytes())
+	return SaltedCredential(m, f, salted, now), err
+}
+
+// SaltedCredential derives a credential from the SaltedPassword of RFC 5802, which Kafka's admin clients send.
+func SaltedCredential(m cluster.Mechanism, f scram.KeyFactors, salted []byte, now time.Time) cluster.Credential {
+	derive := func(label string) []byte {
+		mac := hmac.New(Hash(m), salted)
+		_, _ = mac.Write([]byte(label)) // never fails
+		return mac.Sum(nil)
+	}
+	stored := Hash(m)()
+	_, _ = stored.Write(derive("Client Key"))
+	return cluster.Credential{
+		ID: rand.Text(), Mechanism: m, Salt: []byte(f.Salt), Iterations: f.Iters,
+		StoredKey: stored.Sum(nil), ServerKey: derive("Server Key"), Created: now.Unix(),
+	}
+}

@@ -1,0 +1,81 @@
+package access
+
+import (
+	"context"
+	"crypto/hmac"
+	"errors"
+	"net/netip"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+var (
+	// ErrBadCredentials covers an unknown tenant, an unknown user and a wrong secret.
+	ErrBadCredentials = errcode.New(errcode.AuthenticationFailed, "user name or password is wrong")
+	// ErrThrottled means that the secret was not checked. The client may try again later.
+	ErrThrottled = errcode.New(errcode.Overloaded, "too many authentication attempts: try again later")
+)
+
+// Attempt describes who is trying to authenticate. Its names are untrusted.
+type Attempt struct {
+	Tenant, User string
+	From         netip.Addr
+}
+
+// VerifyPassword authenticates a user by its plaintext secret. It returns ErrBadCredentials or ErrThrottled.
+func (a *Authority) VerifyPassword(ctx context.Context, at Attempt, secret string) (*auth.Identity, error) {
+	return a.authenticate(ctx, at, func(m *cluster.Image) (string, error) {
+		wait, cancel := context.WithTimeout(ctx, maxDelay)
+		defer cancel()
+		if a.hashing.Acquire(wait, 1) != nil {
+			return "", ErrThrottled
+		}
+		defer a.hashing.Release(1)
+		for _, mechanism := range cluster.Mechanisms {
+			got, err := hashSecret(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), secret, a.now())
+			for _, c := range m.User(at.Tenant, at.User).CredentialsFor(mechanism) {
+				if err == nil && hmac.Equal(got.StoredKey, c.StoredKey) {
+					return c.ID, nil
+				}
+			}
+		}
+		return "", ErrBadCredentials
+	})
+}
+
+// VerifyProof completes a SCRAM exchange that started with KeyFactors. It calls proves with each of the user's
+// credentials until that returns true. It returns the same errors as VerifyPassword.
+func (a *Authority) VerifyProof(
+	ctx context.Context, at Attempt, mechanism cluster.Mechanism, proves func(cluster.Credential) bool,
+) (*auth.Identity, error) {
+	return a.authenticate(ctx, at, func(m *cluster.Image) (string, error) {
+		decoy := SaltedCredential(mechanism, KeyFactors(m, at.Tenant, at.User, mechanism), []byte(NewSecret()), a.now())
+		// Always try two credentials, so that timing does not reveal how many exist.
+		for _, c := range append(m.User(at.Tenant, at.User).CredentialsFor(mechanism), decoy, decoy)[:2] {
+			if proves(c) {
+				return c.ID, nil
+			}
+		}
+		return "", ErrBadCredentials
+	})
+}
+
+// authenticate starts a session for the credential whose ID match returns.
+func (a *Authority) authenticate(
+	ctx context.Context, at Attempt, match func(*cluster.Image) (string, error),
+) (*auth.Identity, error) {
+	var credential string
+	err := a.LimitGuesses(ctx, at, func() (err error) {
+		m := a.metadata.Image()
+		if credential, err = match(m); errors.Is(err, ErrBadCredentials) && a.catchUp(ctx, m) {
+			credential, err = match(a.metadata.Image())
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return a.Identify(at.Tenant, cluster.UserPrefix+at.User, auth.Origin{Credential: credential})
+}

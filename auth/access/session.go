@@ -1,0 +1,76 @@
+package access
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// session implements auth.Session.
+type session struct {
+	authority *Authority
+	original  *auth.Identity // as authenticated, before access rules were applied
+
+	mu    sync.Mutex // serializes updates of state
+	state atomic.Pointer[sessionState]
+}
+
+// sessionState is the result of Current for one value of Image.AccessVersion.
+type sessionState struct {
+	version  uint64
+	identity *auth.Identity
+	err      error
+}
+
+func (a *Authority) startSession(id *auth.Identity) (*auth.Identity, error) {
+	return (&session{authority: a, original: id}).update()
+}
+
+// Current implements auth.Session.
+func (s *session) Current() (*auth.Identity, error) {
+	if st := s.state.Load(); st.version == s.authority.metadata.Image().AccessVersion() {
+		return st.identity, st.err
+	}
+	return s.update()
+}
+
+func (s *session) update() (*auth.Identity, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m, old := s.authority.metadata.Image(), s.state.Load()
+	next := &sessionState{version: m.AccessVersion()}
+	if old != nil && old.err != nil || isRevoked(m, s.original) {
+		next.err = auth.ErrRevoked
+	} else if grants := s.authority.grants.get(m, s.original); old != nil && old.identity.Grants == grants {
+		next.identity = old.identity
+	} else {
+		id := *s.original
+		id.Grants, id.Session = grants, s
+		next.identity = &id
+	}
+	s.state.Store(next)
+	return next.identity, next.err
+}
+
+// isRevoked reports whether m lacks anything that the authentication of id relied on.
+func isRevoked(m *cluster.Image, id *auth.Identity) bool {
+	t, o := m.Tenant(id.Tenant), id.Origin
+	isSigner := func(k cluster.SigningKey) bool { return bytes.Equal(k.Public, id.Key) }
+	switch {
+	case t == nil || t.Incarnation != id.Incarnation,
+		id.Key != nil && !slices.ContainsFunc(t.Keys, isSigner),
+		id.Actor != "" && m.RevokedAt(id.Tenant, id.Actor) >= id.Issued.Unix():
+		return true
+	case o == nil:
+		return m.RevokedAt(id.Tenant, id.Principal) >= id.Issued.Unix()
+	}
+	user := m.User(id.Tenant, strings.TrimPrefix(id.Principal, cluster.UserPrefix))
+	return m.RevokedAt(id.Tenant, id.Principal) > o.RevokedAt ||
+		o.Credential != "" && !user.HasCredential(o.Credential) ||
+		o.Issuer != "" && t.Issuer(o.Issuer) == nil
+}

@@ -1,0 +1,93 @@
+package controller
+
+import (
+	"github.com/felixlog/felix/controller/internal/metadatapb"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// addIdentities adds the changed users, logins and revocations to d.
+func addIdentities(d *metadatapb.Delta, put, removed *cluster.Resources) {
+	d.Users, d.RemovedUsers = convert(put.Users, encodeUser), convert(removed.Users, encodeUser)
+	d.Logins, d.RemovedLogins = convert(put.Logins, encodeLogin), convert(removed.Logins, encodeLogin)
+	d.Revocations = convert(put.Revocations, encodeRevocation)
+	d.RemovedRevocations = convert(removed.Revocations, encodeRevocation)
+}
+
+func (a *deltaApplier) updateIdentities(d *metadatapb.Delta) {
+	for _, u := range d.RemovedUsers {
+		a.b.DeleteUser(a.user(u))
+	}
+	for _, u := range d.Users {
+		a.b.PutUser(a.user(u))
+	}
+	for _, l := range d.RemovedLogins {
+		a.b.DeleteLogin(decodeLogin(l))
+	}
+	for _, l := range d.Logins {
+		a.b.PutLogin(decodeLogin(l))
+	}
+	for _, r := range d.RemovedRevocations {
+		a.b.DeleteRevocation(decodeRevocation(r))
+	}
+	for _, r := range d.Revocations {
+		a.b.PutRevocation(decodeRevocation(r))
+	}
+}
+
+func encodeUser(u *cluster.User) *metadatapb.User {
+	return &metadatapb.User{Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, encodeCredential)}
+}
+
+func (a *deltaApplier) user(u *metadatapb.User) *cluster.User {
+	return &cluster.User{Tenant: u.Tenant, Name: u.Name, Credentials: convert(u.Credentials, a.credential)}
+}
+
+func encodeCredential(c cluster.Credential) *metadatapb.Credential {
+	return &metadatapb.Credential{
+		Id: c.ID, Mechanism: uint32(c.Mechanism), Salt: c.Salt, Iterations: int32(c.Iterations),
+		StoredKey: c.StoredKey, ServerKey: c.ServerKey, Created: c.Created,
+	}
+}
+
+func (a *deltaApplier) credential(c *metadatapb.Credential) cluster.Credential {
+	return cluster.Credential{
+		ID: c.Id, Mechanism: decodeEnum(a, c.Mechanism, cluster.ScramSHA512), Salt: c.Salt,
+		Iterations: int(c.Iterations), StoredKey: c.StoredKey, ServerKey: c.ServerKey, Created: c.Created,
+	}
+}
+
+func encodeLogin(l *cluster.Login) *metadatapb.Login {
+	return &metadatapb.Login{
+		Tenant: l.Tenant, Principal: l.Principal, Id: l.ID, Issuer: l.Issuer, Groups: l.Groups,
+		Request: l.Request, Digest: l.Digest, Expires: l.Expires,
+	}
+}
+
+func decodeLogin(l *metadatapb.Login) *cluster.Login {
+	return &cluster.Login{
+		Tenant: l.Tenant, Principal: l.Principal, ID: l.Id, Issuer: l.Issuer, Groups: l.Groups,
+		Request: l.Request, Digest: l.Digest, Expires: l.Expires,
+	}
+}
+
+func encodeRevocation(r *cluster.Revocation) *metadatapb.Revocation {
+	return &metadatapb.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At}
+}
+
+func decodeRevocation(r *metadatapb.Revocation) *cluster.Revocation {
+	return &cluster.Revocation{Tenant: r.Tenant, Principal: r.Principal, At: r.At}
+}
+
+func encodeIssuer(i cluster.Issuer) *metadatapb.Issuer {
+	return &metadatapb.Issuer{
+		Url: i.URL, Audiences: i.Audiences, DiscoveryUrl: i.DiscoveryURL, KeysUrl: i.KeysURL,
+		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim,
+	}
+}
+
+func decodeIssuer(i *metadatapb.Issuer) cluster.Issuer {
+	return cluster.Issuer{
+		URL: i.Url, Audiences: i.Audiences, DiscoveryURL: i.DiscoveryUrl, KeysURL: i.KeysUrl,
+		SubjectClaim: i.SubjectClaim, GroupsClaim: i.GroupsClaim,
+	}
+}

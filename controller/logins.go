@@ -1,0 +1,125 @@
+package controller
+
+import (
+	"cmp"
+	"crypto/subtle"
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// revocationSeconds is how long a revocation is kept. It far exceeds the lifetime of the tokens that a server issues.
+const revocationSeconds = 30 * 24 * 60 * 60
+
+// putIssuer stores an issuer. The proposer validates its URLs, because those rules are configurable.
+func putIssuer(b *cluster.Builder, c cluster.PutIssuer) error {
+	old, err := findTenant(b.Current(), c.Tenant)
+	if err != nil {
+		return err
+	}
+	t := withoutIssuer(*old, c.Issuer.URL)
+	switch {
+	case c.Issuer.Bytes() > cluster.MaxIssuerBytes:
+		return errcode.Newf(errcode.InvalidRequest, "the issuer's settings exceed %d bytes", cluster.MaxIssuerBytes)
+	case old.Issuer(c.Issuer.URL) != nil && !c.Replace:
+		return cluster.Conflictf(cluster.ConflictExists, "issuer %s already exists", c.Issuer.URL)
+	case len(t.Issuers) >= cluster.MaxIssuers:
+		return errcode.Newf(errcode.PolicyViolation, "tenant %s has reached its limit of %d issuers",
+			t.Name, cluster.MaxIssuers)
+	}
+	t.Issuers = append(t.Issuers, c.Issuer)
+	b.PutTenant(t)
+	return nil
+}
+
+func withoutIssuer(t cluster.Tenant, url string) cluster.Tenant {
+	t.Issuers = slices.DeleteFunc(slices.Clone(t.Issuers), func(i cluster.Issuer) bool { return i.URL == url })
+	return t
+}
+
+var errUnknownIssuer = errcode.New(errcode.ResourceNotFound, "the tenant does not trust this issuer")
+
+func deleteIssuer(b *cluster.Builder, c cluster.DeleteIssuer) error {
+	t := b.Current().Tenant(c.Tenant)
+	if t.Issuer(c.URL) == nil {
+		return errUnknownIssuer
+	}
+	b.PutTenant(withoutIssuer(*t, c.URL))
+	deleteLogins(b, c.Tenant, func(l *cluster.Login) bool { return l.Issuer == c.URL })
+	return nil
+}
+
+func findLogins(m *cluster.Image, tenant string, match func(*cluster.Login) bool) (found []*cluster.Login) {
+	for l := range m.Logins(tenant) {
+		if match(l) {
+			found = append(found, l)
+		}
+	}
+	return found
+}
+
+func deleteLogins(b *cluster.Builder, tenant string, match func(*cluster.Login) bool) {
+	for _, l := range findLogins(b.Current(), tenant, match) {
+		b.DeleteLogin(l)
+	}
+}
+
+func createLogin(b *cluster.Builder, c cluster.CreateLogin) error {
+	l := &c.Login
+	if b.Current().Tenant(l.Tenant).Issuer(l.Issuer) == nil {
+		return errUnknownIssuer
+	}
+	if l.Bytes() > cluster.MaxLoginBytes {
+		return errcode.Newf(errcode.InvalidRequest, "the groups and restrictions exceed %d bytes", cluster.MaxLoginBytes)
+	}
+	deleteLogins(b, l.Tenant, func(o *cluster.Login) bool { return o.Expires <= c.Now })
+	if err := checkRuleBytes(b.Current(), l.Bytes()); err != nil {
+		return err
+	}
+	own := findLogins(b.Current(), l.Tenant, func(o *cluster.Login) bool { return o.Principal == l.Principal })
+	if len(own) >= cluster.MaxLoginsPerPrincipal {
+		b.DeleteLogin(slices.MinFunc(own, func(x, y *cluster.Login) int { return cmp.Compare(x.Expires, y.Expires) }))
+	}
+	b.PutLogin(l)
+	return nil
+}
+
+var errLoginEnded = errcode.New(errcode.ResourceNotFound, "the login has ended")
+
+// refreshLogin implements refresh token rotation (RFC 9700, section 4.14.2). A replayed token means that two parties
+// have held it. The server cannot know which one is legitimate, so both lose the login.
+func refreshLogin(b *cluster.Builder, c cluster.RefreshLogin) error {
+	l := b.Current().Login(c.Tenant, c.Principal, c.ID)
+	if l == nil {
+		return errLoginEnded
+	}
+	if subtle.ConstantTimeCompare(l.Digest, c.Presented) != 1 || len(c.Next) == 0 {
+		b.DeleteLogin(l)
+		return errLoginEnded
+	}
+	next := *l
+	next.Digest, next.Expires = c.Next, c.Expires
+	b.PutLogin(&next)
+	return nil
+}
+
+func revokePrincipal(b *cluster.Builder, c cluster.RevokePrincipal) error {
+	r := &c.Revocation
+	_, err := findTenant(b.Current(), r.Tenant)
+	if err := cmp.Or(err, checkSubject("principal", r.Principal)); err != nil {
+		return err
+	}
+	for _, old := range slices.Collect(b.Current().Revocations(r.Tenant)) {
+		if old.At < r.At-revocationSeconds {
+			b.DeleteRevocation(old)
+		}
+	}
+	deleteLogins(b, r.Tenant, func(l *cluster.Login) bool { return l.Principal == r.Principal })
+	if err := checkRuleBytes(b.Current(), r.Bytes()); err != nil {
+		return err
+	}
+	r.At = max(r.At, b.Current().RevokedAt(r.Tenant, r.Principal)+1)
+	b.PutRevocation(r)
+	return nil
+}

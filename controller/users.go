@@ -1,0 +1,132 @@
+package controller
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+)
+
+// createUser applies c to b. On error, the caller must discard b.
+func createUser(b *cluster.Builder, c cluster.CreateUser) cluster.Result {
+	u := &c.User
+	t, err := findTenant(b.Current(), u.Tenant)
+	switch {
+	case err != nil:
+		return cluster.Result{Err: err}
+	case c.Replace:
+	case c.FirstAdmin && t.AdminCreated:
+		return cluster.Result{Unchanged: true}
+	case b.Current().User(u.Tenant, u.Name) != nil:
+		return cluster.Result{Err: cluster.Conflictf(cluster.ConflictExists, "user %s already exists", u.Name)}
+	}
+	if c.FirstAdmin {
+		marked := *t
+		marked.AdminCreated = true
+		b.PutTenant(marked)
+	}
+	err = putUser(b, u)
+	for _, p := range c.Policies {
+		p.Tenant, p.Subject = u.Tenant, u.Principal()
+		err = cmp.Or(err, putPolicy(b, p).Err)
+	}
+	for _, role := range c.Roles {
+		err = cmp.Or(err, putGrouping(b, cluster.Grouping{Tenant: u.Tenant, User: u.Principal(), Role: role}).Err)
+	}
+	return cluster.Result{Err: err}
+}
+
+func alterCredentials(b *cluster.Builder, c cluster.AlterCredentials) error {
+	old, err := findUser(b.Current(), c.Tenant, c.Name)
+	if err != nil && (!c.Create || b.Current().Tenant(c.Tenant) == nil) {
+		return err
+	}
+	u := &cluster.User{Tenant: c.Tenant, Name: c.Name}
+	for _, m := range c.Delete {
+		if len(old.CredentialsFor(m)) == 0 {
+			return errcode.Newf(errcode.ResourceNotFound, "user %.64q has no %s credential", c.Name, m)
+		}
+	}
+	for _, m := range cluster.Mechanisms {
+		replaced := slices.ContainsFunc(c.Set, func(n cluster.Credential) bool { return n.Mechanism == m })
+		if replaced || slices.Contains(c.Delete, m) {
+			continue
+		}
+		kept := old.CredentialsFor(m)
+		if c.RetireOld && len(kept) > 1 {
+			kept = kept[1:]
+		}
+		u.Credentials = append(u.Credentials, kept...)
+	}
+	u.Credentials = slices.Concat(u.Credentials, c.Set, c.Add)
+	return putUser(b, u)
+}
+
+// putUser validates and stores a user.
+func putUser(b *cluster.Builder, u *cluster.User) error {
+	if err := cmp.Or(checkUserName(u.Name), checkCredentials(u)); err != nil {
+		return err
+	}
+	if err := checkRuleBytes(b.Current(), u.Bytes()); err != nil && b.Current().User(u.Tenant, u.Name) == nil {
+		return err
+	}
+	b.PutUser(u)
+	return nil
+}
+
+// checkUserName rejects names that would be ambiguous in a URL path, after a tenant or in HTTP basic authentication.
+func checkUserName(name string) error {
+	if len(name) > cluster.MaxUserNameLength || strings.ContainsAny(name, `/\:*`) || name == "." || name == ".." {
+		return errcode.Newf(errcode.InvalidRequest,
+			`a user name must have at most %d bytes, must not contain / \ : or *, and must not be . or ..`,
+			cluster.MaxUserNameLength)
+	}
+	return checkSubject("user name", name)
+}
+
+func checkCredentials(u *cluster.User) error {
+	for _, c := range u.Credentials {
+		n, same := c.Mechanism.KeyBytes(), u.CredentialsFor(c.Mechanism)
+		switch {
+		case n == 0 || len(c.StoredKey) != n || len(c.ServerKey) != n || c.ID == "" || len(c.ID) > maxKeyIDLength:
+			return errcode.Newf(errcode.InvalidRequest, "the credential is malformed")
+		case len(c.Salt) == 0 || len(c.Salt) > cluster.MaxSaltLength:
+			return errcode.Newf(errcode.InvalidRequest, "the salt must have 1 to %d bytes", cluster.MaxSaltLength)
+		case c.Iterations < cluster.MinIterations || c.Iterations > cluster.MaxIterations:
+			return errcode.Newf(errcode.InvalidRequest, "the iteration count must be %d to %d",
+				cluster.MinIterations, cluster.MaxIterations)
+		case len(same) > 2:
+			return cluster.Conflictf(cluster.ConflictTooManyKeys,
+				"user %s already has two secrets: finish the rotation first", u.Name)
+		case !bytes.Equal(c.Salt, same[0].Salt) || c.Iterations != same[0].Iterations:
+			return cluster.Conflictf(cluster.ConflictExists, "user %s was changed concurrently: try again", u.Name)
+		}
+	}
+	return nil
+}
+
+func deleteUser(b *cluster.Builder, c cluster.DeleteUser) error {
+	u, err := findUser(b.Current(), c.Tenant, c.Name)
+	if err != nil {
+		return err
+	}
+	b.DeleteUser(u)
+	for _, p := range slices.Collect(b.Current().PoliciesOf(u.Tenant, u.Principal())) {
+		b.DeletePolicy(*p)
+	}
+	for _, g := range slices.Collect(b.Current().RolesOf(u.Tenant, u.Principal())) {
+		b.DeleteGrouping(*g)
+	}
+	return nil
+}
+
+func findUser(m *cluster.Image, tenant, name string) (*cluster.User, error) {
+	u := m.User(tenant, name)
+	if u == nil {
+		return nil, errcode.Newf(errcode.ResourceNotFound, "user %.64q does not exist", name)
+	}
+	return u, nil
+}
