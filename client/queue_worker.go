@@ -61,7 +61,8 @@ func (q *Queue) Work(ctx context.Context, o WorkOptions, handle JobHandler) erro
 	defer stop()
 	pollCtx, abortPolls := context.WithCancel(jobCtx)
 	defer abortPolls()
-	w := &worker{q: q, opts: o, handle: handle, slots: make(chan struct{}, max(o.Concurrency, 1)), stop: stop}
+	w := &worker{q: q, opts: o, handle: handle, stop: stop}
+	defer w.startHandlers(jobCtx)()
 	for started := 0; ctx.Err() == nil; {
 		shards, err := q.c.Shards(ctx, q.stream)
 		if err != nil {
@@ -85,12 +86,34 @@ type worker struct {
 	q      *Queue
 	opts   WorkOptions
 	handle JobHandler
-	slots  chan struct{} // semaphore for running handlers
-	wg     sync.WaitGroup
+	// slots is a semaphore for running and queued jobs. It includes half of Prefetch, which keeps the handlers busy
+	// during the poll for the other half.
+	slots  chan struct{}
+	queued chan *claim    // jobs that hold a slot and wait for a handler
+	wg     sync.WaitGroup // pollers, jobs and extension timers
 
 	stop     context.CancelFunc
 	failOnce sync.Once
 	err      error
+}
+
+// startHandlers starts the goroutines that run jobs. Call stop after all jobs have finished.
+func (w *worker) startHandlers(ctx context.Context) (stop func()) {
+	n := max(w.opts.Concurrency, 1)
+	w.slots = make(chan struct{}, n+w.opts.Prefetch/2)
+	w.queued = make(chan *claim, cap(w.slots))
+	var handlers sync.WaitGroup
+	for range n {
+		handlers.Go(func() {
+			for c := range w.queued {
+				w.run(ctx, c)
+			}
+		})
+	}
+	return func() {
+		close(w.queued)
+		handlers.Wait()
+	}
 }
 
 func (w *worker) report(err error) {
@@ -116,7 +139,7 @@ func (w *worker) handleRequestError(ctx context.Context, err error) {
 // pollShard starts polls until ctx ends. pollCtx cancels a poll in progress, and jobCtx cancels the handlers.
 //
 // A poll holds no slot, so that idle shards do not block busy ones. Instead, the next poll waits until all jobs of the
-// previous one have started.
+// previous one have a slot.
 func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32, shards int) {
 	for ctx.Err() == nil {
 		if w.opts.Prefetch == 0 {
@@ -129,7 +152,7 @@ func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32, s
 			runtime.Gosched() // let the other jobs of the same ack batch release their slots
 		}
 		jobs, err := w.q.Poll(pollCtx, shard, PollOptions{
-			MaxJobs: (cap(w.slots) - len(w.slots) + w.opts.Prefetch) / shards, Wait: workerPollWait,
+			MaxJobs: (cap(w.slots) - len(w.slots) + (w.opts.Prefetch+1)/2) / shards, Wait: workerPollWait,
 			Visibility: w.opts.Visibility, Consumer: w.opts.Consumer,
 		})
 		if err != nil {
@@ -141,7 +164,8 @@ func (w *worker) pollShard(ctx, pollCtx, jobCtx context.Context, shard uint32, s
 		}
 		for _, c := range claims {
 			w.slots <- struct{}{}
-			w.wg.Go(func() { w.run(jobCtx, c) })
+			w.wg.Add(1)
+			w.queued <- c
 		}
 	}
 }
@@ -168,6 +192,7 @@ func (w *worker) newClaim(ctx context.Context, job Job) *claim {
 
 // run handles a job, sends the result to the server and releases a slot.
 func (w *worker) run(ctx context.Context, c *claim) {
+	defer w.wg.Done()
 	defer func() { <-w.slots }()
 	job, failure := c.job, context.Cause(c.ctx)
 	if failure == nil {

@@ -60,6 +60,7 @@ func (r *queueReader) Read(spans []queue.Span, maxRecords int) error {
 	if err := r.st.reserveResponseMemory(r.memory, cost); err != nil {
 		return err
 	}
+	p.out = make([]wire.StreamRecord, 0, min(ids.Offset(maxRecords), spans[0].End-spans[0].From))
 	for i := range spans {
 		if err := r.readSpan(&p, &spans[i]); err != nil || p.next < p.end {
 			return err

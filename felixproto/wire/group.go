@@ -1,5 +1,10 @@
 package wire
 
+import (
+	"encoding/base64"
+	"slices"
+)
+
 // GroupScope holds the fields common to all queue group requests. A queue group distributes a shard's records among
 // competing consumers. Each request is sent to the shard's leader; other servers respond with NotLeader.
 type GroupScope struct {
@@ -225,6 +230,14 @@ type GroupRecord struct {
 func (*GroupRecords) wireType() string { return "group_records" }
 
 func (m *GroupRecords) codeFields(c *coder) {
+	if c.encoding {
+		const recordOverhead = 96 // typical size of the other fields
+		size := 0
+		for i := range m.Records {
+			size += recordOverhead + base64.StdEncoding.EncodedLen(len(m.Records[i].Payload))
+		}
+		c.dst = slices.Grow(c.dst, size)
+	}
 	list(c, "records", &m.Records, func(c *coder, r *GroupRecord) {
 		num(c, "offset", &r.Offset)
 		c.bytes("payload", &r.Payload)

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"encoding/binary"
 	"unicode/utf16"
 	"unicode/utf8"
 )
@@ -239,6 +240,9 @@ func (s *scanner) scanNumber() bool {
 // scanString consumes a string and validates its escape sequences.
 func (s *scanner) scanString() bool {
 	i := s.i + 1
+	for len(s.b)-i >= 8 && isPlainText(binary.LittleEndian.Uint64(s.b[i:])) {
+		i += 8
+	}
 	for i < len(s.b) {
 		switch c := s.b[i]; {
 		case c == '"':
@@ -257,6 +261,13 @@ func (s *scanner) scanString() bool {
 		}
 	}
 	return s.fail(FaultJSON)
+}
+
+// isPlainText reports whether none of the eight bytes in w is a control character, a quote or a backslash. It uses
+// the "hasless" and "haszero" tests from Bit Twiddling Hacks.
+func isPlainText(w uint64) bool {
+	const ones = 0x0101010101010101
+	return ((w-ones*' ')|((w^ones*'"')-ones)|((w^ones*'\\')-ones))&^w&(ones*0x80) == 0
 }
 
 // unescape decodes the escape sequence at the start of b and returns its rune and length. The length is 0 for an

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -134,6 +135,7 @@ func (q Queue) tryPoll(
 			return errGroupGone
 		}
 		for _, span := range p.spans {
+			records = slices.Grow(records, len(span.Records))
 			if span.fresh {
 				records = g.claimFresh(records, span, req)
 			} else {
