@@ -186,9 +186,21 @@ func withoutUnknownDeletes(changes []cluster.ConfigChange) []cluster.ConfigChang
 // AlterTopicDefaults changes the cluster-wide defaults of topic configs. They are in effect on this node on return. It
 // fails with UnauthorizedCluster unless the caller manages the cluster.
 func (b *Broker) AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error {
+	return b.alterCluster(ctx, caller, cmd, false) // the controller handles cmd.ValidateOnly
+}
+
+// ThrottleNode changes a broker's replication throttles. It requires the same permission as AlterTopicDefaults.
+func (b *Broker) ThrottleNode(ctx context.Context, caller *Caller, cmd cluster.ThrottleNode, validateOnly bool) error {
+	return b.alterCluster(ctx, caller, cmd, validateOnly)
+}
+
+func (b *Broker) alterCluster(ctx context.Context, caller *Caller, cmd cluster.Command, authorizeOnly bool) error {
 	if !caller.Authenticated() || !caller.ManagesCluster {
 		return errcode.Newf(errcode.UnauthorizedCluster,
 			"node.manage permission is required on cluster:*; for anonymous clients, set FELIX_KAFKA_ANONYMOUS_CLUSTER_ADMIN")
+	}
+	if authorizeOnly {
+		return nil
 	}
 	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
 	if err != nil {

@@ -32,6 +32,8 @@ type ClusterOptions struct {
 	PingInterval, SuspectAfter time.Duration
 	// MaxLag is how long a follower may trail its leader and remain in sync.
 	MaxLag time.Duration
+	// MoveBytesPerSecond limits the copying to learners, unless the metadata has a limit. 0 means no limit.
+	MoveBytesPerSecond int64
 	// MaxBatchBytes is the size of the largest batch that a client can write.
 	MaxBatchBytes int
 	// DiskStalled is the Stalled method of the vfs.Watchdog that the logs use.
@@ -59,6 +61,7 @@ func (b *Broker) initReplication() {
 		b.manager = replica.NewManager(opts)
 	} else {
 		opts.LeaseValid, opts.LeaseDuration, opts.MaxLag = c.Lease.Valid, c.LeaseDuration, c.MaxLag
+		opts.MoveBytesPerSecond = c.MoveBytesPerSecond
 		opts.WakeSender = func(to ids.BrokerID) { b.transport.Wake(to) }
 		b.manager = replica.NewManager(opts)
 		self, _ := img.Node(b.opts.Self)

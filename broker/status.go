@@ -114,6 +114,8 @@ func (b *Broker) registerReplicationMetrics(reg prometheus.Registerer) {
 		func() int64 { return b.Replication().NotServing })
 	counter("terms", "Terms of replicated shards that this node started.", func() int64 { return stats().Terms })
 	counter("handovers", "Leaderships that this node handed over.", func() int64 { return stats().Handovers })
+	counter("copied_bytes", "Bytes that this node sent to the new replicas of moving shards.",
+		b.manager.CopiedBytes)
 	counter("fetches", "Requests for records that this node lacked as a new leader.",
 		func() int64 { return stats().Fetches })
 	counter("truncations", "Times that a log was truncated to match its leader's.",

@@ -28,6 +28,10 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	b.SetLastTenantDeletion(d.LastTenantDeletion)
 	b.SetPlacementPaused(d.PlacementPaused)
 	a := deltaApplier{b: b, sets: &s.sets, err: b.SetTopicDefaults(d.TopicDefaults)}
+	b.SetMoveControl(cluster.MoveControl{
+		Rebalance:      decodeEnum(&a, d.Rebalance, cluster.RebalanceRunning),
+		BytesPerSecond: d.MoveBytesPerSecond, CopiesPaused: d.CopiesPaused,
+	})
 	a.remove(d)
 	a.put(d)
 	a.updateIdentities(d)
@@ -175,6 +179,7 @@ func (a *deltaApplier) partition(p *metadatapb.Partition) cluster.Partition {
 	}
 	out.SetTransient(cluster.Transient{
 		Target: a.brokers(p.Target), Lagging: a.brokers(p.Lagging),
+		Origin: a.brokers(p.Origin), Reason: decodeEnum(a, p.MoveReason, cluster.MoveRollback), Pinned: p.Pinned,
 		Withdrawn: a.brokers(p.Withdrawn), Recovering: a.brokers(p.Recovering),
 		Former: decodeEnum(a, p.FormerConsistency, cluster.ConsistencyReported), LostDirectory: p.LostDirectory,
 	})
@@ -216,6 +221,7 @@ func decodeNode(n *metadatapb.Node) cluster.Node {
 		PeerAddr:           n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
 		Expiry: time.Duration(n.ExpiryNanos), LeaseReads: n.LeaseReads,
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
+		Draining: n.Draining, SendRate: n.SendRate, ReceiveRate: n.ReceiveRate,
 	}
 }
 

@@ -26,6 +26,9 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 		NextProducerId:     to.NextProducerID(),
 		LastTenantDeletion: to.LastTenantDeletion(),
 		PlacementPaused:    to.PlacementPaused(),
+		Rebalance:          uint32(to.MoveControl().Rebalance),
+		MoveBytesPerSecond: to.MoveControl().BytesPerSecond,
+		CopiesPaused:       to.MoveControl().CopiesPaused,
 		TopicDefaults:      to.TopicDefaults(),
 
 		Nodes:           convert(put.Nodes, encodeNode),
@@ -93,6 +96,7 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 		PeerAddr: n.PeerAddr, NativeAddr: n.NativeAddr, Directory: n.Directory, Process: n.Process,
 		ExpiryNanos: int64(n.Expiry), LeaseReads: n.LeaseReads, KafkaListeners: string(n.KafkaListeners),
 		Unreachable: n.Unreachable, Stopping: n.Stopping, Removed: n.Removed, LiveChanged: n.LiveChanged,
+		Draining: n.Draining, SendRate: n.SendRate, ReceiveRate: n.ReceiveRate,
 	}
 }
 
@@ -124,9 +128,14 @@ func encodeTopicSettings(t *cluster.Topic) *metadatapb.Topic {
 }
 
 func encodePartition(p cluster.Partition) *metadatapb.Partition {
+	var origin []ids.BrokerID
+	if p.Moving() {
+		origin = p.Transient.Origin
+	}
 	return &metadatapb.Partition{
 		Leader: int32(p.Leader), Epoch: int32(p.Epoch),
 		TermStart: int32(p.TermStart), Version: p.Version,
+		Origin: encodeBrokers(origin), MoveReason: uint32(p.MoveReason()), Pinned: p.Pinned(),
 		Replicas: encodeBrokers(p.Replicas), Target: encodeBrokers(p.Target()), Lagging: encodeBrokers(p.Lagging()),
 		Withdrawn: encodeBrokers(p.Withdrawn()), Recovering: encodeBrokers(p.Recovering()),
 		FormerConsistency: uint32(p.Former()), LostDirectory: p.LostDirectory(),

@@ -33,6 +33,7 @@ func (e *partitionEditor) best(p *cluster.Partition, candidates []ids.BrokerID) 
 			compareBool(!e.available(a), !e.available(b)),
 			compareBool(slices.Contains(p.Recovering(), a), slices.Contains(p.Recovering(), b)),
 			compareBool(slices.Contains(p.Lagging(), a), slices.Contains(p.Lagging(), b)),
+			compareBool(e.node(a).Draining, e.node(b).Draining),
 			e.leaders[a]-e.leaders[b], m.Load(a).Leaders-m.Load(b).Leaders,
 		)
 	})
@@ -125,6 +126,7 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 		}
 		if state.Live != n.Live {
 			n.Live, n.LiveChanged = state.Live, position
+			scheduleRebalance(b, n)
 		}
 		n.Unreachable = state.Unreachable || n.Stopping
 		b.PutNode(n)
@@ -141,7 +143,7 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 			e.replaceIsolatedLeader(t, p, s)
 		}
 	})
-	restoreReplicas(b)
+	growGroupsTopic(b)
 }
 
 func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {

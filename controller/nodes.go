@@ -38,6 +38,7 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 		Incarnation: old.Incarnation + 1, Live: true, LeaseReads: c.LeaseReads, MaxMetadataVersion: c.MaxMetadataVersion,
 		KafkaListeners: c.KafkaListeners,
 	}
+	n.Draining, n.SendRate, n.ReceiveRate = old.Draining, old.SendRate, old.ReceiveRate
 	loss := lossSince(old, c)
 	switch {
 	case c.ID == "" || len(c.ID) > cluster.MaxNameLength:
@@ -66,6 +67,7 @@ func applyRegisterNode(b *cluster.Builder, c cluster.RegisterNode) cluster.Resul
 		}
 		e.replaceDownLeader(t, p)
 	})
+	scheduleRebalance(b, n)
 	return cluster.Result{Node: n}
 }
 
@@ -169,15 +171,22 @@ func stopNode(b *cluster.Builder, c cluster.StopNode) error {
 }
 
 func removeNode(b *cluster.Builder, c cluster.RemoveNode) error {
-	n, ok := b.Current().NodeByID(c.ID)
+	m := b.Current()
+	n, ok := m.NodeByID(c.ID)
+	removedWitness := func(o cluster.Node) bool { return o.Removed && slices.Contains(c.Witnesses, o.ID) }
 	switch {
 	case !ok || n.Removed:
 		return errcode.Newf(errcode.ResourceNotFound, "node %.64q does not exist", c.ID)
-	case n.Live:
-		return cluster.Conflictf(cluster.ConflictNodeLive, "node %s is live: stop it and wait until it is down", c.ID)
+	case n.Live && (!n.Draining || m.Copies(n.Broker) > 0):
+		return cluster.Conflictf(cluster.ConflictNodeLive, "node %s is live: drain it and wait until it has no shards", c.ID)
+	case slices.ContainsFunc(m.Nodes(), removedWitness):
+		return cluster.Conflictf(cluster.ConflictStalePlan, "another controller is being removed: try again")
 	}
-	n.Removed = true
+	if count := countDependents(m, n.Broker); count > 0 {
+		return cluster.Conflictf(cluster.ConflictLastReplica, "node %s may have the last good replica of %d offline shards: "+
+			"restart it, or lose their records with felixctl placement abandon", c.ID, count)
+	}
+	n.Removed, n.Live = true, false // a node without shards has no use for its lease
 	b.PutNode(n)
-	restoreReplicas(b)
 	return nil
 }

@@ -132,6 +132,9 @@ func alterPartitions(b *cluster.Builder, c cluster.AlterPartitions) []cluster.It
 			if err := e.checkChange(c.Broker, p, change); err != nil {
 				return err
 			}
+			if !t.Durable && change.Leader != p.Leader {
+				return e.relocate(p, change.Leader)
+			}
 			applyChange(t, p, change)
 			return nil
 		})

@@ -63,16 +63,13 @@ func compareAsFollower(a, b *candidate) int {
 
 // candidates returns the brokers that may hold replicas of a topic, with their load given its existing partitions.
 func candidates(m *cluster.Image, topic ids.TopicID, existing []cluster.Partition) (out []*candidate) {
-	// A group coordinator needs a Kafka listener.
-	needsKafka := topic == cluster.GroupsTopicID &&
-		slices.ContainsFunc(m.Nodes(), func(n cluster.Node) bool { return n.KafkaHost != "" && !n.Removed })
 	for _, n := range m.Nodes() {
-		if n.Removed || needsKafka && n.KafkaHost == "" {
+		if n.Removed || !m.CanHost(n, topic) {
 			continue
 		}
-		c := &candidate{broker: n.Broker, zone: n.Rack, available: n.Available(), total: m.Load(n.Broker)}
+		c := &candidate{broker: n.Broker, zone: n.Rack, available: n.Eligible(), total: m.Load(n.Broker)}
 		for i := range existing {
-			if at := slices.Index(planned(&existing[i]), n.Broker); at >= 0 {
+			if at := slices.Index(existing[i].Planned(), n.Broker); at >= 0 {
 				c.topic.Replicas++
 				if at == 0 {
 					c.topic.Leaders++
@@ -199,6 +196,7 @@ func (s *state) assignManually(m *cluster.Image, assignment [][]ids.BrokerID, fa
 			}
 		}
 		out[i] = cluster.Partition{Leader: set[0], Replicas: s.sets.intern(set)}
+		out[i].SetPinned(m.MetadataVersion() >= cluster.MetadataV2)
 	}
 	return out, nil
 }

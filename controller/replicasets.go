@@ -5,18 +5,11 @@ import (
 	"math"
 	"slices"
 
+	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
-
-// planned returns the replica set that p has or is changing to.
-func planned(p *cluster.Partition) []ids.BrokerID {
-	if len(p.Target()) > 0 {
-		return p.Target()
-	}
-	return p.Replicas
-}
 
 // setTarget makes p's leader change the replica set to target. A change of order alone takes effect at once.
 func setTarget(p *cluster.Partition, target []ids.BrokerID) {
@@ -24,25 +17,18 @@ func setTarget(p *cluster.Partition, target []ids.BrokerID) {
 	finishTarget(p)
 }
 
-// restoreReplicas plans new replicas for every shard that has too few, and replicates the groups topic once there are
-// enough brokers.
-func restoreReplicas(b *cluster.Builder) {
+// growGroupsTopic replicates the groups topic once there are enough brokers.
+func growGroupsTopic(b *cluster.Builder) {
 	m := b.Current()
-	if m.PlacementPaused() {
+	t := m.TopicByID(cluster.GroupsTopicID)
+	if t == nil || m.PlacementPaused() || t.ReplicationFactor >= cluster.GroupsReplicationFactor ||
+		len(availableOnly(candidates(m, t.ID, nil))) < cluster.GroupsReplicationFactor {
 		return
 	}
-	planner := newReplicaPlanner(m)
-	for _, t := range m.SortedTopics() {
-		next := t
-		if t.ID == cluster.GroupsTopicID && t.ReplicationFactor < cluster.GroupsReplicationFactor &&
-			len(availableOnly(candidates(m, t.ID, nil))) >= cluster.GroupsReplicationFactor {
-			next = new(*t)
-			setFactor(next, cluster.GroupsReplicationFactor)
-		}
-		if next = planner.fill(next); next != t {
-			b.ReplaceTopic(t, next)
-		}
-	}
+	next := new(*t)
+	setFactor(next, cluster.GroupsReplicationFactor)
+	addReplicas(m, next)
+	b.ReplaceTopic(t, next)
 }
 
 // setFactor changes the replication factor of t, which must be a copy. The consistency level follows, unless it was set
@@ -74,62 +60,29 @@ func raiseFactor(m *cluster.Image, t *cluster.Topic, factor int) error {
 		return err
 	}
 	setFactor(t, factor)
-	*t = *newReplicaPlanner(m).fill(t)
+	addReplicas(m, t)
 	return nil
 }
 
-// replicaPlanner chooses additional replicas for existing shards.
-type replicaPlanner struct {
-	image *cluster.Image
-	added map[ids.BrokerID]int // planned replicas, which Image.Load does not count
-}
-
-func newReplicaPlanner(m *cluster.Image) *replicaPlanner {
-	return &replicaPlanner{image: m, added: map[ids.BrokerID]int{}}
-}
-
-// fill returns t, or a copy in which shards with too few replicas have a target. A removed node, or a learner that is
-// down, stays in the set until there is a broker to replace it.
-func (r *replicaPlanner) fill(t *cluster.Topic) *cluster.Topic {
-	var brokers []*candidate
-	next := t
+// addReplicas gives a target to the shards of t, which must be a copy, that have too few replicas.
+func addReplicas(m *cluster.Image, t *cluster.Topic) {
+	brokers := candidates(m, t.ID, t.Partitions)
+	t.Partitions = slices.Clone(t.Partitions)
 	for i := range t.Partitions {
 		p := &t.Partitions[i]
-		lost := filter(planned(p), func(b ids.BrokerID) bool {
-			n, _ := r.image.Node(b)
-			return n.Removed || !n.Live && !slices.Contains(p.Replicas, b)
-		})
-		if !t.Durable || len(lost) == 0 && len(planned(p)) >= t.ReplicationFactor {
-			continue
-		}
-		if brokers == nil {
-			brokers = candidates(r.image, t.ID, t.Partitions)
-			for _, c := range brokers {
-				c.total.Replicas += r.added[c.broker]
-			}
-		}
-		if target := r.target(brokers, planned(p), lost, t.ReplicationFactor); target != nil {
-			if next == t {
-				next = new(*t)
-				next.Partitions = slices.Clone(t.Partitions)
-			}
-			setTarget(&next.Partitions[i], target)
-			next.Partitions[i].Version++
+		if target := extendSet(m, brokers, p.Planned(), t.ReplicationFactor); target != nil {
+			setTarget(p, target)
+			p.Version++
 		}
 	}
-	return next
 }
 
-// target returns set with its lost members replaced and at least factor members, as far as there are available brokers.
-// It returns nil if no broker can be added.
-func (r *replicaPlanner) target(brokers []*candidate, set, lost []ids.BrokerID, factor int) []ids.BrokerID {
-	kept, available := without(set, lost...), availableOnly(brokers)
-	target := addFollowers(r.image, available, kept, max(factor, len(set)))
-	if len(target) == len(kept) {
+// extendSet returns set with up to factor members, or nil if no broker can be added.
+func extendSet(m *cluster.Image, brokers []*candidate, set []ids.BrokerID, factor int) []ids.BrokerID {
+	available := availableOnly(brokers)
+	target := addFollowers(m, available, slices.Clone(set), factor)
+	if len(target) == len(set) {
 		return nil
-	}
-	for _, b := range target[len(kept):] {
-		r.added[b]++
 	}
 	// Choose the preferred leader again, so that new brokers get their share.
 	for _, c := range brokers {
@@ -147,7 +100,7 @@ func (r *replicaPlanner) target(brokers []*candidate, set, lost []ids.BrokerID, 
 	leader := slices.MinFunc(members, compareAsLeader)
 	leader.topic.Leaders++
 	leader.total.Leaders++
-	return slices.Concat([]ids.BrokerID{leader.broker}, without(target, leader.broker), lost[:max(0, len(set)-len(target))])
+	return placement.Prefer(target, leader.broker)
 }
 
 func reassignPartitions(b *cluster.Builder, c cluster.ReassignPartitions) []cluster.ItemResult {
@@ -155,36 +108,51 @@ func reassignPartitions(b *cluster.Builder, c cluster.ReassignPartitions) []clus
 	items := make([]cluster.ItemResult, len(c.Changes))
 	for i, r := range c.Changes {
 		items[i].Err = e.edit(r.Topic, r.Partition, func(t *cluster.Topic, p *cluster.Partition) error {
-			if r.Replicas == nil && len(p.Target()) == 0 {
-				return errcode.New(errcode.NoReassignmentInProgress, "the partition is not being reassigned")
+			move := cluster.ShardMove{To: r.Replicas, Reason: cluster.MoveOperator, Pin: true}
+			if r.Replicas == nil {
+				if !p.Moving() {
+					return errcode.New(errcode.NoReassignmentInProgress, "the partition is not being reassigned")
+				}
+				move.To, move.Reason = p.Origin(), cluster.MoveRollback
 			}
-			setTarget(p, slices.Clone(r.Replicas))
-			return e.checkTarget(t, p, r.Replicas)
+			if err := e.checkTarget(t, p, move.To); err != nil {
+				return err
+			}
+			e.startMove(p, move)
+			return nil
 		})
 	}
 	for _, t := range e.copies {
-		smallest := slices.MinFunc(t.Partitions,
-			func(a, b cluster.Partition) int { return cmp.Compare(len(planned(&a)), len(planned(&b))) })
-		setFactor(t, len(planned(&smallest)))
+		deriveFactor(t)
 	}
 	e.flush()
 	return items
+}
+
+// deriveFactor sets the replication factor of t, which must be a copy, to the size of its smallest planned set.
+func deriveFactor(t *cluster.Topic) {
+	smallest := slices.MinFunc(t.Partitions,
+		func(a, b cluster.Partition) int { return cmp.Compare(len(a.Planned()), len(b.Planned())) })
+	setFactor(t, len(smallest.Planned()))
 }
 
 func (e *partitionEditor) checkTarget(t *cluster.Topic, p *cluster.Partition, target []ids.BrokerID) error {
 	switch {
 	case !t.Durable:
 		return errcode.New(errcode.InvalidReplicaAssignment, "an in-memory stream cannot be reassigned")
-	case target != nil && len(target) == 0, len(target) > math.MaxInt16:
+	case len(target) == 0, len(target) > math.MaxInt16:
 		return errcode.Newf(errcode.InvalidReplicaAssignment, "a partition cannot have %d replicas", len(target))
 	}
 	for i, b := range target {
 		if slices.Contains(target[:i], b) {
 			return errcode.Newf(errcode.InvalidReplicaAssignment, "broker %d is listed twice", b)
 		}
-		if !e.live(b) && !slices.Contains(p.Replicas, b) {
-			return errcode.Newf(errcode.InvalidReplicaAssignment, "broker %d is not live", b)
+		if (!e.live(b) || e.node(b).Draining) && !slices.Contains(p.Replicas, b) {
+			return errcode.Newf(errcode.InvalidReplicaAssignment, "broker %d is not live, or is draining", b)
 		}
+	}
+	if !e.viable(p, target) {
+		return errcode.New(errcode.InvalidReplicaAssignment, notViable)
 	}
 	return nil
 }

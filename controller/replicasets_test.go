@@ -42,14 +42,3 @@ func TestRaiseReplicationFactor(t *testing.T) {
 		}
 	}
 }
-
-func TestRemovedNodeIsReplaced(t *testing.T) {
-	f := newTestFleet(t, 5, "", brokerSet{1, 2, 3})
-	f.run(errcode.PolicyViolation, cluster.RemoveNode{ID: "n3"})
-	f.update(nil, 3)
-	f.expect("leader 1 of [1 2 3], epoch 0 since 0")
-	f.run(errcode.OK, cluster.RemoveNode{ID: "n3"})
-	f.expect("leader 1 of [1 2 3], epoch 0 since 0, target [1 2 4]")
-	f.update(nil, 3, 4) // the replacement fails while it is copying
-	f.expect("leader 1 of [1 2 3], epoch 0 since 0, target [1 2 5]")
-}

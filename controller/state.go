@@ -170,7 +170,7 @@ func executeFleet(b *cluster.Builder, position uint64, cmd cluster.Command) (res
 	case cluster.AbandonShard:
 		res.Err = abandonShard(b, c)
 	default:
-		res.Err = errcode.Newf(errcode.Internal, "controller: unknown command %T", cmd)
+		res = executeMoves(b, cmd)
 	}
 	return res
 }

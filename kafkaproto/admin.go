@@ -21,6 +21,7 @@ type adminBackend interface {
 	CreatePartitions(ctx context.Context, caller *Caller, topics []broker.NewPartitions,
 		validateOnly bool) []broker.TopicResult
 	ReassignPartitions(ctx context.Context, caller *Caller, changes []cluster.Reassignment) []broker.TopicResult
+	ThrottleNode(ctx context.Context, caller *Caller, cmd cluster.ThrottleNode, validateOnly bool) error
 	AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error
 	AlterTopicConfigs(ctx context.Context, caller *Caller, topics []broker.ConfigChanges,
 		validateOnly bool) []broker.TopicResult

@@ -24,8 +24,8 @@ import (
 // sets, deletes, appends and subtracts. Both change each resource atomically. A duplicate resource, or a resource with
 // a duplicate key, gets one INVALID_REQUEST result.
 //
-// Differences from Kafka: only topics and their cluster-wide defaults (the broker resource with an empty name) can be
-// altered. AlterConfigs keeps felix.consistency unless the request sets it.
+// Differences from Kafka: only topics, their cluster-wide defaults (the broker resource with an empty name) and
+// replication throttles can be altered. AlterConfigs keeps felix.consistency unless the request sets it.
 
 // resourceChange holds the changes to one resource in an AlterConfigs or IncrementalAlterConfigs request.
 type resourceChange struct {
@@ -142,8 +142,8 @@ func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) [
 		var t *cluster.Topic
 		if key == (resourceKey{kind: kmsg.ConfigResourceTypeBroker}) && !duplicate {
 			o.err = c.alterTopicDefaults(r, replace, validateOnly)
-		} else if r.onlyDeletesBrokerConfigs() && !duplicate {
-			o.err = r.validate()
+		} else if r.kind == kmsg.ConfigResourceTypeBroker && !duplicate {
+			o.err = c.alterThrottles(r, replace, validateOnly)
 		} else if t, o.err = c.alterableTopic(image, r, duplicate); o.err == nil {
 			wanted = append(wanted, broker.ConfigChanges{
 				Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Replace: replace, Changes: r.changes,
@@ -175,9 +175,6 @@ func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate
 	switch {
 	case duplicate:
 		return nil, errDuplicateResource
-	case r.kind == kmsg.ConfigResourceTypeBroker:
-		return nil, errcode.Newf(errcode.InvalidRequest,
-			"the configs of one broker are read-only: change its settings, or set a topic default with --entity-default")
 	case r.kind != kmsg.ConfigResourceTypeTopic:
 		return nil, unsupportedResourceError(r.kind)
 	}
@@ -189,11 +186,4 @@ func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate
 		return nil, err
 	}
 	return t, r.validate()
-}
-
-// onlyDeletesBrokerConfigs reports whether r succeeds without effect, because one broker never has dynamic configs.
-// kafka-reassign-partitions sends such a request to clear replication throttles.
-func (r *resourceChange) onlyDeletesBrokerConfigs() bool {
-	return r.kind == kmsg.ConfigResourceTypeBroker && len(r.changes) > 0 &&
-		!slices.ContainsFunc(r.changes, func(c cluster.ConfigChange) bool { return c.Op != cluster.ConfigDelete })
 }

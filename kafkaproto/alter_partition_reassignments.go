@@ -16,8 +16,7 @@ import (
 //
 // The leader moves the partition to its new replicas one at a time, and ListPartitionReassignments shows the progress.
 //
-// Differences from Kafka: a cancellation (null replicas) keeps the steps that have completed. The request requires
-// stream.manage on each topic instead of a cluster permission.
+// Differences from Kafka: the request requires stream.manage on each topic instead of a cluster permission.
 
 func handleAlterPartitionReassignments(c *call) {
 	req := c.req.(*kmsg.AlterPartitionAssignmentsRequest)

@@ -141,6 +141,7 @@ func (d *configDescriber) describeBroker(
 		}
 		out.Configs = append(out.Configs, d.brokerConfig(b))
 	}
+	d.describeThrottles(requested.ConfigNames, out)
 	return nil
 }
 

@@ -62,7 +62,7 @@ func (s *shard) chooseSuccessor() *link {
 	}
 	l := s.link(p.Replicas[0])
 	if l == nil || l.lag.steady < steadyTicks || l.lag.behind > 0 || !l.mayLead() ||
-		s.m.image.Load().PlacementPaused() {
+		s.m.image.Load().PlacementPaused() && !p.Pinned() {
 		return nil
 	}
 	return l

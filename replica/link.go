@@ -108,7 +108,8 @@ func (s *shard) setLinks(brokers []ids.BrokerID) {
 	})
 	for _, b := range brokers {
 		if b != s.self() && s.link(b) == nil {
-			l := &link{shard: s, broker: b, peer: s.m.peer(b), lag: lagTracker{lagging: true}}
+			// The initial goal is empty, so reaching it must not count as being in sync.
+			l := &link{shard: s, broker: b, peer: s.m.peer(b), lag: lagTracker{lagging: true, behind: graceTicks}}
 			l.reconnect()
 			s.links = append(s.links, l)
 		}

@@ -20,6 +20,9 @@ type Manager struct {
 	leased atomic.Bool // the lease was valid at the last tick
 	lapsed atomic.Bool // a check has found the lease expired since the last tick
 
+	copies      copyBucket
+	copiedBytes atomic.Int64
+
 	// An idle shard is in no queue.
 	ticking, proposing, working queue[shard]
 
@@ -31,7 +34,8 @@ type Manager struct {
 
 // peer is another node and the links that have messages for it.
 type peer struct {
-	up atomic.Bool
+	up     atomic.Bool
+	copies copyBucket
 	// Followers that are catching up have their own queue, so that they cannot starve those that commits wait for.
 	live, catchUp queue[link]
 }
@@ -50,6 +54,7 @@ func (m *Manager) ApplyImage(img *cluster.Image) {
 	type change struct{ from, to *cluster.Topic }
 	var changes []change
 	old := m.image.Swap(img)
+	m.updateCopyRates()
 	if old != nil && old.Features() != img.Features() {
 		for _, t := range img.SortedTopics() {
 			m.applyTopic(nil, t)
@@ -138,6 +143,7 @@ func (m *Manager) SetHealth(h Health) {
 
 // Tick advances time by TickInterval and checks the lease. Calls must not overlap.
 func (m *Manager) Tick() {
+	m.refillCopyBuckets()
 	valid := m.leaseValid()
 	// Even a lapse between two ticks ends the terms, because the rejected callers are waiting for the next one.
 	if m.lapsed.Swap(false) && m.leased.Swap(false) {

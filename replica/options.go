@@ -70,6 +70,8 @@ type ManagerOptions struct {
 	LeaseDuration time.Duration
 	// MaxLag is how long a reachable follower may trail the leader and remain in sync. Default 10 s.
 	MaxLag time.Duration
+	// MoveBytesPerSecond limits the copying to learners, unless the metadata has a limit. 0 means no limit.
+	MoveBytesPerSecond int64
 	// TransferBytes is the size of a MsgAppend, unless a single batch is larger. Default 1 MiB.
 	TransferBytes int
 

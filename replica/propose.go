@@ -56,7 +56,7 @@ func (s *shard) wantsToPropose() bool {
 		return false
 	case s.lead.proposal.pending || s.readySuccessor() != nil || s.wantsNewLevel() || s.nextReplicas() != nil:
 		return true
-	case s.ownStanding() != standingOf(&s.assignment, s.self()) || s.wantsToReport():
+	case s.relocating() || s.ownStanding() != standingOf(&s.assignment, s.self()) || s.wantsToReport():
 		return true
 	default:
 		return s.countFollowers(func(l *link) bool { return l.standing() != l.recorded }) > 0
@@ -69,7 +69,9 @@ func (s *shard) propose() cluster.PartitionChange {
 		Topic: s.id.Topic, Partition: s.id.Partition, Version: s.assignment.Version,
 		Leader: s.self(), Replicas: s.assignment.Replicas,
 	}
-	if l := s.readySuccessor(); l != nil {
+	if s.relocating() {
+		s.proposeRelocation(&c)
+	} else if l := s.readySuccessor(); l != nil {
 		c.Leader, c.NewTerm, s.lead.proposal.handover = l.broker, true, true
 	} else if s.wantsNewLevel() {
 		c.AdoptConsistency = true

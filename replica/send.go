@@ -70,7 +70,7 @@ func (l *link) wantsProbe() bool { return l.probe || l.member && l.sent < l.shar
 func (l *link) wantsChange(r *Replica) bool {
 	p := &l.logs[r.kind]
 	full := p.inflightBytes >= l.windowBytes() || len(p.inflight) >= windowMessages
-	if full || !l.heard || l.paused || l.halted(r.kind) {
+	if full || !l.heard || l.paused || l.halted(r.kind) || l.throttled() {
 		return false
 	}
 	return !p.matches || p.update || p.next.End < r.position.End
@@ -133,6 +133,7 @@ func (l *link) pullChange(r *Replica, dst []Message) []Message {
 	sent := inflight{seq: msg.Seq, bytes: l.windowBytes()}
 	if t := &msg.Transfer; msg.Type == MsgAppend {
 		sent.end, sent.bytes = t.End, msg.payloadBytes()
+		l.chargeCopy(sent.bytes)
 		p.next.Position = Position{max(p.next.Epoch, r.log.EpochAt(t.End-1)), t.End}
 		p.next.PurgedEnd, p.purgeFloor = max(p.next.PurgedEnd, t.PurgedEnd), msg.PurgeFloor
 	}

@@ -46,6 +46,7 @@ type shard struct {
 	assignment      cluster.Partition
 	level           cluster.Consistency
 	held            bool // this node is a replica or a learner
+	inMemory        bool // the shard is ephemeral
 	replicated      bool // the replica set has other members
 	quorum          bool // majorities protect the shard; otherwise the lease does
 	reports         bool // a Quorum shard under the lease, whose commits wait for a report to the controller
@@ -115,6 +116,7 @@ func (s *shard) assign(t *cluster.Topic, p *cluster.Partition) {
 		s.resolveProposals()
 	}
 	wasHeld := s.held
+	s.inMemory = !t.Durable
 	s.assignment, s.level, s.held = *p, t.ConsistencyOf(p), holds(t, p, s.self())
 	s.replicated, s.quorum = t.Durable && len(p.Replicas) > 1, t.UsesQuorum(p)
 	s.reports = s.replicated && s.level == cluster.ConsistencyReported
@@ -264,6 +266,8 @@ func (s *shard) advance() {
 	}
 	if s.replicated {
 		s.advanceHandover()
+	} else if s.inMemory {
+		s.advanceRelocation()
 	}
 	s.advanceTerm()
 }

@@ -71,8 +71,10 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
 		Reports:                  n.collectReports,
-		Queues:                   queueLister{n},
-		ReadyTimeout:             c.ReadyTimeout, ReadyCache: c.ReadyCache,
+		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.fleet.mover.Lost,
+
+		Queues:       queueLister{n},
+		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,
 			APIURL:    n.apiURL(),

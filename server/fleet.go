@@ -16,6 +16,7 @@ const stopNoticeTimeout = time.Second
 // fleetState holds the node's part in tracking which brokers are alive.
 type fleetState struct {
 	options  fleet.Options
+	mover    *fleet.Mover
 	stops    []context.CancelFunc
 	graceful bool // announceStop was called
 }
@@ -35,7 +36,10 @@ func (n *Node) startFleet(ctx context.Context) {
 		Timing:     fleet.Timing{Heartbeat: c.HeartbeatInterval, Expiry: c.ExpiryTimeout, Margin: c.RegrantMargin},
 		Metrics:    fleet.NewMetrics(n.registry, n.controller.Image), Logger: n.rootLogger.Named("fleet"),
 	}
+	n.fleet.mover = fleet.NewMover(n.fleet.options,
+		fleet.MovePolicy{Limits: c.MoveLimits, RestoreAfter: c.RestoreAfter, RebalanceAfter: c.RebalanceAfter})
 	if c.Enabled() {
+		n.runFleetTask(ctx, func(ctx context.Context) { n.fleet.mover.Run(ctx, n.controller) })
 		n.runFleetTask(ctx, func(ctx context.Context) { fleet.Serve(ctx, n.fleet.options) })
 	}
 }

@@ -22,8 +22,9 @@ func (n *Node) setUpReplication() *broker.ClusterOptions {
 	opts := &broker.ClusterOptions{
 		Peers: n.peers, Lease: n.agent, LeaseDuration: n.fleet.options.Timing.Lease(), OnSuspects: n.agent.SetSuspects,
 		PingInterval: c.PingInterval, SuspectAfter: c.SuspectAfter, MaxLag: c.ReplicaLagTime,
-		MaxBatchBytes: int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes)),
-		DiskStalled:   watchdog.Stalled, OnHung: n.suspendClients,
+		MoveBytesPerSecond: int64(c.MoveBytesPerSecond),
+		MaxBatchBytes:      int(max(n.config.Kafka.MaxRequestBytes, n.config.MaxBatchDecodedBytes)),
+		DiskStalled:        watchdog.Stalled, OnHung: n.suspendClients,
 	}
 	if c.SuspectAfter == 0 { // leaders must still notice dead followers
 		opts.OnSuspects, opts.SuspectAfter = func([]ids.BrokerID) {}, c.ExpiryTimeout

@@ -34,7 +34,7 @@ func assignmentOf(m *cluster.Image, s shard) apitypes.Assignment {
 		ShardName: s.name(),
 		Leader:    nodeName(m, p.Leader), Replicas: nodeNames(m, p.Replicas), Generation: int64(p.Epoch),
 		InSync: nodeNames(m, m.LiveInSync(p)), Target: nodeNames(m, p.Target()), State: "active",
-		Offline: string(m.Offline(t, p)),
+		Offline: string(m.Offline(t, p)), Pinned: p.Pinned(),
 	}
 	if b.Offline != "" {
 		b.State = "assigning"

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"net/http"
 	"strings"
 
 	"github.com/felixlog/felix/auth"
@@ -12,7 +13,9 @@ import (
 // needsSync reports whether a request must see the changes that were made through other nodes. Public keys and
 // the state of the cluster are exempt, so that they stay readable while the controllers have no leader.
 func (rt *route) needsSync() bool {
-	return rt.auth != authNone && strings.Contains(rt.path, "/tenants")
+	movesShards := rt.method != http.MethodGet &&
+		(strings.HasPrefix(rt.path, "/v1/shard-moves") || strings.HasPrefix(rt.path, "/v1/nodes"))
+	return rt.auth != authNone && (strings.Contains(rt.path, "/tenants") || movesShards)
 }
 
 func (c *call) sync() error {

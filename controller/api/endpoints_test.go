@@ -142,6 +142,12 @@ var endpoints = map[string]endpoint{
 	"DELETE /v1/shard-moves/{owner}/{namespace}/{stream}/{shard}": {
 		exists: "acme ns s 0", missing: "acme ns s 1", perm: permNodeManage, ok: 409, absent: 404,
 	},
+	"POST /v1/nodes/{node}/drain": {exists: "node-1", missing: "node-9", perm: permNodeManage, ok: 409, absent: 404},
+	"PATCH /v1/nodes/{node}": {
+		exists: "node-1", missing: "node-9", body: `{"lifecycle":"live"}`, perm: permNodeManage, ok: 200, absent: 404,
+	},
+	"POST /v1/placement/rebalance":  {body: `{}`, perm: permNodeManage, ok: 200},
+	"POST /v1/placement/throttle":   {body: `{}`, perm: permNodeManage, ok: 200},
 	"GET /v1/placement/plan":        {perm: permNodeView, ok: 200},
 	"GET /v1/placement/replication": {perm: permNodeView, ok: 200},
 	"POST /v1/placement/pause":      {perm: permNodeManage, ok: 200},

@@ -28,7 +28,7 @@ func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
 				Features: featureNames(cluster.AllFeatures, n.MaxMetadataVersion),
 			},
 		},
-		Placement: apitypes.Placement{Eligible: n.Available(), Routable: n.Live, Reasons: []string{}},
+		Placement: apitypes.Placement{Eligible: n.Eligible(), Routable: n.Live, Reasons: []string{}},
 	}
 	if n.KafkaHost != "" {
 		b.Node.Spec.KafkaAddr = net.JoinHostPort(n.KafkaHost, strconv.Itoa(int(n.KafkaPort)))
@@ -40,6 +40,10 @@ func (c *call) nodeOf(n cluster.Node) apitypes.PlacedNode {
 		b.Placement.Reasons = []string{"shutting down"}
 	case n.Unreachable:
 		b.Placement.Reasons = []string{"unreachable"}
+	}
+	if n.Draining {
+		b.Placement.Reasons = append(b.Placement.Reasons, "draining")
+		b.Placement.Remaining = new(c.image.Copies(n.Broker))
 	}
 	return b
 }
@@ -93,11 +97,4 @@ func getNode(c *call) (response, error) {
 		return response{}, notFound("node %s does not exist", truncate(c.params["node"]))
 	}
 	return ok(c.nodeOf(n)), nil
-}
-
-func removeNode(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeManage); err != nil {
-		return response{}, err
-	}
-	return c.execute(cluster.RemoveNode{ID: ids.NodeID(c.params["node"])})
 }

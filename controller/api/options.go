@@ -51,6 +51,10 @@ type Options struct {
 	Reports func(ctx context.Context) []NodeReport
 	// Queues serves the queue listings. If it is nil, they are unavailable.
 	Queues Queues
+	// MoveLimits applies to moves that are started through this server.
+	MoveLimits cluster.MoveLimits
+	// Lost returns the brokers that have been down long enough to be replaced. It is optional.
+	Lost func() []ids.BrokerID
 	// Bootstrap configures ServeBootstrap.
 	Bootstrap BootstrapOptions
 
@@ -93,6 +97,9 @@ func (o Options) withDefaults() Options {
 	o.Region = cmp.Or(o.Region, "local")
 	if o.Reports == nil {
 		o.Reports = func(context.Context) []NodeReport { return nil }
+	}
+	if o.Lost == nil {
+		o.Lost = func() []ids.BrokerID { return nil }
 	}
 	if o.Ready == nil {
 		o.Ready = func(context.Context) error { return nil }

@@ -2,7 +2,6 @@ package api
 
 import (
 	"cmp"
-	"math"
 	"net/http"
 	"slices"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/controller/api/apitypes"
+	"github.com/felixlog/felix/controller/placement"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -18,7 +18,7 @@ import (
 const (
 	codeUnknownShard       = "unknown_shard"
 	codeUnknownNode        = "unknown_node"
-	codeDestinationNotLive = "destination_not_live"
+	codeDestinationNotLive = cluster.ConflictDestinationNotLive
 	codeAlreadyLeader      = "already_leader"
 	codeNotMoving          = "not_moving"
 	codeUnknownFeature     = "unknown_feature"
@@ -49,65 +49,6 @@ func (c *call) boolQuery(name string) (bool, error) {
 		return false, badRequest("%s must be true or false", name)
 	}
 	return v, nil
-}
-
-func listMoves(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeView); err != nil {
-		return response{}, err
-	}
-	out := apitypes.Moves{Paused: c.image.PlacementPaused(), Items: []apitypes.Move{}}
-	for s := range allShards(c.image) {
-		p := s.partition()
-		for _, b := range learners(p) {
-			out.Items = append(out.Items, apitypes.Move{
-				ShardName: s.name(), Leader: nodeName(c.image, p.Leader), Destination: nodeName(c.image, b),
-				Step: actionRestoring, Generation: int64(p.Epoch),
-			})
-		}
-	}
-	return ok(out), nil
-}
-
-// startMove validates a shard move and then rejects it, because this API cannot start moves yet.
-func startMove(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeManage); err != nil {
-		return response{}, err
-	}
-	var req apitypes.MoveRequest
-	if err := c.readBody(&req); err != nil {
-		return response{}, err
-	}
-	kind, index := valueOr(req.Kind, kindStream), valueOr(req.Shard, -1)
-	err := cmp.Or(required("tenant_id", req.TenantID), required("namespace", req.Namespace),
-		required("stream", req.Stream), required("destination", req.Destination), checkKind(kind))
-	if err != nil {
-		return response{}, err
-	}
-	if index < 0 || index > math.MaxInt32 {
-		return response{}, badRequest("shard must be a non-negative integer")
-	}
-	s, err := c.findShard(req.TenantID, req.Namespace, req.Stream, kind, index)
-	if err != nil {
-		return response{}, err
-	}
-	n, exists := c.image.NodeByID(ids.NodeID(req.Destination))
-	switch {
-	case !exists:
-		return response{}, newError(http.StatusNotFound, codeUnknownNode, "node %s does not exist",
-			truncate(req.Destination))
-	case s.partition().Leader == n.Broker:
-		return response{}, newError(http.StatusConflict, codeAlreadyLeader, "node %s is already the shard's leader",
-			n.ID)
-	case !n.Live:
-		return response{}, newError(http.StatusConflict, codeDestinationNotLive, "node %s is not live", n.ID)
-	}
-	return response{}, movesUnsupported()
-}
-
-// movesUnsupported returns the error for a valid request that would move a shard.
-func movesUnsupported() error {
-	return newError(http.StatusServiceUnavailable, codeUnavailable,
-		"this API cannot start or cancel moves: use a Kafka partition reassignment")
 }
 
 func checkKind(kind string) error {
@@ -146,17 +87,6 @@ func (c *call) shardInPath() (shard, error) {
 	return c.findShard(c.params["owner"], c.params["namespace"], c.params["stream"], kind, index)
 }
 
-func cancelMove(c *call) (response, error) {
-	s, err := c.shardInPath()
-	if err != nil {
-		return response{}, err
-	}
-	if len(s.partition().Target()) > 0 {
-		return response{}, movesUnsupported()
-	}
-	return response{}, newError(http.StatusConflict, codeNotMoving, "the shard is not moving")
-}
-
 func abandonShard(c *call) (response, error) {
 	s, err := c.shardInPath()
 	if err != nil {
@@ -185,27 +115,28 @@ func (c *call) setPaused(paused bool) (response, error) {
 
 // Pending placement actions.
 const (
-	actionWaiting     = "waiting"     // the shard is offline until a node returns
+	actionWaiting     = "waiting"     // the shard is offline, or its move has not started
 	actionRestoring   = "restoring"   // its replica set is changing
 	actionUnplaceable = "unplaceable" // it needs a replica for which there is no node
 )
 
 // planOf returns the pending action for s. The Action is empty if there is none.
-func planOf(m *cluster.Image, s shard) apitypes.PlanEntry {
+func planOf(m *cluster.Image, plan *placement.Plan, moves map[ids.ShardID]cluster.ShardMove, s shard) apitypes.PlanEntry {
 	p, e := s.partition(), apitypes.PlanEntry{ShardName: s.name()}
-	removed := func(b ids.BrokerID) bool {
-		n, _ := m.Node(b)
-		return n.Removed
-	}
+	move, planned := moves[s.id()]
+	_, unplaceable := slices.BinarySearchFunc(plan.Unplaceable, s.id(), ids.ShardID.Compare)
 	switch reason := m.Offline(s.topic, p); {
 	case reason == cluster.LeaderDown:
 		e.Action, e.Reason = actionWaiting, "node "+nodeName(m, p.Leader)+" hosts the shard and is not live"
 	case reason != cluster.Online:
 		e.Action, e.Reason = actionWaiting, "the shard is offline: "+string(reason)
 	case len(p.Target()) > 0:
-		e.Action, e.Reason = actionRestoring, "the replicas are changing to "+strings.Join(nodeNames(m, p.Target()), ", ")
-	case len(p.Replicas) < s.desiredReplicas() || slices.ContainsFunc(p.Replicas, removed):
-		e.Action, e.Reason = actionUnplaceable, "no node is available for a new replica, or placement is paused"
+		e.Action, e.Reason = stepOf(p), "the replicas are changing to "+strings.Join(nodeNames(m, p.Target()), ", ")
+	case unplaceable:
+		e.Action, e.Reason = actionUnplaceable, "no node is available for a new replica"
+	case planned:
+		e.Action = actionWaiting
+		e.Reason = move.Reason.String() + ": the replicas will change to " + strings.Join(nodeNames(m, move.To), ", ")
 	}
 	return e
 }
@@ -218,6 +149,8 @@ func getPlan(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	from = filter(from, func(s shard) bool { return planOf(c.image, s).Action != "" })
-	return ok(paginate(p, from, shard.key, func(s shard) any { return planOf(c.image, s) })), nil
+	plan := c.plan(c.image)
+	moves := movesByShard(plan)
+	from = filter(from, func(s shard) bool { return planOf(c.image, plan, moves, s).Action != "" })
+	return ok(paginate(p, from, shard.key, func(s shard) any { return planOf(c.image, plan, moves, s) })), nil
 }

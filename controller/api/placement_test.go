@@ -71,7 +71,7 @@ func TestShardMoveErrorCodes(t *testing.T) {
 	}{
 		{move("s0", 0, "stream", "node-1"), 409, codeAlreadyLeader},
 		{move("s0", 0, "stream", "node-2"), 409, codeDestinationNotLive},
-		{move("s0", 0, "stream", "node-3"), 503, codeUnavailable},
+		{move("s0", 0, "stream", "node-3"), 200, ""},
 		{move("s0", 0, "stream", "node-9"), 404, codeUnknownNode},
 		{move("s0", 1, "stream", "node-1"), 404, codeUnknownShard},
 		{move("none", 0, "stream", "node-1"), 404, codeUnknownShard},

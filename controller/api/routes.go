@@ -38,7 +38,7 @@ var (
 // handler reads the table.
 var apiRoutes []route
 
-func init() { apiRoutes = slices.Concat(newAPIRoutes(), queueRoutes()) }
+func init() { apiRoutes = slices.Concat(newAPIRoutes(), scalingRoutes(), queueRoutes()) }
 
 // allRoutes returns the routes of both listeners, including optional ones.
 func allRoutes() []route {
@@ -317,13 +317,6 @@ func newAPIRoutes() []route {
 			extraErrors: []int{http.StatusNotFound},
 		},
 		{
-			method: http.MethodDelete, path: "/v1/nodes/{node}",
-			auth: authAnyTenant, perm: "node.manage on cluster:*",
-			summary: "Remove a broker that is down, and rebuild its replicas on other brokers", handle: removeNode,
-			responses:   map[int]any{http.StatusNoContent: nil},
-			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
-		},
-		{
 			method: http.MethodGet, path: "/v1/controllers",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
 			summary: "List the members of the metadata log", handle: listControllers,
@@ -371,20 +364,22 @@ func newAPIRoutes() []route {
 		{
 			method: http.MethodGet, path: "/v1/shard-moves",
 			auth: authAnyTenant, perm: "node.view on cluster:*",
-			summary: "List the replicas that are being added to shards", handle: listMoves,
+			summary: "List the shard moves in progress", handle: listMoves,
 			responses: map[int]any{http.StatusOK: apitypes.Moves{}},
 		},
 		{
 			method: http.MethodPost, path: "/v1/shard-moves",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
-			summary: "Move a shard to another node (not supported yet)", handle: startMove,
+			summary: "Move a shard to another node", handle: startMove,
+			responses:   map[int]any{http.StatusOK: apitypes.MoveResult{}},
 			request:     apitypes.MoveRequest{},
 			extraErrors: []int{http.StatusNotFound, http.StatusConflict, http.StatusServiceUnavailable},
 		},
 		{
 			method: http.MethodDelete, path: "/v1/shard-moves/{owner}/{namespace}/{stream}/{shard}",
 			auth: authAnyTenant, perm: "node.manage on cluster:*",
-			summary: "Cancel a shard move (not supported yet)", handle: cancelMove,
+			summary: "Cancel a shard move and restore the original replicas", handle: cancelMove,
+			responses: map[int]any{http.StatusOK: apitypes.MoveResult{}},
 			query: []parameter{{
 				name: "kind", description: "Whether the shard belongs to a stream (the default) or a cache.",
 				schema: kindSchema,

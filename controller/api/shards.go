@@ -116,7 +116,7 @@ func yieldNamespace(m *cluster.Image, ns *cluster.Namespace, kind, after string,
 
 // learners returns the brokers that are copying p in order to join its replica set.
 func learners(p *cluster.Partition) []ids.BrokerID {
-	return slices.DeleteFunc(slices.Clone(p.Target()), func(b ids.BrokerID) bool { return slices.Contains(p.Replicas, b) })
+	return cluster.Subtract(p.Target(), p.Replicas)
 }
 
 func nodeNames(m *cluster.Image, brokers []ids.BrokerID) []string {

@@ -26,12 +26,14 @@ type Metrics struct {
 	heartbeatFailures *prometheus.CounterVec
 	transitions       *prometheus.CounterVec
 	updateFailures    prometheus.Counter
+	moves             moveMetrics
 }
 
 // NewMetrics registers the metrics with reg. The cluster's health is computed from image at each scrape.
 func NewMetrics(reg prometheus.Registerer, image func() *cluster.Image) *Metrics {
 	f := promauto.With(reg)
 	m := &Metrics{
+		moves: newMoveMetrics(f),
 		heartbeats: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_broker_heartbeats_total", Help: "Heartbeats that renewed this node's lease.",
 		}),
@@ -115,4 +117,36 @@ func collectHealth(image *cluster.Image, ch chan<- prometheus.Metric) {
 	for desc, count := range shards {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(count))
 	}
+}
+
+// moveMetrics describes the work of a Mover.
+type moveMetrics struct {
+	started              *prometheus.CounterVec
+	conflicts            prometheus.Counter
+	waiting, unplaceable prometheus.Gauge
+}
+
+func newMoveMetrics(f promauto.Factory) moveMetrics {
+	return moveMetrics{
+		started: f.NewCounterVec(prometheus.CounterOpts{
+			Name: "felix_shard_moves_started_total", Help: "Moves that this node planned and started as the controller leader.",
+		}, []string{"reason"}),
+		conflicts: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_shard_assignment_write_conflicts_total",
+			Help: "Planned moves that were rejected because the metadata had changed. They are planned again.",
+		}),
+		waiting: f.NewGauge(prometheus.GaugeOpts{
+			Name: "felix_shard_moves_waiting",
+			Help: "Planned moves that a limit or a pause keeps from starting. Only the controller leader reports them.",
+		}),
+		unplaceable: f.NewGauge(prometheus.GaugeOpts{
+			Name: "felix_shards_unplaceable",
+			Help: "Shards that need a new replica for which there is no broker. Only the controller leader reports them.",
+		}),
+	}
+}
+
+func (m moveMetrics) setBacklog(waiting, unplaceable int) {
+	m.waiting.Set(float64(waiting))
+	m.unplaceable.Set(float64(unplaceable))
 }

@@ -9,7 +9,7 @@ func (n Node) Available() bool { return n.Live && !n.Unreachable }
 // shards of such a cache do not fail over before that lease has expired.
 func (n Node) ReadsOnLease(t *Topic) bool { return n.LeaseReads && t.storesCache() }
 
-// UpdateFleet records the liveness of nodes, replaces failed leaders and plans the replacement of missing replicas.
+// UpdateFleet records the liveness of nodes, replaces failed leaders and grows the groups topic.
 // It must commit in the controller term in which it was decided, because a later leader may have renewed the leases.
 type UpdateFleet struct{ Nodes []NodeState }
 
@@ -32,8 +32,13 @@ type StopNode struct {
 	Surrender bool
 }
 
-// RemoveNode declares that a node that is down will not return. Its replicas are copied to other nodes.
-type RemoveNode struct{ ID ids.NodeID }
+// RemoveNode declares that a node that is down will not return, so that its replicas are copied to other nodes. It also
+// accepts a live node that has been drained, whose process then exits.
+type RemoveNode struct {
+	ID ids.NodeID
+	// Witnesses are the controllers that keep the majority. The command fails if one of them has been removed meanwhile.
+	Witnesses []ids.NodeID
+}
 
 // AbandonShard brings an offline shard back with the replicas that are live, or with an empty log if there are none.
 // Records that only the other replicas hold are lost.
@@ -47,7 +52,7 @@ type AbandonShard struct {
 type ReassignPartitions struct{ Changes []Reassignment }
 
 // Reassignment names the new replicas of a partition, preferred leader first. If Replicas is nil, it cancels a
-// reassignment and keeps the current replicas.
+// reassignment and restores the original replicas.
 type Reassignment struct {
 	Topic     ids.TopicID
 	Partition int32

@@ -69,7 +69,7 @@ func (m *Image) LiveInSync(p *Partition) []ids.BrokerID {
 // Node lifecycles, as named in the control API.
 const (
 	LifecycleLive     = "live"
-	LifecycleDraining = "draining" // shutting down
+	LifecycleDraining = "draining" // shutting down, or being emptied by an operator
 	LifecycleDown     = "down"     // its lease has expired
 	LifecycleLeft     = "left"     // shut down cleanly, or removed
 )
@@ -77,7 +77,7 @@ const (
 // Lifecycle returns one of the Lifecycle constants.
 func (n Node) Lifecycle() string {
 	switch {
-	case n.Live && n.Stopping:
+	case n.Live && (n.Stopping || n.Draining):
 		return LifecycleDraining
 	case n.Live:
 		return LifecycleLive

@@ -33,6 +33,8 @@ type Image struct {
 	revocations   sortedSet[*Revocation]
 	accessVersion uint64
 
+	moveControl MoveControl
+
 	// deleted holds up to MaxDeletedTopicIDs recently deleted topic IDs, oldest first. Versions share it, so never
 	// append in place.
 	deleted []ids.TopicID

@@ -7,7 +7,7 @@ func (d *ConfigDef) Inapplicable() string {
 	case "file.delete.delay.ms":
 		return "segment files are deleted immediately, which does not disturb readers"
 	case "follower.replication.throttled.replicas", "leader.replication.throttled.replicas":
-		return "this release runs a single node"
+		return "throttles apply to all new replicas, and never to other followers"
 	case "local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
 		"remote.storage.enable":
 		return "tiered storage is not supported"

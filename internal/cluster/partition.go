@@ -21,7 +21,7 @@ type Partition struct {
 	// Replicas is the replica set, of which majorities are counted. The first replica is the preferred leader.
 	Replicas []ids.BrokerID
 
-	// Transient is nil in a healthy, idle shard, which keeps partitions small. Use the accessors of Partition.
+	// Transient is nil in most healthy, idle shards, which keeps partitions small. Use the accessors of Partition.
 	Transient *Transient
 }
 

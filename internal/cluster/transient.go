@@ -12,6 +12,11 @@ type Transient struct {
 	// Target, if not empty, is the replica set that the shard is changing to, one member at a time. A broker that is
 	// only in Target is a learner: it receives records but does not count toward a majority.
 	Target []ids.BrokerID
+	// Origin is the replica set from before the change, and Reason is its cause. They are cleared with Target.
+	Origin []ids.BrokerID
+	Reason MoveReason
+	// Pinned reports that an operator chose the replicas, so a rebalance must not change them.
+	Pinned bool
 
 	// Lagging lists the replicas that are not in sync. Commits and promotions do not rely on it for safety.
 	Lagging []ids.BrokerID
@@ -29,6 +34,7 @@ type Transient struct {
 
 func (t *Transient) equal(o *Transient) bool {
 	return t.Former == o.Former && t.LostDirectory == o.LostDirectory &&
+		t.Reason == o.Reason && t.Pinned == o.Pinned && slices.Equal(t.Origin, o.Origin) &&
 		slices.Equal(t.Target, o.Target) && slices.Equal(t.Lagging, o.Lagging) &&
 		slices.Equal(t.Withdrawn, o.Withdrawn) && slices.Equal(t.Recovering, o.Recovering)
 }
@@ -45,8 +51,11 @@ func (p *Partition) transient() *Transient {
 // SetTransient replaces all transient fields.
 func (p *Partition) SetTransient(t Transient) {
 	p.Transient = nil
+	if len(t.Target) == 0 {
+		t.Origin, t.Reason = nil, 0
+	}
 	if len(t.Target)+len(t.Lagging)+len(t.Withdrawn)+len(t.Recovering) > 0 ||
-		t.Former != ConsistencyDefault || t.LostDirectory != "" {
+		t.Former != ConsistencyDefault || t.LostDirectory != "" || t.Pinned {
 		p.Transient = new(t)
 	}
 }

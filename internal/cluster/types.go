@@ -30,6 +30,11 @@ type Node struct {
 	// applied that version, because an older image may show it as the leader of shards that have failed over.
 	LiveChanged uint64
 
+	// These fields are set by operators and outlast a restart.
+	Draining bool // the node's shards move to other brokers, and it receives no new ones
+	// SendRate and ReceiveRate limit the copying to learners in bytes per second, unless they are 0 (KIP-73).
+	SendRate, ReceiveRate int64
+
 	Expiry     time.Duration // see RegisterNode
 	LeaseReads bool          // see Node.ReadsOnLease
 	Directory  string        // see RegisterNode

@@ -32,9 +32,10 @@ type NodeStatus struct {
 
 // Placement reports whether a node can receive new shards and client traffic, and if not, why.
 type Placement struct {
-	Eligible bool     `json:"eligible"`
-	Routable bool     `json:"routable"`
-	Reasons  []string `json:"reasons"`
+	Eligible  bool     `json:"eligible"`
+	Routable  bool     `json:"routable"`
+	Reasons   []string `json:"reasons"`
+	Remaining *int     `json:"remaining_shards,omitempty" jsonschema_description:"Number of shards that the node still has. Present only during and after a drain."`
 }
 
 // Regions lists the regions that contain at least one node.

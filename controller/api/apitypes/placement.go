@@ -17,35 +17,10 @@ type Assignment struct {
 	InSync     []string `json:"in_sync"`
 	Target     []string `json:"target,omitempty" jsonschema_description:"The replica set that the shard is changing to."`
 	Offline    string   `json:"offline,omitempty" jsonschema:"enum=directory_lost,enum=leader_down,enum=leader_unreachable,enum=no_majority" jsonschema_description:"Why the shard cannot be served. Omitted if it can."`
+	Pinned     bool     `json:"pinned,omitempty" jsonschema_description:"An operator chose the replicas, so a rebalance does not move them."`
 	Generation int64    `json:"generation" jsonschema_description:"The leader epoch."`
 	State      string   `json:"state" jsonschema:"enum=assigning,enum=active,enum=draining"`
 	Routing    string   `json:"routing,omitempty" jsonschema:"enum=modulo,enum=jump_hash" jsonschema_description:"Omitted for modulo."`
-}
-
-// MoveRequest is a request to move a shard to another node.
-type MoveRequest struct {
-	TenantID    string  `json:"tenant_id"`
-	Namespace   string  `json:"namespace"`
-	Stream      string  `json:"stream" jsonschema_description:"Name of the stream or cache."`
-	Shard       *int64  `json:"shard" jsonschema_description:"Zero-based shard index."`
-	Kind        *string `json:"kind,omitempty" jsonschema:"enum=stream,enum=cache"`
-	Destination string  `json:"destination"`
-	DryRun      bool    `json:"dry_run,omitempty"`
-}
-
-// Move describes a shard move in progress.
-type Move struct {
-	ShardName
-	Leader      string `json:"leader"`
-	Destination string `json:"destination"`
-	Step        string `json:"step"`
-	Generation  int64  `json:"generation"`
-}
-
-// Moves lists the shard moves in progress.
-type Moves struct {
-	Paused bool   `json:"paused"`
-	Items  []Move `json:"items"`
 }
 
 // Paused reports whether automatic shard placement is paused.

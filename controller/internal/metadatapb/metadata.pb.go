@@ -36,6 +36,9 @@ type Delta struct {
 	NextProducerId     int64             `protobuf:"varint,6,opt,name=next_producer_id,json=nextProducerId" json:"next_producer_id,omitempty"`
 	LastTenantDeletion uint64            `protobuf:"varint,7,opt,name=last_tenant_deletion,json=lastTenantDeletion" json:"last_tenant_deletion,omitempty"`
 	PlacementPaused    bool              `protobuf:"varint,8,opt,name=placement_paused,json=placementPaused" json:"placement_paused,omitempty"`
+	Rebalance          uint32            `protobuf:"varint,80,opt,name=rebalance" json:"rebalance,omitempty"` // 0 idle, 1 pending, 2 running
+	MoveBytesPerSecond int64             `protobuf:"varint,81,opt,name=move_bytes_per_second,json=moveBytesPerSecond" json:"move_bytes_per_second,omitempty"`
+	CopiesPaused       bool              `protobuf:"varint,82,opt,name=copies_paused,json=copiesPaused" json:"copies_paused,omitempty"`
 	TopicDefaults      map[string]string `protobuf:"bytes,9,rep,name=topic_defaults,json=topicDefaults" json:"topic_defaults,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	PendingFeatures    uint32            `protobuf:"varint,105,opt,name=pending_features,json=pendingFeatures" json:"pending_features,omitempty"` // the bits of the cluster.Features that are not finalized
 	// The results of the entry's commands that may be retried. They are not part of the image.
@@ -151,6 +154,27 @@ func (x *Delta) GetLastTenantDeletion() uint64 {
 func (x *Delta) GetPlacementPaused() bool {
 	if x != nil {
 		return x.PlacementPaused
+	}
+	return false
+}
+
+func (x *Delta) GetRebalance() uint32 {
+	if x != nil {
+		return x.Rebalance
+	}
+	return 0
+}
+
+func (x *Delta) GetMoveBytesPerSecond() int64 {
+	if x != nil {
+		return x.MoveBytesPerSecond
+	}
+	return 0
+}
+
+func (x *Delta) GetCopiesPaused() bool {
+	if x != nil {
+		return x.CopiesPaused
 	}
 	return false
 }
@@ -353,6 +377,9 @@ type Node struct {
 	Unreachable        bool                   `protobuf:"varint,11,opt,name=unreachable" json:"unreachable,omitempty"`
 	Stopping           bool                   `protobuf:"varint,12,opt,name=stopping" json:"stopping,omitempty"`
 	Removed            bool                   `protobuf:"varint,13,opt,name=removed" json:"removed,omitempty"`
+	Draining           bool                   `protobuf:"varint,80,opt,name=draining" json:"draining,omitempty"`
+	SendRate           int64                  `protobuf:"varint,81,opt,name=send_rate,json=sendRate" json:"send_rate,omitempty"`
+	ReceiveRate        int64                  `protobuf:"varint,82,opt,name=receive_rate,json=receiveRate" json:"receive_rate,omitempty"`
 	LiveChanged        uint64                 `protobuf:"varint,14,opt,name=live_changed,json=liveChanged" json:"live_changed,omitempty"`
 	Directory          string                 `protobuf:"bytes,15,opt,name=directory" json:"directory,omitempty"`
 	Process            uint64                 `protobuf:"varint,16,opt,name=process" json:"process,omitempty"`
@@ -488,6 +515,27 @@ func (x *Node) GetRemoved() bool {
 		return x.Removed
 	}
 	return false
+}
+
+func (x *Node) GetDraining() bool {
+	if x != nil {
+		return x.Draining
+	}
+	return false
+}
+
+func (x *Node) GetSendRate() int64 {
+	if x != nil {
+		return x.SendRate
+	}
+	return 0
+}
+
+func (x *Node) GetReceiveRate() int64 {
+	if x != nil {
+		return x.ReceiveRate
+	}
+	return 0
 }
 
 func (x *Node) GetLiveChanged() uint64 {
@@ -1365,6 +1413,9 @@ type Partition struct {
 	TermStart         int32                  `protobuf:"varint,4,opt,name=term_start,json=termStart" json:"term_start,omitempty"`
 	Version           uint32                 `protobuf:"varint,5,opt,name=version" json:"version,omitempty"`
 	Target            []int32                `protobuf:"varint,6,rep,packed,name=target" json:"target,omitempty"`
+	Origin            []int32                `protobuf:"varint,80,rep,packed,name=origin" json:"origin,omitempty"`
+	MoveReason        uint32                 `protobuf:"varint,81,opt,name=move_reason,json=moveReason" json:"move_reason,omitempty"` // 0 restore, 1 operator, 2 drain, 3 balance, 4 rollback
+	Pinned            bool                   `protobuf:"varint,82,opt,name=pinned" json:"pinned,omitempty"`
 	Lagging           []int32                `protobuf:"varint,7,rep,packed,name=lagging" json:"lagging,omitempty"`
 	Withdrawn         []int32                `protobuf:"varint,8,rep,packed,name=withdrawn" json:"withdrawn,omitempty"`
 	Recovering        []int32                `protobuf:"varint,9,rep,packed,name=recovering" json:"recovering,omitempty"`
@@ -1444,6 +1495,27 @@ func (x *Partition) GetTarget() []int32 {
 		return x.Target
 	}
 	return nil
+}
+
+func (x *Partition) GetOrigin() []int32 {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+func (x *Partition) GetMoveReason() uint32 {
+	if x != nil {
+		return x.MoveReason
+	}
+	return 0
+}
+
+func (x *Partition) GetPinned() bool {
+	if x != nil {
+		return x.Pinned
+	}
+	return false
 }
 
 func (x *Partition) GetLagging() []int32 {
@@ -1873,7 +1945,7 @@ var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescript
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xaf\x0e\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xa5\x0f\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -1884,7 +1956,10 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"nextBroker\x12(\n" +
 	"\x10next_producer_id\x18\x06 \x01(\x03R\x0enextProducerId\x120\n" +
 	"\x14last_tenant_deletion\x18\a \x01(\x04R\x12lastTenantDeletion\x12)\n" +
-	"\x10placement_paused\x18\b \x01(\bR\x0fplacementPaused\x12O\n" +
+	"\x10placement_paused\x18\b \x01(\bR\x0fplacementPaused\x12\x1c\n" +
+	"\trebalance\x18P \x01(\rR\trebalance\x121\n" +
+	"\x15move_bytes_per_second\x18Q \x01(\x03R\x12moveBytesPerSecond\x12#\n" +
+	"\rcopies_paused\x18R \x01(\bR\fcopiesPaused\x12O\n" +
 	"\x0etopic_defaults\x18\t \x03(\v2(.felix.metadata.Delta.TopicDefaultsEntryR\rtopicDefaults\x12)\n" +
 	"\x10pending_features\x18i \x01(\rR\x0fpendingFeatures\x123\n" +
 	"\breceipts\x18( \x03(\v2\x17.felix.metadata.ReceiptR\breceipts\x12*\n" +
@@ -1916,7 +1991,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\x0eremoved_logins\x18= \x03(\v2\x15.felix.metadata.LoginR\rremovedLogins\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc6\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x05\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06broker\x18\x02 \x01(\x05R\x06broker\x12\x1d\n" +
@@ -1935,7 +2010,10 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"nativeAddr\x12 \n" +
 	"\vunreachable\x18\v \x01(\bR\vunreachable\x12\x1a\n" +
 	"\bstopping\x18\f \x01(\bR\bstopping\x12\x18\n" +
-	"\aremoved\x18\r \x01(\bR\aremoved\x12!\n" +
+	"\aremoved\x18\r \x01(\bR\aremoved\x12\x1a\n" +
+	"\bdraining\x18P \x01(\bR\bdraining\x12\x1b\n" +
+	"\tsend_rate\x18Q \x01(\x03R\bsendRate\x12!\n" +
+	"\freceive_rate\x18R \x01(\x03R\vreceiveRate\x12!\n" +
 	"\flive_changed\x18\x0e \x01(\x04R\vliveChanged\x12\x1c\n" +
 	"\tdirectory\x18\x0f \x01(\tR\tdirectory\x12\x18\n" +
 	"\aprocess\x18\x10 \x01(\x04R\aprocess\x12!\n" +
@@ -2024,7 +2102,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\breported\x18i \x01(\bR\breported\x1a<\n" +
 	"\x0eOverridesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd4\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x03\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x11R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x1a\n" +
@@ -2032,7 +2110,11 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
 	"term_start\x18\x04 \x01(\x05R\ttermStart\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\rR\aversion\x12\x16\n" +
-	"\x06target\x18\x06 \x03(\x05R\x06target\x12\x18\n" +
+	"\x06target\x18\x06 \x03(\x05R\x06target\x12\x16\n" +
+	"\x06origin\x18P \x03(\x05R\x06origin\x12\x1f\n" +
+	"\vmove_reason\x18Q \x01(\rR\n" +
+	"moveReason\x12\x16\n" +
+	"\x06pinned\x18R \x01(\bR\x06pinned\x12\x18\n" +
 	"\alagging\x18\a \x03(\x05R\alagging\x12\x1c\n" +
 	"\twithdrawn\x18\b \x03(\x05R\twithdrawn\x12\x1e\n" +
 	"\n" +

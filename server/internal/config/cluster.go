@@ -34,11 +34,15 @@ type ClusterConfig struct {
 	PingInterval, ReplicaLagTime                    time.Duration
 	SuspectAfter                                    time.Duration // 0 disables fast failover
 
-	MoveHold        time.Duration // 0 holds no requests
-	MoveHoldMax     int
-	HandoffTimeout  time.Duration    // 0 skips the handover
-	PendingFeatures cluster.Features // not finalized when the cluster is created
-	QuorumReads     string           // "majority" or "lease"
+	MoveHold           time.Duration // 0 holds no requests
+	MoveLimits         cluster.MoveLimits
+	MoveBytesPerSecond int
+	RestoreAfter       time.Duration
+	RebalanceAfter     time.Duration
+	MoveHoldMax        int
+	HandoffTimeout     time.Duration    // 0 skips the handover
+	PendingFeatures    cluster.Features // not finalized when the cluster is created
+	QuorumReads        string           // "majority" or "lease"
 }
 
 // Enabled reports whether the node is a member of a cluster, rather than standalone.

@@ -49,7 +49,7 @@ const (
 func settings() []setting {
 	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), queueSettings(),
 		apiSettings(), tlsSettings(), quotaSettings(), storageSettings(), membershipSettings(), peerSettings(),
-		failureDetectionSettings(), leadershipSettings(), inapplicableSettings())
+		failureDetectionSettings(), leadershipSettings(), placementSettings(), inapplicableSettings())
 }
 
 func processSettings() []setting {

@@ -191,3 +191,37 @@ func bindInitialFeatures(pending *cluster.Features) binding {
 		},
 	}
 }
+
+func placementSettings() []setting {
+	return []setting{
+		{
+			Key: "shard_moves_max_concurrent", Env: "FELIX_SHARD_MOVES_MAX_CONCURRENT", Kind: "n", Default: "512",
+			Doc: "Maximum number of shards that move at a time. Kafka reassignments and increases of a replication " +
+				"factor count toward it, but always start.",
+			bind: func(c *Config) binding { return bindInt(&c.Cluster.MoveLimits.Cluster, 1, math.MaxInt32) },
+		},
+		{
+			Key: "shard_moves_max_per_node", Env: "FELIX_SHARD_MOVES_MAX_PER_NODE", Kind: "n", Default: "128",
+			Doc:  "Maximum number of moving shards that one broker sends or receives at a time.",
+			bind: func(c *Config) binding { return bindInt(&c.Cluster.MoveLimits.PerNode, 1, math.MaxInt32) },
+		},
+		{
+			Key: "shard_move_bytes_per_sec", Env: "FELIX_SHARD_MOVE_BYTES_PER_SEC", Kind: "n", Default: "0",
+			Doc: "Maximum bytes per second that this broker copies to new replicas. 0 means no limit. " +
+				"`felixctl placement throttle` overrides it.",
+			bind: func(c *Config) binding { return bindInt(&c.Cluster.MoveBytesPerSecond, 0, math.MaxInt) },
+		},
+		{
+			Key: "shard_restore_after_ms", Env: "FELIX_SHARD_RESTORE_AFTER_MS", Kind: "ms", Default: "300000",
+			Doc: "How long a broker is down before its replicas are rebuilt on other brokers. 0 waits for " +
+				"`felixctl node rm`.",
+			bind: func(c *Config) binding { return bindMillis(&c.Cluster.RestoreAfter, 0) },
+		},
+		{
+			Key: "shard_rebalance_after_ms", Env: "FELIX_SHARD_REBALANCE_AFTER_MS", Kind: "ms", Default: "30000",
+			Doc: "Time after the last change to the brokers before shards move onto a new one. 0 waits for " +
+				"`felixctl node add` or `felixctl placement rebalance`.",
+			bind: func(c *Config) binding { return bindMillis(&c.Cluster.RebalanceAfter, 0) },
+		},
+	}
+}

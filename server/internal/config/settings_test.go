@@ -35,6 +35,7 @@ func settingsMarkdown() string {
 		{"Connections between nodes", peerSettings()},
 		{"Failure detection", failureDetectionSettings()},
 		{"Leadership", leadershipSettings()},
+		{"Shard moves", placementSettings()},
 		{"Accepted for compatibility", inapplicableSettings()},
 	}
 	cell := func(s string) string {

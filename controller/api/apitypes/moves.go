@@ -1,0 +1,88 @@
+package apitypes
+
+// MoveRequest is a request to move a shard to another node.
+type MoveRequest struct {
+	TenantID    string  `json:"tenant_id"`
+	Namespace   string  `json:"namespace"`
+	Stream      string  `json:"stream" jsonschema_description:"Name of the stream or cache."`
+	Shard       *int64  `json:"shard" jsonschema_description:"Zero-based shard index."`
+	Kind        *string `json:"kind,omitempty" jsonschema:"enum=stream,enum=cache"`
+	Destination string  `json:"destination"`
+	Source      string  `json:"source,omitempty" jsonschema_description:"The replica to replace. If omitted, the destination becomes the leader, and replaces the leader's replica unless it has one."`
+	DryRun      bool    `json:"dry_run,omitempty"`
+}
+
+// MoveResult is the response to starting or cancelling a move.
+type MoveResult struct {
+	Step        string     `json:"step" jsonschema:"enum=staged,enum=cancel"`
+	Assignment  Assignment `json:"assignment"`
+	DryRun      bool       `json:"dry_run,omitempty"`
+	ZonesBefore int        `json:"zones_before,omitempty"`
+	ZonesAfter  int        `json:"zones_after,omitempty"`
+}
+
+// Move describes a shard move in progress.
+type Move struct {
+	ShardName
+	Leader      string   `json:"leader"`
+	Destination string   `json:"destination" jsonschema_description:"The first new replica, or else the preferred leader."`
+	Origin      []string `json:"origin" jsonschema_description:"The replica set that a cancellation restores."`
+	Target      []string `json:"target"`
+	Step        string   `json:"step" jsonschema:"enum=staged,enum=restoring,enum=replacing" jsonschema_description:"staged or restoring while records are copied, then replacing."`
+	Reason      string   `json:"reason" jsonschema:"enum=operator,enum=drain,enum=balance,enum=restore,enum=rollback"`
+	Generation  int64    `json:"generation"`
+	LagRecords  *int64   `json:"lag_records,omitempty" jsonschema_description:"Offsets left to copy. Omitted if the leader did not respond."`
+	Problem     string   `json:"problem,omitempty" jsonschema_description:"Why the move cannot progress."`
+}
+
+// Moves lists the shard moves in progress.
+type Moves struct {
+	Paused         bool   `json:"paused"`
+	CopiesPaused   bool   `json:"copies_paused,omitempty"`
+	BytesPerSecond int64  `json:"bytes_per_second,omitempty"`
+	Rebalance      string `json:"rebalance,omitempty" jsonschema:"enum=pending,enum=running"`
+	Waiting        int    `json:"waiting,omitempty" jsonschema_description:"Number of planned moves that have not started."`
+	Items          []Move `json:"items"`
+}
+
+// Throttle limits the copying of records to new replicas. A request leaves omitted fields unchanged.
+type Throttle struct {
+	BytesPerSecond *int64 `json:"bytes_per_second,omitempty" jsonschema_description:"Limit for each sending broker. 0 restores the brokers' own settings."`
+	CopiesPaused   *bool  `json:"copies_paused,omitempty"`
+}
+
+// RebalanceRequest is a request to spread the shards evenly over the brokers.
+type RebalanceRequest struct {
+	Unpin   bool   `json:"unpin,omitempty" jsonschema_description:"Also move shards that an operator has placed."`
+	DryRun  bool   `json:"dry_run,omitempty"`
+	NewNode string `json:"new_node,omitempty" jsonschema_description:"In a dry run, assume that this broker has joined and is not draining."`
+	Zone    string `json:"zone,omitempty" jsonschema_description:"The zone of new_node."`
+}
+
+// NodeUpdate is a request to start or end a drain.
+type NodeUpdate struct {
+	Lifecycle string `json:"lifecycle" jsonschema:"enum=live,enum=draining"`
+}
+
+// Forecast describes the moves that are planned after a change.
+type Forecast struct {
+	DryRun      bool          `json:"dry_run,omitempty"`
+	Total       int           `json:"total_moves"`
+	Moves       []PlannedMove `json:"moves" jsonschema_description:"The first 1000 moves."`
+	Unplaceable int           `json:"unplaceable" jsonschema_description:"Number of shards that need a replica for which there is no broker."`
+	InMemory    int           `json:"in_memory" jsonschema_description:"Number of in-memory shards that move and lose their contents."`
+}
+
+// PlannedMove is a move that has not started.
+type PlannedMove struct {
+	ShardName
+	From   []string `json:"from"`
+	To     []string `json:"to"`
+	Reason string   `json:"reason"`
+}
+
+// NodeChange is a node and the moves that are planned after a change to it.
+type NodeChange struct {
+	PlacedNode
+	Forecast
+}

@@ -1,0 +1,66 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// gain is how much a move reduces three measures, in order of importance: the pairs of replicas that share a zone, and
+// the sums of the squared loads of the brokers, for the topic and for all topics. Every balancing move has a
+// lexicographically positive gain, so a rebalance terminates.
+type gain [3]int
+
+// The gains that a move must exceed in the first and second pass. Spreading each topic first avoids moves that only
+// the totals would justify, and that would later be undone.
+var thresholds = []gain{{0, 0, cluster.MaxPartitions}, {}}
+
+func (g gain) exceeds(o gain) bool { return slices.Compare(g[:], o[:]) > 0 }
+
+// balance spreads the replicas and, once they have stopped moving, the preferred leaders.
+func (pl *planner) balance() {
+	for _, improve := range []func([]ids.BrokerID, gain) []ids.BrokerID{pl.moveReplica, pl.moveLeader} {
+		for _, threshold := range thresholds {
+			pl.pass(cluster.MoveBalance, pl.movable, func(s shard) []ids.BrokerID { return improve(s.Replicas, threshold) })
+		}
+		if len(pl.Moves)+pl.inFlight > 0 {
+			return
+		}
+	}
+	pl.Balanced = true
+}
+
+// movable excludes in-memory shards, because a move discards their contents.
+func (pl *planner) movable(s shard) bool {
+	return s.topic.Durable && !s.Moving() && !s.Pinned() && !pl.anyOf(s.Replicas, (*broker).leaving)
+}
+
+// moveReplica returns set with the one replacement that gains the most, if that exceeds the threshold.
+func (pl *planner) moveReplica(set []ids.BrokerID, threshold gain) []ids.BrokerID {
+	best := set
+	for at, id := range set {
+		from, to := &pl.brokers[id], pl.destination(set, at)
+		if to == nil {
+			break
+		}
+		g := gain{
+			pl.sharingZone(set, at, from) - pl.sharingZone(set, at, to),
+			from.topic.Replicas - to.topic.Replicas - 1, from.total.Replicas - to.total.Replicas - 1,
+		}
+		if g.exceeds(threshold) {
+			best, threshold = slices.Clone(set), g
+			best[at] = to.Broker
+		}
+	}
+	return best
+}
+
+// moveLeader returns set with another preferred leader, if the gain exceeds the threshold.
+func (pl *planner) moveLeader(set []ids.BrokerID, threshold gain) []ids.BrokerID {
+	from, to := &pl.brokers[set[0]], pl.leastLeading(set)
+	if (gain{0, from.topic.Leaders - to.topic.Leaders - 1, from.total.Leaders - to.total.Leaders - 1}).exceeds(threshold) {
+		return Prefer(set, to.Broker)
+	}
+	return set
+}

@@ -1,0 +1,257 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Plan lists the moves that a cluster needs next, regardless of limits and pauses.
+type Plan struct {
+	Moves []cluster.ShardMove // at most one per shard, the most urgent first
+	// Unplaceable lists the shards that need a new replica for which there is no broker.
+	Unplaceable []ids.ShardID
+	// Balanced reports that the running rebalance has nothing left to do.
+	Balanced bool
+}
+
+// broker is a node and its load after all moves in flight and all moves planned so far. Leaders are preferred leaders.
+type broker struct {
+	cluster.Node
+	lost         bool
+	topic, total cluster.Load // of the current topic and of all topics
+}
+
+func (b *broker) leaving() bool { return b.lost || b.Draining }
+
+type planner struct {
+	Plan
+	image    *cluster.Image
+	topics   []*cluster.Topic
+	brokers  []broker // indexed by broker ID
+	targets  map[*cluster.Partition][]ids.BrokerID
+	inFlight int
+
+	topic        *cluster.Topic // the current topic
+	destinations []*broker      // the brokers that can receive its replicas
+}
+
+// New plans the moves for m. The replicas of removed brokers, and of those in lost that are down, are replaced.
+func New(m *cluster.Image, lost []ids.BrokerID) *Plan {
+	pl := &planner{
+		image: m, topics: m.SortedTopics(), brokers: make([]broker, m.NextBroker()),
+		targets: map[*cluster.Partition][]ids.BrokerID{},
+	}
+	stable := true // a broker that may return soon would make a rebalance move shards twice
+	for _, n := range m.Nodes() {
+		b := &pl.brokers[n.Broker]
+		b.Node, b.lost = n, n.Removed || !n.Live && slices.Contains(lost, n.Broker)
+		stable = stable && (n.Available() || b.leaving())
+	}
+	pl.countTotals()
+	pl.pass(cluster.MoveRollback, pl.obsolete, rollback)
+	pl.pass(cluster.MoveRestore, pl.incomplete, pl.replace)
+	pl.pass(cluster.MoveDrain, pl.ledByDraining, pl.drain)
+	pl.pass(cluster.MoveDrain, pl.followedByDraining, pl.drain)
+	if stable && m.MoveControl().Rebalance == cluster.RebalanceRunning {
+		pl.balance()
+	}
+	slices.SortFunc(pl.Unplaceable, ids.ShardID.Compare)
+	pl.Unplaceable = slices.Compact(pl.Unplaceable)
+	return &pl.Plan
+}
+
+// shard is a partition and its topic.
+type shard struct {
+	*cluster.Partition
+	topic *cluster.Topic
+	index int32
+}
+
+// pass plans a move for each shard that has none yet, that matches, and for which choose returns a different set.
+func (pl *planner) pass(reason cluster.MoveReason, matches func(shard) bool, choose func(shard) []ids.BrokerID) {
+	for _, t := range pl.topics {
+		for i := range t.Partitions {
+			s := shard{&t.Partitions[i], t, int32(i)}
+			if !matches(s) || pl.targets[s.Partition] != nil ||
+				reason.Automatic() && pl.image.Offline(t, s.Partition) != cluster.Online {
+				continue
+			}
+			pl.selectTopic(t)
+			from, to := s.Planned(), choose(s)
+			if slices.Equal(from, to) {
+				continue
+			}
+			for _, load := range []func(*broker) *cluster.Load{topicLoad, totalLoad} {
+				pl.count(from, load, -1)
+				pl.count(to, load, 1)
+			}
+			pl.targets[s.Partition] = to
+			pl.Moves = append(pl.Moves, cluster.ShardMove{Topic: t.ID, Partition: s.index, From: from, To: to, Reason: reason})
+		}
+	}
+}
+
+func topicLoad(b *broker) *cluster.Load { return &b.topic }
+func totalLoad(b *broker) *cluster.Load { return &b.total }
+
+func (pl *planner) count(set []ids.BrokerID, load func(*broker) *cluster.Load, n int) {
+	load(&pl.brokers[set[0]]).Leaders += n
+	for _, b := range set {
+		load(&pl.brokers[b]).Replicas += n
+	}
+}
+
+func (pl *planner) countTotals() {
+	for _, t := range pl.topics {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			pl.count(p.Planned(), totalLoad, 1)
+			if p.Moving() && pl.image.Offline(t, p) == cluster.Online {
+				pl.inFlight++
+			}
+		}
+	}
+}
+
+// selectTopic makes t the current topic.
+func (pl *planner) selectTopic(t *cluster.Topic) {
+	if pl.topic == t {
+		return
+	}
+	pl.topic, pl.destinations = t, pl.destinations[:0]
+	for i := range pl.brokers {
+		b := &pl.brokers[i]
+		if b.topic = (cluster.Load{}); b.Eligible() && pl.image.CanHost(b.Node, t.ID) {
+			pl.destinations = append(pl.destinations, b)
+		}
+	}
+	for i := range t.Partitions {
+		set := pl.targets[&t.Partitions[i]]
+		if set == nil {
+			set = t.Partitions[i].Planned()
+		}
+		pl.count(set, topicLoad, 1)
+	}
+}
+
+func (pl *planner) anyOf(set []ids.BrokerID, is func(*broker) bool) bool {
+	return slices.ContainsFunc(set, func(b ids.BrokerID) bool { return is(&pl.brokers[b]) })
+}
+
+// obsolete reports whether a move has lost its destination, or replaces a broker that has returned.
+func (pl *planner) obsolete(s shard) bool {
+	if !s.Moving() {
+		return false
+	}
+	failed := func(b *broker) bool { // an operator's move waits for a destination that was shut down cleanly
+		return b.lost || !b.Live && (!b.Stopping || s.MoveReason() != cluster.MoveOperator)
+	}
+	if pl.anyOf(cluster.Subtract(s.Target(), rollback(s)), failed) {
+		return true
+	}
+	replaced := cluster.Subtract(s.Replicas, s.Target())
+	recorded := len(s.Transient.Origin) > 0 // otherwise the reason is unknown
+	return recorded && s.MoveReason() == cluster.MoveRestore && len(s.Replicas) == len(s.Target()) &&
+		!pl.anyOf(replaced, func(b *broker) bool { return !b.Eligible() })
+}
+
+// rollback returns the original replica set or, if one of its members has already left, the current one.
+func rollback(s shard) []ids.BrokerID {
+	if len(cluster.Subtract(s.Origin(), s.Replicas)) > 0 {
+		return s.Replicas
+	}
+	return s.Origin()
+}
+
+func (pl *planner) incomplete(s shard) bool {
+	return s.topic.Durable &&
+		(len(s.Planned()) < s.topic.ReplicationFactor || pl.anyOf(s.Planned(), func(b *broker) bool { return b.lost }))
+}
+
+func (pl *planner) ledByDraining(s shard) bool {
+	return !s.Moving() && pl.brokers[s.Replicas[0]].Draining
+}
+
+func (pl *planner) followedByDraining(s shard) bool {
+	return !s.Moving() && pl.anyOf(s.Replicas[1:], func(b *broker) bool { return b.Draining })
+}
+
+// replace fills up a replica set, and then replaces its lost and its draining members, as far as there are brokers.
+func (pl *planner) replace(s shard) []ids.BrokerID {
+	set := slices.Clone(s.Planned())
+	for {
+		at := slices.IndexFunc(set, func(b ids.BrokerID) bool { return pl.brokers[b].lost })
+		if at < 0 {
+			at = slices.IndexFunc(set, func(b ids.BrokerID) bool { return pl.brokers[b].Draining })
+		}
+		if s.topic.Durable && len(set) < s.topic.ReplicationFactor {
+			at = len(set)
+		}
+		if at < 0 {
+			return set
+		}
+		to := pl.destination(set, at)
+		if to == nil {
+			pl.Unplaceable = append(pl.Unplaceable, s.topic.Shard(s.index))
+			return set
+		}
+		set = slices.Replace(set, at, min(at+1, len(set)), to.Broker)
+	}
+}
+
+// drain is like replace, but a draining broker that must keep its replica still gives up the leadership.
+func (pl *planner) drain(s shard) []ids.BrokerID {
+	if !s.topic.Durable { // only the leader has the shard
+		s.Partition = &cluster.Partition{Replicas: []ids.BrokerID{s.Leader}}
+	}
+	set := pl.replace(s)
+	if to := pl.leastLeading(set); pl.brokers[set[0]].Draining && to != nil {
+		return Prefer(set, to.Broker)
+	}
+	return set
+}
+
+// Prefer returns a copy of set with b as its first member.
+func Prefer(set []ids.BrokerID, b ids.BrokerID) []ids.BrokerID {
+	first := []ids.BrokerID{b}
+	return slices.Concat(first, cluster.Subtract(set, first))
+}
+
+// destination returns the best broker for position at of set, or nil. Zones take precedence over load.
+func (pl *planner) destination(set []ids.BrokerID, at int) (best *broker) {
+	fewest := 0
+	for _, b := range pl.destinations {
+		if slices.Contains(set, b.Broker) {
+			continue
+		}
+		n := pl.sharingZone(set, at, b)
+		if best == nil || cmp.Or(n-fewest, b.topic.Replicas-best.topic.Replicas, b.total.Replicas-best.total.Replicas) < 0 {
+			best, fewest = b, n
+		}
+	}
+	return best
+}
+
+// sharingZone counts the members of set, except for position at, that will remain in b's zone.
+func (pl *planner) sharingZone(set []ids.BrokerID, at int, b *broker) (n int) {
+	for i, id := range set {
+		if other := &pl.brokers[id]; b.Rack != "" && i != at && other.Rack == b.Rack && !other.leaving() {
+			n++
+		}
+	}
+	return n
+}
+
+// leastLeading returns the eligible member of set that leads the fewest shards, or nil.
+func (pl *planner) leastLeading(set []ids.BrokerID) (best *broker) {
+	for _, id := range set {
+		b := &pl.brokers[id]
+		if b.Eligible() && (best == nil || cmp.Or(b.topic.Leaders-best.topic.Leaders, b.total.Leaders-best.total.Leaders) < 0) {
+			best = b
+		}
+	}
+	return best
+}

@@ -1,0 +1,66 @@
+package replica
+
+import (
+	"cmp"
+	"sync/atomic"
+	"time"
+)
+
+// copyBucket is a token bucket for the records sent to learners. Tick refills it. A message may overdraw it, and later
+// ticks repay the debt.
+type copyBucket struct {
+	rate, tokens atomic.Int64 // in bytes; a rate of 0 means no limit
+}
+
+func (b *copyBucket) exhausted() bool { return b.rate.Load() > 0 && b.tokens.Load() <= 0 }
+
+func (b *copyBucket) spend(bytes int) {
+	if b.rate.Load() > 0 {
+		b.tokens.Add(-int64(bytes))
+	}
+}
+
+func (b *copyBucket) refill() {
+	perTick := max(1, b.rate.Load()/int64(time.Second/TickInterval))
+	b.tokens.Add(perTick - max(0, b.tokens.Load()))
+}
+
+// updateCopyRates applies the throttles in the image.
+func (m *Manager) updateCopyRates() {
+	img := m.image.Load()
+	for _, n := range img.Nodes() {
+		if n.Broker == m.opts.Self {
+			m.copies.rate.Store(cmp.Or(n.SendRate, img.MoveControl().BytesPerSecond, m.opts.MoveBytesPerSecond))
+		} else {
+			m.peer(n.Broker).copies.rate.Store(n.ReceiveRate)
+		}
+	}
+}
+
+func (m *Manager) refillCopyBuckets() {
+	m.copies.refill()
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, p := range m.peers {
+		p.copies.refill()
+	}
+}
+
+// throttled reports whether records for the follower must wait for a later tick. Members of the replica set are never
+// throttled, because commits may depend on them.
+func (l *link) throttled() bool {
+	m := l.shard.m
+	return !l.member && (m.copies.exhausted() || l.peer.copies.exhausted() || m.image.Load().MoveControl().CopiesPaused)
+}
+
+// chargeCopy records that bytes were sent to the follower.
+func (l *link) chargeCopy(bytes int) {
+	if m := l.shard.m; !l.member {
+		m.copies.spend(bytes)
+		l.peer.copies.spend(bytes)
+		m.copiedBytes.Add(int64(bytes))
+	}
+}
+
+// CopiedBytes returns the number of bytes that this node has sent to learners.
+func (m *Manager) CopiedBytes() int64 { return m.copiedBytes.Load() }
