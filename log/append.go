@@ -62,6 +62,10 @@ type AppendInput struct {
 	// Conditional makes the append fail unless the log end offset equals Expected.
 	Conditional bool
 	Expected    ids.Offset
+	// Verification is required for a client's batch that opens a transaction.
+	Verification Verification
+	// End, if not nil, appends a transaction marker instead of Batch. Only Epoch is used with it.
+	End *EndTransaction
 }
 
 // AppendResult holds the offsets assigned to an appended batch.
@@ -83,6 +87,7 @@ type AppendResult struct {
 //   - FencedEpoch if in.Epoch is older than the log's latest leader epoch.
 //   - OutOfOrderSequence or InvalidProducerEpoch for a Kafka producer (KIP-98), or an *errcode.SequenceError for a
 //     native producer.
+//   - InvalidTxnState or TransactionCoordinatorFenced for a batch or marker that conflicts with a transaction.
 //   - OffsetMismatch if a conditional append expected a different offset.
 //   - RecordListTooLarge if the batch is larger than a segment.
 //   - Overloaded if the write failed and was rolled back, for example on a full disk.
@@ -92,6 +97,11 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	defer l.mu.Unlock()
 	if err := l.checkWritableLocked(); err != nil {
 		return AppendResult{}, err
+	}
+	if in.End != nil {
+		if err := l.buildMarkerLocked(&in); err != nil {
+			return AppendResult{}, err
+		}
 	}
 	h := &in.Header
 	end := ids.Offset(l.end.Load())
@@ -147,7 +157,10 @@ func (l *Log) checkProducerLocked(in *AppendInput) (*batchMetadata, error) {
 	if IsNativeProducer(in.Header.ProducerID) {
 		return l.producers.checkNative(in.Header.ProducerID, in.Sequence)
 	}
-	return l.producers.check(&in.Header, in.RequireFirstSequence)
+	if dup, err := l.producers.check(&in.Header, in.RequireFirstSequence); dup != nil || err != nil {
+		return dup, err
+	}
+	return nil, l.producers.checkTransaction(&in.Header, in.Verification)
 }
 
 // recordAppendLocked updates the index, epochs, producer state, tail cache and log end offset for a batch written at
@@ -167,7 +180,10 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 		if in.Origin == OriginClient && IsNativeProducer(h.ProducerID) {
 			l.producers.appendNative(h, in.Sequence, base, l.shared.nowMs())
 		} else {
-			l.producers.append(h, base, l.shared.nowMs())
+			l.producers.apply(h, in.Batch, l.shared.nowMs())
+		}
+		if h.IsTransactional() {
+			l.unstable.Store(true)
 		}
 		if n := l.producers.evicted - before; n > 0 {
 			l.shared.Metrics.ProducersEvicted.Add(float64(n))
@@ -198,6 +214,9 @@ func (s *segment) addBatch(pos int64, h *recordbatch.Header, batch []byte, inter
 		s.firstTimestamp = h.MaxTimestamp
 	}
 	s.idx.Load().add(h.BaseOffset-int64(s.base), pos, batch, h, interval)
+	if h.IsControl() {
+		s.indexMarker(h, batch)
+	}
 	if h.MaxTimestamp > s.maxTimestamp.Load() {
 		s.maxTimestamp.Store(h.MaxTimestamp)
 	}

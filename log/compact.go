@@ -3,6 +3,7 @@ package log
 import (
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"time"
 
@@ -43,6 +44,9 @@ type cleaner struct {
 	limiter    *rate.Limiter // bytes read; nil if unlimited
 
 	undecodable ids.Offset // offset of the first batch known to be undecodable, or math.MaxInt64
+
+	aborted  AbortedSet      // for the segment that is being scanned
+	retained map[int64]int64 // base offset of each producer's last transactional batch that was kept
 }
 
 // compact runs one compaction pass if the log needs it.
@@ -63,7 +67,7 @@ func (c *cleaner) run(maxKeys int) error {
 	if !c.needsCompaction(segments) {
 		return nil
 	}
-	c.keys = newOffsetMap(maxKeys)
+	c.keys, c.retained = newOffsetMap(maxKeys), map[int64]int64{}
 	c.purgeFloor = ids.Offset(c.l.purgeFloor.Load())
 	c.undecodable = math.MaxInt64
 	err := c.buildOffsetMap(segments)
@@ -76,7 +80,7 @@ func (c *cleaner) run(maxKeys int) error {
 	return err
 }
 
-// cleanable returns the longest prefix of v's segments that are sealed, below the high watermark and older than
+// cleanable returns the longest prefix of v's segments that are sealed, below the last stable offset and older than
 // MinCompactionLag. It also derives c.dirtyStart from the segment headers, so no checkpoint file is needed.
 func (c *cleaner) cleanable(v *view) []*segment {
 	floor := ids.Offset(c.l.floor.Load())
@@ -153,7 +157,7 @@ func (c *cleaner) buildOffsetMap(segments []*segment) error {
 			continue
 		}
 		err := c.scan(s, func(_ int64, h *recordbatch.Header, batch []byte) error {
-			if ids.Offset(h.NextOffset()) <= c.dirtyStart || h.IsControl() {
+			if ids.Offset(h.NextOffset()) <= c.dirtyStart || h.IsControl() || c.aborted.Contains(h) {
 				return nil
 			}
 			return c.eachRecord(h, batch, func(r *recordbatch.Record) error {
@@ -184,6 +188,11 @@ func (c *cleaner) scan(s *segment, visit visitor) error {
 	if err != nil {
 		return err
 	}
+	aborted, err := l.collectAborted(v, s.base, s.endOffset())
+	if err != nil {
+		return err
+	}
+	c.aborted = NewAbortedSet(aborted)
 	seen := newIndex()
 	return l.withFile(s, func(f vfs.File) error {
 		_, bad, err := scanFile(f, s.size.Load(), &ch, func(pos int64, h *recordbatch.Header, batch []byte) error {
@@ -340,10 +349,18 @@ func (c *cleaner) rewriteGroup(group []*segment) error {
 // needsRewrite reports whether compacting s again would drop a record. Checking is cheaper than rewriting.
 func (c *cleaner) needsRewrite(s *segment) bool {
 	errChanged := errors.New("segment would change")
+	retained := maps.Clone(c.retained)
 	err := c.scan(s, func(_ int64, h *recordbatch.Header, batch []byte) error {
 		if h.IsControl() {
+			if setHorizon, drop := c.markerAction(h, batch); setHorizon || drop {
+				return errChanged
+			}
 			return nil
 		}
+		if h.IsTransactional() && h.RecordCount == 0 && !c.keepsHeader(h) {
+			return errChanged
+		}
+		c.retainBatch(h)
 		horizon, has := h.DeleteHorizon()
 		return c.eachRecord(h, batch, func(r *recordbatch.Record) error {
 			if !c.shouldRetain(r, has, horizon) {
@@ -352,6 +369,9 @@ func (c *cleaner) needsRewrite(s *segment) bool {
 			return nil
 		})
 	})
+	if err != nil {
+		c.retained = retained // the rewrite visits the batches again
+	}
 	return err != nil
 }
 

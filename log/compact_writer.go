@@ -46,30 +46,38 @@ func (c *cleaner) newWriter(replaced *segment, end ids.Offset) (*cleanedWriter, 
 	return w, nil
 }
 
-// addBatch appends the records of batch that survive compaction. Control batches are always kept, because
-// transactions are not implemented.
-func (w *cleanedWriter) addBatch(_ int64, h *recordbatch.Header, batch []byte) error {
+// addBatch appends the records of batch that survive compaction.
+func (w *cleanedWriter) addBatch(_ int64, h *recordbatch.Header, batch []byte) (err error) {
 	c := w.c
 	at := len(w.buffer)
 	if h.IsControl() {
-		w.buffer = append(w.buffer, batch...)
+		if w.buffer, err = c.appendControlBatch(w.buffer, h, batch); err != nil {
+			return err
+		}
 		return w.indexBatch(at)
 	}
 	horizon, has := h.DeleteHorizon()
-	// As in Kafka, the last batch of a pass stays even if it is empty, so that consumers can advance to the log end.
-	last := ids.Offset(h.NextOffset()) == c.mapEnd
-	var err error
+	aborted := c.aborted.Contains(h)
 	w.buffer, _, err = recordbatch.Rebuild(w.buffer, batch, recordbatch.RebuildOptions{
-		Keep:            func(r *recordbatch.Record) bool { return c.shouldRetain(r, has, horizon) },
+		Keep:            func(r *recordbatch.Record) bool { return !aborted && c.shouldRetain(r, has, horizon) },
 		DeleteHorizon:   c.deleteHorizon(h),
-		KeepEmpty:       last || c.l.isLastOfProducer(h) || c.l.startsEpoch(h),
+		KeepEmpty:       c.keepsHeader(h),
 		MaxDecodedBytes: c.l.shared.MaxDecodedBytes,
 	})
 	if err != nil {
 		c.markUndecodable(h, err)
 		w.buffer = append(w.buffer, batch...)
 	}
+	if len(w.buffer) > at {
+		c.retainBatch(h)
+	}
 	return w.indexBatch(at)
+}
+
+// keepsHeader reports whether the batch h stays even if it is empty. As in Kafka, the last batch of a pass does, so that
+// consumers can advance to the log end.
+func (c *cleaner) keepsHeader(h *recordbatch.Header) bool {
+	return ids.Offset(h.NextOffset()) == c.mapEnd || c.l.isLastOfProducer(h) || c.l.startsEpoch(h)
 }
 
 // indexBatch indexes the batch at w.buffer[at:], if any, and flushes the buffer when it is full.
@@ -145,7 +153,7 @@ func (l *Log) isLastOfProducer(h *recordbatch.Header) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.producers.byID[h.ProducerID]
-	if p == nil {
+	if p == nil || h.IsTransactional() && h.ProducerEpoch < p.epoch {
 		return false
 	}
 	stable := p.batchesBelow(ids.Offset(l.floor.Load()))

@@ -35,6 +35,7 @@ type indexEntry struct {
 type index struct {
 	entries atomic.Pointer[[]indexEntry] // only the first count elements are valid
 	count   atomic.Int32
+	aborted atomic.Pointer[[]AbortedTransaction]
 
 	// These fields belong to the writer and are immutable after the segment is rolled.
 	blockCRC     uint32 // running checksum over the batch prefixes of the last block
@@ -87,7 +88,7 @@ func (x *index) view() []indexEntry {
 // memory returns the bytes allocated for entries.
 func (x *index) memory() int64 {
 	if list := x.entries.Load(); list != nil {
-		return int64(len(*list)) * entryMemory
+		return int64(len(*list)*entryMemory + cap(x.abortedView())*abortedBytes)
 	}
 	return 0
 }

@@ -20,10 +20,12 @@ const (
 	indexHeaderBytes = 80
 	indexEpochBytes  = 12
 	indexEntryBytes  = 20
+	// indexFlagAborted means that aborted transactions follow the entries.
+	indexFlagAborted = 1
 	// maxIndexEpochs limits the number of leader epochs in an index file.
 	maxIndexEpochs = 1 << 20
 	// maxIndexBytes is the index size for a maximum-size segment of minimum-size batches.
-	maxIndexBytes = maxSegmentBytes/61*indexEntryBytes + indexHeaderBytes
+	maxIndexBytes = maxSegmentBytes/61*(indexEntryBytes+abortedBytes) + indexHeaderBytes
 	// indexHeaderReadBytes is the size of the first read of an index file. It nearly always covers the header and
 	// epochs.
 	indexHeaderReadBytes = 512
@@ -43,6 +45,8 @@ type indexHeader struct {
 	entries        int
 	entryCRC       uint32
 	epochs         epochTable // leader epochs in the segment; the first starts at base
+	hasAborted     bool
+	aborted        []AbortedTransaction // stored after the entries, so parseIndexHeader does not set it
 }
 
 // appendIndexFile encodes a whole index file.
@@ -59,6 +63,10 @@ func appendIndexFile(dst []byte, h indexHeader, list []indexEntry) []byte {
 		dst = binary.BigEndian.AppendUint32(dst, e.pos)
 		dst = binary.BigEndian.AppendUint32(dst, e.prevBlockCRC)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(e.maxTimestampBefore))
+	}
+	if len(h.aborted) > 0 {
+		dst = appendAborted(dst, h.aborted)
+		binary.BigEndian.PutUint16(dst[at+10:], indexFlagAborted)
 	}
 	b := dst[at:]
 	copy(b, indexMagic)
@@ -93,8 +101,8 @@ func parseIndexHeader(b []byte) (h indexHeader, need int, err error) {
 	if v := binary.BigEndian.Uint16(b[8:]); v != indexVersion {
 		return h, 0, fmt.Errorf("%w: version %d", errIndex, v)
 	}
-	epochs := binary.BigEndian.Uint32(b[12:])
-	if epochs > maxIndexEpochs || binary.BigEndian.Uint16(b[10:]) != 0 {
+	flags, epochs := binary.BigEndian.Uint16(b[10:]), binary.BigEndian.Uint32(b[12:])
+	if epochs > maxIndexEpochs || flags&^indexFlagAborted != 0 {
 		return h, 0, errIndex
 	}
 	need = indexHeaderBytes + int(epochs)*indexEpochBytes
@@ -105,6 +113,7 @@ func parseIndexHeader(b []byte) (h indexHeader, need int, err error) {
 		return h, 0, errIndex
 	}
 	h = indexHeader{
+		hasAborted:     flags&indexFlagAborted != 0,
 		identity:       binary.BigEndian.Uint32(b[20:]),
 		base:           ids.Offset(binary.BigEndian.Uint64(b[24:])),
 		end:            ids.Offset(binary.BigEndian.Uint64(b[32:])),
@@ -145,7 +154,8 @@ func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
 	if err != nil {
 		return h, nil, err
 	}
-	if len(b) < need || len(b)-need != h.entries*indexEntryBytes || crc32.Checksum(b[need:], castagnoli) != h.entryCRC {
+	end := need + h.entries*indexEntryBytes
+	if len(b) < end || h.hasAborted != (len(b) > end) || crc32.Checksum(b[need:], castagnoli) != h.entryCRC {
 		return h, nil, errIndex
 	}
 	list := make([]indexEntry, h.entries)
@@ -168,6 +178,12 @@ func parseIndexFile(b []byte) (h indexHeader, x *index, err error) {
 		}
 	}
 	x = newIndex()
+	if h.hasAborted {
+		if h.aborted, err = parseAborted(b[end:]); err != nil {
+			return h, nil, err
+		}
+		x.aborted.Store(new(h.aborted))
+	}
 	x.blockCRC, x.prefixCRC, x.maxTimestamp = h.blockCRC, h.prefixCRC, h.maxTimestamp
 	if len(list) > 0 {
 		x.lastEntryPos = int64(list[len(list)-1].pos)

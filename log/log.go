@@ -68,7 +68,8 @@ type Log struct {
 	end         atomic.Int64
 	durable     atomic.Int64
 	truncateSeq atomic.Uint32 // sequence lock; odd while a truncation is changing files
-	floor       atomic.Int64
+	floor       atomic.Int64  // the last stable offset
+	unstable    atomic.Bool   // a transaction is open, or its marker is uncommitted
 	commit      atomic.Int64
 	purgeFloor  atomic.Int64
 	failedEnd   atomic.Pointer[int64] // end at the last failed append; see WritesFailing
@@ -173,9 +174,6 @@ func (l *Log) EndOfEpoch(e ids.LeaderEpoch) (ids.LeaderEpoch, ids.Offset) {
 	end := ids.Offset(l.end.Load())
 	return l.view.Load().epochs.endOf(e, end)
 }
-
-// SetFloor sets the offset that retention and compaction must not pass, normally the high watermark.
-func (l *Log) SetFloor(f ids.Offset) { l.floor.Store(int64(f)) }
 
 // SetConfig changes the configuration for subsequent calls to Append and Maintain.
 func (l *Log) SetConfig(c Config) {

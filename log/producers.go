@@ -21,14 +21,13 @@ const (
 
 // ProducerState is a snapshot of one idempotent producer's state.
 type ProducerState struct {
-	ID            int64
-	Epoch         int16
-	LastSequence  int32 // -1 if there is no batch in this epoch
-	LastTimestamp int64 // max timestamp of the last batch in milliseconds, or -1
-	LastWrite     int64 // time of the last append in Unix milliseconds
-	// CoordinatorEpoch and TxnStart are -1: there are no transactions yet.
-	CoordinatorEpoch int32
-	TxnStart         ids.Offset
+	ID               int64
+	Epoch            int16
+	LastSequence     int32      // -1 if there is no batch in this epoch
+	LastTimestamp    int64      // max timestamp of the last batch in milliseconds, or -1
+	LastWrite        int64      // time of the last append in Unix milliseconds
+	CoordinatorEpoch int32      // of the last marker, or -1
+	TxnStart         ids.Offset // first offset of the open transaction, or -1
 }
 
 // NativeProducer is the producer ID bit that distinguishes native protocol clients from Kafka clients. A native
@@ -76,6 +75,10 @@ type producer struct {
 	// append, because files store only 31 bits.
 	nextSeq uint64
 
+	txnStart         ids.Offset // NoOffset outside a transaction
+	markerEnd        ids.Offset // after the last marker; not stored, because it only invalidates a Verification
+	coordinatorEpoch int32
+
 	node list.Node[producer]
 }
 
@@ -88,6 +91,7 @@ type producerTable struct {
 	evicted  int                 // total number of evictions
 	memory   *budget.Budget      // charged for each producer; nil during recovery and after close
 	loadedAt int64               // when the table was recovered from disk, in Unix milliseconds
+	transactionTable
 }
 
 func newProducerTable(limit, window int) *producerTable {
@@ -227,7 +231,8 @@ func (p *producer) batchesBelow(off ids.Offset) []batchMetadata {
 	return p.recent[:n]
 }
 
-// below returns a copy of t without the batches at or after off, and without the producers that have no others.
+// below returns a copy of t without the batches at or after off, and without the producers that have no others. It
+// omits transactions: in a log that starts at off, they begin with their next batch.
 func (t *producerTable) below(off ids.Offset) *producerTable {
 	out := newProducerTable(t.limit, t.window)
 	for p := range t.lru.All() {
@@ -244,18 +249,23 @@ func (t *producerTable) below(off ids.Offset) *producerTable {
 	return out
 }
 
-// insert adds a producer and evicts the least recently used one if the table is full.
+// insert adds a producer and evicts the least recently used one if the table is full. Producers with open
+// transactions are exempt.
 func (t *producerTable) insert(id int64, epoch int16) *producer {
 	if t.byID == nil {
 		t.byID = make(map[int64]*producer)
 	}
-	p := &producer{id: id, epoch: epoch, lastSeq: -1}
+	p := &producer{id: id, epoch: epoch, lastSeq: -1, txnStart: ids.NoOffset, coordinatorEpoch: -1}
 	t.byID[id] = p
 	t.memory.Charge(producerMemoryBytes)
 	t.lru.PushBack(p, &p.node)
-	if len(t.byID) > t.limit {
-		t.remove(t.lru.Front())
-		t.evicted++
+	for len(t.byID) > t.limit && t.lru.Front() != p {
+		if oldest := t.lru.Front(); oldest.inTransaction() {
+			t.lru.MoveToBack(&oldest.node)
+		} else {
+			t.remove(oldest)
+			t.evicted++
+		}
 	}
 	return p
 }
@@ -270,8 +280,13 @@ func (t *producerTable) remove(p *producer) {
 func (t *producerTable) expire(before int64) int {
 	n := 0
 	for t.lru.Len() > 0 && t.lru.Front().lastWrite < before {
-		t.remove(t.lru.Front())
-		n++
+		if p := t.lru.Front(); p.inTransaction() {
+			p.lastWrite = before
+			t.lru.MoveToBack(&p.node)
+		} else {
+			t.remove(p)
+			n++
+		}
 	}
 	if len(t.byID) == 0 {
 		t.byID = nil
@@ -283,7 +298,7 @@ func (t *producerTable) expire(before int64) int {
 func (p *producer) state() ProducerState {
 	s := ProducerState{
 		ID: p.id, Epoch: p.epoch, LastSequence: p.lastSeq, LastTimestamp: -1, LastWrite: p.lastWrite,
-		CoordinatorEpoch: -1, TxnStart: ids.NoOffset,
+		CoordinatorEpoch: p.coordinatorEpoch, TxnStart: p.txnStart,
 	}
 	if n := len(p.recent); n > 0 {
 		s.LastTimestamp = p.recent[n-1].timestamp

@@ -51,7 +51,7 @@ func (t *producerTable) expireIdle(now int64, expiry time.Duration) int {
 		return n
 	}
 	for t.lru.Len() > 0 && t.lru.Front().lastWrite < before {
-		if p := t.lru.Front(); p.retried {
+		if p := t.lru.Front(); p.retried || p.inTransaction() {
 			p.lastWrite, p.retried = now, false
 			t.lru.MoveToBack(&p.node)
 		} else {

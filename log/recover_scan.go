@@ -39,6 +39,7 @@ func (r *recovery) loadSealed(i int) error {
 	s.size.Store(head.fileBytes)
 	s.setEnd(head.end)
 	s.maxTimestamp.Store(head.maxTimestamp)
+	s.hasAborted.Store(head.hasAborted)
 	s.firstTimestamp, s.sealed, s.synced = head.firstTimestamp, true, head.fileBytes
 	r.segments = append(r.segments, s)
 	return nil
@@ -158,7 +159,7 @@ func (r *recovery) recoverSegment(i int) (done bool, err error) {
 	s := segmentFromFile(f)
 	bad, err := r.scan(f, s, func(pos int64, h *recordbatch.Header, batch []byte) error {
 		if h.HasProducer() {
-			r.recoveredState.producers.append(h, ids.Offset(h.BaseOffset), r.now)
+			r.recoveredState.producers.apply(h, batch, r.now)
 		}
 		return r.verifyMark(f, s, pos, int64(len(batch)))
 	})

@@ -37,6 +37,7 @@ func (l *Log) applyRecovery(r *recoveredState, sync func() error) error {
 	l.mu.Lock()
 	l.producers.setMemory(nil)
 	l.producers = r.producers
+	l.unstable.Store(l.producers.unstable())
 	l.producers.loadedAt = l.shared.nowMs()
 	l.producers.setMemory(l.shared.producerMemory)
 	if r.producersRebuilt {

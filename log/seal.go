@@ -110,7 +110,7 @@ func (l *Log) writeIndex(s *segment, epochs epochTable) error {
 		identity: s.identity, base: s.base, end: s.endOffset(), fileBytes: s.size.Load(),
 		maxTimestamp:   s.maxTimestamp.Load(),
 		firstTimestamp: s.firstTimestamp, blockCRC: x.blockCRC, prefixCRC: x.prefixCRC,
-		epochs: epochs.between(s.base, s.endOffset()),
+		epochs: epochs.between(s.base, s.endOffset()), aborted: x.abortedView(),
 	}
 	return l.writeDerivedFile(offsetName(l.dir, s.base, indexSuffix), appendIndexFile(nil, head, x.view()))
 }

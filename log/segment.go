@@ -130,6 +130,8 @@ type segment struct {
 
 	// rolled is set once the segment no longer accepts appends.
 	rolled atomic.Bool
+	// hasAborted is set if the index lists aborted transactions.
+	hasAborted atomic.Bool
 
 	sealed         bool  // its index file is written
 	firstTimestamp int64 // max timestamp of the first batch, or noTimestamp

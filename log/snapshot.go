@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"math"
 
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -38,8 +37,8 @@ func (t *producerTable) appendSnapshot(dst []byte, off ids.Offset) []byte {
 		dst = binary.BigEndian.AppendUint16(dst, uint16(p.epoch))
 		dst = binary.BigEndian.AppendUint16(dst, uint16(len(p.recent)))
 		dst = binary.BigEndian.AppendUint32(dst, uint32(p.lastSeq))
-		dst = binary.BigEndian.AppendUint32(dst, math.MaxUint32) // coordinator epoch: none
-		dst = binary.BigEndian.AppendUint64(dst, math.MaxUint64) // start of the open transaction: none
+		dst = binary.BigEndian.AppendUint32(dst, uint32(p.coordinatorEpoch))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(p.txnStart))
 		for i := range p.recent {
 			b := &p.recent[i]
 			dst = binary.BigEndian.AppendUint32(dst, uint32(b.first))
@@ -88,6 +87,7 @@ func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 	if len(b) != 0 {
 		return 0, errSnapshot
 	}
+	t.restoreTransactions(off)
 	return off, nil
 }
 
@@ -95,9 +95,6 @@ func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 func (t *producerTable) loadProducer(b []byte, size int) (int, error) {
 	if len(b) < size {
 		return 0, errSnapshot
-	}
-	if size == snapshotProducer && binary.BigEndian.Uint64(b[28:]) != math.MaxUint64 {
-		return 0, errSnapshot // ignoring an open transaction would expose its records
 	}
 	sent := int(binary.BigEndian.Uint16(b[18:]))
 	n := size + sent*snapshotBatch
@@ -108,6 +105,10 @@ func (t *producerTable) loadProducer(b []byte, size int) (int, error) {
 	p := t.insert(id, int16(binary.BigEndian.Uint16(b[16:])))
 	p.lastWrite = int64(binary.BigEndian.Uint64(b[8:]))
 	p.lastSeq = int32(binary.BigEndian.Uint32(b[20:]))
+	if size == snapshotProducer {
+		p.coordinatorEpoch = int32(binary.BigEndian.Uint32(b[24:]))
+		p.txnStart = ids.Offset(binary.BigEndian.Uint64(b[28:]))
+	}
 	for at := size; at < n; at += snapshotBatch {
 		p.addBatch(batchMetadata{
 			first: int32(binary.BigEndian.Uint32(b[at:])), last: int32(binary.BigEndian.Uint32(b[at+4:])),

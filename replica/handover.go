@@ -117,7 +117,7 @@ func (s *shard) drained() bool {
 	}
 	for _, r := range s.logs {
 		for _, l := range r.others {
-			if l.waiters.Len() > 0 && l.level != levelConfirmed {
+			if l.waiters.Len() > 0 && l.level != levelConfirmed && l.level != Stable {
 				return false
 			}
 		}

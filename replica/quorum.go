@@ -87,6 +87,8 @@ func (r *Replica) reached(level Level) ids.Offset {
 	switch s := r.shard; level {
 	case Committed:
 		return r.readLimit()
+	case Stable:
+		return r.lastStable()
 	case Local:
 		return max(r.storedEnd(), r.readLimit())
 	case Deleted:

@@ -235,6 +235,7 @@ func (r *Replica) updateTerm() {
 	} else if r.Term().Ended() != nil {
 		t := &Term{r: r}
 		t.readLimit.Store(int64(r.readLimit()))
+		t.lastStable.Store(int64(r.lastStable()))
 		r.term.Store(t)
 	}
 	if err == nil {
@@ -287,6 +288,7 @@ func (r *Replica) publish() {
 	}
 	limit := r.readLimit()
 	t.readLimit.Store(int64(limit))
+	t.lastStable.Store(int64(r.lastStable()))
 	r.waiters.take(limit, nil, &r.shard.ready)
 	for _, l := range r.others {
 		if l.waiters.Len() > 0 {

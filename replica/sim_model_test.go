@@ -27,6 +27,7 @@ type logModel struct {
 	deleted     ids.Offset // the highest acknowledged log start offset
 	leaders     map[ids.LeaderEpoch]*simProcess
 	producers   [3]simProducer
+	open        map[int64][]ids.Offset // the committed records of open transactions
 }
 
 // simRecord is a client's record, or a generation start if key is empty. An empty value is a tombstone.
@@ -35,6 +36,9 @@ type simRecord struct {
 	key, value string
 	producer   *simProducer
 	sequence   int32
+	// transaction is the ID of a transactional producer, or 0. The record is then a marker if key is empty.
+	transaction int64
+	aborted     bool // for a data record, known only once its marker is committed
 }
 
 // simProducer is an idempotent producer. It sends one batch until that is acknowledged.
@@ -46,7 +50,7 @@ type simProducer struct {
 func newLogModel(s *simulation, id ids.ShardID) *logModel {
 	return &logModel{
 		sim: s, id: id, written: map[Position]simRecord{}, latest: map[string]ids.Offset{},
-		leaders: map[ids.LeaderEpoch]*simProcess{},
+		leaders: map[ids.LeaderEpoch]*simProcess{}, open: map[int64][]ids.Offset{},
 	}
 }
 
@@ -75,6 +79,10 @@ func (s *simulation) clientRequest() {
 		request = m.deleteRecords
 	case n < 30 || s.now%(10*time.Second) < 2*time.Second: // idle periods let Leader streams reinstate followers
 		request = m.confirm
+	case n < 80:
+		request = m.transact
+	case n < 90:
+		request = m.readCommitted
 	}
 	for _, n := range s.nodes {
 		if p, r := n.process, n.process.replica(m.id); r != nil && r.shard.phase != following {
@@ -131,7 +139,7 @@ func (m *logModel) newBatch(producer *simProducer) (batch []simRecord) {
 func (m *logModel) append(
 	p *simProcess, t *Term, batch []simRecord, by *recordbatch.Producer,
 ) (log.AppendResult, error) {
-	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Producer: by})
+	b := recordbatch.NewBuilder(nil, recordbatch.BuilderOptions{Producer: by, Transactional: batch[0].transaction != 0})
 	for _, r := range batch {
 		b.Append(m.sim.clock().UnixMilli(), []byte(r.key), append([]byte(nil), r.value...))
 	}
@@ -142,7 +150,8 @@ func (m *logModel) append(
 	for i, r := range batch { // in advance, because Append may commit them and notify waiters
 		m.written[Position{t.r.Epoch(), t.r.position.End + ids.Offset(i) + 1}] = r
 	}
-	res, err := t.Append(log.AppendInput{Batch: data, Header: h})
+	verification, _ := t.r.log.BeginVerification(h.ProducerID, h.ProducerEpoch)
+	res, err := t.Append(log.AppendInput{Batch: data, Header: h, Verification: verification})
 	if err == nil && !res.Duplicate {
 		m.require(p.dead || m.mayServe(p), p, "NoStaleCommit: a replaced leader appended under its lease")
 	}
@@ -237,7 +246,11 @@ func (m *logModel) commit(p *simProcess, epoch ids.LeaderEpoch) {
 		m.require(r.sequence == r.producer.committed, p, "NoDuplicate: a sequence number was repeated or skipped")
 		r.producer.committed++
 	}
-	r.epoch, m.latest[r.key] = epoch, m.end()
+	if r.epoch = epoch; r.transaction != 0 {
+		m.commitTransactional(r)
+	} else {
+		m.latest[r.key] = m.end()
+	}
 	m.committed = append(m.committed, r)
 }
 
@@ -289,11 +302,13 @@ func (m *logModel) checkRecords(p *simProcess) {
 		m.require(r.log.EpochAt(off) == want.epoch, p, "LabelTruth: a record has the wrong epoch")
 		if got, ok := stored[off]; ok || want.key == "" {
 			m.require(got.key == want.key && got.value == want.value, p, "AckedAtOffset: a record differs")
-			live[want.key] = want.value != ""
+			if !want.aborted && !slices.Contains(m.open[want.transaction], off) {
+				live[want.key] = want.value != ""
+			}
 			continue
 		}
 		m.sim.counts["compacted away"]++
-		obsolete := m.latest[want.key] > off || want.value == "" && !live[want.key]
+		obsolete := want.aborted || m.latest[want.key] > off || want.value == "" && !live[want.key]
 		m.require(m.id.Kind == ids.QueueLog && obsolete, p, "AckedKept: a record or a needed tombstone is missing")
 	}
 }

@@ -69,7 +69,7 @@ func TestSimReplication(t *testing.T) {
 	for _, name := range []string{
 		"acknowledged", "duplicate", "confirmed", "deleted", "compacted away", "term", "handover", "fetch",
 		"truncation", "reset", "retransmission", "set change", "level change", "amnesia", "lease expired",
-		"reported", "finalized",
+		"reported", "finalized", "aborted and hidden",
 	} {
 		if total[name] == 0 && steps >= 16*stepsPerRound {
 			t.Errorf("the simulation never reached %q", name)

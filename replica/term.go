@@ -20,8 +20,9 @@ type Term struct {
 	r *Replica
 
 	// Written under shard.mu and read without it.
-	readLimit atomic.Int64 // first offset that readers may not see; frozen when the term ends
-	cause     atomic.Pointer[error]
+	readLimit  atomic.Int64 // first offset that readers may not see; frozen when the term ends
+	lastStable atomic.Int64 // at most readLimit
+	cause      atomic.Pointer[error]
 
 	// handedOver[n-1] is the offset that had reached Copies(n) when the term ended in a handover.
 	handedOver []ids.Offset
@@ -210,10 +211,10 @@ type Bounds struct {
 // Bounds returns the shard's offsets without locking. The high watermark is read first, so it may be slightly stale
 // but never exceeds the log end offset.
 func (t *Term) Bounds() Bounds {
-	limit := t.ReadLimit()
+	stable, limit := ids.Offset(t.lastStable.Load()), t.ReadLimit()
 	b := t.r.store.Bounds()
-	limit = max(limit, b.Start)
-	return Bounds{Start: b.Start, LastStable: limit, HighWatermark: limit, End: b.End, Epoch: t.r.Epoch()}
+	stable, limit = max(min(stable, limit), b.Start), max(limit, b.Start)
+	return Bounds{Start: b.Start, LastStable: stable, HighWatermark: limit, End: b.End, Epoch: t.r.Epoch()}
 }
 
 // Read appends whole batches to dst, starting with the batch that contains or follows offset from and stopping at the
@@ -222,13 +223,19 @@ func (t *Term) Bounds() Bounds {
 //
 // It returns an *errcode.RangeError if from is outside the log, and may fail with CorruptBatch, StorageFailed or the
 // error from Ended. The caller must release every chunk, even after an error.
-func (t *Term) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) (_ []log.Chunk, n int, err error) {
+func (t *Term) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
+	return t.read(from, t.ReadLimit(), maxBytes, firstWhole, dst)
+}
+
+func (t *Term) read(
+	from, limit ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk,
+) (_ []log.Chunk, n int, err error) {
 	first := len(dst)
 	switch b := t.Bounds(); {
 	case from < b.Start || from > b.End:
 		err = &errcode.RangeError{Requested: int64(from), Start: int64(b.Start), End: int64(b.End)}
-	case from < b.HighWatermark:
-		dst, n, err = t.r.store.Read(from, b.HighWatermark, maxBytes, firstWhole, dst)
+	case from < limit:
+		dst, n, err = t.r.store.Read(from, limit, maxBytes, firstWhole, dst)
 	}
 	// Check last: if the term ended during the read, the result may come from another leader's log.
 	if cause := t.Ended(); cause != nil {

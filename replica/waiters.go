@@ -20,6 +20,8 @@ const (
 	// Deleted is reached when the log start offset is at least Until on enough replicas to survive a failover. Await it
 	// after Term.AdvanceStart.
 	Deleted Level = -3
+	// Stable is reached when the records are below the last stable offset.
+	Stable Level = -4
 )
 
 // Copies returns the level at which records are committed and stored by at least n replicas (min.insync.replicas).

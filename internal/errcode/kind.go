@@ -45,6 +45,7 @@ const (
 	InvalidProducerEpoch
 	ProducerFenced
 	InvalidTxnState
+	TransactionCoordinatorFenced
 	TransactionalIDNotFound
 	OperationNotAttempted
 	UnknownProducerID
@@ -152,6 +153,7 @@ var table = [kindCount]Info{
 	InvalidProducerEpoch:         {"invalid_producer_epoch", 47, false},
 	ProducerFenced:               {"producer_fenced", 90, false},
 	InvalidTxnState:              {"invalid_txn_state", 48, false},
+	TransactionCoordinatorFenced: {"transaction_coordinator_fenced", 52, false},
 	TransactionalIDNotFound:      {"transactional_id_not_found", 105, false},
 	OperationNotAttempted:        {"operation_not_attempted", 55, false},
 	UnknownProducerID:            {"unknown_producer_id", 59, false},

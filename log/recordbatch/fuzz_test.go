@@ -45,6 +45,9 @@ func FuzzParseHeader(f *testing.F) {
 			}
 			return
 		}
+		if _, ok := ParseMarker(&h, b); ok && !h.IsControl() {
+			t.Fatal("a data batch parses as a marker")
+		}
 		if again := AppendHeader(nil, h); !bytes.Equal(again, b[:HeaderSize]) {
 			t.Fatalf("parses as %+v, encodes as %x", h, again)
 		}

@@ -1,0 +1,203 @@
+package log
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// Errors of transactional appends. Nothing was appended.
+var (
+	// ErrUnverified rejects a batch that would open a transaction without a valid Verification.
+	ErrUnverified = errcode.New(errcode.InvalidTxnState, "log: the partition is not part of an ongoing transaction")
+	// ErrTransactionOpen rejects a batch that does not belong to its producer's open transaction.
+	ErrTransactionOpen = errcode.New(errcode.InvalidTxnState, "log: the producer has an open transaction")
+	// ErrTransactionEnded rejects a marker whose EndTransaction.Start is not the start of an open transaction.
+	ErrTransactionEnded = errcode.New(errcode.InvalidTxnState, "log: the transaction is not open")
+	// ErrCoordinatorFenced rejects a marker from a transaction coordinator that has been replaced.
+	ErrCoordinatorFenced = errcode.New(errcode.TransactionCoordinatorFenced, "log: stale coordinator epoch")
+)
+
+// Verification permits a batch to open a transaction, unless a marker of its producer arrives first (KIP-890). It is
+// valid until the log is truncated or reopened. The zero value permits nothing.
+type Verification struct {
+	valid bool
+	end   ids.Offset
+}
+
+// BeginVerification reports whether the producer's next transactional batch would open a transaction. If so, the caller
+// must confirm with the coordinator that the transaction includes this partition, and then append the batch with v.
+func (l *Log) BeginVerification(producerID int64, epoch int16) (v Verification, needed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if p := l.producers.byID[producerID]; p.inTransaction() && p.epoch == epoch {
+		return Verification{}, false
+	}
+	return Verification{valid: true, end: ids.Offset(l.end.Load())}, true
+}
+
+// EndTransaction describes a marker to append; see AppendInput.End. The marker is written even if the producer has no
+// open transaction, so that it fences delayed batches.
+type EndTransaction struct {
+	ProducerID       int64
+	ProducerEpoch    int16
+	CoordinatorEpoch int32
+	Commit           bool
+	// Bumped means that ProducerEpoch is higher than the epoch of the transaction's records. A delayed copy of the marker
+	// then cannot end the producer's next transaction (KIP-1228).
+	Bumped bool
+	// Start, if not nil, makes the marker conditional on the first offset of the open transaction.
+	Start *ids.Offset
+}
+
+// transactionTable is the part of a producerTable that determines the last stable offset.
+type transactionTable struct {
+	open []*producer // ordered by txnStart
+	// ended holds the markers that may not be committed yet, in order. A truncation would reopen their transactions.
+	ended []endedTransaction
+}
+
+type endedTransaction struct {
+	marker       ids.Offset
+	stableBefore ids.Offset // the last stable offset while the marker is uncommitted
+}
+
+func (p *producer) inTransaction() bool { return p != nil && p.txnStart != ids.NoOffset }
+
+func (t *transactionTable) unstable() bool { return len(t.open)+len(t.ended) > 0 }
+
+// advance discards the markers below highWatermark and returns the last stable offset.
+func (t *transactionTable) advance(highWatermark ids.Offset) ids.Offset {
+	for len(t.ended) > 0 && t.ended[0].marker < highWatermark {
+		t.ended = t.ended[1:]
+	}
+	if len(t.ended) > 0 {
+		return min(highWatermark, t.ended[0].stableBefore)
+	}
+	t.ended = nil
+	if len(t.open) > 0 {
+		return min(highWatermark, t.open[0].txnStart)
+	}
+	return highWatermark
+}
+
+// checkTransaction validates the batch of a Kafka producer against its open transaction.
+func (t *producerTable) checkTransaction(h *recordbatch.Header, v Verification) error {
+	if !h.IsTransactional() && len(t.open) == 0 {
+		return nil
+	}
+	switch p := t.byID[h.ProducerID]; {
+	case p.inTransaction():
+		if !h.IsTransactional() || h.ProducerEpoch != p.epoch {
+			return ErrTransactionOpen
+		}
+	case h.IsTransactional() && (!v.valid || p != nil && p.markerEnd > v.end):
+		return ErrUnverified
+	}
+	return nil
+}
+
+// marker validates e and returns its marker for offset at.
+func (t *producerTable) marker(e *EndTransaction, at ids.Offset) (recordbatch.Marker, error) {
+	m := recordbatch.Marker{
+		ProducerID: e.ProducerID, ProducerEpoch: e.ProducerEpoch, CoordinatorEpoch: e.CoordinatorEpoch,
+		Commit: e.Commit, First: -1, Stable: int64(at) + 1,
+	}
+	p := t.byID[e.ProducerID]
+	switch {
+	case e.ProducerID < 0 || e.ProducerEpoch < 0 || IsNativeProducer(e.ProducerID):
+		return m, errcode.New(errcode.InvalidRequest, "log: invalid producer in a transaction marker")
+	case e.Start != nil && (!p.inTransaction() || p.txnStart != *e.Start):
+		return m, ErrTransactionEnded
+	case p == nil:
+	case e.ProducerEpoch < p.epoch, e.Bumped && e.ProducerEpoch == p.epoch && p.inTransaction():
+		return m, ErrInvalidProducerEpoch
+	case e.CoordinatorEpoch < p.coordinatorEpoch:
+		return m, ErrCoordinatorFenced
+	default:
+		m.First = int64(p.txnStart)
+	}
+	if i := slices.IndexFunc(t.open, func(other *producer) bool { return other != p }); i >= 0 {
+		m.Stable = int64(t.open[i].txnStart)
+	}
+	return m, nil
+}
+
+// buildMarkerLocked replaces in.End with its batch.
+func (l *Log) buildMarkerLocked(in *AppendInput) error {
+	m, err := l.producers.marker(in.End, ids.Offset(l.end.Load()))
+	if err != nil {
+		return err
+	}
+	if in.Batch, err = m.Build(l.shared.nowMs()); err != nil {
+		return err
+	}
+	in.Origin = OriginCoordinator
+	in.Header, err = recordbatch.ParseHeader(in.Batch)
+	return err
+}
+
+// apply updates the table for a stored batch that has a producer. now is in Unix milliseconds.
+func (t *producerTable) apply(h *recordbatch.Header, batch []byte, now int64) {
+	base := ids.Offset(h.BaseOffset)
+	t.append(h, base, now)
+	if !h.IsTransactional() {
+		return
+	}
+	p := t.byID[h.ProducerID]
+	if m, ok := recordbatch.ParseMarker(h, batch); ok {
+		p.coordinatorEpoch, p.markerEnd = max(0, m.CoordinatorEpoch), base+1
+		if i := slices.Index(t.open, p); i >= 0 {
+			t.ended = append(t.ended, endedTransaction{marker: base, stableBefore: t.open[0].txnStart})
+			t.open, p.txnStart = slices.Delete(t.open, i, i+1), ids.NoOffset
+		}
+	} else if !h.IsControl() && !p.inTransaction() {
+		t.open, p.txnStart = append(t.open, p), base
+	}
+}
+
+// restoreTransactions completes a table that was loaded from a snapshot at offset end.
+func (t *producerTable) restoreTransactions(end ids.Offset) {
+	for p := range t.lru.All() {
+		if p.inTransaction() {
+			t.open = append(t.open, p)
+		}
+		if p.coordinatorEpoch >= 0 && t.ended == nil {
+			// The offsets of the markers are unknown, so nothing is stable until all of them are committed.
+			t.ended = []endedTransaction{{marker: end - 1}}
+		}
+	}
+	slices.SortFunc(t.open, func(a, b *producer) int { return cmp.Compare(a.txnStart, b.txnStart) })
+}
+
+// SetFloor passes the high watermark to the log. Retention and compaction stop at the resulting LastStable.
+func (l *Log) SetFloor(highWatermark ids.Offset) {
+	stable := highWatermark
+	if l.unstable.Load() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		stable = l.producers.advance(highWatermark)
+		l.unstable.Store(l.producers.unstable())
+	}
+	l.floor.Store(int64(stable))
+}
+
+// LastStable returns the last stable offset as of the latest SetFloor. All transactions that start below it have a
+// committed marker. It may be below the log start offset.
+func (l *Log) LastStable() ids.Offset { return ids.Offset(l.floor.Load()) }
+
+// OpenTransactions returns the producers that have an open transaction, oldest first.
+func (l *Log) OpenTransactions() (open []ProducerState) {
+	if !l.unstable.Load() {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, p := range l.producers.open {
+		open = append(open, p.state())
+	}
+	return open
+}

@@ -1,0 +1,73 @@
+package replica
+
+import (
+	"cmp"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/recordbatch"
+)
+
+// lastStable returns the first offset that readers of committed transactions may not see.
+func (r *Replica) lastStable() ids.Offset {
+	if r.log == nil {
+		return r.readLimit()
+	}
+	return min(r.readLimit(), r.log.LastStable())
+}
+
+// ReadStable is like Read, but stops at the last stable offset. The result includes aborted batches; see Aborted.
+func (t *Term) ReadStable(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
+	return t.read(from, ids.Offset(t.lastStable.Load()), maxBytes, firstWhole, dst)
+}
+
+// Aborted returns the aborted transactions that overlap chunks, which ReadStable returned for offset from. Its errors are
+// those of Read.
+func (t *Term) Aborted(from ids.Offset, chunks []log.Chunk) ([]log.AbortedTransaction, error) {
+	end := from
+	for i := range chunks {
+		for rest := chunks[i].Data; len(rest) > 0; {
+			h, _, tail, err := recordbatch.Next(rest)
+			if err != nil {
+				return nil, err
+			}
+			if rest = tail; h.IsTransactional() {
+				end = ids.Offset(h.NextOffset())
+			}
+		}
+	}
+	if end == from || t.r.log == nil {
+		return nil, nil
+	}
+	list, err := t.r.log.Aborted(from, end)
+	return list, cmp.Or(t.Ended(), err)
+}
+
+// ReadCommitted is like ReadStable, but replaces each aborted batch with an empty batch that has the same offsets.
+func (t *Term) ReadCommitted(from ids.Offset, maxBytes int, firstWhole bool, dst []log.Chunk) ([]log.Chunk, int, error) {
+	first := len(dst)
+	dst, n, err := t.ReadStable(from, maxBytes, firstWhole, dst)
+	if err != nil {
+		return dst, n, err
+	}
+	chunks := dst[first:]
+	list, err := t.Aborted(from, chunks)
+	if err != nil {
+		release(chunks)
+		return dst[:first], 0, err
+	}
+	if len(list) == 0 {
+		return dst, n, nil
+	}
+	aborted, data := log.NewAbortedSet(list), make([]byte, 0, n)
+	_, err = yieldBatches(chunks, from, func(batch []byte) error {
+		h, err := recordbatch.ParseHeader(batch)
+		if aborted.Contains(&h) {
+			batch = recordbatch.Empty(h.BaseOffset, h.LastOffsetDelta+1, h.LeaderEpoch)
+		}
+		data = append(data, batch...)
+		return err
+	})
+	release(chunks)
+	return append(dst[:first], log.Chunk{Data: data}), len(data), err
+}
