@@ -5,7 +5,8 @@
 // orders its writes through a ring buffer instead, keeps all values, and evicts entries when it is full.
 //
 // States implements entity state. A commit is a stream record that carries an event and changes to the state of the
-// entity that its key identifies. A view is the result of applying a shard's commits in order.
+// entity that its key identifies. A view is the result of applying a shard's commits in order. It uses the same
+// index as a Table, but follows a log that producers write, so it does not use the projection runtime.
 //
 // # Invariants
 //
@@ -17,5 +18,5 @@
 //
 // # Lock order
 //
-// A table's runtime lock, then Watch.mu. view.mu, then States.mu. No lock is held during a log read.
+// A table's runtime lock, then Watch.mu or encodings.mu. view.mu, then States.mu. No lock is held during a log read.
 package cache

@@ -1,14 +1,10 @@
 package cache
 
 import (
-	"bytes"
 	"math/rand/v2"
 	"time"
 
-	"github.com/tidwall/btree"
-
 	"github.com/felixlog/felix/internal/deadline"
-	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
@@ -16,53 +12,26 @@ import (
 const (
 	expiryInterval     = time.Second
 	maxExpiriesPerPass = 1024
-
-	// Estimated memory of an index entry, excluding its key and value, and of its place in the expiry queue.
-	itemOverhead  = 104
-	timerOverhead = 80
 )
-
-// item is the index entry for the latest record of a key.
-type item struct {
-	key     string // including the key space
-	value   []byte // immutable; nil if it must be read from the log
-	size    int    // length of the value
-	offset  ids.Offset
-	expires int64 // Unix ms, or 0 for never
-	timer   *deadline.Entry[item]
-}
-
-func (it *item) liveAt(now time.Time) bool {
-	return it != nil && (it.expires == 0 || now.UnixMilli() < it.expires)
-}
-
-func (it *item) indexBytes() int64 {
-	switch {
-	case it == nil:
-		return 0
-	case it.expires == 0:
-		return int64(len(it.key)) + itemOverhead
-	}
-	return int64(len(it.key)) + itemOverhead + timerOverhead
-}
 
 // machine is the state of one cache shard during one term. It implements projection.Machine.
 type machine struct {
 	table       *Table
 	term        *replica.Term
 	versionBase uint64 // an entry's version is versionBase plus its offset
-	items       *btree.BTreeG[*item]
+	items       *index
 	expiries    deadline.Queue[item]
 	nextPass    time.Time // earliest time of the next expiry pass
 
 	// Open watches by key, including the key space. Prefix watches are under the empty key.
-	watches map[string]map[*Watch]struct{}
+	watches   map[string]map[*Watch]struct{}
+	encodings *encodings // nil without watches
 }
 
 func (t *Table) newMachine(term *replica.Term) *machine {
 	m := &machine{
 		table: t, term: term, watches: map[string]map[*Watch]struct{}{},
-		items: btree.NewBTreeGOptions(func(a, b *item) bool { return a.key < b.key }, btree.Options{NoLocks: true}),
+		items: newIndex(),
 	}
 	if !t.durable {
 		m.versionBase = uint64(t.store.opts.Now().UnixMicro()) // the offsets restart at zero
@@ -70,63 +39,54 @@ func (t *Table) newMachine(term *replica.Term) *machine {
 	return m
 }
 
-func (m *machine) find(key string) *item {
-	it, _ := m.items.Get(&item{key: key})
-	return it
-}
-
 // Apply implements projection.Machine.
 func (m *machine) Apply(_ *projection.Tx, r *projection.Record) error {
-	it, err := decodeRecord(r)
+	rec, err := decodeRecord(r)
 	if err != nil {
 		return err
 	}
-	if old := m.find(it.key); old != nil {
-		m.remove(old)
+	t, size := m.table, int64(len(rec.value))
+	// Counters always stay in memory.
+	inline := !t.durable || size <= counterBytes || size <= maxInlineBytes && size <= t.values.Available()
+	added, removed := m.items.apply(rec, inline)
+	m.account(added, removed)
+	if size > t.largestValue.Load() {
+		t.largestValue.Store(size)
 	}
-	if it.value != nil {
-		m.insert(&it)
-	}
-	for _, key := range [...]string{it.key, ""} {
-		for w := range m.watches[key] {
-			if w.matches(it.key) {
-				w.notify(it.offset)
+	for _, key := range [...][]byte{rec.key, nil} {
+		for w := range m.watches[string(key)] {
+			if w.matches(rec.key) {
+				w.notify(rec.offset)
 			}
 		}
 	}
 	return nil
 }
 
-// insert adds an item whose key is not in the index, and copies or drops its value. Counters always stay in memory.
-func (m *machine) insert(it *item) {
-	t, size := m.table, int64(it.size)
-	if !t.durable || size <= counterBytes || size <= maxInlineBytes && size <= t.values.Available() {
-		it.value = bytes.Clone(it.value)
-	} else {
-		it.value = nil
+// account updates the expiry queue and the budgets after a change to the index. Either item may be nil.
+func (m *machine) account(added, removed *item) {
+	if removed != nil {
+		if m.table.charge(removed, -1); removed.expiry != nil {
+			m.expiries.Remove(&removed.expiry.timer)
+		}
 	}
-	if it.expires != 0 {
-		it.timer = new(deadline.Entry[item])
-		m.expiries.Set(it, it.timer, time.UnixMilli(it.expires))
+	if added != nil {
+		if m.table.charge(added, 1); added.expiry != nil {
+			m.expiries.Set(added, &added.expiry.timer, time.UnixMilli(added.expiry.at))
+		}
 	}
-	m.items.Set(it)
-	t.largestValue.Store(max(t.largestValue.Load(), size))
-	t.charge(it, 1)
 }
 
 func (m *machine) remove(it *item) {
 	m.items.Delete(it)
-	if it.timer != nil {
-		m.expiries.Remove(it.timer)
-	}
-	m.table.charge(it, -1)
+	m.account(nil, it)
 }
 
 // evict removes random entries until it has freed n bytes or the shard is empty.
 func (m *machine) evict(n int64) {
 	for n > 0 && m.items.Len() > 0 {
 		it, _ := m.items.GetAt(rand.IntN(m.items.Len()))
-		n -= it.indexBytes() + int64(it.size)
+		n -= it.totalBytes()
 		m.remove(it)
 		m.table.store.metrics.evictions.Inc()
 	}
@@ -153,14 +113,14 @@ func (m *machine) Tick(tx *projection.Tx) {
 			return
 		}
 		// The entry stays queued until a write to its key is applied, in case that write is rejected.
-		m.expiries.Set(it, it.timer, m.nextPass)
-		if _, pending := tx.Pending([]byte(it.key)); pending {
+		m.expiries.Set(it, &it.expiry.timer, m.nextPass)
+		if _, pending := tx.Pending(it.key()); pending {
 			continue
 		}
 		m.table.store.metrics.expirations.Inc()
 		if m.table.durable {
 			tx.Split()
-			tx.Put([]byte(it.key), nil)
+			tx.Put(it.key(), nil)
 		} else {
 			m.remove(it)
 		}
@@ -173,6 +133,7 @@ func (m *machine) Stop(tx *projection.Tx, cause error) {
 		m.table.charge(it, -1)
 		return true
 	})
+	m.encodings.close()
 	for _, set := range m.watches {
 		for w := range set {
 			w.fail(cause, tx.Applied())

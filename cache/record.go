@@ -29,25 +29,31 @@ func encodeValue(value []byte, expires int64) []byte {
 	return append(binary.BigEndian.AppendUint64(make([]byte, 0, expiryBytes+len(value)), uint64(expires)), value...)
 }
 
-// decodeRecord returns the item that r stores. Its value aliases r, and is nil for a tombstone.
-func decodeRecord(r *projection.Record) (item, error) {
-	it := item{key: string(r.Key), offset: r.Offset}
-	switch space := it.key[:min(1, len(it.key))]; {
+// record is a decoded record. Its key and value alias the encoding.
+type record struct {
+	key     []byte // including the key space
+	value   []byte // nil for a tombstone
+	offset  ids.Offset
+	expires int64 // Unix ms, or 0 for never
+}
+
+func decodeRecord(r *projection.Record) (record, error) {
+	rec := record{key: r.Key, offset: r.Offset}
+	switch space := string(r.Key[:min(1, len(r.Key))]); {
 	case space == valueSpace && r.Value == nil:
-		return it, nil
+		return rec, nil
 	case space == valueSpace && len(r.Value) >= expiryBytes:
 	case space == counterSpace && len(r.Value) == expiryBytes+counterBytes:
 	default:
-		return it, errMalformedRecord
+		return rec, errMalformedRecord
 	}
-	it.expires, it.value = int64(binary.BigEndian.Uint64(r.Value)), r.Value[expiryBytes:]
-	it.size = len(it.value)
-	return it, nil
+	rec.expires, rec.value = int64(binary.BigEndian.Uint64(r.Value)), r.Value[expiryBytes:]
+	return rec, nil
 }
 
 // readPage reads about maxBytes of the log and calls yield for consecutive records in [from, end). It returns the next
-// offset to read, which equals from only if compaction has removed that record. Items are valid only during yield.
-func readPage(term *replica.Term, from, end ids.Offset, maxBytes int, yield func(item)) (ids.Offset, error) {
+// offset to read, which equals from only if compaction has removed that record. Records are valid only during yield.
+func readPage(term *replica.Term, from, end ids.Offset, maxBytes int, yield func(record)) (ids.Offset, error) {
 	if from < term.Bounds().Start {
 		return from, nil
 	}
@@ -61,7 +67,7 @@ func readPage(term *replica.Term, from, end ids.Offset, maxBytes int, yield func
 	return from, err
 }
 
-func readBatch(data []byte, from, end ids.Offset, yield func(item)) (next ids.Offset, rest []byte, err error) {
+func readBatch(data []byte, from, end ids.Offset, yield func(record)) (next ids.Offset, rest []byte, err error) {
 	h, batch, rest, err := recordbatch.Next(data)
 	if err != nil {
 		return from, nil, err

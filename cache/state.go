@@ -3,6 +3,7 @@ package cache
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"iter"
 	"sync"
@@ -11,7 +12,6 @@ import (
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/log/recordbatch"
 )
 
 // Shard is the log from which a view is built. Implementations must be comparable.
@@ -68,7 +68,7 @@ type view struct {
 	start   ids.Offset // log start offset when the view was built
 	next    ids.Offset // next offset to apply
 	asOf    ids.Offset // offset of the last commit applied, or NoOffset
-	keys    map[stateKey]entry
+	keys    *index
 	refresh *refresh // the refresh in progress, or nil
 	removed bool     // Retain has removed the view
 
@@ -88,20 +88,14 @@ type refresh struct {
 
 type stateKey struct{ entity, key string }
 
-// entry is a stored value and the offset of the commit that wrote it.
-type entry struct {
-	value   []byte // nil if longer than maxInlineBytes
-	version ids.Offset
+// encode returns the index key for k. The length prefix keeps the keys of different entities distinct.
+func (k stateKey) encode() []byte {
+	b := make([]byte, 0, binary.MaxVarintLen32+len(k.entity)+len(k.key))
+	return append(append(binary.AppendUvarint(b, uint64(len(k.entity))), k.entity...), k.key...)
 }
-
-// maxInlineBytes is the size of the largest value kept in memory. Larger values are read from the log.
-const maxInlineBytes = 4 << 10
 
 // tooLargeBackoff is the delay before another attempt to build a view that did not fit.
 const tooLargeBackoff = 10 * time.Second
-
-// entryOverhead estimates a map entry's memory in bytes, excluding its key and value.
-const entryOverhead = 96
 
 // NewStates returns an empty set of views.
 func NewStates(opts Options) *States {
@@ -204,8 +198,8 @@ func (s *States) lookUp(ctx context.Context, tenant string, id ids.ShardID, shar
 		v.mu.Lock()
 		if v.shard == shard && v.start >= start && v.next >= end && !v.removed {
 			out := State{Version: ids.NoOffset, AsOf: v.asOf}
-			if e, ok := v.keys[k]; ok {
-				out.Value, out.Version = e.value, e.version
+			if it := v.keys.find(k.encode()); it != nil {
+				out.Value, out.Version = it.value(), it.offset
 			}
 			v.mu.Unlock()
 			return out, nil
@@ -255,7 +249,7 @@ func (s *States) getOrCreateView(tenant string, id ids.ShardID) *view {
 	defer s.mu.Unlock()
 	v := s.views[id]
 	if v == nil {
-		v = &view{tenant: tenant, asOf: ids.NoOffset, keys: map[stateKey]entry{}}
+		v = &view{tenant: tenant, asOf: ids.NoOffset, keys: newIndex()}
 		s.views[id] = v
 	}
 	s.lruClock++
@@ -288,7 +282,7 @@ func (s *States) UsedBytes() int64 { return s.memory.Used() }
 // resetLocked empties a view and releases its memory. The next lookup rebuilds it.
 func (s *States) resetLocked(v *view) {
 	s.chargeLocked(v, -v.bytes)
-	v.shard, v.next, v.asOf, v.keys = nil, 0, ids.NoOffset, map[stateKey]entry{}
+	v.shard, v.next, v.asOf, v.keys = nil, 0, ids.NoOffset, newIndex()
 }
 
 // chargeLocked changes a view's size by n bytes. It returns false if growth has exceeded a memory limit.
@@ -365,154 +359,4 @@ func (s *States) evictionCandidates(tried map[*view]bool) iter.Seq[*view] {
 			}
 		}
 	}
-}
-
-// runRefresh updates v and publishes the result to f's waiters. On an error it resets the view.
-func (s *States) runRefresh(v *view, f *refresh, shard Shard) {
-	err := s.catchUp(v, f, shard)
-	v.mu.Lock()
-	v.tooLarge = nil
-	if err != nil {
-		s.resetLocked(v)
-	}
-	if errors.Is(err, errTooLarge) {
-		v.tooLarge, v.tooLargeAt = shard, time.Now()
-	}
-	f.err = err
-	v.refresh = nil
-	v.mu.Unlock()
-	close(f.done)
-}
-
-// catchUp applies committed records to v up to the high watermark. If the log start offset has changed, it rebuilds
-// the view, so that the state always equals what a restart would produce.
-func (s *States) catchUp(v *view, f *refresh, shard Shard) error {
-	start, end := shard.Committed()
-	v.mu.Lock()
-	if v.shard != shard || v.start != start {
-		s.resetLocked(v)
-		v.shard, v.start, v.next = shard, start, start
-	}
-	next, stop := v.next, v.removed
-	v.mu.Unlock()
-	for next < end && !stop {
-		select {
-		case <-s.closing:
-			return errClosed
-		default:
-		}
-		from := next
-		err := shard.Batches(from, func(batch []byte) error {
-			v.mu.Lock()
-			defer v.mu.Unlock()
-			if stop = v.removed || f.waiters == 0; stop {
-				return errStopped
-			}
-			err := s.applyBatchLocked(v, batch, end)
-			next = v.next
-			return err
-		})
-		switch {
-		case stop:
-			return nil
-		case err != nil:
-			return err
-		case next == from: // no batches remain before end
-			v.mu.Lock()
-			v.next = max(v.next, end)
-			v.mu.Unlock()
-			return nil
-		}
-	}
-	return nil
-}
-
-// errStopped interrupts a refresh that is no longer needed.
-var errStopped = errcode.New(errcode.NotLeader, "cache: refresh cancelled")
-
-// applyBatchLocked applies the commits in batch whose offsets are in [v.next, end).
-func (s *States) applyBatchLocked(v *view, batch []byte, end ids.Offset) (err error) {
-	v.next, err = s.eachCommit(batch, v.next, end, func(entity string, offset ids.Offset, changes []Change) error {
-		return s.applyChangesLocked(v, entity, offset, changes)
-	})
-	return err
-}
-
-// eachCommit calls yield for the commits in batch whose offsets are in [from, end). It returns the next offset to read.
-func (s *States) eachCommit(
-	batch []byte, from, end ids.Offset, yield func(entity string, offset ids.Offset, changes []Change) error,
-) (ids.Offset, error) {
-	h, batch, _, err := recordbatch.Next(batch)
-	if err != nil {
-		return from, err
-	}
-	next := max(from, min(ids.Offset(h.NextOffset()), end))
-	if h.IsControl() {
-		return next, nil
-	}
-	r, err := recordbatch.NewRecordReader(batch, s.opts.MaxDecodedBytes)
-	if err != nil {
-		return skipMalformed(from, next, err)
-	}
-	defer r.Close()
-	for r.Next() {
-		offset := ids.Offset(r.Record.Offset)
-		if offset < from || offset >= end {
-			continue
-		}
-		if changes, ok := changesOf(&r.Record); ok {
-			if err := yield(string(r.Record.Key), offset, changes); err != nil {
-				return from, err
-			}
-		}
-	}
-	return skipMalformed(from, next, r.Err())
-}
-
-// skipMalformed returns the offset to read after decoding the batch [from, next) ended with err. Only a Kafka producer
-// can store a malformed batch, so skipping it loses no native commit. An oversized batch may hold one and is an error.
-func skipMalformed(from, next ids.Offset, err error) (ids.Offset, error) {
-	if errors.Is(err, recordbatch.ErrDecodedTooLarge) {
-		return from, err
-	}
-	return next, nil
-}
-
-// changesOf returns the changes in r, if r is a commit. Kafka clients can write arbitrary headers, so a malformed one
-// is not an error.
-func changesOf(r *recordbatch.Record) ([]Change, bool) {
-	for it := r.Headers(); ; {
-		h, ok := it.Next()
-		if !ok {
-			return nil, false
-		}
-		if string(h.Key) == CommitHeader {
-			changes, err := ParseCommit(h.Value)
-			return changes, err == nil
-		}
-	}
-}
-
-func (s *States) applyChangesLocked(v *view, entity string, offset ids.Offset, changes []Change) error {
-	v.asOf = offset
-	var grown int64
-	for _, c := range changes {
-		k := stateKey{entity, c.Key}
-		if old, ok := v.keys[k]; ok {
-			grown -= int64(len(k.entity)+len(k.key)+len(old.value)) + entryOverhead
-			delete(v.keys, k)
-		}
-		if !c.Delete {
-			e := entry{version: offset}
-			if len(c.Value) <= maxInlineBytes {
-				e.value = append([]byte{}, c.Value...)
-			}
-			v.keys[k] = e
-			grown += int64(len(k.entity)+len(k.key)+len(e.value)) + entryOverhead
-		}
-	}
-	if !s.chargeLocked(v, grown) && !s.evictLocked(v) {
-		return errTooLarge
-	}
-	return nil
 }

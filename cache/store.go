@@ -22,7 +22,7 @@ type StoreOptions struct {
 	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
 	DiskFull func() bool
 	// Memory may be shared with other users. Indexes take up to 50 % of it (40 % for one tenant), in-memory caches
-	// 20 %, the values of durable caches 10 %, and the snapshots of starting watches 10 %.
+	// 20 %, the values of durable caches 10 %, the snapshots of starting watches 10 %, and encoded events 5 %.
 	Memory        *budget.Budget
 	MaxValueBytes int
 	CommitTimeout time.Duration
@@ -37,7 +37,7 @@ type Store struct {
 	opts                     StoreOptions
 	metrics                  metrics
 	index, values, ephemeral *budget.Budget
-	snapshots                *budget.Budget
+	snapshots, encodings     *budget.Budget
 	scanSlots                chan struct{} // semaphore for reads of a whole log
 
 	mu      sync.RWMutex
@@ -61,7 +61,7 @@ func NewStore(opts StoreOptions) *Store {
 	return &Store{
 		opts: opts, tables: map[ids.ShardID]*Table{}, scanSlots: make(chan struct{}, 4),
 		index: opts.Memory.Child(5 * tenth), values: opts.Memory.Child(tenth), ephemeral: opts.Memory.Child(2 * tenth),
-		snapshots: opts.Memory.Child(tenth), tenants: map[string]*budget.Budget{},
+		snapshots: opts.Memory.Child(tenth), encodings: opts.Memory.Child(tenth / 2), tenants: map[string]*budget.Budget{},
 		metrics: metrics{
 			hits:        counter("felix_cache_hits_total", "Cache and counter reads that found their key."),
 			misses:      counter("felix_cache_misses_total", "Cache and counter reads that did not find their key."),

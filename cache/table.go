@@ -95,7 +95,7 @@ func (t *Table) Load() { t.runtime.Load() }
 // charge accounts for adding (sign 1) or removing (sign -1) an item.
 func (t *Table) charge(it *item, sign int64) {
 	t.index.Charge(sign * it.indexBytes())
-	t.values.Charge(sign * int64(len(it.value)))
+	t.values.Charge(sign * int64(len(it.value())))
 	t.store.metrics.keys.Add(float64(sign))
 }
 
@@ -103,20 +103,28 @@ func (t *Table) charge(it *item, sign int64) {
 // Unacknowledged, LeadershipLost or StorageFailed error, a write may still have been applied.
 func (t *Table) Do(ctx context.Context, r Request) (Result, error) {
 	res, err := t.do(ctx, &r)
+	if t.count(r.Op, res, err); err != nil {
+		return Result{}, err
+	}
+	if res.Applied {
+		t.store.reclaim()
+	}
+	return res, nil
+}
+
+// count records the outcome of a request in the metrics.
+func (t *Table) count(op Op, res Result, err error) {
 	switch m := &t.store.metrics; {
 	case err != nil:
 		m.failures.Inc()
-		return Result{}, err
 	case res.Applied:
 		m.writes.Inc()
-		t.store.reclaim()
-	case !r.Op.IsRead() || res.NeedBytes > 0:
+	case !op.IsRead() || res.NeedBytes > 0:
 	case res.Exists:
 		m.hits.Inc()
 	default:
 		m.misses.Inc()
 	}
-	return res, nil
 }
 
 func (t *Table) do(ctx context.Context, r *Request) (res Result, err error) {
@@ -140,7 +148,7 @@ func (t *Table) do(ctx context.Context, r *Request) (res Result, err error) {
 		}
 		t.store.metrics.logReads.Inc()
 		at := loaded.item.offset
-		if _, err = readPage(loaded.term, at, at+1, 1, func(it item) { loaded.value = bytes.Clone(it.value) }); err != nil {
+		if _, err = readPage(loaded.term, at, at+1, 1, func(r record) { loaded.value = bytes.Clone(r.value) }); err != nil {
 			return res, err
 		}
 	}
@@ -148,22 +156,22 @@ func (t *Table) do(ctx context.Context, r *Request) (res Result, err error) {
 }
 
 // validate checks r and returns its record key.
-func (t *Table) validate(r *Request) (string, error) {
+func (t *Table) validate(r *Request) ([]byte, error) {
 	limit := t.store.opts.MaxValueBytes
 	if !t.durable {
 		limit = min(limit, int(t.store.ephemeral.Limit()/2))
 	}
 	switch {
 	case len(r.Key) > MaxKeyBytes:
-		return "", errKeyTooLong
+		return nil, errKeyTooLong
 	case len(r.Value) > limit:
-		return "", errcode.Newf(errcode.InvalidRequest, "cache: the value exceeds %d bytes", limit)
+		return nil, errcode.Newf(errcode.InvalidRequest, "cache: the value exceeds %d bytes", limit)
 	case r.Op != CounterGet && r.Op != CounterAdd:
-		return valueSpace + r.Key, nil
+		return []byte(valueSpace + r.Key), nil
 	case !t.durable:
-		return "", errNotDurable
+		return nil, errNotDurable
 	}
-	return counterSpace + r.Key, nil
+	return []byte(counterSpace + r.Key), nil
 }
 
 // transact runs f once, loading the shard if necessary, and waits until everything that f saw is committed.
@@ -175,11 +183,7 @@ func (t *Table) transact(ctx context.Context, appliedOnly bool, f func(*machine,
 		if err := f(m, tx); err != nil {
 			return err
 		}
-		if reply := func(err error) { done <- err }; appliedOnly {
-			tx.Confirm(reply)
-		} else {
-			tx.Reply(reply)
-		}
+		replyWhenCommitted(tx, appliedOnly, func(err error) { done <- err })
 		return nil
 	}
 	err := t.runtime.Do(request)
@@ -196,6 +200,15 @@ func (t *Table) transact(ctx context.Context, appliedOnly bool, f func(*machine,
 	return <-done // the runtime enforces the commit timeout
 }
 
+// replyWhenCommitted calls reply once everything that a request saw is committed and the leadership is confirmed.
+func replyWhenCommitted(tx *projection.Tx, appliedOnly bool, reply func(error)) {
+	if appliedOnly {
+		tx.Confirm(reply)
+	} else {
+		tx.Reply(reply)
+	}
+}
+
 // loadedValue is a value that is read from the log, without the lock, between two attempts at a request.
 type loadedValue struct {
 	term  *replica.Term
@@ -206,8 +219,8 @@ type loadedValue struct {
 // valueOf returns an item's value, or errNeedValue after pointing l at the item.
 func (l *loadedValue) valueOf(term *replica.Term, it *item) ([]byte, error) {
 	switch {
-	case it.value != nil:
-		return it.value, nil
+	case it.value() != nil:
+		return it.value(), nil
 	case l.item != it:
 		*l = loadedValue{term: term, item: it}
 		return nil, errNeedValue
@@ -218,38 +231,38 @@ func (l *loadedValue) valueOf(term *replica.Term, it *item) ([]byte, error) {
 }
 
 // current returns the entry on which op acts, or nil. It may be expired and, unless appliedOnly is set, uncommitted.
-func (m *machine) current(tx *projection.Tx, op Op, key string, appliedOnly bool, loaded *loadedValue) *item {
+func (m *machine) current(tx *projection.Tx, op Op, key []byte, appliedOnly bool, loaded *loadedValue) *item {
 	if op == Get && loaded.value != nil && loaded.term == m.term && loaded.item.liveAt(tx.Now()) {
 		return loaded.item // it was current during this request; starting over could starve a read of a busy key
 	}
-	it := m.find(key)
 	if !appliedOnly {
-		if r, ok := tx.Pending([]byte(key)); ok {
+		if r, ok := tx.Pending(key); ok {
 			if r.Value == nil {
 				return nil
 			}
 			pending, _ := decodeRecord(&r) // this machine encoded it
-			if it = &pending; op == Get || op == Delete {
-				it.value = bytes.Clone(it.value) // outlives the request
-			}
+			return newItem(pending, true)
 		}
 	}
-	return it
+	return m.items.find(key)
 }
 
 // execute decides a request and queues its record, if any.
 func (m *machine) execute(
-	tx *projection.Tx, r *Request, key string, appliedOnly bool, loaded *loadedValue,
+	tx *projection.Tx, r *Request, key []byte, appliedOnly bool, loaded *loadedValue,
 ) (res Result, err error) {
+	if r.Op == Put {
+		return m.put(tx, key, r.Value, r.TTL)
+	}
 	it := m.current(tx, r.Op, key, appliedOnly, loaded)
 	if it != nil && !it.liveAt(tx.Now()) {
 		// A shard that does not rely on clocks commits an expiry before revealing it. Otherwise the entry would return
 		// under a leader with a slower clock.
-		if r.Op != Put && r.Op != PutIfAbsent && m.table.durable && !m.term.Confirmed() {
+		if r.Op != PutIfAbsent && m.table.durable && !m.term.Confirmed() {
 			if appliedOnly {
 				return res, errNeedWrite
 			}
-			tx.Put([]byte(key), nil)
+			tx.Put(key, nil)
 			m.table.store.metrics.expirations.Inc()
 		}
 		it = nil
@@ -257,11 +270,11 @@ func (m *machine) execute(
 	if it != nil {
 		res.Exists, res.Version = true, m.versionBase+uint64(it.offset)
 		if r.Op == CounterGet || r.Op == CounterAdd {
-			res.Counter = int64(binary.BigEndian.Uint64(it.value))
+			res.Counter = int64(binary.BigEndian.Uint64(it.value()))
 		}
 		if r.Op == Get || r.Op == Delete {
-			if r.MaxBytes > 0 && it.size > r.MaxBytes {
-				return Result{NeedBytes: it.size}, nil
+			if r.MaxBytes > 0 && int(it.size) > r.MaxBytes {
+				return Result{NeedBytes: int(it.size)}, nil
 			}
 			if res.Value, err = loaded.valueOf(m.term, it); err != nil {
 				return res, err
@@ -272,12 +285,12 @@ func (m *machine) execute(
 }
 
 // write queues the record for r if its condition holds. before describes the key's current entry.
-func (m *machine) write(tx *projection.Tx, r *Request, key string, before Result) (Result, error) {
+func (m *machine) write(tx *projection.Tx, r *Request, key []byte, before Result) (Result, error) {
 	switch matches := before.Exists && before.Version == r.Version; {
-	case r.Op == Put, r.Op == PutIfAbsent && !before.Exists, r.Op == PutIfVersion && matches:
+	case r.Op == PutIfAbsent && !before.Exists, r.Op == PutIfVersion && matches:
 		return m.put(tx, key, r.Value, r.TTL)
 	case r.Op == Delete && before.Exists, r.Op == DeleteIfVersion && matches:
-		tx.Put([]byte(key), nil)
+		tx.Put(key, nil)
 		return Result{Applied: true, Value: before.Value}, nil
 	case r.Op == CounterAdd:
 		sum := before.Counter + r.Delta
@@ -291,19 +304,19 @@ func (m *machine) write(tx *projection.Tx, r *Request, key string, before Result
 	return before, nil
 }
 
-func (m *machine) put(tx *projection.Tx, key string, value []byte, ttl time.Duration) (Result, error) {
-	t, it := m.table, item{key: key}
+func (m *machine) put(tx *projection.Tx, key, value []byte, ttl time.Duration) (Result, error) {
+	t, size, expires := m.table, indexBytes(key, ttl > 0), int64(0)
 	if ttl > 0 {
-		it.expires = tx.Now().Add(ttl).UnixMilli()
+		expires = tx.Now().Add(ttl).UnixMilli()
 	}
 	switch err := tx.CheckCapacity(); {
 	case err != nil:
 		return Result{}, err
 	case t.durable && t.store.opts.DiskFull():
 		return Result{}, errDiskFull
-	case t.durable && !t.index.Admit(it.indexBytes()-m.find(key).indexBytes()):
+	case t.durable && size > t.index.Available() && !t.index.Admit(size-m.items.find(key).indexBytes()):
 		return Result{}, errNoMemory
 	}
-	offset := tx.Put([]byte(key), encodeValue(value, it.expires))
+	offset := tx.Put(key, encodeValue(value, expires))
 	return Result{Applied: true, Exists: true, Version: m.versionBase + uint64(offset)}, nil
 }

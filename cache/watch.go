@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/felixlog/felix/internal/errcode"
@@ -52,6 +51,8 @@ type Watch struct {
 	charged  int64        // memory of snapshot
 	wake     chan struct{}
 
+	encodings *encodings
+
 	mu        sync.Mutex // guards the fields below
 	next, end ids.Offset // unread range
 	err       error
@@ -94,8 +95,8 @@ func (m *machine) addWatch(tx *projection.Tx, w *Watch, r WatchRequest) error {
 		w.next = r.From
 	}
 	if r.Retained {
-		m.items.Ascend(&item{key: w.key}, func(it *item) bool {
-			matches := w.matches(it.key)
+		m.items.Ascend(m.items.pivot([]byte(w.key)), func(it *item) bool {
+			matches := w.matches(it.key())
 			if matches && it.liveAt(tx.Now()) {
 				w.snapshot = append(w.snapshot, it.offset)
 			}
@@ -107,6 +108,10 @@ func (m *machine) addWatch(tx *projection.Tx, w *Watch, r WatchRequest) error {
 		}
 		w.SnapshotCount, w.charged = len(w.snapshot), size
 	}
+	if m.encodings == nil {
+		m.encodings = newEncodings(m.table.store.encodings)
+	}
+	w.encodings = m.encodings
 	if m.watches[w.bucket()] == nil {
 		m.watches[w.bucket()] = map[*Watch]struct{}{}
 	}
@@ -122,7 +127,7 @@ func (w *Watch) isCompacted(ctx context.Context, from ids.Offset) (bool, error) 
 		case <-ctx.Done():
 			return false, context.Cause(ctx)
 		}
-		next, err := readPage(w.term, from, w.ResumeOffset, pageBytes, func(item) {})
+		next, err := readPage(w.term, from, w.ResumeOffset, pageBytes, func(record) {})
 		<-slots
 		if err != nil || next == from {
 			return true, err
@@ -152,8 +157,11 @@ func (w *Watch) bucket() string {
 	return w.key
 }
 
-func (w *Watch) matches(key string) bool {
-	return key == w.key || w.prefix && strings.HasPrefix(key, w.key)
+func (w *Watch) matches(key []byte) bool {
+	if w.prefix {
+		key = key[:min(len(key), len(w.key))]
+	}
+	return string(key) == w.key
 }
 
 // notify extends the unread range to include offset.
@@ -209,9 +217,9 @@ func (w *Watch) Wait(ctx context.Context) (int64, error) {
 // Read calls yield for the events in the next page of the log, which may have none. An event's value is valid only
 // during the call. Any error, such as a *LaggedError, ends the watch.
 func (w *Watch) Read(yield func(Event)) error {
-	emit := func(it item) {
+	emit := func(it record) {
 		if w.matches(it.key) {
-			yield(Event{Key: it.key[len(valueSpace):], Value: it.value, Offset: it.offset, Expires: it.expires})
+			yield(Event{Key: string(it.key[len(valueSpace):]), Value: it.value, Offset: it.offset, Expires: it.expires})
 		}
 	}
 	if len(w.snapshot) > 0 {
@@ -231,9 +239,9 @@ func (w *Watch) Read(yield func(Event)) error {
 	return err
 }
 
-func (w *Watch) readSnapshot(emit func(item)) error {
+func (w *Watch) readSnapshot(emit func(record)) error {
 	from := w.snapshot[0]
-	next, err := readPage(w.term, from, w.snapshot[len(w.snapshot)-1]+1, pageBytes, func(it item) {
+	next, err := readPage(w.term, from, w.snapshot[len(w.snapshot)-1]+1, pageBytes, func(it record) {
 		if it.offset == w.snapshot[0] {
 			emit(it)
 			w.snapshot = w.snapshot[1:]
@@ -266,6 +274,10 @@ func (w *Watch) Close() {
 	_ = w.table.runtime.Do(func(m *machine, _ *projection.Tx) error {
 		if delete(m.watches[w.bucket()], w); len(m.watches[w.bucket()]) == 0 {
 			delete(m.watches, w.bucket())
+		}
+		if len(m.watches) == 0 {
+			m.encodings.close()
+			m.encodings = nil
 		}
 		return nil
 	})

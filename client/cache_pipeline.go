@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"fmt"
+	"hash/maphash"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,8 +13,11 @@ import (
 )
 
 const (
-	// cacheLanes is the number of QUIC streams for cache requests. The server works on one request per stream.
+	// cacheLanes is the number of QUIC streams for cache requests.
 	cacheLanes = 32
+	// laneBurst is the number of similar calls that share a lane before another is used. The server executes the
+	// requests that arrive together as one batch.
+	laneBurst = 64
 	// pipelineDepth limits the requests that await a response on one stream.
 	pipelineDepth = 256
 	// pipelineWriteBytes is the size at which a write takes no further requests.
@@ -25,11 +30,21 @@ const (
 
 // cacheLane holds one pipeline, which is opened on demand and replaced after a failure.
 type cacheLane struct {
-	calls    atomic.Int32 // in progress
+	calls    atomic.Int32  // in progress
+	class    atomic.Uint64 // hash of the latest callClass
 	init     sync.Once
-	lock     chan struct{} // guards pipeline; a channel so that waiting can be canceled
-	pipeline *pipeline
+	lock     chan struct{} // held while opening; a channel so that waiting can be canceled
+	pipeline atomic.Pointer[pipeline]
 }
+
+// callClass identifies calls that wait for the same events, and so lose little by sharing a lane.
+type callClass struct {
+	scope  wire.CacheScope
+	shard  int
+	isRead bool
+}
+
+var callClassSeed = maphash.MakeSeed()
 
 // pipeline sends requests on one stream without waiting for earlier responses, which arrive in request order.
 type pipeline struct {
@@ -51,18 +66,19 @@ type pipelinedCall struct {
 func cacheRequest[A wire.Message](
 	ctx context.Context, cache *Cache, key string, isRead bool, m wire.Message,
 ) (a A, err error) {
-	c, frame := cache.c, wire.AppendMessage(nil, m)
+	c, frame := cache.c, wire.AppendMessage(make([]byte, 0, cacheRequestBytes(key, m)), m)
 	if len(frame) > c.cfg.MaxFrameBytes {
 		return a, fmt.Errorf("%w: a request of %d bytes as JSON", ErrTooLarge, len(frame))
 	}
 	ctx, cancel := c.requestContext(ctx)
 	defer cancel()
 	err = c.retry(ctx, isRead, func() error {
-		cn, err := c.connectAny(ctx, cache.ownerOf(ctx, key), roleRequests, 0)
+		owner, shard := cache.ownerOf(ctx, key)
+		cn, err := c.connectAny(ctx, owner, roleRequests, 0)
 		if err != nil {
 			return err
 		}
-		lane := cn.chooseLane(len(frame))
+		lane := cn.chooseLane(len(frame), callClass{cache.scope, shard, isRead})
 		lane.calls.Add(1)
 		defer lane.calls.Add(-1)
 		p, err := lane.open(ctx, cn)
@@ -77,19 +93,42 @@ func cacheRequest[A wire.Message](
 	return a, err
 }
 
-// chooseLane returns the least busy lane that may carry a request of the given size.
-func (cn *conn) chooseLane(size int) *cacheLane {
-	lane := &cn.lanes[0]
+// cacheRequestBytes estimates the encoded size of m.
+func cacheRequestBytes(key string, m wire.Message) int {
+	size := 176 + len(key)
+	if put, ok := m.(*wire.CachePut); ok {
+		size += len(put.Value) * 4 / 3
+	}
+	return size
+}
+
+// chooseLane returns a lane that carries calls of the same class and has capacity, or else the least busy lane.
+func (cn *conn) chooseLane(size int, class callClass) *cacheLane {
+	best, hash := &cn.lanes[0], maphash.Comparable(callClassSeed, class)
+	if size > largeRequestBytes {
+		best.class.Store(0)
+		return best
+	}
 	for i := range cn.lanes {
-		if size <= largeRequestBytes && cn.lanes[i].calls.Load() < lane.calls.Load() {
-			lane = &cn.lanes[i]
+		lane := &cn.lanes[i]
+		calls := lane.calls.Load()
+		// The server batches only the requests that fit in its read buffer.
+		if lane.class.Load() == hash && calls < laneBurst && int(calls+1)*size <= pipelineWriteBytes {
+			return lane
+		}
+		if calls < best.calls.Load() {
+			best = lane
 		}
 	}
-	return lane
+	best.class.Store(hash)
+	return best
 }
 
 // open returns the lane's pipeline, opening one if necessary.
 func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
+	if p := l.pipeline.Load(); p.usable() {
+		return p, nil
+	}
 	l.init.Do(func() { l.lock = make(chan struct{}, 1) })
 	select {
 	case l.lock <- struct{}{}:
@@ -97,7 +136,7 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	if p := l.pipeline; p != nil && p.ctx.Err() == nil && !p.retired.Load() {
+	if p := l.pipeline.Load(); p.usable() {
 		return p, nil
 	}
 	rs, err := cn.openStream(ctx, streamOptions{
@@ -114,14 +153,16 @@ func (l *cacheLane) open(ctx context.Context, cn *conn) (*pipeline, error) {
 		return nil, ErrClosed
 	}
 	p.ctx, p.fail = context.WithCancelCause(c.ctx)
-	c.wg.Go(p.writeLoop)
+	c.wg.Go(func() { p.writeLoop(&l.calls) })
 	c.wg.Go(func() {
 		p.fail(p.readLoop())
 		rs.abort()
 	})
-	l.pipeline = p
+	l.pipeline.Store(p)
 	return p, nil
 }
+
+func (p *pipeline) usable() bool { return p != nil && p.ctx.Err() == nil && !p.retired.Load() }
 
 func (p *pipeline) roundTrip(ctx context.Context, frame []byte, isRead bool) (wire.Message, error) {
 	if ctx.Err() != nil {
@@ -149,7 +190,8 @@ func (p *pipeline) roundTrip(ctx context.Context, frame []byte, isRead bool) (wi
 }
 
 // writeLoop combines the requests that are waiting into one write.
-func (p *pipeline) writeLoop() {
+func (p *pipeline) writeLoop(calls *atomic.Int32) {
+	var combined []byte
 	for {
 		var call pipelinedCall
 		select {
@@ -162,7 +204,13 @@ func (p *pipeline) writeLoop() {
 		case <-p.ctx.Done():
 			return
 		}
-		frames := call.frame[:len(call.frame):len(call.frame)]
+		frames := call.frame
+		if int(calls.Load()) > len(p.sent) {
+			runtime.Gosched() // other callers are about to send, or have just received a response
+		}
+		if len(frames) < pipelineWriteBytes {
+			frames = append(combined[:0], frames...)
+		}
 		for more := true; more && len(frames) < pipelineWriteBytes && len(p.sent) < cap(p.sent); {
 			select {
 			case call = <-p.requests:
@@ -171,6 +219,9 @@ func (p *pipeline) writeLoop() {
 			default:
 				more = false
 			}
+		}
+		if len(call.frame) < pipelineWriteBytes { // otherwise frames is large, and may belong to the caller
+			combined = frames
 		}
 		if err := p.rs.write(p.ctx, frames); err != nil {
 			// Let readLoop end the pipeline, because a server that stops reading still responds to earlier requests.

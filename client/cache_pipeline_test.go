@@ -41,3 +41,33 @@ func TestCounterAddMovesToNewStreamOnlyIfNotApplied(t *testing.T) {
 		}
 	}
 }
+
+func TestStalledCacheDoesNotDelayAnother(t *testing.T) {
+	f, ctx := newFakeServer(t, "n1"), testContext(t)
+	stalled, release, result := make(chan struct{}), make(chan struct{}), make(chan error)
+	f.withLock(func() {
+		f.onRequest = func(st *fakeStream, m wire.Message) bool {
+			add, ok := m.(*wire.CounterAdd)
+			if !ok {
+				return false
+			}
+			if add.Cache == "slow" {
+				close(stalled)
+				<-release
+			}
+			st.send(&wire.CounterValue{Value: wire.Some[int64](1)})
+			return true
+		}
+	})
+	c := f.connect()
+	go func() {
+		_, err := c.Cache("slow").Add(ctx, "k", 1)
+		result <- err
+	}()
+	<-stalled
+	_, err := c.Cache("fast").Add(ctx, "k", 1)
+	close(release)
+	if err = errors.Join(err, <-result); err != nil {
+		t.Error(err)
+	}
+}

@@ -12,9 +12,9 @@ const cacheRouteTTL = 2 * time.Second
 
 // ownerOf returns the address of the server that probably leads key's shard, or "" to use any server. One caller
 // refreshes an expired route, while the others continue to use it.
-func (c *Cache) ownerOf(ctx context.Context, key string) string {
+func (c *Cache) ownerOf(ctx context.Context, key string) (addr string, shard int) {
 	if !c.c.clustered.Load() {
-		return ""
+		return "", 0
 	}
 	r, expired := c.cachedRoute()
 	if expired {
@@ -29,9 +29,10 @@ func (c *Cache) ownerOf(ctx context.Context, key string) string {
 		}
 	}
 	if r.shards == 0 {
-		return ""
+		return "", 0
 	}
-	return r.owners[r.shardOf([]byte(key))]
+	shard = int(r.shardOf([]byte(key)))
+	return r.owners[shard], shard
 }
 
 // cachedRoute returns the cache's last known route, which may be empty. It reports each expiry to one caller.

@@ -20,11 +20,12 @@ const cacheFeatures = wire.FeatureCacheDelete | wire.FeatureCacheConditional | w
 
 // cacheCall is a cache or counter request in the form common to all of them.
 type cacheCall struct {
-	cache.Request
+	cache.Call
 	scope   wire.CacheScope
 	id, ttl wire.Opt[uint64]
 	shard   ids.ShardID // set by locate
 	durable bool
+	quorum  bool
 }
 
 // allowedFor reports whether id has the permission that c requires.
@@ -39,12 +40,23 @@ func (c *cacheCall) allowedFor(id *auth.Identity) bool {
 // locate finds the shard of c's key in the topic that stores the cache.
 func (c *cacheCall) locate(topic *cluster.Topic) {
 	c.shard, c.durable = topic.Shard(broker.Route(topic, []byte(c.Key), true)), topic.Durable
+	c.quorum = topic.Consistency == cluster.ConsistencyQuorum
 }
 
+// localError converts an error from this node's table. A commit timeout on a Quorum cache has its own code.
+func (c *cacheCall) localError(err error) error {
+	if c.quorum && errcode.Of(err) == errcode.Unacknowledged {
+		return broker.ErrQuorumTimeout
+	}
+	return err
+}
+
+// newCacheCall returns nil if m is not a cache or counter request.
 func newCacheCall(m wire.Message) *cacheCall {
 	var c *cacheCall
 	begin := func(op cache.Op, scope wire.CacheScope, key string, id wire.Opt[uint64]) {
-		c = &cacheCall{Request: cache.Request{Op: op, Key: key, MaxBytes: smallResponseBytes}, scope: scope, id: id}
+		c = &cacheCall{scope: scope, id: id}
+		c.Op, c.Key, c.MaxBytes = op, key, smallResponseBytes
 	}
 	switch m := m.(type) {
 	case *wire.CacheGet:
@@ -72,14 +84,12 @@ func newCacheCall(m wire.Message) *cacheCall {
 	return c
 }
 
-// handleCacheCall executes a cache or counter request before the stream reads the next one. Responses must stay in
-// request order, because an error response has no request ID.
+// handleCacheCall executes one prepared call and responds to it, reserving memory for a large value.
 func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
-	if err := st.prepareCacheCall(ctx, c); err != nil {
-		st.respond(nil, err)
-		return
+	if c.Result.NeedBytes == 0 {
+		c.Result, c.Err = st.executeCacheCall(ctx, c)
 	}
-	res, err := st.executeCacheCall(ctx, c)
+	res, err := c.Result, c.Err
 	for res.NeedBytes > 0 {
 		c.MaxBytes, res = res.NeedBytes, cache.Result{}
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
@@ -95,7 +105,7 @@ func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
 			return
 		}
 	}
-	st.reply(st.cacheResponse(c, res, err))
+	st.send(wire.AppendMessage(make([]byte, 0, c.responseBytes()), st.cacheResponse(c, res, err)))
 }
 
 // prepareCacheCall authorizes c, converts its TTL and finds the shard of its key.
@@ -122,7 +132,8 @@ func (s *Server) runCacheCall(ctx context.Context, c *cacheCall) (cache.Result, 
 	if err != nil {
 		return cache.Result{}, err
 	}
-	return table.Do(ctx, c.Request)
+	res, err := table.Do(ctx, c.Request)
+	return res, c.localError(err)
 }
 
 func (st *stream) cacheResponse(c *cacheCall, res cache.Result, err error) wire.Message {

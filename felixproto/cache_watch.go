@@ -126,6 +126,10 @@ func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out *quic.SendStr
 	if err != nil {
 		return err
 	}
+	if frame := w.ReadEncoded(smallResponseBytes); frame != nil {
+		_, err = out.Write(frame)
+		return err
+	}
 	memory := &budget.Reservation{Tenant: tenant, Conn: c.id, OnStall: func() { out.CancelWrite(streamNoError) }}
 	defer c.s.frameMemory.Release(memory)
 	if err := c.s.frameMemory.Acquire(out.Context(), memory, memoryPerPayloadByte*size); err != nil {
@@ -133,9 +137,11 @@ func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out *quic.SendStr
 	}
 	var frames []byte
 	err = w.Read(func(e cache.Event) {
-		frames = wire.AppendMessage(frames, &wire.CacheEvent{
-			Key: e.Key, Value: e.Value, Offset: uint64(e.Offset), ExpiresAtMillis: uint64(e.Expires),
-		})
+		if frame := w.Encode(e, encodeCacheEvent); frames == nil {
+			frames = slices.Clip(frame) // shared, so an append must copy it
+		} else {
+			frames = append(frames, frame...)
+		}
 	})
 	if err != nil {
 		return err
@@ -149,4 +155,10 @@ func (c *conn) deliverWatchPage(tenant string, w *cache.Watch, out *quic.SendStr
 		memory.Progress.Add(int64(len(chunk)))
 	}
 	return nil
+}
+
+func encodeCacheEvent(e cache.Event) []byte {
+	return wire.AppendMessage(nil, &wire.CacheEvent{
+		Key: e.Key, Value: e.Value, Offset: uint64(e.Offset), ExpiresAtMillis: uint64(e.Expires),
+	})
 }

@@ -126,9 +126,9 @@ func (s *Server) handleForwardedCacheCall(
 ) ([]byte, error) {
 	f := req.Cache
 	c := &cacheCall{
-		Request: cache.Request{
+		Call: cache.Call{Request: cache.Request{
 			Op: f.Op, Key: f.Key, Value: value, TTL: f.TTL, Version: f.Version, Delta: f.Delta, MaxBytes: f.MaxBytes,
-		},
+		}},
 		scope: wire.CacheScope{TenantID: id.Tenant, Namespace: f.Namespace, Cache: f.Name},
 	}
 	c.locate(topic)

@@ -79,6 +79,33 @@ func (r *frameReader) next(ctx context.Context, maxPayload int) (wire.Header, []
 
 func (r *frameReader) buffered() []byte { return r.ref.Bytes()[r.start:r.end] }
 
+// peekJSON returns the payload of the next frame if that is a JSON message and is completely buffered.
+func (r *frameReader) peekJSON(maxPayload int) ([]byte, bool) {
+	if r.end-r.start < wire.HeaderSize {
+		return nil, false
+	}
+	h, err := wire.ParseHeader(r.buffered(), maxPayload)
+	rest := r.buffered()[wire.HeaderSize:]
+	if err != nil || h.Flags != 0 || int(h.Length) > len(rest) {
+		return nil, false
+	}
+	return rest[:h.Length:h.Length], true
+}
+
+// skip consumes the frame whose payload peekJSON returned.
+func (r *frameReader) skip(payload []byte) { r.start += wire.HeaderSize + len(payload) }
+
+// grow enlarges the buffer to size, which is at most smallFrameBytes, so that one read can return more frames.
+func (r *frameReader) grow(size int) {
+	if r.ref == nil || len(r.ref.Bytes()) >= size {
+		return
+	}
+	larger := r.pool.Get(size)
+	n := copy(larger.Bytes(), r.buffered())
+	r.ref.Release()
+	r.ref, r.start, r.end = larger, 0, n
+}
+
 // shrink releases a large buffer once its unconsumed bytes fit in a small one.
 func (r *frameReader) shrink() {
 	if r.ref == nil {

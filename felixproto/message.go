@@ -41,7 +41,7 @@ func (st *stream) handleMessage(ctx context.Context, payload []byte) error {
 		st.respond(st.handleCacheShards(m))
 	case *wire.CacheGet, *wire.CachePut, *wire.CacheDelete, *wire.CachePutIf, *wire.CacheDeleteIf,
 		*wire.CounterGet, *wire.CounterAdd:
-		st.handleCacheCall(ctx, newCacheCall(m))
+		st.handleCacheCalls(ctx, newCacheCall(m))
 	case *wire.CacheWatch:
 		st.respond(nil, st.handleCacheWatch(ctx, m))
 	case *wire.Commit:

@@ -142,3 +142,15 @@ func TestCacheWatchEndsWhenCacheIsRecreated(t *testing.T) {
 		t.Errorf("got %+v, %v; want ErrNotFound", e, err)
 	}
 }
+
+func TestRecreatedCacheIsEmpty(t *testing.T) {
+	s := servertest.Start(t)
+	for range 2 {
+		c := openCache(t, s, "c", true)
+		putKey(t, c, "k", nil, 0) // applies only if the key is absent
+		if sum, err := c.Add(t.Context(), "k", 1); sum != 1 {
+			t.Errorf("Add = %d, %v; want 1", sum, err)
+		}
+		s.CallAPI(http.MethodDelete, cachesPath+"/c", nil)
+	}
+}

@@ -22,16 +22,20 @@ var (
 	}
 	redisVariant     = variant{name: "redis", kind: server.Redis}
 	redisTLSVariant  = variant{name: "redis-tls", kind: server.RedisTLS}
-	pipelinedVariant = variant{name: "redis-tls pipelined", kind: server.RedisTLS, pipeline: 16}
+	pipelinedVariant = variant{name: "redis-tls pipelined", kind: server.RedisTLS, pipeline: true}
 	jetStreamVariant = variant{name: "jetstream", kind: server.NATSTLS}
 )
 
 func (b *bench) keyValueCache(ctx context.Context) error {
+	all := b.trials
+	defer func() { b.trials = all }()
+	b.trials = min(all, 2) // a round takes almost three minutes
 	return errors.Join(
 		b.cacheCalls(ctx, 1, 1, relayVariant, redisVariant, redisTLSVariant),
 		b.cacheCalls(ctx, 1, 50, redisVariant, redisTLSVariant, pipelinedVariant),
 		b.cacheCalls(ctx, 1, 800, redisVariant, redisTLSVariant, pipelinedVariant),
 		b.cacheCalls(ctx, clusterNodes, 50, jetStreamVariant),
+		b.cacheCalls(ctx, clusterNodes, 800, jetStreamVariant),
 		b.cacheWatchers(ctx), b.largeCache(ctx),
 	)
 }
@@ -44,7 +48,7 @@ func (b *bench) cacheCalls(ctx context.Context, nodes, callers int, baselines ..
 	if s == nil {
 		return nil
 	}
-	window := pick(b, 200*time.Millisecond, time.Second)
+	window := pick(b, 200*time.Millisecond, 3*time.Second)
 	err := b.compareDeployments(ctx, s, append(baselines, cacheVariant), nodes,
 		func(ctx context.Context, d *deployment, f report.Figures) error {
 			if err := forEachKey(ctx, callers, keys, d.put); err != nil {
@@ -112,11 +116,10 @@ func checkRatio[T any](
 func (d *deployment) measure(
 	ctx context.Context, f report.Figures, name string, op operation, callers, keys int, window time.Duration,
 ) error {
-	commands := max(d.pipeline, 1)
 	return d.meter(f, name, func() (int64, error) {
-		h, err := closedLoop(ctx, callers/commands, keys, op, during(window))
+		h, err := closedLoop(ctx, callers, keys, op, during(window))
 		f[name+" p50 ms"], f[name+" p99 ms"] = 1e3*h.Quantile(0.5).Seconds(), 1e3*h.Quantile(0.99).Seconds()
-		return h.Count() * int64(commands), err
+		return h.Count(), err
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/felixlog/felix/compat/bench/internal/hist"
@@ -20,8 +21,9 @@ func (b *bench) largeCacheKeys() int { return pick(b, 20_000, 1_000_000) }
 // largeCache measures the memory, compaction and recovery of one large shard.
 func (b *bench) largeCache(ctx context.Context) error {
 	run := func(name string, nodes int, limits map[string]float64, trial deploymentTrial) error {
-		s := b.newScenario("cache", name, fmt.Sprintf("%d keys of 12 B with 256 B values in one shard. "+
-			"Recovery is the time from SIGKILL until a get succeeds.", b.largeCacheKeys()),
+		s := b.newScenario("cache", name, fmt.Sprintf("%d keys of 12 B in one shard, in scattered order. "+
+			"Values have 256 B, except for the index size. Recovery is the time from SIGKILL until a get succeeds.",
+			b.largeCacheKeys()),
 			slices.Sorted(maps.Keys(limits))...)
 		if s == nil {
 			return nil
@@ -37,51 +39,93 @@ func (b *bench) largeCache(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(
-		run("large/restart", 1, map[string]float64{"heap B/key": 100, "restart s": 3, compactionColumn: 2}, b.restartCache),
+		run("large/index", 1, map[string]float64{"index B/key": 100}, b.measureIndex),
+		run("large/restart", 1, map[string]float64{"restart s": 3, compactionColumn: 2}, b.restartCache),
 		run("large/failover", clusterNodes, map[string]float64{"failover s": 2}, b.failOverCache),
 	)
 }
 
 const compactionColumn = "put p99 ratio during compaction"
 
-func (b *bench) restartCache(ctx context.Context, d *deployment, f report.Figures) error {
-	keys := b.largeCacheKeys()
-	empty, emptyErr := liveHeap(ctx, &d.felix)
-	fillErr := forEachKey(ctx, 800, keys, d.put)
-	full, fullErr := liveHeap(ctx, &d.felix)
-	f["heap B/key"] = (full - empty) / float64(keys)
-	start := time.Now()
-	if err := errors.Join(emptyErr, fillErr, fullErr, d.felix.Kill()); err != nil {
+// scatter returns an operation that ignores its key, and instead visits all keys in an order without locality.
+func (b *bench) scatter(op operation) operation {
+	const stride = 618_033 // coprime with the number of keys
+	var calls atomic.Int64
+	return func(ctx context.Context, _ string) error {
+		return op(ctx, cacheKey(int(calls.Add(stride)%int64(b.largeCacheKeys()))))
+	}
+}
+
+func (b *bench) fillCache(ctx context.Context, put operation) error {
+	return forEachKey(ctx, 800, b.largeCacheKeys(), b.scatter(put))
+}
+
+// afterRestart kills Felix, restarts it with the given compaction interval, and calls f once it serves the cache.
+func (b *bench) afterRestart(ctx context.Context, d *deployment, intervalSeconds string, f func() error) error {
+	if err := d.felix.Kill(); err != nil {
 		return err
 	}
-	cfg := server.Config{Kind: server.Felix, DataDir: d.felix.DataDir, Args: cacheVariant.args, Env: cacheVariant.env}
+	env := append(slices.Clone(cacheVariant.env), "FELIX_DURABLE_RETENTION_INTERVAL_SECONDS="+intervalSeconds)
+	cfg := server.Config{Kind: server.Felix, DataDir: d.felix.DataDir, Args: cacheVariant.args, Env: env}
 	return b.withServer(ctx, cfg, func(srv *server.Server) error {
 		d.felix = *srv
 		if err := d.connectFelix(ctx); err != nil {
 			return err
 		}
-		err := d.awaitKey(ctx, keys-1)
+		if err := d.awaitKey(ctx, 0); err != nil {
+			return err
+		}
+		return f()
+	})
+}
+
+// measureIndex stores empty values, and restarts the server to empty its write buffers.
+func (b *bench) measureIndex(ctx context.Context, d *deployment, f report.Figures) error {
+	empty, err := liveHeap(ctx, &d.felix)
+	if err = errors.Join(err, b.fillCache(ctx, d.putEmpty)); err != nil {
+		return err
+	}
+	return b.afterRestart(ctx, d, "3600", func() error {
+		full, err := liveHeap(ctx, &d.felix)
+		f["index B/key"] = (full - empty) / float64(b.largeCacheKeys())
+		return err
+	})
+}
+
+func (b *bench) restartCache(ctx context.Context, d *deployment, f report.Figures) error {
+	if err := b.fillCache(ctx, d.put); err != nil {
+		return err
+	}
+	start := time.Now()
+	return b.afterRestart(ctx, d, "6", func() error {
 		f["restart s"] = time.Since(start).Seconds()
-		return errors.Join(err, b.measureCompaction(ctx, d, f))
+		return b.measureCompaction(ctx, d, f)
 	})
 }
 
 // measureCompaction overwrites keys, and compares the intervals in which compaction made progress with the others.
+// A full run continues until it has 3 s of each kind and compaction has reclaimed space.
 func (b *bench) measureCompaction(ctx context.Context, d *deployment, f report.Figures) error {
-	const progress = "felix_log_compaction_read_bytes_total"
+	const progress, interval = "felix_log_compaction_read_bytes_total", 250 * time.Millisecond
 	var idle, compacting hist.Hist
-	for range pick(b, 2, 32) {
+	var idleTime, compactingTime time.Duration
+	put := b.scatter(d.put)
+	for done := false; !done; {
 		before, beforeErr := metric(ctx, &d.felix, progress)
-		h, putErr := closedLoop(ctx, 50, b.largeCacheKeys(), d.put, during(250*time.Millisecond))
+		h, putErr := closedLoop(ctx, 50, b.largeCacheKeys(), put, during(interval))
 		after, afterErr := metric(ctx, &d.felix, progress)
-		if err := errors.Join(beforeErr, putErr, afterErr); err != nil {
+		reclaimed, err := metric(ctx, &d.felix, "felix_log_compaction_reclaimed_bytes_total")
+		if err := errors.Join(beforeErr, putErr, afterErr, err); err != nil {
 			return err
 		}
 		if after > before {
 			compacting.Merge(h)
+			compactingTime += interval
 		} else {
 			idle.Merge(h)
+			idleTime += interval
 		}
+		done = b.quick || reclaimed > 0 && min(idleTime, compactingTime) >= 3*time.Second
 	}
 	if idle.Count() > 0 && compacting.Count() > 0 {
 		f[compactionColumn] = float64(compacting.Quantile(0.99)) / float64(idle.Quantile(0.99))
@@ -91,7 +135,7 @@ func (b *bench) measureCompaction(ctx context.Context, d *deployment, f report.F
 
 func (b *bench) failOverCache(ctx context.Context, d *deployment, f report.Figures) error {
 	keys := b.largeCacheKeys()
-	if err := forEachKey(ctx, 800, keys, d.put); err != nil {
+	if err := b.fillCache(ctx, d.put); err != nil {
 		return err
 	}
 	if err := d.awaitKey(ctx, 0); err != nil {

@@ -18,7 +18,7 @@ import (
 type deployment struct {
 	pids     []int
 	get, put operation
-	pipeline int // commands per get or put; 0 means one
+	putEmpty operation
 	// watch opens a connection with n watchers, each of which calls changed after every put.
 	watch func(ctx context.Context, n int, changed func()) error
 	// enqueue publishes n jobs, and work consumes and acknowledges them.
@@ -42,7 +42,7 @@ func (b *bench) compareDeployments(
 	ctx context.Context, s *report.Scenario, all []variant, nodes int, trial deploymentTrial,
 ) error {
 	return b.runVariants(ctx, s, all, func(ctx context.Context, v variant) (report.Figures, error) {
-		ctx, cancel := context.WithTimeout(ctx, pick(b, 30*time.Second, time.Minute))
+		ctx, cancel := context.WithTimeout(ctx, pick(b, 30*time.Second, 2*time.Minute))
 		defer cancel()
 		d, f := &deployment{}, report.Figures{}
 		run := func(connectErr error) error {
@@ -120,6 +120,7 @@ func (d *deployment) connectFelix(ctx context.Context) error {
 	kv, q := c.Cache(streamName), &felixQueue{c: c}
 	d.get = func(ctx context.Context, key string) error { return errorOf(kv.Get(ctx, key)) }
 	d.put = func(ctx context.Context, key string) error { return kv.Put(ctx, key, payload, 0) }
+	d.putEmpty = func(ctx context.Context, key string) error { return kv.Put(ctx, key, nil, 0) }
 	d.watch, d.enqueue, d.work = d.watchFelix, q.enqueue, q.work
 	return nil
 }

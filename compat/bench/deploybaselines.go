@@ -17,8 +17,8 @@ import (
 	"github.com/felixlog/felix/compat/harness"
 )
 
-// connectRedis connects go-redis. With a pipeline, each operation sends that many commands.
-func (d *deployment) connectRedis(ctx context.Context, srv *server.Server, caFile string, pipeline int) error {
+// connectRedis connects go-redis. With pipeline, it combines concurrent commands, as Felix's client does.
+func (d *deployment) connectRedis(ctx context.Context, srv *server.Server, caFile string, pipeline bool) error {
 	o := &redis.Options{Addr: srv.Addr, PoolSize: 50}
 	if srv.Kind == server.RedisTLS {
 		ca, err := os.ReadFile(caFile)
@@ -30,21 +30,15 @@ func (d *deployment) connectRedis(ctx context.Context, srv *server.Server, caFil
 	}
 	c := redis.NewClient(o)
 	closeAfter(ctx, c)
-	send := func(command func(redis.Cmdable, string) redis.Cmder) operation {
-		return func(ctx context.Context, key string) error {
-			if pipeline == 0 {
-				return command(c, key).Err()
-			}
-			p := c.Pipeline()
-			for range pipeline {
-				command(p, key)
-			}
-			return errorOf(p.Exec(ctx))
+	var commands redis.StringCmdable = c
+	if pipeline {
+		var err error
+		if commands, err = c.AutoPipeline(); err != nil {
+			return err
 		}
 	}
-	d.pipeline = pipeline
-	d.get = send(func(c redis.Cmdable, key string) redis.Cmder { return c.Get(ctx, key) })
-	d.put = send(func(c redis.Cmdable, key string) redis.Cmder { return c.Set(ctx, key, payload, 0) })
+	d.get = func(ctx context.Context, key string) error { return commands.Get(ctx, key).Err() }
+	d.put = func(ctx context.Context, key string) error { return commands.Set(ctx, key, payload, 0).Err() }
 	return nil
 }
 

@@ -31,7 +31,7 @@ type variant struct {
 	fsync    string // Felix only: the default is periodic
 	args     []string
 	env      []string // for both server and client
-	pipeline int      // Redis only: commands per round trip
+	pipeline bool     // Redis only: combine concurrent commands
 }
 
 var (

@@ -74,7 +74,7 @@ func (r *Runtime[M]) stepLocked(s *session[M]) bool {
 		r.awaitHeadLocked(s)
 	case s.resigned != nil && s.sent == 0:
 		r.unloadLocked(s, s.resigned)
-	case s.resigned == nil && s.sent < min(len(s.batches), MaxInFlight):
+	case s.resigned == nil && s.canSend():
 		r.sendLocked(s)
 	case r.state == stateClosed && len(s.batches) == 0:
 		r.unloadLocked(s, ErrClosed)
@@ -89,6 +89,15 @@ func (r *Runtime[M]) stepLocked(s *session[M]) bool {
 		r.mu.Lock()
 	}
 	return true
+}
+
+// canSend reports whether the oldest unsent batch should be sent now. A barrier is confirmed only once it is the oldest
+// batch, so the last one stays open to further reads until then.
+func (s *session[M]) canSend() bool {
+	if s.sent > 0 && s.sent == len(s.batches)-1 && s.batches[s.sent].isBarrier() {
+		return false
+	}
+	return s.sent < min(len(s.batches), MaxInFlight)
 }
 
 // sendLocked appends the oldest unsent batch.

@@ -125,8 +125,18 @@ func TestOperateCluster(t *testing.T) {
 	await("stream create orders --shards 3 --replication 1")
 	await("stream set orders --replication 3 --consistency quorum", "3 of 3 shards have 3 replicas")
 	await("stream describe orders", "IN SYNC", "node-3")
+	await("cache create kv --shards 3 --replication 3 --consistency quorum")
+	for _, key := range []string{"a", "b", "c", "d"} {
+		await("cache put kv " + key + " value-" + key)
+	}
+	await("counter add kv n 0") // may be repeated
 	await("cluster status", "  healthy", "controller (leader)")
 	nodes[2].Kill()
+	await("cache del kv b")
+	await("cache keys kv", "a\nc\nd\n")
+	await("cache get kv c", "value-c")
+	await("cache watch kv d --current --count 1", "value-d")
+	await("counter get kv n", "0")
 	await("cluster status", "offline           0", "node-3: unavailable", "restart the unavailable node", "orders")
 	await("stream create degraded --replication 3", "stream set degraded --consistency quorum")
 	nodes[1].Kill()
