@@ -15,6 +15,7 @@ apt() {
 
 # --- raw: kcat, Apache Kafka (broker, tools, Streams, Connect) ---
 apt kcat kcat
+apt iproute2 ip
 apt default-jre-headless java
 apt maven mvn
 jars=.cache/kafka-4.3.1/lib

@@ -84,7 +84,7 @@ func newRootCommand(p Process) *cobra.Command {
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return usageError(fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath()))
 	})
-	root.AddCommand(newServeCommand(p), newClusterCommand(p), newCertsCommand(p), newLogCommand(p), newVersionCommand(p))
+	root.AddCommand(newServeCommand(p), newClusterCommand(p), newInitCommand(p), newLogCommand(p), newVersionCommand(p))
 	return root
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/provision"
 	"github.com/felixlog/felix/server/internal/supervisor"
 )
@@ -33,6 +34,9 @@ Running this command again restarts the same cluster on the same ports. See docs
 	flags.BoolVar(&c.FreePorts, "free-ports", false, "choose unused ports for a new cluster")
 	flags.StringVar(&opts.ReadyFile, "ready-file", "", "JSON `file` that lists the nodes once all are ready")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		if opts.Environ, err = config.SetFlagsFromEnvironment(flags, p.Environ); err != nil {
+			return usageError(err)
+		}
 		switch existing := c.ExistingNodes(); {
 		case c.Dir == "":
 			return usageError(errors.New("--data-dir must not be empty"))
@@ -51,42 +55,6 @@ Running this command again restarts the same cluster on the same ports. See docs
 			return err
 		}
 		return supervisor.Run(cmd.Context(), opts)
-	}
-	return cmd
-}
-
-func newCertsCommand(p Process) *cobra.Command {
-	var d provision.Deployment
-	cmd := &cobra.Command{
-		Use: "certs ID@HOST...", Short: "Generate certificates and configuration files for a cluster",
-		Long: `Generate certificates and a configuration file for each node of a cluster.
-
-The first run creates two CAs in --dir, one for peers and one for the client listeners, and makes its nodes
-the controllers. Run it again with the same --dir to add brokers, or to renew certificates, which last
-a year. An existing configuration file is never changed. See docs/guides/cluster.md.`,
-		Example: "  felix certs node-1@10.0.0.1 node-2@10.0.0.2 node-3@10.0.0.3\n  felix certs node-4@10.0.0.4",
-	}
-	cmd.Flags().StringVar(&d.Dir, "dir", "felix-certs", "`directory` for the CAs and the nodes' files")
-	cmd.Flags().StringVar(&d.InstallDir, "install-dir", "/etc/felix", "`directory` that will hold a node's files on its host")
-	cmd.Flags().StringVar(&d.DataDir, "data-dir", "/var/lib/felix", "data `directory` on each host")
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		if len(args) == 0 {
-			return usageError(errors.New("name at least one node, as in node-1@10.0.0.1"))
-		}
-		hosts, err := provision.ParseHosts(args)
-		if err != nil {
-			return usageError(err)
-		}
-		if err := d.Add(hosts); err != nil {
-			return err
-		}
-		for _, h := range hosts {
-			_, _ = fmt.Fprintf(p.Out, "Copy %s to %s on %s.\n", filepath.Join(d.Dir, h.Node), d.InstallDir, h.Name)
-		}
-		_, err = fmt.Fprintf(p.Out, "Start each node with: felix serve --config %s\n"+
-			"Give clients %s. Keep the rest of %s secret; you need it to add nodes.\n",
-			filepath.Join(d.InstallDir, "felix.yml"), filepath.Join(d.Dir, "ca.pem"), d.Dir)
-		return err
 	}
 	return cmd
 }

@@ -79,16 +79,24 @@ func (n *Node) ensureTenants(ctx context.Context) error {
 		names = append(names, u.Tenant)
 	}
 	for _, name := range names {
-		if n.controller.Image().Tenant(name) == nil {
-			if _, err := n.propose(ctx, cluster.CreateTenant{Name: name}); err != nil {
-				return fmt.Errorf("create tenant %s: %w", name, err)
-			}
+		if err := n.ensureTenant(ctx, name); err != nil {
+			return err
 		}
-		if n.controller.Image().Namespace(name, n.config.Kafka.DefaultNamespace) == nil {
-			cmd := cluster.CreateNamespace{Tenant: name, Name: n.config.Kafka.DefaultNamespace}
-			if _, err := n.propose(ctx, cmd); err != nil {
-				return fmt.Errorf("create namespace %s of tenant %s: %w", cmd.Name, name, err)
-			}
+	}
+	return nil
+}
+
+// ensureTenant creates a tenant and its default namespace, unless they exist.
+func (n *Node) ensureTenant(ctx context.Context, name string) error {
+	if n.controller.Image().Tenant(name) == nil {
+		if _, err := n.propose(ctx, cluster.CreateTenant{Name: name}); err != nil {
+			return fmt.Errorf("create tenant %s: %w", name, err)
+		}
+	}
+	if n.controller.Image().Namespace(name, n.config.Kafka.DefaultNamespace) == nil {
+		cmd := cluster.CreateNamespace{Tenant: name, Name: n.config.Kafka.DefaultNamespace}
+		if _, err := n.propose(ctx, cmd); err != nil {
+			return fmt.Errorf("create namespace %s of tenant %s: %w", cmd.Name, name, err)
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/felixlog/felix/internal/devlink"
 	"github.com/felixlog/felix/server/internal/devmode"
 )
 
@@ -18,6 +19,21 @@ func (n *Node) startDevMode(ctx context.Context, now func() time.Time) error {
 	n.stopTokenRenewal = stop
 	n.wg.Go(func() { issuer.Renew(renewing, n.logger) })
 	return nil
+}
+
+// announceDevMode makes a standalone development node known to felixctl until unlink is called, and prints the banner.
+func (n *Node) announceDevMode(p Process) (unlink func()) {
+	c := &n.config
+	standalone := c.Development && c.SharedDevDir == ""
+	linked := standalone && devlink.Create(p.Environ, n.addrs.API, devmode.Files{Dir: c.DevDir()}.FelixctlConfig())
+	if standalone && c.LogFormat == "text" {
+		devmode.PrintBanner(p.Out, Version, devmode.Addresses(n.addrs), c, linked)
+	}
+	return func() {
+		if linked {
+			devlink.Remove(p.Environ)
+		}
+	}
 }
 
 // stopDevMode stops token renewal. The token files stay valid until they expire.

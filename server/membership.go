@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/controller/raftstore"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
@@ -103,7 +104,7 @@ func (n *Node) openPeers(ctx context.Context, now func() time.Time) error {
 	}
 	n.peers, err = peer.Serve(ln, peer.Options{
 		Node: ids.NodeID(n.config.NodeID), ClusterID: n.membership.ClusterID, Advertise: c.Advertise,
-		Credentials: creds, AllowUnauthenticated: c.AllowUnauthenticated,
+		Credentials: creds, AllowUnauthenticated: c.AllowUnauthenticated, ControllerServices: raftstore.PrivilegedServices(),
 		Logger: n.rootLogger, Registerer: n.registry,
 	})
 	if err != nil {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +16,9 @@ import (
 	"go.uber.org/zap/zaptest"
 
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/internal/testutil"
+	"github.com/felixlog/felix/server/internal/certs"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/provision"
 )
@@ -193,5 +197,25 @@ func TestRegistrationReportsOnlyUncleanReboots(t *testing.T) {
 	var got cluster.RegisterNode
 	if restored.describeMembership(&got); stored.Origin != "" && !got.Rebooted {
 		t.Error("a copy of a running node's directory was not reported")
+	}
+}
+
+func TestBrokerCertificateCannotReachTheMetadataLog(t *testing.T) {
+	all := planMembers(t, 2, 1)
+	s := all[1]
+	ca, err := certs.OpenAuthority(filepath.Join(s["peer_tls.ca"], "../../peer-ca"), "", time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert, key, err := ca.IssuePeer(s["node_id"], time.Now(), peer.BrokerOnlyUnit)
+	err = errors.Join(err, os.WriteFile(s["peer_tls.cert"], cert, 0o600), os.WriteFile(s["peer_tls.key"], key, 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	controller, broker := startMember(t, all[0]).peers, startMember(t, s).peers
+	for _, service := range []string{"raft", "raft-join"} {
+		if _, err := broker.Dial(t.Context(), controller.Node(), controller.Addr(), service); !errors.Is(err, peer.ErrCertificate) {
+			t.Errorf("%s: got %v, want a rejected certificate", service, err)
+		}
 	}
 }

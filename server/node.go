@@ -217,7 +217,8 @@ func (n *Node) openDataDir(now time.Time) (fresh bool, err error) {
 func (n *Node) warnIfNoSigningKeys() {
 	k := &n.config.Kafka
 	byToken := n.native != nil || n.api != nil || n.kafka != nil && k.AnonymousTenant == "" && len(k.PlainUsers) == 0
-	if !byToken || slices.ContainsFunc(n.controller.Image().Tenants(), func(t *cluster.Tenant) bool { return len(t.Keys) > 0 }) {
+	initialized := func(t *cluster.Tenant) bool { return len(t.Keys) > 0 || t.AdminCreated }
+	if !byToken || slices.ContainsFunc(n.controller.Image().Tenants(), initialized) {
 		return
 	}
 	if n.config.API.Bootstrap {
@@ -227,7 +228,7 @@ func (n *Node) warnIfNoSigningKeys() {
 		return
 	}
 	n.logger.Warn("no tenant has a signing key, so token authentication will fail: " +
-		"set FELIX_BOOTSTRAP_ENABLED and FELIX_BOOTSTRAP_TOKEN, and initialize a tenant")
+		"set admin.secret_file, as felix init does, or initialize a tenant with FELIX_BOOTSTRAP_ENABLED")
 }
 
 // startKind describes how the previous run ended, for the startup log entry.
@@ -309,6 +310,9 @@ func (n *Node) openData(ctx context.Context, opts nodeOptions, udp *net.UDPConn)
 		if err := n.devKeyring().Revoke(ctx, devmode.Files{Dir: n.config.DevDir()}); err != nil {
 			return err
 		}
+	}
+	if err := n.ensureFirstAdmin(ctx, opts.Now()); err != nil {
+		return fmt.Errorf("create the administrator from admin.secret_file: %w", err)
 	}
 	n.startCatalog(ctx)
 	if err := n.openAccess(opts.Now); err != nil {

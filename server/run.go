@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/server/internal/config"
-	"github.com/felixlog/felix/server/internal/devmode"
 )
 
 // freeMemoryDelay is how long after startup the process returns unused memory to the operating system.
@@ -51,14 +50,13 @@ func runNode(ctx context.Context, src config.Sources, l *config.Loaded, p Proces
 		}
 		return err
 	}
-	if l.Config.Development && l.Config.SharedDevDir == "" && l.Config.LogFormat == "text" {
-		devmode.PrintBanner(p.Out, Version, devmode.Addresses(n.Addrs()), &l.Config)
-	}
+	unlink := n.announceDevMode(p)
 	// Free the startup garbage so that an idle node stays small. The delay avoids slowing down the first clients.
 	freeMemory := time.AfterFunc(freeMemoryDelay, debug.FreeOSMemory)
 	defer freeMemory.Stop()
 
 	failed := n.waitForStop(starting, p.Reloads, func() { n.reload(src, l, levels) })
+	unlink()
 	return errors.Join(failed, n.shutdown(context.WithoutCancel(ctx), interrupt))
 }
 

@@ -135,6 +135,25 @@ func (t *Transport) authenticate(c *Conn, node ids.NodeID, usage x509.ExtKeyUsag
 	return t.opts.Credentials.Verify(chain, node, usage)
 }
 
+// BrokerOnlyUnit is the organizational unit (OU) of a certificate whose holder must not act as a controller.
+const BrokerOnlyUnit = "felix-broker-only"
+
+// CheckController returns an error if cert is restricted to the broker role.
+func CheckController(cert *x509.Certificate) error {
+	if slices.Contains(cert.Subject.OrganizationalUnit, BrokerOnlyUnit) {
+		return fmt.Errorf("%w: the certificate for %q does not allow the controller role", ErrCertificate, cert.DNSNames)
+	}
+	return nil
+}
+
+// authorize checks that the authenticated client of c may use the service that it requested.
+func (t *Transport) authorize(c *Conn) error {
+	if secure, ok := c.Conn.(*tls.Conn); ok && slices.Contains(t.opts.ControllerServices, c.remote.Service) {
+		return CheckController(secure.ConnectionState().PeerCertificates[0])
+	}
+	return nil
+}
+
 func (t *Transport) clientHandshake(ctx context.Context, c *Conn, node ids.NodeID, service string) (err error) {
 	if err := t.startTLS(ctx, c); err != nil {
 		return err
@@ -175,6 +194,9 @@ func (t *Transport) serverHandshake(ctx context.Context, c *Conn) (serve func(*C
 	t.mu.Unlock()
 	if err = t.authenticate(c, c.remote.Node, x509.ExtKeyUsageClientAuth); err == nil {
 		err = checkCluster(local, c.remote)
+	}
+	if err == nil {
+		err = t.authorize(c)
 	}
 	if err == nil && serve == nil {
 		err = fmt.Errorf("%w: %q", ErrNoService, c.remote.Service)

@@ -49,6 +49,8 @@ type Options struct {
 	Credentials *Credentials
 	// AllowUnauthenticated permits plain TCP, on which any client can claim to be any node.
 	AllowUnauthenticated bool
+	// ControllerServices lists the services that are denied to certificates with BrokerOnlyUnit.
+	ControllerServices []string
 
 	MaxConnections      int           // inbound; default 512
 	MaxConnectionsPerIP int           // inbound, except from loopback; default 64

@@ -84,10 +84,10 @@ func (a *Authority) IssueServer(hosts []string, now time.Time) (cert, key []byte
 	return a.sign(leaf, now)
 }
 
-// IssuePeer returns a PEM certificate and key that identify a node to other nodes.
-func (a *Authority) IssuePeer(node string, now time.Time) (cert, key []byte, err error) {
+// IssuePeer returns a PEM certificate and key that identify a node to other nodes. units are its organizational units.
+func (a *Authority) IssuePeer(node string, now time.Time, units ...string) (cert, key []byte, err error) {
 	return a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: node}, DNSNames: []string{node},
+		Subject: pkix.Name{CommonName: node, OrganizationalUnit: units}, DNSNames: []string{node},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, now)
 }

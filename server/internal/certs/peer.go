@@ -25,7 +25,7 @@ func PeerCredentials(
 	}
 	f := &reloader{
 		certFile: c.Cluster.CertFile, keyFile: c.Cluster.KeyFile, metrics: m.WithoutExpiry(), logger: logger, now: now,
-		verify: func(pair *tls.Certificate) error { return verifyPeerCert(pair, conf.ClientCAs, c.NodeID) },
+		verify: func(pair *tls.Certificate) error { return verifyPeerCert(pair, conf.ClientCAs, c) },
 	}
 	f.setCurrent(&conf.Certificates[0])
 	m.peer.Store(f)
@@ -41,7 +41,7 @@ func loadPeerConfig(c *config.Config) (*tls.Config, error) {
 	}
 	conf, err := Load(c.Cluster.CertFile, c.Cluster.KeyFile, c.Cluster.CAFile)
 	if err == nil {
-		err = verifyPeerCert(&conf.Certificates[0], conf.ClientCAs, c.NodeID)
+		err = verifyPeerCert(&conf.Certificates[0], conf.ClientCAs, c)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("peer_tls.cert, peer_tls.key and peer_tls.ca: %w", err)
@@ -50,14 +50,17 @@ func loadPeerConfig(c *config.Config) (*tls.Config, error) {
 }
 
 // verifyPeerCert applies the checks that other nodes will make.
-func verifyPeerCert(pair *tls.Certificate, cas *x509.CertPool, node string) error {
+func verifyPeerCert(pair *tls.Certificate, cas *x509.CertPool, c *config.Config) error {
 	chain, err := x509.ParseCertificates(slices.Concat(pair.Certificate...))
 	if err != nil {
 		return err
 	}
-	creds := peer.Credentials{CAs: cas}
-	if err := creds.Verify(chain, ids.NodeID(node), x509.ExtKeyUsageServerAuth); err != nil {
+	if err := peer.CheckController(chain[0]); err != nil && c.HasRole(config.RoleController) {
 		return err
 	}
-	return creds.Verify(chain, ids.NodeID(node), x509.ExtKeyUsageClientAuth)
+	creds := peer.Credentials{CAs: cas}
+	if err := creds.Verify(chain, ids.NodeID(c.NodeID), x509.ExtKeyUsageServerAuth); err != nil {
+		return err
+	}
+	return creds.Verify(chain, ids.NodeID(c.NodeID), x509.ExtKeyUsageClientAuth)
 }

@@ -178,7 +178,7 @@ func (l *Loaded) validateCluster() []error {
 			l.Config.NodeID, listed, c.Advertise)
 	}
 	if !c.AllowUnauthenticated && slices.Contains([]string{c.CertFile, c.KeyFile, c.CAFile}, "") {
-		errs.addf("a cluster needs peer_tls.cert, peer_tls.key and peer_tls.ca: generate them with felix certs, " +
+		errs.addf("a cluster needs peer_tls.cert, peer_tls.key and peer_tls.ca: generate them with felix init, " +
 			"or set FELIX_INTERNAL_ALLOW_UNAUTHENTICATED=true on a trusted network")
 	}
 	if native := l.Config.NativeListen; native != "" && isWildcard(native) && l.Config.Native.Advertise == "" {

@@ -32,7 +32,7 @@ func TestInvalidClusterSettings(t *testing.T) {
 		"FELIX_NODE_ADVERTISE_ADDR=x:1":   "duplicate node id a",
 		"FELIX_NODE_ID=":                  "node_id must be set",
 		"FELIX_NODE_ID=d":                 "set peer_advertise_addr",
-		"FELIX_INTERNAL_TLS_CA=":          "felix certs",
+		"FELIX_INTERNAL_TLS_CA=":          "felix init",
 		"FELIX_ROLES=broker":              "needs the controller role",
 		"FELIX_QUIC_BIND=:5000":           "set client_advertise_addr",
 		"FELIX_NODE_REGRANT_MARGIN_MS=1":  "at least a quarter",

@@ -32,6 +32,7 @@ type Config struct {
 	Queues  QueuesConfig
 	Native  NativeConfig
 	TLS     TLSConfig
+	Admin   AdminConfig
 	API     APIConfig
 	Quotas  broker.PublishQuotas
 	Storage StorageConfig

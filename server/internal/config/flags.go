@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -45,4 +46,22 @@ func FlagValues(flags *pflag.FlagSet) map[string]string {
 		}
 	})
 	return out
+}
+
+// SetFlagsFromEnvironment sets each flag that was not given from its matching variable, and returns the other
+// variables. It is for commands whose flags are not settings.
+func SetFlagsFromEnvironment(flags *pflag.FlagSet, environ []string) (rest []string, err error) {
+	byVariable := map[string]*pflag.Flag{}
+	flags.VisitAll(func(f *pflag.Flag) { byVariable[flagVariable(f.Name)] = f })
+	for _, kv := range environ {
+		name, value, _ := strings.Cut(kv, "=")
+		if f := byVariable[name]; f == nil {
+			rest = append(rest, kv)
+		} else if !f.Changed && value != "" {
+			if err := flags.Set(f.Name, value); err != nil {
+				return nil, fmt.Errorf("%s: %w", name, err)
+			}
+		}
+	}
+	return rest, nil
 }

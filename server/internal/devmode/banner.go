@@ -9,8 +9,8 @@ import (
 	"github.com/felixlog/felix/server/internal/config"
 )
 
-// PrintBanner prints the node's addresses and example commands.
-func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config) {
+// PrintBanner prints the node's addresses and example commands. linked reports that felixctl finds the node by itself.
+func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config, linked bool) {
 	files := Files{c.DevDir()}
 	metrics := "off"
 	if a.Metrics != "" {
@@ -34,7 +34,7 @@ func PrintBanner(w io.Writer, version string, a Addresses, c *config.Config) {
 			"bin/felixctl topic list%[2]s", a.Kafka, brokersFlag(a.Kafka))
 	}
 	if a.Native != "" && a.API != "" { // the native protocol does not auto-create streams
-		line("    export FELIX_CLI_CONFIG=%s\n    bin/felixctl stream create payments", files.FelixctlConfig())
+		line("%s    bin/felixctl stream create payments", files.ExportLine(linked))
 		line("    bin/felixctl pub payments hello\n    bin/felixctl sub payments --exit")
 	}
 	line("\n  Press Ctrl-C to shut down gracefully.\n")
@@ -47,4 +47,12 @@ func brokersFlag(addr string) string {
 		return ""
 	}
 	return " --brokers " + addr
+}
+
+// ExportLine returns the banner line that points felixctl at the node, or "" if felixctl finds it through a link.
+func (d Files) ExportLine(linked bool) string {
+	if linked {
+		return ""
+	}
+	return "    export FELIX_CLI_CONFIG=" + d.FelixctlConfig() + "\n"
 }

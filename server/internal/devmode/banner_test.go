@@ -54,7 +54,7 @@ func TestPrintBanner(t *testing.T) {
 			PrintBanner(&out, "1.0", tt.addrs, &config.Config{
 				DataDir: "data",
 				Kafka:   config.KafkaConfig{AnonymousTenant: "default", DefaultNamespace: "default"},
-			})
+			}, false)
 			for _, want := range tt.want {
 				if !strings.Contains(out.String(), want) {
 					t.Errorf("got %s, want %q in it", out.String(), want)
@@ -71,7 +71,7 @@ func TestPrintBanner(t *testing.T) {
 func TestBannerDoesNotConflictWithReadme(t *testing.T) {
 	var out strings.Builder
 	PrintBanner(&out, "1.0", Addresses{Kafka: "127.0.0.1:9092", Native: "127.0.0.1:5000", API: "127.0.0.1:8443"},
-		&config.Config{DataDir: "data"})
+		&config.Config{DataDir: "data"}, true)
 	readme, err := os.ReadFile("../../../README.md")
 	if err != nil {
 		t.Fatal(err)

@@ -1,3 +1,3 @@
 // Package provision writes the certificates and configuration files of a cluster's nodes, either for separate hosts
-// (felix certs) or for a development cluster on one machine (felix cluster and package servertest).
+// (felix init) or for a development cluster on one machine (felix cluster and package servertest).
 package provision

@@ -9,15 +9,21 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/server/internal/certs"
+	"github.com/felixlog/felix/internal/peer"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 )
 
-const peerPort = "5001"
+const (
+	peerPort   = "5001"
+	kafkaPort  = "9092"
+	nativePort = "5000"
+	apiPort    = "8443"
+
+	controllersFile = "controllers.txt"
+)
 
 // Host is a node that has a machine of its own.
 type Host struct{ Node, Name string }
@@ -40,16 +46,36 @@ func ParseHosts(args []string) ([]Host, error) {
 	return hosts, nil
 }
 
-// Deployment describes a cluster on separate hosts.
+// Deployment describes a production installation of one node, or of a cluster on separate hosts.
 type Deployment struct {
-	Dir        string // holds the CAs and one directory per node
-	InstallDir string // where each host will keep its directory
-	DataDir    string // the data directory on each host
+	Dir     string // holds the CAs, the administrator's credential and one directory per node
+	DataDir string // the data directory on each host
+	// ExtraNames are additional DNS names and IP addresses for the client listeners' certificates.
+	ExtraNames []string
+	// CertFile and KeyFile, if set, replace the generated certificates of the client listeners. CAFile verifies them,
+	// and is empty for a public CA.
+	CertFile, KeyFile, CAFile string
 }
 
+func (d Deployment) path(parts ...string) string {
+	return filepath.Join(d.Dir, filepath.Join(parts...))
+}
+
+func (d Deployment) has(parts ...string) bool {
+	_, err := os.Stat(d.path(parts...))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// ConfigFile returns the path of a host's configuration file.
+func (d Deployment) ConfigFile(h Host) string { return d.path(h.Node, "felix.yml") }
+
 // Add issues certificates for hosts, and writes a configuration file for each host that has none. The hosts of the
-// first call become the controllers. Hosts that are added later are only brokers.
+// first call become the controllers, or a standalone node if there is only one. Later hosts are only brokers.
 func (d Deployment) Add(hosts []Host) error {
+	own, err := d.loadOwnCert(hosts)
+	if err != nil {
+		return err
+	}
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
 		return err
 	}
@@ -57,64 +83,110 @@ func (d Deployment) Add(hosts []Host) error {
 	if err != nil {
 		return err
 	}
+	if d.isStandalone(controllers) && !slices.Equal(hosts, controllers) {
+		return fmt.Errorf("%s describes the single node %s@%s: to change that, move %s and %s aside, and name all nodes",
+			d.Dir, controllers[0].Node, controllers[0].Name, d.path(controllersFile), d.ConfigFile(controllers[0]))
+	}
+	if err := errors.Join(d.createAdminSecret(), writeFiles(d.Dir, own.files)); err != nil {
+		return err
+	}
 	for _, h := range hosts {
-		if err := issuePeerCert(d.Dir, h.Node); err != nil {
-			return err
-		}
-		if err := d.issueServerCert(h); err != nil {
-			return err
-		}
-		path := filepath.Join(d.Dir, h.Node, "felix.yml")
-		if _, err = os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			err = d.settings(h, controllers).write(path)
-		}
-		if err != nil {
+		if err := d.addHost(h, controllers, own); err != nil {
 			return err
 		}
 	}
-	return nil
+	return d.writeContext(controllers, own)
 }
 
-func (d Deployment) loadOrCreateControllers(hosts []Host) (string, error) {
-	path := filepath.Join(d.Dir, "controllers.txt")
-	if text, err := os.ReadFile(path); !errors.Is(err, fs.ErrNotExist) {
-		return strings.Join(strings.Fields(string(text)), ","), err
+func (d Deployment) isStandalone(controllers []Host) bool {
+	return len(controllers) == 1 && !d.has("peer-ca.pem")
+}
+
+func (h Host) isAmong(hosts []Host) bool {
+	return slices.ContainsFunc(hosts, func(other Host) bool { return other.Node == h.Node })
+}
+
+func (d Deployment) addHost(h Host, controllers []Host, own ownCert) error {
+	if err := os.MkdirAll(d.path(h.Node), 0o700); err != nil {
+		return err
 	}
+	err := d.writeServerCert(h, own)
+	if !h.isAmong(controllers) {
+		err = errors.Join(err, issuePeerCert(d.Dir, h.Node, peer.BrokerOnlyUnit))
+	} else if !d.isStandalone(controllers) {
+		err = errors.Join(err, issuePeerCert(d.Dir, h.Node))
+	}
+	if err != nil || d.has(h.Node, "felix.yml") {
+		return err
+	}
+	if h.isAmong(controllers) {
+		if err := d.copyAdminSecret(h); err != nil {
+			return err
+		}
+	}
+	return d.settings(h, controllers).write(d.ConfigFile(h))
+}
+
+func (d Deployment) loadOrCreateControllers(hosts []Host) ([]Host, error) {
+	path := d.path(controllersFile)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return hosts, datadir.WriteFile(path, []byte(joinHosts(hosts, "\n", Host.controllerEntry)+"\n"), 0o600)
+	}
+	var controllers []Host
+	for entry := range strings.FieldsSeq(string(text)) {
+		node, addr, _ := strings.Cut(entry, "@")
+		name, port, err := net.SplitHostPort(addr)
+		if err != nil || port != peerPort {
+			return nil, fmt.Errorf("%s: %q is not of the form id@host:%s", path, entry, peerPort)
+		}
+		controllers = append(controllers, Host{Node: node, Name: name})
+	}
+	if err == nil && len(controllers) == 0 {
+		err = fmt.Errorf("%s is empty", path)
+	}
+	return controllers, err
+}
+
+func (h Host) controllerEntry() string {
+	return config.Controller{ID: h.Node, Addr: h.addr(peerPort)}.String()
+}
+
+func joinHosts(hosts []Host, separator string, format func(Host) string) string {
 	var entries []string
 	for _, h := range hosts {
-		entries = append(entries, config.Controller{ID: h.Node, Addr: h.addr(peerPort)}.String())
+		entries = append(entries, format(h))
 	}
-	return strings.Join(entries, ","), datadir.WriteFile(path, []byte(strings.Join(entries, "\n")+"\n"), 0o600)
+	return strings.Join(entries, separator)
 }
 
-// issueServerCert writes the certificate for the client listeners. It has its own CA, so it cannot identify a peer.
-func (d Deployment) issueServerCert(h Host) error {
-	ca, err := certs.OpenAuthority(filepath.Join(d.Dir, "ca"), "Felix server CA", time.Now())
-	if err != nil {
-		return err
+// bindAddr returns the address to listen on, which covers all interfaces unless the host is a loopback address.
+func (h Host) bindAddr(port string) string {
+	switch {
+	case config.IsLoopback(h.addr(port)):
+		return h.addr(port)
+	case strings.Contains(h.Name, ":"):
+		return "[::]:" + port
 	}
-	cert, key, err := ca.IssueServer(certs.Hosts(h.addr(peerPort)), time.Now())
-	if err != nil {
-		return err
-	}
-	return writeFiles(filepath.Join(d.Dir, h.Node), map[string][]byte{"server.pem": cert, "server.key": key, "ca.pem": ca.PEM()})
+	return "0.0.0.0:" + port
 }
 
-func (d Deployment) settings(h Host, controllers string) Settings {
-	s := memberSettings(h.Node, controllers, d.DataDir, d.InstallDir)
+func (d Deployment) settings(h Host, controllers []Host) Settings {
+	const dir = config.DirPlaceholder
+	s := Settings{"node_id": h.Node, "data_dir": d.DataDir}
+	if !d.isStandalone(controllers) {
+		s = memberSettings(h.Node, joinHosts(controllers, ",", Host.controllerEntry), d.DataDir, dir)
+		s["peer_bind"], s["peer_advertise_addr"] = h.bindAddr(peerPort), h.addr(peerPort)
+	}
 	s["roles"] = config.RoleBroker
-	if strings.Contains(","+controllers, ","+h.Node+"@") {
+	if h.isAmong(controllers) {
 		s["roles"] += "," + config.RoleController
+		s["admin.secret_file"] = filepath.Join(dir, adminSecretFile)
 	}
-	all := Host{Name: "0.0.0.0"}
-	if strings.Contains(h.Name, ":") {
-		all.Name = "::"
-	}
-	s["peer_bind"], s["peer_advertise_addr"] = all.addr(peerPort), h.addr(peerPort)
-	s["kafka.listen"], s["kafka.advertise_addr"] = all.addr("9092"), h.addr("9092")
-	s["quic_bind"], s["client_advertise_addr"] = all.addr("5000"), h.addr("5000")
-	s["api_bind"] = all.addr("8443")
-	s["tls.cert"], s["tls.key"] = filepath.Join(d.InstallDir, "server.pem"), filepath.Join(d.InstallDir, "server.key")
+	s["kafka.listen"], s["kafka.advertise_addr"] = h.bindAddr(kafkaPort), h.addr(kafkaPort)
+	s["quic_bind"], s["client_advertise_addr"] = h.bindAddr(nativePort), h.addr(nativePort)
+	s["api_bind"] = h.bindAddr(apiPort)
+	s["tls.cert"], s["tls.key"] = filepath.Join(dir, serverCertFile), filepath.Join(dir, serverKeyFile)
 	s["api_tls_cert"], s["api_tls_key"] = s["tls.cert"], s["tls.key"]
 	return s
 }

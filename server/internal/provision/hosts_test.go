@@ -15,11 +15,11 @@ import (
 func TestAddedNodeJoinsTheFirstControllers(t *testing.T) {
 	dir := t.TempDir()
 	add := func(hosts ...Host) *config.Config {
-		d := Deployment{Dir: dir, InstallDir: filepath.Join(dir, hosts[0].Node), DataDir: "data"}
+		d := Deployment{Dir: dir, DataDir: "data"}
 		if err := d.Add(hosts); err != nil {
 			t.Fatal(err)
 		}
-		l, err := config.Load(config.Sources{ConfigFile: filepath.Join(d.InstallDir, "felix.yml")})
+		l, err := config.Load(config.Sources{ConfigFile: d.ConfigFile(hosts[0])})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -32,6 +32,11 @@ func TestAddedNodeJoinsTheFirstControllers(t *testing.T) {
 	added.Cluster.CAFile = first.Cluster.CAFile
 	if err := certs.Check(added); err != nil {
 		t.Error(err)
+	}
+	promoted := *added
+	promoted.Roles = first.Roles
+	if err := certs.Check(&promoted); !errors.Is(err, peer.ErrCertificate) || added.Admin.SecretFile != "" {
+		t.Errorf("a broker got a controller's credentials: %v, %+v", err, added.Admin)
 	}
 	added.NodeID = "a"
 	if err := certs.Check(added); !errors.Is(err, peer.ErrCertificate) {

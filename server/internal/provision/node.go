@@ -35,7 +35,7 @@ func memberSettings(node, controllers, dataDir, certDir string) Settings {
 }
 
 // issuePeerCert writes a new peer certificate to <dir>/<node>. It creates the peer CA in dir if necessary.
-func issuePeerCert(dir, node string) error {
+func issuePeerCert(dir, node string, units ...string) error {
 	if err := os.MkdirAll(filepath.Join(dir, node), 0o700); err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func issuePeerCert(dir, node string) error {
 	if err != nil {
 		return err
 	}
-	cert, key, err := ca.IssuePeer(node, time.Now())
+	cert, key, err := ca.IssuePeer(node, time.Now(), units...)
 	if err != nil {
 		return err
 	}

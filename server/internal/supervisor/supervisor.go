@@ -15,6 +15,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/felixlog/felix/internal/devlink"
 	"github.com/felixlog/felix/server/internal/config"
 	"github.com/felixlog/felix/server/internal/datadir"
 	"github.com/felixlog/felix/server/internal/devmode"
@@ -37,6 +38,7 @@ type Options struct {
 type supervisor struct {
 	Options
 	running []*node
+	linked  bool // felixctl finds the cluster through package devlink
 	exited  chan *node
 	wg      sync.WaitGroup
 }
@@ -119,6 +121,7 @@ func (s *supervisor) announce() error {
 	if err := devmode.WriteClusterConfig(&first.Config, addrs); err != nil {
 		return err
 	}
+	s.linked = devlink.Create(s.Environ, addrs[0].API, devmode.Files{Dir: s.Cluster.DevDir()}.FelixctlConfig())
 	s.printBanner()
 	if s.ReadyFile == "" {
 		return nil
@@ -143,8 +146,7 @@ func (s *supervisor) printBanner() {
 
 %s
   Try it in another terminal:
-    export FELIX_CLI_CONFIG=%s
-    bin/felixctl topic create orders --partitions 3
+%s    bin/felixctl topic create orders --partitions 3
     echo hello | bin/felixctl produce orders
     kill -9 %d
     bin/felixctl consume orders --exit
@@ -152,12 +154,15 @@ func (s *supervisor) printBanner() {
 
   Press Ctrl-C to stop all nodes.
 
-`, s.Cluster.Dir, &table, devmode.Files{Dir: s.Cluster.DevDir()}.FelixctlConfig(), s.running[0].PID)
+`, s.Cluster.Dir, &table, devmode.Files{Dir: s.Cluster.DevDir()}.ExportLine(s.linked), s.running[0].PID)
 }
 
 // stop stops the running nodes and waits for them.
 func (s *supervisor) stop() (err error) {
 	defer s.wg.Wait()
+	if s.linked {
+		devlink.Remove(s.Environ)
+	}
 	s.signal(syscall.SIGTERM)
 	s.signal(syscall.SIGCONT) // a paused node cannot shut down
 	for len(s.running) > 0 {

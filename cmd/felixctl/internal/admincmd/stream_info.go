@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 	"github.com/felixlog/felix/cmd/felixctl/internal/nativecmd"
 	"github.com/felixlog/felix/controller/api/apitypes"
@@ -82,7 +83,7 @@ func (a *app) streamInfoCommand() *cobra.Command {
 // addOffsets fetches each shard's offset range from the brokers and stores it in info. It does nothing for in-memory
 // streams or without a broker token. Failures are printed as warnings.
 func (a *app) addOffsets(ctx context.Context, info *StreamInfo) {
-	if !info.Durable || a.Token == "" && a.TokenFile == "" {
+	if !info.Durable || !a.HasCredential(auth.AudienceBroker) {
 		return
 	}
 	n, err := nativecmd.Dial(ctx, a.App)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Default listener ports.
@@ -61,3 +62,6 @@ func (a *App) WrongListenerHint(own, ownPort, other, otherPort string) string {
 	}
 	return ""
 }
+
+// AttemptTimeout returns the time to spend connecting to one of n addresses, so that --timeout covers at least three.
+func (a *App) AttemptTimeout(n int) time.Duration { return a.Timeout / time.Duration(min(n, 3)) }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -48,12 +49,16 @@ func (a *App) validateOutput() error {
 
 type environ map[string]string
 
+// parseEnviron also accepts the variable that matches each flag, such as FELIX_TENANT for FELIX_AUTH_TENANT.
 func parseEnviron(list []string) environ {
 	env := environ{}
 	for _, kv := range list {
 		if k, v, ok := strings.Cut(kv, "="); ok {
 			env[k] = v
 		}
+	}
+	for _, s := range settingTable[1:] { // FELIX_CONFIG names the server's configuration file
+		env[s.envVar] = cmp.Or(env[s.envVar], env["FELIX_"+strings.ToUpper(strings.ReplaceAll(s.flag, "-", "_"))])
 	}
 	return env
 }

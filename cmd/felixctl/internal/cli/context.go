@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -22,6 +23,7 @@ var contextKeys = []string{
 	"brokers", "kafka_brokers", "kafka_security", "tenant", "namespace", "token", "token_file", "controlplane_url",
 	"controlplane_token",
 	"controlplane_token_file", "controlplane_ca_file", "ca_file", "client_cert_file", "client_key_file", "server_name",
+	"user", "secret", "secret_file",
 }
 
 // Values of kafka_security, which selects SASL and TLS for the Kafka listener independently of the other listeners.
@@ -112,6 +114,30 @@ func parseContexts(text string) (contexts map[string]ContextSettings, current st
 		return nil, "", WithStatus(ExitUsage, err)
 	}
 	return doc.Contexts, doc.Current, nil
+}
+
+// withAbsolutePaths returns a copy of c in which paths are resolved against the directory of its context file.
+func (c ContextSettings) withAbsolutePaths(file string) ContextSettings {
+	c = maps.Clone(c)
+	for key, path := range c {
+		if !strings.HasSuffix(key, "_file") || path == "" || filepath.IsAbs(path) {
+			continue
+		}
+		if abs, err := filepath.Abs(filepath.Join(filepath.Dir(file), path)); err == nil {
+			c[key] = abs
+		}
+	}
+	return c
+}
+
+// withoutCredentials returns a copy of c without its user and tokens.
+func (c ContextSettings) withoutCredentials() ContextSettings {
+	c = maps.Clone(c)
+	delete(c, "user")
+	for flag := range alternativeTokenFlag {
+		delete(c, strings.ReplaceAll(flag, "-", "_"))
+	}
+	return c
 }
 
 // ReadLimited reads a file. It returns an error if path is a directory or is larger than limit bytes.

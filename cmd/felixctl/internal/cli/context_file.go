@@ -57,13 +57,16 @@ func (f *ContextFile) parse() error {
 	if err != nil {
 		return UsageErrorf("%s, %w", f.Path, err)
 	}
+	for name, c := range contexts {
+		contexts[name] = c.withAbsolutePaths(f.Path)
+	}
 	f.Contexts, f.Current = contexts, current
 	return nil
 }
 
 func (f *ContextFile) hasInlineTokens() bool {
 	for _, c := range f.Contexts {
-		if c["token"] != "" || c["controlplane_token"] != "" {
+		if c["token"] != "" || c["secret"] != "" || c["controlplane_token"] != "" {
 			return true
 		}
 	}
@@ -181,20 +184,13 @@ func (f *ContextFile) Save() error {
 func (a *App) ContextFromFlags(cmd *cobra.Command, from string) (ContextSettings, error) {
 	c := ContextSettings{}
 	if from != "" {
-		text, err := ReadLimited(from, maxContextFileBytes)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil, NotFoundErrorf("--from: %w", err)
+		var err error
+		if c, err = readCurrentContext(from); err != nil {
+			return nil, WithOp("--from", err)
 		}
-		if err != nil {
-			return nil, UsageErrorf("--from: %w", err)
-		}
-		contexts, current, err := parseContexts(string(text))
-		if err != nil {
-			return nil, UsageErrorf("--from: %s, %w", from, err)
-		}
-		if c = contexts[current]; c == nil {
-			return nil, NotFoundErrorf("--from: %s has no current context", from)
-		}
+	}
+	if cmd.Flags().Changed("user") {
+		c = c.withoutCredentials()
 	}
 	native := setting{flag: "brokers", key: "brokers", field: func(s *Settings) *string { return &s.Brokers }}
 	for _, s := range append(slices.Clone(settingTable), namespaceSetting, native) {
@@ -215,4 +211,23 @@ func (a *App) ContextFromFlags(cmd *cobra.Command, from string) (ContextSettings
 		c[s.key] = value
 	}
 	return c, nil
+}
+
+// readCurrentContext returns the current context of a file.
+func readCurrentContext(path string) (ContextSettings, error) {
+	text, err := ReadLimited(path, maxContextFileBytes)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, NotFoundErrorf("%w", err)
+	}
+	if err != nil {
+		return nil, UsageErrorf("%w", err)
+	}
+	contexts, current, err := parseContexts(string(text))
+	if err != nil {
+		return nil, UsageErrorf("%s, %w", path, err)
+	}
+	if contexts[current] == nil {
+		return nil, NotFoundErrorf("%s has no current context", path)
+	}
+	return contexts[current].withAbsolutePaths(path), nil
 }

@@ -13,13 +13,15 @@ import (
 	"iter"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
+	"sync/atomic"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
@@ -35,7 +37,8 @@ type ControlClient struct {
 	App    *App
 	base   string // base URL without a trailing slash
 	http   *http.Client
-	Token  string
+	tokens client.TokenSource // nil if requests need no token
+	Token  string             // the token of the latest request
 	Tenant string
 
 	fallbacks      []string // base URLs to try next if base cannot be reached
@@ -44,17 +47,17 @@ type ControlClient struct {
 
 // NewControlClient creates a control API client from the settings without connecting. The caller must close it.
 func (a *App) NewControlClient() (*ControlClient, error) {
-	urls, err := a.controlURLs()
+	c, err := a.newAnonymousClient()
 	if err != nil {
 		return nil, err
 	}
-	if a.ControlToken == "" && a.ControlTokenFile == "" {
-		return nil, UsageErrorf("no control API token: pass --controlplane-token-file or use a context (for a " +
-			"development node, --config data/dev/felixctl.toml)")
-	}
-	c := &ControlClient{App: a, base: urls[0], fallbacks: urls[1:]}
-	if c.Token, err = LoadToken(a.ControlToken, a.ControlTokenFile, "controlplane-token-file"); err != nil {
+	if c.tokens, err = a.TokenProvider(auth.AudienceControlPlane); err != nil {
 		return nil, err
+	}
+	if a.ControlToken != "" || a.ControlTokenFile != "" {
+		if c.Token, err = LoadToken(a.ControlToken, a.ControlTokenFile, "controlplane-token-file"); err != nil {
+			return nil, err
+		}
 	}
 	if strings.ContainsFunc(c.Token, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, UsageErrorf("the control API token contains invalid characters")
@@ -62,15 +65,25 @@ func (a *App) NewControlClient() (*ControlClient, error) {
 	if c.Tenant, err = a.ResolveTenant(c.Token); err != nil {
 		return nil, err
 	}
+	return c, nil
+}
+
+// newAnonymousClient creates a control API client that sends no token.
+func (a *App) newAnonymousClient() (*ControlClient, error) {
+	urls, err := a.controlURLs()
+	if err != nil {
+		return nil, err
+	}
+	c := &ControlClient{App: a, base: urls[0], fallbacks: urls[1:]}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if err := LoadTLSFiles(conf, a.controlCAFile, "controlplane-ca-file", a.ClientCertFile, a.ClientKeyFile); err != nil {
 		return nil, err
 	}
-	dialer := net.Dialer{Timeout: a.Timeout / time.Duration(len(urls))}
+	dialer := net.Dialer{Timeout: a.AttemptTimeout(len(urls))}
 	c.http = &http.Client{
 		Transport: &http.Transport{
 			Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
-			TLSClientConfig: conf, ForceAttemptHTTP2: true,
+			TLSClientConfig: conf, ForceAttemptHTTP2: true, TLSHandshakeTimeout: dialer.Timeout,
 		},
 		// Do not follow redirects, which could leak the token to another server.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -140,8 +153,18 @@ func (c *ControlClient) Do(ctx context.Context, method, path string, in, out any
 
 // DoWithStatus is like Do but also returns the HTTP status of a successful response.
 func (c *ControlClient) DoWithStatus(ctx context.Context, method, path string, in, out any) (status int, err error) {
+	if c.tokens != nil {
+		if c.Token, err = c.tokens.Token(ctx); err != nil {
+			return 0, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, c.App.Timeout)
 	defer cancel()
+	return c.send(ctx, method, path, in, out)
+}
+
+// send makes a request to the first URL that accepts a connection.
+func (c *ControlClient) send(ctx context.Context, method, path string, in, out any) (int, error) {
 	var body io.Reader
 	if in != nil {
 		text, err := json.Marshal(in)
@@ -156,7 +179,7 @@ func (c *ControlClient) DoWithStatus(ctx context.Context, method, path string, i
 	}
 	if c.bootstrapToken != "" {
 		req.Header.Set("X-Felix-Bootstrap-Token", c.bootstrapToken)
-	} else {
+	} else if c.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)
 	}
 	req.Header.Set("Accept", "application/json")
@@ -164,10 +187,12 @@ func (c *ControlClient) DoWithStatus(ctx context.Context, method, path string, i
 	if in != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	resp, err := c.http.Do(req)
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && len(c.fallbacks) > 0 {
+	var connected atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	resp, err := c.http.Do(req.WithContext(httptrace.WithClientTrace(ctx, trace)))
+	if err != nil && !connected.Load() && len(c.fallbacks) > 0 {
 		c.base, c.fallbacks = c.fallbacks[0], c.fallbacks[1:] // nothing was sent, so a retry is safe
-		return c.DoWithStatus(ctx, method, path, in, out)
+		return c.send(ctx, method, path, in, out)
 	}
 	if err != nil {
 		return 0, c.transportError(ctx, err)

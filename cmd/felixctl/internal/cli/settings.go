@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/devlink"
 )
 
 // Settings holds the global options. ResolveSettings takes each one from the first source that has it: flag,
@@ -24,6 +27,9 @@ type Settings struct {
 	otherBrokers   string // native addresses for a Kafka command and vice versa; used in hints
 	Tenant         string
 	Namespace      string
+	User           string
+	secret         string
+	secretFile     string
 	Token          string
 	TokenFile      string
 	useTLS         bool
@@ -47,7 +53,7 @@ type Settings struct {
 const (
 	defaultKafkaBrokers  = "127.0.0.1:9092"
 	defaultNativeBrokers = "127.0.0.1:5000"
-	defaultControlURL    = "http://127.0.0.1:8443"
+	defaultControlURL    = "http://" + devlink.DefaultAPI
 	DefaultNamespace     = "default"
 )
 
@@ -77,7 +83,16 @@ var settingTable = []setting{
 	},
 	{
 		"tenant", "FELIX_AUTH_TENANT", "tenant", func(s *Settings) *string { return &s.Tenant },
-		"tenant name, also the SASL user for Kafka commands; defaults to the token's tenant",
+		"tenant name; defaults to the token's tenant, or to \"default\" with --user",
+	},
+	{
+		"user", "FELIX_USER", "user", func(s *Settings) *string { return &s.User },
+		"user `name` for all commands, instead of tokens",
+	},
+	{"secret", "FELIX_SECRET", "secret", func(s *Settings) *string { return &s.secret }, "secret of --user"},
+	{
+		"secret-file", "FELIX_SECRET_FILE", "secret_file", func(s *Settings) *string { return &s.secretFile },
+		"file containing the secret of --user",
 	},
 	{
 		"token", "FELIX_AUTH_TOKEN", "token", func(s *Settings) *string { return &s.Token },
@@ -138,7 +153,7 @@ var namespaceSetting = setting{
 // lower-priority sources.
 var alternativeTokenFlag = map[string]string{
 	"token": "token-file", "token-file": "token", "controlplane-token": "controlplane-token-file",
-	"controlplane-token-file": "controlplane-token",
+	"controlplane-token-file": "controlplane-token", "secret": "secret-file", "secret-file": "secret",
 }
 
 // AddGlobalFlags registers the flags that all commands share.
@@ -180,9 +195,9 @@ func (a *App) ResolveSettings(cmd *cobra.Command) error {
 	if a.Timeout <= 0 {
 		return UsageErrorf("--timeout must be positive")
 	}
-	for _, pair := range [][2]string{{"token", "token-file"}, {"controlplane-token", "controlplane-token-file"}} {
-		if cmd.Flags().Changed(pair[0]) && cmd.Flags().Changed(pair[1]) {
-			return UsageErrorf("--%s and --%s are mutually exclusive", pair[0], pair[1])
+	for _, flag := range []string{"token", "controlplane-token", "secret"} {
+		if cmd.Flags().Changed(flag) && cmd.Flags().Changed(flag+"-file") {
+			return UsageErrorf("--%s and --%s are mutually exclusive", flag, flag+"-file")
 		}
 	}
 	if a.asJSON && cmd.Flags().Changed("output") && a.output != OutputJSON {
@@ -204,6 +219,9 @@ func (a *App) ResolveSettings(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	if c == nil {
+		c = a.developmentContext(cmd, env)
+	}
 	return a.ApplyContext(cmd, server, c)
 }
 
@@ -220,7 +238,10 @@ func (a *App) ApplyContext(cmd *cobra.Command, server ServerKind, c ContextSetti
 	if (a.ClientCertFile == "") != (a.ClientKeyFile == "") {
 		return UsageErrorf("--client-cert-file and --client-key-file must be used together")
 	}
-	if server == KafkaServer && (a.Tenant == "") != (a.Token == "" && a.TokenFile == "") {
+	if (a.User == "") != (a.secret == "" && a.secretFile == "") {
+		return UsageErrorf("--user must be used together with --secret-file or --secret")
+	}
+	if server == KafkaServer && (a.Tenant == "") == a.HasCredential(auth.AudienceBroker) {
 		return UsageErrorf("Kafka SASL authentication requires both --tenant and --token or --token-file; " +
 			"omit them if the listener does not use SASL")
 	}
@@ -254,9 +275,9 @@ func (a *App) kafkaContext(c ContextSettings) (ContextSettings, error) {
 	}
 	c = maps.Clone(c)
 	if security == securityPlaintext || security == securityTLS {
-		delete(c, "tenant")
-		delete(c, "token")
-		delete(c, "token_file")
+		for _, key := range []string{"tenant", "token", "token_file", "user", "secret", "secret_file"} {
+			delete(c, key)
+		}
 	}
 	if security == securityPlaintext || security == securitySASL {
 		for _, key := range []string{"ca_file", "server_name", "client_cert_file", "client_key_file"} {
@@ -276,6 +297,9 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 	byFlag := map[string]setting{}
 	for _, s := range settingTable {
 		byFlag[s.flag] = s
+	}
+	if given(byFlag["user"]) {
+		c = c.withoutCredentials()
 	}
 	for _, s := range append(slices.Clone(settingTable[2:]), namespaceSetting) {
 		into := s.field(&a.Settings)
@@ -302,6 +326,9 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 	if !cmd.Flags().Changed("brokers") {
 		a.Brokers = a.defaultBrokers
 	}
+	if a.User != "" {
+		a.Tenant = cmp.Or(a.Tenant, DevelopmentTenant)
+	}
 	a.Namespace = cmp.Or(a.Namespace, DefaultNamespace)
 	a.ControlURL = cmp.Or(a.ControlURL, defaultControlURL)
 }
@@ -318,4 +345,15 @@ func (a *App) selectedContext() (ContextSettings, error) {
 		return nil, nil
 	}
 	return file.Lookup(name)
+}
+
+// developmentContext returns the context of the user's development node. It returns nil if there is none, or if the
+// command names another server, which must not receive that node's tokens.
+func (a *App) developmentContext(cmd *cobra.Command, env environ) ContextSettings {
+	if a.ConfigPath != "" || cmd.Flags().Changed("brokers") || cmd.Flags().Changed("controlplane-url") ||
+		env["FELIX_BROKERS"]+env["FELIX_KAFKA_BROKERS"]+env["FELIX_CONTROLPLANE_URL"] != "" {
+		return nil
+	}
+	c, _ := readCurrentContext(devlink.Path(a.Proc.Environ))
+	return c
 }

@@ -41,6 +41,7 @@ type contextRow struct {
 	KafkaSecurity   string `json:"kafka_security,omitempty"`
 	ControlPlaneURL string `json:"controlplane_url"`
 	Tenant          string `json:"tenant"`
+	User            string `json:"user,omitempty"`
 	Namespace       string `json:"namespace"`
 	Token           string `json:"token"` // token file path, or "(inline)"
 	ControlToken    string `json:"controlplane_token"`
@@ -58,7 +59,7 @@ func newContextRow(f *cli.ContextFile, name string) contextRow {
 	return contextRow{
 		Name: name, Current: name == f.Current, Brokers: c["brokers"], KafkaBrokers: c["kafka_brokers"],
 		KafkaSecurity:   c["kafka_security"],
-		ControlPlaneURL: c["controlplane_url"], Tenant: c["tenant"], Namespace: c["namespace"],
+		ControlPlaneURL: c["controlplane_url"], Tenant: c["tenant"], User: c["user"], Namespace: c["namespace"],
 		Token:        token("token", "token_file"),
 		ControlToken: token("controlplane_token", "controlplane_token_file"), File: f.Path,
 	}

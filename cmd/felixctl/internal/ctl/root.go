@@ -48,8 +48,9 @@ func (a *app) root() *cobra.Command {
   Admin commands    --controlplane-url and --controlplane-token-file
   Kafka commands    --brokers, plus --tenant and --token-file if the listener requires SASL
 
+Instead of tokens, --user and --secret-file work for all commands.
 Flags override environment variables, which override the saved context (see felixctl context add).
-To use a development node, pass --config data/dev/felixctl.toml or set FELIX_CLI_CONFIG to that path.
+Without a context, felixctl uses your development node if it runs on the default ports.
 
 Exit status: 0 success, 1 other failure, 2 invalid arguments or settings, 3 server unreachable,
 4 request rejected, 5 not found, 130 interrupted.`,

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/devlink"
 )
 
 // TestContextPrecedence checks which broker is dialed for each way of selecting a context file, context or address.
@@ -96,7 +97,7 @@ func TestDevelopmentContext(t *testing.T) {
 func TestSettingPrecedence(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config.toml")
 	text := "current = 'c'\n[context.c]\nbrokers = 'ctx:1'\nkafka_brokers = 'ctx:2'\nkafka_security = " +
-		"'plaintext'\ntoken_file = 'ctx-file'\n" +
+		"'plaintext'\ntoken_file = '/ctx-file'\n" +
 		"controlplane_url = 'http://ctx'\ncontrolplane_token = 'ctx-token'\nnamespace = 'ctx-ns'\n"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -109,7 +110,7 @@ func TestSettingPrecedence(t *testing.T) {
 	}{
 		{
 			"context", nil, []string{"sub", "s"}, cli.Settings{
-				Brokers: "ctx:1", TokenFile: "ctx-file", Namespace: "ctx-ns", ControlURL: "http://ctx",
+				Brokers: "ctx:1", TokenFile: "/ctx-file", Namespace: "ctx-ns", ControlURL: "http://ctx",
 				ControlToken: "ctx-token",
 			},
 		},
@@ -227,4 +228,20 @@ func TestTLSAndSASLMismatch(t *testing.T) {
 		"if the server uses TLS, pass --tls or --ca-file")
 	expectRun(t, cli.ExitUnreachable, "", []string{"topic", "list", "--tls", secure.brokersFlag()},
 		"specify the CA with --ca-file")
+}
+
+func TestDevelopmentNodeIsFoundWithoutSettings(t *testing.T) {
+	s, env := newServer(t), []string{"HOME=" + t.TempDir()}
+	if !devlink.Create(env, devlink.DefaultAPI, s.FelixctlConfig()) {
+		t.Fatal("no link was created")
+	}
+	for _, command := range []string{"stream create orders", "pub orders hello", "consume orders --exit"} {
+		if got := runCtl(t, "", env, strings.Fields(command)...); got.status != cli.ExitOK {
+			t.Errorf("%s: got %+v", command, got)
+		}
+	}
+	got := runCtl(t, "", env, "stream", "ls", "--controlplane-url", "https://other.example")
+	if !strings.Contains(got.err, "no control API token") {
+		t.Errorf("the development token was used for another server: %+v", got)
+	}
 }

@@ -60,15 +60,16 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(seeds...),
 		kgo.ClientID("felixctl"),
+		kgo.DialTimeout(a.AttemptTimeout(len(seeds))),
 		kgo.RetryTimeout(a.Timeout),
 		kgo.MetadataMinAge(recordio.MaxPollInterval), // notice a restarted broker quickly
 	}
 	if a.Tenant != "" {
-		password, err := cli.LoadToken(a.Token, a.TokenFile, "token-file")
+		user, password, err := a.KafkaLogin()
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, kgo.SASL(plain.Auth{User: a.Tenant, Pass: password}.AsMechanism()))
+		opts = append(opts, kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()))
 	}
 	if a.KafkaUsesTLS() {
 		conf, err := a.tlsConfig()

@@ -53,12 +53,12 @@ func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.Token == "" && a.TokenFile == "" {
-		return nil, cli.UsageErrorf("no broker token: pass --token-file or use a context (for a development node, " +
-			"--config data/dev/felixctl.toml)")
+	tokens, err := a.TokenProvider(auth.AudienceBroker)
+	if err != nil {
+		return nil, err
 	}
 	n := &Conn{app: a, monitor: recordio.NewConnMonitor(a)}
-	if n.token, err = cli.LoadToken(a.Token, a.TokenFile, "token-file"); err != nil {
+	if n.token, err = tokens.Token(ctx); err != nil {
 		return nil, err
 	}
 	if n.tenant, err = a.ResolveTenant(n.token); err != nil {
@@ -69,14 +69,12 @@ func Dial(ctx context.Context, a *cli.App) (*Conn, error) {
 		return nil, err
 	}
 	conf := client.Config{
-		Addrs: seeds, Tenant: n.tenant, Token: client.StaticToken(n.token), RootCAs: files.RootCAs,
-		Certificates: files.Certificates,
-		ServerName:   cmp.Or(a.ServerName, defaultServerName(seeds[0])), DialTimeout: min(dialTimeout, a.Timeout),
+		Addrs: seeds, Tenant: n.tenant, Token: tokens, RootCAs: files.RootCAs,
+		Certificates:   files.Certificates,
+		ServerName:     cmp.Or(a.ServerName, defaultServerName(seeds[0])),
+		DialTimeout:    min(dialTimeout, a.AttemptTimeout(len(seeds))),
 		RequestTimeout: a.Timeout,
 		OnConnection:   n.monitor.OnConnect,
-	}
-	if a.Token == "" {
-		conf.Token = client.TokenFile(a.TokenFile) // reread the file, since the token may be renewed
 	}
 	n.Client, err = client.Connect(ctx, conf)
 	if err != nil {

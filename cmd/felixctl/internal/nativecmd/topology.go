@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
 
@@ -81,7 +82,7 @@ func (n *Conn) topology(ctx context.Context, name string) (*TopologyView, error)
 // addAssignments adds replicas and shard states from the control API to view, and reports whether it succeeded. It does
 // nothing without a control API token.
 func (a *app) addAssignments(ctx context.Context, n *Conn, view *TopologyView) bool {
-	if a.ControlToken == "" && a.ControlTokenFile == "" {
+	if !a.HasCredential(auth.AudienceControlPlane) {
 		return false
 	}
 	c, err := a.NewControlClient()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/compat/harness/netns"
 )
 
 // runner holds the state of one run.
@@ -36,7 +37,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	if len(r.faults) == 0 || o.Nodes != 3 && o.Nodes != 5 {
 		return campaign.Result{}, errors.New("-only must match a fault, and -nodes must be 3 or 5")
 	}
-	if err := isolate(); err != nil {
+	if err := netns.Isolate(); err != nil {
 		return campaign.Result{}, err
 	}
 	ctx, cancel := context.WithCancel(ctx)

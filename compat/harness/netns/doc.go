@@ -1,0 +1,2 @@
+// Package netns simulates hosts with Linux network namespaces on a private bridge.
+package netns

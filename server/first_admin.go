@@ -1,0 +1,82 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+const minAdminSecretLength = 16
+
+// ensureFirstAdmin creates the configured administrator of a new cluster, or restores it with --reset-admin.
+func (n *Node) ensureFirstAdmin(ctx context.Context, now time.Time) error {
+	c, m := n.config.Admin, n.controller.Image()
+	if c.SecretFile == "" || !c.Reset && hadAdmin(m, c.Tenant) {
+		return nil
+	}
+	secret, err := readAdminSecret(c.SecretFile)
+	if err != nil {
+		return err
+	}
+	if m.MetadataVersion() < cluster.MetadataV2 {
+		if !c.Reset {
+			n.logger.Warn("the first administrator requires metadata_v2: when every node is upgraded, " +
+				"start one controller with --reset-admin, which finalizes that version irreversibly")
+			return nil
+		}
+		if _, err := n.propose(ctx, cluster.FinalizeMetadataVersion{Version: cluster.MetadataV2}); err != nil {
+			return err
+		}
+	}
+	if err := n.ensureTenant(ctx, c.Tenant); err != nil {
+		return err
+	}
+	admin := access.Admin{Tenant: c.Tenant, Name: c.User, Secret: secret, Reset: c.Reset}
+	changed, err := access.EnsureAdmin(ctx, startupProposer{n}, admin, now)
+	if err != nil || !changed {
+		return err
+	}
+	logger := n.logger.With(zap.String("tenant", c.Tenant), zap.String("user", c.User))
+	if c.Reset {
+		logger.Warn("administrator reset; remove --reset-admin before the next start")
+	} else {
+		logger.Info("first administrator created")
+	}
+	return nil
+}
+
+// hadAdmin reports whether the cluster has had a first administrator. If other tenants are in use but the
+// administrator's is missing, it is taken to have been deleted, so that a restart does not revive the initial secret.
+func hadAdmin(m *cluster.Image, tenant string) bool {
+	missing := m.Tenant(tenant) == nil
+	return slices.ContainsFunc(m.Tenants(), func(t *cluster.Tenant) bool {
+		return t.AdminCreated || missing && len(t.Keys) > 0
+	})
+}
+
+func readAdminSecret(path string) (string, error) {
+	text, err := os.ReadFile(path)
+	secret := strings.TrimSpace(string(text))
+	if err == nil && len(secret) < minAdminSecretLength {
+		err = fmt.Errorf("%s must hold at least %d characters, for example from `openssl rand -hex 16`",
+			path, minAdminSecretLength)
+	}
+	return secret, err
+}
+
+// startupProposer is an access.Proposer that waits for the controllers to have a leader.
+type startupProposer struct{ n *Node }
+
+func (p startupProposer) Image() *cluster.Image { return p.n.controller.Image() }
+
+func (p startupProposer) Propose(ctx context.Context, cmd cluster.Command) (cluster.Result, error) {
+	return p.n.propose(ctx, cmd)
+}

@@ -1,0 +1,108 @@
+package provision
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/server/internal/certs"
+)
+
+const (
+	serverCertFile = "server.pem"
+	serverKeyFile  = "server.key"
+	caFile         = "ca.pem"
+)
+
+// ownCert is the operator's certificate for the client listeners. The zero value stands for generated certificates.
+type ownCert struct {
+	files      map[string][]byte // by their name in a node's directory
+	serverName string            // a DNS name for which the certificate is valid
+}
+
+// loadOwnCert reads the operator's certificate, or the copy from an earlier run, and checks that it suits hosts.
+func (d Deployment) loadOwnCert(hosts []Host) (own ownCert, err error) {
+	paths := map[string]string{serverCertFile: d.CertFile, serverKeyFile: d.KeyFile, caFile: d.CAFile}
+	if d.CertFile == "" && !d.has(serverCertFile) {
+		return own, nil
+	}
+	own.files = map[string][]byte{}
+	for name, path := range paths {
+		if path == "" && d.has(name) {
+			path = d.path(name)
+		}
+		if path == "" {
+			continue
+		}
+		if own.files[name], err = os.ReadFile(path); err != nil {
+			return own, err
+		}
+	}
+	names := slices.Clone(d.ExtraNames)
+	for _, h := range hosts {
+		names = append(names, h.Name)
+	}
+	if own.serverName, err = own.verify(names); err != nil {
+		return own, fmt.Errorf("check --tls-cert, --tls-key and --tls-ca: %w", err)
+	}
+	return own, nil
+}
+
+// verify applies the checks that clients of each name will make, and returns the server name for native clients.
+func (o ownCert) verify(names []string) (string, error) {
+	pair, err := tls.X509KeyPair(o.files[serverCertFile], o.files[serverKeyFile])
+	if err != nil {
+		return "", err
+	}
+	opts := x509.VerifyOptions{Intermediates: x509.NewCertPool()}
+	opts.Intermediates.AppendCertsFromPEM(o.files[serverCertFile])
+	if ca, ok := o.files[caFile]; ok {
+		opts.Roots = x509.NewCertPool()
+		opts.Roots.AppendCertsFromPEM(ca)
+	}
+	for _, opts.DNSName = range names {
+		if _, err := pair.Leaf.Verify(opts); err != nil {
+			return "", err
+		}
+	}
+	if len(pair.Leaf.DNSNames) == 0 {
+		return "", errors.New("the certificate has no DNS name, which native clients need")
+	}
+	return strings.Replace(pair.Leaf.DNSNames[0], "*", "felix", 1), nil
+}
+
+// writeServerCert writes the certificate for the client listeners. It has its own CA, so it cannot identify a peer.
+func (d Deployment) writeServerCert(h Host, own ownCert) error {
+	if own.files != nil {
+		return writeFiles(d.path(h.Node), own.files)
+	}
+	ca, err := certs.OpenAuthority(d.path("ca"), "Felix server CA", time.Now())
+	if err != nil {
+		return err
+	}
+	names := slices.Concat(certs.Hosts(h.addr(peerPort)), d.ExtraNames, d.currentNames(h))
+	slices.Sort(names)
+	cert, key, err := ca.IssueServer(slices.Compact(names), time.Now())
+	if err != nil {
+		return err
+	}
+	return writeFiles(d.path(h.Node), map[string][]byte{serverCertFile: cert, serverKeyFile: key, caFile: ca.PEM()})
+}
+
+// currentNames returns the names in a host's certificate, if it has one, so that a renewal keeps them.
+func (d Deployment) currentNames(h Host) []string {
+	pair, err := tls.LoadX509KeyPair(d.path(h.Node, serverCertFile), d.path(h.Node, serverKeyFile))
+	if err != nil {
+		return nil
+	}
+	names := pair.Leaf.DNSNames
+	for _, ip := range pair.Leaf.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return names
+}

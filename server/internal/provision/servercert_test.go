@@ -1,0 +1,31 @@
+package provision
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestOwnCertificateIsCheckedAndKept(t *testing.T) {
+	a, b := Host{"a", "a.example.com"}, Host{"b", "b.example.com"}
+	issuer := Deployment{Dir: t.TempDir(), ExtraNames: []string{"*.example.com"}}
+	add := func(d Deployment, valid bool, hosts ...Host) {
+		t.Helper()
+		if err := d.Add(hosts); (err == nil) != valid {
+			t.Fatalf("got %v, want success: %v", err, valid)
+		}
+	}
+	add(issuer, true, a)
+	add(Deployment{Dir: issuer.Dir}, true, a) // a renewal keeps the wildcard
+	add(issuer, false, b)                     // a standalone node has no peers
+
+	d := Deployment{Dir: t.TempDir(), CertFile: issuer.path("a", serverCertFile), KeyFile: issuer.path("a", serverKeyFile)}
+	add(d, false, a, b) // unknown CA
+	d.CAFile = issuer.path(caFile)
+	add(d, false, a, Host{"b", "b.example.org"})
+	add(d, true, a, b)
+	c := Host{"c", "c.example.com"}
+	add(Deployment{Dir: d.Dir}, true, c)
+	if got := d.currentNames(c); !slices.Equal(got, issuer.currentNames(a)) {
+		t.Errorf("the added node has a certificate for %v", got)
+	}
+}
