@@ -49,7 +49,7 @@ const (
 func settings() []setting {
 	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), queueSettings(),
 		apiSettings(), adminSettings(),
-tlsSettings(), quotaSettings(), storageSettings(), membershipSettings(), peerSettings(),
+		tlsSettings(), quotaSettings(), storageSettings(), membershipSettings(), peerSettings(),
 		failureDetectionSettings(), leadershipSettings(), placementSettings(), inapplicableSettings())
 }
 
