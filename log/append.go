@@ -185,6 +185,10 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 		if h.IsTransactional() {
 			l.unstable.Store(true)
 		}
+		if in.End != nil {
+			p := l.producers.byID[h.ProducerID]
+			p.markerSerial = max(p.markerSerial, in.End.Serial)
+		}
 		if n := l.producers.evicted - before; n > 0 {
 			l.shared.Metrics.ProducersEvicted.Add(float64(n))
 		}

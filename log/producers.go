@@ -77,6 +77,7 @@ type producer struct {
 
 	txnStart         ids.Offset // NoOffset outside a transaction
 	markerEnd        ids.Offset // after the last marker; not stored, because it only invalidates a Verification
+	markerSerial     int64      // the highest EndTransaction.Serial; not stored
 	coordinatorEpoch int32
 
 	node list.Node[producer]

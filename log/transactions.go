@@ -15,7 +15,7 @@ var (
 	ErrUnverified = errcode.New(errcode.InvalidTxnState, "log: the partition is not part of an ongoing transaction")
 	// ErrTransactionOpen rejects a batch that does not belong to its producer's open transaction.
 	ErrTransactionOpen = errcode.New(errcode.InvalidTxnState, "log: the producer has an open transaction")
-	// ErrTransactionEnded rejects a marker whose EndTransaction.Start is not the start of an open transaction.
+	// ErrTransactionEnded rejects a marker whose Start or Serial does not belong to the open transaction.
 	ErrTransactionEnded = errcode.New(errcode.InvalidTxnState, "log: the transaction is not open")
 	// ErrCoordinatorFenced rejects a marker from a transaction coordinator that has been replaced.
 	ErrCoordinatorFenced = errcode.New(errcode.TransactionCoordinatorFenced, "log: stale coordinator epoch")
@@ -49,6 +49,9 @@ type EndTransaction struct {
 	// Bumped means that ProducerEpoch is higher than the epoch of the transaction's records. A delayed copy of the marker
 	// then cannot end the producer's next transaction (KIP-1228).
 	Bumped bool
+	// Serial, if not 0, increases with each transaction of the producer. It gives the same protection as Bumped against
+	// a copy of a marker that this Log has appended since it was opened.
+	Serial int64
 	// Start, if not nil, makes the marker conditional on the first offset of the open transaction.
 	Start *ids.Offset
 }
@@ -117,6 +120,8 @@ func (t *producerTable) marker(e *EndTransaction, at ids.Offset) (recordbatch.Ma
 		return m, ErrInvalidProducerEpoch
 	case e.CoordinatorEpoch < p.coordinatorEpoch:
 		return m, ErrCoordinatorFenced
+	case e.CoordinatorEpoch == p.coordinatorEpoch && 0 < e.Serial && e.Serial <= p.markerSerial && p.inTransaction():
+		return m, ErrTransactionEnded
 	default:
 		m.First = int64(p.txnStart)
 	}

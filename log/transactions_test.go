@@ -35,7 +35,7 @@ func beginTransaction(t *testing.T, l *Log, id int64, key, value string) {
 
 func endTransaction(t *testing.T, l *Log, id int64, commit bool) {
 	t.Helper()
-	end := EndTransaction{ProducerID: id, ProducerEpoch: 1, CoordinatorEpoch: 5, Bumped: true, Commit: commit}
+	end := EndTransaction{ProducerID: id, ProducerEpoch: 1, CoordinatorEpoch: 5, Serial: 7, Commit: commit}
 	wantAppendError(t, l, AppendInput{End: &end}, nil)
 }
 
@@ -84,6 +84,7 @@ func TestDelayedBatchesAndMarkersAreRejected(t *testing.T) {
 	for end, want := range map[EndTransaction]error{
 		{ProducerID: 1, ProducerEpoch: 0, CoordinatorEpoch: 5}:                            ErrInvalidProducerEpoch,
 		{ProducerID: 1, ProducerEpoch: 1, CoordinatorEpoch: 5, Bumped: true}:              ErrInvalidProducerEpoch,
+		{ProducerID: 1, ProducerEpoch: 1, CoordinatorEpoch: 5, Serial: 7}:                 ErrTransactionEnded,
 		{ProducerID: 1, ProducerEpoch: 1, CoordinatorEpoch: 4}:                            ErrCoordinatorFenced,
 		{ProducerID: 1, ProducerEpoch: 1, CoordinatorEpoch: 5, Start: new(ids.Offset(0))}: ErrTransactionEnded,
 	} {

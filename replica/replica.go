@@ -233,7 +233,7 @@ func (r *Replica) updateTerm() {
 	if r.closeErr != nil || s.phase < serving {
 		r.endTerm(cmp.Or(r.closeErr, s.notLeader()))
 	} else if r.Term().Ended() != nil {
-		t := &Term{r: r}
+		t := &Term{r: r, firstEpoch: s.epoch}
 		t.readLimit.Store(int64(r.readLimit()))
 		t.lastStable.Store(int64(r.lastStable()))
 		r.term.Store(t)

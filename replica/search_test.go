@@ -1,3 +1,7 @@
+//go:build !race
+
+// The search has one goroutine, so the race detector would only slow it down.
+
 package replica
 
 import (
@@ -9,7 +13,6 @@ import (
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
-	"github.com/felixlog/felix/internal/testutil"
 )
 
 var (
@@ -23,9 +26,6 @@ var (
 //
 // The mutants campaign runs it with a leader that commits before its report is stored, and it then finds a lost record.
 func TestSearchReportedCommits(t *testing.T) {
-	if testutil.RaceEnabled {
-		t.Skip("the search has one goroutine")
-	}
 	seen, survived := map[string]bool{}, 0
 	for queue := [][]int{nil}; len(queue) > 0; queue = queue[1:] {
 		state := newSearchState(t)

@@ -8,6 +8,9 @@ import (
 	"github.com/felixlog/felix/log/recordbatch"
 )
 
+// EndTransaction describes a transaction marker, for coordinators that do not depend on package log.
+type EndTransaction = log.EndTransaction
+
 // lastStable returns the first offset that readers of committed transactions may not see.
 func (r *Replica) lastStable() ids.Offset {
 	if r.log == nil {

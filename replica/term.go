@@ -17,7 +17,8 @@ import (
 // A term survives a new leader epoch if no other node can have led in between. Once it has ended, appends, waits and
 // reads fail with the error from Ended, even if this node leads the shard again. A Term is safe for concurrent use.
 type Term struct {
-	r *Replica
+	r          *Replica
+	firstEpoch ids.LeaderEpoch
 
 	// Written under shard.mu and read without it.
 	readLimit  atomic.Int64 // first offset that readers may not see; frozen when the term ends
@@ -36,6 +37,9 @@ func (t *Term) Ended() error {
 	}
 	return nil
 }
+
+// FirstEpoch returns the leader epoch in which the term began. Every later leader has a higher one.
+func (t *Term) FirstEpoch() ids.LeaderEpoch { return t.firstEpoch }
 
 // Append appends one validated batch with the current leader epoch. The records may not be committed yet: call
 // Commit, then Await the result's Next on the same Term.

@@ -42,6 +42,7 @@ func (f Features) Names() []string {
 	return names
 }
 
+// String returns the names, separated by commas.
 func (f Features) String() string { return strings.Join(f.Names(), ", ") }
 
 // Has reports whether f contains all of other.

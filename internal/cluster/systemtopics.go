@@ -40,6 +40,12 @@ func GroupsTopic() NewTopic {
 	}
 }
 
+// TransactionsPartitions is the number of shards of the transactions topic. It must never change.
+const TransactionsPartitions = 16
+
+// TransactionsTopicID is the fixed ID of the internal topic that stores the state of Kafka transactions.
+var TransactionsTopicID = ids.TopicID{0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 't', 'x', 'n'}
+
 // CacheTopic returns the definition of the internal topic that stores c.
 func CacheTopic(c *Cache) NewTopic {
 	t := GroupsTopic() // for its compaction settings

@@ -45,6 +45,9 @@ const (
 	InvalidProducerEpoch
 	ProducerFenced
 	InvalidTxnState
+	InvalidTransactionTimeout
+	ConcurrentTransactions
+	InvalidProducerIDMapping
 	TransactionCoordinatorFenced
 	TransactionalIDNotFound
 	OperationNotAttempted
@@ -153,6 +156,9 @@ var table = [kindCount]Info{
 	InvalidProducerEpoch:         {"invalid_producer_epoch", 47, false},
 	ProducerFenced:               {"producer_fenced", 90, false},
 	InvalidTxnState:              {"invalid_txn_state", 48, false},
+	InvalidTransactionTimeout:    {"invalid_transaction_timeout", 50, false},
+	ConcurrentTransactions:       {"concurrent_transactions", 51, true},
+	InvalidProducerIDMapping:     {"invalid_producer_id_mapping", 49, false},
 	TransactionCoordinatorFenced: {"transaction_coordinator_fenced", 52, false},
 	TransactionalIDNotFound:      {"transactional_id_not_found", 105, false},
 	OperationNotAttempted:        {"operation_not_attempted", 55, false},

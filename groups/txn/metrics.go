@@ -1,0 +1,64 @@
+package txn
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
+
+type metrics struct {
+	c *Coordinator
+
+	commits, aborts, timeouts, markerRetries prometheus.Counter
+	ids, open, oldest                        *prometheus.Desc
+}
+
+func newMetrics(r prometheus.Registerer, c *Coordinator) *metrics {
+	const prefix = "felix_transactions_"
+	counter := func(name, help string) prometheus.Counter {
+		return promauto.With(r).NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
+	}
+	gauge := func(name, help string) *prometheus.Desc { return prometheus.NewDesc(prefix+name, help, nil, nil) }
+	m := &metrics{
+		c:             c,
+		commits:       counter("committed_total", "Transactions committed by this coordinator."),
+		aborts:        counter("aborted_total", "Transactions aborted by this coordinator."),
+		timeouts:      counter("timeouts_total", "Transactions that exceeded their timeout."),
+		markerRetries: counter("marker_retries_total", "Failed attempts to write the markers of a transaction."),
+		ids:           gauge("ids", "Transactional IDs that this node coordinates."),
+		open:          gauge("open", "Transactions that are ongoing or waiting for their markers."),
+		oldest:        gauge("oldest_open_seconds", "Age of the oldest open transaction, or 0."),
+	}
+	if r != nil {
+		r.MustRegister(m)
+	}
+	return m
+}
+
+func (m *metrics) completed(commit bool) {
+	if commit {
+		m.commits.Inc()
+	} else {
+		m.aborts.Inc()
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
+	ch <- m.ids
+	ch <- m.open
+	ch <- m.oldest
+}
+
+// Collect implements prometheus.Collector. It omits shards that are loading.
+func (m *metrics) Collect(ch chan<- prometheus.Metric) {
+	var ids, open, oldestMs int64
+	now := m.c.opts.Now().UnixMilli()
+	_ = m.c.Each(func(_ Key, t *Transaction) {
+		if ids++; len(t.Partitions) > 0 {
+			open, oldestMs = open+1, max(oldestMs, now-t.StartedAt)
+		}
+	})
+	ch <- prometheus.MustNewConstMetric(m.ids, prometheus.GaugeValue, float64(ids))
+	ch <- prometheus.MustNewConstMetric(m.open, prometheus.GaugeValue, float64(open))
+	ch <- prometheus.MustNewConstMetric(m.oldest, prometheus.GaugeValue, float64(oldestMs)/1000)
+}

@@ -1,0 +1,221 @@
+package txn
+
+import (
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Errors of requests. Only after ErrNotCoordinator and ErrNotAvailable may the request have taken effect.
+var (
+	ErrFenced          = errcode.New(errcode.ProducerFenced, "the transaction timed out, or a newer producer uses its ID")
+	ErrUnknownProducer = errcode.New(errcode.InvalidProducerIDMapping, "the transactional ID has no such producer ID")
+	ErrInvalidState    = errcode.New(errcode.InvalidTxnState, "the request is invalid in the transaction's state")
+	ErrConcurrent      = errcode.New(errcode.ConcurrentTransactions, "the previous transaction is still completing")
+	ErrInvalidTimeout  = errcode.New(errcode.InvalidTransactionTimeout, "the transaction timeout is out of range")
+	ErrNotFound        = errcode.New(errcode.TransactionalIDNotFound, "the transactional ID does not exist")
+	ErrMemoryFull      = errcode.New(errcode.CoordinatorNotAvailable, "too many transactions: raise memory_budget_bytes")
+	ErrNotCoordinator  = errcode.New(errcode.NotCoordinator, "this node is not the transaction's coordinator")
+	ErrLoading         = errcode.New(errcode.CoordinatorLoading, "the transaction coordinator is loading")
+	ErrNotAvailable    = errcode.New(errcode.CoordinatorNotAvailable, "the transaction state cannot be stored")
+)
+
+// errNeedsID asks the caller to allocate a producer ID and to repeat the transition.
+var errNeedsID = errors.New("a new producer ID is required")
+
+// Key identifies a transactional ID within one incarnation of a tenant.
+type Key struct {
+	Tenant      string
+	Incarnation uint64
+	ID          string
+}
+
+// Producer is a producer ID and epoch.
+type Producer struct {
+	ID    int64
+	Epoch int16
+}
+
+// NoProducer is sent by a producer that has not been initialized.
+var NoProducer = Producer{-1, -1}
+
+// maxClientEpoch leaves one epoch for the markers that fence the client.
+const maxClientEpoch = math.MaxInt16 - 1
+
+// State is the state of a transactional ID. The values are stored.
+type State uint8
+
+// The states have Kafka's names. In the Prepare states, the outcome is decided and the markers are being written.
+const (
+	Empty State = iota
+	Ongoing
+	PrepareCommit
+	PrepareAbort
+	CompleteCommit
+	CompleteAbort
+)
+
+// String returns Kafka's name for the state.
+func (s State) String() string {
+	return [...]string{"Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"}[s]
+}
+
+func (s State) preparing() bool { return s == PrepareCommit || s == PrepareAbort }
+
+// decided reports whether the latest transaction has the given outcome.
+func (s State) decided(commit bool) bool {
+	if commit {
+		return s == PrepareCommit || s == CompleteCommit
+	}
+	return s == PrepareAbort || s == CompleteAbort
+}
+
+// Status holds the fixed-size fields of a Transaction, in their stored order.
+type Status struct {
+	State    State
+	Producer Producer
+	// Previous may retry the request that replaced it, or recover from a timeout (KIP-360). It is NoProducer otherwise.
+	Previous Producer
+	// Marker is written in the markers. Bumped reports whether its epoch is higher than that of the records.
+	Marker Producer
+	Bumped bool
+
+	TimeoutMs            int32
+	StartedAt, UpdatedAt int64 // Unix ms; StartedAt is -1 before the first transaction
+}
+
+// Transaction is the state of a transactional ID. Its transitions do no I/O.
+type Transaction struct {
+	Status
+	Partitions []ids.ShardID // sorted and immutable
+}
+
+// check validates the producer of a request.
+func (t *Transaction) check(p Producer) error {
+	switch {
+	case p.ID < 0 || p.ID != t.Producer.ID:
+		return ErrUnknownProducer
+	case p.Epoch != t.Producer.Epoch || p.Epoch > maxClientEpoch:
+		return ErrFenced
+	}
+	return nil
+}
+
+// next returns the producer's next epoch, or newID if there is none. newID is negative until one has been allocated.
+func (t *Transaction) next(newID int64) (Producer, error) {
+	switch {
+	case t.Producer != NoProducer && t.Producer.Epoch < maxClientEpoch:
+		return Producer{t.Producer.ID, t.Producer.Epoch + 1}, nil
+	case newID < 0:
+		return NoProducer, errNeedsID
+	}
+	return Producer{ID: newID}, nil
+}
+
+// init handles InitProducerId. It aborts an ongoing transaction, and then returns ErrConcurrent.
+func (t *Transaction) init(p Producer, timeoutMs int32, newID int64) error {
+	switch {
+	case p != NoProducer && t.Producer != NoProducer && p != t.Producer && p != t.Previous:
+		return ErrFenced
+	case t.State == Ongoing:
+		t.fence(p)
+		return ErrConcurrent
+	case t.State.preparing():
+		return ErrConcurrent
+	}
+	if retry := p != NoProducer && p == t.Previous; !retry || t.Producer.Epoch > maxClientEpoch {
+		next, err := t.next(newID)
+		if err != nil {
+			return err
+		}
+		t.Producer, t.Previous = next, p
+	}
+	t.State, t.TimeoutMs, t.StartedAt = Empty, timeoutMs, -1
+	return nil
+}
+
+// fence aborts the ongoing transaction in a new epoch. Only mayRecover can obtain that epoch.
+func (t *Transaction) fence(mayRecover Producer) {
+	t.Producer.Epoch++
+	t.State, t.Previous, t.Marker, t.Bumped = PrepareAbort, mayRecover, t.Producer, true
+}
+
+func (t *Transaction) lacks(id ids.ShardID) bool {
+	_, found := slices.BinarySearchFunc(t.Partitions, id, ids.ShardID.Compare)
+	return !found
+}
+
+// add adds partitions to the ongoing transaction, or starts one at time now.
+func (t *Transaction) add(p Producer, partitions []ids.ShardID, now int64) error {
+	if err := t.check(p); err != nil {
+		return err
+	}
+	if t.State.preparing() {
+		return ErrConcurrent
+	}
+	if t.State != Ongoing {
+		t.State, t.StartedAt, t.Previous = Ongoing, now, NoProducer
+	}
+	if slices.ContainsFunc(partitions, t.lacks) {
+		all := slices.Concat(t.Partitions, partitions)
+		slices.SortFunc(all, ids.ShardID.Compare)
+		t.Partitions = slices.Clone(slices.Compact(all))
+	}
+	return nil
+}
+
+// end handles EndTxn in the classic flow, in which consecutive transactions share an epoch.
+func (t *Transaction) end(p Producer, commit bool) error {
+	switch err := t.check(p); {
+	case err != nil:
+		return err
+	case t.State == Ongoing:
+		t.prepare(commit, p, false)
+	case !t.State.decided(commit):
+		return ErrInvalidState
+	}
+	return nil
+}
+
+// endWithBump handles EndTxn in the flow of KIP-890, in which each transaction has its own epoch.
+func (t *Transaction) endWithBump(p Producer, commit bool, newID int64) error {
+	if p == t.Previous && p != NoProducer && t.State != Empty && t.Producer.Epoch <= maxClientEpoch {
+		if !t.State.decided(commit) {
+			return ErrInvalidState
+		}
+		return nil
+	}
+	switch err := t.check(p); {
+	case err != nil:
+		return err
+	case t.State.preparing():
+		return ErrConcurrent
+	case t.State != Ongoing && commit:
+		return ErrInvalidState
+	}
+	next, err := t.next(newID)
+	if err == nil {
+		t.prepare(commit, Producer{p.ID, p.Epoch + 1}, true)
+		t.Producer, t.Previous = next, p
+	}
+	return err
+}
+
+func (t *Transaction) prepare(commit bool, marker Producer, bumped bool) {
+	t.State, t.Marker, t.Bumped = PrepareAbort, marker, bumped
+	if commit {
+		t.State = PrepareCommit
+	}
+}
+
+// complete records that all markers are committed.
+func (t *Transaction) complete() {
+	if t.Partitions = nil; t.State == PrepareCommit {
+		t.State = CompleteCommit
+	} else {
+		t.State = CompleteAbort
+	}
+}
