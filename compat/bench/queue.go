@@ -31,7 +31,7 @@ func (b *bench) workQueue(ctx context.Context) error {
 		s := b.newScenario("queue", fmt.Sprintf("replicas-%d", nodes),
 			fmt.Sprintf("%d workers drain a backlog of 256 B jobs for at least %v, after a warm-up. Both clients "+
 				"prefetch %d jobs over TLS, and each worker waits for the server to confirm its ack. Both servers "+
-				"use files and their default sync settings.", queueWorkers, window, queuePrefetch),
+				"use files and sync them in the background.", queueWorkers, window, queuePrefetch),
 			"job/s", "server µs/job", "client µs/job")
 		if s == nil {
 			continue
