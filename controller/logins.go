@@ -99,7 +99,7 @@ func refreshLogin(b *cluster.Builder, c cluster.RefreshLogin) error {
 		return errLoginEnded
 	}
 	next := *l
-	next.Digest, next.Expires = c.Next, c.Expires
+	next.Digest = c.Next
 	b.PutLogin(&next)
 	return nil
 }

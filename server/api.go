@@ -75,10 +75,12 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 
 		Queues:       queueLister{n},
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
+		Access: n.access, Audit: n.audit, Providers: c.Providers(),
+		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,
 			APIURL:    n.apiURL(),
-			Developer: developer, DeveloperPermissions: devmode.TenantPermissions, TokenTTL: c.TokenTTL,
+			Developer: developer, DeveloperPermissions: devmode.TenantPermissions,
 		},
 		Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})

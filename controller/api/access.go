@@ -4,8 +4,6 @@ import (
 	"net/http"
 	"strings"
 
-	"go.uber.org/zap"
-
 	"github.com/felixlog/felix/auth"
 )
 
@@ -17,6 +15,9 @@ const (
 	authPathTenant                 // a token issued by the tenant in the path
 	authAnyTenant                  // a token issued by any tenant, for cluster-wide resources
 	authOperator                   // like authAnyTenant, for operators acting on the tenant in the path
+	// authTenantOrOperator is like authPathTenant, but also treats a holder of tenant.manage on the cluster as an
+	// administrator of the tenant. A new tenant gets its first user or identity provider this way.
+	authTenantOrOperator
 )
 
 // Values of the "reason" label of the rejected-requests metric.
@@ -50,55 +51,76 @@ func (s *Server) authenticate(c *call) error {
 	}
 	token, reason := bearerToken(c.request.Header)
 	if reason != "" {
-		return s.reject(reason, c.params["tenant"], "")
+		return c.reject(reason, "")
 	}
 	tenant := c.params["tenant"]
 	if c.route.auth != authPathTenant {
 		unverified, err := auth.ParseUnverified(token)
 		if err != nil {
-			return s.reject(rejectMalformed, "", auth.DetailOf(err))
+			return c.reject(rejectMalformed, auth.DetailOf(err))
 		}
 		tenant = unverified.Tenant // unverified; only selects the verification keys
 	}
 	id, err := s.opts.Verifier.Verify(c.ctx, tenant, token)
 	if err != nil {
-		return s.rejectToken(tenant, token, err)
+		return c.rejectToken(tenant, token, err)
 	}
-	c.identity = id
+	c.identity, c.verified = id, id
 	return nil
 }
 
-// rejectToken classifies a token verification error and returns the error to send to the client.
-func (s *Server) rejectToken(tenant, token string, err error) error {
-	reason := auth.ReasonOf(err)
-	if reason == auth.ReasonKeysUnavailable {
-		return unavailable()
+// refresh loads the latest image and the caller's current permissions.
+func (c *call) refresh() error {
+	c.image = c.server.opts.Controller.Image()
+	if c.verified == nil {
+		return nil
 	}
-	if reason == auth.ReasonMalformed {
-		return s.reject(rejectMalformed, tenant, auth.DetailOf(err))
+	id, err := c.verified.Current()
+	if err != nil || !c.image.HasTenant(id.Tenant, id.Incarnation) {
+		return c.reject(rejectInvalid, auth.ReasonRevoked.String())
 	}
-	if unverified, bad := auth.ParseUnverified(token); bad == nil && unverified.Tenant != tenant &&
-		s.opts.Controller.Image().Tenant(tenant) != nil {
-		return s.reject(rejectTenant, tenant, auth.DetailOf(err))
+	c.identity = id
+	switch tenant := c.params["tenant"]; {
+	case c.route.auth != authTenantOrOperator:
+	case id.Grants.AllowedCluster(auth.TenantManage) && c.image.Tenant(tenant) != nil:
+		operator := *id
+		operator.Grants = auth.NewGrants(tenant,
+			append(auth.Expand(auth.TenantAdminPermissions(tenant)), id.Grants.Permissions()...))
+		c.identity = &operator
+	case id.Tenant != tenant:
+		return c.reject(rejectTenant, "")
 	}
-	return s.reject(rejectInvalid, tenant, auth.DetailOf(err))
+	return nil
 }
 
-// reject counts and logs an authentication failure and returns a 401 error. detail is logged, so it must not contain
-// any part of the credential.
-func (s *Server) reject(reason, tenant, detail string) error {
-	s.metrics.rejected.WithLabelValues(reason).Inc()
-	s.peerLog.Info("authentication failed", zap.String("reason", reason), zap.String("tenant", truncate(tenant)),
-		zap.String("detail", detail))
+// rejectToken classifies and records a token verification error, and returns the error to send to the client.
+func (c *call) rejectToken(tenant, token string, err error) error {
+	claimed, bad := auth.ParseUnverified(token)
+	reason := rejectInvalid
+	switch {
+	case auth.ReasonOf(err) == auth.ReasonKeysUnavailable:
+		return unavailable()
+	case auth.ReasonOf(err) == auth.ReasonMalformed:
+		reason = rejectMalformed
+	case bad == nil && claimed.Tenant != tenant && c.server.opts.Controller.Image().Tenant(tenant) != nil:
+		reason = rejectTenant
+	}
+	actor := c.actor()
+	actor.Tenant, actor.Principal = tenant, claimed.Principal
+	c.server.recordFailure(actor, reason, auth.DetailOf(err))
+	return unauthenticated()
+}
+
+// reject records an authentication failure and returns a 401 error.
+func (c *call) reject(reason, detail string) error {
+	c.server.recordFailure(c.actor(), reason, detail)
 	return unauthenticated()
 }
 
 // forbid counts and logs an authorization failure and returns a 403 error.
 func (c *call) forbid(perm auth.Action, object string) error {
 	c.server.metrics.rejected.WithLabelValues(rejectForbidden).Inc()
-	c.server.peerLog.Info("permission denied",
-		zap.String("tenant", c.identity.Tenant), zap.String("principal", c.identity.Principal),
-		zap.Stringer("permission", perm), zap.String("object", object))
+	c.server.opts.Audit.Denied(c.actor(), perm.String(), object)
 	return forbidden(perm.String(), object)
 }
 
@@ -115,13 +137,13 @@ func (c *call) authorizeCluster(a auth.Action) error {
 func (c *call) authorizeOperator() error {
 	tenant := c.params["tenant"]
 	if c.image.Tenant(tenant) == nil {
-		return c.server.reject(rejectInvalid, tenant, "tenant does not exist")
+		return c.reject(rejectInvalid, "tenant does not exist")
 	}
 	if c.identity.Grants.AllowedCluster(auth.TenantManage) {
 		return nil
 	}
 	if c.identity.Tenant != tenant {
-		return c.server.reject(rejectTenant, tenant, "")
+		return c.reject(rejectTenant, "")
 	}
 	return c.forbid(auth.TenantManage, "cluster:*")
 }

@@ -53,13 +53,14 @@ func TestAuthorizationMatrix(t *testing.T) {
 						t.Errorf("%s: %s", caller, res)
 					}
 				}
-				foreign := map[authMode]int{authPathTenant: 401, authAnyTenant: 403, authOperator: 401}
+				foreign := map[authMode]int{authPathTenant: 401, authAnyTenant: 403, authOperator: 401, authTenantOrOperator: 401}
 				r.expect(foreign[rt.auth], rt.method, path,
 					r.token(other, "tenant.manage:tenant:other", "stream.publish:stream:other/*/*"), body)
 				// All other permissions combined must not be sufficient.
 				others := slices.DeleteFunc(slices.Clone(all), func(perm string) bool {
-					return perm == e.perm || strings.HasPrefix(perm, "rbac.view:") &&
-						strings.HasPrefix(e.perm, "rbac.view:") ||
+					return perm == e.perm || rt.auth == authTenantOrOperator && perm == permOperator ||
+						strings.HasPrefix(perm, "rbac.view:") &&
+							strings.HasPrefix(e.perm, "rbac.view:") ||
 						rt.operationID() == "listNamespaces" && strings.HasPrefix(perm, "ns.manage:") ||
 						(rt.operationID() == "listStreams" || rt.operationID() == "listCaches") &&
 							strings.HasPrefix(perm, strings.TrimRight(e.perm, "sc"))

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"mime"
@@ -17,9 +18,10 @@ import (
 
 // Request body limits.
 const (
-	maxBodyBytes = 1 << 20
-	maxDepth     = 16
-	maxValues    = 16 << 10 // JSON values; several times the size of the largest batch request
+	maxBodyBytes       = 1 << 20
+	maxPublicBodyBytes = 16 << 10
+	maxDepth           = 16
+	maxValues          = 16 << 10 // JSON values; several times the size of the largest batch request
 )
 
 // readBody decodes the request's JSON object into v and refreshes c.image. It returns a 415 error for the wrong
@@ -27,13 +29,8 @@ const (
 // handler returns.
 func (c *call) readBody(v any) error {
 	r := c.request
-	kind, params, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
-	charset := params["charset"]
-	if err != nil || kind != "application/json" || charset != "" && charset != "utf-8" && charset != "UTF-8" {
-		return newError(http.StatusUnsupportedMediaType, codeUnsupportedType, "Content-Type must be application/json")
-	}
-	if e := r.Header.Get("Content-Encoding"); e != "" && e != "identity" {
-		return newError(http.StatusUnsupportedMediaType, codeUnsupportedType, "Content-Encoding is not supported")
+	if err := checkContentType(r); err != nil {
+		return err
 	}
 	tooLarge := newError(http.StatusRequestEntityTooLarge, codeTooLarge, "request body exceeds %d bytes", maxBodyBytes)
 	if r.ContentLength > maxBodyBytes {
@@ -68,8 +65,36 @@ func (c *call) readBody(v any) error {
 	c.deferRelease(release)
 	// The client controls how long the body takes to arrive, and a role's policies may have changed meanwhile.
 	// Authorize against the current image.
-	c.image = c.server.opts.Controller.Image()
-	return err
+	c.body = v
+	return cmp.Or(c.refresh(), err)
+}
+
+// readPublicBody is readBody for callers that have not authenticated. It uses none of the shared slots, which they
+// could exhaust, and accepts only a small body instead.
+func (c *call) readPublicBody(v any) error {
+	if err := cmp.Or(checkContentType(c.request), c.setReadDeadline(time.Now().Add(bodyTimeout))); err != nil {
+		return err
+	}
+	text, err := io.ReadAll(io.LimitReader(c.request.Body, maxPublicBodyBytes+1))
+	switch {
+	case err != nil:
+		return badRequest("failed to read request body")
+	case len(text) > maxPublicBodyBytes:
+		return newError(http.StatusRequestEntityTooLarge, codeTooLarge, "request body exceeds %d bytes", maxPublicBodyBytes)
+	}
+	return cmp.Or(c.setReadDeadline(time.Time{}), decodeBody(text, v))
+}
+
+func checkContentType(r *http.Request) error {
+	kind, params, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	charset := params["charset"]
+	if err != nil || kind != "application/json" || charset != "" && charset != "utf-8" && charset != "UTF-8" {
+		return newError(http.StatusUnsupportedMediaType, codeUnsupportedType, "Content-Type must be application/json")
+	}
+	if e := r.Header.Get("Content-Encoding"); e != "" && e != "identity" {
+		return newError(http.StatusUnsupportedMediaType, codeUnsupportedType, "Content-Encoding is not supported")
+	}
+	return nil
 }
 
 // acquireAccountSlot limits the concurrent requests of one account, meaning a principal within a tenant. It waits for

@@ -68,6 +68,9 @@ func TestEveryRouteRejectsMalformedBodies(t *testing.T) {
 			continue
 		}
 		path, body := endpoints[rt.method+" "+rt.path].expand(rt.path, key, true)
+		if rt.auth == authNone {
+			body = "{}"
+		}
 		token := r.tokenFor(rt)
 		for _, bad := range []string{
 			"[]", "{", "7", `{"a":1,"a":1}`, body + body, strings.Replace(body, "{", `{"x":[{"y":1,"y":2}],`, 1),

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -42,8 +43,7 @@ func initializeTenant(c *call) (response, error) {
 func (c *call) bootstrap(successMsg string, handler func() (response, error)) (response, error) {
 	if reason := c.server.opts.Bootstrap.check(c.request.Header); reason != "" {
 		c.server.metrics.bootstrap.WithLabelValues(outcomeRejected, reason).Inc()
-		c.server.peerLog.Info("bootstrap authentication failed",
-			zap.String("reason", reason), zap.String("tenant", truncate(c.params["tenant"])))
+		c.server.opts.Audit.AuthenticationFailed(c.actor(), reason)
 		return response{}, newError(http.StatusUnauthorized, codeUnauthenticated,
 			"missing or invalid bootstrap token: set the %s header", bootstrapHeader)
 	}
@@ -61,10 +61,8 @@ func (c *call) bootstrap(successMsg string, handler func() (response, error)) (r
 	return a, nil
 }
 
-// adminRole is the role assigned to a tenant's initial administrators. It grants adminActions on the tenant.
+// adminRole is the role assigned to a tenant's initial administrators.
 const adminRole = "role:tenant-admin"
-
-var adminActions = []auth.Action{auth.TenantManage, auth.RBACView, auth.RBACPolicyManage, auth.RBACAssignmentManage}
 
 // initialize serves the bootstrap request that sets up a tenant with its signing key and initial access rules.
 func (c *call) initialize() (response, error) {
@@ -78,6 +76,13 @@ func (c *call) initialize() (response, error) {
 	}
 	if err := addInitialRules(&cmd, &req); err != nil {
 		return response{}, err
+	}
+	for _, i := range req.Issuers {
+		issuer, err := c.server.parseIssuer(i)
+		if err != nil {
+			return response{}, err
+		}
+		cmd.Issuers = append(cmd.Issuers, issuer)
 	}
 	if _, err := c.propose(cmd); err != nil {
 		return response{}, err
@@ -96,11 +101,7 @@ func (c *call) initialize() (response, error) {
 
 // validateInitialize checks the fields of req other than its access rules.
 func validateInitialize(req *apitypes.InitializeRequest) error {
-	switch {
-	case len(req.Issuers) > 0:
-		// Initialization cannot be repeated, so ignoring the issuers would leave the tenant without them.
-		return badRequest("idp_issuers must be empty: this release does not support external identity providers")
-	case len(req.Admins) == 0:
+	if len(req.Admins) == 0 {
 		return badRequest("initial_admin_principals must list at least one principal")
 	}
 	return cmp.Or(required("display_name", strings.TrimSpace(req.DisplayName)), checkDisplayName(req.DisplayName))
@@ -109,8 +110,8 @@ func validateInitialize(req *apitypes.InitializeRequest) error {
 // addInitialRules adds the administrator role, its assignments and the rules in req to cmd.
 func addInitialRules(cmd *cluster.InitializeTenant, req *apitypes.InitializeRequest) error {
 	object := "tenant:" + cmd.Name
-	for _, a := range adminActions {
-		cmd.Policies = append(cmd.Policies, cluster.Policy{Subject: adminRole, Object: object, Action: a.String()})
+	for _, p := range auth.TenantAdminPermissions(cmd.Name) {
+		cmd.Policies = append(cmd.Policies, cluster.Policy{Subject: adminRole, Object: object, Action: p.Action.String()})
 	}
 	for i, p := range req.Admins {
 		if strings.TrimSpace(p) == "" {
@@ -170,28 +171,25 @@ func (c *call) mintDevToken() (response, error) {
 	if err := required("principal", req.Principal); err != nil {
 		return response{}, err
 	}
-	audience := valueOr(req.Audience, auth.AudienceBroker)
-	if audience != auth.AudienceBroker && audience != auth.AudienceControlPlane {
-		return response{}, badRequest("audience must be %s or %s", auth.AudienceBroker, auth.AudienceControlPlane)
-	}
-	claims := auth.Claims{Tenant: c.params["tenant"], Principal: req.Principal, Audience: audience, Exact: true}
-	n, err := newPermissionFilter(&req)
+	audience, n, err := parseTokenRequest(&req.TokenRequest)
 	if err != nil {
 		return response{}, err
 	}
+	claims := auth.Claims{Tenant: c.params["tenant"], Principal: req.Principal, Audience: audience, Exact: true}
 	t := c.image.Tenant(claims.Tenant)
 	if t == nil {
 		return response{}, notFound("tenant %s does not exist", truncate(claims.Tenant))
 	}
-	key, initialized := t.CurrentKey()
-	if !initialized {
+	if _, initialized := t.CurrentKey(); !initialized {
 		return response{}, notFound("tenant %s has no signing key: initialize it first", t.Name)
 	}
-	all := permissionsOf(c.image, t.Name, claims.Principal)
+	all := access.PermissionsOf(c.image, t.Name, claims.Principal)
 	if o := &c.server.opts.Bootstrap; claims.Principal == o.Developer {
 		if all, err = o.DeveloperPermissions(t.Name); err != nil {
 			return response{}, err
 		}
+	} else {
+		claims.Origin = &auth.Origin{RevokedAt: c.image.RevokedAt(t.Name, claims.Principal)}
 	}
 	if len(all) == 0 {
 		return response{}, newError(http.StatusForbidden, codeForbidden,
@@ -202,19 +200,6 @@ func (c *call) mintDevToken() (response, error) {
 		return response{}, newError(http.StatusForbidden, codeForbidden,
 			"the principal has none of the requested permissions")
 	}
-	if key.Seed == nil {
-		return response{}, badRequest("only controllers hold signing keys: send the request to a controller")
-	}
-	signer, err := auth.NewSigner(key.ID, key.Seed)
-	if err != nil {
-		return response{}, err
-	}
-	ttl := c.server.opts.Bootstrap.TokenTTL
-	claims.Issued = c.server.opts.Now()
-	claims.Expires = claims.Issued.Add(ttl)
-	token, err := auth.Mint(claims, signer)
-	if err != nil {
-		return response{}, err
-	}
-	return ok(apitypes.Token{Token: token, ExpiresIn: int64(ttl.Seconds()), Type: "Bearer"}), nil
+	token, err := c.mint(claims)
+	return ok(token), err
 }

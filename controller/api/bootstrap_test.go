@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -86,7 +87,7 @@ func TestBootstrapAuthentication(t *testing.T) {
 }
 
 func TestDevToken(t *testing.T) {
-	r := newFixture(t, func(o *Options) { o.Bootstrap.TokenTTL = 10 * time.Minute })
+	r := newFixture(t, func(o *Options) { o.TokenTTL = 10 * time.Minute })
 	res := r.bootstrap(devTokenPath, "secret", `{"principal":"p:dev","audience":"felix-controlplane"}`)
 	if res.status != http.StatusOK || res.body["token_type"] != "Bearer" || res.body["expires_in"] != 600. ||
 		len(res.body) != 3 {
@@ -219,7 +220,7 @@ func TestInitializeRejectsInvalidRequests(t *testing.T) {
 		"empty_admins":          `{"display_name":"N","initial_admin_principals":[]}`,
 		"blank_admin":           `{"display_name":"N","initial_admin_principals":[" "]}`,
 		"blank_issuer":          `{"display_name":"N","initial_admin_principals":["p:a"],"idp_issuers":[{"issuer":" "}]}`,
-		"any_issuer":            `{"display_name":"N","initial_admin_principals":["p:a"],"idp_issuers":[{"issuer":"https://idp.example"}]}`,
+		"no_audience":           `{"display_name":"N","initial_admin_principals":["p:a"],"idp_issuers":[{"issuer":"https://idp.example"}]}`,
 		"foreign_object":        `{"display_name":"N","initial_admin_principals":["p:a"],"policies":[{"subject":"p:a","object":"tenant:acme","action":"tenant.manage"}]}`,
 		"unknown_action":        `{"display_name":"N","initial_admin_principals":["p:a"],"policies":[{"subject":"p:a","object":"tenant:new","action":"fly"}]}`,
 		"grouping_without_role": `{"display_name":"N","initial_admin_principals":["p:a"],"groupings":[{"user":"p:a"}]}`,
@@ -335,7 +336,7 @@ func TestDevTokenFollowsRBACRules(t *testing.T) {
 	// Deleting a rule affects the next token issued.
 	r.propose(cluster.DeleteGrouping{Grouping: cluster.Grouping{Tenant: acme, User: "role:lead", Role: "role:see"}})
 	r.expect(403, "GET", "/v1/nodes", token("p:bob", 200), "")
-	if perms := permissionsOf(r.c.Image(), acme, "p:new", "role:lead"); len(perms) != 1 ||
+	if perms := access.PermissionsOf(r.c.Image(), acme, "p:new", "role:lead"); len(perms) != 1 ||
 		!cmp.Equal(perms[0].String(), "ns.manage:namespace:acme/ns") {
 		t.Errorf("permissions through a group: %v", perms)
 	}

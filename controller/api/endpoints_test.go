@@ -63,6 +63,25 @@ var endpoints = map[string]endpoint{
 		missingBody: `{"user":"p:none","role":"role:r"}`, absent: 404,
 	},
 
+	"GET /v1/tenants/{tenant}/users": {perm: permTenant, ok: 200},
+	"POST /v1/tenants/{tenant}/users": {
+		body: `{"name":"u"}`, missingBody: `{"name":"new"}`, perm: permTenant, ok: 409, absent: 201,
+	},
+	"GET /v1/tenants/{tenant}/users/{user}":          {exists: "u", missing: "x", perm: permTenant, ok: 200, absent: 404},
+	"DELETE /v1/tenants/{tenant}/users/{user}":       {exists: "u", missing: "x", perm: permTenant, ok: 204, absent: 404},
+	"POST /v1/tenants/{tenant}/users/{user}/secrets": {exists: "u", missing: "x", perm: permTenant, ok: 201, absent: 404},
+	"DELETE /v1/tenants/{tenant}/users/{user}/secrets/previous": {
+		exists: "u", missing: "x", perm: permTenant, ok: 204, absent: 404,
+	},
+	"POST /v1/tenants/{tenant}/refresh-tokens/revoke": {body: `{"principal_id":"p:x"}`, perm: permTenant, ok: 200},
+	"GET /v1/tenants/{tenant}/idp-issuers":            {perm: permTenant, ok: 200},
+	"POST /v1/tenants/{tenant}/idp-issuers": {
+		body: `{"issuer":"https://new.example","audiences":["felix"]}`, perm: permTenant, ok: 201,
+	},
+	"DELETE /v1/tenants/{tenant}/idp-issuers/{issuer}": {
+		exists: "https:%2F%2Fidp.example", missing: "x", perm: permOperator, ok: 204, absent: 404,
+	},
+
 	"GET /v1/tenants": {perm: permOperator, ok: 200},
 	"POST /v1/tenants": {
 		body: `{"tenant_id":"other"}`, missingBody: `{"tenant_id":"new"}`, perm: permOperator, ok: 409, absent: 201,
@@ -168,6 +187,8 @@ var stagedKey = cluster.KeyFromSeed([]byte(strings.Repeat("k", 32)))
 
 // populate creates the resources that endpoints refers to.
 func populate(r *fixture) {
+	r.propose(cluster.CreateUser{User: cluster.User{Tenant: acme, Name: "u"}})
+	r.propose(cluster.PutIssuer{Tenant: acme, Issuer: cluster.Issuer{URL: "https://idp.example", Audiences: []string{"a"}}})
 	r.propose(cluster.PutSigningKey{Tenant: acme, Key: stagedKey})
 	r.propose(cluster.CreateResources{
 		Streams: []cluster.NewStream{{

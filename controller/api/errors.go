@@ -23,6 +23,7 @@ const (
 	codeUnplaceable      = "unplaceable"
 	codeRegionNotAllowed = "region_not_allowed"
 	codeLimitExceeded    = "limit_exceeded"
+	codeThrottled        = "too_many_attempts"
 	codeUnavailable      = "unavailable"
 	codeDraining         = "draining"
 	codeInternal         = "internal"

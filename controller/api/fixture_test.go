@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/storetest"
 	"github.com/felixlog/felix/internal/cluster"
@@ -45,17 +46,6 @@ type fixture struct {
 	now      time.Time
 }
 
-// imageKeys supplies token verification keys from the controller's latest image.
-type imageKeys struct{ c *controller.Controller }
-
-func (k imageKeys) Keys(_ context.Context, tenant string) ([]auth.Key, error) {
-	t := k.c.Image().Tenant(tenant)
-	if t == nil {
-		return nil, auth.ErrUnknownTenant
-	}
-	return publishedKeys(t), nil
-}
-
 func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 	t.Helper()
 	r := &fixture{t: t, registry: prometheus.NewRegistry(), now: startTime}
@@ -79,9 +69,7 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 		r.propose(cluster.CreateTenant{Name: name, Key: cluster.KeyFromSeed([]byte(fmt.Sprintf("%032d", i)))})
 		r.propose(cluster.CreateNamespace{Tenant: name, Name: "ns"})
 	}
-	verifier, err := auth.NewVerifier(auth.VerifierOptions{
-		Audience: auth.AudienceControlPlane, Keys: imageKeys{r.c}, Now: func() time.Time { return r.now },
-	})
+	verifier, err := access.New(r.c, func() time.Time { return r.now }).NewVerifier(auth.AudienceControlPlane)
 	if err != nil {
 		t.Fatal(err)
 	}

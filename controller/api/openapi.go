@@ -35,6 +35,8 @@ var pathParameters = map[string]string{
 	"stream":    "Stream name.",
 	"group":     "Queue group name.",
 	"cache":     "Cache name.",
+	"user":      "User name.",
+	"issuer":    "Issuer URL, percent-encoded as one segment.",
 	"kid":       "Signing key ID.",
 	"node":      "Node ID.",
 	"shard":     "Zero-based shard index.",
@@ -48,7 +50,8 @@ var errorDescriptions = map[int]string{
 	http.StatusForbidden:             "forbidden: the caller lacks the permission named in the message.",
 	http.StatusNotFound:              "The resource does not exist.",
 	http.StatusConflict:              "The request conflicts with the current state. The error code gives the reason.",
-	http.StatusRequestEntityTooLarge: "too_large: the body exceeds 1 MiB.",
+	http.StatusRequestEntityTooLarge: "too_large: the body exceeds 1 MiB, or 16 KiB in a token request.",
+	http.StatusTooManyRequests:       "too_many_attempts: retry after the delay in Retry-After.",
 	http.StatusUnsupportedMediaType:  "unsupported_media_type: the body is not application/json.",
 	http.StatusServiceUnavailable:    "unavailable or draining: retry later. A write may still take effect.",
 }
@@ -123,6 +126,8 @@ func newDocument(table []route, strict bool) object {
 					"type": "http", "scheme": "bearer",
 					"description": "A Felix token with audience felix-controlplane.",
 				},
+				"user":     object{"type": "http", "scheme": "basic", "description": "A user's name and secret."},
+				"provider": object{"type": "http", "scheme": "bearer", "description": "An identity provider's JWT."},
 				"bootstrap": object{
 					"type": "apiKey", "in": "header", "name": bootstrapHeader,
 					"description": "The bootstrap listener's shared secret.",
@@ -156,6 +161,8 @@ func (d *documentBuilder) operation(rt *route) object {
 	switch {
 	case rt.isBootstrap():
 		op["security"] = []any{object{"bootstrap": []string{}}}
+	case rt.path == exchangePath:
+		op["security"] = []any{object{"user": []string{}}, object{"provider": []string{}}}
 	case rt.auth == authNone:
 		op["security"] = []any{}
 	default:
@@ -253,7 +260,7 @@ func (rt *route) tag() string {
 	for _, s := range strings.Split(rt.path, "/") {
 		switch s {
 		case "system", "tenants", "signing-keys", "rbac", "namespaces", "streams", "caches", "nodes", "regions",
-			"placement", "fleet":
+			"placement", "users", "token", "idp-issuers", "fleet":
 			tag = s
 		case "shard-moves", "shard-assignments":
 			return "placement"

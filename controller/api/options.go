@@ -11,7 +11,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -30,7 +33,7 @@ type Controller interface {
 	RemoveMember(ctx context.Context, id ids.NodeID) error
 }
 
-// Verifier verifies bearer tokens. In production it is an *auth.Verifier for the control plane audience.
+// Verifier verifies bearer tokens. In production it is an *access.Verifier for the control plane audience.
 type Verifier interface {
 	Verify(ctx context.Context, tenant, token string) (*auth.Identity, error)
 }
@@ -39,6 +42,14 @@ type Verifier interface {
 type Options struct {
 	Controller Controller // required
 	Verifier   Verifier   // required
+	// Access authenticates users. Listeners share it to share its rate limits. The default is a private one.
+	Access *access.Authority
+	// Audit defaults to a log that writes to Logger.
+	Audit *audit.Log
+	// Providers restricts the identity providers that tenants may use.
+	Providers idp.Options
+	// TokenTTL is the lifetime of an access token (default 15 minutes), and RefreshTokenTTL that of a login (30 days).
+	TokenTTL, RefreshTokenTTL time.Duration
 	// TLS configures the API listener. If nil, the listener serves plain HTTP.
 	TLS *tls.Config
 	// Region is the region of all nodes in the cluster. The default is "local".
@@ -89,8 +100,6 @@ type BootstrapOptions struct {
 	// principals get only the permissions that their access rules grant.
 	Developer            string
 	DeveloperPermissions func(tenant string) ([]auth.Permission, error)
-	// TokenTTL is the lifetime of a development token. The default is 15 minutes.
-	TokenTTL time.Duration
 }
 
 func (o Options) withDefaults() Options {
@@ -109,12 +118,19 @@ func (o Options) withDefaults() Options {
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 10*time.Second)
 	o.ReadyTimeout = cmp.Or(o.ReadyTimeout, 2*time.Second)
 	o.ReadyCache = cmp.Or(o.ReadyCache, time.Second)
-	o.Bootstrap.TokenTTL = cmp.Or(o.Bootstrap.TokenTTL, 15*time.Minute)
+	o.TokenTTL = cmp.Or(o.TokenTTL, 15*time.Minute)
+	o.RefreshTokenTTL = cmp.Or(o.RefreshTokenTTL, 30*24*time.Hour)
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.Access == nil {
+		o.Access = access.New(o.Controller, o.Now)
+	}
+	if o.Audit == nil {
+		o.Audit = audit.New(o.Logger, nil, o.Now)
 	}
 	return o
 }

@@ -18,7 +18,7 @@ type permissionFilter struct {
 }
 
 // newPermissionFilter builds a filter from a token request. Unknown actions and invalid objects match nothing.
-func newPermissionFilter(req *apitypes.DevTokenRequest) (permissionFilter, error) {
+func newPermissionFilter(req *apitypes.TokenRequest) (permissionFilter, error) {
 	var n permissionFilter
 	byAction, byResource, byPair := req.Requested != nil, req.Resources != nil, req.Permissions != nil
 	if byPair && (!byAction || len(req.Requested) > 0 || byResource) {

@@ -221,19 +221,3 @@ func deleteGrouping(c *call) (response, error) {
 	}
 	return c.execute(cluster.DeleteGrouping{Grouping: g})
 }
-
-// permissionsOf returns the permissions that policies grant to a principal, its groups and their roles. It does not
-// add the permissions that those imply.
-func permissionsOf(m *cluster.Image, tenant, principal string, groups ...string) (perms []auth.Permission) {
-	seen := map[auth.Permission]bool{}
-	for _, s := range m.SubjectsOf(tenant, principal, groups...) {
-		for p := range m.PoliciesOf(tenant, s) {
-			perm, err := auth.ParsePermission(p.Action + ":" + p.Object)
-			if err == nil && !seen[perm] {
-				seen[perm] = true
-				perms = append(perms, perm)
-			}
-		}
-	}
-	return perms
-}

@@ -38,7 +38,10 @@ var (
 // handler reads the table.
 var apiRoutes []route
 
-func init() { apiRoutes = slices.Concat(newAPIRoutes(), scalingRoutes(), queueRoutes()) }
+func init() {
+	apiRoutes = slices.Concat(newAPIRoutes(), userRoutes(), tokenRoutes(), issuerRoutes(),
+		scalingRoutes(), queueRoutes())
+}
 
 // allRoutes returns the routes of both listeners, including optional ones.
 func allRoutes() []route {

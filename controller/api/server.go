@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -46,6 +47,7 @@ type Server struct {
 	logger       *zap.Logger
 	peerLog      *zap.Logger // sampled, for messages that clients can trigger
 	metrics      *metrics
+	providers    *idp.Verifier
 	api          *router
 	bootstrap    *router
 	readSlots    chan struct{}   // semaphore for body reads
@@ -69,6 +71,7 @@ func New(opts Options) (*Server, error) {
 		logger:       opts.Logger.Named("api"),
 		peerLog:      sampled(opts.Logger.Named("api")),
 		metrics:      newMetrics(opts.Registerer),
+		providers:    idp.NewVerifier(opts.Providers, opts.Now),
 		api:          newRouter(apiRoutes),
 		bootstrap:    newRouter(bootstrapRoutes(opts.Bootstrap)),
 		readSlots:    make(chan struct{}, maxReads),
@@ -163,6 +166,8 @@ type call struct {
 	ctx      context.Context //nolint:containedctx // request-scoped; limits waits before the proposal
 	image    *cluster.Image  // loaded after authentication and refreshed by readBody
 	identity *auth.Identity  // nil on unauthenticated routes
+	verified *auth.Identity  // as authenticated; refresh derives identity from it
+	body     any             // decoded by readBody and written to the audit log, so it must not hold secrets
 	releases []func()        // release the slots that the call holds
 }
 
@@ -236,11 +241,12 @@ func (s *Server) dispatch(c *call) (a response, err error) {
 	if err := c.sync(); err != nil {
 		return response{}, err
 	}
-	c.image = s.opts.Controller.Image()
-	if id := c.identity; id != nil && !c.image.HasTenant(id.Tenant, id.Incarnation) {
-		return response{}, s.reject(rejectInvalid, id.Tenant, "tenant was deleted during token verification")
+	if err := c.refresh(); err != nil {
+		return response{}, err
 	}
-	return c.route.handle(c)
+	a, err = c.route.handle(c)
+	c.auditChange(a, err)
+	return a, err
 }
 
 // errPanic is reported to the client as an internal error.

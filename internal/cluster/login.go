@@ -140,7 +140,6 @@ type CreateLogin struct {
 type RefreshLogin struct {
 	Tenant, Principal, ID string
 	Presented, Next       []byte
-	Expires               int64
 }
 
 // RevokePrincipal stores a revocation and deletes the principal's logins.

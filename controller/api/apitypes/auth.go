@@ -45,7 +45,7 @@ type InitializeRequest struct {
 	Admins      []string   `json:"initial_admin_principals" jsonschema_description:"Principals to assign to role:tenant-admin. At least one is required."`
 	Policies    []Policy   `json:"policies,omitempty" jsonschema_description:"Initial policies. They may grant permissions on cluster:* and node:ID."`
 	Groupings   []Grouping `json:"groupings,omitempty"`
-	Issuers     []any      `json:"idp_issuers,omitempty" jsonschema_description:"Must be empty. External identity providers are not supported yet."`
+	Issuers     []Issuer   `json:"idp_issuers,omitempty"`
 }
 
 // Initialized is the response to an InitializeRequest.
@@ -55,19 +55,27 @@ type Initialized struct {
 	KeySetURL string `json:"jwks_url"`
 }
 
-// DevTokenRequest is a request for a development token. The three lists restrict the token's permissions: a nil list
-// restricts nothing, and an empty list matches nothing.
+// DevTokenRequest is a request for a development token.
 type DevTokenRequest struct {
-	Principal   string   `json:"principal" jsonschema_description:"The principal, as named in policies and groupings."`
+	Principal string `json:"principal" jsonschema_description:"The principal, as named in policies and groupings."`
+	TokenRequest
+}
+
+// TokenRequest selects a token's audience and permissions. A nil list restricts nothing, and an empty list matches
+// nothing.
+type TokenRequest struct {
 	Audience    *string  `json:"audience,omitempty" jsonschema:"enum=felix-broker,enum=felix-controlplane" jsonschema_description:"Defaults to felix-broker."`
 	Requested   []string `json:"requested,omitzero" jsonschema_description:"Restricts the token to these actions."`
 	Resources   []string `json:"resources,omitzero" jsonschema_description:"Restricts the token to these objects."`
 	Permissions []string `json:"permissions,omitzero" jsonschema_description:"Restricts the token to these action:object pairs. Requires requested to be an empty list."`
 }
 
-// Token is the response to a DevTokenRequest.
+// Token is a newly issued access token.
 type Token struct {
 	Token     string `json:"felix_token"`
 	ExpiresIn int64  `json:"expires_in" jsonschema_description:"Lifetime in seconds."`
 	Type      string `json:"token_type"`
+
+	RefreshToken     string `json:"refresh_token,omitempty" jsonschema_description:"Only for an identity provider's subjects. Valid once; a second use ends the login."`
+	RefreshExpiresIn int64  `json:"refresh_expires_in,omitempty" jsonschema_description:"Seconds until the login ends."`
 }

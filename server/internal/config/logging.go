@@ -21,6 +21,7 @@ type logLevels struct {
 // parseLevels parses a comma-separated list of "level" and "component=level" entries.
 func parseLevels(s string) (logLevels, error) {
 	out := logLevels{base: zapcore.InfoLevel, components: map[string]zapcore.Level{}}
+	out.components["audit"] = zapcore.InfoLevel // only an explicit entry turns off the audit log
 	for part := range strings.SplitSeq(s, ",") {
 		part = strings.TrimSpace(part)
 		component, text, named := strings.Cut(part, "=")

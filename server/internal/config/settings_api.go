@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/felixlog/felix/auth/idp"
 )
 
 // APIConfig configures the control-plane API and the bootstrap listener. The API's address and certificate are in
@@ -19,6 +21,16 @@ type APIConfig struct {
 	// Setting these three files enables mutual TLS. Either all or none must be set.
 	BootstrapCertFile, BootstrapKeyFile, BootstrapClientCAFile string
 	TokenTTL                                                   time.Duration
+
+	RefreshTokenTTL                 time.Duration
+	OIDCAlgorithms                  string
+	OIDCAllowPrivate, OIDCAllowHTTP bool
+}
+
+// Providers returns the restrictions on identity providers.
+func (c *APIConfig) Providers() idp.Options {
+	algorithms := strings.Fields(strings.ReplaceAll(c.OIDCAlgorithms, ",", " "))
+	return idp.Options{Algorithms: algorithms, AllowPrivate: c.OIDCAllowPrivate, AllowHTTP: c.OIDCAllowHTTP}
 }
 
 func apiSettings() []setting {
@@ -47,6 +59,30 @@ func apiSettings() []setting {
 			DevDefault: "3600",
 			Doc:        "Lifetime of access tokens issued by the control-plane API.",
 			bind:       func(c *Config) binding { return bindDuration(&c.API.TokenTTL, time.Second, time.Second, day) },
+		},
+		{
+			Key: "refresh_token_ttl_seconds", Env: "FELIX_REFRESH_TOKEN_TTL_SECONDS", Kind: "s", Default: "2592000",
+			Doc: "How long a login through an identity provider can be refreshed without contacting the provider.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.API.RefreshTokenTTL, time.Second, time.Second, 365*day)
+			},
+		},
+		{
+			Key: "oidc_allowed_algorithms", Env: "FELIX_CONTROLPLANE_OIDC_ALLOWED_ALGORITHMS", Kind: "text",
+			Default: "ES256,RS256",
+			Doc: "Comma-separated signature algorithms to accept from identity providers, out of " +
+				strings.Join(idp.Algorithms, ", ") + ".",
+			bind: func(c *Config) binding { return bindString(&c.API.OIDCAlgorithms) },
+		},
+		{
+			Env: "FELIX_CONTROLPLANE_OIDC_ALLOW_PRIVATE_IDP", Kind: "bool", Default: "false", Insecure: true,
+			Doc:  "Allow identity providers on private networks or behind `HTTPS_PROXY`.",
+			bind: func(c *Config) binding { return bindBool(&c.API.OIDCAllowPrivate) },
+		},
+		{
+			Env: "FELIX_CONTROLPLANE_OIDC_ALLOW_INSECURE_HTTP", Kind: "bool", Default: "false", Insecure: true,
+			Doc:  "Allow identity providers that use plain HTTP, on any network.",
+			bind: func(c *Config) binding { return bindBool(&c.API.OIDCAllowHTTP) },
 		},
 		{
 			Env: "FELIX_BOOTSTRAP_ENABLED", Kind: "bool", Default: "false", DisablesDevMode: true,
@@ -130,6 +166,11 @@ func (c *APIConfig) validate(allowInsecure bool) []error {
 		errs.addf("FELIX_BOOTSTRAP_DEV_TOKENS requires FELIX_BOOTSTRAP_ENABLED=true and a loopback " +
 			"FELIX_BOOTSTRAP_BIND_ADDR")
 	}
+	for _, name := range c.Providers().Algorithms {
+		if !slices.Contains(idp.Algorithms, name) {
+			errs.addf("oidc_allowed_algorithms: %q is not one of %s", name, strings.Join(idp.Algorithms, ", "))
+		}
+	}
 	if c.Region == "" {
 		errs.addf("region_id is empty")
 	}
@@ -137,9 +178,17 @@ func (c *APIConfig) validate(allowInsecure bool) []error {
 }
 
 // warnings returns a warning for each insecure API setting that is enabled.
-func (c *APIConfig) warnings() []string {
+func (c *APIConfig) warnings() (list []string) {
 	if c.DevTokens {
-		return []string{"FELIX_BOOTSTRAP_DEV_TOKENS is on: anyone with the bootstrap token can act as any principal"}
+		list = append(list, "FELIX_BOOTSTRAP_DEV_TOKENS is on: anyone with the bootstrap token can act as any principal")
 	}
-	return nil
+	if c.OIDCAllowPrivate {
+		list = append(list, "FELIX_CONTROLPLANE_OIDC_ALLOW_PRIVATE_IDP is on: "+
+			"tenant administrators can make this node send requests to the internal network")
+	}
+	if c.OIDCAllowHTTP {
+		list = append(list, "FELIX_CONTROLPLANE_OIDC_ALLOW_INSECURE_HTTP is on: "+
+			"anyone who can intercept a provider's keys can log in as its subjects")
+	}
+	return list
 }

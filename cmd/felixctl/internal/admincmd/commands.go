@@ -13,14 +13,18 @@ import (
 )
 
 // app adds this package's commands to the shared CLI state.
-type app struct{ *cli.App }
+type app struct {
+	*cli.App
+	targetTenant string // --in-tenant
+}
 
 // Commands returns the commands that use the control API.
 func Commands(shared *cli.App) []*cobra.Command {
-	a := &app{shared}
+	a := &app{App: shared}
 	inNamespaces := a.WithNamespaceFlag(a.streamCommand(), a.cacheCommand(), a.shardCommand())
 	return cli.ForServer(cli.ControlServer,
 		append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
+			a.userCommand(), a.issuerCommand(),
 			a.placementCommand(), a.controllerCommand(), a.featuresCommand(), a.clusterCommand())...)
 }
 

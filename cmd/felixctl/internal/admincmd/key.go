@@ -94,8 +94,7 @@ func (a *app) keyCreateCommand() *cobra.Command {
 			if err := c.Do(ctx, http.MethodPost, c.TenantPath("signing-keys"), nil, &k); err != nil {
 				return cli.WithOp("create a signing key", err)
 			}
-			a.Infof("wait for the key to reach all brokers (one hour in a cluster, no wait on a single node), "+
-				"then run: felixctl key activate %s", k.ID)
+			a.Infof("to sign tokens with it, run: felixctl key activate %s", k.ID)
 			return a.PrintDone(k, "%s", k.ID)
 		}),
 	}

@@ -37,7 +37,7 @@ func filterQuery(name, value string) url.Values {
 func parsePolicy(args []string) (apitypes.Policy, error) {
 	p := apitypes.Policy{Subject: args[0], Object: args[1], Action: args[2]}
 	if p.Subject == "" {
-		return p, cli.UsageErrorf("the subject is empty: specify a principal (p:NAME), a role (role:NAME) or a group")
+		return p, cli.UsageErrorf("the subject is empty: specify a principal (user:NAME), a role (role:NAME) or a group")
 	}
 	if _, err := auth.ParsePermission(p.Action + ":" + p.Object); err != nil {
 		return p, cli.UsageErrorf("%w%s", err, cli.ActionsHint(p.Action))

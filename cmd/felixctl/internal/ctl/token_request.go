@@ -35,7 +35,8 @@ func (a *app) requestDevToken(ctx context.Context, dir string, claims auth.Claim
 	}
 	c := a.NewBootstrapClient(node.URL, node.Token)
 	defer c.Close()
-	in := apitypes.DevTokenRequest{Principal: claims.Principal, Audience: &claims.Audience}
+	in := apitypes.DevTokenRequest{Principal: claims.Principal}
+	in.Audience = &claims.Audience
 	if len(allow) > 0 {
 		in.Requested, in.Permissions = []string{}, allow
 	}

@@ -1,0 +1,111 @@
+package idp
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+const (
+	fetchTimeout     = 8 * time.Second
+	maxDocumentBytes = 128 << 10
+)
+
+// ErrUnreachable means that a token could not be checked because its provider did not respond.
+var ErrUnreachable = errors.New("the identity provider is unreachable")
+
+// CheckIssuer validates an issuer's settings without contacting it.
+func (v *Verifier) CheckIssuer(i *cluster.Issuer) error {
+	switch {
+	case !strings.Contains(i.URL, "://") || strings.ContainsAny(i.URL, "#|\x00"):
+		// These characters separate the issuer from a group or subject.
+		return errors.New("issuer must be a URL without # or |")
+	case len(i.Audiences) == 0 || slices.Contains(i.Audiences, ""):
+		return errors.New("audiences must list at least one value, usually the client ID")
+	case i.KeysURL != "":
+		if err := v.opts.checkURL(i.KeysURL); err != nil || i.DiscoveryURL == "" {
+			return err
+		}
+	}
+	return v.opts.checkURL(discoveryURL(i))
+}
+
+func (o Options) checkURL(text string) error {
+	u, err := url.Parse(text)
+	if err != nil || u.Hostname() == "" || u.User != nil {
+		return errors.New("the provider's URLs must be absolute and must not contain credentials")
+	}
+	ip, _ := netip.ParseAddr(u.Hostname()) // a host name is checked after it has been resolved
+	allowHTTP := o.AllowHTTP || ip.IsLoopback() || u.Hostname() == "localhost"
+	if u.Scheme != "https" && (u.Scheme != "http" || !allowHTTP) {
+		return fmt.Errorf("%.128q must use https", text)
+	}
+	if ip.IsValid() {
+		return o.checkAddress(ip)
+	}
+	return nil
+}
+
+// sharedAddresses (RFC 6598) is used for internal networks and cloud metadata services.
+var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
+
+func (o Options) checkAddress(ip netip.Addr) error {
+	ip = ip.Unmap().WithZone("")
+	if o.AllowPrivate || ip.IsLoopback() || ip.IsGlobalUnicast() && !ip.IsPrivate() && !sharedAddresses.Contains(ip) {
+		return nil
+	}
+	return fmt.Errorf("%s is not a public address: set FELIX_CONTROLPLANE_OIDC_ALLOW_PRIVATE_IDP to allow it", ip)
+}
+
+func (o Options) newClient() *http.Client {
+	// Checking the address of each connection defeats DNS rebinding.
+	dialer := &net.Dialer{Control: func(_, address string, _ syscall.RawConn) error {
+		to, err := netip.ParseAddrPort(address)
+		if err != nil {
+			return err
+		}
+		return o.checkAddress(to.Addr())
+	}}
+	t := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
+	if o.AllowPrivate { // a proxy hides the address
+		t.Proxy = http.ProxyFromEnvironment
+	}
+	return &http.Client{
+		Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+}
+
+// get fetches a JSON document.
+func (v *Verifier) get(ctx context.Context, target string, out any) error {
+	if err := v.opts.checkURL(target); err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
+	if err != nil {
+		return err
+	}
+	resp, err := v.client.Do(req)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnreachable, err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	switch {
+	case resp.StatusCode >= http.StatusInternalServerError:
+		return fmt.Errorf("%w: %.128q returned status %d", ErrUnreachable, target, resp.StatusCode)
+	case resp.StatusCode != http.StatusOK:
+		return fmt.Errorf("%.128q returned status %d", target, resp.StatusCode)
+	}
+	return json.NewDecoder(io.LimitReader(resp.Body, maxDocumentBytes)).Decode(out)
+}

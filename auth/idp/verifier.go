@@ -1,0 +1,115 @@
+package idp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"github.com/golang-jwt/jwt/v5"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// Algorithms lists the signature algorithms that can be allowed. The first two are the default.
+var Algorithms = []string{"ES256", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512"}
+
+// Options configures a Verifier.
+type Options struct {
+	Algorithms   []string
+	AllowHTTP    bool // allow plain HTTP to any host; implies AllowPrivate
+	AllowPrivate bool // allow private and link-local addresses, and HTTP proxies
+}
+
+// Verifier verifies providers' tokens and caches their keys. It is safe for concurrent use.
+type Verifier struct {
+	opts    Options
+	now     func() time.Time
+	client  *http.Client
+	fetches singleflight.Group
+
+	mu   sync.Mutex
+	keys map[string]keySet
+}
+
+// NewVerifier returns a Verifier.
+func NewVerifier(opts Options, now func() time.Time) *Verifier {
+	if len(opts.Algorithms) == 0 {
+		opts.Algorithms = Algorithms[:2]
+	}
+	opts.AllowPrivate = opts.AllowPrivate || opts.AllowHTTP
+	return &Verifier{opts: opts, now: now, client: opts.newClient(), keys: map[string]keySet{}}
+}
+
+// IssuerOf returns the unverified iss claim of a token, or "" if the token is malformed.
+func IssuerOf(token string) string {
+	var claims jwt.RegisteredClaims
+	if _, _, err := jwt.NewParser().ParseUnverified(token, &claims); err != nil {
+		return ""
+	}
+	return claims.Issuer
+}
+
+// Subject is a person or workload that a provider has authenticated.
+type Subject struct {
+	Name   string
+	Groups []string
+}
+
+// Verify checks a token of the issuer. The error matches ErrUnreachable if the provider's keys are unavailable.
+func (v *Verifier) Verify(ctx context.Context, issuer *cluster.Issuer, token string) (Subject, error) {
+	conf := &oidc.Config{SupportedSigningAlgs: v.opts.Algorithms, SkipClientIDCheck: true, SkipExpiryCheck: true}
+	var err error
+	// The second attempt finds a key that the provider has just started to use.
+	for _, maxAge := range []time.Duration{keyRefreshAge, 0} {
+		set := v.keysOf(ctx, issuer, maxAge)
+		var verified *oidc.IDToken
+		verified, err = oidc.NewVerifier(issuer.URL, &oidc.StaticKeySet{PublicKeys: set.keys}, conf).Verify(ctx, token)
+		if err == nil {
+			return v.subjectOf(issuer, verified)
+		}
+		if set.err != nil {
+			err = set.err
+		}
+	}
+	return Subject{}, err
+}
+
+// subjectOf validates the audience and times of a correctly signed token, and applies the issuer's claim mappings.
+func (v *Verifier) subjectOf(issuer *cluster.Issuer, token *oidc.IDToken) (s Subject, err error) {
+	var claims jwt.MapClaims
+	if err := token.Claims(&claims); err != nil {
+		return s, err
+	}
+	if !slices.ContainsFunc(token.Audience, func(a string) bool { return slices.Contains(issuer.Audiences, a) }) {
+		return s, errors.New("the token has none of the issuer's audiences")
+	}
+	times := jwt.NewValidator(
+		jwt.WithTimeFunc(v.now), jwt.WithLeeway(auth.Leeway), jwt.WithExpirationRequired(), jwt.WithIssuedAt(),
+	)
+	if err := times.Validate(claims); err != nil {
+		return s, err
+	}
+	if s.Name, _ = claims[issuer.SubjectClaim].(string); s.Name == "" {
+		return s, fmt.Errorf("the token has no claim %q", issuer.SubjectClaim)
+	}
+	if verified, ok := claims["email_verified"]; ok && issuer.SubjectClaim == "email" && fmt.Sprint(verified) != "true" {
+		return s, errors.New("the email address is not verified")
+	}
+	groups, isList := claims[issuer.GroupsClaim].([]any)
+	if !isList {
+		groups = []any{claims[issuer.GroupsClaim]}
+	}
+	for _, g := range groups {
+		if name, ok := g.(string); ok && issuer.GroupsClaim != "" {
+			s.Groups = append(s.Groups, name)
+		}
+	}
+	return s, nil
+}

@@ -1,0 +1,96 @@
+package admincmd
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+func (a *app) issuerCommand() *cobra.Command {
+	commands := a.withTargetTenant(
+		a.issuerAddCommand(), a.issuerListCommand(), a.issuerRemoveCommand(), a.issuerRevokeCommand(),
+	)
+	return cli.ParentCommand("issuer", "Manage the OpenID Connect providers that a tenant trusts", []string{"issuers"},
+		append(commands, a.issuerPrincipalCommand())...)
+}
+
+func (a *app) issuerAddCommand() *cobra.Command {
+	var i apitypes.Issuer
+	cmd := &cobra.Command{
+		Use: "add URL", Short: "Trust an identity provider, or replace its settings", Args: cli.ExactArgs(1),
+		Example: "  felixctl issuer add https://login.example.com --audience felix --groups-claim groups",
+	}
+	f := cmd.Flags()
+	f.StringArrayVar(&i.Audiences, "audience", nil, "aud claim to accept, usually the client ID (required, repeatable)")
+	f.StringVar(&i.Claims.Subject, "subject-claim", "sub", "claim that identifies a person or workload")
+	f.StringVar(&i.Claims.Groups, "groups-claim", "", "claim whose values access rules name as group:URL#VALUE")
+	f.StringVar(&i.DiscoveryURL, "discovery-url", "", "URL of the discovery document, if it is not the standard one")
+	f.StringVar(&i.KeysURL, "jwks-url", "", "URL of the provider's keys, to skip discovery")
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		i.Issuer = args[0]
+		if err := c.Do(ctx, http.MethodPost, a.targetPath(c, "idp-issuers"), i, nil); err != nil {
+			return cli.WithOp("add the issuer", err)
+		}
+		return a.PrintDone(i, "the tenant trusts %s", i.Issuer)
+	})
+	return cmd
+}
+
+func (a *app) issuerListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List the trusted identity providers", Args: cli.NoArgs,
+		Example: "  felixctl issuer ls",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			return printList(a, []string{"ISSUER", "AUDIENCES", "SUBJECT", "GROUPS"},
+				cli.ListItems[apitypes.Issuer](ctx, c, a.targetPath(c, "idp-issuers"), nil),
+				func(i *apitypes.Issuer) []string {
+					return []string{i.Issuer, strings.Join(i.Audiences, ","), i.Claims.Subject, cmp.Or(i.Claims.Groups, "-")}
+				})
+		}),
+	}
+}
+
+func (a *app) issuerRemoveCommand() *cobra.Command {
+	r := deleteSpec{
+		kind:     "issuer",
+		path:     func(c *cli.ControlClient, url string) string { return a.targetPath(c, "idp-issuers", url) },
+		describe: func(context.Context, *cli.ControlClient, string) (string, error) { return "and its logins", nil },
+	}
+	return &cobra.Command{
+		Use: "rm URL", Aliases: []string{"remove", "delete"}, Short: "Stop trusting a provider and revoke its logins",
+		Args: cli.ExactArgs(1), RunE: r.run(a), Example: "  felixctl issuer rm https://login.example.com --yes",
+	}
+}
+
+func (a *app) issuerRevokeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "revoke URL SUBJECT", Short: "Revoke one subject's logins, tokens and connections", Args: cli.ExactArgs(2),
+		Example: "  felixctl issuer revoke https://login.example.com alice",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			var out apitypes.Revoked
+			req := apitypes.RevokeRequest{Principal: auth.ExternalPrincipal(args[0], args[1])}
+			if err := c.Do(ctx, http.MethodPost, a.targetPath(c, "refresh-tokens", "revoke"), req, &out); err != nil {
+				return cli.WithOp("revoke "+args[1], err)
+			}
+			return a.PrintDone(out, "revoked principal %s (refresh tokens: %d)", req.Principal, out.Count)
+		}),
+	}
+}
+
+func (a *app) issuerPrincipalCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "principal URL SUBJECT", Short: "Print the name that access rules and the audit log use for a subject",
+		Args: cli.ExactArgs(2), Example: "  felixctl issuer principal https://login.example.com alice",
+		RunE: func(_ *cobra.Command, args []string) error {
+			principal := auth.ExternalPrincipal(args[0], args[1])
+			return a.PrintDone(map[string]string{"principal": principal}, "%s", principal)
+		},
+	}
+}

@@ -1,0 +1,195 @@
+package admincmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+func (a *app) userCommand() *cobra.Command {
+	commands := a.withTargetTenant(
+		a.userCreateCommand(), a.userListCommand(), a.userShowCommand(), a.userRotateCommand(), a.userRemoveCommand(),
+	)
+	return cli.ParentCommand("user", "Manage service accounts and their secrets", []string{"users"},
+		append(commands, a.userGrantCommand(), a.userRevokeCommand())...)
+}
+
+// withTargetTenant adds --in-tenant to commands. Unlike --tenant, it does not affect how the caller authenticates.
+func (a *app) withTargetTenant(commands ...*cobra.Command) []*cobra.Command {
+	for _, cmd := range commands {
+		cmd.Flags().StringVar(&a.targetTenant, "in-tenant", "", "act on this tenant instead of your own (for operators)")
+	}
+	return commands
+}
+
+// targetPath returns the URL path of a resource in the tenant that --in-tenant selects.
+func (a *app) targetPath(c *cli.ControlClient, segments ...string) string {
+	return cli.JoinPath("v1", "tenants", cmp.Or(a.targetTenant, c.Tenant)) + cli.JoinPath(segments...)
+}
+
+const secretOutUsage = "write the secret to this file, readable only by you, instead of standard output"
+
+func (a *app) userCreateCommand() *cobra.Command {
+	var req apitypes.CreateUserRequest
+	var grants []string
+	var admin bool
+	var file string
+	cmd := &cobra.Command{
+		Use: "create NAME", Short: "Create a user and print its secret", Args: cli.ExactArgs(1),
+		Long:    "Create a user and print its secret. The secret cannot be retrieved later.\n\n" + grantHelp,
+		Example: "  felixctl user create shop --grant stream.publish,stream.subscribe:orders --secret-out shop.secret",
+	}
+	cmd.Flags().StringArrayVar(&grants, "grant", nil, "permission to grant, as ACTIONS:OBJECT (repeatable)")
+	cmd.Flags().StringArrayVar(&req.Roles, "role", nil, "role to assign (repeatable)")
+	cmd.Flags().BoolVar(&admin, "admin", false, "grant full control of the tenant")
+	cmd.Flags().StringVar(&file, "secret-out", "", secretOutUsage)
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		tenant := cmp.Or(a.targetTenant, c.Tenant)
+		permissions, err := parseGrants(tenant, a.Namespace, grants)
+		if err != nil {
+			return err
+		}
+		if admin {
+			permissions = append(permissions, auth.TenantAdminPermissions(tenant)...)
+		}
+		for _, p := range permissions {
+			req.Permissions = append(req.Permissions, p.String())
+		}
+		req.Name = args[0]
+		return cli.WithOp("create user "+req.Name, a.requestSecret(ctx, c, a.targetPath(c, "users"), req, file))
+	})
+	return cmd
+}
+
+// requestSecret sends a request that generates a secret. It prints the secret, or atomically replaces file with it.
+func (a *app) requestSecret(ctx context.Context, c *cli.ControlClient, path string, req any, file string) (err error) {
+	var temp *os.File
+	if file != "" { // detect an unwritable directory before the secret exists
+		if temp, err = os.CreateTemp(filepath.Dir(file), ".secret"); err != nil {
+			return cli.UsageErrorf("--secret-out: %w", err)
+		}
+		defer func() { _, _ = temp.Close(), os.Remove(temp.Name()) }() // both fail after a successful rename
+	}
+	var out apitypes.UserSecret
+	if err := c.Do(ctx, http.MethodPost, path, req, &out); err != nil {
+		return err
+	}
+	if temp != nil {
+		_, err = temp.WriteString(out.Secret + "\n")
+		if err = errors.Join(err, temp.Sync(), temp.Close()); err == nil {
+			err = os.Rename(temp.Name(), file)
+		}
+		if err == nil {
+			return a.PrintDone(map[string]string{"name": out.Name, "secret_file": file},
+				"wrote the secret of user %s to %s", out.Name, file)
+		}
+	}
+	return errors.Join(err, a.PrintDone(out, "%s", out.Secret)) // never lose the only copy
+}
+
+// secretState summarizes a user's credentials.
+func secretState(u *apitypes.User) (state, created string) {
+	if len(u.Credentials) == 0 {
+		return "none", "-"
+	}
+	state = "active"
+	seen := map[string]bool{}
+	for _, c := range u.Credentials {
+		if seen[c.Mechanism] {
+			state = "rotating"
+		}
+		seen[c.Mechanism], created = true, max(created, c.Created.Format(time.RFC3339))
+	}
+	return state, created
+}
+
+func (a *app) userListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "ls", Aliases: []string{"list"}, Short: "List users", Args: cli.NoArgs, Example: "  felixctl user ls",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			users := cli.ListItems[apitypes.User](ctx, c, a.targetPath(c, "users"), nil)
+			return printList(a, []string{"NAME", "SECRET", "CHANGED"}, users, func(u *apitypes.User) []string {
+				state, created := secretState(u)
+				return []string{u.Name, state, created}
+			})
+		}),
+	}
+}
+
+func (a *app) userShowCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "show NAME", Aliases: []string{"info"}, Short: "Show a user's roles and permissions",
+		Args: cli.ExactArgs(1), Example: "  felixctl user show shop",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			var u apitypes.UserDetails
+			if err := c.Do(ctx, http.MethodGet, a.targetPath(c, "users", args[0]), nil, &u); err != nil {
+				return lookupError("user", args[0], err)
+			}
+			state, created := secretState(&u.User)
+			fields := [][]string{
+				{"principal", u.Principal},
+				{"secret", state},
+				{"changed", created},
+				{"roles", cmp.Or(strings.Join(u.Roles, ", "), "-")},
+			}
+			for _, p := range u.Permissions {
+				fields = append(fields, []string{"permission", p})
+			}
+			return a.PrintObject(u, fields)
+		}),
+	}
+}
+
+func (a *app) userRotateCommand() *cobra.Command {
+	var finish bool
+	var file string
+	cmd := &cobra.Command{
+		Use: "rotate NAME", Short: "Replace a user's secret without downtime", Args: cli.ExactArgs(1),
+		Long: `Generate a second secret for a user. Both secrets work until you run the command again with --finish,
+which revokes the previous secret and the tokens and connections that use it.`,
+		Example: "  felixctl user rotate shop --secret-out shop.secret\n  felixctl user rotate shop --finish",
+	}
+	cmd.Flags().BoolVar(&finish, "finish", false, "revoke the previous secret")
+	cmd.Flags().StringVar(&file, "secret-out", "", secretOutUsage)
+	cmd.MarkFlagsMutuallyExclusive("finish", "secret-out")
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		name, path := args[0], a.targetPath(c, "users", args[0], "secrets")
+		if finish {
+			if err := c.Do(ctx, http.MethodDelete, path+"/previous", nil, nil); err != nil {
+				return lookupError("user", name, err)
+			}
+			return a.PrintDone(map[string]string{"name": name}, "only the newest secret of user %s is valid", name)
+		}
+		if err := a.requestSecret(ctx, c, path, nil, file); err != nil {
+			return lookupError("user", name, err)
+		}
+		a.Infof("once all clients have the new secret, run: felixctl user rotate %s --finish", name)
+		return nil
+	})
+	return cmd
+}
+
+func (a *app) userRemoveCommand() *cobra.Command {
+	r := deleteSpec{
+		kind: "user",
+		path: func(c *cli.ControlClient, name string) string { return a.targetPath(c, "users", name) },
+	}
+	r.describe = func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
+		return "and its access rules", c.Do(ctx, http.MethodGet, r.path(c, name), nil, nil)
+	}
+	return &cobra.Command{
+		Use: "rm NAME", Aliases: []string{"remove", "delete"}, Short: "Delete a user and revoke its connections",
+		Args: cli.ExactArgs(1), RunE: r.run(a), Example: "  felixctl user rm shop --yes",
+	}
+}

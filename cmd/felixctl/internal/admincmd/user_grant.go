@@ -1,0 +1,99 @@
+package admincmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+const grantHelp = `A grant has the form ACTION[,ACTION...]:OBJECT. For stream, cache and group actions, OBJECT can be NAME,
+NAMESPACE/NAME, NAMESPACE/NAME/KEY or NAMESPACE/STREAM/GROUP, and * matches any name. For ns.manage, it can
+be a namespace. The full objects of "felixctl rbac policy add" work with every action.`
+
+// parseGrants converts the syntax in grantHelp to permissions.
+func parseGrants(tenant, namespace string, grants []string) (list []auth.Permission, _ error) {
+	for _, grant := range grants {
+		actions, object, ok := strings.Cut(grant, ":")
+		if !ok {
+			return nil, cli.UsageErrorf("grant %q must have the form ACTION:OBJECT, such as stream.publish:orders", grant)
+		}
+		for action := range strings.SplitSeq(actions, ",") {
+			p, err := auth.ParsePermission(action + ":" + qualifyObject(tenant, namespace, action, object))
+			if err != nil {
+				return nil, cli.UsageErrorf("grant %q: %w%s", grant, err, cli.ActionsHint(action))
+			}
+			list = append(list, p)
+		}
+	}
+	return list, nil
+}
+
+// qualifyObject adds the kind, tenant and namespace that a short object omits.
+func qualifyObject(tenant, namespace, action, object string) string {
+	kind, _, _ := strings.Cut(action, ".")
+	segments := strings.Split(object, "/")
+	switch {
+	case strings.Contains(segments[0], ":"):
+		return object
+	case kind == "ns":
+		return "namespace:" + tenant + "/" + object
+	case len(segments) == 1:
+		object = cmp.Or(namespace, "default") + "/" + object
+	}
+	if kind == "group" && len(segments) < 3 {
+		kind = "stream"
+	}
+	return kind + ":" + tenant + "/" + object
+}
+
+func (a *app) userGrantCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "grant NAME GRANT", Short: "Give a user a permission", Args: cli.ExactArgs(2),
+		Long:    "Give a user a permission.\n\n" + grantHelp,
+		Example: "  felixctl user grant shop cache.read,cache.write:sessions",
+		RunE:    a.changeGrants(http.MethodPost, "granted"),
+	}
+}
+
+func (a *app) userRevokeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "revoke NAME GRANT", Short: "Remove a permission from a user, including its open connections",
+		Args: cli.ExactArgs(2), Example: "  felixctl user revoke shop cache.write:sessions",
+		RunE: a.changeGrants(http.MethodDelete, "revoked"),
+	}
+}
+
+// GrantResult is the outcome of granting or revoking one permission.
+type GrantResult struct {
+	Permission string `json:"permission"`
+	Error      string `json:"error,omitempty"`
+}
+
+func (a *app) changeGrants(method, verb string) func(*cobra.Command, []string) error {
+	return a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		permissions, err := parseGrants(c.Tenant, a.Namespace, args[1:])
+		if err != nil {
+			return err
+		}
+		// Detect a misspelled name. A caller that manages only access rules cannot look up users.
+		err = c.Do(ctx, http.MethodGet, c.TenantPath("users", args[0]), nil, nil)
+		if e, ok := errors.AsType[*cli.APIError](err); err != nil && (!ok || e.Status != http.StatusForbidden) {
+			return lookupError("user", args[0], err)
+		}
+		var out cli.Results[GrantResult]
+		for _, p := range permissions {
+			policy := apitypes.Policy{Subject: "user:" + args[0], Action: p.Action.String(), Object: p.Object.String()}
+			err := cli.WithOp(p.String(), c.Do(ctx, method, policiesPath(c), policy, nil))
+			out.Add(GrantResult{Permission: p.String(), Error: cli.ErrorText(err)}, verb, err, p.String())
+		}
+		return out.Print(a.App, "PERMISSION")
+	})
+}

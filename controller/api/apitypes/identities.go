@@ -1,0 +1,67 @@
+package apitypes
+
+import "time"
+
+// User is a service account.
+type User struct {
+	Name        string       `json:"name"`
+	Principal   string       `json:"principal" jsonschema_description:"The user's name in policies and groupings."`
+	Credentials []Credential `json:"credentials" jsonschema_description:"A mechanism has two during a rotation."`
+}
+
+// Credential describes a stored hash of a secret.
+type Credential struct {
+	Mechanism string    `json:"mechanism" jsonschema:"enum=SCRAM-SHA-256,enum=SCRAM-SHA-512"`
+	Created   time.Time `json:"created"`
+}
+
+// UserDetails is a user with the access rules that the caller may view.
+type UserDetails struct {
+	User
+	Roles       []string `json:"roles"`
+	Permissions []string `json:"permissions" jsonschema_description:"action:object pairs, including those of roles."`
+}
+
+// CreateUserRequest is a request to create a user and its access rules atomically.
+type CreateUserRequest struct {
+	Name        string   `json:"name" jsonschema:"maxLength=255"`
+	Permissions []string `json:"permissions,omitempty" jsonschema_description:"action:object pairs to grant. Requires rbac.policy.manage on the objects."`
+	Roles       []string `json:"roles,omitempty" jsonschema_description:"Roles to assign. Requires rbac.assignment.manage."`
+}
+
+// UserSecret is a newly generated secret.
+type UserSecret struct {
+	Name   string `json:"name"`
+	Secret string `json:"secret" jsonschema_description:"Only a hash is stored, so the secret cannot be retrieved later."`
+}
+
+// Issuer is an OpenID Connect provider that a tenant trusts.
+type Issuer struct {
+	Issuer       string        `json:"issuer" jsonschema_description:"The exact iss claim of the provider's tokens."`
+	Audiences    []string      `json:"audiences" jsonschema_description:"Accepted aud claims, usually client IDs."`
+	DiscoveryURL string        `json:"discovery_url,omitempty" jsonschema_description:"Defaults to ISSUER/.well-known/openid-configuration."`
+	KeysURL      string        `json:"jwks_url,omitempty" jsonschema_description:"If set, discovery is not used."`
+	Claims       ClaimMappings `json:"claim_mappings,omitempty"`
+}
+
+// ClaimMappings names the claims that identify a subject.
+type ClaimMappings struct {
+	Subject string `json:"subject_claim,omitempty" jsonschema_description:"Defaults to sub."`
+	Groups  string `json:"groups_claim,omitempty" jsonschema_description:"Access rules name its values group:ISSUER#VALUE."`
+}
+
+// RefreshRequest is a request to spend a refresh token.
+type RefreshRequest struct {
+	RefreshToken string `json:"refresh_token"`
+	Audience     string `json:"audience,omitempty" jsonschema_description:"If set, it must be the audience of the exchange."`
+}
+
+// RevokeRequest is a request to invalidate a principal's tokens and connections.
+type RevokeRequest struct {
+	Principal string `json:"principal_id"`
+}
+
+// Revoked is the response to a RevokeRequest.
+type Revoked struct {
+	Count int `json:"revoked" jsonschema_description:"Number of refresh tokens that were invalidated."`
+}
