@@ -34,6 +34,28 @@ func TestMoveHandsOverOnceAndDeletesTheOldCopy(t *testing.T) {
 	})
 }
 
+func TestProducerSequencesMove(t *testing.T) {
+	runClusters(t, func(t *testing.T, c *testCluster) {
+		publish := func(sequence int) PublishResult {
+			n, s := c.leader()
+			result := newResultChan()
+			p := n.newPublication(t, s, OnCommit, result.complete, "v")
+			p.Producer, p.Sequence = producerID(p.Caller, 1), uint64(sequence)
+			n.b.Publish(p)
+			return <-result
+		}
+		for sequence, destination := range []ids.BrokerID{1, 2, 1} {
+			first := publish(sequence)
+			c.must(first.Err)
+			c.startMove(destination)
+			c.converge()
+			if again := publish(sequence); again.Err != nil || !again.Duplicate || again.Offset != first.Offset {
+				t.Errorf("got %+v on broker %d after %+v", again, destination, first)
+			}
+		}
+	})
+}
+
 func TestMoveWaitsForPublishesAcknowledgedOnEnqueue(t *testing.T) {
 	leaderStream := func(t *cluster.Topic) { t.Consistency = cluster.ConsistencyLeader }
 	runCluster(t, log.SyncNone, leaderStream, func(t *testing.T, c *testCluster) {

@@ -18,20 +18,28 @@ import (
 
 // clusterLoad runs every kind of call against a cluster through a client that was given one address.
 type clusterLoad struct {
-	t       *testing.T
-	cluster *servertest.Cluster
-	seed    *servertest.Server // the stream's first leader
-	c       *client.Client
-	stream  client.Stream
+	t         *testing.T
+	cluster   *servertest.Cluster
+	seed      *servertest.Server // the stream's first leader
+	c         *client.Client
+	stream    client.Stream // a cache has the same name
+	guarantee client.Guarantee
+	crashes   bool // cache writes may have an unknown outcome
 
 	published, received, finished, watched atomic.Int64
-	// lostWrites counts cache writes with an unknown outcome.
-	lostWrites atomic.Int64
 }
 
-func newClusterLoad(t *testing.T) *clusterLoad {
+const cachesPath = "/v1/tenants/default/namespaces/default/caches"
+
+// patientTimings keeps a slow machine from causing failovers or timeouts.
+var patientTimings = []servertest.Option{
+	servertest.WithSetting("leader_suspect_after_ms", "0"), servertest.WithSetting("node_expiry_timeout_ms", "120000"),
+	servertest.WithSetting("shard_move_hold_ms", "60000"),
+}
+
+func newClusterLoad(t *testing.T, options ...servertest.Option) *clusterLoad {
 	t.Helper()
-	l := &clusterLoad{t: t, cluster: servertest.StartCluster(t, 3), stream: client.Stream{Name: "orders"}}
+	l := &clusterLoad{t: t, cluster: servertest.StartCluster(t, 3, options...), stream: client.Stream{Name: "orders"}}
 	connect := func(s *servertest.Server) *client.Client {
 		return (&testServer{Server: s, t: t}).connect(func(c *client.Config) { c.RequestTimeout = testTimeout })
 	}
@@ -39,8 +47,8 @@ func newClusterLoad(t *testing.T) *clusterLoad {
 	admin.CallAPI(http.MethodPost, streamsPath, map[string]any{
 		"stream": "orders", "durable": true, "replication_factor": 3, "consistency": "Quorum",
 	})
-	admin.CallAPI(http.MethodPost, "/v1/tenants/default/namespaces/default/caches", map[string]any{
-		"cache": "kv", "shards": 3, "replication_factor": 3, "consistency": "Quorum",
+	admin.CallAPI(http.MethodPost, cachesPath, map[string]any{
+		"cache": "orders", "shards": 3, "replication_factor": 3, "consistency": "Quorum",
 	})
 	l.c = connect(l.cluster.Nodes[1])
 	l.seed = l.leader()
@@ -52,22 +60,25 @@ func newClusterLoad(t *testing.T) *clusterLoad {
 	return l
 }
 
-func startClusterLoad(t *testing.T) *clusterLoad {
-	t.Helper()
-	l := newClusterLoad(t)
+func (l *clusterLoad) start() {
+	l.t.Helper()
+	keepRunning(l.t, map[string]func(context.Context) error{
+		"publish": l.publish, "subscribe": l.subscribe, "work": l.work, "cache": l.useCache,
+	})
+	l.awaitProgress()
+}
+
+// keepRunning starts workloads, and fails the test if one of them returns before the test ends.
+func keepRunning(t *testing.T, workloads map[string]func(context.Context) error) {
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
-	for name, run := range map[string]func(context.Context) error{
-		"publish": l.publish, "subscribe": l.subscribe, "work": l.work, "cache": l.useCache,
-	} {
+	for name, run := range workloads {
 		wg.Go(func() {
 			if err := run(t.Context()); t.Context().Err() == nil {
 				t.Errorf("%s: %v", name, err)
 			}
 		})
 	}
-	l.awaitProgress()
-	return l
 }
 
 func (l *clusterLoad) leader() (s *servertest.Server) {
@@ -87,14 +98,14 @@ func (l *clusterLoad) awaitProgress() {
 	testutil.EventuallyWithin(l.t, testTimeout, "all workloads advance", func() bool {
 		return l.t.Failed() || min(l.received.Load(), l.finished.Load()) >= records && l.watched.Load() >= changes
 	})
-	l.t.Logf("progress after %v; %d cache writes with an unknown outcome", time.Since(start), l.lostWrites.Load())
+	l.t.Logf("progress after %v", time.Since(start))
 }
 
 const burstRecords = 4
 
 // publish writes consecutive numbers in pipelined bursts, slowly enough for the queue worker to keep up.
 func (l *clusterLoad) publish(ctx context.Context) error {
-	p, err := l.c.NewPublisher(l.stream, client.PublisherOptions{Ack: client.AckMessage})
+	p, err := l.c.NewPublisher(l.stream, client.PublisherOptions{Ack: client.AckMessage, Guarantee: l.guarantee})
 	for results := make(chan error, burstRecords); err == nil; time.Sleep(20 * time.Millisecond) {
 		for i := range int64(burstRecords) {
 			r := client.Record{Value: strconv.AppendInt(nil, l.published.Load()+i, 10)}
@@ -139,17 +150,17 @@ func (l *clusterLoad) work(ctx context.Context) error {
 
 // useCache creates keys in all shards, and expects to read each and to see it exactly once in a watch.
 func (l *clusterLoad) useCache(ctx context.Context) error {
-	kv := l.c.Cache("kv")
+	kv := l.c.Cache(l.stream.Name)
 	next, stop := iter.Pull2(kv.Watch(ctx, "", client.WatchOptions{Prefix: true}))
 	defer stop()
 	_, err, _ := next() // CacheReady
 	for err == nil {
 		key := strconv.FormatInt(l.watched.Load(), 10)
-		if _, _, err := kv.PutIf(ctx, key, []byte(key), 0, client.NoVersion); errors.Is(err, client.ErrOutcomeUnknown) {
-			l.lostWrites.Add(1)
+		_, _, putErr := kv.PutIf(ctx, key, []byte(key), 0, client.NoVersion)
+		if l.crashes && errors.Is(putErr, client.ErrOutcomeUnknown) {
 			continue
-		} else if err != nil {
-			return err
+		} else if putErr != nil {
+			return putErr
 		}
 		var e client.CacheEvent
 		if e, err, _ = next(); err != nil || e.Key != key {
@@ -163,14 +174,17 @@ func (l *clusterLoad) useCache(ctx context.Context) error {
 
 func TestClientFollowsFailoverWhenSeedDies(t *testing.T) {
 	t.Parallel()
-	l := startClusterLoad(t)
+	l := newClusterLoad(t)
+	l.crashes = true
+	l.start()
 	l.seed.Kill()
 	l.awaitProgress()
 }
 
 func TestClientFollowsRollingRestart(t *testing.T) {
 	t.Parallel()
-	l := startClusterLoad(t)
+	l := newClusterLoad(t, patientTimings...)
+	l.start()
 	for _, node := range l.cluster.Nodes {
 		node.Restart()
 		l.awaitProgress()

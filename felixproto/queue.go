@@ -36,10 +36,12 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 		})
 	case *wire.GroupDeadLetters:
 		st.respondLarge(func(memory *budget.Reservation) (wire.Message, error) {
-			return st.listDeadLetters(ctx, q, m, memory)
+			response, err := st.listDeadLetters(ctx, q, m, memory)
+			return response, st.c.s.awaitRedirect(ctx, shard.ID(), err)
 		})
 	case *wire.GroupDescribe:
-		st.respond(describeQueue(ctx, q, m))
+		response, err := describeQueue(ctx, q, m)
+		st.respond(response, st.c.s.awaitRedirect(ctx, shard.ID(), err))
 	default:
 		response, err := updateQueue(ctx, q, m)
 		err = st.c.s.awaitRedirect(ctx, shard.ID(), err)

@@ -55,6 +55,7 @@ var benchmarks = []benchmark{
 	{"groups", (*bench).consumerGroups},
 	{"offset-recovery", (*bench).offsetRecovery},
 	{"cluster", (*bench).replicatedCluster},
+	{"cluster-moves", (*bench).shardMoves},
 	{"cluster-idle", (*bench).idleCluster},
 	{"cluster-saturated", (*bench).saturatedCluster},
 	{"native-latency", (*bench).nativeLatency},

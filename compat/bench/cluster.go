@@ -42,7 +42,15 @@ type clusters map[server.Kind]*cluster
 
 // replicatedCluster compares three Felix nodes with three Kafka brokers. The scenarios that restart nodes run last,
 // because a restarted JVM is no longer warm.
-func (b *bench) replicatedCluster(ctx context.Context) (err error) {
+func (b *bench) replicatedCluster(ctx context.Context) error {
+	return b.withClusters(ctx, clusterNodes, func(all clusters) error {
+		return errors.Join(b.replicatedThroughput(ctx, all), b.pausedFollower(ctx, all), b.replicatedLatency(ctx, all),
+			b.failover(ctx, all))
+	})
+}
+
+// withClusters calls f with a temporary cluster of each selected kind.
+func (b *bench) withClusters(ctx context.Context, nodes int, f func(clusters) error) (err error) {
 	all := clusters{}
 	defer func() {
 		for _, c := range all {
@@ -51,15 +59,14 @@ func (b *bench) replicatedCluster(ctx context.Context) (err error) {
 	}()
 	for _, k := range []server.Kind{server.Kafka, server.Felix} {
 		if b.has(k) {
-			c, err := b.startCluster(ctx, k)
+			c, err := b.startCluster(ctx, k, nodes)
 			if err != nil {
 				return err
 			}
 			all[k] = c
 		}
 	}
-	return errors.Join(b.replicatedThroughput(ctx, all), b.pausedFollower(ctx, all), b.replicatedLatency(ctx, all),
-		b.failover(ctx, all))
+	return f(all)
 }
 
 // compareClusters runs the trials of s, alternating between the clusters.
@@ -80,13 +87,13 @@ func ratioToKafka(s *report.Scenario, column string) (float64, bool) {
 	return s.Median(felix, column) / s.Median(kafka, column), s.Has(felix, column) && s.Has(kafka, column)
 }
 
-func (b *bench) startCluster(ctx context.Context, k server.Kind) (*cluster, error) {
+func (b *bench) startCluster(ctx context.Context, k server.Kind, nodes int) (*cluster, error) {
 	dir, err := b.dir(k)
 	if err != nil {
 		return nil, err
 	}
 	h, err := harness.StartCluster(ctx, harness.Kind(k), harness.ClusterOptions{
-		Dir: dir, Nodes: clusterNodes, NewSession: true, FelixBinary: b.in.FelixBinary, KafkaPeerTLS: true,
+		Dir: dir, Nodes: nodes, NewSession: true, FelixBinary: b.in.FelixBinary, KafkaPeerTLS: true,
 		KafkaProperties: map[string]string{
 			// Free the disk space of a trial's topic promptly, let the kernel size the socket buffers, and restore
 			// the preferred leaders between trials.
@@ -99,13 +106,13 @@ func (b *bench) startCluster(ctx context.Context, k server.Kind) (*cluster, erro
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{Cluster: h, dir: dir, brokerIDs: make([]int32, clusterNodes)}
+	c := &cluster{Cluster: h, dir: dir, brokerIDs: make([]int32, nodes)}
 	err = c.await(ctx, "all brokers to register", func(m kadm.Metadata) bool {
 		for _, broker := range m.Brokers {
 			addr := net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 			c.brokerIDs[slices.Index(c.Addrs("kafka"), addr)] = broker.NodeID
 		}
-		return len(m.Brokers) == clusterNodes
+		return len(m.Brokers) == nodes
 	})
 	if err != nil {
 		return nil, errors.Join(err, c.stop())
@@ -158,13 +165,13 @@ func (c *cluster) awaitInSync(ctx context.Context, topic string, n int) error {
 	})
 }
 
-// createTopic creates a topic with a replica on every node and returns its name. Only the first leaders nodes lead its
-// partitions.
+// createTopic creates a topic with replicas on the first three nodes and returns its name. Only the first leaders nodes
+// lead its partitions.
 func (c *cluster) createTopic(ctx context.Context, partitions, leaders int) (string, error) {
 	c.topics++
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic + strconv.Itoa(c.topics), NumPartitions: -1, ReplicationFactor: -1}
 	for p := range partitions {
-		replicas := slices.Concat(c.brokerIDs[p%leaders:], c.brokerIDs[:p%leaders])
+		replicas := slices.Concat(c.brokerIDs[p%leaders:clusterNodes], c.brokerIDs[:p%leaders])
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(p), Replicas: replicas})
 	}

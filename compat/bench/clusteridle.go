@@ -17,7 +17,7 @@ func (b *bench) measureFelixCluster(ctx context.Context, s *report.Scenario, tri
 	if s == nil || !b.has(server.Felix) {
 		return nil
 	}
-	c, err := b.startCluster(ctx, server.Felix)
+	c, err := b.startCluster(ctx, server.Felix, clusterNodes)
 	if err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ func (b *bench) compareDeployments(
 }
 
 func (b *bench) withFelixCluster(ctx context.Context, d *deployment, run func(error) error) (err error) {
-	if d.cluster, err = b.startCluster(ctx, server.Felix); err != nil {
+	if d.cluster, err = b.startCluster(ctx, server.Felix, clusterNodes); err != nil {
 		return err
 	}
 	for _, n := range d.cluster.Nodes {

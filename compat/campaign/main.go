@@ -39,7 +39,8 @@ func main() {
 	driver.MaybeServe()
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, sim, cachesim, mutants, hostile, streams, connect, groups, soak, native, client or fuzz")
+		"kill, disk, cluster, moves, resize, sim, cachesim, mutants, hostile, "+
+			"streams, connect, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
@@ -58,7 +59,7 @@ func main() {
 	flag.IntVar(&o.SteadyRate, "steady-rate", 500, "hostile: records per second of the healthy producer")
 	flag.Float64Var(&o.TrafficRate, "traffic-rate", 2, "hostile: actions per second per background connection")
 	flag.StringVar(&o.Only, "only", "",
-		"hostile: send only this kind of frame; streams, connect, cluster, mutants: filter faults by substring")
+		"hostile: send only this kind of frame; streams, connect, cluster, moves, mutants: filter faults by substring")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
 	traffic := flag.String("traffic", "", "internal: run the hostile campaign's background traffic")
@@ -76,8 +77,8 @@ func run(o campaign.Options) int {
 	kinds := map[string]func(context.Context, campaign.Options) (campaign.Result, error){
 		"kill": kill.Run, "disk": disk.Run, "hostile": hostile.Run, "streams": kafkastreams.Run,
 		"connect": kafkaconnect.Run, "cluster": cluster.Run, "sim": simulation.Run, "mutants": simulation.RunMutants,
-		"cachesim": simulation.RunCacheAndQueue,
-		"groups":   groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
+		"cachesim": simulation.RunCacheAndQueue, "moves": cluster.RunMoves, "resize": cluster.RunResize,
+		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {

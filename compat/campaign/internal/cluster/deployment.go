@@ -9,7 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -23,18 +23,27 @@ import (
 )
 
 const (
-	// probeTopic has a replica and a preferred leader on every node.
+	// probeTopic has a preferred leader on every node, and as many replicas as there are controllers.
 	probeTopic = "probe"
 	// callTimeout limits one client call.
 	callTimeout = 2 * time.Second
 )
 
+// layout holds the node counts of a deployment.
+type layout struct {
+	hosts       int
+	initial     int // nodes that start with the run; a single one runs standalone
+	controllers int // the other nodes are only brokers
+}
+
 // deployment is the cluster under test.
 type deployment struct {
+	layout
 	o        campaign.Options
 	dir      string
-	nodes    []*node
-	clients  []*client.Client // each has a different node as its only seed
+	all      []*node          // one for each host
+	nodes    []*node          // the current members, a prefix of all
+	clients  []*client.Client // at least three; each has one node as its only seed
 	replicas replicaChecker
 	// idleLeaderStreams pauses writes to Leader streams, whose followers then become promotable.
 	idleLeaderStreams atomic.Bool
@@ -51,7 +60,8 @@ func (d *deployment) open(ctx context.Context) error {
 	if err := await(ctx, "the cluster to form", d.checkHealthy); err != nil {
 		return err
 	}
-	for _, n := range d.nodes {
+	for i := range max(len(d.nodes), 3) {
+		n := d.nodes[i%len(d.nodes)]
 		c, err := client.Connect(ctx, client.Config{
 			Addrs: []string{n.ip + nativePort}, CAFile: d.credential("ca.pem"), Token: client.TokenFile(d.credential("token")),
 			IdleTimeout: callTimeout, DialTimeout: callTimeout, BackoffMax: 250 * time.Millisecond,
@@ -61,7 +71,7 @@ func (d *deployment) open(ctx context.Context) error {
 		}
 		d.clients = append(d.clients, c)
 	}
-	return d.createTopic(ctx, probeTopic, int32(len(d.nodes)), len(d.nodes))
+	return d.createTopic(ctx, probeTopic, int32(len(d.nodes)), d.voters())
 }
 
 func (d *deployment) createNodes(ctx context.Context) (err error) {
@@ -73,19 +83,40 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 	}
 	logf("fsync mode %s, seed %d, in %s", d.o.FsyncMode(), d.o.Seed, d.dir)
 	certs := exec.CommandContext(ctx, campaign.FelixBinary(), "certs", "--dir", filepath.Join(d.dir, "certs"))
-	var controllers []string
-	for i := range d.o.Nodes {
+	for i := range d.hosts {
 		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir}
-		d.nodes, d.replicas.dataDirs = append(d.nodes, n), append(d.replicas.dataDirs, n.dataDir())
-		certs.Args, controllers = append(certs.Args, n.name+"@"+n.ip), append(controllers, n.name+"@"+n.ip+peerPort)
+		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
+		certs.Args = append(certs.Args, n.name+"@"+n.ip)
 	}
 	if out, err := certs.CombinedOutput(); err != nil {
 		return fmt.Errorf("felix certs: %w: %s", err, out)
 	}
+	for _, n := range d.all {
+		err = errors.Join(err, n.create())
+	}
+	return errors.Join(err, d.setMembers(d.initial))
+}
+
+// setMembers makes the first count hosts the members, and writes their configuration files.
+func (d *deployment) setMembers(count int) (err error) {
+	d.nodes = d.all[:count]
 	for _, n := range d.nodes {
-		err = errors.Join(err, n.create(controllers, d.o.FsyncMode()))
+		err = errors.Join(err, n.configure(d.nodes[:d.voters()], d.o.FsyncMode()))
 	}
 	return err
+}
+
+// voters returns the number of members that are controllers.
+func (d *deployment) voters() int { return min(len(d.nodes), d.controllers) }
+
+// node returns the node with the given name, or nil.
+func (d *deployment) node(name string) *node {
+	for _, n := range d.all {
+		if n.name == name {
+			return n
+		}
+	}
+	return nil
 }
 
 func (d *deployment) credential(name string) string { return filepath.Join(d.dir, "dev", name) }
@@ -101,7 +132,7 @@ func (d *deployment) startStopped() (err error) {
 
 // close kills the nodes and releases their volumes.
 func (d *deployment) close() (err error) {
-	for _, n := range d.nodes {
+	for _, n := range d.all {
 		if n.process != nil {
 			err = errors.Join(err, n.process.Kill())
 		}
@@ -137,11 +168,17 @@ func (d *deployment) createTopic(ctx context.Context, name string, partitions in
 
 // create creates a durable "stream" or "cache".
 func (d *deployment) create(ctx context.Context, kind, name string, shards, replicas int, consistency string) error {
-	return await(ctx, kind+" "+name, func(ctx context.Context) error {
-		out, err := exec.CommandContext(ctx, campaign.FelixBinary()+"ctl", kind, "create", name, "--durable",
-			"--shards", strconv.Itoa(shards), "--replication", strconv.Itoa(replicas), "--consistency", consistency,
+	return d.felixctl(ctx, "%s create %s --durable --shards %d --replication %d --consistency %s",
+		kind, name, shards, min(replicas, len(d.nodes)), consistency)
+}
+
+// felixctl runs a command until it succeeds. Its arguments are separated by spaces.
+func (d *deployment) felixctl(ctx context.Context, format string, args ...any) error {
+	line := fmt.Sprintf(format, args...)
+	return await(ctx, "felixctl "+line, func(ctx context.Context) error {
+		out, err := exec.CommandContext(ctx, campaign.FelixBinary()+"ctl", append(strings.Fields(line),
 			"--controlplane-url", "http://"+d.nodes[0].ip+apiPort, "--controlplane-token-file", d.credential("api-token"),
-		).CombinedOutput()
+		)...).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}

@@ -8,5 +8,7 @@
 // workload checks its own history. The replicas' segment files are compared before any data is destroyed, and at the
 // end.
 //
+// RunMoves instead aims each fault at a step of a shard move, and RunResize adds and removes nodes.
+//
 // To extend the campaign, add an entry to faults or to newWorkloads.
 package cluster

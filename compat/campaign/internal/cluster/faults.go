@@ -40,7 +40,7 @@ var faults = []fault{
 	{name: "kill", inject: kill},
 	{name: "terminate", inject: terminate},
 	{name: "pause", inject: pause},
-	{name: "partition-peers", inject: func(t target) (func() error, error) { return t.partition(t.others, t.others) }},
+	{name: "partition-peers", inject: cutPeers},
 	{name: "partition-inbound", inject: func(t target) (func() error, error) { return t.partition(t.others, nil) }},
 	{name: "partition-outbound", inject: func(t target) (func() error, error) { return t.partition(nil, t.others) }},
 	{name: "partition-link", scope: oneLink, inject: cutLink},
@@ -60,11 +60,16 @@ func pause(t target) (func() error, error) {
 	return func() error { return t.victim.signal(syscall.SIGCONT) }, t.victim.signal(syscall.SIGSTOP)
 }
 
+func signalAll(nodes []*node, sig syscall.Signal) (err error) {
+	for _, n := range nodes {
+		err = errors.Join(err, n.signal(sig))
+	}
+	return err
+}
+
 func killAll(t target) (heal func() error, err error) {
 	all := append([]*node{t.victim}, t.others...)
-	for _, n := range all { // so that no node can react to the loss of another
-		err = errors.Join(err, n.signal(syscall.SIGSTOP))
-	}
+	err = signalAll(all, syscall.SIGSTOP) // so that no node can react to the loss of another
 	for _, n := range all {
 		err = errors.Join(err, n.kill())
 	}
@@ -87,6 +92,8 @@ func (t target) partition(from, to []*node) (heal func() error, err error) {
 		return err
 	}, err
 }
+
+func cutPeers(t target) (func() error, error) { return t.partition(t.others, t.others) }
 
 func cutLink(t target) (func() error, error) {
 	logf("  cutting the link to %s", t.others[0].name)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,21 +18,35 @@ import (
 
 // get returns the body of a successful response from a node's API or metrics listener.
 func (d *deployment) get(ctx context.Context, addr, path string) ([]byte, error) {
+	return d.request(ctx, http.MethodGet, addr, path, nil)
+}
+
+// getJSON decodes a response of n's API into v.
+func (d *deployment) getJSON(ctx context.Context, n *node, path string, v any) error {
+	body, err := d.get(ctx, n.ip+apiPort, path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(body, v)
+}
+
+func (d *deployment) request(ctx context.Context, method, addr, path string, payload []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
 	defer cancel()
 	token, tokenErr := os.ReadFile(d.credential("api-token"))
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+addr+path, bytes.NewReader(payload))
 	if err := errors.Join(err, tokenErr); err != nil {
 		return nil, err
 	}
 	req.Close = true // a pooled connection may still be recovering from a partition
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	req.Header.Set("Content-Type", "application/json")
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	body, err := io.ReadAll(resp.Body)
-	if resp.StatusCode != http.StatusOK {
+	if resp.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s: %s: %s", req.URL, resp.Status, body)
 	}
 	return body, errors.Join(err, resp.Body.Close())
@@ -39,12 +54,8 @@ func (d *deployment) get(ctx context.Context, addr, path string) ([]byte, error)
 
 // checkShards returns an error that lists the shards for which bad is true in n's replication report.
 func (d *deployment) checkShards(ctx context.Context, n *node, bad func(apitypes.Replication) bool) error {
-	body, err := d.get(ctx, n.ip+apiPort, "/v1/placement/replication?limit=1000")
-	if err != nil {
-		return err
-	}
 	var page apitypes.ReplicationPage
-	err = json.Unmarshal(body, &page)
+	err := d.getJSON(ctx, n, "/v1/placement/replication?limit=1000", &page)
 	for _, s := range page.Items {
 		if bad(s) {
 			err = errors.Join(err, fmt.Errorf("%s reports %+v", n.name, s))
@@ -75,7 +86,7 @@ func (d *deployment) checkHealthy(ctx context.Context) error {
 	return d.checkVoters(ctx)
 }
 
-// checkVoters returns an error unless every node votes in the metadata log. A wiped node must first copy the log.
+// checkVoters returns an error unless every controller votes in the metadata log. A wiped one must first copy the log.
 func (d *deployment) checkVoters(ctx context.Context) error {
 	body, err := d.get(ctx, d.nodes[0].ip+apiPort, "/v1/controllers")
 	if err != nil {
@@ -83,7 +94,7 @@ func (d *deployment) checkVoters(ctx context.Context) error {
 	}
 	var list apitypes.Controllers
 	err = json.Unmarshal(body, &list)
-	if len(slices.DeleteFunc(list.Items, func(c apitypes.Controller) bool { return !c.Voter })) < len(d.nodes) {
+	if len(slices.DeleteFunc(list.Items, func(c apitypes.Controller) bool { return !c.Voter })) < d.voters() {
 		return errors.Join(err, fmt.Errorf("not all controllers vote: %s", body))
 	}
 	return err

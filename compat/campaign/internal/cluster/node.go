@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -37,23 +38,37 @@ func (n *node) path(suffix string) string { return filepath.Join(n.dir, n.name+s
 func (n *node) volume() string            { return n.path("") }
 func (n *node) dataDir() string           { return filepath.Join(n.volume(), "data") }
 
-// create sets up the node's host, volume and configuration file.
-func (n *node) create(controllers []string, fsyncMode string) error {
-	certs := filepath.Join(n.dir, "certs", n.name)
-	config, err := json.MarshalIndent(map[string]any{ // JSON is valid YAML
+// create sets up the node's host and volume.
+func (n *node) create() error {
+	return errors.Join(n.host.create(), os.Mkdir(n.volume(), 0o700), n.mount(0, volumeBytes))
+}
+
+// configure writes the node's configuration file. A sole controller runs standalone.
+func (n *node) configure(controllers []*node, fsyncMode string) error {
+	settings := map[string]any{
 		"node_id": n.name, "data_dir": n.dataDir(), "development_dir": filepath.Join(n.dir, "dev"),
-		"controllers": controllers, "node_expiry_timeout_ms": nodeExpiry.Milliseconds(),
-		"peer_bind": n.ip + peerPort, "quic_bind": n.ip + nativePort,
-		"api_bind": n.ip + apiPort, "metrics_bind": n.ip + metricsPort,
-		"group_max_attempts": maxAttempts,
-		"kafka":              map[string]any{"listen": n.ip + kafkaPort},
-		"storage":            map[string]any{"retention_interval_seconds": 1, "preallocate": false, "fsync_mode": fsyncMode},
-		"peer_tls": map[string]any{
+		"quic_bind": n.ip + nativePort, "api_bind": n.ip + apiPort, "metrics_bind": n.ip + metricsPort,
+		"group_max_attempts": maxAttempts, "node_expiry_timeout_ms": nodeExpiry.Milliseconds(),
+		"kafka":   map[string]any{"listen": n.ip + kafkaPort},
+		"storage": map[string]any{"retention_interval_seconds": 1, "preallocate": false, "fsync_mode": fsyncMode},
+	}
+	if len(controllers) > 1 {
+		var entries []string
+		for _, c := range controllers {
+			entries = append(entries, c.name+"@"+c.ip+peerPort)
+		}
+		certs := filepath.Join(n.dir, "certs", n.name)
+		settings["controllers"], settings["peer_bind"] = entries, n.ip+peerPort
+		settings["shard_rebalance_after_ms"] = nodeExpiry.Milliseconds()
+		settings["peer_tls"] = map[string]any{
 			"cert": certs + "/peer.pem", "key": certs + "/peer.key", "ca": certs + "/peer-ca.pem",
-		},
-	}, "", "  ")
-	return errors.Join(err, os.WriteFile(n.path(".yaml"), config, 0o600), n.host.create(),
-		os.Mkdir(n.volume(), 0o700), n.mount(0, volumeBytes))
+		}
+	}
+	if !slices.Contains(controllers, n) {
+		settings["roles"] = "broker"
+	}
+	config, err := json.MarshalIndent(settings, "", "  ") // JSON is valid YAML
+	return errors.Join(err, os.WriteFile(n.path(".yaml"), config, 0o600))
 }
 
 // mount creates the volume, or resizes it if flags has MS_REMOUNT.

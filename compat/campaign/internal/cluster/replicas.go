@@ -126,10 +126,12 @@ type replicaChecker struct {
 	dataDirs []string
 	// copies lists the directories in which each log has ever been seen, so that a copy that is not rebuilt is noticed.
 	copies map[string][]string
+	// factors, if set, lists the valid numbers of copies. Logs may then move, and a copy that is left behind is an error.
+	factors []int
 }
 
 func (c *replicaChecker) discover() {
-	if c.copies == nil {
+	if c.copies == nil || c.factors != nil {
 		c.copies = map[string][]string{}
 	}
 	for _, dataDir := range c.dataDirs {
@@ -150,7 +152,7 @@ func (c *replicaChecker) awaitConvergence(ctx context.Context) error {
 		goal := int64(-1)
 		err := await(ctx, "replicas to converge", func(context.Context) error {
 			c.discover()
-			return compareCopies(c.copies[name], &goal)
+			return c.compareCopies(c.copies[name], &goal)
 		})
 		if err != nil {
 			return err
@@ -161,7 +163,7 @@ func (c *replicaChecker) awaitConvergence(ctx context.Context) error {
 
 // compareCopies returns an error unless the logs in dirs agree and have all reached the offset goal. A negative goal is
 // first set to the end of the longest log.
-func compareCopies(dirs []string, goal *int64) error {
+func (c *replicaChecker) compareCopies(dirs []string, goal *int64) error {
 	var logs []*storedLog
 	var longest int64
 	for _, dir := range dirs {
@@ -171,7 +173,11 @@ func compareCopies(dirs []string, goal *int64) error {
 		}
 		logs, longest = append(logs, l), max(longest, l.end)
 	}
-	if len(logs) == 1 && longest > 0 {
+	switch {
+	case longest == 0: // an empty replica needs no files
+	case c.factors != nil && !slices.Contains(c.factors, len(logs)):
+		return fmt.Errorf("a log has %d copies: %q", len(logs), dirs)
+	case c.factors == nil && len(logs) == 1:
 		return fmt.Errorf("%s is the only copy", dirs[0])
 	}
 	if *goal < 0 || longest < *goal { // an uncommitted tail may have been truncated

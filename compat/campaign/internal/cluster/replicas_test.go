@@ -70,3 +70,12 @@ func TestReplicaCheckerDetectsMissingCopy(t *testing.T) {
 		expect(t, c.awaitConvergence(t.Context()), "ends at offset 0")
 	})
 }
+
+func TestReplicaCheckerDetectsCopyLeftBehindByAMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := replicaChecker{dataDirs: []string{writeLog(t, "=1"), writeLog(t, "=1")}, factors: []int{1}}
+		expect(t, c.awaitConvergence(t.Context()), "2 copies")
+		expect(t, os.RemoveAll(c.dataDirs[0]), "")
+		expect(t, c.awaitConvergence(t.Context()), "")
+	})
+}

@@ -21,29 +21,53 @@ import (
 type runner struct {
 	*deployment
 	workloads map[string]workload
-	faults    []fault
-	deck      []fault // faults are drawn without replacement, so that a short run covers every kind
+	summaries []string
+}
+
+// scenario is the part of a run that disturbs the cluster.
+type scenario interface {
+	// play starts and ends with a healthy cluster under load.
+	play(ctx context.Context) error
+	summary() string
+}
+
+func newRunner(o campaign.Options, l layout) *runner {
+	return &runner{deployment: &deployment{o: o, layout: l}, workloads: map[string]workload{}}
+}
+
+// faultScenario injects faults into a cluster whose replica sets do not change.
+type faultScenario struct {
+	*runner
+	faults []fault
+	deck   []fault // faults are drawn without replacement, so that a short run covers every kind
 
 	injected              int
 	byName                map[string]int
 	failovers, recoveries []time.Duration
-	summaries             []string
 }
 
-// Run injects o.Rounds faults. It first replaces the process with a copy that runs in private namespaces.
+// Run injects o.Rounds faults.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	r := &runner{deployment: &deployment{o: o}, workloads: map[string]workload{}, byName: map[string]int{}}
+	r := &faultScenario{
+		runner: newRunner(o, layout{hosts: o.Nodes, initial: o.Nodes, controllers: o.Nodes}), byName: map[string]int{},
+	}
 	r.faults = slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return !strings.Contains(f.name, o.Only) })
 	if len(r.faults) == 0 || o.Nodes != 3 && o.Nodes != 5 {
 		return campaign.Result{}, errors.New("-only must match a fault, and -nodes must be 3 or 5")
 	}
+	return r.execute(ctx, r, newWorkloads(o.Nodes))
+}
+
+// execute plays s under the given load. It first replaces the process with a copy that runs in private namespaces.
+func (r *runner) execute(ctx context.Context, s scenario, all map[string]workload) (campaign.Result, error) {
 	if err := netns.Isolate(); err != nil {
 		return campaign.Result{}, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	err := r.run(ctx)
-	result := campaign.Result{Summary: r.summary(), Violations: r.violations()}
+	err := r.run(ctx, s, all)
+	summary := strings.Join(append([]string{s.summary()}, r.summaries...), "; ")
+	result := campaign.Result{Summary: summary, Violations: r.violations()}
 	if ctx.Err() == nil && (err != nil || len(result.Violations) > 0) {
 		if errors.Is(err, campaign.ErrViolated) {
 			err = nil
@@ -53,7 +77,7 @@ func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
 	return result, errors.Join(r.close(), os.RemoveAll(r.dir))
 }
 
-func (r *runner) run(ctx context.Context) error {
+func (r *runner) run(ctx context.Context, s scenario, all map[string]workload) error {
 	selected, err := regexp.Compile(r.o.Workloads)
 	if err != nil {
 		return err
@@ -61,7 +85,6 @@ func (r *runner) run(ctx context.Context) error {
 	if err := r.open(ctx); err != nil {
 		return err
 	}
-	all := newWorkloads(r.o.Nodes)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if !selected.MatchString(name) {
 			continue
@@ -74,10 +97,8 @@ func (r *runner) run(ctx context.Context) error {
 	if err := r.awaitRecovery(ctx); err != nil {
 		return err
 	}
-	for r.injected < r.o.Rounds {
-		if err := r.round(ctx, rand.New(rand.NewPCG(r.o.Seed, uint64(r.injected)))); err != nil {
-			return fmt.Errorf("fault %d: %w", r.injected, err)
-		}
+	if err := s.play(ctx); err != nil {
+		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.workloads)) {
 		summary, err := r.workloads[name].finish(ctx)
@@ -89,8 +110,17 @@ func (r *runner) run(ctx context.Context) error {
 	return errors.Join(r.replicas.awaitConvergence(ctx), r.checkAlive())
 }
 
+func (r *faultScenario) play(ctx context.Context) error {
+	for r.injected < r.o.Rounds {
+		if err := r.round(ctx, rand.New(rand.NewPCG(r.o.Seed, uint64(r.injected)))); err != nil {
+			return fmt.Errorf("fault %d: %w", r.injected, err)
+		}
+	}
+	return nil
+}
+
 // draw returns the faults of one round. On five nodes, half of the rounds add a second fault that destroys no data.
-func (r *runner) draw(random *rand.Rand) []fault {
+func (r *faultScenario) draw(random *rand.Rand) []fault {
 	if len(r.deck) == 0 {
 		r.deck = shuffled(random, r.faults)
 	}
@@ -113,7 +143,7 @@ func shuffled[T any](random *rand.Rand, s []T) []T {
 }
 
 // round injects one or two faults, ends them and waits for the cluster to recover.
-func (r *runner) round(ctx context.Context, random *rand.Rand) error {
+func (r *faultScenario) round(ctx context.Context, random *rand.Rand) error {
 	drawn, nodes := r.draw(random), shuffled(random, r.nodes)
 	// A brief fault ends while the failover may still be in progress. The others outlast the lease.
 	brief := random.IntN(4) == 0 || drawn[0].scope == allNodes
@@ -160,7 +190,7 @@ func (r *runner) round(ctx context.Context, random *rand.Rand) error {
 }
 
 // inject starts a fault. It never destroys a shard's only complete copy, which Leader consistency does not survive.
-func (r *runner) inject(ctx context.Context, f fault, t target) (heal func() error, err error) {
+func (r *faultScenario) inject(ctx context.Context, f fault, t target) (heal func() error, err error) {
 	redundant := func(ctx context.Context) error { return r.checkRedundant(ctx, t.others[0], t.victim) }
 	if f.damage != nil {
 		r.idleLeaderStreams.Store(true)
@@ -222,17 +252,22 @@ func (r *runner) violations() (all []string) {
 	return all
 }
 
-func (r *runner) summary() string {
-	var kinds []string
-	for _, name := range slices.Sorted(maps.Keys(r.byName)) {
-		kinds = append(kinds, fmt.Sprint(r.byName[name], " ", name))
+// formatCounts returns a list such as "2 kill, 1 pause".
+func formatCounts(counts map[string]int) string {
+	var items []string
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		items = append(items, fmt.Sprint(counts[name], " ", name))
 	}
+	return strings.Join(items, ", ")
+}
+
+func (r *faultScenario) summary() string {
 	times := func(name string, d []time.Duration) string {
 		return fmt.Sprintf("%s median %d ms, worst %d ms", name, campaign.Median(d).Milliseconds(),
 			slices.Max(append(d, 0)).Milliseconds())
 	}
-	return strings.Join(append([]string{
-		fmt.Sprintf("%d nodes, %d faults (%s)", r.o.Nodes, r.injected, strings.Join(kinds, ", ")),
+	return strings.Join([]string{
+		fmt.Sprintf("%d nodes, %d faults (%s)", r.o.Nodes, r.injected, formatCounts(r.byName)),
 		times("failover", r.failovers), times("recovery", r.recoveries),
-	}, r.summaries...), "; ")
+	}, "; ")
 }

@@ -38,6 +38,22 @@ func newWorkloads(nodes int) map[string]workload {
 	}
 }
 
+// newMoveWorkloads returns the workloads of the scenarios that move shards. All have one or three replicas.
+func newMoveWorkloads() map[string]workload {
+	return map[string]workload{
+		"quorum":     &streamWorkload{name: "quorum", replicas: 3, consistency: "Quorum", agents: []openAgent{driver.Franz}},
+		"leader":     &streamWorkload{name: "leader", replicas: 3, consistency: "Leader"},
+		unreplicated: &streamWorkload{name: unreplicated, replicas: 1, consistency: "Leader"},
+		"offsets":    &offsetWorkload{},
+		"cache":      &cacheWorkload{},
+		"watch":      &watchWorkload{},
+		"queue":      &queueWorkload{},
+	}
+}
+
+// unreplicated names the stream that has one replica.
+const unreplicated = "single"
+
 // counters implements workload.progress. The zero value is ready and safe for concurrent use.
 type counters struct {
 	mu     sync.Mutex

@@ -1,0 +1,241 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/compat/harness"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+// movesPerRound limits the shards that move to one destination at the same time.
+const movesPerRound = 3
+
+// moveStep is the progress of a move, as far as the metadata shows it.
+type moveStep int
+
+const (
+	copying     moveStep = iota // the destination is a learner
+	handingOver                 // the destination is a replica, and the source still leads
+	takingOver                  // the destination leads, and the source is still a replica
+	deleting                    // the source has left the replica set
+	abandoned                   // the move was cancelled or rolled back
+)
+
+func (s moveStep) String() string {
+	return [...]string{"copying", "handing-over", "taking-over", "deleting", "abandoned"}[s]
+}
+
+// move describes the move of one shard.
+type move struct {
+	shard               apitypes.ShardName
+	source, destination *node
+}
+
+func (m move) String() string {
+	return fmt.Sprintf("%s/%d from %s to %s", m.shard.Stream, m.shard.Shard, m.source.name, m.destination.name)
+}
+
+// stepIn returns the step at which the assignments show the move.
+func (m move) stepIn(all []apitypes.Assignment) moveStep {
+	switch a := all[slices.IndexFunc(all, func(a apitypes.Assignment) bool { return a.ShardName == m.shard })]; {
+	case !slices.Contains(slices.Concat(a.Replicas, a.Target), m.destination.name):
+		return abandoned
+	case !slices.Contains(a.Replicas, m.destination.name):
+		return copying
+	case a.Leader == m.source.name:
+		return handingOver
+	case len(a.Target) > 0:
+		return takingOver
+	}
+	return deleting
+}
+
+// moveFault is a fault and the step of a move at which it strikes.
+type moveFault struct {
+	name   string
+	victim string                                      // "source", "destination" or "controller"
+	inject func(target) (heal func() error, err error) // nil cancels the move
+	step   moveStep
+}
+
+func moveFaults() (all []moveFault) {
+	for step := range abandoned {
+		for _, victim := range []string{"source", "destination", "controller"} {
+			all = append(all, moveFault{"kill-" + victim, victim, kill, step},
+				moveFault{"pause-" + victim, victim, pause, step}, moveFault{"partition-" + victim, victim, cutPeers, step})
+		}
+		if step != deleting {
+			all = append(all, moveFault{name: "cancel", step: step})
+		}
+	}
+	return all
+}
+
+// moveScenario moves shards between four nodes. Each round starts a few moves and aims a fault at the last one.
+type moveScenario struct {
+	*runner
+	faults []moveFault
+
+	started, completed int
+	byName, byStep     map[string]int
+}
+
+// RunMoves starts o.Rounds shard moves and disrupts them.
+func RunMoves(ctx context.Context, o campaign.Options) (campaign.Result, error) {
+	r := &moveScenario{
+		runner: newRunner(o, layout{hosts: 4, initial: 4, controllers: 3}),
+		byName: map[string]int{}, byStep: map[string]int{},
+		faults: slices.DeleteFunc(moveFaults(), func(f moveFault) bool { return !strings.Contains(f.name, o.Only) }),
+	}
+	if len(r.faults) == 0 {
+		return campaign.Result{}, errors.New("-only must match a fault")
+	}
+	r.replicas.factors = []int{1, 3}
+	return r.execute(ctx, r, newMoveWorkloads())
+}
+
+func (r *moveScenario) play(ctx context.Context) error {
+	// Automatic rebalancing would undo the moves.
+	if err := errors.Join(r.felixctl(ctx, "placement pause"), await(ctx, "placement", r.checkSettled)); err != nil {
+		return err
+	}
+	random := rand.New(rand.NewPCG(r.o.Seed, 0))
+	for deck := []moveFault(nil); r.started < r.o.Rounds; deck = deck[1:] {
+		if len(deck) == 0 {
+			deck = shuffled(random, r.faults)
+		}
+		if err := r.round(ctx, random, deck[0]); err != nil {
+			return fmt.Errorf("move %d, %s while %s: %w", r.started, deck[0].name, deck[0].step, err)
+		}
+	}
+	return nil
+}
+
+func (r *moveScenario) round(ctx context.Context, random *rand.Rand, f moveFault) error {
+	var moves []move
+	var controller *node
+	err := await(ctx, "shards to move", func(ctx context.Context) (err error) {
+		if moves, err = r.chooseMoves(ctx, random); err == nil {
+			controller, err = r.controllerLeader(ctx)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, m := range moves {
+		err := await(ctx, "move "+m.String(), func(ctx context.Context) error { return r.start(ctx, controller, m) })
+		if err != nil {
+			return err
+		}
+		r.started++
+	}
+	logf("moves %d/%d: %v", r.started, r.o.Rounds, moves)
+	if err := r.disrupt(ctx, random, f, moves[len(moves)-1], controller); err != nil {
+		return err
+	}
+	if err := errors.Join(r.awaitRecovery(ctx), await(ctx, "the moves to end", r.checkSettled)); err != nil {
+		return err
+	}
+	all, err := r.assignments(ctx, controller)
+	for _, m := range moves {
+		if err == nil && m.stepIn(all) == deleting {
+			r.completed++
+		}
+	}
+	return err
+}
+
+// chooseMoves picks a destination and some shards of which it has no replica.
+func (r *moveScenario) chooseMoves(ctx context.Context, random *rand.Rand) (moves []move, err error) {
+	all, err := r.assignments(ctx, r.nodes[0])
+	count, destination := min(movesPerRound, r.o.Rounds-r.started), shuffled(random, r.nodes)[0]
+	for _, a := range shuffled(random, all) {
+		if a.Stream != probeTopic && a.Leader != "" && !slices.Contains(a.Replicas, destination.name) {
+			moves = append(moves, move{a.ShardName, r.node(a.Leader), destination})
+		}
+	}
+	if len(moves) == 0 {
+		return nil, errors.Join(err, fmt.Errorf("%s has all shards", destination.name))
+	}
+	return moves[:min(count, len(moves))], err
+}
+
+func (r *moveScenario) start(ctx context.Context, via *node, m move) error {
+	s := m.shard
+	payload, err := json.Marshal(apitypes.MoveRequest{
+		TenantID: s.TenantID, Namespace: s.Namespace, Stream: s.Stream, Shard: new(int64(s.Shard)), Kind: &s.Kind,
+		Destination: m.destination.name,
+	})
+	if err == nil {
+		_, err = r.request(ctx, http.MethodPost, via.ip+apiPort, "/v1/shard-moves", payload)
+	}
+	if err != nil && strings.Contains(err.Error(), "already_") {
+		return nil // an earlier attempt succeeded
+	}
+	return err
+}
+
+// disrupt waits until m reaches f's step, injects the fault and ends it.
+func (r *moveScenario) disrupt(ctx context.Context, random *rand.Rand, f moveFault, m move, controller *node) error {
+	reached, err := r.awaitStep(ctx, m, f.step, controller)
+	if err != nil {
+		return err
+	}
+	r.byName[f.name]++
+	r.byStep[reached.String()]++
+	if f.inject == nil {
+		s := m.shard
+		path := fmt.Sprintf("/v1/shard-moves/%s/%s/%s/%d?kind=%s", s.TenantID, s.Namespace, s.Stream, s.Shard, s.Kind)
+		_, err := r.request(ctx, http.MethodDelete, controller.ip+apiPort, path, nil)
+		logf("  cancel while %s: %v", reached, err) // it may come too late
+		return nil
+	}
+	victim := map[string]*node{"source": m.source, "destination": m.destination, "controller": controller}[f.victim]
+	others := slices.DeleteFunc(slices.Clone(r.nodes), func(n *node) bool { return n == victim })
+	// Freeze the other nodes, because setting up a partition takes longer than the rest of the move.
+	frozen := signalAll(others, syscall.SIGSTOP)
+	heal, err := f.inject(target{victim, others, random})
+	logf("  %s %s while %s", f.name, victim.name, reached)
+	duration := time.Duration(random.Int64N(int64(nodeExpiry / 2)))
+	if random.IntN(3) == 0 {
+		duration += nodeExpiry * 5 / 4 // the controller marks the victim as down
+	}
+	err = errors.Join(frozen, err, signalAll(others, syscall.SIGCONT), harness.Sleep(ctx, duration))
+	if heal != nil {
+		err = errors.Join(err, heal())
+	}
+	return errors.Join(err, r.startStopped())
+}
+
+// awaitStep returns the first step from want onward at which it finds m. It polls without a pause, because a step may
+// last only milliseconds.
+func (r *moveScenario) awaitStep(ctx context.Context, m move, want moveStep, via *node) (reached moveStep, err error) {
+	err = await(ctx, "step "+want.String(), func(ctx context.Context) error {
+		for {
+			all, err := r.assignments(ctx, via)
+			if err != nil {
+				return err
+			}
+			if reached = m.stepIn(all); reached >= want {
+				return nil
+			}
+		}
+	})
+	return reached, err
+}
+
+func (r *moveScenario) summary() string {
+	return fmt.Sprintf("%d moves, %d completed; faults: %s; step before the fault: %s",
+		r.started, r.completed, formatCounts(r.byName), formatCounts(r.byStep))
+}
