@@ -168,10 +168,12 @@ func (b *Broker) removeFiles(id ids.TopicID) {
 // queueSegmentBytes is the segment size of a queue state log. It is small because the active segment is not compacted.
 const queueSegmentBytes = 8 << 20
 
-// logConfig returns the config of the shard's log. A queue state log takes only the sync settings from its topic.
-func (s *localShard) logConfig() log.Config {
-	c := logConfig(s.Topic().Config)
-	if s.id.Kind != ids.QueueLog {
+func (s *localShard) logConfig() log.Config { return LogConfig(s.Topic(), s.id.Kind) }
+
+// LogConfig returns the config of a topic's logs. A queue state log takes only the sync settings from its topic.
+func LogConfig(t *cluster.Topic, kind ids.LogKind) log.Config {
+	c := logConfig(t.Config)
+	if kind != ids.QueueLog {
 		return c
 	}
 	return log.Config{

@@ -22,6 +22,9 @@ func (st *storage) Exists(id ids.ShardID) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
+// HasLog reports whether this node has ever written to its copy of a log. It does not open the log.
+func (b *Broker) HasLog(id ids.ShardID) bool { return (*storage)(b).Exists(id) }
+
 // Open opens a log and attaches it to the manager.
 func (st *storage) Open(id ids.ShardID) error {
 	_, err := (*Broker)(st).localShard(id)

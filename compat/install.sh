@@ -79,6 +79,14 @@ build_java bin/java clients/java
 # --- streams: the Kafka Streams word count application ---
 build_java bin/streams streams/java
 
+# --- backup: SeaweedFS, an S3 server ---
+weed=.cache/seaweedfs-4.18
+if [ ! -x "$weed/bin/weed" ]; then
+  command -v micromamba >/dev/null || { echo "install.sh: put micromamba on the PATH to install SeaweedFS" >&2; exit 1; }
+  rm -rf "$weed"
+  micromamba create -q -y -p "$PWD/$weed" --override-channels -c conda-forge seaweedfs=4.18
+fi
+
 # --- connect: MirrorMaker 2, Debezium and PostgreSQL ---
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt postgresql initdb
 connectors=.cache/connectors

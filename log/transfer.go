@@ -75,7 +75,13 @@ func releaseChunks(chunks []Chunk) {
 // ReadTransfer reads about maxBytes for a follower whose log ends at from. The caller must release the result. It
 // returns an *errcode.RangeError if the batch at from was deleted; the follower must then be reset.
 func (l *Log) ReadTransfer(from ids.Offset, maxBytes int) (Transfer, error) {
+	return l.ReadTransferBelow(from, math.MaxInt64, maxBytes)
+}
+
+// ReadTransferBelow is like ReadTransfer, but stops at limit, which must be the end of a batch.
+func (l *Log) ReadTransferBelow(from, limit ids.Offset, maxBytes int) (Transfer, error) {
 	b := l.Bounds()
+	b.End = min(b.End, limit)
 	chunks, _, err := l.Read(max(from, b.Start), b.End, maxBytes, true, nil)
 	if err != nil {
 		return Transfer{}, err
@@ -90,7 +96,7 @@ func (l *Log) ReadTransfer(from ids.Offset, maxBytes int) (Transfer, error) {
 	}
 	t.CompactedEnd = max(t.CompactedEnd, ids.Offset(l.start.Load())) // retention may have deleted those segments
 	first := b.Start
-	err = t.eachBatch(func(h recordbatch.Header, _ []byte) error {
+	err = t.EachBatch(func(h recordbatch.Header, _ []byte) error {
 		first, t.End = min(first, ids.Offset(h.BaseOffset)), ids.Offset(h.NextOffset())
 		return nil
 	})
@@ -104,7 +110,8 @@ func (l *Log) ReadTransfer(from ids.Offset, maxBytes int) (Transfer, error) {
 	return t, nil
 }
 
-func (t *Transfer) eachBatch(visit func(recordbatch.Header, []byte) error) error {
+// EachBatch calls visit for each batch in order, and stops at the first error.
+func (t *Transfer) EachBatch(visit func(recordbatch.Header, []byte) error) error {
 	for _, c := range t.Chunks {
 		for rest := c.Data; len(rest) > 0; {
 			h, batch, tail, err := recordbatch.Next(rest)
@@ -134,7 +141,7 @@ func (l *Log) AppendTransfer(t *Transfer) error {
 			return err
 		}
 	}
-	err := t.eachBatch(func(h recordbatch.Header, batch []byte) error {
+	err := t.EachBatch(func(h recordbatch.Header, batch []byte) error {
 		if ids.Offset(h.BaseOffset) < t.From {
 			return nil // the rest of this empty batch becomes a gap
 		}
@@ -166,7 +173,7 @@ func (l *Log) checkTransfer(t *Transfer) error {
 	}
 	next, epoch := b.End, max(b.Epoch, 0)
 	follows := func(off ids.Offset) bool { return off == next || next < off && off <= t.CompactedEnd }
-	err = t.eachBatch(func(h recordbatch.Header, batch []byte) error {
+	err = t.EachBatch(func(h recordbatch.Header, batch []byte) error {
 		base, end := ids.Offset(h.BaseOffset), ids.Offset(h.NextOffset())
 		if h.RecordCount == 0 && next == t.From {
 			base = max(base, next) // this log may end inside a gap that the leader has filled

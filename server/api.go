@@ -70,6 +70,7 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		DefaultReplicationFactor: n.config.Cluster.DefaultReplicationFactor,
 		MaxConnections:           n.descriptors.httpConnections,
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
+		Backup:                   n.backups,
 		Reports:                  n.collectReports,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.fleet.mover.Lost,
 

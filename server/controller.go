@@ -122,7 +122,7 @@ func (n *Node) openController(ctx context.Context) error {
 		// A new cluster starts with the anonymous tenant.
 		Tenant: n.config.Kafka.AnonymousTenant, Namespace: n.config.Kafka.DefaultNamespace,
 		Memory:   n.memory.Share(budget.Metadata),
-		Defaults: n.topicDefaults(), PendingFeatures: n.config.Cluster.PendingFeatures,
+		Defaults: topicDefaults(&n.config), PendingFeatures: n.config.Cluster.PendingFeatures,
 		Logger: n.rootLogger, Registerer: n.registry,
 	})
 	if err != nil {
@@ -143,8 +143,8 @@ func (n *Node) resignController(ctx context.Context) {
 }
 
 // topicDefaults returns Kafka's default topic config with the node's storage settings applied.
-func (n *Node) topicDefaults() *cluster.TopicConfig {
-	s := &n.config.Storage
+func topicDefaults(settings *config.Config) *cluster.TopicConfig {
+	s := &settings.Storage
 	c := cluster.DefaultTopicConfig()
 	c.SegmentBytes = s.SegmentBytes
 	c.RetentionBytes = s.RetentionBytes

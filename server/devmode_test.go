@@ -62,12 +62,13 @@ func TestDevelopmentTokens(t *testing.T) {
 		"kafka_group":      g.AllowedKafkaGroup(auth.GroupConsume, "default", "g"),
 		"manage_tenant":    g.AllowedTenant(auth.TenantManage, "default"),
 		"make_tenants":     g.AllowedCluster(auth.TenantManage), "see_nodes": g.AllowedCluster(auth.NodeView),
+		"manage_nodes": g.AllowedCluster(auth.NodeManage),
 	} {
 		if !allowed {
 			t.Errorf("%s is not allowed", name)
 		}
 	}
-	if g.AllowedCluster(auth.NodeManage) || g.Allowed(auth.StreamPublish, "other", "any", "thing") {
+	if g.Allowed(auth.StreamPublish, "other", "any", "thing") {
 		t.Error("the development token has excess permissions")
 	}
 	check(n, n.verifiers.api, apiToken)

@@ -55,6 +55,7 @@ type Node struct {
 	peers      *peer.Transport // nil on a standalone node
 	journal    *journal.Journal
 	controller *controller.Controller
+	backups    *backupSource
 	catalog    *catalogWriter
 	fleet      fleetState
 	agent      *fleet.Agent // nil on a standalone node and without the broker role
@@ -164,6 +165,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 	}
 	n.serveReports()
 	n.serveQueueListings()
+	n.serveBackups()
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster
 		err := datadir.Claim(n.config.DataDir, n.config.NodeID, n.config.Kafka.DefaultNamespace, n.membership)
 		if err != nil {

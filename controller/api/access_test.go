@@ -85,7 +85,7 @@ func TestAuthorizationMatrix(t *testing.T) {
 						"acme/*").Replace(perm)
 				}
 				r, _ := newPopulatedFixture(t)
-				r.expect(status, rt.method, path, exact(r, perm), body)
+				r.expect(status, rt.method, path, exact(r, strings.Fields(perm+" "+e.alsoPerm)...), body)
 				r, _ = newPopulatedFixture(t)
 				if rt.auth == authPathTenant {
 					status = 401 // the operator belongs to a different tenant

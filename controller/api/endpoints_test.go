@@ -17,6 +17,8 @@ type endpoint struct {
 	perm            string // the minimal permission that allows the request
 	ok              int    // expected status for the existing resource
 	absent          int    // expected status for the missing resource
+
+	alsoPerm string // required in addition to perm
 }
 
 const (
@@ -80,6 +82,11 @@ var endpoints = map[string]endpoint{
 	},
 	"DELETE /v1/tenants/{tenant}/idp-issuers/{issuer}": {
 		exists: "https:%2F%2Fidp.example", missing: "x", perm: permOperator, ok: 204, absent: 404,
+	},
+	"GET /v1/backup/metadata": {perm: permOperator, alsoPerm: permNodeManage, ok: 200},
+	"GET /v1/backup/logs/{topic}/{log}": {
+		exists: "01000000-0000-0000-0000-000000000000 0", missing: "x 0", perm: permNodeManage, alsoPerm: permOperator,
+		ok: 200, absent: 400,
 	},
 
 	"GET /v1/tenants": {perm: permOperator, ok: 200},

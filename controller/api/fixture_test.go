@@ -76,6 +76,7 @@ func newFixture(t *testing.T, change ...func(*Options)) *fixture {
 	opts := Options{
 		Controller: r.c, Verifier: verifier, Registerer: r.registry, Now: func() time.Time { return r.now },
 		Queues: fakeQueues{},
+		Backup: fakeBackupSource{},
 		Bootstrap: BootstrapOptions{
 			Token: "secret", Previous: "old secret",
 			DevTokens: true, Developer: "p:dev", DeveloperPermissions: func(tenant string) ([]auth.Permission, error) {

@@ -37,6 +37,8 @@ var pathParameters = map[string]string{
 	"cache":     "Cache name.",
 	"user":      "User name.",
 	"issuer":    "Issuer URL, percent-encoded as one segment.",
+	"topic":     "Topic ID.",
+	"log":       "Shard index, followed by .queue for its queue state.",
 	"kid":       "Signing key ID.",
 	"node":      "Node ID.",
 	"shard":     "Zero-based shard index.",
@@ -228,6 +230,8 @@ func (d *documentBuilder) responses(rt *route) object {
 		entry := object{"description": http.StatusText(status)}
 		switch forms := body.(type) {
 		case nil:
+		case binaryBody:
+			entry["content"] = object{binaryType: object{}}
 		case oneOf:
 			var list []any
 			for _, f := range forms {

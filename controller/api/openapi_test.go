@@ -160,7 +160,10 @@ func (r *fixture) checkAgainstOpenAPI(req *http.Request, sent []byte, res testRe
 	schemas.markSeen(rt, res.status)
 	body, success := rt.responses[res.status]
 	method := strings.ToLower(rt.method)
-	switch {
+	switch _, binary := body.(binaryBody); {
+	case binary != (res.header.Get("Content-Type") == binaryType):
+		r.t.Errorf("%s %s: wrong content type for %s", rt.method, rt.path, res)
+	case binary:
 	case success && body == nil:
 		if res.text != "" {
 			r.t.Errorf("%s %s: %s has a body", rt.method, rt.path, res)
@@ -258,7 +261,7 @@ func (r *fixture) callOverNetwork(addr string, rt *route, key string, missing bo
 		r.t.Fatalf("%s %s: %v", rt.method, path, err)
 	}
 	res := testResponse{status: resp.StatusCode, header: resp.Header, text: strings.TrimSpace(string(text))}
-	if kind := resp.Header.Get("Content-Type"); res.text != "" && kind != "application/json" {
+	if kind := resp.Header.Get("Content-Type"); res.text != "" && kind != "application/json" && kind != binaryType {
 		r.t.Errorf("%s %s: content type %q", rt.method, path, kind)
 	}
 	if res.status >= http.StatusInternalServerError && rt.responses != nil ||

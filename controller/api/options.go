@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/backup"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -66,6 +67,8 @@ type Options struct {
 	MoveLimits cluster.MoveLimits
 	// Lost returns the brokers that have been down long enough to be replaced. It is optional.
 	Lost func() []ids.BrokerID
+	// Backup provides the data for backups. It is optional.
+	Backup backup.Source
 	// Bootstrap configures ServeBootstrap.
 	Bootstrap BootstrapOptions
 

@@ -15,6 +15,11 @@ type response struct {
 	body   any
 }
 
+// binaryBody is a response body that is sent unchanged.
+type binaryBody []byte
+
+const binaryType = "application/octet-stream"
+
 // ok returns a 200 response.
 func ok(body any) response { return response{http.StatusOK, body} }
 
@@ -37,6 +42,13 @@ func (s *Server) write(w http.ResponseWriter, a response) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	if a.body == nil {
 		w.WriteHeader(a.status)
+		return
+	}
+	if b, ok := a.body.(binaryBody); ok {
+		h.Set("Content-Type", binaryType)
+		h.Set("Content-Length", strconv.Itoa(len(b)))
+		w.WriteHeader(a.status)
+		_, _ = w.Write(b)
 		return
 	}
 	h.Set("Content-Type", "application/json")

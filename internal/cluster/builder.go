@@ -67,6 +67,9 @@ func (b *Builder) PutNode(n Node) {
 	b.m.nodes = nodes
 }
 
+// DeleteNodes removes all nodes. The caller must reassign every partition.
+func (b *Builder) DeleteNodes() { b.m.nodes = nil }
+
 // SetLastTenantDeletion records the image version of the most recent tenant deletion.
 func (b *Builder) SetLastTenantDeletion(v uint64) { b.m.lastTenantDeletion = v }
 

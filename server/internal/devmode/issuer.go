@@ -62,14 +62,14 @@ func EnableBootstrap(c *config.APIConfig) {
 	c.Bootstrap, c.BootstrapListen, c.BootstrapToken, c.DevTokens = true, "127.0.0.1:0", rand.Text(), true
 }
 
-// Permissions returns the permissions of a development token: full access to the tenant, plus viewing nodes and
-// managing tenants.
+// Permissions returns the permissions of a development token: full access to the tenant, plus managing nodes and
+// tenants.
 func Permissions(tenant string) ([]auth.Permission, error) {
 	inTenant, err := TenantPermissions(tenant)
 	if err != nil {
 		return nil, err
 	}
-	ofCluster, err := auth.ParsePermissions([]string{"tenant.manage:cluster:*", "node.view:cluster:*"})
+	ofCluster, err := auth.ParsePermissions([]string{"tenant.manage:cluster:*", "node.view:cluster:*", "node.manage:cluster:*"})
 	return append(inTenant, ofCluster...), err
 }
 
@@ -129,13 +129,6 @@ func (d *Issuer) Mint(ctx context.Context) error {
 	permissions, err := Permissions(d.tenant)
 	if err != nil {
 		return err
-	}
-	if d.sync != nil { // the user of a local cluster is also its operator
-		manage, err := auth.ParsePermission("node.manage:cluster:*")
-		if err != nil {
-			return err
-		}
-		permissions = append(permissions, manage)
 	}
 	now := d.now()
 	for audience, path := range map[string]string{

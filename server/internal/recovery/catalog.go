@@ -69,7 +69,7 @@ func (c Catalog) Save(dataDir string) (size int, err error) {
 
 // writeFile atomically and durably replaces a file. The temporary name is fixed, so crashes leave at most one.
 func writeFile(name string, content io.Reader) error {
-	if err := makeDirs(filepath.Dir(name)); err != nil {
+	if err := vfs.MkdirAllSync(filepath.Dir(name)); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(name+".tmp", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -89,16 +89,4 @@ func rename(from, to string) error {
 		return err
 	}
 	return vfs.OS{}.SyncDir(filepath.Dir(to))
-}
-
-// makeDirs is like os.MkdirAll, but makes the new directories durable.
-func makeDirs(dir string) error {
-	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	parent := filepath.Dir(dir)
-	if err := makeDirs(parent); err != nil {
-		return err
-	}
-	return errors.Join(os.MkdirAll(dir, 0o700), vfs.OS{}.SyncDir(parent))
 }

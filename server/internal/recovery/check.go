@@ -49,6 +49,9 @@ type State struct {
 // Check examines everything in dir except the logs. It modifies nothing. Damage is described in the result; an error
 // means that the check itself failed.
 func Check(dir string) (*State, error) {
+	if isRestoring(dir) {
+		return nil, fmt.Errorf("the restore of %s did not complete: run felix restore again, or empty the directory", dir)
+	}
 	s := &State{dir: dir}
 	entries, err := os.ReadDir(s.path(shardsName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -22,7 +22,7 @@ func (q quarantine) move(name string) error {
 	if _, err := os.Lstat(from); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	if err := makeDirs(filepath.Dir(to)); err != nil {
+	if err := vfs.MkdirAllSync(filepath.Dir(to)); err != nil {
 		return err
 	}
 	return rename(from, to)
@@ -36,7 +36,7 @@ func (q quarantine) keep(path string) error {
 		return err
 	}
 	to := filepath.Join(q.dir, name)
-	if err := makeDirs(filepath.Dir(to)); err != nil {
+	if err := vfs.MkdirAllSync(filepath.Dir(to)); err != nil {
 		return err
 	}
 	if os.Link(path, to) == nil {

@@ -25,7 +25,7 @@ func Commands(shared *cli.App) []*cobra.Command {
 	return cli.ForServer(cli.ControlServer,
 		append(inNamespaces, a.tenantCommand(), a.namespaceCommand(), a.nodeCommand(), a.rbacCommand(), a.keyCommand(),
 			a.userCommand(), a.issuerCommand(),
-			a.placementCommand(), a.controllerCommand(), a.featuresCommand(), a.clusterCommand())...)
+			a.placementCommand(), a.controllerCommand(), a.featuresCommand(), a.clusterCommand(), a.backupCommand())...)
 }
 
 // withControl returns a cobra RunE function that creates a control API client, calls work and closes the client.

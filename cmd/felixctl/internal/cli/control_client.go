@@ -134,6 +134,12 @@ func (c *ControlClient) NamespacePath(segments ...string) string {
 	return c.TenantPath(append([]string{"namespaces", c.App.Namespace}, segments...)...)
 }
 
+// RawResponse receives a response body that is not JSON. Pass a pointer to it to Do.
+type RawResponse struct {
+	MaxBytes int64
+	Data     []byte
+}
+
 // APIError is an error response from the control API.
 type APIError struct {
 	Status  int
@@ -198,6 +204,10 @@ func (c *ControlClient) send(ctx context.Context, method, path string, in, out a
 		return 0, c.transportError(ctx, err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+	if raw, ok := out.(*RawResponse); ok && resp.StatusCode == http.StatusOK {
+		raw.Data, err = io.ReadAll(http.MaxBytesReader(nil, resp.Body, raw.MaxBytes))
+		return resp.StatusCode, err
+	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
 	if err != nil {
 		return 0, c.transportError(ctx, err)

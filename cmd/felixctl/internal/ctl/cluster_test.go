@@ -58,7 +58,8 @@ func TestPlacement(t *testing.T) {
 	}
 	expectRun(t, cli.ExitOK, "", []string{"placement", "plan", c}, "ACTION  REASON")
 	expectRun(t, cli.ExitOK, "", []string{"placement", "pause", operator, c}, "placement is paused")
-	expectRun(t, cli.ExitRejected, "", []string{"placement", "pause", c}, "node.manage on cluster:*")
+	viewer := "--controlplane-token=" + mintToken(t, dev, nil, "node.view:cluster:*", "tenant.manage:cluster:*")
+	expectRun(t, cli.ExitRejected, "", []string{"placement", "pause", viewer, c}, "node.manage on cluster:*")
 	expectRun(t, cli.ExitOK, "", []string{"placement", "moves", c}, "STEP", "felixctl placement resume")
 	if got := decode[admincmd.MovesView](t, expectRun(t, cli.ExitOK, "", []string{"placement", "moves", "--json", c})); !got.Paused || got.Items == nil {
 		t.Errorf("got %+v", got)

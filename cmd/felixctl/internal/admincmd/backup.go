@@ -1,0 +1,139 @@
+package admincmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/backup"
+	"github.com/felixlog/felix/internal/backup/objectstore"
+)
+
+func (a *app) backupCommand() *cobra.Command {
+	list := &cobra.Command{
+		Use: "ls LOCATION", Aliases: []string{"list"}, Short: "List complete backups", Args: cli.ExactArgs(1),
+		Example: "  felixctl backup ls /mnt/backups/felix", RunE: a.withRepository(a.listBackups),
+	}
+	return cli.ParentCommand("backup", "Create, verify and delete backups", []string{"backups"},
+		a.backupCreateCommand(), list, a.backupVerifyCommand(), a.backupPruneCommand())
+}
+
+// withRepository returns a cobra RunE function that calls work with the location in the first argument.
+func (a *app) withRepository(work func(context.Context, *backup.Repository) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		store, err := objectstore.Open(args[0], a.Proc.Environ)
+		if err != nil {
+			return cli.UsageErrorf("%w", err)
+		}
+		progress := backup.NewProgress(func(line string) { a.Infof("%s", line) })
+		return work(cmd.Context(), &backup.Repository{Store: store, Progress: progress})
+	}
+}
+
+type backupSummary struct {
+	ID         string `json:"id"`
+	ClusterID  string `json:"cluster_id"`
+	Logs       int    `json:"logs"`
+	Bytes      int64  `json:"bytes"`
+	AddedBytes int64  `json:"added_bytes"`
+}
+
+func summarizeBackup(m *backup.Manifest) backupSummary {
+	total, added := m.Size()
+	return backupSummary{ID: m.ID, ClusterID: m.ClusterID, Logs: len(m.Logs), Bytes: total, AddedBytes: added}
+}
+
+func (a *app) backupCreateCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "create LOCATION", Short: "Back up the running cluster", Args: cli.ExactArgs(1),
+		Long: "Back up the running cluster. Only records that the previous backup lacks are copied. The backup contains\n" +
+			"the private signing keys. Restore it with felix restore.\n\n" + objectstore.Help,
+		Example: "  felixctl backup create /mnt/backups/felix",
+	}
+	full := cmd.Flags().Bool("full", false, "copy everything, without using earlier backups")
+	retry := cmd.Flags().Duration("retry", 2*time.Minute, "how long to wait for an unavailable shard or node")
+	cmd.RunE = a.withRepository(func(ctx context.Context, repo *backup.Repository) error {
+		source := &backupSource{app: a.App, retry: *retry}
+		defer source.close()
+		m, err := repo.Create(ctx, source, time.Now(), *full)
+		if err != nil {
+			return err
+		}
+		s := summarizeBackup(m)
+		return a.PrintDone(s, "created backup %s: %s, of which %s is new", s.ID, cli.FormatBytes(s.Bytes),
+			cli.FormatBytes(s.AddedBytes))
+	})
+	return cmd
+}
+
+func (a *app) listBackups(ctx context.Context, repo *backup.Repository) error {
+	list, err := repo.List(ctx)
+	if err != nil {
+		return err
+	}
+	out := a.NewListWriter("ID", "CLUSTER", "LOGS", "SIZE", "ADDED")
+	var problems []error // one damaged manifest must not hide the other backups
+	for _, id := range list {
+		m, err := repo.Load(ctx, id)
+		if err == nil {
+			s := summarizeBackup(m)
+			err = out.Add(s, id, s.ClusterID, strconv.Itoa(s.Logs), cli.FormatBytes(s.Bytes), cli.FormatBytes(s.AddedBytes))
+		}
+		problems = append(problems, err)
+	}
+	return errors.Join(append(problems, out.Finish())...)
+}
+
+func (a *app) backupVerifyCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "verify LOCATION", Short: "Read a backup and verify all checksums", Args: cli.ExactArgs(1),
+		Example: "  felixctl backup verify /mnt/backups/felix",
+	}
+	id := cmd.Flags().String("backup", "", "`ID` of the backup (default the newest)")
+	cmd.RunE = a.withRepository(func(ctx context.Context, repo *backup.Repository) error {
+		m, err := repo.Load(ctx, *id)
+		if err != nil {
+			return err
+		}
+		if err := repo.Verify(ctx, m); err != nil {
+			return fmt.Errorf("%w; replace a damaged backup with felixctl backup create --full", err)
+		}
+		return a.PrintDone(summarizeBackup(m), "backup %s is intact", m.ID)
+	})
+	return cmd
+}
+
+func (a *app) backupPruneCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "prune LOCATION", Short: "Delete all but the newest backups", Args: cli.ExactArgs(1),
+		Example: "  felixctl backup prune /mnt/backups/felix --keep 7",
+	}
+	keep := cmd.Flags().Int("keep", 0, "number of backups to keep (required)")
+	cmd.RunE = a.withRepository(func(ctx context.Context, repo *backup.Repository) error {
+		if *keep < 1 {
+			return cli.UsageErrorf("--keep must be at least 1")
+		}
+		list, err := repo.List(ctx)
+		if err != nil {
+			return err
+		} else if len(list) == 0 {
+			return cli.NotFoundErrorf("the location has no complete backup")
+		}
+		n := max(0, len(list)-*keep)
+		if err := a.Confirm("permanently delete " + cli.CountNoun(n, "backup") + " older than " + list[n]); err != nil {
+			return err
+		}
+		freed, err := repo.Prune(ctx, list[n])
+		if err != nil {
+			return err
+		}
+		return a.PrintDone(map[string]any{"deleted": list[:n], "freed_bytes": freed}, "deleted %s and freed %s",
+			cli.CountNoun(n, "backup"), cli.FormatBytes(freed))
+	})
+	return cmd
+}

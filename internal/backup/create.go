@@ -1,0 +1,221 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const (
+	// maxAttempts limits how often the copy of one log starts over.
+	maxAttempts = 10
+	// A copy keeps records that the cluster later compacts. It is replaced once it is this many times the log's size.
+	maxGrowth = 3
+)
+
+var errOutdated = errors.New("retention or compaction deletes records faster than they are copied")
+
+// creation is one run of Create.
+type creation struct {
+	*Repository
+	source   Source
+	id       string
+	previous map[LogID]Log // intact copies in the previous backup
+}
+
+// Create takes a backup. Unless full is set, it copies only the records that the newest backup lacks.
+func (r *Repository) Create(ctx context.Context, source Source, now time.Time, full bool) (*Manifest, error) {
+	c := &creation{Repository: r, source: source, id: newID(now), previous: map[LogID]Log{}}
+	parent, err := r.newest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if parent >= c.id {
+		return nil, fmt.Errorf("backup %s is dated in the future: check this machine's clock", parent)
+	}
+	catalog, _, err := c.metadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if parent != "" && !full {
+		if err := c.loadPrevious(ctx, parent, catalog.ClusterID); err != nil {
+			return nil, fmt.Errorf("%w; use --full for a backup that does not depend on it", err)
+		}
+	}
+	m, err := c.copyCluster(ctx, catalog)
+	if err != nil {
+		return nil, err
+	}
+	return m, c.commit(ctx, m, parent)
+}
+
+func (c *creation) metadata(ctx context.Context) (catalog Catalog, snapshot []byte, _ error) {
+	b, err := c.source.Metadata(ctx)
+	if err == nil {
+		snapshot, err = unseal(b, &catalog)
+	}
+	return catalog, snapshot, err
+}
+
+func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error {
+	m, err := c.Load(ctx, id)
+	if err != nil {
+		return err
+	}
+	if m.ClusterID != clusterID {
+		return fmt.Errorf("backup %s is of cluster %s, not %s", id, m.ClusterID, clusterID)
+	}
+	stored, err := c.Store.List(ctx, dataDir)
+	for _, l := range m.Logs {
+		if !slices.ContainsFunc(l.Chunks, func(k Chunk) bool { return !inventory(stored).has(k.Object) }) {
+			c.previous[l.ID] = l
+		}
+	}
+	return err
+}
+
+// copyCluster copies the state logs, then the records and then the metadata. Each refers only to what is copied later,
+// so no reference is ahead of its target.
+func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, error) {
+	copies := map[LogID]*Log{}
+	if err := c.copyLogs(ctx, first.State, "group, queue and cache logs", copies); err != nil {
+		return nil, err
+	}
+	second, _, err := c.metadata(ctx) // groups may have committed offsets for new topics
+	if err != nil {
+		return nil, err
+	}
+	if err := c.copyLogs(ctx, second.Records, "shards", copies); err != nil {
+		return nil, err
+	}
+	last, snapshot, err := c.metadata(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if last.ClusterID != first.ClusterID {
+		return nil, errors.New("the control API addresses belong to different clusters")
+	}
+	m := &Manifest{Version: formatVersion, ID: c.id, ClusterID: last.ClusterID}
+	for _, id := range slices.Concat(last.State, last.Records) {
+		if l, listed := copies[id]; listed && l == nil {
+			return nil, fmt.Errorf("log %s was reported as deleted, but it exists", id)
+		} else if listed && l.End > 0 {
+			m.Logs = append(m.Logs, *l)
+		}
+	}
+	m.Metadata, err = c.put(ctx, snapshot)
+	return m, err
+}
+
+// copyLogs adds a copy of each log to copies, or nil if its topic has been deleted.
+func (c *creation) copyLogs(ctx context.Context, list []LogID, unit string, copies map[LogID]*Log) error {
+	logs := make([]*Log, len(list))
+	err := c.Each(ctx, len(list), unit, func(ctx context.Context, i int) (err error) {
+		logs[i], err = c.copyLog(ctx, list[i], c.previous[list[i]])
+		for attempt := 1; attempt < maxAttempts && errors.Is(err, errOutdated); attempt++ {
+			logs[i], err = c.copyLog(ctx, list[i], Log{})
+		}
+		if err != nil {
+			return fmt.Errorf("copy log %s: %w", list[i], err)
+		}
+		return nil
+	})
+	for i, id := range list {
+		copies[id] = logs[i]
+	}
+	return err
+}
+
+// copyLog brings the copy l, which may be empty, up to date. It returns errOutdated if it must start over.
+func (c *creation) copyLog(ctx context.Context, id LogID, l Log) (*Log, error) {
+	var head Head
+	producers, err := c.read(ctx, id, ids.NoOffset, &head)
+	if err != nil || head.Deleted {
+		return nil, err
+	}
+	l.Chunks = slices.DeleteFunc(slices.Clone(l.Chunks), func(k Chunk) bool { return k.End <= head.Start })
+	if len(l.Chunks) == 0 || head.Base < l.Base || l.End > head.Committed || l.Bytes() > maxGrowth*head.Bytes {
+		l = Log{ID: id, End: head.Base, Epoch: head.BaseEpoch}
+	}
+	if l.Origin = head.Origin; l.Base > 0 {
+		if l.Producers, err = c.put(ctx, producers); err != nil {
+			return nil, err
+		}
+	}
+	if head.Base == head.Committed {
+		return &l, nil
+	}
+	return &l, c.extend(ctx, &l, head.Committed)
+}
+
+// extend appends chunks to l until it ends at or after target. It reads at least once, to compare l with the log.
+func (c *creation) extend(ctx context.Context, l *Log, target ids.Offset) error {
+	for more := true; more; more = l.End < target {
+		var r Range
+		batches, err := c.read(ctx, l.ID, l.End, &r)
+		switch {
+		case err != nil:
+			return err
+		case !l.canContinue(&r), r.End <= l.End && l.End < target:
+			return errOutdated
+		case r.End <= l.End:
+			return nil
+		}
+		o, err := c.put(ctx, batches)
+		if err != nil {
+			return err
+		}
+		if len(l.Chunks) == 0 || r.PurgedEnd < l.PurgedEnd {
+			l.PurgedEnd = r.PurgedEnd
+		}
+		l.Chunks, l.End, l.Epoch = append(l.Chunks, Chunk{o, r.End}), r.End, r.Epoch
+		target = max(target, r.SupersededBelow)
+	}
+	return nil
+}
+
+// canContinue reports whether r, which was read at the end of l, can be appended to it.
+func (l *Log) canContinue(r *Range) bool {
+	diverged := r.PreviousEpoch != l.Epoch
+	missedTombstones := r.PurgedEnd > max(l.End, l.PurgedEnd)
+	return !r.OutOfRange && (len(l.Chunks) == 0 || !diverged && !missedTombstones)
+}
+
+func (c *creation) read(ctx context.Context, id LogID, from ids.Offset, header any) ([]byte, error) {
+	b, err := c.source.Read(ctx, id, from)
+	if err != nil {
+		return nil, err
+	}
+	return unseal(b, header)
+}
+
+func (c *creation) put(ctx context.Context, data []byte) (Object, error) {
+	o := Object{Name: dataDir + c.id + "/" + checksum(data), Bytes: int64(len(data))}
+	defer c.Progress.Add(0, len(data))
+	return o, c.Store.Put(ctx, o.Name, data)
+}
+
+// commit writes the manifest, which makes the backup visible.
+func (c *creation) commit(ctx context.Context, m *Manifest, parent string) error {
+	b, err := Seal(m)
+	if err != nil {
+		return err
+	}
+	if _, err := decodeManifest(b); err != nil {
+		return err
+	}
+	if err := c.CheckComplete(ctx, m); err != nil {
+		return err
+	}
+	// Prune protects a running backup only while its parent is the newest one.
+	if newest, err := c.newest(ctx); err != nil {
+		return err
+	} else if newest != parent {
+		return fmt.Errorf("backup %s completed in the meantime: run one backup per location at a time", newest)
+	}
+	return c.Store.Put(ctx, manifestDir+m.ID, b)
+}

@@ -1,0 +1,46 @@
+package backup
+
+import (
+	"context"
+
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Source is a running cluster. Its methods return envelopes (see Seal) and may be called concurrently.
+type Source interface {
+	// Metadata returns a Catalog, with a metadata snapshot as the payload. It includes all acknowledged changes.
+	Metadata(ctx context.Context) ([]byte, error)
+	// Read returns a Range with the committed batches that start at from. If from is ids.NoOffset, it returns a Head.
+	Read(ctx context.Context, id LogID, from ids.Offset) ([]byte, error)
+}
+
+// Catalog lists the durable logs of a cluster.
+type Catalog struct {
+	ClusterID string `json:"cluster_id"`
+	// State lists the logs that may refer to offsets in other logs: consumer groups, queues and caches.
+	State   []LogID `json:"state"`
+	Records []LogID `json:"records"`
+}
+
+// Head describes a log once all records that were acknowledged before the request are committed. Its payload is the
+// producer state at Base.
+type Head struct {
+	Origin
+	Committed ids.Offset `json:"committed"`
+	Bytes     int64      `json:"bytes"` // size on disk
+	Deleted   bool       `json:"deleted,omitempty"`
+}
+
+// Range describes the result of a read. Its payload is a sequence of record batches.
+type Range struct {
+	// OutOfRange reports that the requested offset, or the topic, no longer exists. No other field is set.
+	OutOfRange bool `json:"out_of_range,omitempty"`
+
+	End ids.Offset `json:"end"`
+	// PreviousEpoch is the leader epoch of the record before the range, or ids.NoEpoch if that record was deleted.
+	PreviousEpoch ids.LeaderEpoch `json:"previous_epoch"`
+	Epoch         ids.LeaderEpoch `json:"epoch"`
+	PurgedEnd     ids.Offset      `json:"purged_end"`
+	// SupersededBelow is set if compaction has removed records from the range. Their replacements are below it.
+	SupersededBelow ids.Offset `json:"superseded_below,omitempty"`
+}

@@ -1,0 +1,2 @@
+// Package archive converts between logs and the messages and objects of package backup.
+package archive

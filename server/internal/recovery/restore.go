@@ -1,0 +1,231 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/backup"
+	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/vfs"
+	"github.com/felixlog/felix/log"
+	"github.com/felixlog/felix/log/journal"
+	"github.com/felixlog/felix/server/internal/archive"
+	"github.com/felixlog/felix/server/internal/datadir"
+)
+
+const (
+	// restoringName exists while a restore is incomplete.
+	restoringName = "RESTORING"
+	// unknownPeerAddr marks a broker as a cluster member until it registers its address.
+	unknownPeerAddr = "0.0.0.0:0"
+)
+
+// stateDirs are the directories that a restore fills.
+var stateDirs = []string{shardsName, journalName, raftName, filepath.Dir(identityName)}
+
+// Restore fills one node's data directory from a backup. Every node of the new cluster computes the same metadata
+// and downloads only its own replicas.
+type Restore struct {
+	Repository *backup.Repository
+	Manifest   *backup.Manifest
+	Dir        string
+	Node       ids.NodeID
+	Defaults   *cluster.TopicConfig
+
+	// These fields must be equal on all nodes.
+	Name        string         // distinguishes this cluster from others that are restored from the same backup
+	Brokers     []cluster.Node // with only ID and Rack
+	Controllers []ids.NodeID   // empty for a standalone node
+}
+
+// Restored summarizes a restore.
+type Restored struct {
+	ClusterID string
+	Logs      int
+	Bytes     int64
+}
+
+// Run restores the node. It verifies the node's share of the backup before it changes anything. If it fails after that,
+// the directory cannot be used until another Run has completed.
+func (r *Restore) Run(ctx context.Context) (_ Restored, err error) {
+	if err := r.checkEmpty(); err != nil {
+		return Restored{}, err
+	}
+	img, err := r.plan(ctx)
+	if err != nil {
+		return Restored{}, err
+	}
+	share := r.share(img)
+	if err := r.Repository.Verify(ctx, share); err != nil {
+		return Restored{}, err
+	}
+	if err := vfs.MkdirAllSync(r.Dir); err != nil {
+		return Restored{}, err
+	}
+	lock, err := datadir.Acquire(r.Dir)
+	if err != nil {
+		return Restored{}, err
+	}
+	defer func() { err = errors.Join(err, lock.Release()) }()
+	if err := r.checkEmpty(); err != nil { // a node may have run since the first check
+		return Restored{}, err
+	}
+	if err := writeFile(r.path(restoringName), strings.NewReader(r.Manifest.ID+"\n")); err != nil {
+		return Restored{}, err
+	}
+	if err := r.write(ctx, img, share.Logs); err != nil {
+		return Restored{}, fmt.Errorf("%w; run the restore again", err)
+	}
+	done := Restored{ClusterID: img.ClusterID(), Logs: len(share.Logs)}
+	done.Bytes, _ = share.Size()
+	return done, errors.Join(os.Remove(r.path(restoringName)), vfs.OS{}.SyncDir(r.Dir))
+}
+
+func (r *Restore) path(name string) string { return filepath.Join(r.Dir, name) }
+
+func isRestoring(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, restoringName))
+	return err == nil
+}
+
+// stateFiles lists the contents of stateDirs. The directories themselves may be mount points.
+func (r *Restore) stateFiles() (files []string, _ error) {
+	for _, dir := range stateDirs {
+		entries, err := os.ReadDir(r.path(dir))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		for _, e := range entries {
+			if e.Name() != "lost+found" {
+				files = append(files, filepath.Join(r.Dir, dir, e.Name()))
+			}
+		}
+	}
+	return files, nil
+}
+
+func (r *Restore) checkEmpty() error {
+	files, err := r.stateFiles()
+	if len(files) > 0 && !isRestoring(r.Dir) {
+		return fmt.Errorf("data directory %s already holds data: move it aside, or choose another --data-dir", r.Dir)
+	}
+	return err
+}
+
+// clear removes the files of an incomplete restore.
+func (r *Restore) clear() error {
+	files, err := r.stateFiles()
+	for _, name := range files {
+		err = errors.Join(err, os.RemoveAll(name))
+	}
+	return errors.Join(err, os.RemoveAll(r.path(raftName)))
+}
+
+// plan returns the metadata of the new cluster.
+func (r *Restore) plan(ctx context.Context) (*cluster.Image, error) {
+	if err := r.Repository.CheckComplete(ctx, r.Manifest); err != nil {
+		return nil, err
+	}
+	snapshot, err := r.Repository.Get(ctx, r.Manifest.Metadata)
+	if err != nil {
+		return nil, err
+	}
+	img, err := controller.DecodeSnapshot(snapshot, r.Defaults)
+	if err != nil {
+		return nil, err
+	}
+	for _, l := range r.Manifest.Logs {
+		if p := partitionOf(img, l.ID.ShardID); p == nil || p.Epoch < l.Epoch {
+			return nil, fmt.Errorf("the backup is corrupt: log %s does not match the metadata", l.ID)
+		}
+	}
+	img = new(usage).advance(img) // clients may hold epochs and producer IDs from after the backup
+	img = cluster.NewBuilder(img).Build(raftstore.NextLineage(img.Version()))
+	nodes := slices.Clone(r.Brokers)
+	slices.SortFunc(nodes, func(a, b cluster.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
+	for i := range nodes {
+		if n := &nodes[i]; len(r.Controllers) > 0 {
+			// A node that starts without a restore has another directory ID, so its empty logs are not trusted.
+			n.PeerAddr, n.Directory, n.Incarnation = unknownPeerAddr, restoredDirectoryID(n.ID), 1
+		}
+	}
+	return controller.Relocate(img, nodes, fmt.Sprintln(r.Manifest.ID, r.Name, r.founder()))
+}
+
+func restoredDirectoryID(node ids.NodeID) string { return "restored-" + string(node) }
+
+// founder returns the controller that receives the metadata. The others join it when they start.
+func (r *Restore) founder() ids.NodeID {
+	if len(r.Controllers) == 0 {
+		return r.Node
+	}
+	return slices.Min(r.Controllers)
+}
+
+// share returns the part of the backup that this node stores.
+func (r *Restore) share(img *cluster.Image) *backup.Manifest {
+	self, isBroker := img.NodeByID(r.Node)
+	m := *r.Manifest
+	m.Logs = slices.DeleteFunc(slices.Clone(m.Logs), func(l backup.Log) bool {
+		return !isBroker || !partitionOf(img, l.ID.ShardID).HasCopy(self.Broker)
+	})
+	return &m
+}
+
+func (r *Restore) write(ctx context.Context, img *cluster.Image, logs []backup.Log) error {
+	if err := r.clear(); err != nil {
+		return err
+	}
+	if err := r.writeLogs(ctx, img, logs); err != nil {
+		return err
+	}
+	if r.Node == r.founder() {
+		if err := raftstore.Create(r.path(raftName), r.Node, img.Version(), controller.EncodeSnapshot(img)); err != nil {
+			return err
+		}
+	}
+	var m datadir.Membership
+	if len(r.Controllers) > 0 {
+		m = datadir.Membership{ClusterID: img.ClusterID(), DirectoryID: restoredDirectoryID(r.Node), Incarnation: 1}
+	}
+	return datadir.Claim(r.Dir, string(r.Node), "", m)
+}
+
+// writeLogs writes the logs and the journal, and leaves them as a clean shutdown would.
+func (r *Restore) writeLogs(ctx context.Context, img *cluster.Image, logs []backup.Log) error {
+	j, err := journal.Open(vfs.OS{}, r.path(journalName), journal.Options{})
+	if err != nil {
+		return err
+	}
+	syncer := log.NewSyncer(log.SyncNone, time.Second, backup.Workers)
+	shared := &log.Shared{FS: vfs.OS{}, Pool: buf.NewPool(0), Journal: j, Syncer: syncer}
+	syncer.Start()
+	err = r.Repository.Each(ctx, len(logs), "logs", func(ctx context.Context, i int) error {
+		id := logs[i].ID.ShardID
+		l, err := log.Open(log.Options{
+			Shared: shared, Dir: filepath.Join(r.Dir, shardsName, id.String()), Shard: id, Name: id.String(),
+			Config: broker.LogConfig(img.TopicByID(id.Topic), id.Kind),
+		})
+		if err != nil {
+			return err
+		}
+		return errors.Join(archive.Import(ctx, r.Repository, &logs[i], l), l.Close(true))
+	})
+	syncer.Close()
+	if err == nil {
+		err = j.MarkCleanShutdown()
+	}
+	return errors.Join(err, j.Close())
+}
