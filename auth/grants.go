@@ -18,6 +18,8 @@ type Grants struct {
 	groups     [actionEnd][]Object
 	keys       [actionEnd][]Object
 	nodes      map[string]actionSet
+
+	kafkaTopics, kafkaGroups patternIndex
 }
 
 // actionSet is a bit set of actions.
@@ -84,6 +86,10 @@ func NewGrants(tenant string, list []Permission) *Grants {
 			g.keys[p.Action] = append(g.keys[p.Action], o)
 		case GroupObject:
 			g.groups[p.Action] = append(g.groups[p.Action], o)
+		case KafkaTopicObject:
+			g.kafkaTopics.add(p)
+		case KafkaGroupObject:
+			g.kafkaGroups.add(p)
 		case ClusterObject:
 			g.onCluster |= 1 << p.Action
 		case NodeObject:

@@ -39,6 +39,15 @@ const (
 	NodeView
 	NodeManage
 	TokenDelegate
+	KafkaRead
+	KafkaWrite
+	KafkaCreate
+	KafkaDelete
+	KafkaAlter
+	KafkaDescribe
+	KafkaDescribeConfigs
+	KafkaAlterConfigs
+	KafkaAll
 	actionEnd
 )
 
@@ -67,6 +76,15 @@ var actions = [actionEnd]struct {
 	NodeView:             {"node.view", 1 << ClusterObject},
 	NodeManage:           {"node.manage", 1<<ClusterObject | 1<<NodeObject},
 	TokenDelegate:        {"token.delegate", 1 << TenantObject},
+	KafkaRead:            {"kafka.read", kafkaKinds},
+	KafkaWrite:           {"kafka.write", 1 << KafkaTopicObject},
+	KafkaCreate:          {"kafka.create", 1 << KafkaTopicObject},
+	KafkaDelete:          {"kafka.delete", kafkaKinds},
+	KafkaAlter:           {"kafka.alter", 1 << KafkaTopicObject},
+	KafkaDescribe:        {"kafka.describe", kafkaKinds},
+	KafkaDescribeConfigs: {"kafka.describe_configs", 1 << KafkaTopicObject},
+	KafkaAlterConfigs:    {"kafka.alter_configs", 1 << KafkaTopicObject},
+	KafkaAll:             {"kafka.all", kafkaKinds},
 }
 
 // String returns the action's name as used in policies and tokens, or "" for an invalid action.
@@ -100,6 +118,8 @@ const (
 	GroupObject
 	ClusterObject
 	NodeObject
+	KafkaTopicObject // a Kafka topic name or prefix, in Leaf
+	KafkaGroupObject // a Kafka group ID or prefix, in Leaf
 )
 
 // kindSet is a bit set of object kinds.
@@ -111,7 +131,7 @@ func (s kindSet) has(k ObjectKind) bool { return s&(1<<k) != 0 }
 var kindByPrefix = map[string]ObjectKind{
 	"tenant": TenantObject, "namespace": NamespaceObject, "stream": StreamObject, "cache": CacheObject,
 	"group":   GroupObject,
-	"cluster": ClusterObject, "node": NodeObject,
+	"cluster": ClusterObject, "node": NodeObject, "kafka-topic": KafkaTopicObject, "kafka-group": KafkaGroupObject,
 }
 
 // Any is the wildcard that matches every name in one segment of an object. It is not a valid name itself.
@@ -125,7 +145,7 @@ type Object struct {
 	Namespace string // Any in namespace:t/*, stream:t/*/* and cache:t/*/* only
 	Name      string // stream, cache or node name, or Any
 	Leaf      string // group (Any for all groups) or cache key
-	Prefix    bool   // Leaf is a cache key prefix
+	Prefix    bool   // Leaf is a prefix
 }
 
 // String returns the object in the syntax of policies and tokens.
@@ -151,6 +171,10 @@ func (o Object) String() string {
 		return "cluster:" + Any
 	case NodeObject:
 		return "node:" + o.Name
+	case KafkaTopicObject:
+		return "kafka-topic:" + o.kafkaPattern()
+	case KafkaGroupObject:
+		return "kafka-group:" + o.kafkaPattern()
 	default:
 		return ""
 	}
@@ -169,7 +193,8 @@ func ParseObject(s string) (Object, error) {
 	word, rest, ok := strings.Cut(s, ":")
 	kind, known := kindByPrefix[word]
 	if !ok || !known {
-		return bad("must start with tenant:, namespace:, stream:, cache:, group:, cluster: or node:")
+		return bad("must start with tenant:, namespace:, stream:, cache:, group:, kafka-topic:, kafka-group:, " +
+			"cluster: or node:")
 	}
 	o, problem := Object{Kind: kind}, ""
 	switch kind {
@@ -191,6 +216,8 @@ func ParseObject(s string) (Object, error) {
 	case NodeObject:
 		o.Name = rest
 		problem = checkNames(rest)
+	case KafkaTopicObject, KafkaGroupObject:
+		problem = o.parseKafka(rest)
 	case KeyObject: // has no prefix of its own; see parseCache
 	}
 	if problem != "" {

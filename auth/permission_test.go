@@ -17,6 +17,8 @@ func TestActionNames(t *testing.T) {
 		"group.consume", "group.manage",
 		"ns.manage", "tenant.manage", "rbac.view", "rbac.policy.manage", "rbac.assignment.manage", "node.view",
 		"node.manage", "token.delegate",
+		"kafka.read", "kafka.write", "kafka.create", "kafka.delete", "kafka.alter", "kafka.describe",
+		"kafka.describe_configs", "kafka.alter_configs", "kafka.all",
 	}
 	var got []string
 	for a := StreamPublish; a < actionEnd; a++ {

@@ -71,7 +71,7 @@ func (b *Broker) CreateTopics(ctx context.Context, caller *Caller, topics []NewT
 	out := newTopicResults(len(topics))
 	for i := range topics {
 		t := &topics[i]
-		if !caller.Allowed(StreamManage, t.Namespace, t.Stream) {
+		if !caller.Allowed(TopicCreate, t.Namespace, t.Stream) {
 			out.deny(i, t.Namespace, t.Stream)
 			continue
 		}
@@ -118,7 +118,7 @@ func (b *Broker) DeleteTopics(ctx context.Context, caller *Caller, topics []Topi
 	cmd := cluster.DeleteTopics{Topics: make([]cluster.TopicRef, 0, len(topics))}
 	out := newTopicResults(len(topics))
 	for i := range topics {
-		if ref, ok := b.resolve(caller, &topics[i], i, out); ok {
+		if ref, ok := b.resolve(caller, TopicDelete, &topics[i], i, out); ok {
 			cmd.Topics = append(cmd.Topics, ref)
 		}
 	}
@@ -134,7 +134,7 @@ func (b *Broker) CreatePartitions(
 	cmd := cluster.CreatePartitions{Topics: make([]cluster.NewPartitions, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
-		if ref, ok := b.resolve(caller, &topics[i].Topic, i, out); ok {
+		if ref, ok := b.resolve(caller, TopicAlter, &topics[i].Topic, i, out); ok {
 			cmd.Topics = append(cmd.Topics, cluster.NewPartitions{
 				Topic: ref, Count: topics[i].Count, Assignment: topics[i].Assignment,
 			})
@@ -149,7 +149,7 @@ func (b *Broker) ReassignPartitions(ctx context.Context, caller *Caller, changes
 	var cmd cluster.ReassignPartitions
 	out := newTopicResults(len(changes))
 	for i, change := range changes {
-		if _, ok := b.resolve(caller, &TopicName{ID: change.Topic}, i, out); ok {
+		if _, ok := b.resolve(caller, StreamManage, &TopicName{ID: change.Topic}, i, out); ok {
 			cmd.Changes = append(cmd.Changes, change)
 		}
 	}
@@ -164,7 +164,7 @@ func (b *Broker) AlterTopicConfigs(
 	cmd := cluster.SetTopicConfigs{Topics: make([]cluster.TopicConfigChange, 0, len(topics)), ValidateOnly: validateOnly}
 	out := newTopicResults(len(topics))
 	for i := range topics {
-		ref, ok := b.resolve(caller, &topics[i].Topic, i, out)
+		ref, ok := b.resolve(caller, TopicAlterConfigs, &topics[i].Topic, i, out)
 		if !ok {
 			continue
 		}
@@ -210,34 +210,37 @@ func (b *Broker) alterCluster(ctx context.Context, caller *Caller, cmd cluster.C
 	return res.Err
 }
 
-// resolve looks up the topic of request item i, checks that the caller may manage it, and records the result in out.
+// ChangeAccess applies a command that changes the users or access rules of the caller's tenant. The front end must have
+// authorized it.
+func (b *Broker) ChangeAccess(ctx context.Context, caller *Caller, cmd cluster.Command) error {
+	res, err := b.opts.Metadata.Propose(ctx, caller.guard(cmd))
+	if err != nil {
+		return err
+	}
+	return res.Err
+}
+
+// resolve looks up the topic of request item i, authorizes the action on it, and records the result in out.
 // A topic ID that the caller may not describe is reported as unknown.
-func (b *Broker) resolve(caller *Caller, t *TopicName, i int, out *topicResults) (cluster.TopicRef, bool) {
+func (b *Broker) resolve(
+	caller *Caller, action Action, t *TopicName, i int, out *topicResults,
+) (cluster.TopicRef, bool) {
 	namespace, stream := t.Namespace, t.Stream
 	if !t.ID.IsZero() {
 		have := b.Image().TopicByID(t.ID)
-		if have == nil || !caller.Authenticated() || have.Tenant != caller.Tenant || have.Internal || !canDescribe(caller, have) {
+		if have == nil || !caller.Authenticated() || have.Tenant != caller.Tenant || have.Internal ||
+			!caller.Allowed(TopicDescribe, have.Namespace, have.Name) {
 			out.results[i].Err = errcode.Newf(errcode.UnknownTopicID, "there is no topic with id %s", t.ID.Base64())
 			return cluster.TopicRef{}, false
 		}
 		namespace, stream = have.Namespace, have.Name
 	}
-	if !caller.Allowed(StreamManage, namespace, stream) {
+	if !caller.Allowed(action, namespace, stream) {
 		out.deny(i, namespace, stream)
 		return cluster.TopicRef{}, false
 	}
 	out.include(i)
 	return cluster.TopicRef{ID: t.ID, Tenant: caller.Tenant, Namespace: namespace, Name: stream}, true
-}
-
-// canDescribe reports whether the caller may learn that t exists. Any permission on the stream allows that.
-func canDescribe(caller *Caller, t *cluster.Topic) bool {
-	for _, a := range []Action{StreamManage, StreamPublish, StreamSubscribe} {
-		if caller.Allowed(a, t.Namespace, t.Name) {
-			return true
-		}
-	}
-	return false
 }
 
 // topicResults collects the results of an admin request in which some items fail locally and the rest are proposed to

@@ -14,10 +14,32 @@ const (
 	TenantManage // describe and alter client quotas
 	GroupConsume // list and join a group, and fetch and commit its offsets
 	GroupManage  // delete a group or its offsets
+
+	// These are the parts of the actions above that a Kafka ACL can grant separately. See impliedBy.
+	TopicCreate
+	TopicDelete // delete a topic or its records
+	TopicAlter  // add partitions
+	TopicDescribe
+	TopicDescribeConfigs
+	TopicAlterConfigs
+	TopicDescribeOffsets // see the offsets that a group has committed for a topic
+	GroupDescribe
 )
+
+// impliedBy lists, for each action, the broader actions that include it.
+var impliedBy = [...][]Action{
+	TopicCreate: {StreamManage}, TopicDelete: {StreamManage}, TopicAlter: {StreamManage},
+	TopicDescribe:        {StreamSubscribe, StreamPublish, StreamManage},
+	TopicDescribeConfigs: {StreamSubscribe, StreamManage},
+	TopicAlterConfigs:    {StreamManage},
+	TopicDescribeOffsets: {StreamSubscribe},
+	GroupDescribe:        {GroupConsume},
+}
 
 var actionNames = [...]string{
 	"stream.publish", "stream.subscribe", "stream.manage", "ns.manage", "tenant.manage", "group.consume", "group.manage",
+	"kafka.create", "kafka.delete", "kafka.alter", "kafka.describe", "kafka.describe_configs", "kafka.alter_configs",
+	"kafka.describe", "kafka.describe",
 }
 
 // String returns the action's name as used in policies.
@@ -41,6 +63,8 @@ type Caller struct {
 	// Permissions restricts the caller within the tenant. Nil allows everything, as for anonymous clients of a single
 	// node.
 	Permissions Permissions
+	// ACLs, if not nil, allows further actions. An action that it allows implies no other.
+	ACLs Permissions
 	// ManagesCluster allows changes that affect every tenant. Permissions never implies it.
 	ManagesCluster bool
 }
@@ -50,7 +74,18 @@ func (c *Caller) Authenticated() bool { return c != nil && c.Tenant != "" }
 
 // Allowed reports whether the caller may perform action on a stream in its tenant.
 func (c *Caller) Allowed(action Action, namespace, stream string) bool {
-	return c.Authenticated() && (c.Permissions == nil || c.Permissions.Allowed(action, namespace, stream))
+	if !c.Authenticated() || int(action) >= len(impliedBy) {
+		return false
+	}
+	if c.Permissions == nil {
+		return true
+	}
+	for _, broader := range impliedBy[action] {
+		if c.Permissions.Allowed(broader, namespace, stream) {
+			return true
+		}
+	}
+	return c.Permissions.Allowed(action, namespace, stream) || c.ACLs != nil && c.ACLs.Allowed(action, namespace, stream)
 }
 
 // AllowedGroup reports whether the caller may perform action on a Kafka consumer group in its tenant.

@@ -19,6 +19,9 @@ func putPolicy(b *cluster.Builder, p cluster.Policy) cluster.Result {
 	if _, err := findTenant(m, p.Tenant); err != nil {
 		return cluster.Result{Err: err}
 	}
+	if o, _ := auth.ParseObject(p.Object); o.IsKafka() && m.MetadataVersion() < cluster.MetadataV2 {
+		return errorResult(errcode.PolicyViolation, "Kafka ACLs require metadata version 2: finish the upgrade first")
+	}
 	if m.HasPolicy(p) {
 		return cluster.Result{Unchanged: true}
 	}

@@ -1,8 +1,13 @@
 package kafkaproto
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -12,37 +17,165 @@ import (
 //	2  flexible
 //	3  the resource type of users (delegation tokens)
 //
-// Permissions come from credentials, not from ACLs. Like Kafka without an authorizer, these APIs return
-// SECURITY_DISABLED for each creation or filter.
+// Each ACL is one RBAC policy of the caller's tenant; see docs/guides/kafka-security.md. Anonymous connections are not
+// subject to policies, so they get SECURITY_DISABLED, as from Kafka without an authorizer.
 
-var errNoAuthorizer = errcode.New(errcode.SecurityDisabled,
-	"no authorizer is configured: permissions come from the credential and cannot be changed over the Kafka protocol")
+var (
+	errNoAuthorizer = errcode.New(errcode.SecurityDisabled,
+		"ACLs do not apply to anonymous connections: authenticate as an administrator to manage them")
+	errACLFilter = errcode.New(errcode.InvalidRequest, "the filter has an UNKNOWN element")
+)
+
+// authorizeACLs checks that the caller may perform a on its whole tenant. A narrower scope is not enough,
+// because a topic prefix or a group can span namespaces.
+func (c *call) authorizeACLs(a auth.Action) error {
+	id := c.conn.identity.Load()
+	if id == nil {
+		return errNoAuthorizer
+	}
+	if id.source().Grants.AllowedTenant(a, id.Caller.Tenant) {
+		return nil
+	}
+	return errcode.Newf(errcode.UnauthorizedCluster, "%s permission is required on tenant:%s", a, id.Caller.Tenant)
+}
+
+// acls returns the ACLs of the caller's tenant.
+func (c *call) acls() (list []acl) {
+	for p := range c.image().PoliciesAfter(cluster.Policy{Tenant: c.caller().Tenant}) {
+		if a, ok := c.srv.names.aclOf(p); ok {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+type aclFilter kmsg.DeleteACLsRequestFilter
+
+func (f *aclFilter) valid() bool {
+	return f.ResourceType > 0 && f.ResourcePatternType > 0 && f.Operation > 0 && f.PermissionType > 0
+}
+
+func (f *aclFilter) matches(a acl) bool {
+	return (f.ResourceType == kmsg.ACLResourceTypeAny || f.ResourceType == a.kind) &&
+		(f.Operation == kmsg.ACLOperationAny || f.Operation == a.operation) &&
+		(f.PermissionType == kmsg.ACLPermissionTypeAny || f.PermissionType == kmsg.ACLPermissionTypeAllow) &&
+		(f.Principal == nil || *f.Principal == a.principal) && (f.Host == nil || *f.Host == auth.Any) &&
+		f.matchesName(a.aclResource)
+}
+
+// matchesName implements the pattern types of KIP-290. MATCH selects every pattern that applies to the named resource.
+func (f *aclFilter) matchesName(r aclResource) bool {
+	same := f.ResourceName == nil || *f.ResourceName == r.name
+	if f.ResourcePatternType == kmsg.ACLResourcePatternTypeMatch {
+		return same || r.name == auth.Any || r.pattern == prefixed && strings.HasPrefix(*f.ResourceName, r.name)
+	}
+	return same && (f.ResourcePatternType == kmsg.ACLResourcePatternTypeAny || f.ResourcePatternType == r.pattern)
+}
 
 func handleDescribeACLs(c *call) {
+	req := c.req.(*kmsg.DescribeACLsRequest)
 	resp := c.emptyResponse().(*kmsg.DescribeACLsResponse)
-	resp.Resources = []kmsg.DescribeACLsResponseResource{}
-	resp.ErrorCode, resp.ErrorMessage = c.errorFields(errNoAuthorizer)
+	filter := aclFilter{
+		ResourceType: req.ResourceType, ResourceName: req.ResourceName, ResourcePatternType: req.ResourcePatternType,
+		Principal: req.Principal, Host: req.Host, Operation: req.Operation, PermissionType: req.PermissionType,
+	}
+	err := c.authorizeACLs(auth.RBACView)
+	if err == nil && !filter.valid() {
+		err = errACLFilter
+	}
+	if resp.ErrorCode, resp.ErrorMessage = c.errorFields(err); err != nil {
+		c.reply(resp)
+		return
+	}
+	index := map[aclResource]int{}
+	for _, a := range c.acls() {
+		if !filter.matches(a) {
+			continue
+		}
+		if _, seen := index[a.aclResource]; !seen {
+			index[a.aclResource] = len(resp.Resources)
+			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
+				ResourceType: a.kind, ResourceName: a.name, ResourcePatternType: a.pattern,
+			})
+		}
+		r := &resp.Resources[index[a.aclResource]]
+		r.ACLs = append(r.ACLs, kmsg.DescribeACLsResponseResourceACL{
+			Principal: a.principal, Host: auth.Any, Operation: a.operation, PermissionType: kmsg.ACLPermissionTypeAllow,
+		})
+	}
 	c.reply(resp)
 }
 
 func handleCreateACLs(c *call) {
+	req := c.req.(*kmsg.CreateACLsRequest)
 	resp := c.emptyResponse().(*kmsg.CreateACLsResponse)
-	resp.Results = make([]kmsg.CreateACLsResponseResult, len(c.req.(*kmsg.CreateACLsRequest).Creations))
+	resp.Results = make([]kmsg.CreateACLsResponseResult, len(req.Creations))
+	policies, err := c.policiesOf(req.Creations)
 	for i := range resp.Results {
-		resp.Results[i].Default()
-		resp.Results[i].ErrorCode, resp.Results[i].ErrorMessage = c.errorFields(errNoAuthorizer)
+		if err == nil {
+			err = c.changeAccess(cluster.PutPolicy{Policy: policies[i]}, describePolicy(&policies[i]))
+		}
+		resp.Results[i].ErrorCode, resp.Results[i].ErrorMessage = c.errorFields(err)
 	}
 	c.reply(resp)
 }
 
+// policiesOf authorizes and converts a request's ACLs. One invalid ACL fails them all, because storing an ALLOW
+// without its accompanying DENY would grant more than was intended.
+func (c *call) policiesOf(creations []kmsg.CreateACLsRequestCreation) ([]cluster.Policy, error) {
+	if err := c.authorizeACLs(auth.RBACPolicyManage); err != nil {
+		return nil, err
+	}
+	var policies []cluster.Policy
+	for i := range creations {
+		p, err := policyOf(c.caller().Tenant, &creations[i])
+		if err != nil {
+			return nil, err
+		}
+		policies = append(policies, p)
+	}
+	return policies, nil
+}
+
+func describePolicy(p *cluster.Policy) string {
+	return p.Action + " on " + p.Object + " for " + p.Subject
+}
+
 func handleDeleteACLs(c *call) {
+	req := c.req.(*kmsg.DeleteACLsRequest)
 	resp := c.emptyResponse().(*kmsg.DeleteACLsResponse)
-	resp.Results = make([]kmsg.DeleteACLsResponseResult, len(c.req.(*kmsg.DeleteACLsRequest).Filters))
+	resp.Results = make([]kmsg.DeleteACLsResponseResult, len(req.Filters))
+	var remaining []acl
+	denied := c.authorizeACLs(auth.RBACPolicyManage)
+	if denied == nil {
+		remaining = c.acls()
+	}
 	for i := range resp.Results {
-		r := &resp.Results[i]
-		r.Default()
-		r.MatchingACLs = []kmsg.DeleteACLsResponseResultMatchingACL{}
-		r.ErrorCode, r.ErrorMessage = c.errorFields(errNoAuthorizer)
+		r, filter, err := &resp.Results[i], (*aclFilter)(&req.Filters[i]), denied
+		if err == nil && !filter.valid() {
+			err = errACLFilter
+		}
+		if r.ErrorCode, r.ErrorMessage = c.errorFields(err); err != nil {
+			continue
+		}
+		for _, a := range remaining {
+			if filter.matches(a) {
+				r.MatchingACLs = append(r.MatchingACLs, c.deleteACL(a))
+			}
+		}
+		remaining = slices.DeleteFunc(remaining, filter.matches)
 	}
 	c.reply(resp)
+}
+
+func (c *call) deleteACL(a acl) kmsg.DeleteACLsResponseResultMatchingACL {
+	out := kmsg.DeleteACLsResponseResultMatchingACL{
+		ResourceType: a.kind, ResourceName: a.name, ResourcePatternType: a.pattern,
+		Principal: a.principal, Host: auth.Any, Operation: a.operation, PermissionType: kmsg.ACLPermissionTypeAllow,
+	}
+	err := c.changeAccess(cluster.DeletePolicy{Policy: *a.policy}, describePolicy(a.policy))
+	if errcode.Of(err) != errcode.ResourceNotFound { // a concurrent request may have deleted it
+		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
+	}
+	return out
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-func TestACLsAreDisabled(t *testing.T) {
+func TestACLsAreDisabledForAnonymousClients(t *testing.T) {
 	h := newBrokerHarness(t, nil)
 	describe := kmsg.NewPtrDescribeACLsRequest()
 	describe.Version = 3

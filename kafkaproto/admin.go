@@ -27,6 +27,7 @@ type adminBackend interface {
 		validateOnly bool) []broker.TopicResult
 	ClientQuotas(caller *Caller) ([]*cluster.ClientQuota, error)
 	AlterClientQuotas(ctx context.Context, caller *Caller, changes []cluster.QuotaChange, validateOnly bool) []error
+	ChangeAccess(ctx context.Context, caller *Caller, cmd cluster.Command) error
 	AllocateProducerID(ctx context.Context) (int64, error)
 	Replicas() []broker.ReplicaStatus
 }

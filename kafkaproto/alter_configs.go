@@ -181,7 +181,7 @@ func (c *call) alterableTopic(image *cluster.Image, r *resourceChange, duplicate
 	if _, _, err := c.srv.names.split(r.name); err != nil {
 		return nil, err
 	}
-	t, err := c.authorizeTopic(image, r.name, broker.StreamManage)
+	t, err := c.authorizeTopic(image, r.name, broker.TopicAlterConfigs)
 	if err != nil {
 		return nil, err
 	}

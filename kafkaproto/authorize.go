@@ -1,6 +1,8 @@
 package kafkaproto
 
 import (
+	"slices"
+
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/internal/cluster"
@@ -24,10 +26,14 @@ func (c *call) authorizeTopic(image *cluster.Image, name string, actions ...brok
 	if t == nil {
 		return nil, errNoTopic
 	}
-	if t.Internal && len(actions) == 1 && actions[0] == broker.StreamManage {
+	if t.Internal && slices.ContainsFunc(actions, changesTopic) {
 		return nil, errInternalTopic
 	}
 	return t, nil
+}
+
+func changesTopic(a broker.Action) bool {
+	return a == broker.StreamManage || a == broker.TopicAlter || a == broker.TopicAlterConfigs || a == broker.TopicDelete
 }
 
 // allowedAny reports whether the caller may perform one of the actions on a stream, or any action if none is given.
@@ -49,6 +55,7 @@ var errForbiddenGroup = errcode.New(errcode.UnauthorizedGroup, "the principal is
 // authorizeGroup returns the key of the named group, or errForbiddenGroup if the caller may perform none of the
 // actions.
 func (c *call) authorizeGroup(name string, actions ...broker.Action) (groups.Key, error) {
+	c.group = name
 	for _, a := range actions {
 		if c.caller().AllowedGroup(a, name) {
 			return groups.Key{Tenant: c.caller().Tenant, Incarnation: c.caller().Incarnation, Group: name}, nil
@@ -60,11 +67,9 @@ func (c *call) authorizeGroup(name string, actions ...broker.Action) (groups.Key
 // noOperations is the value of an authorized operations field that was not requested.
 const noOperations int32 = -1 << 31
 
-// mayDescribe reports whether the caller may see a stream, which requires permission to read, write or manage it.
+// mayDescribe reports whether the caller may see a stream.
 func mayDescribe(caller *Caller, namespace, stream string) bool {
-	return caller.Allowed(broker.StreamSubscribe, namespace, stream) ||
-		caller.Allowed(broker.StreamPublish, namespace, stream) ||
-		caller.Allowed(broker.StreamManage, namespace, stream)
+	return caller.Allowed(broker.TopicDescribe, namespace, stream)
 }
 
 // Bits of an authorized operations field (KIP-430). The positions are Kafka's AclOperation codes.
@@ -83,16 +88,18 @@ const (
 // topicOperations returns the bit set of the caller's authorized operations on a topic.
 func topicOperations(caller *Caller, namespace, stream string) int32 {
 	var ops int32
-	if caller.Allowed(broker.StreamSubscribe, namespace, stream) {
-		ops |= opRead | opDescribe | opDescribeConfigs
-	}
-	if caller.Allowed(broker.StreamPublish, namespace, stream) {
-		ops |= opWrite | opDescribe
-	}
-	if caller.Allowed(broker.StreamManage, namespace, stream) {
-		ops |= opCreate | opDelete | opAlter | opDescribe | opDescribeConfigs | opAlterConfigs
+	for action, bit := range topicOperationBits {
+		if caller.Allowed(action, namespace, stream) {
+			ops |= bit
+		}
 	}
 	return ops
+}
+
+var topicOperationBits = map[broker.Action]int32{
+	broker.StreamSubscribe: opRead, broker.StreamPublish: opWrite, broker.TopicCreate: opCreate,
+	broker.TopicDelete: opDelete, broker.TopicAlter: opAlter, broker.TopicDescribe: opDescribe,
+	broker.TopicDescribeConfigs: opDescribeConfigs, broker.TopicAlterConfigs: opAlterConfigs,
 }
 
 // clusterOperations returns the bit set of the caller's authorized operations on the cluster.
@@ -113,6 +120,9 @@ func clusterOperations(caller *Caller) int32 {
 // groupOperations returns the bit set of the caller's authorized operations on a group.
 func groupOperations(caller *Caller, name string) int32 {
 	var ops int32
+	if caller.AllowedGroup(broker.GroupDescribe, name) {
+		ops |= opDescribe
+	}
 	if caller.AllowedGroup(broker.GroupConsume, name) {
 		ops |= opRead | opDescribe
 	}

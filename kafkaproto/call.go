@@ -34,6 +34,8 @@ type call struct {
 	frame         *buf.Ref     // the reference-counted request buffer
 	req           kmsg.Request // the decoded body; nil for raw APIs
 	failure       errcode.Kind // the first error in the response, for the request metric
+	denied        bool         // the response has an authorization error
+	group         string       // the last group that the request named, for the audit log
 	synced        bool         // syncMetadata has run
 	waitStart     time.Time    // when the handler first waited for other nodes
 }
@@ -43,7 +45,7 @@ type call struct {
 func (c *call) context() context.Context { return c.srv.ctx }
 
 // caller returns the identity of the client. It points to the zero Caller before authentication.
-func (c *call) caller() *Caller { return &c.conn.caller }
+func (c *call) caller() *Caller { return c.conn.currentCaller() }
 
 // image returns the current cluster metadata. If the caller's tenant has been deleted, it returns an empty image, so
 // that the closing connection cannot see a new tenant with the same name.
@@ -75,6 +77,7 @@ func (c *call) kindCode(k errcode.Kind) int16 {
 	if c.failure == errcode.OK {
 		c.failure = k
 	}
+	c.denied = c.denied || isDenial(k.Kafka())
 	return wireCode(k, c.api.key, c.version)
 }
 
@@ -100,6 +103,7 @@ func (c *call) emptyResponse() kmsg.Response {
 // A response's size is known only after it is built, so it may overdraw the response budget. Once unread responses
 // hold twice that budget, a large response closes its connection instead, and the client retries.
 func (c *call) reply(resp kmsg.Response) {
+	c.auditResponse(resp)
 	r := newResponse()
 	r.begin(c.correlationID, c.api, c.version)
 	r.head = resp.AppendTo(r.head)

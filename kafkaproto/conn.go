@@ -50,9 +50,11 @@ type conn struct {
 
 	node list.Node[conn] // guarded by srv.mu
 
+	caller   Caller                   // applies while identity is nil: the anonymous or zero Caller
+	identity atomic.Pointer[Identity] // stored only by the reader
+
 	// Owned by the reader.
-	caller        Caller // the zero Caller until authenticated
-	authenticated bool   // also true if the listener allows anonymous access
+	authenticated bool // also true if the listener allows anonymous access
 	sasl          *saslState
 	in            input
 	readDeadline  time.Time // zero if none is set
@@ -156,7 +158,7 @@ func (c *conn) serveNext() (shrinkStack bool, err error) {
 		return false, err
 	}
 	c.stackShrunk = false
-	c.in.memory.Tenant = c.caller.Tenant
+	c.in.memory.Tenant = c.currentCaller().Tenant
 	if a, h, body, ok := c.readStreamedHeader(size); ok {
 		err = c.streamProduce(a, h, body)
 	} else {

@@ -36,7 +36,7 @@ func handleCreatePartitions(c *call) {
 		}
 		out := kmsg.NewCreatePartitionsResponseTopic()
 		out.Topic = requested.Topic
-		t, err := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+		t, err := c.authorizeTopic(image, requested.Topic, broker.TopicAlter)
 		if duplicate {
 			err = errDuplicateTopic
 		}

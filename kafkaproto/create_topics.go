@@ -75,7 +75,7 @@ func (c *call) newTopic(requested *kmsg.CreateTopicsRequestTopic) (broker.NewTop
 		Namespace: namespace, Stream: stream,
 		Partitions: requested.NumPartitions, ReplicationFactor: requested.ReplicationFactor,
 	}
-	if !c.caller().Allowed(broker.StreamManage, namespace, stream) {
+	if !c.caller().Allowed(broker.TopicCreate, namespace, stream) {
 		return t, nil // skip validation so that the broker's authorization error takes precedence
 	}
 	if c.srv.names.reserved(namespace, stream) {

@@ -32,7 +32,7 @@ func handleDeleteRecords(c *call) {
 	resp.Topics = make([]kmsg.DeleteRecordsResponseTopic, 0, len(req.Topics))
 	for i := range req.Topics {
 		requested := &req.Topics[i]
-		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.StreamManage)
+		t, topicErr := c.authorizeTopic(image, requested.Topic, broker.TopicDelete)
 		out := kmsg.NewDeleteRecordsResponseTopic()
 		out.Topic = requested.Topic
 		out.Partitions = make([]kmsg.DeleteRecordsResponseTopicPartition, 0, len(requested.Partitions))

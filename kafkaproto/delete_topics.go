@@ -106,7 +106,7 @@ func (c *call) resolveDeleteTarget(d deleteTarget, duplicate bool) (broker.Topic
 			return broker.TopicName{}, errInternalTopic
 		}
 		if t := c.image().Topic(c.caller().Tenant, namespace, stream); t != nil && !visible(t) &&
-			c.caller().Allowed(broker.StreamManage, namespace, stream) {
+			c.caller().Allowed(broker.TopicDelete, namespace, stream) {
 			return broker.TopicName{}, errNoTopic
 		}
 		return broker.TopicName{Namespace: namespace, Stream: stream}, nil

@@ -88,7 +88,7 @@ func (d *configDescriber) describeTopic(
 	if _, _, err := d.c.srv.names.split(requested.ResourceName); err != nil {
 		return err
 	}
-	t, err := d.c.authorizeTopic(d.image, requested.ResourceName, broker.StreamManage, broker.StreamSubscribe)
+	t, err := d.c.authorizeTopic(d.image, requested.ResourceName, broker.TopicDescribeConfigs)
 	if err != nil {
 		return err
 	}

@@ -46,7 +46,7 @@ func (c *call) describeGroup(name string) kmsg.DescribeGroupsResponseGroup {
 	out := kmsg.NewDescribeGroupsResponseGroup()
 	out.Group = name
 	out.Members = []kmsg.DescribeGroupsResponseGroupMember{}
-	key, err := c.authorizeGroup(name, broker.GroupConsume)
+	key, err := c.authorizeGroup(name, broker.GroupDescribe)
 	if err != nil {
 		out.ErrorCode, out.ErrorMessage = c.errorFields(err)
 		return out

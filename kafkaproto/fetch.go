@@ -143,7 +143,9 @@ func handleFetch(c *call) {
 		f.respond()
 		f.maybePrefetch()
 		f.release()
+		return
 	}
+	c.conn.refreshIdentity() // Apply has missed this fetch if the rules changed before it was parked
 }
 
 // openSession creates, resumes or closes a fetch session according to the request. Afterwards f.parts lists every

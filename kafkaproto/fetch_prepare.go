@@ -21,6 +21,9 @@ func (f *fetchOp) prepare(c *call, replica int32) {
 			if replica >= 0 {
 				err = errForbidden
 			}
+			if err != nil {
+				c.auditTopicDenial(err, p.name, p.id)
+			}
 		}
 		if p.topic, p.err = topic, err; err == nil {
 			p.err = f.openPartition(c, p)

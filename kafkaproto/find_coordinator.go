@@ -85,7 +85,7 @@ func (c *call) findGroupCoordinator(image *cluster.Image, name string) (cluster.
 	if c.srv.opts.Groups == nil {
 		return cluster.Node{}, errNoGroups
 	}
-	key, err := c.authorizeGroup(name, broker.GroupConsume, broker.GroupManage)
+	key, err := c.authorizeGroup(name, broker.GroupDescribe, broker.GroupManage)
 	if err != nil {
 		return cluster.Node{}, err
 	}

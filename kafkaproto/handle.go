@@ -92,7 +92,11 @@ func (c *conn) run(a *api, h wire.RequestHeader, body []byte, frame *buf.Ref) {
 		if a.readsLatestMetadata() {
 			k.syncMetadata()
 		}
-		a.handle(k)
+		if c.refreshIdentity() {
+			a.handle(k)
+		} else {
+			k.abort()
+		}
 	}
 	*k = call{}
 	callPool.Put(k)

@@ -158,6 +158,9 @@ func FuzzRequest(f *testing.F) {
 			}
 		}
 	}
+	for _, message := range saslSeeds {
+		f.Add(keySASLAuthenticate, int16(0), []byte(message))
+	}
 	byKey := map[int16]api{}
 	for _, rows := range servedAPIs(true) {
 		for _, a := range rows {
@@ -166,6 +169,9 @@ func FuzzRequest(f *testing.F) {
 	}
 	srv := &Server{requestMemory: budget.NewPool(budget.New(1<<40), budget.PoolOptions{}), ctx: f.Context()}
 	f.Fuzz(func(t *testing.T, key, version int16, body []byte) {
+		if key == keySASLAuthenticate {
+			wantSASLRejected(t, body)
+		}
 		a, ok := byKey[key]
 		if !ok || !a.supports(version) {
 			return

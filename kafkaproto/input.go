@@ -215,7 +215,15 @@ func (c *conn) tlsHandshake() error {
 			c.srv.metrics.countRejection(rejectAuthTimeout)
 			return errAuthTimeout
 		}
+		if bad, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+			c.recordAuthFailure(bad.UnverifiedCertificates[0].Subject.String(), bad)
+		}
 		return errHandshake
+	}
+	if c.listener.VerifyCertificate != nil {
+		if err := c.authenticateCertificate(t.ConnectionState().PeerCertificates[0]); err != nil {
+			return err
+		}
 	}
 	return t.SetWriteDeadline(time.Time{})
 }

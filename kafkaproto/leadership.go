@@ -51,7 +51,8 @@ func (a *api) readsLatestMetadata() bool {
 	case kmsg.Metadata, kmsg.FindCoordinator, kmsg.DescribeCluster, kmsg.DescribeTopicPartitions, kmsg.DescribeConfigs,
 		kmsg.ListConfigResources, kmsg.DescribeClientQuotas, kmsg.DescribeLogDirs, kmsg.DescribeQuorum,
 		kmsg.DeleteTopics, kmsg.DeleteRecords, kmsg.ElectLeaders, kmsg.AlterPartitionAssignments,
-		kmsg.ListPartitionReassignments:
+		kmsg.ListPartitionReassignments, kmsg.DescribeACLs, kmsg.CreateACLs, kmsg.DeleteACLs,
+		kmsg.DescribeUserSCRAMCredentials, kmsg.AlterUserSCRAMCredentials:
 		return true
 	default:
 		return false

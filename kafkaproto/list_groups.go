@@ -29,7 +29,7 @@ func handleListGroups(c *call) {
 	var err error
 	if caller.Authenticated() {
 		err = c.srv.opts.Groups.List(caller.Tenant, caller.Incarnation, func(o groups.Listing) bool {
-			if states.matches(o.State) && types.matches(o.Type) && caller.AllowedGroup(broker.GroupConsume, o.Group) {
+			if states.matches(o.State) && types.matches(o.Type) && caller.AllowedGroup(broker.GroupDescribe, o.Group) {
 				g := kmsg.NewListGroupsResponseGroup()
 				g.Group, g.ProtocolType, g.GroupState, g.GroupType = o.Group, o.ProtocolType, o.State, o.Type
 				resp.Groups = append(resp.Groups, g)

@@ -2,7 +2,9 @@ package kafkaproto
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 
 	"github.com/felixlog/felix/internal/cluster"
@@ -16,6 +18,11 @@ type Listener struct {
 	Name string
 	// Verifier checks SASL credentials. If it is nil, SASL is disabled.
 	Verifier Verifier
+	// SCRAM enables SCRAM-SHA-256 and SCRAM-SHA-512, and VerifyToken enables OAUTHBEARER. Both require Verifier.
+	SCRAM       SCRAMVerifier
+	VerifyToken func(ctx context.Context, tenant, token string) (Identity, error)
+	// VerifyCertificate authenticates clients by certificate instead of SASL. TLSConfig must require one.
+	VerifyCertificate func(*x509.Certificate) (Identity, error)
 	// Anonymous is the identity of connections that do not use SASL. If it is nil, authentication is required.
 	Anonymous *Caller
 	// TLSConfig enables TLS. If it is nil, connections use plaintext.
@@ -27,9 +34,10 @@ type Listener struct {
 
 func (l *Listener) validate() error {
 	switch {
-	case l.Verifier == nil && l.Anonymous == nil:
-		return errors.New("kafkaproto: a listener needs a Verifier or an Anonymous identity")
-	case l.BindCertificates && (l.TLSConfig == nil || l.TLSConfig.ClientAuth != tls.RequireAndVerifyClientCert):
+	case l.Verifier == nil && l.VerifyCertificate == nil && l.Anonymous == nil:
+		return errors.New("kafkaproto: a listener needs Verifier, VerifyCertificate or Anonymous")
+	case (l.BindCertificates || l.VerifyCertificate != nil) &&
+		(l.TLSConfig == nil || l.TLSConfig.ClientAuth != tls.RequireAndVerifyClientCert):
 		return errors.New("kafkaproto: the listener needs a TLSConfig that requires and verifies client certificates")
 	}
 	return nil

@@ -109,7 +109,7 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 		if err != nil || srv.names.reserved(namespace, stream) || image.Topic(caller.Tenant, namespace, stream) != nil {
 			continue
 		}
-		if !caller.Allowed(broker.StreamManage, namespace, stream) {
+		if !caller.Allowed(broker.TopicCreate, namespace, stream) {
 			if mayDescribe(caller, namespace, stream) {
 				m.fail(name, errForbidden)
 			}
@@ -117,7 +117,9 @@ func (m *metadataBuilder) autoCreateTopics(req *kmsg.MetadataRequest) {
 		}
 		if err := srv.autoCreateTopic(caller, namespace, stream); err != nil {
 			m.fail(name, err)
+			continue
 		}
+		srv.opts.Audit.Changed(m.c.conn.actor(), "AutoCreateTopic", "topic:"+name)
 	}
 }
 

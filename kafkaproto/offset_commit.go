@@ -86,8 +86,12 @@ func handleOffsetCommit(c *call) {
 // authorizeOffsetTopic looks up a topic for OffsetCommit or OffsetFetch, by name up to version 9 and by ID
 // afterwards. It fails with errForbidden, errNoTopic or errNoTopicID.
 func (c *call) authorizeOffsetTopic(image *cluster.Image, name string, id ids.TopicID) (*cluster.Topic, error) {
+	action := broker.TopicDescribeOffsets
+	if c.api.key == keyOffsetCommit {
+		action = broker.StreamSubscribe
+	}
 	if c.version < 10 {
-		return c.authorizeTopic(image, name, broker.StreamSubscribe)
+		return c.authorizeTopic(image, name, action)
 	}
 	t := c.srv.topicByID(image, c.caller().Tenant, id)
 	if t == nil && c.syncMetadata() {
@@ -96,7 +100,7 @@ func (c *call) authorizeOffsetTopic(image *cluster.Image, name string, id ids.To
 	switch {
 	case t == nil:
 		return nil, errNoTopicID
-	case !c.caller().Allowed(broker.StreamSubscribe, t.Namespace, t.Name):
+	case !c.caller().Allowed(action, t.Namespace, t.Name):
 		return nil, errForbidden
 	default:
 		return t, nil

@@ -75,7 +75,7 @@ type offsetFetcher struct {
 func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGroup {
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = want.group
-	key, err := f.c.authorizeGroup(want.group, broker.GroupConsume)
+	key, err := f.c.authorizeGroup(want.group, broker.GroupDescribe)
 	if err == nil {
 		err = f.c.srv.opts.Groups.Confirm(key) // a deposed coordinator must not return stale offsets
 	}
@@ -171,7 +171,7 @@ func (f *offsetFetcher) fetchAll(key groups.Key) ([]kmsg.OffsetFetchResponseGrou
 func (f *offsetFetcher) nameOf(id ids.TopicID) string {
 	caller := f.c.caller()
 	t := f.c.srv.topicByID(f.image, caller.Tenant, id)
-	if t == nil || !caller.Allowed(broker.StreamSubscribe, t.Namespace, t.Name) {
+	if t == nil || !caller.Allowed(broker.TopicDescribeOffsets, t.Namespace, t.Name) {
 		return ""
 	}
 	return f.c.srv.names.nameOf(t)

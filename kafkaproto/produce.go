@@ -265,7 +265,10 @@ func (p *produceOp) resolve(c *call, t *produceTopic) (*cluster.Topic, error) {
 	topic, err := p.lookup(c.caller(), t)
 	if err != nil && mayBeStale(err) && c.syncMetadata() {
 		p.image = c.image()
-		return p.lookup(c.caller(), t)
+		topic, err = p.lookup(c.caller(), t)
+	}
+	if err != nil {
+		c.auditTopicDenial(err, unsafeString(t.name), t.id)
 	}
 	return topic, err
 }

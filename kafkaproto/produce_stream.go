@@ -34,7 +34,7 @@ const (
 func (c *conn) readStreamedHeader(size int) (a *api, h wire.RequestHeader, body int, ok bool) {
 	const fixed = 2 + 2 + 4 + 2
 	if size < minStreamedBytes || !c.authenticated || c.sasl.expectsRawToken() || c.sessionExpired() ||
-		c.in.fill(fixed) != nil {
+		c.in.fill(fixed) != nil || !c.refreshIdentity() {
 		return nil, h, 0, false // the next read reports any I/O error again
 	}
 	in := &c.in
@@ -72,7 +72,7 @@ func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
 	c.in.beginTransfer(size)
 	k.slot = c.newSlot()
 	p := newProduce(k)
-	if p.image.Quotas(c.caller.Tenant) != nil {
+	if p.image.Quotas(k.caller().Tenant) != nil {
 		k.clientID = bytes.Clone(h.ClientID)
 	}
 	p.stream(&s, k)

@@ -1,18 +1,15 @@
 package kafkaproto
 
 import (
-	"bytes"
-	"context"
 	"crypto/tls"
-	"crypto/x509"
+	"encoding/binary"
 	"errors"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-	"go.uber.org/zap"
 
-	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -23,63 +20,59 @@ import (
 //	1  session_lifetime_ms
 //	2  flexible
 //
-// PLAIN is the only mechanism. A session expires with its credential. Clients that support KIP-368 reauthenticate
-// before then, and others are disconnected at their next request.
+// A session expires with its credential or after Options.MaxSessionLifetime. Clients that support KIP-368
+// reauthenticate before then, and others are disconnected at their next request.
 //
 // As in Kafka, a failed authentication pauses the connection for 100 ms, then sends the error and closes it.
 
-const (
-	mechanismPlain = "PLAIN"
-	// failedAuthDelay slows down password guessing (Kafka: connection.failed.authentication.delay.ms).
-	failedAuthDelay = 100 * time.Millisecond
-)
+// failedAuthDelay slows down password guessing (Kafka: connection.failed.authentication.delay.ms).
+const failedAuthDelay = 100 * time.Millisecond
 
-// saslState is a connection's SASL state. It is allocated at the first handshake.
+// saslState is the state of a connection's latest SASL exchange.
 type saslState struct {
-	awaitingToken bool      // the handshake has selected a mechanism
-	raw           bool      // the token has no request header (SaslHandshake v0)
-	done          bool      // authenticated at least once
-	expires       time.Time // when the credential expires; zero means never
+	mechanism string
+	step      saslStep // handles the next message; nil once the exchange is over
+	raw       bool     // messages have no request header (SaslHandshake v0)
+	user      string   // unverified
+	audited   bool     // the exchange's failure was recorded
 }
+
+// inProgress reports whether an exchange awaits a message. The receiver may be nil.
+func (s *saslState) inProgress() bool { return s != nil && s.step != nil }
 
 // expectsRawToken reports whether the next frame is a SASL token without a request header. The receiver may be nil.
-func (s *saslState) expectsRawToken() bool { return s != nil && s.raw && s.awaitingToken }
-
-// sessionExpired reports whether the connection's credential has expired.
-func (c *conn) sessionExpired() bool {
-	return c.sasl != nil && !c.sasl.expires.IsZero() && c.srv.opts.Now().After(c.sasl.expires)
-}
-
-// mayAuthenticate reports whether a SASL handshake is allowed. Reauthentication is allowed only if the credential has
-// an expiry.
-func (c *conn) mayAuthenticate() bool {
-	return c.listener.Verifier != nil && (c.sasl == nil || !c.sasl.done || !c.sasl.expires.IsZero())
-}
+func (s *saslState) expectsRawToken() bool { return s.inProgress() && s.raw }
 
 func handleSASLHandshake(c *call) {
+	mechanism, id := c.req.(*kmsg.SASLHandshakeRequest).Mechanism, c.conn.identity.Load()
 	resp := c.emptyResponse().(*kmsg.SASLHandshakeResponse)
-	if c.conn.listener.Verifier != nil {
-		resp.SupportedMechanisms = []string{mechanismPlain}
-	}
+	resp.SupportedMechanisms = c.conn.listener.mechanisms()
 	switch {
-	case !c.conn.mayAuthenticate():
+	case c.conn.sasl.inProgress():
+		c.replyIllegalState()
+	case resp.SupportedMechanisms == nil, id != nil && id.Expires.IsZero(): // only an expiring session can be renewed
 		resp.ErrorCode = c.kindCode(errcode.IllegalSASLState)
 		c.reply(resp)
-	case c.req.(*kmsg.SASLHandshakeRequest).Mechanism != mechanismPlain:
+	case !slices.Contains(resp.SupportedMechanisms, mechanism):
 		resp.ErrorCode = c.kindCode(errcode.UnsupportedSASLMechanism)
 		c.replyThenClose(resp)
 	default:
-		if c.conn.sasl == nil {
-			c.conn.sasl = new(saslState)
+		step := c.conn.firstStep(mechanism)
+		if previous := c.conn.sasl; previous != nil && previous.mechanism != mechanism {
+			step = rejectMechanismChange
 		}
-		c.conn.sasl.awaitingToken, c.conn.sasl.raw = true, c.version == 0
+		c.conn.sasl = &saslState{mechanism: mechanism, step: step, raw: c.version == 0}
 		c.reply(resp)
 	}
+}
+
+func rejectMechanismChange([]byte) (saslResult, error) {
+	return saslResult{}, errcode.New(errcode.AuthenticationFailed, "the mechanism changed during reauthentication")
 }
 
 func handleSASLAuthenticate(c *call) {
 	resp := c.emptyResponse().(*kmsg.SASLAuthenticateResponse)
-	if s := c.conn.sasl; s == nil || !s.awaitingToken {
+	if !c.conn.sasl.inProgress() {
 		text := "SaslAuthenticate requires a successful SaslHandshake"
 		resp.ErrorCode, resp.ErrorMessage = c.kindCode(errcode.IllegalSASLState), &text
 		if c.conn.authenticated {
@@ -89,126 +82,91 @@ func handleSASLAuthenticate(c *call) {
 		c.replyThenClose(resp)
 		return
 	}
-	lifetime, err := c.conn.authenticate(c.req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes)
-	if err != nil {
-		text := c.conn.authFailureText(err)
-		resp.ErrorCode, resp.ErrorMessage = c.kindCode(errcode.AuthenticationFailed), &text
-		c.srv.sleep(failedAuthDelay)
+	switch challenge, lifetime, err := c.conn.authenticate(c.req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes); {
+	case errcode.Of(err) == errcode.Overloaded: // clients would treat any error code as fatal
+		c.abort()
+	case err != nil:
+		resp.ErrorCode, resp.ErrorMessage = c.kindCode(errcode.AuthenticationFailed), new(c.conn.sasl.failureText(err))
 		c.replyThenClose(resp)
-		return
+	default:
+		resp.SASLAuthBytes, resp.SessionLifetimeMillis = challenge, lifetime.Milliseconds()
+		c.reply(resp)
 	}
-	resp.SASLAuthBytes = []byte{}
-	resp.SessionLifetimeMillis = lifetime.Milliseconds()
-	c.reply(resp)
 }
 
-// handleRawToken handles the token that follows SaslHandshake v0. It responds with an empty frame on success and
-// closes the connection on failure.
+// handleRawToken handles a token that follows SaslHandshake v0. A failure closes the connection without a response.
 func (c *conn) handleRawToken(token []byte) {
-	if _, err := c.authenticate(token); err != nil {
-		c.srv.sleep(failedAuthDelay)
+	challenge, _, err := c.authenticate(token)
+	if err != nil {
 		c.close(err)
 		return
 	}
 	r := newResponse()
-	r.head = append(r.head, 0, 0, 0, 0)
+	r.head = append(binary.BigEndian.AppendUint32(r.head, uint32(len(challenge))), challenge...)
 	c.complete(c.newSlot(), r)
 }
 
-// authenticate verifies a PLAIN message and sets the connection's identity. It returns the credential's remaining
-// lifetime, or 0 if it never expires. Each attempt requires a new handshake.
-func (c *conn) authenticate(token []byte) (lifetime time.Duration, err error) {
-	c.sasl.awaitingToken = false
-	user, password, err := parsePlain(token)
+// authenticate runs the next step of the exchange. After the last one, it sets the connection's identity and returns
+// the session's lifetime, or 0 if it never expires.
+func (c *conn) authenticate(message []byte) (challenge []byte, lifetime time.Duration, err error) {
+	var result saslResult
+	if len(message) > c.srv.opts.MaxUnauthenticatedBytes {
+		err = errcode.New(errcode.AuthenticationFailed, "the SASL message is too large")
+	} else if result, err = c.sasl.step(message); err == nil && result.next == nil {
+		lifetime, err = c.startSession(result.identity)
+	}
+	c.sasl.step = result.next
 	if err != nil {
-		return 0, err
+		c.recordSASLFailure(err)
+		c.srv.sleep(failedAuthDelay)
+		return nil, 0, err
 	}
-	id, err := c.listener.Verifier.VerifyPlain(c.srv.ctx, user, password)
-	if err != nil {
-		return 0, err
+	return result.challenge, lifetime, nil
+}
+
+func (c *conn) startSession(id Identity) (lifetime time.Duration, err error) {
+	who, now := id.source(), c.srv.opts.Now()
+	if tc, ok := c.nc.(*tls.Conn); ok && c.listener.BindCertificates &&
+		who.CheckCertificate(tc.ConnectionState().PeerCertificates[0]) != nil {
+		return 0, errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
 	}
-	if id.Caller.Tenant != user {
-		return 0, errcode.New(errcode.AuthenticationFailed, "the credential belongs to another tenant")
-	}
-	if err := c.checkCertificate(&id); err != nil {
-		return 0, err
-	}
-	if c.sasl.done && (id.Caller.Tenant != c.caller.Tenant || id.Caller.Principal != c.caller.Principal ||
-		id.Caller.Incarnation != c.caller.Incarnation) {
+	if old := c.identity.Load().source(); old.Tenant != "" &&
+		(who.Tenant != old.Tenant || who.Principal != old.Principal || who.Incarnation != old.Incarnation) {
 		return 0, errcode.New(errcode.AuthenticationFailed, "the principal changed during reauthentication")
 	}
+	if limit := c.srv.opts.MaxSessionLifetime; limit > 0 && (id.Expires.IsZero() || id.Expires.Sub(now) > limit) {
+		id.Expires = now.Add(limit)
+	}
 	if !id.Expires.IsZero() {
-		if lifetime = id.Expires.Sub(c.srv.opts.Now()); lifetime < time.Millisecond {
+		if lifetime = id.Expires.Sub(now); lifetime < time.Millisecond {
 			return 0, errcode.New(errcode.AuthenticationFailed, "the token has expired")
 		}
 	}
-	c.caller, c.authenticated = id.Caller, true
-	c.setTenant(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
-	c.sasl.done, c.sasl.expires = true, id.Expires
+	c.setIdentity(id)
+	c.refreshIdentity() // Apply has missed any revocation since the verification
 	return lifetime, nil
 }
 
-// checkCertificate enforces Options.BindCertificates on a TLS connection. It uses id.CheckCertificate if set.
-// Otherwise the certificate must have the URI felix:principal:<principal>, or a DNS name or IP address that matches
-// the principal by hostname rules.
-func (c *conn) checkCertificate(id *Identity) error {
-	tc, ok := c.nc.(*tls.Conn)
-	if !ok || !c.listener.BindCertificates {
-		return nil
+func (c *conn) recordSASLFailure(err error) {
+	if !c.sasl.audited {
+		c.sasl.audited = true
+		c.recordAuthFailure(c.sasl.user, err)
 	}
-	certs := tc.ConnectionState().PeerCertificates // verified by the handshake
-	if len(certs) == 0 {
-		return errcode.New(errcode.AuthenticationFailed,
-			"a client certificate is required because credentials are bound to certificates")
-	}
-	if id.CheckCertificate != nil {
-		return id.CheckCertificate(certs[0])
-	}
-	if isIssuedTo(certs[0], id.Caller.Principal) {
-		return nil
-	}
-	return errcode.New(errcode.AuthenticationFailed, "the client certificate was issued to a different principal")
 }
 
-// isIssuedTo reports whether one of cert's subject alternative names identifies principal.
-func isIssuedTo(cert *x509.Certificate, principal string) bool {
-	for _, uri := range cert.URIs {
-		if uri.String() == principalURI+principal {
-			return true
-		}
-	}
-	return principal != "" && cert.VerifyHostname(principal) == nil
-}
-
-// principalURI is the prefix of a certificate URI that identifies a principal.
-const principalURI = "felix:principal:"
-
-// authFailureText logs and counts an authentication failure and returns the message for the client, which never
-// includes the credential.
-func (c *conn) authFailureText(err error) string {
-	c.srv.metrics.authFailures.Inc()
-	reason := "the server cannot check credentials now"
+// failureText returns the message for a client that failed to authenticate. It never includes the credential.
+func (s *saslState) failureText(err error) string {
+	reason, advice := "the server cannot check credentials now", "The user name is NAME or TENANT/NAME."
 	if errcode.Of(err) == errcode.AuthenticationFailed {
-		reason = err.Error()
-		c.srv.peerLog.Info("authentication failed", zap.Stringer("remote", c.addr), zap.Error(err))
-	} else {
-		c.srv.peerLog.Error("credentials cannot be verified", zap.Stringer("remote", c.addr), zap.Error(err))
+		reason = errcode.ClientMessage(err)
 	}
-	return "Felix: " + reason + ". The user name is the tenant; the password is the one configured for it, or a token."
-}
-
-var errPlain = errcode.New(errcode.AuthenticationFailed, "malformed PLAIN message")
-
-// parsePlain parses "[authzid] NUL authcid NUL passwd" (RFC 4616). A non-empty authzid must equal authcid.
-func parsePlain(token []byte) (user, password string, err error) {
-	parts := bytes.Split(token, []byte{0})
-	if len(parts) != 3 || len(parts[1]) == 0 || len(parts[2]) == 0 {
-		return "", "", errPlain
+	switch s.mechanism {
+	case mechanismPlain:
+		advice += " The user name is the tenant if the password is a token."
+	case mechanismOAuthBearer:
+		advice = "Use a Felix token with the audience felix-broker."
 	}
-	if len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1]) {
-		return "", "", errcode.New(errcode.AuthenticationFailed, "the authorization id differs from the username")
-	}
-	return string(parts[1]), string(parts[2]), nil
+	return "Felix: " + reason + ". " + advice
 }
 
 // errIllegalState closes a connection that sent another request in the middle of SASL authentication.
@@ -237,30 +195,4 @@ func (c *call) replyIllegalState() {
 		top.SetInt(int64(code))
 	}
 	c.replyThenClose(resp)
-}
-
-// Caller is the tenant, principal and permissions of a client. See broker.Caller.
-type Caller = broker.Caller
-
-// Identity is the result of verifying a credential.
-type Identity struct {
-	Caller Caller
-	// Expires is when the credential expires, or zero if it never does. A connection that does not reauthenticate by
-	// then is closed (KIP-368).
-	Expires time.Time
-	// CheckCertificate returns an AuthenticationFailed error if the client certificate does not belong to the
-	// principal. It is called only on TLS connections with Options.BindCertificates. If it is nil, the certificate's
-	// names are compared with the principal.
-	CheckCertificate func(*x509.Certificate) error
-}
-
-// Verifier checks SASL credentials. Implementations are safe for concurrent use.
-type Verifier interface {
-	// VerifyPlain checks a SASL PLAIN user name and password. The user name is the tenant, and the server rejects an
-	// identity for any other tenant. The returned Caller.Incarnation must be that of the tenant that the credential
-	// was checked against.
-	//
-	// The text of an AuthenticationFailed error is sent to the client. Other errors are logged, and the client gets a
-	// generic message. Errors must not contain the password.
-	VerifyPlain(ctx context.Context, user, password string) (Identity, error)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ import (
 // fakeVerifier accepts any user with the password "secret". For the user "unreachable" it returns an internal error.
 type fakeVerifier struct{ lifetime time.Duration }
 
-func (v fakeVerifier) VerifyPlain(_ context.Context, user, password string) (Identity, error) {
+func (v fakeVerifier) VerifyPlain(_ context.Context, _ netip.Addr, user, password string) (Identity, error) {
 	switch {
 	case user == "unreachable":
 		return Identity{}, errors.New("dial key server: timeout")
@@ -99,7 +100,7 @@ func TestSASLFailures(t *testing.T) {
 			if resp.ErrorCode != 58 || resp.ErrorMessage == nil || !strings.Contains(*resp.ErrorMessage, tc.text) ||
 				!strings.HasPrefix(*resp.ErrorMessage, "Felix: ") ||
 				!strings.HasSuffix(*resp.ErrorMessage,
-					". The user name is the tenant; the password is the one configured for it, or a token.") {
+					". The user name is the tenant if the password is a token.") {
 				t.Errorf("got %d %v", resp.ErrorCode, resp.ErrorMessage)
 			}
 			if strings.Contains(*resp.ErrorMessage, "dial") {
@@ -210,7 +211,7 @@ func TestSASLSessionLifetime(t *testing.T) {
 
 type acceptAllVerifier struct{}
 
-func (acceptAllVerifier) VerifyPlain(_ context.Context, user, _ string) (Identity, error) {
+func (acceptAllVerifier) VerifyPlain(_ context.Context, _ netip.Addr, user, _ string) (Identity, error) {
 	return Identity{Caller: Caller{Tenant: user, Principal: user}}, nil
 }
 
@@ -220,7 +221,7 @@ type tokenVerifier map[string]struct {
 	err      error
 }
 
-func (v tokenVerifier) VerifyPlain(_ context.Context, _, token string) (Identity, error) {
+func (v tokenVerifier) VerifyPlain(_ context.Context, _ netip.Addr, _, token string) (Identity, error) {
 	t, ok := v[token]
 	if !ok {
 		return Identity{}, errcode.New(errcode.AuthenticationFailed, "the signature of the token is not valid")
@@ -238,8 +239,7 @@ func TestSASLRejectsInvalidTokens(t *testing.T) {
 		"tok-ends": {
 			identity: Identity{Caller: Caller{Tenant: "t1", Principal: "p"}, Expires: time.Now().Add(-time.Second)},
 		},
-		"tok-tenant": {identity: Identity{Caller: Caller{Tenant: "t2", Principal: "p"}}},
-		"tok-good":   {identity: Identity{Caller: Caller{Tenant: "t1", Principal: "p"}}},
+		"tok-good": {identity: Identity{Caller: Caller{Tenant: "t1", Principal: "p"}}},
 	}))
 	h.backend.addTopic("default", "a", 1)
 	for _, tt := range []struct{ name, token, text string }{
@@ -247,7 +247,6 @@ func TestSASLRejectsInvalidTokens(t *testing.T) {
 		{"expired", "tok-expired", "expired"},
 		{"expired_after_verification", "tok-ends", "expired"},
 		{"foreign", "tok-unknown", "signature"},
-		{"wrong_tenant", "tok-tenant", "another tenant"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := h.dial()

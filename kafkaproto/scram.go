@@ -1,83 +1,156 @@
 package kafkaproto
 
 import (
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"cmp"
+	"fmt"
+	"strings"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/xdg-go/scram"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
-// DescribeUserScramCredentials and AlterUserScramCredentials, version 0.
+// DescribeUserScramCredentials and AlterUserScramCredentials, version 0 (KIP-554).
 //
-// SCRAM is not supported, but kafka-configs.sh describes SCRAM credentials along with user quotas. Describing all users
-// returns an empty list. Describing or deleting a named user returns RESOURCE_NOT_FOUND.
+// They manage the users of the caller's tenant. Adding a credential creates the user if necessary.
 //
-// Differences from Kafka: adding a credential fails with UNSUPPORTED_SASL_MECHANISM.
+// Differences from Kafka: replacing or deleting a credential closes the connections that used it. One request can
+// change both mechanisms of a user.
 
-var errNoSCRAM = errcode.New(errcode.UnsupportedSASLMechanism, "SCRAM is not supported")
+var (
+	errDescribeUsers = errcode.New(errcode.UnauthorizedCluster, "tenant.manage or rbac.view permission is required")
+	errAlterUser     = errcode.New(errcode.UnauthorizedCluster,
+		"changing a user requires a user or token with tenant.manage that holds or can grant all of its permissions")
+)
 
 func handleDescribeSCRAM(c *call) {
-	req := c.req.(*kmsg.DescribeUserSCRAMCredentialsRequest)
+	users := c.req.(*kmsg.DescribeUserSCRAMCredentialsRequest).Users
 	resp := c.emptyResponse().(*kmsg.DescribeUserSCRAMCredentialsResponse)
-	resp.Results = []kmsg.DescribeUserSCRAMCredentialsResponseResult{}
-	if !c.caller().Authenticated() {
-		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errUnauthenticated)
+	// Everyone who can describe quotas needs access, because kafka-configs describes both together.
+	if !c.caller().Allowed(broker.TenantManage, "", "") && c.authorizeACLs(auth.RBACView) != nil {
+		resp.ErrorCode, resp.ErrorMessage = c.errorFields(errDescribeUsers)
 		c.reply(resp)
 		return
 	}
-	seen := keyCounts[string]{}
-	for i := range req.Users {
-		seen.add(req.Users[i].Name)
+	image, tenant := c.image(), c.caller().Tenant
+	if len(users) == 0 {
+		for u := range image.UsersAfter(tenant, "") {
+			if len(u.Credentials) > 0 {
+				users = append(users, kmsg.DescribeUserSCRAMCredentialsRequestUser{Name: u.Name})
+			}
+		}
 	}
-	for i := range req.Users {
-		name := req.Users[i].Name
-		duplicate := seen.repeated(name)
-		if seen.markHandled(name) {
-			continue
+	seen := keyCounts[string]{}
+	for _, u := range users {
+		seen.add(u.Name)
+	}
+	for _, u := range users {
+		r := kmsg.DescribeUserSCRAMCredentialsResponseResult{User: u.Name}
+		var err error
+		if seen.repeated(u.Name) {
+			err = errcode.Newf(errcode.DuplicateResource, "duplicate user %.64q", u.Name)
+		} else if r.CredentialInfos = credentialInfos(image.User(tenant, u.Name)); r.CredentialInfos == nil {
+			err = errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials", u.Name)
 		}
-		r := kmsg.NewDescribeUserSCRAMCredentialsResponseResult()
-		r.User, r.CredentialInfos = name, []kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{}
-		err := errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials", name)
-		if duplicate {
-			err = errcode.Newf(errcode.DuplicateResource, "duplicate user %.64q", name)
+		if !seen.markHandled(u.Name) {
+			r.ErrorCode, r.ErrorMessage = c.errorFields(err)
+			resp.Results = append(resp.Results, r)
 		}
-		r.ErrorCode, r.ErrorMessage = c.errorFields(err)
+	}
+	c.reply(resp)
+}
+
+func credentialInfos(u *cluster.User) (out []kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo) {
+	for _, m := range cluster.Mechanisms {
+		if list := u.CredentialsFor(m); len(list) > 0 {
+			out = append(out, kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{
+				Mechanism: int8(m), Iterations: int32(list[0].Iterations),
+			})
+		}
+	}
+	return out
+}
+
+// userChange holds a request's changes to one user, which succeed or fail together.
+type userChange struct {
+	cmd        cluster.AlterCredentials
+	mechanisms uint8 // bit set of the mechanisms that cmd changes
+	err        error
+}
+
+// include records that the change affects m.
+func (u *userChange) include(m cluster.Mechanism) {
+	switch {
+	case u.cmd.Name == "":
+		u.err = errcode.New(errcode.UnacceptableCredential, "the user name is empty")
+	case m.KeyBytes() == 0:
+		u.err = errcode.New(errcode.UnsupportedSASLMechanism, "unknown SCRAM mechanism")
+	case u.mechanisms&(1<<m) != 0:
+		u.err = errcode.New(errcode.DuplicateResource, "a credential cannot be changed twice in one request")
+	}
+	u.mechanisms |= 1 << m
+}
+
+// userChanges groups the request's deletions and upsertions by user.
+func (c *call) userChanges(req *kmsg.AlterUserSCRAMCredentialsRequest) (list []*userChange) {
+	byName := map[string]*userChange{}
+	find := func(name string, m cluster.Mechanism) *userChange {
+		if byName[name] == nil {
+			byName[name] = &userChange{cmd: cluster.AlterCredentials{Tenant: c.caller().Tenant, Name: name}}
+			list = append(list, byName[name])
+		}
+		byName[name].include(m)
+		return byName[name]
+	}
+	for _, d := range req.Deletions {
+		u := find(d.Name, cluster.Mechanism(d.Mechanism))
+		u.cmd.Delete = append(u.cmd.Delete, cluster.Mechanism(d.Mechanism))
+	}
+	for _, s := range req.Upsertions {
+		m := cluster.Mechanism(s.Mechanism)
+		u, factors := find(s.Name, m), scram.KeyFactors{Salt: string(s.Salt), Iters: int(s.Iterations)}
+		if len(s.SaltedPassword) != m.KeyBytes() {
+			u.err = cmp.Or(u.err, errcode.Newf(errcode.UnacceptableCredential, "the salted password has the wrong size"))
+		}
+		u.cmd.Create = true
+		u.cmd.Set = append(u.cmd.Set, access.SaltedCredential(m, factors, s.SaltedPassword, c.srv.opts.Now()))
+	}
+	return list
+}
+
+func handleAlterSCRAM(c *call) {
+	resp := c.emptyResponse().(*kmsg.AlterUserSCRAMCredentialsResponse)
+	for _, u := range c.userChanges(c.req.(*kmsg.AlterUserSCRAMCredentialsRequest)) {
+		r := kmsg.AlterUserSCRAMCredentialsResponseResult{User: u.cmd.Name}
+		r.ErrorCode, r.ErrorMessage = c.errorFields(c.alterUser(u))
 		resp.Results = append(resp.Results, r)
 	}
 	c.reply(resp)
 }
 
-func handleAlterSCRAM(c *call) {
-	req := c.req.(*kmsg.AlterUserSCRAMCredentialsRequest)
-	resp := c.emptyResponse().(*kmsg.AlterUserSCRAMCredentialsResponse)
-	resp.Results = []kmsg.AlterUserSCRAMCredentialsResponseResult{}
-	seen := keyCounts[string]{}
-	for i := range req.Deletions {
-		seen.add(req.Deletions[i].Name)
+func (c *call) alterUser(u *userChange) error {
+	principal := cluster.UserPrefix + u.cmd.Name
+	if !access.MayManagePrincipal(c.image(), c.conn.identity.Load().source().Grants, u.cmd.Tenant, principal) {
+		return errAlterUser
 	}
-	for i := range req.Upsertions {
-		seen.add(req.Upsertions[i].Name)
+	if u.err != nil {
+		return u.err
 	}
-	result := func(name string, err error) {
-		if !c.caller().Authenticated() {
-			err = errUnauthenticated
-		}
-		if seen.repeated(name) {
-			err = errcode.Newf(errcode.DuplicateResource, "duplicate user %.64q", name)
-		}
-		if seen.markHandled(name) {
-			return
-		}
-		r := kmsg.NewAlterUserSCRAMCredentialsResponseResult()
-		r.User = name
-		r.ErrorCode, r.ErrorMessage = c.errorFields(err)
-		resp.Results = append(resp.Results, r)
+	description := []string{principal}
+	for _, m := range u.cmd.Delete {
+		description = append(description, fmt.Sprint("delete ", m))
 	}
-	for i := range req.Deletions {
-		result(req.Deletions[i].Name, errcode.Newf(errcode.ResourceNotFound, "user %.64q has no SCRAM credentials",
-			req.Deletions[i].Name))
+	for _, s := range u.cmd.Set {
+		description = append(description, fmt.Sprint("set ", s.Mechanism))
 	}
-	for i := range req.Upsertions {
-		result(req.Upsertions[i].Name, errNoSCRAM)
+	err := c.changeAccess(u.cmd, strings.Join(description, ", "))
+	if errcode.Of(err) == errcode.InvalidRequest {
+		return errcode.Newf(errcode.UnacceptableCredential, "%s", errcode.ClientMessage(err))
 	}
-	c.reply(resp)
+	return err
 }

@@ -51,9 +51,9 @@ type Server struct {
 	connLimit  *connlimit.Limiter
 	lastConnID atomic.Uint64
 
-	anonymous      atomic.Pointer[tenantRef] // cached result of anonymousTenant
-	tenantsDeleted atomic.Uint64             // deletion count of the last image passed to Apply
-	syncAfter      atomic.Pointer[time.Time] // requests do not wait for the controller before this time
+	anonymous     atomic.Pointer[tenantRef] // cached result of anonymousTenant
+	accessVersion atomic.Uint64             // of the last image passed to Apply
+	syncAfter     atomic.Pointer[time.Time] // requests do not wait for the controller before this time
 
 	closing   atomic.Bool // no new connections, no new requests
 	suspended atomic.Bool // see SetSuspended

@@ -21,7 +21,7 @@ type tenantRef struct {
 
 func (t *tenantRef) existsIn(img *cluster.Image) bool { return img.HasTenant(t.name, t.incarnation) }
 
-// setTenant records the connection's tenant. Only the reader may call it.
+// setTenant records the tenant of a new anonymous connection.
 func (c *conn) setTenant(t *tenantRef) {
 	c.caller.Incarnation = t.incarnation
 	c.tenant.Store(t)
@@ -48,11 +48,11 @@ func (c *conn) tenantDeleted() bool {
 	return t != nil && !t.existsIn(c.srv.backend.Image())
 }
 
-// Apply closes the connections of tenants that no longer exist in img. Call it whenever a new metadata image is
-// published. Requests that arrive before the call detect the deletion themselves.
+// Apply closes the connections whose tenant or credential no longer exists in img, and completes the waiting fetches
+// of those whose permissions may have changed. Call it whenever a new metadata image is published. Requests that
+// arrive before the call detect the change themselves.
 func (s *Server) Apply(img *cluster.Image) {
-	deleted := img.LastTenantDeletion()
-	if s.tenantsDeleted.Swap(deleted) == deleted {
+	if s.accessVersion.Swap(img.AccessVersion()) == img.AccessVersion() {
 		return
 	}
 	s.mu.Lock()
@@ -63,6 +63,8 @@ func (s *Server) Apply(img *cluster.Image) {
 		if t := c.tenant.Load(); t != nil && !t.existsIn(img) {
 			c.close(errTenantDeleted)
 			closed++
+		} else if changed, _ := c.checkIdentity(); changed != nil {
+			c.completeFetches()
 		}
 	}
 	if closed > 0 {

@@ -2,6 +2,7 @@ package kafkaproto
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -59,7 +60,7 @@ func newSASLHarness(t *testing.T, change func(*Options)) *harness {
 	return h
 }
 
-func (v *imageVerifier) VerifyPlain(_ context.Context, user, _ string) (Identity, error) {
+func (v *imageVerifier) VerifyPlain(_ context.Context, _ netip.Addr, user, _ string) (Identity, error) {
 	t := v.backend.Load().Image().Tenant(user)
 	if t == nil {
 		return Identity{}, errcode.New(errcode.AuthenticationFailed, "there is no such tenant")

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net"
+	"net/netip"
 	"net/url"
 	"strings"
 	"testing"
@@ -101,7 +102,7 @@ func TestPlaintextListenerRejectsTLS(t *testing.T) {
 // principalVerifier accepts any credential. It uses the user name as the tenant and the password as the principal.
 type principalVerifier struct{}
 
-func (principalVerifier) VerifyPlain(_ context.Context, user, password string) (Identity, error) {
+func (principalVerifier) VerifyPlain(_ context.Context, _ netip.Addr, user, password string) (Identity, error) {
 	return Identity{Caller: Caller{Tenant: user, Principal: password}}, nil
 }
 

@@ -1,18 +1,14 @@
 package server
 
 import (
-	"context"
 	"crypto/sha256"
 	"crypto/subtle"
-	"strings"
 	"time"
 
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/audit"
-	"github.com/felixlog/felix/internal/cluster"
-	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto"
 	"github.com/felixlog/felix/server/internal/config"
 )
@@ -71,58 +67,11 @@ func (r tokenPermissions) Allowed(action broker.Action, namespace, stream string
 	return r.grants.Allowed(a, r.tenant, namespace, stream)
 }
 
-// kafkaVerifier verifies SASL PLAIN credentials. The user name is the tenant. The password is either the tenant's
-// configured password or a token.
-type kafkaVerifier struct {
-	image            func() *cluster.Image
-	static           *staticVerifier
-	tokens           *access.Verifier
-	bindCertificates bool // require the client certificate to match the principal
-}
-
-var _ kafkaproto.Verifier = (*kafkaVerifier)(nil)
-
-// VerifyPlain returns the authenticated identity. As on the native listener, a token is verified only during
-// authentication, and the connection stays open after it expires.
-func (v *kafkaVerifier) VerifyPlain(ctx context.Context, user, password string) (kafkaproto.Identity, error) {
-	id, err := v.static.VerifyPlain(ctx, user, password)
-	if err == nil {
-		t := v.image().Tenant(user)
-		if t == nil {
-			// The tenant was deleted. The next startup recreates it.
-			return kafkaproto.Identity{}, errBadCredentials
-		}
-		id.Caller.Incarnation = t.Incarnation
-		if v.bindCertificates {
-			id.CheckCertificate = (&auth.Identity{Principal: user}).CheckCertificate
-		}
-		return id, nil
-	}
-	if strings.Count(password, ".") != 2 { // not a JWT, so report a wrong password
-		return kafkaproto.Identity{}, err
-	}
-	token, err := v.tokens.Verify(ctx, user, password)
-	if err != nil {
-		return kafkaproto.Identity{}, err
-	}
-	out := kafkaproto.Identity{Caller: *callerOf(token)}
-	if v.bindCertificates {
-		out.CheckCertificate = token.CheckCertificate
-	}
-	return out, nil
-}
-
 // staticVerifier verifies SASL PLAIN credentials against the configured users. It stores only digests and compares
 // them in constant time, also for unknown users. It is safe for concurrent use.
 type staticVerifier struct {
 	digests map[string][sha256.Size]byte
 }
-
-var _ kafkaproto.Verifier = (*staticVerifier)(nil)
-
-// errBadCredentials covers both an unknown user and a wrong password, so that responses do not reveal which tenants
-// exist.
-var errBadCredentials = errcode.New(errcode.AuthenticationFailed, "user name or password is wrong")
 
 func newStaticVerifier(users []config.Credential) *staticVerifier {
 	v := &staticVerifier{digests: make(map[string][sha256.Size]byte, len(users))}
@@ -132,13 +81,13 @@ func newStaticVerifier(users []config.Credential) *staticVerifier {
 	return v
 }
 
-// VerifyPlain checks the password and returns an identity with full access to the tenant named by user.
-func (v *staticVerifier) VerifyPlain(_ context.Context, user, password string) (kafkaproto.Identity, error) {
+// verify checks the password and returns an identity with full access to the tenant named by user.
+func (v *staticVerifier) verify(user, password string) (kafkaproto.Identity, error) {
 	want, known := v.digests[user]
 	got := sha256.Sum256([]byte(password))
 	same := subtle.ConstantTimeCompare(got[:], want[:]) == 1
 	if !known || !same {
-		return kafkaproto.Identity{}, errBadCredentials
+		return kafkaproto.Identity{}, access.ErrBadCredentials
 	}
 	return kafkaproto.Identity{Caller: kafkaproto.Caller{Tenant: user, Principal: user}}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"path/filepath"
 	"strings"
@@ -165,17 +166,14 @@ func TestKafkaTokenAuthentication(t *testing.T) {
 		{"wrong_static_password", "static", "secret2", "none"},
 		{"token_for_a_static_user", "static", writer, "signature"},
 	}
-	v := &kafkaVerifier{
-		image: n.controller.Image, static: newStaticVerifier(n.config.Kafka.PlainUsers),
-		tokens: n.verifiers.broker,
-	}
+	v := n.newKafkaVerifier()
 	for _, tt := range rejected {
 		t.Run(tt.name, func(t *testing.T) {
 			if err := connect(tt.tenant, tt.password).Ping(t.Context()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
 				t.Errorf("got %v, want %v", err, kerr.SaslAuthenticationFailed)
 			}
 			// Only the server can see the reason for the failure. The error must not contain the token.
-			_, err := v.VerifyPlain(t.Context(), tt.tenant, tt.password)
+			_, err := v.VerifyPlain(t.Context(), netip.Addr{}, tt.tenant, tt.password)
 			if errcode.Of(err) != errcode.AuthenticationFailed || auth.ReasonOf(err).String() != tt.reason {
 				t.Errorf("got %v because of %v, want %s", err, auth.ReasonOf(err), tt.reason)
 			}
@@ -229,19 +227,18 @@ func clientCertificate(ca *testcert.Cert) tls.Certificate {
 }
 
 func TestStaticUserMustMatchClientCertificate(t *testing.T) {
-	b := cluster.NewBuilder(cluster.NewImage(nil))
-	b.PutTenant(cluster.Tenant{Name: "acme"})
-	image := b.Build(1)
-	v := &kafkaVerifier{image: func() *cluster.Image { return image }, static: newStaticVerifier([]config.Credential{{Tenant: "acme", Password: "secret"}}), bindCertificates: true}
-	id, err := v.VerifyPlain(t.Context(), "acme", "secret")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := id.CheckCertificate(&x509.Certificate{DNSNames: []string{"other"}}); errcode.Of(err) != errcode.AuthenticationFailed {
-		t.Errorf("got %v, want an error for another principal's certificate", err)
-	}
-	if err := id.CheckCertificate(&x509.Certificate{DNSNames: []string{"acme"}}); err != nil {
-		t.Error(err)
+	ca := testcert.NewCA()
+	caFile, _ := writeCertificate(t, ca)
+	certFile, keyFile := writeCertificate(t, ca.Server())
+	n := startTestNode(t, t.TempDir(), "FELIX_TLS_CLIENT_CA="+caFile, "FELIX_TLS_CLIENT_CERT_BIND_SUBJECT=true",
+		"FELIX_TLS_CERT="+certFile, "FELIX_TLS_KEY="+keyFile, "FELIX_KAFKA_SASL_PLAIN_USERS=acme:secret")
+	for name, want := range map[string]error{"acme": nil, "other": kerr.SaslAuthenticationFailed} {
+		cert := ca.Issue(x509.Certificate{DNSNames: []string{name}}).TLS
+		c := newKafkaClient(t, n.Addrs().Kafka, kgo.SASL(plain.Auth{User: "acme", Pass: "secret"}.AsMechanism()),
+			kgo.DialTLSConfig(&tls.Config{RootCAs: ca.Pool(), Certificates: []tls.Certificate{cert}}))
+		if err := c.Ping(t.Context()); !errors.Is(err, want) {
+			t.Errorf("certificate of %s: got %v, want %v", name, err, want)
+		}
 	}
 }
 
@@ -260,7 +257,7 @@ func TestStaticVerifier(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			id, err := v.VerifyPlain(t.Context(), tt.user, tt.password)
+			id, err := v.verify(tt.user, tt.password)
 			if (err == nil) != tt.want {
 				t.Fatalf("got %v, want success %v", err, tt.want)
 			}

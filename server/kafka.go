@@ -15,7 +15,7 @@ import (
 func (n *Node) serveKafka(now func() time.Time) (err error) {
 	k := &n.config.Kafka
 	opts := kafkaproto.Options{
-		Memory: n.memory,
+		Memory: n.memory, Audit: n.audit, CallerOf: callerOf, MaxSessionLifetime: k.MaxSessionLifetime,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.groups,
 		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics,
 		MaxConnections:           n.descriptors.kafkaConnections,

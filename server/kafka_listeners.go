@@ -72,11 +72,9 @@ func (n *Node) advertiseKafka(r *cluster.RegisterNode) error {
 func (n *Node) kafkaSecurity(l config.KafkaListener, now func() time.Time) (out kafkaproto.Listener, err error) {
 	k := &n.config.Kafka
 	out = kafkaproto.Listener{Name: l.Name, BindCertificates: l.TLS && n.config.TLS.BindSubject}
+	v := n.newKafkaVerifier()
 	if l.SASL {
-		out.Verifier = &kafkaVerifier{
-			image: n.controller.Image, static: newStaticVerifier(k.PlainUsers), tokens: n.verifiers.broker,
-			bindCertificates: out.BindCertificates,
-		}
+		out.Verifier, out.SCRAM, out.VerifyToken = v, v, v.verifyToken
 	}
 	if l.Anonymous {
 		out.Anonymous = &kafkaproto.Caller{
@@ -89,6 +87,7 @@ func (n *Node) kafkaSecurity(l config.KafkaListener, now func() time.Time) (out 
 		}
 	}
 	if l.Certificates {
+		out.VerifyCertificate = v.verifyCertificate
 		if err := certs.RequireClientCA(out.TLSConfig, k.ClientCAFile); err != nil {
 			return out, fmt.Errorf("kafka.client_ca: %w", err)
 		}

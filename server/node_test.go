@@ -27,7 +27,7 @@ import (
 const testTimeout = time.Minute
 
 // loadTestConfig returns a configuration with free ports and its data in dir.
-func loadTestConfig(t *testing.T, dir string, environ ...string) *config.Loaded {
+func loadTestConfig(t testing.TB, dir string, environ ...string) *config.Loaded {
 	t.Helper()
 	l, err := config.Load(config.Sources{
 		ReadFile: noFile, Environ: environ,

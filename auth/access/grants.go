@@ -30,7 +30,8 @@ func PermissionsOf(m *cluster.Image, tenant, principal string, groups ...string)
 // able to grant every permission that tenant.manage does not imply. The principal need not exist yet.
 func MayManagePrincipal(m *cluster.Image, g *auth.Grants, tenant, principal string) bool {
 	exceeds := func(p auth.Permission) bool {
-		return p.Action != auth.GroupConsume && p.Action != auth.GroupManage && !g.Holds(p) && !g.MayGrant(p)
+		return p.Action != auth.GroupConsume && p.Action != auth.GroupManage && !p.Object.IsKafka() &&
+			!g.Holds(p) && !g.MayGrant(p)
 	}
 	return g.AllowedTenant(auth.TenantManage, tenant) &&
 		!slices.ContainsFunc(PermissionsOf(m, tenant, principal), exceeds)

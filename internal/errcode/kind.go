@@ -93,6 +93,7 @@ const (
 	ElectionNotNeeded
 	NoReassignmentInProgress
 	DuplicateResource
+	UnacceptableCredential
 	InvalidUpdateVersion
 	ThrottlingQuotaExceeded
 	Draining
@@ -204,6 +205,7 @@ var table = [kindCount]Info{
 	ElectionNotNeeded:            {"election_not_needed", 84, true},
 	NoReassignmentInProgress:     {"no_reassignment_in_progress", 85, false},
 	DuplicateResource:            {"duplicate_resource", 92, false},
+	UnacceptableCredential:       {"unacceptable_credential", 93, false},
 	InvalidUpdateVersion:         {"invalid_update_version", 95, false},
 	ThrottlingQuotaExceeded:      {"throttling_quota_exceeded", 89, true},
 	Draining:                     {"draining", 6, true},

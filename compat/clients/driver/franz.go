@@ -56,7 +56,11 @@ var codecs = map[string]kgo.CompressionCodec{
 }
 
 func dial(req agent.Request, opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(req.Bootstrap)}, opts...)...)
+	security, err := securityOpts(req.Config)
+	if err != nil {
+		return nil, err
+	}
+	return kgo.NewClient(slices.Concat([]kgo.Opt{kgo.SeedBrokers(req.Bootstrap)}, security, opts)...)
 }
 
 // producerOpts returns the producer options for req. It ignores all of req.Config except "acks".

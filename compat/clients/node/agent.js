@@ -49,8 +49,17 @@ function toRecord(partition, message) {
   return out
 }
 
+// Converts librdkafka's TLS and SASL properties. For OAUTHBEARER, sasl.password holds the token.
+function security(config) {
+  if (!config['ssl.ca.pem']) return {}
+  const ssl = { ca: config['ssl.ca.pem'], cert: config['ssl.certificate.pem'], key: config['ssl.key.pem'] }
+  const { 'sasl.mechanism': mechanism, 'sasl.username': username, 'sasl.password': password } = config
+  return { ssl, sasl: mechanism && { mechanism, username, password, oauthBearerProvider: async () => ({ value: password }) } }
+}
+
 function client(req) {
   return new Kafka({
+    ...security(req.config || {}),
     brokers: [req.bootstrap], clientId: 'kafkajs-compat', retry: { initialRetryTime: 100, maxRetryTime: 500, retries: 100 },
     logLevel: logLevel.WARN, logCreator: () => entry => process.stderr.write(JSON.stringify(entry) + '\n'),
   })

@@ -12,6 +12,9 @@ def config(req, **defaults):
     c = {name.replace("_", "."): value for name, value in defaults.items()}
     c["bootstrap.servers"] = req["bootstrap"]
     c.update(req.get("config") or {})
+    if c.get("sasl.mechanism") == "OAUTHBEARER":
+        token = c.pop("sasl.password")
+        c["oauth_cb"] = lambda _: (token, time.time() + 600)
     return c
 
 

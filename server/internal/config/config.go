@@ -65,6 +65,8 @@ type KafkaConfig struct {
 	PlainUsers          []Credential
 	DefaultTenant       string
 	ClientCAFile        string
+	CertificateUser     string
+	MaxSessionLifetime  time.Duration // 0 is unlimited
 
 	NamedListen, NamedAdvertise, NamedSecurity PerListener // see Listeners
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
@@ -40,6 +41,25 @@ func listenerSettings() []setting {
 			Doc: "CA certificate (PEM) for the client certificates of `SSL` listeners. Defaults to `tls.client_ca`, " +
 				"but unlike that setting it does not affect other listeners.",
 			bind: func(c *Config) binding { return bindString(&c.Kafka.ClientCAFile) },
+		},
+		{
+			Key: "kafka.certificate_user", Env: "FELIX_KAFKA_CERTIFICATE_USER", Kind: "enum", Default: "cn",
+			Doc: "The part of a client certificate that names the user on an `SSL` listener: `cn` for the common " +
+				"name, or `dn` for the whole subject, which is Kafka's default.",
+			bind: func(c *Config) binding { return bindEnum(&c.Kafka.CertificateUser, "cn", "dn") },
+		},
+		{
+			Key: "kafka.default_tenant", Env: "FELIX_KAFKA_DEFAULT_TENANT", Kind: "text", Default: "default",
+			Doc:  "Tenant of Kafka users whose name has no `TENANT/` prefix.",
+			bind: func(c *Config) binding { return bindString(&c.Kafka.DefaultTenant) },
+		},
+		{
+			Key: "kafka.connections_max_reauth_ms", Env: "FELIX_KAFKA_CONNECTIONS_MAX_REAUTH_MS", Kind: "ms", Default: "0",
+			Doc: "How long a SASL connection may be used before it must authenticate again. With 0, only " +
+				"OAUTHBEARER connections must do so, when their token expires.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.Kafka.MaxSessionLifetime, time.Millisecond, 0, century)
+			},
 		},
 	}
 }
@@ -105,7 +125,7 @@ func checkProtocol(s string) error {
 
 func (c *Config) validateNamedListeners() []error {
 	k := &c.Kafka
-	var errs errorList
+	errs := errorList{cluster.ValidateName("tenant", k.DefaultTenant)}
 	for _, v := range slices.Concat(k.NamedAdvertise, k.NamedSecurity) {
 		if k.NamedListen.get(v.name) == "" {
 			errs.addf("listener %s has an advertised address or a security protocol, but is not in kafka.listeners", v.name)

@@ -1,0 +1,135 @@
+package kafkaproto
+
+import (
+	"context"
+	"crypto/x509"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/xdg-go/scram"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// Caller is the tenant, principal and permissions of a client. See broker.Caller.
+type Caller = broker.Caller
+
+// Identity is the result of verifying a credential.
+type Identity struct {
+	// Source is a principal whose permissions follow the access rules. If it is set, the server derives Caller from
+	// it with Options.CallerOf.
+	Source *auth.Identity
+	Caller Caller
+	// Expires is when the credential expires, or zero if it never does. A connection that does not reauthenticate by
+	// then is closed at its next request (KIP-368).
+	Expires time.Time
+}
+
+// Verifier checks SASL PLAIN credentials. Implementations are safe for concurrent use.
+//
+// The errors of all verifiers must not contain the credential. The text of an AuthenticationFailed error is sent to
+// the client. An Overloaded error closes the connection, so that the client retries. Other errors are only logged.
+type Verifier interface {
+	VerifyPlain(ctx context.Context, from netip.Addr, user, password string) (Identity, error)
+}
+
+// SCRAMVerifier checks SCRAM credentials. Implementations are safe for concurrent use.
+type SCRAMVerifier interface {
+	// KeyFactors returns a salt and iteration count, even if the user does not exist.
+	KeyFactors(user string, m cluster.Mechanism) scram.KeyFactors
+	// VerifyProof succeeds if proves returns true for one of the user's credentials.
+	VerifyProof(ctx context.Context, from netip.Addr, user string, m cluster.Mechanism,
+		proves func(cluster.Credential) bool) (Identity, error)
+}
+
+// source returns Source, or an equivalent without grants if the identity is fixed. The receiver may be nil.
+func (id *Identity) source() *auth.Identity {
+	switch {
+	case id == nil:
+		return new(auth.Identity)
+	case id.Source == nil:
+		return &auth.Identity{Tenant: id.Caller.Tenant, Incarnation: id.Caller.Incarnation, Principal: id.Caller.Principal}
+	}
+	return id.Source
+}
+
+// currentCaller returns the client's identity, which is immutable. Any goroutine may call it.
+func (c *conn) currentCaller() *Caller {
+	if id := c.identity.Load(); id != nil {
+		return &id.Caller
+	}
+	return &c.caller
+}
+
+// setIdentity marks the connection as authenticated. Only the reader may call it.
+func (c *conn) setIdentity(id Identity) {
+	if id.Source != nil {
+		id.Caller = *c.srv.opts.CallerOf(id.Source)
+		id.Caller.ACLs = &aclPermissions{id.Source.Grants, c.srv.names}
+		id.Caller.Principal = strings.TrimPrefix(id.Caller.Principal, cluster.UserPrefix) // as in client quotas
+	}
+	c.authenticated = true
+	c.tenant.Store(&tenantRef{id.Caller.Tenant, id.Caller.Incarnation})
+	c.identity.Store(&id)
+	c.completeFetches()
+}
+
+// sessionExpired reports whether the connection's credential has expired.
+func (c *conn) sessionExpired() bool {
+	id := c.identity.Load()
+	return id != nil && !id.Expires.IsZero() && c.srv.opts.Now().After(id.Expires)
+}
+
+// checkIdentity returns the connection's identity if its permissions may have changed, and otherwise nil. If the
+// credential was revoked, it starts closing the connection and returns false. Any goroutine may call it.
+func (c *conn) checkIdentity() (changed *Identity, valid bool) {
+	id := c.identity.Load()
+	if id == nil || id.Source == nil {
+		return nil, true
+	}
+	switch current, err := id.Source.Current(); {
+	case err != nil:
+		if !c.draining.Swap(true) {
+			c.srv.opts.Audit.AuthenticationFailed(c.actor(), "revoked")
+		}
+		c.beginShutdown() // a user that changed its own password still gets the response
+		return nil, false
+	case current != id.Source:
+		return &Identity{Source: current, Expires: id.Expires}, true
+	}
+	return nil, true
+}
+
+// refreshIdentity applies the current access rules. It returns false if the credential was revoked. Only the reader
+// may call it.
+func (c *conn) refreshIdentity() bool {
+	changed, valid := c.checkIdentity()
+	if changed != nil {
+		c.setIdentity(*changed)
+	}
+	return valid
+}
+
+// completeFetches responds to waiting fetches now, so that the client repeats them under its current permissions.
+func (c *conn) completeFetches() {
+	c.forEachDelayed(func(r delayedRequest) {
+		if _, ok := r.(*fetchOp); ok {
+			r.forceComplete()
+		}
+	})
+}
+
+// authenticateCertificate sets the connection's identity from the certificate that the TLS handshake verified.
+func (c *conn) authenticateCertificate(cert *x509.Certificate) error {
+	id, err := c.listener.VerifyCertificate(cert)
+	if err != nil {
+		c.recordAuthFailure(cert.Subject.String(), err)
+		return err
+	}
+	id.Expires = cert.NotAfter
+	c.setIdentity(id)
+	return nil
+}
