@@ -234,6 +234,9 @@ func (s *replicaSets) intern(set []ids.BrokerID) []ids.BrokerID {
 }
 
 func pausePlacement(b *cluster.Builder, paused bool) cluster.Result {
+	control := b.Current().MoveControl()
+	control.CopiesPaused = control.CopiesPaused && paused
+	b.SetMoveControl(control)
 	if b.Current().PlacementPaused() == paused {
 		return cluster.Result{Unchanged: true}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/felixlog/felix/controller/fleet"
 	"github.com/felixlog/felix/server/internal/config"
 )
 
@@ -69,6 +70,10 @@ func (n *Node) waitForStop(ctx context.Context, reloads <-chan os.Signal, reload
 		case <-ctx.Done():
 			return nil
 		case err := <-n.Failed():
+			if errors.Is(err, fleet.ErrRemoved) { // a service manager would restart a process that fails
+				n.logger.Info("stopping because this node was removed from the cluster")
+				return nil
+			}
 			n.logger.Error("stopping after a failure", zap.Error(err))
 			return err
 		}

@@ -181,6 +181,11 @@ func TestACLRequestsWithoutAuthorizer(t *testing.T) {
 // succeeded.
 func javaTool(t *testing.T, class string, args ...string) (text string, ok bool) {
 	t.Helper()
+	return javaToolAt(t, server.Addr(), class, args...)
+}
+
+func javaToolAt(t *testing.T, addr, class string, args ...string) (text string, ok bool) {
+	t.Helper()
 	if found, _ := filepath.Glob(filepath.Join(harness.KafkaJars(), "kafka-tools-*.jar")); len(found) == 0 {
 		t.Fatal("no Kafka jars: run compat/install.sh")
 	}
@@ -188,7 +193,7 @@ func javaTool(t *testing.T, class string, args ...string) (text string, ok bool)
 	defer cancel()
 	argv := append([]string{
 		"-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", harness.KafkaJars() + "/*",
-		class, "--bootstrap-server", server.Addr(),
+		class, "--bootstrap-server", addr,
 	}, args...)
 	out, err := exec.CommandContext(ctx, "java", argv...).CombinedOutput()
 	var exit *exec.ExitError

@@ -19,7 +19,11 @@ func listAssignments(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	from = filter(from, func(s shard) bool { return s.topic.ID != cluster.GroupsTopicID })
+	internal, err := c.boolQuery("internal")
+	if err != nil {
+		return response{}, err
+	}
+	from = filter(from, func(s shard) bool { return internal || s.topic.ID != cluster.GroupsTopicID })
 	if leader != "" {
 		n, exists := c.image.NodeByID(ids.NodeID(leader))
 		from = filter(from, func(s shard) bool { return exists && s.topic.Partitions[s.index].Leader == n.Broker })

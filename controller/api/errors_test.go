@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,6 +35,11 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		o.ReadyTimeout = 50 * time.Millisecond
 	})
 	populate(r)
+	// Make the requests to drain, move and cancel valid, so that they reach the store.
+	r.propose(cluster.RegisterNode{ID: "node-2", MaxMetadataVersion: cluster.MetadataLatest})
+	r.propose(cluster.MoveShards{Moves: []cluster.ShardMove{
+		{Topic: r.c.Image().Topic(acme, "ns", "s").ID, From: []ids.BrokerID{1}, To: []ids.BrokerID{2}},
+	}})
 	for i := range apiRoutes {
 		rt := &apiRoutes[i]
 		e, exists := endpoints[rt.method+" "+rt.path]
@@ -43,6 +49,7 @@ func TestHangingStoreFailsOnlyWrites(t *testing.T) {
 		missing := rt.operationID() == "createTenant" || rt.operationID() == "createPolicy" ||
 			rt.operationID() == "createGrouping"
 		path, body := e.expand(rt.path, stagedKey.ID, missing)
+		body = strings.ReplaceAll(body, "node-1", "node-2")
 		began := time.Now()
 		res := r.do(rt.method, path, r.tokenFor(rt), body)
 		if elapsed := time.Since(began); elapsed > 30*time.Second {

@@ -179,7 +179,7 @@ func throttleMoves(c *call) (response, error) {
 	if err := c.authorizeCluster(auth.NodeManage); err != nil {
 		return response{}, err
 	}
-	var req apitypes.Throttle
+	var req apitypes.ThrottleRequest
 	if err := c.readBody(&req); err != nil {
 		return response{}, err
 	}
@@ -191,5 +191,5 @@ func throttleMoves(c *call) (response, error) {
 		return response{}, err
 	}
 	control := m.MoveControl()
-	return ok(apitypes.Throttle{BytesPerSecond: &control.BytesPerSecond, CopiesPaused: &control.CopiesPaused}), nil
+	return ok(apitypes.Throttle{BytesPerSecond: control.BytesPerSecond, CopiesPaused: control.CopiesPaused}), nil
 }

@@ -33,6 +33,7 @@ func TestRaisedFactorAndRemovedNodeAppearInPlan(t *testing.T) {
 	r.expect(409, "PATCH", nsPath+"/caches/z", admin, `{"replication_factor":4}`)
 	r.expect(200, "PATCH", nsPath+"/caches/z", admin, `{"replication_factor":2,"consistency":"Quorum"}`)
 	r.expect(200, "PATCH", nsPath+"/streams/s0", admin, `{"replication_factor":2}`)
+	r.expect(200, "POST", "/v1/placement/abandon/acme/ns/s1/0", operator, "")
 	r.expect(204, "DELETE", "/v1/nodes/node-2", operator, "")
 	r.expect(404, "GET", "/v1/nodes/node-2", operator, "")
 	var got []any
@@ -42,7 +43,7 @@ func TestRaisedFactorAndRemovedNodeAppearInPlan(t *testing.T) {
 		got = append(got, item["kind"], item["stream"], item["action"])
 		query, more = fmt.Sprint("&cursor=", res.body["next_cursor"]), res.body["next_cursor"] != nil
 	}
-	if fmt.Sprint(got) != "[cache z restoring stream s0 restoring stream s1 waiting stream s2 restoring]" {
+	if fmt.Sprint(got) != "[cache z restoring stream s0 restoring stream s2 waiting]" {
 		t.Errorf("got %v", got)
 	}
 }

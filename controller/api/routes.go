@@ -361,6 +361,8 @@ func newAPIRoutes() []route {
 			summary: "List the leader and replicas of each shard", handle: listAssignments,
 			query: append(paging, parameter{
 				name: "leader", description: "Return only shards led by this node.", schema: stringSchema,
+			}, parameter{
+				name: "internal", description: "Include the consumer group topic.", schema: boolSchema,
 			}),
 			responses: map[int]any{http.StatusOK: apitypes.Page[apitypes.Assignment]{}},
 		},

@@ -47,7 +47,7 @@ func scalingRoutes() []route {
 		{
 			method: http.MethodPost, path: "/v1/placement/throttle", auth: authAnyTenant, perm: perm,
 			summary: "Limit or pause the copying of records to new replicas", handle: throttleMoves,
-			request: apitypes.Throttle{}, responses: map[int]any{http.StatusOK: apitypes.Throttle{}},
+			request: apitypes.ThrottleRequest{}, responses: map[int]any{http.StatusOK: apitypes.Throttle{}},
 		},
 	}
 }
@@ -83,11 +83,7 @@ func (c *call) forecast(m *cluster.Image, dryRun bool) apitypes.Forecast {
 func (c *call) nodeInPath() ids.NodeID { return ids.NodeID(c.params["node"]) }
 
 // changeNode applies or previews a command for the node in the path.
-func (c *call) changeNode(cmd cluster.Command) (response, error) {
-	dryRun, err := c.boolQuery("dry_run")
-	if err != nil {
-		return response{}, err
-	}
+func (c *call) changeNode(cmd cluster.Command, dryRun bool) (_ response, err error) {
 	if c.image, err = c.applyOrPreview(cmd, dryRun); err != nil {
 		return response{}, err
 	}
@@ -96,14 +92,16 @@ func (c *call) changeNode(cmd cluster.Command) (response, error) {
 }
 
 func drainNode(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+	dryRun, err := c.boolQuery("dry_run")
+	if err := cmp.Or(c.authorizeCluster(auth.NodeManage), err); err != nil {
 		return response{}, err
 	}
-	return c.changeNode(cluster.DrainNode{ID: c.nodeInPath(), Draining: true})
+	return c.changeNode(cluster.DrainNode{ID: c.nodeInPath(), Draining: true}, dryRun)
 }
 
 func updateNode(c *call) (response, error) {
-	if err := c.authorizeCluster(auth.NodeManage); err != nil {
+	dryRun, err := c.boolQuery("dry_run")
+	if err := cmp.Or(c.authorizeCluster(auth.NodeManage), err); err != nil {
 		return response{}, err
 	}
 	var req apitypes.NodeUpdate
@@ -113,7 +111,7 @@ func updateNode(c *call) (response, error) {
 	if req.Lifecycle != cluster.LifecycleLive && req.Lifecycle != cluster.LifecycleDraining {
 		return response{}, badRequest("lifecycle must be live or draining")
 	}
-	return c.changeNode(cluster.DrainNode{ID: c.nodeInPath(), Draining: req.Lifecycle == cluster.LifecycleDraining})
+	return c.changeNode(cluster.DrainNode{ID: c.nodeInPath(), Draining: req.Lifecycle == cluster.LifecycleDraining}, dryRun)
 }
 
 func removeNode(c *call) (response, error) {
@@ -132,9 +130,9 @@ func removeNode(c *call) (response, error) {
 	case !dryRun:
 		return c.execute(cmd)
 	case n.Live:
-		return c.changeNode(cluster.DrainNode{ID: n.ID, Draining: true})
+		return c.changeNode(cluster.DrainNode{ID: n.ID, Draining: true}, dryRun)
 	}
-	return c.changeNode(cmd)
+	return c.changeNode(cmd, dryRun)
 }
 
 // remainingVoters returns the running controllers other than id, or nil if id is not a voter. It fails unless they are

@@ -1,6 +1,6 @@
 // Package fleet tracks which brokers are alive. Each broker runs an Agent, which sends heartbeats and holds a Lease. The
 // controller leader runs a Monitor, which renews and expires leases and proposes failovers. See
-// docs/design/failover.md.
+// docs/design/failover.md. It also runs a Mover, which starts the moves that package placement plans.
 //
 // Invariant: the metadata marks a node as down only after its lease has ended, provided that clock rates differ by
 // less than a quarter. A lease is measured from the sending of a heartbeat, and its expiry from the receipt.

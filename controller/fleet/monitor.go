@@ -22,7 +22,8 @@ type Heartbeat struct {
 var (
 	errSuperseded = errcode.New(errcode.FencedEpoch,
 		"another process has registered with this node ID: give each node its own ID")
-	errRemoved = errcode.New(errcode.FencedEpoch, "this node was removed from the cluster: restart it to join again")
+	// ErrRemoved ends Agent.Run after an operator has removed the node.
+	ErrRemoved = errcode.New(errcode.FencedEpoch, "this node was removed from the cluster: restart it to join again")
 	errNotLive = errcode.New(errcode.NotReady, "the node is down, or has not yet applied its return to the cluster")
 )
 
@@ -32,7 +33,7 @@ func checkRegistration(n cluster.Node, incarnation uint64) error {
 	case n.Incarnation > incarnation:
 		return errSuperseded
 	case n.Incarnation == incarnation && n.Removed:
-		return errRemoved
+		return ErrRemoved
 	}
 	return nil
 }

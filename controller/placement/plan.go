@@ -29,7 +29,6 @@ func (b *broker) leaving() bool { return b.lost || b.Draining }
 type planner struct {
 	Plan
 	image    *cluster.Image
-	topics   []*cluster.Topic
 	brokers  []broker // indexed by broker ID
 	targets  map[*cluster.Partition][]ids.BrokerID
 	inFlight int
@@ -41,7 +40,7 @@ type planner struct {
 // New plans the moves for m. The replicas of removed brokers, and of those in lost that are down, are replaced.
 func New(m *cluster.Image, lost []ids.BrokerID) *Plan {
 	pl := &planner{
-		image: m, topics: m.SortedTopics(), brokers: make([]broker, m.NextBroker()),
+		image: m, brokers: make([]broker, m.NextBroker()),
 		targets: map[*cluster.Partition][]ids.BrokerID{},
 	}
 	stable := true // a broker that may return soon would make a rebalance move shards twice
@@ -63,6 +62,9 @@ func New(m *cluster.Image, lost []ids.BrokerID) *Plan {
 	return &pl.Plan
 }
 
+// topics iterates over all topics in a deterministic order.
+func (pl *planner) topics(yield func(*cluster.Topic) bool) { pl.image.TopicsAfter("", "", "", yield) }
+
 // shard is a partition and its topic.
 type shard struct {
 	*cluster.Partition
@@ -72,7 +74,7 @@ type shard struct {
 
 // pass plans a move for each shard that has none yet, that matches, and for which choose returns a different set.
 func (pl *planner) pass(reason cluster.MoveReason, matches func(shard) bool, choose func(shard) []ids.BrokerID) {
-	for _, t := range pl.topics {
+	for t := range pl.topics {
 		for i := range t.Partitions {
 			s := shard{&t.Partitions[i], t, int32(i)}
 			if !matches(s) || pl.targets[s.Partition] != nil ||
@@ -105,7 +107,7 @@ func (pl *planner) count(set []ids.BrokerID, load func(*broker) *cluster.Load, n
 }
 
 func (pl *planner) countTotals() {
-	for _, t := range pl.topics {
+	for t := range pl.topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			pl.count(p.Planned(), totalLoad, 1)
@@ -202,13 +204,13 @@ func (pl *planner) replace(s shard) []ids.BrokerID {
 	}
 }
 
-// drain is like replace, but a draining broker that must keep its replica still gives up the leadership.
+// drain is like replace, and chooses a successor for a draining preferred leader, even one that keeps its replica.
 func (pl *planner) drain(s shard) []ids.BrokerID {
 	if !s.topic.Durable { // only the leader has the shard
 		s.Partition = &cluster.Partition{Replicas: []ids.BrokerID{s.Leader}}
 	}
 	set := pl.replace(s)
-	if to := pl.leastLeading(set); pl.brokers[set[0]].Draining && to != nil {
+	if to := pl.leastLeading(set); pl.ledByDraining(s) && to != nil {
 		return Prefer(set, to.Broker)
 	}
 	return set

@@ -45,8 +45,14 @@ type Moves struct {
 	Items          []Move `json:"items"`
 }
 
-// Throttle limits the copying of records to new replicas. A request leaves omitted fields unchanged.
+// Throttle describes the limits on copying records to new replicas.
 type Throttle struct {
+	BytesPerSecond int64 `json:"bytes_per_second"`
+	CopiesPaused   bool  `json:"copies_paused"`
+}
+
+// ThrottleRequest changes the fields of a Throttle that it contains.
+type ThrottleRequest struct {
 	BytesPerSecond *int64 `json:"bytes_per_second,omitempty" jsonschema_description:"Limit for each sending broker. 0 restores the brokers' own settings."`
 	CopiesPaused   *bool  `json:"copies_paused,omitempty"`
 }

@@ -19,8 +19,9 @@ const lifecycleLive = "live"
 func nodesPath(*cli.ControlClient) string { return cli.JoinPath("v1", "nodes") }
 
 func (a *app) nodeCommand() *cobra.Command {
-	return cli.ParentCommand("node", "List, show and remove brokers", []string{"nodes"},
-		a.nodeListCommand(), a.nodeInfoCommand(), a.nodeRemoveCommand())
+	return cli.ParentCommand("node", "List, add, drain and remove brokers", []string{"nodes"},
+		a.nodeListCommand(), a.nodeInfoCommand(), a.nodeAddCommand(), a.nodeDrainCommand(), a.nodeUndrainCommand(),
+		a.nodeRemoveCommand())
 }
 
 // completeNodes returns a shell completion function for node IDs.

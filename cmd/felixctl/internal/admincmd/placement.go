@@ -26,23 +26,12 @@ func shardHeader(more ...string) []string {
 
 const actionUnplaceable = "unplaceable"
 
-// MoveRow is a shard move in progress.
-type MoveRow struct {
-	apitypes.Move
-	Lag *int64 `json:"lag_records,omitempty"` // records left to copy, if the server reports it
-}
-
-// MovesView is the output of "placement moves".
-type MovesView struct {
-	Paused bool      `json:"paused"`
-	Items  []MoveRow `json:"items"`
-}
-
 func (a *app) placementCommand() *cobra.Command {
-	return cli.ParentCommand("placement", "Inspect, pause and resume shard placement", nil,
+	return cli.ParentCommand("placement", "Inspect and control shard placement", nil,
 		a.placementPlanCommand(), a.placementReplicationCommand(), a.placementMovesCommand(), a.placementAbandonCommand(),
+		a.placementMoveCommand(), a.placementCancelCommand(), a.placementThrottleCommand(), a.placementRebalanceCommand(),
 		a.placementSwitchCommand("pause", "Stop starting shard moves; moves in progress continue", true),
-		a.placementSwitchCommand("resume", "Allow new shard moves to start", false))
+		a.placementSwitchCommand("resume", "Allow shard moves to start and continue", false))
 }
 
 func (a *app) placementPlanCommand() *cobra.Command {
@@ -83,8 +72,8 @@ func (a *app) placementReplicationCommand() *cobra.Command {
 	return replication
 }
 
-func listMoves(ctx context.Context, c *cli.ControlClient) (v MovesView, err error) {
-	v.Items = []MoveRow{}
+func listMoves(ctx context.Context, c *cli.ControlClient) (v apitypes.Moves, err error) {
+	v.Items = []apitypes.Move{}
 	return v, c.Do(ctx, http.MethodGet, cli.JoinPath("v1", "shard-moves"), nil, &v)
 }
 
@@ -99,12 +88,19 @@ func (a *app) placementMovesCommand() *cobra.Command {
 			}
 			rows := make([][]string, len(v.Items))
 			for i, m := range v.Items {
-				rows[i] = shardCells(m.ShardName, m.Leader, m.Destination, m.Step, cli.PtrOrDash(m.Lag))
+				rows[i] = shardCells(m.ShardName, m.Leader, m.Destination, m.Step, cli.PtrOrDash(m.LagRecords),
+					cli.OrDash(m.Reason), cli.OrDash(m.Problem))
 			}
-			if v.Paused {
+			if v.Waiting > 0 {
+				a.Infof("waiting to start: %s; see felixctl placement plan", cli.CountNoun(v.Waiting, "move"))
+			}
+			if v.BytesPerSecond > 0 {
+				a.Infof("each broker copies at most %s per second", cli.FormatBytes(v.BytesPerSecond))
+			}
+			if v.Paused || v.CopiesPaused {
 				a.Infof("placement is paused; to continue, run felixctl placement resume")
 			}
-			return a.PrintResult(v, shardHeader("FROM", "TO", "STEP", "LAG"), rows)
+			return a.PrintResult(v, shardHeader("FROM", "TO", "STEP", "LAG", "REASON", "PROBLEM"), rows)
 		}),
 	}
 }
@@ -112,9 +108,15 @@ func (a *app) placementMovesCommand() *cobra.Command {
 // placementSwitchCommand returns the "placement pause" or "placement resume" command. paused is the expected resulting
 // state.
 func (a *app) placementSwitchCommand(name, short string, paused bool) *cobra.Command {
-	return &cobra.Command{
+	var copies bool
+	cmd := &cobra.Command{
 		Use: name, Short: short, Args: cli.NoArgs, Example: "  felixctl placement " + name,
 		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, _ []string) error {
+			if copies {
+				if err := setThrottle(ctx, c, &apitypes.ThrottleRequest{CopiesPaused: &copies}); err != nil {
+					return err
+				}
+			}
 			var now apitypes.Paused
 			if err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "placement", name), nil, &now); err != nil {
 				return cli.WithOp(name+" placement", err)
@@ -129,4 +131,8 @@ func (a *app) placementSwitchCommand(name, short string, paused bool) *cobra.Com
 			return a.PrintDone(now, "%s", text)
 		}),
 	}
+	if paused {
+		cmd.Flags().BoolVar(&copies, "copies", false, "also stop copying records for the moves in progress")
+	}
+	return cmd
 }

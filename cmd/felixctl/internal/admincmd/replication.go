@@ -68,22 +68,6 @@ func (a *app) followReplication(
 	return nil
 }
 
-func (a *app) nodeRemoveCommand() *cobra.Command {
-	path := func(_ *cli.ControlClient, name string) string { return cli.JoinPath("v1", "nodes", name) }
-	r := deleteSpec{
-		kind: "node", path: path,
-		describe: func(ctx context.Context, c *cli.ControlClient, name string) (string, error) {
-			return "and rebuild its replicas on other nodes", c.Do(ctx, http.MethodGet, path(c, name), nil, nil)
-		},
-	}
-	return &cobra.Command{
-		Use: "rm NODE", Aliases: []string{"remove"}, Short: "Remove a broker that will not return", Args: cli.ExactArgs(1),
-		Long: `Remove a broker that is down. Each of its replicas is rebuilt on another broker as soon as one is available.
-If the node was also a controller, run "felixctl controller remove" as well.`,
-		ValidArgsFunction: a.completeNodes(), RunE: r.run(a), Example: "  felixctl node rm node-3 --yes",
-	}
-}
-
 func (a *app) placementAbandonCommand() *cobra.Command {
 	var cache bool
 	abandon := &cobra.Command{

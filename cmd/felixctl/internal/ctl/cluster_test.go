@@ -61,7 +61,7 @@ func TestPlacement(t *testing.T) {
 	viewer := "--controlplane-token=" + mintToken(t, dev, nil, "node.view:cluster:*", "tenant.manage:cluster:*")
 	expectRun(t, cli.ExitRejected, "", []string{"placement", "pause", viewer, c}, "node.manage on cluster:*")
 	expectRun(t, cli.ExitOK, "", []string{"placement", "moves", c}, "STEP", "felixctl placement resume")
-	if got := decode[admincmd.MovesView](t, expectRun(t, cli.ExitOK, "", []string{"placement", "moves", "--json", c})); !got.Paused || got.Items == nil {
+	if got := decode[apitypes.Moves](t, expectRun(t, cli.ExitOK, "", []string{"placement", "moves", "--json", c})); !got.Paused || got.Items == nil {
 		t.Errorf("got %+v", got)
 	}
 	expectRun(t, cli.ExitOK, "", []string{"cluster", "status", c}, "moves             0 (placement is paused)")
@@ -152,7 +152,7 @@ func TestRemoveNodeAndAbandonShard(t *testing.T) {
 		expectRun(t, status, "", append(strings.Fields(command), flags...), want)
 	}
 	run(cli.ExitOK, "stream create orders", []string{c}, "created")
-	run(cli.ExitRejected, "node rm node-1 --yes", operator, "node node-1 is live")
+	run(cli.ExitRejected, "node rm node-1 --yes", operator, "not a majority")
 	run(cli.ExitUsage, "placement abandon default default orders 0", operator, "--yes")
 	run(cli.ExitRejected, "placement abandon default default orders 0 --yes", operator, "live leader")
 	run(cli.ExitNotFound, "placement abandon default default orders 0 --cache --yes", operator, "of cache")

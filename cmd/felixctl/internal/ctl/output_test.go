@@ -51,6 +51,8 @@ var allCommandsScript = []string{
 // testedSeparately lists the commands that need a special token or another command's output. TestSigningKeys,
 // TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
 var testedSeparately = []string{
+	"node add", "node drain", "node undrain", // TestScaleCluster
+	"placement move", "placement cancel", "placement throttle", "placement rebalance",
 	"controller rm", "key activate", "key rm", "placement pause", "placement resume", "node rm", "placement abandon",
 }
 

@@ -198,6 +198,36 @@ var mutants = []mutant{
 		correct: "l.producers.below(st.Base)", faulty: "l.producers.below(0)",
 	},
 	{
+		name: "only the planner checks the move limits", file: "controller/moves.go",
+		correct: "c.Limits)", faulty: "cluster.MoveLimits{})",
+		pkg: "./controller", test: "MovesOfTwoPlanners",
+	},
+	{
+		name: "replacement of a lost replica needs no slot", file: "controller/placement/slots.go",
+		correct: "p.Moving() && m.Offline", faulty: "p.MoveReason() != cluster.MoveRestore && m.Offline",
+		pkg: "./controller", test: "MovesOfTwoPlanners",
+	},
+	{
+		name: "stale cancellation is applied", file: "controller/moves.go",
+		correct: "!slices.Equal(p.Planned(), move.From)", faulty: "false",
+		pkg: "./controller", test: "MovesAreConditional",
+	},
+	{
+		name: "node with the last replica is removed", file: "controller/nodes.go",
+		correct: "count > 0", faulty: "count < 0",
+		pkg: "./controller", test: "MovesKeepTheLastGoodReplica",
+	},
+	{
+		name: "throttle delays members of the replica set", file: "replica/throttle.go",
+		correct: "return !l.member && ", faulty: "return ",
+		test: "ThrottleLimitsOnlyLearners",
+	},
+	{
+		name: "in-memory shard serves while it moves", file: "replica/relocate.go",
+		correct: "s.resign()", faulty: "",
+		test: "InMemoryShardStopsServing",
+	},
+	{
 		name: "lease starts when the response arrives", file: "controller/fleet/agent.go",
 		correct: "a.grant.Store(g)", faulty: "g.sent = currentInstant(); a.grant.Store(g)",
 		pkg: "./controller/fleet", test: "Lease",

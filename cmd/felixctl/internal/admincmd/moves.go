@@ -1,0 +1,143 @@
+package admincmd
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+// parseShard converts the arguments TENANT NAMESPACE NAME SHARD.
+func parseShard(args []string, cache bool) (s apitypes.ShardName, err error) {
+	s = apitypes.ShardName{TenantID: args[0], Namespace: args[1], Stream: args[2], Kind: "stream"}
+	if cache {
+		s.Kind = "cache"
+	}
+	if s.Shard, err = strconv.Atoi(args[3]); err != nil {
+		return s, cli.UsageErrorf("invalid shard %q: must be a number", args[3])
+	}
+	return s, nil
+}
+
+func (a *app) placementMoveCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "move TENANT NAMESPACE NAME SHARD NODE", Short: "Move a shard to a broker", Args: cli.ExactArgs(5),
+		Long: `Make NODE the leader of a shard. If it has no replica, it replaces the leader's. Later rebalances leave the
+shard where it is. An in-memory shard loses its contents.`,
+		Example: "  felixctl placement move default default orders 3 node-4",
+	}
+	flags, cache := addMoveFlags(cmd), cmd.Flags().Bool("cache", false, "NAME is a cache")
+	source := cmd.Flags().String("from", "", "replace the replica on this `node` instead of the leader's")
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		s, err := parseShard(args, *cache)
+		if err != nil {
+			return err
+		}
+		req := apitypes.MoveRequest{
+			TenantID: s.TenantID, Namespace: s.Namespace, Stream: s.Stream, Shard: new(int64(s.Shard)), Kind: &s.Kind,
+			Destination: args[4], Source: *source, DryRun: flags.dryRun,
+		}
+		var res apitypes.MoveResult
+		if err := c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "shard-moves"), req, &res); err != nil {
+			return cli.WithOp("move shard", err)
+		}
+		if res.ZonesAfter < res.ZonesBefore {
+			a.Warnf("the move reduces the shard's zones from %d to %d", res.ZonesBefore, res.ZonesAfter)
+		}
+		state := "is moving"
+		if flags.dryRun {
+			state = "would move"
+		} else if flags.wait {
+			if err := a.followMove(ctx, c, s, req.Destination); err != nil {
+				return err
+			}
+			state = "has moved"
+		}
+		return a.PrintDone(res, "shard %d of %s %s to %s", s.Shard, s.Stream, state, plannedReplicas(&res.Assignment))
+	})
+	return cmd
+}
+
+func plannedReplicas(s *apitypes.Assignment) string {
+	if len(s.Target) > 0 {
+		return cli.JoinCommas(s.Target)
+	}
+	return cli.JoinCommas(s.Replicas)
+}
+
+// followMove waits until s has a replica on the destination, and is led by it if it is the preferred leader.
+func (a *app) followMove(ctx context.Context, c *cli.ControlClient, s apitypes.ShardName, destination string) error {
+	return a.followMoves(ctx, c, func(v *apitypes.Moves) (progress, error) {
+		v.Waiting, v.Items = 0, slices.DeleteFunc(v.Items, func(m apitypes.Move) bool { return m.ShardName != s })
+		if len(v.Items) > 0 {
+			return progressOf(v), nil
+		}
+		query := filterQuery("internal", "true")
+		for now, err := range cli.ListItems[apitypes.Assignment](ctx, c, cli.ShardsPath(c), query) {
+			switch {
+			case err != nil:
+				return progress{}, err
+			case now.ShardName != s || !slices.Contains(slices.Concat(now.Replicas, now.Target), destination):
+			case len(now.Target) > 0 || now.Replicas[0] == destination && now.Leader != destination:
+				return progress{1, "handing over"}, nil
+			default:
+				return progress{}, nil
+			}
+		}
+		return progress{}, cli.RejectedErrorf("the move was cancelled, or its destination failed")
+	})
+}
+
+func (a *app) placementCancelCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "cancel TENANT NAMESPACE NAME SHARD", Short: "Cancel a move and restore the original replicas",
+		Long: `Cancel a move and restore the shard's original replicas. A drain or a lost node starts the move again, unless
+placement is paused.`,
+		Args: cli.ExactArgs(4), Example: "  felixctl placement cancel default default orders 3",
+	}
+	cache := cmd.Flags().Bool("cache", false, "NAME is a cache")
+	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+		s, err := parseShard(args, *cache)
+		if err != nil {
+			return err
+		}
+		var res apitypes.MoveResult
+		path := cli.JoinPath(append([]string{"v1", "shard-moves"}, args...)...) + "?kind=" + s.Kind
+		if err := c.Do(ctx, http.MethodDelete, path, nil, &res); err != nil {
+			return cli.WithOp("cancel move", err)
+		}
+		return a.PrintDone(res, "shard %d of %s returns to %s", s.Shard, s.Stream, plannedReplicas(&res.Assignment))
+	})
+	return cmd
+}
+
+func setThrottle(ctx context.Context, c *cli.ControlClient, t *apitypes.ThrottleRequest) error {
+	return cli.WithOp("throttle moves", c.Do(ctx, http.MethodPost, cli.JoinPath("v1", "placement", "throttle"), t, t))
+}
+
+func (a *app) placementThrottleCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "throttle RATE", Short: "Limit the bytes per second that each broker copies to new replicas",
+		Args: cli.ExactArgs(1), Example: "  felixctl placement throttle 50MiB\n  felixctl placement throttle default",
+		RunE: a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
+			rate, err := parseLimit("rate", args[0], byteUnits)
+			if err != nil {
+				return cli.UsageErrorf("invalid rate %q: must be a size such as 50MiB, or default", args[0])
+			}
+			t := apitypes.ThrottleRequest{BytesPerSecond: cmp.Or(rate, new(int64))}
+			if err := setThrottle(ctx, c, &t); err != nil {
+				return err
+			}
+			if rate == nil {
+				return a.PrintDone(t, "each broker uses its shard_move_bytes_per_sec setting")
+			}
+			return a.PrintDone(t, "each broker copies at most %s per second", cli.FormatBytes(*rate))
+		}),
+	}
+}

@@ -1,0 +1,53 @@
+package ctl
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/server/servertest"
+)
+
+func TestScaleCluster(t *testing.T) {
+	nodes := servertest.StartCluster(t, 4).Nodes
+	// await repeats a command, which an election may interrupt, until its output contains one of the texts.
+	await := func(command string, anyOf ...string) {
+		t.Helper()
+		args := append(strings.Fields(command), "--config="+nodes[0].FelixctlConfig())
+		for deadline, tick := time.Now().Add(time.Minute), time.Tick(100*time.Millisecond); ; <-tick {
+			var out strings.Builder
+			ctx, cancel := context.WithDeadline(t.Context(), deadline)
+			Main(ctx, cli.Process{Args: args, In: strings.NewReader(""), Out: &out, Err: &out})
+			cancel()
+			if slices.ContainsFunc(anyOf, func(s string) bool { return strings.Contains(out.String(), s) }) {
+				return
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%s: want one of %q in\n%s", command, anyOf, &out)
+			}
+		}
+	}
+	await("node drain node-4", "node node-4 is drained")
+	await("node drain node-3", "too few brokers")
+	await("stream create orders --shards 1 --replication 1", "created", "exists")
+	await("pub orders hello --json", "first_offset")
+	await("node add node-5 --dry-run", "node-5")
+	await("placement pause --copies", "paused")
+	await("node undrain node-4 --wait=false", "started")
+	await("placement throttle 1MiB", "1.0 MiB per second")
+
+	const shard = " default default orders 0"
+	await("placement move"+shard+" node-4 --wait=false", "is moving to node-4", "already moving")
+	await("placement moves", "operator")
+	await("placement cancel"+shard, "returns to", "not moving")
+	await("placement resume", "resumed")
+	await("placement move"+shard+" node-4", "has moved to node-4", "already the shard's leader")
+	await("placement rebalance", "the cluster is balanced")
+	await("node rm node-4 --dry-run", "orders")
+	await("node rm node-4 --yes --wait=false", "deleted", "does not exist")
+	nodes[3].Kill()
+	await("sub orders --from earliest --exit", "hello")
+}

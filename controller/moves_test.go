@@ -1,0 +1,203 @@
+package controller
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/felixlog/felix/controller/placement"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+var testLimits = cluster.MoveLimits{Cluster: 8, PerNode: 5}
+
+// plan returns the command that starts the next automatic moves.
+func (f testFleet) plan(lost ...ids.BrokerID) cluster.MoveShards {
+	return cluster.MoveShards{Moves: placement.New(f.image, lost).Admit(f.image, testLimits), Limits: testLimits}
+}
+
+func (f testFleet) reassign(want errcode.Kind, replicas ...ids.BrokerID) {
+	f.t.Helper()
+	f.run(want, cluster.ReassignPartitions{Changes: []cluster.Reassignment{{Topic: topicID(1), Replicas: replicas}}})
+}
+
+// converge starts moves and completes them in random order until none is left. It returns the number of copies.
+func (f testFleet) converge(rnd *rand.Rand) (copies int) {
+	for range 1000 {
+		cmd, moving := f.plan(), 0
+		f.run(errcode.OK, cmd)
+		b := cluster.NewBuilder(f.image)
+		newPartitionEditor(b).editAll(func(_ *cluster.Topic, p *cluster.Partition) {
+			if p.Moving() {
+				if moving++; rnd.IntN(2) == 0 {
+					copies += len(without(p.Target(), p.Replicas...))
+					p.Replicas = p.Target()
+					finishTarget(p)
+				}
+			}
+			p.Leader = p.Replicas[0]
+		})
+		if f.image = b.Build(f.image.Version() + 1); moving > testLimits.Cluster {
+			f.t.Fatalf("%d shards are moving", moving)
+		}
+		if moving+len(cmd.Moves) == 0 {
+			return copies
+		}
+	}
+	f.t.Fatal("the moves do not end")
+	return 0
+}
+
+func TestMovesBalanceNewBrokersAndDrainThem(t *testing.T) {
+	for seed := range uint64(12) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			f, rnd, zoned := newTestFleet(t, 0, ""), rand.New(rand.NewPCG(seed, 0)), seed%2 == 0
+			join := func(brokers ...ids.BrokerID) {
+				for _, b := range brokers {
+					c := f.registration(b)
+					if zoned {
+						c.Rack = fmt.Sprint(b % 3)
+					}
+					f.run(errcode.OK, c)
+				}
+			}
+			join(1, 2, 3)
+			for i := range 8 {
+				n := newTestTopic(1, fmt.Sprint("t", i))
+				n.ID, n.Durable, n.Partitions, n.ReplicationFactor = ids.TopicID{9, byte(i)}, true, 1+rnd.Int32N(20), 3
+				f.run(errcode.OK, cluster.CreateTopics{Topics: []cluster.NewTopic{n}})
+			}
+			join(4, 5, 6)
+			f.run(errcode.OK, cluster.StartRebalance{})
+			if copies, least := f.converge(rnd), f.image.PartitionCount()*3/2; copies > least*5/4 {
+				t.Errorf("%d copies, but %d suffice", copies, least)
+			}
+			f.expectBalanced(zoned)
+			f.run(errcode.OK, cluster.FinishRebalance{Nodes: f.image.Nodes()})
+			held := f.image.Copies(1)
+			f.run(errcode.OK, cluster.DrainNode{ID: "n1", Draining: true})
+			if copies := f.converge(rnd); copies != held {
+				t.Errorf("draining %d replicas took %d copies", held, copies)
+			}
+			f.run(errcode.OK, cluster.RemoveNode{ID: "n1"})
+		})
+	}
+}
+
+func (f testFleet) expectBalanced(zoned bool) {
+	shards := f.image.PartitionCount()
+	for _, n := range f.image.Nodes() {
+		l := f.image.Load(n.Broker)
+		if l.Replicas < shards/2 || l.Replicas > shards/2+1 || l.Leaders < shards/6-2 || l.Leaders > shards/6+2 {
+			f.t.Errorf("broker %d has %+v of %d shards", n.Broker, l, shards)
+		}
+	}
+	for t := range f.image.EachTopic {
+		for _, p := range t.Partitions {
+			zones := convert(p.Replicas, func(b ids.BrokerID) ids.BrokerID { return b % 3 })
+			if slices.Sort(zones); zoned && !slices.Equal(zones, brokerSet{0, 1, 2}) {
+				f.t.Errorf("replicas %v share a zone", p.Replicas)
+			}
+		}
+	}
+}
+
+func TestMovesSpareExplicitAssignmentsAndObeyAPause(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1}, brokerSet{1})
+	f.run(errcode.OK, cluster.StartRebalance{})
+	if !placement.New(f.image, nil).Balanced {
+		t.Error("a pinned shard would move")
+	}
+	f.run(errcode.OK, cluster.StartRebalance{Unpin: true})
+	planned := f.plan()
+	f.run(errcode.OK, cluster.PausePlacement{Paused: true})
+	f.run(errcode.PolicyViolation, planned)
+	f.run(errcode.OK, cluster.PausePlacement{})
+	f.reassign(errcode.OK, 1)
+	f.run(errcode.PolicyViolation, planned)
+}
+
+func TestMovesReplaceALostBroker(t *testing.T) {
+	const unchanged = "leader 1 of [1 2 3], epoch 0 since 0"
+	f := newTestFleet(t, 5, "", brokerSet{1, 2, 3})
+	f.run(errcode.PolicyViolation, cluster.RemoveNode{ID: "n3"})
+	f.update(nil, 3)
+	f.run(errcode.OK, f.plan())
+	f.expect(unchanged)
+	f.run(errcode.OK, f.plan(3))
+	f.expect(unchanged + ", target [1 2 4]")
+	f.update(nil) // the broker returns first
+	f.run(errcode.OK, f.plan(3))
+	f.expect(unchanged)
+
+	f.update(nil, 3)
+	f.run(errcode.OK, cluster.RemoveNode{ID: "n3"})
+	f.run(errcode.OK, f.plan())
+	f.expect(unchanged + ", target [1 2 4]")
+	f.update(nil, 3, 4) // the replacement fails while it is copying
+	f.run(errcode.OK, f.plan())
+	f.run(errcode.OK, f.plan())
+	f.expect(unchanged + ", target [1 2 5]")
+}
+
+func TestMovesReturnToTheOriginalReplicas(t *testing.T) {
+	for _, undo := range []func(testFleet){
+		func(f testFleet) { f.reassign(errcode.OK) },
+		func(f testFleet) { f.update(nil, 4); f.run(errcode.OK, f.plan()) },
+	} {
+		f := newTestFleet(t, 5, "quorum", brokerSet{1, 2, 3})
+		f.reassign(errcode.OK, 4, 5)
+		f.alter(errcode.OK, cluster.PartitionChange{Replicas: brokerSet{1, 2, 3, 4}})
+		undo(f)
+		f.expect("leader 1 of [1 2 3 4], epoch 1 since 0, target [1 2 3]")
+		if got := f.topic().ReplicationFactor; got != 3 {
+			t.Errorf("the factor is %d", got)
+		}
+	}
+}
+
+func TestMovesOfTwoPlannersShareTheLimit(t *testing.T) {
+	for _, limits := range []cluster.MoveLimits{{Cluster: 1}, {PerNode: 1}} {
+		f := newTestFleet(t, 4, "", brokerSet{1, 2, 3}, brokerSet{2, 1, 3})
+		f.update(nil, 3)
+		moves := f.plan(3).Moves
+		f.run(errcode.OK, cluster.MoveShards{Moves: moves[:1], Limits: limits})
+		f.run(errcode.PolicyViolation, cluster.MoveShards{Moves: moves[1:], Limits: limits})
+	}
+}
+
+func TestMovesAreConditional(t *testing.T) {
+	f := newTestFleet(t, 3, "", brokerSet{1})
+	f.reassign(errcode.OK, 3)
+	stale := cluster.ShardMove{Topic: topicID(1), From: brokerSet{2}, To: brokerSet{1}, Reason: cluster.MoveRollback}
+	f.run(errcode.PolicyViolation, cluster.MoveShards{Moves: []cluster.ShardMove{stale}})
+	f.expect("leader 1 of [1], epoch 0 since 0, target [3]")
+}
+
+func TestMovesKeepTheLastGoodReplica(t *testing.T) {
+	f := newTestFleet(t, 2, "", brokerSet{1, 2})
+	f.update(nil, 2)
+	f.reassign(errcode.InvalidReplicaAssignment, 2)
+	f.update(nil, 1, 2)
+	f.run(errcode.PolicyViolation, cluster.RemoveNode{ID: "n1"})
+	f.expect("leader 1 of [1 2], epoch 0 since 0, leader_down")
+}
+
+func TestMovesStoreNothingNewBeforeAnUpgradeIsFinalized(t *testing.T) {
+	f := newTestFleet(t, 1, "", brokerSet{1})
+	f.run(errcode.OK, cluster.StartRebalance{Unpin: true})
+	b := cluster.NewBuilder(f.image)
+	b.SetMetadataVersion(cluster.MetadataV1)
+	b.SetMoveControl(cluster.MoveControl{})
+	f.image = b.Build(f.image.Version())
+	f.run(errcode.OK, f.registration(2))
+	f.reassign(errcode.OK, 2)
+	f.run(errcode.PolicyViolation, cluster.DrainNode{ID: "n1", Draining: true})
+	d := newDelta(nil, f.image)
+	if p := d.Topics[0].Partitions[0]; d.Rebalance != 0 || p.Pinned || p.Origin != nil || p.MoveReason != 0 {
+		t.Errorf("stored %v", d)
+	}
+}
