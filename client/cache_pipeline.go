@@ -238,7 +238,7 @@ func (p *pipeline) readLoop() error {
 		if err != nil {
 			return err
 		}
-		if isDraining(m) {
+		if isDraining(m) || isRevoked(m) {
 			return responseError(m)
 		}
 		if cap(p.rs.buf) > pipelineWriteBytes {

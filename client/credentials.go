@@ -132,10 +132,8 @@ func (r *RenewingToken) exchange(ctx context.Context) (token string, lifetime ti
 			break
 		}
 	}
-	return "", 0, fmt.Errorf("%w: %w", errExchangeUnavailable, err)
+	return "", 0, fmt.Errorf("felix: cannot get a token: %w", err)
 }
-
-var errExchangeUnavailable = errors.New("felix: cannot get a token")
 
 func (c *Credentials) exchangeAt(ctx context.Context, base, secret string) (string, time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
@@ -161,9 +159,9 @@ func (c *Credentials) exchangeAt(ctx context.Context, base, secret string) (stri
 	err = json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&out)
 	switch {
 	case resp.StatusCode == http.StatusUnauthorized:
-		return "", 0, &Error{Code: CodeUnauthenticated, Message: out.Message}
+		return "", 0, &Error{Code: CodeUnauthenticated, Class: ClassFatal, Message: out.Message}
 	case resp.StatusCode == http.StatusForbidden:
-		return "", 0, &Error{Code: CodeForbidden, Message: out.Message}
+		return "", 0, &Error{Code: CodeForbidden, Class: ClassFatal, Message: out.Message}
 	case err != nil || out.Token == "":
 		return "", 0, fmt.Errorf("%s responded with %s: %s", base, resp.Status, out.Message)
 	}

@@ -29,7 +29,7 @@ const (
 	CodeInternal         Code = "internal"          // a server bug
 	CodeStorage          Code = "storage"           // a disk failure
 	CodeStaleClaim       Code = "stale_claim"       // a queue group claim is no longer valid
-	CodeRevoked          Code = "revoked"           // the principal's permissions were revoked
+	CodeRevoked          Code = "revoked"           // the token of an open QUIC stream was revoked
 	CodeUnsupported      Code = "unsupported"       // the server does not support the request
 )
 
@@ -282,9 +282,9 @@ func shouldRetry(err error, idempotent bool) bool {
 	return false
 }
 
-// needsNewToken reports whether a forwarded request failed because its QUIC stream has outlived its token. The request
+// needsNewToken reports whether a request failed because its QUIC stream's token expired or was revoked. The request
 // can succeed on a new stream.
 func needsNewToken(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Reason == wire.ReasonTokenRejected
+	return ok && (e.Reason == wire.ReasonTokenRejected || e.Code == CodeRevoked)
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,20 +33,32 @@ type streamOptions struct {
 // openStream opens and authenticates a QUIC stream. If the token is rejected and the token source now returns a
 // different one, it retries once.
 func (cn *conn) openStream(ctx context.Context, o streamOptions) (*requestStream, error) {
-	token, err := cn.c.cfg.Token.Token(ctx)
+	token, err := cn.token(ctx)
 	if err != nil {
-		// Report a retriable error, because the token file may be in the middle of a replacement.
-		return nil, &ConnectionError{Addr: cn.addr, Err: err}
+		return nil, err
 	}
 	rs, err := cn.openStreamWithToken(ctx, token, o)
 	if !errors.Is(err, ErrUnauthenticated) {
 		return rs, err
 	}
-	fresh, tokenErr := cn.c.cfg.Token.Token(ctx)
+	if source, ok := cn.c.cfg.Token.(interface{ Invalidate(token string) }); ok {
+		source.Invalidate(token)
+	}
+	fresh, tokenErr := cn.token(ctx)
 	if tokenErr != nil || fresh == token {
-		return nil, err
+		return nil, cmp.Or(tokenErr, err)
 	}
 	return cn.openStreamWithToken(ctx, fresh, o)
+}
+
+// token calls the token source. Unless a server rejected the credential, a failure is retriable: the API may be down,
+// or a token file may be in the middle of a replacement.
+func (cn *conn) token(ctx context.Context) (string, error) {
+	token, err := cn.c.cfg.Token.Token(ctx)
+	if _, rejected := errors.AsType[*Error](err); err != nil && !rejected {
+		err = &ConnectionError{Addr: cn.addr, Err: err}
+	}
+	return token, err
 }
 
 func (cn *conn) openStreamWithToken(ctx context.Context, token string, o streamOptions) (*requestStream, error) {
@@ -139,6 +152,12 @@ func (rs *requestStream) readMessage(ctx context.Context) (wire.Message, error) 
 func isDraining(m wire.Message) bool {
 	e, ok := m.(*wire.Error)
 	return ok && Code(e.Code) == CodeDraining
+}
+
+// isRevoked reports whether m ends a stream whose token was revoked. The server executes no later request of it.
+func isRevoked(m wire.Message) bool {
+	e, ok := m.(*wire.Error)
+	return ok && Code(e.Code) == CodeRevoked
 }
 
 // responseError converts an error response to a Go error. Any other message yields ErrProtocol.

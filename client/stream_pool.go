@@ -71,7 +71,7 @@ func (p *streamPool) roundTrip(ctx context.Context, cn *conn, m wire.Message) (w
 	}
 	if s := p.get(); s != nil {
 		response, err := p.exchange(ctx, s, wire.AppendMessage(nil, m))
-		if e, ok := response.(*wire.Error); !ok || Code(e.Code) != CodeUnauthenticated {
+		if e, ok := response.(*wire.Error); !ok || Code(e.Code) != CodeUnauthenticated && !isRevoked(e) {
 			return response, err
 		}
 	}

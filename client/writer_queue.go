@@ -323,7 +323,7 @@ func (sw *shardWriter) handleStreamLoss(err error) {
 			continue
 		case b.state != batchPending:
 			continue
-		case errors.Is(err, ErrDraining): // the server has responded to every publish that it read
+		case errors.Is(err, ErrDraining) || needsNewToken(err): // the server has responded to every publish that it read
 			b.state, b.err = batchRetry, err
 			continue
 		}
@@ -382,7 +382,7 @@ func (sw *shardWriter) expireLocked() {
 // err is permanent.
 func (sw *shardWriter) handleStreamError(err error) {
 	var rejection *Error
-	fatal := errors.As(err, &rejection) && rejection.Class == ClassFatal
+	fatal := errors.As(err, &rejection) && rejection.Class == ClassFatal && !needsNewToken(err)
 	// This error affects only batches with an explicit shard.
 	explicitOnly := errors.Is(err, errExplicitShardUnsupported)
 	sw.mu.Lock()

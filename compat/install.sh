@@ -51,12 +51,12 @@ install_venv() { # install_venv DIRECTORY REQUIREMENTS
   touch "$venv/.installed"
 }
 # The lockfile pins every package by hash, and install scripts are disabled.
-install_node() {
-  local stamp=clients/node/node_modules/.installed
-  if up_to_date "$stamp" clients/node/package-lock.json; then return; fi
+install_node() { # install_node DIRECTORY
+  local stamp=$1/node_modules/.installed
+  if up_to_date "$stamp" "$1/package-lock.json"; then return; fi
   apt nodejs node
   apt npm npm
-  npm ci --prefix clients/node --ignore-scripts --no-audit --no-fund --silent
+  npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund --silent
   touch "$stamp"
 }
 build_java() { # build_java CLASSES SOURCES: compiles every Java file under SOURCES
@@ -73,7 +73,8 @@ build_go sarama
 build_go kafkago
 install_venv .cache/venv clients/python/requirements.txt
 install_venv .cache/native native/python/requirements.txt # the upstream client of the native protocol
-install_node
+install_node clients/node
+install_node native/oidc # the identity provider for felixctl login
 build_java bin/java clients/java
 
 # --- streams: the Kafka Streams word count application ---

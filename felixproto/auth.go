@@ -6,8 +6,6 @@ import (
 	"io"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
 )
@@ -106,8 +104,8 @@ func (st *stream) handleAuth(ctx context.Context, a *wire.Auth) error {
 	}
 	if err != nil {
 		s.metrics.authFailed.Inc()
-		s.peerLog.Info("authentication failed", zap.Stringer("peer", st.c.q.RemoteAddr()),
-			zap.String("reason", auth.DetailOf(err)))
+		claimed, _ := auth.ParseUnverified(a.Token) // empty if the token is malformed
+		s.opts.Audit.AuthenticationFailed(st.c.actor(a.TenantID, claimed.Principal), auth.DetailOf(err))
 		return &requestError{code: wire.CodeUnauthenticated, message: "the token is not valid for this tenant"}
 	}
 	st.sess = st.c.openSession(id, s.opts.Caller(id))

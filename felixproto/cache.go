@@ -28,13 +28,16 @@ type cacheCall struct {
 	quorum  bool
 }
 
+func (c *cacheCall) action() auth.Action {
+	if c.Op.IsRead() {
+		return auth.CacheRead
+	}
+	return auth.CacheWrite
+}
+
 // allowedFor reports whether id has the permission that c requires.
 func (c *cacheCall) allowedFor(id *auth.Identity) bool {
-	action := auth.CacheWrite
-	if c.Op.IsRead() {
-		action = auth.CacheRead
-	}
-	return id.Grants.AllowedCacheKey(action, c.scope.TenantID, c.scope.Namespace, c.scope.Cache, c.Key)
+	return id.Grants.AllowedCacheKey(c.action(), c.scope.TenantID, c.scope.Namespace, c.scope.Cache, c.Key)
 }
 
 // locate finds the shard of c's key in the topic that stores the cache.
@@ -111,7 +114,7 @@ func (st *stream) handleCacheCall(ctx context.Context, c *cacheCall) {
 // prepareCacheCall authorizes c, converts its TTL and finds the shard of its key.
 func (st *stream) prepareCacheCall(ctx context.Context, c *cacheCall) error {
 	if !c.allowedFor(st.sess.identity) {
-		return errForbidden
+		return st.deny(c.action().String(), cacheObject(c.scope))
 	}
 	if c.ttl.Set && (c.ttl.Value == 0 || c.ttl.Value > uint64(cache.MaxTTL/time.Millisecond)) {
 		return invalidRequest("the TTL must be between 1 ms and 100 years")

@@ -48,14 +48,26 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 	}
 	st.reply(resp)
 	notifyMoved := st.features.Has(wire.FeatureShardMoved)
+	unguard := st.guardAccess(func(g *auth.Grants) bool { return mayWatch(g, m) },
+		func() { out.CancelWrite(streamNoError) })
 	if !c.s.tasks.start(func() {
 		defer release()
+		defer unguard()
 		c.deliverWatch(tenant, id, w, out, notifyMoved)
 	}) {
+		unguard()
 		release()
 		out.CancelWrite(streamNoError)
 	}
 	return nil
+}
+
+func mayWatch(g *auth.Grants, m *wire.CacheWatch) bool {
+	allowed := g.AllowedCacheKey
+	if m.Prefix.Set {
+		allowed = g.AllowedCachePrefix
+	}
+	return allowed(auth.CacheRead, m.TenantID, m.Namespace, m.Cache, m.Key.Or(m.Prefix.Value))
 }
 
 // openWatch authorizes and starts a watch.
@@ -64,12 +76,8 @@ func (st *stream) openWatch(ctx context.Context, m *wire.CacheWatch) (*cache.Wat
 	if m.FromOffset.Set {
 		r.From = clampOffset(m.FromOffset.Value)
 	}
-	allowed := st.sess.identity.Grants.AllowedCacheKey
-	if r.Prefix {
-		allowed = st.sess.identity.Grants.AllowedCachePrefix
-	}
-	if !allowed(auth.CacheRead, m.TenantID, m.Namespace, m.Cache, r.Key) {
-		return nil, errForbidden
+	if !mayWatch(st.sess.identity.Grants, m) {
+		return nil, st.deny(auth.CacheRead.String(), cacheObject(m.CacheScope))
 	}
 	topic, err := st.cacheTopic(ctx, m.CacheScope)
 	if err != nil {

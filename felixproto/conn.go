@@ -39,6 +39,7 @@ type conn struct {
 	openStreams     map[*stream]struct{}
 	lastStreamEnd   time.Time // when a stream last ended
 	subs            map[*subscription]struct{}
+	guards          map[*accessGuard]struct{}
 	usage           map[principalKey]*principalUsage
 	publishBytes    int                 // in-flight publish bytes of all principals
 	subscriptionIDs map[uint64]struct{} // IDs in use, including subscriptions being opened
@@ -55,19 +56,13 @@ type principalUsage struct {
 	publishBytes  int // size of in-flight publishes
 }
 
-// session is the authenticated identity of a stream. It is immutable.
-type session struct {
-	usage    *principalUsage
-	identity *auth.Identity
-	caller   *broker.Caller
-}
-
 func newConn(s *Server, q *quic.Conn) *conn {
 	c := &conn{
 		s: s, q: q, id: s.connectionIDs.Add(1),
 		preAuthSlots:    make(chan struct{}, s.opts.PreAuthStreams),
 		openStreams:     map[*stream]struct{}{},
 		subs:            map[*subscription]struct{}{},
+		guards:          map[*accessGuard]struct{}{},
 		usage:           map[principalKey]*principalUsage{},
 		subscriptionIDs: map[uint64]struct{}{},
 	}
@@ -273,7 +268,7 @@ func (c *conn) openSession(id *auth.Identity, caller *broker.Caller) *session {
 	u.sessions++
 	c.mu.Unlock()
 	c.markAuthenticated()
-	return &session{usage: u, identity: id, caller: caller}
+	return &session{usage: u, original: id, identity: id, caller: caller}
 }
 
 // closeSession undoes openSession when an authenticated stream ends. It decrements the principal's session count, and
@@ -346,6 +341,7 @@ func (c *conn) removeSubscription(sub *subscription) {
 	c.mu.Lock()
 	delete(c.subs, sub)
 	c.mu.Unlock()
+	sub.unguard()
 	c.releaseSubscription(sub.owner, sub.ID)
 	c.s.metrics.subscriptions.Dec()
 }

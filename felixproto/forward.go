@@ -33,7 +33,7 @@ func (st *stream) forward(
 	ctx context.Context, id ids.ShardID, to *errcode.NotLeaderError, req *forwardRequest, bodies ...[]byte,
 ) (results []forwardResult, value []byte, err error) {
 	req.Topic, req.Partition, req.Epoch = id.Topic, id.Partition, ids.LeaderEpoch(to.Epoch)
-	req.Tenant, req.Token = st.sess.identity.Tenant, st.sess.identity.Token
+	req.Tenant, req.Token = st.sess.original.Tenant, st.sess.original.Token
 	b, err := encodeForward(req, bodies...)
 	if err == nil {
 		b, err = st.c.s.callLeader(ctx, id, ids.BrokerID(to.Leader), b)

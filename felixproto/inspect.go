@@ -16,6 +16,7 @@ import (
 // it.
 func (st *stream) authorizeInspect() error {
 	if !st.sess.identity.Grants.AllowedCluster(auth.NodeView) {
+		st.c.s.opts.Audit.Denied(st.actor(), auth.NodeView.String(), "cluster:*")
 		return &requestError{code: wire.CodeForbidden, message: "forbidden: needs node.view on cluster:*"}
 	}
 	return st.checkTenantExists(st.c.s.opts.Broker.Image())

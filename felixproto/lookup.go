@@ -1,6 +1,7 @@
 package felixproto
 
 import (
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/cluster"
@@ -35,14 +36,15 @@ func (st *stream) authorizeAndLookup(
 	image *cluster.Image, action broker.Action, namespace, name string,
 ) (*cluster.Topic, error) {
 	if !st.sess.caller.Allowed(action, namespace, name) {
-		return nil, errForbidden
+		return nil, st.deny(action.String(),
+			auth.Object{Kind: auth.StreamObject, Tenant: st.tenantName(), Namespace: namespace, Name: name})
 	}
 	return st.lookupTopic(image, namespace, name)
 }
 
 // lookupTopic finds a stream of the authenticated tenant. The caller must authorize the request first.
 func (st *stream) lookupTopic(image *cluster.Image, namespace, name string) (*cluster.Topic, error) {
-	tenant := st.sess.identity.Tenant
+	tenant := st.sess.original.Tenant
 	if err := st.checkTenantExists(image); err != nil {
 		return nil, err
 	}
@@ -71,7 +73,7 @@ func (st *stream) freshImage(old *cluster.Image) *cluster.Image {
 // checkTenantExists returns an error if the tenant was deleted after the stream authenticated, even if its name has
 // been reused.
 func (st *stream) checkTenantExists(image *cluster.Image) error {
-	if id := st.sess.identity; !image.HasTenant(id.Tenant, id.Incarnation) {
+	if id := st.sess.original; !image.HasTenant(id.Tenant, id.Incarnation) {
 		return notFound("tenant not found")
 	}
 	return nil
@@ -79,7 +81,8 @@ func (st *stream) checkTenantExists(image *cluster.Image) error {
 
 // checkSameTenant rejects a request for a tenant other than the authenticated one.
 func (st *stream) checkSameTenant(tenant []byte) error {
-	if string(tenant) != st.sess.identity.Tenant {
+	if string(tenant) != st.sess.original.Tenant {
+		st.c.s.opts.Audit.Denied(st.actor(), "access", "tenant:"+string(tenant))
 		return errOtherTenant
 	}
 	return nil

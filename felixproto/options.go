@@ -15,12 +15,13 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
 	"github.com/felixlog/felix/internal/peer"
 )
 
-// Verifier authenticates tokens. It is implemented by *auth.Verifier.
+// Verifier authenticates tokens. It is implemented by *access.Verifier.
 type Verifier interface {
 	// Verify returns the identity for a token that is currently valid for tenant. All errors have the kind
 	// AuthenticationFailed and reveal no details to the client.
@@ -103,6 +104,7 @@ type Options struct {
 	MaxIdentitySubscriptions int           // limit per identity and connection; default 4,096
 	MaxConnSubscriptions     int           // limit per connection; default 4 × the per-identity limit
 
+	Audit      *audit.Log // optional
 	Logger     *zap.Logger
 	Registerer prometheus.Registerer
 	Now        func() time.Time

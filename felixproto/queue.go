@@ -44,6 +44,9 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 		st.respond(response, st.c.s.awaitRedirect(ctx, shard.ID(), err))
 	default:
 		response, err := updateQueue(ctx, q, m)
+		if err == nil && queueAction(m) == auth.GroupManage {
+			st.c.s.opts.Audit.Changed(st.actor(), wire.TypeOf(m), groupObject(m).String())
+		}
 		err = st.c.s.awaitRedirect(ctx, shard.ID(), err)
 		if errors.Is(err, queue.ErrClaimLost) {
 			err = &requestError{code: wire.CodeStaleClaim, retry: wire.RetryFatal, cause: err}
@@ -55,20 +58,25 @@ func (st *stream) handleQueueRequest(ctx context.Context, m wire.GroupRequest) {
 	}
 }
 
-// openQueue authorizes m and returns its group and shard. Permission is checked before existence.
-func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.Shard, err error) {
-	scope, opts, id := m.Scope(), &st.c.s.opts, st.sess.identity
-	action := auth.GroupManage
+// queueAction returns the permission that m requires.
+func queueAction(m wire.GroupRequest) auth.Action {
 	switch m.(type) {
 	case *wire.GroupPoll, *wire.GroupAck, *wire.GroupNack, *wire.GroupExtend, *wire.GroupDeadLetter,
 		*wire.GroupAckBatch, *wire.GroupDeadLetters, *wire.GroupDescribe:
-		action = auth.GroupConsume
+		return auth.GroupConsume
 	}
+	return auth.GroupManage
+}
+
+// openQueue authorizes m and returns its group and shard. Permission is checked before existence.
+func (st *stream) openQueue(m wire.GroupRequest) (q queue.Queue, shard *broker.Shard, err error) {
+	scope, opts, id := m.Scope(), &st.c.s.opts, st.sess.identity
+	action := queueAction(m)
 	if err := st.checkSameTenant([]byte(scope.TenantID)); err != nil {
 		return q, nil, err
 	}
 	if !id.Grants.AllowedGroup(action, id.Tenant, scope.Namespace, scope.Stream, scope.Group) {
-		return q, nil, errForbidden
+		return q, nil, st.deny(action.String(), groupObject(m))
 	}
 	topic, err := st.lookupTopic(opts.Broker.Image(), scope.Namespace, scope.Stream)
 	switch {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
@@ -26,6 +27,9 @@ func (st *stream) handleGroupPoll(
 	defer cancel()
 	defer context.AfterFunc(st.readCtx, cancel)()
 	defer context.AfterFunc(st.out.Context(), cancel)()
+	defer st.guardAccess(func(g *auth.Grants) bool {
+		return g.AllowedGroup(auth.GroupConsume, m.TenantID, m.Namespace, m.Stream, m.Group)
+	}, cancel)()
 	records, err := q.Poll(ctx, queue.PollRequest{
 		Reader: reader, MaxRecords: int(min(m.MaxRecords, math.MaxInt32)),
 		Wait: clampMillis(m.WaitMillis), Visibility: clampMillis(m.VisibilityMillis), Reclaim: m.Reclaim,

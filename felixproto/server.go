@@ -364,7 +364,7 @@ func (s *Server) connList() []*conn {
 	return slices.Collect(maps.Keys(s.conns))
 }
 
-// sweepInterval is how often the server checks for overdue acks and deleted streams.
+// sweepInterval is how often the server checks for overdue acks, revocations and deleted streams.
 const sweepInterval = time.Second
 
 // sweep periodically resets streams with an overdue ack, which would block all later ordered acks. It also discards
@@ -372,6 +372,7 @@ const sweepInterval = time.Second
 func (s *Server) sweep() {
 	t := time.NewTicker(sweepInterval)
 	defer t.Stop()
+	var accessVersion uint64
 	for changed := s.opts.Broker.LeadershipChanged(); ; {
 		select {
 		case <-s.stopSweeps:
@@ -379,6 +380,7 @@ func (s *Server) sweep() {
 		case <-changed:
 			changed = nil // handled by the next tick
 		case <-t.C:
+			accessVersion = s.checkGuards(accessVersion)
 			if changed == nil && s.clustered() {
 				changed = s.opts.Broker.LeadershipChanged()
 				s.loadLedCaches()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
 )
@@ -120,10 +121,18 @@ func (st *stream) run() {
 func (st *stream) readLoop(ctx context.Context) error {
 	err := st.authenticate(ctx)
 	<-st.c.preAuthSlots
+	if err != nil {
+		return err
+	}
+	defer st.guardAccess(nil, st.stop)()
 	for err == nil {
 		err = st.handleNextFrame(ctx)
 	}
-	return err
+	if errors.Is(err, io.EOF) || st.refreshSession() == nil {
+		return err
+	}
+	st.c.s.opts.Audit.AuthenticationFailed(st.actor(), auth.ReasonRevoked.String())
+	return errRevoked
 }
 
 // handleNextFrame reads and dispatches one request.
@@ -133,6 +142,9 @@ func (st *stream) handleNextFrame(ctx context.Context) error {
 		return errStop
 	}
 	h, payload, err := st.frames.next(st.readCtx, st.c.s.opts.MaxFrame)
+	if err == nil {
+		err = st.refreshSession()
+	}
 	if err != nil {
 		return err
 	}
@@ -185,7 +197,7 @@ func (st *stream) fullLocked() bool {
 	return waiting >= limit || st.inFlightBytes >= maxInFlightBytes || len(st.pending)+st.writingBytes >= maxPendingBytes
 }
 
-// stop makes the stream stop reading requests during server shutdown.
+// stop makes the stream stop reading requests, during server shutdown or after a revocation.
 func (st *stream) stop() {
 	st.mu.Lock()
 	st.stopping = true
@@ -289,5 +301,5 @@ func (st *stream) tenantName() string {
 	if st.sess == nil {
 		return ""
 	}
-	return st.sess.identity.Tenant
+	return st.sess.original.Tenant
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
@@ -18,6 +19,7 @@ type subscription struct {
 	owner        *principalUsage
 	subscriberID uint64 // unique within the server
 	startTime    time.Time
+	unguard      func()
 }
 
 // handleSubscribe opens an event stream and starts delivery. The response is sent before any event, so a long replay
@@ -51,7 +53,14 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 	}
 	sub := &subscription{owner: usage, subscriberID: st.c.s.subscriptionIDs.Add(1), startTime: st.c.s.opts.Now()}
 	sub.Subscription = st.c.s.delivery.NewSubscription(out, start, st.deliveryParams(sub, m, id, topic, shard))
+	sub.unguard = st.guardAccess(
+		func(g *auth.Grants) bool {
+			return g.Allowed(auth.StreamSubscribe, topic.Tenant, topic.Namespace, topic.Name)
+		},
+		func() { out.CancelWrite(streamNoError) },
+	) // the client subscribes again and learns the reason
 	if !st.c.addSubscription(sub) {
+		sub.unguard()
 		st.c.releaseSubscription(usage, id)
 		out.CancelWrite(streamNoError)
 		return delivery.ErrClosed

@@ -75,7 +75,7 @@ func (n *Node) serveNative(ctx context.Context, udp *net.UDPConn, verifier felix
 		WriteBytes: int(c.WriteBytes), EventsPerFrame: c.EventsPerFrame, BytesPerFrame: int(c.BytesPerFrame),
 		MaxDecodedBytes: int(n.config.MaxBatchDecodedBytes), RecordsPerRead: c.RecordsPerRead,
 		MaxIdentitySubscriptions: c.SubscriptionsPerIdentity, MaxConnSubscriptions: c.SubscriptionsPerConn,
-		Logger: n.rootLogger, Registerer: n.registry, Now: now,
+		Audit: n.audit, Logger: n.rootLogger, Registerer: n.registry, Now: now,
 	})
 	if err != nil {
 		return fmt.Errorf("create native listener: %w", err)

@@ -23,7 +23,7 @@ var contextKeys = []string{
 	"brokers", "kafka_brokers", "kafka_security", "tenant", "namespace", "token", "token_file", "controlplane_url",
 	"controlplane_token",
 	"controlplane_token_file", "controlplane_ca_file", "ca_file", "client_cert_file", "client_key_file", "server_name",
-	"user", "secret", "secret_file",
+	"user", "secret", "secret_file", "login_file",
 }
 
 // Values of kafka_security, which selects SASL and TLS for the Kafka listener independently of the other listeners.
@@ -130,10 +130,11 @@ func (c ContextSettings) withAbsolutePaths(file string) ContextSettings {
 	return c
 }
 
-// withoutCredentials returns a copy of c without its user and tokens.
-func (c ContextSettings) withoutCredentials() ContextSettings {
+// WithoutCredentials returns a copy of c without its user, login and tokens.
+func (c ContextSettings) WithoutCredentials() ContextSettings {
 	c = maps.Clone(c)
 	delete(c, "user")
+	delete(c, "login_file")
 	for flag := range alternativeTokenFlag {
 		delete(c, strings.ReplaceAll(flag, "-", "_"))
 	}

@@ -190,7 +190,7 @@ func (a *App) ContextFromFlags(cmd *cobra.Command, from string) (ContextSettings
 		}
 	}
 	if cmd.Flags().Changed("user") {
-		c = c.withoutCredentials()
+		c = c.WithoutCredentials()
 	}
 	native := setting{flag: "brokers", key: "brokers", field: func(s *Settings) *string { return &s.Brokers }}
 	for _, s := range append(slices.Clone(settingTable), namespaceSetting, native) {

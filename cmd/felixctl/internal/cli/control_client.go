@@ -159,6 +159,16 @@ func (c *ControlClient) Do(ctx context.Context, method, path string, in, out any
 
 // DoWithStatus is like Do but also returns the HTTP status of a successful response.
 func (c *ControlClient) DoWithStatus(ctx context.Context, method, path string, in, out any) (status int, err error) {
+	status, err = c.sendWithToken(ctx, method, path, in, out)
+	source, renewable := c.tokens.(interface{ Invalidate(token string) })
+	if e, ok := errors.AsType[*APIError](err); ok && e.Status == http.StatusUnauthorized && renewable {
+		source.Invalidate(c.Token) // its signing key may have been retired
+		return c.sendWithToken(ctx, method, path, in, out)
+	}
+	return status, err
+}
+
+func (c *ControlClient) sendWithToken(ctx context.Context, method, path string, in, out any) (status int, err error) {
 	if c.tokens != nil {
 		if c.Token, err = c.tokens.Token(ctx); err != nil {
 			return 0, err

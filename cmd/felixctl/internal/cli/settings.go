@@ -21,6 +21,7 @@ import (
 type Settings struct {
 	ConfigPath  string
 	ContextName string
+	Context     ContextSettings // the context in effect, or nil
 
 	Brokers        string // addresses of the listener that the command uses
 	defaultBrokers string // the value Brokers would have without --brokers
@@ -30,6 +31,7 @@ type Settings struct {
 	User           string
 	secret         string
 	secretFile     string
+	LoginFile      string
 	Token          string
 	TokenFile      string
 	useTLS         bool
@@ -275,7 +277,7 @@ func (a *App) kafkaContext(c ContextSettings) (ContextSettings, error) {
 	}
 	c = maps.Clone(c)
 	if security == securityPlaintext || security == securityTLS {
-		for _, key := range []string{"tenant", "token", "token_file", "user", "secret", "secret_file"} {
+		for _, key := range []string{"tenant", "token", "token_file", "user", "secret", "secret_file", "login_file"} {
 			delete(c, key)
 		}
 	}
@@ -299,7 +301,7 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 		byFlag[s.flag] = s
 	}
 	if given(byFlag["user"]) {
-		c = c.withoutCredentials()
+		c = c.WithoutCredentials()
 	}
 	for _, s := range append(slices.Clone(settingTable[2:]), namespaceSetting) {
 		into := s.field(&a.Settings)
@@ -326,6 +328,7 @@ func (a *App) mergeSources(cmd *cobra.Command, server ServerKind, c ContextSetti
 	if !cmd.Flags().Changed("brokers") {
 		a.Brokers = a.defaultBrokers
 	}
+	a.Context, a.LoginFile = c, c["login_file"]
 	if a.User != "" {
 		a.Tenant = cmp.Or(a.Tenant, DevelopmentTenant)
 	}

@@ -19,7 +19,7 @@ func (a *App) tokenSettings(audience string) (token, file, flag string) {
 // HasCredential reports whether TokenProvider has a source of tokens for audience.
 func (a *App) HasCredential(audience string) bool {
 	token, file, _ := a.tokenSettings(audience)
-	return token != "" || file != "" || a.User != ""
+	return token != "" || file != "" || a.User != "" || a.LoginFile != ""
 }
 
 // TokenProvider returns the source of tokens for audience. A configured token takes precedence over a user. Files
@@ -31,6 +31,8 @@ func (a *App) TokenProvider(audience string) (client.TokenSource, error) {
 		return client.TokenFunc(func(context.Context) (string, error) { return LoadToken(token, file, flag) }), nil
 	case a.User != "":
 		return a.newUserTokens(audience)
+	case a.LoginFile != "":
+		return &loginTokens{app: a, audience: audience}, nil
 	}
 	kind := "broker"
 	if audience == auth.AudienceControlPlane {
@@ -44,6 +46,10 @@ func (a *App) TokenProvider(audience string) (client.TokenSource, error) {
 func (a *App) KafkaLogin() (user, password string, err error) {
 	if a.Token != "" || a.TokenFile != "" {
 		password, err = LoadToken(a.Token, a.TokenFile, "token-file")
+		return a.Tenant, password, err
+	}
+	if a.User == "" {
+		password, err = (&loginTokens{app: a, audience: auth.AudienceBroker}).Token(context.Background())
 		return a.Tenant, password, err
 	}
 	password, err = a.loadSecret()

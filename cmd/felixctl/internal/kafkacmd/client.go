@@ -65,11 +65,13 @@ func (a *app) clientOptions() ([]kgo.Opt, error) {
 		kgo.MetadataMinAge(recordio.MaxPollInterval), // notice a restarted broker quickly
 	}
 	if a.Tenant != "" {
-		user, password, err := a.KafkaLogin()
-		if err != nil {
+		if _, _, err := a.KafkaLogin(); err != nil {
 			return nil, err
 		}
-		opts = append(opts, kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()))
+		opts = append(opts, kgo.SASL(plain.Plain(func(context.Context) (login plain.Auth, err error) {
+			login.User, login.Pass, err = a.KafkaLogin() // the token or secret may have been replaced
+			return login, err
+		})))
 	}
 	if a.KafkaUsesTLS() {
 		conf, err := a.tlsConfig()

@@ -1,0 +1,18 @@
+package idp
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+)
+
+// A host name can resolve to an address that checkURL would have rejected.
+func TestClientDoesNotConnectToPrivateAddresses(t *testing.T) {
+	_, err := Options{}.newClient().Transport.(*http.Transport).DialContext(t.Context(), "tcp", "169.254.169.254:443")
+	if err == nil || !strings.Contains(err.Error(), "not a public address") {
+		t.Errorf("got %v", err)
+	}
+	if err := (Options{AllowPrivate: true}).checkURL("https://10.0.0.1"); err != nil {
+		t.Error(err)
+	}
+}

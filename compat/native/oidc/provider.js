@@ -1,0 +1,23 @@
+// Runs an OpenID Connect provider on a free port and prints its URL. Every login name is accepted, with any password.
+// Only alice is in the group "devs".
+import { createServer } from "node:http";
+import Provider from "oidc-provider";
+
+const server = createServer().listen(0, "127.0.0.1", () => {
+  const issuer = `http://127.0.0.1:${server.address().port}`;
+  const provider = new Provider(issuer, {
+    clients: [{
+      client_id: "felix",
+      application_type: "native",
+      token_endpoint_auth_method: "none",
+      redirect_uris: ["http://127.0.0.1/callback"],
+      grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
+    }],
+    claims: { groups: ["groups"] },
+    conformIdTokenClaims: false, // put the groups in the ID token
+    features: { deviceFlow: { enabled: true } },
+    findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, groups: sub === "alice" ? ["devs"] : [] }) }),
+  });
+  server.on("request", provider.callback());
+  console.log(issuer);
+});

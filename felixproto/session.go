@@ -1,0 +1,116 @@
+package felixproto
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/audit"
+	"github.com/felixlog/felix/internal/connlimit"
+)
+
+// errRevoked is the last response on a stream whose credential was revoked. No later request was executed, so a client
+// that has another credential can send those again.
+var errRevoked = &requestError{code: wire.CodeRevoked, message: auth.ErrRevoked.Error()}
+
+// session is the authenticated identity of a stream.
+type session struct {
+	usage    *principalUsage
+	original *auth.Identity // immutable; its permissions may be out of date
+
+	// These fields are updated before each request, and are used only by the stream's reading goroutine.
+	identity *auth.Identity
+	caller   *broker.Caller
+}
+
+// currentIdentity returns id with its present permissions, or nil if it was revoked. The identities of a deleted tenant
+// are left unchanged, because checkTenantExists rejects their requests with not_found.
+func (s *Server) currentIdentity(id *auth.Identity) *auth.Identity {
+	current, err := id.Current()
+	if err != nil && !s.opts.Broker.Image().HasTenant(id.Tenant, id.Incarnation) {
+		return id
+	}
+	return current
+}
+
+// refreshSession applies changes of credentials and access rules to the stream.
+func (st *stream) refreshSession() error {
+	id := st.c.s.currentIdentity(st.sess.identity)
+	if id == nil {
+		return errRevoked
+	}
+	if id != st.sess.identity {
+		st.sess.identity, st.sess.caller, st.lastLookup = id, st.c.s.opts.Caller(id), cachedLookup{}
+	}
+	return nil
+}
+
+// accessGuard ends a long-running activity, such as a subscription, once it is no longer authorized.
+type accessGuard struct {
+	identity *auth.Identity
+	allowed  func(*auth.Grants) bool // nil if only a valid credential is required
+	end      func()                  // must not block; may be called more than once
+}
+
+// guardAccess registers an accessGuard until release is called. The guard may outlive the stream.
+func (st *stream) guardAccess(allowed func(*auth.Grants) bool, end func()) (release func()) {
+	c, g := st.c, &accessGuard{identity: st.sess.identity, allowed: allowed, end: end}
+	c.mu.Lock()
+	c.guards[g] = struct{}{}
+	c.mu.Unlock()
+	g.check(c.s) // a sweep may have run since the request was authorized
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.guards, g)
+	}
+}
+
+func (g *accessGuard) check(s *Server) {
+	if id := s.currentIdentity(g.identity); id == nil || g.allowed != nil && !g.allowed(id.Grants) {
+		g.end()
+	}
+}
+
+// checkGuards checks all guards if the access version differs from checked. It returns the current version.
+func (s *Server) checkGuards(checked uint64) uint64 {
+	version := s.opts.Broker.Image().AccessVersion()
+	if version == checked {
+		return version
+	}
+	for _, c := range s.connList() {
+		c.mu.Lock()
+		guards := slices.Collect(maps.Keys(c.guards))
+		c.mu.Unlock()
+		for _, g := range guards {
+			g.check(s)
+		}
+	}
+	return version
+}
+
+func (c *conn) actor(tenant, principal string) audit.Actor {
+	return audit.Actor{Protocol: "native", Address: connlimit.IP(c.q.RemoteAddr()), Tenant: tenant, Principal: principal}
+}
+
+func (st *stream) actor() audit.Actor {
+	return st.c.actor(st.sess.original.Tenant, st.sess.original.Principal)
+}
+
+// deny audits a request that lacks a permission and returns its error.
+func (st *stream) deny(action string, object auth.Object) error {
+	st.c.s.opts.Audit.Denied(st.actor(), action, object.String())
+	return errForbidden
+}
+
+// cacheObject names a cache in the audit log. It omits the key, which may be personal data.
+func cacheObject(s wire.CacheScope) auth.Object {
+	return auth.Object{Kind: auth.CacheObject, Tenant: s.TenantID, Namespace: s.Namespace, Name: s.Cache}
+}
+
+func groupObject(m wire.GroupRequest) auth.Object {
+	s := m.Scope()
+	return auth.Object{Kind: auth.GroupObject, Tenant: s.TenantID, Namespace: s.Namespace, Name: s.Stream, Leaf: s.Group}
+}
