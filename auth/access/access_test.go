@@ -160,3 +160,11 @@ func TestGuessingDelaysOnlyItsSource(t *testing.T) {
 		}
 	})
 }
+
+func TestKeyIDsDoNotLookLikeFlags(t *testing.T) {
+	for range 300 {
+		if id := NewSigningKey().ID; id[0] == '-' {
+			t.Fatal(id)
+		}
+	}
+}

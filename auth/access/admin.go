@@ -52,12 +52,20 @@ func EnsureSigningKey(ctx context.Context, p Proposer, tenant string) error {
 			return nil
 		}
 	}
-	seed := make([]byte, ed25519.SeedSize)
-	_, _ = rand.Read(seed) // never fails
-	key := cluster.KeyFromSeed(seed)
+	key := NewSigningKey()
 	res, err := p.Propose(ctx, cluster.PutSigningKey{Tenant: tenant, Key: key})
 	if err == nil && res.Err == nil {
 		res, err = p.Propose(ctx, cluster.ActivateSigningKey{Tenant: tenant, ID: key.ID})
 	}
 	return cmp.Or(err, res.Err)
+}
+
+// NewSigningKey generates a signing key whose ID cannot be mistaken for a command-line flag.
+func NewSigningKey() cluster.NewSigningKey {
+	for seed := make([]byte, ed25519.SeedSize); ; {
+		_, _ = rand.Read(seed) // never fails
+		if key := cluster.KeyFromSeed(seed); key.ID[0] != '-' {
+			return key
+		}
+	}
 }

@@ -28,13 +28,14 @@ func PermissionsOf(m *cluster.Image, tenant, principal string, groups ...string)
 // MayManagePrincipal reports whether the holder of g may create, change or revoke a principal's credentials. Setting a
 // secret gives access to the principal's permissions. The holder therefore needs tenant.manage, and must have or be
 // able to grant every permission that tenant.manage does not imply. The principal need not exist yet.
-func MayManagePrincipal(m *cluster.Image, g *auth.Grants, tenant, principal string) bool {
+// The same applies to each of the other subjects.
+func MayManagePrincipal(m *cluster.Image, g *auth.Grants, tenant, principal string, others ...string) bool {
 	exceeds := func(p auth.Permission) bool {
 		return p.Action != auth.GroupConsume && p.Action != auth.GroupManage && !p.Object.IsKafka() &&
 			!g.Holds(p) && !g.MayGrant(p)
 	}
 	return g.AllowedTenant(auth.TenantManage, tenant) &&
-		!slices.ContainsFunc(PermissionsOf(m, tenant, principal), exceeds)
+		!slices.ContainsFunc(PermissionsOf(m, tenant, principal, others...), exceeds)
 }
 
 // maxCachedPermissions limits a grantCache to about 16 MiB.

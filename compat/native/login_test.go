@@ -126,7 +126,7 @@ func TestLoginWithIdentityProvider(t *testing.T) {
 	alice.fails("pub orders rejected", "run felixctl login")
 
 	oldKey := admin.run("key create")
-	admin.run("key activate -- %s", oldKey)
+	admin.run("key activate %s", oldKey)
 	alice.login("--device", "alice", "logged in")
 	alice.run("pub orders first")
 	events := startWithOutput(t, alice.command("sub orders --from earliest"))
@@ -136,8 +136,8 @@ func TestLoginWithIdentityProvider(t *testing.T) {
 	if err := provider.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	admin.run("key activate -- %s", admin.run("key create"))
-	admin.run("key rm --yes -- %s", oldKey)
+	admin.run("key activate %s", admin.run("key create"))
+	admin.run("key rm --yes %s", oldKey)
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() { alice.run("stream ls") })
@@ -174,5 +174,5 @@ func TestPythonTokenProvider(t *testing.T) {
 	admin.run("user rotate %s --finish", name)
 	publish("^published")
 	admin.run("user rm %s --yes", name)
-	publish(`^felix\.\w+Error`)
+	publish(`AuthError`)
 }

@@ -70,7 +70,7 @@ func (c *call) initialize() (response, error) {
 	if err := c.readBody(&req); err != nil {
 		return response{}, err
 	}
-	cmd := cluster.InitializeTenant{Name: c.params["tenant"], DisplayName: req.DisplayName, Key: newKey()}
+	cmd := cluster.InitializeTenant{Name: c.params["tenant"], DisplayName: req.DisplayName, Key: access.NewSigningKey()}
 	if err := cmp.Or(cluster.ValidateName("tenant", cmd.Name), validateInitialize(&req)); err != nil {
 		return response{}, err
 	}

@@ -2,11 +2,15 @@ package api
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"net/http"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -86,8 +90,33 @@ func putIssuer(c *call) (response, error) {
 			return response{}, err
 		}
 	}
+	if err := c.authorizeSubjectsOf(issuer.URL); err != nil {
+		return response{}, err
+	}
 	_, err = c.propose(cluster.PutIssuer{Tenant: c.params["tenant"], Issuer: issuer, Replace: old != nil})
 	return createdOrOK(describeIssuer(issuer), old != nil), err
+}
+
+// authorizeSubjectsOf checks that the caller gains no permission through existing rules for an issuer's subjects, for
+// example after that issuer was deleted. A principal is a digest, so it could belong to any issuer.
+func (c *call) authorizeSubjectsOf(issuer string) error {
+	tenant, groupPrefix := c.params["tenant"], auth.GroupSubject(issuer, "")
+	var subjects []string
+	add := func(s string) {
+		if digest, _ := hex.DecodeString(s); len(digest) == sha256.Size || strings.HasPrefix(s, groupPrefix) {
+			subjects = append(subjects, s)
+		}
+	}
+	for p := range c.image.PoliciesAfter(cluster.Policy{Tenant: tenant}) {
+		add(p.Subject)
+	}
+	for g := range c.image.GroupingsAfter(cluster.Grouping{Tenant: tenant}) {
+		add(g.User)
+	}
+	if !access.MayManagePrincipal(c.image, c.identity.Grants, tenant, "", subjects...) {
+		return c.forbid(auth.RBACPolicyManage, "every permission that the issuer's subjects could have")
+	}
+	return nil
 }
 
 func deleteIssuer(c *call) (response, error) {

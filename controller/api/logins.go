@@ -126,6 +126,9 @@ func refreshToken(c *call) (response, error) {
 	if err := c.readPublicBody(&req); err != nil {
 		return response{}, err
 	}
+	if err := required("refresh_token", req.RefreshToken); err != nil {
+		return response{}, err
+	}
 	if err := c.syncImage(); err != nil {
 		return response{}, err
 	}

@@ -158,7 +158,7 @@ func TestRefreshTokensAreSingleUse(t *testing.T) {
 	r.expect(400, "POST", acmeRefresh, "",
 		fmt.Sprintf(`{"refresh_token":%q,"audience":"felix-broker"}`, first.field("refresh_token")))
 	second := r.refresh(200, first)
-	want := r.refresh(403, testResponse{}).text
+	want := r.refresh(403, testResponse{body: object{"refresh_token": "malformed"}}).text
 	checkJSON(t, r.refresh(403, first), want)
 	checkJSON(t, r.refresh(403, second), want)
 
@@ -221,4 +221,16 @@ func TestIssuerRules(t *testing.T) {
 		r.expect(201, "POST", issuersPath, admin, issuerBody(fmt.Sprint(issuer, i), ""))
 	}
 	r.expect(409, "POST", issuersPath, admin, issuerBody("https://c.example", ""))
+}
+
+func TestAddingAnIssuerCannotClaimExistingRules(t *testing.T) {
+	const issuer = "https://former.example"
+	for _, subject := range []string{auth.GroupSubject(issuer, "ops"), auth.ExternalPrincipal(issuer, "alice")} {
+		r := newFixture(t)
+		r.propose(cluster.PutPolicy{
+			Policy: cluster.Policy{Tenant: acme, Subject: subject, Action: "node.manage", Object: "cluster:*"},
+		})
+		r.expect(403, "POST", issuersPath, r.rbacAdminToken(acme), issuerBody(issuer, "https://attacker.example"))
+		r.expect(201, "POST", issuersPath, r.operatorToken(), issuerBody(issuer, ""))
+	}
 }

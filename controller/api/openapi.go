@@ -185,7 +185,9 @@ func (d *documentBuilder) operation(rt *route) object {
 		op["parameters"] = list
 	}
 	if rt.request != nil {
-		op["requestBody"] = object{"required": true, "content": d.content(reflect.TypeOf(rt.request), true)}
+		op["requestBody"] = object{
+			"required": rt.path != exchangePath, "content": d.content(reflect.TypeOf(rt.request), true),
+		}
 	}
 	return op
 }

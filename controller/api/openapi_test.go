@@ -179,7 +179,7 @@ func (r *fixture) checkAgainstOpenAPI(req *http.Request, sent []byte, res testRe
 	default:
 		r.t.Errorf("%s %s: undocumented response %s", rt.method, rt.path, res)
 	}
-	if success && rt.request != nil {
+	if success && rt.request != nil && (len(sent) > 0 || rt.path != exchangePath) {
 		if err := validateJSON(sent, "paths", rt.path, method, "requestBody", "content", "application/json", "schema"); err != nil {
 			r.t.Errorf("%s %s accepted %s, which violates the schema: %v", rt.method, rt.path, sent, err)
 		}
@@ -248,6 +248,9 @@ func (r *fixture) callOverNetwork(addr string, rt *route, key string, missing bo
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
+	if rt.path == exchangePath {
+		req.SetBasicAuth("app", r.createUser("app"))
+	}
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
@@ -281,6 +284,9 @@ func TestDocumentedFieldsAreValidated(t *testing.T) {
 		}
 		path, good := endpoints[rt.method+" "+rt.path].expand(rt.path, key, true)
 		token := r.tokenFor(rt)
+		if rt.auth == authNone {
+			good = "{}"
+		}
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(rt.request)) {
 			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 			var values map[string]any
@@ -290,7 +296,7 @@ func TestDocumentedFieldsAreValidated(t *testing.T) {
 			values[name] = [][]int{{1}}
 			bad, _ := json.Marshal(values)
 			r.expect(http.StatusBadRequest, rt.method, path, token, string(bad))
-			if options != "omitempty" {
+			if options == "" {
 				delete(values, name)
 				bad, _ = json.Marshal(values)
 				r.expect(http.StatusBadRequest, rt.method, path, token, string(bad))

@@ -99,7 +99,7 @@ func TestRouteTableIsConsistent(t *testing.T) {
 		if (rt.auth == authNone) != (rt.perm == "") {
 			t.Errorf("%s: permission %q does not match the auth mode", key, rt.perm)
 		}
-		if (rt.auth == authPathTenant || rt.auth == authOperator) != strings.Contains(rt.path, "{tenant}") &&
+		if (rt.auth != authAnyTenant) != strings.Contains(rt.path, "{tenant}") &&
 			rt.auth != authNone {
 			t.Errorf("%s: path does not match the auth mode", key)
 		}

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testcert"
 )
@@ -166,9 +167,9 @@ func TestSlowRequestCannotAffectRecreatedTenant(t *testing.T) {
 	token := r.token(acme, "tenant.manage:tenant:"+acme, "rbac.policy.manage:tenant:"+acme)
 	w := r.postSlowly(rulesPath+"policies", token, `{"subject":"p:before",`, func() {
 		r.propose(cluster.DeleteTenant{Name: acme})
-		r.propose(cluster.CreateTenant{Name: acme, Key: newKey()})
+		r.propose(cluster.CreateTenant{Name: acme, Key: access.NewSigningKey()})
 	}, `"object":"tenant:`+acme+`","action":"tenant.manage"}`)
-	if w.Code != http.StatusNotFound || r.c.Image().PolicyCount() != 0 {
+	if w.Code != http.StatusUnauthorized || r.c.Image().PolicyCount() != 0 {
 		t.Errorf("got %d %s, and %d policies", w.Code, w.Body, r.c.Image().PolicyCount())
 	}
 }

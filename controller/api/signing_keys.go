@@ -1,11 +1,10 @@
 package api
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
 	"encoding/json"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -48,7 +47,7 @@ func stageKey(c *call) (response, error) {
 	if err := c.authorizeTenant(); err != nil {
 		return response{}, err
 	}
-	k := newKey()
+	k := access.NewSigningKey()
 	if _, err := c.propose(cluster.PutSigningKey{Tenant: c.params["tenant"], Key: k}); err != nil {
 		return response{}, err
 	}
@@ -67,11 +66,4 @@ func retireKey(c *call) (response, error) {
 		return response{}, err
 	}
 	return c.execute(cluster.RetireSigningKey{Tenant: c.params["tenant"], ID: c.params["kid"]})
-}
-
-// newKey generates a random signing key.
-func newKey() cluster.NewSigningKey {
-	seed := make([]byte, ed25519.SeedSize)
-	_, _ = rand.Read(seed) // never fails
-	return cluster.KeyFromSeed(seed)
 }

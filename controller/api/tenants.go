@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/access"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -47,7 +48,7 @@ func createTenant(c *call) (response, error) {
 	if err := cmp.Or(required("tenant_id", req.TenantID), checkDisplayName(req.DisplayName)); err != nil {
 		return response{}, err
 	}
-	cmd := cluster.CreateTenant{Name: req.TenantID, DisplayName: req.DisplayName, Key: newKey()}
+	cmd := cluster.CreateTenant{Name: req.TenantID, DisplayName: req.DisplayName, Key: access.NewSigningKey()}
 	res, err := c.propose(cmd)
 	if err != nil {
 		return response{}, err

@@ -24,5 +24,5 @@ def fetch_token():
 
 client = felix.Client(broker, tenant_id="default", token_provider=fetch_token, ca_file=ca_file)
 for line in sys.stdin:
-    client.publish("default", "default", stream, line.encode())
+    client.publish("default", "default", stream, line.encode(), at_least_once=True)
     print("published", flush=True)
