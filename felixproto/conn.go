@@ -219,16 +219,23 @@ func (c *conn) shutdown(ctx context.Context) bool {
 		drained = false
 	}
 	if drained && c.streamEndedRecently() {
-		t := time.NewTimer(c.s.closeLinger)
-		defer t.Stop()
-		select {
-		case <-c.q.Context().Done():
-		case <-ctx.Done():
-		case <-t.C:
-		}
+		linger(ctx, c.s.closeLinger, c.q.Context().Done())
 	}
 	_ = c.q.CloseWithError(closeShutdown, "shutting down")
 	return drained
+}
+
+// linger waits for d, or until ctx is done or closed is closed. It waits in steps, so that a pause of the process,
+// during which no response is sent, does not use up the time.
+func linger(ctx context.Context, d time.Duration, closed <-chan struct{}) {
+	const steps = 25
+	for range steps {
+		select {
+		case <-closed:
+		case <-ctx.Done():
+		case <-time.After(d / steps):
+		}
+	}
 }
 
 // streamEndedRecently reports whether the last stream's final response may still be in flight.

@@ -35,10 +35,7 @@ type forwardGate struct {
 // connection closes first.
 func (s *Server) drainForwards(ctx context.Context) {
 	if s.forwards.slots.Acquire(ctx, math.MaxInt64) == nil && s.forwards.used.Load() {
-		select {
-		case <-ctx.Done():
-		case <-time.After(defaultCloseLinger):
-		}
+		linger(ctx, defaultCloseLinger, nil)
 	}
 }
 

@@ -51,8 +51,7 @@ func (s *shard) chooseSuccessor() *link {
 		return s.bestFollower(p.Replicas)
 	case s.phase != serving || !s.m.leased.Load(): // without a lease, the controller is probably unreachable
 		return nil
-	case s.deferrals.Load() > 0:
-		s.lead.handover.cooldown = 1 // check again at the next tick
+	case s.handoverDeferred():
 		return nil
 	case len(p.Target()) > 0:
 		if s.hasLearner() || slices.Contains(p.Target(), s.self()) {
@@ -86,6 +85,16 @@ func (t *Term) DeferHandover() { t.r.shard.deferrals.Add(1) }
 
 // AllowHandover undoes one call to DeferHandover. It does not lock.
 func (t *Term) AllowHandover() { t.r.shard.deferrals.Add(-1) }
+
+// handoverDeferred reports whether DeferHandover is in effect. If so, the next tick checks again.
+func (s *shard) handoverDeferred() bool {
+	if s.deferrals.Load() == 0 {
+		return false
+	}
+	s.lead.handover.cooldown = 1
+	s.m.ticking.push(s, &s.ticking)
+	return true
+}
 
 // bestFollower returns the first of the least lagging candidates that may lead, or nil.
 func (s *shard) bestFollower(candidates []ids.BrokerID) (best *link) {

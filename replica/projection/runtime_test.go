@@ -357,6 +357,20 @@ func TestRandomFaults(t *testing.T) {
 }
 
 // A handover rejects new appends, lets earlier ones commit, and then ends the term.
+func TestHandoverAcknowledgesCommittedWritesAfterAFailedRead(t *testing.T) {
+	run(t, func(_ *testing.T, f *fixture) {
+		f.log.Pause()
+		f.submit(func(m *counters, tx *projection.Tx) {
+			m.increment(tx, "a")
+			tx.Reply(func(error) { f.log.Resign() })
+		})
+		read, written := f.read(), f.add(1)
+		f.log.Resume()
+		f.want(errcode.NotLeader, read)
+		f.want(errcode.OK, written...)
+	})
+}
+
 func TestHandoverAcknowledgesCommittedWrites(t *testing.T) {
 	run(t, func(_ *testing.T, f *fixture) {
 		f.log.Pause()

@@ -167,7 +167,7 @@ func (r *Runtime[M]) awaitHeadLocked(s *session[M]) {
 	if b := s.batches[0]; !b.isBarrier() {
 		end := b.records[len(b.records)-1].Offset + 1
 		if s.term.ReadLimit() >= end {
-			s.headState = headDone
+			s.headState, s.headErr = headDone, nil
 			return
 		}
 		wait, s.head.Level, s.head.Until = (*replica.Term).Await, replica.Committed, end
@@ -197,7 +197,9 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 	if err == nil {
 		err = s.apply(b)
 	}
-	if err != nil {
+	if b.isBarrier() && isNotLeader(err) && s.term.Ended() != nil {
+		s.resigned = err // a handover does not wait for reads, so later batches may be committed
+	} else if err != nil {
 		r.unloadLocked(s, err)
 		return
 	}
@@ -206,7 +208,7 @@ func (r *Runtime[M]) finishHeadLocked(s *session[M]) {
 	}
 	s.batches, s.sent, s.headState = slices.Delete(s.batches, 0, 1), s.sent-1, headIdle
 	s.memory.Release(int64(b.bytes))
-	s.complete(b, nil)
+	s.complete(b, err)
 	if b.bytes <= maxSpareBytes {
 		*b = batch{records: b.records[:0], data: b.data[:0], replies: b.replies}
 		s.spare = b
