@@ -69,7 +69,7 @@ func startS3(ctx context.Context, t *testing.T) string {
 	const location = "s3://felix/nightly"
 	p.PollInterval = 100 * time.Millisecond
 	must(t, p.WaitReady(ctx, func() bool {
-		// Writing a file through the filer creates the bucket and its volumes.
+		// Writing a file through the filer creates the bucket. Uploads may then wait 15 s while the master warms up.
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://"+host+":8888/buckets/felix/ready",
 			strings.NewReader("ready"))
 		must(t, err)

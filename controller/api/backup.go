@@ -5,8 +5,6 @@ import (
 	"net/http"
 	"strconv"
 
-	"go.uber.org/zap"
-
 	"github.com/felixlog/felix/auth"
 	"github.com/felixlog/felix/internal/backup"
 	"github.com/felixlog/felix/internal/errcode"
@@ -51,8 +49,7 @@ func getBackupMetadata(c *call) (response, error) {
 	if err := c.authorizeBackup(); err != nil {
 		return response{}, err
 	}
-	c.server.logger.Info("exporting the metadata for a backup",
-		zap.String("tenant", c.identity.Tenant), zap.String("principal", c.identity.Principal))
+	c.server.opts.Audit.Changed(c.actor(), c.route.operationID(), "cluster:*") // a read, but it exposes the keys
 	return backupResponse(c.server.opts.Backup.Metadata(c.ctx))
 }
 
