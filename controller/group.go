@@ -7,6 +7,7 @@ import (
 
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
 )
 
 // Member is a node that stores the metadata log.
@@ -112,4 +113,26 @@ func (c *Controller) Members(ctx context.Context) []Member {
 func (c *Controller) RemoveMember(ctx context.Context, id ids.NodeID) error {
 	_, err := call[none](ctx, c, methodRemove, id)
 	return err
+}
+
+// Responders returns the other members that respond to an empty request for a peer service within a second.
+func Responders(ctx context.Context, peers *peer.Transport, service string, members []Member) (list []ids.NodeID) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var wg sync.WaitGroup
+	var mu sync.Mutex
+	for _, m := range members {
+		if m.ID == peers.Node() {
+			continue
+		}
+		wg.Go(func() {
+			if _, err := peers.Call(ctx, m.ID, m.Addr, service, nil); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				list = append(list, m.ID)
+			}
+		})
+	}
+	wg.Wait()
+	return list
 }

@@ -31,8 +31,8 @@ const (
 	retryPause    = 25 * time.Millisecond
 )
 
-var errNoLeader = fmt.Errorf("%w, and no leader responded: check that a majority of the controllers is running",
-	ErrNotController)
+var errNoLeader = fmt.Errorf("%w, and no leader responded: check that a majority of the controllers is running, "+
+	"and Postgres if the cluster uses it", ErrNotController)
 
 // Handler serves a call to the leader. from is the authenticated caller.
 type Handler func(ctx context.Context, from ids.NodeID, req []byte) ([]byte, error)

@@ -85,7 +85,7 @@ func newRootCommand(p Process) *cobra.Command {
 		return usageError(fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath()))
 	})
 	root.AddCommand(newServeCommand(p), newClusterCommand(p), newInitCommand(p), newLogCommand(p), newVersionCommand(p))
-	root.AddCommand(newRestoreCommand(p))
+	root.AddCommand(newRestoreCommand(p), newPostgresCommand(p))
 	return root
 }
 

@@ -36,6 +36,7 @@ func newInitCommand(p Process) *cobra.Command {
 	flags.StringVar(&d.CertFile, "tls-cert", "", "`file` with your own certificate chain, valid for every host")
 	flags.StringVar(&d.KeyFile, "tls-key", "", "`file` with the private key of --tls-cert")
 	flags.StringVar(&d.CAFile, "tls-ca", "", "`file` with the CA of --tls-cert, unless it is a public one")
+	flags.StringVar(&d.PostgresURLFile, "postgres-url-file", "", "`file` with the URL of a database for the metadata")
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if cmd.CalledAs() == "certs" && !flags.Changed("dir") {
 			d.Dir = "felix-certs" // earlier versions kept the CAs there

@@ -52,7 +52,11 @@ the same settings as felix serve. For a cluster, run it on every node with the s
 		}
 		progress := backup.NewProgress(func(line string) { _, _ = fmt.Fprintln(p.Err, line) })
 		r.Repository = &backup.Repository{Store: store, Progress: progress}
-		return runRestore(cmd.Context(), r, *id, p)
+		if err = runRestore(cmd.Context(), r, *id, p); err == nil && l.Config.Postgres.Enabled() {
+			_, err = fmt.Fprintf(p.Out, "Before you start the nodes, run felix postgres import on %s with an empty database.\n",
+				slices.Min(r.Controllers))
+		}
+		return err
 	}
 	return cmd
 }

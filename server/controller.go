@@ -102,7 +102,7 @@ func (n *Node) ensureTenant(ctx context.Context, name string) error {
 	return nil
 }
 
-// openController starts the controller on the embedded Raft store. A single member elects itself immediately. In a
+// openController starts the controller on its metadata store. A single member elects itself immediately. In a
 // cluster it waits for a majority of the controllers.
 func (n *Node) openController(ctx context.Context) error {
 	node := ids.NodeID(n.config.NodeID)
@@ -111,7 +111,11 @@ func (n *Node) openController(ctx context.Context) error {
 		seeds = append(seeds, controller.Member{ID: ids.NodeID(c.ID), Addr: c.Addr})
 	}
 	var store controller.OpenStore
-	if n.config.HasRole(config.RoleController) {
+	switch {
+	case !n.config.HasRole(config.RoleController):
+	case n.config.Postgres.Backend == config.BackendPostgres:
+		store = n.postgresOpener(seeds)
+	default:
 		store = raftstore.Opener(raftstore.Options{
 			Dir: n.path("raft"), Node: node, Peers: n.peers, Seeds: seeds, ClusterID: n.membership.ClusterID,
 			Reserve: n.reserve, Logger: n.rootLogger, Registerer: n.registry,

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/compat/harness/pgtest"
 )
 
 // TestDebezium checks that Debezium delivers a table's snapshot and changes, and that its heartbeats advance the
@@ -15,8 +17,8 @@ import (
 func TestDebezium(t *testing.T) {
 	dir := t.TempDir()
 	server := startServer(t, dir)
-	db := startPostgres(t)
-	db.query(t, `CREATE TABLE orders (id int PRIMARY KEY, item text); CREATE TABLE uncaptured (id int);
+	db := pgtest.Start(t)
+	db.Query(t, `CREATE TABLE orders (id int PRIMARY KEY, item text); CREATE TABLE uncaptured (id int);
 		INSERT INTO orders VALUES (1, 'tea'), (2, 'rice')`)
 	prefix := unique("shop")
 	worker, err := startStandalone(filepath.Join(dir, "worker"), server.Addr(), applicationClasspath(t),
@@ -24,7 +26,7 @@ func TestDebezium(t *testing.T) {
 			"connector.class":                "io.debezium.connector.postgresql.PostgresConnector",
 			"plugin.name":                    "pgoutput",
 			"database.hostname":              "127.0.0.1",
-			"database.port":                  db.port,
+			"database.port":                  db.Port,
 			"database.user":                  "postgres",
 			"database.dbname":                "postgres",
 			"table.include.list":             "public.orders",
@@ -38,15 +40,15 @@ func TestDebezium(t *testing.T) {
 
 	changes := newClient(t, server.Addr(), kgo.ConsumeTopics(prefix+".public.orders"))
 	expectChanges(t, changes, "Struct{id=1} r:tea", "Struct{id=2} r:rice")
-	db.query(t, `INSERT INTO orders VALUES (3, 'salt'); UPDATE orders SET item = 'coffee' WHERE id = 1;
+	db.Query(t, `INSERT INTO orders VALUES (3, 'salt'); UPDATE orders SET item = 'coffee' WHERE id = 1;
 		DELETE FROM orders WHERE id = 2`)
 	expectChanges(t, changes, "Struct{id=3} c:salt", "Struct{id=1} u:coffee", "Struct{id=2} d:", "Struct{id=2} tombstone")
 
-	db.query(t, "INSERT INTO uncaptured VALUES (0)")
-	lsn := db.query(t, "SELECT pg_current_wal_lsn()")
+	db.Query(t, "INSERT INTO uncaptured VALUES (0)")
+	lsn := db.Query(t, "SELECT pg_current_wal_lsn()")
 	await(t, worker, func() error {
-		db.query(t, "INSERT INTO uncaptured VALUES (0)")
-		if db.query(t, "SELECT confirmed_flush_lsn > '"+lsn+"' FROM pg_replication_slots") != "t" {
+		db.Query(t, "INSERT INTO uncaptured VALUES (0)")
+		if db.Query(t, "SELECT confirmed_flush_lsn > '"+lsn+"' FROM pg_replication_slots") != "t" {
 			return fmt.Errorf("the replication slot has not passed %s", lsn)
 		}
 		return nil
@@ -54,7 +56,7 @@ func TestDebezium(t *testing.T) {
 	consume(t, newClient(t, server.Addr(), kgo.ConsumeTopics("__debezium-heartbeat."+prefix)), 2)
 
 	// A rejected heartbeat would have stopped the task.
-	db.query(t, "INSERT INTO orders VALUES (4, 'oil')")
+	db.Query(t, "INSERT INTO orders VALUES (4, 'oil')")
 	expectChanges(t, changes, "Struct{id=4} c:oil")
 }
 

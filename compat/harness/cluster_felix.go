@@ -22,7 +22,7 @@ type clusterReadyFile struct {
 func (c *Cluster) startFelix(ctx context.Context) (err error) {
 	bin := c.o.FelixBinary
 	if bin == "" {
-		if bin, err = felixBinary(); err != nil {
+		if bin, err = FelixBinary(); err != nil {
 			return err
 		}
 	}

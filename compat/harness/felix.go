@@ -23,7 +23,8 @@ type felixServer struct {
 // NewFelix returns a Server that runs the Felix binary. It does not start it.
 func NewFelix(o Options) (Server, error) { return newFelix(o) }
 
-func felixBinary() (string, error) {
+// FelixBinary returns the path of the felix binary under test.
+func FelixBinary() (string, error) {
 	bin := cmp.Or(os.Getenv("FELIX_BIN"), filepath.Join(ModuleDir(), "..", "bin", "felix"))
 	if _, err := os.Stat(bin); err != nil {
 		return "", fmt.Errorf("no Felix binary (run make build or set FELIX_BIN): %w", err)
@@ -32,7 +33,7 @@ func felixBinary() (string, error) {
 }
 
 func newFelix(o Options) (*felixServer, error) {
-	bin, err := felixBinary()
+	bin, err := FelixBinary()
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/internal/peer"
 )
 
 const (
@@ -95,4 +96,9 @@ func (s *Store) poll(ctx context.Context, members ...controller.Member) iter.Seq
 			}
 		}
 	}
+}
+
+// Running returns the other members that run a Raft store.
+func Running(ctx context.Context, peers *peer.Transport, members []controller.Member) []ids.NodeID {
+	return controller.Responders(ctx, peers, statusService, members)
 }

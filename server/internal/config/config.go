@@ -27,16 +27,17 @@ type Config struct {
 	ShutdownPredrain     time.Duration
 	ShutdownDrain        time.Duration
 
-	Kafka   KafkaConfig
-	Groups  GroupsConfig
-	Queues  QueuesConfig
-	Native  NativeConfig
-	TLS     TLSConfig
-	Admin   AdminConfig
-	API     APIConfig
-	Quotas  broker.PublishQuotas
-	Storage StorageConfig
-	Cluster ClusterConfig
+	Kafka    KafkaConfig
+	Groups   GroupsConfig
+	Queues   QueuesConfig
+	Native   NativeConfig
+	TLS      TLSConfig
+	Admin    AdminConfig
+	API      APIConfig
+	Quotas   broker.PublishQuotas
+	Storage  StorageConfig
+	Cluster  ClusterConfig
+	Postgres PostgresConfig
 
 	Inapplicable InapplicableConfig
 

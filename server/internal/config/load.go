@@ -132,6 +132,7 @@ func (s setting) resolve(src Sources, env, file map[string]string, path string, 
 // deriveDefaults computes the defaults that depend on other settings.
 func (l *Loaded) deriveDefaults() {
 	l.deriveClusterDefaults()
+	l.Config.Postgres.deriveBackend()
 	if n := &l.Config.Native; l.Origins["max_subscriptions_per_conn_total"] == "default" {
 		n.SubscriptionsPerConn = 4 * min(n.SubscriptionsPerIdentity, math.MaxInt32/4)
 	}

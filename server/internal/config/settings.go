@@ -50,7 +50,8 @@ func settings() []setting {
 	return slices.Concat(processSettings(), kafkaSettings(), groupSettings(), nativeSettings(), queueSettings(),
 		apiSettings(), adminSettings(),
 		tlsSettings(), quotaSettings(), storageSettings(), membershipSettings(), peerSettings(),
-		failureDetectionSettings(), leadershipSettings(), placementSettings(), inapplicableSettings())
+		failureDetectionSettings(), leadershipSettings(), placementSettings(), postgresSettings(),
+		inapplicableSettings())
 }
 
 func processSettings() []setting {

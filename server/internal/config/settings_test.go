@@ -37,6 +37,7 @@ func settingsMarkdown() string {
 		{"Failure detection", failureDetectionSettings()},
 		{"Leadership", leadershipSettings()},
 		{"Shard moves", placementSettings()},
+		{"Metadata in Postgres", postgresSettings()},
 		{"Accepted for compatibility", inapplicableSettings()},
 	}
 	cell := func(s string) string {

@@ -18,6 +18,7 @@ func (l *Loaded) validate() error {
 		errs.addf("node_id %q must be a name without spaces and slashes", c.NodeID)
 	}
 	errs = append(errs, l.validateCluster()...)
+	errs = append(errs, c.validatePostgres()...)
 	if c.DataDir == "" {
 		errs.addf("data_dir must not be empty: set --data-dir")
 	}

@@ -55,6 +55,8 @@ type Deployment struct {
 	// CertFile and KeyFile, if set, replace the generated certificates of the client listeners. CAFile verifies them,
 	// and is empty for a public CA.
 	CertFile, KeyFile, CAFile string
+	// PostgresURLFile, if set, holds the URL of the database in which the controllers store the metadata.
+	PostgresURLFile string
 }
 
 func (d Deployment) path(parts ...string) string {
@@ -79,6 +81,9 @@ func (d Deployment) Add(hosts []Host) error {
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
 		return err
 	}
+	if err := d.savePostgresURL(); err != nil {
+		return err
+	}
 	controllers, err := d.loadOrCreateControllers(hosts)
 	if err != nil {
 		return err
@@ -99,7 +104,7 @@ func (d Deployment) Add(hosts []Host) error {
 }
 
 func (d Deployment) isStandalone(controllers []Host) bool {
-	return len(controllers) == 1 && !d.has("peer-ca.pem")
+	return len(controllers) == 1 && !d.has("peer-ca.pem") && !d.has(postgresURLFile)
 }
 
 func (h Host) isAmong(hosts []Host) bool {
@@ -114,7 +119,7 @@ func (d Deployment) addHost(h Host, controllers []Host, own ownCert) error {
 	if !h.isAmong(controllers) {
 		err = errors.Join(err, issuePeerCert(d.Dir, h.Node, peer.BrokerOnlyUnit))
 	} else if !d.isStandalone(controllers) {
-		err = errors.Join(err, issuePeerCert(d.Dir, h.Node))
+		err = errors.Join(err, issuePeerCert(d.Dir, h.Node), d.copyPostgresURL(h))
 	}
 	if err != nil || d.has(h.Node, "felix.yml") {
 		return err
@@ -182,6 +187,9 @@ func (d Deployment) settings(h Host, controllers []Host) Settings {
 	if h.isAmong(controllers) {
 		s["roles"] += "," + config.RoleController
 		s["admin.secret_file"] = filepath.Join(dir, adminSecretFile)
+		if d.has(postgresURLFile) {
+			s["postgres.url_path"] = filepath.Join(dir, postgresURLFile)
+		}
 	}
 	s["kafka.listen"], s["kafka.advertise_addr"] = h.bindAddr(kafkaPort), h.addr(kafkaPort)
 	s["quic_bind"], s["client_advertise_addr"] = h.bindAddr(nativePort), h.addr(nativePort)

@@ -129,8 +129,7 @@ func (s *State) RecoverQuorum(now time.Time) error {
 	if err := s.CheckRecoverable(); err != nil {
 		return err
 	}
-	img := new(usage).advance(s.Image)
-	img = cluster.NewBuilder(img).Build(raftstore.NextLineage(img.Version()))
+	img := startLineage(new(usage).advance(s.Image))
 	if err := s.installRaft(img, s.owner, newQuarantine(s.dir, now)); err != nil {
 		return fmt.Errorf("replace the metadata log: %w", err)
 	}

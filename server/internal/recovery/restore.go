@@ -151,8 +151,7 @@ func (r *Restore) plan(ctx context.Context) (*cluster.Image, error) {
 			return nil, fmt.Errorf("the backup is corrupt: log %s does not match the metadata", l.ID)
 		}
 	}
-	img = new(usage).advance(img) // clients may hold epochs and producer IDs from after the backup
-	img = cluster.NewBuilder(img).Build(raftstore.NextLineage(img.Version()))
+	img = startLineage(new(usage).advance(img)) // clients may hold epochs and producer IDs from after the backup
 	nodes := slices.Clone(r.Brokers)
 	slices.SortFunc(nodes, func(a, b cluster.Node) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	for i := range nodes {

@@ -1,0 +1,2 @@
+// Package pgtest runs Debian's PostgreSQL for the duration of a test.
+package pgtest

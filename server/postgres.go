@@ -1,0 +1,48 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/felixlog/felix/controller"
+	"github.com/felixlog/felix/controller/pgstore"
+	"github.com/felixlog/felix/controller/raftstore"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/server/internal/config"
+	"github.com/felixlog/felix/server/internal/provision"
+	"github.com/felixlog/felix/server/internal/recovery"
+)
+
+func postgresDatabase(c *config.PostgresConfig) (db pgstore.Database, err error) {
+	if db = (pgstore.Database{URL: c.URL, Timeout: c.Timeout}); db.URL == "" {
+		db.URL, err = provision.ReadPostgresURL(c.URLPath)
+	}
+	return db, err
+}
+
+// postgresOpener opens the Postgres metadata store, unless this node or its cluster still uses Raft.
+func (n *Node) postgresOpener(seeds []controller.Member) controller.OpenStore {
+	return func(ctx context.Context, m controller.Machine, first [][]byte) (controller.Store, error) {
+		db, err := postgresDatabase(&n.config.Postgres)
+		if err != nil {
+			return nil, err
+		}
+		seen, err := recovery.CatalogVersion(n.config.DataDir)
+		if err != nil {
+			return nil, err
+		}
+		if hasRaft, err := hasEntries(n.path("raft")); err != nil || hasRaft && n.membership.ClusterID == "" {
+			return nil, cmp.Or(err, recovery.ErrStandalone)
+		}
+		if others := raftstore.Running(ctx, n.peers, seeds); len(others) > 0 {
+			return nil, fmt.Errorf("controllers %v use Raft, but this node has a Postgres URL: "+
+				"all controllers must use the same store (see docs/guides/postgres.md)", others)
+		}
+		return pgstore.Opener(pgstore.Options{
+			Database: db, Node: ids.NodeID(n.config.NodeID), Peers: n.peers, Seeds: seeds,
+			ClusterID: n.membership.ClusterID, Seen: seen, LeaderTimeout: n.config.Postgres.LeaderTimeout,
+			Logger: n.rootLogger, Registerer: n.registry,
+		})(ctx, m, first)
+	}
+}
