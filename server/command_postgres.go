@@ -24,7 +24,8 @@ func newPostgresCommand(p Process) *cobra.Command {
 	}
 	cmd.AddCommand(
 		newTransferCommand(p, "import", "Move this controller's metadata into an unused database", importMetadata),
-		newTransferCommand(p, "export", "Move the metadata from the database into a new Raft log", exportMetadata))
+		newTransferCommand(p, "export", "Move the metadata from the database into a new Raft log", exportMetadata),
+	)
 	return cmd
 }
 

@@ -36,7 +36,8 @@ func unusable(format string, args ...any) error {
 }
 
 // migrations upgrade the schema by one version each. They must be additive, because older releases keep running.
-var migrations = [...]string{`
+var migrations = [...]string{
+	`
 CREATE TABLE felix_head (
 	singleton     boolean PRIMARY KEY DEFAULT true CHECK (singleton),
 	cluster_id    text   NOT NULL,
