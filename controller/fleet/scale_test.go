@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"runtime"
+	"syscall"
 	"testing"
 	"time"
 
@@ -22,20 +23,30 @@ func BenchmarkFailover(b *testing.B) {
 	} {
 		b.Run(fmt.Sprintf("brokers=%d/topics=%d/shards=%d", size[0], size[1], size[1]*size[2]), func(b *testing.B) {
 			c := openLargeCluster(b, size[0], size[1], size[2])
+			before := cpuTime(b)
 			for i := 0; b.Loop(); i++ {
 				failBroker(b, c, c.Image().Nodes()[i%size[0]])
 			}
+			b.ReportMetric((cpuTime(b)-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
 			var mem runtime.MemStats
 			runtime.GC()
 			runtime.ReadMemStats(&mem)
 			b.ReportMetric(float64(mem.HeapAlloc>>20), "live-MiB")
 			b.ReportMetric(float64(mem.Sys>>20), "peak-MiB") // of the process, so it includes the earlier sizes
 			mustPropose(b, c, cluster.DrainNode{ID: "n9", Draining: true})
-			start := time.Now()
+			before = cpuTime(b)
 			placement.New(c.Image(), nil)
-			b.ReportMetric(time.Since(start).Seconds()*1000, "drain-plan-ms")
+			b.ReportMetric((cpuTime(b)-before).Seconds()*1000, "drain-plan-cpu-ms")
 		})
 	}
+}
+
+func cpuTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		b.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 func failBroker(b *testing.B, c *controller.Controller, victim cluster.Node) {

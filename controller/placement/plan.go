@@ -51,9 +51,9 @@ func New(m *cluster.Image, lost []ids.BrokerID) *Plan {
 	}
 	pl.countTotals()
 	pl.pass(cluster.MoveRollback, pl.obsolete, rollback)
-	pl.pass(cluster.MoveRestore, pl.incomplete, pl.replace)
-	pl.pass(cluster.MoveDrain, pl.ledByDraining, pl.drain)
-	pl.pass(cluster.MoveDrain, pl.followedByDraining, pl.drain)
+	pl.pass(cluster.MoveRestore, pl.incomplete, pl.evacuate)
+	pl.pass(cluster.MoveDrain, pl.ledByDraining, pl.evacuate)
+	pl.pass(cluster.MoveDrain, pl.followedByDraining, pl.evacuate)
 	if stable && m.MoveControl().Rebalance == cluster.RebalanceRunning {
 		pl.balance()
 	}
@@ -204,13 +204,13 @@ func (pl *planner) replace(s shard) []ids.BrokerID {
 	}
 }
 
-// drain is like replace, and chooses a successor for a draining preferred leader, even one that keeps its replica.
-func (pl *planner) drain(s shard) []ids.BrokerID {
+// evacuate is like replace, and chooses a successor for a preferred leader that is replaced or draining.
+func (pl *planner) evacuate(s shard) []ids.BrokerID {
 	if !s.topic.Durable { // only the leader has the shard
 		s.Partition = &cluster.Partition{Replicas: []ids.BrokerID{s.Leader}}
 	}
 	set := pl.replace(s)
-	if to := pl.leastLeading(set); pl.ledByDraining(s) && to != nil {
+	if to := pl.leastLeading(set); to != nil && (set[0] != s.Planned()[0] || pl.brokers[set[0]].Draining) {
 		return Prefer(set, to.Broker)
 	}
 	return set

@@ -88,6 +88,9 @@ func (m *Image) Nodes() []Node { return m.nodes }
 
 // Node looks up a node by broker ID.
 func (m *Image) Node(b ids.BrokerID) (Node, bool) {
+	if i := int(b - FirstBroker); i >= 0 && i < len(m.nodes) && m.nodes[i].Broker == b {
+		return m.nodes[i], true // IDs are assigned consecutively
+	}
 	i, ok := slices.BinarySearchFunc(m.nodes, b, func(n Node, b ids.BrokerID) int { return cmp.Compare(n.Broker, b) })
 	if !ok {
 		return Node{}, false
