@@ -125,7 +125,7 @@ func (j *publishJob) Write() {
 // Reject refunds the tenant's quota and fails the publish.
 func (j *publishJob) Reject(reason admission.Status) {
 	if j.charged {
-		j.Shard.quota.Refund(j.Bytes, j.Records)
+		j.Shard.limiters().Refund(j.Bytes, j.Records)
 	}
 	(*Publication)(j).finish(j.Shard.rejectionError(reason, j.mode))
 }
@@ -133,8 +133,8 @@ func (j *publishJob) Reject(reason admission.Status) {
 // ChargeQuota charges the publish to its tenant's quota at most once. If the quota is exhausted, it returns the time
 // to wait.
 func (j *publishJob) ChargeQuota() (throttle time.Duration) {
-	if j.Shard.quota != nil && !j.charged {
-		throttle = j.Shard.quota.TryCharge(j.Bytes, j.Records)
+	if !j.charged {
+		throttle = j.Shard.limiters().TryCharge(j.Bytes, j.Records)
 		j.charged = throttle == 0
 	}
 	return throttle

@@ -78,9 +78,7 @@ func (s *Shard) Append(in AppendInput) (AppendResult, error) {
 		s.b.metrics.publishBytes.Add(size)
 		s.tenant.messages.Add(float64(res.Records))
 		s.tenant.bytes.Add(size)
-		if s.quota != nil {
-			res.ThrottleTime = s.quota.Charge(res.size, int(res.Records))
-		}
+		res.ThrottleTime = s.limiters().Charge(res.size, int(res.Records))
 	}
 	return res, nil
 }
@@ -143,7 +141,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 		return AppendResult{}, err
 	}
 	res, err := s.appendScheduled(log.AppendInput{
-		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h,
+		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, RejectNew: s.checkStorage(h, batch),
 		RequireFirstSequence: in.RequireFirstSequence,
 	})
 	if owner != in.Owner {

@@ -30,6 +30,7 @@ type Broker struct {
 	metrics  *metrics
 	registry *registry
 	quotas   *quota.Tenants
+	accounts *quota.Accounts
 
 	leaderTimeouts, quorumTimeouts commitTimeouts // by stream consistency level
 
@@ -106,6 +107,9 @@ func New(opts Options) (*Broker, error) {
 		removalsPending: make(trigger, 1),
 		cancel:          func() {},
 	}
+	b.accounts = quota.NewAccounts(quota.Options{
+		Tenants: b.quotas, Image: b.Image, Metrics: m.forQuotas, Registerer: opts.Registerer,
+	})
 	b.applied.Store(opts.Metadata.Image())
 	b.summary.Store(&ReplicationSummary{})
 	b.initReplication()

@@ -79,6 +79,7 @@ func (b *Broker) applyImage() {
 		}
 	})
 	b.warnInapplicableDefaults(previous.Defaults(), img.Defaults())
+	b.accounts.Refresh()
 	b.applied.Store(img)
 	b.leadership.broadcast()
 }

@@ -39,6 +39,7 @@ type metrics struct {
 }
 
 type tenantMetrics struct {
+	label            string
 	messages, bytes  prometheus.Counter
 	queueFull, quota overloadMetrics
 }
@@ -150,6 +151,12 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	}
 }
 
+// forQuotas implements quota.Options.Metrics.
+func (m *metrics) forQuotas(tenant string) (label string, delayed prometheus.Counter) {
+	t := m.tenant(tenant)
+	return t.label, t.quota.delayed
+}
+
 // tenant returns a tenant's counters, creating them on first use.
 func (m *metrics) tenant(name string) *tenantMetrics {
 	m.mu.RLock()
@@ -169,7 +176,7 @@ func (m *metrics) tenant(name string) *tenantMetrics {
 		label = overflowTenant
 	}
 	t = &tenantMetrics{
-		messages: m.messages.WithLabelValues(label), bytes: m.bytes.WithLabelValues(label),
+		label: label, messages: m.messages.WithLabelValues(label), bytes: m.bytes.WithLabelValues(label),
 		queueFull: newOverloadMetrics(m.queueFull, label), quota: newOverloadMetrics(m.throttled, label),
 	}
 	if label == name {

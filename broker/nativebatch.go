@@ -47,6 +47,9 @@ func (s *Shard) appendNative(p *Publication) (log.AppendResult, error) {
 		return log.AppendResult{}, err
 	}
 	in := log.AppendInput{Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, Sequence: p.Sequence}
+	if p.Producer != 0 && s.Durable() {
+		in.RejectNew = s.account.CheckStorage()
+	}
 	if p.Expected != ids.NoOffset {
 		in.Conditional, in.Expected = true, p.Expected
 	}

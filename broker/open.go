@@ -52,6 +52,7 @@ func (b *Broker) open(id ids.ShardID) (*localShard, error) {
 	if !t.Internal { // internal topics do not count against any tenant
 		s.tenant = b.metrics.tenant(t.Tenant)
 		s.quota = b.quotas.Limiter(t.Tenant, s.tenant.quota.delayed)
+		s.account = b.accounts.Account(cluster.Scope{Tenant: t.Tenant, Namespace: t.Namespace})
 	}
 	b.scheduler.InitQueue(&s.queue, t.Tenant, t.Durable)
 	s.topic.Store(t)

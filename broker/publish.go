@@ -81,7 +81,7 @@ type PublishResult struct {
 	Duplicate bool // the batch is a retry and was not written again
 	// Err carries an errcode.Kind. After QuorumTimeout, LeadershipLost, Unacknowledged or StorageFailed, the batch
 	// may have been written. After *SequenceError, *OffsetMismatchError, ErrEphemeral, ErrEmptyBatch, ErrNoLeader,
-	// NotLeader, BatchTooLarge or Overloaded (which includes a full disk), it was not.
+	// NotLeader, BatchTooLarge, LimitExceeded or Overloaded (which includes a full disk), it was not.
 	//
 	// For a SequenceReused error, Offset and Duplicate describe the original batch, for clients that do not support
 	// that error.
@@ -143,7 +143,7 @@ func (s *Shard) mayLoseLeadership() bool {
 	return isReplicated(s.assignment()) || c != nil && c.Lease.Remaining() <= c.LeaseDuration/4
 }
 
-// checkPublishable rejects, before it is queued, a publish that can never succeed on this shard.
+// checkPublishable rejects, before it is queued, a publish that cannot succeed on this shard.
 func (s *Shard) checkPublishable(p *Publication) error {
 	switch {
 	case s.tenant == nil:
@@ -154,6 +154,8 @@ func (s *Shard) checkPublishable(p *Publication) error {
 		return ErrEphemeral
 	case p.Producer != 0 && !ownsProducer(p.Caller, p.Producer):
 		return &SequenceError{Reason: errcode.SequenceUnknownProducer}
+	case p.Producer == 0 && s.Durable(): // a possible duplicate is checked when it is appended
+		return s.account.CheckStorage()
 	default:
 		return nil
 	}
@@ -164,7 +166,7 @@ func (s *Shard) checkPublishable(p *Publication) error {
 func (p *Publication) finish(err error) {
 	if p.KeepIfHoldable && Holdable(err) {
 		if p.charged {
-			p.Shard.quota.Refund(p.Bytes, p.Records)
+			p.Shard.limiters().Refund(p.Bytes, p.Records)
 		}
 		p.Done(p, PublishResult{Offset: ids.NoOffset, Err: err})
 		return

@@ -25,8 +25,10 @@ func (b *Broker) ChargeClientQuota(caller *Caller, client string, rate cluster.Q
 	return b.clientQuotas.Charge(b.Image(), caller.Tenant, caller.Principal, client, rate, bytes)
 }
 
-// PublishDebt returns the time until a tenant is within its publish quota.
-func (b *Broker) PublishDebt(tenant string) time.Duration { return b.quotas.Debt(tenant) }
+// PublishDebt returns the time until a tenant or namespace is within its publish quota.
+func (b *Broker) PublishDebt(scope cluster.Scope) time.Duration {
+	return max(b.quotas.Debt(scope.Tenant), b.accounts.Debt(scope))
+}
 
 // ClientQuotas returns the client quotas of the caller's tenant, sorted by entity. It fails with UnauthorizedCluster
 // if the caller may not manage the tenant.

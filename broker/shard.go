@@ -63,7 +63,8 @@ type localShard struct {
 	log     *log.Log       // nil for an ephemeral stream
 	ring    *ring.Ring     // nil for a durable stream
 	tenant  *tenantMetrics // nil for an internal topic
-	quota   *quota.Limiter // nil if the tenant is unlimited
+	quota   *quota.Limiter // nil unless the node's configuration limits the tenant
+	account *Account       // nil for an internal topic
 	queue   admission.Queue
 
 	attaching sync.WaitGroup        // done once replica is set

@@ -77,6 +77,18 @@ func (m *machine) account(added, removed *item) {
 	}
 }
 
+// checkQuota returns an error if storing value would grow a cache that has reached its quota.
+func (m *machine) checkQuota(key, value []byte) error {
+	quotas, id := m.table.store.opts.Quotas, m.table.id.Topic
+	if quotas == nil || !quotas.CacheFull(id) {
+		return nil
+	}
+	if old := m.items.find(key); old != nil && len(value) <= int(old.size) {
+		return nil
+	}
+	return quotas.CheckCache(id)
+}
+
 func (m *machine) remove(it *item) {
 	m.items.Delete(it)
 	m.account(nil, it)

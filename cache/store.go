@@ -15,12 +15,21 @@ import (
 	"github.com/felixlog/felix/replica/projection"
 )
 
-// StoreOptions configures a Store. Only CommitTimeout and Registerer are optional.
+// Quotas decides whether a cache may grow.
+type Quotas interface {
+	// CacheFull reports whether CheckCache would fail.
+	CacheFull(ids.TopicID) bool
+	// CheckCache returns the error for a write that adds bytes, or nil.
+	CheckCache(ids.TopicID) error
+}
+
+// StoreOptions configures a Store. Only Quotas, CommitTimeout and Registerer are optional.
 type StoreOptions struct {
 	// Term returns this node's leadership of a shard.
 	Term func(ids.ShardID) (*replica.Term, error)
 	// DiskFull reports whether writes to durable caches, other than deletes, must be rejected.
 	DiskFull func() bool
+	Quotas   Quotas
 	// Memory may be shared with other users. Indexes take up to 50 % of it (40 % for one tenant), in-memory caches
 	// 20 %, the values of durable caches 10 %, the snapshots of starting watches 10 %, and encoded events 5 %.
 	Memory        *budget.Budget

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -87,6 +88,7 @@ type Table struct {
 	durable       bool
 	index, values *budget.Budget
 	largestValue  atomic.Int64 // among all records applied so far
+	sizeBytes     atomic.Int64
 }
 
 // Load starts loading the shard in the background, unless it is already loaded.
@@ -96,8 +98,12 @@ func (t *Table) Load() { t.runtime.Load() }
 func (t *Table) charge(it *item, sign int64) {
 	t.index.Charge(sign * it.indexBytes())
 	t.values.Charge(sign * int64(len(it.value())))
+	t.sizeBytes.Add(sign * int64(it.keySize+it.size))
 	t.store.metrics.keys.Add(float64(sign))
 }
+
+// SizeBytes returns the size of the keys and values that have been loaded or written.
+func (t *Table) SizeBytes() int64 { return t.sizeBytes.Load() }
 
 // Do executes r and waits until its result is committed and this node's leadership is confirmed. After an
 // Unacknowledged, LeadershipLost or StorageFailed error, a write may still have been applied.
@@ -309,7 +315,7 @@ func (m *machine) put(tx *projection.Tx, key, value []byte, ttl time.Duration) (
 	if ttl > 0 {
 		expires = tx.Now().Add(ttl).UnixMilli()
 	}
-	switch err := tx.CheckCapacity(); {
+	switch err := cmp.Or(tx.CheckCapacity(), m.checkQuota(key, value)); {
 	case err != nil:
 		return Result{}, err
 	case t.durable && t.store.opts.DiskFull():

@@ -97,10 +97,13 @@ func (a *deltaApplier) put(d *metadatapb.Delta) {
 		a.b.PutTenant(cluster.Tenant{
 			Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
 			Keys: convert(t.Keys, a.key), AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, decodeIssuer),
+			Quota: decodeLimits(t.Quota),
 		})
 	}
 	for _, n := range d.Namespaces {
-		a.b.PutNamespace(cluster.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName})
+		a.b.PutNamespace(cluster.Namespace{
+			Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: decodeLimits(n.Quota),
+		})
 	}
 	for _, stored := range d.Topics {
 		t, m := a.topic(stored), a.b.Current()

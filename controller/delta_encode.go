@@ -103,7 +103,7 @@ func encodeNode(n cluster.Node) *metadatapb.Node {
 func encodeTenant(t *cluster.Tenant) *metadatapb.Tenant {
 	return &metadatapb.Tenant{
 		Name: t.Name, DisplayName: t.DisplayName, Incarnation: t.Incarnation, Bootstrapped: t.Bootstrapped,
-		AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, encodeIssuer),
+		AdminCreated: t.AdminCreated, Issuers: convert(t.Issuers, encodeIssuer), Quota: encodeLimits(t.Quota),
 		Keys: convert(t.Keys, func(k cluster.SigningKey) *metadatapb.SigningKey {
 			if k.Seed == nil {
 				return &metadatapb.SigningKey{Id: k.ID, Public: k.Public, State: uint32(k.State)}
@@ -114,7 +114,7 @@ func encodeTenant(t *cluster.Tenant) *metadatapb.Tenant {
 }
 
 func encodeNamespace(n *cluster.Namespace) *metadatapb.Namespace {
-	return &metadatapb.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName}
+	return &metadatapb.Namespace{Tenant: n.Tenant, Name: n.Name, DisplayName: n.DisplayName, Quota: encodeLimits(n.Quota)}
 }
 
 func encodeTopicSettings(t *cluster.Topic) *metadatapb.Topic {

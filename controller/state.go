@@ -81,6 +81,8 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 		res.Items = setTopicConfigs(b, c.Topics)
 	case cluster.AllocateProducerIDs:
 		res = applyAllocateProducerIDs(b, c)
+	case cluster.SetQuota:
+		res.Err = setQuota(b, c)
 	case cluster.SetClientQuotas:
 		res.Items = setClientQuotas(b, c.Changes)
 	case cluster.CreateStreams:
@@ -238,7 +240,7 @@ func applyCreateNamespace(b *cluster.Builder, c cluster.CreateNamespace) cluster
 	if err := errors.Join(checkDisplayName(c.DisplayName), checkNamespaceLimit(b.Current())); err != nil {
 		return cluster.Result{Err: err}
 	}
-	b.PutNamespace(cluster.Namespace(c))
+	b.PutNamespace(cluster.Namespace{Tenant: c.Tenant, Name: c.Name, DisplayName: c.DisplayName})
 	return cluster.Result{}
 }
 

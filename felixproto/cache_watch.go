@@ -12,6 +12,7 @@ import (
 	"github.com/felixlog/felix/cache"
 	"github.com/felixlog/felix/felixproto/wire"
 	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -26,7 +27,7 @@ func (st *stream) handleCacheWatch(ctx context.Context, m *wire.CacheWatch) erro
 		return err
 	}
 	c, usage, tenant := st.c, st.sess.usage, st.tenantName()
-	id, err := c.reserveSubscription(usage, m.SubscriptionID)
+	id, err := c.reserveSubscription(usage, cluster.Scope{Tenant: tenant, Namespace: m.Namespace}, m.SubscriptionID)
 	if err != nil {
 		w.Close()
 		return err

@@ -15,6 +15,7 @@ import (
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/felixproto/internal/delivery"
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
 )
 
 // conn is the server side of one QUIC connection.
@@ -41,8 +42,8 @@ type conn struct {
 	subs            map[*subscription]struct{}
 	guards          map[*accessGuard]struct{}
 	usage           map[principalKey]*principalUsage
-	publishBytes    int                 // in-flight publish bytes of all principals
-	subscriptionIDs map[uint64]struct{} // IDs in use, including subscriptions being opened
+	publishBytes    int                        // in-flight publish bytes of all principals
+	subscriptionIDs map[uint64]*broker.Account // IDs in use, including subscriptions being opened
 }
 
 // principalKey identifies a principal on a connection. A gateway may multiplex many principals.
@@ -64,7 +65,7 @@ func newConn(s *Server, q *quic.Conn) *conn {
 		subs:            map[*subscription]struct{}{},
 		guards:          map[*accessGuard]struct{}{},
 		usage:           map[principalKey]*principalUsage{},
-		subscriptionIDs: map[uint64]struct{}{},
+		subscriptionIDs: map[uint64]*broker.Account{},
 	}
 	c.bytesReleased = sync.NewCond(&c.mu)
 	return c
@@ -296,7 +297,9 @@ func (c *conn) pruneUsageLocked(u *principalUsage) {
 
 // reserveSubscription checks the subscription limits and reserves the requested ID, or an unused one if none was
 // requested.
-func (c *conn) reserveSubscription(u *principalUsage, requested wire.Opt[uint64]) (id uint64, err error) {
+func (c *conn) reserveSubscription(
+	u *principalUsage, scope cluster.Scope, requested wire.Opt[uint64],
+) (id uint64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, taken := c.subscriptionIDs[requested.Value]
@@ -312,12 +315,17 @@ func (c *conn) reserveSubscription(u *principalUsage, requested wire.Opt[uint64]
 	case !c.s.connMemory.TryAcquire(subscriptionMemoryBytes):
 		return 0, limitExceeded("no memory for more subscriptions: close some or raise memory_budget_bytes")
 	}
+	account := c.s.opts.Broker.Accounts().Account(scope)
+	if err := account.AcquireSubscription(); err != nil {
+		c.s.connMemory.Release(subscriptionMemoryBytes)
+		return 0, err
+	}
 	id = requested.Value
 	for taken = !requested.Set; taken; _, taken = c.subscriptionIDs[id] {
 		id = c.s.subscriptionIDs.Add(1)
 	}
 	u.subscriptions++
-	c.subscriptionIDs[id] = struct{}{}
+	c.subscriptionIDs[id] = account
 	return id, nil
 }
 
@@ -327,6 +335,7 @@ func (c *conn) releaseSubscription(u *principalUsage, id uint64) {
 	defer c.mu.Unlock()
 	u.subscriptions--
 	c.s.connMemory.Release(subscriptionMemoryBytes)
+	c.subscriptionIDs[id].ReleaseSubscription()
 	delete(c.subscriptionIDs, id)
 	c.pruneUsageLocked(u)
 }

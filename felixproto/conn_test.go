@@ -11,6 +11,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/log"
 )
@@ -22,13 +23,14 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 	c := r.connect()
 	c.open("admin")
 	conn := r.server.connList()[0]
+	namespace := cluster.Scope{Tenant: "t1", Namespace: "default"}
 	const n = 50
 	for id := range uint64(n) {
 		a := &principalUsage{}
 		got := make(chan error, 2)
 		for range 2 {
 			go func() {
-				_, err := conn.reserveSubscription(a, wire.Some(1000+id))
+				_, err := conn.reserveSubscription(a, namespace, wire.Some(1000+id))
 				got <- err
 			}()
 		}
@@ -37,9 +39,9 @@ func TestSubscriptionIDsAreUnique(t *testing.T) {
 		}
 	}
 	next := r.server.subscriptionIDs.Load() + 1
-	_, err := conn.reserveSubscription(&principalUsage{}, wire.Some(next))
+	_, err := conn.reserveSubscription(&principalUsage{}, namespace, wire.Some(next))
 	must(t, err)
-	if id, err := conn.reserveSubscription(&principalUsage{}, wire.Opt[uint64]{}); err != nil || id == next {
+	if id, err := conn.reserveSubscription(&principalUsage{}, namespace, wire.Opt[uint64]{}); err != nil || id == next {
 		t.Errorf("the server chose %d, which is in use: %v", id, err)
 	}
 }

@@ -109,6 +109,7 @@ func New(opts Options) (*Server, error) {
 		}),
 		caches: cache.NewStore(cache.StoreOptions{
 			Term: opts.Broker.Term, DiskFull: opts.Broker.DiskFull, Memory: projections, MaxValueBytes: opts.MaxRecord,
+			Quotas:        opts.Broker.Accounts(),
 			CommitTimeout: opts.AckTimeout, Logger: opts.Logger.Named("cache"), Registerer: opts.Registerer, Now: opts.Now,
 		}),
 		connMemory:   opts.Memory.Share(budget.NativeConnections),

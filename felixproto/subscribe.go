@@ -42,7 +42,8 @@ func (st *stream) handleSubscribe(m *wire.Subscribe) error {
 		return st.confirmCursorError(shard, err)
 	}
 	usage := st.sess.usage
-	id, err := st.c.reserveSubscription(usage, m.SubscriptionID)
+	scope := cluster.Scope{Tenant: topic.Tenant, Namespace: topic.Namespace}
+	id, err := st.c.reserveSubscription(usage, scope, m.SubscriptionID)
 	if err != nil {
 		return err
 	}

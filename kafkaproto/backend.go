@@ -58,8 +58,8 @@ type backend interface {
 	// ChargeClientQuota charges bytes to the client's quota and returns the throttle time. Pass 0 bytes to query the
 	// throttle time only.
 	ChargeClientQuota(caller *Caller, client string, rate cluster.QuotaRate, bytes int) time.Duration
-	// PublishDebt returns the time until a tenant is within its publish quota.
-	PublishDebt(tenant string) time.Duration
+	// PublishDebt returns the time until a tenant or namespace is within its publish quota.
+	PublishDebt(scope cluster.Scope) time.Duration
 	// CreateTopic creates a durable topic with the broker's defaults. It succeeds if the topic already exists.
 	CreateTopic(ctx context.Context, caller *Caller, namespace, stream string) error
 }

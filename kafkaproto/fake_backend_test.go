@@ -162,7 +162,7 @@ func (n *fakeBackend) ChargeClientQuota(_ *Caller, client string, rate cluster.Q
 	return n.throttles[rate]
 }
 
-func (n *fakeBackend) PublishDebt(string) time.Duration { return 0 }
+func (n *fakeBackend) PublishDebt(cluster.Scope) time.Duration { return 0 }
 
 // quotaCharge records the arguments of a ChargeClientQuota call.
 type quotaCharge struct {

@@ -67,6 +67,9 @@ type produceOp struct {
 	pending int  // guarded by mu: partitions waiting to be committed
 	claimed bool // guarded by mu: a goroutine has become responsible for completing the slot
 	timer   *time.Timer
+
+	namespace    string // of the latest batch
+	namespaceErr error  // result of waiting for its quota
 }
 
 // produceTopic is one topic of a Produce request.
@@ -131,7 +134,7 @@ func newProduce(c *call) *produceOp {
 	p.refs.Store(1)
 	p.srv, p.conn, p.slot, p.api, p.version, p.correlationID = c.srv, c.conn, c.slot, c.api, c.version, c.correlationID
 	p.image, p.needsSync, p.needsWait = c.image(), false, false
-	p.started = time.Now()
+	p.started, p.namespace, p.namespaceErr = time.Now(), "", nil
 	return p
 }
 
@@ -202,6 +205,9 @@ func (p *produceOp) appendAll(c *call, requestErr error) {
 
 // appendPart appends one partition's batch and stores the result in part.
 func (p *produceOp) appendPart(c *call, t *produceTopic, part *producePart, in broker.AppendInput) {
+	if part.err = p.awaitNamespaceQuota(c, part.topic); part.err != nil {
+		return
+	}
 	in.ZstdAllowed, in.RequireAll, in.DeferCommit = p.version >= 7, p.acks == -1, true
 	in.RequireFirstSequence = len(p.conn.failedFirst) > 0 && p.firstBatchFailed(t, part, in.Records)
 	if part.shard, part.err = p.srv.backend.Shard(part.topic, part.index); part.err == nil {

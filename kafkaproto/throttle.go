@@ -22,10 +22,10 @@ const (
 
 var errOverQuota = errcode.New(errcode.ThrottlingQuotaExceeded, "not written: the producer is over its quota")
 
-// quotaDebt returns the time until both the client and its tenant are within their quotas.
+// quotaDebt returns the time until the client and its tenant, or p.namespace if set, are within their quotas.
 func (p *produceOp) quotaDebt(c *call) time.Duration {
 	caller, backend := c.caller(), p.srv.backend
-	debt := backend.PublishDebt(caller.Tenant)
+	debt := backend.PublishDebt(cluster.Scope{Tenant: caller.Tenant, Namespace: p.namespace})
 	if p.image.Quotas(caller.Tenant) != nil {
 		debt = max(debt, backend.ChargeClientQuota(caller, unsafeString(c.clientID), cluster.ProducerByteRate, 0))
 	}
@@ -39,6 +39,10 @@ func (p *produceOp) awaitQuota(c *call) error {
 	debt := p.quotaDebt(c)
 	if debt <= toleratedDebt {
 		return nil
+	}
+	if p.needsSync { // do not delay the batches that this request has already appended
+		p.commit()
+		p.needsSync = false
 	}
 	c.conn.uncork()
 	in, deadline := &c.conn.in, time.Now()
@@ -61,6 +65,17 @@ func (p *produceOp) awaitQuota(c *call) error {
 	}
 	p.image, p.started = c.image(), time.Now()
 	return nil
+}
+
+// awaitNamespaceQuota is like awaitQuota for the namespace of t. Consecutive batches of one namespace share the result.
+func (p *produceOp) awaitNamespaceQuota(c *call, t *cluster.Topic) error {
+	if p.namespace != t.Namespace {
+		p.namespace, p.namespaceErr = t.Namespace, nil
+		if n := p.image.Namespace(t.Tenant, t.Namespace); n != nil && n.Quota.LimitsRate() {
+			p.namespaceErr = p.awaitQuota(c)
+		}
+	}
+	return p.namespaceErr
 }
 
 // limitBytes caps maxBytes at the bytes that the client's fetch quota allows in fetchQuotaSeconds, so that one

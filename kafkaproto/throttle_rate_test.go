@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/internal/cluster"
 )
 
 // quotaLoad describes clients that ignore throttle_time_ms.
@@ -22,7 +23,7 @@ type quotaLoad struct {
 }
 
 func TestQuotasHoldForAnyBatchSizeAndConnectionCount(t *testing.T) {
-	for _, quota := range []string{producerRate, consumerRate, "tenant_bytes", "tenant_messages"} {
+	for _, quota := range []string{producerRate, consumerRate, "tenant_bytes", "tenant_messages", "stored", "namespace"} {
 		for _, load := range []quotaLoad{
 			{1000, 1, 1, false},
 			{1000, 1, 40, false},
@@ -52,7 +53,13 @@ func (l quotaLoad) run(t *testing.T, quota string, n int) int64 {
 	tenantRates := map[string]broker.PublishRate{"tenant_bytes": {Bytes: rate}, "tenant_messages": {Messages: 1}}
 	h := newPipeHarness(t, broker.PublishQuotas{Default: tenantRates[quota], Burst: time.Second}, nil)
 	h.createTopics(1, "a")
-	if _, ok := tenantRates[quota]; !ok {
+	if namespace, ok := map[string]string{"stored": "", "namespace": "default"}[quota]; ok {
+		cmd := cluster.SetQuota{Scope: cluster.Scope{Tenant: "default", Namespace: namespace}, PublishBytes: &rate}
+		if res, err := h.meta.Propose(t.Context(), cmd); err != nil || res.Err != nil {
+			t.Fatal(err, res.Err)
+		}
+		synctest.Wait()
+	} else if _, ok := tenantRates[quota]; !ok {
 		alterQuotas(h.pipe(), false, quotaEdit{"client-id=test", quota, float64(rate)})
 	}
 	// Neither request waits on a timer. Timers are pooled, and must not leave the synctest bubble.

@@ -59,6 +59,8 @@ type AppendInput struct {
 	Sequence uint64
 	// RequireFirstSequence rejects the batch of an unknown Kafka producer unless it starts at sequence 0.
 	RequireFirstSequence bool
+	// RejectNew, if not nil, fails the append unless the batch is a duplicate.
+	RejectNew error
 	// Conditional makes the append fail unless the log end offset equals Expected.
 	Conditional bool
 	Expected    ids.Offset
@@ -123,6 +125,9 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 		if dup != nil {
 			return dup.duplicateResult(h.ProducerID), nil
 		}
+	}
+	if in.RejectNew != nil {
+		return AppendResult{}, in.RejectNew
 	}
 	if in.Conditional && in.Expected != end {
 		return AppendResult{}, &errcode.OffsetMismatchError{Tail: int64(end)}

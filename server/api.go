@@ -72,6 +72,7 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 		Ready:                    func(context.Context) error { return n.controller.Ready() },
 		Backup:                   n.backups,
 		Reports:                  n.collectReports,
+		Usage:                    n.tenantUsage,
 		MoveLimits:               n.config.Cluster.MoveLimits, Lost: n.fleet.mover.Lost,
 
 		Queues:       queueLister{n},

@@ -164,6 +164,7 @@ func (n *Node) open(ctx context.Context, opts nodeOptions) error {
 		return errors.Join(err, n.unbindKafka(), closeSocket(nativeSocket), apis.close())
 	}
 	n.serveReports()
+	n.serveUsage(ctx)
 	n.serveQueueListings()
 	n.serveBackups()
 	if fresh && n.peers == nil { // a member has claimed the directory in recordCluster

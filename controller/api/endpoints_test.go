@@ -65,6 +65,16 @@ var endpoints = map[string]endpoint{
 		missingBody: `{"user":"p:none","role":"role:r"}`, absent: 404,
 	},
 
+	"GET /v1/tenants/{tenant}/quota":    {perm: permTenant, ok: 200},
+	"PATCH /v1/tenants/{tenant}/quota":  {body: `{"subscriptions":1}`, perm: permOperator, ok: 204},
+	"DELETE /v1/tenants/{tenant}/quota": {perm: permOperator, ok: 204},
+	"PATCH /v1/tenants/{tenant}/namespaces/{namespace}/quota": {
+		exists: "ns", missing: "none", body: `{"subscriptions":1}`, perm: permTenant, ok: 204, absent: 404,
+	},
+	"DELETE /v1/tenants/{tenant}/namespaces/{namespace}/quota": {
+		exists: "ns", missing: "none", perm: permTenant, ok: 204, absent: 404,
+	},
+
 	"GET /v1/tenants/{tenant}/users": {perm: permTenant, ok: 200},
 	"POST /v1/tenants/{tenant}/users": {
 		body: `{"name":"u"}`, missingBody: `{"name":"new"}`, perm: permTenant, ok: 409, absent: 201,

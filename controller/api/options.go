@@ -61,6 +61,8 @@ type Options struct {
 	Ready func(ctx context.Context) error
 	// Reports asks every node about its health. It is optional.
 	Reports func(ctx context.Context) []NodeReport
+	// Usage measures a tenant's quota usage, and reports whether a broker is missing from it. It is optional.
+	Usage func(ctx context.Context, tenant string) (usage cluster.TenantUsage, partial bool)
 	// Queues serves the queue listings. If it is nil, they are unavailable.
 	Queues Queues
 	// MoveLimits applies to moves that are started through this server.
@@ -109,6 +111,9 @@ func (o Options) withDefaults() Options {
 	o.Region = cmp.Or(o.Region, "local")
 	if o.Reports == nil {
 		o.Reports = func(context.Context) []NodeReport { return nil }
+	}
+	if o.Usage == nil {
+		o.Usage = func(context.Context, string) (cluster.TenantUsage, bool) { return nil, true }
 	}
 	if o.Lost == nil {
 		o.Lost = func() []ids.BrokerID { return nil }

@@ -96,17 +96,18 @@ func (b *Builder) unshareTenants() {
 	}
 }
 
-// PutNamespace adds a namespace. It does nothing if the namespace exists.
+// PutNamespace adds a namespace or replaces the namespace with the same name.
 func (b *Builder) PutNamespace(n Namespace) {
 	i, ok := b.m.findNamespace(n.Tenant, n.Name)
-	if ok {
-		return
-	}
 	if t := b.m.Tenant(n.Tenant); t != nil {
 		n.Tenant = t.Name // intern the string
 	}
 	if !b.ownNamespaces {
 		b.m.namespaces, b.ownNamespaces = slices.Clone(b.m.namespaces), true
+	}
+	if ok {
+		b.m.namespaces[i] = &n
+		return
 	}
 	b.m.namespaces = slices.Insert(b.m.namespaces, i, &n)
 }

@@ -63,6 +63,22 @@ func (m *Image) CachesAfter(tenant, namespace, name string) iter.Seq[*Cache] {
 // Caches iterates over the caches of all tenants, sorted by tenant, namespace and name.
 func (m *Image) Caches() iter.Seq[*Cache] { return m.caches.each() }
 
+// CachesIn iterates over the caches of a tenant or namespace.
+func (m *Image) CachesIn(s Scope) iter.Seq[*Cache] {
+	if s.Namespace != "" {
+		return m.CachesAfter(s.Tenant, s.Namespace, "")
+	}
+	return func(yield func(*Cache) bool) {
+		for _, n := range m.Namespaces(s.Tenant) {
+			for c := range m.CachesAfter(s.Tenant, n.Name, "") {
+				if !yield(c) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // CacheCount returns the number of caches in the cluster.
 func (m *Image) CacheCount() int { return m.caches.len() }
 

@@ -58,6 +58,7 @@ type Tenant struct {
 	AdminCreated bool
 	// Issuers holds the identity providers that the tenant trusts.
 	Issuers []Issuer
+	Quota   Quota
 }
 
 // Namespace is a group of streams inside a tenant.
@@ -65,6 +66,7 @@ type Namespace struct {
 	Tenant      string
 	Name        string
 	DisplayName string
+	Quota       Quota
 }
 
 // Consistency determines when a write is committed.

@@ -87,3 +87,16 @@ func (b *bucket) cost(n int) time.Duration {
 	// Cap the cost to avoid overflow. A larger value would give the same throttle time.
 	return min(time.Duration(cost), 2*maxDebt+b.burst)
 }
+
+// inherit initializes b as the replacement of old, which may still be in use. Debt carries over as in setRate.
+func (b *bucket) inherit(old *bucket, now time.Duration, rate int64, burst time.Duration) {
+	b.burst = burst
+	b.tat.Store(int64(now - burst)) // unlike the value from init, this survives a refund of a charge to old
+	if old.rate == 0 || rate == 0 {
+		b.rate = rate
+		return
+	}
+	b.rate = old.rate
+	b.tat.Store(old.tat.Load())
+	b.setRate(now, rate)
+}

@@ -1,7 +1,9 @@
-// Package quota implements the broker's rate limits.
+// Package quota implements the broker's quotas.
 //
 // [Tenants] enforces the per-tenant publish rates in the node's configuration. [Clients] enforces Kafka client quotas,
-// which are stored in the cluster metadata. Both apply to a Kafka producer, and the longer throttle time wins.
+// which are stored in the cluster metadata. [Accounts] enforces the tenant and namespace quotas, which are also stored
+// there. All apply to a Kafka producer, and the longest throttle time wins.
 //
-// The package only computes throttle times; its callers delay or reject requests. Its locks are leaf locks.
+// The package only computes throttle times and errors; its callers delay or reject requests. Its locks are leaf locks,
+// except that Accounts calls the functions in its Options while locked.
 package quota

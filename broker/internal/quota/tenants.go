@@ -88,14 +88,19 @@ func (q *Tenants) Debt(tenant string) time.Duration {
 	q.mu.Lock()
 	b := q.limiters[tenant]
 	q.mu.Unlock()
+	return b.debt()
+}
+
+// debt returns the time until b, which may be nil, is within its rates.
+func (b *Limiter) debt() time.Duration {
 	if b == nil {
 		return 0
 	}
-	now := q.now().Sub(q.start)
+	now := b.q.now().Sub(b.q.start)
 	return max(b.bytes.debt(now), b.messages.debt(now))
 }
 
-// Limiter limits one tenant's byte and message rates. It is lock-free.
+// Limiter limits the byte and message rates of one tenant or namespace. It is lock-free.
 type Limiter struct {
 	q               *Tenants
 	bytes, messages bucket
@@ -104,12 +109,16 @@ type Limiter struct {
 
 // Charge records a batch that has already been written and returns how long to throttle the tenant, or 0.
 func (b *Limiter) Charge(bytes, messages int) time.Duration {
-	now := b.q.now().Sub(b.q.start)
-	throttle := max(b.bytes.charge(now, bytes), b.messages.charge(now, messages))
+	throttle := b.charge(bytes, messages)
 	if throttle > 0 {
 		b.delayed.Inc()
 	}
 	return throttle
+}
+
+func (b *Limiter) charge(bytes, messages int) time.Duration {
+	now := b.q.now().Sub(b.q.start)
+	return max(b.bytes.charge(now, bytes), b.messages.charge(now, messages))
 }
 
 // TryCharge charges a batch and returns 0 if the tenant is within its quota. Otherwise it charges nothing and returns

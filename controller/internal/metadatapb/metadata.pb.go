@@ -582,6 +582,7 @@ type Tenant struct {
 	Keys          []*SigningKey          `protobuf:"bytes,5,rep,name=keys" json:"keys,omitempty"` // the current key, if any, is first
 	AdminCreated  bool                   `protobuf:"varint,50,opt,name=admin_created,json=adminCreated" json:"admin_created,omitempty"`
 	Issuers       []*Issuer              `protobuf:"bytes,60,rep,name=issuers" json:"issuers,omitempty"`
+	Quota         *Limits                `protobuf:"bytes,95,opt,name=quota" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -661,6 +662,13 @@ func (x *Tenant) GetAdminCreated() bool {
 func (x *Tenant) GetIssuers() []*Issuer {
 	if x != nil {
 		return x.Issuers
+	}
+	return nil
+}
+
+func (x *Tenant) GetQuota() *Limits {
+	if x != nil {
+		return x.Quota
 	}
 	return nil
 }
@@ -1186,6 +1194,7 @@ type Namespace struct {
 	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name" json:"name,omitempty"`
 	DisplayName   string                 `protobuf:"bytes,3,opt,name=display_name,json=displayName" json:"display_name,omitempty"`
+	Quota         *Limits                `protobuf:"bytes,95,opt,name=quota" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1241,6 +1250,90 @@ func (x *Namespace) GetDisplayName() string {
 	return ""
 }
 
+func (x *Namespace) GetQuota() *Limits {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+// Limits is the quota of a tenant or namespace. 0 means unlimited. It requires metadata version 2.
+type Limits struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	PublishBytes   int64                  `protobuf:"varint,1,opt,name=publish_bytes,json=publishBytes" json:"publish_bytes,omitempty"`
+	PublishRecords int64                  `protobuf:"varint,2,opt,name=publish_records,json=publishRecords" json:"publish_records,omitempty"`
+	Subscriptions  int64                  `protobuf:"varint,3,opt,name=subscriptions" json:"subscriptions,omitempty"`
+	CacheBytes     int64                  `protobuf:"varint,4,opt,name=cache_bytes,json=cacheBytes" json:"cache_bytes,omitempty"`
+	StorageBytes   int64                  `protobuf:"varint,5,opt,name=storage_bytes,json=storageBytes" json:"storage_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Limits) Reset() {
+	*x = Limits{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Limits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Limits) ProtoMessage() {}
+
+func (x *Limits) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Limits.ProtoReflect.Descriptor instead.
+func (*Limits) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Limits) GetPublishBytes() int64 {
+	if x != nil {
+		return x.PublishBytes
+	}
+	return 0
+}
+
+func (x *Limits) GetPublishRecords() int64 {
+	if x != nil {
+		return x.PublishRecords
+	}
+	return 0
+}
+
+func (x *Limits) GetSubscriptions() int64 {
+	if x != nil {
+		return x.Subscriptions
+	}
+	return 0
+}
+
+func (x *Limits) GetCacheBytes() int64 {
+	if x != nil {
+		return x.CacheBytes
+	}
+	return 0
+}
+
+func (x *Limits) GetStorageBytes() int64 {
+	if x != nil {
+		return x.StorageBytes
+	}
+	return 0
+}
+
 type Topic struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Id                []byte                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
@@ -1265,7 +1358,7 @@ type Topic struct {
 
 func (x *Topic) Reset() {
 	*x = Topic{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1370,7 @@ func (x *Topic) String() string {
 func (*Topic) ProtoMessage() {}
 
 func (x *Topic) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[11]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1383,7 @@ func (x *Topic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topic.ProtoReflect.Descriptor instead.
 func (*Topic) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{11}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Topic) GetId() []byte {
@@ -1427,7 +1520,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1532,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[12]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1545,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{12}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Partition) GetLeader() int32 {
@@ -1564,7 +1657,7 @@ type PartitionUpdate struct {
 
 func (x *PartitionUpdate) Reset() {
 	*x = PartitionUpdate{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1669,7 @@ func (x *PartitionUpdate) String() string {
 func (*PartitionUpdate) ProtoMessage() {}
 
 func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[13]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1682,7 @@ func (x *PartitionUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionUpdate.ProtoReflect.Descriptor instead.
 func (*PartitionUpdate) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{13}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PartitionUpdate) GetTopic() []byte {
@@ -1630,7 +1723,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1735,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[14]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1748,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{14}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Cache) GetId() []byte {
@@ -1736,7 +1829,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +1841,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[15]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +1854,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{15}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Quota) GetTenant() string {
@@ -1825,7 +1918,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1837,7 +1930,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[16]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1850,7 +1943,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{16}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Policy) GetTenant() string {
@@ -1892,7 +1985,7 @@ type Grouping struct {
 
 func (x *Grouping) Reset() {
 	*x = Grouping{}
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +1997,7 @@ func (x *Grouping) String() string {
 func (*Grouping) ProtoMessage() {}
 
 func (x *Grouping) ProtoReflect() protoreflect.Message {
-	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[17]
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +2010,7 @@ func (x *Grouping) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grouping.ProtoReflect.Descriptor instead.
 func (*Grouping) Descriptor() ([]byte, []int) {
-	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{17}
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Grouping) GetTenant() string {
@@ -2019,7 +2112,7 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\aprocess\x18\x10 \x01(\x04R\aprocess\x12!\n" +
 	"\fexpiry_nanos\x18\x11 \x01(\x03R\vexpiryNanos\x12\x1f\n" +
 	"\vlease_reads\x18\x12 \x01(\bR\n" +
-	"leaseReads\"\x8c\x02\n" +
+	"leaseReads\"\xba\x02\n" +
 	"\x06Tenant\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fdisplay_name\x18\x02 \x01(\tR\vdisplayName\x12 \n" +
@@ -2027,7 +2120,8 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\fbootstrapped\x18\x04 \x01(\bR\fbootstrapped\x12.\n" +
 	"\x04keys\x18\x05 \x03(\v2\x1a.felix.metadata.SigningKeyR\x04keys\x12#\n" +
 	"\radmin_created\x182 \x01(\bR\fadminCreated\x120\n" +
-	"\aissuers\x18< \x03(\v2\x16.felix.metadata.IssuerR\aissuers\"^\n" +
+	"\aissuers\x18< \x03(\v2\x16.felix.metadata.IssuerR\aissuers\x12,\n" +
+	"\x05quota\x18_ \x01(\v2\x16.felix.metadata.LimitsR\x05quota\"^\n" +
 	"\n" +
 	"SigningKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -2075,11 +2169,19 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\aReceipt\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x16\n" +
-	"\x06result\x18\x02 \x01(\fR\x06result\"Z\n" +
+	"\x06result\x18\x02 \x01(\fR\x06result\"\x88\x01\n" +
 	"\tNamespace\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12!\n" +
-	"\fdisplay_name\x18\x03 \x01(\tR\vdisplayName\"\xcd\x04\n" +
+	"\fdisplay_name\x18\x03 \x01(\tR\vdisplayName\x12,\n" +
+	"\x05quota\x18_ \x01(\v2\x16.felix.metadata.LimitsR\x05quota\"\xc2\x01\n" +
+	"\x06Limits\x12#\n" +
+	"\rpublish_bytes\x18\x01 \x01(\x03R\fpublishBytes\x12'\n" +
+	"\x0fpublish_records\x18\x02 \x01(\x03R\x0epublishRecords\x12$\n" +
+	"\rsubscriptions\x18\x03 \x01(\x03R\rsubscriptions\x12\x1f\n" +
+	"\vcache_bytes\x18\x04 \x01(\x03R\n" +
+	"cacheBytes\x12#\n" +
+	"\rstorage_bytes\x18\x05 \x01(\x03R\fstorageBytes\"\xcd\x04\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1c\n" +
@@ -2168,7 +2270,7 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),           // 0: felix.metadata.Delta
 	(*Node)(nil),            // 1: felix.metadata.Node
@@ -2181,33 +2283,34 @@ var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Login)(nil),           // 8: felix.metadata.Login
 	(*Receipt)(nil),         // 9: felix.metadata.Receipt
 	(*Namespace)(nil),       // 10: felix.metadata.Namespace
-	(*Topic)(nil),           // 11: felix.metadata.Topic
-	(*Partition)(nil),       // 12: felix.metadata.Partition
-	(*PartitionUpdate)(nil), // 13: felix.metadata.PartitionUpdate
-	(*Cache)(nil),           // 14: felix.metadata.Cache
-	(*Quota)(nil),           // 15: felix.metadata.Quota
-	(*Policy)(nil),          // 16: felix.metadata.Policy
-	(*Grouping)(nil),        // 17: felix.metadata.Grouping
-	nil,                     // 18: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                     // 19: felix.metadata.Topic.OverridesEntry
+	(*Limits)(nil),          // 11: felix.metadata.Limits
+	(*Topic)(nil),           // 12: felix.metadata.Topic
+	(*Partition)(nil),       // 13: felix.metadata.Partition
+	(*PartitionUpdate)(nil), // 14: felix.metadata.PartitionUpdate
+	(*Cache)(nil),           // 15: felix.metadata.Cache
+	(*Quota)(nil),           // 16: felix.metadata.Quota
+	(*Policy)(nil),          // 17: felix.metadata.Policy
+	(*Grouping)(nil),        // 18: felix.metadata.Grouping
+	nil,                     // 19: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                     // 20: felix.metadata.Topic.OverridesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	18, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	19, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
 	10, // 4: felix.metadata.Delta.namespaces:type_name -> felix.metadata.Namespace
-	11, // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
-	14, // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
-	15, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
-	16, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
-	17, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
-	13, // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
+	12, // 5: felix.metadata.Delta.topics:type_name -> felix.metadata.Topic
+	15, // 6: felix.metadata.Delta.caches:type_name -> felix.metadata.Cache
+	16, // 7: felix.metadata.Delta.quotas:type_name -> felix.metadata.Quota
+	17, // 8: felix.metadata.Delta.policies:type_name -> felix.metadata.Policy
+	18, // 9: felix.metadata.Delta.groupings:type_name -> felix.metadata.Grouping
+	14, // 10: felix.metadata.Delta.partition_updates:type_name -> felix.metadata.PartitionUpdate
 	10, // 11: felix.metadata.Delta.removed_namespaces:type_name -> felix.metadata.Namespace
-	14, // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
-	15, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
-	16, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
-	17, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
+	15, // 12: felix.metadata.Delta.removed_caches:type_name -> felix.metadata.Cache
+	16, // 13: felix.metadata.Delta.removed_quotas:type_name -> felix.metadata.Quota
+	17, // 14: felix.metadata.Delta.removed_policies:type_name -> felix.metadata.Policy
+	18, // 15: felix.metadata.Delta.removed_groupings:type_name -> felix.metadata.Grouping
 	4,  // 16: felix.metadata.Delta.users:type_name -> felix.metadata.User
 	4,  // 17: felix.metadata.Delta.removed_users:type_name -> felix.metadata.User
 	6,  // 18: felix.metadata.Delta.revocations:type_name -> felix.metadata.Revocation
@@ -2216,15 +2319,17 @@ var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	8,  // 21: felix.metadata.Delta.removed_logins:type_name -> felix.metadata.Login
 	3,  // 22: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
 	7,  // 23: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
-	5,  // 24: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
-	19, // 25: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	12, // 26: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	12, // 27: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	11, // 24: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
+	5,  // 25: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
+	11, // 26: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
+	20, // 27: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	13, // 28: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	13, // 29: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -2238,7 +2343,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

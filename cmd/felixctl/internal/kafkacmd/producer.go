@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
@@ -143,7 +144,11 @@ func (w *producer) send(readCtx, sendCtx context.Context, line []byte, null bool
 // onAck is the produce callback. It records the outcome of one record.
 func (w *producer) onAck(r *kgo.Record, err error) {
 	if err != nil {
-		err = kafkaError("produce to "+w.acks.Topic, err, "")
+		var message string
+		if errors.Is(err, kerr.PolicyViolation) { // the client library drops the server's message
+			message = "a storage quota or another policy rejected the record: see felixctl quota ls"
+		}
+		err = kafkaError("produce to "+w.acks.Topic, err, message)
 	}
 	w.acks.Complete(r.Partition, r.Offset, err)
 }
