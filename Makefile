@@ -25,6 +25,7 @@ KIND        ?= kill
 N           ?= 10
 PEER        ?= felix
 ARGS        ?=
+PLATFORMS   ?= $(foreach os,linux darwin windows,$(os)/amd64 $(os)/arm64)
 
 # Each tool is pinned in a separate module file, which keeps it out of the server's go.mod.
 tool         = $(GO) tool -modfile=$(CURDIR)/internal/tools/$(1).mod $(1)
@@ -49,6 +50,10 @@ build: ## Build bin/felix and bin/felixctl: static and stripped.
 release: build ## Build bin/felix with profile-guided optimisation.
 	@echo 'building felix with profile-guided optimisation: the first build takes a few minutes' >&2
 	CGO_ENABLED=0 $(GO) build -pgo=cmd/felix/felix.pgo -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/felix
+
+.PHONY: dist
+dist: ## Write release archives to dist/, in minutes per platform: make dist PLATFORMS='linux/amd64 darwin/arm64'.
+	GO='$(GO)' VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' deploy/release.sh $(PLATFORMS)
 
 .PHONY: run
 run: build ## Start one node: Kafka on 127.0.0.1:9092, metrics on 127.0.0.1:8080, data in ./data.
@@ -130,7 +135,7 @@ fuzz: ## Run every fuzz target in turn for FUZZTIME each: make fuzz FUZZTIME=10m
 compat: build ## Run real clients and applications against a server: make compat PEER=felix|kafka|host:port.
 	compat/install.sh
 	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./raw/... ./clients/...
-	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./exhaustion/... ./backup/...
+	cd compat && PEER='$(PEER)' $(GO) test -count=1 -timeout 30m -p 1 -run '$(RUN)' ./streams/... ./connect/... ./native/... ./goclient/... ./exhaustion/... ./deploy/... ./backup/...
 	cd compat && $(GO) test -count=1 -timeout 30m -run '$(RUN)' ./postgres/...
 
 .PHONY: bench
@@ -150,4 +155,4 @@ cover: ## Write a coverage report to cover.html.
 
 .PHONY: clean
 clean: ## Remove build output, but not the data directory.
-	rm -rf $(BIN) cover.txt cover.html
+	rm -rf $(BIN) dist cover.txt cover.html

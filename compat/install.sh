@@ -96,3 +96,22 @@ if ! cmp -s connect/pom.xml "$connectors/pom.xml"; then
   mvn -q -B -f connect/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/$connectors"
   cp connect/pom.xml "$connectors"
 fi
+
+# --- deploy: the tools that validate deploy/ ---
+apt systemd systemd-analyze
+if ! PATH=$PWD/.cache/deploy/bin:$PATH hash helm docker-compose 2>/dev/null; then
+  rm -rf .cache/deploy
+  micromamba create -q -y -p "$PWD/.cache/deploy" --override-channels -c conda-forge kubernetes-helm=4 docker-compose=5
+fi
+# Unpack promtool, because installing Debian 12's package would start a server. Later releases package it separately.
+if ! PATH=$PWD/.cache/deploy/bin:$PATH hash promtool 2>/dev/null; then
+  [ -n "$apt_updated" ] || apt-get update -qq
+  package=$(apt-cache pkgnames promtool)
+  mkdir -p .cache/deploy
+  (
+    cd .cache/deploy
+    apt-get download -qq "${package:-prometheus}"
+    dpkg-deb --fsys-tarfile prom*.deb | tar -x --strip-components=2 ./usr/bin/promtool
+    rm prom*.deb
+  )
+fi

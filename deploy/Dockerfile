@@ -1,0 +1,20 @@
+# Build from the repository root: docker build -f deploy/Dockerfile -t felix .
+FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+WORKDIR /src
+COPY go.mod go.sum ./
+RUN go mod download
+COPY . .
+ARG TARGETARCH
+ARG VERSION=unknown
+RUN GOARCH=$TARGETARCH make release VERSION=$VERSION && mkdir /empty
+
+FROM gcr.io/distroless/static-debian12:nonroot
+COPY --from=build /src/bin/felix /src/bin/felixctl /usr/local/bin/
+# A new volume inherits the owner of its mount point.
+COPY --from=build --chown=65532:65532 /empty /var/lib/felix
+COPY --from=build --chown=65532:65532 /empty /etc/felix
+USER 65532:65532
+ENV FELIX_CONFIG=/etc/felix/felix.yml FELIX_DATA_DIR=/var/lib/felix FELIX_METRICS_LISTEN=0.0.0.0:8080
+EXPOSE 9092 5000/udp 8443 5001 8080
+ENTRYPOINT ["felix"]
+CMD ["serve"]

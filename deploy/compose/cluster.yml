@@ -1,0 +1,89 @@
+# Three nodes with TLS and authentication. See ../README.md.
+name: felix-cluster
+
+x-container: &container
+  image: ${IMAGE:-felix}
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+x-node: &node
+  <<: *container
+  depends_on:
+    init: {condition: service_completed_successfully}
+  restart: unless-stopped
+  stop_grace_period: 90s
+  mem_limit: 1g
+  healthcheck:
+    test: [CMD, felixctl, --config=/etc/felix/felixctl.toml, cluster, status]
+    interval: 10s
+    start_period: 60s
+
+services:
+  # Writes the configuration and secrets once. Later runs renew the certificates.
+  init:
+    <<: *container
+    command:
+      - init
+      - --dir=/etc/felix
+      - --san=localhost,127.0.0.1,felix-1,felix-2,felix-3
+      - felix-1@${SUBNET:-172.28.3}.11
+      - felix-2@${SUBNET:-172.28.3}.12
+      - felix-3@${SUBNET:-172.28.3}.13
+    volumes: ["config:/etc/felix"]
+
+  felix-1:
+    <<: *node
+    environment:
+      FELIX_CONFIG: /etc/felix/felix-1/felix.yml
+      FELIX_KAFKA_LISTENERS: HOST://:19092
+      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092
+    ports: ["127.0.0.1:9092:19092", "127.0.0.1:8443:8443", "127.0.0.1:8080:8080"]
+    volumes: ["config:/etc/felix:ro", "data-1:/var/lib/felix"]
+    networks:
+      default:
+        ipv4_address: ${SUBNET:-172.28.3}.11
+
+  felix-2:
+    <<: *node
+    environment:
+      FELIX_CONFIG: /etc/felix/felix-2/felix.yml
+      FELIX_KAFKA_LISTENERS: HOST://:19092
+      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9093
+    ports: ["127.0.0.1:9093:19092", "127.0.0.1:8444:8443", "127.0.0.1:8081:8080"]
+    volumes: ["config:/etc/felix:ro", "data-2:/var/lib/felix"]
+    networks:
+      default:
+        ipv4_address: ${SUBNET:-172.28.3}.12
+
+  felix-3:
+    <<: *node
+    environment:
+      FELIX_CONFIG: /etc/felix/felix-3/felix.yml
+      FELIX_KAFKA_LISTENERS: HOST://:19092
+      FELIX_KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9094
+    ports: ["127.0.0.1:9094:19092", "127.0.0.1:8445:8443", "127.0.0.1:8082:8080"]
+    volumes: ["config:/etc/felix:ro", "data-3:/var/lib/felix"]
+    networks:
+      default:
+        ipv4_address: ${SUBNET:-172.28.3}.13
+
+  felixctl:
+    <<: *container
+    profiles: [tools]
+    entrypoint: [felixctl, --config=/etc/felix/felixctl.toml]
+    volumes: ["config:/etc/felix:ro"]
+
+# The addresses are fixed, because native clients follow redirects only to IP addresses.
+networks:
+  default:
+    ipam:
+      config:
+        - subnet: ${SUBNET:-172.28.3}.0/24
+          ip_range: ${SUBNET:-172.28.3}.128/25
+
+volumes:
+  config:
+  data-1:
+  data-2:
+  data-3:

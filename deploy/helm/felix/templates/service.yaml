@@ -1,0 +1,15 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "felix.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # The nodes must find each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector: {{- include "felix.labels" . | nindent 4 }}
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: native, port: 5000, protocol: UDP}
+    - {name: api, port: 8443}
+    - {name: peer, port: 5001}

@@ -1,0 +1,109 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "felix.labels" . | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "felix.labels" . | nindent 6 }}
+  serviceName: {{ .Release.Name }}
+  replicas: {{ .Values.replicas }}
+  # No node is ready until the other controllers have started.
+  podManagementPolicy: Parallel
+  # Gives a restarted node time to catch up before the next one stops.
+  minReadySeconds: 30
+  template:
+    metadata:
+      labels: {{- include "felix.labels" . | nindent 8 }}
+      annotations: {{ toJson .Values.podAnnotations }}
+    spec:
+      # Service links would add variables that look like settings, such as FELIX_PORT.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 90
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- if .Values.onePodPerMachine }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "felix.labels" . | nindent 18 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: felix
+          image: {{ required "set image to the image built from deploy/Dockerfile" .Values.image | quote }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: FELIX_CONFIG
+              value: /etc/felix/$(POD_NAME)/felix.yml
+            # The root of a volume belongs to root and may contain lost+found.
+            - name: FELIX_DATA_DIR
+              value: /var/lib/felix/data
+            # Native clients follow redirects only to IP addresses.
+            - name: FELIX_CLIENT_ADVERTISE_ADDR
+              value: $(POD_IP):5000
+            {{- range $name, $value := .Values.env }}
+            - name: {{ $name }}
+              value: {{ quote $value }}
+            {{- end }}
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: native, containerPort: 5000, protocol: UDP}
+            - {name: api, containerPort: 8443}
+            - {name: peer, containerPort: 5001}
+            - {name: metrics, containerPort: 8080}
+          readinessProbe:
+            httpGet: {path: /ready, port: 8080}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          livenessProbe:
+            httpGet: {path: /live, port: 8080}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: config, mountPath: /etc/felix, readOnly: true}
+            - {name: data, mountPath: /var/lib/felix}
+      volumes:
+        - name: config
+          projected:
+            defaultMode: 0440
+            sources:
+              {{- range until (int .Values.replicas) }}
+              {{- $pod := printf "%s-%d" $.Release.Name . }}
+              - secret:
+                  name: {{ $pod }}
+                  optional: true # not every node has every file
+                  items:
+                    {{- range splitList " " "felix.yml server.pem server.key peer.pem peer.key peer-ca.pem admin.secret" }}
+                    - {key: {{ . }}, path: {{ $pod }}/{{ . }}}
+                    {{- end }}
+              {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

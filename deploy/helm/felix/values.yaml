@@ -1,0 +1,32 @@
+# The image built from deploy/Dockerfile, such as registry.example.com/felix:1.0.0. Required.
+image: ""
+imagePullSecrets: []
+
+# Pod RELEASE-N reads its configuration from the Secret RELEASE-N. See deploy/README.md before changing this number.
+replicas: 3
+
+# Additional settings, such as FELIX_LOG: debug. Quote numbers.
+env: {}
+
+storage:
+  size: 100Gi
+  className: "" # empty selects the default class
+
+# Felix derives its memory budget from the memory limit.
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+# Requires a different machine for each pod. Turn it off only for a trial.
+onePodPerMachine: true
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+
+# Requires the Prometheus Operator.
+podMonitor:
+  enabled: false
+  labels: {}

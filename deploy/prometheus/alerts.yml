@@ -1,0 +1,82 @@
+# FelixNodeDown expects the scrape job to be named felix.
+groups:
+  - name: felix
+    rules:
+      - alert: FelixNodeDown
+        expr: up{job="felix"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to scrapes."
+      - alert: FelixNodeNotReady
+        expr: felix_ready_state == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is stuck in startup or shutdown. Check its log."
+      - alert: FelixNoControllerLeader
+        expr: felix_meta_raft_leader_known == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a majority of the controllers, which failover requires."
+      - alert: FelixShardsOffline
+        expr: max without (instance, pod) (felix_shards_offline) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some shards cannot be read or written. Run felixctl cluster status."
+      - alert: FelixShardsUnderReplicated
+        expr: max without (instance, pod) (felix_shards_under_replicated) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some replicas are down or lagging. Run felixctl cluster status."
+      - alert: FelixShardFault
+        expr: felix_broker_shard_faults > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged, read-only or offline shards. Run felixctl cluster status."
+      - alert: FelixReplicationHalted
+        expr: felix_broker_replication_halted > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A follower has diverged from its leader {{ $labels.instance }}. Run felixctl cluster status."
+      - alert: FelixDiskFull
+        expr: felix_storage_disk_full > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} rejects writes. Add disk space or delete records."
+      - alert: FelixSyncFailed
+        expr: increase(felix_storage_sync_failures_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "An fsync failed on {{ $labels.instance }}. Check the disk and restart the node."
+      - alert: FelixMemoryExhausted
+        expr: increase(felix_memory_denied_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A component of {{ $labels.instance }} has used its share of memory_budget_bytes."
+      - alert: FelixCertificateExpiring
+        expr: (felix_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The server certificate of {{ $labels.instance }} expires within 14 days."
+      - alert: FelixPeerCertificateExpiring
+        expr: (felix_peer_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The peer certificate of {{ $labels.instance }} expires within 14 days."
+      - alert: FelixCertificateReloadFailed
+        expr: increase(felix_tls_certificate_reload_failures_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The new certificate files of {{ $labels.instance }} are invalid."
+      - alert: FelixQuotaNearlyFull
+        expr: max without (instance, pod) (felix_tenant_quota_usage_ratio) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A tenant or namespace has used over 90% of a quota. Run felixctl quota ls."

@@ -1,0 +1,115 @@
+# Each alert must fire for the cluster "bad" and not for the cluster "good".
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'up{job="felix",cluster="bad"}', values: '0+0x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixNodeDown",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_ready_state{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_ready_state{job="felix",cluster="bad"}', values: '0+0x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixNodeNotReady",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_meta_raft_leader_known{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_meta_raft_leader_known{job="felix",cluster="bad"}', values: '0+0x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixNoControllerLeader",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_shards_offline{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_shards_offline{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixShardsOffline",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_shards_under_replicated{job="felix",cluster="good"}', values: '0+0x25 1x35'}
+      - {series: 'felix_shards_under_replicated{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixShardsUnderReplicated",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_broker_shard_faults{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_broker_shard_faults{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixShardFault",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_broker_replication_halted{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_broker_replication_halted{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixReplicationHalted",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_storage_disk_full{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_storage_disk_full{job="felix",cluster="bad"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixDiskFull",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_storage_sync_failures_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_storage_sync_failures_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixSyncFailed",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_memory_denied_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_memory_denied_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixMemoryExhausted",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tls_certificate_expiry_timestamp_seconds{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_tls_certificate_expiry_timestamp_seconds{job="felix",cluster="bad"}', values: '86400x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixCertificateExpiring",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_peer_certificate_expiry_timestamp_seconds{job="felix",cluster="good"}', values: '0+0x60'}
+      - {series: 'felix_peer_certificate_expiry_timestamp_seconds{job="felix",cluster="bad"}', values: '86400x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixPeerCertificateExpiring",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tls_certificate_reload_failures_total{job="felix",cluster="good"}', values: '1x60'}
+      - {series: 'felix_tls_certificate_reload_failures_total{job="felix",cluster="bad"}', values: '0+1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixCertificateReloadFailed",cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'felix_tenant_quota_usage_ratio{job="felix",cluster="good"}', values: '0.5x60'}
+      - {series: 'felix_tenant_quota_usage_ratio{job="felix",cluster="bad"}', values: '0.95x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="FelixQuotaNearlyFull",cluster="bad"}', value: 1}]
