@@ -19,21 +19,36 @@ type generationRun struct {
 	epoch     ids.LeaderEpoch // of the batch before end; the rest of this epoch has no generation start
 }
 
-// isGenerationStart distinguishes a generation start from data and from a transaction marker.
-func isGenerationStart(h *recordbatch.Header) bool { return h.IsControl() && !h.HasProducer() }
-
 // Bounds is like Shard.Bounds, but may read the log once per leader epoch.
 func (v RecordView) Bounds() Bounds {
 	b := v.Shard.Bounds()
-	b.HighWatermark = v.recordsEnd(b)
-	b.LastStable = min(b.LastStable, b.HighWatermark)
+	if end := v.recordsEnd(b, b.HighWatermark); b.LastStable >= end {
+		b.LastStable, b.HighWatermark = end, end
+	} else {
+		b.LastStable, b.HighWatermark = v.recordsEnd(b, b.LastStable), end
+	}
 	return b
 }
 
-// recordsEnd returns b's high watermark, less the generation-start batches directly before it.
-func (v RecordView) recordsEnd(b Bounds) ids.Offset {
-	hw := b.HighWatermark
-	switch run := v.lastRun.Load(); {
+// SkipDeletedGap returns the log start offset if only generation starts were deleted at and after from. Otherwise it
+// returns from. A consumer that has read all records of an idle shard waits before those batches.
+func (v RecordView) SkipDeletedGap(from ids.Offset) ids.Offset {
+	if v.log != nil {
+		if gap, start := v.log.StartGap(); from >= gap {
+			return max(from, start)
+		}
+	}
+	return from
+}
+
+// recordsEnd returns hw, which is b's high watermark or last stable offset, less the generation-start batches directly
+// before it.
+func (v RecordView) recordsEnd(b Bounds, hw ids.Offset) ids.Offset {
+	cached := &v.lastRun
+	if hw < b.HighWatermark {
+		cached = &v.stableRun
+	}
+	switch run := cached.Load(); {
 	case run == nil:
 	case hw == run.end:
 		return max(run.from, b.Start)
@@ -54,13 +69,13 @@ func (v RecordView) recordsEnd(b Bounds) ids.Offset {
 		}
 		run.from--
 	}
-	v.lastRun.Store(run)
+	cached.Store(run)
 	return run.from
 }
 
 // Wait is like Shard.Wait, but generation-start batches do not satisfy w. It may raise w.Until.
 func (v RecordView) Wait(w *Waiter) (waiting bool, err error) {
-	if b := v.Shard.Bounds(); w.Until <= b.HighWatermark && w.Until > v.recordsEnd(b) {
+	if b := v.Shard.Bounds(); w.Until <= b.HighWatermark && w.Until > v.recordsEnd(b, b.HighWatermark) {
 		w.Until = b.HighWatermark + 1
 	}
 	return v.Shard.Wait(w)
@@ -76,12 +91,18 @@ func (v RecordView) Available(from ids.Offset, limit int) int {
 
 // Read is like Shard.Read, but skips leading generation-start batches and stops at a later one.
 func (v RecordView) Read(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
+	return v.read(v.term.Read, from, maxBytes, firstWhole, dst)
+}
+
+type readFunc func(from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error)
+
+func (v RecordView) read(read readFunc, from ids.Offset, maxBytes int, firstWhole bool, dst []Chunk) ([]Chunk, int, error) {
 	if err := v.term.CheckRead(); err != nil {
 		return dst, 0, err
 	}
 	first := len(dst)
 	for {
-		all, _, err := v.Shard.Read(from, maxBytes, firstWhole, dst)
+		all, _, err := read(from, maxBytes, firstWhole, dst)
 		kept, n, resume := cutAtGenerationStart(all[first:])
 		if dst = all[:first+len(kept)]; err != nil || n > 0 || resume == ids.NoOffset {
 			return dst, n, err
@@ -100,7 +121,7 @@ func cutAtGenerationStart(chunks []Chunk) (kept []Chunk, bytes int, resume ids.O
 			if err != nil {
 				break // the log has verified the framing
 			}
-			if isGenerationStart(&h) {
+			if h.IsGenerationStart() {
 				if c.Data = c.Data[:len(c.Data)-len(rest)]; len(c.Data) > 0 {
 					bytes += len(c.Data)
 					i++

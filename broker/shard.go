@@ -50,7 +50,7 @@ type Shard struct {
 	*localShard
 	term *replica.Term
 
-	lastRun atomic.Pointer[generationRun] // cached by RecordView
+	lastRun, stableRun atomic.Pointer[generationRun] // cached by RecordView
 }
 
 // localShard is the part of an open shard that survives leadership changes. The Shards of successive terms share it.

@@ -89,7 +89,7 @@ func (s *States) eachCommit(
 		return from, err
 	}
 	next := max(from, min(ids.Offset(h.NextOffset()), end))
-	if h.IsControl() {
+	if h.IsControl() || h.IsTransactional() { // a Kafka transaction, which may abort, does not change entity state
 		return next, nil
 	}
 	r, err := recordbatch.NewRecordReader(batch, s.opts.MaxDecodedBytes)

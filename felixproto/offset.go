@@ -59,17 +59,17 @@ func startOffset(m *wire.Subscribe, b broker.Bounds) (ids.Offset, error) {
 	case wire.StartOffset:
 		return validateOffset(m.Start.Offset, b)
 	default:
-		return b.HighWatermark, nil
+		return b.LastStable, nil
 	}
 }
 
 // maxLookback limits how many trailing batches liveOffset examines.
-const maxLookback = 64
+const maxLookback = 1024
 
 // liveOffset returns the offset after the last committed event. A subscriber that reaches it is caught up. It is
-// below the high watermark if the log ends with control records or a compacted range.
+// below the high watermark if the log ends with control records, a compacted range, or aborted or open transactions.
 func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
-	tail := b.HighWatermark
+	tail := b.LastStable
 	for range maxLookback {
 		if tail <= b.Start {
 			return tail
@@ -96,7 +96,7 @@ func (s *Server) liveOffset(shard *broker.Shard, b broker.Bounds) ids.Offset {
 // its last event before tail or -1 if there is none. It returns (tail, -1) if no such batch starts before tail.
 func (s *Server) lastEventAt(shard *broker.Shard, offset, tail ids.Offset) (from, last ids.Offset, err error) {
 	from, last = tail, -1
-	chunks, _, err := shard.Read(offset, 1, true, nil)
+	chunks, _, err := shard.Term().ReadCommitted(offset, 1, true, nil)
 	for _, c := range chunks {
 		var (
 			h     recordbatch.Header
@@ -117,7 +117,7 @@ func (s *Server) lastEventAt(shard *broker.Shard, offset, tail ids.Offset) (from
 // none.
 func (s *Server) lastEventInBatch(h recordbatch.Header, batch []byte, tail ids.Offset) (from, last ids.Offset) {
 	from, last = ids.Offset(h.BaseOffset), -1
-	if h.IsControl() {
+	if h.IsControl() || h.RecordCount == 0 {
 		return from, last
 	}
 	if int(h.LastOffsetDelta)+1 == int(h.RecordCount) {

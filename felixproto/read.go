@@ -34,7 +34,7 @@ func (st *stream) handleStreamRead(m *wire.StreamRead, memory *budget.Reservatio
 		return nil, st.confirmCursorError(shard, err)
 	}
 	p := page{
-		s: st.c.s, next: from, end: b.HighWatermark,
+		s: st.c.s, next: from, end: max(from, b.LastStable),
 		recordsLeft: st.c.s.opts.RecordsPerRead, bytesLeft: maxReadBytes,
 	}
 	if m.End.Set {
@@ -93,7 +93,7 @@ func (st *stream) readPage(p *page, shard *broker.Shard) error {
 func (p *page) read(shard *broker.Shard) error {
 	for p.next < p.end && !p.full {
 		from := p.next
-		chunks, _, err := shard.Read(p.next, min(p.bytesLeft+pageOverhead, delivery.PageBytes), true, nil)
+		chunks, _, err := shard.Term().ReadCommitted(p.next, min(p.bytesLeft+pageOverhead, delivery.PageBytes), true, nil)
 		for _, c := range chunks {
 			if err == nil {
 				err = p.addChunk(c.Data)

@@ -87,7 +87,8 @@ func (st *stream) deliveryParams(
 ) delivery.Params {
 	c := st.c // OnClose must not keep the request stream alive
 	p := delivery.Params{
-		ID: id, Conn: c.q, ConnID: c.id, Topic: topic, Shard: shard, ShardID: topic.Shard(int32(m.Shard)),
+		ID: id, Conn: c.q, ConnID: c.id, Topic: topic, Shard: broker.CommittedView{Shard: shard},
+		ShardID:  topic.Shard(int32(m.Shard)),
 		Capacity: c.s.opts.QueueCapacity, OnClose: func() { c.removeSubscription(sub) },
 	}
 	if st.features.Has(wire.FeatureStreamDeleted) {

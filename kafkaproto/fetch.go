@@ -92,11 +92,13 @@ type fetchPart struct {
 
 	topic   *cluster.Topic
 	shard   shard
+	stable  bool  // shard is a broker.StableView
 	err     error // guarded by fetchOp.mu while the fetch waits
 	waiting bool  // guarded by fetchOp.mu
 	waiter  broker.Waiter
 
 	// Response fields.
+	aborted              []broker.AbortedTransaction
 	bounds               broker.Bounds
 	diverges, omitted    bool
 	divergeEpoch         ids.LeaderEpoch
@@ -223,6 +225,9 @@ func (f *fetchOp) resumeSession(owner sessionOwner, req *fetchRequest) error {
 // the fetch calls it.
 func (f *fetchOp) respond() {
 	read := f.read()
+	if f.readCommitted {
+		f.findAborted()
+	}
 	f.postponeLeadershipErrors()
 	if f.session != nil {
 		f.session.omitUnchanged(f.parts, f.full)
@@ -273,7 +278,7 @@ func (f *fetchOp) read() int {
 			continue
 		}
 		p.bounds = p.shard.Bounds()
-		if p.diverges || left <= 0 || p.offset >= p.bounds.HighWatermark {
+		if p.skipDeletedGap(); p.diverges || left <= 0 || p.offset >= p.end(p.bounds) {
 			continue
 		}
 		var n int
@@ -324,7 +329,7 @@ func (f *fetchOp) read() int {
 // fillGap adds an empty batch from p's offset to the high watermark and returns its size. Earlier releases could
 // compact away a log's last batch, and a consumer advances only when it receives one.
 func (f *fetchOp) fillGap(p *fetchPart) int {
-	offsets := min(p.bounds.HighWatermark-p.offset, math.MaxInt32)
+	offsets := min(p.end(p.bounds)-p.offset, math.MaxInt32)
 	batch := recordbatch.Empty(int64(p.offset), int32(offsets), int32(ids.NoEpoch))
 	f.chunks = append(f.chunks, broker.Chunk{Data: batch, Ref: buf.Wrap(batch)})
 	return len(batch)

@@ -93,10 +93,13 @@ func (f *fetchOp) encodePart(dst []byte, p *fetchPart, flexible bool) []byte {
 	if f.version >= 5 {
 		dst = wire.AppendInt64(dst, start)
 	}
-	// aborted_transactions is an empty list for read_committed and null otherwise.
+	// aborted_transactions is null for read_uncommitted.
 	switch {
 	case f.readCommitted:
-		dst = wire.AppendArrayLen(dst, 0, flexible)
+		dst = wire.AppendArrayLen(dst, len(p.aborted), flexible)
+		for _, t := range p.aborted {
+			dst = wire.AppendEmptyTags(wire.AppendInt64(wire.AppendInt64(dst, t.ProducerID), int64(t.First)), flexible)
+		}
 	case flexible:
 		dst = append(dst, 0)
 	default:

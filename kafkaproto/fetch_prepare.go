@@ -68,6 +68,9 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 	if err != nil {
 		return err
 	}
+	if view, ok := sh.(broker.RecordView); ok && f.readCommitted {
+		sh, p.stable = broker.StableView{RecordView: view}, true
+	}
 	p.shard = sh
 	p.bounds = sh.Bounds()
 	if p.lastEpoch != ids.NoEpoch {
@@ -80,10 +83,49 @@ func (f *fetchOp) openPartition(c *call, p *fetchPart) (err error) {
 			return nil
 		}
 	}
-	if p.offset < p.bounds.Start || p.offset > p.bounds.End {
+	if p.skipDeletedGap(); p.offset < p.bounds.Start || p.offset > p.bounds.End {
 		return outOfRange(c, p)
 	}
 	return nil
+}
+
+// skipDeletedGap moves p to the log start offset if it has missed no record below that offset.
+func (p *fetchPart) skipDeletedGap() {
+	if p.offset >= p.bounds.Start {
+		return
+	}
+	if view, ok := p.shard.(interface {
+		SkipDeletedGap(from ids.Offset) ids.Offset
+	}); ok {
+		p.offset = view.SkipDeletedGap(p.offset)
+	}
+}
+
+// end returns the first offset in b that p may not read.
+func (p *fetchPart) end(b broker.Bounds) ids.Offset {
+	if p.stable {
+		return b.LastStable
+	}
+	return b.HighWatermark
+}
+
+// findAborted lists the aborted transactions in the records that were read. A partition for which that fails gets an
+// error instead of its records.
+func (f *fetchOp) findAborted() {
+	for i := range f.parts {
+		p := &f.parts[i]
+		view, ok := p.shard.(broker.StableView)
+		if !ok || p.bytes == 0 {
+			continue
+		}
+		chunks := f.chunks[p.firstChunk:p.endChunk]
+		if p.aborted, p.err = view.Aborted(p.offset, chunks); p.err != nil {
+			for _, c := range chunks {
+				c.Ref.Release()
+			}
+			p.endChunk, p.bytes, p.aborted = p.firstChunk, 0, nil
+		}
+	}
 }
 
 // outOfRange confirms the leadership first. The client may have read further on this node's successor, and the error

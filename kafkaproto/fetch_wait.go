@@ -116,7 +116,7 @@ func (p *fetchPart) available() int {
 	if n := p.shard.Available(p.offset, max(p.maxBytes, 1)); n > 0 {
 		return n
 	}
-	if p.offset < p.shard.Bounds().HighWatermark {
+	if p.offset < p.end(p.shard.Bounds()) {
 		return 1
 	}
 	return 0
@@ -140,14 +140,14 @@ func (f *fetchOp) registerLocked(p *fetchPart) (needsCheck bool) {
 	if p.err != nil || p.diverges || p.waiting {
 		return false
 	}
-	before := p.bounds.HighWatermark
+	before := p.end(p.bounds)
 	p.bounds = p.shard.Bounds()
-	p.waiter.Until = max(p.bounds.HighWatermark, p.offset) + 1
+	p.waiter.Until = max(p.end(p.bounds), p.offset) + 1
 	f.refs.Add(1)
 	waiting, err := p.shard.Wait(&p.waiter)
 	if waiting {
 		p.waiting = true
-		return p.bounds.HighWatermark > before
+		return p.end(p.bounds) > before
 	}
 	f.refs.Add(-1)
 	p.err = err

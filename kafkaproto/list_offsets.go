@@ -154,6 +154,9 @@ func (c *call) listOffset(
 	s adminShard, p *kmsg.ListOffsetsRequestTopicPartition, committed bool,
 ) (broker.TimeOffset, error) {
 	b := s.Bounds()
+	visible := func(found broker.TimeOffset, ok bool, err error) (broker.TimeOffset, error) {
+		return orNoOffset(found, ok && (!committed || found.Offset < s.Bounds().LastStable), err)
+	}
 	switch p.Timestamp {
 	case tsLatest:
 		end := b.HighWatermark
@@ -170,9 +173,9 @@ func (c *call) listOffset(
 	case tsLatestTiered, tsEarliestPending:
 		return noOffset, nil
 	case tsMax:
-		return orNoOffset(s.MaxTimestamp(c.context()))
+		return visible(s.MaxTimestamp(c.context()))
 	default:
-		return orNoOffset(s.OffsetForTime(c.context(), p.Timestamp))
+		return visible(s.OffsetForTime(c.context(), p.Timestamp))
 	}
 }
 

@@ -191,7 +191,7 @@ func (a *prefetch) fill(parts []fetchPart) {
 		_, next := scanBatchHeaders(a.chunks[len(a.chunks)-1].Data)
 		a.parts = append(a.parts, prefetchPart{
 			shard: p.shard, from: p.next, firstChunk: from, endChunk: len(a.chunks), bytes: n,
-			limit: min(left, p.maxBytes), next: next, atEnd: next >= p.shard.Bounds().HighWatermark,
+			limit: min(left, p.maxBytes), next: next, atEnd: next >= p.end(p.shard.Bounds()),
 		})
 		left -= n
 	}

@@ -180,6 +180,7 @@ func (l *Log) recordAppendLocked(in *AppendInput, pos int64, next ids.Offset, ep
 	if in.Epoch > epochs.latest() {
 		l.publishLocked(l.view.Load().segments, epochs.with(in.Epoch, base))
 	}
+	l.producers.countGenerationStarts(h)
 	if h.HasProducer() {
 		before := l.producers.evicted
 		if in.Origin == OriginClient && IsNativeProducer(h.ProducerID) {
@@ -307,9 +308,10 @@ func (l *Log) rollLocked() error {
 	old.rolled.Store(true)
 	l.shared.Metrics.SegmentsRolled.Inc()
 	l.seals = append(l.seals, pendingSeal{
-		segment:  old,
-		end:      end,
-		snapshot: l.producers.appendSnapshot(nil, end),
+		segment:   old,
+		end:       end,
+		snapshot:  l.producers.appendSnapshot(nil, end),
+		endsInGap: l.producers.generationStarts > 0,
 	})
 	l.addUnsyncedSegmentLocked(old)
 	l.RequestSync()

@@ -93,7 +93,8 @@ type Log struct {
 	failed          error // wraps ErrFailed and the cause
 	appended        bool  // OnDurable may be called
 
-	sync syncState
+	sync     syncState
+	startGap atomic.Pointer[startGap]
 
 	// maintenanceMu serializes sealing, retention, compaction, truncation and deletion. It is held across I/O and is
 	// acquired before mu.

@@ -93,6 +93,8 @@ type producerTable struct {
 	memory   *budget.Budget      // charged for each producer; nil during recovery and after close
 	loadedAt int64               // when the table was recovered from disk, in Unix milliseconds
 	transactionTable
+	// generationStarts is the number of consecutive generation-start batches at the end of the log.
+	generationStarts uint32
 }
 
 func newProducerTable(limit, window int) *producerTable {

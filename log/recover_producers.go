@@ -56,7 +56,11 @@ func (r *recovery) replayProducers(s *segment, from ids.Offset) error {
 	defer file.Close()
 	c := orderChecker{next: s.base, epoch: ids.NoEpoch, allowGaps: s.compacted}
 	good, bad, err := scanFile(file, s.size.Load(), &c, func(_ int64, h *recordbatch.Header, batch []byte) error {
-		if ids.Offset(h.BaseOffset) >= from && h.HasProducer() {
+		if ids.Offset(h.BaseOffset) < from {
+			return nil
+		}
+		r.recoveredState.producers.countGenerationStarts(h)
+		if h.HasProducer() {
 			r.recoveredState.producers.apply(h, batch, r.now)
 		}
 		return nil

@@ -44,10 +44,13 @@ func (l *Log) StartState() (StartState, error) {
 	}
 	l.preemptCompaction() // retention updates the start offset and its epoch under this lock
 	defer l.maintenanceMu.Unlock()
+	from, start := l.StartGap()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	st.Epoch = l.shared.Journal.Get(l.shard).StartEpoch
-	st.Producers = l.producers.below(st.Base).appendSnapshot(nil, st.Base)
+	producers := l.producers.below(st.Base)
+	producers.generationStarts = uint32(start - from)
+	st.Producers = producers.appendSnapshot(nil, st.Base)
 	return st, l.checkRange(b.Start)
 }
 

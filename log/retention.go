@@ -142,7 +142,7 @@ func (l *Log) newestTime(s *segment, now int64) int64 {
 // applyRetention deletes the oldest inactive segments, one at a time, while mayDelete allows it. Each segment is
 // removed from the view before its file is deleted, so readers get an out-of-range error instead of a missing file.
 func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *MaintainResult) error {
-	var forced *segment
+	var forced, sealed *segment
 	for ctx.Err() == nil {
 		v := l.view.Load()
 		if len(v.segments) < 2 {
@@ -171,6 +171,12 @@ func (l *Log) applyRetention(ctx context.Context, cfg *Config, now int64, res *M
 			if err := l.forceSync(); err != nil {
 				return err
 			}
+			continue
+		}
+		if !s.sealed && sealed != s && len(l.seals) > 0 && l.seals[0].endsInGap {
+			// StartGap needs the snapshot that follows s. Retention continues without it if the disk is full.
+			l.mu.Unlock()
+			sealed, _ = s, l.sealSynced()
 			continue
 		}
 		if err := invariant.Check(s.endOffset() == v.segments[1].base, "adjacent segments are contiguous"); err != nil {

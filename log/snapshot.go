@@ -30,7 +30,8 @@ func (t *producerTable) appendSnapshot(dst []byte, off ids.Offset) []byte {
 	dst = binary.BigEndian.AppendUint16(dst, 0)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(off))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(t.len()))
-	dst = append(dst, make([]byte, snapshotHeaderBytes-24)...) // checksum and reserved bytes
+	dst = binary.BigEndian.AppendUint32(dst, 0) // checksum
+	dst = binary.BigEndian.AppendUint32(dst, t.generationStarts)
 	for p := range t.lru.All() {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.id))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.lastWrite))
@@ -73,6 +74,7 @@ func (t *producerTable) loadSnapshot(b []byte) (ids.Offset, error) {
 	}
 	off := ids.Offset(binary.BigEndian.Uint64(b[12:]))
 	count := int(binary.BigEndian.Uint32(b[20:]))
+	t.generationStarts = binary.BigEndian.Uint32(b[28:])
 	b = b[snapshotHeaderBytes:]
 	if off < 0 || count > maxSnapshotProducers || count > len(b)/size {
 		return 0, errSnapshot

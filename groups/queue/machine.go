@@ -28,7 +28,12 @@ type machine struct {
 	key    []byte              // scratch space
 }
 
-func (m *machine) bounds() replica.Bounds { return m.stream.Term().Bounds() }
+// bounds reports the last stable offset as the high watermark, because records of open transactions are not jobs yet.
+func (m *machine) bounds() replica.Bounds {
+	b := m.stream.Term().Bounds()
+	b.HighWatermark = b.LastStable
+	return b
+}
 
 func (m *machine) addGroup(name string) *group {
 	g := &group{

@@ -154,7 +154,7 @@ func (p *plan) wait(ctx context.Context, term *replica.Term) bool {
 		return false
 	}
 	appended := make(chan error, 1)
-	w := &replica.Waiter{Until: p.until, Notify: func(err error) { appended <- err }}
+	w := &replica.Waiter{Until: p.until, Level: replica.Stable, Notify: func(err error) { appended <- err }}
 	if waiting, err := term.Await(w); !waiting {
 		return err == nil
 	}

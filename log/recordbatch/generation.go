@@ -10,3 +10,6 @@ func GenerationStart() ([]byte, error) {
 	b.Append(NoTimestamp, key, value)
 	return b.Build()
 }
+
+// IsGenerationStart distinguishes a generation start from data and from a transaction marker.
+func (h *Header) IsGenerationStart() bool { return h.IsControl() && !h.HasProducer() }
