@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/auth/idp"
 	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api"
 	"github.com/felixlog/felix/server/internal/certs"
@@ -77,7 +78,10 @@ func (n *Node) serveAPI(l apiListeners, now func() time.Time) error {
 
 		Queues:       queueLister{n},
 		ReadyTimeout: c.ReadyTimeout, ReadyCache: c.ReadyCache,
-		Access: n.access, Audit: n.audit, Providers: c.Providers(),
+		Access: n.access, Audit: n.audit,
+		Providers: idp.Options{
+			Algorithms: idp.SplitAlgorithms(c.OIDCAlgorithms), AllowPrivate: c.OIDCAllowPrivate, AllowHTTP: c.OIDCAllowHTTP,
+		},
 		TokenTTL: c.TokenTTL, RefreshTokenTTL: c.RefreshTokenTTL,
 		Bootstrap: api.BootstrapOptions{
 			Token: c.BootstrapToken, Previous: c.BootstrapPrevious, DevTokens: c.DevTokens, TLS: bootstrapTLS,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,6 +20,9 @@ import (
 
 // Algorithms lists the signature algorithms that can be allowed. The first two are the default.
 var Algorithms = []string{"ES256", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512"}
+
+// SplitAlgorithms splits a comma-separated list of algorithms.
+func SplitAlgorithms(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
 
 // Options configures a Verifier.
 type Options struct {

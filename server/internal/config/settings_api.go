@@ -27,12 +27,6 @@ type APIConfig struct {
 	OIDCAllowPrivate, OIDCAllowHTTP bool
 }
 
-// Providers returns the restrictions on identity providers.
-func (c *APIConfig) Providers() idp.Options {
-	algorithms := strings.Fields(strings.ReplaceAll(c.OIDCAlgorithms, ",", " "))
-	return idp.Options{Algorithms: algorithms, AllowPrivate: c.OIDCAllowPrivate, AllowHTTP: c.OIDCAllowHTTP}
-}
-
 func apiSettings() []setting {
 	return []setting{
 		{
@@ -166,7 +160,7 @@ func (c *APIConfig) validate(allowInsecure bool) []error {
 		errs.addf("FELIX_BOOTSTRAP_DEV_TOKENS requires FELIX_BOOTSTRAP_ENABLED=true and a loopback " +
 			"FELIX_BOOTSTRAP_BIND_ADDR")
 	}
-	for _, name := range c.Providers().Algorithms {
+	for _, name := range idp.SplitAlgorithms(c.OIDCAlgorithms) {
 		if !slices.Contains(idp.Algorithms, name) {
 			errs.addf("oidc_allowed_algorithms: %q is not one of %s", name, strings.Join(idp.Algorithms, ", "))
 		}

@@ -28,6 +28,7 @@ type App struct {
 	Proc  Process
 	errMu sync.Mutex // serializes writes to standard error
 	Settings
+	Context ContextSettings // the context in effect, or nil
 }
 
 // WantsJSON reports whether --json or -o json was given.

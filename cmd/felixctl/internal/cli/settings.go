@@ -21,7 +21,6 @@ import (
 type Settings struct {
 	ConfigPath  string
 	ContextName string
-	Context     ContextSettings // the context in effect, or nil
 
 	Brokers        string // addresses of the listener that the command uses
 	defaultBrokers string // the value Brokers would have without --brokers

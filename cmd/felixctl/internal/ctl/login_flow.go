@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
@@ -83,13 +84,15 @@ func (a *app) browserFlow(ctx context.Context, conf *oauth2.Config, o *loginOpti
 		default:
 		}
 	})}
-	go func() { _ = server.Serve(ln) }()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { _ = server.Serve(ln) })
 	defer func() { _ = server.Shutdown(ctx) }()
 
 	target := conf.AuthCodeURL(state, oauth2.S256ChallengeOption(verifier))
 	a.Infof("to sign in, open %s", target)
 	if !o.noBrowser {
-		go openBrowser(context.WithoutCancel(ctx), target)
+		openBrowser(context.WithoutCancel(ctx), target)
 	}
 	select {
 	case <-ctx.Done():
@@ -114,5 +117,7 @@ func openBrowser(ctx context.Context, target string) {
 	case "windows":
 		argv = []string{"rundll32", "url.dll,FileProtocolHandler", target}
 	}
-	_ = exec.CommandContext(ctx, argv[0], argv[1:]...).Run()
+	if cmd := exec.CommandContext(ctx, argv[0], argv[1:]...); cmd.Start() == nil {
+		_ = cmd.Process.Release() // the browser outlives felixctl
+	}
 }
