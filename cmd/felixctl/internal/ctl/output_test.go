@@ -45,12 +45,17 @@ var allCommandsScript = []string{
 	"rbac policy add role:r# stream:default/default/* stream.publish", "rbac policy ls",
 	"rbac grouping add p:u role:r#", "rbac grouping ls",
 	"rbac grouping rm p:u role:r# --yes", "rbac policy rm role:r# stream:default/default/* stream.publish --yes",
+	"user create u#", "user ls", "user grant u# stream.publish:s", "user show u#", "user revoke u# stream.publish:s",
+	"user rotate u#", "user rotate u# --finish", "user rm u# --yes",
+	"issuer add https://i#.example --audience a", "issuer ls", "issuer principal https://i#.example s",
+	"issuer revoke https://i#.example s", "issuer rm https://i#.example --yes",
 	"key create", "key ls", "topic delete k# --yes", "stream rm s# --yes",
 }
 
 // testedSeparately lists the commands that need a special token or another command's output. TestSigningKeys,
 // TestRemoveController, TestRemoveNodeAndAbandonShard and TestPlacement cover them.
 var testedSeparately = []string{
+	"login",                                  // needs an identity provider; see compat/native
 	"node add", "node drain", "node undrain", // TestScaleCluster
 	"placement move", "placement cancel", "placement throttle", "placement rebalance",
 	"controller rm", "key activate", "key rm", "placement pause", "placement resume", "node rm", "placement abandon",
