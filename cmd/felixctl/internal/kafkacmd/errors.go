@@ -53,7 +53,7 @@ func kafkaHint(err error) string {
 	case errors.Is(err, kerr.UnsupportedSaslMechanism), errors.Is(err, kerr.IllegalSaslState):
 		return "the listener does not use SASL/PLAIN: omit --tenant and --token, or choose another listener with --brokers"
 	case errors.Is(err, kerr.SaslAuthenticationFailed):
-		return "check --tenant and --token"
+		return "check --tenant and --token, or --user and its secret"
 	case errors.Is(err, kerr.GroupIDNotFound):
 		return "see felixctl group list"
 	case errors.Is(err, kerr.NonEmptyGroup), errors.Is(err, kerr.UnknownMemberID),

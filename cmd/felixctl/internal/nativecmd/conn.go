@@ -184,6 +184,9 @@ func (n *Conn) serverError(op string, serverErr *client.Error) error {
 		hint = cli.TokenHint(n.token, auth.AudienceBroker, n.tenant)
 	case client.CodeForbidden:
 		hint = "check the token's permissions with felixctl token show"
+		if n.app.User != "" {
+			hint = "an administrator can check the permissions with felixctl user show " + n.app.User
+		}
 	case client.CodeInternal:
 		status = cli.ExitFailure
 	default:

@@ -1,0 +1,138 @@
+package production
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/felixlog/felix/compat/harness/netns"
+)
+
+const (
+	asShop = " --user shop --secret-file shop.secret"
+	asOld  = " --user shop --secret-file old.secret"
+)
+
+// codeBlocks returns the guide's code blocks in one language, with the addresses of the test's hosts.
+func codeBlocks(t *testing.T, language string) (blocks []string) {
+	text, err := os.ReadFile("../../docs/guides/production.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(text, -1) {
+		blocks = append(blocks, strings.ReplaceAll(string(m[1]), "10.0.0.", netns.Subnet))
+	}
+	return blocks
+}
+
+func TestProductionGuide(t *testing.T) {
+	steps, properties := codeBlocks(t, "sh"), codeBlocks(t, "properties")
+	all := strings.Join(steps, "")
+	if len(steps) != 7 || strings.Count(all, "\n") > 10 || regexp.MustCompile("(?i)dev|insecure|FELIX_").MatchString(all) {
+		t.Fatalf("want 7 steps with at most 10 commands and no development switch:\n%s", all)
+	}
+	generate, serve, connect, addUser := steps[0], strings.TrimSpace(steps[1]), steps[2], steps[3]
+	rotate, finish, revoke := steps[4], steps[5], steps[6]
+
+	s := newSite(t)
+	s.run(generate)
+	s.serve(serve, hosts...)
+	s.run(connect + "rm */etc/felix/admin.secret")
+	s.run(addUser)
+	s.awaitSecret(asShop)
+	s.checkLeastPrivilege(properties[0])
+	application := slices.Concat(s.startNative(), s.startKafka())
+	s.expectProgress(application)
+
+	s.renewCertificates(generate)
+	s.run("cp shop.secret old.secret; " + rotate)
+	s.awaitSecret(asShop)
+	s.awaitSecret(asOld)
+	s.run(finish)
+	s.expectLockedOut(asOld)
+	s.expectProgress(application)
+
+	s.run(revoke)
+	s.expectLockedOut(asShop)
+	s.expectStopped(application)
+
+	s.check(netns.Run("ip link set " + hosts[0] + " down"))
+	s.check(s.nodes[hosts[0]].Kill())
+	s.eventually("felixctl context validate --timeout 2s")
+	s.check(netns.Run("ip link set " + hosts[0] + " up"))
+	s.recoverAdmin(serve)
+}
+
+// awaitSecret waits until every node accepts a credential.
+func (s *site) awaitSecret(credential string) {
+	for _, ip := range hosts {
+		s.eventually("felixctl topic list --brokers " + ip + credential)
+	}
+}
+
+func (s *site) expectLockedOut(credential string) {
+	s.expectRejected("felixctl pub orders x" + credential)
+	s.expectRejected("felixctl topic list" + credential)
+}
+
+func (s *site) checkLeastPrivilege(properties string) {
+	s.run("felixctl stream create payroll; felixctl pub orders from-native" + asShop)
+	s.run(`echo "` + strings.ReplaceAll(properties, "SECRET", "$(cat shop.secret)") + `" > kcat.conf`)
+	s.run("echo from-kcat | timeout 60 kcat -F kcat.conf -P -t orders")
+	for _, read := range []string{"timeout 60 kcat -F kcat.conf -C -t orders -e", "felixctl sub orders --exit" + asShop} {
+		s.eventually(read + " > read; grep from-native read; grep from-kcat read")
+	}
+	for _, command := range []string{
+		"pub payroll x", "sub payroll --exit", "consume payroll --exit", "topic delete orders --yes", "user create x", "node ls",
+	} {
+		s.expectRejected("felixctl " + command + asShop)
+	}
+}
+
+func (s *site) renewCertificates(generate string) {
+	s.run(generate)
+	for ip, node := range s.nodes {
+		s.check(syscall.Kill(node.PID(), syscall.SIGHUP))
+		s.await(func() error {
+			log, err := os.ReadFile(node.LogPath)
+			if n := strings.Count(string(log), "certificate reloaded"); n != 3 {
+				return errors.Join(err, fmt.Errorf("%s reloaded %d of the client, API and peer certificates", ip, n))
+			}
+			return nil
+		})
+	}
+}
+
+// expectStopped waits until each worker has failed or, because some clients retry forever, no longer makes progress
+// while the administrator writes to every shard.
+func (s *site) expectStopped(workers []*worker) {
+	total := func() (n int64) {
+		for _, w := range workers {
+			n += w.count.Load()
+		}
+		return n
+	}
+	s.await(func() error {
+		before := total()
+		s.run("seq -f %g:x 30 | felixctl pub orders --key-delim :; felixctl consume orders --exit")
+		if total() != before {
+			return errors.New("the revoked application is still working")
+		}
+		return nil
+	})
+}
+
+// recoverAdmin replaces the administrator's secret through the first node, which must be stopped.
+func (s *site) recoverAdmin(serve string) {
+	s.run("cp felix-config/admin.secret lost.secret; echo 0123456789abcdef > felix-config/admin.secret")
+	s.expectRejected("felixctl node ls")
+	s.run("scp felix-config/admin.secret felix@" + hosts[0] + ":/etc/felix")
+	s.serve(serve+" --reset-admin", hosts[0])
+	s.eventually("felixctl node ls; felixctl context validate")
+	s.expectRejected("felixctl node ls --secret-file lost.secret")
+}
