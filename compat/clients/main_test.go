@@ -22,7 +22,8 @@ import (
 	"github.com/felixlog/felix/internal/testutil"
 )
 
-// suite holds the server and clients that all tests share. After TestMain, only useNewCluster changes it.
+// suite holds the server and clients that all tests share. After TestMain, only useNewCluster and
+// securedServer change it.
 var suite struct {
 	server  testServer
 	brokers []string // the addresses of all brokers

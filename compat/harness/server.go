@@ -65,8 +65,8 @@ type Server interface {
 	Start(ctx context.Context) error
 	// Addr returns the Kafka bootstrap address. It is valid after Start and does not change on Restart.
 	Addr() string
-	// SecureAddr returns the address of a listener with the given security mode. Felix has only one Kafka listener, so
-	// for another mode it starts a second server with separate data.
+	// SecureAddr returns the address of a listener with the given security mode. For a mode other than
+	// Options.Security, it starts a second Felix server with separate data.
 	SecureAddr(ctx context.Context, s Security) (string, error)
 	// RootPEM returns the CA certificate that clients of SecureAddr(TLS) must trust.
 	RootPEM() []byte

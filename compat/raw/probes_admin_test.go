@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // isExpectedACLCode reports whether code is success (from Kafka, which runs with an authorizer) or SECURITY_DISABLED
@@ -168,7 +170,11 @@ func probeAlterSCRAM(t *testing.T, version int16) string {
 	req.Version = version
 	req.Deletions = []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "nobody", Mechanism: 1}}
 	resp := do[*kmsg.AlterUserSCRAMCredentialsResponse](dial(t), req)
-	return problemUnless(len(resp.Results) == 1 && resp.Results[0].User == "nobody" && resp.Results[0].ErrorCode == 91,
+	want := int16(31) // Felix does not let anonymous clients change users
+	if server.Kind() == harness.Kafka {
+		want = 91
+	}
+	return problemUnless(len(resp.Results) == 1 && resp.Results[0].User == "nobody" && resp.Results[0].ErrorCode == want,
 		"%+v", resp)
 }
 

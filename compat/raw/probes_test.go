@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/compat/harness"
 )
 
 // apiProbe is a smoke test for one API. send issues a valid request of the given version and describes any problem
@@ -190,7 +192,11 @@ func probeHandshake(t *testing.T, version int16) string {
 	resp := dialAddr(t, saslAddr(t)).handshake(version, "PLAIN")
 	// A server may reject v0 with UNSUPPORTED_SASL_MECHANISM.
 	ok := resp.ErrorCode == 0 || version == 0 && resp.ErrorCode == 33
-	return problemUnless(ok && fmt.Sprint(resp.SupportedMechanisms) == "[PLAIN]", "%+v", resp)
+	want := "[PLAIN SCRAM-SHA-256 SCRAM-SHA-512 OAUTHBEARER]"
+	if server.Kind() == harness.Kafka {
+		want = "[PLAIN]"
+	}
+	return problemUnless(ok && fmt.Sprint(resp.SupportedMechanisms) == want, "%+v", resp)
 }
 
 func probeAuthenticate(t *testing.T, version int16) string {

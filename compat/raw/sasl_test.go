@@ -34,9 +34,11 @@ var _ = register(
 	},
 	Case{ID: "sasl.metadata", What: "Metadata before SASL on a SASL listener", Want: "closed, no bytes"},
 	Case{
-		ID:   "sasl.scram",
-		What: "SaslHandshake SCRAM-SHA-256 when only PLAIN is enabled",
-		Want: "UNSUPPORTED_SASL_MECHANISM (33) [PLAIN]; closed",
+		ID:        "sasl.mechanism",
+		What:      "SaslHandshake GSSAPI",
+		Want:      "UNSUPPORTED_SASL_MECHANISM (33) [PLAIN SCRAM-SHA-256 SCRAM-SHA-512 OAUTHBEARER]; closed",
+		WantKafka: "UNSUPPORTED_SASL_MECHANISM (33) [PLAIN]; closed",
+		Why:       "Felix always offers all of its mechanisms; this Kafka broker enables one",
 	},
 	Case{
 		ID:   "sasl.between",
@@ -177,9 +179,9 @@ func TestOtherRequestsBeforeSasl(t *testing.T) {
 	expect(t, "sasl.metadata", c.Outcome(closeWait))
 
 	c = dialAddr(t, saslAddr(t))
-	resp := c.handshake(1, "SCRAM-SHA-256")
+	resp := c.handshake(1, "GSSAPI")
 	state, _, _ := strings.Cut(c.Outcome(closeWait), ",")
-	expect(t, "sasl.scram", fmt.Sprintf("%s %v; %s", codeName(resp.ErrorCode), resp.SupportedMechanisms, state))
+	expect(t, "sasl.mechanism", fmt.Sprintf("%s %v; %s", codeName(resp.ErrorCode), resp.SupportedMechanisms, state))
 
 	c = dialAddr(t, saslAddr(t))
 	c.handshake(1, "PLAIN")
