@@ -131,3 +131,23 @@ func groupOperations(caller *Caller, name string) int32 {
 	}
 	return ops
 }
+
+// lastAllowed caches a connection's latest successful check, which most Produce and Fetch requests repeat. A change of
+// permissions replaces the Caller and so invalidates it.
+type lastAllowed struct {
+	caller            *Caller
+	action            broker.Action
+	namespace, stream []byte // copies, because the names may point into a request
+}
+
+// allowed is like caller.Allowed.
+func (l *lastAllowed) allowed(caller *Caller, action broker.Action, namespace, stream string) bool {
+	if l.caller == caller && l.action == action && string(l.stream) == stream && string(l.namespace) == namespace {
+		return true
+	}
+	if !caller.Allowed(action, namespace, stream) {
+		return false
+	}
+	*l = lastAllowed{caller, action, append(l.namespace[:0], namespace...), append(l.stream[:0], stream...)}
+	return true
+}

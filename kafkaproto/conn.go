@@ -54,6 +54,7 @@ type conn struct {
 	identity atomic.Pointer[Identity] // stored only by the reader
 
 	// Owned by the reader.
+	lastAllowed   lastAllowed
 	authenticated bool // also true if the listener allows anonymous access
 	sasl          *saslState
 	in            input

@@ -38,7 +38,7 @@ func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) 
 		switch {
 		case topic == nil:
 			return nil, errNoTopicID
-		case !caller.Allowed(broker.StreamSubscribe, topic.Namespace, topic.Name):
+		case !f.conn.lastAllowed.allowed(caller, broker.StreamSubscribe, topic.Namespace, topic.Name):
 			return nil, errForbidden
 		default:
 			return topic, nil
@@ -48,7 +48,7 @@ func (f *fetchOp) resolve(caller *Caller, p *fetchPart) (*cluster.Topic, error) 
 	if err != nil {
 		return nil, errNoTopic
 	}
-	if !caller.Allowed(broker.StreamSubscribe, namespace, stream) {
+	if !f.conn.lastAllowed.allowed(caller, broker.StreamSubscribe, namespace, stream) {
 		return nil, errForbidden
 	}
 	if topic := f.srv.topicByName(f.image, caller.Tenant, namespace, stream); topic != nil {

@@ -287,7 +287,7 @@ func (p *produceOp) lookup(caller *Caller, t *produceTopic) (*cluster.Topic, err
 		switch {
 		case topic == nil:
 			return nil, errNoTopicID
-		case !caller.Allowed(broker.StreamPublish, topic.Namespace, topic.Name):
+		case !p.conn.lastAllowed.allowed(caller, broker.StreamPublish, topic.Namespace, topic.Name):
 			return nil, errForbidden
 		case topic.Internal:
 			return nil, errInternalTopic
@@ -299,7 +299,7 @@ func (p *produceOp) lookup(caller *Caller, t *produceTopic) (*cluster.Topic, err
 	if err != nil {
 		return nil, err
 	}
-	if !caller.Allowed(broker.StreamPublish, namespace, stream) {
+	if !p.conn.lastAllowed.allowed(caller, broker.StreamPublish, namespace, stream) {
 		return nil, errForbidden
 	}
 	topic := p.image.Topic(caller.Tenant, namespace, stream)

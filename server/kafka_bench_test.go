@@ -15,7 +15,7 @@ import (
 )
 
 // BenchmarkKafkaAuthorization compares a user that holds 10,000 rules with a static user, whose requests are not
-// checked. Each request carries one tiny record, which maximizes the share of authorization. The two users alternate,
+// checked. Each request carries one tiny record, always for the same topic. The two users alternate,
 // and overhead-% is the median difference in the process's CPU time, which includes the minimal client.
 func BenchmarkKafkaAuthorization(b *testing.B) {
 	s := startSecuredNode(b)
