@@ -19,7 +19,7 @@ type Grants struct {
 	keys       [actionEnd][]Object
 	nodes      map[string]actionSet
 
-	kafkaTopics, kafkaGroups patternIndex
+	kafkaTopics, kafkaGroups, kafkaTxns patternIndex
 }
 
 // actionSet is a bit set of actions.
@@ -90,6 +90,8 @@ func NewGrants(tenant string, list []Permission) *Grants {
 			g.kafkaTopics.add(p)
 		case KafkaGroupObject:
 			g.kafkaGroups.add(p)
+		case KafkaTxnObject:
+			g.kafkaTxns.add(p)
 		case ClusterObject:
 			g.onCluster |= 1 << p.Action
 		case NodeObject:
@@ -238,6 +240,13 @@ func (g *Grants) AllowedKafkaGroup(a Action, tenant, group string) bool {
 		return g.streams[a].coversTenant() || g.streams[impliedBy(a)].coversTenant()
 	}
 	return g.streams[a].coversNamespace() || g.streams[impliedBy(a)].coversNamespace()
+}
+
+// AllowedTransactions reports whether stream permissions allow the use of every transactional ID. That requires
+// publishing to a whole namespace or managing all streams, because a producer can fence any other that has its ID.
+func (g *Grants) AllowedTransactions(tenant string) bool {
+	return g.appliesTo(tenant, StreamPublish) &&
+		(g.streams[StreamPublish].coversNamespace() || g.streams[StreamManage].coversTenant())
 }
 
 // AllowedCluster reports whether a is granted on cluster:*.

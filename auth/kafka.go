@@ -13,9 +13,9 @@ import (
 // topic prefix can span namespaces, stream.manage covers five operations, and stream.subscribe implies groups.
 
 // kafkaKinds is the set of objects that use Kafka's names.
-const kafkaKinds = kindSet(1<<KafkaTopicObject | 1<<KafkaGroupObject)
+const kafkaKinds = kindSet(1<<KafkaTopicObject | 1<<KafkaGroupObject | 1<<KafkaTxnObject)
 
-// IsKafka reports whether o is a Kafka topic or group pattern.
+// IsKafka reports whether o is a Kafka topic, group or transactional ID pattern.
 func (o Object) IsKafka() bool { return kafkaKinds.has(o.Kind) }
 
 // parseKafka parses "TENANT/NAME", where a trailing "*" makes the name a prefix. It returns a description of the
@@ -95,12 +95,14 @@ func (x *patternIndex) allows(a Action, name []byte) bool {
 	return false
 }
 
-// AllowedByACL reports whether the Kafka action a is allowed on a topic or group of the principal's tenant. kind is
-// KafkaTopicObject or KafkaGroupObject.
+// AllowedByACL reports whether the Kafka action a is allowed on a name in the principal's tenant. kind is
+// KafkaTopicObject, KafkaGroupObject or KafkaTxnObject.
 func (g *Grants) AllowedByACL(a Action, kind ObjectKind, name []byte) bool {
 	switch {
 	case g == nil:
 		return false
+	case kind == KafkaTxnObject:
+		return g.kafkaTxns.allows(a, name)
 	case kind == KafkaTopicObject:
 		return g.kafkaTopics.allows(a, name)
 	default:

@@ -76,10 +76,10 @@ var actions = [actionEnd]struct {
 	NodeView:             {"node.view", 1 << ClusterObject},
 	NodeManage:           {"node.manage", 1<<ClusterObject | 1<<NodeObject},
 	TokenDelegate:        {"token.delegate", 1 << TenantObject},
-	KafkaRead:            {"kafka.read", kafkaKinds},
-	KafkaWrite:           {"kafka.write", 1 << KafkaTopicObject},
+	KafkaRead:            {"kafka.read", 1<<KafkaTopicObject | 1<<KafkaGroupObject},
+	KafkaWrite:           {"kafka.write", 1<<KafkaTopicObject | 1<<KafkaTxnObject},
 	KafkaCreate:          {"kafka.create", 1 << KafkaTopicObject},
-	KafkaDelete:          {"kafka.delete", kafkaKinds},
+	KafkaDelete:          {"kafka.delete", 1<<KafkaTopicObject | 1<<KafkaGroupObject},
 	KafkaAlter:           {"kafka.alter", 1 << KafkaTopicObject},
 	KafkaDescribe:        {"kafka.describe", kafkaKinds},
 	KafkaDescribeConfigs: {"kafka.describe_configs", 1 << KafkaTopicObject},
@@ -120,6 +120,7 @@ const (
 	NodeObject
 	KafkaTopicObject // a Kafka topic name or prefix, in Leaf
 	KafkaGroupObject // a Kafka group ID or prefix, in Leaf
+	KafkaTxnObject   // a transactional ID or prefix, in Leaf
 )
 
 // kindSet is a bit set of object kinds.
@@ -132,6 +133,7 @@ var kindByPrefix = map[string]ObjectKind{
 	"tenant": TenantObject, "namespace": NamespaceObject, "stream": StreamObject, "cache": CacheObject,
 	"group":   GroupObject,
 	"cluster": ClusterObject, "node": NodeObject, "kafka-topic": KafkaTopicObject, "kafka-group": KafkaGroupObject,
+	"kafka-txn": KafkaTxnObject,
 }
 
 // Any is the wildcard that matches every name in one segment of an object. It is not a valid name itself.
@@ -173,6 +175,8 @@ func (o Object) String() string {
 		return "node:" + o.Name
 	case KafkaTopicObject:
 		return "kafka-topic:" + o.kafkaPattern()
+	case KafkaTxnObject:
+		return "kafka-txn:" + o.kafkaPattern()
 	case KafkaGroupObject:
 		return "kafka-group:" + o.kafkaPattern()
 	default:
@@ -194,7 +198,7 @@ func ParseObject(s string) (Object, error) {
 	kind, known := kindByPrefix[word]
 	if !ok || !known {
 		return bad("must start with tenant:, namespace:, stream:, cache:, group:, kafka-topic:, kafka-group:, " +
-			"cluster: or node:")
+			"kafka-txn:, cluster: or node:")
 	}
 	o, problem := Object{Kind: kind}, ""
 	switch kind {
@@ -216,7 +220,7 @@ func ParseObject(s string) (Object, error) {
 	case NodeObject:
 		o.Name = rest
 		problem = checkNames(rest)
-	case KafkaTopicObject, KafkaGroupObject:
+	case KafkaTopicObject, KafkaGroupObject, KafkaTxnObject:
 		problem = o.parseKafka(rest)
 	case KeyObject: // has no prefix of its own; see parseCache
 	}

@@ -34,6 +34,8 @@ type AppendInput struct {
 	// DeferCommit is set if the caller will call Commit after its last append. Otherwise Append starts the commit in
 	// the background.
 	DeferCommit bool
+	// Verification is required for a transactional batch.
+	Verification Verification
 }
 
 // AppendResult describes an appended batch.
@@ -130,8 +132,8 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	h := checked.Header
 	switch {
-	case h.IsTransactional():
-		return AppendResult{}, ErrTransactional
+	case h.IsTransactional() && in.Verification.term != s.term:
+		return AppendResult{}, in.Verification.mismatch()
 	case log.IsNativeProducer(h.ProducerID):
 		return AppendResult{}, ErrNativeProducer
 	}
@@ -142,7 +144,7 @@ func (s *Shard) append(in AppendInput) (AppendResult, error) {
 	}
 	res, err := s.appendScheduled(log.AppendInput{
 		Batch: batch, Owner: owner, Origin: log.OriginClient, Header: h, RejectNew: s.checkStorage(h, batch),
-		RequireFirstSequence: in.RequireFirstSequence,
+		RequireFirstSequence: in.RequireFirstSequence, Verification: in.Verification.log,
 	})
 	if owner != in.Owner {
 		owner.Release()

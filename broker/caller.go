@@ -24,6 +24,10 @@ const (
 	TopicAlterConfigs
 	TopicDescribeOffsets // see the offsets that a group has committed for a topic
 	GroupDescribe
+
+	// These apply to a transactional ID, which is passed like a group ID.
+	TransactionWrite
+	TransactionDescribe
 )
 
 // impliedBy lists, for each action, the broader actions that include it.
@@ -34,12 +38,13 @@ var impliedBy = [...][]Action{
 	TopicAlterConfigs:    {StreamManage},
 	TopicDescribeOffsets: {StreamSubscribe},
 	GroupDescribe:        {GroupConsume},
+	TransactionDescribe:  {TransactionWrite},
 }
 
 var actionNames = [...]string{
 	"stream.publish", "stream.subscribe", "stream.manage", "ns.manage", "tenant.manage", "group.consume", "group.manage",
 	"kafka.create", "kafka.delete", "kafka.alter", "kafka.describe", "kafka.describe_configs", "kafka.alter_configs",
-	"kafka.describe", "kafka.describe",
+	"kafka.describe", "kafka.describe", "kafka.write", "kafka.describe",
 }
 
 // String returns the action's name as used in policies.

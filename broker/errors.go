@@ -1,6 +1,9 @@
 package broker
 
-import "github.com/felixlog/felix/internal/errcode"
+import (
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/log"
+)
 
 var (
 	// ErrUnknownShard is returned for a partition that the topic does not have.
@@ -19,8 +22,10 @@ var (
 	ErrDraining = errcode.New(errcode.Draining, "broker: closing, nothing was written")
 	// ErrInternal is returned when a client writes to an internal topic.
 	ErrInternal = errcode.New(errcode.InvalidTopic, "broker: the topic is internal to the server")
-	// ErrTransactional is returned for transactional batches, which are not supported yet.
-	ErrTransactional = errcode.New(errcode.UnauthorizedTransactionalID, "broker: transactions are not supported")
+	// ErrTransactional is returned for a transactional batch without a Verification.
+	ErrTransactional = errcode.New(errcode.UnauthorizedTransactionalID, "broker: the request has no transactional ID")
+	// ErrUnverified is returned for a transactional batch if a marker arrived after its BeginVerification.
+	ErrUnverified = log.ErrUnverified
 	// ErrNativeProducer is returned for a Kafka batch whose producer ID is in the range reserved for native clients.
 	ErrNativeProducer = errcode.New(errcode.UnknownProducerID, "broker: the producer id is reserved for native clients")
 	// ErrEphemeral is returned when an operation that requires an on-disk log is used on an in-memory stream.

@@ -143,7 +143,9 @@ func updateFleet(b *cluster.Builder, c cluster.UpdateFleet, position uint64) {
 			e.replaceIsolatedLeader(t, p, s)
 		}
 	})
-	growGroupsTopic(b)
+	for _, t := range b.Current().CoordinatorTopics() {
+		growCoordinatorTopic(b, t)
+	}
 }
 
 func abandonShard(b *cluster.Builder, c cluster.AbandonShard) error {

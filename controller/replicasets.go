@@ -17,11 +17,10 @@ func setTarget(p *cluster.Partition, target []ids.BrokerID) {
 	finishTarget(p)
 }
 
-// growGroupsTopic replicates the groups topic once there are enough brokers.
-func growGroupsTopic(b *cluster.Builder) {
+// growCoordinatorTopic replicates the groups or transactions topic once there are enough brokers.
+func growCoordinatorTopic(b *cluster.Builder, t *cluster.Topic) {
 	m := b.Current()
-	t := m.TopicByID(cluster.GroupsTopicID)
-	if t == nil || m.PlacementPaused() || t.ReplicationFactor >= cluster.GroupsReplicationFactor ||
+	if m.PlacementPaused() || t.ReplicationFactor >= cluster.GroupsReplicationFactor ||
 		len(availableOnly(candidates(m, t.ID, nil))) < cluster.GroupsReplicationFactor {
 		return
 	}

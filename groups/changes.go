@@ -10,6 +10,8 @@ type Change struct {
 	Partition int32
 	Offset    *StoredOffset
 	Group     *StoredGroup
+	// Pending marks the record of an open transaction, which changes nothing. A commit writes the offset again.
+	Pending bool
 }
 
 // StoredOffset is a committed offset as recorded in the groups topic.
@@ -29,8 +31,8 @@ func ParseChange(key, value []byte) (Change, error) {
 	if err != nil {
 		return Change{}, err
 	}
-	c := Change{Topic: k.topic, Partition: k.partition}
-	if c.Key, err = parseGroupID(k.groupID); err != nil || value == nil {
+	c := Change{Topic: k.topic, Partition: k.partition, Pending: k.kind == kindTxnOffset}
+	if c.Key, err = parseGroupID(k.groupID); err != nil || value == nil || c.Pending {
 		return c, err
 	}
 	if k.kind == kindGroup {

@@ -66,7 +66,7 @@ func New(opts Options) (*Coordinator, error) {
 			Term: func() (*replica.Term, error) {
 				return opts.Term(ids.ShardID{Topic: cluster.GroupsTopicID, Partition: p})
 			},
-			New:            func(*replica.Term) *shard { return newShard(c, p) },
+			New:            func(term *replica.Term) *shard { return newShard(c, p, term) },
 			OnLoad:         func(took time.Duration, err error) { c.metrics.loadDone(took, err) },
 			OnWriteFailure: func() { c.metrics.writeFailures.Inc() },
 

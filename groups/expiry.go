@@ -37,6 +37,7 @@ func (c *Coordinator) ExpireOnce() {
 		_ = c.visit(p, func(s *shard) {
 			s.purgeDeletedTenantsLocked()
 			s.purgeDeletedTopicsLocked()
+			s.expireTxnProducersLocked()
 			all = slices.Collect(maps.Values(s.groups))
 		})
 		slices.SortFunc(all, compareGroups)
@@ -56,7 +57,7 @@ func compareGroups(a, b *groupEntry) int { return strings.Compare(a.id, b.id) }
 // expireGroupLocked deletes a group's expired offsets, and the group itself if nothing remains. It skips a group with
 // pending offset writes.
 func (s *shard) expireGroupLocked(e *groupEntry) {
-	if e.removed || s.hasPendingLocked(e) {
+	if e.removed || s.hasPendingLocked(e) || s.txns.offsets[e.key] != nil {
 		return
 	}
 	expired := s.expiredOffsetsLocked(e, s.tx.Now())

@@ -299,7 +299,7 @@ func (h *harness) newTerm() {
 }
 
 // newReplayShard returns an empty shard that is not attached to a runtime.
-func newReplayShard() *shard { return newShard(&Coordinator{memory: budget.New(1 << 40)}, 0) }
+func newReplayShard() *shard { return newShard(&Coordinator{memory: budget.New(1 << 40)}, 0, nil) }
 
 // replay returns the state that l's records yield, before any purging.
 func replay(tb testing.TB, l *projectiontest.Log) (*shard, error) {

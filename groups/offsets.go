@@ -183,6 +183,7 @@ func (s *shard) queueCommitLocked(e *groupEntry, r *CommitRequest, o *OffsetComm
 	case o.Metadata != "":
 		to.extra = &offsetExtra{metadata: o.Metadata, expiresAt: -1}
 	}
+	s.supersedeLocked(e.key, TopicPartition{Topic: o.Topic, Partition: o.Partition})
 	s.queueOffsetLocked(e, o.Topic, o.Partition, &to)
 }
 
@@ -274,6 +275,9 @@ func (s *shard) deleteOffsetsLocked(k Key, list []TopicPartition, done func(erro
 			itemErrs[i] = ErrSubscribedToTopic
 		case known && exists || pending && tp.Partition >= 0:
 			s.queueOffsetLocked(e, tp.Topic, tp.Partition, nil)
+		}
+		if itemErrs[i] == nil {
+			s.supersedeLocked(k, tp)
 		}
 	}
 	s.tx.Reply(func(err error) { done(clientError(err), itemErrs) })

@@ -33,6 +33,8 @@ const (
 
 	kindGroup  = 1
 	kindOffset = 2
+
+	kindTxnOffset = 16 // an offset in an open transaction
 )
 
 // Limits on the lengths in a decoded record. They are far above anything that the coordinator accepts.
@@ -83,6 +85,7 @@ type recordKey struct {
 	groupID   []byte // encoded by appendGroupID
 	topic     ids.TopicID
 	partition int32
+	producer  int64
 }
 
 // parseKey decodes a record key. It returns errUnknownRecord or errBadRecord on failure.
@@ -90,7 +93,8 @@ func parseKey(b []byte) (k recordKey, err error) {
 	if len(b) < 2 {
 		return k, errBadRecord
 	}
-	if b[0] != keyVersion && b[0] != incarnationKeyVersion || b[1] != kindGroup && b[1] != kindOffset {
+	if b[0] != keyVersion && b[0] != incarnationKeyVersion ||
+		b[1] != kindGroup && b[1] != kindOffset && b[1] != kindTxnOffset {
 		return k, errUnknownRecord
 	}
 	k.kind = b[1]
@@ -101,7 +105,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 		r.incarnation()
 	}
 	k.groupID = b[2 : len(b)-len(r.b)]
-	if k.kind == kindOffset {
+	if k.kind == kindOffset || k.kind == kindTxnOffset {
 		copy(k.topic[:], r.take(len(k.topic)))
 		if p := r.take(4); p != nil {
 			k.partition = int32(binary.BigEndian.Uint32(p))
@@ -109,6 +113,9 @@ func parseKey(b []byte) (k recordKey, err error) {
 		if k.partition < 0 {
 			r.bad = true
 		}
+	}
+	if k.kind == kindTxnOffset {
+		k.producer = r.varint()
 	}
 	return k, r.end()
 }

@@ -14,6 +14,9 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 	if err != nil {
 		return err
 	}
+	if k.kind == kindTxnOffset {
+		return s.applyTxnOffset(tx, k, r)
+	}
 	e := s.last
 	if e == nil || e.removed || e.id != string(k.groupID) {
 		e = s.groups[string(k.groupID)]

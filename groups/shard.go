@@ -6,6 +6,7 @@ import (
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
 	"github.com/felixlog/felix/replica/projection"
 )
 
@@ -15,18 +16,20 @@ import (
 type shard struct {
 	c     *Coordinator
 	index int32
+	term  *replica.Term
 	tx    *projection.Tx // nil during the replay
 
 	groups    map[string]*groupEntry // by encoded key
 	topics    topicTable
+	txns      txnTable
 	deadlines deadline.Queue[groupEntry] // groups with a pending timeout
 	last      *groupEntry                // caches Apply's last lookup, since a group's records are often adjacent
 
 	key, value []byte // scratch buffers for encoding
 }
 
-func newShard(c *Coordinator, index int32) *shard {
-	return &shard{c: c, index: index, groups: map[string]*groupEntry{}}
+func newShard(c *Coordinator, index int32, term *replica.Term) *shard {
+	return &shard{c: c, index: index, term: term, txns: newTxnTable(), groups: map[string]*groupEntry{}}
 }
 
 // groupEntry holds a group's state machine, its committed offsets and the shard's bookkeeping for it.
@@ -174,6 +177,7 @@ func (s *shard) Tick(tx *projection.Tx) {
 // Stop implements projection.Machine. It fails pending joins and syncs and releases the groups.
 func (s *shard) Stop(tx *projection.Tx, cause error) {
 	s.tx = tx
+	s.chargeTxnsLocked(-s.txns.bytes)
 	for _, e := range s.groups {
 		s.abortLocked(e, clientError(cause))
 	}

@@ -64,6 +64,9 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 		}
 		s.tx.ReloadIfRejected()
 	}
+	for _, tp := range s.txns.partitions(e.key) {
+		s.supersedeLocked(e.key, tp)
+	}
 	s.abortLocked(e, ErrNotCoordinator)
 }
 
@@ -73,7 +76,7 @@ func (s *shard) pendingOffsetsLocked(e *groupEntry) (keys []offsetKey) {
 		return nil
 	}
 	for r := range s.tx.PendingFrom(0) {
-		if k, err := parseKey(r.Key); err == nil && k.kind != kindGroup && string(k.groupID) == e.id {
+		if k, err := parseKey(r.Key); err == nil && k.kind == kindOffset && string(k.groupID) == e.id {
 			keys = append(keys, newOffsetKey(s.topics.intern(k.topic), k.partition))
 		}
 	}

@@ -55,6 +55,12 @@ type acl struct {
 	policy    *cluster.Policy
 }
 
+// resourceKinds maps ACL resource types to policy objects.
+var resourceKinds = map[kmsg.ACLResourceType]auth.ObjectKind{
+	kmsg.ACLResourceTypeTopic: auth.KafkaTopicObject, kmsg.ACLResourceTypeGroup: auth.KafkaGroupObject,
+	kmsg.ACLResourceTypeTransactionalId: auth.KafkaTxnObject,
+}
+
 // operationActions maps ACL operations to policy actions.
 var operationActions = map[kmsg.ACLOperation]auth.Action{
 	kmsg.ACLOperationAll: auth.KafkaAll, kmsg.ACLOperationRead: auth.KafkaRead, kmsg.ACLOperationWrite: auth.KafkaWrite,
@@ -80,10 +86,8 @@ func policyOf(tenant string, a *kmsg.CreateACLsRequestCreation) (cluster.Policy,
 		return cluster.Policy{}, errcode.Newf(errcode.InvalidRequest, "this ACL cannot be enforced: %s", problem)
 	}
 	o := auth.Object{
-		Kind: auth.KafkaTopicObject, Tenant: tenant, Leaf: a.ResourceName, Prefix: a.ResourcePatternType == prefixed,
-	}
-	if a.ResourceType == kmsg.ACLResourceTypeGroup {
-		o.Kind = auth.KafkaGroupObject
+		Kind: resourceKinds[a.ResourceType], Tenant: tenant, Leaf: a.ResourceName,
+		Prefix: a.ResourcePatternType == prefixed,
 	}
 	p := cluster.Policy{
 		Tenant: tenant, Subject: subjectOf(a.Principal), Object: o.String(), Action: operationActions[a.Operation].String(),
@@ -101,9 +105,9 @@ func aclProblem(a *kmsg.CreateACLsRequestCreation) string {
 		return "the host must be *"
 	case subjectOf(a.Principal) == "":
 		return "the principal must be User:NAME for one authenticated user, or Subject:NAME for a role"
-	case a.ResourceType != kmsg.ACLResourceTypeTopic && a.ResourceType != kmsg.ACLResourceTypeGroup:
-		return "the resource must be a topic or a group; idempotent writes need no ACL, and felixctl grants " +
-			"administrative permissions"
+	case !auth.Object{Kind: resourceKinds[a.ResourceType]}.IsKafka():
+		return "the resource must be a topic, a group or a transactional ID; idempotent writes need no ACL, and " +
+			"felixctl grants administrative permissions"
 	case a.ResourcePatternType != literal && a.ResourcePatternType != prefixed:
 		return "the pattern type must be LITERAL or PREFIXED"
 	case a.ResourceName == "":
@@ -125,8 +129,10 @@ func (n topicNamer) aclOf(p *cluster.Policy) (acl, bool) {
 	}
 	o := perm.Object
 	r := aclResource{kmsg.ACLResourceTypeTopic, o.Leaf, literal}
-	if o.Kind == auth.KafkaGroupObject {
-		r.kind = kmsg.ACLResourceTypeGroup
+	for resource, kind := range resourceKinds {
+		if o.Kind == kind {
+			r.kind = resource
+		}
 	}
 	switch {
 	case o.Prefix && o.Leaf == "", o.Namespace == auth.Any:
@@ -148,6 +154,7 @@ var aclActions = [...]auth.Action{
 	broker.TopicDescribe: auth.KafkaDescribe, broker.TopicDescribeOffsets: auth.KafkaDescribe,
 	broker.TopicDescribeConfigs: auth.KafkaDescribeConfigs, broker.TopicAlterConfigs: auth.KafkaAlterConfigs,
 	broker.GroupConsume: auth.KafkaRead, broker.GroupManage: auth.KafkaDelete, broker.GroupDescribe: auth.KafkaDescribe,
+	broker.TransactionWrite: auth.KafkaWrite, broker.TransactionDescribe: auth.KafkaDescribe,
 }
 
 // aclPermissions evaluates a principal's ACLs.
@@ -165,6 +172,8 @@ func (p *aclPermissions) Allowed(action broker.Action, namespace, stream string)
 	switch {
 	case action == broker.GroupConsume || action == broker.GroupManage || action == broker.GroupDescribe:
 		kind = auth.KafkaGroupObject
+	case action == broker.TransactionWrite || action == broker.TransactionDescribe:
+		kind = auth.KafkaTxnObject
 	case namespace == p.names.defaultNamespace:
 		if _, _, taken := ids.CutNamespace(stream, namespace); taken {
 			return false // the name belongs to a stream in another namespace

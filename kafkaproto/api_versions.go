@@ -15,9 +15,6 @@ import (
 //
 // A newer version gets UNSUPPORTED_VERSION in a version 0 response that lists the supported ApiVersions range
 // (KIP-511), and the connection stays open. The list of APIs is the same before and after authentication.
-//
-// Differences from Kafka: no features are advertised, because transaction.version, group.version and share.version are
-// not supported yet.
 
 func handleAPIVersions(c *call) {
 	resp := c.emptyResponse().(*kmsg.ApiVersionsResponse)
@@ -27,6 +24,7 @@ func handleAPIVersions(c *call) {
 		c.reply(resp)
 		return
 	}
+	c.addFeatures(resp)
 	resp.ApiKeys = make([]kmsg.ApiVersionsResponseApiKey, 0, len(c.srv.apis.sorted))
 	for _, a := range c.srv.apis.sorted {
 		resp.ApiKeys = append(resp.ApiKeys, a.advertisement())

@@ -47,10 +47,10 @@ func dataAPIs() []api {
 	}
 }
 
-// servedAPIs returns all supported APIs, optionally including the consumer group APIs.
+// servedAPIs returns all supported APIs, optionally including the consumer group and transaction APIs.
 func servedAPIs(withGroups bool) [][]api {
 	if withGroups {
-		return [][]api{dataAPIs(), adminAPIs(), operatorAPIs(), groupAPIs()}
+		return [][]api{dataAPIs(), adminAPIs(), operatorAPIs(), groupAPIs(), transactionAPIs()}
 	}
 	return [][]api{dataAPIs(), adminAPIs(), operatorAPIs()}
 }
@@ -139,6 +139,19 @@ func groupAPIs() []api {
 		{key: 16, name: "ListGroups", min: 0, max: 5, flexible: 3, handle: handleListGroups},
 		{key: 42, name: "DeleteGroups", min: 0, max: 2, flexible: 2, handle: handleDeleteGroups},
 		{key: 47, name: "OffsetDelete", min: 0, max: 0, flexible: noVersion, handle: handleOffsetDelete},
+	}
+}
+
+// transactionAPIs returns the transaction APIs. Later versions of AddPartitionsToTxn are only for Kafka's brokers.
+func transactionAPIs() []api {
+	return []api{
+		{key: 24, name: "AddPartitionsToTxn", min: 0, max: 3, flexible: 3, handle: handleAddPartitionsToTxn},
+		{key: 25, name: "AddOffsetsToTxn", min: 0, max: 4, flexible: 3, handle: handleAddOffsetsToTxn},
+		{key: 26, name: "EndTxn", min: 0, max: 5, flexible: 3, handle: handleEndTxn},
+		{key: 27, name: "WriteTxnMarkers", min: 1, max: 2, flexible: 1, handle: handleWriteTxnMarkers},
+		{key: 28, name: "TxnOffsetCommit", min: 0, max: 5, flexible: 3, handle: handleTxnOffsetCommit},
+		{key: 65, name: "DescribeTransactions", min: 0, max: 0, flexible: 0, handle: handleDescribeTransactions},
+		{key: 66, name: "ListTransactions", min: 0, max: 2, flexible: 0, handle: handleListTransactions},
 	}
 }
 

@@ -17,6 +17,7 @@ type shard interface {
 	// Commit requests an fsync of the appended records if they need one to be committed. If now is true, it syncs
 	// before returning.
 	Commit(now bool)
+	BeginVerification(producerID int64, epoch int16) (v broker.Verification, needed bool)
 	confirmer
 	shardWaiter
 	shardReader
@@ -86,7 +87,9 @@ type groupMembers interface {
 // groupOffsets is the committed offsets part of Groups. The caller resolves topics and checks permissions.
 type groupOffsets interface {
 	Commit(r *groups.CommitRequest, done func(err error, itemErrs []error))
+	CommitInTransaction(r *groups.TxnCommitRequest) (itemErrs []error, _ error)
 	Confirm(k groups.Key) error
+	ConfirmStable(k groups.Key) (unstable []groups.TopicPartition, _ error)
 	Offset(k groups.Key, topic ids.TopicID, partition int32) (groups.CommittedOffset, bool, error)
 	AllOffsets(k groups.Key) ([]groups.CommittedOffset, error)
 	DeleteOffsets(k groups.Key, list []groups.TopicPartition, done func(err error, itemErrs []error))

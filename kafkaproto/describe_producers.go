@@ -11,7 +11,7 @@ import (
 // DescribeProducers, version 0.
 //
 // The response lists the idempotent producers of each partition that this node leads (KIP-664). The request requires
-// stream.subscribe. Transactions are not supported, so the coordinator epoch and transaction start offset are -1.
+// stream.subscribe.
 
 func handleDescribeProducers(c *call) {
 	req := c.req.(*kmsg.DescribeProducersRequest)

@@ -25,6 +25,17 @@ func wireCode(k errcode.Kind, key, version int16) int16 {
 		if k == errcode.ProducerFenced && version < 4 {
 			return errcode.InvalidProducerEpoch.Kafka()
 		}
+	case 24, 25, 26: // AddPartitionsToTxn, AddOffsetsToTxn, EndTxn
+		if k == errcode.ProducerFenced && version < 2 {
+			return errcode.InvalidProducerEpoch.Kafka()
+		}
+	case 27: // WriteTxnMarkers
+		return produceCode(k)
+	case 28: // TxnOffsetCommit
+		if k == errcode.ProducerFenced {
+			return errcode.InvalidProducerEpoch.Kafka()
+		}
+		return groupCode(k, keyOffsetCommit, version)
 	case 19: // CreateTopics
 		return quotaCode(k, version >= 6)
 	case 20: // DeleteTopics
@@ -72,8 +83,11 @@ func fetchCode(k errcode.Kind, version int16) int16 {
 }
 
 // produceCode replaces THROTTLING_QUOTA_EXCEEDED, which producers treat as fatal, with the retriable
-// KAFKA_STORAGE_ERROR.
+// KAFKA_STORAGE_ERROR. Only a coordinator may return PRODUCER_FENCED (KIP-588).
 func produceCode(k errcode.Kind) int16 {
+	if k == errcode.ProducerFenced {
+		return errcode.InvalidProducerEpoch.Kafka()
+	}
 	if k == errcode.ThrottlingQuotaExceeded {
 		return errcode.Overloaded.Kafka()
 	}

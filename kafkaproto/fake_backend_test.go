@@ -434,3 +434,7 @@ func recordLength(r kmsg.Record) int32 {
 	r.Length = 0
 	return int32(len(r.AppendTo(nil)) - 1)
 }
+
+func (*fakeShard) BeginVerification(int64, int16) (v broker.Verification, needed bool) {
+	return v, true
+}

@@ -281,3 +281,12 @@ func (n *fakeBackend) putGroupsTopic(leaders ...ids.BrokerID) {
 
 // groupKey returns the key of a group in testTenant.
 func groupKey(name string) groups.Key { return groups.Key{Tenant: testTenant, Group: name} }
+
+func (g *fakeGroups) ConfirmStable(k groups.Key) ([]groups.TopicPartition, error) {
+	return nil, g.Confirm(k)
+}
+
+func (*fakeGroups) CommitInTransaction(r *groups.TxnCommitRequest) ([]error, error) {
+	_, err := r.Verify()
+	return nil, err
+}

@@ -2,10 +2,13 @@ package kafkaproto
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"go.uber.org/zap"
 
 	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // FindCoordinator, versions 0 to 6.
@@ -19,7 +22,7 @@ import (
 // A group's coordinator is the leader of the group's shard of the internal groups topic. The request requires
 // permission to consume from or manage the group. The empty string is a valid group name.
 //
-// Differences from Kafka: transactions and share groups are not supported yet, and consumer groups can be disabled.
+// Differences from Kafka: share groups are not supported yet, and groups and transactions can be unavailable.
 // Such keys get TRANSACTIONAL_ID_AUTHORIZATION_FAILED or GROUP_AUTHORIZATION_FAILED with an explanation. Clients report
 // these errors, whereas they would wait silently if the API were missing.
 
@@ -29,7 +32,7 @@ var (
 	errNoShareGroups = errcode.New(errcode.UnauthorizedGroup,
 		"this server does not serve share groups yet: use a consumer group")
 	errKeyType       = errcode.New(errcode.InvalidRequest, "unknown coordinator key type")
-	errNoCoordinator = errcode.New(errcode.CoordinatorNotAvailable, "the group's shard has no reachable leader")
+	errNoCoordinator = errcode.New(errcode.CoordinatorNotAvailable, "the coordinator's shard has no reachable leader")
 )
 
 func handleFindCoordinator(c *call) {
@@ -71,7 +74,7 @@ func (c *call) findCoordinator(image *cluster.Image, keyType int8, key string) (
 	case keyType == 0:
 		return c.findGroupCoordinator(image, key)
 	case keyType == 1:
-		return cluster.Node{}, errNoTransactions
+		return c.findTransactionCoordinator(key)
 	case keyType == 2 && c.version >= 6 && c.srv.opts.Groups == nil:
 		return cluster.Node{}, errNoGroups
 	case keyType == 2 && c.version >= 6:
@@ -89,8 +92,24 @@ func (c *call) findGroupCoordinator(image *cluster.Image, name string) (cluster.
 	if err != nil {
 		return cluster.Node{}, err
 	}
-	t := image.TopicByID(cluster.GroupsTopicID)
-	p := c.srv.opts.Groups.ShardOf(key)
+	return c.coordinatorNode(image, cluster.GroupsTopicID, c.srv.opts.Groups.ShardOf(key))
+}
+
+// findTransactionCoordinator creates the transactions topic on first use.
+func (c *call) findTransactionCoordinator(id string) (cluster.Node, error) {
+	key, err := c.authorizeTransaction(id, broker.TransactionDescribe)
+	if err != nil {
+		return cluster.Node{}, err
+	}
+	if err := c.transactions().EnsureTopic(c.context()); err != nil {
+		c.srv.peerLog.Warn("cannot create the transactions topic", zap.Error(err))
+		return cluster.Node{}, errNoCoordinator
+	}
+	return c.coordinatorNode(c.image(), cluster.TransactionsTopicID, txn.ShardOf(key))
+}
+
+func (c *call) coordinatorNode(image *cluster.Image, topic ids.TopicID, p int32) (cluster.Node, error) {
+	t := image.TopicByID(topic)
 	if t == nil || p < 0 || int(p) >= len(t.Partitions) {
 		return cluster.Node{}, errNoCoordinator
 	}

@@ -5,6 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
+	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
@@ -16,10 +18,8 @@ import (
 //	4  PRODUCER_FENCED instead of INVALID_PRODUCER_EPOCH
 //	5  TRANSACTION_ABORTABLE
 //
-// Without a transactional ID, any authenticated caller gets a new producer ID with epoch 0.
-//
-// Differences from Kafka: transactions are not supported yet. A transactional ID gets
-// TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which clients report instead of retrying forever.
+// Without a transactional ID, any authenticated caller gets a new producer ID with epoch 0. With one, the request
+// fences earlier producers and aborts their transaction.
 
 var errPartialProducerID = errcode.New(errcode.InvalidRequest,
 	"the producer id and epoch must both be set or both be -1")
@@ -27,35 +27,38 @@ var errPartialProducerID = errcode.New(errcode.InvalidRequest,
 func handleInitProducerID(c *call) {
 	req := c.req.(*kmsg.InitProducerIDRequest)
 	resp := c.emptyResponse().(*kmsg.InitProducerIDResponse)
-	id, err := c.initProducerID(req)
+	p, err := c.initProducerID(req)
 	if err != nil {
-		resp.ErrorCode = c.errorCode(err)
-		resp.ProducerID, resp.ProducerEpoch = -1, -1
-	} else {
-		resp.ProducerID, resp.ProducerEpoch = id, 0
+		p = txn.NoProducer
 	}
+	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = c.errorCode(err), p.ID, p.Epoch
 	c.reply(resp)
 }
 
-func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (int64, error) {
+func (c *call) initProducerID(req *kmsg.InitProducerIDRequest) (p txn.Producer, err error) {
+	var key txn.Key
+	if req.TransactionalID != nil {
+		key, err = c.authorizeTransaction(*req.TransactionalID, broker.TransactionWrite)
+	}
 	switch {
-	case req.TransactionalID != nil && *req.TransactionalID == "":
-		return 0, errcode.Newf(errcode.InvalidRequest, "the transactional id is empty")
-	case req.TransactionalID != nil:
-		return 0, errNoTransactions
+	case err != nil:
+		return p, err
 	case !c.caller().Authenticated():
-		return 0, errUnauthenticated
+		return p, errUnauthenticated
 	case (req.ProducerID == -1) != (req.ProducerEpoch == -1):
-		return 0, errPartialProducerID
+		return p, errPartialProducerID
 	}
 	ctx, cancel := context.WithTimeoutCause(c.context(), defaultAdminTimeout, errNoController)
 	defer cancel()
-	return c.admin().AllocateProducerID(ctx)
+	if req.TransactionalID != nil {
+		current := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
+		return c.transactions().Init(ctx, key, current, req.TransactionTimeoutMillis)
+	}
+	p.ID, err = c.admin().AllocateProducerID(ctx)
+	return p, err
 }
 
 var (
-	errNoController   = errcode.New(errcode.NotController, "the controller did not respond in time")
-	errNoTransactions = errcode.New(errcode.UnauthorizedTransactionalID,
-		"this server does not serve transactions yet: leave transactional.id unset")
+	errNoController    = errcode.New(errcode.NotController, "the controller did not respond in time")
 	errUnauthenticated = errcode.New(errcode.UnauthorizedCluster, "this request requires an authenticated principal")
 )

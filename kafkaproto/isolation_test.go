@@ -256,6 +256,9 @@ var isolationCases = map[int16]isolationCase{
 // groupAPIKeys lists the group APIs. TestGroupEndToEnd covers their tenant isolation.
 var groupAPIKeys = []int16{8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47}
 
+// transactionAPIKeys lists the transaction APIs. Package server tests their tenant isolation.
+var transactionAPIKeys = []int16{24, 25, 26, 27, 28, 65, 66}
+
 // oneRecord is a single-record batch. Each test that uses it must initialize it.
 var oneRecord []byte
 
@@ -317,7 +320,7 @@ func TestTenantIsolation(t *testing.T) {
 	for _, a := range newAPITable(servedAPIs(true)...).sorted {
 		tc, known := isolationCases[a.key]
 		switch {
-		case slices.Contains(groupAPIKeys, a.key) || known && tc.exemption != "":
+		case slices.Contains(groupAPIKeys, a.key), slices.Contains(transactionAPIKeys, a.key), known && tc.exemption != "":
 			continue
 		case !known:
 			t.Errorf("%s (%d) has no entry in isolationCases", a.name, a.key)

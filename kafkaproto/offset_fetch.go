@@ -22,7 +22,8 @@ import (
 //	10  topic ids instead of names
 //
 // A partition without a committed offset returns -1 and no error, even if the group does not exist. A request for all
-// offsets omits deleted and unauthorized topics. Every offset is stable, because there are no transactions.
+// offsets omits deleted and unauthorized topics. With require_stable, a partition that has an offset in an open
+// transaction gets UNSTABLE_OFFSET_COMMIT.
 //
 // Differences from Kafka: duplicate groups and partitions are returned once, so that a request cannot amplify the
 // response.
@@ -38,7 +39,7 @@ func handleOffsetFetch(c *call) {
 	req := c.req.(*kmsg.OffsetFetchRequest)
 	resp := c.emptyResponse().(*kmsg.OffsetFetchResponse)
 	c.conn.awaitOffsetWrites(c.slot)
-	f := offsetFetcher{c: c, image: c.image()}
+	f := offsetFetcher{c: c, image: c.image(), requireStable: req.RequireStable}
 	if c.version < 8 {
 		want := offsetQuery{group: req.Group, all: c.version >= 2 && req.Topics == nil}
 		for i := range req.Topics {
@@ -70,6 +71,22 @@ func handleOffsetFetch(c *call) {
 type offsetFetcher struct {
 	c     *call
 	image *cluster.Image
+
+	requireStable bool
+	unstable      map[groups.TopicPartition]bool // of the current group
+}
+
+// confirm checks that this node is still the coordinator, and finds the group's unstable offsets if required.
+func (f *offsetFetcher) confirm(key groups.Key) error {
+	if !f.requireStable {
+		return f.c.srv.opts.Groups.Confirm(key)
+	}
+	list, err := f.c.srv.opts.Groups.ConfirmStable(key)
+	f.unstable = make(map[groups.TopicPartition]bool, len(list))
+	for _, tp := range list {
+		f.unstable[tp] = true
+	}
+	return err
 }
 
 func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGroup {
@@ -77,7 +94,7 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	out.Group = want.group
 	key, err := f.c.authorizeGroup(want.group, broker.GroupDescribe)
 	if err == nil {
-		err = f.c.srv.opts.Groups.Confirm(key) // a deposed coordinator must not return stale offsets
+		err = f.confirm(key) // a deposed coordinator must not return stale offsets
 	}
 	switch {
 	case err != nil:
@@ -126,6 +143,8 @@ func (f *offsetFetcher) fetchPartitions(
 			switch {
 			case topicErr != nil:
 				part.ErrorCode = f.c.errorCode(topicErr)
+			case t != nil && f.unstable[groups.TopicPartition{Topic: t.ID, Partition: p}]:
+				part.ErrorCode = f.c.kindCode(errcode.UnstableOffsetCommit)
 			case t != nil:
 				o, ok, err := f.c.srv.opts.Groups.Offset(key, t.ID, p)
 				if err != nil {
@@ -158,7 +177,12 @@ func (f *offsetFetcher) fetchAll(key groups.Key) ([]kmsg.OffsetFetchResponseGrou
 			result := kmsg.NewOffsetFetchResponseGroupTopic()
 			result.Topic, result.TopicID = name, list[0].Topic
 			for i := range list[:n] {
-				result.Partitions = append(result.Partitions, committedResult(&list[i]))
+				part := committedResult(&list[i])
+				if f.unstable[groups.TopicPartition{Topic: list[i].Topic, Partition: part.Partition}] {
+					part = uncommittedResult(part.Partition)
+					part.ErrorCode = f.c.kindCode(errcode.UnstableOffsetCommit)
+				}
+				result.Partitions = append(result.Partitions, part)
 			}
 			out = append(out, result)
 		}

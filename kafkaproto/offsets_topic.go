@@ -113,6 +113,9 @@ func (v *offsetsView) appendBatch(out *convertedBatch, h recordbatch.Header, bat
 		if err != nil {
 			return err
 		}
+		if change.Pending {
+			continue
+		}
 		key, value := v.encodeChange(&change)
 		if key == nil {
 			continue

@@ -26,6 +26,8 @@ type Options struct {
 	// Groups is the group coordinator. If it is nil, the group APIs are disabled and FindCoordinator returns an
 	// error.
 	Groups Groups
+	// Transactions is the transaction service. If it is nil, transactional IDs are rejected.
+	Transactions Transactions
 	// SyncMetadata waits until this node has the controller's latest metadata. It is nil on a standalone node.
 	SyncMetadata func(context.Context) error
 	// Quorum describes the controllers. It is nil on a standalone node.

@@ -20,7 +20,8 @@ import (
 //	8   record_errors and error_message
 //	9   flexible
 //	10  CurrentLeader and NodeEndpoints when this broker is not the leader
-//	11, 12  transaction changes only; same encoding
+//	11  TRANSACTION_ABORTABLE
+//	12  partitions are added to the transaction implicitly (KIP-890)
 //	13  topic id instead of name
 //
 // A custom decoder passes batches from the request buffer to the log without copying. Large requests are streamed; see
@@ -29,9 +30,6 @@ import (
 // With acks=all, the response is deferred until each partition's high watermark passes its batch, and the connection
 // keeps reading meanwhile. Partitions that miss the timeout get REQUEST_TIMED_OUT. With acks=0 there is no response,
 // and an error closes the connection.
-//
-// Differences from Kafka: transactions are not supported, so a transactional ID or batch gets
-// TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
 
 // maxProduceParts limits the partitions in a Produce request, because each needs far more memory than its five bytes
 // on the wire.
@@ -97,7 +95,6 @@ var producePool = sync.Pool{New: func() any { return new(produceOp) }}
 
 var (
 	errAcks          = errcode.New(errcode.InvalidRequiredAcks, "acks must be -1, 0 or 1")
-	errTransactional = errcode.New(errcode.UnauthorizedTransactionalID, "transactions are not supported")
 	errCommitTimeout = errcode.New(errcode.QuorumTimeout, "written, but not committed in time")
 )
 
@@ -109,7 +106,11 @@ func handleProduce(c *call) {
 		c.abortMalformed()
 		return
 	}
-	p.appendAll(c, p.admit(c, transactional))
+	if err := p.admit(c); err == nil && transactional {
+		p.appendTransactional(c)
+	} else {
+		p.appendAll(c, err)
+	}
 	p.finish(c)
 }
 
@@ -139,15 +140,11 @@ func newProduce(c *call) *produceOp {
 }
 
 // admit validates the request and waits for its quotas. It returns the error that fails the whole request, or nil.
-func (p *produceOp) admit(c *call, transactional bool) error {
-	switch {
-	case p.acks < -1 || p.acks > 1:
+func (p *produceOp) admit(c *call) error {
+	if p.acks < -1 || p.acks > 1 {
 		return errAcks
-	case transactional:
-		return errTransactional
-	default:
-		return p.awaitQuota(c)
 	}
+	return p.awaitQuota(c)
 }
 
 // finish responds according to acks, either now or when the last batch is committed.

@@ -49,11 +49,14 @@ func (c *conn) readStreamedHeader(size int) (a *api, h wire.RequestHeader, body 
 	if flexible {
 		need++ // an empty tag section
 	}
-	if need > maxStreamedHeaderBytes || in.fill(need) != nil {
+	if need > maxStreamedHeaderBytes || in.fill(need+1) != nil {
 		return nil, h, 0, false
 	}
 	if flexible && in.buffer.b[in.r+need-1] != 0 {
 		return nil, h, 0, false
+	}
+	if first := in.buffer.b[in.r+need]; flexible && first != 0 || !flexible && first != 0xff {
+		return nil, h, 0, false // a transactional request is buffered, so that its partitions are verified together
 	}
 	h.ClientID = in.buffer.b[in.r+fixed:][:max(int(int16(binary.BigEndian.Uint16(in.buffer.b[in.r+fixed-2:]))), 0)]
 	in.r += need
@@ -102,11 +105,10 @@ func (c *conn) streamProduce(a *api, h wire.RequestHeader, size int) error {
 // stream decodes the request and appends each batch as it arrives. Read and decoding errors are left in s.err.
 func (p *produceOp) stream(s *bodyStream, c *call) {
 	flexible := p.api.isFlexible(p.version)
-	n := s.length(flexible, false)
-	s.skip(max(n, 0))
+	s.skip(max(s.length(flexible, false), 0)) // the transactional ID, which is null
 	p.acks = s.int16()
 	p.timeout = time.Duration(s.int32()) * time.Millisecond
-	requestErr := p.admit(c, n >= 0)
+	requestErr := p.admit(c)
 	for range s.count(flexible, 2) {
 		if len(p.topics) >= maxProduceParts {
 			s.fail(wire.ErrMalformed)

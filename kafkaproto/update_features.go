@@ -11,7 +11,7 @@ import (
 //	1  kinds of downgrade, validate_only (KIP-778)
 //	2  no per-feature results
 //
-// ApiVersions advertises no features, so every update gets INVALID_UPDATE_VERSION, like an unknown feature in Kafka.
+// Feature levels follow the metadata version, so every update gets INVALID_UPDATE_VERSION.
 // Updates are atomic, so the error is at the top level in every version.
 
 func handleUpdateFeatures(c *call) {
@@ -25,7 +25,7 @@ func handleUpdateFeatures(c *call) {
 	}
 	if len(req.FeatureUpdates) > 0 {
 		resp.ErrorCode, resp.ErrorMessage = c.errorFields(
-			errcode.Newf(errcode.InvalidUpdateVersion, "unknown feature %.64q", req.FeatureUpdates[0].Feature),
+			errcode.Newf(errcode.InvalidUpdateVersion, "cannot change feature %.64q", req.FeatureUpdates[0].Feature),
 		)
 	}
 	c.reply(resp)

@@ -11,6 +11,16 @@ import (
 // EndTransaction describes a transaction marker, for coordinators that do not depend on package log.
 type EndTransaction = log.EndTransaction
 
+// OpenTransaction is a transaction that has records but no marker in a shard that this node leads.
+type OpenTransaction struct {
+	Shard            ids.ShardID
+	LeaderEpoch      ids.LeaderEpoch
+	ProducerID       int64
+	ProducerEpoch    int16
+	CoordinatorEpoch int32 // the lowest that the shard accepts in a marker
+	Start            ids.Offset
+}
+
 // lastStable returns the first offset that readers of committed transactions may not see.
 func (r *Replica) lastStable() ids.Offset {
 	if r.log == nil {

@@ -57,6 +57,9 @@ var tokenActions = [...]auth.Action{
 
 // Allowed reports whether the token permits action on a resource in its own tenant.
 func (r tokenPermissions) Allowed(action broker.Action, namespace, stream string) bool {
+	if action == broker.TransactionWrite {
+		return r.grants.AllowedTransactions(r.tenant)
+	}
 	if int(action) >= len(tokenActions) {
 		return false
 	}

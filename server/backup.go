@@ -66,6 +66,8 @@ func (s *backupSource) Metadata(ctx context.Context) ([]byte, error) {
 		for i := range t.Partitions {
 			switch id := t.Shard(int32(i)); {
 			case !t.Durable:
+			case t.ID == cluster.TransactionsTopicID:
+				catalog.Transactions = append(catalog.Transactions, backup.LogID{ShardID: id})
 			case t.Internal:
 				catalog.State = append(catalog.State, backup.LogID{ShardID: id})
 			default:
@@ -135,6 +137,9 @@ func (s *backupSource) readLocal(ctx context.Context, id ids.ShardID, from ids.O
 	}
 	if term, err = b.Term(id); err == nil && from == ids.NoOffset {
 		err = term.Barrier(ctx)
+	}
+	if err == nil && from == ids.NoOffset && id.Topic == cluster.TransactionsTopicID {
+		err = s.node.txns.AwaitMarkers(ctx, id.Partition)
 	}
 	if err != nil {
 		return nil, err

@@ -23,12 +23,16 @@ func (n *Node) ensureGroupsTopic(ctx context.Context) error {
 	}
 	topic := cluster.GroupsTopic()
 	topic.ReplicationFactor = int16(n.awaitFoundingBrokers(ctx))
+	return n.createInternalTopic(ctx, topic)
+}
+
+func (n *Node) createInternalTopic(ctx context.Context, topic cluster.NewTopic) error {
 	res, err := n.propose(ctx, cluster.CreateTopics{Topics: []cluster.NewTopic{topic}})
 	if err == nil && len(res.Items) == 1 {
 		err = res.Items[0].Err
 	}
-	if err != nil && n.controller.Image().TopicByID(cluster.GroupsTopicID) == nil { // another node may have created it
-		return fmt.Errorf("create groups topic: %w", err)
+	if err != nil && n.controller.Image().TopicByID(topic.ID) == nil { // another node may have created it
+		return fmt.Errorf("create %s topic: %w", topic.Name, err)
 	}
 	return nil
 }
@@ -84,17 +88,21 @@ func (n *Node) openGroups(ctx context.Context, now func() time.Time) error {
 	return nil
 }
 
-// closeGroups stops the group coordinator while the broker can still write. It must run before the Kafka drain, which
+// closeGroups stops the coordinators while the broker can still write. It must run before the Kafka drain, which
 // would otherwise wait for members blocked in a rebalance.
 func (n *Node) closeGroups(ctx context.Context) {
 	if n.stopMetadataWatch != nil {
 		defer n.stopMetadataWatch()
 	}
+	ctx, cancel := context.WithTimeout(ctx, n.config.Groups.OffsetsCommitTimeout)
+	defer cancel()
+	if n.txns != nil {
+		n.stopTxns()
+		n.txns.Close(ctx)
+	}
 	if n.groups == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.config.Groups.OffsetsCommitTimeout)
-	defer cancel()
 	if err := n.groups.Close(ctx); err != nil {
 		n.logger.Warn("cannot close group coordinator", zap.Error(err))
 	}

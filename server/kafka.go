@@ -17,7 +17,7 @@ func (n *Node) serveKafka(now func() time.Time) (err error) {
 	opts := kafkaproto.Options{
 		Memory: n.memory, Audit: n.audit, CallerOf: callerOf, MaxSessionLifetime: k.MaxSessionLifetime,
 		Broker: n.broker, Pool: n.pool, Logger: n.rootLogger, Registerer: n.registry, Groups: n.groups,
-		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics,
+		DefaultNamespace: k.DefaultNamespace, AutoCreate: k.AutoCreateTopics, Transactions: n.txns,
 		MaxConnections:           n.descriptors.kafkaConnections,
 		MaxConnectionsPerAddress: cmp.Or(k.MaxConnectionsPerIP, -1),
 		AuthTimeout:              k.AuthTimeout,

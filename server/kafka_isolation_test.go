@@ -64,6 +64,13 @@ var isolationCases = map[kmsg.Key]struct {
 	kmsg.DescribeProducers:            {29, 3, 0, nil},
 	kmsg.ListConfigResources:          {},
 	kmsg.DescribeTopicPartitions:      {29, 3, 0, nil},
+	kmsg.AddPartitionsToTxn:           {53, 3, 0, transactional},
+	kmsg.AddOffsetsToTxn:              {53, 49, 0, transactional},
+	kmsg.EndTxn:                       {53, 49, 0, transactional},
+	kmsg.WriteTxnMarkers:              {29, 3, 0, nil},
+	kmsg.TxnOffsetCommit:              {53, 3, 0, transactional},
+	kmsg.DescribeTransactions:         {53, 105, 0, transactional},
+	kmsg.ListTransactions:             {0, 0, 0, transactional},
 }
 
 var userQuota = []any{"Type", "user", "Key", "producer_byte_rate", "Value", 1e9}
@@ -76,14 +83,17 @@ func plantSecrets(s *securedNode, owner *kafkaConn) (snapshot func() []byte) {
 		s.request(kmsg.CreateACLs, 3, "Principal", "User:hidden"),
 		s.request(kmsg.AlterUserSCRAMCredentials, 0, "Name", "hidden"),
 		s.request(kmsg.AlterClientQuotas, 1, slices.Concat(userQuota, []any{"Name", "hidden"})...),
+		s.txnRequest(kmsg.FindCoordinator, 3),
+		s.txnRequest(kmsg.InitProducerID, 4, "TransactionalID", "hidden"),
 	} {
 		owner.want(req, 0)
 	}
+	owner.want(s.txnRequest(kmsg.AddPartitionsToTxn, 3, append(owner.initProducer(), "Topic", "hidden")...), 0)
 	return func() (all []byte) {
 		for _, req := range []kmsg.Request{
 			s.request(kmsg.Fetch, 12), s.request(kmsg.Metadata, 9, "Topics", nil), s.request(kmsg.OffsetFetch, 8),
 			s.request(kmsg.DescribeACLs, 3, "Principal", nil), s.request(kmsg.DescribeUserSCRAMCredentials, 0),
-			s.request(kmsg.DescribeClientQuotas, 1),
+			s.request(kmsg.DescribeClientQuotas, 1), s.txnRequest(kmsg.DescribeTransactions, 0),
 		} {
 			state := owner.want(req, 0).AppendTo(nil)
 			if all = append(all, state...); !bytes.Contains(state, []byte("hidden")) {

@@ -25,6 +25,7 @@ import (
 	"github.com/felixlog/felix/felixproto"
 	"github.com/felixlog/felix/groups"
 	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/groups/txn"
 	"github.com/felixlog/felix/internal/audit"
 	"github.com/felixlog/felix/internal/budget"
 	"github.com/felixlog/felix/internal/buf"
@@ -68,6 +69,8 @@ type Node struct {
 	native     *felixproto.Server  // nil if disabled
 	groups     *groups.Coordinator // nil if the Kafka listener is disabled
 	api        *api.Server         // nil if the API and bootstrap listeners are disabled
+	txns       *txn.Service        // nil without the broker role
+	stopTxns   func()              // stops the orphan check and the peer service
 	verifiers  verifiers
 	access     *access.Authority
 	audit      *audit.Log
@@ -338,6 +341,9 @@ func (n *Node) startBroker(ctx context.Context, self ids.BrokerID, opts nodeOpti
 		if err := n.openGroups(ctx, opts.Now); err != nil {
 			return err
 		}
+	}
+	n.openTransactions(ctx, opts.Now)
+	if len(n.kafkaListeners) > 0 {
 		if err := n.serveKafka(opts.Now); err != nil {
 			return err
 		}

@@ -224,12 +224,6 @@ func errorCode(err error) (code int, unsupported bool) {
 	return -1, false
 }
 
-// supportsTransactions reports whether the server advertises EndTxn.
-func supportsTransactions(t *testing.T) bool {
-	t.Helper()
-	return supportsAPI(t, kmsg.EndTxn)
-}
-
 // supportsAPI reports whether the server advertises api.
 func supportsAPI(t *testing.T, api kmsg.Key) bool {
 	t.Helper()

@@ -111,8 +111,8 @@ func TestConsumersSeeLogAppendTime(t *testing.T) {
 }
 
 // Every client must reach the end of a topic whose first offsets were compacted away. Partition 0 has empty batches,
-// which compaction keeps to preserve each producer's sequence number. Partition 1 has an offset gap. If the server
-// supports transactions, partition 2 ends with a control record.
+// which compaction keeps to preserve each producer's sequence number. Partition 1 has an offset gap. Partition 2
+// ends with a control record.
 func TestConsumeCompactedTopic(t *testing.T) {
 	topic := newTopic(t, 3, map[string]string{
 		"cleanup.policy": "compact", "segment.ms": "1", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": "0",
@@ -138,17 +138,14 @@ func TestConsumeCompactedTopic(t *testing.T) {
 		write(producer(), 0, round)
 		write(one, 1, round)
 	}
-	assign := []int32{0, 1}
-	if supportsTransactions(t) {
-		txn := producer(kgo.TransactionalID("clients-compaction"))
-		if err := txn.BeginTransaction(); err != nil {
-			t.Fatal(err)
-		}
-		write(txn, 2, 0)
-		if err := txn.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
-			t.Fatal(err)
-		}
-		assign = append(assign, 2)
+	assign := []int32{0, 1, 2}
+	txn := producer(kgo.TransactionalID("clients-compaction"))
+	if err := txn.BeginTransaction(); err != nil {
+		t.Fatal(err)
+	}
+	write(txn, 2, 0)
+	if err := txn.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
+		t.Fatal(err)
 	}
 	// Compaction always removes the first round. It keeps the second while the third is in the active segment.
 	var left []string // batches seen by the last poll, logged on failure

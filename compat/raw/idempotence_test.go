@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/felixlog/felix/compat/harness"
 	"github.com/felixlog/felix/compat/raw"
 )
 
@@ -15,13 +14,6 @@ var _ = register(
 		ID:   "admin.describe-producers",
 		What: "DescribeProducers of a partition with an idempotent producer",
 		Want: "0, the producer with epoch 0 and last sequence 9",
-	},
-	Case{
-		ID:        "idempotence.transactional-id",
-		What:      "InitProducerId with a transactional ID",
-		Want:      "rejected immediately with a non-retriable error",
-		WantKafka: "0",
-		Why:       "Felix does not support transactions yet",
 	},
 	Case{ID: "duplicate-batch.twice", What: "batch with sequences 0-9 sent twice", Want: "0 at 0; 0 at 0; log end 10"},
 	Case{
@@ -297,27 +289,4 @@ func TestDescribeProducers(t *testing.T) {
 			p.ActiveProducers[0].ProducerEpoch, p.ActiveProducers[0].LastSequence)
 	}
 	expect(t, "admin.describe-producers", got)
-}
-
-func TestInitProducerIDWithTransactionalID(t *testing.T) {
-	c := dial(t)
-	// Kafka creates its transaction log on the first FindCoordinator for a transactional ID.
-	if server.Kind() == harness.Kafka {
-		find := kmsg.NewPtrFindCoordinatorRequest()
-		find.Version, find.CoordinatorType, find.CoordinatorKeys = 4, 1, []string{"tx"}
-		do[*kmsg.FindCoordinatorResponse](c, find)
-	}
-	id := "tx"
-	req := kmsg.NewPtrInitProducerIDRequest()
-	req.Version, req.TransactionalID, req.TransactionTimeoutMillis = 4, &id, 60000
-	var code int16
-	await(t, "the transaction coordinator to load", func() bool {
-		code = do[*kmsg.InitProducerIDResponse](c, req).ErrorCode
-		return server.Kind() == harness.Felix || code == 0 // Kafka creates its log first
-	})
-	got := codeName(code)
-	if code == 53 || code == 35 || code == 42 {
-		got = "rejected immediately with a non-retriable error"
-	}
-	expect(t, "idempotence.transactional-id", got)
 }

@@ -23,7 +23,7 @@ func listAssignments(c *call) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	from = filter(from, func(s shard) bool { return internal || s.topic.ID != cluster.GroupsTopicID })
+	from = filter(from, func(s shard) bool { return internal || !cluster.IsCoordinatorTopic(s.topic.ID) })
 	if leader != "" {
 		n, exists := c.image.NodeByID(ids.NodeID(leader))
 		from = filter(from, func(s shard) bool { return exists && s.topic.Partitions[s.index].Leader == n.Broker })

@@ -103,8 +103,8 @@ func getReplication(c *call) (response, error) {
 	for range filter(allShards(c.image), h.underReplicated) {
 		out.UnderReplicated++
 	}
-	if t := c.image.TopicByID(cluster.GroupsTopicID); t != nil {
-		out.Internal = len(t.Partitions)
+	for _, t := range c.image.CoordinatorTopics() {
+		out.Internal += len(t.Partitions)
 	}
 	out.Faults, out.Faulty = h.faults()
 	return ok(out), nil

@@ -56,7 +56,7 @@ func (c *call) shardsPage(kind string) (page, iter.Seq[shard], error) {
 
 func allShards(m *cluster.Image) iter.Seq[shard] { return shardsFrom(m, [4]string{}, 0) }
 
-// shardsFrom iterates over the shards of streams, caches and the groups topic, ordered by tenant, namespace, kind, name
+// shardsFrom iterates over the shards of streams, caches and coordinators, ordered by tenant, namespace, kind, name
 // and index. It starts at shard first of the resource whose key begins with start.
 func shardsFrom(m *cluster.Image, start [4]string, first int) iter.Seq[shard] {
 	return func(yield func(shard) bool) {
@@ -78,8 +78,10 @@ func shardsFrom(m *cluster.Image, start [4]string, first int) iter.Seq[shard] {
 // firstShards iterates over shard 0 of each resource. It seeks to start, but may include some earlier resources.
 func firstShards(m *cluster.Image, start [4]string) iter.Seq[shard] {
 	return func(yield func(shard) bool) {
-		if t := m.TopicByID(cluster.GroupsTopicID); t != nil && !yield(shard{topic: t}) {
-			return
+		for _, t := range m.CoordinatorTopics() {
+			if !yield(shard{topic: t}) {
+				return
+			}
 		}
 		for _, tenant := range m.Tenants() {
 			for _, ns := range m.Namespaces(tenant.Name) {

@@ -167,6 +167,34 @@ func (c *Coordinator) Each(visit func(Key, *Transaction)) (err error) {
 	return err
 }
 
+// AwaitMarkers waits until the transactions that a shard has already decided are complete.
+func (c *Coordinator) AwaitMarkers(ctx context.Context, partition int32) error {
+	var pending []<-chan struct{}
+	var stopped func() error
+	if err := c.shards[partition].Do(func(s *shard, _ *projection.Tx) error {
+		stopped = s.ctx.Err
+		for _, e := range s.entries {
+			if e.completed != nil {
+				pending = append(pending, e.completed)
+			}
+		}
+		return nil
+	}); err != nil {
+		return clientError(err)
+	}
+	for _, completed := range pending {
+		select {
+		case <-completed:
+		case <-ctx.Done():
+			return ErrConcurrent
+		}
+	}
+	if stopped() != nil {
+		return ErrNotCoordinator
+	}
+	return nil
+}
+
 // do runs a transition, and repeats it after allocating a producer ID or waiting for markers.
 func (c *Coordinator) do(ctx context.Context, k Key, step func(t *Transaction, newID int64) error) (Transaction, error) {
 	for newID, waited := int64(-1), false; ; {

@@ -10,6 +10,9 @@ type metrics struct {
 
 	commits, aborts, timeouts, markerRetries prometheus.Counter
 	ids, open, oldest                        *prometheus.Desc
+
+	orphans                 prometheus.Counter
+	blocked, blockedSeconds prometheus.Gauge
 }
 
 func newMetrics(r prometheus.Registerer, c *Coordinator) *metrics {
@@ -18,6 +21,9 @@ func newMetrics(r prometheus.Registerer, c *Coordinator) *metrics {
 		return promauto.With(r).NewCounter(prometheus.CounterOpts{Name: prefix + name, Help: help})
 	}
 	gauge := func(name, help string) *prometheus.Desc { return prometheus.NewDesc(prefix+name, help, nil, nil) }
+	sampled := func(name, help string) prometheus.Gauge {
+		return promauto.With(r).NewGauge(prometheus.GaugeOpts{Name: prefix + name, Help: help})
+	}
 	m := &metrics{
 		c:             c,
 		commits:       counter("committed_total", "Transactions committed by this coordinator."),
@@ -27,6 +33,10 @@ func newMetrics(r prometheus.Registerer, c *Coordinator) *metrics {
 		ids:           gauge("ids", "Transactional IDs that this node coordinates."),
 		open:          gauge("open", "Transactions that are ongoing or waiting for their markers."),
 		oldest:        gauge("oldest_open_seconds", "Age of the oldest open transaction, or 0."),
+
+		orphans:        counter("orphans_total", "Open transactions that a partition ended because no coordinator had them."),
+		blocked:        sampled("blocked_partitions", "Partitions led by this node with a transaction open for over 5 seconds."),
+		blockedSeconds: sampled("blocked_seconds", "Longest time that one transaction has blocked such a partition, or 0."),
 	}
 	if r != nil {
 		r.MustRegister(m)

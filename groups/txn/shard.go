@@ -2,6 +2,7 @@ package txn
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -179,7 +180,8 @@ func (s *shard) startMarkers(e *entry, serial ids.Offset) {
 		CoordinatorEpoch: s.epoch, Serial: int64(serial),
 	}
 	s.c.wg.Go(func() {
-		if !s.writeMarkers(e.key, marker, t.Partitions) {
+		done, epochLost := s.writeMarkers(e.key, marker, t.Partitions)
+		if !done {
 			return
 		}
 		// If this fails, the next machine writes the markers again.
@@ -187,6 +189,9 @@ func (s *shard) startMarkers(e *entry, serial ids.Offset) {
 			if current == s {
 				close(e.completed)
 				t.complete()
+				if epochLost {
+					t.retire()
+				}
 				s.put(tx, e.key, t)
 				s.c.metrics.completed(marker.Commit)
 			}
@@ -195,12 +200,13 @@ func (s *shard) startMarkers(e *entry, serial ids.Offset) {
 	})
 }
 
-// writeMarkers retries until all markers are committed. It returns false if the machine stops first.
-func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []ids.ShardID) bool {
+// writeMarkers retries until all markers are committed. done is false if the machine stops first.
+func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []ids.ShardID) (done, epochLost bool) {
 	for backoff := minMarkerBackoff; ; backoff = min(2*backoff, maxMarkerBackoff) {
 		var err error
-		if partitions, err = s.c.opts.WriteMarkers(s.ctx, marker, partitions); len(partitions) == 0 {
-			return true
+		partitions, err = s.c.opts.WriteMarkers(s.ctx, marker, partitions)
+		if epochLost = epochLost || errors.Is(err, errEpochLost); len(partitions) == 0 {
+			return true, epochLost
 		}
 		s.c.metrics.markerRetries.Inc()
 		if backoff < maxMarkerBackoff && 2*backoff >= maxMarkerBackoff {
@@ -210,7 +216,7 @@ func (s *shard) writeMarkers(k Key, marker replica.EndTransaction, partitions []
 		select {
 		case <-time.After(backoff):
 		case <-s.ctx.Done():
-			return false
+			return false, false
 		}
 	}
 }

@@ -219,3 +219,6 @@ func (t *Transaction) complete() {
 		t.State = CompleteAbort
 	}
 }
+
+// retire exhausts the producer's epochs, so that the next InitProducerId allocates a new producer ID.
+func (t *Transaction) retire() { t.Previous, t.Producer.Epoch = t.Producer, math.MaxInt16 }

@@ -78,9 +78,14 @@ func (c *creation) loadPrevious(ctx context.Context, id, clusterID string) error
 	return err
 }
 
-// copyCluster copies the state logs, then the records and then the metadata. Each refers only to what is copied later,
-// so no reference is ahead of its target.
+// copyCluster copies the state logs, the records, the transaction logs and then the metadata. Each refers only to
+// offsets and epochs that are copied later, so no reference is ahead of its target.
 func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, error) {
+	for _, id := range first.Transactions { // an acknowledged commit must be visible in the other logs
+		if _, err := c.read(ctx, id, ids.NoOffset, new(Head)); err != nil {
+			return nil, fmt.Errorf("wait for transaction markers: %w", err)
+		}
+	}
 	copies := map[LogID]*Log{}
 	if err := c.copyLogs(ctx, first.State, "group, queue and cache logs", copies); err != nil {
 		return nil, err
@@ -92,6 +97,11 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 	if err := c.copyLogs(ctx, second.Records, "shards", copies); err != nil {
 		return nil, err
 	}
+	if len(second.Transactions) > 0 {
+		if err := c.copyLogs(ctx, second.Transactions, "transaction logs", copies); err != nil {
+			return nil, err
+		}
+	}
 	last, snapshot, err := c.metadata(ctx)
 	if err != nil {
 		return nil, err
@@ -100,7 +110,7 @@ func (c *creation) copyCluster(ctx context.Context, first Catalog) (*Manifest, e
 		return nil, errors.New("the control API addresses belong to different clusters")
 	}
 	m := &Manifest{Version: formatVersion, ID: c.id, ClusterID: last.ClusterID}
-	for _, id := range slices.Concat(last.State, last.Records) {
+	for _, id := range slices.Concat(last.State, last.Records, last.Transactions) {
 		if l, listed := copies[id]; listed && l == nil {
 			return nil, fmt.Errorf("log %s was reported as deleted, but it exists", id)
 		} else if listed && l.End > 0 {

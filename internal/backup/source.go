@@ -20,6 +20,8 @@ type Catalog struct {
 	// State lists the logs that may refer to offsets in other logs: consumer groups, queues and caches.
 	State   []LogID `json:"state"`
 	Records []LogID `json:"records"`
+	// Transactions lists the coordinators' logs. Reading the Head of one waits for its decided transactions' markers.
+	Transactions []LogID `json:"transactions,omitempty"`
 }
 
 // Head describes a log once all records that were acknowledged before the request are committed. Its payload is the

@@ -64,7 +64,7 @@ func (f Features) RequireReports(t *Topic) bool {
 	return !f.Has(MajorityAck) || t.storesCache() && !f.Has(FencedCaches)
 }
 
-func (t *Topic) storesCache() bool { return t.Internal && t.ID != GroupsTopicID }
+func (t *Topic) storesCache() bool { return t.Internal && !IsCoordinatorTopic(t.ID) }
 
 // Features returns the finalized features.
 func (m *Image) Features() Features { return AllFeatures &^ m.pendingFeatures }

@@ -39,10 +39,10 @@ const (
 // Eligible reports whether the node can be given new replicas.
 func (n Node) Eligible() bool { return n.Available() && !n.Draining }
 
-// CanHost reports whether n has the listeners that a topic needs. A group coordinator needs a Kafka listener, unless no
+// CanHost reports whether n has the listeners that a topic needs. A coordinator needs a Kafka listener, unless no
 // node has one.
 func (m *Image) CanHost(n Node, topic ids.TopicID) bool {
-	return topic != GroupsTopicID || n.KafkaHost != "" ||
+	return !IsCoordinatorTopic(topic) || n.KafkaHost != "" ||
 		!slices.ContainsFunc(m.nodes, func(n Node) bool { return n.KafkaHost != "" && !n.Removed })
 }
 

@@ -46,6 +46,27 @@ const TransactionsPartitions = 16
 // TransactionsTopicID is the fixed ID of the internal topic that stores the state of Kafka transactions.
 var TransactionsTopicID = ids.TopicID{0x66, 0x65, 0x6c, 0x69, 0x78, 0x00, 0x80, 0x00, 0x80, 0x00, 't', 'x', 'n'}
 
+// TransactionsTopic returns the definition of the transactions topic, with replication factor 1. It is created on first
+// use, and requires MetadataV2.
+func TransactionsTopic() NewTopic {
+	t := GroupsTopic() // for its compaction settings
+	t.ID, t.Name, t.Partitions = TransactionsTopicID, "transactions", TransactionsPartitions
+	return t
+}
+
+// IsCoordinatorTopic reports whether id is the groups topic or the transactions topic.
+func IsCoordinatorTopic(id ids.TopicID) bool { return id == GroupsTopicID || id == TransactionsTopicID }
+
+// CoordinatorTopics returns the groups topic and the transactions topic, if they exist.
+func (m *Image) CoordinatorTopics() (list []*Topic) {
+	for _, id := range []ids.TopicID{GroupsTopicID, TransactionsTopicID} {
+		if t := m.TopicByID(id); t != nil {
+			list = append(list, t)
+		}
+	}
+	return list
+}
+
 // CacheTopic returns the definition of the internal topic that stores c.
 func CacheTopic(c *Cache) NewTopic {
 	t := GroupsTopic() // for its compaction settings

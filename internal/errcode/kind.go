@@ -51,6 +51,9 @@ const (
 	TransactionCoordinatorFenced
 	TransactionalIDNotFound
 	OperationNotAttempted
+	UnstableOffsetCommit
+	TransactionAbortable
+	InvalidRegularExpression
 	UnknownProducerID
 	FetchSessionIDNotFound
 	InvalidFetchSessionEpoch
@@ -163,6 +166,9 @@ var table = [kindCount]Info{
 	TransactionCoordinatorFenced: {"transaction_coordinator_fenced", 52, false},
 	TransactionalIDNotFound:      {"transactional_id_not_found", 105, false},
 	OperationNotAttempted:        {"operation_not_attempted", 55, false},
+	UnstableOffsetCommit:         {"unstable_offset_commit", 88, true},
+	TransactionAbortable:         {"transaction_abortable", 120, false},
+	InvalidRegularExpression:     {"invalid_regular_expression", 128, false},
 	UnknownProducerID:            {"unknown_producer_id", 59, false},
 	FetchSessionIDNotFound:       {"fetch_session_id_not_found", 70, true},
 	InvalidFetchSessionEpoch:     {"invalid_fetch_session_epoch", 71, true},

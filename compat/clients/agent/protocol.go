@@ -27,6 +27,10 @@ const (
 	OpCommitted   = "committed"    // return the committed offset of each partition in Assign, or -1
 )
 
+// OpTransact runs three transactions with Topic as their transactional ID, and aborts the second. Transaction i, counted
+// from 1, writes a record to partitions 0 and 1 and commits offset i of partition i-1 for Group.
+const OpTransact = "transact"
+
 // Values of Group.Assignor.
 const (
 	Range             = "range"

@@ -51,6 +51,11 @@ type GroupLibrary interface {
 	Admin(ctx context.Context, req Request) (Response, error)
 }
 
+// TransactionLibrary is implemented by a Library that supports OpTransact.
+type TransactionLibrary interface {
+	Transact(req Request) error
+}
+
 // ErrUnsupported is returned for an operation that the library does not provide.
 var ErrUnsupported = errors.New("operation not supported by the library")
 
@@ -150,6 +155,11 @@ func handle(lib Library, req Request) Response {
 		err = lib.Create(ctx, req)
 	case OpProduce:
 		res.Offsets, err = lib.Produce(ctx, req)
+	case OpTransact:
+		err = ErrUnsupported
+		if lib, ok := lib.(TransactionLibrary); ok {
+			err = lib.Transact(req)
+		}
 	case OpConsume:
 		res.Records, err = lib.Consume(ctx, req)
 	case OpOffsets:

@@ -136,6 +136,21 @@ const operations = {
     if (!created) throw Object.assign(new Error('topic already exists'), { code: 36 })
   }),
 
+  async transact({ topic, group, ...req }) {
+    const producer = client(req).producer({ transactionalId: topic, idempotent: true, maxInFlightRequests: 1 })
+    await producer.connect()
+    try {
+      for (const i of [1, 2, 3]) {
+        const txn = await producer.transaction()
+        await txn.send({ topic, messages: [0, 1].map(partition => ({ partition, value: 'x' })) })
+        await txn.sendOffsets({ consumerGroupId: group.id, topics: [{ topic, partitions: [{ partition: i - 1, offset: String(i) }] }] })
+        await (i === 2 ? txn.abort() : txn.commit())
+      }
+    } finally {
+      await producer.disconnect()
+    }
+  },
+
   async produce(req) {
     const config = req.config || {}
     const idempotent = config['enable.idempotence'] === 'true'

@@ -95,7 +95,7 @@ class Server:
             elif op in ADMIN:
                 req.setdefault("group", {"id": ""})
                 res = self.library.admin(req) or {}
-            elif op in ("metadata", "create", "produce", "consume", "offsets", "watermarks"):
+            elif op in ("metadata", "create", "produce", "consume", "offsets", "watermarks", "transact"):
                 res = getattr(self.library, op)(req) or {}
             else:
                 raise Unsupported("unknown operation " + op)

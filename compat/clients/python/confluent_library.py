@@ -79,6 +79,21 @@ class Library:
             raise TimeoutError(f"{left} records unacknowledged")
         return {"offsets": offsets}
 
+    def transact(self, req):
+        topic, wait = req["topic"], timeout(req)
+        consumer = ck.Consumer(config(req, group_id=req["group"]["id"]))
+        group = consumer.consumer_group_metadata()
+        consumer.close()
+        producer = ck.Producer(config(req, transactional_id=topic))
+        producer.init_transactions(wait)
+        for i, end in enumerate((producer.commit_transaction, producer.abort_transaction, producer.commit_transaction)):
+            producer.begin_transaction()
+            for partition in (0, 1):
+                producer.produce(topic, value=b"x", partition=partition)
+            producer.flush(wait)
+            producer.send_offsets_to_transaction([ck.TopicPartition(topic, i, i + 1)], group, wait)
+            end(wait)
+
     def consumer(self, req):
         # librdkafka requires a group ID even for manual assignment. Nothing is committed.
         return ck.Consumer(config(req, group_id="felix-compat-unused", enable_auto_commit=False, enable_partition_eof=True,

@@ -46,6 +46,7 @@ var descriptions = map[string]string{
 	"auth-renewal":       "Reauthenticate on an open connection (KIP-368)",
 	"security-tools":     "kafka-acls adds, lists and removes ACLs, and kafka-configs manages SCRAM credentials",
 	"tools":              "kafka-topics, -configs, -get-offsets, -console-producer, -console-consumer, -producer-perf-test, -verifiable-producer, -log-dirs",
+	"transactions":       "Commit and abort records and offsets, and read with read_committed; kafka-transactions",
 }
 
 // caseNames returns the sorted names of all test cases.
@@ -204,7 +205,7 @@ func Table(all []*Results) string {
 	for _, c := range first.clients() {
 		var limitations []string
 		for _, n := range caseNames() {
-			// Some limitations show with only one server. For example, only Kafka has transactions.
+			// Some limitations show with only one server.
 			for _, r := range all {
 				if reason := r.Limitations[n][c]; reason != "" {
 					limitations = append(limitations, fmt.Sprintf("%s: %s", n, reason))

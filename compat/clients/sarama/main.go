@@ -74,6 +74,10 @@ func config(req agent.Request) (*sarama.Config, error) {
 		case "enable.idempotence":
 			c.Producer.Idempotent = value == "true"
 			c.Producer.RequiredAcks, c.Net.MaxOpenRequests = sarama.WaitForAll, 1
+		case "isolation.level":
+			if value == "read_committed" {
+				c.Consumer.IsolationLevel = sarama.ReadCommitted
+			}
 		case "fetch.wait.max.ms":
 			ms, err := strconv.Atoi(value)
 			if err != nil {

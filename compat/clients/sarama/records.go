@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -210,3 +211,24 @@ func forward(ctx context.Context, pc sarama.PartitionConsumer, to chan<- *sarama
 }
 
 var errMissingPartition = errors.New("response is missing a requested partition")
+
+func (library) Transact(req agent.Request) error {
+	c, err := config(agent.Request{Config: map[string]string{"enable.idempotence": "true"}})
+	if err != nil {
+		return err
+	}
+	c.Producer.Transaction.ID = req.Topic
+	p, err := sarama.NewSyncProducer([]string{req.Bootstrap}, c)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = p.Close() }()
+	for i, end := range []func() error{p.CommitTxn, p.AbortTxn, p.CommitTxn} {
+		records := []*sarama.ProducerMessage{{Topic: req.Topic}, {Topic: req.Topic, Partition: 1}}
+		offsets := map[string][]*sarama.PartitionOffsetMetadata{req.Topic: {{Partition: int32(i), Offset: int64(i + 1)}}}
+		if err := cmp.Or(p.BeginTxn(), p.SendMessages(records), p.AddOffsetsToTxn(offsets, req.Group.ID), end()); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -127,6 +127,21 @@ func schemaOf(key int16) (requestSchema, bool) {
 		return requestSchema{2, []field{text(), i32(), i64().since(3), i16().since(3)}}, true
 	case 23: // OffsetForLeaderEpoch
 		return requestSchema{4, []field{i32().since(3), array(text(), array(i32(), i32().since(2), i32()))}}, true
+	case 24: // AddPartitionsToTxn
+		return requestSchema{3, []field{text(), i64(), i16(), array(text(), list(i32()))}}, true
+	case 25: // AddOffsetsToTxn
+		return requestSchema{3, []field{text(), i64(), i16(), text()}}, true
+	case 26: // EndTxn
+		return requestSchema{3, []field{text(), i64(), i16(), boolean()}}, true
+	case 27: // WriteTxnMarkers
+		return requestSchema{1, []field{
+			array(i64(), i16(), boolean(), array(text(), list(i32())), i32(), i8().since(2)),
+		}}, true
+	case 28: // TxnOffsetCommit
+		return requestSchema{3, []field{
+			text(), text(), i64(), i16(), i32().since(3), text().since(3), text().since(3),
+			array(text(), array(i32(), i64(), i32().since(2), text())),
+		}}, true
 	case 29: // DescribeAcls
 		return requestSchema{2, []field{i8(), text(), i8(), text(), text(), i8(), i8()}}, true
 	case 30, 31: // CreateAcls, DeleteAcls
@@ -181,6 +196,10 @@ func schemaOf(key int16) (requestSchema, bool) {
 		return requestSchema{0, []field{boolean(), i8().since(1), boolean().since(2)}}, true
 	case 61: // DescribeProducers
 		return requestSchema{0, []field{array(text(), list(i32()))}}, true
+	case 65: // DescribeTransactions
+		return requestSchema{0, []field{list(text())}}, true
+	case 66: // ListTransactions
+		return requestSchema{0, []field{list(text()), list(i64()), i64().since(1), text().since(2)}}, true
 	case 74: // ListConfigResources
 		return requestSchema{0, []field{list(i8()).since(1)}}, true
 	case 75: // DescribeTopicPartitions

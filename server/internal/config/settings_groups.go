@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// GroupsConfig configures the Kafka group coordinator.
+// GroupsConfig configures the Kafka group and transaction coordinators.
 type GroupsConfig struct {
 	MinSessionTimeout, MaxSessionTimeout time.Duration
 	InitialRebalanceDelay                time.Duration // 0 disables the delay
@@ -16,6 +16,8 @@ type GroupsConfig struct {
 	OffsetsRetentionCheck                time.Duration
 	OffsetsCommitTimeout                 time.Duration
 	OffsetMetadataMax                    int
+
+	TransactionMaxTimeout, TransactionalIDExpiry time.Duration
 }
 
 func groupSettings() []setting {
@@ -90,6 +92,23 @@ func groupSettings() []setting {
 			Default: "4096",
 			Doc:     "Maximum size in bytes of the metadata string attached to a committed offset.",
 			bind:    func(c *Config) binding { return bindInt(&c.Groups.OffsetMetadataMax, 1, 32*kib) },
+		},
+		{
+			Key: "kafka.transaction_max_timeout_ms", Env: "FELIX_KAFKA_TRANSACTION_MAX_TIMEOUT_MS", Kind: "ms",
+			Default: "900000",
+			Doc: "Maximum `transaction.timeout.ms` that a producer may request. An open transaction can block " +
+				"`read_committed` consumers and native readers for this long.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.Groups.TransactionMaxTimeout, time.Millisecond, time.Millisecond, 24*day)
+			},
+		},
+		{
+			Key: "kafka.transactional_id_expiration_ms", Env: "FELIX_KAFKA_TRANSACTIONAL_ID_EXPIRATION_MS", Kind: "ms",
+			Default: "604800000",
+			Doc:     "How long an unused transactional ID is kept.",
+			bind: func(c *Config) binding {
+				return bindDuration(&c.Groups.TransactionalIDExpiry, time.Millisecond, time.Second, century)
+			},
 		},
 	}
 }

@@ -61,7 +61,9 @@ func eachChange(batch []byte, apply func(groups.Change)) error {
 		if err != nil {
 			return err
 		}
-		apply(c)
+		if !c.Pending {
+			apply(c)
+		}
 	}
 	return records.Err()
 }

@@ -144,6 +144,9 @@ func (p *Plan) adoptTopic(img *cluster.Image, id ids.TopicID, count int32, o Opt
 		})
 	}
 	topic := cluster.GroupsTopic()
+	if id == cluster.TransactionsTopicID {
+		topic = cluster.TransactionsTopic()
+	}
 	if id != topic.ID {
 		topic = cluster.NewTopic{
 			ID: id, Tenant: o.Tenant, Namespace: cluster.DefaultNamespace, CreateNamespace: true,

@@ -119,6 +119,9 @@ func (p *Plan) planLog(r *log.ShardReport, used *usage) error {
 	if len(lost) > 0 && r.Shard.Topic == cluster.GroupsTopicID {
 		text += ". These held consumer group state: an affected group returns to its previous commit, if it has one"
 	}
+	if len(lost) > 0 && r.Shard.Topic == cluster.TransactionsTopicID {
+		text += ". These held transaction state: an affected transaction is aborted wherever it is still open"
+	}
 	if len(lost) > 0 && r.Shard.Kind == ids.QueueLog {
 		text += ". These held queue state: a queue group may repeat or skip jobs until you rewind it with felixctl queue seek"
 	}

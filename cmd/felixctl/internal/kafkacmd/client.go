@@ -24,7 +24,8 @@ type app struct{ *cli.App }
 // Commands returns the commands that use the Kafka protocol.
 func Commands(shared *cli.App) []*cobra.Command {
 	a := &app{shared}
-	return cli.ForServer(cli.KafkaServer, a.topicCommand(), a.groupCommand(), a.produceCommand(), a.consumeCommand())
+	return cli.ForServer(cli.KafkaServer, a.topicCommand(), a.groupCommand(), a.produceCommand(), a.consumeCommand(),
+		a.txnCommand())
 }
 
 // kafkaClient combines a franz-go client with an admin client that shares its connections.

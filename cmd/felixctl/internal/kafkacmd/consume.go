@@ -11,9 +11,13 @@ import (
 	"github.com/felixlog/felix/cmd/felixctl/internal/recordio"
 )
 
+// Values of --isolation.
+const readCommitted, readUncommitted = "read_committed", "read_uncommitted"
+
 // consumeFlags holds the flags of the consume command.
 type consumeFlags struct {
 	from, format, key, grep string
+	isolation               string
 	partitions              []int32
 	count                   int64
 	exit, hasKey            bool // hasKey is true if --key was given, even as ""
@@ -47,6 +51,9 @@ template with %t topic, %p partition, %o offset, %k key, %s value, %K key size, 
 	fl.StringVar(&f.format, "format", "raw", "record format: raw, offsets, json or a template")
 	fl.StringVarP(&f.key, "key", "k", "", "print only records with this key")
 	fl.StringVar(&f.grep, "grep", "", "print only records whose key or value contains this text")
+	fl.StringVar(&f.isolation, "isolation", readCommitted,
+		"read_committed, or read_uncommitted to include open and aborted transactions")
+	cli.CompleteFlag(consume, "isolation", readCommitted, readUncommitted)
 	cli.CompleteFlag(consume, "format", "raw", "offsets", "json")
 	cli.CompleteFlag(consume, "from", "earliest", "latest")
 	consume.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -63,6 +70,9 @@ func (a *app) consume(ctx context.Context, f *consumeFlags, topic string) error 
 	from, err := recordio.ParsePosition(f.from, time.Now())
 	if err != nil {
 		return err
+	}
+	if f.isolation != readCommitted && f.isolation != readUncommitted {
+		return cli.UsageErrorf("--isolation must be %s or %s", readCommitted, readUncommitted)
 	}
 	if f.count < 0 {
 		return cli.UsageErrorf("--count must not be negative")

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -38,6 +39,15 @@ type consumer struct {
 	// disrupted is set after a fetch error or a leader change. The client may then leave a partition out of its
 	// fetches for a while, so empty responses prove nothing.
 	disrupted bool
+	// skipped is set if records arrived after markProgress. The client does not deliver those that were aborted.
+	skipped atomic.Bool
+}
+
+// OnFetchBatchRead implements kgo.HookFetchBatchRead.
+func (r *consumer) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.FetchBatchMetrics) {
+	if m.NumRecords > 0 {
+		r.skipped.Store(true)
+	}
 }
 
 // start resolves the start offsets and creates the consuming client.
@@ -54,9 +64,13 @@ func (r *consumer) start(ctx context.Context, from recordio.Position) error {
 	if err != nil {
 		return err
 	}
+	isolation := kgo.ReadUncommitted()
+	if r.flags.isolation == readCommitted {
+		isolation = kgo.ReadCommitted()
+	}
 	r.client, err = r.app.connect(setup, kgo.KeepControlRecords(), kgo.KeepRetryableFetchErrors(),
-		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)),
-		kgo.WithHooks(r.monitor), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}))
+		kgo.FetchMaxWait(recordio.PollInterval(r.app.Timeout)), kgo.FetchIsolationLevel(isolation),
+		kgo.WithHooks(r.monitor, r), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.topic: offsets}))
 	return err
 }
 
@@ -82,6 +96,7 @@ func (r *consumer) plan(ctx context.Context, c *kafkaClient, from recordio.Posit
 			ranges[key] = s
 		}
 	}
+	r.stopAtOpenTransactions(ctx, c, ranges)
 	starts, err := resolvePosition(ctx, from, c, r.topic, ranges)
 	if err != nil {
 		return nil, err
@@ -97,6 +112,22 @@ func (r *consumer) plan(ctx context.Context, c *kafkaClient, from recordio.Posit
 		r.leaders[p] = details[r.topic].Partitions[p].Leader
 	}
 	return offsets, nil
+}
+
+// stopAtOpenTransactions lowers the end of each range to its last stable offset, if only committed records are read. If
+// that offset is unavailable, checkIdle finds the end instead.
+func (r *consumer) stopAtOpenTransactions(ctx context.Context, c *kafkaClient, ranges map[partitionKey]logRange) {
+	if r.flags.isolation != readCommitted {
+		return
+	}
+	stable, _ := c.admin.ListCommittedOffsets(ctx, r.topic)
+	for key, s := range ranges {
+		if o, ok := stable.Lookup(key.topic, key.partition); ok && o.Err == nil && 0 <= o.Offset && o.Offset < s.end {
+			r.app.Infof("partition %d has an open transaction at offset %d: see felixctl txn list", key.partition, o.Offset)
+			s.end = o.Offset
+			ranges[key] = s
+		}
+	}
 }
 
 // run polls and prints records until --count or --exit is satisfied, ctx is canceled or a fatal error occurs.
@@ -160,6 +191,7 @@ func (r *consumer) printAll(fetches kgo.Fetches, out *bufio.Writer) error {
 
 // markProgress restarts the idle timeout and the count of empty fetches.
 func (r *consumer) markProgress() {
+	r.skipped.Store(false)
 	r.lastRecordTime, r.fetchBaseline, r.lastFetchErr = time.Now(), r.monitor.FetchCounts(), nil
 }
 
@@ -216,7 +248,10 @@ func (r *consumer) checkIdle(ctx context.Context) error {
 			r.leaders[p], r.disrupted = leader, true
 		}
 	}
-	if !r.disrupted && r.drained() {
+	drained := r.drained()
+	if r.skipped.Load() {
+		r.markProgress()
+	} else if !r.disrupted && drained {
 		return r.verifyEndOffsets(ctx)
 	}
 	if time.Since(r.lastRecordTime) < r.app.Timeout {

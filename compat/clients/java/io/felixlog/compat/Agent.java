@@ -78,6 +78,7 @@ public final class Agent {
             case "metadata" -> Admin.metadata(request, response);
             case "create" -> Admin.create(request);
             case "produce" -> Records.produce(request, response);
+            case "transact" -> Records.transact(request);
             case "consume" -> Records.consume(request, response);
             case "offsets" -> Records.offsets(request, response);
             case "watermarks" -> Records.watermarks(request, response);

@@ -14,6 +14,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetAndTimestamp;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -49,6 +50,28 @@ final class Records {
             ArrayNode offsets = response.putArray("offsets");
             for (Future<RecordMetadata> f : sent) {
                 offsets.add(f.get(Agent.timeoutMs(request), TimeUnit.MILLISECONDS).offset());
+            }
+        }
+    }
+
+    static void transact(JsonNode request) {
+        String topic = request.path("topic").asText();
+        try (var producer = producer(request, "transactional.id", topic);
+                var consumer = new KafkaConsumer<>(Agent.config(request, "group.id", request.at("/group/id").asText()),
+                        new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+            producer.initTransactions();
+            for (int i = 1; i <= 3; i++) {
+                producer.beginTransaction();
+                producer.send(new ProducerRecord<>(topic, 0, null, new byte[1]));
+                producer.send(new ProducerRecord<>(topic, 1, null, new byte[1]));
+                producer.flush();
+                producer.sendOffsetsToTransaction(Map.of(new TopicPartition(topic, i - 1), new OffsetAndMetadata(i)),
+                        consumer.groupMetadata());
+                if (i == 2) {
+                    producer.abortTransaction();
+                } else {
+                    producer.commitTransaction();
+                }
             }
         }
     }

@@ -1,0 +1,49 @@
+package ctl
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+func TestAbortingATransactionUnblocksConsumers(t *testing.T) {
+	addr, flag := startNodeWithRecords(t)
+	cl := newKafkaClient(t, addr, kgo.TransactionalID("pay"), kgo.TransactionTimeout(10*time.Minute),
+		kgo.ProducerBatchCompression(kgo.NoCompression()))
+	defer cl.Close()
+	err := cl.BeginTransaction()
+	for range 5 { // each fills a fetch
+		err = errors.Join(err, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "payments", Value: make([]byte, 600_000)}).FirstErr())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectRun(t, cli.ExitOK, "x\n", []string{"produce", "payments", flag})
+	output := func(args ...string) string { return expectRun(t, cli.ExitOK, "", append(args, flag)).out }
+	consume := func(isolation string) string {
+		return output("consume", "payments", "--exit", "--format=%o", "--isolation", isolation)
+	}
+	if got := consume("read_committed") + "," + consume("read_uncommitted"); got != ",012345" {
+		t.Errorf("read offsets %q", got)
+	}
+	for _, got := range []string{output("txn", "ls"), output("txn", "describe", "pay")} {
+		if !strings.Contains(got, "Ongoing") || !strings.Contains(got, "payments:0") {
+			t.Errorf("got %q", got)
+		}
+	}
+	output("txn", "abort", "pay", "--yes")
+	testutil.Eventually(t, "the abort completes", func() bool { return !strings.Contains(output("txn", "ls"), "pay") })
+	if got := consume("read_committed"); got != "5" {
+		t.Errorf("read offsets %q after the abort", got)
+	}
+	if cl.EndTransaction(t.Context(), kgo.TryCommit) == nil {
+		t.Error("the producer committed the aborted transaction")
+	}
+	expectRun(t, cli.ExitNotFound, "", []string{"txn", "abort", "other", "--yes", flag})
+}

@@ -1,0 +1,126 @@
+package txn
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica"
+	"github.com/felixlog/felix/replica/projection/projectiontest"
+)
+
+// serviceFixture is a Service that leads all coordinator shards and reaches its partitions through Handle. It is also
+// their Participant, and never closes its open transactions.
+type serviceFixture struct {
+	*Service
+	fixture fixture
+	logs    [cluster.TransactionsPartitions]*projectiontest.Log
+	open    []replica.OpenTransaction
+	reject  error
+}
+
+func (s *serviceFixture) OpenTransactions() []replica.OpenTransaction { return slices.Clone(s.open) }
+
+func (s *serviceFixture) WriteMarker(
+	_ context.Context, _ ids.ShardID, _ ids.LeaderEpoch, m replica.EndTransaction,
+) (func() error, error) {
+	if s.fixture.unreachable.Load() {
+		return nil, replica.ErrNotReady
+	}
+	s.fixture.markers <- m
+	return func() error { return s.reject }, nil
+}
+
+func serviceImage(t *testing.T) *cluster.Image {
+	b := cluster.NewBuilder(cluster.NewImage(nil))
+	b.PutNode(cluster.Node{ID: "other", Broker: 2})
+	for id, n := range map[ids.TopicID]int{cluster.TransactionsTopicID: cluster.TransactionsPartitions, {1}: 1} {
+		list := slices.Repeat([]cluster.Partition{{Leader: 2, Replicas: []ids.BrokerID{2}}}, n)
+		if err := b.PutTopic(&cluster.Topic{
+			ID: id, Name: id.String(), Durable: true, Consistency: cluster.ConsistencyLeader, Partitions: list,
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return b.Build(1)
+}
+
+// runService calls test with a transaction that is open in one partition.
+func runService(t *testing.T, test func(context.Context, *serviceFixture, *fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		s, image, ctx := &serviceFixture{}, serviceImage(t), t.Context()
+		for i := range s.logs {
+			s.logs[i] = projectiontest.NewLog()
+		}
+		var lastID atomic.Int64
+		s.Service = NewService(ServiceOptions{
+			Options: Options{
+				Term:          func(id ids.ShardID) (*replica.Term, error) { return s.logs[id.Partition].Term() },
+				NewProducerID: func(context.Context) (int64, error) { return lastID.Add(1), nil },
+			},
+			Self: 1, Image: func() *cluster.Image { return image }, Records: s,
+			Sync: context.Cause, EnsureTopic: context.Cause,
+			Call: func(ctx context.Context, _ cluster.Node, b []byte) ([]byte, error) { return s.Handle(ctx, "", b) },
+		})
+		defer s.Close(ctx)
+		s.Load()
+		synctest.Wait()
+		f := &s.fixture
+		f.t, f.markers = t, make(chan replica.EndTransaction, 10)
+		f.producer = f.must(s.Init(ctx, key, NoProducer, timeoutMs))
+		f.want(errorOf(s.Enlist(ctx, &Enlistment{Key: key, Producer: f.producer, Partitions: partitions, Add: true})), nil)
+		s.open = []replica.OpenTransaction{{Shard: partitions[0], ProducerID: f.producer.ID}}
+		f.want(s.EndOrphans(ctx), nil)
+		if test(ctx, s, f); len(f.markers) > 0 {
+			t.Errorf("unexpected marker %+v", <-f.markers)
+		}
+	})
+}
+
+func TestLostMarkerIsWrittenAgain(t *testing.T) {
+	for _, bump := range []bool{false, true} {
+		runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+			f.want(s.EndOrphans(ctx), nil)
+			f.wantMarker(f.must(s.End(ctx, key, f.producer, true, bump)), true)
+			f.want(s.AwaitMarkers(ctx, ShardOf(key)), nil)
+			f.want(s.EndOrphans(ctx), nil)
+			f.wantMarker(f.producer, bump) // a classic epoch may belong to a later transaction
+		})
+	}
+}
+
+func TestOrphanCheckNeedsEveryCoordinator(t *testing.T) {
+	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+		s.logs[ShardOf(key)].Resign()
+		synctest.Wait()
+		f.want(s.EndOrphans(ctx), ErrNotCoordinator)
+	})
+}
+
+func TestDecidedCommitCannotBeAborted(t *testing.T) {
+	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+		f.unreachable.Store(true)
+		f.must(s.End(ctx, key, f.producer, true, false))
+		f.want(s.EndOrphans(ctx), nil)
+		f.want(s.Abort(ctx, partitions[0], f.producer), ErrInvalidState)
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		f.want(s.AwaitMarkers(ctx, ShardOf(key)), ErrConcurrent)
+	})
+}
+
+func TestProducerIDIsReplacedIfAPartitionHasALaterEpoch(t *testing.T) {
+	runService(t, func(ctx context.Context, s *serviceFixture, f *fixture) {
+		s.reject = errcode.New(errcode.InvalidProducerEpoch, "stale")
+		if next := f.must(s.Init(ctx, key, NoProducer, timeoutMs)); next.ID == f.producer.ID {
+			t.Errorf("got %v, which the partition would reject", next)
+		}
+		f.wantMarker(bumped(f.producer), false)
+	})
+}

@@ -1,0 +1,170 @@
+package groups
+
+import (
+	"cmp"
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/ids"
+	"github.com/felixlog/felix/replica/projection"
+)
+
+// txnOverhead estimates the bytes of a txnProducer or a txnOffset, with their map entries.
+const txnOverhead = 256
+
+// txnTable holds the offsets of a shard's open transactions. It runs ahead of the log.
+type txnTable struct {
+	offsets   map[Key]map[TopicPartition][]txnOffset // in log order, at most one per producer
+	producers map[int64]*txnProducer
+	markers   uint64 // the number of markers in this term
+	forgotten uint64 // the highest lastMarker of an expired producer
+	bytes     int64  // charged to Options.OffsetMemory
+}
+
+type txnOffset struct {
+	offset
+	producer int64
+}
+
+// txnProducer is a producer with an open transaction or a recent marker.
+type txnProducer struct {
+	epoch            int16
+	coordinatorEpoch int32
+	groups           []Key      // of the open transaction; empty if there is none
+	offsets          int        // the number of its entries in txnTable.offsets
+	start            ids.Offset // identifies the open transaction within this term
+
+	lastMarker uint64 // the value of txnTable.markers after its latest marker
+	serial     int64  // of that marker
+	endedAt    time.Time
+}
+
+func newTxnTable() txnTable {
+	return txnTable{offsets: map[Key]map[TopicPartition][]txnOffset{}, producers: map[int64]*txnProducer{}}
+}
+
+// partitions returns the partitions for which a group has transactional offsets, sorted.
+func (t *txnTable) partitions(k Key) []TopicPartition {
+	return slices.SortedFunc(maps.Keys(t.offsets[k]), func(a, b TopicPartition) int {
+		return cmp.Or(a.Topic.Compare(b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
+}
+
+// find returns the index of a producer's offset, or -1.
+func (t *txnTable) find(k Key, tp TopicPartition, producer int64) int {
+	return slices.IndexFunc(t.offsets[k][tp], func(o txnOffset) bool { return o.producer == producer })
+}
+
+func txnOffsetCost(k Key, metadata string) int64 {
+	return int64(txnOverhead + len(k.Group) + len(metadata))
+}
+
+func (s *shard) chargeTxnsLocked(n int64) {
+	s.txns.bytes += n
+	s.c.opts.OffsetMemory.Charge(n)
+}
+
+// txnProducerLocked returns a producer, creating it if necessary.
+func (s *shard) txnProducerLocked(id int64) *txnProducer {
+	p := s.txns.producers[id]
+	if p == nil {
+		p = &txnProducer{}
+		s.txns.producers[id] = p
+		s.chargeTxnsLocked(txnOverhead)
+	}
+	return p
+}
+
+// setTxnOffsetLocked stores o, whose record has offset at, in memory.
+func (s *shard) setTxnOffsetLocked(k Key, tp TopicPartition, o txnOffset, at ids.Offset) {
+	s.unsetTxnOffsetLocked(k, tp, o.producer)
+	if s.txns.offsets[k] == nil {
+		s.txns.offsets[k] = map[TopicPartition][]txnOffset{}
+	}
+	s.txns.offsets[k][tp] = append(s.txns.offsets[k][tp], o)
+	s.chargeTxnsLocked(txnOffsetCost(k, o.metadata()))
+	p := s.txnProducerLocked(o.producer)
+	if p.offsets++; p.offsets == 1 {
+		p.start = at
+	}
+	if !slices.Contains(p.groups, k) {
+		p.groups = append(p.groups, k)
+	}
+}
+
+// unsetTxnOffsetLocked removes a producer's offset from memory, if it exists.
+func (s *shard) unsetTxnOffsetLocked(k Key, tp TopicPartition, producer int64) {
+	i := s.txns.find(k, tp, producer)
+	if i < 0 {
+		return
+	}
+	offsets, p := s.txns.offsets[k], s.txns.producers[producer]
+	s.chargeTxnsLocked(-txnOffsetCost(k, offsets[tp][i].metadata()))
+	if offsets[tp] = slices.Delete(offsets[tp], i, i+1); len(offsets[tp]) == 0 {
+		delete(offsets, tp)
+	}
+	if len(offsets) == 0 {
+		delete(s.txns.offsets, k)
+	}
+	if p.offsets--; p.offsets == 0 {
+		p.groups = nil
+	}
+}
+
+// putTxnRecordLocked queues the record of a transactional offset, or a tombstone if value is nil.
+func (s *shard) putTxnRecordLocked(k Key, tp TopicPartition, producer int64, value []byte) ids.Offset {
+	s.key = binary.AppendVarint(appendOffsetKey(s.key[:0], k, tp.Topic, tp.Partition), producer)
+	s.key[1] = kindTxnOffset
+	at := s.tx.Put(s.key, value)
+	s.tx.ReloadIfRejected()
+	return at
+}
+
+func (s *shard) deleteTxnOffsetLocked(k Key, tp TopicPartition, producer int64) {
+	s.unsetTxnOffsetLocked(k, tp, producer)
+	s.putTxnRecordLocked(k, tp, producer, nil)
+}
+
+// supersedeLocked deletes a partition's transactional offsets, so that their commit cannot undo a later change.
+func (s *shard) supersedeLocked(k Key, tp TopicPartition) {
+	for len(s.txns.offsets[k][tp]) > 0 {
+		s.deleteTxnOffsetLocked(k, tp, s.txns.offsets[k][tp][0].producer)
+	}
+}
+
+func appendTxnOffsetValue(dst []byte, p *txnProducer, o *offset) []byte {
+	dst = binary.AppendVarint(append(dst, valueVersion), int64(p.epoch))
+	return appendOffsetValue(binary.AppendVarint(dst, int64(p.coordinatorEpoch)), o)
+}
+
+// applyTxnOffset loads the record of a transactional offset. It does nothing after the replay.
+func (s *shard) applyTxnOffset(tx *projection.Tx, k recordKey, record *projection.Record) error {
+	if tx != nil {
+		return nil
+	}
+	key, err := parseGroupID(k.groupID)
+	if err != nil {
+		return err
+	}
+	tp := TopicPartition{Topic: k.topic, Partition: k.partition}
+	if record.Value == nil {
+		s.unsetTxnOffsetLocked(key, tp, k.producer)
+		return nil
+	}
+	r := decoder{b: record.Value}
+	if err := r.version(); err != nil {
+		return err
+	}
+	epoch, coordinatorEpoch := r.int32(), r.int32()
+	o, err := parseOffsetValue(r.b)
+	if err != nil || r.bad || epoch < 0 || epoch > math.MaxInt16 {
+		return cmp.Or(err, errBadRecord)
+	}
+	p := s.txnProducerLocked(k.producer)
+	p.epoch, p.coordinatorEpoch = int16(epoch), coordinatorEpoch
+	s.setTxnOffsetLocked(key, tp, txnOffset{o, k.producer}, record.Offset)
+	return nil
+}

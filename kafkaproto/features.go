@@ -1,0 +1,34 @@
+package kafkaproto
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+// features lists the feature levels (KIP-584) that are finalized together with cluster.MetadataV2.
+var features = []struct {
+	name  string
+	level int16
+}{
+	{"transaction.version", 2},
+}
+
+// addFeatures adds the supported and finalized features to an ApiVersions response.
+func (c *call) addFeatures(resp *kmsg.ApiVersionsResponse) {
+	if c.srv.opts.Groups == nil {
+		return
+	}
+	version := c.srv.backend.Image().MetadataVersion()
+	resp.FinalizedFeaturesEpoch = int64(version)
+	for _, f := range features {
+		if c.version >= 4 { // older clients reject a minimum of 0
+			resp.SupportedFeatures = append(resp.SupportedFeatures,
+				kmsg.ApiVersionsResponseSupportedFeature{Name: f.name, MaxVersion: f.level})
+		}
+		if version >= cluster.MetadataV2 {
+			resp.FinalizedFeatures = append(resp.FinalizedFeatures,
+				kmsg.ApiVersionsResponseFinalizedFeature{Name: f.name, MinVersionLevel: f.level, MaxVersionLevel: f.level})
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/felixlog/felix/groups/txn"
+	"github.com/felixlog/felix/internal/budget"
+	"github.com/felixlog/felix/internal/cluster"
+)
+
+const transactionsService = "transactions"
+
+// openTransactions starts the transaction service. A broker without a Kafka listener needs it too, because it can become
+// the leader of a partition with an open transaction.
+func (n *Node) openTransactions(ctx context.Context, now func() time.Time) {
+	opts := txn.ServiceOptions{
+		Options: txn.Options{
+			Term: n.broker.Term, NewProducerID: n.broker.AllocateProducerID,
+			MaxTimeout: n.config.Groups.TransactionMaxTimeout, IDExpiry: n.config.Groups.TransactionalIDExpiry,
+			Memory: n.memory.Share(budget.CommittedOffsets), Logger: n.rootLogger, Registerer: n.registry, Now: now,
+		},
+		Self: n.broker.Self(), Image: n.controller.Image, Sync: n.controller.Sync,
+		EnsureTopic: n.ensureTransactionsTopic, Records: n.broker,
+		Call: func(ctx context.Context, to cluster.Node, request []byte) ([]byte, error) {
+			if n.peers == nil {
+				return nil, txn.ErrNotAvailable
+			}
+			return n.peers.Call(ctx, to.ID, to.PeerAddr, transactionsService, request)
+		},
+	}
+	if n.groups != nil {
+		opts.Offsets = n.groups
+	}
+	n.txns = txn.NewService(opts)
+	stopServing := func() {}
+	if n.peers != nil {
+		stopServing = n.peers.Handle(transactionsService, n.txns.Handle)
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	running.Go(func() { n.txns.Run(ctx) })
+	n.stopTxns = func() {
+		cancel()
+		stopServing()
+		running.Wait()
+	}
+}
+
+// ensureTransactionsTopic creates the internal topic for transaction state if it does not exist. The controller adds any
+// missing replicas later.
+func (n *Node) ensureTransactionsTopic(ctx context.Context) error {
+	image := n.controller.Image()
+	switch {
+	case image.TopicByID(cluster.TransactionsTopicID) != nil:
+		return nil
+	case image.MetadataVersion() < cluster.MetadataV2:
+		return txn.ErrNotAvailable
+	}
+	topic, brokers := cluster.TransactionsTopic(), 0
+	for _, node := range image.Nodes() {
+		if node.Eligible() && node.KafkaHost != "" {
+			brokers++
+		}
+	}
+	topic.ReplicationFactor = int16(min(max(brokers, 1), cluster.GroupsReplicationFactor))
+	return n.createInternalTopic(ctx, topic)
+}
