@@ -18,22 +18,24 @@ func quotaRoutes() []route {
 		},
 		{
 			method: http.MethodPatch, path: tenant, auth: authOperator, perm: "tenant.manage on cluster:*",
-			summary: "Change a tenant's limits (0 removes one)", handle: changeQuota, request: apitypes.QuotaLimits{},
+			summary: "Change a tenant's limits (0 removes one)", handle: patchTenantQuota,
+			request:   apitypes.QuotaLimits{},
 			responses: done, extraErrors: []int{http.StatusConflict},
 		},
 		{
 			method: http.MethodDelete, path: tenant, auth: authOperator, perm: "tenant.manage on cluster:*",
-			summary: "Remove a tenant's limits", handle: changeQuota,
+			summary: "Remove a tenant's limits", handle: deleteTenantQuota,
 			responses: done, extraErrors: []int{http.StatusConflict},
 		},
 		{
 			method: http.MethodPatch, path: namespace, auth: authTenantOrOperator, perm: manageTenant,
-			summary: "Change a namespace's limits (0 removes one)", handle: changeQuota, request: apitypes.QuotaLimits{},
+			summary: "Change a namespace's limits (0 removes one)", handle: patchNamespaceQuota,
+			request:   apitypes.QuotaLimits{},
 			responses: done, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
 			method: http.MethodDelete, path: namespace, auth: authTenantOrOperator, perm: manageTenant,
-			summary: "Remove a namespace's limits", handle: changeQuota,
+			summary: "Remove a namespace's limits", handle: deleteNamespaceQuota,
 			responses: done, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 	}
@@ -67,13 +69,15 @@ func listQuotas(c *call) (response, error) {
 	return ok(apitypes.Quotas{Items: items, Partial: partial}), nil
 }
 
-// changeQuota requires permission on the enclosing scope, so that administrators cannot raise their own quota.
-func changeQuota(c *call) (response, error) {
+func patchTenantQuota(c *call) (response, error)     { return changeQuota(c, c.authorizeOperator) }
+func deleteTenantQuota(c *call) (response, error)    { return changeQuota(c, c.authorizeOperator) }
+func patchNamespaceQuota(c *call) (response, error)  { return changeQuota(c, c.authorizeTenant) }
+func deleteNamespaceQuota(c *call) (response, error) { return changeQuota(c, c.authorizeTenant) }
+
+// changeQuota patches or deletes a quota. authorize checks the enclosing scope, so that administrators cannot raise
+// their own quota.
+func changeQuota(c *call, authorize func() error) (response, error) {
 	scope := cluster.Scope{Tenant: c.params["tenant"], Namespace: c.params["namespace"]}
-	authorize := c.authorizeTenant
-	if scope.Namespace == "" {
-		authorize = c.authorizeOperator
-	}
 	if err := authorize(); err != nil {
 		return response{}, err
 	}
@@ -83,6 +87,9 @@ func changeQuota(c *call) (response, error) {
 	var l apitypes.QuotaLimits
 	if err := c.readBody(&l); err != nil {
 		return response{}, err
+	}
+	if l == (apitypes.QuotaLimits{}) {
+		return response{}, badRequest("nothing to change: specify a limit, such as storage_bytes")
 	}
 	return c.execute(cluster.SetQuota{
 		Scope: scope, PublishBytes: l.PublishBytes, PublishRecords: l.PublishRecords,
