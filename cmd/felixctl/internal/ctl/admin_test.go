@@ -181,7 +181,7 @@ func TestAdminUsageErrors(t *testing.T) {
 		},
 		"few_arguments":     {[]string{"rbac", "grouping", "add", "p:a"}, "ROLE is missing"},
 		"unknown_command":   {[]string{"stream", "lst"}, "did you mean ls"},
-		"no_subcommand":     {[]string{"node", "drain", "n"}, "unknown command"},
+		"no_subcommand":     {[]string{"node", "reboot", "n"}, "unknown command"},
 		"no_namespace_flag": {[]string{"node", "ls", "-n", "x"}, "unknown shorthand"},
 	} {
 		t.Run(name, func(t *testing.T) {

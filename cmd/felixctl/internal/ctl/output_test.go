@@ -35,13 +35,14 @@ var allCommandsScript = []string{
 	"bench latency s# --records 5 --warmup 1", "bench ingest s# --records 5 --warmup 1",
 	"bench fanout s# --records 5 --warmup 1 --fanout 2",
 	"topic create k#", "topic list", "topic describe k#", "topic config k# --set retention.ms=90000",
-	"produce k# hello", "consume k# --exit",
+	"produce k# hello", "consume k# --exit", "txn list",
 	"backup create DIR/b", "backup ls DIR/b", "backup verify DIR/b", "backup prune DIR/b --keep 1 --yes",
 	"group reset-offsets g# --topic k# --to-earliest --execute", "group list", "group describe g#",
 	"group delete-offsets g# --topic k# --yes",
 	"group reset-offsets g# --topic k# --to-earliest --execute", "group delete g# --yes",
 	"node ls", "node info node-1", "shard ls", "cluster status", "placement moves", "placement plan",
-	"placement replication", "controller ls",
+	"placement replication", "controller ls", "features ls", "features finalize metadata_v2 --yes",
+	"quota set default --subscriptions 500", "quota ls", "quota rm default",
 	"rbac policy add role:r# stream:default/default/* stream.publish", "rbac policy ls",
 	"rbac grouping add p:u role:r#", "rbac grouping ls",
 	"rbac grouping rm p:u role:r# --yes", "rbac policy rm role:r# stream:default/default/* stream.publish --yes",
@@ -57,6 +58,7 @@ var allCommandsScript = []string{
 var testedSeparately = []string{
 	"login",                                  // needs an identity provider; see compat/native
 	"node add", "node drain", "node undrain", // TestScaleCluster
+	"txn describe", "txn abort", // TestAbortingATransactionUnblocksConsumers
 	"placement move", "placement cancel", "placement throttle", "placement rebalance",
 	"controller rm", "key activate", "key rm", "placement pause", "placement resume", "node rm", "placement abandon",
 }
