@@ -57,6 +57,7 @@ type Origin struct {
 	Credential string   `json:"cred,omitempty"`   // ID of a user's credential
 	Issuer     string   `json:"idp,omitempty"`    // URL of an identity provider
 	Groups     []string `json:"groups,omitempty"` // values of the provider's groups claim
+	Login      string   `json:"login,omitempty"`  // name under which the token's login can be revoked
 	// Unrestricted means that the perms claim is informational, so permissions that are granted later also apply.
 	Unrestricted bool `json:"all,omitempty"`
 	// RevokedAt is the principal's latest revocation before the token was issued. Any later one revokes the token,

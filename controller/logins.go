@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"crypto/subtle"
 	"slices"
+	"strings"
 
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 )
 
 // revocationSeconds is how long a revocation is kept. It far exceeds the lifetime of the tokens that a server issues.
+// The revocation of a user is kept forever, because it also applies to client certificates.
 const revocationSeconds = 30 * 24 * 60 * 60
 
 // putIssuer stores an issuer. The proposer validates its URLs, because those rules are configurable.
@@ -70,6 +72,9 @@ func createLogin(b *cluster.Builder, c cluster.CreateLogin) error {
 	if b.Current().Tenant(l.Tenant).Issuer(l.Issuer) == nil {
 		return errUnknownIssuer
 	}
+	if c.Authenticated != 0 && c.Authenticated < b.Current().RevokedAt(l.Tenant, l.Principal) {
+		return errcode.Newf(errcode.AuthenticationFailed, "the subject was revoked after the provider issued this token")
+	}
 	if l.Bytes() > cluster.MaxLoginBytes {
 		return errcode.Newf(errcode.InvalidRequest, "the groups and restrictions exceed %d bytes", cluster.MaxLoginBytes)
 	}
@@ -94,7 +99,11 @@ func refreshLogin(b *cluster.Builder, c cluster.RefreshLogin) error {
 	if l == nil {
 		return errLoginEnded
 	}
-	if subtle.ConstantTimeCompare(l.Digest, c.Presented) != 1 || len(c.Next) == 0 {
+	if subtle.ConstantTimeCompare(l.Digest, c.Presented) != 1 {
+		b.DeleteLogin(l)
+		return cmp.Or(revokeLogin(b, l, c.Now), error(errLoginEnded))
+	}
+	if len(c.Next) == 0 {
 		b.DeleteLogin(l)
 		return errLoginEnded
 	}
@@ -104,6 +113,22 @@ func refreshLogin(b *cluster.Builder, c cluster.RefreshLogin) error {
 	return nil
 }
 
+// revokeLogin ends the access tokens and sessions of l. To limit the metadata that one principal can create, it revokes
+// the whole principal after many replays.
+func revokeLogin(b *cluster.Builder, l *cluster.Login, now int64) error {
+	r := cluster.Revocation{Tenant: l.Tenant, Principal: l.RevocationName(), At: now}
+	if len(loginRevocations(b.Current(), l.Tenant, l.Principal)) >= cluster.MaxLoginsPerPrincipal {
+		r.Principal = l.Principal
+	}
+	return revokePrincipal(b, cluster.RevokePrincipal{Revocation: r})
+}
+
+func loginRevocations(m *cluster.Image, tenant, principal string) []*cluster.Revocation {
+	prefix := cluster.LoginRevocationPrefix(principal)
+	return slices.DeleteFunc(slices.Collect(m.Revocations(tenant)),
+		func(r *cluster.Revocation) bool { return !strings.HasPrefix(r.Principal, prefix) })
+}
+
 func revokePrincipal(b *cluster.Builder, c cluster.RevokePrincipal) error {
 	r := &c.Revocation
 	_, err := findTenant(b.Current(), r.Tenant)
@@ -111,7 +136,7 @@ func revokePrincipal(b *cluster.Builder, c cluster.RevokePrincipal) error {
 		return err
 	}
 	for _, old := range slices.Collect(b.Current().Revocations(r.Tenant)) {
-		if old.At < r.At-revocationSeconds {
+		if old.At < r.At-revocationSeconds && !strings.HasPrefix(old.Principal, cluster.UserPrefix) {
 			b.DeleteRevocation(old)
 		}
 	}
@@ -121,5 +146,8 @@ func revokePrincipal(b *cluster.Builder, c cluster.RevokePrincipal) error {
 	}
 	r.At = max(r.At, b.Current().RevokedAt(r.Tenant, r.Principal)+1)
 	b.PutRevocation(r)
+	for _, superseded := range loginRevocations(b.Current(), r.Tenant, r.Principal) {
+		b.DeleteRevocation(superseded)
+	}
 	return nil
 }

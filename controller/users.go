@@ -50,19 +50,30 @@ func alterCredentials(b *cluster.Builder, c cluster.AlterCredentials) error {
 			return errcode.Newf(errcode.ResourceNotFound, "user %.64q has no %s credential", c.Name, m)
 		}
 	}
+	revoked := revokedSecrets(old, &c)
 	for _, m := range cluster.Mechanisms {
-		replaced := slices.ContainsFunc(c.Set, func(n cluster.Credential) bool { return n.Mechanism == m })
-		if replaced || slices.Contains(c.Delete, m) {
-			continue
+		for _, have := range old.CredentialsFor(m) {
+			if !slices.Contains(c.Delete, m) && !slices.ContainsFunc(revoked, have.SameSecret) {
+				u.Credentials = append(u.Credentials, have)
+			}
 		}
-		kept := old.CredentialsFor(m)
-		if c.RetireOld && len(kept) > 1 {
-			kept = kept[1:]
-		}
-		u.Credentials = append(u.Credentials, kept...)
 	}
 	u.Credentials = slices.Concat(u.Credentials, c.Set, c.Add)
 	return putUser(b, u)
+}
+
+// revokedSecrets returns a credential for each secret of u that c revokes.
+func revokedSecrets(u *cluster.User, c *cluster.AlterCredentials) (revoked []cluster.Credential) {
+	switch previous, next := u.Rotation(); {
+	case c.RetireOld:
+		revoked = previous
+	case c.DiscardNew:
+		revoked = next
+	}
+	for _, set := range c.Set {
+		revoked = append(revoked, u.CredentialsFor(set.Mechanism)...)
+	}
+	return revoked
 }
 
 // putUser validates and stores a user.
@@ -100,7 +111,7 @@ func checkCredentials(u *cluster.User) error {
 				cluster.MinIterations, cluster.MaxIterations)
 		case len(same) > 2:
 			return cluster.Conflictf(cluster.ConflictTooManyKeys,
-				"user %s already has two secrets: finish the rotation first", u.Name)
+				"user %s already has two secrets: finish or cancel the rotation first", u.Name)
 		case !bytes.Equal(c.Salt, same[0].Salt) || c.Iterations != same[0].Iterations:
 			return cluster.Conflictf(cluster.ConflictExists, "user %s was changed concurrently: try again", u.Name)
 		}

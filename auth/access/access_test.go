@@ -168,3 +168,34 @@ func TestKeyIDsDoNotLookLikeFlags(t *testing.T) {
 		}
 	}
 }
+
+// Kafka's tools set the password of one mechanism at a time.
+func TestSettingAPasswordRevokesTheOldSecretForAllMechanisms(t *testing.T) {
+	f := newFixture(t)
+	old := f.login("secret")
+	for _, m := range []cluster.Mechanism{cluster.ScramSHA512, cluster.ScramSHA256} {
+		c, err := hashSecret(m, KeyFactors(f.image, "t", "admin", m), m.String(), time.Now())
+		f.check(err)
+		f.apply(cluster.AlterCredentials{Tenant: "t", Name: "admin", Set: []cluster.Credential{c}})
+		if _, err := f.VerifyPassword(t.Context(), Attempt{Tenant: "t", User: "admin"}, "secret"); err == nil {
+			t.Error("the old secret is still accepted")
+		}
+		if _, err := old.Current(); err == nil {
+			t.Error("the old session is still valid")
+		}
+	}
+	for _, m := range cluster.Mechanisms { // separately set passwords are independent, as in Kafka
+		f.login(m.String())
+	}
+}
+
+// A user's revocation also rejects client certificates, which can be valid for years.
+func TestRevocationOfAUserIsNeverForgotten(t *testing.T) {
+	f := newFixture(t)
+	for i, principal := range []string{"user:cert", "subject", "another"} {
+		f.apply(cluster.RevokePrincipal{Revocation: cluster.Revocation{Tenant: "t", Principal: principal, At: int64(i) * 1e8}})
+	}
+	if user, subject := f.image.RevokedAt("t", "user:cert"), f.image.RevokedAt("t", "subject"); user == 0 || subject != 0 {
+		t.Errorf("the user is revoked at %d and the subject at %d, want only the user", user, subject)
+	}
+}

@@ -38,11 +38,13 @@ func KeyFactors(m *cluster.Image, tenant, user string, mechanism cluster.Mechani
 // NewCredentials hashes a secret for every mechanism. The results can coexist with the user's credentials in m.
 func NewCredentials(m *cluster.Image, tenant, user, secret string, now time.Time) ([]cluster.Credential, error) {
 	var list []cluster.Credential
+	secretID := rand.Text()
 	for _, mechanism := range cluster.Mechanisms {
 		c, err := hashSecret(mechanism, KeyFactors(m, tenant, user, mechanism), secret, now)
 		if err != nil {
 			return nil, err
 		}
+		c.ID = fmt.Sprintf("%s.%d", secretID, mechanism)
 		list = append(list, c)
 	}
 	return list, nil

@@ -72,5 +72,6 @@ func isRevoked(m *cluster.Image, id *auth.Identity) bool {
 	user := m.User(id.Tenant, strings.TrimPrefix(id.Principal, cluster.UserPrefix))
 	return m.RevokedAt(id.Tenant, id.Principal) > o.RevokedAt ||
 		o.Credential != "" && !user.HasCredential(o.Credential) ||
+		o.Login != "" && m.RevokedAt(id.Tenant, o.Login) != 0 ||
 		o.Issuer != "" && t.Issuer(o.Issuer) == nil
 }

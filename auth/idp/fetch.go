@@ -61,9 +61,22 @@ func (o Options) checkURL(text string) error {
 // sharedAddresses (RFC 6598) is used for internal networks and cloud metadata services.
 var sharedAddresses = netip.MustParsePrefix("100.64.0.0/10")
 
+// Gateways translate these addresses to IPv4 (RFC 6052 and RFC 8215).
+var (
+	nat64Addresses      = netip.MustParsePrefix("64:ff9b::/96")
+	localNAT64Addresses = netip.MustParsePrefix("64:ff9b:1::/48")
+)
+
+func isPublic(ip netip.Addr) bool {
+	if nat64Addresses.Contains(ip) {
+		ip = netip.AddrFrom4([4]byte(ip.AsSlice()[12:]))
+	}
+	return ip.IsGlobalUnicast() && !ip.IsPrivate() && !sharedAddresses.Contains(ip) && !localNAT64Addresses.Contains(ip)
+}
+
 func (o Options) checkAddress(ip netip.Addr) error {
 	ip = ip.Unmap().WithZone("")
-	if o.AllowPrivate || ip.IsLoopback() || ip.IsGlobalUnicast() && !ip.IsPrivate() && !sharedAddresses.Contains(ip) {
+	if o.AllowPrivate || ip.IsLoopback() || isPublic(ip) {
 		return nil
 	}
 	return fmt.Errorf("%s is not a public address: set FELIX_CONTROLPLANE_OIDC_ALLOW_PRIVATE_IDP to allow it", ip)

@@ -16,3 +16,14 @@ func TestClientDoesNotConnectToPrivateAddresses(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestPrivateAddressesCannotBeReachedThroughNAT64(t *testing.T) {
+	for host, want := range map[string]bool{
+		"64:ff9b::169.254.169.254": false, "64:ff9b::127.0.0.1": false, "64:ff9b:1::10.0.0.1": false,
+		"64:ff9b::8.8.8.8": true,
+	} {
+		if err := (Options{}).checkURL("https://[" + host + "]"); (err == nil) != want {
+			t.Errorf("%s: got %v", host, err)
+		}
+	}
+}

@@ -64,6 +64,7 @@ func IssuerOf(token string) string {
 type Subject struct {
 	Name   string
 	Groups []string
+	Issued int64 // the token's iat claim in Unix seconds, or 0
 }
 
 // Verify checks a token of the issuer. The error matches ErrUnreachable if the provider's keys are unavailable.
@@ -106,6 +107,7 @@ func (v *Verifier) subjectOf(issuer *cluster.Issuer, token *oidc.IDToken) (s Sub
 	if verified, ok := claims["email_verified"]; ok && issuer.SubjectClaim == "email" && fmt.Sprint(verified) != "true" {
 		return s, errors.New("the email address is not verified")
 	}
+	s.Issued = max(0, token.IssuedAt.Unix())
 	groups, isList := claims[issuer.GroupsClaim].([]any)
 	if !isList {
 		groups = []any{claims[issuer.GroupsClaim]}

@@ -16,7 +16,7 @@ import (
 )
 
 // This test calls every endpoint, for existing and missing resources, with no token, a broker token, another tenant's
-// token, insufficient permissions, the minimal permission and an operator token.
+// token, no or insufficient permissions, the minimal permission and an operator token.
 func TestAuthorizationMatrix(t *testing.T) {
 	all := []string{
 		permTenant, permNS, permN2, permStream, permCache, permRBACView, permPolicy, permAssign, permOperator,
@@ -38,6 +38,9 @@ func TestAuthorizationMatrix(t *testing.T) {
 		if exists == (rt.auth == authNone) {
 			t.Errorf("%s: listed in endpoints = %t, want only authenticated routes listed", name, exists)
 		}
+		if exists == slices.Contains(publicRoutes, name) {
+			t.Errorf("%s must be listed in either endpoints or publicRoutes", name)
+		}
 		if !exists {
 			continue
 		}
@@ -56,6 +59,9 @@ func TestAuthorizationMatrix(t *testing.T) {
 				foreign := map[authMode]int{authPathTenant: 401, authAnyTenant: 403, authOperator: 401, authTenantOrOperator: 401}
 				r.expect(foreign[rt.auth], rt.method, path,
 					r.token(other, "tenant.manage:tenant:other", "stream.publish:stream:other/*/*"), body)
+				r.expect(foreign[rt.auth], rt.method, path, r.rbacAdminToken(other), body)
+				r.expect(foreign[rt.auth], rt.method, path, r.token(other, permTenant, permRBACView, permPolicy, permAssign), body)
+				r.expect(403, rt.method, path, exact(r), body)
 				// All other permissions combined must not be sufficient.
 				others := slices.DeleteFunc(slices.Clone(all), func(perm string) bool {
 					return perm == e.perm || rt.auth == authTenantOrOperator && perm == permOperator ||

@@ -35,6 +35,13 @@ const (
 	permNodeManage = "node.manage:cluster:*"
 )
 
+// publicRoutes lists the routes that need no Felix token, so that a new route cannot become public by omission.
+var publicRoutes = []string{
+	"GET /v1/system/live", "GET /v1/system/ready", "GET /v1/system/health", "GET /v1/openapi.json",
+	"GET /v1/tenants/{tenant}/.well-known/jwks.json",
+	"POST /v1/tenants/{tenant}/token/exchange", "POST /v1/tenants/{tenant}/token/refresh",
+}
+
 // endpoints has an entry for every authenticated route.
 var endpoints = map[string]endpoint{
 	"GET /v1/tenants/{tenant}/signing-keys":  {perm: permTenant, ok: 200},
@@ -83,6 +90,9 @@ var endpoints = map[string]endpoint{
 	"DELETE /v1/tenants/{tenant}/users/{user}":       {exists: "u", missing: "x", perm: permTenant, ok: 204, absent: 404},
 	"POST /v1/tenants/{tenant}/users/{user}/secrets": {exists: "u", missing: "x", perm: permTenant, ok: 201, absent: 404},
 	"DELETE /v1/tenants/{tenant}/users/{user}/secrets/previous": {
+		exists: "u", missing: "x", perm: permTenant, ok: 204, absent: 404,
+	},
+	"DELETE /v1/tenants/{tenant}/users/{user}/secrets/next": {
 		exists: "u", missing: "x", perm: permTenant, ok: 204, absent: 404,
 	},
 	"POST /v1/tenants/{tenant}/refresh-tokens/revoke": {body: `{"principal_id":"p:x"}`, perm: permTenant, ok: 200},

@@ -23,6 +23,7 @@ const (
 	codeUnplaceable      = "unplaceable"
 	codeRegionNotAllowed = "region_not_allowed"
 	codeLimitExceeded    = "limit_exceeded"
+	codeLockout          = "own_credential"
 	codeThrottled        = "too_many_attempts"
 	codeUnavailable      = "unavailable"
 	codeDraining         = "draining"

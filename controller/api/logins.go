@@ -39,12 +39,16 @@ func (c *call) startLogin(req *apitypes.TokenRequest) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	cmd := cluster.CreateLogin{Login: l, Now: c.server.opts.Now().Unix()}
-	if _, err := c.propose(cluster.Guarded{Tenant: t.Name, Incarnation: t.Incarnation, Command: cmd}); err != nil {
-		return response{}, err
-	}
+	cmd := cluster.CreateLogin{Login: l, Now: c.server.opts.Now().Unix(), Authenticated: subject.Issued}
 	actor := c.actor()
 	actor.Principal = l.Principal
+	_, err = c.propose(cluster.Guarded{Tenant: t.Name, Incarnation: t.Incarnation, Command: cmd})
+	if errcode.Of(err) == errcode.AuthenticationFailed {
+		c.server.recordFailure(actor, rejectInvalid, err.Error())
+		return response{}, newError(http.StatusUnauthorized, codeUnauthenticated, "%s", err)
+	} else if err != nil {
+		return response{}, err
+	}
 	c.server.opts.Audit.Changed(actor, "login", issuer, zap.String("subject", truncate(subject.Name)))
 	return ok(token), nil
 }
@@ -85,7 +89,7 @@ func (c *call) syncImage() error {
 
 // issueLoginTokens mints an access token and a refresh token, and sets l's digest for the latter.
 func (c *call) issueLoginTokens(l *cluster.Login, req *apitypes.TokenRequest) (apitypes.Token, error) {
-	origin := auth.Origin{Issuer: l.Issuer}
+	origin := auth.Origin{Issuer: l.Issuer, Login: l.RevocationName()}
 	for _, g := range l.Groups {
 		// A directory can report more groups than fit in a token.
 		if hasRules(c.image, l.Tenant, auth.GroupSubject(l.Issuer, g)) {
@@ -138,7 +142,9 @@ func refreshToken(c *call) (response, error) {
 	if l == nil || l.Expires <= c.server.opts.Now().Unix() {
 		return response{}, c.rejectRefresh("", "unknown or expired refresh token")
 	}
-	cmd := cluster.RefreshLogin{Tenant: l.Tenant, Principal: principal, ID: id, Presented: digestOf(secret)}
+	cmd := cluster.RefreshLogin{
+		Tenant: l.Tenant, Principal: principal, ID: id, Presented: digestOf(secret), Now: c.server.opts.Now().Unix(),
+	}
 	var token apitypes.Token
 	problem := "replayed refresh token"
 	if subtle.ConstantTimeCompare(l.Digest, cmd.Presented) == 1 {

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -233,4 +234,42 @@ func TestAddingAnIssuerCannotClaimExistingRules(t *testing.T) {
 		r.expect(403, "POST", issuersPath, r.rbacAdminToken(acme), issuerBody(issuer, "https://attacker.example"))
 		r.expect(201, "POST", issuersPath, r.operatorToken(), issuerBody(issuer, ""))
 	}
+}
+
+func TestReplayEndsTheTokensAndSessionsOfItsLogin(t *testing.T) {
+	r := newProviderFixture(t)
+	stolen, separate := r.login(200, nil), r.login(200, nil)
+	thief := r.refresh(200, stolen).field("felix_token")
+	session, err := r.s.opts.Verifier.Verify(t.Context(), acme, thief)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.refresh(403, stolen)
+	if _, err := session.Current(); err == nil {
+		t.Error("the thief's session is still valid")
+	}
+	r.expect(401, "GET", nsPath, thief, "")
+	r.expect(401, "GET", nsPath, stolen.field("felix_token"), "")
+	r.expect(200, "GET", nsPath, separate.field("felix_token"), "")
+
+	for range cluster.MaxLoginsPerPrincipal { // replays must not grow the metadata without limit
+		login := r.login(200, nil)
+		r.refresh(200, login)
+		r.refresh(403, login)
+	}
+	if n := len(slices.Collect(r.c.Image().Revocations(acme))); n > cluster.MaxLoginsPerPrincipal {
+		t.Errorf("%d revocations are stored", n)
+	}
+	r.expect(401, "GET", nsPath, thief, "")
+}
+
+func TestRevokedSubjectNeedsANewProviderToken(t *testing.T) {
+	r := newProviderFixture(t)
+	kept := object{"iat": r.now.Unix()}
+	r.login(200, kept)
+	r.now = r.now.Add(time.Second)
+	r.expect(200, "POST", "/v1/tenants/acme/refresh-tokens/revoke", r.adminToken(acme),
+		fmt.Sprintf(`{"principal_id":%q}`, auth.ExternalPrincipal(r.provider.URL, "alice")))
+	r.login(401, kept)
+	r.login(200, object{"iat": r.now.Unix()})
 }

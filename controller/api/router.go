@@ -108,7 +108,8 @@ func splitPath(u *url.URL) ([]string, error) {
 		switch {
 		case err != nil, !utf8.ValidString(decoded):
 			return nil, badRequest("path segment %d is not valid percent-encoded UTF-8", i+1)
-		case i == 4 && out[3] == "idp-issuers" && strings.Contains(decoded, "://"): // an issuer is a URL
+		case i == 4 && out[3] == "idp-issuers" && strings.Contains(decoded, "://") && !strings.Contains(decoded, "\x00"):
+			// An issuer is a URL.
 		case strings.ContainsAny(decoded, "/\x00"), decoded == ".", decoded == "..":
 			return nil, badRequest("path segment %d must not be '.' or '..' or contain a slash or NUL", i+1)
 		}

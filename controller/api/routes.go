@@ -185,7 +185,7 @@ func newAPIRoutes() []route {
 			auth: authOperator, perm: "tenant.manage on cluster:*",
 			summary: "Delete a tenant and all of its resources", handle: deleteTenant,
 			responses:   map[int]any{http.StatusNoContent: nil},
-			extraErrors: []int{http.StatusNotFound},
+			extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 
 		{

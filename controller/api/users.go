@@ -2,6 +2,7 @@ package api
 
 import (
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/felixlog/felix/auth"
@@ -36,7 +37,7 @@ func userRoutes() []route {
 		{
 			method: http.MethodDelete, path: users + "/{user}", auth: authTenantOrOperator, perm: managePrincipal,
 			summary: "Delete a user and its access rules, and revoke its tokens and connections", handle: deleteUser,
-			responses: map[int]any{http.StatusNoContent: nil}, extraErrors: []int{http.StatusNotFound},
+			responses: map[int]any{http.StatusNoContent: nil}, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 		{
 			method: http.MethodPost, path: users + "/{user}/secrets", auth: authTenantOrOperator, perm: managePrincipal,
@@ -48,7 +49,13 @@ func userRoutes() []route {
 			method: http.MethodDelete, path: users + "/{user}/secrets/previous",
 			auth: authTenantOrOperator, perm: managePrincipal,
 			summary: "Revoke the previous secret, if any, with its tokens and connections", handle: retireSecret,
-			responses: map[int]any{http.StatusNoContent: nil}, extraErrors: []int{http.StatusNotFound},
+			responses: map[int]any{http.StatusNoContent: nil}, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
+		},
+		{
+			method: http.MethodDelete, path: users + "/{user}/secrets/next",
+			auth: authTenantOrOperator, perm: managePrincipal,
+			summary: "Cancel a rotation, if any, by revoking the newer secret", handle: discardSecret,
+			responses: map[int]any{http.StatusNoContent: nil}, extraErrors: []int{http.StatusNotFound, http.StatusConflict},
 		},
 	}
 }
@@ -169,6 +176,9 @@ func deleteUser(c *call) (response, error) {
 	if err := c.authorizePrincipal(cluster.UserPrefix + c.params["user"]); err != nil {
 		return response{}, err
 	}
+	if u := c.image.User(c.params["tenant"], c.params["user"]); u != nil && c.usesSecret(u.Credentials) {
+		return response{}, lockout("delete the user as another administrator")
+	}
 	return c.execute(cluster.DeleteUser{Tenant: c.params["tenant"], Name: c.params["user"]})
 }
 
@@ -188,5 +198,29 @@ func retireSecret(c *call) (response, error) {
 	if err := c.authorizePrincipal(cluster.UserPrefix + c.params["user"]); err != nil {
 		return response{}, err
 	}
+	if previous, _ := c.image.User(c.params["tenant"], c.params["user"]).Rotation(); c.usesSecret(previous) {
+		return response{}, lockout("authenticate with the new secret, or cancel the rotation if that is lost")
+	}
 	return c.execute(cluster.AlterCredentials{Tenant: c.params["tenant"], Name: c.params["user"], RetireOld: true})
+}
+
+func discardSecret(c *call) (response, error) {
+	if err := c.authorizePrincipal(cluster.UserPrefix + c.params["user"]); err != nil {
+		return response{}, err
+	}
+	if _, next := c.image.User(c.params["tenant"], c.params["user"]).Rotation(); c.usesSecret(next) {
+		return response{}, lockout("authenticate with the previous secret, or finish the rotation")
+	}
+	return c.execute(cluster.AlterCredentials{Tenant: c.params["tenant"], Name: c.params["user"], DiscardNew: true})
+}
+
+// usesSecret reports whether the caller authenticated with the secret of one of the credentials.
+func (c *call) usesSecret(list []cluster.Credential) bool {
+	o := c.identity.Origin
+	return o != nil && slices.ContainsFunc(list, cluster.Credential{ID: o.Credential}.SameSecret)
+}
+
+// lockout rejects a request that would revoke its own credential, which may be that of the last administrator.
+func lockout(remedy string) error {
+	return newError(http.StatusConflict, codeLockout, "this would revoke the credential that you are using: %s", remedy)
 }

@@ -168,3 +168,29 @@ func TestAuditLogNamesPrincipalsButNotSecrets(t *testing.T) {
 		t.Error("the log or the metadata contains the secret")
 	}
 }
+
+func TestLostSecretDoesNotLockOutItsUser(t *testing.T) {
+	r := newFixture(t)
+	old := r.expect(201, "POST", usersPath, r.rbacAdminToken(acme),
+		`{"name":"app","permissions":["`+permTenant+`"]}`).field("secret")
+	self := r.userToken(200, old, forAPI)
+	lost := r.expect(201, "POST", usersPath+"/app/secrets", self, "").field("secret")
+	r.expect(409, "DELETE", usersPath+"/app/secrets/previous", self, "")
+	r.expect(409, "DELETE", usersPath+"/app/secrets/next", r.userToken(200, lost, forAPI), "")
+	r.expect(409, "DELETE", usersPath+"/app", self, "")
+	for range 2 { // a retry must not revoke the remaining secret
+		r.expect(204, "DELETE", usersPath+"/app/secrets/next", self, "")
+	}
+	r.userToken(401, lost, forAPI)
+	next := r.expect(201, "POST", usersPath+"/app/secrets", self, "").field("secret")
+	r.expect(204, "DELETE", usersPath+"/app/secrets/previous", r.userToken(200, next, forAPI), "")
+	r.userToken(401, old, forAPI)
+}
+
+func TestOperatorCannotDeleteItsOwnTenant(t *testing.T) {
+	r := newFixture(t)
+	secret := r.expect(201, "POST", usersPath, r.operatorToken(),
+		`{"name":"app","permissions":["`+permOperator+`"]}`).field("secret")
+	r.expect(409, "DELETE", "/v1/tenants/acme", r.userToken(200, secret, forAPI), "")
+	r.expect(204, "DELETE", "/v1/tenants/other", r.userToken(200, secret, forAPI), "")
+}

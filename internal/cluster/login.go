@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"iter"
 	"slices"
 )
@@ -63,6 +65,15 @@ type Login struct {
 func (l *Login) Bytes() int {
 	return textBytes(l.Tenant, l.Principal, l.ID, l.Issuer) + textBytes(l.Groups...) + len(l.Request) + len(l.Digest)
 }
+
+// RevocationName returns the principal of a Revocation that affects only this login. Access tokens contain it, so it
+// does not reveal the ID, which is enough to end the login.
+func (l *Login) RevocationName() string {
+	return fmt.Sprintf("%s%.12x", LoginRevocationPrefix(l.Principal), sha256.Sum256([]byte(l.ID)))
+}
+
+// LoginRevocationPrefix starts the RevocationName of each login of a principal.
+func LoginRevocationPrefix(principal string) string { return "login:" + principal + ":" }
 
 func (l *Login) compareKey(o *Login) int {
 	return compareNames(l.Tenant, o.Tenant, l.Principal, o.Principal, l.ID, o.ID)
@@ -133,13 +144,17 @@ type DeleteIssuer struct{ Tenant, URL string }
 type CreateLogin struct {
 	Login Login
 	Now   int64
+	// Authenticated is when the provider issued its token, or 0 if that is unknown. The command fails with
+	// AuthenticationFailed if the principal was revoked later.
+	Authenticated int64
 }
 
 // RefreshLogin replaces a login's digest with Next. If Presented is not the current digest or Next is empty, it
-// deletes the login instead and fails with ResourceNotFound.
+// deletes the login instead and fails with ResourceNotFound. A wrong digest also revokes the login's access tokens.
 type RefreshLogin struct {
 	Tenant, Principal, ID string
 	Presented, Next       []byte
+	Now                   int64
 }
 
 // RevokePrincipal stores a revocation and deletes the principal's logins.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"iter"
 	"slices"
+	"strings"
 )
 
 // User limits, enforced by the controller. Users also count toward MaxRuleBytes.
@@ -44,6 +45,7 @@ func (m Mechanism) String() string { return fmt.Sprintf("SCRAM-SHA-%d", 8*m.KeyB
 // Credential is the salted hash of a secret for one mechanism (RFC 5802).
 type Credential struct {
 	// ID is random. Sessions and tokens refer to it, so they do not survive the re-creation of their user.
+	// The IDs of credentials that were generated from one secret are equal up to a dot.
 	ID         string
 	Mechanism  Mechanism
 	Salt       []byte
@@ -51,6 +53,13 @@ type Credential struct {
 	StoredKey  []byte
 	ServerKey  []byte
 	Created    int64 // Unix seconds
+}
+
+// SameSecret reports whether c and o are known to be hashes of one secret.
+func (c Credential) SameSecret(o Credential) bool {
+	a, _, _ := strings.Cut(c.ID, ".")
+	b, _, _ := strings.Cut(o.ID, ".")
+	return a == b
 }
 
 // Format prints only the ID, to keep the keys out of logs.
@@ -74,6 +83,16 @@ func (u *User) CredentialsFor(m Mechanism) []Credential {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(u.Credentials), func(c Credential) bool { return c.Mechanism != m })
+}
+
+// Rotation returns the older and the newer credential of each mechanism that has two.
+func (u *User) Rotation() (previous, next []Credential) {
+	for _, m := range Mechanisms {
+		if list := u.CredentialsFor(m); len(list) > 1 {
+			previous, next = append(previous, list[0]), append(next, list[1])
+		}
+	}
+	return previous, next
 }
 
 // HasCredential reports whether the user exists and has the credential.
@@ -131,7 +150,8 @@ type AlterCredentials struct {
 	Create       bool         // create the user if it does not exist
 	Delete       []Mechanism  // remove all credentials of these mechanisms; fails if there are none
 	RetireOld    bool         // keep only the newest credential of each mechanism
-	Set          []Credential // replace all credentials of the same mechanism
+	DiscardNew   bool         // undo the Add of a rotation in progress
+	Set          []Credential // replace the secrets of the same mechanism, which revokes them for all mechanisms
 	Add          []Credential // keep the current credential valid too; fails if a rotation is in progress
 }
 

@@ -152,24 +152,30 @@ func (a *app) userShowCommand() *cobra.Command {
 }
 
 func (a *app) userRotateCommand() *cobra.Command {
-	var finish bool
+	var finish, cancel bool
 	var file string
 	cmd := &cobra.Command{
 		Use: "rotate NAME", Short: "Replace a user's secret without downtime", Args: cli.ExactArgs(1),
 		Long: `Generate a second secret for a user. Both secrets work until you run the command again with --finish,
-which revokes the previous secret and the tokens and connections that use it.`,
+which revokes the previous secret and the tokens and connections that use it. If the new secret
+is lost, use --cancel and start again.`,
 		Example: "  felixctl user rotate shop --secret-out shop.secret\n  felixctl user rotate shop --finish",
 	}
 	cmd.Flags().BoolVar(&finish, "finish", false, "revoke the previous secret")
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "revoke the new secret and keep the previous one")
 	cmd.Flags().StringVar(&file, "secret-out", "", secretOutUsage)
-	cmd.MarkFlagsMutuallyExclusive("finish", "secret-out")
+	cmd.MarkFlagsMutuallyExclusive("finish", "cancel", "secret-out")
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		name, path := args[0], a.targetPath(c, "users", args[0], "secrets")
-		if finish {
-			if err := c.Do(ctx, http.MethodDelete, path+"/previous", nil, nil); err != nil {
+		if finish || cancel {
+			revoked, kept := "/previous", "newest"
+			if cancel {
+				revoked, kept = "/next", "oldest"
+			}
+			if err := c.Do(ctx, http.MethodDelete, path+revoked, nil, nil); err != nil {
 				return lookupError("user", name, err)
 			}
-			return a.PrintDone(map[string]string{"name": name}, "only the newest secret of user %s is valid", name)
+			return a.PrintDone(map[string]string{"name": name}, "only the %s secret of user %s is valid", kept, name)
 		}
 		if err := a.requestSecret(ctx, c, path, nil, file); err != nil {
 			return lookupError("user", name, err)

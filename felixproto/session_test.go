@@ -1,0 +1,164 @@
+package felixproto
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/felixlog/felix/auth"
+	"github.com/felixlog/felix/felixproto/wire"
+	"github.com/felixlog/felix/groups/queue"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/testutil"
+)
+
+// isolationResponses are the responses to a request for a resource of tenant t1.
+type isolationResponses struct{ withoutPermissions, otherTenant string }
+
+var alwaysForbidden = isolationResponses{"forbidden", "forbidden"}
+
+// isolationTable has an entry for every request type.
+var isolationTable = map[string]isolationResponses{
+	"auth":      {"invalid_request", "invalid_request"},
+	"extension": {"unsupported", "unsupported"},
+
+	// The protocol requires no permission for these requests.
+	"topology":      {"topology_view", "topology_view"},
+	"stream_shards": {"stream_shards_view", "forbidden"},
+	"cache_shards":  {"cache_shards_view", "forbidden"},
+	"shard_owners":  {"shard_owners_view", "forbidden"},
+
+	"publish": alwaysForbidden, "publish_batch": alwaysForbidden, "publish_idempotent": alwaysForbidden,
+	"publish_if": alwaysForbidden, "commit": alwaysForbidden, "state_get": alwaysForbidden,
+	"subscribe": alwaysForbidden, "stream_read": alwaysForbidden, "offset_for_time": alwaysForbidden,
+	"producer_init": alwaysForbidden, "shard_inspect": alwaysForbidden, "subscriptions_list": alwaysForbidden,
+
+	"cache_put": alwaysForbidden, "cache_get": alwaysForbidden, "cache_delete": alwaysForbidden,
+	"cache_put_if": alwaysForbidden, "cache_delete_if": alwaysForbidden, "cache_watch": alwaysForbidden,
+	"counter_add": alwaysForbidden, "counter_get": alwaysForbidden,
+
+	"group_poll": alwaysForbidden, "group_ack": alwaysForbidden, "group_ack_batch": alwaysForbidden,
+	"group_nack": alwaysForbidden, "group_extend": alwaysForbidden, "group_dead_letter": alwaysForbidden,
+	"group_dead_letters": alwaysForbidden, "group_discard": alwaysForbidden, "group_redrive": alwaysForbidden,
+	"group_seek": alwaysForbidden, "group_describe": alwaysForbidden, "group_delete": alwaysForbidden,
+}
+
+// anyRequest returns a frame with the required fields of all request types.
+func anyRequest(kind, tenant, name string) []byte {
+	return jsonFrame(fmt.Sprintf(`{"type":%q,"tenant_id":%q,"namespace":"default","stream":%[3]q,"cache":%[3]q,
+		"name":%[3]q,"kind":"stream","shard":0,"request_id":1,"token":"admin","ack":"per_message","key":"eA==",
+		"payload":"eA==","payloads":["eA=="],"value":"eA==","entity_key":"eA==","event":"eA==","producer_id":1,
+		"sequence":0,"expected_offset":0,"condition":"absent","version":1,"delta":1,"from":0,"at_micros":0,"group":"g",
+		"offset":0,"offsets":[0],"attempts":1,"extend_ms":1,"max_records":1,"start":"earliest"}`, kind, tenant, name))
+}
+
+func TestIsolationTableListsEveryRequest(t *testing.T) {
+	found := map[string]bool{}
+	for _, m := range regexp.MustCompile(`"(\w+)"`).FindAllStringSubmatch(testutil.ReadFile(t, "wire/message.go"), -1) {
+		if _, err := wire.ParseRequest([]byte(`{"type":` + m[0] + `}`)); errors.As(err, new(*wire.UnknownTypeError)) {
+			continue
+		}
+		found[m[1]] = true
+		if _, listed := isolationTable[m[1]]; !listed {
+			t.Errorf("isolationTable lacks %s", m[1])
+		}
+	}
+	if len(found) != len(isolationTable) {
+		t.Errorf("the parser has %d request types, and the table %d", len(found), len(isolationTable))
+	}
+}
+
+// outcomeOf returns the error code of a response, or else its type.
+func outcomeOf(m wire.Message) string {
+	if code, _ := responseCode(m); code != "" && !strings.HasPrefix(code, "*") {
+		return code
+	}
+	return wire.TypeOf(m)
+}
+
+func TestEveryRequestWithoutPermissionsAndAsAnotherTenant(t *testing.T) {
+	r := newTestServer(t, testOptions{server: func(o *Options) {
+		o.Queues = new(queue.Service) // no request may reach it
+		o.Verifier = &fakeVerifier{grants: map[string][]string{
+			"t1/caller": {}, "t2/caller": {"tenant.manage:tenant:t2", "tenant.manage:tenant:t1"},
+		}}
+	}})
+	r.createStream("demo", 1, true)
+	r.createCache(wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "demo"}, 1)
+	c := r.connect()
+	streams := map[string]*testStream{}
+	for _, tenant := range []string{"t1", "t2"} {
+		s := c.openAs(tenant, "caller", defaultFlags, allFeatures)
+		streams[tenant] = s
+		for _, name := range []string{"demo", "missing"} {
+			s.publish(1, name, "x")
+			if ack := s.ack(); ack.Code != wire.CodeForbidden {
+				t.Errorf("binary publish to %s by %s: %+v", name, tenant, ack)
+			}
+		}
+	}
+	for kind, want := range isolationTable {
+		// check also verifies that the response does not reveal whether the resource exists.
+		check := func(caller, tenant, want string, hidden bool) {
+			s := streams[caller]
+			s.write(anyRequest(kind, tenant, "demo"))
+			existing := s.message()
+			s.write(anyRequest(kind, tenant, "missing"))
+			a, b := wire.AppendMessage(nil, existing), wire.AppendMessage(nil, s.message())
+			if want != "" && outcomeOf(existing) != want || hidden && string(a) != string(b) {
+				t.Errorf("%s by %s in %s: want %q, got %q and, for a missing resource, %q", kind, caller, tenant, want, a, b)
+			}
+		}
+		check("t1", "t1", want.withoutPermissions, want.withoutPermissions == "forbidden")
+		check("t2", "t1", want.otherTenant, want.otherTenant == "forbidden")
+		check("t2", "t2", "", want.otherTenant == "forbidden") // the name must not resolve to t1's resource
+	}
+}
+
+// revocableVerifier returns identities that are valid until revoked is set.
+type revocableVerifier struct {
+	Verifier
+	revoked atomic.Bool
+}
+
+type sessionFunc func() (*auth.Identity, error)
+
+func (f sessionFunc) Current() (*auth.Identity, error) { return f() }
+
+func (v *revocableVerifier) Verify(ctx context.Context, tenant, token string) (*auth.Identity, error) {
+	id, err := v.Verifier.Verify(ctx, tenant, token)
+	if err == nil {
+		id.Session = sessionFunc(func() (*auth.Identity, error) {
+			if v.revoked.Load() {
+				return nil, auth.ErrRevoked
+			}
+			return id, nil
+		})
+	}
+	return id, err
+}
+
+func TestIdleSubscriberIsNotifiedOfRevocation(t *testing.T) {
+	v := new(revocableVerifier)
+	r := newTestServer(t, testOptions{server: func(o *Options) { v.Verifier, o.Verifier = o.Verifier, v }})
+	r.createStream("demo", 1, true)
+	c := r.connect()
+	s := c.open("reader")
+	s.send(&wire.Subscribe{StreamScope: scope("demo")})
+	events := c.eventStream(expect[*wire.Subscribed](s).SubscriptionID)
+	v.revoked.Store(true)
+	r.meta.change(func(b *cluster.Builder) { b.PutRevocation(&cluster.Revocation{Tenant: "t1", Principal: "reader"}) })
+	if got := outcomeOf(s.message()); got != "revoked" {
+		t.Errorf("the control stream ended with %s", got)
+	}
+	s.expectEnd()
+	if _, _, err := events.batch(); !errors.As(err, new(*quic.StreamError)) {
+		t.Errorf("the event stream ended with %v, want a reset", err)
+	}
+}
