@@ -200,3 +200,5 @@ func retryOnEINTR(call func() error) error {
 		}
 	}
 }
+
+var _ VolumeFS = OS{}

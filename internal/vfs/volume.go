@@ -22,7 +22,6 @@ type Volume interface {
 }
 
 var (
-	_ VolumeFS = OS{}
 	_ VolumeFS = (*Mem)(nil)
 	_ VolumeFS = (*Fault)(nil)
 )

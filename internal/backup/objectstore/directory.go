@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/renameio/v2"
-
 	"github.com/felixlog/felix/internal/vfs"
 )
 
@@ -22,7 +20,7 @@ func (d *directory) Put(_ context.Context, name string, data []byte) error {
 	if err := vfs.MkdirAllSync(dir); err != nil {
 		return err
 	}
-	if err := renameio.WriteFile(file, data, 0o600, renameio.WithTempDir(dir)); err != nil {
+	if err := replaceFile(dir, file, data); err != nil {
 		return err
 	}
 	return vfs.OS{}.SyncDir(dir)

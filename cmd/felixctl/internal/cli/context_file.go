@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
 )
 
@@ -168,15 +167,19 @@ func (f *ContextFile) Save() error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("write contexts: %w", err)
 	}
-	// renameio.WriteFile would keep the mode of an existing file, which may be too permissive for tokens.
-	t, err := renameio.NewPendingFile(path, renameio.WithTempDir(dir), renameio.WithStaticPermissions(0o600))
+	// The new file is private, because the mode of an existing one may be too permissive for tokens.
+	t, err := os.CreateTemp(dir, ".contexts-*")
 	if err != nil {
 		return fmt.Errorf("write contexts: %w", err)
 	}
-	if _, err = t.WriteString(strings.Join(f.lines, "")); err == nil {
-		err = t.CloseAtomicallyReplace()
+	_, err = t.WriteString(strings.Join(f.lines, ""))
+	if err = errors.Join(err, t.Sync(), t.Close()); err == nil {
+		err = os.Rename(t.Name(), path)
 	}
-	return WithOp("write contexts", errors.Join(err, t.Cleanup()))
+	if err != nil {
+		err = errors.Join(err, os.Remove(t.Name()))
+	}
+	return WithOp("write contexts", err)
 }
 
 // ContextFromFlags builds a context from the flags of cmd. If from names a context file, the flags are applied on top
