@@ -247,3 +247,46 @@ func TestStreamIsRecreatedWhileItsLeaderIsDown(t *testing.T) {
 		c.await("removal of the old stream", func() bool { return !(*storage)(c.nodes[1].b).Exists(old.Shard(0)) })
 	})
 }
+
+func TestProducerSequencesSurviveFailover(t *testing.T) {
+	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+		publish := func() PublishResult {
+			n, shard := s.leader()
+			return n.publishIdempotent(t, shard, producerID(testCaller, 1), 0, "v")
+		}
+		s.converge() // broker 1 leads
+		first := publish()
+		s.must(first.Err)
+		s.failOver()
+		s.await("another leader", func() bool { return s.partition().Leader > 1 })
+		if again := publish(); again.Err != nil || !again.Duplicate || again.Offset != first.Offset {
+			t.Errorf("got %+v after %+v", again, first)
+		}
+	})
+}
+
+func TestUncommittedRecordStaysHiddenAfterRestartAndFailover(t *testing.T) {
+	runCache(t, cluster.ConsistencyQuorum, func(t *testing.T, s *projectionSim) {
+		s.converge() // broker 1 leads
+		n, shard := s.leader()
+		s.disconnect(1, partitioned)
+		if err := (<-n.publish(t, shard, OnCommit, "uncommitted")).Err; errcode.Of(err) != errcode.QuorumTimeout {
+			t.Fatalf("got %v, want a timeout", err)
+		}
+		s.stopProcess(1)
+		s.hosts[1].state.Store(connected) // a broker must see its own registration
+		s.startProcess(1)
+		s.disconnect(1, partitioned)
+		if _, err := s.nodes[1].b.AwaitShard(t.Context(), s.id, time.Time{}); err == nil {
+			t.Error("the restarted leader serves without a majority")
+		}
+		s.failOver()
+		s.write()
+		s.hosts[1].state.Store(connected)
+		s.setUnreachable(ids.NoBroker)
+		s.converge()
+		if _, shard = s.leader(); slices.Contains(readValues(t, shard, 0), "uncommitted") {
+			t.Error("the record is readable after its leader returned")
+		}
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/felixlog/felix/client"
+	"github.com/felixlog/felix/internal/testutil"
 	"github.com/felixlog/felix/server/servertest"
 )
 
@@ -22,8 +23,11 @@ type udpPath struct {
 	wg       sync.WaitGroup
 }
 
-// connectThroughPath starts a server and a client that talk only through a udpPath. Their idle timeouts never expire.
-func connectThroughPath(t *testing.T, onConnection func(string, error)) (*testServer, *client.Client, *udpPath) {
+// connectThroughPath starts a server and a client that talk only through a udpPath. By default, their idle timeouts
+// never expire.
+func connectThroughPath(
+	t *testing.T, onConnection func(string, error), options ...func(*client.Config),
+) (*testServer, *client.Client, *udpPath) {
 	t.Helper()
 	front, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(t, err)
@@ -39,6 +43,9 @@ func connectThroughPath(t *testing.T, onConnection func(string, error)) (*testSe
 	p.wg.Go(func() { p.serve(target) })
 	return s, s.connect(func(c *client.Config) {
 		c.Addrs, c.IdleTimeout, c.DialTimeout, c.OnConnection = []string{addr}, time.Hour, testTimeout, onConnection
+		for _, option := range options {
+			option(c)
+		}
 	}), p
 }
 
@@ -119,4 +126,16 @@ func TestIdleSubscriberDetectsRestartWithoutIdleTimeout(t *testing.T) {
 	_, err = p.Publish(ctx, client.Record{Value: []byte("v")})
 	must(t, err)
 	readValues(t, sub, 1)
+}
+
+func TestSilentConnectionTimesOut(t *testing.T) {
+	t.Parallel()
+	var timedOut atomic.Bool
+	_, _, path := connectThroughPath(t, func(_ string, err error) {
+		if errors.As(err, new(*quic.IdleTimeoutError)) {
+			timedOut.Store(true)
+		}
+	}, func(c *client.Config) { c.IdleTimeout = 0 }) // the default
+	path.maxBytes.Store(0)
+	testutil.EventuallyWithin(t, testTimeout, "the idle timeout", timedOut.Load)
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/felixlog/felix/controller/internal/metadatapb"
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
 	"github.com/felixlog/felix/internal/peer"
@@ -25,6 +26,7 @@ const (
 	methodLeader  = "leader"
 	methodFeed    = "feed"
 	methodHash    = "hash"
+	methodVersion = "max-metadata-version"
 
 	// leaderTimeout limits a call to the leader, including all retries.
 	leaderTimeout = 10 * time.Second
@@ -80,6 +82,9 @@ func (c *Controller) registerHandlers() {
 	handle(c, methodLeader, func(context.Context, ids.NodeID, none) (Leadership, error) {
 		l, _ := c.Leadership()
 		return l, nil
+	})
+	handle(c, methodVersion, func(context.Context, ids.NodeID, none) (cluster.MetadataVersion, error) {
+		return cluster.MetadataLatest, nil
 	})
 	handle(c, methodMembers, func(context.Context, ids.NodeID, none) ([]Member, error) {
 		return c.group.Members(), nil
@@ -197,7 +202,7 @@ func (c *Controller) dispatch(ctx context.Context, from ids.NodeID, method strin
 	h := c.handlers[method]
 	c.mu.Unlock()
 	// A node that is still starting may not have registered the handler yet, so the caller should retry.
-	if l, _ := c.Leadership(); h == nil || !l.Local && method != methodLeader {
+	if l, _ := c.Leadership(); h == nil || !l.Local && method != methodLeader && method != methodVersion {
 		return nil, ErrNotController
 	}
 	return h(ctx, from, req)

@@ -52,10 +52,8 @@ func (s *state) apply(position uint64, cmd cluster.Command) cluster.Result {
 
 // execute applies an unguarded command to b. It returns b, or a new builder if the command rolled back.
 func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command) (*cluster.Builder, cluster.Result) {
-	if need, have := requiredVersion(cmd), b.Current().MetadataVersion(); need > have {
-		return b, errorResult(errcode.PolicyViolation,
-			"the request requires metadata version %d, but the cluster uses %d: upgrade all nodes, then run "+
-				"`felixctl features finalize metadata_v%d`", need, have, need)
+	if err := checkVersion(b.Current(), cmd); err != nil {
+		return b, cluster.Result{Err: err}
 	}
 	var res cluster.Result
 	switch c := cmd.(type) {

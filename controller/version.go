@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -11,15 +12,30 @@ import (
 	"github.com/felixlog/felix/internal/errcode"
 )
 
+// versionTimeout limits the wait for one controller to report its metadata version.
+const versionTimeout = 3 * time.Second
+
 // requiredVersion returns the metadata version that must be finalized before cmd is accepted.
 func requiredVersion(cmd cluster.Command) cluster.MetadataVersion {
 	switch c := cmd.(type) {
 	case cluster.SetTopicDefaults:
 		return cluster.MetadataV1
+	case cluster.Guarded:
+		return requiredVersion(c.Command)
 	case cluster.Versioned:
 		return c.RequiredVersion()
 	}
 	return cluster.MetadataLegacy
+}
+
+// checkVersion returns an error if cmd requires a later metadata version than that of m.
+func checkVersion(m *cluster.Image, cmd cluster.Command) error {
+	if need, have := requiredVersion(cmd), m.MetadataVersion(); need > have {
+		return errcode.Newf(errcode.PolicyViolation,
+			"the request requires metadata version %d, but the cluster uses %d: upgrade all nodes, then run "+
+				"`felixctl features finalize metadata_v%d`", need, have, need)
+	}
+	return nil
 }
 
 func finalizeMetadataVersion(b *cluster.Builder, v cluster.MetadataVersion) cluster.Result {
@@ -35,6 +51,28 @@ func finalizeMetadataVersion(b *cluster.Builder, v cluster.MetadataVersion) clus
 	}
 	b.SetMetadataVersion(v)
 	return cluster.Result{}
+}
+
+// CheckMembers returns an error unless every controller is running and supports metadata version v. Call it before
+// finalizing v. The state machine checks only brokers, because other nodes do not register.
+func (c *Controller) CheckMembers(ctx context.Context, v cluster.MetadataVersion) error {
+	members, err := call[[]Member](ctx, c, methodMembers, none{})
+	for _, m := range members {
+		if c.peers != nil && m.ID != c.node && !c.memberSupports(ctx, m, v) {
+			return cluster.Conflictf("feature_unsupported",
+				"controller %s is down or does not support metadata version %d: upgrade, start or remove it", m.ID, v)
+		}
+	}
+	return err
+}
+
+// memberSupports reports whether m confirms that it supports v. Releases before MetadataV2 reject the request.
+func (c *Controller) memberSupports(ctx context.Context, m Member, v cluster.MetadataVersion) bool {
+	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
+	defer cancel()
+	var supported cluster.MetadataVersion
+	body, err := c.callPeer(ctx, Leadership{Leader: m.ID, Addr: m.Addr}, methodVersion, marshalJSON(none{}))
+	return err == nil && unmarshalJSON(body, &supported) == nil && supported >= v
 }
 
 // migrate raises a cluster at the legacy metadata version to MetadataV1, and otherwise does nothing. A legacy cluster

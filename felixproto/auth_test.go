@@ -219,3 +219,29 @@ func TestLegacyClientWithoutNegotiation(t *testing.T) {
 		t.Errorf("unexpected response %+v", e)
 	}
 }
+
+func TestDataRequestsRequirePermissions(t *testing.T) {
+	r := newTestServer(t, testOptions{})
+	r.createStream("demo", 1, true)
+	r.createCache(kvScope, 1)
+	c := r.connect()
+	reader := c.open("reader")
+	reader.publish(1, "demo", "v")
+	if a := reader.ack(); a.Code != wire.CodeForbidden {
+		t.Errorf("publish: %+v", a)
+	}
+	for _, m := range []wire.Message{
+		&wire.Subscribe{StreamScope: scope("demo")},
+		&wire.CacheGet{CacheScope: kvScope, Key: "k"},
+		&wire.CachePut{CacheScope: kvScope, Key: "k"},
+		&wire.CacheDelete{CacheScope: kvScope, Key: "k"},
+		&wire.CounterAdd{CacheScope: kvScope, Key: "k"},
+		&wire.CacheWatch{CacheScope: kvScope, Key: wire.Some("k")},
+	} {
+		s := c.openAs("t1", "writer", defaultFlags, allFeatures)
+		s.send(m)
+		if e := expect[*wire.Error](s); e.Code != "forbidden" {
+			t.Errorf("%T: %+v", m, e)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/buf"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // newFetchRequest returns a version 12 request that reads the partitions from offset 0, without a session or waiting.
@@ -244,5 +245,20 @@ func TestFetchAdvancesOverGapAtLogEnd(t *testing.T) {
 	got := h.dial().roundTrip(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 	if records, next := scanBatchHeaders(got.RecordBatches); records != 0 || next != 7 {
 		t.Errorf("got %d records up to offset %d, want an empty batch up to 7", records, next)
+	}
+}
+
+func TestFetchStopsAtHighWatermark(t *testing.T) {
+	h := newHarness(t, nil)
+	s := h.backend.shard(h.backend.addTopic("default", "a", 1), 0)
+	appendValues(t, s, "a")
+	appendValues(t, s, "b")
+	c := h.dial()
+	for _, committed := range []ids.Offset{1, 2} {
+		s.commitTo(committed)
+		got := c.roundTrip(newFetchRequest("a", 0)).(*kmsg.FetchResponse).Topics[0].Partitions[0]
+		if _, next := scanBatchHeaders(got.RecordBatches); next != committed || got.HighWatermark != int64(committed) {
+			t.Errorf("got records up to %d and high watermark %d, want %d", next, got.HighWatermark, committed)
+		}
 	}
 }

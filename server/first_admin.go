@@ -32,6 +32,9 @@ func (n *Node) ensureFirstAdmin(ctx context.Context, now time.Time) error {
 				"start one controller with --reset-admin, which finalizes that version irreversibly")
 			return nil
 		}
+		if err := n.controller.CheckMembers(ctx, cluster.MetadataV2); err != nil {
+			return err
+		}
 		if _, err := n.propose(ctx, cluster.FinalizeMetadataVersion{Version: cluster.MetadataV2}); err != nil {
 			return err
 		}

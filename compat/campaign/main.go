@@ -39,7 +39,7 @@ func main() {
 	driver.MaybeServe()
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
-		"kill, disk, cluster, moves, resize, sim, cachesim, mutants, hostile, "+
+		"kill, disk, cluster, moves, resize, upgrade, sim, cachesim, mutants, hostile, "+
 			"streams, connect, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
@@ -62,6 +62,7 @@ func main() {
 		"hostile: send only this kind of frame; streams, connect, cluster, moves, mutants: filter faults by substring")
 	flag.IntVar(&o.Nodes, "nodes", 3, "cluster: number of nodes, 3 or 5")
 	flag.StringVar(&o.Workloads, "workloads", "", "cluster: run only the workloads that match this regular expression")
+	flag.StringVar(&o.Previous, "previous", "", "upgrade: felix binary to start from; by default it is built from git")
 	traffic := flag.String("traffic", "", "internal: run the hostile campaign's background traffic")
 	flag.Parse()
 	if *traffic != "" {
@@ -79,6 +80,7 @@ func run(o campaign.Options) int {
 		"connect": kafkaconnect.Run, "cluster": cluster.Run, "sim": simulation.Run, "mutants": simulation.RunMutants,
 		"cachesim": simulation.RunCacheAndQueue, "moves": cluster.RunMoves, "resize": cluster.RunResize,
 		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
+		"upgrade": cluster.RunUpgrade,
 	}
 	runKind := kinds[o.Kind]
 	if runKind == nil || o.Rounds <= 0 || o.Phase <= 0 || o.SteadyRate <= 0 || o.TrafficRate <= 0 {

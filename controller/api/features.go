@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/felixlog/felix/auth"
-	"github.com/felixlog/felix/controller"
 	"github.com/felixlog/felix/controller/api/apitypes"
 	"github.com/felixlog/felix/internal/cluster"
 )
@@ -98,12 +97,18 @@ func finalizeFeature(c *call) (response, error) {
 			name, strings.Join(lacking, ", "))
 	case out.ServingNodes == 0:
 		err = cluster.Conflictf("feature_unsupported", "no broker is live: start one and retry")
-	case dryRun:
-		_, res := controller.Execute(c.image, cmd)
-		out.WouldEnable, err = true, res.Err
 	default:
-		_, err = c.propose(cmd)
-		out.Enabled = true
+		out.WouldEnable, out.Enabled, err = dryRun, !dryRun, c.finalize(cmd, dryRun)
 	}
 	return ok(out), err
+}
+
+func (c *call) finalize(cmd cluster.Command, dryRun bool) error {
+	if f, isVersion := cmd.(cluster.FinalizeMetadataVersion); isVersion {
+		if err := c.server.opts.Controller.CheckMembers(c.ctx, f.Version); err != nil {
+			return err
+		}
+	}
+	_, err := c.applyOrPreview(cmd, dryRun)
+	return err
 }

@@ -31,6 +31,7 @@ type Controller interface {
 
 	Leadership() (controller.Leadership, <-chan struct{})
 	Members(ctx context.Context) []controller.Member
+	CheckMembers(ctx context.Context, v cluster.MetadataVersion) error
 	RemoveMember(ctx context.Context, id ids.NodeID) error
 }
 

@@ -46,3 +46,28 @@ func TestReferencedDocumentsExist(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// TestGuaranteesLinkToExistingTests requires each promise to link to a test, in the file that declares it.
+func TestGuaranteesLinkToExistingTests(t *testing.T) {
+	const page = "docs/reference/guarantees.md"
+	repo := os.DirFS(moduleRoot(t))
+	text, err := fs.ReadFile(repo, page)
+	tables := regexp.MustCompile(`\| Promise \| Tests \|\n.*\n((?:\|.*\n)+)`).FindAllStringSubmatch(string(text), -1)
+	if len(tables) == 0 {
+		t.Fatalf("%s has no table of promises: %v", page, err)
+	}
+	link := regexp.MustCompile(`\[([^\]]+)\]\(([^)]+_test\.go)\)`)
+	for _, table := range tables {
+		for row := range strings.Lines(table[1]) {
+			if !link.MatchString(row) {
+				t.Errorf("a promise links to no test: %s", row)
+			}
+		}
+	}
+	for _, m := range link.FindAllStringSubmatch(string(text), -1) {
+		source, err := fs.ReadFile(repo, path.Join(path.Dir(page), m[2]))
+		if err != nil || !strings.Contains(string(source), "\nfunc "+m[1]+"(t *testing.T)") {
+			t.Errorf("%s links to %s, which is not in %s", page, m[1], m[2])
+		}
+	}
+}

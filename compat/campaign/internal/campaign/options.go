@@ -19,6 +19,7 @@ type Options struct {
 	// Options of the cluster campaign.
 	Nodes     int
 	Workloads string // regular expression that selects workloads by name
+	Previous  string // server binary that an upgrade starts from
 
 	// Options of the fuzz campaign.
 	Parallel    int           // workers per target; 0 uses all cores

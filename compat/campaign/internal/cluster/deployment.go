@@ -41,6 +41,7 @@ type deployment struct {
 	layout
 	o        campaign.Options
 	dir      string
+	binary   string           // the server that the nodes start with
 	all      []*node          // one for each host
 	nodes    []*node          // the current members, a prefix of all
 	clients  []*client.Client // at least three; each has one node as its only seed
@@ -82,9 +83,9 @@ func (d *deployment) createNodes(ctx context.Context) (err error) {
 		return err
 	}
 	logf("fsync mode %s, seed %d, in %s", d.o.FsyncMode(), d.o.Seed, d.dir)
-	certs := exec.CommandContext(ctx, campaign.FelixBinary(), "certs", "--dir", filepath.Join(d.dir, "certs"))
+	certs := exec.CommandContext(ctx, d.binary, "certs", "--dir", filepath.Join(d.dir, "certs"))
 	for i := range d.hosts {
-		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir}
+		n := &node{host: host{name: fmt.Sprint("node-", i+1), ip: fmt.Sprint(subnet, i+1)}, dir: d.dir, binary: d.binary}
 		d.all, d.replicas.dataDirs = append(d.all, n), append(d.replicas.dataDirs, n.dataDir())
 		certs.Args = append(certs.Args, n.name+"@"+n.ip)
 	}
@@ -176,14 +177,20 @@ func (d *deployment) create(ctx context.Context, kind, name string, shards, repl
 func (d *deployment) felixctl(ctx context.Context, format string, args ...any) error {
 	line := fmt.Sprintf(format, args...)
 	return await(ctx, "felixctl "+line, func(ctx context.Context) error {
-		out, err := exec.CommandContext(ctx, campaign.FelixBinary()+"ctl", append(strings.Fields(line),
-			"--controlplane-url", "http://"+d.nodes[0].ip+apiPort, "--controlplane-token-file", d.credential("api-token"),
-		)...).CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
+		_, err := d.felixctlOn(ctx, d.nodes[0], line)
+		return err
 	})
+}
+
+// felixctlOn runs a command once against n's API and returns its output.
+func (d *deployment) felixctlOn(ctx context.Context, n *node, line string) (string, error) {
+	out, err := exec.CommandContext(ctx, campaign.FelixBinary()+"ctl", append(strings.Fields(line),
+		"--controlplane-url", "http://"+n.ip+apiPort, "--controlplane-token-file", d.credential("api-token"),
+	)...).CombinedOutput()
+	if err != nil {
+		err = fmt.Errorf("%w: %s", err, out)
+	}
+	return string(out), err
 }
 
 // probe writes to every partition of probeTopic without using the unavailable nodes.

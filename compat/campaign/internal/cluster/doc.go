@@ -8,7 +8,8 @@
 // workload checks its own history. The replicas' segment files are compared before any data is destroyed, and at the
 // end.
 //
-// RunMoves instead aims each fault at a step of a shard move, and RunResize adds and removes nodes.
+// RunMoves instead aims each fault at a step of a shard move, RunResize adds and removes nodes, and RunUpgrade replaces
+// their binaries.
 //
 // To extend the campaign, add an entry to faults or to newWorkloads.
 package cluster

@@ -29,14 +29,19 @@ const (
 // node is a server on its own host. Its methods must not be called concurrently.
 type node struct {
 	host
-	dir           string           // of the run
-	process       *harness.Process // nil while the node is stopped
-	verifyOnStart bool             // the next start verifies all segments
+	dir            string // of the run
+	binary         string // used by the next start
+	controllerOnly bool
+	process        *harness.Process // nil while the node is stopped
+	verifyOnStart  bool             // the next start verifies all segments
 }
 
 func (n *node) path(suffix string) string { return filepath.Join(n.dir, n.name+suffix) }
 func (n *node) volume() string            { return n.path("") }
 func (n *node) dataDir() string           { return filepath.Join(n.volume(), "data") }
+
+// upgraded reports whether the node uses the binary under test.
+func (n *node) upgraded() bool { return n.binary == campaign.FelixBinary() }
 
 // create sets up the node's host and volume.
 func (n *node) create() error {
@@ -59,12 +64,16 @@ func (n *node) configure(controllers []*node, fsyncMode string) error {
 		}
 		certs := filepath.Join(n.dir, "certs", n.name)
 		settings["controllers"], settings["peer_bind"] = entries, n.ip+peerPort
-		settings["shard_rebalance_after_ms"] = nodeExpiry.Milliseconds()
+		if n.upgraded() {
+			settings["shard_rebalance_after_ms"] = nodeExpiry.Milliseconds()
+		}
 		settings["peer_tls"] = map[string]any{
 			"cert": certs + "/peer.pem", "key": certs + "/peer.key", "ca": certs + "/peer-ca.pem",
 		}
 	}
-	if !slices.Contains(controllers, n) {
+	if n.controllerOnly {
+		settings["roles"], settings["quic_bind"], settings["kafka"] = "controller", "", map[string]any{"listen": ""}
+	} else if !slices.Contains(controllers, n) {
 		settings["roles"] = "broker"
 	}
 	config, err := json.MarshalIndent(settings, "", "  ") // JSON is valid YAML
@@ -79,7 +88,7 @@ func (n *node) mount(flags uintptr, bytes int64) error {
 // start launches the server and does not wait for it to become ready.
 func (n *node) start() (err error) {
 	n.process, err = harness.Command{
-		Argv:    append(strings.Fields(n.enter()), campaign.FelixBinary(), "serve", "--config", n.path(".yaml")),
+		Argv:    append(strings.Fields(n.enter()), n.binary, "serve", "--config", n.path(".yaml")),
 		Env:     []string{"FELIX_ALLOW_INSECURE=true", fmt.Sprint("FELIX_DURABLE_VERIFY_ALL_ON_OPEN=", n.verifyOnStart)},
 		LogPath: n.path(".log"), NewSession: true,
 	}.Start()

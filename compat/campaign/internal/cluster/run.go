@@ -32,7 +32,8 @@ type scenario interface {
 }
 
 func newRunner(o campaign.Options, l layout) *runner {
-	return &runner{deployment: &deployment{o: o, layout: l}, workloads: map[string]workload{}}
+	d := &deployment{o: o, layout: l, binary: campaign.FelixBinary()}
+	return &runner{deployment: d, workloads: map[string]workload{}}
 }
 
 // faultScenario injects faults into a cluster whose replica sets do not change.

@@ -1,0 +1,249 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/compat/campaign/internal/campaign"
+	"github.com/felixlog/felix/controller/api/apitypes"
+)
+
+const (
+	finalizeCommand = "features finalize metadata_v2 --yes"
+	// maxElections limits the restarts that are used to elect a controller leader of a given release.
+	maxElections = 10
+)
+
+// upgradeScenario follows docs/guides/upgrade.md.
+type upgradeScenario struct {
+	*runner
+	previous, current string // server binaries
+	restarts          int
+	passed            []string
+}
+
+// RunUpgrade upgrades three nodes from the previous release, rolls one back on the way, and finalizes the upgrade.
+func RunUpgrade(ctx context.Context, o campaign.Options) (campaign.Result, error) {
+	previous, err := previousBinary(ctx, o)
+	if err != nil {
+		return campaign.Result{}, err
+	}
+	r := &upgradeScenario{runner: newRunner(o, layout{hosts: 4, initial: 3, controllers: 3})}
+	r.previous, r.current, r.binary = previous, campaign.FelixBinary(), previous
+	r.replicas.factors = []int{1, 3}
+	return r.execute(ctx, r, newMoveWorkloads())
+}
+
+func (r *upgradeScenario) play(ctx context.Context) error {
+	for _, stage := range []struct {
+		name string
+		run  func(context.Context) error
+	}{
+		{"old controller leader", func(ctx context.Context) error { return r.mixReleases(ctx, r.previous) }},
+		{"new controller leader", func(ctx context.Context) error { return r.mixReleases(ctx, r.current) }},
+		{"rollback after a kill", r.rollBack},
+		{"all brokers upgraded", r.upgradeRemaining},
+		{"old controller-only node", r.addOldController},
+		{"finalized", func(ctx context.Context) error { return r.felixctl(ctx, finalizeCommand) }},
+		{"old binary rejected", r.rejectDowngrade},
+		{"user, quota and shard move", r.useNewFeatures},
+	} {
+		err := stage.run(ctx)
+		if err == nil {
+			err = r.awaitRecovery(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", stage.name, err)
+		}
+		r.passed = append(r.passed, stage.name)
+		logf("passed: %s", stage.name)
+	}
+	return nil
+}
+
+// running returns the members that use binary.
+func (r *upgradeScenario) running(binary string) []*node {
+	return slices.DeleteFunc(slices.Clone(r.nodes), func(n *node) bool { return n.binary != binary })
+}
+
+// restart stops n if it runs, starts it with binary and waits for the guide's health checks.
+func (r *upgradeScenario) restart(ctx context.Context, n *node, binary string) error {
+	if n.process != nil {
+		if err := n.terminate(); err != nil {
+			return err
+		}
+	}
+	logf("starting %s with %s", n.name, binary)
+	n.binary = binary
+	r.restarts++
+	if err := n.start(); err != nil {
+		return err
+	}
+	err := await(ctx, "a healthy status", func(ctx context.Context) error {
+		if err := n.process.CheckAlive(); err != nil {
+			return permanentError{err}
+		}
+		if _, err := r.get(ctx, n.ip+metricsPort, "/ready"); err != nil {
+			return err
+		}
+		out, err := r.felixctlOn(ctx, n, "cluster status")
+		if err == nil && !strings.HasPrefix(strings.Join(strings.Fields(out), " "), "cluster healthy") {
+			return errors.New(out)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return r.awaitRecovery(ctx)
+}
+
+// mixReleases upgrades one more node. It then changes the metadata through each node while the controller leader runs
+// leaderBinary.
+func (r *upgradeScenario) mixReleases(ctx context.Context, leaderBinary string) error {
+	old := r.running(r.previous)
+	upgraded := old[len(old)-1]
+	if err := r.restart(ctx, upgraded, r.current); err != nil {
+		return err
+	}
+	if err := r.elect(ctx, leaderBinary); err != nil {
+		return err
+	}
+	for _, n := range r.nodes {
+		for _, kind := range []string{"stream", "cache"} {
+			line := fmt.Sprintf("%s create %s-%d --durable --replication 3 --consistency Quorum", kind, n.name, r.restarts)
+			err := await(ctx, line, func(ctx context.Context) error {
+				_, err := r.felixctlOn(ctx, n, line)
+				return err
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return errors.Join(r.createTopic(ctx, fmt.Sprint("topic-", r.restarts), 1, 3),
+		r.expectRejection(ctx, upgraded, finalizeCommand, old[0].name),
+		r.expectRejection(ctx, upgraded, "user create early", "finalize metadata_v2"))
+}
+
+// elect restarts the controller leader until one that runs binary is elected.
+func (r *upgradeScenario) elect(ctx context.Context, binary string) error {
+	for range maxElections {
+		var leader *node
+		err := await(ctx, "a controller leader", func(ctx context.Context) (err error) {
+			leader, err = r.controllerLeader(ctx)
+			return err
+		})
+		if err != nil || leader.binary == binary {
+			return err
+		}
+		if err := r.restart(ctx, leader, leader.binary); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("no controller that runs %s was elected", binary)
+}
+
+// expectRejection requires a felixctl command to fail with a message that contains reason.
+func (r *upgradeScenario) expectRejection(ctx context.Context, n *node, line, reason string) error {
+	return await(ctx, "the rejection of "+line, func(ctx context.Context) error {
+		out, err := r.felixctlOn(ctx, n, line)
+		if err == nil {
+			return permanentError{fmt.Errorf("felixctl %s succeeded: %s", line, out)}
+		}
+		if !strings.Contains(out, reason) {
+			return err
+		}
+		logf("  %s", strings.TrimSpace(out))
+		return nil
+	})
+}
+
+// rollBack kills an upgraded node, requires a failover between releases, and restarts it with the previous binary.
+func (r *upgradeScenario) rollBack(ctx context.Context) error {
+	upgraded := r.running(r.current)
+	n := upgraded[0]
+	if err := errors.Join(n.kill(), r.probe(ctx, []*node{n}), r.restart(ctx, n, r.previous)); err != nil {
+		return err
+	}
+	return r.expectRejection(ctx, upgraded[1], finalizeCommand, n.name)
+}
+
+func (r *upgradeScenario) upgradeRemaining(ctx context.Context) error {
+	for _, n := range r.running(r.previous) {
+		if err := r.restart(ctx, n, r.current); err != nil {
+			return err
+		}
+	}
+	return r.felixctl(ctx, finalizeCommand+" --dry-run")
+}
+
+// addOldController checks that a node without the broker role prevents finalizing until it is upgraded.
+func (r *upgradeScenario) addOldController(ctx context.Context) error {
+	n := r.all[len(r.nodes)]
+	n.controllerOnly = true
+	if err := n.configure(r.all, r.o.FsyncMode()); err != nil {
+		return err
+	}
+	if err := r.restart(ctx, n, r.previous); err != nil {
+		return err
+	}
+	if err := r.expectRejection(ctx, r.nodes[0], finalizeCommand, n.name); err != nil {
+		return err
+	}
+	return r.restart(ctx, n, r.current)
+}
+
+// rejectDowngrade requires the previous binary to exit, and to leave a directory that the current one can use.
+func (r *upgradeScenario) rejectDowngrade(ctx context.Context) error {
+	n := r.nodes[1]
+	n.binary = r.previous
+	if err := errors.Join(n.terminate(), n.start()); err != nil {
+		return err
+	}
+	err := await(ctx, "the previous release to exit", func(context.Context) error {
+		if n.process.CheckAlive() == nil {
+			return errors.New("it is still running")
+		}
+		return nil
+	})
+	if tail := n.process.LogTail(); err != nil || !strings.Contains(tail, "metadata version 2") {
+		return errors.Join(err, fmt.Errorf("want an exit because of the metadata version, got: %s", tail))
+	}
+	n.process = nil
+	return r.restart(ctx, n, r.current)
+}
+
+// useNewFeatures creates a user and a quota, and moves a shard that the previous release created.
+func (r *upgradeScenario) useNewFeatures(ctx context.Context) error {
+	err := errors.Join(r.felixctl(ctx, "user create app --grant stream.publish:quorum"),
+		r.felixctl(ctx, "quota set --storage-bytes 100GiB"))
+	if err != nil || r.workloads[unreplicated] == nil {
+		return err
+	}
+	for _, n := range r.nodes[:2] { // the shard may already be on one of them
+		if err := await(ctx, "a move", func(ctx context.Context) error { return r.moveTo(ctx, n) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// moveTo returns nil if n leads the first unreplicated shard, and otherwise requests its move.
+func (r *upgradeScenario) moveTo(ctx context.Context, n *node) error {
+	all, err := r.assignments(ctx, n)
+	if slices.ContainsFunc(all, func(a apitypes.Assignment) bool {
+		return a.Stream == unreplicated && a.Shard == 0 && a.Leader == n.name
+	}) {
+		return r.checkSettled(ctx)
+	}
+	out, moveErr := r.felixctlOn(ctx, n, "placement move default default "+unreplicated+" 0 "+n.name)
+	return errors.Join(err, moveErr, fmt.Errorf("%s does not lead the shard yet: %s", n.name, out))
+}
+
+func (r *upgradeScenario) summary() string {
+	return fmt.Sprintf("%d restarts; passed: %s", r.restarts, strings.Join(r.passed, "; "))
+}
