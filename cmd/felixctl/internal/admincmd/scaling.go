@@ -225,6 +225,7 @@ and then exits. The replicas of a broker that is down are rebuilt on the others.
 		if change.Unplaceable > 0 {
 			a.Warnf("%s will be under-replicated until a node is added", cli.CountNoun(change.Unplaceable, "shard"))
 		}
+		a.warnIfTwoControllersRemain(ctx, c, name)
 		if flags.dryRun {
 			return a.printForecast(&change.Forecast)
 		}

@@ -56,7 +56,7 @@ func (a *app) userCreateCommand() *cobra.Command {
 	cmd.Flags().StringVar(&file, "secret-out", "", secretOutUsage)
 	cmd.RunE = a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
 		tenant := cmp.Or(a.targetTenant, c.Tenant)
-		permissions, err := parseGrants(tenant, a.Namespace, grants)
+		permissions, err := a.parseGrants(tenant, grants)
 		if err != nil {
 			return err
 		}

@@ -14,21 +14,32 @@ import (
 	"github.com/felixlog/felix/controller/api/apitypes"
 )
 
-const grantHelp = `A grant has the form ACTION[,ACTION...]:OBJECT. For stream, cache and group actions, OBJECT can be NAME,
-NAMESPACE/NAME, NAMESPACE/NAME/KEY or NAMESPACE/STREAM/GROUP, and * matches any name. For ns.manage, it can
-be a namespace. The full objects of "felixctl rbac policy add" work with every action.`
+const grantHelp = `A grant has the form ACTION[,ACTION...]:OBJECT. In an object, * matches any name.
+
+  stream.publish, stream.subscribe, stream.manage   [NAMESPACE/]STREAM
+  cache.read, cache.write, cache.manage             [NAMESPACE/]CACHE
+  cache.read, cache.write                           NAMESPACE/CACHE/KEY or NAMESPACE/CACHE/PREFIX*
+  group.consume, group.manage                       NAMESPACE/STREAM/GROUP
+  ns.manage                                         NAMESPACE
+  node.view, node.manage                            cluster:*
+
+Every action also accepts the full objects of "felixctl rbac policy add".`
 
 // parseGrants converts the syntax in grantHelp to permissions.
-func parseGrants(tenant, namespace string, grants []string) (list []auth.Permission, _ error) {
+func (a *app) parseGrants(tenant string, grants []string) (list []auth.Permission, _ error) {
 	for _, grant := range grants {
 		actions, object, ok := strings.Cut(grant, ":")
 		if !ok {
 			return nil, cli.UsageErrorf("grant %q must have the form ACTION:OBJECT, such as stream.publish:orders", grant)
 		}
 		for action := range strings.SplitSeq(actions, ",") {
-			p, err := auth.ParsePermission(action + ":" + qualifyObject(tenant, namespace, action, object))
+			qualified := qualifyObject(tenant, a.Namespace, action, object)
+			p, err := auth.ParsePermission(action + ":" + qualified)
 			if err != nil {
 				return nil, cli.UsageErrorf("grant %q: %w%s", grant, err, cli.ActionsHint(action))
+			}
+			if qualified != object && strings.HasPrefix(action, "group.") && strings.HasPrefix(qualified, "stream:") {
+				a.Warnf("%q names a stream; to name a group, write %s:NAMESPACE/STREAM/GROUP", object, action)
 			}
 			list = append(list, p)
 		}
@@ -79,7 +90,7 @@ type GrantResult struct {
 
 func (a *app) changeGrants(method, verb string) func(*cobra.Command, []string) error {
 	return a.withControl(func(ctx context.Context, c *cli.ControlClient, args []string) error {
-		permissions, err := parseGrants(c.Tenant, a.Namespace, args[1:])
+		permissions, err := a.parseGrants(c.Tenant, args[1:])
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,9 @@ package ctl
 
 import (
 	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -50,4 +53,25 @@ func TestScaleCluster(t *testing.T) {
 	await("node rm node-4 --yes --wait=false", "deleted", "does not exist")
 	nodes[3].Kill()
 	await("sub orders --from earliest --exit", "hello")
+}
+
+func TestRemovingOneOfThreeControllersWarns(t *testing.T) {
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body := "{}"
+		if r.URL.Path == "/v1/controllers" {
+			body = `{"items": [{"node_id": "a", "voter": true}, {"node_id": "b", "voter": true},
+				{"node_id": "c", "voter": true}, {"node_id": "learner"}]}`
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, body)
+	}))
+	defer api.Close()
+	for node, want := range map[string]bool{"a": true, "learner": false, "broker": false} {
+		got := expectRun(t, cli.ExitOK, "", []string{
+			"node", "rm", node, "--dry-run", "--controlplane-url=" + api.URL, "--controlplane-token=x", "--tenant=t",
+		})
+		if strings.Contains(got.err, "only two controllers") != want {
+			t.Errorf("%s: got %q, want a warning: %t", node, got.err, want)
+		}
+	}
 }

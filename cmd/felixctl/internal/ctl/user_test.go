@@ -27,3 +27,16 @@ func TestSecurityGuide(t *testing.T) {
 	expectRun(t, cli.ExitOK, "", []string{"user", "show", "shop", c}, "stream:default/billing/*",
 		"group:default/default/orders/packers", "cache:default/default/sessions/eu-*", "namespace:default/billing")
 }
+
+func TestGroupGrantWarnsIfItNamesAStream(t *testing.T) {
+	c, _ := startDevNode(t)
+	expectRun(t, cli.ExitOK, "", []string{"user", "create", "shop", c})
+	for object, want := range map[string]bool{
+		"packers": true, "orders/packers": true, "default/orders/packers": false, "stream:default/default/orders": false,
+	} {
+		got := expectRun(t, cli.ExitOK, "", []string{"user", "grant", "shop", "group.consume:" + object, c})
+		if strings.Contains(got.err, "names a stream") != want {
+			t.Errorf("%s: got %q, want a warning: %t", object, got.err, want)
+		}
+	}
+}
