@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/internal/backup"
 	"github.com/felixlog/felix/internal/backup/objectstore"
@@ -53,12 +55,16 @@ func newBackupFixture(t *testing.T) *backupFixture {
 	f.node.CreateStream("empty", 2)
 	f.node.CallAPI(http.MethodPost, "/v1/tenants/default/namespaces/default/caches", map[string]any{"cache": "c"})
 	f.must(f.cache(f.node).Put(t.Context(), "key", []byte("value"), 0))
+	f.backUp()
+	return f
+}
+
+func (f *backupFixture) backUp() {
 	store, err := objectstore.Open(f.location, nil)
 	f.must(err)
-	m, err := (&backup.Repository{Store: store}).Create(t.Context(), f, time.Now(), false)
+	m, err := (&backup.Repository{Store: store}).Create(f.t.Context(), f, time.Now(), false)
 	f.must(err)
 	f.chunk = filepath.Join(f.location, m.Logs[0].Chunks[0].Name)
-	return f
 }
 
 func (f *backupFixture) restore(dir string, status int, want string) {
@@ -98,5 +104,39 @@ func TestRestoreRejectsBadInputAndCanBeRepeated(t *testing.T) {
 	restored := servertest.Start(t, servertest.WithDataDir(dir))
 	if value, err := f.cache(restored).Get(t.Context(), "key"); err != nil || string(value) != "value" {
 		t.Errorf("got %q, %v after the restore", value, err)
+	}
+}
+
+// The restored coordinator must know the open transaction, so that the next producer aborts it.
+func TestRestoreKeepsTransactions(t *testing.T) {
+	f, dir := &backupFixture{t: t, node: servertest.Start(t), location: t.TempDir()}, filepath.Join(t.TempDir(), "data")
+	f.node.CreateStream("orders", 1)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	begin := func(value string) (*kgo.Client, int64) {
+		c, err := kgo.NewClient(kgo.SeedBrokers(f.node.Addrs().Kafka), kgo.TransactionalID("pay"),
+			kgo.ConsumeTopics("orders"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		f.must(err)
+		t.Cleanup(c.Close)
+		f.must(c.BeginTransaction())
+		r := &kgo.Record{Topic: "orders", Value: []byte(value)}
+		f.must(c.ProduceSync(ctx, r).FirstErr())
+		return c, r.ProducerID
+	}
+	c, before := begin("a")
+	f.must(c.EndTransaction(ctx, kgo.TryCommit))
+	begin("b")
+	f.backUp()
+	f.restore(dir, 0, "Restored 2 logs")
+
+	f.node = servertest.Start(t, servertest.WithDataDir(dir))
+	c, after := begin("c")
+	f.must(c.EndTransaction(ctx, kgo.TryCommit))
+	var got []byte
+	for len(got) < 2 && ctx.Err() == nil {
+		c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { got = append(got, r.Value...) })
+	}
+	if string(got) != "ac" || after != before {
+		t.Errorf("read %q from producers %d and %d, want ac from one producer", got, before, after)
 	}
 }

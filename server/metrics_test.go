@@ -67,6 +67,7 @@ func metricsMarkdown(rows []metricRow) string {
 		prefixes []string
 	}{
 		{"Kafka listener", []string{"felix_kafka_"}},
+		{"Kafka transactions", []string{"felix_transactions_"}},
 		{"Storage", []string{"felix_storage_", "felix_log_"}},
 		{"Publish and shards", []string{"felix_publish_", "felix_tenant_", "felix_broker_"}},
 		{"Metadata", []string{"felix_controller_", "felix_controlplane_", "felix_bootstrap_", "felix_meta_"}},

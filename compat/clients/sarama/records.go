@@ -106,6 +106,22 @@ func (library) Consume(ctx context.Context, req agent.Request) ([]agent.Record, 
 	return records, nil
 }
 
+// isControl reports whether offset is known to hold a control record, which a consumer would wait for in vain.
+func isControl(cl sarama.Client, topic string, p int32, offset int64) bool {
+	leader, err := cl.Leader(topic, p)
+	if err != nil {
+		return false
+	}
+	req := &sarama.FetchRequest{Version: 4, MaxBytes: 1}
+	req.AddBlock(topic, p, offset, 1, -1)
+	res, err := leader.Fetch(req)
+	if err != nil {
+		return false
+	}
+	b := res.GetBlock(topic, p)
+	return b != nil && len(b.RecordsSet) > 0 && b.RecordsSet[0].RecordBatch != nil && b.RecordsSet[0].RecordBatch.Control
+}
+
 func consumePartition(ctx context.Context, cl sarama.Client, consumer sarama.Consumer, req agent.Request, p int32) ([]agent.Record, error) {
 	first, err := cl.GetOffset(req.Topic, p, sarama.OffsetOldest)
 	if err != nil {
@@ -114,6 +130,9 @@ func consumePartition(ctx context.Context, cl sarama.Client, consumer sarama.Con
 	end, err := cl.GetOffset(req.Topic, p, sarama.OffsetNewest)
 	if err != nil {
 		return nil, withCode(err)
+	}
+	if end > first && isControl(cl, req.Topic, p, end-1) {
+		end--
 	}
 	from := max(first, req.From)
 	if from >= end {

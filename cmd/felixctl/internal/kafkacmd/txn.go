@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/felixlog/felix/cmd/felixctl/internal/cli"
 )
@@ -47,10 +47,10 @@ func (v *txnView) age() string {
 }
 
 // withClient calls f with a new client, within the command's timeout.
-func (a *app) withClient(ctx context.Context, f func(context.Context, *kafkaClient) error) error {
+func (a *app) withClient(ctx context.Context, f func(context.Context, *kafkaClient) error, opts ...kgo.Opt) error {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	c, err := a.connect(ctx)
+	c, err := a.connect(ctx, opts...)
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,8 @@ func (a *app) txnAbortCommand() *cobra.Command {
 			if err := a.Confirm(fmt.Sprintf("abort the transaction of %q, open for %s", v.ID, v.age())); err != nil {
 				return err
 			}
-			if err := a.withClient(cmd.Context(), v.abort); err != nil {
+			if err := a.withClient(cmd.Context(), v.abort, kgo.TransactionalID(v.ID),
+				kgo.TransactionTimeout(time.Duration(v.TimeoutMs)*time.Millisecond)); err != nil {
 				return err
 			}
 			return a.PrintDone(map[string]any{"transactional_id": v.ID, "aborted": true}, "aborted transaction %q", v.ID)
@@ -179,7 +180,7 @@ func (a *app) txnAbortCommand() *cobra.Command {
 	}
 }
 
-// abort fences the producer, which aborts its transaction.
+// abort initializes c, which has the same transactional ID. That fences the producer and aborts its transaction.
 func (v *txnView) abort(ctx context.Context, c *kafkaClient) error {
 	switch now, err := c.transactions(ctx, v.ID); { // the confirmation may have taken a while
 	case err != nil:
@@ -187,11 +188,6 @@ func (v *txnView) abort(ctx context.Context, c *kafkaClient) error {
 	case len(now) == 0 || now[0].State != txnOngoing || now[0].startedAt != v.startedAt:
 		return cli.RejectedErrorf("the transaction of %q has ended in the meantime", v.ID)
 	}
-	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &v.ID, v.TimeoutMs
-	resp, err := req.RequestWith(ctx, c)
-	if err == nil && resp.ErrorCode != kerr.ConcurrentTransactions.Code { // the markers are still being written
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	_, _, err := c.ProducerID(ctx)
 	return kafkaError("abort transaction "+v.ID, err, "")
 }
