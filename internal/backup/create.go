@@ -15,6 +15,8 @@ const (
 	maxAttempts = 10
 	// A copy keeps records that the cluster later compacts. It is replaced once it is this many times the log's size.
 	maxGrowth = 3
+	// discardTimeout limits the cleanup after a failure or an interrupt.
+	discardTimeout = 30 * time.Second
 )
 
 var errOutdated = errors.New("retention or compaction deletes records faster than they are copied")
@@ -48,9 +50,32 @@ func (r *Repository) Create(ctx context.Context, source Source, now time.Time, f
 	}
 	m, err := c.copyCluster(ctx, catalog)
 	if err != nil {
+		if cleanupErr := c.discard(ctx); cleanupErr != nil {
+			err = fmt.Errorf("%w; unused objects may remain in %s: %w", err, dataDir+c.id, cleanupErr)
+		}
 		return nil, err
 	}
 	return m, c.commit(ctx, m, parent)
+}
+
+// discard deletes the objects of a failed backup. Prune keeps them until a later backup completes, which cannot happen
+// if they have filled the location.
+func (c *creation) discard(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
+	defer cancel()
+	if newest, err := c.newest(ctx); err != nil || newest >= c.id {
+		return err // a backup that started in the same millisecond might use the objects
+	}
+	stored, err := c.Store.List(ctx, dataDir+c.id+"/")
+	if err != nil {
+		return err
+	}
+	for name := range stored {
+		if err := c.Store.Delete(ctx, name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *creation) metadata(ctx context.Context) (catalog Catalog, snapshot []byte, _ error) {

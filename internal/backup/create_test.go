@@ -3,6 +3,7 @@ package backup_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -107,6 +108,18 @@ func TestDamagedBackupIsReportedAndReplaced(t *testing.T) {
 	f.expect(f.Store.Put(ctx, chunk.Name, make([]byte, chunk.Bytes)), "")
 	f.expect(f.Verify(ctx, m), "corrupt")
 	f.create(true, "")
+}
+
+func TestFailedBackupDeletesOnlyItsOwnObjects(t *testing.T) {
+	f := newFixture(t)
+	f.create(false, "")
+	before, err := f.Store.List(t.Context(), "data/")
+	f.expect(err, "")
+	f.midway = func() { f.cluster = "b" }
+	f.create(false, "different clusters")
+	if after, err := f.Store.List(t.Context(), "data/"); err != nil || !maps.Equal(after, before) {
+		t.Errorf("got objects %v, %v; want %v", after, err, before)
+	}
 }
 
 func TestCreateRejectsConflicts(t *testing.T) {
