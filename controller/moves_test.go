@@ -143,6 +143,17 @@ func TestMovesReplaceALostBroker(t *testing.T) {
 	f.expect(unchanged + ", target [1 2 5]")
 }
 
+func TestMovesAvoidADestinationThatIsDrained(t *testing.T) {
+	f := newTestFleet(t, 5, "", brokerSet{1, 2, 3})
+	f.run(errcode.OK, cluster.DrainNode{ID: "n3", Draining: true})
+	f.run(errcode.OK, f.plan())
+	f.expect("leader 1 of [1 2 3], epoch 0 since 0, target [1 2 4]")
+	f.run(errcode.OK, cluster.DrainNode{ID: "n4", Draining: true})
+	f.run(errcode.OK, f.plan())
+	f.run(errcode.OK, f.plan())
+	f.expect("leader 1 of [1 2 3], epoch 0 since 0, target [1 2 5]")
+}
+
 func TestMovesReturnToTheOriginalReplicas(t *testing.T) {
 	for _, undo := range []func(testFleet){
 		func(f testFleet) { f.reassign(errcode.OK) },

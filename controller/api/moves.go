@@ -74,6 +74,11 @@ func (h *healthView) moveOf(s shard) apitypes.Move {
 		Origin:      nodeNames(m, p.Origin()), Target: nodeNames(m, p.Target()),
 		Step: stepOf(p), Reason: p.MoveReason().String(), Problem: string(m.Offline(s.topic, p)),
 	}
+	for _, b := range p.Replicas { // a change of the replica set needs a working majority
+		if h.halted(s, b) && h.current(s) <= len(p.Replicas)/2 {
+			out.Problem = nodeName(m, b) + ": " + h.progress[replicaID{s.id(), b}].Problem
+		}
+	}
 	var lag int64
 	for _, b := range learners(p) {
 		report := h.progress[replicaID{s.id(), b}]

@@ -48,3 +48,15 @@ func TestMoveStartsShowsProgressAndIsCancelled(t *testing.T) {
 	r.operate(`POST /v1/placement/throttle {"bytes_per_second":5}`, 200, "")
 	r.operate(`POST /v1/placement/throttle {"copies_paused":true}`, 200, `"bytes_per_second":5,"copies_paused":true`)
 }
+
+func TestMoveNamesTheMemberThatBlocksIt(t *testing.T) {
+	r := newFixtureWithDownNode(t, func(o *Options) {
+		o.Reports = func(context.Context) []NodeReport {
+			member := ReplicaReport{Shard: ids.ShardID{Topic: ids.TopicID{3}}, Broker: 2, Problem: "disk_failing"}
+			return []NodeReport{{Node: "node-1", Responding: true, Replicas: []ReplicaReport{member}}}
+		}
+	})
+	r.operate(`POST /v1/shard-moves {"tenant_id":"acme","namespace":"ns","stream":"s2","shard":0,`+
+		`"source":"node-2","destination":"node-3"}`, 200, "")
+	r.operate("GET /v1/shard-moves", 200, `"problem":"node-2: disk_failing"`)
+}

@@ -143,13 +143,13 @@ func (pl *planner) anyOf(set []ids.BrokerID, is func(*broker) bool) bool {
 	return slices.ContainsFunc(set, func(b ids.BrokerID) bool { return is(&pl.brokers[b]) })
 }
 
-// obsolete reports whether a move has lost its destination, or replaces a broker that has returned.
+// obsolete reports whether a move's destination is down or draining, or the move replaces a broker that has returned.
 func (pl *planner) obsolete(s shard) bool {
 	if !s.Moving() {
 		return false
 	}
 	failed := func(b *broker) bool { // an operator's move waits for a destination that was shut down cleanly
-		return b.lost || !b.Live && (!b.Stopping || s.MoveReason() != cluster.MoveOperator)
+		return b.leaving() || !b.Live && (!b.Stopping || s.MoveReason() != cluster.MoveOperator)
 	}
 	if pl.anyOf(cluster.Subtract(s.Target(), rollback(s)), failed) {
 		return true
