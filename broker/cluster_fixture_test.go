@@ -43,6 +43,7 @@ type testNode struct {
 	mem      *vfs.Mem
 	disk     *vfs.Fault
 	full     atomic.Bool
+	released atomic.Int64 // free bytes while the disk is full
 	leaseAge atomic.Int64
 	suspects atomic.Pointer[[]ids.BrokerID]
 }
@@ -54,7 +55,7 @@ func (n *testNode) Remaining() time.Duration { return testLease - time.Duration(
 
 func (n *testNode) space() (vfs.Space, error) {
 	if n.full.Load() {
-		return vfs.Space{TotalBytes: 1 << 30}, nil
+		return vfs.Space{TotalBytes: 1 << 30, FreeBytes: n.released.Load(), FreeInodes: 1 << 20}, nil
 	}
 	return vfs.Space{TotalBytes: 1 << 30, FreeBytes: 1 << 30, FreeInodes: 1 << 20}, nil
 }

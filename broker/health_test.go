@@ -129,6 +129,41 @@ func TestLeaderWithFullDiskResignsAndRecovers(t *testing.T) {
 	})
 }
 
+func TestShardIsReadableAfterAllDisksFill(t *testing.T) {
+	runCluster(t, log.SyncNone, quorumStream, func(t *testing.T, c *testCluster) {
+		fill := func(b ids.BrokerID) {
+			n := c.nodes[b]
+			n.full.Store(true)
+			n.b.opts.Shared.Reserve.Check()
+			n.released.Store(48 << 20)
+		}
+		fill(3)
+		fill(1)
+		c.awaitResignation()
+		fill(2)
+		_, s := c.leader()
+		chunks, _, err := s.Read(0, 1<<20, true, nil)
+		c.must(err)
+		if got := chunkValues(t, chunks, 0); !slices.Contains(got, c.acked[0]) {
+			t.Errorf("read %q, want %q", got, c.acked)
+		}
+	})
+}
+
+func TestStateLogsMayUseTheDiskReserve(t *testing.T) {
+	for id, want := range map[ids.ShardID]log.ReserveUse{
+		{Topic: cluster.GroupsTopicID}:       log.ReserveForAll,
+		{Topic: cluster.TransactionsTopicID}: log.ReserveForAll,
+		{Kind: ids.QueueLog}:                 log.ReserveForAll,
+		{Topic: ids.TopicID{1}}:              log.ReserveForTombstones, // a cache
+	} {
+		topic := &cluster.Topic{ID: id.Topic, Internal: id.Kind != ids.QueueLog, Config: &cluster.TopicConfig{}}
+		if got := LogConfig(topic, id.Kind).ReserveUse; got != want {
+			t.Errorf("%v: got %d, want %d", id, got, want)
+		}
+	}
+}
+
 func TestLeaderWithStalledSyncResignsAndRecovers(t *testing.T) {
 	runClusters(t, func(t *testing.T, c *testCluster) {
 		n, s := c.leader()

@@ -174,13 +174,18 @@ func (s *localShard) logConfig() log.Config { return LogConfig(s.Topic(), s.id.K
 // LogConfig returns the config of a topic's logs. A queue state log takes only the sync settings from its topic.
 func LogConfig(t *cluster.Topic, kind ids.LogKind) log.Config {
 	c := logConfig(t.Config)
+	if t.StoresCache() {
+		c.ReserveUse = log.ReserveForTombstones
+	} else if t.Internal {
+		c.ReserveUse = log.ReserveForAll
+	}
 	if kind != ids.QueueLog {
 		return c
 	}
 	return log.Config{
 		SegmentBytes: queueSegmentBytes, RetentionBytes: -1, RetentionAge: -1,
 		Compact: true, MinCleanableRatio: 0.1, DeleteRetention: time.Minute,
-		SyncAge: c.SyncAge, SyncOnOpen: c.SyncOnOpen,
+		SyncAge: c.SyncAge, SyncOnOpen: c.SyncOnOpen, ReserveUse: log.ReserveForAll,
 	}
 }
 

@@ -132,7 +132,7 @@ func (l *Log) Append(in AppendInput) (AppendResult, error) {
 	if in.Conditional && in.Expected != end {
 		return AppendResult{}, &errcode.OffsetMismatchError{Tail: int64(end)}
 	}
-	if r := l.shared.Reserve; r.Full() && (in.Origin != OriginCoordinator || r.AdmitBackground() != nil) {
+	if r := l.shared.Reserve; r.Full() && (!l.cfg.ReserveUse.admits(&in) || r.AdmitBackground() != nil) {
 		l.shared.Metrics.Full.Inc()
 		return AppendResult{}, errDiskFull
 	}

@@ -68,6 +68,8 @@ type Config struct {
 	SyncAge time.Duration
 	// SyncOnOpen makes Open sync the records that it recovered, as it does in SyncOnCommit mode.
 	SyncOnOpen bool
+	// ReserveUse selects the replicated batches that may use the disk reserve.
+	ReserveUse ReserveUse
 }
 
 const (

@@ -61,10 +61,13 @@ func (f Features) MissingPrerequisites() Features {
 
 // RequireReports reports whether Quorum commits of t must wait for a report to the controller.
 func (f Features) RequireReports(t *Topic) bool {
-	return !f.Has(MajorityAck) || t.storesCache() && !f.Has(FencedCaches)
+	return !f.Has(MajorityAck) || t.StoresCache() && !f.Has(FencedCaches)
 }
 
-func (t *Topic) storesCache() bool { return t.Internal && !IsCoordinatorTopic(t.ID) }
+// StoresCache reports whether t is the internal topic of a cache.
+func (t *Topic) StoresCache() bool {
+	return t.Internal && !IsCoordinatorTopic(t.ID)
+}
 
 // Features returns the finalized features.
 func (m *Image) Features() Features { return AllFeatures &^ m.pendingFeatures }

@@ -7,7 +7,7 @@ func (n Node) Available() bool { return n.Live && !n.Unreachable }
 
 // ReadsOnLease reports whether t stores a cache whose reads n confirms with its lease even at Quorum consistency. The
 // shards of such a cache do not fail over before that lease has expired.
-func (n Node) ReadsOnLease(t *Topic) bool { return n.LeaseReads && t.storesCache() }
+func (n Node) ReadsOnLease(t *Topic) bool { return n.LeaseReads && t.StoresCache() }
 
 // UpdateFleet records the liveness of nodes, replaces failed leaders and grows the groups topic.
 // It must commit in the controller term in which it was decided, because a later leader may have renewed the leases.

@@ -1,0 +1,36 @@
+package log
+
+import "github.com/felixlog/felix/log/recordbatch"
+
+// ReserveUse selects the batches that a follower accepts on a full disk. They must include those that a leader writes
+// on a full disk, because replicas of equal size fill up together and nothing could be committed otherwise.
+type ReserveUse uint8
+
+// Each value includes the previous ones.
+const (
+	// ReserveForControl admits control batches. A new leader serves no reads until its generation start is committed.
+	ReserveForControl ReserveUse = iota
+	// ReserveForTombstones admits uncompressed batches that only delete keys.
+	ReserveForTombstones
+	// ReserveForAll admits every batch. It is meant for logs of offsets and similar small state.
+	ReserveForAll
+)
+
+// admits reports whether a batch may use the disk reserve.
+func (u ReserveUse) admits(in *AppendInput) bool {
+	switch h := &in.Header; {
+	case in.Origin != OriginReplica:
+		return in.Origin == OriginCoordinator
+	case h.IsControl() || u == ReserveForAll:
+		return true
+	case u != ReserveForTombstones || h.Codec() != recordbatch.CodecNone:
+		return false
+	}
+	it := recordbatch.Records(in.Header, in.Batch[recordbatch.HeaderSize:])
+	for it.Next() {
+		if it.Record.Value != nil {
+			return false
+		}
+	}
+	return it.Err() == nil
+}
