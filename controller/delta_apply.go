@@ -35,6 +35,7 @@ func (s *state) applyDelta(version uint64, d *metadatapb.Delta) error {
 	a.remove(d)
 	a.put(d)
 	a.updateIdentities(d)
+	a.groupConfigs(d)
 	a.updatePartitions(d.PartitionUpdates)
 	if a.err != nil {
 		return fmt.Errorf("%w: %w", ErrCorrupt, a.err)

@@ -49,6 +49,8 @@ func newDelta(from, to *cluster.Image) *metadatapb.Delta {
 		RemovedGroupings:  convert(removed.Groupings, encodeGrouping),
 	}
 	addIdentities(d, &put, &removed)
+	d.GroupConfigs = convert(put.GroupConfigs, encodeGroupConfig)
+	d.RemovedGroupConfigs = convert(removed.GroupConfigs, encodeGroupConfig)
 	for _, t := range put.Topics {
 		addTopic(d, from.TopicByID(t.ID), t)
 	}

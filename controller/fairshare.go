@@ -38,7 +38,8 @@ var sharedLimits = [...]sharedLimit{
 		func(m *cluster.Image, tenant string) int {
 			return sumBytes(m.PoliciesAfter(cluster.Policy{Tenant: tenant})) +
 				sumBytes(m.GroupingsAfter(cluster.Grouping{Tenant: tenant})) +
-				sumBytes(m.UsersAfter(tenant, "")) + sumBytes(m.Logins(tenant)) + sumBytes(m.Revocations(tenant))
+				sumBytes(m.UsersAfter(tenant, "")) + sumBytes(m.Logins(tenant)) + sumBytes(m.Revocations(tenant)) +
+				sumBytes(m.GroupConfigs(tenant))
 		},
 	},
 }

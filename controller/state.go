@@ -79,6 +79,8 @@ func (s *state) execute(b *cluster.Builder, position uint64, cmd cluster.Command
 		res.Items = setTopicConfigs(b, c.Topics)
 	case cluster.AllocateProducerIDs:
 		res = applyAllocateProducerIDs(b, c)
+	case cluster.SetGroupConfig:
+		res.Err = setGroupConfig(b, c)
 	case cluster.SetQuota:
 		res.Err = setQuota(b, c)
 	case cluster.SetClientQuotas:

@@ -65,6 +65,7 @@ var forwardable = []cluster.Command{
 	cluster.RetireSigningKey{},
 	cluster.RevokePrincipal{},
 	cluster.SetClientQuotas{},
+	cluster.SetGroupConfig{},
 	cluster.SetQuota{},
 	cluster.SetTopicConfigs{},
 	cluster.SetTopicDefaults{},

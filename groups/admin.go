@@ -18,9 +18,7 @@ func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Listing
 	loading := c.eachShard(func(s *shard) {
 		for _, e := range s.groups {
 			if e.key.Tenant == tenant && e.key.Incarnation == incarnation {
-				all = append(all, Listing{
-					Group: e.key.Group, ProtocolType: e.g.protocolType, State: e.g.stateName(), Type: "classic",
-				})
+				all = append(all, e.listing())
 			}
 		}
 	})
@@ -36,13 +34,23 @@ func (c *Coordinator) List(tenant string, incarnation uint64, yield func(Listing
 	return nil
 }
 
-// Describe returns a group's state and members, or ErrGroupNotFound.
+func (e *groupEntry) listing() Listing {
+	if e.consumer != nil {
+		return Listing{Group: e.key.Group, ProtocolType: consumerType, State: e.consumer.State(), Type: "consumer"}
+	}
+	return Listing{Group: e.key.Group, ProtocolType: e.g.protocolType, State: e.g.stateName(), Type: "classic"}
+}
+
+// Describe returns a classic group's state and members, or ErrGroupNotFound.
 func (c *Coordinator) Describe(k Key) (Description, error) {
 	var d Description
 	err := c.do(k, func(s *shard) error {
 		e := s.findLocked(k)
 		if e == nil {
 			return ErrGroupNotFound
+		}
+		if e.consumer != nil {
+			return errNotClassicGroup
 		}
 		d = e.g.describe()
 		return nil
@@ -58,7 +66,7 @@ func (c *Coordinator) Delete(k Key, done func(error)) {
 		if e == nil {
 			return ErrGroupNotFound
 		}
-		if e.g.state != stateEmpty {
+		if !e.empty() {
 			return ErrNonEmptyGroup
 		}
 		s.deleteGroupLocked(e)
@@ -75,10 +83,10 @@ func (c *Coordinator) Delete(k Key, done func(error)) {
 // not consumers.
 func (s *shard) subscriptionFilterLocked(e *groupEntry) (func(ids.TopicID) bool, error) {
 	none := func(ids.TopicID) bool { return false }
-	if e.g.state == stateEmpty {
+	if e.empty() {
 		return none, nil
 	}
-	if e.g.protocolType != consumerType {
+	if e.consumer == nil && e.g.protocolType != consumerType {
 		return nil, ErrNonEmptyGroup
 	}
 	names, ok := e.subscriptions()

@@ -10,8 +10,9 @@ type Change struct {
 	Partition int32
 	Offset    *StoredOffset
 	Group     *StoredGroup
-	// Pending marks the record of an open transaction, which changes nothing. A commit writes the offset again.
-	Pending bool
+	// Opaque marks a record that changes no committed offset or classic group: the membership of a consumer group, or
+	// an offset in an open transaction, which a commit writes again.
+	Opaque bool
 }
 
 // StoredOffset is a committed offset as recorded in the groups topic.
@@ -31,8 +32,8 @@ func ParseChange(key, value []byte) (Change, error) {
 	if err != nil {
 		return Change{}, err
 	}
-	c := Change{Topic: k.topic, Partition: k.partition, Pending: k.kind == kindTxnOffset}
-	if c.Key, err = parseGroupID(k.groupID); err != nil || value == nil || c.Pending {
+	c := Change{Topic: k.topic, Partition: k.partition, Opaque: k.kind == kindTxnOffset || k.kind == kindConsumer}
+	if c.Key, err = parseGroupID(k.groupID); err != nil || value == nil || c.Opaque {
 		return c, err
 	}
 	if k.kind == kindGroup {

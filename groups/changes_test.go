@@ -3,6 +3,7 @@ package groups
 import (
 	"testing"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -10,8 +11,16 @@ func FuzzParseChange(f *testing.F) {
 	k := Key{Tenant: "t", Incarnation: 3, Group: "g"}
 	f.Add(appendGroupKey(nil, k), appendGroupValue(nil, &groupRecord{Generation: 1}))
 	f.Add(appendOffsetKey(nil, k, ids.TopicID{1}, 2), appendOffsetValue(nil, &offset{offset: 7}))
+	member := &consumer.Member{Assigned: consumer.Partitions{{Partition: 1}}}
+	f.Add(appendConsumerKey(nil, k, "m"), appendConsumerMember(nil, member))
+	env := &consumer.Env{Topic: func(string) (consumer.Topic, bool) { return consumer.Topic{Partitions: 4}, true }}
 	f.Fuzz(func(t *testing.T, key, value []byte) {
-		if c, err := ParseChange(key, value); err == nil && value != nil && !c.Pending &&
+		// These decoders must not panic either.
+		_, _ = parseConsumerHeader(value)
+		_, _ = parseConsumerMember("m", value)
+		parseOwnership(env, value)
+		parseAssignment(env, value)
+		if c, err := ParseChange(key, value); err == nil && value != nil && !c.Opaque &&
 			(c.Offset == nil) == (c.Group == nil) {
 			t.Errorf("got %+v, want either an offset or a group", c)
 		}

@@ -77,11 +77,13 @@ func (s *shard) expiredOffsetsLocked(e *groupEntry, now time.Time) []offsetKey {
 	var since int64 // Unix ms; -1 means each offset's commit time
 	subscribed := func(ids.TopicID) bool { return false }
 	switch {
-	case e.g.state == stateEmpty && e.g.protocolType != "":
+	case e.empty() && e.consumer != nil:
+		since = e.consumer.ChangedAt
+	case e.empty() && e.g.protocolType != "":
 		since = e.g.changedAt
-	case e.g.state == stateEmpty:
+	case e.empty():
 		since = -1
-	case e.g.state == stateStable && e.g.protocolType == consumerType:
+	case e.consumer != nil, e.g.state == stateStable && e.g.protocolType == consumerType:
 		since = -1
 		var err error
 		if subscribed, err = s.subscriptionFilterLocked(e); err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/ids"
 )
@@ -42,22 +43,23 @@ func (m *collector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *collector) Collect(ch chan<- prometheus.Metric) {
-	var states [len(stateNames)]int
+	states := map[string]int{consumer.Assigning: 0, consumer.Reconciling: 0}
+	for _, name := range stateNames[:stateDead] {
+		states[name] = 0
+	}
 	offsets := 0
 	var all []*groupEntry // groups with committed offsets
 	m.c.eachShard(func(s *shard) {
 		for _, e := range s.groups {
-			states[e.g.state]++
+			states[e.listing().State]++
 			offsets += len(e.offsets)
 			if len(e.offsets) > 0 {
 				all = append(all, e)
 			}
 		}
 	})
-	for i, n := range states {
-		if groupState(i) != stateDead {
-			ch <- prometheus.MustNewConstMetric(m.groups, prometheus.GaugeValue, float64(n), stateNames[i])
-		}
+	for name, n := range states {
+		ch <- prometheus.MustNewConstMetric(m.groups, prometheus.GaugeValue, float64(n), name)
 	}
 	ch <- prometheus.MustNewConstMetric(m.offsets, prometheus.GaugeValue, float64(offsets))
 	if m.c.opts.HighWatermarks != nil {

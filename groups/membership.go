@@ -17,12 +17,19 @@ func (c *Coordinator) Join(r *JoinRequest, done func(*JoinResult)) {
 	}
 	err := c.do(r.Key, func(s *shard) error {
 		e, err := s.groupForJoinLocked(r)
-		if err == nil {
-			var fx effects
-			e.g.join(s.tx.Now(), newMemberID(r), r, done, &fx)
-			s.applyEffectsLocked(e, &fx)
+		if err != nil {
+			return err
 		}
-		return err
+		if e.consumer != nil {
+			if !e.empty() {
+				return s.joinConsumerLocked(e, r, done)
+			}
+			s.downgradeLocked(e)
+		}
+		var fx effects
+		e.g.join(s.tx.Now(), newMemberID(r), r, done, &fx)
+		s.applyEffectsLocked(e, &fx)
+		return nil
 	})
 	if err != nil {
 		done(&JoinResult{Err: err, Generation: -1, MemberID: r.MemberID})
@@ -47,6 +54,9 @@ func (s *shard) groupForJoinLocked(r *JoinRequest) (*groupEntry, error) {
 // ErrInconsistentProtocol, ErrRebalanceInProgress or a write error.
 func (c *Coordinator) Sync(r *SyncRequest, done func(*SyncResult)) {
 	err := c.doAsMember(r.Key, func(s *shard, e *groupEntry) error {
+		if e.consumer != nil {
+			return s.syncConsumerLocked(e, r, done)
+		}
 		var fx effects
 		e.g.sync(s.tx.Now(), r, done, &fx)
 		s.applyEffectsLocked(e, &fx)
@@ -77,6 +87,10 @@ func (c *Coordinator) doAsMember(k Key, request func(*shard, *groupEntry) error)
 // ErrRebalanceInProgress.
 func (c *Coordinator) Heartbeat(k Key, member, instance string, generation int32) error {
 	err := c.doAsMember(k, func(s *shard, e *groupEntry) error {
+		if e.consumer != nil {
+			defer s.applyEffectsLocked(e, &effects{})
+			return e.consumer.ClassicHeartbeat(c.consumerEnv(k, s.tx.Now()), member, instance, generation)
+		}
 		// A heartbeat only postpones deadlines, so there are no effects to apply.
 		return e.g.heartbeat(s.tx.Now(), member, instance, generation)
 	})
@@ -92,7 +106,13 @@ func (c *Coordinator) Leave(k Key, members []LeavingMember, done func(err error,
 	var itemErrs []error
 	err := c.doAsMember(k, func(s *shard, e *groupEntry) error {
 		var fx effects
-		itemErrs = e.g.leave(s.tx.Now(), members, &fx)
+		if e.consumer == nil {
+			itemErrs = e.g.leave(s.tx.Now(), members, &fx)
+		} else {
+			for _, m := range members {
+				itemErrs = append(itemErrs, e.consumer.Remove(s.tx.Now(), m.MemberID, m.InstanceID))
+			}
+		}
 		s.applyEffectsLocked(e, &fx)
 		return nil
 	})

@@ -11,6 +11,7 @@ import (
 
 type metrics struct {
 	rebalances                  prometheus.Counter
+	assignments, memberTimeouts prometheus.Counter
 	commits                     *prometheus.CounterVec
 	committed                   prometheus.Counter
 	offsetsExpired              prometheus.Counter
@@ -24,6 +25,14 @@ func newMetrics(reg prometheus.Registerer, c *Coordinator) *metrics {
 		rebalances: f.NewCounter(prometheus.CounterOpts{
 			Name: "felix_kafka_group_rebalances_total",
 			Help: "Completed rebalances of Kafka groups.",
+		}),
+		assignments: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_kafka_group_target_assignments_total",
+			Help: "Target assignments computed for Kafka groups that use the consumer protocol.",
+		}),
+		memberTimeouts: f.NewCounter(prometheus.CounterOpts{
+			Name: "felix_kafka_group_member_timeouts_total",
+			Help: "Members removed from consumer protocol groups by a session or rebalance timeout.",
 		}),
 		commits: f.NewCounterVec(prometheus.CounterOpts{
 			Name: "felix_kafka_offset_commits_total",

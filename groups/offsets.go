@@ -164,13 +164,13 @@ func (s *shard) groupForCommitLocked(r *CommitRequest) (*groupEntry, error) {
 		if e == nil {
 			return nil, ErrIllegalGeneration
 		}
-		return e, e.g.checkCommit(s.tx.Now(), r.MemberID, r.InstanceID, r.Generation)
+		return e, e.checkCommit(s.tx.Now(), r)
 	}
 	e, err := s.getOrCreateLocked(r.Key)
 	if err != nil {
 		return nil, err
 	}
-	return e, e.g.checkCommit(s.tx.Now(), r.MemberID, r.InstanceID, r.Generation)
+	return e, e.checkCommit(s.tx.Now(), r)
 }
 
 // queueCommitLocked queues the log record for o, one of the offsets in r.

@@ -31,8 +31,9 @@ const (
 	// incarnationKeyVersion is the key version used when the tenant's incarnation is not zero.
 	incarnationKeyVersion = 2
 
-	kindGroup  = 1
-	kindOffset = 2
+	kindGroup    = 1
+	kindOffset   = 2
+	kindConsumer = 8 // the header or a member of a consumer group
 
 	kindTxnOffset = 16 // an offset in an open transaction
 )
@@ -83,6 +84,7 @@ func appendOffsetKey(dst []byte, k Key, topic ids.TopicID, partition int32) []by
 type recordKey struct {
 	kind      byte
 	groupID   []byte // encoded by appendGroupID
+	member    []byte // empty for the header of a consumer group
 	topic     ids.TopicID
 	partition int32
 	producer  int64
@@ -94,7 +96,7 @@ func parseKey(b []byte) (k recordKey, err error) {
 		return k, errBadRecord
 	}
 	if b[0] != keyVersion && b[0] != incarnationKeyVersion ||
-		b[1] != kindGroup && b[1] != kindOffset && b[1] != kindTxnOffset {
+		b[1] != kindGroup && b[1] != kindOffset && b[1] != kindConsumer && b[1] != kindTxnOffset {
 		return k, errUnknownRecord
 	}
 	k.kind = b[1]
@@ -105,6 +107,9 @@ func parseKey(b []byte) (k recordKey, err error) {
 		r.incarnation()
 	}
 	k.groupID = b[2 : len(b)-len(r.b)]
+	if k.kind == kindConsumer {
+		k.member = r.bytes(maxStoredName)
+	}
 	if k.kind == kindOffset || k.kind == kindTxnOffset {
 		copy(k.topic[:], r.take(len(k.topic)))
 		if p := r.take(4); p != nil {

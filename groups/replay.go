@@ -33,12 +33,16 @@ func (s *shard) Apply(tx *projection.Tx, r *projection.Record) error {
 		s.addLocked(e)
 	}
 	s.last = e
-	if k.kind != kindGroup {
+	switch {
+	case k.kind == kindOffset:
 		err = s.applyOffset(e, newOffsetKey(s.topics.intern(k.topic), k.partition), r.Value)
-	} else if tx == nil {
+	case tx != nil:
+	case k.kind == kindConsumer:
+		e.replayConsumer(string(k.member), r.Value)
+	default:
 		e.hasRecord, e.replayed = r.Value != nil, append(e.replayed[:0], r.Value...)
 	}
-	if tx == nil && !e.hasRecord && len(e.offsets) == 0 {
+	if tx == nil && !e.hasRecord && len(e.consumerRecords) == 0 && len(e.offsets) == 0 {
 		s.removeLocked(e)
 	}
 	return err
@@ -89,7 +93,13 @@ func (s *shard) restoreGroups(now time.Time) error {
 			}
 			e.g = loadGroup(e.key, rec, &s.c.limits, now)
 		}
-		e.replayed = nil
+		if len(e.consumerRecords) > 0 {
+			var err error
+			if e.consumer, err = restoreConsumer(s.c.consumerEnv(e.key, now), e.consumerRecords); err != nil {
+				return fmt.Errorf("consumer group %q of tenant %q: %w", e.key.Group, e.key.Tenant, err)
+			}
+		}
+		e.replayed, e.consumerRecords = nil, nil
 	}
 	return nil
 }

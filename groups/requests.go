@@ -3,6 +3,7 @@ package groups
 import (
 	"time"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/ids"
 )
 
@@ -14,10 +15,7 @@ type Key struct {
 }
 
 // Protocol is an assignment strategy that a member supports, with the member's opaque metadata for it.
-type Protocol struct {
-	Name     string
-	Metadata []byte
-}
+type Protocol = consumer.Protocol
 
 // JoinRequest is a Kafka JoinGroup request. Its byte slices need only be valid during the call.
 type JoinRequest struct {
@@ -32,6 +30,8 @@ type JoinRequest struct {
 	RequireMemberID      bool       // v4+: a new dynamic member must rejoin with an assigned ID
 	CanSkipAssignment    bool       // v9+: a restarted static leader can skip assignment
 	Reason               string     // informational
+	// MayDescribe limits the topics that a consumer group assigns to the member. It is called under a lock.
+	MayDescribe func(topic string) bool
 }
 
 // JoinedMember describes a member in the leader's join response. Metadata is for the selected protocol.
@@ -93,6 +93,7 @@ type CommitRequest struct {
 	Generation           int32
 	Offsets              []OffsetCommit
 	RetentionMs          int64 // -1 means Options.OffsetRetention
+	ClassicOnly          bool  // before OffsetCommit v9, Generation cannot be a member epoch
 }
 
 // CommittedOffset is a group's committed offset for one partition.
@@ -114,7 +115,7 @@ type TopicPartition struct {
 // Listing is the summary of a group returned by List.
 type Listing struct {
 	Group, ProtocolType, State string
-	Type                       string // "classic"
+	Type                       string // "classic" or "consumer"
 }
 
 // Description is the result of Describe. Protocol and the members' metadata are set only if the group is stable.

@@ -3,6 +3,7 @@ package groups
 import (
 	"time"
 
+	"github.com/felixlog/felix/groups/consumer"
 	"github.com/felixlog/felix/internal/deadline"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/internal/ids"
@@ -45,13 +46,22 @@ type groupEntry struct {
 	chargedBytes int                  // bytes charged to Coordinator.memory
 	offsetBytes  int64                // bytes charged to Options.OffsetMemory
 
+	// consumer is set while the group uses the consumer protocol. g is then empty and has no record.
+	consumer        *consumer.Group
+	consumerRecords map[string][]byte // by member ID, until Start decodes them
+
 	timeout deadline.Entry[groupEntry] // in shard.deadlines
+}
+
+// empty reports whether the group, of either type, is in the Empty state.
+func (e *groupEntry) empty() bool {
+	return e.g.state == stateEmpty && (e.consumer == nil || e.consumer.Size() == 0)
 }
 
 // idle reports whether the group has no members, pending member IDs or pending writes of its record.
 func (e *groupEntry) idle() bool {
 	g := e.g
-	return g.state == stateEmpty && len(g.byID) == 0 && len(g.pending) == 0 && len(g.writes) == 0
+	return e.empty() && len(g.byID) == 0 && len(g.pending) == 0 && len(g.writes) == 0
 }
 
 // hasPendingLocked reports whether e may have offset changes that are not committed yet.
@@ -61,7 +71,7 @@ func (s *shard) hasPendingLocked(e *groupEntry) bool {
 
 // storedLocked reports whether the log has, or may soon have, records for e.
 func (s *shard) storedLocked(e *groupEntry) bool {
-	return e.hasRecord || len(e.offsets) > 0 || s.hasPendingLocked(e)
+	return e.hasRecord || e.consumer != nil || len(e.offsets) > 0 || s.hasPendingLocked(e)
 }
 
 // respondLocked sends responses after the lock is released.
@@ -145,12 +155,23 @@ func (s *shard) applyEffectsLocked(e *groupEntry, fx *effects) {
 	if fx.persist {
 		s.queueGroupLocked(e)
 	}
-	s.setMemoryUsageLocked(e, e.g.bytes)
+	if e.consumer != nil {
+		s.queueConsumerChangesLocked(e)
+		if e.consumer.CanDowngrade() {
+			s.downgradeLocked(e)
+		}
+	}
+	bytes := e.g.bytes
+	at, due := e.g.deadline()
+	if g := e.consumer; g != nil {
+		bytes, at, due = g.Bytes(), g.Deadline(), g.Size() > 0
+	}
+	s.setMemoryUsageLocked(e, bytes)
 	if !s.storedLocked(e) && e.idle() {
 		s.removeLocked(e)
 		return
 	}
-	if at, ok := e.g.deadline(); ok {
+	if due {
 		s.deadlines.Set(e, &e.timeout, at)
 	} else {
 		s.deadlines.Remove(&e.timeout)
@@ -168,7 +189,11 @@ func (s *shard) Tick(tx *projection.Tx) {
 	}
 	for _, e := range expired {
 		var fx effects
-		e.g.expire(tx.Now(), &fx)
+		if e.consumer != nil {
+			s.c.metrics.memberTimeouts.Add(float64(e.consumer.Expire(tx.Now())))
+		} else {
+			e.g.expire(tx.Now(), &fx)
+		}
 		s.applyEffectsLocked(e, &fx)
 		tx.Split()
 	}

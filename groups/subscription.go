@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/ids"
 )
 
 // topicName returns the name that Kafka clients use for t.
@@ -17,9 +18,29 @@ func (c *Coordinator) topicName(t *cluster.Topic) string {
 	return t.Namespace + "." + t.Name
 }
 
+// topicByName returns the topic that the Kafka clients of k's tenant know by name, or nil.
+func (c *Coordinator) topicByName(img *cluster.Image, k Key, name string) *cluster.Topic {
+	if name == cluster.GroupsKafkaName {
+		return img.TopicByID(cluster.GroupsTopicID)
+	}
+	namespace, stream, ok := ids.CutNamespace(name, c.opts.DefaultNamespace)
+	if !ok {
+		namespace, stream = c.opts.DefaultNamespace, name
+	}
+	t := img.Topic(k.Tenant, namespace, stream)
+	if t == nil || !t.Durable || t.Internal || !img.HasTenant(k.Tenant, k.Incarnation) ||
+		cluster.ValidateTopicName(name) != nil {
+		return nil
+	}
+	return t
+}
+
 // subscriptions returns the names of the topics that the group's members subscribe to. It returns false if any
 // subscription is missing or malformed.
 func (e *groupEntry) subscriptions() (map[string]bool, bool) {
+	if e.consumer != nil {
+		return e.consumer.Subscribed(), true
+	}
 	names := map[string]bool{}
 	for _, m := range e.g.byID {
 		if !parseSubscription(m.metadata(e.g.protocol), func(name []byte) { names[string(name)] = true }) {

@@ -93,6 +93,9 @@ func (s *shard) checkTxnCommitLocked(r *TxnCommitRequest, markers uint64) error 
 	}
 	if r.Generation >= 0 || r.MemberID != "" {
 		_, err := s.groupForCommitLocked(&r.CommitRequest)
+		if errcode.Of(err) == errcode.StaleMemberEpoch { // producers do not know this code
+			return ErrIllegalGeneration
+		}
 		if errors.Is(err, ErrRebalanceInProgress) { // the generation is current, and producers do not expect this
 			return nil
 		}

@@ -62,6 +62,7 @@ func (s *shard) deleteGroupLocked(e *groupEntry) {
 			s.key = appendGroupKey(s.key[:0], e.key)
 			s.tx.Put(s.key, nil)
 		}
+		s.dropConsumerLocked(e)
 		s.tx.ReloadIfRejected()
 	}
 	for _, tp := range s.txns.partitions(e.key) {

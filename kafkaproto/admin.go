@@ -23,6 +23,7 @@ type adminBackend interface {
 	ReassignPartitions(ctx context.Context, caller *Caller, changes []cluster.Reassignment) []broker.TopicResult
 	ThrottleNode(ctx context.Context, caller *Caller, cmd cluster.ThrottleNode, validateOnly bool) error
 	AlterTopicDefaults(ctx context.Context, caller *Caller, cmd cluster.SetTopicDefaults) error
+	AlterGroupConfig(ctx context.Context, caller *Caller, cmd cluster.SetGroupConfig, validateOnly bool) error
 	AlterTopicConfigs(ctx context.Context, caller *Caller, topics []broker.ConfigChanges,
 		validateOnly bool) []broker.TopicResult
 	ClientQuotas(caller *Caller) ([]*cluster.ClientQuota, error)

@@ -24,7 +24,7 @@ import (
 // sets, deletes, appends and subtracts. Both change each resource atomically. A duplicate resource, or a resource with
 // a duplicate key, gets one INVALID_REQUEST result.
 //
-// Differences from Kafka: only topics, their cluster-wide defaults (the broker resource with an empty name) and
+// Differences from Kafka: only groups, topics, their cluster-wide defaults (the broker resource with an empty name) and
 // replication throttles can be altered. AlterConfigs keeps felix.consistency unless the request sets it.
 
 // resourceChange holds the changes to one resource in an AlterConfigs or IncrementalAlterConfigs request.
@@ -144,6 +144,8 @@ func (c *call) alterConfigs(list []resourceChange, replace, validateOnly bool) [
 			o.err = c.alterTopicDefaults(r, replace, validateOnly)
 		} else if r.kind == kmsg.ConfigResourceTypeBroker && !duplicate {
 			o.err = c.alterThrottles(r, replace, validateOnly)
+		} else if r.kind == kmsg.ConfigResourceTypeGroupConfig && !duplicate {
+			o.err = c.alterGroupConfig(r, replace, validateOnly)
 		} else if t, o.err = c.alterableTopic(image, r, duplicate); o.err == nil {
 			wanted = append(wanted, broker.ConfigChanges{
 				Topic: broker.TopicName{Namespace: t.Namespace, Stream: t.Name}, Replace: replace, Changes: r.changes,

@@ -107,7 +107,8 @@ func TestAlterConfigs(t *testing.T) {
 	wantCode(t, "broker", incremental(kmsg.ConfigResourceTypeBroker, "1", false, op{
 		"num.io.threads", 0, value("9"),
 	}).ErrorCode, errcode.InvalidRequest)
-	wantCode(t, "group", incremental(kmsg.ConfigResourceTypeGroupConfig, "g", false).ErrorCode, errcode.InvalidRequest)
+	wantCode(t, "unnamed group",
+		incremental(kmsg.ConfigResourceTypeGroupConfig, "", false).ErrorCode, errcode.InvalidRequest)
 
 	replace := withVersion(kmsg.NewPtrAlterConfigsRequest(), 2)
 	for _, name := range []string{"t", "dup", "dup"} {

@@ -3,6 +3,7 @@ package kafkaproto
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 	"github.com/felixlog/felix/kafkaproto/internal/wire"
 )
@@ -27,6 +28,11 @@ func handleAPIVersions(c *call) {
 	c.addFeatures(resp)
 	resp.ApiKeys = make([]kmsg.ApiVersionsResponseApiKey, 0, len(c.srv.apis.sorted))
 	for _, a := range c.srv.apis.sorted {
+		// Some clients choose their group protocol by whether these are listed.
+		if (a.key == keyConsumerGroupHeartbeat || a.key == keyConsumerGroupDescribe) &&
+			c.srv.backend.Image().MetadataVersion() < cluster.MetadataV2 {
+			continue
+		}
 		resp.ApiKeys = append(resp.ApiKeys, a.advertisement())
 	}
 	c.reply(resp)

@@ -102,6 +102,9 @@ const (
 	keyAPIVersions      int16 = 18
 	keySASLAuthenticate int16 = 36
 	keyOffsetDelete     int16 = 47
+
+	keyConsumerGroupHeartbeat int16 = 68
+	keyConsumerGroupDescribe  int16 = 69
 )
 
 // adminAPIs returns the APIs for offsets, producer IDs, topics and configs.
@@ -139,6 +142,8 @@ func groupAPIs() []api {
 		{key: 16, name: "ListGroups", min: 0, max: 5, flexible: 3, handle: handleListGroups},
 		{key: 42, name: "DeleteGroups", min: 0, max: 2, flexible: 2, handle: handleDeleteGroups},
 		{key: 47, name: "OffsetDelete", min: 0, max: 0, flexible: noVersion, handle: handleOffsetDelete},
+		{key: 68, name: "ConsumerGroupHeartbeat", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupHeartbeat},
+		{key: 69, name: "ConsumerGroupDescribe", min: 0, max: 1, flexible: 0, handle: handleConsumerGroupDescribe},
 	}
 }
 

@@ -69,7 +69,7 @@ func TestGroupAPIsDisabledWithoutCoordinator(t *testing.T) {
 // kafkaRanges holds the version range that Apache Kafka 4.3 advertises for each API key that Felix supports.
 var kafkaRanges = map[int16][2]int16{
 	0: {0, 13}, 1: {4, 18}, 2: {1, 11}, 3: {0, 13}, 8: {2, 10}, 9: {1, 10}, 10: {0, 6}, 11: {0, 9}, 12: {0, 4},
-	13: {0, 5}, 14: {0, 5},
+	13: {0, 5}, 14: {0, 5}, 68: {0, 1}, 69: {0, 1},
 	15: {0, 6}, 16: {0, 5}, 17: {0, 1}, 18: {0, 4}, 19: {2, 7}, 20: {1, 6}, 21: {0, 2}, 22: {0, 5},
 	23: {2, 4}, 29: {1, 3}, 30: {1, 3}, 31: {1, 3}, 34: {1, 2}, 38: {1, 3}, 39: {1, 2}, 40: {1, 2}, 41: {1, 3},
 	43: {0, 2}, 45: {0, 1},

@@ -78,6 +78,8 @@ type Groups interface {
 
 // groupMembers is the membership and rebalancing part of Groups.
 type groupMembers interface {
+	ConsumerHeartbeat(r *groups.ConsumerHeartbeatRequest, done func(groups.ConsumerHeartbeatResult))
+	CheckMemberEpoch(k groups.Key, member string, epoch int32) error
 	Join(r *groups.JoinRequest, done func(*groups.JoinResult))
 	Sync(r *groups.SyncRequest, done func(*groups.SyncResult))
 	Heartbeat(k groups.Key, member, instance string, generation int32) error
@@ -99,6 +101,7 @@ type groupOffsets interface {
 type groupAdmin interface {
 	List(tenant string, incarnation uint64, yield func(groups.Listing) bool) error
 	Describe(k groups.Key) (groups.Description, error)
+	DescribeConsumer(k groups.Key) (groups.ConsumerDescription, error)
 	Delete(k groups.Key, done func(error))
 }
 

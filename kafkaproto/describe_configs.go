@@ -21,7 +21,7 @@ import (
 // A topic resource lists every config with its source. A broker resource must name this broker, or be empty to list
 // the cluster-wide topic defaults that are set. A null or empty key list means all keys.
 //
-// Differences from Kafka: logger, client metrics and group resources get INVALID_REQUEST. No config is sensitive.
+// Differences from Kafka: logger and client metrics resources get INVALID_REQUEST. No config is sensitive.
 
 var errDuplicateResource = errcode.New(errcode.InvalidRequest, "each resource must appear at most once")
 
@@ -58,6 +58,8 @@ func (d *configDescriber) describeResource(
 		return d.describeTopic(requested, out)
 	case kmsg.ConfigResourceTypeBroker:
 		return d.describeBroker(requested, out)
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return d.describeGroup(requested, out)
 	default:
 		return unsupportedResourceError(requested.ResourceType)
 	}
@@ -70,8 +72,6 @@ func unsupportedResourceError(t kmsg.ConfigResourceType) error {
 		return errcode.Newf(errcode.InvalidRequest, "log levels cannot be read or set over the Kafka protocol")
 	case kmsg.ConfigResourceTypeClientMetrics:
 		return errcode.Newf(errcode.InvalidRequest, "client metrics are not supported")
-	case kmsg.ConfigResourceTypeGroupConfig:
-		return errcode.Newf(errcode.InvalidRequest, "group configs are not supported")
 	default:
 		return errcode.Newf(errcode.InvalidRequest, "unknown resource type %d", int8(t))
 	}

@@ -18,7 +18,7 @@ import (
 // The protocol and the members' metadata and assignments are returned only for a stable group.
 //
 // Differences from Kafka: a duplicate group is described once, so that a request cannot amplify the response.
-// Authorized operations never include config operations, because groups have no configs.
+// Authorized operations never include config operations.
 
 // stateDead is the state reported for a group that does not exist.
 const stateDead = "Dead"

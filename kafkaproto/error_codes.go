@@ -16,7 +16,7 @@ func wireCode(k errcode.Kind, key, version int16) int16 {
 		if k == errcode.OffsetNotAvailable && version < 5 {
 			return errcode.NoLeader.Kafka()
 		}
-	case keyOffsetCommit, 9, 11, 12, 13, 14, 15, 16, 42, keyOffsetDelete: // group APIs
+	case keyOffsetCommit, 9, 11, 12, 13, 14, 15, 16, 42, keyOffsetDelete, 68, 69: // group APIs
 		return groupCode(k, key, version)
 	case 22: // InitProducerId
 		if k == errcode.NotController || k == errcode.QuorumTimeout {

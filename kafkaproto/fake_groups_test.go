@@ -96,6 +96,7 @@ func (g *fakeGroups) ShardOf(k groups.Key) int32 {
 
 func (g *fakeGroups) Join(r *groups.JoinRequest, done func(*groups.JoinResult)) {
 	clone := *r
+	clone.MayDescribe = nil // valid only during the call
 	clone.Protocols = slices.Clone(r.Protocols)
 	for i := range clone.Protocols {
 		clone.Protocols[i].Metadata = slices.Clone(clone.Protocols[i].Metadata)
@@ -108,6 +109,16 @@ func (g *fakeGroups) Join(r *groups.JoinRequest, done func(*groups.JoinResult)) 
 	}
 	g.mu.Unlock()
 	g.finish(func() { done(&res) })
+}
+
+func (*fakeGroups) ConsumerHeartbeat(_ *groups.ConsumerHeartbeatRequest, done func(groups.ConsumerHeartbeatResult)) {
+	done(groups.ConsumerHeartbeatResult{Err: groups.ErrUnknownMember})
+}
+
+func (*fakeGroups) CheckMemberEpoch(groups.Key, string, int32) error { return nil }
+
+func (*fakeGroups) DescribeConsumer(groups.Key) (groups.ConsumerDescription, error) {
+	return groups.ConsumerDescription{}, groups.ErrGroupNotFound
 }
 
 func (g *fakeGroups) Sync(r *groups.SyncRequest, done func(*groups.SyncResult)) {

@@ -253,8 +253,8 @@ var isolationCases = map[int16]isolationCase{
 	}, wantA: "0:2 0:1", wantB: "0:1 3:0"},
 }
 
-// groupAPIKeys lists the group APIs. TestGroupEndToEnd covers their tenant isolation.
-var groupAPIKeys = []int16{8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47}
+// groupAPIKeys lists the group APIs. TestGroupEndToEnd and package server cover their tenant isolation.
+var groupAPIKeys = []int16{8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69}
 
 // transactionAPIKeys lists the transaction APIs. Package server tests their tenant isolation.
 var transactionAPIKeys = []int16{24, 25, 26, 27, 28, 65, 66}

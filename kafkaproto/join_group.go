@@ -44,6 +44,7 @@ func handleJoinGroup(c *call) {
 		RequireMemberID:   c.version >= 4,
 		CanSkipAssignment: c.version >= 9,
 		Reason:            orEmpty(req.Reason),
+		MayDescribe:       c.mayDescribeName,
 	}
 	if c.version < 1 {
 		join.RebalanceTimeout = join.SessionTimeout

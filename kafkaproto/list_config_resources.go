@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/felixlog/felix/broker"
 	"github.com/felixlog/felix/internal/cluster"
 	"github.com/felixlog/felix/internal/errcode"
 )
@@ -14,8 +15,8 @@ import (
 //
 //	1  resource types (KIP-1142); none given means all
 //
-// The response lists the live brokers and the topics that the caller may describe. There are no logger, client metrics
-// or group resources. An unknown type gets UNSUPPORTED_VERSION.
+// The response lists the live brokers, and the topics and configured groups that the caller may describe. There are no
+// logger or client metrics resources. An unknown type gets UNSUPPORTED_VERSION.
 
 // configResourceTypes lists the config resource types that Kafka defines.
 var configResourceTypes = []kmsg.ConfigResourceType{
@@ -49,6 +50,13 @@ func handleListConfigResources(c *call) {
 			}
 			return true
 		})
+	}
+	if wanted(kmsg.ConfigResourceTypeGroupConfig) {
+		for g := range image.GroupConfigs(c.caller().Tenant) {
+			if c.caller().AllowedGroup(broker.GroupDescribe, g.Group) {
+				add(kmsg.ConfigResourceTypeGroupConfig, g.Group)
+			}
+		}
 	}
 	if wanted(kmsg.ConfigResourceTypeBroker) {
 		for i := range image.Nodes() {

@@ -34,7 +34,7 @@ func handleOffsetCommit(c *call) {
 	key, groupErr := c.authorizeGroup(req.Group, broker.GroupConsume)
 	commit := &groups.CommitRequest{
 		Key: key, MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation,
-		RetentionMs: req.RetentionTimeMillis,
+		RetentionMs: req.RetentionTimeMillis, ClassicOnly: c.version < 9,
 	}
 	if c.version > 4 {
 		commit.RetentionMs = -1

@@ -81,6 +81,7 @@ func TestOffsetCommit(t *testing.T) {
 			}
 			commit := groups.CommitRequest{
 				Key: groupKey("a"), MemberID: "m", InstanceID: instance, Generation: 3, RetentionMs: retention,
+				ClassicOnly: v < 9,
 				Offsets: []groups.OffsetCommit{
 					{Topic: topic.ID, Partition: 0, Offset: 100, LeaderEpoch: epoch, Metadata: "note"},
 					{Topic: topic.ID, Partition: 1, Offset: 101, LeaderEpoch: epoch, Metadata: "note"},

@@ -33,6 +33,8 @@ type offsetQuery struct {
 	group  string
 	all    bool
 	topics []kmsg.OffsetFetchRequestGroupTopic
+	member string // "" unless a member of a consumer group is asking
+	epoch  int32
 }
 
 func handleOffsetFetch(c *call) {
@@ -62,6 +64,7 @@ func handleOffsetFetch(c *call) {
 		seen[requested.Group] = struct{}{}
 		resp.Groups = append(resp.Groups, f.fetchGroup(&offsetQuery{
 			group: requested.Group, all: requested.Topics == nil, topics: requested.Topics,
+			member: orEmpty(requested.MemberID), epoch: requested.MemberEpoch,
 		}))
 	}
 	c.reply(resp)
@@ -95,6 +98,9 @@ func (f *offsetFetcher) fetchGroup(want *offsetQuery) kmsg.OffsetFetchResponseGr
 	key, err := f.c.authorizeGroup(want.group, broker.GroupDescribe)
 	if err == nil {
 		err = f.confirm(key) // a deposed coordinator must not return stale offsets
+	}
+	if err == nil && want.member != "" {
+		err = f.c.srv.opts.Groups.CheckMemberEpoch(key, want.member, want.epoch)
 	}
 	switch {
 	case err != nil:

@@ -113,7 +113,7 @@ func (v *offsetsView) appendBatch(out *convertedBatch, h recordbatch.Header, bat
 		if err != nil {
 			return err
 		}
-		if change.Pending {
+		if change.Opaque {
 			continue
 		}
 		key, value := v.encodeChange(&change)

@@ -28,6 +28,8 @@ var isolationCases = map[kmsg.Key]struct {
 	kmsg.SyncGroup:                    {30, 25, 0, []any{"Protocol", "range"}},
 	kmsg.DescribeGroups:               {30, 69, 0, nil},
 	kmsg.ListGroups:                   {},
+	kmsg.ConsumerGroupHeartbeat:       {30, 25, 0, []any{"MemberID", "m", "MemberEpoch", 1}},
+	kmsg.ConsumerGroupDescribe:        {30, 69, 0, nil},
 	kmsg.SASLHandshake:                {34, 34, 0, nil},
 	kmsg.ApiVersions:                  {0, 0, 0, []any{"ClientSoftwareName", "a", "ClientSoftwareVersion", "1"}},
 	kmsg.CreateTopics:                 {29, 0, 0, []any{"ValidateOnly", true}},
@@ -136,7 +138,31 @@ func TestEveryKafkaAPIEnforcesPermissionsAndTenants(t *testing.T) {
 	try(s.request(kmsg.Metadata, 12, "Topics", nil), 0, 0)
 	try(s.request(kmsg.DescribeTopicPartitions, 0, "Topics", nil), 0, 0)
 	try(s.request(kmsg.IncrementalAlterConfigs, 1, "ResourceType", 4, "ResourceName", ""), 31, 31)
+	try(s.request(kmsg.IncrementalAlterConfigs, 1, "ResourceType", 32, "Configs", nil), 30, 0)
+	try(s.request(kmsg.DescribeConfigs, 4, "ResourceType", 32), 30, 0)
 	if !bytes.Equal(snapshot(), before) {
 		t.Error("the owner's state changed")
 	}
+}
+
+func TestConsumerGroupsRevealOnlyPermittedTopics(t *testing.T) {
+	s := startSecuredNode(t)
+	s.addUser("default", "app", "stream.subscribe:stream:default/default/orders",
+		"group.consume:group:default/default/orders/billing")
+	owner, app := s.addAdmin("default"), s.login("app")
+	owner.want(s.request(kmsg.CreateTopics, 5, "Topic", "hidden"), 0)
+	join := func(id string, regex *string, topics ...string) kmsg.Request {
+		return &kmsg.ConsumerGroupHeartbeatRequest{
+			Version: 1, Group: "billing", MemberID: id, SubscribedTopicRegex: regex, SubscribedTopicNames: topics,
+			RebalanceTimeoutMillis: 60_000, Topics: []kmsg.ConsumerGroupHeartbeatRequestTopic{},
+		}
+	}
+	app.want(join("app", nil, "hidden"), 29)
+	got := app.want(join("app", new(".*")), 0).(*kmsg.ConsumerGroupHeartbeatResponse).Assignment
+	if got == nil || len(got.Topics) != 1 || got.Topics[0].TopicID != s.orders {
+		t.Errorf("assigned %+v, want only orders", got)
+	}
+	app.want(s.request(kmsg.ConsumerGroupDescribe, 1), 0)
+	owner.want(join("owner", new(".*")), 0)
+	app.want(s.request(kmsg.ConsumerGroupDescribe, 1), 29)
 }

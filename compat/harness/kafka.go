@@ -143,6 +143,7 @@ func WriteKafkaProperties(path string, settings map[string]string) error {
 		"num.network.threads":                              "2",
 		"num.io.threads":                                   "4",
 		"offsets.topic.replication.factor":                 "1",
+		"group.consumer.min.heartbeat.interval.ms":         "100",
 		"group.initial.rebalance.delay.ms":                 "0",
 		"transaction.state.log.min.isr":                    "1",
 		"share.coordinator.state.topic.min.isr":            "1",

@@ -27,6 +27,8 @@ var apiProbes = []apiProbe{
 	{kmsg.OffsetFetch, probeOffsetFetch},
 	{kmsg.FindCoordinator, probeFindCoordinator},
 	{kmsg.JoinGroup, probeJoinGroup},
+	{kmsg.ConsumerGroupHeartbeat, probeConsumerGroupHeartbeat},
+	{kmsg.ConsumerGroupDescribe, probeConsumerGroupDescribe},
 	{kmsg.Heartbeat, probeHeartbeat},
 	{kmsg.LeaveGroup, probeLeaveGroup},
 	{kmsg.SyncGroup, probeSyncGroup},

@@ -75,11 +75,9 @@ var _ = register(
 	},
 	Case{ID: "api-versions.authenticate-2", What: "ApiVersions: SaslAuthenticate range", Want: "0-2"},
 	Case{
-		ID:        "api-versions.group-protocol",
-		What:      "ApiVersions: ConsumerGroupHeartbeat (68) and ConsumerGroupDescribe (69)",
-		Want:      "absent",
-		WantKafka: "0-1, 0-1",
-		Why:       "Felix supports only classic groups and advertises only the APIs it implements",
+		ID:   "api-versions.group-protocol",
+		What: "ApiVersions: ConsumerGroupHeartbeat (68) and ConsumerGroupDescribe (69)",
+		Want: "0-1, 0-1",
 	},
 )
 
@@ -88,6 +86,7 @@ type versionRange struct{ min, max int16 }
 
 // kafkaRanges holds the versions that Kafka 4.3 advertises for the APIs that Felix supports.
 var kafkaRanges = map[kmsg.Key]versionRange{
+	kmsg.ConsumerGroupHeartbeat: {0, 1}, kmsg.ConsumerGroupDescribe: {0, 1},
 	kmsg.Produce: {0, 13}, kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {1, 11}, kmsg.Metadata: {0, 13},
 	kmsg.SASLHandshake: {0, 1}, kmsg.ApiVersions: {0, 4}, kmsg.CreateTopics: {2, 7}, kmsg.DeleteTopics: {1, 6},
 	kmsg.DeleteRecords: {0, 2}, kmsg.InitProducerID: {0, 5}, kmsg.OffsetForLeaderEpoch: {2, 4},

@@ -96,6 +96,8 @@ type Resources struct {
 	Users       []*User
 	Logins      []*Login
 	Revocations []*Revocation
+
+	GroupConfigs []*GroupConfig
 }
 
 // DiffResources compares two images. put holds the resources that are new or replaced in the second, and removed
@@ -127,6 +129,7 @@ func DiffResources(from, to *Image) (put, removed Resources) {
 	put.Users, removed.Users = from.users.diff(&to.users)
 	put.Logins, removed.Logins = from.logins.diff(&to.logins)
 	put.Revocations, removed.Revocations = from.revocations.diff(&to.revocations)
+	put.GroupConfigs, removed.GroupConfigs = from.groupConfigs.diff(&to.groupConfigs)
 	put.Policies, removed.Policies = from.policies.diff(&to.policies)
 	put.Groupings, removed.Groupings = from.groupings.diff(&to.groupings)
 	return put, removed

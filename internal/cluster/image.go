@@ -25,13 +25,15 @@ type Image struct {
 	caches    sortedSet[*Cache]
 	policies  sortedSet[*Policy]
 	groupings sortedSet[*Grouping]
-	ruleBytes int  // total bytes of policies, groupings, users, logins and revocations
+	ruleBytes int  // total bytes of policies, groupings, users, logins, revocations and group configs
 	paused    bool // automatic placement is paused
 
 	users         sortedSet[*User]
 	logins        sortedSet[*Login]
 	revocations   sortedSet[*Revocation]
 	accessVersion uint64
+
+	groupConfigs sortedSet[*GroupConfig]
 
 	moveControl MoveControl
 

@@ -105,7 +105,7 @@ func (m *Image) SubjectsOf(tenant, principal string, groups ...string) []string 
 	return subjects
 }
 
-// RuleBytes returns the total size of all access rules, users, logins and revocations.
+// RuleBytes returns the total size of all access rules, users, logins, revocations and group configs.
 func (m *Image) RuleBytes() int { return m.ruleBytes }
 
 // Policies iterates over all policies in sorted order.
@@ -157,7 +157,7 @@ func replaceRule[T rule[T]](b *Builder, in *sortedSet[T], r T) {
 	putRule(b, in, r)
 }
 
-// deleteRules removes the access rules, users, logins and revocations of a tenant.
+// deleteRules removes the access rules, users, logins, revocations and group configs of a tenant.
 func (b *Builder) deleteRules(tenant string) {
 	for _, p := range slices.Collect(b.m.PoliciesAfter(Policy{Tenant: tenant})) {
 		b.DeletePolicy(*p)
@@ -173,6 +173,9 @@ func (b *Builder) deleteRules(tenant string) {
 	}
 	for _, r := range slices.Collect(b.m.Revocations(tenant)) {
 		b.DeleteRevocation(r)
+	}
+	for _, c := range slices.Collect(b.m.GroupConfigs(tenant)) {
+		deleteRule(b, &b.m.groupConfigs, c)
 	}
 }
 

@@ -108,6 +108,10 @@ const (
 	NotReady       // the leader is taking over or handing over the shard, or has no lease
 	Moving         // a request waited too long for a leadership change
 	LeaseExpired   // a request waited too long for the leader to renew its lease
+	FencedMemberEpoch
+	UnreleasedInstanceID
+	UnsupportedAssignor
+	StaleMemberEpoch
 	kindCount
 )
 
@@ -199,6 +203,10 @@ var table = [kindCount]Info{
 	MemberIDRequired:             {"member_id_required", 79, false},
 	GroupMaxSizeReached:          {"group_max_size_reached", 81, false},
 	FencedInstanceID:             {"fenced_instance_id", 82, false},
+	FencedMemberEpoch:            {"fenced_member_epoch", 110, false},
+	UnreleasedInstanceID:         {"unreleased_instance_id", 111, false},
+	UnsupportedAssignor:          {"unsupported_assignor", 112, false},
+	StaleMemberEpoch:             {"stale_member_epoch", 113, false},
 	GroupSubscribedToTopic:       {"group_subscribed_to_topic", 86, false},
 	ResourceNotFound:             {"resource_not_found", 91, false},
 	SecurityDisabled:             {"security_disabled", 54, false},

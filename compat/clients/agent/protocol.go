@@ -91,6 +91,8 @@ type Group struct {
 	ID       string `json:"id"`
 	Instance string `json:"instance,omitempty"` // group.instance.id, for static membership
 	Assignor string `json:"assignor,omitempty"` // empty selects the library's default
+	// ConsumerProtocol selects the KIP-848 protocol, which excludes Assignor and SessionMS.
+	ConsumerProtocol bool `json:"consumer_protocol,omitempty"`
 	// Commit makes the member commit emitted records after each poll and before a revocation. Otherwise the library's
 	// auto-commit applies, which usually runs every few seconds and on close.
 	Commit bool `json:"commit,omitempty"`

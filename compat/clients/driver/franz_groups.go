@@ -42,6 +42,9 @@ func (franz) Member(ctx context.Context, req agent.Request, emit func(agent.Even
 	if g.Commit {
 		opts = append(opts, kgo.DisableAutoCommit())
 	}
+	if g.ConsumerProtocol {
+		opts = append(opts, kgo.ServerSideBalancer())
+	}
 	switch g.Assignor {
 	case "":
 	case agent.Range:

@@ -22,6 +22,9 @@ func memberConfig(req agent.Request) *kafka.ConfigMap {
 		"enable.auto.commit":       !g.Commit,
 		"reconnect.backoff.max.ms": 500,
 	}
+	if g.ConsumerProtocol {
+		m["group.protocol"] = "consumer"
+	}
 	if g.Assignor != "" {
 		m["partition.assignment.strategy"] = g.Assignor
 	}

@@ -54,22 +54,24 @@ type Delta struct {
 	// IDs to append to the list of recently deleted topics.
 	TopicTombstones [][]byte `protobuf:"bytes,18,rep,name=topic_tombstones,json=topicTombstones" json:"topic_tombstones,omitempty"`
 	// Changed partitions of topics whose other fields are unchanged.
-	PartitionUpdates   []*PartitionUpdate `protobuf:"bytes,26,rep,name=partition_updates,json=partitionUpdates" json:"partition_updates,omitempty"`
-	RemovedTenants     []string           `protobuf:"bytes,19,rep,name=removed_tenants,json=removedTenants" json:"removed_tenants,omitempty"`
-	RemovedNamespaces  []*Namespace       `protobuf:"bytes,20,rep,name=removed_namespaces,json=removedNamespaces" json:"removed_namespaces,omitempty"`
-	RemovedTopics      [][]byte           `protobuf:"bytes,21,rep,name=removed_topics,json=removedTopics" json:"removed_topics,omitempty"`
-	RemovedCaches      []*Cache           `protobuf:"bytes,22,rep,name=removed_caches,json=removedCaches" json:"removed_caches,omitempty"`
-	RemovedQuotas      []*Quota           `protobuf:"bytes,23,rep,name=removed_quotas,json=removedQuotas" json:"removed_quotas,omitempty"`
-	RemovedPolicies    []*Policy          `protobuf:"bytes,24,rep,name=removed_policies,json=removedPolicies" json:"removed_policies,omitempty"`
-	RemovedGroupings   []*Grouping        `protobuf:"bytes,25,rep,name=removed_groupings,json=removedGroupings" json:"removed_groupings,omitempty"`
-	Users              []*User            `protobuf:"bytes,50,rep,name=users" json:"users,omitempty"`
-	RemovedUsers       []*User            `protobuf:"bytes,51,rep,name=removed_users,json=removedUsers" json:"removed_users,omitempty"`
-	Revocations        []*Revocation      `protobuf:"bytes,52,rep,name=revocations" json:"revocations,omitempty"`
-	RemovedRevocations []*Revocation      `protobuf:"bytes,53,rep,name=removed_revocations,json=removedRevocations" json:"removed_revocations,omitempty"`
-	Logins             []*Login           `protobuf:"bytes,60,rep,name=logins" json:"logins,omitempty"`
-	RemovedLogins      []*Login           `protobuf:"bytes,61,rep,name=removed_logins,json=removedLogins" json:"removed_logins,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	PartitionUpdates    []*PartitionUpdate `protobuf:"bytes,26,rep,name=partition_updates,json=partitionUpdates" json:"partition_updates,omitempty"`
+	RemovedTenants      []string           `protobuf:"bytes,19,rep,name=removed_tenants,json=removedTenants" json:"removed_tenants,omitempty"`
+	RemovedNamespaces   []*Namespace       `protobuf:"bytes,20,rep,name=removed_namespaces,json=removedNamespaces" json:"removed_namespaces,omitempty"`
+	RemovedTopics       [][]byte           `protobuf:"bytes,21,rep,name=removed_topics,json=removedTopics" json:"removed_topics,omitempty"`
+	RemovedCaches       []*Cache           `protobuf:"bytes,22,rep,name=removed_caches,json=removedCaches" json:"removed_caches,omitempty"`
+	RemovedQuotas       []*Quota           `protobuf:"bytes,23,rep,name=removed_quotas,json=removedQuotas" json:"removed_quotas,omitempty"`
+	RemovedPolicies     []*Policy          `protobuf:"bytes,24,rep,name=removed_policies,json=removedPolicies" json:"removed_policies,omitempty"`
+	RemovedGroupings    []*Grouping        `protobuf:"bytes,25,rep,name=removed_groupings,json=removedGroupings" json:"removed_groupings,omitempty"`
+	Users               []*User            `protobuf:"bytes,50,rep,name=users" json:"users,omitempty"`
+	RemovedUsers        []*User            `protobuf:"bytes,51,rep,name=removed_users,json=removedUsers" json:"removed_users,omitempty"`
+	Revocations         []*Revocation      `protobuf:"bytes,52,rep,name=revocations" json:"revocations,omitempty"`
+	RemovedRevocations  []*Revocation      `protobuf:"bytes,53,rep,name=removed_revocations,json=removedRevocations" json:"removed_revocations,omitempty"`
+	Logins              []*Login           `protobuf:"bytes,60,rep,name=logins" json:"logins,omitempty"`
+	RemovedLogins       []*Login           `protobuf:"bytes,61,rep,name=removed_logins,json=removedLogins" json:"removed_logins,omitempty"`
+	GroupConfigs        []*GroupConfig     `protobuf:"bytes,130,rep,name=group_configs,json=groupConfigs" json:"group_configs,omitempty"`
+	RemovedGroupConfigs []*GroupConfig     `protobuf:"bytes,131,rep,name=removed_group_configs,json=removedGroupConfigs" json:"removed_group_configs,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Delta) Reset() {
@@ -357,6 +359,20 @@ func (x *Delta) GetLogins() []*Login {
 func (x *Delta) GetRemovedLogins() []*Login {
 	if x != nil {
 		return x.RemovedLogins
+	}
+	return nil
+}
+
+func (x *Delta) GetGroupConfigs() []*GroupConfig {
+	if x != nil {
+		return x.GroupConfigs
+	}
+	return nil
+}
+
+func (x *Delta) GetRemovedGroupConfigs() []*GroupConfig {
+	if x != nil {
+		return x.RemovedGroupConfigs
 	}
 	return nil
 }
@@ -2034,11 +2050,80 @@ func (x *Grouping) GetRole() string {
 	return ""
 }
 
+// The configs of a Kafka consumer group. Zero means unset.
+type GroupConfig struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Tenant              string                 `protobuf:"bytes,1,opt,name=tenant" json:"tenant,omitempty"`
+	Group               string                 `protobuf:"bytes,2,opt,name=group" json:"group,omitempty"`
+	SessionTimeoutMs    int32                  `protobuf:"varint,3,opt,name=session_timeout_ms,json=sessionTimeoutMs" json:"session_timeout_ms,omitempty"`
+	HeartbeatIntervalMs int32                  `protobuf:"varint,4,opt,name=heartbeat_interval_ms,json=heartbeatIntervalMs" json:"heartbeat_interval_ms,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *GroupConfig) Reset() {
+	*x = GroupConfig{}
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupConfig) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupConfig) ProtoMessage() {}
+
+func (x *GroupConfig) ProtoReflect() protoreflect.Message {
+	mi := &file_controller_internal_metadatapb_metadata_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupConfig.ProtoReflect.Descriptor instead.
+func (*GroupConfig) Descriptor() ([]byte, []int) {
+	return file_controller_internal_metadatapb_metadata_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *GroupConfig) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *GroupConfig) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *GroupConfig) GetSessionTimeoutMs() int32 {
+	if x != nil {
+		return x.SessionTimeoutMs
+	}
+	return 0
+}
+
+func (x *GroupConfig) GetHeartbeatIntervalMs() int32 {
+	if x != nil {
+		return x.HeartbeatIntervalMs
+	}
+	return 0
+}
+
 var File_controller_internal_metadatapb_metadata_proto protoreflect.FileDescriptor
 
 const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\n" +
-	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xa5\x0f\n" +
+	"-controller/internal/metadatapb/metadata.proto\x12\x0efelix.metadata\"\xba\x10\n" +
 	"\x05Delta\x12)\n" +
 	"\x10metadata_version\x18\x01 \x01(\rR\x0fmetadataVersion\x12#\n" +
 	"\rimage_version\x18\x02 \x01(\x04R\fimageVersion\x12\x12\n" +
@@ -2081,7 +2166,9 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\vrevocations\x184 \x03(\v2\x1a.felix.metadata.RevocationR\vrevocations\x12K\n" +
 	"\x13removed_revocations\x185 \x03(\v2\x1a.felix.metadata.RevocationR\x12removedRevocations\x12-\n" +
 	"\x06logins\x18< \x03(\v2\x15.felix.metadata.LoginR\x06logins\x12<\n" +
-	"\x0eremoved_logins\x18= \x03(\v2\x15.felix.metadata.LoginR\rremovedLogins\x1a@\n" +
+	"\x0eremoved_logins\x18= \x03(\v2\x15.felix.metadata.LoginR\rremovedLogins\x12A\n" +
+	"\rgroup_configs\x18\x82\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\fgroupConfigs\x12P\n" +
+	"\x15removed_group_configs\x18\x83\x01 \x03(\v2\x1b.felix.metadata.GroupConfigR\x13removedGroupConfigs\x1a@\n" +
 	"\x12TopicDefaultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x05\n" +
@@ -2256,7 +2343,12 @@ const file_controller_internal_metadatapb_metadata_proto_rawDesc = "" +
 	"\bGrouping\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
-	"\x04role\x18\x03 \x01(\tR\x04roleBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
+	"\x04role\x18\x03 \x01(\tR\x04role\"\x9d\x01\n" +
+	"\vGroupConfig\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12,\n" +
+	"\x12session_timeout_ms\x18\x03 \x01(\x05R\x10sessionTimeoutMs\x122\n" +
+	"\x15heartbeat_interval_ms\x18\x04 \x01(\x05R\x13heartbeatIntervalMsBAZ8github.com/felixlog/felix/controller/internal/metadatapb\x92\x03\x04\b\x02 \x03b\beditionsp\xe8\a"
 
 var (
 	file_controller_internal_metadatapb_metadata_proto_rawDescOnce sync.Once
@@ -2270,7 +2362,7 @@ func file_controller_internal_metadatapb_metadata_proto_rawDescGZIP() []byte {
 	return file_controller_internal_metadatapb_metadata_proto_rawDescData
 }
 
-var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_controller_internal_metadatapb_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Delta)(nil),           // 0: felix.metadata.Delta
 	(*Node)(nil),            // 1: felix.metadata.Node
@@ -2291,11 +2383,12 @@ var file_controller_internal_metadatapb_metadata_proto_goTypes = []any{
 	(*Quota)(nil),           // 16: felix.metadata.Quota
 	(*Policy)(nil),          // 17: felix.metadata.Policy
 	(*Grouping)(nil),        // 18: felix.metadata.Grouping
-	nil,                     // 19: felix.metadata.Delta.TopicDefaultsEntry
-	nil,                     // 20: felix.metadata.Topic.OverridesEntry
+	(*GroupConfig)(nil),     // 19: felix.metadata.GroupConfig
+	nil,                     // 20: felix.metadata.Delta.TopicDefaultsEntry
+	nil,                     // 21: felix.metadata.Topic.OverridesEntry
 }
 var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
-	19, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
+	20, // 0: felix.metadata.Delta.topic_defaults:type_name -> felix.metadata.Delta.TopicDefaultsEntry
 	9,  // 1: felix.metadata.Delta.receipts:type_name -> felix.metadata.Receipt
 	1,  // 2: felix.metadata.Delta.nodes:type_name -> felix.metadata.Node
 	2,  // 3: felix.metadata.Delta.tenants:type_name -> felix.metadata.Tenant
@@ -2317,19 +2410,21 @@ var file_controller_internal_metadatapb_metadata_proto_depIdxs = []int32{
 	6,  // 19: felix.metadata.Delta.removed_revocations:type_name -> felix.metadata.Revocation
 	8,  // 20: felix.metadata.Delta.logins:type_name -> felix.metadata.Login
 	8,  // 21: felix.metadata.Delta.removed_logins:type_name -> felix.metadata.Login
-	3,  // 22: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
-	7,  // 23: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
-	11, // 24: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
-	5,  // 25: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
-	11, // 26: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
-	20, // 27: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
-	13, // 28: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
-	13, // 29: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	19, // 22: felix.metadata.Delta.group_configs:type_name -> felix.metadata.GroupConfig
+	19, // 23: felix.metadata.Delta.removed_group_configs:type_name -> felix.metadata.GroupConfig
+	3,  // 24: felix.metadata.Tenant.keys:type_name -> felix.metadata.SigningKey
+	7,  // 25: felix.metadata.Tenant.issuers:type_name -> felix.metadata.Issuer
+	11, // 26: felix.metadata.Tenant.quota:type_name -> felix.metadata.Limits
+	5,  // 27: felix.metadata.User.credentials:type_name -> felix.metadata.Credential
+	11, // 28: felix.metadata.Namespace.quota:type_name -> felix.metadata.Limits
+	21, // 29: felix.metadata.Topic.overrides:type_name -> felix.metadata.Topic.OverridesEntry
+	13, // 30: felix.metadata.Topic.partitions:type_name -> felix.metadata.Partition
+	13, // 31: felix.metadata.PartitionUpdate.partition:type_name -> felix.metadata.Partition
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_controller_internal_metadatapb_metadata_proto_init() }
@@ -2343,7 +2438,7 @@ func file_controller_internal_metadatapb_metadata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_controller_internal_metadatapb_metadata_proto_rawDesc), len(file_controller_internal_metadatapb_metadata_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

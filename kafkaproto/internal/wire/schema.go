@@ -200,6 +200,13 @@ func schemaOf(key int16) (requestSchema, bool) {
 		return requestSchema{0, []field{list(text())}}, true
 	case 66: // ListTransactions
 		return requestSchema{0, []field{list(text()), list(i64()), i64().since(1), text().since(2)}}, true
+	case 68: // ConsumerGroupHeartbeat
+		return requestSchema{0, []field{
+			text(), text(), i32(), text(), text(), i32(), list(text()), text().since(1), text(),
+			array(uuid(), list(i32())),
+		}}, true
+	case 69: // ConsumerGroupDescribe
+		return requestSchema{0, []field{list(text()), boolean()}}, true
 	case 74: // ListConfigResources
 		return requestSchema{0, []field{list(i8()).since(1)}}, true
 	case 75: // DescribeTopicPartitions

@@ -61,7 +61,7 @@ func eachChange(batch []byte, apply func(groups.Change)) error {
 		if err != nil {
 			return err
 		}
-		if !c.Pending {
+		if !c.Opaque {
 			apply(c)
 		}
 	}

@@ -78,6 +78,9 @@ final class Members {
             case "cooperative-sticky" -> config.addAll(List.of("partition.assignment.strategy", ASSIGNORS + "CooperativeStickyAssignor"));
             default -> { }
         }
+        if (group.path("consumer_protocol").asBoolean()) {
+            config.addAll(List.of("group.protocol", "consumer"));
+        }
         if (group.hasNonNull("instance")) {
             config.addAll(List.of("group.instance.id", group.path("instance").asText()));
         }

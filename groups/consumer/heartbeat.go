@@ -1,0 +1,207 @@
+package consumer
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// Member epochs with a special meaning in a heartbeat.
+const (
+	JoinEpoch        = 0
+	LeaveEpoch       = -1
+	StaticLeaveEpoch = -2 // a static member stops, and keeps its partitions for one session timeout
+)
+
+// maxMatchAge limits how long a regex subscription ignores a change of permissions that is not in the metadata.
+const maxMatchAge = 30 * time.Second
+
+// Heartbeat is a ConsumerGroupHeartbeat request. Nil, empty-string and negative fields are unchanged since the
+// member's last heartbeat. The group retains the strings.
+type Heartbeat struct {
+	Client
+	Epoch            int32
+	RebalanceTimeout time.Duration
+	Topics           []string
+	Regex            *string
+	Assignor         string
+	Owned            *Partitions
+	// Match must be set if Regex is, and should be set if Group.StaleRegex returns an expression.
+	Match *Match
+}
+
+// Match is the result of evaluating a regex subscription.
+type Match struct {
+	Regex           string
+	Topics          []string
+	MetadataVersion uint64
+}
+
+// Response is the result of a successful heartbeat.
+type Response struct {
+	MemberID   string
+	Epoch      int32
+	Assignment *Partitions // nil if unchanged
+}
+
+// isFull reports whether r has all fields. Clients send them when they join and after any failed request.
+func (r *Heartbeat) isFull() bool {
+	return r.RebalanceTimeout >= 0 && (r.Topics != nil || r.Regex != nil) && r.Owned != nil
+}
+
+// Validate checks the rules that do not depend on the group.
+func (r *Heartbeat) Validate() error {
+	var problem string
+	switch {
+	case r.ID == "":
+		problem = "the member id must not be empty"
+	case r.Epoch < StaticLeaveEpoch:
+		problem = "the member epoch must be at least -2"
+	case r.Epoch == StaticLeaveEpoch && r.InstanceID == "":
+		problem = "member epoch -2 requires an instance id"
+	case r.Epoch == JoinEpoch && (!r.isFull() || len(*r.Owned) > 0):
+		problem = "joining requires a rebalance timeout, a subscription and an empty list of partitions"
+	case r.Assignor != "" && r.Assignor != uniformAssignor && r.Assignor != rangeAssignor:
+		return errAssignor
+	default:
+		return nil
+	}
+	return errcode.Newf(errcode.InvalidRequest, "%s", problem)
+}
+
+// profile returns m's profile with r's changes. m is nil for a new member.
+func (r *Heartbeat) profile(m *Member) *Profile {
+	p := Profile{Client: r.Client}
+	if r.Epoch != JoinEpoch {
+		p = m.Profile
+	}
+	p.RackID, p.Assignor = cmp.Or(r.RackID, p.RackID), cmp.Or(r.Assignor, p.Assignor)
+	if r.RebalanceTimeout >= 0 {
+		p.RebalanceTimeout = r.RebalanceTimeout
+	}
+	if r.Topics != nil {
+		p.Topics = sortedNames(r.Topics)
+	}
+	if r.Regex != nil {
+		p.Regex = *r.Regex
+	}
+	if r.Match != nil && r.Match.Regex == p.Regex {
+		p.Matched = sortedNames(r.Match.Topics)
+	}
+	return &p
+}
+
+// StaleRegex returns a member's regular expression if it should be evaluated again, and otherwise "".
+func (g *Group) StaleRegex(now time.Time, metadataVersion uint64, id string) string {
+	if m := g.members[id]; m != nil && (m.matchedVersion != metadataVersion || now.Sub(m.matchedAt) > maxMatchAge) {
+		return m.Regex
+	}
+	return ""
+}
+
+// Heartbeat handles a request that has passed Validate.
+func (g *Group) Heartbeat(env *Env, r *Heartbeat) (Response, error) {
+	res := Response{MemberID: r.ID, Epoch: r.Epoch}
+	m, err := g.sender(r)
+	switch {
+	case err != nil:
+		return res, err
+	case r.Epoch == LeaveEpoch:
+		g.remove(env.Now, m)
+		return res, nil
+	case r.Epoch == StaticLeaveEpoch:
+		g.releaseRevoked(m)
+		m.Epoch, g.changed[m.ID] = StaticLeaveEpoch, true
+		g.renewSession(env, m)
+		return res, nil
+	}
+	if m, err = g.put(env, m, r.profile(m)); err != nil {
+		return res, err
+	}
+	if r.Match != nil {
+		m.matchedAt, m.matchedVersion = env.Now, r.Match.MetadataVersion
+	}
+	if r.Epoch == JoinEpoch {
+		g.releaseRevoked(m) // also cancels the rebalance timeout of a replaced classic member
+	}
+	before := m.Assigned
+	g.refresh(env)
+	g.reconcile(env, m, r.Owned)
+	g.renewSession(env, m)
+	if res.Epoch = m.Epoch; r.isFull() || r.Epoch != m.Epoch || !slices.Equal(before, m.Assigned) {
+		res.Assignment = new(m.Assigned)
+	}
+	return res, nil
+}
+
+// sender returns the member that r comes from or replaces, or nil for a new member.
+func (g *Group) sender(r *Heartbeat) (*Member, error) {
+	if r.Epoch == JoinEpoch {
+		m := g.byInstance[r.InstanceID]
+		// A classic static member does not announce that it stops.
+		if m != nil && m.ID != r.ID && m.Epoch != StaticLeaveEpoch && m.Classic == nil {
+			return nil, errUnreleased
+		}
+		return cmp.Or(m, g.members[r.ID]), nil
+	}
+	m, err := g.find(r.ID, r.InstanceID)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Classic != nil:
+		return nil, errUnknownMember
+	case r.Epoch < 0 || r.Epoch == m.Epoch:
+		return m, nil
+	case r.Epoch < m.Epoch && r.Epoch == m.PreviousEpoch && r.Owned != nil && len(r.Owned.without(m.Assigned)) == 0:
+		return m, nil // the response with the new epoch was lost
+	}
+	return nil, errFencedEpoch
+}
+
+// Remove removes a member of either protocol. A static member can be identified by its instance ID alone.
+func (g *Group) Remove(now time.Time, id, instance string) error {
+	if m := g.byInstance[instance]; m != nil && id == "" {
+		id = m.ID
+	}
+	m, err := g.find(id, instance)
+	if err == nil {
+		g.remove(now, m)
+	}
+	return err
+}
+
+// CheckEpoch returns an error unless epoch is the member's current epoch.
+func (g *Group) CheckEpoch(id string, epoch int32) error {
+	switch m := g.members[id]; {
+	case m == nil:
+		return errUnknownMember
+	case epoch == m.Epoch:
+		return nil
+	case m.Classic != nil:
+		return errGeneration
+	}
+	return errStaleEpoch
+}
+
+// CheckCommit validates an offset commit. A commit can race with a heartbeat, so an older epoch is accepted for
+// partitions that the member has owned ever since (KIP-1251). classicOnly marks a request version without epochs.
+func (g *Group) CheckCommit(id string, epoch int32, classicOnly bool, partitions []ids.ShardID) error {
+	m := g.members[id]
+	switch {
+	case epoch < 0 && len(g.members) == 0:
+		return nil
+	case m != nil && m.Classic == nil && classicOnly:
+		return errCommitVersion
+	case m == nil || m.Classic != nil || epoch >= m.Epoch:
+		return g.CheckEpoch(id, epoch)
+	}
+	for _, p := range partitions {
+		if since, ok := m.Acquired[p]; !ok || epoch < since {
+			return errStaleEpoch
+		}
+	}
+	return nil
+}

@@ -1,0 +1,206 @@
+package groups
+
+import (
+	"cmp"
+	"crypto/rand"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/internal/cluster"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+const (
+	// maxConsumerGroupBytes limits the member state of a consumer group, because one batch may have to hold all of it.
+	maxConsumerGroupBytes = 24 << 20
+	// maxMemberKeyBytes limits the copies of the group's ID in that batch, of which there is one per member.
+	maxMemberKeyBytes = 3 << 20
+	maxRegexBytes     = 4 << 10
+	maxNameBytes      = 1<<15 - 1 // a string in a non-flexible Kafka message
+)
+
+var (
+	errNotConsumerGroup = errcode.New(errcode.GroupIDNotFound, "groups: the group uses the classic protocol")
+	errNotClassicGroup  = errcode.New(errcode.GroupIDNotFound, "groups: the group uses the consumer protocol")
+	errConsumerDisabled = errcode.New(errcode.UnsupportedVersion,
+		"groups: the consumer protocol is unavailable until the cluster's upgrade is finalized")
+)
+
+// ConsumerHeartbeatRequest is a Kafka ConsumerGroupHeartbeat request.
+type ConsumerHeartbeatRequest struct {
+	Key
+	consumer.Heartbeat
+	AssignMemberID bool // v0: a member may join without an ID
+	// FindTopics returns the names of the matching topics that the member may describe. It is called without locks.
+	FindTopics func(match func(name string) bool) []string
+}
+
+// ConsumerHeartbeatResult is the response to a ConsumerHeartbeatRequest.
+type ConsumerHeartbeatResult struct {
+	Err error
+	consumer.Response
+	Interval time.Duration
+}
+
+// ConsumerHeartbeat handles a heartbeat of the consumer protocol (KIP-848), and calls done once the state in the
+// response is committed. A joining member creates the group, or converts it if it is a classic group.
+func (c *Coordinator) ConsumerHeartbeat(r *ConsumerHeartbeatRequest, done func(ConsumerHeartbeatResult)) {
+	if r.AssignMemberID && r.ID == "" && r.Epoch == consumer.JoinEpoch {
+		r.ID = rand.Text()
+	}
+	err := c.validateHeartbeat(r)
+	if err == nil {
+		err = c.matchRegex(r)
+	}
+	if err == nil {
+		err = c.do(r.Key, func(s *shard) error { return s.consumerHeartbeatLocked(r, done) })
+	}
+	if err != nil {
+		done(ConsumerHeartbeatResult{Err: err})
+	}
+}
+
+func (c *Coordinator) validateHeartbeat(r *ConsumerHeartbeatRequest) error {
+	tooLong := func(s string) bool { return len(s) > maxNameBytes }
+	switch {
+	case c.opts.Image().MetadataVersion() < cluster.MetadataV2:
+		return errConsumerDisabled
+	case strings.TrimSpace(r.Group) == "":
+		return errcode.Newf(errcode.InvalidRequest, "the group id must not be empty")
+	case slices.ContainsFunc(append([]string{r.Group, r.ID, r.InstanceID, r.RackID}, r.Topics...), tooLong):
+		return errcode.Newf(errcode.InvalidRequest, "names must not exceed %d bytes", maxNameBytes)
+	}
+	return r.Validate()
+}
+
+// matchRegex sets r.Match if the member's regex subscription is new or out of date. Matching scans all of the
+// tenant's topics, so it runs without the shard's lock.
+func (c *Coordinator) matchRegex(r *ConsumerHeartbeatRequest) error {
+	match := &consumer.Match{MetadataVersion: c.opts.Image().Version()}
+	if r.Regex != nil {
+		match.Regex, r.Match = *r.Regex, match
+	} else if err := c.visit(shardOf(r.Key), func(s *shard) {
+		if e := s.findLocked(r.Key); e != nil && e.consumer != nil {
+			match.Regex = e.consumer.StaleRegex(s.tx.Now(), match.MetadataVersion, r.ID)
+		}
+	}); err != nil {
+		return err
+	}
+	if match.Regex == "" {
+		return nil
+	}
+	if len(match.Regex) > maxRegexBytes {
+		return errcode.Newf(errcode.InvalidRegularExpression, "the expression exceeds %d bytes", maxRegexBytes)
+	}
+	re, err := regexp.Compile(match.Regex)
+	if err != nil {
+		return errcode.Newf(errcode.InvalidRegularExpression, "%v", err)
+	}
+	re.Longest()
+	match.Topics, r.Match = r.FindTopics(func(name string) bool { return re.FindString(name) == name }), match
+	return nil
+}
+
+// consumerHeartbeatLocked applies a heartbeat. If it returns an error, it does not call done.
+func (s *shard) consumerHeartbeatLocked(r *ConsumerHeartbeatRequest, done func(ConsumerHeartbeatResult)) error {
+	if err := s.tx.CheckCapacity(); err != nil {
+		return clientError(err)
+	}
+	if e := s.findLocked(r.Key); r.Epoch != consumer.JoinEpoch && (e == nil || e.consumer == nil) {
+		return ErrUnknownMember // clients rejoin after this error, whereas ErrGroupNotFound is fatal
+	}
+	e, err := s.getOrCreateLocked(r.Key)
+	if err != nil {
+		return err
+	}
+	res, err := s.stepHeartbeatLocked(e, &r.Heartbeat)
+	s.applyEffectsLocked(e, &effects{})
+	if err == nil {
+		interval := s.c.opts.Image().GroupConfig(r.Tenant, r.Group).HeartbeatInterval()
+		s.tx.Reply(func(err error) {
+			done(ConsumerHeartbeatResult{Err: clientError(err), Response: res, Interval: interval})
+		})
+	}
+	return err
+}
+
+func (s *shard) stepHeartbeatLocked(e *groupEntry, r *consumer.Heartbeat) (consumer.Response, error) {
+	env := s.c.consumerEnv(e.key, s.tx.Now())
+	if e.consumer == nil {
+		return s.upgradeLocked(env, e, r)
+	}
+	return e.consumer.Heartbeat(env, r)
+}
+
+func (c *Coordinator) consumerEnv(k Key, now time.Time) *consumer.Env {
+	img := c.opts.Image()
+	return &consumer.Env{
+		Now: now, SessionTimeout: img.GroupConfig(k.Tenant, k.Group).SessionTimeout(),
+		MetadataVersion: img.Version(),
+		MaxMembers:      min(cmp.Or(c.limits.maxSize, maxStoredMembers), maxMemberKeyBytes/(len(k.Group)+1)),
+		Topic: func(name string) (consumer.Topic, bool) {
+			if t := c.topicByName(img, k, name); t != nil {
+				return consumer.Topic{ID: t.ID, Partitions: len(t.Partitions)}, true
+			}
+			return consumer.Topic{}, false
+		},
+		Fits: func(used, more int) bool {
+			return used+more <= min(c.limits.maxBytes, maxConsumerGroupBytes) && c.memory.Admit(int64(more))
+		},
+	}
+}
+
+// checkCommit validates an offset commit to a group of either type.
+func (e *groupEntry) checkCommit(now time.Time, r *CommitRequest) error {
+	if e.consumer == nil {
+		return e.g.checkCommit(now, r.MemberID, r.InstanceID, r.Generation)
+	}
+	partitions := make([]ids.ShardID, len(r.Offsets))
+	for i := range r.Offsets {
+		partitions[i] = ids.ShardID{Topic: r.Offsets[i].Topic, Partition: r.Offsets[i].Partition}
+	}
+	return e.consumer.CheckCommit(r.MemberID, r.Generation, r.ClassicOnly, partitions)
+}
+
+// CheckMemberEpoch validates the member in an OffsetFetch request. Classic and missing groups accept any member.
+func (c *Coordinator) CheckMemberEpoch(k Key, member string, epoch int32) error {
+	return c.do(k, func(s *shard) error {
+		if e := s.findLocked(k); e != nil && e.consumer != nil {
+			return e.consumer.CheckEpoch(member, epoch)
+		}
+		return nil
+	})
+}
+
+// ConsumerDescription is the result of DescribeConsumer.
+type ConsumerDescription struct {
+	consumer.Header
+	State, Assignor string
+	Members         []consumer.Member // without Revoking and Acquired
+}
+
+// DescribeConsumer describes a consumer group. It fails with GroupIDNotFound for a missing or classic group.
+func (c *Coordinator) DescribeConsumer(k Key) (ConsumerDescription, error) {
+	var d ConsumerDescription
+	err := c.do(k, func(s *shard) error {
+		e := s.findLocked(k)
+		if e == nil {
+			return ErrGroupNotFound
+		}
+		g := e.consumer
+		if g == nil {
+			return errNotConsumerGroup
+		}
+		d = ConsumerDescription{Header: g.Header, State: g.State(), Assignor: g.Assignor()}
+		for _, m := range g.Members() {
+			d.Members = append(d.Members,
+				consumer.Member{Profile: m.Profile, Epoch: m.Epoch, Assigned: m.Assigned, Target: m.Target})
+		}
+		return nil
+	})
+	return d, err
+}

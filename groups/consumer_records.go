@@ -1,0 +1,184 @@
+package groups
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+// queueConsumerLocked queues a record of e's consumer group: a member's, or the header if member is "". A nil value
+// is a tombstone. The state machine cannot undo a step, so a rejected write reloads the shard.
+func (s *shard) queueConsumerLocked(e *groupEntry, member string, value []byte) {
+	s.key = appendConsumerKey(s.key[:0], e.key, member)
+	s.tx.Put(s.key, value)
+	s.tx.ReloadIfRejected()
+}
+
+// queueConsumerChangesLocked queues the records that the last step of e's consumer group changed.
+func (s *shard) queueConsumerChangesLocked(e *groupEntry) {
+	g := e.consumer
+	header, members := g.TakeChanges()
+	if header {
+		s.queueConsumerLocked(e, "", appendConsumerHeader(nil, g.Header))
+		if g.AssignmentEpoch == g.Epoch {
+			s.c.metrics.assignments.Inc()
+		}
+	}
+	for _, id := range members {
+		var value []byte
+		if m := g.Member(id); m != nil {
+			value = appendConsumerMember(nil, m)
+		}
+		s.queueConsumerLocked(e, id, value)
+	}
+}
+
+// dropConsumerLocked deletes e's consumer group, if any, and keeps its offsets.
+func (s *shard) dropConsumerLocked(e *groupEntry) {
+	if e.consumer == nil {
+		return
+	}
+	for _, m := range e.consumer.Members() {
+		s.queueConsumerLocked(e, m.ID, nil)
+	}
+	s.queueConsumerLocked(e, "", nil)
+	e.consumer = nil
+}
+
+// replayConsumer keeps the latest record of a member or of the header for restoreConsumer.
+func (e *groupEntry) replayConsumer(member string, value []byte) {
+	if value == nil {
+		delete(e.consumerRecords, member)
+		return
+	}
+	if e.consumerRecords == nil {
+		e.consumerRecords = map[string][]byte{}
+	}
+	e.consumerRecords[member] = bytes.Clone(value)
+}
+
+// restoreConsumer builds a consumer group from its replayed records.
+func restoreConsumer(env *consumer.Env, records map[string][]byte) (*consumer.Group, error) {
+	header, err := parseConsumerHeader(records[""])
+	if err != nil {
+		return nil, err
+	}
+	var members []*consumer.Member
+	for id, value := range records {
+		if id == "" {
+			continue
+		}
+		m, err := parseConsumerMember(id, value)
+		if err != nil {
+			return nil, err
+		}
+		members = append(members, m)
+	}
+	return consumer.Load(env, header, members)
+}
+
+func appendConsumerKey(dst []byte, k Key, member string) []byte {
+	return appendBytes(appendGroupID(append(dst, versionOf(k), kindConsumer), k), member)
+}
+
+func appendConsumerHeader(dst []byte, h consumer.Header) []byte {
+	dst = appendInt32(appendInt32(append(dst, valueVersion), h.Epoch), h.AssignmentEpoch)
+	return binary.AppendVarint(binary.AppendUvarint(dst, h.TopicsHash), h.ChangedAt)
+}
+
+func parseConsumerHeader(b []byte) (h consumer.Header, err error) {
+	r := decoder{b: b}
+	if err := r.version(); err != nil {
+		return h, err
+	}
+	h = consumer.Header{Epoch: r.int32(), AssignmentEpoch: r.int32(), TopicsHash: r.uvarint(), ChangedAt: r.varint()}
+	return h, r.end()
+}
+
+func appendConsumerMember(dst []byte, m *consumer.Member) []byte {
+	dst = append(dst, valueVersion)
+	for _, s := range []string{m.InstanceID, m.RackID, m.ClientID, m.ClientHost, m.Regex, m.Assignor} {
+		dst = appendBytes(dst, s)
+	}
+	dst = appendList(appendList(dst, m.Topics, appendBytes), m.Matched, appendBytes)
+	dst = appendInt32(appendInt32(appendInt32(dst, millis(m.RebalanceTimeout)), m.Epoch), m.PreviousEpoch)
+	dst = appendPartitions(appendPartitions(appendPartitions(dst, m.Target), m.Assigned), m.Revoking)
+	for _, p := range slices.Concat(m.Assigned, m.Revoking) {
+		dst = appendInt32(dst, m.Acquired[p])
+	}
+	if m.Classic == nil {
+		return append(dst, 0)
+	}
+	dst = appendList(dst, m.Classic.Protocols, func(dst []byte, p Protocol) []byte {
+		return appendBytes(appendBytes(dst, p.Name), p.Metadata)
+	})
+	return appendInt32(dst, millis(m.Classic.SessionTimeout))
+}
+
+func parseConsumerMember(id string, b []byte) (*consumer.Member, error) {
+	r := &decoder{b: b}
+	if err := r.version(); err != nil {
+		return nil, err
+	}
+	m := &consumer.Member{Acquired: map[ids.ShardID]int32{}}
+	m.ID, m.InstanceID, m.RackID, m.ClientID, m.ClientHost = id, r.string(), r.string(), r.string(), r.string()
+	m.Regex, m.Assignor, m.Topics, m.Matched = r.string(), r.string(), readList(r, r.string), readList(r, r.string)
+	m.RebalanceTimeout, m.Epoch, m.PreviousEpoch = r.duration(), r.int32(), r.int32()
+	m.Target, m.Assigned, m.Revoking = r.partitions(), r.partitions(), r.partitions()
+	for _, p := range slices.Concat(m.Assigned, m.Revoking) {
+		m.Acquired[p] = r.int32()
+	}
+	protocols := readList(r, func() Protocol {
+		return Protocol{Name: r.string(), Metadata: bytes.Clone(r.bytes(math.MaxInt32))}
+	})
+	if len(protocols) > 0 {
+		m.Classic = &consumer.Classic{Protocols: protocols, SessionTimeout: r.duration()}
+	}
+	return m, r.end()
+}
+
+func appendInt32(dst []byte, v int32) []byte { return binary.AppendVarint(dst, int64(v)) }
+
+func appendList[T any](dst []byte, list []T, appendItem func([]byte, T) []byte) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(list)))
+	for _, item := range list {
+		dst = appendItem(dst, item)
+	}
+	return dst
+}
+
+// readList reads a counted list. It allocates only for the items that are present.
+func readList[T any](r *decoder, readItem func() T) (list []T) {
+	for n := r.uvarint(); n > 0 && !r.bad; n-- {
+		list = append(list, readItem())
+	}
+	return list
+}
+
+// appendPartitions appends each topic's partition numbers and ID, and then an empty list.
+func appendPartitions(dst []byte, s consumer.Partitions) []byte {
+	for topic, numbers := range s.ByTopic() {
+		dst = append(appendList(dst, numbers, appendInt32), topic[:]...)
+	}
+	return append(dst, 0)
+}
+
+func (r *decoder) partitions() consumer.Partitions {
+	var list []ids.ShardID
+	for numbers := readList(r, r.int32); len(numbers) > 0; numbers = readList(r, r.int32) {
+		var topic ids.TopicID
+		copy(topic[:], r.take(len(topic)))
+		for _, p := range numbers {
+			r.bad = r.bad || p < 0
+			list = append(list, ids.ShardID{Topic: topic, Partition: p})
+		}
+	}
+	return consumer.NewPartitions(list)
+}
+
+func (r *decoder) duration() time.Duration { return time.Duration(r.int32()) * time.Millisecond }

@@ -1,0 +1,177 @@
+package groups
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/felixlog/felix/groups/consumer"
+	"github.com/felixlog/felix/internal/errcode"
+	"github.com/felixlog/felix/internal/ids"
+)
+
+var errCannotUpgrade = errcode.New(errcode.GroupIDNotFound,
+	"groups: the classic group's members use a custom protocol or assignor; stop them before switching protocols")
+
+// upgradeLocked converts e's classic group, which may be new or empty, to a consumer group that r joins. If r is
+// rejected, the classic group is unchanged.
+func (s *shard) upgradeLocked(env *consumer.Env, e *groupEntry, r *consumer.Heartbeat) (consumer.Response, error) {
+	g, err := e.g.toConsumer(env)
+	if err != nil {
+		return consumer.Response{}, err
+	}
+	res, err := g.Heartbeat(env, r)
+	if err != nil {
+		return res, err
+	}
+	var fx effects
+	e.g.abort(ErrRebalanceInProgress, &fx)
+	s.respondLocked(fx.responses)
+	if e.hasRecord {
+		s.tx.Put(appendGroupKey(nil, e.key), nil)
+	}
+	e.g, e.consumer, e.hasRecord = newGroup(e.key, &s.c.limits), g, false
+	for _, m := range g.Members() {
+		if m.Classic != nil {
+			s.queueConsumerLocked(e, m.ID, appendConsumerMember(nil, m))
+		}
+	}
+	return res, nil
+}
+
+// toConsumer returns a consumer group with g's members. Its first step computes a new target assignment.
+func (g *group) toConsumer(env *consumer.Env) (*consumer.Group, error) {
+	if 2*g.bytes > maxConsumerGroupBytes || g.size() > env.MaxMembers { // each subscription is stored raw and parsed
+		return nil, ErrGroupFull
+	}
+	var members []*consumer.Member
+	var reported []consumer.Partitions
+	taken := map[ids.ShardID]bool{}
+	claim := func(m *consumer.Member, list consumer.Partitions) {
+		for _, p := range list {
+			if !taken[p] {
+				taken[p], m.Acquired[p], m.Assigned = true, m.Epoch, append(m.Assigned, p)
+			}
+		}
+		m.Assigned = consumer.NewPartitions(m.Assigned)
+	}
+	for _, old := range g.sortedMembers() {
+		profile, owned, subscriptionOK := old.toProfile(env)
+		assigned, assignmentOK := parseAssignment(env, old.assignment)
+		if g.protocolType != consumerType || !subscriptionOK || !assignmentOK {
+			return nil, errCannotUpgrade
+		}
+		if old.isNew {
+			continue // it has no partitions, and may not know its ID
+		}
+		m := &consumer.Member{Profile: profile, Epoch: g.generation, Acquired: map[ids.ShardID]int32{}}
+		claim(m, assigned)
+		members, reported = append(members, m), append(reported, owned)
+	}
+	// During a cooperative rebalance, a member still has partitions that are in no assignment.
+	for i, m := range members {
+		claim(m, reported[i])
+		m.Target = m.Assigned
+	}
+	return consumer.Load(env, consumer.Header{Epoch: g.generation + 1, AssignmentEpoch: g.generation}, members)
+}
+
+// toProfile returns m's profile in a consumer group, and the partitions that it reported when it last joined.
+func (m *member) toProfile(env *consumer.Env) (p consumer.Profile, owned consumer.Partitions, ok bool) {
+	topics, owned, ok := parseOwnership(env, m.protocols[0].Metadata)
+	slices.Sort(topics)
+	return consumer.Profile{
+		Client: consumer.Client{
+			ID: m.id, InstanceID: m.instance, ClientID: m.clientID, ClientHost: m.clientHost,
+		},
+		Subscription:     consumer.Subscription{Topics: slices.Compact(topics)},
+		RebalanceTimeout: max(m.rebalanceTimeout, fallbackRebalanceTimeout),
+		Classic:          &consumer.Classic{SessionTimeout: m.sessionTimeout, Protocols: m.protocols},
+	}, owned, ok
+}
+
+// downgradeLocked converts e's consumer group, which is empty or can be downgraded, to a classic group.
+func (s *shard) downgradeLocked(e *groupEntry) {
+	members, now := e.consumer.Members(), s.tx.Now()
+	rec := &groupRecord{Generation: e.consumer.Epoch, ProtocolType: consumerType, ChangedAt: e.consumer.ChangedAt}
+	if len(members) > 0 {
+		rec.Protocol = e.consumer.CommonProtocol(members[0].Classic.Protocols)
+	}
+	for _, m := range members {
+		rec.Members = append(rec.Members, memberRecord{
+			ID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID, ClientHost: m.ClientHost,
+			SessionTimeoutMs: millis(m.Classic.SessionTimeout), RebalanceTimeoutMs: millis(m.RebalanceTimeout),
+			Assignment: s.c.encodeAssignment(m.Assigned),
+		})
+	}
+	e.g = loadGroup(e.key, rec, &s.c.limits, now)
+	for _, m := range members {
+		e.g.setProtocols(e.g.byID[m.ID], m.Classic.Protocols)
+	}
+	s.dropConsumerLocked(e)
+	s.queueGroupLocked(e)
+	if len(members) > 0 {
+		// A member must learn that it is the leader, which watches the topics for changes. No request is waiting, so
+		// this step has no effects.
+		e.g.rebalance(now, &effects{})
+	}
+}
+
+// joinConsumerLocked handles a JoinGroup request to a consumer group. If it returns an error, it does not call done.
+func (s *shard) joinConsumerLocked(e *groupEntry, r *JoinRequest, done func(*JoinResult)) error {
+	id := cmp.Or(strings.Clone(r.MemberID), newMemberID(r))
+	switch {
+	case r.SessionTimeout < s.c.limits.minSession || r.SessionTimeout > s.c.limits.maxSession:
+		return ErrInvalidSessionTimeout
+	case r.ProtocolType != consumerType || len(r.Protocols) == 0:
+		return ErrInconsistentProtocol
+	case len(id) > maxStoredName:
+		return ErrUnknownMember
+	case s.tx.CheckCapacity() != nil:
+		return ErrNotAvailable
+	case r.MemberID == "" && r.InstanceID == "" && r.RequireMemberID:
+		s.tx.Defer(func() { done(&JoinResult{Err: ErrMemberIDRequired, Generation: -1, MemberID: id}) })
+		return nil
+	}
+	m := member{
+		id: id, instance: strings.Clone(r.InstanceID), clientID: strings.Clone(r.ClientID), clientHost: r.ClientHost,
+		sessionTimeout: r.SessionTimeout, rebalanceTimeout: r.RebalanceTimeout, protocols: copyProtocols(r.Protocols),
+	}
+	env := s.c.consumerEnv(e.key, s.tx.Now())
+	profile, owned, ok := m.toProfile(env)
+	if !ok {
+		return ErrInconsistentProtocol
+	}
+	profile.Topics = slices.DeleteFunc(profile.Topics, func(name string) bool { return !r.MayDescribe(name) })
+	generation, err := e.consumer.Join(env, profile, r.MemberID == "", owned)
+	if err != nil {
+		return err
+	}
+	s.applyEffectsLocked(e, &effects{})
+	s.tx.Reply(func(err error) {
+		done(&JoinResult{
+			Err: clientError(err), Generation: generation, MemberID: id,
+			ProtocolType: consumerType, Protocol: m.protocols[0].Name,
+		})
+	})
+	return nil
+}
+
+// syncConsumerLocked handles a SyncGroup request to a consumer group. If it returns an error, it does not call done.
+func (s *shard) syncConsumerLocked(e *groupEntry, r *SyncRequest, done func(*SyncResult)) error {
+	m, err := e.consumer.Sync(s.c.consumerEnv(e.key, s.tx.Now()), r.MemberID, r.InstanceID, r.Generation)
+	if err != nil {
+		return err
+	}
+	res := &SyncResult{
+		ProtocolType: consumerType, Protocol: m.Classic.Protocols[0].Name, Assignment: s.c.encodeAssignment(m.Assigned),
+	}
+	s.applyEffectsLocked(e, &effects{})
+	s.tx.Reply(func(err error) {
+		if err != nil {
+			res = &SyncResult{Err: clientError(err)}
+		}
+		done(res)
+	})
+	return nil
+}
