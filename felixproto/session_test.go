@@ -121,6 +121,36 @@ func TestEveryRequestWithoutPermissionsAndAsAnotherTenant(t *testing.T) {
 	}
 }
 
+func TestRelatedPermissionIsNotEnough(t *testing.T) {
+	const subscribe = "stream.subscribe:stream:t1/default/demo"
+	r := newTestServer(t, testOptions{server: func(o *Options) {
+		o.Queues = new(queue.Service) // no request may reach it
+		o.Verifier = &fakeVerifier{grants: map[string][]string{
+			"t1/reader": {subscribe},
+			"t1/worker": {subscribe, "group.consume:group:t1/default/demo/workers"},
+			"t1/key":    {"cache.read:cache:t1/default/demo/k"},
+			"t1/admin":  {"tenant.manage:tenant:t1"},
+		}}
+	}})
+	conn, cache := r.connect(), wire.CacheScope{TenantID: "t1", Namespace: "default", Cache: "demo"}
+	for _, c := range []struct {
+		token   string
+		request []byte
+		message string
+	}{
+		{"reader", anyRequest("group_redrive", "t1", "demo"), ""},
+		{"worker", anyRequest("group_poll", "t1", "demo"), ""},
+		{"key", wire.AppendMessage(nil, &wire.CacheWatch{CacheScope: cache, Prefix: wire.Some("k")}), ""},
+		{"admin", anyRequest("shard_inspect", "t1", "demo"), "node.view on cluster:*"},
+	} {
+		s := conn.openAs("t1", c.token, defaultFlags, allFeatures)
+		s.write(c.request)
+		if got := expect[*wire.Error](s); got.Code != "forbidden" || !strings.Contains(got.Message, c.message) {
+			t.Errorf("%s: got %+v", c.token, got)
+		}
+	}
+}
+
 // revocableVerifier returns identities that are valid until revoked is set.
 type revocableVerifier struct {
 	Verifier

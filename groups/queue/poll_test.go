@@ -105,3 +105,16 @@ func TestPollStopsAtHighWatermark(t *testing.T) {
 		h.wantAfter(time.Millisecond, "1/1")
 	})
 }
+
+func TestPollArgumentsAreCapped(t *testing.T) {
+	run(t, Options{MaxInFlight: 2000}, 1001, func(ctx context.Context, h *harness) {
+		records, err := h.Poll(ctx, PollRequest{Reader: h.reader, MaxRecords: 1 << 30, Visibility: 99 * time.Hour})
+		h.ok(err)
+		h.equal(len(records), 1000)
+		h.wantPoll(upTo(1), "1000/1")
+		h.ok(h.Ack(ctx, 1000))
+		time.Sleep(12*time.Hour - time.Second)
+		h.wantPoll(upTo(1), "")
+		h.wantPoll(PollRequest{MaxRecords: 1, Wait: 2 * time.Second}, "0/2")
+	})
+}
