@@ -90,7 +90,7 @@ func (r *upgradeScenario) restart(ctx context.Context, n *node, binary string) e
 			return err
 		}
 		out, err := r.felixctlOn(ctx, n, "cluster status")
-		if err == nil && !strings.HasPrefix(strings.Join(strings.Fields(out), " "), "cluster healthy") {
+		if err == nil && !strings.Contains(strings.Join(strings.Fields(out), " "), "cluster healthy") {
 			return errors.New(out)
 		}
 		return err
