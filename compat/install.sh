@@ -90,11 +90,18 @@ fi
 
 # --- connect: MirrorMaker 2, Debezium and PostgreSQL ---
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt postgresql initdb
-connectors=.cache/connectors
-if ! cmp -s connect/pom.xml "$connectors/pom.xml"; then
-  rm -rf "$connectors"
-  mvn -q -B -f connect/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/$connectors"
-  cp connect/pom.xml "$connectors"
+install_jars() { # install_jars DIRECTORY POM
+  if cmp -s "$2" "$1/pom.xml"; then return; fi
+  rm -rf "$1"
+  mvn -q -B -f "$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/$1"
+  cp "$2" "$1/pom.xml"
+}
+install_jars .cache/connectors connect/pom.xml
+
+# --- the Flink campaign: installed only by "install.sh flink" ---
+if [ "${1:-}" = flink ]; then
+  install_jars .cache/flink streams/flink/pom.xml
+  jars=.cache/flink build_java bin/flink streams/flink
 fi
 
 # --- deploy: the tools that validate deploy/ ---

@@ -58,6 +58,7 @@ var benchmarks = []benchmark{
 	{"cluster-moves", (*bench).shardMoves},
 	{"cluster-idle", (*bench).idleCluster},
 	{"cluster-saturated", (*bench).saturatedCluster},
+	{"transactions", (*bench).transactions},
 	{"native-latency", (*bench).nativeLatency},
 	{"native-ingest", (*bench).nativeIngest},
 	{"native-fanout", (*bench).nativeFanout},

@@ -101,6 +101,8 @@ func (b *bench) startCluster(ctx context.Context, k server.Kind, nodes int) (*cl
 			"socket.send.buffer.bytes": "-1", "socket.receive.buffer.bytes": "-1",
 			"replica.socket.receive.buffer.bytes": "-1", "replica.fetch.max.bytes": "4194304",
 			"leader.imbalance.check.interval.seconds": "3",
+			// By default, a transaction that closely follows another waits for 20 ms.
+			"add.partitions.to.txn.retry.backoff.ms": "1",
 		},
 	})
 	if err != nil {
@@ -169,9 +171,10 @@ func (c *cluster) awaitInSync(ctx context.Context, topic string, n int) error {
 // lead its partitions.
 func (c *cluster) createTopic(ctx context.Context, partitions, leaders int) (string, error) {
 	c.topics++
+	factor := min(clusterNodes, len(c.Nodes))
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic + strconv.Itoa(c.topics), NumPartitions: -1, ReplicationFactor: -1}
 	for p := range partitions {
-		replicas := slices.Concat(c.brokerIDs[p%leaders:clusterNodes], c.brokerIDs[:p%leaders])
+		replicas := slices.Concat(c.brokerIDs[p%leaders:factor], c.brokerIDs[:p%leaders])
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(p), Replicas: replicas})
 	}
@@ -185,7 +188,7 @@ func (c *cluster) createTopic(ctx context.Context, partitions, leaders int) (str
 		if err := kerr.ErrorForCode(resp.Topics[0].ErrorCode); err != nil {
 			return fmt.Errorf("create topic: %w", err)
 		}
-		return c.awaitInSync(ctx, t.Topic, clusterNodes)
+		return c.awaitInSync(ctx, t.Topic, factor)
 	})
 }
 

@@ -104,7 +104,7 @@ func (b *bench) replicatedLatency(ctx context.Context, all clusters) error {
 // loadTrial returns a trial that runs spec on a new topic.
 func (b *bench) loadTrial(spec load.Spec) clusterTrial {
 	return func(ctx context.Context, c *cluster) (f report.Figures, err error) {
-		err = c.withTopic(ctx, spec.Partitions, clusterNodes, func(topic string) error {
+		err = c.withTopic(ctx, spec.Partitions, min(clusterNodes, len(c.Nodes)), func(topic string) error {
 			spec.Topic = topic
 			res, err := b.loadCluster(ctx, c, spec)
 			if err != nil {

@@ -40,7 +40,7 @@ func main() {
 	var o campaign.Options
 	flag.StringVar(&o.Kind, "kind", "kill",
 		"kill, disk, cluster, moves, resize, upgrade, sim, cachesim, mutants, hostile, "+
-			"streams, connect, groups, soak, native, client or fuzz")
+			"streams, streams-eos, flink, connect, connect-eos, groups, soak, native, client or fuzz")
 	flag.IntVar(&o.Rounds, "n", 10, "number of rounds; minutes for soak and native; minutes per target for fuzz")
 	flag.Uint64Var(&o.Seed, "seed", 1, "random seed")
 	flag.StringVar(&o.Ledger, "ledger", filepath.Join(harness.ModuleDir(), "..", "docs", "campaigns.md"),
@@ -79,6 +79,7 @@ func run(o campaign.Options) int {
 		"kill": kill.Run, "disk": disk.Run, "hostile": hostile.Run, "streams": kafkastreams.Run,
 		"connect": kafkaconnect.Run, "cluster": cluster.Run, "sim": simulation.Run, "mutants": simulation.RunMutants,
 		"cachesim": simulation.RunCacheAndQueue, "moves": cluster.RunMoves, "resize": cluster.RunResize,
+		"streams-eos": kafkastreams.Run, "flink": kafkastreams.Run, "connect-eos": kafkaconnect.Run,
 		"groups": groups.Run, "soak": soak.Run, "native": native.Run, "client": goclient.Run, "fuzz": fuzz.Run,
 		"upgrade": cluster.RunUpgrade,
 	}

@@ -72,7 +72,7 @@ func (c *lineChecker) check(written int64, exact bool) []string {
 		c.addProblem("sink has %d lines, want %d", c.next, written)
 	}
 	if exact && c.duplicates > c.prevDuplicates {
-		c.addProblem("%d duplicate lines although no process was killed", c.duplicates-c.prevDuplicates)
+		c.addProblem("%d duplicate lines although delivery must be exact", c.duplicates-c.prevDuplicates)
 	}
 	c.prevDuplicates = c.duplicates
 	problems := c.problems

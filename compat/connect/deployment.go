@@ -150,6 +150,9 @@ func (c *Deployment) Verify(ctx context.Context, exact bool) (problems []string,
 			return nil, err
 		}
 		problems = append(problems, p.checker.check(p.written, exact)...)
+		if c.cluster.ExactlyOnce {
+			problems = append(problems, p.topicChecker.check(p.written, true)...)
+		}
 	}
 	return problems, nil
 }
@@ -266,6 +269,12 @@ func (c *Deployment) checkCommitted(ctx context.Context, p *Pipe) error {
 		return err
 	}
 	end, _ := ends.Lookup(p.name, 0)
+	if c.cluster.ExactlyOnce {
+		if err := p.readCommitted(ctx, c.cluster.Addr, end.Offset); err != nil {
+			return err
+		}
+		end.Offset = p.recordsEnd // the sink does not commit the offsets of markers
+	}
 	for name, want := range map[string]int64{p.source(): p.bytes, p.sink(): end.Offset} {
 		got := int64(0)
 		err := c.Call(ctx, func(r RESTClient) (err error) {

@@ -3,8 +3,7 @@
 // The tests run a standalone worker and a two-worker distributed cluster in which one worker is killed. `make
 // campaign KIND=connect` injects random faults into the same cluster. PEER selects the server (see package harness).
 //
-// Delivery is at-least-once: exactly.once.source.support is disabled, so no transactions are used. The tests check
-// that:
+// Delivery is at-least-once, except in `make campaign KIND=connect-eos`. The tests check that:
 //   - No line is lost. Each line in the sink file is either the next in sequence or a duplicate.
 //   - Clean stops, pauses and restarts of workers, connectors and tasks cause no duplicates.
 //   - The internal config, offset and status topics are compacted, and a killed worker recovers its state from them.

@@ -22,13 +22,17 @@ type Pipe struct {
 	bytes    int64 // bytes written to the source file
 	consumed int64 // bytes of the sink file passed to checker
 	checker  lineChecker
+
+	// The topic itself is checked only if the source is exactly-once.
+	topicChecker lineChecker
+	recordsEnd   int64 // the offset after the last record passed to topicChecker
 }
 
 // NewPipe returns a pipe that uses the topic name and keeps its files in dir.
 func NewPipe(dir, name string) (*Pipe, error) {
 	p := &Pipe{
 		name: name, in: filepath.Join(dir, name+"-in.txt"), out: filepath.Join(dir, name+"-out.txt"),
-		checker: lineChecker{pipe: name},
+		checker: lineChecker{pipe: name}, topicChecker: lineChecker{pipe: name},
 	}
 	err := os.MkdirAll(dir, 0o755)
 	if err == nil {

@@ -20,6 +20,8 @@ import (
 type Cluster struct {
 	Addr  string // bootstrap address
 	Group string
+	// ExactlyOnce makes the sources write in transactions (KIP-618). The file sinks remain at-least-once.
+	ExactlyOnce bool
 }
 
 // internalTopics maps the names of Connect's internal topics to their default partition counts.
@@ -72,6 +74,9 @@ func (w *Worker) distributedSettings() map[string]string {
 		"heartbeat.interval.ms":             "1000",
 		"listeners":                         w.URL(),
 	})
+	if w.cluster.ExactlyOnce {
+		settings["exactly.once.source.support"], settings["consumer.isolation.level"] = "enabled", "read_committed"
+	}
 	return settings
 }
 

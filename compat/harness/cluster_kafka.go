@@ -70,6 +70,10 @@ func (c *Cluster) kafkaProperties() (map[string]string, error) {
 		"min.insync.replicas":              strconv.Itoa(replicas/2 + 1),
 		"offsets.topic.replication.factor": strconv.Itoa(replicas),
 		"offsets.topic.num.partitions":     "16",
+
+		"transaction.state.log.replication.factor": strconv.Itoa(replicas),
+		"transaction.state.log.min.isr":            strconv.Itoa(replicas/2 + 1),
+		"transaction.state.log.num.partitions":     "16",
 	}
 	if !c.o.KafkaPeerTLS {
 		return settings, nil

@@ -36,13 +36,13 @@ func (a *App) Start() error {
 		return err
 	}
 	a.runs++
-	classpath := filepath.Join(harness.ModuleDir(), "bin", "streams") + ":" + filepath.Join(harness.KafkaJars(), "*")
 	argv := append([]string{"java"}, driver.JVMFlags()...)
 	argv = append(argv, "-Dorg.slf4j.simpleLogger.showDateTime=true",
 		"-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
-		"-Xmx192m", "-cp", classpath, "io.felixlog.compat.streams.WordCount", a.job.addr, a.job.inputTopic(),
-		a.job.outputTopic(),
-		"application.id="+a.job.ID, "state.dir="+a.stateDir())
+		"-Djava.io.tmpdir="+a.o.Dir) // a killed process leaves its temporary files behind
+	argv = append(argv, a.job.mode.javaArgs()...)
+	argv = append(argv, a.job.addr, a.job.inputTopic(), a.job.outputTopic(),
+		"application.id="+a.job.ID, "state.dir="+a.stateDir(), "processing.guarantee="+string(a.job.mode))
 	var err error
 	a.child, err = harness.StartProcess(a.logPath(a.runs), append(argv, a.o.Settings...)...)
 	return err

@@ -13,6 +13,7 @@ type countChecker struct {
 	duplicates map[string]int64 // counted minus written at the previous check
 	recent     map[string]bool  // words written since the previous check
 	updates    int64            // total count updates read
+	firstJump  string           // describes the first update that did not add exactly one
 }
 
 func newCountChecker() *countChecker {
@@ -32,6 +33,9 @@ func (c *countChecker) addWritten(words []string) {
 
 // setCount records the application's latest count for word.
 func (c *countChecker) setCount(word string, n int64) {
+	if n != c.counted[word]+1 && c.firstJump == "" {
+		c.firstJump = fmt.Sprintf("%s: count %d follows %d", word, n, c.counted[word])
+	}
 	c.counted[word] = n
 	c.updates++
 }
@@ -55,7 +59,7 @@ func (c *countChecker) check(exact bool) []string {
 			problems = append(problems, fmt.Sprintf("%s: overcount dropped from %d to %d: counts were lost", w,
 				c.duplicates[w], duplicates))
 		case duplicates > c.duplicates[w] && exact:
-			problems = append(problems, fmt.Sprintf("%s: counted %d, written %d, although nothing was killed", w,
+			problems = append(problems, fmt.Sprintf("%s: counted %d, written %d, although the count must be exact", w,
 				c.counted[w], c.written[w]))
 		case duplicates > c.duplicates[w] && !c.recent[w]:
 			problems = append(problems, fmt.Sprintf("%s: counted %d more times after its count was committed", w,
@@ -64,6 +68,15 @@ func (c *countChecker) check(exact bool) []string {
 		c.duplicates[w] = duplicates
 	}
 	clear(c.recent)
+	return problems
+}
+
+// checkExactlyOnce is like check, but also requires each update to appear once and in order.
+func (c *countChecker) checkExactlyOnce() []string {
+	problems := c.check(true)
+	if c.firstJump != "" {
+		problems = append(problems, c.firstJump)
+	}
 	return problems
 }
 

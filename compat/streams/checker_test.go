@@ -64,3 +64,14 @@ func TestCountCheckerDetectsShrinkingOvercount(t *testing.T) {
 		t.Errorf("written %d, duplicates %d, want 1 and 1", written, duplicates)
 	}
 }
+
+func TestRepeatedUpdateIsNotExactlyOnce(t *testing.T) {
+	c := newCountChecker()
+	c.addWritten([]string{"a"})
+	for want := range 2 {
+		c.setCount("a", 1)
+		if got := c.checkExactlyOnce(); len(got) != want {
+			t.Errorf("got %q, want %d problems", got, want)
+		}
+	}
+}

@@ -3,7 +3,10 @@
 // The test takes the application through a clean restart, a kill with loss of local state, and a server kill. `make
 // campaign KIND=streams` injects the same faults at random. PEER selects the server (see package harness).
 //
-// Processing is at-least-once. The tests check that:
+// With exactly_once_v2, and for the equivalent Flink job in flink/, a read_committed consumer must see each word's
+// count rise by exactly one per occurrence, whatever is killed. Only `make campaign KIND=flink` runs Flink.
+//
+// With at-least-once processing, the tests check that:
 //   - A word's count is never lower than the number of times it was written.
 //   - Counts stay exact across clean restarts, with or without local state.
 //   - After the application or the server is killed, only words written since the previous Job.Verify may be

@@ -31,6 +31,7 @@ const (
 type Job struct {
 	ID string // application.id, and the prefix of all topic names
 
+	mode        Mode
 	addr        string
 	partitions  int32
 	cl          *kgo.Client
@@ -42,7 +43,7 @@ type Job struct {
 }
 
 // NewJob creates the input and output topics for the application id.
-func NewJob(ctx context.Context, addr, id string, partitions int32) (*Job, error) {
+func NewJob(ctx context.Context, addr, id string, partitions int32, mode Mode) (*Job, error) {
 	cl, err := kgo.NewClient(kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(2*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration {
@@ -53,7 +54,7 @@ func NewJob(ctx context.Context, addr, id string, partitions int32) (*Job, error
 	}
 	j := &Job{
 		ID: id, addr: addr, partitions: partitions, cl: cl, adm: kadm.NewClient(cl), checker: newCountChecker(),
-		next: map[int32]int64{},
+		next: map[int32]int64{}, mode: mode,
 	}
 	keep := map[string]*string{"retention.ms": kadm.StringPtr("-1"), "retention.bytes": kadm.StringPtr("-1")}
 	res, err := j.adm.CreateTopics(ctx, partitions, 1, keep, j.inputTopic(), j.outputTopic())
@@ -122,12 +123,18 @@ func (j *Job) Feed(ctx context.Context, random *rand.Rand, n, rate int) error {
 // and the number of dirty task closes since the previous call.
 //
 // Set exact if no process was killed since the previous call. Overcounting is then a problem, unless there was a
-// dirty close. Verify polls alive while waiting and stops if it returns an error.
+// dirty close. In the exactly-once modes, it always is.
+//
+// Verify polls alive while waiting and stops if it returns an error.
 func (j *Job) Verify(
 	ctx context.Context, exact bool, apps []*App, alive func() error,
 ) (problems []string, dirtyCloses int, err error) {
 	// Wait for the input topic first, because processing it appends to the repartition topic.
-	for _, topic := range []string{j.inputTopic(), j.repartitionTopic()} {
+	topics := []string{j.inputTopic()}
+	if j.mode != Flink {
+		topics = append(topics, j.repartitionTopic())
+	}
+	for _, topic := range topics {
 		err := j.retry(ctx, alive, func() error { return j.checkCommitted(ctx, topic) })
 		if err != nil {
 			return nil, 0, err
@@ -150,6 +157,9 @@ func (j *Job) Verify(
 		j.dirtyCloses += n
 	}
 	dirtyCloses = j.dirtyCloses - before
+	if j.mode != AtLeastOnce {
+		return j.checker.checkExactlyOnce(), dirtyCloses, nil
+	}
 	return j.checker.check(exact && dirtyCloses == 0), dirtyCloses, nil
 }
 
@@ -195,7 +205,7 @@ func (j *Job) checkCommitted(ctx context.Context, topic string) error {
 	return nil
 }
 
-// read calls visit for each record from the offsets in next to the current end offsets, and advances next.
+// read calls visit for each committed record from the offsets in next to the current end offsets, and advances next.
 func (j *Job) read(ctx context.Context, topic string, next map[int32]int64, visit func(*kgo.Record)) error {
 	ends, err := j.adm.ListEndOffsets(ctx, topic)
 	if err == nil {
@@ -214,6 +224,7 @@ func (j *Job) read(ctx context.Context, topic string, next map[int32]int64, visi
 		return nil
 	}
 	reader, err := kgo.NewClient(kgo.SeedBrokers(j.addr),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords(),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: assign}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.FetchMaxWait(100*time.Millisecond))
 	if err != nil {
@@ -233,10 +244,12 @@ func (j *Job) read(ctx context.Context, topic string, next map[int32]int64, visi
 			if !ok {
 				return
 			}
-			visit(r)
+			if !r.Attrs.IsControl() {
+				visit(r)
+			}
 			next[r.Partition] = r.Offset + 1
 			// Compaction never removes the last record, so this offset is always reached.
-			if r.Offset+1 == end {
+			if r.Offset+1 >= end {
 				delete(open, r.Partition)
 			}
 		})

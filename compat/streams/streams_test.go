@@ -22,6 +22,15 @@ const (
 
 // TestWordCount verifies the counts after a clean restart, a kill with loss of local state, and a server kill.
 func TestWordCount(t *testing.T) {
+	for _, mode := range []Mode{AtLeastOnce, ExactlyOnce} {
+		t.Run(string(mode), func(t *testing.T) {
+			t.Parallel()
+			testWordCount(t, mode)
+		})
+	}
+}
+
+func testWordCount(t *testing.T, mode Mode) {
 	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
@@ -38,7 +47,7 @@ func TestWordCount(t *testing.T) {
 		}
 	})
 	// Use a unique ID because a remote server keeps topics from earlier runs.
-	job, err := NewJob(ctx, server.Addr(), fmt.Sprintf("words-%d", time.Now().UnixNano()), 2)
+	job, err := NewJob(ctx, server.Addr(), fmt.Sprintf("words-%d", time.Now().UnixNano()), 2, mode)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -96,10 +96,14 @@ func consumerOpts(spec *Spec, topic string, partitions []int32, at kgo.Offset, w
 	for _, p := range partitions {
 		m[p] = at
 	}
+	isolation := kgo.ReadUncommitted()
+	if spec.ReadCommitted {
+		isolation = kgo.ReadCommitted()
+	}
 	return []kgo.Opt{
 		kgo.SeedBrokers(spec.Broker), kgo.WithHooks(w),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: m}),
-		kgo.FetchMaxWait(500 * time.Millisecond), kgo.FetchMinBytes(1),
+		kgo.FetchMaxWait(500 * time.Millisecond), kgo.FetchMinBytes(1), kgo.FetchIsolationLevel(isolation),
 	}
 }
 

@@ -17,7 +17,7 @@ func Run(ctx context.Context, in io.Reader, out io.Writer) error {
 		Produce + "/franz": runProduce, Produce + "/confluent": runProduceConfluent,
 		Consume + "/franz": runConsume, Consume + "/confluent": runConsumeConfluent,
 		Sync + "/franz": runSync, Latency + "/franz": runOpenLoop, Sustain + "/franz": runOpenLoop,
-		Cold + "/franz":      runCold,
+		Cold + "/franz": runCold, Transact + "/franz": runTransact,
 		Rebalance + "/franz": runRebalance, Commit + "/raw": runCommit,
 		Deliver + "/pubsub": runDeliver, Fanout + "/pubsub": runFanout, Ingest + "/pubsub": runIngest,
 		Singles + "/pubsub": runIngest, Idle + "/pubsub": runIdle,

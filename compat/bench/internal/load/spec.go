@@ -21,6 +21,7 @@ const (
 	Cold      = "cold"      // consume uncached data while another client produces
 	Rebalance = "rebalance" // time a new group until its assignment is balanced
 	Commit    = "commit"    // commit offsets for many groups at a fixed rate
+	Transact  = "transact"  // run consecutive transactions beside a consumer
 	// The remaining kinds use Spec.PubSub.
 	Deliver = "deliver" // measure publish-to-subscriber latency at a fixed rate
 	Fanout  = "fanout"  // publish batches as fast as the slowest subscriber reads
@@ -83,6 +84,11 @@ type Spec struct {
 	Rounds     int `json:"rounds,omitempty"`
 	// WarmRate is the rate of the Commit load during warm-up.
 	WarmRate float64 `json:"warm_rate,omitempty"`
+	// TransactionRecords is the size of a transaction. If AbortEvery is set, one in that many is aborted.
+	TransactionRecords int `json:"transaction_records,omitempty"`
+	AbortEvery         int `json:"abort_every,omitempty"`
+	// ReadCommitted selects the isolation level of franz-go consumers.
+	ReadCommitted bool `json:"read_committed,omitempty"`
 	// Env is added to the client's environment.
 	Env []string `json:"-"`
 	// PubSub configures native protocol and NATS clients.

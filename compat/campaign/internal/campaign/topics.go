@@ -17,10 +17,15 @@ const readTimeout = 2 * time.Minute
 
 // Dial returns a franz-go client with short retry backoffs.
 func Dial(addr string, opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append([]kgo.Opt{
+	return kgo.NewClient(ClientOptions(addr, opts...)...)
+}
+
+// ClientOptions returns the options that Dial uses.
+func ClientOptions(addr string, opts ...kgo.Opt) []kgo.Opt {
+	return append([]kgo.Opt{
 		kgo.SeedBrokers(addr), kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
 		kgo.MetadataMinAge(50 * time.Millisecond),
-	}, opts...)...)
+	}, opts...)
 }
 
 // CreateTopic creates a topic with unlimited retention and 1 MiB segments, so that segments roll often.

@@ -142,14 +142,18 @@ func (d *deployment) close() (err error) {
 	return err
 }
 
-// dialKafka returns a client with short timeouts, so that it soon gives up on a silent node.
 func (d *deployment) dialKafka(opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(d.kafkaOptions(opts...)...)
+}
+
+// kafkaOptions configures a client with short timeouts, so that it soon gives up on a silent node.
+func (d *deployment) kafkaOptions(opts ...kgo.Opt) []kgo.Opt {
 	var seeds []string
 	for _, n := range d.nodes {
 		seeds = append(seeds, n.ip+kafkaPort)
 	}
 	defaults := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.RequestTimeoutOverhead(2 * callTimeout)}
-	return campaign.Dial(seeds[0], append(defaults, opts...)...)
+	return campaign.ClientOptions(seeds[0], append(defaults, opts...)...)
 }
 
 func (d *deployment) createTopic(ctx context.Context, name string, partitions int32, replicas int) error {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -33,7 +34,8 @@ type storedRecord struct {
 // storedLog is one node's copy of a log.
 type storedLog struct {
 	dir          string
-	records      []storedRecord
+	batches      [][]byte
+	records      []storedRecord // set by decode, as is latest
 	end          int64
 	compactedEnd int64                   // compaction may have removed records below this offset
 	latest       map[string]storedRecord // by key
@@ -66,19 +68,40 @@ func (l *storedLog) readSegment(path string) error {
 		if h.BaseOffset < l.end {
 			return errors.New("overlapping batches")
 		}
-		if err := l.addBatch(h, batch); err != nil {
+		if err := recordbatch.CheckCRC(batch); err != nil {
 			return err
 		}
-		b, l.end = rest, h.NextOffset()
+		if h.RecordCount == 0 {
+			l.compactedEnd = max(l.compactedEnd, h.NextOffset()) // a gap copied from a compacted leader
+		}
+		b, l.end, l.batches = rest, h.NextOffset(), append(l.batches, batch)
 	}
 	l.end = max(l.end, l.compactedEnd)
 	return nil
 }
 
-func (l *storedLog) addBatch(h recordbatch.Header, batch []byte) error {
-	if h.RecordCount == 0 {
-		l.compactedEnd = max(l.compactedEnd, h.NextOffset()) // a gap copied from a compacted leader
-		return recordbatch.CheckCRC(batch)
+// compare returns an error unless two copies agree. It skips the costly decoding if the batches are identical.
+func (l *storedLog) compare(other *storedLog) error {
+	n := min(len(l.batches), len(other.batches))
+	if l.compactedEnd+other.compactedEnd == 0 && slices.EqualFunc(l.batches[:n], other.batches[:n], bytes.Equal) {
+		return nil
+	}
+	return errors.Join(l.decode(), other.decode(), l.contains(other), other.contains(l))
+}
+
+func (l *storedLog) decode() (err error) {
+	if l.records == nil {
+		for _, batch := range l.batches {
+			err = errors.Join(err, l.decodeBatch(batch))
+		}
+	}
+	return err
+}
+
+func (l *storedLog) decodeBatch(batch []byte) error {
+	h, _, _, err := recordbatch.Next(batch)
+	if err != nil || h.RecordCount == 0 {
+		return err
 	}
 	reader, err := recordbatch.NewRecordReader(batch, recordbatch.DefaultMaxDecodedBytes)
 	if err != nil {
@@ -95,7 +118,7 @@ func (l *storedLog) addBatch(h recordbatch.Header, batch []byte) error {
 			l.latest[stored.key] = stored
 		}
 	}
-	return errors.Join(reader.Err(), recordbatch.CheckCRC(batch))
+	return reader.Err()
 }
 
 // contains returns an error if a record of other below l's end differs in l, or is missing although it is not obsolete.
@@ -151,8 +174,11 @@ func (c *replicaChecker) awaitConvergence(ctx context.Context) error {
 	for name := range c.copies {
 		goal := int64(-1)
 		err := await(ctx, "replicas to converge", func(context.Context) error {
-			c.discover()
-			return c.compareCopies(c.copies[name], &goal)
+			err := c.compareCopies(c.copies[name], &goal)
+			if err != nil {
+				c.discover()
+			}
+			return err
 		})
 		if err != nil {
 			return err
@@ -187,7 +213,7 @@ func (c *replicaChecker) compareCopies(dirs []string, goal *int64) error {
 		if l.end < *goal {
 			return fmt.Errorf("%s ends at offset %d, another replica at %d", l.dir, l.end, longest)
 		}
-		if err := errors.Join(l.contains(logs[0]), logs[0].contains(l)); err != nil {
+		if err := l.compare(logs[0]); err != nil {
 			return err
 		}
 	}

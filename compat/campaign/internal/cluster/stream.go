@@ -7,9 +7,6 @@ import (
 	"maps"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/felixlog/felix/client"
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
 	"github.com/felixlog/felix/compat/clients/agent"
@@ -70,7 +67,7 @@ func (w *streamWorkload) start(ctx context.Context, d *deployment) (err error) {
 		return err
 	}
 	w.writers.repeat(ctx, time.Second*streamShards/recordRate, func(context.Context) { w.publish(ctx) })
-	return errors.Join(w.readKafka(ctx, kafkaReader), w.readNative(ctx),
+	return errors.Join(w.reader().readKafka(ctx, kafkaReader), w.reader().readNative(ctx),
 		w.producers.AwaitProgress(ctx, make([]int64, len(w.agents)), recoveryTimeout))
 }
 
@@ -101,50 +98,8 @@ func (w *streamWorkload) observe(reader string, shard int32, offset int64, value
 	w.reads.add(fmt.Sprint(reader, " shard ", shard), 1)
 }
 
-func (w *streamWorkload) readKafka(ctx context.Context, reader string) error {
-	cl, err := w.d.dialKafka(kgo.ConsumeTopics(w.name), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()),
-		kgo.FetchMaxWait(250*time.Millisecond))
-	if err != nil {
-		return err
-	}
-	context.AfterFunc(ctx, cl.Close)
-	w.readers.repeat(ctx, 50*time.Millisecond, func(ctx context.Context) {
-		fetches := cl.PollFetches(ctx)
-		fetches.EachError(func(_ string, shard int32, err error) {
-			rejected := errors.As(err, new(*kerr.Error)) && !kerr.IsRetriable(err)
-			if rejected || errors.As(err, new(*kgo.ErrDataLoss)) {
-				w.checker.Failf("shard %d: %s: %v", shard, reader, err)
-			}
-		})
-		fetches.EachRecord(func(r *kgo.Record) { w.observe(reader, r.Partition, r.Offset, r.Value) })
-	})
-	return nil
-}
-
-func (w *streamWorkload) readNative(ctx context.Context) error {
-	sub, err := w.d.clients[1].Subscribe(ctx, client.Stream{Name: w.name},
-		client.SubscribeOptions{Start: client.Earliest(), FollowLag: true})
-	if err != nil {
-		return err
-	}
-	var next [streamShards]int64
-	w.readers.repeat(ctx, 100*time.Millisecond, func(ctx context.Context) {
-		for e, err := range sub.Events(ctx) {
-			if err != nil {
-				if ctx.Err() == nil {
-					w.checker.Failf("%s: %v", nativeReader, err)
-				}
-				return
-			}
-			if e.Offset-e.SkippedBefore != next[e.Shard] {
-				w.checker.Failf("shard %d: offset %d follows %d, but %d offsets are reported as skipped",
-					e.Shard, e.Offset, next[e.Shard]-1, e.SkippedBefore)
-			}
-			next[e.Shard] = e.Offset + 1
-			w.observe(nativeReader, int32(e.Shard), e.Offset, e.Value)
-		}
-	})
-	return nil
+func (w *streamWorkload) reader() streamReader {
+	return streamReader{w.d, w.name, &w.readers, w.observe, w.checker.Failf}
 }
 
 func (w *streamWorkload) progress() map[string]int64 {
@@ -159,7 +114,7 @@ func (w *streamWorkload) finish(ctx context.Context) (string, error) {
 	defer w.readers.stop()
 	w.writers.stop()
 	sent, err := w.producers.Stop()
-	err = errors.Join(err, w.producers.CloseIfIdle(), w.publisher.Close(ctx), w.readKafka(ctx, finalReader))
+	err = errors.Join(err, w.producers.CloseIfIdle(), w.publisher.Close(ctx), w.reader().readKafka(ctx, finalReader))
 	if err != nil {
 		return "", err
 	}

@@ -30,11 +30,13 @@ func newWorkloads(nodes int) map[string]workload {
 		"quorum": &streamWorkload{
 			name: "quorum", replicas: nodes, consistency: "Quorum", agents: []openAgent{driver.Franz, driver.Java},
 		},
-		"leader":  &streamWorkload{name: "leader", replicas: 3, consistency: "Leader"},
-		"rf2":     &streamWorkload{name: "rf2", replicas: 2, agents: []openAgent{driver.Franz}},
-		"offsets": &offsetWorkload{},
-		"cache":   &cacheWorkload{},
-		"queue":   &queueWorkload{},
+		"leader":   &streamWorkload{name: "leader", replicas: 3, consistency: "Leader"},
+		"rf2":      &streamWorkload{name: "rf2", replicas: 2, agents: []openAgent{driver.Franz}},
+		"offsets":  &offsetWorkload{},
+		"cache":    &cacheWorkload{},
+		"queue":    &queueWorkload{},
+		"transfer": &transferWorkload{},
+		"owners":   &ownerWorkload{},
 	}
 }
 

@@ -32,7 +32,8 @@ type totals struct {
 
 func (t totals) String() string {
 	return fmt.Sprintf("%d rounds (%d stops and %d kills of workers, %d kills and %d clean restarts of the server, "+
-		"%d connector pairs restarted, %d paused, %d replaced), %d lines delivered, %d duplicates, slowest round %v",
+		"%d connector pairs restarted, %d paused, %d replaced), %d lines delivered, %d repeated in the sinks, "+
+		"slowest round %v",
 		t.rounds, t.stops, t.kills, t.serverKills, t.serverStops,
 		t.restarts, t.pauses, t.replaced, t.lines, t.duplicates, t.slowest.Round(time.Second))
 }
@@ -48,7 +49,7 @@ type runner struct {
 
 // Run injects o.Rounds faults into two Connect workers and their server. An interrupted run cannot be resumed.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	c := &runner{o: o, dir: filepath.Join(o.Out, fmt.Sprintf("connect-%d", o.Seed))}
+	c := &runner{o: o, dir: filepath.Join(o.Out, fmt.Sprintf("%s-%d", o.Kind, o.Seed))}
 	err := c.start(ctx)
 	var problems []string
 	for round := 1; err == nil && len(problems) == 0 && round <= o.Rounds; round++ {
@@ -74,7 +75,7 @@ func (c *runner) start(ctx context.Context) error {
 	if c.server, err = campaign.StartServer(ctx, c.o, c.dir); err != nil {
 		return err
 	}
-	cluster := connect.Cluster{Addr: c.server.Addr(), Group: "campaign.connect"}
+	cluster := connect.Cluster{Addr: c.server.Addr(), Group: "campaign.connect", ExactlyOnce: c.o.Kind == "connect-eos"}
 	var pipes []*connect.Pipe
 	for i := range pipeCount {
 		p, err := connect.NewPipe(c.dir, fmt.Sprintf("campaign.pipe-%d", i+1))

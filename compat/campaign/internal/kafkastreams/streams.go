@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/felixlog/felix/compat/campaign/internal/campaign"
@@ -44,6 +46,7 @@ func (t totals) String() string {
 // runner holds the state of one run of the campaign.
 type runner struct {
 	o      campaign.Options
+	mode   streams.Mode
 	dir    string
 	server harness.Server
 	job    *streams.Job
@@ -54,9 +57,14 @@ type runner struct {
 	problems          []string
 }
 
-// Run injects o.Rounds faults into a Kafka Streams application and its server. An interrupted run cannot be resumed.
+// modes maps the kinds of campaign to their applications.
+var modes = map[string]streams.Mode{
+	"streams": streams.AtLeastOnce, "streams-eos": streams.ExactlyOnce, "flink": streams.Flink,
+}
+
+// Run injects o.Rounds faults into the application of o.Kind and its server. An interrupted run cannot be resumed.
 func Run(ctx context.Context, o campaign.Options) (campaign.Result, error) {
-	s := &runner{o: o, dir: filepath.Join(o.Out, fmt.Sprintf("streams-%d", o.Seed))}
+	s := &runner{o: o, mode: modes[o.Kind], dir: filepath.Join(o.Out, fmt.Sprintf("%s-%d", o.Kind, o.Seed))}
 	err := s.start(ctx)
 	for round := 1; err == nil && round <= o.Rounds; round++ {
 		err = s.round(ctx, round)
@@ -89,7 +97,7 @@ func (s *runner) start(ctx context.Context) error {
 func (s *runner) newJob(ctx context.Context, random *rand.Rand) error {
 	s.totals.jobs++
 	var err error
-	s.job, err = streams.NewJob(ctx, s.server.Addr(), fmt.Sprintf("campaign.words-%d", s.totals.jobs), partitions)
+	s.job, err = streams.NewJob(ctx, s.server.Addr(), fmt.Sprintf("campaign.words-%d", s.totals.jobs), partitions, s.mode)
 	if err != nil {
 		return err
 	}
@@ -101,6 +109,9 @@ func (s *runner) newJob(ctx context.Context, random *rand.Rand) error {
 		settings := []string{
 			"changelog.segment.ms=3000", "changelog.min.cleanable.dirty.ratio=0.01",
 			fmt.Sprintf("commit.interval.ms=%d", interval),
+		}
+		if s.mode == streams.Flink {
+			settings = append(settings, "transaction.naming="+[]string{"INCREMENTING", "POOLING"}[s.totals.jobs%2])
 		}
 		if static {
 			settings = append(settings, fmt.Sprintf("group.instance.id=app-%d", i+1))
@@ -115,7 +126,7 @@ func (s *runner) newJob(ctx context.Context, random *rand.Rand) error {
 func (s *runner) faults() []campaign.Fault {
 	app := func() *streams.App { return s.apps[0] }
 	wipe := func(random *rand.Rand) error {
-		if random.IntN(3) != 0 {
+		if random.IntN(3) != 0 || s.mode == streams.Flink {
 			return nil
 		}
 		s.totals.wipes++
@@ -171,7 +182,9 @@ func (s *runner) round(ctx context.Context, number int) error {
 			return err
 		}
 	}
-	chosen, err := campaign.PickFault(s.o, random, s.faults())
+	chosen, err := campaign.PickFault(s.o, random, slices.DeleteFunc(s.faults(), func(f campaign.Fault) bool {
+		return s.mode == streams.Flink && !strings.HasPrefix(f.Name, "kill")
+	}))
 	if err != nil {
 		return err
 	}
@@ -200,7 +213,7 @@ func (s *runner) round(ctx context.Context, number int) error {
 		time.Since(began).Round(time.Millisecond))
 	s.totals.rounds++
 	s.totals.recoveries += recoveries
-	if chosen.Graceful && recoveries == 0 {
+	if chosen.Graceful && recoveries == 0 || s.mode != streams.AtLeastOnce {
 		s.totals.exact++
 	}
 	s.totals.words, s.totals.duplicates = s.words+words, s.duplicates+duplicates
@@ -232,8 +245,8 @@ func (s *runner) checkAlive() error {
 	return nil
 }
 
-// finishJob checks the application's internal topics, closes it and deletes its topics.
-func (s *runner) finishJob(ctx context.Context) error {
+// checkAndDeleteTopics checks the application's internal topics, closes it and deletes its topics.
+func (s *runner) checkAndDeleteTopics(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, roundTimeout, fmt.Errorf("final checks took more than %v", roundTimeout))
 	defer cancel()
 	if err := s.job.CheckTopics(ctx); err != nil {
@@ -254,7 +267,17 @@ func (s *runner) finishJob(ctx context.Context) error {
 	if err := s.recordViolations(s.job.ID, problems); err != nil {
 		return err
 	}
-	if err := s.job.Delete(ctx); err != nil {
+	return s.job.Delete(ctx)
+}
+
+// finishJob stops the application, so that the next round starts a new one.
+func (s *runner) finishJob(ctx context.Context) error {
+	if s.mode != streams.Flink {
+		if err := s.checkAndDeleteTopics(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.apps[0].KillIfRunning(); err != nil {
 		return err
 	}
 	s.words, s.duplicates = s.totals.words, s.totals.duplicates
