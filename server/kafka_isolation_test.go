@@ -28,7 +28,7 @@ var isolationCases = map[kmsg.Key]struct {
 	kmsg.SyncGroup:                    {30, 25, 0, []any{"Protocol", "range"}},
 	kmsg.DescribeGroups:               {30, 69, 0, nil},
 	kmsg.ListGroups:                   {},
-	kmsg.ConsumerGroupHeartbeat:       {30, 25, 0, []any{"MemberID", "m", "MemberEpoch", 1}},
+	kmsg.ConsumerGroupHeartbeat:       {30, 25, 0, memberHeartbeat},
 	kmsg.ConsumerGroupDescribe:        {30, 69, 0, nil},
 	kmsg.SASLHandshake:                {34, 34, 0, nil},
 	kmsg.ApiVersions:                  {0, 0, 0, []any{"ClientSoftwareName", "a", "ClientSoftwareVersion", "1"}},
@@ -76,6 +76,8 @@ var isolationCases = map[kmsg.Key]struct {
 }
 
 var userQuota = []any{"Type", "user", "Key", "producer_byte_rate", "Value", 1e9}
+
+var memberHeartbeat = []any{"MemberID", "m", "MemberEpoch", 1, "SubscribedTopicNames", "orders"}
 
 // plantSecrets puts the word "hidden" into every kind of state, and returns a function that reads that state.
 func plantSecrets(s *securedNode, owner *kafkaConn) (snapshot func() []byte) {
