@@ -317,13 +317,13 @@ func stableID(instance, id string) string {
 // randomizeProtocols picks the protocols and metadata for the client's next join. All clients support "range".
 func (c *simClient) randomizeProtocols() {
 	word := func() []byte { return fmt.Appendf(nil, "%s%d", c.name, c.s.rnd.IntN(1000)) }
-	c.protocols = []Protocol{{"range", word()}}
-	for _, other := range []string{"sticky", "roundrobin"} {
+	c.protocols = []Protocol{{Name: "range", Metadata: word()}}
+	for _, other := range []string{Name: "sticky", Metadata: "roundrobin"} {
 		switch c.s.rnd.IntN(3) {
 		case 0:
-			c.protocols = append(c.protocols, Protocol{other, word()})
+			c.protocols = append(c.protocols, Protocol{Name: other, Metadata: word()})
 		case 1:
-			c.protocols = append([]Protocol{{other, word()}}, c.protocols...)
+			c.protocols = append([]Protocol{{Name: other, Metadata: word()}}, c.protocols...)
 		}
 	}
 }

@@ -150,7 +150,7 @@ func TestCompactionDropsAbortedRecordsAndThenTheirMarkers(t *testing.T) {
 		e.syncAndMaintain(l)
 		var got []int64
 		for _, r := range mustReadRecords(t, l, 0) {
-			got = append(got, int64(r.Offset))
+			got = append(got, r.Offset)
 		}
 		if !slices.Equal(got, want) {
 			t.Fatalf("the log has offsets %v, want %v", got, want)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -59,7 +60,10 @@ func (w *ownerWorkload) start(ctx context.Context, d *deployment) error {
 		w.repeat(ctx, 150*time.Millisecond, func(ctx context.Context) {
 			if w.step(ctx, cl, m) == nil {
 				w.add(name, 1)
+				return
 			}
+			// franz-go keeps its cached coordinator after a failed heartbeat, but drops it after other requests.
+			_, _ = kadm.NewClient(cl).FetchOffsets(ctx, ownersTopic)
 		})
 	}
 	return nil
